@@ -2,7 +2,9 @@ package broker
 
 import (
 	"fmt"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -122,13 +124,15 @@ func (r *rig) writeResultCopy(name string) {
 }
 
 func TestAStatusRequestDoesNotCallALateJobReady(t *testing.T) {
-	r := newRig(t, nil)
-	c, _, _, _ := r.leasedJobs(1)
-	id := c.sendToStartWithinASecond()
-	r.advance(1500 * time.Millisecond)
-	var a protocol.FindMessageAnswer
-	if c.ok(protocol.OpFindMessage, 0, &protocol.FindMessageRequest{MessageID: id}, &a); a.Groups[0].State != protocol.GroupDead {
-		t.Errorf("the job is %+v", a.Groups[0])
+	for _, rules := range []protocol.GroupRules{{}, {Ordered: true, OnDead: protocol.OnDeadHold}} {
+		r := newRig(t, nil)
+		c, s := r.keyed(rules)
+		c.take(s, 1)
+		id := c.sendToStartWithinASecond()
+		r.advance(1500 * time.Millisecond)
+		if a := c.find(&protocol.FindMessageRequest{MessageID: id}); a.Groups[0].State != protocol.GroupDead {
+			t.Errorf("with the rules %+v, the job is %+v", rules, a.Groups[0])
+		}
 	}
 }
 
@@ -137,21 +141,101 @@ func TestAWaitLearnsAtOnceThatALimitHasDroppedItsJob(t *testing.T) {
 	c, _, _, _ := r.leasedJobs(1)
 	id := c.sendBodies("jobs", "x")[0].MessageID
 	waiting := c.parkWaits(id, 1, c)[0]
-	r.e.node.Hold(func(tx *journal.Tx) {
-		slot, _ := tx.State.Topics.Named("jobs")
-		rec := codec.TopicRules{Op: codec.OpPurge, ID: tx.State.Topics.At(slot).ID}
-		for i, q := range tx.State.Topics.QueuesOf(slot) {
-			if next := tx.State.Topics.Queue(q).Next; next > 0 {
-				rec.Trims = append(rec.Trims, codec.QueueTrim{Queue: uint16(i), Begin: next})
-			}
-		}
-		if _, err := tx.Write(journal.Need{Bytes: 4096}, func(tx *journal.Tx) { tx.Append(&rec) }); err != nil {
-			t.Error(err)
-		}
-	})
+	for range 30 {
+		c.sendBodies("jobs", strings.Repeat("x", 100_000))
+	}
+	c.limit("jobs", 0, 1<<20)
+	r.pass(5 * time.Second)
 	var a protocol.WaitAnswer
 	if err := a.Decode(c.wait(waiting).body); err != nil || a.Ending != protocol.EndingDropped || a.Error == "" {
-		t.Errorf("the answer is %+v, %v", a, err)
+		t.Errorf("a parked wait gets %+v, %v", a, err)
+	}
+	if a := c.inspectJob(id); a.Ending != protocol.EndingDropped {
+		t.Errorf("a new wait gets %+v", a)
+	}
+}
+
+func TestLookupsThatScanDelayNoOtherRequest(t *testing.T) {
+	r := newRig(t, nil)
+	c, _, ids, _ := r.leasedJobs(1)
+	delivered := c.send("jobs", after(time.Second, "x"))[0]
+	delayed := c.send("jobs", slices.Repeat([]codec.Message{after(time.Hour, "x")}, 22)...)
+	pending, moved, recalled := delayed[0], delayed[1], delayed[2:]
+	r.commit()
+	r.advance(2 * time.Second)
+	c.reschedule("jobs", refOf(moved), time.Minute)
+	want := map[uint64]protocol.JobState{}
+
+	busy := make(chan struct{})
+	endScan := sync.OnceFunc(func() { close(busy) })
+	defer endScan()
+	r.e.node.ScanWorkers.Add(nil, func() { <-busy })
+	want[c.start(protocol.OpWait, 0, &protocol.WaitRequest{MessageID: moved.MessageID})] = protocol.JobDelayed
+	for _, sent := range recalled {
+		c.recall("jobs", refOf(sent))
+		want[c.start(protocol.OpWait, 0, &protocol.WaitRequest{MessageID: sent.MessageID})] = protocol.JobEnded
+	}
+	finding := c.start(protocol.OpFindMessage, 0, &protocol.FindMessageRequest{MessageID: recalled[0].MessageID})
+
+	for id, state := range map[[16]byte]protocol.JobState{
+		ids[0]: protocol.JobLeased, pending.MessageID: protocol.JobDelayed, delivered.MessageID: protocol.JobReady,
+	} {
+		if a := c.inspectJob(id); a.State != state {
+			t.Errorf("during a scan, a job is %+v, want the state %d", a, state)
+		}
+	}
+	c.ok(protocol.OpListBacklog, 0, &protocol.ListBacklogRequest{}, nil)
+	if n := r.e.node.ScanWorkers.Pending() - 1; n != 1 {
+		t.Errorf("the lookups wait for %d scans, want one for all", n)
+	}
+
+	endScan()
+	for request, state := range want {
+		var a protocol.WaitAnswer
+		if err := a.Decode(c.wait(request).body); err != nil || a.State != state {
+			t.Errorf("after the scan, a job is %+v, want the state %d: %v", a, state, err)
+		}
+	}
+	if a := c.wait(finding); a.Status != protocol.OK || protocol.MessageState(a.body[0]) != protocol.MessageTakenBack {
+		t.Errorf("FIND_MESSAGE got %s, %q", a.Status, a.body)
+	}
+}
+
+func TestAWaitSaysWhatKeepsItsJobFromStarting(t *testing.T) {
+	c := newRig(t, nil).dial()
+	c.hello(protocol.FeatureWaitDetails)
+	id := c.sendBodies("jobs", "x")[0].MessageID
+	want := func(when, group string, holdup protocol.WaitHoldup) {
+		t.Helper()
+		var a protocol.WaitAnswer
+		if c.ok(protocol.OpWait, 0, &protocol.WaitRequest{MessageID: id, Group: group}, &a); a.Holdup != holdup {
+			t.Errorf("%s: the holdup is %d, want %d", when, a.Holdup, holdup)
+		}
+	}
+	want("no group exists", "", protocol.WaitNoGroup)
+	s := c.register("g", "a").Session
+	want("the group does not read the topic", "g", protocol.WaitNotSubscribed)
+	_, held := c.take(s, 1)
+	want("the job runs", "g", protocol.WaitNoHoldup)
+	c.change(s, protocol.ChangeEntry{Receipt: held[0], Ordinal: 1})
+	c.ok(protocol.OpUnregister, 0, &protocol.UnregisterRequest{Session: s}, nil)
+	want("the worker has left", "g", protocol.WaitNoWorkers)
+	c.pause("g", 60_000)
+	want("the group is paused", "g", protocol.WaitPaused)
+}
+
+func TestAFinishedJobHasItsTimeDurationAndWorker(t *testing.T) {
+	r := newRig(t, nil)
+	c, s, ids, held := r.leasedJobs(1)
+	r.advance(1500 * time.Millisecond)
+	c.finishWith(s, held[0], "the answer")
+	endedMs := uint64(r.clock.wall.UnixMilli())
+	r.advance(time.Second)
+	r.restart()
+	c = r.dial()
+	c.hello(protocol.FeatureWaitDetails)
+	if a := c.inspectJob(ids[0]); a.EndedMs != endedMs || a.RanMs != 1500 || a.Consumer != "a" {
+		t.Errorf("the job is %+v, want it to have ended at %d", a, endedMs)
 	}
 }
 

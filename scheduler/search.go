@@ -1,9 +1,12 @@
 package scheduler
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"slices"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/delay"
@@ -31,36 +34,101 @@ func searchLimit(fires int) error {
 		ErrSearchLimit, fires)
 }
 
+// Query names a delayed message to search for, and receives the result.
+type Query struct {
+	ID     codec.MessageID
+	Handle codec.DelayHandle // 0 if it is unknown
+
+	Found Whereabouts
+	Err   error // ErrSearchLimit, the error of the context, or a failed read
+
+	original located
+	endedAt  uint64 // the message's records up to this position are no longer pending
+}
+
 // Search finds a delayed message by id, even if retention or a RESCHEDULE has moved it. handle may be 0 if it is
-// unknown. Search tries the message's original record first, and then the second in which the message is due according
-// to handle or that record. As a last resort, it searches all pending messages and the deliveries since the message was
-// sent. It may wait for the disk.
+// unknown. It is SearchAll for one message.
 func (s *Scheduler) Search(ctx context.Context, id codec.MessageID, handle codec.DelayHandle) (Whereabouts, error) {
-	original, _ := s.originalRecord(id)
-	if original.ok && s.isPending(original.place.Number) {
-		if known, _ := s.confirmInIndex(&original); known {
-			if w, pending := s.ifPending(&original); pending {
-				return w, nil
+	q := Query{ID: id, Handle: handle}
+	s.SearchAll(ctx, []*Query{&q})
+	return q.Found, q.Err
+}
+
+// briefFireBytes limits what SearchBriefly reads of the FIRE records of one second.
+const briefFireBytes = 128 << 10
+
+// SearchBriefly tries to answer q at a cost that does not depend on the number of delayed messages. It finds a message
+// that is pending in its original record, and usually one that was delivered. If it returns false, q needs SearchAll.
+// It may wait for the disk.
+func (s *Scheduler) SearchBriefly(ctx context.Context, q *Query) (found bool) {
+	if s.pendingAtOrigin(q) {
+		return true
+	}
+	for _, second := range q.seconds() {
+		oldest, newest, _ := s.firesOf(second.kind, second.unix)
+		brief := s.newSearch(ctx, []*Query{q})
+		if _, err := brief.amongFired(oldest, newest, maxFiresPerSecond, briefFireBytes); err == nil && len(brief.open) == 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// SearchAll answers all queries. It tries each message's original record first, and then the second in which the
+// message is due according to its handle or that record. As a last resort, it searches all pending messages and the
+// deliveries since the message was sent. The queries share these scans, so many cost little more than one. SearchAll
+// may wait for the disk.
+func (s *Scheduler) SearchAll(ctx context.Context, queries []*Query) {
+	bySecond := map[dueSecond][]*Query{}
+	for _, q := range queries {
+		if !s.pendingAtOrigin(q) {
+			for _, second := range q.seconds() {
+				bySecond[second] = append(bySecond[second], q)
 			}
 		}
 	}
-	q := search{s: s, ctx: ctx, id: id}
-	hints := []codec.DelayHandle{handle}
-	if original.ok {
-		hints = append(hints, original.place.Handle())
+	for second, due := range bySecond {
+		s.newSearch(ctx, due).inSecond(second)
 	}
-	for _, hint := range hints {
-		if hint != 0 {
-			if w, err := q.inSecond(delay.Kind(hint.Kind()), hint.Second()); err == nil && w.Status != protocol.HandleNotFound {
-				return w, nil
-			}
-		}
+	s.newSearch(ctx, queries).everywhere()
+}
+
+// pendingAtOrigin reads the original record of q, and answers q if the message is pending there.
+func (s *Scheduler) pendingAtOrigin(q *Query) bool {
+	q.Found = Whereabouts{Status: protocol.HandleNotFound}
+	if q.original, _ = s.originalRecord(q.ID); !q.original.ok {
+		return false
 	}
-	w, err := q.everywhere()
-	if err == nil && w.Status == protocol.HandleNotFound && original.ok {
-		w = Whereabouts{Status: protocol.NotPending, Place: original.place, Position: original.position, BornMs: original.bornMs}
+	if !s.isPending(q.original.place.Number) {
+		q.endedAt = q.original.position
+		return false
 	}
-	return w, err
+	if known, _ := s.confirmInIndex(&q.original); !known {
+		return false
+	}
+	w, pending := s.ifPending(&q.original)
+	if pending {
+		q.Found = w
+	}
+	return pending
+}
+
+// dueSecond is a second on the clock of a kind of delay.
+type dueSecond struct {
+	kind delay.Kind
+	unix int64
+}
+
+// seconds returns the seconds in which the message is or was due, as far as they are known.
+func (q *Query) seconds() (seconds []dueSecond) {
+	add := func(h codec.DelayHandle) { seconds = append(seconds, dueSecond{delay.Kind(h.Kind()), h.Second()}) }
+	if q.Handle != 0 {
+		add(q.Handle)
+	}
+	if q.original.ok {
+		add(q.original.place.Handle())
+	}
+	return slices.Compact(seconds)
 }
 
 // ifPending returns the whereabouts of the message whose record is at. pending is false if the message has ended or has
@@ -76,105 +144,144 @@ func (s *Scheduler) ifPending(at *located) (w Whereabouts, pending bool) {
 	return w, pending
 }
 
-// search holds the arguments of one Search.
+// search is a scan for several messages.
 type search struct {
-	s   *Scheduler
-	ctx context.Context
-	id  codec.MessageID
+	s    *Scheduler
+	ctx  context.Context
+	open map[uint32][]*Query // the unanswered queries, by the mark of their id
 }
 
-// inSecond searches the pending and delivered messages with a due time in the given second.
-func (q *search) inSecond(kind delay.Kind, second int64) (Whereabouts, error) {
-	return q.findWithRetry(func(do func(delay.Entry) bool) error {
-		return q.s.Index.Each(kind, second*1000, second*1000+1000, do)
-	}, func() (w Whereabouts, err error) {
-		oldest, newest, _ := q.s.firesOf(kind, second)
-		return q.amongFired(oldest, newest, maxFiresPerSecond)
-	})
-}
-
-// everywhere searches all pending messages, and those that were delivered since the message was sent.
-func (q *search) everywhere() (Whereabouts, error) {
-	return q.findWithRetry(func(do func(delay.Entry) bool) (missing error) {
-		for kind := range delay.Kind(delay.Kinds) {
-			missing = errors.Join(missing, q.s.Index.Scan(kind, do))
-		}
-		return errors.Join(missing, q.s.Index.Missing())
-	}, func() (w Whereabouts, err error) {
-		_, born := q.id.Birth()
-		newest := uint64(0)
-		q.s.o.Hold(func(tx *journal.Tx) { newest = tx.State.Delayed.LastFire() })
-		return q.amongFired(born, newest, q.s.MostFires)
-	})
-}
-
-// findWithRetry searches the index entries that entries yields, and then calls fired to search the deliveries. If it
-// finds only an entry that is no longer pending, the message may just have moved, so it repeats the search.
-func (q *search) findWithRetry(entries func(do func(delay.Entry) bool) error, fired func() (Whereabouts, error)) (w Whereabouts, err error) {
-	for range locateRounds {
-		found, moved := false, false
-		missing := entries(func(x delay.Entry) bool {
-			if x.Mark != q.id.Mark() {
-				return q.ctx.Err() == nil
-			}
-			if at, _ := q.s.recordAt(x.Position); at.ok && at.place.ID == q.id {
-				w, found = q.s.ifPending(&at)
-				moved = moved || !found
-			}
-			return !found && q.ctx.Err() == nil
-		})
-		if found {
-			return w, nil
-		}
-		if w, err = fired(); err != nil || w.Status != protocol.HandleNotFound {
-			return w, err
-		}
-		if err = errors.Join(missing, q.ctx.Err()); err != nil || !moved {
-			return w, err
+func (s *Scheduler) newSearch(ctx context.Context, queries []*Query) search {
+	open := map[uint32][]*Query{}
+	for _, q := range queries {
+		if q.Found.Status == protocol.HandleNotFound {
+			open[q.ID.Mark()] = append(open[q.ID.Mark()], q)
 		}
 	}
-	return w, nil
+	return search{s, ctx, open}
 }
 
-// amongFired searches the FIRE records from the position newest back to oldest. It fails with ErrSearchLimit if there
-// are more than limit.
-func (q *search) amongFired(oldest, newest uint64, limit int) (w Whereabouts, err error) {
-	w.Status = protocol.HandleNotFound
+// answer gives w to all queries for its message.
+func (sc search) answer(w Whereabouts) {
+	mark := w.Place.ID.Mark()
+	sc.open[mark] = slices.DeleteFunc(sc.open[mark], func(q *Query) bool {
+		if q.ID == w.Place.ID {
+			q.Found = w
+		}
+		return q.ID == w.Place.ID
+	})
+	if len(sc.open[mark]) == 0 {
+		delete(sc.open, mark)
+	}
+}
+
+// inSecond searches the pending and delivered messages with a due time in a second. It leaves failures to everywhere.
+func (sc search) inSecond(second dueSecond) {
+	for moved, round := true, 0; moved && round < locateRounds && len(sc.open) > 0; round++ {
+		moved = false
+		_ = sc.s.Index.Each(second.kind, second.unix*1000, second.unix*1000+1000, sc.amongPending(&moved))
+		if len(sc.open) == 0 {
+			return
+		}
+		oldest, newest, _ := sc.s.firesOf(second.kind, second.unix)
+		_, _ = sc.amongFired(oldest, newest, maxFiresPerSecond, math.MaxInt)
+	}
+}
+
+// everywhere searches all pending messages, and those that were delivered since the oldest open query's message was
+// sent. It answers every query.
+func (sc search) everywhere() {
+	var missing, err error
+	var unread uint64
+	for moved, round := true, 0; moved && round < locateRounds && len(sc.open) > 0; round++ {
+		moved, missing = false, nil
+		for kind := range delay.Kind(delay.Kinds) {
+			missing = errors.Join(missing, sc.s.Index.Scan(kind, sc.amongPending(&moved)))
+		}
+		if len(sc.open) == 0 {
+			return
+		}
+		missing = errors.Join(missing, sc.s.Index.Missing())
+		oldest, newest := uint64(math.MaxUint64), uint64(0)
+		sc.eachOpen(func(_ *Query, born uint64) { oldest = min(oldest, born) })
+		sc.s.o.Hold(func(tx *journal.Tx) { newest = tx.State.Delayed.LastFire() })
+		unread, err = sc.amongFired(oldest, newest, sc.s.MostFires, math.MaxInt)
+	}
+	sc.eachOpen(func(q *Query, born uint64) {
+		if q.Err = cmp.Or(sc.ctx.Err(), missing); err != nil && unread >= born {
+			q.Err = err
+		}
+		if at := &q.original; at.ok && q.Err == nil {
+			q.Found = Whereabouts{Status: protocol.NotPending, Place: at.place, Position: at.position, BornMs: at.bornMs}
+		}
+	})
+}
+
+// eachOpen calls do for each unanswered query, with the position at which its message was first stored.
+func (sc search) eachOpen(do func(q *Query, born uint64)) {
+	for _, queries := range sc.open {
+		for _, q := range queries {
+			_, born := q.ID.Birth()
+			do(q, born)
+		}
+	}
+}
+
+// amongPending returns a function that checks entries of the index. It sets *moved if it finds that a record has ended,
+// because the message may just have moved to one that the scan misses.
+func (sc search) amongPending(moved *bool) func(delay.Entry) bool {
+	return func(x delay.Entry) bool {
+		queries := sc.open[x.Mark]
+		if slices.ContainsFunc(queries, func(q *Query) bool { return q.endedAt < x.Position }) {
+			at, _ := sc.s.recordAt(x.Position)
+			for _, q := range queries {
+				if !at.ok || at.place.ID != q.ID {
+					continue
+				}
+				if w, pending := sc.s.ifPending(&at); pending {
+					sc.answer(w)
+					break
+				}
+				q.endedAt, *moved = max(q.endedAt, x.Position), true
+			}
+		}
+		return len(sc.open) > 0 && sc.ctx.Err() == nil
+	}
+}
+
+// amongFired searches the FIRE records from the position newest back to oldest. It fails with ErrSearchLimit after
+// mostRecords records or mostBytes bytes. After a failure, unread is the newest record that it has not searched.
+func (sc search) amongFired(oldest, newest uint64, mostRecords, mostBytes int) (unread uint64, err error) {
 	var r fireReader
-	log := q.s.j.Log()
-	for n := 0; newest != 0 && newest >= max(oldest, log.First()); n++ {
+	log := sc.s.j.Log()
+	for n := 0; len(sc.open) > 0 && newest != 0 && newest >= max(oldest, log.First()); n++ {
 		switch {
-		case q.ctx.Err() != nil:
-			return w, q.ctx.Err()
-		case n == limit:
-			return w, searchLimit(limit)
+		case sc.ctx.Err() != nil:
+			return newest, sc.ctx.Err()
+		case n == mostRecords || mostBytes <= 0:
+			return newest, searchLimit(n)
 		case !r.read(log, newest):
 			if newest < log.First() { // retention has just deleted the segment
-				return w, nil
+				return 0, nil
 			}
-			return w, fmt.Errorf("the delivery of delayed messages at position %d cannot be read", newest)
+			return newest, fmt.Errorf("the delivery of delayed messages at position %d cannot be read", newest)
 		}
 		_ = r.fire.Each(func(run *codec.FireRun, entries []codec.FireEntry) bool {
 			for i := range entries {
-				if entries[i].Mark != q.id.Mark() {
+				if sc.open[entries[i].Mark] == nil {
 					continue
 				}
-				at, _ := q.s.recordAt(entries[i].Position)
-				if !at.ok || at.place.ID != q.id {
-					continue
+				if at, _ := sc.s.recordAt(entries[i].Position); at.ok {
+					w := Whereabouts{Status: protocol.AlreadyDelivered, Place: at.place, Position: at.position, Offset: run.Offset + uint64(i), BornMs: at.bornMs}
+					if run.Dropped {
+						w.Status = protocol.NotPending
+					}
+					sc.answer(w)
 				}
-				w = Whereabouts{Status: protocol.AlreadyDelivered, Place: at.place, Position: at.position, Offset: run.Offset + uint64(i), BornMs: at.bornMs}
-				if run.Dropped {
-					w.Status = protocol.NotPending
-				}
-				return false
 			}
-			return true
+			return len(sc.open) > 0
 		})
-		if w.Status != protocol.HandleNotFound {
-			return w, nil
-		}
-		newest = r.fire.Previous
+		newest, mostBytes = r.fire.Previous, mostBytes-len(r.raw)
 	}
-	return w, nil
+	return 0, nil
 }

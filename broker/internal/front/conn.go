@@ -94,7 +94,7 @@ func (c *conn) Defer(o *request.Request, job request.Job) {
 		claim = c.claim
 	}
 	fr.clients.hold(claim)
-	job.Workers.Add(c, func() {
+	answer := func() {
 		defer fr.clients.release(claim)
 		frame := c.run(&call, &job, login, needs)
 		if job.LogAtOnce {
@@ -114,6 +114,11 @@ func (c *conn) Defer(o *request.Request, job request.Job) {
 			c.keep(len(frame) - job.Bytes)
 			l.frameReady(gatedAnswer{Call: call, gate: gate, conn: c, frame: frame})
 		})
+	}
+	job.Workers.Add(c, func() {
+		if job.Prepare == nil || c.Gone() || job.Prepare(func() { job.Workers.Add(c, answer) }) {
+			answer()
+		}
 	})
 }
 

@@ -170,7 +170,8 @@ func (l *Loop) Pending() int {
 	if ld := l.front.Leader(); ld != nil {
 		n += ld.PendingJobs()
 	}
-	n += l.front.PeekWorkers.Pending() + l.front.FindWorkers.Pending() + l.front.ClusterWorkers.Pending()
+	n += l.front.PeekWorkers.Pending() + l.front.FindWorkers.Pending() + l.front.ScanWorkers.Pending() +
+		l.front.ClusterWorkers.Pending()
 	return n + int(l.pending.Load()) + l.ready
 }
 

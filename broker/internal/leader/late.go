@@ -53,11 +53,11 @@ func (en *encoder) deadLetterLate(w *Pop, row *undeliverableRow, token uint64) {
 }
 
 // EndIfLate makes a message a dead letter of each group in which it has missed its start deadline, so that a query does
-// not report it as ready. It takes the lock.
-func (ld *Leader) EndIfLate(m state.MessageName) {
+// not report it as ready. It returns those subscriptions, including any in which the record must wait. It takes the lock.
+func (ld *Leader) EndIfLate(m state.MessageName) (late []uint32) {
 	job, ok := ld.ReadJob(m)
 	if !ok || !ld.Now().Misses(job.Deadline, 0) {
-		return
+		return nil
 	}
 	var subs []uint32
 	ld.Hold(func(*journal.Tx) {
@@ -70,6 +70,9 @@ func (ld *Leader) EndIfLate(m state.MessageName) {
 		}
 	})
 	for _, sub := range subs {
-		ld.late.EndIfLate(sub, m, job.Deadline)
+		if ld.late.EndIfLate(sub, m, job.Deadline) {
+			late = append(late, sub)
+		}
 	}
+	return late
 }

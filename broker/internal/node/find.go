@@ -6,7 +6,9 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/scheduler"
 	"github.com/leasemq/leasemq/state"
 )
 
@@ -28,16 +30,16 @@ func (rd *Reader) FindMessageThen(o *request.Request, r *protocol.FindMessageReq
 			return
 		}
 	}
-	client, login, needs := o.Client, o.Client.Login(), o.Needs
-	o.Lookup(&rd.FindWorkers, func() (protocol.Body, error) {
-		found, err := rd.Locate(id, hint, client)
-		if err != nil {
-			return nil, err
-		}
-		if err := login.Check(needs); err != nil { // the user may have lost the right during a long search
-			return nil, err
-		}
-		return then(id, &found)
+	l := &Lookup{ID: id, Client: o.Client, Found: hint}
+	o.Client.Defer(o, request.Job{
+		Workers: &rd.FindWorkers,
+		Prepare: func(resume func()) bool { return rd.Locate(l, resume) },
+		Answer: func() (protocol.Body, error) {
+			if l.Err != nil {
+				return nil, l.Err
+			}
+			return then(id, &l.Found)
+		},
 	})
 }
 
@@ -49,60 +51,84 @@ type FoundMessage struct {
 	BornMs  int64
 	DueMs   uint64            // by the wall clock, while it is delayed
 	Handle  codec.DelayHandle // while it is delayed
+	// Trimmed is set, with the state MessageUnknown, if the record names a place that its queue no longer has. Nothing
+	// can confirm such a record, so it may be forged.
+	Trimmed bool
 }
 
-// find searches for a message by its id, and by its delay handle if that is known. It and the functions below run
-// without the lock.
-func (rd *Reader) find(id codec.MessageID, handle codec.DelayHandle, client request.Client) (found FoundMessage, err error) {
-	_, position := id.Birth()
-	if position < rd.Log.First() {
-		if found, err = rd.findAmongCopies(id, client); err != nil || found.State != protocol.MessageUnknown {
-			return found, err
-		}
-		return rd.findDelayed(id, handle)
+// findBriefly sets the result of l, or returns false if that needs a scan. It and the functions below run without the
+// lock.
+func (rd *Reader) findBriefly(l *Lookup) (done bool) {
+	if l.Found.State == protocol.MessageQueued {
+		l.Found, l.Err = rd.findAt(l.Found)
+		return true
 	}
+	if rd.OriginIsDeleted(l.ID) {
+		return false
+	}
+	found, delayed, err := rd.findAtOrigin(l.ID)
+	switch {
+	case errors.Is(err, mmaplog.ErrRemoved): // retention may just have copied the message
+		return false
+	case delayed:
+		q := scheduler.Query{ID: l.ID, Handle: l.Found.Handle}
+		if !rd.node.Delays.SearchBriefly(rd.Ctx, &q) {
+			return false
+		}
+		found, err = rd.foundDelayed(&q)
+	}
+	l.Found, l.Err = found, err
+	return true
+}
+
+// OriginIsDeleted reports whether retention has deleted the first record of a message.
+func (rd *Reader) OriginIsDeleted(id codec.MessageID) bool {
+	_, position := id.Birth()
+	return position < rd.Log.First()
+}
+
+// findAtOrigin reads the first record of a message. If that is a DELAYED record, it only sets delayed.
+func (rd *Reader) findAtOrigin(id codec.MessageID) (found FoundMessage, delayed bool, err error) {
+	_, position := id.Birth()
 	var raw [codec.HeaderBytes + max(codec.MessageAssignedBytes, codec.DelayedAssignedBytes)]byte
 	end := rd.Log.Appended()
 	if position%codec.Align != 0 || position >= end || end-position < codec.HeaderBytes+codec.MessageAssignedBytes {
-		return found, nil
+		return found, false, nil
 	}
 	if err := rd.Log.ReadAt(raw[:min(uint64(len(raw)), end-position)], position); err != nil {
-		return found, err
+		return found, false, err
 	}
 	h := codec.ParseHeader(raw[:])
-	if h.Position != position {
-		return found, nil
+	if h.Position == position && h.Type == codec.TypeDelayed {
+		return found, codec.ParseDelayedPlace(raw[codec.HeaderBytes:]).ID == id, nil
 	}
-	found.BornMs = h.Born()
-	switch h.Type {
-	case codec.TypeMessage:
-		p := codec.ParseMessagePlace(raw[codec.HeaderBytes:])
-		if p.ID != id {
-			return FoundMessage{}, nil
-		}
-		found.MessageName, found.tagHash = state.MessageName{Topic: p.Topic, Queue: p.Queue, Offset: p.Offset}, p.TagHash
-	case codec.TypeDelayed:
-		if codec.ParseDelayedPlace(raw[codec.HeaderBytes:]).ID != id {
-			return FoundMessage{}, nil
-		}
-		return rd.findDelayed(id, handle)
-	default:
-		return FoundMessage{}, nil
+	p := codec.ParseMessagePlace(raw[codec.HeaderBytes:])
+	if h.Position != position || h.Type != codec.TypeMessage || p.ID != id {
+		return found, false, nil
 	}
-	if ok, err := rd.pointsTo(found.MessageName, id, position); !ok {
-		return FoundMessage{}, err
-	}
-	found.State = protocol.MessageQueued
-	return found, nil
+	name := state.MessageName{Topic: p.Topic, Queue: p.Queue, Offset: p.Offset}
+	found, err = rd.confirm(FoundMessage{MessageName: name, tagHash: p.TagHash, BornMs: h.Born()}, id, position)
+	return found, false, err
 }
 
-// findDelayed searches the delay index for a message.
-func (rd *Reader) findDelayed(id codec.MessageID, handle codec.DelayHandle) (found FoundMessage, err error) {
-	w, err := rd.node.Delays.Search(rd.Ctx, id, handle)
-	if err != nil {
-		return found, err
+// findDelayed searches all delayed messages and their deliveries.
+func (rd *Reader) findDelayed(lookups []*Lookup) {
+	queries := make([]*scheduler.Query, len(lookups))
+	for i, l := range lookups {
+		queries[i] = &scheduler.Query{ID: l.ID, Handle: l.Found.Handle}
 	}
-	p := &w.Place
+	rd.node.Delays.SearchAll(rd.Ctx, queries)
+	for i, l := range lookups {
+		l.Found, l.Err = rd.foundDelayed(queries[i])
+	}
+}
+
+// foundDelayed converts the result of a search for a delayed message.
+func (rd *Reader) foundDelayed(q *scheduler.Query) (found FoundMessage, err error) {
+	if q.Err != nil {
+		return found, q.Err
+	}
+	w, p := &q.Found, &q.Found.Place
 	found = FoundMessage{MessageName: state.MessageName{Topic: p.Topic, Queue: p.Queue, Offset: w.Offset}, tagHash: p.TagHash, BornMs: w.BornMs}
 	switch w.Status {
 	case protocol.OK:
@@ -110,27 +136,30 @@ func (rd *Reader) findDelayed(id codec.MessageID, handle codec.DelayHandle) (fou
 	case protocol.NotPending:
 		found.State = protocol.MessageTakenBack
 	case protocol.AlreadyDelivered:
-		if ok, err := rd.pointsTo(found.MessageName, id, w.Position); !ok {
-			return FoundMessage{}, err
-		}
-		found.State = protocol.MessageQueued
+		return rd.confirm(found, q.ID, w.Position)
 	default:
 		return FoundMessage{}, nil
 	}
 	return found, nil
 }
 
-// pointsTo reports whether the queue index has the message at a log position. If the topic's limits removed the message
-// while it was leased, its copy is checked instead.
-func (rd *Reader) pointsTo(m state.MessageName, id codec.MessageID, position uint64) (bool, error) {
+// confirm returns m with the state MessageQueued if the queue index has it at a log position. If the topic's limits
+// removed the message while it was leased, its copy is checked instead.
+func (rd *Reader) confirm(m FoundMessage, id codec.MessageID, position uint64) (FoundMessage, error) {
 	var entry [1]consumequeue.Entry
 	n, err := rd.Index.Read(m.Topic, m.Queue, m.Offset, entry[:])
 	if _, removed := errors.AsType[*consumequeue.RemovedError](err); removed {
 		at, copied := rd.CopyOf(m.Topic, m.Queue, m.Offset)
 		var raw [codec.HeaderBytes + codec.MessageAssignedBytes]byte
-		return copied && rd.Log.ReadAt(raw[:], at.Position) == nil && codec.ParseMessagePlace(raw[codec.HeaderBytes:]).ID == id, nil
+		if !copied || rd.Log.ReadAt(raw[:], at.Position) != nil || codec.ParseMessagePlace(raw[codec.HeaderBytes:]).ID != id {
+			m.Trimmed = true
+			return m, nil
+		}
+	} else if n != 1 || entry[0].Position != position {
+		return FoundMessage{}, err
 	}
-	return n == 1 && entry[0].Position == position, err
+	m.State = protocol.MessageQueued
+	return m, nil
 }
 
 // copiesPage is how many copies one hold of the lock looks up.
@@ -158,10 +187,18 @@ func (rd *Reader) findAt(found FoundMessage) (FoundMessage, error) {
 	return found, nil
 }
 
-// findAmongCopies searches the copies that retention has made. It gives up when the client disconnects.
-func (rd *Reader) findAmongCopies(id codec.MessageID, client request.Client) (found FoundMessage, err error) {
+// findAmongCopies searches the copies that retention has made, and returns the lookups that it has not answered.
+func (rd *Reader) findAmongCopies(lookups []*Lookup) (rest []*Lookup) {
+	open := map[codec.MessageID][]*Lookup{}
+	for _, l := range lookups {
+		if rd.OriginIsDeleted(l.ID) {
+			open[l.ID] = append(open[l.ID], l)
+		} else {
+			rest = append(rest, l)
+		}
+	}
 	var raw [codec.HeaderBytes + codec.MessageAssignedBytes]byte
-	for from := uint64(0); rd.Ctx.Err() == nil && !client.Gone(); {
+	for from := uint64(0); len(open) > 0 && rd.Ctx.Err() == nil; {
 		page := func() []state.CopiedMessage {
 			rd.Lock()
 			defer rd.Unlock()
@@ -172,14 +209,20 @@ func (rd *Reader) findAmongCopies(id codec.MessageID, client request.Client) (fo
 			if err := rd.Log.ReadAt(raw[:], m.Entry.Position); err != nil {
 				continue // the message was copied again, and the new copy comes later
 			}
-			h := codec.ParseHeader(raw[:])
-			if p := codec.ParseMessagePlace(raw[codec.HeaderBytes:]); h.Position == m.Entry.Position && p.ID == id {
-				return FoundMessage{MessageName: m.MessageName, State: protocol.MessageQueued, tagHash: p.TagHash, BornMs: h.Born()}, nil
+			if h := codec.ParseHeader(raw[:]); h.Position == m.Entry.Position {
+				p := codec.ParseMessagePlace(raw[codec.HeaderBytes:])
+				for _, l := range open[p.ID] {
+					l.Found = FoundMessage{MessageName: m.MessageName, State: protocol.MessageQueued, tagHash: p.TagHash, BornMs: h.Born()}
+				}
+				delete(open, p.ID)
 			}
 		}
 		if len(page) < copiesPage {
 			break
 		}
 	}
-	return found, nil
+	for _, same := range open {
+		rest = append(rest, same...)
+	}
+	return rest
 }

@@ -2,6 +2,8 @@ package node
 
 import (
 	"errors"
+	"slices"
+	"sync"
 
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
@@ -27,35 +29,72 @@ func (rd *Reader) MessageOfKey(topic uint32, key []byte) (id codec.MessageID, hi
 	return at.ID, hint, true
 }
 
-// Locate searches for a message. hint may have its delay handle, or its place with the state MessageQueued. The search
-// gives up when the client disconnects. Locate may wait for the disk, and must be called without the lock.
-func (rd *Reader) Locate(id codec.MessageID, hint FoundMessage, client request.Client) (found FoundMessage, err error) {
-	if hint.State == protocol.MessageQueued {
-		found, err = rd.findAt(hint)
-	} else {
-		found, err = rd.find(id, hint.Handle, client)
-	}
-	switch {
-	case errors.Is(err, mmaplog.ErrRemoved): // the segment was deleted during the search
-		return FoundMessage{}, nil
-	case errors.Is(err, scheduler.ErrSearchLimit):
-		return found, &protocol.RequestError{Status: protocol.LimitExceeded, Message: err.Error()}
-	}
-	return found, err
+// Lookup is a search for a message.
+type Lookup struct {
+	ID     codec.MessageID
+	Client request.Client
+	// Found is the result. Before the search, it may have the message's delay handle, or its place with the state
+	// MessageQueued.
+	Found FoundMessage
+	Err   error
+
+	scanned func()
 }
 
-// MaySearchLong reports whether Locate may have to scan delayed messages or copies. It must be called without the lock.
-func (rd *Reader) MaySearchLong(id codec.MessageID, hint FoundMessage) bool {
-	if hint.State == protocol.MessageQueued {
-		return false
-	}
-	_, position := id.Birth()
-	if position < rd.Log.First() {
+// scanQueue holds the lookups that wait for the next scan of the copies and the delayed messages. One scan serves all
+// of them, on a worker that does nothing else. However many clients ask for such messages, they therefore use one core
+// at most, wait for two scans at most, and delay no other request.
+type scanQueue struct {
+	mu      sync.Mutex
+	lookups []*Lookup
+}
+
+// Locate searches for a message, and returns true if l has its result. If the search needs a scan, Locate returns false,
+// and scanned is called when l has its result. scanned must not block. Locate may wait for the disk, and must be called
+// without the lock.
+func (rd *Reader) Locate(l *Lookup, scanned func()) (done bool) {
+	done = true
+	if rd.search([]*Lookup{l}, func() { done = rd.findBriefly(l) }); done {
 		return true
 	}
-	if position%codec.Align != 0 || position+codec.HeaderBytes > rd.Log.Appended() {
-		return false
+	l.scanned = scanned
+	rd.scans.mu.Lock()
+	defer rd.scans.mu.Unlock()
+	if rd.scans.lookups = append(rd.scans.lookups, l); len(rd.scans.lookups) == 1 {
+		rd.ScanWorkers.Add(l.Client, rd.scan)
 	}
-	h, err := rd.Log.ReadHeader(position)
-	return err == nil && h.Type == codec.TypeDelayed
+	return false
+}
+
+// scan serves the queued lookups.
+func (rd *Reader) scan() {
+	rd.scans.mu.Lock()
+	lookups := rd.scans.lookups
+	rd.scans.lookups = nil
+	rd.scans.mu.Unlock()
+	wanted := slices.DeleteFunc(slices.Clone(lookups), func(l *Lookup) bool { return l.Client.Gone() })
+	rd.search(wanted, func() { rd.findDelayed(rd.findAmongCopies(wanted)) })
+	for _, l := range lookups {
+		l.scanned()
+	}
+}
+
+// search calls find, and translates the errors that it leaves in lookups. A panic fails them all and disconnects their
+// clients.
+func (rd *Reader) search(lookups []*Lookup, find func()) {
+	defer func() {
+		panicked := recover()
+		for _, l := range lookups {
+			switch {
+			case panicked != nil:
+				l.Err = errors.New("the search has failed")
+				l.Client.Abort(panicked)
+			case errors.Is(l.Err, mmaplog.ErrRemoved): // the segment was deleted during the search
+				l.Found, l.Err = FoundMessage{}, nil
+			case errors.Is(l.Err, scheduler.ErrSearchLimit):
+				l.Err = &protocol.RequestError{Status: protocol.LimitExceeded, Message: l.Err.Error()}
+			}
+		}
+	}()
+	find()
 }

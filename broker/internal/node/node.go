@@ -86,6 +86,9 @@ type Reader struct {
 
 	// Searches have their own workers, so that a long search does not delay a PEEK.
 	PeekWorkers, FindWorkers request.Workers
+	// ScanWorkers serve only scans.
+	ScanWorkers request.Workers
+	scans       scanQueue
 	// ClusterWorkers wait for changes of the cluster. They run only if Options.ChangeCluster is set.
 	ClusterWorkers request.Workers
 

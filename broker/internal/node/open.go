@@ -58,6 +58,7 @@ func (nd *Node) Open(front Front) error {
 	nd.openActions()
 	nd.PeekWorkers.Start(1)
 	nd.FindWorkers.Start(1)
+	nd.ScanWorkers.Start(1)
 	if nd.Options.ChangeCluster != nil {
 		nd.ClusterWorkers.Start(2) // the second one refuses a change while the first one waits
 	}
@@ -364,6 +365,7 @@ func (nd *Node) stopReaders() {
 	}
 	nd.PeekWorkers.Stop()
 	nd.FindWorkers.Stop()
+	nd.ScanWorkers.Stop()
 	nd.ClusterWorkers.Stop()
 	nd.Mender.Stop()
 	nd.noting.Wait()

@@ -1,6 +1,8 @@
 package query
 
 import (
+	"slices"
+
 	"github.com/leasemq/leasemq/access"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
@@ -12,16 +14,18 @@ import (
 func (qs *Queries) findMessage(o *request.Request, r *protocol.FindMessageRequest) {
 	user, features := o.User, o.Features
 	qs.FindMessageThen(o, r, &protocol.FindMessageAnswer{}, func(id codec.MessageID, found *node.FoundMessage) (protocol.Body, error) {
+		var late []uint32
 		if found.State == protocol.MessageQueued {
-			qs.leader.EndIfLate(found.MessageName)
+			late = qs.leader.EndIfLate(found.MessageName)
 		}
-		return qs.describeFound(id, found, user, features), nil
+		return qs.describeFound(id, found, late, user, features), nil
 	})
 }
 
-// describeFound reports the state of a message in each group that the user may see. It takes the lock.
+// describeFound reports the state of a message in each group that the user may see. late lists the subscriptions in
+// which it has missed its start deadline. It takes the lock.
 func (qs *Queries) describeFound(
-	id codec.MessageID, found *node.FoundMessage, user *access.User, features uint64,
+	id codec.MessageID, found *node.FoundMessage, late []uint32, user *access.User, features uint64,
 ) protocol.Body {
 	qs.Lock()
 	defer qs.Unlock()
@@ -44,9 +48,13 @@ func (qs *Queries) describeFound(
 				token := qs.State.Leases.Look(slot, found.Queue, found.Offset).Token
 				x.Progress, x.ProgressMs = qs.leader.Progress(x.Session, token, found.Queue, found.Offset, nowMs)
 			}
+			ending := qs.EndingInGroup(slot, found)
+			if x.State == protocol.GroupWaiting && slices.Contains(late, qs.State.Leases.At(slot).ID) {
+				x.State, x.LeftMs, ending = protocol.GroupDead, 0, protocol.EndingDead
+			}
 			a.Groups = append(a.Groups, x)
 			if features&protocol.FeatureEndings != 0 {
-				a.Endings = append(a.Endings, qs.EndingInGroup(slot, found))
+				a.Endings = append(a.Endings, ending)
 			}
 			if features&protocol.FeatureHistories != 0 {
 				a.Counted = append(a.Counted, qs.CountedInGroup(slot, found, nowMs))

@@ -31,8 +31,9 @@ type Queries struct {
 type Leader interface {
 	// Progress returns the holder's last report on a leased message, and its age; an age of 0 means that there is none.
 	Progress(session, token uint64, queue uint16, offset uint64, nowMs int64) (text string, agoMs uint64)
-	// EndIfLate makes a message a dead letter where it has missed its start deadline. It takes the lock.
-	EndIfLate(m state.MessageName)
+	// EndIfLate makes a message a dead letter where it has missed its start deadline, and returns those subscriptions.
+	// It takes the lock.
+	EndIfLate(m state.MessageName) (late []uint32)
 	// SessionWork returns how many messages a session has acked, and since when it is stalled, if it is.
 	SessionWork(slot uint32) (acked uint64, sinceMs int64, stalled bool)
 	// MoveLeftMs returns how long the owner of an assigned queue may keep it; 0 means that it is not to move.
@@ -47,7 +48,7 @@ type Leader interface {
 type standby struct{}
 
 func (standby) Progress(uint64, uint64, uint16, uint64, int64) (string, uint64) { return "", 0 }
-func (standby) EndIfLate(state.MessageName)                                     {}
+func (standby) EndIfLate(state.MessageName) []uint32                            { return nil }
 func (standby) SessionWork(uint32) (uint64, int64, bool)                        { return 0, 0, false }
 func (standby) MoveLeftMs(assign.Name, uint16) uint32                           { return 0 }
 func (standby) Kept() *retention.KeptLog                                        { return nil }

@@ -50,6 +50,9 @@ type Job struct {
 	Unlimited bool
 	// LogAtOnce logs the action when Answer returns, for a job that may end the event loops before its answer leaves.
 	LogAtOnce bool
+	// Prepare, if set, runs first, and must not panic. If it returns false, the worker turns to other jobs, and Answer
+	// runs after resume was called.
+	Prepare func(resume func()) (ready bool)
 	// Answer runs without the journal lock. A nil body gives an empty answer. A *protocol.RequestError becomes the
 	// refusal; any other error becomes UNREADABLE.
 	Answer func() (protocol.Body, error)

@@ -4,13 +4,16 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 
+	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/history"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/state"
 )
 
 // The functions in this file run on workers, without the lock, and may wait for the disk.
@@ -21,11 +24,7 @@ func (ws *Waits) serve(w *wait) {
 	next, err := ws.look(w, &d)
 	switch next {
 	case stepSearch:
-		if ws.MaySearchLong(w.id, w.found) {
-			ws.searchers.Add(w.client, func() { ws.search(w) })
-		} else {
-			ws.search(w)
-		}
+		ws.search(w)
 	case stepCheckStart:
 		ws.checkStart(w)
 		ws.serve(w)
@@ -39,17 +38,27 @@ func (ws *Waits) serve(w *wait) {
 
 // search finds the message of w, and then serves w.
 func (ws *Waits) search(w *wait) {
-	if !w.client.Gone() {
-		found, err := ws.Locate(w.id, w.found, w.client)
-		if w.topic == 0 && (err != nil || found.State == protocol.MessageUnknown) {
-			if w.topic = ws.topicOfResult(w.id); w.topic != 0 { // a result can outlive its message
-				ws.serve(w)
-				return
-			}
-		}
-		if err != nil {
-			ws.reply(w, nil, ws.Log.Appended(), err)
-			return
+	if w.topic == 0 && ws.OriginIsDeleted(w.id) && ws.findTopicOfResult(w) { // that saves a scan
+		ws.serve(w)
+		return
+	}
+	l := &node.Lookup{ID: w.id, Client: w.client, Found: w.found}
+	if ws.Locate(l, func() { ws.workers.Add(w.client, func() { ws.searched(w, l) }) }) {
+		ws.searched(w, l)
+	}
+}
+
+// searched serves w with the result of its search.
+func (ws *Waits) searched(w *wait, l *node.Lookup) {
+	found := l.Found
+	switch {
+	case w.topic == 0 && (l.Err != nil || found.State == protocol.MessageUnknown) && ws.findTopicOfResult(w):
+	case l.Err != nil:
+		ws.reply(w, nil, ws.Log.Appended(), l.Err)
+		return
+	default:
+		if found.Trimmed && !w.placeOnly && ws.wasDropped(found.MessageName) {
+			found.State = protocol.MessageQueued
 		}
 		if w.topic != 0 && found.Topic != w.topic {
 			found.State = protocol.MessageUnknown
@@ -61,11 +70,21 @@ func (ws *Waits) search(w *wait) {
 	ws.serve(w)
 }
 
-// topicOfResult returns the id of the topic in which a message has a result, or 0. It takes the lock.
-func (ws *Waits) topicOfResult(id codec.MessageID) uint32 {
+// wasDropped reports whether a message was deleted before it was delivered to some group. It takes the lock.
+func (ws *Waits) wasDropped(m state.MessageName) bool {
 	ws.Lock()
 	defer ws.Unlock()
-	return ws.State.Leases.TopicOfResult(id, ws.NowMs())
+	return slices.ContainsFunc(ws.State.Leases.SubsOf(m.Topic), func(slot uint32) bool {
+		return ws.dropped.has(ws.State.Leases, slot, m.Queue, m.Offset)
+	})
+}
+
+// findTopicOfResult sets the topic of w if its job has a result, which can outlive the message. It takes the lock.
+func (ws *Waits) findTopicOfResult(w *wait) bool {
+	ws.Lock()
+	defer ws.Unlock()
+	w.topic = ws.State.Leases.TopicOfResult(w.id, ws.NowMs())
+	return w.topic != 0
 }
 
 // complete adds the result, or the reason for another ending, to d.

@@ -93,8 +93,7 @@ type Waits struct {
 	lostResults spans // jobs whose results were discarded without a record
 	ledMs       int64 // the lease clock when the node began to lead
 
-	// Searches that may take long have their own worker, so that they delay no other answer.
-	workers, searchers request.Workers
+	workers request.Workers
 
 	byJob      map[jobKey]*wait // the first of the job's parked waits
 	byTimer    []*wait          // the wheel has no id 0
@@ -129,19 +128,13 @@ func (ws *Waits) TakeOver() {
 }
 
 // Start starts the workers. It needs no lock.
-func (ws *Waits) Start() {
-	ws.workers.Start(2)
-	ws.searchers.Start(1)
-}
+func (ws *Waits) Start() { ws.workers.Start(2) }
 
 // Stop stops the workers. The caller must not hold the lock.
-func (ws *Waits) Stop() {
-	ws.workers.Stop()
-	ws.searchers.Stop()
-}
+func (ws *Waits) Stop() { ws.workers.Stop() }
 
 // Pending returns how many requests the workers have still to look at. It needs no lock.
-func (ws *Waits) Pending() int { return ws.workers.Pending() + ws.searchers.Pending() }
+func (ws *Waits) Pending() int { return ws.workers.Pending() }
 
 // Decide accepts a WAIT of client, whose other waits are in conn.
 func (ws *Waits) Decide(o *request.Request, r *protocol.WaitRequest, client Client, conn *Conn) {
