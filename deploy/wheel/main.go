@@ -134,8 +134,23 @@ func metadataOf(source fs.FS, version string) ([]byte, error) {
 		}
 		metadata = fmt.Appendf(metadata, "%s: %s\n", field[1], value[1])
 	}
+	_, extras, _ := bytes.Cut(project, []byte("[project.optional-dependencies]\n"))
+	extras, _, _ = bytes.Cut(extras, []byte("\n\n"))
+	for line := range bytes.Lines(extras) {
+		extra := extraLine.FindSubmatch(line)
+		if extra == nil {
+			return nil, fmt.Errorf("pyproject.toml has an extra that is not like name = [\"requirement\"]: %s", line)
+		}
+		metadata = fmt.Appendf(metadata, "Provides-Extra: %s\n", extra[1])
+		for requirement := range strings.SplitSeq(string(extra[2]), `", "`) {
+			metadata = fmt.Appendf(metadata, "Requires-Dist: %s; extra == \"%s\"\n", requirement, extra[1])
+		}
+	}
 	return metadata, nil
 }
+
+// extraLine matches an extra whose requirements are on one line and have no environment markers.
+var extraLine = regexp.MustCompile(`^([a-z]+) = \["([^;]+)"\]\n?$`)
 
 // pep440 rewrites a pre-release, such as 1.2.3-rc.1, in the normal form that the name of a wheel needs.
 var pep440 = strings.NewReplacer("-alpha.", "a", "-beta.", "b", "-rc.", "rc")

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"io/fs"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -35,6 +36,10 @@ func TestWheelIsReproducibleAndComplete(t *testing.T) {
 	}
 	if info, err := fs.Stat(files, "leasemq-1.2.3.data/scripts/leasemq"); err != nil || info.Mode() != 0o755 {
 		t.Errorf("the binary: %v, %v", info, err)
+	}
+	metadata, _ := fs.ReadFile(files, "leasemq-1.2.3.dist-info/METADATA")
+	if !regexp.MustCompile(`\nProvides-Extra: tasks\nRequires-Dist: pydantic\S+; extra == "tasks"\n`).Match(metadata) {
+		t.Errorf("METADATA lacks the extra:\n%s", metadata)
 	}
 	record, _ := fs.ReadFile(files, "leasemq-1.2.3.dist-info/RECORD")
 	if lines := strings.Count(string(record), "\n"); lines != len(files.File) || !bytes.Contains(record, []byte("py.typed")) {

@@ -1,7 +1,7 @@
 """Workers and senders for leasemq.
 
-Define handlers on an App, and run them with ``python -m leasemq module:app``. An App also sends messages and waits
-for their results; a program without handlers can use a Sender.
+Define tasks or handlers on an App, and run them with ``python -m leasemq module:app``. An App also sends
+messages and waits for their results; a program that does only that can use a Sender.
 """
 
 from ._app import App
@@ -20,17 +20,20 @@ from ._errors import (
     Postpone,
     Refused,
     Reject,
+    Retry,
     Unavailable,
     WaitTimeout,
 )
-from ._job import Job
+from ._job import Job, current_job
 from ._message import JobState, Message, Priority, Sent
 from ._result import Chunk, JobStatus, Result
 from ._sender import Sender
+from ._task import AsyncTask, Task, TaskJob, TaskSender
 from ._version import __version__
 
 __all__ = [
     "App",
+    "AsyncTask",
     "BatchError",
     "BinaryNotFound",
     "Cancelled",
@@ -52,9 +55,14 @@ __all__ = [
     "Refused",
     "Reject",
     "Result",
+    "Retry",
     "Sender",
     "Sent",
+    "Task",
+    "TaskJob",
+    "TaskSender",
     "Unavailable",
     "WaitTimeout",
     "__version__",
+    "current_job",
 ]

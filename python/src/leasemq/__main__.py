@@ -1,4 +1,4 @@
-"""Runs the handlers of an App.
+"""Runs the tasks and handlers of an App.
 
 usage: python -m leasemq MODULE:APP [flags]
        python -m leasemq --version
@@ -44,7 +44,12 @@ def _load(target: str) -> App:
     if not isinstance(app, App):
         raise UsageError(f"the module {module_name} has no leasemq.App named {attribute}")
     if not app._registry.subscriptions:
-        raise UsageError(f"{target} has no handlers; register one with @{attribute}.handler")
+        raise UsageError(f"{target} has no handlers or tasks; import the modules that define them")
+    try:
+        for task in app._registry.tasks.values():
+            task.load_codec()
+    except TypeError as error:
+        raise UsageError(str(error)) from None
     _worker.check_green_threads(app._registry)
     return app
 
@@ -66,6 +71,8 @@ def _launch(target: str, flags: list[str]) -> None:
     """Becomes leasemq work, so that signals and the exit code need no forwarding."""
     binary = find_binary()
     app = _load(target)
+    for topic in app._registry.task_settings.keys() - {task.topic for task in app._registry.tasks.values()}:
+        print(f"leasemq: warning: configure_tasks names the topic {topic}, which has no tasks", file=sys.stderr)
     child = [sys.executable, *sys.orig_argv[1 : len(sys.orig_argv) - len(flags)]]  # keeps the interpreter's options
     sys.stdout.flush()
     sys.stderr.flush()

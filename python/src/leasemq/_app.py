@@ -1,19 +1,23 @@
-"""The registry of handlers and hooks."""
+"""The registry of tasks, handlers and hooks."""
 
 from __future__ import annotations
 
 import inspect
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, ParamSpec, TypeAlias, TypeVar, overload
 
 from . import _rules
+from ._definition import DEFAULT_TOPIC, Definition
 from ._job import Job
-from ._message import Duration, check_name, milliseconds
+from ._message import Duration, Priority, check_name, milliseconds
 from ._sender import Sender
+from ._task import AsyncTask, Task, TaskDecorator, TaskSender
 
+_P = ParamSpec("_P")
+_R = TypeVar("_R")
 _Handler = TypeVar("_Handler", bound=Callable[[Job], object])
 _BatchHandler = TypeVar("_BatchHandler", bound=Callable[[list[Job]], object])
 _Function = TypeVar("_Function", bound=Callable[[Any], object])
@@ -34,14 +38,24 @@ class Batch:
 
 @dataclass(frozen=True, eq=False)
 class Subscription:
+    """A handler, or all tasks of a topic."""
+
     topic: str
     group: str
     concurrency: int
     rules: dict[str, str]
     batch: Batch | None
     stores_result: bool
-    function: Callable[[Any], object]
+    function: Callable[[Any], object] | None
+    """The handler. It is None for tasks."""
     is_async: bool
+    """All functions are ``async def``."""
+    tasks: Mapping[str, Definition] = field(default_factory=dict)
+
+    @property
+    def retries(self) -> int:
+        """The most retries that one of the tasks states."""
+        return max((task.retries or 0 for task in self.tasks.values()), default=0)
 
     @property
     def max_jobs(self) -> int:
@@ -56,14 +70,111 @@ class Registry:
         self.thread_start: list[Callable[[], object]] = []
         self.shutdown: list[Callable[[], object]] = []
         self.around: list[tuple[AroundHook, bool]] = []  # the bool is True for an async hook
+        self.tasks: dict[str, Definition] = {}  # including the remote ones
+        self.task_settings: dict[str, tuple[int, dict[str, str]]] = {}  # the concurrency and the rules of a topic
+
+    def add_task(self, task: Definition) -> None:
+        if other := self.tasks.get(task.name):
+            if task.is_copy_of(other):
+                return
+            raise ValueError(f"two tasks have the name {task.name}; give one of them another with name=")
+        if other := next((t for t in self.tasks.values() if t.topic == task.topic and t.remote != task.remote), None):
+            raise ValueError(
+                f"{task} and {other} run in different programs, so they cannot share the topic {task.topic}; give one"
+                " of them another with topic="
+            )
+        if not task.remote:
+            key = task.topic, task.topic
+            if (old := self.subscriptions.get(key)) and not old.tasks:
+                raise ValueError(f"the topic {task.topic} already has a handler in the group {task.topic}")
+            tasks = {**(old.tasks if old else {}), task.name: task}
+            is_async = task.is_async and (old is None or old.is_async)
+            concurrency, rules = self.task_settings.get(task.topic, (1, {}))
+            self.subscriptions[key] = Subscription(*key, concurrency, rules, None, True, None, is_async, tasks)
+        self.tasks[task.name] = task
+
+    def configure_tasks(self, topic: str, concurrency: int, rules: dict[str, str]) -> None:
+        if self.task_settings.setdefault(topic, (concurrency, rules)) != (concurrency, rules):
+            raise ValueError(f"the tasks of the topic {topic} are already configured")
+        if (old := self.subscriptions.get((topic, topic))) and old.tasks:
+            self.subscriptions[topic, topic] = replace(old, concurrency=concurrency, rules=rules)
 
 
 class App(Sender):
-    """A set of handlers, which ``python -m leasemq module:app`` runs. It is also a Sender, with the same arguments."""
+    """Tasks and handlers, which ``python -m leasemq module:app`` runs. It is also a Sender, with its arguments."""
 
     @cached_property
     def _registry(self) -> Registry:
         return Registry()
+
+    @overload
+    def task(self, function: Callable[_P, Coroutine[Any, Any, _R]], /) -> AsyncTask[_P, _R]: ...  # type: ignore[overload-overlap]
+    @overload
+    def task(self, function: Callable[_P, _R], /) -> Task[_P, _R]: ...
+    @overload
+    def task(
+        self,
+        /,
+        *,
+        name: str | None = None,
+        topic: str = DEFAULT_TOPIC,
+        retries: int | None = None,
+        priority: Priority = "normal",
+        cron: str | None = None,
+        zone: str | None = None,
+    ) -> TaskDecorator: ...
+    def task(
+        self,
+        function: Callable[..., object] | None = None,
+        /,
+        *,
+        name: str | None = None,
+        topic: str = DEFAULT_TOPIC,
+        retries: int | None = None,
+        priority: Priority = "normal",
+        cron: str | None = None,
+        zone: str | None = None,
+    ) -> Any:
+        """Makes a ``def`` or ``async def`` function a task, so that ``function.send(...)`` runs it in a worker.
+
+        Arguments and results are converted to JSON by the function's annotations. This needs the extra [tasks].
+        Returning acks the job. An exception fails the attempt, except for Reject, Postpone and Duplicate.
+
+        ``name`` identifies the task in stored jobs and in other programs, and defaults to module.function. The tasks of
+        a ``topic`` share their workers. With ``retries``, from 0 to 253, a job is dead after retries + 1 failures.
+        Otherwise only the group's limit applies, by default 25 failures. ``cron`` has the broker send the task on a
+        schedule such as "30 2 * * *", in the time ``zone``, which defaults to UTC.
+        """
+
+        def register(function: Callable[..., object]) -> Task[Any, Any] | AsyncTask[Any, Any]:
+            task = Definition(function, name, topic, priority, retries, cron, zone)
+            self._registry.add_task(task)
+            return AsyncTask(self, task) if task.is_async else Task(self, task)
+
+        return register if function is None else register(function)
+
+    def remote_task(
+        self, name: str, *, topic: str = DEFAULT_TOPIC, priority: Priority = "normal"
+    ) -> Callable[[Callable[_P, _R]], TaskSender[_P, _R]]:
+        """Declares a task that another program runs, in any language. The ``def`` function supplies only the types."""
+        if not isinstance(name, str):
+            raise TypeError('remote_task needs the name of the task, as in @app.remote_task("images.resize")')
+
+        def declare(function: Callable[_P, _R]) -> TaskSender[_P, _R]:
+            task = Definition(function, name, topic, priority, remote=True)
+            self._registry.add_task(task)
+            return TaskSender(self, task)
+
+        return declare
+
+    def configure_tasks(self, topic: str = DEFAULT_TOPIC, *, concurrency: int = 1, **rules: _rules.Rule) -> None:
+        """Sets how many of a topic's tasks each worker process runs at the same time, and the rules of their group.
+
+        Both mean the same as for handler. Call it once per topic, before or after the tasks are defined.
+        """
+        check_name("topic", topic)
+        _check_count("concurrency", concurrency)
+        self._registry.configure_tasks(topic, int(concurrency), _rules.encode(rules))
 
     def handler(
         self, topic: str, *, group: str, concurrency: int = 1, result: bool = False, **rules: _rules.Rule
@@ -118,7 +229,7 @@ class App(Sender):
         def register(function: _Function) -> _Function:
             _check_function("a handler", function, "jobs" if batch else "job")
             if (topic, group) in self._registry.subscriptions:
-                raise ValueError(f"the topic {topic} already has a handler in the group {group}")
+                raise ValueError(f"the topic {topic} already has a handler or tasks in the group {group}")
             self._registry.subscriptions[topic, group] = Subscription(
                 topic, group, int(concurrency), flags, batch, result, function, inspect.iscoroutinefunction(function)
             )
@@ -147,10 +258,10 @@ class App(Sender):
         return hook
 
     def around_job(self, hook: _Around) -> _Around:
-        """Registers a generator function that surrounds each call of a handler, as a context manager would.
+        """Registers a generator function that surrounds each call of a task or handler, as a context manager would.
 
-        It takes the handler's argument and yields once. The handler's exception is raised at the yield, and the outcome
-        is reported after the hook has ended. An ``async def`` hook surrounds only ``async def`` handlers.
+        It takes the Job, or the jobs of a batch, and yields once. An exception is raised at the yield, and the outcome
+        is reported after the hook has ended. An ``async def`` hook surrounds only ``async def`` functions.
         """
         function: Any = hook
         is_async = inspect.isasyncgenfunction(function)

@@ -1,4 +1,4 @@
-"""One call of a handler: the hooks around it, and the outcomes of its jobs."""
+"""One call of a task or handler: the hooks around it, and the outcomes of its jobs."""
 
 from __future__ import annotations
 
@@ -7,35 +7,56 @@ import base64
 import inspect
 import json
 import logging
+import time
 import traceback
 import warnings
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Protocol
 
 from . import _traceback
 from ._app import AroundHook, Subscription
-from ._channel import Channel, decode_job
-from ._errors import Cancelled, Duplicate, Postpone, Reject
+from ._channel import decode_job
+from ._definition import CannotRun, bind
+from ._errors import Cancelled, Duplicate, Postpone, Reject, Retry
 from ._job import Link
 from ._message import to_bytes
 
 _MAX_TEXT_CHARACTERS = 1024
 _MAX_RESULT_BYTES = 256 << 10
 
+# A job that this worker cannot run is postponed by one second per attempt so far. Counting attempts needs no clock, and
+# is also right for a job that was delayed or has waited in a backlog.
+_MAX_POSTPONEMENT_SECONDS = 30
+_MAX_POSTPONED_ATTEMPTS = 135  # these postponements add up to one hour
+_MAX_WARNED_NAMES = 1000  # senders choose the names
+
 _log = logging.getLogger("leasemq")
+_warned: dict[int, set[str]] = {}  # the names of the postponed tasks that were logged in the current minute
+
+
+class Reporter(Protocol):
+    """Where an attempt writes its lines: a Channel, or its stand-in in testing.inline."""
+
+    features: Collection[str]
+
+    def write(self, line: dict[str, object]) -> None: ...
+    def write_bytes(self, data: bytes) -> None: ...
+    def write_output(self, number: int, data: bytes) -> None: ...
+    def request_checkpoint(self, number: int, data: bytes) -> Future[None]: ...
 
 
 class Attempt(Link):
     """A job in this process."""
 
-    def __init__(self, channel: Channel, subscription: Subscription, line: dict[str, Any]) -> None:
+    def __init__(self, channel: Reporter, subscription: Subscription, line: dict[str, Any]) -> None:
         self._channel = channel
         self.subscription = subscription
         self.number: int = line["job"]
         self.job = decode_job(line, self)
+        self.task = subscription.tasks.get(self.job.tag)
         self.interrupt: Callable[[], None] | None = None  # cancels the job's task; only the event loop uses it
 
     def progress(self, note: str) -> None:
@@ -53,7 +74,8 @@ class Attempt(Link):
     def report(self, error: BaseException | None, result: object) -> None:
         """Writes the outcome for the exception that the handler has raised, or for None if it has returned result."""
         if error is None and not self.noticed:
-            field = self._result_field(result) if self.subscription.stores_result else b""
+            stores = result is not None if self.task else self.subscription.stores_result
+            field = self._result_field(result) if stores else b""
             self._channel.write_bytes(b'{"type":"done","job":%d%b}\n' % (self.number, field))
         elif isinstance(error, Duplicate):
             field = b"" if error.result is None else self._result_field(error.result)
@@ -64,7 +86,7 @@ class Attempt(Link):
     def _result_field(self, result: object) -> bytes:
         """Returns the end of an outcome's JSON. The work is done, so a bad result must not fail the attempt."""
         try:
-            data = to_bytes("the result", result)
+            data = self.task.codec.encode_result(result) if self.task else to_bytes("the result", result)
             if len(data) > _MAX_RESULT_BYTES:
                 raise ValueError(f"the result has {len(data)} bytes; the limit is {_MAX_RESULT_BYTES}")
         except Exception as error:
@@ -75,12 +97,47 @@ class Attempt(Link):
         if isinstance(error, Postpone):
             return {"type": "postpone", "delay_ms": error.delay_ms}
         if isinstance(error, Reject):
-            return {"type": "reject", "error": _shorten(error)} | _traceback.describe(error, self.subscription.function)
+            return {"type": "reject", "error": _shorten(error)} | self._describe(error)
+        if isinstance(error, CannotRun):
+            return self._decline(error)
+        is_last = self._is_last_failure()
+        outcome: dict[str, object] = {"type": "reject" if is_last else "fail"}
         if error is None or (self.cause and isinstance(error, Cancelled | asyncio.CancelledError)):
-            return {"type": "fail", "error": f"the job was stopped: {self.cause}"}
-        _log_error(logging.ERROR, error, "attempt %d of job %s failed", self.job.attempt, self.job.id)
+            return outcome | {"error": f"the job was stopped: {self.cause}"}
+        level = logging.ERROR
+        if isinstance(error, Retry):
+            if not is_last:
+                level, outcome["delay_ms"] = logging.WARNING, max(error.delay_ms, 1)  # 0 would mean the back-off
+                if "fail_delay" not in self._channel.features:
+                    warnings.warn("the leasemq binary is too old for the delay of Retry; upgrade it", stacklevel=1)
+            if not str(error):
+                error = (error.__cause__ if error.__suppress_context__ else error.__context__) or error
+        of_task = f" of {self.task}" if self.task else ""
+        _log_error(level, error, "attempt %d of job %s%s failed", self.job.attempt, self.job.id, of_task)
         text = f"{type(error).__name__}: {_shorten(error)}".removesuffix(": ")
-        return {"type": "fail", "error": text} | _traceback.describe(error, self.subscription.function)
+        return outcome | {"error": text} | self._describe(error)
+
+    def _describe(self, error: BaseException) -> dict[str, object]:
+        return _traceback.describe(error, self.task.function if self.task else self.subscription.function)
+
+    def _is_last_failure(self) -> bool:
+        """Reports whether a failure now exceeds the task's retries. Of the stopped jobs, only a stalled one fails."""
+        retries = self.task.retries if self.task else None
+        return retries is not None and self.job.failures >= retries and self.cause in ("", "stalled")
+
+    def _decline(self, error: CannotRun) -> dict[str, object]:
+        """Leaves the job to a newer worker. If none comes, the job fails until the group's limit makes it dead."""
+        job, text = self.job, _shorten(error)
+        if job.attempt > _MAX_POSTPONED_ATTEMPTS:
+            _log_error(logging.ERROR, None, "attempt %d of job %s failed: %s", job.attempt, job.id, text)
+            return {"type": "fail", "error": text}
+        if _is_first_in_this_minute(job.tag):
+            message = (
+                "postponed job %s, which this worker cannot run: %s. This is normal during a deployment. Otherwise,"
+                " import the task's module; programs that run different tasks need different topics"
+            )
+            _log_error(logging.WARNING, None, message, job.id, text)
+        return {"type": "postpone", "delay_ms": 1000 * min(job.attempt, _MAX_POSTPONEMENT_SECONDS)}
 
 
 @dataclass(slots=True)
@@ -92,17 +149,27 @@ class Ending:
 
 
 class Call:
-    """A call of a handler with one job, or of a batch handler with several."""
+    """A call of a task or handler with one job, or of a batch handler with several."""
 
     def __init__(self, attempts: list[Attempt]) -> None:
         self.attempts = attempts
         self.subscription = attempts[0].subscription
         self.interrupted = False  # its task was cancelled
-        self._argument = [attempt.job for attempt in attempts] if self.subscription.batch else attempts[0].job
+        first = attempts[0]
+        self.is_async = first.task.is_async if first.task else self.subscription.is_async
+        self.job = None if self.subscription.batch else first.job  # for current_job
+        self._argument = self.job or [attempt.job for attempt in attempts]
+        self._function: Any = self.subscription.function
+
+    def _bind_task(self) -> None:
+        """Runs before the hooks, so that a hook which suppresses exceptions cannot ack a job that has not run."""
+        if self._function is None:
+            self._function = bind(self.attempts[0].task, self.attempts[0].job)
 
     def run(self, hooks: Sequence[AroundHook], wait: Callable[[Call, Awaitable[object]], Ending]) -> Ending:
         """Runs a ``def`` handler. If it is a decorator of an ``async def``, ``wait`` runs what it returns."""
         try:
+            self._bind_task()
             return Ending(self._call_within(hooks, wait))
         except BaseException as error:
             return Ending(error=error)
@@ -112,7 +179,7 @@ class Call:
             with hooks[0](self._argument):
                 return self._call_within(hooks[1:], wait)
             return None  # the hook has suppressed an exception
-        result = self.subscription.function(self._argument)
+        result = self._function(self._argument)
         if result is not None and inspect.isawaitable(result):
             ending = wait(self, result)
             if ending.error is not None:
@@ -123,6 +190,7 @@ class Call:
     async def arun(self, hooks: Sequence[AroundHook], started: Awaitable[object] | None) -> Ending:
         """Runs an ``async def`` handler, or awaits what a ``def`` handler has returned."""
         try:
+            self._bind_task()
             return Ending(await self._await_within(hooks, started))
         except BaseException as error:  # a SystemExit would otherwise end the event loop
             return Ending(error=error)
@@ -136,7 +204,7 @@ class Call:
                 with context:
                     return await self._await_within(hooks[1:], started)
             return None  # the hook has suppressed an exception
-        result = started or self.subscription.function(self._argument)
+        result = started or self._function(self._argument)
         assert inspect.isawaitable(result)
         result = await result
         while inspect.iscoroutine(result):  # an async decorator may return the coroutine that it wraps
@@ -154,7 +222,7 @@ class Call:
             # The batch was cut short for some jobs. The others are released without a failure.
             return [Cancelled(attempt.cause) if attempt.cause else Postpone(0) for attempt in self.attempts]
         count = len(self.attempts)
-        if error is not None and count > 1 and not isinstance(error, Postpone):
+        if error is not None and count > 1 and not isinstance(error, Postpone | Retry):
             _log_error(logging.WARNING, error, "a batch of %d jobs failed; each of them runs again by itself", count)
             return None
         if result is None:
@@ -191,12 +259,24 @@ def _unfinished(result: object) -> TypeError | None:
     return None
 
 
-def _log_error(level: int, error: BaseException, message: str, *arguments: object) -> None:
+def _is_first_in_this_minute(name: str) -> bool:
+    minute = int(time.monotonic() // 60)
+    if minute not in _warned:
+        _warned.clear()
+    names = _warned.setdefault(minute, set())
+    if name in names or len(names) >= _MAX_WARNED_NAMES:
+        return False
+    names.add(name)
+    return True
+
+
+def _log_error(level: int, error: BaseException | None, message: str, *arguments: object) -> None:
     _log.disabled = False  # dictConfig and fileConfig disable every logger that they do not name
     try:
         _log.log(level, message, *arguments, exc_info=error)
     except Exception:  # a broken filter or handler must not leave the job without an outcome
-        traceback.print_exception(error)
+        if error is not None:
+            traceback.print_exception(error)
         traceback.print_exc()
 
 

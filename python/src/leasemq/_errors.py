@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from ._message import Duration, JobState, Sent, milliseconds
 
 
@@ -97,6 +99,20 @@ class Postpone(Exception):
     def __init__(self, delay: Duration) -> None:
         super().__init__(delay)
         self.delay_ms = milliseconds("delay", delay)
+
+
+class Retry(Exception):
+    """Raise this in a task or handler to fail the attempt, and to retry after ``after`` instead of the back-off.
+
+    Unlike Postpone, it counts as a failure. With ``raise Retry(after=60) from error``, the job shows that error.
+    """
+
+    def __init__(self, reason: str = "", *, after: Duration) -> None:
+        super().__init__(reason)
+        self.delay_ms = milliseconds("after", after)
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return partial(type(self), after=self.delay_ms / 1000), self.args
 
 
 class Duplicate(Exception):

@@ -6,14 +6,17 @@ import asyncio
 import json
 from collections.abc import Awaitable, Generator
 from concurrent.futures import Future
+from contextvars import ContextVar
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import datetime
-from typing import Any
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from ._errors import Cancelled
 from ._message import to_bytes
 
 MAX_CHECKPOINT_BYTES = 1024
+
+_T = TypeVar("_T")
 
 
 class Link:
@@ -38,7 +41,7 @@ class Link:
 
 @dataclass(eq=False, slots=True)
 class Job:
-    """One attempt at a message. A unit test can make one, as in ``Job(b"body", attempt=2)``, and call the handler."""
+    """One attempt at a message. A unit test can make one from any body that send takes, as in ``Job({"id": 7})``."""
 
     body: bytes = field(repr=False)
     _: KW_ONLY
@@ -62,6 +65,32 @@ class Job:
     saved: bytes = b""
     """The latest checkpoint of this or an earlier attempt, or b"" if there is none."""
     _link: Link = field(default_factory=Link, repr=False)
+
+    if TYPE_CHECKING:  # the generated signature would accept only bytes as the body
+
+        def __init__(
+            self,
+            body: object,
+            *,
+            id: str = ...,
+            topic: str = ...,
+            group: str = ...,
+            attempt: int = ...,
+            failures: int = ...,
+            token: int = ...,
+            key: str = ...,
+            order_key: str = ...,
+            unique_key: str = ...,
+            tag: str = ...,
+            properties: dict[str, str] = ...,
+            tick: datetime | None = ...,
+            saved: bytes = ...,
+            _link: Link = ...,
+        ) -> None: ...
+
+    def __post_init__(self) -> None:
+        if type(self.body) is not bytes:
+            self.body = to_bytes("body", self.body)
 
     def text(self) -> str:
         """Returns the body, decoded as UTF-8."""
@@ -110,6 +139,26 @@ class Job:
     def _raise_if_cancelled(self) -> None:
         if self.cancelled:
             raise Cancelled(self._link.cause)
+
+
+running_job: ContextVar[Job | None] = ContextVar("leasemq_job", default=None)
+
+
+@overload
+def current_job() -> Job: ...
+@overload
+def current_job(default: _T, /) -> Job | _T: ...
+def current_job(*default: object) -> object:
+    """Returns the Job of the running task or handler, for its progress, checkpoints, output and fencing token.
+
+    Outside a job, and in a batch handler, it returns ``default``, or raises LookupError if none is given. A log filter
+    therefore calls ``current_job(None)``.
+    """
+    if job := running_job.get():
+        return job
+    if default:
+        return default[0]
+    raise LookupError("no job is running here; a thread that a job starts needs contextvars.copy_context")
 
 
 class _Saving:

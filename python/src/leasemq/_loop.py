@@ -11,6 +11,7 @@ from typing import Any, ParamSpec, TypeVar
 
 from ._app import AroundHook
 from ._call import Attempt, Call, Ending
+from ._job import running_job
 from ._process import copy_context, start_thread
 
 _P = ParamSpec("_P")
@@ -31,6 +32,17 @@ class _Executor(ThreadPoolExecutor):
         return future
 
 
+def run_in_this_context(loop: asyncio.AbstractEventLoop, started: Awaitable[object]) -> None:
+    """Runs the loop until ``started`` is complete. The context variables that it sets stay set."""
+
+    async def run() -> contextvars.Context:
+        await started
+        return contextvars.copy_context()
+
+    for variable, value in loop.run_until_complete(run()).items():
+        variable.set(value)
+
+
 class EventLoop:
     """It runs in the main thread, except between move_to_background and move_to_foreground."""
 
@@ -42,14 +54,8 @@ class EventLoop:
 
     def run_hook(self, hook: Callable[[], object]) -> None:
         """Runs a ``def`` or ``async def`` hook. The context variables that it sets stay set."""
-
-        async def run(started: Awaitable[object]) -> contextvars.Context:
-            await started
-            return contextvars.copy_context()
-
         if isinstance(result := hook(), Awaitable):
-            for variable, value in self._loop.run_until_complete(run(result)).items():
-                variable.set(value)
+            run_in_this_context(self._loop, result)
 
     def run_until(self, future: Future[_T]) -> _T:
         return self._loop.run_until_complete(asyncio.wrap_future(future, loop=self._loop))
@@ -112,6 +118,7 @@ class EventLoop:
 
         calls: set[Future[Any]] = set()
         _thread_calls.set(calls)
+        running_job.set(call.job)
         task = self._loop.create_task(call.arun(hooks, started))
         task.add_done_callback(finish)
         for attempt in call.attempts:

@@ -6,9 +6,12 @@ import json
 import math
 import re
 from collections.abc import Mapping
-from dataclasses import KW_ONLY, dataclass
-from datetime import datetime, timedelta
+from dataclasses import KW_ONLY, dataclass, fields, is_dataclass
+from datetime import date, datetime, timedelta
+from decimal import Decimal
+from enum import Enum
 from typing import Literal, TypeAlias
+from uuid import UUID
 
 Duration: TypeAlias = float | timedelta | str
 """Seconds, a timedelta, or a text with units, such as "10m" or "1h30m"."""
@@ -24,7 +27,10 @@ MAX_DELAY_MS = 365 * 24 * 60 * 60 * 1000
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """A message to send. A body of bytes is sent as it is, a str as UTF-8, and anything else as JSON."""
+    """A message to send. A body of bytes is sent as it is, a str as UTF-8, and anything else as JSON.
+
+    In JSON, a datetime, date, UUID or Decimal is a string, an enum is its value, and a dataclass is an object.
+    """
 
     body: object
     _: KW_ONLY
@@ -42,7 +48,7 @@ class Message:
     start_within: Duration = 0
     """A job that has not started this long after it became ready is dead. 0 means no limit."""
     priority: Priority = "normal"
-    """Consumers get high messages first and low ones last. Both need a topic that was created with --priorities."""
+    """Consumers get high messages first and low ones last. An existing topic must have --priorities for both."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,14 +65,40 @@ class Sent:
 def to_bytes(name: str, value: object) -> bytes:
     if isinstance(value, bytes | bytearray | memoryview):
         return bytes(value)
-    if not isinstance(value, str):
-        try:
-            value = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
-        except TypeError as error:
-            raise TypeError(f"{name} must be bytes, a str or a JSON value: {error}") from None
-        except ValueError as error:
-            raise ValueError(f"{name} cannot be encoded as JSON: {error}") from None
-    return value.encode(errors="surrogateescape")
+    if isinstance(value, str):
+        return value.encode(errors="surrogateescape")
+    try:
+        return to_json(value)
+    except TypeError as error:
+        raise TypeError(f"{name} must be bytes, a str or a JSON value: {error}") from None
+    except ValueError as error:
+        raise ValueError(f"{name} cannot be encoded as JSON: {error}") from None
+
+
+def to_json(value: object) -> bytes:
+    return _ENCODER.encode(value).encode(errors="surrogateescape")
+
+
+def _json_form(value: object) -> object:
+    if isinstance(value, date):
+        return value.isoformat()
+    if isinstance(value, UUID | Decimal):
+        return str(value)
+    if isinstance(value, Enum):
+        return value.value
+    if isinstance(value, Message):
+        raise TypeError("a Message is not a body; pass it to send_batch")
+    if is_dataclass(value) and not isinstance(value, type):
+        return {field.name: getattr(value, field.name) for field in fields(value)}
+    raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable")
+
+
+_ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_json_form)
+
+
+def check_priority(priority: Priority) -> None:
+    if priority not in ("high", "normal", "low"):
+        raise ValueError(f"priority must be 'high', 'normal' or 'low', not {priority!r}")
 
 
 _UNIT_SECONDS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86400, "w": 7 * 86400}

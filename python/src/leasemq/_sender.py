@@ -7,7 +7,7 @@ import sys
 import weakref
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
-from typing import TypeAlias, TypeVar
+from typing import Protocol, TypeAlias, TypeVar
 
 from . import _settings, _tracking, _wire
 from ._errors import BatchError, Error
@@ -21,6 +21,15 @@ _Self = TypeVar("_Self", bound="Sender")
 _T = TypeVar("_T")
 
 _MAX_TIMEOUT_SECONDS = 600  # the broker recognizes a repeated message for 15 minutes
+
+
+class StandIn(Protocol):
+    """Takes the place of a Sender's Outbox and Pipeline in testing.inline."""
+
+    def send(self, topic: str, messages: list[_wire.Encoded]) -> Results: ...
+    async def asend(self, topic: str, messages: list[_wire.Encoded]) -> Results: ...
+    def call(self, request: Request) -> bytes: ...
+    async def acall(self, request: Request) -> bytes: ...
 
 
 class Sender:
@@ -69,6 +78,7 @@ class Sender:
         # A lock here could be inherited while it is held.
         self._outboxes: dict[int, Outbox] = {}
         self._pipelines: dict[int, Pipeline] = {}
+        self._stand_in: StandIn | None = None
         _senders.add(self)
 
     def send(
@@ -90,7 +100,7 @@ class Sender:
         A missing topic is created. Raises Refused, Unavailable or OutcomeUnknown.
         """
         message = _message(body, key, order_key, unique_key, tag, properties, delay, start_within, priority)
-        return _only(self._send(topic, [message]))
+        return self._send_one(topic, message)
 
     async def asend(
         self,
@@ -108,7 +118,7 @@ class Sender:
     ) -> Sent:
         """Like send, without blocking the event loop. If the task is cancelled, the message may still be stored."""
         message = _message(body, key, order_key, unique_key, tag, properties, delay, start_within, priority)
-        return _only(await self._asend(topic, [message]))
+        return await self._asend_one(topic, message)
 
     def send_batch(self, topic: str, messages: Iterable[object]) -> list[Sent]:
         """Sends any number of Message objects or bodies, in order.
@@ -235,6 +245,12 @@ class Sender:
     def __exit__(self, *_: object) -> None:
         self.close()
 
+    def _send_one(self, topic: str, message: Message) -> Sent:
+        return _only(self._send(topic, [message]))
+
+    async def _asend_one(self, topic: str, message: Message) -> Sent:
+        return _only(await self._asend(topic, [message]))
+
     def _send(self, topic: str, messages: Iterable[object]) -> Results:
         encoded = _encode(topic, messages)
         try:
@@ -251,8 +267,10 @@ class Sender:
             if _in_uwsgi_master():
                 self.close()
 
-    def _outbox(self) -> Outbox:
+    def _outbox(self) -> Outbox | StandIn:
         """Returns this process's outbox. With its parent's producer id, its messages would count as duplicates."""
+        if self._stand_in:
+            return self._stand_in
         pid = os.getpid()
         if outbox := self._outboxes.get(pid):
             return outbox
@@ -301,7 +319,9 @@ class Sender:
         (value,) = [value async for value in self._arun(steps)]
         return value
 
-    def _pipeline(self) -> Pipeline:
+    def _pipeline(self) -> Pipeline | StandIn:
+        if self._stand_in:
+            return self._stand_in
         pid = os.getpid()
         if pipeline := self._pipelines.get(pid):
             return pipeline

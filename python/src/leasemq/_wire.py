@@ -10,7 +10,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from ._errors import Refused
-from ._message import Message, Sent, milliseconds, to_bytes
+from ._message import Message, Sent, check_priority, milliseconds, to_bytes
 
 HELLO, SEND, RECALL, CANCEL, WAIT, LOGIN, GOODBYE = 1, 5, 13, 23, 29, 50, 143
 FLAG_PUSH, FLAG_CREATE = 2, 4
@@ -191,8 +191,7 @@ def encode_message(message: Message) -> Encoded:
         text_field("order_key", message.order_key, MAX_FIELD_BYTES),
         text_field("unique_key", message.unique_key, MAX_FIELD_BYTES),
     )
-    if message.priority not in ("high", "normal", "low"):
-        raise ValueError(f"priority must be 'high', 'normal' or 'low', not {message.priority!r}")
+    check_priority(message.priority)
     prioritized = message.priority != "normal"
     properties = _encode_properties(message) if message.properties or message.start_within or prioritized else b""
     flags, deliver_at = 0, b""

@@ -1,7 +1,8 @@
 """A worker process: the child's side of docs/reference/work-protocol.md.
 
 One thread reads the lines of ``leasemq work``. A ``def`` handler has threads of its own, and all ``async def`` handlers
-share one event loop. Whichever thread finishes a job writes its outcome.
+share one event loop. The tasks of a topic count as one handler, which is ``async def`` only if all of them are.
+Whichever thread finishes a job writes its outcome.
 
 The main thread has imported the application and runs its hooks, so it has the thread-local state that they have set up.
 If the process has only one handler thread, the main thread is that thread. Otherwise it runs the event loop.
@@ -22,6 +23,7 @@ from ._call import Attempt, Call, Ending
 from ._channel import Channel
 from ._errors import Cancelled
 from ._inbox import BatchInbox, Inbox
+from ._job import running_job
 from ._loop import EventLoop
 
 _NO_ASYNC = "cannot run after gevent or eventlet has patched threading; make it a def, or remove the patch"
@@ -33,13 +35,20 @@ class UsageError(Exception):
 
 def check_green_threads(registry: Registry) -> None:
     """Refuses ``async def`` handlers among greenlets, all of which would take the running event loop for their own."""
+    if not _process.has_green_threads():
+        return
     for subscription in registry.subscriptions.values():
-        if subscription.is_async and _process.has_green_threads():
+        for task in subscription.tasks.values():
+            if task.is_async:
+                raise UsageError(f"the async def {task} {_NO_ASYNC}")
+        if subscription.is_async:
             raise UsageError(f"the async def handler of the topic {subscription.topic} {_NO_ASYNC}")
 
 
 def run(registry: Registry, features: Collection[str]) -> None:
     """Runs the hooks and handlers, and returns after a graceful shutdown. ``features`` are those of the binary."""
+    if "retries" not in features and any(s.tasks for s in registry.subscriptions.values()):
+        raise UsageError("the leasemq binary is too old for tasks; upgrade it")
     if "rules" not in features and any(s.rules for s in registry.subscriptions.values()):
         raise UsageError("the leasemq binary is too old for the group rules of a handler; upgrade it")
     if "result" not in features and any(s.stores_result for s in registry.subscriptions.values()):
@@ -114,12 +123,23 @@ class _Worker:
         def retire() -> None:  # the signal may have interrupted a write
             _thread.start_new_thread(self._channel.write_bytes, (b'{"type":"retire"}\n',))
 
+        subscriptions = self._registry.subscriptions.values()
         entries = [
             {"topic": s.topic, "group": s.group, "concurrency": s.max_jobs, "rules": s.rules}
-            for s in self._registry.subscriptions.values()
+            | ({"priorities": True, "retries": s.retries} if s.tasks else {})
+            for s in subscriptions
+        ]
+        schedules = [
+            {"name": t.name, "cron": t.cron, "zone": t.zone or ""}
+            | {"topic": t.topic, "tag": t.name, "body": "{}", "priority": t.priority}
+            for s in subscriptions
+            for t in s.tasks.values()
+            if t.cron is not None
         ]
         catches = "retire" in self._channel.features and _process.catch_shutdown_signals(retire)
-        self._channel.write({"type": "ready", "subscriptions": entries, "catches_sigterm": catches})
+        self._channel.write(
+            {"type": "ready", "subscriptions": entries, "schedules": schedules, "catches_sigterm": catches}
+        )
 
     def _read(self) -> None:
         for line in self._channel.lines():
@@ -156,10 +176,12 @@ class _Worker:
         inbox = self._inboxes[subscription]
         while attempts := inbox.take():
             call = Call(attempts)
-            if subscription.is_async:
+            running_job.set(call.job)
+            if call.is_async:
                 self._finish(call, self._loop.run(call, self._hooks, None))
             else:
                 self._finish(call, call.run(self._def_hooks, self._wait))
+            running_job.set(None)
             del attempts, call  # an idle thread must not keep the bodies
 
     def _wait(self, call: Call, started: Awaitable[object]) -> Ending:

@@ -1,8 +1,8 @@
-"""A real broker for the tests of an application.
+"""Tests of an application: inline runs jobs in the test's own process, and Broker starts a real broker.
 
-with leasemq.testing.Broker(app) as broker:
-    app.send("prompts", {"text": "hello"})
-    broker.work("worker:app")
+with leasemq.testing.inline(app) as queue:
+    greet.send("Ada")
+    queue.drain()
 """
 
 from __future__ import annotations
@@ -18,9 +18,10 @@ from pathlib import Path
 
 from . import _binary, _settings
 from ._errors import Error
+from ._inline import InlineQueue, inline
 from ._sender import Sender
 
-__all__ = ["Broker"]
+__all__ = ["Broker", "InlineQueue", "inline"]
 
 
 class Broker:
@@ -75,6 +76,9 @@ class Broker:
 
     def work(self, target: str, *flags: str) -> str:
         """Runs the App "module:app" in a worker process until no job is left, and returns its standard output.
+
+        That process imports the application again. It sees neither the test's mocks nor its test database, and so uses
+        the database of the application's ordinary settings. Use inline for such tests.
 
         A job that keeps failing is retried until the timeout, unless its group has a low --max-failures.
         """

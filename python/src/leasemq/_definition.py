@@ -1,0 +1,167 @@
+"""What the senders and the workers of a task agree on: its name, its parameters and its options."""
+
+from __future__ import annotations
+
+import inspect
+import json
+import sys
+from collections.abc import Callable
+from functools import cached_property
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from ._job import Job
+from ._message import Priority, check_name, check_priority
+
+if TYPE_CHECKING:
+    from ._codec import Codec
+
+DEFAULT_TOPIC = "tasks"
+_MAX_RETRIES = 253  # the broker counts up to 254 failures
+_MAX_NAME_BYTES = 255
+_MAIN_MODULES = ("__main__", "__mp_main__")
+
+
+class CannotRun(Exception):
+    """This worker does not know a job's task or cannot decode its arguments. A newer worker perhaps can."""
+
+
+class Definition:
+    """A task. The constructor raises TypeError or ValueError if the function or an option is invalid."""
+
+    def __init__(
+        self,
+        function: Callable[..., object],
+        name: str | None,
+        topic: str,
+        priority: Priority,
+        retries: int | None = None,
+        cron: str | None = None,
+        zone: str | None = None,
+        remote: bool = False,
+    ) -> None:
+        if not inspect.isroutine(inspect.unwrap(function)):
+            raise TypeError(f"a task must be a function, not {type(function).__name__}; pass options by keyword")
+        self.function = function
+        self.name = _default_name(function) if name is None else name
+        self.topic, self.priority, self.retries = topic, priority, retries
+        self.cron, self.zone, self.remote = cron, zone, remote
+        self.is_async = inspect.iscoroutinefunction(function)
+        self._signature = _signature(function)
+        self._required = [p.name for p in self._signature.parameters.values() if p.default is p.empty]
+        self._check_function()
+        self._check_options()
+        try:
+            self.load_codec()
+        except TypeError as error:
+            if not isinstance(error.__cause__, NameError):  # the module may define the name further down
+                raise
+
+    def __str__(self) -> str:
+        return f"task {_quote(self.name)}"
+
+    def _check_function(self) -> None:
+        if inspect.isgeneratorfunction(self.function) or inspect.isasyncgenfunction(self.function):
+            raise TypeError(f"{self} cannot be a generator: calling it would not run its code")
+        for parameter in self._signature.parameters.values():
+            if parameter.kind not in (parameter.POSITIONAL_OR_KEYWORD, parameter.KEYWORD_ONLY):
+                raise TypeError(
+                    f"{self} cannot have the {parameter.kind.description} parameter {parameter.name}, because arguments"
+                    " are sent by name; use an ordinary parameter, which can be a list or a dict"
+                )
+
+    def _check_options(self) -> None:
+        name, retries = self.name, self.retries
+        if not isinstance(name, str) or name.split() != [name] or len(name.encode()) > _MAX_NAME_BYTES:
+            raise ValueError(f"a task's name must have 1 to {_MAX_NAME_BYTES} bytes and no white space, not {name!r}")
+        check_name("topic", self.topic)
+        check_priority(self.priority)
+        if retries is not None and (type(retries) is not int or not 0 <= retries <= _MAX_RETRIES):
+            raise ValueError(f"{self}: retries must be an int between 0 and {_MAX_RETRIES}, not {retries!r}")
+        if self.cron is None:
+            if self.zone is not None:
+                raise ValueError(f"{self}: zone needs cron")
+            return
+        if not isinstance(self.cron, str) or not isinstance(self.zone, str | None):
+            raise TypeError(f'{self}: cron and zone must be strings, such as "30 2 * * *" and "Europe/Berlin"')
+        check_name("schedule", name)
+        if self._required:
+            raise TypeError(f"{self}: a schedule sends no arguments, so {self._required[0]} needs a default")
+
+    @cached_property
+    def codec(self) -> Codec:
+        try:
+            from ._codec import Codec
+        except ImportError as error:
+            raise ImportError(f"tasks need pydantic; install leasemq with its extra [tasks]: {error}") from None
+        optional = [name for name in self._signature.parameters if name not in self._required]
+        try:
+            return Codec(self.function, self._required, optional)
+        except NameError as error:
+            raise TypeError(f"{self}: its annotations must exist at run time, but {error}") from error
+        except TypeError as error:
+            raise TypeError(f"{self}: {error}") from None
+
+    def load_codec(self) -> None:
+        """Raises TypeError unless all annotations are defined and have a JSON form."""
+        _ = self.codec
+
+    def is_copy_of(self, other: Definition) -> bool:
+        """Reports whether both come from one file, which runs as a script and was also imported."""
+        one, two = self.function, other.function
+        once_as_script = (one.__module__ in _MAIN_MODULES) != (two.__module__ in _MAIN_MODULES)
+        return once_as_script and _default_name(one) == _default_name(two)
+
+    def encode_call(self, args: tuple[object, ...], kwargs: dict[str, object]) -> bytes:
+        """Returns the body of a message. It omits defaults, so that an older worker can run the job."""
+        codec = self.codec
+        try:
+            bound = self._signature.bind(*args, **kwargs)
+            if self.remote:  # the other program does not know these defaults
+                bound.apply_defaults()
+            return codec.encode_arguments(dict(bound.arguments))
+        except (TypeError, ValueError) as error:
+            kind = TypeError if isinstance(error, TypeError) else ValueError
+            raise kind(f"{self}: cannot send the arguments: {error}") from None
+
+    def decode_call(self, body: bytes) -> dict[str, Any]:
+        """Returns the arguments by name. Raises CannotRun."""
+        try:
+            return self.codec.decode_arguments(body.strip() or b"{}")
+        except Exception as error:  # the application's validators can raise anything
+            raise CannotRun(f"{self}: cannot decode the arguments: {error}") from None
+
+
+def bind(task: Definition | None, job: Job) -> Callable[[Job], object]:
+    """Returns a handler that calls the task with the job's arguments. Raises CannotRun."""
+    if task is None:
+        raise CannotRun(f"unknown task {_quote(job.tag)}")
+    arguments = task.decode_call(job.body)
+    return lambda _: task.function(**arguments)
+
+
+def _quote(name: str) -> str:
+    return json.dumps(name, ensure_ascii=not name.isprintable())
+
+
+def _signature(function: Callable[..., object]) -> inspect.Signature:
+    if sys.version_info >= (3, 14):
+        import annotationlib
+
+        return inspect.signature(function, annotation_format=annotationlib.Format.FORWARDREF)
+    return inspect.signature(function)
+
+
+def _default_name(function: Callable[..., object]) -> str:
+    """Returns module.function. A script has the module name under which a worker would import it."""
+    module = function.__module__
+    if module in _MAIN_MODULES:
+        script = vars(sys.modules[module]) | getattr(inspect.unwrap(function), "__globals__", {})
+        if script.get("__spec__"):
+            module = script["__spec__"].name
+        elif script.get("__file__"):
+            path = Path(script["__file__"]).absolute()
+            module = path.stem
+            while (path := path.parent).name and (path / "__init__.py").exists():
+                module = f"{path.name}.{module}"
+    return f"{module}.{function.__name__}"

@@ -1,0 +1,237 @@
+"""Runs the jobs of an application in the process of its test.
+
+Senders and attempts run their real code. Only the sockets and pipes are replaced: _Store answers a Sender's
+requests, and InlineJob takes an attempt's lines.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import itertools
+import threading
+from collections import deque
+from collections.abc import Coroutine, Iterable
+from typing import Any, TypeVar, overload
+
+from . import _inlinewire, _jobwire, _wire
+from ._app import App, Registry
+from ._call import Call
+from ._errors import Error, Refused, WaitTimeout
+from ._inlinejob import InlineJob
+from ._inlinerun import Runner
+from ._inlinewire import WaitRequest
+from ._job import _in_event_loop
+from ._jobwire import JobRef, WaitAnswer
+from ._message import Message, Sent
+from ._outbox import Results
+from ._pipeline import Request
+from ._result import JobStatus
+from ._sender import Sender, StandIn
+from ._task import TaskSender
+
+_T = TypeVar("_T")
+
+_MAX_ATTEMPTS = 1000
+_UNKNOWN_JOB = WaitAnswer(JobRef(), None, False, 0, "", "", 0, 0, b"", False, 0, b"")
+
+_serials = itertools.count(1)  # ids differ between tests, because an application may remember them
+
+
+def inline(*senders: Sender, raise_errors: bool = True) -> InlineQueue:
+    """Returns a context manager in which the given apps and senders send to memory instead of a broker.
+
+    Jobs run in the test's own thread or event loop, when the test drains the queue or waits for a job. Mocks and a test
+    database therefore apply. Encoding, hooks, retries, results, output and checkpoints work as on a broker, but
+    back-offs take no time. Order, priorities, rates, leases, deadlines and schedules are not imitated.
+
+    An exception of a job, other than Retry, Reject, Postpone and Duplicate, reaches the test. With
+    ``raise_errors=False``, the job is retried instead, as it would be on a broker.
+    """
+    if not senders or not all(isinstance(sender, Sender) for sender in senders):
+        raise TypeError("inline takes the App under test, and any other apps or senders")
+    return InlineQueue(senders, raise_errors)
+
+
+class InlineQueue:
+    """The jobs of one test. Use ``async with`` in a test that has an event loop."""
+
+    def __init__(self, senders: Iterable[Sender], raise_errors: bool) -> None:
+        self._senders: dict[Sender, StandIn | None] = dict.fromkeys(senders)
+        self._store = _Store([s._registry for s in self._senders if isinstance(s, App)], raise_errors)
+
+    def __enter__(self) -> InlineQueue:
+        for sender in self._senders:
+            self._senders[sender], sender._stand_in = sender._stand_in, self._store
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        try:
+            _complete(self._store.runner.shut_down(blocking=True))
+        finally:
+            self._restore()
+
+    async def __aenter__(self) -> InlineQueue:
+        return self.__enter__()
+
+    async def __aexit__(self, *_: object) -> None:
+        try:
+            await self._store.runner.shut_down(blocking=False)
+        finally:
+            self._restore()
+
+    def _restore(self) -> None:
+        for sender, earlier in self._senders.items():
+            sender._stand_in = earlier
+
+    @overload
+    def sent(self, target: TaskSender[..., Any], /) -> list[dict[str, Any]]: ...
+    @overload
+    def sent(self, target: str, /) -> list[Message]: ...
+    def sent(self, target: TaskSender[..., Any] | str, /) -> list[Any]:
+        """Returns what was sent so far, oldest first, whether or not it has run.
+
+        For a task, these are the given arguments by name, as the function gets them. For a topic, they are the
+        messages, with their options and with bodies of bytes.
+        """
+        if isinstance(target, str):
+            return [jobs[0].message for jobs in self._store.messages() if jobs[0].topic == target]
+        bodies: list[Any] = [message.body for message in self.sent(target.topic) if message.tag == target.name]
+        return [target._task.decode_call(body) for body in bodies]
+
+    @property
+    def dead(self) -> list[JobStatus]:
+        """The dead jobs, with their errors."""
+        dead = (job for jobs in self._store.messages() for job in jobs if job.state == "dead")
+        return [JobStatus(j.id, j.topic, j.group, j.state, True, j.attempts, "", j.answer().error) for j in dead]
+
+    def drain(self, *, delayed: bool = False) -> None:
+        """Runs jobs, their retries and the jobs that they send, until none is ready.
+
+        With ``delayed``, the jobs that are delayed or postponed at this moment run too. ``async def`` functions run in
+        an event loop of the queue.
+        """
+        _complete(self._store.drain(delayed, blocking=True))
+
+    async def adrain(self, *, delayed: bool = False) -> None:
+        """Like drain, in the running event loop. ``def`` functions block that loop while they run."""
+        await self._store.drain(delayed, blocking=False)
+
+
+class _Store:
+    """Holds the jobs, and answers the requests of senders. Any thread may use it."""
+
+    def __init__(self, registries: list[Registry], raise_errors: bool) -> None:
+        self.runner = Runner(registries, raise_errors)
+        self._registries = registries
+        self._lock = threading.Lock()
+        self._jobs: dict[str, list[InlineJob]] = {}  # by id, with one job for each group
+        self._unique_ids: dict[tuple[str, bytes], str] = {}  # by topic and unique key
+        self._ready: deque[InlineJob] = deque()  # it may also hold jobs that cannot start
+
+    def messages(self) -> list[list[InlineJob]]:
+        with self._lock:
+            return list(self._jobs.values())
+
+    def send(self, topic: str, messages: list[_wire.Encoded]) -> Results:
+        with self._lock:
+            return [self._add(topic, _inlinewire.parse_message(message)) for message in messages]
+
+    async def asend(self, topic: str, messages: list[_wire.Encoded]) -> Results:
+        return self.send(topic, messages)
+
+    def _add(self, topic: str, message: Message) -> Sent:
+        id = f"00000001-{next(_serials):016x}"
+        key = message.unique_key.encode(errors="surrogateescape")
+        if key and (first := self._unique_ids.setdefault((topic, key), id)) != id:
+            return Sent(first, 0, 0, duplicate=True)
+        groups = {
+            s.group: s for registry in self._registries for s in registry.subscriptions.values() if s.topic == topic
+        }
+        self._jobs[id] = [InlineJob(id, topic, message, s) for s in groups.values() or [None]]
+        self._ready += self._jobs[id]
+        return Sent(id, 0, 0)
+
+    async def drain(self, delayed: bool, blocking: bool) -> None:
+        if delayed:
+            for job in itertools.chain.from_iterable(self.messages()):
+                if job.is_deferred:
+                    job.release()
+                    self._ready.append(job)
+        while ready := self._pop():
+            await self._run(ready, blocking)
+
+    def _pop(self) -> InlineJob | None:
+        with self._lock:
+            return self._ready.popleft() if self._ready else None
+
+    async def _run(self, job: InlineJob, blocking: bool) -> None:
+        """Runs one attempt of the job, if it can start. The other ready jobs of a batch handler join it."""
+        if not job.subscription or not job.can_start:
+            return
+        jobs = [job]
+        try:
+            if job.attempts >= _MAX_ATTEMPTS:
+                raise Error(f"the job {job.id} has run {_MAX_ATTEMPTS} times, and would never end")
+            await self.runner.prepare(job.subscription, blocking)
+            with self._lock:
+                if batch := job.subscription.batch:
+                    jobs += (other for other in self._ready if other.subscription is job.subscription)
+                jobs = [j for j in dict.fromkeys(jobs) if j.can_start][: batch.size if batch else 1]
+                attempts = [j.start() for j in jobs]
+            if attempts:
+                await self.runner.run(Call(attempts), blocking)
+        finally:
+            with self._lock:
+                self._ready += (j for j in jobs if j.can_start)
+
+    def call(self, request: Request) -> bytes:
+        return _complete(self._answer(request, blocking=True))
+
+    async def acall(self, request: Request) -> bytes:
+        return await self._answer(request, blocking=False)
+
+    async def _answer(self, request: Request, blocking: bool) -> bytes:
+        if request.opcode == _wire.CANCEL:
+            ref = _inlinewire.parse_cancel_request(request.body)
+            with self._lock:
+                return _inlinewire.cancel_answer(ref, [job.cancel() for job in self._find(ref)])
+        wait = _inlinewire.parse_wait_request(request.body)
+        jobs = self._find(wait.job)
+        if len(jobs) > 1:
+            raise Refused("INVALID", f"several groups read the topic {jobs[0].topic}; name one")
+        if jobs and wait.await_ms and not jobs[0].has_ended:
+            await self._advance(jobs[0], wait, blocking)
+        return _inlinewire.wait_answer(jobs[0].answer(wait) if jobs else _UNKNOWN_JOB)
+
+    def _find(self, ref: JobRef) -> list[InlineJob]:
+        id = self._unique_ids.get((ref.topic, ref.unique_key), "") if ref.unique_key else _jobwire.format_id(ref.id)
+        jobs = [job for job in self._jobs.get(id, []) if ref.topic in ("", job.topic)]
+        if jobs and ref.group and not (jobs := [job for job in jobs if job.group == ref.group]):
+            raise Refused("GROUP_NOT_FOUND", f"the apps under test do not read the job's topic as {ref.group}")
+        return jobs
+
+    async def _advance(self, job: InlineJob, wait: WaitRequest, blocking: bool) -> None:
+        """Does what a waiter needs next. Nothing else will run the job, so a pointless wait fails at once."""
+        if job.state == "leased" and blocking:
+            if _in_event_loop():
+                raise Error(f"waiting for the running job {job.id} would block the event loop; use await_result")
+            concurrent.futures.wait([job.attempt_over], wait.await_ms / 1000)
+        elif job.state == "leased":
+            await asyncio.wait([asyncio.wrap_future(job.attempt_over)], timeout=wait.await_ms / 1000)
+        elif job.can_start:
+            await self._run(job, blocking)
+        elif not job.subscription:
+            raise WaitTimeout(f"the job {job.id} cannot end, because no app under test reads the topic {job.topic}")
+        else:
+            raise WaitTimeout(f"the job {job.id} is {job.state}; run it with drain(delayed=True) before you wait")
+
+
+def _complete(coroutine: Coroutine[Any, Any, _T]) -> _T:
+    """Runs a coroutine that never suspends."""
+    try:
+        coroutine.send(None)
+    except StopIteration as returned:
+        value: _T = returned.value
+        return value
+    raise AssertionError("the coroutine has suspended")

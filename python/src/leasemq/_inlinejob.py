@@ -1,0 +1,145 @@
+"""A job of testing.inline. It takes the lines of its attempts, as ``leasemq work`` and the broker would."""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Collection
+from concurrent.futures import Future
+from datetime import datetime, timezone
+from typing import Any
+
+from . import _jobwire
+from ._app import Subscription
+from ._call import Attempt
+from ._errors import CheckpointError
+from ._inlinewire import WaitRequest
+from ._jobwire import JobRef, WaitAnswer
+from ._message import JobState, Message
+
+_MAX_OUTPUT_BYTES = 1 << 20
+_PROFILE_FAILURES = {"jobs": 25, "events": 16}
+
+
+class InlineJob:
+    """One message in one group. ``subscription`` is None if the apps under test do not consume its topic."""
+
+    features: Collection[str] = ("output", "fail_delay")
+
+    def __init__(self, id: str, topic: str, message: Message, subscription: Subscription | None) -> None:
+        self.id, self.topic, self.message, self.subscription = id, topic, message, subscription
+        self.group = subscription.group if subscription else ""
+        delay = message.delay
+        self.is_deferred = delay > datetime.now(timezone.utc) if isinstance(delay, datetime) else bool(delay)
+        """The job is delayed or postponed, and does not run until the test asks for it."""
+        self.state: JobState = "delayed" if self.is_deferred else "ready"
+        self.attempt: Attempt | None = None
+        self.attempt_over: Future[None] = Future()
+        self.attempts = self._failures = 0
+        self._error = self._progress = ""
+        self._checkpoint = self._result = b""
+        self._result_kind = 0
+        self._output = bytearray()
+
+    @property
+    def has_ended(self) -> bool:
+        return self.state in ("done", "dead", "cancelled")
+
+    @property
+    def can_start(self) -> bool:
+        return self.subscription is not None and not self.is_deferred and self.state in ("ready", "retrying")
+
+    def release(self) -> None:
+        self.is_deferred = False
+        if self.state == "delayed":
+            self.state = "ready"
+
+    def cancel(self) -> bool:
+        if not self.has_ended:
+            self.state, self._error = "cancelled", "a client or an operator withdrew it"
+            if self.attempt:
+                self.attempt.cause = "cancelled"
+        return self.state == "cancelled"
+
+    def start(self) -> Attempt:
+        assert self.subscription and isinstance(self.message.body, bytes)
+        self.state, self._progress, self._output = "leased", "", bytearray()
+        self.attempts += 1
+        self.attempt_over = Future()
+        self.attempt_over.set_running_or_notify_cancel()  # cancelling a task that awaits it must not cancel it
+        line = {name: getattr(self.message, name) for name in ("tag", "key", "order_key", "unique_key")}
+        line |= {"job": 0, "id": self.id, "topic": self.topic, "group": self.group, "token": self.attempts}
+        line |= {
+            "attempt": self.attempts,
+            "failures": self._failures,
+            "properties": {**(self.message.properties or {})},
+        }
+        line["body_base64"] = base64.b64encode(self.message.body)
+        line["checkpoint_base64"] = base64.b64encode(self._checkpoint)
+        self.attempt = Attempt(self, self.subscription, line)
+        return self.attempt
+
+    def answer(self, request: WaitRequest | None = None) -> WaitAnswer:
+        follow = request is not None and request.follow
+        offset = request.offset if request and follow and request.token == self.attempts else 0
+        cut = follow and len(self._output) > _MAX_OUTPUT_BYTES
+        return WaitAnswer(
+            JobRef(_jobwire.parse_id(self.id), topic=self.topic, group=self.group),
+            self.state,
+            self.has_ended,
+            self.attempts,
+            self._progress if self.state == "leased" else "",
+            self._error if self.state in ("dead", "cancelled") else "",
+            self.attempts,
+            offset,
+            bytes(self._output[offset:_MAX_OUTPUT_BYTES]) if follow else b"",
+            cut,
+            self._result_kind,
+            self._result,
+            cut,
+        )
+
+    def write_output(self, number: int, data: bytes) -> None:
+        self._output += data[: _MAX_OUTPUT_BYTES + 1 - len(self._output)]
+
+    def request_checkpoint(self, number: int, data: bytes) -> Future[None]:
+        saved: Future[None] = Future()
+        if self.attempt and self.state == "leased":
+            self._checkpoint = self.attempt.job.saved = data  # a def function under adrain does not await the reply
+            saved.set_result(None)
+        else:
+            saved.set_exception(CheckpointError("the job is no longer leased"))
+        return saved
+
+    def write_bytes(self, data: bytes) -> None:
+        self.write(json.loads(data))
+
+    def write(self, line: dict[str, Any]) -> None:
+        if line["type"] == "progress":
+            self._progress = line["note"]
+            return
+        if self.state == "leased":
+            self._apply_outcome(line)
+        self.attempt = None
+        self.attempt_over.set_result(None)
+
+    def _apply_outcome(self, line: dict[str, Any]) -> None:
+        if line["type"] == "postpone":
+            self.state, self.is_deferred = "retrying", line["delay_ms"] > 0
+        elif line["type"] in ("fail", "reject"):
+            self._failures += 1
+            self._error = line["error"] + (f" [at {line['file']}:{line['line']}]" if "file" in line else "")
+            self.state = "dead" if line["type"] == "reject" or self._failures == self._max_failures() else "retrying"
+        else:
+            self.state = "done"
+            if "result_error" in line:
+                self._result_kind, self._result = _jobwire.RESULT_DISCARDED, line["result_error"].encode()
+            elif "result_base64" in line:
+                self._result_kind, self._result = _jobwire.RESULT_STORED, base64.b64decode(line["result_base64"])
+
+    def _max_failures(self) -> int:
+        """Returns the limit of a group that the worker has created. It is negative if there is none."""
+        assert self.subscription
+        rules = self.subscription.rules
+        default = max(_PROFILE_FAILURES.get(rules.get("profile", "jobs"), -1), self.subscription.retries + 1)
+        return int(rules.get("max-failures", default))

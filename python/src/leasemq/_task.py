@@ -1,0 +1,221 @@
+"""Tasks as their callers see them."""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import uuid
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Mapping
+from contextlib import contextmanager
+from datetime import datetime
+from typing import Any, Generic, ParamSpec, Protocol, TypeVar, overload
+
+from ._definition import Definition
+from ._errors import NoResult, Refused
+from ._job import Job, running_job
+from ._message import Duration, Message, Priority
+from ._result import Chunk, JobStatus, Result
+from ._sender import Sender
+
+_P = ParamSpec("_P")
+_R = TypeVar("_R")
+_T = TypeVar("_T")
+
+
+class TaskJob(Generic[_R]):
+    """One call of a task. Its methods are those of Sender, and raise the same errors."""
+
+    def __init__(self, sender: Sender, task: Definition, id: str, duplicate: bool = False) -> None:
+        self._sender, self._task = sender, task
+        self.id = id
+        """The message id. With it, another process gets this job from TaskSender.job."""
+        self.duplicate = duplicate
+        """Nothing was stored because of the unique key, and this is the earlier job."""
+
+    def __repr__(self) -> str:
+        return f"<job {self.id} of {self._task}>"
+
+    def wait(self, timeout: Duration | None = None) -> _R:
+        """Waits until the job is done, through all its retries, and returns what the task has returned.
+
+        Raises WaitTimeout after ``timeout``, NotDone if the job is dead or cancelled, NoResult if the result was
+        discarded or has expired, and ValueError if the result does not fit the task's return annotation.
+        """
+        return self._decode(self._ask(functools.partial(self._sender.wait, timeout=timeout)))
+
+    async def await_result(self, timeout: Duration | None = None) -> _R:
+        """Like wait, without blocking the event loop."""
+        return self._decode(await self._aask(functools.partial(self._sender.await_result, timeout=timeout)))
+
+    def status(self) -> JobStatus:
+        """Returns the job's state, without waiting for it."""
+        return self._ask(self._sender.status)
+
+    async def astatus(self) -> JobStatus:
+        """Like status, without blocking the event loop."""
+        return await self._aask(self._sender.astatus)
+
+    def follow(self, timeout: Duration | None = None) -> Iterator[Chunk]:
+        """Yields the job's live output until the job is done."""
+        return self._sender.follow(self.id, group=self.status().group, timeout=timeout)
+
+    async def afollow(self, timeout: Duration | None = None) -> AsyncIterator[Chunk]:
+        """Like follow, for ``async for``."""
+        async for chunk in self._sender.afollow(self.id, group=(await self.astatus()).group, timeout=timeout):
+            yield chunk
+
+    def cancel(self) -> bool:
+        """Cancels the job, and stops it if it is running. Returns False if it had ended in another way."""
+        return self._sender.cancel(self.id)
+
+    async def acancel(self) -> bool:
+        """Like cancel, without blocking the event loop."""
+        return await self._sender.acancel(self.id)
+
+    def _ask(self, method: Callable[..., _T]) -> _T:
+        """Names the group only if several groups read the topic. It does not exist before the first worker starts."""
+        try:
+            return method(self.id, topic=self._task.topic)
+        except Refused as error:
+            if error.status != "INVALID":
+                raise
+        return method(self.id, topic=self._task.topic, group=self._task.topic)
+
+    async def _aask(self, method: Callable[..., Awaitable[_T]]) -> _T:
+        try:
+            return await method(self.id, topic=self._task.topic)
+        except Refused as error:
+            if error.status != "INVALID":
+                raise
+        return await method(self.id, topic=self._task.topic, group=self._task.topic)
+
+    def _decode(self, result: Result) -> _R:
+        try:
+            value: _R = self._task.codec.decode_result(b"null" if result.data is None else result.data)
+        except ValueError as error:
+            what = f"the job {self.id} of {self._task} is done"
+            if result.data is None:
+                raise NoResult(f"{what}, but has no result: it returned None, or the result has expired") from None
+            raise ValueError(f"{what}, but its result does not fit the return annotation: {error}") from None
+        return value
+
+
+class TaskSender(Generic[_P, _R]):
+    """Sends the jobs of one task. App.remote_task and ``options`` return one, and every Task is one."""
+
+    def __init__(self, sender: Sender, task: Definition, template: Message | None = None) -> None:
+        self._sender, self._task = sender, task
+        self._template = template or Message(b"", tag=task.name, priority=task.priority)
+
+    def __repr__(self) -> str:
+        return f"<{self._task}>"
+
+    @property
+    def name(self) -> str:
+        """The task's name, which is the tag of its messages."""
+        return self._task.name
+
+    @property
+    def topic(self) -> str:
+        """The topic of the task's messages. The workers' group has the same name."""
+        return self._task.topic
+
+    def send(self, /, *args: _P.args, **kwargs: _P.kwargs) -> TaskJob[_R]:
+        """Stores a job that calls the task with these arguments.
+
+        Raises TypeError or ValueError, and sends nothing, if the arguments do not fit the function. The other errors
+        are those of Sender.send.
+        """
+        sent = self._sender._send_one(self.topic, self.message(*args, **kwargs))
+        return TaskJob(self._sender, self._task, sent.id, sent.duplicate)
+
+    async def asend(self, /, *args: _P.args, **kwargs: _P.kwargs) -> TaskJob[_R]:
+        """Like send, without blocking the event loop."""
+        sent = await self._sender._asend_one(self.topic, self.message(*args, **kwargs))
+        return TaskJob(self._sender, self._task, sent.id, sent.duplicate)
+
+    def options(
+        self,
+        *,
+        delay: Duration | datetime | None = None,
+        start_within: Duration | None = None,
+        priority: Priority | None = None,
+        unique_key: str | None = None,
+        order_key: str | None = None,
+        key: str | None = None,
+        properties: Mapping[str, str] | None = None,
+    ) -> TaskSender[_P, _R]:
+        """Returns a sender whose jobs have these options, which Message describes. None leaves an option as it is.
+
+        A unique key belongs to the task: the message's key is the task's name, a colon and ``unique_key``.
+        """
+        if not isinstance(unique_key, str | None):
+            raise TypeError(f"unique_key must be a str, not {type(unique_key).__name__}")
+        given: dict[str, Any] = {
+            "delay": delay,
+            "start_within": start_within,
+            "priority": priority,
+            "unique_key": unique_key and f"{self.name}:{unique_key}",
+            "order_key": order_key,
+            "key": key,
+            "properties": properties,
+        }
+        changes = {name: value for name, value in given.items() if value is not None}
+        return TaskSender(self._sender, self._task, dataclasses.replace(self._template, **changes))
+
+    def message(self, /, *args: _P.args, **kwargs: _P.kwargs) -> Message:
+        """Returns the message that send would send, for ``app.send_batch(task.topic, messages)`` or an outbox."""
+        # A topic gets priorities if the message that creates it states one. Message.priority overrides the property.
+        properties = {"leasemq-priority": "normal", **(self._template.properties or {})}
+        return dataclasses.replace(self._template, body=self._task.encode_call(args, kwargs), properties=properties)
+
+    def job(self, id: str) -> TaskJob[_R]:
+        """Returns the job with this id, which must be a job of this task."""
+        return TaskJob(self._sender, self._task, id)
+
+
+class _LocalTask(TaskSender[_P, _R]):
+    __qualname__: str
+
+    def __init__(self, sender: Sender, task: Definition) -> None:
+        super().__init__(sender, task)
+        self._function: Callable[..., Any] = task.function
+        functools.update_wrapper(self, task.function, updated=())  # type: ignore[arg-type]
+
+    def __reduce__(self) -> str:
+        return self.__qualname__  # like a function, a task reaches a process pool by its name
+
+    @contextmanager
+    def _direct_call(self) -> Iterator[None]:
+        """Lets current_job work in a call outside any job. The id is unique, as it may serve as an idempotency key."""
+        job = running_job.get() or Job(b"", id=uuid.uuid4().hex, topic=self.topic, group=self.topic, tag=self.name)
+        token = running_job.set(job)
+        try:
+            yield
+        finally:
+            running_job.reset(token)
+
+
+class Task(_LocalTask[_P, _R]):
+    """A ``def`` function that App.task has registered. Calling it runs it at once, without a broker or hooks."""
+
+    def __call__(self, /, *args: _P.args, **kwargs: _P.kwargs) -> _R:
+        with self._direct_call():
+            result: _R = self._function(*args, **kwargs)
+        return result
+
+
+class AsyncTask(_LocalTask[_P, _R]):
+    """Like Task, for an ``async def`` function."""
+
+    async def __call__(self, /, *args: _P.args, **kwargs: _P.kwargs) -> _R:
+        with self._direct_call():
+            result: _R = await self._function(*args, **kwargs)
+        return result
+
+
+class TaskDecorator(Protocol):
+    @overload
+    def __call__(self, function: Callable[_P, Coroutine[Any, Any, _R]], /) -> AsyncTask[_P, _R]: ...  # type: ignore[overload-overlap]
+    @overload
+    def __call__(self, function: Callable[_P, _R], /) -> Task[_P, _R]: ...
