@@ -1,5 +1,6 @@
 import json
 import os
+import re
 import subprocess
 import sys
 import textwrap
@@ -30,6 +31,11 @@ def wait_for(condition, what):
 def code_blocks(page, language):
     parts = (ROOT / page).read_text().split(f"\n```{language}\n")[1:]
     return [part.partition("\n```")[0] + "\n" for part in parts]
+
+
+def api_address(broker):
+    """Returns the address of the HTTP API of a broker that has the flag --api."""
+    return wait_for(lambda: re.search(r"(?i)api.*?(127\.0\.0\.1:[1-9]\d*)", broker.log), "the API's address")[1]
 
 
 def stored(broker, topic):

@@ -160,7 +160,7 @@ def test_the_example_of_the_manual():
             return map(len, texts)
 
     names = {"leasemq": leasemq, "app": leasemq.App(), "model": Model(), "store": store}
-    exec(next(block for block in code_blocks("docs/python.md", "python") if "batch_handler" in block), names)
+    exec(next(block for block in code_blocks("docs/reference/python.md", "python") if "batch_handler" in block), names)
     done, rejected = names["embed"]([leasemq.Job(b"text"), leasemq.Job(b"")])
     assert (done, type(rejected)) == (None, leasemq.Reject)
 

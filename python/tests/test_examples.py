@@ -7,14 +7,15 @@ import shutil
 import subprocess
 import sys
 import venv
+from datetime import datetime, timezone
 from pathlib import Path
 
 import pytest
-from conftest import PATIENCE, ROOT, code_blocks, long, stored
+from conftest import PATIENCE, ROOT, api_address, code_blocks, long, stored
 from packaging.version import Version
 
 import leasemq
-from leasemq.testing import Broker
+from leasemq.testing import Broker, inline
 
 
 def run(command, **options):
@@ -24,11 +25,11 @@ def run(command, **options):
 
 
 def test_the_manual(broker, tmp_path):
-    worker, _batch, _django, sending, streaming, caller, test = code_blocks("docs/python.md", "python")
+    worker, _django, sending, streaming, caller, test = code_blocks("docs/python.md", "python")
     (tmp_path / "worker.py").write_text(worker)
     (tmp_path / "test_billing.py").write_text(test)
     env = broker.env | {"PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.defpath}"}
-    assert run(["sh", "-ec", code_blocks("docs/python.md", "sh")[1]], cwd=tmp_path, env=env) == "billed 6\n"
+    assert run(["sh", "-ec", code_blocks("docs/python.md", "sh")[0]], cwd=tmp_path, env=env) == "billed 6\n"
     run([sys.executable, "-c", sending], env=env)
     assert sorted(message["body"] for message in stored(broker, "lines")) == ["four", "one", "three", "two"]
     (tmp_path / "shout.py").write_text(streaming)
@@ -38,6 +39,38 @@ def test_the_manual(broker, tmp_path):
         finally:
             shouter.terminate()
     assert "1 passed" in run([sys.executable, "-m", "pytest", "-q"], cwd=tmp_path, env=env)
+
+
+def test_the_page_on_tasks(tmp_path):
+    shop, caller, test = code_blocks("docs/tasks.md", "python")
+    (tmp_path / "shop.py").write_text(shop)
+    (tmp_path / "test_shop.py").write_text(test)
+    assert "1 passed" in run([sys.executable, "-m", "pytest", "-q"], cwd=tmp_path)
+    with (
+        Broker(flags=["--api", "127.0.0.1:0"], timeout=PATIENCE) as broker,
+        subprocess.Popen([sys.executable, "-m", "leasemq", "shop:app"], cwd=tmp_path, env=broker.env) as worker,
+    ):
+        try:
+            assert run([sys.executable, "-c", caller], cwd=tmp_path, env=broker.env) == "7.00\n"
+            curl = code_blocks("docs/tasks.md", "sh")[0].replace("127.0.0.1:7653", api_address(broker))
+            assert run(["sh", "-ec", curl], env={"PATH": os.environ["PATH"]}) == '{"total":"3.50"}'
+        finally:
+            worker.terminate()
+
+
+def test_the_task_that_was_ported_from_celery_runs_six_times():
+    app, now, calls = leasemq.App(), datetime.now(timezone.utc), []
+
+    def post(*arguments):
+        calls.append(arguments)
+        raise ConnectionError("refused")
+
+    _before, after = code_blocks("docs/migrating.md", "python")
+    with inline(app) as queue:
+        exec(after, globals() | {"app": app, "now": now, "post": post})
+        queue.drain(delayed=True)
+        assert calls == [(7, now)] * 6
+        assert queue.dead[0].error.startswith("ConnectionError: refused")
 
 
 def unpack_release(directory):
@@ -101,7 +134,7 @@ def version_of(binary):
 
 def run_readme_example(broker, directory, *path):
     (worker,) = code_blocks("README.md", "python")
-    assert len(worker.splitlines()) <= 10
+    assert len(worker.splitlines()) <= 8
     (directory / "worker.py").write_text(worker)
     (commands,) = (block for block in code_blocks("README.md", "sh") if "worker:app" in block)
     commands = re.sub(r"(?m)^.*pip install .*", "", commands)
@@ -113,10 +146,10 @@ def run_readme_example(broker, directory, *path):
 
 def test_the_readme_example_from_the_wheel(broker, tmp_path):
     wheel = os.environ.get("TEST_WHEEL") or pytest.skip(".ci/python builds the wheel")
-    scripts = install(tmp_path / "venv", wheel)
+    scripts = install(tmp_path / "venv", f"{wheel}[tasks]")
     assert installed_version(scripts) == version_of(scripts / "leasemq") == leasemq.__version__
     done = run_readme_example(broker, tmp_path, scripts)
-    assert (done.returncode, done.stdout) == (0, "attempt 1: hello\n"), done.stderr
+    assert (done.returncode, done.stdout) == (0, "hello Ada\n"), done.stderr
     # The package finds the wheel's binary without an activated environment.
     find = "from leasemq._binary import find_binary; print(find_binary())"
     assert run([scripts / "python", "-c", find], env={"PATH": ""}) == f"{scripts / 'leasemq'}\n"
@@ -128,7 +161,7 @@ def test_the_readme_example_from_a_git_url(broker, tmp_path):
     git = ["git", "-C", repository, "-c", "user.name=test", "-c", "user.email=test@localhost"]
     for arguments in (["init"], ["add", "."], ["commit", "-m", "test"]):
         run([*git, *arguments])
-    scripts = install(tmp_path / "venv", f"git+{repository.as_uri()}#subdirectory=python")
+    scripts = install(tmp_path / "venv", f"leasemq[tasks] @ git+file://localhost{repository}#subdirectory=python")
     assert installed_version(scripts) == version_of(broker.env["LEASEMQ_BINARY"]) == leasemq.__version__
 
     done = run_readme_example(broker, tmp_path, scripts)
@@ -136,4 +169,4 @@ def test_the_readme_example_from_a_git_url(broker, tmp_path):
     assert "the leasemq binary is not installed" in done.stderr
     # The first run has sent its job, since sending needs no binary.
     done = run_readme_example(broker, tmp_path, scripts, Path(broker.env["LEASEMQ_BINARY"]).parent)
-    assert (done.returncode, done.stdout) == (0, "attempt 1: hello\n" * 2), done.stderr
+    assert (done.returncode, done.stdout) == (0, "hello Ada\n" * 2), done.stderr

@@ -60,6 +60,22 @@ def test_an_unexpected_exception_reaches_the_test(app):
             queue.drain()
 
 
+def test_an_eager_queue_runs_jobs_at_once_but_not_within_each_other(app):
+    ended = []
+
+    @app.task
+    async def count_down(n: int):
+        if n:
+            await count_down.asend(n - 1)
+        ended.append(n)
+
+    with inline(app, eager=True):
+        count_down.send(2)
+        count_down.options(delay=1).send(7)
+        asyncio.run(count_down.asend(0))
+        assert ended == [2, 1, 0, 0]
+
+
 def test_delayed_and_postponed_jobs_wait_for_the_test(app):
     runs = []
 

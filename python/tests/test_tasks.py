@@ -20,13 +20,12 @@ from uuid import UUID
 import outcomes_app
 import pydantic
 import pytest
-from conftest import PATIENCE, ROOT, wait_for
+from conftest import PATIENCE, ROOT, api_address, wait_for
 
 import leasemq
 from leasemq.testing import Broker, inline
 
 NOW = datetime(2026, 12, 27, 1, 30, tzinfo=timezone.utc)
-API_ADDRESS = re.compile(r"(?i)api.*?(127\.0\.0\.1:[1-9]\d*)")
 
 
 class Color(enum.Enum):
@@ -287,7 +286,7 @@ def test_go_python_and_curl_call_each_other(tmp_path):
                 receipt = deliver.send(8, NOW, b"\xfb\xff").wait(PATIENCE)
                 assert receipt == outcomes_app.Receipt(8, NOW, Decimal("2.50"), b"\xfb\xff")
                 assert go.stdout.readline() == "7 2026-12-27T01:30:00Z 1.10 fbff\n"
-                api = wait_for(lambda: API_ADDRESS.search(broker.log), "the API's address")[1]
+                api = api_address(broker)
                 for topic, tag in (("tasks", "outcomes_app.deliver"), ("go", "go.deliver")):
                     url = f"http://{api}/v1/topics/{topic}/messages?tag={tag}&wait={PATIENCE}s"
                     curl = ["curl", "-fsS", "--noproxy", "*", "-d", '{"hook":9,"at":"2026-12-27T01:30:00Z"}', url]

@@ -12,6 +12,7 @@ import itertools
 import threading
 from collections import deque
 from collections.abc import Coroutine, Iterable
+from contextvars import ContextVar
 from typing import Any, TypeVar, overload
 
 from . import _inlinewire, _jobwire, _wire
@@ -35,30 +36,33 @@ _T = TypeVar("_T")
 _MAX_ATTEMPTS = 1000
 _UNKNOWN_JOB = WaitAnswer(JobRef(), None, False, 0, "", "", 0, 0, b"", False, 0, b"")
 
+_in_worker = ContextVar("leasemq_in_worker", default=False)  # a job or a hook is running
 _serials = itertools.count(1)  # ids differ between tests, because an application may remember them
 
 
-def inline(*senders: Sender, raise_errors: bool = True) -> InlineQueue:
+def inline(*senders: Sender, eager: bool = False, raise_errors: bool = True) -> InlineQueue:
     """Returns a context manager in which the given apps and senders send to memory instead of a broker.
 
     Jobs run in the test's own thread or event loop, when the test drains the queue or waits for a job. Mocks and a test
     database therefore apply. Encoding, hooks, retries, results, output and checkpoints work as on a broker, but
     back-offs take no time. Order, priorities, rates, leases, deadlines and schedules are not imitated.
 
+    With ``eager``, each send outside a job also drains the queue.
+
     An exception of a job, other than Retry, Reject, Postpone and Duplicate, reaches the test. With
     ``raise_errors=False``, the job is retried instead, as it would be on a broker.
     """
     if not senders or not all(isinstance(sender, Sender) for sender in senders):
         raise TypeError("inline takes the App under test, and any other apps or senders")
-    return InlineQueue(senders, raise_errors)
+    return InlineQueue(senders, eager, raise_errors)
 
 
 class InlineQueue:
     """The jobs of one test. Use ``async with`` in a test that has an event loop."""
 
-    def __init__(self, senders: Iterable[Sender], raise_errors: bool) -> None:
+    def __init__(self, senders: Iterable[Sender], eager: bool, raise_errors: bool) -> None:
         self._senders: dict[Sender, StandIn | None] = dict.fromkeys(senders)
-        self._store = _Store([s._registry for s in self._senders if isinstance(s, App)], raise_errors)
+        self._store = _Store([s._registry for s in self._senders if isinstance(s, App)], eager, raise_errors)
 
     def __enter__(self) -> InlineQueue:
         for sender in self._senders:
@@ -121,7 +125,8 @@ class InlineQueue:
 class _Store:
     """Holds the jobs, and answers the requests of senders. Any thread may use it."""
 
-    def __init__(self, registries: list[Registry], raise_errors: bool) -> None:
+    def __init__(self, registries: list[Registry], eager: bool, raise_errors: bool) -> None:
+        self._eager = eager
         self.runner = Runner(registries, raise_errors)
         self._registries = registries
         self._lock = threading.Lock()
@@ -134,11 +139,17 @@ class _Store:
             return list(self._jobs.values())
 
     def send(self, topic: str, messages: list[_wire.Encoded]) -> Results:
-        with self._lock:
-            return [self._add(topic, _inlinewire.parse_message(message)) for message in messages]
+        return _complete(self._accept(topic, messages, blocking=True))
 
     async def asend(self, topic: str, messages: list[_wire.Encoded]) -> Results:
-        return self.send(topic, messages)
+        return await self._accept(topic, messages, blocking=False)
+
+    async def _accept(self, topic: str, messages: list[_wire.Encoded], blocking: bool) -> Results:
+        with self._lock:
+            results: Results = [self._add(topic, _inlinewire.parse_message(message)) for message in messages]
+        if self._eager and not _in_worker.get():
+            await self.drain(False, blocking)
+        return results
 
     def _add(self, topic: str, message: Message) -> Sent:
         id = f"00000001-{next(_serials):016x}"
@@ -169,7 +180,7 @@ class _Store:
         """Runs one attempt of the job, if it can start. The other ready jobs of a batch handler join it."""
         if not job.subscription or not job.can_start:
             return
-        jobs = [job]
+        jobs, token = [job], _in_worker.set(True)
         try:
             if job.attempts >= _MAX_ATTEMPTS:
                 raise Error(f"the job {job.id} has run {_MAX_ATTEMPTS} times, and would never end")
@@ -182,6 +193,7 @@ class _Store:
             if attempts:
                 await self.runner.run(Call(attempts), blocking)
         finally:
+            _in_worker.reset(token)
             with self._lock:
                 self._ready += (j for j in jobs if j.can_start)
 
