@@ -38,6 +38,11 @@ class Line:
     count: int = 1
 
 
+@dataclass
+class GiftLine(Line):
+    pass
+
+
 class Order(pydantic.BaseModel):
     order_id: int = pydantic.Field(alias="orderId")
 
@@ -96,6 +101,8 @@ def test_arguments_and_results_keep_their_types(annotation, value, text):
         (float | None, [float("inf")], "Out of range float"),
         (Any, [object()], "Unable to serialize"),
         (dict, [{"at": NOW}], "value.at: the datetime would arrive as str"),
+        (Any, [Order(orderId=1)], "the Order would arrive as dict"),
+        (Line | GiftLine, [GiftLine(b"")], "the GiftLine would arrive as Line"),
         (Any, [{1: 2}], "a key of value: the int would arrive as str"),
         (pydantic.SecretStr, [pydantic.SecretStr("s")], "would arrive masked"),
     ],

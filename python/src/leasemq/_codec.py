@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import base64
+import dataclasses
 import typing
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Any, Literal
 
 import pydantic
@@ -34,8 +36,8 @@ class Codec:
         """Refuses arguments that the worker would refuse, or would get with another meaning."""
         checked = self._arguments.check(arguments)
         body = to_json(self._arguments.encode(arguments))
-        sent, received = self._arguments.flatten(checked), self._arguments.flatten(self._arguments.decode(body))
-        for name, value in sent.items():
+        received = self._arguments.decode(body)
+        for name, value in checked.items():
             _check_unchanged(name, value, received[name])
         return body
 
@@ -72,14 +74,11 @@ class _Fields:
             raise (TypeError if wrong_type else ValueError)(_describe(error)) from None
         return checked
 
-    def flatten(self, values: dict[str, Any]) -> Any:
-        """Replaces models and dataclasses with dicts, and keeps all other values."""
-        return self._adapter.dump_python(values, by_alias=True, round_trip=True, warnings=False)
-
     def encode(self, values: dict[str, Any]) -> Any:
         """Returns only values that JSON has."""
-        encoded = self._adapter.dump_python(values, mode="json", by_alias=True, round_trip=True, warnings=False)
-        return _with_standard_base64(self.flatten(values), encoded)
+        dump = partial(self._adapter.dump_python, values, by_alias=True, round_trip=True, warnings=False)
+        encoded = dump(mode="json")
+        return _with_standard_base64(dump(mode="python"), encoded)
 
     def decode(self, data: bytes) -> dict[str, Any]:
         try:
@@ -108,7 +107,7 @@ def _with_standard_base64(value: object, encoded: Any) -> Any:
 
 def _check_unchanged(path: str, sent: object, received: object) -> None:
     """Refuses a value whose type JSON loses, such as a datetime without an annotation. A tuple may become a list."""
-    if isinstance(sent, _SECRETS):
+    if isinstance(sent, _SECRETS) and sent != received:
         raise TypeError(f"{path}: a secret would arrive masked; let the task look it up")
     if isinstance(sent, dict) and isinstance(received, dict):
         for (key, value), (new_key, new_value) in zip(sent.items(), received.items(), strict=False):
@@ -117,10 +116,20 @@ def _check_unchanged(path: str, sent: object, received: object) -> None:
     elif isinstance(sent, list | tuple) and isinstance(received, list | tuple):
         for i, (value, new_value) in enumerate(zip(sent, received, strict=False)):
             _check_unchanged(f"{path}.{i}", value, new_value)
-    elif type(sent) is not type(received) and sent != received:
+    elif type(sent) is type(received):
+        for name in _field_names(sent):
+            _check_unchanged(f"{path}.{name}", getattr(sent, name, None), getattr(received, name, None))
+    elif sent != received:
         raise TypeError(
-            f"{path}: the {type(sent).__name__} would arrive as {type(received).__name__}; annotate its exact type"
+            f"{path}: the {type(sent).__name__} would arrive as {type(received).__name__}; its annotation must be"
+            " exact and unambiguous"
         )
+
+
+def _field_names(value: object) -> list[str]:
+    if isinstance(value, pydantic.BaseModel):
+        return [name for name, field in type(value).model_fields.items() if not field.exclude]
+    return [field.name for field in dataclasses.fields(value)] if dataclasses.is_dataclass(value) else []
 
 
 def _describe(error: pydantic.ValidationError) -> str:

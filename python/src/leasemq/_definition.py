@@ -98,7 +98,9 @@ class Definition:
         try:
             return Codec(self.function, self._required, optional)
         except NameError as error:
-            raise TypeError(f"{self}: its annotations must exist at run time, but {error}") from error
+            raise TypeError(
+                f"{self}: its annotations must exist at run time, but {str(error).splitlines()[0]}"
+            ) from error
         except TypeError as error:
             raise TypeError(f"{self}: {error}") from None
 
