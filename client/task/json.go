@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"reflect"
 	"strings"
+	"sync"
 )
 
 // jsonSpace has the characters that JSON treats as white space.
@@ -53,16 +54,50 @@ func decodeArguments(body []byte, args any) error {
 	if body[0] != '{' {
 		return errNotAnObject
 	}
-	decoder := json.NewDecoder(bytes.NewReader(body))
-	decoder.DisallowUnknownFields()
-	if err := decoder.Decode(args); err != nil {
+	d := decoders.Get().(*decoder)
+	d.input.Reset(body)
+	start := d.InputOffset()
+	if err := d.Decode(args); err != nil {
 		return err
 	}
-	if decoder.InputOffset() != int64(len(body)) {
+	if d.InputOffset()-start != int64(len(body)) {
 		return errors.New("there is text after the JSON object")
+	}
+	// Only a decoder that has consumed all its input without an error can be used again.
+	if d.input.Reset(nil); len(body) <= maxPooledBytes {
+		decoders.Put(d)
 	}
 	return nil
 }
+
+// maxPooledBytes keeps large buffers out of the pools.
+const maxPooledBytes = 64 << 10
+
+type decoder struct {
+	*json.Decoder
+	input bytes.Reader
+}
+
+type encoder struct {
+	*json.Encoder
+	output bytes.Buffer
+}
+
+// Creating a decoder or an encoder costs more than the arguments of a typical job do.
+var (
+	decoders = sync.Pool{New: func() any {
+		d := new(decoder)
+		d.Decoder = json.NewDecoder(&d.input)
+		d.DisallowUnknownFields()
+		return d
+	}}
+	encoders = sync.Pool{New: func() any {
+		e := new(encoder)
+		e.Encoder = json.NewEncoder(&e.output)
+		e.SetEscapeHTML(false) // operators read the text
+		return e
+	}}
+)
 
 // encode returns what a pointer points to as JSON. Nil slices and maps become empty ones, because a program in another
 // language would refuse null for a list.
@@ -76,11 +111,15 @@ func encode(pointer any) ([]byte, error) {
 }
 
 func marshal(v any) ([]byte, error) {
-	var b bytes.Buffer
-	encoder := json.NewEncoder(&b)
-	encoder.SetEscapeHTML(false) // operators read the text
-	err := encoder.Encode(v)
-	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), err
+	e := encoders.Get().(*encoder)
+	if err := e.Encode(v); err != nil {
+		return nil, err
+	}
+	text := bytes.Clone(bytes.TrimSuffix(e.output.Bytes(), []byte("\n")))
+	if e.output.Reset(); len(text) <= maxPooledBytes {
+		encoders.Put(e)
+	}
+	return text, nil
 }
 
 // maxDepth ends fillNils in a cycle that encoding/json has not reported, because it skips one of the fields.
