@@ -25,6 +25,7 @@ type DeadLetter struct {
 	Offset uint64
 	Token  uint64 // fencing token of its last delivery
 	Key    string
+	Tag    string    // for a task, its name; empty if the broker is too old to list tags
 	BornAt time.Time // when it was sent
 	DiedAt time.Time // when it became a dead letter; zero if unknown
 	Bytes  int       // size of its record in the log
@@ -52,6 +53,9 @@ type DeadQuery struct {
 	DiedBefore time.Time
 	Key        string
 	ID         MessageID
+	// Tag is a message's tag, such as the name of a task. It matches nothing in a topic that the user may not look at. If
+	// the broker is too old to list tags, the call fails with ErrUnsupported.
+	Tag string
 
 	// Messages also returns the message of each dead letter, which requires the right to look at its topic. Without
 	// that right, a query for one Topic fails with ErrNotAllowed, and a query for all topics skips that topic.

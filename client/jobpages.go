@@ -78,6 +78,10 @@ func (p *jobPages) next(ctx context.Context) ([]listedJob, error) {
 	if err != nil {
 		return nil, err
 	}
+	hasTags := len(answer.Tags) == len(answer.Rows)
+	if p.q.Tag != "" && !hasTags {
+		return nil, &StatusError{Op: p.op, Status: protocol.Unsupported, Message: "the broker is too old to select jobs by tag"}
+	}
 	if !p.begun && p.request.Before == 0 {
 		p.request.Before = answer.Position
 	}
@@ -85,7 +89,11 @@ func (p *jobPages) next(ctx context.Context) ([]listedJob, error) {
 	p.request.Page.From, p.over = answer.Next, !answer.More || p.sought && len(answer.Rows) > 0
 	var page []listedJob
 	for i := range answer.Rows {
-		if x := deadLetter(&answer.Rows[i].DeadLetter); p.fits(&x) {
+		x := deadLetter(&answer.Rows[i].DeadLetter)
+		if hasTags {
+			x.Tag = answer.Tags[i]
+		}
+		if p.fits(&x) {
 			if p.q.Messages {
 				x.Message = new(StoredMessage)
 				x.Message.read(p.op, x.Topic, answer.Rows[i].Record)
@@ -140,7 +148,7 @@ func (p *jobPages) ask(ctx context.Context) (*protocol.ListOpenAnswer, error) {
 	if err := p.c.link.roundTripAliased(ctx, p.op, &p.request.Page, &dead); err != nil {
 		return nil, err
 	}
-	p.dead, answer.More, answer.Next = dead.Dead, dead.More, dead.Next
+	p.dead, answer.More, answer.Next, answer.Tags = dead.Dead, dead.More, dead.Next, dead.Tags
 	answer.Rows = make([]protocol.OpenMessage, len(dead.Rows))
 	for i := range dead.Rows {
 		answer.Rows[i].DeadLetter = dead.Rows[i]
@@ -166,6 +174,7 @@ func (p *jobPages) fits(x *DeadLetter) bool {
 	switch {
 	case q.ID != (MessageID{}) && x.ID != q.ID,
 		q.Key != "" && x.Key != q.Key,
+		q.Tag != "" && x.Tag != q.Tag,
 		q.Kind != "" && x.Kind != q.Kind,
 		!q.DiedAfter.IsZero() && !x.DiedAt.After(q.DiedAfter),
 		!q.DiedBefore.IsZero() && !x.DiedAt.Before(q.DiedBefore),

@@ -21,6 +21,7 @@ type RetryingJob struct {
 	Offset   uint64
 	Token    uint64 // fencing token of its last delivery
 	Key      string
+	Tag      string        // for a task, its name; empty if the broker is too old to list tags
 	BornAt   time.Time     // when it was sent
 	FailedAt time.Time     // when its last attempt ended; zero if unknown
 	NextIn   time.Duration // its remaining back-off when it was listed; 0 if that had passed
@@ -49,6 +50,7 @@ type RetryQuery struct {
 	FailedBefore time.Time
 	Key          string
 	ID           MessageID
+	Tag          string // as in DeadQuery
 
 	// Messages and AnswerWithin are as in DeadQuery.
 	Messages     bool
@@ -71,7 +73,7 @@ func (c *Client) RetryingJobs(ctx context.Context, group string, q RetryQuery) i
 				return
 			}
 			job := &RetryingJob{
-				ID: x.ID, Topic: x.Topic, Queue: x.Queue, Offset: x.Offset, Token: x.Token, Key: x.Key,
+				ID: x.ID, Topic: x.Topic, Queue: x.Queue, Offset: x.Offset, Token: x.Token, Key: x.Key, Tag: x.Tag,
 				BornAt: x.BornAt, FailedAt: x.DiedAt, NextIn: x.left, Bytes: x.Bytes,
 				Attempts: x.Attempts, Failures: x.Failures, Expiries: x.Expiries, SessionLosses: x.SessionLosses,
 				End: x.End, Kind: x.Kind, Error: x.Error, ConsumerID: x.ConsumerID, Message: x.Message,
@@ -129,7 +131,7 @@ func (c *Client) CancelMessages(ctx context.Context, group string, q CancelQuery
 func (c *Client) retryingPages(group string, q RetryQuery) *jobPages {
 	p := c.jobPages(protocol.OpListOpen, group, DeadQuery{
 		Topic: q.Topic, Error: q.Error, Kind: q.Kind, DiedAfter: q.FailedAfter, DiedBefore: q.FailedBefore,
-		Key: q.Key, ID: q.ID, Messages: q.Messages, AnswerWithin: q.AnswerWithin,
+		Key: q.Key, Tag: q.Tag, ID: q.ID, Messages: q.Messages, AnswerWithin: q.AnswerWithin,
 	})
 	p.request.Retrying = true
 	return p

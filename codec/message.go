@@ -332,13 +332,7 @@ func Keys(payload []byte) (key, uniqueKey []byte) {
 	if len(payload) < messageFixedBytes {
 		return nil, nil
 	}
-	at := messageFixedBytes + int(payload[2]) // skip the tag
-	if payload[1]&flagDeliverAt != 0 {
-		at += 8
-	}
-	if payload[1]&flagProducer != 0 {
-		at += 16
-	}
+	at := tagOffset(payload) + int(payload[2]) // skip the tag
 	keyEnd := at + int(payload[3])
 	unique := keyEnd + int(payload[4])
 	end := unique + int(payload[5])
@@ -346,6 +340,31 @@ func Keys(payload []byte) (key, uniqueKey []byte) {
 		return nil, nil
 	}
 	return payload[at:keyEnd], payload[unique:end]
+}
+
+// Tag returns the tag of a message payload, or nothing if the message has none. Like Keys, it needs only the first
+// MaxKeysBytes bytes, and its result points into payload.
+func Tag(payload []byte) []byte {
+	if len(payload) < messageFixedBytes {
+		return nil
+	}
+	at := tagOffset(payload)
+	if end := at + int(payload[2]); end <= len(payload) {
+		return payload[at:end]
+	}
+	return nil
+}
+
+// tagOffset returns where the tag begins, after the fixed and the optional fields.
+func tagOffset(payload []byte) int {
+	at := messageFixedBytes
+	if payload[1]&flagDeliverAt != 0 {
+		at += 8
+	}
+	if payload[1]&flagProducer != 0 {
+		at += 16
+	}
+	return at
 }
 
 // MessagePlace holds the assigned fields of a MESSAGE or COPY record.

@@ -39,11 +39,11 @@ type failedJobs struct {
 var (
 	deadJobs = &failedJobs{
 		list: summary.DeadJobs, total: func(b *client.Backlog) uint64 { return b.Dead },
-		fields: []string{"error", "key", "topic", "id", "died"},
+		fields: []string{"error", "key", "tag", "topic", "id", "died"},
 	}
 	retryingJobs = &failedJobs{
 		list: summary.RetryingJobs, total: requeued,
-		fields: []string{"error", "key", "topic", "id", "failed"},
+		fields: []string{"error", "key", "tag", "topic", "id", "failed"},
 	}
 )
 
@@ -75,6 +75,8 @@ func (of *failedJobs) query(q url.Values) (d client.DeadQuery, err error) {
 		switch name {
 		case "key":
 			set(&d.Key, value)
+		case "tag":
+			set(&d.Tag, value)
 		case "topic":
 			set(&d.Topic, value)
 		case "id":
@@ -147,6 +149,7 @@ type letterRow struct {
 	ID       string    `json:"id"`
 	Topic    string    `json:"topic"`
 	Key      string    `json:"key"`
+	Tag      string    `json:"tag"`
 	Error    string    `json:"error"`
 	End      string    `json:"end"`
 	Died     time.Time `json:"died"`
@@ -177,7 +180,7 @@ func (of *failedJobs) each(
 			break
 		}
 		rows = append(rows, letterRow{
-			x.ID.String(), x.Topic, x.Key, x.Error, string(x.End), x.DiedAt.UTC(), x.Attempts, x.ConsumerID,
+			x.ID.String(), x.Topic, x.Key, x.Tag, x.Error, string(x.End), x.DiedAt.UTC(), x.Attempts, x.ConsumerID,
 			x.Queue, x.Offset, of.nextAt(x.NextIn),
 		})
 	}

@@ -68,6 +68,7 @@ type ListDeadAnswer struct {
 	Rows []DeadLetter
 	More bool
 	Next DeadMark // start of the next page, if More is set
+	Tags []string // the tag of each row; only with FeatureListedTags
 }
 
 // DeadRef identifies a dead letter.
@@ -168,7 +169,7 @@ func (m *ListDeadAnswer) Append(dst []byte) []byte {
 	for i := range m.Rows {
 		dst = appendDeadLetter(dst, &m.Rows[i])
 	}
-	return dst
+	return appendRowTags(dst, m.Tags)
 }
 
 func (m *ListDeadAnswer) Decode(b []byte) error {
@@ -181,7 +182,33 @@ func (m *ListDeadAnswer) Decode(b []byte) error {
 		r.entry("rows", i)
 		r.deadLetter(&m.Rows[i])
 	}
+	r.rowTags(&m.Tags)
 	return r.done()
+}
+
+func appendRowTags(dst []byte, tags []string) []byte {
+	if len(tags) > 0 {
+		dst = appendCount(dst, len(tags))
+	}
+	for _, tag := range tags {
+		dst = appendShort(dst, tag)
+	}
+	return dst
+}
+
+// rowTags reads the optional end of an answer to LIST_DEAD or LIST_OPEN.
+func (r *reader) rowTags(to *[]string) {
+	const list = "tags"
+	if r.list, *to = "", (*to)[:0]; len(r.b) == 0 {
+		return
+	}
+	if *to = resize(*to, r.count(list, 1, 0)); len(*to) == 0 {
+		r.fail(Invalid, list, 0, "is present but empty")
+	}
+	for i := range *to {
+		r.entry(list, i)
+		r.text("tag", MaxFieldBytes, &(*to)[i])
+	}
 }
 
 func appendDeadLetter(dst []byte, x *DeadLetter) []byte {

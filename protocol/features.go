@@ -89,6 +89,9 @@ const (
 	// With FeatureEndings, the answer to FIND_MESSAGE may end with FindMessageAnswer.Counted.
 	FeatureHistories uint64 = 1 << 52
 
+	// FeatureListedTags: the answers to LIST_DEAD and LIST_OPEN end with the tags of their rows, if they have rows.
+	FeatureListedTags uint64 = 1 << 53
+
 	// FeatureHoldups: the answer to LIST_BACKLOG may end with ListBacklogAnswer.Holdups.
 	FeatureHoldups uint64 = 1 << 60
 
@@ -129,7 +132,7 @@ const (
 	// Features is the set of all features that this version knows.
 	Features = FeatureDuplicates |
 		FeatureSuspects |
-		FeatureHistories |
+		FeatureHistories | FeatureListedTags |
 		FeatureStalledHandlers | FeatureEndings |
 		FeaturePriorities |
 		FeatureHoldups | FeatureFair |

@@ -28,6 +28,7 @@ type ListOpenAnswer struct {
 	More     bool
 	Next     DeadMark // where the next page begins, if there is one
 	Rows     []OpenMessage
+	Tags     []string // the tag of each row; only with FeatureListedTags
 }
 
 // OpenChange says what CHANGE_OPEN does.
@@ -79,7 +80,7 @@ func (m *ListOpenAnswer) Append(dst []byte) []byte {
 	for i := range m.Rows {
 		dst = appendDeadLetter(appendU64(dst, m.Rows[i].LeftMs), &m.Rows[i].DeadLetter)
 	}
-	return dst
+	return appendRowTags(dst, m.Tags)
 }
 
 func (m *ListOpenAnswer) Decode(b []byte) error {
@@ -94,6 +95,7 @@ func (m *ListOpenAnswer) Decode(b []byte) error {
 		m.Rows[i].LeftMs = r.u64("left_ms")
 		r.deadLetter(&m.Rows[i].DeadLetter)
 	}
+	r.rowTags(&m.Tags)
 	return r.done()
 }
 

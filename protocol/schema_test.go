@@ -67,6 +67,7 @@ var featureNames = map[uint64]string{
 	FeatureStalledHandlers: "STALLED_HANDLERS",
 	FeatureEndings:         "ENDINGS",
 	FeatureHistories:       "HISTORIES",
+	FeatureListedTags:      "LISTED_TAGS",
 	FeatureResults:         "RESULTS",
 	FeatureStoresResults:   "STORES_RESULTS",
 	FeatureWaitDetails:     "WAIT_DETAILS",

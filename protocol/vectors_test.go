@@ -116,6 +116,12 @@ func describe(b *strings.Builder, name string, v reflect.Value) {
 			case DeadLetter, ChangeInvisibleRequest, ListDeadRequest, DeadRequest, ListDelayedRequest: // a layout lists the fields of these parts as its own
 				field = ""
 			}
+			switch v.Interface().(type) {
+			case ListDeadAnswer, ListOpenAnswer:
+				if field == "tags" && v.Field(i).Len() == 0 { // the list is optional here, unlike in a tag filter
+					continue
+				}
+			}
 			describe(b, strings.TrimSpace(name+" "+field), v.Field(i))
 		}
 	case reflect.Slice:
@@ -362,6 +368,9 @@ func vectors() []vector {
 			DiedMs: 1_790_000_000_000, Bytes: 213, Attempts: 25, Failures: 25, End: AttemptFailed, Print: 0x1122334455667788,
 			ConsumerID: "host-3:9921", Error: "no route to host", Record: []byte("a record"),
 		}}}),
+		answer("LIST_DEAD", OpListDead, &ListDeadAnswer{
+			Dead: 1, Rows: []DeadLetter{{Topic: "tasks", Offset: 41, MessageID: vectorMessageID()}}, Tags: []string{"mail.welcome"},
+		}).of("LISTED_TAGS"),
 		request("RETRY_DEAD", OpRetryDead, &DeadRequest{Group: "billing", Topic: "orders", Entries: []DeadRef{{5, 41, 5<<32 | 17}}}),
 		answer("RETRY_DEAD", OpRetryDead, &DeadAnswer{Results: []Status{OK}}),
 		request("DROP_DEAD", OpDropDead, &DeadRequest{Group: "billing", Topic: "orders", Entries: []DeadRef{{5, 41, 5<<32 | 17}}}),
@@ -378,6 +387,10 @@ func vectors() []vector {
 				End: AttemptFailed, Print: 0x1122334455667788, ConsumerID: "host-3:9921", Error: "connection refused",
 			}}},
 		}),
+		answer("LIST_OPEN", OpListOpen, &ListOpenAnswer{
+			Sub: 3, Rows: []OpenMessage{{DeadLetter: DeadLetter{Topic: "tasks", Offset: 41, MessageID: vectorMessageID()}}},
+			Tags: []string{"mail.welcome"},
+		}).of("LISTED_TAGS"),
 		request("CHANGE_OPEN", OpChangeOpen, &ChangeOpenRequest{Change: RetryNow, Sub: 3, Messages: DeadRequest{
 			Group: "billing", Topic: "orders", Entries: []DeadRef{{5, 41, 5<<32 | 17}},
 		}}),

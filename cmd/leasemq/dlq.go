@@ -55,6 +55,7 @@ type deadFlags struct {
 	text         string
 	kind         string
 	key          string
+	tag          string
 	id           string
 	older, newer time.Duration
 
@@ -62,7 +63,7 @@ type deadFlags struct {
 }
 
 // deadFilters are the names of the flags that narrow the selection.
-var deadFilters = []string{"topic", "error", "kind", "key", "id", "older-than", "newer-than"}
+var deadFilters = []string{"topic", "error", "kind", "key", "tag", "id", "older-than", "newer-than"}
 
 func (f *deadFlags) addFilters(c *cobra.Command, of *jobState) {
 	flags, selects := c.Flags(), "select "+of.noun+"s "
@@ -70,6 +71,7 @@ func (f *deadFlags) addFilters(c *cobra.Command, of *jobState) {
 	flags.StringVar(&f.text, "error", "", selects+"whose last error contains this `TEXT`")
 	flags.StringVar(&f.kind, "kind", "", selects+"with this `KIND` of error, as '"+of.command+" list' shows it")
 	flags.StringVar(&f.key, "key", "", selects+"with this key")
+	flags.StringVar(&f.tag, "tag", "", selects+"with this `TAG`, such as the name of a task")
 	flags.StringVar(&f.id, "id", "", "select the message with this `ID`")
 	durationVar(flags, &f.older, "older-than", 0, "select "+fmt.Sprintf(of.aged, of.older))
 	durationVar(flags, &f.newer, "newer-than", 0, "select "+fmt.Sprintf(of.aged, "less"))
@@ -92,7 +94,9 @@ func (f *deadFlags) check(c *cobra.Command) error {
 
 // deadQuery converts the flags to a query. --timeout applies to each answer separately.
 func (a *app) deadQuery(f *deadFlags) (q client.DeadQuery, err error) {
-	q = client.DeadQuery{Topic: f.topic, Error: f.text, Kind: client.ErrorKind(f.kind), Key: f.key, AnswerWithin: a.timeout}
+	q = client.DeadQuery{
+		Topic: f.topic, Error: f.text, Kind: client.ErrorKind(f.kind), Key: f.key, Tag: f.tag, AnswerWithin: a.timeout,
+	}
 	now := time.Now()
 	if f.older > 0 {
 		q.DiedBefore = now.Add(-f.older)

@@ -101,7 +101,7 @@ func TestDeadLettersFromTheShell(t *testing.T) {
 		if rows := list(t, dlq("list -o json --id "+id)); len(rows) != 1 || fmt.Sprint(rows[0]) != fmt.Sprint(first) {
 			t.Errorf("%s is listed as %v, not %v", id, rows, first)
 		}
-		if rows := columns(dlq("list --id " + id)); len(rows) != 2 || !strings.HasSuffix(rows[1], " orders k 1 no address for customer 7") {
+		if rows := columns(dlq("list --id " + id)); len(rows) != 2 || !strings.HasSuffix(rows[1], " orders - k 1 no address for customer 7") {
 			t.Errorf("%q", rows)
 		}
 		shown := object(t, dlq("show -o json "+id))

@@ -27,6 +27,8 @@ type deadLine struct {
 	Offset        uint64     `json:"offset"`
 	Key           string     `json:"key,omitempty"`
 	KeyBase64     []byte     `json:"key_base64,omitempty"` // replaces Key if that is not UTF-8
+	Tag           string     `json:"tag,omitempty"`
+	TagBase64     []byte     `json:"tag_base64,omitempty"`
 	BornAt        time.Time  `json:"born_at"`
 	DiedAt        *time.Time `json:"died_at,omitempty"`
 	FailedAt      *time.Time `json:"failed_at,omitempty"` // only for a retrying job, like NextInS
@@ -49,6 +51,7 @@ func deadLineOf(x *client.DeadLetter) deadLine {
 		End: string(x.End), Kind: string(x.Kind), Error: x.Error, Consumer: x.ConsumerID,
 	}
 	line.Key, line.KeyBase64 = messagejson.Text(x.Key)
+	line.Tag, line.TagBase64 = messagejson.Text(x.Tag)
 	return line
 }
 
@@ -131,14 +134,14 @@ func (a *app) listDead(
 			err = jsonTo(out, line)
 		default:
 			if n == 0 {
-				fmt.Fprintln(table, scope.column("GROUP")+"ID\t"+times+"\tTOPIC\tKEY\tATTEMPTS\tERROR")
+				fmt.Fprintln(table, scope.column("GROUP")+"ID\t"+times+"\tTOPIC\tTAG\tKEY\tATTEMPTS\tERROR")
 			}
 			fmt.Fprintf(table, "%s%s\t%s\t", scope.column(letter.group), x.ID, shownMoment(x.DiedAt))
 			if of == retryingJobs {
 				io.WriteString(table, nextAttempts(x.NextIn, x.NextIn)+"\t")
 			}
-			_, err = fmt.Fprintf(table, "%s\t%s\t%d\t%s\n",
-				x.Topic, cmp.Or(escaped(x.Key), "-"), x.Attempts, errorOf(x.Error, x.End))
+			_, err = fmt.Fprintf(table, "%s\t%s\t%s\t%d\t%s\n",
+				x.Topic, cmp.Or(escaped(x.Tag), "-"), cmp.Or(escaped(x.Key), "-"), x.Attempts, errorOf(x.Error, x.End))
 		}
 		if n++; err == nil && n%maxAlignedRows == 0 {
 			err = table.Flush()

@@ -74,6 +74,7 @@ async function each(of, query) {
   const columns = [
     messageColumn,
     list.rows.some((x) => x.topic !== list.rows[0].topic) && { title: "topic", field: "topic", cell: (x) => x.topic },
+    list.rows.some((x) => x.tag) && { title: "tag", field: "tag", cell: (x) => x.tag },
     list.rows.some((x) => x.key) && { title: "key", field: "key", cell: (x) => x.key },
     { title: "error", field: "error", class: "text",
       cell: (x) => [x.error || x.end, el("div", { class: "dim" }, consumerName(x.consumer))] },

@@ -54,6 +54,7 @@ type MessageRow struct {
 	Topic  string
 	Entry  consumequeue.Entry // of the copy, if Copied
 	Copied bool
+	Tag    string // set when the row is described
 }
 
 // describe reads the last attempt and the record of a message. ok is false if the message is gone.
@@ -118,6 +119,7 @@ func (rd *Reader) describeMessage(d *protocol.DeadLetter, x *MessageRow, body bo
 		}
 		assigned := h.Type.AssignedBytes()
 		key, _ := codec.Keys(record[codec.HeaderBytes+assigned:])
+		x.Tag = string(codec.Tag(record[codec.HeaderBytes+assigned:]))
 		d.Key, d.Bytes, d.BornMs = string(key), h.Length, uint64(rd.Delay.ShownMs(h.Born()))
 		if h.Type == codec.TypeDelayed {
 			d.MessageID = codec.ParseDelayedPlace(record[codec.HeaderBytes:]).ID

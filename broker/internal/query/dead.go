@@ -22,7 +22,7 @@ func (qs *Queries) listDead(o *request.Request, r *protocol.ListDeadRequest) {
 	if !ok {
 		return
 	}
-	a, user := &protocol.ListDeadAnswer{}, o.User
+	a, reader := &protocol.ListDeadAnswer{}, qs.pageReader(o, r)
 	_, all, _ := qs.Subscriptions(o, r.Group, r.Topic)
 	for _, slot := range all {
 		a.Dead += uint64(qs.State.Leases.DeadOf(slot))
@@ -30,7 +30,6 @@ func (qs *Queries) listDead(o *request.Request, r *protocol.ListDeadRequest) {
 	var rows []node.MessageRow
 	rows, a.Next, a.More = qs.deadFrom(subs, r)
 	o.Lookup(&qs.PeekWorkers, func() (protocol.Body, error) {
-		reader := qs.pageReader(user, r)
 		for i := range rows {
 			letter, ok, err := reader.read(&rows[i])
 			if err != nil {
@@ -43,7 +42,7 @@ func (qs *Queries) listDead(o *request.Request, r *protocol.ListDeadRequest) {
 				a.More, a.Next = true, markOf(&rows[i])
 				break
 			}
-			a.Rows = append(a.Rows, letter)
+			a.Rows, a.Tags = append(a.Rows, letter), reader.appendTag(a.Tags, &rows[i])
 		}
 		return a, nil
 	})
@@ -68,19 +67,30 @@ func (qs *Queries) listedSubscriptions(o *request.Request, r *protocol.ListDeadR
 type pageReader struct {
 	describe func(*node.MessageRow) (protocol.DeadLetter, bool, error)
 	user     *access.User
+	withTags bool // the client has FeatureListedTags
 	maxRows  int
 	bytes    int // of the records that were read
 }
 
-func (qs *Queries) pageReader(user *access.User, r *protocol.ListDeadRequest) *pageReader {
-	return &pageReader{describe: qs.Describer(r.Bodies), user: user, maxRows: int(r.Max)}
+func (qs *Queries) pageReader(o *request.Request, r *protocol.ListDeadRequest) *pageReader {
+	return &pageReader{
+		describe: qs.Describer(r.Bodies), user: o.User, withTags: o.Features&protocol.FeatureListedTags != 0, maxRows: int(r.Max),
+	}
+}
+
+// appendTag appends the tag of a message that has been read, if the client accepts tags.
+func (p *pageReader) appendTag(tags []string, x *node.MessageRow) []string {
+	if !p.withTags {
+		return nil
+	}
+	return append(tags, x.Tag)
 }
 
 // read returns the details of a message, without those that the user may not see. ok is false if it is gone.
 func (p *pageReader) read(x *node.MessageRow) (letter protocol.DeadLetter, ok bool, err error) {
 	letter, ok, err = p.describe(x)
 	if !request.MaySee(p.user, protocol.NamesOfTopics, x.Topic) {
-		letter.Key, letter.Error = "", hiddenError(x.Topic)
+		letter.Key, x.Tag, letter.Error = "", "", hiddenError(x.Topic)
 	}
 	p.bytes += len(letter.Record)
 	return letter, ok, err

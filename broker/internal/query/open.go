@@ -53,8 +53,8 @@ func (qs *Queries) listOpen(o *request.Request, r *protocol.ListOpenRequest) {
 	p := &openPage{qs: qs, r: r, left: deadSlice}
 	p.answer.Position = qs.Log.Appended()
 	p.collect(subs)
-	user := o.User
-	o.Lookup(&qs.PeekWorkers, func() (protocol.Body, error) { return &p.answer, p.fill(qs.pageReader(user, &r.Page)) })
+	reader := qs.pageReader(o, &r.Page)
+	o.Lookup(&qs.PeekWorkers, func() (protocol.Body, error) { return &p.answer, p.fill(reader) })
 }
 
 // collect gathers the rows of the first subscription that has any, and sets where the next page begins.
@@ -158,6 +158,7 @@ func (p *openPage) fill(reader *pageReader) error {
 			letter.End, letter.DiedMs = protocol.AttemptPostponed, uint64(p.qs.Delay.ShownMs(x.postponedMs))
 		}
 		a.Rows = append(a.Rows, protocol.OpenMessage{DeadLetter: letter, LeftMs: x.leftMs})
+		a.Tags = reader.appendTag(a.Tags, &x.MessageRow)
 	}
 	return nil
 }

@@ -32,7 +32,7 @@ func DeadJobs(c *client.Client, ctx context.Context, group string, q client.Dead
 func RetryingJobs(c *client.Client, ctx context.Context, group string, q client.DeadQuery) iter.Seq2[*Job, error] {
 	return jobsOf(c.RetryingJobs(ctx, group, retryQuery(q)), func(x *client.RetryingJob) *Job {
 		return &Job{NextIn: x.NextIn, DeadLetter: client.DeadLetter{
-			ID: x.ID, Topic: x.Topic, Queue: x.Queue, Offset: x.Offset, Token: x.Token, Key: x.Key,
+			ID: x.ID, Topic: x.Topic, Queue: x.Queue, Offset: x.Offset, Token: x.Token, Key: x.Key, Tag: x.Tag,
 			BornAt: x.BornAt, DiedAt: x.FailedAt, Bytes: x.Bytes,
 			Attempts: x.Attempts, Failures: x.Failures, Expiries: x.Expiries, SessionLosses: x.SessionLosses,
 			End: x.End, Kind: x.Kind, Error: x.Error, ConsumerID: x.ConsumerID, Message: x.Message,
@@ -59,7 +59,7 @@ func ofRetrying(
 func retryQuery(q client.DeadQuery) client.RetryQuery {
 	return client.RetryQuery{
 		Topic: q.Topic, Error: q.Error, Kind: q.Kind, FailedAfter: q.DiedAfter, FailedBefore: q.DiedBefore,
-		Key: q.Key, ID: q.ID, Messages: q.Messages, AnswerWithin: q.AnswerWithin,
+		Key: q.Key, Tag: q.Tag, ID: q.ID, Messages: q.Messages, AnswerWithin: q.AnswerWithin,
 	}
 }
 
