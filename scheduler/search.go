@@ -65,14 +65,15 @@ func (s *Scheduler) SearchBriefly(ctx context.Context, q *Query) (found bool) {
 		return true
 	}
 	for _, second := range q.seconds() {
-		oldest, newest, _ := s.firesOf(second.kind, second.unix)
-		brief := s.newSearch(ctx, []*Query{q})
-		if _, err := brief.amongFired(oldest, newest, maxFiresPerSecond, briefFireBytes); err == nil && len(brief.open) == 0 {
+		if s.newSearch(ctx, []*Query{q}).firedIn(second, briefFireBytes) {
 			return true
 		}
 	}
 	return false
 }
+
+// mostSeconds is the number of seconds above which one scan of the whole index is cheaper than a scan of each.
+const mostSeconds = 16
 
 // SearchAll answers all queries. It tries each message's original record first, and then the second in which the
 // message is due according to its handle or that record. As a last resort, it searches all pending messages and the
@@ -88,7 +89,11 @@ func (s *Scheduler) SearchAll(ctx context.Context, queries []*Query) {
 		}
 	}
 	for second, due := range bySecond {
-		s.newSearch(ctx, due).inSecond(second)
+		if sc := s.newSearch(ctx, due); len(bySecond) <= mostSeconds {
+			sc.inSecond(second)
+		} else {
+			sc.firedIn(second, math.MaxInt) // everywhere may not reach back that far
+		}
 	}
 	s.newSearch(ctx, queries).everywhere()
 }
@@ -180,12 +185,17 @@ func (sc search) inSecond(second dueSecond) {
 	for moved, round := true, 0; moved && round < locateRounds && len(sc.open) > 0; round++ {
 		moved = false
 		_ = sc.s.Index.Each(second.kind, second.unix*1000, second.unix*1000+1000, sc.amongPending(&moved))
-		if len(sc.open) == 0 {
-			return
-		}
-		oldest, newest, _ := sc.s.firesOf(second.kind, second.unix)
-		_, _ = sc.amongFired(oldest, newest, maxFiresPerSecond, math.MaxInt)
+		sc.firedIn(second, math.MaxInt)
 	}
+}
+
+// firedIn searches at most mostBytes of the deliveries of a second, and reports whether all queries are answered.
+func (sc search) firedIn(second dueSecond, mostBytes int) bool {
+	if len(sc.open) > 0 {
+		oldest, newest, _ := sc.s.firesOf(second.kind, second.unix)
+		_, _ = sc.amongFired(oldest, newest, maxFiresPerSecond, mostBytes)
+	}
+	return len(sc.open) == 0
 }
 
 // everywhere searches all pending messages, and those that were delivered since the oldest open query's message was

@@ -41,3 +41,32 @@ func TestSearchWhileAMessageIsRescheduled(t *testing.T) {
 		}
 	}
 }
+
+func TestSearchAllFindsEachMessageOfABatch(t *testing.T) {
+	for _, seconds := range []int{2, 2 * mostSeconds} {
+		r := newRig(t)
+		var queries []*Query
+		want := map[codec.MessageID]protocol.Status{}
+		for i := range 3 * seconds {
+			ref, status := r.send(0, time.Minute+time.Duration(i/3)*time.Second), protocol.OK
+			switch i % 3 {
+			case 1:
+				r.Recall(t.Context(), topicID, []protocol.DelayRef{ref})
+				status = protocol.NotPending
+			case 2:
+				r.Reschedule(t.Context(), topicID, []protocol.RescheduleEntry{{Handle: ref.Handle, MessageID: ref.MessageID, DeliverAt: 3_600_000}})
+			}
+			id := codec.MessageID(ref.MessageID)
+			forged := id
+			forged[len(forged)-1]++
+			want[id], want[forged] = status, protocol.HandleNotFound
+			queries = append(queries, &Query{ID: id}, &Query{ID: forged}, &Query{ID: id, Handle: codec.DelayHandle(ref.Handle)})
+		}
+		r.SearchAll(t.Context(), queries)
+		for i, q := range queries {
+			if q.Err != nil || q.Found.Status != want[q.ID] || q.Found.Status != protocol.HandleNotFound && q.Found.Place.ID != q.ID {
+				t.Errorf("with %d seconds, query %d has %+v, %v; want %s", seconds, i, q.Found, q.Err, want[q.ID])
+			}
+		}
+	}
+}
