@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/storage/indexsum"
 )
 
 // indexDisk is where the index files of a trial lie: on the machine's disk, with what a flush of each has made durable kept apart.
@@ -81,7 +82,8 @@ func (d *indexDisk) crash(t testing.TB, rnd *rand.Rand) (lost int) {
 		case durable == nil:
 			durable = make([]byte, len(now))
 		}
-		now = append(now, make([]byte, consumequeue.FileBytes-len(now))...) // one that was harmed may be short
+		now = append(now, make([]byte, indexsum.FileBytes-len(now))...) // one that was harmed may be short
+		durable = append(durable, make([]byte, len(now)-len(durable))...)
 		for off := 0; off < len(now); off += sector {
 			is, was := now[off:off+sector], durable[off:off+sector]
 			if !bytes.Equal(is, was) && rnd.IntN(2) == 0 {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/storage/indexsum"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -184,13 +185,16 @@ func (m *mendRig) harm(pattern string, change func(b []byte)) {
 
 const indexOfFirstTopic = "queues/1/0/*.cq"
 
-// zeroEntry takes an entry of the first topic away; otherEntry replaces it by the one behind it.
+// zeroEntry takes an entry of the first topic away. otherEntry replaces it by the next one, without a checksum.
 func (m *mendRig) zeroEntry(offset int) {
 	m.harm(indexOfFirstTopic, func(b []byte) { clear(b[offset*32 : (offset+1)*32]) })
 }
 
 func (m *mendRig) otherEntry(offset int) {
-	m.harm(indexOfFirstTopic, func(b []byte) { copy(b[offset*32:(offset+1)*32], b[(offset+1)*32:]) })
+	m.harm(indexOfFirstTopic, func(b []byte) {
+		copy(b[offset*32:(offset+1)*32], b[(offset+1)*32:])
+		clear(b[indexsum.At(uint64(offset)):][:indexsum.Bytes])
+	})
 }
 
 // damage flips a bit of the body of a message in the log, and of length bytes from so many before it on.

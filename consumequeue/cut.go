@@ -10,6 +10,9 @@ import (
 	"runtime"
 	"sync"
 	"sync/atomic"
+
+	"github.com/leasemq/leasemq/internal/storage/indexsum"
+	"github.com/leasemq/leasemq/mmaplog"
 )
 
 // maxProbes limits how many queue directories recovery checks concurrently.
@@ -168,8 +171,8 @@ func (f *files) reconcile(q *Queue, p *probe, log *slog.Logger) error {
 	return nil
 }
 
-// reconcileFile checks one file that overlaps [Begin, End) for missing entries, erases any data past End, and sets the
-// file's size to FileBytes.
+// reconcileFile checks one file that overlaps [Begin, End) for missing entries, erases any entries past End, and
+// restores the file's size. A file without checksums keeps its size until it is written to.
 func (f *files) reconcileFile(q *Queue, key fileKey, p *probe, log *slog.Logger) error {
 	path := key.path(f.dir)
 	if err := p.open(path); err != nil {
@@ -185,22 +188,46 @@ func (f *files) reconcileFile(q *Queue, key fileKey, p *probe, log *slog.Logger)
 		if missing {
 			return q.incomplete(first + uint64(index))
 		}
-		// The previous process may have repaired these entries and crashed before it flushed them.
-		f.markUnsynced(q, key)
 	}
+	// The previous process may have created or repaired the file, and crashed before it flushed it and its name.
+	f.markUnsynced(q, key)
 	end := int64(min(q.end.Load()-first, FileEntries))
 	pastEnd, err := p.hasDataFrom(end)
-	if err != nil || !pastEnd && p.size == FileBytes {
+	if err != nil {
 		return err
 	}
 	if pastEnd {
 		log.Info("truncated an index file that extends past the end of its queue",
 			"path", path, "bytes", end*EntryBytes)
-		if err := os.Truncate(path, end*EntryBytes); err != nil {
-			return err
-		}
+		return eraseFrom(p, end)
 	}
-	return os.Truncate(path, FileBytes)
+	if p.size == indexsum.FileBytes || p.size == FileBytes {
+		return nil
+	}
+	return os.Truncate(path, indexsum.FileBytes)
+}
+
+// eraseFrom zeroes the entries from index on in the file that p has open. It truncates the file, which needs no disk
+// space, and then writes back the checksums of the remaining entries. If a crash or a full disk prevents that, those
+// entries are like the ones of an earlier release.
+func eraseFrom(p *probe, index int64) error {
+	sums := make([]byte, index*indexsum.Bytes)
+	if err := p.readAt(sums, indexsum.At(0)); unreadable(err) {
+		clear(sums)
+	} else if err != nil {
+		return err
+	}
+	if err := os.Truncate(p.path, index*EntryBytes); err != nil {
+		return err
+	}
+	file, err := OpenFile(p.path, indexsum.FileBytes)
+	if err != nil {
+		return err
+	}
+	if _, err = file.WriteAt(sums, indexsum.At(0)); mmaplog.IsShortage(err) {
+		err = nil
+	}
+	return errors.Join(err, file.Close())
 }
 
 // removeTopic removes the files of all queues of a topic.

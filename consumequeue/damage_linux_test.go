@@ -42,7 +42,7 @@ func TestStartNoticesDamage(t *testing.T) {
 		"truncated, and given its size again":   {0, truncate(3*BlockBytes, FileBytes), 3 * BlockEntries, false},
 		"the last file truncated in the middle": {1, truncate(2*BlockBytes, FileBytes), FileEntries + 2*BlockEntries, false},
 		"truncated behind the entries":          {1, truncate(5000*EntryBytes, 5000*EntryBytes), end, false},
-		"too long":                              {0, truncate(FileBytes+5000, FileBytes+5000), end, false},
+		"too long":                              {0, truncate(2*FileBytes, 2*FileBytes), end, false},
 		"a hole in the middle":                  {0, punch(10*BlockBytes, BlockBytes), 10 * BlockEntries, false},
 		"a hole at the start":                   {0, punch(0, BlockBytes), 0, false},
 		"a hole over the end":                   {1, punch(39*BlockBytes, 5*BlockBytes), FileEntries + 39*BlockEntries, false},

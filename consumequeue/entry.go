@@ -1,11 +1,16 @@
 package consumequeue
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+
+	"github.com/leasemq/leasemq/internal/storage/indexsum"
+)
 
 // These constants are part of the file format (docs/reference/file-formats.md) and must not change.
 const (
 	EntryBytes = 32
-	FileBytes  = 1 << 20
+	// FileBytes is the size of the entries in a file. Their checksums follow them.
+	FileBytes = 1 << 20
 	// FileEntries is the number of entries in a file.
 	FileEntries = FileBytes / EntryBytes
 )
@@ -20,6 +25,7 @@ const (
 )
 
 const (
+	_ = uint(0 - (FileBytes + FileEntries*indexsum.Bytes - indexsum.FileBytes))
 	_ = uint(0 - FileBytes%storeBytes)
 	_ = uint(0 - storeBytes%BlockBytes)
 	_ = uint(0 - BlockEntries&(BlockEntries-1))
@@ -34,7 +40,8 @@ type Entry struct {
 	OrderHash uint64
 }
 
-// Written reports whether e is a real entry. The parts of a file that were never written, or were lost, read as zeros.
+// Written reports whether e is a real entry. An entry reads as zeros if it was never written, was lost, or does not
+// match its checksum.
 func (e *Entry) Written() bool { return e.Position != 0 || e.Size != 0 }
 
 // encodeEntries encodes entries into dst, which must have EntryBytes bytes for each.
@@ -60,6 +67,24 @@ func decodeEntries(dst []Entry, src []byte) {
 			Flags:     binary.LittleEndian.Uint32(b[12:]),
 			TagHash:   binary.LittleEndian.Uint64(b[16:]),
 			OrderHash: binary.LittleEndian.Uint64(b[24:]),
+		}
+	}
+}
+
+// appendSums appends to dst the checksums of the encoded entries of q that start at offset.
+func (q *Queue) appendSums(dst []byte, offset uint64, encoded []byte) []byte {
+	for ; len(encoded) > 0; encoded, offset = encoded[EntryBytes:], offset+1 {
+		dst = binary.LittleEndian.AppendUint32(dst, q.sums.Sum(offset, encoded[:EntryBytes]))
+	}
+	return dst
+}
+
+// clearDamaged zeroes those of the encoded entries of q, starting at offset, that do not match their checksums in sums.
+func (q *Queue) clearDamaged(offset uint64, encoded, sums []byte) {
+	for ; len(encoded) > 0; encoded, sums, offset = encoded[EntryBytes:], sums[indexsum.Bytes:], offset+1 {
+		entry := encoded[:EntryBytes]
+		if sum := binary.LittleEndian.Uint32(sums); sum != indexsum.None && sum != q.sums.Sum(offset, entry) {
+			clear(entry)
 		}
 	}
 }

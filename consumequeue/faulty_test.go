@@ -15,6 +15,7 @@ type faulty struct {
 	noOpen  atomic.Bool
 	noFlush atomic.Bool
 	opened  atomic.Int64
+	written atomic.Int64 // bytes
 	onOpen  func(path string)
 	onFlush func()
 }
@@ -43,6 +44,7 @@ func (f *faultyFile) WriteAt(b []byte, off int64) (int, error) {
 	if f.f.full.Load() {
 		return 0, syscall.ENOSPC
 	}
+	f.f.written.Add(int64(len(b)))
 	return f.File.WriteAt(b, off)
 }
 

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/leasemq/leasemq/internal/storage/indexsum"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -53,13 +54,12 @@ func (f *storedFile) Flush() error { return f.Sync() }
 //
 // Its methods may block. Any goroutine may call them, but not under the journal lock.
 type files struct {
-	dir       string
-	open      func(path string, size int64) (File, error)
-	readAt    func(f *os.File, b []byte, off int64) (int, error)
-	log       *slog.Logger
-	missing   atomic.Uint64 // Stats.MissingFiles
-	removed   atomic.Uint64
-	restoring fileKey // the file that recovery restored entries to most recently
+	dir     string
+	open    func(path string, size int64) (File, error)
+	readAt  func(f *os.File, b []byte, off int64) (int, error)
+	log     *slog.Logger
+	missing atomic.Uint64 // Stats.MissingFiles
+	removed atomic.Uint64
 	// recreations counts the damaged files that were replaced by new ones.
 	recreations atomic.Uint64
 
@@ -67,6 +67,7 @@ type files struct {
 	storeMu      sync.Mutex
 	stores       *lru[fileKey, *openFile]
 	buffer       [storeBytes]byte    // encoding buffer for writes
+	sums         []byte              // the checksums of buffer
 	unsynced     map[fileKey]*Queue  // files written since the last flush
 	unsyncedDirs map[string]struct{} // directories that have gained names since the last flush
 	flushErr     error               // permanent, because a failed flush may have lost any data
@@ -109,8 +110,8 @@ type piece struct {
 	entries []Entry
 }
 
-// write stores entries that no reader looks for in the file yet. The pieces must be contiguous and belong to one file.
-// If that file is obsolete, write does nothing and succeeds.
+// write stores entries that no reader looks for in the file yet. The pieces must be contiguous, belong to one file
+// and have at most storeBytes. If that file is obsolete, write does nothing and succeeds.
 func (f *files) write(q *Queue, pieces ...piece) error { return f.store(q, false, pieces) }
 
 // replace overwrites entries that other goroutines may be reading.
@@ -152,7 +153,7 @@ func (f *files) store(q *Queue, replaces bool, pieces []piece) error {
 func (f *files) writeLocked(q *Queue, key fileKey, pieces []piece) error {
 	o, err := f.openLocked(q, key)
 	if err == nil {
-		err = f.storeLocked(o, pieces)
+		err = f.storeLocked(o, q, pieces)
 	}
 	switch {
 	case err == errRemoved:
@@ -165,21 +166,20 @@ func (f *files) writeLocked(q *Queue, key fileKey, pieces []piece) error {
 	return nil
 }
 
-// storeLocked writes contiguous pieces to o, with one system call for each full buffer. The caller must hold storeMu.
-func (f *files) storeLocked(o *openFile, pieces []piece) error {
-	b, off := f.buffer[:0], int64(pieces[0].from%FileEntries)*EntryBytes
+// storeLocked writes contiguous pieces to o. Together they must fit into the buffer. The checksums go first, so that a
+// program that reads the file meanwhile finds no new entry without one. The caller must hold storeMu.
+func (f *files) storeLocked(o *openFile, q *Queue, pieces []piece) error {
+	b, from := f.buffer[:0], pieces[0].from
 	for _, p := range pieces {
 		n := len(p.entries) * EntryBytes
-		if len(b)+n > len(f.buffer) {
-			if _, err := o.WriteAt(b, off); err != nil {
-				return err
-			}
-			b, off = b[:0], off+int64(len(b))
-		}
 		encodeEntries(b[len(b):len(b)+n], p.entries)
 		b = b[:len(b)+n]
 	}
-	_, err := o.WriteAt(b, off)
+	f.sums = q.appendSums(f.sums[:0], from, b)
+	if _, err := o.WriteAt(f.sums, indexsum.At(from)); err != nil {
+		return err
+	}
+	_, err := o.WriteAt(b, int64(from%FileEntries)*EntryBytes)
 	return err
 }
 
@@ -196,12 +196,12 @@ func (f *files) openLocked(q *Queue, key fileKey) (*openFile, error) {
 		return nil, ErrClosed
 	}
 	path := key.path(f.dir)
-	file, err := f.open(path, FileBytes)
+	file, err := f.open(path, indexsum.FileBytes)
 	if errors.Is(err, fs.ErrNotExist) {
 		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 			return nil, err
 		}
-		file, err = f.open(path, FileBytes)
+		file, err = f.open(path, indexsum.FileBytes)
 	}
 	if err != nil {
 		return nil, err

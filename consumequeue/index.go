@@ -1,9 +1,10 @@
 // Package consumequeue is the queue index. It maps a queue and an offset to an [Entry]: the position and size of the
 // message's record in the log, and the fields that the broker needs before it reads the record.
 //
-// The entries are stored in sparse files of 1 MiB (docs/reference/file-formats.md). The main purpose of this package is
-// to ensure that code under the journal lock never waits for those files. Such code uses only blocks of 4 KiB in
-// memory. It exchanges work with three background goroutines through lists, and collects their results in [Index.Poll]:
+// The entries are stored with checksums in sparse files (docs/reference/file-formats.md). The main purpose of this
+// package is to ensure that code under the journal lock never waits for those files. Such code uses only blocks of 4 KiB
+// in memory. It exchanges work with three background goroutines through lists, and collects their results in
+// [Index.Poll]:
 //
 //   - The writer stores blocks in files. Appends go to a queue's tail block. The tail is handed over to the writer when
 //     it is full, or when it has been idle for a second and the tails exceed [Options.TailBytes]. The stored block then
@@ -26,8 +27,8 @@
 // back-off. Unwritten blocks stay in memory, so no entry is lost. [Index.DirtyFree] falls meanwhile, which makes the
 // broker hold back sends.
 //
-// Entries in an unreadable part of a file count as lost. If a write to such a file fails, or the flush of any file
-// fails, the file is recreated from its readable parts.
+// Entries that do not match their checksums count as lost, and so do those in an unreadable part of a file. If a write
+// to an unreadable part fails, or the flush of any file fails, the file is recreated from its readable parts.
 //
 // [Index.FinishRecovery] detects lost entries as far as it can do so cheaply. The others are detected when they are
 // read. The index then calls [Options.OnHole], and the broker rebuilds the entries from the log and passes them to

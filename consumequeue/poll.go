@@ -1,5 +1,7 @@
 package consumequeue
 
+import "github.com/leasemq/leasemq/internal/storage/indexsum"
+
 // This file contains the operations that run under the journal lock, except for the methods of Queue.
 
 // Queue returns the index of a queue, and creates an empty one if there is none. After Start, the caller must hold the
@@ -10,7 +12,7 @@ func (x *Index) Queue(topic uint32, queue uint16) *Queue {
 		return q
 	}
 	x.nextID++
-	q := &Queue{index: x, id: x.nextID, topic: topic, queue: queue}
+	q := &Queue{index: x, id: x.nextID, topic: topic, queue: queue, sums: indexsum.For(topic, queue)}
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if n := len(x.freeSlots); n > 0 {

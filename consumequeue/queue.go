@@ -1,6 +1,10 @@
 package consumequeue
 
-import "sync/atomic"
+import (
+	"sync/atomic"
+
+	"github.com/leasemq/leasemq/internal/storage/indexsum"
+)
 
 // Queue is the index of one queue. Callers may keep the pointer until the topic is dropped.
 //
@@ -10,6 +14,7 @@ type Queue struct {
 	id    uint64 // never reused, unlike slot
 	topic uint32
 	queue uint16
+	sums  indexsum.Queue
 	slot  int // index in Index.all
 
 	// begin is the first retained offset, and end is the next offset to append. Neither decreases, and any goroutine

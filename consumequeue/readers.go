@@ -6,12 +6,20 @@ import (
 	"io/fs"
 	"os"
 	"sync"
+
+	"github.com/leasemq/leasemq/internal/storage/indexsum"
 )
 
-var readBuffers = sync.Pool{New: func() any { return new([BlockBytes]byte) }}
+// readBuffer has room for a block as it is stored.
+type readBuffer struct {
+	entries [BlockBytes]byte
+	sums    [BlockEntries * indexsum.Bytes]byte
+}
+
+var readBuffers = sync.Pool{New: func() any { return new(readBuffer) }}
 
 // read reads the entries of q from offset onward into dst. They must be in one file, and number at most BlockEntries.
-// Missing and unreadable entries are returned as zeros.
+// Missing, unreadable and damaged entries are returned as zeros.
 func (f *files) read(q *Queue, offset uint64, dst []Entry) error {
 	found, err := f.readFile(q, offset, dst)
 	if unreadable(err) {
@@ -26,9 +34,9 @@ func (f *files) read(q *Queue, offset uint64, dst []Entry) error {
 }
 
 func (f *files) readFile(q *Queue, offset uint64, dst []Entry) (found bool, err error) {
-	buf := readBuffers.Get().(*[BlockBytes]byte)
+	buf := readBuffers.Get().(*readBuffer)
 	defer readBuffers.Put(buf)
-	b := buf[:len(dst)*EntryBytes]
+	b, sums := buf.entries[:len(dst)*EntryBytes], buf.sums[:len(dst)*indexsum.Bytes]
 	f.replacing.RLock()
 	defer f.replacing.RUnlock()
 	for {
@@ -40,17 +48,29 @@ func (f *files) readFile(q *Queue, offset uint64, dst []Entry) (found bool, err 
 		if err != nil {
 			return false, err
 		}
-		n, err := f.readAt(file, b, int64(offset%FileEntries)*EntryBytes)
+		if err = f.readOrZero(file, b, int64(offset%FileEntries)*EntryBytes); err == nil {
+			err = f.readOrZero(file, sums, indexsum.At(offset))
+		}
 		if errors.Is(err, os.ErrClosed) {
 			continue // another goroutine closed the file after reader returned it
 		}
-		if err != nil && err != io.EOF {
+		if err != nil {
 			return false, err
 		}
-		clear(b[n:])
+		q.clearDamaged(offset, b, sums)
 		decodeEntries(dst, b)
 		return true, nil
 	}
+}
+
+// readOrZero fills b from a file. Bytes past the end of the file are zero.
+func (f *files) readOrZero(file *os.File, b []byte, off int64) error {
+	n, err := f.readAt(file, b, off)
+	if err == io.EOF {
+		clear(b[n:])
+		return nil
+	}
+	return err
 }
 
 // reader returns a cached or newly opened file for reading. Another goroutine may close the file at any time; a running

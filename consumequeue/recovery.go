@@ -9,8 +9,8 @@ import (
 )
 
 // Recovery runs in one goroutine between Open and Start. The caller replays the log, from its start or from a snapshot,
-// and passes every message to Recover, which rewrites the entries that differ from the files. FinishRecovery then
-// removes everything that the log does not contain.
+// and passes every message to Recover, which writes its entry again. FinishRecovery then removes everything that
+// the log does not contain.
 
 // QueueEnd is the range of a queue's offsets according to the recovered state.
 type QueueEnd struct {
@@ -105,20 +105,21 @@ func (x *Index) restoreTail(q *Queue) error {
 // hasPendingWrite reports whether b has a handover that the writer has yet to store. b may be nil.
 func hasPendingWrite(b *Block) bool { return b != nil && b.pendingWrites > 0 }
 
-// restore stores entries, unless the file already contains them. It marks the file for the next flush in both cases:
-// after a crash of the process, the entries may be in the page cache only, and they must be durable before a snapshot
-// makes their replay unnecessary.
+// restore stores replayed entries, even if the file seems to have them. After a failed flush, the kernel keeps pages
+// that never reached the disk and no longer counts them as dirty, so only a write makes the next flush store them.
+//
+// A full copy-on-write file system refuses even that write. Entries that read correctly must do then, and their
+// checksums reveal it if the disk has something else.
 func (f *files) restore(q *Queue, offset uint64, entries []Entry) error {
-	var buf [BlockEntries]Entry
-	old := buf[:len(entries)]
-	if key := keyOf(q, offset); key != f.restoring {
-		f.markUnsynced(q, key)
-		f.restoring = key
+	err := f.write(q, piece{offset, entries})
+	if mmaplog.IsShortage(err) {
+		old := make([]Entry, len(entries))
+		if _, readErr := f.readFile(q, offset, old); readErr == nil && slices.Equal(old, entries) {
+			f.markUnsynced(q, keyOf(q, offset))
+			return nil
+		}
 	}
-	if found, err := f.readFile(q, offset, old); err == nil && found && slices.Equal(old, entries) {
-		return nil
-	}
-	return f.write(q, piece{offset, entries})
+	return err
 }
 
 // FinishRecovery completes recovery, given the range of every existing queue. It removes everything else from the
@@ -126,8 +127,8 @@ func (f *files) restore(q *Queue, offset uint64, entries []Entry) error {
 //
 // It returns an *IncompleteError if it finds that an entry in [Begin, End) was neither replayed nor stored. It does not
 // read every entry. For each file, it checks the size, the holes that the file system reports, and the last block of
-// entries that were not replayed. (Those are missing if a lost file was recreated for later entries.) Pages that were
-// overwritten with zeros are detected only when they are read; see Options.OnHole.
+// entries that were not replayed. (Those are missing if a lost file was recreated for later entries.) Entries that were
+// overwritten are detected only when they are read; see Options.OnHole.
 //
 // After an *IncompleteError, call Abort, open a new index, pass every message of the log to Recover, and call
 // FinishRecovery again. If entries are still missing then, the log no longer contains their messages.

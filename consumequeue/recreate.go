@@ -3,10 +3,11 @@ package consumequeue
 import (
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"slices"
 	"syscall"
+
+	"github.com/leasemq/leasemq/internal/storage/indexsum"
 )
 
 // This file handles disk errors in index files. The log contains everything that the index does, so an unreadable part
@@ -28,7 +29,7 @@ func (f *files) recreateLocked(q *Queue, key fileKey, force bool) (recreated boo
 		return false, nil
 	}
 	path := key.path(f.dir)
-	entries, lost, err := f.salvage(path)
+	content, lost, err := f.salvage(path)
 	if err != nil || lost == 0 && !force {
 		return false, err
 	}
@@ -43,38 +44,41 @@ func (f *files) recreateLocked(q *Queue, key fileKey, force bool) (recreated boo
 		return true, err
 	}
 	f.unsynced[key], f.unsyncedDirs[queueDir(f.dir, q.topic, q.queue)] = q, struct{}{}
-	const step = storeBytes / EntryBytes
-	for i, chunk := range slices.Collect(slices.Chunk(entries, step)) {
-		if slices.ContainsFunc(chunk, func(e Entry) bool { return e.Written() }) {
-			err = errors.Join(err, f.storeLocked(o, []piece{{uint64(i * step), chunk}}))
+	for off := 0; off < len(content); off += BlockBytes {
+		if part := content[off : off+BlockBytes]; !isZero(part) {
+			if _, err := o.WriteAt(part, int64(off)); err != nil {
+				return true, err
+			}
 		}
 	}
-	return true, err
+	return true, nil
 }
 
-// salvage returns all entries of a file, with zeros for the unreadable ones, and the number of unreadable entries.
-func (f *files) salvage(path string) (entries []Entry, lost int, err error) {
+// salvage returns the bytes of a file, with zeros for the unreadable ones, and the number of entries that this loses. It
+// keeps the stored checksums, because new ones would vouch for damaged entries.
+func (f *files) salvage(path string) (content []byte, lost int, err error) {
 	file, err := os.Open(path)
 	if err != nil {
 		return nil, 0, err
 	}
 	defer file.Close()
-	b := make([]byte, FileBytes)
-	for off := int64(0); off < FileBytes; off += BlockBytes {
-		part := b[off : off+BlockBytes]
-		switch n, err := f.readAt(file, part, off); {
-		case unreadable(err):
+	content = make([]byte, indexsum.FileBytes)
+	for off := 0; off < len(content); off += BlockBytes {
+		part := content[off : off+BlockBytes]
+		switch err := f.readOrZero(file, part, int64(off)); {
+		case unreadable(err) && off < FileBytes:
 			clear(part)
 			lost += BlockEntries
-		case err == io.EOF:
-			clear(part[n:])
+		case unreadable(err): // the entries can no longer be verified
+			const entries = BlockBytes / indexsum.Bytes
+			clear(part)
+			clear(content[(off-FileBytes)/indexsum.Bytes*EntryBytes:][:entries*EntryBytes])
+			lost += entries
 		case err != nil:
 			return nil, 0, err
 		}
 	}
-	entries = make([]Entry, FileEntries)
-	decodeEntries(entries, b)
-	return entries, lost, nil
+	return content, lost, nil
 }
 
 // recreateAndFlush copies the entries of a file whose flush has failed to a new file, and flushes that. Flushing the

@@ -18,6 +18,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
+	"github.com/leasemq/leasemq/internal/storage/indexsum"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -148,6 +149,7 @@ type indexCheck struct {
 	gone     int    // files that were removed during the check
 
 	buffer [checkBuffer]byte
+	sums   [checkBuffer / consumequeue.EntryBytes * indexsum.Bytes]byte
 }
 
 // indexFinding is a finding that is held back until it is certain that a running broker has not removed its messages in
@@ -213,11 +215,11 @@ func (x *indexCheck) checkQueue(id queueID, q *queueTally) error {
 		switch {
 		case first+consumequeue.FileEntries <= q.begin:
 			x.report.note(Finding{What: "the index file is below the beginning of its queue; the next start removes it", File: f.path})
-		case f.size > consumequeue.FileBytes:
-			x.find(id, first+consumequeue.FileEntries-1, Finding{What: fmt.Sprintf("the index file has %d bytes instead of %d", f.size, consumequeue.FileBytes),
-				File: f.path, Offset: consumequeue.FileBytes})
-		case f.size < consumequeue.FileBytes:
-			x.report.note(Finding{What: fmt.Sprintf("the index file has %d bytes instead of %d; the next start extends it", f.size, consumequeue.FileBytes), File: f.path, Offset: f.size})
+		case f.size > indexsum.FileBytes:
+			x.find(id, first+consumequeue.FileEntries-1, Finding{What: fmt.Sprintf("the index file has %d bytes instead of %d", f.size, indexsum.FileBytes),
+				File: f.path, Offset: indexsum.FileBytes})
+		case f.size < indexsum.FileBytes && f.size != consumequeue.FileBytes: // release 0.4 stores no checksums
+			x.report.note(Finding{What: fmt.Sprintf("the index file has %d bytes instead of %d; the next start extends it", f.size, indexsum.FileBytes), File: f.path, Offset: f.size})
 		}
 		if first+consumequeue.FileEntries > q.next {
 			if err := x.checkPastEnd(id, q, f); err != nil {
@@ -247,16 +249,16 @@ func (x *indexCheck) checkFile(id queueID, q *queueTally, f indexFile, listed bo
 		defer file.Close()
 	}
 	buf := x.buffer[:]
-	c := fileCheck{x: x, id: id, q: q, f: f, file: file}
+	c := fileCheck{x: x, id: id, q: q, f: f, file: file, sums: indexsum.For(id.topic, id.queue)}
 	for at := from; at < to; {
 		n := min(to-at, checkBuffer/consumequeue.EntryBytes)
-		b := buf[:n*consumequeue.EntryBytes]
-		if err := c.read(b, at); err != nil {
+		b, sums := buf[:n*consumequeue.EntryBytes], x.sums[:n*indexsum.Bytes]
+		if err := c.read(b, sums, at); err != nil {
 			x.find(id, to-1, Finding{What: fmt.Sprintf("the index file cannot be read: %v", err), File: f.path, Offset: c.byteOffset(at)})
 			return nil
 		}
 		for i := range n {
-			c.checkEntry(b[i*consumequeue.EntryBytes:][:consumequeue.EntryBytes], at+i)
+			c.checkEntry(b[i*consumequeue.EntryBytes:][:consumequeue.EntryBytes], sums[i*indexsum.Bytes:], at+i)
 		}
 		at += n
 	}
@@ -271,6 +273,7 @@ type fileCheck struct {
 	q    *queueTally
 	f    indexFile
 	file *os.File // nil if the file is missing
+	sums indexsum.Queue
 
 	hole   uint64 // if inHole, the first offset of the current run of missing entries
 	inHole bool
@@ -281,13 +284,20 @@ func (c *fileCheck) byteOffset(offset uint64) int64 {
 	return int64(offset-c.f.first) * consumequeue.EntryBytes
 }
 
-// read fills b with the entries from offset on. Entries that the file lacks read as zero.
-func (c *fileCheck) read(b []byte, offset uint64) error {
+// read fills b and sums with the entries from offset on and their checksums. What the file lacks reads as zero.
+func (c *fileCheck) read(b, sums []byte, offset uint64) error {
+	if err := c.readAt(b, c.byteOffset(offset)); err != nil {
+		return err
+	}
+	return c.readAt(sums, indexsum.At(offset))
+}
+
+func (c *fileCheck) readAt(b []byte, at int64) error {
 	if c.file == nil {
 		clear(b)
 		return nil
 	}
-	n, err := c.file.ReadAt(b, c.byteOffset(offset))
+	n, err := c.file.ReadAt(b, at)
 	clear(b[n:])
 	if err == io.EOF {
 		return nil
@@ -295,27 +305,38 @@ func (c *fileCheck) read(b []byte, offset uint64) error {
 	return err
 }
 
-// checkEntry compares b, the entry for an offset, with the record in the log.
-func (c *fileCheck) checkEntry(b []byte, offset uint64) {
+// matchesSum reports whether b, the entry for an offset, has no checksum or matches the one that begins stored.
+func (c *fileCheck) matchesSum(b, stored []byte, offset uint64) bool {
+	sum := binary.LittleEndian.Uint32(stored)
+	return sum == indexsum.None || sum == c.sums.Sum(offset, b)
+}
+
+// checkEntry compares b, the entry for an offset, with the record in the log and with the checksum that begins stored.
+func (c *fileCheck) checkEntry(b, stored []byte, offset uint64) {
 	position, sum, known := c.q.places.at(offset)
 	if !known {
 		c.endHole(offset)
 		return // the record is missing, which has already been reported
 	}
 	c.x.report.IndexEntries++
-	if binary.LittleEndian.Uint64(b) == position && entrySum(b) == sum {
+	if binary.LittleEndian.Uint64(b) == position && entrySum(b) == sum && c.matchesSum(b, stored, offset) {
 		c.endHole(offset)
 		return
 	}
 	// Read the entry again, because a running broker may have been in the middle of writing it.
 	var again [consumequeue.EntryBytes]byte
-	if err := c.read(again[:], offset); err == nil {
-		b = again[:]
+	var storedAgain [indexsum.Bytes]byte
+	if err := c.read(again[:], storedAgain[:], offset); err == nil {
+		b, stored = again[:], storedAgain[:]
 	}
 	got := binary.LittleEndian.Uint64(b)
 	switch {
 	case got == position && entrySum(b) == sum:
 		c.endHole(offset)
+		if !c.matchesSum(b, stored, offset) {
+			what := fmt.Sprintf("the checksum of the index entry of %s offset %d is wrong", c.x.tally.nameOf(c.id.topic, c.id.queue), offset)
+			c.x.find(c.id, offset, Finding{What: what, File: c.f.path, Offset: indexsum.At(offset), Position: position})
+		}
 	case got == 0 && binary.LittleEndian.Uint32(b[8:]) == 0:
 		// The entry of a delayed message points to its DELAYED record, but is only as old as its FIRE record.
 		if position >= c.x.tally.stored || c.q.firedFrom <= offset && offset < c.q.firedTo {

@@ -13,6 +13,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/inspect"
+	"github.com/leasemq/leasemq/internal/storage/indexsum"
 )
 
 func TestACleanDirectoryHasNoFindings(t *testing.T) {
@@ -274,11 +275,16 @@ func TestDamageIsFound(t *testing.T) {
 		}, []string{"has an entry for offset 500", "two index entries for one message"}},
 		{"an index file that is too long", func(r *rig) (string, int64) {
 			path, _ := entryOf(r, 0)
-			if err := os.Truncate(path, 1<<20+4096); err != nil {
+			if err := os.Truncate(path, 2<<20); err != nil {
 				r.t.Fatal(err)
 			}
-			return path, 1 << 20
-		}, []string{"1052672 bytes"}},
+			return path, indexsum.FileBytes
+		}, []string{"2097152 bytes"}},
+		{"a wrong checksum of an index entry", func(r *rig) (string, int64) {
+			path, _ := entryOf(r, 3)
+			overwrite(r.t, path, indexsum.At(3), []byte{1, 2, 3, 4})
+			return path, indexsum.At(3)
+		}, []string{"checksum of the index entry", "offset 3"}},
 		{"a missing receipt key", func(r *rig) (string, int64) {
 			if err := os.Remove(r.path("receipt.key")); err != nil {
 				r.t.Fatal(err)

@@ -233,7 +233,7 @@ func (s *segment) gatherRange(r *queueRange, all bool) (bool, error) {
 		for _, entry := range entries[:n] {
 			name := state.MessageName{Topic: r.Topic, Queue: r.Queue, Offset: from}
 			keep := entry.Position >= s.first && entry.Position < s.end && state.WasDelayed(entry, name)
-			if all {
+			if all || !entry.Written() {
 				var known bool
 				if keep, known = s.isInSegment(name, entry); !known {
 					return false, nil

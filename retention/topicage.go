@@ -100,6 +100,9 @@ func (r *Retention) countExpired(q state.QueueName, from uint64, entries []consu
 // visibleMs returns the time at which a message became visible, on the delay clock. ok is false if its record cannot be
 // read now.
 func (r *Retention) visibleMs(m state.MessageName, entry consumequeue.Entry) (ms int64, ok bool) {
+	if !entry.Written() { // it is being repaired
+		return 0, false
+	}
 	if entry.Flags&reindex.Lost != 0 || entry.Position < r.log.First() {
 		var copied bool
 		r.Hold(func(tx *journal.Tx) {

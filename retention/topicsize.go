@@ -3,6 +3,7 @@ package retention
 import (
 	"container/heap"
 	"errors"
+	"slices"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
@@ -90,7 +91,7 @@ func (r *Retention) updateSize(q *topicQueue, size *queueSize) error {
 // block. n is 0 if the topic was purged or deleted.
 func (r *Retention) bytesOf(q state.QueueName, from, end uint64) (bytes, n uint64, err error) {
 	var entries [consumequeue.BlockEntries]consumequeue.Entry
-	read, err := r.Index.Read(q.Topic, q.Queue, from, entries[:end-from])
+	read, err := r.readWithoutHoles(q, from, entries[:end-from])
 	if _, gone := errors.AsType[*consumequeue.RemovedError](err); gone {
 		return 0, 0, nil
 	}
@@ -98,6 +99,16 @@ func (r *Retention) bytesOf(q state.QueueName, from, end uint64) (bytes, n uint6
 		bytes += uint64(codec.Padded(int(entries[i].Size)))
 	}
 	return bytes, uint64(read), err
+}
+
+// readWithoutHoles is Index.Read, but fails if an entry is being repaired. Such an entry has neither a size nor a
+// position, so its message would count as the oldest one.
+func (r *Retention) readWithoutHoles(q state.QueueName, from uint64, entries []consumequeue.Entry) (int, error) {
+	n, err := r.Index.Read(q.Topic, q.Queue, from, entries)
+	if hole := slices.Index(entries[:n], consumequeue.Entry{}); hole >= 0 && err == nil {
+		err = &consumequeue.HoleError{Topic: q.Topic, Queue: q.Queue, Offset: from + uint64(hole)}
+	}
+	return n, err
 }
 
 // cutCopies marks the oldest copies below the begin of q until the topic fits in limit, and returns the size of the
@@ -174,7 +185,7 @@ func (h *head) load(r *Retention) (bool, error) {
 		return false, nil
 	}
 	entries := make([]consumequeue.Entry, min(consumequeue.BlockEntries-h.offset%consumequeue.BlockEntries, h.queue.next-h.offset))
-	n, err := r.Index.Read(h.queue.Topic, h.queue.Queue, h.offset, entries)
+	n, err := r.readWithoutHoles(h.queue.QueueName, h.offset, entries)
 	if _, gone := errors.AsType[*consumequeue.RemovedError](err); gone || n == 0 {
 		return false, nil
 	}

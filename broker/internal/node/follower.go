@@ -277,6 +277,7 @@ func (f *follower) pass(run background.Run) time.Duration {
 		return roomPause
 	}
 	f.CheckDisk()
+	f.Mender.MendDue()
 	err := f.snapshotAndRemove(run.Context(), logStart, end)
 	if err != nil && run.Current() && f.Ctx.Err() == nil && !errors.Is(err, quorum.ErrClosing) {
 		f.Logger.Error("a follower cannot take a snapshot or delete old segments, and will try again", "error", err)

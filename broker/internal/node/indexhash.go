@@ -13,7 +13,8 @@ import (
 	"github.com/leasemq/leasemq/journal"
 )
 
-// IndexHash hashes the entries of all queues and of all pending delayed messages. It takes the lock.
+// IndexHash hashes the entries of all queues and of all pending delayed messages. It takes the lock. While an entry
+// waits for its repair, the error is a *consumequeue.HoleError.
 func (nd *Node) IndexHash() (sum uint64, err error) {
 	type span struct {
 		topic      uint32
@@ -34,7 +35,10 @@ func (nd *Node) IndexHash() (sum uint64, err error) {
 	h := xxhash.New()
 	for _, s := range spans {
 		entries := make([]consumequeue.Entry, s.end-s.begin)
-		_, readErr := nd.Index.Read(s.topic, s.queue, s.begin, entries)
+		n, readErr := nd.Index.Read(s.topic, s.queue, s.begin, entries)
+		if hole := slices.Index(entries[:n], consumequeue.Entry{}); hole >= 0 {
+			readErr = &consumequeue.HoleError{Topic: s.topic, Queue: s.queue, Offset: s.begin + uint64(hole)}
+		}
 		err = errors.Join(err, readErr)
 		// A rebuilt index has only placeholders for deleted records.
 		fmt.Fprint(h, s, slices.DeleteFunc(entries, func(e consumequeue.Entry) bool { return e.Position < logStart }))

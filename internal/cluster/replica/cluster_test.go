@@ -23,6 +23,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/mmaplog/crashfs"
 )
@@ -544,7 +545,7 @@ func (c *cluster) wantEqualNodes() {
 	c.t.Helper()
 	c.eventually("all nodes are voters", 2*time.Minute, c.isWhole)
 	var views []string
-	c.eventually("all nodes have the same log", time.Minute, func() bool {
+	c.eventually("all nodes have the same log and whole indexes", 3*time.Minute, func() bool {
 		views = views[:0]
 		var engines []*broker.Engine
 		for _, x := range c.nodes {
@@ -567,6 +568,10 @@ func (c *cluster) wantEqualNodes() {
 		}
 		for _, e := range engines {
 			index, err := e.IndexHash()
+			if _, repairing := errors.AsType[*consumequeue.HoleError](err); repairing {
+				time.Sleep(time.Second)
+				return false
+			}
 			must(c.t, errors.Join(err, e.Check()))
 			views = append(views, fmt.Sprintf("state %x, indexes %x", e.Hash(), index))
 		}

@@ -40,6 +40,10 @@ func TestSimulationFindsPlantedBugs(t *testing.T) {
 		"r.catchUp(ctx, behind.floor)", "return r.startOver(behind)",
 		"has started over",
 	}, {
+		"the index is trusted without its checksums", "../../../consumequeue/readers.go",
+		"q.clearDamaged(offset, b, sums)", "",
+		"has state .*, but node a has|never handled|two holders",
+	}, {
 		"a failed read counts as damage", "replica.go",
 		`fmt.Errorf("read the last Raft entry: %w", err)`, `fmt.Errorf("%w: %w", err, errStartOver)`,
 		"has started over|has given up data that was not damaged",

@@ -91,6 +91,9 @@ func simulate(t *testing.T, seed uint64) *cluster {
 			c.randomFault()
 			time.Sleep(c.rnd.upTo(time.Duration(1+c.rnd.intN(3)) * 700 * time.Millisecond))
 		}
+		if c.rnd.intN(4) == 0 {
+			c.nodes[c.rnd.intN(len(c.nodes))].damageIndex()
+		}
 		if c.rnd.intN(6) == 0 { // longer than a session's timeout
 			time.Sleep(7 * time.Second)
 		}

@@ -1,0 +1,80 @@
+package replica
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/consumequeue"
+)
+
+// indexFiles returns the paths of a node's queue index, which lies on the real disk.
+func (x *node) indexFiles() []string {
+	paths, err := filepath.Glob(filepath.Join(x.dir, "queues/*/*/*.cq"))
+	must(x.c.t, err)
+	return paths
+}
+
+// flipInIndex flips one bit of an index file.
+func (x *node) flipInIndex(path string, at int64, bit int) {
+	x.c.note("flip a bit of byte %d of %s on %s", at, path[len(x.dir):], x.name)
+	f, err := os.OpenFile(path, os.O_RDWR, 0)
+	must(x.c.t, err)
+	defer f.Close()
+	var b [1]byte
+	_, err = f.ReadAt(b[:], at)
+	must(x.c.t, err)
+	_, err = f.WriteAt([]byte{b[0] ^ 1<<bit}, at)
+	must(x.c.t, err)
+}
+
+// damageIndex stops a node, and flips a random bit in one of the newest entries of each of its index files.
+func (x *node) damageIndex() {
+	x.kill()
+	for _, path := range x.indexFiles() {
+		content, err := os.ReadFile(path)
+		must(x.c.t, err)
+		end := min(len(content), consumequeue.FileBytes)
+		for end > 0 && content[end-1] == 0 {
+			end--
+		}
+		if end > 0 {
+			x.flipInIndex(path, int64(end-1-x.c.rnd.intN(min(end, 20*consumequeue.EntryBytes))), x.c.rnd.intN(8))
+		}
+	}
+}
+
+func TestFlippedTagHashOnTheNextLeaderSkipsNoJob(t *testing.T) {
+	tell(t, nil, func(t *testing.T, s *story) {
+		const count = 1000
+		for range count / 100 {
+			batch := make([]*client.Message, 100)
+			for i := range batch {
+				batch[i] = &client.Message{Tag: "a"}
+			}
+			_, err := s.producer.SendBatch(s.ctx, topic, batch)
+			must(t, err)
+		}
+		s.fill(200)
+		time.Sleep(2 * time.Second) // for the follower's snapshot
+		next := s.others(s.first)[0]
+		next.shutDown()
+		next.flipInIndex(next.indexFiles()[0], 500*consumequeue.EntryBytes+16, 0)
+		next.start()
+		s.eventually("the node has caught up", time.Minute, s.isWhole)
+		must(t, s.first.replica.Transfer(s.ctx, next.name))
+		session, got := s.register(s.Client), 0
+		for range 20 {
+			batch, err := session.Pop(s.ctx, client.PopOptions{Topic: topic, Max: 100, FilterTags: []string{"a"}, Await: time.Second})
+			must(t, err)
+			if got += len(batch.Deliveries); len(batch.Deliveries) > 0 {
+				s.ack(session, batch.Deliveries)
+			}
+		}
+		if got != count || next.metric("index_entries_mended") != 1 {
+			t.Errorf("%d of %d jobs came, and %d entries were repaired", got, count, next.metric("index_entries_mended"))
+		}
+	})
+}
