@@ -2,6 +2,7 @@ package mmaplog
 
 import (
 	"errors"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -192,5 +193,16 @@ func TestStoreFaultIsAnError(t *testing.T) {
 	}
 	if err := store(make([]byte, 8), make([]byte, 8)); err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestFailedDiskUnderAMappingIsCalledADiskFailure(t *testing.T) {
+	disk := newMemFS()
+	r, _ := open(t, smallOptions(disk, IOMapped))
+	failNth(disk, 0, syscall.EFAULT, "populate")
+	r.add(4000)
+	r.Kick()
+	if err := r.Sync(); err == nil || !strings.Contains(err.Error(), "the disk has failed") {
+		t.Errorf("the error is %v", err)
 	}
 }

@@ -1,10 +1,12 @@
 package mmaplog
 
 import (
+	"errors"
 	"fmt"
 	"runtime/debug"
 	"sync"
 	"sync/atomic"
+	"syscall"
 )
 
 // mappedFeeder writes a segment by storing into a mapping, and flushes it with ranged msync.
@@ -42,7 +44,7 @@ func newMappedFeeder(f File, path string, size int64) (feeder, error) {
 
 func (s *mappedFeeder) write(b []byte, off int64) error {
 	if err := s.m.Populate(off, int64(len(b))); err != nil {
-		return fmt.Errorf("mmaplog: populate %s at %d: %w", s.path, off, err)
+		return s.populateError(off, err)
 	}
 	if end := off + int64(len(b)); s.populatedEnd.Load() < end {
 		s.populatedEnd.Store(end) // a race with populateTo costs only an extra system call
@@ -51,6 +53,16 @@ func (s *mappedFeeder) write(b []byte, off int64) error {
 		return fmt.Errorf("mmaplog: store into %s at %d: %w", s.path, off, err)
 	}
 	return nil
+}
+
+// populateError describes a failure to populate the pages at an offset. The kernel reports every failure of the file
+// system as EFAULT, whose text is "bad address".
+func (s *mappedFeeder) populateError(off int64, err error) error {
+	if errors.Is(err, syscall.EFAULT) {
+		return fmt.Errorf("mmaplog: cannot write to %s at %d: the disk has failed or is full; see the kernel log (%w)",
+			s.path, off, err)
+	}
+	return fmt.Errorf("mmaplog: populate %s at %d: %w", s.path, off, err)
 }
 
 // store copies b to dst, which is part of a mapping. If the copy faults because of an I/O error, store returns an error
@@ -89,7 +101,7 @@ func (s *mappedFeeder) populateTo(off int64) (int64, error) {
 		return 0, nil
 	}
 	if err := s.m.Populate(from, to-from); err != nil {
-		return 0, fmt.Errorf("mmaplog: populate %s at %d: %w", s.path, from, err)
+		return 0, s.populateError(from, err)
 	}
 	s.populatedEnd.Store(to)
 	return to - from, nil
