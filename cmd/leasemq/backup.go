@@ -130,19 +130,21 @@ The exit code is 0 if the backup is good, 1 if it is damaged, and 2 if it could 
 			if _, err := os.Stat(dir); err != nil {
 				return usageError{err}
 			}
-			m, err := backup.Verify(ctx, dir, a.copyProgress("read"))
-			if err != nil {
+			var report *inspect.Report
+			errFindings := errors.New("see 'leasemq log verify --help'")
+			m, err := backup.VerifyWith(ctx, dir, a.copyProgress("read"), func(m *backup.Manifest) (err error) {
+				if report, err = inspect.VerifyBackup(ctx, dir, m.Names()); err == nil && len(report.Findings) > 0 {
+					err = fmt.Errorf("%s in %s; %w", counted(len(report.Findings)+report.FindingsLeftOff, "finding"), dir, errFindings)
+				}
 				return err
-			}
-			report, err := inspect.VerifyBackup(ctx, dir, m.Names())
-			if err != nil {
-				return err
-			}
-			if n := len(report.Findings) + report.FindingsLeftOff; n > 0 {
+			})
+			if errors.Is(err, errFindings) {
 				for _, f := range report.Findings {
 					a.note("FINDING %s", f)
 				}
-				return fmt.Errorf("%s in %s; see 'leasemq log verify --help'", counted(n, "finding"), dir)
+			}
+			if err != nil {
+				return err
 			}
 			return a.print(backupLineOf(m, 0, began), func(w io.Writer) {
 				fmt.Fprintf(w, "backup of %s in %s is good: %d files, %s, %s\n", shownMoment(m.Time), dir, len(m.Files), shownBytes(m.Bytes()), counted(report.Records, "record"))

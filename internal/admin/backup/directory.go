@@ -40,6 +40,8 @@ const (
 	tmpMark  = ".tmp"
 )
 
+var errInUse = errors.New("in use by another leasemq")
+
 // afterStep is called between two changes to a directory, so that tests can simulate a crash there.
 var afterStep = func() {}
 
@@ -213,7 +215,7 @@ func namesIn(dir string) (names []string, err error) {
 func lockDirectory(dir string) (interface{ Close() error }, error) {
 	lock, err := mmaplog.OS.Lock(filepath.Join(dir, lockName))
 	if held, ok := errors.AsType[*mmaplog.LockedError](err); ok {
-		return nil, fmt.Errorf("%s is in use by another leasemq, process %d", dir, held.PID)
+		return nil, fmt.Errorf("%s is %w, process %d", dir, errInUse, held.PID)
 	}
 	return lock, err
 }

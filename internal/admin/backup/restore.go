@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -41,25 +40,44 @@ type restorer struct {
 
 // FromDirectory restores the backup in from to the data directory data, which must be empty.
 func FromDirectory(ctx context.Context, from, data string, tell func(Progress)) (*Manifest, error) {
-	m, err := openBackup(from)
+	m, err := openBackup(ctx, from)
 	if err != nil {
 		return nil, err
 	}
 	return restore(ctx, data, tell, func(r *restorer) (*Manifest, error) {
-		r.done.AllFiles, r.done.AllBytes = len(m.Files), m.Bytes()
-		for _, x := range m.Files {
-			f, err := os.Open(pathIn(from, x.Name))
-			if err != nil {
-				return nil, err
-			}
-			err = r.store(x.Name, io.LimitReader(f, x.Bytes))
-			f.Close()
-			if err != nil {
-				return nil, err
-			}
-		}
-		return m, nil
+		return readLatest(ctx, from, m, func(m *Manifest) error { return r.copyFiles(from, m) })
 	})
+}
+
+// copyFiles stores the files of the backup m from its directory. It keeps those that an earlier call stored for a
+// previous backup, if m has them too.
+func (r *restorer) copyFiles(from string, m *Manifest) error {
+	r.done = Progress{AllFiles: len(m.Files), AllBytes: m.Bytes()}
+	for name, got := range r.files {
+		if want := m.file(name); want != nil && r.checkFile(want) == nil {
+			r.done.Files, r.done.Bytes = r.done.Files+1, r.done.Bytes+got.Bytes
+			continue
+		}
+		delete(r.files, name)
+		if err := os.Remove(pathIn(r.data, restoringName+"/"+name)); err != nil {
+			return err
+		}
+	}
+	for _, x := range m.Files {
+		if _, stored := r.files[x.Name]; stored {
+			continue
+		}
+		f, err := os.Open(pathIn(from, x.Name))
+		if err != nil {
+			return err
+		}
+		err = r.store(x.Name, io.LimitReader(f, x.Bytes))
+		f.Close()
+		if err = cmp.Or(err, r.checkFile(&x)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // FromStream restores a tar stream that ToStream wrote to the data directory data, which must be empty.
@@ -110,38 +128,6 @@ func checkUncompressed(stream *bufio.Reader) error {
 		}
 	}
 	return nil
-}
-
-// openBackup returns the manifest of the backup in dir, after completing an interrupted commit.
-func openBackup(dir string) (*Manifest, error) {
-	if err := completeInterruptedCommit(dir); err != nil {
-		return nil, err
-	}
-	m, err := readManifest(pathIn(dir, manifestName))
-	if errors.Is(err, fs.ErrNotExist) {
-		if _, part := os.Stat(pathIn(dir, partName)); part == nil {
-			return nil, fmt.Errorf("the backup in %s is not complete: run 'leasemq backup' again to continue it", dir)
-		}
-		return nil, fmt.Errorf("there is no backup in %s: it has no %s", dir, manifestName)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", dir, err)
-	}
-	return m, nil
-}
-
-// completeInterruptedCommit calls completeCommit under the lock of dir, and fails if a running backup holds that lock.
-// It takes the lock only if there is a commit to complete, because a backup may be on a read-only file system.
-func completeInterruptedCommit(dir string) error {
-	if _, err := os.Lstat(pathIn(dir, nextName)); errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	lock, err := lockDirectory(dir)
-	if err != nil {
-		return err
-	}
-	defer lock.Close()
-	return completeCommit(dir)
 }
 
 // restore locks the data directory, calls fill to store the files, verifies them, and moves them into place.
@@ -232,6 +218,7 @@ func (r *restorer) store(name string, from io.Reader) error {
 	}
 	defer f.Close()
 	x := File{Name: name}
+	r.files[name] = x // an incomplete file must be known too, so that it can be removed
 	to := writerFunc(func(b []byte) (int, error) {
 		x.CRC = crc32.Update(x.CRC, castagnoli, b)
 		x.Bytes += int64(len(b))
@@ -265,12 +252,8 @@ func (r *restorer) progress() {
 func (r *restorer) check(m *Manifest) error {
 	for i := range m.Files {
 		want := &m.Files[i]
-		got, ok := r.files[want.Name]
-		switch {
-		case !ok:
-			return fmt.Errorf("the backup lacks %s", want.Name)
-		case got.Bytes != want.Bytes || got.CRC != want.CRC:
-			return fmt.Errorf("the backup is damaged: %s has %d bytes with checksum %08x, but should have %d with %08x", want.Name, got.Bytes, got.CRC, want.Bytes, want.CRC)
+		if err := r.checkFile(want); err != nil {
+			return err
 		}
 		if err := r.padSegment(want, m.size(want)); err != nil {
 			return err
@@ -282,6 +265,17 @@ func (r *restorer) check(m *Manifest) error {
 	if behind := time.Until(m.Time); behind > 0 {
 		return fmt.Errorf("the clock of this machine is %v behind the time of the backup (%s). Fencing tokens grow with the clock: set it, then restore",
 			behind.Round(time.Second), m.Time.Format(time.RFC3339))
+	}
+	return nil
+}
+
+// checkFile compares a stored file with its description in the manifest.
+func (r *restorer) checkFile(want *File) error {
+	switch got, ok := r.files[want.Name]; {
+	case !ok:
+		return fmt.Errorf("the backup lacks %s", want.Name)
+	case got.Bytes != want.Bytes || got.CRC != want.CRC:
+		return fmt.Errorf("the backup is damaged: %s has %d bytes with checksum %08x, but should have %d with %08x", want.Name, got.Bytes, got.CRC, want.Bytes, want.CRC)
 	}
 	return nil
 }

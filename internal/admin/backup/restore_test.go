@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -197,26 +198,87 @@ func TestRestoreRefuses(t *testing.T) {
 func TestReadersLeaveTheCommitOfARunningBackupAlone(t *testing.T) {
 	t.Parallel()
 	dir, _ := small(t)
-	for name, read := range map[string]func() (*Manifest, error){
-		"verify":  func() (*Manifest, error) { return Verify(within(t), dir, nil) },
-		"restore": func() (*Manifest, error) { return FromDirectory(within(t), dir, t.TempDir(), nil) },
+	m, err := readManifest(pathIn(dir, manifestName))
+	must(t, err)
+	m.Time = time.Time{} // the fake clock is behind the real one
+	must(t, os.WriteFile(pathIn(dir, manifestName), m.encode(), 0o600))
+	for name, read := range map[string]func(*testing.T) (*Manifest, error){
+		"verify":  func(t *testing.T) (*Manifest, error) { return Verify(t.Context(), dir, nil) },
+		"restore": func(t *testing.T) (*Manifest, error) { return FromDirectory(t.Context(), dir, t.TempDir(), nil) },
 	} {
-		lock, err := lockDirectory(dir)
+		synctest.Test(t, func(t *testing.T) {
+			lock, err := lockDirectory(dir)
+			must(t, err)
+			if _, err := read(t); err != nil {
+				t.Errorf("%s while a backup copies files: %v", name, err)
+			}
+			must(t, os.Rename(pathIn(dir, manifestName), pathIn(dir, nextName)))
+			if _, err := read(t); err == nil || !strings.Contains(err.Error(), "in use by another leasemq") {
+				t.Errorf("%s while a backup is stuck in its commit: %v", name, err)
+			}
+			if _, err := os.Stat(pathIn(dir, nextName)); err != nil {
+				t.Errorf("%s has changed the directory of a running backup: %v", name, err)
+			}
+			time.AfterFunc(time.Second, func() { os.Rename(pathIn(dir, nextName), pathIn(dir, manifestName)) })
+			if _, err := read(t); err != nil {
+				t.Fatalf("%s while a backup commits: %v", name, err)
+			}
+			must(t, os.Rename(pathIn(dir, manifestName), pathIn(dir, nextName)))
+			must(t, lock.Close())
+			if _, err := read(t); err != nil {
+				t.Errorf("%s after the backup was interrupted: %v", name, err)
+			}
+		})
+	}
+}
+
+func TestReadersFollowABackupThatReplacesTheirFiles(t *testing.T) {
+	t.Parallel()
+	r := start(t, t.TempDir())
+	must(t, r.CreateTopic(within(t), "t", 1))
+	dir, sent := t.TempDir(), 0
+	sentBy := map[uint32]int{} // by the checksum of a backup's last record
+	update := func() {
+		for range 70 {
+			r.send(strconv.Itoa(sent))
+			sent++
+		}
+		_, err := r.engine.Snapshot()
 		must(t, err)
-		if _, err := read(); err != nil {
-			t.Errorf("%s while a backup copies files: %v", name, err)
+		report, err := ToDirectory(within(t), r.Client, dir, Options{})
+		must(t, err)
+		sentBy[report.LastCRC] = sent
+	}
+	// updateAt returns a callback that updates the backup once, while the reader is in the given file.
+	updateAt := func(file int) func(Progress) {
+		return func(p Progress) {
+			if p.Files == file {
+				file = -1
+				update()
+			}
 		}
-		must(t, os.Rename(pathIn(dir, manifestName), pathIn(dir, nextName)))
-		if _, err := read(); err == nil || !strings.Contains(err.Error(), "in use by another leasemq") {
-			t.Errorf("%s while a backup commits: %v", name, err)
+	}
+	update()
+	update()
+	for file := range 4 {
+		if _, err := Verify(within(t), dir, updateAt(file)); err != nil {
+			t.Errorf("verify, with a backup during file %d: %v", file, err)
 		}
-		if _, err := os.Stat(pathIn(dir, nextName)); err != nil {
-			t.Errorf("%s has changed the directory of a running backup: %v", name, err)
+		data := t.TempDir()
+		m, err := FromDirectory(within(t), dir, data, updateAt(file))
+		if err != nil {
+			t.Fatalf("restore, with a backup during file %d: %v", file, err)
 		}
-		must(t, lock.Close())
-		if _, err := read(); err != nil {
-			t.Errorf("%s after the backup was interrupted: %v", name, err)
+		logs, _ := filepath.Glob(filepath.Join(data, "log", "*"))
+		snapshots, _ := filepath.Glob(filepath.Join(data, "snapshots", "*"))
+		if got := len(logs) + len(snapshots) + 1; got != len(m.Files) {
+			t.Errorf("the restore has left %d files of a backup with %d", got, len(m.Files))
 		}
+		restored := start(t, data)
+		if got := len(restored.drain("g")); got != sentBy[m.LastCRC] {
+			t.Errorf("the restored broker has %d messages, want %d", got, sentBy[m.LastCRC])
+		}
+		restored.stop()
 	}
 }
 

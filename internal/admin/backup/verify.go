@@ -10,26 +10,35 @@ import (
 
 // Verify reads the backup in a directory and compares every file with its checksum.
 func Verify(ctx context.Context, dir string, tell func(Progress)) (*Manifest, error) {
-	m, err := openBackup(dir)
+	return VerifyWith(ctx, dir, tell, func(*Manifest) error { return nil })
+}
+
+// VerifyWith is Verify with a further check, which may read the files of the backup. If a newer backup replaces those
+// meanwhile and check fails, it is called again for the newer one.
+func VerifyWith(ctx context.Context, dir string, tell func(Progress), check func(*Manifest) error) (*Manifest, error) {
+	m, err := openBackup(ctx, dir)
 	if err != nil {
 		return nil, err
 	}
-	done := Progress{AllFiles: len(m.Files), AllBytes: m.Bytes()}
-	for i := range m.Files {
-		if err := m.verify(ctx, pathIn(dir, m.Files[i].Name), &m.Files[i], func(n int) {
-			done.Bytes += int64(n)
-			if tell != nil {
+	verified := map[File]bool{}
+	return readLatest(ctx, dir, m, func(m *Manifest) error {
+		done := Progress{AllFiles: len(m.Files), AllBytes: m.Bytes()}
+		count := func(n int) {
+			if done.Bytes += int64(n); tell != nil {
 				tell(done)
 			}
-		}); err != nil {
-			if ctx.Err() != nil {
-				return nil, ctx.Err()
-			}
-			return nil, fmt.Errorf("the backup in %s is damaged: %w. 'leasemq backup %[1]s --check' copies damaged files from the broker again", dir, err)
 		}
-		done.Files++
-	}
-	return m, nil
+		for _, x := range m.Files {
+			if verified[x] {
+				done.Bytes += x.Bytes
+			} else if err := m.verify(ctx, pathIn(dir, x.Name), &x, count); err != nil {
+				return fmt.Errorf("the backup in %s is damaged: %w. 'leasemq backup %[1]s --check' copies damaged files from the broker again", dir, err)
+			}
+			verified[x] = true
+			done.Files++
+		}
+		return check(m)
+	})
 }
 
 func (m *Manifest) verify(ctx context.Context, path string, x *File, read func(n int)) error {
