@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -16,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/internal/config/certificate"
+	"github.com/leasemq/leasemq/internal/system/durable"
 )
 
 const devValid = 365 * 24 * time.Hour
@@ -100,7 +100,7 @@ func (a *app) makeDevCertificates(dir string, hosts []string, force bool) error 
 		}
 	}
 	for _, x := range files {
-		if err := replaceFile(x.path, x.content, x.mode); err != nil {
+		if err := durable.WriteFileMode(x.path, x.content, x.mode); err != nil {
 			return err
 		}
 	}
@@ -113,18 +113,6 @@ func (a *app) makeDevCertificates(dir string, hosts []string, force bool) error 
 		fmt.Fprintf(w, "leasemq broker --tls-listen 127.0.0.1:7651 --tls-cert %s --tls-key %s --tls-client-ca %s\n", f.BrokerCert, f.BrokerKey, f.CA)
 		fmt.Fprintf(w, "leasemq stats --addr 127.0.0.1:7651 --ca %s --cert %s --cert-key %s\n", f.CA, f.ClientCert, f.ClientKey)
 	})
-}
-
-// replaceFile writes a new file and renames it to path. Overwriting the old file would keep its mode.
-func replaceFile(path string, content []byte, mode os.FileMode) error {
-	next := path + ".new"
-	if err := os.Remove(next); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return err
-	}
-	if err := os.WriteFile(next, content, mode); err != nil {
-		return err
-	}
-	return os.Rename(next, path)
 }
 
 // ownNames returns the host names and IP addresses of this machine.

@@ -13,9 +13,15 @@ import (
 
 // WriteFile creates or replaces a file that only its owner can read. After a crash, the file is either unchanged or
 // complete, and a file with the suffix ".tmp" may remain beside it.
-func WriteFile(path string, content []byte) error {
+func WriteFile(path string, content []byte) error { return WriteFileMode(path, content, 0o600) }
+
+// WriteFileMode is WriteFile for a file with the given permissions.
+func WriteFileMode(path string, content []byte, mode fs.FileMode) error {
 	tmp := path + ".tmp"
-	f, err := os.OpenFile(tmp, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) { // it would keep its permissions
+		return err
+	}
+	f, err := os.OpenFile(tmp, os.O_CREATE|os.O_EXCL|os.O_WRONLY, mode)
 	if err != nil {
 		return err
 	}
