@@ -27,6 +27,15 @@ import (
 // readable if the broker deletes them. It then reads the snapshots, which the broker keeps until newer ones exist, and
 // lists the index files. Finally it reads the log sequentially, and compares the index files with it.
 func Verify(ctx context.Context, dir string) (*Report, error) {
+	if quorum.AwaitsCopy(mmaplog.OS, dir) {
+		report := newReport(dir)
+		report.Good, report.HowItEnds = true, "not checked: the copy is not complete"
+		report.note(Finding{
+			What: "this node has not finished copying the data of its cluster; start it, and it continues the copy",
+			File: filepath.Join(dir, quorum.StateFile),
+		})
+		return report, nil
+	}
 	return verify(ctx, mmaplog.OS, dir, true)
 }
 
@@ -92,11 +101,7 @@ type verifier struct {
 }
 
 func (v *verifier) belongsToCluster() bool {
-	f, err := v.disk.OpenFile(filepath.Join(v.dir, quorum.StateFile), os.O_RDONLY, 0)
-	if err == nil {
-		f.Close()
-	}
-	return err == nil
+	return errors.Is(quorum.RefuseMember(v.disk, v.dir), quorum.ErrMember)
 }
 
 // listSegments adds the segment counts to the report, and classifies the other files in the log directory.

@@ -3,28 +3,9 @@ package quorum
 
 import (
 	"context"
-	"fmt"
-	"os"
-	"path/filepath"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/mmaplog"
 )
-
-// StateFile names the file, relative to a data directory, that makes the directory a member of a cluster.
-const StateFile = "raft/state"
-
-// RefuseMember returns an error if a data directory belongs to a cluster. Anything that changed its log alone could
-// make the cluster lose confirmed records.
-func RefuseMember(fs mmaplog.FS, dir string) error {
-	f, err := fs.OpenFile(filepath.Join(dir, StateFile), os.O_RDONLY, 0)
-	if err != nil {
-		return nil // opening the log reports a directory that cannot be read
-	}
-	f.Close()
-	return fmt.Errorf("the data directory %s belongs to a cluster and cannot be used alone: "+
-		"start it with its --node, --cluster and --cluster-secret-file", dir)
-}
 
 // Quorum tells an engine what a majority of the cluster has stored and confirmed. It belongs to one engine: a node that
 // reopens its engine makes a new Quorum. Any goroutine may call its methods.

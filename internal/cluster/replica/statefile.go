@@ -5,20 +5,19 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/cluster/quorum"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// The state file has two copies of stateCopyBytes each: a u32 CRC-32C of the rest of the copy, and JSON padded with
-// spaces. They are overwritten and flushed one after the other, so one is always whole, and a vote needs no free space.
-const stateCopyBytes = 8192
+// The two copies in the state file are overwritten and flushed one after the other, so one is always whole, and a vote
+// needs no free space.
+const stateCopyBytes = quorum.StateCopyBytes
 
-var errStateDamaged = errors.New("both copies of the Raft state are damaged")
+var errStateDamaged = quorum.ErrStateDamaged
 
 // state is what a node must remember besides its log.
 type state struct {
@@ -98,22 +97,14 @@ func syncNames(fs mmaplog.FS, path string) error {
 // loadState reads the first whole copy. It also makes both copies and the file's name durable, because the process that
 // wrote them may have been killed before it flushed them.
 func loadState(fs mmaplog.FS, f mmaplog.File, path string) (s state, err error) {
-	b := make([]byte, stateCopyBytes)
-	for _, at := range []int64{0, stateCopyBytes} {
-		if n, err := f.ReadAt(b, at); n < len(b) && err != io.EOF {
-			return s, fmt.Errorf("read %s: %w", path, err)
-		} else if n < len(b) || binary.LittleEndian.Uint32(b) != codec.Checksum(0, b[4:]) {
-			continue
-		}
-		if err := json.Unmarshal(b[4:], &s); err != nil {
-			return s, fmt.Errorf("%s: %w", path, err)
-		}
-		if err := errors.Join(f.Datasync(), writeCopy(f, b, stateCopyBytes-at)); err != nil {
-			return s, err
-		}
-		return s, syncNames(fs, path)
+	b, at, err := quorum.ReadState(f, path, &s)
+	if err != nil {
+		return s, err
 	}
-	return s, errStateDamaged
+	if err := errors.Join(f.Datasync(), writeCopy(f, b, stateCopyBytes-at)); err != nil {
+		return s, err
+	}
+	return s, syncNames(fs, path)
 }
 
 func storeState(f mmaplog.File, s *state) error {
