@@ -12,8 +12,8 @@
 //
 // # Locks
 //
-// Console.mu is held while the shared connection is opened or closed. logins.mu and attempts.mu guard only their
-// tables, and are never held during a call to the broker. No two of these locks are held together.
+// Console.mu is held while the shared connection is opened or closed. logins.mu guards only its table, and is never
+// held during a call to the broker. The two locks are never held together.
 package console
 
 import (
@@ -26,6 +26,7 @@ import (
 	"hash/fnv"
 	"io"
 	"io/fs"
+	"log/slog"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -38,6 +39,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/metrics/uplot"
+	"github.com/leasemq/leasemq/internal/system/loginlimit"
 )
 
 //go:embed page
@@ -50,7 +52,7 @@ type Console struct {
 	version  string // a hash of the page's files
 	origins  http.CrossOriginProtection
 	logins   logins
-	attempts attempts
+	attempts *loginlimit.Limit
 
 	leaderCheck atomic.Pointer[func() error] // nil for a single broker
 
@@ -85,7 +87,7 @@ func New(dial Dial) *Console {
 	if err != nil {
 		panic(err) // the files are embedded
 	}
-	c := &Console{dial: dial, version: versionOf(page)}
+	c := &Console{dial: dial, version: versionOf(page), attempts: loginlimit.New(slog.New(slog.DiscardHandler))}
 	c.logins.byHash, c.logins.idle = map[[sha256.Size]byte]*login{}, loginIdle
 	c.mux.HandleFunc("POST /api/login", c.logIn)
 	c.mux.HandleFunc("POST /api/logout", c.logOut)

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/loginlimit"
+	"github.com/leasemq/leasemq/internal/system/webport"
 )
 
 // If the broker has users, everyone who uses the page must log in. Each log-in has its own connection, so the broker
@@ -129,7 +131,13 @@ func (l *logins) endAll() {
 // BeginLogin counts an attempt to log in against the console's limits on concurrent attempts, so that another port of
 // the broker gives a guesser no further tries. It returns false if there are too many. Otherwise the caller must call
 // end when the broker has answered.
-func (c *Console) BeginLogin(r *http.Request) (end func(), ok bool) { return c.attempts.begin(r) }
+func (c *Console) BeginLogin(r *http.Request) (end func(), ok bool) {
+	return c.attempts.Begin(webport.CallerOf(r))
+}
+
+// SetLoginLimit replaces the console's limit on attempts with one that the broker's ports share. It must be called
+// before the console serves a request.
+func (c *Console) SetLoginLimit(l *loginlimit.Limit) { c.attempts = l }
 
 // logIn handles the log-in form.
 func (c *Console) logIn(w http.ResponseWriter, r *http.Request) {
@@ -142,7 +150,7 @@ func (c *Console) logIn(w http.ResponseWriter, r *http.Request) {
 		refuse(w, err)
 		return
 	}
-	end, ok := c.attempts.begin(r)
+	end, ok := c.BeginLogin(r)
 	if !ok {
 		w.Header().Set("Retry-After", "1")
 		writeJSON(w, http.StatusTooManyRequests, map[string]string{"error": "too many log-ins at once: try again in a second"})

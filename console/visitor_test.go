@@ -2,7 +2,6 @@ package console
 
 import (
 	"crypto/tls"
-	"fmt"
 	"net/http"
 	"net/http/cookiejar"
 	"net/http/httptest"
@@ -127,17 +126,6 @@ func TestLogInsAtOnce(t *testing.T) {
 		t.Errorf("%v, and the broker has counted %+v", count, stats)
 	}
 	far.logIn("ada", "s3cret", http.StatusOK)
-}
-
-func TestHostsOfAttempts(t *testing.T) {
-	for addr, want := range map[string]string{
-		"192.0.2.7:1": "192.0.2.7/32", "[::ffff:192.0.2.7]:1": "192.0.2.7/32", "[2001:db8::1:2:3:4]:1": "2001:db8::/64", "[fe80::1%eth0]:1": "fe80::/64",
-		"127.0.0.1:1": "invalid Prefix", "[::1]:1": "invalid Prefix", "": "0.0.0.0/0",
-	} {
-		if got := fmt.Sprint(hostOf(&http.Request{RemoteAddr: addr})); got != want {
-			t.Errorf("%s: %s, not %s", addr, got, want)
-		}
-	}
 }
 
 // TestLogInOverTLS: a browser at another machine, from the form to the end.

@@ -56,7 +56,8 @@ func startEngine(t *testing.T) (*broker.Engine, *client.Client) {
 	e, err := broker.Open(broker.Options{
 		Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncInterval, SegmentBytes: 4 << 20, Watermark: 100,
 		FrontStats: func() []protocol.Stat {
-			return append(server.Stats().Named(), protocol.Stat{Name: "tls_certificate_expires", Value: 1}) // as cmd/leasemq does
+			return append(server.Stats().Named(), // as cmd/leasemq does
+				protocol.Stat{Name: "tls_certificate_expires", Value: 1}, protocol.Stat{Name: "logins_limited"})
 		},
 	})
 	if err != nil {

@@ -76,8 +76,11 @@ type Options struct {
 	Anywhere bool
 	// Hosts is a comma-separated list of the names that a server on the loopback accepts in the Host header, in
 	// addition to localhost. A reverse proxy that passes the header on needs them. Ports are ignored.
-	Hosts  string
-	Logger *slog.Logger
+	Hosts string
+	// TrustedProxies is a comma-separated list of IP addresses and networks. A request from one of them counts as coming
+	// from the address in its header X-Forwarded-For. If the list is invalid, no proxy is trusted.
+	TrustedProxies string
+	Logger         *slog.Logger
 }
 
 const (
@@ -115,9 +118,10 @@ func Start(o Options) *Server {
 	s.access.anywhere = o.Anywhere
 	s.SetMetricsToken(o.MetricsToken)
 	hosts := strings.FieldsFunc(o.Hosts, func(r rune) bool { return r == ',' || r == ' ' })
+	proxies, _ := webport.ParseProxies(o.TrustedProxies)
 	connections := webport.Limit(o.Listener, webport.Limits{Total: mostConnections, PerHost: mostConnectionsOfHost}, o.Logger)
 	s.http = http.Server{
-		Handler: checkHost(o.Listener.Addr(), s.routes(o.Console), hosts...), ConnState: connections.Track,
+		Handler: proxies.Resolve(checkHost(o.Listener.Addr(), s.routes(o.Console), hosts...)), ConnState: connections.Track,
 		ReadHeaderTimeout: readTime, ReadTimeout: readTime, WriteTimeout: writeTime,
 		IdleTimeout: idleTime, MaxHeaderBytes: maxHeaderBytes, ErrorLog: webport.ErrorLog(o.Logger),
 	}

@@ -151,6 +151,8 @@ var statMetrics = []statMetric{
 	{stat: "users", metric: "leasemq_users", help: "Users. If there are none, clients do not have to log in."},
 	{stat: "logins", metric: "leasemq_logins_total", help: "Successful logins."},
 	{stat: "logins_failed", metric: "leasemq_logins_failed_total", help: "Failed logins."},
+	{stat: "logins_limited", metric: "leasemq_logins_limited_total",
+		help: "Logins that the console and the HTTP API refused unchecked, because there were too many attempts."},
 	userLimit("requests"), userLimit("bytes"), userLimit("under-way"), userLimit("connections"), userLimit("topics"),
 	{stat: "producers", metric: "leasemq_producers",
 		help: "Producers that the broker tracks to detect duplicate sends."},

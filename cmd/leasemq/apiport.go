@@ -7,14 +7,20 @@ import (
 	"log/slog"
 	"net"
 
-	"github.com/leasemq/leasemq/console"
 	"github.com/leasemq/leasemq/httpserver"
 	"github.com/leasemq/leasemq/internal/config/certificate"
 	"github.com/leasemq/leasemq/internal/httpapi"
+	"github.com/leasemq/leasemq/internal/system/loginlimit"
+	"github.com/leasemq/leasemq/internal/system/webport"
 )
 
-// checkAPI calls refuse if --api or --api-tls is invalid, or if other machines could reach the API without TLS.
+func (f *brokerFlags) apiNeedsClientCert() bool { return f.apiClientCert.value == "required" }
+
+// checkAPI calls refuse if a setting of the API is invalid, or if other machines could reach the API without TLS.
 func (f *brokerFlags) checkAPI(ctx context.Context, refuse func(setting string, why error)) {
+	if f.apiNeedsClientCert() && (!f.apiTLS || f.tls.clientCA == "") {
+		refuse("api-client-cert", errors.New("--api-client-cert required needs --api-tls and --tls-client-ca FILE"))
+	}
 	switch port, ok := portOf(f.api); {
 	case f.api == "" && f.apiTLS:
 		refuse("api-tls", errors.New("--api-tls needs --api HOST:PORT"))
@@ -36,7 +42,8 @@ func (f *brokerFlags) checkAPI(ctx context.Context, refuse func(setting string, 
 // startAPI starts the HTTP API at --api, if that is set. When ctx ends, the API shuts down first, because it needs the
 // broker to finish its requests. brokerCtx ends after that. The caller must call stop before it returns.
 func startAPI(
-	ctx context.Context, f *brokerFlags, certificates *certificate.Store, own *ownClient, page *console.Console, logger *slog.Logger,
+	ctx context.Context, f *brokerFlags, certificates *certificate.Store, own *ownClient, logins *loginlimit.Limit,
+	logger *slog.Logger,
 ) (brokerCtx context.Context, stop func(), err error) {
 	if f.api == "" {
 		return ctx, func() {}, nil
@@ -45,9 +52,10 @@ func startAPI(
 	if err != nil {
 		return nil, nil, fmt.Errorf("--api: %w", err)
 	}
+	proxies, _ := webport.ParseProxies(f.proxyList()) // checkProxies has validated them
 	o := httpapi.Options{
-		Listener: listener, Hosts: f.proxiedHosts(), Connect: own.open, BeginLogin: page.BeginLogin, Logger: logger,
-		MaxConnections: httpapi.ConnectionLimit(),
+		Listener: listener, Hosts: f.proxiedHosts(), Connect: own.open, LoginLimit: logins, Logger: logger,
+		MaxConnections: httpapi.ConnectionLimit(), Proxies: proxies,
 		HasLeader: func() bool {
 			node := own.node.Load()
 			return node == nil || node.CheckLeader() == nil
@@ -56,6 +64,11 @@ func startAPI(
 	scheme := "http://"
 	if f.apiTLS {
 		scheme, o.TLS = "https://", certificates.WebConfig()
+	}
+	if f.apiNeedsClientCert() {
+		o.TLS = certificates.MutualWebConfig()
+	} else if f.apiTLS && f.tls.clientCA != "" && f.apiClientCert.value == "" {
+		logger.Warn("the HTTP API accepts callers without a client certificate: set --api-client-cert to required or none")
 	}
 	api := httpapi.Start(o)
 	logger.Info("HTTP API at "+scheme+listener.Addr().String(), "max_connections", o.MaxConnections)

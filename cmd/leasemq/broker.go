@@ -26,6 +26,7 @@ import (
 	"github.com/leasemq/leasemq/internal/admin/backup"
 	"github.com/leasemq/leasemq/internal/admin/madefile"
 	"github.com/leasemq/leasemq/internal/cluster"
+	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/netserver"
 	"github.com/leasemq/leasemq/protocol"
@@ -63,6 +64,8 @@ type brokerFlags struct {
 	metricsToken     string
 	api              string
 	apiTLS           bool
+	apiClientCert    choice // empty if the setting is not given
+	trustedProxies   []string
 	fsync, io        choice
 	segment          byteSize
 	level, logFormat choice
@@ -161,6 +164,9 @@ func (f *brokerFlags) define(flags *pflag.FlagSet) {
 			"disables the console")
 	flags.StringSliceVar(&f.httpHosts, "http-host", nil,
 		"host `NAMES` under which a reverse proxy serves --http or --api, separated by commas (default: only localhost)")
+	flags.StringSliceVar(&f.trustedProxies, "trusted-proxy", nil,
+		"IP `ADDRESSES` or networks of reverse proxies, separated by commas; --http and --api take the address of "+
+			"their clients from X-Forwarded-For (default: none)")
 	flags.StringVar(&f.metricsToken, "metrics-token-file", "",
 		"`FILE` whose first line is the bearer token that requests for metrics must present (default: this "+
 			"machine needs none)")
@@ -169,6 +175,10 @@ func (f *brokerFlags) define(flags *pflag.FlagSet) {
 			"(default: nowhere)")
 	flags.BoolVar(&f.apiTLS, "api-tls", false,
 		"serve --api over HTTPS with --tls-cert and --tls-key. Other machines can then connect; they need a user")
+	f.apiClientCert = choice{from: []string{"required", "none"}}
+	flags.Var(&f.apiClientCert, "api-client-cert",
+		"whether callers of --api need a certificate from --tls-client-ca, in addition to their password (default: "+
+			"none, with a warning if that CA is set)")
 	flags.StringVar(&f.profiles, "profile", "",
 		"`HOST:PORT` where profiles for go tool pprof are served; use a loopback address (default: nowhere)")
 	flags.Var(&f.level, "log-level", "lowest severity that is logged")
@@ -246,6 +256,8 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	own := new(ownClient)
 	page := console.New(own.dial)
 	defer page.Close()
+	logins := loginlimit.New(logger)
+	page.SetLoginLimit(logins)
 	http, err := startHTTP(ctx, f, certificates, page, logger)
 	if err != nil {
 		return err
@@ -253,7 +265,7 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	if http != nil {
 		defer http.Close()
 	}
-	ctx, stopAPI, err := startAPI(ctx, f, certificates, own, page, logger)
+	ctx, stopAPI, err := startAPI(ctx, f, certificates, own, logins, logger)
 	if err != nil {
 		return err
 	}
@@ -277,6 +289,7 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	options.LocalWithoutUsers = !legacyAccess && !f.listenAnywhere
 	r := &running{
 		started: s, settings: s, read: read, hangups: hangups, lines: lines, certificates: certificates, http: http,
+		logins: logins,
 	}
 	if f.cluster.enabled() {
 		node.Broker = options
@@ -307,7 +320,7 @@ func (r *running) runAlone(ctx context.Context, options broker.Options, own *own
 	var front atomic.Pointer[netserver.Server]
 	options.FrontStats = func() []protocol.Stat {
 		if s := front.Load(); s != nil {
-			return append(s.Stats().Named(), certificateStats(r.certificates)...)
+			return append(s.Stats().Named(), r.portStats()...)
 		}
 		return nil // the server is not listening yet
 	}

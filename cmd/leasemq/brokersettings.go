@@ -178,6 +178,9 @@ func (f *brokerFlags) check(ctx context.Context, refuse func(setting string, why
 	if err := checkHTTPHosts(f); err != nil {
 		refuse("http-host", err)
 	}
+	if err := f.checkProxies(); err != nil {
+		refuse("trusted-proxy", err)
+	}
 	if f.httpTLS && f.http == "" {
 		refuse("http-tls", errors.New("--http-tls needs --http HOST:PORT"))
 	} else if f.httpTLS && (f.tls.cert == "" || f.tls.key == "") {

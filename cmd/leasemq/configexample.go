@@ -39,7 +39,7 @@ var samples = map[string]string{
 	"cluster-listen": "0.0.0.0:7660", "cluster-extra-secret-file": "/etc/leasemq/cluster-extra-secret",
 	"cluster-secret-file": "/etc/leasemq/cluster-secret",
 	"data":                "/var/lib/leasemq", "retention-size": "100GB", "retention-hard-size": "200GB", "http": "127.0.0.1:7652",
-	"api": "127.0.0.1:7653", "profile": "127.0.0.1:7654",
+	"api": "127.0.0.1:7653", "profile": "127.0.0.1:7654", "trusted-proxy": "127.0.0.1", "api-client-cert": "required",
 }
 
 // sampleOf returns an example value for a setting: its entry in samples, else its default, else a value of its unit.

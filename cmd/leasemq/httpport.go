@@ -19,6 +19,8 @@ import (
 	"github.com/leasemq/leasemq/internal/cluster"
 	"github.com/leasemq/leasemq/internal/config/certificate"
 	"github.com/leasemq/leasemq/internal/config/secretfile"
+	"github.com/leasemq/leasemq/internal/system/webport"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // checkHTTP returns an error if --http is malformed, or if other machines can reach it without --http-tls or
@@ -70,6 +72,23 @@ func checkHTTPHosts(f *brokerFlags) error {
 	return nil
 }
 
+// proxyList returns --trusted-proxy as one list.
+func (f *brokerFlags) proxyList() string { return strings.Join(f.trustedProxies, ",") }
+
+// checkProxies returns what is wrong with --trusted-proxy.
+func (f *brokerFlags) checkProxies() error {
+	proxies, err := webport.ParseProxies(f.proxyList())
+	if len(proxies) > 0 && f.http == "" && f.api == "" {
+		return errors.New("--trusted-proxy needs --http HOST:PORT or --api HOST:PORT")
+	}
+	return err
+}
+
+// portStats returns the metrics of the certificate and the HTTP ports.
+func (r *running) portStats() []protocol.Stat {
+	return append(certificateStats(r.certificates), protocol.Stat{Name: "logins_limited", Value: r.logins.Refusals()})
+}
+
 // startHTTP starts the HTTP server at --http. It returns nil if that setting is empty.
 func startHTTP(ctx context.Context, f *brokerFlags, certificates *certificate.Store, page http.Handler, logger *slog.Logger) (*httpserver.Server, error) {
 	if f.http == "" {
@@ -84,7 +103,7 @@ func startHTTP(ctx context.Context, f *brokerFlags, certificates *certificate.St
 		return nil, fmt.Errorf("--http: %w", err)
 	}
 	o := httpserver.Options{Listener: listener, Version: version(), Logger: logger, MetricsToken: token, Anywhere: f.httpAnywhere}
-	o.Hosts = strings.Join(f.proxiedHosts(), ",")
+	o.Hosts, o.TrustedProxies = strings.Join(f.proxiedHosts(), ","), f.proxyList()
 	at := "http://" + listener.Addr().String()
 	if f.httpTLS {
 		at, o.TLS = "https://"+listener.Addr().String(), certificates.WebConfig()

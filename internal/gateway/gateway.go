@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/loginlimit"
 )
 
 // DefaultTransactionCheck is the default of Options.TransactionCheck.
@@ -54,6 +55,7 @@ type Gateway struct {
 	metrics  *metrics
 	keys     atomic.Pointer[Keys]
 	unsigned atomic.Int32 // running calls without a valid access key
+	guesses  *loginlimit.Limit
 
 	serving     context.Context // ends when Shutdown begins
 	stopServing context.CancelFunc
@@ -74,7 +76,7 @@ func New(o Options) *Gateway {
 	o.Logger = cmp.Or(o.Logger, slog.Default())
 	o.Client.Logger = o.Logger
 	o.TransactionCheck = cmp.Or(o.TransactionCheck, DefaultTransactionCheck)
-	g := &Gateway{opts: o, log: o.Logger, upstreams: map[string]*upstream{}}
+	g := &Gateway{opts: o, log: o.Logger, guesses: loginlimit.New(o.Logger), upstreams: map[string]*upstream{}}
 	g.keys.Store(o.Keys)
 	g.consumers.all = map[consumerKey]*consumer{}
 	g.producers.all = map[producerKey]*producer{}

@@ -9,6 +9,8 @@ import (
 
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/leasemq/leasemq/internal/system/loginlimit"
 )
 
 // The first byte of a connection tells its protocol.
@@ -68,6 +70,7 @@ type clientConn struct {
 	r          io.Reader // begins with the bytes that the handshake has read ahead
 	closed     chan struct{}
 	markClosed func()
+	proven     loginlimit.Proven // by the name of the access key
 }
 
 func newClientConn(raw net.Conn, readAhead []byte) *clientConn {

@@ -16,12 +16,16 @@ import (
 	"google.golang.org/grpc/tap"
 
 	"github.com/leasemq/leasemq/internal/gateway/wire"
+	"github.com/leasemq/leasemq/internal/system/loginlimit"
 )
 
 // maxUnsigned limits the running calls without a valid access key, over all connections.
 const maxUnsigned = 16
 
 var errBadKey = refuse(wire.Code_UNAUTHORIZED, "the access key is missing or unknown, or its secret is wrong")
+
+var errTooManyGuesses = status.Error(codes.ResourceExhausted,
+	"too many calls from this address had a wrong access key or secret: try again in a second")
 
 // Keys maps the access keys of clients to users of the broker.
 type Keys struct {
@@ -64,17 +68,18 @@ func ParseKeys(text string) (*Keys, error) {
 	return k, nil
 }
 
-// verify returns the user of a call whose authorization header has the form
+// verify returns the access key that a call names, its user, and whether the signature is right. The call's
+// authorization header has the form
 //
 //	MQv2-HMAC-SHA1 Credential=KEY, SignedHeaders=x-mq-date-time, Signature=HEX
 //
 // The date is not compared with the clock, because most clients send their local time and mark it as UTC.
-func (k *Keys) verify(authorization, date string) (user string, ok bool) {
+func (k *Keys) verify(authorization, date string) (name, user string, ok bool) {
 	parameters, ok := strings.CutPrefix(authorization, "MQv2-HMAC-SHA1 ")
 	if !ok || date == "" {
-		return "", false
+		return "", "", false
 	}
-	var name, signature string
+	var signature string
 	for parameter := range strings.SplitSeq(parameters, ",") {
 		switch key, value, _ := strings.Cut(strings.TrimSpace(parameter), "="); key {
 		case "Credential":
@@ -87,18 +92,26 @@ func (k *Keys) verify(authorization, date string) (user string, ok bool) {
 	mac := hmac.New(sha1.New, []byte(key.secret))
 	mac.Write([]byte(date))
 	got, err := hex.DecodeString(signature)
-	return key.user, hmac.Equal(got, mac.Sum(nil)) && err == nil && known
+	return name, key.user, hmac.Equal(got, mac.Sum(nil)) && err == nil && known
 }
 
-// limitUnsigned runs when the headers of a call arrive. Receives and changes read their request before they refuse it,
-// so without this limit anyone could fill the memory with unfinished requests. A few calls are let through, because
-// clients explain the handler's status better than that of gRPC.
+// limitUnsigned runs when the headers of a call arrive. It limits the guesses of each address, and the running calls
+// without a valid key. Receives and changes read their request before they refuse it, so anyone could otherwise fill
+// the memory with unfinished requests. A few calls are let through, because clients explain the handler's status better
+// than that of gRPC.
 func (g *Gateway) limitUnsigned(ctx context.Context, _ *tap.Info) (context.Context, error) {
 	keys := g.keys.Load()
 	if keys == nil {
 		return ctx, nil
 	}
-	if _, ok := keys.verify(header(ctx, "authorization"), header(ctx, "x-mq-date-time")); ok {
+	from, _ := peer.FromContext(ctx)
+	proven := &from.AuthInfo.(connInfo).conn.proven
+	name, _, right := keys.verify(header(ctx, "authorization"), header(ctx, "x-mq-date-time"))
+	if name != "" && !proven.Exempts(name, right) && !g.guesses.Try(loginlimit.Caller{Addr: from.Addr.String()}, right) {
+		return ctx, errTooManyGuesses
+	}
+	if right {
+		proven.Add(name)
 		return ctx, nil
 	}
 	if g.unsigned.Add(1) > maxUnsigned {
@@ -123,7 +136,7 @@ func (g *Gateway) authenticate(ctx context.Context) (caller, error) {
 	var user string
 	if keys := g.keys.Load(); keys != nil {
 		var ok bool
-		if user, ok = keys.verify(header(ctx, "authorization"), header(ctx, "x-mq-date-time")); !ok {
+		if _, user, ok = keys.verify(header(ctx, "authorization"), header(ctx, "x-mq-date-time")); !ok {
 			g.log.Warn("refused a call without a valid access key", "from", from.Addr.String())
 			return caller{}, errBadKey
 		}

@@ -99,3 +99,23 @@ func TestHeartbeatsDoNotPileUpWhileTheBrokerIsDown(t *testing.T) {
 		}
 	})
 }
+
+func TestGuesserCannotTellARightSecretFromAWrongOne(t *testing.T) {
+	inWorld(t, func(w *world, _ *testGateway) {
+		g := w.startGatewayWithKey("K")
+		shop, guesser := g.client("shop").sign("K", "secret"), g.client("guesser")
+		shop.sendBodies("job")
+		for range 2 {
+			w.wantStatus(guesser.sign("K", "guess").trySend(guesser.message("x")).Status, wire.Code_UNAUTHORIZED, "access key")
+		}
+		for _, secret := range []string{"guess", "secret"} {
+			err := guesser.sign("K", secret).try("SendMessage", new(wire.SendRequest), new(wire.SendReply))
+			if status.Code(err) != codes.ResourceExhausted {
+				w.Errorf("the secret %q got %v", secret, err)
+			}
+		}
+		shop.sendBodies("on a connection that has used the key")
+		time.Sleep(2 * time.Second)
+		guesser.sendBodies("after the penalty")
+	})
+}

@@ -34,6 +34,9 @@ func newMetrics(g *Gateway) *metrics {
 	}
 	f.NewGaugeFunc(prometheus.GaugeOpts{Name: "sessions", Help: "Sessions that this gateway keeps alive."},
 		func() float64 { return float64(g.consumers.attached()) })
+	f.NewCounterFunc(prometheus.CounterOpts{
+		Name: "logins_limited_total", Help: "Calls that were refused because their address had tried too many wrong keys.",
+	}, func() float64 { return float64(g.guesses.Refusals()) })
 	return &metrics{
 		registry: registry,
 		requests: f.NewCounterVec(prometheus.CounterOpts{

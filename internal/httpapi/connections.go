@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/http"
 	"os"
 	"syscall"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/internal/system/webport"
 )
 
@@ -38,6 +40,22 @@ func ConnectionLimit() int {
 // connectionLimit gives the API the files that the broker cannot need. If there are few, the API gets a share that is
 // small enough to leave the log its files even when all ports are full.
 func connectionLimit(files int) int { return max(files-otherFiles, min(files/8, 256), 1) }
+
+// connection is what the requests on one connection share.
+type connection struct {
+	net.Conn
+	proven loginlimit.Proven
+}
+
+type connectionKey struct{}
+
+func withConnection(ctx context.Context, c net.Conn) context.Context {
+	return context.WithValue(ctx, connectionKey{}, &connection{Conn: c})
+}
+
+func connectionOf(r *http.Request) *connection {
+	return r.Context().Value(connectionKey{}).(*connection)
+}
 
 // stallListener returns connections whose writes fail after stallTime without progress. http.Server.WriteTimeout would
 // limit a whole response, and so end waits and streams.

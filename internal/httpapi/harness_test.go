@@ -23,7 +23,7 @@ import (
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/console"
+	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -75,7 +75,7 @@ func simulate(t *testing.T, test func(*testing.T, *world), adjust ...func(*Optio
 		w.addGroup("g")
 
 		o := Options{
-			Listener: w.listener, MaxConnections: 100, Connect: w.connect, BeginLogin: console.New(nil).BeginLogin,
+			Listener: w.listener, MaxConnections: 100, Connect: w.connect, LoginLimit: loginlimit.New(quiet),
 			HasLeader: func() bool { return !w.down.Load() }, Logger: quiet,
 		}
 		for _, f := range adjust {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/internal/system/webport"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -30,8 +31,9 @@ const (
 )
 
 var (
-	errAttempts = newError(http.StatusTooManyRequests, "too_many_logins", "too many passwords are being checked at once")
-	errLogins   = newError(http.StatusTooManyRequests, "too_many_logins",
+	errAttempts = newError(http.StatusTooManyRequests, "too_many_logins",
+		"there are too many attempts to log in, so the password was not checked")
+	errLogins = newError(http.StatusTooManyRequests, "too_many_logins",
 		fmt.Sprintf("the API is already serving %d other logins", maxLogins))
 )
 
@@ -46,6 +48,7 @@ type loginKey struct {
 // concurrent sends on one connection share their writes and flushes.
 type login struct {
 	key   loginKey
+	from  string          // the IP address of the caller that has started it
 	ended context.Context // its cause is the error for the requests that were still using the login
 	stop  context.CancelCauseFunc
 
@@ -64,7 +67,7 @@ type login struct {
 // logins holds the logins. Each has a goroutine (run) that opens, checks and closes its connection.
 type logins struct {
 	connect func(ctx context.Context, caller string) (net.Conn, error)
-	begin   func(*http.Request) (end func(), ok bool)
+	limit   *loginlimit.Limit
 	secret  string // the key of the hashes
 	running sync.WaitGroup
 
@@ -73,8 +76,8 @@ type logins struct {
 	closed bool
 }
 
-func newLogins(connect func(context.Context, string) (net.Conn, error), begin func(*http.Request) (func(), bool)) *logins {
-	return &logins{connect: connect, begin: begin, secret: rand.Text(), byKey: map[loginKey]*login{}}
+func newLogins(connect func(context.Context, string) (net.Conn, error), limit *loginlimit.Limit) *logins {
+	return &logins{connect: connect, limit: limit, secret: rand.Text(), byKey: map[loginKey]*login{}}
 }
 
 // acquire returns the login for the credentials of r. While the broker is not available, it keeps trying for
@@ -94,7 +97,8 @@ func (ls *logins) acquire(r *http.Request) (*login, error) {
 		if err != nil {
 			return nil, err
 		}
-		if err = l.awaitReady(r.Context(), deadline); err == nil {
+		if err = l.awaitReady(deadline); err == nil {
+			provenOf(r).Add(user)
 			return l, nil
 		}
 		ls.release(l)
@@ -104,11 +108,7 @@ func (ls *logins) acquire(r *http.Request) (*login, error) {
 		if time.Until(deadline) < redialEvery {
 			return nil, context.DeadlineExceeded
 		}
-		select {
-		case <-time.After(redialEvery):
-		case <-r.Context().Done():
-			return nil, r.Context().Err()
-		}
+		time.Sleep(redialEvery)
 	}
 }
 
@@ -118,50 +118,75 @@ func isOutage(err error) bool {
 	return !isLoginRefusal(err) && !(refused && refusal.Status == protocol.LimitExceeded)
 }
 
-func (l *login) awaitReady(ctx context.Context, deadline time.Time) error {
+func (l *login) awaitReady(deadline time.Time) error {
 	select {
 	case <-l.ready: // the usual case needs no timer
 		return l.err
 	default:
 	}
-	ctx, cancel := context.WithDeadline(ctx, deadline)
-	defer cancel()
 	select {
 	case <-l.ready:
 		return l.err
-	case <-ctx.Done():
-		return ctx.Err()
+	case <-time.After(time.Until(deadline)):
+		return context.DeadlineExceeded
 	}
 }
 
-// join counts a request as a user of the login with a key, and starts that login if there is none.
+// join counts a request as a user of the login with a key, and starts that login if there is none. A caller
+// that is over its limit gets errAttempts in either case, so that it cannot tell whether its password is right.
 func (ls *logins) join(key loginKey, r *http.Request, user, password string) (*login, error) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	if ls.closed {
 		return nil, errStopping
 	}
-	l := ls.byKey[key]
-	if l == nil {
-		endAttempt, ok := func() {}, true
-		if user != "" {
-			endAttempt, ok = ls.begin(r)
+	l, caller := ls.byKey[key], webport.CallerOf(r)
+	from, _, _ := net.SplitHostPort(caller.Addr)
+	accepted := l != nil && l.client != nil
+	switch {
+	case l != nil && user == "", provenOf(r).Exempts(user, accepted):
+	case l == nil:
+		var err error
+		if l, err = ls.start(key, caller, user, password); err != nil {
+			return nil, err
 		}
-		if !ok {
-			return nil, errAttempts
-		}
-		if len(ls.byKey) >= maxLogins && !ls.evictUnused() {
-			endAttempt()
-			return nil, errLogins
-		}
-		l = &login{key: key, ready: make(chan struct{})}
-		l.ended, l.stop = context.WithCancelCause(context.Background())
-		ls.byKey[key] = l
-		o := ls.clientOptions(r.RemoteAddr, user, password)
-		ls.running.Go(func() { ls.run(l, o, endAttempt) })
+		l.from = from
+	case !accepted && l.from == from: // this guess already has a slot
+	case !ls.limit.Try(caller, true):
+		return nil, errAttempts
 	}
 	l.requests++
 	return l, nil
+}
+
+// start adds a login, and begins to check its password. The caller holds ls.mu.
+func (ls *logins) start(key loginKey, caller loginlimit.Caller, user, password string) (*login, error) {
+	endAttempt, ok := func() {}, true
+	if user != "" {
+		endAttempt, ok = ls.limit.Begin(caller)
+	}
+	if !ok {
+		return nil, errAttempts
+	}
+	if len(ls.byKey) >= maxLogins && !ls.evictUnused() {
+		time.AfterFunc(loginlimit.Penalty, endAttempt) // the error reveals that the password is not one of those in use
+		return nil, errLogins
+	}
+	l := &login{key: key, ready: make(chan struct{})}
+	l.ended, l.stop = context.WithCancelCause(context.Background())
+	ls.byKey[key] = l
+	o := ls.clientOptions(caller.Addr, user, password)
+	ls.running.Go(func() { ls.run(l, o, endAttempt) })
+	return l, nil
+}
+
+// provenOf returns the users as which the connection of r has logged in. It returns nil for a trusted proxy, whose
+// connections carry the requests of many callers.
+func provenOf(r *http.Request) *loginlimit.Proven {
+	if webport.CallerOf(r).Proxied {
+		return nil
+	}
+	return &connectionOf(r).proven
 }
 
 func (ls *logins) clientOptions(caller, user, password string) client.Options {
@@ -199,6 +224,11 @@ func (ls *logins) run(l *login, o client.Options, endAttempt func()) {
 	watched := o
 	watched.OnLoginRefused = func(error) { ls.end(l, errLogin) }
 	c, err := client.Dial(l.ended, brokerName, watched)
+	// Remembered passwords are accepted during an outage, so a quick failure would be a free guess.
+	for began := time.Now(); err != nil && isOutage(err) && l.ended.Err() == nil && time.Since(began) < loginlimit.Penalty; {
+		time.Sleep(redialEvery)
+		c, err = client.Dial(l.ended, brokerName, watched)
+	}
 	endAttempt()
 	if l.err = err; err != nil {
 		ls.end(l, err)

@@ -15,7 +15,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/console"
+	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/netserver"
 )
@@ -32,7 +32,7 @@ func startOnNetwork(t testing.TB, l net.Listener) string {
 	must(t, err)
 	t.Cleanup(func() { server.Shutdown(context.Background()) })
 	api := Start(Options{
-		Listener: l, MaxConnections: maxConnections, BeginLogin: console.New(nil).BeginLogin, Logger: quiet,
+		Listener: l, MaxConnections: maxConnections, LoginLimit: loginlimit.New(quiet), Logger: quiet,
 		HasLeader: func() bool { return true },
 		Connect:   func(_ context.Context, caller string) (net.Conn, error) { return server.Connect(caller) },
 	})

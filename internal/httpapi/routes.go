@@ -66,7 +66,7 @@ func (s *Server) addRoutes() {
 func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	var err error
 	switch p := r.URL.EscapedPath(); {
-	case r.Context().Value(excessKey{}) != nil:
+	case webport.IsExcess(connectionOf(r).Conn):
 		w.Header().Set("Connection", "close")
 		err = errExcess
 	case !s.allowsHost(r):

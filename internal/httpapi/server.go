@@ -24,6 +24,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/internal/system/webport"
 )
 
@@ -42,7 +43,7 @@ const (
 	budgetBytes = 256 << 20
 )
 
-// Options configure a Server. Only TLS and Hosts may be empty.
+// Options configure a Server. Only TLS, Hosts and Proxies may be empty.
 type Options struct {
 	// Listener accepts the connections. The server closes it.
 	Listener net.Listener
@@ -50,6 +51,8 @@ type Options struct {
 	TLS *tls.Config
 	// Hosts are the names that local callers may use in the Host header, in addition to localhost.
 	Hosts []string
+	// Proxies may report the addresses of their clients.
+	Proxies webport.Proxies
 	// MaxConnections is the number of connections beyond which requests get the status 429; see ConnectionLimit.
 	MaxConnections int
 	// Connect opens a connection to the broker, or to the cluster's leader, on behalf of the caller at an address. The
@@ -57,8 +60,8 @@ type Options struct {
 	Connect func(ctx context.Context, caller string) (net.Conn, error)
 	// HasLeader returns false while the broker is a node of a cluster that has no leader. It must not block.
 	HasLeader func() bool
-	// BeginLogin limits the concurrent checks of passwords, as console.Console.BeginLogin does.
-	BeginLogin func(*http.Request) (end func(), ok bool)
+	// LoginLimit limits the guessing of passwords.
+	LoginLimit *loginlimit.Limit
 	Logger     *slog.Logger
 }
 
@@ -80,13 +83,10 @@ type Server struct {
 	shutdown sync.Once
 }
 
-// excessKey marks the context of a connection beyond Options.MaxConnections.
-type excessKey struct{}
-
 // Start serves requests in the background until Shutdown is called.
 func Start(o Options) *Server {
 	s := &Server{
-		opts: o, logins: newLogins(o.Connect, o.BeginLogin),
+		opts: o, logins: newLogins(o.Connect, o.LoginLimit),
 		bodies: semaphore.NewWeighted(budgetBytes), responses: semaphore.NewWeighted(budgetBytes),
 		parsers: semaphore.NewWeighted(maxParsers), lookups: semaphore.NewWeighted(maxLookups),
 	}
@@ -95,14 +95,9 @@ func Start(o Options) *Server {
 	limits := webport.Limits{Total: o.MaxConnections, Excess: excessConnections, MinIdle: minIdleTime}
 	connections := webport.Limit(stallListener{o.Listener, s.stopping}, limits, o.Logger)
 	s.http = http.Server{
-		Handler: http.HandlerFunc(s.serve), ConnState: connections.Track, ErrorLog: webport.ErrorLog(o.Logger),
+		Handler: o.Proxies.Resolve(http.HandlerFunc(s.serve)), ErrorLog: webport.ErrorLog(o.Logger),
+		ConnContext: withConnection, ConnState: connections.Track,
 		ReadHeaderTimeout: headerTime, ReadTimeout: bodyTime, IdleTimeout: idleTime, MaxHeaderBytes: maxHeaderBytes,
-		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
-			if webport.IsExcess(c) {
-				return context.WithValue(ctx, excessKey{}, true)
-			}
-			return ctx
-		},
 	}
 	var l net.Listener = connections
 	if o.TLS != nil {

@@ -2,6 +2,7 @@ package certificate
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -17,7 +18,7 @@ type inForce struct {
 	identity *identity
 	trust    *trust
 
-	config, web *tls.Config
+	config, web, mutualWeb *tls.Config
 }
 
 func newInForce(id *identity, t *trust) *inForce {
@@ -31,7 +32,10 @@ func newInForce(id *identity, t *trust) *inForce {
 	web := config.Clone()
 	web.NextProtos = []string{"http/1.1"}
 	config.ClientAuth, config.ClientCAs = t.auth, t.pool
-	return &inForce{id, t, config, web}
+	mutualWeb := web.Clone()
+	// Without a client CA, no certificate is valid. A nil pool would trust the system's authorities.
+	mutualWeb.ClientAuth, mutualWeb.ClientCAs = tls.RequireAndVerifyClientCert, cmp.Or(t.pool, x509.NewCertPool())
+	return &inForce{id, t, config, web, mutualWeb}
 }
 
 // identity is the broker's certificate chain and key.

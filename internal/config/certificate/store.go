@@ -49,15 +49,23 @@ func Open(f Files, log *slog.Logger) (*Store, error) {
 
 // Config returns a server configuration that uses the current certificates for each new connection.
 func (s *Store) Config() *tls.Config {
-	config := s.current.Load().config.Clone()
-	config.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) { return s.current.Load().config, nil }
-	return config
+	return s.following(func(f *inForce) *tls.Config { return f.config })
 }
 
 // WebConfig is like Config for an HTTP server. It does not ask clients for a certificate.
 func (s *Store) WebConfig() *tls.Config {
-	config := s.current.Load().web.Clone()
-	config.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) { return s.current.Load().web, nil }
+	return s.following(func(f *inForce) *tls.Config { return f.web })
+}
+
+// MutualWebConfig is like WebConfig, but requires a certificate from the client CA, even with Files.ClientOptional.
+func (s *Store) MutualWebConfig() *tls.Config {
+	return s.following(func(f *inForce) *tls.Config { return f.mutualWeb })
+}
+
+// following returns a configuration that calls choose with the current certificates for each new connection.
+func (s *Store) following(choose func(*inForce) *tls.Config) *tls.Config {
+	config := choose(s.current.Load()).Clone()
+	config.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) { return choose(s.current.Load()), nil }
 	return config
 }
 
