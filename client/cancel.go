@@ -49,6 +49,19 @@ func (c *Client) CancelMessageByKey(ctx context.Context, topic, uniqueKey, group
 	return c.cancelMessage(ctx, &protocol.CancelRequest{Group: group, Topic: topic, UniqueKey: []byte(uniqueKey)})
 }
 
+// CancelJob is like CancelMessage, but names the job as Wait does. If job has both a topic and an id, a message of
+// another topic is ErrMessageNotFound; brokers before version 0.5 refuse that combination with ErrInvalid.
+func (c *Client) CancelJob(ctx context.Context, job JobRef) ([]CancelledJob, error) {
+	if job.UniqueKey != "" {
+		return c.CancelMessageByKey(ctx, job.Topic, job.UniqueKey, job.Group)
+	}
+	r := &protocol.CancelRequest{Group: job.Group, Topic: job.Topic, MessageID: job.ID}
+	if job.Delayed != (DelayedID{}) {
+		r.MessageID, r.Handle = job.Delayed.ID, job.Delayed.Handle
+	}
+	return c.cancelMessage(ctx, r)
+}
+
 func (c *Client) cancelMessage(ctx context.Context, r *protocol.CancelRequest) ([]CancelledJob, error) {
 	for {
 		var a protocol.CancelAnswer

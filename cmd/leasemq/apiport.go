@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 
+	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/httpserver"
 	"github.com/leasemq/leasemq/internal/config/certificate"
 	"github.com/leasemq/leasemq/internal/httpapi"
@@ -58,7 +59,14 @@ func startAPI(
 		MaxConnections: httpapi.ConnectionLimit(), Proxies: proxies,
 		HasLeader: func() bool {
 			node := own.node.Load()
-			return node == nil || node.CheckLeader() == nil
+			return own.connect.Load() != nil && (node == nil || node.CheckLeader() == nil)
+		},
+		Upgraded: func() bool {
+			const formatOf04 = 9
+			return !f.cluster.enabled() || own.ask(func(e *broker.Engine) bool { return e.Format() > formatOf04 })
+		},
+		KnowsKey: func(topic, key string) bool {
+			return own.ask(func(e *broker.Engine) bool { return e.KnowsUniqueKey(topic, key) })
 		},
 	}
 	scheme := "http://"

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"crypto/tls"
 	"fmt"
 	"io"
 	"net"
@@ -65,9 +66,11 @@ func TestAPIOverTLSUntilShutdown(t *testing.T) {
 func TestAPISettingsRefused(t *testing.T) {
 	t.Parallel()
 	for flags, says := range map[string]string{
-		"--api 0.0.0.0:0":                      "For other machines use --api-tls",
-		"--api :0":                             "every address of this machine",
-		"--api 7653":                           "an address like 127.0.0.1:7653 is needed",
+		"--api 0.0.0.0:0":            "For other machines use --api-tls",
+		"--api :0":                   "every address of this machine",
+		"--api 7653":                 "an address like 127.0.0.1:7653 is needed",
+		"--api-client-cert required": "needs --api-tls and --tls-client-ca",
+		"--api 127.0.0.1:0 --trusted-proxy nginx": "neither an IP address",
 		"--api-tls":                            "--api-tls needs --api",
 		"--api 0.0.0.0:0 --api-tls":            "--api-tls needs --tls-cert FILE",
 		"--api 127.0.0.1:7 --http 127.0.0.1:7": "--http and --api are both",
@@ -114,6 +117,33 @@ func TestHealthWhileThousandsWait(t *testing.T) {
 		}
 		if result, err := io.ReadAll(r.Body); string(result) != fmt.Sprintf("\x1b%04d", i) {
 			t.Fatalf("request %d got %d %q, %v", i, r.StatusCode, result, err)
+		}
+	}
+}
+
+func TestAPIRequiresAClientCertificateOnlyIfToldTo(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir() + "/cert"
+	succeeds(t, "", "cert", "dev", dir, "--user", "ada")
+	pair, err := tls.LoadX509KeyPair(dir+"/ada.crt", dir+"/ada.key")
+	if err != nil {
+		t.Fatal(err)
+	}
+	without, with := trusting(t, dir+"/ca.crt"), trusting(t, dir+"/ca.crt")
+	with.Transport.(*http.Transport).TLSClientConfig.Certificates = []tls.Certificate{pair}
+	for _, setting := range []string{"--api-client-cert required", "--api-client-cert none --tls-listen 127.0.0.1:0", "--tls-listen 127.0.0.1:0"} {
+		b := startBroker(t, t.TempDir(), "", append(strings.Fields(setting), "--api", "127.0.0.1:0", "--api-tls",
+			"--tls-cert", dir+"/broker.crt", "--tls-key", dir+"/broker.key", "--tls-client-ca", dir+"/ca.crt")...)
+		url, _ := apiOf(t, b)
+		url += "/v1/topics/jobs/messages?create=true"
+		if code, text, err := post(with, url, "x"); code != http.StatusCreated {
+			t.Errorf("%s, with a certificate: %d %s %v", setting, code, text, err)
+		}
+		if code, _, err := post(without, url, "x"); (code == http.StatusCreated) == strings.Contains(setting, "required") {
+			t.Errorf("%s, without a certificate: %d %v", setting, code, err)
+		}
+		if strings.Contains(b.LastLines(), "without a client certificate") == strings.Contains(setting, "--api-client-cert") {
+			t.Errorf("%s: the warning is wrong:\n%s", setting, b.LastLines())
 		}
 	}
 }

@@ -340,6 +340,7 @@ func (r *running) runAlone(ctx context.Context, options broker.Options, own *own
 		return errors.Join(cannotListen(string(cmp.Or(f.listen, f.tls.listen)), err), engine.Close())
 	}
 	front.Store(server)
+	own.attach(engine)
 	own.connectBy(func(_ context.Context, browser string) (net.Conn, error) {
 		return server.Connect(cmp.Or(browser, "console"))
 	})
@@ -353,7 +354,7 @@ func (r *running) runAlone(ctx context.Context, options broker.Options, own *own
 		engine.Adjust(a)
 		server.SetUnreadBytes(engine.Limits().UnreadBytes)
 	}
-	return serve(ctx, watchedEngine{engine, r.http, reloadOnHangup(r)}, server, logger)
+	return serve(ctx, watchedEngine{engine, r.http, own, reloadOnHangup(r)}, server, logger)
 }
 
 // notifySystemd reports the broker's state to systemd. It does nothing unless the broker runs in a unit of type notify.

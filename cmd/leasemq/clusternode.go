@@ -112,12 +112,15 @@ func (r *running) runNode(ctx context.Context, o cluster.Options, own *ownClient
 	var node *cluster.Node
 	if r.http != nil {
 		defer r.http.Detach()
-		o.OnEngine = func(engine *broker.Engine) {
-			if engine == nil {
-				r.http.Attach(nil)
-			} else {
-				r.http.Attach(nodeEngine{engine, node})
-			}
+	}
+	o.OnEngine = func(engine *broker.Engine) {
+		own.attach(engine)
+		switch {
+		case r.http == nil:
+		case engine == nil:
+			r.http.Attach(nil)
+		default:
+			r.http.Attach(nodeEngine{engine, node})
 		}
 	}
 	node, err := cluster.New(o)

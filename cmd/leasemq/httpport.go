@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"os"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/leasemq/leasemq/broker"
@@ -141,6 +142,23 @@ func readableByAll(file string) bool {
 type ownClient struct {
 	connect atomic.Pointer[connectFunc]  // nil until the broker listens
 	node    atomic.Pointer[cluster.Node] // nil on a single broker
+
+	mu     sync.RWMutex   // read-locked during each call to engine
+	engine *broker.Engine // nil while none is open
+}
+
+// attach sets the engine that ask uses. It must be called with nil before that engine is closed.
+func (c *ownClient) attach(engine *broker.Engine) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.engine = engine
+}
+
+// ask returns the answer to a question about the engine, or false if none is open.
+func (c *ownClient) ask(question func(*broker.Engine) bool) bool {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return c.engine != nil && question(c.engine)
 }
 
 // connectFunc connects on behalf of the HTTP client at an address, or of the console itself if that is empty.
@@ -164,16 +182,18 @@ func (c *ownClient) open(ctx context.Context, browser string) (net.Conn, error) 
 	return (*connect)(ctx, browser)
 }
 
-// watchedEngine is an engine that first stops reloads and detaches the HTTP server when it is closed, so that neither
+// watchedEngine is an engine that first stops reloads and detaches the HTTP ports when it is closed, so that nothing
 // uses the closed engine.
 type watchedEngine struct {
 	*broker.Engine
 	http          *httpserver.Server // nil without --http
+	own           *ownClient
 	stopReloading func()
 }
 
 func (e watchedEngine) Close() error {
 	e.stopReloading()
+	e.own.attach(nil)
 	if e.http != nil {
 		e.http.Detach()
 	}

@@ -51,8 +51,9 @@ message.
   lines  One line. A UTF-8 or UTF-16 byte order mark is removed. If every line ends in \r\n, the \r
          is removed too. --raw sends the bytes between newlines unchanged.
   jsonl  One JSON object. All fields are optional: body, key, tag, order_key, unique_key, properties
-         (an object of strings), priority, invisible ("10m"), and one of delay ("90s"), deliver_at
-         (a time) and delay_level. A body that is not a string is sent as JSON text. Binary data
+         (an object of strings), priority, invisible ("10m"), start_within ("1h"), and one of
+         delay ("90s"), deliver_at or at (a time), and delay_level.
+         A body that is not a string is sent as JSON text. Binary data
          goes into body_base64, key_base64 and so on. An array of objects, or objects that span
          lines, also work. So does the JSON output of pop and peek: topic, queue, offset, id,
          born_at, attempt, token, failures, expiries and session_losses are ignored.

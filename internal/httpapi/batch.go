@@ -50,11 +50,7 @@ func (x *exchange) sendBatch() error {
 	if answer.Failed == len(results) && !slices.ContainsFunc(answer.Results, differs) {
 		return results[0].Err
 	}
-	response := encode(answer)
-	if release, err := x.hold(response); err == nil { // the messages are stored, so the response is due in any case
-		defer release()
-	}
-	x.write(http.StatusOK, jsonType, response)
+	x.writeJSON(http.StatusOK, answer)
 	return nil
 }
 
@@ -89,7 +85,7 @@ func (x *exchange) storeBatch() (results []client.SendResult, lines []int, err e
 // parseBatch parses all lines before any is sent, so that a malformed line stores nothing.
 func parseBatch(body []byte, topic string) (messages []*client.Message, lines []int, err error) {
 	r, err := messagefile.New(bytes.NewReader(body),
-		messagefile.Options{Format: "jsonl", Topic: topic, Duration: parseDuration, Moment: parseTime})
+		messagefile.Options{Format: "jsonl", Topic: topic, Duration: parseDuration, Moment: parseTime, WithoutFlags: true})
 	if err != nil {
 		return nil, nil, invalid("%.500s", err)
 	}

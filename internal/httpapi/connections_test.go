@@ -93,9 +93,6 @@ func TestReadersThatStall(t *testing.T) {
 		defer w.work(emit(0, strings.Repeat("o", size)))()
 		path := w.send(strings.Repeat("x", size))
 		synctest.Wait()
-		if !w.api.responses.TryAcquire(budgetBytes - size*3/2) {
-			t.Fatal("the budget is in use")
-		}
 		for _, target := range []string{path + "/output", path} {
 			c := w.open("GET " + target + " HTTP/1.1\r\nHost: localhost\r\n\r\n")
 			for range 4 { // a slow reader stays connected
@@ -106,7 +103,6 @@ func TestReadersThatStall(t *testing.T) {
 					break // the output would expire
 				}
 			}
-			w.do("GET "+path).want(429, "busy")
 			time.Sleep(4 * stallCheckEvery)
 			if _, err := c.Read(make([]byte, 1)); err != io.EOF {
 				t.Errorf("%s: the connection is still open: %v", target, err)
@@ -152,4 +148,46 @@ func TestConnectionLimit(t *testing.T) {
 			t.Errorf("%d files allow %d connections, want %d", files, got, want)
 		}
 	}
+}
+
+func TestStuckReadersHarmOnlyThemselves(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		const size, streams = 100_000, 5
+		stop := w.work(emit(0, strings.Repeat("o", size)))
+		path := w.send("x")
+		time.Sleep(time.Second)
+		stop()
+		w.api.responses.freeBytes = streams * size
+		var stuck []net.Conn
+		for range streams {
+			c := w.open("GET " + path + "/output HTTP/1.1\r\nHost: localhost\r\n\r\n")
+			_, err := c.Read(make([]byte, 1000)) // the header
+			must(t, err)
+			synctest.Wait()
+			stuck = append(stuck, c)
+		}
+		defer w.work(obey)()
+		result := strings.Repeat("r", 20_000)
+		w.post(jobs+"/messages?wait=5s", result).want(200, result).after(0)
+		for i, c := range stuck {
+			if _, err := c.Read(make([]byte, 1)); (err == io.EOF) != (i == 0) {
+				t.Errorf("stream %d: %v; only the oldest should be closed", i, err)
+			}
+		}
+	})
+}
+
+func TestHeadAndHealthChecks(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		path := w.send("x")
+		for target, status := range map[string]int{path: 200, path + "/result": 202, path + "/output": 200, openAPIPath: 200} {
+			w.do("HEAD " + target).want(status).after(0)
+		}
+		w.do("HEAD " + jobs + "/messages").want(405)
+		w.addUser("ada")
+		w.do("GET /readyz", "Host: 192.0.2.1").want(200)
+		w.loseLeader()
+		w.do("GET /readyz").want(503).after(0)
+		w.do("HEAD /healthz").want(200)
+	})
 }

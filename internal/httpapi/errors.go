@@ -18,6 +18,7 @@ type apiError struct {
 	Code    string `json:"code"`
 	Message string `json:"message"`
 	Stored  string `json:"stored,omitempty"` // "no" or "unknown"; only for sends
+	ID      string `json:"id,omitempty"`     // the first job; only for key_reused
 
 	status      int
 	retryAfterS uint64
@@ -41,9 +42,10 @@ func tooLarge(format string, args ...any) apiError {
 var (
 	errUnavailable = newError(http.StatusServiceUnavailable, "unavailable",
 		"the broker is not available: it is starting or overloaded, or its cluster has no leader")
-	errStopping = newError(http.StatusServiceUnavailable, "shutting_down", "the broker is shutting down")
-	errLogin    = newError(http.StatusUnauthorized, "login_failed", "the user is unknown, or the password is wrong")
-	errNoLogin  = newError(http.StatusUnauthorized, "login_required",
+	errStopping   = newError(http.StatusServiceUnavailable, "shutting_down", "the broker is shutting down")
+	errHalfClosed = newError(http.StatusServiceUnavailable, "unavailable", "the client has closed its side of the connection")
+	errLogin      = newError(http.StatusUnauthorized, "login_failed", "the user is unknown, or the password is wrong")
+	errNoLogin    = newError(http.StatusUnauthorized, "login_required",
 		"a user and a password are needed: use HTTP Basic authentication")
 	errUnknown = newError(http.StatusGatewayTimeout, "outcome_unknown",
 		"the broker did not confirm the request, which may or may not have taken effect: repeat a send only with the same unique key")

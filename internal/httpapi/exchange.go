@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -17,8 +18,6 @@ import (
 const (
 	// firstBufferBytes is the memory that a body gets before any of it has arrived.
 	firstBufferBytes = 4 << 10
-	// smallResponseBytes is the size up to which a response needs no budget.
-	smallResponseBytes = 4 << 10
 
 	// keepAliveBodyBytes is the largest unread body that is discarded before an error, to keep the connection.
 	keepAliveBodyBytes = 64 << 10
@@ -103,29 +102,9 @@ func (x *exchange) releaseBody() {
 	x.reserved = 0
 }
 
-// hold takes the memory of a response from the budget for responses, which bounds what clients that do not read can
-// occupy. If it returns no error, the caller must call release after writing.
-func (x *exchange) hold(response []byte) (release func(), err error) {
-	size := int64(len(response))
-	if size <= smallResponseBytes {
-		return func() {}, nil
-	}
-	if !x.server.responses.TryAcquire(size) {
-		return nil, errMemory
-	}
-	return func() { x.server.responses.Release(size) }, nil
-}
-
-// writeLarge writes a response with the status 200 that the caller can ask for again. It returns an error, and writes
-// nothing, if there is no memory for it.
-func (x *exchange) writeLarge(contentType string, body []byte) error {
-	release, err := x.hold(body)
-	if err != nil {
-		return err
-	}
-	defer release()
-	x.write(http.StatusOK, contentType, body)
-	return nil
+// hold takes the memory of a response from the budget for responses. The caller must release it after writing.
+func (x *exchange) hold(response []byte) *heldResponse {
+	return x.server.responses.hold(connectionOf(x.r).Conn, len(response))
 }
 
 // writeHeader starts a response. contentType is empty if there is no body.
@@ -142,7 +121,14 @@ func (x *exchange) writeHeader(status int, contentType string) {
 func (x *exchange) write(status int, contentType string, body []byte) {
 	x.w.Header().Set("Content-Length", strconv.Itoa(len(body)))
 	x.writeHeader(status, contentType)
-	_, _ = x.w.Write(body) // an error means that the client is gone
+	held := x.hold(body)
+	defer held.release()
+	for part := range slices.Chunk(body, progressBytes) {
+		if _, err := x.w.Write(part); err != nil {
+			return // the client is gone
+		}
+		held.noteProgress()
+	}
 }
 
 const jsonType = "application/json"
@@ -164,6 +150,10 @@ func encode(value any) []byte {
 func (x *exchange) fail(err error) {
 	x.server.outage.note(err, x.server.opts.HasLeader)
 	e, h := x.describe(err), x.w.Header()
+	if x.isEventSource() && (e.status == http.StatusTooManyRequests || e.status == http.StatusServiceUnavailable) {
+		x.askToReconnect(e)
+		return
+	}
 	switch e.status {
 	case http.StatusUnauthorized:
 		h.Set("WWW-Authenticate", `Basic realm="leasemq", charset="UTF-8"`)

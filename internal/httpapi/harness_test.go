@@ -52,6 +52,7 @@ type world struct {
 	admin    *client.Client
 	listener *pipeListener
 	http     *http.Client
+	mixed    atomic.Bool // a node of the cluster runs version 0.4
 	down     atomic.Bool // the API cannot reach the broker, as in a cluster without a leader
 
 	mu       sync.Mutex
@@ -77,6 +78,7 @@ func simulate(t *testing.T, test func(*testing.T, *world), adjust ...func(*Optio
 		o := Options{
 			Listener: w.listener, MaxConnections: 100, Connect: w.connect, LoginLimit: loginlimit.New(quiet),
 			HasLeader: func() bool { return !w.down.Load() }, Logger: quiet,
+			Upgraded: func() bool { return !w.mixed.Load() }, KnowsKey: engine.KnowsUniqueKey,
 		}
 		for _, f := range adjust {
 			f(&o)

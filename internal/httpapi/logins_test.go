@@ -2,12 +2,15 @@ package httpapi
 
 import (
 	"fmt"
+	"io"
 	"net"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/leasemq/leasemq/internal/system/webport"
 )
 
 // everyRoute returns a request line for each route. The body "{}" suits all of them.
@@ -15,6 +18,9 @@ func everyRoute(t *testing.T, path string) []string {
 	lines := []string{
 		"POST " + jobs + "/messages", "POST " + jobs + "/batches",
 		"GET " + path, "GET " + path + "/result", "GET " + path + "/output", "POST " + path + "/cancel",
+	}
+	for _, line := range lines[2:] {
+		lines = append(lines, strings.Replace(line, "/messages/", "/groups/g/messages/", 1))
 	}
 	if len(lines) != len(routes) {
 		t.Fatal("a route is missing")
@@ -47,7 +53,7 @@ func TestEveryRouteChecksItsCaller(t *testing.T) {
 
 		w.addUser("reader", "look topic:jobs")
 		w.do("GET "+path, as("reader")).want(200, `"groups":[]`, `"hidden_groups":1`)
-		for _, line := range everyRoute(t, path)[3:] {
+		for _, line := range everyRoute(t, path)[3:6] {
 			w.do(line, as("reader")).want(403, "not_allowed")
 		}
 	}, func(o *Options) { o.Hosts = []string{"mq.example"} })
@@ -90,27 +96,97 @@ func (w *world) wantLogins(n int) {
 	}
 }
 
-func TestGuessingIsSlow(t *testing.T) {
+// guessOn tries a password of ada on a new connection from an address.
+func (w *world) guessOn(addr, password string, headers ...string) net.Conn {
+	w.listener.caller.Store(&addr)
+	c := w.open(sendHeader(0, append(headers, basic("ada", password))...))
+	synctest.Wait()
+	return c
+}
+
+// again repeats a send on a connection of guessOn.
+func (w *world) again(c net.Conn, password string, headers ...string) *response {
+	w.t.Helper()
+	_, err := io.WriteString(c, sendHeader(0, append(headers, basic("ada", password))...))
+	must(w.t, err)
+	return w.responseOn(c)
+}
+
+func TestGuesserCannotTellARightPasswordFromAWrongOne(t *testing.T) {
+	for addr, slots := range map[string]int{"192.0.2.7:1": 2, "127.0.0.1:1": 16} {
+		t.Run(addr, func(t *testing.T) {
+			simulate(t, func(t *testing.T, w *world) {
+				w.addUser("ada", "send topic:jobs")
+				right := passwordOf("ada")
+				direct := w.guessOn(addr, right)
+				w.responseOn(direct).want(201)
+				var guesses []net.Conn
+				for i := range slots {
+					guesses = append(guesses, w.guessOn(addr, fmt.Sprint(i)))
+				}
+				wrong := w.responseOn(w.guessOn(addr, "guess")).want(429, "too_many_logins", notStored).after(0)
+				w.responseOn(w.guessOn(addr, right)).want(429, wrong.body).after(0)
+				w.responseOn(w.guessOn("192.0.2.8:1", right)).want(201)
+				w.again(direct, right).want(201)
+
+				// An undeclared proxy may share this connection with the guesser.
+				w.again(direct, "guess").want(429)
+				w.again(direct, right).want(429)
+				if n := w.api.opts.LoginLimit.Refusals(); n != 4 {
+					t.Errorf("%d refusals were counted", n)
+				}
+				for _, guess := range guesses {
+					w.responseOn(guess).want(401, notStored)
+				}
+				w.again(direct, right).want(201)
+			})
+		})
+	}
+}
+
+func TestGuessesAreLimitedDuringAnOutage(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.addUser("ada", "send topic:jobs")
-		w.listener.caller.Store(new("192.0.2.7:1"))
-		w.send("x", as("ada"))
-		var guesses []<-chan *response
-		for i := range 10 {
-			guesses = append(guesses, w.begin("POST "+jobs+"/messages", basic("ada", fmt.Sprint(i))))
+		w.responseOn(w.guessOn("192.0.2.8:1", passwordOf("ada"))).want(201)
+		w.loseLeader()
+		guesses := []net.Conn{w.guessOn("192.0.2.7:1", "a"), w.guessOn("192.0.2.7:1", "b")}
+		w.responseOn(w.guessOn("192.0.2.7:1", passwordOf("ada"))).want(429).after(0)
+		for _, guess := range guesses {
+			w.responseOn(guess).want(503)
 		}
-		w.post(jobs+"/messages", "x", as("ada")).want(201).after(0)
-		for i, guess := range guesses {
-			if i < 2 {
-				(<-guess).want(401, notStored).after(time.Second)
-			} else {
-				(<-guess).want(429, "too_many_logins", notStored).after(0)
-			}
+	})
+}
+
+func TestLimitAppliesToTheClientsOfATrustedProxy(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.addUser("ada", "send topic:jobs")
+		const proxy, guesser = "127.0.0.1:1", "X-Forwarded-For: 192.0.2.7"
+		right := passwordOf("ada")
+		shared := w.guessOn(proxy, right, "X-Forwarded-For: 192.0.2.8")
+		w.responseOn(shared).want(201)
+		guesses := []net.Conn{w.guessOn(proxy, "a", guesser), w.guessOn(proxy, "b", guesser)}
+		w.again(shared, right, guesser).want(429)
+		w.again(shared, right, "X-Forwarded-For: 192.0.2.8, 192.0.2.7").want(429)
+		w.again(shared, right, "X-Forwarded-For: 192.0.2.8").want(201)
+		w.responseOn(w.guessOn("192.0.2.7:1", right, "X-Forwarded-For: 192.0.2.8")).want(429) // it is no proxy
+		for _, guess := range guesses {
+			w.responseOn(guess).want(401)
 		}
-		if n := w.stat("logins_failed"); n != 2 {
-			t.Errorf("the broker has checked %d wrong passwords", n)
-		}
-		w.wantLogins(1)
+	}, func(o *Options) { o.Proxies, _ = webport.ParseProxies("127.0.0.1") })
+}
+
+func TestRightToCancelSuffices(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		must(t, w.admin.CreateTopic(t.Context(), "other", 1))
+		w.addUser("sender", "send topic:jobs")
+		w.addUser("shop", "send,cancel topic:*")
+		path := w.send("x", as("shop"))
+		w.do("POST "+path+"/cancel", as("sender")).want(403, "cancel")
+		w.do("POST "+strings.Replace(path, "jobs", "other", 1)+"/cancel", as("shop")).want(404)
+		w.do("POST "+path+"/cancel", as("shop")).want(200, `"cancelled":true`)
+		w.do("GET "+path, as("shop")).want(403)
+		delayed := w.post(jobs+"/messages?delay=1h", "x", as("shop")).header.Get("Location")
+		w.do("POST "+delayed+"/cancel", as("shop")).want(200, "[]")
 	})
 }
 

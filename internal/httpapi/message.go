@@ -19,13 +19,18 @@ func (x *exchange) show() error {
 	if err != nil {
 		return err
 	}
-	return x.writeLarge(jsonType, response)
+	x.write(http.StatusOK, jsonType, response)
+	return nil
 }
 
 func (x *exchange) readStatus() ([]byte, error) {
 	ctx, cancel := x.brokerContext()
 	defer cancel()
-	m, _, err := x.find(ctx)
+	job, err := x.job()
+	if err != nil {
+		return nil, err
+	}
+	m, err := x.find(ctx, job)
 	if err != nil {
 		return nil, err
 	}
@@ -47,14 +52,19 @@ func (x *exchange) readStatus() ([]byte, error) {
 func (x *exchange) cancel() error {
 	ctx, cancel := x.brokerContext()
 	defer cancel()
-	_, job, err := x.find(ctx)
+	job, err := x.job()
 	if err != nil {
 		return err
 	}
+	job.Group = x.query.Get("group") // the group in the path is only for waiting
 	var jobs []client.CancelledJob
-	if job.Delayed == (client.DelayedID{}) {
+	switch _, err = x.find(ctx, job); {
+	case errors.Is(err, client.ErrNotAllowed) && x.server.opts.Upgraded(): // the right to cancel does not include the right to look
+		jobs, err = x.login.client.CancelJob(ctx, job)
+	case err != nil:
+	case job.Delayed == (client.DelayedID{}):
 		jobs, err = x.login.client.CancelMessage(ctx, job.ID, job.Group)
-	} else {
+	default:
 		jobs, err = x.login.client.CancelDelayed(ctx, job.Delayed, job.Group)
 	}
 	if err != nil {
@@ -68,24 +78,24 @@ func (x *exchange) cancel() error {
 	return nil
 }
 
-// find returns the message that the path names, provided that it belongs to the path's topic.
-func (x *exchange) find(ctx context.Context) (m *client.MessageStatus, job client.JobRef, err error) {
-	if job, err = x.job(); err != nil {
-		return nil, job, err
-	}
-	c := x.login.client
+// locate returns the place and the state of a message in any topic.
+func (x *exchange) locate(ctx context.Context, job client.JobRef) (*client.MessageStatus, error) {
 	if job.Delayed == (client.DelayedID{}) {
-		m, err = c.FindMessage(ctx, job.ID)
-	} else {
-		m, err = c.FindDelayed(ctx, job.Delayed)
+		return x.login.client.FindMessage(ctx, job.ID)
 	}
+	return x.login.client.FindDelayed(ctx, job.Delayed)
+}
+
+// find returns the message of a job, provided that it belongs to the path's topic.
+func (x *exchange) find(ctx context.Context, job client.JobRef) (*client.MessageStatus, error) {
+	m, err := x.locate(ctx, job)
 	if err == nil && m.Topic == x.topic || err != nil && !errors.Is(err, client.ErrMessageNotFound) {
-		return m, job, err
+		return m, err
 	}
 	// A search by id hides the messages that the user may not see. A search by key names the topic, so it tells a missing
 	// right or a missing topic from a missing message.
-	if _, err = c.FindMessageByKey(ctx, x.topic, "any key"); err == nil || errors.Is(err, client.ErrMessageNotFound) {
+	if _, err = x.login.client.FindMessageByKey(ctx, x.topic, "any key"); err == nil || errors.Is(err, client.ErrMessageNotFound) {
 		err = fmt.Errorf("%w: the topic %s has no message %s", client.ErrMessageNotFound, x.topic, job.ID)
 	}
-	return nil, job, err
+	return nil, err
 }

@@ -33,8 +33,8 @@ func startOnNetwork(t testing.TB, l net.Listener) string {
 	t.Cleanup(func() { server.Shutdown(context.Background()) })
 	api := Start(Options{
 		Listener: l, MaxConnections: maxConnections, LoginLimit: loginlimit.New(quiet), Logger: quiet,
-		HasLeader: func() bool { return true },
-		Connect:   func(_ context.Context, caller string) (net.Conn, error) { return server.Connect(caller) },
+		HasLeader: func() bool { return true }, Upgraded: func() bool { return true }, KnowsKey: engine.KnowsUniqueKey,
+		Connect: func(_ context.Context, caller string) (net.Conn, error) { return server.Connect(caller) },
 	})
 	t.Cleanup(api.Shutdown)
 	return server.Addr().String()
@@ -161,3 +161,26 @@ func (l *load) run(b *testing.B, d time.Duration) {
 }
 
 func (l *load) rate() float64 { return float64(l.sent.Load()) / l.took.Seconds() }
+
+func TestHalfClosedConnectionGetsItsResponse(t *testing.T) {
+	t.Parallel()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	startOnNetwork(t, l)
+	w := &world{t: t}
+	do := func(line string) *response {
+		c, err := net.Dial("tcp", l.Addr().String())
+		must(t, err)
+		defer c.Close()
+		_, err = io.WriteString(c, line+" HTTP/1.1\r\nHost: localhost\r\n\r\n")
+		must(t, err)
+		must(t, c.(*net.TCPConn).CloseWrite())
+		request := w.newRequest(line, nil)
+		raw, err := http.ReadResponse(bufio.NewReader(c), request)
+		return w.read(request, raw, err)
+	}
+	path := do("POST " + jobs + "/messages?create=true&delay=1h").want(201).header.Get("Location")
+	do("GET "+path+"/result?wait=5m").want(202, "closed its side")
+	do("POST " + path + "/cancel").want(200)
+	wantEvents(t, do("GET "+path+"/output").events(), `"ending":"cancelled"`)
+}

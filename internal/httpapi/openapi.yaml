@@ -12,12 +12,18 @@ info:
     **Input.** An unknown or repeated query parameter is an error. A duration looks like `500ms`, `90s`, `5m`, `2h30m`
     or `7d`. Chunked bodies are accepted, but `Content-Encoding` is not.
 
+    Every `GET` route also answers `HEAD`. A client that closes its sending side still gets the response, but a `wait`
+    ends at once with 202.
+
     **Limits.**
 
     - The request line and the header may have 32 KiB, and must arrive within 10 s. The body must arrive within 60 s.
     - A client that accepts no data for 30 s is disconnected. An idle connection is closed after 2 minutes.
     - The port serves up to 10,000 connections and 256 different logins at a time. All request bodies together may use
-      256 MiB, and so may all responses that are being written. Beyond these limits, the status is 429.
+      256 MiB. Beyond these limits, the status is 429.
+    - All responses that are being written may use 256 MiB. Beyond that, the slowest readers are disconnected.
+    - An address may try two wrong passwords per second. Beyond that, the status is 429 for any password, except on a
+      direct connection that has already logged in.
     - A request waits up to 10 s for a leader (then 503), or for a rate limit of its user (then 429). Once a node has been
       without a leader for that long, it answers 503 at once.
 
@@ -29,6 +35,7 @@ security:
   - {}
 tags:
   - name: jobs
+  - name: health
 paths:
   /v1/topics/{topic}/messages:
     post:
@@ -48,7 +55,10 @@ paths:
         - $ref: "#/components/parameters/Topic"
         - name: Idempotency-Key
           in: header
-          description: Another name for `unique_key`. If both are given, they must be equal.
+          description: |
+            Like `unique_key`, and equal to it if both are given. Double quotes around the key are removed. With `wait`,
+            a body that differs from that of the first message gets 422, as long as that message can be read. A topic
+            with `--unique-until started` or `ended` compares only the key.
           schema: {type: string, minLength: 1, maxLength: 255}
         - name: unique_key
           in: query
@@ -111,6 +121,7 @@ paths:
             and the body is its result.
           headers:
             Location: {$ref: "#/components/headers/Location"}
+            Leasemq-Duplicate: {$ref: "#/components/headers/Duplicate"}
           content:
             application/octet-stream:
               schema: {type: string, format: binary}
@@ -127,6 +138,7 @@ paths:
           description: With `wait`, the message is stored and the job is still open. Continue with `getResult`.
           headers:
             Location: {$ref: "#/components/headers/Location"}
+            Leasemq-Duplicate: {$ref: "#/components/headers/Duplicate"}
           content:
             application/json:
               schema: {$ref: "#/components/schemas/OpenJob"}
@@ -134,10 +146,12 @@ paths:
           description: With `wait`, the job is done and has no result.
           headers:
             Location: {$ref: "#/components/headers/Location"}
+            Leasemq-Duplicate: {$ref: "#/components/headers/Duplicate"}
         "409":
           description: With `wait`, the message is stored, and the job has ended without a result that could be returned.
           headers:
             Location: {$ref: "#/components/headers/Location"}
+            Leasemq-Duplicate: {$ref: "#/components/headers/Duplicate"}
           content:
             application/json:
               schema: {$ref: "#/components/schemas/EndedJob"}
@@ -148,6 +162,13 @@ paths:
         "408": {$ref: "#/components/responses/RequestTimeout"}
         "413": {$ref: "#/components/responses/TooLarge"}
         "415": {$ref: "#/components/responses/UnsupportedEncoding"}
+        "422":
+          description: The `Idempotency-Key` belongs to the job `id`, which has another body (`key_reused`).
+          headers:
+            Leasemq-Duplicate: {$ref: "#/components/headers/Duplicate"}
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Error"}
         "429": {$ref: "#/components/responses/TooManyRequests"}
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
@@ -202,7 +223,7 @@ paths:
       parameters:
         - $ref: "#/components/parameters/Topic"
         - $ref: "#/components/parameters/ID"
-      responses:
+      responses: &getMessage
         "200":
           description: The message.
           content:
@@ -229,7 +250,7 @@ paths:
         - $ref: "#/components/parameters/ID"
         - $ref: "#/components/parameters/Wait"
         - $ref: "#/components/parameters/Group"
-      responses:
+      responses: &getResult
         "200":
           description: The job is done, and the body is its result.
           content:
@@ -267,19 +288,18 @@ paths:
         - `output` has the next part of the output (`OutputEvent`). A UTF-8 character is never split.
         - `restart` means that a new attempt has started, so discard the earlier output. Its data is `{}`.
         - `cut` means that the attempt has produced more than the broker keeps, so its output ends here. Its data is `{}`.
-        - `end` says how the job has ended, and has its result (`EndEvent`). Close the stream then, because an
-          `EventSource` would reconnect.
+        - `end` says how the job has ended, and has its result (`EndEvent`). A request that resumes after it gets
+          204, which stops an `EventSource`.
 
         A comment is sent every 15 s. If the stream closes without `end`, reconnect to any node with `Last-Event-ID`.
+        An `EventSource` gives up at any status but 200. A request with `Accept: text/event-stream` therefore never
+        gets 429 or 503, but a stream that has only the error's code as a comment, and the field `retry`.
       parameters:
         - $ref: "#/components/parameters/Topic"
         - $ref: "#/components/parameters/ID"
         - $ref: "#/components/parameters/Group"
-        - name: Last-Event-ID
-          in: header
-          description: The id of the last event received. It consists of the attempt's fencing token and a byte offset.
-          schema: {type: string, pattern: "^([0-9]+-[0-9]+)?$"}
-      responses:
+        - $ref: "#/components/parameters/LastEventID"
+      responses: &followOutput
         "200":
           description: The stream.
           content:
@@ -289,6 +309,8 @@ paths:
                 oneOf:
                   - type: string
                   - $ref: "#/components/schemas/Event"
+        "204":
+          description: The caller already has the event `end`.
         "400": {$ref: "#/components/responses/Invalid"}
         "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
@@ -303,16 +325,13 @@ paths:
       tags: [jobs]
       summary: Cancel a job
       description: |
-        Cancels the job as `leasemq message cancel` does, and tells a running handler to stop. It needs the right `look`
-        on the topic, and `manage` on the group. Without `group`, it needs `manage` on all topics. It is safe to repeat.
+        Cancels the job as `leasemq message cancel` does, and tells a running handler to stop. It needs the right
+        `cancel` on the topic. With `group`, `cancel` on that group also suffices. It is safe to repeat.
       parameters:
         - $ref: "#/components/parameters/Topic"
         - $ref: "#/components/parameters/ID"
-        - name: group
-          in: query
-          description: Cancel only for this group, instead of for all. A delayed message can be cancelled only for all.
-          schema: {$ref: "#/components/schemas/Name"}
-      responses:
+        - $ref: "#/components/parameters/CancelGroup"
+      responses: &cancelMessage
         "200":
           description: The previous state of the job in each group. The list is empty if a delayed message was recalled.
           content:
@@ -334,6 +353,84 @@ paths:
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
 
+  /v1/topics/{topic}/groups/{group_name}/messages/{id}:
+    get:
+      operationId: getMessageInGroup
+      tags: [jobs]
+      summary: Like getMessage
+      parameters:
+        - $ref: "#/components/parameters/Topic"
+        - $ref: "#/components/parameters/GroupInPath"
+        - $ref: "#/components/parameters/ID"
+      responses: *getMessage
+
+  /v1/topics/{topic}/groups/{group_name}/messages/{id}/result:
+    get:
+      operationId: getResultInGroup
+      tags: [jobs]
+      summary: Like getResult, in the group of the path
+      parameters:
+        - $ref: "#/components/parameters/Topic"
+        - $ref: "#/components/parameters/GroupInPath"
+        - $ref: "#/components/parameters/ID"
+        - $ref: "#/components/parameters/Wait"
+        - $ref: "#/components/parameters/Group"
+      responses: *getResult
+
+  /v1/topics/{topic}/groups/{group_name}/messages/{id}/output:
+    get:
+      operationId: followOutputInGroup
+      tags: [jobs]
+      summary: Like followOutput, in the group of the path
+      parameters:
+        - $ref: "#/components/parameters/Topic"
+        - $ref: "#/components/parameters/GroupInPath"
+        - $ref: "#/components/parameters/ID"
+        - $ref: "#/components/parameters/Group"
+        - $ref: "#/components/parameters/LastEventID"
+      responses: *followOutput
+
+  /v1/topics/{topic}/groups/{group_name}/messages/{id}/cancel:
+    post:
+      operationId: cancelMessageInGroup
+      tags: [jobs]
+      summary: Like cancelMessage; only the parameter group limits it to one group
+      parameters:
+        - $ref: "#/components/parameters/Topic"
+        - $ref: "#/components/parameters/GroupInPath"
+        - $ref: "#/components/parameters/ID"
+        - $ref: "#/components/parameters/CancelGroup"
+      responses: *cancelMessage
+
+  /healthz:
+    get:
+      operationId: checkHealth
+      tags: [health]
+      summary: Check that the process runs
+      security: []
+      responses:
+        "200":
+          description: The check has passed.
+          content:
+            text/plain:
+              schema: {type: string}
+        "429": {$ref: "#/components/responses/TooManyRequests"}
+
+  /readyz:
+    get:
+      operationId: checkReadiness
+      tags: [health]
+      summary: Check that the node can pass requests to a leader, for a load balancer
+      security: []
+      responses:
+        "200":
+          description: The check has passed.
+          content:
+            text/plain:
+              schema: {type: string}
+        "429": {$ref: "#/components/responses/TooManyRequests"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+
 components:
   securitySchemes:
     basic: {type: http, scheme: basic}
@@ -344,12 +441,28 @@ components:
       in: path
       required: true
       schema: {$ref: "#/components/schemas/Name"}
+    GroupInPath:
+      name: group_name
+      in: path
+      required: true
+      description: The group in which to wait for the job, unless the parameter `group` names another.
+      schema: {$ref: "#/components/schemas/Name"}
     ID:
       name: id
       in: path
       required: true
       description: The `id` or the `delayed_id` of a message in this topic.
       schema: {type: string, pattern: "^[0-9a-fA-F-]+$"}
+    LastEventID:
+      name: Last-Event-ID
+      in: header
+      description: The id of the last event received. It has the attempt's fencing token and a byte offset.
+      schema: {type: string, pattern: "^([0-9]+-[0-9]+(-end)?)?$"}
+    CancelGroup:
+      name: group
+      in: query
+      description: Cancel only for this group, instead of for all. A delayed message can be cancelled only for all.
+      schema: {$ref: "#/components/schemas/Name"}
     Create:
       name: create
       in: query
@@ -363,14 +476,19 @@ components:
     Group:
       name: group
       in: query
-      description: The group in which to wait for the job. It is required if several groups read the topic.
+      description: The group in which to wait for the job. It is required if several groups read the topic, not counting assigned ones.
       schema: {$ref: "#/components/schemas/Name"}
 
   headers:
     Location:
-      description: The path of the message, for `getMessage`. Append `/result`, `/output` or `/cancel` for the others.
+      description: |
+        The path of the message. Append `/result`, `/output` or `/cancel` for the other routes. With `wait`, it names the
+        group, so it stays valid when another group begins to read the topic.
       required: true
-      schema: {type: string, pattern: "^/v1/topics/[^/]+/messages/[0-9a-f-]+$"}
+      schema: {type: string, pattern: "^/v1/topics/[^/]+(/groups/[^/]+)?/messages/[0-9a-f-]+$"}
+    Duplicate:
+      description: It is present if the topic already knew the unique key, so that this request has stored nothing.
+      schema: {type: string, enum: ["true"]}
     RetryAfter:
       description: The number of seconds after which to repeat the request.
       required: true
@@ -477,6 +595,7 @@ components:
           type: string
           description: Whether the message was stored. Every error of a send has this field.
           enum: ["no", unknown]
+        id: {type: string, description: "The job that has the key, for `key_reused`."}
 
     Sent:
       type: object
@@ -512,6 +631,8 @@ components:
         invisible: {$ref: "#/components/schemas/Duration"}
         delay: {$ref: "#/components/schemas/Duration"}
         deliver_at: {type: string, description: Like the parameter `at`.}
+        at: {type: string, description: Another name for `deliver_at`.}
+        start_within: {$ref: "#/components/schemas/Duration"}
         delay_level: {type: integer, minimum: 1, maximum: 18}
 
     BatchResults:
@@ -568,7 +689,7 @@ components:
       required: [event, id, data]
       properties:
         event: {type: string, enum: [output, restart, cut, end]}
-        id: {type: string, pattern: "^[0-9]+-[0-9]+$"}
+        id: {type: string, pattern: "^[0-9]+-[0-9]+(-end)?$"}
         data: {type: string, description: "The JSON of an `OutputEvent` or an `EndEvent`, or `{}`."}
     OutputEvent:
       type: object
@@ -671,6 +792,7 @@ components:
         result: {type: string}
         result_base64: {type: string, format: byte}
         result_lost: {type: string, description: Why the result is not available.}
+        output_cut: {type: boolean, description: The latest attempt has produced more output than the broker keeps.}
     Attempt:
       type: object
       required: [attempt, end, ended_at, ran_s, session]

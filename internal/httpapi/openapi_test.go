@@ -41,6 +41,9 @@ var specification = sync.OnceValues(func() (*openapi3.T, routers.Router) {
 
 // checkAgainstFile returns an error unless the OpenAPI file describes the status, the headers and the body of a response.
 func checkAgainstFile(request *http.Request, r *response) error {
+	if request.Method == http.MethodHead {
+		return nil
+	}
 	_, router := specification()
 	route, parameters, err := router.FindRoute(request)
 	if err != nil || r.status == http.StatusMethodNotAllowed { // there is no such operation
@@ -79,7 +82,7 @@ func checkSchema(name, text string) error {
 
 func TestFileHasTheRoutesAndTheirParameters(t *testing.T) {
 	doc, _ := specification()
-	if doc.Paths.Len() != len(routes) {
+	if doc.Paths.Len() != len(routes)+len([]string{healthPath, readyPath}) {
 		t.Errorf("the file has %d paths, and the server %d", doc.Paths.Len(), len(routes))
 	}
 	for _, rt := range routes {

@@ -20,6 +20,12 @@ const (
 	keepAliveEvery = 15 * time.Second
 	// maxEventBytes is the most output in one event.
 	maxEventBytes = 16 << 10
+	// probeTime is how long the reset of a closed connection may take to arrive.
+	probeTime = 100 * time.Millisecond
+
+	streamType = "text/event-stream; charset=utf-8"
+	// endSuffix marks the id of the event "end", so that a request that resumes after it can be recognized.
+	endSuffix = "-end"
 )
 
 // outputEvent is the data of the event "output".
@@ -45,8 +51,13 @@ func (x *exchange) followOutput() error {
 		return err
 	}
 	s := &stream{exchange: x, control: http.NewResponseController(x.w)}
-	if s.sent, err = parseEventID(x.r.Header.Get("Last-Event-ID")); err != nil {
+	lastID, ended := strings.CutSuffix(x.r.Header.Get("Last-Event-ID"), endSuffix)
+	if s.sent, err = parseEventID(lastID); err != nil {
 		return err
+	}
+	if ended {
+		x.writeHeader(http.StatusNoContent, "") // an EventSource stops reconnecting
+		return nil
 	}
 	view, err := x.readJob(job)
 	if err != nil {
@@ -55,25 +66,62 @@ func (x *exchange) followOutput() error {
 	job.Group = view.Group // another group may begin to read the topic meanwhile
 
 	x.w.Header().Set("X-Accel-Buffering", "no") // nginx would hold the events back
-	x.writeHeader(http.StatusOK, "text/event-stream")
-	ctx, cancel := x.server.untilShutdown(x.r.Context())
-	defer cancel()
-	for offline := false; s.control.Flush() == nil; {
-		err := s.followUntilKeepAlive(ctx, job)
-		wasOffline := offline
-		offline = errors.Is(err, client.ErrNotConnected)
-		// An election is over long before the next comment. If there is still no leader, another node may have one.
-		if !errors.Is(err, context.DeadlineExceeded) || offline && wasOffline {
-			break
-		}
-		_, _ = io.WriteString(x.w, ": keep-alive\n\n") // Flush reports an error
+	x.writeHeader(http.StatusOK, streamType)
+	if x.r.Method != http.MethodHead {
+		s.run(job)
 	}
 	return nil
 }
 
-// followUntilKeepAlive writes events for keepAliveEvery. It returns nil after the event "end".
-func (s *stream) followUntilKeepAlive(ctx context.Context, job client.JobRef) error {
-	ctx, cancel := context.WithTimeout(ctx, keepAliveEvery)
+// isEventSource reports whether the request comes from a client that gives up for good at any status but 200.
+func (x *exchange) isEventSource() bool {
+	return x.r.Method == http.MethodGet && strings.HasSuffix(x.r.URL.Path, "/output") &&
+		strings.Contains(x.r.Header.Get("Accept"), "text/event-stream")
+}
+
+// askToReconnect reports a temporary error as a stream without events. It has no empty line, at which some clients
+// would forget the id of their last event.
+func (x *exchange) askToReconnect(e apiError) {
+	x.write(http.StatusOK, streamType, fmt.Appendf(nil, ": %s\nretry: %d\n", e.Code, 1000*max(e.retryAfterS, 1)))
+}
+
+// run writes events and comments until the job has ended, the caller is gone, or the broker is not available.
+func (s *stream) run(job client.JobRef) {
+	ctx, cancel := s.server.untilShutdown(s.r.Context())
+	defer cancel()
+	if !s.follow(ctx, job, keepAliveEvery) || s.server.stopping.Err() != nil {
+		return
+	}
+	// The caller has closed either the connection or only its sending side. The first shows in the write after the next.
+	ctx, cancel = s.server.untilShutdown(context.Background())
+	defer cancel()
+	s.writeComment()
+	s.follow(ctx, job, probeTime)
+}
+
+// follow writes events, and a comment after the time first and then every keepAliveEvery. It reports whether it has
+// stopped because ctx has ended.
+func (s *stream) follow(ctx context.Context, job client.JobRef, first time.Duration) (interrupted bool) {
+	for offline, period := false, first; s.control.Flush() == nil; period = keepAliveEvery {
+		err := s.followFor(ctx, job, period)
+		wasOffline := offline
+		offline = errors.Is(err, client.ErrNotConnected)
+		// An election is over long before the next comment. If there is still no leader, another node may have one.
+		if !errors.Is(err, context.DeadlineExceeded) || offline && wasOffline {
+			return err != nil && ctx.Err() != nil
+		}
+		s.writeComment()
+	}
+	return false
+}
+
+func (s *stream) writeComment() {
+	_, _ = io.WriteString(s.w, ": keep-alive\n\n") // the next Flush reports an error
+}
+
+// followFor writes events for a period. It returns nil after the event "end".
+func (s *stream) followFor(ctx context.Context, job client.JobRef, period time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, period)
 	defer cancel()
 	from := s.sent
 	from.Offset += uint32(len(s.partial))
@@ -84,21 +132,14 @@ func (s *stream) followUntilKeepAlive(ctx context.Context, job client.JobRef) er
 	}
 	s.writePartial()
 	data := encode(messagejson.EndOf(&end, lost))
-	release, err := s.hold(data)
-	if err != nil {
-		return err
-	}
-	defer release()
+	defer s.hold(data).release()
 	s.writeEvent("end", data)
 	return nil
 }
 
 func (s *stream) writeChunk(chunk client.Chunk) error {
-	release, err := s.hold(chunk.Data)
-	if err != nil {
-		return err
-	}
-	defer release()
+	held := s.hold(chunk.Data)
+	defer held.release()
 	if s.sent.Token != chunk.Start.Token {
 		s.sent, s.partial, s.cut = chunk.Start, nil, false
 	}
@@ -115,6 +156,7 @@ func (s *stream) writeChunk(chunk client.Chunk) error {
 			break
 		}
 		s.writeOutput(data[:n])
+		held.noteProgress()
 		data = data[n:]
 	}
 	s.partial = append([]byte(nil), data...) // a copy, so that the chunk can be freed
@@ -143,7 +185,11 @@ func (s *stream) writeOutput(data []byte) {
 
 // writeEvent writes an event whose data comes from encode, and so is a single line. The next Flush reports an error.
 func (s *stream) writeEvent(name string, data []byte) {
-	_, _ = fmt.Fprintf(s.w, "event: %s\nid: %d-%d\ndata: %s\n", name, s.sent.Token, s.sent.Offset, data)
+	suffix := ""
+	if name == "end" {
+		suffix = endSuffix
+	}
+	_, _ = fmt.Fprintf(s.w, "event: %s\nid: %d-%d%s\ndata: %s\n", name, s.sent.Token, s.sent.Offset, suffix, data)
 }
 
 // parseEventID returns the position in the id of an event, or the beginning if id is empty.

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"bufio"
 	"context"
 	"encoding/json"
 	"regexp"
@@ -10,11 +11,12 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 type event struct{ name, id, data string }
 
-var eventForm = regexp.MustCompile(`^event: (output|restart|cut|end)\nid: (\d+-\d+)\ndata: (\{[^\r\n]*\})\n\n$`)
+var eventForm = regexp.MustCompile(`^event: (output|restart|cut|end)\nid: (\d+-\d+(?:-end)?)\ndata: (\{[^\r\n]*\})\n\n$`)
 
 // events parses a stream, and checks each event against the OpenAPI file.
 func (r *response) events() (list []event) {
@@ -141,5 +143,50 @@ func TestOutputWithoutALeader(t *testing.T) {
 		following = w.begin("GET " + w.send("x") + "/output")
 		w.loseLeader()
 		wantEvents(t, (<-following).after(2*keepAliveEvery).events())
+	})
+}
+
+func TestEventSourceSurvivesAnOutageAndStops(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		const accept = "Accept: text/event-stream"
+		line := "GET " + w.send("x") + "/output"
+		w.loseLeader()
+		w.do(line, accept).want(200, ": unavailable\nretry: 1000\n")
+		w.do(line).want(503)
+		w.down.Store(false)
+		defer w.work(emit(time.Second, "Å"))()
+		r := w.do(line, accept)
+		if got := r.header.Get("Content-Type"); got != "text/event-stream; charset=utf-8" {
+			t.Errorf("the content type is %s", got)
+		}
+		events := r.events()
+		wantEvents(t, events, `{"text":"Å"}`, `"done"`)
+		wantEvents(t, w.do(line, accept, "Last-Event-ID: "+events[0].id).events(), `"done"`)
+		w.do(line, accept, "Last-Event-ID: "+events[1].id).want(204)
+	})
+}
+
+func TestReadersLearnAtOnceThatOutputIsCut(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		path := w.send("x")
+		raw, err := w.http.Do(w.newRequest("GET "+path+"/output", nil))
+		must(t, err)
+		defer raw.Body.Close()
+		began := time.Now()
+		defer w.work(func(ctx context.Context, d *client.Delivery) error {
+			_ = d.Emit(make([]byte, protocol.MaxOutputBytes))
+			time.Sleep(time.Second)
+			_ = d.Emit([]byte("x")) // this is beyond the limit
+			<-ctx.Done()
+			return nil
+		})()
+		lines := bufio.NewScanner(raw.Body)
+		lines.Buffer(nil, 1<<20)
+		for lines.Scan() && lines.Text() != "event: cut" && time.Since(began) < 2*time.Second {
+		}
+		if lines.Text() != "event: cut" || time.Since(began) > 2*time.Second {
+			t.Errorf("after %v, the stream has %.50q", time.Since(began), lines.Text())
+		}
+		w.do("GET "+path).want(200, `"state":"running"`, `"output_cut":true`)
 	})
 }

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"net/url"
 	"slices"
 	"strconv"
@@ -102,7 +103,7 @@ func (x *exchange) producer() (*client.Producer, error) {
 
 // job returns the job that the path and the parameter group name. The path has a message id or a delayed id.
 func (x *exchange) job() (client.JobRef, error) {
-	job, id := client.JobRef{Topic: x.topic, Group: x.query.Get("group")}, x.r.PathValue("id")
+	job, id := client.JobRef{Topic: x.topic, Group: cmp.Or(x.query.Get("group"), x.r.PathValue("group_name"))}, x.r.PathValue("id")
 	var err error
 	if job.ID, err = client.ParseMessageID(id); err == nil {
 		return job, nil

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"time"
@@ -42,7 +43,8 @@ func (x *exchange) result() error {
 	}
 	view, err := x.awaitJob(job, wait)
 	if err == nil {
-		return x.writeJob(&view)
+		x.writeJob(&view)
+		return nil
 	}
 	// A job that was open remains so for the caller if only the broker has gone away.
 	if e := x.classify(err); view.State != "" && e.status == http.StatusServiceUnavailable {
@@ -56,13 +58,13 @@ func (x *exchange) result() error {
 // status 202, because an error would invite the caller to send the message again.
 func (x *exchange) awaitSent(job client.JobRef, wait time.Duration) {
 	view, err := x.awaitJob(job, wait)
+	job.Group = cmp.Or(view.Group, job.Group)
+	x.setLocation(job)
 	if err == nil {
-		err = x.writeJob(&view)
-	}
-	if err == nil {
+		x.writeJob(&view)
 		return
 	}
-	if view.State == "" || view.Ending != "" {
+	if view.State == "" {
 		view.State = "unknown"
 	}
 	e := x.classify(err)
@@ -91,6 +93,8 @@ func (x *exchange) awaitJob(job client.JobRef, wait time.Duration) (client.JobVi
 		return last, nil
 	case x.server.stopping.Err() != nil:
 		return first, errStopping
+	case x.r.Context().Err() != nil: // a half-close looks like a hang-up, whose wait must be freed
+		return first, errHalfClosed
 	}
 	return first, err
 }
@@ -102,8 +106,8 @@ func (x *exchange) readJob(job client.JobRef) (client.JobView, error) {
 	return x.login.client.PollJob(ctx, job, 0)
 }
 
-// writeJob responds with the result, the ending or the state of a job, unless it returns an error.
-func (x *exchange) writeJob(job *client.JobView) error {
+// writeJob responds with the result, the ending or the state of a job.
+func (x *exchange) writeJob(job *client.JobView) {
 	ended := endedJob{Code: "job_not_done", ID: job.ID.String(), Ending: string(job.Ending), Error: job.Error}
 	ended.LastRun = messagejson.LastRunOf(&job.JobEnd)
 	switch {
@@ -116,11 +120,10 @@ func (x *exchange) writeJob(job *client.JobView) error {
 		ended.Code, ended.Message, ended.Error = "result_lost", "the job is done, but its result was discarded", job.ResultLost
 		x.writeJSON(http.StatusConflict, ended)
 	case job.HasResult:
-		return x.writeLarge("application/octet-stream", job.Result)
+		x.write(http.StatusOK, "application/octet-stream", job.Result)
 	default:
 		x.writeHeader(http.StatusNoContent, "")
 	}
-	return nil
 }
 
 func (x *exchange) writeOpen(job client.JobRef, state string, why apiError) {

@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"context"
+	"io"
 	"strings"
 	"sync"
 	"testing"
@@ -205,5 +206,46 @@ func TestShutdown(t *testing.T) {
 		w.front.Pass(brokertest.ToClients, protocol.OpSend)
 		(<-slow).want(201)
 		(<-unanswered).want(504, `"stored":"unknown"`).after(finishTime)
+	})
+}
+
+func TestLocationOutlivesASecondGroup(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		path := w.post(jobs+"/messages?wait=1s", "x").want(202).header.Get("Location")
+		w.addGroup("h")
+		named := w.post(jobs+"/messages?wait=1s&group=h", "y").want(202).header.Get("Location")
+		defer w.work(obey)()
+		w.do("GET "+path+"/result?wait=1s").want(200, "x")
+		wantEvents(t, w.do("GET "+path+"/output").events(), `"group":"g"`)
+		w.do("GET " + named + "/result?wait=1s").want(202)
+		w.do("GET "+named+"/result?wait=1s&group=g").want(200, "y")
+		w.do("POST "+path+"/cancel").want(200, `{"group":"h","was":"waiting","cancelled":true}`)
+	})
+}
+
+func TestAssignedGroupDoesNotMakeAWaitAmbiguous(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		must(t, w.admin.CreateGroupWith(t.Context(), "queues", client.GroupOptions{Assigned: true}))
+		_, err := w.admin.Subscribe(t.Context(), "queues", "jobs", client.SubscribeOptions{})
+		must(t, err)
+		defer w.work(obey)()
+		w.post(jobs+"/messages?wait=1s", "x").want(200, "x")
+	})
+}
+
+func TestHangUpFreesTheWaitAtOnce(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		path := w.send("x")
+		for _, line := range []string{"GET " + path + "/result?wait=5m", "GET " + path + "/output", "POST " + jobs + "/messages?wait=5m"} {
+			c := w.open(line + " HTTP/1.1\r\nHost: localhost\r\n\r\n")
+			go io.Copy(io.Discard, c)
+			synctest.Wait()
+			before := w.stat("waits_parked")
+			c.Close()
+			synctest.Wait()
+			if after := w.stat("waits_parked"); before != 1 || after != 0 {
+				t.Errorf("%s: %d waits before the hang-up, and %d after it", line, before, after)
+			}
+		}
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/http"
 	"path"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -16,7 +17,11 @@ import (
 //go:embed openapi.yaml
 var openAPI []byte
 
-const openAPIPath = "/openapi.yaml"
+const (
+	openAPIPath = "/openapi.yaml"
+	healthPath  = "/healthz"
+	readyPath   = "/readyz"
+)
 
 // route is one operation of the OpenAPI file that needs a login.
 type route struct {
@@ -26,13 +31,24 @@ type route struct {
 	handle func(*exchange) error
 }
 
-var routes = []route{
+const (
+	messagePath = "/v1/topics/{topic}/messages/{id}"
+	// jobPath also names the default of the parameter group for the result and the output.
+	jobPath = "/v1/topics/{topic}/groups/{group_name}/messages/{id}"
+)
+
+var routes = slices.Concat([]route{
 	{http.MethodPost, "/v1/topics/{topic}/messages", sendParameters, (*exchange).send},
 	{http.MethodPost, "/v1/topics/{topic}/batches", []string{"create"}, (*exchange).sendBatch},
-	{http.MethodGet, "/v1/topics/{topic}/messages/{id}", nil, (*exchange).show},
-	{http.MethodGet, "/v1/topics/{topic}/messages/{id}/result", []string{"group", "wait"}, (*exchange).result},
-	{http.MethodGet, "/v1/topics/{topic}/messages/{id}/output", []string{"group"}, (*exchange).followOutput},
-	{http.MethodPost, "/v1/topics/{topic}/messages/{id}/cancel", []string{"group"}, (*exchange).cancel},
+}, routesBelow(messagePath), routesBelow(jobPath))
+
+func routesBelow(path string) []route {
+	return []route{
+		{http.MethodGet, path, nil, (*exchange).show},
+		{http.MethodGet, path + "/result", []string{"group", "wait"}, (*exchange).result},
+		{http.MethodGet, path + "/output", []string{"group"}, (*exchange).followOutput},
+		{http.MethodPost, path + "/cancel", []string{"group"}, (*exchange).cancel},
+	}
 }
 
 var (
@@ -69,6 +85,10 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	case webport.IsExcess(connectionOf(r).Conn):
 		w.Header().Set("Connection", "close")
 		err = errExcess
+	case p == healthPath || p == readyPath: // load balancers send any Host header, and the answer is no secret
+		if err = s.newExchange(w, r).checkHealth(); err == nil {
+			return
+		}
 	case !s.allowsHost(r):
 		err = errHost
 	case !strings.HasPrefix(p, "/") || path.Clean(p) != p: // the mux would redirect, or answer with plain text
@@ -78,6 +98,22 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.newExchange(w, r).fail(err)
+}
+
+// checkHealth answers a health check. The node is ready if it can pass requests to a leader.
+func (x *exchange) checkHealth() error {
+	if err := x.requireMethod(http.MethodGet); err != nil {
+		return err
+	}
+	switch {
+	case x.r.URL.Path == healthPath:
+	case x.server.stopping.Err() != nil:
+		return errStopping
+	case !x.server.opts.HasLeader():
+		return errUnavailable
+	}
+	x.write(http.StatusOK, "text/plain; charset=utf-8", []byte("ok\n"))
+	return nil
 }
 
 // allowsHost protects against DNS rebinding. A local caller may need no login, so its Host header is also checked if
@@ -119,16 +155,21 @@ func (x *exchange) run(rt *route) (err error) {
 }
 
 func (x *exchange) requireMethod(method string) error {
-	if x.r.Method == method {
+	allowed := []string{method}
+	if method == http.MethodGet {
+		allowed = append(allowed, http.MethodHead)
+	}
+	if slices.Contains(allowed, x.r.Method) {
 		return nil
 	}
-	x.w.Header().Set("Allow", method)
+	x.w.Header().Set("Allow", strings.Join(allowed, ", "))
 	return newError(http.StatusMethodNotAllowed, "method_not_allowed", "this route needs the method "+method)
 }
 
-// brokerContext returns the context for one step of the request that needs the broker.
+// brokerContext returns the context for one step of the request that needs the broker. It outlives the request's
+// context, which also ends when a caller that still wants the response closes only its sending side.
 func (x *exchange) brokerContext() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(x.r.Context(), brokerTime)
+	return context.WithTimeout(context.WithoutCancel(x.r.Context()), brokerTime)
 }
 
 // outage tells an election, through which requests wait, from a cluster that stays without a leader. Once a request

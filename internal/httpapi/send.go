@@ -11,8 +11,6 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-const idempotencyHeader = "Idempotency-Key"
-
 var sendParameters = []string{
 	"tag", "key", "order_key", "unique_key", "priority", "delay", "at", "start_within", "invisible", "property", "create",
 	"wait", "group",
@@ -52,10 +50,10 @@ func (x *exchange) send() error {
 		return err
 	}
 	answer := sentOf(&result)
-	x.w.Header().Set("Location", "/v1/topics/"+url.PathEscape(x.topic)+"/messages/"+answer.ID)
+	job := client.JobRef{Topic: x.topic, Group: group, ID: result.ID}
+	x.setLocation(job)
 	switch {
 	case waits:
-		job := client.JobRef{Topic: x.topic, Group: group, ID: result.ID}
 		job.Delayed, _ = result.Delayed()
 		x.awaitSent(job, wait)
 	case result.Duplicate:
@@ -64,6 +62,15 @@ func (x *exchange) send() error {
 		x.writeJSON(http.StatusCreated, answer)
 	}
 	return nil
+}
+
+// setLocation sets the path of a job. Its group is a part of the path, because callers append /result and the like.
+func (x *exchange) setLocation(job client.JobRef) {
+	path := "/v1/topics/" + url.PathEscape(job.Topic)
+	if job.Group != "" && x.server.opts.Upgraded() { // version 0.4 lacks these routes
+		path += "/groups/" + url.PathEscape(job.Group)
+	}
+	x.w.Header().Set("Location", path+"/messages/"+job.ID.String())
 }
 
 // store sends m with the request's body. If the caller wants to wait for the job, store first checks that it can.
@@ -83,7 +90,15 @@ func (x *exchange) store(m client.Message, waits bool) (client.SendResult, error
 			return client.SendResult{}, err
 		}
 	}
-	return producer.Send(ctx, &m)
+	result, err := producer.Send(ctx, &m)
+	if err != nil || !result.Duplicate {
+		return result, err
+	}
+	x.w.Header().Set(duplicateHeader, "true")
+	if waits && x.r.Header[idempotencyHeader] != nil {
+		err = x.checkSameBody(ctx, &result, m.Body)
+	}
+	return result, err
 }
 
 // message returns the message that the parameters describe, without its body.
@@ -114,21 +129,6 @@ func (x *exchange) message() (m client.Message, err error) {
 		m.Properties = slices.Insert(m.Properties, 0, client.Property{Name: codec.PropertyPriority, Value: "normal"})
 	}
 	return m, err
-}
-
-// uniqueKey returns the parameter unique_key or the header Idempotency-Key. An empty value is an error, because the
-// caller would wrongly believe that it can repeat the request safely.
-func (x *exchange) uniqueKey() (string, error) {
-	keys := slices.Compact(slices.Concat(x.query["unique_key"], x.r.Header[idempotencyHeader]))
-	switch {
-	case len(keys) == 0:
-		return "", nil
-	case len(keys) > 1:
-		return "", invalid("the request has different unique keys: use either unique_key or one %s", idempotencyHeader)
-	case keys[0] == "":
-		return "", invalid("the unique key is empty")
-	}
-	return keys[0], nil
 }
 
 func parseProperties(values []string) (list []client.Property, err error) {

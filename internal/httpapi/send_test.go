@@ -223,3 +223,21 @@ func TestUserLimits(t *testing.T) {
 		w.post(jobs+"/messages", "x", as("bob")).want(429, "limit_exceeded", notStored).after(0)
 	})
 }
+
+func TestBatchTakesTheParametersOfASend(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		at := time.Now().Add(time.Hour).UTC().Format(time.RFC3339)
+		var answer struct{ Results []struct{ ID string } }
+		r := w.post(jobs+"/batches", `[{"start_within":"1h"},{"at":"`+at+`"}]`).want(200, `"failed":0`)
+		if json.Unmarshal([]byte(r.body), &answer); len(answer.Results) != 2 {
+			t.Fatalf("got %s", r.body)
+		}
+		w.do("GET "+jobs+"/messages/"+answer.Results[0].ID).want(200, `"3600000"`)
+		w.do("GET "+jobs+"/messages/"+answer.Results[1].ID).want(200, `"due":"`+at[:16])
+		for _, body := range []string{`{"prompt":1}`, `{"id":1}`, `{"topic":"x"}`, "\xff", "\x1f\x8b", "PK\x03\x04", "{\x00}\x00"} {
+			if r := w.post(jobs+"/batches", body).want(400); strings.Contains(r.body, "--") {
+				t.Errorf("%q: the error advises a flag: %s", body, r.body)
+			}
+		}
+	})
+}

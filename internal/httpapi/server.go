@@ -1,6 +1,6 @@
 // Package httpapi is the HTTP API with which programs send jobs, read their state, output and results, and cancel them.
-// openapi.yaml describes the routes. The package uses package client like any other program, so the broker has no
-// special code for it.
+// openapi.yaml describes the routes. The package uses package client like any other program, so the broker has
+// almost no special code for it.
 //
 // # Invariants
 //
@@ -9,6 +9,7 @@
 //   - An error of a send says "stored": "no" only if the message is certainly not stored. Once a message is stored, the
 //     response is never an error that invites another send (result.go).
 //   - The login is checked before the body is read. Request bodies and large responses each have a budget of memory.
+//   - A complete request is carried out even if its caller closes the connection. Only its wait ends.
 //   - No request from another origin is served, and no text from a user becomes a header or a line of an event stream.
 package httpapi
 
@@ -58,8 +59,12 @@ type Options struct {
 	// Connect opens a connection to the broker, or to the cluster's leader, on behalf of the caller at an address. The
 	// broker must require a user if that address belongs to another machine.
 	Connect func(ctx context.Context, caller string) (net.Conn, error)
-	// HasLeader returns false while the broker is a node of a cluster that has no leader. It must not block.
+	// HasLeader returns false while the broker is starting, or its cluster has no leader. It must not block.
 	HasLeader func() bool
+	// Upgraded reports whether no node of the cluster can still run version 0.4.
+	Upgraded func() bool
+	// KnowsKey reports whether a topic remembers a unique key, regardless of any user's rights.
+	KnowsKey func(topic, key string) bool
 	// LoginLimit limits the guessing of passwords.
 	LoginLimit *loginlimit.Limit
 	Logger     *slog.Logger
@@ -74,9 +79,10 @@ type Server struct {
 	logins  *logins
 	outage  outage
 
-	bodies, responses *semaphore.Weighted // bytes
-	parsers           *semaphore.Weighted // batches that are being parsed
-	lookups           *semaphore.Weighted // messages that are being read
+	responses responseBudget
+	bodies    *semaphore.Weighted // bytes
+	parsers   *semaphore.Weighted // batches that are being parsed
+	lookups   *semaphore.Weighted // messages that are being read
 
 	stopping context.Context // ends when the shutdown begins
 	stop     context.CancelFunc
@@ -87,7 +93,7 @@ type Server struct {
 func Start(o Options) *Server {
 	s := &Server{
 		opts: o, logins: newLogins(o.Connect, o.LoginLimit),
-		bodies: semaphore.NewWeighted(budgetBytes), responses: semaphore.NewWeighted(budgetBytes),
+		bodies: semaphore.NewWeighted(budgetBytes), responses: responseBudget{freeBytes: budgetBytes},
 		parsers: semaphore.NewWeighted(maxParsers), lookups: semaphore.NewWeighted(maxLookups),
 	}
 	s.stopping, s.stop = context.WithCancel(context.Background())

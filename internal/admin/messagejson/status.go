@@ -53,6 +53,8 @@ type Job struct {
 	Result       *string `json:"result,omitempty"`
 	ResultBase64 []byte  `json:"result_base64,omitempty"` // instead of Result, if that is not UTF-8
 	ResultLost   string  `json:"result_lost,omitempty"`   // why the result is not available
+
+	OutputCut bool `json:"output_cut,omitempty"` // the latest attempt has produced more output than the broker keeps
 }
 
 // Details is all that the broker can tell about a message.
@@ -145,7 +147,7 @@ func jobOf(g *client.JobStatus, history *client.AttemptHistory, view *client.Job
 	x := Job{
 		Group: g.Group, State: string(g.State), Ending: string(g.Ending),
 		SinceS: g.Since.Seconds(), LeftS: g.Left.Seconds(), Consumer: g.ConsumerID, PauseMs: PauseMs(g.Paused, g.PauseLeft),
-		Progress: Progress{g.Progress, g.ProgressAge.Seconds()}, ResultLost: view.ResultLost,
+		Progress: Progress{g.Progress, g.ProgressAge.Seconds()}, ResultLost: view.ResultLost, OutputCut: view.OutputCut,
 		LastRun: LastRunOf(&view.JobEnd), FailuresBeforeRetry: summary.FailuresBeforeRetry(g, history),
 	}
 	if !g.CountsUnknown {

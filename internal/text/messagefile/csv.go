@@ -217,6 +217,10 @@ func (f *fields) set(column, cell string) (err error) {
 		f.Delay = text(cell)
 	case "deliver_at":
 		f.DeliverAt = text(cell)
+	case "at":
+		f.At = text(cell)
+	case "start_within":
+		f.StartWithin = text(cell)
 	case "invisible":
 		f.Invisible = text(cell)
 	case "priority":

@@ -33,11 +33,13 @@ type fields struct {
 	BodyBase64       []byte            `json:"body_base64"`
 	cell             *string           // the body in a CSV row
 
-	Delay      text `json:"delay"`
-	DeliverAt  text `json:"deliver_at"`
-	DelayLevel int  `json:"delay_level"`
-	Invisible  text `json:"invisible"`
-	Priority   text `json:"priority"`
+	Delay       text `json:"delay"`
+	DeliverAt   text `json:"deliver_at"`
+	At          text `json:"at"` // another name for deliver_at
+	StartWithin text `json:"start_within"`
+	DelayLevel  int  `json:"delay_level"`
+	Invisible   text `json:"invisible"`
+	Priority    text `json:"priority"`
 
 	// pop and peek print these fields. They are accepted, so that such output can be sent again.
 	Topic         *string         `json:"topic"`
@@ -55,12 +57,13 @@ type fields struct {
 // names lists the fields that describe a message to send.
 var names = []string{
 	"key", "tag", "order_key", "unique_key", "properties", "body", "delay", "deliver_at", "delay_level", "invisible",
-	"priority", "key_base64", "tag_base64", "order_key_base64", "unique_key_base64", "properties_base64", "body_base64",
+	"priority", "start_within", "at", "key_base64", "tag_base64", "order_key_base64",
+	"unique_key_base64", "properties_base64", "body_base64",
 }
 
 // unknown returns the error for an unknown field or column.
 func unknown(kind, name string) error {
-	guess := "they are " + strings.Join(names[:11], ", ")
+	guess := "they are " + strings.Join(names[:12], ", ")
 	if near, ok := nearest.Of(name, names); ok {
 		guess = "did you mean " + near + "?"
 	}
@@ -68,8 +71,10 @@ func unknown(kind, name string) error {
 }
 
 // ownObject is the advice for a JSON object that seems to be a body rather than a message.
-const ownObject = `an object of your own belongs in body, as in {"body":{...}}; ` +
-	`--format lines or --format whole sends it as it is`
+func (o *Options) ownObject() string {
+	return `an object of your own belongs in body, as in {"body":{...}}` +
+		o.flagAdvice("; --format lines or --format whole sends it as it is")
+}
 
 // text is a JSON string, or the source text of a number or a boolean.
 type text string
@@ -96,7 +101,7 @@ func parseObject(object []byte, o *Options) (*client.Message, error) {
 	decoder := json.NewDecoder(bytes.NewReader(object))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&f); err != nil {
-		return nil, withoutGoTerms(err)
+		return nil, withoutGoTerms(err, o)
 	}
 	if !blank(object[decoder.InputOffset():]) {
 		return nil, errors.New("more than one JSON value on the line")
@@ -107,11 +112,11 @@ func parseObject(object []byte, o *Options) (*client.Message, error) {
 var unknownField = regexp.MustCompile(`^json: unknown field "(.*)"$`)
 
 // withoutGoTerms rewords an error of encoding/json for a user who does not know Go.
-func withoutGoTerms(err error) error {
+func withoutGoTerms(err error, o *Options) error {
 	if field := unknownField.FindStringSubmatch(err.Error()); field != nil {
 		err := unknown("field", field[1])
 		if !strings.Contains(err.Error(), "did you mean") {
-			err = fmt.Errorf("%w; %s", err, ownObject)
+			err = fmt.Errorf("%w; %s", err, o.ownObject())
 		}
 		return err
 	}
@@ -121,7 +126,7 @@ func withoutGoTerms(err error) error {
 		}
 		hint := ""
 		if mismatch.Field == "id" || mismatch.Field == "topic" {
-			hint = "; " + ownObject
+			hint = "; " + o.ownObject()
 		}
 		return fmt.Errorf("%s can't be a JSON %s%s", mismatch.Field, mismatch.Value, hint)
 	}
@@ -134,7 +139,8 @@ func withoutGoTerms(err error) error {
 // message builds the message, and parses its times and durations.
 func (f *fields) message(o *Options) (*client.Message, error) {
 	if f.Topic != nil && f.ID == nil && *f.Topic != o.Topic {
-		return nil, fmt.Errorf("topic is %q, and --topic %s: messages go to the latter; take the field out, or send them by themselves", *f.Topic, o.Topic)
+		return nil, fmt.Errorf("topic is %q, and %s %s: messages go to the latter; take the field out, or send them by themselves",
+			*f.Topic, cmp.Or(o.flagAdvice("--topic"), "the destination is"), o.Topic)
 	}
 	m := &client.Message{DelayLevel: f.DelayLevel}
 	var err error
@@ -180,6 +186,19 @@ func (f *fields) message(o *Options) (*client.Message, error) {
 	if f.DeliverAt != "" {
 		if m.DeliverAt, err = o.Moment(string(f.DeliverAt)); err != nil {
 			return nil, fmt.Errorf("deliver_at is %q: %w", f.DeliverAt, err)
+		}
+	}
+	if f.At != "" {
+		if f.DeliverAt != "" {
+			return nil, errors.New("both at and deliver_at")
+		}
+		if m.DeliverAt, err = o.Moment(string(f.At)); err != nil {
+			return nil, fmt.Errorf("at is %q: %w", f.At, err)
+		}
+	}
+	if f.StartWithin != "" {
+		if m.StartWithin, err = o.Duration(string(f.StartWithin)); err != nil {
+			return nil, fmt.Errorf("start_within is %q: %w", f.StartWithin, err)
 		}
 	}
 	if f.Invisible != "" {

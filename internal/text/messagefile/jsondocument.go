@@ -61,7 +61,7 @@ func (d *jsonDocument) unended(err error) error {
 	if errors.Is(err, io.ErrUnexpectedEOF) || err == io.EOF && d.array {
 		return errors.New("the JSON value that begins here does not end")
 	}
-	return withoutGoTerms(err)
+	return withoutGoTerms(err, d.options)
 }
 
 var errLonger = errors.New("longer")

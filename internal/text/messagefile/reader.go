@@ -30,6 +30,17 @@ type Options struct {
 	Topic    string // the destination; a message that names another topic is refused
 	Duration func(string) (time.Duration, error)
 	Moment   func(string) (time.Time, error)
+
+	// WithoutFlags keeps the errors of the format jsonl from advising command-line flags.
+	WithoutFlags bool
+}
+
+// flagAdvice returns a part of an error message that names a flag, or "" if the user cannot pass any.
+func (o *Options) flagAdvice(advice string) string {
+	if o.WithoutFlags {
+		return ""
+	}
+	return advice
 }
 
 // Reader reads messages.
@@ -81,7 +92,7 @@ func New(input io.Reader, o Options) (*Reader, error) {
 	from := bufio.NewReaderSize(input, bufferBytes)
 	if !o.Raw && (o.Format != "whole" || o.Encoding != "") {
 		var err error
-		if from, err = toUTF8(from, o.Encoding, o.Format != "lines"); err != nil {
+		if from, err = toUTF8(from, &o); err != nil {
 			return nil, err
 		}
 	}

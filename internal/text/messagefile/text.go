@@ -33,28 +33,29 @@ func encodingOf(name string) (encoding.Encoding, error) {
 }
 
 // toUTF8 removes a byte order mark, and converts other encodings to UTF-8. The returned reader refuses bytes that the
-// encoding does not allow, except that it passes invalid UTF-8 if text is false.
-func toUTF8(input *bufio.Reader, name string, text bool) (*bufio.Reader, error) {
-	e, err := encodingOf(name)
+// encoding does not allow, except that it passes invalid UTF-8 in the format lines.
+func toUTF8(input *bufio.Reader, o *Options) (*bufio.Reader, error) {
+	e, err := encodingOf(o.Encoding)
 	if err != nil {
 		return nil, err
 	}
 	if _, err := input.Peek(1); err != nil {
 		return input, ignoreEOF(err)
 	}
-	if err := checkUnpacked(input); err != nil {
+	if err := checkUnpacked(input, o); err != nil {
 		return nil, err
 	}
 	if marked := markOf(input); marked != nil {
 		e = marked // a byte order mark overrides the named encoding
 	}
 	if e == encoding.Nop && likeUTF16(input) {
-		return nil, errors.New("line 1: every second byte is zero, as in UTF-16: name it with --encoding utf-16le or utf-16be, or send the bytes with --raw")
+		return nil, errors.New("line 1: every second byte is zero, as in UTF-16" +
+			o.flagAdvice(": name it with --encoding utf-16le or utf-16be, or send the bytes with --raw"))
 	}
-	checked := &validReader{line: 1}
+	checked := &validReader{line: 1, options: o}
 	switch e {
 	case encoding.Nop, unicode.UTF8:
-		if !text {
+		if o.Format == "lines" {
 			return input, nil
 		}
 		checked.from = input
@@ -66,14 +67,14 @@ func toUTF8(input *bufio.Reader, name string, text bool) (*bufio.Reader, error) 
 }
 
 // checkUnpacked refuses archives, workbooks and compressed files.
-func checkUnpacked(input *bufio.Reader) error {
+func checkUnpacked(input *bufio.Reader, o *Options) error {
 	switch {
 	case begins(input, "PK\x03\x04"):
-		return errors.New("this is a workbook or a ZIP archive, not a text: save the sheet as CSV, or unpack it " +
-			"(--format whole sends the file as one message)")
+		return errors.New("this is a workbook or a ZIP archive, not a text: save the sheet as CSV, or unpack it" +
+			o.flagAdvice(" (--format whole sends the file as one message)"))
 	case begins(input, "\x1f\x8b"), begins(input, "\x28\xb5\x2f\xfd"), begins(input, "BZh9"), begins(input, "\xfd7zXZ"):
-		return errors.New("this is compressed: unpack it first, as zcat FILE | leasemq send does " +
-			"(--format whole sends the file as one message)")
+		return errors.New("this is compressed: unpack it first" +
+			o.flagAdvice(", as zcat FILE | leasemq send does (--format whole sends the file as one message)"))
 	}
 	return nil
 }
@@ -129,6 +130,7 @@ func likeUTF16(input *bufio.Reader) bool {
 // that the decoder has replaced.
 type validReader struct {
 	from    io.Reader
+	options *Options
 	decoded bool
 	line    int
 	buffer  []byte // bytes that were read but not returned yet
@@ -163,7 +165,8 @@ func (r *validReader) check() {
 	case r.decoded:
 		r.err = &located{line: r.line, err: errors.New("a character that the encoding does not have: is it the right one?")}
 	default:
-		r.err = &located{line: r.line, err: fmt.Errorf("the byte 0x%X is not UTF-8: save the file as UTF-8, or name its encoding, as with --encoding windows-1252", rest[0])}
+		r.err = &located{line: r.line, err: fmt.Errorf("the byte 0x%X is not UTF-8: save the file as UTF-8%s",
+			rest[0], r.options.flagAdvice(", or name its encoding, as with --encoding windows-1252"))}
 	}
 }
 

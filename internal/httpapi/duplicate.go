@@ -1,0 +1,148 @@
+package httpapi
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+const (
+	idempotencyHeader = "Idempotency-Key"
+	// duplicateHeader marks every response to a send whose unique key the topic already knew.
+	duplicateHeader = "Leasemq-Duplicate"
+)
+
+// uniqueKey returns the parameter unique_key or the header Idempotency-Key. An empty value is an error, because the
+// caller would wrongly believe that it can repeat the request safely.
+func (x *exchange) uniqueKey() (string, error) {
+	keys := slices.Concat(x.query["unique_key"], x.r.Header[idempotencyHeader])
+	if len(keys) == 0 {
+		return "", nil
+	}
+	key := keys[0]
+	if slices.ContainsFunc(keys[1:], func(other string) bool { return other != key && unquote(other) != key }) {
+		return "", invalid("the request has different unique keys: use either unique_key or one %s", idempotencyHeader)
+	}
+	if bare := unquote(key); bare != key && !x.query.Has("unique_key") {
+		key = x.storedForm(key, bare)
+	}
+	if key == "" {
+		return "", invalid("the unique key is empty")
+	}
+	return key, nil
+}
+
+var (
+	quotedString = regexp.MustCompile(`^"([^"\\]|\\["\\])*"$`) // a string of RFC 8941
+	unescaper    = strings.NewReplacer(`\"`, `"`, `\\`, `\`)
+)
+
+// unquote returns the content of a quoted string, and any other value as it is.
+func unquote(value string) string {
+	if !strings.HasPrefix(value, `"`) || !quotedString.MatchString(value) {
+		return value
+	}
+	return unescaper.Replace(value[1 : len(value)-1])
+}
+
+// storedForm returns the unique key for a header in quotes. Version 0.4 stores the quotes too, so a repeated request
+// must find such a key, and new keys keep their quotes while a node of that version may get the repetition.
+func (x *exchange) storedForm(quoted, bare string) string {
+	o := &x.server.opts
+	switch {
+	case bare == "":
+		return ""
+	case o.KnowsKey(x.topic, quoted):
+		return quoted
+	case o.Upgraded() || o.KnowsKey(x.topic, bare):
+		return bare
+	}
+	return quoted
+}
+
+// checkSameBody returns the error 422 if a duplicate has another body than the first message with its key, whose result
+// the caller would otherwise take for its own.
+func (x *exchange) checkSameBody(ctx context.Context, first *client.SendResult, body []byte) error {
+	if x.server.lookups.Acquire(ctx, 1) != nil {
+		return errMemory
+	}
+	defer x.server.lookups.Release(1)
+	stored, err := x.readFirst(ctx, first)
+	if stored == nil {
+		return err
+	}
+	firstBody, err := stored.Body()
+	if err != nil || bytes.Equal(firstBody, body) { // a damaged message cannot be compared either
+		return nil
+	}
+	if joins, err := x.topicJoinsJobs(ctx); joins || err != nil {
+		return err
+	}
+	e := newError(http.StatusUnprocessableEntity, "key_reused",
+		"this "+idempotencyHeader+" belongs to an earlier request with another body: use a new key for each job")
+	e.ID = first.ID.String()
+	return e
+}
+
+// readFirst reads the message that a duplicate refers to. It returns nil without an error if that message is gone.
+func (x *exchange) readFirst(ctx context.Context, first *client.SendResult) (*client.StoredMessage, error) {
+	c, job := x.login.client, client.JobRef{ID: first.ID}
+	if id, delayed := first.Delayed(); delayed {
+		job.Delayed = id
+	}
+	for {
+		m, err := x.locate(ctx, job)
+		switch {
+		case errors.Is(err, client.ErrMessageNotFound):
+			return nil, nil
+		case err != nil:
+			return nil, err
+		case m.State == client.MessageQueued:
+			return readQueued(ctx, c, m)
+		case m.State != client.MessageDelayed:
+			return nil, nil
+		}
+		if stored, err := c.PeekDelayed(ctx, x.topic, m.Delayed); !errors.Is(err, client.ErrNotPending) {
+			return stored, err
+		}
+	}
+}
+
+// readQueued reads a message from its queue, or else from a group's dead letters. It returns nil if neither has it.
+func readQueued(ctx context.Context, c *client.Client, m *client.MessageStatus) (*client.StoredMessage, error) {
+	found, err := c.Peek(ctx, m.Topic, m.Queue, m.Offset, 1)
+	if err != nil {
+		return nil, err
+	}
+	if len(found.Messages) == 1 && found.Messages[0].ID == m.ID {
+		return found.Messages[0], nil
+	}
+	for _, g := range m.Groups {
+		if g.State != client.JobDead {
+			continue
+		}
+		if letter, _, err := c.ShowDead(ctx, g.Group, m.ID); err == nil {
+			return letter.Message, nil
+		}
+	}
+	return nil, ctx.Err()
+}
+
+// topicJoinsJobs reports whether the topic keeps one job per key, which callers with different bodies share on purpose.
+func (x *exchange) topicJoinsJobs(ctx context.Context) (bool, error) {
+	topics, err := x.login.client.ListTopics(ctx)
+	i := slices.IndexFunc(topics, func(t client.TopicInfo) bool { return t.Name == x.topic })
+	if i < 0 {
+		return false, err
+	}
+	rules, err := x.login.client.TopicRules(ctx)
+	until := rules[topics[i].ID].UniqueUntil
+	return until == protocol.UniqueUntilStarted || until == protocol.UniqueUntilEnded, err
+}

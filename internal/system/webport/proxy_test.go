@@ -1,0 +1,27 @@
+package webport
+
+import (
+	"net/http"
+	"testing"
+)
+
+func TestOnlyTrustedProxiesReportAnAddress(t *testing.T) {
+	proxies, err := ParseProxies("127.0.0.1, 10.0.0.0/24")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, x := range []struct{ peer, header, want string }{
+		{"192.0.2.7:1", "127.0.0.1", "192.0.2.7:1"},
+		{"127.0.0.1:1", "192.0.2.7", "192.0.2.7:0"},
+		{"127.0.0.1:1", "127.0.0.1, 192.0.2.7, 10.0.0.5", "192.0.2.7:0"},
+		{"127.0.0.1:1", "[2001:db8::1]:443", "[2001:db8::1]:0"},
+		{"127.0.0.1:1", "unknown", "0.0.0.0:0"},
+		{"10.0.0.5:1", "127.0.0.1", "10.0.0.5:0"},
+	} {
+		proxies.Resolve(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			if r.RemoteAddr != x.want {
+				t.Errorf("%s reports %q: got %s, want %s", x.peer, x.header, r.RemoteAddr, x.want)
+			}
+		})).ServeHTTP(nil, &http.Request{RemoteAddr: x.peer, Header: http.Header{"X-Forwarded-For": {x.header}}})
+	}
+}
