@@ -237,3 +237,26 @@ func TestHangingUpDoesNotCutALogInShort(t *testing.T) {
 		t.Errorf("the attempt ended with %d %s", answer.Code, answer.Body)
 	}
 }
+
+func TestRightToCancelSuffices(t *testing.T) {
+	w := startWork(t)
+	w.addUsers()
+	right, err := client.ParseRight("look,cancel *")
+	admin, dialErr := w.console.dial(t.Context(), Asker{}, client.LoginAs("ada", "s3cret"))
+	if err := errors.Join(err, dialErr); err != nil {
+		t.Fatal(err)
+	}
+	defer admin.Close()
+	sent, err := admin.Producer(client.ProducerOptions{Create: true}).Send(t.Context(), &client.Message{Topic: "chats", Delay: time.Hour})
+	if err := errors.Join(err, admin.AddUser(t.Context(), "support", "pw", right)); err != nil {
+		t.Fatal(err)
+	}
+	guest, support, job := w.visitor(), w.visitor(), url.Values{"id": {sent.ID.String()}}
+	guest.logIn("guest", "gu3st", http.StatusOK)
+	guest.post("cancel", job, http.StatusForbidden)
+	support.logIn("support", "pw", http.StatusOK)
+	support.post("cancel", job, http.StatusOK)
+	if m, err := admin.FindMessage(t.Context(), sent.ID); err != nil || m.State != client.MessageTakenBack {
+		t.Errorf("after the cancellation: %+v, %v", m, err)
+	}
+}

@@ -22,11 +22,12 @@
 # SIGHUP
 #tls-key: /etc/leasemq/broker.key
 
-# file with the CA certificates that verify client certificates. Possible: a file. Default: clients need none. SIGHUP
+# file with the CA certificates that verify client certificates on --tls-listen; see also --api-client-cert. Possible:
+# a file. Default: clients need none. SIGHUP
 #tls-client-ca: /etc/leasemq/ca.crt
 
-# whether clients must present a certificate when --tls-client-ca is set. Possible: required, optional. Default:
-# required. SIGHUP
+# whether clients of --tls-listen must present a certificate when --tls-client-ca is set. Possible: required,
+# optional. Default: required. SIGHUP
 #tls-client-cert: required
 
 # name of this node in --cluster. Possible: up to 63 letters, digits, '.', '_' and '-'. Default: a single broker
@@ -123,6 +124,10 @@ limit:
 # localhost
 #http-host: ""
 
+# IP ADDRESSES or networks of reverse proxies, separated by commas; --http and --api take the address of their clients
+# from X-Forwarded-For. Possible: ADDRESSES. Default: none
+#trusted-proxy: 127.0.0.1
+
 # file whose first line is the bearer token that requests for metrics must present. Possible: a file. Default: this
 # machine needs none. SIGHUP
 #metrics-token-file: /etc/leasemq/metrics-token-file
@@ -134,6 +139,10 @@ limit:
 # serve --api over HTTPS with --tls-cert and --tls-key. Other machines can then connect; they need a user. Possible:
 # true, false. Default: false
 #api-tls: false
+
+# whether callers of --api need a certificate from --tls-client-ca, in addition to their password. Possible: required,
+# none. Default: none, with a warning if that CA is set
+#api-client-cert: required
 
 # where profiles for go tool pprof are served; use a loopback address. Possible: HOST:PORT. Default: nowhere
 #profile: 127.0.0.1:7654

@@ -125,7 +125,7 @@ func TestAPIRequiresAClientCertificateOnlyIfToldTo(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir() + "/cert"
 	succeeds(t, "", "cert", "dev", dir, "--user", "ada")
-	pair, err := tls.LoadX509KeyPair(dir+"/ada.crt", dir+"/ada.key")
+	pair, err := tls.LoadX509KeyPair(dir+"/client.crt", dir+"/client.key")
 	if err != nil {
 		t.Fatal(err)
 	}

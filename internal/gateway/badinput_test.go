@@ -241,8 +241,10 @@ func TestAccessKeysHaveTheRightsOfTheirUsers(t *testing.T) {
 		for _, c := range []*testClient{
 			g.client("x"), g.client("x").sign("K1", "S2"), g.client("x").sign("K9", ""), g.client("x").sign("", ""),
 		} {
+			time.Sleep(2 * time.Second) // stay within the limit on guesses
 			w.wantStatus(c.trySend(c.message("x")).Status, wire.Code_UNAUTHORIZED, "access key")
 			w.wantStatus(c.change(m, time.Second), wire.Code_UNAUTHORIZED, "access key")
+			time.Sleep(2 * time.Second)
 			result, _ := c.tryReceive(receiveRequest(time.Hour, 0))
 			w.wantStatus(result, wire.Code_UNAUTHORIZED, "access key")
 			if err := c.open(c.context(), "Telemetry").RecvMsg(new(wire.Command)); status.Code(err) != codes.Unauthenticated {
