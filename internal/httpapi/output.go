@@ -20,7 +20,7 @@ const (
 	keepAliveEvery = 15 * time.Second
 	// maxEventBytes is the most output in one event.
 	maxEventBytes = 16 << 10
-	// probeTime is how long the reset of a closed connection may take to arrive.
+	// probeTime is how long the reset of a closed connection usually takes to arrive.
 	probeTime = 100 * time.Millisecond
 
 	streamType = "text/event-stream; charset=utf-8"
@@ -92,17 +92,18 @@ func (s *stream) run(job client.JobRef) {
 	if !s.follow(ctx, job, keepAliveEvery) || s.server.stopping.Err() != nil {
 		return
 	}
-	// The caller has closed either the connection or only its sending side. The first shows in the write after the next.
+	// The caller has closed either the connection or only its sending side. If it has closed the connection, a
+	// comment makes it reset that, and a later write fails.
 	ctx, cancel = s.server.untilShutdown(context.Background())
 	defer cancel()
 	s.writeComment()
 	s.follow(ctx, job, probeTime)
 }
 
-// follow writes events, and a comment after the time first and then every keepAliveEvery. It reports whether it has
+// follow writes events, and comments at intervals that double from first to keepAliveEvery. It reports whether it has
 // stopped because ctx has ended.
 func (s *stream) follow(ctx context.Context, job client.JobRef, first time.Duration) (interrupted bool) {
-	for offline, period := false, first; s.control.Flush() == nil; period = keepAliveEvery {
+	for offline, period := false, first; s.control.Flush() == nil; period = min(2*period, keepAliveEvery) {
 		err := s.followFor(ctx, job, period)
 		wasOffline := offline
 		offline = errors.Is(err, client.ErrNotConnected)

@@ -173,11 +173,12 @@ def run(pool: ThreadPoolExecutor) -> None:
     await_nodes()
     leasemq("user", "add", LOGIN[0], "--password-file", "password")
     os.environ.update(LEASEMQ_USER=LOGIN[0], LEASEMQ_PASSWORD=LOGIN[1])
-    for topic in ("jobs", "sends"):
+    for topic in ("jobs", "sends", "keys"):
         leasemq("topic", "create", topic, "--unique-for", "1h")
     leasemq("group", "create", "g", "--topic", "jobs")
     start("worker", sys.executable, "-m", "leasemq", "worker:app", "--workers", str(JOBS_PER_KILL))
     start_nginx(Path(sys.argv[1]).read_text())
+    assert send("keys", '"k"') == send("keys", "k")
 
     sender, total_bytes = pool.submit(send_until_done), 0
     for kill in range(KILLS):
