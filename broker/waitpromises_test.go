@@ -72,6 +72,29 @@ func TestAWaitEndsAtTheStartDeadlineOfItsJob(t *testing.T) {
 	}
 }
 
+func TestAJobThatDiedBeforeItsFirstDeliveryCanBeRetried(t *testing.T) {
+	r := newRig(t, nil)
+	c, s := r.keyed(protocol.GroupRules{Ordered: true})
+	c.take(s, 1)
+	job := func(body string) codec.Message { return codec.Message{OrderKey: "a", Body: []byte(body)} }
+	id := c.send("jobs", job("first"), withDeadline(job("late"), time.Second), job("third"))[1].MessageID
+	r.advance(1500 * time.Millisecond)
+	r.again(func(when string) {
+		c = r.dial()
+		if a := c.inspectJob(id); a.Ending != protocol.EndingDead || !strings.Contains(a.Error, "deadline") {
+			t.Errorf("%s: the job is %+v", when, a)
+		}
+	})
+	c.retryOnlyDeadLetter()
+	r.again(func(when string) {
+		c = r.dial()
+		if a := c.inspectJob(id); a.State == protocol.JobEnded {
+			t.Errorf("%s: the retried job is %+v", when, a)
+		}
+	})
+	r.want(c.drainAll(c.register("g", "b").Session, "jobs"), "first", "late", "third")
+}
+
 func TestThePurgeOfAnotherTopicKeepsResults(t *testing.T) {
 	const segment = 1 << 20
 	r := newRig(t, func(o *Options) { o.SegmentBytes = segment })
@@ -139,7 +162,7 @@ func TestAStatusRequestDoesNotCallALateJobReady(t *testing.T) {
 func TestAWaitLearnsAtOnceThatALimitHasDroppedItsJob(t *testing.T) {
 	r := newRig(t, nil)
 	c, _, _, _ := r.leasedJobs(1)
-	id := c.sendBodies("jobs", "x")[0].MessageID
+	id := c.send("jobs", keyed("key", "x"))[0].MessageID
 	waiting := c.parkWaits(id, 1, c)[0]
 	for range 30 {
 		c.sendBodies("jobs", strings.Repeat("x", 100_000))
@@ -152,6 +175,9 @@ func TestAWaitLearnsAtOnceThatALimitHasDroppedItsJob(t *testing.T) {
 	}
 	if a := c.inspectJob(id); a.Ending != protocol.EndingDropped {
 		t.Errorf("a new wait gets %+v", a)
+	}
+	if c.ok(protocol.OpWait, 0, &protocol.WaitRequest{Topic: "jobs", UniqueKey: []byte("key")}, &a); a.Ending != protocol.EndingDropped {
+		t.Errorf("a wait by the unique key gets %+v", a)
 	}
 }
 

@@ -60,7 +60,12 @@ type FoundMessage struct {
 // lock.
 func (rd *Reader) findBriefly(l *Lookup) (done bool) {
 	if l.Found.State == protocol.MessageQueued {
-		l.Found, l.Err = rd.findAt(l.Found)
+		if l.Found, l.Err = rd.findAt(l.Found); l.Err == nil && l.Found.State == protocol.MessageUnknown {
+			// The queue no longer has the message. Its record may still be there, and tell where it was.
+			if found, _, _ := rd.findAtOrigin(l.ID); found.Trimmed {
+				l.Found = found
+			}
+		}
 		return true
 	}
 	if rd.OriginIsDeleted(l.ID) {
