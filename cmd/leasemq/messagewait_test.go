@@ -22,6 +22,9 @@ func answerJobs(t *testing.T, c *client.Client) (stop func()) {
 			case "huge":
 				d.SetResult(make([]byte, client.MaxResultBytes+1))
 				return nil
+			case "flood":
+				d.Emit([]byte("kept"))
+				d.Emit(make([]byte, client.MaxOutputBytes))
 			case "stream":
 				d.Emit([]byte("caf\xc3")) // the first byte of an é
 				time.Sleep(time.Second)
@@ -58,6 +61,9 @@ func TestWaitingForAJob(t *testing.T) {
 			{"send --topic jobs --wait reject", 1, "", "is dead: no such model"},
 			{"send --topic jobs --wait huge", 1, "", "its result was discarded: the result has 262145 bytes"},
 			{"send --topic idle --wait --max-wait 5s x", 1, "", "has not ended within 5s"},
+			{"send --topic idle --wait --max-wait 5s x", 1, "", "still waiting, because no group reads the topic idle\n"},
+			{"send --topic idle --wait --group g --max-wait 5s x", 1, "", "still waiting, because the group g does not read the topic idle\n"},
+			{"send --topic jobs --wait --follow flood", 0, "\x1bflood", "kept\nleasemq: the output is cut here"},
 			{"send --topic jobs --follow x", 2, "", "need --wait"},
 			{"message wait --topic jobs --unique-key other", 1, "", "does not remember"},
 			{"message wait 6b2ce2d1-0000000000fffff8", 1, "", "there is no message"},
@@ -71,7 +77,10 @@ func TestWaitingForAJob(t *testing.T) {
 		}
 
 		text := at(t, b, "", "send", "--topic", "jobs", "--wait", "--follow", "-o", "json", "stream").stdout
-		for _, want := range []string{`{"output":"caf"}`, `{"output":"é"}`, `"restarted":true`, `"ending":"done","result":"\u001bstream"`} {
+		for _, want := range []string{
+			`{"output":"caf"}`, `{"output":"é"}`, `"restarted":true`, `"ending":"done","result":"\u001bstream"`,
+			`"ended_at":"20`, `"ran_s":1`, `"ran_on":"`,
+		} {
 			if !strings.Contains(text, want) {
 				t.Errorf("the JSON lines lack %s:\n%s", want, text)
 			}
