@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
-	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -92,7 +91,11 @@ func (t *Task[A, R]) Job(s Sender, id client.MessageID) *Job[R] {
 }
 
 func (t *declaration) message(body []byte, options []SendOption) *client.Message {
-	m := &client.Message{Topic: t.topic, Tag: t.name, Body: body}
+	both := &struct { // one allocation
+		message    client.Message
+		properties [1]client.Property
+	}{message: client.Message{Topic: t.topic, Tag: t.name, Body: body}}
+	m := &both.message
 	for _, o := range t.defaults {
 		o(m)
 	}
@@ -103,7 +106,8 @@ func (t *declaration) message(body []byte, options []SendOption) *client.Message
 		m.UniqueKey = t.name + ":" + m.UniqueKey
 	}
 	// A topic that this message creates gets priorities, because the message states one. Message.Priority overrides it.
-	m.Properties = slices.Concat([]client.Property{{Name: codec.PropertyPriority, Value: "normal"}}, m.Properties)
+	both.properties[0] = client.Property{Name: codec.PropertyPriority, Value: "normal"}
+	m.Properties = append(both.properties[:], m.Properties...)
 	return m
 }
 
