@@ -48,7 +48,8 @@ func TestADeadJobHasAReasonAndAdmitsLostOutput(t *testing.T) {
 
 func (c *conn) sendToStartWithinASecond() (id [16]byte) {
 	deadline := []codec.Property{{Name: codec.PropertyStartWithin, Value: "1000"}}
-	return c.send("jobs", codec.Message{Properties: deadline, Body: []byte("late")})[0].MessageID
+	long := strings.Repeat("k", 255) // the longest keys put the deadline as far into the record as it can be
+	return c.send("jobs", codec.Message{Tag: long, Key: long, OrderKey: long, UniqueKey: long, Properties: deadline, Body: make([]byte, 5000)})[0].MessageID
 }
 
 func TestAWaitEndsAtTheStartDeadlineOfItsJob(t *testing.T) {
@@ -224,6 +225,21 @@ func TestLookupsThatScanDelayNoOtherRequest(t *testing.T) {
 	}
 	if a := c.wait(finding); a.Status != protocol.OK || protocol.MessageState(a.body[0]) != protocol.MessageTakenBack {
 		t.Errorf("FIND_MESSAGE got %s, %q", a.Status, a.body)
+	}
+}
+
+func TestOnlyTheContinuationOfAStreamIsExemptFromTheRate(t *testing.T) {
+	r, root, shop := limited(t, nil)
+	root.createTopic("jobs", 1)
+	id, s := root.sendBodies("jobs", "x")[0].MessageID, root.register("g", "a").Session
+	_, held := root.take(s, 1)
+	root.emit(s, held[0], 0, "one ")
+	root.limitUser("shop", protocol.UserLimit{Number: protocol.LimitRequests, Value: 5})
+	r.advance(time.Second)
+	a := shop.inspectJob(id)
+	next := &protocol.WaitRequest{MessageID: id, Follow: true, Token: a.Token, Offset: uint32(len(a.Output))}
+	if n, _ := shop.passes(protocol.OpWait, next); n != 5 {
+		t.Errorf("%d more requests have passed, want the continuation and the 4 that the rate allows", n)
 	}
 }
 

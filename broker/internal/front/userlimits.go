@@ -103,7 +103,7 @@ func (l *Loop) throttle(c *conn, u *access.User, h protocol.Header, r *request.C
 	send := h.Opcode == protocol.OpSend
 	number, wait := c.heldBy, minRetryAfter
 	if !send || number == 0 || h.Flags&protocol.FlagResume != 0 {
-		number, wait = l.count(c, u, r, h.Opcode.Unthrottled(), h.Opcode == protocol.OpWait && continuesStream(body))
+		number, wait = l.count(c, u, r, h.Opcode.Unthrottled(), h.Opcode == protocol.OpWait && c.pops.ContinuesStream(body))
 	}
 	if send && (number == 0 || c.pops.Features&protocol.FeatureResume != 0) {
 		c.heldBy = number
@@ -118,12 +118,6 @@ func (l *Loop) throttle(c *conn, u *access.User, h protocol.Header, r *request.C
 		fmt.Sprintf("user %s has exceeded the limit %s: retry in %d ms", u.Name, u.LimitText(number), ms))
 	l.answerNow(c, o)
 	return false
-}
-
-// continuesStream reports whether the body of a WAIT asks for the output after some that the reader already has.
-func continuesStream(body []byte) bool {
-	var r protocol.WaitRequest
-	return r.Decode(body) == nil && r.Follow && r.Offset > 0
 }
 
 // countKnown counts a HELLO or LOGIN if the connection is already logged in.

@@ -9,6 +9,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/leader/waits"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // Receiver is a client that can receive messages. Any goroutine may call its methods, unless they say otherwise.
@@ -43,6 +44,12 @@ type Conn struct {
 	full          bool                     // a pop is held back, and WatchRoom was called
 	aside         bool                     // some of its pops are set aside
 	heldBack      map[uint32]time.Duration // by subscription slot: when the oldest held-back pop began
+}
+
+// ContinuesStream reports whether the body of a WAIT asks for the output after an earlier answer to c. It needs no lock.
+func (c *Conn) ContinuesStream(body []byte) bool {
+	var r protocol.WaitRequest
+	return r.Decode(body) == nil && c.waits.Continues(&r)
 }
 
 // ResumePops retries the pops and waits of c that were held back. Serve must follow.

@@ -1,6 +1,8 @@
 package node
 
 import (
+	"bytes"
+
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/dedup"
@@ -26,6 +28,9 @@ func (rd *Reader) ReadJob(m state.MessageName) (job dedup.Job, ok bool) {
 	if !rd.IsValidEntry(entry) {
 		return job, false
 	}
+	if entry.Size > deadlineBytes && rd.lacksDeadline(entry) {
+		return dedup.Job{TagHash: entry.TagHash}, true
+	}
 	record := make([]byte, entry.Size)
 	if rd.Log.ReadAt(record, entry.Position) != nil {
 		return job, false
@@ -35,4 +40,14 @@ func (rd *Reader) ReadJob(m state.MessageName) (job dedup.Job, ok bool) {
 		return job, false
 	}
 	return dedup.Job{TagHash: entry.TagHash, Deadline: state.DeadlineOf(record, entry.Flags, rd.Delay.AheadMs())}, true
+}
+
+// deadlineBytes is how much of a record contains its start deadline, which is the first property.
+const deadlineBytes = codec.HeaderBytes + codec.DelayedAssignedBytes + codec.MaxKeysBytes + 256
+
+// lacksDeadline reports whether the start of a large record shows that it has no start deadline, which saves reading
+// and verifying its body.
+func (rd *Reader) lacksDeadline(entry consumequeue.Entry) bool {
+	var start [deadlineBytes]byte
+	return rd.Log.ReadAt(start[:], entry.Position) == nil && !bytes.Contains(start[:], []byte(codec.PropertyStartWithin))
 }

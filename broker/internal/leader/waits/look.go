@@ -110,6 +110,8 @@ func (ws *Waits) look(w *wait, d *draft) (step, error) {
 	case (d.result != nil || len(d.Output) > 0) && w.client.Room(1) == 0:
 		ws.holdBack(w)
 		return stepNone, nil
+	case len(d.Output) > 0 && d.State != protocol.JobEnded:
+		w.conn.streams.add(&d.WaitAnswer)
 	}
 	return stepAnswer, nil
 }

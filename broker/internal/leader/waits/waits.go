@@ -34,6 +34,7 @@ type Client interface {
 type Conn struct {
 	open     atomic.Int32 // unanswered waits
 	byID     sync.Map     // those waits, by request id; needs no lock
+	streams  streams
 	parked   map[*wait]struct{}
 	heldBack []*wait // waits whose answers have data for which the client has no room yet
 }
