@@ -106,7 +106,8 @@ func findMessage(ctx context.Context, broker *client.Client, q url.Values) (*cli
 func message(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	m, err := findMessage(ctx, broker, q)
 	if err != nil {
-		return nil, err
+		name, _ := parseMessageName(q.Get("id"))
+		return nil, summary.ExplainNotFound(ctx, broker, name.ID, err)
 	}
 	a := messageAnswer{
 		ID: m.ID.String(), State: string(m.State), Topic: m.Topic, Queue: m.Queue, Offset: count(m.Offset), Sent: m.BornAt.UTC(),

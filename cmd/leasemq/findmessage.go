@@ -52,7 +52,8 @@ func (a *app) messageShow() *cobra.Command {
 			}
 			return show(c.FindDelayed(ctx, delayed))
 		}
-		return show(c.FindMessage(ctx, id))
+		m, err := c.FindMessage(ctx, id)
+		return show(m, summary.ExplainNotFound(ctx, c, id, err))
 	})
 	c := &cobra.Command{
 		Use:   "show {ID | --topic T --unique-key K | --topic T --queue Q --offset N}",

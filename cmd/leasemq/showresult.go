@@ -23,7 +23,7 @@ func showLastRun(w io.Writer, group string, job *client.JobView) {
 		fmt.Fprintf(w, "ended\t%s\n", job.EndedAt.Format(time.DateTime))
 	}
 	if job.Ran > 0 {
-		fmt.Fprintf(w, "ran\t%s\n", shownTime(job.Ran))
+		fmt.Fprintf(w, "ran\t%s\n", ranFor(job.Ran))
 	}
 	if job.ConsumerID != "" {
 		fmt.Fprintf(w, "consumer\t%s\n", escaped(job.ConsumerID))
@@ -35,7 +35,11 @@ func showResult(w io.Writer, group string, job *client.JobView) {
 	if !job.HasResult && job.ResultLost == "" {
 		return
 	}
-	fmt.Fprintf(w, "\nresult of %s\n", group)
+	fmt.Fprintf(w, "\nresult of %s", group)
+	if job.State != "" && job.Ending == "" {
+		fmt.Fprint(w, ", from before the group's reset")
+	}
+	fmt.Fprintln(w)
 	switch n := len(job.Result); {
 	case !job.HasResult:
 		fmt.Fprintf(w, "(not available: %s)\n", escaped(job.ResultLost))

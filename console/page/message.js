@@ -73,5 +73,5 @@ function outputOf(m, g) {
 function resultOf(m, g, query) {
   if (g.result_lost) return el("p", { class: "warn" }, `The result is not available: ${g.result_lost}`);
   const href = `api/result?${new URLSearchParams({ id: m.id, group: g.group })}`;
-  return g.result ? [el("h3", {}, "Result"), bodyOf(g.result, query, "result", href)] : "";
+  return g.result ? [el("h3", {}, g.ending ? "Result" : "Result from before the group's reset"), bodyOf(g.result, query, "result", href)] : "";
 }

@@ -1,6 +1,28 @@
 package summary
 
-import "github.com/leasemq/leasemq/client"
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+// ExplainNotFound returns err, which is the error of a lookup of the message id, or nil. If the message was not found, it
+// adds what the broker still knows of the job, because a result or an ending can outlive its message.
+func ExplainNotFound(ctx context.Context, c *client.Client, id client.MessageID, err error) error {
+	if !errors.Is(err, client.ErrMessageNotFound) {
+		return err
+	}
+	switch job, unknown := c.InspectJob(ctx, client.JobRef{ID: id}); {
+	case unknown != nil:
+	case job.HasResult:
+		return fmt.Errorf("%w: the message was deleted, but the job is done, and 'leasemq message wait %s' prints its result", err, id)
+	case job.Ending == client.EndingDone, job.Ending == client.EndingDropped:
+		return fmt.Errorf("%w: the message was deleted, and the job is %s", err, job.Ending)
+	}
+	return err
+}
 
 // HoldupText says what keeps a job from starting, or returns "" if nothing does.
 func HoldupText(job *client.JobView) string {
