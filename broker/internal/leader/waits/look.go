@@ -296,7 +296,7 @@ func (ws *Waits) describe(w *wait, d *draft, sub *lease.Sub, out *output, nowMs 
 	if l.Ending == protocol.EndingDone && d.Ending == protocol.EndingDone && ws.ranAgain(w, sub, &l) || l.Token > resetToken {
 		d.staleToken = resetToken
 	}
-	if out != nil && out.token <= resetToken && (d.staleToken != 0 || l.Ending == protocol.EndingNone) {
+	if out != nil && out.token <= resetToken && (d.staleToken != 0 || l.Ending == protocol.EndingNone || l.Known && l.Token != out.token) {
 		out = nil
 	}
 	if l.Known && d.Ending != protocol.EndingNone && l.SinceMs > ws.ledMs { // the lease clock stops in an outage

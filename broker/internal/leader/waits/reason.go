@@ -1,6 +1,8 @@
 package waits
 
 import (
+	"cmp"
+
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -20,8 +22,17 @@ var attemptReasons = map[codec.AttemptEnd]string{
 	codec.AttemptRejected: "its handler rejected it without an error message",
 	codec.AttemptExpired:  "the lease of its last attempt expired",
 	codec.AttemptLost:     "the worker of its last attempt lost its session",
-	codec.AttemptTooLate:  "it did not start before its start deadline",
+	codec.AttemptTooLate:  "it could not start before its start deadline",
 	codec.AttemptTaken:    "the lease of its last attempt was revoked",
+}
+
+// reasonOfDeath explains the death of a job. attempts is its history, newest first, and must not be empty.
+func reasonOfDeath(attempts []codec.Attempt) string {
+	last := &attempts[0]
+	if last.End == codec.AttemptTooLate && len(attempts) > 1 { // the caller needs to know why the job had to run again
+		return "it could not start again before its start deadline: " + reasonOfDeath(attempts[1:])
+	}
+	return cmp.Or(string(last.Error), attemptReasons[last.End])
 }
 
 // unrecordedLoss is the reason for a discarded result if the log could not take a record of it.

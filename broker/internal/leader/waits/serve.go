@@ -1,7 +1,6 @@
 package waits
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -115,6 +114,8 @@ func (ws *Waits) complete(w *wait, d *draft) error {
 	case errors.Is(err, mmaplog.ErrRemoved):
 		d.ResultKind, d.Result = protocol.ResultLost, []byte("retention has deleted the part of the log that held it")
 	default:
+		ws.Logger.Error("cannot read the result of a job",
+			"topic", d.Topic, "group", d.Group, "position", d.result.Position, "error", err)
 		return fmt.Errorf("the job is done, but its result at position %d cannot be read: %w", d.result.Position, err)
 	}
 	return nil
@@ -131,7 +132,7 @@ func (ws *Waits) addLastAttempt(w *wait, d *draft) {
 		return
 	}
 	last := &h.Attempts[0]
-	d.Error, d.EndedMs = cmp.Or(string(last.Error), attemptReasons[last.End]), uint64(ws.Delay.ShownMs(last.EndedMs))
+	d.Error, d.EndedMs = reasonOfDeath(h.Attempts), uint64(ws.Delay.ShownMs(last.EndedMs))
 	if last.End != codec.AttemptTooLate {
 		d.RanMs, d.Consumer = last.RanMs, string(last.Consumer)
 	}
