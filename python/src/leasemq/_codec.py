@@ -82,7 +82,7 @@ class _Fields:
 
     def decode(self, data: bytes) -> dict[str, Any]:
         try:
-            values: dict[str, Any] = self._validate_json(data, extra=self._unknown, by_name=True)
+            values: dict[str, Any] = self._validate_json(data, extra=self._unknown)
         except pydantic.ValidationError as error:
             raise ValueError(_describe(error)) from None
         return values
