@@ -223,7 +223,7 @@ paths:
       parameters:
         - $ref: "#/components/parameters/Topic"
         - $ref: "#/components/parameters/ID"
-      responses: &getMessage
+      responses:
         "200":
           description: The message.
           content:
@@ -250,7 +250,7 @@ paths:
         - $ref: "#/components/parameters/ID"
         - $ref: "#/components/parameters/Wait"
         - $ref: "#/components/parameters/Group"
-      responses: &getResult
+      responses:
         "200":
           description: The job is done, and the body is its result.
           content:
@@ -299,7 +299,7 @@ paths:
         - $ref: "#/components/parameters/ID"
         - $ref: "#/components/parameters/Group"
         - $ref: "#/components/parameters/LastEventID"
-      responses: &followOutput
+      responses:
         "200":
           description: The stream.
           content:
@@ -331,7 +331,7 @@ paths:
         - $ref: "#/components/parameters/Topic"
         - $ref: "#/components/parameters/ID"
         - $ref: "#/components/parameters/CancelGroup"
-      responses: &cancelMessage
+      responses:
         "200":
           description: The previous state of the job in each group. The list is empty if a delayed message was recalled.
           content:
@@ -362,7 +362,19 @@ paths:
         - $ref: "#/components/parameters/Topic"
         - $ref: "#/components/parameters/GroupInPath"
         - $ref: "#/components/parameters/ID"
-      responses: *getMessage
+      responses:
+        "200":
+          description: The message.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Message"}
+        "400": {$ref: "#/components/responses/Invalid"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "429": {$ref: "#/components/responses/TooManyRequests"}
+        "500": {$ref: "#/components/responses/Unreadable"}
+        "503": {$ref: "#/components/responses/Unavailable"}
 
   /v1/topics/{topic}/groups/{group_name}/messages/{id}/result:
     get:
@@ -375,7 +387,31 @@ paths:
         - $ref: "#/components/parameters/ID"
         - $ref: "#/components/parameters/Wait"
         - $ref: "#/components/parameters/Group"
-      responses: *getResult
+      responses:
+        "200":
+          description: The job is done, and the body is its result.
+          content:
+            application/octet-stream:
+              schema: {type: string, format: binary}
+        "202":
+          description: The job is still open. Repeat the request.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/OpenJob"}
+        "204":
+          description: The job is done and has no result, or its result has expired.
+        "409":
+          description: The job has ended without a result that could be returned.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/EndedJob"}
+        "400": {$ref: "#/components/responses/Invalid"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "429": {$ref: "#/components/responses/TooManyRequests"}
+        "500": {$ref: "#/components/responses/Unreadable"}
+        "503": {$ref: "#/components/responses/Unavailable"}
 
   /v1/topics/{topic}/groups/{group_name}/messages/{id}/output:
     get:
@@ -388,7 +424,25 @@ paths:
         - $ref: "#/components/parameters/ID"
         - $ref: "#/components/parameters/Group"
         - $ref: "#/components/parameters/LastEventID"
-      responses: *followOutput
+      responses:
+        "200":
+          description: The stream.
+          content:
+            text/event-stream:
+              schema:
+                description: Some tools apply this schema to the whole stream, and others to each event.
+                oneOf:
+                  - type: string
+                  - $ref: "#/components/schemas/Event"
+        "204":
+          description: The caller already has the event `end`.
+        "400": {$ref: "#/components/responses/Invalid"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "429": {$ref: "#/components/responses/TooManyRequests"}
+        "500": {$ref: "#/components/responses/Unreadable"}
+        "503": {$ref: "#/components/responses/Unavailable"}
 
   /v1/topics/{topic}/groups/{group_name}/messages/{id}/cancel:
     post:
@@ -400,7 +454,27 @@ paths:
         - $ref: "#/components/parameters/GroupInPath"
         - $ref: "#/components/parameters/ID"
         - $ref: "#/components/parameters/CancelGroup"
-      responses: *cancelMessage
+      responses:
+        "200":
+          description: The previous state of the job in each group. The list is empty if a delayed message was recalled.
+          content:
+            application/json:
+              schema:
+                type: array
+                items: {$ref: "#/components/schemas/Cancellation"}
+        "409":
+          description: Nothing was cancelled, because no group reads the topic yet (`no_group`).
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Error"}
+        "400": {$ref: "#/components/responses/Invalid"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "429": {$ref: "#/components/responses/TooManyRequests"}
+        "500": {$ref: "#/components/responses/Unreadable"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "504": {$ref: "#/components/responses/OutcomeUnknown"}
 
   /healthz:
     get:
