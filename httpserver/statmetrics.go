@@ -205,6 +205,10 @@ var statMetrics = []statMetric{
 		help: "Log records that contradicted the broker's state. Any value above 0 is a bug."},
 	{stat: "index_entries_mended", metric: "leasemq_index_entries_mended_total",
 		help: "Queue index entries that were rebuilt from the log."},
+	{stat: "scrub_passes", metric: "leasemq_scrub_passes_total",
+		help: "Background checks of the whole log and the queue index that have finished."},
+	{stat: "scrub_damage", metric: "leasemq_scrub_damage_total",
+		help: "Damaged places that the background check has found, whether or not it could repair them."},
 
 	{stat: "snapshots_taken", metric: "leasemq_snapshots_taken_total", help: "Snapshots that were written."},
 	{stat: "snapshots_failed", metric: "leasemq_snapshots_failed_total", help: "Snapshots that failed."},

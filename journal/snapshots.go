@@ -249,10 +249,7 @@ func (j *Journal) Pinned() (position uint64, ok bool) {
 			j.logger.Error("a snapshot failed verification: no segments are deleted until there are newer snapshots",
 				"position", k.position, "error", err)
 			if _, damaged := errors.AsType[*snapshot.DamagedError](err); damaged {
-				s.kept = append(s.kept[:i:i], s.kept[i+1:]...)
-				s.updateOldestBytes()
-				j.setAside(k.position)
-				s.newest.Store(0) // ask for a new snapshot
+				j.dropKept(i)
 			}
 			return 0, false
 		}

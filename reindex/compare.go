@@ -26,6 +26,7 @@ type comparison struct {
 	queues   map[state.QueueName]*queueComparison
 	damage   uint64 // position of the last damage that the scan found, or 0
 	buffered int
+	writeAll bool // store the entries that do not differ too
 	have     [compareBatch]consumequeue.Entry
 }
 
@@ -98,16 +99,18 @@ func (c *comparison) addRecord(r mmaplog.Record) error {
 		}
 		return nil
 	})
-	if err != nil {
-		return err
-	}
+	c.limitBuffers()
+	return err
+}
+
+// limitBuffers compares the buffered entries of all queues if there are too many.
+func (c *comparison) limitBuffers() {
 	if c.buffered >= maxBuffered {
 		for _, q := range c.queues {
 			c.failIfError(q, c.flush(q))
 			q.entries = nil
 		}
 	}
-	return nil
 }
 
 // addMessage adds the correct entry for an offset, after filling any gap before it. at is the position of the record
@@ -234,7 +237,9 @@ func (c *comparison) flush(q *queueComparison) error {
 		end = i + 1
 		differ++
 	}
-	if differ == 0 {
+	if c.writeAll {
+		first, end = 0, len(entries)
+	} else if differ == 0 {
 		return nil
 	}
 	if err := c.o.Index.Repair(q.name.Topic, q.name.Queue, from+uint64(first), entries[first:end]); err != nil {

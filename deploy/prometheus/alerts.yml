@@ -267,6 +267,13 @@ groups:
           summary: Messages are damaged, or were deleted before a group was done with them.
           command: leasemq group list
           runbook: docs/storage.md#retention
+      - alert: LeasemqDataDamaged
+        expr: increase(leasemq_scrub_damage_total[1d]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The background check has found damaged data on {{ $labels.instance }}. Its disk may be failing, and its log says what was repaired.
+          command: leasemq log verify
+          runbook: docs/reference/recovery.md#the-background-check
       - alert: LeasemqSnapshotsFail
         expr: increase(leasemq_snapshots_failed_total[1h]) > 0
         labels: {severity: warning}

@@ -584,6 +584,22 @@ tests:
               command: leasemq group list
               runbook: docs/storage.md#retention
 
+  - name: LeasemqDataDamaged
+    interval: 1m
+    input_series:
+      - {series: 'leasemq_scrub_damage_total{instance="bad"}', values: 0x4 1x90}
+      - {series: 'leasemq_scrub_damage_total{instance="ok"}', values: 0x90}
+    alert_rule_test:
+      - {alertname: LeasemqDataDamaged, eval_time: 4m, exp_alerts: []}
+      - alertname: LeasemqDataDamaged
+        eval_time: 80m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations:
+              summary: The background check has found damaged data on bad. Its disk may be failing, and its log says what was repaired.
+              command: leasemq log verify
+              runbook: docs/reference/recovery.md#the-background-check
+
   - name: LeasemqSnapshotsFail
     interval: 1m
     input_series:

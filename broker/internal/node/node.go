@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/broker/internal/scrub"
 	"github.com/leasemq/leasemq/broker/internal/stats"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
@@ -122,6 +123,7 @@ type Node struct {
 
 	secret   []byte    // of Key
 	follower *follower // nil on a single broker
+	scrubber scrub.Scrubber
 	front    Front
 	leader   atomic.Pointer[Hooks]
 	cancel   context.CancelFunc

@@ -56,6 +56,7 @@ func (nd *Node) Open(front Front) error {
 		return err
 	}
 	nd.openActions()
+	nd.prepareScrubber()
 	nd.PeekWorkers.Start(1)
 	nd.FindWorkers.Start(1)
 	nd.ScanWorkers.Start(1)
@@ -69,8 +70,10 @@ func (nd *Node) Open(front Front) error {
 	err := nd.follower.startFollowing()
 	if err != nil {
 		nd.Abort()
+		return err
 	}
-	return err
+	nd.startScrubber()
+	return nil
 }
 
 func (nd *Node) recoverState() (err error) {
@@ -171,6 +174,9 @@ func (nd *Node) Start(first func()) error {
 		}
 	}
 	nd.CheckDisk()
+	if nd.follower == nil {
+		nd.startScrubber()
+	}
 	nd.Hold(func(*journal.Tx) {
 		args := []any{
 			"from", found.From, "records", found.Records, "bytes", found.Bytes, "clean_stop", found.CleanStop,
@@ -367,6 +373,7 @@ func (nd *Node) stopReaders() {
 	nd.FindWorkers.Stop()
 	nd.ScanWorkers.Stop()
 	nd.ClusterWorkers.Stop()
+	nd.scrubber.Stop()
 	nd.Mender.Stop()
 	nd.noting.Wait()
 }

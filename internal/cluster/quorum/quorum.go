@@ -55,6 +55,8 @@ type Store interface {
 	ReceiptKey() []byte
 	// NewestSnapshot returns the position and the size of the newest snapshot, or zeroes.
 	NewestSnapshot() (position uint64, bytes int64)
+	// CheckSnapshots has the snapshots verified in the background, and the damaged ones replaced.
+	CheckSnapshots()
 	// CloseEntry appends an ENTRY record on the leader, and returns its position. If members is not nil, a MEMBERS
 	// record with that payload precedes it, and e.Members is set.
 	CloseEntry(term uint64, e *codec.Entry, members []byte) (position uint64, err error)

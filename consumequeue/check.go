@@ -1,0 +1,69 @@
+package consumequeue
+
+import (
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+
+	"github.com/leasemq/leasemq/internal/storage/indexsum"
+	"github.com/leasemq/leasemq/mmaplog"
+)
+
+// Check verifies the stored entries of a queue. It returns how many are missing, unreadable or fail their checksums,
+// and how many have no checksum. It reads the files through disk, which may bypass the page cache, and it loads nothing
+// into the index. It may block, and must not be called under the journal lock.
+func (x *Index) Check(disk mmaplog.FS, topic uint32, queue uint16) (damaged, unchecked int, err error) {
+	x.mu.Lock()
+	q := x.queues[queueKey{topic, queue}]
+	var end uint64
+	if q != nil {
+		end = q.flushed
+	}
+	x.mu.Unlock()
+	if q == nil {
+		return 0, 0, nil
+	}
+	if err := x.awaitWriter(); err != nil {
+		return 0, 0, err
+	}
+	for from := q.Begin(); from < end; {
+		to := min(end, (from/FileEntries+1)*FileEntries)
+		entries, sums, err := readStored(disk, keyOf(q, from).path(x.files.dir), from, to)
+		if q.dropped.Load() {
+			return 0, 0, nil
+		}
+		if err != nil {
+			return 0, 0, err
+		}
+		q.clearDamaged(from, entries, sums)
+		for offset := max(from, q.Begin()); offset < to; offset++ { // the sweeper may have deleted the file
+			if i := offset - from; isZero(entries[i*EntryBytes:][:EntryBytes]) {
+				damaged++
+			} else if isZero(sums[i*indexsum.Bytes:][:indexsum.Bytes]) {
+				unchecked++
+			}
+		}
+		from = max(to, q.Begin())
+	}
+	return damaged, unchecked, nil
+}
+
+// readStored returns the encoded entries [from, to) of one file, and their checksums. What the file has lost is zero.
+func readStored(disk mmaplog.FS, path string, from, to uint64) (entries, sums []byte, err error) {
+	entries, sums = make([]byte, (to-from)*EntryBytes), make([]byte, (to-from)*indexsum.Bytes)
+	f, err := disk.OpenFile(path, os.O_RDONLY, 0)
+	if err == nil {
+		defer f.Close()
+		if _, err = f.ReadAt(entries, int64(from%FileEntries)*EntryBytes); err == nil {
+			_, err = f.ReadAt(sums, indexsum.At(from))
+		}
+	}
+	switch {
+	case unreadable(err), errors.Is(err, fs.ErrNotExist):
+		clear(entries)
+	case err != nil && err != io.EOF:
+		return nil, nil, err
+	}
+	return entries, sums, nil
+}

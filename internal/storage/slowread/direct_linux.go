@@ -1,0 +1,5 @@
+package slowread
+
+import "syscall"
+
+const direct = syscall.O_DIRECT

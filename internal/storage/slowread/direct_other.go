@@ -1,0 +1,5 @@
+//go:build !linux
+
+package slowread
+
+const direct = 0

@@ -1,0 +1,45 @@
+package journal
+
+import (
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"syscall"
+
+	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/snapshot"
+)
+
+// CheckSnapshots reads the kept snapshots through disk, which may be slow, and sets aside those that are damaged or
+// unreadable. It returns their number, and the caller should then take a new snapshot. Any goroutine may call it.
+func (j *Journal) CheckSnapshots(disk mmaplog.FS) (damaged int, failed error) {
+	s := &j.snaps
+	s.mu.Lock()
+	kept := slices.Clone(s.kept)
+	s.mu.Unlock()
+	for _, k := range kept {
+		err := snapshot.NewStore(disk, filepath.Dir(s.store.Path(k.position))).Verify(k.position)
+		if !isUnusable(err) && !errors.Is(err, syscall.EIO) && !errors.Is(err, fs.ErrNotExist) {
+			failed = errors.Join(failed, err)
+			continue
+		}
+		s.mu.Lock()
+		if i := slices.Index(s.kept, k); i >= 0 { // otherwise a newer snapshot has replaced it
+			j.logger.Error("a snapshot is damaged, and is being replaced: check this machine's disk", "error", err)
+			j.dropKept(i)
+			damaged++
+		}
+		s.mu.Unlock()
+	}
+	return damaged, failed
+}
+
+// dropKept sets a kept snapshot aside, and asks for a new one. The caller must hold snapshots.mu.
+func (j *Journal) dropKept(i int) {
+	s := &j.snaps
+	j.setAside(s.kept[i].position)
+	s.kept = slices.Delete(s.kept, i, i+1)
+	s.updateOldestBytes()
+	s.newest.Store(0)
+}
