@@ -251,10 +251,15 @@ func (c *copier) read(request note) (data []byte, err error) {
 	return nil, err
 }
 
-// verify checks every record of the copy. It deletes a segment that is not whole, so that it is copied again.
+// verify checks the snapshot and every record of the copy. It tells the source about damage, so that the source repairs
+// itself, and deletes a segment that is not whole, so that it is copied again.
 func (c *copier) verify() error {
 	if c.Snapshot != 0 {
-		if err := c.snapshots().Verify(c.Snapshot); err != nil {
+		err := c.snapshots().Verify(c.Snapshot)
+		if d, damaged := errors.AsType[*snapshot.DamagedError](err); damaged {
+			_, _ = c.ask(c.ctx, c.from, note{Kind: noteSuspect})
+			return fmt.Errorf("the snapshot that node %s has sent is damaged at byte %d: %s", c.from.name, d.Offset, d.What)
+		} else if err != nil {
 			return err
 		}
 	}
@@ -262,10 +267,27 @@ func (c *copier) verify() error {
 	if err != nil {
 		return err
 	}
-	tail, err := log.Scan(0, func(mmaplog.Record) error { return c.ctx.Err() })
-	if err = errors.Join(err, log.Close()); err != nil || tail.End == c.End {
-		return err
+	defer log.Close()
+	for from := uint64(0); from < c.End; {
+		tail, err := log.Scan(from, func(mmaplog.Record) error { return c.ctx.Err() })
+		if err != nil || tail.End == c.End {
+			return err
+		}
+		// No start reads the records below the snapshot. If the source cannot restore one, it must not keep this node
+		// out, which will restore the record as the source would, should it ever be needed.
+		_, _ = c.ask(c.ctx, c.from, note{Kind: noteRestore, Position: tail.End})
+		if tail.End >= c.Snapshot || !c.sourceLacks(tail.End) {
+			return errors.Join(fmt.Errorf("the record that node %s has sent for position %d is damaged", c.from.name, tail.End),
+				c.dir.fs.Remove(log.SegmentPath(tail.End)))
+		}
+		c.logger.Warn("the copy has a damaged record that its source cannot restore", "from", c.from.name, "position", tail.End)
+		from = min(tail.End-tail.End%c.segmentBytes+c.segmentBytes+mmaplog.FirstPosition, c.Snapshot)
 	}
-	_, _ = c.ask(c.ctx, c.from, note{Kind: noteRestore, Position: tail.End})
-	return errors.Join(fmt.Errorf("the record at position %d is damaged", tail.End), c.dir.fs.Remove(log.SegmentPath(tail.End)))
+	return nil
+}
+
+// sourceLacks reports whether the source says that its own record at a position is damaged.
+func (c *copier) sourceLacks(position uint64) bool {
+	answer, err := c.ask(c.ctx, c.from, note{Kind: noteRecord, Position: position})
+	return err == nil && answer.Damaged
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/leasemq/leasemq/journal"
@@ -48,13 +49,17 @@ type source struct {
 
 func (s *source) leads() bool { return s.manifest != nil && s.Leader == s.from.name }
 
-// findSource asks all peers for a manifest, and returns the leader's or else the one that ends latest. Its manifest is
-// nil if there is none. It also returns all answers that it has waited for.
-func (r *Replica) findSource(ctx context.Context) (best source, answers []source) {
+// findSource asks all peers except some for a manifest, and returns the leader's or else the one that ends latest. Its
+// manifest is nil if there is none. It also returns all answers that it has waited for.
+func (r *Replica) findSource(ctx context.Context, except ...*link) (best source, answers []source) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	results := make(chan *source, len(r.links))
 	for _, k := range r.links {
+		if slices.Contains(except, k) {
+			results <- nil
+			continue
+		}
 		go func() {
 			answer, err := r.ask(ctx, k, note{Kind: noteManifest, From: r.dir.load().ID})
 			if err != nil {
@@ -103,10 +108,14 @@ func (r *Replica) join(ctx context.Context) {
 	if s := r.dir.load(); s.awaitsAdmission() {
 		r.logger.Info("waiting for the leader to add this node and to send it a copy of the data")
 	}
+	var tried []*link // the data of a source may be damaged, so the others come first after a failure
 	for s := r.dir.load(); s.Phase != "" && r.removed.Load() != s.ID && ctx.Err() == nil; s = r.dir.load() {
 		r.status.Store(&Status{Joining: true, Problem: "the node is waiting for a copy of the data"})
-		if from, _ := r.findSource(ctx); from.manifest != nil && from.Index >= s.Floor {
+		if from, _ := r.findSource(ctx, tried...); from.manifest != nil && from.Index >= s.Floor {
 			r.copyFrom(ctx, from, s.Floor)
+			tried = append(tried, from.from)
+		} else if len(tried) > 0 {
+			tried = nil
 		} else {
 			sleep(ctx, reportEvery)
 		}

@@ -24,6 +24,7 @@ const (
 	noteSnapshot = "snapshot" // Bytes at Offset of the snapshot at Position
 	noteRecord   = "record"   // the committed record at Position
 	noteRestore  = "restore"  // the receiver's record at Position seems to be damaged
+	noteSuspect  = "suspect"  // the receiver's snapshot seems to be damaged
 	noteAnswer   = "answer"
 )
 
@@ -148,6 +149,8 @@ func (n *instance) serve(request, answer *note) {
 		answer.data = n.readForCopy(request)
 	case noteRecord:
 		answer.data, answer.Damaged = n.readCommitted(request.Position)
+	case noteSuspect:
+		n.store.CheckSnapshots()
 	case noteRestore:
 		n.restoreFrom(request.Position, request.Position+1)
 	}
