@@ -143,6 +143,10 @@ func encode(value any) []byte {
 	if err := e.Encode(value); err != nil {
 		panic(fmt.Sprintf("httpapi: cannot encode %T: %v", value, err))
 	}
+	// The encoder escapes every other character at which Python's str.splitlines, and so requests, would split an event.
+	if nextLine := []byte("\u0085"); bytes.Contains(b.Bytes(), nextLine) {
+		return bytes.ReplaceAll(b.Bytes(), nextLine, []byte(`\u0085`))
+	}
 	return b.Bytes()
 }
 
