@@ -191,3 +191,15 @@ func TestHeadAndHealthChecks(t *testing.T) {
 		w.do("HEAD /healthz").want(200)
 	})
 }
+
+func TestHealthChecksAnswerOptions(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.do("OPTIONS /readyz").want(200)
+		if allowed := w.do("POST /readyz").want(405).header.Get("Allow"); allowed != "GET, HEAD, OPTIONS" {
+			t.Errorf("the allowed methods are %q", allowed)
+		}
+		w.loseLeader()
+		w.do("OPTIONS /readyz").want(503)
+		w.do("OPTIONS /healthz").want(200)
+	})
+}

@@ -489,12 +489,37 @@ paths:
             text/plain:
               schema: {type: string}
         "429": {$ref: "#/components/responses/TooManyRequests"}
+    options:
+      operationId: checkHealthWithOptions
+      tags: [health]
+      summary: Like checkHealth, for load balancers that send OPTIONS
+      security: []
+      responses:
+        "200":
+          description: The check has passed.
+          content:
+            text/plain:
+              schema: {type: string}
+        "429": {$ref: "#/components/responses/TooManyRequests"}
 
   /readyz:
     get:
       operationId: checkReadiness
       tags: [health]
       summary: Check that the node can pass requests to a leader, for a load balancer
+      security: []
+      responses:
+        "200":
+          description: The check has passed.
+          content:
+            text/plain:
+              schema: {type: string}
+        "429": {$ref: "#/components/responses/TooManyRequests"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+    options:
+      operationId: checkReadinessWithOptions
+      tags: [health]
+      summary: Like checkReadiness, for load balancers that send OPTIONS
       security: []
       responses:
         "200":

@@ -102,7 +102,7 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 
 // checkHealth answers a health check. The node is ready if it can pass requests to a leader.
 func (x *exchange) checkHealth() error {
-	if err := x.requireMethod(http.MethodGet); err != nil {
+	if err := x.requireMethod(http.MethodGet, http.MethodOptions); err != nil { // OPTIONS is the default of HAProxy
 		return err
 	}
 	switch {
@@ -154,15 +154,19 @@ func (x *exchange) run(rt *route) (err error) {
 	return err
 }
 
-func (x *exchange) requireMethod(method string) error {
+func (x *exchange) requireMethod(method string, others ...string) error {
 	allowed := []string{method}
 	if method == http.MethodGet {
 		allowed = append(allowed, http.MethodHead)
 	}
-	if slices.Contains(allowed, x.r.Method) {
+	allowed = append(allowed, others...)
+	isAllowed := slices.Contains(allowed, x.r.Method)
+	if !isAllowed || x.r.Method == http.MethodOptions {
+		x.w.Header().Set("Allow", strings.Join(allowed, ", "))
+	}
+	if isAllowed {
 		return nil
 	}
-	x.w.Header().Set("Allow", strings.Join(allowed, ", "))
 	return newError(http.StatusMethodNotAllowed, "method_not_allowed", "this route needs the method "+method)
 }
 
