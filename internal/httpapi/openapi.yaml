@@ -23,7 +23,7 @@ info:
       256 MiB. Beyond these limits, the status is 429.
     - All responses that are being written may use 256 MiB. Beyond that, the slowest readers are disconnected.
     - An address may try two wrong passwords per second. Beyond that, the status is 429 for any password, except on a
-      direct connection that has already logged in.
+      direct connection that has already logged in. A right password counts as well until it has been checked.
     - A request waits up to 10 s for a leader (then 503), or for a rate limit of its user (then 429). Once a node has been
       without a leader for that long, it answers 503 at once.
 
@@ -326,7 +326,8 @@ paths:
       summary: Cancel a job
       description: |
         Cancels the job as `leasemq message cancel` does, and tells a running handler to stop. It needs the right
-        `cancel` on the topic. With `group`, `cancel` on that group also suffices. It is safe to repeat.
+        `cancel` on the topic. With `group`, it also needs `look` on that group, or only `cancel` on that group. It is safe
+        to repeat.
       parameters:
         - $ref: "#/components/parameters/Topic"
         - $ref: "#/components/parameters/ID"
