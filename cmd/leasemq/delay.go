@@ -94,12 +94,14 @@ func (f *delayFlags) addAt(c *cobra.Command) {
 	})
 }
 
-// applyTo sets the timing of m from the flags. A delay or lease length that m already has overrides them.
+// applyTo sets the timing of m from the flags. A delay, start deadline or lease length that m already has overrides them.
 func (f *delayFlags) applyTo(m *client.Message) {
 	if m.Delay == 0 && m.DelayLevel == 0 && m.DeliverAt.IsZero() { // the input sets no delay
 		m.Delay, m.DelayLevel, m.DeliverAt = f.delay, f.level, f.at
 	}
-	m.StartWithin = f.startWithin
+	if m.StartWithin == 0 {
+		m.StartWithin = f.startWithin
+	}
 	if m.Invisible == 0 {
 		m.Invisible = f.invisible
 	}

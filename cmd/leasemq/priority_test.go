@@ -3,6 +3,7 @@ package main
 import (
 	"strings"
 	"testing"
+	"time"
 )
 
 func TestPrioritiesAndGroupRate(t *testing.T) {
@@ -46,6 +47,19 @@ func TestPrioritiesAndGroupRate(t *testing.T) {
 			"groups:\n  a: {assigned: true, topics: [copy]}\n"), "apply", "-", "--addr", b.Addr)
 		for _, part := range []string{"cannot be turned off", "8 queues per level cannot change", "cannot read topic copy"} {
 			want(r.stderr, part)
+		}
+	})
+}
+
+func TestStartWithinOfALineOverridesTheFlag(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		const line = `{"body":"late","start_within":"1m"}` + "\n"
+		at(t, b, line, "send", "--topic", "t", "--format", "jsonl")
+		at(t, b, line+`{"body":"timely"}`, "send", "--topic", "t", "--format", "jsonl", "--start-within", "1h")
+		time.Sleep(2 * time.Minute)
+		if got := at(t, b, "", "pop", "--topic", "t", "--group", "g", "--until-empty").stdout; got != "timely\n" {
+			t.Errorf("pop prints %q", got)
 		}
 	})
 }
