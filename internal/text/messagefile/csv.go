@@ -176,7 +176,7 @@ func columnName(name string) string {
 
 // known reports whether a column is allowed. A column without a name is allowed, but its cells must be empty.
 func known(column string) bool {
-	return column == "" || strings.HasPrefix(column, propertyColumn) || slices.Contains(names, column)
+	return column == "" || column == "at" || strings.HasPrefix(column, propertyColumn) || slices.Contains(names, column)
 }
 
 func (t *table) message(row []string) (*client.Message, error) {

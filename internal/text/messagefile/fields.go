@@ -54,11 +54,12 @@ type fields struct {
 	SessionLosses json.RawMessage `json:"session_losses"`
 }
 
-// names lists the fields that describe a message to send.
+// names lists the fields that describe a message to send. It omits the alias "at", which is similar to too many
+// short names to be suggested.
 var names = []string{
 	"key", "tag", "order_key", "unique_key", "properties", "body", "delay", "deliver_at", "delay_level", "invisible",
-	"priority", "start_within", "at", "key_base64", "tag_base64", "order_key_base64",
-	"unique_key_base64", "properties_base64", "body_base64",
+	"priority", "start_within", "key_base64", "tag_base64", "order_key_base64", "unique_key_base64", "properties_base64",
+	"body_base64",
 }
 
 // unknown returns the error for an unknown field or column.
@@ -190,7 +191,7 @@ func (f *fields) message(o *Options) (*client.Message, error) {
 	}
 	if f.At != "" {
 		if f.DeliverAt != "" {
-			return nil, errors.New("both at and deliver_at")
+			return nil, errors.New("at is another name for deliver_at, so give only one of them")
 		}
 		if m.DeliverAt, err = o.Moment(string(f.At)); err != nil {
 			return nil, fmt.Errorf("at is %q: %w", f.At, err)

@@ -235,6 +235,7 @@ func TestFaultsAreNamed(t *testing.T) {
 		{"jsonl", `{"body":"\ude00"}`, "line 1: ", "half a character"},
 		{"jsonl", "[{\"key\":\"a\"},\n{\"kee\":\"b\"}]", "line 2: ", "did you mean key?"},
 		{"jsonl", "{\"id\":1,\"name\":\"x\"}\n", "line 1: ", "an object of your own belongs in body"},
+		{"jsonl", "{\"lat\":1}\n", "line 1: ", "an object of your own belongs in body"},
 		{"jsonl", "{\"order number\":1}\n", "line 1: ", "an object of your own belongs in body"},
 		{"jsonl", "{\"body\":\"abc", "line 1: ", "invalid JSON: "},
 		{"jsonl", "[{},\n{}\n", "line 2: ", "does not end"},
