@@ -40,6 +40,7 @@ import (
 	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/metrics/uplot"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
+	"github.com/leasemq/leasemq/internal/system/webport"
 )
 
 //go:embed page
@@ -242,7 +243,7 @@ func (c *Console) answer(ask answerer) http.HandlerFunc {
 		case known != nil:
 			broker = known.broker
 			w.Header().Set(userHeader, known.user)
-		case isRemote(r):
+		case webport.IsRemote(r):
 			writeJSON(w, http.StatusUnauthorized, map[string]string{"error": "other machines need a user of the broker: log in"})
 			return
 		case r.Method != http.MethodPost:

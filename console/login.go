@@ -57,7 +57,7 @@ func (l *logins) of(r *http.Request) *login {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	x := l.byHash[sha256.Sum256([]byte(cookie.Value))]
-	if x != nil && isRemote(r) && !x.remote {
+	if x != nil && webport.IsRemote(r) && !x.remote {
 		return nil
 	}
 	if x != nil {
@@ -165,7 +165,7 @@ func (c *Console) logIn(w http.ResponseWriter, r *http.Request) {
 		writeJSON(w, http.StatusUnauthorized, map[string]string{"error": "a user and a password are needed"})
 		return
 	}
-	x := &login{user: user, remote: isRemote(r)}
+	x := &login{user: user, remote: webport.IsRemote(r)}
 	// The credentials serve only once. If the client needs them again, for example because the user was deleted or the
 	// password has changed, the log-in ends.
 	credentials := once(client.LoginAs(user, password), func() { go c.logins.end(x) })

@@ -3,18 +3,10 @@ package console
 import (
 	"net"
 	"net/http"
-	"net/netip"
 	"strings"
 
 	"github.com/leasemq/leasemq/internal/system/webport"
 )
-
-// isRemote reports whether a request may come from another machine, which includes one whose address cannot be parsed.
-// A request through a local proxy counts as local, unless the broker trusts that proxy.
-func isRemote(r *http.Request) bool {
-	addr, err := netip.ParseAddrPort(r.RemoteAddr)
-	return err != nil || !addr.Addr().Unmap().IsLoopback()
-}
 
 // asker describes the browser that sent r.
 func asker(r *http.Request) Asker {
