@@ -112,13 +112,13 @@ func (a *app) waitFor(ctx context.Context, c *client.Client, job client.JobRef, 
 	if flushErr := output.finish(); err == nil {
 		err = flushErr
 	}
-	switch lost := errors.Is(err, client.ErrResultLost); {
+	switch {
 	case f.maxWait > 0 && errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, client.ErrNotConnected):
 		return fmt.Errorf("the job has not ended within %v (--max-wait); it was not cancelled", f.maxWait)
-	case err != nil && !lost:
+	case err != nil && !errors.Is(err, client.ErrResultLost):
 		return err
 	default:
-		if err := a.printEnd(&end, lost); err != nil {
+		if err := a.printEnd(&end, err); err != nil {
 			return err
 		}
 	}
@@ -172,15 +172,15 @@ func watchHoldups(ctx context.Context, c *client.Client, job client.JobRef, note
 	}
 }
 
-// printEnd prints the result of a job.
-func (a *app) printEnd(end *client.JobEnd, resultLost bool) error {
+// printEnd prints the result of a job. lost is nil, or says why the result was discarded.
+func (a *app) printEnd(end *client.JobEnd, lost error) error {
 	if a.json() {
-		return jsonTo(a.stdout, messagejson.EndOf(end, resultLost))
+		return jsonTo(a.stdout, messagejson.EndOf(end, lost))
 	}
 	if end.OutputIncomplete {
 		a.note("leasemq: the job's output is incomplete")
 	}
-	if end.Ending == client.EndingDone && !end.HasResult && !resultLost {
+	if end.Ending == client.EndingDone && !end.HasResult && lost == nil {
 		a.note("the job is done, and has no result")
 	}
 	if !isTerminal(a.stdout) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
+	"github.com/leasemq/leasemq/internal/admin/summary"
 )
 
 // maxLookups limits the messages that the server reads at once, because each may have 16 MiB before its size is known.
@@ -97,5 +98,5 @@ func (x *exchange) find(ctx context.Context, job client.JobRef) (*client.Message
 	if _, err = x.login.client.FindMessageByKey(ctx, x.topic, "any key"); err == nil || errors.Is(err, client.ErrMessageNotFound) {
 		err = fmt.Errorf("%w: the topic %s has no message %s", client.ErrMessageNotFound, x.topic, job.ID)
 	}
-	return nil, err
+	return nil, summary.ExplainJobNotFound(ctx, x.login.client, job, err, "the route /result returns")
 }

@@ -51,11 +51,11 @@ func (x *exchange) followOutput() error {
 		return err
 	}
 	s := &stream{exchange: x, control: http.NewResponseController(x.w)}
-	lastID, ended := strings.CutSuffix(x.r.Header.Get("Last-Event-ID"), endSuffix)
+	lastID := x.r.Header.Get("Last-Event-ID")
 	if s.sent, err = parseEventID(lastID); err != nil {
 		return err
 	}
-	if ended {
+	if strings.HasSuffix(lastID, endSuffix) {
 		x.writeHeader(http.StatusNoContent, "") // an EventSource stops reconnecting
 		return nil
 	}
@@ -127,12 +127,11 @@ func (s *stream) followFor(ctx context.Context, job client.JobRef, period time.D
 	from := s.sent
 	from.Offset += uint32(len(s.partial))
 	end, err := s.login.client.FollowFrom(ctx, job, from, s.writeChunk)
-	lost := errors.Is(err, client.ErrResultLost)
-	if err != nil && !lost {
+	if err != nil && !errors.Is(err, client.ErrResultLost) {
 		return err
 	}
 	s.writePartial()
-	data := encode(messagejson.EndOf(&end, lost))
+	data := encode(messagejson.EndOf(&end, err))
 	defer s.hold(data).release()
 	s.writeEvent("end", data)
 	return nil
@@ -198,7 +197,7 @@ func parseEventID(id string) (client.OutputPosition, error) {
 	if id == "" {
 		return client.OutputPosition{}, nil
 	}
-	left, right, _ := strings.Cut(id, "-")
+	left, right, _ := strings.Cut(strings.TrimSuffix(id, endSuffix), "-")
 	token, tokenErr := strconv.ParseUint(left, 10, 64)
 	offset, offsetErr := strconv.ParseUint(right, 10, 32)
 	if tokenErr != nil || offsetErr != nil || offset > protocol.MaxOutputBytes {

@@ -85,7 +85,7 @@ func TestOutput(t *testing.T) {
 		time.Sleep(2 * time.Minute) // the broker frees the output
 		wantEvents(t, w.do("GET "+path).events(), `"output_incomplete":true`)
 		wantEvents(t, w.do("GET "+path, "Last-Event-ID: "+events[4].id).events(), `"result":"done"`)
-		for _, id := range []string{"x", "1", "1-x", "1-99999999", "-1-1"} {
+		for _, id := range []string{"x", "1", "1-x", "1-99999999", "-1-1", "-end"} {
 			w.do("GET "+path, "Last-Event-ID: "+id).want(400, "Last-Event-ID")
 		}
 	})
@@ -125,7 +125,7 @@ func TestOutputOfADeadJob(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		defer w.work(obey)()
 		wantEvents(t, w.do("GET "+w.send("reject")+"/output").events(), `"ending":"dead","error":"no such model"`)
-		wantEvents(t, w.do("GET "+w.send("huge")+"/output").events(), `"ending":"done","result_lost":true`)
+		wantEvents(t, w.do("GET "+w.send("huge")+"/output").events(), `"ending":"done","result_lost":true,"error":"it is too large"`)
 	})
 }
 

@@ -92,6 +92,21 @@ func TestMessagesThatAreNotFound(t *testing.T) {
 	})
 }
 
+func TestDeletedMessagePointsToItsResult(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		must(t, w.admin.UpdateTopicWith(t.Context(), "jobs", client.TopicOptions{MaxAge: 5 * time.Second}))
+		must(t, w.admin.CreateTopic(t.Context(), "other", 1))
+		defer w.work(obey)()
+		path := w.post(jobs+"/messages?wait=5s", "x").want(200).header.Get("Location")
+		time.Sleep(time.Minute)
+		w.do("GET "+path+"/result").want(200, "x")
+		w.do("GET "+path).want(404, "message_not_found", "the message was deleted, but the job is done", "/result")
+		if r := w.do("GET " + strings.Replace(path, "jobs", "other", 1)).want(404); strings.Contains(r.body, "deleted") {
+			t.Errorf("another topic reports the job: %s", r.body)
+		}
+	})
+}
+
 func TestCancel(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		defer w.work(obey)()

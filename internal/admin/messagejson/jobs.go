@@ -3,6 +3,7 @@ package messagejson
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -96,11 +97,14 @@ type End struct {
 	LastRun
 }
 
-// EndOf converts the result of client.Client.Wait. resultLost says whether its error was client.ErrResultLost.
-func EndOf(end *client.JobEnd, resultLost bool) End {
+// EndOf converts the result of client.Client.Wait. lost is its error, which must be nil or client.ErrResultLost.
+func EndOf(end *client.JobEnd, lost error) End {
 	x := End{
-		ID: end.ID.String(), Topic: end.Topic, Group: end.Group, Ending: string(end.Ending), ResultLost: resultLost,
+		ID: end.ID.String(), Topic: end.Topic, Group: end.Group, Ending: string(end.Ending), ResultLost: lost != nil,
 		Error: end.Error, OutputIncomplete: end.OutputIncomplete, LastRun: LastRunOf(end),
+	}
+	if lost != nil {
+		x.Error = strings.TrimPrefix(lost.Error(), client.ErrResultLost.Error()+": ")
 	}
 	if end.HasResult {
 		x.Result, x.ResultBase64 = textOrBinary(end.Result)

@@ -11,13 +11,18 @@ import (
 // ExplainNotFound returns err, which is the error of a lookup of the message id, or nil. If the message was not found, it
 // adds what the broker still knows of the job, because a result or an ending can outlive its message.
 func ExplainNotFound(ctx context.Context, c *client.Client, id client.MessageID, err error) error {
+	return ExplainJobNotFound(ctx, c, client.JobRef{ID: id}, err, fmt.Sprintf("'leasemq message wait %s' prints", id))
+}
+
+// ExplainJobNotFound is like ExplainNotFound. howToRead is the subject and the verb before the words "its result".
+func ExplainJobNotFound(ctx context.Context, c *client.Client, ref client.JobRef, err error, howToRead string) error {
 	if !errors.Is(err, client.ErrMessageNotFound) {
 		return err
 	}
-	switch job, unknown := c.InspectJob(ctx, client.JobRef{ID: id}); {
+	switch job, unknown := c.PollJob(ctx, ref, 0); {
 	case unknown != nil:
 	case job.HasResult:
-		return fmt.Errorf("%w: the message was deleted, but the job is done, and 'leasemq message wait %s' prints its result", err, id)
+		return fmt.Errorf("%w: the message was deleted, but the job is done, and %s its result", err, howToRead)
 	case job.Ending == client.EndingDone, job.Ending == client.EndingDropped:
 		return fmt.Errorf("%w: the message was deleted, and the job is %s", err, job.Ending)
 	}
