@@ -65,8 +65,12 @@ func startAPI(
 			const formatOf04 = 9
 			return !f.cluster.enabled() || own.ask(func(e *broker.Engine) bool { return e.Format() > formatOf04 })
 		},
-		KnowsKey: func(topic, key string) bool {
-			return own.ask(func(e *broker.Engine) bool { return e.KnowsUniqueKey(topic, key) })
+		KnowsKey: func(topic, key string) (known, open bool) {
+			known = own.ask(func(e *broker.Engine) bool {
+				open = true
+				return e.KnowsUniqueKey(topic, key)
+			})
+			return known, open
 		},
 	}
 	scheme := "http://"

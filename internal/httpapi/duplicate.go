@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/protocol"
@@ -30,13 +31,17 @@ func (x *exchange) uniqueKey() (string, error) {
 	if slices.ContainsFunc(keys[1:], func(other string) bool { return other != key && unquote(other) != key }) {
 		return "", invalid("the request has different unique keys: use either unique_key or one %s", idempotencyHeader)
 	}
-	if bare := unquote(key); bare != key && !x.query.Has("unique_key") {
-		key = x.storedForm(key, bare)
+	bare := key
+	if !x.query.Has("unique_key") {
+		bare = unquote(key)
 	}
-	if key == "" {
+	switch bare {
+	case "":
 		return "", invalid("the unique key is empty")
+	case key:
+		return key, nil
 	}
-	return key, nil
+	return x.storedForm(key, bare)
 }
 
 var (
@@ -54,17 +59,23 @@ func unquote(value string) string {
 
 // storedForm returns the unique key for a header in quotes. Version 0.4 stores the quotes too, so a repeated request
 // must find such a key, and new keys keep their quotes while a node of that version may get the repetition.
-func (x *exchange) storedForm(quoted, bare string) string {
-	o := &x.server.opts
-	switch {
-	case bare == "":
-		return ""
-	case o.KnowsKey(x.topic, quoted):
-		return quoted
-	case o.Upgraded() || o.KnowsKey(x.topic, bare):
-		return bare
+func (x *exchange) storedForm(quoted, bare string) (string, error) {
+	s := x.server
+	for deadline := time.Now().Add(brokerTime); time.Now().Before(deadline); time.Sleep(redialEvery) {
+		knowsQuoted, wasOpen := s.opts.KnowsKey(x.topic, quoted)
+		upgraded := s.isUpgraded()
+		knowsBare, open := s.opts.KnowsKey(x.topic, bare)
+		switch {
+		case s.stopping.Err() != nil:
+			return "", errStopping
+		case !wasOpen || !open: // the wrong form would store a repeated request again
+		case !knowsQuoted && (upgraded || knowsBare):
+			return bare, nil
+		default:
+			return quoted, nil
+		}
 	}
-	return quoted
+	return "", errUnavailable
 }
 
 // checkSameBody returns the error 422 if a duplicate has another body than the first message with its key, whose result
@@ -75,11 +86,13 @@ func (x *exchange) checkSameBody(ctx context.Context, first *client.SendResult, 
 	}
 	defer x.server.lookups.Release(1)
 	stored, err := x.readFirst(ctx, first)
-	if stored == nil {
+	if refusal, ok := errors.AsType[*client.StatusError](err); ok && refusal.Status == protocol.Unreadable {
+		return nil // a damaged message cannot be compared, but its result may be intact
+	} else if stored == nil {
 		return err
 	}
 	firstBody, err := stored.Body()
-	if err != nil || bytes.Equal(firstBody, body) { // a damaged message cannot be compared either
+	if err != nil || bytes.Equal(firstBody, body) {
 		return nil
 	}
 	if joins, err := x.topicJoinsJobs(ctx); joins || err != nil {

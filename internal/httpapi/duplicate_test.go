@@ -1,6 +1,11 @@
 package httpapi
 
 import (
+	"bytes"
+	"crypto/rand"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -62,4 +67,71 @@ func TestQuotedKeyIsTheSameKeyThroughAnUpgrade(t *testing.T) {
 		send("", `Idempotency-Key: ""`).want(400, "empty")
 		w.wantStored(2)
 	})
+}
+
+func TestQuotedKeyIsStoredOnceWhileTheEngineReopens(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		const key = `Idempotency-Key: "k"`
+		w.send("x", key)
+		w.closed.Store(true)
+		w.post(jobs+"/messages", "x", key).want(503, notStored).after(brokerTime)
+		time.AfterFunc(3*time.Second, func() { w.closed.Store(false) })
+		w.post(jobs+"/messages", "x", key).want(200).after(3 * time.Second)
+		w.wantStored(1)
+	})
+}
+
+func TestClusterStaysUpgradedWhileTheEngineReopens(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.addUser("shop", "send,cancel topic:jobs")
+		first, second := w.send("x", as("shop")), w.send("x", as("shop"))
+		w.do("POST "+first+"/cancel", as("shop")).want(200)
+		w.closed.Store(true)
+		w.do("POST "+second+"/cancel", as("shop")).want(200)
+	})
+}
+
+func TestDuplicateOfARescheduledOrRecalledMessage(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		const key, wait = "Idempotency-Key: k", jobs + "/messages?wait=5s"
+		id, err := client.ParseDelayedID(w.post(jobs+"/messages?delay=1m", "alice asks", key).field("delayed_id"))
+		must(t, err)
+		moved, err := w.admin.Reschedule(t.Context(), "jobs", id, time.Hour, time.Time{})
+		must(t, err)
+		w.post(wait, "bob asks", key).want(422)
+		w.post(wait, "alice asks", key).want(202, "delayed")
+		_, err = w.admin.Recall(t.Context(), "jobs", moved.ID)
+		must(t, err)
+		w.post(wait, "alice asks", key).want(202, "ready").wantDuplicate(false) // the recall has freed the key
+	})
+}
+
+func TestDuplicateOfADamagedMessageGetsItsResult(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		defer w.work(emit(0))()
+		const key, wait = "Idempotency-Key: k", jobs + "/messages?wait=5s"
+		w.post(wait, "alice asks", key).want(200, "done")
+		filler := make([]byte, 3<<20)
+		rand.Read(filler)
+		for range 6 { // the broker's memory no longer has the message
+			w.post("/v1/topics/other/messages?create=true", string(filler)).want(201)
+		}
+		w.damage("alice asks")
+		w.post(wait, "bob asks", key).want(200, "done").wantDuplicate(true)
+	})
+}
+
+// damage changes the first byte of a text in the broker's files.
+func (w *world) damage(text string) {
+	must(w.t, filepath.WalkDir(w.dir, func(path string, _ fs.DirEntry, err error) error {
+		data, _ := os.ReadFile(path) // a directory has no data
+		if at := bytes.Index(data, []byte(text)); at >= 0 {
+			f, err := os.OpenFile(path, os.O_WRONLY, 0)
+			must(w.t, err)
+			defer f.Close()
+			_, err = f.WriteAt([]byte{^text[0]}, int64(at))
+			return err
+		}
+		return err
+	}))
 }

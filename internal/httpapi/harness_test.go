@@ -47,12 +47,14 @@ func TestMain(m *testing.M) {
 // world is a broker and its API, on a fake clock and an in-memory network.
 type world struct {
 	t        *testing.T
+	dir      string // the broker's data
 	api      *Server
 	front    *brokertest.Server
 	admin    *client.Client
 	listener *pipeListener
 	http     *http.Client
 	mixed    atomic.Bool // a node of the cluster runs version 0.4
+	closed   atomic.Bool // this node has no open engine, as after it has lost the leadership
 	down     atomic.Bool // the API cannot reach the broker, as in a cluster without a leader
 
 	mu       sync.Mutex
@@ -62,13 +64,14 @@ type world struct {
 func simulate(t *testing.T, test func(*testing.T, *world), adjust ...func(*Options)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
 		engine, err := broker.Open(broker.Options{
-			Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, Clock: brokertest.NewClock(), Logger: quiet,
+			Dir: dir, IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, Clock: brokertest.NewClock(), Logger: quiet,
 			SegmentBytes: 8 << 20, RingBytes: 16 << 20,
 		})
 		must(t, err)
 		defer engine.Close()
-		w := &world{t: t, front: brokertest.New(engine), listener: newPipeListener()}
+		w := &world{t: t, dir: dir, front: brokertest.New(engine), listener: newPipeListener()}
 		defer w.front.Close()
 		w.admin = w.dial("root")
 		defer w.admin.Close()
@@ -78,7 +81,10 @@ func simulate(t *testing.T, test func(*testing.T, *world), adjust ...func(*Optio
 		o := Options{
 			Listener: w.listener, MaxConnections: 100, Connect: w.connect, LoginLimit: loginlimit.New(quiet),
 			HasLeader: func() bool { return !w.down.Load() }, Logger: quiet,
-			Upgraded: func() bool { return !w.mixed.Load() }, KnowsKey: engine.KnowsUniqueKey,
+			Upgraded: func() bool { return !w.mixed.Load() && !w.closed.Load() },
+			KnowsKey: func(topic, key string) (known, open bool) {
+				return !w.closed.Load() && engine.KnowsUniqueKey(topic, key), !w.closed.Load()
+			},
 		}
 		for _, f := range adjust {
 			f(&o)

@@ -60,7 +60,7 @@ func (x *exchange) cancel() error {
 	job.Group = x.query.Get("group") // the group in the path is only for waiting
 	var jobs []client.CancelledJob
 	switch _, err = x.find(ctx, job); {
-	case errors.Is(err, client.ErrNotAllowed) && x.server.opts.Upgraded(): // the right to cancel does not include the right to look
+	case errors.Is(err, client.ErrNotAllowed) && x.server.isUpgraded(): // the right to cancel does not include the right to look
 		jobs, err = x.login.client.CancelJob(ctx, job)
 	case err != nil:
 	case job.Delayed == (client.DelayedID{}):

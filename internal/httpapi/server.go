@@ -21,6 +21,7 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -61,10 +62,11 @@ type Options struct {
 	Connect func(ctx context.Context, caller string) (net.Conn, error)
 	// HasLeader returns false while the broker is starting, or its cluster has no leader. It must not block.
 	HasLeader func() bool
-	// Upgraded reports whether no node of the cluster can still run version 0.4.
+	// Upgraded reports whether no node of the cluster can still run version 0.4. It returns false if it cannot tell.
 	Upgraded func() bool
-	// KnowsKey reports whether a topic remembers a unique key, regardless of any user's rights.
-	KnowsKey func(topic, key string) bool
+	// KnowsKey reports whether a topic remembers a unique key, regardless of any user's rights. open is false
+	// while this node has no data to answer from, for example just after it has lost the leadership.
+	KnowsKey func(topic, key string) (known, open bool)
 	// LoginLimit limits the guessing of passwords.
 	LoginLimit *loginlimit.Limit
 	Logger     *slog.Logger
@@ -78,6 +80,8 @@ type Server struct {
 	origins http.CrossOriginProtection
 	logins  *logins
 	outage  outage
+
+	upgraded atomic.Bool // Options.Upgraded has returned true
 
 	responses responseBudget
 	bodies    *semaphore.Weighted // bytes
@@ -131,6 +135,14 @@ func (s *Server) Shutdown() {
 		}
 		s.logins.close()
 	})
+}
+
+// isUpgraded is like Options.Upgraded, but remembers the answer true, because an upgrade is never undone.
+func (s *Server) isUpgraded() bool {
+	if !s.upgraded.Load() && s.opts.Upgraded() {
+		s.upgraded.Store(true)
+	}
+	return s.upgraded.Load()
 }
 
 // untilShutdown returns a context for a request that waits. It also ends when the shutdown begins.
