@@ -219,7 +219,9 @@ paths:
       operationId: getMessage
       tags: [jobs]
       summary: Read a message and its state in each group
-      description: Returns the JSON of `leasemq message show`. It needs the right `look` on the topic.
+      description: |
+        Returns the JSON of `leasemq message show`. It needs the right `look` on the topic. A deleted message gets 404,
+        although `getResult` may still have its result.
       parameters:
         - $ref: "#/components/parameters/Topic"
         - $ref: "#/components/parameters/ID"
@@ -808,7 +810,7 @@ components:
         result: {type: string}
         result_base64: {type: string, format: byte, description: "Replaces `result` if that is not UTF-8."}
         result_lost: {type: boolean, description: "The job is done, but its result was discarded."}
-        error: {type: string, description: "Why the job is not done, such as the last error of a dead job."}
+        error: {type: string, description: "Why the job is not done, such as the last error of a dead job, or why its result was lost."}
         ended_at: {type: string, format: date-time, description: "When the job ended, if the broker knows."}
         ran_s: {type: number, description: "The duration of its last attempt in seconds, if the broker knows."}
         ran_on: {type: string, description: "The consumer id of that attempt, if the broker knows."}
