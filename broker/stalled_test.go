@@ -49,16 +49,12 @@ func (w *worker) beat() {
 	w.ok(protocol.OpHeartbeat, 0, &m, nil)
 }
 
-// live has time pass in which the workers send their heartbeats. The disk keeps up with the clock, because a late commit
-// would suspend the detection.
+// live has time pass in which the workers send their heartbeats.
 func (r *rig) live(d time.Duration, workers ...*worker) {
 	r.t.Helper()
 	for d > 0 {
 		step := min(d, 3*time.Second)
-		for left := step; left > 0; left -= time.Second {
-			r.advance(min(left, time.Second))
-			r.until("the commit", func() bool { return r.e.Log().Committed() >= r.e.Log().CommitTarget() })
-		}
+		r.advance(step)
 		for _, w := range workers {
 			w.beat()
 		}
@@ -341,19 +337,24 @@ func TestConsumerThatWaitsForTheDiskIsNotStalled(t *testing.T) {
 				reserved = r.e.Log().RingFree()
 				r.e.node.Journal.Promise(reserved, math.MaxInt64)
 			}
+			r.e.node.Options.Manual = false // the lease clock now waits for the disk
 			for range 30 {
 				r.advance(3 * time.Second)
 				w.beat()
+			}
+			r.e.node.Options.Manual = true
+			if early := r.e.node.State.Sessions.EarlyBeats(); early != 0 {
+				t.Errorf("%d punctual heartbeats count as early", early)
 			}
 			resume()
 			w.wait(send)
 			r.e.node.Journal.Return(reserved)
 
-			r.live(29*time.Second, w)
+			r.live(28*time.Second, w)
 			if r.e.node.State.Leases.Leased() != 1 || len(c.stalled("g")) != 0 {
-				t.Fatal("the consumer was judged before it had one session timeout to continue")
+				t.Fatal("the time in which the disk was stalled counts against the consumer")
 			}
-			r.live(time.Second, w)
+			r.live(2*time.Second, w)
 			if r.e.node.State.Leases.Leased() != 0 {
 				t.Error("the consumer keeps its lease although it has made no progress since the disk recovered")
 			}

@@ -1,6 +1,8 @@
 package journal
 
 import (
+	"slices"
+	"sort"
 	"sync/atomic"
 	"time"
 )
@@ -33,22 +35,37 @@ func (c systemClock) Wall() time.Time     { return wallNow() }
 // wallNow is replaced only in builds with the tag leasemq_chaos.
 var wallNow = time.Now
 
-// MaxStepMs is the most that one tick advances the lease clock. A longer gap between ticks means that the broker was
-// not running, and that time does not count against leases.
+// MaxStepMs is the most that the lease clock advances between two ticks, and while one commit is pending. A longer time
+// is an outage of the broker, and does not count against leases.
 const MaxStepMs = 500
 
-// LeaseClock times leases, back-offs, waiting pops and sessions. Only ticks advance it, by at most MaxStepMs each, so a
-// paused process, a slow disk or a step of the wall clock expires nothing. After a restart it resumes from the last
-// timestamp in the log. Now and Fine may be called from any goroutine, but ms and last are consistent with each other
-// only under the journal lock.
+// maxOutages is how many outages a LeaseClock remembers.
+const maxOutages = 1024
+
+// LeaseClock times leases, back-offs, waiting pops and sessions. It counts only the time in which the broker can answer.
+// A tick lets it run for another MaxStepMs, but only if the log has kept up, so a paused process, a stalled commit or a
+// step of the wall clock expires nothing. After a restart it resumes from the last timestamp in the log.
+//
+// Now, Fine and Stopped may be called from any goroutine, but their results are consistent with each other only under
+// the journal lock.
 type LeaseClock struct {
-	ms   atomic.Int64
-	last atomic.Int64 // the monotonic time of the latest tick, in ns
+	ms      atomic.Int64
+	last    atomic.Int64 // the monotonic time of the latest tick, in ns
+	limitMs atomic.Int64 // the clock stops here
+
+	// The journal lock guards these fields.
+	awaited uint64   // the log position that must be stable before limitMs moves
+	outages []outage // oldest first; the first one only provides the total of all earlier ones
 }
+
+// outage is a time during which the lease clock stood at atMs. totalMs is the length of this outage and all earlier ones.
+type outage struct{ atMs, totalMs int64 }
 
 func (c *LeaseClock) start(ms int64, mono time.Duration) {
 	c.ms.Store(ms)
 	c.last.Store(int64(mono))
+	c.limitMs.Store(ms + MaxStepMs)
+	c.awaited, c.outages = 0, c.outages[:0]
 }
 
 // Now returns the time of the latest tick, in ms. Expiry is checked against this value, and records are stamped with
@@ -58,21 +75,70 @@ func (c *LeaseClock) Now() int64 { return c.ms.Load() }
 // Fine returns Now plus the time from the latest tick to mono, in ms. New deadlines are computed from Fine, so that a
 // lease that begins between two ticks gets its full length.
 func (c *LeaseClock) Fine(mono time.Duration) int64 {
-	return c.ms.Load() + min(max((int64(mono)-c.last.Load())/int64(time.Millisecond), 0), MaxStepMs)
+	ms := c.ms.Load()
+	return min(ms+max((int64(mono)-c.last.Load())/int64(time.Millisecond), 0), max(c.limitMs.Load(), ms))
 }
 
-// Tick advances the clock and returns Now. Only the broker's ticker calls it, under the journal lock.
+// Stopped reports whether the clock stands still at the monotonic time mono.
+func (c *LeaseClock) Stopped(mono time.Duration) bool { return c.Fine(mono) >= c.limitMs.Load() }
+
+// Tick advances the clock without regard to the log, and returns Now. The caller must hold the journal lock.
 func (c *LeaseClock) Tick(mono time.Duration) int64 {
-	last := c.last.Load()
-	step := (int64(mono) - last) / int64(time.Millisecond)
-	switch {
-	case step <= 0:
-	case step > MaxStepMs:
-		c.last.Store(int64(mono))
-		c.ms.Add(MaxStepMs)
-	default:
-		c.last.Store(last + step*int64(time.Millisecond)) // the fraction of a millisecond counts in the next tick
-		c.ms.Add(step)
+	ms := c.advance(mono)
+	c.limitMs.Store(ms + MaxStepMs)
+	return ms
+}
+
+// TickLeaseClock advances the lease clock. The clock stops MaxStepMs after the tick that first saw a pending commit,
+// and resumes with the first tick after that commit.
+func (tx *Tx) TickLeaseClock() {
+	j := tx.j
+	if c, mono := &j.Lease, j.clock.Mono(); j.Stable() >= c.awaited {
+		c.Tick(mono)
+		c.awaited = j.StableTarget()
+	} else {
+		c.advance(mono)
 	}
-	return c.ms.Load()
+}
+
+// advance moves the clock toward its limit, and returns Now.
+func (c *LeaseClock) advance(mono time.Duration) int64 {
+	last := c.last.Load()
+	stepMs := max((int64(mono)-last)/int64(time.Millisecond), 0)
+	countedMs := min(stepMs, c.limitMs.Load()-c.ms.Load())
+	c.last.Store(last + stepMs*int64(time.Millisecond)) // the fraction of a millisecond counts in the next tick
+	ms := c.ms.Add(countedMs)
+	if stepMs > countedMs {
+		c.noteOutage(ms, stepMs-countedMs)
+	}
+	return ms
+}
+
+func (c *LeaseClock) noteOutage(atMs, lengthMs int64) {
+	if len(c.outages) == 0 {
+		c.outages = append(c.outages, outage{atMs: -1})
+	} else if len(c.outages) > maxOutages {
+		c.outages = slices.Delete(c.outages, 0, 1)
+	}
+	if newest := c.outages[len(c.outages)-1]; newest.atMs != atMs {
+		c.outages = append(c.outages, outage{atMs, newest.totalMs})
+	}
+	c.outages[len(c.outages)-1].totalMs += lengthMs
+}
+
+// CountedMs returns how much of the last realMs milliseconds of real time the clock has counted, as of the latest tick.
+// It converts a duration that a client has measured. The time before the clock started counts in full. The caller must
+// hold the journal lock.
+func (c *LeaseClock) CountedMs(realMs int64) int64 {
+	if len(c.outages) == 0 {
+		return realMs
+	}
+	nowMs, list := c.Now(), c.outages[1:]
+	// On the scale of real time, an outage ends at atMs+totalMs.
+	began := nowMs + list[len(list)-1].totalMs - realMs
+	next := sort.Search(len(list), func(i int) bool { return list[i].atMs+list[i].totalMs > began })
+	if next == len(list) {
+		return realMs
+	}
+	return nowMs - min(began-c.outages[next].totalMs, list[next].atMs)
 }

@@ -71,15 +71,18 @@ func (l *Loop) heartbeat(c *conn, call *request.Call, b []byte) bool {
 	if r.Decode(b) != nil || r.ValidateWith(c.pops.Features) != nil || l.front.HasFailed.Load() {
 		return false
 	}
-	nowMs := l.front.NowMs()
+	mono := l.front.Clock.Mono()
+	nowMs := l.front.Lease.Fine(mono)
 	live, ok := l.front.State.Sessions.Live(r.Session)
 	if !ok || !live.Refresh(nowMs) {
 		return false
 	}
-	if l.front.State.Sessions.Beat(live, nowMs) {
-		l.warnOfFastHeartbeats(c, live)
+	if !l.front.Lease.Stopped(mono) { // a clock that stands still would find every heartbeat early
+		if l.front.State.Sessions.Beat(live, nowMs) {
+			l.warnOfFastHeartbeats(c, live)
+		}
+		live.Tell(r.Held, r.ProgressMs)
 	}
-	live.Tell(r.Held, r.ProgressMs)
 	l.trackSession(c, r.Session)
 	if r.CloseGraceMs != 0 && l.front.Options.Cluster {
 		r.CloseGraceMs = max(r.CloseGraceMs, protocol.ClusterCloseGraceMs)

@@ -25,6 +25,9 @@ import (
 // A busy consumer is also stalled while its client reports that one of its handlers makes no progress (noteReport).
 // Only the leases of such handlers are released. The client repeats its report after every heartbeat.
 //
+// Clients measure real time, and their handlers may be waiting for the broker during an outage. Only the part of a
+// reported time that the lease clock has counted is held against them.
+//
 // Each session has a timer for the earliest time at which it could be stalled, so a working session costs one check per
 // StalledMs. The stalled mark is not in the log, and is detected again after a restart.
 
@@ -33,8 +36,6 @@ const (
 	stalledCheckMs = 3000
 	// maxStalledMs, about 34 years, keeps the rule within the range of a timer.
 	maxStalledMs = 1 << 40
-	// lateCommitMs is how long a commit may take before that counts as an outage.
-	lateCommitMs = 2000
 )
 
 // stalls finds consumers that are stalled.
@@ -45,34 +46,6 @@ type stalls struct {
 	due       []*heartbeat.Live
 	// changed lists the groups whose stall rules have changed, each with the next session to check.
 	changed []changedGroup
-	commits commitWatch
-}
-
-// commitWatch notices when the disk or the cluster is slow to commit. Heartbeats still arrive then, but consumers wait
-// for their jobs and answers, so their lack of progress says nothing about them. Its times are on the lease clock.
-type commitWatch struct {
-	position uint64 // what has had to become stable since sinceMs
-	sinceMs  int64
-	lateMs   int64 // when a commit was last seen to be late; 0 if none was
-}
-
-// watchCommits notes whether a commit is late. The ticker calls it in every tick.
-func (sl *stalls) watchCommits(nowMs int64) {
-	if w := &sl.commits; sl.Journal.Stable() >= w.position {
-		w.position, w.sinceMs = sl.Journal.StableTarget(), nowMs
-	} else if nowMs-w.sinceMs >= lateCommitMs {
-		w.lateMs = nowMs
-	}
-}
-
-// steadyAt returns the earliest time at which a session may be judged stalled. A session gets one session timeout to
-// continue after a gap in its heartbeats or a late commit.
-func (sl *stalls) steadyAt(live *heartbeat.Live, nowMs int64) int64 {
-	steadyMs := live.SteadyAt(nowMs)
-	if lateMs := sl.commits.lateMs; lateMs != 0 {
-		return max(steadyMs, lateMs+int64(sl.State.Sessions.SessionAt(live.Slot).TimeoutMs))
-	}
-	return steadyMs
 }
 
 type changedGroup struct {
@@ -141,8 +114,8 @@ func (sl *stalls) noteReport(o *request.Request, r *protocol.ReportStalledReques
 	}
 	nowMs, answer := sl.NowMs(), &protocol.ReportStalledAnswer{}
 	defer o.Reply(answer)
-	// After an outage, handlers that were waiting for the broker get one session timeout to continue.
-	if live, ok := sl.State.Sessions.Live(s.ID); !ok || sl.steadyAt(live, nowMs) > nowMs {
+	// After a restart, handlers that were waiting for the broker get one session timeout to continue.
+	if live, ok := sl.State.Sessions.Live(s.ID); !ok || live.SteadyAt(nowMs) > nowMs {
 		return
 	}
 	g, _ := sl.State.Sessions.GroupByID(s.Group)
@@ -160,10 +133,11 @@ func (sl *stalls) noteReport(o *request.Request, r *protocol.ReportStalledReques
 	}
 	w.report = stallReport{sinceMs: nowMs}
 	for i, x := range r.Jobs {
-		if uint64(x.IdleMs) < g.Rules.StalledMs {
+		idleMs := sl.Lease.CountedMs(int64(x.IdleMs))
+		if uint64(idleMs) < g.Rules.StalledMs {
 			continue
 		}
-		w.report.sinceMs, w.report.untilMs = min(w.report.sinceMs, nowMs-int64(x.IdleMs)), nowMs+int64(s.TimeoutMs)
+		w.report.sinceMs, w.report.untilMs = min(w.report.sinceMs, nowMs-idleMs), nowMs+int64(s.TimeoutMs)
 		x.IdleMs = 0
 		switch lease, ok := held[x]; {
 		case releases && !ok:
@@ -229,8 +203,8 @@ func (sl *stalls) checkSession(live *heartbeat.Live, nowMs int64) (examined int)
 	if !holds && reports { // a member of an assigned group has queues instead of leases
 		holds = sl.State.Assigned.Owned(live.ID) > 0
 	}
-	sinceMs = max(sinceMs, oldestMs, w.progressMs)
-	steadyMs, still := sl.steadyAt(live, nowMs), holds && reports && nowMs-sinceMs >= stallMs(rules)
+	sinceMs = max(nowMs-sl.Lease.CountedMs(nowMs-sinceMs), oldestMs, w.progressMs)
+	steadyMs, still := live.SteadyAt(nowMs), holds && reports && nowMs-sinceMs >= stallMs(rules)
 	hung := nowMs < w.report.untilMs && nowMs-w.report.sinceMs >= stallMs(rules)
 	switch {
 	case steadyMs > nowMs:

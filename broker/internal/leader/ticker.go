@@ -93,7 +93,7 @@ func (tk *ticker) tick(run background.Run) time.Duration {
 	}
 	tk.Lock()
 	defer tk.Unlock()
-	near := tk.deadlineIsNear() || tk.sessions.silent.any()
+	near := tk.deadlineIsNear() || tk.sessions.silent.any() || tk.Lease.Stopped(tk.Clock.Mono())
 	tk.coarse = !near
 	if near {
 		return tickFineMs * time.Millisecond
@@ -114,9 +114,13 @@ func (tk *ticker) tickOnce(run background.Run, first bool) (more bool, held time
 		tk.waiting.failAll()
 		return tk.waits.Tick(tk.Lease.Now()), 0
 	}
-	// The lease clock stands still during a shutdown, because clients rely on no lease or session expiring then.
-	if !tk.Stopping.Load() {
-		tk.Lease.Tick(tk.Clock.Mono()) // in every hold, so that many due timers do not delay short leases
+	// The clock advances in every hold, so that many due timers do not delay short leases.
+	switch {
+	case tk.Stopping.Load(): // clients rely on no lease or session expiring during a shutdown
+	case tk.Options.Manual: // the test's clock outruns any disk
+		tk.Lease.Tick(tk.Clock.Mono())
+	default:
+		tk.Tx.TickLeaseClock()
 	}
 	if first && !tk.Stopping.Load() {
 		if nowMs := tk.Lease.Now(); nowMs-tk.indexedMs >= indexTickMs {
@@ -126,8 +130,6 @@ func (tk *ticker) tickOnce(run background.Run, first bool) (more bool, held time
 		tk.front.Tick(tk.waiting.heldBackConns > 0 || tk.waits.HoldsBack())
 	}
 	nowMs := tk.Lease.Now()
-	// A late commit may fill the buffer, so it must be noticed even if the write is refused.
-	tk.stalls.watchCommits(nowMs)
 	// After a refusal the next tick finds the same work.
 	tk.TryWrite(journal.Need{Bytes: expireSlice*32 + node.SmallRecordBytes}, func(*journal.Tx) {
 		more = tk.runTimers(nowMs, first)

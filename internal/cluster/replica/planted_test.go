@@ -47,6 +47,10 @@ func TestSimulationFindsPlantedBugs(t *testing.T) {
 		"a failed read counts as damage", "replica.go",
 		`fmt.Errorf("read the last Raft entry: %w", err)`, `fmt.Errorf("%w: %w", err, errStartOver)`,
 		"has started over|has given up data that was not damaged",
+	}, {
+		"the lease clock runs during a stall", "../../../journal/clock.go",
+		"j.Stable() >= c.awaited", "true",
+		"a stall has expired leases",
 	}} {
 		t.Run(bug.name, func(t *testing.T) {
 			path, err := filepath.Abs(bug.file)

@@ -2,7 +2,9 @@ package replica
 
 import (
 	"context"
+	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -52,4 +54,60 @@ func TestLeaseThatWaitsForItsCommitIsNotReleasedAsStalled(t *testing.T) {
 			t.Errorf("the busy handler was started: %t, and cancelled: %t", busyStarted.Load(), busyCancelled.Load())
 		}
 	})
+}
+
+func TestStalledCommitExpiresNothing(t *testing.T) {
+	for name, stalled := range map[string]func(*story) []*node{
+		"followers": func(s *story) []*node { return s.others(s.first) },
+		"all nodes": func(s *story) []*node { return s.nodes },
+	} {
+		t.Run(name, func(t *testing.T) {
+			tell(t, nil, func(t *testing.T, s *story) {
+				s.stallUnderShortLeases(stalled(s), 28*time.Second)
+				if s.terms.Load() != 1 {
+					t.Error("the lead has moved")
+				}
+			})
+		})
+	}
+}
+
+// stallUnderShortLeases stalls the flushes of some nodes while a job is granted to one of eight idle workers, with a lease
+// of 2 s. The job must run as its first attempt.
+func (c *cluster) stallUnderShortLeases(nodes []*node, length time.Duration) {
+	ctx, stop := context.WithCancel(c.t.Context())
+	var working sync.WaitGroup
+	defer working.Wait()
+	defer stop()
+	cl, name := c.dial(c.connect), fmt.Sprint("short", time.Now().Unix())
+	must(c.t, cl.CreateTopic(ctx, name, 1))
+	must(c.t, cl.CreateGroupWith(ctx, name, client.GroupOptions{Invisible: 2 * time.Second, MaxExpiries: 5}))
+	var attempt atomic.Int64
+	for range 8 {
+		working.Go(func() {
+			_ = cl.Consumer(name, name, client.ConsumerOptions{Workers: 1}).Run(ctx, func(_ context.Context, d *client.Delivery) error {
+				attempt.CompareAndSwap(0, int64(d.Attempt))
+				return nil
+			})
+		})
+	}
+	time.Sleep(500 * time.Millisecond)
+	must(c.t, cl.PauseGroup(ctx, name, 400*time.Millisecond)) // the job is committed before the stall, and granted in it
+	_, err := cl.Producer(client.ProducerOptions{}).Send(ctx, &client.Message{Topic: name})
+	must(c.t, err)
+	for _, x := range nodes {
+		c.note("the flushes of %s stall", x.name)
+		x.stalled.Store(true)
+	}
+	time.Sleep(length)
+	c.heal()
+	for began := time.Now(); attempt.Load() == 0 && time.Since(began) < 10*time.Second; {
+		time.Sleep(100 * time.Millisecond)
+	}
+	if attempt.Load() != 1 {
+		c.t.Errorf("a stall has expired leases that no worker had: the job has run as attempt %d (0 is never)", attempt.Load())
+	}
+	stop()
+	working.Wait()
+	must(c.t, cl.DeleteTopic(c.t.Context(), name))
 }
