@@ -141,7 +141,8 @@ func (j *Journal) knownClocks(r reading) *codec.WallClock {
 	if j.o.Quorum == nil {
 		return logged
 	}
-	aheadMs, ok := j.tx.WallAheadMs()
+	// The offset must come from the same reading, because the wall clock may be set at any moment.
+	aheadMs, ok := (time.Duration(r.wall.UnixNano())-j.Delay.At(r.mono)).Milliseconds()+1, j.hasLeaderClock
 	if !ok && (logged == nil || logged.Boot != r.boot || r.boot == [16]byte{}) {
 		aheadMs, ok = j.o.Quorum.WallAheadMs()
 	}

@@ -63,10 +63,10 @@ func (n *instance) manifestFor(request *note) *manifest {
 	if m.Snapshot, m.SnapshotBytes = n.store.NewestSnapshot(); m.Snapshot == 0 && m.First > 0 {
 		return nil
 	}
-	if ahead, ok := n.store.WallAheadMs(); ok {
+	if ahead, ok := n.machineAheadMs(); ok {
 		m.ClockMs = n.r.clock.Wall().UnixMilli() - ahead - clockMarginMs
-	} else if n.wallAheadMs != nil {
-		m.ClockMs = n.r.clock.Wall().UnixMilli() - *n.wallAheadMs
+	} else if n.agreeOnClock(); n.wallAheadMs != nil && n.r.agreed.isAgreed() {
+		m.ClockMs = n.r.agreed.Wall().UnixMilli() - *n.wallAheadMs
 	}
 	return m
 }

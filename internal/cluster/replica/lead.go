@@ -24,10 +24,11 @@ type leadership struct {
 	firstIndex uint64        // of the term's first entry
 	hold       *mmaplog.Hold // keeps the log that followers still need
 
-	change     *change   // of members, from its beginning until it is applied; its Index is 0 until it is in the log
-	handedOver time.Time // when the leader last tried to pass the lead on because of its disk
-	warned     time.Time // when it last logged that an entry is not committed
-	refusedOld time.Time // when it last logged that a node is too old to join
+	change        *change   // of members, from its beginning until it is applied; its Index is 0 until it is in the log
+	handedOver    time.Time // when the leader last tried to pass the lead on because of its disk
+	warned        time.Time // when it last logged that an entry is not committed
+	refusedOld    time.Time // when it last logged that a node is too old to join
+	warnedOfClock time.Time
 
 	takingOver bool
 	appends    atomic.Bool // the engine leads
@@ -66,8 +67,10 @@ func (l *leadership) failure() <-chan error {
 func (n *instance) beginRounds() {
 	l, last := n.lead, n.entries.last
 	if !l.takingOver {
-		// The engine takes the whole log for committed, which it is once an entry of this term is.
-		if l.takingOver = n.stableIndex >= l.firstIndex; l.takingOver {
+		// The engine takes the whole log for committed, which it is once an entry of this term is. It also sets its
+		// clocks for good.
+		n.agreeOnClock()
+		if l.takingOver = n.stableIndex >= l.firstIndex && n.r.agreed.isAgreed(); l.takingOver {
 			l.takeOver.Go(n.takeOver)
 		}
 		return

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 
 	"github.com/leasemq/leasemq/mmaplog"
@@ -48,6 +49,9 @@ type link struct {
 	serving chan struct{} // has an element for each request of the peer that is being served
 	// lastReport is the peer's newest report, or nil. It outlives the engine, unlike peerState.
 	lastReport atomic.Pointer[receivedReport]
+
+	clockMu sync.Mutex
+	clock   skewEstimate // of the peer's wall clock against this node's monotonic time
 }
 
 func newLink(name string) *link {

@@ -222,6 +222,7 @@ func (n *instance) tick() {
 			n.raft.ReportUnreachable(id)
 		}
 	}
+	n.agreeOnClock()
 	if n.leads() {
 		n.watchDisks()
 		n.agreeOnFormat()

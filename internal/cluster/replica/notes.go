@@ -15,7 +15,7 @@ import (
 
 // The kinds of notes.
 const (
-	noteReport    = "report"     // every node but the leader sends one regularly
+	noteReport    = "report"     // every node sends one regularly
 	noteRemoved   = "removed"    // the receiver is no longer a member
 	noteStartOver = "start over" // the receiver needs deleted records, and one of the two runs an old release
 	// Requests, and their answer.
@@ -114,6 +114,7 @@ func (r *Replica) receiveNote(k *link, frame []byte) error {
 	case noteReport, noteRemoved, noteStartOver:
 		if m.Report != nil {
 			k.lastReport.Store(&receivedReport{m.Report, time.Now()})
+			k.noteClock(m.Report.WallMs, r.clock.Mono())
 		} else if m.Kind == noteRemoved && m.To == r.dir.load().ID {
 			r.removed.Store(m.To)
 		}

@@ -154,7 +154,7 @@ func (n *instance) requestFlush() {
 	if n.clockStored != nil {
 		return
 	}
-	ms, ok := n.store.WallAheadMs()
+	ms, ok := n.machineAheadMs()
 	if stored := n.wallAheadMs; !ok || stored != nil && ms <= *stored && *stored <= ms+4*clockMarginMs {
 		n.entries.log.WantSync(n.entries.last.end())
 		return

@@ -54,7 +54,8 @@ type Options struct {
 type Replica struct {
 	o       Options
 	logger  *slog.Logger
-	clock   journal.Clock
+	clock   journal.Clock // the machine's
+	agreed  agreedClock
 	dataDir string
 	dir     *directory
 
@@ -104,6 +105,8 @@ func New(o Options) (*Replica, error) {
 	if r.clock == nil {
 		r.clock = journal.SystemClock()
 	}
+	r.agreed.Clock, r.o.Broker.Clock = r.clock, &r.agreed
+	r.agreed.limit.Store(limitUnknown)
 	r.reportNow = make(chan struct{}, 1)
 	r.requests.last, r.requests.waiting = newNodeID(), map[uint64]chan *note{}
 	r.o.Broker.SegmentBytes = dir.load().SegmentBytes

@@ -25,8 +25,8 @@ const (
 	adviseAfter = 10 * time.Second
 )
 
-// report is what a node tells the leader, or all peers while it knows no leader. An old release sends only the fields
-// up to Check.
+// report is what a node tells its peers. An old release sends only the fields up to Check. Up to version 0.4, a node
+// that knows a leader reports only to that leader.
 type report struct {
 	Joining      bool              `json:"joining,omitempty"` // its ID is not known to be a member's yet
 	Former       uint64            `json:"former,omitempty"`
@@ -97,10 +97,8 @@ func (r *Replica) sendReports(ctx context.Context) {
 			own.DiskIsShort, own.Check = n.store.DiskIsShort(), n.store.StateCheck()
 		}
 		own.WallMs = r.clock.Wall().UnixMilli()
-		for name, k := range r.links {
-			if n == nil || leader == "" || leader == name {
-				k.sendNote(&note{Kind: noteReport, From: s.ID, Report: own})
-			}
+		for _, k := range r.links {
+			k.sendNote(&note{Kind: noteReport, From: s.ID, Report: own})
 		}
 
 		var advice string
@@ -147,7 +145,7 @@ func (r *Replica) Advice() string {
 	return ""
 }
 
-// adviseOperator returns the text of Advice for the current reports. Nodes without a leader report to all peers.
+// adviseOperator returns the text of Advice for the current reports.
 func (r *Replica) adviseOperator(own *report) string {
 	reports, newest := map[string]*report{r.o.Name: own}, own
 	for name, k := range r.links {

@@ -5,7 +5,7 @@ import "time"
 // skewWindow is how long reports must arrive without a gap before they can show that a clock is behind.
 const skewWindow = 5 * time.Second
 
-// skewEstimate tells by how much a member's wall clock is ahead of the leader's.
+// skewEstimate tells by how much a member's wall clock is ahead of a clock of this node.
 //
 // The time in transit makes a clock seem behind, but never ahead. After a freeze or a partition, many old reports
 // arrive at once. The estimate is therefore the largest sample of a window in which reports have arrived regularly.
@@ -16,7 +16,7 @@ type skewEstimate struct {
 	windowMax               time.Duration
 }
 
-// add takes the difference between the time in a report and the leader's wall clock at the arrival of that report.
+// add takes the difference between the time in a report and this node's clock at the arrival of that report.
 func (e *skewEstimate) add(sample time.Duration, now time.Time) {
 	if now.Sub(e.lastSample) > reportLifetime {
 		e.windowBegan, e.windowMax = now, sample

@@ -21,8 +21,6 @@ const (
 	heldSegmentsOverLimit = 2
 	// slowFlush is how long the leader's flush may take before it passes the lead to a follower with a faster disk.
 	slowFlush = 2 * time.Second
-	// largeSkew is the difference between two wall clocks that is logged.
-	largeSkew = 500 * time.Millisecond
 	warnEvery = time.Minute
 )
 
@@ -47,7 +45,7 @@ func (n *instance) noteReport(p *peerState, r *report) {
 	p.skew.add(time.Duration(r.WallMs-n.r.clock.Wall().UnixMilli())*time.Millisecond, p.reported)
 	if p.skew.ahead.Abs() > largeSkew && time.Since(p.warned) > warnEvery {
 		p.warned = time.Now()
-		n.r.logger.Warn("the wall clocks of two nodes differ, so messages with a calendar time may come early or late",
+		n.r.logger.Warn("the wall clocks of two nodes differ, so delayed messages may come late",
 			"node", p.name, "ahead", p.skew.ahead)
 	}
 	if own := n.store.StateCheck(); own.Position != 0 && own.Position == r.Check.Position && own.Term == r.Check.Term {
