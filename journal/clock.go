@@ -90,10 +90,11 @@ func (c *LeaseClock) Tick(mono time.Duration) int64 {
 }
 
 // TickLeaseClock advances the lease clock. The clock stops MaxStepMs after the tick that first saw a pending commit,
-// and resumes with the first tick after that commit.
+// and resumes with the first tick after that commit. In a cluster, a late read for a pop stops it too.
 func (tx *Tx) TickLeaseClock() {
 	j := tx.j
-	if c, mono := &j.Lease, j.clock.Mono(); j.Stable() >= c.awaited {
+	readIsLate := j.o.Quorum != nil && j.o.Quorum.ReadIsLate()
+	if c, mono := &j.Lease, j.clock.Mono(); j.Stable() >= c.awaited && !readIsLate {
 		c.Tick(mono)
 		c.awaited = j.StableTarget()
 	} else {

@@ -24,6 +24,10 @@ type Quorum interface {
 	Confirm(round uint64, urgent bool)
 	// Kick says that records were appended or flushed. It does not block, and must not be called under the journal lock.
 	Kick()
+	// BeginRead says that an answer waits for a read from the disk, until end is called with its result.
+	BeginRead() (end func(error))
+	// ReadIsLate reports whether such a read has taken longer than journal.MaxStepMs.
+	ReadIsLate() bool
 
 	// MajorityIsFull reports whether too many nodes lack disk space for the cluster to accept more messages.
 	MajorityIsFull() bool

@@ -78,6 +78,8 @@ type node struct {
 	closing atomic.Int64 // how long it takes to close its clients' connections, in ns
 	stalled atomic.Bool  // its log is not flushed until heal
 
+	readsHang, readsFail, losesLargeFrames atomic.Bool // see sicknesses
+
 	damaged  bool         // the test has damaged its data, so it may replace that
 	failRead atomic.Int64 // the read of its next start that fails, from 1; 0 if none does or it has failed
 	mustHave uint64       // the position up to which the log was committed when the node started
@@ -186,7 +188,7 @@ func (x *node) options() Options {
 	for _, y := range x.c.nodes {
 		o.Members = append(o.Members, y.name)
 	}
-	o.Broker.Dir, o.Broker.FS, o.Broker.Clock = x.dir, x.disk, skewedClock{time.Now(), x.skew}
+	o.Broker.Dir, o.Broker.FS, o.Broker.Clock = x.dir, sickDisk{x.disk, x}, skewedClock{time.Now(), x.skew}
 	o.Broker.Logger = slog.New(slog.NewTextHandler(x.c, nil)).With("node", x.name)
 	if x.adjust != nil {
 		x.adjust(&o.Broker)
@@ -374,6 +376,8 @@ func (x *node) freeze() {
 
 func (x *node) wake() {
 	x.stalled.Store(false)
+	x.readsHang.Store(false)
+	x.losesLargeFrames.Store(false)
 	if x.thaw != nil {
 		<-x.thaw
 		x.thaw = nil

@@ -28,6 +28,7 @@ type leadership struct {
 	handedOver    time.Time // when the leader last tried to pass the lead on because of its disk
 	warned        time.Time // when it last logged that an entry is not committed
 	refusedOld    time.Time // when it last logged that a node is too old to join
+	givingWay     time.Time // when it began to give way for being sick; zero unless that is under way
 	warnedOfClock time.Time
 
 	takingOver bool
@@ -61,6 +62,17 @@ func (l *leadership) failure() <-chan error {
 		return nil
 	}
 	return l.failed
+}
+
+// oldestUncommitted returns the entry that has waited longest for its commit, and since when. The index is 0 if none waits.
+func (l *leadership) oldestUncommitted() (index uint64, since time.Time) {
+	switch {
+	case len(l.proposals) > 0:
+		return l.proposals[0].index, l.proposals[0].began
+	case l.takingOver:
+		return 0, time.Now()
+	}
+	return l.firstIndex, l.since
 }
 
 // beginRounds proposes the records that wait, and has the lead confirmed for answers that no proposal will confirm.

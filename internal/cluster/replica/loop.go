@@ -43,6 +43,9 @@ type instance struct {
 	ended     sync.WaitGroup    // of the loop
 	restoring atomic.Bool       // see restoreFrom
 
+	popReads, probes diskWatch
+	probing          atomic.Bool
+
 	vote        [2]uint64 // term and vote, as they are on the disk
 	commit      uint64
 	applied     uint64
@@ -93,7 +96,10 @@ type peerState struct {
 	// Only the leader uses these.
 	report        report
 	reported      time.Time
-	offered       uint64 // the index of the newest snapshot that was offered to it
+	healthySince  time.Time
+	matched       uint64    // the newest entry that it has confirmed
+	advanced      time.Time // when it last confirmed more than before
+	offered       uint64    // the index of the newest snapshot that was offered to it
 	skew          skewEstimate
 	diverged      bool
 	otherSettings []string // the names of its settings that differ from the leader's
@@ -184,6 +190,7 @@ func (n *instance) run(stop <-chan struct{}) error {
 			}
 		case <-ticker.C:
 			n.tick()
+			err = n.watchHealth()
 		case call := <-n.calls:
 			err = call()
 		case err = <-n.lead.failure():
@@ -214,7 +221,7 @@ func (n *instance) run(stop <-chan struct{}) error {
 func (n *instance) tick() {
 	// Storing a vote takes two flushes, which on slow disks outlast an election. Each failed election therefore doubles the
 	// time for the next. Failed pre-votes begin no term, so a partition slows nothing.
-	if n.ticks++; n.ticks%(1<<min(max(n.following.leaderlessTerms-1, 0), maxTickShift)) == 0 {
+	if n.ticks++; n.ticks%(1<<min(max(n.following.leaderlessTerms-1, 0), maxTickShift)) == 0 && !n.abstains() {
 		n.raft.Tick()
 	}
 	for id, p := range n.peers {
@@ -261,6 +268,8 @@ func (n *instance) step(in received) error {
 	}
 	if m.GetType() == pb.MsgAppResp && m.GetReject() {
 		n.restartOldFollower(p, m)
+	} else if m.GetType() == pb.MsgAppResp && m.GetIndex() > p.matched {
+		p.matched, p.advanced = m.GetIndex(), time.Now()
 	}
 	_ = n.raft.Step(m) // it refuses only responses of former members
 	return nil

@@ -115,7 +115,7 @@ func (e endpoint) Send(ctx context.Context, to string, lane Lane, frame []byte) 
 	e.from.noteVote(frame)
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	tooLarge := e.maxBytes != 0 && lane == Entries && len(frame) > e.maxBytes
+	tooLarge := lane == Entries && (e.maxBytes != 0 && len(frame) > e.maxBytes || e.from.losesLargeFrames.Load() && len(frame) > 1400)
 	if ctx.Err() != nil || tooLarge || e.cut[[2]*node{w.from, w.to}] || rnd.intN(100) < e.percent {
 		return ctx.Err()
 	}

@@ -51,6 +51,10 @@ func TestSimulationFindsPlantedBugs(t *testing.T) {
 		"the lease clock runs during a stall", "../../../journal/clock.go",
 		"j.Stable() >= c.awaited", "true",
 		"a stall has expired leases",
+	}, {
+		"a sick leader keeps the lead", "health.go",
+		"return n.giveWayIfSick()", "return nil",
+		"not true that a sick leader has given way",
 	}} {
 		t.Run(bug.name, func(t *testing.T) {
 			path, err := filepath.Abs(bug.file)

@@ -79,17 +79,10 @@ func (n *instance) followerProblem(self member) string {
 	return ""
 }
 
-// leaderProblem returns Status.Problem for the leader. A leader that commits nothing does not step down, because it
-// cannot tell a broken path from slow disks, and heartbeats must survive slow disks.
+// leaderProblem returns Status.Problem for the leader.
 func (n *instance) leaderProblem() string {
 	l := n.lead
-	waiting, since := l.firstIndex, l.since
-	switch {
-	case len(l.proposals) > 0:
-		waiting, since = l.proposals[0].index, l.proposals[0].began
-	case l.takingOver:
-		since = time.Now()
-	}
+	waiting, since := l.oldestUncommitted()
 	switch {
 	case time.Since(since) > maxReadyLag:
 		lacking := strings.Join(n.votersWithout(waiting), ", ")

@@ -68,6 +68,7 @@ type Replica struct {
 	advice   atomic.Pointer[string] // see Advice; nil while there is none
 	damaged  atomic.Bool            // the node cannot open its log
 	removed  atomic.Uint64          // an ID of this node that is no longer a member's
+	health   health
 	counts   counts
 	requests requests
 
@@ -175,7 +176,10 @@ func (r *Replica) Receive(from string, frame []byte) error {
 		}
 		return nil
 	}
-	if n.store.AwaitRoom(n.ctx, len(frame)) != nil {
+	if len(frame) >= largeFrameBytes {
+		r.health.gaveWay.Store(nil)
+	}
+	if n.awaitRoom(len(frame)) != nil {
 		return nil
 	}
 	done := make(chan struct{}, 1)

@@ -44,6 +44,8 @@ type report struct {
 	InDoubt  bool     `json:"in_doubt,omitempty"`
 	// Leaderless says that the node takes part in Raft, and knows no leader.
 	Leaderless bool `json:"leaderless,omitempty"`
+	// Healthy says that the node could serve as the leader. Versions up to 0.4 never say so.
+	Healthy bool `json:"healthy,omitempty"`
 }
 
 // receivedReport is a report with the time at which it arrived.
@@ -96,6 +98,7 @@ func (r *Replica) sendReports(ctx context.Context) {
 		if n != nil {
 			own.DiskIsShort, own.Check = n.store.DiskIsShort(), n.store.StateCheck()
 		}
+		own.Healthy = r.health.isHealthy()
 		own.WallMs = r.clock.Wall().UnixMilli()
 		for _, k := range r.links {
 			k.sendNote(&note{Kind: noteReport, From: s.ID, Report: own})

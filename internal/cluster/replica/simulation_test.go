@@ -172,7 +172,9 @@ func (c *cluster) recoveryFault() {
 	first := c.rnd.intN(len(others))
 	others = slices.Concat(others[first:], others[:first])
 	lagging := others[:len(others)/2]
-	switch c.rnd.intN(9) {
+	switch c.rnd.intN(11) {
+	case 9, 10:
+		c.sickenLeader(c.rnd.intN(len(sicknesses)))
 	case 8:
 		c.stallUnderShortLeases([][]*node{others, c.nodes}[c.rnd.intN(2)], 5*time.Second+c.rnd.upTo(25*time.Second))
 	case 0:

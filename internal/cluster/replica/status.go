@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"sync/atomic"
 	"time"
 )
@@ -97,6 +98,7 @@ func (n *instance) publishStatus() {
 	} else {
 		s.Problem = n.followerProblem(self)
 	}
+	s.Problem = cmp.Or(n.readProblem(maxReadyLag), s.Problem)
 	s.CaughtUp = s.Leader != "" && s.Problem == ""
 	n.r.status.Store(s)
 }

@@ -34,6 +34,7 @@ func (n *instance) silence(p *peerState) time.Duration {
 // noteReport keeps a member's report, and compares its clock and state with the leader's.
 func (n *instance) noteReport(p *peerState, r *report) {
 	becameShort := r.DiskIsShort && !p.report.DiskIsShort
+	p.noteHealth(r)
 	p.report, p.reported = *r, time.Now()
 	if n.lead == nil {
 		return

@@ -1,0 +1,170 @@
+package replica
+
+import (
+	"context"
+	"io/fs"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/mmaplog"
+)
+
+// sickDisk is a node's disk, whose log files cannot be read while the node's readsHang or readsFail is set.
+type sickDisk struct {
+	*disk
+	x *node
+}
+
+func (d sickDisk) OpenFile(name string, flag int, perm fs.FileMode) (mmaplog.File, error) {
+	f, err := d.disk.OpenFile(name, flag, perm)
+	if err != nil || !strings.HasSuffix(name, ".log") {
+		return f, err
+	}
+	return sickFile{f, d.x}, nil
+}
+
+type sickFile struct {
+	mmaplog.File
+	x *node
+}
+
+func (f sickFile) ReadAt(b []byte, off int64) (int, error) {
+	for f.x.readsHang.Load() {
+		time.Sleep(100 * time.Millisecond)
+	}
+	if f.x.readsFail.Load() {
+		return 0, syscall.EIO
+	}
+	return f.File.ReadAt(b, off)
+}
+
+func (f sickFile) ReadNoWait(b []byte, off int64) (int, error) {
+	if f.x.readsHang.Load() || f.x.readsFail.Load() {
+		return 0, mmaplog.ErrWouldBlock
+	}
+	return f.File.ReadNoWait(b, off)
+}
+
+// sicknesses are the faults with which a node still sends its heartbeats.
+var sicknesses = []struct {
+	name  string
+	begin func(*node)
+}{
+	{"reads hang", func(x *node) { x.readsHang.Store(true) }},
+	{"reads fail", func(x *node) { x.mayFail.Store(true); x.readsFail.Store(true) }}, // it exits if it reopens its log
+	{"large frames are lost", func(x *node) { x.losesLargeFrames.Store(true) }},
+}
+
+// cure ends a node's sickness, and starts it again if it has exited.
+func (x *node) cure() {
+	if x.readsFail.Load() {
+		x.kill()
+		x.mayFail.Store(false)
+	}
+	x.readsFail.Store(false)
+	x.wake()
+	x.start()
+}
+
+// sendLarge sends messages that need large packets, until stop is called.
+func (c *cluster) sendLarge() (confirmed *atomic.Int64, stop func()) {
+	ctx, cancel := context.WithCancel(c.t.Context())
+	p := c.dial(c.connect).Producer(client.ProducerOptions{Create: true, Compression: client.CompressNone})
+	confirmed = new(atomic.Int64)
+	var sending sync.WaitGroup
+	sending.Go(func() {
+		for ; ctx.Err() == nil; time.Sleep(500 * time.Millisecond) {
+			if _, err := p.Send(ctx, &client.Message{Topic: "large", Body: make([]byte, 5000)}); err == nil {
+				confirmed.Add(1)
+			}
+		}
+	})
+	return confirmed, func() { cancel(); sending.Wait() }
+}
+
+// sickenLeader gives the leader of a whole cluster one of the sicknesses. Another node must serve within ten seconds.
+func (c *cluster) sickenLeader(kind int) {
+	for _, x := range c.nodes {
+		x.replica.health.gaveWay.Store(nil) // earlier faults say nothing about this one
+	}
+	time.Sleep(healthyAfter)
+	old := c.awaitLeader()
+	c.note("on %s, %s", old.name, sicknesses[kind].name)
+	sicknesses[kind].begin(old)
+	defer old.cure()
+	confirmed, stop := c.sendLarge()
+	defer stop()
+	began := time.Now()
+	c.eventually("a sick leader has given way", 10*time.Second, func() bool { x := c.leader(); return x != nil && x != old })
+	before := confirmed.Load()
+	c.eventually("its successor serves", 10*time.Second-time.Since(began), func() bool { return confirmed.Load() > before })
+}
+
+func TestSickLeaderGivesWay(t *testing.T) {
+	for kind, sickness := range sicknesses {
+		t.Run(sickness.name, func(t *testing.T) {
+			tell(t, nil, func(t *testing.T, s *story) {
+				s.wantEqualNodes()
+				s.sickenLeader(kind)
+				if terms := s.terms.Load(); terms != 2 {
+					t.Errorf("the cluster has had %d leaders", terms)
+				}
+			})
+		})
+	}
+}
+
+func TestLeadDoesNotCircleAmongSickNodes(t *testing.T) {
+	for _, sickness := range sicknesses {
+		t.Run(sickness.name, func(t *testing.T) {
+			tell(t, nil, func(t *testing.T, s *story) {
+				time.Sleep(2 * healthyAfter)
+				for _, x := range s.nodes {
+					sickness.begin(x)
+					defer x.cure()
+				}
+				_, stop := s.sendLarge()
+				defer stop()
+				time.Sleep(45 * time.Second)
+				if x := s.leader(); s.terms.Load() > 2 || x == nil || x.isReady() {
+					t.Errorf("the cluster has had %d leaders, and now has none or a ready one", s.terms.Load())
+				}
+			})
+		})
+	}
+}
+
+func TestHangingReadsExpireNothing(t *testing.T) {
+	tell(t, nil, func(t *testing.T, s *story) {
+		must(t, s.CreateGroupWith(s.ctx, "short", client.GroupOptions{Invisible: 2 * time.Second, MaxExpiries: 5}))
+		s.send("job")
+		s.fill(600)
+		for _, x := range s.nodes {
+			x.readsHang.Store(true)
+		}
+		attempts := make(chan int, 8)
+		var working sync.WaitGroup
+		defer working.Wait()
+		ctx, stop := context.WithCancel(s.ctx)
+		defer stop()
+		for range cap(attempts) {
+			working.Go(func() {
+				_ = s.Consumer("short", topic, client.ConsumerOptions{Workers: 1}).Run(ctx, func(_ context.Context, d *client.Delivery) error {
+					attempts <- int(d.Attempt)
+					return nil
+				})
+			})
+		}
+		time.Sleep(28 * time.Second)
+		s.heal()
+		s.eventually("the job has run", 5*time.Second, func() bool { return len(attempts) > 0 })
+		if attempt := <-attempts; attempt != 1 {
+			t.Errorf("the job has run as attempt %d", attempt)
+		}
+	})
+}
