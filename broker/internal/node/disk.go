@@ -54,7 +54,8 @@ var keptShare = [...]int64{journal.ForMessages: 4, journal.ForResults: 4, journa
 
 // checkDiskFor returns the refusal of a write for which the disk has no room, or nil. Only the journal calls it.
 func (nd *Node) checkDiskFor(need journal.Need) error {
-	if q := nd.Options.Quorum; q != nil && need.Disk >= journal.ForMessages && q.MajorityIsFull() {
+	if q := nd.Options.Quorum; q != nil &&
+		(need.Disk == journal.ForMessages && q.MajorityIsFull() || need.Disk == journal.ForResults && q.MajorityRefusesResults()) {
 		return &protocol.RequestError{Status: protocol.StoreFull, Message: "no disk space for " + need.What +
 			" on a majority of the cluster's nodes. Sends are accepted again when space is freed"}
 	}

@@ -109,6 +109,13 @@ func (f *follower) Advanced() { f.front.Committed() }
 // under a quota, and the leader must then stop its sends before they fill this node's last segment.
 func (f *follower) DiskIsShort() bool { return f.Node.DiskIsShort() || f.Log.DiskFull() }
 
+// HasRoomForResults implements quorum.Store.
+func (f *follower) HasRoomForResults() bool {
+	f.Lock()
+	defer f.Unlock()
+	return f.reserveLack(journal.ForResults) == 0 && !f.Log.DiskFull()
+}
+
 // SpareBytes implements quorum.Store.
 func (f *follower) SpareBytes() int64 {
 	if f.disk.total.Load() == 0 || f.watermark.Load() <= 0 {

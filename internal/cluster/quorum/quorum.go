@@ -31,6 +31,8 @@ type Quorum interface {
 
 	// MajorityIsFull reports whether too many nodes lack disk space for the cluster to accept more messages.
 	MajorityIsFull() bool
+	// MajorityRefusesResults reports whether too many nodes need their remaining disk space for acks.
+	MajorityRefusesResults() bool
 	// OldMembers returns the names of the members that are not known to read codec.NewestFormat. It takes no lock.
 	OldMembers() []string
 	// Fetch is mmaplog.Options.Fetch.
@@ -76,6 +78,8 @@ type Store interface {
 	Advanced()
 	// DiskIsShort reports whether the disk is too full for more messages.
 	DiskIsShort() bool
+	// HasRoomForResults reports whether the disk can take results without using the space that acks need.
+	HasRoomForResults() bool
 	// SpareBytes returns how much more of the disk can be used before it is short.
 	SpareBytes() int64
 	// LogIsTooLong reports whether the log exceeds one of its size limits.

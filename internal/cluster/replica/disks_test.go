@@ -158,6 +158,35 @@ func TestFullDisks(t *testing.T) {
 	})
 }
 
+func TestResultsAreStoredUntilAMajorityHasNoRoomForThem(t *testing.T) {
+	tell(t, func(c *cluster) { c.options.Watermark = 10 }, func(t *testing.T, s *story) {
+		s.send("first")
+		s.send("second")
+		session := s.register(s.Client)
+		held := s.pop(session)
+		finishWithFreeBytes := func(d *client.Delivery, free func(used int64) int64) error {
+			for _, x := range s.others(s.first) {
+				left, total, _ := x.disk.Space("")
+				x.disk.SetSpace(total - left + free(total-left))
+			}
+			time.Sleep(3 * time.Second)
+			if _, err := s.producer.Send(s.ctx, &client.Message{Topic: topic}); !errors.Is(err, client.ErrStoreFull) {
+				t.Fatalf("a send has the result %v", err)
+			}
+			must(t, d.SetResult([]byte("the answer")))
+			s.ack(session, []*client.Delivery{d})
+			_, err := s.Wait(s.ctx, client.JobRef{Topic: topic, ID: d.ID})
+			return err
+		}
+		if err := finishWithFreeBytes(held[0], func(used int64) int64 { return 5 * used }); err != nil {
+			t.Errorf("with the followers above the watermark: %v", err)
+		}
+		if err := finishWithFreeBytes(held[1], func(int64) int64 { return 20 << 10 }); !errors.Is(err, client.ErrResultLost) {
+			t.Errorf("with the followers' disks full: %v", err)
+		}
+	})
+}
+
 // The disks report free space, as they may under a quota.
 func TestAcksSucceedWhenTheFollowersCannotAllocateASegment(t *testing.T) {
 	tell(t, nil, func(t *testing.T, s *story) {

@@ -61,7 +61,7 @@ type instance struct {
 	doubt       uint64 // state.Doubt
 	ticks       uint64
 
-	diskWasShort bool // when the last entries were stored
+	storedAtLevel diskLevel // when the last entries were stored
 
 	wallAheadMs *int64     // as it is on the disk, or about to be
 	clockStored chan error // gets the result of storing wallAheadMs; nil unless that is under way

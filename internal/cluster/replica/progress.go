@@ -24,6 +24,7 @@ type progress struct {
 	// The newest rounds that any answer, and that an urgent one, waits for.
 	wanted, urgent atomic.Uint64
 	majorityFull   atomic.Bool
+	resultsRefused atomic.Bool
 	oldMembers     atomic.Pointer[[]string]
 
 	mu    sync.Mutex
@@ -46,6 +47,8 @@ func (p *progress) WallAheadMs() (ms int64, ok bool) {
 
 func (p *progress) ReceiptKey() []byte   { return p.opens.ReceiptKey }
 func (p *progress) MajorityIsFull() bool { return p.majorityFull.Load() }
+
+func (p *progress) MajorityRefusesResults() bool { return p.resultsRefused.Load() }
 
 func (p *progress) OldMembers() []string {
 	if names := p.oldMembers.Load(); names != nil {

@@ -44,6 +44,8 @@ type report struct {
 	InDoubt  bool     `json:"in_doubt,omitempty"`
 	// Leaderless says that the node takes part in Raft, and knows no leader.
 	Leaderless bool `json:"leaderless,omitempty"`
+	// RoomForResults says that the disk is short, but can still take results. Versions up to 0.4 never say so.
+	RoomForResults bool `json:"room_for_results,omitempty"`
 	// Healthy says that the node could serve as the leader. Versions up to 0.4 never say so.
 	Healthy bool `json:"healthy,omitempty"`
 }
@@ -68,6 +70,30 @@ func (r *report) version() string {
 		return oldVersion
 	}
 	return r.Version
+}
+
+// diskLevel says what a node's disk has no room for. Each level includes the lower ones.
+type diskLevel int
+
+const (
+	roomForAll diskLevel = iota
+	noSends
+	noResults
+)
+
+func (r *report) diskLevel() diskLevel {
+	switch {
+	case !r.DiskIsShort:
+		return roomForAll
+	case r.RoomForResults:
+		return noSends
+	}
+	return noResults
+}
+
+func (n *instance) diskLevel() diskLevel {
+	short := n.store.DiskIsShort()
+	return (&report{DiskIsShort: short, RoomForResults: short && n.store.HasRoomForResults()}).diskLevel()
 }
 
 // problem returns Member.Problem.
@@ -96,7 +122,8 @@ func (r *Replica) sendReports(ctx context.Context) {
 			Copying: s.Phase != "", Damaged: r.damaged.Load(), InDoubt: s.Doubt != 0, Leaderless: n != nil && leader == "",
 		}
 		if n != nil {
-			own.DiskIsShort, own.Check = n.store.DiskIsShort(), n.store.StateCheck()
+			level := n.diskLevel()
+			own.DiskIsShort, own.RoomForResults, own.Check = level >= noSends, level == noSends, n.store.StateCheck()
 		}
 		own.Healthy = r.health.isHealthy()
 		own.WallMs = r.clock.Wall().UnixMilli()
@@ -128,11 +155,11 @@ func (r *Replica) awaitNextReport(ctx context.Context) {
 	}
 }
 
-// reportFullDisk has a report sent at once if the disk has just become short. At full speed, the leader could otherwise
+// reportFullDisk has a report sent at once if the disk has just reached a higher level. At full speed, the leader could otherwise
 // fill this node's last segment before the next report, and leave no room for acks.
 func (n *instance) reportFullDisk() {
-	wasShort := n.diskWasShort
-	if n.diskWasShort = n.store.DiskIsShort(); n.diskWasShort && !wasShort {
+	before := n.storedAtLevel
+	if n.storedAtLevel = n.diskLevel(); n.storedAtLevel > before {
 		select {
 		case n.r.reportNow <- struct{}{}:
 		default:

@@ -33,13 +33,13 @@ func (n *instance) silence(p *peerState) time.Duration {
 
 // noteReport keeps a member's report, and compares its clock and state with the leader's.
 func (n *instance) noteReport(p *peerState, r *report) {
-	becameShort := r.DiskIsShort && !p.report.DiskIsShort
+	becameFuller := r.diskLevel() > p.report.diskLevel()
 	p.noteHealth(r)
 	p.report, p.reported = *r, time.Now()
 	if n.lead == nil {
 		return
 	}
-	if becameShort && n.leads() {
+	if becameFuller && n.leads() {
 		n.watchDisks()
 	}
 	n.compareSettings(p)
@@ -111,16 +111,23 @@ func (n *instance) heldBytes() (forAbsent, forRunning uint64) {
 	return held, held
 }
 
-// watchDisks refuses messages that a majority has no room for, and passes the lead on if the leader's disk is in the way.
-func (n *instance) watchDisks() {
-	short := n.store.DiskIsShort()
+// roomBelow reports whether a reachable majority has disks below a level, and whether writes of that level must be
+// refused. Neither holds in a partition, which is not a lack of space.
+func (n *instance) roomBelow(level, own diskLevel) (hasRoom, refuse bool) {
 	voters, withRoom := n.countVoters(func(_ uint64, p *peerState) bool {
-		return p == nil && !short || p != nil && p.reachable() && !p.report.DiskIsShort
+		return p == nil && own < level || p != nil && p.reachable() && p.report.diskLevel() < level
 	})
-	_, withoutRoom := n.countVoters(func(_ uint64, p *peerState) bool {
-		return p == nil && short || p != nil && p.reachable() && p.report.DiskIsShort
-	})
-	n.majorityFull.Store(withRoom <= voters/2 && withoutRoom > 0) // a partition is not a lack of space
+	_, reachable := n.countVoters(func(_ uint64, p *peerState) bool { return p == nil || p.reachable() })
+	return withRoom > voters/2, withRoom <= voters/2 && reachable > withRoom
+}
+
+// watchDisks refuses writes that a majority has no room for, and passes the lead on if the leader's disk is in the way.
+func (n *instance) watchDisks() {
+	own := n.diskLevel()
+	hasRoom, refuseSends := n.roomBelow(noSends, own)
+	_, refuseResults := n.roomBelow(noResults, own)
+	n.majorityFull.Store(refuseSends)
+	n.resultsRefused.Store(refuseResults)
 	if time.Since(n.lead.handedOver) < slowFlush {
 		return
 	}
@@ -128,7 +135,7 @@ func (n *instance) watchDisks() {
 	switch {
 	case n.flushIsLate() && n.handOver(func(_ *peerState, pr *tracker.Progress) bool { return pr.Match == n.entries.last.Index }):
 		why = "slow"
-	case short && withRoom > voters/2 &&
+	case own >= noSends && hasRoom &&
 		n.handOver(func(p *peerState, _ *tracker.Progress) bool { return p.report.WallMs != 0 && !p.report.DiskIsShort }):
 		why = "nearly full"
 	default:
