@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"errors"
 	"math/rand/v2"
+	"os"
+	"syscall"
 	"testing"
 
 	"github.com/leasemq/leasemq/codec"
@@ -200,5 +202,49 @@ func TestRestore(t *testing.T) {
 	l, _, err = openReplicated(t, fs.Crash(rand.New(rand.NewPCG(1, 2))), nil)
 	if noError(t, err); l.Appended() != leader.Appended() {
 		t.Errorf("after a power failure the log ends at %d, want %d", l.Appended(), leader.Appended())
+	}
+}
+
+// flakyFS fails the reads into one buffer, as a disk does whose reads succeed only at times.
+type flakyFS struct {
+	FS
+	failing []byte
+}
+
+type flakyFile struct {
+	File
+	failing []byte
+}
+
+func (d flakyFS) OpenFile(name string, flag int, perm os.FileMode) (File, error) {
+	f, err := d.FS.OpenFile(name, flag, perm)
+	if err != nil {
+		return nil, err
+	}
+	return flakyFile{f, d.failing}, nil
+}
+
+func (f flakyFile) ReadAt(b []byte, offset int64) (int, error) {
+	if len(b) > 0 && &b[0] == &f.failing[0] {
+		return 0, syscall.EIO
+	}
+	return f.File.ReadAt(b, offset)
+}
+
+func TestARecordThatAnotherNodeHasIsNotLostWhenReadsFail(t *testing.T) {
+	leader, positions := leaderLog(t, newMemFS())
+	h, err := leader.ReadHeader(positions[2])
+	noError(t, err)
+	good := make([]byte, h.Length)
+	noError(t, leader.ReadAt(good, positions[2]))
+	fs := newMemFS()
+	noError(t, followerLog(t, fs, leader, nil).Close())
+	dst := make([]byte, len(good))
+	l, _, err := openReplicated(t, fs, func(o *Options) {
+		o.FS, o.Fetch = flakyFS{fs, dst}, func(uint64) ([]byte, error) { return good, nil }
+	})
+	noError(t, err)
+	if err := l.ReadWhole(dst, positions[2]); !errors.Is(err, ErrRestorePending) {
+		t.Errorf("the error is %v, want ErrRestorePending", err)
 	}
 }

@@ -75,7 +75,10 @@ func (l *Log) ReadWhole(dst []byte, position uint64) error {
 	}
 	switch failed := l.Restore(position); {
 	case failed == nil:
-		return l.ReadAt(dst, position)
+		if err = l.ReadAt(dst, position); err != nil && !errors.Is(err, ErrRemoved) && !errors.Is(err, ErrClosed) {
+			return fmt.Errorf("%w: %w", ErrRestorePending, err) // another node has the record, so it is not lost
+		}
+		return err
 	case errors.Is(failed, ErrNoGoodCopy):
 		return err
 	default:
