@@ -183,6 +183,7 @@ func newLockstep(t *testing.T, seed uint64) *lockstep {
 		o.Limits.MaxBodyBytes, o.Limits.LeasesPerSession, o.Limits.UniqueKeys = 1000, d.m.leasesPerSession, d.m.uniqueKeys
 	})
 	d.began()
+	d.m.tickedMs = d.m.machineMs()
 	d.tick(1) // what happens at the lease clock's zero is told without its time
 	return d
 }

@@ -38,6 +38,26 @@ func (m *model) trusts(s *modelSession) bool {
 	return x.beaten && m.fineMs-x.beatMs <= 2*int64(m.groups[s.group].rules.HeartbeatMs) && m.fineMs >= x.trustedMs
 }
 
+// modelOutage is a time on the machine's clock during which the lease clock stood still.
+type modelOutage struct{ fromMs, toMs int64 }
+
+// noteOutage notes the part of the time since the previous tick that the lease clock has not counted.
+func (m *model) noteOutage(countedMs int64) {
+	if x := (modelOutage{m.tickedMs + countedMs, m.machineMs()}); x.fromMs < x.toMs {
+		m.outages = append(m.outages, x)
+	}
+	m.tickedMs = m.machineMs()
+}
+
+// withoutOutages deducts the broker's outages from a time that a client has measured, and that ends at the newest tick.
+func (m *model) withoutOutages(idleMs int64) int64 {
+	beganMs := m.tickedMs - idleMs
+	for _, x := range m.outages {
+		idleMs -= max(x.toMs-max(x.fromMs, beganMs), 0)
+	}
+	return idleMs
+}
+
 // sortedLeases returns the leases of a session in a fixed order.
 func (m *model) sortedLeases(s *modelSession) (list []modelLease) {
 	for topic, sub := range m.groups[s.group].subs {
@@ -61,7 +81,7 @@ func (m *model) reportStalled(s *modelSession, jobs []protocol.StalledJob) (revo
 	}
 	g, held := m.groups[s.group], m.sortedLeases(s)
 	for i, x := range jobs {
-		if uint64(x.IdleMs) < g.rules.StalledMs {
+		if uint64(m.withoutOutages(int64(x.IdleMs))) < g.rules.StalledMs {
 			continue
 		}
 		marks = true

@@ -32,6 +32,9 @@ type model struct {
 	// The lease clock, ms. It moves by ticks: nowMs is its newest one, which stamps records and judges what is
 	// over. New ends are counted from fineMs, which is what the clock would be if it ticked now.
 	nowMs, fineMs int64
+	// tickedMs is the machine's time at the newest tick. outages are the times that the lease clock has not counted.
+	tickedMs int64
+	outages  []modelOutage
 	// event numbers what happens, to tell the order in which messages came back.
 	event int
 	// ticked is set right after a tick. Only a tick tells a waiting pop that its session is back, or that its connection
@@ -477,6 +480,7 @@ func (m *model) refuse(no modelRefusal, which func(*modelPop) bool) {
 // has shortened them; then sessions that have been
 // silent end, if two rounds of markers have found them silent still.
 func (m *model) tick(nowMs int64) {
+	m.noteOutage(nowMs - m.nowMs)
 	m.nowMs, m.fineMs, m.keysLag = nowMs, nowMs, false
 	m.event++
 	m.stopHandlers(func(h modelHandler) bool { return h.untilMs <= nowMs })
@@ -533,6 +537,7 @@ func (m *model) tick(nowMs int64) {
 // resumes from the newest record; the silence of sessions begins anew; pops that waited are gone.
 func (m *model) restart(nowMs int64, epoch uint32) {
 	m.nowMs, m.fineMs, m.epoch = nowMs, nowMs, epoch
+	m.tickedMs, m.outages = m.machineMs(), nil
 	m.parked, m.refused = nil, map[uint64]modelRefusal{}
 	for _, s := range m.sessions {
 		s.silentTicks, s.stalls = 0, modelStalls{recovered: true}
