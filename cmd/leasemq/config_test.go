@@ -34,12 +34,13 @@ func threeOf(t *testing.T, f *pflag.Flag) [3]string {
 		"HOST:PORT": {"127.0.0.1:1111", "127.0.0.1:2222", "127.0.0.1:3333"}, "HOST:PORT|none": {"127.0.0.1:1111", "none", "127.0.0.1:3333"},
 		"NAME": {"a", "b", "c"}, "NAME=HOST:PORT": {"a=a:1", "b=b:1", "c=c:1"},
 		"NAMES":      {"a.example", "b.example", "c.example"},
+		"ADDRESSES":  {"10.0.0.1", "10.0.0.0/8", "::1"},
 		"true|false": {"true", "false", "true"},
 		"int":        {"1234", "1235", "1236"}, "NAME=COUNT": {"topics=7", "topics=8", "topics=9"},
 		"DIR": {"/a", "/b", "/c"}, "FILE": {"/a", "/b", "/c"}, "string": {"a", "b", "c"}, "strings": {"a", "b", "c"},
 	}[settings.UnitOf(f)]
 	if !ok {
-		t.Fatalf("--%s: add values of the unit %s here, and what is possible to ofUnit", f.Name, settings.UnitOf(f))
+		t.Fatalf("--%s: add values of the unit %s here", f.Name, settings.UnitOf(f))
 	}
 	return values
 }
