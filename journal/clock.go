@@ -55,8 +55,11 @@ type LeaseClock struct {
 
 	// The journal lock guards these fields.
 	awaited uint64   // the log position that must be stable before limitMs moves
-	outages []outage // oldest first; the first one only provides the total of all earlier ones
+	outages *outages // nil before the first one; a pointer keeps LeaseClock comparable
 }
+
+// outages lists the latest outages, oldest first. The first element only provides the total of all earlier ones.
+type outages struct{ list []outage }
 
 // outage is a time during which the lease clock stood at atMs. totalMs is the length of this outage and all earlier ones.
 type outage struct{ atMs, totalMs int64 }
@@ -65,7 +68,7 @@ func (c *LeaseClock) start(ms int64, mono time.Duration) {
 	c.ms.Store(ms)
 	c.last.Store(int64(mono))
 	c.limitMs.Store(ms + MaxStepMs)
-	c.awaited, c.outages = 0, c.outages[:0]
+	c.awaited, c.outages = 0, nil
 }
 
 // Now returns the time of the latest tick, in ms. Expiry is checked against this value, and records are stamped with
@@ -116,30 +119,33 @@ func (c *LeaseClock) advance(mono time.Duration) int64 {
 }
 
 func (c *LeaseClock) noteOutage(atMs, lengthMs int64) {
-	if len(c.outages) == 0 {
-		c.outages = append(c.outages, outage{atMs: -1})
-	} else if len(c.outages) > maxOutages {
-		c.outages = slices.Delete(c.outages, 0, 1)
+	if c.outages == nil {
+		c.outages = &outages{list: []outage{{atMs: -1}}}
 	}
-	if newest := c.outages[len(c.outages)-1]; newest.atMs != atMs {
-		c.outages = append(c.outages, outage{atMs, newest.totalMs})
+	list := c.outages.list
+	if len(list) > maxOutages {
+		list = slices.Delete(list, 0, 1)
 	}
-	c.outages[len(c.outages)-1].totalMs += lengthMs
+	if newest := list[len(list)-1]; newest.atMs != atMs {
+		list = append(list, outage{atMs, newest.totalMs})
+	}
+	list[len(list)-1].totalMs += lengthMs
+	c.outages.list = list
 }
 
 // CountedMs returns how much of the last realMs milliseconds of real time the clock has counted, as of the latest tick.
 // It converts a duration that a client has measured. The time before the clock started counts in full. The caller must
 // hold the journal lock.
 func (c *LeaseClock) CountedMs(realMs int64) int64 {
-	if len(c.outages) == 0 {
+	if c.outages == nil {
 		return realMs
 	}
-	nowMs, list := c.Now(), c.outages[1:]
+	nowMs, list := c.Now(), c.outages.list[1:]
 	// On the scale of real time, an outage ends at atMs+totalMs.
 	began := nowMs + list[len(list)-1].totalMs - realMs
 	next := sort.Search(len(list), func(i int) bool { return list[i].atMs+list[i].totalMs > began })
 	if next == len(list) {
 		return realMs
 	}
-	return nowMs - min(began-c.outages[next].totalMs, list[next].atMs)
+	return nowMs - min(began-c.outages.list[next].totalMs, list[next].atMs)
 }
