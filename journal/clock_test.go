@@ -26,7 +26,7 @@ func TestCountedTimeExcludesOutages(t *testing.T) {
 	for range 3 * maxOutages {
 		tick(1000)
 	}
-	if got := c.CountedMs(100_000); got != 50_000 || len(c.outages) > maxOutages+1 {
-		t.Errorf("%d of the last 100,000 ms were counted, and the clock remembers %d outages", got, len(c.outages))
+	if got := c.CountedMs(100_000); got != 50_000 || len(c.outages.list) > maxOutages+1 {
+		t.Errorf("%d of the last 100,000 ms were counted, and the clock remembers %d outages", got, len(c.outages.list))
 	}
 }
