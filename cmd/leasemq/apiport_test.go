@@ -124,7 +124,9 @@ func TestHealthWhileThousandsWait(t *testing.T) {
 func TestAPIRequiresAClientCertificateOnlyIfToldTo(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir() + "/cert"
-	succeeds(t, "", "cert", "dev", dir, "--user", "ada")
+	if r := leasemq(t, strings.NewReader(""), "cert", "dev", dir, "--user", "ada"); r.code != exitOK {
+		t.Fatal(r.stderr)
+	}
 	pair, err := tls.LoadX509KeyPair(dir+"/client.crt", dir+"/client.key")
 	if err != nil {
 		t.Fatal(err)
