@@ -26,6 +26,8 @@ const (
 	recheckEvery = time.Minute
 	// redialEvery is the time between two attempts to log in while there is no leader.
 	redialEvery = 100 * time.Millisecond
+	// slotEvery is the time between two attempts to get a slot of the login limit.
+	slotEvery = 10 * time.Millisecond
 	// maxLogins bounds the connections to the broker. Beyond it, the login that has been unused longest ends.
 	maxLogins = 256
 )
@@ -33,7 +35,8 @@ const (
 var (
 	errAttempts = newError(http.StatusTooManyRequests, "too_many_logins",
 		"there are too many attempts to log in, so the password was not checked")
-	errLogins = newError(http.StatusTooManyRequests, "too_many_logins",
+	errChecking = newError(http.StatusTooManyRequests, "too_many_logins", "other passwords from this address are being checked")
+	errLogins   = newError(http.StatusTooManyRequests, "too_many_logins",
 		fmt.Sprintf("the API is already serving %d other logins", maxLogins))
 )
 
@@ -94,6 +97,10 @@ func (ls *logins) acquire(r *http.Request) (*login, error) {
 	key := loginKey{sha256.Sum256([]byte(ls.secret + user + ":" + password)), remote} // a user has no colon
 	for deadline := time.Now().Add(brokerTime); ; {
 		l, err := ls.join(key, r, user, password)
+		if err == errChecking && time.Now().Before(deadline) {
+			time.Sleep(slotEvery)
+			continue
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -145,13 +152,15 @@ func (ls *logins) join(key loginKey, r *http.Request, user, password string) (*l
 	accepted := l != nil && l.client != nil
 	switch {
 	case l != nil && user == "", provenOf(r).Exempts(user, accepted):
+	case l != nil && !accepted && l.from == from: // this guess already has a slot
+	case user != "" && ls.limit.Checking(caller):
+		return nil, errChecking
 	case l == nil:
 		var err error
 		if l, err = ls.start(key, caller, user, password); err != nil {
 			return nil, err
 		}
 		l.from = from
-	case !accepted && l.from == from: // this guess already has a slot
 	case !ls.limit.Try(caller, true):
 		return nil, errAttempts
 	}

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -10,11 +11,13 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/internal/system/webport"
 )
 
 // everyRoute returns a request line for each route. The body "{}" suits all of them.
 func everyRoute(t *testing.T, path string) []string {
+	path = strings.Replace(path, "/groups/g/", "/", 1)
 	lines := []string{
 		"POST " + jobs + "/messages", "POST " + jobs + "/batches",
 		"GET " + path, "GET " + path + "/result", "GET " + path + "/output", "POST " + path + "/cancel",
@@ -124,6 +127,7 @@ func TestGuesserCannotTellARightPasswordFromAWrongOne(t *testing.T) {
 				for i := range slots {
 					guesses = append(guesses, w.guessOn(addr, fmt.Sprint(i)))
 				}
+				time.Sleep(loginlimit.Penalty / 2) // until then, the guesses might still turn out to be right
 				wrong := w.responseOn(w.guessOn(addr, "guess")).want(429, "too_many_logins", notStored).after(0)
 				w.responseOn(w.guessOn(addr, right)).want(429, wrong.body).after(0)
 				w.responseOn(w.guessOn("192.0.2.8:1", right)).want(201)
@@ -144,13 +148,49 @@ func TestGuesserCannotTellARightPasswordFromAWrongOne(t *testing.T) {
 	}
 }
 
+func TestRightAndWrongPasswordsWaitEquallyLongForASlot(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.addUser("ada", "send topic:jobs")
+		const addr = "192.0.2.7:1"
+		w.responseOn(w.guessOn(addr, passwordOf("ada"))).want(201)
+		for _, password := range []string{passwordOf("ada"), "guess"} {
+			guesses := []net.Conn{w.guessOn(addr, "a"), w.guessOn(addr, "b")}
+			w.responseOn(w.guessOn(addr, password)).want(429, "too many attempts").after(loginlimit.Penalty / 2)
+			for _, guess := range guesses {
+				w.responseOn(guess).want(401)
+			}
+		}
+	})
+}
+
+func TestManyUsersAtOneAddressLogInAtOnce(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		users := strings.Fields("ada bob eve joe")
+		for _, user := range users {
+			w.addUser(user, "send topic:jobs")
+		}
+		w.listener.caller.Store(new("192.0.2.7:1"))
+		var callers sync.WaitGroup
+		for _, user := range users {
+			callers.Go(func() { w.send("x", as(user)) })
+		}
+		callers.Wait()
+	}, func(o *Options) {
+		connect := o.Connect
+		o.Connect = func(ctx context.Context, caller string) (net.Conn, error) {
+			time.Sleep(50 * time.Millisecond) // the checks overlap
+			return connect(ctx, caller)
+		}
+	})
+}
+
 func TestGuessesAreLimitedDuringAnOutage(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.addUser("ada", "send topic:jobs")
 		w.responseOn(w.guessOn("192.0.2.8:1", passwordOf("ada"))).want(201)
 		w.loseLeader()
 		guesses := []net.Conn{w.guessOn("192.0.2.7:1", "a"), w.guessOn("192.0.2.7:1", "b")}
-		w.responseOn(w.guessOn("192.0.2.7:1", passwordOf("ada"))).want(429).after(0)
+		w.responseOn(w.guessOn("192.0.2.7:1", passwordOf("ada"))).want(429).after(loginlimit.Penalty / 2)
 		for _, guess := range guesses {
 			w.responseOn(guess).want(503)
 		}

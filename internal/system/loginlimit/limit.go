@@ -24,6 +24,11 @@ const (
 	maxChecks = 2 * slotsOfLoopback
 )
 
+// patience is how long after the start of a check its slot may still be free soon. A right password takes less time.
+const patience = Penalty / 2
+
+var loopback = netip.MustParsePrefix("127.0.0.0/8")
+
 // Caller says where a guess comes from.
 type Caller struct {
 	Addr    string // IP:PORT; all addresses that cannot be parsed count as one
@@ -31,13 +36,13 @@ type Caller struct {
 }
 
 // host returns the network that identifies c, and its number of slots. For IPv6 it is a /64, because one machine can
-// use all of those addresses.
+// use all of those addresses. For the same reason, the whole loopback is one network.
 func (c Caller) host() (host netip.Prefix, slots int) {
 	addr, _ := netip.ParseAddrPort(c.Addr) // the zero address has the zero prefix
 	ip := addr.Addr().Unmap()
 	host, _ = ip.Prefix(min(ip.BitLen(), 64))
 	if ip.IsLoopback() && !c.Proxied {
-		return host, slotsOfLoopback
+		return loopback, slotsOfLoopback
 	}
 	return host, slotsOfHost
 }
@@ -50,10 +55,13 @@ type Limit struct {
 	mu       sync.Mutex
 	checks   int
 	occupied map[netip.Prefix]int
+	checkAt  map[netip.Prefix]time.Time // when an address in occupied last began a check
 }
 
 // New returns a Limit that logs its refusals.
-func New(log *slog.Logger) *Limit { return &Limit{log: log, occupied: map[netip.Prefix]int{}} }
+func New(log *slog.Logger) *Limit {
+	return &Limit{log: log, occupied: map[netip.Prefix]int{}, checkAt: map[netip.Prefix]time.Time{}}
+}
 
 // Refusals returns how often Begin and Try have returned false.
 func (l *Limit) Refusals() uint64 { return l.refusals.Load() }
@@ -70,6 +78,7 @@ func (l *Limit) Begin(c Caller) (end func(), ok bool) {
 	default:
 		l.checks++
 		l.occupied[host]++
+		l.checkAt[host] = time.Now()
 		ok = true
 	}
 	l.mu.Unlock()
@@ -83,6 +92,15 @@ func (l *Limit) Begin(c Caller) (end func(), ok bool) {
 		l.checks--
 		l.free(host)
 	}, true
+}
+
+// Checking reports whether all slots of c are occupied, but one of them by a check that has only just begun. A server
+// that then lets the request wait, whatever its password is, does not refuse several right passwords that come at once.
+func (l *Limit) Checking(c Caller) bool {
+	host, slots := c.host()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.occupied[host] >= slots && time.Since(l.checkAt[host]) < patience
 }
 
 // Try counts a guess that the server has already checked. If it returns false, the response must not depend on right.
@@ -114,6 +132,7 @@ func (l *Limit) penalize(host netip.Prefix) {
 func (l *Limit) free(host netip.Prefix) {
 	if l.occupied[host]--; l.occupied[host] == 0 {
 		delete(l.occupied, host)
+		delete(l.checkAt, host)
 	}
 }
 
