@@ -148,24 +148,6 @@ func (e *Engine) SendsRefused() string { return e.node.SendsRefused() }
 // Epoch returns the number of this start of the broker.
 func (e *Engine) Epoch() uint32 { return e.node.Epoch() }
 
-// Format returns the newest format version that the engine may write. In a cluster, every node can read it.
-func (e *Engine) Format() uint32 {
-	e.node.Lock()
-	defer e.node.Unlock()
-	return e.node.Journal.Format()
-}
-
-// KnowsUniqueKey reports whether a topic remembers a unique key. On a follower, the answer may lag behind the leader's.
-func (e *Engine) KnowsUniqueKey(topic, key string) bool {
-	e.node.Lock()
-	defer e.node.Unlock()
-	slot, ok := e.node.State.Topics.Named(topic)
-	if ok {
-		_, _, ok = e.node.MessageOfKey(e.node.State.Topics.At(slot).ID, []byte(key))
-	}
-	return ok
-}
-
 // Log returns the engine's log, for reports.
 func (e *Engine) Log() *mmaplog.Log { return e.node.Log }
 

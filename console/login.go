@@ -11,6 +11,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
+	"github.com/leasemq/leasemq/internal/system/unexported"
 	"github.com/leasemq/leasemq/internal/system/webport"
 )
 
@@ -135,9 +136,9 @@ func (c *Console) BeginLogin(r *http.Request) (end func(), ok bool) {
 	return c.attempts.Begin(webport.CallerOf(r))
 }
 
-// SetLoginLimit replaces the console's limit on attempts with one that the broker's ports share. It must be called
-// before the console serves a request.
-func (c *Console) SetLoginLimit(l *loginlimit.Limit) { c.attempts = l }
+func init() {
+	unexported.SetLoginLimit = func(c any, l *loginlimit.Limit) { c.(*Console).attempts = l }
+}
 
 // logIn handles the log-in form.
 func (c *Console) logIn(w http.ResponseWriter, r *http.Request) {

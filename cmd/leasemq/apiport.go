@@ -12,6 +12,7 @@ import (
 	"github.com/leasemq/leasemq/internal/config/certificate"
 	"github.com/leasemq/leasemq/internal/httpapi"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
+	"github.com/leasemq/leasemq/internal/system/unexported"
 	"github.com/leasemq/leasemq/internal/system/webport"
 )
 
@@ -63,14 +64,21 @@ func startAPI(
 		},
 		Upgraded: func() bool {
 			const formatOf04 = 9
-			return !f.cluster.enabled() || own.ask(func(e *broker.Engine) bool { return e.Format() > formatOf04 })
+			return !f.cluster.enabled() || own.ask(func(e *broker.Engine) bool { return unexported.LookupsOf(e).Format() > formatOf04 })
 		},
 		KnowsKey: func(topic, key string) (known, open bool) {
 			known = own.ask(func(e *broker.Engine) bool {
 				open = true
-				return e.KnowsUniqueKey(topic, key)
+				return unexported.LookupsOf(e).KnowsUniqueKey(topic, key)
 			})
 			return known, open
+		},
+		DefaultGroup: func(topic, user string) (group string) {
+			own.ask(func(e *broker.Engine) bool {
+				group = unexported.LookupsOf(e).DefaultGroup(topic, user)
+				return true
+			})
+			return group
 		},
 	}
 	scheme := "http://"

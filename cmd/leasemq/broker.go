@@ -27,6 +27,7 @@ import (
 	"github.com/leasemq/leasemq/internal/admin/madefile"
 	"github.com/leasemq/leasemq/internal/cluster"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
+	"github.com/leasemq/leasemq/internal/system/unexported"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/netserver"
 	"github.com/leasemq/leasemq/protocol"
@@ -257,7 +258,7 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	page := console.New(own.dial)
 	defer page.Close()
 	logins := loginlimit.New(logger)
-	page.SetLoginLimit(logins)
+	unexported.SetLoginLimit(page, logins)
 	http, err := startHTTP(ctx, f, certificates, page, logger)
 	if err != nil {
 		return err

@@ -24,6 +24,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
+	"github.com/leasemq/leasemq/internal/system/unexported"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -83,8 +84,9 @@ func simulate(t *testing.T, test func(*testing.T, *world), adjust ...func(*Optio
 			HasLeader: func() bool { return !w.down.Load() }, Logger: quiet,
 			Upgraded: func() bool { return !w.mixed.Load() && !w.closed.Load() },
 			KnowsKey: func(topic, key string) (known, open bool) {
-				return !w.closed.Load() && engine.KnowsUniqueKey(topic, key), !w.closed.Load()
+				return !w.closed.Load() && unexported.LookupsOf(engine).KnowsUniqueKey(topic, key), !w.closed.Load()
 			},
+			DefaultGroup: unexported.LookupsOf(engine).DefaultGroup,
 		}
 		for _, f := range adjust {
 			f(&o)

@@ -16,6 +16,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
+	"github.com/leasemq/leasemq/internal/system/unexported"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/netserver"
 )
@@ -34,7 +35,8 @@ func startOnNetwork(t testing.TB, l net.Listener) string {
 	api := Start(Options{
 		Listener: l, MaxConnections: maxConnections, LoginLimit: loginlimit.New(quiet), Logger: quiet,
 		HasLeader: func() bool { return true }, Upgraded: func() bool { return true },
-		Connect: func(_ context.Context, caller string) (net.Conn, error) { return server.Connect(caller) },
+		DefaultGroup: unexported.LookupsOf(engine).DefaultGroup,
+		Connect:      func(_ context.Context, caller string) (net.Conn, error) { return server.Connect(caller) },
 	})
 	t.Cleanup(api.Shutdown)
 	return server.Addr().String()

@@ -584,8 +584,9 @@ components:
   headers:
     Location:
       description: |
-        The path of the message. Append `/result`, `/output` or `/cancel` for the other routes. With `wait`, even
-        `wait=0s`, it names the group, so it stays valid when another group begins to read the topic.
+        The path of the message. Append `/result`, `/output` or `/cancel` for the other routes. It names the
+        group that the request named, or else the topic's only group if the user may look at it. The path then stays
+        valid when another group begins to read the topic.
       required: true
       schema: {type: string, pattern: "^/v1/topics/[^/]+(/groups/[^/]+)?/messages/[0-9a-f-]+$"}
     Duplicate:

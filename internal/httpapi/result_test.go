@@ -227,14 +227,27 @@ func TestShutdown(t *testing.T) {
 func TestLocationOutlivesASecondGroup(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		path := w.post(jobs+"/messages?wait=1s", "x").want(202).header.Get("Location")
+		plain := w.send("z")
 		w.addGroup("h")
 		named := w.post(jobs+"/messages?wait=1s&group=h", "y").want(202).header.Get("Location")
 		defer w.work(obey)()
 		w.do("GET "+path+"/result?wait=1s").want(200, "x")
+		w.do("GET "+plain+"/result?wait=1s").want(200, "z")
 		wantEvents(t, w.do("GET "+path+"/output").events(), `"group":"g"`)
 		w.do("GET " + named + "/result?wait=1s").want(202)
 		w.do("GET "+named+"/result?wait=1s&group=g").want(200, "y")
 		w.do("POST "+path+"/cancel").want(200, `{"group":"h","was":"waiting","cancelled":true}`)
+	})
+}
+
+func TestLocationHidesAGroupFromUsersWhoMayNotLookAtIt(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.addUser("sender", "send topic:jobs")
+		for user, wantGroup := range map[string]bool{"sender": false, "root": true} {
+			if path := w.send("x", as(user)); strings.Contains(path, "/groups/g/") != wantGroup {
+				t.Errorf("%s got the path %s", user, path)
+			}
+		}
 	})
 }
 

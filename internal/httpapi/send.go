@@ -49,18 +49,20 @@ func (x *exchange) send() error {
 	if err != nil {
 		return err
 	}
-	answer := sentOf(&result)
 	job := client.JobRef{Topic: x.topic, Group: group, ID: result.ID}
-	x.setLocation(job)
-	switch {
-	case waits:
+	if waits {
 		job.Delayed, _ = result.Delayed()
 		x.awaitSent(job, wait)
-	case result.Duplicate:
-		x.writeJSON(http.StatusOK, answer)
-	default:
-		x.writeJSON(http.StatusCreated, answer)
+		return nil
 	}
+	user, _, _ := x.r.BasicAuth()
+	job.Group = x.server.opts.DefaultGroup(x.topic, user)
+	x.setLocation(job)
+	status := http.StatusCreated
+	if result.Duplicate {
+		status = http.StatusOK
+	}
+	x.writeJSON(status, sentOf(&result))
 	return nil
 }
 

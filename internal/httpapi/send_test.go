@@ -22,7 +22,7 @@ func TestSendAndShow(t *testing.T) {
 		const query = "?tag=t&key=k&order_key=o&unique_key=u&property=a=1&property=b=x%3Dy&invisible=2m&start_within=1h"
 		first := w.post(jobs+"/messages"+query, "héllo\n").want(201, `"duplicate":false`)
 		path := first.header.Get("Location")
-		if path != jobs+"/messages/"+first.field("id") {
+		if path != jobs+"/groups/g/messages/"+first.field("id") {
 			t.Errorf("the location is %s", path)
 		}
 		w.do("GET "+path).want(200, `"tag":"t"`, `"key":"k"`, `"order_key":"o"`, `"unique_key":"u"`, `"a":"1"`, `"b":"x=y"`,

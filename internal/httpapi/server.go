@@ -67,6 +67,8 @@ type Options struct {
 	// KnowsKey reports whether a topic remembers a unique key, regardless of any user's rights. open is false
 	// while this node has no data to answer from, for example just after it has lost the leadership.
 	KnowsKey func(topic, key string) (known, open bool)
+	// DefaultGroup returns the only group that reads a topic, if a user may wait in it, and otherwise "".
+	DefaultGroup func(topic, user string) string
 	// LoginLimit limits the guessing of passwords.
 	LoginLimit *loginlimit.Limit
 	Logger     *slog.Logger

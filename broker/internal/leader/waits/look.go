@@ -3,7 +3,6 @@ package waits
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/leasemq/leasemq/broker/internal/node"
@@ -210,8 +209,7 @@ func (ws *Waits) subscription(w *wait, d *draft) (*lease.Sub, error) {
 	return &sub, nil
 }
 
-// chooseGroup sets w.group to the group that the request names, or to the only group that reads the topic. An
-// assigned group counts only if there is no other kind, because its jobs cannot be waited for.
+// chooseGroup sets w.group to the group that the request names, or to the only group that reads the topic.
 func (ws *Waits) chooseGroup(w *wait, topic string) error {
 	if name := w.args.Group; name != "" {
 		if err := w.mayLook(protocol.NamesOfGroups, name, name); err != nil {
@@ -224,16 +222,7 @@ func (ws *Waits) chooseGroup(w *wait, topic string) error {
 		w.group = g.ID
 		return nil
 	}
-	subs := ws.State.Leases.SubsOf(w.topic)
-	isAssigned := func(slot uint32) bool {
-		g, _ := ws.State.Sessions.GroupByID(ws.State.Leases.At(slot).Group)
-		return g.Rules.Assigned
-	}
-	if len(subs) > 1 {
-		if others := slices.DeleteFunc(slices.Clone(subs), isAssigned); len(others) > 0 {
-			subs = others
-		}
-	}
+	subs := ws.SubsToWaitIn(w.topic)
 	if len(subs) == 1 {
 		w.group = ws.State.Leases.At(subs[0]).Group
 	}

@@ -1,0 +1,52 @@
+package broker
+
+import (
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/internal/system/unexported"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+func init() {
+	unexported.LookupsOf = func(engine any) unexported.Lookups { return lookups{engine.(*Engine).node} }
+}
+
+// lookups implements unexported.Lookups.
+type lookups struct{ node *node.Node }
+
+func (l lookups) Format() uint32 {
+	l.node.Lock()
+	defer l.node.Unlock()
+	return l.node.Journal.Format()
+}
+
+func (l lookups) KnowsUniqueKey(topic, key string) bool {
+	l.node.Lock()
+	defer l.node.Unlock()
+	slot, ok := l.node.State.Topics.Named(topic)
+	if ok {
+		_, _, ok = l.node.MessageOfKey(l.node.State.Topics.At(slot).ID, []byte(key))
+	}
+	return ok
+}
+
+func (l lookups) DefaultGroup(topic, user string) string {
+	l.node.Lock()
+	defer l.node.Unlock()
+	st := l.node.State
+	slot, ok := st.Topics.Named(topic)
+	if !ok {
+		return ""
+	}
+	subs := l.node.SubsToWaitIn(st.Topics.At(slot).ID)
+	if len(subs) != 1 {
+		return ""
+	}
+	id, users := st.Leases.At(subs[0]).Group, st.Users.Rules()
+	name := st.Sessions.GroupName(id)
+	u, known := users.Named(user)
+	mayLook := users.Len() == 0 || known && u.May(protocol.MayLook, protocol.NamesOfGroups, name)
+	if g, _ := st.Sessions.GroupByID(id); g.Rules.Assigned || !mayLook {
+		return ""
+	}
+	return name
+}
