@@ -6,22 +6,22 @@ import (
 	"strings"
 )
 
-// compareFigures holds what monitoring is told against the model.
-func (d *lockstep) compareFigures() {
+// compareMetrics holds what monitoring is told against the model.
+func (d *lockstep) compareMetrics() {
 	d.compareHoldups()
 	var sum GroupFigures
 	rows := 0
 	d.e.EachGroup(d.groups, func(got *GroupFigures) bool {
-		want := d.modelFigures(got.Group, got.Topic)
+		want := d.expectedMetrics(got.Group, got.Topic)
 		want.Oldest = got.Oldest
 		whole := *got
-		if d.m.groups[got.Group].byKey() { // which messages wait for their keys is known when pops have come to them
+		if d.m.groups[got.Group].hasKeyRules() { // which messages wait for their keys is known when pops have come to them
 			got.Ready, got.ForKeys, got.HeldKeys = got.Ready+got.ForKeys, 0, 0
 		}
 		if got.Oldest < 0 || got.Ready == 0 && got.Oldest > 0 {
 			d.fail("%s has had messages of %s for %v, %d are ready", got.Group, got.Topic, got.Oldest, got.Ready)
 		}
-		d.same("figures of a group", *got, want)
+		d.wantEqual("figures of a group", *got, want)
 		got = &whole
 		sum.Ready += got.Ready
 		sum.ForKeys += got.ForKeys
@@ -38,7 +38,7 @@ func (d *lockstep) compareFigures() {
 	for _, name := range d.groups {
 		want += len(d.m.groups[name].subs)
 	}
-	d.same("topics of groups", rows, want)
+	d.wantEqual("topics of groups", rows, want)
 	for name, topic := range d.m.topics {
 		if !slices.ContainsFunc(d.groups, func(group string) bool { return d.m.groups[group].subs[name] != nil }) {
 			for q := range topic.queues {
@@ -46,7 +46,7 @@ func (d *lockstep) compareFigures() {
 			}
 		}
 	}
-	d.same("figures of all groups", d.e.AllGroups(), sum)
+	d.wantEqual("figures of all groups", d.e.AllGroups(), sum)
 	d.compareCounters(&sum)
 	d.compareTimeline(&sum)
 }
@@ -71,15 +71,15 @@ func (d *lockstep) compareCounters(sum *GroupFigures) {
 			counted[name] = uint64(x.Sum)
 		}
 	}
-	for name, n := range d.measured(d.groups, d.gone) {
-		whole, told := stats[name]
-		if !told {
-			whole, told = counted[name]
+	for name, n := range d.addGroupMetrics(d.groups, d.deletedMetrics) {
+		whole, reported := stats[name]
+		if !reported {
+			whole, reported = counted[name]
 		}
-		if !told {
+		if !reported {
 			d.fail("the groups have %s, the broker has none", name)
 		}
-		d.same(name+" of the groups", n, whole)
+		d.wantEqual(name+" of the groups", n, whole)
 	}
 	for what, pair := range map[string][2]uint64{
 		"leases":               {stats["leases"], sum.Leased},
@@ -90,12 +90,12 @@ func (d *lockstep) compareCounters(sum *GroupFigures) {
 		"acks, renewals":       {stats["messages_acked"], counted["lease_renewals_before_ack"]},
 		"expired, times":       {stats["leases_expired"], counted["lease_expiry_late_ms"]},
 	} {
-		d.same(what, pair[0], pair[1])
+		d.wantEqual(what, pair[0], pair[1])
 	}
 }
 
-// measured adds what was measured of groups to what there is, by the names of the figures of the broker.
-func (d *lockstep) measured(groups []string, before map[string]uint64) map[string]uint64 {
+// addGroupMetrics adds what was measured of groups to what there is, by the names of the figures of the broker.
+func (d *lockstep) addGroupMetrics(groups []string, before map[string]uint64) map[string]uint64 {
 	sum := maps.Clone(before)
 	if sum == nil {
 		sum = map[string]uint64{}
@@ -123,11 +123,11 @@ func (d *lockstep) measured(groups []string, before map[string]uint64) map[strin
 	return sum
 }
 
-func (d *lockstep) modelFigures(group, topic string) GroupFigures {
-	f := GroupFigures{Group: group, Topic: topic, Dead: uint64(len(d.m.dead(group, topic)))}
+func (d *lockstep) expectedMetrics(group, topic string) GroupFigures {
+	f := GroupFigures{Group: group, Topic: topic, Dead: uint64(len(d.m.deadPlaces(group, topic)))}
 	f.MaxRate, f.RatePerMs = d.m.groups[group].rules.MaxRate, d.m.groups[group].rules.RatePerMs
 	for _, s := range d.m.sessions {
-		if s.group == group && d.lives(s.id) {
+		if s.group == group && d.isLive(s.id) {
 			f.Sessions++
 		}
 	}
@@ -141,18 +141,18 @@ func (d *lockstep) modelFigures(group, topic string) GroupFigures {
 			switch e := sub.entries[at]; {
 			case e == nil && offset >= next: // also one that the filter leaves out
 				f.Ready++
-			case e == nil && sub.isNew(at, &message) && d.m.groups[group].byKey(): // it waits for its key
+			case e == nil && sub.isNew(at, &message) && d.m.groups[group].hasKeyRules(): // it waits for its key
 				f.Ready++
 			case e == nil && sub.isNew(at, &message):
 				d.fail("the cursor has passed the message at %v", at)
 			case e == nil:
 			case e.state == modelLeased:
 				f.Leased++
-			case e.state == modelWaiting && e.ready > 0:
+			case e.state == modelRequeued && e.readyEvent > 0:
 				f.Ready++
-			case e.state == modelWaiting:
+			case e.state == modelRequeued:
 				f.BackingOff++
-			case e.state == modelSettled && !e.removed && offset < next:
+			case e.state == modelFinished && !e.removed && offset < next:
 				f.Settled++
 			}
 		}

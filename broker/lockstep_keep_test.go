@@ -32,7 +32,7 @@ func (d *lockstep) stepKeep() {
 		switch {
 		case table.Known(slot, q, offset):
 			run.Kind = codec.RunKnown
-		case !sub.fits(&d.m.topics[topic].queues[q][offset]):
+		case !sub.accepts(&d.m.topics[topic].queues[q][offset]):
 			run.Kind = codec.RunSkipped
 		}
 		rec.Runs = append(rec.Runs, run)
@@ -44,10 +44,10 @@ func (d *lockstep) stepKeep() {
 	for _, run := range rec.Runs {
 		if at := (modelPlace{q, run.Offset}); run.Kind == codec.RunNew {
 			sub.entries[at] = &modelEntry{
-				state: modelWaiting, why: protocol.ReasonReleased, unseen: true, sinceMs: h.LeaseMs, ready: d.m.event,
+				state: modelRequeued, endReason: protocol.ReasonReleased, unseen: true, sinceMs: h.LeaseMs, readyEvent: d.m.event,
 			}
-			d.met["messages kept that nobody was given"]++
+			d.coverage["messages kept that nobody was given"]++
 		}
 	}
-	d.say("%s keeps %d:%d to %d of %s", group, q, next, end, topic)
+	d.logf("%s keeps %d:%d to %d of %s", group, q, next, end, topic)
 }

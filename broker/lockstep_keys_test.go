@@ -9,8 +9,8 @@ import (
 
 // Limits of keys that change, and queues that are added.
 
-// someKeyRules gives a group order, or limits, by key; or nothing: then it gets a limit of a single key.
-func (d *lockstep) someKeyRules(rules *protocol.GroupRules) {
+// chooseKeyRules gives a group order, or limits, by key; or nothing: then it gets a limit of a single key.
+func (d *lockstep) chooseKeyRules(rules *protocol.GroupRules) {
 	rules.MaxInFlight = 10_000
 	switch d.rnd.IntN(4) {
 	case 0, 1:
@@ -19,17 +19,17 @@ func (d *lockstep) someKeyRules(rules *protocol.GroupRules) {
 		rules.MaxPerKey = uint32(one(d.rnd, 1, 2, 3))
 	}
 	if rules.Fair = !rules.Ordered && d.rnd.IntN(3) > 0; rules.Fair {
-		d.met["fair groups"]++
+		d.coverage["fair groups"]++
 	}
 	if d.rnd.IntN(2) == 0 {
 		rules.MaxKeyRate = uint32(one(d.rnd, 1, 2, 5, 30))
 	}
-	d.someRate(rules)
+	d.chooseRate(rules)
 }
 
 // stepKeyLimit changes the limit of a key in a group that does something by key.
 func (d *lockstep) stepKeyLimit(group string) {
-	if !d.m.groups[group].byKey() {
+	if !d.m.groups[group].hasKeyRules() {
 		return
 	}
 	key := one(d.rnd, "a", "b", "c")
@@ -45,14 +45,14 @@ func (d *lockstep) limitKey(group, key string, limit *modelKeyLimit) {
 	g := d.m.groups[group]
 	req := protocol.SetKeyLimitRequest{Group: group, Key: key, Delete: limit == nil}
 	if limit == nil {
-		d.say("key %q of %s has no limit of its own", key, group)
-		d.met["limits of keys that go"]++
-		delete(g.keys.own, key)
+		d.logf("key %q of %s has no limit of its own", key, group)
+		d.coverage["limits of keys that go"]++
+		delete(g.keys.ownLimits, key)
 	} else {
-		d.say("key %q of %s has the limit %+v", key, group, *limit)
-		d.met["limits of keys"]++
-		if g.keys.own[key] = *limit; limit.running == 0 {
-			d.met["keys that are paused"]++
+		d.logf("key %q of %s has the limit %+v", key, group, *limit)
+		d.coverage["limits of keys"]++
+		if g.keys.ownLimits[key] = *limit; limit.running == 0 {
+			d.coverage["keys that are paused"]++
 		}
 		wire := func(n int) uint32 {
 			if n == modelNoLimit {
@@ -62,18 +62,18 @@ func (d *lockstep) limitKey(group, key string, limit *modelKeyLimit) {
 		}
 		req.Running, req.PerSecond = wire(limit.running), wire(limit.perSecond)
 	}
-	delete(g.keys.began, key)
-	if a := d.ask(protocol.OpSetKeyLimit, &req); a.Status != protocol.OK {
+	delete(g.keys.recentStartsMs, key)
+	if a := d.request(protocol.OpSetKeyLimit, &req); a.Status != protocol.OK {
 		d.fail("SET_KEY_LIMIT: %s", a.Status)
 	}
-	d.settled()
+	d.awaitIdle()
 }
 
-// freeKeys lifts all limits of a group that has some.
-func (d *lockstep) freeKeys(group string) {
+// liftLimits lifts all limits of a group that has some.
+func (d *lockstep) liftLimits(group string) {
 	d.setRate(group, 100_000)
 	for _, key := range []string{"a", "b", "c"} {
-		if d.m.groups[group].byKey() {
+		if d.m.groups[group].hasKeyRules() {
 			d.limitKey(group, key, &modelKeyLimit{modelNoLimit, modelNoLimit})
 		}
 	}
@@ -86,17 +86,17 @@ func (d *lockstep) stepQueues(topic string) {
 	if queues > 6 || t.levelQueues != 0 {
 		return
 	}
-	d.say("%s gets %d queues", topic, queues)
-	if a := d.ask(protocol.OpUpdateTopic, &protocol.UpdateTopicRequest{Name: topic, Queues: uint16(queues)}); a.Status != protocol.OK {
+	d.logf("%s gets %d queues", topic, queues)
+	if a := d.request(protocol.OpUpdateTopic, &protocol.UpdateTopicRequest{Name: topic, Queues: uint16(queues)}); a.Status != protocol.OK {
 		d.fail("UPDATE_TOPIC: %s", a.Status)
 	}
-	d.queuesAdded(topic, queues)
-	d.met["queues added"]++
-	d.settled()
+	d.addModelQueues(topic, queues)
+	d.coverage["queues added"]++
+	d.awaitIdle()
 }
 
-// queuesAdded grows a topic of the model to a number of queues.
-func (d *lockstep) queuesAdded(topic string, queues int) {
+// addModelQueues grows a topic of the model to a number of queues.
+func (d *lockstep) addModelQueues(topic string, queues int) {
 	for t := d.m.topics[topic]; len(t.queues) < queues; {
 		t.queues, t.begins = append(t.queues, nil), append(t.begins, 0)
 		for _, g := range d.m.groups {
@@ -107,20 +107,20 @@ func (d *lockstep) queuesAdded(topic string, queues int) {
 	}
 }
 
-// routed looks at the queue that the broker has chosen for a message: those of a key stay in one, however many are
+// checkRouting looks at the queue that the broker has chosen for a message: those of a key stay in one, however many are
 // added.
-func (d *lockstep) routed(topic string, x *codec.Message, queue uint16) {
+func (d *lockstep) checkRouting(topic string, x *codec.Message, queue uint16) {
 	t := d.m.topics[topic]
 	key := cmp.Or(x.OrderKey, x.UniqueKey)
 	if key == "" {
 		if queue >= t.keyQueues {
-			d.met["messages in queues that were added"]++
+			d.coverage["messages in queues that were added"]++
 		}
 		return
 	}
 	before, ok := t.routes[key]
 	if ok && len(t.queues) > int(t.keyQueues) {
-		d.met["messages whose key stays in its queue"]++
+		d.coverage["messages whose key stays in its queue"]++
 	}
 	if t.routes[key] = queue; ok && before != queue || queue >= t.keyQueues {
 		d.fail("a message of key %q is sent to queue %d, one before to queue %d; the topic began with %d", key, queue, before, t.keyQueues)

@@ -7,9 +7,9 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// removeOld is the age limit of a topic: what became visible before oldMs goes, but for what somebody holds, and for
+// applyMaxAge is the age limit of a topic: what became visible before oldMs goes, but for what somebody holds, and for
 // dead letters, also those that were retried and have not had their attempt.
-func (m *model) removeOld(topic string, oldMs int64, met map[string]int) {
+func (m *model) applyMaxAge(topic string, oldMs int64, coverage map[string]int) {
 	t := m.topics[topic]
 	m.event++
 	for q, queue := range t.queues {
@@ -25,34 +25,34 @@ func (m *model) removeOld(topic string, oldMs int64, met map[string]int) {
 				switch e := sub.entries[at]; {
 				case e == nil && (offset < sub.starts[q] || sub.skipped[at]):
 				case e == nil:
-					sub.entries[at] = &modelEntry{state: modelSettled, removed: true}
-					met["messages removed that were not read"]++
-				case e.retried && e.untouched():
-					met["messages removed that were retried"]++
-				case e.state == modelWaiting:
+					sub.entries[at] = &modelEntry{state: modelFinished, removed: true}
+					coverage["messages removed that were not read"]++
+				case e.retried && e.hasNoAttempt():
+					coverage["messages removed that were retried"]++
+				case e.state == modelRequeued:
 					m.discard(e)
 					e.removed = true
-					met["messages removed that waited"]++
+					coverage["messages removed that waited"]++
 				case e.state == modelLeased:
-					met["messages removed that are held"]++
+					coverage["messages removed that are held"]++
 				}
 			}
 		}
 	}
 }
 
-// untouched tells whether a message waits, and no attempt at it counts.
-func (e *modelEntry) untouched() bool {
-	return e.state == modelWaiting && e.unseen && e.counts.attempts == 0
+// hasNoAttempt tells whether a message waits, and no attempt at it counts.
+func (e *modelEntry) hasNoAttempt() bool {
+	return e.state == modelRequeued && e.unseen && e.counts.attempts == 0
 }
 
-// cameBackUntouched tells whether a holder has given back a message of a topic unseen. If it had left a checkpoint, or
+// hasUnseenRelease tells whether a holder has given back a message of a topic unseen. If it had left a checkpoint, or
 // lost a session over it, the broker keeps that message like a retried one; the model does not follow that.
-func (m *model) cameBackUntouched(topic string) bool {
+func (m *model) hasUnseenRelease(topic string) bool {
 	for _, g := range m.groups {
 		if sub := g.subs[topic]; sub != nil {
 			for _, e := range sub.entries {
-				if e.untouched() && e.token != 0 && !e.retried {
+				if e.hasNoAttempt() && e.token != 0 && !e.retried {
 					return true
 				}
 			}
@@ -61,28 +61,28 @@ func (m *model) cameBackUntouched(topic string) bool {
 	return false
 }
 
-// stepLimit gives a topic an age limit for a moment, and has the broker keep to it.
-func (d *lockstep) stepLimit(topic string) {
+// stepMaxAge gives a topic an age limit for a moment, and has the broker keep to it.
+func (d *lockstep) stepMaxAge(topic string) {
 	mono := d.e.node.Clock.Mono()
-	if !d.e.node.Journal.Delay.Calm(mono) || d.mayBeServedMidway(topic) || d.m.cameBackUntouched(topic) {
+	if !d.e.node.Journal.Delay.Calm(mono) || d.mayBeServedMidway(topic) || d.m.hasUnseenRelease(topic) {
 		return
 	}
 	ageMs := one[uint64](d.rnd, 1000, 1000, 2000, 5000)
-	d.say("messages of %s that are older than %d ms go", topic, ageMs)
+	d.logf("messages of %s that are older than %d ms go", topic, ageMs)
 	limit := func(ms uint64) {
 		req := protocol.PutTopicRequest{Name: topic, Rules: []protocol.TopicRuleValue{{Number: 1, Value: ms}}}
-		if a := d.ask(protocol.OpPutTopic, &req); a.Status != protocol.OK {
+		if a := d.request(protocol.OpPutTopic, &req); a.Status != protocol.OK {
 			d.fail("PUT_TOPIC: %s", a.Status)
 		}
 	}
 	limit(ageMs)
 	d.commit()
-	d.m.removeOld(topic, d.e.node.Journal.WallMs(mono)-int64(ageMs), d.met)
+	d.m.applyMaxAge(topic, d.e.node.Journal.WallMs(mono)-int64(ageMs), d.coverage)
 	d.e.Clean()
 	limit(0)
-	d.settled()
-	d.saved = nil // a snapshot may have been taken: no loss of power takes what lies before it
-	d.save()
+	d.awaitIdle()
+	d.savePoints = nil // a snapshot may have been taken: no loss of power takes what lies before it
+	d.addSavePoint()
 	d.compare()
 }
 
@@ -90,7 +90,7 @@ func (d *lockstep) stepLimit(topic string) {
 // in steps, up to the next leased one, while the model removes them all at once. A step that frees the key or removes
 // the suspect lets the pop see messages that a later step removes.
 func (d *lockstep) mayBeServedMidway(topic string) bool {
-	return slices.ContainsFunc(d.m.parked, func(p *modelPop) bool {
-		return p.topic == topic && (d.m.groups[d.m.sessions[p.session].group].byKey() || d.m.mayBeHeldBack(p))
+	return slices.ContainsFunc(d.m.waitingPops, func(p *modelPop) bool {
+		return p.topic == topic && (d.m.groups[d.m.sessions[p.session].group].hasKeyRules() || d.m.mayBeHeldBack(p))
 	})
 }

@@ -8,44 +8,44 @@ import (
 
 // Groups that begin elsewhere, are reset, or read with another filter.
 
-// stamp notes what the next record says of the time.
-func (d *lockstep) stamp() {
+// updateStamp notes what the next record says of the time.
+func (d *lockstep) updateStamp() {
 	d.m.stampMs = max(d.m.stampMs, d.e.node.Journal.WallMs(d.clock.Mono()))
 }
 
-// started tells whether no pop waits for a search for the start of its group.
-func (d *lockstep) started() bool {
+// noStartSearchRuns tells whether no pop waits for a search for the start of its group.
+func (d *lockstep) noStartSearchRuns() bool {
 	return d.e.leader().Inspect().Searches == 0
 }
 
-// someTime is when a message was stored, or another time that has come.
-func (d *lockstep) someTime() uint64 {
-	d.stamp()
+// randomTime is when a message was stored, or another time that has come.
+func (d *lockstep) randomTime() uint64 {
+	d.updateStamp()
 	if queue := one(d.rnd, d.m.topics[one(d.rnd, d.topics...)].queues...); len(queue) > 0 && d.rnd.IntN(4) > 0 {
 		return uint64(queue[d.rnd.IntN(len(queue))].sentMs + int64(d.rnd.IntN(2)))
 	}
 	return uint64(d.m.stampMs - int64(d.rnd.IntN(3000)))
 }
 
-func (d *lockstep) startSomewhere(req *protocol.PopRequest) {
+func (d *lockstep) chooseStart(req *protocol.PopRequest) {
 	switch d.rnd.IntN(10) {
 	case 0:
 		req.Start = protocol.StartLatest
 	case 1, 2:
-		req.Start, req.StartTimeMs = protocol.StartTime, d.someTime()
+		req.Start, req.StartTimeMs = protocol.StartTime, d.randomTime()
 	}
 }
 
 // stepFrom changes where a group begins with topics that it has not read.
 func (d *lockstep) stepFrom(group string) {
-	d.stamp()
+	d.updateStamp()
 	req := protocol.GroupRequest{Name: group, Rules: protocol.GroupRules{From: protocol.FromLatest}}
 	now := d.e.node.Journal.WallMs(d.clock.Mono())
-	if from := d.someTime(); int64(from) <= now && d.rnd.IntN(2) == 0 {
+	if from := d.randomTime(); int64(from) <= now && d.rnd.IntN(2) == 0 {
 		req.Rules.From = from
 	}
-	d.say("%s begins at %d", group, req.Rules.From)
-	if a := d.ask(protocol.OpUpdateGroup, &req); a.Status != protocol.OK {
+	d.logf("%s begins at %d", group, req.Rules.From)
+	if a := d.request(protocol.OpUpdateGroup, &req); a.Status != protocol.OK {
 		d.fail("update: %s", a.Status)
 	}
 	g := d.m.groups[group]
@@ -53,12 +53,12 @@ func (d *lockstep) stepFrom(group string) {
 		d.m.stampMs++
 		g.fromMs = d.m.stampMs
 	}
-	d.met["groups that begin elsewhere"]++
-	d.settled()
+	d.coverage["groups that begin elsewhere"]++
+	d.awaitIdle()
 }
 
-// subscribed is a subscription and what the broker knows of it; nil: the group does not read the topic.
-func (d *lockstep) subscribed(group, topic string) (sub *modelSub, next []uint64) {
+// cursorsOf is a subscription and what the broker knows of it; nil: the group does not read the topic.
+func (d *lockstep) cursorsOf(group, topic string) (sub *modelSub, next []uint64) {
 	if sub = d.m.groups[group].subs[topic]; sub == nil {
 		return nil, nil
 	}
@@ -71,8 +71,8 @@ func (d *lockstep) subscribed(group, topic string) (sub *modelSub, next []uint64
 	return sub, next
 }
 
-// forKeys are the messages of each queue that wait for their keys.
-func (d *lockstep) forKeys(sub *modelSub) []map[uint64]bool {
+// blockedOffsets are the messages of each queue that wait for their keys.
+func (d *lockstep) blockedOffsets(sub *modelSub) []map[uint64]bool {
 	sec := d.e.enter()
 	defer sec.Unlock()
 	slot, _ := sec.State.Leases.SlotOf(sub.id)
@@ -89,7 +89,7 @@ func (d *lockstep) forKeys(sub *modelSub) []map[uint64]bool {
 
 func (d *lockstep) stepReset() {
 	group, topic := one(d.rnd, d.groups...), one(d.rnd, d.topics...)
-	sub, next := d.subscribed(group, topic)
+	sub, next := d.cursorsOf(group, topic)
 	if sub == nil {
 		return
 	}
@@ -108,25 +108,25 @@ func (d *lockstep) stepReset() {
 	}
 	switch req.To {
 	case protocol.ResetToTime:
-		if req.At = d.someTime(); int64(req.At) > d.e.node.Journal.WallMs(d.clock.Mono()) {
+		if req.At = d.randomTime(); int64(req.At) > d.e.node.Journal.WallMs(d.clock.Mono()) {
 			return
 		}
 	case protocol.ResetToOffset:
 		req.At = d.rnd.Uint64N(least + 1)
 	}
-	parked := d.forKeys(sub)
-	told := protocol.ResetGroupAnswer{}
+	blocked := d.blockedOffsets(sub)
+	reported := protocol.ResetGroupAnswer{}
 	if d.rnd.IntN(2) == 0 {
 		req.DryRun = true
-		if a := d.ask(protocol.OpResetGroup, &req); a.Status != protocol.OK || told.Decode(a.body) != nil {
+		if a := d.request(protocol.OpResetGroup, &req); a.Status != protocol.OK || reported.Decode(a.body) != nil {
 			d.fail("a dry run: %s", a.Status)
 		}
 		req.DryRun = false
 		d.compare()
 	}
-	d.say("%s is reset on %s: %+v", group, topic, req)
+	d.logf("%s is reset on %s: %+v", group, topic, req)
 	var got, want protocol.ResetGroupAnswer
-	if a := d.ask(protocol.OpResetGroup, &req); a.Status != protocol.OK || got.Decode(a.body) != nil {
+	if a := d.request(protocol.OpResetGroup, &req); a.Status != protocol.OK || got.Decode(a.body) != nil {
 		d.fail("reset: %s", a.Status)
 	}
 	d.m.event++
@@ -138,28 +138,28 @@ func (d *lockstep) stepReset() {
 		}
 		to := []uint64{0, uint64(len(queues[i])), firstSince(queues[i], int64(req.At)), req.At}[req.To]
 		d.m.revokeQueue(group, topic, q)
-		row := d.m.reset(sub, queues[i], q, to, d.m.topics[topic].begins[i], next[i], parked[i], req.DropDead)
+		row := d.m.reset(sub, queues[i], q, to, d.m.topics[topic].begins[i], next[i], blocked[i], req.DropDead)
 		want.Rows = append(want.Rows, row)
 		if row.Leased > 0 {
-			d.met["resets that void leases"]++
+			d.coverage["resets that void leases"]++
 		}
 	}
-	d.met["cancellations that a reset keeps"] += d.m.keepCancelled(sub, cancelled, want.Rows)
-	d.same("a reset", got, want)
-	if told.Rows != nil {
-		d.same("a reset and its dry run", told, got)
+	d.coverage["cancellations that a reset keeps"] += d.m.keepCancelled(sub, cancelled, want.Rows)
+	d.wantEqual("a reset", got, want)
+	if reported.Rows != nil {
+		d.wantEqual("a reset and its dry run", reported, got)
 	}
-	d.met["resets"]++
-	if d.m.groups[group].byKey() { // the next tick gives room to keys that had leases there
+	d.coverage["resets"]++
+	if d.m.groups[group].hasKeyRules() { // the next tick gives room to keys that had leases there
 		d.m.keysLag = true
-		d.answered()
+		d.checkAnsweredPops()
 		d.tick(0)
 	}
-	d.settled()
+	d.awaitIdle()
 }
 
-// someTags are tags to pop with: mostly the group's, or more.
-func (d *lockstep) someTags(group, topic string) (tags []string) {
+// randomTags are tags to pop with: mostly the group's, or more.
+func (d *lockstep) randomTags(group, topic string) (tags []string) {
 	for _, tag := range d.tags {
 		if tag != "" && d.rnd.IntN(3) == 0 {
 			tags = append(tags, tag)
@@ -183,21 +183,21 @@ func (d *lockstep) someTags(group, topic string) (tags []string) {
 // is its own affair.
 func (d *lockstep) stepFilter() {
 	group, topic := one(d.rnd, d.groups...), one(d.rnd, d.topics...)
-	sub, next := d.subscribed(group, topic)
-	if sub == nil || slices.Contains(d.tags, "") || d.m.groups[group].byKey() {
+	sub, next := d.cursorsOf(group, topic)
+	if sub == nil || slices.Contains(d.tags, "") || d.m.groups[group].hasKeyRules() {
 		return
 	}
 	queues := d.m.topics[topic].queues
 	req := protocol.SetFilterRequest{Group: group, Topic: topic, Tags: []string{one(d.rnd, d.tags...)}}
 	for at, e := range sub.entries {
-		if tag := queues[at.queue][at.offset].tag; e.state != modelSettled && !slices.Contains(req.Tags, tag) {
+		if tag := queues[at.queue][at.offset].tag; e.state != modelFinished && !slices.Contains(req.Tags, tag) {
 			req.Tags = append(req.Tags, tag)
 		}
 	}
 	if slices.Sort(req.Tags); d.rnd.IntN(4) == 0 {
 		req.Tags = nil
 	}
-	d.say("%s reads %s with the filter %v, before with %v", group, topic, req.Tags, sub.filter)
+	d.logf("%s reads %s with the filter %v, before with %v", group, topic, req.Tags, sub.filter)
 	_, waiting := d.m.counts(group, topic)
 	for q, queue := range queues {
 		for i := sub.starts[q]; i < next[q]; i++ {
@@ -205,28 +205,28 @@ func (d *lockstep) stepFilter() {
 			if sub.entries[at] != nil || sub.skipped[at] {
 				continue
 			}
-			if sub.fits(&queue[i]) {
+			if sub.accepts(&queue[i]) {
 				d.fail("the message at %v fits and was passed", at)
 			}
 			sub.skipped[at] = true
 		}
 	}
 	var got protocol.SetFilterAnswer
-	if a := d.ask(protocol.OpSetFilter, &req); a.Status != protocol.OK || got.Decode(a.body) != nil {
+	if a := d.request(protocol.OpSetFilter, &req); a.Status != protocol.OK || got.Decode(a.body) != nil {
 		d.fail("filter: %s", a.Status)
 	}
 	want := protocol.SetFilterAnswer{Changed: !slices.Equal(req.Tags, sub.filter), Skipped: uint64(len(sub.skipped)), Waiting: waiting}
 	if slices.Max(d.m.topics[topic].begins) > 0 { // what was passed by a filter before it was removed is not known
 		want.Skipped = got.Skipped
 	}
-	d.same("a changed filter", got, want)
+	d.wantEqual("a changed filter", got, want)
 	if got.Changed {
-		for _, p := range d.m.parked {
-			p.asksAgain = p.asksAgain || p.topic == topic && d.m.sessions[p.session].group == group
+		for _, p := range d.m.waitingPops {
+			p.withdrawn = p.withdrawn || p.topic == topic && d.m.sessions[p.session].group == group
 		}
-		d.met["filters changed"]++
+		d.coverage["filters changed"]++
 		d.noteFilterChange(sub, next)
 	}
 	sub.filter = req.Tags
-	d.settled()
+	d.awaitIdle()
 }

@@ -19,7 +19,7 @@ func (d *lockstep) stepOperator() {
 	case 1, 2:
 		d.stepFence(one(d.rnd, d.clients...))
 	case 3, 4:
-		d.stepHeld(group)
+		d.stepChangeLease(group)
 	case 5, 6:
 		d.stepReset()
 		for _, group := range d.groups {
@@ -31,39 +31,39 @@ func (d *lockstep) stepOperator() {
 }
 
 func (d *lockstep) stepPurge(topic string) {
-	d.say("%s is purged", topic)
-	d.met["purges"]++
-	if a := d.ask(protocol.OpPurgeTopic, &protocol.NameRequest{Name: topic}); a.Status != protocol.OK {
+	d.logf("%s is purged", topic)
+	d.coverage["purges"]++
+	if a := d.request(protocol.OpPurgeTopic, &protocol.NameRequest{Name: topic}); a.Status != protocol.OK {
 		d.fail("PURGE_TOPIC: %s", a.Status)
 	}
-	for _, p := range d.m.parked {
-		p.asksAgain = p.asksAgain || p.topic == topic
+	for _, p := range d.m.waitingPops {
+		p.withdrawn = p.withdrawn || p.topic == topic
 	}
 	d.commit()
-	d.answeredIf(func(a answer) bool { return a.Status == protocol.Empty }) // these tell the counts from before
+	d.checkAnsweredPopsIf(func(a answer) bool { return a.Status == protocol.Empty }) // these tell the counts from before
 	d.m.purge(topic)
 	d.m.keysLag = true
 	d.until("the grants that the purge has allowed", func() bool {
-		d.answered()
+		d.checkAnsweredPops()
 		return d.noAnswerUnderWay()
 	})
 	d.tick(0) // it opens the keys that messages of the topic had blocked
 }
 
 func (d *lockstep) stepFence(x *client) {
-	if !d.lives(x.session) {
+	if !d.isLive(x.session) {
 		return
 	}
-	d.say("session %x is fenced", x.session)
-	d.met["fences"]++
+	d.logf("session %x is fenced", x.session)
+	d.coverage["fences"]++
 	d.m.event++
 	s := d.m.sessions[x.session]
 	d.m.revokeSession(s)
 	d.m.endSession(s, protocol.ReasonSessionFenced)
-	if a := d.ask(protocol.OpFenceSession, &protocol.FenceSessionRequest{Session: s.id}); a.Status != protocol.OK {
+	if a := d.request(protocol.OpFenceSession, &protocol.FenceSessionRequest{Session: s.id}); a.Status != protocol.OK {
 		d.fail("FENCE_SESSION: %s", a.Status)
 	}
-	d.settled()
+	d.awaitIdle()
 }
 
 // compareKeyHolds checks that the broker holds a key for each handler that may be running without a lease, and no other.
@@ -77,10 +77,10 @@ func (d *lockstep) compareKeyHolds() {
 	for _, g := range d.m.groups {
 		for _, h := range g.keys.stopping {
 			want = append(want, fmt.Sprint(h.session, h.token, h.at, cmp.Or(codec.TagHash(h.key), lease.NoKey), h.untilMs))
-			d.met["keys held for handlers that are stopping"]++
+			d.coverage["keys held for handlers that are stopping"]++
 		}
 	}
 	slices.Sort(got)
 	slices.Sort(want)
-	d.same("holds on keys", got, want)
+	d.wantEqual("holds on keys", got, want)
 }

@@ -12,12 +12,12 @@ import (
 // drain has one more consumer of each group take and settle everything. What every message has counted is told
 // by its rows, and nothing may be left.
 func (d *lockstep) drain() {
-	d.say("everything is drained")
+	d.logf("everything is drained")
 	for _, group := range d.groups {
-		d.freeKeys(group)
+		d.liftLimits(group)
 		x := &client{group: group, consumer: "drain"}
-		for i := 0; i < 60 && d.unsettled(group); i++ {
-			d.stepRegisterDrain(x)
+		for i := 0; i < 60 && d.hasUnfinished(group); i++ {
+			d.registerIfEnded(x)
 			d.stepDead(group)
 			for _, topic := range d.topics {
 				for n := 1; n > 0; {
@@ -26,11 +26,11 @@ func (d *lockstep) drain() {
 			}
 			d.tick(500)
 		}
-		if d.unsettled(group) && d.m.groups[group].rules.BackOff != protocol.BackOffLevels {
+		if d.hasUnfinished(group) && d.m.groups[group].rules.BackOff != protocol.BackOffLevels {
 			late := int64(0)
 			for _, sub := range d.m.groups[group].subs {
 				for _, e := range sub.entries {
-					if e.state != modelSettled {
+					if e.state != modelFinished {
 						late = max(late, e.endMs)
 					}
 				}
@@ -42,15 +42,15 @@ func (d *lockstep) drain() {
 	}
 }
 
-func (d *lockstep) stepRegisterDrain(x *client) {
-	if d.lives(x.session) {
+func (d *lockstep) registerIfEnded(x *client) {
+	if d.isLive(x.session) {
 		return
 	}
-	d.names++
+	d.serial++
 	req := protocol.RegisterRequest{Group: x.group, ConsumerID: x.consumer}
-	copy(req.Nonce[:], fmt.Sprint(d.names))
+	copy(req.Nonce[:], fmt.Sprint(d.serial))
 	d.register(x, req)
-	d.settled()
+	d.awaitIdle()
 }
 
 func (d *lockstep) drainSome(x *client, topic string) int {
@@ -63,33 +63,33 @@ func (d *lockstep) drainSome(x *client, topic string) int {
 func (d *lockstep) ackSince(x *client, had int) int {
 	req := &protocol.AckRequest{Session: x.session}
 	for _, r := range d.receipts[had:] {
-		if d.means[string(r.bytes)].session == x.session {
+		if d.receiptByBytes[string(r.bytes)].session == x.session {
 			req.Entries = append(req.Entries, protocol.AckEntry{Receipt: r.bytes})
 		}
 	}
 	if len(req.Entries) == 0 {
 		return 0
 	}
-	s, no := d.m.call(x.session)
-	a := d.ask(protocol.OpAck, req)
-	d.refused("ack", a, no)
+	s, refusal := d.m.touchSession(x.session)
+	a := d.request(protocol.OpAck, req)
+	d.checkRefusal("ack", a, refusal)
 	var got protocol.AckAnswer
 	if err := got.Decode(a.body); err != nil {
 		d.fail("ack: %v", err)
 	}
 	for i, e := range req.Entries {
-		d.same("ack", got.Results[i], d.m.ack(s, d.means[string(e.Receipt)]))
+		d.wantEqual("ack", got.Results[i], d.m.ack(s, d.receiptByBytes[string(e.Receipt)]))
 	}
-	d.settled()
+	d.awaitIdle()
 	return len(req.Entries)
 }
 
-func (d *lockstep) unsettled(group string) bool {
+func (d *lockstep) hasUnfinished(group string) bool {
 	for topic, sub := range d.m.groups[group].subs {
 		for q, queue := range d.m.topics[topic].queues {
 			for offset, message := range queue {
 				at := modelPlace{uint16(q), uint64(offset)}
-				if e := sub.entries[at]; e == nil && sub.isNew(at, &message) || e != nil && e.state != modelSettled {
+				if e := sub.entries[at]; e == nil && sub.isNew(at, &message) || e != nil && e.state != modelFinished {
 					return true
 				}
 			}
@@ -104,7 +104,7 @@ func (d *lockstep) compare() {
 	for name, topic := range d.m.topics {
 		slot, _ := d.e.node.State.Topics.Named(name)
 		for i, q := range d.e.node.State.Topics.QueuesOf(slot) {
-			d.same("the beginning of a queue", d.e.node.State.Topics.Queue(q).Begin, topic.begins[i])
+			d.wantEqual("the beginning of a queue", d.e.node.State.Topics.Queue(q).Begin, topic.begins[i])
 		}
 	}
 	for name, g := range d.m.groups {
@@ -116,21 +116,21 @@ func (d *lockstep) compare() {
 			d.fail("%s is at version %d, not %d", name, group.Version, g.version)
 		}
 	}
-	d.compareFigures()
+	d.compareMetrics()
 	d.compareKeyHolds()
 	for id, s := range d.m.sessions {
 		got, ok := d.e.node.State.Sessions.Session(id)
-		if !ok || got.Ended != (s.ended != protocol.ReasonNone) ||
-			got.Ended && (protocol.Reason(got.Cause) != s.ended || got.EndedMs != s.endedMs) {
+		if !ok || got.Ended != (s.endReason != protocol.ReasonNone) ||
+			got.Ended && (protocol.Reason(got.Cause) != s.endReason || got.EndedMs != s.endedMs) {
 			d.fail("session %d is %+v, not %+v", id, got, s)
 		}
 		if got.Ended {
 			continue
 		}
-		d.same("leases of a session", int(d.e.node.State.Leases.Held(got.Slot)), d.m.held(id))
+		d.wantEqual("leases of a session", int(d.e.node.State.Leases.Held(got.Slot)), d.m.leaseCount(id))
 		for n, slot := range s.slots {
 			mark := d.e.node.State.Leases.PopMark(got.Slot, n)
-			d.same("a pop slot", [2]uint64{mark.Sequence, mark.Token}, [2]uint64{slot.sequence, slot.token})
+			d.wantEqual("a pop slot", [2]uint64{mark.Sequence, mark.Token}, [2]uint64{slot.sequence, slot.token})
 		}
 	}
 }
@@ -145,8 +145,8 @@ func (d *lockstep) compareSub(group, topic string, sub *modelSub) {
 		d.fail("the subscription of %s to %s is %d, not %d", group, topic, at.ID, sub.id)
 	}
 	leased, waiting := d.m.counts(group, topic)
-	d.same("counts of a subscription", [2]uint64{at.Leased, at.Waiting}, [2]uint64{leased, waiting})
-	d.same("dead letters of a subscription", int(table.DeadOf(at.Slot)), len(d.m.dead(group, topic)))
+	d.wantEqual("counts of a subscription", [2]uint64{at.Leased, at.Waiting}, [2]uint64{leased, waiting})
+	d.wantEqual("dead letters of a subscription", int(table.DeadOf(at.Slot)), len(d.m.deadPlaces(group, topic)))
 	for q, queue := range d.m.topics[topic].queues {
 		pos := table.Position(at.Slot, uint16(q))
 		ready := map[uint64]bool{}
@@ -174,9 +174,9 @@ func (d *lockstep) compareSub(group, topic string, sub *modelSub) {
 			if e != nil {
 				probe.Token = e.token
 			}
-			void := sub.void[uint16(q)]
+			void := sub.voidUpTo[uint16(q)]
 			d.compareMessage(at.Slot, &probe, e, ready[offset], void > 0 && probe.Token <= void)
-			if e != nil && e.state == modelSettled && !e.removed && offset < pos.Next {
+			if e != nil && e.state == modelFinished && !e.removed && offset < pos.Next {
 				passed++
 			}
 		}
@@ -203,7 +203,7 @@ func (d *lockstep) compareMessage(slot uint32, probe *lease.Receipt, e *modelEnt
 	if leased != (e.state == modelLeased) {
 		differ("leased", leased, !leased)
 	}
-	if is := e.state == modelWaiting && e.ready > 0; ready != is {
+	if is := e.state == modelRequeued && e.readyEvent > 0; ready != is {
 		differ("ready", ready, is)
 	}
 	v := table.CheckAck(probe)
@@ -211,7 +211,7 @@ func (d *lockstep) compareMessage(slot uint32, probe *lease.Receipt, e *modelEnt
 	switch e.state {
 	case modelLeased:
 		is := lease.Granted{
-			Token: e.token, Attempts: uint16(e.counts.attempts), Renewals: uint16(e.renewed), Ordinal: uint16(e.ordinal),
+			Token: e.token, Attempts: uint16(e.counts.attempts), Renewals: uint16(e.renewals), Ordinal: uint16(e.ordinal),
 			Failures: uint8(e.counts.failures), Expiries: uint8(e.counts.expiries), Losses: uint8(e.counts.losses),
 			EndMs: e.endMs, SinceMs: e.sinceMs, After: got.After,
 		}
@@ -225,16 +225,16 @@ func (d *lockstep) compareMessage(slot uint32, probe *lease.Receipt, e *modelEnt
 		if s := d.e.node.State.Sessions.SessionAt(holder).ID; s != e.session {
 			differ("its holder", s, e.session)
 		}
-		want = lease.Verdict{Status: protocol.OK, Apply: true, Token: e.token, Renewals: uint16(e.renewed), EndMs: e.endMs}
-	case modelWaiting, modelDead:
-		want = lease.Verdict{Status: protocol.Stale, Reason: e.why, Token: e.token, AtMs: e.sinceMs}
-		switch e.why {
+		want = lease.Verdict{Status: protocol.OK, Apply: true, Token: e.token, Renewals: uint16(e.renewals), EndMs: e.endMs}
+	case modelRequeued, modelDead:
+		want = lease.Verdict{Status: protocol.Stale, Reason: e.endReason, Token: e.token, AtMs: e.sinceMs}
+		switch e.endReason {
 		case protocol.ReasonExpired:
-			want = lease.Verdict{Status: protocol.OK, Apply: true, Late: true, Token: e.token, Renewals: uint16(e.renewed)}
+			want = lease.Verdict{Status: protocol.OK, Apply: true, Late: true, Token: e.token, Renewals: uint16(e.renewals)}
 		case protocol.ReasonSessionFenced, protocol.ReasonSessionLeft:
 			want.Reason = protocol.ReasonSessionExpired // a receipt's session is asked for how it ended
 		}
-	case modelSettled:
+	case modelFinished:
 		want = lease.Verdict{Status: protocol.OK, Token: e.token}
 		if e.discarded {
 			want = lease.Verdict{Status: protocol.AlreadySettled, Reason: protocol.ReasonSettled, Token: e.token, AtMs: e.sinceMs}

@@ -30,14 +30,14 @@ func (d *lockstep) sendTo(topic string) {
 	if d.nextSend != nil {
 		req.Queue, keys = protocol.AnyQueue, []string{d.nextSend.key}
 	}
-	priority, priorityProperty := d.somePriority(req)
+	priority, priorityProperty := d.choosePriority(req)
 	var messages []codec.Message
 	for range 1 + d.rnd.IntN(5) {
-		d.names++
-		x := codec.Message{Body: fmt.Appendf(nil, "%d-%s", d.names, strings.Repeat("x", d.rnd.IntN(80))), Tag: one(d.rnd, d.tags...)}
+		d.serial++
+		x := codec.Message{Body: fmt.Appendf(nil, "%d-%s", d.serial, strings.Repeat("x", d.rnd.IntN(80))), Tag: one(d.rnd, d.tags...)}
 		switch d.rnd.IntN(4) {
 		case 0: // of a producer that no other history has; some come again
-			x.ProducerID, x.Sequence = uint64(10*d.n+d.rnd.IntN(3)+1), uint64(1+d.rnd.IntN(40))*7
+			x.ProducerID, x.Sequence = uint64(10*d.historyNumber+d.rnd.IntN(3)+1), uint64(1+d.rnd.IntN(40))*7
 		case 1:
 			if keys[0] != "" || len(keys) > 1 {
 				x.UniqueKey = fmt.Sprint("key ", d.rnd.IntN(12))
@@ -47,16 +47,16 @@ func (d *lockstep) sendTo(topic string) {
 			ms := one(d.rnd, 1, 10, 700, 2000, 3500, 9000, 30_000_000)
 			x.Properties = []codec.Property{{Name: codec.PropertyInvisible, Value: fmt.Sprint(ms)}}
 		}
-		x.OrderKey, x.Properties = one(d.rnd, keys...), slices.Concat(d.someDeadline(&x), x.Properties, priorityProperty)
+		x.OrderKey, x.Properties = one(d.rnd, keys...), slices.Concat(d.chooseDeadline(&x), x.Properties, priorityProperty)
 		b, err := x.Append(nil)
 		if err != nil {
 			d.fail("%v", err)
 		}
 		messages, req.Messages = append(messages, x), append(req.Messages, b)
 	}
-	req.Sequence = uint64(d.names * 37 % 300)
-	d.say("%d messages to %s, answered up to %d", len(messages), topic, req.Sequence)
-	d.stamp()
+	req.Sequence = uint64(d.serial * 37 % 300)
+	d.logf("%d messages to %s, answered up to %d", len(messages), topic, req.Sequence)
+	d.updateStamp()
 	c := one(d.rnd, d.conns...)
 	a := c.call(protocol.OpSend, 0, req)
 	if c.r.inspect(c).Features&protocol.FeatureAnswered != 0 {
@@ -68,9 +68,9 @@ func (d *lockstep) sendTo(topic string) {
 	}
 	stored := -1 // the queue of those that were
 	for i, r := range got.Results {
-		if want, before := d.m.sentBefore(topic, &messages[i]); before {
-			d.same("the result of a message that is not stored", r, want)
-			d.met["a send repeated or refused: "+r.Status.String()]++
+		if want, before := d.m.unstoredResult(topic, &messages[i]); before {
+			d.wantEqual("the result of a message that is not stored", r, want)
+			d.coverage["a send repeated or refused: "+r.Status.String()]++
 			continue
 		}
 		if err := d.m.send(topic, &messages[i], r); r.Status != protocol.OK || err != nil {
@@ -80,13 +80,13 @@ func (d *lockstep) sendTo(topic string) {
 			d.fail("sent to queue %d", r.Queue)
 		}
 		if req.Queue == protocol.AnyQueue {
-			d.routed(topic, &messages[i], d.queueInLevel(topic, priority, r.Queue))
+			d.checkRouting(topic, &messages[i], d.queueInLevel(topic, priority, r.Queue))
 		}
 		if messages[i].OrderKey == "" && messages[i].UniqueKey == "" {
 			stored = int(r.Queue)
 		}
 	}
-	d.settled()
+	d.awaitIdle()
 }
 
 // Sessions
@@ -94,9 +94,9 @@ func (d *lockstep) sendTo(topic string) {
 func (d *lockstep) stepRegister(x *client) {
 	req := x.register // sometimes the newest one is repeated
 	if req.Group == "" || d.rnd.IntN(5) > 0 || slices.ContainsFunc(req.Receipts, d.revivesFiltered) {
-		d.names++
+		d.serial++
 		req = protocol.RegisterRequest{Group: x.group, ConsumerID: x.consumer}
-		copy(req.Nonce[:], fmt.Sprint(d.names))
+		copy(req.Nonce[:], fmt.Sprint(d.serial))
 		if x.session != 0 && d.rnd.IntN(3) > 0 {
 			req.Previous = x.session
 			if d.rnd.IntN(6) == 0 {
@@ -106,15 +106,15 @@ func (d *lockstep) stepRegister(x *client) {
 		if d.rnd.IntN(2) == 0 {
 			of := x.session
 			for range d.rnd.IntN(30) {
-				r := d.pick()
+				r := d.randomReceipt()
 				if r == nil {
 					break
 				}
-				if len(req.Receipts) == 0 && !d.lives(r.session) && d.means[string(r.bytes)].group == x.group {
+				if len(req.Receipts) == 0 && !d.isLive(r.session) && d.receiptByBytes[string(r.bytes)].group == x.group {
 					of = r.session
 				}
 				if r.session == of || d.rnd.IntN(12) == 0 {
-					req.Receipts = append(req.Receipts, d.bent(r.bytes))
+					req.Receipts = append(req.Receipts, d.maybeCorrupt(r.bytes))
 				}
 			}
 			req.ReclaimMs = uint32(one(d.rnd, 0, 0, 0, 700, 3000, 3000, 5000, 30_000))
@@ -122,37 +122,37 @@ func (d *lockstep) stepRegister(x *client) {
 	}
 	for again := true; again; again = d.rnd.IntN(8) == 0 {
 		d.register(x, req)
-		d.settled()
+		d.awaitIdle()
 	}
 }
 
 func (d *lockstep) register(x *client, req protocol.RegisterRequest) {
-	want, no := d.m.register(&req)
-	d.say("%s/%s registers, nonce %s, previous %d, %d receipts -> session %x %s",
+	want, refusal := d.m.register(&req)
+	d.logf("%s/%s registers, nonce %s, previous %d, %d receipts -> session %x %s",
 		x.group, x.consumer, strings.TrimRight(string(req.Nonce[:]), "\x00"), req.Previous&0xffff, len(req.Receipts),
-		want.Session, no.status)
-	a := d.ask(protocol.OpRegister, &req)
-	if d.refused("register", a, no) {
+		want.Session, refusal.status)
+	a := d.request(protocol.OpRegister, &req)
+	if d.checkRefusal("register", a, refusal) {
 		return
 	}
 	var got protocol.RegisterAnswer
 	if err := got.Decode(a.body); err != nil {
 		d.fail("register: %v", err)
 	}
-	var meant []modelReceipt
+	var presented []modelReceipt
 	for _, r := range req.Receipts {
-		meant = append(meant, d.means[string(r)])
+		presented = append(presented, d.receiptByBytes[string(r)])
 	}
-	var means []modelReceipt
+	var meaning []modelReceipt
 	var err error
-	want.Reclaimed, means, err = d.m.reclaim(d.m.sessions[want.Session], meant, req.ReclaimMs, got.Reclaimed)
+	want.Reclaimed, meaning, err = d.m.reclaim(d.m.sessions[want.Session], presented, req.ReclaimMs, got.Reclaimed)
 	if err != nil {
 		d.fail("register: %v\n%+v", err, got.Reclaimed)
 	}
 	for i := range want.Reclaimed {
-		d.met[fmt.Sprintf("a receipt reclaimed %s %s", want.Reclaimed[i].Status, want.Reclaimed[i].Reason)]++
+		d.coverage[fmt.Sprintf("a receipt reclaimed %s %s", want.Reclaimed[i].Status, want.Reclaimed[i].Reason)]++
 		if i < len(got.Reclaimed) && want.Reclaimed[i].Status == protocol.OK {
-			d.got(got.Reclaimed[i].Receipt, means[i], true)
+			d.recordReceipt(got.Reclaimed[i].Receipt, meaning[i], true)
 			got.Reclaimed[i].Receipt = nil
 		}
 	}
@@ -164,66 +164,66 @@ func (d *lockstep) register(x *client, req protocol.RegisterRequest) {
 			got.Reclaimed[i].Receipt = nil
 		}
 	}
-	d.same("register", got, want)
+	d.wantEqual("register", got, want)
 	if x.session != got.Session {
 		x.session, x.slots = got.Session, [3]clientSlot{}
 	}
 	x.register = req
 }
 
-// stepTotal changes how long a lease may get in all. Those that there are keep what they have.
-func (d *lockstep) stepTotal(group string) {
+// stepMaxTotal changes how long a lease may get in all. Those that there are keep what they have.
+func (d *lockstep) stepMaxTotal(group string) {
 	ms := one[uint64](d.rnd, 0, 2000, 3000, 6000, 20_000)
-	if g := d.m.groups[group]; ms == g.rules.MaxTotalMs || len(g.totals) == 8 { // the broker remembers no more
+	if g := d.m.groups[group]; ms == g.rules.MaxTotalMs || len(g.formerTotals) == 8 { // the broker remembers no more
 		return
 	}
-	d.say("leases of %s may get %d ms in all", group, ms)
+	d.logf("leases of %s may get %d ms in all", group, ms)
 	req := protocol.GroupRequest{Name: group, Rules: protocol.GroupRules{MaxTotalMs: ms}}
 	if ms == 0 {
 		req.Rules.MaxTotalMs = protocol.UnlimitedTotal
 	}
-	d.m.setTotal(group, ms)
-	if a := d.ask(protocol.OpUpdateGroup, &req); a.Status != protocol.OK {
+	d.m.setMaxTotal(group, ms)
+	if a := d.request(protocol.OpUpdateGroup, &req); a.Status != protocol.OK {
 		d.fail("update: %s", a.Status)
 	}
-	d.met["changes of the total"]++
-	d.settled()
+	d.coverage["changes of the total"]++
+	d.awaitIdle()
 }
 
 func (d *lockstep) stepUnregister(x *client) {
 	if x.session == 0 {
 		return
 	}
-	d.say("%s/%s unregisters", x.group, x.consumer)
+	d.logf("%s/%s unregisters", x.group, x.consumer)
 	for again := true; again; again = d.rnd.IntN(4) == 0 {
-		no := d.m.unregister(x.session)
-		d.refused("unregister", d.ask(protocol.OpUnregister, &protocol.UnregisterRequest{Session: x.session}), no)
-		d.settled()
+		refusal := d.m.unregister(x.session)
+		d.checkRefusal("unregister", d.request(protocol.OpUnregister, &protocol.UnregisterRequest{Session: x.session}), refusal)
+		d.awaitIdle()
 	}
 }
 
-func (d *lockstep) beat(x *client) {
+func (d *lockstep) heartbeat(x *client) {
 	if x.session == 0 {
 		return
 	}
-	want, no := d.m.heartbeat(x.session)
+	want, refusal := d.m.heartbeat(x.session)
 	want.Timestamp = d.rnd.Uint64()
-	a := d.ask(protocol.OpHeartbeat, &protocol.HeartbeatRequest{Session: x.session, Timestamp: want.Timestamp})
-	if d.refused("heartbeat", a, no) {
+	a := d.request(protocol.OpHeartbeat, &protocol.HeartbeatRequest{Session: x.session, Timestamp: want.Timestamp})
+	if d.checkRefusal("heartbeat", a, refusal) {
 		return
 	}
 	var got protocol.HeartbeatAnswer
 	if err := got.Decode(a.body); err != nil {
 		d.fail("heartbeat: %v", err)
 	}
-	d.same("heartbeat", got, want)
+	d.wantEqual("heartbeat", got, want)
 }
 
 // Taking messages
 
 func (d *lockstep) stepPop() {
 	x := one(d.rnd, d.clients...)
-	if !d.lives(x.session) && d.rnd.IntN(4) > 0 {
+	if !d.isLive(x.session) && d.rnd.IntN(4) > 0 {
 		d.stepRegister(x)
 	}
 	if x.session == 0 {
@@ -238,8 +238,8 @@ func (d *lockstep) stepPop() {
 	if d.rnd.IntN(3) == 0 {
 		req.AwaitMs = uint32(1 + d.rnd.IntN(4000))
 	}
-	d.startSomewhere(req)
-	req.FilterTags = d.someTags(x.group, topic)
+	d.chooseStart(req)
+	req.FilterTags = d.randomTags(x.group, topic)
 	slot := &x.slots[d.rnd.IntN(len(x.slots))]
 	switch p := d.rnd.IntN(20); {
 	case p < 5: // no pop id
@@ -252,7 +252,7 @@ func (d *lockstep) stepPop() {
 		req.Slot, req.Sequence = d.slotOf(x, slot), max(slot.sequence+uint64(d.rnd.IntN(6)), 2)-2+uint64(d.rnd.IntN(2))
 	default:
 		req.Slot, req.Sequence = d.slotOf(x, slot), slot.sequence+1
-		req.PreviousLost = slot.lost || d.rnd.IntN(8) == 0
+		req.PreviousLost = slot.answerLost || d.rnd.IntN(8) == 0
 	}
 	if req.Sequence == 0 {
 		req.PreviousLost = false
@@ -264,9 +264,9 @@ func (d *lockstep) stepPop() {
 	}
 }
 
-func (d *lockstep) lives(session uint64) bool {
+func (d *lockstep) isLive(session uint64) bool {
 	s := d.m.sessions[session]
-	return s != nil && s.ended == protocol.ReasonNone
+	return s != nil && s.endReason == protocol.ReasonNone
 }
 
 func (d *lockstep) slotOf(x *client, slot *clientSlot) uint8 {
@@ -281,69 +281,69 @@ func (d *lockstep) slotOf(x *client, slot *clientSlot) uint8 {
 // pop sends one POP. lost: its answer does not reach the client.
 func (d *lockstep) pop(x *client, req *protocol.PopRequest, lost bool) {
 	p := &modelPop{}
-	verdict, no, again := d.m.pop(req, p)
-	d.say("%s/%s pops %d (%d bytes) of %s, sequence %d of slot %d, previous lost %v, awaits %d ms, lease %d ms (request %d): %s",
+	verdict, refusal, again := d.m.pop(req, p)
+	d.logf("%s/%s pops %d (%d bytes) of %s, sequence %d of slot %d, previous lost %v, awaits %d ms, lease %d ms (request %d): %s",
 		x.group, x.consumer, req.Max, req.MaxBytes, req.Topic, req.Sequence, req.Slot, req.PreviousLost, req.AwaitMs,
 		req.InvisibleMs, d.next+1,
 		[]string{"refused", "repeated", "open"}[verdict])
-	if verdict == popOpen && d.m.mostAvailable(p) == 0 && d.m.availableAt(p, 1<<40) > 0 {
-		d.met["pops that find keys at their rate"]++
+	if verdict == popOpen && d.m.possibleCount(p) == 0 && d.m.countAt(p, 1<<40) > 0 {
+		d.coverage["pops that find keys at their rate"]++
 	}
 	c := one(d.rnd, d.conns...)
-	p.shorter = c.r.inspect(c).Features&protocol.FeatureOwnLengths != 0
+	p.acceptsShorterLeases = c.r.inspect(c).Features&protocol.FeatureOwnLengths != 0
 	p.request = c.start(protocol.OpPop, 0, req)
-	if req.Sequence > 0 && (verdict != popRefused || no.status == protocol.LimitExceeded || no.status == protocol.FilterConflict) {
+	if req.Sequence > 0 && (verdict != popRefused || refusal.status == protocol.LimitExceeded || refusal.status == protocol.FilterConflict) {
 		x.slots[req.Slot/7] = clientSlot{req.Sequence, lost, *req}
 	}
 	switch {
 	case verdict == popRefused:
-		d.refused("pop", c.wait(p.request), no)
+		d.checkRefusal("pop", c.wait(p.request), refusal)
 	case verdict == popRepeats:
-		d.met["a pop repeated"]++
-		d.repeated(x, req.Topic, again, c.wait(p.request))
+		d.coverage["a pop repeated"]++
+		d.checkRepeatedPop(x, req.Topic, again, c.wait(p.request))
 	case d.m.mayLineUp(p):
 		if req.AwaitMs == 0 {
 			p.dueMs = d.m.nowMs
 		}
-		d.m.parked, d.parked = append(d.m.parked, p), append(d.parked, &parked{p, c, x, lost})
-	case d.m.available(p) > 0:
+		d.m.waitingPops, d.waitingPops = append(d.m.waitingPops, p), append(d.waitingPops, &pendingPop{p, c, x, lost})
+	case d.m.certainCount(p) > 0:
 		a := c.wait(p.request)
-		if d.refused("pop", a, no); a.Status != protocol.OK {
-			d.fail("pop: %s, %d were to be had", a.Status, d.m.available(p))
+		if d.checkRefusal("pop", a, refusal); a.Status != protocol.OK {
+			d.fail("pop: %s, %d were to be had", a.Status, d.m.certainCount(p))
 		}
-		got := d.popAnswer(a)
-		d.grantedBefore(&got)
-		d.granted(p, x, &got, lost)
+		got := d.decodePop(a)
+		d.checkEarlierGrants(&got)
+		d.checkGrant(p, x, &got, lost)
 	case req.AwaitMs == 0:
 		a := c.wait(p.request)
-		d.refused("pop", a, no)
-		got := d.popAnswer(a)
-		if a.Status == protocol.OK && d.m.mostAvailable(p) > 0 {
-			d.met["starts between two ticks"]++
-			d.grantedBefore(&got)
-			d.granted(p, x, &got, lost)
+		d.checkRefusal("pop", a, refusal)
+		got := d.decodePop(a)
+		if a.Status == protocol.OK && d.m.possibleCount(p) > 0 {
+			d.coverage["starts between two ticks"]++
+			d.checkEarlierGrants(&got)
+			d.checkGrant(p, x, &got, lost)
 			break
 		}
 		if a.Status != protocol.Empty {
 			d.fail("pop: %s, nothing was to be had", a.Status)
 		}
-		d.empty(p, &got)
+		d.checkCounts(p, &got)
 	default:
-		d.m.parked = append(d.m.parked, p)
-		d.parked = append(d.parked, &parked{p, c, x, lost})
+		d.m.waitingPops = append(d.m.waitingPops, p)
+		d.waitingPops = append(d.waitingPops, &pendingPop{p, c, x, lost})
 	}
-	d.settled()
+	d.awaitIdle()
 }
 
-func (d *lockstep) popAnswer(a answer) (p protocol.PopAnswer) {
+func (d *lockstep) decodePop(a answer) (p protocol.PopAnswer) {
 	if err := p.Decode(a.body); err != nil {
 		d.fail("pop: %v", err)
 	}
 	return p
 }
 
-// rows takes the records of an answer apart.
-func (d *lockstep) rows(got *protocol.PopAnswer) (rows []modelRow) {
+// decodeRows takes the records of an answer apart.
+func (d *lockstep) decodeRows(got *protocol.PopAnswer) (rows []modelRow) {
 	for i := range got.Rows {
 		_, assigned, payload, err := codec.ReadRecord(got.Record(i))
 		var v codec.View
@@ -361,69 +361,69 @@ func (d *lockstep) rows(got *protocol.PopAnswer) (rows []modelRow) {
 	return rows
 }
 
-// told compares rows, without what depends on where things lie, and tells the broker's.
-func (d *lockstep) told(got []modelRow, want []protocol.LeaseRow) {
-	var told []protocol.LeaseRow
+// checkRows compares rows, without what depends on where things lie, and tells the broker's.
+func (d *lockstep) checkRows(got []modelRow, want []protocol.LeaseRow) {
+	var reported []protocol.LeaseRow
 	for _, r := range got {
 		row := r.LeaseRow
 		row.RecordOffset, row.RecordLength, row.Receipt = 0, 0, nil
-		told = append(told, row)
+		reported = append(reported, row)
 	}
-	d.same("the rows of a pop", told, want)
+	d.wantEqual("the rows of a pop", reported, want)
 }
 
-func (d *lockstep) granted(p *modelPop, x *client, got *protocol.PopAnswer, lost bool) {
-	rows := d.rows(got)
+func (d *lockstep) checkGrant(p *modelPop, x *client, got *protocol.PopAnswer, lost bool) {
+	rows := d.decodeRows(got)
 	want, err := d.m.grant(p, rows)
 	if err != nil {
 		d.fail("pop %d: %v", p.request, err)
 	}
-	d.met["messages granted"] += len(rows)
+	d.coverage["messages granted"] += len(rows)
 	if d.m.runsAlone(p.session) {
-		d.met["suspects granted"]++
+		d.coverage["suspects granted"]++
 	}
-	d.told(rows, want)
-	d.empty(p, got)
-	usual := d.m.remaining(d.m.fineMs + d.m.groups[x.group].leaseMs(p.leaseMs))
+	d.checkRows(rows, want)
+	d.checkCounts(p, got)
+	usual := d.m.remainingMs(d.m.fineMs + d.m.groups[x.group].capLeaseMs(p.leaseMs))
 	for _, r := range rows {
 		if r.RemainingMs > usual {
-			d.met["leases longer than the group's"]++
+			d.coverage["leases longer than the group's"]++
 		} else if r.RemainingMs < usual {
-			d.met["leases shorter than the group's"]++
+			d.coverage["leases shorter than the group's"]++
 		}
-		d.say("  granted %v with token %x", r.at, r.Token&0xffff_ffff)
-		d.got(r.Receipt, d.meaning(x.group, p, &r), !lost)
+		d.logf("  granted %v with token %x", r.at, r.Token&0xffff_ffff)
+		d.recordReceipt(r.Receipt, d.receiptOfRow(x.group, p, &r), !lost)
 	}
 }
 
-func (d *lockstep) meaning(group string, p *modelPop, r *modelRow) modelReceipt {
+func (d *lockstep) receiptOfRow(group string, p *modelPop, r *modelRow) modelReceipt {
 	return modelReceipt{
 		authentic: true, group: group, topic: p.topic, sub: d.m.groups[group].subs[p.topic].id,
 		session: p.session, at: r.at, message: r.id, token: r.Token,
 	}
 }
 
-// got notes a receipt and what it means; known: its holder got to know it.
-func (d *lockstep) got(b []byte, means modelReceipt, known bool) {
-	if old, ok := d.bytesOf[means]; ok {
+// recordReceipt notes a receipt and what it means; known: its holder got to know it.
+func (d *lockstep) recordReceipt(b []byte, meaning modelReceipt, known bool) {
+	if old, ok := d.bytesByReceipt[meaning]; ok {
 		// (Of a grant that a crash has taken, and a receipt made known again, the broker has another time.)
-		if old != string(b) && !d.m.lostToken(means.token) {
-			d.fail("another receipt of the same lease of %v", means.at)
+		if old != string(b) && !d.m.isLostToken(meaning.token) {
+			d.fail("another receipt of the same lease of %v", meaning.at)
 		}
-	} else if _, ok := d.means[string(b)]; ok {
-		d.fail("the same receipt for another lease, of %v", means.at)
+	} else if _, ok := d.receiptByBytes[string(b)]; ok {
+		d.fail("the same receipt for another lease, of %v", meaning.at)
 	}
-	d.bytesOf[means], d.means[string(b)] = string(b), means
+	d.bytesByReceipt[meaning], d.receiptByBytes[string(b)] = string(b), meaning
 	if known {
-		d.receipts = append(d.receipts, &receipt{bytes: bytes.Clone(b), session: means.session})
+		d.receipts = append(d.receipts, &receipt{bytes: bytes.Clone(b), session: meaning.session})
 	}
 }
 
-// repeated holds the repetition of an answer against the leases that should be in it.
-func (d *lockstep) repeated(x *client, topic string, leases map[modelPlace]*modelEntry, a answer) {
-	d.refused("the repetition of a pop", a, modelRefusal{})
-	got := d.popAnswer(a)
-	rows := d.rows(&got)
+// checkRepeatedPop holds the repetition of an answer against the leases that should be in it.
+func (d *lockstep) checkRepeatedPop(x *client, topic string, leases map[modelPlace]*modelEntry, a answer) {
+	d.checkRefusal("the repetition of a pop", a, modelRefusal{})
+	got := d.decodePop(a)
+	rows := d.decodeRows(&got)
 	if len(rows) != len(leases) || len(rows) == 0 && a.Status != protocol.Empty {
 		d.fail("%s: the repetition of a pop has %d rows, not %d", a.Status, len(rows), len(leases))
 	}
@@ -435,26 +435,26 @@ func (d *lockstep) repeated(x *client, topic string, leases map[modelPlace]*mode
 		}
 		delete(leases, r.at)
 		want = append(want, d.m.row(d.m.groups[x.group], e))
-		d.got(r.Receipt, d.meaning(x.group, &modelPop{topic: topic, session: x.session}, &r), true)
+		d.recordReceipt(r.Receipt, d.receiptOfRow(x.group, &modelPop{topic: topic, session: x.session}, &r), true)
 	}
-	d.told(rows, want)
+	d.checkRows(rows, want)
 	if leases == nil { // its subscription is gone, and so are the counts
 		return
 	}
 	leased, waiting := d.m.counts(x.group, topic)
-	d.same("counts of a pop", [2]uint64{got.Leased, got.Waiting}, [2]uint64{leased, waiting})
+	d.wantEqual("counts of a pop", [2]uint64{got.Leased, got.Waiting}, [2]uint64{leased, waiting})
 }
 
-// empty holds what an answer tells of the topic against the model.
-func (d *lockstep) empty(p *modelPop, got *protocol.PopAnswer) {
+// checkCounts holds what an answer tells of the topic against the model.
+func (d *lockstep) checkCounts(p *modelPop, got *protocol.PopAnswer) {
 	leased, waiting := d.m.counts(d.m.sessions[p.session].group, p.topic)
-	d.same("counts of a pop", [2]uint64{got.Leased, got.Waiting}, [2]uint64{leased, waiting})
+	d.wantEqual("counts of a pop", [2]uint64{got.Leased, got.Waiting}, [2]uint64{leased, waiting})
 }
 
 // Settling and renewing
 
-// pick is a receipt, rather a young one.
-func (d *lockstep) pick() *receipt {
+// randomReceipt is a receipt, rather a young one.
+func (d *lockstep) randomReceipt() *receipt {
 	d.receipts = slices.DeleteFunc(d.receipts, func(r *receipt) bool { return d.revivesFiltered(r.bytes) })
 	if n := len(d.receipts); n > 0 {
 		if d.rnd.IntN(3) > 0 {
@@ -469,8 +469,8 @@ func (d *lockstep) pick() *receipt {
 // group's filter now rejects. The broker skips such a message when a pop next reaches it. The model does not, because it
 // relies on every unsettled message fitting the filter (see stepFilter), so clients do not present these receipts.
 func (d *lockstep) revivesFiltered(b []byte) bool {
-	r := d.means[string(b)]
-	if !r.authentic || !d.m.lostToken(r.token) {
+	r := d.receiptByBytes[string(b)]
+	if !r.authentic || !d.m.isLostToken(r.token) {
 		return false
 	}
 	sub, queues := d.m.groups[r.group].subs[r.topic], d.m.topics[r.topic].queues
@@ -478,34 +478,34 @@ func (d *lockstep) revivesFiltered(b []byte) bool {
 		return false
 	}
 	queue := queues[r.at.queue]
-	return r.at.offset < uint64(len(queue)) && !sub.fits(&queue[r.at.offset]) && !d.m.passed(r)
+	return r.at.offset < uint64(len(queue)) && !sub.accepts(&queue[r.at.offset]) && !d.m.cursorHasPassed(r)
 }
 
-// bent is a receipt, sometimes truncated or forged.
-func (d *lockstep) bent(b []byte) []byte {
+// maybeCorrupt is a receipt, sometimes truncated or forged.
+func (d *lockstep) maybeCorrupt(b []byte) []byte {
 	switch d.rnd.IntN(60) {
 	case 0:
 		return b[:d.rnd.IntN(len(b))]
 	case 1:
 		b = bytes.Clone(b)
 		b[d.rnd.IntN(len(b))] ^= 1 << d.rnd.IntN(8)
-		if _, ok := d.means[string(b)]; ok {
+		if _, ok := d.receiptByBytes[string(b)]; ok {
 			d.fail("a forgery is a receipt")
 		}
 	}
 	return b
 }
 
-// batch picks receipts, mostly those of the session of the first.
-func (d *lockstep) batch() (session uint64, list []*receipt) {
+// randomReceipts picks receipts, mostly those of the session of the first.
+func (d *lockstep) randomReceipts() (session uint64, list []*receipt) {
 	for range one(d.rnd, 1, 1, 1, 2, 3, 8) {
-		r := d.pick()
+		r := d.randomReceipt()
 		if r == nil {
 			return 0, nil
 		}
 		for range 3 {
-			if len(list) == 0 && !d.lives(r.session) {
-				r = d.pick()
+			if len(list) == 0 && !d.isLive(r.session) {
+				r = d.randomReceipt()
 			}
 		}
 		if len(list) == 0 || r.session == session || d.rnd.IntN(10) == 0 {
@@ -523,24 +523,24 @@ func (d *lockstep) batch() (session uint64, list []*receipt) {
 }
 
 func (d *lockstep) stepAck() {
-	session, list := d.batch()
+	session, list := d.randomReceipts()
 	if list == nil {
 		return
 	}
 	req := &protocol.AckRequest{Session: session}
 	for _, r := range list {
-		req.Entries = append(req.Entries, protocol.AckEntry{Receipt: d.bent(r.bytes), Duplicate: d.rnd.IntN(9) == 0})
+		req.Entries = append(req.Entries, protocol.AckEntry{Receipt: d.maybeCorrupt(r.bytes), Duplicate: d.rnd.IntN(9) == 0})
 	}
 	for again := true; again; again = d.rnd.IntN(6) == 0 { // the answer was lost
-		s, no := d.m.call(session)
-		d.say("session %x acks", session)
+		s, refusal := d.m.touchSession(session)
+		d.logf("session %x acks", session)
 		for _, x := range req.Entries {
-			d.m.answered(session, d.means[string(x.Receipt)])
+			d.m.handlerReturned(session, d.receiptByBytes[string(x.Receipt)])
 		}
 		code, request, results := d.withResults(req)
-		a := d.ask(code, request)
-		if d.refused("ack", a, no) {
-			d.settled() // it may have freed a key
+		a := d.request(code, request)
+		if d.checkRefusal("ack", a, refusal) {
+			d.awaitIdle() // it may have freed a key
 			break
 		}
 		var got protocol.AckAnswer
@@ -548,43 +548,43 @@ func (d *lockstep) stepAck() {
 			d.fail("ack: %v", err)
 		}
 		for i, x := range req.Entries {
-			r := d.means[string(x.Receipt)]
-			d.say("  %s%v token %x: %s %s", r.topic, r.at, r.token&0xffff_ffff, got.Results[i].Status, got.Results[i].Reason)
-			if d.waits(r) && got.Results[i].Status == protocol.OK {
-				d.met["late ack"]++
+			r := d.receiptByBytes[string(x.Receipt)]
+			d.logf("  %s%v token %x: %s %s", r.topic, r.at, r.token&0xffff_ffff, got.Results[i].Status, got.Results[i].Reason)
+			if d.isRequeued(r) && got.Results[i].Status == protocol.OK {
+				d.coverage["late ack"]++
 			}
-			d.sameEntry("ack", i, got.Results[i], d.m.finish(s, r, results[i]), d.m.lostToken(r.token))
+			d.checkEntryResult("ack", i, got.Results[i], d.m.finish(s, r, results[i]), d.m.isLostToken(r.token))
 		}
-		d.settled()
+		d.awaitIdle()
 	}
 }
 
-// waits tells whether the message of r waits.
-func (d *lockstep) waits(r modelReceipt) bool {
+// isRequeued tells whether the message of r waits.
+func (d *lockstep) isRequeued(r modelReceipt) bool {
 	if !r.authentic {
 		return false
 	}
 	_, e, _ := d.m.find(r)
-	return e != nil && e.state == modelWaiting
+	return e != nil && e.state == modelRequeued
 }
 
-// sameEntry compares the result of one entry.
-func (d *lockstep) sameEntry(what string, i int, got, want protocol.SettleResult, lost bool) {
-	d.met[fmt.Sprintf("%s of an entry %s %s", what, got.Status, got.Reason)]++
+// checkEntryResult compares the result of one entry.
+func (d *lockstep) checkEntryResult(what string, i int, got, want protocol.SettleResult, lost bool) {
+	d.coverage[fmt.Sprintf("%s of an entry %s %s", what, got.Status, got.Reason)]++
 	if lost && got.Status == protocol.OK {
-		d.met[what+" of a grant lost in a crash"]++
+		d.coverage[what+" of a grant lost in a crash"]++
 	}
-	d.same(fmt.Sprintf("%s of entry %d", what, i), got, want)
+	d.wantEqual(fmt.Sprintf("%s of entry %d", what, i), got, want)
 }
 
 func (d *lockstep) stepChange() {
-	session, list := d.batch()
+	session, list := d.randomReceipts()
 	if list == nil {
 		return
 	}
 	req := &protocol.ChangeInvisibleRequest{Session: session}
 	for _, r := range list {
-		x := protocol.ChangeEntry{Receipt: d.bent(r.bytes)}
+		x := protocol.ChangeEntry{Receipt: d.maybeCorrupt(r.bytes)}
 		x.Ordinal = max(r.ordinal+uint32(one(d.rnd, 1, 1, 1, 1, 1, 1, 0, 0, 2, 3)), 1) - uint32(d.rnd.IntN(20)/19)
 		x.Cause = one(d.rnd, protocol.CauseRenew, protocol.CauseRenew, protocol.CauseRenew, protocol.CauseFailed, protocol.CausePostponed, protocol.CauseUnseen, one(d.rnd, protocol.CauseReject, protocol.CauseFailed))
 		x.InvisibleMs = uint32(one(d.rnd, 0, 0, 0, 10, 400, 400, 1500, 3000, 3000, 5000, 5000, 5000, 5, 19_000, 21_000,
@@ -595,16 +595,16 @@ func (d *lockstep) stepChange() {
 		req.Entries = append(req.Entries, x)
 	}
 	for again := true; again; again = d.rnd.IntN(6) == 0 {
-		s, no := d.m.call(session)
-		d.say("session %x changes", session)
+		s, refusal := d.m.touchSession(session)
+		d.logf("session %x changes", session)
 		for i := range req.Entries {
-			if x := &req.Entries[i]; asks(x) != modelNewEnd {
-				d.m.answered(session, d.means[string(x.Receipt)])
+			if x := &req.Entries[i]; changeKind(x) != modelNewEnd {
+				d.m.handlerReturned(session, d.receiptByBytes[string(x.Receipt)])
 			}
 		}
-		a := d.ask(protocol.OpChangeInvisible, req)
-		if d.refused("change", a, no) {
-			d.settled() // it may have freed a key
+		a := d.request(protocol.OpChangeInvisible, req)
+		if d.checkRefusal("change", a, refusal) {
+			d.awaitIdle() // it may have freed a key
 			break
 		}
 		var got protocol.ChangeInvisibleAnswer
@@ -613,19 +613,19 @@ func (d *lockstep) stepChange() {
 		}
 		for i := range req.Entries {
 			x := &req.Entries[i]
-			r := d.means[string(x.Receipt)]
+			r := d.receiptByBytes[string(x.Receipt)]
 			res := got.Results[i]
-			d.say("  %s%v token %x: ordinal %d, %s, %d ms: %s %s", r.topic, r.at, r.token&0xffff_ffff, x.Ordinal, x.Cause,
+			d.logf("  %s%v token %x: ordinal %d, %s, %d ms: %s %s", r.topic, r.at, r.token&0xffff_ffff, x.Ordinal, x.Cause,
 				x.InvisibleMs, res.Status, res.Reason)
 			want := d.m.change(s, r, x)
 			if want.Status == protocol.Invalid {
 				res.BudgetMs = 0 // the limit that the request is over, or nothing
 			}
-			d.sameEntry("change", i, res, want, d.m.lostToken(r.token))
+			d.checkEntryResult("change", i, res, want, d.m.isLostToken(r.token))
 			if res.Status == protocol.OK {
 				list[i].ordinal = max(list[i].ordinal, x.Ordinal)
 			}
 		}
-		d.settled()
+		d.awaitIdle()
 	}
 }

@@ -34,14 +34,14 @@ func TestLockstep(t *testing.T) {
 		engines = 1
 	}
 	seed := cmp.Or(*seedFlag, testsize.Seed())
-	var met metTrials
+	var coverage metTrials
 	run := func(t *testing.T, i int) {
 		d := newLockstep(t, seed+uint64(i))
 		for range 10 {
-			d.history()
+			d.runHistory()
 		}
 		d.close()
-		met.add(d.met)
+		coverage.add(d.coverage)
 	}
 	t.Run("lanes", func(t *testing.T) {
 		for lane := range min(engines, 2) {
@@ -53,11 +53,11 @@ func TestLockstep(t *testing.T) {
 			})
 		}
 	})
-	defer met.log(t)
+	defer coverage.log(t)
 	if engines < 100 {
 		return
 	}
-	met.need(t, 20*engines, func(i int) { run(t, engines+i) },
+	coverage.need(t, 20*engines, func(i int) { run(t, engines+i) },
 		"a send repeated or refused: OK", "a send repeated or refused: SEQ_TOO_OLD",
 		"a pop repeated", "a pop that waited OK", "a pop that waited EMPTY", "a pop that waited SUPERSEDED NONE",
 		"a pop that waited SESSION_NOT_FOUND SESSION_EXPIRED", "a receipt reclaimed OK NONE", "late ack",
@@ -86,10 +86,10 @@ func TestLockstep(t *testing.T) {
 // lockstep is one engine, its model, and the clients, which are played by the test.
 type lockstep struct {
 	*rig
-	seed uint64
-	rnd  *rand.Rand
-	m    *model
-	said []string // what has happened, in words
+	seed  uint64
+	rnd   *rand.Rand
+	m     *model
+	trace []string // what has happened, in words
 
 	resultRnd *rand.Rand // decides about results, so that the same seed has the same history with and without them
 
@@ -99,18 +99,18 @@ type lockstep struct {
 	groups  []string
 	tags    []string // of messages
 	// receipts is all that were ever seen in this history, means what they stand for.
-	receipts []*receipt
-	means    map[string]modelReceipt
-	bytesOf  map[modelReceipt]string
-	parked   []*parked
-	// saved is what the log says at some of its ends: where a power loss may cut it.
-	saved      []saved
-	n          int                 // of the history
-	names      int                 // for bodies and nonces
-	met        map[string]int      // what has been met how often
-	refiltered map[uint32][]uint64 // by subscription id: how far its queues were read when its filter last changed
-	gone       map[string]uint64   // what was measured of groups that were deleted since the broker started
-	nextSend   *sendChoice         // nil leaves the choice to chance
+	receipts       []*receipt
+	receiptByBytes map[string]modelReceipt
+	bytesByReceipt map[modelReceipt]string
+	waitingPops    []*pendingPop
+	// savePoints is what the log says at some of its ends: where a power loss may cut it.
+	savePoints            []savePoint
+	historyNumber         int                 // of the history
+	serial                int                 // for bodies and nonces
+	coverage              map[string]int      // what has been met how often
+	cursorsAtFilterChange map[uint32][]uint64 // by subscription id: how far its queues were read when its filter last changed
+	deletedMetrics        map[string]uint64   // what was measured of groups that were deleted since the broker started
+	nextSend              *sendChoice         // nil leaves the choice to chance
 }
 
 // client is one consumer id and the session that it thinks it has.
@@ -122,9 +122,9 @@ type client struct {
 }
 
 type clientSlot struct {
-	sequence uint64
-	lost     bool // the answer of the newest sequence
-	request  protocol.PopRequest
+	sequence   uint64
+	answerLost bool // the answer of the newest sequence
+	request    protocol.PopRequest
 }
 
 type receipt struct {
@@ -133,17 +133,17 @@ type receipt struct {
 	ordinal uint32
 }
 
-// parked is a pop that waits, on a connection.
-type parked struct {
-	p    *modelPop
-	c    *conn
-	who  *client
-	lost bool
+// pendingPop is a pop that waits, on a connection.
+type pendingPop struct {
+	pop        *modelPop
+	conn       *conn
+	client     *client
+	answerLost bool
 }
 
-type saved struct {
-	end uint64
-	m   *model
+type savePoint struct {
+	end   uint64
+	model *model
 }
 
 // quickFS is the machine's file system without the waiting for the disk: a loss of power is played by cutting the log.
@@ -164,16 +164,16 @@ func (quickFile) Sync() error        { return nil }
 func (quickFile) Datasync() error    { return nil }
 
 func newLockstep(t *testing.T, seed uint64) *lockstep {
-	d := &lockstep{seed: seed, rnd: rand.New(rand.NewPCG(seed, 3)), m: newModel(), met: map[string]int{}}
+	d := &lockstep{seed: seed, rnd: rand.New(rand.NewPCG(seed, 3)), m: newModel(), coverage: map[string]int{}}
 	d.resultRnd = rand.New(rand.NewPCG(seed, 4))
 	d.m.leasesPerSession, d.m.uniqueKeys = one(d.rnd, 6, 10, 10, 20), one(d.rnd, 10, 1000)
 	d.m.machineMs = func() int64 { return d.clock.mono.Milliseconds() }
-	d.m.connected = func(session uint64) bool { return d.e.front.IsConnected(session) }
-	d.m.remembers = func(r modelReceipt) bool {
+	d.m.isConnected = func(session uint64) bool { return d.e.front.IsConnected(session) }
+	d.m.brokerRemembers = func(r modelReceipt) bool {
 		slot, ok := d.e.node.State.Leases.SlotOf(r.sub)
 		return ok && d.e.node.State.Leases.Known(slot, r.at.queue, r.at.offset)
 	}
-	d.m.passed = func(r modelReceipt) bool {
+	d.m.cursorHasPassed = func(r modelReceipt) bool {
 		slot, ok := d.e.node.State.Leases.SlotOf(r.sub)
 		return ok && r.at.offset < d.e.node.State.Leases.Position(slot, r.at.queue).Next
 	}
@@ -182,20 +182,20 @@ func newLockstep(t *testing.T, seed uint64) *lockstep {
 		o.Verify = d.rnd.IntN(8) == 0
 		o.Limits.MaxBodyBytes, o.Limits.LeasesPerSession, o.Limits.UniqueKeys = 1000, d.m.leasesPerSession, d.m.uniqueKeys
 	})
-	d.began()
+	d.afterStart()
 	d.m.tickedMs = d.m.machineMs()
 	d.tick(1) // what happens at the lease clock's zero is told without its time
 	return d
 }
 
-// began is after an engine has started.
-func (d *lockstep) began() {
+// afterStart is after an engine has started.
+func (d *lockstep) afterStart() {
 	d.conns = []*conn{d.connect(), d.connect()}
 	d.m.epoch = d.e.Epoch()
 	if !d.o.Verify {
 		d.e.leader().KeepIndexInMemory() // the index stays in memory: its files would be most of the work
 	}
-	d.say("the broker starts, epoch %d", d.m.epoch)
+	d.logf("the broker starts, epoch %d", d.m.epoch)
 	d.tick(0)
 }
 
@@ -218,8 +218,8 @@ func (d *lockstep) close() {
 	}
 }
 
-func (d *lockstep) say(format string, args ...any) {
-	d.said = append(d.said, fmt.Sprintf("%d ms: ", d.m.fineMs)+fmt.Sprintf(format, args...))
+func (d *lockstep) logf(format string, args ...any) {
+	d.trace = append(d.trace, fmt.Sprintf("%d ms: ", d.m.fineMs)+fmt.Sprintf(format, args...))
 }
 
 func (d *lockstep) fail(format string, args ...any) {
@@ -227,31 +227,31 @@ func (d *lockstep) fail(format string, args ...any) {
 	if err := d.e.Err(); err != nil {
 		d.t.Error(err)
 	}
-	d.t.Fatalf("seed %d, history %d: %s\nwhat had happened:\n%s", d.seed, d.n, fmt.Sprintf(format, args...),
-		strings.Join(d.said[max(0, len(d.said)-30):], "\n"))
+	d.t.Fatalf("seed %d, history %d: %s\nwhat had happened:\n%s", d.seed, d.historyNumber, fmt.Sprintf(format, args...),
+		strings.Join(d.trace[max(0, len(d.trace)-30):], "\n"))
 }
 
-// same holds what the broker says against what it should say.
-func (d *lockstep) same(what string, got, want any) {
+// wantEqual holds what the broker says against what it should say.
+func (d *lockstep) wantEqual(what string, got, want any) {
 	if !reflect.DeepEqual(got, want) {
 		d.fail("%s:\n got %+v\nwant %+v", what, got, want)
 	}
 }
 
 // randomHistory is one history, from new topics and groups until they are deleted.
-func (d *lockstep) history() {
-	d.n++
-	d.said = d.said[max(0, len(d.said)-1):]
-	d.receipts, d.means, d.bytesOf = nil, map[string]modelReceipt{}, map[modelReceipt]string{}
+func (d *lockstep) runHistory() {
+	d.historyNumber++
+	d.trace = d.trace[max(0, len(d.trace)-1):]
+	d.receipts, d.receiptByBytes, d.bytesByReceipt = nil, map[string]modelReceipt{}, map[modelReceipt]string{}
 	d.setUp()
-	if d.n%3 == 0 {
+	if d.historyNumber%3 == 0 {
 		d.stepPriorities(one(d.rnd, d.topics...))
 	}
-	d.saved = nil
-	d.save()
+	d.savePoints = nil
+	d.addSavePoint()
 	for range 60 + d.rnd.IntN(90) {
 		d.step()
-		if d.met["steps"]++; d.met["steps"]%4 == 0 {
+		if d.coverage["steps"]++; d.coverage["steps"]%4 == 0 {
 			d.compare()
 			d.compareUniqueKeys()
 			d.compareEndings()
@@ -266,7 +266,7 @@ func (d *lockstep) history() {
 }
 
 func (d *lockstep) setUp() {
-	d.topics = []string{fmt.Sprintf("one-%d", d.n), fmt.Sprintf("three-%d", d.n)}
+	d.topics = []string{fmt.Sprintf("one-%d", d.historyNumber), fmt.Sprintf("three-%d", d.historyNumber)}
 	for i, queues := range []uint16{1, 3} {
 		d.conns[0].ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: d.topics[i], Queues: queues}, nil)
 		d.m.topics[d.topics[i]] = &modelTopic{
@@ -278,7 +278,7 @@ func (d *lockstep) setUp() {
 	d.tags = one(d.rnd, []string{""}, []string{"", "a"}, []string{"a", "b", "c"}, []string{"a", "b", "c"})
 	d.groups, d.clients = nil, nil
 	for i := range 2 {
-		name := fmt.Sprintf("g%d-%d", i, d.n)
+		name := fmt.Sprintf("g%d-%d", i, d.historyNumber)
 		rules := protocol.GroupRules{
 			InvisibleMs: 2000, MaxInvisibleMs: uint32(one(d.rnd, 5000, 20_000, protocol.MaxInvisibleMs)),
 			SessionTimeoutMs: uint32(one(d.rnd, 1500, 4000)), HeartbeatMs: 500,
@@ -288,15 +288,15 @@ func (d *lockstep) setUp() {
 		}.WithDefaults()
 		// 0: no limit is named. The broker stores a default then, which is not in force.
 		rules.MaxFailures, rules.MaxExpiries, rules.MaxSessionLosses = one[uint8](d.rnd, 0, 0, 1, 2, 4), one[uint8](d.rnd, 0, 0, 2), one[uint8](d.rnd, 0, 0, 2, 3, 3)
-		d.someStallRules(&rules)
+		d.chooseStallRules(&rules)
 		byKey := d.rnd.IntN(2) == 0
 		if byKey {
-			d.someKeyRules(&rules)
+			d.chooseKeyRules(&rules)
 		}
 		d.conns[0].ok(protocol.OpCreateGroup, 0, &protocol.GroupRequest{Name: name, Rules: rules}, nil)
 		d.m.groups[name] = &modelGroup{rules: rules, subs: map[string]*modelSub{}, keys: newModelKeys()}
 		d.groups = append(d.groups, name)
-		if byKey && !d.m.groups[name].byKey() {
+		if byKey && !d.m.groups[name].hasKeyRules() {
 			d.limitKey(name, "no message has it", &modelKeyLimit{1, modelNoLimit})
 		}
 		for j := range 3 {
@@ -308,7 +308,7 @@ func (d *lockstep) setUp() {
 // tearDown ends all sessions and deletes all that the history has made.
 func (d *lockstep) tearDown() {
 	for _, s := range d.m.sessions {
-		if s.ended == protocol.ReasonNone {
+		if s.endReason == protocol.ReasonNone {
 			d.conns[0].ok(protocol.OpUnregister, 0, &protocol.UnregisterRequest{Session: s.id}, nil)
 		}
 	}
@@ -316,19 +316,19 @@ func (d *lockstep) tearDown() {
 		c.read()
 		clear(c.answers)
 	}
-	d.gone = d.measured(d.groups, d.gone)
+	d.deletedMetrics = d.addGroupMetrics(d.groups, d.deletedMetrics)
 	for _, name := range d.groups {
 		d.conns[0].ok(protocol.OpDeleteGroup, 0, &protocol.NameRequest{Name: name}, nil)
 	}
 	for _, name := range d.topics {
 		d.conns[0].ok(protocol.OpDeleteTopic, 0, &protocol.NameRequest{Name: name}, nil)
 	}
-	d.parked = nil
+	d.waitingPops = nil
 	clear(d.m.sent)
 	d.m.schedule = modelSchedule{} // it is deleted with its topic
 	d.compareSchedule()
 	d.m.topics, d.m.groups = map[string]*modelTopic{}, map[string]*modelGroup{}
-	d.m.sessions, d.m.parked, d.m.refused = map[uint64]*modelSession{}, nil, map[uint64]modelRefusal{}
+	d.m.sessions, d.m.waitingPops, d.m.dueRefusals = map[uint64]*modelSession{}, nil, map[uint64]modelRefusal{}
 }
 
 func one[T any](rnd *rand.Rand, of ...T) T { return of[rnd.IntN(len(of))] }
@@ -340,7 +340,7 @@ func (d *lockstep) step() {
 	if d.rnd.IntN(60) == 0 {
 		d.stepPriorityOrRate()
 	}
-	if d.n%2 == 0 && d.rnd.IntN(6) == 0 {
+	if d.historyNumber%2 == 0 && d.rnd.IntN(6) == 0 {
 		d.stepSchedule()
 	}
 	if d.rnd.IntN(100) == 0 {
@@ -365,7 +365,7 @@ func (d *lockstep) step() {
 	case p < 850:
 		d.stepTime()
 	case p < 860:
-		d.beat(one(d.rnd, d.clients...))
+		d.heartbeat(one(d.rnd, d.clients...))
 	case p < 866:
 		d.stepReset()
 	case p < 870:
@@ -375,7 +375,7 @@ func (d *lockstep) step() {
 	case p < 957:
 		d.stepUnregister(one(d.rnd, d.clients...))
 	case p < 965:
-		d.stepBreak()
+		d.stepDisconnect()
 	case p < 971:
 		d.stepCheckpoint()
 	case p < 977:
@@ -386,22 +386,22 @@ func (d *lockstep) step() {
 		d.stepDead(one(d.rnd, d.groups...))
 	case p < 989:
 		d.stepKeep()
-		d.settled() // a waiting pop that the limit on new messages held back can get the kept ones
+		d.awaitIdle() // a waiting pop that the limit on new messages held back can get the kept ones
 	case p < 991:
-		d.stepHeld(one(d.rnd, d.groups...))
+		d.stepChangeLease(one(d.rnd, d.groups...))
 	case p < 993:
-		d.stepTotal(one(d.rnd, d.groups...))
+		d.stepMaxTotal(one(d.rnd, d.groups...))
 	case p < 994:
 		d.stepFrom(one(d.rnd, d.groups...))
 	case p < 996:
-		d.stepLimit(one(d.rnd, d.topics...))
+		d.stepMaxAge(one(d.rnd, d.topics...))
 	case p < 998:
 		d.stepQueues(one(d.rnd, d.topics...))
 	default:
 		d.stepCrash()
 	}
 	if d.rnd.IntN(3) == 0 {
-		d.save()
+		d.addSavePoint()
 	}
 }
 
@@ -429,17 +429,17 @@ func (d *lockstep) commit() {
 	}
 }
 
-// settled waits until the broker has done all that the model says it does by itself: it answers pops that have
+// awaitIdle waits until the broker has done all that the model says it does by itself: it answers pops that have
 // waited. Their answers are held against the model in the order in which they were decided.
-func (d *lockstep) settled() {
+func (d *lockstep) awaitIdle() {
 	for deadline := time.Now().Add(patience); ; d.await() { // parts of the index may have to be loaded
-		d.answered()
-		late := d.m.overdue()
-		if late == nil && len(d.m.refused) == 0 && d.started() && d.noAnswerUnderWay() {
+		d.checkAnsweredPops()
+		late := d.m.overduePop()
+		if late == nil && len(d.m.dueRefusals) == 0 && d.noStartSearchRuns() && d.noAnswerUnderWay() {
 			return
 		}
 		if time.Now().After(deadline) {
-			d.fail("waiting pops that should have been answered: %+v, refused %v", late, d.m.refused)
+			d.fail("waiting pops that should have been answered: %+v, refused %v", late, d.m.dueRefusals)
 		}
 	}
 }
@@ -447,7 +447,7 @@ func (d *lockstep) settled() {
 // noAnswerUnderWay reports whether every pop that waits in the model waits in the broker, too. The model cannot always
 // tell whether a suspect holds a pop back, and a worker may still be reading the messages of one that was served.
 func (d *lockstep) noAnswerUnderWay() bool {
-	return d.e.leader().Inspect().Waiting == len(d.m.parked)
+	return d.e.leader().Inspect().Waiting == len(d.m.waitingPops)
 }
 
 // awaitDecidedPops waits for the answers of all waiting pops that the broker has decided. They must be checked together,
@@ -456,8 +456,8 @@ func (d *lockstep) awaitDecidedPops() {
 	d.until("the answers of waiting pops", func() bool {
 		d.commit()
 		unanswered := 0
-		for _, w := range d.parked {
-			if _, ok := w.c.peekAnswer(w.p.request); !ok {
+		for _, w := range d.waitingPops {
+			if _, ok := w.conn.peekAnswer(w.pop.request); !ok {
 				unanswered++
 			}
 		}
@@ -465,85 +465,85 @@ func (d *lockstep) awaitDecidedPops() {
 	})
 }
 
-// answered checks the answers that waiting pops have got.
-func (d *lockstep) answered() {
+// checkAnsweredPops checks the answers that waiting pops have got.
+func (d *lockstep) checkAnsweredPops() {
 	d.awaitDecidedPops()
-	d.answeredIf(func(answer) bool { return true })
+	d.checkAnsweredPopsIf(func(answer) bool { return true })
 }
 
-// grantedBefore takes up the grants to waiting pops that were decided while another pop was under way, and before it.
-func (d *lockstep) grantedBefore(got *protocol.PopAnswer) {
+// checkEarlierGrants takes up the grants to waiting pops that were decided while another pop was under way, and before it.
+func (d *lockstep) checkEarlierGrants(got *protocol.PopAnswer) {
 	d.awaitDecidedPops()
-	d.answeredIf(func(a answer) bool {
-		return a.Status == protocol.OK && d.popAnswer(a).Rows[0].Token < got.Rows[0].Token
+	d.checkAnsweredPopsIf(func(a answer) bool {
+		return a.Status == protocol.OK && d.decodePop(a).Rows[0].Token < got.Rows[0].Token
 	})
 }
 
-func (d *lockstep) answeredIf(wanted func(answer) bool) {
-	type came struct {
-		*parked
-		a     answer
-		pop   protocol.PopAnswer
-		token uint64
+func (d *lockstep) checkAnsweredPopsIf(wanted func(answer) bool) {
+	type answeredPop struct {
+		*pendingPop
+		a       answer
+		decoded protocol.PopAnswer
+		token   uint64
 		// counts is what an EMPTY may tell: it may have been decided before or after each of the grants that came with it, since its session may
 		// have been full.
 		counts [][2]uint64
 		// limitRefusal: a suspect may have held the pop back before one of those grants.
 		heldBack bool
 	}
-	var list []came
+	var list []answeredPop
 	count := func() {
 		for i := range list {
 			if x := &list[i]; x.a.Status == protocol.Empty {
-				leased, waiting := d.m.counts(x.who.group, x.p.topic)
+				leased, waiting := d.m.counts(x.client.group, x.pop.topic)
 				x.counts = append(x.counts, [2]uint64{leased, waiting})
-				x.heldBack = x.heldBack || d.lives(x.p.session) && d.m.mayBeHeldBack(x.p)
+				x.heldBack = x.heldBack || d.isLive(x.pop.session) && d.m.mayBeHeldBack(x.pop)
 			}
 		}
 	}
-	d.parked = slices.DeleteFunc(d.parked, func(w *parked) bool {
-		a, ok := w.c.peekAnswer(w.p.request)
+	d.waitingPops = slices.DeleteFunc(d.waitingPops, func(w *pendingPop) bool {
+		a, ok := w.conn.peekAnswer(w.pop.request)
 		if !ok || !wanted(a) {
 			return false
 		}
-		delete(w.c.answers, w.p.request)
-		x := came{parked: w, a: a}
+		delete(w.conn.answers, w.pop.request)
+		x := answeredPop{pendingPop: w, a: a}
 		switch a.Status {
 		case protocol.OK:
-			x.pop = d.popAnswer(a)
-			x.token = x.pop.Rows[0].Token
+			x.decoded = d.decodePop(a)
+			x.token = x.decoded.Rows[0].Token
 		case protocol.Empty:
-			x.pop = d.popAnswer(a)
+			x.decoded = d.decodePop(a)
 			x.token = 1<<64 - 1
 		}
 		list = append(list, x)
 		return true
 	})
-	slices.SortStableFunc(list, func(a, b came) int { return cmp.Compare(a.token, b.token) })
+	slices.SortStableFunc(list, func(a, b answeredPop) int { return cmp.Compare(a.token, b.token) })
 	count()
 	for i := range list {
 		x := &list[i]
-		if no, ok := d.m.refused[x.p.request]; ok {
-			delete(d.m.refused, x.p.request)
-			d.refused("a pop that waited", x.a, no)
+		if refusal, ok := d.m.dueRefusals[x.pop.request]; ok {
+			delete(d.m.dueRefusals, x.pop.request)
+			d.checkRefusal("a pop that waited", x.a, refusal)
 			continue
 		}
-		d.say("the pop %d that waited is answered", x.p.request)
-		d.m.unpark(x.p)
+		d.logf("the pop %d that waited is answered", x.pop.request)
+		d.m.removeWaitingPop(x.pop)
 		switch x.a.Status {
 		case protocol.OK:
-			if d.m.mayHaveDied(x.p) {
+			if d.m.mayHaveDied(x.pop) {
 				d.fail("messages for a session that may have died with their holder")
 			}
-			d.met["a pop that waited OK"]++
-			d.granted(x.p, x.who, &x.pop, x.lost)
+			d.coverage["a pop that waited OK"]++
+			d.checkGrant(x.pop, x.client, &x.decoded, x.answerLost)
 			count()
 		case protocol.Empty:
-			if !x.p.asksAgain && !d.m.mayHaveDied(x.p) && (x.p.dueMs > d.m.nowMs || d.m.available(x.p) > 0 && !x.heldBack) {
-				d.fail("EMPTY, %d to be had, due at %d", d.m.available(x.p), x.p.dueMs)
+			if !x.pop.withdrawn && !d.m.mayHaveDied(x.pop) && (x.pop.dueMs > d.m.nowMs || d.m.certainCount(x.pop) > 0 && !x.heldBack) {
+				d.fail("EMPTY, %d to be had, due at %d", d.m.certainCount(x.pop), x.pop.dueMs)
 			}
-			d.met["a pop that waited EMPTY"]++
-			if got := [2]uint64{x.pop.Leased, x.pop.Waiting}; !slices.Contains(x.counts, got) {
+			d.coverage["a pop that waited EMPTY"]++
+			if got := [2]uint64{x.decoded.Leased, x.decoded.Waiting}; !slices.Contains(x.counts, got) {
 				d.fail("counts of a pop that waited: %v, want one of %v", got, x.counts)
 			}
 		default:
@@ -553,13 +553,13 @@ func (d *lockstep) answeredIf(wanted func(answer) bool) {
 }
 
 // call sends a request and waits for its answer.
-func (d *lockstep) ask(code protocol.Opcode, body interface{ Append([]byte) []byte }) answer {
+func (d *lockstep) request(code protocol.Opcode, body interface{ Append([]byte) []byte }) answer {
 	return one(d.rnd, d.conns...).call(code, 0, body)
 }
 
-// refused holds an answer that refuses a whole request against no; it is false when nothing is to be refused.
-func (d *lockstep) refused(what string, a answer, no modelRefusal) bool {
-	if no.status == protocol.OK {
+// checkRefusal holds an answer that refuses a whole request against no; it is false when nothing is to be refused.
+func (d *lockstep) checkRefusal(what string, a answer, refusal modelRefusal) bool {
+	if refusal.status == protocol.OK {
 		if a.Status != protocol.OK && a.Status != protocol.Empty {
 			var why protocol.ErrorBody
 			_ = why.Decode(a.body)
@@ -573,11 +573,11 @@ func (d *lockstep) refused(what string, a answer, no modelRefusal) bool {
 			d.fail("%s: %v", what, err)
 		}
 	}
-	d.met[fmt.Sprintf("%s %s %s", what, no.status, no.reason)]++
-	if no.status == protocol.Superseded {
+	d.coverage[fmt.Sprintf("%s %s %s", what, refusal.status, refusal.reason)]++
+	if refusal.status == protocol.Superseded {
 		why.Detail = 0
 	}
-	d.same(what, modelRefusal{a.Status, why.Reason, why.Detail}, no)
+	d.wantEqual(what, modelRefusal{a.Status, why.Reason, why.Detail}, refusal)
 	return true
 }
 
@@ -586,17 +586,17 @@ func (d *lockstep) refused(what string, a answer, no modelRefusal) bool {
 func (d *lockstep) stepTime() {
 	if d.rnd.IntN(4) == 0 { // without a tick
 		ms := int64(d.rnd.IntN(300))
-		d.move(ms)
+		d.moveClock(ms)
 		d.m.fineMs = min(d.m.fineMs+ms, d.m.nowMs+journal.MaxStepMs)
 		return
 	}
 	longest := int64(one(d.rnd, 20, 250, 250, 700))
-	beating := d.rnd.IntN(3) > 0
+	heartbeats := d.rnd.IntN(3) > 0
 	for range 1 + d.rnd.IntN(6) {
-		if beating {
+		if heartbeats {
 			for _, x := range d.clients {
 				if d.rnd.IntN(3) == 0 {
-					d.beat(x)
+					d.heartbeat(x)
 				}
 			}
 		}
@@ -604,78 +604,78 @@ func (d *lockstep) stepTime() {
 	}
 }
 
-func (d *lockstep) move(ms int64) { d.clock.add(time.Duration(ms) * time.Millisecond) }
+func (d *lockstep) moveClock(ms int64) { d.clock.add(time.Duration(ms) * time.Millisecond) }
 
 // tick moves the clocks by ms, of which the lease clock takes what it may, and ticks.
 func (d *lockstep) tick(ms int64) {
-	d.move(ms)
+	d.moveClock(ms)
 	d.e.Tick()
 	d.m.tick(min(d.m.fineMs+ms, d.m.nowMs+journal.MaxStepMs))
-	d.say("tick %d", d.m.nowMs)
-	d.same("the lease clock", d.e.node.Lease.Now(), d.m.nowMs)
-	d.met["leases that ended when their holders had said"] += d.m.endedEarly
-	d.m.endedEarly = 0
+	d.logf("tick %d", d.m.nowMs)
+	d.wantEqual("the lease clock", d.e.node.Lease.Now(), d.m.nowMs)
+	d.coverage["leases that ended when their holders had said"] += d.m.shortenedExpiries
+	d.m.shortenedExpiries = 0
 	d.loop.Wake()
-	d.m.ticked = true
-	d.settled()
-	d.m.ticked = false
+	d.m.justTicked = true
+	d.awaitIdle()
+	d.m.justTicked = false
 }
 
 // Losing connections, and the broker
 
-// stepBreak breaks a connection: what waits on it is gone, sessions and leases are not.
-func (d *lockstep) stepBreak() {
+// stepDisconnect breaks a connection: what waits on it is gone, sessions and leases are not.
+func (d *lockstep) stepDisconnect() {
 	i := d.rnd.IntN(len(d.conns))
 	c := d.conns[i]
-	d.say("a connection breaks")
+	d.logf("a connection breaks")
 	c.bye = true // the model does not know which sessions a client's close would make absent
 	d.loop.Close(c)
 	d.conns[i] = d.connect()
-	d.parked = slices.DeleteFunc(d.parked, func(w *parked) bool {
-		if w.c == c {
-			d.m.unpark(w.p)
+	d.waitingPops = slices.DeleteFunc(d.waitingPops, func(w *pendingPop) bool {
+		if w.conn == c {
+			d.m.removeWaitingPop(w.pop)
 			return true
 		}
 		return false
 	})
-	d.settled()
+	d.awaitIdle()
 }
 
-// save notes what the log says at its end.
-func (d *lockstep) save() {
+// addSavePoint notes what the log says at its end.
+func (d *lockstep) addSavePoint() {
 	d.commit()
 	if d.rnd.IntN(10) == 0 { // the next start begins with it, and no loss of power takes what lies before
 		if _, err := d.e.Snapshot(); err != nil {
 			d.fail("no snapshot: %v", err)
 		}
-		d.met["snapshots"]++
-		d.saved = d.saved[:0]
+		d.coverage["snapshots"]++
+		d.savePoints = d.savePoints[:0]
 	}
-	if d.saved = append(d.saved, saved{d.e.Log().Appended(), d.m.clone()}); len(d.saved) > 12 {
-		d.saved = d.saved[1:]
+	if d.savePoints = append(d.savePoints, savePoint{d.e.Log().Appended(), d.m.clone()}); len(d.savePoints) > 12 {
+		d.savePoints = d.savePoints[1:]
 	}
 }
 
 // stepCrash kills the broker and starts it again: as a kill does, which loses nothing, or as a loss of power does,
 // which takes the newest part of the log. Clients keep what they have.
 func (d *lockstep) stepCrash() {
-	d.save()
+	d.addSavePoint()
 	d.e.Abort()
-	d.met["restarts"]++
-	before := d.saved[len(d.saved)-1]
+	d.coverage["restarts"]++
+	before := d.savePoints[len(d.savePoints)-1]
 	if d.rnd.IntN(2) == 0 {
-		before = one(d.rnd, d.saved...)
+		before = one(d.rnd, d.savePoints...)
 		(&randomHistory{rig: d.rig}).cut(before.end)
-		d.met["restarts that lost something"]++
-		d.say("the power is lost, and with it the log behind %d: what was since %d ms", before.end, before.m.nowMs)
+		d.coverage["restarts that lost something"]++
+		d.logf("the power is lost, and with it the log behind %d: what was since %d ms", before.end, before.model.nowMs)
 	} else {
-		d.say("the broker is killed")
+		d.logf("the broker is killed")
 	}
-	d.parked, d.m, d.gone = nil, before.m.clone(), nil
+	d.waitingPops, d.m, d.deletedMetrics = nil, before.model.clone(), nil
 	d.open()
-	d.warm()
+	d.loadIndex()
 	nowMs := d.e.node.Lease.Now()
-	if late := d.m.nowMs - nowMs; late < 0 || late >= journal.ClockEveryMs+journal.MaxStepMs && d.m.busy() {
+	if late := d.m.nowMs - nowMs; late < 0 || late >= journal.ClockEveryMs+journal.MaxStepMs && d.m.hasLiveSession() {
 		d.fail("the lease clock goes on at %d", nowMs)
 	}
 	epoch := max(d.m.epoch+1, uint32(d.clock.wall.Unix()))
@@ -683,13 +683,13 @@ func (d *lockstep) stepCrash() {
 		d.fail("epoch %d, not %d", d.e.Epoch(), epoch)
 	}
 	d.m.restart(nowMs, epoch)
-	d.began()
-	d.saved = nil
-	d.save()
+	d.afterStart()
+	d.savePoints = nil
+	d.addSavePoint()
 }
 
-// warm has the whole index in memory: the model knows no message that is there and has to be loaded first.
-func (d *lockstep) warm() {
+// loadIndex has the whole index in memory: the model knows no message that is there and has to be loaded first.
+func (d *lockstep) loadIndex() {
 	resident := func() bool {
 		sec := d.e.enter()
 		defer sec.Unlock()
@@ -712,10 +712,10 @@ func (d *lockstep) warm() {
 	}
 }
 
-// busy tells whether something runs by the clock.
-func (m *model) busy() bool {
+// hasLiveSession tells whether something runs by the clock.
+func (m *model) hasLiveSession() bool {
 	for _, s := range m.sessions {
-		if s.ended == protocol.ReasonNone {
+		if s.endReason == protocol.ReasonNone {
 			return true
 		}
 	}

@@ -10,33 +10,33 @@ import (
 // The model of dead letters. A message becomes one when its group has named a limit and it has failed, expired or lost
 // its session so often; or when its holder rejects it. It stays in its place and is given to nobody.
 
-// reaches tells whether a count is at a limit that is in force.
-func reaches(count int, limit uint8) bool { return limit > 0 && count >= int(limit) }
+// reachesLimit tells whether a count is at a limit that is in force.
+func reachesLimit(count int, limit uint8) bool { return limit > 0 && count >= int(limit) }
 
-// die ends the lease e for good.
-func (m *model) die(e *modelEntry, why protocol.Reason) {
+// makeDead ends the lease e for good.
+func (m *model) makeDead(e *modelEntry, why protocol.Reason) {
 	if e.cancelled {
 		m.discard(e)
 		return
 	}
-	e.state, e.why, e.endMs, e.sinceMs, e.ready = modelDead, why, 0, m.nowMs, 0
+	e.state, e.endReason, e.endMs, e.sinceMs, e.readyEvent = modelDead, why, 0, m.nowMs, 0
 	e.workerLost = false
 }
 
-// retry gives a dead letter its place back, as if nobody had begun with it.
-func (m *model) retry(e *modelEntry) {
-	e.counts, e.ordinal, e.newest, e.renewed = modelCounts{}, 0, modelNewEnd, 0
-	m.giveBack(e, protocol.ReasonReleased, m.nowMs)
+// retryDead gives a dead letter its place back, as if nobody had begun with it.
+func (m *model) retryDead(e *modelEntry) {
+	e.counts, e.ordinal, e.lastChange, e.renewals = modelCounts{}, 0, modelNewEnd, 0
+	m.requeue(e, protocol.ReasonReleased, m.nowMs)
 	e.unseen, e.retried, e.wasDead = true, true, true
 }
 
 // discard ends a message that no receipt has settled.
 func (m *model) discard(e *modelEntry) {
-	e.state, e.sinceMs, e.ready, e.kept, e.discarded, e.cancelled = modelSettled, m.nowMs, 0, true, true, false
+	e.state, e.sinceMs, e.readyEvent, e.remembered, e.discarded, e.cancelled = modelFinished, m.nowMs, 0, true, true, false
 }
 
-// dead are the dead letters of a group in a topic, by place.
-func (m *model) dead(group, topic string) (places []modelPlace) {
+// deadPlaces are the dead letters of a group in a topic, by place.
+func (m *model) deadPlaces(group, topic string) (places []modelPlace) {
 	if sub := m.groups[group].subs[topic]; sub != nil {
 		for at, e := range sub.entries {
 			if e.state == modelDead {
@@ -54,11 +54,11 @@ func (m *model) dead(group, topic string) (places []modelPlace) {
 
 // ListDead holds what LIST_DEAD says against the model.
 func (d *lockstep) listDead(group, topic string) []protocol.DeadLetter {
-	places := d.m.dead(group, topic)
+	places := d.m.deadPlaces(group, topic)
 	req := protocol.ListDeadRequest{Group: group, Topic: topic, Max: uint16(one(d.rnd, 1, 3, 1000))}
 	var rows []protocol.DeadLetter
 	for more := true; more; {
-		a := d.ask(protocol.OpListDead, &req)
+		a := d.request(protocol.OpListDead, &req)
 		var got protocol.ListDeadAnswer
 		if a.Status != protocol.OK {
 			d.fail("LIST_DEAD: %s", a.Status)
@@ -66,32 +66,32 @@ func (d *lockstep) listDead(group, topic string) []protocol.DeadLetter {
 		if err := got.Decode(a.body); err != nil {
 			d.fail("LIST_DEAD: %v", err)
 		}
-		d.same("the number of dead letters", got.Dead, uint64(len(places)))
+		d.wantEqual("the number of dead letters", got.Dead, uint64(len(places)))
 		rows = append(rows, got.Rows...)
 		more, req.From = got.More, got.Next
 	}
-	var told, want []string
+	var reported, want []string
 	for i := range rows {
 		x := &rows[i]
-		told = append(told, fmt.Sprint(modelPlace{x.Queue, x.Offset}, x.Token, x.Attempts, x.Failures, x.Expiries, x.SessionLosses, x.End, x.MessageID))
+		reported = append(reported, fmt.Sprint(modelPlace{x.Queue, x.Offset}, x.Token, x.Attempts, x.Failures, x.Expiries, x.SessionLosses, x.End, x.MessageID))
 	}
 	for _, at := range places {
 		e := d.m.groups[group].subs[topic].entries[at]
 		end := protocol.AttemptLost
 		switch {
-		case e.why == protocol.ReasonExpired && !e.workerLost:
+		case e.endReason == protocol.ReasonExpired && !e.workerLost:
 			end = protocol.AttemptExpired
-		case e.why == protocol.ReasonReleased && e.taken:
+		case e.endReason == protocol.ReasonReleased && e.revoked:
 			end = protocol.AttemptTaken
-		case e.why == protocol.ReasonReleased && e.newest == modelReject:
+		case e.endReason == protocol.ReasonReleased && e.lastChange == modelReject:
 			end = protocol.AttemptRejected
-		case e.why == protocol.ReasonReleased:
+		case e.endReason == protocol.ReasonReleased:
 			end = protocol.AttemptFailed
 		}
 		want = append(want, fmt.Sprint(at, e.token, e.counts.attempts, e.counts.failures, e.counts.expiries, e.counts.losses, end,
 			[16]byte(d.m.topics[topic].queues[at.queue][at.offset].id)))
 	}
-	d.same("dead letters", told, want)
+	d.wantEqual("dead letters", reported, want)
 	return rows
 }
 
@@ -112,20 +112,20 @@ func (d *lockstep) stepDead(group string) {
 				req.Entries = append(req.Entries, protocol.DeadRef{Queue: rows[i].Queue, Offset: rows[i].Offset, Token: rows[i].Token})
 			}
 		}
-		d.act(code, &req)
+		d.changeDead(code, &req)
 		if d.rnd.IntN(4) == 0 { // its answer was lost
-			d.act(code, &req)
+			d.changeDead(code, &req)
 		}
-		d.settled()
+		d.awaitIdle()
 	}
 }
 
-func (d *lockstep) act(code protocol.Opcode, req *protocol.DeadRequest) {
+func (d *lockstep) changeDead(code protocol.Opcode, req *protocol.DeadRequest) {
 	if len(req.Entries) == 0 {
 		return
 	}
-	d.say("%s of %d messages of %s in %s", code, len(req.Entries), req.Group, req.Topic)
-	d.met[code.String()]++
+	d.logf("%s of %d messages of %s in %s", code, len(req.Entries), req.Group, req.Topic)
+	d.coverage[code.String()]++
 	var want []protocol.Status
 	d.m.event++
 	for _, x := range req.Entries {
@@ -135,14 +135,14 @@ func (d *lockstep) act(code protocol.Opcode, req *protocol.DeadRequest) {
 			want = append(want, protocol.NotDead)
 			continue
 		case code == protocol.OpRetryDead:
-			d.m.retry(e)
+			d.m.retryDead(e)
 		default:
 			d.m.discard(e)
 			e.dropped = true
 		}
 		want = append(want, protocol.OK)
 	}
-	a := d.ask(code, req)
+	a := d.request(code, req)
 	var got protocol.DeadAnswer
 	if a.Status != protocol.OK {
 		d.fail("%s: %s", code, a.Status)
@@ -150,7 +150,7 @@ func (d *lockstep) act(code protocol.Opcode, req *protocol.DeadRequest) {
 	if err := got.Decode(a.body); err != nil {
 		d.fail("%s: %v", code, err)
 	}
-	d.same(code.String(), got.Results, want)
+	d.wantEqual(code.String(), got.Results, want)
 }
 
 // stepCancel cancels a message in one group or in all.
@@ -164,9 +164,9 @@ func (d *lockstep) stepCancel() {
 	}
 	at := modelPlace{uint16(q), uint64(begin + d.rnd.IntN(len(queues[q])-begin))}
 	req := protocol.CancelRequest{MessageID: queues[q][at.offset].id, Group: one(d.rnd, "", d.groups[0], d.groups[1])}
-	d.say("%s%v is cancelled in %q", topic, at, req.Group)
-	d.met["cancels"]++
-	a := d.ask(protocol.OpCancel, &req)
+	d.logf("%s%v is cancelled in %q", topic, at, req.Group)
+	d.coverage["cancels"]++
+	a := d.request(protocol.OpCancel, &req)
 	var got protocol.CancelAnswer
 	if a.Status != protocol.OK {
 		d.fail("CANCEL: %s", a.Status)
@@ -174,9 +174,9 @@ func (d *lockstep) stepCancel() {
 	if err := got.Decode(a.body); err != nil {
 		d.fail("CANCEL: %v", err)
 	}
-	told := map[string]protocol.CancelledIn{}
+	reported := map[string]protocol.CancelledIn{}
 	for _, x := range got.Groups {
-		told[x.Group] = x
+		reported[x.Group] = x
 	}
 	want := map[string]protocol.CancelledIn{}
 	d.m.event++
@@ -188,7 +188,7 @@ func (d *lockstep) stepCancel() {
 		e := sub.entries[at]
 		x := protocol.CancelledIn{Group: group, Was: protocol.GroupWaiting, Cancelled: true}
 		switch {
-		case e == nil && sub.skipped[at] && sub.fits(&queues[q][at.offset]): // it goes by the filter of now
+		case e == nil && sub.skipped[at] && sub.accepts(&queues[q][at.offset]): // it goes by the filter of now
 			x.Was, x.Cancelled = protocol.GroupSettled, false
 		case e == nil && !sub.isNew(at, &queues[q][at.offset]):
 			x.Was, x.Cancelled = protocol.GroupSkipped, false
@@ -197,7 +197,7 @@ func (d *lockstep) stepCancel() {
 			sub.entries[at] = e
 		case e.state == modelLeased && e.cancelled:
 			x.Was, x.Cancelled = protocol.GroupDropped, false
-		case e.state == modelLeased && d.m.hasLine(group, topic, at):
+		case e.state == modelLeased && d.m.countsAgainstKey(group, topic, at):
 			x.Was = protocol.GroupRunning
 			e.cancelled = true
 			want[group] = x
@@ -206,66 +206,66 @@ func (d *lockstep) stepCancel() {
 			x.Was = protocol.GroupRunning
 		case e.state == modelDead:
 			x.Was = protocol.GroupDead
-		case e.state == modelSettled && e.discarded:
+		case e.state == modelFinished && e.discarded:
 			x.Was, x.Cancelled = protocol.GroupDropped, false
-		case e.state == modelSettled:
-			x.Was, x.Cancelled = told[group].Was, false // SETTLED, or SKIPPED if the filter has changed
+		case e.state == modelFinished:
+			x.Was, x.Cancelled = reported[group].Was, false // SETTLED, or SKIPPED if the filter has changed
 		}
 		if x.Cancelled {
 			d.m.discard(e)
 		}
 		want[group] = x
 	}
-	d.same("CANCEL", told, want)
-	d.settled()
+	d.wantEqual("CANCEL", reported, want)
+	d.awaitIdle()
 }
 
 // checkpoint keeps data with a message that the holder of r has.
 func (m *model) checkpoint(s *modelSession, r modelReceipt, data []byte) protocol.SettleResult {
-	sub, e, no := m.judge(s, r)
+	sub, e, refusal := m.checkReceipt(s, r)
 	switch {
-	case no != nil:
-		return *no
+	case refusal != nil:
+		return *refusal
 	case e != nil && e.cancelled && r.token == e.token:
 		return m.endCancelled(e, false)
-	case e != nil && e.state == modelSettled:
+	case e != nil && e.state == modelFinished:
 		return protocol.SettleResult{Status: protocol.AlreadySettled, Reason: protocol.ReasonSettled, Token: r.token}
 	case e == nil: // a crash has taken the grant, and the message stays ready
 		m.event++
-		e = m.found(sub, e, r)
-		m.giveBack(e, protocol.ReasonReleased, m.nowMs)
+		e = m.ensureEntry(sub, e, r)
+		m.requeue(e, protocol.ReasonReleased, m.nowMs)
 		e.unseen, e.sinceMs = true, 0
 		fallthrough
 	case r.token > e.token:
-		e.retried = e.retried || e.untouched() && len(data) > 0 // limits of the topic keep it in the same way
+		e.retried = e.retried || e.hasNoAttempt() && len(data) > 0 // limits of the topic keep it in the same way
 	case e.state != modelLeased:
-		return m.ended(e)
+		return m.refuseEnded(e)
 	}
 	e.checkpoint = data
 	return protocol.SettleResult{Status: protocol.OK, Token: r.token}
 }
 
 func (d *lockstep) stepCheckpoint() {
-	session, list := d.batch()
+	session, list := d.randomReceipts()
 	if list == nil {
 		return
 	}
-	d.names++
-	req := protocol.CheckpointRequest{Session: session, Receipt: d.bent(list[0].bytes), Data: fmt.Append(nil, one(d.rnd, "", "page "), d.names)}
+	d.serial++
+	req := protocol.CheckpointRequest{Session: session, Receipt: d.maybeCorrupt(list[0].bytes), Data: fmt.Append(nil, one(d.rnd, "", "page "), d.serial)}
 	if d.rnd.IntN(8) == 0 {
 		req.Data = nil
 	}
-	s, no := d.m.call(session)
-	d.say("session %x keeps %q", session, req.Data)
-	a := d.ask(protocol.OpCheckpoint, &req)
-	if d.refused("checkpoint", a, no) {
+	s, refusal := d.m.touchSession(session)
+	d.logf("session %x keeps %q", session, req.Data)
+	a := d.request(protocol.OpCheckpoint, &req)
+	if d.checkRefusal("checkpoint", a, refusal) {
 		return
 	}
 	var got protocol.AckAnswer
 	if err := got.Decode(a.body); err != nil {
 		d.fail("checkpoint: %v", err)
 	}
-	r := d.means[string(req.Receipt)]
-	d.sameEntry("checkpoint", 0, got.Results[0], d.m.checkpoint(s, r, req.Data), d.m.lostToken(r.token))
-	d.settled()
+	r := d.receiptByBytes[string(req.Receipt)]
+	d.checkEntryResult("checkpoint", 0, got.Results[0], d.m.checkpoint(s, r, req.Data), d.m.isLostToken(r.token))
+	d.awaitIdle()
 }

@@ -13,15 +13,15 @@ import (
 // noteFilterChange notes that the filter of sub changes when its cursors are at next. A power loss can undo the change,
 // so the note only ever grows.
 func (d *lockstep) noteFilterChange(sub *modelSub, next []uint64) {
-	if d.refiltered == nil {
-		d.refiltered = map[uint32][]uint64{}
+	if d.cursorsAtFilterChange == nil {
+		d.cursorsAtFilterChange = map[uint32][]uint64{}
 	}
-	old := d.refiltered[sub.id]
+	old := d.cursorsAtFilterChange[sub.id]
 	next = append(slices.Clone(next), old[min(len(old), len(next)):]...)
 	for q := range old {
 		next[q] = max(next[q], old[q])
 	}
-	d.refiltered[sub.id] = next
+	d.cursorsAtFilterChange[sub.id] = next
 }
 
 // allowedEndings returns what the broker may report for a message of a subscription.
@@ -37,13 +37,13 @@ func (d *lockstep) allowedEndings(sub *modelSub, at modelPlace, x *modelMessage)
 		return []protocol.Ending{protocol.EndingCancelled}
 	case e.state == modelDead:
 		return []protocol.Ending{protocol.EndingDead}
-	case e.state != modelSettled:
+	case e.state != modelFinished:
 		return []protocol.Ending{protocol.EndingNone}
 	default:
 		allowed = append(allowed, protocol.EndingDone)
 	}
-	next := d.refiltered[sub.id]
-	if sub.void[at.queue] != 0 && at.offset < sub.starts[at.queue] ||
+	next := d.cursorsAtFilterChange[sub.id]
+	if sub.voidUpTo[at.queue] != 0 && at.offset < sub.starts[at.queue] ||
 		int(at.queue) < len(next) && at.offset < next[at.queue] {
 		allowed = append(allowed, protocol.EndingUnknown)
 	}
@@ -69,7 +69,7 @@ func (d *lockstep) compareEndings() {
 			if allowed := d.allowedEndings(d.m.groups[group].subs[topic], at, message); !slices.Contains(allowed, ending) {
 				d.fail("the ending of %s%v in %s is %d, want one of %v", topic, at, group, ending, allowed)
 			}
-			d.met[fmt.Sprint("ending ", ending)]++
+			d.coverage[fmt.Sprint("ending ", ending)]++
 		}
 	}
 }

@@ -27,7 +27,7 @@ func (m *model) checkFairness(g *modelGroup, topic string, rows []modelRow) erro
 		return nil
 	}
 	for _, e := range g.subs[topic].entries {
-		if e.readySuspect() {
+		if e.isReadySuspect() {
 			return nil // it keeps a place in the limits of its key
 		}
 	}
@@ -43,7 +43,7 @@ func (m *model) checkFairness(g *modelGroup, topic string, rows []modelRow) erro
 		}
 		for offset, message := range queue {
 			left, other := modelPlace{uint16(q), uint64(offset)}, message.key
-			if m.open(g, topic, left) && !slices.ContainsFunc(rows, func(r modelRow) bool { return r.at == left }) &&
+			if m.isDue(g, topic, left) && !slices.ContainsFunc(rows, func(r modelRow) bool { return r.at == left }) &&
 				m.leasedOf(g, other)+later[other] < m.leasedOf(g, key) && m.keyRoom(g, other, m.nowMs) > later[other] {
 				return fmt.Errorf("key %q with %d leases gets the message at %v, while key %q with %d has the one at %v",
 					key, m.leasedOf(g, key), at, other, m.leasedOf(g, other), left)

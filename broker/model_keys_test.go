@@ -14,12 +14,12 @@ import (
 
 // modelKeys is what a group does by key beside its rules.
 type modelKeys struct {
-	own  map[string]modelKeyLimit
-	next map[string]int64 // us on the lease clock: when the next message of a key may start; of keys that had a limit of a second
-	// began is when messages have started of each key since its limit was changed, on the clock of the machine.
-	began map[string][]int64
-	// newest is the token of the grant that moved next last, or 0 if that start cannot be refunded.
-	newest map[string]uint64
+	ownLimits   map[string]modelKeyLimit
+	nextStartUs map[string]int64 // us on the lease clock: when the next message of a key may start; of keys that had a limit of a second
+	// recentStartsMs is when messages have started of each key since its limit was changed, on the clock of the machine.
+	recentStartsMs map[string][]int64
+	// refundToken is the token of the grant that moved next last, or 0 if that start cannot be refunded.
+	refundToken map[string]uint64
 	// stopping are the handlers that may still be running on a revoked lease: see model_revoke_test.go.
 	stopping []modelHandler
 	rate     modelRate // of the whole group
@@ -42,24 +42,24 @@ func newModelKeys() modelKeys {
 }
 
 func (k *modelKeys) clone() modelKeys {
-	c := modelKeys{maps.Clone(k.own), maps.Clone(k.next), maps.Clone(k.began), maps.Clone(k.newest), slices.Clone(k.stopping), k.rate,
+	c := modelKeys{maps.Clone(k.ownLimits), maps.Clone(k.nextStartUs), maps.Clone(k.recentStartsMs), maps.Clone(k.refundToken), slices.Clone(k.stopping), k.rate,
 		maps.Clone(k.levels)}
 	for name, x := range c.levels { // a copy serves a restart, which resets the broker's counts
 		c.levels[name] = modelKeyLevels{overtaken: x.overtaken}
 	}
-	for key, list := range c.began {
-		c.began[key] = slices.Clone(list)
+	for key, list := range c.recentStartsMs {
+		c.recentStartsMs[key] = slices.Clone(list)
 	}
 	return c
 }
 
-// byKey tells whether a group does something by key. It has done so from its beginning: see setUp.
-func (g *modelGroup) byKey() bool {
-	return g.rules.Ordered || g.rules.Fair || g.rules.MaxPerKey > 0 || g.rules.MaxKeyRate > 0 || len(g.keys.own) > 0 || g.rules.MaxRate > 0
+// hasKeyRules tells whether a group does something by key. It has done so from its beginning: see setUp.
+func (g *modelGroup) hasKeyRules() bool {
+	return g.rules.Ordered || g.rules.Fair || g.rules.MaxPerKey > 0 || g.rules.MaxKeyRate > 0 || len(g.keys.ownLimits) > 0 || g.rules.MaxRate > 0
 }
 
 func (g *modelGroup) limitOf(key string) modelKeyLimit {
-	limit, ok := g.keys.own[key]
+	limit, ok := g.keys.ownLimits[key]
 	if !ok {
 		limit = modelKeyLimit{cmp.Or(int(g.rules.MaxPerKey), modelNoLimit), cmp.Or(int(g.rules.MaxKeyRate), modelNoLimit)}
 	}
@@ -82,29 +82,29 @@ func (g *modelGroup) startRoom(key string, atMs int64) (n int) {
 	if perSecond == modelNoLimit {
 		return modelNoLimit
 	}
-	apart := int64((modelSpreadUs + perSecond - 1) / perSecond)
-	for next := max(g.keys.next[key], atMs*1000-modelLateUs); next <= atMs*1000; next += apart {
+	spacingUs := int64((modelSpreadUs + perSecond - 1) / perSecond)
+	for next := max(g.keys.nextStartUs[key], atMs*1000-modelLateUs); next <= atMs*1000; next += spacingUs {
 		n++
 	}
 	return n
 }
 
-// start notes that a message of a key starts by the grant of token. Token 0 is a lease that comes back, whatever the
+// countKeyStart notes that a message of a key starts by the grant of token. Token 0 is a lease that comes back, whatever the
 // limit of a second says.
-func (m *model) start(g *modelGroup, key string, atMs int64, token uint64) error {
+func (m *model) countKeyStart(g *modelGroup, key string, atMs int64, token uint64) error {
 	perSecond := g.limitOf(key).perSecond
 	if key == "" || perSecond == modelNoLimit {
 		return nil
 	}
-	apart := int64((modelSpreadUs + perSecond - 1) / perSecond)
-	g.keys.next[key] = min(max(g.keys.next[key], atMs*1000-modelLateUs)+apart, atMs*1000+modelSpreadUs)
-	if g.keys.newest[key] = token; token == 0 {
-		delete(g.keys.began, key)
+	spacingUs := int64((modelSpreadUs + perSecond - 1) / perSecond)
+	g.keys.nextStartUs[key] = min(max(g.keys.nextStartUs[key], atMs*1000-modelLateUs)+spacingUs, atMs*1000+modelSpreadUs)
+	if g.keys.refundToken[key] = token; token == 0 {
+		delete(g.keys.recentStartsMs, key)
 		return nil
 	}
 	now := m.machineMs()
-	began := append(slices.DeleteFunc(g.keys.began[key], func(ms int64) bool { return now-ms >= 1000 }), now)
-	if g.keys.began[key] = began; len(began) > perSecond {
+	began := append(slices.DeleteFunc(g.keys.recentStartsMs[key], func(ms int64) bool { return now-ms >= 1000 }), now)
+	if g.keys.recentStartsMs[key] = began; len(began) > perSecond {
 		return fmt.Errorf("%d messages of key %q start in a second, at %v ms; %d may", len(began), key, began, perSecond)
 	}
 	return nil
@@ -114,9 +114,9 @@ func (m *model) keyAt(topic string, at modelPlace) string {
 	return m.topics[topic].queues[at.queue][at.offset].key
 }
 
-// hasLine tells whether a message of a group waits for its key, or runs for it.
-func (m *model) hasLine(group, topic string, at modelPlace) bool {
-	return m.groups[group].byKey() && (m.keyAt(topic, at) != "" || m.groups[group].rules.Fair)
+// countsAgainstKey tells whether a message of a group waits for its key, or runs for it.
+func (m *model) countsAgainstKey(group, topic string, at modelPlace) bool {
+	return m.groups[group].hasKeyRules() && (m.keyAt(topic, at) != "" || m.groups[group].rules.Fair)
 }
 
 // keyRoom is how many more messages of a key may start at a time.
@@ -130,7 +130,7 @@ func (m *model) keyRoom(g *modelGroup, key string, atMs int64) int {
 			if m.keyAt(topic, at) != key {
 				continue
 			}
-			holds := e.state == modelWaiting && e.ready == 0 || e.state == modelDead && g.rules.OnDead == protocol.OnDeadHold
+			holds := e.state == modelRequeued && e.readyEvent == 0 || e.state == modelDead && g.rules.OnDead == protocol.OnDeadHold
 			if e.state == modelLeased {
 				room--
 			} else if holds && g.rules.Ordered {
@@ -141,18 +141,18 @@ func (m *model) keyRoom(g *modelGroup, key string, atMs int64) int {
 	return max(min(room, g.startRoom(key, atMs)), 0)
 }
 
-// open tells whether a message waits to be given out, but for its key.
-func (m *model) open(g *modelGroup, topic string, at modelPlace) bool {
+// isDue tells whether a message waits to be given out, but for its key.
+func (m *model) isDue(g *modelGroup, topic string, at modelPlace) bool {
 	sub := g.subs[topic]
 	e := sub.entries[at]
-	return e == nil && sub.isNew(at, &m.topics[topic].queues[at.queue][at.offset]) || e != nil && e.state == modelWaiting && e.ready > 0
+	return e == nil && sub.isNew(at, &m.topics[topic].queues[at.queue][at.offset]) || e != nil && e.state == modelRequeued && e.readyEvent > 0
 }
 
-func (m *model) availableByKey(g *modelGroup, topic string, atMs int64) (n int) {
+func (m *model) countByKey(g *modelGroup, topic string, atMs int64) (n int) {
 	counts := map[string]int{}
 	for q, queue := range m.topics[topic].queues {
 		for offset := range queue {
-			if at := (modelPlace{uint16(q), uint64(offset)}); m.open(g, topic, at) {
+			if at := (modelPlace{uint16(q), uint64(offset)}); m.isDue(g, topic, at) {
 				counts[queue[offset].key]++
 			}
 		}
@@ -163,24 +163,24 @@ func (m *model) availableByKey(g *modelGroup, topic string, atMs int64) (n int) 
 	return n
 }
 
-// takeByKey looks whether a message may be given out. In an ordered group it is the first one of its key in its queue.
-func (m *model) takeByKey(g *modelGroup, topic string, at modelPlace) error {
+// checkKeyRules looks whether a message may be given out. In an ordered group it is the first one of its key in its queue.
+func (m *model) checkKeyRules(g *modelGroup, topic string, at modelPlace) error {
 	key := m.keyAt(topic, at)
-	if room := m.keyRoom(g, key, m.fineMs); !m.open(g, topic, at) || room == 0 {
+	if room := m.keyRoom(g, key, m.fineMs); !m.isDue(g, topic, at) || room == 0 {
 		return fmt.Errorf("the message at %v of key %q is given out; its key has room for %d", at, key, room)
 	}
 	for offset := uint64(0); g.rules.Ordered && key != "" && offset < at.offset; offset++ {
-		if before := (modelPlace{at.queue, offset}); m.keyAt(topic, before) == key && m.open(g, topic, before) {
+		if before := (modelPlace{at.queue, offset}); m.keyAt(topic, before) == key && m.isDue(g, topic, before) {
 			return fmt.Errorf("the message at %v of key %q is given out before that at %v", at, key, before)
 		}
 	}
 	return nil
 }
 
-// mayGoOn tells whether a session may have a message again that it held.
-func (m *model) mayGoOn(g *modelGroup, topic string, at modelPlace, e *modelEntry) bool {
+// mayReclaim tells whether a session may have a message again that it held.
+func (m *model) mayReclaim(g *modelGroup, topic string, at modelPlace, e *modelEntry) bool {
 	key := m.keyAt(topic, at)
-	if g.byKey() && e != nil && e.state == modelDead && (key == "" || !g.rules.Ordered || g.rules.OnDead != protocol.OnDeadHold) {
+	if g.hasKeyRules() && e != nil && e.state == modelDead && (key == "" || !g.rules.Ordered || g.rules.OnDead != protocol.OnDeadHold) {
 		return false
 	}
 	return m.mayRun(g, key)
@@ -188,7 +188,7 @@ func (m *model) mayGoOn(g *modelGroup, topic string, at modelPlace, e *modelEntr
 
 // mayRun reports whether one more handler may run on a key.
 func (m *model) mayRun(g *modelGroup, key string) bool {
-	if !g.byKey() || key == "" {
+	if !g.hasKeyRules() || key == "" {
 		return true
 	}
 	running := g.stoppingOn(key)

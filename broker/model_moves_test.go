@@ -12,7 +12,7 @@ import (
 func (m *model) subscribe(g *modelGroup, r *protocol.PopRequest) {
 	sub := &modelSub{
 		id: m.nextSub, entries: map[modelPlace]*modelEntry{}, newFirst: map[uint16]bool{},
-		filter: r.FilterTags, skipped: map[modelPlace]bool{}, void: map[uint16]uint64{},
+		filter: r.FilterTags, skipped: map[modelPlace]bool{}, voidUpTo: map[uint16]uint64{},
 	}
 	m.nextSub++
 	for q, queue := range m.topics[r.Topic].queues {
@@ -36,35 +36,35 @@ func firstSince(queue []modelMessage, ms int64) (offset uint64) {
 	return offset
 }
 
-// reads tells whether a pop with some tags may read with the filter of the group.
-func (s *modelSub) reads(tags []string) bool {
+// allowsTags tells whether a pop with some tags may read with the filter of the group.
+func (s *modelSub) allowsTags(tags []string) bool {
 	if len(tags) == 0 {
 		return true
 	}
 	return len(s.filter) > 0 && !slices.ContainsFunc(s.filter, func(tag string) bool { return !slices.Contains(tags, tag) })
 }
 
-func (s *modelSub) fits(x *modelMessage) bool {
+func (s *modelSub) accepts(x *modelMessage) bool {
 	return len(s.filter) == 0 || slices.Contains(s.filter, x.tag)
 }
 
 // isNew tells whether a message of which nothing is known is still to come.
 func (s *modelSub) isNew(at modelPlace, x *modelMessage) bool {
-	return at.offset >= s.starts[at.queue] && !s.skipped[at] && s.fits(x)
+	return at.offset >= s.starts[at.queue] && !s.skipped[at] && s.accepts(x)
 }
 
 // reset has a group go on elsewhere in a queue, of which it has passed what lies before next, and tells what that changes.
 // parked are those of which it has, and that wait for their keys. Below begin only what is not settled can come.
-func (m *model) reset(sub *modelSub, queue []modelMessage, q uint16, asked, begin, next uint64, parked map[uint64]bool, dropDead bool) protocol.ResetQueue {
+func (m *model) reset(sub *modelSub, queue []modelMessage, q uint16, asked, begin, next uint64, blocked map[uint64]bool, dropDead bool) protocol.ResetQueue {
 	to := max(asked, begin)
 	a := protocol.ResetQueue{Queue: q, Before: next, Next: to}
 	for i := range queue {
 		at := modelPlace{q, uint64(i)}
 		e := sub.entries[at]
-		copied := at.offset >= asked && at.offset < to && e != nil && e.state != modelSettled && (e.state != modelDead || dropDead)
+		copied := at.offset >= asked && at.offset < to && e != nil && e.state != modelFinished && (e.state != modelDead || dropDead)
 		comes := at.offset >= to || copied
 		switch {
-		case e == nil && at.offset < next && !parked[at.offset]: // before the start, or left out by a filter
+		case e == nil && at.offset < next && !blocked[at.offset]: // before the start, or left out by a filter
 			if comes {
 				a.Again++
 			}
@@ -79,25 +79,25 @@ func (m *model) reset(sub *modelSub, queue []modelMessage, q uint16, asked, begi
 					a.Again++
 				}
 			}
-		case comes && e.state != modelWaiting:
+		case comes && e.state != modelRequeued:
 			a.Again++
-		case !comes && e.state != modelSettled:
+		case !comes && e.state != modelFinished:
 			a.Passed++
 		}
 		if e != nil && e.state == modelLeased {
 			a.Leased++
 		}
 		if e != nil && e.state == modelDead && !dropDead {
-			e.found = e.found || comes // retried, it is given before new messages that lie before it
+			e.restored = e.restored || comes // retried, it is given before new messages that lie before it
 		} else if copied {
-			sub.entries[at] = &modelEntry{state: modelWaiting, why: protocol.ReasonReleased, unseen: true, sinceMs: m.nowMs, ready: m.event}
+			sub.entries[at] = &modelEntry{state: modelRequeued, endReason: protocol.ReasonReleased, unseen: true, sinceMs: m.nowMs, readyEvent: m.event}
 		} else {
 			delete(sub.entries, at)
 		}
 		delete(sub.skipped, at)
 	}
 	sub.starts[q] = to
-	sub.void[q] = uint64(m.epoch)<<32 | uint64(m.numbers[m.epoch])
+	sub.voidUpTo[q] = uint64(m.epoch)<<32 | uint64(m.newestGrant[m.epoch])
 	return a
 }
 

@@ -10,28 +10,28 @@ import (
 
 // isRetrying reports whether a message waits for its next attempt. e may be nil.
 func (m *model) isRetrying(e *modelEntry) bool {
-	return e != nil && e.state == modelWaiting && e.endMs > m.fineMs
+	return e != nil && e.state == modelRequeued && e.endMs > m.fineMs
 }
 
 // awaitsRetry reports whether a message is retrying, or would be if its back-off had not passed. e may be nil.
 func (m *model) awaitsRetry(e *modelEntry) bool {
 	switch {
-	case e == nil || e.state != modelWaiting:
+	case e == nil || e.state != modelRequeued:
 		return false
 	case m.isRetrying(e):
 		return true
-	case e.why != protocol.ReasonReleased || e.unseen:
+	case e.endReason != protocol.ReasonReleased || e.unseen:
 		return e.counts.failures+e.counts.expiries+e.counts.losses > 0
-	case e.taken:
+	case e.revoked:
 		return e.stalled
 	}
-	return e.newest == modelFail || e.newest == modelPostpone && e.endMs > e.sinceMs
+	return e.lastChange == modelFail || e.lastChange == modelPostpone && e.endMs > e.sinceMs
 }
 
 // isOpenIn reports whether a group still has to finish a message.
 func (m *model) isOpenIn(sub *modelSub, topic string, at modelPlace) bool {
 	if e := sub.entries[at]; e != nil {
-		return e.state == modelWaiting || e.state == modelLeased && !e.cancelled
+		return e.state == modelRequeued || e.state == modelLeased && !e.cancelled
 	}
 	t := m.topics[topic]
 	return at.offset >= t.begins[at.queue] && sub.isNew(at, &t.queues[at.queue][at.offset])
@@ -42,19 +42,19 @@ func (d *lockstep) listOpen(req protocol.ListOpenRequest) *protocol.ChangeOpenRe
 	group, topic := req.Page.Group, req.Page.Topic
 	change := &protocol.ChangeOpenRequest{Messages: protocol.DeadRequest{Group: group, Topic: topic}}
 	sub := d.m.groups[group].subs[topic]
-	var told, want []string
+	var reported, want []string
 	for more := true; more; {
 		var got protocol.ListOpenAnswer
-		a := d.ask(protocol.OpListOpen, &req)
+		a := d.request(protocol.OpListOpen, &req)
 		if err := got.Decode(a.body); a.Status != protocol.OK || err != nil {
 			d.fail("LIST_OPEN: %s, %v", a.Status, err)
 		}
 		for _, x := range got.Rows {
 			at := modelPlace{x.Queue, x.Offset}
-			if sub.entries[at] == nil && !sub.fits(&d.m.topics[topic].queues[at.queue][at.offset]) && !req.Retrying {
+			if sub.entries[at] == nil && !sub.accepts(&d.m.topics[topic].queues[at.queue][at.offset]) && !req.Retrying {
 				continue // it was blocked before the filter changed, and the next pop skips it
 			}
-			told = append(told, fmt.Sprint(at, x.MessageID, x.LeftMs, x.Failures))
+			reported = append(reported, fmt.Sprint(at, x.MessageID, x.LeftMs, x.Failures))
 			change.Sub = got.Sub
 			change.Messages.Entries = append(change.Messages.Entries,
 				protocol.DeadRef{Queue: x.Queue, Offset: x.Offset, Token: x.Token})
@@ -78,7 +78,7 @@ func (d *lockstep) listOpen(req protocol.ListOpenRequest) *protocol.ChangeOpenRe
 			want = append(want, fmt.Sprint(at, [16]byte(x.id), leftMs, failures))
 		}
 	}
-	d.same("open messages", told, want)
+	d.wantEqual("open messages", reported, want)
 	return change
 }
 
@@ -104,18 +104,18 @@ func (d *lockstep) stepOpen(group string) {
 		req.Messages.Entries = req.Messages.Entries[:min(len(req.Messages.Entries), 1+d.rnd.IntN(8))]
 		if d.rnd.IntN(4) == 0 {
 			d.tick(500)
-			d.settled()
+			d.awaitIdle()
 		}
 		for range one(d.rnd, 1, 1, 2) {
 			d.changeOpen(req)
-			d.settled()
+			d.awaitIdle()
 		}
 	}
 }
 
 func (d *lockstep) changeOpen(req *protocol.ChangeOpenRequest) {
 	group, topic := req.Messages.Group, req.Messages.Topic
-	d.say("CHANGE_OPEN %d of %v of %s in %s", req.Change, req.Messages.Entries, group, topic)
+	d.logf("CHANGE_OPEN %d of %v of %s in %s", req.Change, req.Messages.Entries, group, topic)
 	sub := d.m.groups[group].subs[topic]
 	var want []protocol.Status
 	d.m.event++
@@ -127,25 +127,25 @@ func (d *lockstep) changeOpen(req *protocol.ChangeOpenRequest) {
 			continue
 		}
 		want = append(want, protocol.OK)
-		d.met[fmt.Sprint("CHANGE_OPEN ", req.Change)]++
+		d.coverage[fmt.Sprint("CHANGE_OPEN ", req.Change)]++
 		switch {
 		case req.Change == protocol.RetryNow && !d.m.isRetrying(e):
-			d.met["early retries of jobs that are ready"]++
+			d.coverage["early retries of jobs that are ready"]++
 		case req.Change == protocol.RetryNow:
-			e.endMs, e.ready = e.sinceMs, d.m.event
+			e.endMs, e.readyEvent = e.sinceMs, d.m.event
 		case e == nil:
 			sub.entries[at] = &modelEntry{}
 			d.m.discard(sub.entries[at])
-		case e.state == modelLeased && d.m.hasLine(group, topic, at):
+		case e.state == modelLeased && d.m.countsAgainstKey(group, topic, at):
 			e.cancelled = true
 		default:
 			d.m.discard(e)
 		}
 	}
 	var got protocol.DeadAnswer
-	a := d.ask(protocol.OpChangeOpen, req)
+	a := d.request(protocol.OpChangeOpen, req)
 	if err := got.Decode(a.body); a.Status != protocol.OK || err != nil {
 		d.fail("CHANGE_OPEN: %s, %v", a.Status, err)
 	}
-	d.same("CHANGE_OPEN", got.Results, want)
+	d.wantEqual("CHANGE_OPEN", got.Results, want)
 }

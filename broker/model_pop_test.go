@@ -25,18 +25,18 @@ const (
 // pop decides what becomes of a POP before it is asked what can be had: it makes the subscription, and what
 // the pop id says happens.
 func (m *model) pop(r *protocol.PopRequest, p *modelPop) (
-	v modelVerdict, no modelRefusal, again map[modelPlace]*modelEntry) {
-	s, no := m.call(r.Session)
+	v modelVerdict, refusal modelRefusal, again map[modelPlace]*modelEntry) {
+	s, refusal := m.touchSession(r.Session)
 	if s == nil {
-		return popRefused, no, nil
+		return popRefused, refusal, nil
 	}
 	if r.Sequence > 0 {
-		if v, no, again := m.popID(s, r); v != popOpen {
-			return v, no, again
+		if v, refusal, again := m.popID(s, r); v != popOpen {
+			return v, refusal, again
 		}
 	}
 	g := m.groups[s.group]
-	p.leaseMs, p.asksNone = int64(cmp.Or(r.InvisibleMs, g.rules.InvisibleMs)), r.InvisibleMs == 0
+	p.leaseMs, p.usesDefaultLease = int64(cmp.Or(r.InvisibleMs, g.rules.InvisibleMs)), r.InvisibleMs == 0
 	if p.leaseMs > int64(g.rules.MaxInvisibleMs) {
 		return popRefused, modelRefusal{status: protocol.Invalid, detail: uint64(g.rules.MaxInvisibleMs)}, nil
 	}
@@ -45,18 +45,18 @@ func (m *model) pop(r *protocol.PopRequest, p *modelPop) (
 	if g.subs[r.Topic] == nil { // the first pop
 		m.subscribe(g, r)
 	}
-	if !g.subs[r.Topic].reads(r.FilterTags) {
+	if !g.subs[r.Topic].allowsTags(r.FilterTags) {
 		return popRefused, modelRefusal{status: protocol.FilterConflict}, nil
 	}
-	if m.held(s.id) >= m.leasesPerSession {
+	if m.leaseCount(s.id) >= m.leasesPerSession {
 		return popRefused, modelRefusal{status: protocol.LimitExceeded, detail: uint64(m.leasesPerSession)}, nil
 	}
-	return popOpen, no, nil
+	return popOpen, refusal, nil
 }
 
 // popID decides by the pop id: the answer before is repeated, or this is a new pop.
 func (m *model) popID(s *modelSession, r *protocol.PopRequest) (
-	v modelVerdict, no modelRefusal, again map[modelPlace]*modelEntry) {
+	v modelVerdict, refusal modelRefusal, again map[modelPlace]*modelEntry) {
 	slot := s.slots[r.Slot]
 	if slot == nil {
 		slot = &modelSlot{}
@@ -68,28 +68,28 @@ func (m *model) popID(s *modelSession, r *protocol.PopRequest) (
 	case r.Sequence == known && r.Sequence == slot.sequence: // the repetition
 		slot.seen = r.Sequence
 		if slot.purged {
-			return popRepeats, no, nil
+			return popRepeats, refusal, nil
 		}
 		if slot.topic != r.Topic {
 			return popRefused, modelRefusal{status: protocol.Invalid, detail: r.Sequence + 1}, nil
 		}
-		return popRepeats, no, m.leasesOf(s, slot)
+		return popRepeats, refusal, m.leasesOf(s, slot)
 	case r.Sequence != known && !next:
 		return popRefused, modelRefusal{status: protocol.Invalid, detail: known + 1}, nil
 	}
 	// The next one, or the repetition of one that was granted nothing: what waits in the slot is replaced.
-	m.refuse(modelRefusal{status: protocol.Superseded}, func(p *modelPop) bool {
+	m.refuseWaitingPops(modelRefusal{status: protocol.Superseded}, func(p *modelPop) bool {
 		return p.session == s.id && p.sequence > 0 && p.slot == r.Slot
 	})
 	if r.PreviousLost && slot.sequence == r.Sequence-1 {
 		m.event++
 		for _, e := range m.leasesOf(s, slot) {
-			m.giveBackUnseen(e)
+			m.releaseUnseen(e)
 			e.ordinal = 0 // the holder never heard of the lease: no change of it is repeated
 		}
 	}
 	slot.seen = r.Sequence
-	return popOpen, no, nil
+	return popOpen, refusal, nil
 }
 
 // leasesOf is what a session still holds of what a pop was granted.
@@ -108,7 +108,7 @@ func (m *model) leasesOf(s *modelSession, slot *modelSlot) map[modelPlace]*model
 // row is what POP tells of a lease.
 func (m *model) row(g *modelGroup, e *modelEntry) protocol.LeaseRow {
 	row := protocol.LeaseRow{
-		Token: e.token, Attempt: uint32(e.counts.attempts), RemainingMs: m.remaining(e.endMs),
+		Token: e.token, Attempt: uint32(e.counts.attempts), RemainingMs: m.remainingMs(e.endMs),
 		Failures: uint8(e.counts.failures), Expiries: uint8(e.counts.expiries), SessionLosses: uint8(e.counts.losses),
 	}
 	row.RenewalsLeft, row.BudgetMs = g.budget(e)
@@ -116,7 +116,7 @@ func (m *model) row(g *modelGroup, e *modelEntry) protocol.LeaseRow {
 	return row
 }
 
-func (m *model) held(session uint64) (n int) {
+func (m *model) leaseCount(session uint64) (n int) {
 	for _, sub := range m.groups[m.sessions[session].group].subs {
 		for _, e := range sub.entries {
 			if e.state == modelLeased && e.session == session {
@@ -129,36 +129,36 @@ func (m *model) held(session uint64) (n int) {
 
 // modelQueue is what can be had from one queue.
 type modelQueue struct {
-	ready    []modelPlace // messages that came back, in the order in which they became ready
+	returned []modelPlace // messages that came back, in the order in which they became ready
 	fresh    []modelPlace // new ones and those that were given back unseen, the lowest offset first
 	newFirst bool         // which of them go first
 	room     int          // below the limit on the leases of a queue
 }
 
-func (x *modelQueue) available() int { return min(len(x.ready)+len(x.fresh), max(x.room, 0)) }
+func (x *modelQueue) available() int { return min(len(x.returned)+len(x.fresh), max(x.room, 0)) }
 
-func (m *model) onQueue(g *modelGroup, topic string, q uint16) (x modelQueue) {
+func (m *model) queueOffer(g *modelGroup, topic string, q uint16) (x modelQueue) {
 	sub := g.subs[topic]
 	x.room, x.newFirst = int(g.rules.MaxInFlight), sub.newFirst[q]
 	suspect := false
 	for at, e := range sub.entries {
 		switch {
 		case at.queue != q:
-		case e.readySuspect():
+		case e.isReadySuspect():
 			suspect = true
 		case e.state == modelLeased:
 			x.room--
-		case e.state == modelWaiting && e.ready > 0 && !e.unseen:
-			x.ready = append(x.ready, at)
+		case e.state == modelRequeued && e.readyEvent > 0 && !e.unseen:
+			x.returned = append(x.returned, at)
 		}
 	}
 	if suspect { // a place is kept free for it
 		x.room--
 	}
-	slices.SortFunc(x.ready, func(a, b modelPlace) int { return cmp.Compare(sub.entries[a].ready, sub.entries[b].ready) })
+	slices.SortFunc(x.returned, func(a, b modelPlace) int { return cmp.Compare(sub.entries[a].readyEvent, sub.entries[b].readyEvent) })
 	for offset, message := range m.topics[topic].queues[q] {
 		at := modelPlace{q, uint64(offset)}
-		if e := sub.entries[at]; e == nil && sub.isNew(at, &message) || e != nil && e.state == modelWaiting && e.unseen {
+		if e := sub.entries[at]; e == nil && sub.isNew(at, &message) || e != nil && e.state == modelRequeued && e.unseen {
 			x.fresh = append(x.fresh, at)
 		}
 	}
@@ -171,20 +171,20 @@ func (x *modelQueue) take(sub *modelSub, at modelPlace, fewBytes bool) error {
 	if x.room--; x.room < 0 {
 		return fmt.Errorf("the message at %v is a lease too many", at)
 	}
-	i := slices.Index(x.ready, at)
-	returned, others := i >= 0, x.ready
+	i := slices.Index(x.returned, at)
+	returned, others := i >= 0, x.returned
 	if returned {
 		others = x.fresh
 	}
-	if returned == x.newFirst && len(others) > 0 && !(differsOvertaking && fewBytes) {
+	if returned == x.newFirst && len(others) > 0 && !(smallMessageMayOvertake && fewBytes) {
 		return fmt.Errorf("the message at %v is taken before %v, whose turn it is", at, others)
 	}
 	switch {
-	case returned && sub.entries[at].ready != sub.entries[x.ready[0]].ready:
-		return fmt.Errorf("the message at %v is not the one that came back first of %v", at, x.ready)
+	case returned && sub.entries[at].readyEvent != sub.entries[x.returned[0]].readyEvent:
+		return fmt.Errorf("the message at %v is not the one that came back first of %v", at, x.returned)
 	case returned:
-		x.ready = slices.Delete(x.ready, i, i+1)
-	case len(x.fresh) == 0 || x.fresh[0] != at && (sub.entries[at] == nil || !sub.entries[at].found):
+		x.returned = slices.Delete(x.returned, i, i+1)
+	case len(x.fresh) == 0 || x.fresh[0] != at && (sub.entries[at] == nil || !sub.entries[at].restored):
 		// (One that a receipt of a lost grant made known may lie ahead of what was granted so far. It is given first.)
 		return fmt.Errorf("the message at %v is not the next new one of %v", at, x.fresh)
 	default:
@@ -193,8 +193,8 @@ func (x *modelQueue) take(sub *modelSub, at modelPlace, fewBytes bool) error {
 	return nil
 }
 
-// available is how many messages p can have.
-func (m *model) available(p *modelPop) (n int) {
+// certainCount is how many messages p can have.
+func (m *model) certainCount(p *modelPop) (n int) {
 	switch {
 	case m.groups[m.sessions[p.session].group].rateRoom(m.nowMs) == 0:
 		return 0
@@ -203,31 +203,31 @@ func (m *model) available(p *modelPop) (n int) {
 	case m.mayBeHeldBack(p):
 		return 0
 	}
-	return m.availableAt(p, m.nowMs)
+	return m.countAt(p, m.nowMs)
 }
 
-// mostAvailable is how many messages p can have if it comes to them now. The broker sees only at a tick that a key
+// possibleCount is how many messages p can have if it comes to them now. The broker sees only at a tick that a key
 // whose messages wait may go on.
-func (m *model) mostAvailable(p *modelPop) (n int) {
-	if n = m.availableAt(p, m.fineMs); n == 0 && m.mayGetSuspect(p) {
+func (m *model) possibleCount(p *modelPop) (n int) {
+	if n = m.countAt(p, m.fineMs); n == 0 && m.mayGetSuspect(p) {
 		return 1
 	}
 	return n
 }
 
-func (m *model) availableAt(p *modelPop, atMs int64) (n int) {
+func (m *model) countAt(p *modelPop, atMs int64) (n int) {
 	g := m.groups[m.sessions[p.session].group]
 	if m.runsAlone(p.session) {
 		return 0
 	}
-	if g.byKey() {
-		return min(m.availableByKey(g, p.topic, atMs), g.rateRoom(atMs), p.max, m.leasesPerSession-m.held(p.session))
+	if g.hasKeyRules() {
+		return min(m.countByKey(g, p.topic, atMs), g.rateRoom(atMs), p.max, m.leasesPerSession-m.leaseCount(p.session))
 	}
 	for q := range m.topics[p.topic].queues {
-		x := m.onQueue(g, p.topic, uint16(q))
+		x := m.queueOffer(g, p.topic, uint16(q))
 		n += x.available()
 	}
-	return min(n, p.max, m.leasesPerSession-m.held(p.session))
+	return min(n, p.max, m.leasesPerSession-m.leaseCount(p.session))
 }
 
 // modelRow is a row of the broker's answer, with what the model needs to know of its record.
@@ -249,38 +249,38 @@ func (m *model) grant(p *modelPop, rows []modelRow) ([]protocol.LeaseRow, error)
 		total += r.bytes
 	}
 	alone, err := m.checkSuspects(p, rows)
-	switch n := m.mostAvailable(p); {
+	switch n := m.possibleCount(p); {
 	case err != nil:
 		return nil, err
 	case alone:
 	case len(rows) > 1 && total > p.maxBytes:
 		return nil, fmt.Errorf("%d bytes, at most %d were asked for", total, p.maxBytes)
-	case len(rows) > n, len(rows) < n && p.maxBytes == protocol.MaxPopBytes && !g.byKey(), len(rows) == 0:
+	case len(rows) > n, len(rows) < n && p.maxBytes == protocol.MaxPopBytes && !g.hasKeyRules(), len(rows) == 0:
 		return nil, fmt.Errorf("%d messages, %d were to be had; the first: %+v", len(rows), n, rows[:min(len(rows), 1)])
 	}
-	if err := m.newToken(rows[0].Token); err != nil {
+	if err := m.checkNewToken(rows[0].Token); err != nil {
 		return nil, err
 	}
 	var queues []modelQueue
 	for q := range m.topics[p.topic].queues {
-		queues = append(queues, m.onQueue(g, p.topic, uint16(q)))
+		queues = append(queues, m.queueOffer(g, p.topic, uint16(q)))
 	}
 	if alone {
-		sub.turn = int(rows[0].at.queue)
+		sub.nextQueue = int(rows[0].at.queue)
 	}
-	inTurn := !g.byKey() && m.topics[p.topic].levelQueues == 0
+	inTurn := !g.hasKeyRules() && m.topics[p.topic].levelQueues == 0
 	if m.topics[p.topic].levelQueues != 0 {
 		if err := m.checkLevels(g, p, rows, alone); err != nil {
 			return nil, err
 		}
 	}
-	for !alone && inTurn && queues[sub.turn].available() == 0 {
-		sub.turn = (sub.turn + 1) % len(queues)
+	for !alone && inTurn && queues[sub.nextQueue].available() == 0 {
+		sub.nextQueue = (sub.nextQueue + 1) % len(queues)
 	}
-	if int(rows[0].at.queue) != sub.turn && inTurn {
-		return nil, fmt.Errorf("the answer begins with queue %d, it is the turn of queue %d", rows[0].at.queue, sub.turn)
+	if int(rows[0].at.queue) != sub.nextQueue && inTurn {
+		return nil, fmt.Errorf("the answer begins with queue %d, it is the turn of queue %d", rows[0].at.queue, sub.nextQueue)
 	}
-	sub.turn = (sub.turn + 1) % len(queues)
+	sub.nextQueue = (sub.nextQueue + 1) % len(queues)
 	m.event++
 	began := map[uint16]bool{}
 	var want []protocol.LeaseRow
@@ -294,8 +294,8 @@ func (m *model) grant(p *modelPop, rows []modelRow) ([]protocol.LeaseRow, error)
 				return nil, err
 			}
 		}
-		if g.byKey() {
-			if err := m.takeByKey(g, p.topic, r.at); err != nil {
+		if g.hasKeyRules() {
+			if err := m.checkKeyRules(g, p.topic, r.at); err != nil {
 				return nil, err
 			}
 		} else if !alone {
@@ -311,10 +311,10 @@ func (m *model) grant(p *modelPop, rows []modelRow) ([]protocol.LeaseRow, error)
 			e = &modelEntry{}
 			sub.entries[r.at] = e
 		}
-		if err := cmp.Or(m.start(g, m.keyAt(p.topic, r.at), m.fineMs, r.Token), m.startOfGroup(g, r.Token)); err != nil {
+		if err := cmp.Or(m.countKeyStart(g, m.keyAt(p.topic, r.at), m.fineMs, r.Token), m.countGroupStart(g, r.Token)); err != nil {
 			return nil, err
 		}
-		m.lend(e, s, rows[0].Token, m.fineMs+g.ownMs(p, m.topics[p.topic].queues[q][r.at.offset].askMs))
+		m.startLease(e, s, rows[0].Token, m.fineMs+g.messageLeaseMs(p, m.topics[p.topic].queues[q][r.at.offset].leaseMs))
 		want = append(want, m.row(g, e))
 	}
 	if p.sequence > 0 {
@@ -324,12 +324,12 @@ func (m *model) grant(p *modelPop, rows []modelRow) ([]protocol.LeaseRow, error)
 	return want, nil
 }
 
-// newToken notes the token of a new grant: each is greater than all before.
-func (m *model) newToken(token uint64) error {
-	if uint32(token>>32) != m.epoch || uint32(token) <= m.numbers[m.epoch] {
-		return fmt.Errorf("token %d:%d after %d:%d", token>>32, uint32(token), m.epoch, m.numbers[m.epoch])
+// checkNewToken notes the token of a new grant: each is greater than all before.
+func (m *model) checkNewToken(token uint64) error {
+	if uint32(token>>32) != m.epoch || uint32(token) <= m.newestGrant[m.epoch] {
+		return fmt.Errorf("token %d:%d after %d:%d", token>>32, uint32(token), m.epoch, m.newestGrant[m.epoch])
 	}
-	m.numbers[m.epoch] = uint32(token)
+	m.newestGrant[m.epoch] = uint32(token)
 	return nil
 }
 
@@ -339,7 +339,7 @@ func (m *model) counts(group, topic string) (leased, waiting uint64) {
 		switch e.state {
 		case modelLeased:
 			leased++
-		case modelWaiting:
+		case modelRequeued:
 			waiting++
 		}
 	}
@@ -351,19 +351,19 @@ func (m *model) counts(group, topic string) (leased, waiting uint64) {
 func (m *model) mayHaveDied(p *modelPop) bool {
 	s := m.sessions[p.session]
 	g := m.groups[s.group]
-	return s.seenMs < g.subs[p.topic].lostMs && 2*(m.fineMs-s.seenMs) >= int64(g.rules.SessionTimeoutMs)
+	return s.seenMs < g.subs[p.topic].sessionLostMs && 2*(m.fineMs-s.seenMs) >= int64(g.rules.SessionTimeoutMs)
 }
 
-// overdue is a pop that waits and should not: beside messages that it could have, or beyond its time.
-func (m *model) overdue() *modelPop {
-	for _, p := range m.parked {
-		if m.available(p) > 0 && (m.ticked || !m.mustGetSuspect(p)) || p.dueMs <= m.nowMs {
+// overduePop is a pop that waits and should not: beside messages that it could have, or beyond its time.
+func (m *model) overduePop() *modelPop {
+	for _, p := range m.waitingPops {
+		if m.certainCount(p) > 0 && (m.justTicked || !m.mustGetSuspect(p)) || p.dueMs <= m.nowMs {
 			return p
 		}
 	}
 	return nil
 }
 
-func (m *model) unpark(p *modelPop) {
-	m.parked = slices.DeleteFunc(m.parked, func(x *modelPop) bool { return x == p })
+func (m *model) removeWaitingPop(p *modelPop) {
+	m.waitingPops = slices.DeleteFunc(m.waitingPops, func(x *modelPop) bool { return x == p })
 }

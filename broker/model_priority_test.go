@@ -33,10 +33,10 @@ func (m *model) blockedRanks(g *modelGroup, topic, key string) (blocked, open [3
 	t, sub := m.topics[topic], g.subs[topic]
 	for q, queue := range t.queues {
 		for offset, message := range queue {
-			if at := (modelPlace{uint16(q), uint64(offset)}); message.key == key && m.open(g, topic, at) {
+			if at := (modelPlace{uint16(q), uint64(offset)}); message.key == key && m.isDue(g, topic, at) {
 				rank := t.rankOf(at.queue)
 				open[rank] = true
-				blocked[rank] = blocked[rank] || sub.entries[at] == nil && m.passed(modelReceipt{sub: sub.id, at: at})
+				blocked[rank] = blocked[rank] || sub.entries[at] == nil && m.cursorHasPassed(modelReceipt{sub: sub.id, at: at})
 			}
 		}
 	}
@@ -47,7 +47,7 @@ func (m *model) blockedRanks(g *modelGroup, topic, key string) (blocked, open [3
 // returns an error if a limited key starves a lower level. mayStarve says that the start counts towards starvation.
 func (m *model) checkKeyLevels(g *modelGroup, topic string, at modelPlace, mayStarve bool) (owed bool, err error) {
 	key, sub, own := m.keyAt(topic, at), g.subs[topic], m.topics[topic].rankOf(at.queue)
-	if key == "" || !g.byKey() {
+	if key == "" || !g.hasKeyRules() {
 		return false, nil
 	}
 	name := modelKeyOfSub{sub.id, key}
@@ -73,25 +73,25 @@ func (m *model) checkKeyLevels(g *modelGroup, topic string, at modelPlace, maySt
 
 func (t *modelTopic) rankOf(queue uint16) int { return [...]int{1, 0, 2}[queue/t.levelQueues] }
 
-// availableByRank returns how many messages of each level a pop is certain to find.
-func (m *model) availableByRank(g *modelGroup, topic string) (n [3]int) {
-	if g.byKey() && m.keysLag {
+// certainByRank returns how many messages of each level a pop is certain to find.
+func (m *model) certainByRank(g *modelGroup, topic string) (n [3]int) {
+	if g.hasKeyRules() && m.keysLag {
 		return n
 	}
 	t := m.topics[topic]
 	for q, queue := range t.queues {
 		rank := t.rankOf(uint16(q))
-		if !g.byKey() {
-			x := m.onQueue(g, topic, uint16(q))
+		if !g.hasKeyRules() {
+			x := m.queueOffer(g, topic, uint16(q))
 			n[rank] += x.available()
 			continue
 		}
 		for offset, message := range queue {
 			at := modelPlace{uint16(q), uint64(offset)}
-			if e := g.subs[topic].entries[at]; e != nil && e.readySuspect() {
+			if e := g.subs[topic].entries[at]; e != nil && e.isReadySuspect() {
 				return [3]int{} // it keeps a place in the limits of its key
 			}
-			if m.open(g, topic, at) && m.keyRoom(g, message.key, m.nowMs) > 0 {
+			if m.isDue(g, topic, at) && m.keyRoom(g, message.key, m.nowMs) > 0 {
 				n[rank] = 1
 			}
 		}
@@ -107,8 +107,8 @@ func (m *model) checkLevels(g *modelGroup, p *modelPop, rows []modelRow, alone b
 		return err
 	}
 	t, levels := m.topics[p.topic], &g.subs[p.topic].levels
-	available := m.availableByRank(g, p.topic)
-	exact := !g.byKey() && p.maxBytes == protocol.MaxPopBytes // otherwise a row can take the room of another
+	available := m.certainByRank(g, p.topic)
+	exact := !g.hasKeyRules() && p.maxBytes == protocol.MaxPopBytes // otherwise a row can take the room of another
 	var taken [3]int
 	var overtaken [3]bool
 	for i, r := range rows {
@@ -157,18 +157,18 @@ func (m *model) checkLevels(g *modelGroup, p *modelPop, rows []modelRow, alone b
 // stepPriorities turns the priorities of a topic on.
 func (d *lockstep) stepPriorities(topic string) {
 	t := d.m.topics[topic]
-	d.say("%s gets priorities", topic)
-	if a := d.ask(protocol.OpPutTopic, withPriorities(topic, false, 0)); a.Status != protocol.OK {
+	d.logf("%s gets priorities", topic)
+	if a := d.request(protocol.OpPutTopic, withPriorities(topic, false, 0)); a.Status != protocol.OK {
 		d.fail("PUT_TOPIC: %s", a.Status)
 	}
 	t.levelQueues = cmp.Or(t.levelQueues, uint16(len(t.queues)))
-	d.queuesAdded(topic, 3*int(t.levelQueues))
-	d.met["topics with priorities"]++
-	d.settled()
+	d.addModelQueues(topic, 3*int(t.levelQueues))
+	d.coverage["topics with priorities"]++
+	d.awaitIdle()
 }
 
-// somePriority chooses the priority of the messages of a SEND, and keeps the queue of the request legal.
-func (d *lockstep) somePriority(req *protocol.SendRequest) (p protocol.Priority, properties []codec.Property) {
+// choosePriority chooses the priority of the messages of a SEND, and keeps the queue of the request legal.
+func (d *lockstep) choosePriority(req *protocol.SendRequest) (p protocol.Priority, properties []codec.Property) {
 	if n := int32(d.m.topics[req.Topic].levelQueues); n == 0 {
 		return p, nil
 	} else if req.Queue != protocol.AnyQueue {
@@ -194,28 +194,28 @@ func (d *lockstep) queueInLevel(topic string, p protocol.Priority, queue uint16)
 // stepStreak takes single messages from one topic until its levels have had to take turns.
 func (d *lockstep) stepStreak() {
 	x, topic := one(d.rnd, d.clients...), one(d.rnd, d.topics...)
-	if d.m.topics[topic].levelQueues == 0 || !d.lives(x.session) {
+	if d.m.topics[topic].levelQueues == 0 || !d.isLive(x.session) {
 		return
 	}
 	for range 8 {
 		d.sendTo(topic)
 	}
-	for i := 0; i < modelStreak+3 && d.lives(x.session); i++ {
+	for i := 0; i < modelStreak+3 && d.isLive(x.session); i++ {
 		had := len(d.receipts)
 		req := popRequest(x.session, topic, 1)
-		req.FilterTags = d.someTags(x.group, topic)
+		req.FilterTags = d.randomTags(x.group, topic)
 		if d.pop(x, req, false); len(d.receipts) == had {
 			return
 		}
 		d.ackSince(x, had)
 	}
-	d.met["streaks of pops with priorities"]++
+	d.coverage["streaks of pops with priorities"]++
 }
 
 // stepBusyKey runs the high jobs of a key that also has a normal one, while the normal level serves another key.
 func (d *lockstep) stepBusyKey() {
 	x, topic := one(d.rnd, d.clients...), one(d.rnd, d.topics...)
-	if d.m.topics[topic].levelQueues == 0 || !d.m.groups[x.group].byKey() || !d.lives(x.session) {
+	if d.m.topics[topic].levelQueues == 0 || !d.m.groups[x.group].hasKeyRules() || !d.isLive(x.session) {
 		return
 	}
 	defer func() { d.nextSend = nil }()
@@ -225,13 +225,13 @@ func (d *lockstep) stepBusyKey() {
 	}
 	d.limitKey(x.group, "a", &modelKeyLimit{1, modelNoLimit})
 	send("a", protocol.PriorityNormal)
-	for i := 0; i < modelStreak+6 && d.lives(x.session); i++ {
+	for i := 0; i < modelStreak+6 && d.isLive(x.session); i++ {
 		send("a", protocol.PriorityHigh)
 		send("b", protocol.PriorityNormal)
 		had := len(d.receipts)
 		for range 2 {
 			req := popRequest(x.session, topic, 1)
-			req.FilterTags = d.someTags(x.group, topic)
+			req.FilterTags = d.randomTags(x.group, topic)
 			d.pop(x, req, false)
 		}
 		if len(d.receipts) == had {
@@ -239,7 +239,7 @@ func (d *lockstep) stepBusyKey() {
 		}
 		d.ackSince(x, had)
 	}
-	d.met["streaks of a busy key"]++
+	d.coverage["streaks of a busy key"]++
 }
 
 // sendChoice fixes the order key and the priority of the messages of a SEND.
@@ -280,8 +280,8 @@ func (g *modelGroup) rateRoom(atMs int64) (n int) {
 	return n
 }
 
-// startOfGroup counts one start, and returns an error if some period has too many.
-func (m *model) startOfGroup(g *modelGroup, token uint64) error {
+// countGroupStart counts one start, and returns an error if some period has too many.
+func (m *model) countGroupStart(g *modelGroup, token uint64) error {
 	if g.rules.MaxRate == 0 {
 		return nil
 	}
@@ -307,11 +307,11 @@ func (m *model) mayLineUp(p *modelPop) bool {
 	group := m.sessions[p.session].group
 	g := m.groups[group]
 	return g.rules.MaxRate > 0 && len(g.subs) > 1 &&
-		slices.ContainsFunc(m.parked, func(other *modelPop) bool { return m.sessions[other.session].group == group })
+		slices.ContainsFunc(m.waitingPops, func(other *modelPop) bool { return m.sessions[other.session].group == group })
 }
 
-// someRate gives some groups a rate.
-func (d *lockstep) someRate(rules *protocol.GroupRules) {
+// chooseRate gives some groups a rate.
+func (d *lockstep) chooseRate(rules *protocol.GroupRules) {
 	if d.rnd.IntN(3) == 0 {
 		rules.MaxRate, rules.RatePerMs = one[uint32](d.rnd, 2, 7, 30, 250), one[uint32](d.rnd, 1000, 1000, 3000)
 	}
@@ -323,14 +323,14 @@ func (d *lockstep) setRate(group string, starts uint32) {
 	if g.rules.MaxRate == 0 || g.rules.MaxRate == starts {
 		return
 	}
-	d.say("%s may start %d in %d ms", group, starts, g.rules.RatePerMs)
+	d.logf("%s may start %d in %d ms", group, starts, g.rules.RatePerMs)
 	g.rules.MaxRate, g.keys.rate.token, g.keys.rate.startMs = starts, 0, nil
 	req := protocol.GroupRequest{Name: group, Rules: protocol.GroupRules{MaxRate: starts}}
-	if a := d.ask(protocol.OpUpdateGroup, &req); a.Status != protocol.OK {
+	if a := d.request(protocol.OpUpdateGroup, &req); a.Status != protocol.OK {
 		d.fail("UPDATE_GROUP: %s", a.Status)
 	}
-	d.met["rates of groups changed"]++
-	d.settled()
+	d.coverage["rates of groups changed"]++
+	d.awaitIdle()
 }
 
 // stepPriorityOrRate is one random step of this file.

@@ -37,7 +37,7 @@ func (m *model) finish(s *modelSession, r modelReceipt, result string) protocol.
 		return m.ack(s, r)
 	}
 	sub, e, _ := m.find(r)
-	stores := e == nil || e.state != modelSettled
+	stores := e == nil || e.state != modelFinished
 	answer := m.ack(s, r)
 	if !stores || answer.Status != protocol.OK {
 		return answer
@@ -92,7 +92,7 @@ func (d *lockstep) compareResult(group, topic string, sub *modelSub, at modelPla
 	if string(got.Result) != want || stored != (got.ResultKind == protocol.ResultStored) {
 		d.fail("the result of %s%v in %s is %q of kind %d, want %q", topic, at, group, got.Result, got.ResultKind, want)
 	}
-	d.met[fmt.Sprint("jobs with a result: ", stored)]++
+	d.coverage[fmt.Sprint("jobs with a result: ", stored)]++
 }
 
 // hasRunSinceReset reports whether an open job was delivered after the latest reset of its queue. The lockstep test

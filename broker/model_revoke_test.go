@@ -32,7 +32,7 @@ func (g *modelGroup) stoppingOn(key string) (n int) {
 // revoke notes that the handler of a message, if it has one, is about to lose its lease. It stops by untilMs.
 func (m *model) revoke(group, topic string, at modelPlace, untilMs int64) {
 	g := m.groups[group]
-	if e := g.subs[topic].entries[at]; e.state == modelLeased && m.hasLine(group, topic, at) {
+	if e := g.subs[topic].entries[at]; e.state == modelLeased && m.countsAgainstKey(group, topic, at) {
 		h := modelHandler{e.session, e.token, at, m.keyAt(topic, at), min(e.endMs, untilMs)}
 		g.keys.stopping = append(g.keys.stopping, h)
 	}
@@ -57,8 +57,8 @@ func (m *model) revokeSession(s *modelSession) {
 	}
 }
 
-// sessionEnds stops the handlers of a session. Those of a fenced one run until their client notices its timeout.
-func (m *model) sessionEnds(s *modelSession, why protocol.Reason) {
+// stopHandlersOf stops the handlers of a session. Those of a fenced one run until their client notices its timeout.
+func (m *model) stopHandlersOf(s *modelSession, why protocol.Reason) {
 	if why != protocol.ReasonSessionFenced {
 		m.stopHandlers(func(h modelHandler) bool { return h.session == s.id })
 		return
@@ -71,8 +71,8 @@ func (m *model) sessionEnds(s *modelSession, why protocol.Reason) {
 	}
 }
 
-// answered notes that a session has acked or released the lease of r, which shows that its handler has returned.
-func (m *model) answered(session uint64, r modelReceipt) {
+// handlerReturned notes that a session has acked or released the lease of r, which shows that its handler has returned.
+func (m *model) handlerReturned(session uint64, r modelReceipt) {
 	m.stopHandlers(func(h modelHandler) bool {
 		return r.authentic && r.session == session && h.session == session && h.token == r.token && h.at == r.at
 	})
@@ -101,15 +101,15 @@ func (m *model) refundStart(e *modelEntry) {
 		for at, other := range sub.entries {
 			key := m.keyAt(topic, at)
 			perSecond := g.limitOf(key).perSecond
-			if other != e || perSecond == modelNoLimit || g.keys.newest[key] != e.token || uint32(e.token>>32) != m.epoch {
+			if other != e || perSecond == modelNoLimit || g.keys.refundToken[key] != e.token || uint32(e.token>>32) != m.epoch {
 				continue
 			}
-			g.keys.next[key] -= int64((modelSpreadUs + perSecond - 1) / perSecond)
-			if g.keys.next[key] <= m.fineMs*1000-modelLateUs {
-				g.keys.next[key] = 0
+			g.keys.nextStartUs[key] -= int64((modelSpreadUs + perSecond - 1) / perSecond)
+			if g.keys.nextStartUs[key] <= m.fineMs*1000-modelLateUs {
+				g.keys.nextStartUs[key] = 0
 			}
-			if began := g.keys.began[key]; len(began) > 0 {
-				g.keys.began[key] = began[:len(began)-1]
+			if began := g.keys.recentStartsMs[key]; len(began) > 0 {
+				g.keys.recentStartsMs[key] = began[:len(began)-1]
 			}
 		}
 	}
@@ -143,7 +143,7 @@ func (m *model) purge(topic string) {
 		subs := m.groups[name].subs
 		subs[topic] = &modelSub{
 			id: m.nextSub, starts: slices.Clone(t.begins), entries: map[modelPlace]*modelEntry{}, filter: subs[topic].filter,
-			newFirst: map[uint16]bool{}, skipped: map[modelPlace]bool{}, void: map[uint16]uint64{},
+			newFirst: map[uint16]bool{}, skipped: map[modelPlace]bool{}, voidUpTo: map[uint16]uint64{},
 		}
 		m.nextSub++
 	}

@@ -32,7 +32,7 @@ func (d *lockstep) stepSchedule() {
 	case d.m.schedule.row.Name == "" || p < 2:
 		d.stepPutSchedule()
 	case p == 2:
-		d.say("the schedule is deleted")
+		d.logf("the schedule is deleted")
 		d.conns[0].ok(protocol.OpDeleteSchedule, 0, &protocol.NameRequest{Name: "s"}, nil)
 		d.m.schedule = modelSchedule{}
 	case p == 3:
@@ -42,7 +42,7 @@ func (d *lockstep) stepSchedule() {
 	default:
 		d.stepScheduleTick()
 	}
-	d.settled()
+	d.awaitIdle()
 	d.compareSchedule()
 }
 
@@ -53,7 +53,7 @@ func (d *lockstep) stepPutSchedule() {
 		Name: "s", Topic: one(d.rnd, d.topics...), EveryMs: one[uint64](d.rnd, 1000, 1000, 2000), SkipIfOpen: d.rnd.IntN(3) > 0,
 	}
 	put.Message, _ = message.Append(nil)
-	d.say("the schedule is put: %+v", put)
+	d.logf("the schedule is put: %+v", put)
 	want := protocol.PutScheduleAnswer{
 		Created: s.row.Name == "", Changed: !slices.Equal(put.Append(nil), s.row.Schedule.Append(nil)),
 	}
@@ -65,7 +65,7 @@ func (d *lockstep) stepPutSchedule() {
 	}
 	s.row.Schedule, s.message = put, message
 	want.NextMs = uint64(s.nextMs())
-	d.same("the answer to PUT_SCHEDULE", d.conns[0].putSchedule(&put), want)
+	d.wantEqual("the answer to PUT_SCHEDULE", d.conns[0].putSchedule(&put), want)
 }
 
 func (d *lockstep) stepPauseSchedule(pause bool) {
@@ -73,23 +73,23 @@ func (d *lockstep) stepPauseSchedule(pause bool) {
 	if pause {
 		change = protocol.PauseSchedule
 	}
-	d.say("schedule %s", change)
-	d.same("whether the schedule has changed", d.conns[0].changeSchedule("s", change).Changed, s.paused != pause)
+	d.logf("schedule %s", change)
+	d.wantEqual("whether the schedule has changed", d.conns[0].changeSchedule("s", change).Changed, s.paused != pause)
 	if s.paused == pause {
 		return
 	}
 	if s.paused = pause; !pause {
 		s.afterMs = d.clock.wall.UnixMilli()
 	}
-	d.met["schedule "+change.String()]++
+	d.coverage["schedule "+change.String()]++
 }
 
 // stepRunSchedule sends the schedule's message, which changes nothing about the schedule.
 func (d *lockstep) stepRunSchedule() {
 	s := &d.m.schedule
-	d.say("schedule run")
-	d.met["schedule run"]++
-	d.stamp()
+	d.logf("schedule run")
+	d.coverage["schedule run"]++
+	d.updateStamp()
 	id := d.conns[0].changeSchedule("s", protocol.RunSchedule).MessageID
 	for q, known := range d.m.topics[s.row.Topic].queues {
 		at := protocol.SendResult{Queue: uint16(q), Offset: uint64(len(known)), MessageID: id}
@@ -97,7 +97,7 @@ func (d *lockstep) stepRunSchedule() {
 			if err := d.m.send(s.row.Topic, &s.message, at); err != nil {
 				d.fail("%v", err)
 			}
-			d.routed(s.row.Topic, &s.message, at.Queue)
+			d.checkRouting(s.row.Topic, &s.message, at.Queue)
 			return
 		}
 	}
@@ -112,15 +112,15 @@ func (d *lockstep) stepScheduleTick() {
 		d.e.FireDue()
 		return
 	}
-	d.stamp()
+	d.updateStamp()
 	before, topic := d.m.clone(), s.row.Topic
 	for s.afterMs = s.nextMs(); s.nextMs() <= nowMs; s.afterMs = s.nextMs() {
 		s.row.Missed++
-		d.met["ticks missed"]++
+		d.coverage["ticks missed"]++
 	}
-	skip := s.row.SkipIfOpen && s.row.LastMs != 0 && d.m.isOpen(topic, s.job, s.message.Tag)
-	d.say("the tick of %d is due; skipped: %t", s.afterMs, skip)
-	d.met[fmt.Sprint("ticks skipped: ", skip)]++
+	skip := s.row.SkipIfOpen && s.row.LastMs != 0 && d.m.isOpenInAllGroups(topic, s.job, s.message.Tag)
+	d.logf("the tick of %d is due; skipped: %t", s.afterMs, skip)
+	d.coverage[fmt.Sprint("ticks skipped: ", skip)]++
 	for began := time.Now(); ; d.await() { // a tick stays due while the next segment is being allocated
 		if d.e.FireDue(); d.e.node.State.Schedules.Named("s").Current.TickMs == s.afterMs {
 			break
@@ -144,16 +144,16 @@ func (d *lockstep) stepScheduleTick() {
 	if err := d.m.send(topic, &s.message, protocol.SendResult{Queue: queue, Offset: s.job.offset, MessageID: id}); err != nil {
 		d.fail("%v", err)
 	}
-	d.routed(topic, &s.message, queue)
+	d.checkRouting(topic, &s.message, queue)
 
 	// A log that ends between the TICK and the MESSAGE must give the state from before the tick.
 	_, position := id.Birth()
-	d.saved = append(d.saved, saved{position, before})
+	d.savePoints = append(d.savePoints, savePoint{position, before})
 	if d.rnd.IntN(4) == 0 {
-		d.settled()
-		d.saved = d.saved[len(d.saved)-1:]
+		d.awaitIdle()
+		d.savePoints = d.savePoints[len(d.savePoints)-1:]
 		d.stepCrash()
-		d.met[fmt.Sprint("ticks taken back: ", d.m.schedule.row.Sent == before.schedule.row.Sent)]++
+		d.coverage[fmt.Sprint("ticks taken back: ", d.m.schedule.row.Sent == before.schedule.row.Sent)]++
 	}
 }
 
@@ -167,23 +167,23 @@ func (d *lockstep) compareSchedule() {
 	for i := range got {
 		got[i].Problem = "" // ticks are often overdue, because only some steps send them
 	}
-	d.same("the schedules", got, want)
+	d.wantEqual("the schedules", got, want)
 }
 
-// isOpen reports whether every group that reads messages with a tag has yet to end the message at a place, which may
+// isOpenInAllGroups reports whether every group that reads messages with a tag has yet to end the message at a place, which may
 // have another tag.
-func (m *model) isOpen(topic string, at modelPlace, tag string) bool {
+func (m *model) isOpenInAllGroups(topic string, at modelPlace, tag string) bool {
 	t, readers := m.topics[topic], 0
 	for _, g := range m.groups {
 		sub := g.subs[topic]
-		if sub == nil || !sub.fits(&modelMessage{tag: tag}) {
+		if sub == nil || !sub.accepts(&modelMessage{tag: tag}) {
 			continue
 		}
 		readers++
 		e := sub.entries[at]
 		job := &t.queues[at.queue][at.offset]
-		if !(e == nil && sub.isNew(at, job) && sub.fits(job) ||
-			e != nil && (e.state == modelWaiting && sub.fits(job) || e.state == modelLeased && !e.cancelled)) {
+		if !(e == nil && sub.isNew(at, job) && sub.accepts(job) ||
+			e != nil && (e.state == modelRequeued && sub.accepts(job) || e.state == modelLeased && !e.cancelled)) {
 			return false
 		}
 	}

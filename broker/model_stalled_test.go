@@ -11,11 +11,11 @@ import (
 
 // modelStalls is what decides about the reports of a session. A restart forgets it.
 type modelStalls struct {
-	recovered bool // the session is older than the broker's start
-	beaten    bool
-	beatMs    int64        // of the newest heartbeat
-	trustedMs int64        // reports before this time are ignored
-	release   []modelLease // by the next tick
+	recovered    bool // the session is older than the broker's start
+	hasHeartbeat bool
+	heartbeatMs  int64        // of the newest heartbeat
+	trustedMs    int64        // reports before this time are ignored
+	release      []modelLease // by the next tick
 }
 
 type modelLease struct {
@@ -24,18 +24,18 @@ type modelLease struct {
 	token uint64
 }
 
-func (m *model) noteBeat(s *modelSession) {
+func (m *model) noteHeartbeat(s *modelSession) {
 	rules, x := &m.groups[s.group].rules, &s.stalls
-	if !x.beaten && x.recovered || x.beaten && m.fineMs-x.beatMs > 2*int64(rules.HeartbeatMs) {
+	if !x.hasHeartbeat && x.recovered || x.hasHeartbeat && m.fineMs-x.heartbeatMs > 2*int64(rules.HeartbeatMs) {
 		x.trustedMs = m.fineMs + int64(rules.SessionTimeoutMs)
 	}
-	x.beaten, x.beatMs = true, m.fineMs
+	x.hasHeartbeat, x.heartbeatMs = true, m.fineMs
 }
 
 // trusts reports whether the heartbeats of a session have been regular for long enough.
 func (m *model) trusts(s *modelSession) bool {
 	x := &s.stalls
-	return x.beaten && m.fineMs-x.beatMs <= 2*int64(m.groups[s.group].rules.HeartbeatMs) && m.fineMs >= x.trustedMs
+	return x.hasHeartbeat && m.fineMs-x.heartbeatMs <= 2*int64(m.groups[s.group].rules.HeartbeatMs) && m.fineMs >= x.trustedMs
 }
 
 // modelOutage is a time on the machine's clock during which the lease clock stood still.
@@ -111,21 +111,21 @@ func (m *model) releaseStalled() {
 				continue
 			}
 			m.revoke(s.group, l.topic, l.at, m.fineMs+int64(g.rules.InvisibleMs))
-			if e.counts.expiries++; reaches(e.counts.expiries, g.rules.MaxExpiries) {
-				m.die(e, protocol.ReasonReleased)
+			if e.counts.expiries++; reachesLimit(e.counts.expiries, g.rules.MaxExpiries) {
+				m.makeDead(e, protocol.ReasonReleased)
 			} else {
-				m.giveBack(e, protocol.ReasonReleased, 0)
+				m.requeue(e, protocol.ReasonReleased, 0)
 			}
-			e.taken, e.stalled = true, true
-			for _, p := range m.parked {
-				p.asksAgain = p.asksAgain || p.session == s.id
+			e.revoked, e.stalled = true, true
+			for _, p := range m.waitingPops {
+				p.withdrawn = p.withdrawn || p.session == s.id
 			}
 		}
 		s.stalls.release = nil
 	}
 }
 
-func (d *lockstep) someStallRules(rules *protocol.GroupRules) {
+func (d *lockstep) chooseStallRules(rules *protocol.GroupRules) {
 	rules.StalledMs = 1000
 	rules.OnStalled = one(d.rnd, protocol.OnStalledMark, protocol.OnStalledRelease, protocol.OnStalledRelease)
 }
@@ -134,20 +134,20 @@ func (d *lockstep) someStallRules(rules *protocol.GroupRules) {
 func (d *lockstep) stepStalled() {
 	x := one(d.rnd, d.clients...)
 	for _, other := range d.clients {
-		if d.lives(other.session) && (!d.lives(x.session) || d.m.held(other.session) > d.m.held(x.session)) {
+		if d.isLive(other.session) && (!d.isLive(x.session) || d.m.leaseCount(other.session) > d.m.leaseCount(x.session)) {
 			x = other
 		}
 	}
 	for range d.rnd.IntN(7) {
 		for _, other := range d.clients {
-			d.beat(other)
+			d.heartbeat(other)
 		}
 		d.tick(250)
 	}
-	if d.beat(x); !d.lives(x.session) {
+	if d.heartbeat(x); !d.isLive(x.session) {
 		return
 	}
-	s, _ := d.m.call(x.session)
+	s, _ := d.m.touchSession(x.session)
 	req := protocol.ReportStalledRequest{Session: s.id}
 	for _, l := range d.m.sortedLeases(s) {
 		if d.rnd.IntN(3) > 0 {
@@ -157,19 +157,19 @@ func (d *lockstep) stepStalled() {
 			})
 		}
 	}
-	d.say("session %x reports the stalled jobs %+v", s.id, req.Jobs)
+	d.logf("session %x reports the stalled jobs %+v", s.id, req.Jobs)
 	var got protocol.ReportStalledAnswer
 	one(d.rnd, d.conns...).ok(protocol.OpReportStalled, 0, &req, &got)
 	revoked, marks := d.m.reportStalled(s, req.Jobs)
-	d.same("revoked jobs", append([]uint16(nil), got.Revoked...), revoked)
+	d.wantEqual("revoked jobs", append([]uint16(nil), got.Revoked...), revoked)
 	if !d.m.trusts(s) {
-		d.met["reports that are ignored"]++
+		d.coverage["reports that are ignored"]++
 	}
 	reported := s.stalls.release
 	d.tick(1)
 	for _, l := range reported {
 		if d.m.groups[s.group].subs[l.topic].entries[l.at].stalled {
-			d.met["leases of stalled handlers released"]++
+			d.coverage["leases of stalled handlers released"]++
 		}
 	}
 	if marks && !d.isMarked(s.id) {

@@ -12,20 +12,20 @@ import (
 // The model of suspects. Which session is reserved for a suspect is left to the broker, and the model does not know the
 // connection of a pop. suspects_test.go covers both.
 
-func (e *modelEntry) suspect() bool { return e.counts.losses >= 2 && e.workerLost && !e.cancelled }
+func (e *modelEntry) isSuspect() bool { return e.counts.losses >= 2 && e.workerLost && !e.cancelled }
 
-func (e *modelEntry) readySuspect() bool {
-	return e.state == modelWaiting && e.ready > 0 && e.suspect()
+func (e *modelEntry) isReadySuspect() bool {
+	return e.state == modelRequeued && e.readyEvent > 0 && e.isSuspect()
 }
 
 // countLoss counts a session loss and reports whether it makes the message a dead letter.
 func (g *modelGroup) countLoss(e *modelEntry, alone bool) bool {
 	e.counts.losses++
-	return reaches(e.counts.losses, g.rules.MaxSessionLosses) && (alone || g.rules.MaxSessionLosses <= 2)
+	return reachesLimit(e.counts.losses, g.rules.MaxSessionLosses) && (alone || g.rules.MaxSessionLosses <= 2)
 }
 
-// absent reports whether a session has missed two heartbeats.
-func (m *model) absent(session uint64) bool {
+// isAbsent reports whether a session has missed two heartbeats.
+func (m *model) isAbsent(session uint64) bool {
 	s := m.sessions[session]
 	return m.fineMs-s.seenMs >= 2*int64(m.groups[s.group].rules.HeartbeatMs)
 }
@@ -35,7 +35,7 @@ func (m *model) runsAlone(session uint64) bool {
 	for _, sub := range m.groups[m.sessions[session].group].subs {
 		for _, e := range sub.entries {
 			if e.state == modelLeased && e.session == session {
-				return e.suspect() && m.held(session) == 1
+				return e.isSuspect() && m.leaseCount(session) == 1
 			}
 		}
 	}
@@ -46,7 +46,7 @@ func (m *model) runsAlone(session uint64) bool {
 func (m *model) mayBeHeldBack(p *modelPop) bool {
 	for _, sub := range m.groups[m.sessions[p.session].group].subs {
 		for _, e := range sub.entries {
-			if e.readySuspect() {
+			if e.isReadySuspect() {
 				return true
 			}
 		}
@@ -57,14 +57,14 @@ func (m *model) mayBeHeldBack(p *modelPop) bool {
 // suspectsFor lists the ready suspects that p may get, as far as its session and the limits of queues and keys decide.
 func (m *model) suspectsFor(p *modelPop, atMs int64) map[modelPlace]bool {
 	g := m.groups[m.sessions[p.session].group]
-	if m.held(p.session) > 0 || m.absent(p.session) {
+	if m.leaseCount(p.session) > 0 || m.isAbsent(p.session) {
 		return nil
 	}
 	places := map[modelPlace]bool{}
 	for at, e := range g.subs[p.topic].entries {
 		// onQueue has subtracted the place of the suspect from the room.
-		if e.readySuspect() && m.onQueue(g, p.topic, at.queue).room >= 0 &&
-			(!g.byKey() || m.keyRoom(g, m.keyAt(p.topic, at), atMs) > 0 && m.takeByKey(g, p.topic, at) == nil) {
+		if e.isReadySuspect() && m.queueOffer(g, p.topic, at.queue).room >= 0 &&
+			(!g.hasKeyRules() || m.keyRoom(g, m.keyAt(p.topic, at), atMs) > 0 && m.checkKeyRules(g, p.topic, at) == nil) {
 			places[at] = true
 		}
 	}
@@ -93,7 +93,7 @@ func (m *model) suspectsFollowUnseen(p *modelPop) bool {
 	g := m.groups[m.sessions[p.session].group]
 	suspects := m.suspectsFor(p, m.nowMs)
 	for at, e := range g.subs[p.topic].entries {
-		if g.rules.Ordered && e.state == modelWaiting && e.unseen {
+		if g.rules.Ordered && e.state == modelRequeued && e.unseen {
 			maps.DeleteFunc(suspects, func(x modelPlace, _ bool) bool { return x.queue == at.queue && x.offset > at.offset })
 		}
 	}
@@ -104,10 +104,10 @@ func (m *model) suspectsFollowUnseen(p *modelPop) bool {
 func (m *model) checkSuspects(p *modelPop, rows []modelRow) (alone bool, err error) {
 	sub := m.groups[m.sessions[p.session].group].subs[p.topic]
 	for _, r := range rows {
-		if e := sub.entries[r.at]; e != nil && e.suspect() {
+		if e := sub.entries[r.at]; e != nil && e.isSuspect() {
 			if len(rows) > 1 || !m.suspectsFor(p, m.fineMs)[r.at] {
 				return false, fmt.Errorf("the suspect at %v is granted in %d rows to a session that holds %d messages",
-					r.at, len(rows), m.held(p.session))
+					r.at, len(rows), m.leaseCount(p.session))
 			}
 			return true, nil
 		}
@@ -122,14 +122,14 @@ func (m *model) checkSuspects(p *modelPop, rows []modelRow) (alone bool, err err
 func (d *lockstep) stepKillWorker(x *client) {
 	topic := one(d.rnd, d.topics...)
 	for range 1 + d.rnd.IntN(3) {
-		if d.lives(x.session) {
+		if d.isLive(x.session) {
 			d.pop(x, popRequest(x.session, topic, 4), false)
 		}
-		d.names++
+		d.serial++
 		req := protocol.RegisterRequest{Group: x.group, ConsumerID: x.consumer}
-		copy(req.Nonce[:], fmt.Sprint(d.names))
+		copy(req.Nonce[:], fmt.Sprint(d.serial))
 		d.register(x, req)
-		d.settled()
+		d.awaitIdle()
 	}
 }
 
@@ -150,9 +150,9 @@ func (d *lockstep) compareHoldups() {
 			continue
 		}
 		for _, e := range d.m.groups[row.Group].subs[row.Topic].entries {
-			if e.readySuspect() {
+			if e.isReadySuspect() {
 				want[i][0]++
-				d.met["backlogs held up by suspects"]++
+				d.coverage["backlogs held up by suspects"]++
 			}
 		}
 		for id, s := range d.m.sessions {
@@ -161,5 +161,5 @@ func (d *lockstep) compareHoldups() {
 			}
 		}
 	}
-	d.same("ready suspects and isolated sessions", got, want)
+	d.wantEqual("ready suspects and isolated sessions", got, want)
 }

@@ -37,42 +37,42 @@ type model struct {
 	outages  []modelOutage
 	// event numbers what happens, to tell the order in which messages came back.
 	event int
-	// ticked is set right after a tick. Only a tick tells a waiting pop that its session is back, or that its connection
+	// justTicked is set right after a tick. Only a tick tells a waiting pop that its session is back, or that its connection
 	// is free for another suspect.
-	ticked bool
+	justTicked bool
 	// keysLag is set from a reset or a purge until the next tick, which opens the keys that removed messages had blocked.
 	keysLag bool
 
 	epoch       uint32
-	numbers     map[uint32]uint32 // of each epoch, the newest number of a grant that the log has
+	newestGrant map[uint32]uint32 // of each epoch, the newest number of a grant that the log has
 	lastSession uint64
 	nextSub     uint32
 
-	topics   map[string]*modelTopic
-	groups   map[string]*modelGroup
-	sessions map[uint64]*modelSession
-	parked   []*modelPop // pops that wait, the oldest first
+	topics      map[string]*modelTopic
+	groups      map[string]*modelGroup
+	sessions    map[uint64]*modelSession
+	waitingPops []*modelPop // pops that wait, the oldest first
 
-	// refused is what pops that have waited must be answered with, by request.
-	refused map[uint64]modelRefusal
+	// dueRefusals is what pops that have waited must be answered with, by request.
+	dueRefusals map[uint64]modelRefusal
 
 	// sent is the results of messages with numbers, by producer and sequence. A history is shorter than they are known.
 	sent map[[2]uint64]protocol.SendResult
-	// floors holds the highest forgotten sequence of each producer.
-	floors map[uint64]uint64
+	// forgottenUpTo holds the highest forgotten sequence of each producer.
+	forgottenUpTo map[uint64]uint64
 
 	stampMs int64 // delay clock of the newest record
 
 	schedule modelSchedule
 
 	leasesPerSession, uniqueKeys int
-	endedEarly                   int // leases that ended at a time that their holders had made earlier
-	// remembers asks the broker whether it remembers a message that it has just settled.
-	remembers func(modelReceipt) bool
-	// passed asks the broker whether the group has come behind a message.
-	passed func(modelReceipt) bool
-	// connected asks the broker whether a connection is open that has spoken for a session.
-	connected func(session uint64) bool
+	shortenedExpiries            int // leases that ended at a time that their holders had made earlier
+	// brokerRemembers asks the broker whether it remembers a message that it has just settled.
+	brokerRemembers func(modelReceipt) bool
+	// cursorHasPassed asks the broker whether the group has come behind a message.
+	cursorHasPassed func(modelReceipt) bool
+	// isConnected asks the broker whether a connection is open that has spoken for a session.
+	isConnected func(session uint64) bool
 	// machineMs is the clock of the machine, which goes on while the broker is down.
 	machineMs func() int64
 }
@@ -81,13 +81,13 @@ type model struct {
 // been mended.
 const (
 	// A HEARTBEAT tells how many leases were lost since the broker's start, not since the session's.
-	differsLeasesLost = true
+	restartResetsLeasesLost = true
 	// In an answer of few bytes a message that fits is given before one of its queue whose turn it is and that does not
 	// fit.
-	differsOvertaking = true
+	smallMessageMayOvertake = true
 	// The change of a lease whose grant was lost is told a budget that counts from the clock read finely, and later ones
 	// from the newest tick.
-	differsLostBudget = true
+	restoredBudgetUsesFineClock = true
 )
 
 type modelTopic struct {
@@ -104,24 +104,24 @@ type modelTopic struct {
 }
 
 type modelMessage struct {
-	id     codec.MessageID
-	body   string
-	askMs  int64 // how long its leases are to be; 0: it does not say
-	sentMs int64 // by the delay clock
-	tag    string
-	key    string // order key
-	keyTag string // the tag that its unique key remembers
+	id      codec.MessageID
+	body    string
+	leaseMs int64 // how long its leases are to be; 0: it does not say
+	sentMs  int64 // by the delay clock
+	tag     string
+	key     string // order key
+	keyTag  string // the tag that its unique key remembers
 	// keyWithinMs is the start deadline that its unique key remembers, or 0.
 	keyWithinMs int64
 }
 
 type modelGroup struct {
-	rules   protocol.GroupRules
-	version uint64
-	subs    map[string]*modelSub // by topic
-	totals  []modelTotal         // caps on the total time of a lease that were replaced, oldest first
-	fromMs  int64                // where it begins with a topic; 0: with the first message
-	keys    modelKeys
+	rules        protocol.GroupRules
+	version      uint64
+	subs         map[string]*modelSub // by topic
+	formerTotals []modelTotal         // caps on the total time of a lease that were replaced, oldest first
+	fromMs       int64                // where it begins with a topic; 0: with the first message
+	keys         modelKeys
 }
 
 // modelTotal is the cap of leases up to a token.
@@ -135,16 +135,16 @@ type modelSub struct {
 	results map[modelPlace]string      // see model_results_test.go
 
 	// See model_moves_test.go.
-	filter  []string            // none: everything
-	skipped map[modelPlace]bool // passed by a filter of before
-	void    map[uint16]uint64   // by queue: receipts up to this token are void
+	filter   []string            // none: everything
+	skipped  map[modelPlace]bool // passed by a filter of before
+	voidUpTo map[uint16]uint64   // by queue: receipts up to this token are void
 
-	lostMs int64 // when a holder of its messages has last ended by silence
+	sessionLostMs int64 // when a holder of its messages has last ended by silence
 
 	// Whose turn it is. A start begins anew.
-	turn     int             // the queue that the next answer begins with, or the next one that has something
-	newFirst map[uint16]bool // queues of which the next answer begins with a new message, if there is one
-	levels   modelLevels
+	nextQueue int             // the queue that the next answer begins with, or the next one that has something
+	newFirst  map[uint16]bool // queues of which the next answer begins with a new message, if there is one
+	levels    modelLevels
 }
 
 type modelPlace struct {
@@ -156,8 +156,8 @@ type modelState int
 
 const (
 	modelLeased modelState = iota + 1
-	modelWaiting
-	modelSettled
+	modelRequeued
+	modelFinished
 	modelDead
 )
 
@@ -169,13 +169,13 @@ type modelEntry struct {
 	endMs int64
 	// sinceMs is when the newest grant was made (leased), when the lease ended (waiting), when it was settled.
 	sinceMs    int64
-	ready      int             // waiting: the event that made it ready; 0: not yet
-	why        protocol.Reason // waiting: how its lease ended: EXPIRED, RELEASED or the end of its session
-	kept       bool            // settled: the broker remembers it
-	found      bool            // it became known by the receipt of a grant that was lost in a crash
+	readyEvent int             // waiting: the event that made it ready; 0: not yet
+	endReason  protocol.Reason // waiting: how its lease ended: EXPIRED, RELEASED or the end of its session
+	remembered bool            // settled: the broker remembers it
+	restored   bool            // it became known by the receipt of a grant that was lost in a crash
 	ordinal    uint32          // changes of the newest grant
-	newest     modelChange     // what the newest of them did; those before it have all changed the end of the lease
-	renewed    int             // of them, those that cost a renewal
+	lastChange modelChange     // what the newest of them did; those before it have all changed the end of the lease
+	renewals   int             // of them, those that cost a renewal
 	counts     modelCounts
 	totalMs    uint64 // the newest grant and all its renewals together; 0: no cap
 	unseen     bool   // waiting in its place: its newest grant does not count
@@ -186,7 +186,7 @@ type modelEntry struct {
 	retried    bool   // limits of the topic keep it as they keep a retried dead letter
 	wasDead    bool   // it was retried as a dead letter, so it has no start deadline
 	checkpoint []byte
-	taken      bool // waiting: somebody has released its lease
+	revoked    bool // waiting: somebody has released its lease
 	stalled    bool // taken: by the broker, from a stalled consumer
 	shortened  bool // leased: the newest change of its end was an earlier one, by its holder
 	cancelled  bool // leased: its end is the end of the message
@@ -211,11 +211,11 @@ type modelSession struct {
 	id              uint64
 	group, consumer string
 	nonce           [16]byte
-	ended           protocol.Reason // NONE: it lives
+	endReason       protocol.Reason // NONE: it lives
 	endedMs         int64
 	seenMs          int64 // newest sign of life
 	silentTicks     int
-	lost            uint32 // leases that ended by time
+	expiredLeases   uint32 // leases that ended by time
 	slots           map[uint8]*modelSlot
 	stalls          modelStalls
 }
@@ -242,19 +242,19 @@ type modelReceipt struct {
 }
 
 type modelPop struct {
-	owed      []modelPlace // the rows of its answer that a limited key may have owed to a lower level
-	request   uint64
-	session   uint64
-	topic     string
-	max       int
-	maxBytes  int
-	leaseMs   int64
-	dueMs     int64
-	slot      uint8
-	sequence  uint64
-	asksNone  bool // it names no invisible time
-	shorter   bool // its client takes leases that are shorter than the group's
-	asksAgain bool // the filter was changed: it is answered with EMPTY
+	owed                 []modelPlace // the rows of its answer that a limited key may have owed to a lower level
+	request              uint64
+	session              uint64
+	topic                string
+	max                  int
+	maxBytes             int
+	leaseMs              int64
+	dueMs                int64
+	slot                 uint8
+	sequence             uint64
+	usesDefaultLease     bool // it names no invisible time
+	acceptsShorterLeases bool // its client takes leases that are shorter than the group's
+	withdrawn            bool // the filter was changed: it is answered with EMPTY
 }
 
 type modelRefusal struct {
@@ -265,9 +265,9 @@ type modelRefusal struct {
 
 func newModel() *model {
 	return &model{
-		numbers: map[uint32]uint32{}, nextSub: 1, topics: map[string]*modelTopic{}, groups: map[string]*modelGroup{},
-		sessions: map[uint64]*modelSession{}, refused: map[uint64]modelRefusal{}, sent: map[[2]uint64]protocol.SendResult{},
-		floors: map[uint64]uint64{},
+		newestGrant: map[uint32]uint32{}, nextSub: 1, topics: map[string]*modelTopic{}, groups: map[string]*modelGroup{},
+		sessions: map[uint64]*modelSession{}, dueRefusals: map[uint64]modelRefusal{}, sent: map[[2]uint64]protocol.SendResult{},
+		forgottenUpTo: map[uint64]uint64{},
 	}
 }
 
@@ -275,8 +275,8 @@ func newModel() *model {
 
 // isDuplicate is the answer to a message that must not be stored: the first one's, or that there are too many unique
 // keys. A topic may have as many as are still free.
-func (m *model) sentBefore(topic string, x *codec.Message) (res protocol.SendResult, ok bool) {
-	if x.Sequence > 0 && x.Sequence <= m.floors[x.ProducerID] {
+func (m *model) unstoredResult(topic string, x *codec.Message) (res protocol.SendResult, ok bool) {
+	if x.Sequence > 0 && x.Sequence <= m.forgottenUpTo[x.ProducerID] {
 		return protocol.SendResult{Status: protocol.SeqTooOld}, true
 	}
 	if res, ok = m.sent[[2]uint64{x.ProducerID, x.Sequence}]; ok || x.UniqueKey == "" {
@@ -297,7 +297,7 @@ func (m *model) sentBefore(topic string, x *codec.Message) (res protocol.SendRes
 func (m *model) forgetAnswered(producer, upTo uint64) {
 	var known []uint64
 	for name := range m.sent {
-		if name[0] == producer && name[1] > m.floors[producer] {
+		if name[0] == producer && name[1] > m.forgottenUpTo[producer] {
 			known = append(known, name[1])
 		}
 	}
@@ -310,7 +310,7 @@ func (m *model) forgetAnswered(producer, upTo uint64) {
 	}
 	for _, sequence := range known {
 		if sequence/16 < firstKept {
-			m.floors[producer] = max(m.floors[producer], sequence)
+			m.forgottenUpTo[producer] = max(m.forgottenUpTo[producer], sequence)
 		}
 	}
 }
@@ -329,7 +329,7 @@ func (m *model) send(topic string, x *codec.Message, res protocol.SendResult) er
 	m.topics[topic].noteJob(x, res)
 	for _, p := range x.Properties {
 		if p.Name == "leasemq-invisible-ms" {
-			_, err := fmt.Sscan(p.Value, &m.topics[topic].queues[res.Queue][res.Offset].askMs)
+			_, err := fmt.Sscan(p.Value, &m.topics[topic].queues[res.Queue][res.Offset].leaseMs)
 			return err
 		}
 	}
@@ -347,25 +347,25 @@ func (m *model) store(topic string, q uint16, offset uint64, x modelMessage) err
 
 // Sessions
 
-// call is what every request does that names a session: it is a sign of life, or it is refused.
-func (m *model) call(id uint64) (*modelSession, modelRefusal) {
+// touchSession is what every request does that names a session: it is a sign of life, or it is refused.
+func (m *model) touchSession(id uint64) (*modelSession, modelRefusal) {
 	s, ok := m.sessions[id]
 	switch {
 	case !ok:
 		return nil, modelRefusal{status: protocol.SessionNotFound}
-	case s.ended == protocol.ReasonNone:
+	case s.endReason == protocol.ReasonNone:
 		s.seenMs = max(s.seenMs, m.fineMs)
 		return s, modelRefusal{}
-	case s.ended == protocol.ReasonSessionFenced:
-		return nil, modelRefusal{protocol.SessionFenced, s.ended, uint64(m.nowMs - s.endedMs)}
+	case s.endReason == protocol.ReasonSessionFenced:
+		return nil, modelRefusal{protocol.SessionFenced, s.endReason, uint64(m.nowMs - s.endedMs)}
 	default:
-		return nil, modelRefusal{protocol.SessionNotFound, s.ended, uint64(m.nowMs - s.endedMs)}
+		return nil, modelRefusal{protocol.SessionNotFound, s.endReason, uint64(m.nowMs - s.endedMs)}
 	}
 }
 
-func (m *model) liveOf(group, consumer string) *modelSession {
+func (m *model) liveSession(group, consumer string) *modelSession {
 	for _, s := range m.sessions {
-		if s.group == group && s.consumer == consumer && s.ended == protocol.ReasonNone {
+		if s.group == group && s.consumer == consumer && s.endReason == protocol.ReasonNone {
 			return s
 		}
 	}
@@ -375,9 +375,9 @@ func (m *model) liveOf(group, consumer string) *modelSession {
 // register opens a session, or finds the one that the same nonce has opened. Another live session of the
 // consumer id is fenced, unless the newcomer says that it comes after some other session: then it is refused.
 // Reclaimed is left to reclaim.
-func (m *model) register(r *protocol.RegisterRequest) (a protocol.RegisterAnswer, no modelRefusal) {
+func (m *model) register(r *protocol.RegisterRequest) (a protocol.RegisterAnswer, refusal modelRefusal) {
 	g := m.groups[r.Group]
-	s := m.liveOf(r.Group, r.ConsumerID)
+	s := m.liveSession(r.Group, r.ConsumerID)
 	switch {
 	case r.ReclaimMs > g.rules.MaxInvisibleMs:
 		return a, modelRefusal{status: protocol.Invalid, detail: uint64(g.rules.MaxInvisibleMs)}
@@ -388,7 +388,7 @@ func (m *model) register(r *protocol.RegisterRequest) (a protocol.RegisterAnswer
 	default:
 		if s != nil {
 			m.event++
-			if r.Previous != s.id && m.connected(s.id) {
+			if r.Previous != s.id && m.isConnected(s.id) {
 				m.revokeSession(s)
 			}
 			m.endSession(s, protocol.ReasonSessionFenced)
@@ -404,35 +404,35 @@ func (m *model) register(r *protocol.RegisterRequest) (a protocol.RegisterAnswer
 	return protocol.RegisterAnswer{
 		Session: s.id, Generation: s.id, HeartbeatMs: g.rules.HeartbeatMs, TimeoutMs: g.rules.SessionTimeoutMs,
 		GroupVersion: g.version, InvisibleMs: g.rules.InvisibleMs, MaxInvisibleMs: g.rules.MaxInvisibleMs,
-	}, no
+	}, refusal
 }
 
-func (m *model) heartbeat(id uint64) (a protocol.HeartbeatAnswer, no modelRefusal) {
-	s, no := m.call(id)
+func (m *model) heartbeat(id uint64) (a protocol.HeartbeatAnswer, refusal modelRefusal) {
+	s, refusal := m.touchSession(id)
 	if s != nil {
-		m.noteBeat(s)
-		a.GroupVersion, a.LeasesLost = m.groups[s.group].version, s.lost
+		m.noteHeartbeat(s)
+		a.GroupVersion, a.LeasesLost = m.groups[s.group].version, s.expiredLeases
 	}
-	return a, no
+	return a, refusal
 }
 
 // unregister ends a session in order. The repetition of one that was done is done.
 func (m *model) unregister(id uint64) modelRefusal {
-	s, no := m.call(id)
+	s, refusal := m.touchSession(id)
 	if s != nil {
 		m.event++
 		m.endSession(s, protocol.ReasonSessionLeft)
-	} else if no.reason == protocol.ReasonSessionLeft {
+	} else if refusal.reason == protocol.ReasonSessionLeft {
 		return modelRefusal{}
 	}
-	return no
+	return refusal
 }
 
 // endSession gives back what the session holds: visible at once when it left, or when it is the first loss of
 // the message; otherwise after the back-off. Only a loss counts. Its pops that wait are refused.
 func (m *model) endSession(s *modelSession, why protocol.Reason) {
-	m.sessionEnds(s, why)
-	s.ended, s.endedMs, s.slots = why, m.nowMs, nil
+	m.stopHandlersOf(s, why)
+	s.endReason, s.endedMs, s.slots = why, m.nowMs, nil
 	g := m.groups[s.group]
 	g.version++
 	alone := m.runsAlone(s.id)
@@ -442,7 +442,7 @@ func (m *model) endSession(s *modelSession, why protocol.Reason) {
 				continue
 			}
 			if why == protocol.ReasonSessionExpired {
-				sub.lostMs = m.nowMs
+				sub.sessionLostMs = m.nowMs
 			}
 			atMs := m.nowMs
 			if why != protocol.ReasonSessionLeft {
@@ -450,24 +450,24 @@ func (m *model) endSession(s *modelSession, why protocol.Reason) {
 					atMs += g.backOffMs(e.counts.losses)
 				}
 				if g.countLoss(e, alone) {
-					m.die(e, why)
+					m.makeDead(e, why)
 					e.workerLost = true
 					continue
 				}
 			}
-			m.giveBack(e, why, atMs)
+			m.requeue(e, why, atMs)
 			e.workerLost = true
 		}
 	}
-	_, no := m.call(s.id)
-	m.refuse(no, func(p *modelPop) bool { return p.session == s.id })
+	_, refusal := m.touchSession(s.id)
+	m.refuseWaitingPops(refusal, func(p *modelPop) bool { return p.session == s.id })
 }
 
-// refuse answers pops that wait.
-func (m *model) refuse(no modelRefusal, which func(*modelPop) bool) {
-	m.parked = slices.DeleteFunc(m.parked, func(p *modelPop) bool {
+// refuseWaitingPops answers pops that wait.
+func (m *model) refuseWaitingPops(refusal modelRefusal, which func(*modelPop) bool) {
+	m.waitingPops = slices.DeleteFunc(m.waitingPops, func(p *modelPop) bool {
 		if which(p) {
-			m.refused[p.request] = no
+			m.dueRefusals[p.request] = refusal
 			return true
 		}
 		return false
@@ -486,32 +486,32 @@ func (m *model) tick(nowMs int64) {
 	m.stopHandlers(func(h modelHandler) bool { return h.untilMs <= nowMs })
 	alone := map[uint64]bool{}
 	for id, s := range m.sessions {
-		alone[id] = s.ended == protocol.ReasonNone && m.runsAlone(id)
+		alone[id] = s.endReason == protocol.ReasonNone && m.runsAlone(id)
 	}
 	for _, g := range m.groups {
 		for _, sub := range g.subs {
 			for _, e := range sub.entries {
 				switch {
-				case e.state == modelWaiting && e.ready == 0 && e.endMs <= nowMs:
-					e.ready = m.event
+				case e.state == modelRequeued && e.readyEvent == 0 && e.endMs <= nowMs:
+					e.readyEvent = m.event
 				case e.state == modelLeased && e.endMs <= nowMs:
-					m.sessions[e.session].lost++
-					absent := m.absent(e.session)
+					m.sessions[e.session].expiredLeases++
+					absent := m.isAbsent(e.session)
 					if !absent {
 						e.counts.expiries++
 					}
 					if absent && g.countLoss(e, alone[e.session]) ||
-						!absent && reaches(e.counts.expiries, g.rules.MaxExpiries) {
-						m.die(e, protocol.ReasonExpired)
+						!absent && reachesLimit(e.counts.expiries, g.rules.MaxExpiries) {
+						m.makeDead(e, protocol.ReasonExpired)
 						e.workerLost = absent
 						continue
 					}
 					visibleMs := e.endMs + 1000
 					if e.shortened {
-						m.endedEarly++
+						m.shortenedExpiries++
 						visibleMs = e.endMs
 					}
-					m.giveBack(e, protocol.ReasonExpired, max(visibleMs, nowMs))
+					m.requeue(e, protocol.ReasonExpired, max(visibleMs, nowMs))
 					e.workerLost = absent
 				}
 			}
@@ -519,7 +519,7 @@ func (m *model) tick(nowMs int64) {
 	}
 	m.event++
 	for _, s := range m.sessions {
-		if s.ended != protocol.ReasonNone {
+		if s.endReason != protocol.ReasonNone {
 			continue
 		}
 		if nowMs-s.seenMs < int64(m.groups[s.group].rules.SessionTimeoutMs) {
@@ -538,13 +538,13 @@ func (m *model) tick(nowMs int64) {
 func (m *model) restart(nowMs int64, epoch uint32) {
 	m.nowMs, m.fineMs, m.epoch = nowMs, nowMs, epoch
 	m.tickedMs, m.outages = m.machineMs(), nil
-	m.parked, m.refused = nil, map[uint64]modelRefusal{}
+	m.waitingPops, m.dueRefusals = nil, map[uint64]modelRefusal{}
 	for _, s := range m.sessions {
 		s.silentTicks, s.stalls = 0, modelStalls{recovered: true}
-		if differsLeasesLost {
-			s.lost = 0
+		if restartResetsLeasesLost {
+			s.expiredLeases = 0
 		}
-		if s.ended == protocol.ReasonNone {
+		if s.endReason == protocol.ReasonNone {
 			s.seenMs = nowMs
 		}
 		for _, slot := range s.slots {
@@ -554,8 +554,8 @@ func (m *model) restart(nowMs int64, epoch uint32) {
 	for _, g := range m.groups {
 		for _, sub := range g.subs {
 			for _, e := range sub.entries {
-				if e.state == modelWaiting && e.endMs > e.sinceMs {
-					e.ready = 0 // no record says that a wait is over: the next tick does
+				if e.state == modelRequeued && e.endMs > e.sinceMs {
+					e.readyEvent = 0 // no record says that a wait is over: the next tick does
 				}
 			}
 		}
@@ -565,8 +565,8 @@ func (m *model) restart(nowMs int64, epoch uint32) {
 // clone is a copy of what the log keeps.
 func (m *model) clone() *model {
 	c := *m
-	c.parked, c.refused = nil, map[uint64]modelRefusal{}
-	c.numbers, c.sent, c.floors = maps.Clone(m.numbers), maps.Clone(m.sent), maps.Clone(m.floors)
+	c.waitingPops, c.dueRefusals = nil, map[uint64]modelRefusal{}
+	c.newestGrant, c.sent, c.forgottenUpTo = maps.Clone(m.newestGrant), maps.Clone(m.sent), maps.Clone(m.forgottenUpTo)
 	c.topics, c.groups, c.sessions = map[string]*modelTopic{}, map[string]*modelGroup{}, map[uint64]*modelSession{}
 	for name, t := range m.topics {
 		copied := *t
@@ -583,10 +583,10 @@ func (m *model) clone() *model {
 			}
 			subs[topic] = &modelSub{
 				id: sub.id, starts: slices.Clone(sub.starts), entries: entries, newFirst: map[uint16]bool{},
-				filter: sub.filter, skipped: maps.Clone(sub.skipped), void: maps.Clone(sub.void), results: sub.results,
+				filter: sub.filter, skipped: maps.Clone(sub.skipped), voidUpTo: maps.Clone(sub.voidUpTo), results: sub.results,
 			}
 		}
-		c.groups[name] = &modelGroup{g.rules, g.version, subs, slices.Clone(g.totals), g.fromMs, g.keys.clone()}
+		c.groups[name] = &modelGroup{g.rules, g.version, subs, slices.Clone(g.formerTotals), g.fromMs, g.keys.clone()}
 	}
 	for id, s := range m.sessions {
 		copied := *s

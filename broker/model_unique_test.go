@@ -27,14 +27,14 @@ func (m *model) keyTaken(topic string, first protocol.SendResult, tag string, at
 	}
 	for _, g := range m.groups {
 		sub := g.subs[topic]
-		if sub == nil || !sub.fits(&modelMessage{tag: tag}) {
+		if sub == nil || !sub.accepts(&modelMessage{tag: tag}) {
 			continue
 		}
 		readers++
 		e := sub.entries[at]
-		fits := sub.fits(&modelMessage{tag: job.keyTag})
+		fits := sub.accepts(&modelMessage{tag: job.keyTag})
 		open := fits && e == nil && sub.isNew(at, job) && inTime(0) ||
-			fits && e != nil && e.state == modelWaiting && (inTime(e.endMs-m.nowMs) || e.wasDead) ||
+			fits && e != nil && e.state == modelRequeued && (inTime(e.endMs-m.nowMs) || e.wasDead) ||
 			e != nil && e.state == modelLeased && !e.cancelled
 		started := e != nil && (e.state == modelLeased || e.counts.attempts > 0)
 		if !open || started && t.uniqueUntil == protocol.UniqueUntilStarted {
@@ -58,9 +58,9 @@ func (t *modelTopic) noteJob(x *codec.Message, at protocol.SendResult) {
 // modelWithinMs is longer than any history, so no pop meets a late job. compareUniqueKeys asks about later times.
 const modelWithinMs = 1000 * 24 * 3_600_000
 
-// someDeadline returns the property of a start deadline for half of the messages that have a unique key.
-func (d *lockstep) someDeadline(x *codec.Message) []codec.Property {
-	if x.UniqueKey == "" || d.names%2 == 0 {
+// chooseDeadline returns the property of a start deadline for half of the messages that have a unique key.
+func (d *lockstep) chooseDeadline(x *codec.Message) []codec.Property {
+	if x.UniqueKey == "" || d.serial%2 == 0 {
 		return nil
 	}
 	return []codec.Property{{Name: codec.PropertyStartWithin, Value: fmt.Sprint(modelWithinMs)}}
@@ -69,12 +69,12 @@ func (d *lockstep) someDeadline(x *codec.Message) []codec.Property {
 // stepUniqueUntil changes what frees the keys of a topic.
 func (d *lockstep) stepUniqueUntil(topic string) {
 	until := one(d.rnd, protocol.UniqueUntilWindow, protocol.UniqueUntilStarted, protocol.UniqueUntilEnded)
-	d.say("the keys of %s are unique until %s", topic, until)
-	if a := d.ask(protocol.OpPutTopic, putUniqueUntil(topic, until)); a.Status != protocol.OK {
+	d.logf("the keys of %s are unique until %s", topic, until)
+	if a := d.request(protocol.OpPutTopic, putUniqueUntil(topic, until)); a.Status != protocol.OK {
 		d.fail("PUT_TOPIC: %s", a.Status)
 	}
 	d.m.topics[topic].uniqueUntil = until
-	d.settled()
+	d.awaitIdle()
 }
 
 // compareUniqueKeys checks for every key and tag whether a send would be dropped. Sends alone reach few of these states.
@@ -88,7 +88,7 @@ func (d *lockstep) compareUniqueKeys() {
 		for _, key := range slices.Sorted(maps.Keys(t.keys)) {
 			hash := dedup.Hash([]byte(key))
 			verdict, first := st.Stored.CheckKey(st.Topics.At(slot).ID, hash, st.WallMs)
-			d.same("the message of "+key, first.ID, codec.MessageID(t.keys[key].MessageID))
+			d.wantEqual("the message of "+key, first.ID, codec.MessageID(t.keys[key].MessageID))
 			taken := func(tag string, atMs int64) bool {
 				now := state.Now{DelayMs: atMs, LeaseMs: d.m.nowMs}
 				got := verdict == dedup.Duplicate && st.KeyTakenAt(slot, hash, first, codec.TagHash(tag), now)
@@ -100,9 +100,9 @@ func (d *lockstep) compareUniqueKeys() {
 			deadlineMs := t.queues[first.Queue][first.Offset].sentMs + modelWithinMs
 			for _, tag := range d.tags {
 				now := taken(tag, st.WallMs)
-				d.met[fmt.Sprintf("keys until %s, taken %t", t.uniqueUntil, now)]++
+				d.coverage[fmt.Sprintf("keys until %s, taken %t", t.uniqueUntil, now)]++
 				if at, after := taken(tag, deadlineMs), taken(tag, deadlineMs+1); now && !after {
-					d.met[fmt.Sprint("keys freed by a deadline, taken until then: ", at)]++
+					d.coverage[fmt.Sprint("keys freed by a deadline, taken until then: ", at)]++
 				}
 			}
 		}

@@ -131,6 +131,6 @@ func TestTimelineRefusesBadRequests(t *testing.T) {
 func (d *lockstep) compareTimeline(sum *GroupFigures) {
 	d.e.Sample()
 	got := d.e.front.Queries.Sampler.View(0, 1).Sum(func(uint32) bool { return true })[0]
-	d.same("backlog in the timeline", got.Backlog, sum.Ready+sum.ForKeys+sum.BackingOff)
-	d.same("retrying in the timeline", got.Retrying, sum.BackingOff)
+	d.wantEqual("backlog in the timeline", got.Backlog, sum.Ready+sum.ForKeys+sum.BackingOff)
+	d.wantEqual("retrying in the timeline", got.Retrying, sum.BackingOff)
 }
