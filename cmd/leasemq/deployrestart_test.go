@@ -1,0 +1,53 @@
+package main
+
+import (
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+)
+
+// fakeKubectl imitates a StatefulSet of three pods. An evicted pod gets a new UID, and the readiness in $RESTARTED.
+const fakeKubectl = `#!/bin/sh
+case $* in
+*spec.replicas*) echo 3 ;;
+*readyReplicas*) echo "$READY" ;;
+create*)
+	if [ "$READY" != 3 ]; then echo "Cannot evict pod as it would violate the pod's disruption budget."; exit 1; fi
+	cat >>evicted ;;
+"get pod "*) if grep -qs "$3" evicted; then echo "new $RESTARTED"; else echo "old True"; fi ;;
+esac
+`
+
+// fakeSleep returns at once, and ends a script that would wait forever.
+const fakeSleep = `#!/bin/sh
+echo >>sleeps
+[ "$(wc -l <sleeps)" -lt 20 ] || { echo "it waits forever"; exit 9; }
+`
+
+func TestKubernetesRestartDoesNotWaitForever(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		ready, restarted string
+		code, evictions  int
+		says             string
+	}{
+		{"3", "True", 0, 3, "all nodes have restarted"},
+		{"", "False", 1, 0, "kubectl delete pods --namespace mq"},
+		{"2", "True", 1, 0, "gave up after 4 s of waiting for the other nodes to be ready before leasemq-2 restarts"},
+		{"3", "False", 1, 1, "gave up after 4 s of waiting for leasemq-2 to be ready"},
+	} {
+		w := &workTest{T: t, dir: t.TempDir()}
+		w.writeFile("kubectl", fakeKubectl, 0o755)
+		w.writeFile("sleep", fakeSleep, 0o755)
+		w.writeFile("evicted", "", 0o644)
+		script := exec.Command("sh", w.writeFile("restart", read(t, "../../deploy/kubernetes-restart"), 0o644), "mq", "4")
+		script.Dir = w.dir
+		script.Env = []string{"PATH=" + w.dir + ":" + os.Getenv("PATH"), "READY=" + c.ready, "RESTARTED=" + c.restarted}
+		output, _ := script.CombinedOutput()
+		code, evictions := script.ProcessState.ExitCode(), strings.Count(w.file("evicted"), "Eviction")
+		if code != c.code || evictions != c.evictions || !strings.Contains(string(output), c.says) {
+			t.Errorf("%+v: exit code %d after %d evictions:\n%s", c, code, evictions, output)
+		}
+	}
+}
