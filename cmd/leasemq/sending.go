@@ -14,6 +14,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/text/messagefile"
+	"github.com/leasemq/leasemq/internal/text/tracecontext"
 )
 
 // sendSummary is the result of a send command.
@@ -40,9 +41,9 @@ type sending struct {
 	flags    *sendFlags
 	producer *client.Producer
 	queue    *int
-	seen     *messagefile.Seen // owned by the reading goroutine until it ends
-	text     bool              // the message is on the command line
-	trace    []client.Property // the trace context from the environment
+	seen     *messagefile.Seen    // owned by the reading goroutine until it ends
+	text     bool                 // the message is on the command line
+	trace    tracecontext.Context // the trace context from the environment
 
 	checkOrder func() // warns once about a key that gives no order
 
@@ -74,7 +75,8 @@ func (a *app) runSend(ctx context.Context, f *sendFlags, args []string) error {
 		return err
 	}
 	defer c.Close()
-	s := &sending{app: a, flags: f, trace: a.traceContext(), producer: c.Producer(client.ProducerOptions{
+	trace := tracecontext.Parse(a.env.Get(tracecontext.ParentEnv), a.env.Get(tracecontext.StateEnv))
+	s := &sending{app: a, flags: f, trace: trace, producer: c.Producer(client.ProducerOptions{
 		Create: true, RetryFor: a.timeout, Compression: compressions[f.compress.value],
 	})}
 	s.checkOrder = sync.OnceFunc(func() { a.warnIfOrdered(ctx, c, f.topic) })
@@ -244,7 +246,7 @@ func (s *sending) complete(m *client.Message) {
 		m.Priority = s.flags.priority
 	}
 	s.flags.when.applyTo(m)
-	addTrace(m, s.trace)
+	s.trace.AddTo(m)
 }
 
 func (s *sending) send(ctx context.Context, m *client.Message, line int) error {

@@ -84,6 +84,18 @@ func TestWorkExplainsMissingDescriptors(t *testing.T) {
 	w.await("the hint", func() bool { return strings.Contains(p.stderr(), "socket in LEASEMQ_WORK_SOCKET") })
 }
 
+func TestWorkPassesTheTraceContextOn(t *testing.T) {
+	t.Parallel()
+	const parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
+	w := newWorkTest(t)
+	for _, c := range [][2]string{{parent, "a=b"}, {parent, ""}, {parent, "a=\x00"}, {"nonsense", "a=b"}} {
+		w.send(client.Message{Properties: []client.Property{{Name: "traceparent", Value: c[0]}, {Name: "tracestate", Value: c[1]}}})
+	}
+	worker := w.command(`echo "$TRACEPARENT $TRACESTATE" >>contexts`, "--until-empty")
+	w.startCommand(exec.Command("env", append([]string{"TRACEPARENT=outer", "TRACESTATE=outer=1"}, worker.Args...)...)).wantExit(exitOK)
+	w.wantFile("contexts", parent+" a=b\n"+parent+" \n"+parent+" \nouter outer=1\n")
+}
+
 func TestWorkSocketIsPrivateAndIsRemoved(t *testing.T) {
 	t.Parallel()
 	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {

@@ -78,6 +78,10 @@ func (x *exchange) storeBatch() (results []client.SendResult, lines []int, err e
 	if err != nil {
 		return nil, nil, err
 	}
+	trace := x.traceContext()
+	for _, m := range messages {
+		trace.AddTo(m)
+	}
 	results, _ = producer.SendBatch(ctx, x.topic, messages) // each result has its own error
 	return results, lines, nil
 }

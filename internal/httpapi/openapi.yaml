@@ -53,6 +53,8 @@ paths:
         `stored`. If that is `unknown`, or if there was no response, repeat the request with the same unique key.
       parameters:
         - $ref: "#/components/parameters/Topic"
+        - $ref: "#/components/parameters/Traceparent"
+        - $ref: "#/components/parameters/Tracestate"
         - name: Idempotency-Key
           in: header
           description: |
@@ -185,6 +187,8 @@ paths:
       parameters:
         - $ref: "#/components/parameters/Topic"
         - $ref: "#/components/parameters/Create"
+        - $ref: "#/components/parameters/Traceparent"
+        - $ref: "#/components/parameters/Tracestate"
       requestBody:
         required: true
         description: |
@@ -543,6 +547,18 @@ components:
       in: path
       required: true
       schema: {$ref: "#/components/schemas/Name"}
+    Traceparent:
+      name: traceparent
+      in: header
+      description: |
+        A W3C trace context, which is stored as the property `traceparent`. It is ignored if it is malformed, or if the
+        message already has a context or has no room for it.
+      schema: {type: string}
+    Tracestate:
+      name: tracestate
+      in: header
+      description: Stored with `traceparent`, as the property `tracestate`.
+      schema: {type: string}
     GroupInPath:
       name: group_name
       in: path

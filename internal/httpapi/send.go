@@ -9,6 +9,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/text/tracecontext"
 )
 
 var sendParameters = []string{
@@ -37,6 +38,7 @@ func (x *exchange) send() error {
 	if err != nil {
 		return err
 	}
+	x.traceContext().AddTo(&m)
 	waits, group := x.query.Has("wait"), x.query.Get("group")
 	wait, err := x.wait()
 	if err != nil {
@@ -64,6 +66,12 @@ func (x *exchange) send() error {
 	}
 	x.writeJSON(status, sentOf(&result))
 	return nil
+}
+
+// traceContext returns the trace context in the request's headers. Several lines of traceparent make it malformed.
+func (x *exchange) traceContext() tracecontext.Context {
+	header := x.r.Header
+	return tracecontext.Parse(strings.Join(header["Traceparent"], ","), strings.Join(header["Tracestate"], ","))
 }
 
 // setLocation sets the path of a job. Its group is a part of the path, because callers append /result and the like.

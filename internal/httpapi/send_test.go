@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net/url"
 	"strings"
 	"testing"
@@ -36,6 +37,39 @@ func TestSendAndShow(t *testing.T) {
 		long := strings.Repeat("0123456789", 3000)
 		chunked := w.roundTrip(w.newRequest("POST "+jobs+"/messages", io.MultiReader(strings.NewReader(long)))).want(201)
 		w.do("GET "+chunked.header.Get("Location")).want(200, `"`+long+`"`)
+	})
+}
+
+func TestSendsKeepTheTraceContext(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		const parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
+		const header = "traceparent: " + parent
+		for _, c := range []struct {
+			query   string
+			headers []string
+			want    map[string]string
+		}{
+			{"", []string{header}, map[string]string{"traceparent": parent}},
+			{"?property=p=1", []string{header, "tracestate: a=b", "tracestate: c=d"},
+				map[string]string{"p": "1", "traceparent": parent, "tracestate": "a=b,c=d"}},
+			{"?property=traceparent=own", []string{header, "tracestate: a=b"}, map[string]string{"traceparent": "own"}},
+			{"", []string{"traceparent: <script>", "tracestate: a=b"}, nil},
+			{"", []string{header, header}, nil},
+			{"?property=p=" + strings.Repeat("p", 8<<10), []string{header, "tracestate: a=" + strings.Repeat("b", 9<<10)},
+				map[string]string{"p": strings.Repeat("p", 8<<10)}},
+		} {
+			path := w.post(jobs+"/messages"+c.query, "x", c.headers...).want(201).header.Get("Location")
+			var got struct{ Properties map[string]string }
+			must(t, json.Unmarshal([]byte(w.do("GET "+path).want(200).body), &got))
+			if !maps.Equal(got.Properties, c.want) {
+				t.Errorf("%.40s with %.80q: the properties are %.80q", c.query, c.headers, got.Properties)
+			}
+		}
+		var batch struct{ Results []struct{ ID string } }
+		must(t, json.Unmarshal([]byte(w.post(jobs+"/batches", "{}\n{}\n", header).want(200).body), &batch))
+		for i := range 2 {
+			w.do("GET "+jobs+"/messages/"+batch.Results[i].ID).want(200, parent)
+		}
 	})
 }
 

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/text/tracecontext"
 )
 
 // Exit codes of a per-message process that have a meaning besides failure. They are those of sysexits.h.
@@ -164,6 +165,10 @@ func jobEnv(d *client.Delivery) []string {
 	set("PROPERTIES", string(bytes.TrimSpace(encodeLine(text))))
 	if len(binary) > 0 {
 		set("PROPERTIES_BASE64", string(bytes.TrimSpace(encodeLine(binary))))
+	}
+	// Both variables are set, so that the job's trace does not get the state of a context that the worker has inherited.
+	if trace := tracecontext.Parse(text[tracecontext.ParentName], text[tracecontext.StateName]); trace.Parent != "" {
+		env = append(env, tracecontext.ParentEnv+"="+trace.Parent, tracecontext.StateEnv+"="+trace.State)
 	}
 	return env
 }
