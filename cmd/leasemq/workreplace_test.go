@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
@@ -95,6 +96,49 @@ func TestWorkMaxMemory(t *testing.T) {
 		done`,
 		"--persistent", "--max-memory", "30MiB")
 	w.wantFile("counts", "2\n1\n")
+}
+
+// Five processes share 40 MiB. The third job makes each of them write to its copy.
+func TestWorkMaxMemoryCountsSharedPagesOnce(t *testing.T) {
+	t.Parallel()
+	needProgram(t, "python3")
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux reports shared pages")
+	}
+	w := newWorkTest(t)
+	w.start("exec python3 "+w.writeFile("worker.py", `
+import json, os
+model = bytearray(b"m") * (40 << 20)
+(start, signal), (wait, done) = os.pipe(), os.pipe()
+for _ in range(4):
+    if os.fork() == 0:
+        os.read(start, 1)
+        model[::4096] = b"w" * (len(model) // 4096)
+        os.write(done, b".")
+        os.read(os.pipe()[0], 1)
+os.write(4, b'{"type":"ready"}\n')
+for line in map(json.loads, open(3)):
+    if line["type"] != "job":
+        break
+    if line["body"] == "write":
+        for _ in range(4):
+            os.write(signal, b".")
+            os.read(wait, 1)
+    with open("pids", "a") as pids:
+        print(os.getpid(), file=pids)
+    os.write(4, b'{"type":"done","job":%d}\n' % line["job"])
+`, 0o644), "--persistent", "--max-memory", "120MiB")
+	jobs := 0
+	run := func(body string) (pid string) {
+		w.sendText(body)
+		jobs++
+		return w.awaitLines("pids", jobs)[jobs-1]
+	}
+	first := run("read")
+	if second, third := run("read"), run("write"); second != first || third != first {
+		t.Fatalf("the jobs ran in the processes %s, %s and %s", first, second, third)
+	}
+	w.await("a new process", func() bool { return run("read") != first })
 }
 
 func TestWorkRefusesBadLimits(t *testing.T) {

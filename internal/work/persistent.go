@@ -297,7 +297,7 @@ func (c *child) retire(reason string) {
 // checkMemory retires the process if it has exceeded the limit on memory.
 func (c *child) checkMemory() {
 	if limit := c.runner.MaxMemoryBytes; limit > 0 {
-		if used := c.memory.residentBytes(); used > limit {
+		if used, exceeded := c.memory.exceeds(limit); exceeded {
 			c.retire(fmt.Sprintf("it uses %d MiB, which is more than --max-memory", used>>20))
 		}
 	}

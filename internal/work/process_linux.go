@@ -7,6 +7,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -66,6 +67,23 @@ func residentBytes(pids []int) (total int64) {
 			pages, _ := strconv.ParseInt(fields[1], 10, 64)
 			total += pages * int64(os.Getpagesize())
 		}
+	}
+	return total
+}
+
+// proportionalBytes is like residentBytes, but divides each page among the processes that share it.
+func proportionalBytes(pids []int) (total int64) {
+	for _, pid := range pids {
+		var sizes procfs.ProcSMapsRollup
+		p, err := procfs.NewProc(pid)
+		if err == nil {
+			sizes, err = p.ProcSMapsRollup()
+		}
+		if err != nil { // a process that has changed its user hides its mappings
+			total += residentBytes([]int{pid})
+			continue
+		}
+		total += int64(sizes.Pss)
 	}
 	return total
 }

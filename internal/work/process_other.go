@@ -54,3 +54,6 @@ func residentBytes(pids []int) (total int64) {
 	}
 	return total
 }
+
+// proportionalBytes counts a shared page once for each process, because ps does not report sharing.
+func proportionalBytes(pids []int) int64 { return residentBytes(pids) }
