@@ -13,6 +13,8 @@ metadata:
   name: inference
   labels: {app.kubernetes.io/name: inference}
 spec: # KEDA sets the number of replicas
+  strategy:
+    rollingUpdate: {maxUnavailable: 0} # needs room for extra pods during an update
   selector:
     matchLabels: {app.kubernetes.io/name: inference}
   template:
@@ -25,7 +27,19 @@ spec: # KEDA sets the number of replicas
       containers:
         - name: worker
           image: inference
-          command: [leasemq, work, --topic=prompts, --group=inference, --workers=2, --finish-within=10m, --, ./infer]
+          command: [leasemq, work, --topic=prompts, --group=inference, --workers=2, --finish-within=10m,
+                    "--health=:7655", --, ./infer]
+          ports: [{name: health, containerPort: 7655}]
+          # A rolling update stops an old pod only when a new one is ready. With --persistent, that is after its processes
+          # have loaded their models. Neither probe fails during an outage of the broker.
+          readinessProbe:
+            httpGet: {path: /readyz, port: health}
+            periodSeconds: 2
+          livenessProbe:
+            httpGet: {path: /healthz, port: health}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
           env:
             - {name: LEASEMQ_ADDR, value: "leasemq:7650"}
 ---

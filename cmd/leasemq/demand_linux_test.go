@@ -186,6 +186,8 @@ func TestWorkersScaleByDemand(t *testing.T) {
 	if !slices.Contains(example.command, fmt.Sprint("--workers=", perWorker)) {
 		t.Fatalf("the target value %d does not match the command %q", perWorker, example.command)
 	}
+	// Unlike pods, these workers share their ports. The last value of a flag counts.
+	example.command = slices.Insert(example.command, slices.Index(example.command, "--"), "--health=127.0.0.1:0")
 	w.writeFile("infer", "#!/bin/sh\njob=$(cat); echo $job >>runs; until [ -e finish-$job ]; do sleep 0.05; done\n", 0o755)
 
 	var running, stopped []*workProcess

@@ -53,12 +53,7 @@ func (a *app) dialOnce(ctx context.Context) (*client.Client, error) {
 		if err == nil {
 			return c, nil
 		}
-		// A starting broker briefly opens its port as a test, which resets connections. A stopping broker returns
-		// ErrDraining, or closes a TLS connection. A node of a cluster returns INTERNAL instead.
-		status, refused := errors.AsType[*client.StatusError](err)
-		mayStart := errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ECONNRESET) ||
-			errors.Is(err, client.ErrDraining) || errors.Is(err, io.EOF) || refused && status.Status == protocol.Internal
-		if !mayStart || time.Since(began) > startPatience {
+		if !mayBeStarting(err) || time.Since(began) > startPatience {
 			return nil, a.noBroker(err)
 		}
 		if !told && time.Since(began) > time.Second {
@@ -71,6 +66,15 @@ func (a *app) dialOnce(ctx context.Context) (*client.Client, error) {
 			return nil, a.noBroker(err)
 		}
 	}
+}
+
+// mayBeStarting reports whether a failed connection can be the sign of a broker that starts or restarts. A starting broker
+// briefly opens its port as a test, which resets connections. A stopping broker returns ErrDraining, or closes a TLS
+// connection. A node of a cluster returns INTERNAL instead.
+func mayBeStarting(err error) bool {
+	status, refused := errors.AsType[*client.StatusError](err)
+	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ECONNRESET) ||
+		errors.Is(err, client.ErrDraining) || errors.Is(err, io.EOF) || refused && status.Status == protocol.Internal
 }
 
 // clientOptions returns the options for every client that a command creates.

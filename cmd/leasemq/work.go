@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"os"
 	"os/signal"
 	"syscall"
@@ -37,7 +38,11 @@ descriptor 3 and writes JSON lines to descriptor 4. Behind a launcher such as np
 LEASEMQ_WORK_SOCKET instead. docs/reference/work-protocol.md describes the lines.
 
 When a job is cancelled or loses its lease, its process group gets SIGTERM and then SIGKILL. SIGTERM or SIGINT
-shuts the worker down gracefully. A second signal ends it and its processes at once.`
+shuts the worker down gracefully. A second signal ends it and its processes at once.
+
+With --health, /readyz succeeds once all processes have started and registered with the broker, and until the
+shutdown. /healthz succeeds while the worker runs. An outage of the broker changes neither, and a worker that
+starts during an outage waits instead of exiting.`
 
 const guardCommandName = "work-guard"
 
@@ -46,6 +51,7 @@ func (a *app) workCommand() *cobra.Command {
 	profile := oneOf(protocol.NamesOfProfiles(protocol.Profiles)...)
 	profile.value = "jobs"
 	result := oneOf("none", "stdout")
+	var health string
 	c := &cobra.Command{
 		Use:               "work --topic T --group G [flags] -- COMMAND [ARGUMENT...]",
 		Short:             "Run a command for each message, as a worker in any language",
@@ -57,9 +63,12 @@ func (a *app) workCommand() *cobra.Command {
 			o.Command, o.Consumer.Profile = args, profile.value
 			o.StdoutIsResult = result.value == "stdout"
 			o.ParseRules = workRulesParser(profile.value)
+			if _, _, err := net.SplitHostPort(health); health != "" && err != nil {
+				return fmt.Errorf("--health %s: the address must be HOST:PORT or :PORT", health)
+			}
 			return checkWork(&o)
 		},
-		RunE: a.does(func(ctx context.Context, _ []string) error { return a.runWork(ctx, o) }),
+		RunE: a.does(func(ctx context.Context, _ []string) error { return a.runWork(ctx, o, health) }),
 	}
 	flags := c.Flags()
 	flags.SetInterspersed(false) // flags after the command's name are the command's
@@ -71,6 +80,8 @@ func (a *app) workCommand() *cobra.Command {
 	flags.IntVar(&o.MaxJobs, "max-jobs", 0, "replace a persistent process after this many jobs (default: no limit)")
 	flags.Var((*byteSize)(&o.MaxMemoryBytes), "max-memory",
 		"replace a persistent process that has more resident memory than this after a job (default: no limit)")
+	flags.StringVar(&health, "health", "",
+		"`HOST:PORT` where /healthz and /readyz are served, such as :7655 for all interfaces (default: nowhere)")
 	flags.BoolVar(&o.UntilEmpty, "until-empty", false, "exit when no job is ready, leased, blocked or retrying")
 	flags.Var(&profile, "profile", "rules of the group, if it has to be created")
 	flags.StringSliceVar(&o.Consumer.FilterTags, "tag", nil, "consume only messages with one of these tags")
@@ -113,7 +124,7 @@ func checkWork(o *work.Options) error {
 	return work.CheckCommand(o.Command[0])
 }
 
-func (a *app) runWork(ctx context.Context, o work.Options) error {
+func (a *app) runWork(ctx context.Context, o work.Options, healthAddr string) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -134,7 +145,19 @@ func (a *app) runWork(ctx context.Context, o work.Options) error {
 	lines := logline.NewHandler(handler)
 	defer lines.Rest(logFlushTimeout)
 	a.clientLog = slog.New(lines)
-	c, err := a.dial(ctx)
+	dial := a.dial
+	if healthAddr != "" {
+		o.Health, dial = work.NewHealth(ctx, o), a.dialThroughOutage
+		stop, err := a.serveWorkHealth(healthAddr, o.Health)
+		if err != nil {
+			return err
+		}
+		defer stop()
+	}
+	c, err := dial(ctx)
+	if healthAddr != "" && errors.Is(err, context.Canceled) {
+		return nil // the worker was shut down while it waited for the broker
+	}
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"regexp"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -74,8 +77,7 @@ func (r *runner) runPersistent(index int) lifetime {
 	c := newChild(r, p, stopConsumers)
 
 	hint := time.AfterFunc(readyHintAfter, func() {
-		r.Logger.Info(`waiting for a process to write {"type":"ready"} to descriptor 4`, "worker", index, "pid", p.pid(),
-			"hint", launcherHint)
+		logStillStarting(r.Logger.With("worker", index, "pid", p.pid()), r.Command)
 	})
 	defer hint.Stop()
 	var readyFor time.Duration
@@ -93,9 +95,10 @@ func (r *runner) runPersistent(index int) lifetime {
 			r.fail(err)
 		}
 		var consumers sync.WaitGroup
+		registered := r.Health.expect(index, len(ready.subscriptions))
 		for _, s := range ready.subscriptions {
 			if usable.Err() == nil {
-				consumers.Go(func() { r.consume(usable, s, c.retiring, c.handle) })
+				consumers.Go(func() { r.consume(usable, s, c.retiring, c.handle, registered) })
 			}
 		}
 		select {
@@ -114,6 +117,17 @@ func (r *runner) runPersistent(index int) lifetime {
 	<-c.gone
 	stable := readyFor >= stableAfter
 	return lifetime{started: c.readBytes > 0 || stable, worked: c.worked || stable, retired: retired, end: c.end}
+}
+
+// launcherPattern matches a command line that runs a launcher which closes descriptors 3 and 4.
+var launcherPattern = regexp.MustCompile(`(^|[\s/])(npm|npx|pnpm|yarn)(\s|$)`)
+
+// logStillStarting reports a process that is slow to write its ready line. Most such processes are loading something.
+func logStillStarting(log *slog.Logger, command []string) {
+	if slices.ContainsFunc(command, launcherPattern.MatchString) {
+		log = log.With("hint", launcherHint)
+	}
+	log.Info("a process is still starting, and gets no jobs until it has written its ready line")
 }
 
 // subscriptionsOf returns what a ready line asks for, with the defaults of the command line.

@@ -51,6 +51,8 @@ type Options struct {
 	MaxMemoryBytes int64
 	// ParseRules reads the group rules that a persistent child states.
 	ParseRules ParseRules
+	// Health learns when the consumers have registered. It may be nil.
+	Health *Health
 
 	// Consumer is the template for each consumer. Run sets its Workers, Priorities, StopWithin, Drain and Logger.
 	Consumer client.ConsumerOptions
@@ -128,7 +130,8 @@ func Run(ctx context.Context, c *client.Client, o Options) error {
 			running.Go(func() { r.supervise(index) })
 		}
 	} else {
-		r.consume(r.stopping, subscription{Topic: o.Topic, Group: o.Group, Concurrency: o.Workers}, nil, r.runOnce)
+		s := subscription{Topic: o.Topic, Group: o.Group, Concurrency: o.Workers}
+		r.consume(r.stopping, s, nil, r.runOnce, r.Health.expect(0, 1))
 	}
 	running.Wait()
 	return r.err
@@ -147,8 +150,9 @@ func (r *runner) fail(err error) {
 // handler is a client.Handler that also knows the session of its message.
 type handler func(context.Context, *lease) error
 
-// consume runs one consumer until ctx ends, or until drain is closed and its jobs have finished.
-func (r *runner) consume(ctx context.Context, s subscription, drain <-chan struct{}, h handler) {
+// consume runs one consumer until ctx ends, or until drain is closed and its jobs have finished. It calls registered,
+// unless that is nil, when the consumer has its first session.
+func (r *runner) consume(ctx context.Context, s subscription, drain <-chan struct{}, h handler, registered func()) {
 	r.mu.Lock()
 	if !slices.ContainsFunc(r.subscriptions, func(o subscription) bool { return o.Topic == s.Topic && o.Group == s.Group }) {
 		r.subscriptions = append(r.subscriptions, s)
@@ -159,6 +163,9 @@ func (r *runner) consume(ctx context.Context, s subscription, drain <-chan struc
 	// A cancelled handler returns after SIGKILL at the latest. The rest is a margin for the kernel.
 	o.StopWithin = 2*r.KillAfter + 10*time.Second
 	consumer := r.client.Consumer(s.Group, s.Topic, o)
+	if registered != nil {
+		defer watchRegistration(consumer, registered)()
+	}
 	err := consumer.Run(ctx, func(ctx context.Context, d *client.Delivery) error {
 		return r.running.exclusively(ctx, &lease{Delivery: d, session: consumer.Session()}, h)
 	})
