@@ -13,7 +13,7 @@ func (d *lockstep) compareMetrics() {
 	rows := 0
 	d.e.EachGroup(d.groups, func(got *GroupFigures) bool {
 		want := d.expectedMetrics(got.Group, got.Topic)
-		want.Oldest = got.Oldest
+		want.Oldest, want.Demand = got.Oldest, got.Demand
 		whole := *got
 		if d.m.groups[got.Group].hasKeyRules() { // which messages wait for their keys is known when pops have come to them
 			got.Ready, got.ForKeys, got.HeldKeys = got.Ready+got.ForKeys, 0, 0

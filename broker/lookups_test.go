@@ -63,6 +63,7 @@ func TestQueriesRefuseAnUnknownGroup(t *testing.T) {
 		protocol.OpShowGroup:    name,
 		protocol.OpShowRules:    name,
 		protocol.OpMeasureGroup: name,
+		protocol.OpShowDemand:   name,
 	} {
 		if got, _ := c.refused(code, 0, request); got != protocol.GroupNotFound {
 			t.Errorf("%s: %s, want GROUP_NOT_FOUND", code, got)

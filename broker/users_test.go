@@ -455,6 +455,7 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpShowRules:     {&protocol.NameRequest{Name: "billing"}, "look group:billing"},
 		protocol.OpShowGroup:     {&protocol.NameRequest{Name: "billing"}, "look group:billing"},
 		protocol.OpMeasureGroup:  {&protocol.NameRequest{Name: "billing"}, "look group:billing"},
+		protocol.OpShowDemand:    {&protocol.NameRequest{Name: "billing"}, "look group:billing"},
 		protocol.OpShowTimeline:  {&protocol.ShowTimelineRequest{MaxPoints: 1, Groups: []string{"billing"}}, "look group:billing"},
 		protocol.OpResetGroup:    {&protocol.ResetGroupRequest{Group: "billing", Topic: "orders"}, "manage group:billing"},
 		protocol.OpSetFilter:     {&protocol.SetFilterRequest{Group: "billing", Topic: "orders"}, "manage group:billing"},

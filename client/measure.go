@@ -85,6 +85,15 @@ func durationOf(ms uint64) time.Duration {
 	return time.Duration(min(ms, math.MaxInt64/uint64(time.Millisecond))) * time.Millisecond
 }
 
+// GroupDemand returns how many handlers a group could keep busy now, like the metric leasemq_group_demand.
+//
+// Errors: ErrGroupNotFound; ErrUnsupported if the broker is too old for this call.
+func (c *Client) GroupDemand(ctx context.Context, group string) (handlers uint64, err error) {
+	var a protocol.ShowDemandAnswer
+	err = c.admin(ctx, protocol.OpShowDemand, protocol.CheckName("group", group), &protocol.NameRequest{Name: group}, &a)
+	return a.Handlers, err
+}
+
 // MeasureGroup returns a group's job times, attempt outcomes and heartbeat delays since the broker started.
 //
 // Errors: ErrGroupNotFound; ErrUnsupported if the broker is too old for this call.

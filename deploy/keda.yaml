@@ -5,8 +5,7 @@
 #   leasemq group create inference --topic prompts --profile jobs --hold forever
 #   kubectl apply -f keda.yaml
 #
-# A group has no demand until it is bound to a topic. Without --hold forever, it stops protecting its jobs from
-# retention after a week without workers.
+# Without --hold forever, a group stops protecting its jobs from retention after a week without workers.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -56,7 +55,7 @@ spec:
   advanced:
     horizontalPodAutoscalerConfig:
       behavior:
-        scaleUp: # the demand is an upper bound in a group with key rules or a tag filter
+        scaleUp: # the demand can be too high until the workers have looked at a large backlog
           policies: [{type: Pods, value: 4, periodSeconds: 60}]
   triggers:
     - type: metrics-api

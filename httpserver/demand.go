@@ -8,26 +8,29 @@ import (
 )
 
 var groupDemand = desc("leasemq_group_demand",
-	"Handlers that the group could keep busy now: its leased jobs, plus the ready jobs that it may start. "+
+	"Handlers that the group could keep busy now: its leased jobs, plus the jobs that its rules let start. "+
 		"A node of a cluster omits it while its copy of the state may be old.", "group")
 
-// demandCollector exports the demand of each group. It must have the rows of all topics of those groups.
-type demandCollector []broker.GroupFigures
+// demandCollector exports the demand of each group, by its name.
+type demandCollector map[string]uint64
+
+// demandsOf returns the demands of groups. rows must have all topics of those groups.
+func demandsOf(groups []string, rows []broker.GroupFigures) demandCollector {
+	c := make(demandCollector, len(groups))
+	for _, name := range groups {
+		c[name] = demand.OfUnboundGroup
+	}
+	for i := range rows {
+		c[rows[i].Group] = rows[i].Demand
+	}
+	return c
+}
 
 func (c demandCollector) Describe(chan<- *prometheus.Desc) {}
 
 func (c demandCollector) Collect(ch chan<- prometheus.Metric) {
-	groups := map[string]demand.Group{}
-	for i := range c {
-		f := &c[i]
-		sum := groups[f.Group]
-		groups[f.Group] = demand.Group{
-			Paused: f.Paused, Assigned: f.Assigned, MaxRate: f.MaxRate, RatePerMs: f.RatePerMs,
-			Leased: sum.Leased + f.Leased, Ready: sum.Ready + f.Ready, LaggingQueues: sum.LaggingQueues + f.Lagging,
-		}
-	}
-	for name, g := range groups {
-		ch <- prometheus.MustNewConstMetric(groupDemand, prometheus.GaugeValue, float64(g.Handlers()), name)
+	for name, handlers := range c {
+		ch <- prometheus.MustNewConstMetric(groupDemand, prometheus.GaugeValue, float64(handlers), name)
 	}
 }
 

@@ -109,7 +109,7 @@ func (s *Server) groupMetrics(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		if isCurrent(b) {
-			demands = demandCollector(rows)
+			demands = demandsOf(names, rows)
 		}
 		measured.oldest = b.OldestLeases()
 		b.MeasureGroups(names, func(f *broker.GroupMeasures) bool {

@@ -188,8 +188,8 @@ func (t *Table) FirstOfOpen(slot uint32, queue uint16) (first uint64, ok bool) {
 	return first, ok
 }
 
-// WaitsForKey reports whether a message is due, but held back by its key. As in Position.KeysReady, only the next message
-// of an open key counts as ready, unless the group is fair.
+// WaitsForKey reports whether a message is due, but held back by its key. The next messages of an open key count as
+// ready as far as the key has room. In a fair group, all of them do.
 func (t *Table) WaitsForKey(slot uint32, queue uint16, offset uint64) (waits bool) {
 	l := t.blockedIn(t.queues[slot][queue], offset)
 	if i, e := t.lookup(slot, queue, offset); e != nil && e.state == requeued && e.ready {
@@ -203,9 +203,14 @@ func (t *Table) WaitsForKey(slot uint32, queue uint16, offset uint64) (waits boo
 	case g == nil || g.Fair:
 		return false
 	}
-	t.EachOfKey(OpenKey{keyQueue: l}, false, func(next uint64, _ bool) bool {
-		waits = next != offset
+	x := t.keyQueues.At(l)
+	room, _ := t.roomOfKey(x.key, t.wheel.Now())
+	if x.messages() <= room {
 		return false
+	}
+	t.EachOfKey(OpenKey{keyQueue: l}, false, func(next uint64, _ bool) bool {
+		waits, room = next != offset, room-min(room, 1)
+		return waits && room > 0
 	})
 	return waits
 }

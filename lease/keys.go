@@ -310,13 +310,26 @@ func (t *Table) forgetIdleKeys() {
 // roomOfKey returns how many more messages of key k may start at nowMs. If only the key's rate prevents a start,
 // retryAtMs is when the rate allows the next one. Otherwise retryAtMs is 0.
 func (t *Table) roomOfKey(k uint32, nowMs int64) (n uint32, retryAtMs int64) {
+	room, _, perSecond := t.leaseRoomOfKey(k)
+	if room == 0 {
+		return 0, 0
+	}
+	nextUs := t.keys.rows.At(k).nextUs
+	if n = startsAt(nextUs, nowMs, perSecond); n == 0 {
+		retryAtMs = (nextUs + 999) / 1000
+	}
+	return min(n, room), retryAtMs
+}
+
+// leaseRoomOfKey returns how many more messages of key k may be leased, apart from the key's rate, which is perSecond.
+func (t *Table) leaseRoomOfKey(k uint32) (room, leased, perSecond uint32) {
 	key := t.keys.rows.At(k)
 	g := t.keyedGroups[key.group]
 	if g == nil {
-		return NoLimit, 0
+		return NoLimit, 0, NoLimit
 	}
 	var nRequeued, nReady, dead uint32
-	leased := t.holds.perKey[groupKey{key.group, key.hash}]
+	leased = t.holds.perKey[groupKey{key.group, key.hash}]
 	for l := key.firstQueue; l != 0; l = t.keyQueues.At(l).nextOfKey {
 		x := t.keyQueues.At(l)
 		if t.cursors.At(x.cursor).sub == 0 { // the cursor was dropped
@@ -326,19 +339,12 @@ func (t *Table) roomOfKey(k uint32, nowMs int64) (n uint32, retryAtMs int64) {
 	}
 	limit := g.limitOf(key.hash)
 	if g.Ordered && key.hash != NoKey {
-		if nRequeued > nReady || g.HoldDead && dead > 0 {
-			return 0, 0
-		}
 		limit.Running = min(limit.Running, 1)
+		if nRequeued > nReady || g.HoldDead && dead > 0 {
+			limit.Running = 0
+		}
 	}
-	if leased >= limit.Running {
-		return 0, 0
-	}
-	n = startsAt(key.nextUs, nowMs, limit.PerSecond)
-	if n == 0 {
-		retryAtMs = (key.nextUs + 999) / 1000
-	}
-	return min(n, limit.Running-leased), retryAtMs
+	return limit.Running - min(limit.Running, leased), leased, limit.PerSecond
 }
 
 // refreshKey opens each keyQueue of key k that has messages to deliver if the key may start one, and closes the others.

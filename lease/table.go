@@ -307,8 +307,8 @@ type Position struct {
 	Returned uint32 // requeued messages that are due and are delivered when their key allows it; not in Ready
 	HeldKeys uint32 // keys that have messages to deliver but may not start one
 	OpenKeys uint32 // keys that have messages to deliver and may start at least one
-	// KeysReady is how many of Parked and Returned count as ready. That is one message of each open key, or all of
-	// their messages if the group is fair or has no key rules any more.
+	// KeysReady is how many of Parked and Returned are ready at least. That is one message of each open key, or all of
+	// their messages if the group is fair or has no key rules any more. CountStartable also counts the room of the keys.
 	KeysReady uint32
 }
 

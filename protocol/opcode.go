@@ -54,6 +54,7 @@ const (
 	OpShowRules      Opcode = 0x7c
 	OpListBacklog    Opcode = 0x2d
 	OpMeasureGroup   Opcode = 0x2e
+	OpShowDemand     Opcode = 0x27
 	OpResetGroup     Opcode = 0x2f
 	OpStats          Opcode = 0x30
 	OpListActions    Opcode = 0x31

@@ -84,6 +84,7 @@ var opcodeTable = [256]opcodeRow{
 	OpShowGroup:       {name: "SHOW_GROUP", traits: repeatable | listAnswer},
 	OpListBacklog:     {name: "LIST_BACKLOG", traits: repeatable | lookup | listAnswer},
 	OpMeasureGroup:    {name: "MEASURE_GROUP", traits: repeatable | listAnswer},
+	OpShowDemand:      {name: "SHOW_DEMAND", traits: repeatable},
 	OpShowTimeline:    {name: "SHOW_TIMELINE", traits: repeatable | lookup | listAnswer},
 	OpResetGroup:      {name: "RESET_GROUP", traits: writes | lookup | listAnswer, action: "group reset"},
 	OpStats:           {name: "STATS", traits: repeatable | listAnswer},

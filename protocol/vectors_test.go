@@ -340,6 +340,8 @@ func vectors() []vector {
 		answer("SHOW_TIMELINE", OpShowTimeline, &ShowTimelineAnswer{Points: []TimelinePoint{
 			{AgeMs: 1200, IntervalMs: 5000, Backlog: 4711, Retrying: 600, WaitMs: 93_000, Done: 250, Failed: 12},
 		}}),
+		request("SHOW_DEMAND", OpShowDemand, &NameRequest{Name: "billing"}),
+		answer("SHOW_DEMAND", OpShowDemand, &ShowDemandAnswer{Handlers: 15}),
 		request("MEASURE_GROUP", OpMeasureGroup, &NameRequest{Name: "billing"}),
 		answer("MEASURE_GROUP", OpMeasureGroup, &MeasureGroupAnswer{
 			SinceMs: 86_400_000, Acked: 4712, WorkMs: 9_000_000, WorkMaxMs: 61_000, AckedLate: 3, Failures: 41, DeadMade: 2, Expired: 9, AliveStill: 8,

@@ -69,7 +69,9 @@ func TestDemandOnEveryNode(t *testing.T) {
 		"default":       {pop: 2, want: 9},
 		"fair":          {rules: "--fair", pop: 2, want: 9},
 		"paused":        {pop: 2, update: "--pause=1h", want: 2},
-		"slow":          {rules: "--max-rate=1 --rate-per=1h", pop: 1, want: 2},
+		"slow":          {rules: "--max-rate=1 --rate-per=1h", pop: 1, want: 1},
+		"capped":        {rules: "--max-in-flight=2", want: 6},
+		"key-rate":      {rules: "--max-key-rate=2", want: 6},
 		"rated":         {rules: "--max-rate=180 --rate-per=1m", want: 3},
 		"ordered":       {rules: "--ordered", pop: 5, want: 5},
 		"limited":       {rules: "--max-per-key=2", pop: 5, want: 6},
@@ -117,7 +119,7 @@ func TestDemandOnEveryNode(t *testing.T) {
 			t.Errorf("want the demand %d in %s", x.want, shown.stdout)
 		}
 	}
-	await(nodes["a"], "unbound", "unbound", -1)
+	await(nodes["a"], "unbound", "unbound", 1)
 	await(nodes["a"], "default&topic=one", "default", -1)
 
 	must(nil, nodes["b"].Kill())

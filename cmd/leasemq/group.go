@@ -330,7 +330,7 @@ type groupShown struct {
 	Rules           *rulesShown  `json:"rules"`
 	Sessions        []sessionRow `json:"sessions"`
 	Topics          []topicWork  `json:"topics,omitempty"` // the backlog per topic
-	Demand          *uint64      `json:"demand,omitempty"` // nil if the group reads no topic
+	Demand          *uint64      `json:"demand,omitempty"` // nil if an older broker has none
 	Cursors         []cursorRow  `json:"cursors"`
 	Dead            uint64       `json:"dead_letters"`
 	SessionsLeftOff uint32       `json:"sessions_left_off,omitempty"`
@@ -364,7 +364,9 @@ func (a *app) groupShow() *cobra.Command {
 			g := shown(info, stalled)
 			g.holdups = summary.Holdups(summary.ByGroup(backlog)[info.Name], len(info.Sessions))
 			g.HeldUpBy = summary.Causes(g.holdups)
-			g.Demand = demandOf(info, backlog)
+			if g.Demand, err = demandOf(ctx, c, info, backlog); err != nil {
+				return err
+			}
 			if g.Dead, err = c.CountDead(ctx, args[0], ""); err != nil && !errors.Is(err, client.ErrUnsupported) { // an older broker
 				return err
 			}

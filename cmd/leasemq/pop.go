@@ -240,10 +240,10 @@ func (p *popping) noteEmpty(ctx context.Context, last *client.Batch) {
 		}
 		if pause := pauseOf(rows[0].Paused, rows[0].PauseLeft); pause != 0 {
 			ready = fmt.Sprintf("%s, %s ready", pause.note(p.flags.group), count)
-		} else if rate := p.groupRate(ctx, rows[0].Ready); rate != "" {
-			ready = fmt.Sprintf("group %s starts at most %s, %s ready", p.flags.group, rate, count)
 		} else if rows[0].AtMaxInFlight {
 			ready = fmt.Sprintf("a queue has as many leases as the group's --max-in-flight allows, %s ready", count)
+		} else if rate := p.groupRate(ctx, rows[0].Ready); rate != "" && (rows[0].AtRate || rows[0].Suspects == 0) {
+			ready = fmt.Sprintf("group %s starts at most %s, %s ready", p.flags.group, rate, count)
 		} else if rows[0].Suspects > 0 {
 			ready = fmt.Sprintf("jobs that lost their worker twice must run alone in a consumer, %s ready", count)
 		}

@@ -25,7 +25,7 @@ func TestEveryRequestIsAnActionOrNot(t *testing.T) {
 	reads := []protocol.Opcode{
 		protocol.OpPeek, protocol.OpFindMessage, protocol.OpListLeases, protocol.OpListSessions, protocol.OpListStalled, protocol.OpShowAttempts, protocol.OpListDead,
 		protocol.OpListDelayed, protocol.OpListTopics, protocol.OpListTopicRules, protocol.OpListGroups, protocol.OpShowGroup, protocol.OpShowRules, protocol.OpListBacklog, protocol.OpStats,
-		protocol.OpListActions, protocol.OpMeasureGroup, protocol.OpListUsers, protocol.OpListKeys, protocol.OpShowTimeline,
+		protocol.OpListActions, protocol.OpMeasureGroup, protocol.OpShowDemand, protocol.OpListUsers, protocol.OpListKeys, protocol.OpShowTimeline,
 		protocol.OpListHidden, protocol.OpListFailures, protocol.OpListMembers, protocol.OpPeekDelayed, protocol.OpFindDelayed,
 		protocol.OpListSchedules, protocol.OpWait,
 		protocol.OpReadBackup, protocol.OpEndBackup, protocol.OpQueryOffset, protocol.OpListOpen,

@@ -134,6 +134,7 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 		protocol.OpShowRules:    named(look, group, func(r *protocol.NameRequest) string { return r.Name }),
 		protocol.OpShowGroup:    named(look, group, func(r *protocol.NameRequest) string { return r.Name }),
 		protocol.OpMeasureGroup: named(look, group, func(r *protocol.NameRequest) string { return r.Name }),
+		protocol.OpShowDemand:   named(look, group, func(r *protocol.NameRequest) string { return r.Name }),
 		protocol.OpRetryDead:    manageDead,
 		protocol.OpDropDead:     manageDead,
 		protocol.OpListOpen:     named(look, group, func(r *protocol.ListOpenRequest) string { return r.Page.Group }),

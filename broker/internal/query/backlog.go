@@ -149,14 +149,16 @@ func (p *backlogPage) addSub(topicSlot, subSlot uint32) {
 		Delayed: qs.State.Delayed.OfTopic(sub.Topic), Filtered: len(qs.State.Leases.Filter(subSlot)) > 0,
 	}
 	var fresh, again, parked uint64 // never delivered, ready again, and blocked
+	keysLeft := keysPerReport
 	for q, queueSlot := range t.QueuesOf(topicSlot) {
 		pos := qs.State.Leases.Position(subSlot, uint16(q))
 		// The answer is sent when the log is stable up to here, and all of these messages are visible by then.
 		fresh += t.Queue(queueSlot).Next - pos.Next - uint64(pos.Ahead)
-		again += uint64(pos.Ready + pos.KeysReady)
+		keysReady := qs.readyOfKeys(&sub, uint16(q), &pos, &keysLeft)
+		again += uint64(pos.Ready) + keysReady
 		row.Settled += pos.Settled
 		parked += uint64(pos.Parked)
-		row.ForKeys += uint64(pos.Parked + pos.Returned - pos.KeysReady)
+		row.ForKeys += uint64(pos.Parked+pos.Returned) - keysReady
 		row.HeldKeys += uint64(pos.HeldKeys)
 		row.Sent += t.Queue(queueSlot).Next
 		qs.firstWaiting(sub, uint16(q), &pos, t.Queue(queueSlot).Next, func(m *node.WaitingMessage, _ bool) {
@@ -173,7 +175,7 @@ func (p *backlogPage) addSub(topicSlot, subSlot uint32) {
 		row.KeptLog, row.KeptWhy = qs.Log.Appended()-k.From, k.Why
 	}
 	p.answer.Rows = append(p.answer.Rows, row)
-	p.left -= len(t.QueuesOf(topicSlot))
+	p.left -= len(t.QueuesOf(topicSlot)) + (keysPerReport-keysLeft)/keysPerCursor
 	if p.withHoldups && row.Ready > 0 && !row.Assigned {
 		p.addHoldup(&sub, topicSlot)
 	}

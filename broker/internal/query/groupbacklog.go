@@ -33,6 +33,9 @@ type GroupFigures struct {
 	Settled    uint64        // since the group subscribed to the topic
 	Oldest     time.Duration // how long the oldest ready message has waited; 0 if there is none
 
+	// Demand is the number of handlers that the group could keep busy now, across all topics. Only EachGroup sets it.
+	Demand uint64
+
 	Unread uint64 // only from AllGroups: messages of topics that no group reads
 }
 
@@ -46,8 +49,12 @@ func (qs *Queries) Groups() []string {
 // EachGroup calls visit for each topic that the groups read, until visit returns false. It takes the lock repeatedly,
 // so the results are not from a single moment. Deleted groups are skipped.
 func (qs *Queries) EachGroup(groups []string, visit func(*GroupFigures) bool) {
+	var last GroupFigures
 	qs.eachGroup(groups, func(f *GroupFigures, oldest *oldestWaiting) bool {
-		f.Oldest = qs.waitedFor(oldest)
+		if f.Group != last.Group {
+			last.Group, last.Demand = f.Group, qs.demandOfNamed(f.Group)
+		}
+		f.Oldest, f.Demand = qs.waitedFor(oldest), last.Demand
 		return visit(f)
 	})
 }
@@ -140,11 +147,12 @@ func (qs *Queries) groupPage(groups []string, from uint32, page *groupPage) (res
 			if left <= 0 {
 				return groups, leases.At(slot).ID, time.Since(began)
 			}
-			f, oldest := qs.subscriptionBacklog(slot)
+			keysLeft := keysPerReport
+			f, oldest := qs.subscriptionBacklog(slot, &keysLeft)
 			f.Group, f.Sessions, f.Paused = groups[0], uint64(g.Live), qs.PauseLeft(&g.Rules.GroupRules) > 0
 			f.Assigned, f.MaxRate, f.RatePerMs = g.Rules.Assigned, g.Rules.MaxRate, g.Rules.RatePerMs
 			page.rows, page.oldest = append(page.rows, f), append(page.oldest, oldest)
-			left -= 1 + leases.Queues(slot)
+			left -= 1 + leases.Queues(slot) + (keysPerReport-keysLeft)/keysPerCursor
 		}
 		if left <= 0 {
 			return groups[1:], 0, time.Since(began)
@@ -154,7 +162,7 @@ func (qs *Queries) groupPage(groups []string, from uint32, page *groupPage) (res
 }
 
 // subscriptionBacklog returns the backlog of one subscription and the candidates for its oldest ready message.
-func (qs *Queries) subscriptionBacklog(slot uint32) (f GroupFigures, oldest oldestWaiting) {
+func (qs *Queries) subscriptionBacklog(slot uint32, keysLeft *int) (f GroupFigures, oldest oldestWaiting) {
 	sub := qs.State.Leases.At(slot)
 	topicSlot := qs.State.Topics.SlotOf(sub.Topic)
 	f = GroupFigures{
@@ -163,9 +171,10 @@ func (qs *Queries) subscriptionBacklog(slot uint32) (f GroupFigures, oldest olde
 	for q, queueSlot := range qs.State.Topics.QueuesOf(topicSlot) {
 		pos := qs.State.Leases.Position(slot, uint16(q))
 		fresh := qs.State.Topics.Queue(queueSlot).Next - pos.Next - uint64(pos.Ahead)
-		f.Ready += fresh + uint64(pos.Ready+pos.KeysReady)
+		keysReady := qs.readyOfKeys(&sub, uint16(q), &pos, keysLeft)
+		f.Ready += fresh + uint64(pos.Ready) + keysReady
 		f.BackingOff -= uint64(pos.Ready + pos.Returned)
-		f.ForKeys += uint64(pos.Parked + pos.Returned - pos.KeysReady)
+		f.ForKeys += uint64(pos.Parked+pos.Returned) - keysReady
 		f.HeldKeys += uint64(pos.HeldKeys)
 		f.Settled += pos.Settled
 		qs.firstWaiting(sub, uint16(q), &pos, qs.State.Topics.Queue(queueSlot).Next, func(m *node.WaitingMessage, copied bool) {

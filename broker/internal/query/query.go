@@ -85,6 +85,7 @@ func (qs *Queries) Handlers() map[protocol.Opcode]request.Handler {
 		protocol.OpShowGroup:      alone(request.Handle(qs.showGroup)),
 		protocol.OpListBacklog:    alone(request.Handle(qs.listBacklog)),
 		protocol.OpMeasureGroup:   alone(request.Handle(qs.measureGroup)),
+		protocol.OpShowDemand:     alone(request.Handle(qs.showDemand)),
 		protocol.OpShowTimeline:   alone(request.Handle(qs.showTimeline)),
 		protocol.OpShowRules:      request.Handle(qs.showRules),
 		protocol.OpListHidden:     alone(request.HandleEmpty(qs.listHidden)),

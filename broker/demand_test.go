@@ -1,0 +1,114 @@
+package broker
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// demandRig is a group "g" with one session, which reads a topic "jobs" with one queue.
+type demandRig struct{ fairRig }
+
+func newDemandRig(t *testing.T, rules protocol.GroupRules) *demandRig {
+	d := &demandRig{fairRig{rig: newRig(t, large)}}
+	rules.SessionTimeoutMs, rules.InvisibleMs = 300_000, 300_000
+	d.c, d.session = d.keyed(rules)
+	d.c.take(d.session, 1) // binds the group
+	return d
+}
+
+// demand returns the group's demand, on which SHOW_DEMAND and the metric must agree.
+func (d *demandRig) demand() int {
+	d.t.Helper()
+	var a protocol.ShowDemandAnswer
+	d.c.ok(protocol.OpShowDemand, 0, &protocol.NameRequest{Name: "g"}, &a)
+	d.e.EachGroup([]string{"g"}, func(f *GroupFigures) bool {
+		if f.Demand != a.Handlers {
+			d.t.Errorf("the metric is %d, but SHOW_DEMAND says %d", f.Demand, a.Handlers)
+		}
+		return true
+	})
+	return int(a.Handlers)
+}
+
+func (d *demandRig) wantDemand(when string, want int) {
+	d.t.Helper()
+	if got := d.demand(); got != want {
+		d.t.Errorf("the demand %s is %d, want %d", when, got, want)
+	}
+}
+
+func TestJobsAreReadyAsFarAsTheirKeyHasRoom(t *testing.T) {
+	d := newDemandRig(t, protocol.GroupRules{MaxPerKey: 50})
+	sent := d.c.send("jobs", slices.Repeat([]codec.Message{{OrderKey: "a"}}, 200)...)
+	d.commit()
+	d.wantDemand("before the first pop", 50)
+	_, receipts := d.c.take(d.session, 200)
+	d.wantDemand("at the limit", 50)
+	d.c.ack(d.session, receipts...)
+	d.wantDemand("without workers", 50)
+	d.wantBacklog(50, 100)
+	for i, want := range map[int]protocol.JobState{50: protocol.JobReady, 99: protocol.JobReady, 100: protocol.JobBlocked} {
+		var a protocol.WaitAnswer
+		if d.c.ok(protocol.OpWait, 0, &protocol.WaitRequest{MessageID: sent[i].MessageID}, &a); a.State != want {
+			t.Errorf("job %d has the state %v, want %v", i, a.State, want)
+		}
+	}
+}
+
+func TestDemandCountsTheRoomOfAKeyOnceForAllItsTopics(t *testing.T) {
+	d := newDemandRig(t, protocol.GroupRules{MaxPerKey: 5})
+	d.c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "more", Queues: 1}, nil)
+	d.sendKey("a", 8)
+	d.c.send("more", slices.Repeat([]codec.Message{{OrderKey: "a"}}, 4)...)
+	d.commit()
+	_, receipts := d.c.take(d.session, 8)
+	d.c.pop(popRequest(d.session, "more", 4))
+	d.c.ack(d.session, receipts...)
+	d.wantDemand("with 3 and 4 jobs", 5)
+}
+
+func TestDemandOfManyKeysIsEstimated(t *testing.T) {
+	const keys = 4500
+	d := newDemandRig(t, protocol.GroupRules{Fair: true, MaxPerKey: 2, MaxInFlight: 10_000})
+	d.sendOf(4*keys, func(i int) string { return fmt.Sprint(i % keys) })
+	_, receipts := d.c.take(d.session, 1) // a fair group sorts all its jobs
+	d.c.ack(d.session, receipts...)
+	d.wantDemand("with at least three jobs per key", 2*keys)
+}
+
+func TestDemandOfARateIsWhatItKeepsBusy(t *testing.T) {
+	d := newDemandRig(t, protocol.GroupRules{MaxRate: 1, RatePerMs: 1000})
+	d.sendKey("", 1000)
+	d.wantDemand("without workers", 1)
+	for range 12 {
+		d.c.take(d.session, 1)
+		d.advance(1010 * time.Millisecond)
+	}
+	d.wantDemand("when a start is due", 15)
+	d.advance(101 * time.Second)
+	d.wantDemand("when the first job has run for 113 s", 112)
+}
+
+func TestPausedKeyHasNoDemand(t *testing.T) {
+	d := newDemandRig(t, protocol.GroupRules{MaxKeyRate: 5})
+	d.c.ok(protocol.OpSetKeyLimit, 0, &protocol.SetKeyLimitRequest{Group: "g", Key: "a", PerSecond: 5}, nil)
+	d.sendKey("a", 10)
+	d.c.take(d.session, 1)
+	d.wantDemand("after a pop", 0)
+}
+
+func TestGroupWithoutATopicAsksForAWorker(t *testing.T) {
+	d := newDemandRig(t, protocol.GroupRules{})
+	d.wantDemand("without jobs", 0)
+	d.c.ok(protocol.OpDeleteTopic, 0, &protocol.NameRequest{Name: "jobs"}, nil)
+	d.c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "jobs", Queues: 1}, nil)
+	d.sendKey("", 10)
+	d.wantDemand("after the topic was created again", 1)
+	d.c.take(d.session, 1)
+	d.wantDemand("after a pop", 10)
+}
