@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/calendar/timetable"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -40,7 +41,8 @@ func schedules(ctx context.Context, broker *client.Client, q url.Values) (any, e
 	}
 	rows := make([]scheduleRow, len(all))
 	for i, s := range all {
-		when, zone := s.Cron, cmp.Or(s.Zone, "UTC")
+		when, _ := timetable.Normalize(s.Cron, s.Zone) // an earlier release may have stored it
+		zone := cmp.Or(s.Zone, "UTC")
 		if s.Cron == "" {
 			when, zone = "every "+protocol.TextOfMs(uint64(s.Every.Milliseconds())), ""
 		}

@@ -220,7 +220,8 @@ func newScheduleRow(s *client.ScheduleInfo) scheduleRow {
 }
 
 func (r *scheduleRow) when() string {
-	text := escaped(r.Cron) + " (" + escaped(r.Zone) + ")"
+	cron, _ := timetable.Normalize(r.Cron, r.Zone) // an earlier release may have stored it
+	text := escaped(cron) + " (" + escaped(r.Zone) + ")"
 	if r.Cron == "" {
 		text = "every " + protocol.TextOfMs(uint64(r.EveryMs))
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 
 	cron "github.com/netresearch/go-cron"
 
@@ -19,7 +20,8 @@ func Normalize(expression, zone string) (normalExpression, normalZone string) {
 		zone = ""
 	}
 	typed := strings.Fields(expression)
-	if fields := normalFields(typed); !slices.Equal(fields, typed) {
+	hasOddSpace := strings.ContainsFunc(expression, func(r rune) bool { return r != ' ' && unicode.IsSpace(r) })
+	if fields := normalFields(typed); hasOddSpace || !slices.Equal(fields, typed) {
 		expression = strings.Join(fields, " ")
 	}
 	return expression, zone
@@ -39,7 +41,7 @@ func normalFields(typed []string) []string {
 	f[minute] = withoutFullStep(f[minute], 0, 59)
 	f[hour] = withStar(withoutFullStep(f[hour], 0, 23))
 	f[month] = withoutFullStep(abbreviate(f[month], monthNames), 1, 12)
-	f[weekday] = abbreviate(f[weekday], weekdayNames)
+	f[weekday] = withDayNames(abbreviate(f[weekday], weekdayNames))
 	return f
 }
 
@@ -74,6 +76,15 @@ var (
 	weekdayNames = strings.Fields("sunday monday tuesday wednesday thursday friday saturday")
 	monthNames   = strings.Fields("january february march april may june july august september october november december")
 )
+
+var countedDay = regexp.MustCompile(`\b0?[0-7]#`)
+
+// withDayNames writes 6#3 as sat#3, because the systems that have this form number the days differently.
+func withDayNames(weekdays string) string {
+	return countedDay.ReplaceAllStringFunc(weekdays, func(day string) string {
+		return weekdayNames[(day[len(day)-2]-'0')%7][:3] + "#"
+	})
+}
 
 // abbreviate shortens names such as Monday and Sept to their first three letters.
 func abbreviate(field string, names []string) string {

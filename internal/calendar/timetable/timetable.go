@@ -6,8 +6,10 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math/bits"
 	"regexp"
 	"slices"
+	"sort"
 	"strings"
 	"sync"
 	"time"
@@ -23,8 +25,10 @@ type Timetable struct {
 	everyMs int64
 	spec    cron.Schedule // nil for an interval
 	zone    *time.Location
-	// fixedHours is set if the expression names its hours. It then ticks once in an hour that the clocks repeat.
-	fixedHours bool
+	// namesHours is set unless the hour field begins with a star. A time that the clocks skip then still ticks.
+	namesHours bool
+	// fixedTimes is set if the minutes have no pace either. A time that the clocks repeat then ticks only once.
+	fixedTimes bool
 }
 
 // searchYears exceeds the longest wait for a 29 February that falls on a given weekday.
@@ -80,7 +84,8 @@ func parseCron(fields []string, zone *time.Location) (*Timetable, error) {
 	case strings.Contains(expression, "TZ="):
 		return nil, errors.New("contains a time zone; give the zone separately")
 	case slices.Contains(descriptors, expression):
-		t.fixedHours = expression != "@hourly"
+		t.namesHours = expression != "@hourly"
+		t.fixedTimes = t.namesHours
 	case strings.HasPrefix(expression, "@"):
 		return nil, fmt.Errorf("is not one of %s; use an interval for other periods", strings.Join(descriptors, ", "))
 	case len(fields) > 5 && split != "":
@@ -91,7 +96,8 @@ func parseCron(fields []string, zone *time.Location) (*Timetable, error) {
 	case len(fields) != 5:
 		return nil, fmt.Errorf("needs 5 fields, but has %d: %s", len(fields), layout)
 	default:
-		t.fixedHours = !strings.HasPrefix(fields[hour], "*")
+		t.namesHours = !strings.HasPrefix(fields[hour], "*")
+		t.fixedTimes = t.namesHours && !isPace(fields[minute])
 	}
 	var err error
 	if t.spec, err = parser.Parse(expression); err != nil {
@@ -101,6 +107,24 @@ func parseCron(fields []string, zone *time.Location) (*Timetable, error) {
 		return nil, errors.New("never fires: none of its months has such a day")
 	}
 	return t, nil
+}
+
+// isPace reports whether a minute field ticks at a steady pace: it has a star or a step, or its minutes divide the hour
+// evenly, as 15,45 does.
+func isPace(minutes string) bool {
+	parsed, _ := parser.Parse(minutes + " * * * *")
+	spec, ok := parsed.(*cron.SpecSchedule)
+	if !ok {
+		return false
+	}
+	const allMinutes = 1<<60 - 1
+	set := spec.Minute & allMinutes
+	n := bits.OnesCount64(set)
+	if n < 2 || strings.ContainsAny(minutes, "*/") {
+		return n >= 2
+	}
+	gap := 60 / n
+	return 60%n == 0 && (set<<gap|set>>(60-gap))&allMinutes == set
 }
 
 // explain rewords the parser's errors that speak of its own types and options.
@@ -164,25 +188,47 @@ func (t *Timetable) Next(afterMs int64) int64 {
 	if t.spec == nil {
 		return afterMs - afterMs%t.everyMs + t.everyMs
 	}
-	return t.search(afterMs, t.spec.Next)
+	// The parser's own rules for changes of the clocks lose ticks, so it only sees periods with one offset from UTC.
+	for from := time.UnixMilli(afterMs).Truncate(time.Second).Add(time.Second).In(t.zone); ; {
+		tick := t.firstInPeriod(from)
+		_, end := from.ZoneBounds()
+		switch {
+		case tick.IsZero():
+			return 0
+		case end.IsZero() || tick.Before(end):
+			return tick.UnixMilli()
+		case !end.After(from): // ZoneBounds ends a leap year a day early
+			end = end.Add(24 * time.Hour)
+			if tick.Before(end) {
+				return tick.UnixMilli()
+			}
+		}
+		from = end
+	}
 }
 
-// search returns the nearest tick in the direction of step, or 0.
-func (t *Timetable) search(fromMs int64, step func(time.Time) time.Time) int64 {
-	for at := step(time.UnixMilli(fromMs).In(t.zone)); !at.IsZero(); at = step(at) {
-		if !t.fixedHours || !isRepeated(at) {
-			return at.UnixMilli()
+// firstInPeriod returns the first tick at or after from, supposing that the clocks do not change again, or the zero time.
+func (t *Timetable) firstInPeriod(from time.Time) time.Time {
+	first := func(from time.Time, offset int) time.Time {
+		return t.spec.Next(from.Add(-time.Second).In(time.FixedZone("", offset)))
+	}
+	_, offset := from.Zone()
+	change, _ := from.ZoneBounds()
+	if change.IsZero() {
+		return first(from, offset)
+	}
+	_, before := change.Add(-time.Second).Zone()
+	settled := change.Add((time.Duration(offset-before) * time.Second).Abs())
+	switch {
+	case !from.Before(settled):
+	case offset < before && t.fixedTimes: // the clocks have shown these times before
+		return first(settled, offset)
+	case offset > before && t.namesHours: // a skipped time moves forward by the length of the gap
+		if moved := first(from, before); moved.Before(settled) && moved.Before(first(from, offset)) {
+			return moved
 		}
 	}
-	return 0
-}
-
-// isRepeated reports whether the clocks have shown the local time of t before, because they were just set back.
-func isRepeated(t time.Time) bool {
-	change, _ := t.ZoneBounds()
-	_, before := change.Add(-time.Second).Zone()
-	_, after := t.Zone()
-	return !change.IsZero() && t.Sub(change) < time.Duration(before-after)*time.Second
+	return first(from, offset)
 }
 
 // MaxMissed is the most ticks of a cron expression that Newest counts, because it has to visit each.
@@ -195,7 +241,10 @@ func (t *Timetable) Newest(firstMs, nowMs int64) (tickMs int64, missed uint64) {
 		tickMs = nowMs - nowMs%t.everyMs
 		return tickMs, uint64((tickMs - firstMs) / t.everyMs)
 	}
-	tickMs = max(firstMs, t.search(nowMs-nowMs%1000+1000, t.spec.(cron.ScheduleWithPrev).Prev))
+	tickMs = firstMs + 1000*int64(sort.Search(int((nowMs-firstMs)/1000), func(s int) bool {
+		next := t.Next(firstMs + 1000*int64(s))
+		return next == 0 || next > nowMs
+	}))
 	for at := firstMs; at < tickMs && missed < MaxMissed; at = t.Next(at) {
 		missed++
 	}

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	cron "github.com/netresearch/go-cron"
 )
 
 func ms(t *testing.T, text string) int64 {
@@ -28,8 +30,16 @@ func TestTicks(t *testing.T) {
 			"2027-03-27 00:00 +0100", "2027-03-27 02:30 +0100", "2027-03-28 03:30 +0200", "2027-03-29 02:30 +0200"}},
 		"a local time that occurs twice runs once": {"30 2 * * *", berlin, 0, []string{
 			"2027-10-30 00:00 +0200", "2027-10-30 02:30 +0200", "2027-10-31 02:30 +0200", "2027-11-01 02:30 +0100"}},
-		"a fixed hour is not repeated": {"*/30 2-3 * * *", berlin, 0, []string{
-			"2027-10-31 00:00 +0200", "2027-10-31 02:00 +0200", "2027-10-31 02:30 +0200", "2027-10-31 03:00 +0100"}},
+		"fixed times are not repeated": {"0,10 2-3 * * *", berlin, 0, []string{
+			"2027-10-31 00:00 +0200", "2027-10-31 02:00 +0200", "2027-10-31 02:10 +0200", "2027-10-31 03:00 +0100"}},
+		"a step keeps its pace in a range of hours": {"*/30 0-5 * * *", berlin, 0, []string{
+			"2027-10-31 02:00 +0200", "2027-10-31 02:30 +0200", "2027-10-31 02:00 +0100", "2027-10-31 02:30 +0100"}},
+		"so does an even list": {"15,45 0-5 * * *", berlin, 0, []string{
+			"2027-10-31 02:15 +0200", "2027-10-31 02:45 +0200", "2027-10-31 02:15 +0100", "2027-10-31 02:45 +0100"}},
+		"every time in the gap runs": {"5,10 1,2 * * *", berlin, 0, []string{
+			"2027-03-28 01:07 +0100", "2027-03-28 01:10 +0100", "2027-03-28 03:05 +0200", "2027-03-28 03:10 +0200"}},
+		"the end of a leap year without listed changes": {"0 12 * * *", berlin, 0, []string{
+			"2040-12-30 13:00 +0100", "2040-12-31 12:00 +0100", "2041-01-01 12:00 +0100"}},
 		"every hour includes the repeated one": {"30 * * * *", berlin, 0, []string{
 			"2027-10-31 02:00 +0200", "2027-10-31 02:30 +0200", "2027-10-31 02:30 +0100", "2027-10-31 03:30 +0100"}},
 		"so does @hourly": {"@hourly", berlin, 0, []string{
@@ -87,6 +97,62 @@ func TestTicks(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// cronieTicks returns the ticks from start to end by the rule of cronie. A job with a star at the beginning of its minute
+// or hour field runs whenever the local time matches, and any other job does not run again at a repeated time.
+//
+// Skipped times differ on purpose. cronie runs them at once, and only for jobs without such a star. A Timetable moves
+// them by the length of the gap, for all jobs that name their hours.
+func cronieTicks(t *testing.T, expression string, start, end time.Time) (ticks []int64) {
+	parsed, err := parser.Parse(expression)
+	if err != nil {
+		t.Fatal(err)
+	}
+	spec, fields := parsed.(*cron.SpecSchedule), strings.Fields(expression)
+	wild := fields[minute][0] == '*' || fields[hour][0] == '*'
+	matches := func(local time.Time) bool { return spec.Minute>>local.Minute()&1 == 1 && spec.Hour>>local.Hour()&1 == 1 }
+	const step = 5 * time.Minute
+	var latest time.Time
+	for at := start; at.Before(end); at = at.Add(step) {
+		_, offset := at.Zone()
+		local := at.UTC().Add(time.Duration(offset) * time.Second)
+		for skipped := latest.Add(step); fields[hour][0] != '*' && at != start && skipped.Before(local); skipped = skipped.Add(step) {
+			if matches(skipped) {
+				ticks = append(ticks, at.Add(skipped.Sub(latest)-step).UnixMilli())
+			}
+		}
+		if matches(local) && (wild || local.After(latest)) {
+			ticks = append(ticks, at.UnixMilli())
+		}
+		if local.After(latest) {
+			latest = local
+		}
+	}
+	slices.Sort(ticks)
+	return slices.Compact(ticks)
+}
+
+func TestTicksOfAYearFollowCronie(t *testing.T) {
+	for _, name := range []string{"Europe/Berlin", "America/New_York", "America/Havana", "America/Santiago", "Australia/Lord_Howe"} {
+		for _, expression := range []string{
+			"*/30 0-5 * * *", "*/20 1-3,22-23 * * *", "*/15 2 * * *", "30 * * * *", "30 2 * * *", "45 1 * * *", "0 0 * * *",
+			"30 23 * * *", "0 0-5 * * *", "5,10 1,2 * * *",
+		} {
+			table, err := New(expression, name, 0)
+			if err != nil {
+				t.Fatal(err)
+			}
+			start := time.Date(2027, 1, 1, 0, 0, 0, 0, table.zone)
+			at := start.UnixMilli() - 1
+			for _, want := range cronieTicks(t, expression, start, start.AddDate(1, 0, 0)) {
+				if at = table.Next(at); at != want {
+					t.Errorf("%q ticks at %v, want %v", expression, time.UnixMilli(at).In(table.zone), time.UnixMilli(want).In(table.zone))
+					break
+				}
+			}
+		}
 	}
 }
 
@@ -157,6 +223,8 @@ func TestNormalize(t *testing.T) {
 		{"*/20 0-11,12-23 * * *", "Singapore", "*/20 * * * *", "Asia/Singapore"},
 		{"*/20 0-22 * * *", "", "*/20 0-22 * * *", ""},
 		{"@Daily", "UTC", "@daily", ""},
+		{"0\u00a09 *\u202f* *", "", "0 9 * * *", ""},
+		{"0 9 * * 6#3,7#L", "", "0 9 * * sat#3,sun#L", ""},
 	} {
 		if expression, zone := Normalize(c[0], c[1]); expression != c[2] || zone != c[3] {
 			t.Errorf("%q in %q is stored as %q in %q", c[0], c[1], expression, zone)
