@@ -86,12 +86,15 @@ groups:
           summary: "{{ $labels.group }} has consumers, but no owner for {{ $value }} of the queues of {{ $labels.topic }}."
           command: leasemq group offsets {{ $labels.group }}
           runbook: docs/reference/admin-tools.md#assigned-groups
+      # The second line applies if the metrics of groups are not scraped.
       - alert: LeasemqDeadLetters
-        expr: increase(leasemq_dead_letters_made_total[15m]) > 0 and leasemq_dead_letters > 0
+        expr: |
+          increase(leasemq_group_dead_letters_made_total[15m]) > 0 and ignoring (topic) leasemq_group_dead_letters > 0
+          or on (instance) increase(leasemq_dead_letters_made_total[15m]) > 0 and leasemq_dead_letters > 0
         labels: {severity: warning}
         annotations:
-          summary: New messages have become dead letters.
-          command: leasemq group list
+          summary: New messages {{ with $labels.group }}of {{ . }} {{ end }}have become dead letters.
+          command: leasemq {{ with $labels.group }}dlq list --group {{ . }}{{ else }}group list{{ end }}
           runbook: docs/monitoring.md#jobs-fail-or-run-twice
       - alert: LeasemqAttemptsFail
         expr: |

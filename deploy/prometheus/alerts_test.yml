@@ -298,6 +298,12 @@ tests:
       - {series: 'leasemq_dead_letters_made_total{instance="ok"}', values: 0x4 1x90}
       - {series: 'leasemq_dead_letters{instance="bad"}', values: 0x4 1x90}
       - {series: 'leasemq_dead_letters{instance="ok"}', values: 0x90}
+      - {series: 'leasemq_dead_letters_made_total{instance="named"}', values: 0x4 1x90}
+      - {series: 'leasemq_dead_letters{instance="named"}', values: 0x4 1x90}
+      - {series: 'leasemq_group_dead_letters_made_total{instance="named",group="mail"}', values: 0x4 1x90}
+      - {series: 'leasemq_group_dead_letters_made_total{instance="named",group="old"}', values: 3x90}
+      - {series: 'leasemq_group_dead_letters{instance="named",group="mail",topic="t"}', values: 0x4 1x90}
+      - {series: 'leasemq_group_dead_letters{instance="named",group="old",topic="t"}', values: 3x90}
     alert_rule_test:
       - {alertname: LeasemqDeadLetters, eval_time: 4m, exp_alerts: []}
       - {alertname: LeasemqDeadLetters, eval_time: 21m, exp_alerts: []}
@@ -308,6 +314,11 @@ tests:
             exp_annotations:
               summary: New messages have become dead letters.
               command: leasemq group list
+              runbook: docs/monitoring.md#jobs-fail-or-run-twice
+          - exp_labels: {severity: warning, instance: named, group: mail}
+            exp_annotations:
+              summary: New messages of mail have become dead letters.
+              command: leasemq dlq list --group mail
               runbook: docs/monitoring.md#jobs-fail-or-run-twice
 
   - name: LeasemqLeasesExpire
