@@ -125,6 +125,21 @@ func TestChartsHaveTheirHistoryWhenThePageOpens(t *testing.T) {
 	b.shows(", process\u00a0") // the consumers have generated ids
 }
 
+func TestOverviewOpensWithTheRateOfItsChart(t *testing.T) {
+	w, sample := startSampled(t)
+	w.sendBodies("jobs", make([]string, 30)...)
+	w.process("mail", 5, 0)
+	sample()
+	w.process("mail", 10, 0)
+	sample()
+
+	b := openTab(t, w.url)
+	b.show("group?group=mail")
+	b.do(`performance.now = () => 0`) // the page then never has a rate of its own
+	b.do(`location.hash = ""`)
+	b.until(`[...document.querySelectorAll(".figure")].some((f) => f.textContent === "2.0done/s")`)
+}
+
 func TestOnlyFrequentFailuresTurnTheOverviewRed(t *testing.T) {
 	w, sample := startSampled(t)
 	w.sendBodies("jobs", make([]string, 30)...)

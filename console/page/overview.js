@@ -19,7 +19,7 @@ export async function overview(query) {
     stateFigures(f),
     figure("oldest ready", oldest.group ? span(oldest.age_s) : "-",
       oldest.group ? address("ready", { group: oldest.group, topic: oldest.topic }) : undefined),
-    figure("sent/s", rate("sent"), address("topics")), figure("done/s", rate("done")),
+    figure("sent/s", rate("sent"), address("topics")), figure("done/s", rate("done", answer.charts?.done.at(-1))),
     figure("failed attempts/s", perSecond((f.failed_last_minute ?? 0) / 60),
       failing ? failuresOf(failing.groups[0]) : address("retrying"), failing && "bad"),
     f.cluster_voters ? clusterFigure(f) : "",

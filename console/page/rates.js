@@ -10,9 +10,11 @@ export function rates(page, counters) {
   while (samples.length > 1 && samples[1].at < now.at - span) samples.shift();
   const before = samples.find((sample) => now.at - sample.at >= 900);
   if (samples.length === 0 || now.at - samples.at(-1).at >= 900) samples.push(now);
-  const rate = (name) => {
+  // known is the broker's own newest rate, if there is one. It stands in while the page has none.
+  const rate = (name, known) => {
     const grown = before?.counters[name] === undefined ? -1n : BigInt(counters[name]) - BigInt(before.counters[name]);
-    return grown < 0n ? "-" : perSecond(Number(grown) * 1000 / (now.at - before.at)); // below 0: the broker was restarted
+    if (grown >= 0n) return perSecond(Number(grown) * 1000 / (now.at - before.at)); // below 0: the broker was restarted
+    return typeof known === "number" ? perSecond(known) : "-";
   };
   rate.unknown = !before;
   return rate;
