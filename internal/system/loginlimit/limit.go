@@ -27,8 +27,6 @@ const (
 // patience is how long after the start of a check its slot may still be free soon. A right password takes less time.
 const patience = Penalty / 2
 
-var loopback = netip.MustParsePrefix("127.0.0.0/8")
-
 // Caller says where a guess comes from.
 type Caller struct {
 	Addr    string // IP:PORT; all addresses that cannot be parsed count as one
@@ -36,13 +34,13 @@ type Caller struct {
 }
 
 // host returns the network that identifies c, and its number of slots. For IPv6 it is a /64, because one machine can
-// use all of those addresses. For the same reason, the whole loopback is one network.
+// use all of those addresses.
 func (c Caller) host() (host netip.Prefix, slots int) {
 	addr, _ := netip.ParseAddrPort(c.Addr) // the zero address has the zero prefix
 	ip := addr.Addr().Unmap()
 	host, _ = ip.Prefix(min(ip.BitLen(), 64))
 	if ip.IsLoopback() && !c.Proxied {
-		return loopback, slotsOfLoopback
+		return host, slotsOfLoopback
 	}
 	return host, slotsOfHost
 }

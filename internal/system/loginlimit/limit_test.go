@@ -12,8 +12,7 @@ func TestHostsAndTheirSlots(t *testing.T) {
 	for c, want := range map[Caller]string{
 		{Addr: "[::ffff:192.0.2.7]:1"}: "192.0.2.7/32 2", {Addr: "[2001:db8::1:2:3:4]:1"}: "2001:db8::/64 2",
 		{Addr: "[fe80::1%eth0]:1"}: "fe80::/64 2", {Addr: ""}: "invalid Prefix 2",
-		{Addr: "127.0.0.9:1"}: "127.0.0.0/8 16", {Addr: "[::1]:1"}: "127.0.0.0/8 16",
-		{Addr: "127.0.0.1:0", Proxied: true}: "127.0.0.1/32 2",
+		{Addr: "127.0.0.1:1"}: "127.0.0.1/32 16", {Addr: "127.0.0.1:0", Proxied: true}: "127.0.0.1/32 2",
 	} {
 		if got := fmt.Sprint(c.host()); got != want {
 			t.Errorf("%v: got %s, want %s", c, got, want)
