@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import dataclasses
 import typing
+from collections import deque
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, Literal
@@ -16,6 +17,8 @@ from ._message import to_json
 
 _MAX_SHOWN_ERRORS = 3
 _CONFIG = pydantic.ConfigDict(ser_json_bytes="base64", val_json_bytes="base64", ser_json_inf_nan="constants")
+_EXACT = "its annotation must be exact and unambiguous"
+_SEQUENCES = (list, tuple, deque)
 _SECRETS = (pydantic.Secret, pydantic.SecretStr, pydantic.SecretBytes)
 
 
@@ -100,7 +103,10 @@ def _with_standard_base64(value: object, encoded: Any) -> Any:
         return base64.b64encode(value).decode()
     if isinstance(encoded, dict) and isinstance(value, dict) and len(value) == len(encoded):
         return dict(zip(encoded, map(_with_standard_base64, value.values(), encoded.values()), strict=True))
-    if isinstance(encoded, list) and isinstance(value, list | tuple) and len(value) == len(encoded):
+    if isinstance(encoded, list) and isinstance(value, set | frozenset):  # the two may differ in their order
+        originals = {base64.urlsafe_b64encode(v).decode(): v for v in value if isinstance(v, bytes)}
+        return [_with_standard_base64(originals.get(e), e) if isinstance(e, str) else e for e in encoded]
+    if isinstance(encoded, list) and isinstance(value, _SEQUENCES) and len(value) == len(encoded):
         return list(map(_with_standard_base64, value, encoded))
     return encoded
 
@@ -113,22 +119,23 @@ def _check_unchanged(path: str, sent: object, received: object) -> None:
         for (key, value), (new_key, new_value) in zip(sent.items(), received.items(), strict=False):
             _check_unchanged(f"a key of {path}", key, new_key)
             _check_unchanged(f"{path}.{key}", value, new_value)
-    elif isinstance(sent, list | tuple) and isinstance(received, list | tuple):
+    elif isinstance(sent, _SEQUENCES) and isinstance(received, _SEQUENCES):
         for i, (value, new_value) in enumerate(zip(sent, received, strict=False)):
             _check_unchanged(f"{path}.{i}", value, new_value)
+    elif isinstance(sent, set | frozenset) and isinstance(received, set | frozenset):
+        if sent != received and set(map(type, sent)) != set(map(type, received)):
+            raise TypeError(f"{path}: an element would arrive as another type; {_EXACT}")
     elif type(sent) is type(received):
         for name in _field_names(sent):
             _check_unchanged(f"{path}.{name}", getattr(sent, name, None), getattr(received, name, None))
     elif sent != received:
-        raise TypeError(
-            f"{path}: the {type(sent).__name__} would arrive as {type(received).__name__}; its annotation must be"
-            " exact and unambiguous"
-        )
+        raise TypeError(f"{path}: the {type(sent).__name__} would arrive as {type(received).__name__}; {_EXACT}")
 
 
 def _field_names(value: object) -> list[str]:
     if isinstance(value, pydantic.BaseModel):
-        return [name for name, field in type(value).model_fields.items() if not field.exclude]
+        declared = [name for name, field in type(value).model_fields.items() if not field.exclude]
+        return [*declared, *(value.model_extra or ())]
     return [field.name for field in dataclasses.fields(value)] if dataclasses.is_dataclass(value) else []
 
 
