@@ -65,6 +65,8 @@ def run(registry: Registry, features: Collection[str]) -> None:
 class _Worker:
     def __init__(self, registry: Registry, loop: EventLoop, features: Collection[str]) -> None:
         self._registry = registry
+        # A job may import a module that defines tasks, which replaces their subscription in the registry.
+        self._subscriptions = dict(registry.subscriptions)
         self._loop = loop
         self._green = _process.has_green_threads()
         self._channel = Channel(self._green, features)
@@ -72,7 +74,7 @@ class _Worker:
         self._attempts: dict[int, Attempt] = {}
         self._inboxes = {  # of the handlers that have threads
             s: BatchInbox(s.batch) if s.batch else Inbox()
-            for s in registry.subscriptions.values()
+            for s in self._subscriptions.values()
             if s.batch or not s.is_async
         }
         self._hooks = [hook for hook, _ in registry.around]
@@ -81,7 +83,7 @@ class _Worker:
 
     def serve(self) -> None:
         """Handles jobs until the stop line."""
-        first, *others = self._registry.subscriptions.values()
+        first, *others = self._subscriptions.values()
         in_main_thread = not others and not first.is_async and first.concurrency == 1
         if in_main_thread:
             self._prepare_thread(first)
@@ -123,7 +125,7 @@ class _Worker:
         def retire() -> None:  # the signal may have interrupted a write
             _thread.start_new_thread(self._channel.write_bytes, (b'{"type":"retire"}\n',))
 
-        subscriptions = self._registry.subscriptions.values()
+        subscriptions = self._subscriptions.values()
         entries = [
             {"topic": s.topic, "group": s.group, "concurrency": s.max_jobs, "rules": s.rules}
             | ({"priorities": True, "retries": s.retries} if s.tasks else {})
@@ -155,7 +157,7 @@ class _Worker:
         os._exit(1)  # leasemq work has died, so other workers get the jobs
 
     def _accept(self, line: dict[str, Any]) -> None:
-        subscription = self._registry.subscriptions[line["topic"], line["group"]]
+        subscription = self._subscriptions[line["topic"], line["group"]]
         attempt = self._attempts[line["job"]] = Attempt(self._channel, subscription, line)
         if inbox := self._inboxes.get(subscription):
             inbox.put(attempt)
