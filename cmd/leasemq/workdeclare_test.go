@@ -53,8 +53,9 @@ func TestWorkCreatesTopicsWithPrioritiesAndPutsSchedules(t *testing.T) {
 func TestWorkMakesRoomForRetriesOrWarns(t *testing.T) {
 	t.Parallel()
 	w := newWorkTest(t, "--max-failures", "3")
-	p := w.start(`ready ',"subscriptions":[{"retries":3},{"group":"many","retries":40},{"group":"few","retries":2},`+
-		`{"group":"stated","retries":9,"rules":{"max-failures":4}}]'; while next; do say done; done`, "--persistent", "--until-empty")
+	p := w.start(`ready ',"subscriptions":[{"retries":{"a":3}},{"group":"many","retries":{"a":1,"b":40}},`+
+		`{"group":"few","retries":{"a":2}},{"group":"stated","retries":{"a":9},"rules":{"max-failures":4}}]'; `+
+		`while next; do say done; done`, "--persistent", "--until-empty")
 	p.wantExit(exitOK)
 	for group, want := range map[string]uint8{"g": 3, "many": 41, "few": 25, "stated": 4} {
 		if rules, err := w.client.GroupRules(within(t), group); err != nil || rules.MaxFailures != want {

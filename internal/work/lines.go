@@ -126,6 +126,7 @@ type report struct {
 	Job            uint64           `json:"job"`
 	Error          string           `json:"error"`
 	DelayMs        float64          `json:"delay_ms"`
+	IgnoreRetries  bool             `json:"ignore_retries"`
 	Note           string           `json:"note"`
 	Data           string           `json:"data"`
 	DataBase64     []byte           `json:"data_base64"`

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"regexp"
 	"sync"
 	"sync/atomic"
@@ -248,6 +249,9 @@ func (c *child) handle(ctx context.Context, l *lease) error {
 		if ends, outcome := line.outcome(); ends {
 			if outcome == nil || outcome == client.ErrDuplicate {
 				c.runner.attachResult(l, line)
+			}
+			if line.IgnoreRetries {
+				d.LimitRetries(math.MaxInt)
 			}
 			c.checkMemory()
 			return outcome

@@ -48,11 +48,13 @@ func (r *runner) createGroups(ctx context.Context, subscriptions []subscription)
 	}
 	retries := map[string]int{}
 	for _, s := range subscriptions {
-		if s.Retries < 0 || s.Retries > declare.MaxRetries {
-			return fmt.Errorf("group %s: retries is %d, but must be 0 to %d", s.Group, s.Retries, declare.MaxRetries)
+		for tag, n := range s.Retries {
+			if n < 0 || n > declare.MaxRetries {
+				return fmt.Errorf("group %s: the tag %.40q has %d retries, but must have 0 to %d", s.Group, tag, n, declare.MaxRetries)
+			}
+			retries[s.Group] = max(retries[s.Group], n)
 		}
-		retries[s.Group] = max(retries[s.Group], s.Retries)
-		if s.Retries > 0 && groups[s.Group] == nil {
+		if retries[s.Group] > 0 && groups[s.Group] == nil {
 			groups[s.Group] = map[string]string{}
 		}
 	}

@@ -61,12 +61,12 @@ type Options struct {
 
 // subscription is a topic that a group consumes.
 type subscription struct {
-	Topic       string      `json:"topic"`
-	Group       string      `json:"group"`
-	Concurrency int         `json:"concurrency"`
-	Rules       statedRules `json:"rules"`
-	Priorities  bool        `json:"priorities"`
-	Retries     int         `json:"retries"`
+	Topic       string         `json:"topic"`
+	Group       string         `json:"group"`
+	Concurrency int            `json:"concurrency"`
+	Rules       statedRules    `json:"rules"`
+	Priorities  bool           `json:"priorities"`
+	Retries     map[string]int `json:"retries"` // by the tag of a message
 }
 
 // readiness is what a ready line asks for.
@@ -167,6 +167,10 @@ func (r *runner) consume(ctx context.Context, s subscription, drain <-chan struc
 		defer watchRegistration(consumer, registered)()
 	}
 	err := consumer.Run(ctx, func(ctx context.Context, d *client.Delivery) error {
+		// The process cannot apply this limit itself, because a crash or a hang is a failure too.
+		if n, ok := s.Retries[d.Tag()]; ok {
+			d.LimitRetries(n)
+		}
 		return r.running.exclusively(ctx, &lease{Delivery: d, session: consumer.Session()}, h)
 	})
 	if err == nil {

@@ -114,6 +114,11 @@ def generous():
     raise KeyError("generous")
 
 
+by_profile = {name: app.task(name=name, topic=name)(lambda: 1 / 0) for name in ("jobs", "events")}
+app.configure_tasks("jobs", back_off="none")
+app.configure_tasks("events", back_off="none", profile="events")
+
+
 @app.task(topic="slow")
 def slow_back_off() -> int:
     if not leasemq.current_job().failures:

@@ -103,17 +103,24 @@ def test_a_new_group_has_room_for_the_retries(app, retries, attempts):
         assert [job.attempt for job in queue.dead] == [attempts]
 
 
-def test_an_unknown_task_is_postponed_for_an_hour_and_then_fails(app, caplog, monkeypatch):
+@pytest.mark.parametrize(
+    ("tag", "error"),
+    [
+        ("os.system\n", r'unknown task "os.system\n"'),
+        ("once", 'task "once": cannot decode the arguments: new: unknown name'),
+    ],
+)
+def test_a_job_that_cannot_run_is_postponed_for_an_hour_and_then_fails(app, caplog, monkeypatch, tag, error):
     monkeypatch.setattr(time, "monotonic", lambda: 0)
-    app.task(retries=0)(lambda: None)
+    app.task(name="once", retries=0)(lambda: None)
     app.configure_tasks(max_failures=2)
     with inline(app, raise_errors=False) as queue:
-        app.send("tasks", {}, tag="os.system\n")
+        app.send("tasks", {"new": 1}, tag=tag)
         for _ in range(135):
             queue.drain(delayed=True)
         assert (queue.dead, caplog.text.count("postponed job")) == ([], 1)
         queue.drain(delayed=True)
-        assert [(job.attempt, job.error) for job in queue.dead] == [(137, r'unknown task "os.system\n"')]
+        assert [(job.attempt, job.error) for job in queue.dead] == [(137, error)]
 
 
 def test_what_could_never_end_is_an_error(app):

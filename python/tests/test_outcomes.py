@@ -57,6 +57,8 @@ TABLE = {
     "retries=0": (lambda: a.once.send(), "dead", 1, "is dead: KeyError: 'once'"),
     "the group's limit": (lambda: a.unlimited.send(), "dead", 4, "is dead: KeyError: 'unlimited'"),
     "the group's lower limit": (lambda: a.generous.send(), "dead", 4, "is dead: KeyError: 'generous'"),
+    "the limit of the default profile": (lambda: a.by_profile["jobs"].send(), "dead", 25, "ZeroDivisionError"),
+    "the limit of another profile": (lambda: a.by_profile["events"].send(), "dead", 16, "ZeroDivisionError"),
     "sys.exit": (lambda: a.act.send("raise SystemExit(3)"), "dead", 3, "SystemExit: 3"),
     "Retry is counted": (lambda: a.act.send("raise Retry('busy', after=0)"), "dead", 3, "is dead: Retry: busy"),
     "Retry shows its cause": (lambda: a.act.send("raise Retry(after=0) from OSError(5)"), "dead", 3, "OSError: 5"),

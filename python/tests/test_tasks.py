@@ -10,6 +10,7 @@ import shutil
 import subprocess
 import sys
 import textwrap
+from collections import deque
 from dataclasses import dataclass
 from datetime import date, datetime, timezone
 from decimal import Decimal
@@ -76,6 +77,7 @@ def echo_task(annotation):
         (bytes, b"\xfb\xff", '"+/8="'),
         (dict[int, list[Line]], {1: [Line(b"\xfb\xff")]}, '{"1":[{"data":"+/8=","count":1}]}'),
         (set[int] | None, {1}, "[1]"),
+        (frozenset[bytes], frozenset([b"\xfb\xff"]), '["+/8="]'),
         (Order, Order(orderId=1), '{"orderId":1}'),
         (Event, Event(kind="a", more=1), '{"kind":"a","more":1}'),
         (Any, {"a": [1, None]}, '{"a":[1,null]}'),
@@ -103,6 +105,9 @@ def test_arguments_and_results_keep_their_types(annotation, value, text):
         (dict, [{"at": NOW}], "value.at: the datetime would arrive as str"),
         (Any, [Order(orderId=1)], "the Order would arrive as dict"),
         (Line | GiftLine, [GiftLine(b"")], "the GiftLine would arrive as Line"),
+        (set, [{NOW}], "value: an element would arrive as another type"),
+        (deque, [deque([NOW])], "value.0: the datetime would arrive as str"),
+        (Event, [Event(kind="a", at=NOW)], "value.at: the datetime would arrive as str"),
         (Any, [{1: 2}], "a key of value: the int would arrive as str"),
         (pydantic.SecretStr, [pydantic.SecretStr("s")], "would arrive masked"),
     ],
@@ -246,6 +251,52 @@ def test_a_worker_declares_priorities_retries_and_schedules(project, broker, sen
     listed = broker.run("schedule", "list")
     assert all(text in listed for text in ("0 0 29 2 *", "Europe/Berlin", "paused")), listed
     sender.send("low", {}, priority="high")
+
+
+@pytest.mark.parametrize(
+    ("rules", "flags", "function", "body"),
+    [
+        ("", [], "def", "os._exit(9)"),
+        ("", ["--progress-timeout", "100ms", "--kill-after", "100ms"], "def", "time.sleep(600)"),
+        ("max_total=1", [], "async def", "await asyncio.sleep(600)"),
+    ],
+    ids=["crash", "hang", "time limit"],
+)
+def test_retries_also_limit_the_failures_that_are_not_exceptions(project, sender, rules, flags, function, body):
+    project.write(f"""
+        app.configure_tasks(back_off="none", max_failures=2, {rules})
+        @app.task(retries=0)
+        {function} once():
+            {body}
+    """)
+    sent = sender.send("tasks", {}, tag="worker.once")
+    project.drain(*flags)
+    assert (sender.status(sent).state, sender.status(sent).attempt) == ("dead", 1)
+
+
+def test_retries_do_not_limit_the_failures_of_a_job_that_no_worker_can_run(project, sender):
+    project.write("""
+        import leasemq._call
+        leasemq._call._MAX_POSTPONED_ATTEMPTS = 0
+        app.configure_tasks(back_off="none", max_failures=3)
+        app.task(name="once", retries=0)(lambda: None)
+    """)
+    sent = sender.send("tasks", {"new": 1}, tag="once")
+    project.drain()
+    assert (sender.status(sent).state, sender.status(sent).attempt) == ("dead", 3)
+
+
+def test_a_task_that_a_job_defines_does_not_disturb_the_worker(project, sender):
+    (project.directory / "late.py").write_text("from worker import app\n@app.task\ndef late(): pass")
+    project.write("""
+        app.configure_tasks(back_off="none", max_failures=2)
+        @app.task
+        def importer():
+            import late
+            note("ran")
+    """)
+    sent = [sender.send("tasks", {}, tag="worker.importer") for _ in range(2)]
+    assert (project.drain(), [sender.status(job).state for job in sent]) == (["ran"] * 2, ["done"] * 2)
 
 
 def test_a_sender_creates_a_topic_with_priorities(broker):

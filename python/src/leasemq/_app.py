@@ -53,9 +53,9 @@ class Subscription:
     tasks: Mapping[str, Definition] = field(default_factory=dict)
 
     @property
-    def retries(self) -> int:
-        """The most retries that one of the tasks states."""
-        return max((task.retries or 0 for task in self.tasks.values()), default=0)
+    def retries(self) -> dict[str, int]:
+        """The retries of the tasks that state them, by name."""
+        return {name: task.retries for name, task in self.tasks.items() if task.retries is not None}
 
     @property
     def max_jobs(self) -> int:
@@ -207,8 +207,8 @@ class App(Sender):
 
         A batch starts when it has ``size`` jobs, or ``wait`` seconds after the handler could have started its first
         job. The function returns None to ack all jobs, or a list with one entry per job: an exception is the outcome of
-        its job, and any other entry acks the job. If the function raises Postpone, all jobs are postponed. If it raises
-        anything else, it is called again for each job alone. With ``result=True``, the entries are the jobs' results.
+        its job, and any other entry acks the job. Raising Postpone or Retry applies to all jobs. After any other
+        exception, the function is called again for each job alone. With ``result=True``, the entries are the results.
         """
         _check_count("size", size)
         batch = Batch(size, milliseconds("wait", wait) / 1000)

@@ -100,13 +100,12 @@ class Attempt(Link):
             return {"type": "reject", "error": _shorten(error)} | self._describe(error)
         if isinstance(error, CannotRun):
             return self._decline(error)
-        is_last = self._is_last_failure()
-        outcome: dict[str, object] = {"type": "reject" if is_last else "fail"}
+        outcome: dict[str, object] = {"type": "fail"}
         if error is None or (self.cause and isinstance(error, Cancelled | asyncio.CancelledError)):
             return outcome | {"error": f"the job was stopped: {self.cause}"}
         level = logging.ERROR
         if isinstance(error, Retry):
-            if not is_last:
+            if not self.is_last:
                 level, outcome["delay_ms"] = logging.WARNING, max(error.delay_ms, 1)  # 0 would mean the back-off
                 if "fail_delay" not in self._channel.features:
                     warnings.warn("the leasemq binary is too old for the delay of Retry; upgrade it", stacklevel=1)
@@ -120,21 +119,22 @@ class Attempt(Link):
     def _describe(self, error: BaseException) -> dict[str, object]:
         return _traceback.describe(error, self.task.function if self.task else self.subscription.function)
 
-    def _is_last_failure(self) -> bool:
-        """Reports whether a failure now exceeds the task's retries. Of the stopped jobs, only a stalled one fails."""
-        retries = self.task.retries if self.task else None
-        return retries is not None and self.job.failures >= retries and self.cause in ("", "stalled")
+    @property
+    def is_last(self) -> bool:
+        """The task has no retry left, so ``leasemq work`` rejects the job if this attempt fails."""
+        return self.task is not None and self.task.retries is not None and self.job.failures >= self.task.retries
 
     def _decline(self, error: CannotRun) -> dict[str, object]:
         """Leaves the job to a newer worker. If none comes, the job fails until the group's limit makes it dead."""
         job, text = self.job, _shorten(error)
         if job.attempt > _MAX_POSTPONED_ATTEMPTS:
             _log_error(logging.ERROR, None, "attempt %d of job %s failed: %s", job.attempt, job.id, text)
-            return {"type": "fail", "error": text}
+            return {"type": "fail", "error": text, "ignore_retries": True}
         if _is_first_in_this_minute(job.tag):
             message = (
                 "postponed job %s, which this worker cannot run: %s. This is normal during a deployment. Otherwise,"
-                " import the task's module; programs that run different tasks need different topics"
+                " import the task's module when the worker starts. Programs that run different tasks need different"
+                " topics"
             )
             _log_error(logging.WARNING, None, message, job.id, text)
         return {"type": "postpone", "delay_ms": 1000 * min(job.attempt, _MAX_POSTPONEMENT_SECONDS)}

@@ -129,7 +129,9 @@ class InlineJob:
         elif line["type"] in ("fail", "reject"):
             self._failures += 1
             self._error = line["error"] + (f" [at {line['file']}:{line['line']}]" if "file" in line else "")
-            self.state = "dead" if line["type"] == "reject" or self._failures == self._max_failures() else "retrying"
+            assert self.attempt
+            rejected = line["type"] == "reject" or (self.attempt.is_last and not line.get("ignore_retries"))
+            self.state = "dead" if rejected or self._failures == self._max_failures() else "retrying"
         else:
             self.state = "done"
             if "result_error" in line:
@@ -141,5 +143,5 @@ class InlineJob:
         """Returns the limit of a group that the worker has created. It is negative if there is none."""
         assert self.subscription
         rules = self.subscription.rules
-        default = max(_PROFILE_FAILURES.get(rules.get("profile", "jobs"), -1), self.subscription.retries + 1)
-        return int(rules.get("max-failures", default))
+        needed = max(self.subscription.retries.values(), default=0) + 1
+        return int(rules.get("max-failures", max(_PROFILE_FAILURES.get(rules.get("profile", "jobs"), 0), needed)))
