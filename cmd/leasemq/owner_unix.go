@@ -44,8 +44,8 @@ func hiddenFrom(dataDir, file string) (owner, group string, hidden bool) {
 	return owner, group, info.Mode().Perm()&readable == 0
 }
 
-// shareWithGroup lets the group of dir read file, if root runs the command and the group is not root's. The broker
-// belongs to the group of its configuration directory, so it can then read a key that root creates there.
+// shareWithGroup durably lets the group of dir read file, if root runs the command and the group is not root's. The
+// broker belongs to the group of its configuration directory, so it can then read a key that root creates there.
 func shareWithGroup(dir, file string) error {
 	info, err := os.Stat(dir)
 	if err != nil || os.Geteuid() != 0 {
@@ -55,8 +55,16 @@ func shareWithGroup(dir, file string) error {
 	if has.Gid == 0 {
 		return nil
 	}
-	if err := os.Chown(file, -1, int(has.Gid)); err != nil {
+	f, err := os.Open(file)
+	if err != nil {
 		return err
 	}
-	return os.Chmod(file, 0o640)
+	defer f.Close()
+	if err := f.Chown(-1, int(has.Gid)); err != nil {
+		return err
+	}
+	if err := f.Chmod(0o640); err != nil {
+		return err
+	}
+	return f.Sync()
 }
