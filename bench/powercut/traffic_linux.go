@@ -1,0 +1,163 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"log/slog"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/client"
+)
+
+const (
+	topic = "jobs"
+	group = "workers"
+
+	producers  = 2
+	maxBatch   = 64
+	delayOneOf = 50
+	maxDelay   = 500 * time.Millisecond
+	popAwait   = 100 * time.Millisecond
+	lease      = time.Second // short, because each cut abandons leases
+)
+
+// traffic is the clients of one run of the brokers. They record in a ledger what the brokers confirm. They ignore
+// errors, because the ledger allows either outcome for a request that was not confirmed.
+type traffic struct {
+	ledger       *bench.Ledger
+	maxBodyBytes int
+	confirmed    chan struct{} // closed when the first send is confirmed
+	confirm      func()
+	cancel       context.CancelFunc
+	running      sync.WaitGroup
+}
+
+// startTraffic starts the producers and, if consume is set, a consumer. The caller must call stop.
+func startTraffic(ctx context.Context, addr string, ledger *bench.Ledger, seed uint64, consume bool) *traffic {
+	// Small messages fill the index quickly. Large ones fill a segment before the next one has been created.
+	t := &traffic{ledger: ledger, maxBodyBytes: []int{400, 400, 20_000}[seed%3], confirmed: make(chan struct{})}
+	t.confirm = sync.OnceFunc(func() { close(t.confirmed) })
+	ctx, t.cancel = context.WithCancel(ctx)
+	t.running.Go(func() {
+		c, err := dial(ctx, addr)
+		if err != nil {
+			return // the caller notices that nothing is confirmed
+		}
+		context.AfterFunc(ctx, func() { c.Close() })
+		for i := range uint64(producers) {
+			t.running.Go(func() { t.produce(ctx, c.Producer(client.ProducerOptions{}), rand.New(rand.NewPCG(seed, i))) })
+		}
+		for consume && ctx.Err() == nil {
+			_ = consumeUntil(ctx, c, ledger, func(*client.Batch) bool { return false })
+		}
+	})
+	return t
+}
+
+func (t *traffic) stop() {
+	t.cancel()
+	t.running.Wait()
+}
+
+func dial(ctx context.Context, addr string) (*client.Client, error) {
+	return client.Dial(ctx, addr, client.Options{DialFor: patience, Logger: slog.New(slog.DiscardHandler)})
+}
+
+// body returns a body of the given size, which is at least 8 bytes. It begins with the message's number. The number and
+// the size determine the rest.
+func body(number uint64, size int) []byte {
+	b := binary.LittleEndian.AppendUint64(nil, number)
+	random := rand.New(rand.NewPCG(number, uint64(size)))
+	for len(b) < size {
+		b = binary.LittleEndian.AppendUint64(b, random.Uint64())
+	}
+	return b[:size]
+}
+
+func (t *traffic) produce(ctx context.Context, p *client.Producer, random *rand.Rand) {
+	for ctx.Err() == nil {
+		messages := make([]*client.Message, 1+random.IntN(maxBatch))
+		first := t.ledger.Reserve(len(messages))
+		for i := range messages {
+			messages[i] = &client.Message{Body: body(first+uint64(i), 16+random.IntN(t.maxBodyBytes))}
+			if random.IntN(delayOneOf) == 0 {
+				messages[i].Delay = time.Duration(random.Int64N(int64(maxDelay)))
+			}
+		}
+		results, err := p.SendBatch(ctx, topic, messages)
+		for i := range results {
+			if results[i].Err == nil {
+				t.ledger.Acknowledged(first + uint64(i))
+				t.confirm()
+			}
+		}
+		if err != nil {
+			time.Sleep(10 * time.Millisecond)
+		}
+	}
+}
+
+// consumeUntil pops and acks in a new session, until done returns true for a batch or a pop fails.
+func consumeUntil(ctx context.Context, c *client.Client, ledger *bench.Ledger, done func(*client.Batch) bool) error {
+	session, err := c.Register(ctx, group, client.RegisterOptions{})
+	if err != nil {
+		return err
+	}
+	for {
+		batch, err := session.Pop(ctx, client.PopOptions{Topic: topic, Max: 256, Invisible: lease, Await: popAwait})
+		if err != nil || done(batch) {
+			return err
+		}
+		ack(ctx, session, ledger, batch.Deliveries)
+		batch.Release()
+	}
+}
+
+// ack checks and acks deliveries, and records both steps.
+func ack(ctx context.Context, session *client.Session, ledger *bench.Ledger, deliveries []*client.Delivery) {
+	numbers := make([]uint64, len(deliveries))
+	for i, d := range deliveries {
+		numbers[i] = ^uint64(0) // the ledger counts an unknown number as damage
+		if b, err := d.Body(); err == nil && len(b) >= 8 && bytes.Equal(b, body(binary.LittleEndian.Uint64(b), len(b))) {
+			numbers[i] = binary.LittleEndian.Uint64(b)
+		}
+		ledger.Delivered(numbers[i], d.Token)
+	}
+	results, _ := session.Ack(ctx, deliveries...)
+	for i, result := range results {
+		switch {
+		case result.Err == nil:
+			ledger.Acked(numbers[i], deliveries[i].Token)
+		case errors.Is(result.Err, client.ErrStale) || errors.Is(result.Err, client.ErrAlreadySettled):
+			ledger.AckRefused()
+		default:
+			ledger.AckUnknown(numbers[i], deliveries[i].Token)
+		}
+	}
+}
+
+// drain consumes until no message is delayed, ready, leased or retrying.
+func drain(ctx context.Context, addr string, ledger *bench.Ledger) error {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	c, err := dial(ctx, addr)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	for pending := uint64(1); pending > 0; {
+		if _, pending, err = c.ListDelayed(ctx, topic, time.Time{}, 1); err != nil {
+			return err
+		}
+		err := consumeUntil(ctx, c, ledger, func(b *client.Batch) bool { return len(b.Deliveries) == 0 && b.Leased+b.Waiting == 0 })
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
