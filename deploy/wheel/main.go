@@ -134,6 +134,11 @@ func metadataOf(source fs.FS, version string) ([]byte, error) {
 		}
 		metadata = fmt.Appendf(metadata, "%s: %s\n", field[1], value[1])
 	}
+	_, classifiers, _ := bytes.Cut(project, []byte("\nclassifiers = [\n"))
+	classifiers, _, _ = bytes.Cut(classifiers, []byte("]\n"))
+	for line := range bytes.Lines(classifiers) {
+		metadata = fmt.Appendf(metadata, "Classifier: %s\n", bytes.Trim(line, " \",\n"))
+	}
 	_, extras, _ := bytes.Cut(project, []byte("[project.optional-dependencies]\n"))
 	extras, _, _ = bytes.Cut(extras, []byte("\n\n"))
 	for line := range bytes.Lines(extras) {

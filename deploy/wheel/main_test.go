@@ -41,6 +41,11 @@ func TestWheelIsReproducibleAndComplete(t *testing.T) {
 	if !regexp.MustCompile(`\nProvides-Extra: tasks\nRequires-Dist: pydantic\S+; extra == "tasks"\n`).Match(metadata) {
 		t.Errorf("METADATA lacks the extra:\n%s", metadata)
 	}
+	for _, line := range []string{"Classifier: Development Status :: 4 - Beta", "Classifier: Typing :: Typed", "Provides-Extra: otel"} {
+		if !bytes.Contains(metadata, []byte("\n"+line+"\n")) {
+			t.Errorf("METADATA lacks the line %q:\n%s", line, metadata)
+		}
+	}
 	record, _ := fs.ReadFile(files, "leasemq-1.2.3.dist-info/RECORD")
 	if lines := strings.Count(string(record), "\n"); lines != len(files.File) || !bytes.Contains(record, []byte("py.typed")) {
 		t.Errorf("RECORD of %d files:\n%s", len(files.File), record)

@@ -28,6 +28,7 @@ type jobLine struct {
 	Attempt          int               `json:"attempt"`
 	Failures         int               `json:"failures"`
 	Token            uint64            `json:"token,string"`
+	Queue            int               `json:"queue"`
 	Tick             time.Time         `json:"tick,omitzero"`
 	Tag              string            `json:"tag,omitempty"`
 	TagBase64        []byte            `json:"tag_base64,omitempty"`
@@ -47,7 +48,7 @@ type jobLine struct {
 
 func newJobLine(number uint64, d *client.Delivery, body []byte) *jobLine {
 	l := &jobLine{
-		Type: "job", Job: number, ID: d.ID, Topic: d.Topic, Group: d.Group(),
+		Type: "job", Job: number, ID: d.ID, Topic: d.Topic, Group: d.Group(), Queue: d.Queue,
 		Attempt: d.Attempt, Failures: d.Failures, Token: d.Token, Tick: d.Tick(),
 	}
 	l.Tag, l.TagBase64 = textOrBytes([]byte(d.Tag()))

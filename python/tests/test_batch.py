@@ -4,6 +4,7 @@ import pytest
 from conftest import PATIENCE, both_kinds, code_blocks, wait_for
 
 import leasemq
+from leasemq.testing import inline
 
 
 @both_kinds
@@ -172,3 +173,37 @@ def test_the_example_of_the_manual():
 def test_wrong_arguments(arguments, says):
     with pytest.raises(ValueError, match=f"^{says} "):
         leasemq.App().batch_handler("t", group="g", **arguments)
+
+
+@pytest.mark.parametrize("flags", [[], ["--max-jobs", "3"]], ids=["one process", "new processes"])
+def test_output_appears_once_when_a_batch_is_repeated(project, sender, flags):
+    project.group("--max-failures", "1")
+    project.write("""
+        @app.batch_handler("t", group="g", size=3, wait=0.5)
+        def handle(jobs):
+            for job in jobs:
+                job.emit(f"{job.text()} in {job.attempt}")
+            if any(job.text() == "bad" for job in jobs):
+                raise ValueError("bad input")
+    """)
+    *good, bad = sender.send_batch("t", [leasemq.Message(body, key="one queue") for body in ("a", "b", "bad")])
+    project.drain(*flags)
+    for name, sent in zip("ab", good, strict=True):
+        assert "".join(chunk.text for chunk in sender.follow(sent)) == f"{name} in 2"
+    assert "bad input" in sender.status(bad).error
+
+
+def test_a_job_that_was_released_before_gets_its_output_when_its_batch_ends():
+    app = leasemq.App()
+
+    @app.batch_handler("t", group="g", size=2)
+    def handle(jobs):
+        for job in jobs:
+            job.emit(f"attempt {job.attempt};")
+        if jobs[0].attempt == 1:
+            raise ValueError("only once")
+
+    with inline(app, raise_errors=False) as queue:
+        sent = app.send_batch("t", ["a", "b"])
+        queue.drain()
+        assert [[chunk.text for chunk in app.follow(job)] for job in sent] == [["attempt 2;"]] * 2

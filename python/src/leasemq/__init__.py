@@ -25,7 +25,7 @@ from ._errors import (
     WaitTimeout,
 )
 from ._job import Job, current_job
-from ._message import JobState, Message, Priority, Sent
+from ._message import JobState, Message, Priority, Sending, Sent
 from ._result import Chunk, JobStatus, Result
 from ._sender import Sender
 from ._task import AsyncTask, Task, TaskJob, TaskSender
@@ -57,6 +57,7 @@ __all__ = [
     "Result",
     "Retry",
     "Sender",
+    "Sending",
     "Sent",
     "Task",
     "TaskJob",

@@ -14,6 +14,7 @@ from ._definition import DEFAULT_TOPIC, Definition
 from ._job import Job
 from ._message import Duration, Priority, check_name, milliseconds
 from ._sender import Sender
+from ._signature import check_function, check_signature
 from ._task import AsyncTask, Task, TaskDecorator, TaskSender
 
 _P = ParamSpec("_P")
@@ -84,14 +85,17 @@ class Registry:
                 " of them another with topic="
             )
         if not task.remote:
-            key = task.topic, task.topic
-            if (old := self.subscriptions.get(key)) and not old.tasks:
-                raise ValueError(f"the topic {task.topic} already has a handler in the group {task.topic}")
-            tasks = {**(old.tasks if old else {}), task.name: task}
-            is_async = task.is_async and (old is None or old.is_async)
-            concurrency, rules = self.task_settings.get(task.topic, (1, {}))
-            self.subscriptions[key] = Subscription(*key, concurrency, rules, None, True, None, is_async, tasks)
+            self.subscribe_task(task)
         self.tasks[task.name] = task
+
+    def subscribe_task(self, task: Definition) -> None:
+        key = task.topic, task.topic
+        if (old := self.subscriptions.get(key)) and not old.tasks:
+            raise ValueError(f"the topic {task.topic} already has a handler in the group {task.topic}")
+        tasks = {**(old.tasks if old else {}), task.name: task}
+        is_async = task.is_async and (old is None or old.is_async)
+        concurrency, rules = self.task_settings.get(task.topic, (1, {}))
+        self.subscriptions[key] = Subscription(*key, concurrency, rules, None, True, None, is_async, tasks)
 
     def configure_tasks(self, topic: str, concurrency: int, rules: dict[str, str]) -> None:
         if self.task_settings.setdefault(topic, (concurrency, rules)) != (concurrency, rules):
@@ -227,7 +231,7 @@ class App(Sender):
         flags = _rules.encode(rules)
 
         def register(function: _Function) -> _Function:
-            _check_function("a handler", function, "jobs" if batch else "job")
+            check_function("a handler", function, "jobs" if batch else "job")
             if (topic, group) in self._registry.subscriptions:
                 raise ValueError(f"the topic {topic} already has a handler or tasks in the group {group}")
             self._registry.subscriptions[topic, group] = Subscription(
@@ -239,13 +243,13 @@ class App(Sender):
 
     def on_startup(self, hook: _Hook) -> _Hook:
         """Registers a ``def`` or ``async def`` function that each worker process runs before it gets any job."""
-        _check_function("an on_startup hook", hook)
+        check_function("an on_startup hook", hook)
         self._registry.startup.append(hook)
         return hook
 
     def on_thread_start(self, hook: _Hook) -> _Hook:
         """Registers a ``def`` function that each thread of a ``def`` handler runs once, after the startup hooks."""
-        _check_function("an on_thread_start hook", hook)
+        check_function("an on_thread_start hook", hook)
         if inspect.iscoroutinefunction(hook):
             raise TypeError("an on_thread_start hook must be a def, because an async def does not run in that thread")
         self._registry.thread_start.append(hook)
@@ -253,7 +257,7 @@ class App(Sender):
 
     def on_shutdown(self, hook: _Hook) -> _Hook:
         """Registers a function that each worker process runs after its last job, during a graceful shutdown."""
-        _check_function("an on_shutdown hook", hook)
+        check_function("an on_shutdown hook", hook)
         self._registry.shutdown.append(hook)
         return hook
 
@@ -267,7 +271,7 @@ class App(Sender):
         is_async = inspect.isasyncgenfunction(function)
         if not is_async and not inspect.isgeneratorfunction(function):
             raise TypeError("an around_job hook must be a generator function that yields where the handler runs")
-        _check_signature("an around_job hook", function, "job")
+        check_signature("an around_job hook", function, "job")
         self._registry.around.append(
             (asynccontextmanager(function) if is_async else contextmanager(function), is_async)
         )
@@ -277,22 +281,3 @@ class App(Sender):
 def _check_count(name: str, count: int) -> None:
     if not isinstance(count, int) or not 1 <= count <= _MAX_CONCURRENCY:
         raise ValueError(f"{name} must be an int between 1 and {_MAX_CONCURRENCY}, not {count!r}")
-
-
-def _check_function(kind: str, function: Callable[..., object], *parameters: str) -> None:
-    if not callable(function):
-        raise TypeError(f"{kind} must be a function, not {type(function).__name__}")
-    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-        raise TypeError(f"{kind} cannot be a generator: calling it would not run its code")
-    _check_signature(kind, function, *parameters)
-
-
-def _check_signature(kind: str, function: Callable[..., object], *parameters: str) -> None:
-    try:
-        signature = inspect.signature(function, follow_wrapped=False)  # a decorator may supply arguments
-    except (TypeError, ValueError):  # many functions in C have none
-        return
-    try:
-        signature.bind(*parameters)
-    except TypeError:
-        raise TypeError(f"{kind} is called with ({', '.join(parameters)}), but it takes {signature}") from None

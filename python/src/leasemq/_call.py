@@ -21,11 +21,13 @@ from ._app import AroundHook, Subscription
 from ._channel import decode_job
 from ._definition import CannotRun, bind
 from ._errors import Cancelled, Duplicate, Postpone, Reject, Retry
-from ._job import Link
+from ._job import CopiedLink, Link
 from ._message import to_bytes
+from ._outcome import choose, first_unexpected, reason_of
 
 _MAX_TEXT_CHARACTERS = 1024
 _MAX_RESULT_BYTES = 256 << 10
+MAX_OUTPUT_BYTES = 1 << 20
 
 # A job that this worker cannot run is postponed by one second per attempt so far. Counting attempts needs no clock, and
 # is also right for a job that was delayed or has waited in a backlog.
@@ -58,12 +60,27 @@ class Attempt(Link):
         self.job = decode_job(line, self)
         self.task = subscription.tasks.get(self.job.tag)
         self.interrupt: Callable[[], None] | None = None  # cancels the job's task; only the event loop uses it
+        self.queue: int | None = line.get("queue")
+        self.returned_error: BaseException | None = (
+            None  # the job's entry in the list that a batch handler has returned
+        )
+        self._note = ""
+        self.has_emitted = False
+        self.held_output: bytearray | None = None  # see Call.split
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return CopiedLink, ()
 
     def progress(self, note: str) -> None:
+        self._note = note
         self._channel.write({"type": "progress", "job": self.number, "note": _shorten(note)})
 
     def emit(self, data: bytes) -> None:
-        if "output" in self._channel.features:
+        if self.held_output is not None:
+            self.held_output += data[: MAX_OUTPUT_BYTES + 1 - len(self.held_output)]  # one more byte marks the cut
+            self.progress(self._note)
+        elif "output" in self._channel.features:
+            self.has_emitted |= bool(data)
             self._channel.write_output(self.number, data)
         else:
             warnings.warn("the leasemq binary is too old for job.emit, so output is dropped; upgrade it", stacklevel=3)
@@ -73,6 +90,9 @@ class Attempt(Link):
 
     def report(self, error: BaseException | None, result: object) -> None:
         """Writes the outcome for the exception that the handler has raised, or for None if it has returned result."""
+        if held := self.held_output:
+            self.held_output = None
+            self.emit(bytes(held))
         if error is None and not self.noticed:
             stores = result is not None if self.task else self.subscription.stores_result
             field = self._result_field(result) if stores else b""
@@ -86,9 +106,7 @@ class Attempt(Link):
     def _result_field(self, result: object) -> bytes:
         """Returns the end of an outcome's JSON. The work is done, so a bad result must not fail the attempt."""
         try:
-            data = self.task.codec.encode_result(result) if self.task else to_bytes("the result", result)
-            if len(data) > _MAX_RESULT_BYTES:
-                raise ValueError(f"the result has {len(data)} bytes; the limit is {_MAX_RESULT_BYTES}")
+            data = check_result_size(self.task.encode_result(result) if self.task else to_bytes("the result", result))
         except Exception as error:
             return b',"result_error":%b' % json.dumps(_shorten(error) or type(error).__name__).encode()
         return b',"result_base64":"%b"' % base64.b64encode(data)
@@ -97,27 +115,42 @@ class Attempt(Link):
         if isinstance(error, Postpone):
             return {"type": "postpone", "delay_ms": error.delay_ms}
         if isinstance(error, Reject):
-            return {"type": "reject", "error": _shorten(error)} | self._describe(error)
+            return {"type": "reject"} | self._describe(error)
         if isinstance(error, CannotRun):
             return self._decline(error)
         outcome: dict[str, object] = {"type": "fail"}
-        if error is None or (self.cause and isinstance(error, Cancelled | asyncio.CancelledError)):
+        if error is None or self.is_stopped_by(error):
             return outcome | {"error": f"the job was stopped: {self.cause}"}
         level = logging.ERROR
-        if isinstance(error, Retry):
-            if not self.is_last:
-                level, outcome["delay_ms"] = logging.WARNING, max(error.delay_ms, 1)  # 0 would mean the back-off
-                if "fail_delay" not in self._channel.features:
-                    warnings.warn("the leasemq binary is too old for the delay of Retry; upgrade it", stacklevel=1)
-            if not str(error):
-                error = (error.__cause__ if error.__suppress_context__ else error.__context__) or error
+        if isinstance(error, Retry) and not self.is_last:
+            level, outcome["delay_ms"] = logging.WARNING, max(error.delay_ms, 1)  # 0 would mean the back-off
+            if "fail_delay" not in self._channel.features:
+                warnings.warn("the leasemq binary is too old for the delay of Retry; upgrade it", stacklevel=1)
+        error = reason_of(error)
         of_task = f" of {self.task}" if self.task else ""
         _log_error(level, error, "attempt %d of job %s%s failed", self.job.attempt, self.job.id, of_task)
-        text = f"{type(error).__name__}: {_shorten(error)}".removesuffix(": ")
-        return outcome | {"error": text} | self._describe(error)
+        return outcome | self._describe(error)
 
     def _describe(self, error: BaseException) -> dict[str, object]:
-        return _traceback.describe(error, self.task.function if self.task else self.subscription.function)
+        shown = first_unexpected(error)
+        name = (self.task and self.task.name_error(shown)) or (
+            "" if isinstance(shown, Reject) else type(shown).__name__
+        )
+        handler = self.task.function if self.task else self.subscription.function
+        return {"error": ": ".join(filter(None, (name, _shorten(shown))))} | _traceback.describe(shown, error, handler)
+
+    def is_stopped_by(self, error: BaseException) -> bool:
+        """Reports whether the exception is the handler's reaction to being stopped."""
+        return bool(self.cause) and isinstance(error, Cancelled | asyncio.CancelledError)
+
+    def outcome_name(self, error: BaseException | None) -> str:
+        """Returns what ``leasemq work`` makes of an exception or a return, in the words of client.Outcome."""
+        if error is None and not self.noticed:
+            return "acked"
+        for kind, name in ((Duplicate, "duplicate"), (Postpone, "postponed"), (Reject, "rejected")):
+            if error is not None and isinstance(choose(error), kind):
+                return name
+        return "failed" if self.cause in ("", "stalled") else "returned"
 
     @property
     def is_last(self) -> bool:
@@ -160,6 +193,20 @@ class Call:
         self.job = None if self.subscription.batch else first.job  # for current_job
         self._argument = self.job or [attempt.job for attempt in attempts]
         self._function: Any = self.subscription.function
+        if len(attempts) > 1:
+            for attempt in attempts:
+                if attempt.job.attempt > attempt.job.failures + 1:
+                    attempt.held_output = bytearray()
+
+    def split(self) -> tuple[list[Attempt], list[Attempt]]:
+        """Divides the jobs of a failed batch into those that run again by themselves, and those to release.
+
+        Only a new attempt restarts a job's output, so a job that has emitted some is released. To keep that from
+        happening forever, a job that was released before holds its output back until its batch has ended.
+        """
+        for attempt in self.attempts:
+            attempt.held_output = attempt.returned_error = None
+        return [a for a in self.attempts if not a.has_emitted], [a for a in self.attempts if a.has_emitted]
 
     def _bind_task(self) -> None:
         """Runs before the hooks, so that a hook which suppresses exceptions cannot ack a job that has not run."""
@@ -172,20 +219,20 @@ class Call:
             self._bind_task()
             return Ending(self._call_within(hooks, wait))
         except BaseException as error:
-            return Ending(error=error)
+            return Ending(error=choose(error))
 
     def _call_within(self, hooks: Sequence[AroundHook], wait: Callable[[Call, Awaitable[object]], Ending]) -> object:
         if hooks:
             with hooks[0](self._argument):
                 return self._call_within(hooks[1:], wait)
             return None  # the hook has suppressed an exception
-        result = self._function(self._argument)
-        if result is not None and inspect.isawaitable(result):
-            ending = wait(self, result)
-            if ending.error is not None:
-                raise ending.error
-            return ending.result
-        return result
+        try:
+            result = self._function(self._argument)
+        except BaseException as error:
+            ending = Ending(error=choose(error))
+        else:
+            ending = wait(self, result) if result is not None and inspect.isawaitable(result) else Ending(result)
+        return self._pass_to_hooks(ending)
 
     async def arun(self, hooks: Sequence[AroundHook], started: Awaitable[object] | None) -> Ending:
         """Runs an ``async def`` handler, or awaits what a ``def`` handler has returned."""
@@ -193,7 +240,7 @@ class Call:
             self._bind_task()
             return Ending(await self._await_within(hooks, started))
         except BaseException as error:  # a SystemExit would otherwise end the event loop
-            return Ending(error=error)
+            return Ending(error=choose(error))
 
     async def _await_within(self, hooks: Sequence[AroundHook], started: Awaitable[object] | None) -> object:
         if hooks:
@@ -204,12 +251,25 @@ class Call:
                 with context:
                     return await self._await_within(hooks[1:], started)
             return None  # the hook has suppressed an exception
-        result = started or self._function(self._argument)
-        assert inspect.isawaitable(result)
-        result = await result
-        while inspect.iscoroutine(result):  # an async decorator may return the coroutine that it wraps
+        try:
+            result = started or self._function(self._argument)
+            assert inspect.isawaitable(result)
             result = await result
-        return result
+            while inspect.iscoroutine(result):  # an async decorator may return the coroutine that it wraps
+                result = await result
+            ending = Ending(result)
+        except BaseException as error:
+            ending = Ending(error=choose(error))
+        return self._pass_to_hooks(ending)
+
+    def _pass_to_hooks(self, ending: Ending) -> object:
+        """Raises outside the except block, where an exception from a group keeps its own __context__."""
+        if ending.error is not None:
+            raise ending.error
+        if self.subscription.batch:
+            for i, attempt in enumerate(self.attempts):
+                attempt.returned_error = entry if isinstance(entry := self.result(ending, i), BaseException) else None
+        return ending.result
 
     def errors(self, ending: Ending) -> list[BaseException | None] | None:
         """Returns the argument of Attempt.report for each job, or None if each job has to run again by itself."""
@@ -240,9 +300,15 @@ class Call:
         return entries[index] if isinstance(entries, list | tuple) and len(entries) == len(self.attempts) else None
 
 
+def check_result_size(data: bytes) -> bytes:
+    if len(data) > _MAX_RESULT_BYTES:
+        raise ValueError(f"the result has {len(data)} bytes; the limit is {_MAX_RESULT_BYTES}")
+    return data
+
+
 def _error_of_entry(entry: object) -> BaseException | None:
     if isinstance(entry, BaseException):
-        return entry
+        return choose(entry)
     if entry is Duplicate:
         return Duplicate()
     if isinstance(entry, type) and issubclass(entry, BaseException):

@@ -24,6 +24,7 @@ _FEATURES = (
     | _wire.FEATURE_SUPERSEDE
     | _wire.FEATURE_ANSWERED
     | _wire.FEATURE_WAIT_DETAILS
+    | _wire.FEATURE_HISTORIES
 )
 
 # A frozen node neither refuses nor closes connections. These limits keep a fail-over below 3 s.

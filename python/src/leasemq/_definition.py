@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from ._job import Job
 from ._message import Priority, check_name, check_priority
+from ._signature import signature_of
 
 if TYPE_CHECKING:
     from ._codec import Codec
@@ -47,7 +48,7 @@ class Definition:
         self.topic, self.priority, self.retries = topic, priority, retries
         self.cron, self.zone, self.remote = cron, zone, remote
         self.is_async = inspect.iscoroutinefunction(function)
-        self._signature = _signature(function)
+        self._signature = signature_of(function)
         self._required = [p.name for p in self._signature.parameters.values() if p.default is p.empty]
         self._check_function()
         self._check_options()
@@ -71,13 +72,13 @@ class Definition:
                 )
 
     def _check_options(self) -> None:
-        name, retries = self.name, self.retries
+        name = self.name
         if not isinstance(name, str) or name.split() != [name] or len(name.encode()) > _MAX_NAME_BYTES:
             raise ValueError(f"a task's name must have 1 to {_MAX_NAME_BYTES} bytes and no white space, not {name!r}")
         check_name("topic", self.topic)
         check_priority(self.priority)
-        if retries is not None and (type(retries) is not int or not 0 <= retries <= _MAX_RETRIES):
-            raise ValueError(f"{self}: retries must be an int between 0 and {_MAX_RETRIES}, not {retries!r}")
+        if self.retries is not None:
+            check_retries(self.retries, f"{self}: ")
         if self.cron is None:
             if self.zone is not None:
                 raise ValueError(f"{self}: zone needs cron")
@@ -133,25 +134,35 @@ class Definition:
         except Exception as error:  # the application's validators can raise anything
             raise CannotRun(f"{self}: cannot decode the arguments: {error}") from None
 
+    # A worker uses only the following methods, which the tasks of leasemq.django override.
+
+    def bind(self, job: Job) -> Callable[[Job], object]:
+        """Returns a handler that calls the task with the job's arguments. Raises CannotRun."""
+        arguments = self.decode_call(job.body)
+        return lambda _: self.function(**arguments)
+
+    def encode_result(self, result: object) -> bytes:
+        return self.codec.encode_result(result)
+
+    def name_error(self, error: BaseException) -> str:
+        """Returns the start of the stored error of an attempt, or "" for the usual one."""
+        return ""
+
 
 def bind(task: Definition | None, job: Job) -> Callable[[Job], object]:
-    """Returns a handler that calls the task with the job's arguments. Raises CannotRun."""
+    """Like Definition.bind, for a task that may be unknown."""
     if task is None:
         raise CannotRun(f"unknown task {_quote(job.tag)}")
-    arguments = task.decode_call(job.body)
-    return lambda _: task.function(**arguments)
+    return task.bind(job)
+
+
+def check_retries(retries: object, prefix: str = "") -> None:
+    if type(retries) is not int or not 0 <= retries <= _MAX_RETRIES:
+        raise ValueError(f"{prefix}retries must be an int between 0 and {_MAX_RETRIES}, not {retries!r}")
 
 
 def _quote(name: str) -> str:
     return json.dumps(name, ensure_ascii=not name.isprintable())
-
-
-def _signature(function: Callable[..., object]) -> inspect.Signature:
-    if sys.version_info >= (3, 14):
-        import annotationlib
-
-        return inspect.signature(function, annotation_format=annotationlib.Format.FORWARDREF)
-    return inspect.signature(function)
 
 
 def _default_name(function: Callable[..., object]) -> str:

@@ -208,6 +208,8 @@ class _Store:
             ref = _inlinewire.parse_cancel_request(request.body)
             with self._lock:
                 return _inlinewire.cancel_answer(ref, [job.cancel() for job in self._find(ref)])
+        if request.opcode != _wire.WAIT:
+            raise Error("inline does not imitate Django's get_result; test with one of Django's own backends")
         wait = _inlinewire.parse_wait_request(request.body)
         jobs = self._find(wait.job)
         if len(jobs) > 1:

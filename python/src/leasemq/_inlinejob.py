@@ -11,13 +11,12 @@ from typing import Any
 
 from . import _jobwire
 from ._app import Subscription
-from ._call import Attempt
+from ._call import MAX_OUTPUT_BYTES, Attempt
 from ._errors import CheckpointError
 from ._inlinewire import WaitRequest
 from ._jobwire import JobRef, WaitAnswer
 from ._message import JobState, Message
 
-_MAX_OUTPUT_BYTES = 1 << 20
 _PROFILE_FAILURES = {"jobs": 25, "events": 16}
 
 
@@ -68,7 +67,7 @@ class InlineJob:
         self.attempt_over = Future()
         self.attempt_over.set_running_or_notify_cancel()  # cancelling a task that awaits it must not cancel it
         line = {name: getattr(self.message, name) for name in ("tag", "key", "order_key", "unique_key")}
-        line |= {"job": 0, "id": self.id, "topic": self.topic, "group": self.group, "token": self.attempts}
+        line |= {"job": 0, "id": self.id, "topic": self.topic, "group": self.group, "queue": 0, "token": self.attempts}
         line |= {
             "attempt": self.attempts,
             "failures": self._failures,
@@ -82,7 +81,7 @@ class InlineJob:
     def answer(self, request: WaitRequest | None = None) -> WaitAnswer:
         follow = request is not None and request.follow
         offset = request.offset if request and follow and request.token == self.attempts else 0
-        cut = follow and len(self._output) > _MAX_OUTPUT_BYTES
+        cut = follow and len(self._output) > MAX_OUTPUT_BYTES
         return WaitAnswer(
             JobRef(_jobwire.parse_id(self.id), topic=self.topic, group=self.group),
             self.state,
@@ -92,7 +91,7 @@ class InlineJob:
             self._error if self.state in ("dead", "cancelled") else "",
             self.attempts,
             offset,
-            bytes(self._output[offset:_MAX_OUTPUT_BYTES]) if follow else b"",
+            bytes(self._output[offset:MAX_OUTPUT_BYTES]) if follow else b"",
             cut,
             self._result_kind,
             self._result,
@@ -100,7 +99,7 @@ class InlineJob:
         )
 
     def write_output(self, number: int, data: bytes) -> None:
-        self._output += data[: _MAX_OUTPUT_BYTES + 1 - len(self._output)]
+        self._output += data[: MAX_OUTPUT_BYTES + 1 - len(self._output)]
 
     def request_checkpoint(self, number: int, data: bytes) -> Future[None]:
         saved: Future[None] = Future()

@@ -6,14 +6,14 @@ import asyncio
 import threading
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import closing
 
 from ._app import Registry, Subscription
 from ._call import Call, Ending
-from ._errors import Cancelled, Duplicate, Error, Postpone, Reject, Retry
+from ._errors import Error, Postpone
 from ._job import _in_event_loop, running_job
-from ._loop import run_in_this_context
-
-_CHOSEN_OUTCOMES = (Reject, Postpone, Retry, Duplicate, Cancelled)
+from ._loop import run_in_this_context, stop_tasks
+from ._outcome import CHOSEN_OUTCOMES
 
 
 class Runner:
@@ -49,7 +49,9 @@ class Runner:
                 await self._run_hooks(reversed(self._started.pop().shutdown), blocking)
         finally:
             while self._loops:
-                self._loops.popitem()[1].close()
+                with closing(self._loops.popitem()[1]) as loop:
+                    if not _in_event_loop():
+                        stop_tasks(loop)
 
     async def run(self, call: Call, blocking: bool) -> None:
         """Calls the function, reports the outcomes, and then raises what the test should see."""
@@ -69,12 +71,13 @@ class Runner:
                 raise error
 
     async def _run_each(self, call: Call, blocking: bool) -> None:
-        attempts = deque(call.attempts)
+        alone, released = call.split()
+        attempts = deque(alone)
         try:
             while attempts:
                 await self.run(Call([attempts.popleft()]), blocking)
         finally:
-            for attempt in attempts:
+            for attempt in (*attempts, *released):
                 attempt.report(Postpone(0), None)
 
     async def _call(self, call: Call, blocking: bool) -> Ending:
@@ -94,7 +97,7 @@ class Runner:
             return Ending(error=error)
 
     def _must_raise(self, error: BaseException | None) -> bool:
-        if isinstance(error, _CHOSEN_OUTCOMES):
+        if isinstance(error, CHOSEN_OUTCOMES):
             return False
         # The test framework's own exceptions, such as that of pytest.fail, are not an Exception.
         return self._raise_errors or isinstance(error, _LoopIsRunning) or not isinstance(error, Exception | SystemExit)

@@ -9,7 +9,7 @@ from concurrent.futures import Future
 from contextvars import ContextVar
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, overload
 
 from ._errors import Cancelled
 from ._message import to_bytes
@@ -37,6 +37,22 @@ class Link:
         saved: Future[None] = Future()
         saved.set_result(None)
         return saved
+
+
+class CopiedLink(Link):
+    """The link of a Job that was pickled, as for a process pool. Doing nothing would fake a checkpoint."""
+
+    def _refuse(self) -> NoReturn:
+        raise RuntimeError("a copy of a job cannot report progress, output or checkpoints; do that in the handler")
+
+    def progress(self, note: str) -> None:
+        self._refuse()
+
+    def emit(self, data: bytes) -> None:
+        self._refuse()
+
+    def checkpoint(self, data: bytes) -> Future[None]:
+        self._refuse()
 
 
 @dataclass(eq=False, slots=True)

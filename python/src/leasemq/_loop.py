@@ -43,6 +43,18 @@ def run_in_this_context(loop: asyncio.AbstractEventLoop, started: Awaitable[obje
         variable.set(value)
 
 
+def stop_tasks(loop: asyncio.AbstractEventLoop) -> None:
+    """Cancels the remaining tasks and asynchronous generators and waits for them, as asyncio.run does at its end."""
+    if tasks := asyncio.all_tasks(loop):
+        for task in tasks:
+            task.cancel()
+        loop.run_until_complete(asyncio.wait(tasks))
+    for task in tasks:
+        if not task.cancelled() and (error := task.exception()):
+            loop.call_exception_handler({"message": "a task failed at shutdown", "exception": error, "task": task})
+    loop.run_until_complete(loop.shutdown_asyncgens())
+
+
 class EventLoop:
     """It runs in the main thread, except between move_to_background and move_to_foreground."""
 
@@ -56,6 +68,9 @@ class EventLoop:
         """Runs a ``def`` or ``async def`` hook. The context variables that it sets stay set."""
         if isinstance(result := hook(), Awaitable):
             run_in_this_context(self._loop, result)
+
+    def stop_tasks(self) -> None:
+        stop_tasks(self._loop)
 
     def run_until(self, future: Future[_T]) -> _T:
         return self._loop.run_until_complete(asyncio.wrap_future(future, loop=self._loop))

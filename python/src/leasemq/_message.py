@@ -6,7 +6,7 @@ import json
 import math
 import re
 from collections.abc import Mapping
-from dataclasses import KW_ONLY, dataclass, fields, is_dataclass
+from dataclasses import KW_ONLY, dataclass, field, fields, is_dataclass
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -62,6 +62,19 @@ class Sent:
     """The message was dropped because of its unique key. The other fields describe the earlier message."""
 
 
+@dataclass(slots=True)
+class Sending:
+    """One call that sends messages, as an around_send hook sees it."""
+
+    topic: str
+    messages: list[Message]
+    """Before its yield, the hook may replace entries, as with ``dataclasses.replace(message, properties=...)``."""
+    is_batch: bool
+    """The call is send_batch or asend_batch."""
+    sent: list[Sent] = field(default_factory=list)
+    """After the yield, where each message is stored. It is empty if the call has failed."""
+
+
 def to_bytes(name: str, value: object) -> bytes:
     if isinstance(value, bytes | bytearray | memoryview):
         return bytes(value)
@@ -89,7 +102,7 @@ def _json_form(value: object) -> object:
     if isinstance(value, Message):
         raise TypeError("a Message is not a body; pass it to send_batch")
     if is_dataclass(value) and not isinstance(value, type):
-        return {field.name: getattr(value, field.name) for field in fields(value)}
+        return {member.name: getattr(value, member.name) for member in fields(value)}
     raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable")
 
 

@@ -2,23 +2,27 @@
 
 from __future__ import annotations
 
+import inspect
 import os
 import sys
 import weakref
-from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from datetime import datetime
-from typing import Protocol, TypeAlias, TypeVar
+from typing import Any, Protocol, TypeAlias, TypeVar
 
 from . import _settings, _tracking, _wire
 from ._errors import BatchError, Error
-from ._message import Duration, Message, Priority, Sent, check_name, seconds
+from ._message import Duration, Message, Priority, Sending, Sent, check_name, seconds
 from ._outbox import Outbox, Results
 from ._pipeline import Pipeline, Request
 from ._result import Chunk, JobStatus, Result
+from ._signature import check_signature
 
 _Path: TypeAlias = str | os.PathLike[str]
 _Self = TypeVar("_Self", bound="Sender")
 _T = TypeVar("_T")
+_SendHook = TypeVar("_SendHook", bound=Callable[[Sending], Iterator[object]])
 
 _MAX_TIMEOUT_SECONDS = 600  # the broker recognizes a repeated message for 15 minutes
 
@@ -79,6 +83,7 @@ class Sender:
         self._outboxes: dict[int, Outbox] = {}
         self._pipelines: dict[int, Pipeline] = {}
         self._stand_in: StandIn | None = None
+        self._send_hooks: list[Callable[[Sending], AbstractContextManager[object]]] = []
         _senders.add(self)
 
     def send(
@@ -126,11 +131,32 @@ class Sender:
         A batch is not atomic. If some messages fail, BatchError has the result of each. If a message is invalid,
         ValueError or TypeError is raised, and none is sent.
         """
-        return _all(self._send(topic, messages))
+        if not self._send_hooks:
+            return _all(self._send(topic, messages))
+        with self._within_hooks(topic, messages, is_batch=True) as sending:
+            sending.sent = _all(self._send(topic, sending.messages))
+        return sending.sent
 
     async def asend_batch(self, topic: str, messages: Iterable[object]) -> list[Sent]:
         """Like send_batch, without blocking the event loop."""
-        return _all(await self._asend(topic, messages))
+        if not self._send_hooks:
+            return _all(await self._asend(topic, messages))
+        with self._within_hooks(topic, messages, is_batch=True) as sending:
+            sending.sent = _all(await self._asend(topic, sending.messages))
+        return sending.sent
+
+    def around_send(self, hook: _SendHook) -> _SendHook:
+        """Registers a generator function that surrounds each send, also of a task, as a context manager would.
+
+        It takes a Sending, whose messages it may replace, and yields once. An error of the send is raised at the yield.
+        The hook can replace that error, but not suppress it. It also runs within asend, so it must not block.
+        """
+        function: Any = hook
+        if not inspect.isgeneratorfunction(function):
+            raise TypeError("an around_send hook must be a def that yields where the messages are sent")
+        check_signature("an around_send hook", hook, "sending")
+        self._send_hooks.append(contextmanager(hook))
+        return hook
 
     def status(
         self, job: Sent | str | None = None, *, topic: str = "", unique_key: str = "", group: str = ""
@@ -246,10 +272,38 @@ class Sender:
         self.close()
 
     def _send_one(self, topic: str, message: Message) -> Sent:
-        return _only(self._send(topic, [message]))
+        if not self._send_hooks:
+            return _only(self._send(topic, [message]))
+        with self._within_hooks(topic, [message], is_batch=False) as sending:
+            sending.sent = [_only(self._send(topic, sending.messages))]
+        return sending.sent[0]
 
     async def _asend_one(self, topic: str, message: Message) -> Sent:
-        return _only(await self._asend(topic, [message]))
+        if not self._send_hooks:
+            return _only(await self._asend(topic, [message]))
+        with self._within_hooks(topic, [message], is_batch=False) as sending:
+            sending.sent = [_only(await self._asend(topic, sending.messages))]
+        return sending.sent[0]
+
+    @contextmanager
+    def _within_hooks(self, topic: str, messages: Iterable[object], is_batch: bool) -> Iterator[Sending]:
+        sending = Sending(topic, list(_messages(topic, messages)), is_batch)
+        count, errors = len(sending.messages), []
+        with ExitStack() as hooks:
+            try:
+                for hook in self._send_hooks:
+                    hooks.enter_context(hook(sending))
+                if len(sending.messages) != count:
+                    raise ValueError("an around_send hook may replace messages, but not add or remove any")
+                yield sending
+            except BaseException as error:
+                errors.append(error)
+                raise
+        if errors:  # a hook has suppressed it, but the caller must not take the messages for stored
+            raise errors.pop()
+
+    def _address(self) -> str:
+        return _settings.shown_address({_settings.ADDR: os.environ.get(_settings.ADDR, "")} | self._given)
 
     def _send(self, topic: str, messages: Iterable[object]) -> Results:
         encoded = _encode(topic, messages)
@@ -357,6 +411,10 @@ def _message(
 
 
 def _encode(topic: str, messages: Iterable[object]) -> list[_wire.Encoded]:
+    return [_wire.encode_message(message) for message in _messages(topic, messages)]
+
+
+def _messages(topic: str, messages: Iterable[object]) -> Iterator[Message]:
     check_name("topic", topic)
     try:
         if isinstance(messages, str | bytes | bytearray | Mapping):
@@ -364,7 +422,7 @@ def _encode(topic: str, messages: Iterable[object]) -> list[_wire.Encoded]:
         each = iter(messages)
     except TypeError:
         raise TypeError(f"messages must be a list of messages, not one {type(messages).__name__}") from None
-    return [_wire.encode_message(m if isinstance(m, Message) else Message(m)) for m in each]
+    return (m if isinstance(m, Message) else Message(m) for m in each)
 
 
 def _in_uwsgi_master() -> bool:

@@ -7,21 +7,19 @@ import site
 import sysconfig
 import traceback
 from functools import cache
-from types import FrameType
+from types import FrameType, TracebackType
 
 _MAX_TRACEBACK_CHARACTERS = 8 << 10  # the broker keeps as many bytes
 _MAX_LINE_CHARACTERS = 1024
 _OWN_DIRECTORY = os.path.dirname(__file__) + os.sep
 
 
-def describe(error: BaseException, handler: object) -> dict[str, object]:
-    """Returns the fields file, line and traceback of an outcome.
+def describe(error: BaseException, whole: BaseException, handler: object) -> dict[str, object]:
+    """Returns the fields file, line and traceback of an outcome. ``whole`` is the error, or its exception group.
 
     The place is the innermost frame of the application. That of a library would be the same for many unrelated errors.
     """
-    first = error.__traceback__
-    while first and first.tb_frame.f_code.co_filename.startswith(_OWN_DIRECTORY):
-        first = first.tb_next
+    first = _skip_own_frames(error) or _skip_own_frames(whole)
     if not first:  # it was never raised, or this package has raised it
         return {}
     frames = list(traceback.walk_tb(first))
@@ -29,12 +27,19 @@ def describe(error: BaseException, handler: object) -> dict[str, object]:
     frame, line = next((entry for entry in reversed(frames) if _is_application(entry[0], package)), frames[-1])
     fields: dict[str, object] = {"file": _short_path(frame), "line": line}
     try:
-        lines = "".join(traceback.format_exception(type(error), error, first)).splitlines()
+        lines = "".join(traceback.format_exception(type(whole), whole, _skip_own_frames(whole))).splitlines()
     except Exception:  # a broken exception must not leave the job without an outcome
         return fields
     # A long message would otherwise push the frames out of the end that the broker keeps.
     text = "\n".join(line[:_MAX_LINE_CHARACTERS] for line in lines)
     return fields | {"traceback": text[-_MAX_TRACEBACK_CHARACTERS:]}
+
+
+def _skip_own_frames(error: BaseException) -> TracebackType | None:
+    first = error.__traceback__
+    while first and first.tb_frame.f_code.co_filename.startswith(_OWN_DIRECTORY):
+        first = first.tb_next
+    return first
 
 
 def _is_application(frame: FrameType, package: str) -> bool:

@@ -12,16 +12,16 @@ from __future__ import annotations
 
 import _thread
 import os
-from collections.abc import Awaitable, Collection
+from collections.abc import Awaitable, Callable, Collection
 from concurrent.futures import Future
 from functools import partial
 from typing import Any
 
-from . import _process
+from . import _djangodb, _process
 from ._app import Registry, Subscription
 from ._call import Attempt, Call, Ending
 from ._channel import Channel
-from ._errors import Cancelled
+from ._errors import Cancelled, Postpone
 from ._inbox import BatchInbox, Inbox
 from ._job import running_job
 from ._loop import EventLoop
@@ -33,11 +33,11 @@ class UsageError(Exception):
     """The application or the command line cannot work. The user needs no traceback."""
 
 
-def check_green_threads(registry: Registry) -> None:
+def check_green_threads(subscriptions: Collection[Subscription]) -> None:
     """Refuses ``async def`` handlers among greenlets, all of which would take the running event loop for their own."""
     if not _process.has_green_threads():
         return
-    for subscription in registry.subscriptions.values():
+    for subscription in subscriptions:
         for task in subscription.tasks.values():
             if task.is_async:
                 raise UsageError(f"the async def {task} {_NO_ASYNC}")
@@ -45,28 +45,36 @@ def check_green_threads(registry: Registry) -> None:
             raise UsageError(f"the async def handler of the topic {subscription.topic} {_NO_ASYNC}")
 
 
-def run(registry: Registry, features: Collection[str]) -> None:
-    """Runs the hooks and handlers, and returns after a graceful shutdown. ``features`` are those of the binary."""
-    if "retries" not in features and any(s.tasks for s in registry.subscriptions.values()):
+def run(registry: Registry, select: Callable[[Registry], list[Subscription]], features: Collection[str]) -> None:
+    """Runs the hooks and the selected handlers until a graceful shutdown. ``features`` are those of the binary."""
+    subscriptions = select(registry)
+    if "retries" not in features and any(s.tasks for s in subscriptions):
         raise UsageError("the leasemq binary is too old for tasks; upgrade it")
-    if "rules" not in features and any(s.rules for s in registry.subscriptions.values()):
+    if "rules" not in features and any(s.rules for s in subscriptions):
         raise UsageError("the leasemq binary is too old for the group rules of a handler; upgrade it")
-    if "result" not in features and any(s.stores_result for s in registry.subscriptions.values()):
+    if "result" not in features and any(s.stores_result for s in subscriptions):
         raise UsageError("the leasemq binary is too old for a handler with result=True; upgrade it")
     loop = EventLoop()
     for hook in registry.startup:
         loop.run_hook(hook)
-    check_green_threads(registry)
-    _Worker(registry, loop, features).serve()  # a hook may have patched threading, so no lock or thread exists before
-    for hook in reversed(registry.shutdown):
-        loop.run_hook(hook)
+    subscriptions = select(registry)  # a hook may have added some
+    check_green_threads(subscriptions)
+    # A hook may also have patched threading, so no lock or thread exists before this line.
+    _Worker(registry, subscriptions, loop, features).serve()
+    try:
+        for hook in reversed(registry.shutdown):
+            loop.run_hook(hook)
+    finally:
+        loop.stop_tasks()
 
 
 class _Worker:
-    def __init__(self, registry: Registry, loop: EventLoop, features: Collection[str]) -> None:
+    def __init__(
+        self, registry: Registry, subscriptions: list[Subscription], loop: EventLoop, features: Collection[str]
+    ) -> None:
         self._registry = registry
         # A job may import a module that defines tasks, which replaces their subscription in the registry.
-        self._subscriptions = dict(registry.subscriptions)
+        self._subscriptions = {(s.topic, s.group): s for s in subscriptions}
         self._loop = loop
         self._green = _process.has_green_threads()
         self._channel = Channel(self._green, features)
@@ -77,9 +85,10 @@ class _Worker:
             for s in self._subscriptions.values()
             if s.batch or not s.is_async
         }
-        self._hooks = [hook for hook, _ in registry.around]
-        self._def_hooks = [hook for hook, is_async in registry.around if not is_async]
-        self._async_hooks = [hook for hook, is_async in registry.around if is_async]
+        around = _djangodb.hooks() + registry.around
+        self._hooks = [hook for hook, _ in around]
+        self._def_hooks = [hook for hook, is_async in around if not is_async]
+        self._async_hooks = [hook for hook, is_async in around if is_async]
 
     def serve(self) -> None:
         """Handles jobs until the stop line."""
@@ -198,8 +207,11 @@ class _Worker:
             return
         inbox = self._inboxes[call.subscription]
         assert isinstance(inbox, BatchInbox)
-        inbox.isolate(call.attempts)
-        for attempt in call.attempts:
+        alone, released = call.split()
+        for attempt in released:
+            self._report(attempt, Postpone(0))
+        inbox.isolate(alone)
+        for attempt in alone:
             if attempt.cause and inbox.remove(attempt):
                 self._report(attempt, Cancelled(attempt.cause))
 

@@ -1,0 +1,125 @@
+"""The start of a worker, for ``python -m leasemq`` and ``manage.py leasemq_worker``.
+
+The process becomes ``leasemq work``, which runs the same command line again for each of its children.
+"""
+
+from __future__ import annotations
+
+import argparse
+import faulthandler
+import importlib
+import io
+import os
+import sys
+from collections.abc import Callable, Sequence
+from typing import NoReturn
+
+from . import _settings, _worker
+from ._app import App, Registry, Subscription
+from ._binary import find_binary
+from ._channel import hide_descriptors
+from ._worker import UsageError
+
+__all__ = ["UsageError", "import_app", "run"]
+
+
+def import_app(target: str) -> App:
+    """Returns the App that "module:app" names. Raises UsageError."""
+    module_name, _, attribute = str(target).partition(":")
+    attribute = attribute or "app"
+    if module_name.endswith(".py") or not all(part.isidentifier() for part in module_name.split(".")):
+        raise UsageError(f"{target!r} is not like module:app; for the file jobs/worker.py, write jobs.worker:app")
+    try:
+        module = importlib.import_module(module_name)
+    except ModuleNotFoundError as error:
+        if not f"{module_name}.".startswith(f"{error.name}."):
+            raise  # an import of the application has failed, and the traceback says where
+        raise UsageError(f"there is no module {module_name} in {os.getcwd()} or in Python's path") from None
+    app = getattr(module, attribute, None)
+    if not isinstance(app, App):
+        raise UsageError(f"the module {module_name} has no leasemq.App named {attribute}")
+    return app
+
+
+def run(load: Callable[[], tuple[App, Sequence[str]]], name: str, flags: Sequence[str]) -> None:
+    """Runs a worker. ``load`` returns the App, which errors call ``name``, and topics to select besides --topic.
+
+    Raises UsageError or BinaryNotFound.
+    """
+    selection = _Selection(flags)
+    if os.environ.pop("LEASEMQ_WORK_PROTOCOL", None):
+        features = _prepare_child()
+        app = _load_checked(load, name, selection)
+        # Handlers send to the broker that their jobs come from, even if a flag has overridden the App's address.
+        app._reconfigure({name: value for name, value in app._given.items() if name not in os.environ})
+        _worker.run(app._registry, selection.apply, features)
+        return
+    binary = find_binary()
+    app = _load_checked(load, name, selection)
+    used = {task.topic for task in app._registry.tasks.values()} | {
+        s.topic for s in app._registry.subscriptions.values() if s.tasks
+    }
+    for topic in app._registry.task_settings.keys() - used:
+        print(f"leasemq: warning: configure_tasks names the topic {topic}, which has no tasks", file=sys.stderr)
+    child = [sys.executable, *sys.orig_argv[1:]]  # keeps the interpreter's options
+    sys.stdout.flush()
+    sys.stderr.flush()
+    # Replacing this process means that signals and the exit code need no forwarding.
+    command = [binary, "work", "--persistent", *selection.other_flags, "--", *child]
+    os.execve(binary, command, _settings.merge(app._given))
+
+
+def _prepare_child() -> list[str]:
+    """Returns the features of the binary."""
+    hide_descriptors()
+    faulthandler.enable()
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(line_buffering=True)  # a killed process would lose buffered output
+    return os.environ.pop("LEASEMQ_WORK_FEATURES", "").split(",")
+
+
+def _load_checked(load: Callable[[], tuple[App, Sequence[str]]], name: str, selection: _Selection) -> App:
+    app, topics = load()
+    if not app._registry.subscriptions:
+        raise UsageError(f"{name} has no handlers or tasks; import the modules that define them")
+    try:
+        for task in app._registry.tasks.values():
+            task.load_codec()
+    except TypeError as error:
+        raise UsageError(str(error)) from None
+    selection.topics += topics
+    _worker.check_green_threads(selection.apply(app._registry))
+    return app
+
+
+class _Parser(argparse.ArgumentParser):
+    def error(self, message: str) -> NoReturn:
+        raise UsageError(message)
+
+
+class _Selection:
+    """The flags --topic and --group. To ``leasemq work``, they would only be defaults, which an App never needs."""
+
+    def __init__(self, flags: Sequence[str]) -> None:
+        parser = _Parser(add_help=False, allow_abbrev=False)
+        for flag in ("--topic", "--group"):
+            parser.add_argument(flag, action="extend", type=lambda names: names.split(","), default=[])
+        chosen, self.other_flags = parser.parse_known_args(flags)
+        self.topics: list[str] = chosen.topic
+        self.groups: list[str] = chosen.group
+
+    def apply(self, registry: Registry) -> list[Subscription]:
+        """Returns the selected subscriptions. Raises UsageError for a name that selects none."""
+        everything = registry.subscriptions.values()
+        selected = [
+            s for s in everything if s.topic in (self.topics or [s.topic]) and s.group in (self.groups or [s.group])
+        ]
+        for kind, names in (("topic", self.topics), ("group", self.groups)):
+            known = sorted({getattr(s, kind) for s in everything})
+            if unknown := [name for name in names if name not in known]:
+                raise UsageError(f"--{kind} {unknown[0]!r} is not among the app's {kind}s: {', '.join(known)}")
+        if unmatched := {*self.topics} - {s.topic for s in selected}:
+            raise UsageError(f"none of the chosen groups reads the topic {min(unmatched)}")
+        if unmatched := {*self.groups} - {s.group for s in selected}:
+            raise UsageError(f"the group {min(unmatched)} reads none of the chosen topics")
+        return selected

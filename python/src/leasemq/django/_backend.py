@@ -1,0 +1,157 @@
+"""The sending side of django.tasks: enqueue and get_result."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from datetime import datetime, timedelta
+from functools import cached_property
+from typing import Any
+
+from django.apps import apps
+from django.core import checks
+from django.core.exceptions import ImproperlyConfigured
+from django.tasks import Task, TaskResult, TaskResultStatus
+from django.tasks.backends.base import BaseTaskBackend
+from django.tasks.base import TaskError
+from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
+from django.tasks.signals import task_enqueued
+from django.utils import timezone
+
+from .. import _history, _jobwire
+from .._definition import CannotRun
+from .._errors import JobNotFound, NoResult
+from .._message import Priority, check_name
+from .._result import Result
+from . import _tasks
+from ._options import Options
+
+_CLASS_PATH = re.compile(r"\w+(\.[\w<>]+)+(?=:| \[|$)")  # a worker starts each error with it
+
+
+class Backend(BaseTaskBackend):  # type: ignore[misc]
+    """Stores each task as a job in the topic of its queue. ``manage.py leasemq_worker`` runs the jobs."""
+
+    supports_defer = True
+    supports_async_task = True
+    supports_get_result = True
+    supports_priority = True  # in three levels: above 0, 0, and below 0
+
+    @cached_property
+    def _options(self) -> Options:
+        """The option "app" names a module that may import models, so it is not loaded with the first task."""
+        return Options(self.alias, self.options)
+
+    def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
+        """Reports mistakes in the settings, without connecting to the broker."""
+        problems = []
+        try:
+            for queue in self.queues:
+                self._topic_of(queue)
+            _ = self._options
+        except (ImproperlyConfigured, InvalidTask) as error:
+            problems.append(checks.Error(str(error), id="leasemq.E001"))
+        if not apps.is_installed("leasemq.django"):
+            hint = 'Add "leasemq.django" to INSTALLED_APPS.'
+            problems.append(checks.Warning("The command leasemq_worker is missing.", hint, id="leasemq.W001"))
+        return problems
+
+    def enqueue(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
+        """Returns when the job is stored. Raises the errors of leasemq.Sender.send."""
+        self.validate_task(task)
+        result = _tasks.new_result(task, "", self.alias, args, kwargs, timezone.now())
+        level: Priority = "high" if task.priority > 0 else "low" if task.priority < 0 else "normal"
+        sent = self._options.app.send(
+            self._topic_of(task.queue_name),
+            _tasks.encode(result),
+            tag=task.module_path,
+            delay=_tasks.aware(task.run_after) if task.run_after else 0,
+            properties={"leasemq-priority": level},  # even "normal" gives a new topic priorities
+            priority=level,
+        )
+        result = replace(result, id=sent.id)
+        task_enqueued.send(type(self), task_result=result)
+        return result
+
+    def get_result(self, result_id: str) -> TaskResult:
+        """Raises TaskResultDoesNotExist, or the errors of leasemq.Sender.status if the broker cannot be asked."""
+        app = self._options.app
+        try:
+            id = _jobwire.parse_id(str(result_id))
+        except ValueError as error:
+            raise TaskResultDoesNotExist(str(error)) from None
+        try:
+            history = app._finish(_history.read(id, app._timeout))
+            result = self._result_of(history)
+            if result.status == TaskResultStatus.SUCCESSFUL:
+                _tasks.update(result, _return_value=_return_value(history))
+        except (JobNotFound, NoResult) as error:
+            raise TaskResultDoesNotExist(str(error)) from None
+        return result
+
+    def _topic_of(self, queue: str) -> str:
+        topic = self._options.topic_prefix + queue
+        try:
+            check_name("topic", topic)
+        except ValueError as error:
+            raise InvalidTask(f"the queue {queue!r} cannot be used: {error}") from None
+        return topic
+
+    def _decode(self, task: Task, id: str, topic: str, body: bytes) -> TaskResult:
+        """Returns the state of a job that has not started. Raises CannotRun."""
+        return _tasks.decode(task, id, self.alias, topic.removeprefix(self._options.topic_prefix), body)
+
+    def _result_of(self, history: _history.History) -> TaskResult:
+        answer, id = history.answer, _jobwire.format_id(history.answer.job.id)
+        task = _tasks.find(history.tag) if answer.job.topic.startswith(self._options.topic_prefix) else None
+        if task is None:
+            raise JobNotFound(f"the job {id} does not belong to a task of this backend that this process has imported")
+        try:
+            result = self._decode(task, id, answer.job.topic, history.body)
+        except CannotRun as error:
+            raise JobNotFound(f"the job {id} cannot be read: {error}") from None
+
+        runs: list[tuple[datetime | None, str]] = [
+            (attempt.started_at, attempt.consumer) for attempt in history.attempts
+        ]
+        errors = [_error_of(attempt.error, attempt.traceback) for attempt in history.attempts if attempt.failed]
+        status, ended_at = TaskResultStatus.READY, answer.ended_at
+        if answer.state == "leased":
+            status = TaskResultStatus.RUNNING
+            runs.append((history.leased_at, history.holder))
+        elif answer.state == "done":
+            status = TaskResultStatus.SUCCESSFUL
+            runs.append((ended_at and ended_at - timedelta(seconds=answer.ran_seconds or 0), answer.consumer))
+        elif answer.state == "ended":
+            raise JobNotFound(f"the job {id} has ended, and the broker no longer knows how")
+        elif answer.ended:
+            status = TaskResultStatus.FAILED
+            if not (answer.state == "dead" and history.attempts and history.attempts[-1].failed):
+                errors.append(_error_of(f"the job is {answer.state}: {answer.error}", ""))
+        _tasks.update(
+            result,
+            status=status,
+            enqueued_at=result.enqueued_at or _tasks.localize(history.sent_at),
+            started_at=_tasks.localize(runs[0][0]) if runs else None,
+            last_attempted_at=_tasks.localize(runs[-1][0]) if runs else None,
+            finished_at=_tasks.localize(ended_at),
+            worker_ids=[consumer for _, consumer in runs],
+            errors=errors,
+        )
+        return result
+
+
+def _return_value(history: _history.History) -> object:
+    answer = history.answer
+    id = _jobwire.format_id(answer.job.id)
+    if answer.result_kind != _jobwire.RESULT_STORED:  # a worker stores even None
+        reason = answer.result.decode(errors="replace") or "it has expired"
+        raise NoResult(f"the job {id} is done, but its result is gone: {reason}")
+    return Result(id, answer.result).json()
+
+
+def _error_of(text: str, traceback: str) -> TaskError:
+    """A crash, a lost lease or a cancellation has no exception of its own, so it counts as leasemq.Error."""
+    if path := _CLASS_PATH.match(text):
+        return TaskError(exception_class_path=path[0], traceback=traceback or text)
+    return TaskError(exception_class_path="leasemq.Error", traceback=f"{traceback}\n{text}".lstrip("\n"))

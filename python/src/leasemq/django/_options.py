@@ -1,0 +1,50 @@
+"""The OPTIONS of an entry in TASKS."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Mapping
+from typing import Any
+
+from django.core.exceptions import ImproperlyConfigured
+
+from .. import _launch
+from .._app import App
+from .._definition import check_retries
+from .._sender import Sender
+
+_CONNECTION = list(inspect.signature(Sender).parameters)
+_DEFAULTS: dict[str, object] = {"app": None, "topic_prefix": "django-", "retries": 0, "concurrency": 1, "rules": {}}
+
+_apps: dict[str, App] = {}  # Django makes a backend for each thread, and all of them share one connection
+
+
+class Options:
+    """The constructor raises ImproperlyConfigured."""
+
+    def __init__(self, alias: str, given: Mapping[str, Any]) -> None:
+        values: dict[str, Any] = {**_DEFAULTS, **given}
+        self.topic_prefix: str = values["topic_prefix"]
+        self.retries: int = values["retries"]
+        self._concurrency, self._rules = values["concurrency"], values["rules"]
+        connection = {name: given[name] for name in _CONNECTION if name in given}
+        try:
+            if unknown := [name for name in given if name not in (*_DEFAULTS, *_CONNECTION)]:
+                raise ValueError(f"{unknown[0]!r} is unknown; the options are {', '.join([*_DEFAULTS, *_CONNECTION])}")
+            if values["app"] and connection:
+                raise ValueError(f"with app, pass {next(iter(connection))} to that App instead")
+            check_retries(self.retries)
+            self.configure(App(), self.topic_prefix + "default")
+            self.app = _launch.import_app(values["app"]) if values["app"] else _shared_app(connection)
+        except (TypeError, ValueError, _launch.UsageError) as error:
+            raise ImproperlyConfigured(f"TASKS[{alias!r}]['OPTIONS']: {error}") from None
+
+    def configure(self, app: App, topic: str) -> None:
+        """States the concurrency and the rules of a topic, unless the app has done so."""
+        if topic not in app._registry.task_settings:
+            app.configure_tasks(topic, concurrency=self._concurrency, **self._rules)
+
+
+def _shared_app(connection: dict[str, Any]) -> App:
+    key = repr(connection)
+    return _apps.get(key) or _apps.setdefault(key, App(**connection))

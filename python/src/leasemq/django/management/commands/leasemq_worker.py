@@ -1,0 +1,60 @@
+"""``manage.py leasemq_worker``."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Sequence
+from typing import Any
+
+from django.core.management.base import BaseCommand, CommandError, CommandParser
+from django.utils.module_loading import autodiscover_modules
+
+from .... import _launch
+from ...._app import App
+from ...._errors import BinaryNotFound
+
+
+class Command(BaseCommand):  # type: ignore[misc]
+    help = (
+        "Runs the tasks of a leasemq backend in TASKS. All other flags are those of 'python -m leasemq' and 'leasemq"
+        " work', such as --workers N, --until-empty and --health :PORT."
+    )
+
+    def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
+        parser = super().create_parser(prog_name, subcommand, allow_abbrev=False, **kwargs)
+
+        def keep_unknown_flags(arguments: Sequence[str] | None = None) -> argparse.Namespace:
+            options, flags = parser.parse_known_args(arguments)
+            return argparse.Namespace(**vars(options), flags=flags)
+
+        parser.parse_args = keep_unknown_flags
+        return parser
+
+    def add_arguments(self, parser: CommandParser) -> None:
+        parser.add_argument("--backend", default="default", metavar="ALIAS", help="the entry in TASKS")
+        parser.add_argument("--queue", action="append", default=[], help="run only this queue; can be repeated")
+        parser.add_argument("--app", metavar="MODULE:APP", help="run this leasemq.App instead of a backend")
+
+    def handle(self, *, app: str | None, backend: str, queue: list[str], flags: list[str], **_: Any) -> None:
+        def load() -> tuple[App, list[str]]:
+            if app is None:
+                return _load_backend(backend, queue)
+            if queue:
+                raise _launch.UsageError("an App has no queues; use --topic with --app")
+            autodiscover_modules("tasks")
+            return _launch.import_app(app), []
+
+        try:
+            _launch.run(load, app or backend, flags)
+        except (_launch.UsageError, BinaryNotFound) as error:
+            raise CommandError(error, returncode=2 if isinstance(error, _launch.UsageError) else 1) from None
+
+
+def _load_backend(alias: str, queues: list[str]) -> tuple[App, list[str]]:
+    try:
+        from ..._worker import load
+    except ModuleNotFoundError as error:
+        if error.name != "django.tasks":
+            raise
+        raise _launch.UsageError("Django's own tasks need Django 6.0; to run a leasemq.App, pass --app") from None
+    return load(alias, queues)

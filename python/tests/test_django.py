@@ -1,0 +1,236 @@
+"""The backend for django.tasks, with real workers. This process takes the part of the web server."""
+
+import asyncio
+import shutil
+import subprocess
+import sys
+from datetime import datetime, timedelta, timezone
+
+import pytest
+from conftest import PATIENCE, code_blocks, wait_for
+
+pytest.importorskip("django.tasks", reason="Django 6.0 needs Python 3.12")
+
+import django
+from django.conf import settings
+from django.core import checks
+from django.tasks import default_task_backend, signals
+from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist, TaskResultMismatch
+from django.test import override_settings
+
+import leasemq
+
+APPS = ["leasemq.django"]
+settings.configure(INSTALLED_APPS=APPS)
+django.setup()
+
+import django_tasks as tasks  # noqa: E402
+
+ASAP = {"back_off": "none"}
+
+
+class Site:
+    """A project whose app shop imports the tasks of django_tasks.py."""
+
+    def __init__(self, project, stack):
+        self.project, self.stack = project, stack
+        shutil.copy(tasks.__file__, project.directory)
+        (project.directory / "shop").mkdir()
+        (project.directory / "shop/tasks.py").write_text("import django_tasks")
+
+    def configure(self, queues=("default", "mail"), source="", **options):
+        entry = {"BACKEND": "leasemq.django.Backend", "QUEUES": list(queues), "OPTIONS": options}
+        text = f"INSTALLED_APPS = {[*APPS, 'shop']}\nTASKS = {{'default': {entry}}}\n{source}"
+        (self.project.directory / "settings.py").write_text(text)
+        own = entry | {"OPTIONS": {"addr": self.project.broker.addr, "timeout": PATIENCE}}
+        self.stack.append(override_settings(TASKS={"default": own}))
+        self.stack[-1].enable()
+
+    def start(self, *flags, **options):
+        command = [sys.executable, "-m", "django", "leasemq_worker", "--settings", "settings", *flags]
+        worker = subprocess.Popen(command, cwd=self.project.directory, env=self.project.broker.env, **options)
+        self.project.workers.append(worker)
+        return worker
+
+    def drain(self, *flags):
+        assert self.start("--until-empty", *flags).wait(PATIENCE) == 0
+
+    def signals(self, result):
+        return [line.split(" ", 2)[2] for line in self.project.notes() if line.startswith(f"{result.id} Backend ")]
+
+
+@pytest.fixture
+def site(project):
+    site = Site(project, [])
+    yield site
+    while site.stack:
+        site.stack.pop().disable()
+
+
+def fresh(result):
+    return default_task_backend.get_result(result.id)
+
+
+def test_a_result_follows_its_task_and_survives_a_restart(site):
+    site.configure()
+    enqueued = []
+    signals.task_enqueued.connect(keep := lambda task_result, **_: enqueued.append(task_result))
+    began = datetime.now(timezone.utc) - timedelta(milliseconds=10)
+    result = tasks.block.using(priority=7, queue_name="mail").enqueue(path="go")
+    signals.task_enqueued.disconnect(keep)
+    assert enqueued == [result] == [fresh(result)]
+    assert (result.status, result.attempts, result.started_at, result.kwargs) == ("READY", 0, None, {"path": "go"})
+
+    site.start()
+    site.project.notes(1)
+    result.refresh()
+    assert (result.status, result.attempts, result.finished_at) == ("RUNNING", 1, None)
+    assert began <= result.enqueued_at <= result.started_at == result.last_attempted_at
+    (site.project.directory / "go").touch()
+    done = wait_for(lambda: (now := fresh(result)).is_finished and now, "the result")
+    assert (done.status, done.return_value, done.errors, done.worker_ids) == ("SUCCESSFUL", None, [], result.worker_ids)
+    assert done.enqueued_at <= done.started_at <= done.finished_at <= datetime.now(timezone.utc)
+    assert site.signals(result) == ["RUNNING", "SUCCESSFUL"]
+
+    site.project.broker.restart()
+    assert asyncio.run(tasks.block.aget_result(result.id)) == done
+    with pytest.raises(TaskResultMismatch):
+        tasks.echo.get_result(result.id)
+
+
+def test_a_failing_task_runs_once_by_default(site):
+    site.configure(rules=ASAP)
+    failures = {
+        "throw(Declined('card'))": (tasks.Declined, "Declined: card"),
+        "throw(leasemq.Reject('no'))": (leasemq.Reject, "Reject: no"),
+        "throw(ExceptionGroup('g', [KeyError('k')]))": (KeyError, "KeyError: 'k'"),
+        "object()": (TypeError, "Unsupported type"),
+        "'x' * 300_000": (ValueError, "the limit is 262144"),
+        "os._exit(3)": (leasemq.Error, "exit status 3"),
+    }
+    results = [tasks.act.using(priority=-1 if "exit" in s else 0).enqueue(s) for s in failures]
+    echo, duplicate = tasks.echo.enqueue("receiver fails"), tasks.act.enqueue("throw(leasemq.Duplicate(result=5))")
+    site.drain("--queue", "default")
+    for result, (kind, text) in zip(map(fresh, results), failures.values(), strict=True):
+        (error,) = result.errors
+        assert (result.status, result.attempts, error.exception_class) == ("FAILED", 1, kind)
+        assert text in error.traceback and result.started_at <= result.finished_at
+        assert site.signals(result) == ["RUNNING", f"FAILED {kind.__name__}"][: 1 if kind is leasemq.Error else 2]
+    assert (fresh(echo).return_value, fresh(duplicate).return_value) == ([["receiver fails"], {}], 5)
+
+
+def test_retries_reach_the_context_and_the_result(site):
+    site.configure(retries=2, rules=ASAP, concurrency=2)
+    result = asyncio.run(tasks.describe.using(priority=-5, queue_name="mail").aenqueue())
+    hopeless = tasks.act.enqueue("1 / 0")
+    site.drain()
+    result.refresh()
+    assert result.return_value == [result.id, 2, -5, "mail", "django-mail"]
+    assert (result.attempts, [error.exception_class for error in result.errors]) == (2, [tasks.Declined])
+    assert result.started_at <= result.last_attempted_at <= result.finished_at
+    assert site.signals(result) == ["RUNNING", "RUNNING", "SUCCESSFUL"]
+    assert [error.exception_class for error in fresh(hopeless).errors] == [ZeroDivisionError] * 3
+    assert site.signals(hopeless) == ["RUNNING"] * 3 + ["FAILED ZeroDivisionError"]
+
+
+def test_priorities_delays_and_queues(site, sender):
+    site.configure(queues=[])
+    tomorrow = datetime.now(timezone.utc) + timedelta(days=1)
+    normal, low, high = (tasks.echo.using(priority=priority).enqueue() for priority in (0, -1, 100))
+    delayed, due = (tasks.echo.using(run_after=at).enqueue() for at in (tomorrow, tomorrow - timedelta(days=2)))
+    other, cancelled = (tasks.echo.using(queue_name=queue).enqueue() for queue in ("gpu", "default"))
+    site.project.broker.run("group", "create", "django-default", "--topic", "django-default", "--profile", "jobs")
+    sender.cancel(cancelled.id)
+    site.drain()
+    started = [line.split()[0] for line in site.project.notes() if "RUNNING" in line]
+    assert (started[0], set(started[1:-1]), started[-1]) == (high.id, {normal.id, due.id}, low.id)
+    assert (fresh(delayed), fresh(other)) == (delayed, other)
+    assert (fresh(cancelled).status, "is cancelled" in fresh(cancelled).errors[0].traceback) == ("FAILED", True)
+    site.drain("--queue", "gpu")
+    assert fresh(other).status == "SUCCESSFUL"
+    with pytest.raises(InvalidTask, match="the queue 'a b' cannot be used"):
+        tasks.echo.using(queue_name="a b").enqueue()
+
+
+def test_times_are_naive_without_use_tz(site):
+    site.configure(source="USE_TZ = False")
+    with override_settings(USE_TZ=False):
+        at = django.utils.timezone.now()
+        result = tasks.echo.using(run_after=at).enqueue()
+        site.drain()
+        result = fresh(result)
+        assert result.task.run_after == at <= result.enqueued_at <= result.finished_at <= django.utils.timezone.now()
+
+
+def test_a_worker_runs_only_tasks_whatever_a_message_names(site, sender):
+    site.configure()
+    (site.project.directory / "shop/script.py").write_text("open('notes', 'a').write('a module was imported\\n')")
+    tags = ["django_tasks.plain", "os.abort", "shop.script.run", "django_tasks.echo.func", ""]
+    sent = [sender.send("django-default", "{}", tag=tag) for tag in tags]
+    sent += [sender.send("django-default", body, tag="django_tasks.echo") for body in ("[", '{"args":"x"}', '{"x":1}')]
+    good = sender.send("django-default", {"args": [1]}, tag="django_tasks.echo")
+    site.start()
+    wait_for(lambda: all((s := sender.status(job)).attempt and s.state != "leased" for job in sent), "postponements")
+    assert sender.wait(good, timeout=PATIENCE).json() == fresh(good).return_value == [[1], {}]
+    assert not any(sender.status(job).ended for job in sent)
+    assert {line.split()[0] for line in site.project.notes()} == {good.id}
+    foreign = sender.send("other", "{}", tag="django_tasks.echo")
+    for id in ("", "123", None, "00000001-0000000000000001", foreign.id, *(job.id for job in sent)):
+        with pytest.raises(TaskResultDoesNotExist):
+            default_task_backend.get_result(id)
+
+
+def test_the_app_of_a_backend_adds_its_hooks_and_handlers(site, sender):
+    site.configure(app="worker:app")
+    site.project.write("""
+        @app.around_job
+        def hook(job):
+            note("hook", job.topic)
+            yield
+
+        app.handler("t", group="g")(print)
+    """)
+    tasks.echo.enqueue()
+    sender.send("t", "x")
+    site.drain()
+    assert {"hook django-default", "hook t"} <= set(site.project.notes())
+
+
+def test_the_command_refuses_mistakes(site):
+    site.configure()
+    for flags, error in {
+        "--queue gpu": "has no queue gpu; it has default, mail",
+        "--backend other": "does not have the BACKEND",
+        "--wrokers 2": "--wrokers",
+    }.items():
+        worker = site.start(*flags.split(), stderr=subprocess.PIPE, text=True)
+        assert (error in worker.communicate(timeout=PATIENCE)[1], worker.returncode) == (True, 2)
+
+
+@pytest.mark.parametrize(
+    ("entry", "error"),
+    [
+        ({"OPTIONS": {"adr": "x"}}, "'adr' is unknown"),
+        ({"OPTIONS": {"addr": "http://x"}}, "is not like 127.0.0.1:7650"),
+        ({"OPTIONS": {"retries": -1}}, "retries must be an int"),
+        ({"OPTIONS": {"concurrency": "4"}}, "concurrency must be an int"),
+        ({"OPTIONS": {"topic_prefix": "a/"}}, "is invalid"),
+        ({"OPTIONS": {"rules": 5}}, "must be a mapping"),
+        ({"OPTIONS": {"app": "nowhere:app"}}, "there is no module nowhere"),
+        ({"OPTIONS": {"app": "worker:app", "addr": "x"}}, "pass addr to that App"),
+        ({"QUEUES": ["a b"]}, "the queue 'a b' cannot be used"),
+    ],
+)
+def test_the_system_check_finds_mistakes(entry, error):
+    with override_settings(TASKS={"default": {"BACKEND": "leasemq.django.Backend", **entry}}):
+        (problem,) = checks.run_checks()
+    assert (problem.id, error in problem.msg) == ("leasemq.E001", True), problem
+
+
+def test_the_settings_of_the_manual_pass_the_check():
+    page = {"INSTALLED_APPS": []}
+    exec(code_blocks("docs/django.md", "python")[0], page)
+    with override_settings(INSTALLED_APPS=page["INSTALLED_APPS"], TASKS=page["TASKS"]):
+        assert checks.run_checks() == []
+    with override_settings(INSTALLED_APPS=[], TASKS=page["TASKS"]):
+        assert [problem.id for problem in checks.run_checks()] == ["leasemq.W001"]

@@ -1,0 +1,88 @@
+"""Which handlers a worker runs, and what it reports while it starts."""
+
+import re
+import subprocess
+import sys
+import urllib.error
+import urllib.request
+
+import pytest
+from conftest import PATIENCE, wait_for
+
+HANDLERS = """
+for topic, group in [("mail", "g"), ("mail", "audit"), ("sms", "g"), ("gpu", "g")]:
+    app.handler(topic, group=group)(lambda job: note(job.topic, job.group))
+"""
+
+
+@pytest.mark.parametrize(
+    ("flags", "ran"),
+    [
+        ("--topic mail", ["mail audit", "mail g"]),
+        ("--topic=sms --workers 2 --topic mail --group g", ["mail g", "sms g"]),
+        ("--topic sms,gpu", ["gpu g", "sms g"]),
+    ],
+)
+def test_flags_select_among_the_handlers(project, sender, flags, ran):
+    project.write(HANDLERS)
+    for topic in ("mail", "sms", "gpu"):
+        sender.send(topic, "x")
+    assert sorted(project.drain(*flags.split())) == ran
+
+
+def test_a_worker_puts_only_the_schedules_of_its_topics(project):
+    project.write("""
+        for topic in ("mail", "gpu"):
+            app.task(name=topic + "-nightly", topic=topic, cron="0 2 * * *")(lambda: None)
+    """)
+    project.drain("--topic", "mail")
+    assert re.findall(r"\w+-nightly", project.broker.run("schedule", "list"))[:1] == ["mail-nightly"]
+    assert "gpu" not in project.broker.run("schedule", "list")
+
+
+def test_an_unknown_name_is_refused(project):
+    project.write(HANDLERS)
+    for flags, error in {
+        "--topic mial": "--topic 'mial' is not among the app's topics: gpu, mail, sms",
+        "--topic=": "--topic '' is not among",
+        "--group h": "--group 'h' is not among the app's groups: audit, g",
+        "--topic sms --group audit": "none of the chosen groups reads the topic sms",
+        "--topic": "expected one argument",
+    }.items():
+        command = [sys.executable, "-m", "leasemq", "worker:app", "--until-empty", *flags.split()]
+        done = subprocess.run(
+            command, cwd=project.directory, env=project.broker.env, capture_output=True, text=True, timeout=PATIENCE
+        )
+        assert (done.returncode, error in done.stderr) == (2, True), done.stderr
+
+
+def status_of(url):
+    try:
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=PATIENCE) as response:
+            return response.status
+    except urllib.error.HTTPError as error:
+        return error.code
+
+
+def test_a_slow_startup_hook_delays_readiness_and_gets_no_advice_about_npm(project, capfd):
+    project.write("""
+        @app.on_startup
+        def load():
+            while not os.path.exists("loaded"):
+                time.sleep(0.05)
+
+        app.handler("t", group="g")(print)
+    """)
+    project.start("--health", "127.0.0.1:0")
+    log = []
+
+    def logged(pattern):
+        log.append(capfd.readouterr().err)
+        return re.search(pattern, "".join(log))
+
+    url = "http://" + wait_for(lambda: logged(r"address=(\S+)\n"), "the health port")[1]
+    wait_for(lambda: logged("still starting.*\n"), "the report of a slow start")
+    assert not logged("npm")
+    assert (status_of(url + "/healthz"), status_of(url + "/readyz")) == (200, 503)
+    (project.directory / "loaded").touch()
+    wait_for(lambda: status_of(url + "/readyz") == 200, "readiness")
