@@ -517,13 +517,15 @@ func (t *Table) makeReady(i uint32) {
 	e := t.entries.Mut(i)
 	e.ready = true
 	t.addSuspect(i)
+	c := t.cursors.Mut(e.cursor)
 	if l := t.keyQueueOf(i); l != 0 {
 		t.pushKeyReady(l, i)
 		t.refreshKey(t.keyQueues.At(l).key)
-		return
-	}
-	c := t.cursors.Mut(e.cursor)
-	if e.inPlace() {
+		// A keyQueue that was already open may have only blocked messages that a limit on unsettled messages holds back.
+		if !t.keyQueues.At(l).open {
+			return
+		}
+	} else if e.inPlace() {
 		t.index.set(unseenTree(e.cursor), &c.unseen, e.offset, i)
 		c.nUnseen++
 	} else {

@@ -216,7 +216,6 @@ func (ls *leases) flushSettle(rec *codec.Settle) {
 	for i := range rec.Runs {
 		ls.waiting.leaseEnded(rec.Sub, rec.Runs[i].Queue, rec.Session)
 	}
-	ls.planner.retryBlockedPops()
 	rec.Runs = rec.Runs[:0]
 }
 

@@ -80,14 +80,16 @@ func (p *plan) skipKnown(q uint16, v verdict, offset uint64) bool {
 
 // plan is the grant that is being built. The planner reuses one for all pops.
 type plan struct {
-	runs    []codec.GrantRun
-	rows    []popRow
-	bytes   int
-	skipped int  // offsets skipped without a grant
-	again   bool // a consumer may already have started one of the messages
-	known   bool // one of the messages was granted before
-	load    bool
-	nowMs   int64 // exact reading of the lease clock
+	runs  []codec.GrantRun
+	rows  []popRow
+	bytes int
+	// firstDeliveries counts the rows that become unsettled, and blocked the messages that become blocked.
+	firstDeliveries, blocked int
+	skipped                  int  // offsets skipped without a grant
+	again                    bool // a consumer may already have started one of the messages
+	known                    bool // one of the messages was granted before
+	load                     bool
+	nowMs                    int64 // exact reading of the lease clock
 	// levelQueues is the number of queues per priority level, or 0 if the topic has no priorities.
 	levelQueues uint16
 	byKey
@@ -98,7 +100,7 @@ type plan struct {
 // empty removes all messages from the plan.
 func (p *plan) empty() {
 	p.runs, p.rows, p.bytes, p.skipped, p.again, p.known, p.load = p.runs[:0], p.rows[:0], 0, 0, false, false, false
-	p.lookingAhead = false
+	p.lookingAhead, p.firstDeliveries, p.blocked = false, 0, 0
 	p.reset()
 }
 
@@ -132,7 +134,9 @@ func (pl *planner) beginQueue(w *Pop, p *plan, q uint16, most int) queuePlan {
 	for i := 0; p.revisits && i < len(p.rows); i++ {
 		if p.rows[i].queue == q {
 			x.room--
-			x.unsettled++
+			if !pl.State.Leases.Known(w.sub, q, p.rows[i].offset) {
+				x.unsettled++
+			}
 		}
 	}
 	if p.suspectWaits && !p.alone {
@@ -341,12 +345,12 @@ func (pl *planner) planNew(w *Pop, p *plan, x *queuePlan) (exhausted bool) {
 func (pl *planner) planFresh(w *Pop, p *plan, x *queuePlan) (exhausted bool) {
 	table, end := pl.State.Leases, pl.VisibleEnd(x.slot)
 	for offset := x.pos.Next; offset < end; offset++ {
-		room, all := pl.unsettledRoom(x.unsettled, len(p.rows))
+		room, all := pl.unsettledRoom(x.unsettled, p.firstDeliveries)
 		if x.room <= 0 || room <= 0 && !all {
 			return true // the end of a lease, and settling, mark the queue active
 		}
 		if room <= 0 {
-			pl.noteUnsettledLimit() // retryBlockedPops continues when any queue settles messages
+			pl.noteUnsettledLimit() // retryHeldPops continues when any queue settles messages
 			return false
 		}
 		if len(p.runs) >= maxGrantRuns || p.isCutShort() {
@@ -385,6 +389,7 @@ func (pl *planner) planFresh(w *Pop, p *plan, x *queuePlan) (exhausted bool) {
 				return false
 			}
 			p.block(x.q, codec.RunParked, offset, key)
+			p.blocked++
 			continue
 		}
 		if !pl.take(w, p, x, codec.RunNew, offset, entry, key) {
@@ -408,6 +413,9 @@ func (pl *planner) take(
 		return false
 	}
 	p.bytes += size
+	if kind != codec.RunAgain {
+		p.firstDeliveries++
+	}
 	p.rows = append(p.rows, popRow{offset: offset, position: entry.Position, size: entry.Size, flags: entry.Flags, queue: x.q, attempts: 1})
 	p.run(x.q, kind, offset)
 	if p.on {

@@ -160,10 +160,10 @@ func (pl *planner) planLine(w *Pop, p *plan, x *queuePlan, s *linesPlan, k lease
 	if !wantsMore() {
 		return // markOpenQueues checks the key again after the grant
 	}
-	left, all := pl.unsettledRoom(x.unsettled, len(p.rows))
+	left, all := pl.unsettledRoom(x.unsettled, p.firstDeliveries)
 	if left <= 0 { // returned messages are already unsettled and need no room
 		if all {
-			pl.noteUnsettledLimit() // retryBlockedPops continues when any queue settles messages
+			pl.noteUnsettledLimit() // retryHeldPops continues when any queue settles messages
 		}
 		s.more, s.stop = s.more || all || line.passed > 0, x.pos.Returned == 0
 		if s.stop || line.passed > 0 { // passed may count messages that EachOfKey would now omit
@@ -179,7 +179,7 @@ func (pl *planner) planLine(w *Pop, p *plan, x *queuePlan, s *linesPlan, k lease
 			s.stop = true
 			return false
 		}
-		if left, _ := pl.unsettledRoom(x.unsettled, len(p.rows)); parked && left <= 0 {
+		if left, _ := pl.unsettledRoom(x.unsettled, p.firstDeliveries); parked && left <= 0 {
 			s.more = true // returned messages may follow this one
 			return false
 		}
@@ -243,7 +243,7 @@ func (pl *planner) mayBlock(p *plan) bool {
 	if p.lookingAhead {
 		return len(p.keys) < p.lookAheadRoom
 	}
-	if pl.State.Leases.Parked()+len(p.keys) < pl.Limits.Parked {
+	if pl.State.Leases.Parked()+p.blocked < pl.Limits.Parked {
 		return true
 	}
 	pl.blockedLimitReached = true

@@ -72,13 +72,14 @@ func (pl *planner) limitRefusal(w *Pop) error {
 	return nil
 }
 
-// retryBlockedPops retries the pops that a limit on unsettled or blocked messages held back, once there is room.
-func (pl *planner) retryBlockedPops() {
+// retryHeldPops retries the pops that a reservation for a suspect or a limit on all groups held back, if that reason
+// has ended. Many kinds of record make room under those limits, so serve checks them instead of each writer.
+func (pl *planner) retryHeldPops(nowMs int64) {
+	pl.reviewReservations(nowMs)
 	pl.retryKeyBlockedPops()
-	if !pl.unsettledLimitReached || pl.State.Leases.Unsettled() > pl.resumeBelow {
-		return
+	if pl.unsettledLimitReached && pl.State.Leases.Unsettled() <= pl.resumeBelow {
+		pl.retryAllPops()
 	}
-	pl.retryAllPops()
 }
 
 // retryAllPops retries all waiting pops.

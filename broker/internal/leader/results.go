@@ -116,7 +116,6 @@ func (ls *leases) appendResult(settle *codec.Settle, r *lease.Receipt, lostGrant
 	}
 	ls.Tx.Append(rec)
 	ls.waiting.leaseEnded(r.Sub, r.Queue, r.Session)
-	ls.planner.retryBlockedPops()
 }
 
 // admitResult returns the refusal of a record with dataBytes of a result, or nil. Even a record without data is refused

@@ -344,7 +344,6 @@ func (sl *stalls) writeReleases(live *heartbeat.Live, list []keyhold.Revocation)
 		}
 		list = list[released:]
 	}
-	sl.planner.retryBlockedPops()
 	// The session's waiting pops would get the same messages again. End them, so that the client learns of the releases
 	// first.
 	for _, w := range slices.Clone(sl.waiting.bySession[live.Slot]) {

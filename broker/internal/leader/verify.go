@@ -115,6 +115,7 @@ func (ld *Leader) pullable(w *Pop) bool {
 // deliverable reports whether a queue has a message for w. It uses only the index blocks in memory.
 func (ld *Leader) deliverable(w *Pop, q uint16) bool {
 	pos := ld.State.Leases.Position(w.sub, q)
+	unsettled := int(pos.Leased + pos.Waiting)
 	if _, waits := ld.State.Leases.NextSuspect(w.sub, q, ld.NowMs()); waits {
 		pos.Leased++ // a place is kept free for the suspect
 	}
@@ -132,9 +133,11 @@ func (ld *Leader) deliverable(w *Pop, q uint16) bool {
 		ld.State.Leases.EachUnseen(w.sub, q, func(offset uint64, _ bool) bool { return look(offset) })
 	}
 	leases, nowMs := ld.State.Leases, ld.Lease.Now()
+	allowsNew := unsettled < min(ld.Limits.UnsettledQueue, ld.Limits.Unsettled-leases.Unsettled()) &&
+		!ld.planner.unsettledLimitReached
 	if !found && pos.ByKey {
 		leases.EachOpen(w.sub, q, nowMs, func(k lease.OpenKey) bool {
-			leases.EachOfKey(k, false, func(offset uint64, _ bool) bool {
+			leases.EachOfKey(k, !allowsNew, func(offset uint64, _ bool) bool {
 				if offset < pos.Next { // see wouldOvertake
 					look(offset)
 				}
@@ -143,12 +146,8 @@ func (ld *Leader) deliverable(w *Pop, q uint16) bool {
 			return !found
 		})
 	}
-	if found {
-		return true
-	}
-	room, _ := ld.planner.unsettledRoom(int(pos.Leased+pos.Waiting), 0)
-	if ld.planner.unsettledLimitReached || ld.planner.blockedLimitReached || room <= 0 {
-		return false
+	if found || !allowsNew || ld.planner.blockedLimitReached {
+		return found
 	}
 	queueSlot := ld.State.Topics.SlotOfQueue(w.topic, q)
 	for offset := pos.Next; offset < ld.VisibleEnd(queueSlot); offset++ {

@@ -270,7 +270,7 @@ func (wp *waitingPops) answerWithdrawn(list []*Pop) {
 // waits afterwards while there is a message for it. The oldest pop is served first, except after a loss (see noteLoss).
 func (wp *waitingPops) serve(limit int) (more bool) {
 	nowMs := wp.NowMs()
-	for wp.planner.reviewReservations(nowMs); len(wp.dirty) > 0; wp.planner.reviewReservations(nowMs) {
+	for wp.planner.retryHeldPops(nowMs); len(wp.dirty) > 0; wp.planner.retryHeldPops(nowMs) {
 		slot := wp.dirty[len(wp.dirty)-1]
 		wp.dirty = wp.dirty[:len(wp.dirty)-1]
 		sub, queues := &wp.bySub[slot], &wp.subs.bySlot[slot]

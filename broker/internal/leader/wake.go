@@ -42,7 +42,6 @@ func (wp *waitingPops) leasesEnded(groups []uint32) {
 			wp.markDirty(sub)
 		}
 	}
-	wp.planner.retryBlockedPops()
 }
 
 // leaseEnded retries the pops that a limit on the leases of a queue or of a session may have blocked.
@@ -58,7 +57,6 @@ func (wp *waitingPops) leaseEnded(subID uint32, q uint16, session uint64) {
 // retryingMessageDied retries the pops that a limit on unsettled messages may have blocked.
 func (wp *waitingPops) retryingMessageDied(slot uint32, q uint16) {
 	wp.subs.markActive(slot, q)
-	wp.planner.retryBlockedPops()
 }
 
 // retryPopsOf has Serve retry the waiting pops of the session in a slot.
