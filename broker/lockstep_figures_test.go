@@ -15,7 +15,7 @@ func (d *lockstep) compareMetrics() {
 		want := d.expectedMetrics(got.Group, got.Topic)
 		want.Oldest, want.Demand = got.Oldest, got.Demand
 		whole := *got
-		if d.m.groups[got.Group].hasKeyRules() { // which messages wait for their keys is known when pops have come to them
+		if d.m.groups[got.Group].tracksKeys() { // which messages wait for their keys is known when pops have come to them
 			got.Ready, got.ForKeys, got.HeldKeys = got.Ready+got.ForKeys, 0, 0
 		}
 		if got.Oldest < 0 || got.Ready == 0 && got.Oldest > 0 {
@@ -141,7 +141,7 @@ func (d *lockstep) expectedMetrics(group, topic string) GroupFigures {
 			switch e := sub.entries[at]; {
 			case e == nil && offset >= next: // also one that the filter leaves out
 				f.Ready++
-			case e == nil && sub.isNew(at, &message) && d.m.groups[group].hasKeyRules(): // it waits for its key
+			case e == nil && sub.isNew(at, &message) && d.m.groups[group].tracksKeys(): // it waits for its key
 				f.Ready++
 			case e == nil && sub.isNew(at, &message):
 				d.fail("the cursor has passed the message at %v", at)

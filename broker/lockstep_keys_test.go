@@ -2,6 +2,9 @@ package broker
 
 import (
 	"cmp"
+	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
@@ -9,9 +12,8 @@ import (
 
 // Limits of keys that change, and queues that are added.
 
-// chooseKeyRules gives a group order, or limits, by key; or nothing: then it gets a limit of a single key.
+// chooseKeyRules chooses order, fairness or limits by key. It may choose none of them.
 func (d *lockstep) chooseKeyRules(rules *protocol.GroupRules) {
-	rules.MaxInFlight = 10_000
 	switch d.rnd.IntN(4) {
 	case 0, 1:
 		rules.Ordered, rules.OnDead = true, one(d.rnd, protocol.OnDeadFree, protocol.OnDeadHold)
@@ -24,7 +26,46 @@ func (d *lockstep) chooseKeyRules(rules *protocol.GroupRules) {
 	if d.rnd.IntN(2) == 0 {
 		rules.MaxKeyRate = uint32(one(d.rnd, 1, 2, 5, 30))
 	}
-	d.chooseRate(rules)
+}
+
+// stepKeyRules replaces the key rules of a group, or removes them, whatever state its messages are in.
+func (d *lockstep) stepKeyRules(group string) {
+	g := d.m.groups[group]
+	var next protocol.GroupRules
+	if !g.hasKeyRules() || d.rnd.IntN(2) == 0 {
+		d.chooseKeyRules(&next)
+	} else {
+		for _, key := range slices.Sorted(maps.Keys(g.keys.ownLimits)) {
+			d.limitKey(group, key, nil)
+		}
+	}
+	d.logf("%s gets the rules: ordered %t, on dead %d, fair %t, max per key %d, max key rate %d",
+		group, next.Ordered, next.OnDead, next.Fair, next.MaxPerKey, next.MaxKeyRate)
+	hadRules := g.hasKeyRules()
+	d.m.changeKeyRules(g, func() {
+		r := &g.rules
+		r.Ordered, r.OnDead, r.Fair, r.MaxPerKey, r.MaxKeyRate = next.Ordered, next.OnDead, next.Fair, next.MaxPerKey, next.MaxKeyRate
+	})
+	for _, key := range []string{"", "a", "b", "c"} {
+		g.keys.noteLag(key)
+	}
+	d.coverage[fmt.Sprintf("key rules changed from %t to %t", hadRules, g.hasKeyRules())]++
+	next.Unordered, next.Unfair, next.OnDead = !next.Ordered, !next.Fair, cmp.Or(next.OnDead, protocol.OnDeadFreeAgain)
+	next.MaxPerKey, next.MaxKeyRate = cmp.Or(next.MaxPerKey, protocol.UnlimitedPerKey), cmp.Or(next.MaxKeyRate, protocol.UnlimitedPerKey)
+	if a := d.request(protocol.OpUpdateGroup, &protocol.GroupRequest{Name: group, Rules: next}); a.Status != protocol.OK {
+		d.fail("UPDATE_GROUP: %s", a.Status)
+	}
+	d.popBeforeTick(group)
+}
+
+// popBeforeTick has a client of a group pop while some keys may lag, and then runs the tick that ends the lag.
+func (d *lockstep) popBeforeTick(group string) {
+	d.awaitIdle()
+	if x := one(d.rnd, d.clients...); x.group == group && d.isLive(x.session) && d.m.groups[group].tracksKeys() {
+		d.pop(x, popRequest(x.session, one(d.rnd, d.topics...), 3), false)
+		d.coverage["pops while keys lag"]++
+	}
+	d.tick(0)
 }
 
 // stepKeyLimit changes the limit of a key in a group that does something by key.
@@ -47,6 +88,9 @@ func (d *lockstep) limitKey(group, key string, limit *modelKeyLimit) {
 	if limit == nil {
 		d.logf("key %q of %s has no limit of its own", key, group)
 		d.coverage["limits of keys that go"]++
+		if len(g.keys.ownLimits) == 1 && g.keys.ownLimits[key] != (modelKeyLimit{}) && g.hasOnlyOwnLimits() {
+			d.m.changeKeyRules(g, func() { clear(g.keys.ownLimits) })
+		}
 		delete(g.keys.ownLimits, key)
 	} else {
 		d.logf("key %q of %s has the limit %+v", key, group, *limit)

@@ -86,11 +86,11 @@ func (d *lockstep) stepMaxAge(topic string) {
 	d.compare()
 }
 
-// mayBeServedMidway reports whether a pop of a topic waits because of a key or a suspect. The broker removes messages
+// mayBeServedMidway reports whether a pop of a topic waits because of a key, a suspect or a limit. The broker removes messages
 // in steps, up to the next leased one, while the model removes them all at once. A step that frees the key or removes
 // the suspect lets the pop see messages that a later step removes.
 func (d *lockstep) mayBeServedMidway(topic string) bool {
 	return slices.ContainsFunc(d.m.waitingPops, func(p *modelPop) bool {
-		return p.topic == topic && (d.m.groups[d.m.sessions[p.session].group].hasKeyRules() || d.m.mayBeHeldBack(p))
+		return d.m.limits != modelNoLimits || p.topic == topic && (d.m.groups[d.m.sessions[p.session].group].tracksKeys() || d.m.mayBeHeldBack(p))
 	})
 }

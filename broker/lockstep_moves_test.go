@@ -118,7 +118,9 @@ func (d *lockstep) stepReset() {
 	reported := protocol.ResetGroupAnswer{}
 	if d.rnd.IntN(2) == 0 {
 		req.DryRun = true
-		if a := d.request(protocol.OpResetGroup, &req); a.Status != protocol.OK || reported.Decode(a.body) != nil {
+		if a := d.request(protocol.OpResetGroup, &req); d.exceedsUnsettledLimit(a) {
+			return
+		} else if a.Status != protocol.OK || reported.Decode(a.body) != nil {
 			d.fail("a dry run: %s", a.Status)
 		}
 		req.DryRun = false
@@ -126,7 +128,9 @@ func (d *lockstep) stepReset() {
 	}
 	d.logf("%s is reset on %s: %+v", group, topic, req)
 	var got, want protocol.ResetGroupAnswer
-	if a := d.request(protocol.OpResetGroup, &req); a.Status != protocol.OK || got.Decode(a.body) != nil {
+	if a := d.request(protocol.OpResetGroup, &req); d.exceedsUnsettledLimit(a) {
+		return
+	} else if a.Status != protocol.OK || got.Decode(a.body) != nil {
 		d.fail("reset: %s", a.Status)
 	}
 	d.m.event++
@@ -150,12 +154,7 @@ func (d *lockstep) stepReset() {
 		d.wantEqual("a reset and its dry run", reported, got)
 	}
 	d.coverage["resets"]++
-	if d.m.groups[group].hasKeyRules() { // the next tick gives room to keys that had leases there
-		d.m.keysLag = true
-		d.checkAnsweredPops()
-		d.tick(0)
-	}
-	d.awaitIdle()
+	d.popBeforeTick(group)
 }
 
 // randomTags are tags to pop with: mostly the group's, or more.
@@ -184,7 +183,7 @@ func (d *lockstep) randomTags(group, topic string) (tags []string) {
 func (d *lockstep) stepFilter() {
 	group, topic := one(d.rnd, d.groups...), one(d.rnd, d.topics...)
 	sub, next := d.cursorsOf(group, topic)
-	if sub == nil || slices.Contains(d.tags, "") || d.m.groups[group].hasKeyRules() {
+	if sub == nil || slices.Contains(d.tags, "") || d.m.groups[group].tracksKeys() {
 		return
 	}
 	queues := d.m.topics[topic].queues

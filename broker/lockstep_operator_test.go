@@ -40,14 +40,13 @@ func (d *lockstep) stepPurge(topic string) {
 		p.withdrawn = p.withdrawn || p.topic == topic
 	}
 	d.commit()
-	d.checkAnsweredPopsIf(func(a answer) bool { return a.Status == protocol.Empty }) // these tell the counts from before
+	d.checkAnsweredPopsIf(func(a answer) bool { return a.Status != protocol.OK }) // these tell the counts from before
 	d.m.purge(topic)
-	d.m.keysLag = true
 	d.until("the grants that the purge has allowed", func() bool {
 		d.checkAnsweredPops()
 		return d.noAnswerUnderWay()
 	})
-	d.tick(0) // it opens the keys that messages of the topic had blocked
+	d.popBeforeTick(one(d.rnd, d.groups...))
 }
 
 func (d *lockstep) stepFence(x *client) {

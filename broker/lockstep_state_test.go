@@ -2,44 +2,55 @@ package broker
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// The end
-
-// drain has one more consumer of each group take and settle everything. What every message has counted is told
-// by its rows, and nothing may be left.
+// drain has one more consumer of each group pop and ack every message. The groups drain together, because the unsettled
+// and blocked messages of one can hold back the other.
 func (d *lockstep) drain() {
 	d.logf("everything is drained")
+	var clients []*client
 	for _, group := range d.groups {
 		d.liftLimits(group)
-		x := &client{group: group, consumer: "drain"}
-		for i := 0; i < 60 && d.hasUnfinished(group); i++ {
+		clients = append(clients, &client{group: group, consumer: "drain"})
+	}
+	for i := 0; i < 60 && slices.ContainsFunc(d.groups, d.hasUnfinished); i++ {
+		for _, x := range clients {
+			if !d.hasUnfinished(x.group) {
+				continue
+			}
 			d.registerIfEnded(x)
-			d.stepDead(group)
+			d.stepDead(x.group)
 			for _, topic := range d.topics {
 				for n := 1; n > 0; {
 					n = d.drainSome(x, topic)
 				}
 			}
-			d.tick(500)
 		}
-		if d.hasUnfinished(group) && d.m.groups[group].rules.BackOff != protocol.BackOffLevels {
-			late := int64(0)
-			for _, sub := range d.m.groups[group].subs {
-				for _, e := range sub.entries {
-					if e.state != modelFinished {
-						late = max(late, e.endMs)
-					}
-				}
-			}
-			if late < d.m.nowMs {
-				d.fail("messages are left in %s", group)
+		d.tick(500)
+	}
+	for _, group := range d.groups {
+		shareLimits := d.m.limits != modelNoLimits
+		if d.hasUnfinished(group) && !d.awaitsTime(group) && !(shareLimits && slices.ContainsFunc(d.groups, d.awaitsTime)) {
+			d.fail("messages are left in %s", group)
+		}
+	}
+}
+
+// awaitsTime reports whether a group has a message whose lease or back-off may outlast the drain.
+func (d *lockstep) awaitsTime(group string) bool {
+	g := d.m.groups[group]
+	for _, sub := range g.subs {
+		for _, e := range sub.entries {
+			if e.state != modelFinished && (e.endMs >= d.m.nowMs || g.rules.BackOff == protocol.BackOffLevels) {
+				return true
 			}
 		}
 	}
+	return false
 }
 
 func (d *lockstep) registerIfEnded(x *client) {
@@ -78,7 +89,7 @@ func (d *lockstep) ackSince(x *client, had int) int {
 		d.fail("ack: %v", err)
 	}
 	for i, e := range req.Entries {
-		d.wantEqual("ack", got.Results[i], d.m.ack(s, d.receiptByBytes[string(e.Receipt)]))
+		d.wantEqual("ack", got.Results[i], d.m.finish(s, d.receiptByBytes[string(e.Receipt)], ""))
 	}
 	d.awaitIdle()
 	return len(req.Entries)
@@ -118,6 +129,7 @@ func (d *lockstep) compare() {
 	}
 	d.compareMetrics()
 	d.compareKeyHolds()
+	d.compareBlocked()
 	for id, s := range d.m.sessions {
 		got, ok := d.e.node.State.Sessions.Session(id)
 		if !ok || got.Ended != (s.endReason != protocol.ReasonNone) ||

@@ -292,6 +292,9 @@ func (d *lockstep) pop(x *client, req *protocol.PopRequest, lost bool) {
 	c := one(d.rnd, d.conns...)
 	p.acceptsShorterLeases = c.r.inspect(c).Features&protocol.FeatureOwnLengths != 0
 	p.request = c.start(protocol.OpPop, 0, req)
+	if d.m.limits.blocked != modelNoLimit {
+		d.until("the end of the search", func() bool { d.commit(); return d.noStartSearchRuns() }) // it may reach the limit
+	}
 	if req.Sequence > 0 && (verdict != popRefused || refusal.status == protocol.LimitExceeded || refusal.status == protocol.FilterConflict) {
 		x.slots[req.Slot/7] = clientSlot{req.Sequence, lost, *req}
 	}
@@ -301,7 +304,8 @@ func (d *lockstep) pop(x *client, req *protocol.PopRequest, lost bool) {
 	case verdict == popRepeats:
 		d.coverage["a pop repeated"]++
 		d.checkRepeatedPop(x, req.Topic, again, c.wait(p.request))
-	case d.m.mayLineUp(p):
+	case d.m.mayLineUp(p), d.m.disturbance != "", d.m.limits != modelNoLimits && len(d.m.waitingPops) > 0:
+		// Other pops may be decided first, so the answer is checked together with theirs.
 		if req.AwaitMs == 0 {
 			p.dueMs = d.m.nowMs
 		}
@@ -316,6 +320,10 @@ func (d *lockstep) pop(x *client, req *protocol.PopRequest, lost bool) {
 		d.checkGrant(p, x, &got, lost)
 	case req.AwaitMs == 0:
 		a := c.wait(p.request)
+		if a.Status == protocol.LimitExceeded {
+			d.checkLimitStatus(a.Status, true, d.m.mayBeRefused(p))
+			break
+		}
 		d.checkRefusal("pop", a, refusal)
 		got := d.decodePop(a)
 		if a.Status == protocol.OK && d.m.possibleCount(p) > 0 {
@@ -327,6 +335,7 @@ func (d *lockstep) pop(x *client, req *protocol.PopRequest, lost bool) {
 		if a.Status != protocol.Empty {
 			d.fail("pop: %s, nothing was to be had", a.Status)
 		}
+		d.checkLimitStatus(a.Status, !d.m.mustBeRefused(p), false)
 		d.checkCounts(p, &got)
 	default:
 		d.m.waitingPops = append(d.m.waitingPops, p)

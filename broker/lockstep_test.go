@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"io/fs"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"reflect"
@@ -22,6 +23,8 @@ import (
 )
 
 var seedFlag = flag.Uint64("seed", 0, "seed of the random histories, as a failed run has printed it")
+
+var traceFlag = flag.Int("events", 30, "number of events that a failed lockstep test prints")
 
 // TestLockstep runs random histories through the engine and through the model of the lease rules
 // (model_test.go), holds every answer of one against the other, and then the two states.
@@ -78,6 +81,8 @@ func TestLockstep(t *testing.T) {
 		"jobs with a result: true", "jobs with a result: false",
 		"purges", "fences", "keys held for handlers that are stopping",
 		"keys that are paused", "limits of keys", "limits of keys that go", "pops that find keys at their rate",
+		"pops that a limit holds back", "a pop that waited LIMIT_EXCEEDED", "pops while keys lag",
+		"key rules changed from false to true", "key rules changed from true to false", "key rules changed from true to true",
 		"suspects granted", "queues added", "messages in queues that were added", "messages whose key stays in its queue",
 		"checkpoint of an entry OK NONE", "a send repeated or refused: OK", "a send repeated or refused: LIMIT_EXCEEDED",
 	)
@@ -227,8 +232,12 @@ func (d *lockstep) fail(format string, args ...any) {
 	if err := d.e.Err(); err != nil {
 		d.t.Error(err)
 	}
-	d.t.Fatalf("seed %d, history %d: %s\nwhat had happened:\n%s", d.seed, d.historyNumber, fmt.Sprintf(format, args...),
-		strings.Join(d.trace[max(0, len(d.trace)-30):], "\n"))
+	var groups []string
+	for _, name := range slices.Sorted(maps.Keys(d.m.groups)) {
+		groups = append(groups, d.m.describe(name))
+	}
+	d.t.Fatalf("seed %d, history %d: %s\nlimits: %+v\n%slatest events:\n%s", d.seed, d.historyNumber, fmt.Sprintf(format, args...),
+		d.m.limits, strings.Join(groups, ""), strings.Join(d.trace[max(0, len(d.trace)-*traceFlag):], "\n"))
 }
 
 // wantEqual holds what the broker says against what it should say.
@@ -266,6 +275,7 @@ func (d *lockstep) runHistory() {
 }
 
 func (d *lockstep) setUp() {
+	d.chooseLimits()
 	d.topics = []string{fmt.Sprintf("one-%d", d.historyNumber), fmt.Sprintf("three-%d", d.historyNumber)}
 	for i, queues := range []uint16{1, 3} {
 		d.conns[0].ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: d.topics[i], Queues: queues}, nil)
@@ -284,7 +294,7 @@ func (d *lockstep) setUp() {
 			SessionTimeoutMs: uint32(one(d.rnd, 1500, 4000)), HeartbeatMs: 500,
 			MaxRenewals: uint16(one(d.rnd, 1, 3, 3, int(protocol.UnlimitedRenewals))), MaxTotalMs: uint64(one(d.rnd, 0, 0, 6000)),
 			BackOff:      one(d.rnd, protocol.BackOffNone, protocol.BackOffFixed, protocol.BackOffFixed, protocol.BackOffLevels),
-			BackOffMinMs: uint32(one(d.rnd, 300, 1700)), BackOffMaxMs: 10_000, MaxInFlight: uint32(one(d.rnd, 4, 10_000, 10_000)),
+			BackOffMinMs: uint32(one(d.rnd, 300, 1700)), BackOffMaxMs: 10_000, MaxInFlight: uint32(one(d.rnd, 2, 4, 10_000, 10_000, 10_000)),
 		}.WithDefaults()
 		// 0: no limit is named. The broker stores a default then, which is not in force.
 		rules.MaxFailures, rules.MaxExpiries, rules.MaxSessionLosses = one[uint8](d.rnd, 0, 0, 1, 2, 4), one[uint8](d.rnd, 0, 0, 2), one[uint8](d.rnd, 0, 0, 2, 3, 3)
@@ -292,6 +302,7 @@ func (d *lockstep) setUp() {
 		byKey := d.rnd.IntN(2) == 0
 		if byKey {
 			d.chooseKeyRules(&rules)
+			d.chooseRate(&rules)
 		}
 		d.conns[0].ok(protocol.OpCreateGroup, 0, &protocol.GroupRequest{Name: name, Rules: rules}, nil)
 		d.m.groups[name] = &modelGroup{rules: rules, subs: map[string]*modelSub{}, keys: newModelKeys()}
@@ -348,6 +359,14 @@ func (d *lockstep) step() {
 	}
 	if d.rnd.IntN(40) == 0 {
 		d.stepStalled()
+	}
+	switch p := d.rnd.IntN(200); {
+	case p < 2 && d.historyNumber%2 == 1:
+		d.stepKeyRules(one(d.rnd, d.groups...))
+	case p < 5:
+		d.stepDisturbedPop()
+	case p < 12:
+		d.stepBurst()
 	}
 	switch p := d.rnd.IntN(1000); {
 	case p < 124:
@@ -436,7 +455,10 @@ func (d *lockstep) awaitIdle() {
 		d.checkAnsweredPops()
 		late := d.m.overduePop()
 		if late == nil && len(d.m.dueRefusals) == 0 && d.noStartSearchRuns() && d.noAnswerUnderWay() {
-			return
+			d.observe()
+			if late = d.m.overduePop(); late == nil {
+				return
+			}
 		}
 		if time.Now().After(deadline) {
 			d.fail("waiting pops that should have been answered: %+v, refused %v", late, d.m.dueRefusals)
@@ -490,14 +512,19 @@ func (d *lockstep) checkAnsweredPopsIf(wanted func(answer) bool) {
 		counts [][2]uint64
 		// limitRefusal: a suspect may have held the pop back before one of those grants.
 		heldBack bool
+		// mayBeEmpty and mayBeRefused say which of the two statuses fitted the limits at one of those times.
+		mayBeEmpty, mayBeRefused bool
 	}
+	const noToken = 1<<64 - 1 // sorts a pop without messages behind all grants
 	var list []answeredPop
 	count := func() {
 		for i := range list {
-			if x := &list[i]; x.a.Status == protocol.Empty {
+			if x := &list[i]; x.token == noToken {
 				leased, waiting := d.m.counts(x.client.group, x.pop.topic)
 				x.counts = append(x.counts, [2]uint64{leased, waiting})
 				x.heldBack = x.heldBack || d.isLive(x.pop.session) && d.m.mayBeHeldBack(x.pop)
+				x.mayBeEmpty = x.mayBeEmpty || !d.m.mustBeRefused(x.pop)
+				x.mayBeRefused = x.mayBeRefused || d.m.mayBeRefused(x.pop)
 			}
 		}
 	}
@@ -514,7 +541,9 @@ func (d *lockstep) checkAnsweredPopsIf(wanted func(answer) bool) {
 			x.token = x.decoded.Rows[0].Token
 		case protocol.Empty:
 			x.decoded = d.decodePop(a)
-			x.token = 1<<64 - 1
+			x.token = noToken
+		case protocol.LimitExceeded:
+			x.token = noToken
 		}
 		list = append(list, x)
 		return true
@@ -538,12 +567,15 @@ func (d *lockstep) checkAnsweredPopsIf(wanted func(answer) bool) {
 			d.coverage["a pop that waited OK"]++
 			d.checkGrant(x.pop, x.client, &x.decoded, x.answerLost)
 			count()
-		case protocol.Empty:
+		case protocol.Empty, protocol.LimitExceeded:
 			if !x.pop.withdrawn && !d.m.mayHaveDied(x.pop) && (x.pop.dueMs > d.m.nowMs || d.m.certainCount(x.pop) > 0 && !x.heldBack) {
 				d.fail("EMPTY, %d to be had, due at %d", d.m.certainCount(x.pop), x.pop.dueMs)
 			}
-			d.coverage["a pop that waited EMPTY"]++
-			if got := [2]uint64{x.decoded.Leased, x.decoded.Waiting}; !slices.Contains(x.counts, got) {
+			d.coverage["a pop that waited "+x.a.Status.String()]++
+			if !x.pop.withdrawn && !d.m.mayHaveDied(x.pop) {
+				d.checkLimitStatus(x.a.Status, x.mayBeEmpty, x.mayBeRefused)
+			}
+			if got := [2]uint64{x.decoded.Leased, x.decoded.Waiting}; x.a.Status == protocol.Empty && !slices.Contains(x.counts, got) {
 				d.fail("counts of a pop that waited: %v, want one of %v", got, x.counts)
 			}
 		default:

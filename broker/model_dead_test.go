@@ -20,6 +20,8 @@ func (m *model) makeDead(e *modelEntry, why protocol.Reason) {
 		return
 	}
 	e.state, e.endReason, e.endMs, e.sinceMs, e.readyEvent = modelDead, why, 0, m.nowMs, 0
+	rules := &m.groups[m.sessions[e.session].group].rules
+	e.hasKey = e.hasKey && rules.Ordered && rules.OnDead == protocol.OnDeadHold
 	e.workerLost = false
 }
 
@@ -197,7 +199,7 @@ func (d *lockstep) stepCancel() {
 			sub.entries[at] = e
 		case e.state == modelLeased && e.cancelled:
 			x.Was, x.Cancelled = protocol.GroupDropped, false
-		case e.state == modelLeased && d.m.countsAgainstKey(group, topic, at):
+		case e.state == modelLeased && d.m.countsAgainstKey(d.m.groups[group], topic, at):
 			x.Was = protocol.GroupRunning
 			e.cancelled = true
 			want[group] = x

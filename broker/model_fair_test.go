@@ -20,16 +20,12 @@ func (m *model) leasedOf(g *modelGroup, key string) int {
 	return n
 }
 
-// checkFairness returns an error if a pop takes rows[0], and leaves a message of the same level whose key has fewer
-// leased messages even after the remaining rows.
+// checkFairness returns an error if a pop takes rows[0], and leaves a deliverable message of the same level whose key
+// has fewer leased messages even after the remaining rows. Under a small limit on blocked messages, the broker need not
+// know the keys of unread messages.
 func (m *model) checkFairness(g *modelGroup, topic string, rows []modelRow) error {
-	if m.keysLag {
-		return nil
-	}
-	for _, e := range g.subs[topic].entries {
-		if e.isReadySuspect() {
-			return nil // it keeps a place in the limits of its key
-		}
+	if g.subs[topic].hasReadySuspect() {
+		return nil // it keeps a place in the limits of its key
 	}
 	later := map[string]int{}
 	for _, r := range rows[1:] {
@@ -37,17 +33,13 @@ func (m *model) checkFairness(g *modelGroup, topic string, rows []modelRow) erro
 	}
 	t, at := m.topics[topic], rows[0].at
 	key := m.keyAt(topic, at)
-	for q, queue := range t.queues {
-		if t.levelQueues != 0 && t.rankOf(uint16(q)) != t.rankOf(at.queue) {
-			continue
-		}
-		for offset, message := range queue {
-			left, other := modelPlace{uint16(q), uint64(offset)}, message.key
-			if m.isDue(g, topic, left) && !slices.ContainsFunc(rows, func(r modelRow) bool { return r.at == left }) &&
-				m.leasedOf(g, other)+later[other] < m.leasedOf(g, key) && m.keyRoom(g, other, m.nowMs) > later[other] {
-				return fmt.Errorf("key %q with %d leases gets the message at %v, while key %q with %d has the one at %v",
-					key, m.leasedOf(g, key), at, other, m.leasedOf(g, other), left)
-			}
+	for _, left := range m.certainByKey(g, topic, m.limits.blocked != modelNoLimit) {
+		other := m.keyAt(topic, left)
+		if (t.levelQueues == 0 || t.rankOf(left.queue) == t.rankOf(at.queue)) &&
+			!slices.ContainsFunc(rows, func(r modelRow) bool { return r.at == left }) &&
+			m.leasedOf(g, other)+later[other] < m.leasedOf(g, key) && m.keyRoom(g, other, m.nowMs) > later[other] {
+			return fmt.Errorf("key %q with %d leases gets the message at %v, while key %q with %d has the one at %v",
+				key, m.leasedOf(g, key), at, other, m.leasedOf(g, other), left)
 		}
 	}
 	return nil

@@ -24,6 +24,10 @@ type modelKeys struct {
 	stopping []modelHandler
 	rate     modelRate // of the whole group
 	levels   map[modelKeyOfSub]modelKeyLevels
+	// lagging has the keys that the broker may overlook until the next tick, because a reset or a purge has removed some
+	// of their messages, or because the key rules have changed.
+	lagging      map[string]bool
+	rulesChanged bool // the group's key rules have changed since its creation
 }
 
 type modelKeyOfSub struct {
@@ -37,13 +41,18 @@ type modelKeyLimit struct{ running, perSecond int }
 const modelNoLimit = 1 << 30
 
 func newModelKeys() modelKeys {
-	return modelKeys{map[string]modelKeyLimit{}, map[string]int64{}, map[string][]int64{}, map[string]uint64{}, nil, modelRate{},
-		map[modelKeyOfSub]modelKeyLevels{}}
+	return modelKeys{
+		ownLimits: map[string]modelKeyLimit{}, nextStartUs: map[string]int64{}, recentStartsMs: map[string][]int64{},
+		refundToken: map[string]uint64{}, levels: map[modelKeyOfSub]modelKeyLevels{},
+	}
 }
 
 func (k *modelKeys) clone() modelKeys {
-	c := modelKeys{maps.Clone(k.ownLimits), maps.Clone(k.nextStartUs), maps.Clone(k.recentStartsMs), maps.Clone(k.refundToken), slices.Clone(k.stopping), k.rate,
-		maps.Clone(k.levels)}
+	c := modelKeys{
+		ownLimits: maps.Clone(k.ownLimits), nextStartUs: maps.Clone(k.nextStartUs), recentStartsMs: maps.Clone(k.recentStartsMs),
+		refundToken: maps.Clone(k.refundToken), stopping: slices.Clone(k.stopping), rate: k.rate, levels: maps.Clone(k.levels),
+		rulesChanged: k.rulesChanged,
+	}
 	for name, x := range c.levels { // a copy serves a restart, which resets the broker's counts
 		c.levels[name] = modelKeyLevels{overtaken: x.overtaken}
 	}
@@ -53,10 +62,17 @@ func (k *modelKeys) clone() modelKeys {
 	return c
 }
 
-// hasKeyRules tells whether a group does something by key. It has done so from its beginning: see setUp.
-func (g *modelGroup) hasKeyRules() bool {
-	return g.rules.Ordered || g.rules.Fair || g.rules.MaxPerKey > 0 || g.rules.MaxKeyRate > 0 || len(g.keys.ownLimits) > 0 || g.rules.MaxRate > 0
+// hasKeyRules reports whether a group has order, fairness, limits by key or a rate.
+func (g *modelGroup) hasKeyRules() bool { return len(g.keys.ownLimits) > 0 || !g.hasOnlyOwnLimits() }
+
+// hasOnlyOwnLimits reports whether a group has no key rules other than the limits of single keys.
+func (g *modelGroup) hasOnlyOwnLimits() bool {
+	r := &g.rules
+	return !r.Ordered && !r.Fair && r.MaxPerKey == 0 && r.MaxKeyRate == 0 && r.MaxRate == 0
 }
+
+// tracksKeys reports whether messages of a group may wait in the lines of their keys, which outlast the key rules.
+func (g *modelGroup) tracksKeys() bool { return g.hasKeyRules() || g.keys.rulesChanged }
 
 func (g *modelGroup) limitOf(key string) modelKeyLimit {
 	limit, ok := g.keys.ownLimits[key]
@@ -114,9 +130,43 @@ func (m *model) keyAt(topic string, at modelPlace) string {
 	return m.topics[topic].queues[at.queue][at.offset].key
 }
 
-// countsAgainstKey tells whether a message of a group waits for its key, or runs for it.
-func (m *model) countsAgainstKey(group, topic string, at modelPlace) bool {
-	return m.groups[group].hasKeyRules() && (m.keyAt(topic, at) != "" || m.groups[group].rules.Fair)
+// countsAgainstKey reports whether the broker counts an unfinished message that has an entry against its key. After a
+// change of the rules, that is certain only for the leased messages of a group with key rules.
+func (m *model) countsAgainstKey(g *modelGroup, topic string, at modelPlace) bool {
+	e, ruled := g.subs[topic].entries[at], g.hasKeyRules() && (m.keyAt(topic, at) != "" || g.rules.Fair)
+	if g.keys.rulesChanged {
+		return e.hasKey || ruled && e.state == modelLeased
+	}
+	return ruled
+}
+
+// noteLag notes that the broker may overlook a key until the next tick.
+func (k *modelKeys) noteLag(key string) {
+	if k.lagging == nil {
+		k.lagging = map[string]bool{}
+	}
+	k.lagging[key] = true
+}
+
+// changeKeyRules calls change, which sets new key rules. The first key rule counts each lease as a start of its key.
+func (m *model) changeKeyRules(g *modelGroup, change func()) {
+	hadRules, wasOrdered := g.hasKeyRules(), g.rules.Ordered
+	for topic, sub := range g.subs {
+		for at, e := range sub.entries {
+			e.hasKey = e.hasKey || e.state == modelLeased && m.countsAgainstKey(g, topic, at)
+		}
+	}
+	change()
+	g.keys.rulesChanged = true
+	clear(g.keys.recentStartsMs)
+	for topic, sub := range g.subs {
+		for at, e := range sub.entries {
+			e.predatesOrder = e.isUnsettled() && (e.predatesOrder || !wasOrdered)
+			if !hadRules && e.state == modelLeased && !e.hasKey {
+				_ = m.countKeyStart(g, m.keyAt(topic, at), m.nowMs, 0)
+			}
+		}
+	}
 }
 
 // keyRoom is how many more messages of a key may start at a time.
@@ -133,7 +183,7 @@ func (m *model) keyRoom(g *modelGroup, key string, atMs int64) int {
 			holds := e.state == modelRequeued && e.readyEvent == 0 || e.state == modelDead && g.rules.OnDead == protocol.OnDeadHold
 			if e.state == modelLeased {
 				room--
-			} else if holds && g.rules.Ordered {
+			} else if holds && g.rules.Ordered && m.countsAgainstKey(g, topic, at) {
 				return 0
 			}
 		}
@@ -169,8 +219,13 @@ func (m *model) checkKeyRules(g *modelGroup, topic string, at modelPlace) error 
 	if room := m.keyRoom(g, key, m.fineMs); !m.isDue(g, topic, at) || room == 0 {
 		return fmt.Errorf("the message at %v of key %q is given out; its key has room for %d", at, key, room)
 	}
+	predatesOrder := func(at modelPlace) bool {
+		e := g.subs[topic].entries[at]
+		return e != nil && e.predatesOrder
+	}
 	for offset := uint64(0); g.rules.Ordered && key != "" && offset < at.offset; offset++ {
-		if before := (modelPlace{at.queue, offset}); m.keyAt(topic, before) == key && m.isDue(g, topic, before) {
+		if before := (modelPlace{at.queue, offset}); m.keyAt(topic, before) == key && m.isDue(g, topic, before) &&
+			!(predatesOrder(before) && g.subs[topic].entries[at] != nil) && !m.mayOvertakeCursor(g, topic, at) {
 			return fmt.Errorf("the message at %v of key %q is given out before that at %v", at, key, before)
 		}
 	}
@@ -180,8 +235,14 @@ func (m *model) checkKeyRules(g *modelGroup, topic string, at modelPlace) error 
 // mayReclaim tells whether a session may have a message again that it held.
 func (m *model) mayReclaim(g *modelGroup, topic string, at modelPlace, e *modelEntry) bool {
 	key := m.keyAt(topic, at)
-	if g.hasKeyRules() && e != nil && e.state == modelDead && (key == "" || !g.rules.Ordered || g.rules.OnDead != protocol.OnDeadHold) {
-		return false
+	if g.hasKeyRules() && e != nil && e.state == modelDead {
+		holdsKey := key != "" && g.rules.Ordered && g.rules.OnDead == protocol.OnDeadHold
+		if g.keys.rulesChanged {
+			holdsKey = e.hasKey
+		}
+		if !holdsKey {
+			return false
+		}
 	}
 	return m.mayRun(g, key)
 }

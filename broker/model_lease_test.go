@@ -435,7 +435,7 @@ func (m *model) reclaim(s *modelSession, receipts []modelReceipt, ms uint32, got
 		case e != nil && e.token == r.token && e.endReason == protocol.ReasonReleased:
 			refusal = m.refusal(protocol.Stale, protocol.ReasonReleased, e.token, e.sinceMs)
 		case !m.mayReclaim(g, r.topic, r.at, e):
-			refusal = m.refuseForKey(e)
+			refusal = m.refuseForKey(g, e)
 		case m.leaseCount(s.id) >= m.leasesPerSession:
 			refusal = m.refusal(protocol.LimitExceeded, protocol.ReasonNone, 0, 0)
 		case i >= len(got) || got[i].Status != protocol.OK:

@@ -97,6 +97,7 @@ func (m *model) reset(sub *modelSub, queue []modelMessage, q uint16, asked, begi
 		delete(sub.skipped, at)
 	}
 	sub.starts[q] = to
+	delete(sub.cursors, q)
 	sub.voidUpTo[q] = uint64(m.epoch)<<32 | uint64(m.newestGrant[m.epoch])
 	return a
 }

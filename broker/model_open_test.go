@@ -116,6 +116,10 @@ func (d *lockstep) stepOpen(group string) {
 func (d *lockstep) changeOpen(req *protocol.ChangeOpenRequest) {
 	group, topic := req.Messages.Group, req.Messages.Topic
 	d.logf("CHANGE_OPEN %d of %v of %s in %s", req.Change, req.Messages.Entries, group, topic)
+	a := d.request(protocol.OpChangeOpen, req)
+	if d.exceedsUnsettledLimit(a) {
+		return
+	}
 	sub := d.m.groups[group].subs[topic]
 	var want []protocol.Status
 	d.m.event++
@@ -136,14 +140,13 @@ func (d *lockstep) changeOpen(req *protocol.ChangeOpenRequest) {
 		case e == nil:
 			sub.entries[at] = &modelEntry{}
 			d.m.discard(sub.entries[at])
-		case e.state == modelLeased && d.m.countsAgainstKey(group, topic, at):
+		case e.state == modelLeased && d.m.countsAgainstKey(d.m.groups[group], topic, at):
 			e.cancelled = true
 		default:
 			d.m.discard(e)
 		}
 	}
 	var got protocol.DeadAnswer
-	a := d.request(protocol.OpChangeOpen, req)
 	if err := got.Decode(a.body); a.Status != protocol.OK || err != nil {
 		d.fail("CHANGE_OPEN: %s, %v", a.Status, err)
 	}

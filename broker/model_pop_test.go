@@ -156,9 +156,10 @@ func (m *model) queueOffer(g *modelGroup, topic string, q uint16) (x modelQueue)
 		x.room--
 	}
 	slices.SortFunc(x.returned, func(a, b modelPlace) int { return cmp.Compare(sub.entries[a].readyEvent, sub.entries[b].readyEvent) })
+	allowsNew := m.roomOf(g, topic, q).newMessages > 0
 	for offset, message := range m.topics[topic].queues[q] {
 		at := modelPlace{q, uint64(offset)}
-		if e := sub.entries[at]; e == nil && sub.isNew(at, &message) || e != nil && e.state == modelRequeued && e.unseen {
+		if e := sub.entries[at]; e == nil && allowsNew && sub.isNew(at, &message) || e != nil && e.state == modelRequeued && e.unseen {
 			x.fresh = append(x.fresh, at)
 		}
 	}
@@ -195,13 +196,16 @@ func (x *modelQueue) take(sub *modelSub, at modelPlace, fewBytes bool) error {
 
 // certainCount is how many messages p can have.
 func (m *model) certainCount(p *modelPop) (n int) {
+	g := m.groups[m.sessions[p.session].group]
 	switch {
-	case m.groups[m.sessions[p.session].group].rateRoom(m.nowMs) == 0:
+	case g.rateRoom(m.nowMs) == 0, m.disturbance == lostIndexEntry:
 		return 0
 	case m.mustGetSuspect(p):
 		return 1
 	case m.mayBeHeldBack(p):
 		return 0
+	case g.tracksKeys():
+		return min(len(m.certainByKey(g, p.topic, m.atBlockedLimit())), m.countAt(p, m.nowMs), 1)
 	}
 	return m.countAt(p, m.nowMs)
 }
@@ -220,7 +224,7 @@ func (m *model) countAt(p *modelPop, atMs int64) (n int) {
 	if m.runsAlone(p.session) {
 		return 0
 	}
-	if g.hasKeyRules() {
+	if g.tracksKeys() {
 		return min(m.countByKey(g, p.topic, atMs), g.rateRoom(atMs), p.max, m.leasesPerSession-m.leaseCount(p.session))
 	}
 	for q := range m.topics[p.topic].queues {
@@ -255,7 +259,7 @@ func (m *model) grant(p *modelPop, rows []modelRow) ([]protocol.LeaseRow, error)
 	case alone:
 	case len(rows) > 1 && total > p.maxBytes:
 		return nil, fmt.Errorf("%d bytes, at most %d were asked for", total, p.maxBytes)
-	case len(rows) > n, len(rows) < n && p.maxBytes == protocol.MaxPopBytes && !g.hasKeyRules(), len(rows) == 0:
+	case len(rows) > n, len(rows) == 0:
 		return nil, fmt.Errorf("%d messages, %d were to be had; the first: %+v", len(rows), n, rows[:min(len(rows), 1)])
 	}
 	if err := m.checkNewToken(rows[0].Token); err != nil {
@@ -265,10 +269,10 @@ func (m *model) grant(p *modelPop, rows []modelRow) ([]protocol.LeaseRow, error)
 	for q := range m.topics[p.topic].queues {
 		queues = append(queues, m.queueOffer(g, p.topic, uint16(q)))
 	}
-	if alone {
+	if alone || m.disturbance != "" {
 		sub.nextQueue = int(rows[0].at.queue)
 	}
-	inTurn := !g.hasKeyRules() && m.topics[p.topic].levelQueues == 0
+	inTurn := !g.tracksKeys() && m.topics[p.topic].levelQueues == 0 && m.disturbance == ""
 	if m.topics[p.topic].levelQueues != 0 {
 		if err := m.checkLevels(g, p, rows, alone); err != nil {
 			return nil, err
@@ -294,12 +298,18 @@ func (m *model) grant(p *modelPop, rows []modelRow) ([]protocol.LeaseRow, error)
 				return nil, err
 			}
 		}
-		if g.hasKeyRules() {
+		if err := m.checkRoom(g, p.topic, r.at); err != nil {
+			return nil, err
+		}
+		if g.tracksKeys() {
 			if err := m.checkKeyRules(g, p.topic, r.at); err != nil {
 				return nil, err
 			}
-		} else if !alone {
-			if err := queues[q].take(sub, r.at, p.maxBytes < protocol.MaxPopBytes); err != nil {
+		} else if !alone && m.disturbance != lostIndexEntry {
+			if m.roomOf(g, p.topic, q).newMessages <= 0 { // the earlier rows have used up the room
+				queues[q].fresh = slices.DeleteFunc(queues[q].fresh, func(at modelPlace) bool { return sub.entries[at] == nil })
+			}
+			if err := queues[q].take(sub, r.at, p.maxBytes < protocol.MaxPopBytes || m.disturbance != ""); err != nil {
 				return nil, err
 			}
 		}
@@ -316,6 +326,9 @@ func (m *model) grant(p *modelPop, rows []modelRow) ([]protocol.LeaseRow, error)
 		}
 		m.startLease(e, s, rows[0].Token, m.fineMs+g.messageLeaseMs(p, m.topics[p.topic].queues[q][r.at.offset].leaseMs))
 		want = append(want, m.row(g, e))
+	}
+	if len(rows) < p.max && p.maxBytes == protocol.MaxPopBytes && !g.tracksKeys() && m.disturbance == "" && m.countAt(p, m.nowMs) > 0 {
+		return nil, fmt.Errorf("the pop gets only %d messages, and leaves %d", len(rows), m.countAt(p, m.nowMs))
 	}
 	if p.sequence > 0 {
 		slot := s.slots[p.slot]

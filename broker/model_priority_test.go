@@ -27,7 +27,7 @@ type modelKeyLevels struct {
 	starved   [3]int // only starts while the level had a blocked message, and the key had none of a third level
 }
 
-// blockedRanks reports in which levels a key has messages that the cursor has passed without delivering them, and in
+// blockedRanks reports in which levels a key has messages that the cursor has passed and the limits allow, and in
 // which it has any message to deliver.
 func (m *model) blockedRanks(g *modelGroup, topic, key string) (blocked, open [3]bool) {
 	t, sub := m.topics[topic], g.subs[topic]
@@ -36,7 +36,8 @@ func (m *model) blockedRanks(g *modelGroup, topic, key string) (blocked, open [3
 			if at := (modelPlace{uint16(q), uint64(offset)}); message.key == key && m.isDue(g, topic, at) {
 				rank := t.rankOf(at.queue)
 				open[rank] = true
-				blocked[rank] = blocked[rank] || sub.entries[at] == nil && m.cursorHasPassed(modelReceipt{sub: sub.id, at: at})
+				blocked[rank] = blocked[rank] || sub.entries[at] == nil && m.cursorHasPassed(modelReceipt{sub: sub.id, at: at}) &&
+					m.roomOf(g, topic, at.queue).allows(nil)
 			}
 		}
 	}
@@ -75,25 +76,16 @@ func (t *modelTopic) rankOf(queue uint16) int { return [...]int{1, 0, 2}[queue/t
 
 // certainByRank returns how many messages of each level a pop is certain to find.
 func (m *model) certainByRank(g *modelGroup, topic string) (n [3]int) {
-	if g.hasKeyRules() && m.keysLag {
-		return n
-	}
 	t := m.topics[topic]
-	for q, queue := range t.queues {
-		rank := t.rankOf(uint16(q))
-		if !g.hasKeyRules() {
-			x := m.queueOffer(g, topic, uint16(q))
-			n[rank] += x.available()
-			continue
+	switch {
+	case !g.tracksKeys() && m.disturbance != lostIndexEntry:
+		for q := range uint16(len(t.queues)) {
+			x := m.queueOffer(g, topic, q)
+			n[t.rankOf(q)] += x.available()
 		}
-		for offset, message := range queue {
-			at := modelPlace{uint16(q), uint64(offset)}
-			if e := g.subs[topic].entries[at]; e != nil && e.isReadySuspect() {
-				return [3]int{} // it keeps a place in the limits of its key
-			}
-			if m.isDue(g, topic, at) && m.keyRoom(g, message.key, m.nowMs) > 0 {
-				n[rank] = 1
-			}
+	case !g.subs[topic].hasReadySuspect(): // a suspect keeps a place in the limits of its key
+		for _, at := range m.certainByKey(g, topic, m.atBlockedLimit()) {
+			n[t.rankOf(at.queue)] = 1
 		}
 	}
 	return n
@@ -108,7 +100,8 @@ func (m *model) checkLevels(g *modelGroup, p *modelPop, rows []modelRow, alone b
 	}
 	t, levels := m.topics[p.topic], &g.subs[p.topic].levels
 	available := m.certainByRank(g, p.topic)
-	exact := !g.hasKeyRules() && p.maxBytes == protocol.MaxPopBytes // otherwise a row can take the room of another
+	// The counts are exact unless one row can take the room of another.
+	exact := !g.tracksKeys() && p.maxBytes == protocol.MaxPopBytes && m.limits == modelNoLimits && m.disturbance == ""
 	var taken [3]int
 	var overtaken [3]bool
 	for i, r := range rows {

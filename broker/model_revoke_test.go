@@ -32,15 +32,18 @@ func (g *modelGroup) stoppingOn(key string) (n int) {
 // revoke notes that the handler of a message, if it has one, is about to lose its lease. It stops by untilMs.
 func (m *model) revoke(group, topic string, at modelPlace, untilMs int64) {
 	g := m.groups[group]
-	if e := g.subs[topic].entries[at]; e.state == modelLeased && m.countsAgainstKey(group, topic, at) {
+	if e := g.subs[topic].entries[at]; e.state == modelLeased && m.countsAgainstKey(g, topic, at) {
 		h := modelHandler{e.session, e.token, at, m.keyAt(topic, at), min(e.endMs, untilMs)}
 		g.keys.stopping = append(g.keys.stopping, h)
 	}
 }
 
+// revokeQueue prepares a reset or a purge, which removes the unfinished messages of a queue from their keys.
 func (m *model) revokeQueue(group, topic string, queue uint16) {
-	for at := range m.groups[group].subs[topic].entries {
-		if at.queue == queue {
+	g := m.groups[group]
+	for at, e := range g.subs[topic].entries {
+		if at.queue == queue && e.state != modelFinished {
+			g.keys.noteLag(m.keyAt(topic, at))
 			m.revoke(group, topic, at, 1<<62)
 		}
 	}
@@ -50,7 +53,7 @@ func (m *model) revokeQueue(group, topic string, queue uint16) {
 func (m *model) revokeSession(s *modelSession) {
 	for topic, sub := range m.groups[s.group].subs {
 		for at, e := range sub.entries {
-			if e.session == s.id {
+			if e.session == s.id && m.groups[s.group].hasKeyRules() {
 				m.revoke(s.group, topic, at, 1<<62)
 			}
 		}
@@ -86,8 +89,8 @@ func (m *model) stopHandlers(stopped func(modelHandler) bool) {
 
 // refuseForKey is the answer to a reclaim whose key has no room. Token and age are those of the lease before, if the
 // broker knows the message together with its key.
-func (m *model) refuseForKey(e *modelEntry) *protocol.SettleResult {
-	if e == nil {
+func (m *model) refuseForKey(g *modelGroup, e *modelEntry) *protocol.SettleResult {
+	if e == nil || g.keys.rulesChanged && !e.hasKey && e.state != modelDead {
 		return m.refusal(protocol.Stale, protocol.ReasonSessionExpired, 0, 0)
 	}
 	return m.refusal(protocol.Stale, protocol.ReasonSessionExpired, e.token, e.sinceMs)

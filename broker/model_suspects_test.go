@@ -18,6 +18,15 @@ func (e *modelEntry) isReadySuspect() bool {
 	return e.state == modelRequeued && e.readyEvent > 0 && e.isSuspect()
 }
 
+func (s *modelSub) hasReadySuspect() bool {
+	for _, e := range s.entries {
+		if e.isReadySuspect() {
+			return true
+		}
+	}
+	return false
+}
+
 // countLoss counts a session loss and reports whether it makes the message a dead letter.
 func (g *modelGroup) countLoss(e *modelEntry, alone bool) bool {
 	e.counts.losses++
@@ -45,10 +54,8 @@ func (m *model) runsAlone(session uint64) bool {
 // mayBeHeldBack reports whether a suspect may be the reason why p gets nothing.
 func (m *model) mayBeHeldBack(p *modelPop) bool {
 	for _, sub := range m.groups[m.sessions[p.session].group].subs {
-		for _, e := range sub.entries {
-			if e.isReadySuspect() {
-				return true
-			}
+		if sub.hasReadySuspect() {
+			return true
 		}
 	}
 	return m.runsAlone(p.session)

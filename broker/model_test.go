@@ -40,8 +40,9 @@ type model struct {
 	// justTicked is set right after a tick. Only a tick tells a waiting pop that its session is back, or that its connection
 	// is free for another suspect.
 	justTicked bool
-	// keysLag is set from a reset or a purge until the next tick, which opens the keys that removed messages had blocked.
-	keysLag bool
+	// disturbance is what the current pop meets, if anything.
+	disturbance modelDisturbance
+	limits      modelLimits
 
 	epoch       uint32
 	newestGrant map[uint32]uint32 // of each epoch, the newest number of a grant that the log has
@@ -76,6 +77,14 @@ type model struct {
 	// machineMs is the clock of the machine, which goes on while the broker is down.
 	machineMs func() int64
 }
+
+// modelDisturbance is a condition under which a pop may leave deliverable messages, and take others out of turn.
+type modelDisturbance string
+
+const (
+	unloadedIndex  modelDisturbance = "an index that is not in memory"
+	lostIndexEntry modelDisturbance = "a lost index entry"
+)
 
 // Where the broker does otherwise than the documents say. Each goes, with what it switches, when one of the two has
 // been mended.
@@ -131,6 +140,7 @@ type modelTotal struct{ token, ms uint64 }
 type modelSub struct {
 	id      uint32 // its incarnation
 	starts  []uint64
+	cursors map[uint16]uint64          // by queue: the broker's cursor when it was last idle
 	entries map[modelPlace]*modelEntry // of messages that are not new
 	results map[modelPlace]string      // see model_results_test.go
 
@@ -168,29 +178,31 @@ type modelEntry struct {
 	// endMs is when the lease ends (leased) or when the message is visible (waiting).
 	endMs int64
 	// sinceMs is when the newest grant was made (leased), when the lease ended (waiting), when it was settled.
-	sinceMs    int64
-	readyEvent int             // waiting: the event that made it ready; 0: not yet
-	endReason  protocol.Reason // waiting: how its lease ended: EXPIRED, RELEASED or the end of its session
-	remembered bool            // settled: the broker remembers it
-	restored   bool            // it became known by the receipt of a grant that was lost in a crash
-	ordinal    uint32          // changes of the newest grant
-	lastChange modelChange     // what the newest of them did; those before it have all changed the end of the lease
-	renewals   int             // of them, those that cost a renewal
-	counts     modelCounts
-	totalMs    uint64 // the newest grant and all its renewals together; 0: no cap
-	unseen     bool   // waiting in its place: its newest grant does not count
-	grants     int    // with those that do not count
-	discarded  bool   // settled: by no receipt
-	removed    bool   // settled: by a limit of the topic
-	dropped    bool   // discarded: as a dead letter
-	retried    bool   // limits of the topic keep it as they keep a retried dead letter
-	wasDead    bool   // it was retried as a dead letter, so it has no start deadline
-	checkpoint []byte
-	revoked    bool // waiting: somebody has released its lease
-	stalled    bool // taken: by the broker, from a stalled consumer
-	shortened  bool // leased: the newest change of its end was an earlier one, by its holder
-	cancelled  bool // leased: its end is the end of the message
-	workerLost bool // its last attempt ended with its session, or ran out while that was absent
+	sinceMs       int64
+	readyEvent    int             // waiting: the event that made it ready; 0: not yet
+	endReason     protocol.Reason // waiting: how its lease ended: EXPIRED, RELEASED or the end of its session
+	remembered    bool            // settled: the broker remembers it
+	restored      bool            // it became known by the receipt of a grant that was lost in a crash
+	ordinal       uint32          // changes of the newest grant
+	lastChange    modelChange     // what the newest of them did; those before it have all changed the end of the lease
+	renewals      int             // of them, those that cost a renewal
+	counts        modelCounts
+	totalMs       uint64 // the newest grant and all its renewals together; 0: no cap
+	unseen        bool   // waiting in its place: its newest grant does not count
+	grants        int    // with those that do not count
+	discarded     bool   // settled: by no receipt
+	removed       bool   // settled: by a limit of the topic
+	dropped       bool   // discarded: as a dead letter
+	retried       bool   // limits of the topic keep it as they keep a retried dead letter
+	wasDead       bool   // it was retried as a dead letter, so it has no start deadline
+	checkpoint    []byte
+	revoked       bool // waiting: somebody has released its lease
+	stalled       bool // taken: by the broker, from a stalled consumer
+	shortened     bool // leased: the newest change of its end was an earlier one, by its holder
+	cancelled     bool // leased: its end is the end of the message
+	hasKey        bool // the broker has recorded its key; observed only after a change of the key rules
+	predatesOrder bool // it was unsettled when its group became ordered
+	workerLost    bool // its last attempt ended with its session, or ran out while that was absent
 }
 
 // modelChange is what a change asks for: a repetition asks for the same.
@@ -481,7 +493,10 @@ func (m *model) refuseWaitingPops(refusal modelRefusal, which func(*modelPop) bo
 // silent end, if two rounds of markers have found them silent still.
 func (m *model) tick(nowMs int64) {
 	m.noteOutage(nowMs - m.nowMs)
-	m.nowMs, m.fineMs, m.keysLag = nowMs, nowMs, false
+	m.nowMs, m.fineMs = nowMs, nowMs
+	for _, g := range m.groups {
+		g.keys.lagging = nil
+	}
 	m.event++
 	m.stopHandlers(func(h modelHandler) bool { return h.untilMs <= nowMs })
 	alone := map[uint64]bool{}

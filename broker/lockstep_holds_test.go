@@ -1,0 +1,134 @@
+package broker
+
+import (
+	"fmt"
+
+	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// The steps in this file give the broker reasons to hold ready messages back: small limits, and an index that is not in
+// memory.
+
+// chooseLimits gives half of the histories small limits on unsettled or blocked messages.
+func (d *lockstep) chooseLimits() {
+	limits := modelNoLimits
+	switch d.rnd.IntN(10) {
+	case 0, 1:
+		limits.unsettled = one(d.rnd, 7, 12, 20)
+	case 2:
+		limits.unsettledPerQueue = one(d.rnd, 2, 3, 5)
+	case 3:
+		limits.blocked = one(d.rnd, 2, 5, 12)
+	case 4:
+		limits = modelLimits{one(d.rnd, 12, 30), one(d.rnd, 3, 6), one(d.rnd, 5, 80)}
+	}
+	orDefault := func(limit int) int { return limit % modelNoLimit }
+	d.o.Limits.Unsettled, d.o.Limits.UnsettledQueue = orDefault(limits.unsettled), orDefault(limits.unsettledPerQueue)
+	d.o.Limits.Parked, d.m.limits = orDefault(limits.blocked), limits
+	d.logf("the limits are %+v", limits)
+	d.e.Adjust(Adjustable{Limits: d.o.Limits})
+}
+
+// checkLimitStatus checks whether a pop that got no message was rightly told of a limit, or rightly not.
+func (d *lockstep) checkLimitStatus(status protocol.Status, mayBeEmpty, mayBeRefused bool) {
+	switch {
+	case status == protocol.Empty && !mayBeEmpty:
+		d.fail("the pop gets EMPTY although a limit holds its messages back")
+	case status == protocol.LimitExceeded && !mayBeRefused:
+		d.fail("the pop gets LIMIT_EXCEEDED although no limit holds a message back")
+	case status == protocol.LimitExceeded:
+		d.coverage["pops that a limit holds back"]++
+	}
+}
+
+// exceedsUnsettledLimit reports whether an operator's request was refused by a small limit on unsettled messages. The
+// model does not predict those refusals.
+func (d *lockstep) exceedsUnsettledLimit(a answer) bool {
+	return a.Status == protocol.LimitExceeded && d.m.limits.unsettled != modelNoLimit
+}
+
+// observe copies into the model what the documents leave to the broker: how far each cursor has read, and which keys it
+// has recorded since a change of the key rules. The broker must be idle.
+func (d *lockstep) observe() {
+	sec := d.e.enter()
+	defer sec.Unlock()
+	table := sec.State.Leases
+	for _, g := range d.m.groups {
+		for _, sub := range g.subs {
+			slot, _ := table.SlotOf(sub.id)
+			sub.cursors = map[uint16]uint64{}
+			for q := range uint16(len(sub.starts)) {
+				sub.cursors[q] = table.Position(slot, q).Next
+			}
+			if g.keys.rulesChanged {
+				for at, e := range sub.entries {
+					e.hasKey = table.HasKey(slot, at.queue, at.offset)
+				}
+			}
+		}
+	}
+}
+
+// compareBlocked checks the number of blocked messages against the model and against its limit.
+func (d *lockstep) compareBlocked() {
+	if d.m.limits.blocked == modelNoLimit {
+		return
+	}
+	blocked := d.e.node.State.Leases.Parked()
+	if blocked > d.m.limits.blocked {
+		d.fail("%d messages are blocked, and the limit is %d", blocked, d.m.limits.blocked)
+	}
+	d.wantEqual("blocked messages", blocked, d.m.blockedCount())
+}
+
+// stepBurst sends a backlog to a topic, and has one client pop until a limit stops it.
+func (d *lockstep) stepBurst() {
+	x, topic := one(d.rnd, d.clients...), one(d.rnd, d.topics...)
+	d.registerIfEnded(x)
+	for range 1 + d.rnd.IntN(3) {
+		d.sendTo(topic)
+	}
+	had := len(d.receipts)
+	for range 1 + d.rnd.IntN(2) {
+		d.pop(x, popRequest(x.session, topic, one(d.rnd, 3, 20)), false)
+	}
+	if d.rnd.IntN(2) == 0 {
+		d.ackSince(x, had)
+	}
+}
+
+// stepDisturbedPop has a client pop while the index is not in memory.
+func (d *lockstep) stepDisturbedPop() {
+	x, topic := one(d.rnd, d.clients...), one(d.rnd, d.topics...)
+	if !d.isLive(x.session) || d.m.groups[x.group].subs[topic] == nil {
+		return
+	}
+	d.awaitIdle()
+	d.m.disturbance = unloadedIndex
+	d.logf("the next pop meets %s", d.m.disturbance)
+	d.coverage[fmt.Sprint("pops that meet ", d.m.disturbance)]++
+	d.unloadIndex(topic)
+	d.pop(x, popRequest(x.session, topic, one(d.rnd, 1, 3, 20)), false)
+	d.loadIndex()
+	d.awaitIdle()
+	d.m.disturbance = ""
+}
+
+// unloadIndex makes the index read the entries of some queues from their files again, as it does after a restart.
+func (d *lockstep) unloadIndex(topic string) {
+	if err := d.e.node.Index.Sync(); err != nil {
+		d.fail("the index was not stored: %v", err)
+	}
+	sec := d.e.enter()
+	defer sec.Unlock()
+	slot, _ := sec.State.Topics.Named(topic)
+	for i := range sec.State.Topics.At(slot).Queues {
+		q, unload := sec.Index.Queue(sec.State.Topics.At(slot).ID, i), d.rnd.IntN(3) > 0
+		for offset := q.Begin(); unload && offset < q.End(); offset += consumequeue.BlockEntries {
+			if b, ok := q.Block(offset); ok {
+				b.From = b.To
+			}
+		}
+	}
+}
