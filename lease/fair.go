@@ -10,7 +10,7 @@ import (
 
 // A fair group serves the key with the fewest leased messages first. The broker moves the cursors past the whole
 // backlog, so that every message waits in the keyQueue of its key, and then chooses among the open keyQueues
-// (broker/internal/leader/planfair.go).
+// (broker/internal/leader/pick/shares.go).
 //
 // The list of a cursor's open keyQueues is sorted by rank, which is the number of leased messages of the key. Within a
 // rank, the keyQueues take turns. Table.rankHeads marks where the ranks begin, so that the cost of a change does not

@@ -87,8 +87,10 @@ type OpenKey struct {
 	// Leased is the number of the key's leased messages in a fair group, and otherwise 0.
 	Leased int
 	// Waited orders the open keys of all queues: the key with the greatest value has waited longest for its turn.
-	Waited   int
-	keyQueue uint32
+	Waited int
+	// HasReturned reports whether some of its messages were delivered before.
+	HasReturned bool
+	keyQueue    uint32
 }
 
 // openKey describes keyQueue l, whose key may start room messages.
@@ -96,7 +98,7 @@ func (t *Table) openKey(l, room uint32) OpenKey {
 	x := t.keyQueues.At(l)
 	return OpenKey{
 		Key: t.keys.rows.At(x.key).hash, Room: int(min(room, 1<<30)), Queue: t.cursors.At(x.cursor).queue,
-		Overtaken: x.overtaken, Leased: int(x.rank), Waited: t.waited(x), keyQueue: l,
+		Overtaken: x.overtaken, Leased: int(x.rank), Waited: t.waited(x), HasReturned: x.ready.count > 0, keyQueue: l,
 	}
 }
 

@@ -6,7 +6,7 @@ package lease
 //
 // A key is active while it has leased, requeued or blocked messages. It has one keyQueue for each cursor in which it
 // has such messages. A keyQueue is open while it has a message to deliver and its key may start one. Pops take messages
-// from open keyQueues (broker/internal/leader/planbykey.go). The set of open keyQueues and their ready lists are
+// from open keyQueues (broker/internal/leader/pick). The set of open keyQueues and their ready lists are
 // derived state.
 //
 // The table does not know the key of a message that was granted before its group had key rules, or that was retried as

@@ -1,9 +1,11 @@
 package leader
 
 import (
+	"cmp"
 	"math/bits"
 
 	"github.com/leasemq/leasemq/background"
+	"github.com/leasemq/leasemq/broker/internal/leader/pick"
 )
 
 // The methods in this file let the tests of package broker drive and observe a leader with Options.Manual.
@@ -19,7 +21,8 @@ type Inspection struct {
 	HeldBackConns int
 	Searches      int // running searches for the start of a subscription
 	PausedGroups  int
-	Claims        uint32 // claims of assigned queues in this epoch
+	KeyedHolds    pick.Hold // the reasons for which pops of groups with key rules have left messages
+	Claims        uint32    // claims of assigned queues in this epoch
 }
 
 // Inspect takes the lock and describes the leader's memory.
@@ -30,6 +33,7 @@ func (ld *Leader) Inspect() Inspection {
 		Holds: ld.holds, Waiting: ld.waiting.count,
 		WorkLeft: ld.workLeft.Load(), HeldBackConns: ld.waiting.heldBackConns,
 		Searches: len(ld.pops.starting), PausedGroups: len(ld.subs.paused), Claims: ld.shares.Claims(),
+		KeyedHolds: ld.planner.keyedHolds,
 	}
 	_, x.Timed = ld.waiting.wheel.Next()
 	for i := range ld.subs.bySlot {
@@ -57,3 +61,11 @@ func (ld *Leader) Evict() { ld.evictor.Evict() }
 
 // KeepIndexInMemory stops ticks from writing and unloading blocks of the queue index.
 func (ld *Leader) KeepIndexInMemory() { ld.ticker.stopIndexTicks() }
+
+// LimitGrantRecords lowers the size of grant records, so that a few messages fill one. The zero value restores the size.
+// It takes the lock.
+func (ld *Leader) LimitGrantRecords(size pick.RecordSize) {
+	ld.Lock()
+	defer ld.Unlock()
+	ld.planner.recordSize = cmp.Or(size, maxGrantSize)
+}

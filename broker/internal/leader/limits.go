@@ -1,5 +1,7 @@
 package leader
 
+import "github.com/leasemq/leasemq/broker/internal/leader/pick"
+
 const (
 	// The following sizes are worst cases, which are reserved in the log's buffer before a request is decided. A pop
 	// may create a topic and a subscription of 1,024 queues, grant maxGrantRuns runs, and release the 256 leases of a
@@ -21,6 +23,10 @@ const (
 	expireSlice = 1000
 	// skipSlice is how many offsets one pop may skip by its filter in one hold.
 	skipSlice = 4096
+	// maxGrantKeys is how many messages one pop may grant or block in one hold.
+	maxGrantKeys = 2048
+	// blockRounds is how often a new pop tries again in the same hold if it has only blocked messages so far.
+	blockRounds = 4
 	// serveSlice is how many messages one hold grants to waiting pops.
 	serveSlice = 4096
 	// While clients have much unread output, a pop costs popWeight plus its messages, times congestedWeight.
@@ -35,3 +41,6 @@ const (
 	// maxSpanGap is the longest gap within one read. Copying more bytes costs more than another system call.
 	maxSpanGap = 16 << 10
 )
+
+// maxGrantSize bounds one grant record.
+var maxGrantSize = pick.RecordSize{Runs: maxGrantRuns, Skipped: skipSlice, Keys: maxGrantKeys}

@@ -2,7 +2,9 @@ package leader
 
 import (
 	"cmp"
+	"slices"
 
+	"github.com/leasemq/leasemq/broker/internal/leader/pick"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
@@ -117,7 +119,7 @@ func (ps *pops) beginPop(w *Pop) (done bool) {
 		case popGranted:
 			return true
 		case popMore:
-			if !ps.planner.plan.any || round < blockRounds {
+			if !ps.planner.picker.HasKeys || round < blockRounds {
 				continue
 			}
 		case popGone, popSessionFull:
@@ -231,7 +233,7 @@ func (ps *pops) tryGrant(w *Pop, nowMs int64) popOutcome {
 var grantNeed = journal.Need{Bytes: maxPopLogBytes, Disk: journal.ForState, What: "leases"}
 
 // grant appends the GRANT record of the plan and fills w.result.
-func (ps *pops) grant(w *Pop, p *plan, nowMs int64) {
+func (ps *pops) grant(w *Pop, p *pick.Plan, nowMs int64) {
 	table := ps.State.Leases
 	epoch, number := ps.grantNumber()
 	g, _ := ps.State.Sessions.GroupByID(w.group)
@@ -242,18 +244,17 @@ func (ps *pops) grant(w *Pop, p *plan, nowMs int64) {
 	rec := &ps.grantRecord
 	*rec = codec.Grant{
 		Sub: w.subID, Number: number, Session: w.session, DeadlineMs: nowMs + leaseMs,
-		PopSequence: w.sequence, PopSlot: w.slot, Lost: w.lost, Runs: p.runs,
+		PopSequence: w.sequence, PopSlot: w.slot, Lost: w.lost, Runs: p.Runs,
 	}
 	dropped := table.Dropped()
 	// A first grant may be sent before its record is stable. If the record is lost, the receipt proves the grant.
 	// A grant that frees a unique key must not be lost, or the key would be taken again while its job runs.
-	early := !p.again && !w.fullGate && !p.any && !ps.State.Topics.UniqueUntilStarted(w.topic)
+	early := !p.MayHaveRun && !w.fullGate && !p.HasKeys && !ps.State.Topics.UniqueUntilStarted(w.topic)
 	var h codec.Header
-	if p.any {
+	if p.HasKeys {
 		byKey := &ps.grantByKeyRecord
-		*byKey = codec.GrantByKey{Grant: *rec, AtMs: nowMs, Keys: p.keys}
+		*byKey = codec.GrantByKey{Grant: *rec, AtMs: nowMs, Keys: p.Keys}
 		h = ps.Tx.Append(byKey)
-		ps.planner.markOpenQueues(w.sub)
 	} else if early {
 		h = ps.Tx.AppendLazy(rec) // usually flushed with its ack
 	} else {
@@ -261,11 +262,16 @@ func (ps *pops) grant(w *Pop, p *plan, nowMs int64) {
 	}
 	ps.Measures.Grant(uint64(epoch)<<32|uint64(rec.Number), nowMs)
 	ps.Stats.Dropped.Add(table.Dropped() - dropped)
-	if len(p.rows) == 0 {
+	if len(p.Rows) == 0 {
 		return
 	}
 	res := &w.result
-	res.rows = append(res.rows[:0], p.rows...)
+	res.rows = slices.Grow(res.rows[:0], len(p.Rows))
+	for _, r := range p.Rows {
+		res.rows = append(res.rows, popRow{
+			offset: r.Offset, position: r.Position, size: r.Size, flags: r.Flags, queue: r.Queue, attempts: 1,
+		})
+	}
 	res.noted, res.checkpoints = false, nil
 	res.token = uint64(epoch)<<32 | uint64(rec.Number)
 	res.grantMs, res.leaseMs, res.startMs = h.LeaseMs, leaseMs, nowMs
@@ -278,14 +284,14 @@ func (ps *pops) grant(w *Pop, p *plan, nowMs int64) {
 	} else {
 		w.Gate = ps.Log.Appended()
 	}
-	if p.known || w.fullGate {
+	if p.Redelivers || w.fullGate {
 		for i := range res.rows {
 			row := &res.rows[i]
 			if got, ok := table.Granted(w.sub, row.queue, row.offset); ok {
 				row.attempts, row.failures, row.expiries, row.losses = got.Attempts, got.Failures, got.Expiries, got.Losses
 				row.checkpoint = got.Checkpoint
 				res.noted = res.noted || got.Checkpoint != 0
-				if got.Attempts > 1 && p.again {
+				if got.Attempts > 1 && p.MayHaveRun {
 					ps.Stats.Redelivered.Add(1)
 					ps.Stats.RedeliveredAfter[got.After].Add(1)
 					ps.Measures.Of(w.group).Redelivered[got.After]++

@@ -2,6 +2,7 @@ package leader
 
 import (
 	"github.com/leasemq/leasemq/assign"
+	"github.com/leasemq/leasemq/broker/internal/leader/pick"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
@@ -102,22 +103,22 @@ func (pl *planner) planPull(w *Pop, queueSlot uint32) popOutcome {
 	res.rows, res.noted, res.checkpoints = res.rows[:0], false, nil
 	ahead, bytes := table.Position(w.sub, q).Ahead > 0, 0
 	offset := max(w.pull.offset, pl.State.Topics.Queue(queueSlot).Begin)
-	nothing := popNothing
+	topic, nothing := pl.topicOf(w.sub, w.topic), popNothing
 	for passed := 0; offset < w.pull.end && len(res.rows) < w.max; offset++ {
 		if passed >= skipSlice {
 			nothing = popMore
 			break
 		}
-		entry, v := pl.inspect(w.sub, queueSlot, offset)
-		if v == notLoaded {
+		entry, v := topic.Entry(q, offset)
+		if v == pick.NotLoaded {
 			nothing = popLoading
 			break
 		}
-		if v == entryLost {
+		if v == pick.EntryLost {
 			pl.indexHole(w, q, offset)
 			break
 		}
-		if v != deliverable || ahead && table.Known(w.sub, q, offset) {
+		if v != pick.Deliverable || ahead && table.Known(w.sub, q, offset) {
 			passed++
 			pl.noteRead(w.sub, entry.Position)
 			continue

@@ -3,6 +3,7 @@ package leader
 import (
 	"slices"
 
+	"github.com/leasemq/leasemq/broker/internal/leader/pick"
 	"github.com/leasemq/leasemq/internal/text/errorprint"
 )
 
@@ -22,60 +23,19 @@ import (
 // reservation is the session that is kept free for the suspects of one subscription.
 type reservation struct {
 	sub, subID uint32 // slot and id of the subscription
-	group      uint32 // id of its group
 	session    uint64 // 0: none is reserved
 	conn       *Conn  // over which the session last popped the subscription
 	untilMs    int64  // lease clock at which the reservation ends unless the session pops the subscription again
 }
 
-// suspectPlan is the part of a plan that concerns suspects.
-type suspectPlan struct {
-	suspects     bool // the subscription has ready suspects
-	suspectWaits bool // one of them could start
-	alone        bool // the plan is for one suspect and nothing else
-}
-
-// planSuspects plans a suspect for w if its session may have one. It returns false if the session must get nothing.
-func (pl *planner) planSuspects(w *Pop, p *plan) bool {
-	table := pl.State.Leases
-	p.suspectPlan = suspectPlan{suspects: table.HasSuspects(w.sub)}
-	if table.RunsAlone(w.sessSlot) {
-		return false
+// planSuspectOrReserve is called while a suspect could start. It plans the suspect for w if the session may have it, and
+// reports whether it did. Otherwise it may reserve the session.
+func (pl *planner) planSuspectOrReserve(w *Pop, p *pick.Picker) (alone bool) {
+	eligible := !pl.isAbsent(w.sessSlot, p.NowMs) && !pl.runsAlone(w.conn.suspectHolder)
+	if eligible && pl.State.Leases.Held(w.sessSlot) == 0 && p.PickSuspect() {
+		return true
 	}
-	if p.suspectWaits = p.suspects && pl.suspectCanStart(w.group, w.sub, p.nowMs); p.suspectWaits {
-		eligible := !pl.isAbsent(w.sessSlot, p.nowMs) && !pl.runsAlone(w.conn.suspectHolder)
-		if eligible && table.Held(w.sessSlot) == 0 && pl.planSuspect(w, p) {
-			return true
-		}
-		pl.reserve(w, eligible, p.nowMs)
-	}
-	return !pl.isReserved(w.session)
-}
-
-// planSuspect plans the next suspect of the subscription of w. It returns false if the plan is still empty.
-func (pl *planner) planSuspect(w *Pop, p *plan) bool {
-	p.alone = true
-	for q := range uint16(pl.State.Leases.Queues(w.sub)) {
-		if offset, ok := pl.State.Leases.NextSuspect(w.sub, q, p.nowMs); ok {
-			x := pl.beginQueue(w, p, q, 1)
-			if pl.planKnown(w, p, &x, &knownPlan{}, offset, false); len(p.runs) > 0 || p.load {
-				return true
-			}
-		}
-	}
-	p.alone = false
-	return false
-}
-
-// suspectCanStart reports whether a subscription has a ready suspect that its queue and its key have room for.
-func (pl *planner) suspectCanStart(group, sub uint32, nowMs int64) bool {
-	table := pl.State.Leases
-	g, _ := pl.State.Sessions.GroupByID(group)
-	for q := range uint16(table.Queues(sub)) {
-		if _, ok := table.NextSuspect(sub, q, nowMs); ok && table.Position(sub, q).Leased < g.Rules.MaxInFlight {
-			return true
-		}
-	}
+	pl.reserve(w, eligible, p.NowMs)
 	return false
 }
 
@@ -96,7 +56,7 @@ func (pl *planner) runsAlone(session uint64) bool {
 func (pl *planner) reserve(w *Pop, eligible bool, nowMs int64) {
 	i := slices.IndexFunc(pl.reserved, func(r reservation) bool { return r.subID == w.subID })
 	if i < 0 {
-		i, pl.reserved = len(pl.reserved), append(pl.reserved, reservation{sub: w.sub, subID: w.subID, group: w.group})
+		i, pl.reserved = len(pl.reserved), append(pl.reserved, reservation{sub: w.sub, subID: w.subID})
 	}
 	if r := &pl.reserved[i]; eligible && (r.session == 0 || r.session == w.session) {
 		timeoutMs := int64(pl.State.Sessions.SessionAt(w.sessSlot).TimeoutMs)
@@ -115,7 +75,7 @@ func (pl *planner) reviewReservations(nowMs int64) {
 		live, lives := pl.State.Sessions.Live(r.session)
 		usable := r.session == 0 ||
 			lives && nowMs < r.untilMs && !pl.runsAlone(r.session) && !pl.runsAlone(r.conn.suspectHolder)
-		if usable && pl.subs.bySlot[r.sub].id == r.subID && pl.suspectCanStart(r.group, r.sub, nowMs) {
+		if usable && pl.subs.bySlot[r.sub].id == r.subID && pl.begin(r.sub, 0, 0, nowMs).SuspectWaits() {
 			return false
 		}
 		pl.waiting.markDirty(r.sub)

@@ -138,7 +138,7 @@ func (ld *Leader) deliverable(w *Pop, q uint16) bool {
 	if !found && pos.ByKey {
 		leases.EachOpen(w.sub, q, nowMs, func(k lease.OpenKey) bool {
 			leases.EachOfKey(k, !allowsNew, func(offset uint64, _ bool) bool {
-				if offset < pos.Next { // see wouldOvertake
+				if offset < pos.Next { // an ordered job ahead of the cursor waits for it
 					look(offset)
 				}
 				return false

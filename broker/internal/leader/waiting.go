@@ -315,7 +315,7 @@ func (wp *waitingPops) serve(limit int) (more bool) {
 				}
 			case popMore:
 				wp.markDirty(slot)
-				if i := slices.Index(wp.dirty, slot); i > 0 && wp.planner.bySub[slot].scan.unfinished { // other groups go first
+				if i := slices.Index(wp.dirty, slot); i > 0 && wp.planner.bySub[slot].sorting.unfinished { // other groups go first
 					wp.dirty[0], wp.dirty[i] = slot, wp.dirty[0]
 				}
 				return true
