@@ -3,12 +3,13 @@ package broker
 import (
 	"fmt"
 
+	"github.com/leasemq/leasemq/broker/internal/leader/pick"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// The steps in this file give the broker reasons to hold ready messages back: small limits, and an index that is not in
-// memory.
+// The steps in this file give the broker reasons to hold ready messages back: small limits, small records, and an index that
+// is damaged or not in memory.
 
 // chooseLimits gives half of the histories small limits on unsettled or blocked messages.
 func (d *lockstep) chooseLimits() {
@@ -98,21 +99,87 @@ func (d *lockstep) stepBurst() {
 	}
 }
 
-// stepDisturbedPop has a client pop while the index is not in memory.
+// stepDisturbedPop has a client pop while the index is not in memory or is damaged, or while records are small.
 func (d *lockstep) stepDisturbedPop() {
 	x, topic := one(d.rnd, d.clients...), one(d.rnd, d.topics...)
 	if !d.isLive(x.session) || d.m.groups[x.group].subs[topic] == nil {
 		return
 	}
 	d.awaitIdle()
-	d.m.disturbance = unloadedIndex
+	d.m.disturbance = one(d.rnd, unloadedIndex, unloadedIndex, lostIndexEntry, smallRecords, smallRecords)
 	d.logf("the next pop meets %s", d.m.disturbance)
-	d.coverage[fmt.Sprint("pops that meet ", d.m.disturbance)]++
-	d.unloadIndex(topic)
-	d.pop(x, popRequest(x.session, topic, one(d.rnd, 1, 3, 20)), false)
-	d.loadIndex()
+	pop := func() { d.pop(x, popRequest(x.session, topic, one(d.rnd, 1, 3, 20)), false) }
+	switch d.m.disturbance {
+	case unloadedIndex:
+		d.unloadIndex(topic)
+		pop()
+		d.loadIndex()
+	case lostIndexEntry:
+		repair := d.damageIndex(x.group, topic)
+		pop()
+		repair()
+	case smallRecords:
+		d.m.groups[x.group].subs[topic].turnUnknown = true
+		d.e.leader().LimitGrantRecords(pick.RecordSize{Runs: 1 + d.rnd.IntN(3), Skipped: 1 + d.rnd.IntN(3), Keys: 1 + d.rnd.IntN(4)})
+		pop()
+		d.e.leader().LimitGrantRecords(pick.RecordSize{})
+	}
 	d.awaitIdle()
 	d.m.disturbance = ""
+	d.awaitIdle()
+}
+
+// damageIndex erases the index entry of a message that is due in a group, if there is one. The broker repairs only
+// entries that have left the memory once, so the caller must call repair.
+func (d *lockstep) damageIndex(group, topic string) (repair func()) {
+	var due []modelPlace
+	for q, queue := range d.m.topics[topic].queues {
+		for offset := d.m.topics[topic].begins[q]; offset < uint64(len(queue)); offset++ {
+			if at := (modelPlace{uint16(q), offset}); d.m.isDue(d.m.groups[group], topic, at) {
+				due = append(due, at)
+			}
+		}
+	}
+	if len(due) == 0 {
+		return func() {}
+	}
+	at, other := one(d.rnd, due...), consumequeue.Entry{}
+	d.logf("the index entry of %v is lost", at)
+	swap := func() {
+		sec := d.e.enter()
+		defer sec.Unlock()
+		slot, _ := sec.State.Topics.Named(topic)
+		b, _ := sec.Index.Queue(sec.State.Topics.At(slot).ID, at.queue).Block(at.offset)
+		b.Entries[at.offset-b.First], other = other, b.Entries[at.offset-b.First]
+	}
+	swap()
+	return func() {
+		d.e.node.Mender.Wait()
+		swap()
+		for _, name := range d.groups { // like the end of a repair, an update has the waiting pops retried
+			d.conns[0].ok(protocol.OpUpdateGroup, 0, &protocol.GroupRequest{Name: name}, nil)
+		}
+	}
+}
+
+// holdName is the name under which a reason for holding a job counts as reached.
+func holdName(h pick.Hold) string { return fmt.Sprint("groups with key rules that meet ", h) }
+
+// allHoldNames returns holdName of every reason.
+func allHoldNames() (names []string) {
+	for h := pick.Hold(1); h <= pick.AllHolds; h <<= 1 {
+		names = append(names, holdName(h))
+	}
+	return names
+}
+
+// countHolds notes the reasons for which the current engine has held jobs. It must be called before the engine stops.
+func (d *lockstep) countHolds() {
+	for h, met := pick.Hold(1), d.e.leader().Inspect().KeyedHolds; h <= pick.AllHolds; h <<= 1 {
+		if met&h != 0 {
+			d.coverage[holdName(h)]++
+		}
+	}
 }
 
 // unloadIndex makes the index read the entries of some queues from their files again, as it does after a restart.

@@ -57,6 +57,9 @@ func TestLockstep(t *testing.T) {
 		}
 	})
 	defer coverage.log(t)
+	if engines >= 20 {
+		coverage.need(t, 20*engines, func(i int) { run(t, -1-i) }, allHoldNames()...)
+	}
 	if engines < 100 {
 		return
 	}
@@ -174,10 +177,6 @@ func newLockstep(t *testing.T, seed uint64) *lockstep {
 	d.m.leasesPerSession, d.m.uniqueKeys = one(d.rnd, 6, 10, 10, 20), one(d.rnd, 10, 1000)
 	d.m.machineMs = func() int64 { return d.clock.mono.Milliseconds() }
 	d.m.isConnected = func(session uint64) bool { return d.e.front.IsConnected(session) }
-	d.m.brokerRemembers = func(r modelReceipt) bool {
-		slot, ok := d.e.node.State.Leases.SlotOf(r.sub)
-		return ok && d.e.node.State.Leases.Known(slot, r.at.queue, r.at.offset)
-	}
 	d.m.cursorHasPassed = func(r modelReceipt) bool {
 		slot, ok := d.e.node.State.Leases.SlotOf(r.sub)
 		return ok && r.at.offset < d.e.node.State.Leases.Position(slot, r.at.queue).Next
@@ -214,6 +213,7 @@ func (d *lockstep) connect() *conn {
 }
 
 func (d *lockstep) close() {
+	d.countHolds()
 	if err := d.e.Close(); err != nil {
 		d.t.Error(err)
 	}
@@ -363,9 +363,9 @@ func (d *lockstep) step() {
 	switch p := d.rnd.IntN(200); {
 	case p < 2 && d.historyNumber%2 == 1:
 		d.stepKeyRules(one(d.rnd, d.groups...))
-	case p < 5:
+	case p < 7:
 		d.stepDisturbedPop()
-	case p < 12:
+	case p < 14:
 		d.stepBurst()
 	}
 	switch p := d.rnd.IntN(1000); {
@@ -692,6 +692,7 @@ func (d *lockstep) addSavePoint() {
 // which takes the newest part of the log. Clients keep what they have.
 func (d *lockstep) stepCrash() {
 	d.addSavePoint()
+	d.countHolds()
 	d.e.Abort()
 	d.coverage["restarts"]++
 	before := d.savePoints[len(d.savePoints)-1]

@@ -79,7 +79,7 @@ func (m *model) requeue(e *modelEntry, why protocol.Reason, visibleMs int64) {
 func (m *model) finishByAck(e *modelEntry, r modelReceipt) {
 	// What was granted once has one receipt, whose repetition is OK without memory. All others are remembered. So is one
 	// that the cursor has not come to, which may be so for a message whose first grant was lost in a crash.
-	e.remembered = e.grants > 1 || m.isLostToken(r.token) || e.restored && m.brokerRemembers(r)
+	e.remembered = e.grants > 1 || m.isLostToken(r.token) || e.restored && m.groups[r.group].subs[r.topic].isUnread(r.at)
 	e.state, e.token, e.sinceMs, e.readyEvent = modelFinished, r.token, m.nowMs, 0
 }
 

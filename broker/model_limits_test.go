@@ -112,18 +112,30 @@ func (m *model) certainByKey(g *modelGroup, topic string, cursorsMayStop bool) (
 
 // checkRoom returns an error if the delivery of a message exceeds a limit of its queue.
 func (m *model) checkRoom(g *modelGroup, topic string, at modelPlace) error {
-	if room := m.roomOf(g, topic, at.queue); !room.allows(g.subs[topic].entries[at]) {
+	room := m.roomOf(g, topic, at.queue)
+	if !room.allows(g.subs[topic].entries[at]) && !(room.leases > 0 && m.precedesReturned(g, topic, at)) {
 		return fmt.Errorf("the message at %v is delivered although its queue has the room %+v", at, room)
 	}
 	return nil
 }
 
+// precedesReturned reports whether a returned message of an ordered group waits for the message at a place. The unsettled
+// limits then do not apply to that message, because the returned one could otherwise never finish.
+func (m *model) precedesReturned(g *modelGroup, topic string, at modelPlace) bool {
+	for other := range g.subs[topic].entries {
+		if key := m.keyAt(topic, at); g.rules.Ordered && key != "" && other.queue == at.queue && m.keyAt(topic, other) == key &&
+			m.isDue(g, topic, other) {
+			return true
+		}
+	}
+	return false
+}
+
 // mayOvertakeCursor reports whether a message of an ordered group may precede earlier messages of its key. A message
-// that was delivered before may do so while a limit keeps the cursor from reaching it.
+// that was delivered before may do so while an unsettled limit keeps the cursor from reaching it.
 func (m *model) mayOvertakeCursor(g *modelGroup, topic string, at modelPlace) bool {
 	sub := g.subs[topic]
-	return sub.entries[at] != nil && sub.isUnread(at) &&
-		(m.roomOf(g, topic, at.queue).newMessages <= 0 || m.atBlockedLimit())
+	return sub.entries[at] != nil && sub.isUnread(at) && m.roomOf(g, topic, at.queue).newMessages <= 0
 }
 
 // mustBeRefused reports whether a pop that gets no message must get LIMIT_EXCEEDED instead of EMPTY, because it would get

@@ -269,9 +269,10 @@ func (m *model) grant(p *modelPop, rows []modelRow) ([]protocol.LeaseRow, error)
 	for q := range m.topics[p.topic].queues {
 		queues = append(queues, m.queueOffer(g, p.topic, uint16(q)))
 	}
-	if alone || m.disturbance != "" {
+	if alone || m.disturbance != "" || sub.turnUnknown {
 		sub.nextQueue = int(rows[0].at.queue)
 	}
+	sub.turnUnknown = m.disturbance == smallRecords
 	inTurn := !g.tracksKeys() && m.topics[p.topic].levelQueues == 0 && m.disturbance == ""
 	if m.topics[p.topic].levelQueues != 0 {
 		if err := m.checkLevels(g, p, rows, alone); err != nil {

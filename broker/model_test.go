@@ -68,8 +68,6 @@ type model struct {
 
 	leasesPerSession, uniqueKeys int
 	shortenedExpiries            int // leases that ended at a time that their holders had made earlier
-	// brokerRemembers asks the broker whether it remembers a message that it has just settled.
-	brokerRemembers func(modelReceipt) bool
 	// cursorHasPassed asks the broker whether the group has come behind a message.
 	cursorHasPassed func(modelReceipt) bool
 	// isConnected asks the broker whether a connection is open that has spoken for a session.
@@ -84,6 +82,7 @@ type modelDisturbance string
 const (
 	unloadedIndex  modelDisturbance = "an index that is not in memory"
 	lostIndexEntry modelDisturbance = "a lost index entry"
+	smallRecords   modelDisturbance = "grant records that hold few messages"
 )
 
 // Where the broker does otherwise than the documents say. Each goes, with what it switches, when one of the two has
@@ -152,9 +151,10 @@ type modelSub struct {
 	sessionLostMs int64 // when a holder of its messages has last ended by silence
 
 	// Whose turn it is. A start begins anew.
-	nextQueue int             // the queue that the next answer begins with, or the next one that has something
-	newFirst  map[uint16]bool // queues of which the next answer begins with a new message, if there is one
-	levels    modelLevels
+	nextQueue   int             // the queue that the next answer begins with, or the next one that has something
+	turnUnknown bool            // a full record may have advanced nextQueue
+	newFirst    map[uint16]bool // queues of which the next answer begins with a new message, if there is one
+	levels      modelLevels
 }
 
 type modelPlace struct {
