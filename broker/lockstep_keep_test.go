@@ -7,8 +7,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// stepKeep has some messages wait that a group was not given yet, as when their part of the log goes. No client can
-// tell.
+// stepKeep appends a KEEP record, as retention does before it deletes the segment of unread messages. The messages get
+// entries, which clients must not notice.
 func (d *lockstep) stepKeep() {
 	group, topic := one(d.rnd, d.groups...), one(d.rnd, d.topics...)
 	sub := d.m.groups[group].subs[topic]
@@ -46,7 +46,7 @@ func (d *lockstep) stepKeep() {
 			sub.entries[at] = &modelEntry{
 				state: modelRequeued, endReason: protocol.ReasonReleased, unseen: true, sinceMs: h.LeaseMs, readyEvent: d.m.event,
 			}
-			d.coverage["messages kept that nobody was given"]++
+			d.coverage["unread messages that are kept"]++
 		}
 	}
 	d.logf("%s keeps %d:%d to %d of %s", group, q, next, end, topic)

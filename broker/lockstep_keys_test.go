@@ -10,7 +10,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Limits of keys that change, and queues that are added.
+// The steps in this file change key rules and the limits of single keys, and add queues.
 
 // chooseKeyRules chooses order, fairness or limits by key. It may choose none of them.
 func (d *lockstep) chooseKeyRules(rules *protocol.GroupRules) {
@@ -68,7 +68,7 @@ func (d *lockstep) popBeforeTick(group string) {
 	d.tick(0)
 }
 
-// stepKeyLimit changes the limit of a key in a group that does something by key.
+// stepKeyLimit changes the limit of one key, if the group has key rules.
 func (d *lockstep) stepKeyLimit(group string) {
 	if !d.m.groups[group].hasKeyRules() {
 		return
@@ -81,7 +81,7 @@ func (d *lockstep) stepKeyLimit(group string) {
 	d.limitKey(group, key, &modelKeyLimit{one(d.rnd, 0, 1, 2, 3, modelNoLimit), one(d.rnd, 1, 3, 20, modelNoLimit)})
 }
 
-// limitKey gives a key a limit of its own; nil: takes it away.
+// limitKey gives a key its own limit, or removes that limit if limit is nil.
 func (d *lockstep) limitKey(group, key string, limit *modelKeyLimit) {
 	g := d.m.groups[group]
 	req := protocol.SetKeyLimitRequest{Group: group, Key: key, Delete: limit == nil}
@@ -113,7 +113,7 @@ func (d *lockstep) limitKey(group, key string, limit *modelKeyLimit) {
 	d.awaitIdle()
 }
 
-// liftLimits lifts all limits of a group that has some.
+// liftLimits lifts the rate of a group and the limits of its keys.
 func (d *lockstep) liftLimits(group string) {
 	d.setRate(group, 100_000)
 	for _, key := range []string{"a", "b", "c"} {
@@ -151,7 +151,7 @@ func (d *lockstep) addModelQueues(topic string, queues int) {
 	}
 }
 
-// checkRouting looks at the queue that the broker has chosen for a message: those of a key stay in one, however many are
+// checkRouting checks the queue that the broker has chosen for a message. A key stays in its queue when queues are
 // added.
 func (d *lockstep) checkRouting(topic string, x *codec.Message, queue uint16) {
 	t := d.m.topics[topic]

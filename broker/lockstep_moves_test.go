@@ -6,19 +6,19 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Groups that begin elsewhere, are reset, or read with another filter.
+// The steps in this file change where a group starts, reset it, and change its tag filter.
 
-// updateStamp notes what the next record says of the time.
+// updateStamp notes the time that the next record will have.
 func (d *lockstep) updateStamp() {
 	d.m.stampMs = max(d.m.stampMs, d.e.node.Journal.WallMs(d.clock.Mono()))
 }
 
-// noStartSearchRuns tells whether no pop waits for a search for the start of its group.
+// noStartSearchRuns reports whether no pop waits for the search for its group's start position.
 func (d *lockstep) noStartSearchRuns() bool {
 	return d.e.leader().Inspect().Searches == 0
 }
 
-// randomTime is when a message was stored, or another time that has come.
+// randomTime returns a past time, usually one at which a message was stored.
 func (d *lockstep) randomTime() uint64 {
 	d.updateStamp()
 	if queue := one(d.rnd, d.m.topics[one(d.rnd, d.topics...)].queues...); len(queue) > 0 && d.rnd.IntN(4) > 0 {
@@ -36,7 +36,7 @@ func (d *lockstep) chooseStart(req *protocol.PopRequest) {
 	}
 }
 
-// stepFrom changes where a group begins with topics that it has not read.
+// stepFrom changes where a group starts in the topics that it has not read yet.
 func (d *lockstep) stepFrom(group string) {
 	d.updateStamp()
 	req := protocol.GroupRequest{Name: group, Rules: protocol.GroupRules{From: protocol.FromLatest}}
@@ -57,7 +57,7 @@ func (d *lockstep) stepFrom(group string) {
 	d.awaitIdle()
 }
 
-// cursorsOf is a subscription and what the broker knows of it; nil: the group does not read the topic.
+// cursorsOf returns a subscription and the broker's cursors of it. sub is nil if the group does not read the topic.
 func (d *lockstep) cursorsOf(group, topic string) (sub *modelSub, next []uint64) {
 	if sub = d.m.groups[group].subs[topic]; sub == nil {
 		return nil, nil
@@ -71,7 +71,7 @@ func (d *lockstep) cursorsOf(group, topic string) (sub *modelSub, next []uint64)
 	return sub, next
 }
 
-// blockedOffsets are the messages of each queue that wait for their keys.
+// blockedOffsets returns, by queue, the offsets that wait for their keys in the broker.
 func (d *lockstep) blockedOffsets(sub *modelSub) []map[uint64]bool {
 	sec := d.e.enter()
 	defer sec.Unlock()
@@ -157,7 +157,7 @@ func (d *lockstep) stepReset() {
 	d.popBeforeTick(group)
 }
 
-// randomTags are tags to pop with: mostly the group's, or more.
+// randomTags returns the tags for a pop. They usually include the group's filter.
 func (d *lockstep) randomTags(group, topic string) (tags []string) {
 	for _, tag := range d.tags {
 		if tag != "" && d.rnd.IntN(3) == 0 {
@@ -178,8 +178,8 @@ func (d *lockstep) randomTags(group, topic string) (tags []string) {
 	return tags
 }
 
-// stepFilter changes the filter of a group, to one that fits what it has unsettled: when the broker passes what does not
-// is its own affair.
+// stepFilter gives a group a filter that accepts all its unfinished messages. The documents do not say when the broker
+// skips an unfinished message that a new filter rejects.
 func (d *lockstep) stepFilter() {
 	group, topic := one(d.rnd, d.groups...), one(d.rnd, d.topics...)
 	sub, next := d.cursorsOf(group, topic)
@@ -215,7 +215,7 @@ func (d *lockstep) stepFilter() {
 		d.fail("filter: %s", a.Status)
 	}
 	want := protocol.SetFilterAnswer{Changed: !slices.Equal(req.Tags, sub.filter), Skipped: uint64(len(sub.skipped)), Waiting: waiting}
-	if slices.Max(d.m.topics[topic].begins) > 0 { // what was passed by a filter before it was removed is not known
+	if slices.Max(d.m.topics[topic].begins) > 0 { // the model does not know which removed messages a filter had skipped
 		want.Skipped = got.Skipped
 	}
 	d.wantEqual("a changed filter", got, want)

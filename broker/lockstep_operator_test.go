@@ -10,7 +10,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// stepOperator does something that an operator does while consumers are at work.
+// stepOperator runs a random request of an operator while the consumers work.
 func (d *lockstep) stepOperator() {
 	group := one(d.rnd, d.groups...)
 	switch d.rnd.IntN(8) {
@@ -26,7 +26,7 @@ func (d *lockstep) stepOperator() {
 			d.stepDead(group)
 		}
 	case 7:
-		d.stepCrash() // a loss of power is a restore of a recent backup
+		d.stepCrash() // a power loss has the same effect as the restore of a recent backup
 	}
 }
 
@@ -40,7 +40,7 @@ func (d *lockstep) stepPurge(topic string) {
 		p.withdrawn = p.withdrawn || p.topic == topic
 	}
 	d.commit()
-	d.checkAnsweredPopsIf(func(a answer) bool { return a.Status != protocol.OK }) // these tell the counts from before
+	d.checkAnsweredPopsIf(func(a answer) bool { return a.Status != protocol.OK }) // these answers were decided before the purge
 	d.m.purge(topic)
 	d.until("the grants that the purge has allowed", func() bool {
 		d.checkAnsweredPops()

@@ -109,7 +109,7 @@ func (d *lockstep) hasUnfinished(group string) bool {
 	return false
 }
 
-// compare holds the state of the engine against the model's.
+// compare compares the state of the engine with that of the model.
 func (d *lockstep) compare() {
 	d.commit()
 	for name, topic := range d.m.topics {
@@ -198,8 +198,8 @@ func (d *lockstep) compareSub(group, topic string, sub *modelSub) {
 	}
 }
 
-// compareMessage compares one message of a group. The probe has the token that the model knows; void: it is of before a
-// reset.
+// compareMessage compares one message of a subscription. probe is a receipt with the model's token, and void says that
+// a reset has invalidated that token.
 func (d *lockstep) compareMessage(slot uint32, probe *lease.Receipt, e *modelEntry, ready, void bool) {
 	table := d.e.node.State.Leases
 	differ := func(what string, got, want any) {
@@ -244,7 +244,7 @@ func (d *lockstep) compareMessage(slot uint32, probe *lease.Receipt, e *modelEnt
 		case protocol.ReasonExpired:
 			want = lease.Verdict{Status: protocol.OK, Apply: true, Late: true, Token: e.token, Renewals: uint16(e.renewals)}
 		case protocol.ReasonSessionFenced, protocol.ReasonSessionLeft:
-			want.Reason = protocol.ReasonSessionExpired // a receipt's session is asked for how it ended
+			want.Reason = protocol.ReasonSessionExpired // the table does not know why the session ended
 		}
 	case modelFinished:
 		want = lease.Verdict{Status: protocol.OK, Token: e.token}

@@ -10,7 +10,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// What clients do in a history, and how each answer is held against the model.
+// The steps in this file are the requests of producers and consumers. Each compares its answers with the model.
 
 // Sending
 
@@ -21,8 +21,8 @@ func (d *lockstep) sendTo(topic string) {
 	if d.rnd.IntN(2) == 0 {
 		req.Queue = int32(d.rnd.IntN(len(d.m.topics[topic].queues)))
 	}
-	// Without a queue all have one key, and so go to one queue: what a request stores in several may become visible in
-	// parts, and a pop that waits gets the first.
+	// If the broker chooses the queue, all messages have the same key and go to one queue. Messages in several queues
+	// may become visible one queue at a time, and the model could not tell which ones a waiting pop gets.
 	keys := []string{"", "a", "b", "c"}
 	if req.Queue == protocol.AnyQueue {
 		keys = []string{one(d.rnd, keys...)}
@@ -36,7 +36,7 @@ func (d *lockstep) sendTo(topic string) {
 		d.serial++
 		x := codec.Message{Body: fmt.Appendf(nil, "%d-%s", d.serial, strings.Repeat("x", d.rnd.IntN(80))), Tag: one(d.rnd, d.tags...)}
 		switch d.rnd.IntN(4) {
-		case 0: // of a producer that no other history has; some come again
+		case 0: // a numbered message, from a producer of this history only; some sequences repeat
 			x.ProducerID, x.Sequence = uint64(10*d.historyNumber+d.rnd.IntN(3)+1), uint64(1+d.rnd.IntN(40))*7
 		case 1:
 			if keys[0] != "" || len(keys) > 1 {
@@ -66,7 +66,7 @@ func (d *lockstep) sendTo(topic string) {
 	if a.Status != protocol.OK || got.Decode(a.body) != nil || len(got.Results) != len(messages) {
 		d.fail("send: %s", a.Status)
 	}
-	stored := -1 // the queue of those that were
+	stored := -1 // the queue of the stored messages without a key
 	for i, r := range got.Results {
 		if want, before := d.m.unstoredResult(topic, &messages[i]); before {
 			d.wantEqual("the result of a message that is not stored", r, want)
@@ -92,7 +92,7 @@ func (d *lockstep) sendTo(topic string) {
 // Sessions
 
 func (d *lockstep) stepRegister(x *client) {
-	req := x.register // sometimes the newest one is repeated
+	req := x.register // sometimes the client repeats its latest request
 	if req.Group == "" || d.rnd.IntN(5) > 0 || slices.ContainsFunc(req.Receipts, d.revivesFiltered) {
 		d.serial++
 		req = protocol.RegisterRequest{Group: x.group, ConsumerID: x.consumer}
@@ -171,10 +171,10 @@ func (d *lockstep) register(x *client, req protocol.RegisterRequest) {
 	x.register = req
 }
 
-// stepMaxTotal changes how long a lease may get in all. Those that there are keep what they have.
+// stepMaxTotal changes a group's MaxTotalMs. Existing leases keep their limit.
 func (d *lockstep) stepMaxTotal(group string) {
 	ms := one[uint64](d.rnd, 0, 2000, 3000, 6000, 20_000)
-	if g := d.m.groups[group]; ms == g.rules.MaxTotalMs || len(g.formerTotals) == 8 { // the broker remembers no more
+	if g := d.m.groups[group]; ms == g.rules.MaxTotalMs || len(g.formerTotals) == 8 { // the broker remembers only 8 earlier values
 		return
 	}
 	d.logf("leases of %s may get %d ms in all", group, ms)
@@ -219,7 +219,7 @@ func (d *lockstep) heartbeat(x *client) {
 	d.wantEqual("heartbeat", got, want)
 }
 
-// Taking messages
+// Pops
 
 func (d *lockstep) stepPop() {
 	x := one(d.rnd, d.clients...)
@@ -278,7 +278,7 @@ func (d *lockstep) slotOf(x *client, slot *clientSlot) uint8 {
 	panic("not a slot of the client")
 }
 
-// pop sends one POP. lost: its answer does not reach the client.
+// pop sends one POP. If lost is set, its answer does not reach the client.
 func (d *lockstep) pop(x *client, req *protocol.PopRequest, lost bool) {
 	p := &modelPop{}
 	verdict, refusal, again := d.m.pop(req, p)
@@ -313,7 +313,7 @@ func (d *lockstep) pop(x *client, req *protocol.PopRequest, lost bool) {
 	case d.m.certainCount(p) > 0:
 		a := c.wait(p.request)
 		if d.checkRefusal("pop", a, refusal); a.Status != protocol.OK {
-			d.fail("pop: %s, %d were to be had", a.Status, d.m.certainCount(p))
+			d.fail("pop: %s, expected %d", a.Status, d.m.certainCount(p))
 		}
 		got := d.decodePop(a)
 		d.checkEarlierGrants(&got)
@@ -333,7 +333,7 @@ func (d *lockstep) pop(x *client, req *protocol.PopRequest, lost bool) {
 			break
 		}
 		if a.Status != protocol.Empty {
-			d.fail("pop: %s, nothing was to be had", a.Status)
+			d.fail("pop: %s, but no message is ready", a.Status)
 		}
 		d.checkLimitStatus(a.Status, !d.m.mustBeRefused(p), false)
 		d.checkCounts(p, &got)
@@ -351,7 +351,7 @@ func (d *lockstep) decodePop(a answer) (p protocol.PopAnswer) {
 	return p
 }
 
-// decodeRows takes the records of an answer apart.
+// decodeRows decodes the records of an answer.
 func (d *lockstep) decodeRows(got *protocol.PopAnswer) (rows []modelRow) {
 	for i := range got.Rows {
 		_, assigned, payload, err := codec.ReadRecord(got.Record(i))
@@ -370,7 +370,7 @@ func (d *lockstep) decodeRows(got *protocol.PopAnswer) (rows []modelRow) {
 	return rows
 }
 
-// checkRows compares rows, without what depends on where things lie, and tells the broker's.
+// checkRows compares the rows of an answer with the expected ones, apart from their receipts and their layout.
 func (d *lockstep) checkRows(got []modelRow, want []protocol.LeaseRow) {
 	var reported []protocol.LeaseRow
 	for _, r := range got {
@@ -412,10 +412,10 @@ func (d *lockstep) receiptOfRow(group string, p *modelPop, r *modelRow) modelRec
 	}
 }
 
-// recordReceipt notes a receipt and what it means; known: its holder got to know it.
+// recordReceipt notes a receipt and its content. known says that its holder has received it.
 func (d *lockstep) recordReceipt(b []byte, meaning modelReceipt, known bool) {
 	if old, ok := d.bytesByReceipt[meaning]; ok {
-		// (Of a grant that a crash has taken, and a receipt made known again, the broker has another time.)
+		// The receipt of a lease that was restored after a crash has another grant time.
 		if old != string(b) && !d.m.isLostToken(meaning.token) {
 			d.fail("another receipt of the same lease of %v", meaning.at)
 		}
@@ -428,7 +428,7 @@ func (d *lockstep) recordReceipt(b []byte, meaning modelReceipt, known bool) {
 	}
 }
 
-// checkRepeatedPop holds the repetition of an answer against the leases that should be in it.
+// checkRepeatedPop compares a repeated answer with the leases that it must have.
 func (d *lockstep) checkRepeatedPop(x *client, topic string, leases map[modelPlace]*modelEntry, a answer) {
 	d.checkRefusal("the repetition of a pop", a, modelRefusal{})
 	got := d.decodePop(a)
@@ -447,22 +447,22 @@ func (d *lockstep) checkRepeatedPop(x *client, topic string, leases map[modelPla
 		d.recordReceipt(r.Receipt, d.receiptOfRow(x.group, &modelPop{topic: topic, session: x.session}, &r), true)
 	}
 	d.checkRows(rows, want)
-	if leases == nil { // its subscription is gone, and so are the counts
+	if leases == nil { // a purge has replaced the subscription, so there are no counts to compare
 		return
 	}
 	leased, waiting := d.m.counts(x.group, topic)
 	d.wantEqual("counts of a pop", [2]uint64{got.Leased, got.Waiting}, [2]uint64{leased, waiting})
 }
 
-// checkCounts holds what an answer tells of the topic against the model.
+// checkCounts compares the leased and requeued counts of an answer with the model.
 func (d *lockstep) checkCounts(p *modelPop, got *protocol.PopAnswer) {
 	leased, waiting := d.m.counts(d.m.sessions[p.session].group, p.topic)
 	d.wantEqual("counts of a pop", [2]uint64{got.Leased, got.Waiting}, [2]uint64{leased, waiting})
 }
 
-// Settling and renewing
+// Acks and changes
 
-// randomReceipt is a receipt, rather a young one.
+// randomReceipt returns a receipt, usually a recent one, or nil if there is none.
 func (d *lockstep) randomReceipt() *receipt {
 	d.receipts = slices.DeleteFunc(d.receipts, func(r *receipt) bool { return d.revivesFiltered(r.bytes) })
 	if n := len(d.receipts); n > 0 {
@@ -490,7 +490,7 @@ func (d *lockstep) revivesFiltered(b []byte) bool {
 	return r.at.offset < uint64(len(queue)) && !sub.accepts(&queue[r.at.offset]) && !d.m.cursorHasPassed(r)
 }
 
-// maybeCorrupt is a receipt, sometimes truncated or forged.
+// maybeCorrupt returns a receipt, which is sometimes truncated or has a flipped bit.
 func (d *lockstep) maybeCorrupt(b []byte) []byte {
 	switch d.rnd.IntN(60) {
 	case 0:
@@ -505,7 +505,7 @@ func (d *lockstep) maybeCorrupt(b []byte) []byte {
 	return b
 }
 
-// randomReceipts picks receipts, mostly those of the session of the first.
+// randomReceipts returns a session and some receipts, most of which belong to it.
 func (d *lockstep) randomReceipts() (session uint64, list []*receipt) {
 	for range one(d.rnd, 1, 1, 1, 2, 3, 8) {
 		r := d.randomReceipt()
@@ -522,7 +522,7 @@ func (d *lockstep) randomReceipts() (session uint64, list []*receipt) {
 			session = list[0].session
 		}
 	}
-	if d.rnd.IntN(12) == 0 { // presented by somebody else
+	if d.rnd.IntN(12) == 0 { // another consumer presents them
 		session = one(d.rnd, d.clients...).session
 	}
 	if d.rnd.IntN(8) == 0 {
@@ -540,7 +540,7 @@ func (d *lockstep) stepAck() {
 	for _, r := range list {
 		req.Entries = append(req.Entries, protocol.AckEntry{Receipt: d.maybeCorrupt(r.bytes), Duplicate: d.rnd.IntN(9) == 0})
 	}
-	for again := true; again; again = d.rnd.IntN(6) == 0 { // the answer was lost
+	for again := true; again; again = d.rnd.IntN(6) == 0 { // as if the answer was lost
 		s, refusal := d.m.touchSession(session)
 		d.logf("session %x acks", session)
 		for _, x := range req.Entries {
@@ -568,7 +568,7 @@ func (d *lockstep) stepAck() {
 	}
 }
 
-// isRequeued tells whether the message of r waits.
+// isRequeued reports whether the message of r is requeued.
 func (d *lockstep) isRequeued(r modelReceipt) bool {
 	if !r.authentic {
 		return false
@@ -628,7 +628,7 @@ func (d *lockstep) stepChange() {
 				x.InvisibleMs, res.Status, res.Reason)
 			want := d.m.change(s, r, x)
 			if want.Status == protocol.Invalid {
-				res.BudgetMs = 0 // the limit that the request is over, or nothing
+				res.BudgetMs = 0 // the model does not predict which limit the result names
 			}
 			d.checkEntryResult("change", i, res, want, d.m.isLostToken(r.token))
 			if res.Status == protocol.OK {

@@ -26,11 +26,11 @@ var seedFlag = flag.Uint64("seed", 0, "seed of the random histories, as a failed
 
 var traceFlag = flag.Int("events", 30, "number of events that a failed lockstep test prints")
 
-// TestLockstep runs random histories through the engine and through the model of the lease rules
-// (model_test.go), holds every answer of one against the other, and then the two states.
+// TestLockstep runs random histories through the engine and through the model (model_test.go). It compares every
+// answer, and regularly compares the two states.
 //
-// Several histories, one after the other, share an engine, with topics and groups of their own: opening one takes
-// longer than a history. A seed repeats all histories of one engine.
+// Opening an engine takes longer than a history, so ten histories use one engine in turn, each with its own topics and
+// groups. A seed repeats all histories of one engine.
 func TestLockstep(t *testing.T) {
 	engines := testsize.Choose(4, 20, 100)
 	if *seedFlag != 0 {
@@ -68,10 +68,10 @@ func TestLockstep(t *testing.T) {
 		"a pop repeated", "a pop that waited OK", "a pop that waited EMPTY", "a pop that waited SUPERSEDED NONE",
 		"a pop that waited SESSION_NOT_FOUND SESSION_EXPIRED", "a receipt reclaimed OK NONE", "late ack",
 		"ack of a grant lost in a crash", "change of a grant lost in a crash", "change of an entry RENEW_LIMIT NONE",
-		"change of an entry STALE ORDINAL", "pop LIMIT_EXCEEDED NONE", "restarts that lost something", "messages kept that nobody was given", "messages removed that were not read", "messages removed that waited", "messages removed that are held",
+		"change of an entry STALE ORDINAL", "pop LIMIT_EXCEEDED NONE", "restarts that lost something", "unread messages that are kept", "messages removed that were not read", "messages removed that waited", "messages removed that are held",
 		"resets", "resets that void leases", "filters changed", "pop FILTER_CONFLICT NONE", "groups that begin elsewhere",
 		"RETRY_DEAD", "DROP_DEAD", "cancels", "CHANGE_LEASE OK", "CHANGE_LEASE NOT_LEASED", "CHANGE_LEASE RENEW_LIMIT",
-		"leases longer than the group's", "leases shorter than the group's", "leases that ended when their holders had said",
+		"leases longer than the group's", "leases shorter than the group's", "shortened leases that expired",
 		"ticks skipped: true", "ticks skipped: false", "ticks missed", "ticks taken back: true",
 		"keys until started, taken true", "keys until started, taken false",
 		"keys freed by a deadline, taken until then: true", "keys freed by a deadline, taken until then: false",
@@ -91,47 +91,48 @@ func TestLockstep(t *testing.T) {
 	)
 }
 
-// lockstep is one engine, its model, and the clients, which are played by the test.
+// lockstep has one engine and its model, and plays the clients.
 type lockstep struct {
 	*rig
 	seed  uint64
 	rnd   *rand.Rand
 	m     *model
-	trace []string // what has happened, in words
+	trace []string // the events so far, for the report of a failure
 
-	resultRnd *rand.Rand // decides about results, so that the same seed has the same history with and without them
+	resultRnd *rand.Rand // decides about results, so that they do not change the history of a seed
 
 	conns   []*conn
 	clients []*client
 	topics  []string
 	groups  []string
-	tags    []string // of messages
-	// receipts is all that were ever seen in this history, means what they stand for.
+	tags    []string // that the messages of this history may have
+	// receipts has all receipts that clients got in this history. The two maps translate between their bytes and
+	// content.
 	receipts       []*receipt
 	receiptByBytes map[string]modelReceipt
 	bytesByReceipt map[modelReceipt]string
 	waitingPops    []*pendingPop
-	// savePoints is what the log says at some of its ends: where a power loss may cut it.
+	// savePoints has the latest positions at which a power loss may cut the log.
 	savePoints            []savePoint
-	historyNumber         int                 // of the history
-	serial                int                 // for bodies and nonces
-	coverage              map[string]int      // what has been met how often
-	cursorsAtFilterChange map[uint32][]uint64 // by subscription id: how far its queues were read when its filter last changed
-	deletedMetrics        map[string]uint64   // what was measured of groups that were deleted since the broker started
-	nextSend              *sendChoice         // nil leaves the choice to chance
+	historyNumber         int
+	serial                int                 // makes bodies and nonces unique
+	coverage              map[string]int      // how often each case has occurred
+	cursorsAtFilterChange map[uint32][]uint64 // by subscription id
+	deletedMetrics        map[string]uint64   // the counters of the groups that were deleted since the broker started
+	nextSend              *sendChoice         // if it is nil, sendTo chooses at random
 }
 
-// client is one consumer id and the session that it thinks it has.
+// client is one consumer id. Its session may have ended without its knowledge.
 type client struct {
 	group, consumer string
 	session         uint64
-	register        protocol.RegisterRequest // its newest
+	register        protocol.RegisterRequest // its latest request
 	slots           [3]clientSlot
 }
 
 type clientSlot struct {
 	sequence   uint64
-	answerLost bool // the answer of the newest sequence
+	answerLost bool // the client did not get the answer to that sequence
 	request    protocol.PopRequest
 }
 
@@ -141,7 +142,7 @@ type receipt struct {
 	ordinal uint32
 }
 
-// pendingPop is a pop that waits, on a connection.
+// pendingPop is a pop whose answer has yet to be checked.
 type pendingPop struct {
 	pop        *modelPop
 	conn       *conn
@@ -154,7 +155,7 @@ type savePoint struct {
 	model *model
 }
 
-// quickFS is the machine's file system without the waiting for the disk: a loss of power is played by cutting the log.
+// quickFS is the machine's file system without flushes. The test simulates a power loss by cutting the log.
 type quickFS struct{ mmaplog.FS }
 
 type quickFile struct{ mmaplog.File }
@@ -188,22 +189,22 @@ func newLockstep(t *testing.T, seed uint64) *lockstep {
 	})
 	d.afterStart()
 	d.m.tickedMs = d.m.machineMs()
-	d.tick(1) // what happens at the lease clock's zero is told without its time
+	d.tick(1) // the broker reports the time 0 as unknown
 	return d
 }
 
-// afterStart is after an engine has started.
+// afterStart connects to an engine that has just started.
 func (d *lockstep) afterStart() {
 	d.conns = []*conn{d.connect(), d.connect()}
 	d.m.epoch = d.e.Epoch()
 	if !d.o.Verify {
-		d.e.leader().KeepIndexInMemory() // the index stays in memory: its files would be most of the work
+		d.e.leader().KeepIndexInMemory() // writing its files would be most of the work
 	}
 	d.logf("the broker starts, epoch %d", d.m.epoch)
 	d.tick(0)
 }
 
-// connect opens a connection. Every other client takes leases that are shorter than the group's.
+// connect opens a connection. Half of the connections negotiate the optional features.
 func (d *lockstep) connect() *conn {
 	c := d.dial()
 	if d.rnd.IntN(2) == 0 {
@@ -240,14 +241,14 @@ func (d *lockstep) fail(format string, args ...any) {
 		d.m.limits, strings.Join(groups, ""), strings.Join(d.trace[max(0, len(d.trace)-*traceFlag):], "\n"))
 }
 
-// wantEqual holds what the broker says against what it should say.
+// wantEqual fails the test unless the broker's value got equals the model's value want.
 func (d *lockstep) wantEqual(what string, got, want any) {
 	if !reflect.DeepEqual(got, want) {
 		d.fail("%s:\n got %+v\nwant %+v", what, got, want)
 	}
 }
 
-// randomHistory is one history, from new topics and groups until they are deleted.
+// runHistory creates topics and groups, runs random steps on them, and deletes them.
 func (d *lockstep) runHistory() {
 	d.historyNumber++
 	d.trace = d.trace[max(0, len(d.trace)-1):]
@@ -296,7 +297,7 @@ func (d *lockstep) setUp() {
 			BackOff:      one(d.rnd, protocol.BackOffNone, protocol.BackOffFixed, protocol.BackOffFixed, protocol.BackOffLevels),
 			BackOffMinMs: uint32(one(d.rnd, 300, 1700)), BackOffMaxMs: 10_000, MaxInFlight: uint32(one(d.rnd, 2, 4, 10_000, 10_000, 10_000)),
 		}.WithDefaults()
-		// 0: no limit is named. The broker stores a default then, which is not in force.
+		// 0 sets no limit. The broker then stores a default, which is not in force.
 		rules.MaxFailures, rules.MaxExpiries, rules.MaxSessionLosses = one[uint8](d.rnd, 0, 0, 1, 2, 4), one[uint8](d.rnd, 0, 0, 2), one[uint8](d.rnd, 0, 0, 2, 3, 3)
 		d.chooseStallRules(&rules)
 		byKey := d.rnd.IntN(2) == 0
@@ -316,7 +317,7 @@ func (d *lockstep) setUp() {
 	}
 }
 
-// tearDown ends all sessions and deletes all that the history has made.
+// tearDown ends all sessions, and deletes the topics and groups of the history.
 func (d *lockstep) tearDown() {
 	for _, s := range d.m.sessions {
 		if s.endReason == protocol.ReasonNone {
@@ -405,7 +406,7 @@ func (d *lockstep) step() {
 		d.stepDead(one(d.rnd, d.groups...))
 	case p < 989:
 		d.stepKeep()
-		d.awaitIdle() // a waiting pop that the limit on new messages held back can get the kept ones
+		d.awaitIdle() // an unsettled limit does not apply to the kept messages, so a waiting pop may get them
 	case p < 991:
 		d.stepChangeLease(one(d.rnd, d.groups...))
 	case p < 993:
@@ -424,9 +425,9 @@ func (d *lockstep) step() {
 	}
 }
 
-// The log, and what comes of itself
+// Waiting for the broker
 
-// commit waits until the log has written everything and the loop has seen it.
+// commit waits until the log has written all records, and the event loop has handled them.
 func (d *lockstep) commit() {
 	began := time.Now()
 	for tries := 0; ; tries++ {
@@ -448,8 +449,8 @@ func (d *lockstep) commit() {
 	}
 }
 
-// awaitIdle waits until the broker has done all that the model says it does by itself: it answers pops that have
-// waited. Their answers are held against the model in the order in which they were decided.
+// awaitIdle waits until the broker has answered every waiting pop that the model expects it to answer. It checks those
+// answers in the order in which the broker decided them.
 func (d *lockstep) awaitIdle() {
 	for deadline := time.Now().Add(patience); ; d.await() { // parts of the index may have to be loaded
 		d.checkAnsweredPops()
@@ -493,7 +494,7 @@ func (d *lockstep) checkAnsweredPops() {
 	d.checkAnsweredPopsIf(func(answer) bool { return true })
 }
 
-// checkEarlierGrants takes up the grants to waiting pops that were decided while another pop was under way, and before it.
+// checkEarlierGrants checks the grants to waiting pops that the broker decided before the grant got.
 func (d *lockstep) checkEarlierGrants(got *protocol.PopAnswer) {
 	d.awaitDecidedPops()
 	d.checkAnsweredPopsIf(func(a answer) bool {
@@ -507,10 +508,10 @@ func (d *lockstep) checkAnsweredPopsIf(wanted func(answer) bool) {
 		a       answer
 		decoded protocol.PopAnswer
 		token   uint64
-		// counts is what an EMPTY may tell: it may have been decided before or after each of the grants that came with it, since its session may
-		// have been full.
+		// counts has the leased and requeued counts that an EMPTY may report. The broker may have decided it before or
+		// after each of the grants that arrived with it.
 		counts [][2]uint64
-		// limitRefusal: a suspect may have held the pop back before one of those grants.
+		// heldBack says that a suspect may have held the pop back at one of those times.
 		heldBack bool
 		// mayBeEmpty and mayBeRefused say which of the two statuses fitted the limits at one of those times.
 		mayBeEmpty, mayBeRefused bool
@@ -569,7 +570,7 @@ func (d *lockstep) checkAnsweredPopsIf(wanted func(answer) bool) {
 			count()
 		case protocol.Empty, protocol.LimitExceeded:
 			if !x.pop.withdrawn && !d.m.mayHaveDied(x.pop) && (x.pop.dueMs > d.m.nowMs || d.m.certainCount(x.pop) > 0 && !x.heldBack) {
-				d.fail("EMPTY, %d to be had, due at %d", d.m.certainCount(x.pop), x.pop.dueMs)
+				d.fail("a pop gets nothing although %d messages are ready, or before its end at %d", d.m.certainCount(x.pop), x.pop.dueMs)
 			}
 			d.coverage["a pop that waited "+x.a.Status.String()]++
 			if !x.pop.withdrawn && !d.m.mayHaveDied(x.pop) {
@@ -584,12 +585,12 @@ func (d *lockstep) checkAnsweredPopsIf(wanted func(answer) bool) {
 	}
 }
 
-// call sends a request and waits for its answer.
+// request sends a request over a random connection, and waits for its answer.
 func (d *lockstep) request(code protocol.Opcode, body interface{ Append([]byte) []byte }) answer {
 	return one(d.rnd, d.conns...).call(code, 0, body)
 }
 
-// checkRefusal holds an answer that refuses a whole request against no; it is false when nothing is to be refused.
+// checkRefusal compares the status of an answer with the expected refusal, and reports whether one was expected.
 func (d *lockstep) checkRefusal(what string, a answer, refusal modelRefusal) bool {
 	if refusal.status == protocol.OK {
 		if a.Status != protocol.OK && a.Status != protocol.Empty {
@@ -638,14 +639,14 @@ func (d *lockstep) stepTime() {
 
 func (d *lockstep) moveClock(ms int64) { d.clock.add(time.Duration(ms) * time.Millisecond) }
 
-// tick moves the clocks by ms, of which the lease clock takes what it may, and ticks.
+// tick moves the clocks by ms and runs a tick. The lease clock advances by at most journal.MaxStepMs.
 func (d *lockstep) tick(ms int64) {
 	d.moveClock(ms)
 	d.e.Tick()
 	d.m.tick(min(d.m.fineMs+ms, d.m.nowMs+journal.MaxStepMs))
 	d.logf("tick %d", d.m.nowMs)
 	d.wantEqual("the lease clock", d.e.node.Lease.Now(), d.m.nowMs)
-	d.coverage["leases that ended when their holders had said"] += d.m.shortenedExpiries
+	d.coverage["shortened leases that expired"] += d.m.shortenedExpiries
 	d.m.shortenedExpiries = 0
 	d.loop.Wake()
 	d.m.justTicked = true
@@ -653,9 +654,9 @@ func (d *lockstep) tick(ms int64) {
 	d.m.justTicked = false
 }
 
-// Losing connections, and the broker
+// Broken connections and crashes
 
-// stepDisconnect breaks a connection: what waits on it is gone, sessions and leases are not.
+// stepDisconnect breaks a connection, which ends its waiting pops, but no session or lease.
 func (d *lockstep) stepDisconnect() {
 	i := d.rnd.IntN(len(d.conns))
 	c := d.conns[i]
@@ -673,10 +674,10 @@ func (d *lockstep) stepDisconnect() {
 	d.awaitIdle()
 }
 
-// addSavePoint notes what the log says at its end.
+// addSavePoint remembers the end of the log together with a copy of the model.
 func (d *lockstep) addSavePoint() {
 	d.commit()
-	if d.rnd.IntN(10) == 0 { // the next start begins with it, and no loss of power takes what lies before
+	if d.rnd.IntN(10) == 0 { // the next recovery begins at a snapshot, so no power loss may cut the log before it
 		if _, err := d.e.Snapshot(); err != nil {
 			d.fail("no snapshot: %v", err)
 		}
@@ -688,8 +689,8 @@ func (d *lockstep) addSavePoint() {
 	}
 }
 
-// stepCrash kills the broker and starts it again: as a kill does, which loses nothing, or as a loss of power does,
-// which takes the newest part of the log. Clients keep what they have.
+// stepCrash restarts the broker after a kill, which loses nothing, or after a power loss, which loses the end of the
+// log. The clients keep their sessions and receipts.
 func (d *lockstep) stepCrash() {
 	d.addSavePoint()
 	d.countHolds()
@@ -721,7 +722,7 @@ func (d *lockstep) stepCrash() {
 	d.addSavePoint()
 }
 
-// loadIndex has the whole index in memory: the model knows no message that is there and has to be loaded first.
+// loadIndex waits until the whole index is in memory. Only stepDisturbedPop expects a pop to wait for the index.
 func (d *lockstep) loadIndex() {
 	resident := func() bool {
 		sec := d.e.enter()
@@ -745,7 +746,7 @@ func (d *lockstep) loadIndex() {
 	}
 }
 
-// hasLiveSession tells whether something runs by the clock.
+// hasLiveSession reports whether any session is live, in which case the broker records its clock regularly.
 func (m *model) hasLiveSession() bool {
 	for _, s := range m.sessions {
 		if s.endReason == protocol.ReasonNone {

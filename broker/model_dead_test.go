@@ -7,13 +7,13 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// The model of dead letters. A message becomes one when its group has named a limit and it has failed, expired or lost
-// its session so often; or when its holder rejects it. It stays in its place and is given to nobody.
+// This file models dead letters, cancellations and checkpoints. A message becomes dead when its holder rejects it, or
+// when its failures, expiries or session losses reach a limit that its group has set.
 
-// reachesLimit tells whether a count is at a limit that is in force.
+// reachesLimit reports whether a count has reached a limit. A limit of 0 is not in force.
 func reachesLimit(count int, limit uint8) bool { return limit > 0 && count >= int(limit) }
 
-// makeDead ends the lease e for good.
+// makeDead ends the lease e, and makes its message a dead letter unless it was cancelled.
 func (m *model) makeDead(e *modelEntry, why protocol.Reason) {
 	if e.cancelled {
 		m.discard(e)
@@ -25,19 +25,19 @@ func (m *model) makeDead(e *modelEntry, why protocol.Reason) {
 	e.workerLost = false
 }
 
-// retryDead gives a dead letter its place back, as if nobody had begun with it.
+// retryDead returns a dead letter to its place in the queue, with no attempts.
 func (m *model) retryDead(e *modelEntry) {
 	e.counts, e.ordinal, e.lastChange, e.renewals = modelCounts{}, 0, modelNewEnd, 0
 	m.requeue(e, protocol.ReasonReleased, m.nowMs)
 	e.unseen, e.retried, e.wasDead = true, true, true
 }
 
-// discard ends a message that no receipt has settled.
+// discard finishes a message without an ack.
 func (m *model) discard(e *modelEntry) {
 	e.state, e.sinceMs, e.readyEvent, e.remembered, e.discarded, e.cancelled = modelFinished, m.nowMs, 0, true, true, false
 }
 
-// deadPlaces are the dead letters of a group in a topic, by place.
+// deadPlaces returns the dead letters of a subscription, sorted by queue and offset.
 func (m *model) deadPlaces(group, topic string) (places []modelPlace) {
 	if sub := m.groups[group].subs[topic]; sub != nil {
 		for at, e := range sub.entries {
@@ -52,9 +52,7 @@ func (m *model) deadPlaces(group, topic string) (places []modelPlace) {
 	return places
 }
 
-// The driver
-
-// ListDead holds what LIST_DEAD says against the model.
+// listDead compares all pages of a LIST_DEAD with the model, and returns their rows.
 func (d *lockstep) listDead(group, topic string) []protocol.DeadLetter {
 	places := d.m.deadPlaces(group, topic)
 	req := protocol.ListDeadRequest{Group: group, Topic: topic, Max: uint16(one(d.rnd, 1, 3, 1000))}
@@ -97,7 +95,7 @@ func (d *lockstep) listDead(group, topic string) []protocol.DeadLetter {
 	return rows
 }
 
-// stepDead retries or drops some dead letters of a group, or asks for one that is none any more.
+// stepDead retries or drops some dead letters of a group, and sometimes repeats the request.
 func (d *lockstep) stepDead(group string) {
 	for _, topic := range d.topics {
 		if d.m.groups[group].subs[topic] == nil {
@@ -115,7 +113,7 @@ func (d *lockstep) stepDead(group string) {
 			}
 		}
 		d.changeDead(code, &req)
-		if d.rnd.IntN(4) == 0 { // its answer was lost
+		if d.rnd.IntN(4) == 0 { // as if the answer was lost
 			d.changeDead(code, &req)
 		}
 		d.awaitIdle()
@@ -190,7 +188,7 @@ func (d *lockstep) stepCancel() {
 		e := sub.entries[at]
 		x := protocol.CancelledIn{Group: group, Was: protocol.GroupWaiting, Cancelled: true}
 		switch {
-		case e == nil && sub.skipped[at] && sub.accepts(&queues[q][at.offset]): // it goes by the filter of now
+		case e == nil && sub.skipped[at] && sub.accepts(&queues[q][at.offset]): // CANCEL judges by the current filter
 			x.Was, x.Cancelled = protocol.GroupSettled, false
 		case e == nil && !sub.isNew(at, &queues[q][at.offset]):
 			x.Was, x.Cancelled = protocol.GroupSkipped, false
@@ -222,7 +220,7 @@ func (d *lockstep) stepCancel() {
 	d.awaitIdle()
 }
 
-// checkpoint keeps data with a message that the holder of r has.
+// checkpoint stores data with the message of the receipt r.
 func (m *model) checkpoint(s *modelSession, r modelReceipt, data []byte) protocol.SettleResult {
 	sub, e, refusal := m.checkReceipt(s, r)
 	switch {
@@ -232,14 +230,14 @@ func (m *model) checkpoint(s *modelSession, r modelReceipt, data []byte) protoco
 		return m.endCancelled(e, false)
 	case e != nil && e.state == modelFinished:
 		return protocol.SettleResult{Status: protocol.AlreadySettled, Reason: protocol.ReasonSettled, Token: r.token}
-	case e == nil: // a crash has taken the grant, and the message stays ready
+	case e == nil: // a crash has lost the grant, and the message stays ready
 		m.event++
 		e = m.ensureEntry(sub, e, r)
 		m.requeue(e, protocol.ReasonReleased, m.nowMs)
 		e.unseen, e.sinceMs = true, 0
 		fallthrough
 	case r.token > e.token:
-		e.retried = e.retried || e.hasNoAttempt() && len(data) > 0 // limits of the topic keep it in the same way
+		e.retried = e.retried || e.hasNoAttempt() && len(data) > 0 // the topic's limits keep it like a retried dead letter
 	case e.state != modelLeased:
 		return m.refuseEnded(e)
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// The model of how jobs end. The broker may call an ending unknown only for a message that precedes the group's newest
+// This file models how jobs end. The broker may call an ending unknown only for a message that precedes the group's newest
 // reset or filter change, and never if the message was cancelled or dropped since that reset.
 
 // noteFilterChange notes that the filter of sub changes when its cursors are at next. A power loss can undo the change,

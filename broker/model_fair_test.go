@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// The model of fair groups. The broker may choose among keys that have equally many leased messages.
+// This file models fair groups. The broker may choose among keys that have equally many leased messages.
 
 // leasedOf returns how many handlers a key occupies in a group. All messages without a key count as one key.
 func (m *model) leasedOf(g *modelGroup, key string) int {

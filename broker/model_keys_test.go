@@ -9,16 +9,16 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// The model of groups that are ordered, or have a limit, by key. Which key comes next is left to the broker,
-// unless the group is fair (model_fair_test.go).
+// This file models order and limits by key. The broker may choose which key comes next, unless the group is fair
+// (model_fair_test.go).
 
-// modelKeys is what a group does by key beside its rules.
+// modelKeys is the state of a group's keys.
 type modelKeys struct {
 	ownLimits   map[string]modelKeyLimit
-	nextStartUs map[string]int64 // us on the lease clock: when the next message of a key may start; of keys that had a limit of a second
-	// recentStartsMs is when messages have started of each key since its limit was changed, on the clock of the machine.
+	nextStartUs map[string]int64 // for keys with a rate: the earliest next start, on the lease clock
+	// recentStartsMs has the starts of each key in the last second and under its current limit, on the machine's clock.
 	recentStartsMs map[string][]int64
-	// refundToken is the token of the grant that moved next last, or 0 if that start cannot be refunded.
+	// refundToken is the token of the grant that last moved nextStartUs, or 0 if that start cannot be refunded.
 	refundToken map[string]uint64
 	// stopping are the handlers that may still be running on a revoked lease: see model_revoke_test.go.
 	stopping []modelHandler
@@ -35,7 +35,7 @@ type modelKeyOfSub struct {
 	key string
 }
 
-// modelKeyLimit is how many messages of a key run at once, and start in a second.
+// modelKeyLimit limits how many messages of a key are leased at once, and how many start per second.
 type modelKeyLimit struct{ running, perSecond int }
 
 const modelNoLimit = 1 << 30
@@ -71,7 +71,7 @@ func (g *modelGroup) hasOnlyOwnLimits() bool {
 	return !r.Ordered && !r.Fair && r.MaxPerKey == 0 && r.MaxKeyRate == 0 && r.MaxRate == 0
 }
 
-// tracksKeys reports whether messages of a group may wait in the lines of their keys, which outlast the key rules.
+// tracksKeys reports whether a group may have blocked messages. They outlast the key rules.
 func (g *modelGroup) tracksKeys() bool { return g.hasKeyRules() || g.keys.rulesChanged }
 
 func (g *modelGroup) limitOf(key string) modelKeyLimit {
@@ -85,14 +85,14 @@ func (g *modelGroup) limitOf(key string) modelKeyLimit {
 	return limit
 }
 
-// Starts of a key with a limit of a second are a bit more than its part of a second apart. A start that is late by less
-// than modelLateUs does not put off the next one.
+// The starts of a key with a rate are spread evenly over slightly more than a second. A start that is late by less than
+// modelLateUs does not delay the next one.
 const (
 	modelLateUs   = 10_000
 	modelSpreadUs = 1_000_000 + modelLateUs
 )
 
-// startRoom is how many messages of a key may start at a time, by the limit of a second.
+// startRoom returns how many messages of a key its rate allows to start at atMs.
 func (g *modelGroup) startRoom(key string, atMs int64) (n int) {
 	perSecond := g.limitOf(key).perSecond
 	if perSecond == modelNoLimit {
@@ -105,8 +105,8 @@ func (g *modelGroup) startRoom(key string, atMs int64) (n int) {
 	return n
 }
 
-// countKeyStart notes that a message of a key starts by the grant of token. Token 0 is a lease that comes back, whatever the
-// limit of a second says.
+// countKeyStart charges a start by the grant of token to the rate of a key, and returns an error if a second has too
+// many. Token 0 stands for a lease that is restored or reclaimed, which the rate cannot refuse.
 func (m *model) countKeyStart(g *modelGroup, key string, atMs int64, token uint64) error {
 	perSecond := g.limitOf(key).perSecond
 	if key == "" || perSecond == modelNoLimit {
@@ -169,7 +169,7 @@ func (m *model) changeKeyRules(g *modelGroup, change func()) {
 	}
 }
 
-// keyRoom is how many more messages of a key may start at a time.
+// keyRoom returns how many more messages of a key may start at atMs.
 func (m *model) keyRoom(g *modelGroup, key string, atMs int64) int {
 	if key == "" {
 		return modelNoLimit
@@ -191,7 +191,7 @@ func (m *model) keyRoom(g *modelGroup, key string, atMs int64) int {
 	return max(min(room, g.startRoom(key, atMs)), 0)
 }
 
-// isDue tells whether a message waits to be given out, but for its key.
+// isDue reports whether a message is new or ready again. Its key or a limit may still hold it back.
 func (m *model) isDue(g *modelGroup, topic string, at modelPlace) bool {
 	sub := g.subs[topic]
 	e := sub.entries[at]
@@ -213,11 +213,12 @@ func (m *model) countByKey(g *modelGroup, topic string, atMs int64) (n int) {
 	return n
 }
 
-// checkKeyRules looks whether a message may be given out. In an ordered group it is the first one of its key in its queue.
+// checkKeyRules returns an error if the rules of its key do not allow a message to start. In an ordered group, it must
+// be the first due message of its key in its queue.
 func (m *model) checkKeyRules(g *modelGroup, topic string, at modelPlace) error {
 	key := m.keyAt(topic, at)
 	if room := m.keyRoom(g, key, m.fineMs); !m.isDue(g, topic, at) || room == 0 {
-		return fmt.Errorf("the message at %v of key %q is given out; its key has room for %d", at, key, room)
+		return fmt.Errorf("the message at %v of key %q is delivered although its key has room for %d", at, key, room)
 	}
 	predatesOrder := func(at modelPlace) bool {
 		e := g.subs[topic].entries[at]
@@ -226,13 +227,13 @@ func (m *model) checkKeyRules(g *modelGroup, topic string, at modelPlace) error 
 	for offset := uint64(0); g.rules.Ordered && key != "" && offset < at.offset; offset++ {
 		if before := (modelPlace{at.queue, offset}); m.keyAt(topic, before) == key && m.isDue(g, topic, before) &&
 			!(predatesOrder(before) && g.subs[topic].entries[at] != nil) && !m.mayOvertakeCursor(g, topic, at) {
-			return fmt.Errorf("the message at %v of key %q is given out before that at %v", at, key, before)
+			return fmt.Errorf("the message at %v of key %q is delivered before the one at %v", at, key, before)
 		}
 	}
 	return nil
 }
 
-// mayReclaim tells whether a session may have a message again that it held.
+// mayReclaim reports whether the key rules allow the former holder of a message to reclaim it.
 func (m *model) mayReclaim(g *modelGroup, topic string, at modelPlace, e *modelEntry) bool {
 	key := m.keyAt(topic, at)
 	if g.hasKeyRules() && e != nil && e.state == modelDead {
@@ -263,7 +264,8 @@ func (m *model) mayRun(g *modelGroup, key string) bool {
 	return running < g.limitOf(key).running
 }
 
-// endCancelled is the answer to a call with the lease of a message that was cancelled meanwhile. ends: the call ends it.
+// endCancelled returns the result of a request for a lease whose message was cancelled. ends says that the request ends
+// the lease.
 func (m *model) endCancelled(e *modelEntry, ends bool) protocol.SettleResult {
 	a := *m.refusal(protocol.AlreadySettled, protocol.ReasonSettled, e.token, e.sinceMs)
 	if ends {

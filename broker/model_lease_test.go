@@ -7,8 +7,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// The model of leases: how they begin and end, what a receipt may still do, ACK, CHANGE_INVISIBLE, and what REGISTER
-// reclaims.
+// This file models leases: how they begin and end, and what ACK, CHANGE_INVISIBLE and REGISTER do with a receipt.
 
 // Leases
 
@@ -21,7 +20,7 @@ func (m *model) startLease(e *modelEntry, s *modelSession, token uint64, endMs i
 	e.grants++
 	g := m.groups[s.group]
 	e.totalMs = g.rules.MaxTotalMs
-	for _, x := range g.formerTotals { // it may be a grant that a crash had taken
+	for _, x := range g.formerTotals { // a restored grant may be older than the current limit
 		if token <= x.token {
 			e.totalMs = x.ms
 			break
@@ -29,14 +28,14 @@ func (m *model) startLease(e *modelEntry, s *modelSession, token uint64, endMs i
 	}
 }
 
-// setMaxTotal changes the group's cap on the total time of a lease: that of new leases.
+// setMaxTotal changes a group's MaxTotalMs, which applies only to later grants.
 func (m *model) setMaxTotal(group string, ms uint64) {
 	g := m.groups[group]
 	g.formerTotals = append(g.formerTotals, modelTotal{uint64(m.epoch)<<32 | uint64(m.newestGrant[m.epoch]), g.rules.MaxTotalMs})
 	g.rules.MaxTotalMs = ms
 }
 
-// capLeaseMs is how long a lease is that is to be ms long.
+// capLeaseMs limits the length of a lease to MaxTotalMs.
 func (g *modelGroup) capLeaseMs(ms int64) int64 {
 	if g.rules.MaxTotalMs > 0 {
 		return min(ms, int64(g.rules.MaxTotalMs))
@@ -44,7 +43,7 @@ func (g *modelGroup) capLeaseMs(ms int64) int64 {
 	return ms
 }
 
-// messageLeaseMs is how long a lease by p is of a message that asks for ms.
+// messageLeaseMs returns the length of the lease that p gets for a message which asks for ms. 0 asks for nothing.
 func (g *modelGroup) messageLeaseMs(p *modelPop, ms int64) int64 {
 	usual := g.capLeaseMs(p.leaseMs)
 	own := g.capLeaseMs(min(max(ms, 10), int64(g.rules.MaxInvisibleMs)))
@@ -54,7 +53,7 @@ func (g *modelGroup) messageLeaseMs(p *modelPop, ms int64) int64 {
 	return own
 }
 
-// releaseUnseen takes back the grant of the lease e: it does not count, and the message is in its place again.
+// releaseUnseen undoes the grant of the lease e. The attempt does not count, and the message returns to its place.
 func (m *model) releaseUnseen(e *modelEntry) {
 	m.refundStart(e)
 	if m.requeue(e, protocol.ReasonReleased, m.nowMs); e.state == modelRequeued {
@@ -63,7 +62,7 @@ func (m *model) releaseUnseen(e *modelEntry) {
 	}
 }
 
-// refund ends the lease e.
+// requeue ends the lease e. The message is ready again at visibleMs, unless it was cancelled.
 func (m *model) requeue(e *modelEntry, why protocol.Reason, visibleMs int64) {
 	if e.cancelled {
 		m.discard(e)
@@ -77,13 +76,13 @@ func (m *model) requeue(e *modelEntry, why protocol.Reason, visibleMs int64) {
 }
 
 func (m *model) finishByAck(e *modelEntry, r modelReceipt) {
-	// What was granted once has one receipt, whose repetition is OK without memory. All others are remembered. So is one
-	// that the cursor has not come to, which may be so for a message whose first grant was lost in a crash.
+	// The broker need not remember a message that had only one receipt, because any ack of it is a repetition. It
+	// remembers all other messages, and also a restored message that the cursor has yet to pass.
 	e.remembered = e.grants > 1 || m.isLostToken(r.token) || e.restored && m.groups[r.group].subs[r.topic].isUnread(r.at)
 	e.state, e.token, e.sinceMs, e.readyEvent = modelFinished, r.token, m.nowMs, 0
 }
 
-// backOffMs is the wait after the n-th failure.
+// backOffMs returns the wait after the n-th failure.
 func (g *modelGroup) backOffMs(n int) int64 {
 	switch g.rules.BackOff {
 	case protocol.BackOffNone:
@@ -97,7 +96,7 @@ func (g *modelGroup) backOffMs(n int) int64 {
 	panic("a back-off with jitter")
 }
 
-// budget is what renewals can still do for a lease.
+// budget returns how many renewals a lease has left, and by how much they can extend it.
 func (g *modelGroup) budget(e *modelEntry) (left uint16, ms uint32) {
 	left = protocol.UnlimitedRenewals
 	if g.rules.MaxRenewals != protocol.UnlimitedRenewals {
@@ -116,8 +115,7 @@ func (g *modelGroup) budget(e *modelEntry) (left uint16, ms uint32) {
 
 func (m *model) remainingMs(ms int64) uint32 { return uint32(max(ms-m.fineMs, 0)) }
 
-// isLostToken tells that a token, which was given out, is of a grant that a crash took from the log: its number
-// is above the newest one that the log has of that epoch.
+// isLostToken reports whether a crash has removed the grant of a token from the log.
 func (m *model) isLostToken(token uint64) bool {
 	epoch := uint32(token >> 32)
 	return epoch != m.epoch && uint32(token) > m.newestGrant[epoch]
@@ -125,11 +123,11 @@ func (m *model) isLostToken(token uint64) bool {
 
 // Receipts
 
-// find is what a receipt is about: its subscription and the entry of its message, nil while that is new. there is
-// false when the subscription is another one by now, or a crash has taken the message.
+// find returns the subscription of a receipt and the entry of its message, which is nil for a new message. exists is
+// false if a reset, a purge or a crash has invalidated the receipt.
 func (m *model) find(r modelReceipt) (sub *modelSub, e *modelEntry, exists bool) {
 	sub = m.groups[r.group].subs[r.topic]
-	if sub == nil || sub.id != r.sub || int(r.at.queue) >= len(sub.starts) { // a crash may have taken an added queue
+	if sub == nil || sub.id != r.sub || int(r.at.queue) >= len(sub.starts) { // a crash may have undone the addition of a queue
 		return nil, nil, false
 	}
 	if r.token <= sub.voidUpTo[r.at.queue] || r.at.offset < sub.starts[r.at.queue] && sub.entries[r.at] == nil {
@@ -138,7 +136,7 @@ func (m *model) find(r modelReceipt) (sub *modelSub, e *modelEntry, exists bool)
 	queue := m.topics[r.topic].queues[r.at.queue]
 	if r.at.offset < uint64(len(queue)) && queue[r.at.offset].id == r.message {
 		if e = sub.entries[r.at]; e == nil && !sub.isNew(r.at, &queue[r.at.offset]) && m.cursorHasPassed(r) {
-			// A crash has taken the subscription that it was granted by, and the filter of the new one leaves it out.
+			// A crash has undone the subscription of the grant, and the filter of the new one has skipped the message.
 			e = &modelEntry{state: modelFinished}
 		}
 		return sub, e, true
@@ -146,7 +144,7 @@ func (m *model) find(r modelReceipt) (sub *modelSub, e *modelEntry, exists bool)
 	return nil, nil, false
 }
 
-// refusal is the result of an entry that was refused for something that happened at sinceMs, 0: unknown.
+// refusal returns the result of a refused entry. sinceMs is when the cause occurred, or 0 if that is unknown.
 func (m *model) refusal(status protocol.Status, reason protocol.Reason, token uint64,
 	sinceMs int64) *protocol.SettleResult {
 	a := &protocol.SettleResult{Status: status, Reason: reason, Token: token}
@@ -156,7 +154,7 @@ func (m *model) refusal(status protocol.Status, reason protocol.Reason, token ui
 	return a
 }
 
-// checkReceipt decides what can be said of a receipt that session s presents before its lease is looked at.
+// checkReceipt applies the checks that all requests make of a receipt from session s. refusal is nil if it passes them.
 func (m *model) checkReceipt(s *modelSession, r modelReceipt) (sub *modelSub, e *modelEntry, refusal *protocol.SettleResult) {
 	if !r.authentic || r.group != s.group {
 		return nil, nil, m.refusal(protocol.InvalidReceipt, protocol.ReasonNone, 0, 0)
@@ -178,8 +176,8 @@ func (m *model) checkReceipt(s *modelSession, r modelReceipt) (sub *modelSub, e 
 	return sub, e, refusal
 }
 
-// refuseForeignReceipt refuses a receipt of another session. One that lives is another consumer's; one that has ended has
-// taken its receipts with it.
+// refuseForeignReceipt refuses a receipt of another session. It is invalid while that session is live, and stale
+// afterwards.
 func (m *model) refuseForeignReceipt(r modelReceipt, e *modelEntry) *protocol.SettleResult {
 	of, known := m.sessions[r.session]
 	why, endedMs, token := protocol.ReasonSessionExpired, int64(0), uint64(0)
@@ -201,7 +199,7 @@ func (m *model) refuseForeignReceipt(r modelReceipt, e *modelEntry) *protocol.Se
 	return m.refusal(protocol.Stale, why, token, endedMs)
 }
 
-// refuseFinished refuses r because its message is settled. How is told if it is remembered.
+// refuseFinished refuses r because its message is finished. The result has the details that the broker remembers.
 func (m *model) refuseFinished(e *modelEntry, r modelReceipt) *protocol.SettleResult {
 	switch {
 	case e.remembered:
@@ -217,8 +215,8 @@ func (m *model) refuseEnded(e *modelEntry) protocol.SettleResult {
 	return protocol.SettleResult{Status: protocol.Stale, Reason: e.endReason, Token: e.token, AgoMs: uint64(m.nowMs - e.sinceMs)}
 }
 
-// ensureEntry is the entry of a message whose newest grant, by the authentic receipt r, was lost in a crash: the
-// receipt proves that it was made.
+// ensureEntry returns e, or creates the entry of a message whose only grant a crash has lost. The receipt r proves that
+// grant.
 func (m *model) ensureEntry(sub *modelSub, e *modelEntry, r modelReceipt) *modelEntry {
 	if e == nil {
 		e = &modelEntry{restored: true}
@@ -227,8 +225,8 @@ func (m *model) ensureEntry(sub *modelSub, e *modelEntry, r modelReceipt) *model
 	return e
 }
 
-// ack settles by one receipt. It succeeds for the newest grant, while the lease runs or when it has ended by
-// nothing but time; and for a grant lost in a crash, while nobody was granted the message since.
+// ack finishes the message of a receipt. It succeeds for the latest grant, while its lease lasts or after it has
+// expired. It also succeeds for a grant that a crash has lost, unless the message was granted again.
 func (m *model) ack(s *modelSession, r modelReceipt) protocol.SettleResult {
 	sub, e, refusal := m.checkReceipt(s, r)
 	switch {
@@ -236,7 +234,7 @@ func (m *model) ack(s *modelSession, r modelReceipt) protocol.SettleResult {
 		return *refusal
 	case e != nil && e.cancelled && r.token == e.token:
 		return m.endCancelled(e, true)
-	case e != nil && e.state == modelFinished: // by this receipt
+	case e != nil && e.state == modelFinished: // a repeated ack
 	case e == nil || r.token > e.token:
 		e = m.ensureEntry(sub, e, r)
 		e.counts.attempts++
@@ -252,7 +250,7 @@ func (m *model) ack(s *modelSession, r modelReceipt) protocol.SettleResult {
 	return protocol.SettleResult{Status: protocol.OK, Token: r.token}
 }
 
-// change extends, shortens or gives back one lease.
+// change renews, shortens or releases one lease.
 func (m *model) change(s *modelSession, r modelReceipt, x *protocol.ChangeEntry) protocol.SettleResult {
 	g := m.groups[s.group]
 	sub, e, refusal := m.checkReceipt(s, r)
@@ -268,7 +266,7 @@ func (m *model) change(s *modelSession, r modelReceipt, x *protocol.ChangeEntry)
 		return m.endCancelled(e, x.Ordinal == e.ordinal+1 && changeKind(x) != modelNewEnd)
 	case e != nil && e.state == modelFinished:
 		return *m.refuseFinished(e, r)
-	case (e == nil || r.token > e.token) && x.Cause == protocol.CauseUnseen: // a crash has taken it back already
+	case (e == nil || r.token > e.token) && x.Cause == protocol.CauseUnseen: // the crash has already undone the grant
 		return protocol.SettleResult{Status: protocol.OK, Token: r.token}
 	case e == nil || r.token > e.token:
 		return m.changeLost(s, sub, e, r, x)
@@ -283,8 +281,8 @@ func (m *model) change(s *modelSession, r modelReceipt, x *protocol.ChangeEntry)
 	return m.changeLease(e, x, g)
 }
 
-// changeLost is the change of a lease whose grant was lost in a crash: it is granted to its holder again, with
-// the same token, and how many changes it had is lost: the one at hand is the next.
+// changeLost changes a lease whose grant a crash has lost. The holder gets the lease back with the same token. The
+// number of earlier changes is lost too, so the broker accepts any ordinal.
 func (m *model) changeLost(s *modelSession, sub *modelSub, e *modelEntry, r modelReceipt,
 	x *protocol.ChangeEntry) protocol.SettleResult {
 	g := m.groups[s.group]
@@ -315,7 +313,7 @@ func (m *model) changeLost(s *modelSession, sub *modelSub, e *modelEntry, r mode
 	return a
 }
 
-// changeKind is what a change asks for.
+// changeKind returns the kind of change that x asks for.
 func changeKind(x *protocol.ChangeEntry) modelChange {
 	switch {
 	case x.Cause == protocol.CauseFailed:
@@ -332,7 +330,7 @@ func changeKind(x *protocol.ChangeEntry) modelChange {
 	return modelNewEnd
 }
 
-// repeatsChange tells whether x, whose ordinal was used, asks for what was done then.
+// repeatsChange reports whether x, whose ordinal was already used, asks for the same kind of change as before.
 func (e *modelEntry) repeatsChange(x *protocol.ChangeEntry) bool {
 	if x.Ordinal < e.ordinal {
 		return changeKind(x) == modelNewEnd
@@ -340,14 +338,14 @@ func (e *modelEntry) repeatsChange(x *protocol.ChangeEntry) bool {
 	return changeKind(x) == e.lastChange || changeKind(x) == modelUnseen && e.lastChange == modelRelease || changeKind(x) == modelReject && e.lastChange == modelFail
 }
 
-// changeLease changes a lease that runs.
+// changeLease changes a current lease.
 func (m *model) changeLease(e *modelEntry, x *protocol.ChangeEntry, g *modelGroup) protocol.SettleResult {
 	a := protocol.SettleResult{Status: protocol.OK, Token: e.token}
 	toMs := m.fineMs + int64(x.InvisibleMs)
 	switch {
 	case x.Ordinal > e.ordinal+1, x.Ordinal <= e.ordinal && !e.repeatsChange(x):
 		return protocol.SettleResult{Status: protocol.Stale, Reason: protocol.ReasonOrdinal, Token: e.token}
-	case x.Ordinal <= e.ordinal: // done already
+	case x.Ordinal <= e.ordinal: // a repeated change
 	case x.Cause == protocol.CauseRenew && x.InvisibleMs > 0 && toMs > e.endMs:
 		noneLeft := g.rules.MaxRenewals != protocol.UnlimitedRenewals && e.renewals >= int(g.rules.MaxRenewals)
 		if noneLeft || e.totalMs > 0 && toMs > e.sinceMs+int64(e.totalMs) {
@@ -357,8 +355,8 @@ func (m *model) changeLease(e *modelEntry, x *protocol.ChangeEntry, g *modelGrou
 		e.endMs, e.shortened = toMs, false
 		e.renewals++
 		e.ordinal = x.Ordinal
-	case x.Cause == protocol.CauseRenew && x.InvisibleMs > 0: // shorter: free
-		e.shortened = e.shortened || e.endMs-toMs >= max((e.endMs-e.sinceMs+4)/5, 1) // not by what a client takes for the time of its call
+	case x.Cause == protocol.CauseRenew && x.InvisibleMs > 0: // shortening uses no renewal
+		e.shortened = e.shortened || e.endMs-toMs >= max((e.endMs-e.sinceMs+4)/5, 1) // by at least a fifth
 		e.endMs = toMs
 		e.ordinal = x.Ordinal
 	case x.Cause == protocol.CauseUnseen:
@@ -380,7 +378,7 @@ func (m *model) changeLease(e *modelEntry, x *protocol.ChangeEntry, g *modelGrou
 				toMs = m.fineMs + g.backOffMs(e.counts.failures)
 			}
 		}
-		if toMs == m.fineMs { // no wait: visible at once
+		if toMs == m.fineMs { // without a wait, the message is ready at once
 			toMs = m.nowMs
 		}
 		m.requeue(e, protocol.ReasonReleased, toMs)
@@ -392,15 +390,15 @@ func (m *model) changeLease(e *modelEntry, x *protocol.ChangeEntry, g *modelGrou
 	return a
 }
 
-// reclaim grants session s again, for ms, what its receipts name and nobody was granted since: what waits after an
-// expiry or the end of its session, and what a crash has taken the grant of. Any other receipt is refused like its
-// ack. got is what the broker says, whose tokens are taken over. The second result is what the new receipts mean.
+// reclaim leases the messages of receipts to the new session s for ms, unless they were granted again in the meantime.
+// A message qualifies if its lease has expired, its session has ended, or a crash has lost its grant. The model takes
+// the new tokens from got, the broker's results. It returns the expected results, and the content of the new receipts.
 func (m *model) reclaim(s *modelSession, receipts []modelReceipt, ms uint32, got []protocol.Reclaimed) (
 	want []protocol.Reclaimed, meaning []modelReceipt, err error) {
 	g := m.groups[s.group]
 	leaseMs := g.capLeaseMs(int64(cmp.Or(ms, g.rules.InvisibleMs)))
-	var last uint32  // subscription
-	var token uint64 // of the record of the receipts of last
+	var last uint32  // the subscription of the previous receipt
+	var token uint64 // of the grant that consecutive receipts of one subscription share
 	m.event++
 	for _, r := range receipts {
 		if of := m.sessions[r.session]; r.group == s.group && (of == nil || of.endReason != protocol.ReasonNone) {
@@ -416,7 +414,7 @@ func (m *model) reclaim(s *modelSession, receipts []modelReceipt, ms uint32, got
 		good := r.authentic && r.group == s.group && (of == nil || of.endReason != protocol.ReasonNone || of == s)
 		if good {
 			sub, e, exists = m.find(r)
-			if r.sub != last || g.hasKeyRules() { // there each has a record of its own
+			if r.sub != last || g.hasKeyRules() { // with key rules, each receipt gets its own grant
 				last, token = r.sub, 0
 			}
 		}
@@ -429,7 +427,7 @@ func (m *model) reclaim(s *modelSession, receipts []modelReceipt, ms uint32, got
 			if refusal = m.refuseFinished(e, r); e.discarded {
 				refusal.Token = 0 // no receipt has acked it
 			}
-		case e != nil && e.state == modelLeased && e.session == s.id: // it has it already
+		case e != nil && e.state == modelLeased && e.session == s.id: // a repeated reclaim
 		case e != nil && (e.state == modelLeased || r.token < e.token):
 			refusal = m.refusal(protocol.Stale, protocol.ReasonRegranted, e.token, e.sinceMs)
 		case e != nil && e.token == r.token && e.endReason == protocol.ReasonReleased:

@@ -6,9 +6,9 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// The model of where a group begins, of resets, and of tag filters.
+// This file models the start positions of groups, resets and tag filters.
 
-// subscribe has a group begin with a topic.
+// subscribe creates the subscription of a group's first pop from a topic.
 func (m *model) subscribe(g *modelGroup, r *protocol.PopRequest) {
 	sub := &modelSub{
 		id: m.nextSub, entries: map[modelPlace]*modelEntry{}, newFirst: map[uint16]bool{},
@@ -28,7 +28,7 @@ func (m *model) subscribe(g *modelGroup, r *protocol.PopRequest) {
 	g.subs[r.Topic] = sub
 }
 
-// firstSince is the offset of the first message that was stored at a time or later.
+// firstSince returns the offset of the first message that was stored at or after a time.
 func firstSince(queue []modelMessage, ms int64) (offset uint64) {
 	for offset < uint64(len(queue)) && queue[offset].sentMs < ms {
 		offset++
@@ -36,7 +36,7 @@ func firstSince(queue []modelMessage, ms int64) (offset uint64) {
 	return offset
 }
 
-// allowsTags tells whether a pop with some tags may read with the filter of the group.
+// allowsTags reports whether a pop that asks for tags may use the subscription's filter.
 func (s *modelSub) allowsTags(tags []string) bool {
 	if len(tags) == 0 {
 		return true
@@ -48,13 +48,13 @@ func (s *modelSub) accepts(x *modelMessage) bool {
 	return len(s.filter) == 0 || slices.Contains(s.filter, x.tag)
 }
 
-// isNew tells whether a message of which nothing is known is still to come.
+// isNew reports whether a message without an entry has yet to be delivered.
 func (s *modelSub) isNew(at modelPlace, x *modelMessage) bool {
 	return at.offset >= s.starts[at.queue] && !s.skipped[at] && s.accepts(x)
 }
 
-// reset has a group go on elsewhere in a queue, of which it has passed what lies before next, and tells what that changes.
-// parked are those of which it has, and that wait for their keys. Below begin only what is not settled can come.
+// reset moves the cursor of a queue from next to the offset asked, and returns the expected row of the answer. blocked
+// has the offsets below next that wait for their keys. Below begin, the queue has only copies of unfinished messages.
 func (m *model) reset(sub *modelSub, queue []modelMessage, q uint16, asked, begin, next uint64, blocked map[uint64]bool, dropDead bool) protocol.ResetQueue {
 	to := max(asked, begin)
 	a := protocol.ResetQueue{Queue: q, Before: next, Next: to}
@@ -64,7 +64,7 @@ func (m *model) reset(sub *modelSub, queue []modelMessage, q uint16, asked, begi
 		copied := at.offset >= asked && at.offset < to && e != nil && e.state != modelFinished && (e.state != modelDead || dropDead)
 		comes := at.offset >= to || copied
 		switch {
-		case e == nil && at.offset < next && !blocked[at.offset]: // before the start, or left out by a filter
+		case e == nil && at.offset < next && !blocked[at.offset]: // it precedes the start, or a filter has skipped it
 			if comes {
 				a.Again++
 			}
@@ -88,7 +88,7 @@ func (m *model) reset(sub *modelSub, queue []modelMessage, q uint16, asked, begi
 			a.Leased++
 		}
 		if e != nil && e.state == modelDead && !dropDead {
-			e.restored = e.restored || comes // retried, it is given before new messages that lie before it
+			e.restored = e.restored || comes // if it is retried, it may lie ahead of the cursor
 		} else if copied {
 			sub.entries[at] = &modelEntry{state: modelRequeued, endReason: protocol.ReasonReleased, unseen: true, sinceMs: m.nowMs, readyEvent: m.event}
 		} else {

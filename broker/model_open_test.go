@@ -6,7 +6,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// The model of LIST_OPEN and CHANGE_OPEN.
+// This file models LIST_OPEN and CHANGE_OPEN.
 
 // isRetrying reports whether a message waits for its next attempt. e may be nil.
 func (m *model) isRetrying(e *modelEntry) bool {

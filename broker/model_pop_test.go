@@ -9,21 +9,19 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// The model of pops: pop ids, which messages can be had, and who waits.
+// This file models pops: their ids, the messages that they may get, and when they wait.
 
-// Taking messages
-
-// modelVerdict is what a pop must be answered with.
+// modelVerdict is the kind of answer that a pop must get.
 type modelVerdict int
 
 const (
-	popRefused modelVerdict = iota // at once, with the refusal
-	popRepeats                     // at once, with leases that were granted before, or EMPTY
-	popOpen                        // with what can be had, now or later
+	popRefused modelVerdict = iota // a refusal, at once
+	popRepeats                     // the leases of an earlier answer, or EMPTY, at once
+	popOpen                        // the messages that are ready, now or after waiting
 )
 
-// pop decides what becomes of a POP before it is asked what can be had: it makes the subscription, and what
-// the pop id says happens.
+// pop applies the effects of a POP that precede the choice of messages: it handles the pop id, and creates the
+// subscription. It fills p for an open pop, and returns the leases of a repeated one in again.
 func (m *model) pop(r *protocol.PopRequest, p *modelPop) (
 	v modelVerdict, refusal modelRefusal, again map[modelPlace]*modelEntry) {
 	s, refusal := m.touchSession(r.Session)
@@ -54,7 +52,7 @@ func (m *model) pop(r *protocol.PopRequest, p *modelPop) (
 	return popOpen, refusal, nil
 }
 
-// popID decides by the pop id: the answer before is repeated, or this is a new pop.
+// popID decides whether a pop id repeats an earlier pop, begins a new one, or is invalid.
 func (m *model) popID(s *modelSession, r *protocol.PopRequest) (
 	v modelVerdict, refusal modelRefusal, again map[modelPlace]*modelEntry) {
 	slot := s.slots[r.Slot]
@@ -65,7 +63,7 @@ func (m *model) popID(s *modelSession, r *protocol.PopRequest) (
 	known := max(slot.seen, slot.sequence)
 	next := r.Sequence == known+1 || r.Sequence > known && slot.seen == 0
 	switch {
-	case r.Sequence == known && r.Sequence == slot.sequence: // the repetition
+	case r.Sequence == known && r.Sequence == slot.sequence: // a repeated pop
 		slot.seen = r.Sequence
 		if slot.purged {
 			return popRepeats, refusal, nil
@@ -77,7 +75,7 @@ func (m *model) popID(s *modelSession, r *protocol.PopRequest) (
 	case r.Sequence != known && !next:
 		return popRefused, modelRefusal{status: protocol.Invalid, detail: known + 1}, nil
 	}
-	// The next one, or the repetition of one that was granted nothing: what waits in the slot is replaced.
+	// This is the next pop, or repeats one that got nothing. It supersedes the pop that waits in the slot.
 	m.refuseWaitingPops(modelRefusal{status: protocol.Superseded}, func(p *modelPop) bool {
 		return p.session == s.id && p.sequence > 0 && p.slot == r.Slot
 	})
@@ -85,14 +83,14 @@ func (m *model) popID(s *modelSession, r *protocol.PopRequest) (
 		m.event++
 		for _, e := range m.leasesOf(s, slot) {
 			m.releaseUnseen(e)
-			e.ordinal = 0 // the holder never heard of the lease: no change of it is repeated
+			e.ordinal = 0 // the holder never learned of the lease, so it cannot repeat a change
 		}
 	}
 	slot.seen = r.Sequence
 	return popOpen, refusal, nil
 }
 
-// leasesOf is what a session still holds of what a pop was granted.
+// leasesOf returns the leases that a session still holds from the latest grant of a pop slot.
 func (m *model) leasesOf(s *modelSession, slot *modelSlot) map[modelPlace]*modelEntry {
 	leases := map[modelPlace]*modelEntry{}
 	if sub := m.groups[s.group].subs[slot.topic]; sub != nil {
@@ -105,7 +103,7 @@ func (m *model) leasesOf(s *modelSession, slot *modelSlot) map[modelPlace]*model
 	return leases
 }
 
-// row is what POP tells of a lease.
+// row returns what the answer to a POP reports about a lease.
 func (m *model) row(g *modelGroup, e *modelEntry) protocol.LeaseRow {
 	row := protocol.LeaseRow{
 		Token: e.token, Attempt: uint32(e.counts.attempts), RemainingMs: m.remainingMs(e.endMs),
@@ -127,12 +125,12 @@ func (m *model) leaseCount(session uint64) (n int) {
 	return n
 }
 
-// modelQueue is what can be had from one queue.
+// modelQueue has the messages that one queue offers to a group without key rules.
 type modelQueue struct {
-	returned []modelPlace // messages that came back, in the order in which they became ready
-	fresh    []modelPlace // new ones and those that were given back unseen, the lowest offset first
-	newFirst bool         // which of them go first
-	room     int          // below the limit on the leases of a queue
+	returned []modelPlace // in the order in which they became ready again
+	fresh    []modelPlace // new messages and those that were released unseen, by offset
+	newFirst bool         // fresh goes before returned
+	room     int          // the leases that MaxInFlight still allows
 }
 
 func (x *modelQueue) available() int { return min(len(x.returned)+len(x.fresh), max(x.room, 0)) }
@@ -166,11 +164,11 @@ func (m *model) queueOffer(g *modelGroup, topic string, q uint16) (x modelQueue)
 	return x
 }
 
-// take takes a message from what can be had of its queue. Messages that became ready in one event may come in any
-// order. In answers of few bytes a message that does not fit is overtaken by one of the other kind.
+// take removes a message from the offer, and returns an error if it is not that message's turn. Messages that became
+// ready in the same event may come in any order. If fewBytes is set, either kind may overtake the other.
 func (x *modelQueue) take(sub *modelSub, at modelPlace, fewBytes bool) error {
 	if x.room--; x.room < 0 {
-		return fmt.Errorf("the message at %v is a lease too many", at)
+		return fmt.Errorf("the message at %v exceeds MaxInFlight", at)
 	}
 	i := slices.Index(x.returned, at)
 	returned, others := i >= 0, x.returned
@@ -182,11 +180,11 @@ func (x *modelQueue) take(sub *modelSub, at modelPlace, fewBytes bool) error {
 	}
 	switch {
 	case returned && sub.entries[at].readyEvent != sub.entries[x.returned[0]].readyEvent:
-		return fmt.Errorf("the message at %v is not the one that came back first of %v", at, x.returned)
+		return fmt.Errorf("the message at %v is not the one that became ready first of %v", at, x.returned)
 	case returned:
 		x.returned = slices.Delete(x.returned, i, i+1)
 	case len(x.fresh) == 0 || x.fresh[0] != at && (sub.entries[at] == nil || !sub.entries[at].restored):
-		// (One that a receipt of a lost grant made known may lie ahead of what was granted so far. It is given first.)
+		// A restored message may lie ahead of the cursor. It goes before the new messages in between.
 		return fmt.Errorf("the message at %v is not the next new one of %v", at, x.fresh)
 	default:
 		x.fresh = slices.DeleteFunc(x.fresh, func(other modelPlace) bool { return other == at })
@@ -194,7 +192,7 @@ func (x *modelQueue) take(sub *modelSub, at modelPlace, fewBytes bool) error {
 	return nil
 }
 
-// certainCount is how many messages p can have.
+// certainCount returns a lower bound of the number of messages that p gets now. If it is positive, p must not wait.
 func (m *model) certainCount(p *modelPop) (n int) {
 	g := m.groups[m.sessions[p.session].group]
 	switch {
@@ -210,8 +208,8 @@ func (m *model) certainCount(p *modelPop) (n int) {
 	return m.countAt(p, m.nowMs)
 }
 
-// possibleCount is how many messages p can have if it comes to them now. The broker sees only at a tick that a key
-// whose messages wait may go on.
+// possibleCount returns an upper bound of the number of messages that p gets now. It includes the starts that a rate
+// has allowed since the latest tick, which a waiting pop notices only at the next one.
 func (m *model) possibleCount(p *modelPop) (n int) {
 	if n = m.countAt(p, m.fineMs); n == 0 && m.mayGetSuspect(p) {
 		return 1
@@ -234,7 +232,7 @@ func (m *model) countAt(p *modelPop, atMs int64) (n int) {
 	return min(n, p.max, m.leasesPerSession-m.leaseCount(p.session))
 }
 
-// modelRow is a row of the broker's answer, with what the model needs to know of its record.
+// modelRow is a row of the broker's answer, with the fields of its record that the model needs.
 type modelRow struct {
 	protocol.LeaseRow
 	at    modelPlace
@@ -243,7 +241,7 @@ type modelRow struct {
 	bytes int // of its record
 }
 
-// grant follows the broker in giving rows to p, if it may, and tells the rows as they should be.
+// grant checks that the broker may give rows to p, leases them in the model too, and returns the expected rows.
 func (m *model) grant(p *modelPop, rows []modelRow) ([]protocol.LeaseRow, error) {
 	s := m.sessions[p.session]
 	g := m.groups[s.group]
@@ -260,7 +258,7 @@ func (m *model) grant(p *modelPop, rows []modelRow) ([]protocol.LeaseRow, error)
 	case len(rows) > 1 && total > p.maxBytes:
 		return nil, fmt.Errorf("%d bytes, at most %d were asked for", total, p.maxBytes)
 	case len(rows) > n, len(rows) == 0:
-		return nil, fmt.Errorf("%d messages, %d were to be had; the first: %+v", len(rows), n, rows[:min(len(rows), 1)])
+		return nil, fmt.Errorf("%d messages, expected %d; the first: %+v", len(rows), n, rows[:min(len(rows), 1)])
 	}
 	if err := m.checkNewToken(rows[0].Token); err != nil {
 		return nil, err
@@ -338,7 +336,7 @@ func (m *model) grant(p *modelPop, rows []modelRow) ([]protocol.LeaseRow, error)
 	return want, nil
 }
 
-// checkNewToken notes the token of a new grant: each is greater than all before.
+// checkNewToken notes the token of a new grant, and returns an error unless it is greater than all earlier ones.
 func (m *model) checkNewToken(token uint64) error {
 	if uint32(token>>32) != m.epoch || uint32(token) <= m.newestGrant[m.epoch] {
 		return fmt.Errorf("token %d:%d after %d:%d", token>>32, uint32(token), m.epoch, m.newestGrant[m.epoch])
@@ -347,7 +345,7 @@ func (m *model) checkNewToken(token uint64) error {
 	return nil
 }
 
-// counts are the messages of a topic that a group holds and that wait.
+// counts returns the numbers of leased and requeued messages of a subscription.
 func (m *model) counts(group, topic string) (leased, waiting uint64) {
 	for _, e := range m.groups[group].subs[topic].entries {
 		switch e.state {
@@ -360,15 +358,15 @@ func (m *model) counts(group, topic string) (leased, waiting uint64) {
 	return leased, waiting
 }
 
-// mayHaveDied tells whether a pop that waits gets nothing, and may be answered EMPTY at any time: its session has been
-// silent for half of its timeout, and since a holder of such messages was lost.
+// mayHaveDied reports whether the session of a waiting pop has been silent for half its timeout, and since another
+// session of the subscription expired. Such a pop gets no messages, and may get EMPTY at any time.
 func (m *model) mayHaveDied(p *modelPop) bool {
 	s := m.sessions[p.session]
 	g := m.groups[s.group]
 	return s.seenMs < g.subs[p.topic].sessionLostMs && 2*(m.fineMs-s.seenMs) >= int64(g.rules.SessionTimeoutMs)
 }
 
-// overduePop is a pop that waits and should not: beside messages that it could have, or beyond its time.
+// overduePop returns a waiting pop that should have been answered, because a message is ready or its time is over.
 func (m *model) overduePop() *modelPop {
 	for _, p := range m.waitingPops {
 		if m.certainCount(p) > 0 && (m.justTicked || !m.mustGetSuspect(p)) || p.dueMs <= m.nowMs {

@@ -9,7 +9,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// The model of priorities and of the rate of a group, and the steps that exercise them. The broker may choose which
+// This file models priorities and of the rate of a group, and the steps that exercise them. The broker may choose which
 // queue of a level and which topic of a group comes next.
 
 // modelStreak is how many pops a level serves before it leaves one to lower levels.

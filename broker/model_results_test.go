@@ -9,7 +9,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// The model of results. The ack that makes a job done stores its result, and no other ack does. A result stays through
+// This file models results. The ack that makes a job done stores its result, and no other ack does. A result stays through
 // resets until the job runs again, and goes with its subscription.
 
 // withResults turns half of the ACKs into a FINISH in which most entries have a result. results has an element for each

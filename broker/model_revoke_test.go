@@ -6,10 +6,10 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// The model of revoked leases, and of starts that no handler has used.
+// This file models revoked leases, and starts that no handler has used.
 //
-// The invariant about keys is in takeByKey and mayRun: no message starts or comes back while its key has as many
-// handlers as its limit allows. A handler counts while its lease lasts, and after a revocation until it has stopped.
+// checkKeyRules and mayRun enforce this invariant: no message starts or is reclaimed while its key has as many handlers
+// as its limit allows. A handler counts while its lease lasts, and after a revocation until it has stopped.
 
 // modelHandler is a handler whose lease was revoked.
 type modelHandler struct {
@@ -87,8 +87,8 @@ func (m *model) stopHandlers(stopped func(modelHandler) bool) {
 	}
 }
 
-// refuseForKey is the answer to a reclaim whose key has no room. Token and age are those of the lease before, if the
-// broker knows the message together with its key.
+// refuseForKey returns the result of a reclaim whose key has no room. It has the token and the age of the previous
+// lease if the broker has recorded the message's key.
 func (m *model) refuseForKey(g *modelGroup, e *modelEntry) *protocol.SettleResult {
 	if e == nil || g.keys.rulesChanged && !e.hasKey && e.state != modelDead {
 		return m.refusal(protocol.Stale, protocol.ReasonSessionExpired, 0, 0)
@@ -118,7 +118,7 @@ func (m *model) refundStart(e *modelEntry) {
 	}
 }
 
-// purge removes all messages of a topic. Its groups get new subscriptions that begin behind them.
+// purge removes all messages of a topic. Its groups get new subscriptions that start at the ends of the queues.
 func (m *model) purge(topic string) {
 	t := m.topics[topic]
 	clear(t.keys)

@@ -7,7 +7,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// The model of REPORT_STALLED. The heartbeats of a history report no held messages, so no session stalls entirely.
+// This file models REPORT_STALLED. The heartbeats of a history report no held messages, so no session stalls entirely.
 
 // modelStalls is what decides about the reports of a session. A restart forgets it.
 type modelStalls struct {

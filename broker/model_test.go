@@ -9,33 +9,32 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// model is the lease rules, written once more, from docs/reference/protocol-messaging.md, in the most obvious
-// way: maps, slices, and a walk over everything wherever something is asked for. It shares no code with the
-// broker. The test that drives it (lockstep_test.go) gives the same history to both and compares each answer.
+// model is a second implementation of the rules in docs/reference/protocol-messaging.md and docs/reference/delivery.md.
+// It is written to be obvious: it uses maps and slices, answers each question with a full scan, and shares no code with
+// the broker. TestLockstep gives the same history to both, and compares each answer.
 //
-// Where the documents leave the broker a choice (which of several ready messages of different queues a pop is
-// given) the model looks at the broker's answer, says whether it was allowed, and follows it. Everything else it
-// foretells to the millisecond.
+// Where the documents leave the broker a choice, such as which key comes next, the model checks that the broker's
+// choice is allowed, and follows it. It predicts everything else to the millisecond.
 //
-// A message is, for one group,
+// In each group, a message is in one of these states:
 //
-//	new                      never granted, as far as the log knows
-//	leased until t           to one session
-//	waiting until t          given back, expired, or lost with its session; ready when a tick has reached t
-//	dead                     given to nobody until it is retried or dropped (model_dead_test.go)
-//	settled                  for ever
+//	new       it has no entry, because the log has no grant of it
+//	leased    one session holds it until endMs
+//	requeued  its lease has ended; it is ready again when a tick has reached endMs
+//	dead      it is not delivered until it is retried or dropped (model_dead_test.go)
+//	finished  it was acked, cancelled or removed
 //
-// Left out: deletion, changes of a group's rules, consumers that are stalled entirely,
-// damaged messages, full disks, the bound on the memory of settled messages, jitter of back-offs, which of several pops
-// that wait is served first, and the number of the next grant (but it must grow).
+// The model leaves out the deletion of topics and groups, consumers that stall entirely, damaged messages, full disks,
+// the bound on the memory for finished messages, and the jitter of back-offs. It does not predict which waiting pop is
+// served first, and requires only that the numbers of grants increase.
 type model struct {
-	// The lease clock, ms. It moves by ticks: nowMs is its newest one, which stamps records and judges what is
-	// over. New ends are counted from fineMs, which is what the clock would be if it ticked now.
+	// The lease clock moves in ticks. nowMs is the latest tick, which stamps records and decides what has expired.
+	// fineMs is what a tick would read now, and new deadlines count from it.
 	nowMs, fineMs int64
 	// tickedMs is the machine's time at the newest tick. outages are the times that the lease clock has not counted.
 	tickedMs int64
 	outages  []modelOutage
-	// event numbers what happens, to tell the order in which messages came back.
+	// event numbers the events, so that messages can be ordered by when they became ready again.
 	event int
 	// justTicked is set right after a tick. Only a tick tells a waiting pop that its session is back, or that its connection
 	// is free for another suspect.
@@ -45,19 +44,19 @@ type model struct {
 	limits      modelLimits
 
 	epoch       uint32
-	newestGrant map[uint32]uint32 // of each epoch, the newest number of a grant that the log has
+	newestGrant map[uint32]uint32 // by epoch: the highest grant number in the log
 	lastSession uint64
 	nextSub     uint32
 
 	topics      map[string]*modelTopic
 	groups      map[string]*modelGroup
 	sessions    map[uint64]*modelSession
-	waitingPops []*modelPop // pops that wait, the oldest first
+	waitingPops []*modelPop // oldest first
 
-	// dueRefusals is what pops that have waited must be answered with, by request.
+	// dueRefusals has the refusals that waiting pops must get, by request id.
 	dueRefusals map[uint64]modelRefusal
 
-	// sent is the results of messages with numbers, by producer and sequence. A history is shorter than they are known.
+	// sent has the results of numbered messages, by producer and sequence. None expires during a history.
 	sent map[[2]uint64]protocol.SendResult
 	// forgottenUpTo holds the highest forgotten sequence of each producer.
 	forgottenUpTo map[uint64]uint64
@@ -67,12 +66,12 @@ type model struct {
 	schedule modelSchedule
 
 	leasesPerSession, uniqueKeys int
-	shortenedExpiries            int // leases that ended at a time that their holders had made earlier
-	// cursorHasPassed asks the broker whether the group has come behind a message.
+	shortenedExpiries            int // leases that expired at a deadline which their holders had shortened
+	// cursorHasPassed asks the broker whether the cursor of a subscription has passed a message.
 	cursorHasPassed func(modelReceipt) bool
-	// isConnected asks the broker whether a connection is open that has spoken for a session.
+	// isConnected asks the broker whether a connection that has used a session is still open.
 	isConnected func(session uint64) bool
-	// machineMs is the clock of the machine, which goes on while the broker is down.
+	// machineMs reads the machine's clock, which keeps running while the broker is down.
 	machineMs func() int64
 }
 
@@ -85,24 +84,23 @@ const (
 	smallRecords   modelDisturbance = "grant records that hold few messages"
 )
 
-// Where the broker does otherwise than the documents say. Each goes, with what it switches, when one of the two has
-// been mended.
+// These constants mark where the broker differs from the documents. Remove a constant, and the code that it selects,
+// when the two agree.
 const (
-	// A HEARTBEAT tells how many leases were lost since the broker's start, not since the session's.
+	// A HEARTBEAT reports the leases that expired since the broker started, not since the session began.
 	restartResetsLeasesLost = true
-	// In an answer of few bytes a message that fits is given before one of its queue whose turn it is and that does not
-	// fit.
+	// If the message whose turn it is does not fit into an answer, a smaller one of the same queue may overtake it.
 	smallMessageMayOvertake = true
-	// The change of a lease whose grant was lost is told a budget that counts from the clock read finely, and later ones
-	// from the newest tick.
+	// The change that restores a lost grant reports a budget that counts from fineMs. Later changes count from nowMs.
 	restoredBudgetUsesFineClock = true
 )
 
 type modelTopic struct {
 	queues [][]modelMessage
-	begins []uint64                       // of each queue: its limits have removed what lies below
-	keys   map[string]protocol.SendResult // by unique key; a history is shorter than they are remembered
-	// keyQueues is how many queues the topic began with. Messages with a key go to those, routes says where.
+	begins []uint64                       // by queue: the topic's limits have removed the messages below this offset
+	keys   map[string]protocol.SendResult // by unique key; none expires during a history
+	// keyQueues is the topic's original number of queues, which get all messages with a key. routes has each key's
+	// queue.
 	keyQueues uint16
 	routes    map[string]uint16
 
@@ -114,8 +112,8 @@ type modelTopic struct {
 type modelMessage struct {
 	id      codec.MessageID
 	body    string
-	leaseMs int64 // how long its leases are to be; 0: it does not say
-	sentMs  int64 // by the delay clock
+	leaseMs int64 // the lease length that the message asks for, or 0
+	sentMs  int64 // on the delay clock
 	tag     string
 	key     string // order key
 	keyTag  string // the tag that its unique key remembers
@@ -127,33 +125,33 @@ type modelGroup struct {
 	rules        protocol.GroupRules
 	version      uint64
 	subs         map[string]*modelSub // by topic
-	formerTotals []modelTotal         // caps on the total time of a lease that were replaced, oldest first
-	fromMs       int64                // where it begins with a topic; 0: with the first message
+	formerTotals []modelTotal         // earlier values of MaxTotalMs, oldest first
+	fromMs       int64                // the time at which the group starts in a new topic, or 0 for the first message
 	keys         modelKeys
 }
 
-// modelTotal is the cap of leases up to a token.
+// modelTotal is the MaxTotalMs that applies to the grants up to a token.
 type modelTotal struct{ token, ms uint64 }
 
-// modelSub is a subscription: what a group knows of the messages of one topic.
+// modelSub is a subscription: the progress of one group in one topic.
 type modelSub struct {
-	id      uint32 // its incarnation
+	id      uint32 // changes when the topic is purged
 	starts  []uint64
 	cursors map[uint16]uint64          // by queue: the broker's cursor when it was last idle
-	entries map[modelPlace]*modelEntry // of messages that are not new
+	entries map[modelPlace]*modelEntry // of all messages that are not new
 	results map[modelPlace]string      // see model_results_test.go
 
 	// See model_moves_test.go.
-	filter   []string            // none: everything
-	skipped  map[modelPlace]bool // passed by a filter of before
-	voidUpTo map[uint16]uint64   // by queue: receipts up to this token are void
+	filter   []string            // an empty filter accepts every tag
+	skipped  map[modelPlace]bool // messages that an earlier filter has skipped
+	voidUpTo map[uint16]uint64   // by queue: a reset has invalidated the receipts up to this token
 
-	sessionLostMs int64 // when a holder of its messages has last ended by silence
+	sessionLostMs int64 // when a session with leases of the subscription last expired
 
-	// Whose turn it is. A start begins anew.
-	nextQueue   int             // the queue that the next answer begins with, or the next one that has something
+	// The following fields say whose turn it is. A restart resets them.
+	nextQueue   int             // the next answer begins with this queue, or with the first later one that has a message
 	turnUnknown bool            // a full record may have advanced nextQueue
-	newFirst    map[uint16]bool // queues of which the next answer begins with a new message, if there is one
+	newFirst    map[uint16]bool // by queue: the next answer begins with a new message, if there is one
 	levels      modelLevels
 }
 
@@ -173,43 +171,43 @@ const (
 
 type modelEntry struct {
 	state   modelState
-	token   uint64 // of the newest grant
-	session uint64 // that has or had the newest grant
-	// endMs is when the lease ends (leased) or when the message is visible (waiting).
+	token   uint64 // of the latest grant
+	session uint64 // that got the latest grant
+	// endMs is when the lease ends, or when a requeued message becomes ready.
 	endMs int64
-	// sinceMs is when the newest grant was made (leased), when the lease ended (waiting), when it was settled.
+	// sinceMs is when the message entered its state.
 	sinceMs       int64
-	readyEvent    int             // waiting: the event that made it ready; 0: not yet
-	endReason     protocol.Reason // waiting: how its lease ended: EXPIRED, RELEASED or the end of its session
-	remembered    bool            // settled: the broker remembers it
-	restored      bool            // it became known by the receipt of a grant that was lost in a crash
-	ordinal       uint32          // changes of the newest grant
-	lastChange    modelChange     // what the newest of them did; those before it have all changed the end of the lease
-	renewals      int             // of them, those that cost a renewal
+	readyEvent    int             // if requeued: the event that made it ready, or 0 while it is retrying
+	endReason     protocol.Reason // if requeued or dead: EXPIRED, RELEASED, or the reason why its session ended
+	remembered    bool            // if finished: the broker remembers how and when
+	restored      bool            // the receipt of a grant that a crash lost has created the entry
+	ordinal       uint32          // the number of changes to the latest grant
+	lastChange    modelChange     // what the last of those changes did; all earlier ones moved the deadline
+	renewals      int             // how many of those changes used a renewal
 	counts        modelCounts
-	totalMs       uint64 // the newest grant and all its renewals together; 0: no cap
-	unseen        bool   // waiting in its place: its newest grant does not count
-	grants        int    // with those that do not count
-	discarded     bool   // settled: by no receipt
-	removed       bool   // settled: by a limit of the topic
-	dropped       bool   // discarded: as a dead letter
-	retried       bool   // limits of the topic keep it as they keep a retried dead letter
+	totalMs       uint64 // the limit on the latest grant and its renewals together, or 0
+	unseen        bool   // if requeued: its latest grant does not count, and it keeps its place in the queue
+	grants        int    // including those that do not count as attempts
+	discarded     bool   // if finished: without an ack
+	removed       bool   // if finished: by a limit of the topic
+	dropped       bool   // if discarded: as a dead letter
+	retried       bool   // the topic's limits keep it, as they keep a retried dead letter
 	wasDead       bool   // it was retried as a dead letter, so it has no start deadline
 	checkpoint    []byte
-	revoked       bool // waiting: somebody has released its lease
-	stalled       bool // taken: by the broker, from a stalled consumer
-	shortened     bool // leased: the newest change of its end was an earlier one, by its holder
-	cancelled     bool // leased: its end is the end of the message
+	revoked       bool // if requeued: an operator or the broker has released its lease
+	stalled       bool // if revoked: because its handler was stalled
+	shortened     bool // if leased: its holder has made the deadline earlier
+	cancelled     bool // if leased: the message finishes when the lease ends
 	hasKey        bool // the broker has recorded its key; observed only after a change of the key rules
 	predatesOrder bool // it was unsettled when its group became ordered
-	workerLost    bool // its last attempt ended with its session, or ran out while that was absent
+	workerLost    bool // its last attempt ended with its session, or expired while the session was absent
 }
 
-// modelChange is what a change asks for: a repetition asks for the same.
+// modelChange is the kind of a change. A repeated change must be of the same kind.
 type modelChange int
 
 const (
-	modelNewEnd modelChange = iota // of the lease: later or earlier
+	modelNewEnd modelChange = iota // moves the deadline later or earlier
 	modelRelease
 	modelFail
 	modelPostpone
@@ -223,25 +221,25 @@ type modelSession struct {
 	id              uint64
 	group, consumer string
 	nonce           [16]byte
-	endReason       protocol.Reason // NONE: it lives
+	endReason       protocol.Reason // NONE while the session is live
 	endedMs         int64
-	seenMs          int64 // newest sign of life
+	seenMs          int64 // time of its latest request
 	silentTicks     int
-	expiredLeases   uint32 // leases that ended by time
+	expiredLeases   uint32
 	slots           map[uint8]*modelSlot
 	stalls          modelStalls
 }
 
-// modelSlot is what is known of a session's pop slot.
+// modelSlot is the state of one pop slot of a session.
 type modelSlot struct {
-	seen     uint64 // newest sequence that came since the broker's start; not kept over a restart
-	sequence uint64 // newest sequence that was granted something, and the token of that grant
+	seen     uint64 // the latest sequence since the broker started
+	sequence uint64 // the latest sequence that got a grant; token and topic belong to that grant
 	token    uint64
 	topic    string
 	purged   bool // the topic was purged since that grant
 }
 
-// modelReceipt is what a receipt stands for. The driver knows which bytes mean which.
+// modelReceipt is the content of a receipt. The test maps the broker's opaque receipts to these.
 type modelReceipt struct {
 	authentic bool
 	group     string
@@ -264,9 +262,9 @@ type modelPop struct {
 	dueMs                int64
 	slot                 uint8
 	sequence             uint64
-	usesDefaultLease     bool // it names no invisible time
-	acceptsShorterLeases bool // its client takes leases that are shorter than the group's
-	withdrawn            bool // the filter was changed: it is answered with EMPTY
+	usesDefaultLease     bool // the pop names no invisible time
+	acceptsShorterLeases bool // its client accepts leases that are shorter than the group's
+	withdrawn            bool // a filter change, a purge or a stalled handler may end it with EMPTY at once
 }
 
 type modelRefusal struct {
@@ -285,8 +283,9 @@ func newModel() *model {
 
 // Sending
 
-// isDuplicate is the answer to a message that must not be stored: the first one's, or that there are too many unique
-// keys. A topic may have as many as are still free.
+// unstoredResult returns the result of a message that must not be stored, because it is a duplicate or because there
+// are too many unique keys. A topic may have only as many unique keys as are still free. ok is false for any other
+// message.
 func (m *model) unstoredResult(topic string, x *codec.Message) (res protocol.SendResult, ok bool) {
 	if x.Sequence > 0 && x.Sequence <= m.forgottenUpTo[x.ProducerID] {
 		return protocol.SendResult{Status: protocol.SeqTooOld}, true
@@ -359,7 +358,7 @@ func (m *model) store(topic string, q uint16, offset uint64, x modelMessage) err
 
 // Sessions
 
-// touchSession is what every request does that names a session: it is a sign of life, or it is refused.
+// touchSession returns the session that a request names and notes that it is alive, or returns the request's refusal.
 func (m *model) touchSession(id uint64) (*modelSession, modelRefusal) {
 	s, ok := m.sessions[id]
 	switch {
@@ -384,9 +383,8 @@ func (m *model) liveSession(group, consumer string) *modelSession {
 	return nil
 }
 
-// register opens a session, or finds the one that the same nonce has opened. Another live session of the
-// consumer id is fenced, unless the newcomer says that it comes after some other session: then it is refused.
-// Reclaimed is left to reclaim.
+// register starts a session, or finds the one that the same nonce has started. It fences another live session of the
+// consumer id. If the request names a different previous session, it is refused instead. The caller fills in Reclaimed.
 func (m *model) register(r *protocol.RegisterRequest) (a protocol.RegisterAnswer, refusal modelRefusal) {
 	g := m.groups[r.Group]
 	s := m.liveSession(r.Group, r.ConsumerID)
@@ -428,7 +426,7 @@ func (m *model) heartbeat(id uint64) (a protocol.HeartbeatAnswer, refusal modelR
 	return a, refusal
 }
 
-// unregister ends a session in order. The repetition of one that was done is done.
+// unregister ends a session gracefully. A repeated request succeeds too.
 func (m *model) unregister(id uint64) modelRefusal {
 	s, refusal := m.touchSession(id)
 	if s != nil {
@@ -440,8 +438,8 @@ func (m *model) unregister(id uint64) modelRefusal {
 	return refusal
 }
 
-// endSession gives back what the session holds: visible at once when it left, or when it is the first loss of
-// the message; otherwise after the back-off. Only a loss counts. Its pops that wait are refused.
+// endSession requeues the leases of a session, and refuses its waiting pops. Unless the session has unregistered, each
+// lease counts as a session loss. A message backs off from its second loss on.
 func (m *model) endSession(s *modelSession, why protocol.Reason) {
 	m.stopHandlersOf(s, why)
 	s.endReason, s.endedMs, s.slots = why, m.nowMs, nil
@@ -475,7 +473,7 @@ func (m *model) endSession(s *modelSession, why protocol.Reason) {
 	m.refuseWaitingPops(refusal, func(p *modelPop) bool { return p.session == s.id })
 }
 
-// refuseWaitingPops answers pops that wait.
+// refuseWaitingPops notes the refusal that the selected waiting pops must get.
 func (m *model) refuseWaitingPops(refusal modelRefusal, which func(*modelPop) bool) {
 	m.waitingPops = slices.DeleteFunc(m.waitingPops, func(p *modelPop) bool {
 		if which(p) {
@@ -488,9 +486,9 @@ func (m *model) refuseWaitingPops(refusal modelRefusal, which func(*modelPop) bo
 
 // Time
 
-// tick moves the lease clock. Leases that are over end first, and wait a second, unless their holder
-// has shortened them; then sessions that have been
-// silent end, if two rounds of markers have found them silent still.
+// tick advances the lease clock. It first ends the expired leases, whose messages wait for a second unless their
+// holders had shortened them. It then ends the sessions that have been silent beyond their timeout for three ticks in a
+// row.
 func (m *model) tick(nowMs int64) {
 	m.noteOutage(nowMs - m.nowMs)
 	m.nowMs, m.fineMs = nowMs, nowMs
@@ -546,10 +544,10 @@ func (m *model) tick(nowMs int64) {
 	m.releaseStalled()
 }
 
-// Starting again
+// Restarts
 
-// restart is the model of a broker that has recovered this state: leases and waits go on, by a clock that
-// resumes from the newest record; the silence of sessions begins anew; pops that waited are gone.
+// restart changes the model as a recovery changes the broker. Leases and back-offs continue on a clock that resumes
+// from the latest record. Each session gets a full timeout, and waiting pops are gone.
 func (m *model) restart(nowMs int64, epoch uint32) {
 	m.nowMs, m.fineMs, m.epoch = nowMs, nowMs, epoch
 	m.tickedMs, m.outages = m.machineMs(), nil
@@ -570,14 +568,14 @@ func (m *model) restart(nowMs int64, epoch uint32) {
 		for _, sub := range g.subs {
 			for _, e := range sub.entries {
 				if e.state == modelRequeued && e.endMs > e.sinceMs {
-					e.readyEvent = 0 // no record says that a wait is over: the next tick does
+					e.readyEvent = 0 // no record says that a back-off has ended, so the next tick finds out again
 				}
 			}
 		}
 	}
 }
 
-// clone is a copy of what the log keeps.
+// clone returns a copy of the state that the log preserves.
 func (m *model) clone() *model {
 	c := *m
 	c.waitingPops, c.dueRefusals = nil, map[uint64]modelRefusal{}

@@ -11,7 +11,7 @@ import (
 	"github.com/leasemq/leasemq/state"
 )
 
-// The model of keys that are unique until their job has started or ended.
+// This file models keys that are unique until their job has started or ended.
 
 // keyTaken reports whether a message with a tag is dropped because the message first has its unique key.
 // atMs is the time on the delay clock by which start deadlines are judged.

@@ -7,9 +7,9 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// The model of leases that are listed, released and extended by others than their holders.
+// This file models how an operator lists, releases and extends leases.
 
-// ListLeases holds what LIST_LEASES says against the model.
+// listLeases compares all pages of a LIST_LEASES with the model, and returns their rows.
 func (d *lockstep) listLeases(group, topic string) []protocol.Lease {
 	req := protocol.ListLeasesRequest{Group: group, Topic: topic, Max: uint16(one(d.rnd, 1, 3, 1000)), Brief: d.rnd.IntN(2) == 0}
 	var rows []protocol.Lease
@@ -42,7 +42,7 @@ func (d *lockstep) listLeases(group, topic string) []protocol.Lease {
 	return rows
 }
 
-// stepChangeLease releases or extends a lease of a group, or one that is over.
+// stepChangeLease releases or extends a lease of a group. It may repeat the request after the lease has ended.
 func (d *lockstep) stepChangeLease(group string) {
 	for _, topic := range d.topics {
 		sub := d.m.groups[group].subs[topic]
@@ -61,7 +61,7 @@ func (d *lockstep) stepChangeLease(group string) {
 		}
 		for range 1 + d.rnd.IntN(2) {
 			d.changeLease(sub, &req)
-			d.awaitIdle() // a pop that waits may have the message by then
+			d.awaitIdle() // a waiting pop may get the released message
 		}
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// compareMetrics holds what monitoring is told against the model.
+// compareMetrics compares the broker's metrics with the model.
 func (d *lockstep) compareMetrics() {
 	d.compareHoldups()
 	var sum GroupFigures
@@ -15,13 +15,13 @@ func (d *lockstep) compareMetrics() {
 		want := d.expectedMetrics(got.Group, got.Topic)
 		want.Oldest, want.Demand = got.Oldest, got.Demand
 		whole := *got
-		if d.m.groups[got.Group].tracksKeys() { // which messages wait for their keys is known when pops have come to them
+		if d.m.groups[got.Group].tracksKeys() { // the broker knows which messages are blocked only after a pop has read them
 			got.Ready, got.ForKeys, got.HeldKeys = got.Ready+got.ForKeys, 0, 0
 		}
 		if got.Oldest < 0 || got.Ready == 0 && got.Oldest > 0 {
 			d.fail("%s has had messages of %s for %v, %d are ready", got.Group, got.Topic, got.Oldest, got.Ready)
 		}
-		d.wantEqual("figures of a group", *got, want)
+		d.wantEqual("metrics of a group", *got, want)
 		got = &whole
 		sum.Ready += got.Ready
 		sum.ForKeys += got.ForKeys
@@ -46,12 +46,12 @@ func (d *lockstep) compareMetrics() {
 			}
 		}
 	}
-	d.wantEqual("figures of all groups", d.e.AllGroups(), sum)
+	d.wantEqual("metrics of all groups", d.e.AllGroups(), sum)
 	d.compareCounters(&sum)
 	d.compareTimeline(&sum)
 }
 
-// compareCounters holds figures against each other that count the same.
+// compareCounters compares the metrics that count the same events with each other.
 func (d *lockstep) compareCounters(sum *GroupFigures) {
 	stats, parts := map[string]uint64{}, map[string]uint64{}
 	for _, x := range d.e.Stats() {
@@ -94,7 +94,7 @@ func (d *lockstep) compareCounters(sum *GroupFigures) {
 	}
 }
 
-// addGroupMetrics adds what was measured of groups to what there is, by the names of the figures of the broker.
+// addGroupMetrics returns the sum of before and the counters of groups, under the names of the broker's own metrics.
 func (d *lockstep) addGroupMetrics(groups []string, before map[string]uint64) map[string]uint64 {
 	sum := maps.Clone(before)
 	if sum == nil {
@@ -139,7 +139,7 @@ func (d *lockstep) expectedMetrics(group, topic string) GroupFigures {
 			offset := uint64(i)
 			at := modelPlace{uint16(q), offset}
 			switch e := sub.entries[at]; {
-			case e == nil && offset >= next: // also one that the filter leaves out
+			case e == nil && offset >= next: // including one that the filter will skip
 				f.Ready++
 			case e == nil && sub.isNew(at, &message) && d.m.groups[group].tracksKeys(): // it waits for its key
 				f.Ready++

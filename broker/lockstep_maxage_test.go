@@ -7,8 +7,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// applyMaxAge is the age limit of a topic: what became visible before oldMs goes, but for what somebody holds, and for
-// dead letters, also those that were retried and have not had their attempt.
+// applyMaxAge removes the messages of a topic that were stored before oldMs. It keeps leased messages, dead letters,
+// and retried dead letters that have not had their attempt yet.
 func (m *model) applyMaxAge(topic string, oldMs int64, coverage map[string]int) {
 	t := m.topics[topic]
 	m.event++
@@ -41,13 +41,13 @@ func (m *model) applyMaxAge(topic string, oldMs int64, coverage map[string]int) 
 	}
 }
 
-// hasNoAttempt tells whether a message waits, and no attempt at it counts.
+// hasNoAttempt reports whether a message is requeued and none of its grants counts as an attempt.
 func (e *modelEntry) hasNoAttempt() bool {
 	return e.state == modelRequeued && e.unseen && e.counts.attempts == 0
 }
 
-// hasUnseenRelease tells whether a holder has given back a message of a topic unseen. If it had left a checkpoint, or
-// lost a session over it, the broker keeps that message like a retried one; the model does not follow that.
+// hasUnseenRelease reports whether a holder has released a message of a topic unseen. The broker keeps such a message
+// like a retried dead letter if it has a checkpoint or a session loss, which the model does not track.
 func (m *model) hasUnseenRelease(topic string) bool {
 	for _, g := range m.groups {
 		if sub := g.subs[topic]; sub != nil {
@@ -61,7 +61,7 @@ func (m *model) hasUnseenRelease(topic string) bool {
 	return false
 }
 
-// stepMaxAge gives a topic an age limit for a moment, and has the broker keep to it.
+// stepMaxAge gives a topic an age limit, runs the cleaner, and removes the limit again.
 func (d *lockstep) stepMaxAge(topic string) {
 	mono := d.e.node.Clock.Mono()
 	if !d.e.node.Journal.Delay.Calm(mono) || d.mayBeServedMidway(topic) || d.m.hasUnseenRelease(topic) {
@@ -81,14 +81,14 @@ func (d *lockstep) stepMaxAge(topic string) {
 	d.e.Clean()
 	limit(0)
 	d.awaitIdle()
-	d.savePoints = nil // a snapshot may have been taken: no loss of power takes what lies before it
+	d.savePoints = nil // the cleaner may have taken a snapshot, and no power loss may cut the log before that
 	d.addSavePoint()
 	d.compare()
 }
 
-// mayBeServedMidway reports whether a pop of a topic waits because of a key, a suspect or a limit. The broker removes messages
-// in steps, up to the next leased one, while the model removes them all at once. A step that frees the key or removes
-// the suspect lets the pop see messages that a later step removes.
+// mayBeServedMidway reports whether a pop may be waiting because of a key, a suspect or a limit. The broker removes
+// messages in steps, up to the next leased one, while the model removes them all at once. A step that ends the reason
+// for waiting lets the pop see messages that a later step removes.
 func (d *lockstep) mayBeServedMidway(topic string) bool {
 	return slices.ContainsFunc(d.m.waitingPops, func(p *modelPop) bool {
 		return d.m.limits != modelNoLimits || p.topic == topic && (d.m.groups[d.m.sessions[p.session].group].tracksKeys() || d.m.mayBeHeldBack(p))
