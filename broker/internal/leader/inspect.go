@@ -67,5 +67,5 @@ func (ld *Leader) KeepIndexInMemory() { ld.ticker.stopIndexTicks() }
 func (ld *Leader) LimitGrantRecords(size pick.RecordSize) {
 	ld.Lock()
 	defer ld.Unlock()
-	ld.planner.recordSize = cmp.Or(size, maxGrantSize)
+	ld.planner.setRecordSize(cmp.Or(size, maxGrantSize))
 }

@@ -30,6 +30,10 @@ type subPlanning struct {
 
 func (pl *planner) subscriptionAdded(slot uint32) { resetSlot(&pl.bySub, slot, subPlanning{}) }
 
+func (pl *planner) setRecordSize(size pick.RecordSize) { pl.recordSize = size }
+
+func (pl *planner) lastPlanHadKeys() bool { return pl.picker.HasKeys }
+
 // subscribedTopic implements pick.Topic.
 type subscribedTopic struct {
 	*Leader

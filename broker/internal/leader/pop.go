@@ -119,7 +119,7 @@ func (ps *pops) beginPop(w *Pop) (done bool) {
 		case popGranted:
 			return true
 		case popMore:
-			if !ps.planner.picker.HasKeys || round < blockRounds {
+			if !ps.planner.lastPlanHadKeys() || round < blockRounds {
 				continue
 			}
 		case popGone, popSessionFull:

@@ -50,7 +50,7 @@ func (p *Picker) Pick() {
 		p.pickLevel(0, int(p.queueCount()), &p.turns.queue)
 		return
 	}
-	p.turns.levels.Plan(int(p.LevelQueues), p.topic.Active, func(first, n int, turn *int) (served, stop bool) {
+	p.turns.levels.Plan(int(p.LevelQueues), p.mayHaveJobs, func(first, n int, turn *int) (served, stop bool) {
 		// A level whose index is loading, or whose search is unfinished, must not be overtaken.
 		return p.pickLevel(first, n, turn), p.Holds&(Loading|RecordFull) != 0 || p.needsAnotherRound()
 	})
@@ -68,6 +68,23 @@ func (p *Picker) FindBrokerLimit() (h Hold, queue uint16) {
 		}
 	}
 	return 0, 0
+}
+
+// mayHaveJobs reports whether a queue is active and not empty. An empty queue counts as examined, because a plan that is
+// full before its turn would otherwise leave it active.
+func (p *Picker) mayHaveJobs(n uint16) bool {
+	if !p.topic.Active(n) {
+		return false
+	}
+	q := p.queue(n)
+	empty := !p.hasUnsorted(q) && q.pos.OpenKeys == 0
+	q.examined = q.examined || empty
+	return !empty
+}
+
+// hasUnsorted reports whether q has ready jobs outside its key queues.
+func (p *Picker) hasUnsorted(q *queueUse) bool {
+	return q.pos.Ready > 0 || q.pos.Next < p.topic.End(q.number)
 }
 
 // needsAnotherRound reports whether the plan has no job yet, but has passed one that the next plan may grant. A returned

@@ -19,10 +19,9 @@ import (
 func (p *Picker) PickOrAskToSort() (mustSort bool) {
 	unsorted, open := false, false
 	for n := uint16(0); p.Fair && n < p.queueCount(); n++ {
-		if p.topic.Active(n) {
+		if p.mayHaveJobs(n) {
 			q := p.queue(n)
 			unsorted, open = unsorted || p.hasUnsorted(q), open || q.pos.OpenKeys > 0
-			q.examined = !p.hasUnsorted(q) && q.pos.OpenKeys == 0 // a full plan would never reach this empty queue
 		}
 	}
 	if unsorted && open { // the group has a backlog, so a first plan would most likely be discarded
@@ -30,10 +29,6 @@ func (p *Picker) PickOrAskToSort() (mustSort bool) {
 	}
 	p.Pick()
 	return unsorted && p.leavesJobs()
-}
-
-func (p *Picker) hasUnsorted(q *queueUse) bool {
-	return q.pos.Ready > 0 || q.pos.Next < p.topic.End(q.number)
 }
 
 // leavesJobs reports whether the plan leaves a job of an active queue behind. A job that it puts into a key queue counts
