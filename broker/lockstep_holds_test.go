@@ -2,6 +2,7 @@ package broker
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/leasemq/leasemq/broker/internal/leader/pick"
 	"github.com/leasemq/leasemq/consumequeue"
@@ -96,6 +97,29 @@ func (d *lockstep) stepBurst() {
 	}
 	if d.rnd.IntN(2) == 0 {
 		d.ackSince(x, had)
+	}
+}
+
+// stepRetryAheadOfCursor has an ordered group reject its newest messages, go back, and retry them ahead of its cursor.
+func (d *lockstep) stepRetryAheadOfCursor() {
+	x, topic := one(d.rnd, d.clients...), one(d.rnd, d.topics...)
+	if !d.m.groups[x.group].rules.Ordered || !d.isLive(x.session) {
+		return
+	}
+	had := len(d.receipts)
+	d.pop(x, popRequest(x.session, topic, 20), false)
+	list, req := slices.Clone(d.receipts[had:]), protocol.ChangeInvisibleRequest{Session: x.session}
+	for _, r := range list {
+		req.Entries = append(req.Entries, protocol.ChangeEntry{Receipt: r.bytes, Ordinal: 1, Cause: protocol.CauseReject})
+	}
+	if len(list) == 0 {
+		return
+	}
+	d.change(&req, list)
+	d.reset(protocol.ResetGroupRequest{Group: x.group, Topic: topic, To: protocol.ResetToEarliest})
+	d.stepDead(x.group)
+	for range 3 {
+		d.pop(x, popRequest(x.session, topic, 1), false)
 	}
 }
 

@@ -47,12 +47,15 @@ func (d *lockstep) compareMetrics() {
 		}
 	}
 	d.wantEqual("metrics of all groups", d.e.AllGroups(), sum)
-	d.compareCounters(&sum)
+	table := d.e.node.State.Leases
+	d.wantEqual("leases and dead letters", [2]uint64{uint64(table.Leased()), uint64(table.Dead())}, [2]uint64{sum.Leased, sum.Dead})
 	d.compareTimeline(&sum)
 }
 
-// compareCounters compares the metrics that count the same events with each other.
-func (d *lockstep) compareCounters(sum *GroupFigures) {
+// compareCounters compares the metrics that count the same events with each other. They only accumulate, so it is
+// enough to compare them at the end of a history and before a restart.
+func (d *lockstep) compareCounters() {
+	sum := d.e.AllGroups()
 	stats, parts := map[string]uint64{}, map[string]uint64{}
 	for _, x := range d.e.Stats() {
 		stats[x.Name] = x.Value

@@ -89,8 +89,7 @@ func (d *lockstep) blockedOffsets(sub *modelSub) []map[uint64]bool {
 
 func (d *lockstep) stepReset() {
 	group, topic := one(d.rnd, d.groups...), one(d.rnd, d.topics...)
-	sub, next := d.cursorsOf(group, topic)
-	if sub == nil {
+	if d.m.groups[group].subs[topic] == nil {
 		return
 	}
 	queues := d.m.topics[topic].queues
@@ -114,7 +113,14 @@ func (d *lockstep) stepReset() {
 	case protocol.ResetToOffset:
 		req.At = d.rnd.Uint64N(least + 1)
 	}
-	blocked := d.blockedOffsets(sub)
+	d.reset(req)
+}
+
+// reset sends a RESET_GROUP, sometimes after a dry run.
+func (d *lockstep) reset(req protocol.ResetGroupRequest) {
+	group, topic := req.Group, req.Topic
+	sub, next := d.cursorsOf(group, topic)
+	queues, blocked := d.m.topics[topic].queues, d.blockedOffsets(sub)
 	reported := protocol.ResetGroupAnswer{}
 	if d.rnd.IntN(2) == 0 {
 		req.DryRun = true

@@ -603,6 +603,12 @@ func (d *lockstep) stepChange() {
 		}
 		req.Entries = append(req.Entries, x)
 	}
+	d.change(req, list)
+}
+
+// change sends a CHANGE_INVISIBLE for the receipts in list, and sometimes repeats it.
+func (d *lockstep) change(req *protocol.ChangeInvisibleRequest, list []*receipt) {
+	session := req.Session
 	for again := true; again; again = d.rnd.IntN(6) == 0 {
 		s, refusal := d.m.touchSession(session)
 		d.logf("session %x changes", session)

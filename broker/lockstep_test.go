@@ -272,6 +272,7 @@ func (d *lockstep) runHistory() {
 		d.drain()
 	}
 	d.compare()
+	d.compareCounters()
 	d.tearDown()
 }
 
@@ -368,6 +369,8 @@ func (d *lockstep) step() {
 		d.stepDisturbedPop()
 	case p < 14:
 		d.stepBurst()
+	case p < 18:
+		d.stepRetryAheadOfCursor()
 	}
 	switch p := d.rnd.IntN(1000); {
 	case p < 124:
@@ -693,6 +696,7 @@ func (d *lockstep) addSavePoint() {
 // log. The clients keep their sessions and receipts.
 func (d *lockstep) stepCrash() {
 	d.addSavePoint()
+	d.compareCounters()
 	d.countHolds()
 	d.e.Abort()
 	d.coverage["restarts"]++
