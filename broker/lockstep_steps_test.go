@@ -306,9 +306,7 @@ func (d *lockstep) pop(x *client, req *protocol.PopRequest, lost bool) {
 		d.checkRepeatedPop(x, req.Topic, again, c.wait(p.request))
 	case d.m.mayLineUp(p), d.m.disturbance != "", d.m.limits != modelNoLimits && len(d.m.waitingPops) > 0:
 		// Other pops may be decided first, so the answer is checked together with theirs.
-		if req.AwaitMs == 0 {
-			p.dueMs = d.m.nowMs
-		}
+		p.immediate = req.AwaitMs == 0
 		d.m.waitingPops, d.waitingPops = append(d.m.waitingPops, p), append(d.waitingPops, &pendingPop{p, c, x, lost})
 	case d.m.certainCount(p) > 0:
 		a := c.wait(p.request)

@@ -572,7 +572,7 @@ func (d *lockstep) checkAnsweredPopsIf(wanted func(answer) bool) {
 			d.checkGrant(x.pop, x.client, &x.decoded, x.answerLost)
 			count()
 		case protocol.Empty, protocol.LimitExceeded:
-			if !x.pop.withdrawn && !d.m.mayHaveDied(x.pop) && (x.pop.dueMs > d.m.nowMs || d.m.certainCount(x.pop) > 0 && !x.heldBack) {
+			if !x.pop.withdrawn && !d.m.mayHaveDied(x.pop) && (x.pop.dueMs > d.m.nowMs && !x.pop.immediate || d.m.certainCount(x.pop) > 0 && !x.heldBack) {
 				d.fail("a pop gets nothing although %d messages are ready, or before its end at %d", d.m.certainCount(x.pop), x.pop.dueMs)
 			}
 			d.coverage["a pop that waited "+x.a.Status.String()]++

@@ -220,13 +220,14 @@ func (m *model) checkKeyRules(g *modelGroup, topic string, at modelPlace) error 
 	if room := m.keyRoom(g, key, m.fineMs); !m.isDue(g, topic, at) || room == 0 {
 		return fmt.Errorf("the message at %v of key %q is delivered although its key has room for %d", at, key, room)
 	}
-	predatesOrder := func(at modelPlace) bool {
-		e := g.subs[topic].entries[at]
-		return e != nil && e.predatesOrder
+	// Adding the rule does not reorder the messages that were delivered before.
+	entries := g.subs[topic].entries
+	mayKeepOldOrder := func(before modelPlace) bool {
+		return entries[at] != nil && entries[before] != nil && (entries[at].predatesOrder || entries[before].predatesOrder)
 	}
 	for offset := uint64(0); g.rules.Ordered && key != "" && offset < at.offset; offset++ {
 		if before := (modelPlace{at.queue, offset}); m.keyAt(topic, before) == key && m.isDue(g, topic, before) &&
-			!(predatesOrder(before) && g.subs[topic].entries[at] != nil) && !m.mayOvertakeCursor(g, topic, at) {
+			!mayKeepOldOrder(before) && !m.mayOvertakeCursor(g, topic, at) {
 			return fmt.Errorf("the message at %v of key %q is delivered before the one at %v", at, key, before)
 		}
 	}

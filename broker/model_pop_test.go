@@ -369,7 +369,9 @@ func (m *model) mayHaveDied(p *modelPop) bool {
 // overduePop returns a waiting pop that should have been answered, because a message is ready or its time is over.
 func (m *model) overduePop() *modelPop {
 	for _, p := range m.waitingPops {
-		if m.certainCount(p) > 0 && (m.justTicked || !m.mustGetSuspect(p)) || p.dueMs <= m.nowMs {
+		// If other pops have filled its session, the broker ends an immediate pop only with a tick.
+		isDue := p.immediate && m.leaseCount(p.session) < m.leasesPerSession || p.dueMs <= m.nowMs && (!p.immediate || m.justTicked)
+		if isDue || m.certainCount(p) > 0 && (m.justTicked || !m.mustGetSuspect(p)) {
 			return p
 		}
 	}

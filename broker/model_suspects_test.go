@@ -86,6 +86,12 @@ func (m *model) mustGetSuspect(p *modelPop) bool {
 	if len(m.suspectsFor(p, m.nowMs)) == 0 {
 		return false
 	}
+	g := m.groups[m.sessions[p.session].group]
+	for _, e := range g.subs[p.topic].entries {
+		if g.rules.Ordered && e.predatesOrder && e.isUnsettled() {
+			return false // it may precede the suspect, whatever their offsets
+		}
+	}
 	for id := range m.sessions {
 		if m.runsAlone(id) {
 			return false

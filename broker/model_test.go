@@ -262,6 +262,7 @@ type modelPop struct {
 	dueMs                int64
 	slot                 uint8
 	sequence             uint64
+	immediate            bool // it has no await time, and waits only for its turn among other pops
 	usesDefaultLease     bool // the pop names no invisible time
 	acceptsShorterLeases bool // its client accepts leases that are shorter than the group's
 	withdrawn            bool // a filter change, a purge or a stalled handler may end it with EMPTY at once
