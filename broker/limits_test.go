@@ -263,3 +263,19 @@ func TestManyPostponedMessages(t *testing.T) {
 		t.Errorf("when there is room the pop is served: %t, %s", served, a.Status)
 	}
 }
+
+func TestCancelledRetryMakesRoomInItsQueue(t *testing.T) {
+	c, session := newRig(t, func(o *Options) { o.Limits.UnsettledQueue = 1 }).keyed(protocol.GroupRules{})
+	sent := c.sendBodies("jobs", "first", "second")
+	first := c.pop(popRequest(session, "jobs", 2))
+	c.change(session, protocol.ChangeEntry{
+		Receipt: first.Rows[0].Receipt, Ordinal: 1, Cause: protocol.CauseFailed, InvisibleMs: 10_000,
+	})
+	if a := c.call(protocol.OpPop, 0, popRequest(session, "jobs", 2)); a.Status != protocol.LimitExceeded {
+		t.Fatalf("a pop at the limit got %s", a.Status)
+	}
+	c.ok(protocol.OpCancel, 0, &protocol.CancelRequest{MessageID: sent[0].MessageID}, nil)
+	if got := c.pop(popRequest(session, "jobs", 2)); len(got.Rows) != 1 {
+		t.Errorf("the pop after the cancellation got %d messages, want 1", len(got.Rows))
+	}
+}

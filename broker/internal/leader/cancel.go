@@ -132,6 +132,9 @@ func (ad *admin) cancelIn(slot uint32, messages []codec.HeldMessage, topic strin
 		ad.Tx.Append(&codec.Discard{Sub: sub.ID, Cause: codec.DiscardCancelled, Messages: messages})
 	})
 	ad.Stats.Cancelled.Add(uint64(len(messages)))
+	for _, m := range messages { // a requeued message makes room under the limit on the unsettled messages of its queue
+		ad.subs.markActive(slot, m.Queue)
+	}
 	for _, push := range held {
 		ad.waiting.leaseEnded(sub.ID, push.Queue, push.Session)
 		ad.notify(push.Session, protocol.OpCancelled, push)
