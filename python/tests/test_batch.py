@@ -179,7 +179,7 @@ def test_wrong_arguments(arguments, says):
 def test_output_appears_once_when_a_batch_is_repeated(project, sender, flags):
     project.group("--max-failures", "1")
     project.write("""
-        @app.batch_handler("t", group="g", size=3, wait=0.5)
+        @app.batch_handler("t", group="g", size=3, wait="1h")
         def handle(jobs):
             for job in jobs:
                 job.emit(f"{job.text()} in {job.attempt}")

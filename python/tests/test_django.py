@@ -14,6 +14,7 @@ pytest.importorskip("django.tasks", reason="Django 6.0 needs Python 3.12")
 import django
 from django.conf import settings
 from django.core import checks
+from django.core.management import CommandError, call_command
 from django.tasks import default_task_backend, signals
 from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist, TaskResultMismatch
 from django.test import override_settings
@@ -198,9 +199,10 @@ def test_the_app_of_a_backend_adds_its_hooks_and_handlers(site, sender):
 
 def test_the_command_refuses_mistakes(site):
     site.configure()
+    with pytest.raises(CommandError, match="does not have the BACKEND"):
+        call_command("leasemq_worker", backend="other")
     for flags, error in {
         "--queue gpu": "has no queue gpu; it has default, mail",
-        "--backend other": "does not have the BACKEND",
         "--wrokers 2": "--wrokers",
     }.items():
         worker = site.start(*flags.split(), stderr=subprocess.PIPE, text=True)

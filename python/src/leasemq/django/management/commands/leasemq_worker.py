@@ -23,8 +23,8 @@ class Command(BaseCommand):  # type: ignore[misc]
     def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
         parser = super().create_parser(prog_name, subcommand, allow_abbrev=False, **kwargs)
 
-        def keep_unknown_flags(arguments: Sequence[str] | None = None) -> argparse.Namespace:
-            options, flags = parser.parse_known_args(arguments)
+        def keep_unknown_flags(args: Sequence[str] | None = None) -> argparse.Namespace:
+            options, flags = parser.parse_known_args(args)
             return argparse.Namespace(**vars(options), flags=flags)
 
         parser.parse_args = keep_unknown_flags
