@@ -2,7 +2,6 @@ package client
 
 import (
 	"cmp"
-	"context"
 	"log/slog"
 	"runtime/pprof"
 	"sync/atomic"
@@ -179,12 +178,15 @@ func (q *queueRun) handle(t *turn) {
 		var o [1]outcome
 		outcomesOf(err, t.ctx.why(), o[:])
 		o[0].applyRetryLimit(&t.d)
-		t.ctx.cancel(context.Canceled)
+		t.ctx.endCall()
 		q.finish(t, &o[0])
 	}()
+	t.ctx.call = t
 	err = q.r.call(&t.ctx, &t.d)
 	returned = true
 }
+
+func (t *turn) deliveries() []*Delivery { return []*Delivery{&t.d} }
 
 // finish applies the handler's outcome: it marks the message as done, or schedules its next attempt.
 func (q *queueRun) finish(t *turn, o *outcome) {

@@ -92,7 +92,7 @@ func deliverOffline(payload []byte, group string, earlier []Attempt) *Delivery {
 // runOffline calls h on the caller's goroutine, so that the handler may call the methods of a testing.T.
 func runOffline(ctx context.Context, h Handler, d *Delivery) testhook.Report {
 	d.offline.saveCheckpoint(d.Checkpoint)
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithCancel(context.WithValue(ctx, deliveriesKey{}, []*Delivery{d}))
 	defer cancel()
 	var r testhook.Report
 	func() {

@@ -12,10 +12,25 @@ type workContext struct {
 	values context.Context // provides the values of Run's context; never cancelled
 
 	mu    sync.Mutex
+	call  handlerCall // nil once the handler has returned, so that a context which is kept holds no message
 	ended bool
 	cause error
 	made  context.Context // the underlying context; nil until it is needed
 	end   context.CancelCauseFunc
+}
+
+// handlerCall is a running call of a handler.
+type handlerCall interface{ deliveries() []*Delivery }
+
+// deliveriesKey is the key under which a handler's context has the []*Delivery of its call, for OutcomesOf.
+type deliveriesKey struct{}
+
+// endCall cancels the context of a handler that has returned.
+func (c *workContext) endCall() {
+	c.mu.Lock()
+	c.call = nil
+	c.mu.Unlock()
+	c.cancel(context.Canceled)
 }
 
 // cancel cancels the context. Only the first cause is kept.
@@ -68,6 +83,16 @@ func (c *workContext) Err() error {
 }
 
 // Value uses the underlying context, which is how context.Cause and derived contexts find it.
-func (c *workContext) Value(key any) any { return c.make().Value(key) }
+func (c *workContext) Value(key any) any {
+	if _, ok := key.(deliveriesKey); !ok {
+		return c.make().Value(key)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.call == nil {
+		return nil
+	}
+	return c.call.deliveries()
+}
 
 func (c *workContext) String() string { return "leasemq: context of a handler" }

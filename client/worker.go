@@ -1,7 +1,6 @@
 package client
 
 import (
-	"context"
 	"errors"
 	"log/slog"
 	"runtime/pprof"
@@ -73,6 +72,14 @@ type work struct {
 	revoked   bool // an operator or the broker has released one of its leases
 
 	prev, next *work // links in pace's list
+}
+
+func (w *work) deliveries() []*Delivery {
+	list := make([]*Delivery, len(w.jobs))
+	for i, j := range w.jobs {
+		list[i] = j.d
+	}
+	return list
 }
 
 type progressMark struct {
@@ -177,7 +184,7 @@ func (r *consumerRun) next(w *work) bool {
 	n := min(len(r.buffer), r.batch)
 	*w = work{
 		jobs: append(w.jobs[:0], r.buffer[:n]...), outcomes: fit(w.outcomes, n),
-		ctx: &workContext{values: r.labelledCtx}, began: now,
+		ctx: &workContext{values: r.labelledCtx, call: w}, began: now,
 	}
 	if clear(r.buffer[:n]); n == len(r.buffer) {
 		r.buffer = r.buffer[:0:0]
@@ -234,7 +241,7 @@ func (r *consumerRun) handle(w *work) {
 			err = r.panicToError(recover())
 		}
 		outcomesOf(err, w.ctx.why(), w.outcomes)
-		w.ctx.cancel(context.Canceled)
+		w.ctx.endCall()
 		r.finish(w)
 	}()
 	err = r.call(w)

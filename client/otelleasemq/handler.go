@@ -107,7 +107,8 @@ func (p *processing) run(handle func() error) (err error) {
 		if returned {
 			return
 		}
-		p.setOutcome(client.OutcomeFailed)
+		// A panic is a failure even after a cancellation, and a failure without a retry left is a rejection.
+		p.setOutcome(client.OutcomesOf(context.WithoutCancel(p.ctx), errGoexit, p.messages)[0])
 		v := recover()
 		if v == nil {
 			p.end("goexit", errGoexit)

@@ -214,6 +214,16 @@ func TestOutcomes(t *testing.T) {
 		},
 			"failed", "timeout", "charge: context deadline exceeded"},
 		"panic": {func(context.Context, *client.Delivery) error { panic("oops") }, "failed", "panic", "panic: oops"},
+		"last retry": {func(_ context.Context, d *client.Delivery) error {
+			d.LimitRetries(0)
+			return context.DeadlineExceeded
+		},
+			"rejected", "timeout", "context deadline exceeded"},
+		"panic in the last retry": {func(_ context.Context, d *client.Delivery) error {
+			d.LimitRetries(0)
+			panic("oops")
+		},
+			"rejected", "panic", "panic: oops"},
 	}
 	for name, x := range tests {
 		t.Run(name, func(t *testing.T) {
