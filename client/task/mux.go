@@ -77,6 +77,9 @@ func Delivery(ctx context.Context) *client.Delivery {
 
 // Use adds middleware, which surrounds every job of the Mux. The first that is added is the outermost. In middleware, the
 // task's name is the delivery's Tag.
+//
+// Middleware also surrounds the jobs that this worker cannot run. It must return an error that matches ErrCannotRun
+// unchanged, or wrapped with %w. Otherwise such a job is not postponed for a newer worker.
 func (mux *Mux) Use(middleware ...func(next client.Handler) client.Handler) {
 	mux.middleware = append(mux.middleware, middleware...)
 }

@@ -33,9 +33,9 @@ func (o option) apply(t *declaration) { o(t) }
 // need their own workers, or group rules such as order, fairness or a rate.
 func Topic(name string) Option { return option(func(t *declaration) { t.topic = name }) }
 
-// Retries makes a job dead at its failure number n + 1. The range is 0 to 253. The group's limit on failures applies too.
-// Without this option, only that limit applies. In a group that Mux.Run has created, it is 25 failures, which take about 18
-// hours, or more if another task of the topic needs more.
+// Retries allows a job n retries, so it is dead after n + 1 failed attempts. The range is 0 to 253. The group's limit on
+// failures applies too, and is the only limit without this option. A group that Mux.Run has created allows 25 failures,
+// which take about 18 hours. It allows more if a task of the topic needs them.
 func Retries(n int) Option { return option(func(t *declaration) { t.retries = &n }) }
 
 // Timeout cancels the function's context when an attempt has run for d. If the function then returns an error, the attempt

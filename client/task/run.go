@@ -20,8 +20,12 @@ const defaultProfile = "jobs"
 
 func init() {
 	testhook.MaxFailures = func(mux any, topic string) int {
+		retries, ok := mux.(*Mux).retriesByTopic()[topic]
+		if !ok {
+			return 0
+		}
 		profile, _ := protocol.ProfileNamed(defaultProfile)
-		return int(newGroupRules(profile, &client.ConsumerOptions{}, mux.(*Mux).retriesByTopic()[topic]).MaxFailures)
+		return int(newGroupRules(profile, &client.ConsumerOptions{}, retries).MaxFailures)
 	}
 }
 

@@ -14,7 +14,8 @@ var (
 	Run any
 )
 
-// MaxFailures returns the limit on failures of the group that a *task.Mux creates for a topic. Package task sets it.
+// MaxFailures returns the limit on failures of the group that a *task.Mux creates for a topic, or 0 if the Mux has no
+// task of that topic. Package task sets it.
 var MaxFailures func(mux any, topic string) int
 
 // Report is what a consumer would have told the broker about an attempt.

@@ -42,8 +42,9 @@ type Queue struct {
 	// job dead, so that a bug is not retried out of sight. client.RetryAfter and client.ErrReject are always allowed.
 	AllowFailures bool
 
-	t   testing.TB
-	mux *task.Mux
+	t       testing.TB
+	mux     *task.Mux
+	handler func() client.Handler // builds the middleware once, as Mux.Run does
 
 	mu      sync.Mutex
 	jobs    []*entry // in the order of their sends
@@ -64,7 +65,8 @@ type Job struct {
 	Attempts []clienttest.Report // oldest first
 }
 
-// entry is a job. Queue.mu guards Job and released. Only the goroutine that has leased the job uses stored.
+// entry is a job. Queue.mu guards Job and released. Only the goroutine that has leased the job uses stored, except
+// for its Topic.
 type entry struct {
 	Job
 	stored   *clienttest.Job
@@ -80,13 +82,19 @@ const (
 	dead     = string(client.EndingDead)
 )
 
-// New returns an empty queue whose jobs the tasks of mux run. Tasks may be added to mux afterwards, for example those that
-// need the queue to send other tasks. mux may be nil in a test that only sends.
+// New returns an empty queue whose jobs the tasks of mux run. Tasks and middleware may be added to mux until the first job
+// runs, for example tasks that need the queue to send other tasks. mux may be nil in a test that only sends.
+//
+// If mux has no task of a topic, the jobs of that topic stay ready, because they belong to another program. In any other
+// topic, an unknown task fails the test.
 func New(t testing.TB, mux *task.Mux) *Queue {
 	if mux == nil {
 		mux = new(task.Mux)
 	}
-	return &Queue{t: t, mux: mux, byID: map[client.MessageID]*entry{}, byKey: map[uniqueKey]*entry{}}
+	return &Queue{
+		t: t, mux: mux, handler: sync.OnceValue(mux.Handler),
+		byID: map[client.MessageID]*entry{}, byKey: map[uniqueKey]*entry{},
+	}
 }
 
 // Send stores a job without running it. It refuses the messages that a producer would refuse.
@@ -123,7 +131,7 @@ func (q *Queue) Drain() {
 	for {
 		q.mu.Lock()
 		q.pending = slices.DeleteFunc(q.pending, (*entry).hasEnded)
-		list := slices.DeleteFunc(slices.Clone(q.pending), func(e *entry) bool { return e.State != ready })
+		list := slices.DeleteFunc(slices.Clone(q.pending), func(e *entry) bool { return e.State != ready || !q.consumes(e) })
 		q.mu.Unlock()
 		if len(list) == 0 {
 			return
@@ -157,6 +165,9 @@ func (q *Queue) Wait(ctx context.Context, ref client.JobRef) (client.JobEnd, err
 	q.mu.Unlock()
 	if e == nil {
 		return client.JobEnd{}, fmt.Errorf("%w: there is no message %s", client.ErrMessageNotFound, ref.ID)
+	}
+	if !q.consumes(e) {
+		return client.JobEnd{}, fmt.Errorf("tasktest: job %s cannot end, because the Mux has no task of the topic %s", e.ID, e.stored.Topic)
 	}
 	for range maxAttempts {
 		if err := ctx.Err(); err != nil {
@@ -192,6 +203,9 @@ func endOf(job *Job, topic string) (client.JobEnd, error) {
 	return end, nil
 }
 
+// consumes reports whether a worker of the Mux would get the job.
+func (q *Queue) consumes(e *entry) bool { return testhook.MaxFailures(q.mux, e.stored.Topic) > 0 }
+
 func (e *entry) hasEnded() bool { return e.State == done || e.State == dead }
 
 // attempt runs a job once, unless it has left the state from.
@@ -213,7 +227,7 @@ func (q *Queue) attempt(e *entry, from string) {
 		close(e.released)
 	}()
 	// The test's context is cancelled before its cleanup functions run, and they may drain the queue.
-	r = e.stored.Run(context.WithoutCancel(q.t.Context()), q.mux.Handler())
+	r = e.stored.Run(context.WithoutCancel(q.t.Context()), q.handler())
 	next = q.stateAfter(e, &r)
 }
 

@@ -139,8 +139,10 @@ func TestOnlyUnexpectedFailuresFailTheTest(t *testing.T) {
 }
 
 func TestUnknownTaskFailsTheTestEvenIfFailuresAreAllowed(t *testing.T) {
+	var mux task.Mux
+	task.HandleWithResult(&mux, square, func(context.Context, number) (int, error) { return 0, nil })
 	r := &recorder{TB: t}
-	q := tasktest.New(r, nil)
+	q := tasktest.New(r, &mux)
 	q.AllowFailures = true
 	send(t, q, step, 0)
 	q.Drain()
@@ -159,6 +161,39 @@ func TestSendRefusesAndDeduplicatesLikeAProducer(t *testing.T) {
 		t.Errorf("the jobs are %+v and %+v", first, again)
 	}
 	wantStates(t, q, "ready", "ready")
+}
+
+func TestMiddlewareKeepsItsStateBetweenJobs(t *testing.T) {
+	var mux task.Mux
+	q := tasktest.New(t, &mux)
+	task.Handle(&mux, step, func(context.Context, number) error { return nil })
+	mux.Use(func(next client.Handler) client.Handler {
+		quota := 1
+		return func(ctx context.Context, d *client.Delivery) error {
+			if quota--; quota < 0 {
+				return client.ErrReject("over the quota")
+			}
+			return next(ctx, d)
+		}
+	})
+	send(t, q, step, 1)
+	send(t, q, step, 2)
+	q.Drain()
+	wantStates(t, q, "done", "dead")
+}
+
+func TestDrainLeavesTheJobsOfAnotherProgram(t *testing.T) {
+	var mux task.Mux
+	task.Handle(&mux, step, func(context.Context, number) error { return nil })
+	remote := task.New[number]("images.resize", task.Topic("images"))
+	q := tasktest.New(t, &mux)
+	job := send(t, q, remote, 1)
+	send(t, q, step, 2)
+	q.Drain()
+	wantStates(t, q, "ready", "done")
+	if _, err := job.Wait(t.Context()); !strings.Contains(fmt.Sprint(err), "no task of the topic images") {
+		t.Errorf("Wait returns %v", err)
+	}
 }
 
 func TestConcurrentWaitsRunAJobOnce(t *testing.T) {
