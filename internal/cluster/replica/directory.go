@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/internal/cluster/quorum"
 	"github.com/leasemq/leasemq/internal/system/longlock"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -170,7 +171,7 @@ func (d *directory) updateLocked(change func(*state)) (err error) {
 		d.file, err = d.fs.OpenFile(d.path, os.O_RDWR, 0)
 	}
 	if err != nil {
-		return fmt.Errorf("store %s: %w", d.path, err)
+		return fmt.Errorf("%w: cannot write %s: %w", broker.ErrStoreFailed, d.path, err)
 	}
 	d.state = next
 	d.stored.Store(&next)

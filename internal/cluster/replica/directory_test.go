@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -46,6 +47,19 @@ func wantError(t *testing.T, err error, part string) {
 	t.Helper()
 	if err == nil || !strings.Contains(err.Error(), part) {
 		t.Errorf("got the error %v, want one with %q", err, part)
+	}
+}
+
+type unwritableFile struct{ mmaplog.File }
+
+func (unwritableFile) WriteAt([]byte, int64) (int, error) { return 0, syscall.EIO }
+
+// The exit code of a node depends on this error.
+func TestFailedWriteOfTheStateIsAStoreFailure(t *testing.T) {
+	a, _, _ := found(t, newDisk())
+	a.dir.file = unwritableFile{a.dir.file}
+	if err := a.dir.update(func(s *state) { s.Term++ }); !errors.Is(err, broker.ErrStoreFailed) || !errors.Is(err, syscall.EIO) {
+		t.Errorf("got the error %v, want ErrStoreFailed and its cause", err)
 	}
 }
 
