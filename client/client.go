@@ -48,11 +48,9 @@ func Dial(ctx context.Context, addr string, o Options) (*Client, error) {
 	}
 	c := &Client{sessions: make(map[uint64]*Session), timings: make(map[timing]int)}
 	c.heart.client = c
-	l, err := newLink(ctx, addrs, o.withDefaults(), c)
-	if err != nil {
+	if _, err := newLink(ctx, addrs, o.withDefaults(), c); err != nil {
 		return nil, err
 	}
-	c.link = l
 	return c, nil
 }
 

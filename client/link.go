@@ -122,7 +122,7 @@ type link struct {
 	reducedCredit  int  // a lower credit for ordinary calls after throttling; 0 if there is none
 }
 
-// newLink connects to one of addrs. It passes the pushes and events that concern sessions to owner.
+// newLink connects to one of addrs, and sets owner.link. It passes the pushes and events that concern sessions to owner.
 func newLink(ctx context.Context, addrs []string, opts Options, owner *Client) (*link, error) {
 	l := &link{
 		addr: strings.Join(addrs, ","), addrs: addrs,
@@ -146,6 +146,7 @@ func newLink(ctx context.Context, addrs []string, opts Options, owner *Client) (
 	l.connectTime = time.Since(c.born)
 	l.epoch = c.epoch
 	l.attach(c)
+	owner.link = l // the first push can arrive before newLink returns
 	go l.supervise(c)
 	return l, nil
 }
