@@ -74,7 +74,7 @@ func (j *Journal) openSnapshots(b *Backup) error {
 func (j *Journal) end() (position, last uint64, crc, epoch uint32) {
 	tx := j.Begin()
 	defer tx.finish()
-	if atBegin := j.log.Appended()%j.segmentBytes <= mmaplog.FirstPosition; atBegin && !j.log.DiskFull() {
+	if _, full := j.DiskRoom(); !full && j.log.Appended()%j.segmentBytes <= mmaplog.FirstPosition {
 		// The record lets the log continue in the last segment of the backup. A backup without it is still valid.
 		_, _ = tx.Write(Need{Bytes: codec.HeaderBytes}, (*Tx).AppendClock)
 	}

@@ -55,6 +55,23 @@ func (j *Journal) bufferFree() int {
 	return free
 }
 
+// DiskRoom returns how many bytes can be appended before the allocated segments are full, and whether the allocation of
+// the next segment has failed. In a cluster the result covers a majority, because a record that only the leader can store
+// would block all later commits. It needs no lock.
+func (j *Journal) DiskRoom() (free int64, full bool) {
+	free, full = j.log.DiskFree(), j.log.DiskFull()
+	if j.o.Quorum == nil {
+		return free, full
+	}
+	switch followers, end := j.o.Quorum.Followers(), j.log.AllocatedEnd(); {
+	case followers.End < end:
+		return max(free-int64(end-followers.End), 0), followers.Full
+	case followers.End == end:
+		return free, full || followers.Full
+	}
+	return free, full
+}
+
 // CloseEntry is quorum.Store.CloseEntry. It needs no claim, but the records that wait to be flushed must not exceed
 // mmaplog.SpareBytes.
 func (tx *Tx) CloseEntry(term uint64, e *codec.Entry, members []byte) uint64 {

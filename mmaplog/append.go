@@ -202,6 +202,9 @@ func (l *Log) DiskFree() int64 {
 	return free + int64(segments-1-segment)*(size-segmentHeaderBytes-endBytes)
 }
 
+// AllocatedEnd returns the position at which the allocated segments end. Any goroutine may call it.
+func (l *Log) AllocatedEnd() uint64 { return l.geo.base(l.prepared.Load()) }
+
 // DiskFull reports whether the allocation of the next segment has failed. The log retries it in the background.
 func (l *Log) DiskFull() bool { return l.full.Load() }
 

@@ -62,17 +62,17 @@ func (s *segment) copyNeeded() (bool, error) {
 // hasRoom reports whether the disk has room for bytes of copies without using the space reserved for acks. Up to
 // smallBytes always fit, unless the log cannot allocate another segment.
 func (s *segment) hasRoom(bytes, smallBytes int64) bool {
-	log := s.r.log
 	if s.more { // more rounds follow, so assume a whole segment
-		bytes = log.Recovery().SegmentBytes
+		bytes = s.r.log.Recovery().SegmentBytes
 	}
 	// If no new segment can be allocated, the copies and the RETAIN records must fit in the existing ones. Otherwise
 	// the log would fill up before any space was freed.
-	free, retains := log.DiskFree(), int64(len(s.begins)/retainBatch+2)*maxSmallBytes
+	free, full := s.r.Journal.DiskRoom()
+	retains := int64(len(s.begins)/retainBatch+2) * maxSmallBytes
 	if bytes > smallBytes {
 		free += s.r.DiskRoom()
 	}
-	if (log.DiskFull() || bytes > smallBytes) && free < bytes+retains {
+	if (full || bytes > smallBytes) && free < bytes+retains {
 		s.held = "a disk that has no room for copies of the unfinished messages"
 		return false
 	}

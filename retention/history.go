@@ -61,12 +61,13 @@ func (s *segment) tryMoveHistory(reader *history.Reader, m *lease.NotedMessage) 
 	if len(record.Attempts) == 0 && len(record.Checkpoint) == 0 {
 		return true, true, nil // nothing readable is left to move
 	}
-	if r.log.DiskFull() && r.log.DiskFree() < maxHistoryBytes+maxSmallBytes {
+	free, full := r.Journal.DiskRoom()
+	if full && free < maxHistoryBytes+maxSmallBytes {
 		s.held = "a disk that has no room to copy the attempt history of messages"
 		return false, false, nil
 	}
 	var copied codec.StateRecord = record // only a log that already has a traceback gets another
-	if len(record.Traceback) == 0 || r.log.DiskFull() {
+	if len(record.Traceback) == 0 || full {
 		copied, record.Traceback = &record.History, nil
 	}
 	ok = s.ifCurrent(func(tx *journal.Tx) bool {

@@ -72,7 +72,7 @@ func (s *segment) mayMove() (bool, error) {
 			return false, err
 		}
 	}
-	if r.log.DiskFull() && r.log.DiskFree() < int64(bytes)+maxSmallBytes {
+	if free, full := r.Journal.DiskRoom(); full && free < int64(bytes)+maxSmallBytes {
 		s.held = "a disk that has no room to move the delayed messages"
 		return false, nil
 	}

@@ -199,11 +199,15 @@ func (tk *ticker) endAttemptByTime(x *codec.ReleaseEntry, nowMs int64) (session 
 // cluster always does, because its followers set their clocks by its records.
 func (tk *ticker) recordClock() {
 	_, leases := tk.State.Leases.NextTimer()
-	needed := leases || tk.State.Sessions.Sessions() > 0 || tk.Options.Quorum != nil
-	if !needed || tk.Log.DiskFull() { // leave the space to pops and acks
-		return
+	q := tk.Options.Quorum
+	needed := leases || tk.State.Sessions.Sessions() > 0 || q != nil
+	if free, full := tk.Journal.DiskRoom(); full {
+		// The space is left to pops and acks, unless a follower needs a record between two snapshots to delete a segment.
+		needed = q != nil && q.Followers().AnyDeleting && free > int64(tk.Journal.SegmentBytes()/16)
 	}
-	tk.Tx.KeepClock()
+	if needed {
+		tk.Tx.KeepClock()
+	}
 }
 
 // Clean runs one pass of the cleaner, for Options.Manual. It takes the lock.

@@ -26,6 +26,9 @@ import (
 //
 // If the next segment cannot be allocated, each class of writes must leave a part of the current one free (keptShare).
 // While the allocation is pending, a send that would use that part waits for the outcome (SegmentReady).
+//
+// In a cluster, a write needs room on the leader and on enough followers for a majority, so all three checks also cover
+// their disks (quorum.Quorum).
 
 // diskSpace is the latest measurement of the file system that holds the data directory.
 type diskSpace struct {
@@ -56,32 +59,44 @@ var keptShare = [...]int64{journal.ForMessages: 4, journal.ForResults: 4, journa
 func (nd *Node) checkDiskFor(need journal.Need) error {
 	if q := nd.Options.Quorum; q != nil &&
 		(need.Disk == journal.ForMessages && q.MajorityIsFull() || need.Disk == journal.ForResults && q.MajorityRefusesResults()) {
-		return &protocol.RequestError{Status: protocol.StoreFull, Message: "no disk space for " + need.What +
-			" on a majority of the cluster's nodes. Sends are accepted again when space is freed"}
+		return majorityLacksSpace(need, 0)
 	}
 	free, lack := nd.disk.free.Load(), int64(0)
 	if need.Disk != journal.ForDrops {
 		lack = nd.reserveLack(need.Disk)
 	}
-	switch {
+	switch left, full := nd.Journal.DiskRoom(); {
 	case lack > 0 && !nd.disk.short.Load():
 		nd.Later(nd.leader.Load().DiskChanged) // take the reserve before other programs use the space
-	case lack == 0 && nd.Log.DiskFull():
+	case lack == 0 && full:
 		keep := nd.Log.Recovery().SegmentBytes/keptShare[need.Disk] + nd.owed()
 		if need.Disk == journal.ForDrops { // drops may use the space that is kept for dropping dead letters
 			keep -= int64(nd.State.Leases.Dead()) * codec.HeldMessageBytes
 		}
-		free = nd.Log.DiskFree()
-		lack = keep + int64(need.Bytes) + 1 - free
+		if free, lack = left, keep+int64(need.Bytes)+1-left; lack > 0 && !nd.Log.DiskFull() {
+			return majorityLacksSpace(need, lack)
+		}
 	}
 	if lack <= 0 {
 		return nil
 	}
-	advice := cmp.Or(nd.segmentAdvice(),
-		"Free some space, or set the broker's --retention-size so that finished messages are deleted sooner")
+	advice := cmp.Or(nd.segmentAdvice(), freeSpaceAdvice)
 	return &protocol.RequestError{Status: protocol.StoreFull, Detail: uint64(lack), Message: fmt.Sprintf(
 		"no disk space for %s: the broker's disk has %d MiB free and needs %d MiB more. %s",
 		need.What, free>>20, (lack+1<<20-1)>>20, advice)}
+}
+
+const freeSpaceAdvice = "Free some space, or set the broker's --retention-size so that finished messages are deleted sooner"
+
+func majorityLacksSpace(need journal.Need, lackBytes int64) error {
+	return &protocol.RequestError{Status: protocol.StoreFull, Detail: uint64(lackBytes),
+		Message: "no disk space for " + need.What + " on a majority of the cluster's nodes. " + freeSpaceAdvice}
+}
+
+// AnyDiskIsShort is like DiskIsShort, but includes the followers, which delete only the segments that the leader deletes.
+func (nd *Node) AnyDiskIsShort() bool {
+	q := nd.Options.Quorum
+	return nd.DiskIsShort() || q != nil && q.Followers().AnyShort
 }
 
 // DiskIsShort reports whether sends are refused because the disk lacks some of its reserve. It needs no lock.
@@ -89,7 +104,11 @@ func (nd *Node) DiskIsShort() bool { return nd.disk.short.Load() }
 
 // owed estimates the log bytes needed to settle all unsettled messages and to drop all dead letters.
 func (nd *Node) owed() int64 {
-	return int64(nd.State.Leases.Unsettled())*SettleBytes/2 + int64(nd.State.Leases.Dead())*codec.HeldMessageBytes
+	perAck := int64(SettleBytes / 2)
+	if nd.Options.Quorum != nil {
+		perAck += codec.EntryBytes // an ack may be committed alone
+	}
+	return int64(nd.State.Leases.Unsettled())*perAck + int64(nd.State.Leases.Dead())*codec.HeldMessageBytes
 }
 
 // fireBytes is the disk space that a delayed message takes when it becomes due: an entry in a FIRE record and one in
@@ -201,6 +220,9 @@ func (nd *Node) onSegment() {
 	if nd.Log.DiskFull() {
 		_ = nd.disk.refresh(nd.Log)
 	}
+	if q := nd.Options.Quorum; q != nil {
+		q.RoomChanged()
+	}
 	nd.front.RoomFreed()
 	nd.leader.Load().DiskChanged() // the state has grown, so the reserve may have to grow
 }
@@ -242,7 +264,8 @@ func (nd *Node) SegmentReady(bytes, othersBytes int64) bool {
 	// The log allocates only one segment ahead, so a send that waited for more space than that would wait forever.
 	segment := int64(nd.Journal.SegmentBytes())
 	keep := max(min(segment/keptShare[journal.ForMessages], segment-SmallRecordBytes-bytes), 0)
-	return nd.Log.DiskFull() || nd.Log.DiskFree() > othersBytes+bytes+keep
+	free, full := nd.Journal.DiskRoom()
+	return full || free > othersBytes+bytes+keep
 }
 
 // CopyRoom returns how many bytes retention may use for copies of old messages without taking the space that acks and
@@ -250,6 +273,9 @@ func (nd *Node) SegmentReady(bytes, othersBytes int64) bool {
 func (nd *Node) CopyRoom() int64 {
 	nd.Lock()
 	defer nd.Unlock()
+	if q := nd.Options.Quorum; q != nil && q.MajorityRefusesResults() {
+		return 0
+	}
 	if nd.disk.total.Load() == 0 {
 		return math.MaxInt64 / 2 // not known
 	}

@@ -105,6 +105,9 @@ func (f *follower) WallAheadMs() (ms int64, ok bool) {
 // Advanced implements quorum.Store.
 func (f *follower) Advanced() { f.front.Committed() }
 
+// FollowersChanged implements quorum.Store.
+func (f *follower) FollowersChanged() { f.front.RoomFreed() }
+
 // DiskIsShort implements quorum.Store. An allocation can fail although the file system reports free space, for example
 // under a quota, and the leader must then stop its sends before they fill this node's last segment.
 func (f *follower) DiskIsShort() bool { return f.Node.DiskIsShort() || f.Log.DiskFull() }

@@ -33,6 +33,10 @@ type Quorum interface {
 	MajorityIsFull() bool
 	// MajorityRefusesResults reports whether too many nodes need their remaining disk space for acks.
 	MajorityRefusesResults() bool
+	// Followers returns what the leader knows of the disks of its followers. The result must not be changed.
+	Followers() *FollowerDisks
+	// RoomChanged says that this node has allocated a segment, or has failed to. It does not block.
+	RoomChanged()
 	// OldMembers returns the names of the members that are not known to read codec.NewestFormat. It takes no lock.
 	OldMembers() []string
 	// Fetch is mmaplog.Options.Fetch.
@@ -76,6 +80,8 @@ type Store interface {
 	WallAheadMs() (ms int64, ok bool)
 	// Advanced says that Stable or Confirmed has moved.
 	Advanced()
+	// FollowersChanged says that the result of Quorum.Followers has changed.
+	FollowersChanged()
 	// DiskIsShort reports whether the disk is too full for more messages.
 	DiskIsShort() bool
 	// HasRoomForResults reports whether the disk can take results without using the space that acks need.
@@ -90,6 +96,19 @@ type Store interface {
 	RaiseFormat() error
 	// StateCheck returns the newest check of the state, or the zero value.
 	StateCheck() StateCheck
+}
+
+// FollowerDisks sums up the disks of a leader's followers.
+type FollowerDisks struct {
+	// End is the log position up to which enough followers have allocated segments to commit a record. It is
+	// math.MaxInt64 if no limit is known.
+	End uint64
+	// Full says that End cannot move until a follower has freed some space.
+	Full bool
+	// AnyShort says that the disk of some follower is too full for more messages.
+	AnyShort bool
+	// AnyDeleting says that a follower with a full disk has segments that the leader has deleted.
+	AnyDeleting bool
 }
 
 // StateCheck is a hash of the state at an entry. All nodes hash their states at the same entries.

@@ -127,13 +127,9 @@ func TestStalledDiskHoldsUpNobody(t *testing.T) {
 
 func TestFullDisks(t *testing.T) {
 	tell(t, func(c *cluster) { c.options.Watermark = 90 }, func(t *testing.T, s *story) {
-		fillUp := func(x *node) {
-			free, total, _ := x.disk.Space("")
-			x.disk.SetSpace(total - free + 20<<10)
-		}
 		s.send("first")
 		time.Sleep(2 * time.Second)
-		fillUp(s.first)
+		s.first.fillUp()
 		second := s.awaitSuccessor(s.first)
 		s.fill(600) // more than the first leader can store
 
@@ -142,7 +138,7 @@ func TestFullDisks(t *testing.T) {
 		}
 		s.wantEqualNodes()
 		for _, x := range s.others(second) {
-			fillUp(x)
+			x.fillUp()
 		}
 		time.Sleep(3 * time.Second)
 		if _, err := s.producer.Send(s.ctx, &client.Message{Topic: topic}); !errors.Is(err, client.ErrStoreFull) {

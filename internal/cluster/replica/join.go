@@ -15,7 +15,7 @@ import (
 // is down.
 //
 //   - A new node reports to the leader, which adds it as a learner, and promotes it when it has caught up (join).
-//   - A member lacks entries that the leader has deleted, and Raft offers it a snapshot (catchUp).
+//   - A member lacks entries that the leader has deleted, or has no room for them (catchUp).
 //   - A member's log is damaged or missing (repair).
 //
 // A member keeps its ID, term and vote. That is safe because its copy must reach a floor: an entry that is at least as
@@ -26,10 +26,13 @@ const retryOpenAfter = 5 * time.Second
 
 var errLogMissing = errors.New("the log directory has no segment files")
 
-// behindError ends the Raft loop of a follower to which the leader has offered a snapshot.
-type behindError struct{ floor uint64 }
+// behindError ends the Raft loop of a follower that can only catch up with a copy.
+type behindError struct {
+	why   string
+	floor uint64
+}
 
-func (behindError) Error() string { return "the leader has deleted entries that this node lacks" }
+func (e behindError) Error() string { return e.why }
 
 // isDamage reports whether an error proves that the node's data is damaged or missing. A failed read proves nothing.
 func isDamage(err error) bool {
@@ -122,13 +125,13 @@ func (r *Replica) join(ctx context.Context) {
 	}
 }
 
-// catchUp copies the data that the leader has offered. If no node can serve it soon, the node keeps its own data and
+// catchUp copies the data of another node. If no node can serve it soon, the node keeps its own data and
 // returns to Raft, where its vote may be needed.
-func (r *Replica) catchUp(ctx context.Context, floor uint64) {
-	r.logger.Info("this node lacks entries that the leader has deleted, and catches up with a copy")
+func (r *Replica) catchUp(ctx context.Context, behind behindError) {
+	r.logger.Info("this node catches up with a copy", "reason", behind.why)
 	for began := time.Now(); time.Since(began) < retryOpenAfter && ctx.Err() == nil; sleep(ctx, reportEvery) {
-		if from, _ := r.findSource(ctx); from.manifest != nil && from.Index >= floor {
-			r.copyFrom(ctx, from, floor)
+		if from, _ := r.findSource(ctx); from.manifest != nil && from.Index >= behind.floor {
+			r.copyFrom(ctx, from, behind.floor)
 			return
 		}
 	}

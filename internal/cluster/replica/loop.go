@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -190,7 +191,7 @@ func (n *instance) run(stop <-chan struct{}) error {
 			}
 		case <-ticker.C:
 			n.tick()
-			err = n.watchHealth()
+			err = cmp.Or(n.watchHealth(), n.copyIfStuck())
 		case call := <-n.calls:
 			err = call()
 		case err = <-n.lead.failure():

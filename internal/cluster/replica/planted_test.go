@@ -37,7 +37,7 @@ func TestSimulationFindsPlantedBugs(t *testing.T) {
 		"has committed Raft entry|never handled|stored twice|came back|acked message|two holders|after token",
 	}, {
 		"a node that is behind gives up its ID", "replica.go",
-		"r.catchUp(ctx, behind.floor)", "return r.startOver(behind)",
+		"r.catchUp(ctx, behind)", "return r.startOver(behind)",
 		"has started over",
 	}, {
 		"the index is trusted without its checksums", "../../../consumequeue/readers.go",

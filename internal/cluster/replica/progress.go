@@ -25,6 +25,7 @@ type progress struct {
 	wanted, urgent atomic.Uint64
 	majorityFull   atomic.Bool
 	resultsRefused atomic.Bool
+	followers      atomic.Pointer[quorum.FollowerDisks]
 	oldMembers     atomic.Pointer[[]string]
 
 	mu    sync.Mutex
@@ -49,6 +50,8 @@ func (p *progress) ReceiptKey() []byte   { return p.opens.ReceiptKey }
 func (p *progress) MajorityIsFull() bool { return p.majorityFull.Load() }
 
 func (p *progress) MajorityRefusesResults() bool { return p.resultsRefused.Load() }
+
+func (p *progress) Followers() *quorum.FollowerDisks { return p.followers.Load() }
 
 func (p *progress) OldMembers() []string {
 	if names := p.oldMembers.Load(); names != nil {

@@ -28,7 +28,10 @@ func (n *instance) handleReady(rd raft.Ready) error {
 		n.vote = vote
 	}
 	if !raft.IsEmptySnap(rd.Snapshot) {
-		return behindError{floor: min(rd.Snapshot.GetMetadata().GetIndex(), n.entries.last.Index)}
+		return behindError{
+			why:   "the leader has deleted entries that this node lacks",
+			floor: min(rd.Snapshot.GetMetadata().GetIndex(), n.entries.last.Index),
+		}
 	}
 	if err := n.checkReopen(&rd, &status); err != nil {
 		return err

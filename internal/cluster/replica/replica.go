@@ -26,6 +26,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/internal/cluster/quorum"
 	"github.com/leasemq/leasemq/internal/system/longlock"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -249,7 +250,7 @@ func (r *Replica) recover(ctx context.Context, cause error) error {
 	switch alone := !s.Members.hasVoterBesides(s.ID); {
 	case cause == errReopen:
 	case isBehind:
-		r.catchUp(ctx, behind.floor)
+		r.catchUp(ctx, behind)
 	case errors.Is(cause, errStartOver) && !alone:
 		return r.startOver(cause)
 	case isDamage(cause) && !alone:
@@ -321,6 +322,7 @@ func (r *Replica) open(ctx context.Context) (n *instance, err error) {
 		peers: map[uint64]*peerState{},
 	}
 	n.ended.Add(1)
+	n.followers.Store(&quorum.FollowerDisks{End: noLimit})
 	if n.opens.Term > 0 { // opening would create an empty log, for example on a volume that is not mounted yet
 		if err := checkLogExists(r.dir.fs, r.dataDir); err != nil {
 			return n, err
@@ -352,6 +354,7 @@ func (r *Replica) open(ctx context.Context) (n *instance, err error) {
 		return n, err
 	}
 	r.current.Store(n)
+	r.reportSoon()
 	return n, nil
 }
 

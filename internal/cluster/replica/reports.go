@@ -48,6 +48,8 @@ type report struct {
 	RoomForResults bool `json:"room_for_results,omitempty"`
 	// Healthy says that the node could serve as the leader. Versions up to 0.4 never say so.
 	Healthy bool `json:"healthy,omitempty"`
+	// Log describes the node's segment files. Versions up to 0.4 leave it out.
+	Log *logFiles `json:"log,omitempty"`
 }
 
 // receivedReport is a report with the time at which it arrived.
@@ -70,30 +72,6 @@ func (r *report) version() string {
 		return oldVersion
 	}
 	return r.Version
-}
-
-// diskLevel says what a node's disk has no room for. Each level includes the lower ones.
-type diskLevel int
-
-const (
-	roomForAll diskLevel = iota
-	noSends
-	noResults
-)
-
-func (r *report) diskLevel() diskLevel {
-	switch {
-	case !r.DiskIsShort:
-		return roomForAll
-	case r.RoomForResults:
-		return noSends
-	}
-	return noResults
-}
-
-func (n *instance) diskLevel() diskLevel {
-	short := n.store.DiskIsShort()
-	return (&report{DiskIsShort: short, RoomForResults: short && n.store.HasRoomForResults()}).diskLevel()
 }
 
 // problem returns Member.Problem.
@@ -121,7 +99,8 @@ func (r *Replica) sendReports(ctx context.Context) {
 			Version: leasemq.Version(), Format: codec.NewestFormat, Settings: *r.settings.Load(),
 			Copying: s.Phase != "", Damaged: r.damaged.Load(), InDoubt: s.Doubt != 0, Leaderless: n != nil && leader == "",
 		}
-		if n != nil {
+		if own.Log = new(logFiles); n != nil {
+			*own.Log = n.logFiles()
 			level := n.diskLevel()
 			own.DiskIsShort, own.RoomForResults, own.Check = level >= noSends, level == noSends, n.store.StateCheck()
 		}
@@ -147,23 +126,19 @@ func (r *Replica) sendReports(ctx context.Context) {
 	}
 }
 
+// reportSoon ends the pause between two reports.
+func (r *Replica) reportSoon() {
+	select {
+	case r.reportNow <- struct{}{}:
+	default:
+	}
+}
+
 func (r *Replica) awaitNextReport(ctx context.Context) {
 	select {
 	case <-ctx.Done():
 	case <-r.reportNow:
 	case <-time.After(reportEvery):
-	}
-}
-
-// reportFullDisk has a report sent at once if the disk has just reached a higher level. At full speed, the leader could otherwise
-// fill this node's last segment before the next report, and leave no room for acks.
-func (n *instance) reportFullDisk() {
-	before := n.storedAtLevel
-	if n.storedAtLevel = n.diskLevel(); n.storedAtLevel > before {
-		select {
-		case n.r.reportNow <- struct{}{}:
-		default:
-		}
 	}
 }
 

@@ -41,6 +41,8 @@ func (n *instance) noteReport(p *peerState, r *report) {
 	}
 	if becameFuller && n.leads() {
 		n.watchDisks()
+	} else {
+		n.watchFollowerDisks()
 	}
 	n.compareSettings(p)
 	p.skew.add(time.Duration(r.WallMs-n.r.clock.Wall().UnixMilli())*time.Millisecond, p.reported)
@@ -85,7 +87,9 @@ func (n *instance) watchMembers() (members []Member) {
 			m.Version, m.Format = p.report.version(), p.report.format()
 			m.OtherSettings, m.Problem = p.otherSettings, p.report.problem()
 			held := forAbsent
-			if p.reachable() || p.reportsNow() {
+			if p.report.Log != nil && p.report.Log.isStuckBelow(n.Stable()) {
+				held = 0 // it needs a shorter log, not the records that it lacks
+			} else if p.reachable() || p.reportsNow() {
 				held = forRunning
 			}
 			// matched.position is 0 until the follower has answered.
@@ -111,16 +115,6 @@ func (n *instance) heldBytes() (forAbsent, forRunning uint64) {
 	return held, held
 }
 
-// roomBelow reports whether a reachable majority has disks below a level, and whether writes of that level must be
-// refused. Neither holds in a partition, which is not a lack of space.
-func (n *instance) roomBelow(level, own diskLevel) (hasRoom, refuse bool) {
-	voters, withRoom := n.countVoters(func(_ uint64, p *peerState) bool {
-		return p == nil && own < level || p != nil && p.reachable() && p.report.diskLevel() < level
-	})
-	_, reachable := n.countVoters(func(_ uint64, p *peerState) bool { return p == nil || p.reachable() })
-	return withRoom > voters/2, withRoom <= voters/2 && reachable > withRoom
-}
-
 // watchDisks refuses writes that a majority has no room for, and passes the lead on if the leader's disk is in the way.
 func (n *instance) watchDisks() {
 	own := n.diskLevel()
@@ -128,6 +122,7 @@ func (n *instance) watchDisks() {
 	_, refuseResults := n.roomBelow(noResults, own)
 	n.majorityFull.Store(refuseSends)
 	n.resultsRefused.Store(refuseResults)
+	n.watchFollowerDisks()
 	if time.Since(n.lead.handedOver) < slowFlush {
 		return
 	}

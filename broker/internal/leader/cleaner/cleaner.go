@@ -31,14 +31,14 @@ type Cleaner struct {
 	Retention *retention.Retention
 	backups   *backups.Backups
 	Loop      background.Loop
-	seenMs    atomic.Int64 // lease clock when Poke last woke the loop
+	seenMs    atomic.Int64 // nowMs when Poke last woke the loop
 
 	pass    sync.Mutex // held during a pass; guards the writes of the fields below
 	pauseMs int64      // current backoff after a failure
 	// coveredMs is the earliest lease clock time for another snapshot whose only purpose is to free a segment, unless
 	// that snapshot is cheap.
 	coveredMs int64
-	retryMs   atomic.Int64 // lease clock when the backoff ends
+	retryMs   atomic.Int64 // nowMs when the backoff ends
 }
 
 // New returns a cleaner whose loop is not started. retained is retention.Options.Retained.
@@ -58,9 +58,12 @@ func (cl *Cleaner) Start() {
 	})
 }
 
+// nowMs returns the monotonic time. The lease clock cannot pace the loop, because it stops when a full disk blocks the log.
+func (cl *Cleaner) nowMs() int64 { return cl.Clock.Mono().Milliseconds() }
+
 // Poke wakes the loop if a pass or a snapshot is due.
 func (cl *Cleaner) Poke() {
-	nowMs := cl.Lease.Now()
+	nowMs := cl.nowMs()
 	due := nowMs >= cl.retryMs.Load() && cl.SnapshotDue()
 	if nowMs-cl.seenMs.Load() < cleanEveryMs && !due {
 		return
@@ -71,7 +74,7 @@ func (cl *Cleaner) Poke() {
 
 // OnFlush wakes the loop if the log has grown enough for a review. The log calls it after each flush.
 func (cl *Cleaner) OnFlush() {
-	if cl.Retention.Grown() && cl.Lease.Now() >= cl.retryMs.Load() {
+	if cl.Retention.Grown() && cl.nowMs() >= cl.retryMs.Load() {
 		cl.Loop.Kick()
 	}
 }
@@ -84,7 +87,7 @@ func (cl *Cleaner) Pass(run background.Run) {
 	if recovered := cl.CheckDisk(); recovered {
 		cl.retryMs.Store(0)
 	}
-	nowMs := cl.Lease.Now()
+	nowMs := cl.nowMs()
 	if cl.HasFailed.Load() || !run.Current() || nowMs < cl.retryMs.Load() {
 		return
 	}
@@ -119,7 +122,7 @@ func (cl *Cleaner) retain(run background.Run) error {
 // removeOld deletes segments for as long as the retention policy allows it.
 func (cl *Cleaner) removeOld(run background.Run) error {
 	for run.Current() && cl.Ctx.Err() == nil {
-		outcome, err := cl.Retention.Review(run, cl.DiskIsShort())
+		outcome, err := cl.Retention.Review(run, cl.AnyDiskIsShort())
 		if err != nil {
 			return err
 		}
@@ -129,7 +132,7 @@ func (cl *Cleaner) removeOld(run background.Run) error {
 			continue
 		case retention.Uncovered:
 			if nowMs := cl.Lease.Now(); nowMs >= cl.coveredMs || cl.SnapshotIsCheap() {
-				if cl.coveredMs = nowMs; !cl.DiskIsShort() { // on a full disk, senders are waiting
+				if cl.coveredMs = nowMs; !cl.AnyDiskIsShort() { // on a full disk, senders are waiting
 					cl.coveredMs += retention.ReviewEveryMs
 				}
 				cl.appendIfIdle()

@@ -1,0 +1,148 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+// fillUp lets another program take nearly all free space of a node's disk.
+func (x *node) fillUp() {
+	x.c.note("the disk of %s is full", x.name)
+	free, total, _ := x.disk.Space("")
+	x.disk.SetSpace(total - free + 20<<10)
+}
+
+func withWatermark(retentionBytes int64) func(*cluster) {
+	return func(c *cluster) { c.options.Watermark, c.options.Retention.Bytes = 90, retentionBytes }
+}
+
+// sendBacklog sends messages whose single pops and acks need several segments.
+func (s *story) sendBacklog() (count int) {
+	batch := make([]*client.Message, 20)
+	for ; count < 400; count += len(batch) {
+		for i := range batch {
+			batch[i] = &client.Message{Body: make([]byte, 1<<10)}
+		}
+		_, err := s.producer.SendBatch(s.ctx, topic, batch)
+		must(s.t, err)
+	}
+	time.Sleep(2 * time.Second)
+	return count
+}
+
+// popOne pops at most one message. The broker must answer.
+func (s *story) popOne(session *client.Session) (deliveries []*client.Delivery, refused bool) {
+	s.t.Helper()
+	ctx, cancel := context.WithTimeout(s.ctx, 5*time.Second)
+	defer cancel()
+	batch, err := session.Pop(ctx, client.PopOptions{Topic: topic, Max: 1})
+	if errors.Is(err, client.ErrStoreFull) {
+		return nil, true
+	}
+	must(s.t, err)
+	return batch.Deliveries, false
+}
+
+// drain pops and acks a number of messages one at a time, and repeats the pops that are refused.
+func (s *story) drain(count int) {
+	s.t.Helper()
+	session := s.register(s.Client)
+	s.eventually("the backlog is drained", 2*time.Minute, func() bool {
+		got, _ := s.popOne(session)
+		if count -= len(got); len(got) > 0 {
+			s.ack(session, got)
+		}
+		return count == 0
+	})
+}
+
+func (s *story) awaitSendsAreAccepted() {
+	s.t.Helper()
+	s.eventually("a send is accepted", time.Minute, func() bool {
+		_, err := s.producer.Send(s.ctx, &client.Message{Topic: topic})
+		return err == nil
+	})
+}
+
+func TestClusterDrainsWhenItsFollowersAreFull(t *testing.T) {
+	tell(t, withWatermark(1<<30), func(t *testing.T, s *story) {
+		count := s.sendBacklog()
+		for _, x := range s.others(s.first) {
+			x.fillUp()
+		}
+		s.drain(count)
+		s.awaitSendsAreAccepted()
+	})
+}
+
+func TestAcksAndPurgeSucceedWhenGrantsHaveFilledTheFollowers(t *testing.T) {
+	tell(t, withWatermark(0), func(t *testing.T, s *story) {
+		s.sendBacklog()
+		session := s.register(s.Client)
+		held := s.pop(session)
+		for _, x := range s.others(s.first) {
+			x.fillUp()
+		}
+		for got, refused := s.popOne(session); !refused; got, refused = s.popOne(session) {
+			s.ack(session, got)
+		}
+		for _, d := range held {
+			s.ack(session, []*client.Delivery{d})
+		}
+		time.Sleep(3 * time.Minute) // records of the clock would fill the rest
+		must(t, s.PurgeTopic(s.ctx, topic))
+		s.awaitSendsAreAccepted()
+		if s.leader() != s.first || s.terms.Load() != 1 {
+			t.Error("the leader has changed")
+		}
+	})
+}
+
+func TestSendsDoNotOutrunFollowersThatBecomeFull(t *testing.T) {
+	tell(t, withWatermark(0), func(t *testing.T, s *story) {
+		s.send("first")
+		session := s.register(s.Client)
+		held := s.pop(session)
+		for _, x := range s.others(s.first) {
+			x.fillUp()
+		}
+		results := make(chan error)
+		for range 30 { // together they exceed the allocated segments
+			go func() {
+				ctx, cancel := context.WithTimeout(s.ctx, time.Minute)
+				defer cancel()
+				_, err := s.producer.Send(ctx, &client.Message{Topic: topic, Body: make([]byte, 8<<10)})
+				results <- err
+			}()
+		}
+		for range 30 {
+			if err := <-results; err != nil && !errors.Is(err, client.ErrStoreFull) {
+				t.Errorf("a send has the result %v", err)
+			}
+		}
+		s.ack(session, held)
+	})
+}
+
+func TestFullFollowerFreesItself(t *testing.T) {
+	for name, retentionBytes := range map[string]int64{"after its backlog was acked": 1 << 30, "after a purge": 0} {
+		t.Run(name, func(t *testing.T) {
+			tell(t, withWatermark(retentionBytes), func(t *testing.T, s *story) {
+				count, x := s.sendBacklog(), s.others(s.first)[0]
+				x.fillUp()
+				if count += s.sendBacklog(); retentionBytes > 0 {
+					s.drain(count)
+				} else {
+					must(t, s.PurgeTopic(s.ctx, topic))
+				}
+				s.wantEqualNodes()
+				s.first.kill()
+				s.awaitSendsAreAccepted()
+			})
+		})
+	}
+}
