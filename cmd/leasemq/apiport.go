@@ -57,7 +57,7 @@ func startAPI(
 	proxies, _ := webport.ParseProxies(f.proxyList()) // checkProxies has validated them
 	o := httpapi.Options{
 		Listener: listener, Hosts: f.proxiedHosts(), Connect: own.open, LoginLimit: logins, Logger: logger,
-		MaxConnections: httpapi.ConnectionLimit(), Proxies: proxies,
+		MaxConnections: httpapi.ConnectionLimit(), Proxies: proxies, Awake: own.awake,
 		HasLeader: func() bool {
 			node := own.node.Load()
 			return own.connect.Load() != nil && (node == nil || node.CheckLeader() == nil)

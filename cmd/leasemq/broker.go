@@ -259,7 +259,7 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	defer page.Close()
 	logins := loginlimit.New(logger)
 	unexported.SetLoginLimit(page, logins)
-	http, err := startHTTP(ctx, f, certificates, page, logger)
+	http, err := startHTTP(ctx, f, certificates, own.guardActions(page), logger)
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bufio"
 	"errors"
 	"fmt"
 	"io"
@@ -81,6 +82,56 @@ func TestAFrozenFollowerRelaysNoOldRequest(t *testing.T) {
 	}
 	if r := succeeds(t, "", "peek", "--topic", "t", "-o", "json", "--addr", nodes.addrs()); strings.Count(r.stdout, `"body"`) < 5 {
 		t.Errorf("confirmed messages are missing:\n%s", r.stdout)
+	}
+}
+
+func TestAFrozenFollowerCarriesOutNoOldHTTPRequest(t *testing.T) {
+	t.Parallel()
+	nodes := startCluster(t, devCertificates(t))
+	succeeds(t, "", "pop", "--topic", "t", "--group", "g", "--until-empty", "--addr", nodes.addrs())
+	frozen := nodes[nodes.follower(t)]
+	post := func(addr, path string) (status func() int) {
+		c, err := net.Dial("tcp", addr)
+		noError(t, err)
+		t.Cleanup(func() { c.Close() })
+		r, err := http.NewRequest(http.MethodPost, "http://"+addr+path, strings.NewReader("job"))
+		noError(t, err)
+		r.Header.Set("X-Leasemq-Console", "1")
+		noError(t, c.SetDeadline(time.Now().Add(patience)), r.Write(c))
+		return func() int {
+			response, err := http.ReadResponse(bufio.NewReader(c), r)
+			noError(t, err)
+			return response.StatusCode
+		}
+	}
+	requests := map[string]string{frozen.web: "/api/resume?group=g", frozen.api: "/v1/topics/t/messages"}
+	frozen.freeze(t)
+	frozenAt := time.Now()
+	statuses := map[string]func() int{}
+	for addr, path := range requests {
+		statuses[path] = post(addr, path)
+	}
+	succeeds(t, "", "group", "pause", "g", "--addr", nodes.leader(t, 1).plain)
+	time.Sleep(time.Until(frozenAt.Add(1200 * time.Millisecond))) // the length of the freeze is the input
+	noError(t, frozen.Signal(syscall.SIGCONT))
+	for path, status := range statuses {
+		if got := status(); got != http.StatusServiceUnavailable {
+			t.Errorf("POST %s has the status %d", path, got)
+		}
+	}
+	if out := succeeds(t, "", "group", "show", "g", "--addr", nodes.addrs()).stdout; !strings.Contains(out, " forever\n") {
+		t.Errorf("the group is not paused:\n%s", out)
+	}
+	if out := succeeds(t, "", "peek", "--topic", "t", "--addr", nodes.addrs()).stdout; strings.Contains(out, "job") {
+		t.Errorf("the message was stored:\n%s", out)
+	}
+	for addr, path := range requests {
+		eventually(t, "POST "+path, func() error {
+			if got := post(addr, path)(); got >= http.StatusMultipleChoices {
+				return fmt.Errorf("the status is %d", got)
+			}
+			return nil
+		})
 	}
 }
 

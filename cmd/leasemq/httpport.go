@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -159,6 +160,35 @@ func (c *ownClient) ask(question func(*broker.Engine) bool) bool {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	return c.engine != nil && question(c.engine)
+}
+
+// awake is cluster.Node.Awake. While a single broker is frozen, nothing else can happen that a late request would undo.
+func (c *ownClient) awake() (context.Context, error) {
+	if node := c.node.Load(); node != nil {
+		return node.Awake()
+	}
+	return context.Background(), nil
+}
+
+// guardActions keeps the console's actions from taking effect after a freeze.
+func (c *ownClient) guardActions(page http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodPost {
+			page.ServeHTTP(w, r)
+			return
+		}
+		awake, err := c.awake()
+		if err != nil {
+			w.Header().Set("Content-Type", "application/json; charset=utf-8")
+			w.WriteHeader(http.StatusServiceUnavailable)
+			_ = json.NewEncoder(w).Encode(map[string]string{"error": err.Error()}) // an error means that the client is gone
+			return
+		}
+		ctx, cancel := context.WithCancel(r.Context())
+		defer cancel()
+		defer context.AfterFunc(awake, cancel)()
+		page.ServeHTTP(w, r.WithContext(ctx))
+	})
 }
 
 // connectFunc connects on behalf of the HTTP client at an address, or of the console itself if that is empty.

@@ -24,12 +24,46 @@ func (n *Node) CheckLeader() error {
 	return nil
 }
 
+// ErrThawing refuses an action whose client may have given up, and repeated it elsewhere, while this node was frozen.
+var ErrThawing = errors.New("this node was frozen, so the request may be out of date and was not carried out: try again")
+
+// Awake must be called for each request to an HTTP port that changes something. It returns a context with whose end
+// the request must be abandoned, or ErrThawing. It takes no lock.
+func (n *Node) Awake() (context.Context, error) {
+	if !n.started.Load() {
+		return context.Background(), nil
+	}
+	ctx, ok := n.relay.Awake()
+	if !ok {
+		return nil, ErrThawing
+	}
+	return ctx, nil
+}
+
 // ConnectConsole connects this node's console to the leader, on behalf of the browser at an address. The leader treats
 // the connection as one of its own console, which never serves another machine without a log-in.
+//
+// No connection works from a freeze until Awake succeeds again, so a request that was under way is abandoned before its
+// client can send it.
 func (n *Node) ConnectConsole(ctx context.Context, browser netip.AddrPort) (net.Conn, error) {
 	if !browser.IsValid() {
 		return nil, errors.New("the browser's address is unknown")
 	}
+	for _, err := n.Awake(); err != nil; _, err = n.Awake() {
+		select {
+		case <-time.After(10 * time.Millisecond):
+		case <-ctx.Done():
+			return nil, err
+		}
+	}
+	c, err := n.connectToLeader(ctx, browser)
+	if err != nil {
+		return nil, err
+	}
+	return n.relay.UntilFreeze(c), nil
+}
+
+func (n *Node) connectToLeader(ctx context.Context, browser netip.AddrPort) (net.Conn, error) {
 	if l := n.leading.Load(); l != nil {
 		return l.server.Connect(browser.String())
 	}

@@ -56,6 +56,7 @@ type Node struct {
 	links    links
 	relay    *relay.Relay
 
+	started  atomic.Bool // relay is set
 	stopping atomic.Bool
 	failure  atomic.Pointer[error] // of a network server
 	watching sync.WaitGroup        // for such a failure
@@ -109,6 +110,7 @@ func New(o Options) (n *Node, err error) {
 // an error if the node cannot go on.
 func (n *Node) Run(ctx context.Context) error {
 	n.relay = relay.Start(relay.Options{Plain: n.opts.PlainPort, TLS: n.opts.TLSPort, Logger: n.log})
+	n.started.Store(true)
 	network, closeNetwork := context.WithCancel(context.Background()) // the hand-over needs it after ctx has ended
 	var running sync.WaitGroup
 	running.Go(func() { n.endpoint.Serve(network, n.opts.PeerPort, func(c *peer.Conn) { n.accept(network, c) }) })

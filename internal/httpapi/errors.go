@@ -42,6 +42,8 @@ func tooLarge(format string, args ...any) apiError {
 var (
 	errUnavailable = newError(http.StatusServiceUnavailable, "unavailable",
 		"the broker is not available: it is starting or overloaded, or its cluster has no leader")
+	errThawing = newError(http.StatusServiceUnavailable, "unavailable",
+		"this node was frozen, so the request may be out of date and was not carried out")
 	errStopping   = newError(http.StatusServiceUnavailable, "shutting_down", "the broker is shutting down")
 	errHalfClosed = newError(http.StatusServiceUnavailable, "unavailable", "the client has closed its side of the connection")
 	errLogin      = newError(http.StatusUnauthorized, "login_failed", "the user is unknown, or the password is wrong")

@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -32,6 +33,7 @@ type exchange struct {
 	r      *http.Request
 
 	// These fields are set before a route's handler is called.
+	awake context.Context // from Options.Awake; nil if that was not called
 	login *login
 	topic string
 	query url.Values

@@ -138,6 +138,11 @@ func (x *exchange) run(rt *route) (err error) {
 	if s.stopping.Err() != nil {
 		return errStopping
 	}
+	if rt.method == http.MethodPost && s.opts.Awake != nil {
+		if x.awake, err = s.opts.Awake(); err != nil {
+			return errThawing
+		}
+	}
 	if s.outage.continues(s.opts.HasLeader) {
 		return errUnavailable
 	}
@@ -173,7 +178,15 @@ func (x *exchange) requireMethod(method string, others ...string) error {
 // brokerContext returns the context for one step of the request that needs the broker. It outlives the request's
 // context, which also ends when a caller that still wants the response closes only its sending side.
 func (x *exchange) brokerContext() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.WithoutCancel(x.r.Context()), brokerTime)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.r.Context()), brokerTime)
+	if x.awake == nil {
+		return ctx, cancel
+	}
+	stop := context.AfterFunc(x.awake, cancel)
+	return ctx, func() {
+		stop()
+		cancel()
+	}
 }
 
 // outage tells an election, through which requests wait, from a cluster that stays without a leader. Once a request

@@ -10,6 +10,7 @@
 //     response is never an error that invites another send (result.go).
 //   - The login is checked before the body is read. Request bodies and large responses each have a budget of memory.
 //   - A complete request is carried out even if its caller closes the connection. Only its wait ends.
+//     The exception is a change that a freeze of this node has delayed.
 //   - No request from another origin is served, and no text from a user becomes a header or a line of an event stream.
 package httpapi
 
@@ -45,7 +46,7 @@ const (
 	budgetBytes = 256 << 20
 )
 
-// Options configure a Server. Only TLS, Hosts and Proxies may be empty.
+// Options configure a Server. Only TLS, Hosts, Proxies and Awake may be empty.
 type Options struct {
 	// Listener accepts the connections. The server closes it.
 	Listener net.Listener
@@ -62,6 +63,9 @@ type Options struct {
 	Connect func(ctx context.Context, caller string) (net.Conn, error)
 	// HasLeader returns false while the broker is starting, or its cluster has no leader. It must not block.
 	HasLeader func() bool
+	// Awake is called for each request that changes something. It returns an error if the request may have waited through
+	// a freeze of this node, and otherwise a context that ends after the next freeze. It must not block.
+	Awake func() (context.Context, error)
 	// Upgraded reports whether no node of the cluster can still run version 0.4. It returns false if it cannot tell.
 	Upgraded func() bool
 	// KnowsKey reports whether a topic remembers a unique key, regardless of any user's rights. open is false

@@ -3,6 +3,7 @@ package relay
 import (
 	"errors"
 	"io"
+	"net"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -54,6 +55,33 @@ func TestAFrozenFollowerDropsItsConnections(t *testing.T) {
 	clock.pass(follower, refuseFor)
 	must(connect(t, follower.opts.Plain).Write([]byte("x")))
 	must(io.ReadFull(s.next(t), make([]byte, 1)))
+}
+
+func TestAFreezeEndsTheActionsThatAreUnderWay(t *testing.T) {
+	clock := new(testClock)
+	r := start(t, Options{Wait: patience, now: clock.now})
+	awake, ok := r.Awake()
+	near, far := net.Pipe()
+	defer far.Close()
+	go func() { _, _ = io.Copy(io.Discard, far) }()
+	c := r.UntilFreeze(near)
+	clock.pass(r, frozenAfter)
+	if _, err := c.Write([]byte("x")); err != nil || !ok || awake.Err() != nil {
+		t.Fatalf("a short pause counts as a freeze: %v", err)
+	}
+
+	clock.Add(int64(frozenAfter + 1))
+	if _, err := c.Write([]byte("resume")); err == nil {
+		t.Error("a request was written after the freeze")
+	}
+	clock.pass(r, 0)
+	if _, ok := r.Awake(); ok || awake.Err() == nil {
+		t.Errorf("after the freeze, new actions are accepted (%t) or old ones go on", ok)
+	}
+	clock.pass(r, refuseActionsFor)
+	if awake, ok := r.Awake(); !ok || awake.Err() != nil {
+		t.Error("actions are still refused")
+	}
 }
 
 func TestAFrozenLeaderKeepsServing(t *testing.T) {

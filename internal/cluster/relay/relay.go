@@ -102,6 +102,7 @@ func Start(o Options) *Relay {
 		began := time.Now()
 		r.freezes.now = func() time.Duration { return time.Since(began) }
 	}
+	r.freezes.renewAwake()
 	r.running.Go(func() { r.freezes.run(r.ctx, r.dropRelayed) })
 	r.listen(o.Plain, false)
 	r.listen(o.TLS, true)
