@@ -8,6 +8,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/retention"
 )
 
 // flipTagHash flips a bit of the tag hash in an index entry of the first topic.
@@ -89,5 +90,67 @@ func TestSizeLimitDoesNotTakeALostIndexEntryForTheOldest(t *testing.T) {
 	}
 	if slices.Index(begins, 0) != 0 || begins[1] == 0 {
 		t.Errorf("the queues begin at %v, but only the second one has old messages", begins)
+	}
+}
+
+func TestLeaseWhoseIndexEntryIsLostHoldsItsKey(t *testing.T) {
+	m := newMendRig(t, nil)
+	c, session := m.keyed(protocol.GroupRules{})
+	c.sendKeys("a", "a")
+	m.sendMany(c, "jobs", 300)
+	c.take(session, 1)
+	m.down()
+	m.zeroEntry(0)
+	m.open()
+	m.disk.hold.Lock() // delays the repair
+	c = m.dial()
+	c.ok(protocol.OpUpdateGroup, 0, &protocol.GroupRequest{Name: "g", Rules: protocol.GroupRules{Ordered: true}}, nil)
+	other := c.register("g", "other").Session
+	m.awaitLostEntry()
+	pop := c.start(protocol.OpPop, 0, popRequest(other, "jobs", 1))
+	m.disk.hold.Unlock()
+	m.quiet()
+	p := c.popped(c.wait(pop))
+	if len(p.Rows) == 0 {
+		t.Fatal("after the repair, the other worker gets nothing")
+	}
+	if c.bodyOf(&p, 0) == "a1" {
+		t.Error("the other worker gets a1 while a0 is leased")
+	}
+}
+
+// awaitLostEntry waits until the index has loaded a block with a lost entry.
+func (m *mendRig) awaitLostEntry() {
+	for deadline := time.Now().Add(patience); !m.e.node.Mender.Busy(); m.await() {
+		if time.Now().After(deadline) {
+			m.t.Fatal("no repair has begun")
+		}
+	}
+	m.await()
+}
+
+func TestRetentionKeepsALateMessageWhoseIndexEntryIsLost(t *testing.T) {
+	r := newRig(t, func(o *Options) { o.SegmentBytes, o.Retention = lateSegment, Retention{Age: 10 * time.Minute} })
+	m, c := &mendRig{rig: r}, r.dial()
+	c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "q", Queues: 1}, nil)
+	c.send("q", after(8*time.Minute, "late"))
+	record := r.e.Log().Appended()
+	r.fillNumbered(c, 2)
+	m.sendMany(c, "q", 300) // the search for the segment's end must not meet the lost entry
+	_, offset := r.offsets("q")
+	r.pass(8*time.Minute + time.Second)
+	m.sendMany(c, "q", 1000)
+	r.cover()
+	m.down()
+	m.zeroEntry(int(offset))
+	r.open()
+	for range 3 {
+		r.pass(time.Minute + retention.ReviewEveryMs*time.Millisecond)
+	}
+	if r.e.Log().First() < record {
+		t.Fatalf("the segment is kept by %s", r.e.leader().Retention.Held())
+	}
+	if !slices.Contains(r.dial().peekAll("q"), "late") {
+		t.Error("the message was deleted three minutes after it became ready")
 	}
 }

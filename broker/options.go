@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"log/slog"
+	"os"
 	"time"
 
 	"github.com/leasemq/leasemq/broker/internal/node"
@@ -77,6 +78,8 @@ type Options struct {
 	FS         mmaplog.FS // nil means the real file system
 	// IndexFile opens the files of the queue index. The default is consumequeue.OpenFile.
 	IndexFile func(path string, size int64) (consumequeue.File, error)
+	// IndexRead reads entries from a file of the queue index. The default is os.File.ReadAt.
+	IndexRead func(f *os.File, b []byte, off int64) (int, error)
 }
 
 func (o Options) forNode() node.Options {
@@ -108,6 +111,7 @@ func (o Options) forNode() node.Options {
 		Seed:              o.Seed,
 		FS:                o.FS,
 		IndexFile:         o.IndexFile,
+		IndexRead:         o.IndexRead,
 	}
 }
 

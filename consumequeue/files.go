@@ -96,7 +96,7 @@ func openFiles(o *Options) (*files, error) {
 		return nil, fmt.Errorf("consumequeue: %w", err)
 	}
 	return &files{
-		dir: o.Dir, open: o.OpenFile, readAt: o.readAt, log: o.Logger,
+		dir: o.Dir, open: o.OpenFile, readAt: o.ReadAt, log: o.Logger,
 		stores:       newLRU[fileKey, *openFile](max(o.MaxOpenFiles/2, 1)),
 		readers:      newLRU[fileKey, *os.File](max(o.MaxOpenFiles/2, 1)),
 		unsynced:     map[fileKey]*Queue{},

@@ -94,11 +94,13 @@ type Options struct {
 	// Place returns the log position by which Search orders an entry. The default is Entry.Position.
 	Place func(Entry) uint64
 
+	// ReadAt reads entries and their checksums from a file after recovery. The default is os.File.ReadAt.
+	ReadAt func(f *os.File, b []byte, off int64) (int, error)
+
 	Logger *slog.Logger // nil disables logging
 
 	// The remaining fields are for tests.
 	OpenFile func(path string, size int64) (File, error) // the default is OpenFile
-	readAt   func(f *os.File, b []byte, off int64) (int, error)
 	after    func(time.Duration) <-chan time.Time
 }
 
@@ -220,8 +222,8 @@ func Open(o Options) (*Index, error) {
 	if o.OpenFile == nil {
 		o.OpenFile = OpenFile
 	}
-	if o.readAt == nil {
-		o.readAt = (*os.File).ReadAt
+	if o.ReadAt == nil {
+		o.ReadAt = (*os.File).ReadAt
 	}
 	if o.after == nil {
 		o.after = time.After

@@ -11,7 +11,7 @@ import (
 func TestReadWaitsForADescriptor(t *testing.T) {
 	s := newHarness(t, Options{CacheBytes: 2 * BlockBytes})
 	var refused atomic.Int64
-	s.o.readAt = func(f *os.File, b []byte, off int64) (int, error) {
+	s.o.ReadAt = func(f *os.File, b []byte, off int64) (int, error) {
 		if refused.Add(-1) >= 0 {
 			return 0, &os.PathError{Op: "open", Path: f.Name(), Err: syscall.EMFILE}
 		}

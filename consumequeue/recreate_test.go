@@ -78,7 +78,7 @@ func (b *badPages) spoil(t *testing.T, s *harness, k queueKey, block int64) {
 // grown fills two queues on the simulated disk, and restarts the index so that no block is in memory.
 func (b *badPages) grown(t *testing.T, n int) *harness {
 	t.Helper()
-	s := newHarness(t, Options{OpenFile: b.open, readAt: b.readAt, CacheBytes: 2 * BlockBytes, after: func(time.Duration) <-chan time.Time {
+	s := newHarness(t, Options{OpenFile: b.open, ReadAt: b.readAt, CacheBytes: 2 * BlockBytes, after: func(time.Duration) <-chan time.Time {
 		c := make(chan time.Time, 1)
 		c <- time.Time{}
 		return c

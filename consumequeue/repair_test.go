@@ -385,7 +385,7 @@ func TestReadBesideRepair(t *testing.T) {
 	s := newHarness(t, Options{CacheBytes: 2 * BlockBytes})
 	reading, rest := make(chan struct{}), make(chan struct{})
 	var halved atomic.Bool
-	s.o.readAt = func(f *os.File, b []byte, off int64) (int, error) {
+	s.o.ReadAt = func(f *os.File, b []byte, off int64) (int, error) {
 		if !halved.CompareAndSwap(true, false) {
 			return f.ReadAt(b, off)
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"syscall"
 
 	"github.com/leasemq/leasemq/codec"
 )
@@ -17,14 +18,9 @@ import (
 // It returns a *RecordError for the first record that is invalid or unreadable, and for an invalid header, whose
 // position is the segment's base. The error wraps ErrRemoved if the segment was deleted.
 func (l *Log) CheckSegment(disk FS, from, to uint64, fn func(Record)) error {
-	seg, err := l.segmentAt(from)
+	seg, f, err := l.openForCheck(disk, from)
 	if err != nil {
 		return err
-	}
-	f, err := disk.OpenFile(seg.path, os.O_RDONLY, 0)
-	if err != nil {
-		_, gone := l.segmentAt(from)
-		return cmp.Or(gone, err)
 	}
 	defer f.Close()
 	base, next := l.geo.base(seg.index), from
@@ -52,9 +48,84 @@ func (l *Log) CheckSegment(disk FS, from, to uint64, fn func(Record)) error {
 	return nil
 }
 
-// Rewrite repairs a record that CheckSegment has found damaged. If the page cache still has a valid copy, Rewrite
-// stores that. Otherwise it is like Restore.
+// NextRecord returns the position at which a check can continue after the damaged record at from: that of the next
+// valid record below to in the same segment, or else the first position of the next segment. The rules of CheckSegment
+// apply.
+func (l *Log) NextRecord(disk FS, from, to uint64) (next uint64, err error) {
+	next = l.SegmentEnd(from) + FirstPosition
+	seg, f, err := l.openForCheck(disk, from)
+	if err != nil {
+		return next, err
+	}
+	defer f.Close()
+	base := l.geo.base(seg.index)
+	s := segmentScan{file: f, path: seg.path, base: base, size: int64(min(to-base, l.geo.segmentBytes))}
+	_, err = s.search(l.geo.offset(from)+codec.Align, func(r Record) error {
+		next = r.Header.Position
+		return errStop
+	})
+	if errors.Is(err, errStop) {
+		err = nil
+	}
+	return next, err
+}
+
+// openForCheck opens the segment that contains a position.
+func (l *Log) openForCheck(disk FS, position uint64) (*segment, File, error) {
+	seg, err := l.segmentAt(position)
+	if err != nil {
+		return nil, nil, err
+	}
+	f, err := disk.OpenFile(seg.path, os.O_RDONLY, 0)
+	if err != nil {
+		_, gone := l.segmentAt(position)
+		return nil, nil, cmp.Or(gone, err)
+	}
+	return seg, zeroingFile{f}, nil
+}
+
+// zeroingFile reads the blocks that the disk has lost as zeros. A bad sector then damages only its own records, and not
+// all those of a large read.
+type zeroingFile struct{ File }
+
+func (f zeroingFile) ReadAt(b []byte, off int64) (int, error) {
+	if n, err := f.File.ReadAt(b, off); !errors.Is(err, syscall.EIO) {
+		return n, err
+	}
+	for done := 0; done < len(b); {
+		at := off + int64(done)
+		block := b[done:min(done+searchBlock-int(at%searchBlock), len(b))]
+		if n, err := f.File.ReadAt(block, at); errors.Is(err, syscall.EIO) {
+			clear(block)
+		} else if n < len(block) {
+			return done + n, err
+		}
+		done += len(block)
+	}
+	return len(b), nil
+}
+
+// rebuildHeader writes the header of the segment at base again.
+func (l *Log) rebuildHeader(base uint64) error {
+	seg, err := l.segmentAt(base)
+	if err != nil {
+		return err
+	}
+	head := make([]byte, segmentHeaderBytes)
+	segmentHeader{seg.version, int64(l.geo.segmentBytes), base}.put(head)
+	if err := l.overwrite(base, head); err != nil {
+		return fmt.Errorf("mmaplog: rewrite the header of %s: %w", seg.path, err)
+	}
+	l.o.Logger.Warn("a damaged segment header was written again: check this machine's disk", slog.String("file", seg.path))
+	return nil
+}
+
+// Rewrite repairs a record or a segment header that CheckSegment has found damaged. If the page cache still has a valid
+// copy of the record, Rewrite stores that. Otherwise it is like Restore.
 func (l *Log) Rewrite(position uint64) error {
+	if l.geo.offset(position) == 0 {
+		return l.rebuildHeader(position)
+	}
 	h, err := l.ReadHeader(position)
 	if errors.Is(err, ErrRemoved) || errors.Is(err, ErrClosed) {
 		return err

@@ -2,7 +2,9 @@ package mmaplog
 
 import (
 	"errors"
+	"io/fs"
 	"strings"
+	"syscall"
 	"testing"
 )
 
@@ -40,5 +42,47 @@ func TestCheckSegmentFindsDamageOnTheDisk(t *testing.T) {
 	cache.Poke(SegmentPath("/data", 0), func(b []byte) { b[positions[3]+100] ^= 1 })
 	if err := r.Rewrite(positions[3]); !errors.Is(err, ErrNoGoodCopy) {
 		t.Errorf("the rewrite of a damaged record returns %v", err)
+	}
+}
+
+// badSectorFS fails every read that includes one offset.
+type badSectorFS struct {
+	FS
+	at int64
+}
+
+type badSectorFile struct {
+	File
+	at int64
+}
+
+func (d badSectorFS) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
+	f, err := d.FS.OpenFile(name, flag, perm)
+	return badSectorFile{f, d.at}, err
+}
+
+func (f badSectorFile) ReadAt(b []byte, off int64) (int, error) {
+	if off <= f.at && f.at < off+int64(len(b)) {
+		return 0, syscall.EIO
+	}
+	return f.File.ReadAt(b, off)
+}
+
+func TestCheckLosesOnlyTheRecordOfABadSector(t *testing.T) {
+	cache := newMemFS()
+	r, _ := open(t, smallOptions(cache, IOStaged))
+	var positions []uint64
+	for range 3 {
+		positions = append(positions, r.Appended())
+		r.add(16_000)
+		r.commitAll()
+	}
+	disk := badSectorFS{cache, int64(positions[1]) + 8000}
+	err := r.CheckSegment(disk, FirstPosition, r.Appended(), func(Record) {})
+	if bad, ok := errors.AsType[*RecordError](err); !ok || bad.Position != positions[1] {
+		t.Errorf("the check returns %v, want position %d", err, positions[1])
+	}
+	if next, err := r.NextRecord(disk, positions[1], r.Appended()); err != nil || next != positions[2] {
+		t.Errorf("the next record is at %d, want %d (%v)", next, positions[2], err)
 	}
 }

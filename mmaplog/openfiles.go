@@ -9,8 +9,9 @@ import (
 
 // segment is a segment file as readers see it. The file is opened on demand, by a read that may wait for the disk.
 type segment struct {
-	index uint64
-	path  string
+	index   uint64
+	path    string
+	version uint32 // of its format; it changes only before the log's goroutines start
 
 	opened       atomic.Pointer[openSegment] // nil if the file is not open
 	recentlyRead atomic.Bool                 // it was read since closeOne last examined it

@@ -137,7 +137,7 @@ func (l *Log) adoptSegment(index uint64, path string, w File) error {
 	}
 	l.segMu.Lock()
 	defer l.segMu.Unlock()
-	l.addSegment(&segment{index: index, path: path})
+	l.addSegment(&segment{index: index, path: path, version: l.version})
 	l.feeders[index] = feeder
 	l.setPrepared(index + 1)
 	return nil

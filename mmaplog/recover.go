@@ -116,7 +116,7 @@ func (l *Log) recover(replay func(Record) error) error {
 	}
 	for i, f := range v.files {
 		index := v.first + uint64(i)
-		l.addSegment(&segment{index: index, path: f.path})
+		l.addSegment(&segment{index: index, path: f.path, version: f.version})
 		if f.version < l.version {
 			l.newestFrom = index + 1
 		}

@@ -57,7 +57,7 @@ func (l *Log) overwrite(position uint64, raw []byte) error {
 	if _, err = f.WriteAt(raw, l.geo.offset(position)); err == nil {
 		err = f.Sync()
 	}
-	if err = errors.Join(err, f.Close()); err == nil {
+	if err = errors.Join(err, f.Close()); err == nil && l.geo.offset(position) > 0 {
 		_, err = l.ReadHeader(position)
 	}
 	return err

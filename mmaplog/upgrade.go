@@ -102,6 +102,8 @@ func (l *Log) rewriteHeader(index uint64) error {
 			return fmt.Errorf("mmaplog: new header of the empty segment %s: %w", path, err)
 		}
 	}
+	t := l.segments.Load()
+	t.list[index-t.first].version = l.version
 	return nil
 }
 

@@ -22,12 +22,10 @@ import (
 // node is closing.
 func (en *encoder) encodeFromDisk(w *Pop) []byte {
 	stopped := false
-	read := func(dst []byte, position uint64) (_ bool, err error) {
-		if q := en.Options.Quorum; q != nil {
-			end := q.BeginRead()
-			defer func() { end(err) }()
-		}
-		err = en.Log.ReadAt(dst, position)
+	read := func(dst []byte, position uint64) (bool, error) {
+		end := en.PopReads.Begin()
+		err := en.Log.ReadAt(dst, position)
+		end(err)
 		stopped = stopped || errors.Is(err, mmaplog.ErrClosed)
 		return true, err
 	}

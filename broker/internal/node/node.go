@@ -28,6 +28,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/internal/admin/actionlog"
+	"github.com/leasemq/leasemq/internal/storage/diskwatch"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -115,6 +116,10 @@ type Node struct {
 	UserChanges atomic.Uint64             // counts changes to users; incremented last, after the change can be seen
 	HasFailed   atomic.Bool               // see Fail
 	Reindexed   bool                      // Open has rebuilt the queue index
+
+	// PopReads watches the reads of messages that are already leased.
+	PopReads   diskwatch.Watch
+	indexReads diskwatch.Watch
 
 	indexWasAbsent bool // as after a restore, or after a copy from another node
 	// TailMayBeLost says that the log may lack records that clients have seen: the machine crashed, a backup was

@@ -97,7 +97,7 @@ func (nd *Node) recoverState() (err error) {
 		},
 		Clock: nd.Clock, LockWait: o.LockWait, Quorum: o.Quorum, Found: nd.beforeReplay, Replayed: nd.replayed,
 		Sync: nd.syncIndexes, Misfit: nd.misfit, CheckDisk: nd.checkDiskFor, Failed: nd.HasFailed.Load,
-		Verify: o.Verify, RequireWrite: o.Verify, Observe: o.Observe,
+		ReadIsLate: nd.readIsLate, Verify: o.Verify, RequireWrite: o.Verify, Observe: o.Observe,
 	})
 	nd.Tx, nd.Lease, nd.Delay = nd.Journal.Unshared(), &nd.Journal.Lease, &nd.Journal.Delay
 	if err = nd.Journal.Open(); err != nil {
@@ -235,7 +235,7 @@ func (nd *Node) indexDir() string { return filepath.Join(nd.Options.Dir, "queues
 func (nd *Node) openIndex() (err error) {
 	nd.Index, err = consumequeue.Open(consumequeue.Options{
 		Dir: nd.indexDir(), OnLoad: nd.front.IndexLoaded, Logger: nd.Logger, OnFail: nd.Fail,
-		OpenFile: nd.Options.IndexFile, MaxOpenFiles: openIndexFiles(FileLimit()),
+		OpenFile: nd.Options.IndexFile, ReadAt: nd.readIndex, MaxOpenFiles: openIndexFiles(FileLimit()),
 		Place:  func(x consumequeue.Entry) uint64 { return delay.PlaceOf(x, nd.Journal.SegmentBytes()) },
 		OnHole: func(topic uint32, q uint16, _ uint64) { nd.Mender.Wrong(topic, q) },
 	})

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"log/slog"
+	"os"
 	"time"
 
 	"github.com/leasemq/leasemq/consumequeue"
@@ -64,6 +65,7 @@ type Options struct {
 	Seed              uint64
 	FS                mmaplog.FS
 	IndexFile         func(path string, size int64) (consumequeue.File, error)
+	IndexRead         func(f *os.File, b []byte, off int64) (int, error)
 }
 
 // Clock is the engine's source of time, which tests replace. A BootClock also counts the time during which the machine

@@ -3,6 +3,7 @@
 package scrub
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -132,37 +133,46 @@ func (s *Scrubber) checkLog(ctx context.Context, each func(mmaplog.Record)) (ret
 	if err := s.Journal.Await(ctx, end); err != nil {
 		return err
 	}
-	var repaired uint64 // the position of the last repair
+	var repaired uint64 // the position of the last repaired record
 	for from := log.First(); from < end; from = max(from, log.First()) {
 		err := log.CheckSegment(disk, from, end, each)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		bad, damaged := errors.AsType[*mmaplog.RecordError](err)
-		switch {
-		case damaged && bad.Offset > 0 && bad.Position != repaired:
-			if err = log.Rewrite(bad.Position); err == nil {
-				s.Damage.Add(1)
-				from, repaired = bad.Position, bad.Position
-				continue
+		from = log.SegmentEnd(from) + mmaplog.FirstPosition
+		if bad, damaged := errors.AsType[*mmaplog.RecordError](err); damaged {
+			isRecord, failed := bad.Offset > 0, mmaplog.ErrNoGoodCopy
+			if !isRecord || bad.Position != repaired { // otherwise the disk has not kept the repair
+				failed = log.Rewrite(bad.Position)
 			}
-			if errors.Is(err, mmaplog.ErrRemoved) {
-				break
+			switch err = nil; {
+			case failed == nil:
+				if s.Damage.Add(1); isRecord {
+					from, repaired = bad.Position, bad.Position
+				}
+			case !errors.Is(failed, mmaplog.ErrRemoved):
+				retry = cmp.Or(s.reportLasting(ctx, bad, failed), retry)
+				if isRecord {
+					from, err = log.NextRecord(disk, bad.Position, end)
+				}
 			}
-			if !errors.Is(err, mmaplog.ErrNoGoodCopy) {
-				retry = err
-			}
-			fallthrough
-		case damaged:
-			s.report("the log is damaged, and could not be repaired: check this machine's disk",
-				"file", bad.File, "byte", bad.Offset, "why", bad.What)
-			if newest, _ := s.Journal.Newest(); bad.Position >= newest { // otherwise the next start would stop there
-				retry = errors.Join(retry, s.Snapshot(ctx))
-			}
-		case err != nil && !errors.Is(err, mmaplog.ErrRemoved):
+		}
+		if err != nil && !errors.Is(err, mmaplog.ErrRemoved) {
 			retry = err
 		}
-		from = log.SegmentEnd(from) + mmaplog.FirstPosition
+	}
+	return retry
+}
+
+// reportLasting handles damage whose repair has failed. It returns an error if another pass may do better.
+func (s *Scrubber) reportLasting(ctx context.Context, bad *mmaplog.RecordError, failed error) (retry error) {
+	s.report("the log is damaged, and could not be repaired: check this machine's disk",
+		"file", bad.File, "byte", bad.Offset, "why", bad.What)
+	if !errors.Is(failed, mmaplog.ErrNoGoodCopy) {
+		retry = failed
+	}
+	if newest, _ := s.Journal.Newest(); bad.Position >= newest { // otherwise the next start would stop there
+		retry = errors.Join(retry, s.Snapshot(ctx))
 	}
 	return retry
 }

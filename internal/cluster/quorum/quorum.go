@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/storage/diskwatch"
 )
 
 // Quorum tells an engine what a majority of the cluster has stored and confirmed. It belongs to one engine: a node that
@@ -24,10 +25,6 @@ type Quorum interface {
 	Confirm(round uint64, urgent bool)
 	// Kick says that records were appended or flushed. It does not block, and must not be called under the journal lock.
 	Kick()
-	// BeginRead says that an answer waits for a read from the disk, until end is called with its result.
-	BeginRead() (end func(error))
-	// ReadIsLate reports whether such a read has taken longer than journal.MaxStepMs.
-	ReadIsLate() bool
 
 	// MajorityIsFull reports whether too many nodes lack disk space for the cluster to accept more messages.
 	MajorityIsFull() bool
@@ -80,6 +77,8 @@ type Store interface {
 	WallAheadMs() (ms int64, ok bool)
 	// Advanced says that Stable or Confirmed has moved.
 	Advanced()
+	// Reads returns the watches on the reads of messages for pops, and of the queue index. It takes no lock.
+	Reads() (pops, index *diskwatch.Watch)
 	// FollowersChanged says that the result of Quorum.Followers has changed.
 	FollowersChanged()
 	// DiskIsShort reports whether the disk is too full for more messages.

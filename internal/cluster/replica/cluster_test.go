@@ -79,6 +79,7 @@ type node struct {
 	stalled atomic.Bool  // its log is not flushed until heal
 
 	readsHang, readsFail, losesLargeFrames atomic.Bool // see sicknesses
+	indexHangs, indexFails                 atomic.Bool // see readIndex
 
 	damaged  bool         // the test has damaged its data, so it may replace that
 	failRead atomic.Int64 // the read of its next start that fails, from 1; 0 if none does or it has failed
@@ -190,6 +191,7 @@ func (x *node) options() Options {
 	}
 	o.Broker.Dir, o.Broker.FS, o.Broker.Clock = x.dir, sickDisk{x.disk, x}, skewedClock{time.Now(), x.skew}
 	o.Broker.Logger = slog.New(slog.NewTextHandler(x.c, nil)).With("node", x.name)
+	o.Broker.IndexRead = x.readIndex
 	if x.adjust != nil {
 		x.adjust(&o.Broker)
 	}
@@ -377,6 +379,8 @@ func (x *node) freeze() {
 func (x *node) wake() {
 	x.stalled.Store(false)
 	x.readsHang.Store(false)
+	x.indexHangs.Store(false)
+	x.indexFails.Store(false)
 	x.losesLargeFrames.Store(false)
 	if x.thaw != nil {
 		<-x.thaw

@@ -6,6 +6,8 @@ import (
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/tracker"
+
+	"github.com/leasemq/leasemq/internal/storage/diskwatch"
 )
 
 // A leader whose heartbeats arrive stays elected, even if it can serve no client. It therefore gives way by itself, but
@@ -38,7 +40,7 @@ type health struct {
 	// gaveWay is when the node last gave way, or nil. A large frame from another leader clears it.
 	gaveWay atomic.Pointer[time.Time]
 	// roomWaits has the frames that cannot be stored yet.
-	roomWaits diskWatch
+	roomWaits diskwatch.Watch
 
 	abstainsUntil time.Time // only the Raft loop uses it
 }
@@ -55,7 +57,7 @@ func (n *instance) watchHealth() error {
 		n.probeReads()
 	}
 	var healthyAt *time.Time
-	waitedForRoom, _ := n.r.health.roomWaits.look()
+	waitedForRoom, _ := n.r.health.roomWaits.Look()
 	if n.doubt == 0 && !n.flushIsLate() && waitedForRoom < slowFlush && n.readProblem(slowFlush) == "" {
 		healthyAt = new(time.Now())
 	}
@@ -127,6 +129,6 @@ func (p *peerState) isHealthy() bool {
 
 // awaitRoom is quorum.Store.AwaitRoom. A node that waits for long is not healthy.
 func (n *instance) awaitRoom(bytes int) error {
-	defer n.r.health.roomWaits.begin()(nil)
+	defer n.r.health.roomWaits.Begin()(nil)
 	return n.store.AwaitRoom(n.ctx, bytes)
 }

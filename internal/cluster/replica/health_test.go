@@ -3,11 +3,13 @@ package replica
 import (
 	"context"
 	"io/fs"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -48,6 +50,17 @@ func (f sickFile) ReadNoWait(b []byte, off int64) (int, error) {
 		return 0, mmaplog.ErrWouldBlock
 	}
 	return f.File.ReadNoWait(b, off)
+}
+
+// readIndex reads from the node's queue index, unless its indexHangs or indexFails is set.
+func (x *node) readIndex(f *os.File, b []byte, off int64) (int, error) {
+	for x.indexHangs.Load() {
+		time.Sleep(100 * time.Millisecond)
+	}
+	if x.indexFails.Load() {
+		return 0, syscall.EIO
+	}
+	return f.ReadAt(b, off)
 }
 
 // sicknesses are the faults with which a node still sends its heartbeats.
@@ -139,32 +152,72 @@ func TestLeadDoesNotCircleAmongSickNodes(t *testing.T) {
 	}
 }
 
-func TestHangingReadsExpireNothing(t *testing.T) {
-	tell(t, nil, func(t *testing.T, s *story) {
-		must(t, s.CreateGroupWith(s.ctx, "short", client.GroupOptions{Invisible: 2 * time.Second, MaxExpiries: 5}))
-		s.send("job")
-		s.fill(600)
-		for _, x := range s.nodes {
-			x.readsHang.Store(true)
-		}
-		attempts := make(chan int, 8)
-		var working sync.WaitGroup
-		defer working.Wait()
-		ctx, stop := context.WithCancel(s.ctx)
-		defer stop()
-		for range cap(attempts) {
-			working.Go(func() {
-				_ = s.Consumer("short", topic, client.ConsumerOptions{Workers: 1}).Run(ctx, func(_ context.Context, d *client.Delivery) error {
-					attempts <- int(d.Attempt)
-					return nil
-				})
+func TestLeaderThatCannotReadItsIndexGivesWay(t *testing.T) {
+	for name, fault := range map[string]func(*node) *atomic.Bool{
+		"reads hang": func(x *node) *atomic.Bool { return &x.indexHangs },
+		"reads fail": func(x *node) *atomic.Bool { return &x.indexFails },
+	} {
+		t.Run(name, func(t *testing.T) {
+			tell(t, nil, func(t *testing.T, s *story) {
+				s.sendBacklog()
+				sick := s.others(s.first)[0]
+				sick.shutDown() // so that the index is not in memory
+				sick.start()
+				s.eventually("the node has caught up", time.Minute, s.isWhole)
+				s.leadWith(sick)
+				time.Sleep(2 * healthyAfter)
+				session := s.register(s.Client)
+				fault(sick).Store(true)
+				ctx, cancel := context.WithTimeout(s.ctx, time.Second)
+				defer cancel()
+				_, _ = session.Pop(ctx, client.PopOptions{Topic: topic, Max: 1, Await: time.Second})
+				s.eventually("the leader has given way", 9*time.Second, func() bool { x := s.leader(); return x != nil && x != sick })
+				if len(s.pop(session)) == 0 {
+					t.Error("the next leader delivers nothing")
+				}
 			})
-		}
-		time.Sleep(28 * time.Second)
-		s.heal()
-		s.eventually("the job has run", 5*time.Second, func() bool { return len(attempts) > 0 })
-		if attempt := <-attempts; attempt != 1 {
-			t.Errorf("the job has run as attempt %d", attempt)
-		}
+		})
+	}
+}
+
+func TestHangingReadsExpireNothing(t *testing.T) {
+	t.Run("in a cluster", func(t *testing.T) {
+		tell(t, nil, func(_ *testing.T, s *story) { s.wantNoExpiryWhileReadsHang() })
 	})
+	t.Run("on a single broker", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			s := &story{ctx: t.Context(), cluster: newCluster(t, 1, 0, nil)}
+			s.runAlone(s.add(), s.wantNoExpiryWhileReadsHang)
+		})
+	})
+}
+
+func (s *story) wantNoExpiryWhileReadsHang() {
+	must(s.t, s.CreateGroupWith(s.ctx, "short", client.GroupOptions{Invisible: 2 * time.Second, MaxExpiries: 5}))
+	s.send("job")
+	s.fill(600)
+	for _, x := range s.nodes {
+		x.readsHang.Store(true)
+	}
+	attempts := make(chan int, 8)
+	var working sync.WaitGroup
+	defer working.Wait()
+	ctx, stop := context.WithCancel(s.ctx)
+	defer stop()
+	for range cap(attempts) {
+		working.Go(func() {
+			_ = s.Consumer("short", topic, client.ConsumerOptions{Workers: 1}).Run(ctx, func(_ context.Context, d *client.Delivery) error {
+				attempts <- int(d.Attempt)
+				return nil
+			})
+		})
+	}
+	time.Sleep(28 * time.Second)
+	for _, x := range s.nodes {
+		x.wake()
+	}
+	s.eventually("the job has run", 5*time.Second, func() bool { return len(attempts) > 0 })
+	if attempt := <-attempts; attempt != 1 {
+		s.t.Errorf("the job has run as attempt %d", attempt)
+	}
 }

@@ -14,6 +14,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/internal/storage/diskwatch"
 )
 
 const (
@@ -44,8 +45,8 @@ type instance struct {
 	ended     sync.WaitGroup    // of the loop
 	restoring atomic.Bool       // see restoreFrom
 
-	popReads, probes diskWatch
-	probing          atomic.Bool
+	probes  diskwatch.Watch
+	probing atomic.Bool
 
 	vote        [2]uint64 // term and vote, as they are on the disk
 	commit      uint64

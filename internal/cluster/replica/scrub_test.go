@@ -13,6 +13,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/internal/storage/indexsum"
+	"github.com/leasemq/leasemq/mmaplog"
 )
 
 // rareSnapshots keeps regular snapshots from replacing a damaged one.
@@ -54,7 +55,7 @@ func TestCopyAvoidsADamagedSnapshotAndItsSourceReplacesIt(t *testing.T) {
 // runAlone runs a single broker on a node's disk while do runs.
 func (s *story) runAlone(x *node, do func()) {
 	o := s.options
-	o.Dir, o.FS = x.dir, x.disk
+	o.Dir, o.FS = x.dir, sickDisk{x.disk, x}
 	e, err := broker.Open(o)
 	must(s.t, err)
 	x.locked(func() { x.engine, x.server = e, brokertest.New(e) })
@@ -117,6 +118,30 @@ func TestFollowersRepairWhatNothingReads(t *testing.T) {
 			if got != want || z.metric("scrub_passes") != 1 {
 				t.Errorf("node %s has %v damaged places, restored records and repaired index entries, want %v", z.name, got, want)
 			}
+		}
+	})
+}
+
+func TestCheckRepairsAHeaderAndContinuesAfterLastingDamage(t *testing.T) {
+	tell(t, rareSnapshots, func(t *testing.T, s *story) {
+		s.send("lost everywhere")
+		s.send("precious")
+		s.fill(300)
+		time.Sleep(3 * time.Second)
+		x := s.others(s.first)[0]
+		path := mmaplog.SegmentPath(x.dir, 0)
+		header := bytes.Clone(x.disk.Files()[path][:mmaplog.FirstPosition])
+		for _, y := range s.nodes {
+			y.flip("lost everywhere")
+		}
+		x.flip("precious")
+		x.disk.Poke(path, func(b []byte) { b[8] ^= 1 })
+		x.awaitScrub()
+		if found, restored := x.metric("scrub_damage"), x.metric("log_records_restored"); found != 3 || restored != 1 {
+			t.Errorf("the node has found %d damaged places and restored %d records, want 3 and 1", found, restored)
+		}
+		if !bytes.HasPrefix(x.disk.Files()[path], header) {
+			t.Error("the header of the segment is still damaged")
 		}
 	})
 }

@@ -98,11 +98,20 @@ func (kh *Holds) LearnKeys(group uint32) (done bool) {
 }
 
 // keyAt returns the hash of a message's order key, or 0 if it counts against no key. If that part of the index is not
-// in memory, loaded is false and the index begins to load it.
+// in memory or has lost the entry, loaded is false and the index begins to load or repair it.
 func (kh *Holds) keyAt(slot uint32, queue uint16, offset uint64) (key uint64, loaded bool) {
-	entry, loaded := kh.EntryOf(kh.State.Topics.SlotOfQueue(kh.State.Leases.At(slot).Topic, queue), offset)
-	if !loaded || !kh.IsValidEntry(entry) {
-		return 0, loaded
+	topic := kh.State.Leases.At(slot).Topic
+	queueSlot := kh.State.Topics.SlotOfQueue(topic, queue)
+	entry, loaded := kh.EntryOf(queueSlot, offset)
+	if !loaded {
+		return 0, false
+	}
+	if !kh.IsValidEntry(entry) {
+		if offset < kh.State.Topics.Queue(queueSlot).Begin || kh.Mender.Lost(topic, queue, offset) {
+			return 0, true // the message is gone
+		}
+		kh.Later(func() { kh.Mender.Wrong(topic, queue) })
+		return 0, false
 	}
 	if entry.OrderHash == 0 && kh.State.Leases.IsFair(kh.State.Leases.At(slot).Group) {
 		return lease.NoKey, true

@@ -1,0 +1,30 @@
+package node
+
+import (
+	"os"
+	"time"
+
+	"github.com/leasemq/leasemq/internal/storage/diskwatch"
+	"github.com/leasemq/leasemq/journal"
+)
+
+// readIsLate is journal.Options.ReadIsLate. Reads of the index do not count, because a pop needs them before its grant.
+func (nd *Node) readIsLate() bool {
+	waited, _ := nd.PopReads.Look()
+	return waited > journal.MaxStepMs*time.Millisecond
+}
+
+// readIndex is consumequeue.Options.ReadAt.
+func (nd *Node) readIndex(f *os.File, b []byte, off int64) (int, error) {
+	read := nd.Options.IndexRead
+	if read == nil {
+		read = (*os.File).ReadAt
+	}
+	end := nd.indexReads.Begin()
+	n, err := read(f, b, off)
+	end(err)
+	return n, err
+}
+
+// Reads implements quorum.Store.
+func (f *follower) Reads() (pops, index *diskwatch.Watch) { return &f.PopReads, &f.indexReads }

@@ -1,0 +1,51 @@
+// Package diskwatch tells for how long operations on a disk have been hanging or failing.
+package diskwatch
+
+import (
+	"container/list"
+	"errors"
+	"sync"
+	"syscall"
+	"time"
+)
+
+// failureCounts is how long a disk counts as failing after an operation has failed.
+const failureCounts = 10 * time.Second
+
+// Watch notices operations on the disk that hang or fail. It is safe for concurrent use.
+type Watch struct {
+	mu      sync.Mutex
+	pending list.List // of time.Time, oldest first
+	// The first and the latest of a series of failures.
+	failingSince, failed time.Time
+}
+
+// Begin notes an operation until end is called with its result. Only EIO counts as a failure of the disk.
+func (w *Watch) Begin() (end func(error)) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	op := w.pending.PushBack(time.Now())
+	return func(err error) {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if w.pending.Remove(op); errors.Is(err, syscall.EIO) {
+			if time.Since(w.failed) >= failureCounts {
+				w.failingSince = time.Now()
+			}
+			w.failed = time.Now()
+		}
+	}
+}
+
+// Look returns how long the oldest pending operation has taken, and for how long operations have been failing.
+func (w *Watch) Look() (waited, failing time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if oldest := w.pending.Front(); oldest != nil {
+		waited = time.Since(oldest.Value.(time.Time))
+	}
+	if time.Since(w.failed) < failureCounts {
+		failing = time.Since(w.failingSince)
+	}
+	return waited, failing
+}
