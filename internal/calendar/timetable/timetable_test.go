@@ -112,7 +112,9 @@ func cronieTicks(t *testing.T, expression string, start, end time.Time) (ticks [
 	}
 	spec, fields := parsed.(*cron.SpecSchedule), strings.Fields(expression)
 	wild := fields[minute][0] == '*' || fields[hour][0] == '*'
-	matches := func(local time.Time) bool { return spec.Minute>>local.Minute()&1 == 1 && spec.Hour>>local.Hour()&1 == 1 }
+	matches := func(local time.Time) bool {
+		return spec.Minute>>local.Minute()&1 == 1 && spec.Hour>>local.Hour()&1 == 1
+	}
 	const step = 5 * time.Minute
 	var latest time.Time
 	for at := start; at.Before(end); at = at.Add(step) {
