@@ -94,7 +94,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: New messages {{ with $labels.group }}of {{ . }} {{ end }}have become dead letters.
-          command: leasemq {{ with $labels.group }}dlq list --group {{ . }}{{ else }}group list{{ end }}
+          command: leasemq group list
           runbook: docs/monitoring.md#jobs-fail-or-run-twice
       - alert: LeasemqAttemptsFail
         expr: |

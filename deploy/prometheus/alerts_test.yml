@@ -318,7 +318,7 @@ tests:
           - exp_labels: {severity: warning, instance: named, group: mail}
             exp_annotations:
               summary: New messages of mail have become dead letters.
-              command: leasemq dlq list --group mail
+              command: leasemq group list
               runbook: docs/monitoring.md#jobs-fail-or-run-twice
 
   - name: LeasemqLeasesExpire
