@@ -233,6 +233,34 @@ func TestWhatIsHeldServesConsumersOnAFullDisk(t *testing.T) {
 	}
 }
 
+// After the deletion of a segment, a full disk has a little less than a segment free, because other files have grown.
+func TestReserveMakesRoomForTheNextSegment(t *testing.T) {
+	const segment = 1 << 20
+	faults := &faultFS{FS: unsyncedFS{mmaplog.OS}}
+	disk := &smallDisk{FS: faults}
+	disk.free.Store(500 * segment)
+	disk.total.Store(1000 * segment)
+	r := newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes, o.Verify = disk, 90, segment, false })
+	c := r.dial()
+	c.createTopic("jobs", 1)
+	r.ahead()
+	faults.full.Store(true)
+	defer faults.full.Store(false)
+	c.sendUntilRefused(&protocol.SendRequest{Topic: "jobs", Messages: [][]byte{encoded(t, strings.Repeat("x", 20_000))}})
+	r.e.Clean()
+	held := r.e.node.Log.Reserved()
+
+	disk.free.Store(segment / 2)
+	if r.e.Clean(); r.e.node.Log.Reserved() != held {
+		t.Fatalf("%d of %d bytes are left, although no segment would fit", r.e.node.Log.Reserved(), held)
+	}
+	const missing = 40 << 10
+	disk.free.Store(segment - missing)
+	if r.e.Clean(); r.e.node.Log.Reserved() > held-missing {
+		t.Errorf("%d of %d bytes are left, so the next segment does not fit", r.e.node.Log.Reserved(), held)
+	}
+}
+
 // TestRoomForSnapshotsIsHeld: a state that no snapshot stands for yet is large. What is held for a full disk has room
 // for the two snapshots without which no log can go, and for them only, when there are older ones.
 func TestRoomForSnapshotsIsHeld(t *testing.T) {

@@ -122,17 +122,25 @@ func (nd *Node) ReserveNeed() int64 {
 }
 
 // reserveHold returns the bytes that the log should hold so that other programs cannot take them: ReserveNeed, room for
-// the snapshots that must precede the deletion of a segment, and a margin for consumers that start on a full disk. On a
-// copy-on-write file system it adds the part of a segment in which sends are refused.
+// the snapshots that must precede the deletion of a segment, and a margin for consumers that start on a full disk.
 func (nd *Node) reserveHold() int64 {
 	segment := nd.Log.Recovery().SegmentBytes
-	hold := nd.ReserveNeed() + nd.Tx.SnapshotRoom() + segment/retention.CopyShare
-	if nd.Log.Traits().CopiesOnWrite {
-		hold += segment / keptShare[journal.ForMessages]
-	}
+	hold := nd.ReserveNeed() + nd.Tx.SnapshotRoom() + segment/retention.CopyShare + nd.overwriteRoom()
 	step := max(segment/(2*retention.CopyShare), 64<<10) // rounding keeps the result from changing with each lease
 	return (hold + step - 1) / step * step
 }
+
+// overwriteRoom returns the bytes that a copy-on-write file system needs for the part of a segment in which sends are
+// refused, and 0 for any other.
+func (nd *Node) overwriteRoom() int64 {
+	if !nd.Log.Traits().CopiesOnWrite {
+		return 0
+	}
+	return nd.Log.Recovery().SegmentBytes / keptShare[journal.ForMessages]
+}
+
+// allocationSlackBytes covers the directory entry and the other metadata of a new segment.
+const allocationSlackBytes = 16 << 10
 
 // keepReserve grows the log's reserve if the disk has room, and shrinks it if much less is needed. Writes that run out
 // of space draw on it (see mmaplog.Log.Reserve). It takes the lock.
@@ -141,11 +149,19 @@ func (nd *Node) keepReserve() {
 	if total == 0 || nd.watermark.Load() <= 0 {
 		return
 	}
-	hold := func() int64 {
+	hold, need := func() (int64, int64) {
 		nd.Lock()
 		defer nd.Unlock()
-		return nd.reserveHold()
+		return nd.reserveHold(), nd.ReserveNeed() + nd.overwriteRoom()
 	}()
+	// Deleting a segment frees exactly the space of the next one, so any growth of other files would stop all grants for
+	// good. The next segment therefore comes before the part of the reserve that grants do not need.
+	next := nd.Log.Recovery().SegmentBytes + allocationSlackBytes
+	if spare := free + held - next; nd.Log.DiskFull() && need <= spare && spare < hold {
+		nd.Log.GiveReserve(next - free)
+		_ = nd.disk.refresh(nd.Log)
+		return
+	}
 	if held <= 2*hold && (held >= hold || free-(hold-held) < hold/4) { // leave some space to work with
 		return
 	}
