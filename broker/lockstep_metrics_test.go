@@ -52,8 +52,7 @@ func (d *lockstep) compareMetrics() {
 	d.compareTimeline(&sum)
 }
 
-// compareCounters compares the metrics that count the same events with each other. They only accumulate, so it is
-// enough to compare them at the end of a history and before a restart.
+// compareCounters compares the metrics that count the same events with each other.
 func (d *lockstep) compareCounters() {
 	sum := d.e.AllGroups()
 	stats, parts := map[string]uint64{}, map[string]uint64{}

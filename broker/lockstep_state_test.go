@@ -128,6 +128,7 @@ func (d *lockstep) compare() {
 		}
 	}
 	d.compareMetrics()
+	d.compareCounters()
 	d.compareKeyHolds()
 	d.compareBlocked()
 	for id, s := range d.m.sessions {

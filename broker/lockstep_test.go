@@ -272,7 +272,6 @@ func (d *lockstep) runHistory() {
 		d.drain()
 	}
 	d.compare()
-	d.compareCounters()
 	d.tearDown()
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -24,7 +25,11 @@ type modelLease struct {
 	token uint64
 }
 
+// noteHeartbeat notes the time of a heartbeat. While the lease clock stands still, a heartbeat only keeps its session alive.
 func (m *model) noteHeartbeat(s *modelSession) {
+	if m.fineMs-m.nowMs >= journal.MaxStepMs {
+		return
+	}
 	rules, x := &m.groups[s.group].rules, &s.stalls
 	if !x.hasHeartbeat && x.recovered || x.hasHeartbeat && m.fineMs-x.heartbeatMs > 2*int64(rules.HeartbeatMs) {
 		x.trustedMs = m.fineMs + int64(rules.SessionTimeoutMs)
