@@ -261,6 +261,36 @@ func TestReserveMakesRoomForTheNextSegment(t *testing.T) {
 	}
 }
 
+// No segment can be deleted before two snapshots cover it, so a segment that took their room would never be freed.
+func TestNextSegmentLeavesRoomForSnapshots(t *testing.T) {
+	const segment = 1 << 20
+	faults := &faultFS{FS: unsyncedFS{mmaplog.OS}}
+	disk := &smallDisk{FS: faults}
+	disk.free.Store(500 * segment)
+	disk.total.Store(1000 * segment)
+	r := newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes, o.Verify = disk, 90, segment, false })
+	c := r.dial()
+	messages := make([]codec.Message, 1000)
+	for i := range 10 {
+		for k := range messages {
+			messages[k] = codec.Message{Body: []byte("x"), UniqueKey: fmt.Sprint(i, "-", k)}
+		}
+		c.send("jobs", messages...)
+	}
+	r.e.Clean()
+	r.ahead()
+	faults.full.Store(true)
+	defer faults.full.Store(false)
+	c.sendUntilRefused(&protocol.SendRequest{Topic: "jobs", Messages: [][]byte{encoded(t, strings.Repeat("x", 20_000))}})
+	r.e.Clean()
+	held := r.e.node.Log.Reserved()
+
+	disk.free.Store(segment / 2)
+	if r.e.Clean(); r.e.node.Log.Reserved() != held {
+		t.Errorf("%d of %d bytes are left for the snapshots", r.e.node.Log.Reserved(), held)
+	}
+}
+
 // TestRoomForSnapshotsIsHeld: a state that no snapshot stands for yet is large. What is held for a full disk has room
 // for the two snapshots without which no log can go, and for them only, when there are older ones.
 func TestRoomForSnapshotsIsHeld(t *testing.T) {

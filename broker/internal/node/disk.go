@@ -59,7 +59,7 @@ var keptShare = [...]int64{journal.ForMessages: 4, journal.ForResults: 4, journa
 func (nd *Node) checkDiskFor(need journal.Need) error {
 	if q := nd.Options.Quorum; q != nil &&
 		(need.Disk == journal.ForMessages && q.MajorityIsFull() || need.Disk == journal.ForResults && q.MajorityRefusesResults()) {
-		return majorityLacksSpace(need, 0)
+		return nd.majorityLacksSpace(need, 0)
 	}
 	free, lack := nd.disk.free.Load(), int64(0)
 	if need.Disk != journal.ForDrops {
@@ -74,23 +74,28 @@ func (nd *Node) checkDiskFor(need journal.Need) error {
 			keep -= int64(nd.State.Leases.Dead()) * codec.HeldMessageBytes
 		}
 		if free, lack = left, keep+int64(need.Bytes)+1-left; lack > 0 && !nd.Log.DiskFull() {
-			return majorityLacksSpace(need, lack)
+			return nd.majorityLacksSpace(need, lack)
 		}
 	}
 	if lack <= 0 {
 		return nil
 	}
-	advice := cmp.Or(nd.segmentAdvice(), freeSpaceAdvice)
+	advice := cmp.Or(nd.segmentAdvice(), nd.freeSpaceAdvice())
 	return &protocol.RequestError{Status: protocol.StoreFull, Detail: uint64(lack), Message: fmt.Sprintf(
 		"no disk space for %s: the broker's disk has %d MiB free and needs %d MiB more. %s",
 		need.What, free>>20, (lack+1<<20-1)>>20, advice)}
 }
 
-const freeSpaceAdvice = "Free some space, or set the broker's --retention-size so that finished messages are deleted sooner"
+func (nd *Node) freeSpaceAdvice() string {
+	if nd.Policy.Load().Bytes > 0 {
+		return "Free some space, enlarge the disk, or purge a topic"
+	}
+	return "Free some space, or set the broker's --retention-size so that finished messages are deleted sooner"
+}
 
-func majorityLacksSpace(need journal.Need, lackBytes int64) error {
+func (nd *Node) majorityLacksSpace(need journal.Need, lackBytes int64) error {
 	return &protocol.RequestError{Status: protocol.StoreFull, Detail: uint64(lackBytes),
-		Message: "no disk space for " + need.What + " on a majority of the cluster's nodes. " + freeSpaceAdvice}
+		Message: "no disk space for " + need.What + " on a majority of the cluster's nodes. " + nd.freeSpaceAdvice()}
 }
 
 // AnyDiskIsShort is like DiskIsShort, but includes the followers, which delete only the segments that the leader deletes.
@@ -152,10 +157,10 @@ func (nd *Node) keepReserve() {
 	hold, need := func() (int64, int64) {
 		nd.Lock()
 		defer nd.Unlock()
-		return nd.reserveHold(), nd.ReserveNeed() + nd.overwriteRoom()
+		return nd.reserveHold(), nd.ReserveNeed() + nd.Tx.SnapshotRoom() + nd.overwriteRoom()
 	}()
 	// Deleting a segment frees exactly the space of the next one, so any growth of other files would stop all grants for
-	// good. The next segment therefore comes before the part of the reserve that grants do not need.
+	// good. The next segment therefore comes before the part of the reserve that grants and snapshots do not need.
 	next := nd.Log.Recovery().SegmentBytes + allocationSlackBytes
 	if spare := free + held - next; nd.Log.DiskFull() && need <= spare && spare < hold {
 		nd.Log.GiveReserve(next - free)
