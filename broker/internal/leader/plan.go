@@ -2,6 +2,7 @@ package leader
 
 import (
 	"github.com/leasemq/leasemq/broker/internal/leader/pick"
+	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/reindex"
 )
@@ -10,6 +11,7 @@ import (
 type planner struct {
 	*Leader
 	picker     pick.Picker
+	terms      pick.Terms      // of the current plan
 	topic      subscribedTopic // of the current plan
 	recordSize pick.RecordSize
 	bySub      []subPlanning // by subscription slot
@@ -36,32 +38,35 @@ func (pl *planner) lastPlanHadKeys() bool { return pl.picker.HasKeys }
 
 // subscribedTopic implements pick.Topic.
 type subscribedTopic struct {
-	*Leader
+	node       *node.Reader
+	active     queueSet
 	sub        uint32
 	queueSlots []uint32
 }
 
-func (t *subscribedTopic) Active(q uint16) bool { return t.subs.bySlot[t.sub].active.has(q) }
-func (t *subscribedTopic) End(q uint16) uint64  { return t.VisibleEnd(t.queueSlots[q]) }
+func (t *subscribedTopic) Active(q uint16) bool { return t.active.has(q) }
+func (t *subscribedTopic) End(q uint16) uint64  { return t.node.VisibleEnd(t.queueSlots[q]) }
 
 func (t *subscribedTopic) Entry(q uint16, offset uint64) (consumequeue.Entry, pick.Verdict) {
-	entry, ok := t.EntryOf(t.queueSlots[q], offset)
+	entry, ok := t.node.EntryOf(t.queueSlots[q], offset)
 	switch {
 	case !ok:
 		return entry, pick.NotLoaded
-	case !t.IsValidEntry(entry):
+	case !t.node.IsValidEntry(entry):
 		return entry, pick.EntryLost
-	case entry.Flags&reindex.Lost == 0 && !t.State.Leases.Accepts(t.sub, entry.TagHash): // a lost entry has no tag
+	case entry.Flags&reindex.Lost == 0 && !t.node.State.Leases.Accepts(t.sub, entry.TagHash): // a lost entry has no tag
 		return entry, pick.Filtered
-	case t.IsRemoved(entry):
+	case t.node.IsRemoved(entry):
 		return entry, pick.Removed
 	}
 	return entry, pick.Deliverable
 }
 
-// topicOf returns the queue index as the subscription in a slot sees it.
-func (pl *planner) topicOf(slot, topic uint32) subscribedTopic {
-	return subscribedTopic{pl.Leader, slot, pl.State.Topics.QueuesOf(pl.State.Topics.SlotOf(topic))}
+// topicOf returns the queue index as the subscription in a slot sees it. The result is valid for one plan.
+func (pl *planner) topicOf(slot, topicSlot uint32) *subscribedTopic {
+	t := &pl.topic
+	t.node, t.active, t.sub, t.queueSlots = &pl.Reader, pl.subs.bySlot[slot].active, slot, pl.State.Topics.QueuesOf(topicSlot)
+	return t
 }
 
 // begin starts a plan for an answer of at most maxJobs messages and maxBytes bytes, from the subscription in a slot. It
@@ -70,16 +75,15 @@ func (pl *planner) begin(slot uint32, maxJobs, maxBytes int, nowMs int64) *pick.
 	table := pl.State.Leases
 	sub := table.At(slot)
 	g, _ := pl.State.Sessions.GroupByID(sub.Group)
-	terms := pick.Terms{
-		Sub: slot, Group: sub.Group, NowMs: nowMs, LogStart: pl.subs.bySlot[slot].logStart,
-		LevelQueues: pl.State.Topics.At(pl.State.Topics.SlotOf(sub.Topic)).LevelQueues(),
-		Keyed:       table.HasKeyRules(sub.Group), Ordered: g.Rules.Ordered, Fair: g.Rules.Fair,
-		MaxJobs: maxJobs, MaxBytes: maxBytes, MaxInFlight: int(g.Rules.MaxInFlight), Record: pl.recordSize,
-		UnsettledPerQueue: pl.Limits.UnsettledQueue, UnsettledFree: pl.Limits.Unsettled - table.Unsettled(),
-		BlockedFree: pl.Limits.Parked - table.Parked(),
-	}
-	pl.topic = pl.topicOf(slot, sub.Topic)
-	pl.picker.Begin(table, &pl.topic, &terms, &pl.bySub[slot].turns)
+	topicSlot := pl.State.Topics.SlotOf(sub.Topic)
+	t := &pl.terms // filled in place, because copying it would slow down pops of one job
+	t.Sub, t.Group, t.NowMs, t.LogStart = slot, sub.Group, nowMs, pl.subs.bySlot[slot].logStart
+	t.LevelQueues = pl.State.Topics.At(topicSlot).LevelQueues()
+	t.Keyed, t.Ordered, t.Fair = table.HasKeyRules(sub.Group), g.Rules.Ordered, g.Rules.Fair
+	t.MaxJobs, t.MaxBytes, t.MaxInFlight, t.Record = maxJobs, maxBytes, int(g.Rules.MaxInFlight), pl.recordSize
+	t.UnsettledPerQueue, t.UnsettledFree = pl.Limits.UnsettledQueue, pl.Limits.Unsettled-table.Unsettled()
+	t.BlockedFree = pl.Limits.Parked - table.Parked()
+	pl.picker.Begin(table, pl.topicOf(slot, topicSlot), t, &pl.bySub[slot].turns)
 	return &pl.picker
 }
 

@@ -266,11 +266,11 @@ func (ps *pops) grant(w *Pop, p *pick.Plan, nowMs int64) {
 		return
 	}
 	res := &w.result
-	res.rows = slices.Grow(res.rows[:0], len(p.Rows))
-	for _, r := range p.Rows {
-		res.rows = append(res.rows, popRow{
-			offset: r.Offset, position: r.Position, size: r.Size, flags: r.Flags, queue: r.Queue, attempts: 1,
-		})
+	res.rows = slices.Grow(res.rows[:0], len(p.Rows))[:len(p.Rows)]
+	clear(res.rows)
+	for i, r := range p.Rows {
+		row := &res.rows[i]
+		row.offset, row.position, row.size, row.flags, row.queue, row.attempts = r.Offset, r.Position, r.Size, r.Flags, r.Queue, 1
 	}
 	res.noted, res.checkpoints = false, nil
 	res.token = uint64(epoch)<<32 | uint64(rec.Number)

@@ -103,7 +103,7 @@ func (pl *planner) planPull(w *Pop, queueSlot uint32) popOutcome {
 	res.rows, res.noted, res.checkpoints = res.rows[:0], false, nil
 	ahead, bytes := table.Position(w.sub, q).Ahead > 0, 0
 	offset := max(w.pull.offset, pl.State.Topics.Queue(queueSlot).Begin)
-	topic, nothing := pl.topicOf(w.sub, w.topic), popNothing
+	topic, nothing := pl.topicOf(w.sub, pl.State.Topics.SlotOf(w.topic)), popNothing
 	for passed := 0; offset < w.pull.end && len(res.rows) < w.max; offset++ {
 		if passed >= skipSlice {
 			nothing = popMore

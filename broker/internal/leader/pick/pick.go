@@ -90,7 +90,7 @@ func (t *Turns) isNewFirst(queue uint16) bool {
 // Picker builds one plan at a time, and reuses its memory for the next. The zero value is ready for Begin.
 type Picker struct {
 	Plan
-	Terms
+	*Terms
 	table *lease.Table
 	topic Topic
 	turns Turns // a copy, which Commit stores
@@ -149,10 +149,10 @@ type keyQueueUse struct {
 	overtakenChanged bool
 }
 
-// Begin starts an empty plan. Until the plan is committed or discarded, the table must not change.
+// Begin starts an empty plan, which refers to terms. Until the plan is committed or discarded, the table must not change.
 func (p *Picker) Begin(table *lease.Table, topic Topic, terms *Terms, turns *Turns) {
 	p.Plan = Plan{Runs: p.Runs[:0], Keys: p.Keys[:0], Rows: p.Rows[:0], Read: p.Read[:0]}
-	p.table, p.topic, p.Terms, p.turns = table, topic, *terms, *turns
+	p.table, p.topic, p.Terms, p.turns = table, topic, terms, *turns
 	p.mode, p.hasSuspects = taking, table.HasSuspects(terms.Sub)
 	p.bytes, p.firstDeliveries, p.blocked = 0, 0, 0
 	for _, n := range p.touched {
@@ -216,7 +216,8 @@ func (p *Picker) queue(n uint16) *queueUse {
 	if q.touched {
 		return q
 	}
-	*q = queueUse{number: n, pos: p.table.Position(p.Sub, n), touched: true}
+	*q = queueUse{}
+	q.number, q.pos, q.touched = n, p.table.Position(p.Sub, n), true
 	q.leased, q.unsettled = int(q.pos.Leased), int(q.pos.Leased+q.pos.Waiting)
 	p.touched = append(p.touched, n)
 	if p.hasSuspects {
