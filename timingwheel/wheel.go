@@ -142,6 +142,9 @@ func (w *Wheel) Now() int64 { return w.target }
 // The bound is exact for a deadline that is less than 64 ms away and was not moved. Otherwise, advancing to the bound
 // makes the next result more precise.
 func (w *Wheel) Next() (at int64, ok bool) {
+	if w.length == 0 {
+		return w.target, false
+	}
 	if !w.empty(due) || !w.empty(late) {
 		return w.target, true
 	}
