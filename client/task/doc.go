@@ -32,7 +32,8 @@
 //
 // The tag of a task's message is its name, and the body is its arguments as a JSON object. The result is stored as JSON.
 // Programs in other languages can therefore send and run the same tasks. Values are converted by encoding/json, except that
-// nil slices and maps are sent as empty ones.
+// nil slices and maps are sent as empty ones, and that a number in an interface value arrives as a json.Number, with all
+// its digits.
 //
 // # Deployments
 //

@@ -2,10 +2,10 @@ package task
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"reflect"
+	"time"
 
 	"github.com/leasemq/leasemq/client"
 )
@@ -54,8 +54,9 @@ func (j *Job[R]) Ref() client.JobRef {
 // Wait waits until the job has ended, through all its retries, and returns its result. If ctx ends first, the job goes on.
 // Fields of the result that R lacks are ignored.
 //
-// Errors: a *JobError if the job is dead or cancelled; ErrNoResult, unless R is None, a pointer or an interface; an error
-// of encoding/json if the result is not an R; those of client.Client.Wait.
+// Errors: a *JobError if the job is dead or cancelled; ErrNoResult, unless R is None or an interface; an error of
+// encoding/json if the result is not an R; client.ErrGroupNotFound if only other groups than the task's read its topic;
+// those of client.Client.Wait.
 func (j *Job[R]) Wait(ctx context.Context) (R, error) {
 	var result R
 	if err := j.waitInto(ctx, &result); err != nil {
@@ -66,29 +67,49 @@ func (j *Job[R]) Wait(ctx context.Context) (R, error) {
 }
 
 func (j *Job[R]) waitInto(ctx context.Context, result *R) error {
-	// The group is named only if several read the topic. It does not exist before the first worker has started.
-	ref := j.Ref()
-	end, err := j.sender.Wait(ctx, ref)
-	if errors.Is(err, client.ErrInvalid) {
-		ref.Group = ref.Topic
-		end, err = j.sender.Wait(ctx, ref)
-	}
-	switch kind := reflect.TypeFor[R]().Kind(); {
+	end, err := j.waitInGroup(ctx)
+	switch {
 	case isNone[R]() && end.Ending == client.EndingDone:
 		return nil
 	case err != nil:
 		return err
 	case end.Ending != client.EndingDone:
 		return &JobError{ID: j.ID, Ending: end.Ending, Reason: end.Error}
-	case !end.HasResult && (kind == reflect.Pointer || kind == reflect.Interface): // Python stores no result for None
+	case !end.HasResult && reflect.TypeFor[R]().Kind() == reflect.Interface: // Python stores None only for an optional result
 		return nil
 	case !end.HasResult:
 		return ErrNoResult
 	}
-	if err := json.Unmarshal(end.Result, result); err != nil {
+	if err := decodeResult(end.Result, result); err != nil {
 		return fmt.Errorf("cannot decode the result of job %s: %w", j.ID, err)
 	}
 	return nil
+}
+
+// groupCheckEvery is how often a wait looks for the task's group while that does not exist.
+const groupCheckEvery = time.Second
+
+// waitInGroup waits for the job in the group that has its topic's name.
+func (j *Job[R]) waitInGroup(ctx context.Context) (client.JobEnd, error) {
+	named := j.Ref()
+	named.Group = j.topic
+	for onlyOthers := false; ; {
+		end, err := j.sender.Wait(ctx, named)
+		if !errors.Is(err, client.ErrGroupNotFound) {
+			return end, err
+		}
+		if onlyOthers {
+			return end, fmt.Errorf("only other groups read the topic %s; start a worker in the group %[1]s: %w", j.topic, err)
+		}
+		// No worker has started yet. A wait that names no group stays with the first one that reads the topic.
+		short, cancel := context.WithTimeout(ctx, groupCheckEvery)
+		end, err = j.sender.Wait(short, j.Ref())
+		cancel()
+		onlyOthers = errors.Is(err, client.ErrInvalid) || end.Group != "" && end.Group != j.topic
+		if timedOut := errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil; !onlyOthers && !timedOut {
+			return end, err
+		}
+	}
 }
 
 func isNone[T any]() bool { return reflect.TypeFor[T]() == reflect.TypeFor[None]() }

@@ -70,6 +70,19 @@ func decodeArguments(body []byte, args any) error {
 	return nil
 }
 
+// decodeResult is like json.Unmarshal, but decodes numbers as decodeArguments does.
+func decodeResult(text []byte, result any) error {
+	d := json.NewDecoder(bytes.NewReader(text))
+	d.UseNumber()
+	if err := d.Decode(result); err != nil {
+		return err
+	}
+	if len(bytes.Trim(text[d.InputOffset():], jsonSpace)) > 0 {
+		return errors.New("there is text after the JSON value")
+	}
+	return nil
+}
+
 // maxPooledBytes keeps large buffers out of the pools.
 const maxPooledBytes = 64 << 10
 
@@ -89,6 +102,7 @@ var (
 		d := new(decoder)
 		d.Decoder = json.NewDecoder(&d.input)
 		d.DisallowUnknownFields()
+		d.UseNumber() // a float64 would round a 64-bit id
 		return d
 	}}
 	encoders = sync.Pool{New: func() any {

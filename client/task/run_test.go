@@ -2,10 +2,12 @@ package task_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -13,6 +15,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/task"
+	"github.com/leasemq/leasemq/client/task/tasktest"
 )
 
 type pair struct {
@@ -233,6 +236,48 @@ func TestWaitFindsItsJob(t *testing.T) {
 	})
 }
 
+func TestJobIsNotDoneBecauseAnotherGroupHasAckedIt(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		job := send(t, b.producer, add, pair{1, 2})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		check(t, b.client.Consumer("audit", task.DefaultTopic, client.ConsumerOptions{Create: true}).Run(ctx,
+			func(_ context.Context, d *client.Delivery) error { return d.SetResult([]byte("0")) }))
+		if sum, err := job.Wait(t.Context()); !errors.Is(err, client.ErrGroupNotFound) {
+			t.Errorf("got %d, %v before the task has run", sum, err)
+		}
+
+		// The other group never acks this job, and its wait begins before the task's group exists.
+		job = send(t, b.producer, add, pair{1, 2})
+		var waiter sync.WaitGroup
+		waiter.Go(func() {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			if sum, err := job.Wait(ctx); sum != 3 || err != nil {
+				t.Errorf("got %d, %v", sum, err)
+			}
+		})
+		time.Sleep(5 * time.Second)
+		b.startWorker(addingMux())
+		waiter.Wait()
+	})
+}
+
+func TestNumberInAnInterfaceKeepsAllDigits(t *testing.T) {
+	type object = map[string]any
+	echo := task.NewWithResult[object, object]("echo")
+	var mux task.Mux
+	task.HandleWithResult(&mux, echo, func(_ context.Context, a object) (object, error) { return a, nil })
+	q := tasktest.New(t, &mux)
+	result, err := send(t, q, echo, object{"id": int64(1<<62 + 1)}).Wait(t.Context())
+	check(t, err)
+	for _, got := range []object{result, tasktest.Sent(q, echo)[0]} {
+		if got["id"] != json.Number("4611686018427387905") {
+			t.Errorf("got %#v", got)
+		}
+	}
+}
+
 func TestWaitSaysWhyThereIsNoResult(t *testing.T) {
 	withBroker(t, func(t *testing.T, b *testBroker) {
 		mux := addingMux()
@@ -243,7 +288,11 @@ func TestWaitSaysWhyThereIsNoResult(t *testing.T) {
 		if !errors.Is(err, task.ErrNoResult) {
 			t.Errorf("a missing result: %v", err)
 		}
-		wantResult(t, send(t, b.producer, task.NewWithResult[task.None, *int]("silent"), task.None{}), nil)
+		_, err = send(t, b.producer, task.NewWithResult[task.None, *int]("silent"), task.None{}).Wait(t.Context())
+		if !errors.Is(err, task.ErrNoResult) {
+			t.Errorf("a missing result was taken for a nil pointer: %v", err)
+		}
+		wantResult(t, send(t, b.producer, task.NewWithResult[task.None, any]("silent"), task.None{}), nil)
 
 		_, err = send(t, b.producer, task.NewWithResult[pair, string]("add"), pair{}).Wait(t.Context())
 		if !strings.Contains(fmt.Sprint(err), "cannot decode the result") {

@@ -16,6 +16,7 @@
 package tasktest
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -281,7 +282,9 @@ func Sent[A, R any](q *Queue, t *task.Task[A, R]) []A {
 			continue
 		}
 		var args A
-		if err := json.Unmarshal(j.Body, &args); err != nil && len(j.Body) > 0 {
+		d := json.NewDecoder(bytes.NewReader(j.Body))
+		d.UseNumber()
+		if err := d.Decode(&args); err != nil && len(j.Body) > 0 {
 			q.t.Errorf("tasktest: task %q: cannot decode the arguments: %v", j.Task, err)
 		}
 		list = append(list, args)
