@@ -1,5 +1,6 @@
 """Declaring and sending tasks, and what only real workers do with them."""
 
+import asyncio
 import enum
 import inspect
 import json
@@ -24,6 +25,7 @@ import pytest
 from conftest import PATIENCE, ROOT, api_address, wait_for
 
 import leasemq
+from leasemq import _tracking
 from leasemq.testing import Broker, inline
 
 NOW = datetime(2026, 12, 27, 1, 30, tzinfo=timezone.utc)
@@ -54,6 +56,18 @@ class Order(pydantic.BaseModel):
 
 class Event(pydantic.BaseModel, extra="allow"):
     kind: str
+
+
+@dataclass
+class Price:
+    cents: int
+
+    def __post_init__(self):
+        self.cents *= 100
+
+
+class Trail(pydantic.BaseModel):
+    steps: Annotated[list[str], pydantic.AfterValidator(lambda steps: [*steps, "checked"])]
 
 
 def echo_task(annotation):
@@ -110,6 +124,8 @@ def test_arguments_and_results_keep_their_types(annotation, value, text):
         (Event, [Event(kind="a", at=NOW)], "value.at: the datetime would arrive as str"),
         (Any, [{1: 2}], "a key of value: the int would arrive as str"),
         (pydantic.SecretStr, [pydantic.SecretStr("s")], "would arrive masked"),
+        (list[Price], [[Price(1)]], "value.0.cents would arrive with another value"),
+        (Trail, [Trail(steps=[])], "value.steps would arrive with another value"),
     ],
 )
 def test_arguments_that_do_not_fit_are_not_sent(annotation, arguments, says):
@@ -118,6 +134,58 @@ def test_arguments_that_do_not_fit_are_not_sent(annotation, arguments, says):
         with pytest.raises((TypeError, ValueError), match=f'task "test_tasks.echo": cannot send .*{says}'):
             echo.send(*arguments)
         assert not queue.sent(echo)
+
+
+@pytest.mark.parametrize(
+    ("conversion", "received"),
+    [(pydantic.PlainSerializer(round), 1), (pydantic.AfterValidator(lambda value: 2 * value), 2.5)],
+)
+def test_a_conversion_that_is_applied_once_is_allowed(conversion, received):
+    app, echo = echo_task(Annotated[float, conversion])
+    with inline(app) as queue:
+        echo.send(1.25)
+        assert queue.sent(echo) == [{"value": received}]
+
+
+def test_an_optional_result_that_is_gone_is_not_taken_for_none():
+    app, echo = echo_task(int | None)
+    with inline(app):
+        assert echo.send(None).wait() is None
+    without_results = leasemq.App()
+    without_results.handler("tasks", group="tasks")(lambda job: None)
+    with inline(app, without_results), pytest.raises(leasemq.NoResult):
+        echo.send(1).wait()
+
+
+def test_a_job_is_not_done_because_another_group_has_acked_it(broker):
+    app, echo = echo_task(Any)
+    with app:
+        app._reconfigure({"LEASEMQ_ADDR": broker.addr})
+        job = echo.send(1)
+        broker.run("pop", "--topic", "tasks", "--group", "audit")
+        for ask in (job.wait, job.status, job.follow, lambda: asyncio.run(job.await_result())):
+            with pytest.raises(leasemq.Refused, match="only other groups read the topic tasks"):
+                ask()
+        broker.run("pop", "--topic", "tasks", "--group", "tasks")
+        assert job.status().group == asyncio.run(job.astatus()).group == "tasks"
+
+
+def test_a_wait_does_not_stay_with_another_group(broker, monkeypatch):
+    monkeypatch.setattr(_tracking, "_GROUP_CHECK_MS", 1)
+    app, echo = echo_task(Any)
+    accept = _tracking._Watch.accept
+
+    def start_the_worker_after_the_first_answer(watch, body):
+        monkeypatch.setattr(_tracking._Watch, "accept", accept)
+        broker.run("pop", "--topic", "tasks", "--group", "tasks")
+        return accept(watch, body)
+
+    with app:
+        app._reconfigure({"LEASEMQ_ADDR": broker.addr})
+        job = echo.send(1)
+        broker.run("group", "create", "idle", "--topic", "tasks")
+        monkeypatch.setattr(_tracking._Watch, "accept", start_the_worker_after_the_first_answer)
+        assert job.wait(PATIENCE) is None
 
 
 @pytest.mark.parametrize(("annotation", "fields"), [(Order, {"orderId": 1}), (Line, {"data": ""})])
@@ -170,6 +238,25 @@ def test_a_wrong_task_is_an_error_at_import(options, function, says):
     app.handler("handled", group="handled")(print)
     with pytest.raises((TypeError, ValueError), match=says):
         app.task(**options)(function)
+
+
+def test_a_method_is_a_task_only_if_it_needs_no_instance():
+    app = leasemq.App()
+
+    class Mailer:
+        def plain(self, to=""): ...
+
+        @classmethod
+        def bound(cls, to): ...
+
+        @staticmethod
+        def static(to): ...
+
+    for function in (Mailer.plain, Mailer.bound.__func__):
+        with pytest.raises(TypeError, match="cannot be a method"):
+            app.task(function)
+    for function in (Mailer().plain, Mailer.bound, Mailer.static, lambda self: None):
+        assert b'"a"' in app.task(function).message("a").body
 
 
 def test_an_annotation_needs_a_json_form_but_may_be_defined_later(monkeypatch):
@@ -377,7 +464,12 @@ TYPED = """
     def resize(width: int) -> str:
         raise NotImplementedError
 
+    @app.remote_task("crop", topic="go")
+    async def crop(width: int) -> str:
+        raise NotImplementedError
+
     async def main() -> None:
+        assert_type(await crop.job("id").await_result(), str)
         assert_type(deliver(7), Receipt)
         assert_type(deliver.options(delay="1m").send(7, note="x").wait(), Receipt)
         assert_type(await count("x"), int)

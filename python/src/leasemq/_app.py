@@ -15,7 +15,7 @@ from ._job import Job
 from ._message import Duration, Priority, check_name, milliseconds
 from ._sender import Sender
 from ._signature import check_function, check_signature
-from ._task import AsyncTask, Task, TaskDecorator, TaskSender
+from ._task import AsyncTask, RemoteTaskDecorator, Task, TaskDecorator, TaskSender
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
@@ -159,12 +159,12 @@ class App(Sender):
 
     def remote_task(
         self, name: str, *, topic: str = DEFAULT_TOPIC, priority: Priority = "normal"
-    ) -> Callable[[Callable[_P, _R]], TaskSender[_P, _R]]:
-        """Declares a task that another program runs, in any language. The ``def`` function supplies only the types."""
+    ) -> RemoteTaskDecorator:
+        """Declares a task that another program runs, in any language. The function supplies only the types."""
         if not isinstance(name, str):
             raise TypeError('remote_task needs the name of the task, as in @app.remote_task("images.resize")')
 
-        def declare(function: Callable[_P, _R]) -> TaskSender[_P, _R]:
+        def declare(function: Callable[..., object]) -> TaskSender[Any, Any]:
             task = Definition(function, name, topic, priority, remote=True)
             self._registry.add_task(task)
             return TaskSender(self, task)

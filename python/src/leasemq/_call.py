@@ -94,7 +94,7 @@ class Attempt(Link):
             self.held_output = None
             self.emit(bytes(held))
         if error is None and not self.noticed:
-            stores = result is not None if self.task else self.subscription.stores_result
+            stores = (result is not None or self.task.stores_none()) if self.task else self.subscription.stores_result
             field = self._result_field(result) if stores else b""
             self._channel.write_bytes(b'{"type":"done","job":%d%b}\n' % (self.number, field))
         elif isinstance(error, Duplicate):

@@ -6,9 +6,14 @@ import base64
 import dataclasses
 import typing
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Sized
+from datetime import date, timedelta
+from enum import Enum
 from functools import partial
+from numbers import Number
+from types import NoneType, UnionType
 from typing import Any, Literal
+from uuid import UUID
 
 import pydantic
 from typing_extensions import NotRequired, TypedDict
@@ -19,6 +24,7 @@ _MAX_SHOWN_ERRORS = 3
 _CONFIG = pydantic.ConfigDict(ser_json_bytes="base64", val_json_bytes="base64", ser_json_inf_nan="constants")
 _EXACT = "its annotation must be exact and unambiguous"
 _SEQUENCES = (list, tuple, deque)
+_SCALARS = (str, bytes, Number, date, timedelta, Enum, UUID)
 _SECRETS = (pydantic.Secret, pydantic.SecretStr, pydantic.SecretBytes)
 
 
@@ -33,6 +39,7 @@ class Codec:
         result = hints.get("return", Any)
         self._arguments = _Fields(parameters, "forbid")
         self._result = _Fields({"result": Any if result is typing.NoReturn else result}, "ignore")
+        self.has_optional_result = _is_optional(result)
         self.decode_arguments = self._arguments.decode
 
     def encode_arguments(self, arguments: dict[str, Any]) -> bytes:
@@ -40,8 +47,13 @@ class Codec:
         checked = self._arguments.check(arguments)
         body = to_json(self._arguments.encode(arguments))
         received = self._arguments.decode(body)
-        for name, value in checked.items():
-            _check_unchanged(name, value, received[name])
+        changed = [path for name, value in checked.items() for path in _changes(name, value, received[name])]
+        # A serializer may lose precision on purpose. Its output then stays the same in a second pass.
+        if changed and self._arguments.encode(checked) != self._arguments.encode(received):
+            raise ValueError(
+                f"{changed[0]} would arrive with another value; validators and __post_init__ run again in the worker,"
+                " so they must not change their own output"
+            )
         return body
 
     def encode_result(self, result: object) -> bytes:
@@ -91,6 +103,13 @@ class _Fields:
         return values
 
 
+def _is_optional(annotation: object) -> bool:
+    origin, members = typing.get_origin(annotation), typing.get_args(annotation)
+    if origin is typing.Annotated:
+        return _is_optional(members[0])
+    return origin in (typing.Union, UnionType) and NoneType in members
+
+
 def _keeps_unknown_fields(schema: object) -> bool:
     if isinstance(schema, dict):
         return schema.get("extra_fields_behavior") == "allow" or any(map(_keeps_unknown_fields, schema.values()))
@@ -111,23 +130,30 @@ def _with_standard_base64(value: object, encoded: Any) -> Any:
     return encoded
 
 
-def _check_unchanged(path: str, sent: object, received: object) -> None:
-    """Refuses a value whose type JSON loses, such as a datetime without an annotation. A tuple may become a list."""
+def _changes(path: str, sent: object, received: object) -> Iterator[str]:
+    """Yields the paths of the values that differ.
+
+    Raises TypeError if JSON loses a type, as for a datetime without an annotation. A tuple may become a list.
+    """
+    if isinstance(sent, Sized) and isinstance(received, Sized) and len(sent) != len(received):
+        yield path
     if isinstance(sent, _SECRETS) and sent != received:
         raise TypeError(f"{path}: a secret would arrive masked; let the task look it up")
     if isinstance(sent, dict) and isinstance(received, dict):
         for (key, value), (new_key, new_value) in zip(sent.items(), received.items(), strict=False):
-            _check_unchanged(f"a key of {path}", key, new_key)
-            _check_unchanged(f"{path}.{key}", value, new_value)
+            yield from _changes(f"a key of {path}", key, new_key)
+            yield from _changes(f"{path}.{key}", value, new_value)
     elif isinstance(sent, _SEQUENCES) and isinstance(received, _SEQUENCES):
         for i, (value, new_value) in enumerate(zip(sent, received, strict=False)):
-            _check_unchanged(f"{path}.{i}", value, new_value)
+            yield from _changes(f"{path}.{i}", value, new_value)
     elif isinstance(sent, set | frozenset) and isinstance(received, set | frozenset):
         if sent != received and set(map(type, sent)) != set(map(type, received)):
             raise TypeError(f"{path}: an element would arrive as another type; {_EXACT}")
     elif type(sent) is type(received):
+        if isinstance(sent, _SCALARS) and sent != received:
+            yield path
         for name in _field_names(sent):
-            _check_unchanged(f"{path}.{name}", getattr(sent, name, None), getattr(received, name, None))
+            yield from _changes(f"{path}.{name}", getattr(sent, name, None), getattr(received, name, None))
     elif sent != received:
         raise TypeError(f"{path}: the {type(sent).__name__} would arrive as {type(received).__name__}; {_EXACT}")
 

@@ -64,6 +64,9 @@ class Definition:
     def _check_function(self) -> None:
         if inspect.isgeneratorfunction(self.function) or inspect.isasyncgenfunction(self.function):
             raise TypeError(f"{self} cannot be a generator: calling it would not run its code")
+        scope = getattr(self.function, "__qualname__", "").rpartition(".")[0]
+        if scope and not scope.endswith("<locals>") and next(iter(self._signature.parameters), "") in ("self", "cls"):
+            raise TypeError(f"{self} cannot be a method, because a job has no instance or class; use a function")
         for parameter in self._signature.parameters.values():
             if parameter.kind not in (parameter.POSITIONAL_OR_KEYWORD, parameter.KEYWORD_ONLY):
                 raise TypeError(
@@ -140,6 +143,10 @@ class Definition:
         """Returns a handler that calls the task with the job's arguments. Raises CannotRun."""
         arguments = self.decode_call(job.body)
         return lambda _: self.function(**arguments)
+
+    def stores_none(self) -> bool:
+        """Reports whether None is stored as a result. An optional result must differ from one that has expired."""
+        return self.codec.has_optional_result
 
     def encode_result(self, result: object) -> bytes:
         return self.codec.encode_result(result)

@@ -5,11 +5,12 @@ from __future__ import annotations
 import dataclasses
 import functools
 import uuid
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
 from contextlib import contextmanager
 from datetime import datetime
 from typing import Any, Generic, ParamSpec, Protocol, TypeVar, overload
 
+from . import _tracking
 from ._definition import Definition
 from ._errors import NoResult, Refused
 from ._job import Job, running_job
@@ -41,19 +42,20 @@ class TaskJob(Generic[_R]):
         Raises WaitTimeout after ``timeout``, NotDone if the job is dead or cancelled, NoResult if the result was
         discarded or has expired, and ValueError if the result does not fit the task's return annotation.
         """
-        return self._decode(self._ask(functools.partial(self._sender.wait, timeout=timeout)))
+        return self._decode(self._ask(functools.partial(_tracking.wait, end_by=_tracking.deadline(timeout))))
 
     async def await_result(self, timeout: Duration | None = None) -> _R:
         """Like wait, without blocking the event loop."""
-        return self._decode(await self._aask(functools.partial(self._sender.await_result, timeout=timeout)))
+        wait = functools.partial(_tracking.wait, end_by=_tracking.deadline(timeout))
+        return self._decode(await self._aask(wait))
 
     def status(self) -> JobStatus:
         """Returns the job's state, without waiting for it."""
-        return self._ask(self._sender.status)
+        return self._ask(_tracking.status)
 
     async def astatus(self) -> JobStatus:
         """Like status, without blocking the event loop."""
-        return await self._aask(self._sender.astatus)
+        return await self._aask(_tracking.status)
 
     def follow(self, timeout: Duration | None = None) -> Iterator[Chunk]:
         """Yields the job's live output until the job is done."""
@@ -72,28 +74,46 @@ class TaskJob(Generic[_R]):
         """Like cancel, without blocking the event loop."""
         return await self._sender.acancel(self.id)
 
-    def _ask(self, method: Callable[..., _T]) -> _T:
-        """Names the group only if several groups read the topic. It does not exist before the first worker starts."""
-        try:
-            return method(self.id, topic=self._task.topic)
-        except Refused as error:
-            if error.status != "INVALID":
-                raise
-        return method(self.id, topic=self._task.topic, group=self._task.topic)
+    def _ask(self, steps: Callable[..., _tracking.Steps[_T]]) -> _T:
+        group = ""
+        while True:
+            try:
+                return self._sender._finish(self._start(steps, group))
+            except Refused as error:
+                group = self._group_after(error, group)
 
-    async def _aask(self, method: Callable[..., Awaitable[_T]]) -> _T:
-        try:
-            return await method(self.id, topic=self._task.topic)
-        except Refused as error:
-            if error.status != "INVALID":
-                raise
-        return await method(self.id, topic=self._task.topic, group=self._task.topic)
+    async def _aask(self, steps: Callable[..., _tracking.Steps[_T]]) -> _T:
+        group = ""
+        while True:
+            try:
+                return await self._sender._afinish(self._start(steps, group))
+            except Refused as error:
+                group = self._group_after(error, group)
+
+    def _start(self, steps: Callable[..., _tracking.Steps[_T]], group: str) -> _tracking.Steps[_T]:
+        topic = self._task.topic
+        return steps(_tracking.job_ref(self.id, topic, "", group), patience=self._sender._timeout, only_group=topic)
+
+    def _group_after(self, error: Refused, group: str) -> str:
+        """Returns the group to name in a second request, or raises the error.
+
+        The first request names none, because the task's group does not exist before its first worker starts.
+        """
+        topic = self._task.topic
+        if not group and error.status == "INVALID":
+            return topic
+        if group and error.status == "GROUP_NOT_FOUND":
+            why = f"only other groups read the topic {topic}; start a worker of {self._task} in the group {topic}"
+            raise Refused(error.status, why) from None
+        raise error
 
     def _decode(self, result: Result) -> _R:
+        what = f"the job {self.id} of {self._task} is done"
+        if result.data is None and self._task.stores_none():
+            raise NoResult(f"{what}, but has no result: its worker has stored none, or the result has expired")
         try:
             value: _R = self._task.codec.decode_result(b"null" if result.data is None else result.data)
         except ValueError as error:
-            what = f"the job {self.id} of {self._task} is done"
             if result.data is None:
                 raise NoResult(f"{what}, but has no result: it returned None, or the result has expired") from None
             raise ValueError(f"{what}, but its result does not fit the return annotation: {error}") from None
@@ -219,3 +239,10 @@ class TaskDecorator(Protocol):
     def __call__(self, function: Callable[_P, Coroutine[Any, Any, _R]], /) -> AsyncTask[_P, _R]: ...  # type: ignore[overload-overlap]
     @overload
     def __call__(self, function: Callable[_P, _R], /) -> Task[_P, _R]: ...
+
+
+class RemoteTaskDecorator(Protocol):
+    @overload
+    def __call__(self, function: Callable[_P, Coroutine[Any, Any, _R]], /) -> TaskSender[_P, _R]: ...
+    @overload
+    def __call__(self, function: Callable[_P, _R], /) -> TaskSender[_P, _R]: ...

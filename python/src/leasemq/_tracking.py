@@ -25,6 +25,8 @@ Steps: TypeAlias = Generator[Request | _T, bytes, None]
 
 # The broker answers a wait when its timeout ends. The caller gives up on that answer this much later.
 _ANSWER_GRACE_SECONDS = 1.0
+# A wait that names no group stays with the first one that reads the topic. If that may be the wrong one, it is short.
+_GROUP_CHECK_MS = 1000
 
 _HOLDUP_TEXTS = {
     "no_group": ", and no group reads the topic {job.topic}",
@@ -59,11 +61,12 @@ def deadline(timeout: Duration | None) -> float:
     return time.monotonic() + length
 
 
-def status(job: JobRef, patience: float) -> Steps[JobStatus]:
+def status(job: JobRef, patience: float, only_group: str = "") -> Steps[JobStatus]:
     body = _jobwire.wait_request(job, 0, False, 0, 0)
     answer = _jobwire.parse_wait((yield Request(_wire.WAIT, body, time.monotonic() + patience)))
     if answer.state is None:
         raise _not_found(job)
+    _check_group(answer, only_group)
     job, attempt = answer.job, None if answer.ended and not answer.attempt else answer.attempt
     yield JobStatus(
         format_id(job.id),
@@ -81,10 +84,11 @@ def status(job: JobRef, patience: float) -> Steps[JobStatus]:
     )
 
 
-def wait(job: JobRef, end_by: float, patience: float) -> Steps[Result]:
-    watch = _Watch(job, end_by, patience, follow=False)
+def wait(job: JobRef, end_by: float, patience: float, only_group: str = "") -> Steps[Result]:
+    watch = _Watch(job, end_by, patience, follow=False, only_group=only_group)
     while not (answer := watch.accept((yield watch.request()))).ended:
         watch.check_deadline(answer)
+    _check_group(answer, only_group)
     _check_done(answer)
     id = format_id(answer.job.id)
     if answer.result_kind == _jobwire.RESULT_DISCARDED:
@@ -143,8 +147,8 @@ def cancel(job: JobRef, patience: float) -> Steps[bool]:
 class _Watch:
     """The WAIT requests of one call of wait or follow."""
 
-    def __init__(self, job: JobRef, end_by: float, patience: float, follow: bool) -> None:
-        self._job, self._end_by, self._follow = job, end_by, follow
+    def __init__(self, job: JobRef, end_by: float, patience: float, follow: bool, only_group: str = "") -> None:
+        self._job, self._end_by, self._follow, self._only_group = job, end_by, follow, only_group
         # A wrong address must not look like a slow job. Once a broker was reached, the wait outlasts any outage.
         self._send_by = time.monotonic() + patience
         self.token = self.offset = 0  # the reader's place in the output
@@ -155,6 +159,8 @@ class _Watch:
         left = max(self._end_by - now, 0)
         # A key is resolved at once, because the topic may forget it during the wait.
         await_ms = 0 if self._job.unique_key else math.ceil(min(left * 1000, _jobwire.MAX_AWAIT_MS))
+        if self._only_group and not self._job.group:
+            await_ms = min(await_ms, _GROUP_CHECK_MS)
         body = _jobwire.wait_request(self._job, await_ms, self._follow, self.token, self.offset)
         tail = _jobwire.KNOWS_CUT if self.knows_cut else b""
         return Request(_wire.WAIT, body, now + left + _ANSWER_GRACE_SECONDS, self._send_by, is_wait=True, tail=tail)
@@ -164,14 +170,23 @@ class _Watch:
         if answer.state is None:
             raise _not_found(self._job)
         self._job = answer.job if answer.job.handle else answer.job._replace(handle=self._job.handle)
+        if self._only_group not in ("", self._job.group):
+            self._job = self._job._replace(group="")  # the right group may still appear
         self._send_by = math.inf
         return answer
 
     def check_deadline(self, answer: WaitAnswer) -> None:
         if time.monotonic() >= self._end_by:
+            _check_group(answer, self._only_group)
             holdup = answer.holdup if answer.job.group else "no_group"  # an older broker reports no holdups
             why = _HOLDUP_TEXTS.get(holdup, "").format(job=answer.job)
             raise WaitTimeout(f"the job {format_id(answer.job.id)} has not ended in time; it is {answer.state}{why}")
+
+
+def _check_group(answer: WaitAnswer, only_group: str) -> None:
+    """Refuses the answer for another group, as the broker refuses to choose among several."""
+    if only_group and answer.job.group not in ("", only_group):
+        raise Refused("INVALID", f"the group {answer.job.group} reads the topic {answer.job.topic}")
 
 
 def _check_done(answer: WaitAnswer) -> None:

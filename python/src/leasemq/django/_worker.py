@@ -60,6 +60,9 @@ class _DjangoTask(Definition):
     def bind(self, job: Job) -> Callable[[Job], object]:
         return partial(self._run, self._backend._decode(self._task, job.id, job.topic, job.body))
 
+    def stores_none(self) -> bool:
+        return False
+
     def encode_result(self, result: object) -> bytes:
         assert isinstance(result, bytes)
         return result
