@@ -60,27 +60,30 @@ type FoundMessage struct {
 // lock.
 func (rd *Reader) findBriefly(l *Lookup) (done bool) {
 	if l.Found.State == protocol.MessageQueued {
-		if l.Found, l.Err = rd.findAt(l.Found); l.Err == nil && l.Found.State == protocol.MessageUnknown {
-			// The queue no longer has the message. Its record may still be there, and tell where it was.
-			if found, _, _ := rd.findAtOrigin(l.ID); found.Trimmed {
-				l.Found = found
+		// If retention has just moved the message, or its index entry is lost, the search continues by its id.
+		if found, err := rd.findAt(l.Found); !errors.Is(err, mmaplog.ErrRemoved) && !errors.Is(err, ErrIndexLost) {
+			if l.Found, l.Err = found, err; err == nil && found.State == protocol.MessageUnknown {
+				// The queue no longer has the message. Its record may still be there, and tell where it was.
+				if found, _, _ := rd.findAtOrigin(l.ID); found.Trimmed {
+					l.Found = found
+				}
 			}
+			return true
 		}
-		return true
 	}
 	if rd.OriginIsDeleted(l.ID) {
 		return false
 	}
 	found, delayed, err := rd.findAtOrigin(l.ID)
-	switch {
-	case errors.Is(err, mmaplog.ErrRemoved): // retention may just have copied the message
-		return false
-	case delayed:
+	if delayed {
 		q := scheduler.Query{ID: l.ID, Handle: l.Found.Handle}
 		if !rd.node.Delays.SearchBriefly(rd.Ctx, &q) {
 			return false
 		}
 		found, err = rd.foundDelayed(&q)
+	}
+	if errors.Is(err, mmaplog.ErrRemoved) { // retention may just have copied the message
+		return false
 	}
 	l.Found, l.Err = found, err
 	return true
@@ -149,18 +152,24 @@ func (rd *Reader) foundDelayed(q *scheduler.Query) (found FoundMessage, err erro
 }
 
 // confirm returns m with the state MessageQueued if the queue index has it at a log position. If the topic's limits
-// removed the message while it was leased, its copy is checked instead.
+// removed the message while it was leased, its copy is checked instead. A lost entry refutes nothing, and a producer
+// cannot foresee it, so the record counts until the entry is repaired.
 func (rd *Reader) confirm(m FoundMessage, id codec.MessageID, position uint64) (FoundMessage, error) {
 	var entry [1]consumequeue.Entry
 	n, err := rd.Index.Read(m.Topic, m.Queue, m.Offset, entry[:])
 	if _, removed := errors.AsType[*consumequeue.RemovedError](err); removed {
 		at, copied := rd.CopyOf(m.Topic, m.Queue, m.Offset)
 		var raw [codec.HeaderBytes + codec.MessageAssignedBytes]byte
-		if !copied || rd.Log.ReadAt(raw[:], at.Position) != nil || codec.ParseMessagePlace(raw[codec.HeaderBytes:]).ID != id {
+		if copied {
+			if err := rd.Log.ReadAt(raw[:], at.Position); err != nil {
+				return FoundMessage{}, err
+			}
+		}
+		if !copied || codec.ParseMessagePlace(raw[codec.HeaderBytes:]).ID != id {
 			m.Trimmed = true
 			return m, nil
 		}
-	} else if n != 1 || entry[0].Position != position {
+	} else if n != 1 || entry[0].Written() && entry[0].Position != position {
 		return FoundMessage{}, err
 	}
 	m.State = protocol.MessageQueued
@@ -172,17 +181,19 @@ const copiesPage = 1000
 
 // findAt completes found, whose queue and offset are known.
 func (rd *Reader) findAt(found FoundMessage) (FoundMessage, error) {
-	entry, copied := rd.CopyOf(found.Topic, found.Queue, found.Offset)
+	var one [1]consumequeue.Entry
+	n, err := rd.Index.Read(found.Topic, found.Queue, found.Offset, one[:])
+	entry, copied := rd.CopyOf(found.Topic, found.Queue, found.Offset) // second, because retention copies before it trims
 	if !copied {
-		var one [1]consumequeue.Entry
-		n, err := rd.Index.Read(found.Topic, found.Queue, found.Offset, one[:])
 		if _, removed := errors.AsType[*consumequeue.RemovedError](err); removed || err == nil && n == 0 {
 			return FoundMessage{}, nil
 		}
 		if err != nil {
 			return found, err
 		}
-		entry = one[0]
+		if entry = one[0]; !entry.Written() {
+			return found, ErrIndexLost
+		}
 	}
 	h, err := rd.Log.ReadHeader(entry.Position)
 	if err != nil {
@@ -209,20 +220,23 @@ func (rd *Reader) findAmongCopies(lookups []*Lookup) (rest []*Lookup) {
 			defer rd.Unlock()
 			return rd.State.Topics.CopiesFrom(from, copiesPage)
 		}()
+		more := len(page) == copiesPage
 		for _, m := range page {
 			from = m.Entry.Position + 1
 			if err := rd.Log.ReadAt(raw[:], m.Entry.Position); err != nil {
-				continue // the message was copied again, and the new copy comes later
+				more = more || errors.Is(err, mmaplog.ErrRemoved) // the message was copied again, and the new copy comes later
+				continue
 			}
 			if h := codec.ParseHeader(raw[:]); h.Position == m.Entry.Position {
 				p := codec.ParseMessagePlace(raw[codec.HeaderBytes:])
 				for _, l := range open[p.ID] {
 					l.Found = FoundMessage{MessageName: m.MessageName, State: protocol.MessageQueued, tagHash: p.TagHash, BornMs: h.Born()}
+					l.Err = nil
 				}
 				delete(open, p.ID)
 			}
 		}
-		if len(page) < copiesPage {
+		if !more {
 			break
 		}
 	}

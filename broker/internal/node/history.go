@@ -91,6 +91,8 @@ func (rd *Reader) describeMessage(d *protocol.DeadLetter, x *MessageRow, body bo
 			n, err := rd.Index.Read(x.Name.Topic, x.Name.Queue, x.Offset, one[:])
 			if _, removed := errors.AsType[*consumequeue.RemovedError](err); !removed && err != nil {
 				return false, err
+			} else if !removed && n == 1 && !one[0].Written() {
+				return false, ErrIndexLost
 			} else if !removed && n == 1 && one[0].Position >= rd.Log.First() {
 				x.Entry = one[0]
 			} else if x.Entry, x.Copied = rd.CopyOf(x.Name.Topic, x.Name.Queue, x.Offset); !x.Copied {

@@ -73,7 +73,12 @@ func (rd *Reader) scan() {
 	rd.scans.lookups = nil
 	rd.scans.mu.Unlock()
 	wanted := slices.DeleteFunc(slices.Clone(lookups), func(l *Lookup) bool { return l.Client.Gone() })
-	rd.search(wanted, func() { rd.findDelayed(rd.findAmongCopies(wanted)) })
+	rd.search(wanted, func() {
+		first, rest := rd.Log.First(), rd.findAmongCopies(wanted)
+		if rd.findDelayed(rest); rd.Log.First() != first { // retention may have copied a delayed message that was delivered
+			rd.findAmongCopies(slices.DeleteFunc(rest, func(l *Lookup) bool { return l.Found.State != protocol.MessageUnknown }))
+		}
+	})
 	for _, l := range lookups {
 		l.scanned()
 	}
