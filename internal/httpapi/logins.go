@@ -35,9 +35,10 @@ const (
 var (
 	errAttempts = newError(http.StatusTooManyRequests, "too_many_logins",
 		"there are too many attempts to log in, so the password was not checked")
-	errChecking = newError(http.StatusTooManyRequests, "too_many_logins", "other passwords from this address are being checked")
-	errLogins   = newError(http.StatusTooManyRequests, "too_many_logins",
+	errLogins = newError(http.StatusTooManyRequests, "too_many_logins",
 		fmt.Sprintf("the API is already serving %d other logins", maxLogins))
+	// errChecking makes a request wait for a slot. It never reaches a caller.
+	errChecking = errors.New("other passwords from this address are being checked")
 )
 
 // loginKey identifies a login without revealing its password through the timing of a lookup. Local and remote callers
@@ -96,8 +97,8 @@ func (ls *logins) acquire(r *http.Request) (*login, error) {
 	}
 	key := loginKey{sha256.Sum256([]byte(ls.secret + user + ":" + password)), remote} // a user has no colon
 	for deadline := time.Now().Add(brokerTime); ; {
-		l, err := ls.join(key, r, user, password)
-		if err == errChecking && time.Now().Before(deadline) {
+		l, err := ls.join(key, r, user, password, time.Now().Before(deadline))
+		if err == errChecking {
 			time.Sleep(slotEvery)
 			continue
 		}
@@ -140,8 +141,9 @@ func (l *login) awaitReady(deadline time.Time) error {
 }
 
 // join counts a request as a user of the login with a key, and starts that login if there is none. A caller
-// that is over its limit gets errAttempts in either case, so that it cannot tell whether its password is right.
-func (ls *logins) join(key loginKey, r *http.Request, user, password string) (*login, error) {
+// that is over its limit gets errAttempts in either case, so that it cannot tell whether its password is right. With
+// mayWait, it gets errChecking instead while one of its slots may become free soon.
+func (ls *logins) join(key loginKey, r *http.Request, user, password string, mayWait bool) (*login, error) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	if ls.closed {
@@ -153,7 +155,7 @@ func (ls *logins) join(key loginKey, r *http.Request, user, password string) (*l
 	switch {
 	case l != nil && user == "", provenOf(r).Exempts(user, accepted):
 	case l != nil && !accepted && l.from == from: // this guess already has a slot
-	case user != "" && ls.limit.Checking(caller):
+	case mayWait && user != "" && ls.limit.Checking(caller):
 		return nil, errChecking
 	case l == nil:
 		var err error

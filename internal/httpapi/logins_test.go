@@ -163,6 +163,28 @@ func TestRightAndWrongPasswordsWaitEquallyLongForASlot(t *testing.T) {
 	})
 }
 
+func TestRequestThatNeverGetsASlotIsCountedAsRefused(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.addUser("ada", "send topic:jobs")
+		caller, limit := loginlimit.Caller{Addr: "192.0.2.7:1"}, w.api.opts.LoginLimit
+		w.responseOn(w.guessOn(caller.Addr, passwordOf("ada"))).want(201)
+		limit.Begin(caller)
+		end, _ := limit.Begin(caller)
+		waiting := []net.Conn{w.guessOn(caller.Addr, passwordOf("ada")), w.guessOn(caller.Addr, "guess")}
+		time.Sleep(slotEvery / 2) // other checks always take the slot between two attempts of the waiting requests
+		for began := time.Now(); time.Since(began) <= brokerTime; time.Sleep(10 * slotEvery) {
+			end()
+			end, _ = limit.Begin(caller)
+		}
+		for _, c := range waiting {
+			w.responseOn(c).want(429, "too many attempts")
+		}
+		if n := limit.Refusals(); n != 2 {
+			t.Errorf("%d refusals were counted", n)
+		}
+	})
+}
+
 func TestManyUsersAtOneAddressLogInAtOnce(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		users := strings.Fields("ada bob eve joe")
