@@ -34,14 +34,14 @@ def test_each_failure_is_reported_once_with_its_own_scope(project, sender, kind,
             sentry_sdk.add_breadcrumb(message=name)
             if name == "postponed" and job.attempt == 1:
                 raise leasemq.Postpone(0)
-            errors = {{"duplicate": leasemq.Duplicate, "rejected": leasemq.Reject}}
+            errors = {{"duplicate": leasemq.Duplicate, "rejected": leasemq.Reject, "exited": SystemExit}}
             if name not in ("fine", "postponed"):
                 raise errors.get(name, ValueError)(name)
     """
     (recipe,) = (block for block in code_blocks("docs/reference/tracing.md", "python") if "sentry" in block)
     project.group("--max-failures", "1")
     project.write(SETUP.format(integrations=integrations) + recipe + textwrap.dedent(handler))
-    names = ["fine", "ada", "anonymous", "duplicate", "postponed", "rejected"]
+    names = ["fine", "ada", "anonymous", "duplicate", "postponed", "rejected", "exited"]
     ids = {name: sender.send("t", name, key="one queue").id for name in names}
     reported = [
         (
@@ -52,5 +52,5 @@ def test_each_failure_is_reported_once_with_its_own_scope(project, sender, kind,
         )
         for event in map(json.loads, project.drain())
     ]
-    users = {"ada": {"id": "ada"}, "anonymous": None, "rejected": {"id": "rejected"}}
+    users = {"ada": {"id": "ada"}, "anonymous": None, "rejected": {"id": "rejected"}, "exited": {"id": "exited"}}
     assert reported == [(name, user, [name], ids[name]) for name, user in users.items()]
