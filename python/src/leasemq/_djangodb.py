@@ -29,7 +29,7 @@ def hooks() -> list[tuple[AroundHook, bool]]:
     @asynccontextmanager
     async def use_own_thread(_: object) -> AsyncIterator[None]:
         # As in an ASGI request, the job's queries get a thread of their own, whose connections cannot outlive the job.
-        async with ThreadSensitiveContext():  # type: ignore[no-untyped-call]
+        async with ThreadSensitiveContext():  # type: ignore[no-untyped-call, unused-ignore]
             try:
                 yield
             finally:
