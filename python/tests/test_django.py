@@ -204,6 +204,7 @@ def test_the_command_refuses_mistakes(site):
     for flags, error in {
         "--queue gpu": "has no queue gpu; it has default, mail",
         "--wrokers 2": "--wrokers",
+        "--until-empty --workers=2 reports": "unexpected argument 'reports'",
     }.items():
         worker = site.start(*flags.split(), stderr=subprocess.PIPE, text=True)
         assert (error in worker.communicate(timeout=PATIENCE)[1], worker.returncode) == (True, 2)
@@ -234,5 +235,19 @@ def test_the_settings_of_the_manual_pass_the_check():
     exec(code_blocks("docs/django.md", "python")[0], page)
     with override_settings(INSTALLED_APPS=page["INSTALLED_APPS"], TASKS=page["TASKS"]):
         assert checks.run_checks() == []
-    with override_settings(INSTALLED_APPS=[], TASKS=page["TASKS"]):
-        assert [problem.id for problem in checks.run_checks()] == ["leasemq.W001"]
+
+
+@pytest.mark.parametrize(
+    ("apps", "error"),
+    [(APPS, "(leasemq.E001) TASKS['default']['OPTIONS']: 'adr'"), ([], 'add "leasemq.django" to INSTALLED_APPS')],
+)
+def test_a_project_whose_views_import_its_tasks_is_told_of_mistakes(tmp_path, apps, error):
+    """This needs a new process, because Django has a check for tasks only once django.tasks is imported."""
+    entry = {"BACKEND": "leasemq.django.Backend", "OPTIONS": {"adr": "x"}}
+    settings = f"INSTALLED_APPS = {apps}\nROOT_URLCONF = 'urls'\nTASKS = {{'default': {entry}}}"
+    (tmp_path / "settings.py").write_text(settings)
+    (tmp_path / "urls.py").write_text("import django_tasks\nurlpatterns = []")
+    shutil.copy(tasks.__file__, tmp_path)
+    command = [sys.executable, "-m", "django", "check", "--settings", "settings"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=PATIENCE)
+    assert (done.returncode, error in done.stderr) == (1, True), done.stderr

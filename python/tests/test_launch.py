@@ -48,6 +48,8 @@ def test_an_unknown_name_is_refused(project):
         "--group h": "--group 'h' is not among the app's groups: audit, g",
         "--topic sms --group audit": "none of the chosen groups reads the topic sms",
         "--topic": "expected one argument",
+        "--topic sms gpu": "unexpected argument 'gpu'",
+        "--workers 2 gpu": "unexpected argument 'gpu'",
     }.items():
         command = [sys.executable, "-m", "leasemq", "worker:app", "--until-empty", *flags.split()]
         done = subprocess.run(

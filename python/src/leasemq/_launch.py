@@ -12,6 +12,7 @@ import io
 import os
 import sys
 from collections.abc import Callable, Sequence
+from itertools import pairwise
 from typing import NoReturn
 
 from . import _settings, _worker
@@ -92,6 +93,14 @@ def _load_checked(load: Callable[[], tuple[App, Sequence[str]]], name: str, sele
     return app
 
 
+def _refuse_arguments(flags: Sequence[str]) -> None:
+    """Refuses a word that is not the value of a flag. ``leasemq work`` would run it as a program."""
+    for before, word in pairwise(["", *flags]):
+        takes_value = before.startswith("-") and "=" not in before and before != "--until-empty"
+        if not takes_value and not word.startswith("-"):
+            raise UsageError(f"unexpected argument {word!r}; each value needs its own flag, see --help")
+
+
 class _Parser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
         raise UsageError(message)
@@ -104,6 +113,7 @@ class _Selection:
         parser = _Parser(add_help=False, allow_abbrev=False)
         for flag in ("--topic", "--group"):
             parser.add_argument(flag, action="extend", type=lambda names: names.split(","), default=[])
+        _refuse_arguments(flags)
         chosen, self.other_flags = parser.parse_known_args(flags)
         self.topics: list[str] = chosen.topic
         self.groups: list[str] = chosen.group

@@ -37,6 +37,14 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
     supports_get_result = True
     supports_priority = True  # in three levels: above 0, 0, and below 0
 
+    def __init__(self, alias: str, params: dict[str, Any]) -> None:
+        super().__init__(alias, params)
+        # A system check would not do: without the app, nothing registers Django's check of TASKS in time.
+        if apps.apps_ready and not apps.is_installed("leasemq.django"):
+            raise ImproperlyConfigured(
+                f'TASKS[{alias!r}] needs the command leasemq_worker; add "leasemq.django" to INSTALLED_APPS'
+            )
+
     @cached_property
     def _options(self) -> Options:
         """The option "app" names a module that may import models, so it is not loaded with the first task."""
@@ -44,17 +52,13 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
 
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
         """Reports mistakes in the settings, without connecting to the broker."""
-        problems = []
         try:
             for queue in self.queues:
                 self._topic_of(queue)
             _ = self._options
         except (ImproperlyConfigured, InvalidTask) as error:
-            problems.append(checks.Error(str(error), id="leasemq.E001"))
-        if not apps.is_installed("leasemq.django"):
-            hint = 'Add "leasemq.django" to INSTALLED_APPS.'
-            problems.append(checks.Warning("The command leasemq_worker is missing.", hint, id="leasemq.W001"))
-        return problems
+            return [checks.Error(str(error), id="leasemq.E001")]
+        return []
 
     def enqueue(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
         """Returns when the job is stored. Raises the errors of leasemq.Sender.send."""

@@ -1,8 +1,16 @@
 """The entry in INSTALLED_APPS, through which Django finds the management command."""
 
+from importlib import import_module
+
+import django
 from django.apps import AppConfig
 
 
 class LeasemqConfig(AppConfig):  # type: ignore[misc]
     name = "leasemq.django"
     label = "leasemq"
+
+    def ready(self) -> None:
+        # This import registers Django's check of TASKS. The first import by a view would come too late for that.
+        if django.VERSION >= (6, 0):
+            import_module("django.tasks")
