@@ -112,3 +112,15 @@ func TestGroupWithoutATopicAsksForAWorker(t *testing.T) {
 	d.c.take(d.session, 1)
 	d.wantDemand("after a pop", 10)
 }
+
+// A pop can give the room of a key to any of its queues, so a queue that is full must not use it up.
+func TestDemandGivesTheRoomOfAKeyToQueuesThatHaveRoom(t *testing.T) {
+	d := newDemandRig(t, protocol.GroupRules{Ordered: true, MaxInFlight: 1})
+	d.c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "more", Queues: 1}, nil)
+	d.c.pop(popRequest(d.session, "more", 1))
+	for _, topic := range []string{"jobs", "more"} {
+		d.c.send(topic, codec.Message{OrderKey: "a"}, codec.Message{OrderKey: "b"})
+	}
+	d.commit()
+	d.wantDemand("with two keys in each of two queues", 2)
+}

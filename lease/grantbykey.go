@@ -197,18 +197,12 @@ func (t *Table) WaitsForKey(slot uint32, queue uint16, offset uint64) (waits boo
 	if i, e := t.lookup(slot, queue, offset); e != nil && e.state == requeued && e.ready {
 		l = t.keyQueueOf(i)
 	}
-	switch g := t.keyedGroups[t.subs.At(slot).group]; {
-	case l == 0:
-		return false
-	case !t.keyQueues.At(l).open:
-		return true
-	case g == nil || g.Fair:
+	if l == 0 {
 		return false
 	}
-	x := t.keyQueues.At(l)
-	room, _ := t.roomOfKey(x.key, t.wheel.Now())
-	if x.messages() <= room {
-		return false
+	room := t.readyIn(l)
+	if room == 0 || room == t.keyQueues.At(l).messages() {
+		return room == 0
 	}
 	t.EachOfKey(OpenKey{keyQueue: l}, false, func(next uint64, _ bool) bool {
 		waits, room = next != offset, room-min(room, 1)

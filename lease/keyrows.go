@@ -170,6 +170,7 @@ func (l *Loader) keyRow(kind codec.RowKind, b []byte) error {
 		switch {
 		case i != 0 && t.entries.At(i).state != finished && t.keyQueueOf(i) == 0:
 			t.joinKey(i, m.Key)
+			t.noteLoadedLease(i)
 		case i == 0 && m.Offset >= c.start && m.Offset < c.next && !t.isBlocked(l.cursor, m.Offset):
 			t.block(l.cursor, m.Offset, m.Key)
 			l.unfinishedBelow++

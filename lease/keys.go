@@ -182,6 +182,7 @@ func (t *Table) keyLeaseStarted(i uint32, atMs int64, refundable uint64) {
 // countKeyStart charges one start at atMs to the rate of key k. refundable is the token of the grant, or 0 if the start
 // cannot be refunded because the lease returns to a handler that is already running.
 func (t *Table) countKeyStart(k uint32, atMs int64, refundable uint64) {
+	delete(t.loadedLeasesMs, k)
 	key := t.keys.rows.At(k)
 	g := t.keyedGroups[key.group]
 	if g == nil {
@@ -251,6 +252,7 @@ func (t *Table) tidyKeyQueue(l uint32) {
 		return
 	}
 	t.keyWheel.Cancel(k)
+	delete(t.loadedLeasesMs, k)
 	if key := t.keys.rows.At(k); t.delaysStarts(key.nextUs) {
 		t.idleKeys = append(t.idleKeys, idleKey{key.nextUs, key.hash, key.group})
 	} else {

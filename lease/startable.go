@@ -1,31 +1,14 @@
 package lease
 
-// This file counts the messages that the limits of keys and the rate of a group allow to start, for reports. It changes
-// nothing, and uses only state that every node of a cluster has.
+// This file counts the messages that the limits of keys and the rate of a group allow to start, for reports. The
+// counts use only state that every node of a cluster has.
 
-// Startable counts messages that may start. Now <= Due <= Allowed.
+// Startable counts messages that may start.
 type Startable struct {
-	// Now is how many of them the limits of their keys allow at this moment.
-	Now uint64
-	// Due also includes the starts that the rates of their keys have allowed since no handler has taken one.
-	Due uint64
 	// Allowed is how many could be leased together if their keys had no rates.
 	Allowed uint64
-}
-
-// roomOf returns what a key may start at nowMs, given the results of leaseRoomOfKey and the time of its next start.
-func roomOf(room, leased, perSecond uint32, nextUs, nowMs int64) Startable {
-	s := Startable{uint64(min(room, startsAt(nextUs, nowMs, perSecond))), uint64(room), uint64(room)}
-	if perSecond != NoLimit {
-		s.Due = min(s.Due, max(s.Now, dueStarts(nextUs, nowMs, periodUs(perSecond), leased > 0)))
-	}
-	return s
-}
-
-// after returns the room that is left when used messages have started, but at most limit.
-func (s Startable) after(used, limit uint64) Startable {
-	left := func(room uint64) uint64 { return min(room-min(room, used), limit) }
-	return Startable{left(s.Now), left(s.Due), left(s.Allowed)}
+	// Due is how many of those the rates of their keys would have let start by now, had handlers been free.
+	Due uint64
 }
 
 // LimitsKeys reports whether a group is ordered, or has a limit for some key.
@@ -34,66 +17,96 @@ func (t *Table) LimitsKeys(group uint32) bool {
 	return g != nil && (g.Ordered || g.KeyLimit != KeyLimit{NoLimit, NoLimit} || len(g.own) > 0)
 }
 
-// SpareRoom returns how many messages of a key may start at nowMs, beyond those that already wait for the key.
-func (t *Table) SpareRoom(group uint32, hash uint64, nowMs int64) Startable {
-	k := t.keys.find(group, hash)
-	if k == 0 {
-		limit, held := t.LimitOf(group, hash), t.holds.perKey[groupKey{group, hash}]
-		return roomOf(limit.Running-min(limit.Running, held), held, limit.PerSecond, 0, nowMs)
-	}
-	key, waiting := t.keys.rows.At(k), uint64(0)
-	for l := key.firstQueue; l != 0; l = t.keyQueues.At(l).nextOfKey {
-		if x := t.keyQueues.At(l); t.cursors.At(x.cursor).sub != 0 {
-			waiting += uint64(x.messages())
+// StartableOfKey returns how many more messages of a key may start at nowMs on the lease clock, in all queues together.
+func (t *Table) StartableOfKey(group uint32, hash uint64, nowMs int64) Startable {
+	var room, leased, perSecond uint32
+	var nextUs int64
+	if k := t.keys.find(group, hash); k != 0 {
+		room, leased, perSecond = t.leaseRoomOfKey(k)
+		nextUs = t.keys.rows.At(k).nextUs
+		if sinceMs, loaded := t.loadedLeasesMs[k]; loaded && nextUs == 0 && leased > 0 {
+			nextUs = min(nextStart(0, sinceMs, perSecond), nowMs*1000)
 		}
+	} else {
+		limit := t.LimitOf(group, hash)
+		leased = t.holds.perKey[groupKey{group, hash}]
+		room, perSecond = limit.Running-min(limit.Running, leased), limit.PerSecond
 	}
-	room, leased, perSecond := t.leaseRoomOfKey(k)
-	return roomOf(room, leased, perSecond, key.nextUs, nowMs).after(waiting, NoLimit)
-}
-
-// CountStartable counts those of a queue's messages that wait for their keys, and may start at nowMs on the lease clock.
-// maxInFlight is the group's limit on leases per queue, which decides how much of a key's room its other queues can use.
-//
-// Each keyQueue that it reads takes one from *budget. If the budget ends first, the result is an estimate from those.
-func (t *Table) CountStartable(slot uint32, queue uint16, maxInFlight uint32, nowMs int64, budget *int) (s Startable) {
-	c := t.cursors.At(t.queues[slot][queue])
-	if c.keys == 0 {
-		return s
-	}
-	keys := t.cursorKeys.At(c.keys)
-	if !t.LimitsKeys(t.subs.At(slot).group) {
-		all := uint64(keys.nReady) + uint64(keys.nBlocked)
-		return Startable{all, all, all}
-	}
-	read, withMessages := uint64(0), uint64(keys.nOpen)+uint64(keys.nStopped)
-	l := keys.firstQueue
-	for ; l != 0 && read < withMessages && *budget > 0; l = t.keyQueues.At(l).next {
-		if *budget--; t.keyQueues.At(l).hasMessages() {
-			x := t.startableOfKey(l, maxInFlight, nowMs, budget)
-			s, read = Startable{s.Now + x.Now, s.Due + x.Due, s.Allowed + x.Allowed}, read+1
-		}
-	}
-	if l != 0 && read < withMessages {
-		estimate := func(n uint64) uint64 { return max(n*withMessages/max(read, 1), uint64(keys.nOpen)) }
-		return Startable{estimate(s.Now), estimate(s.Due), estimate(s.Allowed)}
+	s := Startable{uint64(room), uint64(room)}
+	if perSecond != NoLimit {
+		due := dueStarts(nextUs, nowMs, periodUs(perSecond), leased > 0)
+		s.Due = min(s.Due, max(due, uint64(startsAt(nextUs, nowMs, perSecond))))
 	}
 	return s
 }
 
-// startableOfKey counts the messages of keyQueue l that may start. The keyQueues before l in the list of its key use
-// the key's room first, so that the sum over all of them does not exceed that room.
-func (t *Table) startableOfKey(l, maxInFlight uint32, nowMs int64, budget *int) Startable {
-	x := t.keyQueues.At(l)
-	key := t.keys.rows.At(x.key)
-	used := uint64(0)
-	for other := key.firstQueue; other != l; other = t.keyQueues.At(other).nextOfKey {
+// noteLoadedLease is called for each entry i whose key a snapshot names. A snapshot omits a key's next start if that is in
+// the past, but the starts that the key has missed count from there. Until the key starts again, the beginning of its
+// newest lease stands in for its latest start.
+func (t *Table) noteLoadedLease(i uint32) {
+	e, k := t.entries.At(i), t.keyQueues.At(t.keyQueueOf(i)).key
+	if key := t.keys.rows.At(k); e.state != leased || t.LimitOf(key.group, key.hash).PerSecond == NoLimit {
+		return
+	}
+	if t.loadedLeasesMs == nil {
+		t.loadedLeasesMs = map[uint32]int64{}
+	}
+	t.loadedLeasesMs[k] = max(t.loadedLeasesMs[k], e.sinceMs)
+}
+
+// KeyBacklog is the number of messages that wait for one key in one queue.
+type KeyBacklog struct{ Key, Messages uint64 }
+
+// AppendKeyBacklogs appends to list the keys for which messages of a queue wait, in no particular order. Each keyQueue
+// that it reads takes one from *budget, and it stops when the budget ends.
+func (t *Table) AppendKeyBacklogs(list []KeyBacklog, slot uint32, queue uint16, budget *int) []KeyBacklog {
+	c := t.cursors.At(t.queues[slot][queue])
+	if c.keys == 0 {
+		return list
+	}
+	keys := t.cursorKeys.At(c.keys)
+	for l, left := keys.firstQueue, keys.nOpen+keys.nStopped; l != 0 && left > 0 && *budget > 0; l = t.keyQueues.At(l).next {
 		*budget--
-		if y := t.keyQueues.At(other); t.cursors.At(y.cursor).sub != 0 {
-			used += uint64(min(y.messages(), maxInFlight-min(maxInFlight, t.cursors.At(y.cursor).leased)))
+		if x := t.keyQueues.At(l); x.hasMessages() {
+			list, left = append(list, KeyBacklog{t.keys.rows.At(x.key).hash, uint64(x.messages())}), left-1
 		}
 	}
-	room, leased, perSecond := t.leaseRoomOfKey(x.key)
-	return roomOf(room, leased, perSecond, key.nextUs, nowMs).after(used, uint64(x.messages()))
+	return list
+}
+
+// readyIn returns how many of the messages of keyQueue l count as ready. These are its next messages, as far as a pop of
+// its queue could take them. In a fair group, all messages of an open keyQueue count.
+func (t *Table) readyIn(l uint32) uint32 {
+	x := t.keyQueues.At(l)
+	if !x.open {
+		return 0
+	}
+	if t.IsFair(t.keys.rows.At(x.key).group) {
+		return x.messages()
+	}
+	room, _ := t.roomOfKey(x.key, t.wheel.Now())
+	return min(max(room, 1), x.messages()) // an open key lacks room only until it is rechecked
+}
+
+// ReadyOfKeys returns how many of the messages that wait for their keys in a queue count as ready; see WaitsForKey.
+// Each keyQueue that it reads takes one from *budget. If the budget ends first, the result is an estimate from those.
+func (t *Table) ReadyOfKeys(slot uint32, queue uint16, budget *int) (n uint64) {
+	c := t.cursors.At(t.queues[slot][queue])
+	if c.keys == 0 {
+		return 0
+	}
+	keys, read := t.cursorKeys.At(c.keys), uint64(0)
+	group := t.subs.At(slot).group
+	switch g := t.keyedGroups[group]; {
+	case g == nil || g.Fair || keys.nInOpen == keys.nOpen:
+		return uint64(keys.nInOpen)
+	case *budget <= 0, g.Ordered && t.keys.find(group, NoKey) == 0: // NoKey remains from a time when the group was fair
+		return uint64(keys.nOpen)
+	}
+	for l := keys.firstOpen; l != 0 && *budget > 0; l = t.keyQueues.At(l).nextOpen {
+		n, read, *budget = n+uint64(t.readyIn(l)), read+1, *budget-1
+	}
+	return min(n*uint64(keys.nOpen)/read, uint64(keys.nInOpen))
 }
 
 // DueStarts returns how many starts the rate of a group has allowed since no handler has taken one. busy says whether

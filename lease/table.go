@@ -138,6 +138,7 @@ type Table struct {
 	keyWheel         *timingwheel.Wheel // fires when the rate of a key allows its next start
 	recheckKeysBelow uint32             // Advance must still refresh the keys below this index
 	holds            keyHolds
+	loadedLeasesMs   map[uint32]int64    // by key: see noteLoadedLease; derived
 	rankHeads        map[uint32][]uint32 // by cursor: the first open keyQueue of each rank above 0 (fair.go); derived
 	turns            uint32              // how often a keyQueue has opened or had its turn; derived
 
@@ -308,7 +309,7 @@ type Position struct {
 	HeldKeys uint32 // keys that have messages to deliver but may not start one
 	OpenKeys uint32 // keys that have messages to deliver and may start at least one
 	// KeysReady is how many of Parked and Returned are ready at least. That is one message of each open key, or all of
-	// their messages if the group is fair or has no key rules any more. CountStartable also counts the room of the keys.
+	// their messages if the group is fair or has no key rules any more. ReadyOfKeys also counts the room of the keys.
 	KeysReady uint32
 }
 

@@ -154,7 +154,7 @@ func (p *backlogPage) addSub(topicSlot, subSlot uint32) {
 		pos := qs.State.Leases.Position(subSlot, uint16(q))
 		// The answer is sent when the log is stable up to here, and all of these messages are visible by then.
 		fresh += t.Queue(queueSlot).Next - pos.Next - uint64(pos.Ahead)
-		keysReady := qs.readyOfKeys(&sub, uint16(q), &pos, &keysLeft)
+		keysReady := qs.State.Leases.ReadyOfKeys(subSlot, uint16(q), &keysLeft)
 		again += uint64(pos.Ready) + keysReady
 		row.Settled += pos.Settled
 		parked += uint64(pos.Parked)

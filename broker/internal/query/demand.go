@@ -1,6 +1,9 @@
 package query
 
 import (
+	"cmp"
+	"slices"
+
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/heartbeat"
 	"github.com/leasemq/leasemq/internal/metrics/demand"
@@ -42,8 +45,8 @@ func (qs *Queries) demandOf(g *heartbeat.Group) uint64 {
 		return demand.OfUnboundGroup
 	}
 	var sum demand.Group
-	laggingQueues, budget := uint64(0), keysPerReport
-	ahead := newJobs{qs: qs, nowMs: nowMs, left: keysPerReport}
+	laggingQueues := uint64(0)
+	count := startCount{qs: qs, group: g.ID, nowMs: nowMs, keysLeft: keysPerReport, entriesLeft: keysPerReport}
 	for _, slot := range subs {
 		sub := st.Leases.At(slot)
 		for q, queueSlot := range st.Topics.QueuesOf(st.Topics.SlotOf(sub.Topic)) {
@@ -51,16 +54,11 @@ func (qs *Queries) demandOf(g *heartbeat.Group) uint64 {
 			if pos.Next < end {
 				laggingQueues++
 			}
-			fresh := end - pos.Next - uint64(pos.Ahead)
-			allowed, due := fresh, fresh
-			if st.Leases.LimitsKeys(g.ID) {
-				allowed, due = ahead.count(&sub, uint16(q), queueSlot, &pos, fresh)
-			}
-			sorted := st.Leases.CountStartable(slot, uint16(q), g.Rules.MaxInFlight, nowMs, &budget)
 			room := uint64(g.Rules.MaxInFlight - min(g.Rules.MaxInFlight, pos.Leased))
+			starts := count.ofQueue(slot, uint16(q), queueSlot, &pos, room)
 			sum.Leased += uint64(pos.Leased)
-			sum.Allowed += min(allowed+uint64(pos.Ready)+sorted.Allowed, room)
-			sum.Due += min(due+uint64(pos.Ready)+sorted.Due, room)
+			sum.Allowed += starts.Allowed
+			sum.Due += starts.Due
 		}
 	}
 	switch {
@@ -75,57 +73,102 @@ func (qs *Queries) demandOf(g *heartbeat.Group) uint64 {
 	return sum.Handlers()
 }
 
-// newJobs counts what the keys of a group allow of the jobs that no pop has reached yet. While all handlers are busy,
-// every new job is such a job.
-type newJobs struct {
+// startCount counts the jobs of a group that could start together. Like a series of pops, it goes through the queues, and
+// charges each job that it counts to the room of its key and of its queue. Its order is the same on every node.
+type startCount struct {
 	qs    *Queries
+	group uint32
 	nowMs int64
-	left  int               // how many more index entries it may read
-	seen  map[uint64]uint64 // the number of jobs that it has read, by key
+
+	keysLeft, entriesLeft int                        // how many more keys and index entries it may read
+	keyRooms              map[uint64]lease.Startable // what is left to each key that it has met
+	queueRoom             lease.Startable            // what is left to the current queue
+
+	backlogs []lease.KeyBacklog // reused between queues
 }
 
-// count returns how many of the n new jobs of a queue count as allowed and as due; see lease.Startable. A job whose key
-// cannot be read counts as both. The jobs beyond its sample are estimated, as at least one.
-func (j *newJobs) count(sub *lease.Sub, q uint16, queueSlot uint32, pos *lease.Position, n uint64) (allowed, due uint64) {
-	leases, read := j.qs.State.Leases, uint64(0)
-	for offset := pos.Next; read < n && j.left > 0; offset, j.left = offset+1, j.left-1 {
-		if pos.Ahead > 0 && leases.Known(sub.Slot, q, offset) {
-			continue
+// ofQueue counts the jobs of a queue that has room for so many more leases.
+func (c *startCount) ofQueue(slot uint32, q uint16, queueSlot uint32, pos *lease.Position, room uint64) lease.Startable {
+	unsorted := c.qs.State.Topics.Queue(queueSlot).Next - pos.Next - uint64(pos.Ahead) + uint64(pos.Ready)
+	if room == 0 || !c.qs.State.Leases.LimitsKeys(c.group) {
+		n := min(unsorted+uint64(pos.Parked+pos.Returned), room)
+		return lease.Startable{Allowed: n, Due: n}
+	}
+	c.queueRoom = lease.Startable{Allowed: room, Due: room}
+	a, b := c.ofKeyQueues(slot, q, pos), c.ofUnsorted(slot, q, queueSlot, pos, unsorted)
+	return lease.Startable{Allowed: min(a.Allowed+b.Allowed, room), Due: min(a.Due+b.Due, room)}
+}
+
+// take adds to sum as many of n jobs of a key as there is room for. The key 0 has no limit.
+func (c *startCount) take(sum *lease.Startable, key, n uint64) {
+	allowed, due := min(n, c.queueRoom.Allowed), min(n, c.queueRoom.Due)
+	if key != 0 && allowed+due > 0 {
+		room, met := c.keyRooms[key]
+		if !met {
+			room = c.qs.State.Leases.StartableOfKey(c.group, key, c.nowMs)
 		}
-		read++
-		room, earlier := lease.Startable{Due: 1, Allowed: 1}, uint64(0)
-		if entry, ok := j.qs.EntryOf(queueSlot, offset); ok && j.qs.IsValidEntry(entry) && entry.OrderHash != 0 {
-			if j.seen == nil {
-				j.seen = map[uint64]uint64{}
-			}
-			room, earlier = leases.SpareRoom(sub.Group, entry.OrderHash, j.nowMs), j.seen[entry.OrderHash]
-			j.seen[entry.OrderHash]++
+		if c.keyRooms == nil {
+			c.keyRooms = map[uint64]lease.Startable{}
 		}
-		if earlier < room.Allowed {
-			allowed++
+		allowed, due = min(allowed, room.Allowed), min(due, room.Due)
+		c.keyRooms[key] = lease.Startable{Allowed: room.Allowed - allowed, Due: room.Due - due}
+	}
+	c.queueRoom.Allowed, c.queueRoom.Due = c.queueRoom.Allowed-allowed, c.queueRoom.Due-due
+	sum.Allowed, sum.Due = sum.Allowed+allowed, sum.Due+due
+}
+
+// ofKeyQueues counts the jobs that wait for their keys. The keys beyond its sample are estimated.
+func (c *startCount) ofKeyQueues(slot uint32, q uint16, pos *lease.Position) (sum lease.Startable) {
+	c.backlogs = c.qs.State.Leases.AppendKeyBacklogs(c.backlogs[:0], slot, q, &c.keysLeft)
+	if uint64(pos.Parked+pos.Returned) > c.queueRoom.Allowed { // the order then decides which keys keep their room
+		slices.SortFunc(c.backlogs, func(a, b lease.KeyBacklog) int { return cmp.Compare(a.Key, b.Key) })
+	}
+	for _, b := range c.backlogs {
+		c.take(&sum, b.Key, b.Messages)
+	}
+	if read, all := uint64(len(c.backlogs)), uint64(pos.OpenKeys+pos.HeldKeys); read < all {
+		estimate := func(n uint64) uint64 { return max(n*all/max(read, 1), uint64(pos.OpenKeys)) }
+		return lease.Startable{Allowed: estimate(sum.Allowed), Due: estimate(sum.Due)}
+	}
+	return sum
+}
+
+// ofUnsorted counts the n ready jobs whose keys only the index knows. While all handlers are busy, every new job is
+// such a job. A job whose key cannot be read counts as having none. The jobs beyond the sample are estimated, as at
+// least one.
+func (c *startCount) ofUnsorted(slot uint32, q uint16, queueSlot uint32, pos *lease.Position, n uint64) (sum lease.Startable) {
+	leases, read := c.qs.State.Leases, uint64(0)
+	take := func(offset uint64) {
+		entry, ok := c.qs.EntryOf(queueSlot, offset)
+		if read++; !ok || !c.qs.IsValidEntry(entry) {
+			entry.OrderHash = 0
 		}
-		if earlier < room.Due {
-			due++
+		c.take(&sum, entry.OrderHash, 1)
+	}
+	if pos.Ready > 0 && c.entriesLeft > 0 {
+		var returned []uint64
+		note := func(offset uint64, _ bool) bool {
+			returned = append(returned, offset)
+			return len(returned) < c.entriesLeft
+		}
+		leases.EachReady(slot, q, func(offset uint64) bool { return note(offset, false) })
+		leases.EachUnseen(slot, q, note)
+		slices.Sort(returned)
+		for _, offset := range returned {
+			take(offset)
+		}
+		c.entriesLeft -= len(returned)
+	}
+	for offset := pos.Next; read < n && c.entriesLeft > 0; offset, c.entriesLeft = offset+1, c.entriesLeft-1 {
+		if pos.Ahead == 0 || !leases.Known(slot, q, offset) {
+			take(offset)
 		}
 	}
 	if read == 0 {
-		return n, n
+		return lease.Startable{Allowed: n, Due: n}
 	}
 	if unread := n - read; unread > 0 {
-		allowed, due = allowed+max(unread*allowed/read, 1), due+max(unread*due/read, 1)
+		sum.Allowed, sum.Due = sum.Allowed+max(unread*sum.Allowed/read, 1), sum.Due+max(unread*sum.Due/read, 1)
 	}
-	return allowed, due
-}
-
-// readyOfKeys returns how many of the messages that wait for their keys in a queue count as ready.
-func (qs *Queries) readyOfKeys(sub *lease.Sub, q uint16, pos *lease.Position, budget *int) uint64 {
-	if pos.OpenKeys == 0 || pos.KeysReady == pos.Parked+pos.Returned {
-		return uint64(pos.KeysReady)
-	}
-	g, _ := qs.State.Sessions.GroupByID(sub.Group)
-	if g.Rules.Ordered || g.Rules.Fair {
-		return uint64(pos.KeysReady)
-	}
-	now := qs.State.Leases.CountStartable(sub.Slot, q, g.Rules.MaxInFlight, qs.NowMs(), budget).Now
-	return min(max(now, uint64(pos.KeysReady)), uint64(pos.Parked+pos.Returned))
+	return sum
 }

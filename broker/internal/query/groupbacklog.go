@@ -171,7 +171,7 @@ func (qs *Queries) subscriptionBacklog(slot uint32, keysLeft *int) (f GroupFigur
 	for q, queueSlot := range qs.State.Topics.QueuesOf(topicSlot) {
 		pos := qs.State.Leases.Position(slot, uint16(q))
 		fresh := qs.State.Topics.Queue(queueSlot).Next - pos.Next - uint64(pos.Ahead)
-		keysReady := qs.readyOfKeys(&sub, uint16(q), &pos, keysLeft)
+		keysReady := qs.State.Leases.ReadyOfKeys(slot, uint16(q), keysLeft)
 		f.Ready += fresh + uint64(pos.Ready) + keysReady
 		f.BackingOff -= uint64(pos.Ready + pos.Returned)
 		f.ForKeys += uint64(pos.Parked+pos.Returned) - keysReady
