@@ -25,6 +25,9 @@ func (d *lockstep) chooseLimits() {
 	case 4:
 		limits = modelLimits{one(d.rnd, 12, 30), one(d.rnd, 3, 6), one(d.rnd, 5, 80)}
 	}
+	if d.historyNumber == fairHistory {
+		limits.unsettled = 7
+	}
 	orDefault := func(limit int) int { return limit % modelNoLimit }
 	d.o.Limits.Unsettled, d.o.Limits.UnsettledQueue = orDefault(limits.unsettled), orDefault(limits.unsettledPerQueue)
 	d.o.Limits.Parked, d.m.limits = orDefault(limits.blocked), limits
@@ -98,6 +101,30 @@ func (d *lockstep) stepBurst() {
 	if d.rnd.IntN(2) == 0 {
 		d.ackSince(x, had)
 	}
+}
+
+// fairHistory is the number of the history that begins with stepFairBursts. Its first group is fair without further key
+// rules, and its limit on unsettled messages is about the size of a burst.
+const fairHistory = 4
+
+// stepFairBursts has a fair group work off one burst after another. Other steps leave a backlog, so that a fair group
+// sorts anyway. Here each first pop has to find out whether the limits force it to choose.
+func (d *lockstep) stepFairBursts(x *client, topic string) {
+	d.registerIfEnded(x)
+	for range 30 {
+		for q := range int32(len(d.m.topics[topic].queues)) {
+			if n := one(d.rnd, 0, 1, 1, 2, 3, 4, 4); n > 0 { // a busy key is ahead of a quiet one
+				d.nextSend = &sendChoice{queue: q, keys: append(slices.Repeat([]string{"a"}, n-1), one(d.rnd, "", "b", "c"))}
+				d.sendTo(topic)
+			}
+		}
+		for d.hasUnfinished(x.group) || d.m.groups[x.group].subs[topic] == nil {
+			if d.drainSome(x, topic) == 0 {
+				break
+			}
+		}
+	}
+	d.nextSend = nil
 }
 
 // stepRetryAheadOfCursor has an ordered group reject its newest messages, go back, and retry them ahead of its cursor.

@@ -46,7 +46,7 @@ func (d *lockstep) stepKeyRules(group string) {
 		r := &g.rules
 		r.Ordered, r.OnDead, r.Fair, r.MaxPerKey, r.MaxKeyRate = next.Ordered, next.OnDead, next.Fair, next.MaxPerKey, next.MaxKeyRate
 	})
-	for _, key := range []string{"", "a", "b", "c"} {
+	for _, key := range modelOrderKeys {
 		g.keys.noteLag(key)
 	}
 	d.coverage[fmt.Sprintf("key rules changed from %t to %t", hadRules, g.hasKeyRules())]++

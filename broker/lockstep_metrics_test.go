@@ -8,14 +8,16 @@ import (
 
 // compareMetrics compares the broker's metrics with the model.
 func (d *lockstep) compareMetrics() {
-	d.compareHoldups()
 	var sum GroupFigures
 	rows := 0
 	d.e.EachGroup(d.groups, func(got *GroupFigures) bool {
 		want := d.expectedMetrics(got.Group, got.Topic)
-		want.Oldest, want.Demand = got.Oldest, got.Demand
+		g := d.m.groups[got.Group]
+		want.Oldest, want.Demand = got.Oldest, d.demandOf(got.Group)
 		whole := *got
-		if d.m.groups[got.Group].tracksKeys() { // the broker knows which messages are blocked only after a pop has read them
+		if row, exact := d.m.expectedBacklog(g, d.m.backlogsOf(g, got.Topic)); exact {
+			want.Ready, want.ForKeys, want.HeldKeys = want.Ready-uint64(row.blocked), uint64(row.blocked), uint64(row.heldKeys)
+		} else {
 			got.Ready, got.ForKeys, got.HeldKeys = got.Ready+got.ForKeys, 0, 0
 		}
 		if got.Oldest < 0 || got.Ready == 0 && got.Oldest > 0 {

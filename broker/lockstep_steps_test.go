@@ -23,16 +23,20 @@ func (d *lockstep) sendTo(topic string) {
 	}
 	// If the broker chooses the queue, all messages have the same key and go to one queue. Messages in several queues
 	// may become visible one queue at a time, and the model could not tell which ones a waiting pop gets.
-	keys := []string{"", "a", "b", "c"}
+	keys := modelOrderKeys[:]
 	if req.Queue == protocol.AnyQueue {
 		keys = []string{one(d.rnd, keys...)}
 	}
+	count := 1 + d.rnd.IntN(5)
 	if d.nextSend != nil {
-		req.Queue, keys = protocol.AnyQueue, []string{d.nextSend.key}
+		req.Queue, count = d.nextSend.queue, len(d.nextSend.keys)
 	}
 	priority, priorityProperty := d.choosePriority(req)
 	var messages []codec.Message
-	for range 1 + d.rnd.IntN(5) {
+	for i := range count {
+		if d.nextSend != nil {
+			keys = d.nextSend.keys[i : i+1]
+		}
 		d.serial++
 		x := codec.Message{Body: fmt.Appendf(nil, "%d-%s", d.serial, strings.Repeat("x", d.rnd.IntN(80))), Tag: one(d.rnd, d.tags...)}
 		switch d.rnd.IntN(4) {

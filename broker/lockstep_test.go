@@ -80,6 +80,8 @@ func TestLockstep(t *testing.T) {
 		"topics with priorities", "streaks of pops with priorities", "streaks of a busy key", "fair groups", "rates of groups changed",
 		"CHANGE_OPEN 1", "CHANGE_OPEN 2", "CHANGE_OPEN 3", "early retries of jobs that are ready",
 		"cancellations that a reset keeps", "backlogs held up by suspects",
+		"backlogs held up by a rate", "backlogs held up by MaxInFlight", "demands that are predicted exactly: false",
+		"jobs in the state 2", "jobs in the state 3", "jobs in the state 4", "jobs in the state 5", "jobs in the state 6",
 		"leases of stalled handlers released", "reports that are ignored", "ending 1", "ending 2", "ending 3", "ending 5", "ending 6",
 		"jobs with a result: true", "jobs with a result: false",
 		"purges", "fences", "keys held for handlers that are stopping",
@@ -182,6 +184,10 @@ func newLockstep(t *testing.T, seed uint64) *lockstep {
 		slot, ok := d.e.node.State.Leases.SlotOf(r.sub)
 		return ok && r.at.offset < d.e.node.State.Leases.Position(slot, r.at.queue).Next
 	}
+	d.m.knowsKey = func(r modelReceipt) bool {
+		slot, ok := d.e.node.State.Leases.SlotOf(r.sub)
+		return ok && d.e.node.State.Leases.KnowsKey(slot, r.at.queue, r.at.offset)
+	}
 	d.rig = newRig(t, func(o *Options) {
 		o.SegmentBytes, o.RingBytes, o.Seed, o.FS = 64<<10, 512<<10, seed, quickFS{mmaplog.OS}
 		o.Verify = d.rnd.IntN(8) == 0
@@ -257,10 +263,14 @@ func (d *lockstep) runHistory() {
 	if d.historyNumber%3 == 0 {
 		d.stepPriorities(one(d.rnd, d.topics...))
 	}
+	if d.historyNumber == fairHistory {
+		d.stepFairBursts(d.clients[0], d.topics[1])
+	}
 	d.savePoints = nil
 	d.addSavePoint()
 	for range 60 + d.rnd.IntN(90) {
 		d.step()
+		d.compareReports()
 		if d.coverage["steps"]++; d.coverage["steps"]%4 == 0 {
 			d.compare()
 			d.compareUniqueKeys()
@@ -301,7 +311,9 @@ func (d *lockstep) setUp() {
 		rules.MaxFailures, rules.MaxExpiries, rules.MaxSessionLosses = one[uint8](d.rnd, 0, 0, 1, 2, 4), one[uint8](d.rnd, 0, 0, 2), one[uint8](d.rnd, 0, 0, 2, 3, 3)
 		d.chooseStallRules(&rules)
 		byKey := d.rnd.IntN(2) == 0
-		if byKey {
+		if d.historyNumber == fairHistory && i == 0 {
+			rules.Fair = true
+		} else if byKey {
 			d.chooseKeyRules(&rules)
 			d.chooseRate(&rules)
 		}
@@ -623,6 +635,7 @@ func (d *lockstep) stepTime() {
 		ms := int64(d.rnd.IntN(300))
 		d.moveClock(ms)
 		d.m.fineMs = min(d.m.fineMs+ms, d.m.nowMs+journal.MaxStepMs)
+		d.awaitIdle() // the reservation for a suspect may have ended
 		return
 	}
 	longest := int64(one(d.rnd, 20, 250, 250, 700))

@@ -174,6 +174,14 @@ func (m *model) keyRoom(g *modelGroup, key string, atMs int64) int {
 	if key == "" {
 		return modelNoLimit
 	}
+	return min(m.keyLeaseRoom(g, key), g.startRoom(key, atMs))
+}
+
+// keyLeaseRoom is keyRoom without the key's rate.
+func (m *model) keyLeaseRoom(g *modelGroup, key string) int {
+	if key == "" {
+		return modelNoLimit
+	}
 	room := g.limitOf(key).running - g.stoppingOn(key)
 	for topic, sub := range g.subs {
 		for at, e := range sub.entries {
@@ -188,7 +196,7 @@ func (m *model) keyRoom(g *modelGroup, key string, atMs int64) int {
 			}
 		}
 	}
-	return max(min(room, g.startRoom(key, atMs)), 0)
+	return max(room, 0)
 }
 
 // isDue reports whether a message is new or ready again. Its key or a limit may still hold it back.

@@ -213,7 +213,7 @@ func (d *lockstep) stepBusyKey() {
 	}
 	defer func() { d.nextSend = nil }()
 	send := func(key string, p protocol.Priority) {
-		d.nextSend = &sendChoice{key, p}
+		d.nextSend = &sendChoice{protocol.AnyQueue, slices.Repeat([]string{key}, 1+d.rnd.IntN(5)), p}
 		d.sendTo(topic)
 	}
 	d.limitKey(x.group, "a", &modelKeyLimit{1, modelNoLimit})
@@ -235,9 +235,10 @@ func (d *lockstep) stepBusyKey() {
 	d.coverage["streaks of a busy key"]++
 }
 
-// sendChoice fixes the order key and the priority of the messages of a SEND.
+// sendChoice fixes the queue and the priority of a SEND, and the order key of each of its messages.
 type sendChoice struct {
-	key      string
+	queue    int32
+	keys     []string
 	priority protocol.Priority
 }
 

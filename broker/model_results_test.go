@@ -52,7 +52,7 @@ func (m *model) finish(s *modelSession, r modelReceipt, result string) protocol.
 	return answer
 }
 
-// compareResults asks for a few jobs of each subscription, and checks their endings and results.
+// compareResults asks for a few jobs of each subscription, and checks their states, endings and results.
 func (d *lockstep) compareResults() {
 	for _, group := range d.groups {
 		for _, topic := range d.topics {
@@ -82,6 +82,7 @@ func (d *lockstep) compareResult(group, topic string, sub *modelSub, at modelPla
 	if !slices.Contains(allowed, got.Ending) {
 		d.fail("WAIT reports the ending %d for %s%v in %s, want one of %v", got.Ending, topic, at, group, allowed)
 	}
+	d.compareState(group, topic, at, &got)
 	notRunAgain := got.Ending == protocol.EndingNone && !d.hasRunSinceReset(group, topic, at)
 	if stored = want != "" && (got.Ending == protocol.EndingDone || notRunAgain); !stored {
 		want = ""

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -146,33 +145,19 @@ func (d *lockstep) stepKillWorker(x *client) {
 	}
 }
 
-// compareHoldups checks what LIST_BACKLOG says about suspects. It asks over the first connection that has the feature.
-func (d *lockstep) compareHoldups() {
-	i := slices.IndexFunc(d.conns, func(c *conn) bool { return c.r.inspect(c).Features&protocol.FeatureHoldups != 0 })
-	if i < 0 {
-		return
-	}
-	var a protocol.ListBacklogAnswer
-	d.conns[i].ok(protocol.OpListBacklog, 0, &protocol.ListBacklogRequest{}, &a)
-	got, want := make([][2]uint32, len(a.Rows)), make([][2]uint32, len(a.Rows))
-	for _, x := range a.Holdups {
-		got[x.Row] = [2]uint32{x.Suspects, x.Isolated}
-	}
-	for i, row := range a.Rows {
-		if row.Ready == 0 {
-			continue
-		}
-		for _, e := range d.m.groups[row.Group].subs[row.Topic].entries {
-			if e.isReadySuspect() {
-				want[i][0]++
-				d.coverage["backlogs held up by suspects"]++
-			}
-		}
-		for id, s := range d.m.sessions {
-			if s.group == row.Group && d.m.runsAlone(id) {
-				want[i][1]++
-			}
+// compareSuspects checks what LIST_BACKLOG says about the suspects of a row that has ready messages.
+func (d *lockstep) compareSuspects(row *protocol.Backlog, got protocol.Holdup) {
+	var suspects, isolated uint32
+	for _, e := range d.m.groups[row.Group].subs[row.Topic].entries {
+		if e.isReadySuspect() {
+			suspects++
+			d.coverage["backlogs held up by suspects"]++
 		}
 	}
-	d.wantEqual("ready suspects and isolated sessions", got, want)
+	for id, s := range d.m.sessions {
+		if s.group == row.Group && s.endReason == protocol.ReasonNone && d.m.runsAlone(id) {
+			isolated++
+		}
+	}
+	d.wantEqual("ready suspects and isolated sessions", [2]uint32{got.Suspects, got.Isolated}, [2]uint32{suspects, isolated})
 }

@@ -69,6 +69,8 @@ type model struct {
 	shortenedExpiries            int // leases that expired at a deadline which their holders had shortened
 	// cursorHasPassed asks the broker whether the cursor of a subscription has passed a message.
 	cursorHasPassed func(modelReceipt) bool
+	// knowsKey asks the broker whether it has recorded the key of an unfinished message.
+	knowsKey func(modelReceipt) bool
 	// isConnected asks the broker whether a connection that has used a session is still open.
 	isConnected func(session uint64) bool
 	// machineMs reads the machine's clock, which keeps running while the broker is down.
