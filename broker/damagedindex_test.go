@@ -1,7 +1,9 @@
 package broker
 
 import (
+	"os"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -116,6 +118,45 @@ func TestLeaseWhoseIndexEntryIsLostHoldsItsKey(t *testing.T) {
 	}
 	if c.bodyOf(&p, 0) == "a1" {
 		t.Error("the other worker gets a1 while a0 is leased")
+	}
+}
+
+func TestLeaseThatIsRevokedBeforeItsKeyIsReadHoldsThatKey(t *testing.T) {
+	for _, name := range []string{"lease release", "reset to earliest", "session fence"} {
+		t.Run(name, func(t *testing.T) {
+			var indexHold sync.RWMutex
+			m := newMendRig(t, func(o *Options) {
+				o.IndexRead = func(f *os.File, b []byte, off int64) (int, error) {
+					indexHold.RLock()
+					defer indexHold.RUnlock()
+					return f.ReadAt(b, off)
+				}
+			})
+			c, session := m.keyed(protocol.GroupRules{})
+			c.sendKeys("a", "a")
+			m.sendMany(c, "jobs", 300)
+			_, receipts := c.take(session, 1)
+			m.down()
+			m.open() // the index is not in memory
+			j := &runningJob{conn: m.dial(), holder: session}
+			j.other = j.register("g", "other").Session
+			indexHold.Lock()
+			j.ok(protocol.OpUpdateGroup, 0, &protocol.GroupRequest{Name: "g", Rules: protocol.GroupRules{Ordered: true}}, nil)
+			revocations[name].revoke(j)
+			indexHold.Unlock()
+			startsKey := func() bool {
+				m.quiet()
+				bodies, _ := j.take(j.other, 100)
+				return slices.Contains(bodies, "a0") || slices.Contains(bodies, "a1")
+			}
+			if startsKey() {
+				t.Fatal("the other worker gets the key while the first handler may be running")
+			}
+			j.call(protocol.OpAck, 0, &protocol.AckRequest{Session: session, Entries: []protocol.AckEntry{{Receipt: receipts[0]}}})
+			if !startsKey() {
+				t.Error("the key is still busy after the holder has answered")
+			}
+		})
 	}
 }
 

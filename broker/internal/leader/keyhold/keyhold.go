@@ -27,6 +27,7 @@ import (
 type Holds struct {
 	*node.Node
 	unkeyed       map[uint32][]unkeyedLease // by group id: see leasekeys.go
+	unkeyedHolds  map[uint32][]unkeyedHold  // by group id
 	droppedLeases []codec.KeyHold
 }
 
@@ -76,11 +77,19 @@ func (kh *Holds) BeginBriefly(list []Revocation) {
 	}
 }
 
-// holdKeys begins holds that end when the lease clock reaches untilMs, at the latest.
+// holdKeys begins holds for leases of one group. They end when the lease clock reaches untilMs, at the latest.
 func (kh *Holds) holdKeys(list []Revocation, untilMs int64) {
+	if len(list) == 0 {
+		return
+	}
+	unkeyed := kh.stillUnkeyed(kh.State.Leases.At(list[0].Sub).Group)
 	var holds []codec.KeyHold
 	for _, x := range list {
-		if h, ok := kh.State.Leases.KeyHoldFor(x.Sub, x.Queue, x.Offset); ok {
+		h, ok := kh.State.Leases.KeyHoldFor(x.Sub, x.Queue, x.Offset)
+		if !ok && unkeyed[unkeyedLease{kh.State.Leases.At(x.Sub).ID, x.Queue, x.Offset}] {
+			h, ok = kh.holdWithoutKey(x)
+		}
+		if ok {
 			h.Session, h.UntilMs = x.Session, min(h.UntilMs, untilMs)
 			holds = append(holds, h)
 		}

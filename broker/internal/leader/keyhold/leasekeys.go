@@ -10,13 +10,20 @@ import (
 
 // The state learns the key of a message from its grant. Two kinds of lease have no grant with a key: a lease that a
 // receipt restores after a crash or a restore has lost the record, and a lease that is older than its group's first key
-// rule. The leader reads their keys from the queue index, and the group gets no messages until that is done.
+// rule. The leader reads their keys from the queue index, and the group gets no messages until that is done. If such a
+// lease is revoked meanwhile, its hold begins with the key 0, and gets its key in the same way.
 
 // unkeyedLease is a message whose key has yet to be read.
 type unkeyedLease struct {
 	sub    uint32 // id
 	queue  uint16
 	offset uint64
+}
+
+// unkeyedHold is a hold whose key has yet to be read.
+type unkeyedHold struct {
+	topic uint32 // id
+	lease lease.Receipt
 }
 
 // NoteUnkeyed notes a message that was just leased without a grant that names its key.
@@ -50,7 +57,10 @@ func (kh *Holds) FindUnkeyed(group uint32) {
 }
 
 // ForgetGroup forgets the noted messages of a deleted group.
-func (kh *Holds) ForgetGroup(group uint32) { delete(kh.unkeyed, group) }
+func (kh *Holds) ForgetGroup(group uint32) {
+	delete(kh.unkeyed, group)
+	delete(kh.unkeyedHolds, group)
+}
 
 // LearnLostKeys records the keys of lost grants that a CHANGE record has just restored.
 func (kh *Holds) LearnLostKeys(rec *codec.Change, unkeyed []codec.ChangeEntry) {
@@ -61,8 +71,13 @@ func (kh *Holds) LearnLostKeys(rec *codec.Change, unkeyed []codec.ChangeEntry) {
 	kh.LearnKeys(s.Group)
 }
 
-// LearnKeys records the keys of the noted messages of a group. It reports false if it has to wait for the index.
+// LearnKeys records the keys of the noted messages and holds of a group. It reports false if it has to wait for the index.
 func (kh *Holds) LearnKeys(group uint32) (done bool) {
+	leasesDone := kh.learnKeysOfLeases(group)
+	return kh.learnKeysOfHolds(group) && leasesDone
+}
+
+func (kh *Holds) learnKeysOfLeases(group uint32) (done bool) {
 	if len(kh.unkeyed[group]) == 0 {
 		return true
 	}
@@ -97,10 +112,61 @@ func (kh *Holds) LearnKeys(group uint32) (done bool) {
 	return len(kh.unkeyed[group]) == 0
 }
 
+// stillUnkeyed records the keys of a group that can be read now, and returns the other noted messages.
+func (kh *Holds) stillUnkeyed(group uint32) map[unkeyedLease]bool {
+	if kh.learnKeysOfLeases(group) {
+		return nil
+	}
+	rest := map[unkeyedLease]bool{}
+	for _, x := range kh.unkeyed[group] {
+		rest[x] = true
+	}
+	return rest
+}
+
+// holdWithoutKey is lease.Table.KeyHoldFor for a noted message. It notes the hold, which the caller appends.
+func (kh *Holds) holdWithoutKey(x Revocation) (codec.KeyHold, bool) {
+	got, ok := kh.State.Leases.Granted(x.Sub, x.Queue, x.Offset)
+	if !ok {
+		return codec.KeyHold{}, false
+	}
+	if kh.unkeyedHolds == nil {
+		kh.unkeyedHolds = map[uint32][]unkeyedHold{}
+	}
+	sub := kh.State.Leases.At(x.Sub)
+	kh.unkeyedHolds[sub.Group] = append(kh.unkeyedHolds[sub.Group],
+		unkeyedHold{sub.Topic, lease.Receipt{Session: x.Session, Token: got.Token, Queue: x.Queue, Offset: x.Offset}})
+	return codec.KeyHold{Token: got.Token, Queue: x.Queue, Offset: x.Offset, Group: sub.Group, UntilMs: got.EndMs}, true
+}
+
+func (kh *Holds) learnKeysOfHolds(group uint32) (done bool) {
+	if len(kh.unkeyedHolds[group]) == 0 {
+		return true
+	}
+	rest := slices.DeleteFunc(kh.unkeyedHolds[group], func(x unkeyedHold) bool {
+		h, held := kh.State.Leases.KeyHoldOf(&x.lease)
+		if _, exists := kh.State.Topics.QueueSlot(x.topic, h.Queue); !held || !exists || h.UntilMs <= kh.NowMs() {
+			return true
+		}
+		var loaded bool
+		h.Key, loaded = kh.keyIn(group, x.topic, h.Queue, h.Offset)
+		return loaded && (h.Key == 0 || kh.appendKeyHolds([]codec.KeyHold{h}))
+	})
+	if kh.unkeyedHolds[group] = rest; len(rest) == 0 {
+		delete(kh.unkeyedHolds, group)
+	}
+	return len(rest) == 0
+}
+
 // keyAt returns the hash of a message's order key, or 0 if it counts against no key. If that part of the index is not
 // in memory or has lost the entry, loaded is false and the index begins to load or repair it.
 func (kh *Holds) keyAt(slot uint32, queue uint16, offset uint64) (key uint64, loaded bool) {
-	topic := kh.State.Leases.At(slot).Topic
+	sub := kh.State.Leases.At(slot)
+	return kh.keyIn(sub.Group, sub.Topic, queue, offset)
+}
+
+// keyIn is keyAt for a group and a topic id.
+func (kh *Holds) keyIn(group, topic uint32, queue uint16, offset uint64) (key uint64, loaded bool) {
 	queueSlot := kh.State.Topics.SlotOfQueue(topic, queue)
 	entry, loaded := kh.EntryOf(queueSlot, offset)
 	if !loaded {
@@ -113,7 +179,7 @@ func (kh *Holds) keyAt(slot uint32, queue uint16, offset uint64) (key uint64, lo
 		kh.Later(func() { kh.Mender.Wrong(topic, queue) })
 		return 0, false
 	}
-	if entry.OrderHash == 0 && kh.State.Leases.IsFair(kh.State.Leases.At(slot).Group) {
+	if entry.OrderHash == 0 && kh.State.Leases.IsFair(group) {
 		return lease.NoKey, true
 	}
 	return entry.OrderHash, true
