@@ -11,7 +11,7 @@ import (
 	"github.com/leasemq/leasemq/snapshot"
 )
 
-// CheckSnapshots reads the kept snapshots through disk, which may be slow, and sets aside those that are damaged or
+// CheckSnapshots reads the kept snapshots through disk, which may be slow, and gives up those that are damaged or
 // unreadable. It returns their number, and the caller should then take a new snapshot. Any goroutine may call it.
 func (j *Journal) CheckSnapshots(disk mmaplog.FS) (damaged int, failed error) {
 	s := &j.snaps
@@ -27,7 +27,12 @@ func (j *Journal) CheckSnapshots(disk mmaplog.FS) (damaged int, failed error) {
 		s.mu.Lock()
 		if i := slices.Index(s.kept, k); i >= 0 { // otherwise a newer snapshot has replaced it
 			j.logger.Error("a snapshot is damaged, and is being replaced: check this machine's disk", "error", err)
-			j.dropKept(i)
+			if errors.Is(err, syscall.EIO) { // the disk may recover, and a start would then need the file
+				s.unreadable = append(s.unreadable, k.position)
+				s.forget(i)
+			} else {
+				j.dropKept(i)
+			}
 			damaged++
 		}
 		s.mu.Unlock()
@@ -37,8 +42,12 @@ func (j *Journal) CheckSnapshots(disk mmaplog.FS) (damaged int, failed error) {
 
 // dropKept sets a kept snapshot aside, and asks for a new one. The caller must hold snapshots.mu.
 func (j *Journal) dropKept(i int) {
-	s := &j.snaps
-	j.setAside(s.kept[i].position)
+	j.setAside(j.snaps.kept[i].position)
+	j.snaps.forget(i)
+}
+
+// forget is dropKept without moving the file.
+func (s *snapshots) forget(i int) {
 	s.kept = slices.Delete(s.kept, i, i+1)
 	s.updateOldestBytes()
 	s.newest.Store(0)

@@ -51,12 +51,15 @@ type keptSnapshot struct {
 	bytes    int64
 }
 
-// snapshots tracks the journal's snapshot files. mu is held while a snapshot is taken, and guards kept.
+// snapshots tracks the journal's snapshot files. mu is held while a snapshot is taken, and guards kept and
+// unreadable.
 type snapshots struct {
 	store    *snapshot.Store
 	mu       longlock.Mutex
 	kept     []keptSnapshot // newest first
 	unusable []uint64       // the snapshots that Open could not use; Start sets them aside
+	// unreadable lists the snapshots that CheckSnapshots could not read. The next snapshot sets them aside.
+	unreadable []uint64
 	// durable is the highest position of an intact snapshot that lies beyond the end of the log. Such a snapshot proves
 	// that the log was once durable up to there.
 	durable uint64
@@ -212,6 +215,12 @@ func (j *Journal) keep(k keptSnapshot) {
 		s.kept = s.kept[:keptSnapshots]
 	}
 	s.updateOldestBytes()
+	for _, p := range s.unreadable {
+		if p != k.position { // otherwise k has replaced the file
+			j.setAside(p)
+		}
+	}
+	s.unreadable = nil
 	list, err := s.store.List()
 	if err != nil {
 		j.logger.Warn("cannot list the snapshots to remove old ones", "error", err)
