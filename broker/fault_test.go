@@ -27,13 +27,14 @@ type faultFS struct {
 	mmaplog.FS
 	flush  atomic.Bool  // flushes give EIO
 	full   atomic.Bool  // allocations give ENOSPC
-	broken atomic.Int64 // reads of this byte of a file give EIO; 0: none
+	broken atomic.Int64 // reads of this byte of the first segment give EIO; 0: none
 	hold   sync.RWMutex // flushes wait while it is held
 }
 
 type faultFile struct {
 	mmaplog.File
-	fs *faultFS
+	fs      *faultFS
+	isFirst bool
 }
 
 func (f *faultFS) OpenFile(name string, flag int, perm fs.FileMode) (mmaplog.File, error) {
@@ -41,11 +42,11 @@ func (f *faultFS) OpenFile(name string, flag int, perm fs.FileMode) (mmaplog.Fil
 	if err != nil {
 		return nil, err
 	}
-	return &faultFile{file, f}, nil
+	return &faultFile{file, f, filepath.Base(name) == filepath.Base(mmaplog.SegmentPath("", 0))}, nil
 }
 
 func (f *faultFile) ReadAt(b []byte, off int64) (int, error) {
-	if at := f.fs.broken.Load(); at > 0 && off <= at && at < off+int64(len(b)) {
+	if at := f.fs.broken.Load(); f.isFirst && at > 0 && off <= at && at < off+int64(len(b)) {
 		return 0, syscall.EIO
 	}
 	return f.File.ReadAt(b, off)

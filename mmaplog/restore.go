@@ -5,26 +5,30 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"syscall"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/system/directio"
 )
 
 var (
 	// ErrNoGoodCopy means that no node has a good record at a position. For a single broker that is true of all damage.
 	ErrNoGoodCopy = errors.New("mmaplog: no node has a good copy of the record")
-	// ErrRestorePending means that a node that cannot be asked now may have a good copy of a damaged record. The record
-	// must not be treated as lost.
-	ErrRestorePending = errors.New("mmaplog: the record is damaged here, and a node that may have a good copy does not answer")
+	// ErrRestorePending means that a node that cannot be asked now, or a disk that reads nothing now, may have a good
+	// copy of a record. The record must not be treated as lost.
+	ErrRestorePending = errors.New("mmaplog: the record cannot be read here, and a node or disk that may have a good copy does not answer")
 )
 
 // Restore overwrites a damaged record with another node's copy. It waits for the network and the disk. It returns nil
 // if the record is now valid, ErrNoGoodCopy, or an error that matches ErrRestorePending.
 func (l *Log) Restore(position uint64) error {
 	if l.o.Fetch == nil {
-		return ErrNoGoodCopy
+		return l.confirmLoss(position)
 	}
 	raw, err := l.o.Fetch(position)
-	if err != nil {
+	if errors.Is(err, ErrNoGoodCopy) {
+		return l.confirmLoss(position)
+	} else if err != nil {
 		return err
 	}
 	h, _, _, err := codec.ReadRecord(raw)
@@ -41,6 +45,37 @@ func (l *Log) Restore(position uint64) error {
 	l.o.Logger.Warn("a damaged record was restored from another node: check this node's disk",
 		slog.Uint64("position", position), slog.Int("bytes", len(raw)))
 	return nil
+}
+
+// confirmLoss is the result of Restore if no other node has the record. A failed read proves a loss only while the disk
+// reads other places. Otherwise an outage of the disk would cost every record that is needed during it.
+func (l *Log) confirmLoss(position uint64) error {
+	_, err := l.ReadHeader(position)
+	if errors.Is(err, syscall.EIO) {
+		if !l.diskReads() {
+			return fmt.Errorf("%w: %w", ErrRestorePending, err)
+		}
+		_, err = l.ReadHeader(position) // the outage may just have ended
+	}
+	if err != nil {
+		return ErrNoGoodCopy
+	}
+	return nil
+}
+
+// diskReads reports whether the header of the newest segment can be read from the disk itself.
+func (l *Log) diskReads() bool {
+	list := l.segments.Load().list
+	if len(list) == 0 {
+		return false
+	}
+	f, err := directio.Open(l.o.FS.OpenFile, list[len(list)-1].path, os.O_RDONLY, 0)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	_, err = f.ReadAt(directio.Buffer(directio.Align), 0)
+	return err == nil
 }
 
 func (l *Log) overwrite(position uint64, raw []byte) error {
@@ -63,11 +98,11 @@ func (l *Log) overwrite(position uint64, raw []byte) error {
 	return err
 }
 
-// ReadWhole is ReadAt for one whole record. In a cluster it restores the record if it is damaged, and may return an
+// ReadWhole is ReadAt for one whole record. In a cluster it restores the record if it is damaged. It may return an
 // error that matches ErrRestorePending. The caller must still verify what it gets.
 func (l *Log) ReadWhole(dst []byte, position uint64) error {
 	err := l.ReadAt(dst, position)
-	if l.o.Fetch == nil || errors.Is(err, ErrRemoved) || errors.Is(err, ErrClosed) {
+	if l.o.Fetch == nil && !errors.Is(err, syscall.EIO) || errors.Is(err, ErrRemoved) || errors.Is(err, ErrClosed) {
 		return err
 	}
 	if h, _, _, bad := codec.ReadRecord(dst); err == nil && bad == nil && h.Position == position {
@@ -76,7 +111,7 @@ func (l *Log) ReadWhole(dst []byte, position uint64) error {
 	switch failed := l.Restore(position); {
 	case failed == nil:
 		if err = l.ReadAt(dst, position); err != nil && !errors.Is(err, ErrRemoved) && !errors.Is(err, ErrClosed) {
-			return fmt.Errorf("%w: %w", ErrRestorePending, err) // another node has the record, so it is not lost
+			return fmt.Errorf("%w: %w", ErrRestorePending, err) // there is a good copy, so the record is not lost
 		}
 		return err
 	case errors.Is(failed, ErrNoGoodCopy):

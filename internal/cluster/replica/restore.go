@@ -2,6 +2,7 @@ package replica
 
 import (
 	"errors"
+	"syscall"
 
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -45,7 +46,8 @@ func (n *instance) readCommitted(position uint64) (raw []byte, damaged bool) {
 		err = n.entries.log.ReadAt(raw, position)
 	}
 	if err != nil {
-		return nil, !errors.Is(err, mmaplog.ErrClosed) && !mmaplog.IsShortage(err)
+		// The nodes may share the cause of a failed read, and it may pass.
+		return nil, !errors.Is(err, mmaplog.ErrClosed) && !mmaplog.IsShortage(err) && !errors.Is(err, syscall.EIO)
 	}
 	return raw, false
 }

@@ -4,13 +4,11 @@ package slowread
 
 import (
 	"context"
-	"errors"
 	"io"
 	"io/fs"
-	"syscall"
 	"time"
-	"unsafe"
 
+	"github.com/leasemq/leasemq/internal/system/directio"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -21,8 +19,7 @@ const (
 	// leastBytes of the rate, which limits the operations per second too.
 	chunkBytes = 128 << 10
 	leastBytes = 32 << 10
-	// align suits the buffers, offsets and sizes of direct reads on all common disks.
-	align = 4096
+	align      = directio.Align
 )
 
 // FS is a file system whose files are read slowly. Only one goroutine may read from it.
@@ -34,17 +31,12 @@ type FS struct {
 
 // New wraps disk. Reads fail with the error of ctx once it has ended.
 func New(ctx context.Context, disk mmaplog.FS) *FS {
-	b := make([]byte, chunkBytes+align)
-	skip := -uintptr(unsafe.Pointer(unsafe.SliceData(b))) % align
-	return &FS{FS: disk, ctx: ctx, buffer: b[skip:][:chunkBytes]}
+	return &FS{FS: disk, ctx: ctx, buffer: directio.Buffer(chunkBytes)}
 }
 
 // OpenFile opens a file for ReadAt. On a file system without direct I/O, its reads go through the page cache.
 func (s *FS) OpenFile(name string, flag int, perm fs.FileMode) (mmaplog.File, error) {
-	f, err := s.FS.OpenFile(name, flag|direct, perm)
-	if errors.Is(err, syscall.EINVAL) {
-		f, err = s.FS.OpenFile(name, flag, perm)
-	}
+	f, err := directio.Open(s.FS.OpenFile, name, flag, perm)
 	if err != nil {
 		return nil, err
 	}

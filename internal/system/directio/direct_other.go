@@ -1,5 +1,5 @@
 //go:build !linux
 
-package slowread
+package directio
 
 const direct = 0

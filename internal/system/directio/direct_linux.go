@@ -1,4 +1,4 @@
-package slowread
+package directio
 
 import "syscall"
 

@@ -1,0 +1,28 @@
+// Package directio helps to read files past the page cache, which shows what the disk itself has.
+package directio
+
+import (
+	"errors"
+	"io/fs"
+	"syscall"
+	"unsafe"
+)
+
+// Align suits the buffers, offsets and sizes of direct reads on all common disks.
+const Align = 4096
+
+// Buffer returns an aligned buffer.
+func Buffer(bytes int) []byte {
+	b := make([]byte, bytes+Align)
+	skip := -uintptr(unsafe.Pointer(unsafe.SliceData(b))) % Align
+	return b[skip:][:bytes]
+}
+
+// Open opens a file for direct reads. On a file system without direct I/O, its reads go through the page cache.
+func Open[File any](open func(string, int, fs.FileMode) (File, error), name string, flag int, perm fs.FileMode) (File, error) {
+	f, err := open(name, flag|direct, perm)
+	if errors.Is(err, syscall.EINVAL) {
+		return open(name, flag, perm)
+	}
+	return f, err
+}
