@@ -93,10 +93,10 @@ func (c *LeaseClock) Tick(mono time.Duration) int64 {
 }
 
 // TickLeaseClock advances the lease clock. The clock stops MaxStepMs after the tick that first saw a pending commit,
-// and resumes with the first tick after that commit. Options.ReadIsLate stops it too.
-func (tx *Tx) TickLeaseClock() {
+// and resumes with the first tick after that commit. It also stops while readIsLate, which says that an answer with
+// leases has waited longer than MaxStepMs for a read.
+func (tx *Tx) TickLeaseClock(readIsLate bool) {
 	j := tx.j
-	readIsLate := j.o.ReadIsLate != nil && j.o.ReadIsLate()
 	if c, mono := &j.Lease, j.clock.Mono(); j.Stable() >= c.awaited && !readIsLate {
 		c.Tick(mono)
 		c.awaited = j.StableTarget()

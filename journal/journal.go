@@ -63,9 +63,6 @@ type Options struct {
 	// CheckDisk returns an error if the disk has no room for a write. It runs under the journal lock. If CheckDisk is
 	// nil, no write is refused for lack of disk space.
 	CheckDisk func(Need) error
-	// ReadIsLate reports whether an answer with leases has waited longer than MaxStepMs for a read. It runs under the
-	// journal lock, and may be nil.
-	ReadIsLate func() bool
 	// Failed reports whether the broker has failed, so that every write must be refused. It may be nil.
 	Failed func() bool
 

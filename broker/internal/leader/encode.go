@@ -56,12 +56,14 @@ func (en *encoder) readCheckpoints(w *Pop) (waiting []undeliverableRow) {
 	res.checkpoints = make([][]byte, len(res.rows))
 	for i := range res.rows {
 		row := &res.rows[i]
+		end := en.PopReads.Begin()
 		data, err := reader.Checkpoint(row.checkpoint)
 		if errors.Is(err, mmaplog.ErrRemoved) { // retention has copied it forward
 			var h node.History
 			h, err = en.HistoryOf(history.Message{Sub: w.subID, Queue: row.queue, Offset: row.offset})
 			data = h.Checkpoint
 		}
+		end(err)
 		if errors.Is(err, mmaplog.ErrRestorePending) {
 			waiting = append(waiting, undeliverableRow{popRow: *row, misplaced: true, why: err.Error()})
 		} else if err != nil {

@@ -120,7 +120,7 @@ func (tk *ticker) tickOnce(run background.Run, first bool) (more bool, held time
 	case tk.Options.Manual: // the test's clock outruns any disk
 		tk.Lease.Tick(tk.Clock.Mono())
 	default:
-		tk.Tx.TickLeaseClock()
+		tk.Tx.TickLeaseClock(tk.ReadIsLate())
 	}
 	if first && !tk.Stopping.Load() {
 		if nowMs := tk.Lease.Now(); nowMs-tk.indexedMs >= indexTickMs {

@@ -22,24 +22,23 @@ import (
 // node is closing.
 func (en *encoder) encodeFromDisk(w *Pop) []byte {
 	stopped := false
-	read := func(dst []byte, position uint64) (bool, error) {
-		end := en.PopReads.Begin()
-		err := en.Log.ReadAt(dst, position)
-		end(err)
-		stopped = stopped || errors.Is(err, mmaplog.ErrClosed)
-		return true, err
+	watched := func(read func([]byte, uint64) error) reader {
+		return func(dst []byte, position uint64) (bool, error) {
+			end := en.PopReads.Begin()
+			err := read(dst, position)
+			end(err)
+			stopped = stopped || errors.Is(err, mmaplog.ErrClosed)
+			return true, err
+		}
 	}
+	read := watched(en.Log.ReadAt)
 	waiting := en.readCheckpoints(w)
 	frame, err := en.appendAnswer(make([]byte, 0, en.popBytes(w)), w, read)
 	for err != nil || len(waiting) > 0 {
 		rows := waiting
 		if len(rows) == 0 {
 			w.readSingly = w.readSingly || err != errUndeliverable // the unreadable bytes may lie between the messages
-			rows = en.findUndeliverable(w, func(dst []byte, position uint64) (bool, error) {
-				err := en.Log.ReadWhole(dst, position)
-				stopped = stopped || errors.Is(err, mmaplog.ErrClosed)
-				return true, err
-			})
+			rows = en.findUndeliverable(w, watched(en.Log.ReadWhole))
 		}
 		if stopped {
 			return nil // a closed log says nothing about the messages

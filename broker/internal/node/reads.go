@@ -8,8 +8,9 @@ import (
 	"github.com/leasemq/leasemq/journal"
 )
 
-// readIsLate is journal.Options.ReadIsLate. Reads of the index do not count, because a pop needs them before its grant.
-func (nd *Node) readIsLate() bool {
+// ReadIsLate reports whether a read must stop the lease clock. Reads of the index do not count, because a pop needs them
+// before its grant.
+func (nd *Node) ReadIsLate() bool {
 	waited, _ := nd.PopReads.Look()
 	return waited > journal.MaxStepMs*time.Millisecond
 }
