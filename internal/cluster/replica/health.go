@@ -30,25 +30,39 @@ const (
 	abstainFor = 5 * time.Second
 	// suspectFor is the longest time for which a node that has given way does not report itself healthy.
 	suspectFor = 10 * time.Minute
-	// largeFrameBytes is the size of a frame that no network carries in small packets only.
-	largeFrameBytes = 4 << 10
+	// largeFrameBytes is the size of a frame that needs the largest packets of a network, even with jumbo frames.
+	largeFrameBytes = 10 << 10
 )
 
 // health is what a node knows of its own fitness. It outlives the engine.
 type health struct {
 	healthyAt atomic.Pointer[time.Time] // when the Raft loop last found nothing wrong; nil if it found something
-	// gaveWay is when the node last gave way, or nil. A large frame from another leader clears it.
-	gaveWay atomic.Pointer[time.Time]
+	// gaveWay is when the node last gave way, or nil. A large frame from another leader clears it, unless the cause
+	// was a read: a follower serves no pops, so it cannot tell whether those work again.
+	gaveWay atomic.Pointer[givenWay]
 	// roomWaits has the frames that cannot be stored yet.
 	roomWaits diskwatch.Watch
 
 	abstainsUntil time.Time // only the Raft loop uses it
 }
 
+// givenWay is the moment at which a sick leader began to give way.
+type givenWay struct {
+	at       time.Time
+	forReads bool
+}
+
+// noteFrame takes the size of a frame with a leader's entries.
+func (h *health) noteFrame(bytes int) {
+	if g := h.gaveWay.Load(); g != nil && !g.forReads && bytes >= largeFrameBytes {
+		h.gaveWay.CompareAndSwap(g, nil)
+	}
+}
+
 // isHealthy returns report.Healthy.
 func (h *health) isHealthy() bool {
 	at, gaveWay := h.healthyAt.Load(), h.gaveWay.Load()
-	return at != nil && time.Since(*at) < reportEvery && (gaveWay == nil || time.Since(*gaveWay) > suspectFor)
+	return at != nil && time.Since(*at) < reportEvery && (gaveWay == nil || time.Since(gaveWay.at) > suspectFor)
 }
 
 // watchHealth checks this node, and has a sick leader give way. It returns errReopen if the node must stop leading.
@@ -76,7 +90,7 @@ func (n *instance) giveWayIfSick() error {
 		l.givingWay = time.Time{}
 	case l.givingWay.IsZero():
 		l.givingWay = time.Now()
-		n.r.health.gaveWay.Store(new(l.givingWay))
+		n.r.health.gaveWay.Store(&givenWay{l.givingWay, n.readProblem(sickAfter) != ""})
 		n.r.logger.Error("this node gives up the lead, because it cannot serve and the other voters are healthy", "why", why)
 		n.handOver(func(p *peerState, _ *tracker.Progress) bool { return p.isHealthy() })
 	case time.Since(l.givingWay) > transferTime:

@@ -92,7 +92,7 @@ func (c *cluster) sendLarge() (confirmed *atomic.Int64, stop func()) {
 	var sending sync.WaitGroup
 	sending.Go(func() {
 		for ; ctx.Err() == nil; time.Sleep(500 * time.Millisecond) {
-			if _, err := p.Send(ctx, &client.Message{Topic: "large", Body: make([]byte, 5000)}); err == nil {
+			if _, err := p.Send(ctx, &client.Message{Topic: "large", Body: make([]byte, largeFrameBytes)}); err == nil {
 				confirmed.Add(1)
 			}
 		}
@@ -152,6 +152,37 @@ func TestLeadDoesNotCircleAmongSickNodes(t *testing.T) {
 	}
 }
 
+// A follower serves no pops, so it cannot tell that its index is as unreadable as the leader's.
+func TestLeadDoesNotCircleAmongNodesThatCannotReadTheirIndex(t *testing.T) {
+	tell(t, nil, func(t *testing.T, s *story) {
+		s.sendBacklog()
+		for _, x := range s.nodes {
+			x.shutDown() // so that the index is not in memory
+			x.start()
+			s.eventually("the node has caught up", time.Minute, s.isWhole)
+		}
+		time.Sleep(2 * healthyAfter)
+		before := s.terms.Load()
+		for _, x := range s.nodes {
+			x.indexHangs.Store(true)
+			defer x.wake()
+		}
+		_, stop := s.sendLarge()
+		defer stop()
+		_, stopWorkers := s.work("g", 1)
+		defer stopWorkers()
+		for range 45 {
+			time.Sleep(time.Second)
+			for _, x := range s.nodes { // the read returns at last, and lets a former leader reopen its engine
+				x.indexHangs.Store(x.replica.current.Load() != nil)
+			}
+		}
+		if changes := s.terms.Load() - before; changes > 2 {
+			t.Errorf("the lead has moved %d times", changes)
+		}
+	})
+}
+
 func TestLeaderThatCannotReadItsIndexGivesWay(t *testing.T) {
 	for name, fault := range map[string]func(*node) *atomic.Bool{
 		"reads hang": func(x *node) *atomic.Bool { return &x.indexHangs },
@@ -180,44 +211,71 @@ func TestLeaderThatCannotReadItsIndexGivesWay(t *testing.T) {
 	}
 }
 
-func TestHangingReadsExpireNothing(t *testing.T) {
-	t.Run("in a cluster", func(t *testing.T) {
-		tell(t, nil, func(_ *testing.T, s *story) { s.wantNoExpiryWhileReadsHang() })
-	})
-	t.Run("on a single broker", func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) {
-			s := &story{ctx: t.Context(), cluster: newCluster(t, 1, 0, nil)}
-			s.runAlone(s.add(), s.wantNoExpiryWhileReadsHang)
-		})
-	})
-}
-
-func (s *story) wantNoExpiryWhileReadsHang() {
-	must(s.t, s.CreateGroupWith(s.ctx, "short", client.GroupOptions{Invisible: 2 * time.Second, MaxExpiries: 5}))
-	s.send("job")
-	s.fill(600)
-	for _, x := range s.nodes {
-		x.readsHang.Store(true)
-	}
-	attempts := make(chan int, 8)
+// work runs idle workers until stop is called. The channel gets the attempt numbers of their first jobs.
+func (s *story) work(group string, workers int) (attempts chan int, stop func()) {
+	attempts = make(chan int, 8)
 	var working sync.WaitGroup
-	defer working.Wait()
-	ctx, stop := context.WithCancel(s.ctx)
-	defer stop()
-	for range cap(attempts) {
+	ctx, cancel := context.WithCancel(s.ctx)
+	for range workers {
 		working.Go(func() {
-			_ = s.Consumer("short", topic, client.ConsumerOptions{Workers: 1}).Run(ctx, func(_ context.Context, d *client.Delivery) error {
-				attempts <- int(d.Attempt)
+			_ = s.Consumer(group, topic, client.ConsumerOptions{Workers: 1}).Run(ctx, func(_ context.Context, d *client.Delivery) error {
+				select {
+				case attempts <- int(d.Attempt):
+				default:
+				}
 				return nil
 			})
 		})
 	}
+	return attempts, func() { cancel(); working.Wait() }
+}
+
+func TestSickReadsCostNoJob(t *testing.T) {
+	hang := func(x *node) *atomic.Bool { return &x.readsHang }
+	fail := func(x *node) *atomic.Bool { return &x.readsFail }
+	wantAttempt := func(s *story, got, want int) {
+		if got != want {
+			s.t.Errorf("the job has run as attempt %d, want %d", got, want)
+		}
+	}
+	for name, check := range map[string]func(*story){
+		"reads hang":                func(s *story) { wantAttempt(s, s.runJobAfter(hang, false), 1) },
+		"reads of checkpoints hang": func(s *story) { wantAttempt(s, s.runJobAfter(hang, true), 2) },
+		"reads fail":                func(s *story) { s.runJobAfter(fail, false) }, // each withdrawn lease has a number
+	} {
+		t.Run(name+" in a cluster", func(t *testing.T) {
+			tell(t, nil, func(_ *testing.T, s *story) { check(s) })
+		})
+		t.Run(name+" on a single broker", func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := &story{ctx: t.Context(), cluster: newCluster(t, 1, 0, nil)}
+				s.runAlone(s.add(), func() { check(s) })
+			})
+		})
+	}
+}
+
+// runJobAfter gives all nodes a fault for 28 s, while workers ask for a job with a lease of 2 s. The job must run
+// afterwards.
+func (s *story) runJobAfter(fault func(*node) *atomic.Bool, hasCheckpoint bool) (attempt int) {
+	must(s.t, s.CreateGroupWith(s.ctx, "short", client.GroupOptions{Invisible: 2 * time.Second, MaxExpiries: 5}))
+	s.send("job")
+	if hasCheckpoint {
+		session, err := s.Register(s.ctx, "short", client.RegisterOptions{})
+		must(s.t, err)
+		must(s.t, s.pop(session)[0].SaveCheckpoint(s.ctx, []byte("half")))
+		must(s.t, session.Close(s.ctx))
+	}
+	s.fill(600)
+	for _, x := range s.nodes {
+		fault(x).Store(true)
+	}
+	attempts, stop := s.work("short", 8)
+	defer stop()
 	time.Sleep(28 * time.Second)
 	for _, x := range s.nodes {
-		x.wake()
+		fault(x).Store(false)
 	}
 	s.eventually("the job has run", 5*time.Second, func() bool { return len(attempts) > 0 })
-	if attempt := <-attempts; attempt != 1 {
-		s.t.Errorf("the job has run as attempt %d", attempt)
-	}
+	return <-attempts
 }

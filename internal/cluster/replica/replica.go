@@ -177,9 +177,7 @@ func (r *Replica) Receive(from string, frame []byte) error {
 		}
 		return nil
 	}
-	if len(frame) >= largeFrameBytes {
-		r.health.gaveWay.Store(nil)
-	}
+	r.health.noteFrame(len(frame))
 	if n.awaitRoom(len(frame)) != nil {
 		return nil
 	}
