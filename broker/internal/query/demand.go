@@ -3,6 +3,7 @@ package query
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/heartbeat"
@@ -26,15 +27,16 @@ func (qs *Queries) showDemand(o *request.Request, r *protocol.NameRequest) {
 	}
 }
 
-// demandOfNamed returns the demand of a group, or 0 if it does not exist. It takes the lock.
-func (qs *Queries) demandOfNamed(name string) uint64 {
+// demandOfNamed returns the demand of a group, or 0 if it does not exist. It takes the lock, and also returns for how
+// long it held it.
+func (qs *Queries) demandOfNamed(name string) (handlers uint64, held time.Duration) {
 	qs.Lock()
 	defer qs.Unlock()
-	g, ok := qs.State.Sessions.GroupNamed(name)
-	if !ok {
-		return 0
+	began := time.Now()
+	if g, ok := qs.State.Sessions.GroupNamed(name); ok {
+		handlers = qs.demandOf(&g)
 	}
-	return qs.demandOf(&g)
+	return handlers, time.Since(began)
 }
 
 // demandOf returns how many handlers a group could keep busy now. The caller holds the lock.

@@ -50,9 +50,13 @@ func (qs *Queries) Groups() []string {
 // so the results are not from a single moment. Deleted groups are skipped.
 func (qs *Queries) EachGroup(groups []string, visit func(*GroupFigures) bool) {
 	var last GroupFigures
+	var rest node.Rest
+	var held time.Duration
 	qs.eachGroup(groups, func(f *GroupFigures, oldest *oldestWaiting) bool {
 		if f.Group != last.Group {
-			last.Group, last.Demand = f.Group, qs.demandOfNamed(f.Group)
+			rest.Take(held, qs.Sleep)
+			last.Group = f.Group
+			last.Demand, held = qs.demandOfNamed(f.Group)
 		}
 		f.Oldest, f.Demand = qs.waitedFor(oldest), last.Demand
 		return visit(f)
