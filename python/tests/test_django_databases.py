@@ -123,6 +123,49 @@ def test_connections_are_handled_without_the_command_too(project, sender):
     assert project.drain() == ["None", "None"]
 
 
+def test_a_job_leaves_nothing_behind_for_the_next_one(project, sender):
+    project.write(f"""
+        import gc, django
+        from django.conf import settings
+        from django.core.cache import caches
+        from django.db import connection, transaction
+        from django.utils import timezone, translation
+        settings.configure(DATABASES={{"default": {SQLITE}}})
+        django.setup()
+        connection.cursor().execute("create table if not exists t (n)")
+        timezone.activate(timezone.get_fixed_timezone(60))
+        first_cache = caches["default"]
+        gc.disable()
+
+        def insert():
+            with transaction.atomic():
+                yield connection.cursor().execute("insert into t values (1)")
+
+        @app.handler("t", group="g")
+        def handle(job):
+            with transaction.atomic():
+                gc.collect()
+                rows = connection.cursor().execute("select * from t").fetchall()
+                note(rows, connection.in_atomic_block, translation.get_language(), timezone.get_current_timezone())
+            assert caches["default"] is not first_cache
+            caches["default"].close = lambda: note("closed")
+            translation.activate("de")
+            timezone.activate(timezone.get_fixed_timezone(120))
+            if job.text() == "generator":
+                next(inserting := insert())
+                cycle = [inserting]
+                cycle.append(cycle)
+            else:
+                transaction.atomic().__enter__()
+                connection.cursor().execute("insert into t values (2)")
+    """)
+    project.group("--max-failures", "1")
+    for body in ("generator", "block", "block"):
+        sender.send("t", body, key="one queue")
+    assert project.drain() == ["[] True en-us +0100", "closed"] * 3
+    assert project.dead_bodies() == []
+
+
 @long
 @pytest.mark.parametrize(
     ("kind", "settings", "failures"),

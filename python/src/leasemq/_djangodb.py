@@ -1,30 +1,70 @@
-"""Django's database connections around jobs. Django itself looks after them only around web requests."""
+"""Django's connections, language and time zone around jobs. Django itself looks after them only in web requests."""
 
 from __future__ import annotations
 
+import gc
+import logging
 import sys
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, suppress
 
 from ._app import AroundHook
 
 
 def hooks() -> list[tuple[AroundHook, bool]]:
-    """Returns entries for Registry.around if the application has set Django up, and otherwise none."""
+    """Returns entries for Registry.around if the application has set Django up, and otherwise none.
+
+    Call it after the startup hooks, and before their context is copied for the handlers.
+    """
     registry = sys.modules.get("django.apps")
     if registry is None or not registry.apps.ready:
         return []
     from asgiref.sync import ThreadSensitiveContext, sync_to_async
+    from django.core.cache import caches
     from django.db import close_old_connections, connections, reset_queries
+    from django.utils import timezone, translation
+
+    # Django keeps cache clients in context variables, so all jobs would share those that the startup has made.
+    caches.close_all()
+    for alias in caches:
+        with suppress(AttributeError):
+            del caches[alias]
+
+    def discard_open_transactions() -> None:
+        """Django never reopens a connection that was closed within atomic, so all later jobs would fail."""
+        for connection in connections.all(initialized_only=True):
+            if connection.in_atomic_block:
+                logging.getLogger("leasemq").error(
+                    "an earlier job did not leave its atomic block on the database %r, so its changes were rolled back",
+                    connection.alias,
+                )
+                gc.collect()  # an abandoned generator must leave its block now, and not in a later job's transaction
+                connection.close()
+                del connections[connection.alias]
 
     @contextmanager
     def refresh_connections(_: object) -> Iterator[None]:
         reset_queries()
+        discard_open_transactions()
         close_old_connections()
         try:
             yield
         finally:
             close_old_connections()
+            caches.close_all()
+
+    @contextmanager
+    def restore_locale(_: object) -> Iterator[None]:
+        # Activating the defaults would fail in a project without their files, even if it never uses them.
+        language = translation.get_language()
+        try:
+            with timezone.override(getattr(timezone._active, "value", None)):
+                yield
+        finally:
+            if language is None:
+                translation.deactivate_all()
+            elif translation.get_language() != language:
+                translation.activate(language)
 
     @asynccontextmanager
     async def use_own_thread(_: object) -> AsyncIterator[None]:
@@ -35,4 +75,4 @@ def hooks() -> list[tuple[AroundHook, bool]]:
             finally:
                 await sync_to_async(connections.close_all)()
 
-    return [(refresh_connections, False), (use_own_thread, True)]
+    return [(refresh_connections, False), (restore_locale, False), (use_own_thread, True)]
