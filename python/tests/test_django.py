@@ -1,6 +1,7 @@
 """The backend for django.tasks, with real workers. This process takes the part of the web server."""
 
 import asyncio
+import json
 import shutil
 import subprocess
 import sys
@@ -20,6 +21,7 @@ from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist, TaskRes
 from django.test import override_settings
 
 import leasemq
+from leasemq.django import _tasks
 
 APPS = ["leasemq.django"]
 settings.configure(INSTALLED_APPS=APPS)
@@ -179,6 +181,27 @@ def test_a_worker_runs_only_tasks_whatever_a_message_names(site, sender):
     for id in ("", "123", None, "00000001-0000000000000001", foreign.id, *(job.id for job in sent)):
         with pytest.raises(TaskResultDoesNotExist):
             default_task_backend.get_result(id)
+
+
+def test_a_compressed_job_from_another_program_has_a_result(site):
+    site.configure()
+    body = json.dumps({"args": ["7" + " " * 5000]})
+    said = site.project.broker.run("send", "--topic", "django-default", "--tag", "django_tasks.act", "-o", "json", body)
+    site.drain()
+    assert tasks.act.get_result(json.loads(said)["id"]).return_value == 7
+
+
+def test_only_a_module_for_another_queue_is_skipped(tmp_path, monkeypatch, caplog):
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setitem(sys.modules, "celery", None)
+    for name, needed in (("reusable", "celery"), ("broken", "misspelled")):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "tasks.py").write_text(f"import {needed}")
+    with override_settings(INSTALLED_APPS=[*APPS, "reusable"]):
+        assert "django_tasks.echo" in _tasks.discover()
+    assert "skipped reusable.tasks, which needs celery" in caplog.text
+    with override_settings(INSTALLED_APPS=[*APPS, "broken"]), pytest.raises(ModuleNotFoundError, match="misspelled"):
+        _tasks.discover()
 
 
 def test_the_app_of_a_backend_adds_its_hooks_and_handlers(site, sender):

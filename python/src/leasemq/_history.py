@@ -41,6 +41,7 @@ class History(NamedTuple):
     answer: WaitAnswer
     tag: str
     body: bytes
+    """Empty if another client has compressed it."""
     sent_at: datetime
     attempts: list[PastAttempt]
     """The last 16, oldest first."""
@@ -117,11 +118,12 @@ def _parse_peek(body: bytes) -> bytes:
 
 
 def _parse_record(record: bytes) -> tuple[str, bytes]:
-    """Returns the tag and the body. A body that another client has compressed stays compressed."""
+    """Returns the tag and the body. The package cannot decompress, so it returns a compressed body as empty."""
     message = record[_RECORD_MESSAGE]
-    _, _, *lengths, body_bytes, _ = _wire._MESSAGE_HEAD.unpack_from(message)
+    compression, _, *lengths, body_bytes, _ = _wire._MESSAGE_HEAD.unpack_from(message)
     body_at = len(message) - body_bytes
-    return message[body_at - sum(lengths) :][: lengths[0]].decode(errors="replace"), message[body_at:]
+    tag = message[body_at - sum(lengths) :][: lengths[0]].decode(errors="replace")
+    return tag, b"" if compression else message[body_at:]
 
 
 def _parse_attempts(body: bytes) -> list[PastAttempt]:

@@ -14,17 +14,17 @@ from typing import Any
 from django.conf import settings
 from django.tasks import Task, TaskResult, TaskResultStatus
 from django.utils import timezone
-from django.utils.module_loading import autodiscover_modules
 
 from .._definition import CannotRun
 from .._message import to_json
+from ._modules import import_task_modules
 
 _known: dict[str, Task] = {}
 
 
 def discover() -> dict[str, Task]:
     """Imports the module ``tasks`` of each installed app, and returns the tasks of all imported modules by path."""
-    autodiscover_modules("tasks")
+    import_task_modules()
     for module in list(sys.modules.values()):
         # Neither vars nor isinstance is used, because both would load lazy objects.
         members = object.__getattribute__(module, "__dict__") if issubclass(type(module), type(sys)) else {}

@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError, CommandParser
-from django.utils.module_loading import autodiscover_modules
 
 from .... import _launch
 from ...._app import App
 from ...._errors import BinaryNotFound
+from ..._modules import import_task_modules
 
 
 class Command(BaseCommand):  # type: ignore[misc]
@@ -41,7 +41,7 @@ class Command(BaseCommand):  # type: ignore[misc]
                 return _load_backend(backend, queue)
             if queue:
                 raise _launch.UsageError("an App has no queues; use --topic with --app")
-            autodiscover_modules("tasks")
+            import_task_modules()
             return _launch.import_app(app), []
 
         try:
