@@ -152,7 +152,7 @@ func (t *Table) NextOpen(slot uint32, after OpenKey, nowMs int64) (k OpenKey, ok
 func (t *Table) EachOfKey(k OpenKey, onlyReady bool, visit func(offset uint64, blocked bool) bool) {
 	x := t.keyQueues.At(k.keyQueue)
 	g := t.keyedGroups[t.keys.rows.At(x.key).group]
-	ordered := g != nil && g.Ordered
+	ordered := g != nil && g.Ordered && k.Key != NoKey // a group that was fair may still have such a key queue
 	i := x.ready.head
 	visitReadyBelow := func(end uint64) bool {
 		for ; i != 0 && t.entries.At(i).offset < end; i = t.entries.At(i).next {
