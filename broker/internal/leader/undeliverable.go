@@ -64,6 +64,7 @@ func (en *encoder) encodeFromDisk(w *Pop) []byte {
 type undeliverableRow struct {
 	popRow
 	misplaced bool // the index points to no record or to another one
+	pending   bool // it cannot be read now, but a good copy may exist
 	gone      bool // its segment was removed; retention may have copied it
 	late      bool // it has missed its start deadline
 	why       string
@@ -75,13 +76,14 @@ func (en *encoder) findUndeliverable(w *Pop, read reader) (bad []undeliverableRo
 		row := w.result.rows[i]
 		record := make([]byte, row.size)
 		_, err := read(record, row.position)
-		misplaced := errors.Is(err, mmaplog.ErrRestorePending) // the message waits in the same way
+		pending := errors.Is(err, mmaplog.ErrRestorePending)
+		misplaced := pending // the message waits in the same way
 		if err == nil {
 			misplaced, err = checkRecord(w, &row, record)
 		}
 		if err != nil {
 			gone := errors.Is(err, mmaplog.ErrRemoved)
-			bad = append(bad, undeliverableRow{popRow: row, misplaced: misplaced || gone, gone: gone, why: err.Error()})
+			bad = append(bad, undeliverableRow{popRow: row, misplaced: misplaced || gone, pending: pending, gone: gone, why: err.Error()})
 		} else if en.isLate(&row, record) {
 			if en.runsAlthoughLate(w, &row) {
 				w.result.rows[i].allowLate = true
@@ -232,13 +234,17 @@ func (en *encoder) skipRow(w *Pop, row *undeliverableRow) {
 		en.waiting.leaseEnded(w.subID, row.queue, w.session)
 	}
 	topic, group, bad := w.topic, w.group, *row
+	name := en.State.Topics.Name(en.State.Topics.SlotOf(topic))
 	en.Later(func() {
 		what := "a damaged message was skipped"
 		if bad.misplaced {
 			what = "the queue index points to the wrong record and is being repaired from the log"
+			if bad.pending {
+				what = "a message cannot be read now, and is delivered later"
+			}
 			en.Mender.Wrong(topic, bad.queue)
 		}
-		en.Logger.Error(what, "topic", topic, "queue", bad.queue, "offset", bad.offset,
+		en.Logger.Error(what, "topic", name, "queue", bad.queue, "offset", bad.offset,
 			"position", bad.position, "group", group, "why", bad.why)
 	})
 }

@@ -2,7 +2,9 @@ package replica
 
 import (
 	"context"
+	"regexp"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -24,6 +26,7 @@ type rankedLoad struct {
 	askedAt time.Time // when the pop that got the newest job was sent
 	high    int       // high jobs since the last other one
 	failed  int       // failed requests that may still take a high job unnoticed, because they can arrive late
+	logRead int       // how much of the cluster's log countUnreadable has read
 }
 
 func (c *cluster) startRankedLoad() *rankedLoad {
@@ -77,7 +80,9 @@ func (l *rankedLoad) check(d *client.Delivery, askedAt time.Time) {
 		l.c.t.Errorf("%v started at most %v after the previous job, at a rate of %d per second", d, apart, ratedStarts)
 	}
 	l.askedAt = askedAt
-	switch {
+	switch ranOut := l.countUnreadable(); {
+	case ranOut:
+		l.stop()
 	case d.Queue != int(d.Priority()):
 		l.c.t.Errorf("%v has the priority %s", d, d.Priority())
 	case d.Priority() == client.PriorityHigh:
@@ -89,6 +94,20 @@ func (l *rankedLoad) check(d *client.Delivery, askedAt time.Time) {
 	case d.Attempt == 1:
 		l.high, l.failed = 0, l.failed-max(9-l.high, 0)
 	}
+}
+
+// unreadableHigh matches the report of a high job that a pop has taken, but that the leader's disk could not read.
+var unreadableHigh = regexp.MustCompile(`is delivered later" node=\w+ topic=` + rankedTopic + ` queue=1 offset=(\d+)`)
+
+// countUnreadable counts those jobs like delivered ones, and reports whether they have used up the high jobs.
+func (l *rankedLoad) countUnreadable() (ranOut bool) {
+	text := l.c.logged()
+	for _, match := range unreadableHigh.FindAllStringSubmatch(text[l.logRead:], -1) {
+		offset, _ := strconv.Atoi(match[1])
+		l.high, ranOut = l.high+1, ranOut || offset > rankedHigh-20
+	}
+	l.logRead = len(text)
+	return ranOut
 }
 
 func (l *rankedLoad) finish() {
