@@ -124,3 +124,23 @@ func TestDemandGivesTheRoomOfAKeyToQueuesThatHaveRoom(t *testing.T) {
 	d.commit()
 	d.wantDemand("with two keys in each of two queues", 2)
 }
+
+func TestDemandOfALargeBacklogFollowsItsKeys(t *testing.T) {
+	const queues, jobs = 8, 3 * 4096
+	for _, c := range []struct{ keys, least, most int }{{16, 16, 16 + queues}, {jobs, jobs, jobs}} {
+		d := newDemandRig(t, protocol.GroupRules{Ordered: true, MaxInFlight: 10_000})
+		d.c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "more", Queues: queues}, nil)
+		d.c.pop(popRequest(d.session, "more", 1))
+		messages := make([]codec.Message, jobs)
+		for i := range messages {
+			messages[i].OrderKey = fmt.Sprint(i % c.keys)
+		}
+		for batch := range slices.Chunk(messages, 512) {
+			d.c.send("more", batch...)
+			d.commit()
+		}
+		if got := d.demand(); got < c.least || got > c.most {
+			t.Errorf("the demand of %d keys is %d, want %d to %d", c.keys, got, c.least, c.most)
+		}
+	}
+}

@@ -48,7 +48,8 @@ func (qs *Queries) demandOf(g *heartbeat.Group) uint64 {
 	}
 	var sum demand.Group
 	laggingQueues := uint64(0)
-	count := startCount{qs: qs, group: g.ID, nowMs: nowMs, keysLeft: keysPerReport, entriesLeft: keysPerReport}
+	count := startCount{qs: qs, group: g.ID, nowMs: nowMs, keysLeft: keysPerReport, skipsLeft: keysPerReport}
+	count.planSample(subs, g.Rules.MaxInFlight)
 	for _, slot := range subs {
 		sub := st.Leases.At(slot)
 		for q, queueSlot := range st.Topics.QueuesOf(st.Topics.SlotOf(sub.Topic)) {
@@ -82,16 +83,40 @@ type startCount struct {
 	group uint32
 	nowMs int64
 
-	keysLeft, entriesLeft int                        // how many more keys and index entries it may read
-	keyRooms              map[uint64]lease.Startable // what is left to each key that it has met
-	queueRoom             lease.Startable            // what is left to the current queue
+	keysLeft, skipsLeft      int                        // how many more keys it may read, and delivered jobs it may skip
+	entriesLeft              uint64                     // how many more index entries it may read
+	unsortedLeft, queuesLeft uint64                     // the unsorted jobs that it has yet to count, and their queues
+	keyRooms                 map[uint64]lease.Startable // what is left to each key that it has met
+	queueRoom                lease.Startable            // what is left to the current queue
 
 	backlogs []lease.KeyBacklog // reused between queues
 }
 
+// planSample counts the unsorted jobs of the queues that will share the index entries.
+func (c *startCount) planSample(subs []uint32, maxInFlight uint32) {
+	st := c.qs.State
+	if !st.Leases.LimitsKeys(c.group) {
+		return
+	}
+	c.entriesLeft = keysPerReport
+	for _, slot := range subs {
+		for q, queueSlot := range st.Topics.QueuesOf(st.Topics.SlotOf(st.Leases.At(slot).Topic)) {
+			pos := st.Leases.Position(slot, uint16(q))
+			if n := c.unsortedIn(queueSlot, &pos); n > 0 && pos.Leased < maxInFlight {
+				c.unsortedLeft, c.queuesLeft = c.unsortedLeft+n, c.queuesLeft+1
+			}
+		}
+	}
+}
+
+// unsortedIn returns the number of ready jobs in a queue whose keys only the index knows.
+func (c *startCount) unsortedIn(queueSlot uint32, pos *lease.Position) uint64 {
+	return c.qs.State.Topics.Queue(queueSlot).Next - pos.Next - uint64(pos.Ahead) + uint64(pos.Ready)
+}
+
 // ofQueue counts the jobs of a queue that has room for so many more leases.
 func (c *startCount) ofQueue(slot uint32, q uint16, queueSlot uint32, pos *lease.Position, room uint64) lease.Startable {
-	unsorted := c.qs.State.Topics.Queue(queueSlot).Next - pos.Next - uint64(pos.Ahead) + uint64(pos.Ready)
+	unsorted := c.unsortedIn(queueSlot, pos)
 	if room == 0 || !c.qs.State.Leases.LimitsKeys(c.group) {
 		n := min(unsorted+uint64(pos.Parked+pos.Returned), room)
 		return lease.Startable{Allowed: n, Due: n}
@@ -136,22 +161,32 @@ func (c *startCount) ofKeyQueues(slot uint32, q uint16, pos *lease.Position) (su
 }
 
 // ofUnsorted counts the n ready jobs whose keys only the index knows. While all handlers are busy, every new job is
-// such a job. A job whose key cannot be read counts as having none. The jobs beyond the sample are estimated, as at
-// least one.
+// such a job. A job whose key cannot be read counts as having none.
+//
+// The jobs beyond the sample are estimated, as at least one. The estimate follows the second half of the sample, because
+// the first jobs of a key use up its room, and more jobs of the same keys add nothing.
 func (c *startCount) ofUnsorted(slot uint32, q uint16, queueSlot uint32, pos *lease.Position, n uint64) (sum lease.Startable) {
+	size := c.sampleSize(n)
+	if size == 0 {
+		return lease.Startable{Allowed: n, Due: n}
+	}
 	leases, read := c.qs.State.Leases, uint64(0)
+	var firstHalf lease.Startable
 	take := func(offset uint64) {
 		entry, ok := c.qs.EntryOf(queueSlot, offset)
-		if read++; !ok || !c.qs.IsValidEntry(entry) {
+		if !ok || !c.qs.IsValidEntry(entry) {
 			entry.OrderHash = 0
 		}
 		c.take(&sum, entry.OrderHash, 1)
+		if read++; read == size/2 {
+			firstHalf = sum
+		}
 	}
-	if pos.Ready > 0 && c.entriesLeft > 0 {
+	if pos.Ready > 0 {
 		var returned []uint64
 		note := func(offset uint64, _ bool) bool {
 			returned = append(returned, offset)
-			return len(returned) < c.entriesLeft
+			return uint64(len(returned)) < size
 		}
 		leases.EachReady(slot, q, func(offset uint64) bool { return note(offset, false) })
 		leases.EachUnseen(slot, q, note)
@@ -159,18 +194,30 @@ func (c *startCount) ofUnsorted(slot uint32, q uint16, queueSlot uint32, pos *le
 		for _, offset := range returned {
 			take(offset)
 		}
-		c.entriesLeft -= len(returned)
 	}
-	for offset := pos.Next; read < n && c.entriesLeft > 0; offset, c.entriesLeft = offset+1, c.entriesLeft-1 {
+	for offset := pos.Next; read < size; offset++ {
 		if pos.Ahead == 0 || !leases.Known(slot, q, offset) {
 			take(offset)
+		} else if c.skipsLeft--; c.skipsLeft < 0 {
+			return lease.Startable{Allowed: sum.Allowed + n - read, Due: sum.Due + n - read}
 		}
 	}
-	if read == 0 {
-		return lease.Startable{Allowed: n, Due: n}
-	}
-	if unread := n - read; unread > 0 {
-		sum.Allowed, sum.Due = sum.Allowed+max(unread*sum.Allowed/read, 1), sum.Due+max(unread*sum.Due/read, 1)
+	if read < n {
+		estimate := func(all, first uint64) uint64 { return all + max((n-read)*(all-first)/(read-size/2), 1) }
+		return lease.Startable{Allowed: estimate(sum.Allowed, firstHalf.Allowed), Due: estimate(sum.Due, firstHalf.Due)}
 	}
 	return sum
+}
+
+// sampleSize returns how many of the n unsorted jobs of the current queue to read. The queues share the entries equally,
+// and a queue also gets those that the later ones do not need.
+func (c *startCount) sampleSize(n uint64) uint64 {
+	if n == 0 {
+		return 0
+	}
+	c.unsortedLeft -= n
+	share := (c.entriesLeft + c.queuesLeft - 1) / c.queuesLeft
+	size := min(n, max(share, c.entriesLeft-min(c.entriesLeft, c.unsortedLeft)))
+	c.entriesLeft, c.queuesLeft = c.entriesLeft-size, c.queuesLeft-1
+	return size
 }
