@@ -66,6 +66,31 @@ func TestJobStatesHaveOneName(t *testing.T) {
 	})
 }
 
+func TestJobIsShownAsReadyIfItsKeyHasRoom(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		commandLine(t, b, "topic create jobs --queues 1")
+		commandLine(t, b, "group create g --topic jobs --max-per-key 2")
+		at(t, b, numbered(5), "send", "--topic", "jobs", "--order-key", "a")
+		c := dial(t, b)
+		s, err := c.Register(within(t), "g", client.RegisterOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if batch, err := s.Pop(within(t), client.PopOptions{Topic: "jobs", Max: 5}); err != nil || len(batch.Deliveries) != 2 {
+			t.Fatalf("pop: %+v, %v", batch, err)
+		}
+		commandLine(t, b, "group update g --max-per-key 4")
+		time.Sleep(time.Second)
+		for offset, state := range []string{"leased", "leased", "ready", "ready", "blocked"} {
+			text := commandLine(t, b, fmt.Sprint("message show --topic jobs --queue 0 --offset ", offset)).stdout
+			if !regexp.MustCompile(`\ng +` + state + ` `).MatchString(text) {
+				t.Errorf("job %d is not shown as %s:\n%s", offset, state, text)
+			}
+		}
+	})
+}
+
 func TestHelpUsesTheStandardTerms(t *testing.T) {
 	t.Parallel()
 	unusual := regexp.MustCompile(`(?i)\b(settle[sd]?|parked|backing off|(given?|gives) (out|back)|figures?|anew|mend|` +

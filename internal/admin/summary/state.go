@@ -3,7 +3,6 @@ package summary
 import (
 	"context"
 	"errors"
-	"slices"
 
 	"github.com/leasemq/leasemq/client"
 )
@@ -22,31 +21,24 @@ func StateName(state client.JobState, ending client.Ending) string {
 	return string(state)
 }
 
-// StateOf returns the name of a job's state. stored is the job's message, or nil if it could not be read. A job counts
-// as blocked if the broker lists its order key among the keys with blocked messages.
+// StateOf returns the name of a job's state. stored is the job's message, or nil if it could not be read. Only WAIT
+// tells a blocked job from a ready one.
 func StateOf(ctx context.Context, c *client.Client, job *client.JobStatus, stored *client.StoredMessage) string {
 	switch {
 	case job.State != client.JobWaiting:
 		return StateName(job.State, job.Ending)
 	case job.Left > 0:
 		return "retrying"
-	case stored != nil && stored.OrderKey() != "" && blocksMessages(ctx, c, job.Group, stored):
+	case stored == nil || stored.OrderKey() == "":
+		return "ready"
+	}
+	switch view, err := c.PollJob(ctx, client.JobRef{Topic: stored.Topic, Group: job.Group, ID: stored.ID}, 0); {
+	case err != nil && !errors.Is(err, client.ErrGroupMode): // an assigned group blocks no job
+		return "ready or blocked"
+	case view.State == "blocked":
 		return "blocked"
 	}
 	return "ready"
-}
-
-// blocksMessages reports whether the order key of m blocks messages of a group. Errors count as no: the broker may be
-// too old for order keys, or the group may just have been deleted.
-func blocksMessages(ctx context.Context, c *client.Client, group string, m *client.StoredMessage) bool {
-	rows, err := c.Backlog(ctx, client.BacklogFilter{Group: group, Topic: m.Topic})
-	if err != nil || len(rows) == 0 || rows[0].ForKeys == 0 {
-		return false
-	}
-	keys, _ := c.Keys(ctx, group)
-	g, err := c.ShowGroup(ctx, group)
-	return err == nil &&
-		slices.ContainsFunc(keys, func(k client.Key) bool { return k.Key == m.OrderKey() && Blocks(&k, &g.Rules) })
 }
 
 // Blocks reports whether a key has blocked jobs. In a fair group, the jobs of a key below its limits are ready.
