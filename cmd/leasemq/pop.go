@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -229,11 +230,12 @@ func (p *popping) readerGone() bool { return p.pipe != nil && p.pipe.closed }
 // noteEmpty reports that no more messages can be popped, with the possible reasons, such as a pause, a rate limit, or
 // blocked, delayed and leased messages.
 func (p *popping) noteEmpty(ctx context.Context, last *client.Batch) {
-	ready, delayed := "nothing more is ready", ""
+	ready, delayed, retrying := "nothing more is ready", "", last.Waiting
 	ctx, cancel := context.WithTimeout(ctx, p.app.timeout)
 	defer cancel()
 	// If this request fails, the note omits the details.
 	if rows, err := p.client.Backlog(ctx, client.BacklogFilter{Topic: p.flags.topic, Group: p.flags.group}); err == nil && len(rows) == 1 {
+		retrying = summary.Retrying(&rows[0]) // last.Waiting includes the jobs that are ready again
 		count := countedAs(rows[0].Ready, "is", "are")
 		if rows[0].Filtered && rows[0].Ready > 0 { // Ready includes excluded messages until a pop has skipped them
 			count = "at most " + count
@@ -265,7 +267,7 @@ func (p *popping) noteEmpty(ctx context.Context, last *client.Batch) {
 		return
 	}
 	p.app.note("%s; %s, %s leased, %s retrying%s", counted(p.printed, "message"), ready,
-		countedAs(last.Leased, "is", "are"), countedAs(last.Waiting, "is", "are"), delayed)
+		countedAs(last.Leased, "is", "are"), countedAs(retrying, "is", "are"), delayed)
 }
 
 // groupRate describes the group's rate, which can hold back ready jobs. It returns "" if no job is ready, if the group

@@ -160,3 +160,15 @@ func TestUntilEmptyNamesTheLimitOfNoAck(t *testing.T) {
 		}
 	})
 }
+
+func TestUntilEmptyDoesNotCallReleasedJobsRetrying(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, numbered(3), "send", "--topic", "t")
+		commandLine(t, b, "pop --topic t --group g --max 3 --no-ack")
+		commandLine(t, b, "group pause g")
+		if got := at(t, b, "", popUntilEmpty...); !strings.Contains(got.stderr, "3 are ready, 0 are leased, 0 are retrying") {
+			t.Errorf("the note is %q", got.stderr)
+		}
+	})
+}
