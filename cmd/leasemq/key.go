@@ -87,8 +87,8 @@ func (a *app) groupKeys() *cobra.Command {
 		Use:   "keys GROUP",
 		Short: "List order keys that have blocked messages or their own limits",
 		Long: `Lists every order key of a group that has its own limits, and the 100 other keys with the most
-blocked messages. In a fair group, the backlog of a key includes its ready messages. In JSON, -1
-means no limit.`,
+blocked messages. The count includes the key's next messages, which are ready if the key has room.
+In a fair group, it includes all its ready messages. In JSON, -1 means no limit.`,
 		Args: oneName("group"),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 			keys, err := c.Keys(ctx, args[0])
