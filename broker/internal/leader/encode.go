@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/history"
+	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
@@ -39,7 +41,17 @@ func (ld *Leader) Encode(dst []byte, w *Pop) (_ []byte, ok bool) {
 // EncodeLater has a worker encode the answer to w and call done with the frame. A nil frame means that the pop was
 // decided again: it waits or goes to Receiver.Answer, and done must not touch it.
 func (ld *Leader) EncodeLater(w *Pop, done func(frame []byte)) {
-	ld.PopWorkers.Add(w.conn, func() { done(ld.encoder.encodeFromDisk(w)) })
+	end := func() {}
+	if !w.pull.on {
+		// Many slow reads, or the wait for a worker, can outlast a lease although no single read hangs. The lease clock
+		// stops two steps after the grace, which leaves half of the lease.
+		graceMs := cmp.Or(w.result.leaseMs, w.leaseMs)/2 - 2*journal.MaxStepMs
+		end = ld.PopReads.BeginAfter(time.Duration(graceMs) * time.Millisecond)
+	}
+	ld.PopWorkers.Add(w.conn, func() {
+		defer end()
+		done(ld.encoder.encodeFromDisk(w))
+	})
 }
 
 // AnswerBytes returns how much room Encode needs at most. It needs no lock.

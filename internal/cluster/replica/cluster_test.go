@@ -79,6 +79,7 @@ type node struct {
 	stalled atomic.Bool  // its log is not flushed until heal
 
 	readsHang, readsFail, losesLargeFrames atomic.Bool // see sicknesses
+	readsAreSlow                           atomic.Bool
 	indexHangs, indexFails                 atomic.Bool // see readIndex
 
 	damaged  bool         // the test has damaged its data, so it may replace that

@@ -39,6 +39,9 @@ func (f sickFile) ReadAt(b []byte, off int64) (int, error) {
 	for f.x.readsHang.Load() {
 		time.Sleep(100 * time.Millisecond)
 	}
+	if f.x.readsAreSlow.Load() {
+		time.Sleep(400 * time.Millisecond)
+	}
 	if f.x.readsFail.Load() {
 		return 0, syscall.EIO
 	}
@@ -46,7 +49,7 @@ func (f sickFile) ReadAt(b []byte, off int64) (int, error) {
 }
 
 func (f sickFile) ReadNoWait(b []byte, off int64) (int, error) {
-	if f.x.readsHang.Load() || f.x.readsFail.Load() {
+	if f.x.readsHang.Load() || f.x.readsFail.Load() || f.x.readsAreSlow.Load() {
 		return 0, mmaplog.ErrWouldBlock
 	}
 	return f.File.ReadNoWait(b, off)
@@ -253,6 +256,35 @@ func TestSickReadsCostNoJob(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestManySlowReadsExpireNoLease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &story{ctx: t.Context(), cluster: newCluster(t, 1, 0, nil)}
+		x := s.add()
+		s.runAlone(x, func() {
+			const jobs = 15
+			must(t, s.CreateGroupWith(s.ctx, "short", client.GroupOptions{Invisible: 4 * time.Second, MaxExpiries: 1}))
+			for range jobs {
+				s.send("job")
+				s.fill(10) // each job needs a read of its own
+			}
+			s.fill(600)
+			session, err := s.Register(s.ctx, "short", client.RegisterOptions{})
+			must(t, err)
+			x.readsAreSlow.Store(true)
+			deliveries := s.pop(session)
+			x.readsAreSlow.Store(false)
+			if len(deliveries) != jobs {
+				t.Fatalf("the pop has %d jobs, want %d", len(deliveries), jobs)
+			}
+			backlog, err := s.Backlog(s.ctx, client.BacklogFilter{Group: "short"})
+			must(t, err)
+			if backlog[0].Leased != jobs {
+				t.Errorf("when the answer arrives, %d of its %d jobs are still leased", backlog[0].Leased, jobs)
+			}
+		})
+	})
 }
 
 // runJobAfter gives all nodes a fault for 28 s, while workers ask for a job with a lease of 2 s. The job must run

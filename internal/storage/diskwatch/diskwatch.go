@@ -37,6 +37,17 @@ func (w *Watch) Begin() (end func(error)) {
 	}
 }
 
+// BeginAfter is Begin for work that consists of many operations, and counts as pending only once it has taken grace.
+func (w *Watch) BeginAfter(grace time.Duration) (end func()) {
+	begun := make(chan func(error), 1)
+	timer := time.AfterFunc(grace, func() { begun <- w.Begin() })
+	return func() {
+		if !timer.Stop() {
+			(<-begun)(nil)
+		}
+	}
+}
+
 // Look returns how long the oldest pending operation has taken, and for how long operations have been failing.
 func (w *Watch) Look() (waited, failing time.Duration) {
 	w.mu.Lock()
