@@ -195,3 +195,33 @@ func TestRetentionKeepsALateMessageWhoseIndexEntryIsLost(t *testing.T) {
 		t.Error("the message was deleted three minutes after it became ready")
 	}
 }
+
+func TestStartByTimeDoesNotGuessAtALostIndexEntry(t *testing.T) {
+	m := newMendRig(t, nil)
+	c := m.dial()
+	c.createTopic("jobs", 1)
+	m.sendMany(c, "jobs", 100)
+	m.pass(time.Second)
+	between := wallMs(m.time.Wall())
+	m.pass(time.Second)
+	m.sendMany(c, "jobs", 200)
+	m.down()
+	m.zeroEntry(99)
+	m.open()
+	m.disk.hold.Lock() // delays the repair
+	c = m.dial()
+	pop := popRequest(c.register("g", "a").Session, "jobs", 1)
+	pop.Start, pop.StartTimeMs = protocol.StartTime, between
+	reset := &protocol.ResetGroupRequest{Group: "g", Topic: "jobs", To: protocol.ResetToTime, At: between, DryRun: true}
+	resetStatus, _ := c.refused(protocol.OpResetGroup, 0, reset)
+	popStatus, _ := c.refused(protocol.OpPop, 0, pop)
+	m.disk.hold.Unlock()
+	if resetStatus != protocol.Unreadable || popStatus != protocol.Unreadable {
+		t.Errorf("before the repair, a reset gets %s and a first pop gets %s", resetStatus, popStatus)
+	}
+	m.quiet()
+	c.pop(pop)
+	if row := c.reset(reset).Rows[0]; row.Before != 101 || row.Next != 100 {
+		t.Errorf("after the repair and one pop, a reset moves the group from offset %d to %d", row.Before, row.Next)
+	}
+}

@@ -41,6 +41,10 @@ type RequestError struct {
 
 func (e *RequestError) Error() string { return fmt.Sprintf("%s: %s", e.Status, e.Message) }
 
+// IndexLostMessage is part of the message of an UNREADABLE answer if only the queue index is damaged. The broker repairs
+// the index, so the request can succeed later.
+const IndexLostMessage = "the queue index has lost the entry and is being repaired from the log"
+
 // Refusal returns the status and the body of the answer to a request that failed with err. An error other than a
 // *FrameError, *BodyError or *RequestError gives the status INTERNAL.
 func Refusal(err error) (Status, ErrorBody) {

@@ -53,9 +53,9 @@ func (sb *subscriptions) mayBind(o *request.Request, topic string) bool {
 
 // findStarts returns the offsets at which the group's first pop would start. It may read the log, so a worker calls it
 // without the lock.
-func (sb *subscriptions) findStarts(b *binding) []uint64 {
+func (sb *subscriptions) findStarts(b *binding) ([]uint64, error) {
 	if b.starts != nil {
-		return b.starts
+		return b.starts, nil
 	}
 	return sb.SearchTime(b.topic, b.spans, b.fromMs)
 }
@@ -77,10 +77,12 @@ func (sb *subscriptions) handleSubscribe(o *request.Request, r *protocol.Subscri
 	if !ok || !bound && !sb.mayBind(o, r.Topic) {
 		return
 	}
-	o.Lookup(&sb.FindWorkers, func() (protocol.Body, error) {
+	o.Lookup(&sb.FindWorkers, func() (_ protocol.Body, err error) {
 		var starts []uint64
 		if !bound {
-			starts = sb.findStarts(&b)
+			if starts, err = sb.findStarts(&b); err != nil {
+				return nil, err
+			}
 		}
 		return sb.bindGroup(&b, filterHashes(r.Tags), starts)
 	})

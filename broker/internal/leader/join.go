@@ -36,7 +36,11 @@ func (sb *subscriptions) joinTopic(o *request.Request, r *protocol.JoinTopicRequ
 		if starts = sb.pops.startsOf(at, topicSlot); starts == nil {
 			spans := sb.SpansOf(topicSlot)
 			o.Lookup(&sb.FindWorkers, func() (protocol.Body, error) {
-				return sb.joinAt(r, topic, sb.SearchTime(topic, spans, at.ms))
+				starts, err := sb.SearchTime(topic, spans, at.ms)
+				if err != nil {
+					return nil, err
+				}
+				return sb.joinAt(r, topic, starts)
 			})
 			return
 		}

@@ -38,7 +38,9 @@ func (ad *admin) resetGroup(o *request.Request, r *protocol.ResetGroupRequest) {
 			if err != nil {
 				return nil, err
 			}
-			starts = ad.SearchTime(b.topic, b.spans, ms)
+			if starts, err = ad.SearchTime(b.topic, b.spans, ms); err != nil {
+				return nil, err
+			}
 			for q, span := range b.spans {
 				if bound && (len(r.Queues) == 0 || slices.Contains(r.Queues, uint16(q))) {
 					starts[q] = ad.SearchCopies(&sub, uint16(q), span.Begin, starts[q], ms)
@@ -46,7 +48,11 @@ func (ad *admin) resetGroup(o *request.Request, r *protocol.ResetGroupRequest) {
 			}
 		}
 		if !bound {
-			a, subID, err := ad.subs.bindAtReset(r, &b, ad.subs.findStarts(&b), starts)
+			usual, err := ad.subs.findStarts(&b)
+			if err != nil {
+				return nil, err
+			}
+			a, subID, err := ad.subs.bindAtReset(r, &b, usual, starts)
 			if sub.ID = subID; subID == 0 {
 				return a, err
 			}

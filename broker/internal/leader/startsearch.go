@@ -54,6 +54,8 @@ type startSearch struct {
 	subName
 	pops   []*startingPop
 	newest map[popSlot]*startingPop // only pops that have a sequence
+	starts []uint64                 // the result, unless err is set
+	err    error
 }
 
 type popSlot struct {
@@ -87,12 +89,15 @@ func (ps *pops) searchStart(w *Pop, topicSlot uint32, at subscriptionStart, r *p
 	s.add(w, r)
 	ps.starting[s.subName] = s
 	spans := ps.SpansOf(topicSlot)
-	ps.PopWorkers.Add(w.conn, func() { ps.endSearch(s, ps.SearchTime(s.topic, spans, at.ms)) })
+	ps.PopWorkers.Add(w.conn, func() {
+		s.starts, s.err = ps.SearchTime(s.topic, spans, at.ms)
+		ps.endSearch(s)
+	})
 }
 
 // endSearch creates the subscription and resumes as many of the search's pops as fit in one hold. It queues itself
 // again for the rest, and new pops line up behind them. It takes the lock.
-func (ps *pops) endSearch(s *startSearch, starts []uint64) {
+func (ps *pops) endSearch(s *startSearch) {
 	if ps.Ctx.Err() != nil {
 		return // the node is closing
 	}
@@ -102,7 +107,7 @@ func (ps *pops) endSearch(s *startSearch, starts []uint64) {
 	resume := func(*journal.Tx) {
 		for ; len(s.pops) > 0 && ps.EntriesHandled < node.EntriesPerHold; s.pops = s.pops[1:] {
 			w := s.pops[0].w
-			if ps.resumeStartingPop(s.pops[0], starts) {
+			if ps.resumeStartingPop(s, s.pops[0]) {
 				ps.EntriesHandled += len(w.result.rows)
 				w.conn.Answer(w)
 			}
@@ -118,7 +123,7 @@ func (ps *pops) endSearch(s *startSearch, starts []uint64) {
 	} else {
 		ps.PopWorkers.Add(s.pops[0].w.conn, func() {
 			time.Sleep(pause)
-			ps.endSearch(s, starts)
+			ps.endSearch(s)
 		})
 	}
 	ps.serveWaitingPops()
@@ -126,7 +131,7 @@ func (ps *pops) endSearch(s *startSearch, starts []uint64) {
 
 // resumeStartingPop decides a pop that has waited for a search, and creates the subscription if it is missing. It
 // returns false if the pop now waits for messages.
-func (ps *pops) resumeStartingPop(pop *startingPop, starts []uint64) (done bool) {
+func (ps *pops) resumeStartingPop(s *startSearch, pop *startingPop) (done bool) {
 	w := pop.w
 	w.Gate, w.starting = ps.Log.Appended(), false
 	refuse := func(err error) bool {
@@ -147,8 +152,10 @@ func (ps *pops) resumeStartingPop(pop *startingPop, starts []uint64) (done bool)
 		return refuse(errTopicDeleted)
 	case pop.superseded || ps.superseded(w):
 		return refuse(supersededBy(0))
+	case s.err != nil:
+		return refuse(s.err)
 	}
-	sub, err := ps.subs.open(w.sessSlot, w.group, topicSlot, pop.filter, starts)
+	sub, err := ps.subs.open(w.sessSlot, w.group, topicSlot, pop.filter, s.starts)
 	if err != nil {
 		return refuse(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
+	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/reindex"
 	"github.com/leasemq/leasemq/state"
 )
@@ -51,7 +52,7 @@ func (rd *Reader) ReadVisibleMs(m *WaitingMessage) (ms int64, ok bool) {
 }
 
 // ErrIndexLost means that the index entry of a message is missing or wrong.
-var ErrIndexLost = errors.New("the queue index has lost the entry and is being repaired from the log")
+var ErrIndexLost = errors.New(protocol.IndexLostMessage)
 
 // CopyOf returns the index entry of a message's copy, if retention has made one. It takes the lock.
 func (rd *Reader) CopyOf(topic uint32, q uint16, offset uint64) (entry consumequeue.Entry, ok bool) {

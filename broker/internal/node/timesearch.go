@@ -1,6 +1,7 @@
 package node
 
 import (
+	"fmt"
 	"slices"
 	"sort"
 
@@ -8,6 +9,7 @@ import (
 	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/state"
 )
 
@@ -15,20 +17,26 @@ import (
 // newer messages if it was delivered late. Its time therefore says nothing about the messages before it.
 
 // SearchTime returns, for each queue of a topic, the offset of the first message that became visible at ms or later. It
-// reads the log and must be called without the lock. The result is invalid if Ctx has ended.
-func (rd *Reader) SearchTime(topic uint32, spans []QueueSpan, ms int64) []uint64 {
+// reads the log and must be called without the lock. The result is invalid if Ctx has ended. The request must be refused
+// with the error if the result depends on an index entry that awaits its repair.
+func (rd *Reader) SearchTime(topic uint32, spans []QueueSpan, ms int64) ([]uint64, error) {
 	starts := make([]uint64, len(spans))
 	for q, span := range spans {
-		starts[q] = rd.searchQueue(topic, uint16(q), span, ms)
+		var lostEntry bool
+		if starts[q], lostEntry = rd.searchQueue(topic, uint16(q), span, ms); lostEntry {
+			return nil, &protocol.RequestError{Status: protocol.Unreadable, Detail: starts[q],
+				Message: fmt.Sprintf("queue %d, offset %d: %v", q, starts[q], ErrIndexLost)}
+		}
 	}
-	return starts
+	return starts, nil
 }
 
 // searchQueue narrows the range by segments, then by messages without a delay, and then reads each remaining delayed
-// message. A message whose time is unknown is included rather than skipped.
-func (rd *Reader) searchQueue(topic uint32, q uint16, span QueueSpan, ms int64) uint64 {
+// message. A message whose time is unknown is included rather than skipped. lostEntry says that the time of the message
+// at first is unknown only until the index is repaired.
+func (rd *Reader) searchQueue(topic uint32, q uint16, span QueueSpan, ms int64) (first uint64, lostEntry bool) {
 	// All messages before first are too old.
-	first := span.Begin + uint64(sort.Search(int(span.Next-span.Begin), func(i int) bool {
+	first = span.Begin + uint64(sort.Search(int(span.Next-span.Begin), func(i int) bool {
 		return !rd.segmentEndedBefore(topic, q, span.Begin+uint64(i), ms)
 	}))
 	end := span.Next
@@ -44,14 +52,25 @@ func (rd *Reader) searchQueue(topic uint32, q uint16, span QueueSpan, ms int64) 
 		}
 	}
 	for at := first; at < end && rd.Ctx.Err() == nil; at++ {
-		switch visibleMs, known := rd.visibleSince(state.MessageName{Topic: topic, Queue: q, Offset: at}); {
+		name := state.MessageName{Topic: topic, Queue: q, Offset: at}
+		lost := at == first && rd.awaitsRepair(name) // checked first, because the repair may end at any time
+		switch visibleMs, known := rd.visibleSince(name); {
 		case known && visibleMs >= ms:
-			return first
+			return first, lostEntry
 		case known:
-			first = at + 1
+			first, lostEntry = at+1, false
+		case lost:
+			lostEntry = true
 		}
 	}
-	return first
+	return first, lostEntry
+}
+
+// awaitsRepair reports whether the index entry of a message is lost, and no repair has yet failed to find the record.
+func (rd *Reader) awaitsRepair(m state.MessageName) bool {
+	var one [1]consumequeue.Entry
+	n, err := rd.Index.Read(m.Topic, m.Queue, m.Offset, one[:])
+	return err == nil && n == 1 && !one[0].Written() && !rd.node.Mender.Lost(m.Topic, m.Queue, m.Offset)
 }
 
 // segmentEndedBefore reports whether a message got its offset in a segment that is known to have ended before ms.
