@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"encoding/json"
@@ -199,7 +200,10 @@ func body(ctx context.Context, broker *client.Client, q url.Values) (any, error)
 	}
 	stored := storedMessage(ctx, broker, m)
 	if stored == nil {
-		return nil, client.ErrMessageNotFound
+		if m.State == client.MessageQueued {
+			_, err = broker.Peek(ctx, m.Topic, m.Queue, m.Offset, 1) // the refusal says why the message cannot be read
+		}
+		return nil, cmp.Or(err, client.ErrMessageNotFound)
 	}
 	text, err := stored.Body()
 	return download{m.ID.String(), text}, err

@@ -125,6 +125,9 @@ func (a *app) showFound(ctx context.Context, c *client.Client, m *client.Message
 		foundTable(w, m, d.Stored, d.HiddenGroups, func(g *client.JobStatus) string {
 			return summary.StateOf(ctx, c, g, d.Stored)
 		})
+		if d.Unreadable != "" {
+			fmt.Fprintf(w, "\nThe content cannot be read: %s\n", escaped(d.Unreadable))
+		}
 		for i, h := range d.Histories {
 			showLastRun(w, m.Groups[i].Group, &d.Views[i])
 			showResult(w, m.Groups[i].Group, &d.Views[i])

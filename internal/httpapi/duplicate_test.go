@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -118,6 +119,23 @@ func TestDuplicateOfADamagedMessageGetsItsResult(t *testing.T) {
 		}
 		w.damage("alice asks")
 		w.post(wait, "bob asks", key).want(200, "done").wantDuplicate(true)
+	})
+}
+
+func TestLostIndexEntryIsReportedAndSharesNoResult(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		stop := w.work(emit(0))
+		const key, wait = "Idempotency-Key: k", "/messages?wait=5s"
+		job := w.send("alice asks", key)
+		w.post(jobs+wait, "alice asks", key).want(200, "done")
+		stop()
+		w.post(jobs+"/batches", strings.Repeat("{}\n", 300)).want(200)
+		w.restart()
+		w.badIndex.Store(true)
+		w.post(jobs+wait, "bob asks", key).want(503, "being repaired")
+		w.do("GET "+job).want(200, `"unreadable":`)
+		w.badIndex.Store(false)
+		w.post(jobs+wait, "bob asks", key).want(422)
 	})
 }
 

@@ -23,6 +23,7 @@ import (
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/internal/system/unexported"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -51,11 +52,13 @@ type world struct {
 	dir      string // the broker's data
 	api      *Server
 	front    *brokertest.Server
+	restart  func() // restarts the broker, which then has nothing cached
 	admin    *client.Client
 	listener *pipeListener
 	http     *http.Client
 	mixed    atomic.Bool // a node of the cluster runs version 0.4
 	closed   atomic.Bool // this node has no open engine, as after it has lost the leadership
+	badIndex atomic.Bool // reads of the queue index return wrong bytes
 	down     atomic.Bool // the API cannot reach the broker, as in a cluster without a leader
 
 	mu       sync.Mutex
@@ -65,15 +68,42 @@ type world struct {
 func simulate(t *testing.T, test func(*testing.T, *world), adjust ...func(*Options)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		dir := t.TempDir()
-		engine, err := broker.Open(broker.Options{
-			Dir: dir, IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, Clock: brokertest.NewClock(), Logger: quiet,
+		w := &world{t: t, dir: t.TempDir(), listener: newPipeListener()}
+		options := broker.Options{
+			Dir: w.dir, IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, Clock: brokertest.NewClock(), Logger: quiet,
 			SegmentBytes: 8 << 20, RingBytes: 16 << 20,
-		})
-		must(t, err)
-		defer engine.Close()
-		w := &world{t: t, dir: dir, front: brokertest.New(engine), listener: newPipeListener()}
-		defer w.front.Close()
+			IndexRead: func(f *os.File, b []byte, off int64) (int, error) {
+				for w.badIndex.Load() && len(b) >= consumequeue.BlockBytes { // delays the repair
+					time.Sleep(time.Second)
+				}
+				n, err := f.ReadAt(b, off)
+				if w.badIndex.Load() {
+					b[0] ^= 1
+				}
+				return n, err
+			},
+		}
+		var engine *broker.Engine
+		start := func() {
+			var err error
+			engine, err = broker.Open(options)
+			must(t, err)
+			w.front = brokertest.New(engine)
+		}
+		stop := func() {
+			w.front.Close()
+			engine.Close()
+		}
+		w.restart = func() {
+			w.loseLeader()
+			_, err := engine.Snapshot()
+			must(t, err)
+			stop()
+			start()
+			w.down.Store(false)
+		}
+		start()
+		defer stop()
 		w.admin = w.dial("root")
 		defer w.admin.Close()
 		must(t, w.admin.CreateTopic(t.Context(), "jobs", 1))

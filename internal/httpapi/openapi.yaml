@@ -846,9 +846,10 @@ components:
       type: object
       description: |
         A value that is not UTF-8 is in the field that ends in `_base64`. The body, the keys, the tag and the properties
-        are missing while the message is delayed, and after it was deleted.
+        are missing while the message is delayed, after it was deleted, and if `unreadable` is set.
       required: [id, state, topic, queue, born_at, groups]
       properties:
+        unreadable: {type: string, description: The damage that keeps the broker from reading the content.}
         id: {type: string}
         state: {type: string, enum: [queued, delayed, taken back]}
         topic: {type: string}

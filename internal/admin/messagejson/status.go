@@ -8,6 +8,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // Status is a message and its state in each group.
@@ -22,7 +23,9 @@ type Status struct {
 	// DelayedID is for delay recall and delay reschedule.
 	DelayedID string `json:"delayed_id,omitempty"`
 	Content          // empty if the message cannot be read
-	Groups    []Job  `json:"groups"`
+	// Unreadable says why the content is missing, if the broker's files are damaged.
+	Unreadable string `json:"unreadable,omitempty"`
+	Groups     []Job  `json:"groups"`
 
 	HiddenGroups int `json:"hidden_groups,omitempty"` // further readers that the user may not see
 }
@@ -61,6 +64,7 @@ type Job struct {
 type Details struct {
 	Message      *client.MessageStatus
 	Stored       *client.StoredMessage // nil if the message is not queued or cannot be read
+	Unreadable   string                // why Stored is nil, if the broker's files are damaged
 	HiddenGroups int
 
 	// These slices have an element for each of Message.Groups. A history is nil if it is not available.
@@ -83,7 +87,8 @@ func ReadDetails(ctx context.Context, c *client.Client, m *client.MessageStatus)
 	if err != nil {
 		return nil, err
 	}
-	d.HiddenGroups, d.Stored = hidden[m.Topic], storedOf(ctx, c, m)
+	d.HiddenGroups = hidden[m.Topic]
+	d.Stored, d.Unreadable = storedOf(ctx, c, m)
 	return d, nil
 }
 
@@ -99,23 +104,27 @@ func attemptsOf(ctx context.Context, c *client.Client, m *client.MessageStatus, 
 }
 
 // storedOf reads a queued message from its queue, or else from a group's dead letters. It returns nil if the message is
-// not queued or cannot be read.
-func storedOf(ctx context.Context, c *client.Client, m *client.MessageStatus) *client.StoredMessage {
+// not queued or cannot be read. If damage is the cause, unreadable describes it.
+func storedOf(ctx context.Context, c *client.Client, m *client.MessageStatus) (_ *client.StoredMessage, unreadable string) {
 	if m.State != client.MessageQueued {
-		return nil
+		return nil, ""
 	}
-	if found, err := c.Peek(ctx, m.Topic, m.Queue, m.Offset, 1); err == nil && len(found.Messages) == 1 && found.Messages[0].ID == m.ID {
-		return found.Messages[0]
+	found, err := c.Peek(ctx, m.Topic, m.Queue, m.Offset, 1)
+	if err == nil && len(found.Messages) == 1 && found.Messages[0].ID == m.ID {
+		return found.Messages[0], ""
+	}
+	if refusal, ok := errors.AsType[*client.StatusError](err); ok && refusal.Status == protocol.Unreadable {
+		unreadable = refusal.Message
 	}
 	for _, g := range m.Groups {
 		if g.State != client.JobDead {
 			continue
 		}
 		if letter, _, err := c.ShowDead(ctx, g.Group, m.ID); err == nil {
-			return letter.Message
+			return letter.Message, ""
 		}
 	}
-	return nil
+	return nil, unreadable
 }
 
 // Status returns the JSON form of d.
@@ -123,7 +132,7 @@ func (d *Details) Status() Status {
 	m := d.Message
 	s := Status{
 		ID: m.ID.String(), State: string(m.State), Topic: m.Topic, Queue: m.Queue, BornAt: m.BornAt.UTC(), Groups: []Job{},
-		HiddenGroups: d.HiddenGroups,
+		HiddenGroups: d.HiddenGroups, Unreadable: d.Unreadable,
 	}
 	switch m.State {
 	case client.MessageQueued:
