@@ -22,6 +22,9 @@ import (
 const (
 	pingEvery   = 500 * time.Millisecond
 	pingTimeout = 3 * time.Second
+	// maxRetransmissions is how often TCP may repeat a packet, which takes at least pingTimeout. Signs of life still
+	// arrive if only large packets are lost. TCP would then pause for up to two minutes, even after the network's repair.
+	maxRetransmissions = 4
 	// redialAfter is below the election timeout, so that a restarted node hears the leader before it campaigns.
 	redialAfter        = 200 * time.Millisecond
 	redialAfterRefusal = time.Second
@@ -59,7 +62,10 @@ func newLinks(o *Options) links {
 	return all
 }
 
-var errNotConnected = errors.New("the node is not connected")
+var (
+	errNotConnected = errors.New("the node is not connected")
+	errPacketsLost  = errors.New("the network loses the packets to the node")
+)
 
 // Send implements replica.Transport. A write to a node that gives no sign of life ends after pingTimeout.
 func (all links) Send(ctx context.Context, to string, lane replica.Lane, frame []byte) error {
@@ -102,13 +108,16 @@ func (n *Node) keepConnected(ctx context.Context, k *link) {
 	}
 }
 
-// awaitLoss closes an outgoing connection when its signs of life or ctx end.
+// awaitLoss closes an outgoing connection when its signs of life or ctx end, or when its data does not arrive.
 func awaitLoss(ctx context.Context, c *peer.Conn) (err error) {
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() { c.Close() })()
 	for err == nil {
 		_ = c.SetReadDeadline(time.Now().Add(pingTimeout))
-		_, err = c.Receive(nil)
+		if _, err = c.Receive(nil); err == nil && c.Retransmissions() >= maxRetransmissions {
+			_ = c.SetLinger(0) // the kernel need not deliver the rest
+			err = errPacketsLost
+		}
 	}
 	return err
 }
