@@ -6,6 +6,7 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/protocol"
@@ -89,6 +90,37 @@ func TestBrokerThatDoesNotAnswer(t *testing.T) {
 		r := leasemq(t, nil, "topic", "list", "--timeout", "3s", "--addr", addr)
 		if r.code != exitError || !strings.Contains(r.stderr, "has not answered within 3s") || !strings.Contains(r.stderr, "a broker that hangs") {
 			t.Errorf("exit code %d, %s", r.code, r.stderr)
+		}
+	})
+}
+
+func TestSendGivesUpOnlyIfTheBrokerAnswersNothing(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "", "topic", "create", "t")
+		send := func() result {
+			b.server.Hold(brokertest.ToClients, protocol.OpSend)
+			defer time.AfterFunc(20*time.Second, func() { b.server.Pass(brokertest.ToClients, protocol.OpSend) }).Stop()
+			return leasemq(t, nil, "send", "--topic", "t", "--timeout", "3s", "--addr", b.Addr, "x")
+		}
+		if r := send(); r.code != 0 {
+			t.Errorf("a slow send: exit code %d, %s", r.code, r.stderr)
+		}
+		b.server.Hold(brokertest.ToClients, protocol.OpPeek)
+		if r := send(); r.code != exitOutcomeUnknown || !strings.Contains(r.stderr, "has not answered within 3s") {
+			t.Errorf("a stalled broker: exit code %d, %s", r.code, r.stderr)
+		}
+	})
+}
+
+func TestPauseOfZeroEndsThePause(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "x\n", "send", "--topic", "t")
+		at(t, b, "", "group", "create", "g", "--pause", "forever")
+		at(t, b, "", "group", "update", "g", "--pause", "0")
+		if r := leasemq(t, nil, "pop", "--topic", "t", "--group", "g", "--addr", b.Addr); r.stdout != "x\n" {
+			t.Errorf("the group delivers %q; %s", r.stdout, r.stderr)
 		}
 	})
 }

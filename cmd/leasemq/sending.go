@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"strings"
 	"sync"
@@ -97,6 +98,11 @@ func (a *app) runSend(ctx context.Context, f *sendFlags, args []string) error {
 	reading, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	s.stop = stop
+	watching, endWatch := context.WithCancel(ctx)
+	var watch sync.WaitGroup
+	defer watch.Wait()
+	defer endWatch()
+	watch.Go(func() { s.closeIfStalled(watching, c) })
 	read := make(chan error, 1)
 	go func() { read <- s.read(reading, next) }()
 	var readErr error
@@ -114,6 +120,51 @@ func (a *app) runSend(ctx context.Context, f *sendFlags, args []string) error {
 		return errors.New("the input has no message to wait for")
 	}
 	return a.waitFor(ctx, c, s.job, &f.waiting)
+}
+
+// closeIfStalled closes c, and so ends the unanswered sends, if the broker keeps the connection but confirms nothing,
+// as when a disk hangs. Silence alone does not show that, because a rate limit or a slow link can also delay a send.
+// The broker must therefore fail to answer on a second connection too.
+func (s *sending) closeIfStalled(ctx context.Context, c *client.Client) {
+	for {
+		before, _ := s.countAnswers()
+		select {
+		case <-time.After(s.app.timeout):
+		case <-ctx.Done():
+			return
+		}
+		isSilent := func() bool {
+			n, waiting := s.countAnswers()
+			return waiting && n == before
+		}
+		if isSilent() && s.probeTimesOut(ctx) && isSilent() {
+			s.mu.Lock()
+			s.app.note("leasemq: the broker has not answered within %s (--timeout); its log and /readyz may say why", s.app.timeout)
+			s.mu.Unlock()
+			c.Close()
+			return
+		}
+	}
+}
+
+// countAnswers returns how many messages have a result, and whether any is not stored yet.
+func (s *sending) countAnswers() (n uint64, waiting bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.summary.Acknowledged + s.summary.Failed + s.summary.Unknown, len(s.progress.open) > 0
+}
+
+// probeTimesOut reports whether the broker accepts a new connection, but does not answer a request on it.
+func (s *sending) probeTimesOut(ctx context.Context) bool {
+	c, err := s.app.dialOnce(ctx)
+	if err != nil {
+		return false // the producer's RetryFor covers a broker that cannot be reached
+	}
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(ctx, s.app.timeout)
+	defer cancel()
+	_, err = c.Peek(ctx, s.flags.topic, 0, math.MaxUint64, 1)
+	return errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, client.ErrThrottled)
 }
 
 // nextMessage returns a message and its line, or io.EOF.

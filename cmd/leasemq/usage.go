@@ -150,7 +150,7 @@ func zeroSetting(c *cobra.Command, flag string) error {
 		return nil
 	}
 	switch flag {
-	case "max-total", "max-age", "max-size", "max-per-key", "max-key-rate": // 0 is no limit
+	case "max-total", "max-age", "max-size", "max-per-key", "max-key-rate", "pause": // 0 is no limit, or no pause
 		return nil
 	case "max-renewals":
 		return errors.New("1 is the least; -1 is for any number")
