@@ -148,6 +148,9 @@ func (d *lockstep) reset(req protocol.ResetGroupRequest) {
 		}
 		to := []uint64{0, uint64(len(queues[i])), firstSince(queues[i], int64(req.At)), req.At}[req.To]
 		d.m.revokeQueue(group, topic, q)
+		if t := d.m.topics[topic]; t.levelQueues != 0 {
+			d.m.groups[group].keys.forgetStarvation(sub.id, t.rankOf(q))
+		}
 		row := d.m.reset(sub, queues[i], q, to, d.m.topics[topic].begins[i], next[i], blocked[i], req.DropDead)
 		want.Rows = append(want.Rows, row)
 		if row.Leased > 0 {

@@ -308,7 +308,7 @@ func (d *lockstep) pop(x *client, req *protocol.PopRequest, lost bool) {
 	case verdict == popRepeats:
 		d.coverage["a pop repeated"]++
 		d.checkRepeatedPop(x, req.Topic, again, c.wait(p.request))
-	case d.m.mayLineUp(p), d.m.disturbance != "", d.m.limits != modelNoLimits && len(d.m.waitingPops) > 0:
+	case d.m.mayLineUp(p), d.mayReleaseOthers(p), d.m.disturbance != "", d.m.limits != modelNoLimits && len(d.m.waitingPops) > 0:
 		// Other pops may be decided first, so the answer is checked together with theirs.
 		p.immediate = req.AwaitMs == 0
 		d.m.waitingPops, d.waitingPops = append(d.m.waitingPops, p), append(d.waitingPops, &pendingPop{p, c, x, lost})
@@ -344,6 +344,15 @@ func (d *lockstep) pop(x *client, req *protocol.PopRequest, lost bool) {
 		d.waitingPops = append(d.waitingPops, &pendingPop{p, c, x, lost})
 	}
 	d.awaitIdle()
+}
+
+// mayReleaseOthers reports whether a suspect holds back a waiting pop of the same group and topic. If p finds that the
+// suspect's key is busy, the broker serves that pop before it answers p.
+func (d *lockstep) mayReleaseOthers(p *modelPop) bool {
+	return d.m.certainCount(p) == 0 && slices.ContainsFunc(d.m.waitingPops, func(other *modelPop) bool {
+		return d.isLive(other.session) && d.m.sessions[other.session].group == d.m.sessions[p.session].group &&
+			other.topic == p.topic && d.m.mayBeHeldBack(other)
+	})
 }
 
 func (d *lockstep) decodePop(a answer) (p protocol.PopAnswer) {

@@ -72,6 +72,16 @@ func (m *model) checkKeyLevels(g *modelGroup, topic string, at modelPlace, maySt
 	return owed, nil
 }
 
+// forgetStarvation is called when a reset has discarded the blocked messages of a level, and with them their turns.
+func (k *modelKeys) forgetStarvation(sub uint32, rank int) {
+	for name, x := range k.levels {
+		if name.sub == sub {
+			x.starved[rank] = 0
+			k.levels[name] = x
+		}
+	}
+}
+
 func (t *modelTopic) rankOf(queue uint16) int { return [...]int{1, 0, 2}[queue/t.levelQueues] }
 
 // certainByRank returns how many messages of each level a pop is certain to find.
