@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -76,12 +77,18 @@ type mendCounter struct {
 	slog.Handler
 	mu sync.Mutex
 	n  int
+
+	repaired atomic.Bool // a scan was reported as a success
 }
 
 func (m *mendCounter) Enabled(context.Context, slog.Level) bool { return true }
 
 func (m *mendCounter) Handle(_ context.Context, r slog.Record) error {
-	if strings.HasSuffix(r.Message, "was wrong and was repaired from the log") {
+	repaired := strings.HasSuffix(r.Message, "was wrong and was repaired from the log")
+	if repaired {
+		m.repaired.Store(true)
+	}
+	if repaired || strings.HasPrefix(r.Message, "cannot repair the queue index") {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		m.n++

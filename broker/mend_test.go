@@ -210,6 +210,9 @@ func TestAFailedMendIsTriedAgain(t *testing.T) {
 	if got := m.mends.count(); got != 3 { // after 5 and 15 s; the next after 35
 		t.Fatalf("%d scans in half a minute", got)
 	}
+	if m.mends.repaired.Load() {
+		t.Error("a failed scan was logged as a repair")
+	}
 	sec = m.e.enter()
 	sec.SetVisibleEnd(slot, 300)
 	sec.Unlock()

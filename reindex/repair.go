@@ -226,8 +226,10 @@ func (m *Mender) repair(ctx context.Context, names []state.QueueName) {
 	if ctx.Err() != nil {
 		return
 	}
-	m.o.Logger.Warn("the queue index was wrong and was repaired from the log",
-		"queues", len(names), "entries stored again", entries, "damaged messages", lost)
+	if repaired := len(names) - len(failed); repaired > 0 {
+		m.o.Logger.Warn("the queue index was wrong and was repaired from the log",
+			"queues", repaired, "entries stored again", entries, "damaged messages", lost)
+	}
 	if len(failed) > 0 {
 		m.o.Logger.Error("cannot repair the queue index from the log; trying again",
 			"queues", len(failed), "error", failed[0])

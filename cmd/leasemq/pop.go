@@ -248,6 +248,8 @@ func (p *popping) noteEmpty(ctx context.Context, last *client.Batch) {
 			ready = fmt.Sprintf("group %s starts at most %s, %s ready", p.flags.group, rate, count)
 		} else if rows[0].Suspects > 0 {
 			ready = fmt.Sprintf("jobs that lost their worker twice must run alone in a consumer, %s ready", count)
+		} else if rows[0].Ready > 0 && !rows[0].Filtered && !p.flags.noAck {
+			ready = count + " ready but not delivered (just sent, or waiting for a repair that the broker logs)"
 		}
 		if rows[0].Filtered && len(p.flags.tags) == 0 {
 			ready += " of those that the group's tag filter lets through (leasemq group filter)"

@@ -29,6 +29,21 @@ func TestUntilEmptyContinuesAfterALostAnswer(t *testing.T) {
 	})
 }
 
+func TestPopDoesNotDenyReadyMessagesThatItHasNotGot(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		commandLine(t, b, "topic create t")
+		b.server.Drop(brokertest.ToBroker, protocol.OpListBacklog, 1)
+		time.AfterFunc(time.Second, func() { // between the last pop and the note
+			at(t, b, numbered(3), "send", "--topic", "t")
+			b.server.CutAll()
+		})
+		if got := at(t, b, "", popUntilEmpty...); !strings.Contains(got.stderr, "3 are ready but not delivered") {
+			t.Errorf("the note is %q", got.stderr)
+		}
+	})
+}
+
 func TestPlainPopDoesNotConfirmAnEmptyAnswer(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		const await = 2 * time.Second
