@@ -191,10 +191,11 @@ func (d *lockstep) damageIndex(group, topic string) (repair func()) {
 			}
 		}
 	}
-	if len(due) == 0 {
+	if d.m.lostTopic = ""; len(due) == 0 {
 		return func() {}
 	}
 	at, other := one(d.rnd, due...), consumequeue.Entry{}
+	d.m.lostTopic, d.m.lostAt = topic, at
 	d.logf("the index entry of %v is lost", at)
 	swap := func() {
 		sec := d.e.enter()

@@ -80,9 +80,10 @@ func (m *model) suspectsFor(p *modelPop, atMs int64) map[modelPlace]bool {
 func (m *model) mayGetSuspect(p *modelPop) bool { return len(m.suspectsFor(p, m.fineMs)) > 0 }
 
 // mustGetSuspect reports whether p is certain to get a suspect: no other session, which might share its connection, is
-// running one.
+// running one, and no suspect has to wait for the repair of its index entry.
 func (m *model) mustGetSuspect(p *modelPop) bool {
-	if len(m.suspectsFor(p, m.nowMs)) == 0 {
+	suspects := m.suspectsFor(p, m.nowMs)
+	if len(suspects) == 0 || m.disturbance == lostIndexEntry && p.topic == m.lostTopic && suspects[m.lostAt] {
 		return false
 	}
 	g := m.groups[m.sessions[p.session].group]

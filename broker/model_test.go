@@ -41,7 +41,10 @@ type model struct {
 	justTicked bool
 	// disturbance is what the current pop meets, if anything.
 	disturbance modelDisturbance
-	limits      modelLimits
+	// lostTopic and lostAt name the message that the disturbance lostIndexEntry affects.
+	lostTopic string
+	lostAt    modelPlace
+	limits    modelLimits
 
 	epoch       uint32
 	newestGrant map[uint32]uint32 // by epoch: the highest grant number in the log
