@@ -100,16 +100,24 @@ func (m *model) mustGetSuspect(p *modelPop) bool {
 	return true
 }
 
-// suspectsFollowUnseen reports whether the group of p is ordered, and each suspect that p may get follows a message that
-// has kept its place in the queue. The broker may have to read the key of that message first, and then delivers it.
-func (m *model) suspectsFollowUnseen(p *modelPop) bool {
+// suspectsFollowUnknownKeys reports whether the group of p is ordered, and each suspect that p may get follows a message
+// that the cursor has yet to read, or one that has kept its place in the queue. The broker may have to read the key of
+// that message first, and then delivers it.
+func (m *model) suspectsFollowUnknownKeys(p *modelPop) bool {
 	g := m.groups[m.sessions[p.session].group]
-	suspects := m.suspectsFor(p, m.nowMs)
-	for at, e := range g.subs[p.topic].entries {
-		if g.rules.Ordered && e.state == modelRequeued && e.unseen {
-			maps.DeleteFunc(suspects, func(x modelPlace, _ bool) bool { return x.queue == at.queue && x.offset > at.offset })
-		}
+	if !g.rules.Ordered {
+		return false
 	}
+	sub, suspects := g.subs[p.topic], m.suspectsFor(p, m.nowMs)
+	maps.DeleteFunc(suspects, func(suspect modelPlace, _ bool) bool {
+		for at := (modelPlace{queue: suspect.queue}); at.offset < suspect.offset; at.offset++ {
+			e := sub.entries[at]
+			if e == nil && sub.isUnread(at) && m.isDue(g, p.topic, at) || e != nil && e.state == modelRequeued && e.unseen {
+				return true
+			}
+		}
+		return false
+	})
 	return len(suspects) == 0
 }
 
@@ -125,7 +133,7 @@ func (m *model) checkSuspects(p *modelPop, rows []modelRow) (alone bool, err err
 			return true, nil
 		}
 	}
-	if m.mustGetSuspect(p) && !m.suspectsFollowUnseen(p) {
+	if m.mustGetSuspect(p) && !m.suspectsFollowUnknownKeys(p) {
 		return false, errors.New("an empty session gets other messages although a suspect waits")
 	}
 	return false, nil

@@ -64,7 +64,7 @@ func (p *Picker) decide(q *queueUse, j *job) Hold {
 	case j.inKeyQueue() && p.awaitsCursor(q, j):
 		return BehindCursor
 	case j.from == atCursor && q.pos.Ahead > 0 && p.table.Known(p.Sub, j.Queue, j.Offset):
-		return p.skip(j, codec.RunKnown)
+		return p.passKnown(j)
 	}
 	entry, verdict := p.topic.Entry(j.Queue, j.Offset)
 	if verdict != Deliverable {
@@ -85,6 +85,16 @@ func (p *Picker) decide(q *queueUse, j *job) Hold {
 		return p.decide(q, j) // that start has used room of the key, the answer and the broker
 	}
 	return p.take(q, j, &entry)
+}
+
+// passKnown moves the cursor past a job that the table already has. A suspect of an ordered group has been waiting for
+// that, so a plan without jobs ends here, and the next plan begins with the suspect.
+func (p *Picker) passKnown(j *job) Hold {
+	p.skip(j, codec.RunKnown)
+	if p.Ordered && p.hasSuspects && len(p.Rows) == 0 && p.table.IsSuspect(p.Sub, j.Queue, j.Offset) {
+		return RecordFull
+	}
+	return 0
 }
 
 // decideSuspect takes a suspect if the plan is for it alone. Other plans pass it, and leave it its place.
