@@ -375,7 +375,7 @@ func TestACopyThatIsNoneIsFound(t *testing.T) {
 	}
 }
 
-// TestAnIndexIsRebuilt checks that the procedure for a damaged index in docs/reference/storage-rules.md works.
+// TestAnIndexIsRebuilt checks that the procedure for a damaged index in the help of log verify works.
 func TestAnIndexIsRebuilt(t *testing.T) {
 	r := shortened(t)
 	r.stop()
