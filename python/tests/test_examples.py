@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -132,16 +131,33 @@ def version_of(binary):
     return json.loads(run([binary, "version", "-o", "json"]))["version"]
 
 
-def run_readme_example(broker, directory, *path):
-    (worker,) = code_blocks("README.md", "python")
+def readme_commands():
+    """Returns the commands of the README that start the worker and that call the task."""
+    (commands,) = (block for block in code_blocks("README.md", "sh") if "worker:app" in block)
+    _install, start_worker, call = commands.splitlines()
+    return start_worker, call
+
+
+def run_beside_readme_task(commands, broker, directory, *path):
+    worker, _test = code_blocks("README.md", "python")
     assert len(worker.splitlines()) <= 8
     (directory / "worker.py").write_text(worker)
-    (commands,) = (block for block in code_blocks("README.md", "sh") if "worker:app" in block)
-    commands = re.sub(r"(?m)^.*pip install .*", "", commands)
     env = {"LEASEMQ_ADDR": broker.addr, "PATH": os.pathsep.join(map(str, path))}
     return subprocess.run(
         ["/bin/sh", "-ec", commands], cwd=directory, env=env, capture_output=True, text=True, timeout=PATIENCE
     )
+
+
+def run_readme_example(broker, directory, *path):
+    commands = "\n".join(["trap 'kill $!' EXIT", *readme_commands()])
+    return run_beside_readme_task(commands, broker, directory, *path)
+
+
+def test_the_readme_test(tmp_path):
+    worker, test = code_blocks("README.md", "python")
+    (tmp_path / "worker.py").write_text(worker)
+    (tmp_path / "test_worker.py").write_text(test)
+    assert "1 passed" in run([sys.executable, "-m", "pytest", "-q"], cwd=tmp_path)
 
 
 def test_the_readme_example_from_the_wheel(broker, tmp_path):
@@ -164,9 +180,12 @@ def test_the_readme_example_from_a_git_url(broker, tmp_path):
     scripts = install(tmp_path / "venv", f"leasemq[tasks] @ git+file://localhost{repository}#subdirectory=python")
     assert installed_version(scripts) == version_of(broker.env["LEASEMQ_BINARY"]) == leasemq.__version__
 
-    done = run_readme_example(broker, tmp_path, scripts)
+    start_worker, call = readme_commands()
+    done = run_beside_readme_task(start_worker.rstrip("&"), broker, tmp_path, scripts)
     assert (done.returncode, "Traceback" in done.stderr) == (1, False)
     assert "the leasemq binary is not installed" in done.stderr
-    # The first run has sent its job, since sending needs no binary.
+    # Sending needs no binary.
+    done = run_beside_readme_task(call.replace(".wait(timeout=30)", ""), broker, tmp_path, scripts)
+    assert (done.returncode, len(stored(broker, "tasks"))) == (0, 1), done.stderr
     done = run_readme_example(broker, tmp_path, scripts, Path(broker.env["LEASEMQ_BINARY"]).parent)
-    assert (done.returncode, done.stdout) == (0, "hello Ada\n" * 2), done.stderr
+    assert (done.returncode, done.stdout) == (0, "hello Ada\n"), done.stderr

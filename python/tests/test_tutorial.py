@@ -31,7 +31,7 @@ JOB_ID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{16,}")
 # The page kills the worker after two seconds. Here the handler stops at the word after which the page shows the cut,
 # and the shell's sleep ends when that word has reached curl. All other words come faster than on the page.
 PAGE_PAUSE = "time.sleep(0.3)"
-TEST_PAUSE = 'time.sleep(3600 if (job.text(), job.attempt, word) == ("cat", 1, "found") else 0.02)'
+TEST_PAUSE = 'time.sleep(3600 if (hero, leasemq.current_job().attempt, word) == ("cat", 1, "found") else 0.02)'
 SLEEP = 'sleep() { until grep -q "cat found" "$output"; do command sleep 0.02; done; }'
 
 
@@ -75,7 +75,7 @@ class Reader:
             self.console = f"http://{self.logged_address('broker.log', 'console at http://')}"
         elif command.startswith("python -m leasemq"):
             self.type(f"{command}; disown")  # otherwise the shell reports the kill in the middle of a story
-            wait_for(lambda: "writers" in self.type("leasemq topic list"), "the worker's group")
+            wait_for(lambda: "tasks" in self.type("leasemq group list"), "the worker's group")
         elif command.startswith("uvicorn"):
             self.type(command.replace("--port 8000", "--port 0"))
             self.replacements["127.0.0.1:8000"] = self.logged_address("web.log", "running on http://")
@@ -136,8 +136,9 @@ def reader(tmp_path):
 
 def test_the_tutorial(reader):
     """Uses this environment instead of the page's first block, which takes longer than all other steps."""
-    pinned = re.findall(r"(?m)^([\w-]+)==", (ROOT / "python/requirements-dev.txt").read_text())
-    assert set(re.search(r"pip install \./python (.*)", code_blocks(PAGE, "sh")[0])[1].split()) <= set(pinned)
+    requirements = "".join((ROOT / f"python/requirements-{name}.txt").read_text() for name in ("dev", "test"))
+    installed = re.search(r"pip install '\./python\[tasks\]' (.*)", code_blocks(PAGE, "sh")[0])[1].split()
+    assert set(installed) <= set(re.findall(r"(?m)^([\w-]+)==", requirements))
     programs = os.pathsep.join(str(Path(program).parent) for program in (sys.executable, find_binary()))
     reader.type(f"mkdir stories && cd stories && PATH={shlex.quote(programs)}:$PATH")
     reader.follow_after_installation()
