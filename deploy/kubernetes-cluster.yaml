@@ -9,7 +9,7 @@ metadata:
   name: leasemq
   labels: {app.kubernetes.io/name: leasemq}
 spec:
-  # Any ready node serves a client. Go clients from before clusters need OnOutage: StopInOutage behind this address.
+  # Any ready node serves a client.
   selector: {app.kubernetes.io/name: leasemq}
   ports:
     - {name: leasemq, port: 7650, targetPort: leasemq}
