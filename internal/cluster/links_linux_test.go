@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/netip"
+	"syscall"
 	"testing"
 	"time"
 
@@ -12,7 +14,13 @@ import (
 	"github.com/leasemq/leasemq/internal/cluster/peer"
 )
 
-// The test takes three seconds, because the kernel's timers cannot be injected. It uses almost no CPU time.
+// shortenRetransmissions lowers TCP's retransmission timeout from 200 ms to 20 ms, the least that every tick rate of the
+// kernel allows. Linux before 6.15 refuses the option, and the test then takes three seconds.
+func shortenRetransmissions(_, _ string, socket syscall.RawConn) error {
+	const tcpRTOMinUs = 45 // TCP_RTO_MIN_US
+	return socket.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, tcpRTOMinUs, 20_000) })
+}
+
 func TestLinkIsClosedIfOnlyItsLargePacketsAreLost(t *testing.T) {
 	t.Parallel()
 	check := func(err error) {
@@ -24,7 +32,8 @@ func TestLinkIsClosedIfOnlyItsLargePacketsAreLost(t *testing.T) {
 	listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	check(err)
 	defer listener.Close()
-	dialed, err := net.DialTCP("tcp", nil, listener.Addr().(*net.TCPAddr))
+	dialed, err := (&net.Dialer{Control: shortenRetransmissions}).DialTCP(
+		t.Context(), "tcp", netip.AddrPort{}, listener.Addr().(*net.TCPAddr).AddrPort())
 	check(err)
 	defer dialed.Close()
 	accepted, err := listener.AcceptTCP()
