@@ -138,7 +138,7 @@ func jobRowOf(
 	ctx context.Context, broker *client.Client, m *client.MessageStatus, g *client.JobStatus, stored *client.StoredMessage,
 ) jobRow {
 	x := jobRow{
-		Group: g.Group, State: string(g.State), Shown: summary.StateOf(ctx, broker, g, stored), Ending: string(g.Ending),
+		Group: g.Group, State: string(g.State), Shown: summary.StateOf(ctx, broker, m, g, stored), Ending: string(g.Ending),
 		SinceS: g.Since.Seconds(), LeftS: g.Left.Seconds(), Consumer: g.ConsumerID,
 		Progress: g.Progress, NotedS: g.ProgressAge.Seconds(), Attempts: []attemptRow{},
 	}

@@ -155,7 +155,7 @@ func matchRowOf(ctx context.Context, broker *client.Client, m *client.MessageSta
 		row.Key, row.OrderKey, row.UniqueKey = stored.Key(), stored.OrderKey(), stored.UniqueKey()
 	}
 	for _, g := range m.Groups {
-		row.Groups = append(row.Groups, stateRow{g.Group, summary.StateOf(ctx, broker, &g, stored)})
+		row.Groups = append(row.Groups, stateRow{g.Group, summary.StateOf(ctx, broker, m, &g, stored)})
 	}
 	return row
 }

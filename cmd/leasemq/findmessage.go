@@ -123,7 +123,7 @@ func (a *app) showFound(ctx context.Context, c *client.Client, m *client.Message
 	}
 	return a.print(d.Status(), func(w io.Writer) {
 		foundTable(w, m, d.Stored, d.HiddenGroups, func(g *client.JobStatus) string {
-			return summary.StateOf(ctx, c, g, d.Stored)
+			return summary.StateOf(ctx, c, m, g, d.Stored)
 		})
 		if d.Unreadable != "" {
 			fmt.Fprintf(w, "\nThe content cannot be read: %s\n", escaped(d.Unreadable))

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/admin/summary"
 )
 
 // The text output uses the state names, and JSON keeps the values that docs/reference/state-names.md maps to them.
@@ -87,6 +88,18 @@ func TestJobIsShownAsReadyIfItsKeyHasRoom(t *testing.T) {
 			if !regexp.MustCompile(`\ng +` + state + ` `).MatchString(text) {
 				t.Errorf("job %d is not shown as %s:\n%s", offset, state, text)
 			}
+		}
+
+		last, err := c.Peek(within(t), "jobs", 0, 4, 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		m, err := c.FindMessage(within(t), last.Messages[0].ID)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := summary.StateOf(within(t), c, m, &m.Groups[0], nil); got != "blocked" {
+			t.Errorf("a blocked job whose content cannot be read is shown as %s", got)
 		}
 	})
 }

@@ -21,18 +21,20 @@ func StateName(state client.JobState, ending client.Ending) string {
 	return string(state)
 }
 
-// StateOf returns the name of a job's state. stored is the job's message, or nil if it could not be read. Only WAIT
-// tells a blocked job from a ready one.
-func StateOf(ctx context.Context, c *client.Client, job *client.JobStatus, stored *client.StoredMessage) string {
+// StateOf returns the name of the state of a job of m. stored is the message's content, or nil if it could not be read.
+// Only WAIT tells a blocked job from a ready one.
+func StateOf(
+	ctx context.Context, c *client.Client, m *client.MessageStatus, job *client.JobStatus, stored *client.StoredMessage,
+) string {
 	switch {
 	case job.State != client.JobWaiting:
 		return StateName(job.State, job.Ending)
 	case job.Left > 0:
 		return "retrying"
-	case stored == nil || stored.OrderKey() == "":
+	case stored != nil && stored.OrderKey() == "":
 		return "ready"
 	}
-	switch view, err := c.PollJob(ctx, client.JobRef{Topic: stored.Topic, Group: job.Group, ID: stored.ID}, 0); {
+	switch view, err := c.PollJob(ctx, client.JobRef{Topic: m.Topic, Group: job.Group, ID: m.ID}, 0); {
 	case err != nil && !errors.Is(err, client.ErrGroupMode): // an assigned group blocks no job
 		return "ready or blocked"
 	case view.State == "blocked":
