@@ -77,7 +77,9 @@ func (en *encoder) readCheckpoints(w *Pop) (waiting []undeliverableRow) {
 		}
 		end(err)
 		if errors.Is(err, mmaplog.ErrRestorePending) {
-			waiting = append(waiting, undeliverableRow{popRow: *row, misplaced: true, why: err.Error()})
+			waiting = append(waiting, undeliverableRow{
+				popRow: *row, misplaced: true, pending: true, inCheckpoint: true, why: "its checkpoint: " + err.Error(),
+			})
 		} else if err != nil {
 			en.Logger.Warn("a checkpoint cannot be read", "queue", row.queue, "offset", row.offset, "error", err)
 		}

@@ -63,11 +63,12 @@ func (en *encoder) encodeFromDisk(w *Pop) []byte {
 // undeliverableRow is a granted message that cannot be delivered.
 type undeliverableRow struct {
 	popRow
-	misplaced bool // the index points to no record or to another one
-	pending   bool // it cannot be read now, but a good copy may exist
-	gone      bool // its segment was removed; retention may have copied it
-	late      bool // it has missed its start deadline
-	why       string
+	misplaced    bool // the index points to no record or to another one
+	pending      bool // it cannot be read now, but a good copy may exist
+	inCheckpoint bool // only its checkpoint is pending, so the index needs no repair
+	gone         bool // its segment was removed; retention may have copied it
+	late         bool // it has missed its start deadline
+	why          string
 }
 
 // findUndeliverable reads the records of a pop one by one, and returns those that cannot be delivered.
@@ -222,7 +223,9 @@ func (en *encoder) skipRow(w *Pop, row *undeliverableRow) {
 		row.misplaced = false
 	}
 	if row.misplaced {
-		en.Stats.IndexHoles.Add(1)
+		if !row.inCheckpoint {
+			en.Stats.IndexHoles.Add(1)
+		}
 		en.leases.flushChange(en.leases.beginChange(w.subID, w.session, codec.ChangeEntry{
 			Queue: row.queue, Kind: codec.ChangeTaken,
 			Offset: row.offset, Token: got.Token, AtMs: en.Lease.Now() + misplacedWaitMs,
@@ -242,7 +245,9 @@ func (en *encoder) skipRow(w *Pop, row *undeliverableRow) {
 			if bad.pending {
 				what = "a message cannot be read now, and is delivered later"
 			}
-			en.Mender.Wrong(topic, bad.queue)
+			if !bad.inCheckpoint {
+				en.Mender.Wrong(topic, bad.queue)
+			}
 		}
 		en.Logger.Error(what, "topic", name, "queue", bad.queue, "offset", bad.offset,
 			"position", bad.position, "group", group, "why", bad.why)

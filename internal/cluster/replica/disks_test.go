@@ -231,6 +231,10 @@ func TestJobWaitsForTheNodeThatHasItsCheckpoint(t *testing.T) {
 		if string(got[0].Checkpoint) != "precious" {
 			t.Errorf("the job has the checkpoint %q", got[0].Checkpoint)
 		}
+		if log := s.logged(); !strings.Contains(log, "a message cannot be read now") || strings.Contains(log, "the queue index") ||
+			s.first.metric("index_holes") > 0 {
+			t.Error("the leader blames the queue index for the checkpoint")
+		}
 	})
 }
 
