@@ -52,6 +52,19 @@ type smallDisk struct {
 	free, total atomic.Int64
 }
 
+func newSmallDisk(files mmaplog.FS, free, total int64) *smallDisk {
+	d := &smallDisk{FS: files}
+	d.free.Store(free)
+	d.total.Store(total)
+	return d
+}
+
+// onHalfFullDisk starts a broker with a watermark of 90 % on a disk of 1,000 segments, of which 500 are free.
+func onHalfFullDisk(t *testing.T, files mmaplog.FS, segmentBytes int64) (*rig, *smallDisk) {
+	disk := newSmallDisk(files, 500*segmentBytes, 1000*segmentBytes)
+	return newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes = disk, 90, segmentBytes }), disk
+}
+
 func (d *smallDisk) Space(string) (free, total int64, err error) {
 	return d.free.Load(), d.total.Load(), nil
 }
@@ -60,10 +73,7 @@ func (d *smallDisk) Space(string) (free, total int64, err error) {
 // acks, releases and session ends never; and everything goes on by itself when there is room.
 func TestANearlyFullDiskRefusesInOrder(t *testing.T) {
 	const segment = 1 << 20
-	disk := &smallDisk{FS: noReserve{mmaplog.OS}}
-	disk.free.Store(500 * segment)
-	disk.total.Store(1000 * segment)
-	r := newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes = disk, 90, segment })
+	r, disk := onHalfFullDisk(t, noReserve{mmaplog.OS}, segment)
 	c := r.dial()
 	s := c.register("g", "a")
 	c.sendBodies("jobs", "1", "2", "3", "4")
@@ -126,9 +136,7 @@ func TestANearlyFullDiskRefusesInOrder(t *testing.T) {
 // would ever make room.
 func TestSendersLeaveRoomForWhatIsDelayed(t *testing.T) {
 	const segment = 64 << 10
-	disk := &smallDisk{FS: noReserve{mmaplog.OS}}
-	disk.free.Store(100 * segment)
-	disk.total.Store(1000 * segment)
+	disk := newSmallDisk(noReserve{mmaplog.OS}, 100*segment, 1000*segment)
 	r := newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes = disk, 100, segment })
 	c := r.dial()
 	c.sendBodies("jobs", "now")
@@ -154,10 +162,7 @@ func TestSendersLeaveRoomForWhatIsDelayed(t *testing.T) {
 // TestAParkedPopIsServedWhenTheDiskHasRoom: nothing else need happen for it.
 func TestAParkedPopIsServedWhenTheDiskHasRoom(t *testing.T) {
 	const segment = 1 << 20
-	disk := &smallDisk{FS: noReserve{mmaplog.OS}}
-	disk.free.Store(500 * segment)
-	disk.total.Store(1000 * segment)
-	r := newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes = disk, 90, segment })
+	r, disk := onHalfFullDisk(t, noReserve{mmaplog.OS}, segment)
 	c := r.dial()
 	s := c.register("g", "a")
 	c.sendBodies("other", "makes the topic's group known")
@@ -184,12 +189,8 @@ func TestAParkedPopIsServedWhenTheDiskHasRoom(t *testing.T) {
 // room it is held again.
 func TestWhatIsHeldServesConsumersOnAFullDisk(t *testing.T) {
 	const segment = 1 << 20
-	disk := &smallDisk{}
 	full := &fullUntilGiven{FS: mmaplog.OS}
-	disk.FS = full
-	disk.free.Store(500 * segment)
-	disk.total.Store(1000 * segment)
-	r := newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes = disk, 90, segment })
+	r, disk := onHalfFullDisk(t, full, segment)
 	c := r.dial()
 	c.sendBodies("jobs", "1", "2", "3", "4")
 	held := r.e.node.Log.Reserved()
@@ -233,21 +234,26 @@ func TestWhatIsHeldServesConsumersOnAFullDisk(t *testing.T) {
 	}
 }
 
+// withFullLog starts a broker and calls prepare, which must create the topic jobs. It then fills the log's segments,
+// while the disk refuses to allocate another.
+func withFullLog(t *testing.T, segment int64, prepare func(*rig, *conn)) (*rig, *smallDisk) {
+	faults := &faultFS{FS: unsyncedFS{mmaplog.OS}}
+	disk := newSmallDisk(faults, 500*segment, 1000*segment)
+	r := newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes, o.Verify = disk, 90, segment, false })
+	c := r.dial()
+	prepare(r, c)
+	r.ahead()
+	faults.full.Store(true)
+	t.Cleanup(func() { faults.full.Store(false) })
+	c.sendUntilRefused(&protocol.SendRequest{Topic: "jobs", Messages: [][]byte{encoded(t, strings.Repeat("x", 20_000))}})
+	r.e.Clean()
+	return r, disk
+}
+
 // After the deletion of a segment, a full disk has a little less than a segment free, because other files have grown.
 func TestReserveMakesRoomForTheNextSegment(t *testing.T) {
 	const segment = 1 << 20
-	faults := &faultFS{FS: unsyncedFS{mmaplog.OS}}
-	disk := &smallDisk{FS: faults}
-	disk.free.Store(500 * segment)
-	disk.total.Store(1000 * segment)
-	r := newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes, o.Verify = disk, 90, segment, false })
-	c := r.dial()
-	c.createTopic("jobs", 1)
-	r.ahead()
-	faults.full.Store(true)
-	defer faults.full.Store(false)
-	c.sendUntilRefused(&protocol.SendRequest{Topic: "jobs", Messages: [][]byte{encoded(t, strings.Repeat("x", 20_000))}})
-	r.e.Clean()
+	r, disk := withFullLog(t, segment, func(_ *rig, c *conn) { c.createTopic("jobs", 1) })
 	held := r.e.node.Log.Reserved()
 
 	disk.free.Store(segment / 2)
@@ -264,25 +270,16 @@ func TestReserveMakesRoomForTheNextSegment(t *testing.T) {
 // No segment can be deleted before two snapshots cover it, so a segment that took their room would never be freed.
 func TestNextSegmentLeavesRoomForSnapshots(t *testing.T) {
 	const segment = 1 << 20
-	faults := &faultFS{FS: unsyncedFS{mmaplog.OS}}
-	disk := &smallDisk{FS: faults}
-	disk.free.Store(500 * segment)
-	disk.total.Store(1000 * segment)
-	r := newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes, o.Verify = disk, 90, segment, false })
-	c := r.dial()
-	messages := make([]codec.Message, 1000)
-	for i := range 10 {
-		for k := range messages {
-			messages[k] = codec.Message{Body: []byte("x"), UniqueKey: fmt.Sprint(i, "-", k)}
+	r, disk := withFullLog(t, segment, func(r *rig, c *conn) {
+		messages := make([]codec.Message, 1000)
+		for i := range 10 {
+			for k := range messages {
+				messages[k] = codec.Message{Body: []byte("x"), UniqueKey: fmt.Sprint(i, "-", k)}
+			}
+			c.send("jobs", messages...)
 		}
-		c.send("jobs", messages...)
-	}
-	r.e.Clean()
-	r.ahead()
-	faults.full.Store(true)
-	defer faults.full.Store(false)
-	c.sendUntilRefused(&protocol.SendRequest{Topic: "jobs", Messages: [][]byte{encoded(t, strings.Repeat("x", 20_000))}})
-	r.e.Clean()
+		r.e.Clean()
+	})
 	held := r.e.node.Log.Reserved()
 
 	disk.free.Store(segment / 2)
@@ -295,10 +292,7 @@ func TestNextSegmentLeavesRoomForSnapshots(t *testing.T) {
 // for the two snapshots without which no log can go, and for them only, when there are older ones.
 func TestRoomForSnapshotsIsHeld(t *testing.T) {
 	const segment = 1 << 20
-	disk := &smallDisk{FS: mmaplog.OS}
-	disk.free.Store(500 * segment)
-	disk.total.Store(1000 * segment)
-	r := newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes = disk, 90, segment })
+	r, _ := onHalfFullDisk(t, mmaplog.OS, segment)
 	c := r.dial()
 	for i := range 40 {
 		messages := make([]codec.Message, 1000)
@@ -331,9 +325,7 @@ func TestSettledLogGoesFromAFullDisk(t *testing.T) {
 		goes  bool
 	}{{"a size is given", 1000 * segment, true}, {"the time is all that is given", 0, false}} {
 		t.Run(x.name, func(t *testing.T) {
-			disk := &smallDisk{FS: mmaplog.OS}
-			disk.free.Store(500 * segment)
-			disk.total.Store(1000 * segment)
+			disk := newSmallDisk(mmaplog.OS, 500*segment, 1000*segment)
 			r := newRig(t, func(o *Options) {
 				o.FS, o.Watermark, o.SegmentBytes, o.Retention.Bytes = disk, 90, segment, x.bytes
 			})

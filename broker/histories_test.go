@@ -180,10 +180,7 @@ func TestTracebackOfADeadLetterOutlivesTheLog(t *testing.T) {
 
 func TestNearlyFullDiskStoresAFailureWithoutItsTraceback(t *testing.T) {
 	const segment = 1 << 20
-	disk := &smallDisk{FS: noReserve{mmaplog.OS}}
-	disk.free.Store(500 * segment)
-	disk.total.Store(1000 * segment)
-	r := newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes = disk, 90, segment })
+	r, disk := onHalfFullDisk(t, noReserve{mmaplog.OS}, segment)
 	c := r.dialWithFeatures()
 	sent := c.sendBodies("jobs", "x")[0]
 	session := c.limited("g", protocol.GroupRules{})

@@ -48,7 +48,8 @@ func (l *lockedClock) Wall() time.Time {
 // heldFS is the machine's file system. While hold is locked, reads of more than a few records wait.
 type heldFS struct {
 	mmaplog.FS
-	hold sync.RWMutex
+	hold      sync.RWMutex
+	afterRead atomic.Pointer[func()] // if set, it is called once, after the next read
 }
 
 type heldFile struct {
@@ -69,7 +70,11 @@ func (f *heldFile) ReadAt(b []byte, off int64) (int, error) {
 		f.fs.hold.RLock()
 		defer f.fs.hold.RUnlock()
 	}
-	return f.File.ReadAt(b, off)
+	n, err := f.File.ReadAt(b, off)
+	if do := f.fs.afterRead.Swap(nil); do != nil {
+		(*do)()
+	}
+	return n, err
 }
 
 // mendCounter is a log handler that counts the lines of mends.

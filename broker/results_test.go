@@ -220,10 +220,7 @@ func TestAResultOutlivesItsMessageUntilItsOwnSegmentGoes(t *testing.T) {
 
 func TestAFullDiskCostsTheResultButNotTheAck(t *testing.T) {
 	const segment = 1 << 20
-	disk := &smallDisk{FS: noReserve{mmaplog.OS}}
-	disk.free.Store(500 * segment)
-	disk.total.Store(1000 * segment)
-	r := newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes = disk, 90, segment })
+	r, disk := onHalfFullDisk(t, noReserve{mmaplog.OS}, segment)
 	c, s, ids, held := r.leasedJobs(2)
 	disk.free.Store(50 * segment) // above the watermark
 	r.e.Clean()

@@ -235,9 +235,7 @@ func TestScheduleRunsOnceOnTheDaysWhenClocksChange(t *testing.T) {
 }
 
 func TestTickStaysDueOnAFullDisk(t *testing.T) {
-	disk := &smallDisk{FS: noReserve{unsyncedFS{mmaplog.OS}}}
-	disk.free.Store(500 << 20)
-	disk.total.Store(1000 << 20)
+	disk := newSmallDisk(noReserve{unsyncedFS{mmaplog.OS}}, 500<<20, 1000<<20)
 	r := newScheduleRig(t, func(o *Options) { o.FS, o.Watermark = disk, 90 })
 	r.s.EveryMs = 20_000
 	r.dial().putSchedule(r.s)
