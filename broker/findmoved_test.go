@@ -1,41 +1,12 @@
 package broker
 
 import (
-	"io/fs"
 	"sync"
-	"sync/atomic"
 	"testing"
 
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
-
-// pausingFS calls a function once, after the next read of a file.
-type pausingFS struct {
-	mmaplog.FS
-	afterRead atomic.Pointer[func()]
-}
-
-type pausingFile struct {
-	mmaplog.File
-	fs *pausingFS
-}
-
-func (f *pausingFS) OpenFile(name string, flag int, perm fs.FileMode) (mmaplog.File, error) {
-	file, err := f.FS.OpenFile(name, flag, perm)
-	if err != nil {
-		return nil, err
-	}
-	return &pausingFile{file, f}, nil
-}
-
-func (f *pausingFile) ReadAt(b []byte, off int64) (int, error) {
-	n, err := f.File.ReadAt(b, off)
-	if do := f.fs.afterRead.Swap(nil); do != nil {
-		(*do)()
-	}
-	return n, err
-}
 
 // copiedJobs returns the ids of two unfinished jobs whose first records retention has deleted.
 func (r *rig) copiedJobs() (ids [][16]byte) {
@@ -48,7 +19,7 @@ func (r *rig) copiedJobs() (ids [][16]byte) {
 }
 
 func TestASearchFollowsAMessageThatIsCopiedAgain(t *testing.T) {
-	disk := &pausingFS{FS: unsyncedFS{mmaplog.OS}}
+	disk := &heldFS{FS: unsyncedFS{mmaplog.OS}}
 	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes = disk, 64<<10 })
 	ids := r.copiedJobs()
 	r.fill(r.dial(), "old", 2)
@@ -96,7 +67,12 @@ func TestLookupsDoNotTakeALostIndexEntryForAMissingMessage(t *testing.T) {
 	if a := c.find(&protocol.FindMessageRequest{MessageID: sent[1].MessageID}); a.State != protocol.MessageQueued {
 		t.Errorf("FIND_MESSAGE gets %+v", a)
 	}
-	if got, _ := c.refused(protocol.OpListDead, 0, &protocol.ListDeadRequest{Group: "g", Max: 1}); got != protocol.Unreadable {
-		t.Errorf("LIST_DEAD gets %s, want UNREADABLE", got)
+	for code, body := range map[protocol.Opcode]protocol.Body{
+		protocol.OpListDead: &protocol.ListDeadRequest{Group: "g", Max: 1},
+		protocol.OpPeek:     &protocol.PeekRequest{Topic: "jobs", Max: 1},
+	} {
+		if got, why := c.refusal(code, body); got != protocol.Unreadable || why.Reason != protocol.ReasonIndexRepair {
+			t.Errorf("%s gets %s with %+v, want UNREADABLE with INDEX_REPAIR", code, got, why)
+		}
 	}
 }

@@ -101,7 +101,7 @@ type StatusError struct {
 	Op      protocol.Opcode
 	Message string
 	Detail  uint64          // the limit or expected value that Message refers to, if any
-	Reason  protocol.Reason // why a receipt or session is no longer valid, if applicable
+	Reason  protocol.Reason // the cause, if Status has several, such as why a receipt is no longer valid
 
 	// For a refused receipt, Token is the message's newest fencing token, and Ago is the time since the event that
 	// Reason names. Both are zero if unknown.

@@ -37,13 +37,10 @@ type RequestError struct {
 	Status  Status
 	Message string
 	Detail  uint64 // the limit that was exceeded, if any
+	Reason  Reason // ReasonNone, unless the status needs a reason
 }
 
 func (e *RequestError) Error() string { return fmt.Sprintf("%s: %s", e.Status, e.Message) }
-
-// IndexLostMessage is part of the message of an UNREADABLE answer if only the queue index is damaged. The broker repairs
-// the index, so the request can succeed later.
-const IndexLostMessage = "the queue index has lost the entry and is being repaired from the log"
 
 // Refusal returns the status and the body of the answer to a request that failed with err. An error other than a
 // *FrameError, *BodyError or *RequestError gives the status INTERNAL.
@@ -53,7 +50,7 @@ func Refusal(err error) (Status, ErrorBody) {
 	var request *RequestError
 	switch {
 	case errors.As(err, &request):
-		return request.Status, ErrorBody{Message: request.Message, Detail: request.Detail}
+		return request.Status, ErrorBody{Message: request.Message, Reason: request.Reason, Detail: request.Detail}
 	case errors.As(err, &body):
 		return body.Status, ErrorBody{Message: body.Body + ": " + body.Field + ": " + body.Reason, Detail: body.Detail}
 	case errors.As(err, &frame):

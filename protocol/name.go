@@ -17,7 +17,7 @@ func CheckName(kind, s string) error {
 		return &RequestError{Status: Invalid, Message: "the " + kind + " has no name"}
 	}
 	if len(s) > MaxNameBytes {
-		return &RequestError{Invalid, fmt.Sprintf("%s name of %d bytes, limit %d", kind, len(s), MaxNameBytes), MaxNameBytes}
+		return &RequestError{Status: Invalid, Message: fmt.Sprintf("%s name of %d bytes, limit %d", kind, len(s), MaxNameBytes), Detail: MaxNameBytes}
 	}
 	if s[0] == '%' {
 		return &RequestError{Status: Invalid, Message: fmt.Sprintf("%s name %q: names that begin with %% are reserved for the broker", kind, s)}

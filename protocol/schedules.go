@@ -111,8 +111,8 @@ func (m *Schedule) Validate() error {
 		return invalid(0, "the interval of %d ms is not a whole number of seconds", m.EveryMs)
 	}
 	if len(m.Message) > MaxScheduleMessageBytes {
-		return &RequestError{TooLarge, "the message of a schedule may have at most 4 KiB, including its keys and " +
-			"properties", MaxScheduleMessageBytes}
+		return &RequestError{Status: TooLarge, Detail: MaxScheduleMessageBytes,
+			Message: "the message of a schedule may have at most 4 KiB, including its keys and properties"}
 	}
 	if err := checkText("cron expression", m.Cron, 0); err != nil {
 		return err

@@ -214,7 +214,8 @@ func (m *PutTopicRequest) Validate() error {
 		}
 		x := TopicRuleNumbered(value.Number)
 		if x == nil {
-			return &RequestError{Unsupported, "rule " + strconv.Itoa(int(value.Number)) + " of topics is not known to this broker", uint64(value.Number)}
+			return &RequestError{Status: Unsupported, Detail: uint64(value.Number),
+				Message: "rule " + strconv.Itoa(int(value.Number)) + " of topics is not known to this broker"}
 		}
 		if err := x.check(value.Value); err != nil {
 			return err

@@ -7,7 +7,7 @@ import "fmt"
 // state. A client may call Validate before it sends a request.
 
 func invalid(limit uint64, format string, args ...any) error {
-	return &RequestError{Invalid, fmt.Sprintf(format, args...), limit}
+	return &RequestError{Status: Invalid, Message: fmt.Sprintf(format, args...), Detail: limit}
 }
 
 // unsupported returns the error for something that the wire format can express but this version does not support.
@@ -30,7 +30,7 @@ func checkEntries(n, limit int) error {
 		return invalid(0, "a batch without entries")
 	}
 	if n > limit {
-		return &RequestError{TooLarge, fmt.Sprintf("%d entries, limit %d", n, limit), uint64(limit)}
+		return &RequestError{Status: TooLarge, Message: fmt.Sprintf("%d entries, limit %d", n, limit), Detail: uint64(limit)}
 	}
 	return nil
 }
@@ -40,7 +40,8 @@ func (m *HelloRequest) Validate() error {
 	case m.MinVersion > m.MaxVersion:
 		return invalid(0, "the minimum protocol version %d is above the maximum %d", m.MinVersion, m.MaxVersion)
 	case m.MinVersion > Version || m.MaxVersion < Version:
-		return &RequestError{Unsupported, fmt.Sprintf("protocol versions %d to %d, this broker speaks %d", m.MinVersion, m.MaxVersion, Version), uint64(Version)}
+		return &RequestError{Status: Unsupported, Detail: uint64(Version),
+			Message: fmt.Sprintf("protocol versions %d to %d, this broker speaks %d", m.MinVersion, m.MaxVersion, Version)}
 	case len(m.Auth) != 0:
 		return unsupported("authentication")
 	case m.Connection != 0 && m.ClientID == 0:
@@ -129,7 +130,8 @@ func (m *ChangeEntry) Validate() error {
 	case m.Ordinal == 0:
 		return invalid(1, "ordinal 0: the first change of a grant has 1")
 	case len(m.Checkpoint) > MaxCheckpointBytes:
-		return &RequestError{TooLarge, fmt.Sprintf("checkpoint of %d bytes, limit %d", len(m.Checkpoint), MaxCheckpointBytes), MaxCheckpointBytes}
+		return &RequestError{Status: TooLarge, Detail: MaxCheckpointBytes,
+			Message: fmt.Sprintf("checkpoint of %d bytes, limit %d", len(m.Checkpoint), MaxCheckpointBytes)}
 	}
 	return checkRange("invisible time", uint64(m.InvisibleMs), MinInvisibleMs, MaxInvisibleMs)
 }

@@ -87,7 +87,7 @@ func (x *exchange) checkSameBody(ctx context.Context, first *client.SendResult, 
 	defer x.server.lookups.Release(1)
 	stored, err := x.readFirst(ctx, first)
 	if refusal, ok := errors.AsType[*client.StatusError](err); ok && refusal.Status == protocol.Unreadable {
-		if strings.Contains(refusal.Message, protocol.IndexLostMessage) {
+		if refusal.Reason == protocol.ReasonIndexRepair {
 			return newError(http.StatusServiceUnavailable, "unavailable", refusal.Message)
 		}
 		return nil // a damaged message cannot be compared, but its result may be intact

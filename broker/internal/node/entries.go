@@ -1,8 +1,6 @@
 package node
 
 import (
-	"errors"
-
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
@@ -52,7 +50,18 @@ func (rd *Reader) ReadVisibleMs(m *WaitingMessage) (ms int64, ok bool) {
 }
 
 // ErrIndexLost means that the index entry of a message is missing or wrong.
-var ErrIndexLost = errors.New(protocol.IndexLostMessage)
+var ErrIndexLost = &protocol.RequestError{
+	Status: protocol.Unreadable, Reason: protocol.ReasonIndexRepair,
+	Message: "the queue index has lost the entry and is being repaired from the log",
+}
+
+// UnreadableAt returns the refusal for a message that cannot be read. place names the message for the user.
+func UnreadableAt(place string, offset uint64, err error) *protocol.RequestError {
+	_, why := protocol.Refusal(err)
+	return &protocol.RequestError{
+		Status: protocol.Unreadable, Reason: why.Reason, Message: place + ": " + why.Message, Detail: offset,
+	}
+}
 
 // CopyOf returns the index entry of a message's copy, if retention has made one. It takes the lock.
 func (rd *Reader) CopyOf(topic uint32, q uint16, offset uint64) (entry consumequeue.Entry, ok bool) {

@@ -9,7 +9,6 @@ import (
 	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/mmaplog"
-	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/state"
 )
 
@@ -24,8 +23,7 @@ func (rd *Reader) SearchTime(topic uint32, spans []QueueSpan, ms int64) ([]uint6
 	for q, span := range spans {
 		var lostEntry bool
 		if starts[q], lostEntry = rd.searchQueue(topic, uint16(q), span, ms); lostEntry {
-			return nil, &protocol.RequestError{Status: protocol.Unreadable, Detail: starts[q],
-				Message: fmt.Sprintf("queue %d, offset %d: %v", q, starts[q], ErrIndexLost)}
+			return nil, UnreadableAt(fmt.Sprintf("queue %d, offset %d", q, starts[q]), starts[q], ErrIndexLost)
 		}
 	}
 	return starts, nil

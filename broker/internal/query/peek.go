@@ -53,9 +53,8 @@ func (qs *Queries) readPeek(topic uint32, q uint16, offset, begin, visible uint6
 		}
 		for i := 0; i < n && more; i++ {
 			if more, err = qs.peekOne(&a, topic, q, offset+uint64(i), entries[i], maxBytes); err != nil {
-				return nil, &protocol.RequestError{
-					Status: protocol.Unreadable, Message: fmt.Sprintf("offset %d: %v", offset+uint64(i), err), Detail: offset + uint64(i),
-				}
+				at := offset + uint64(i)
+				return nil, node.UnreadableAt(fmt.Sprint("offset ", at), at, err)
 			}
 		}
 		offset += uint64(n)
