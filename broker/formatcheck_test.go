@@ -2,6 +2,7 @@ package broker
 
 import (
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/leasemq/leasemq/codec"
@@ -114,7 +115,14 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 		codec.TypeSchedule, codec.TypeTick:
 		return 7
 	case codec.TypeFormat, codec.TypeScheduleControl, codec.TypeTracedAttempts, codec.TypeTracedHistory, codec.TypeResult,
-		codec.TypeAnswered, codec.TypeTooLate:
+		codec.TypeAnswered:
+		return 9
+	case codec.TypeTooLate:
+		var r codec.TooLate
+		decode(&r)
+		if slices.ContainsFunc(r.Messages, func(m codec.HeldMessage) bool { return m.Token == 0 }) {
+			return 10
+		}
 		return 9
 	}
 	return newestFormat

@@ -68,15 +68,19 @@ func TestMixedDirectory(t *testing.T) {
 		r.writeTracebacks(prefix)
 		r.writeLateRetry(prefix + "late")
 		r.writeRetriedDeadLetter(prefix + "revived")
+		r.writeLateWithoutDelivery(prefix + "missed")
 		if prefix == "new-" {
 			r.writeFairGroupAndReset()
 			r.writeAnswered("answered", 7)
 			r.writeResultCopy("moved")
+			r.dialled().addUser("root")
+			r.as("root").addUser("shop", "send,cancel topic:moved")
 		}
 	})
 	wantAllRecordsOf(t, dir, 7)
 	wantAllRecordsOf(t, dir, 9)
 	wantAllRecordsOf(t, dir, 10)
+	wantChangedRecordsOfVersion10(t, dir)
 	wantRowsOfVersion9(t, dir)
 	if *newArchive != "" {
 		pack(t, *newArchive, dir)
@@ -141,6 +145,14 @@ func putMixed(t *testing.T, more func(r *rig, prefix string)) string {
 func (r *rig) describe() string {
 	c := r.dial()
 	var lines []string
+	if r.dialled().call(protocol.OpListTopics, 0, nil).Status != protocol.OK { // the directory has users
+		c = r.as("root")
+		var a protocol.ListUsersAnswer
+		c.ok(protocol.OpListUsers, 0, nil, &a)
+		for _, u := range a.Rows {
+			lines = append(lines, fmt.Sprintf("user %s: %v", u.Name, u.Right))
+		}
+	}
 	rows, _ := c.listBacklog("", "")
 	for _, b := range rows {
 		if b.Group == "" {

@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/history"
-	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -118,32 +116,6 @@ func TestThePurgeOfAnotherTopicKeepsResults(t *testing.T) {
 		}
 		r.restart()
 		c = r.dial()
-	}
-}
-
-// writeResultCopy leaves a copy of a result, for a mixed directory. Retention writes one only when it deletes a segment
-// early, which would also delete the records that the directory must keep.
-func (r *rig) writeResultCopy(name string) {
-	c := r.dial()
-	id := c.sendBodies(name, "x")[0].MessageID
-	s := c.register(name, "w").Session
-	c.finishWith(s, c.pop(popRequest(s, name, 1)).Rows[0].Receipt, "the answer")
-	r.commit()
-	var position uint64
-	r.e.node.Hold(func(tx *journal.Tx) {
-		subs := tx.State.Leases.SubsOf(tx.State.Leases.TopicOfResult(id, 0))
-		kept, _ := tx.State.Leases.ResultOf(subs[0], id, 0)
-		position = kept.Position
-	})
-	record, err := (&history.Reader{Log: r.e.Log()}).Result(position)
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	r.e.node.Hold(func(tx *journal.Tx) {
-		_, err = tx.Write(journal.Need{Bytes: 4096}, func(tx *journal.Tx) { tx.Append(&record) })
-	})
-	if err != nil {
-		r.t.Fatal(err)
 	}
 }
 
@@ -278,15 +250,5 @@ func TestAFinishedJobHasItsTimeDurationAndWorker(t *testing.T) {
 	c.hello(protocol.FeatureWaitDetails)
 	if a := c.inspectJob(ids[0]); a.EndedMs != endedMs || a.RanMs != 1500 || a.Consumer != "a" {
 		t.Errorf("the job is %+v, want it to have ended at %d", a, endedMs)
-	}
-}
-
-func TestMixedDirectoryOfVersion10(t *testing.T) {
-	const archive = "version10.tar.gz"
-	dir := t.TempDir()
-	unpack(t, archive, dir)
-	checkMixed(t, archive, 10)
-	if newest := checkFormats(t, dir); newest != 10 {
-		t.Errorf("the newest record has format version %d", newest)
 	}
 }

@@ -49,6 +49,8 @@ func (r *random) upTo(d time.Duration) time.Duration { return time.Duration(r.in
 
 // cluster is a set of nodes with their network. Only the test's goroutine starts and stops nodes.
 type cluster struct {
+	login client.Login // for new clients, if the cluster has users
+
 	t       *testing.T
 	rnd     *random
 	nodes   []*node
@@ -492,8 +494,12 @@ func (c *cluster) connect(ctx context.Context, addr string) (net.Conn, error) {
 // dial returns a client that is closed when the test ends.
 func (c *cluster) dial(connect func(context.Context, string) (net.Conn, error)) *client.Client {
 	c.t.Helper()
+	login := c.login
+	if login == nil {
+		login = client.NoLogin
+	}
 	cl, err := client.Dial(c.t.Context(), "cluster", client.Options{
-		Dialer: connect, DialFor: time.Minute, Login: client.NoLogin, Logger: slog.New(slog.DiscardHandler),
+		Dialer: connect, DialFor: time.Minute, Login: login, Logger: slog.New(slog.DiscardHandler),
 	})
 	must(c.t, err)
 	c.t.Cleanup(func() { cl.Close() })

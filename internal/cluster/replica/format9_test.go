@@ -34,7 +34,9 @@ func TestWriteArchive(t *testing.T) {
 		session := s.register(s.Client)
 		s.send("done" + strings.Repeat(" ", 40<<10))
 		s.ack(session, s.pop(session))
+		s.addUsersOfVersion10()
 		s.writeVersion9("old-")
+		s.writeVersion10("old-")
 		for _, size := range []int{70, 1} { // the second batch declares that the first was answered
 			_, err := s.producer.SendBatch(s.ctx, "old-done", slices.Repeat([]*client.Message{{}}, size))
 			must(t, err)
@@ -45,6 +47,7 @@ func TestWriteArchive(t *testing.T) {
 		s.first = s.awaitLeader()
 		time.Sleep(5 * time.Second) // all nodes take a snapshot
 		s.writeVersion9("new-")
+		s.writeVersion10("new-")
 		_, err := s.producer.Send(s.ctx, &client.Message{Topic: topic, Body: []byte("delayed"), Delay: time.Minute})
 		must(t, err)
 		s.sendAlone(1, 100)
@@ -172,13 +175,16 @@ func (s *story) wantVersion9(prefix string) {
 // wantKindsOfVersion9 fails if the disk of a stopped node lacks a record or a row that format 9 has added. The exception
 // is TRACED_HISTORY, which is written only when retention deletes the segment that holds the FORMAT record. The archive
 // of a single broker has it.
-func (x *node) wantKindsOfVersion9() {
+func (x *node) wantKindsOfVersion9() { x.wantKinds(codec.TypeResult) }
+
+// wantKinds is wantKindsOfVersion9 for a format that stores results in records of the given type.
+func (x *node) wantKinds(result codec.Type) {
 	t := x.c.t
 	log, err := mmaplog.OpenReader(x.disk, x.dir)
 	must(t, err)
 	defer log.Close()
 	records := []codec.Type{
-		codec.TypeFormat, codec.TypeScheduleControl, codec.TypeTracedAttempts, codec.TypeResult, codec.TypeAnswered, codec.TypeTooLate,
+		codec.TypeFormat, codec.TypeScheduleControl, codec.TypeTracedAttempts, result, codec.TypeAnswered, codec.TypeTooLate,
 	}
 	_, err = log.Scan(0, func(r mmaplog.Record) error {
 		records = slices.DeleteFunc(records, func(kind codec.Type) bool { return kind == r.Header.Type })

@@ -43,6 +43,7 @@ func openArchive(t *testing.T, path string, inspect func(*node)) *story {
 			inspect(x)
 		}
 	})}
+	s.login = archiveLogin
 	s.Client = s.dial(s.connect)
 	time.Sleep(2 * time.Minute)
 	var got []string
