@@ -71,8 +71,8 @@ func TestLookupsDoNotTakeALostIndexEntryForAMissingMessage(t *testing.T) {
 		protocol.OpListDead: &protocol.ListDeadRequest{Group: "g", Max: 1},
 		protocol.OpPeek:     &protocol.PeekRequest{Topic: "jobs", Max: 1},
 	} {
-		if got, why := c.refusal(code, body); got != protocol.Unreadable || why.Reason != protocol.ReasonIndexRepair {
-			t.Errorf("%s gets %s with %+v, want UNREADABLE with INDEX_REPAIR", code, got, why)
+		if got, why := c.refusal(code, body); got != protocol.Unreadable || why.Reason != protocol.ReasonTemporary {
+			t.Errorf("%s gets %s with %+v, want UNREADABLE with TEMPORARY", code, got, why)
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -50,11 +51,13 @@ type heldFS struct {
 	mmaplog.FS
 	hold      sync.RWMutex
 	afterRead atomic.Pointer[func()] // if set, it is called once, after the next read
+	logFails  atomic.Bool            // reads of the log give EIO
 }
 
 type heldFile struct {
 	mmaplog.File
-	fs *heldFS
+	fs    *heldFS
+	isLog bool
 }
 
 func (f *heldFS) OpenFile(name string, flag int, perm fs.FileMode) (mmaplog.File, error) {
@@ -62,10 +65,13 @@ func (f *heldFS) OpenFile(name string, flag int, perm fs.FileMode) (mmaplog.File
 	if err != nil {
 		return nil, err
 	}
-	return &heldFile{file, f}, nil
+	return &heldFile{file, f, strings.HasSuffix(name, ".log")}, nil
 }
 
 func (f *heldFile) ReadAt(b []byte, off int64) (int, error) {
+	if f.isLog && f.fs.logFails.Load() {
+		return 0, syscall.EIO
+	}
 	if len(b) > 32<<10 {
 		f.fs.hold.RLock()
 		defer f.fs.hold.RUnlock()

@@ -111,7 +111,7 @@ var reasonNames = [...]string{
 	ReasonReset:          "RESET",
 	ReasonMoved:          "MOVED",
 	ReasonResultLost:     "RESULT_LOST",
-	ReasonIndexRepair:    "INDEX_REPAIR",
+	ReasonTemporary:      "TEMPORARY",
 }
 
 // String returns the name of r in the protocol reference.

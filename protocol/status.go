@@ -135,5 +135,5 @@ const (
 	ReasonReset          Reason = 9  // the topic, the group or the group's position in the topic was reset or recreated
 	ReasonMoved          Reason = 10 // the queue belongs to another session
 	ReasonResultLost     Reason = 11 // with OK in the answer to FINISH: the message is done, but its result was discarded
-	ReasonIndexRepair    Reason = 12 // with UNREADABLE: the broker is repairing its index, so the request can succeed later
+	ReasonTemporary      Reason = 12 // with UNREADABLE: an index is being repaired, or a disk or node does not answer, so a retry may succeed
 )

@@ -44,6 +44,7 @@ type Query struct {
 
 	original located
 	endedAt  uint64 // the message's records up to this position are no longer pending
+	skipped  error  // the failure to read a record that may be the message's
 }
 
 // Search finds a delayed message by id, even if retention or a RESCHEDULE has moved it. handle may be 0 if it is
@@ -218,7 +219,7 @@ func (sc search) everywhere() {
 		unread, err = sc.amongFired(oldest, newest, sc.s.MostFires, math.MaxInt)
 	}
 	sc.eachOpen(func(q *Query, born uint64) {
-		if q.Err = cmp.Or(sc.ctx.Err(), missing); err != nil && unread >= born {
+		if q.Err = cmp.Or(sc.ctx.Err(), missing, q.skipped); err != nil && unread >= born {
 			q.Err = err
 		}
 		if at := &q.original; at.ok && q.Err == nil {
@@ -237,13 +238,24 @@ func (sc search) eachOpen(do func(q *Query, born uint64)) {
 	}
 }
 
+// candidateAt reads a record whose id has the mark of open queries. If that fails, their messages may still exist.
+func (sc search) candidateAt(position uint64, mark uint32) located {
+	at, readable := sc.s.recordAt(position)
+	if !readable && position >= sc.s.j.Log().First() {
+		for _, q := range sc.open[mark] {
+			q.skipped = fmt.Errorf("the delayed message at position %d cannot be read", position)
+		}
+	}
+	return at
+}
+
 // amongPending returns a function that checks entries of the index. It sets *moved if it finds that a record has ended,
 // because the message may just have moved to one that the scan misses.
 func (sc search) amongPending(moved *bool) func(delay.Entry) bool {
 	return func(x delay.Entry) bool {
 		queries := sc.open[x.Mark]
 		if slices.ContainsFunc(queries, func(q *Query) bool { return q.endedAt < x.Position }) {
-			at, _ := sc.s.recordAt(x.Position)
+			at := sc.candidateAt(x.Position, x.Mark)
 			for _, q := range queries {
 				if !at.ok || at.place.ID != q.ID {
 					continue
@@ -281,7 +293,7 @@ func (sc search) amongFired(oldest, newest uint64, mostRecords, mostBytes int) (
 				if sc.open[entries[i].Mark] == nil {
 					continue
 				}
-				if at, _ := sc.s.recordAt(entries[i].Position); at.ok {
+				if at := sc.candidateAt(entries[i].Position, entries[i].Mark); at.ok {
 					w := Whereabouts{Status: protocol.AlreadyDelivered, Place: at.place, Position: at.position, Offset: run.Offset + uint64(i), BornMs: at.bornMs}
 					if run.Dropped {
 						w.Status = protocol.NotPending

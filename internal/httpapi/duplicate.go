@@ -86,10 +86,8 @@ func (x *exchange) checkSameBody(ctx context.Context, first *client.SendResult, 
 	}
 	defer x.server.lookups.Release(1)
 	stored, err := x.readFirst(ctx, first)
-	if refusal, ok := errors.AsType[*client.StatusError](err); ok && refusal.Status == protocol.Unreadable {
-		if refusal.Reason == protocol.ReasonIndexRepair {
-			return newError(http.StatusServiceUnavailable, "unavailable", refusal.Message)
-		}
+	refusal, refused := errors.AsType[*client.StatusError](err)
+	if refused && refusal.Status == protocol.Unreadable && refusal.Reason != protocol.ReasonTemporary {
 		return nil // a damaged message cannot be compared, but its result may be intact
 	} else if stored == nil {
 		return err

@@ -139,6 +139,22 @@ func TestLostIndexEntryIsReportedAndSharesNoResult(t *testing.T) {
 	})
 }
 
+func TestOutageOfTheDiskInvitesARetryAndSharesNoResult(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		stop := w.work(emit(0))
+		const key, wait = "Idempotency-Key: k", jobs + "/messages?wait=5s"
+		job := w.send("alice asks", key)
+		w.post(wait, "alice asks", key).want(200, "done")
+		stop()
+		w.restart()
+		w.badDisk.Store(true)
+		w.do("GET "+job+"/result?wait=5s").want(503, "input/output error")
+		w.post(wait, "bob asks", key).want(503, "input/output error")
+		w.badDisk.Store(false)
+		w.do("GET "+job+"/result").want(200, "done")
+	})
+}
+
 // damage changes the first byte of a text in the broker's files.
 func (w *world) damage(text string) {
 	must(w.t, filepath.WalkDir(w.dir, func(path string, _ fs.DirEntry, err error) error {

@@ -124,6 +124,8 @@ func (x *exchange) classify(err error) apiError {
 	switch {
 	case refused && refusal.Status == protocol.LimitExceeded:
 		return newError(http.StatusTooManyRequests, "limit_exceeded", text)
+	case refused && refusal.Reason == protocol.ReasonTemporary:
+		return newError(http.StatusServiceUnavailable, "unavailable", text)
 	case refused && refusal.Status == protocol.Unreadable:
 		return newError(http.StatusInternalServerError, "unreadable", text)
 	}

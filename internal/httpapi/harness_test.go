@@ -15,6 +15,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -59,10 +60,37 @@ type world struct {
 	mixed    atomic.Bool // a node of the cluster runs version 0.4
 	closed   atomic.Bool // this node has no open engine, as after it has lost the leadership
 	badIndex atomic.Bool // reads of the queue index return wrong bytes
+	badDisk  atomic.Bool // reads of the log fail
 	down     atomic.Bool // the API cannot reach the broker, as in a cluster without a leader
 
 	mu       sync.Mutex
 	apiConns []net.Conn
+}
+
+// worldFS is the machine's file system, whose reads fail while the world has badDisk set.
+type worldFS struct {
+	mmaplog.FS
+	w *world
+}
+
+type worldFile struct {
+	mmaplog.File
+	w *world
+}
+
+func (d worldFS) OpenFile(name string, flag int, perm os.FileMode) (mmaplog.File, error) {
+	f, err := d.FS.OpenFile(name, flag, perm)
+	if err != nil {
+		return nil, err
+	}
+	return worldFile{f, d.w}, nil
+}
+
+func (f worldFile) ReadAt(b []byte, off int64) (int, error) {
+	if f.w.badDisk.Load() {
+		return 0, syscall.EIO
+	}
+	return f.File.ReadAt(b, off)
 }
 
 func simulate(t *testing.T, test func(*testing.T, *world), adjust ...func(*Options)) {
@@ -71,7 +99,7 @@ func simulate(t *testing.T, test func(*testing.T, *world), adjust ...func(*Optio
 		w := &world{t: t, dir: t.TempDir(), listener: newPipeListener()}
 		options := broker.Options{
 			Dir: w.dir, IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, Clock: brokertest.NewClock(), Logger: quiet,
-			SegmentBytes: 8 << 20, RingBytes: 16 << 20,
+			SegmentBytes: 8 << 20, RingBytes: 16 << 20, FS: worldFS{mmaplog.OS, w},
 			IndexRead: func(f *os.File, b []byte, off int64) (int, error) {
 				for w.badIndex.Load() && len(b) >= consumequeue.BlockBytes { // delays the repair
 					time.Sleep(time.Second)

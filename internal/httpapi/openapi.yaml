@@ -671,8 +671,9 @@ components:
           schema: {$ref: "#/components/schemas/Error"}
     Unavailable:
       description: |
-        The request had no effect. The broker is starting or has no leader (`unavailable`), is stopping
-        (`shutting_down`), has no space (`disk_full`), or is in a cluster with nodes that are too old (`unsupported`).
+        The request had no effect. The broker is starting, has no leader or cannot read its disk now (`unavailable`), is
+        stopping (`shutting_down`), has no space (`disk_full`), or is in a cluster with nodes that are too old
+        (`unsupported`).
       headers:
         Retry-After: {$ref: "#/components/headers/RetryAfter"}
       content:

@@ -1,9 +1,12 @@
 package node
 
 import (
+	"errors"
+
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
+	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/reindex"
 	"github.com/leasemq/leasemq/state"
@@ -51,13 +54,21 @@ func (rd *Reader) ReadVisibleMs(m *WaitingMessage) (ms int64, ok bool) {
 
 // ErrIndexLost means that the index entry of a message is missing or wrong.
 var ErrIndexLost = &protocol.RequestError{
-	Status: protocol.Unreadable, Reason: protocol.ReasonIndexRepair,
+	Status: protocol.Unreadable, Reason: protocol.ReasonTemporary,
 	Message: "the queue index has lost the entry and is being repaired from the log",
+}
+
+// UnreadableNow returns the refusal for a failed read that may succeed later.
+func UnreadableNow(err error) *protocol.RequestError {
+	return &protocol.RequestError{Status: protocol.Unreadable, Reason: protocol.ReasonTemporary, Message: err.Error()}
 }
 
 // UnreadableAt returns the refusal for a message that cannot be read. place names the message for the user.
 func UnreadableAt(place string, offset uint64, err error) *protocol.RequestError {
 	_, why := protocol.Refusal(err)
+	if errors.Is(err, mmaplog.ErrRestorePending) {
+		why.Reason = protocol.ReasonTemporary
+	}
 	return &protocol.RequestError{
 		Status: protocol.Unreadable, Reason: why.Reason, Message: place + ": " + why.Message, Detail: offset,
 	}

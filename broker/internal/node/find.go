@@ -214,6 +214,7 @@ func (rd *Reader) findAmongCopies(lookups []*Lookup) (rest []*Lookup) {
 		}
 	}
 	var raw [codec.HeaderBytes + codec.MessageAssignedBytes]byte
+	var skipped error
 	for from := uint64(0); len(open) > 0 && rd.Ctx.Err() == nil; {
 		page := func() []state.CopiedMessage {
 			rd.Lock()
@@ -223,8 +224,11 @@ func (rd *Reader) findAmongCopies(lookups []*Lookup) (rest []*Lookup) {
 		more := len(page) == copiesPage
 		for _, m := range page {
 			from = m.Entry.Position + 1
-			if err := rd.Log.ReadAt(raw[:], m.Entry.Position); err != nil {
-				more = more || errors.Is(err, mmaplog.ErrRemoved) // the message was copied again, and the new copy comes later
+			if err := rd.Log.ReadAt(raw[:], m.Entry.Position); errors.Is(err, mmaplog.ErrRemoved) {
+				more = true // the message was copied again, and the new copy comes later
+				continue
+			} else if err != nil {
+				skipped = err
 				continue
 			}
 			if h := codec.ParseHeader(raw[:]); h.Position == m.Entry.Position {
@@ -241,6 +245,9 @@ func (rd *Reader) findAmongCopies(lookups []*Lookup) (rest []*Lookup) {
 		}
 	}
 	for _, same := range open {
+		for _, l := range same {
+			l.skipped = skipped
+		}
 		rest = append(rest, same...)
 	}
 	return rest

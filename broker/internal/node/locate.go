@@ -39,6 +39,7 @@ type Lookup struct {
 	Err   error
 
 	scanned func()
+	skipped error // the failure to read a copy that may be the message's
 }
 
 // scanQueue holds the lookups that wait for the next scan of the copies and the delayed messages. One scan serves all
@@ -78,6 +79,11 @@ func (rd *Reader) scan() {
 		if rd.findDelayed(rest); rd.Log.First() != first { // retention may have copied a delayed message that was delivered
 			rd.findAmongCopies(slices.DeleteFunc(rest, func(l *Lookup) bool { return l.Found.State != protocol.MessageUnknown }))
 		}
+		for _, l := range wanted {
+			if l.Found.State == protocol.MessageUnknown && l.skipped != nil {
+				l.Err = l.skipped
+			}
+		}
 	})
 	for _, l := range lookups {
 		l.scanned()
@@ -98,6 +104,8 @@ func (rd *Reader) search(lookups []*Lookup, find func()) {
 				l.Found, l.Err = FoundMessage{}, nil
 			case errors.Is(l.Err, scheduler.ErrSearchLimit):
 				l.Err = &protocol.RequestError{Status: protocol.LimitExceeded, Message: l.Err.Error()}
+			case l.Err != nil && !errors.Is(l.Err, ErrIndexLost): // a read has failed
+				l.Err = UnreadableNow(l.Err)
 			}
 		}
 	}()

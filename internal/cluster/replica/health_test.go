@@ -311,3 +311,21 @@ func (s *story) runJobAfter(fault func(*node) *atomic.Bool, hasCheckpoint bool) 
 	s.eventually("the job has run", 5*time.Second, func() bool { return len(attempts) > 0 })
 	return <-attempts
 }
+
+func TestWaitOutlastsALeaderWhoseReadsFail(t *testing.T) {
+	tell(t, nil, func(t *testing.T, s *story) {
+		s.send("job")
+		session := s.register(s.Client)
+		d := s.pop(session)[0]
+		must(t, d.SetResult([]byte("result")))
+		s.ack(session, []*client.Delivery{d})
+		s.fill(600)
+		time.Sleep(healthyAfter)
+		s.first.mayFail.Store(true)
+		s.first.readsFail.Store(true)
+		defer s.first.cure()
+		if end, err := s.Wait(s.ctx, client.JobRef{ID: d.ID}); err != nil || string(end.Result) != "result" {
+			t.Errorf("the wait ends with %+v, %v", end, err)
+		}
+	})
+}

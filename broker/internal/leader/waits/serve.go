@@ -29,7 +29,10 @@ func (ws *Waits) serve(w *wait) {
 		ws.serve(w)
 	case stepAnswer:
 		if err == nil {
-			err = ws.complete(w, &d)
+			if err = ws.complete(w, &d); err != nil {
+				ws.readFailed(w, err)
+				return
+			}
 		}
 		ws.reply(w, &d.WaitAnswer, d.gate, err)
 	}
@@ -53,7 +56,7 @@ func (ws *Waits) searched(w *wait, l *node.Lookup) {
 	switch {
 	case w.topic == 0 && (l.Err != nil || found.State == protocol.MessageUnknown) && ws.findTopicOfResult(w):
 	case l.Err != nil:
-		ws.reply(w, nil, ws.Log.Appended(), l.Err)
+		ws.readFailed(w, l.Err)
 		return
 	default:
 		if found.Trimmed && !w.placeOnly && ws.wasDropped(found.MessageName) {
@@ -67,6 +70,40 @@ func (ws *Waits) searched(w *wait, l *node.Lookup) {
 		}
 	}
 	ws.serve(w)
+}
+
+const (
+	// retryReadsForMs is longer than a leader whose disk fails needs to pass the lead on.
+	retryReadsForMs  = 10_000
+	retryReadEveryMs = 1000
+)
+
+// readFailed answers w with err, unless the read is worth repeating. Like a slow disk, the repetitions can delay the
+// answer beyond the wait's deadline. It takes the lock.
+func (ws *Waits) readFailed(w *wait, err error) {
+	refusal, refused := errors.AsType[*protocol.RequestError](err)
+	if w.args.AwaitMs > 0 && refused && refusal.Reason == protocol.ReasonTemporary {
+		ws.Hold(func(*journal.Tx) { err = ws.parkForRetry(w, err) })
+	}
+	if err != nil {
+		ws.reply(w, nil, ws.Log.Appended(), err)
+	}
+}
+
+// parkForRetry parks w and returns nil, or returns the error to answer with. The caller holds the lock.
+func (ws *Waits) parkForRetry(w *wait, err error) error {
+	nowMs := ws.NowMs()
+	if w.retryUntilMs == 0 || nowMs > w.retryUntilMs+retryReadsForMs { // a long wait can meet several outages
+		w.retryUntilMs = nowMs + retryReadsForMs
+	}
+	switch {
+	case ws.Stopping.Load(): // the next leader may be able to read
+		return node.ErrStopping
+	case w.ended || nowMs >= w.retryUntilMs || w.client.Gone():
+		return err
+	}
+	ws.park(w, keyOfID(w.id), nowMs+retryReadEveryMs)
+	return nil
 }
 
 // wasDropped reports whether a message was deleted before it was delivered to some group. It takes the lock.
@@ -114,9 +151,15 @@ func (ws *Waits) complete(w *wait, d *draft) error {
 	case errors.Is(err, mmaplog.ErrRemoved):
 		d.ResultKind, d.Result = protocol.ResultLost, []byte("retention has deleted the part of the log that held it")
 	default:
-		ws.Logger.Error("cannot read the result of a job",
-			"topic", d.Topic, "group", d.Group, "position", d.result.Position, "error", err)
-		return fmt.Errorf("the job is done, but its result at position %d cannot be read: %w", d.result.Position, err)
+		if w.retryUntilMs == 0 {
+			ws.Logger.Error("cannot read the result of a job",
+				"topic", d.Topic, "group", d.Group, "position", d.result.Position, "error", err)
+		}
+		err = fmt.Errorf("the job is done, but its result at position %d cannot be read: %w", d.result.Position, err)
+		if errors.Is(err, mmaplog.ErrRestorePending) {
+			return node.UnreadableNow(err)
+		}
+		return err
 	}
 	return nil
 }

@@ -61,6 +61,9 @@ type wait struct {
 
 	start startCheck
 
+	ended        bool  // the client has sent END_WAIT; guarded like deadlineMs
+	retryUntilMs int64 // when to stop repeating a failed read; 0 if none has failed
+
 	// These fields are valid while the wait is parked.
 	timer      uint32
 	job        jobKey
@@ -174,7 +177,7 @@ func (ws *Waits) Decide(o *request.Request, r *protocol.WaitRequest, client Clie
 func (ws *Waits) End(requestID uint64, c *Conn) {
 	if x, ok := c.byID.Load(requestID); ok {
 		w := x.(*wait)
-		w.deadlineMs = ws.NowMs()
+		w.deadlineMs, w.ended = ws.NowMs(), true
 		if _, parked := c.parked[w]; parked {
 			ws.wake(w)
 		}

@@ -1,0 +1,94 @@
+package broker
+
+import (
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// jobsOnDisk has a function for each kind of job that a lookup must read from the log. Each returns the job's id.
+var jobsOnDisk = map[string]func(r *rig) [16]byte{
+	"copied": func(r *rig) [16]byte { return r.copiedJobs()[0] },
+	"delayed and copied": func(r *rig) [16]byte {
+		id := r.dial().send("jobs", after(1000*time.Hour, "x"))[0].MessageID
+		if r.fillAndRetire(4); r.e.Log().First() <= mmaplog.FirstPosition {
+			r.t.Fatal("the first record was not deleted")
+		}
+		return id
+	},
+	"done": func(r *rig) [16]byte {
+		c, s, ids, held := r.leasedJobs(1)
+		c.finishWith(s, held[0], "the answer")
+		return ids[0]
+	},
+}
+
+// duringOutage calls test for each of jobsOnDisk, while the log cannot be read.
+func duringOutage(t *testing.T, test func(t *testing.T, c *conn, id [16]byte, disk *heldFS)) {
+	for name, store := range jobsOnDisk {
+		t.Run(name, func(t *testing.T) {
+			disk := &heldFS{FS: unsyncedFS{mmaplog.OS}}
+			r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes = disk, 64<<10 })
+			id := store(r)
+			r.fill(r.dial(), "old", 2)
+			r.restart()
+			disk.logFails.Store(true)
+			defer disk.logFails.Store(false)
+			test(t, r.dial(), id, disk)
+		})
+	}
+}
+
+func TestLookupsDoNotTakeAFailedReadForAMissingMessage(t *testing.T) {
+	duringOutage(t, func(t *testing.T, c *conn, id [16]byte, _ *heldFS) {
+		for code, body := range map[protocol.Opcode]protocol.Body{
+			protocol.OpFindMessage: &protocol.FindMessageRequest{MessageID: id},
+			protocol.OpWait:        &protocol.WaitRequest{MessageID: id},
+		} {
+			if got, why := c.refusal(code, body); got != protocol.Unreadable || why.Reason != protocol.ReasonTemporary {
+				t.Errorf("%s gets %s with %+v, want UNREADABLE with TEMPORARY", code, got, why)
+			}
+		}
+	})
+}
+
+// startWaitDuringOutage starts a short wait, and lets it repeat its failed read once per second.
+func (c *conn) startWaitDuringOutage(id [16]byte, seconds int) (request uint64) {
+	request = c.start(protocol.OpWait, 0, &protocol.WaitRequest{MessageID: id, AwaitMs: 100})
+	for i := 0; ; i++ {
+		c.r.until("the wait is parked", func() bool {
+			if a, answered := c.peekAnswer(request); answered {
+				c.r.t.Fatalf("the wait gets %s after %d s", a.Status, i)
+			}
+			return c.stats()["waits_parked"] == 1
+		})
+		if i == seconds {
+			return request
+		}
+		c.r.advance(time.Second)
+	}
+}
+
+func TestAWaitOutlastsAShortOutageOfTheDisk(t *testing.T) {
+	duringOutage(t, func(t *testing.T, c *conn, id [16]byte, disk *heldFS) {
+		request := c.startWaitDuringOutage(id, 6)
+		disk.logFails.Store(false)
+		c.r.advance(time.Second)
+		var a protocol.WaitAnswer
+		if got := c.wait(request); got.Status != protocol.OK || a.Decode(got.body) != nil || a.MessageID != id {
+			t.Errorf("the wait gets %s, %+v", got.Status, a)
+		}
+	})
+}
+
+func TestAWaitReportsALongOutageOfTheDisk(t *testing.T) {
+	duringOutage(t, func(t *testing.T, c *conn, id [16]byte, _ *heldFS) {
+		request := c.startWaitDuringOutage(id, 9)
+		c.r.advance(time.Second)
+		if got := c.wait(request).Status; got != protocol.Unreadable {
+			t.Errorf("the wait gets %s, want UNREADABLE", got)
+		}
+	})
+}
