@@ -525,7 +525,8 @@ func (d *lockstep) checkAnsweredPopsIf(wanted func(answer) bool) {
 		// counts has the leased and requeued counts that an EMPTY may report. The broker may have decided it before or
 		// after each of the grants that arrived with it.
 		counts [][2]uint64
-		// heldBack says that a suspect may have held the pop back at one of those times.
+		// heldBack says that a suspect or the limit on blocked messages may have held the pop back at one of those times.
+		// A later grant to another pop can end either reason.
 		heldBack bool
 		// mayBeEmpty and mayBeRefused say which of the two statuses fitted the limits at one of those times.
 		mayBeEmpty, mayBeRefused bool
@@ -537,7 +538,8 @@ func (d *lockstep) checkAnsweredPopsIf(wanted func(answer) bool) {
 			if x := &list[i]; x.token == noToken {
 				leased, waiting := d.m.counts(x.client.group, x.pop.topic)
 				x.counts = append(x.counts, [2]uint64{leased, waiting})
-				x.heldBack = x.heldBack || d.isLive(x.pop.session) && d.m.mayBeHeldBack(x.pop)
+				x.heldBack = x.heldBack || d.isLive(x.pop.session) &&
+					(d.m.mayBeHeldBack(x.pop) || d.m.atBlockedLimit() && d.m.certainCount(x.pop) == 0)
 				x.mayBeEmpty = x.mayBeEmpty || !d.m.mustBeRefused(x.pop)
 				x.mayBeRefused = x.mayBeRefused || d.m.mayBeRefused(x.pop)
 			}
@@ -572,7 +574,7 @@ func (d *lockstep) checkAnsweredPopsIf(wanted func(answer) bool) {
 			d.checkRefusal("a pop that waited", x.a, refusal)
 			continue
 		}
-		d.logf("the pop %d that waited is answered", x.pop.request)
+		d.logf("the pop %d that waited is answered with %s", x.pop.request, x.a.Status)
 		d.m.removeWaitingPop(x.pop)
 		switch x.a.Status {
 		case protocol.OK:
@@ -635,7 +637,9 @@ func (d *lockstep) stepTime() {
 		ms := int64(d.rnd.IntN(300))
 		d.moveClock(ms)
 		d.m.fineMs = min(d.m.fineMs+ms, d.m.nowMs+journal.MaxStepMs)
-		d.awaitIdle() // the reservation for a suspect may have ended
+		d.logf("time passes without a tick")
+		d.demandOf(d.groups[0]) // the reservation for a suspect may have ended, which the broker notices with any request
+		d.awaitIdle()
 		return
 	}
 	longest := int64(one(d.rnd, 20, 250, 250, 700))
