@@ -90,7 +90,7 @@ func (l *link) openAt(ctx context.Context, addr string) (*conn, error) {
 		wake: make(chan struct{}, 1), dead: make(chan struct{}),
 		small: make([]byte, 0, writeBufferBytes),
 	}
-	c.loan.init(raw)
+	c.initLoan()
 	c.in = bufio.NewReaderSize(reads{c}, readBufferBytes)
 	c.watchdog = time.AfterFunc(time.Hour, c.checkAlive)
 	c.watchdog.Stop()
@@ -473,13 +473,13 @@ func (c *conn) writeFrames() bool {
 // awaitGoodbye gives the reader a short deadline after a failed write. The broker's GOODBYE may still be in the socket.
 func (c *conn) awaitGoodbye() { c.net.SetReadDeadline(time.Now().Add(goodbyeWait)) }
 
-// send writes c.frames. It copies small frames into one buffer, and writes large ones without copying.
+// send writes c.frames. It combines small frames in one buffer, and writes large ones without copying.
 func (c *conn) send() error {
 	small, vector := c.small[:0], c.vector[:0]
 	run := -1 // the offset in small of vector's last element; -1 if that element is a large frame
 	for _, f := range c.frames {
 		b := f.b
-		if len(b) > smallFrameBytes || len(small)+len(b) > cap(small) {
+		if len(b) > smallFrameBytes || len(c.frames) == 1 || len(small)+len(b) > cap(small) {
 			vector, run = append(vector, b), -1
 			continue
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/leasemq/leasemq/protocol"
@@ -14,29 +15,41 @@ import (
 // after another, the reader lends it the connection, and the caller writes the request and reads the answer itself.
 //
 // The borrower handles only the answer to its own request. The reader takes the connection back as soon as anything
-// else is sent or received, the borrower's context ends, or no call has come for lendFor. A push or the end of the
-// connection is therefore noticed at most two such periods late.
+// else is sent or received, or the borrower's context ends.
+//
+// Whatever arrives between two calls stays unread until the next answer arrives. The loan therefore expires lendFor
+// after the latest answer, and a push or the end of the connection is noticed at most that late. A client without
+// sessions expects no push, so its loan is extended by each call, and survives the slower answers of a busy broker.
 
 const (
-	lendAfter = 4 // lone calls in a row
-	lendFor   = 5 * time.Millisecond
+	lendAfter   = 4 // lone calls in a row
+	lendFor     = 5 * time.Millisecond
+	lendForCall = 100 * time.Millisecond
 )
 
 // loan is the state of a connection's lending.
 type loan struct {
-	possible bool          // a small write to the idle connection cannot block
-	free     chan struct{} // holds a token while the connection is lent and no caller uses it
-	recalled chan struct{} // signals that the reader must take the connection back
+	possible bool            // a small write to the idle connection cannot block
+	socket   syscall.RawConn // nil unless the connection uses TCP
+	free     chan struct{}   // holds a token while the connection is lent and no caller uses it
+	recalled chan struct{}   // signals that the reader must take the connection back
 	recall   func()
+	expiry   *time.Timer // calls recall
 	uses     atomic.Uint32
+	streak   int // only the reader uses it
 
-	// Only the reader uses these fields.
-	streak int
-	timer  *time.Timer
+	// Only the borrower uses these fields. See writeAndAwait.
+	onReadable func(fd uintptr) (done bool)
+	unwritten  *call
+	written    bool
 }
 
-func (o *loan) init(raw net.Conn) {
-	_, o.possible = raw.(*net.TCPConn)
+func (c *conn) initLoan() {
+	o := &c.loan
+	if tcp, ok := c.socket.(*net.TCPConn); ok {
+		o.socket, _ = tcp.SyscallConn()
+		o.possible = true
+	}
 	o.free, o.recalled = make(chan struct{}, 1), make(chan struct{}, 1)
 	o.recall = func() {
 		select {
@@ -44,8 +57,22 @@ func (o *loan) init(raw net.Conn) {
 		default:
 		}
 	}
-	o.timer = time.NewTimer(time.Hour)
-	o.timer.Stop()
+	o.expiry = time.AfterFunc(time.Hour, o.recall)
+	o.expiry.Stop()
+	o.onReadable = func(uintptr) (done bool) {
+		x := o.unwritten
+		if x == nil {
+			return true
+		}
+		o.unwritten, o.written = nil, c.writeOwn(x)
+		return !o.written
+	}
+}
+
+// offer makes the connection available to the next lone caller.
+func (o *loan) offer() {
+	o.expiry.Reset(lendFor)
+	o.free <- struct{}{}
 }
 
 // idle reports whether no call is queued or unanswered. The caller holds mu.
@@ -74,19 +101,12 @@ func (c *conn) lend(lone bool) {
 	if !idle {
 		return
 	}
-	o.free <- struct{}{}
-	for used := true; used; {
-		before := o.uses.Load()
-		o.timer.Reset(lendFor)
-		used = false
-		select {
-		case <-o.timer.C:
-			used = o.uses.Load() != before
-		case <-o.recalled:
-		case <-c.dead:
-		}
+	o.offer()
+	select {
+	case <-o.recalled:
+	case <-c.dead:
 	}
-	o.timer.Stop()
+	defer o.expiry.Stop()
 	select {
 	case <-o.free:
 	default: // a borrower waits for its answer
@@ -106,6 +126,9 @@ func (c *conn) borrow(x *call) bool {
 	}
 	select {
 	case <-c.loan.free:
+		if c.link.minSessionTimeout.Load() == 0 {
+			c.loan.expiry.Reset(lendForCall)
+		}
 		c.loan.uses.Add(1)
 		return true
 	default:
@@ -116,27 +139,40 @@ func (c *conn) borrow(x *call) bool {
 // exchange writes x on the borrowed connection and finishes it with its answer. If it cannot, it leaves x to the writer
 // and the reader.
 func (c *conn) exchange(ctx context.Context, x *call) {
-	defer func() { c.loan.free <- struct{}{} }()
+	defer c.loan.offer()
 	if ctx.Done() != nil {
 		defer context.AfterFunc(ctx, c.loan.recall)()
 	}
-	if !c.writeOwn(x) || !c.readOwn() {
-		c.loan.recall()
+	if !c.writeAndAwait(x) {
+		c.wakeWriter()
+	} else if c.readOwn() {
+		return
 	}
+	c.loan.recall()
+}
+
+// writeAndAwait is like writeOwn, but then waits until the socket is readable. That saves the system call in which
+// net.Conn.Read would find that the answer has not arrived yet. The write happens inside RawConn.Read, because the
+// runtime forgets that a socket became readable before that call.
+func (c *conn) writeAndAwait(x *call) (written bool) {
+	o := &c.loan
+	if o.socket == nil {
+		return c.writeOwn(x)
+	}
+	o.unwritten, o.written = x, false
+	_ = o.socket.Read(o.onReadable) // the next read meets the same error
+	o.unwritten = nil
+	return o.written
 }
 
 // writeOwn writes x if it is still the only call.
-func (c *conn) writeOwn(x *call) bool {
-	if c.writing.TryLock() {
-		c.frames = c.link.take(c, c.frames[:0], x)
-		sent := len(c.frames) > 0 && c.writeFrames()
-		c.writing.Unlock()
-		if sent {
-			return true
-		}
+func (c *conn) writeOwn(x *call) (written bool) {
+	if !c.writing.TryLock() {
+		return false
 	}
-	c.wakeWriter()
-	return false
+	defer c.writing.Unlock()
+	c.frames = c.link.take(c, c.frames[:0], x)
+	return len(c.frames) > 0 && c.writeFrames()
 }
 
 // readOwn waits for the next frame, and handles it if it is a small answer to a SEND. It consumes nothing otherwise, so

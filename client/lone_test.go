@@ -2,10 +2,13 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -223,5 +226,73 @@ func TestLoansChangeHandsOverTCP(t *testing.T) {
 	others.Wait()
 	if len(log.stored) != 2200 || log.repeated != 0 {
 		t.Errorf("%d messages were stored, and %d repeated", len(log.stored), log.repeated)
+	}
+}
+
+// A busy broker answers later than lendFor. Only a client with a session, which may get pushes, then ends the loan.
+func TestLoanSurvivesASlowAnswerUnlessThereIsASession(t *testing.T) {
+	for _, c := range []struct {
+		session      bool
+		answerAfter  time.Duration
+		wantBorrowed uint32
+	}{
+		{false, lendForCall - 1, 2}, {false, lendForCall + 1, 1}, {true, lendFor - 1, 2}, {true, lendFor + 1, 1},
+	} {
+		bubble(t, func(t *testing.T, b *fakeBroker) {
+			cl, p, broker, borrowed := lent(t, b)
+			if c.session {
+				cl.link.minSessionTimeout.Store(int64(time.Minute))
+			}
+			wait := sending(p, t.Context(), &Message{Topic: "t"})
+			request := broker.expect(protocol.OpSend, nil)
+			time.Sleep(c.answerAfter)
+			synctest.Wait()
+			broker.stored(request, 7)
+			wantOffset(t, wait, 7)
+			if sendOne(t, p, broker, 8); borrowed() != c.wantBorrowed {
+				t.Errorf("%+v: %d sends borrowed the connection", c, borrowed())
+			}
+		})
+	}
+}
+
+// A borrower on TCP is not woken by what arrived before its write, and here no answer follows that would wake it.
+func TestEndOfTheConnectionIsNoticedByABorrowerOverTCP(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	ok(t, err)
+	defer listener.Close()
+	var running sync.WaitGroup
+	defer running.Wait()
+	var halfClose atomic.Bool
+	running.Go(func() {
+		nc, err := listener.Accept()
+		if err != nil {
+			return
+		}
+		defer nc.Close()
+		broker := &peer{t: t, conn: nc}
+		for r, err := readRequest(nc); err == nil; r, err = readRequest(nc) {
+			if r.Opcode == protocol.OpHello {
+				broker.answer(r, protocol.OK, &protocol.HelloAnswer{Version: protocol.Version, CreditBytes: 1 << 20})
+				continue
+			}
+			last := halfClose.Load()
+			broker.answer(r, protocol.OK, &protocol.SendAnswer{Results: []protocol.SendResult{{}}})
+			if last {
+				nc.(*net.TCPConn).CloseWrite()
+				io.Copy(io.Discard, nc)
+			}
+		}
+	})
+	c, err := Dial(t.Context(), listener.Addr().String(), Options{StallTimeout: time.Hour})
+	ok(t, err)
+	defer c.Close()
+	p, old := c.Producer(ProducerOptions{NotIdempotent: true, RetryFor: time.Millisecond}), c.link.conn
+	for err == nil {
+		halfClose.Store(old.loan.uses.Load() > 0)
+		_, err = p.Send(t.Context(), &Message{Topic: "t"})
+	}
+	if <-old.dead; !errors.Is(old.err, io.EOF) {
+		t.Errorf("the connection ended with %v, want EOF", old.err)
 	}
 }
