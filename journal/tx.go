@@ -50,7 +50,11 @@ func (tx *Tx) End() (deferred []func()) {
 	if replicate {
 		tx.j.o.Quorum.Kick()
 	}
-	tx.j.log.Kick()
+	if tx.j.o.Quorum != nil { // the Raft loop requests a flush for each entry
+		tx.j.log.KickBeforeSync()
+	} else {
+		tx.j.log.Kick()
+	}
 	return deferred
 }
 

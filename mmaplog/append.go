@@ -212,6 +212,19 @@ func (l *Log) DiskFull() bool { return l.full.Load() }
 // are already awake, it costs only a few atomic loads.
 func (l *Log) Kick() {
 	l.wakeWriter()
+	l.prepareForAppends()
+}
+
+// KickBeforeSync is like Kick, for a caller that will soon request a flush of the appended records. If they are few, it
+// leaves them to that request, so that they need only one write.
+func (l *Log) KickBeforeSync() {
+	if written := l.written.Load(); l.appended.Load()-written >= smallBatchBytes/2 {
+		l.wakeWriter()
+	}
+	l.prepareForAppends()
+}
+
+func (l *Log) prepareForAppends() {
 	if l.ring.wantsFill(l.ring.reserved.Load(), ringAheadBytes) {
 		l.fillRing.raise()
 	}

@@ -21,8 +21,8 @@
 // the log's goroutines, where the Go scheduler can see it. A store that faults on a slow disk would instead block its
 // thread unnoticed, and the next garbage collection would then stop the whole process.
 //
-// The next batch accumulates while a flush runs, so the batch size adapts to the load. If the disk is slower than the
-// senders, the ring fills up, which the broker sees in RingFree.
+// The next batch accumulates while a flush runs, so the batch size adapts to the load. [Log.Linger] lets it accumulate a
+// little longer. If the disk is slower than the senders, the ring fills up, which the broker sees in RingFree.
 //
 // # Promises
 //

@@ -15,7 +15,7 @@ type syncWaiter struct {
 // flush makes everything below to durable, oldest segment first, and advances synced. It returns false if the log has
 // ended. Under SyncAlways the caller holds the flushing token; under other policies only the flusher calls it.
 //
-// Calling sync_file_range beforehand, or waiting for larger batches, was measured to be no faster.
+// Calling sync_file_range beforehand was measured to be no faster.
 func (l *Log) flush(to uint64) bool {
 	for from := l.synced.Load(); from < to; from = l.synced.Load() {
 		index := l.geo.segment(from)
@@ -109,6 +109,7 @@ func (l *Log) flushOwed() bool {
 	if !l.owesFlush() { // the previous holder of flushing has done it
 		return true
 	}
+	l.linger.beginFlush()
 	if !l.flush(l.written.Load()) {
 		return false
 	}

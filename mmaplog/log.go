@@ -73,6 +73,7 @@ type Log struct {
 	lazy      atomic.Uint64 // the end of the newest record of AppendLazy
 	lazyArmed atomic.Bool   // lazyTimer is running
 	lazyTimer *time.Timer
+	linger    linger
 
 	requested    atomic.Uint64 // the highest position for which a flush was requested
 	asleep       atomic.Bool   // the writer waits for wake
@@ -155,6 +156,7 @@ func Open(o Options, replay func(Record) error) (*Log, error) {
 	}
 	l.lazyTimer = time.AfterFunc(time.Hour, l.flushLazy)
 	l.lazyTimer.Stop()
+	l.linger.sleep = sleepBriefly
 	l.segments.Store(&segmentTable{})
 	l.quietFrom.Store(noQuiet)
 	if err := l.open(replay); err != nil {

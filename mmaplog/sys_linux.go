@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"runtime"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -109,4 +110,11 @@ func fragmentBytes(s *unix.Statfs_t) int64 {
 		return int64(s.Frsize)
 	}
 	return int64(s.Bsize)
+}
+
+// sleepBriefly sleeps for less than a millisecond, which is the shortest time.Sleep of an idle process. A signal may end
+// it early.
+func sleepBriefly(d time.Duration) {
+	t := unix.NsecToTimespec(int64(d))
+	_ = unix.Nanosleep(&t, nil)
 }

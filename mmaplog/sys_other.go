@@ -4,6 +4,7 @@ package mmaplog
 
 import (
 	"os"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -52,3 +53,5 @@ func address(b []byte) uintptr { return uintptr(unsafe.Pointer(unsafe.SliceData(
 func syncFileSystem(*os.File) error { return unix.ENOTSUP }
 
 func fragmentBytes(s *unix.Statfs_t) int64 { return int64(s.Bsize) }
+
+func sleepBriefly(d time.Duration) { time.Sleep(d) }

@@ -6,6 +6,10 @@ import "time"
 // Writes of 128 KiB to 512 KiB were measured to be no faster.
 const writeChunk = 1 << 20
 
+// smallBatchBytes is the most that the writer flushes itself, and the size from which it does not linger. Writing so
+// much takes less time than a flush, so overlapping the two would gain nothing.
+const smallBatchBytes = 256 << 10
+
 // writer is the state of the writer goroutine, which copies records from the ring to the segments. It runs concurrently
 // with the flusher, and writes the next batch during a flush. It may wait for the disk, for a new segment, or for the
 // unsynced bytes to fall below their limit. The ring then fills up, which the broker sees in RingFree.
@@ -26,6 +30,9 @@ func (l *Log) runWriter() {
 				return
 			}
 			continue
+		}
+		if l.linger.wait(target - w.pos) {
+			target = l.appended.Load()
 		}
 		if !w.step(target) {
 			return
@@ -51,15 +58,15 @@ func (l *Log) afterWrite() {
 	}
 }
 
-// flushOrDelegate starts a flush under SyncAlways, if one is due. The writer performs a small flush itself, which saves
-// waking the flusher; it would have little to write in the meantime anyway.
+// flushOrDelegate starts a flush under SyncAlways, if one is due. The writer performs a small flush itself. That saves
+// waking the flusher, and the records that arrive meanwhile need only one write.
 func (l *Log) flushOrDelegate() {
 	if l.lazy.Load() > l.synced.Load() && l.lazyArmed.CompareAndSwap(false, true) {
 		l.lazyTimer.Reset(lazyFlushAfter)
 	}
 	switch {
 	case !l.owesFlush():
-	case l.appended.Load()-l.synced.Load() <= smallWriteBytes && l.tryFlushing():
+	case l.appended.Load()-l.synced.Load() <= smallBatchBytes && l.tryFlushing():
 		l.flushOwed()
 	default:
 		l.syncNow.raise()

@@ -294,6 +294,9 @@ func (l *Loop) decideSome(ops []*leader.Request) (n int) {
 			if e.EntriesHandled += 1 + o.Entries(); o.Handler.Alone {
 				e.EntriesHandled += node.EntriesPerHold
 			}
+			if o.Code == protocol.OpSend {
+				e.noteSend(connOf(o), o.Began)
+			}
 			o.Handler.Decide(o)
 			o.Gate = e.Log.Appended() // the answer depends on everything so far, whatever it says
 			if e.Options.Verify && !o.Code.Writes() && o.Gate != before {

@@ -34,6 +34,7 @@ type conn struct {
 	// backlogged says whether the connection had unread input in the marker round whose number is in asked.
 	backlogged bool
 	asked      uint64
+	lastSend   sendMark
 	output     output
 	kept       int           // bytes of answers that are not in its output yet
 	ready      []readyAnswer // answers that wait for the connection's turn

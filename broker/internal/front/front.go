@@ -35,6 +35,7 @@ type Front struct {
 	connected    connectedSessions
 	clients      clients
 	usages       usages
+	sends        sendCounter
 	MaxStrangers int // the most connections that may be waiting to log in
 
 	unencoded atomic.Int64  // bytes of granted pops that wait for their connection's turn
