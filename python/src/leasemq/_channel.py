@@ -8,7 +8,7 @@ import os
 import select
 import threading
 from collections import deque
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 from concurrent.futures import Future
 from datetime import datetime
 from typing import Any
@@ -19,6 +19,10 @@ from ._job import Job, Link
 _INPUT, _OUTPUT = 3, 4
 _READ_BYTES = 1 << 16
 _OUTPUT_LINE_BYTES = 256 << 10
+_DECODER = json.JSONDecoder()
+_COMMON_FIELDS = frozenset(
+    ("type", "job", "id", "topic", "group", "attempt", "failures", "token", "queue", "body", "tag", "properties")
+)
 
 
 def hide_descriptors() -> None:
@@ -28,7 +32,7 @@ def hide_descriptors() -> None:
 
 
 class Channel:
-    """Any thread may write, and one thread reads. With ``green``, the threads are greenlets."""
+    """Any thread may write, and one at a time reads. With ``green``, the threads are greenlets."""
 
     def __init__(self, green: bool, features: Collection[str]) -> None:
         self._green = green
@@ -37,6 +41,7 @@ class Channel:
         self._write_lock = threading.RLock()
         self._replies_lock = threading.Lock()
         self._replies: dict[int, deque[Future[None]]] = {}  # the unanswered checkpoints of each job
+        self._unfinished: list[bytes] = []  # the parts of a line whose end has not arrived
 
     def write(self, line: dict[str, object]) -> None:
         self.write_bytes(json.dumps(line).encode() + b"\n")
@@ -63,28 +68,24 @@ class Channel:
             self.write({"type": "checkpoint", "job": number, "data_base64": base64.b64encode(data).decode()})
         return reply
 
-    def lines(self) -> Iterator[dict[str, Any]]:
-        """Yields all lines but the replies to checkpoints. It ends when ``leasemq work`` closes the pipe."""
-        unfinished: list[bytes] = []
+    def read_lines(self) -> list[dict[str, Any]]:
+        """Waits for a line, and returns all that have arrived. Returns none when ``leasemq work`` closes the pipe."""
         while data := self._read():
-            *texts, rest = data.split(b"\n")
-            if texts:
-                texts[0] = b"".join((*unfinished, texts[0]))
-                unfinished.clear()
-            for text in texts:
-                line = json.loads(text.decode())
-                if line["type"] == "saved":
-                    self._resolve_checkpoint(line)
-                else:
-                    yield line
-            unfinished.append(rest)
+            whole, newline, rest = data.rpartition(b"\n")
+            if newline:
+                text = b"".join((b"[", *self._unfinished, whole.replace(b"\n", b","), b"]"))
+                self._unfinished = [rest]
+                lines: list[dict[str, Any]] = _DECODER.raw_decode(text.decode())[0]
+                return lines
+            self._unfinished.append(rest)
+        return []
 
     def _read(self) -> bytes:
         if self._green:
             select.select([_INPUT], [], [])  # it is patched to run the other greenlets, which a read would block
         return os.read(_INPUT, _READ_BYTES)
 
-    def _resolve_checkpoint(self, line: dict[str, Any]) -> None:
+    def resolve_checkpoint(self, line: dict[str, Any]) -> None:
         with self._replies_lock:
             reply = self._replies[line["job"]].popleft()
             if not self._replies[line["job"]]:
@@ -96,27 +97,36 @@ class Channel:
 
 
 def decode_job(line: dict[str, Any], link: Link) -> Job:
-    properties: dict[str, str] = line.get("properties", {})
-    for name, value in line.get("properties_base64", {}).items():
-        properties[_text_from_base64(name)] = _text_from_base64(value)
-    return Job(
-        _bytes_field(line, "body", "body_base64"),
+    get = line.get
+    job = Job(
+        get("body", "").encode(),
         id=line["id"],
         topic=line["topic"],
         group=line["group"],
         attempt=line["attempt"],
         failures=line["failures"],
         token=int(line["token"]),
-        key=_text_field(line, "key", "key_base64"),
-        order_key=_text_field(line, "order_key", "order_key_base64"),
-        unique_key=_text_field(line, "unique_key", "unique_key_base64"),
-        tag=_text_field(line, "tag", "tag_base64"),
-        properties=properties,
-        # Before Python 3.11, fromisoformat does not accept "Z".
-        tick=datetime.fromisoformat(line["tick"].replace("Z", "+00:00")) if "tick" in line else None,
-        saved=_bytes_field(line, "checkpoint", "checkpoint_base64"),
+        tag=get("tag", ""),
+        properties=get("properties", {}),
         _link=link,
     )
+    if not _COMMON_FIELDS.issuperset(line):
+        _decode_rare_fields(line, job)
+    return job
+
+
+def _decode_rare_fields(line: dict[str, Any], job: Job) -> None:
+    if "body_base64" in line:
+        job.body = base64.b64decode(line["body_base64"])
+    job.key = _text_field(line, "key", "key_base64")
+    job.order_key = _text_field(line, "order_key", "order_key_base64")
+    job.unique_key = _text_field(line, "unique_key", "unique_key_base64")
+    job.tag = _text_field(line, "tag", "tag_base64")
+    for name, value in line.get("properties_base64", {}).items():
+        job.properties[_text_from_base64(name)] = _text_from_base64(value)
+    if "tick" in line:  # before Python 3.11, fromisoformat does not accept "Z"
+        job.tick = datetime.fromisoformat(line["tick"].replace("Z", "+00:00"))
+    job.saved = _bytes_field(line, "checkpoint", "checkpoint_base64")
 
 
 def _bytes_field(line: dict[str, str], name: str, encoded_name: str) -> bytes:

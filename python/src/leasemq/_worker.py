@@ -2,7 +2,7 @@
 
 One thread reads the lines of ``leasemq work``. A ``def`` handler has threads of its own, and all ``async def`` handlers
 share one event loop. The tasks of a topic count as one handler, which is ``async def`` only if all of them are.
-Whichever thread finishes a job writes its outcome.
+Whichever thread finishes a job writes its outcome. The thread of a quick handler may borrow the reader's role (Inbox).
 
 The main thread has imported the application and runs its hooks, so it has the thread-local state that they have set up.
 If the process has only one handler thread, the main thread is that thread. Otherwise it runs the event loop.
@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import _thread
 import os
+import time
 from collections.abc import Awaitable, Callable, Collection
 from concurrent.futures import Future
 from functools import partial
@@ -79,6 +80,7 @@ class _Worker:
         self._green = _process.has_green_threads()
         self._channel = Channel(self._green, features)
         self._stopped: Future[None] = Future()
+        self._input_ended = False
         self._attempts: dict[int, Attempt] = {}
         self._inboxes = {  # of the handlers that have threads
             s: BatchInbox(s.batch) if s.batch else Inbox()
@@ -153,17 +155,32 @@ class _Worker:
         )
 
     def _read(self) -> None:
-        for line in self._channel.lines():
+        borrowers = [inbox for inbox in self._inboxes.values() if isinstance(inbox, Inbox) and not self._green]
+        # An async job inherits the context of the reader, which must not have the variables of a def handler.
+        context = _process.copy_context()
+        while self._read_lines():
+            for inbox in borrowers:
+                inbox.lend_if_quick(lambda: context.run(self._read_lines))
+
+    def _read_lines(self) -> bool:
+        """Waits for lines and handles them. Returns False, without reading, once the stop line has been read."""
+        if self._input_ended:
+            return False
+        if not (lines := self._channel.read_lines()):
+            os._exit(1)  # leasemq work has died, so other workers get the jobs
+        for line in lines:
             if line["type"] == "job":
                 self._accept(line)
+            elif line["type"] == "saved":
+                self._channel.resolve_checkpoint(line)
             elif line["type"] == "cancel":
                 self._cancel(line)
             elif line["type"] == "stop":
+                self._input_ended = True
                 self._stopped.set_result(None)
                 for inbox in self._inboxes.values():
                     inbox.close()
-                return
-        os._exit(1)  # leasemq work has died, so other workers get the jobs
+        return True
 
     def _accept(self, line: dict[str, Any]) -> None:
         subscription = self._subscriptions[line["topic"], line["group"]]
@@ -185,15 +202,22 @@ class _Worker:
 
     def _serve_inbox(self, subscription: Subscription) -> None:
         inbox = self._inboxes[subscription]
-        while attempts := inbox.take():
+        for attempts in inbox.calls():
             call = Call(attempts)
             running_job.set(call.job)
             if call.is_async:
                 self._finish(call, self._loop.run(call, self._hooks, None))
             else:
-                self._finish(call, call.run(self._def_hooks, self._wait))
+                self._finish(call, self._run_timed(call, inbox))
             running_job.set(None)
             del attempts, call  # an idle thread must not keep the bodies
+
+    def _run_timed(self, call: Call, inbox: Inbox | BatchInbox) -> Ending:
+        began = time.perf_counter()
+        ending = call.run(self._def_hooks, self._wait)
+        if isinstance(inbox, Inbox):
+            inbox.note_call(time.perf_counter() - began)
+        return ending
 
     def _wait(self, call: Call, started: Awaitable[object]) -> Ending:
         if self._green:
