@@ -361,7 +361,9 @@ def test_tls_and_login_for_sender_and_worker(broker, tmp_path):
         """
         project.write(source, app=f"leasemq.App({addr!r}, user='ada', password='secret', **{settings!r})")
         assert project.drain() == ["x 0"]
-        assert ada.wait(sent).data == bytes(200_000)
+        for _ in range(3):  # the later calls borrow the connections
+            assert ada.wait(sent).data == bytes(200_000)
+            assert ada.status(ada.send("other", "x")).state == "ready"
 
 
 @pytest.mark.parametrize(

@@ -34,6 +34,8 @@ _PROBE_TIMEOUT_SECONDS = 1.25
 PROBE_ID = (1 << 64) - 1
 _WRITE_BYTES = 256 << 10
 _PROBE_CREDIT_BYTES = 1024
+READ_BYTES = 64 << 10  # more than a TLS record, so TLS buffers nothing that select misses
+WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
 # How the threads that own a connection reconnect and end.
 MIN_PAUSE_SECONDS, MAX_PAUSE_SECONDS = 0.05, 1.0
@@ -54,6 +56,7 @@ class Connection:
 
     def __init__(self) -> None:
         self._socket: socket.socket | None = None
+        self._unread = b""  # what a borrower has received and not handled
         self._request_id = 0
         self._client_id = secrets.randbits(64) or 1
         self._turn = 0  # counts the connections, and selects the next address to try
@@ -115,13 +118,17 @@ class Connection:
 
     def close(self) -> None:
         """Closes the descriptor without a shutdown, so a forked child does not disturb its parent's connection."""
-        connected, self._socket = self._socket, None
-        if connected:
+        if connected := self.detach():
             connected.close()
+
+    def detach(self) -> socket.socket | None:
+        """Forgets the socket without closing it."""
+        connected, self._socket, self._unread = self._socket, None, b""
+        return connected
 
     def is_usable(self) -> bool:
         """Reports whether the connection is open and silent. The broker pushes to a sender only before it closes."""
-        if not self._socket:
+        if not self._socket or self._unread:
             return False
         self._socket.settimeout(0)
         try:
@@ -138,6 +145,14 @@ class Connection:
         self._socket.setblocking(False)
         return self._socket
 
+    def idle_socket(self) -> socket.socket | None:
+        """Returns the non-blocking socket for a Lender, or None if the connection cannot be lent."""
+        return self.nonblocking_socket() if self._socket and not self._unread else None
+
+    def next_request_id(self) -> int:
+        self._request_id += 1
+        return self._request_id
+
     def request_credit_bytes(self) -> int:
         """Returns the most that unanswered requests may add up to, which leaves room for a probe."""
         return self.limits.credit_bytes - _PROBE_CREDIT_BYTES
@@ -151,16 +166,23 @@ class Connection:
     def call(self, opcode: int, body: bytes, timeout: float, flags: int = 0) -> bytes:
         """Sends a request and returns the body of its answer. The timeout applies to each write and read."""
         assert self._socket
-        silence = min(timeout, _PROBE_AFTER_SECONDS + _PROBE_TIMEOUT_SECONDS) if self._probing else timeout
-        self._socket.settimeout(silence)
-        self._request_id += 1
-        unsent = memoryview(_wire.frame(opcode, flags, self._request_id, body))
+        self._socket.settimeout(self._max_silence(timeout))
+        unsent = memoryview(_wire.frame(opcode, flags, self.next_request_id(), body))
         while unsent:  # sendall would apply the timeout to the whole frame
             unsent = unsent[self._socket.send(unsent[:_WRITE_BYTES]) :]
+        return self.receive(opcode, timeout)
+
+    def _max_silence(self, timeout: float) -> float:
+        return min(timeout, _PROBE_AFTER_SECONDS + _PROBE_TIMEOUT_SECONDS) if self._probing else timeout
+
+    def receive(self, opcode: int, timeout: float, received: bytes = b"") -> bytes:
+        """Returns the body of the answer to the latest request. ``received`` has been read from the socket before."""
+        assert self._socket
+        self._unread += received
         deadline = time.monotonic() + timeout
         while True:
             first = self._await_byte(deadline) if self._probing else b""
-            self._socket.settimeout(silence)
+            self._socket.settimeout(self._max_silence(timeout))
             header = _wire.parse_header(first + self._read(_wire.HEADER_BYTES - len(first)))
             answer = self._read(header.body_bytes)
             if header.opcode == _wire.GOODBYE:
@@ -193,7 +215,7 @@ class Connection:
 
     def _read(self, count: int) -> bytes:
         assert self._socket
-        data = b""
+        data, self._unread = self._unread[:count], self._unread[count:]
         while len(data) < count:
             part = self._socket.recv(count - len(data))
             if not part:

@@ -2,7 +2,7 @@
 
 It has one SEND under way at a time. Messages that arrive meanwhile share the next request, and so share a flush of the
 broker's log. A message keeps its sequence number until it has a result, so the broker stores it once however often it
-is sent.
+is sent. While the thread is idle, a caller with one small message borrows its connection (_lender.py).
 
 Each caller watches its own deadline, because the thread can be stuck where no timeout applies, as in a DNS lookup.
 """
@@ -10,17 +10,17 @@ Each caller watches its own deadline, because the thread can be stuck where no t
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import random
 import secrets
 import threading
 import time
-from collections.abc import Mapping
-from concurrent.futures import Future
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 
 from . import _settings, _wire
 from ._connection import (
-    IDLE_SECONDS,
     MAX_PAUSE_SECONDS,
     MIN_PAUSE_SECONDS,
     TEMPORARY,
@@ -29,8 +29,9 @@ from ._connection import (
     is_permanent,
 )
 from ._errors import Error, OutcomeUnknown, Refused, Unavailable
+from ._lender import MAX_REQUEST_BYTES, Lender, Loan
 from ._message import Sent
-from ._wire import Encoded, Status, StatusError
+from ._wire import Encoded, ProtocolError, Status, StatusError
 
 Results = list[Sent | Error]
 
@@ -46,13 +47,31 @@ class _Call:
     topic: str
     messages: list[Encoded]
     deadline: float
-    future: Future[Results] = field(default_factory=Future)
     results: Results = field(default_factory=list)
     sequences: list[int] = field(default_factory=list)
     doubtful_end: int = 0
     """The unfinished messages before this index were sent without an answer, and may be stored."""
     in_flight_end: int = 0
     """The unfinished messages before this index are in the request that is under way."""
+    claimed: bool = False
+    """The thread has begun the call, so it goes on even if the caller leaves."""
+    abandoned: bool = False
+    wakers: list[Callable[[], None]] = field(default_factory=list)
+    """They are called when the call is over. A KeyboardInterrupt could leave the lock of a Future held."""
+
+    def is_over(self) -> bool:
+        return len(self.results) == len(self.messages) or (self.abandoned and not self.claimed)
+
+    def claim(self) -> bool:
+        """Reports whether the call still needs results. After that, its caller can no longer withdraw it."""
+        if self.is_over():
+            return False
+        self.claimed = True
+        return True
+
+    def wake_if_over(self) -> None:
+        while self.wakers and self.is_over():
+            self.wakers.pop()()
 
 
 class Outbox:
@@ -60,26 +79,54 @@ class Outbox:
         self._settings = settings
         self._timeout = timeout
 
-        self._changed = threading.Condition()  # guards the next three fields and the results of all calls
+        self._lock = threading.RLock()  # guards the next four fields and the state of all calls
         self._arrived: list[_Call] = []
         self._thread: threading.Thread | None = None
         self._closing = False
+        self._lender: Lender[_Call] = Lender(self._lock, lambda: self._arrived or self._closing)
 
-        # Only the thread changes the rest.
+        # Only the thread changes the rest, or a caller that holds the lock and has a loan.
         self._calls: list[_Call] = []
         self._connection = Connection()
         self._producer = secrets.randbits(64) or 1
         self._sequence = 0
         self._trouble = _NO_TROUBLE
+        self._resumed: tuple[_Call, bytes] | None = None  # a borrower's request, and the start of its answer
 
     def send(self, topic: str, messages: list[Encoded]) -> Results:
-        call = self._submit(topic, messages)
+        call = _Call(topic, messages, time.monotonic() + self._timeout)
         try:
+            if sent := self._send_or_submit(call):
+                return [sent]
             self._wait(call)
         except BaseException:  # KeyboardInterrupt
-            call.future.cancel()
+            self._leave(call)
             raise
         return call.results
+
+    def _send_or_submit(self, call: _Call) -> Sent | None:
+        """Sends the call on a borrowed connection if it can. Unless that succeeds, the thread gets the call."""
+        message, sent = call.messages[0], None
+        # Whether the broker supports a priority is for the thread to check.
+        is_plain = len(call.messages) == 1 and message.entry_bytes() <= MAX_REQUEST_BYTES and not message.prioritized
+        with self._lock:
+            if not (loan := self._lender.borrow(call) if is_plain else None):
+                self._submit(call)
+                return None
+            answered, request_id = self._answered_up_to(), self._connection.next_request_id()
+            self._sequence += 1
+            call.sequences, call.in_flight_end = [self._sequence], 1
+        try:
+            request = _wire.send_request(call.topic, [message.numbered(self._producer, call.sequences[0])], answered)
+            if answer := loan.exchange(_wire.SEND, _wire.FLAG_CREATE, request_id, request, self._timeout / 2):
+                with contextlib.suppress(ProtocolError):  # the thread meets the error again, and reports it
+                    (result,) = _wire.parse_send(answer, 1)
+                    sent = result if isinstance(result, Sent) else None
+        finally:
+            with self._lock:
+                if self._lender.give_back(loan, bool(sent)) and sent:
+                    self._finish_one(call, sent)  # close may be waiting for the call
+        return sent
 
     async def asend(self, topic: str, messages: list[Encoded]) -> Results:
         timer: asyncio.TimerHandle
@@ -89,19 +136,39 @@ class Outbox:
             if seconds := self._expire_if_due(call):
                 timer = loop.call_later(seconds, check_deadline)
 
+        def resolve() -> None:
+            if not over.done():
+                over.set_result(None)
+
+        def wake() -> None:
+            with contextlib.suppress(RuntimeError):  # the loop is closed
+                loop.call_soon_threadsafe(resolve)
+
         loop = asyncio.get_running_loop()
-        call = self._submit(topic, messages)
+        over = loop.create_future()
+        call = _Call(topic, messages, time.monotonic() + self._timeout, wakers=[wake])
+        self._submit(call)
         timer = loop.call_later(self._timeout, check_deadline)
         try:
-            return await asyncio.wrap_future(call.future)
+            await over
+        except BaseException:
+            self._leave(call)
+            raise
         finally:
             timer.cancel()
+        return call.results
+
+    def _leave(self, call: _Call) -> None:
+        with self._lock:
+            call.abandoned = True
+            call.wake_if_over()
 
     def _wait(self, call: _Call) -> None:
-        """Future.result would raise TimeoutError, which cannot be told from that of the application's alarm handler."""
         unfinished = threading.Lock()
         unfinished.acquire()
-        call.future.add_done_callback(lambda _: unfinished.release())
+        with self._lock:
+            call.wakers.append(unfinished.release)
+            call.wake_if_over()
         while (seconds := self._expire_if_due(call)) and not unfinished.acquire(timeout=seconds):
             pass
 
@@ -109,29 +176,27 @@ class Outbox:
         """Returns the seconds until the call's deadline. After the deadline, it fails the call and returns 0."""
         if (seconds := call.deadline - time.monotonic()) > 0:
             return seconds
-        with self._changed:
+        with self._lock:
             self._fail(call, self._unavailable())
             if call in self._arrived:  # a stuck thread must not let them pile up
                 self._arrived.remove(call)
         return 0
 
-    def _submit(self, topic: str, messages: list[Encoded]) -> _Call:
-        call = _Call(topic, messages, time.monotonic() + self._timeout)
-        with self._changed:
+    def _submit(self, call: _Call) -> None:
+        with self._lock:
             if not self._thread:
                 thread = threading.Thread(target=self._run, name="leasemq sender", daemon=True)
                 thread.start()
                 self._thread = thread
             self._arrived.append(call)
-            self._changed.notify()
-        return call
+            self._lender.wake()
 
     def close(self) -> None:
         """Waits until the submitted calls have finished or timed out, and closes the connection."""
-        with self._changed:
+        with self._lock:
             self._closing, thread = True, self._thread
-            calls = self._calls + self._arrived
-            self._changed.notify()
+            calls = self._calls + self._arrived + ([self._lender.loan.request] if self._lender.loan else [])
+            self._lender.wake()
         for call in calls:
             self._wait(call)
         if thread:
@@ -142,6 +207,9 @@ class Outbox:
         self._connection.close()
 
     def _run(self) -> None:
+        with self._lock:
+            if self._thread is not threading.current_thread():  # _submit was interrupted
+                return
         pause = MIN_PAUSE_SECONDS
         while self._wait_for_calls():
             try:
@@ -167,9 +235,9 @@ class Outbox:
 
     def _wait_for_calls(self) -> bool:
         """Returns False if the thread is to end. An idle thread ends, so a forgotten Sender does not leak."""
-        with self._changed:
-            if not self._calls:
-                self._changed.wait_for(lambda: self._arrived or self._closing, IDLE_SECONDS)
+        with self._lock:
+            if not self._calls and (loan := self._lender.park(self._connection.idle_socket())):
+                self._take_over(loan)
             if not self._calls and not self._arrived:
                 self._connection.close()
                 self._thread = None
@@ -178,6 +246,17 @@ class Outbox:
             self._arrived = []
         return True
 
+    def _take_over(self, loan: Loan[_Call]) -> None:
+        call = loan.request
+        self._calls.append(call)
+        if not loan.returned:
+            self._connection.detach()
+        elif loan.received is not None and call.claim():
+            self._resumed = call, loan.received
+            return
+        self._connection.close()
+        call.doubtful_end, call.in_flight_end = int(loan.written or not loan.returned), 0
+
     def _pause(self, seconds: float) -> None:
         if self._calls:
             time.sleep(max(min(seconds, min(call.deadline for call in self._calls) - time.monotonic()), 0))
@@ -185,6 +264,11 @@ class Outbox:
     def _send_next(self) -> None:
         """Sends one request for the topic of the oldest call."""
         now = time.monotonic()
+        if self._resumed:
+            (call, received), self._resumed = self._resumed, None
+            timeout = max(min(self._timeout / 2, call.deadline - now), 0.001)
+            self._finish_request([(call, 0)], partial(self._connection.receive, _wire.SEND, timeout, received))
+            return
         for call in self._calls:
             if call.deadline <= now:
                 self._fail(call, self._unavailable())
@@ -195,23 +279,25 @@ class Outbox:
         timeout = min(self._timeout / 2, min(call.deadline for call in self._calls) - now)
         if not self._connection.is_usable():
             self._connection.open(self._settings, timeout)
-        with self._changed:
+        with self._lock:
             batch = self._take_batch()
             answered = self._answered_up_to()
         if not batch:
             return
+        messages = [call.messages[i].numbered(self._producer, call.sequences[i]) for call, i in batch]
+        request = _wire.send_request(batch[0][0].topic, messages, answered)
+        self._finish_request(batch, partial(self._connection.call, _wire.SEND, request, timeout, _wire.FLAG_CREATE))
+
+    def _finish_request(self, batch: list[tuple[_Call, int]], get_answer: Callable[[], bytes]) -> None:
         try:
-            self._send(batch, answered, timeout)
+            self._handle_answer(batch, get_answer)
         finally:
             for call, _ in batch:
                 call.in_flight_end = 0
 
-    def _send(self, batch: list[tuple[_Call, int]], answered: int, timeout: float) -> None:
-        messages = [call.messages[i].numbered(self._producer, call.sequences[i]) for call, i in batch]
-        request = _wire.send_request(batch[0][0].topic, messages, answered)
+    def _handle_answer(self, batch: list[tuple[_Call, int]], get_answer: Callable[[], bytes]) -> None:
         try:
-            answer = self._connection.call(_wire.SEND, request, timeout, _wire.FLAG_CREATE)
-            results = _wire.parse_send(answer, len(batch))
+            results = _wire.parse_send(get_answer(), len(batch))
         except OSError:
             _mark_doubtful(batch)
             raise
@@ -222,12 +308,12 @@ class Outbox:
                 raise ConnectionError(str(error)) from None
             if error.status in TEMPORARY:
                 raise
-            with self._changed:
+            with self._lock:
                 for call, _ in batch:
                     call.in_flight_end = 0
                     self._fail(call, error.refused())
             return
-        with self._changed:
+        with self._lock:
             self._record(batch, results)
 
     def _take_batch(self) -> list[tuple[_Call, int]]:
@@ -238,7 +324,7 @@ class Outbox:
         room = min(limit, limits.max_body_bytes // 2, _TARGET_FRAME_BYTES) - _wire.SEND_OVERHEAD_BYTES
         batch: list[tuple[_Call, int]] = []
         for call in self._calls:
-            if call.topic != self._calls[0].topic or not _claim(call):
+            if call.topic != self._calls[0].topic or not call.claim():
                 continue
             for i in range(len(call.results), len(call.messages)):
                 size = call.messages[i].entry_bytes()
@@ -288,13 +374,12 @@ class Outbox:
         if len(call.results) == len(call.messages):  # the caller's deadline has passed
             return
         call.results.append(result)
-        if len(call.results) == len(call.messages):
-            call.future.set_result(call.results)
+        call.wake_if_over()
 
     def _fail(self, call: _Call, error: Error) -> None:
         unknown = OutcomeUnknown(f"the message may be stored, since an attempt got no answer; after that: {error}")
-        with self._changed:
-            if not _claim(call):
+        with self._lock:
+            if not call.claim():
                 return
             # The order matters: the thread sets doubtful_end before it clears in_flight_end.
             sent_end = max(call.in_flight_end, call.doubtful_end)
@@ -307,15 +392,10 @@ class Outbox:
         self._calls = []
 
     def _forget_finished(self) -> None:
-        self._calls = [call for call in self._calls if not call.future.done()]
+        self._calls = [call for call in self._calls if not call.is_over()]
 
     def _unavailable(self) -> Unavailable:
         return Unavailable(f"cannot send to the broker at {_settings.shown_address(self._settings)}: {self._trouble}")
-
-
-def _claim(call: _Call) -> bool:
-    """Reports whether the call still needs results. After that, its caller can no longer cancel it."""
-    return call.future.running() or (not call.future.done() and call.future.set_running_or_notify_cancel())
 
 
 def _mark_doubtful(batch: list[tuple[_Call, int]]) -> None:

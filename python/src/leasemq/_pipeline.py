@@ -1,8 +1,9 @@
 """The thread that carries a Sender's requests about jobs, so that any number of waits share one connection.
 
 The connection is not the outbox's, whose single request must not queue behind a wait. Every request here is safe to
-repeat, so the unanswered ones are sent again on the next connection. Only the thread touches the socket, because a TLS
-socket cannot be read and written by two threads. Each caller watches its own deadline, as in the outbox.
+repeat, so the unanswered ones are sent again on the next connection. A TLS socket cannot be read and written by two
+threads, so only the thread touches the socket, or a caller that has borrowed it (_lender.py). Each caller watches its
+own deadline, as in the outbox.
 """
 
 from __future__ import annotations
@@ -13,7 +14,6 @@ import math
 import random
 import selectors
 import socket
-import ssl
 import threading
 import time
 from collections import deque
@@ -21,14 +21,14 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from . import _connection, _settings, _wire
+from ._connection import READ_BYTES, WOULD_BLOCK
 from ._errors import Error, OutcomeUnknown, Refused, Unavailable, WaitTimeout
+from ._lender import Lender, Loan
 from ._wire import ProtocolError, Status, StatusError
 
 _MAX_LOOKUPS = 4
 _END_WAIT_ROOM_BYTES = 1 << 10  # the credit that waits leave for the requests that end them
-_READ_BYTES = 64 << 10
 _NO_TROUBLE = "timed out"
-_WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
 
 @dataclass(eq=False, slots=True)
@@ -61,12 +61,14 @@ class Pipeline:
     def __init__(self, settings: Mapping[str, str], timeout: float) -> None:
         self._settings = settings
         self._timeout = timeout
-        self._lock = threading.RLock()  # guards the next five fields
+        self._lock = threading.RLock()  # guards the next seven fields
         self._given_up: list[Request] = []
         self._arrived: list[Request] = []
         self._rung = False  # the thread knows of the arrived requests
         self._thread: tuple[threading.Thread, socket.socket] | None = None  # a byte on the socket wakes the thread
         self._closing = False
+        self._bell = -1  # the descriptor that receives that byte
+        self._lender: Lender[Request] = Lender(self._lock, lambda: self._rung)
         self._exchange = _Exchange(settings, timeout)
 
     def call(self, request: Request) -> bytes:
@@ -75,12 +77,31 @@ class Pipeline:
         unanswered.acquire()
         request.waiter = unanswered.release
         try:
-            self._submit(request)
+            if (answer := self._ask_or_submit(request)) is not None:
+                request.answer = answer
+                return answer
             while (left := request.seconds_left()) > 0 and not unanswered.acquire(timeout=min(left, 3600)):
                 pass
         finally:
             self._leave(request)
         return self._result(request)
+
+    def _ask_or_submit(self, request: Request) -> bytes | None:
+        """Makes the request on a borrowed connection if it can. Unless that succeeds, the thread gets the request."""
+        with self._lock:
+            if not (loan := self._lender.borrow(request)):
+                self._submit(request)
+                return None
+            body, bell, answer = self._exchange.number(request), self._bell, None
+            request_id = request.id
+        try:
+            # The bell ends the loan for any other request, which must not queue behind a wait.
+            answer = loan.exchange(request.opcode, 0, request_id, body, request.seconds_left(), bell)
+        finally:
+            if loan.written:
+                request.sent = True
+            self._lender.give_back(loan, answer is not None)
+        return answer
 
     async def acall(self, request: Request) -> bytes:
         timer: asyncio.TimerHandle | None = None
@@ -123,9 +144,14 @@ class Pipeline:
                 bell, ringer = socket.socketpair()
                 thread = threading.Thread(target=self._run, args=(bell, ringer), name="leasemq waiter", daemon=True)
                 thread.start()
-                self._thread = thread, ringer
-            elif not self._rung:
-                self._thread[1].send(b"\0")
+                self._thread, self._bell, self._rung = (thread, ringer), bell.fileno(), True
+            self._ring()
+
+    def _ring(self) -> None:
+        """Wakes the thread, and ends the wait of a borrower. The caller holds the lock."""
+        if self._thread and not self._rung:
+            self._thread[1].send(b"\0")
+            self._lender.wake()
             self._rung = True
 
     def _leave(self, request: Request) -> None:
@@ -136,9 +162,7 @@ class Pipeline:
         with self._lock:
             if self._thread:
                 self._given_up.append(request)
-                if not self._rung:
-                    self._thread[1].send(b"\0")
-                self._rung = True
+                self._ring()
 
     def close(self) -> None:
         """Fails the unanswered requests with Unavailable, and closes the connection."""
@@ -146,8 +170,8 @@ class Pipeline:
             self._closing = True
             if not self._thread:
                 return
-            thread, ringer = self._thread
-            ringer.send(b"\0")
+            thread, _ = self._thread
+            self._ring()
         thread.join(min(self._timeout, _connection.THREAD_EXIT_SECONDS))
 
     def abandon(self) -> None:
@@ -157,9 +181,14 @@ class Pipeline:
     def _run(self, bell: socket.socket, ringer: socket.socket) -> None:
         exchange = self._exchange
         with bell, ringer, selectors.DefaultSelector() as selector:
+            with self._lock:
+                if not self._thread or self._thread[1] is not ringer:  # _submit was interrupted
+                    return
             selector.register(bell, selectors.EVENT_READ)
             while True:
                 with self._lock:
+                    if not self._rung and (idle := exchange.idle_socket()):
+                        exchange.take_back(selector, self._lender.park(idle))
                     exchange.add(self._arrived)
                     exchange.end_waits(self._given_up)
                     self._arrived, self._given_up, self._rung = [], [], False
@@ -185,6 +214,7 @@ class _Exchange:
         self._in_flight: dict[int, Request] = {}
         self._in_flight_bytes = self._in_flight_lookups = self._request_id = 0
         self._output = self._input = b""
+        self._received = b""  # what a borrower has read and not handled
 
         self._pause = _connection.MIN_PAUSE_SECONDS
         self._resume_at = 0.0  # no connection or request is made before this time
@@ -196,6 +226,38 @@ class _Exchange:
             self._active_at = time.monotonic()
         for request in requests:
             (self._waits if request.opcode == _wire.WAIT else self._lookups).append(request)
+
+    def idle_socket(self) -> socket.socket | None:
+        """Returns the socket if nothing is expected on it, or has to be sent."""
+        busy = self._in_flight or self._waits or self._lookups or self._output or self._input or self._probed_at
+        return None if busy or time.monotonic() < self._resume_at else self._socket
+
+    def take_back(self, selector: selectors.BaseSelector, loan: Loan[Request] | None) -> None:
+        """Resumes after the socket was lent. Nobody has watched it meanwhile, so the broker may have closed it."""
+        if not loan:
+            if not self.connection.is_usable():
+                self._disconnect(selector)
+        elif loan.returned and loan.received is not None:
+            self._add_in_flight(loan.request)
+            self._active_at, self._received = time.monotonic(), loan.received
+        else:
+            if not loan.returned:
+                self.connection.detach()
+                loan.request.sent = True
+            self._disconnect(selector)
+            self.add([loan.request])
+
+    def number(self, request: Request) -> bytes:
+        """Gives the request the next id, and returns its body for this broker."""
+        self._request_id += 1
+        request.id = self._request_id
+        return request.body + request.tail if self._has_wait_details() else request.body
+
+    def _add_in_flight(self, request: Request) -> None:
+        request.sent = True
+        self._in_flight[request.id] = request
+        self._in_flight_bytes += request.frame_bytes()
+        self._in_flight_lookups += request.opcode not in (_wire.WAIT, _wire.END_WAIT)
 
     def end_waits(self, requests: list[Request]) -> None:
         for request in requests:
@@ -216,6 +278,11 @@ class _Exchange:
     def advance(self, selector: selectors.BaseSelector, bell: socket.socket) -> None:
         """Sends what it can, and then waits for one event: an answer, a deadline or the bell."""
         try:
+            if self._received:
+                data, self._received = self._received, b""
+                self._handle_input(data)
+                if self.idle_socket():
+                    return
             if time.monotonic() >= self._resume_at:
                 if not self._socket:
                     self._connect(selector)
@@ -223,7 +290,7 @@ class _Exchange:
             self._write(selector)
             ready = {key.fileobj for key, _ in selector.select(max(self._next_time() - time.monotonic(), 0))}
             if bell in ready:
-                bell.recv(_READ_BYTES)
+                bell.recv(READ_BYTES)
             if self._socket in ready:
                 self._read()
             self._check_silence()
@@ -263,7 +330,7 @@ class _Exchange:
         unanswered, self._in_flight = list(self._in_flight.values()), {}
         self._socket = self._probed_at = None
         self._in_flight_bytes = self._in_flight_lookups = 0
-        self._output = self._input = b""
+        self._output = self._input = self._received = b""
         self._waits = deque(request for request in self._waits if request.opcode != _wire.END_WAIT)
         self.add([request for request in unanswered if request.opcode != _wire.END_WAIT])
 
@@ -276,18 +343,14 @@ class _Exchange:
                 if self._in_flight and self._in_flight_bytes + size + room > self.connection.request_credit_bytes():
                     break
                 if (request := queue.popleft()).waiter:
-                    self._request_id += 1
-                    self._in_flight[self._request_id] = request
-                    self._in_flight_bytes += size
-                    self._in_flight_lookups += is_lookup
-                    request.sent, request.id = True, self._request_id
-                    body = request.body + request.tail if self._has_wait_details() else request.body
+                    body = self.number(request)
+                    self._add_in_flight(request)
                     frames.append(_wire.frame(request.opcode, 0, request.id, body))
         self._output = b"".join(frames)
 
     def _write(self, selector: selectors.BaseSelector) -> None:
         if self._socket and self._output:
-            with contextlib.suppress(*_WOULD_BLOCK):
+            with contextlib.suppress(*WOULD_BLOCK):
                 self._output = self._output[self._socket.send(self._output) :]
             selector.modify(self._socket, selectors.EVENT_READ | (selectors.EVENT_WRITE if self._output else 0))
 
@@ -320,11 +383,14 @@ class _Exchange:
     def _read(self) -> None:
         assert self._socket
         try:
-            data = self._socket.recv(_READ_BYTES)  # more than a TLS record, so TLS buffers nothing that select misses
-        except _WOULD_BLOCK:
+            data = self._socket.recv(READ_BYTES)
+        except WOULD_BLOCK:
             return
         if not data:
             raise ConnectionError("the broker closed the connection")
+        self._handle_input(data)
+
+    def _handle_input(self, data: bytes) -> None:
         self._active_at, self._probed_at = time.monotonic(), None
         data, start = self._input + data, 0
         answered: list[Request] = []

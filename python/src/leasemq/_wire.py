@@ -14,7 +14,7 @@ from ._message import Message, Sent, check_priority, milliseconds, to_bytes
 
 HELLO, SEND, RECALL, CANCEL, WAIT, LOGIN, GOODBYE = 1, 5, 13, 23, 29, 50, 143
 PEEK, FIND_MESSAGE, SHOW_ATTEMPTS, PEEK_DELAYED = 14, 17, 19, 114
-FLAG_PUSH, FLAG_CREATE = 2, 4
+FLAG_ANSWER, FLAG_PUSH, FLAG_CREATE = 1, 2, 4
 END_WAIT, FEATURE_WAIT_DETAILS = 116, 1 << 59
 FEATURE_REFUSAL, FEATURE_LOGIN, FEATURE_CLUSTER, FEATURE_DUPLICATES = 1 << 4, 1 << 11, 1 << 24, 1 << 38
 FEATURE_ENDINGS, FEATURE_PRIORITIES, FEATURE_SUPERSEDE, FEATURE_ANSWERED = 1 << 42, 1 << 44, 1 << 47, 1 << 58
@@ -152,6 +152,12 @@ def parse_header(data: bytes) -> Header:
     if magic != b"LQ" or version != VERSION or body_bytes > MAX_FRAME_BYTES:
         raise ProtocolError(f"the peer is not a leasemq broker: it sent {data[:16]!r}")
     return Header(opcode, flags, Status(status), request_id, body_bytes)
+
+
+def only_answer(data: bytes, opcode: int, request_id: int) -> bytes | None:
+    """Returns the body if data is exactly one successful answer to the request."""
+    header = _HEADER.pack(b"LQ", VERSION, opcode, FLAG_ANSWER, 0, request_id, max(len(data) - HEADER_BYTES, 0), 0)
+    return data[HEADER_BYTES:] if data.startswith(header) else None
 
 
 def parse_error(status: Status, body: bytes) -> StatusError:
