@@ -356,3 +356,27 @@ func TestConsumerOnSettledThatExits(t *testing.T) {
 		}
 	})
 }
+
+func TestAckWaitsForOtherOutcomesOnlyWhileManyJobsArePrefetched(t *testing.T) {
+	const each = 300 * time.Microsecond
+	for _, c := range []struct {
+		jobs, wantAcks int
+		wantAfter      time.Duration
+	}{
+		{fullRequest, 1, each},
+		{fullRequest + 2, 4, each + gatherOutcomesFor},
+	} {
+		bubble(t, func(t *testing.T, b *fakeBroker) {
+			s, _ := timed(t, b, ConsumerOptions{Prefetch: 2 * fullRequest}, 10_000)
+			began := time.Now()
+			s.give(slices.Repeat([]string{"m " + each.String()}, c.jobs)...)
+			acks := len(s.acked())
+			if took := time.Since(began); acks != c.wantAcks || took != c.wantAfter {
+				t.Errorf("%+v: the first request has %d acks and came after %v", c, acks, took)
+			}
+			for acks < c.jobs {
+				acks += len(s.acked())
+			}
+		})
+	}
+}

@@ -69,6 +69,9 @@ func (q *settler) close() {
 func (q *settler) run() {
 	var wait backOff
 	for {
+		if q.expectsMore() {
+			time.Sleep(gatherOutcomesFor)
+		}
 		c, closed := q.take()
 		switch {
 		case c == nil && closed:
@@ -90,6 +93,21 @@ func (q *settler) run() {
 			wait.reset()
 		}
 	}
+}
+
+// A request costs a flush and as much CPU time as several quick jobs. While at least fullRequest prefetched jobs are about
+// to run, a smaller request of acks therefore waits gatherOutcomesFor for their outcomes.
+const (
+	fullRequest       = 32
+	gatherOutcomesFor = time.Millisecond
+)
+
+// expectsMore reports whether the next request should wait for more outcomes.
+func (q *settler) expectsMore() bool {
+	r := q.r
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return q == &r.acks && len(q.queue) > 0 && len(q.queue) < fullRequest && len(r.buffer) >= fullRequest
 }
 
 // take moves queued jobs into the next request. It returns nil if the queue is empty.
