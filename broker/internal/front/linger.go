@@ -8,29 +8,37 @@ import "time"
 // does not wait, because its messages already gather while the previous entries are replicated.
 
 const (
-	// manySends is how many sends of other connections must lie between two sends of one connection.
-	manySends = 32
-	// lingerDivisor is the ratio of the time between those two sends to the wait.
+	// manySenders is how many other connections must have sent before a connection can cause another wait.
+	manySenders = 32
+	// lingerDivisor is the ratio of the time between a connection's sends to the wait.
 	lingerDivisor = 4
 )
 
 // sendMark says when a connection last sent messages.
 type sendMark struct {
-	number uint64        // of that SEND among those of all connections, from 1
+	number uint64        // the value of sendCounter.counted when the connection was last counted; 0 if never
 	at     time.Duration // on the monotonic clock
 }
 
-// sendCounter numbers the SENDs of all connections. The journal lock guards it.
-type sendCounter struct{ sends uint64 }
+// sendCounter counts a sending connection again only after it has counted manySenders others. The count therefore
+// stops while only a few connections send. The journal lock guards it.
+type sendCounter struct {
+	counted   uint64
+	lastPause time.Duration // between the latest SEND and the one before it on the same connection
+}
 
 // note advances the mark of a connection to a SEND that was read at the given time, and returns how long the log may
-// linger because of it.
+// linger because of it. The previous SEND also limits that time, so that slow senders do not hold up a quick one.
 func (s *sendCounter) note(mark *sendMark, at time.Duration) (linger time.Duration) {
-	s.sends++
-	if mark.number != 0 && s.sends-mark.number > manySends {
-		linger = (at - mark.at) / lingerDivisor
+	pause := at - mark.at
+	if isNew := mark.number == 0; isNew || s.counted-mark.number >= manySenders {
+		if !isNew {
+			linger = min(pause, s.lastPause) / lingerDivisor
+		}
+		s.counted++
+		mark.number = s.counted
 	}
-	*mark = sendMark{s.sends, at}
+	mark.at, s.lastPause = at, pause
 	return linger
 }
 
