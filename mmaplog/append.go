@@ -216,7 +216,7 @@ func (l *Log) Kick() {
 }
 
 // KickBeforeSync is like Kick, for a caller that will soon request a flush of the appended records. If they are few, it
-// leaves them to that request, so that they need only one write.
+// leaves them to that request, so that they need only one write. Call Kick before waiting for room in the ring.
 func (l *Log) KickBeforeSync() {
 	if written := l.written.Load(); l.appended.Load()-written >= smallBatchBytes/2 {
 		l.wakeWriter()

@@ -166,6 +166,7 @@ func (f *follower) AwaitRoom(ctx context.Context, bytes int) error {
 func (f *follower) poll(ctx context.Context, done func() bool) error {
 	for !done() {
 		f.Hold(func(*journal.Tx) {}) // the queue index frees its written blocks under the lock
+		f.Log.Kick()                 // the Raft loop cannot request a write while it waits here
 		select {
 		case <-ctx.Done():
 			return ctx.Err()

@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -145,4 +146,15 @@ func TestFullFollowerFreesItself(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The follower gets both entries at once. It has not requested a flush of the first when the second needs its room.
+func TestFollowerCatchesUpWithEntriesThatTogetherExceedItsBuffer(t *testing.T) {
+	tell(t, func(c *cluster) { c.options.SegmentBytes = 1 << 20 }, func(t *testing.T, s *story) {
+		late := s.others(s.first)[0]
+		late.kill()
+		s.send(strings.Repeat("-", 100<<10))
+		s.send(strings.Repeat("-", 150<<10))
+		late.start()
+	})
 }
