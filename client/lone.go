@@ -19,7 +19,8 @@ import (
 //
 // Whatever arrives between two calls stays unread until the next answer arrives. The loan therefore expires lendFor
 // after the latest answer, and a push or the end of the connection is noticed at most that late. A client without
-// sessions expects no push, so its loan is extended by each call, and survives the slower answers of a busy broker.
+// sessions has no urgent pushes, so each of its calls extends the loan by lendForCall. The loan then survives the
+// slower answers of a busy broker.
 
 const (
 	lendAfter   = 4 // lone calls in a row
