@@ -81,6 +81,14 @@ def test_slow_calls_end_the_loan_although_jobs_keep_starting(inbox, monkeypatch)
     inbox.lend_if_quick(bool)
 
 
+def test_quick_calls_between_slow_ones_begin_no_loan(inbox, monkeypatch):
+    replace_sleep(monkeypatch, lambda: pytest.fail("the input was lent"))
+    for _ in range(2 * _inbox._LEND_AFTER_JOBS):
+        inbox.note_call(0.01)
+        inbox.note_call(0)
+        inbox.lend_if_quick(bool)
+
+
 def test_the_reader_waits_for_a_read_that_outlasts_the_loan(inbox, monkeypatch):
     reading, ran, events = threading.Event(), threading.Event(), []
 
@@ -130,3 +138,20 @@ def test_an_async_job_does_not_inherit_the_context_of_the_borrower(project, send
     for topic in "tu":
         sender.send_batch(topic, range(200))
     assert project.drain() == ["unset"] * 200
+
+
+def test_the_async_tasks_of_a_mixed_topic_count_as_calls(project, sender):
+    """Otherwise short async tasks would never end a loan, and would run one at a time."""
+    project.write("""
+        from leasemq import _inbox
+        _inbox.Inbox.note_call = lambda _, seconds: note(seconds > 0)
+
+        @app.task(topic="t", name="plain")
+        def plain(): pass
+
+        @app.task(topic="t", name="awaited")
+        async def awaited(): pass
+    """)
+    for name in ("plain", "awaited"):
+        sender.send("t", {}, tag=name)
+    assert project.drain() == ["True", "True"]

@@ -205,16 +205,13 @@ class _Worker:
         for attempts in inbox.calls():
             call = Call(attempts)
             running_job.set(call.job)
-            if call.is_async:
-                self._finish(call, self._loop.run(call, self._hooks, None))
-            else:
-                self._finish(call, self._run_timed(call, inbox))
+            self._finish(call, self._run_timed(call, inbox))
             running_job.set(None)
             del attempts, call  # an idle thread must not keep the bodies
 
     def _run_timed(self, call: Call, inbox: Inbox | BatchInbox) -> Ending:
         began = time.perf_counter()
-        ending = call.run(self._def_hooks, self._wait)
+        ending = self._loop.run(call, self._hooks, None) if call.is_async else call.run(self._def_hooks, self._wait)
         if isinstance(inbox, Inbox):
             inbox.note_call(time.perf_counter() - began)
         return ending
