@@ -223,8 +223,10 @@ def test_an_interrupt_at_any_function_leaves_the_sender_usable(broker, sender, m
         with contextlib.suppress(KeyboardInterrupt):
             sys.setprofile(interrupt)
             try:
-                sender._outbox().send("t", encoded)
-                sender._pipeline().call(Request(_wire.WAIT, request(job, 0, False, 0, 0), math.inf))
+                with sender._using(sender._outbox()) as outbox:
+                    outbox.send("t", encoded)
+                with sender._using(sender._pipeline()) as pipeline:
+                    pipeline.call(Request(_wire.WAIT, request(job, 0, False, 0, 0), math.inf))
             finally:
                 sys.setprofile(None)
         other = threading.Thread(target=lambda: sent.append(sender.status(sender.send("u", "y"))), daemon=True)

@@ -14,6 +14,7 @@ from datetime import datetime
 from typing import Any
 
 from ._errors import CheckpointError
+from ._interrupts import release_leaked
 from ._job import Job, Link
 
 _INPUT, _OUTPUT = 3, 4
@@ -39,7 +40,7 @@ class Channel:
         self.features = features  # of the binary
         self._pid = os.getpid()
         self._write_lock = threading.RLock()
-        self._replies_lock = threading.Lock()
+        self._replies_lock = threading.RLock()
         self._replies: dict[int, deque[Future[None]]] = {}  # the unanswered checkpoints of each job
         self._unfinished: list[bytes] = []  # the parts of a line whose end has not arrived
 
@@ -67,6 +68,11 @@ class Channel:
                 self._replies.setdefault(number, deque()).append(reply)
             self.write({"type": "checkpoint", "job": number, "data_base64": base64.b64encode(data).decode()})
         return reply
+
+    def release_leaked_locks(self) -> None:
+        """Is called after a handler, whose alarm may have interrupted a write."""
+        release_leaked(self._write_lock)
+        release_leaked(self._replies_lock)
 
     def read_lines(self) -> list[dict[str, Any]]:
         """Waits for a line, and returns all that have arrived. Returns none when ``leasemq work`` closes the pipe."""

@@ -19,7 +19,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
-from . import _settings, _wire
+from . import _interrupts, _settings, _wire
 from ._connection import (
     MAX_PAUSE_SECONDS,
     MIN_PAUSE_SECONDS,
@@ -185,18 +185,20 @@ class Outbox:
     def _submit(self, call: _Call) -> None:
         with self._lock:
             if not self._thread:
-                thread = threading.Thread(target=self._run, name="leasemq sender", daemon=True)
+                thread = threading.Thread(target=self._run, name=_interrupts.SENDER_THREAD, daemon=True)
                 thread.start()
                 self._thread = thread
             self._arrived.append(call)
             self._lender.wake()
 
-    def close(self) -> None:
-        """Waits until the submitted calls have finished or timed out, and closes the connection."""
+    def close(self, wait: bool) -> None:
+        """Has the thread close the connection when the submitted calls have finished or timed out."""
         with self._lock:
             self._closing, thread = True, self._thread
             calls = self._calls + self._arrived + ([self._lender.loan.request] if self._lender.loan else [])
             self._lender.wake()
+        if not wait:
+            return
         for call in calls:
             self._wait(call)
         if thread:

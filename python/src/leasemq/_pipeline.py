@@ -23,6 +23,7 @@ from dataclasses import dataclass
 from . import _connection, _settings, _wire
 from ._connection import READ_BYTES, WOULD_BLOCK
 from ._errors import Error, OutcomeUnknown, Refused, Unavailable, WaitTimeout
+from ._interrupts import WAITER_THREAD
 from ._lender import Lender, Loan
 from ._wire import ProtocolError, Status, StatusError
 
@@ -142,7 +143,7 @@ class Pipeline:
             self._arrived.append(request)
             if not self._thread:
                 bell, ringer = socket.socketpair()
-                thread = threading.Thread(target=self._run, args=(bell, ringer), name="leasemq waiter", daemon=True)
+                thread = threading.Thread(target=self._run, args=(bell, ringer), name=WAITER_THREAD, daemon=True)
                 thread.start()
                 self._thread, self._bell, self._rung = (thread, ringer), bell.fileno(), True
             self._ring()
@@ -164,7 +165,7 @@ class Pipeline:
                 self._given_up.append(request)
                 self._ring()
 
-    def close(self) -> None:
+    def close(self, wait: bool) -> None:
         """Fails the unanswered requests with Unavailable, and closes the connection."""
         with self._lock:
             self._closing = True
@@ -172,7 +173,8 @@ class Pipeline:
                 return
             thread, _ = self._thread
             self._ring()
-        thread.join(min(self._timeout, _connection.THREAD_EXIT_SECONDS))
+        if wait:
+            thread.join(min(self._timeout, _connection.THREAD_EXIT_SECONDS))
 
     def abandon(self) -> None:
         """Closes a forked child's copy of the connection. It takes no lock, since the lock's owner may be gone."""

@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from datetime import datetime
 from typing import Any, Protocol, TypeAlias, TypeVar
 
-from . import _settings, _tracking, _wire
+from . import _interrupts, _settings, _tracking, _wire
 from ._errors import BatchError, Error
 from ._message import Duration, Message, Priority, Sending, Sent, check_name, seconds
 from ._outbox import Outbox, Results
@@ -22,6 +22,7 @@ from ._signature import check_signature
 _Path: TypeAlias = str | os.PathLike[str]
 _Self = TypeVar("_Self", bound="Sender")
 _T = TypeVar("_T")
+_Carrier = TypeVar("_Carrier", bound="Outbox | Pipeline | StandIn")
 _SendHook = TypeVar("_SendHook", bound=Callable[[Sending], Iterator[object]])
 
 _MAX_TIMEOUT_SECONDS = 600  # the broker recognizes a repeated message for 15 minutes
@@ -261,9 +262,9 @@ class Sender:
         A wait that is under way raises Unavailable.
         """
         if outbox := self._outboxes.pop(os.getpid(), None):
-            outbox.close()
+            _close(outbox)
         if pipeline := self._pipelines.pop(os.getpid(), None):
-            pipeline.close()
+            _close(pipeline)
 
     def __enter__(self: _Self) -> _Self:
         return self
@@ -306,20 +307,39 @@ class Sender:
         return _settings.shown_address({_settings.ADDR: os.environ.get(_settings.ADDR, "")} | self._given)
 
     def _send(self, topic: str, messages: Iterable[object]) -> Results:
-        encoded = _encode(topic, messages)
-        try:
-            return self._outbox().send(topic, encoded) if encoded else []
-        finally:
-            if _in_uwsgi_master():
-                self.close()
+        if not (encoded := _encode(topic, messages)):
+            return []
+        with self._using(self._outbox()) as outbox:
+            return outbox.send(topic, encoded)
 
     async def _asend(self, topic: str, messages: Iterable[object]) -> Results:
-        encoded = _encode(topic, messages)
-        try:
-            return await self._outbox().asend(topic, encoded) if encoded else []
-        finally:
-            if _in_uwsgi_master():
-                self.close()
+        if not (encoded := _encode(topic, messages)):
+            return []
+        with self._using(self._outbox()) as outbox:
+            return await outbox.asend(topic, encoded)
+
+    @contextmanager
+    def _using(self, shared: _Carrier) -> Iterator[_Carrier]:
+        """Surrounds each call. A signal handler or finalizer that holds up the shared connection gets its own."""
+        if not isinstance(shared, (Outbox, Pipeline)):
+            yield shared
+        elif _interrupts.is_reentry(shared._lock):
+            spare = type(shared)(shared._settings, self._timeout)
+            try:
+                yield spare
+            finally:
+                _close(spare)
+        else:
+            try:
+                yield shared
+            except GeneratorExit:  # the garbage collector raises it, on a thread that may rightly hold the lock
+                raise
+            except BaseException:
+                _interrupts.release_leaked(shared._lock)
+                raise
+            finally:
+                if _in_uwsgi_master():
+                    self.close()
 
     def _outbox(self) -> Outbox | StandIn:
         """Returns this process's outbox. With its parent's producer id, its messages would count as duplicates."""
@@ -336,11 +356,8 @@ class Sender:
         while True:
             answer = b""
             if isinstance(step, Request):
-                try:
-                    answer = self._pipeline().call(step)
-                finally:
-                    if _in_uwsgi_master():
-                        self.close()
+                with self._using(self._pipeline()) as pipeline:
+                    answer = pipeline.call(step)
             else:
                 yield step
             try:
@@ -353,11 +370,8 @@ class Sender:
         while True:
             answer = b""
             if isinstance(step, Request):
-                try:
-                    answer = await self._pipeline().acall(step)
-                finally:
-                    if _in_uwsgi_master():
-                        self.close()
+                with self._using(self._pipeline()) as pipeline:
+                    answer = await pipeline.acall(step)
             else:
                 yield step
             try:
@@ -423,6 +437,16 @@ def _messages(topic: str, messages: Iterable[object]) -> Iterator[Message]:
     except TypeError:
         raise TypeError(f"messages must be a list of messages, not one {type(messages).__name__}") from None
     return (m if isinstance(m, Message) else Message(m) for m in each)
+
+
+def _close(carrier: Outbox | Pipeline) -> None:
+    if _interrupts.is_reentry(carrier._lock):
+        carrier.close(wait=False)
+        return
+    try:
+        carrier.close(wait=True)
+    finally:
+        _interrupts.release_leaked(carrier._lock)
 
 
 def _in_uwsgi_master() -> bool:

@@ -222,6 +222,7 @@ class _Worker:
         return self._loop.run(call, self._async_hooks, started)
 
     def _finish(self, call: Call, ending: Ending) -> None:
+        self._channel.release_leaked_locks()
         if errors := call.errors(ending):
             for i, attempt in enumerate(call.attempts):
                 self._report(attempt, errors[i], call.result(ending, i))

@@ -1,0 +1,100 @@
+"""Signal handlers and finalizers that run, or raise, while a lock of the package is held."""
+
+import asyncio
+import threading
+
+import pytest
+from conftest import PATIENCE, wait_for
+from test_sender import bodies
+
+import leasemq
+from leasemq._outbox import Outbox
+from leasemq._pipeline import Pipeline
+
+both_carriers = pytest.mark.parametrize("carrier", [leasemq.Sender._outbox, leasemq.Sender._pipeline])
+
+
+def send_and_look(sender, body):
+    assert sender.status(sender.send("t", body)).state == "ready"
+
+
+def asend_and_look(sender, body):
+    async def run():
+        assert (await sender.astatus(await sender.asend("t", body))).state == "ready"
+
+    asyncio.run(run())
+
+
+both_forms = pytest.mark.parametrize("use", [send_and_look, asend_and_look])
+
+
+@both_carriers
+@both_forms
+def test_a_signal_handler_can_use_the_sender_while_its_lock_is_held(broker, sender, carrier, use):
+    use(sender, "before")
+    threads = set(threading.enumerate())
+    with carrier(sender)._lock:
+        use(sender, "handler")
+    assert set(threading.enumerate()) <= threads
+    use(sender, "after")
+    assert sorted(bodies(broker)) == ["after", "before", "handler"]
+
+
+@both_carriers
+def test_a_signal_handler_can_close_the_sender_while_its_lock_is_held(sender, monkeypatch, carrier):
+    send_and_look(sender, "before")
+    closed, join, joined = carrier(sender), threading.Thread.join, []
+    monkeypatch.setattr(threading.Thread, "join", lambda thread, _: (joined.append(thread), join(thread, 0)))
+    with closed._lock:
+        sender.close()
+    assert len(joined) == 1  # the thread of the other connection
+    wait_for(lambda: not closed._thread, "the thread to end")
+
+
+@pytest.mark.parametrize(("owner", "method"), [(Outbox, "_send_next"), (leasemq._pipeline._Exchange, "advance")])
+def test_a_finalizer_can_use_the_sender_on_the_thread_of_that_sender(broker, sender, monkeypatch, owner, method):
+    def finalize_first(*arguments):
+        monkeypatch.setattr(owner, method, original)
+        send_and_look(sender, "finalizer")
+        original(*arguments)
+
+    original = getattr(owner, method)
+    monkeypatch.setattr(owner, method, finalize_first)
+    send_and_look(sender, "caller")
+    assert sorted(bodies(broker)) == ["caller", "finalizer"]
+
+
+@pytest.mark.parametrize(("owner", "method"), [(Outbox, "_submit"), (Pipeline, "_submit"), (Outbox, "close")])
+@both_forms
+def test_an_interrupt_does_not_leave_the_lock_of_a_sender_held(sender, monkeypatch, owner, method, use):
+    def leak(self, *_, **__):  # as a with statement of Python 3.14 can
+        locks.append(self._lock)
+        self._lock.acquire()
+        raise TimeoutError("alarm")
+
+    locks = []
+    with monkeypatch.context() as patch, pytest.raises(TimeoutError, match="alarm"):
+        patch.setattr(owner, method, leak)
+        use(sender, "x")
+        sender.close()
+    assert not locks[0]._is_owned()
+
+
+@pytest.mark.parametrize("lock", ["_write_lock", "_replies_lock"])
+def test_an_interrupt_does_not_leave_a_lock_of_a_worker_held(project, sender, lock):
+    project.group("--max-failures", "1")
+    project.write(f"""
+        import gc, threading
+        @app.handler("t", group="g")
+        def handle(job):
+            if job.text() == "leak":
+                (channel,) = (x for x in gc.get_objects() if type(x) is leasemq._channel.Channel)
+                channel.{lock}.acquire()
+                return
+            thread = threading.Thread(target=job.checkpoint, args=("x",), daemon=True)
+            thread.start()
+            thread.join({PATIENCE / 2})
+            note(job.saved)
+    """)
+    sender.send_batch("t", [leasemq.Message(body, key="k") for body in ("leak", "write")])
+    assert project.drain() == ["b'x'"]
