@@ -81,12 +81,21 @@ def test_slow_calls_end_the_loan_although_jobs_keep_starting(inbox, monkeypatch)
     inbox.lend_if_quick(bool)
 
 
-def test_quick_calls_between_slow_ones_begin_no_loan(inbox, monkeypatch):
+@pytest.mark.parametrize("seconds", [(0.01, 0), (0.01, 0, 0, 0), (0.001, 0)])
+def test_quick_calls_between_slow_ones_begin_no_loan(inbox, monkeypatch, seconds):
     replace_sleep(monkeypatch, lambda: pytest.fail("the input was lent"))
-    for _ in range(2 * _inbox._LEND_AFTER_JOBS):
-        inbox.note_call(0.01)
-        inbox.note_call(0)
+    for each in (1, *seconds * 2 * _inbox._LEND_AFTER_JOBS):
+        inbox.note_call(each)
         inbox.lend_if_quick(bool)
+
+
+def test_an_occasional_wait_for_the_gil_does_not_prevent_a_loan(inbox, monkeypatch):
+    watches = []
+    replace_sleep(monkeypatch, lambda: watches.append(True))
+    for each in (1, *(0.001, 0, 0, 0) * _inbox._LEND_AFTER_JOBS):
+        inbox.note_call(each)
+    inbox.lend_if_quick(bool)
+    assert watches
 
 
 def test_the_reader_waits_for_a_read_that_outlasts_the_loan(inbox, monkeypatch):

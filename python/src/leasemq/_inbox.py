@@ -41,7 +41,7 @@ class Inbox:
     def __init__(self) -> None:
         self._jobs: queue.SimpleQueue[list[Attempt] | _Loan] = queue.SimpleQueue()  # gevent replaces this attribute
         self._loan: _Loan | None = None
-        self._quick_jobs = 0  # in a row, since the last loan
+        self._quick_jobs = 0  # quick calls less slower ones, since the last loan
 
     def put(self, attempt: Attempt) -> None:
         if self._loan:
@@ -54,8 +54,10 @@ class Inbox:
         if loan := self._loan:
             if seconds > _QUICK_SECONDS or loan.excess_seconds > 0:
                 loan.excess_seconds += seconds - _QUICK_SECONDS
-        else:
-            self._quick_jobs = self._quick_jobs + 1 if seconds < _QUICK_SECONDS else 0
+        elif seconds < _QUICK_SECONDS:
+            self._quick_jobs += 1
+        else:  # a quick call can look a little slow because it has waited for the GIL
+            self._quick_jobs = max(self._quick_jobs - 1, 0) if seconds < _WATCH_SECONDS else 0
 
     def lend_if_quick(self, read: Callable[[], bool]) -> None:
         """Has a handler thread call ``read`` for as long as that is faster. No such call outlasts this one."""
