@@ -64,6 +64,23 @@ def test_a_finalizer_can_use_the_sender_on_the_thread_of_that_sender(broker, sen
     assert sorted(bodies(broker)) == ["caller", "finalizer"]
 
 
+@pytest.mark.parametrize("name", [leasemq._interrupts.SENDER_THREAD, leasemq._interrupts.WAITER_THREAD])
+def test_a_finalizer_can_use_the_sender_on_a_thread_that_is_still_starting(broker, sender, monkeypatch, name):
+    def finalize_first(thread):
+        if thread.name == name:
+            monkeypatch.setattr(threading.Thread, "_bootstrap_inner", original)
+            send_and_look(sender, "finalizer")
+        original(thread)
+
+    original = threading.Thread._bootstrap_inner
+    monkeypatch.setattr(threading.Thread, "_bootstrap_inner", finalize_first)
+    caller = threading.Thread(target=send_and_look, args=(sender, "caller"), daemon=True)
+    caller.start()
+    caller.join(PATIENCE)
+    assert not caller.is_alive()
+    assert sorted(bodies(broker)) == ["caller", "finalizer"]
+
+
 @pytest.mark.parametrize(("owner", "method"), [(Outbox, "_submit"), (Pipeline, "_submit"), (Outbox, "close")])
 @both_forms
 def test_an_interrupt_does_not_leave_the_lock_of_a_sender_held(sender, monkeypatch, owner, method, use):

@@ -2,14 +2,38 @@
 
 from __future__ import annotations
 
+import os
 import threading
+from collections.abc import Callable
 
 SENDER_THREAD, WAITER_THREAD = "leasemq sender", "leasemq waiter"
+
+_starting: set[threading.Thread] = set()
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_starting.clear)
+
+
+def start_thread(name: str, run: Callable[[], None]) -> threading.Thread:
+    """Starts a thread of a Sender. A finalizer may run on it before the module threading knows it by its name."""
+
+    def begin() -> None:
+        _starting.discard(thread)
+        run()
+
+    thread = threading.Thread(target=begin, name=name, daemon=True)
+    try:
+        _starting.add(thread)
+        thread.start()
+    except BaseException:
+        _starting.discard(thread)
+        raise
+    return thread
 
 
 def is_reentry(lock: threading.RLock) -> bool:
     """Reports whether the caller has interrupted code that must go on before a Sender's threads can answer it."""
-    return _is_held(lock) or threading.current_thread().name in (SENDER_THREAD, WAITER_THREAD)
+    name = threading.current_thread().name
+    return _is_held(lock) or name in (SENDER_THREAD, WAITER_THREAD) or (bool(_starting) and name.startswith("Dummy-"))
 
 
 def release_leaked(lock: threading.RLock) -> None:

@@ -185,9 +185,7 @@ class Outbox:
     def _submit(self, call: _Call) -> None:
         with self._lock:
             if not self._thread:
-                thread = threading.Thread(target=self._run, name=_interrupts.SENDER_THREAD, daemon=True)
-                thread.start()
-                self._thread = thread
+                self._thread = _interrupts.start_thread(_interrupts.SENDER_THREAD, self._run)
             self._arrived.append(call)
             self._lender.wake()
 

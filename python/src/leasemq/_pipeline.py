@@ -19,11 +19,12 @@ import time
 from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 
 from . import _connection, _settings, _wire
 from ._connection import READ_BYTES, WOULD_BLOCK
 from ._errors import Error, OutcomeUnknown, Refused, Unavailable, WaitTimeout
-from ._interrupts import WAITER_THREAD
+from ._interrupts import WAITER_THREAD, start_thread
 from ._lender import Lender, Loan
 from ._wire import ProtocolError, Status, StatusError
 
@@ -143,8 +144,7 @@ class Pipeline:
             self._arrived.append(request)
             if not self._thread:
                 bell, ringer = socket.socketpair()
-                thread = threading.Thread(target=self._run, args=(bell, ringer), name=WAITER_THREAD, daemon=True)
-                thread.start()
+                thread = start_thread(WAITER_THREAD, partial(self._run, bell, ringer))
                 self._thread, self._bell, self._rung = (thread, ringer), bell.fileno(), True
             self._ring()
 
