@@ -175,10 +175,28 @@ func (p *Picker) offerOwedStart(j *job) (taken bool) {
 	had := len(p.Rows)
 	for _, k := range rivals {
 		owed := p.rankOf(k.Queue) == lower && p.keyQueue(k).Overtaken >= priority.MaxStreak
-		// In an ordered group, a returned job whose key is not known yet may have to precede the key queue.
-		if owed && len(p.Rows) == had && (!p.Ordered || p.queue(k.Queue).pos.Ready == 0) {
+		if owed && len(p.Rows) == had && !(p.Ordered && p.returnedJobMayPrecede(k)) {
 			p.offerKeyQueue(k, 1)
 		}
 	}
 	return len(p.Rows) > had
+}
+
+// maxKeyLookups is how many returned jobs returnedJobMayPrecede reads from the index.
+const maxKeyLookups = 64
+
+// returnedJobMayPrecede reports whether a returned job that is in no key queue may have the key of k. In an ordered
+// group, that job may have to precede the jobs of k.
+func (p *Picker) returnedJobMayPrecede(k lease.OpenKey) (may bool) {
+	if p.queue(k.Queue).pos.Ready > maxKeyLookups {
+		return true
+	}
+	hasOtherKey := func(offset uint64) bool {
+		entry, verdict := p.topic.Entry(k.Queue, offset)
+		may = may || verdict == NotLoaded || verdict == EntryLost || entry.OrderHash == k.Key
+		return !may
+	}
+	p.table.EachReady(p.Sub, k.Queue, hasOtherKey)
+	p.table.EachUnseen(p.Sub, k.Queue, func(offset uint64, _ bool) bool { return hasOtherKey(offset) })
+	return may
 }
