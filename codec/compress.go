@@ -44,6 +44,7 @@ func (m *Message) Compress(c Compression) error {
 	case Zstd:
 		out = zstdEncoder().EncodeAll(m.Body, make([]byte, 0, len(m.Body)/2+64))
 	case S2:
+		//lint:ignore SA1019 S2 is part of the message format, and released consumers cannot read its successor.
 		out = s2.Encode(nil, m.Body)
 	default:
 		return fmt.Errorf("%w: unknown compression %d", ErrMessage, c)

@@ -131,16 +131,17 @@ func hostileBodies(t testing.TB, r *rand.Rand) map[string]Message {
 	}
 	zeroes := make([]byte, 24<<20) // over every limit
 	cases := map[string]Message{
-		"an unknown compression":        {Compression: S2 + 1, RawBytes: n, Body: body},
-		"more than the limit, zstd":     {Compression: Zstd, RawBytes: MaxDecompressed + 1, Body: whole(Zstd)},
-		"more than the limit, s2":       {Compression: S2, RawBytes: MaxDecompressed + 1, Body: whole(S2)},
-		"all ones":                      {Compression: Zstd, RawBytes: ^uint32(0), Body: whole(Zstd)},
-		"a bomb that tells its size":    {Compression: Zstd, RawBytes: n, Body: zstdEncoder().EncodeAll(zeroes, nil)},
-		"a bomb that does not":          {Compression: Zstd, RawBytes: n, Body: stream(t, zeroes)},
-		"a bomb over the limit":         {Compression: Zstd, RawBytes: MaxDecompressed, Body: stream(t, zeroes)},
-		"a bomb in many frames":         {Compression: Zstd, RawBytes: n, Body: bytes.Repeat(stream(t, zeroes[:1<<20]), 24)},
-		"a bomb that claims nothing":    {Compression: Zstd, RawBytes: 0, Body: stream(t, zeroes)},
-		"a window of 512 MiB":           {Compression: Zstd, RawBytes: n, Body: stream(t, body, zstd.WithWindowSize(zstd.MaxWindowSize))},
+		"an unknown compression":     {Compression: S2 + 1, RawBytes: n, Body: body},
+		"more than the limit, zstd":  {Compression: Zstd, RawBytes: MaxDecompressed + 1, Body: whole(Zstd)},
+		"more than the limit, s2":    {Compression: S2, RawBytes: MaxDecompressed + 1, Body: whole(S2)},
+		"all ones":                   {Compression: Zstd, RawBytes: ^uint32(0), Body: whole(Zstd)},
+		"a bomb that tells its size": {Compression: Zstd, RawBytes: n, Body: zstdEncoder().EncodeAll(zeroes, nil)},
+		"a bomb that does not":       {Compression: Zstd, RawBytes: n, Body: stream(t, zeroes)},
+		"a bomb over the limit":      {Compression: Zstd, RawBytes: MaxDecompressed, Body: stream(t, zeroes)},
+		"a bomb in many frames":      {Compression: Zstd, RawBytes: n, Body: bytes.Repeat(stream(t, zeroes[:1<<20]), 24)},
+		"a bomb that claims nothing": {Compression: Zstd, RawBytes: 0, Body: stream(t, zeroes)},
+		"a window of 512 MiB":        {Compression: Zstd, RawBytes: n, Body: stream(t, body, zstd.WithWindowSize(zstd.MaxWindowSize))},
+		//lint:ignore SA1019 S2 is part of the message format.
 		"a bomb, s2":                    {Compression: S2, RawBytes: n, Body: s2.Encode(nil, zeroes)},
 		"s2 that is zstd":               {Compression: S2, RawBytes: n, Body: whole(Zstd)},
 		"zstd that is s2":               {Compression: Zstd, RawBytes: n, Body: whole(S2)},
