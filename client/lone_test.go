@@ -182,14 +182,12 @@ func TestCloseEndsABorrowersSend(t *testing.T) {
 	})
 }
 
-// Over real TCP, a second sender keeps interrupting the first. Each must get the answers to its own messages.
-func TestLoansChangeHandsOverTCP(t *testing.T) {
+// serveOverTCP accepts one connection, answers its HELLO, and passes every other request to handle. It returns the address.
+func serveOverTCP(t *testing.T, handle func(broker *peer, r request)) string {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	ok(t, err)
-	defer listener.Close()
-	log := newSendLog(t)
 	var running sync.WaitGroup
-	defer running.Wait()
+	t.Cleanup(func() { listener.Close(); running.Wait() })
 	running.Go(func() {
 		nc, err := listener.Accept()
 		if err != nil {
@@ -201,11 +199,18 @@ func TestLoansChangeHandsOverTCP(t *testing.T) {
 			if r.Opcode == protocol.OpHello {
 				broker.answer(r, protocol.OK, &protocol.HelloAnswer{Version: protocol.Version, CreditBytes: 1 << 20})
 			} else {
-				broker.answer(r, protocol.OK, log.store(r))
+				handle(broker, r)
 			}
 		}
 	})
-	c, err := Dial(t.Context(), listener.Addr().String(), Options{})
+	return listener.Addr().String()
+}
+
+// Over real TCP, a second sender keeps interrupting the first. Each must get the answers to its own messages.
+func TestLoansChangeHandsOverTCP(t *testing.T) {
+	log := newSendLog(t)
+	addr := serveOverTCP(t, func(broker *peer, r request) { broker.answer(r, protocol.OK, log.store(r)) })
+	c, err := Dial(t.Context(), addr, Options{})
 	ok(t, err)
 	defer c.Close()
 	p := c.Producer(ProducerOptions{})
@@ -258,33 +263,16 @@ func TestLoanSurvivesASlowAnswerUnlessThereIsASession(t *testing.T) {
 
 // A borrower on TCP is not woken by what arrived before its write, and here no answer follows that would wake it.
 func TestEndOfTheConnectionIsNoticedByABorrowerOverTCP(t *testing.T) {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	ok(t, err)
-	defer listener.Close()
-	var running sync.WaitGroup
-	defer running.Wait()
 	var halfClose atomic.Bool
-	running.Go(func() {
-		nc, err := listener.Accept()
-		if err != nil {
-			return
-		}
-		defer nc.Close()
-		broker := &peer{t: t, conn: nc}
-		for r, err := readRequest(nc); err == nil; r, err = readRequest(nc) {
-			if r.Opcode == protocol.OpHello {
-				broker.answer(r, protocol.OK, &protocol.HelloAnswer{Version: protocol.Version, CreditBytes: 1 << 20})
-				continue
-			}
-			last := halfClose.Load()
-			broker.answer(r, protocol.OK, &protocol.SendAnswer{Results: []protocol.SendResult{{}}})
-			if last {
-				nc.(*net.TCPConn).CloseWrite()
-				io.Copy(io.Discard, nc)
-			}
+	addr := serveOverTCP(t, func(broker *peer, r request) {
+		last := halfClose.Load()
+		broker.answer(r, protocol.OK, &protocol.SendAnswer{Results: []protocol.SendResult{{}}})
+		if last {
+			broker.conn.(*net.TCPConn).CloseWrite()
+			io.Copy(io.Discard, broker.conn)
 		}
 	})
-	c, err := Dial(t.Context(), listener.Addr().String(), Options{StallTimeout: time.Hour})
+	c, err := Dial(t.Context(), addr, Options{StallTimeout: time.Hour})
 	ok(t, err)
 	defer c.Close()
 	p, old := c.Producer(ProducerOptions{NotIdempotent: true, RetryFor: time.Millisecond}), c.link.conn

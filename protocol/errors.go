@@ -37,20 +37,28 @@ type RequestError struct {
 	Status  Status
 	Message string
 	Detail  uint64 // the limit that was exceeded, if any
-	Reason  Reason // ReasonNone, unless the status needs a reason
 }
 
 func (e *RequestError) Error() string { return fmt.Sprintf("%s: %s", e.Status, e.Message) }
 
+// TemporaryError wraps a RequestError whose cause may pass, so that the client can retry.
+type TemporaryError struct{ RequestError }
+
+// Unwrap returns the RequestError.
+func (e *TemporaryError) Unwrap() error { return &e.RequestError }
+
 // Refusal returns the status and the body of the answer to a request that failed with err. An error other than a
-// *FrameError, *BodyError or *RequestError gives the status INTERNAL.
+// *FrameError, *BodyError or *RequestError gives the status INTERNAL. A *TemporaryError gives ReasonTemporary.
 func Refusal(err error) (Status, ErrorBody) {
 	var frame *FrameError
 	var body *BodyError
 	var request *RequestError
+	var temporary *TemporaryError
 	switch {
+	case errors.As(err, &temporary):
+		return temporary.Status, ErrorBody{Message: temporary.Message, Reason: ReasonTemporary, Detail: temporary.Detail}
 	case errors.As(err, &request):
-		return request.Status, ErrorBody{Message: request.Message, Reason: request.Reason, Detail: request.Detail}
+		return request.Status, ErrorBody{Message: request.Message, Detail: request.Detail}
 	case errors.As(err, &body):
 		return body.Status, ErrorBody{Message: body.Body + ": " + body.Field + ": " + body.Reason, Detail: body.Detail}
 	case errors.As(err, &frame):

@@ -99,11 +99,16 @@ func TestRefusal(t *testing.T) {
 		{frameError, BadFrame, 0, "'L' 'Q'"},
 		{bodyError, Invalid, 0, "POP request: session"},
 		{fmt.Errorf("pop: %w", requestError), Invalid, MaxPopSlot, "pop slot 16"},
+		{&RequestError{Unreadable, "damaged", 7}, Unreadable, 7, "damaged"}, // programs may omit the field names
+		{&TemporaryError{RequestError{Unreadable, "not now", 7}}, Unreadable, 7, "not now"},
 		{io.ErrUnexpectedEOF, Internal, 0, "unexpected EOF"},
 	} {
 		status, body := Refusal(c.err)
 		if status != c.status || body.Detail != c.detail || !strings.Contains(body.Message, c.words) {
 			t.Errorf("%v: %s %+v", c.err, status, body)
+		}
+		if (body.Reason == ReasonTemporary) != (c.words == "not now") {
+			t.Errorf("%v has the reason %s", c.err, body.Reason)
 		}
 		if c.err != io.ErrUnexpectedEOF && !strings.Contains(c.err.Error(), c.status.String()) {
 			t.Errorf("%v does not name its status", c.err)

@@ -140,8 +140,8 @@ func (c *conn) run(call *request.Call, job *request.Job, login request.Login, ne
 		return call.AppendAnswer(nil, protocol.OK, body)
 	}
 	status, why := protocol.Unreadable, protocol.ErrorBody{Message: err.Error()}
-	if refused, ok := errors.AsType[*protocol.RequestError](err); ok {
-		status, why = protocol.Refusal(refused)
+	if _, refused := errors.AsType[*protocol.RequestError](err); refused {
+		status, why = protocol.Refusal(err)
 	}
 	return call.AppendAnswer(nil, status, &why)
 }

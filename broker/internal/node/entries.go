@@ -53,25 +53,21 @@ func (rd *Reader) ReadVisibleMs(m *WaitingMessage) (ms int64, ok bool) {
 }
 
 // ErrIndexLost means that the index entry of a message is missing or wrong.
-var ErrIndexLost = &protocol.RequestError{
-	Status: protocol.Unreadable, Reason: protocol.ReasonTemporary,
-	Message: "the queue index has lost the entry and is being repaired from the log",
-}
+var ErrIndexLost = UnreadableNow(errors.New("the queue index has lost the entry and is being repaired from the log"))
 
 // UnreadableNow returns the refusal for a failed read that may succeed later.
-func UnreadableNow(err error) *protocol.RequestError {
-	return &protocol.RequestError{Status: protocol.Unreadable, Reason: protocol.ReasonTemporary, Message: err.Error()}
+func UnreadableNow(err error) error {
+	return &protocol.TemporaryError{RequestError: protocol.RequestError{Status: protocol.Unreadable, Message: err.Error()}}
 }
 
 // UnreadableAt returns the refusal for a message that cannot be read. place names the message for the user.
-func UnreadableAt(place string, offset uint64, err error) *protocol.RequestError {
+func UnreadableAt(place string, offset uint64, err error) error {
 	_, why := protocol.Refusal(err)
-	if errors.Is(err, mmaplog.ErrRestorePending) {
-		why.Reason = protocol.ReasonTemporary
+	refusal := protocol.RequestError{Status: protocol.Unreadable, Message: place + ": " + why.Message, Detail: offset}
+	if why.Reason == protocol.ReasonTemporary || errors.Is(err, mmaplog.ErrRestorePending) {
+		return &protocol.TemporaryError{RequestError: refusal}
 	}
-	return &protocol.RequestError{
-		Status: protocol.Unreadable, Reason: why.Reason, Message: place + ": " + why.Message, Detail: offset,
-	}
+	return &refusal
 }
 
 // CopyOf returns the index entry of a message's copy, if retention has made one. It takes the lock.

@@ -81,8 +81,7 @@ const (
 // readFailed answers w with err, unless the read is worth repeating. Like a slow disk, the repetitions can delay the
 // answer beyond the wait's deadline. It takes the lock.
 func (ws *Waits) readFailed(w *wait, err error) {
-	refusal, refused := errors.AsType[*protocol.RequestError](err)
-	if w.args.AwaitMs > 0 && refused && refusal.Reason == protocol.ReasonTemporary {
+	if _, temporary := errors.AsType[*protocol.TemporaryError](err); temporary && w.args.AwaitMs > 0 {
 		ws.Hold(func(*journal.Tx) { err = ws.parkForRetry(w, err) })
 	}
 	if err != nil {
@@ -211,11 +210,10 @@ func (ws *Waits) reply(w *wait, a *protocol.WaitAnswer, gate uint64, err error) 
 		}
 		frame = w.AppendAnswer(make([]byte, 0, 256+len(a.Output)+len(a.Result)), protocol.OK, a)
 	} else {
-		refusal, ok := errors.AsType[*protocol.RequestError](err)
-		if !ok {
-			refusal = request.Refusal(protocol.Unreadable, 0, err.Error())
+		if _, refused := errors.AsType[*protocol.RequestError](err); !refused {
+			err = request.Refusal(protocol.Unreadable, 0, err.Error())
 		}
-		status, why := protocol.Refusal(refusal)
+		status, why := protocol.Refusal(err)
 		frame = w.AppendAnswer(nil, status, &why)
 	}
 	w.conn.byID.CompareAndDelete(w.ID, w)
