@@ -54,9 +54,9 @@ func TestLookupsDoNotTakeAFailedReadForAMissingMessage(t *testing.T) {
 	})
 }
 
-// startWaitDuringOutage starts a short wait, and lets it repeat its failed read once per second.
-func (c *conn) startWaitDuringOutage(id [16]byte, seconds int) (request uint64) {
-	request = c.start(protocol.OpWait, 0, &protocol.WaitRequest{MessageID: id, AwaitMs: 100})
+// startWaitDuringOutage starts a wait, and lets it repeat its failed read once per second.
+func (c *conn) startWaitDuringOutage(r *protocol.WaitRequest, seconds int) (request uint64) {
+	request = c.start(protocol.OpWait, 0, r)
 	for i := 0; ; i++ {
 		c.r.until("the wait is parked", func() bool {
 			if a, answered := c.peekAnswer(request); answered {
@@ -73,22 +73,43 @@ func (c *conn) startWaitDuringOutage(id [16]byte, seconds int) (request uint64) 
 
 func TestAWaitOutlastsAShortOutageOfTheDisk(t *testing.T) {
 	duringOutage(t, func(t *testing.T, c *conn, id [16]byte, disk *heldFS) {
-		request := c.startWaitDuringOutage(id, 6)
+		request := c.startWaitDuringOutage(&protocol.WaitRequest{MessageID: id, AwaitMs: 100}, 6)
 		disk.logFails.Store(false)
 		c.r.advance(time.Second)
-		var a protocol.WaitAnswer
-		if got := c.wait(request); got.Status != protocol.OK || a.Decode(got.body) != nil || a.MessageID != id {
-			t.Errorf("the wait gets %s, %+v", got.Status, a)
-		}
+		c.wantWaitFinds(request, id)
 	})
 }
 
 func TestAWaitReportsALongOutageOfTheDisk(t *testing.T) {
 	duringOutage(t, func(t *testing.T, c *conn, id [16]byte, _ *heldFS) {
-		request := c.startWaitDuringOutage(id, 9)
+		request := c.startWaitDuringOutage(&protocol.WaitRequest{MessageID: id, AwaitMs: 100}, 9)
 		c.r.advance(time.Second)
 		if got := c.wait(request).Status; got != protocol.Unreadable {
 			t.Errorf("the wait gets %s, want UNREADABLE", got)
 		}
 	})
+}
+
+// Clients begin a wait by key with a request that does not wait, because the topic may forget the key at any time.
+func TestAWaitByKeyOutlastsAShortOutageOfTheDisk(t *testing.T) {
+	disk := &heldFS{FS: unsyncedFS{mmaplog.OS}}
+	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes = disk, 64<<10 })
+	id := r.dial().send("jobs", keyed("key", "x"))[0].MessageID
+	r.fill(r.dial(), "old", 2)
+	r.restart()
+	c := r.dial()
+	disk.logFails.Store(true)
+	defer disk.logFails.Store(false)
+	request := c.startWaitDuringOutage(&protocol.WaitRequest{Topic: "jobs", UniqueKey: []byte("key")}, 6)
+	disk.logFails.Store(false)
+	r.advance(time.Second)
+	c.wantWaitFinds(request, id)
+}
+
+func (c *conn) wantWaitFinds(request uint64, id [16]byte) {
+	c.r.t.Helper()
+	var a protocol.WaitAnswer
+	if got := c.wait(request); got.Status != protocol.OK || a.Decode(got.body) != nil || a.MessageID != id {
+		c.r.t.Errorf("the wait gets %s, %+v", got.Status, a)
+	}
 }

@@ -81,7 +81,7 @@ const (
 // readFailed answers w with err, unless the read is worth repeating. Like a slow disk, the repetitions can delay the
 // answer beyond the wait's deadline. It takes the lock.
 func (ws *Waits) readFailed(w *wait, err error) {
-	if _, temporary := errors.AsType[*protocol.TemporaryError](err); temporary && w.args.AwaitMs > 0 {
+	if _, temporary := errors.AsType[*protocol.TemporaryError](err); temporary && (w.args.AwaitMs > 0 || w.byKey) {
 		ws.Hold(func(*journal.Tx) { err = ws.parkForRetry(w, err) })
 	}
 	if err != nil {

@@ -61,6 +61,7 @@ type wait struct {
 
 	start startCheck
 
+	byKey        bool  // clients begin a wait by key with an await time of 0, so its reads are worth repeating too
 	ended        bool  // the client has sent END_WAIT; guarded like deadlineMs
 	retryUntilMs int64 // when to stop repeating a failed read; 0 if none has failed
 
@@ -165,7 +166,7 @@ func (ws *Waits) Decide(o *request.Request, r *protocol.WaitRequest, client Clie
 			o.Reply(&protocol.WaitAnswer{})
 			return
 		}
-		r.UniqueKey = nil // it points into the frame
+		w.byKey, r.UniqueKey = true, nil // the key points into the frame
 	}
 	o.Deferred = true
 	conn.open.Add(1)
