@@ -117,3 +117,17 @@ func TestSchedulesAreStoredInTheirNormalForm(t *testing.T) {
 		t.Errorf("the broker has stored %+v", x)
 	}
 }
+
+// Clients compare the stored expression with their own, and the names of its days would not fit into a record.
+func TestSchedulesKeepTheirDayNumbersAndSpaces(t *testing.T) {
+	r := newScheduleRig(t, nil)
+	c := r.dial()
+	longest := "0 9 * * 6#3" + strings.Repeat(",6#3", 61)
+	for _, expression := range []string{longest, "0 9 * * 6#3", "0\u00a09 * * *"} {
+		r.s.EveryMs, r.s.Cron = 0, expression
+		c.putSchedule(r.s)
+		if stored := c.schedules()[0].Cron; stored != expression {
+			t.Errorf("the broker has stored %q as %q", expression, stored)
+		}
+	}
+}

@@ -41,8 +41,7 @@ func schedules(ctx context.Context, broker *client.Client, q url.Values) (any, e
 	}
 	rows := make([]scheduleRow, len(all))
 	for i, s := range all {
-		when, _ := timetable.Normalize(s.Cron, s.Zone) // an earlier release may have stored it
-		zone := cmp.Or(s.Zone, "UTC")
+		when, zone := timetable.Display(s.Cron), cmp.Or(s.Zone, "UTC")
 		if s.Cron == "" {
 			when, zone = "every "+protocol.TextOfMs(uint64(s.Every.Milliseconds())), ""
 		}

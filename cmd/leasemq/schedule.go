@@ -220,8 +220,7 @@ func newScheduleRow(s *client.ScheduleInfo) scheduleRow {
 }
 
 func (r *scheduleRow) when() string {
-	cron, _ := timetable.Normalize(r.Cron, r.Zone) // an earlier release may have stored it
-	text := escaped(cron) + " (" + escaped(r.Zone) + ")"
+	text := escaped(timetable.Display(r.Cron)) + " (" + escaped(r.Zone) + ")"
 	if r.Cron == "" {
 		text = "every " + protocol.TextOfMs(uint64(r.EveryMs))
 	}

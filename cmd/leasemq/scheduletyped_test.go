@@ -105,6 +105,8 @@ schedules:
 		s.says(file, "apply -", 0, "max-rate: 100", "rate-per: 1m", "ordered: true", "skip-if-open: true")
 		s.says(file, "apply -", 0, "nothing to change")
 		s.ok("schedule list", "0 9 * * mon (Europe/Berlin)", "0 9 * * mon#1 (UTC)")
+		s.says(`schedules: {third: {topic: t, cron: "0\u00a09 * * 6#3"}}`, "apply -", 0)
+		s.ok("schedule list", "0 9 * * sat#3 (UTC)")
 		s.ok("schedule put z --topic t --cron @Daily --zone Singapore", "T00:00:00+08:00")
 		for text, says := range map[string]string{
 			"schedules: {s: {topic: t, every: 1h, body: {report: daily}}}": `body: '{"report": "daily"}'`,

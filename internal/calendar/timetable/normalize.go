@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"unicode"
 
 	cron "github.com/netresearch/go-cron"
 
@@ -15,16 +14,27 @@ import (
 // Normalize returns a cron expression and a zone in the form in which a schedule stores them. An empty zone means UTC.
 // Every release reads that form with the same meaning, unless CountsWeekdays is true. Normalize does not check its
 // arguments, and reads no file.
+//
+// The form must not change between releases, because clients compare it with their own. It is never longer than a valid
+// expression, so it fits into a record. Spellings that only help a reader belong in Display.
 func Normalize(expression, zone string) (normalExpression, normalZone string) {
 	if zone = timetext.ZoneName(zone); zone == "UTC" {
 		zone = ""
 	}
 	typed := strings.Fields(expression)
-	hasOddSpace := strings.ContainsFunc(expression, func(r rune) bool { return r != ' ' && unicode.IsSpace(r) })
-	if fields := normalFields(typed); hasOddSpace || !slices.Equal(fields, typed) {
+	if fields := normalFields(typed); !slices.Equal(fields, typed) {
 		expression = strings.Join(fields, " ")
 	}
 	return expression, zone
+}
+
+// Display returns a stored cron expression as lists show it: in its normal form, with plain spaces and with sat#3 for 6#3.
+func Display(expression string) string {
+	f := normalFields(strings.Fields(expression))
+	if len(f) == len(fieldNames) {
+		f[weekday] = withDayNames(f[weekday])
+	}
+	return strings.Join(f, " ")
 }
 
 // CountsWeekdays reports whether a valid expression has the form mon#1, which needs format version 9.
@@ -41,7 +51,7 @@ func normalFields(typed []string) []string {
 	f[minute] = withoutFullStep(f[minute], 0, 59)
 	f[hour] = withStar(withoutFullStep(f[hour], 0, 23))
 	f[month] = withoutFullStep(abbreviate(f[month], monthNames), 1, 12)
-	f[weekday] = withDayNames(abbreviate(f[weekday], weekdayNames))
+	f[weekday] = abbreviate(f[weekday], weekdayNames)
 	return f
 }
 

@@ -68,6 +68,8 @@ func TestTicks(t *testing.T) {
 			"2027-01-25 00:00 +0000", "2027-01-25 09:00 +0000", "2027-01-26 09:00 +0000", "2027-09-06 09:00 +0000"}},
 		"the first Monday": {"0 9 * * mon#1", "utc", 0, []string{
 			"2027-01-01 00:00 +0000", "2027-01-04 09:00 +0000", "2027-02-01 09:00 +0000", "2027-03-01 09:00 +0000"}},
+		"7 is Sunday when it is counted too": {"0 9 * * 7#1,7#L", "", 0, []string{
+			"2027-01-01 00:00 +0000", "2027-01-03 09:00 +0000", "2027-01-31 09:00 +0000"}},
 		"the last Friday": {"0 9 * * Friday#L", "", 0, []string{
 			"2027-01-01 00:00 +0000", "2027-01-29 09:00 +0000", "2027-02-26 09:00 +0000"}},
 		"steps as long as their fields": {"*/60 */24 1 */12 *", "Singapore", 0, []string{
@@ -225,11 +227,22 @@ func TestNormalize(t *testing.T) {
 		{"*/20 0-11,12-23 * * *", "Singapore", "*/20 * * * *", "Asia/Singapore"},
 		{"*/20 0-22 * * *", "", "*/20 0-22 * * *", ""},
 		{"@Daily", "UTC", "@daily", ""},
-		{"0\u00a09 *\u202f* *", "", "0 9 * * *", ""},
-		{"0 9 * * 6#3,7#L", "", "0 9 * * sat#3,sun#L", ""},
+		{"0\u00a09 * * 6#3", "", "0\u00a09 * * 6#3", ""},
 	} {
 		if expression, zone := Normalize(c[0], c[1]); expression != c[2] || zone != c[3] {
 			t.Errorf("%q in %q is stored as %q in %q", c[0], c[1], expression, zone)
+		}
+	}
+}
+
+func TestDisplay(t *testing.T) {
+	for stored, want := range map[string]string{
+		"0\u00a09 *\u202f* *": "0 9 * * *",
+		"0 0-23 * * 6#3,7#L":  "0 * * * sat#3,sun#L",
+		"@daily":              "@daily",
+	} {
+		if got := Display(stored); got != want {
+			t.Errorf("%q is shown as %q, want %q", stored, got, want)
 		}
 	}
 }
