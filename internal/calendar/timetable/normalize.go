@@ -34,8 +34,11 @@ func Display(expression string) string {
 	if len(f) == len(fieldNames) {
 		f[weekday] = withDayNames(f[weekday])
 	}
-	return strings.Join(f, " ")
+	return rangeFromStar.ReplaceAllString(strings.Join(f, " "), "*")
 }
+
+// rangeFromStar matches a range such as *-5, whose end the parser ignores.
+var rangeFromStar = regexp.MustCompile(`\*-\w*`)
 
 // CountsWeekdays reports whether a valid expression has the form mon#1, which needs format version 9.
 func CountsWeekdays(expression string) bool { return strings.Contains(expression, "#") }

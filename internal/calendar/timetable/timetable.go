@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 	_ "time/tzdata" // small containers have no zone files
+	"unicode"
 
 	cron "github.com/netresearch/go-cron"
 
@@ -74,6 +75,9 @@ func New(expression, zone string, everyMs uint64) (*Timetable, error) {
 // spaceInField matches a list, range or step that a space has split, such as "1, 15".
 var spaceInField = regexp.MustCompile(`\S+(?:(?: [,/-] ?|[,/-] )[^\s,/-]+[^\s,]*)+`)
 
+// commandStart matches how a crontab line continues after its expression: with a comment, a path or a word.
+var commandStart = regexp.MustCompile(`^(#|[~.]*/[A-Za-z]|[A-Za-z]{4})`)
+
 // parseCron returns errors that complete the sentence "the cron expression ...".
 func parseCron(fields []string, zone *time.Location) (*Timetable, error) {
 	const layout = "minute, hour, day of month, month and day of week"
@@ -88,9 +92,14 @@ func parseCron(fields []string, zone *time.Location) (*Timetable, error) {
 		t.fixedTimes = t.namesHours
 	case strings.HasPrefix(expression, "@"):
 		return nil, fmt.Errorf("is not one of %s; use an interval for other periods", strings.Join(descriptors, ", "))
+	case len(fields) > 5 && commandStart.MatchString(abbreviate(fields[5], weekdayNames)):
+		return nil, fmt.Errorf("has %q after its 5 fields; leave out the command or comment of a crontab line", fields[5])
 	case len(fields) > 5 && split != "":
 		return nil, fmt.Errorf("has a space in %q, which starts a new field: write %s", split,
 			strings.ReplaceAll(split, " ", ""))
+	case len(fields) > 5 && slices.Contains(fields, "?"):
+		return nil, fmt.Errorf("has %d fields, but needs 5: %s. Leave out seconds and years, and write weekdays by name, "+
+			"because Quartz and AWS count Sunday as 1", len(fields), layout)
 	case len(fields) == 6:
 		return nil, errors.New("has 6 fields, but needs 5: " + layout + ". Use an interval to tick by the second")
 	case len(fields) != 5:
@@ -101,6 +110,11 @@ func parseCron(fields []string, zone *time.Location) (*Timetable, error) {
 	}
 	var err error
 	if t.spec, err = parser.Parse(expression); err != nil {
+		for _, r := range expression {
+			if r > unicode.MaxASCII { // a pasted dash or star can look like the real one
+				return nil, fmt.Errorf("contains %#U, which is not ASCII; type the expression instead of pasting it", r)
+			}
+		}
 		return nil, fmt.Errorf("is invalid%s: %s", wrongField(fields), explain(err))
 	}
 	if t.Next(0) == 0 {

@@ -70,6 +70,8 @@ func TestTicks(t *testing.T) {
 			"2027-01-01 00:00 +0000", "2027-01-04 09:00 +0000", "2027-02-01 09:00 +0000", "2027-03-01 09:00 +0000"}},
 		"7 is Sunday when it is counted too": {"0 9 * * 7#1,7#L", "", 0, []string{
 			"2027-01-01 00:00 +0000", "2027-01-03 09:00 +0000", "2027-01-31 09:00 +0000"}},
+		"a range from a star has no end": {"*-30/20 *-5 * * *", "", 0, []string{
+			"2027-01-01 06:30 +0000", "2027-01-01 06:40 +0000", "2027-01-01 07:00 +0000"}},
 		"the last Friday": {"0 9 * * Friday#L", "", 0, []string{
 			"2027-01-01 00:00 +0000", "2027-01-29 09:00 +0000", "2027-02-26 09:00 +0000"}},
 		"steps as long as their fields": {"*/60 */24 1 */12 *", "Singapore", 0, []string{
@@ -180,6 +182,17 @@ func TestErrorsNameTheCause(t *testing.T) {
 		{"0 9 1, 15 * *", "", `has a space in "1, 15", which starts a new field: write 1,15`},
 		{"0 9 * * mon - fri", "", "write mon-fri"},
 		{"0, 20, 40 * * * *", "", "write 0,20,40"},
+		{"0 9 * * * /usr/bin/backup --all", "", `has "/usr/bin/backup" after its 5 fields; leave out the command`},
+		{"0 9 * * * root backup", "", `has "root" after its 5 fields`},
+		{"0 9 * * * # nightly", "", `has "#" after its 5 fields`},
+		{"0 9 * * * /2", "", "write */2"},
+		{"0 9 1 - 5 * mon", "", "write 1-5"},
+		{"0 0 9 * * Monday", "", "has 6 fields, but needs 5"},
+		{"0 15 10 ? * 6#3", "", "Quartz and AWS count Sunday as 1"},
+		{"0 15 10 ? * 2-6 2030", "", "Quartz and AWS count Sunday as 1"},
+		{"0 9 * * mon\u2011fri", "", "contains U+2011 '\u2011', which is not ASCII"},
+		{"0 9 * * *\u200b", "", "contains U+200B, which is not ASCII"},
+		{"0 9 * * 1-5#2", "", `"1-5" is not a value of that field`},
 		{"*/90 * * * *", "", "minute field: a step must be shorter than its range; use an interval"},
 		{"0 9 * * 5L", "", "the last Friday of a month is fri#L"},
 		{"0 9 15W * *", "", "W, the nearest weekday, is not supported"},
@@ -240,6 +253,7 @@ func TestDisplay(t *testing.T) {
 		"0\u00a09 *\u202f* *": "0 9 * * *",
 		"0 0-23 * * 6#3,7#L":  "0 * * * sat#3,sun#L",
 		"@daily":              "@daily",
+		"*-30/5 *-5 * * 1-5":  "*/5 * * * 1-5",
 	} {
 		if got := Display(stored); got != want {
 			t.Errorf("%q is shown as %q, want %q", stored, got, want)
