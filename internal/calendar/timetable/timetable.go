@@ -35,6 +35,9 @@ type Timetable struct {
 // searchYears exceeds the longest wait for a 29 February that falls on a given weekday.
 const searchYears = 41
 
+// maxShift exceeds the difference between any two offsets from UTC.
+const maxShift = 48 * time.Hour
+
 // The day fields behave as in Vixie cron: if both are restricted, either may match.
 var parser = cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor | cron.DomL |
 	cron.DowNth | cron.DowLast | cron.DowOrDom | cron.StepWildcard).WithMaxSearchYears(searchYears)
@@ -211,6 +214,8 @@ func (t *Timetable) Next(afterMs int64) int64 {
 			return 0
 		case end.IsZero() || tick.Before(end):
 			return tick.UnixMilli()
+		case end.Sub(from) > maxShift && tick.Sub(end) > maxShift: // no change of the clocks brings a tick closer than this
+			end = tick.Add(-maxShift).In(t.zone)
 		case !end.After(from): // ZoneBounds ends a leap year a day early
 			end = end.Add(24 * time.Hour)
 			if tick.Before(end) {

@@ -38,6 +38,11 @@ func TestTicks(t *testing.T) {
 			"2027-10-31 02:15 +0200", "2027-10-31 02:45 +0200", "2027-10-31 02:15 +0100", "2027-10-31 02:45 +0100"}},
 		"every time in the gap runs": {"5,10 1,2 * * *", berlin, 0, []string{
 			"2027-03-28 01:07 +0100", "2027-03-28 01:10 +0100", "2027-03-28 03:05 +0200", "2027-03-28 03:10 +0200"}},
+		"a distant tick comes again in the repeated hour": {"*/30 2 31 10 *", berlin, 0, []string{
+			"2027-01-01 00:00 +0100", "2027-10-31 02:00 +0200", "2027-10-31 02:30 +0200", "2027-10-31 02:00 +0100",
+			"2027-10-31 02:30 +0100", "2028-10-31 02:00 +0100"}},
+		"a distant tick moves out of the gap": {"30 2 * mar sun#L", berlin, 0, []string{
+			"2026-06-01 00:00 +0200", "2027-03-28 03:30 +0200", "2028-03-26 03:30 +0200"}},
 		"the end of a leap year without listed changes": {"0 12 * * *", berlin, 0, []string{
 			"2040-12-30 13:00 +0100", "2040-12-31 12:00 +0100", "2041-01-01 12:00 +0100"}},
 		"every hour includes the repeated one": {"30 * * * *", berlin, 0, []string{
@@ -159,6 +164,29 @@ func TestTicksOfAYearFollowCronie(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// countedSchedule counts the searches for a tick.
+type countedSchedule struct {
+	cron.Schedule
+	searches int
+}
+
+func (s *countedSchedule) Next(after time.Time) time.Time {
+	s.searches++
+	return s.Schedule.Next(after)
+}
+
+func TestDistantTickIsNotSearchedAgainAtEachChangeOfTheClocks(t *testing.T) {
+	table, err := New("0 9 * feb mon#5", "Europe/Berlin", 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	spec := &countedSchedule{Schedule: table.spec}
+	table.spec = spec
+	if got := table.Next(ms(t, "2027-01-01 00:00 +0100")); got != ms(t, "2044-02-29 09:00 +0100") || spec.searches > 2 {
+		t.Errorf("found %v in %d searches", time.UnixMilli(got).UTC(), spec.searches)
 	}
 }
 
