@@ -1,6 +1,8 @@
 """Signal handlers and finalizers that run, or raise, while a lock of the package is held."""
 
 import asyncio
+import subprocess
+import sys
 import threading
 
 import pytest
@@ -115,3 +117,18 @@ def test_an_interrupt_does_not_leave_a_lock_of_a_worker_held(project, sender, lo
     """)
     sender.send_batch("t", [leasemq.Message(body, key="k") for body in ("leak", "write")])
     assert project.drain() == ["b'x'"]
+
+
+def test_greenlets_share_a_connection_whose_thread_is_still_starting(broker):
+    program = f"""
+import gevent.monkey
+gevent.monkey.patch_all()
+import leasemq
+from leasemq._outbox import Outbox
+used, send = set(), Outbox.send
+Outbox.send = lambda outbox, *arguments: (used.add(outbox), send(outbox, *arguments))[1]
+sender = leasemq.Sender(timeout={PATIENCE})
+gevent.joinall([gevent.spawn(sender.send, "t", i) for i in range(10)], raise_error=True)
+assert len(used) == 1, used
+"""
+    subprocess.run([sys.executable, "-c", program], env=broker.env, check=True, timeout=PATIENCE)
