@@ -57,18 +57,23 @@ func TestLookupsDoNotTakeAFailedReadForAMissingMessage(t *testing.T) {
 // startWaitDuringOutage starts a wait, and lets it repeat its failed read once per second.
 func (c *conn) startWaitDuringOutage(r *protocol.WaitRequest, seconds int) (request uint64) {
 	request = c.start(protocol.OpWait, 0, r)
-	for i := 0; ; i++ {
-		c.r.until("the wait is parked", func() bool {
-			if a, answered := c.peekAnswer(request); answered {
-				c.r.t.Fatalf("the wait gets %s after %d s", a.Status, i)
-			}
-			return c.stats()["waits_parked"] == 1
-		})
-		if i == seconds {
-			return request
-		}
+	c.wantParked(request)
+	for range seconds {
 		c.r.advance(time.Second)
+		c.wantParked(request)
 	}
+	return request
+}
+
+// wantParked fails if the only wait of the broker is answered instead of being parked.
+func (c *conn) wantParked(request uint64) {
+	c.r.t.Helper()
+	c.r.until("the wait is parked", func() bool {
+		if a, answered := c.peekAnswer(request); answered {
+			c.r.t.Fatalf("the wait gets %s", a.Status)
+		}
+		return c.stats()["waits_parked"] == 1
+	})
 }
 
 func TestAWaitOutlastsAShortOutageOfTheDisk(t *testing.T) {
@@ -112,4 +117,26 @@ func (c *conn) wantWaitFinds(request uint64, id [16]byte) {
 	if got := c.wait(request); got.Status != protocol.OK || a.Decode(got.body) != nil || a.MessageID != id {
 		c.r.t.Errorf("the wait gets %s, %+v", got.Status, a)
 	}
+}
+
+func TestALongWaitOutlastsASecondOutageOfTheDisk(t *testing.T) {
+	disk := &heldFS{FS: unsyncedFS{mmaplog.OS}}
+	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes = disk, 64<<10 })
+	id := jobsOnDisk["delayed and copied"](r)
+	r.fill(r.dial(), "old", 2)
+	r.restart()
+	defer disk.logFails.Store(false)
+	c := r.dial()
+	disk.logFails.Store(true)
+	request := c.start(protocol.OpWait, 0, &protocol.WaitRequest{MessageID: id, AwaitMs: protocol.MaxWaitMs})
+	c.wantParked(request)
+	disk.logFails.Store(false)
+	for range 12 {
+		r.advance(time.Second)
+		c.wantParked(request)
+	}
+	disk.logFails.Store(true)
+	c.createTopic("wakes-all-waits", 1)
+	r.advance(time.Second)
+	c.wantParked(request)
 }

@@ -104,6 +104,7 @@ func (ws *Waits) look(w *wait, d *draft) (step, error) {
 	case !hasNews && nowMs < w.deadlineMs && ws.Stopping.Load():
 		return stepAnswer, node.ErrStopping
 	case !hasNews && nowMs < w.deadlineMs:
+		w.retryUntilMs = 0 // a later outage of the disk gets its own repetitions
 		ws.park(w, job, wakeMs)
 		return stepNone, nil
 	case (d.result != nil || len(d.Output) > 0) && w.client.Room(1) == 0:

@@ -92,7 +92,7 @@ func (ws *Waits) readFailed(w *wait, err error) {
 // parkForRetry parks w and returns nil, or returns the error to answer with. The caller holds the lock.
 func (ws *Waits) parkForRetry(w *wait, err error) error {
 	nowMs := ws.NowMs()
-	if w.retryUntilMs == 0 || nowMs > w.retryUntilMs+retryReadsForMs { // a long wait can meet several outages
+	if w.retryUntilMs == 0 {
 		w.retryUntilMs = nowMs + retryReadsForMs
 	}
 	switch {

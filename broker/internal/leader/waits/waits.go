@@ -63,7 +63,7 @@ type wait struct {
 
 	byKey        bool  // clients begin a wait by key with an await time of 0, so its reads are worth repeating too
 	ended        bool  // the client has sent END_WAIT; guarded like deadlineMs
-	retryUntilMs int64 // when to stop repeating a failed read; 0 if none has failed
+	retryUntilMs int64 // when to stop repeating a failed read; 0 unless the latest read has failed
 
 	// These fields are valid while the wait is parked.
 	timer      uint32
