@@ -110,7 +110,7 @@ command stops reading and exits with an error.`,
 	flags.StringVar(&f.uniqueKey, "unique-key", "",
 		"unique key of the message, if it has none in the input; the input must be one message")
 	flags.Var((*priorityFlag)(&f.priority), "priority",
-		"priority of messages that have none in the input; high and low need a topic with --priorities")
+		"priority of messages that have none in the input; high and low need a new topic, or one with --priorities")
 	flags.Func("property",
 		"add the property `NAME=VALUE` to messages that have no property of that name; can be repeated",
 		f.addProperty)
