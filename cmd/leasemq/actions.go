@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/calendar/timetext"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -39,7 +40,7 @@ type actionLine struct {
 
 func actionLineOf(x *client.Action) actionLine {
 	line := actionLine{
-		Time: x.Time.UTC(), ForS: x.For.Seconds(), Requests: x.Requests, Action: x.Name, Result: resultOf(x), Error: x.Error, Topic: x.Topic, Group: x.Group,
+		Time: x.Time.UTC(), ForS: timetext.Seconds(x.For), Requests: x.Requests, Action: x.Name, Result: resultOf(x), Error: x.Error, Topic: x.Topic, Group: x.Group,
 		Consumer: x.ConsumerID, Messages: x.Messages, Names: strings.Fields(x.Names), Details: x.Details, User: x.User, Client: x.ClientInfo, Address: x.Address,
 	}
 	if x.SessionID != 0 {

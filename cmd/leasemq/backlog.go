@@ -12,6 +12,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/calendar/timetext"
 )
 
 // backlogHelp is the part of the help that explains the backlog columns.
@@ -82,7 +83,7 @@ func (a *app) listBacklog(ctx context.Context, c *client.Client, f client.Backlo
 func workOf(x *client.Backlog) openWork {
 	return openWork{
 		Ready: x.Ready, Open: x.Open, Delayed: x.Delayed, Retrying: summary.Retrying(x), ForKeys: x.ForKeys,
-		HeldKeys: x.HeldKeys, Dead: x.Dead, OldestS: x.Oldest.Seconds(), Filtered: x.Filtered,
+		HeldKeys: x.HeldKeys, Dead: x.Dead, OldestS: timetext.Seconds(x.Oldest), Filtered: x.Filtered,
 	}
 }
 

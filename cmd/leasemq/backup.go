@@ -13,6 +13,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/inspect"
 	"github.com/leasemq/leasemq/internal/admin/backup"
+	"github.com/leasemq/leasemq/internal/calendar/timetext"
 )
 
 // backupLine is the JSON result of a backup, a verification or a restore.
@@ -26,7 +27,7 @@ type backupLine struct {
 }
 
 func backupLineOf(m *backup.Manifest, copied int64, began time.Time) backupLine {
-	return backupLine{m.Time, m.Position, len(m.Files), m.Bytes(), copied, time.Since(began).Round(time.Millisecond).Seconds()}
+	return backupLine{m.Time, m.Position, len(m.Files), m.Bytes(), copied, timetext.Seconds(time.Since(began).Round(time.Millisecond))}
 }
 
 func (a *app) backupCommand() *cobra.Command {

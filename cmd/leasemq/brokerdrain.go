@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/calendar/timetext"
 )
 
 const (
@@ -116,7 +117,7 @@ func (a *app) drainBroker(ctx context.Context, c *client.Client, wait time.Durat
 			return errors.New(
 				"the broker delivers messages again: it was restarted, or another operator cancelled the drain")
 		case held == 0:
-			line := drainLine{Drained: true, TookS: time.Since(began).Seconds(), Holders: []holderLine{}}
+			line := drainLine{Drained: true, TookS: timetext.Seconds(time.Since(began)), Holders: []holderLine{}}
 			return a.print(line, func(w io.Writer) {
 				fmt.Fprintf(w,
 					"no message is leased: you can stop the broker now. Deliveries resume in %s, or at once with "+
@@ -158,13 +159,13 @@ func (a *app) drainStatus(ctx context.Context, c *client.Client) (held uint64, l
 func (a *app) notDrained(ctx context.Context, c *client.Client, held uint64, began time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	line := drainLine{TookS: time.Since(began).Seconds(), Holders: []holderLine{}}
+	line := drainLine{TookS: timetext.Seconds(time.Since(began)), Holders: []holderLine{}}
 	for s, err := range c.Sessions(ctx, "") {
 		if err != nil {
 			return err
 		}
 		if s.Leases > 0 {
-			line.Holders = append(line.Holders, holderLine{s.Group, s.ConsumerID, s.ClientInfo, s.Leases, s.Oldest.Seconds()})
+			line.Holders = append(line.Holders, holderLine{s.Group, s.ConsumerID, s.ClientInfo, s.Leases, timetext.Seconds(s.Oldest)})
 		}
 	}
 	slices.SortStableFunc(line.Holders, func(a, b holderLine) int { return cmp.Compare(b.OldestS, a.OldestS) })

@@ -14,6 +14,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/calendar/timetext"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -77,12 +78,12 @@ The last line counts from the start of the leader's process.`,
 			for i, m := range s.Members {
 				lines[i] = memberLine{
 					Name: m.Name, PeerAddr: m.Addr, Role: m.Role.String(), Voter: m.Voter, Term: m.Term,
-					Position: m.Position, LagBytes: m.LagBytes, LagS: m.Lag.Seconds(), SilentS: m.Silent.Seconds(),
-					ClockSkewS: m.ClockSkew.Seconds(), DiskShort: m.DiskShort, Diverged: m.Diverged,
+					Position: m.Position, LagBytes: m.LagBytes, LagS: timetext.Seconds(m.Lag), SilentS: timetext.Seconds(m.Silent),
+					ClockSkewS: timetext.Seconds(m.ClockSkew), DiskShort: m.DiskShort, Diverged: m.Diverged,
 					Version: m.Version, Format: m.Format, Problems: summary.MemberProblems(m),
 				}
 				if m.Role == protocol.RoleLeader {
-					lines[i].LeaderChanges, lines[i].CommitTimeS = s.LeaderChanges, s.CommitTime.Seconds()
+					lines[i].LeaderChanges, lines[i].CommitTimeS = s.LeaderChanges, timetext.Seconds(s.CommitTime)
 				}
 			}
 			return a.print(lines, func(w io.Writer) { a.printMembers(w, s) })
@@ -145,7 +146,7 @@ A leader that gets SIGTERM passes the lead on by itself, so a restart does not n
 				return explainChange(err)
 			}
 			took := time.Since(began).Round(time.Millisecond)
-			return a.print(transferLine{from, to, took.Seconds()}, func(w io.Writer) {
+			return a.print(transferLine{from, to, timetext.Seconds(took)}, func(w io.Writer) {
 				if from == to {
 					fmt.Fprintf(w, "node %s is the leader already\n", escaped(to))
 				} else {

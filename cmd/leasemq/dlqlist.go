@@ -15,6 +15,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/calendar/timetext"
 	"github.com/leasemq/leasemq/internal/text/plaintext"
 )
 
@@ -129,7 +130,7 @@ func (a *app) listDead(
 			line := deadLineOf(&x.DeadLetter)
 			line.Group = letter.group
 			if of == retryingJobs {
-				line.DiedAt, line.FailedAt, line.NextInS = nil, line.DiedAt, x.NextIn.Seconds()
+				line.DiedAt, line.FailedAt, line.NextInS = nil, line.DiedAt, timetext.Seconds(x.NextIn)
 			}
 			err = jsonTo(out, line)
 		default:
@@ -186,7 +187,7 @@ type kindLine struct {
 func kindLineOf(k *summary.Kind) kindLine {
 	return kindLine{
 		Kind: string(k.Kind), Count: k.Count, Newest: utc(k.Newest), Error: k.Error, End: string(k.End),
-		FirstInS: k.FirstIn.Seconds(), LastInS: k.LastIn.Seconds(), next: nextAttempts(k.FirstIn, k.LastIn),
+		FirstInS: timetext.Seconds(k.FirstIn), LastInS: timetext.Seconds(k.LastIn), next: nextAttempts(k.FirstIn, k.LastIn),
 	}
 }
 

@@ -6,7 +6,9 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
 )
 
@@ -60,6 +62,16 @@ func TestMessageShow(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestMessageShowPrintsSecondsWithoutRoundingErrors(t *testing.T) {
+	d := messagejson.Details{
+		Message:   &client.MessageStatus{Groups: []client.JobStatus{{Since: 1118 * time.Millisecond}}},
+		Histories: make([]*client.AttemptHistory, 1), Views: make([]client.JobView, 1),
+	}
+	if got := d.Status().Groups[0].SinceS; got != 1.118 {
+		t.Errorf("since_s is %v", got)
+	}
 }
 
 func TestGroupPause(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
+	"github.com/leasemq/leasemq/internal/calendar/timetext"
 	"github.com/leasemq/leasemq/internal/text/plaintext"
 )
 
@@ -61,7 +62,7 @@ func shownProgress(note string, age time.Duration) string { return plaintext.Pro
 func leaseLineOf(x *client.Lease) leaseLine {
 	line := leaseLine{
 		ID: x.ID.String(), Topic: x.Topic, Queue: x.Queue, Offset: x.Offset, Token: fmt.Sprint(x.Token),
-		Consumer: x.ConsumerID, Client: x.ClientInfo, Session: fmt.Sprint(x.SessionID), SinceS: x.Held.Seconds(), LeftS: x.Left.Seconds(),
+		Consumer: x.ConsumerID, Client: x.ClientInfo, Session: fmt.Sprint(x.SessionID), SinceS: timetext.Seconds(x.Held), LeftS: timetext.Seconds(x.Left),
 		Renewals: x.Renewals, Attempt: x.Attempt, Failures: x.Failures, Expiries: x.Expiries, SessionLosses: x.SessionLosses, LastError: x.LastError,
 		Suspect: x.Suspect,
 	}
@@ -69,7 +70,7 @@ func leaseLineOf(x *client.Lease) leaseLine {
 		line.LastEnd = string(x.LastEnd)
 	}
 	line.Key, line.KeyBase64 = messagejson.Text(x.Key)
-	line.Progress = messagejson.Progress{Note: x.Progress, AgeS: x.ProgressAge.Seconds()}
+	line.Progress = messagejson.Progress{Note: x.Progress, AgeS: timetext.Seconds(x.ProgressAge)}
 	return line
 }
 
@@ -310,7 +311,7 @@ func (a *app) changeLeases(args []string, done string, change func(client.Messag
 		row := changedLine{ID: id.String(), Done: done}
 		switch {
 		case err == nil:
-			row.Consumer, row.Session, row.SinceS, row.LeftS = x.ConsumerID, fmt.Sprint(x.SessionID), x.Held.Seconds(), x.Left.Seconds()
+			row.Consumer, row.Session, row.SinceS, row.LeftS = x.ConsumerID, fmt.Sprint(x.SessionID), timetext.Seconds(x.Held), timetext.Seconds(x.Left)
 			text := fmt.Sprintf("%s; %s had it for %s", done, escaped(x.ConsumerID), shownTime(x.Held))
 			if x.Left > 0 {
 				text = fmt.Sprintf("%s; %s has it for another %s", done, escaped(x.ConsumerID), shownTime(x.Left))

@@ -14,6 +14,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/calendar/timetext"
 	"github.com/leasemq/leasemq/internal/text/messagefile"
 	"github.com/leasemq/leasemq/internal/text/tracecontext"
 )
@@ -407,7 +408,7 @@ func (s *sending) report(took time.Duration, err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	a, sum := s.app, &s.summary
-	sum.Seconds = took.Seconds()
+	sum.Seconds = timetext.Seconds(took)
 	sum.MessagesPerS = float64(sum.Acknowledged) / max(sum.Seconds, 1e-9)
 	switch {
 	case sum.Acknowledged == 0 && (err != nil || s.firstErr != nil): // the error is enough

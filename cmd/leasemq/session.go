@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/calendar/timetext"
 )
 
 func (a *app) sessionCommand() *cobra.Command {
@@ -39,7 +40,7 @@ type sessionLine struct {
 
 func sessionLineOf(s *client.SessionStatus) sessionLine {
 	return sessionLine{
-		fmt.Sprint(s.ID), s.Group, s.ConsumerID, s.ClientInfo, s.Age.Seconds(), s.Silent.Seconds(), s.Leases, s.Oldest.Seconds(), s.Acked, s.Stalled.Seconds(),
+		fmt.Sprint(s.ID), s.Group, s.ConsumerID, s.ClientInfo, timetext.Seconds(s.Age), timetext.Seconds(s.Silent), s.Leases, timetext.Seconds(s.Oldest), s.Acked, timetext.Seconds(s.Stalled),
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/calendar/timetext"
 )
 
 // Progress is the latest progress report of the consumer that holds a lease.
@@ -30,7 +31,7 @@ type Attempt struct {
 func Attempts(h *client.AttemptHistory) []Attempt {
 	list := []Attempt{}
 	for _, x := range h.Attempts {
-		list = append(list, Attempt{x.Number, string(x.End), x.EndedAt.UTC(), x.Ran.Seconds(), fmt.Sprint(x.SessionID), x.ConsumerID, x.Error})
+		list = append(list, Attempt{x.Number, string(x.End), x.EndedAt.UTC(), timetext.Seconds(x.Ran), fmt.Sprint(x.SessionID), x.ConsumerID, x.Error})
 	}
 	return list
 }
@@ -80,7 +81,7 @@ func LastRunOf(end *client.JobEnd) LastRun {
 	if end.Ending == "" {
 		return LastRun{}
 	}
-	return LastRun{end.EndedAt.UTC(), end.Ran.Seconds(), end.ConsumerID}
+	return LastRun{end.EndedAt.UTC(), timetext.Seconds(end.Ran), end.ConsumerID}
 }
 
 // End says how a job has ended.

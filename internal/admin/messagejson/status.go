@@ -8,6 +8,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/calendar/timetext"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -155,8 +156,8 @@ func (d *Details) Status() Status {
 func jobOf(g *client.JobStatus, history *client.AttemptHistory, view *client.JobView) Job {
 	x := Job{
 		Group: g.Group, State: string(g.State), Ending: string(g.Ending),
-		SinceS: g.Since.Seconds(), LeftS: g.Left.Seconds(), Consumer: g.ConsumerID, PauseMs: PauseMs(g.Paused, g.PauseLeft),
-		Progress: Progress{g.Progress, g.ProgressAge.Seconds()}, ResultLost: view.ResultLost, OutputCut: view.OutputCut,
+		SinceS: timetext.Seconds(g.Since), LeftS: timetext.Seconds(g.Left), Consumer: g.ConsumerID, PauseMs: PauseMs(g.Paused, g.PauseLeft),
+		Progress: Progress{g.Progress, timetext.Seconds(g.ProgressAge)}, ResultLost: view.ResultLost, OutputCut: view.OutputCut,
 		LastRun: LastRunOf(&view.JobEnd), FailuresBeforeRetry: summary.FailuresBeforeRetry(g, history),
 	}
 	if !g.CountsUnknown {

@@ -69,3 +69,7 @@ func Rate(s string) (count string, per time.Duration, err error) {
 	}
 	return strings.TrimSpace(count), per, nil
 }
+
+// Seconds returns d in seconds, for JSON. Unlike d.Seconds, it rounds only once, so that 1118 ms is not printed as
+// 1.1179999999999999.
+func Seconds(d time.Duration) float64 { return float64(d) / float64(time.Second) }
