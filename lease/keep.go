@@ -20,6 +20,9 @@ func (t *Table) Keep(r *codec.Keep, stampMs int64) {
 		ci := t.queues[slot][run.Queue]
 		if run.Kind != codec.RunNew {
 			t.grantRun(&grantBatch{stampMs: stampMs}, ci, run)
+			if run.Kind == codec.RunKnown && t.OnReady != nil { // a job of an ordered group may have waited for the cursor
+				t.OnReady(slot, run.Queue)
+			}
 			continue
 		}
 		c := t.cursors.Mut(ci)

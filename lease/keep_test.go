@@ -81,3 +81,19 @@ func TestMessagesThatCannotBeKept(t *testing.T) {
 		s.violate(what, rec, holder{})
 	}
 }
+
+// In an ordered group, a ready message ahead of the cursor waits until the cursor has passed it.
+func TestAKeepThatOnlyPassesAKnownMessageReportsItsQueue(t *testing.T) {
+	s := newStory(t, 1)
+	s.send(0, 1)
+	worker := s.session()
+	mark := s.mark()
+	r := s.pop1(worker, 30*second)
+	s.crash(mark)
+	s.release(worker, r, 1)
+	reports := 0
+	s.table.OnReady = func(uint32, uint16) { reports++ }
+	if s.keep(codec.GrantRun{Count: 1, Kind: codec.RunKnown}); reports != 1 {
+		t.Errorf("OnReady was called %d times, want once", reports)
+	}
+}
