@@ -449,3 +449,22 @@ func TestStartsInASecondOverARestart(t *testing.T) {
 	got, _ := c.take(s, 1)
 	r.want(got, "a0")
 }
+
+func TestAGroupThatBecomesOrderedSortsTheReturnedJobsOfAKey(t *testing.T) {
+	r := newRig(t, nil)
+	rules := protocol.GroupRules{MaxPerKey: 2, BackOff: protocol.BackOffFixed, BackOffMinMs: 1000}
+	c, s := r.keyed(rules)
+	c.sendKeys("a", "a", "a")
+	_, receipts := c.take(s, 3)
+	for _, receipt := range slices.Backward(receipts) {
+		c.change(s, protocol.ChangeEntry{Receipt: receipt, Ordinal: 1, Cause: protocol.CauseFailed})
+		r.beatFor(c, s, 2*time.Second)
+	}
+	rules.MaxPerKey, rules.Ordered = 0, true
+	c.ok(protocol.OpUpdateGroup, 0, &protocol.GroupRequest{Name: "g", Rules: rules}, nil)
+	for _, want := range []string{"a0", "a1", "a2"} {
+		got, receipts := c.take(s, 3)
+		r.want(got, want)
+		c.ack(s, receipts[0])
+	}
+}

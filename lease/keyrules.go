@@ -71,6 +71,9 @@ func (t *Table) SetKeyRules(group uint32, rules KeyRules) {
 		g = t.addKeyedGroup(group)
 	}
 	t.changeRate(group, g.Rate, rules.Rate)
+	if rules.Ordered && !g.Ordered {
+		t.sortKeyReady(group)
+	}
 	g.KeyRules = rules
 	t.dropKeyedGroupIfUnused(group)
 	t.recheckAllKeys()

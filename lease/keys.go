@@ -1,5 +1,10 @@
 package lease
 
+import (
+	"cmp"
+	"slices"
+)
+
 // This file implements ordering and limits by key. A group can deliver the messages of a key one at a time and in
 // order, or limit how many are leased at once or start per second. A message that must wait for its key is blocked. The
 // cursor passes it, so it does not hold up other keys, and it takes 9 bytes (parked.go).
@@ -455,6 +460,26 @@ func (t *Table) pushKeyReady(l, i uint32) {
 	}
 	t.entries.Mut(e.next).prev = i
 	x.ready.count++
+}
+
+// sortKeyReady sorts the ready lists of a group's keyQueues by offset, as an ordered group needs them.
+func (t *Table) sortKeyReady(group uint32) {
+	var ready []uint32
+	for l := uint32(1); l < t.keyQueues.End(); l++ {
+		if !t.keyQueues.Used(l) || t.keyQueues.At(l).ready.count < 2 || t.keys.rows.At(t.keyQueues.At(l).key).group != group {
+			continue
+		}
+		x := t.keyQueues.Mut(l)
+		ready = ready[:0]
+		for i := x.ready.head; i != 0; i = t.entries.At(i).next {
+			ready = append(ready, i)
+		}
+		slices.SortFunc(ready, func(a, b uint32) int { return cmp.Compare(t.entries.At(a).offset, t.entries.At(b).offset) })
+		x.ready = list{}
+		for _, i := range ready {
+			t.pushEntry(&x.ready, i)
+		}
+	}
 }
 
 // leaveReady removes the ready entry i from the list or tree that indexes it as deliverable.
