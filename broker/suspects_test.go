@@ -186,6 +186,30 @@ func TestAReservationEnds(t *testing.T) {
 	})
 }
 
+func TestASessionWhoseLostLeaseIsRestoredNoLongerRunsAlone(t *testing.T) {
+	r := newRig(t, nil)
+	c, s := r.keyed(suspectRules())
+	c.sendBodies("jobs", "suspect")
+	r.makeSuspects("g")
+	c.sendBodies("jobs", "new")
+	c.sendBodies("other", "first", "lost")
+	first := c.pop(popRequest(s, "other", 1)) // it subscribes the group to the topic
+	c.ack(s, receipts(&first)...)
+	r.commit()
+	end := r.e.Log().Appended()
+	lost := c.pop(popRequest(s, "other", 1))
+	r.commit()
+	r.e.Abort()
+	r.cut(end)
+	r.open()
+
+	c = r.dial()
+	c.takes(s, 10, "suspect")
+	waiting := c.waitingPop(s, "jobs")
+	c.change(s, protocol.ChangeEntry{Receipt: receipts(&lost)[0], Ordinal: 1, Cause: protocol.CauseRenew, InvisibleMs: 1000})
+	c.gets(waiting, "new")
+}
+
 func TestAConnectionRunsOneSuspectAtATime(t *testing.T) {
 	r := newRig(t, nil)
 	c, a := r.keyed(suspectRules())

@@ -165,6 +165,9 @@ func (ls *leases) change(o *Request) {
 				if restores || c.Lost && len(x.Checkpoint) > 0 {
 					ls.flushChange(rec) // later checks must see the restored lease
 				}
+				if restores {
+					ls.waiting.retryPopsOf(s.Slot) // a suspect that the session holds no longer runs alone
+				}
 				if len(x.Checkpoint) > 0 && c.Lost {
 					ls.keepCheckpoint(&t.receipt, x.Checkpoint)
 				}

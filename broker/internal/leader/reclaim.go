@@ -120,6 +120,7 @@ func (ls *leases) flushReclaim(rec *codec.Grant, s *heartbeat.Session) {
 	rec.Number = number
 	ls.Tx.Append(rec)
 	ls.Stats.Reclaimed.Add(uint64(len(rec.Runs)))
+	ls.waiting.retryPopsOf(s.Slot) // a suspect that the session holds no longer runs alone
 	rec.Runs = rec.Runs[:0]
 }
 

@@ -49,7 +49,7 @@ func (ld *Leader) CheckWaitingPops() error {
 			}
 		}
 		for w := ld.waiting.bySub[slot].waiters[sessionFull].head; w != nil; w = w.next {
-			if int(ld.State.Leases.Held(w.sessSlot)) < ld.Limits.LeasesPerSession && !ld.holdsSuspect(w.sessSlot) {
+			if int(ld.State.Leases.Held(w.sessSlot)) < ld.Limits.LeasesPerSession && !ld.State.Leases.RunsAlone(w.sessSlot) {
 				return fmt.Errorf("session %d has room for a lease, and nothing will retry its pop", w.session)
 			}
 		}
@@ -79,15 +79,6 @@ func (ld *Leader) CheckWaitingPops() error {
 		}
 	}
 	return nil
-}
-
-// holdsSuspect reports whether one of the leases of the session in a slot is a suspect.
-func (ld *Leader) holdsSuspect(holder uint32) (holds bool) {
-	ld.State.Leases.HeldBy(holder, func(sub uint32, q uint16, offset, _ uint64, _, _ uint8) {
-		slot, _ := ld.State.Leases.SlotOf(sub)
-		holds = holds || ld.State.Leases.IsSuspect(slot, q, offset)
-	})
-	return holds
 }
 
 // pullable reports whether a waiting PULL should have been answered. It uses only the index blocks in memory.
