@@ -430,3 +430,25 @@ func TestRepeatedRequestCompletesPriorities(t *testing.T) {
 		}
 	}
 }
+
+// Each level has a returned job whose key is unknown, so the search needs one round per level.
+func TestAPopWhoseTimeIsUpIsAnsweredAsSoonAsItsSearchEnds(t *testing.T) {
+	rules := protocol.GroupRules{BackOff: protocol.BackOffFixed, BackOffMinMs: 100}
+	r, c, s := prioritiesRig(t, rules)
+	for _, priority := range []string{"high", "normal", "low"} {
+		c.sendKeyAt("paused", priority, 1)
+	}
+	_, receipts := c.take(s, 3)
+	for _, receipt := range receipts {
+		c.change(s, protocol.ChangeEntry{Receipt: receipt, Ordinal: 1, Cause: protocol.CauseFailed})
+	}
+	c.ok(protocol.OpSetKeyLimit, 0, &protocol.SetKeyLimitRequest{PerSecond: protocol.UnlimitedPerKey, Group: "g", Key: "paused"}, nil)
+	pop := popRequest(s, "jobs", 1)
+	pop.AwaitMs = 100
+	request := c.start(protocol.OpPop, 0, pop)
+	r.commit()
+	r.advance(100 * time.Millisecond)
+	if got := c.wait(request).Status; got != protocol.Empty {
+		t.Errorf("the pop gets %s, want EMPTY", got)
+	}
+}

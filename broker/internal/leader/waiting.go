@@ -375,6 +375,8 @@ func (wp *waitingPops) expire(nowMs int64, limit int) (more bool) {
 			wp.wheel.Schedule(id, nowMs+tickFineMs)
 			if outcome == popHeldBack {
 				wp.setAside(w)
+			} else if outcome == popMore {
+				wp.makeOverdue(w)
 			}
 			return
 		case outcome == popNoRoom:
@@ -385,6 +387,15 @@ func (wp *waitingPops) expire(nowMs int64, limit int) (more bool) {
 		wp.remove(w)
 		w.conn.Answer(w)
 	})
+}
+
+// makeOverdue has serve continue the search of a pop whose await time is over, and answer it when the search ends.
+func (wp *waitingPops) makeOverdue(w *Pop) {
+	if w.awaitMs > 0 {
+		w.dueMs, w.awaitMs = w.dueMs-w.awaitMs, 0 // the difference is when the pop arrived
+		wp.bySub[w.sub].overdue++
+	}
+	wp.markDirty(w.sub)
 }
 
 // endEmpty answers a waiting pop without messages.
