@@ -100,9 +100,9 @@ func (m *model) mustGetSuspect(p *modelPop) bool {
 	return true
 }
 
-// suspectsFollowUnknownKeys reports whether the group of p is ordered, and each suspect that p may get follows a message
-// that the cursor has yet to read, or one that has kept its place in the queue. The broker may have to read the key of
-// that message first, and then delivers it.
+// suspectsFollowUnknownKeys reports whether the group of p is ordered, and each suspect that p may get lies ahead of the
+// cursor, or follows a message that has kept its place in the queue. The broker must first read the keys up to the
+// suspect, and delivers other messages meanwhile.
 func (m *model) suspectsFollowUnknownKeys(p *modelPop) bool {
 	g := m.groups[m.sessions[p.session].group]
 	if !g.rules.Ordered {
@@ -111,12 +111,11 @@ func (m *model) suspectsFollowUnknownKeys(p *modelPop) bool {
 	sub, suspects := g.subs[p.topic], m.suspectsFor(p, m.nowMs)
 	maps.DeleteFunc(suspects, func(suspect modelPlace, _ bool) bool {
 		for at := (modelPlace{queue: suspect.queue}); at.offset < suspect.offset; at.offset++ {
-			e := sub.entries[at]
-			if e == nil && sub.isUnread(at) && m.isDue(g, p.topic, at) || e != nil && e.state == modelRequeued && e.unseen {
+			if e := sub.entries[at]; e != nil && e.state == modelRequeued && e.unseen {
 				return true
 			}
 		}
-		return false
+		return sub.isUnread(suspect)
 	})
 	return len(suspects) == 0
 }
