@@ -106,6 +106,11 @@ def test_results_with_a_released_broker(tmp_path, monkeypatch):
 @long
 def test_the_released_package_works_with_this_binary(tmp_path):
     unpack_release(tmp_path)
+    # A send that creates a topic gives it priorities, so only an existing topic can refuse a priority.
+    sender_tests = tmp_path / "python/tests/test_sender.py"
+    refusal = 'with pytest.raises(leasemq.Refused, match="the topic has no priorities"):'
+    create = 'broker.run("topic", "create", "plain")'
+    sender_tests.write_text(sender_tests.read_text().replace(refusal, f"{create}\n    {refusal}"))
     env = os.environ | {"PYTHONPATH": str(tmp_path / "python/src")}
     assert run([sys.executable, "-c", "import leasemq; print(leasemq.__file__)"], env=env).startswith(str(tmp_path))
     tests = [sys.executable, "-m", "pytest", "-q", "-n", "2", "-k", "not readme", "--basetemp", "temp", "python/tests"]
