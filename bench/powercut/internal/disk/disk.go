@@ -2,6 +2,7 @@
 package disk
 
 import (
+	"bytes"
 	"iter"
 	"math/rand/v2"
 )
@@ -93,8 +94,7 @@ func (d *disk) persistSome(random *rand.Rand) {
 		if random.Float64() >= share {
 			continue
 		}
-		// Block 0 is never torn. It holds the superblock of ext4, whose checksum spans two sectors.
-		torn := w.index > 0 && random.IntN(tearOneOf) == 0
+		torn := d.mayTear(w) && random.IntN(tearOneOf) == 0
 		b := new(*lookUp(w.index, d.durable))
 		for from := w.from; from < w.to; from += sectorBytes {
 			if !torn || random.IntN(2) == 0 {
@@ -103,4 +103,12 @@ func (d *disk) persistSome(random *rand.Rand) {
 		}
 		d.durable[w.index] = b
 	}
+}
+
+// mayTear reports whether the file system can be mounted after w was torn. Block 0 holds the superblock of ext4, whose
+// checksum spans two sectors. XFS cannot always repair a torn block of metadata, each of which contains its UUID.
+func (d *disk) mayTear(w blockWrite) bool {
+	super := lookUp(0, d.durable)
+	isXFS, uuid := bytes.HasPrefix(super[:], []byte("XFSB")), super[32:48]
+	return w.index > 0 && !(isXFS && bytes.Contains(w.after[:], uuid))
 }
