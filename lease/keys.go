@@ -469,6 +469,9 @@ func (t *Table) sortKeyReady(group uint32) {
 		if !t.keyQueues.Used(l) || t.keyQueues.At(l).ready.count < 2 || t.keys.rows.At(t.keyQueues.At(l).key).group != group {
 			continue
 		}
+		if t.cursors.At(t.keyQueues.At(l).cursor).sub == 0 { // the cursor was dropped, and its entries may be freed
+			continue
+		}
 		x := t.keyQueues.Mut(l)
 		ready = ready[:0]
 		for i := x.ready.head; i != 0; i = t.entries.At(i).next {

@@ -164,3 +164,24 @@ func TestFilteredOnItsWayBack(t *testing.T) {
 	}
 	s.expect("its receipt", s.ack(m), protocol.AlreadySettled, protocol.ReasonSettled)
 }
+
+// The ready lists of a dropped cursor still link entries that were freed, and that other messages may use by now.
+func TestBecomingOrderedLeavesTheEntriesOfADroppedCursorAlone(t *testing.T) {
+	s := newStory(t, 1)
+	s.send(0, 2)
+	worker := s.session()
+	got := s.pop(worker, 0, 2, 30*second)
+	s.release(worker, got[1], 1)
+	s.release(worker, got[0], 1)
+	table, sub := s.table, s.table.At(s.slot())
+	first, _ := table.lookup(s.slot(), 0, 0)
+	last, _ := table.lookup(s.slot(), 0, 1)
+	table.joinKey(last, 7)
+	table.joinKey(first, 7)
+	table.Renew(sub.Topic, []uint64{2})
+	before := *table.entries.At(first)
+	table.SetKeyRules(sub.Group, KeyRules{Ordered: true, KeyLimit: KeyLimit{NoLimit, NoLimit}})
+	if after := *table.entries.At(first); after != before {
+		t.Errorf("the entry has changed from %+v to %+v", before, after)
+	}
+}
