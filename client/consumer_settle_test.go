@@ -54,6 +54,7 @@ func TestConsumerAcksCoalesce(t *testing.T) {
 			s.give(bodies...)
 			synctest.Wait()
 		}
+		time.Sleep(gatherOutcomesFor) // whether the first ACK waits depends on how the workers were scheduled
 		for n < 2560 {
 			synctest.Wait()
 			if len(s.by[acks]) != 1 {
