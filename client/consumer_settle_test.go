@@ -381,3 +381,17 @@ func TestAckWaitsForOtherOutcomesOnlyWhileManyJobsArePrefetched(t *testing.T) {
 		})
 	}
 }
+
+func TestShutdownDoesNotWaitForMoreOutcomes(t *testing.T) {
+	const each = 300 * time.Microsecond
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		s, _ := timed(t, b, ConsumerOptions{Prefetch: 2 * fullRequest}, 10_000)
+		began := time.Now()
+		s.give(slices.Repeat([]string{"m " + each.String()}, fullRequest+2)...)
+		time.Sleep(each * 3 / 2)
+		s.cancel()
+		if acks, took := len(s.acked()), time.Since(began); acks != 2 || took != 2*each {
+			t.Errorf("the request has %d acks and came after %v, want 2 acks when the last handler returns", acks, took)
+		}
+	})
+}

@@ -18,6 +18,7 @@ type settler struct {
 	r    *consumerRun
 	send func(context.Context, *settlement)
 	wake chan struct{} // signals that queue or closed has changed
+	done chan struct{} // closed when closed is set; ends the wait for more outcomes
 	next settlement    // reused for each request; only the settler's goroutine uses it
 
 	// Guarded by consumerRun.mu.
@@ -38,7 +39,7 @@ type settlement struct {
 }
 
 func (q *settler) init(r *consumerRun, send func(context.Context, *settlement)) {
-	q.r, q.send, q.wake = r, send, make(chan struct{}, 1)
+	q.r, q.send, q.wake, q.done = r, send, make(chan struct{}, 1), make(chan struct{})
 }
 
 // add queues j, unless it is already queued. The caller holds r.mu.
@@ -63,6 +64,7 @@ func (q *settler) close() {
 	q.r.mu.Lock()
 	defer q.r.mu.Unlock()
 	q.closed = true
+	close(q.done)
 	q.signal()
 }
 
@@ -70,7 +72,10 @@ func (q *settler) run() {
 	var wait backOff
 	for {
 		if q.expectsMore() {
-			time.Sleep(gatherOutcomesFor)
+			select {
+			case <-time.After(gatherOutcomesFor):
+			case <-q.done:
+			}
 		}
 		c, closed := q.take()
 		switch {
