@@ -116,6 +116,10 @@ func (p *Picker) nextSuspect(q *queueUse) (offset uint64, ok bool) {
 	if !ok && p.Ordered && p.cursorIsStuck(q) { // NextSuspect would wait for the cursor
 		offset, ok = p.table.FirstOfOpen(p.Sub, q.number)
 		ok = ok && p.table.IsSuspect(p.Sub, q.number, offset)
+		p.table.EachUnseen(p.Sub, q.number, func(first uint64, _ bool) bool {
+			ok = ok && offset < first // the key of an earlier job is unknown, and may be that of the suspect
+			return false
+		})
 	}
 	return offset, ok && p.leaseHold(q) == 0
 }
