@@ -102,8 +102,9 @@ func (m *model) mustGetSuspect(p *modelPop) bool {
 
 // suspectsFollowUnknownKeys reports whether the group of p is ordered, and each suspect that p may get lies ahead of the
 // cursor, or follows a message that has kept its place in the queue. The broker must first read the keys up to the
-// suspect, and delivers other messages meanwhile.
-func (m *model) suspectsFollowUnknownKeys(p *modelPop) bool {
+// suspect, and delivers other messages meanwhile. first is the first message that p got: if it follows the suspect in
+// its queue, the cursor reached the suspect while p had nothing.
+func (m *model) suspectsFollowUnknownKeys(p *modelPop, first modelPlace) bool {
 	g := m.groups[m.sessions[p.session].group]
 	if !g.rules.Ordered {
 		return false
@@ -115,7 +116,7 @@ func (m *model) suspectsFollowUnknownKeys(p *modelPop) bool {
 				return true
 			}
 		}
-		return sub.isUnread(suspect)
+		return sub.isUnread(suspect) && (first.queue != suspect.queue || first.offset < suspect.offset)
 	})
 	return len(suspects) == 0
 }
@@ -132,7 +133,7 @@ func (m *model) checkSuspects(p *modelPop, rows []modelRow) (alone bool, err err
 			return true, nil
 		}
 	}
-	if m.mustGetSuspect(p) && !m.suspectsFollowUnknownKeys(p) {
+	if m.mustGetSuspect(p) && !m.suspectsFollowUnknownKeys(p, rows[0].at) {
 		return false, errors.New("an empty session gets other messages although a suspect waits")
 	}
 	return false, nil
