@@ -96,7 +96,7 @@ func TestANearlyFullDiskRefusesInOrder(t *testing.T) {
 	is("a send above the watermark", a, protocol.StoreFull)
 	var why protocol.ErrorBody
 	if err := why.Decode(a.body); err != nil || why.Detail != 50*segment-0 ||
-		!strings.Contains(why.Message, "the broker's disk has 50 MiB free and needs 50 MiB more") ||
+		!strings.Contains(why.Message, "the broker's disk has 50 MiB free and needs 50 MiB more to stay below its --watermark of 90%.") ||
 		!strings.Contains(why.Message, "--retention-size") { // what is settled already gives no room before that
 		t.Fatalf("%+v %v", why, err)
 	}
@@ -105,7 +105,11 @@ func TestANearlyFullDiskRefusesInOrder(t *testing.T) {
 	disk.free.Store(segment / 16)
 	r.e.Clean()
 	wait := popRequest(s.Session, "jobs", 1)
-	is("a pop", c.call(protocol.OpPop, 0, wait), protocol.StoreFull)
+	a = c.call(protocol.OpPop, 0, wait)
+	is("a pop", a, protocol.StoreFull)
+	if err := why.Decode(a.body); err != nil || strings.Contains(why.Message, "watermark") {
+		t.Fatalf("the watermark does not limit pops, but the refusal is %q (%v)", why.Message, err)
+	}
 	is("a registration", c.call(protocol.OpRegister, protocol.FlagCreate, &protocol.RegisterRequest{Group: "g", ConsumerID: "b"}), protocol.StoreFull)
 	is("a topic", c.call(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "more", Queues: 1}), protocol.StoreFull)
 	if res := c.change(s.Session, protocol.ChangeEntry{Receipt: receipts(&q)[0], Ordinal: 1, InvisibleMs: 3_600_000}); res[0].Status != protocol.StoreFull {

@@ -80,10 +80,14 @@ func (nd *Node) checkDiskFor(need journal.Need) error {
 	if lack <= 0 {
 		return nil
 	}
+	purpose := ""
+	if need.Disk == journal.ForMessages && free+lack == nd.freeAtWatermark() {
+		purpose = fmt.Sprintf(" to stay below its --watermark of %d%%", nd.watermark.Load())
+	}
 	advice := cmp.Or(nd.segmentAdvice(), nd.freeSpaceAdvice())
 	return &protocol.RequestError{Status: protocol.StoreFull, Detail: uint64(lack), Message: fmt.Sprintf(
-		"no disk space for %s: the broker's disk has %d MiB free and needs %d MiB more. %s",
-		need.What, free>>20, (lack+1<<20-1)>>20, advice)}
+		"no disk space for %s: the broker's disk has %d MiB free and needs %d MiB more%s. %s",
+		need.What, free>>20, (lack+1<<20-1)>>20, purpose, advice)}
 }
 
 func (nd *Node) freeSpaceAdvice() string {
@@ -200,7 +204,12 @@ func (nd *Node) reserveLeft(class journal.DiskClass) int64 {
 	if class == journal.ForResults {
 		return left
 	}
-	return min(left, free-total/100*(100-nd.watermark.Load()))
+	return min(left, free-nd.freeAtWatermark())
+}
+
+// freeAtWatermark returns the free bytes of the disk when its usage equals the watermark.
+func (nd *Node) freeAtWatermark() int64 {
+	return nd.disk.total.Load() / 100 * (100 - nd.watermark.Load())
 }
 
 // segmentAdvice returns advice for the operator if even an empty disk would be too small for the segment size. The disk
