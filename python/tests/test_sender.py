@@ -344,10 +344,14 @@ def test_a_cancelled_send_does_not_disturb_others(broker, sender):
 @pytest.mark.parametrize("fork", ["os.fork", "ctypes.PyDLL(None).fork"], ids=["with hooks", "in C"])
 def test_fork(broker, fork):
     program = f"""
-import ctypes, os, signal, sys, leasemq
-sys.setswitchinterval(1000)  # a thread's request for the GIL would survive a fork in C
+import ctypes, os, signal, sys, threading, time, leasemq
+sys.setswitchinterval(1000)  # threads give up the GIL only when they block
 sender = leasemq.Sender(timeout={PATIENCE})
 sender.send("t", "before")
+# If a thread waits for the GIL during a fork in C, the child's interpreter hangs, so the sender's thread must be idle.
+(thread,) = set(threading.enumerate()) - {{threading.main_thread()}}
+while (frame := sys._current_frames().get(thread.ident)) and frame.f_code.co_name != "wait":
+    time.sleep(0.001)
 child = {fork}()
 signal.alarm({PATIENCE})
 sender.send_batch("t", ["parent" if child else "child"] * 2)
