@@ -119,6 +119,33 @@ func TestListLeases(t *testing.T) {
 	}
 }
 
+func TestTheDurationOfAnAttemptDoesNotDependOnTicks(t *testing.T) {
+	r := newRig(t, nil)
+	c := r.dial()
+	c.hello(protocol.Features)
+	sent := c.sendBodies("jobs", "x")[0]
+	r.commit()
+	s := c.register("g", "w").Session
+	r.clock.add(200 * time.Millisecond) // the clock moves without a tick
+	p := c.pop(popRequest(s, "jobs", 1))
+	r.clock.add(30 * time.Millisecond)
+	if rows := c.leases(protocol.ListLeasesRequest{Group: "g", Max: 1}); rows[0].HeldMs != 30 {
+		t.Errorf("the list says that the lease has lasted %d ms, want 30", rows[0].HeldMs)
+	}
+	if g := c.find(&protocol.FindMessageRequest{MessageID: sent.MessageID}).Groups[0]; g.SinceMs != 30 {
+		t.Errorf("the message was leased %d ms ago, want 30", g.SinceMs)
+	}
+	extend := &protocol.ChangeLeaseRequest{Group: "g", Topic: "jobs", Queue: sent.Queue, Offset: sent.Offset, ExtendMs: 1000}
+	var extended protocol.ChangeLeaseAnswer
+	if c.ok(protocol.OpChangeLease, 0, extend, &extended); extended.HeldMs != 30 {
+		t.Errorf("the extended lease has lasted %d ms, want 30", extended.HeldMs)
+	}
+	c.change(s, protocol.ChangeEntry{Receipt: p.Rows[0].Receipt, Ordinal: 1, Cause: protocol.CauseFailed})
+	if h := c.attempts("g", "jobs", sent); len(h.Attempts) != 1 || h.Attempts[0].RanMs != 30 {
+		t.Errorf("the attempts are %+v, want one of 30 ms", h.Attempts)
+	}
+}
+
 // TestReleasedLease: others get the message at once, its holder is told, and his late ack is refused. The history
 // says so.
 func TestReleasedLease(t *testing.T) {

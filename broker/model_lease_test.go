@@ -13,7 +13,7 @@ import (
 
 // startLease makes e a lease of session s.
 func (m *model) startLease(e *modelEntry, s *modelSession, token uint64, endMs int64) {
-	e.state, e.token, e.session, e.endMs, e.sinceMs = modelLeased, token, s.id, endMs, m.nowMs
+	e.state, e.token, e.session, e.endMs, e.sinceMs, e.grantedMs = modelLeased, token, s.id, endMs, m.nowMs, m.nowMs
 	e.ordinal, e.lastChange, e.renewals, e.readyEvent = 0, modelNewEnd, 0, 0
 	e.unseen, e.revoked, e.stalled, e.shortened = false, false, false, false
 	e.counts.attempts++

@@ -32,7 +32,7 @@ func (d *lockstep) listLeases(group, topic string) []protocol.Lease {
 	}
 	for at, e := range d.m.groups[group].subs[topic].entries {
 		if e.state == modelLeased {
-			want = append(want, fmt.Sprint(at.queue, at.offset, e.token, e.session, max(d.m.fineMs-e.sinceMs, 0), max(e.endMs-d.m.fineMs, 0),
+			want = append(want, fmt.Sprint(at.queue, at.offset, e.token, e.session, max(d.m.fineMs-e.grantedMs, 0), max(e.endMs-d.m.fineMs, 0),
 				e.renewals, e.counts.attempts, e.counts.failures, e.counts.expiries, e.counts.losses))
 		}
 	}

@@ -324,6 +324,7 @@ func (m *model) grant(p *modelPop, rows []modelRow) ([]protocol.LeaseRow, error)
 			return nil, err
 		}
 		m.startLease(e, s, rows[0].Token, m.fineMs+g.messageLeaseMs(p, m.topics[p.topic].queues[q][r.at.offset].leaseMs))
+		e.grantedMs = m.fineMs
 		want = append(want, m.row(g, e))
 	}
 	if len(rows) < p.max && p.maxBytes == protocol.MaxPopBytes && !g.tracksKeys() && m.disturbance == "" && m.countAt(p, m.nowMs) > 0 {

@@ -180,6 +180,8 @@ type modelEntry struct {
 	session uint64 // that got the latest grant
 	// endMs is when the lease ends, or when a requeued message becomes ready.
 	endMs int64
+	// grantedMs is when the lease began. It is exact for a pop since the last restart, and otherwise equals sinceMs.
+	grantedMs int64
 	// sinceMs is when the message entered its state.
 	sinceMs       int64
 	readyEvent    int             // if requeued: the event that made it ready, or 0 while it is retrying
@@ -573,6 +575,7 @@ func (m *model) restart(nowMs int64, epoch uint32) {
 	for _, g := range m.groups {
 		for _, sub := range g.subs {
 			for _, e := range sub.entries {
+				e.grantedMs = e.sinceMs
 				if e.state == modelRequeued && e.endMs > e.sinceMs {
 					e.readyEvent = 0 // no record says that a back-off has ended, so the next tick finds out again
 				}

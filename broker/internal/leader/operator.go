@@ -29,7 +29,7 @@ func (ls *leases) changeLease(o *request.Request, r *protocol.ChangeLeaseRequest
 		return
 	}
 	s, nowMs := ls.State.Sessions.SessionAt(h.Holder), ls.NowMs()
-	a := protocol.ChangeLeaseAnswer{Token: h.Token, Session: s.ID, HeldMs: uint64(max(nowMs-h.SinceMs, 0))}
+	a := protocol.ChangeLeaseAnswer{Token: h.Token, Session: s.ID, HeldMs: ls.HeldMs(h.Token, h.SinceMs, nowMs)}
 	a.ConsumerID, _ = ls.State.Sessions.Names(h.Holder)
 	entry := codec.ChangeEntry{Queue: r.Queue, Kind: codec.ChangeTaken, Offset: r.Offset, Token: h.Token}
 	if r.ExtendMs > 0 {

@@ -75,7 +75,7 @@ func (ls *leases) finish(settle *codec.Settle, r *lease.Receipt, lostGrant bool,
 	case !recorded:
 		addSettle(settle, r, lostGrant)
 	case ls.Journal.Supports(journal.FormatResultCopies):
-		rec.RanMs = uint32(min(max(ls.NowMs()-ls.Measures.GrantMs(r.Token, r.GrantMs), 1), math.MaxUint32))
+		rec.RanMs = uint32(min(max(ls.HeldMs(r.Token, r.GrantMs, ls.NowMs()), 1), math.MaxUint32))
 		if s, ok := ls.State.Sessions.Session(r.Session); ok {
 			consumer, _ := ls.State.Sessions.Names(s.Slot)
 			rec.Consumer = []byte(consumer)

@@ -49,7 +49,7 @@ func (rd *Reader) StateInGroup(slot uint32, found *FoundMessage, nowMs int64) pr
 	switch l.Progress {
 	case lease.Leased:
 		x.State, x.LeftMs = protocol.GroupRunning, uint64(max(l.AtMs-nowMs, 0))
-		x.Session = rd.State.Sessions.SessionAt(l.Holder).ID
+		x.SinceMs, x.Session = rd.HeldMs(l.Token, l.SinceMs, nowMs), rd.State.Sessions.SessionAt(l.Holder).ID
 		x.ConsumerID, _ = rd.State.Sessions.Names(l.Holder)
 	case lease.Waiting:
 		x.State, x.LeftMs = protocol.GroupWaiting, uint64(max(l.AtMs-nowMs, 0))

@@ -230,6 +230,12 @@ func (rd *Reader) Changes() uint64 { return rd.node.Tx.Changes }
 // NowMs reads the lease clock exactly, not as of the last tick. It needs no lock.
 func (rd *Reader) NowMs() int64 { return rd.Lease.Fine(rd.Clock.Mono()) }
 
+// HeldMs returns how long the lease with the given token has lasted at nowMs, which comes from NowMs. recordMs is the
+// lease clock in the record of its grant.
+func (rd *Reader) HeldMs(token uint64, recordMs, nowMs int64) uint64 {
+	return uint64(max(nowMs-rd.Measures.GrantMs(token, recordMs), 0))
+}
+
 // DelayNowMs reads the delay clock. It needs no lock.
 func (rd *Reader) DelayNowMs() int64 { return rd.Journal.WallMs(rd.Clock.Mono()) }
 

@@ -95,8 +95,9 @@ func (qs *Queries) heldFrom(a *protocol.ListLeasesAnswer, subs []uint32, r *prot
 			return rows
 		}
 		rest, next, more := qs.State.Leases.EachHeld(sub.Slot, q, at.Offset, left-1, func(h *lease.Held) bool {
+			heldMs := qs.HeldMs(h.Token, h.SinceMs, nowMs)
 			switch {
-			case holder != 0 && h.Holder != holder, nowMs-h.SinceMs < int64(min(r.HeldMs, 1<<62)):
+			case holder != 0 && h.Holder != holder, heldMs < r.HeldMs:
 				return true
 			case len(a.Rows) == int(r.Max):
 				return false
@@ -104,7 +105,7 @@ func (qs *Queries) heldFrom(a *protocol.ListLeasesAnswer, subs []uint32, r *prot
 			x := protocol.Lease{
 				Sub: sub.ID, Queue: q, Offset: h.Offset, Token: h.Token,
 				Session: qs.State.Sessions.SessionAt(h.Holder).ID,
-				HeldMs:  uint64(max(nowMs-h.SinceMs, 0)), LeftMs: uint64(max(h.EndMs-nowMs, 0)),
+				HeldMs:  heldMs, LeftMs: uint64(max(h.EndMs-nowMs, 0)),
 				Renewals: h.Renewals, Attempt: h.Attempts,
 				Failures: h.Failures, Expiries: h.Expiries, SessionLosses: h.Losses,
 			}

@@ -67,7 +67,7 @@ func (dl *Letters) NoteAttemptEnd(x Attempt) {
 		case got.Progress == lease.Passed: // cancelled while leased, so it is not retried
 			return
 		case got.Progress == lease.Leased && got.Token == x.Message.Token:
-			x.Message.RanMs = uint32(min(max(dl.Lease.Now()-got.SinceMs, 0), 1<<32-1))
+			x.Message.RanMs = uint32(min(dl.HeldMs(got.Token, got.SinceMs, dl.NowMs()), 1<<32-1))
 		}
 	}
 	dl.endedAttempts = append(dl.endedAttempts, x)
