@@ -21,6 +21,7 @@ from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist, TaskRes
 from django.test import override_settings
 
 import leasemq
+from leasemq import _history
 from leasemq.django import _tasks
 
 APPS = ["leasemq.django"]
@@ -134,6 +135,23 @@ def test_retries_reach_the_context_and_the_result(site):
     assert site.signals(result) == ["RUNNING", "RUNNING", "SUCCESSFUL"]
     assert [error.exception_class for error in fresh(hopeless).errors] == [ZeroDivisionError] * 3
     assert site.signals(hopeless) == ["RUNNING"] * 3 + ["FAILED ZeroDivisionError"]
+
+
+def test_times_keep_their_order_if_their_sources_disagree(site, monkeypatch):
+    site.configure(retries=1, rules=ASAP)
+    now, hour = django.utils.timezone.now, timedelta(hours=1)
+    with monkeypatch.context() as patch:
+        patch.setattr(django.utils.timezone, "now", lambda: now() + hour)  # the sender's clock is fast
+        early = tasks.echo.enqueue()
+    retried = tasks.describe.enqueue()
+    site.drain()
+    done = fresh(early)
+    assert early.enqueued_at == done.enqueued_at == done.started_at == done.last_attempted_at == done.finished_at
+
+    time_of = _history._time_of
+    monkeypatch.setattr(_history, "_time_of", lambda ms: time_of(ms) + hour)  # the first attempt seems to start last
+    done = fresh(retried)
+    assert done.attempts == 2 and done.enqueued_at < done.started_at == done.last_attempted_at == done.finished_at
 
 
 def test_priorities_delays_and_queues(site, sender):

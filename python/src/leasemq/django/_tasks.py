@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import sys
 from datetime import datetime
+from itertools import pairwise
 from typing import Any
 
 from django.conf import settings
@@ -18,6 +19,8 @@ from django.utils import timezone
 from .._definition import CannotRun
 from .._message import to_json
 from ._modules import import_task_modules
+
+_TIMES = ("enqueued_at", "started_at", "last_attempted_at", "finished_at")
 
 _known: dict[str, Task] = {}
 
@@ -58,9 +61,14 @@ def new_result(task: Task, id: str, alias: str, args: Any, kwargs: Any, enqueued
 
 
 def update(result: TaskResult, **fields: object) -> None:
-    """Changes a TaskResult, which is frozen for everyone but its backend."""
+    """Changes a TaskResult, which is frozen for everyone but its backend, and keeps its times in order.
+
+    The times can contradict each other, because they come from several clocks and the broker rounds to milliseconds.
+    """
     for name, value in fields.items():
         object.__setattr__(result, name, value)
+    for earlier, later in pairwise(name for name in _TIMES if getattr(result, name)):
+        object.__setattr__(result, later, max(getattr(result, earlier), getattr(result, later)))
 
 
 def encode(result: TaskResult) -> bytes:
