@@ -135,6 +135,11 @@ func TestTheDurationOfAnAttemptDoesNotDependOnTicks(t *testing.T) {
 	if g := c.find(&protocol.FindMessageRequest{MessageID: sent.MessageID}).Groups[0]; g.SinceMs != 30 {
 		t.Errorf("the message was leased %d ms ago, want 30", g.SinceMs)
 	}
+	var sessions protocol.ListSessionsAnswer
+	c.ok(protocol.OpListSessions, 0, &protocol.ListSessionsRequest{Group: "g", Max: 1}, &sessions)
+	if listed, gauge := sessions.Rows[0].OldestMs, r.e.OldestLeases()["g"]; listed != 30 || gauge != 30*time.Millisecond {
+		t.Errorf("the oldest lease has lasted %d ms in the list of sessions and %v in the metric, want 30 ms", listed, gauge)
+	}
 	extend := &protocol.ChangeLeaseRequest{Group: "g", Topic: "jobs", Queue: sent.Queue, Offset: sent.Offset, ExtendMs: 1000}
 	var extended protocol.ChangeLeaseAnswer
 	if c.ok(protocol.OpChangeLease, 0, extend, &extended); extended.HeldMs != 30 {

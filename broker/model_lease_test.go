@@ -447,6 +447,7 @@ func (m *model) reclaim(s *modelSession, receipts []modelReceipt, ms uint32, got
 			}
 			e = m.ensureEntry(sub, e, r)
 			m.startLease(e, s, token, m.fineMs+leaseMs)
+			e.grantedMs = m.fineMs
 			_ = m.countKeyStart(g, m.keyAt(r.topic, r.at), m.nowMs, 0)
 		}
 		if refusal != nil {

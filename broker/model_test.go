@@ -180,7 +180,7 @@ type modelEntry struct {
 	session uint64 // that got the latest grant
 	// endMs is when the lease ends, or when a requeued message becomes ready.
 	endMs int64
-	// grantedMs is when the lease began. It is exact for a pop since the last restart, and otherwise equals sinceMs.
+	// grantedMs is when the lease began. It is exact for a grant since the last restart, and otherwise equals sinceMs.
 	grantedMs int64
 	// sinceMs is when the message entered its state.
 	sinceMs       int64

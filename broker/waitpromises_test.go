@@ -252,3 +252,15 @@ func TestAFinishedJobHasItsTimeDurationAndWorker(t *testing.T) {
 		t.Errorf("the job is %+v, want it to have ended at %d", a, endedMs)
 	}
 }
+
+func TestAJobDoesNotEndBeforeItWasSent(t *testing.T) {
+	r := newRig(t, nil)
+	r.advance(time.Second)
+	r.clock.add(200 * time.Millisecond) // the clock moves without a tick
+	c, _, ids, _ := r.leasedJobs(1)
+	c.hello(protocol.Features)
+	c.ok(protocol.OpCancel, 0, &protocol.CancelRequest{MessageID: ids[0]}, nil)
+	if a, sentMs := c.inspectJob(ids[0]), uint64(r.clock.wall.UnixMilli()); a.EndedMs != sentMs {
+		t.Errorf("the job was sent and cancelled at %d, but is said to have ended at %d", sentMs, a.EndedMs)
+	}
+}

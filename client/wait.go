@@ -49,7 +49,7 @@ type JobEnd struct {
 	OutputIncomplete bool
 
 	// EndedAt is when the job ended. Ran and ConsumerID are the duration and the worker of its last attempt. Each is the
-	// zero value if the broker does not know it.
+	// zero value if the broker does not know it. EndedAt and Ran can be off by up to 250 ms.
 	EndedAt    time.Time
 	Ran        time.Duration
 	ConsumerID string

@@ -67,9 +67,16 @@ func (t *Table) HeldAt(slot uint32, queue uint16, offset, token uint64) (h Held,
 // OldestOf returns the grant time of the oldest lease of the session in the slot holder. ok is false if the session
 // holds no lease.
 func (t *Table) OldestOf(holder uint32) (sinceMs int64, ok bool) {
+	_, sinceMs, ok = t.OldestGrantOf(holder)
+	return sinceMs, ok
+}
+
+// OldestGrantOf is like OldestOf, but also returns the token of the lease.
+func (t *Table) OldestGrantOf(holder uint32) (token uint64, sinceMs int64, ok bool) {
 	l := t.leasesOf(holder)
 	if l.head == 0 {
-		return 0, false
+		return 0, 0, false
 	}
-	return t.entries.At(l.head).sinceMs, true
+	e := t.entries.At(l.head)
+	return e.token, e.sinceMs, true
 }

@@ -131,7 +131,8 @@ func (qs *Queries) oldestOfSome(from uint32, oldest map[string]int64) (next uint
 	defer qs.Unlock()
 	began := time.Now()
 	next, more = qs.State.Sessions.EachLive(from, leaseSlice, func(l *heartbeat.Live) {
-		if since, ok := qs.State.Leases.OldestOf(l.Slot); ok {
+		if token, recordMs, ok := qs.State.Leases.OldestGrantOf(l.Slot); ok {
+			since := qs.Measures.GrantMs(token, recordMs)
 			if first, known := oldest[l.GroupName()]; !known || since < first {
 				oldest[l.GroupName()] = since
 			}

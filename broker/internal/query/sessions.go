@@ -44,8 +44,8 @@ func (qs *Queries) listSessions(o *request.Request, r *protocol.ListSessionsRequ
 				x.AgeMs = uint64(max(nowMs-live.SinceMs, 1))
 			}
 		}
-		if since, ok := qs.State.Leases.OldestOf(s.Slot); ok {
-			x.OldestMs = uint64(max(nowMs-since, 1))
+		if token, since, ok := qs.State.Leases.OldestGrantOf(s.Slot); ok {
+			x.OldestMs = max(qs.HeldMs(token, since, nowMs), 1)
 		}
 		a.Rows = append(a.Rows, x)
 		if stalled && o.Features&protocol.FeatureStalled != 0 {

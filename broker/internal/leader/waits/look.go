@@ -290,7 +290,8 @@ func (ws *Waits) describe(w *wait, d *draft, sub *lease.Sub, out *output, nowMs 
 		out = nil
 	}
 	if l.Known && d.Ending != protocol.EndingNone && l.SinceMs > ws.ledMs { // the lease clock stops in an outage
-		d.EndedMs = uint64(ws.Delay.ShownMs(ws.DelayNowMs() - (nowMs - l.SinceMs)))
+		// SinceMs is the time of a tick, which may have preceded the send.
+		d.EndedMs = uint64(ws.Delay.ShownMs(max(ws.DelayNowMs()-(nowMs-l.SinceMs), w.found.BornMs)))
 	}
 	w.sub = sub.ID
 	switch {
