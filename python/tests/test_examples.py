@@ -110,9 +110,7 @@ def test_the_released_package_works_with_this_binary(tmp_path):
     sender_tests = tmp_path / "python/tests/test_sender.py"
     refusal = 'with pytest.raises(leasemq.Refused, match="the topic has no priorities"):'
     create = 'broker.run("topic", "create", "plain")'
-    source = sender_tests.read_text().replace(refusal, f"{create}\n    {refusal}")
-    # The released test of a fork in C does not wait for the sender's thread, so the child's interpreter may hang.
-    sender_tests.write_text(source.replace(', "ctypes.PyDLL(None).fork"], ids=["with hooks", "in C"]', "]"))
+    sender_tests.write_text(sender_tests.read_text().replace(refusal, f"{create}\n    {refusal}"))
     env = os.environ | {"PYTHONPATH": str(tmp_path / "python/src")}
     assert run([sys.executable, "-c", "import leasemq; print(leasemq.__file__)"], env=env).startswith(str(tmp_path))
     tests = [sys.executable, "-m", "pytest", "-q", "-n", "2", "-k", "not readme", "--basetemp", "temp", "python/tests"]
