@@ -231,8 +231,8 @@ func (rd *Reader) Changes() uint64 { return rd.node.Tx.Changes }
 func (rd *Reader) NowMs() int64 { return rd.Lease.Fine(rd.Clock.Mono()) }
 
 // HeldMs returns how long the lease with the given token has lasted at nowMs, which comes from NowMs. recordMs is the
-// lease clock in the record of its grant. It stands in for the exact time, and may be one tick too early, if the grant
-// is not among the recent ones of this process.
+// time in the record of the grant, which may be one tick too early. It is used only if the exact time is no longer
+// known. The caller must hold the lock.
 func (rd *Reader) HeldMs(token uint64, recordMs, nowMs int64) uint64 {
 	return uint64(max(nowMs-rd.Measures.GrantMs(token, recordMs), 0))
 }
