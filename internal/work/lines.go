@@ -7,9 +7,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"errors"
-	"maps"
 	"math"
-	"slices"
 	"strconv"
 	"time"
 	"unicode/utf8"
@@ -61,62 +59,6 @@ func newJobLine(number uint64, d *client.Delivery, body []byte) jobLine {
 	l.Body, l.BodyBase64 = textOrBytes(body)
 	l.Properties, l.PropertiesBase64 = splitProperties(d.Properties())
 	return l
-}
-
-// append appends the same bytes as encodeLine returns. It is several times as fast for a line with only common fields.
-func (l *jobLine) append(b []byte) []byte {
-	binary := len(l.TagBase64) + len(l.KeyBase64) + len(l.OrderKeyBase64) + len(l.UniqueKeyBase64) + len(l.PropertiesBase64)
-	if binary > 0 || !l.Tick.IsZero() || l.Checkpoint != "" || len(l.CheckpointBase64) > 0 {
-		return append(b, encodeLine(*l)...)
-	}
-	b = strconv.AppendUint(append(b, `{"type":"job","job":`...), l.Job, 10)
-	b = appendText(append(b, `,"id":`...), l.ID.String())
-	b = appendText(append(b, `,"topic":`...), l.Topic)
-	b = appendText(append(b, `,"group":`...), l.Group)
-	b = strconv.AppendInt(append(b, `,"attempt":`...), int64(l.Attempt), 10)
-	b = strconv.AppendInt(append(b, `,"failures":`...), int64(l.Failures), 10)
-	b = strconv.AppendUint(append(b, `,"token":"`...), l.Token, 10)
-	b = strconv.AppendInt(append(b, `","queue":`...), int64(l.Queue), 10)
-	b = appendUnlessEmpty(b, `,"tag":`, l.Tag)
-	b = appendUnlessEmpty(b, `,"key":`, l.Key)
-	b = appendUnlessEmpty(b, `,"order_key":`, l.OrderKey)
-	b = appendUnlessEmpty(b, `,"unique_key":`, l.UniqueKey)
-	if len(l.Properties) > 0 {
-		before := `,"properties":{`
-		for _, name := range slices.Sorted(maps.Keys(l.Properties)) {
-			b, before = appendText(append(b, before...), name), ","
-			b = appendText(append(b, ':'), l.Properties[name])
-		}
-		b = append(b, '}')
-	}
-	b = appendUnlessEmpty(b, `,"body":`, l.Body)
-	if len(l.BodyBase64) > 0 {
-		b = append(base64.StdEncoding.AppendEncode(append(b, `,"body_base64":"`...), l.BodyBase64), '"')
-	}
-	return append(b, "}\n"...)
-}
-
-func appendUnlessEmpty(b []byte, before, text string) []byte {
-	if text == "" {
-		return b
-	}
-	return appendText(append(b, before...), text)
-}
-
-// appendText appends a JSON string. It leaves any text that is not printable ASCII to encoding/json.
-func appendText(b []byte, text string) []byte {
-	start := len(b)
-	b = append(b, '"')
-	for _, c := range []byte(text) {
-		if c < ' ' || c > '~' {
-			return append(b[:start], bytes.TrimSpace(encodeLine(text))...)
-		}
-		if c == '"' || c == '\\' {
-			b = append(b, '\\')
-		}
-		b = append(b, c)
-	}
-	return append(b, '"')
 }
 
 func textOrBytes(b []byte) (string, []byte) {

@@ -2,14 +2,11 @@ package work
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"os"
 	"reflect"
-	"slices"
 	"strings"
 	"testing"
-	"time"
 	"unicode/utf8"
 
 	"github.com/leasemq/leasemq/client"
@@ -99,45 +96,4 @@ func TestOnlyResultsAndOutputMayMakeALineTooLong(t *testing.T) {
 			t.Errorf("%.30q was accepted", line)
 		}
 	}
-}
-
-// Each field is set alone, so a new field that append does not know fails the test.
-func FuzzJobLineEqualsItsJSON(f *testing.F) {
-	for _, text := range []string{"x", `{"a":"\<"}`, "a\n\x7f", "é\u2028"} {
-		f.Add(text)
-	}
-	f.Fuzz(func(t *testing.T, text string) {
-		values := []any{
-			text, []byte(text), map[string]string{text: text, "b": "", "a": "c"}, len(text), uint64(len(text)),
-			time.Unix(1, 0).UTC(), client.MessageID{1},
-		}
-		for field := range reflect.TypeFor[jobLine]().Fields() {
-			var l jobLine
-			i := slices.IndexFunc(values, func(v any) bool { return reflect.TypeOf(v) == field.Type })
-			reflect.ValueOf(&l).Elem().FieldByIndex(field.Index).Set(reflect.ValueOf(values[i]))
-			l.Type = "job"
-			if got, want := l.append(nil), encodeLine(l); !bytes.Equal(got, want) {
-				t.Errorf("%s: got %s, want %s", field.Name, got, want)
-			}
-		}
-	})
-}
-
-func FuzzParseDoneAgreesWithJSON(f *testing.F) {
-	for _, rest := range []string{
-		`7`, `07`, `+7`, ``, `18446744073709551616`, `7,"result":1`, `7,"result_base64":"+/8="`, `7,"result_base64":""`,
-		`7,"result_base64":"`, `7,"result_base64":"\/"`, `7,"result_base64":"a","job":"8"`,
-	} {
-		f.Add([]byte(`{"type":"done","job":` + rest + "}\n"))
-	}
-	f.Fuzz(func(t *testing.T, line []byte) {
-		var got, want report
-		var err error
-		if got.parseDone(line) {
-			err = json.Unmarshal(line, &want)
-		}
-		if err != nil || !reflect.DeepEqual(got, want) {
-			t.Errorf("got %+v, want %+v and %v", got, want, err)
-		}
-	})
 }

@@ -226,8 +226,7 @@ func (c *child) handle(ctx context.Context, l *lease) error {
 		}
 	}
 	defer c.leases.add(l)()
-	fields := newJobLine(number, d, body)
-	line := fields.append(make([]byte, 0, 256+len(body)+len(body)/3))
+	line := encodeLine(newJobLine(number, d, body))
 	c.mu.Lock()
 	j := &job{lease: l, offset: c.sentBytes, reports: make(chan *report, 4)}
 	c.jobs[number] = j

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strconv"
 )
 
 // maxReportBytes is the limit on a line from the child. The largest result fits even if JSON escapes each of its bytes.
@@ -32,10 +31,7 @@ func readReports(input io.Reader, handle func(*report) error) error {
 			return nil
 		case len(bytes.TrimSpace(line)) == 0:
 		default:
-			if !r.parseDone(line) {
-				err = json.Unmarshal(line, r)
-			}
-			if err == nil {
+			if err = json.Unmarshal(line, r); err == nil {
 				err = handle(r)
 			}
 		}
@@ -43,30 +39,6 @@ func readReports(input io.Reader, handle func(*report) error) error {
 			return fmt.Errorf("bad line from the process: %w: %.60q", err, bytes.TrimSpace(line))
 		}
 	}
-}
-
-// parseDone parses the compact form of the most frequent line, at a fraction of the cost of json.Unmarshal. For any
-// other line, it returns false and leaves r unchanged.
-func (r *report) parseDone(line []byte) bool {
-	line, isDone := bytes.CutPrefix(line, []byte(`{"type":"done","job":`))
-	line, isWhole := bytes.CutSuffix(line, []byte("}\n"))
-	if !isDone || !isWhole {
-		return false
-	}
-	digits, result, hasResult := bytes.Cut(line, []byte(`,"result_base64":"`))
-	job, err := strconv.ParseUint(string(digits), 10, 64)
-	if err != nil || digits[0] == '0' {
-		return false
-	}
-	if hasResult {
-		text, closed := bytes.CutSuffix(result, []byte(`"`))
-		if !closed || slices.ContainsFunc(text, func(c byte) bool { return c < '+' || c > 'z' || c == '\\' }) {
-			return false
-		}
-		r.ResultBase64 = slices.Clone(text)
-	}
-	r.Type, r.Job = "done", job
-	return true
 }
 
 // readLine returns the next line, which is valid until the next read. With errLongLine, it returns the line's start.
