@@ -8,14 +8,14 @@ from conftest import PATIENCE, stored
 from test_sender import read_frame, server
 
 import leasemq
-from leasemq import _wire
+from leasemq._sender import wire
 
 
 def exchange(upstream, request):
     upstream.sendall(request)
     answer = bytearray(read_frame(upstream))
-    if answer[3] == _wire.HELLO:
-        answer[25 + 3] |= _wire.FEATURE_CLUSTER >> 24
+    if answer[3] == wire.HELLO:
+        answer[25 + 3] |= wire.FEATURE_CLUSTER >> 24
     return answer
 
 
@@ -24,7 +24,7 @@ def node(broker, before_answer=lambda client, upstream: None):
         with socket.create_connection(broker.addr.split(":")) as upstream:
             while True:
                 answer = exchange(upstream, read_frame(client))
-                if answer[3] == _wire.SEND:
+                if answer[3] == wire.SEND:
                     before_answer(client, upstream)
                 client.sendall(answer)
 
@@ -56,7 +56,7 @@ def test_a_frozen_leader_is_left(broker):
             sender.close()
             sent.append(sender.send("t", "x").id)
         assert left.wait(PATIENCE)
-    assert set(unanswered) == {_wire.HELLO}
+    assert set(unanswered) == {wire.HELLO}
     assert sorted(message["id"] for message in stored(broker, "t")) == sorted(sent)
 
 

@@ -21,7 +21,7 @@ from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist, TaskRes
 from django.test import override_settings
 
 import leasemq
-from leasemq import _history
+from leasemq._sender import history
 from leasemq.django import _tasks
 
 APPS = ["leasemq.django"]
@@ -148,8 +148,8 @@ def test_times_keep_their_order_if_their_sources_disagree(site, monkeypatch):
     done = fresh(early)
     assert early.enqueued_at == done.enqueued_at == done.started_at == done.last_attempted_at == done.finished_at
 
-    time_of = _history._time_of
-    monkeypatch.setattr(_history, "_time_of", lambda ms: time_of(ms) + hour)  # the first attempt seems to start last
+    time_of = history._time_of
+    monkeypatch.setattr(history, "_time_of", lambda ms: time_of(ms) + hour)  # the first attempt seems to start last
     done = fresh(retried)
     assert done.attempts == 2 and done.enqueued_at < done.started_at == done.last_attempted_at == done.finished_at
 

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 from conftest import PATIENCE, wait_for
 
-from leasemq import _inbox
+from leasemq._worker import jobqueue
 
 
 @pytest.fixture
@@ -19,8 +19,8 @@ def inbox():
         for (job,) in inbox.calls():
             job()
 
-    inbox = _inbox.Inbox()
-    for _ in range(_inbox._LEND_AFTER_JOBS):
+    inbox = jobqueue.JobQueue()
+    for _ in range(jobqueue._LEND_AFTER_JOBS):
         inbox.note_call(0)
     threads = [threading.Thread(target=serve, daemon=True) for _ in range(2)]
     for thread in threads:
@@ -34,7 +34,7 @@ def inbox():
 
 
 def replace_sleep(monkeypatch, function):
-    monkeypatch.setattr(_inbox, "time", SimpleNamespace(sleep=lambda _: function()))
+    monkeypatch.setattr(jobqueue, "time", SimpleNamespace(sleep=lambda _: function()))
 
 
 def test_a_blocked_borrower_keeps_no_job_waiting(inbox, monkeypatch):
@@ -62,7 +62,7 @@ def test_slow_calls_end_the_loan_although_jobs_keep_starting(inbox, monkeypatch)
     allowed, finished, watches = threading.Semaphore(0), threading.Semaphore(0), itertools.count()
 
     def job():
-        inbox.note_call(_inbox._WATCH_SECONDS / 2)
+        inbox.note_call(jobqueue._WATCH_SECONDS / 2)
         finished.release()
         allowed.acquire(timeout=PATIENCE)
 
@@ -84,7 +84,7 @@ def test_slow_calls_end_the_loan_although_jobs_keep_starting(inbox, monkeypatch)
 @pytest.mark.parametrize("seconds", [(0.01, 0), (0.01, 0, 0, 0), (0.001, 0)])
 def test_quick_calls_between_slow_ones_begin_no_loan(inbox, monkeypatch, seconds):
     replace_sleep(monkeypatch, lambda: pytest.fail("the input was lent"))
-    for each in (1, *seconds * 2 * _inbox._LEND_AFTER_JOBS):
+    for each in (1, *seconds * 2 * jobqueue._LEND_AFTER_JOBS):
         inbox.note_call(each)
         inbox.lend_if_quick(bool)
 
@@ -92,7 +92,7 @@ def test_quick_calls_between_slow_ones_begin_no_loan(inbox, monkeypatch, seconds
 def test_an_occasional_wait_for_the_gil_does_not_prevent_a_loan(inbox, monkeypatch):
     watches = []
     replace_sleep(monkeypatch, lambda: watches.append(True))
-    for each in (1, *(0.001, 0, 0, 0) * _inbox._LEND_AFTER_JOBS):
+    for each in (1, *(0.001, 0, 0, 0) * jobqueue._LEND_AFTER_JOBS):
         inbox.note_call(each)
     inbox.lend_if_quick(bool)
     assert watches
@@ -117,8 +117,8 @@ def test_the_reader_waits_for_a_read_that_outlasts_the_loan(inbox, monkeypatch):
 @pytest.mark.parametrize("concurrency", [1, 4])
 def test_checkpoints_and_the_stop_line_arrive_while_the_input_is_lent(project, sender, concurrency):
     project.write(f"""
-        from leasemq import _inbox
-        _inbox._LEND_AFTER_JOBS, _inbox._QUICK_SECONDS = 0, 1000
+        from leasemq._worker import jobqueue
+        jobqueue._LEND_AFTER_JOBS, jobqueue._QUICK_SECONDS = 0, 1000
         app.on_shutdown(lambda: note("stopped"))
 
         @app.handler("t", group="g", concurrency={concurrency})
@@ -135,8 +135,8 @@ def test_checkpoints_and_the_stop_line_arrive_while_the_input_is_lent(project, s
 def test_an_async_job_does_not_inherit_the_context_of_the_borrower(project, sender):
     project.write("""
         import contextvars
-        from leasemq import _inbox
-        _inbox._LEND_AFTER_JOBS, _inbox._QUICK_SECONDS = 0, 1000
+        from leasemq._worker import jobqueue
+        jobqueue._LEND_AFTER_JOBS, jobqueue._QUICK_SECONDS = 0, 1000
         variable = contextvars.ContextVar("variable", default="unset")
         app.handler("t", group="g")(lambda job: variable.set("set"))
 
@@ -152,8 +152,8 @@ def test_an_async_job_does_not_inherit_the_context_of_the_borrower(project, send
 def test_the_async_tasks_of_a_mixed_topic_count_as_calls(project, sender):
     """Otherwise short async tasks would never end a loan, and would run one at a time."""
     project.write("""
-        from leasemq import _inbox
-        _inbox.Inbox.note_call = lambda _, seconds: note(seconds > 0)
+        from leasemq._worker import jobqueue
+        jobqueue.JobQueue.note_call = lambda _, seconds: note(seconds > 0)
 
         @app.task(topic="t", name="plain")
         def plain(): pass

@@ -10,10 +10,10 @@ from conftest import PATIENCE, wait_for
 from test_sender import bodies
 
 import leasemq
-from leasemq._outbox import Outbox
-from leasemq._pipeline import Pipeline
+from leasemq._sender.requestqueue import RequestQueue
+from leasemq._sender.sendqueue import SendQueue
 
-both_carriers = pytest.mark.parametrize("carrier", [leasemq.Sender._outbox, leasemq.Sender._pipeline])
+both_carriers = pytest.mark.parametrize("carrier", [leasemq.Sender._send_queue, leasemq.Sender._request_queue])
 
 
 def send_and_look(sender, body):
@@ -53,7 +53,9 @@ def test_a_signal_handler_can_close_the_sender_while_its_lock_is_held(sender, mo
     wait_for(lambda: not closed._thread, "the thread to end")
 
 
-@pytest.mark.parametrize(("owner", "method"), [(Outbox, "_send_next"), (leasemq._pipeline._Exchange, "advance")])
+@pytest.mark.parametrize(
+    ("owner", "method"), [(SendQueue, "_send_next"), (leasemq._sender.requestqueue._Exchange, "advance")]
+)
 def test_a_finalizer_can_use_the_sender_on_the_thread_of_that_sender(broker, sender, monkeypatch, owner, method):
     def finalize_first(*arguments):
         monkeypatch.setattr(owner, method, original)
@@ -83,7 +85,7 @@ def test_a_finalizer_can_use_the_sender_on_a_thread_that_is_still_starting(broke
     assert sorted(bodies(broker)) == ["caller", "finalizer"]
 
 
-@pytest.mark.parametrize(("owner", "method"), [(Outbox, "_submit"), (Pipeline, "_submit"), (Outbox, "close")])
+@pytest.mark.parametrize(("owner", "method"), [(SendQueue, "_submit"), (RequestQueue, "_submit"), (SendQueue, "close")])
 @both_forms
 def test_an_interrupt_does_not_leave_the_lock_of_a_sender_held(sender, monkeypatch, owner, method, use):
     def leak(self, *_, **__):  # as a with statement of Python 3.14 can
@@ -107,7 +109,7 @@ def test_an_interrupt_does_not_leave_a_lock_of_a_worker_held(project, sender, lo
         @app.handler("t", group="g")
         def handle(job):
             if job.text() == "leak":
-                (channel,) = (x for x in gc.get_objects() if type(x) is leasemq._channel.Channel)
+                (channel,) = (x for x in gc.get_objects() if type(x) is leasemq._worker.channel.Channel)
                 channel.{lock}.acquire()
                 return
             thread = threading.Thread(target=job.checkpoint, args=("x",), daemon=True)
@@ -124,9 +126,9 @@ def test_greenlets_share_a_connection_whose_thread_is_still_starting(broker):
 import gevent.monkey
 gevent.monkey.patch_all()
 import leasemq
-from leasemq._outbox import Outbox
-used, send = set(), Outbox.send
-Outbox.send = lambda outbox, *arguments: (used.add(outbox), send(outbox, *arguments))[1]
+from leasemq._sender.sendqueue import SendQueue
+used, send = set(), SendQueue.send
+SendQueue.send = lambda send_queue, *arguments: (used.add(send_queue), send(send_queue, *arguments))[1]
 sender = leasemq.Sender(timeout={PATIENCE})
 gevent.joinall([gevent.spawn(sender.send, "t", i) for i in range(10)], raise_error=True)
 assert len(used) == 1, used

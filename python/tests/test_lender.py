@@ -1,4 +1,4 @@
-"""A lone caller that borrows the connection of the outbox or the pipeline."""
+"""A lone caller that borrows the connection of the SendQueue."""
 
 import contextlib
 import itertools
@@ -15,21 +15,21 @@ from test_sender import bodies, read_frame
 from test_waiting import bind
 
 import leasemq
-from leasemq import _jobwire, _lender, _tracking, _wire
-from leasemq._pipeline import Request
+from leasemq._sender import jobwire, lender, tracking, wire
+from leasemq._sender.requestqueue import Request
 
 
 @pytest.fixture(autouse=True)
 def patient_borrowers(monkeypatch):
-    monkeypatch.setattr(_lender, "_ANSWER_SECONDS", 2 * PATIENCE)
-    monkeypatch.setattr(_lender, "_RETURN_SECONDS", 2 * PATIENCE)
+    monkeypatch.setattr(lender, "_ANSWER_SECONDS", 2 * PATIENCE)
+    monkeypatch.setattr(lender, "_RETURN_SECONDS", 2 * PATIENCE)
 
 
 def until_lendable(sender):
     """Opens both connections with a first job, and returns the job when both threads are parked."""
     sent = sender.send("t", "first")
     sender.status(sent)
-    wait_for(lambda: sender._outbox()._lender._socket and sender._pipeline()._lender._socket, "parked threads")
+    wait_for(lambda: sender._send_queue()._lender._socket and sender._request_queue()._lender._socket, "parked threads")
     return sent
 
 
@@ -75,7 +75,9 @@ def status(proxy):
 
 
 both_calls = pytest.mark.parametrize(
-    ("call", "owner"), [(send, leasemq.Sender._outbox), (status, leasemq.Sender._pipeline)], ids=["send", "status"]
+    ("call", "owner"),
+    [(send, leasemq.Sender._send_queue), (status, leasemq.Sender._request_queue)],
+    ids=["send", "status"],
 )
 
 
@@ -95,7 +97,7 @@ def test_the_thread_reads_the_rest_of_a_late_answer(broker, proxy, monkeypatch, 
         client.sendall(answer[early_bytes:])
 
     if not early_bytes:
-        monkeypatch.setattr(_lender, "_ANSWER_SECONDS", 0)
+        monkeypatch.setattr(lender, "_ANSWER_SECONDS", 0)
     proxy.once = delay
     assert call(proxy) == sorted(bodies(broker))
     assert proxy.connections == 2
@@ -148,7 +150,7 @@ def test_the_exception_of_a_signal_handler_reaches_the_borrower(broker, proxy, c
 
 @both_calls
 def test_a_signal_handler_can_use_the_sender_of_a_borrower(broker, proxy, monkeypatch, call, owner):
-    monkeypatch.setattr(_lender, "_RETURN_SECONDS", 0)
+    monkeypatch.setattr(lender, "_RETURN_SECONDS", 0)
     with signal_instead_of_answer(proxy, lambda: proxy.sender.status(proxy.sender.send("t", "third"))):
         expected = call(proxy)
     assert sorted(bodies(broker)) == [*expected, "third"]
@@ -160,9 +162,9 @@ def test_close_waits_for_a_borrowed_send(proxy, monkeypatch):
         wait_for(lambda: waited_for, "close to wait")
         client.sendall(answer)
 
-    arrived, waited_for, outbox = threading.Event(), [], proxy.sender._outbox()
-    wait, proxy.once = outbox._wait, answer_after_close
-    monkeypatch.setattr(outbox, "_wait", lambda call: (waited_for.append(call), wait(call)))
+    arrived, waited_for, send_queue = threading.Event(), [], proxy.sender._send_queue()
+    wait, proxy.once = send_queue._wait, answer_after_close
+    monkeypatch.setattr(send_queue, "_wait", lambda call: (waited_for.append(call), wait(call)))
     with ThreadPoolExecutor() as pool:
         sending = pool.submit(proxy.sender.send, "t", "second")
         assert arrived.wait(PATIENCE)
@@ -175,7 +177,7 @@ def test_other_requests_do_not_queue_behind_a_borrowed_wait(broker, sender):
     bind(broker)
     with ThreadPoolExecutor() as pool:
         waiting = pool.submit(sender.wait, sent, timeout=PATIENCE)
-        loan = wait_for(lambda: sender._pipeline()._lender.loan, "the loan")
+        loan = wait_for(lambda: sender._request_queue()._lender.loan, "the loan")
         assert sender.cancel(sent)
         assert loan.received == b""
         assert isinstance(waiting.exception(), leasemq.NotDone)
@@ -185,9 +187,9 @@ def test_other_requests_do_not_queue_behind_a_borrowed_wait(broker, sender):
 def test_nothing_is_in_doubt_if_the_idle_connection_was_closed(broker, sender, monkeypatch, borrows):
     sent = until_lendable(sender)
     broker.kill()
-    sender._timeout = sender._outbox()._timeout = 0.2
+    sender._timeout = sender._send_queue()._timeout = 0.2
     if not borrows:
-        monkeypatch.setattr(_lender.Lender, "borrow", lambda *_: None)
+        monkeypatch.setattr(lender.Lender, "borrow", lambda *_: None)
     for call in (lambda: sender.send("t", "x"), lambda: sender.cancel(sent)):
         with pytest.raises(leasemq.Unavailable):
             call()
@@ -198,7 +200,7 @@ def test_a_borrowed_send_without_an_answer_is_in_doubt(broker, proxy):
         broker.kill()
         client.close()
 
-    proxy.once, proxy.sender._outbox()._timeout = die, 0.5
+    proxy.once, proxy.sender._send_queue()._timeout = die, 0.5
     with pytest.raises(leasemq.OutcomeUnknown):
         send(proxy)
 
@@ -213,20 +215,20 @@ def test_an_interrupt_at_any_function_leaves_the_sender_usable(broker, sender, m
             raise KeyboardInterrupt
 
     first = until_lendable(sender)
-    monkeypatch.setattr(_lender, "_RETURN_SECONDS", 0)
+    monkeypatch.setattr(lender, "_RETURN_SECONDS", 0)
     if not borrows:
-        monkeypatch.setattr(_lender.Lender, "borrow", lambda *_: None)
-    encoded, request = [_wire.encode_message(leasemq.Message("x"))], _jobwire.wait_request
-    job, sent = _tracking.job_ref(first, "", "", ""), []
+        monkeypatch.setattr(lender.Lender, "borrow", lambda *_: None)
+    encoded, request = [wire.encode_message(leasemq.Message("x"))], jobwire.wait_request
+    job, sent = tracking.job_ref(first, "", "", ""), []
     for step in itertools.count(1):
         countdown = step
         with contextlib.suppress(KeyboardInterrupt):
             sys.setprofile(interrupt)
             try:
-                with sender._using(sender._outbox()) as outbox:
-                    outbox.send("t", encoded)
-                with sender._using(sender._pipeline()) as pipeline:
-                    pipeline.call(Request(_wire.WAIT, request(job, 0, False, 0, 0), math.inf))
+                with sender._using(sender._send_queue()) as send_queue:
+                    send_queue.send("t", encoded)
+                with sender._using(sender._request_queue()) as request_queue:
+                    request_queue.call(Request(wire.WAIT, request(job, 0, False, 0, 0), math.inf))
             finally:
                 sys.setprofile(None)
         other = threading.Thread(target=lambda: sent.append(sender.status(sender.send("u", "y"))), daemon=True)

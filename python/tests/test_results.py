@@ -278,4 +278,4 @@ def test_an_error_says_where_it_was_raised(project, broker, sender):
         assert sender.status(job).error == dead.value.error
         details = json.dumps(json.loads(broker.run("message", "show", job.id, "-o", "json")))
         assert "Traceback (most recent call last)" in details and f"line {line}, in check" in details
-        assert "_call.py" not in details
+        assert "call.py" not in details

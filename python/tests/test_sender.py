@@ -15,7 +15,9 @@ import pytest
 from conftest import PATIENCE, stored, wait_for
 
 import leasemq
-from leasemq import Message, _connection, _wire
+from leasemq import Message
+from leasemq._sender import wire
+from leasemq._sender.connection import _FEATURES
 from leasemq.testing import Broker
 
 
@@ -47,7 +49,7 @@ def test_priorities(broker, sender):
 
 
 def test_an_old_broker_gets_no_priority(broker, sender, monkeypatch):
-    monkeypatch.setattr(_connection, "_FEATURES", _connection._FEATURES & ~_wire.FEATURE_PRIORITIES)
+    monkeypatch.setattr("leasemq._sender.connection._FEATURES", _FEATURES & ~wire.FEATURE_PRIORITIES)
     with pytest.raises(leasemq.Refused, match="too old for priorities"):
         sender.send("t", "x", priority="high")
     with pytest.raises(leasemq.BatchError) as error:
@@ -176,12 +178,12 @@ def read_frame(connection):
     header = connection.recv(24, socket.MSG_WAITALL)
     if len(header) < 24:
         raise ConnectionError
-    return header + connection.recv(_wire.parse_header(header).body_bytes, socket.MSG_WAITALL)
+    return header + connection.recv(wire.parse_header(header).body_bytes, socket.MSG_WAITALL)
 
 
 def forward_until_send(client, upstream):
     """Returns the first SEND of a client without forwarding it."""
-    while (request := read_frame(client))[3] != _wire.SEND:
+    while (request := read_frame(client))[3] != wire.SEND:
         upstream.sendall(request)
         client.sendall(read_frame(upstream))
     return request
@@ -195,7 +197,7 @@ def lossy_proxy(broker, loses_answer):
             while True:
                 upstream.sendall(read_frame(client))
                 answer = read_frame(upstream)
-                if answer[3] == _wire.SEND and loses_answer():
+                if answer[3] == wire.SEND and loses_answer():
                     return
                 client.sendall(answer)
 
@@ -284,8 +286,8 @@ def test_an_answer_that_never_ends_does_not_outlast_the_timeout(broker):
 
     def trickle(client):
         with socket.create_connection(broker.addr.split(":")) as upstream:
-            request_id = _wire.parse_header(forward_until_send(client, upstream)[:24]).request_id
-        for byte in _wire.frame(_wire.SEND, 0, request_id, bytes(20 * PATIENCE))[:-1]:
+            request_id = wire.parse_header(forward_until_send(client, upstream)[:24]).request_id
+        for byte in wire.frame(wire.SEND, 0, request_id, bytes(20 * PATIENCE))[:-1]:
             client.sendall(bytes([byte]))
             if stop.wait(0.05):
                 return

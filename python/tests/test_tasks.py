@@ -25,7 +25,7 @@ import pytest
 from conftest import PATIENCE, ROOT, api_address, wait_for
 
 import leasemq
-from leasemq import _tracking
+from leasemq._sender import tracking
 from leasemq.testing import Broker, inline
 
 NOW = datetime(2026, 12, 27, 1, 30, tzinfo=timezone.utc)
@@ -171,12 +171,12 @@ def test_a_job_is_not_done_because_another_group_has_acked_it(broker):
 
 
 def test_a_wait_does_not_stay_with_another_group(broker, monkeypatch):
-    monkeypatch.setattr(_tracking, "_GROUP_CHECK_MS", 1)
+    monkeypatch.setattr(tracking, "_GROUP_CHECK_MS", 1)
     app, echo = echo_task(Any)
-    accept = _tracking._Watch.accept
+    accept = tracking._Watch.accept
 
     def start_the_worker_after_the_first_answer(watch, body):
-        monkeypatch.setattr(_tracking._Watch, "accept", accept)
+        monkeypatch.setattr(tracking._Watch, "accept", accept)
         broker.run("pop", "--topic", "tasks", "--group", "tasks")
         return accept(watch, body)
 
@@ -184,7 +184,7 @@ def test_a_wait_does_not_stay_with_another_group(broker, monkeypatch):
         app._reconfigure({"LEASEMQ_ADDR": broker.addr})
         job = echo.send(1)
         broker.run("group", "create", "idle", "--topic", "tasks")
-        monkeypatch.setattr(_tracking._Watch, "accept", start_the_worker_after_the_first_answer)
+        monkeypatch.setattr(tracking._Watch, "accept", start_the_worker_after_the_first_answer)
         assert job.wait(PATIENCE) is None
 
 
@@ -363,8 +363,8 @@ def test_retries_also_limit_the_failures_that_are_not_exceptions(project, sender
 
 def test_retries_do_not_limit_the_failures_of_a_job_that_no_worker_can_run(project, sender):
     project.write("""
-        import leasemq._call
-        leasemq._call._MAX_POSTPONED_ATTEMPTS = 0
+        import leasemq._worker.call
+        leasemq._worker.call._MAX_POSTPONED_ATTEMPTS = 0
         app.configure_tasks(back_off="none", max_failures=3)
         app.task(name="once", retries=0)(lambda: None)
     """)

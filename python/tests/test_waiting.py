@@ -16,7 +16,7 @@ from test_sender import read_frame, server
 from test_wire import answer
 
 import leasemq
-from leasemq import _jobwire, _tracking, _wire
+from leasemq._sender import jobwire, tracking, wire
 
 ECHO = "app.handler('t', group='g', concurrency=64, result=True)(lambda job: job.body)"
 UNKNOWN_ID = "6553f100-0000000000000f80"
@@ -45,7 +45,7 @@ def bind(broker, group="g", *flags):
 
 def until_waiting(sender, count=1):
     """Returns when the broker has read count requests that wait, because it has answered a later request."""
-    wait_for(lambda: len(sender._pipeline()._exchange._in_flight) >= count, "the waits to be sent")
+    wait_for(lambda: len(sender._request_queue()._exchange._in_flight) >= count, "the waits to be sent")
     with pytest.raises(leasemq.Error):
         sender.status(UNKNOWN_ID)
 
@@ -90,12 +90,12 @@ def test_a_wait_keeps_its_job_when_another_takes_the_unique_key(broker, sender):
     broker.run("topic", "create", "t", "--unique-until", "ended")
     bind(broker)
     first = sender.send("t", "first", unique_key="k")
-    steps = _tracking.wait(_tracking.job_ref(None, "t", "k", ""), math.inf, PATIENCE)
-    request = steps.send(sender._pipeline().call(next(steps)))
+    steps = tracking.wait(tracking.job_ref(None, "t", "k", ""), math.inf, PATIENCE)
+    request = steps.send(sender._request_queue().call(next(steps)))
     assert sender.cancel(first)
     assert not sender.send("t", "second", unique_key="k").duplicate
     with pytest.raises(leasemq.NotDone, match=first.id):
-        steps.send(sender._pipeline().call(request))
+        steps.send(sender._request_queue().call(request))
 
 
 @pytest.mark.parametrize("name", ALL_CALLS)
@@ -187,7 +187,7 @@ def test_a_wait_outlasts_an_outage_but_a_wrong_address_fails(project, broker):
         sender.status(sent)
         sender._timeout = 1
         waiting = pool.submit(sender.wait, sent)
-        wait_for(lambda: sender._pipeline()._exchange._in_flight, "the wait to be sent")
+        wait_for(lambda: sender._request_queue()._exchange._in_flight, "the wait to be sent")
         broker.kill()
         for call in (blocking, in_event_loop):
             with pytest.raises(leasemq.Unavailable, match=broker.addr):
@@ -213,7 +213,7 @@ def test_a_cancelled_wait_is_freed_at_once(sender):
     async def give_up():
         task = asyncio.create_task(sender.await_result(sent))
         await asyncio.to_thread(until_waiting, sender)
-        exchange = sender._pipeline()._exchange
+        exchange = sender._request_queue()._exchange
         (request_id,) = exchange._in_flight
         task.cancel()
         return exchange, request_id
@@ -227,10 +227,10 @@ def test_a_cancelled_wait_is_freed_at_once(sender):
 
 
 def test_the_details_of_an_answer():
-    ended = _jobwire.parse_wait(answer("WAIT answer with details")[1])
+    ended = jobwire.parse_wait(answer("WAIT answer with details")[1])
     assert (ended.output_cut, ended.ran_seconds, ended.consumer) == (True, 1.5, "host-3:9921")
     assert ended.ended_at.timestamp() == 1_766_570_000
-    watch = _tracking._Watch(ended.job, 0, 0, follow=False)
+    watch = tracking._Watch(ended.job, 0, 0, follow=False)
     with pytest.raises(leasemq.WaitTimeout, match="it is ready, and the group inference is paused"):
         watch.check_deadline(watch.accept(answer("WAIT answer with a holdup")[1]))
 
@@ -240,7 +240,7 @@ def test_a_wait_leaves_a_frozen_leader(project, broker, sender):
 
     def node(client):
         with socket.create_connection(broker.addr.split(":")) as upstream:
-            while (request := read_frame(client))[3] != _wire.WAIT:
+            while (request := read_frame(client))[3] != wire.WAIT:
                 client.sendall(exchange(upstream, request))
             frozen.set()
             while True:
@@ -280,5 +280,5 @@ else:
 def test_truncated_answers_are_protocol_errors():
     body = answer("WAIT answer")[1]
     for length in range(len(body)):
-        with pytest.raises(_wire.ProtocolError):
-            _jobwire.parse_wait(body[:length])
+        with pytest.raises(wire.ProtocolError):
+            jobwire.parse_wait(body[:length])

@@ -7,9 +7,10 @@ from datetime import datetime, timedelta, timezone
 import pytest
 from conftest import ROOT
 
-from leasemq import Message, Sent, _wire
-from leasemq._scram import Scram
-from leasemq._wire import ProtocolError, Status
+from leasemq import Message, Sent
+from leasemq._sender import wire
+from leasemq._sender.scram import Scram
+from leasemq._sender.wire import ProtocolError, Status
 
 
 def vector(name):
@@ -19,23 +20,23 @@ def vector(name):
 
 
 def answer(name):
-    header, body = _wire.parse_header(vector(name)[:24]), vector(name)[24:]
+    header, body = wire.parse_header(vector(name)[:24]), vector(name)[24:]
     assert header.body_bytes == len(body)
     return header, body
 
 
 def send_frame(messages, flags=0):
-    return _wire.frame(_wire.SEND, flags, 7, _wire.send_request("orders", messages))
+    return wire.frame(wire.SEND, flags, 7, wire.send_request("orders", messages))
 
 
 def unnumbered(message):
-    encoded = _wire.encode_message(message)
+    encoded = wire.encode_message(message)
     return encoded.head + encoded.rest
 
 
 def test_send_with_fields_and_properties():
     first = Message("hello", tag="paid", key="order-17", properties={"trace": "abc"})
-    frame = send_frame([unnumbered(first), unnumbered(Message(b"", properties={"p": ""}))], _wire.FLAG_CREATE)
+    frame = send_frame([unnumbered(first), unnumbered(Message(b"", properties={"p": ""}))], wire.FLAG_CREATE)
     # The vector sets the request's producer id and sequence, which a client must leave zero.
     assert frame == vector("SEND request").replace(struct.pack("<QQ", 77, 1001), bytes(16))
 
@@ -53,7 +54,7 @@ def test_send_for_a_calendar_time():
 
 
 def test_send_with_numbers():
-    encoded = [_wire.encode_message(Message(body)) for body in "ab"]
+    encoded = [wire.encode_message(Message(body)) for body in "ab"]
     messages = [message.numbered(1230066625199609624, i) for i, message in enumerate(encoded, 1)]
     assert send_frame(messages) == vector("SEND request with numbered messages")
     assert encoded[0].entry_bytes() == 4 + len(messages[0])
@@ -63,38 +64,38 @@ def test_send_with_everything():
     body = bytes.fromhex("781468656c6c6f201106150062")
     keys = {"key": "k", "order_key": "order-17", "unique_key": "17/paid"}
     message = Message(body, tag="paid", properties={"trace": "abc"}, delay=1, **keys)
-    encoded = bytearray(_wire.encode_message(message).numbered(7, 8))
+    encoded = bytearray(wire.encode_message(message).numbered(7, 8))
     encoded[0], encoded[12] = 2, 120  # the vector's body is compressed, and this sender does not compress
     assert send_frame([bytes(encoded)]) == vector("SEND request with a message that has everything")
 
 
 def test_send_answers():
-    sent, refused = _wire.parse_send(answer("SEND answer")[1], 2)
+    sent, refused = wire.parse_send(answer("SEND answer")[1], 2)
     assert (sent, refused.status) == (Sent("6553f100-0000000000001000", 5, 41), Status.TOO_LARGE)
-    (refused,) = _wire.parse_send(answer("SEND answer with REFUSAL")[1], 1)
+    (refused,) = wire.parse_send(answer("SEND answer with REFUSAL")[1], 1)
     assert str(refused.refused()) == "LIMIT_EXCEEDED: the topic is full"
-    (delayed,) = _wire.parse_send(answer("SEND answer with a delayed message")[1], 1)
+    (delayed,) = wire.parse_send(answer("SEND answer with a delayed message")[1], 1)
     assert delayed == Sent("43424140-4f4e4d4c4b4a4948", 5, 0)
-    assert [r.duplicate for r in _wire.parse_send(answer("SEND answer with DUPLICATES")[1], 2)] == [False, True]
+    assert [r.duplicate for r in wire.parse_send(answer("SEND answer with DUPLICATES")[1], 2)] == [False, True]
 
 
 def test_hello():
     # The vector sets the field auth, which a client must leave empty.
     expected = vector("HELLO request")[24:].replace(b"\x01\x02\x08", b"\x01\x01\x08").replace(b"\2\0\xde\xad", b"\0\0")
-    assert _wire.hello_request(72623859790382856, "shop/1.4") == expected
-    assert _wire.parse_hello(answer("HELLO answer")[1]) == (16, 8388608, 4194304, 4194304)
+    assert wire.hello_request(72623859790382856, "shop/1.4") == expected
+    assert wire.parse_hello(answer("HELLO answer")[1]) == (16, 8388608, 4194304, 4194304)
 
 
 def test_login():
-    request = _wire.login_request("SCRAM-SHA-256", Scram("shop", "x", b"5UyVU7").first_message())
-    assert _wire.frame(_wire.LOGIN, 0, 7, request) == vector("LOGIN request")
-    assert _wire.parse_login(answer("LOGIN answer")[1]) == (True, b"v=AQID")
+    request = wire.login_request("SCRAM-SHA-256", Scram("shop", "x", b"5UyVU7").first_message())
+    assert wire.frame(wire.LOGIN, 0, 7, request) == vector("LOGIN request")
+    assert wire.parse_login(answer("LOGIN answer")[1]) == (True, b"v=AQID")
 
 
 def test_goodbye():
     header, body = answer("GOODBYE push")
-    assert (header.opcode, header.flags) == (_wire.GOODBYE, _wire.FLAG_PUSH)
-    assert str(_wire.parse_error(header.status, body)) == "BAD_FRAME: the frame begins with 47 45, not with 'L' 'Q'"
+    assert (header.opcode, header.flags) == (wire.GOODBYE, wire.FLAG_PUSH)
+    assert str(wire.parse_error(header.status, body)) == "BAD_FRAME: the frame begins with 47 45, not with 'L' 'Q'"
 
 
 def test_constants_are_those_of_the_specification():
@@ -102,16 +103,16 @@ def test_constants_are_those_of_the_specification():
     for status in Status:
         assert f"| {status.value} | {status.name} |" in page
     for feature in ("REFUSAL", "LOGIN", "CLUSTER", "DUPLICATES", "ENDINGS", "PRIORITIES", "ANSWERED"):
-        assert f"| {getattr(_wire, 'FEATURE_' + feature)} | {feature} |" in page
+        assert f"| {getattr(wire, 'FEATURE_' + feature)} | {feature} |" in page
 
 
 def test_truncated_answers_are_protocol_errors():
     body = answer("SEND answer")[1]
     for length in range(len(body)):
         with pytest.raises(ProtocolError):
-            _wire.parse_send(body[:length], 2)
+            wire.parse_send(body[:length], 2)
     with pytest.raises(ProtocolError):
-        _wire.parse_header(vector("SEND answer")[:16] + b"\xff" * 8)
+        wire.parse_header(vector("SEND answer")[:16] + b"\xff" * 8)
 
 
 def test_scram_example_of_rfc_7677():

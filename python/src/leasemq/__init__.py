@@ -27,7 +27,7 @@ from ._errors import (
 from ._job import Job, current_job
 from ._message import JobState, Message, Priority, Sending, Sent
 from ._result import Chunk, JobStatus, Result
-from ._sender import Sender
+from ._sender.sender import Sender
 from ._task import AsyncTask, Task, TaskJob, TaskSender
 from ._version import __version__
 

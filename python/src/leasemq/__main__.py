@@ -20,10 +20,10 @@ from __future__ import annotations
 
 import sys
 
-from . import _launch
 from ._errors import BinaryNotFound
-from ._launch import UsageError
 from ._version import __version__
+from ._worker import launch
+from ._worker.launch import UsageError
 
 
 def main(arguments: list[str]) -> int:
@@ -37,7 +37,7 @@ def main(arguments: list[str]) -> int:
         if not arguments or arguments[0].startswith("-"):
             raise UsageError("the first argument must name the App, as in: python -m leasemq worker:app --workers 2")
         target, *flags = arguments
-        _launch.run(lambda: (_launch.import_app(target), []), target, flags)
+        launch.run(lambda: (launch.import_app(target), []), target, flags)
     except (UsageError, BinaryNotFound) as error:
         print(f"leasemq: {error}", file=sys.stderr)
         return 2 if isinstance(error, UsageError) else 1

@@ -13,7 +13,7 @@ from . import _rules
 from ._definition import DEFAULT_TOPIC, Definition
 from ._job import Job
 from ._message import Duration, Priority, check_name, milliseconds
-from ._sender import Sender
+from ._sender.sender import Sender
 from ._signature import check_function, check_signature
 from ._task import AsyncTask, RemoteTaskDecorator, Task, TaskDecorator, TaskSender
 

@@ -10,13 +10,13 @@ from contextlib import contextmanager
 from datetime import datetime
 from typing import Any, Generic, ParamSpec, Protocol, TypeVar, overload
 
-from . import _tracking
 from ._definition import Definition
 from ._errors import NoResult, Refused
 from ._job import Job, running_job
 from ._message import Duration, Message, Priority
 from ._result import Chunk, JobStatus, Result
-from ._sender import Sender
+from ._sender import tracking
+from ._sender.sender import Sender
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
@@ -42,20 +42,20 @@ class TaskJob(Generic[_R]):
         Raises WaitTimeout after ``timeout``, NotDone if the job is dead or cancelled, NoResult if the result was
         discarded or has expired, and ValueError if the result does not fit the task's return annotation.
         """
-        return self._decode(self._ask(functools.partial(_tracking.wait, end_by=_tracking.deadline(timeout))))
+        return self._decode(self._ask(functools.partial(tracking.wait, end_by=tracking.deadline(timeout))))
 
     async def await_result(self, timeout: Duration | None = None) -> _R:
         """Like wait, without blocking the event loop."""
-        wait = functools.partial(_tracking.wait, end_by=_tracking.deadline(timeout))
+        wait = functools.partial(tracking.wait, end_by=tracking.deadline(timeout))
         return self._decode(await self._aask(wait))
 
     def status(self) -> JobStatus:
         """Returns the job's state, without waiting for it."""
-        return self._ask(_tracking.status)
+        return self._ask(tracking.status)
 
     async def astatus(self) -> JobStatus:
         """Like status, without blocking the event loop."""
-        return await self._aask(_tracking.status)
+        return await self._aask(tracking.status)
 
     def follow(self, timeout: Duration | None = None) -> Iterator[Chunk]:
         """Yields the job's live output until the job is done."""
@@ -74,7 +74,7 @@ class TaskJob(Generic[_R]):
         """Like cancel, without blocking the event loop."""
         return await self._sender.acancel(self.id)
 
-    def _ask(self, steps: Callable[..., _tracking.Steps[_T]]) -> _T:
+    def _ask(self, steps: Callable[..., tracking.Steps[_T]]) -> _T:
         group = ""
         while True:
             try:
@@ -82,7 +82,7 @@ class TaskJob(Generic[_R]):
             except Refused as error:
                 group = self._group_after(error, group)
 
-    async def _aask(self, steps: Callable[..., _tracking.Steps[_T]]) -> _T:
+    async def _aask(self, steps: Callable[..., tracking.Steps[_T]]) -> _T:
         group = ""
         while True:
             try:
@@ -90,9 +90,9 @@ class TaskJob(Generic[_R]):
             except Refused as error:
                 group = self._group_after(error, group)
 
-    def _start(self, steps: Callable[..., _tracking.Steps[_T]], group: str) -> _tracking.Steps[_T]:
+    def _start(self, steps: Callable[..., tracking.Steps[_T]], group: str) -> tracking.Steps[_T]:
         topic = self._task.topic
-        return steps(_tracking.job_ref(self.id, topic, "", group), patience=self._sender._timeout, only_group=topic)
+        return steps(tracking.job_ref(self.id, topic, "", group), patience=self._sender._timeout, only_group=topic)
 
     def _group_after(self, error: Refused, group: str) -> str:
         """Returns the group to name in a second request, or raises the error.

@@ -13,15 +13,16 @@ from opentelemetry import context, propagate, trace
 from opentelemetry.propagators.textmap import TextMapPropagator
 from opentelemetry.trace import Link, Span, SpanKind, StatusCode
 
-from . import _settings, _wire
+from . import _settings
 from ._app import App
-from ._call import Attempt
 from ._errors import BatchError, OutcomeUnknown, Refused, Unavailable
 from ._job import Job
 from ._message import Message, Sending, Sent
-from ._outcome import first_unexpected
-from ._sender import Sender
+from ._sender import wire
+from ._sender.sender import Sender
 from ._version import __version__
+from ._worker.call import Attempt
+from ._worker.errorgroups import first_unexpected
 
 __all__ = ["instrument"]
 
@@ -141,7 +142,7 @@ class _Hooks:
             return message
         traced = replace(message, properties={**carried, **own})
         try:
-            _wire._encode_properties(traced)
+            wire._encode_properties(traced)
         except ValueError:
             return message
         return traced

@@ -18,8 +18,8 @@ from pathlib import Path
 
 from . import _binary, _settings
 from ._errors import Error
-from ._inline import InlineQueue, inline
-from ._sender import Sender
+from ._inline.queue import InlineQueue, inline
+from ._sender.sender import Sender
 
 __all__ = ["Broker", "InlineQueue", "inline"]
 

@@ -18,11 +18,12 @@ from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
 from django.tasks.signals import task_enqueued
 from django.utils import timezone
 
-from .. import _history, _jobwire
 from .._definition import CannotRun
 from .._errors import JobNotFound, NoResult
 from .._message import Priority, check_name
 from .._result import Result
+from .._sender import jobwire
+from .._sender.history import History, read_history
 from . import _tasks
 from ._options import Options
 
@@ -81,11 +82,11 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         """Raises TaskResultDoesNotExist, or the errors of leasemq.Sender.status if the broker cannot be asked."""
         app = self._options.app
         try:
-            id = _jobwire.parse_id(str(result_id))
+            id = jobwire.parse_id(str(result_id))
         except ValueError as error:
             raise TaskResultDoesNotExist(str(error)) from None
         try:
-            history = app._finish(_history.read(id, app._timeout))
+            history = app._finish(read_history(id, app._timeout))
             result = self._result_of(history)
             if result.status == TaskResultStatus.SUCCESSFUL:
                 _tasks.update(result, _return_value=_return_value(history))
@@ -105,8 +106,8 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         """Returns the state of a job that has not started. Raises CannotRun."""
         return _tasks.decode(task, id, self.alias, topic.removeprefix(self._options.topic_prefix), body)
 
-    def _result_of(self, history: _history.History) -> TaskResult:
-        answer, id = history.answer, _jobwire.format_id(history.answer.job.id)
+    def _result_of(self, history: History) -> TaskResult:
+        answer, id = history.answer, jobwire.format_id(history.answer.job.id)
         task = _tasks.find(history.tag) if answer.job.topic.startswith(self._options.topic_prefix) else None
         if task is None:
             raise JobNotFound(f"the job {id} does not belong to a task of this backend that this process has imported")
@@ -145,10 +146,10 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         return result
 
 
-def _return_value(history: _history.History) -> object:
+def _return_value(history: History) -> object:
     answer = history.answer
-    id = _jobwire.format_id(answer.job.id)
-    if answer.result_kind != _jobwire.RESULT_STORED:  # a worker stores even None
+    id = jobwire.format_id(answer.job.id)
+    if answer.result_kind != jobwire.RESULT_STORED:  # a worker stores even None
         reason = answer.result.decode(errors="replace") or "it has expired"
         raise NoResult(f"the job {id} is done, but its result is gone: {reason}")
     return Result(id, answer.result).json()

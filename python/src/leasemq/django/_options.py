@@ -8,10 +8,10 @@ from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 
-from .. import _launch
 from .._app import App
 from .._definition import check_retries
-from .._sender import Sender
+from .._sender.sender import Sender
+from .._worker import launch
 
 _CONNECTION = list(inspect.signature(Sender).parameters)
 _DEFAULTS: dict[str, object] = {"app": None, "topic_prefix": "django-", "retries": 0, "concurrency": 1, "rules": {}}
@@ -35,8 +35,8 @@ class Options:
                 raise ValueError(f"with app, pass {next(iter(connection))} to that App instead")
             check_retries(self.retries)
             self.configure(App(), self.topic_prefix + "default")
-            self.app = _launch.import_app(values["app"]) if values["app"] else _shared_app(connection)
-        except (TypeError, ValueError, _launch.UsageError) as error:
+            self.app = launch.import_app(values["app"]) if values["app"] else _shared_app(connection)
+        except (TypeError, ValueError, launch.UsageError) as error:
             raise ImproperlyConfigured(f"TASKS[{alias!r}]['OPTIONS']: {error}") from None
 
     def configure(self, app: App, topic: str) -> None:

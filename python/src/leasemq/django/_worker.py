@@ -16,13 +16,13 @@ from django.utils import timezone
 from django.utils.json import normalize_json
 
 from .._app import App
-from .._call import Attempt, check_result_size
 from .._definition import Definition
 from .._errors import Duplicate
 from .._job import Job
-from .._launch import UsageError
 from .._message import to_json
-from .._outcome import choose, first_unexpected, reason_of
+from .._worker.call import Attempt, check_result_size
+from .._worker.errorgroups import choose, first_unexpected, reason_of
+from .._worker.launch import UsageError
 from . import _tasks
 from ._backend import Backend
 

@@ -8,9 +8,9 @@ from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError, CommandParser
 
-from .... import _launch
 from ...._app import App
 from ...._errors import BinaryNotFound
+from ...._worker import launch
 from ..._modules import import_task_modules
 
 
@@ -40,14 +40,14 @@ class Command(BaseCommand):  # type: ignore[misc]
             if app is None:
                 return _load_backend(backend, queue)
             if queue:
-                raise _launch.UsageError("an App has no queues; use --topic with --app")
+                raise launch.UsageError("an App has no queues; use --topic with --app")
             import_task_modules()
-            return _launch.import_app(app), []
+            return launch.import_app(app), []
 
         try:
-            _launch.run(load, app or backend, flags)
-        except (_launch.UsageError, BinaryNotFound) as error:
-            raise CommandError(error, returncode=2 if isinstance(error, _launch.UsageError) else 1) from None
+            launch.run(load, app or backend, flags)
+        except (launch.UsageError, BinaryNotFound) as error:
+            raise CommandError(error, returncode=2 if isinstance(error, launch.UsageError) else 1) from None
 
 
 def _load_backend(alias: str, queues: list[str]) -> tuple[App, list[str]]:
@@ -56,5 +56,5 @@ def _load_backend(alias: str, queues: list[str]) -> tuple[App, list[str]]:
     except ModuleNotFoundError as error:
         if error.name != "django.tasks":
             raise
-        raise _launch.UsageError("Django's own tasks need Django 6.0; to run a leasemq.App, pass --app") from None
+        raise launch.UsageError("Django's own tasks need Django 6.0; to run a leasemq.App, pass --app") from None
     return load(alias, queues)

@@ -16,8 +16,9 @@ import time
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
-from . import _process, _wire
-from ._connection import IDLE_SECONDS, READ_BYTES, WOULD_BLOCK
+from .._green import has_green_threads
+from . import wire
+from .connection import IDLE_SECONDS, READ_BYTES, WOULD_BLOCK
 
 _T = TypeVar("_T")
 
@@ -46,7 +47,7 @@ class Loan(Generic[_T]):
             return None
         if bell >= 0:
             poller.register(bell, select.POLLIN)
-        frame, data = _wire.frame(opcode, flags, request_id, body), b""
+        frame, data = wire.frame(opcode, flags, request_id, body), b""
         self.written = True
         try:
             if self.socket.send(frame) < len(frame):
@@ -61,7 +62,7 @@ class Loan(Generic[_T]):
                 raise
             return None
         self.received = data
-        return _wire.only_answer(data, opcode, request_id)
+        return wire.only_answer(data, opcode, request_id)
 
 
 class Lender(Generic[_T]):
@@ -81,7 +82,7 @@ class Lender(Generic[_T]):
         Returns the loan whose request the thread has to finish, if any. Unless that loan is marked as returned, its
         socket now belongs to the borrower. The caller holds the lock.
         """
-        self._socket = connected if hasattr(select, "poll") and not _process.has_green_threads() else None
+        self._socket = connected if hasattr(select, "poll") and not has_green_threads() else None
         self._used_at = time.monotonic()
         while not (self.loan.returned if self.loan else self._is_needed()):
             until = self.loan.expires_at if self.loan else self._used_at + IDLE_SECONDS

@@ -2,7 +2,7 @@
 
 One thread reads the lines of ``leasemq work``. A ``def`` handler has threads of its own, and all ``async def`` handlers
 share one event loop. The tasks of a topic count as one handler, which is ``async def`` only if all of them are.
-Whichever thread finishes a job writes its outcome. The thread of a quick handler may borrow the reader's role (Inbox).
+Whichever thread finishes a job writes its outcome. A quick handler's thread may borrow the reader's role (JobQueue).
 
 The main thread has imported the application and runs its hooks, so it has the thread-local state that they have set up.
 If the process has only one handler thread, the main thread is that thread. Otherwise it runs the event loop.
@@ -18,14 +18,15 @@ from concurrent.futures import Future
 from functools import partial
 from typing import Any
 
-from . import _djangodb, _process
-from ._app import Registry, Subscription
-from ._call import Attempt, Call, Ending
-from ._channel import Channel
-from ._errors import Cancelled, Postpone
-from ._inbox import BatchInbox, Inbox
-from ._job import running_job
-from ._loop import EventLoop
+from .._app import Registry, Subscription
+from .._errors import Cancelled, Postpone
+from .._green import has_green_threads
+from .._job import running_job
+from . import djangohooks, process
+from .call import Attempt, Call, Ending
+from .channel import Channel
+from .eventloop import EventLoop
+from .jobqueue import BatchQueue, JobQueue
 
 _NO_ASYNC = "cannot run after gevent or eventlet has patched threading; make it a def, or remove the patch"
 
@@ -36,7 +37,7 @@ class UsageError(Exception):
 
 def check_green_threads(subscriptions: Collection[Subscription]) -> None:
     """Refuses ``async def`` handlers among greenlets, all of which would take the running event loop for their own."""
-    if not _process.has_green_threads():
+    if not has_green_threads():
         return
     for subscription in subscriptions:
         for task in subscription.tasks.values():
@@ -77,17 +78,17 @@ class _Worker:
         # A job may import a module that defines tasks, which replaces their subscription in the registry.
         self._subscriptions = {(s.topic, s.group): s for s in subscriptions}
         self._loop = loop
-        self._green = _process.has_green_threads()
+        self._green = has_green_threads()
         self._channel = Channel(self._green, features)
         self._stopped: Future[None] = Future()
         self._input_ended = False
         self._attempts: dict[int, Attempt] = {}
-        self._inboxes = {  # of the handlers that have threads
-            s: BatchInbox(s.batch) if s.batch else Inbox()
+        self._queues = {  # of the handlers that have threads
+            s: BatchQueue(s.batch) if s.batch else JobQueue()
             for s in self._subscriptions.values()
             if s.batch or not s.is_async
         }
-        around = _djangodb.hooks() + registry.around
+        around = djangohooks.hooks() + registry.around
         self._hooks = [hook for hook, _ in around]
         self._def_hooks = [hook for hook, is_async in around if not is_async]
         self._async_hooks = [hook for hook, is_async in around if is_async]
@@ -101,11 +102,11 @@ class _Worker:
         else:
             self._start_threads()
         self._report_ready()
-        _process.start_thread("leasemq reader", self._read)
+        process.start_thread("leasemq reader", self._read)
         if in_main_thread:
             if not self._green:
                 self._loop.move_to_background()
-            self._serve_inbox(first)
+            self._serve_queue(first)
             self._loop.move_to_foreground()
         elif self._green:
             self._stopped.result()
@@ -118,12 +119,12 @@ class _Worker:
         def run_thread(subscription: Subscription, prepared: Future[None]) -> None:
             self._prepare_thread(subscription)
             prepared.set_result(None)
-            self._serve_inbox(subscription)
+            self._serve_queue(subscription)
 
-        for subscription in self._inboxes:
+        for subscription in self._queues:
             prepared: list[Future[None]] = [Future() for _ in range(subscription.concurrency)]
             for i, future in enumerate(prepared):
-                _process.start_thread(f"{subscription.topic}-{i}", run_thread, subscription, future)
+                process.start_thread(f"{subscription.topic}-{i}", run_thread, subscription, future)
             for future in prepared:
                 future.result()
 
@@ -149,18 +150,18 @@ class _Worker:
             for t in s.tasks.values()
             if t.cron is not None
         ]
-        catches = "retire" in self._channel.features and _process.catch_shutdown_signals(retire)
+        catches = "retire" in self._channel.features and process.catch_shutdown_signals(retire)
         self._channel.write(
             {"type": "ready", "subscriptions": entries, "schedules": schedules, "catches_sigterm": catches}
         )
 
     def _read(self) -> None:
-        borrowers = [inbox for inbox in self._inboxes.values() if isinstance(inbox, Inbox) and not self._green]
+        borrowers = [queue for queue in self._queues.values() if isinstance(queue, JobQueue) and not self._green]
         # An async job inherits the context of the reader, which must not have the variables of a def handler.
-        context = _process.copy_context()
+        context = process.copy_context()
         while self._read_lines():
-            for inbox in borrowers:
-                inbox.lend_if_quick(lambda: context.run(self._read_lines))
+            for queue in borrowers:
+                queue.lend_if_quick(lambda: context.run(self._read_lines))
 
     def _read_lines(self) -> bool:
         """Waits for lines and handles them. Returns False, without reading, once the stop line has been read."""
@@ -178,15 +179,15 @@ class _Worker:
             elif line["type"] == "stop":
                 self._input_ended = True
                 self._stopped.set_result(None)
-                for inbox in self._inboxes.values():
-                    inbox.close()
+                for queue in self._queues.values():
+                    queue.close()
         return True
 
     def _accept(self, line: dict[str, Any]) -> None:
         subscription = self._subscriptions[line["topic"], line["group"]]
         attempt = self._attempts[line["job"]] = Attempt(self._channel, subscription, line)
-        if inbox := self._inboxes.get(subscription):
-            inbox.put(attempt)
+        if queue := self._queues.get(subscription):
+            queue.put(attempt)
         else:
             call = Call([attempt])
             self._loop.start(call, self._hooks, None, partial(self._finish, call))
@@ -194,26 +195,26 @@ class _Worker:
     def _cancel(self, line: dict[str, Any]) -> None:
         if attempt := self._attempts.get(line["job"]):
             attempt.cause = line["cause"]
-            inbox = self._inboxes.get(attempt.subscription)
-            if isinstance(inbox, BatchInbox) and inbox.remove(attempt):
+            queue = self._queues.get(attempt.subscription)
+            if isinstance(queue, BatchQueue) and queue.remove(attempt):
                 self._report(attempt, Cancelled(attempt.cause))
             elif not self._green:
                 self._loop.cancel(attempt)
 
-    def _serve_inbox(self, subscription: Subscription) -> None:
-        inbox = self._inboxes[subscription]
-        for attempts in inbox.calls():
+    def _serve_queue(self, subscription: Subscription) -> None:
+        queue = self._queues[subscription]
+        for attempts in queue.calls():
             call = Call(attempts)
             running_job.set(call.job)
-            self._finish(call, self._run_timed(call, inbox))
+            self._finish(call, self._run_timed(call, queue))
             running_job.set(None)
             del attempts, call  # an idle thread must not keep the bodies
 
-    def _run_timed(self, call: Call, inbox: Inbox | BatchInbox) -> Ending:
+    def _run_timed(self, call: Call, queue: JobQueue | BatchQueue) -> Ending:
         began = time.perf_counter()
         ending = self._loop.run(call, self._hooks, None) if call.is_async else call.run(self._def_hooks, self._wait)
-        if isinstance(inbox, Inbox):
-            inbox.note_call(time.perf_counter() - began)
+        if isinstance(queue, JobQueue):
+            queue.note_call(time.perf_counter() - began)
         return ending
 
     def _wait(self, call: Call, started: Awaitable[object]) -> Ending:
@@ -227,14 +228,14 @@ class _Worker:
             for i, attempt in enumerate(call.attempts):
                 self._report(attempt, errors[i], call.result(ending, i))
             return
-        inbox = self._inboxes[call.subscription]
-        assert isinstance(inbox, BatchInbox)
+        queue = self._queues[call.subscription]
+        assert isinstance(queue, BatchQueue)
         alone, released = call.split()
         for attempt in released:
             self._report(attempt, Postpone(0))
-        inbox.isolate(alone)
+        queue.isolate(alone)
         for attempt in alone:
-            if attempt.cause and inbox.remove(attempt):
+            if attempt.cause and queue.remove(attempt):
                 self._report(attempt, Cancelled(attempt.cause))
 
     def _report(self, attempt: Attempt, error: BaseException | None, result: object = None) -> None:

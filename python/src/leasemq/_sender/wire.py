@@ -9,8 +9,8 @@ from datetime import datetime
 from enum import IntEnum
 from typing import NamedTuple
 
-from ._errors import Refused
-from ._message import Message, Sent, check_priority, milliseconds, to_bytes
+from .._errors import Refused
+from .._message import Message, Sent, check_priority, milliseconds, to_bytes
 
 HELLO, SEND, RECALL, CANCEL, WAIT, LOGIN, GOODBYE = 1, 5, 13, 23, 29, 50, 143
 PEEK, FIND_MESSAGE, SHOW_ATTEMPTS, PEEK_DELAYED = 14, 17, 19, 114

@@ -15,11 +15,12 @@ from collections.abc import Callable, Sequence
 from itertools import pairwise
 from typing import NoReturn
 
-from . import _settings, _worker
-from ._app import App, Registry, Subscription
-from ._binary import find_binary
-from ._channel import hide_descriptors
-from ._worker import UsageError
+from .. import _settings
+from .._app import App, Registry, Subscription
+from .._binary import find_binary
+from . import serve
+from .channel import hide_descriptors
+from .serve import UsageError
 
 __all__ = ["UsageError", "import_app", "run"]
 
@@ -53,7 +54,7 @@ def run(load: Callable[[], tuple[App, Sequence[str]]], name: str, flags: Sequenc
         app = _load_checked(load, name, selection)
         # Handlers send to the broker that their jobs come from, even if a flag has overridden the App's address.
         app._reconfigure({name: value for name, value in app._given.items() if name not in os.environ})
-        _worker.run(app._registry, selection.apply, features)
+        serve.run(app._registry, selection.apply, features)
         return
     binary = find_binary()
     app = _load_checked(load, name, selection)
@@ -89,7 +90,7 @@ def _load_checked(load: Callable[[], tuple[App, Sequence[str]]], name: str, sele
     except TypeError as error:
         raise UsageError(str(error)) from None
     selection.topics += topics
-    _worker.check_green_threads(selection.apply(app._registry))
+    serve.check_green_threads(selection.apply(app._registry))
     return app
 
 

@@ -10,21 +10,22 @@ import sys
 import time
 from collections.abc import Mapping
 
-from . import _scram, _settings, _wire
-from ._version import __version__
-from ._wire import ProtocolError, Status, StatusError
+from .. import _settings
+from .._version import __version__
+from . import scram, wire
+from .wire import ProtocolError, Status, StatusError
 
 _FEATURES = (
-    _wire.FEATURE_REFUSAL
-    | _wire.FEATURE_LOGIN
-    | _wire.FEATURE_DUPLICATES
-    | _wire.FEATURE_CLUSTER
-    | _wire.FEATURE_ENDINGS
-    | _wire.FEATURE_PRIORITIES
-    | _wire.FEATURE_SUPERSEDE
-    | _wire.FEATURE_ANSWERED
-    | _wire.FEATURE_WAIT_DETAILS
-    | _wire.FEATURE_HISTORIES
+    wire.FEATURE_REFUSAL
+    | wire.FEATURE_LOGIN
+    | wire.FEATURE_DUPLICATES
+    | wire.FEATURE_CLUSTER
+    | wire.FEATURE_ENDINGS
+    | wire.FEATURE_PRIORITIES
+    | wire.FEATURE_SUPERSEDE
+    | wire.FEATURE_ANSWERED
+    | wire.FEATURE_WAIT_DETAILS
+    | wire.FEATURE_HISTORIES
 )
 
 # A frozen node neither refuses nor closes connections. These limits keep a fail-over below 3 s.
@@ -63,7 +64,7 @@ class Connection:
         self._patience = _NEXT_ADDRESS_SECONDS
         self._cluster = False  # remembered across connections
         self._probing = False
-        self.limits = _wire.Hello(0, _wire.MAX_FRAME_BYTES, _wire.MAX_BODY_BYTES, 0)
+        self.limits = wire.Hello(0, wire.MAX_FRAME_BYTES, wire.MAX_BODY_BYTES, 0)
 
     def open(self, settings: Mapping[str, str], timeout: float) -> None:
         """Connects to the first address that answers, and logs in. Raises ValueError for settings that cannot work."""
@@ -72,12 +73,12 @@ class Connection:
         context = _settings.tls_context(settings)
         try:
             self._greet_any(addresses, context, settings.get(_settings.SERVER_NAME), timeout)
-            if self.limits.features & _wire.FEATURE_LOGIN:
+            if self.limits.features & wire.FEATURE_LOGIN:
                 self._log_in(settings, timeout)
         except BaseException:
             self.close()
             raise
-        self._probing = bool(self.limits.features & _wire.FEATURE_CLUSTER)
+        self._probing = bool(self.limits.features & wire.FEATURE_CLUSTER)
         self._cluster |= self._probing
 
     def _greet_any(
@@ -110,11 +111,11 @@ class Connection:
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if context:
             self._socket = context.wrap_socket(self._socket, server_hostname=name or address[0])
-        self.limits = _wire.parse_hello(self.call(_wire.HELLO, _hello_request(), timeout))
-        if self.limits.features & _wire.FEATURE_SUPERSEDE:
+        self.limits = wire.parse_hello(self.call(wire.HELLO, _hello_request(), timeout))
+        if self.limits.features & wire.FEATURE_SUPERSEDE:
             # The broker closes the older connection, whose last request could otherwise be stored after newer ones.
-            hello = _wire.superseding_hello_request(_hello_request(), self._client_id, self._turn)
-            self.call(_wire.HELLO, hello, timeout)
+            hello = wire.superseding_hello_request(_hello_request(), self._client_id, self._turn)
+            self.call(wire.HELLO, hello, timeout)
 
     def close(self) -> None:
         """Closes the descriptor without a shutdown, so a forked child does not disturb its parent's connection."""
@@ -167,7 +168,7 @@ class Connection:
         """Sends a request and returns the body of its answer. The timeout applies to each write and read."""
         assert self._socket
         self._socket.settimeout(self._max_silence(timeout))
-        unsent = memoryview(_wire.frame(opcode, flags, self.next_request_id(), body))
+        unsent = memoryview(wire.frame(opcode, flags, self.next_request_id(), body))
         while unsent:  # sendall would apply the timeout to the whole frame
             unsent = unsent[self._socket.send(unsent[:_WRITE_BYTES]) :]
         return self.receive(opcode, timeout)
@@ -183,19 +184,19 @@ class Connection:
         while True:
             first = self._await_byte(deadline) if self._probing else b""
             self._socket.settimeout(self._max_silence(timeout))
-            header = _wire.parse_header(first + self._read(_wire.HEADER_BYTES - len(first)))
+            header = wire.parse_header(first + self._read(wire.HEADER_BYTES - len(first)))
             answer = self._read(header.body_bytes)
-            if header.opcode == _wire.GOODBYE:
-                error = _wire.parse_error(header.status, answer)
-                if opcode == _wire.SEND:  # a GOODBYE does not say what became of the request
+            if header.opcode == wire.GOODBYE:
+                error = wire.parse_error(header.status, answer)
+                if opcode == wire.SEND:  # a GOODBYE does not say what became of the request
                     raise ConnectionError(f"the broker closed the connection: {error}")
                 raise error
-            if header.flags & _wire.FLAG_PUSH or header.request_id == PROBE_ID:
+            if header.flags & wire.FLAG_PUSH or header.request_id == PROBE_ID:
                 continue
             if (header.opcode, header.request_id) != (opcode, self._request_id):
                 raise ProtocolError("the broker answered another request")
             if header.status != Status.OK:
-                raise _wire.parse_error(header.status, answer)
+                raise wire.parse_error(header.status, answer)
             return answer
 
     def _await_byte(self, deadline: float) -> bytes:
@@ -225,7 +226,7 @@ class Connection:
 
     def _log_in(self, settings: Mapping[str, str], timeout: float) -> None:
         def step(mechanism: str, data: bytes) -> tuple[bool, bytes]:
-            return _wire.parse_login(self.call(_wire.LOGIN, _wire.login_request(mechanism, data), timeout))
+            return wire.parse_login(self.call(wire.LOGIN, wire.login_request(mechanism, data), timeout))
 
         user = settings.get(_settings.USER)
         if not user and settings.get(_settings.CERT):
@@ -237,12 +238,12 @@ class Connection:
                 Status.LOGIN_REQUIRED,
                 f"the broker has users: set user and password, or {_settings.USER} and {_settings.PASSWORD_FILE}",
             )
-        scram = _scram.Scram(user, password)
-        done, challenge = step(_scram.MECHANISM, scram.first_message())
+        exchange = scram.Scram(user, password)
+        done, challenge = step(scram.MECHANISM, exchange.first_message())
         if done and not challenge:  # the last user was deleted after HELLO
             return
-        _, proof = step(_scram.MECHANISM, scram.final_message(challenge))
-        scram.verify(proof)
+        _, proof = step(scram.MECHANISM, exchange.final_message(challenge))
+        exchange.verify(proof)
 
 
 def is_permanent(error: Exception) -> bool:
@@ -253,10 +254,10 @@ def is_permanent(error: Exception) -> bool:
 
 
 def probe_frame() -> bytes:
-    return _wire.frame(_wire.HELLO, 0, PROBE_ID, _hello_request())
+    return wire.frame(wire.HELLO, 0, PROBE_ID, _hello_request())
 
 
 def _hello_request() -> bytes:
     program = os.path.basename(sys.argv[0] if sys.argv else "")
     info = f"Python {program} at {socket.gethostname()}, process {os.getpid()}, leasemq-python {__version__}"
-    return _wire.hello_request(_FEATURES, info)
+    return wire.hello_request(_FEATURES, info)

@@ -16,14 +16,14 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from . import _traceback
-from ._app import AroundHook, Subscription
-from ._channel import decode_job
-from ._definition import CannotRun, bind
-from ._errors import Cancelled, Duplicate, Postpone, Reject, Retry
-from ._job import CopiedLink, Link
-from ._message import to_bytes
-from ._outcome import choose, first_unexpected, reason_of
+from .._app import AroundHook, Subscription
+from .._definition import CannotRun, bind
+from .._errors import Cancelled, Duplicate, Postpone, Reject, Retry
+from .._job import CopiedLink, Link
+from .._message import to_bytes
+from . import errorplace
+from .channel import decode_job
+from .errorgroups import choose, first_unexpected, reason_of
 
 _MAX_TEXT_CHARACTERS = 1024
 _MAX_RESULT_BYTES = 256 << 10
@@ -137,7 +137,7 @@ class Attempt(Link):
             "" if isinstance(shown, Reject) else type(shown).__name__
         )
         handler = self.task.function if self.task else self.subscription.function
-        return {"error": ": ".join(filter(None, (name, _shorten(shown))))} | _traceback.describe(shown, error, handler)
+        return {"error": ": ".join(filter(None, (name, _shorten(shown))))} | errorplace.describe(shown, error, handler)
 
     def is_stopped_by(self, error: BaseException) -> bool:
         """Reports whether the exception is the handler's reaction to being stopped."""

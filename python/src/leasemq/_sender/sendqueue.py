@@ -2,7 +2,7 @@
 
 It has one SEND under way at a time. Messages that arrive meanwhile share the next request, and so share a flush of the
 broker's log. A message keeps its sequence number until it has a result, so the broker stores it once however often it
-is sent. While the thread is idle, a caller with one small message borrows its connection (_lender.py).
+is sent. While the thread is idle, a caller with one small message borrows its connection (lender.py).
 
 Each caller watches its own deadline, because the thread can be stuck where no timeout applies, as in a DNS lookup.
 """
@@ -19,8 +19,11 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
-from . import _interrupts, _settings, _wire
-from ._connection import (
+from .. import _interrupts, _settings
+from .._errors import Error, OutcomeUnknown, Refused, Unavailable
+from .._message import Sent
+from . import wire
+from .connection import (
     MAX_PAUSE_SECONDS,
     MIN_PAUSE_SECONDS,
     TEMPORARY,
@@ -28,10 +31,8 @@ from ._connection import (
     Connection,
     is_permanent,
 )
-from ._errors import Error, OutcomeUnknown, Refused, Unavailable
-from ._lender import MAX_REQUEST_BYTES, Lender, Loan
-from ._message import Sent
-from ._wire import Encoded, ProtocolError, Status, StatusError
+from .lender import MAX_REQUEST_BYTES, Lender, Loan
+from .wire import Encoded, ProtocolError, Status, StatusError
 
 Results = list[Sent | Error]
 
@@ -74,7 +75,7 @@ class _Call:
             self.wakers.pop()()
 
 
-class Outbox:
+class SendQueue:
     def __init__(self, settings: Mapping[str, str], timeout: float) -> None:
         self._settings = settings
         self._timeout = timeout
@@ -117,10 +118,10 @@ class Outbox:
             self._sequence += 1
             call.sequences, call.in_flight_end = [self._sequence], 1
         try:
-            request = _wire.send_request(call.topic, [message.numbered(self._producer, call.sequences[0])], answered)
-            if answer := loan.exchange(_wire.SEND, _wire.FLAG_CREATE, request_id, request, self._timeout / 2):
+            request = wire.send_request(call.topic, [message.numbered(self._producer, call.sequences[0])], answered)
+            if answer := loan.exchange(wire.SEND, wire.FLAG_CREATE, request_id, request, self._timeout / 2):
                 with contextlib.suppress(ProtocolError):  # the thread meets the error again, and reports it
-                    (result,) = _wire.parse_send(answer, 1)
+                    (result,) = wire.parse_send(answer, 1)
                     sent = result if isinstance(result, Sent) else None
         finally:
             with self._lock:
@@ -267,7 +268,7 @@ class Outbox:
         if self._resumed:
             (call, received), self._resumed = self._resumed, None
             timeout = max(min(self._timeout / 2, call.deadline - now), 0.001)
-            self._finish_request([(call, 0)], partial(self._connection.receive, _wire.SEND, timeout, received))
+            self._finish_request([(call, 0)], partial(self._connection.receive, wire.SEND, timeout, received))
             return
         for call in self._calls:
             if call.deadline <= now:
@@ -285,8 +286,8 @@ class Outbox:
         if not batch:
             return
         messages = [call.messages[i].numbered(self._producer, call.sequences[i]) for call, i in batch]
-        request = _wire.send_request(batch[0][0].topic, messages, answered)
-        self._finish_request(batch, partial(self._connection.call, _wire.SEND, request, timeout, _wire.FLAG_CREATE))
+        request = wire.send_request(batch[0][0].topic, messages, answered)
+        self._finish_request(batch, partial(self._connection.call, wire.SEND, request, timeout, wire.FLAG_CREATE))
 
     def _finish_request(self, batch: list[tuple[_Call, int]], get_answer: Callable[[], bytes]) -> None:
         try:
@@ -297,7 +298,7 @@ class Outbox:
 
     def _handle_answer(self, batch: list[tuple[_Call, int]], get_answer: Callable[[], bytes]) -> None:
         try:
-            results = _wire.parse_send(get_answer(), len(batch))
+            results = wire.parse_send(get_answer(), len(batch))
         except OSError:
             _mark_doubtful(batch)
             raise
@@ -319,16 +320,16 @@ class Outbox:
     def _take_batch(self) -> list[tuple[_Call, int]]:
         """Chooses and numbers the messages of the next request."""
         limits = self._connection.limits
-        limit = limits.max_frame_bytes - _wire.SEND_OVERHEAD_BYTES
+        limit = limits.max_frame_bytes - wire.SEND_OVERHEAD_BYTES
         # A batch within half of the body limit fits into a log segment.
-        room = min(limit, limits.max_body_bytes // 2, _TARGET_FRAME_BYTES) - _wire.SEND_OVERHEAD_BYTES
+        room = min(limit, limits.max_body_bytes // 2, _TARGET_FRAME_BYTES) - wire.SEND_OVERHEAD_BYTES
         batch: list[tuple[_Call, int]] = []
         for call in self._calls:
             if call.topic != self._calls[0].topic or not call.claim():
                 continue
             for i in range(len(call.results), len(call.messages)):
                 size = call.messages[i].entry_bytes()
-                if batch and (size + _wire.RECORD_OVERHEAD_BYTES > room or len(batch) == _wire.MAX_SEND_MESSAGES):
+                if batch and (size + wire.RECORD_OVERHEAD_BYTES > room or len(batch) == wire.MAX_SEND_MESSAGES):
                     return batch
                 if i == len(call.sequences):
                     self._sequence += 1
@@ -336,19 +337,19 @@ class Outbox:
                 if size > limit:
                     self._finish_one(call, Refused("TOO_LARGE", f"the message has {size} bytes; the limit is {limit}"))
                     continue
-                if call.messages[i].prioritized and not limits.features & _wire.FEATURE_PRIORITIES:
+                if call.messages[i].prioritized and not limits.features & wire.FEATURE_PRIORITIES:
                     if batch:  # the results of a call are recorded in the order of its messages
                         return batch
                     self._finish_one(call, Refused("UNSUPPORTED", "the broker is too old for priorities"))
                     continue
                 batch.append((call, i))
                 call.in_flight_end = i + 1
-                room -= size + _wire.RECORD_OVERHEAD_BYTES
+                room -= size + wire.RECORD_OVERHEAD_BYTES
         return batch
 
     def _answered_up_to(self) -> int:
         """Returns the sequence number up to which no message will be sent again, or 0 if the broker cannot use it."""
-        if not self._connection.limits.features & _wire.FEATURE_ANSWERED:
+        if not self._connection.limits.features & wire.FEATURE_ANSWERED:
             return 0
         unfinished = (c.sequences[len(c.results)] for c in self._calls if len(c.results) < len(c.sequences))
         return min(unfinished, default=self._sequence + 1) - 1

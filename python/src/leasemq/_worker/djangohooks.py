@@ -8,7 +8,7 @@ import sys
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 
-from ._app import AroundHook
+from .._app import AroundHook
 
 
 def hooks() -> list[tuple[AroundHook, bool]]:

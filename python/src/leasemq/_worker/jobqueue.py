@@ -9,8 +9,8 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial
 
-from ._app import Batch
-from ._call import Attempt
+from .._app import Batch
+from .call import Attempt
 
 _QUICK_SECONDS = 0.00005  # about what it costs to pass a job to another thread
 _LEND_AFTER_JOBS = 64
@@ -29,7 +29,7 @@ class _Loan:
         self.excess_seconds = 0.0  # by how much the latest calls were slower than quick ones
 
 
-class Inbox:
+class JobQueue:
     """Hands out one job at a time. There are as many threads as jobs, so no job waits for long.
 
     Waking a thread, which then competes for the GIL, costs more than a quick job. While the jobs are quick, the reader
@@ -100,7 +100,7 @@ def _take_borrowed(loan: _Loan) -> list[Attempt]:
     return []
 
 
-class BatchInbox:
+class BatchQueue:
     """Collects jobs into batches."""
 
     def __init__(self, batch: Batch) -> None:

@@ -12,13 +12,13 @@ import time
 from collections.abc import Generator
 from typing import TypeAlias, TypeVar
 
-from . import _jobwire, _wire
-from ._errors import JobNotFound, NoResult, NotDone, OutputLost, Refused, WaitTimeout
-from ._jobwire import JobRef, WaitAnswer, format_id
-from ._message import Duration, Sent, check_name, seconds
-from ._pipeline import Request
-from ._result import Chunk, JobStatus, Result
-from ._wire import Status
+from .._errors import JobNotFound, NoResult, NotDone, OutputLost, Refused, WaitTimeout
+from .._message import Duration, Sent, check_name, seconds
+from .._result import Chunk, JobStatus, Result
+from . import jobwire, wire
+from .jobwire import JobRef, WaitAnswer, format_id
+from .requestqueue import Request
+from .wire import Status
 
 _T = TypeVar("_T")
 Steps: TypeAlias = Generator[Request | _T, bytes, None]
@@ -42,14 +42,14 @@ def job_ref(job: Sent | str | None, topic: str, unique_key: str, group: str) -> 
         check_name("group", group)
     if topic != "":
         check_name("topic", topic.removeprefix("%DLQ%") if isinstance(topic, str) else topic)
-    key = _wire.text_field("unique_key", unique_key, _wire.MAX_FIELD_BYTES)
+    key = wire.text_field("unique_key", unique_key, wire.MAX_FIELD_BYTES)
     if job is None and topic and key:
         return JobRef(topic=topic, unique_key=key, group=group)
     if job is None or key:
         raise TypeError("name the job either by its id or the result of send, or by topic and unique_key")
     if not isinstance(job, Sent | str):
         raise TypeError(f"job must be a message id or the result of send, not {type(job).__name__}")
-    return JobRef(_jobwire.parse_id(job.id if isinstance(job, Sent) else job), topic=topic, group=group)
+    return JobRef(jobwire.parse_id(job.id if isinstance(job, Sent) else job), topic=topic, group=group)
 
 
 def deadline(timeout: Duration | None) -> float:
@@ -62,8 +62,8 @@ def deadline(timeout: Duration | None) -> float:
 
 
 def status(job: JobRef, patience: float, only_group: str = "") -> Steps[JobStatus]:
-    body = _jobwire.wait_request(job, 0, False, 0, 0)
-    answer = _jobwire.parse_wait((yield Request(_wire.WAIT, body, time.monotonic() + patience)))
+    body = jobwire.wait_request(job, 0, False, 0, 0)
+    answer = jobwire.parse_wait((yield Request(wire.WAIT, body, time.monotonic() + patience)))
     if answer.state is None:
         raise _not_found(job)
     _check_group(answer, only_group)
@@ -91,9 +91,9 @@ def wait(job: JobRef, end_by: float, patience: float, only_group: str = "") -> S
     _check_group(answer, only_group)
     _check_done(answer)
     id = format_id(answer.job.id)
-    if answer.result_kind == _jobwire.RESULT_DISCARDED:
+    if answer.result_kind == jobwire.RESULT_DISCARDED:
         raise NoResult(f"the job {id} is done, but its result was discarded: {answer.result.decode(errors='replace')}")
-    data = answer.result if answer.result_kind == _jobwire.RESULT_STORED else None
+    data = answer.result if answer.result_kind == jobwire.RESULT_STORED else None
     yield Result(id, data, answer.ended_at, answer.ran_seconds, answer.consumer)
 
 
@@ -124,24 +124,24 @@ def follow(job: JobRef, end_by: float, patience: float) -> Steps[Chunk]:
 def cancel(job: JobRef, patience: float) -> Steps[bool]:
     answer_by = time.monotonic() + patience
     while True:
-        answer = _jobwire.parse_cancel((yield Request(_wire.CANCEL, _jobwire.cancel_request(job), answer_by)))
-        if answer.place == _jobwire.UNKNOWN:
+        answer = jobwire.parse_cancel((yield Request(wire.CANCEL, jobwire.cancel_request(job), answer_by)))
+        if answer.place == jobwire.UNKNOWN:
             raise _not_found(job)
-        if answer.place != _jobwire.DELAYED:
+        if answer.place != jobwire.DELAYED:
             break
         if job.group:
             raise Refused("INVALID", "the job is still delayed, so it can be cancelled only for all groups")
         job = answer.job  # a recall frees the unique key
-        recalled = _jobwire.parse_recall((yield Request(_wire.RECALL, _jobwire.recall_request(job), answer_by)))
+        recalled = jobwire.parse_recall((yield Request(wire.RECALL, jobwire.recall_request(job), answer_by)))
         if recalled == Status.OK:
             yield True
             return
         if recalled not in (Status.ALREADY_DELIVERED, Status.NOT_PENDING):  # these two are races, so look again
             raise Refused(recalled.name, "the delayed job cannot be recalled")
-    if answer.place == _jobwire.QUEUED and not answer.cancelled:
+    if answer.place == jobwire.QUEUED and not answer.cancelled:
         readers = f"the group {job.group} does not read" if job.group else "no group reads"
         raise Refused("GROUP_NOT_FOUND", f"{readers} the topic {answer.job.topic} yet, so the job was not cancelled")
-    yield answer.place == _jobwire.RECALLED or any(answer.cancelled)
+    yield answer.place == jobwire.RECALLED or any(answer.cancelled)
 
 
 class _Watch:
@@ -158,15 +158,15 @@ class _Watch:
         now = time.monotonic()
         left = max(self._end_by - now, 0)
         # A key is resolved at once, because the topic may forget it during the wait.
-        await_ms = 0 if self._job.unique_key else math.ceil(min(left * 1000, _jobwire.MAX_AWAIT_MS))
+        await_ms = 0 if self._job.unique_key else math.ceil(min(left * 1000, jobwire.MAX_AWAIT_MS))
         if self._only_group and not self._job.group:
             await_ms = min(await_ms, _GROUP_CHECK_MS)
-        body = _jobwire.wait_request(self._job, await_ms, self._follow, self.token, self.offset)
-        tail = _jobwire.KNOWS_CUT if self.knows_cut else b""
-        return Request(_wire.WAIT, body, now + left + _ANSWER_GRACE_SECONDS, self._send_by, is_wait=True, tail=tail)
+        body = jobwire.wait_request(self._job, await_ms, self._follow, self.token, self.offset)
+        tail = jobwire.KNOWS_CUT if self.knows_cut else b""
+        return Request(wire.WAIT, body, now + left + _ANSWER_GRACE_SECONDS, self._send_by, is_wait=True, tail=tail)
 
     def accept(self, body: bytes) -> WaitAnswer:
-        answer = _jobwire.parse_wait(body)
+        answer = jobwire.parse_wait(body)
         if answer.state is None:
             raise _not_found(self._job)
         self._job = answer.job if answer.job.handle else answer.job._replace(handle=self._job.handle)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ._errors import Cancelled, Duplicate, Postpone, Reject, Retry
+from .._errors import Cancelled, Duplicate, Postpone, Reject, Retry
 
 CHOSEN_OUTCOMES = (Cancelled, Reject, Retry, Postpone, Duplicate)
 """The exceptions by which a handler chooses its outcome. Within a group, an earlier one overrides a later one."""

@@ -9,10 +9,10 @@ from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, ParamSpec, TypeVar
 
-from ._app import AroundHook
-from ._call import Attempt, Call, Ending
-from ._job import running_job
-from ._process import copy_context, start_thread
+from .._app import AroundHook
+from .._job import running_job
+from .call import Attempt, Call, Ending
+from .process import copy_context, start_thread
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")

@@ -9,13 +9,13 @@ from concurrent.futures import Future
 from datetime import datetime, timezone
 from typing import Any
 
-from . import _jobwire
-from ._app import Subscription
-from ._call import MAX_OUTPUT_BYTES, Attempt
-from ._errors import CheckpointError
-from ._inlinewire import WaitRequest
-from ._jobwire import JobRef, WaitAnswer
-from ._message import JobState, Message
+from .._app import Subscription
+from .._errors import CheckpointError
+from .._message import JobState, Message
+from .._sender import jobwire
+from .._sender.jobwire import JobRef, WaitAnswer
+from .._worker.call import MAX_OUTPUT_BYTES, Attempt
+from .brokerwire import WaitRequest
 
 _PROFILE_FAILURES = {"jobs": 25, "events": 16}
 
@@ -83,7 +83,7 @@ class InlineJob:
         offset = request.offset if request and follow and request.token == self.attempts else 0
         cut = follow and len(self._output) > MAX_OUTPUT_BYTES
         return WaitAnswer(
-            JobRef(_jobwire.parse_id(self.id), topic=self.topic, group=self.group),
+            JobRef(jobwire.parse_id(self.id), topic=self.topic, group=self.group),
             self.state,
             self.has_ended,
             self.attempts,
@@ -134,9 +134,9 @@ class InlineJob:
         else:
             self.state = "done"
             if "result_error" in line:
-                self._result_kind, self._result = _jobwire.RESULT_DISCARDED, line["result_error"].encode()
+                self._result_kind, self._result = jobwire.RESULT_DISCARDED, line["result_error"].encode()
             elif "result_base64" in line:
-                self._result_kind, self._result = _jobwire.RESULT_STORED, base64.b64decode(line["result_base64"])
+                self._result_kind, self._result = jobwire.RESULT_STORED, base64.b64decode(line["result_base64"])
 
     def _max_failures(self) -> int:
         """Returns the limit of a group that the worker has created. It is negative if there is none."""

@@ -12,14 +12,6 @@ from collections.abc import Callable
 from typing import Any
 
 
-def has_green_threads() -> bool:
-    """Reports whether gevent or eventlet has replaced threads with greenlets."""
-    gevent, eventlet = sys.modules.get("gevent.monkey"), sys.modules.get("eventlet.patcher")
-    return bool(
-        (gevent and gevent.is_module_patched("threading")) or (eventlet and eventlet.is_monkey_patched("thread"))
-    )
-
-
 def copy_context() -> contextvars.Context:
     """Copies the current context variables. The context of decimal is mutable, so the copy gets its own."""
     context = contextvars.copy_context()

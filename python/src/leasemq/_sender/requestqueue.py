@@ -1,9 +1,9 @@
 """The thread that carries a Sender's requests about jobs, so that any number of waits share one connection.
 
-The connection is not the outbox's, whose single request must not queue behind a wait. Every request here is safe to
-repeat, so the unanswered ones are sent again on the next connection. A TLS socket cannot be read and written by two
-threads, so only the thread touches the socket, or a caller that has borrowed it (_lender.py). Each caller watches its
-own deadline, as in the outbox.
+The connection is not that of the SendQueue, whose single request must not queue behind a wait. Every request here is
+safe to repeat, so the unanswered ones are sent again on the next connection. A TLS socket cannot be read and written by
+two threads, so only the thread touches the socket, or a caller that has borrowed it (lender.py). Each caller watches
+its own deadline, as in the SendQueue.
 """
 
 from __future__ import annotations
@@ -21,12 +21,13 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 
-from . import _connection, _settings, _wire
-from ._connection import READ_BYTES, WOULD_BLOCK
-from ._errors import Error, OutcomeUnknown, Refused, Unavailable, WaitTimeout
-from ._interrupts import WAITER_THREAD, start_thread
-from ._lender import Lender, Loan
-from ._wire import ProtocolError, Status, StatusError
+from .. import _settings
+from .._errors import Error, OutcomeUnknown, Refused, Unavailable, WaitTimeout
+from .._interrupts import WAITER_THREAD, start_thread
+from . import connection, wire
+from .connection import READ_BYTES, WOULD_BLOCK
+from .lender import Lender, Loan
+from .wire import ProtocolError, Status, StatusError
 
 _MAX_LOOKUPS = 4
 _END_WAIT_ROOM_BYTES = 1 << 10  # the credit that waits leave for the requests that end them
@@ -53,13 +54,13 @@ class Request:
     """Wakes the caller. It is None when the caller has left."""
 
     def frame_bytes(self) -> int:
-        return _wire.HEADER_BYTES + len(self.body) + len(self.tail)
+        return wire.HEADER_BYTES + len(self.body) + len(self.tail)
 
     def seconds_left(self) -> float:
         return (self.answer_by if self.sent else min(self.answer_by, self.send_by)) - time.monotonic()
 
 
-class Pipeline:
+class RequestQueue:
     def __init__(self, settings: Mapping[str, str], timeout: float) -> None:
         self._settings = settings
         self._timeout = timeout
@@ -135,7 +136,7 @@ class Pipeline:
         unavailable = self._exchange.unavailable()
         if request.is_wait and (request.sent or request.send_by == math.inf):
             raise WaitTimeout(f"the job was not seen to end in time; {unavailable}")
-        if request.opcode in (_wire.CANCEL, _wire.RECALL) and request.sent:
+        if request.opcode in (wire.CANCEL, wire.RECALL) and request.sent:
             raise OutcomeUnknown(f"the job may be cancelled, since an attempt got no answer; after that: {unavailable}")
         raise unavailable
 
@@ -158,7 +159,7 @@ class Pipeline:
     def _leave(self, request: Request) -> None:
         """Notes that the caller has left. The thread ends an unanswered wait, which counts against user limits."""
         request.waiter = None
-        if request.opcode != _wire.WAIT or request.answer is not None:
+        if request.opcode != wire.WAIT or request.answer is not None:
             return
         with self._lock:
             if self._thread:
@@ -174,7 +175,7 @@ class Pipeline:
             thread, _ = self._thread
             self._ring()
         if wait:
-            thread.join(min(self._timeout, _connection.THREAD_EXIT_SECONDS))
+            thread.join(min(self._timeout, connection.THREAD_EXIT_SECONDS))
 
     def abandon(self) -> None:
         """Closes a forked child's copy of the connection. It takes no lock, since the lock's owner may be gone."""
@@ -202,12 +203,12 @@ class Pipeline:
 
 
 class _Exchange:
-    """The connection and its requests. Only the pipeline's thread changes it."""
+    """The connection and its requests. Only the queue's thread changes it."""
 
     def __init__(self, settings: Mapping[str, str], timeout: float) -> None:
         self._settings = settings
         self._timeout = timeout
-        self.connection = _connection.Connection()
+        self.connection = connection.Connection()
         self._socket: socket.socket | None = None  # of the connection, while it is open
         self._trouble = _NO_TROUBLE
 
@@ -218,7 +219,7 @@ class _Exchange:
         self._output = self._input = b""
         self._received = b""  # what a borrower has read and not handled
 
-        self._pause = _connection.MIN_PAUSE_SECONDS
+        self._pause = connection.MIN_PAUSE_SECONDS
         self._resume_at = 0.0  # no connection or request is made before this time
         self._active_at = 0.0  # when the broker was last heard, or when the silence began to matter
         self._probed_at: float | None = None
@@ -227,7 +228,7 @@ class _Exchange:
         if requests and not self._in_flight:
             self._active_at = time.monotonic()
         for request in requests:
-            (self._waits if request.opcode == _wire.WAIT else self._lookups).append(request)
+            (self._waits if request.opcode == wire.WAIT else self._lookups).append(request)
 
     def idle_socket(self) -> socket.socket | None:
         """Returns the socket if nothing is expected on it, or has to be sent."""
@@ -259,20 +260,20 @@ class _Exchange:
         request.sent = True
         self._in_flight[request.id] = request
         self._in_flight_bytes += request.frame_bytes()
-        self._in_flight_lookups += request.opcode not in (_wire.WAIT, _wire.END_WAIT)
+        self._in_flight_lookups += request.opcode not in (wire.WAIT, wire.END_WAIT)
 
     def end_waits(self, requests: list[Request]) -> None:
         for request in requests:
             if request.id in self._in_flight and self._has_wait_details():
                 body = request.id.to_bytes(8, "little")
-                self._waits.appendleft(Request(_wire.END_WAIT, body, math.inf, waiter=lambda: None))
+                self._waits.appendleft(Request(wire.END_WAIT, body, math.inf, waiter=lambda: None))
 
     def _has_wait_details(self) -> bool:
-        return bool(self.connection.limits.features & _wire.FEATURE_WAIT_DETAILS)
+        return bool(self.connection.limits.features & wire.FEATURE_WAIT_DETAILS)
 
     def is_idle(self) -> bool:
         busy = self._in_flight or self._waits or self._lookups
-        return not busy and time.monotonic() >= self._active_at + _connection.IDLE_SECONDS
+        return not busy and time.monotonic() >= self._active_at + connection.IDLE_SECONDS
 
     def unavailable(self) -> Unavailable:
         return Unavailable(f"cannot reach the broker at {_settings.shown_address(self._settings)}: {self._trouble}")
@@ -298,14 +299,14 @@ class _Exchange:
             self._check_silence()
         except Exception as error:  # whatever it is, no caller may wait forever
             self._trouble = str(error) or type(error).__name__
-            if isinstance(error, StatusError) and error.status not in _connection.TEMPORARY:
+            if isinstance(error, StatusError) and error.status not in connection.TEMPORARY:
                 self.fail_all(selector, error.refused())
-            elif not isinstance(error, OSError | StatusError) or _connection.is_permanent(error):
+            elif not isinstance(error, OSError | StatusError) or connection.is_permanent(error):
                 self.fail_all(selector, self.unavailable())
             else:
                 self._disconnect(selector)
                 self._resume_at = time.monotonic() + self._pause * random.uniform(0.5, 1)
-                self._pause = min(2 * self._pause, _connection.MAX_PAUSE_SECONDS)
+                self._pause = min(2 * self._pause, connection.MAX_PAUSE_SECONDS)
 
     def fail_all(self, selector: selectors.BaseSelector, error: Error) -> None:
         self._disconnect(selector)
@@ -333,21 +334,21 @@ class _Exchange:
         self._socket = self._probed_at = None
         self._in_flight_bytes = self._in_flight_lookups = 0
         self._output = self._input = self._received = b""
-        self._waits = deque(request for request in self._waits if request.opcode != _wire.END_WAIT)
-        self.add([request for request in unanswered if request.opcode != _wire.END_WAIT])
+        self._waits = deque(request for request in self._waits if request.opcode != wire.END_WAIT)
+        self.add([request for request in unanswered if request.opcode != wire.END_WAIT])
 
     def _encode_requests(self) -> None:
         frames = [self._output]
         for queue in (self._lookups, self._waits):
             is_lookup = queue is self._lookups
             while queue and not (is_lookup and self._in_flight_lookups == _MAX_LOOKUPS):
-                size, room = queue[0].frame_bytes(), _END_WAIT_ROOM_BYTES if queue[0].opcode == _wire.WAIT else 0
+                size, room = queue[0].frame_bytes(), _END_WAIT_ROOM_BYTES if queue[0].opcode == wire.WAIT else 0
                 if self._in_flight and self._in_flight_bytes + size + room > self.connection.request_credit_bytes():
                     break
                 if (request := queue.popleft()).waiter:
                     body = self.number(request)
                     self._add_in_flight(request)
-                    frames.append(_wire.frame(request.opcode, 0, request.id, body))
+                    frames.append(wire.frame(request.opcode, 0, request.id, body))
         self._output = b"".join(frames)
 
     def _write(self, selector: selectors.BaseSelector) -> None:
@@ -360,7 +361,7 @@ class _Exchange:
         """Returns when something is to be done even if nothing arrives."""
         probe_after, probe_timeout = self.connection.probe_times(self._timeout)
         if not self._in_flight:
-            at = self._active_at + _connection.IDLE_SECONDS
+            at = self._active_at + connection.IDLE_SECONDS
         elif self._probed_at is None:
             at = self._active_at + probe_after
         else:
@@ -379,7 +380,7 @@ class _Exchange:
             if now >= self._probed_at + probe_timeout:
                 raise TimeoutError("the broker does not answer")
         elif self._in_flight and now >= self._active_at + probe_after:
-            self._output += _connection.probe_frame()
+            self._output += connection.probe_frame()
             self._probed_at = now
 
     def _read(self) -> None:
@@ -397,8 +398,8 @@ class _Exchange:
         data, start = self._input + data, 0
         answered: list[Request] = []
         try:
-            while (body_start := start + _wire.HEADER_BYTES) <= len(data):
-                header = _wire.parse_header(data[start:body_start])
+            while (body_start := start + wire.HEADER_BYTES) <= len(data):
+                header = wire.parse_header(data[start:body_start])
                 if body_start + header.body_bytes > len(data):
                     break
                 start = body_start + header.body_bytes
@@ -408,34 +409,34 @@ class _Exchange:
             _wake(answered)
         self._input = data[start:]
 
-    def _accept(self, header: _wire.Header, body: bytes) -> Request | None:
+    def _accept(self, header: wire.Header, body: bytes) -> Request | None:
         """Handles a frame, and returns the request that it finishes."""
-        if header.opcode == _wire.GOODBYE:  # if the cause lasts, the next connection is refused with it
-            raise ConnectionError(f"the broker closed the connection: {_wire.parse_error(header.status, body)}")
-        if header.flags & _wire.FLAG_PUSH or header.request_id == _connection.PROBE_ID:
+        if header.opcode == wire.GOODBYE:  # if the cause lasts, the next connection is refused with it
+            raise ConnectionError(f"the broker closed the connection: {wire.parse_error(header.status, body)}")
+        if header.flags & wire.FLAG_PUSH or header.request_id == connection.PROBE_ID:
             return None
         request = self._in_flight.get(header.request_id)
         if not request or request.opcode != header.opcode:
             raise ProtocolError("the broker answered another request")
-        error = None if header.status == Status.OK else _wire.parse_error(header.status, body)
+        error = None if header.status == Status.OK else wire.parse_error(header.status, body)
         if (
             error
             and request.waiter
             and error.status != Status.THROTTLED
-            and error.status in (*_connection.TEMPORARY, Status.LOGIN_REQUIRED)
+            and error.status in (*connection.TEMPORARY, Status.LOGIN_REQUIRED)
         ):
             raise ConnectionError(str(error))
         del self._in_flight[header.request_id]
         self._in_flight_bytes -= request.frame_bytes()
-        self._in_flight_lookups -= request.opcode not in (_wire.WAIT, _wire.END_WAIT)
-        self._pause = _connection.MIN_PAUSE_SECONDS
+        self._in_flight_lookups -= request.opcode not in (wire.WAIT, wire.END_WAIT)
+        self._pause = connection.MIN_PAUSE_SECONDS
         if not error:
             request.answer = body
         elif error.status == Status.THROTTLED:
             self._trouble, self._resume_at = str(error), time.monotonic() + error.detail / 1000
             self.add([request])
             return None
-        elif error.status == Status.UNSUPPORTED and request.opcode == _wire.WAIT:
+        elif error.status == Status.UNSUPPORTED and request.opcode == wire.WAIT:
             request.answer = Refused("UNSUPPORTED", "the broker is too old for status, wait and follow; upgrade it")
         else:
             request.answer = error.refused()

@@ -7,8 +7,8 @@ import struct
 from datetime import datetime, timezone
 from typing import NamedTuple
 
-from ._message import JobState
-from ._wire import ProtocolError, Status, short
+from .._message import JobState
+from .wire import ProtocolError, Status, short
 
 MAX_AWAIT_MS = 20_000
 NO_ID = bytes(16)

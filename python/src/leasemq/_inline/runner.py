@@ -8,12 +8,12 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import closing
 
-from ._app import Registry, Subscription
-from ._call import Call, Ending
-from ._errors import Error, Postpone
-from ._job import _in_event_loop, running_job
-from ._loop import run_in_this_context, stop_tasks
-from ._outcome import CHOSEN_OUTCOMES
+from .._app import Registry, Subscription
+from .._errors import Error, Postpone
+from .._job import _in_event_loop, running_job
+from .._worker.call import Call, Ending
+from .._worker.errorgroups import CHOSEN_OUTCOMES
+from .._worker.eventloop import run_in_this_context, stop_tasks
 
 
 class Runner:

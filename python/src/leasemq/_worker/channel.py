@@ -13,9 +13,9 @@ from concurrent.futures import Future
 from datetime import datetime
 from typing import Any
 
-from ._errors import CheckpointError
-from ._interrupts import release_leaked
-from ._job import Job, Link
+from .._errors import CheckpointError
+from .._interrupts import release_leaked
+from .._job import Job, Link
 
 _INPUT, _OUTPUT = 3, 4
 _READ_BYTES = 1 << 16

@@ -10,12 +10,12 @@ import time
 from datetime import datetime, timedelta, timezone
 from typing import NamedTuple
 
-from . import _jobwire, _wire
-from ._errors import Error, Refused
-from ._jobwire import JobRef, WaitAnswer, _Reader
-from ._pipeline import Request
-from ._tracking import Steps, _not_found
-from ._wire import short
+from .._errors import Error, Refused
+from . import jobwire, wire
+from .jobwire import JobRef, WaitAnswer, _Reader
+from .requestqueue import Request
+from .tracking import Steps, _not_found
+from .wire import short
 
 _FOUND = struct.Struct("<B16sHQQ8xQ")
 _GROUP_ROW = struct.Struct("<B7xQ24x")
@@ -61,35 +61,35 @@ class _Place(NamedTuple):
     holder: str
 
 
-def read(id: bytes, patience: float) -> Steps[History]:
+def read_history(id: bytes, patience: float) -> Steps[History]:
     """Raises JobNotFound, also for a job that has ended and whose message retention has deleted."""
 
     def ask(opcode: int, body: bytes) -> Request:
         return Request(opcode, body, time.monotonic() + patience)
 
     while True:
-        place = _parse_place((yield ask(_wire.FIND_MESSAGE, _jobwire._message(JobRef(id)))))
+        place = _parse_place((yield ask(wire.FIND_MESSAGE, jobwire._message(JobRef(id)))))
         job, topic = place.job, short(place.job.topic.encode())
-        if place.state == _jobwire.QUEUED:
-            record = _parse_peek((yield ask(_wire.PEEK, struct.pack("<QHH", place.offset, place.queue, 1) + topic)))
+        if place.state == jobwire.QUEUED:
+            record = _parse_peek((yield ask(wire.PEEK, struct.pack("<QHH", place.offset, place.queue, 1) + topic)))
             break
-        if place.state != _jobwire.DELAYED:
+        if place.state != jobwire.DELAYED:
             raise _not_found(JobRef(id))
         try:
-            record = (yield ask(_wire.PEEK_DELAYED, struct.pack("<Q", job.handle) + id + topic))[4:]
+            record = (yield ask(wire.PEEK_DELAYED, struct.pack("<Q", job.handle) + id + topic))[4:]
             break
         except Refused as error:
             if error.status != "NOT_PENDING":  # this one means that the message has just moved
                 raise
-    answer = _jobwire.parse_wait((yield ask(_wire.WAIT, _jobwire.wait_request(job, 0, False, 0, 0))))
+    answer = jobwire.parse_wait((yield ask(wire.WAIT, jobwire.wait_request(job, 0, False, 0, 0))))
     if answer.state is None or (answer.ended and record[_RECORD_ID] != id):
         raise _not_found(JobRef(id))
     if record[_RECORD_ID] != id:
-        raise Error(f"the job {_jobwire.format_id(id)} is {answer.state}, but too old for its message to be read")
+        raise Error(f"the job {jobwire.format_id(id)} is {answer.state}, but too old for its message to be read")
     attempts = []
     if place.has_group:
         position = struct.pack("<HQ", place.queue, place.offset)
-        attempts = _parse_attempts((yield ask(_wire.SHOW_ATTEMPTS, topic + topic + position)))
+        attempts = _parse_attempts((yield ask(wire.SHOW_ATTEMPTS, topic + topic + position)))
     if answer.state == "leased":  # the attempt may have ended since
         attempts = [attempt for attempt in attempts if attempt.number < answer.attempt]
     yield History(answer, *_parse_record(record), place.sent_at, attempts, place.leased_at, place.holder)
@@ -120,7 +120,7 @@ def _parse_peek(body: bytes) -> bytes:
 def _parse_record(record: bytes) -> tuple[str, bytes]:
     """Returns the tag and the body. The package cannot decompress, so it returns a compressed body as empty."""
     message = record[_RECORD_MESSAGE]
-    compression, _, *lengths, body_bytes, _ = _wire._MESSAGE_HEAD.unpack_from(message)
+    compression, _, *lengths, body_bytes, _ = wire._MESSAGE_HEAD.unpack_from(message)
     body_at = len(message) - body_bytes
     tag = message[body_at - sum(lengths) :][: lengths[0]].decode(errors="replace")
     return tag, b"" if compression else message[body_at:]

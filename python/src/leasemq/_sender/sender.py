@@ -11,28 +11,29 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from datetime import datetime
 from typing import Any, Protocol, TypeAlias, TypeVar
 
-from . import _interrupts, _settings, _tracking, _wire
-from ._errors import BatchError, Error
-from ._message import Duration, Message, Priority, Sending, Sent, check_name, seconds
-from ._outbox import Outbox, Results
-from ._pipeline import Pipeline, Request
-from ._result import Chunk, JobStatus, Result
-from ._signature import check_signature
+from .. import _interrupts, _settings
+from .._errors import BatchError, Error
+from .._message import Duration, Message, Priority, Sending, Sent, check_name, seconds
+from .._result import Chunk, JobStatus, Result
+from .._signature import check_signature
+from . import tracking, wire
+from .requestqueue import Request, RequestQueue
+from .sendqueue import Results, SendQueue
 
 _Path: TypeAlias = str | os.PathLike[str]
 _Self = TypeVar("_Self", bound="Sender")
 _T = TypeVar("_T")
-_Carrier = TypeVar("_Carrier", bound="Outbox | Pipeline | StandIn")
+_Carrier = TypeVar("_Carrier", bound="SendQueue | RequestQueue | StandIn")
 _SendHook = TypeVar("_SendHook", bound=Callable[[Sending], Iterator[object]])
 
 _MAX_TIMEOUT_SECONDS = 600  # the broker recognizes a repeated message for 15 minutes
 
 
 class StandIn(Protocol):
-    """Takes the place of a Sender's Outbox and Pipeline in testing.inline."""
+    """Takes the place of a Sender's SendQueue and RequestQueue in testing.inline."""
 
-    def send(self, topic: str, messages: list[_wire.Encoded]) -> Results: ...
-    async def asend(self, topic: str, messages: list[_wire.Encoded]) -> Results: ...
+    def send(self, topic: str, messages: list[wire.Encoded]) -> Results: ...
+    async def asend(self, topic: str, messages: list[wire.Encoded]) -> Results: ...
     def call(self, request: Request) -> bytes: ...
     async def acall(self, request: Request) -> bytes: ...
 
@@ -81,8 +82,8 @@ class Sender:
         self._given = {name: _settings.to_text(name, value) for name, value in given.items() if value is not None}
         # The key is the process id, because a server that forks in C, such as uWSGI, runs none of Python's fork hooks.
         # A lock here could be inherited while it is held.
-        self._outboxes: dict[int, Outbox] = {}
-        self._pipelines: dict[int, Pipeline] = {}
+        self._send_queues: dict[int, SendQueue] = {}
+        self._request_queues: dict[int, RequestQueue] = {}
         self._stand_in: StandIn | None = None
         self._send_hooks: list[Callable[[Sending], AbstractContextManager[object]]] = []
         _senders.add(self)
@@ -169,15 +170,15 @@ class Sender:
 
         Raises JobNotFound, Refused or Unavailable.
         """
-        ref = _tracking.job_ref(job, topic, unique_key, group)
-        return self._finish(_tracking.status(ref, self._timeout))
+        ref = tracking.job_ref(job, topic, unique_key, group)
+        return self._finish(tracking.status(ref, self._timeout))
 
     async def astatus(
         self, job: Sent | str | None = None, *, topic: str = "", unique_key: str = "", group: str = ""
     ) -> JobStatus:
         """Like status, without blocking the event loop."""
-        ref = _tracking.job_ref(job, topic, unique_key, group)
-        return await self._afinish(_tracking.status(ref, self._timeout))
+        ref = tracking.job_ref(job, topic, unique_key, group)
+        return await self._afinish(tracking.status(ref, self._timeout))
 
     def wait(
         self,
@@ -194,8 +195,8 @@ class Sender:
         after ``timeout``, NotDone if the job ends in another way, NoResult if its result was discarded, and the errors
         of status. Giving up does not cancel the job.
         """
-        ref = _tracking.job_ref(job, topic, unique_key, group)
-        return self._finish(_tracking.wait(ref, _tracking.deadline(timeout), self._timeout))
+        ref = tracking.job_ref(job, topic, unique_key, group)
+        return self._finish(tracking.wait(ref, tracking.deadline(timeout), self._timeout))
 
     async def await_result(
         self,
@@ -207,8 +208,8 @@ class Sender:
         timeout: Duration | None = None,
     ) -> Result:
         """Like wait, without blocking the event loop. Cancelling the task does not cancel the job."""
-        ref = _tracking.job_ref(job, topic, unique_key, group)
-        return await self._afinish(_tracking.wait(ref, _tracking.deadline(timeout), self._timeout))
+        ref = tracking.job_ref(job, topic, unique_key, group)
+        return await self._afinish(tracking.wait(ref, tracking.deadline(timeout), self._timeout))
 
     def follow(
         self,
@@ -224,8 +225,8 @@ class Sender:
         The arguments and errors are those of wait, and ``timeout`` applies to the whole iteration. Instead of NoResult,
         the iteration ends with OutputLost if a part of the output is missing. Call wait afterwards for the result.
         """
-        ref = _tracking.job_ref(job, topic, unique_key, group)
-        return self._run(_tracking.follow(ref, _tracking.deadline(timeout), self._timeout))
+        ref = tracking.job_ref(job, topic, unique_key, group)
+        return self._run(tracking.follow(ref, tracking.deadline(timeout), self._timeout))
 
     def afollow(
         self,
@@ -237,8 +238,8 @@ class Sender:
         timeout: Duration | None = None,
     ) -> AsyncIterator[Chunk]:
         """Like follow, for ``async for``."""
-        ref = _tracking.job_ref(job, topic, unique_key, group)
-        return self._arun(_tracking.follow(ref, _tracking.deadline(timeout), self._timeout))
+        ref = tracking.job_ref(job, topic, unique_key, group)
+        return self._arun(tracking.follow(ref, tracking.deadline(timeout), self._timeout))
 
     def cancel(self, job: Sent | str | None = None, *, topic: str = "", unique_key: str = "", group: str = "") -> bool:
         """Cancels a job, and stops its handler if it is running. Returns False if the job had ended in another way.
@@ -246,25 +247,25 @@ class Sender:
         The job is named as for status, but without ``group`` it is cancelled in all groups. Raises the errors of
         status, or OutcomeUnknown, after which the call can be repeated.
         """
-        ref = _tracking.job_ref(job, topic, unique_key, group)
-        return self._finish(_tracking.cancel(ref, self._timeout))
+        ref = tracking.job_ref(job, topic, unique_key, group)
+        return self._finish(tracking.cancel(ref, self._timeout))
 
     async def acancel(
         self, job: Sent | str | None = None, *, topic: str = "", unique_key: str = "", group: str = ""
     ) -> bool:
         """Like cancel, without blocking the event loop."""
-        ref = _tracking.job_ref(job, topic, unique_key, group)
-        return await self._afinish(_tracking.cancel(ref, self._timeout))
+        ref = tracking.job_ref(job, topic, unique_key, group)
+        return await self._afinish(tracking.cancel(ref, self._timeout))
 
     def close(self) -> None:
         """Waits for the sends that are under way, and closes the connections. A later call connects again.
 
         A wait that is under way raises Unavailable.
         """
-        if outbox := self._outboxes.pop(os.getpid(), None):
-            _close(outbox)
-        if pipeline := self._pipelines.pop(os.getpid(), None):
-            _close(pipeline)
+        if send_queue := self._send_queues.pop(os.getpid(), None):
+            _close(send_queue)
+        if request_queue := self._request_queues.pop(os.getpid(), None):
+            _close(request_queue)
 
     def __enter__(self: _Self) -> _Self:
         return self
@@ -309,19 +310,19 @@ class Sender:
     def _send(self, topic: str, messages: Iterable[object]) -> Results:
         if not (encoded := _encode(topic, messages)):
             return []
-        with self._using(self._outbox()) as outbox:
-            return outbox.send(topic, encoded)
+        with self._using(self._send_queue()) as send_queue:
+            return send_queue.send(topic, encoded)
 
     async def _asend(self, topic: str, messages: Iterable[object]) -> Results:
         if not (encoded := _encode(topic, messages)):
             return []
-        with self._using(self._outbox()) as outbox:
-            return await outbox.asend(topic, encoded)
+        with self._using(self._send_queue()) as send_queue:
+            return await send_queue.asend(topic, encoded)
 
     @contextmanager
     def _using(self, shared: _Carrier) -> Iterator[_Carrier]:
         """Surrounds each call. A signal handler or finalizer that holds up the shared connection gets its own."""
-        if not isinstance(shared, (Outbox, Pipeline)):
+        if not isinstance(shared, (SendQueue, RequestQueue)):
             yield shared
         elif _interrupts.is_reentry(shared._lock):
             spare = type(shared)(shared._settings, self._timeout)
@@ -341,23 +342,23 @@ class Sender:
                 if _in_uwsgi_master():
                     self.close()
 
-    def _outbox(self) -> Outbox | StandIn:
-        """Returns this process's outbox. With its parent's producer id, its messages would count as duplicates."""
+    def _send_queue(self) -> SendQueue | StandIn:
+        """Returns this process's queue. With its parent's producer id, its messages would count as duplicates."""
         if self._stand_in:
             return self._stand_in
         pid = os.getpid()
-        if outbox := self._outboxes.get(pid):
-            return outbox
-        return self._outboxes.setdefault(pid, Outbox(_settings.merge(self._given), self._timeout))
+        if send_queue := self._send_queues.get(pid):
+            return send_queue
+        return self._send_queues.setdefault(pid, SendQueue(_settings.merge(self._given), self._timeout))
 
-    def _run(self, steps: _tracking.Steps[_T]) -> Iterator[_T]:
+    def _run(self, steps: tracking.Steps[_T]) -> Iterator[_T]:
         """Makes the requests of steps, and yields what it has for the caller."""
         step = next(steps)
         while True:
             answer = b""
             if isinstance(step, Request):
-                with self._using(self._pipeline()) as pipeline:
-                    answer = pipeline.call(step)
+                with self._using(self._request_queue()) as request_queue:
+                    answer = request_queue.call(step)
             else:
                 yield step
             try:
@@ -365,13 +366,13 @@ class Sender:
             except StopIteration:
                 return
 
-    async def _arun(self, steps: _tracking.Steps[_T]) -> AsyncIterator[_T]:
+    async def _arun(self, steps: tracking.Steps[_T]) -> AsyncIterator[_T]:
         step = next(steps)
         while True:
             answer = b""
             if isinstance(step, Request):
-                with self._using(self._pipeline()) as pipeline:
-                    answer = await pipeline.acall(step)
+                with self._using(self._request_queue()) as request_queue:
+                    answer = await request_queue.acall(step)
             else:
                 yield step
             try:
@@ -379,21 +380,21 @@ class Sender:
             except StopIteration:
                 return
 
-    def _finish(self, steps: _tracking.Steps[_T]) -> _T:
+    def _finish(self, steps: tracking.Steps[_T]) -> _T:
         (value,) = self._run(steps)
         return value
 
-    async def _afinish(self, steps: _tracking.Steps[_T]) -> _T:
+    async def _afinish(self, steps: tracking.Steps[_T]) -> _T:
         (value,) = [value async for value in self._arun(steps)]
         return value
 
-    def _pipeline(self) -> Pipeline | StandIn:
+    def _request_queue(self) -> RequestQueue | StandIn:
         if self._stand_in:
             return self._stand_in
         pid = os.getpid()
-        if pipeline := self._pipelines.get(pid):
-            return pipeline
-        return self._pipelines.setdefault(pid, Pipeline(_settings.merge(self._given), self._timeout))
+        if request_queue := self._request_queues.get(pid):
+            return request_queue
+        return self._request_queues.setdefault(pid, RequestQueue(_settings.merge(self._given), self._timeout))
 
     def _reconfigure(self, given: dict[str, str]) -> None:
         self._given = given
@@ -424,8 +425,8 @@ def _message(
     )
 
 
-def _encode(topic: str, messages: Iterable[object]) -> list[_wire.Encoded]:
-    return [_wire.encode_message(message) for message in _messages(topic, messages)]
+def _encode(topic: str, messages: Iterable[object]) -> list[wire.Encoded]:
+    return [wire.encode_message(message) for message in _messages(topic, messages)]
 
 
 def _messages(topic: str, messages: Iterable[object]) -> Iterator[Message]:
@@ -439,7 +440,7 @@ def _messages(topic: str, messages: Iterable[object]) -> Iterator[Message]:
     return (m if isinstance(m, Message) else Message(m) for m in each)
 
 
-def _close(carrier: Outbox | Pipeline) -> None:
+def _close(carrier: SendQueue | RequestQueue) -> None:
     if _interrupts.is_reentry(carrier._lock):
         carrier.close(wait=False)
         return
@@ -477,10 +478,10 @@ _senders: weakref.WeakSet[Sender] = weakref.WeakSet()
 def _reset_after_fork() -> None:
     """Closes the child's copies of its parent's connections, which would otherwise outlive the parent."""
     for sender in _senders:
-        while sender._outboxes:
-            sender._outboxes.popitem()[1].abandon()
-        while sender._pipelines:
-            sender._pipelines.popitem()[1].abandon()
+        while sender._send_queues:
+            sender._send_queues.popitem()[1].abandon()
+        while sender._request_queues:
+            sender._request_queues.popitem()[1].abandon()
 
 
 if hasattr(os, "register_at_fork"):

@@ -14,7 +14,7 @@ import stringprep
 import unicodedata
 from base64 import b64decode, b64encode
 
-from ._wire import ProtocolError
+from .wire import ProtocolError
 
 MECHANISM = "SCRAM-SHA-256"
 

@@ -15,21 +15,22 @@ from collections.abc import Coroutine, Iterable
 from contextvars import ContextVar
 from typing import Any, TypeVar, overload
 
-from . import _inlinewire, _jobwire, _wire
-from ._app import App, Registry
-from ._call import Call
-from ._errors import Error, Refused, WaitTimeout
-from ._inlinejob import InlineJob
-from ._inlinerun import Runner
-from ._inlinewire import WaitRequest
-from ._job import _in_event_loop
-from ._jobwire import JobRef, WaitAnswer
-from ._message import Message, Sent
-from ._outbox import Results
-from ._pipeline import Request
-from ._result import JobStatus
-from ._sender import Sender, StandIn
-from ._task import TaskSender
+from .._app import App, Registry
+from .._errors import Error, Refused, WaitTimeout
+from .._job import _in_event_loop
+from .._message import Message, Sent
+from .._result import JobStatus
+from .._sender import jobwire, wire
+from .._sender.jobwire import JobRef, WaitAnswer
+from .._sender.requestqueue import Request
+from .._sender.sender import Sender, StandIn
+from .._sender.sendqueue import Results
+from .._task import TaskSender
+from .._worker.call import Call
+from . import brokerwire
+from .brokerwire import WaitRequest
+from .job import InlineJob
+from .runner import Runner
 
 _T = TypeVar("_T")
 
@@ -138,15 +139,15 @@ class _Store:
         with self._lock:
             return list(self._jobs.values())
 
-    def send(self, topic: str, messages: list[_wire.Encoded]) -> Results:
+    def send(self, topic: str, messages: list[wire.Encoded]) -> Results:
         return _complete(self._accept(topic, messages, blocking=True))
 
-    async def asend(self, topic: str, messages: list[_wire.Encoded]) -> Results:
+    async def asend(self, topic: str, messages: list[wire.Encoded]) -> Results:
         return await self._accept(topic, messages, blocking=False)
 
-    async def _accept(self, topic: str, messages: list[_wire.Encoded], blocking: bool) -> Results:
+    async def _accept(self, topic: str, messages: list[wire.Encoded], blocking: bool) -> Results:
         with self._lock:
-            results: Results = [self._add(topic, _inlinewire.parse_message(message)) for message in messages]
+            results: Results = [self._add(topic, brokerwire.parse_message(message)) for message in messages]
         if self._eager and not _in_worker.get():
             await self.drain(False, blocking)
         return results
@@ -204,22 +205,22 @@ class _Store:
         return await self._answer(request, blocking=False)
 
     async def _answer(self, request: Request, blocking: bool) -> bytes:
-        if request.opcode == _wire.CANCEL:
-            ref = _inlinewire.parse_cancel_request(request.body)
+        if request.opcode == wire.CANCEL:
+            ref = brokerwire.parse_cancel_request(request.body)
             with self._lock:
-                return _inlinewire.cancel_answer(ref, [job.cancel() for job in self._find(ref)])
-        if request.opcode != _wire.WAIT:
+                return brokerwire.cancel_answer(ref, [job.cancel() for job in self._find(ref)])
+        if request.opcode != wire.WAIT:
             raise Error("inline does not imitate Django's get_result; test with one of Django's own backends")
-        wait = _inlinewire.parse_wait_request(request.body)
+        wait = brokerwire.parse_wait_request(request.body)
         jobs = self._find(wait.job)
         if len(jobs) > 1:
             raise Refused("INVALID", f"several groups read the topic {jobs[0].topic}; name one")
         if jobs and wait.await_ms and not jobs[0].has_ended:
             await self._advance(jobs[0], wait, blocking)
-        return _inlinewire.wait_answer(jobs[0].answer(wait) if jobs else _UNKNOWN_JOB)
+        return brokerwire.wait_answer(jobs[0].answer(wait) if jobs else _UNKNOWN_JOB)
 
     def _find(self, ref: JobRef) -> list[InlineJob]:
-        id = self._unique_ids.get((ref.topic, ref.unique_key), "") if ref.unique_key else _jobwire.format_id(ref.id)
+        id = self._unique_ids.get((ref.topic, ref.unique_key), "") if ref.unique_key else jobwire.format_id(ref.id)
         jobs = [job for job in self._jobs.get(id, []) if ref.topic in ("", job.topic)]
         if jobs and ref.group and not (jobs := [job for job in jobs if job.group == ref.group]):
             raise Refused("GROUP_NOT_FOUND", f"the apps under test do not read the job's topic as {ref.group}")

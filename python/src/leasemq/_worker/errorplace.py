@@ -11,7 +11,7 @@ from types import FrameType, TracebackType
 
 _MAX_TRACEBACK_CHARACTERS = 8 << 10  # the broker keeps as many bytes
 _MAX_LINE_CHARACTERS = 1024
-_OWN_DIRECTORY = os.path.dirname(__file__) + os.sep
+_OWN_DIRECTORY = os.path.dirname(os.path.dirname(__file__)) + os.sep  # of the whole package
 
 
 def describe(error: BaseException, whole: BaseException, handler: object) -> dict[str, object]:
