@@ -113,7 +113,7 @@ def measure(system: str, queue: str, backlog: int, options: argparse.Namespace, 
     records.touch()
     app.fill(queue, backlog)
     command = [sys.executable, "-m", *app.worker_arguments(queue, options.processes)]
-    env = {"BENCH_QUEUE": queue, "BENCH_RECORDS": str(records)}
+    env = {"BENCH_QUEUE": queue, "BENCH_RECORDS": str(records), "BENCH_CPU_MS": str(options.cpu_ms)}
     with running(command, directory / f"{queue}.log", env) as wait_until:
         wait_until(lambda: records.stat().st_size >= backlog * RECORD.size)
         for _ in range(options.samples):
@@ -189,6 +189,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=10)
     parser.add_argument("--seconds", type=float, default=1, help="the intended time to work off each backlog")
     parser.add_argument("--samples", type=int, default=50, help="single jobs per run for the latency")
+    parser.add_argument("--cpu-ms", type=float, default=0, help="the CPU time of each job; by default, jobs are empty")
     options = parse_options(parser)
     with servers(options) as directory:
         runs = compare(options, directory)

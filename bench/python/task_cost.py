@@ -1,4 +1,4 @@
-"""Compares the CPU time of an empty task with that of an empty handler.
+"""Compares the CPU time of a task with that of a handler. Both are empty, or compute for --cpu-ms.
 
 It needs leasemq in PATH, and: pip install './python[tasks]'
 
@@ -7,8 +7,11 @@ between its startup and shutdown hooks. leasemq work and the broker are not incl
 """
 
 import argparse
+import os
 import statistics
 import time
+
+from record import compute
 
 import leasemq
 from leasemq.testing import Broker
@@ -19,12 +22,12 @@ with_task.configure_tasks(concurrency=8)
 
 @with_handler.handler("plain", group="plain", concurrency=8)
 def handler(job: leasemq.Job) -> None:
-    pass
+    compute()
 
 
 @with_task.task
 def task() -> None:
-    pass
+    compute()
 
 
 def print_cpu_seconds() -> None:
@@ -40,7 +43,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=10)
     parser.add_argument("--jobs", type=int, default=5000)
+    parser.add_argument("--cpu-ms", type=float, default=0, help="the CPU time of each job")
     options = parser.parse_args()
+    os.environ["BENCH_CPU_MS"] = str(options.cpu_ms)
     kinds = [("handler", "plain", leasemq.Message(b"{}")), ("task", task.topic, task.message())]
     costs_us: dict[str, list[float]] = {"handler": [], "task": []}
     with Broker(with_task) as broker:

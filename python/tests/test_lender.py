@@ -12,7 +12,6 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from conftest import PATIENCE, wait_for
 from test_sender import bodies, read_frame
-from test_waiting import bind
 
 import leasemq
 from leasemq._sender import jobwire, lender, tracking, wire
@@ -26,10 +25,10 @@ def patient_borrowers(monkeypatch):
 
 
 def until_lendable(sender):
-    """Opens both connections with a first job, and returns the job when both threads are parked."""
+    """Opens both connections with a first job, and returns the job when the thread that sends is parked."""
     sent = sender.send("t", "first")
     sender.status(sent)
-    wait_for(lambda: sender._send_queue()._lender._socket and sender._request_queue()._lender._socket, "parked threads")
+    wait_for(lambda: sender._send_queue()._lender._socket, "a parked thread")
     return sent
 
 
@@ -74,37 +73,32 @@ def status(proxy):
     return ["first"]
 
 
-both_calls = pytest.mark.parametrize(
-    ("call", "owner"),
-    [(send, leasemq.Sender._send_queue), (status, leasemq.Sender._request_queue)],
-    ids=["send", "status"],
-)
+both_calls = pytest.mark.parametrize("call", [send, status])
 
 
-@both_calls
-def test_a_lone_call_needs_no_other_thread(broker, proxy, monkeypatch, call, owner):
+def test_a_lone_send_needs_no_other_thread(broker, proxy, monkeypatch):
+    changed = proxy.sender._send_queue()._lender._changed
     with monkeypatch.context() as patch:
-        patch.setattr(owner(proxy.sender)._lender._changed, "notify_all", lambda: pytest.fail("the thread was woken"))
-        assert call(proxy) == sorted(bodies(broker))
+        patch.setattr(changed, "notify_all", lambda: pytest.fail("the thread was woken"))
+        assert send(proxy) == sorted(bodies(broker))
 
 
-@both_calls
 @pytest.mark.parametrize("early_bytes", [0, 10, 30])
-def test_the_thread_reads_the_rest_of_a_late_answer(broker, proxy, monkeypatch, call, owner, early_bytes):
+def test_the_thread_reads_the_rest_of_a_late_answer(broker, proxy, monkeypatch, early_bytes):
     def delay(client, answer):
         client.sendall(answer[:early_bytes])
-        wait_for(lambda: not owner(proxy.sender)._lender._socket, "the thread to take over")
+        wait_for(lambda: not proxy.sender._send_queue()._lender._socket, "the thread to take over")
         client.sendall(answer[early_bytes:])
 
     if not early_bytes:
         monkeypatch.setattr(lender, "_ANSWER_SECONDS", 0)
     proxy.once = delay
-    assert call(proxy) == sorted(bodies(broker))
+    assert send(proxy) == sorted(bodies(broker))
     assert proxy.connections == 2
 
 
 @both_calls
-def test_the_thread_repeats_a_request_whose_answer_is_lost(broker, proxy, call, owner):
+def test_the_thread_repeats_a_request_whose_answer_is_lost(broker, proxy, call):
     proxy.once = lambda client, _: client.close()
     assert call(proxy) == sorted(bodies(broker))
     assert proxy.connections == 3
@@ -138,7 +132,7 @@ def signal_instead_of_answer(proxy, handler):
 
 @both_calls
 @pytest.mark.parametrize("kind", [KeyboardInterrupt, TimeoutError])
-def test_the_exception_of_a_signal_handler_reaches_the_borrower(broker, proxy, call, owner, kind):
+def test_the_exception_of_a_signal_handler_reaches_the_borrower(broker, proxy, call, kind):
     def interrupt():
         raise kind("from the handler")
 
@@ -148,11 +142,10 @@ def test_the_exception_of_a_signal_handler_reaches_the_borrower(broker, proxy, c
     assert sorted(bodies(broker)) == ["first", *["second"] * (call is send), "third"]
 
 
-@both_calls
-def test_a_signal_handler_can_use_the_sender_of_a_borrower(broker, proxy, monkeypatch, call, owner):
+def test_a_signal_handler_can_use_the_sender_of_a_borrower(broker, proxy, monkeypatch):
     monkeypatch.setattr(lender, "_RETURN_SECONDS", 0)
     with signal_instead_of_answer(proxy, lambda: proxy.sender.status(proxy.sender.send("t", "third"))):
-        expected = call(proxy)
+        expected = send(proxy)
     assert sorted(bodies(broker)) == [*expected, "third"]
 
 
@@ -170,17 +163,6 @@ def test_close_waits_for_a_borrowed_send(proxy, monkeypatch):
         assert arrived.wait(PATIENCE)
         proxy.sender.close()
         assert waited_for[0].results == [sending.result()]
-
-
-def test_other_requests_do_not_queue_behind_a_borrowed_wait(broker, sender):
-    sent = until_lendable(sender)
-    bind(broker)
-    with ThreadPoolExecutor() as pool:
-        waiting = pool.submit(sender.wait, sent, timeout=PATIENCE)
-        loan = wait_for(lambda: sender._request_queue()._lender.loan, "the loan")
-        assert sender.cancel(sent)
-        assert loan.received == b""
-        assert isinstance(waiting.exception(), leasemq.NotDone)
 
 
 @pytest.mark.parametrize("borrows", [True, False])

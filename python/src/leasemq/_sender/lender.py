@@ -1,4 +1,4 @@
-"""Lets a lone caller use the connection of an idle thread, which saves waking that thread and being woken by it.
+"""Lets a lone caller use the connection of an idle SendQueue, which saves waking its thread and being woken by it.
 
 The borrower handles only the ordinary case: a small request whose successful answer arrives soon and in one piece. It
 leaves everything else to the thread, so retries, probes and errors have one implementation.
@@ -37,22 +37,18 @@ class Loan(Generic[_T]):
         self.written = False  # the request may have reached the broker
         self.received: bytes | None = None  # the start of the answer; None if the connection cannot be used any more
 
-    def exchange(
-        self, opcode: int, flags: int, request_id: int, body: bytes, seconds: float, bell: int = -1
-    ) -> bytes | None:
-        """Returns the body of the answer, or None if the thread has to go on. Input on ``bell`` ends the wait."""
+    def exchange(self, request_id: int, body: bytes, seconds: float) -> bytes | None:
+        """Makes a SEND, and returns the body of the answer, or None if the thread has to go on."""
         poller = select.poll()
-        poller.register(descriptor := self.socket.fileno(), select.POLLIN)
+        poller.register(self.socket, select.POLLIN)
         if poller.poll(0):  # the broker has closed the connection, or is about to
             return None
-        if bell >= 0:
-            poller.register(bell, select.POLLIN)
-        frame, data = wire.frame(opcode, flags, request_id, body), b""
+        frame, data = wire.frame(wire.SEND, wire.FLAG_CREATE, request_id, body), b""
         self.written = True
         try:
             if self.socket.send(frame) < len(frame):
                 return None
-            if descriptor in dict(poller.poll(1000 * max(min(seconds, _ANSWER_SECONDS), 0))):
+            if poller.poll(1000 * min(seconds, _ANSWER_SECONDS)):
                 try:
                     data = self.socket.recv(READ_BYTES)
                 except WOULD_BLOCK:  # only a part of a TLS record has arrived
@@ -62,7 +58,7 @@ class Loan(Generic[_T]):
                 raise
             return None
         self.received = data
-        return wire.only_answer(data, opcode, request_id)
+        return wire.only_answer(data, wire.SEND, request_id)
 
 
 class Lender(Generic[_T]):

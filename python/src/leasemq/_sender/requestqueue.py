@@ -2,8 +2,7 @@
 
 The connection is not that of the SendQueue, whose single request must not queue behind a wait. Every request here is
 safe to repeat, so the unanswered ones are sent again on the next connection. A TLS socket cannot be read and written by
-two threads, so only the thread touches the socket, or a caller that has borrowed it (lender.py). Each caller watches
-its own deadline, as in the SendQueue.
+two threads, so only the thread touches the socket. Each caller watches its own deadline, as in the SendQueue.
 """
 
 from __future__ import annotations
@@ -26,7 +25,6 @@ from .._errors import Error, OutcomeUnknown, Refused, Unavailable, WaitTimeout
 from .._interrupts import WAITER_THREAD, start_thread
 from . import connection, wire
 from .connection import READ_BYTES, WOULD_BLOCK
-from .lender import Lender, Loan
 from .wire import ProtocolError, Status, StatusError
 
 _MAX_LOOKUPS = 4
@@ -64,14 +62,12 @@ class RequestQueue:
     def __init__(self, settings: Mapping[str, str], timeout: float) -> None:
         self._settings = settings
         self._timeout = timeout
-        self._lock = threading.RLock()  # guards the next seven fields
+        self._lock = threading.RLock()  # guards the next five fields
         self._given_up: list[Request] = []
         self._arrived: list[Request] = []
         self._rung = False  # the thread knows of the arrived requests
         self._thread: tuple[threading.Thread, socket.socket] | None = None  # a byte on the socket wakes the thread
         self._closing = False
-        self._bell = -1  # the descriptor that receives that byte
-        self._lender: Lender[Request] = Lender(self._lock, lambda: self._rung)
         self._exchange = _Exchange(settings, timeout)
 
     def call(self, request: Request) -> bytes:
@@ -80,31 +76,12 @@ class RequestQueue:
         unanswered.acquire()
         request.waiter = unanswered.release
         try:
-            if (answer := self._ask_or_submit(request)) is not None:
-                request.answer = answer
-                return answer
+            self._submit(request)
             while (left := request.seconds_left()) > 0 and not unanswered.acquire(timeout=min(left, 3600)):
                 pass
         finally:
             self._leave(request)
         return self._result(request)
-
-    def _ask_or_submit(self, request: Request) -> bytes | None:
-        """Makes the request on a borrowed connection if it can. Unless that succeeds, the thread gets the request."""
-        with self._lock:
-            if not (loan := self._lender.borrow(request)):
-                self._submit(request)
-                return None
-            body, bell, answer = self._exchange.number(request), self._bell, None
-            request_id = request.id
-        try:
-            # The bell ends the loan for any other request, which must not queue behind a wait.
-            answer = loan.exchange(request.opcode, 0, request_id, body, request.seconds_left(), bell)
-        finally:
-            if loan.written:
-                request.sent = True
-            self._lender.give_back(loan, answer is not None)
-        return answer
 
     async def acall(self, request: Request) -> bytes:
         timer: asyncio.TimerHandle | None = None
@@ -146,14 +123,13 @@ class RequestQueue:
             if not self._thread:
                 bell, ringer = socket.socketpair()
                 thread = start_thread(WAITER_THREAD, partial(self._run, bell, ringer))
-                self._thread, self._bell, self._rung = (thread, ringer), bell.fileno(), True
+                self._thread, self._rung = (thread, ringer), True
             self._ring()
 
     def _ring(self) -> None:
-        """Wakes the thread, and ends the wait of a borrower. The caller holds the lock."""
+        """Wakes the thread. The caller holds the lock."""
         if self._thread and not self._rung:
             self._thread[1].send(b"\0")
-            self._lender.wake()
             self._rung = True
 
     def _leave(self, request: Request) -> None:
@@ -190,8 +166,6 @@ class RequestQueue:
             selector.register(bell, selectors.EVENT_READ)
             while True:
                 with self._lock:
-                    if not self._rung and (idle := exchange.idle_socket()):
-                        exchange.take_back(selector, self._lender.park(idle))
                     exchange.add(self._arrived)
                     exchange.end_waits(self._given_up)
                     self._arrived, self._given_up, self._rung = [], [], False
@@ -217,7 +191,6 @@ class _Exchange:
         self._in_flight: dict[int, Request] = {}
         self._in_flight_bytes = self._in_flight_lookups = self._request_id = 0
         self._output = self._input = b""
-        self._received = b""  # what a borrower has read and not handled
 
         self._pause = connection.MIN_PAUSE_SECONDS
         self._resume_at = 0.0  # no connection or request is made before this time
@@ -229,38 +202,6 @@ class _Exchange:
             self._active_at = time.monotonic()
         for request in requests:
             (self._waits if request.opcode == wire.WAIT else self._lookups).append(request)
-
-    def idle_socket(self) -> socket.socket | None:
-        """Returns the socket if nothing is expected on it, or has to be sent."""
-        busy = self._in_flight or self._waits or self._lookups or self._output or self._input or self._probed_at
-        return None if busy or time.monotonic() < self._resume_at else self._socket
-
-    def take_back(self, selector: selectors.BaseSelector, loan: Loan[Request] | None) -> None:
-        """Resumes after the socket was lent. Nobody has watched it meanwhile, so the broker may have closed it."""
-        if not loan:
-            if not self.connection.is_usable():
-                self._disconnect(selector)
-        elif loan.returned and loan.received is not None:
-            self._add_in_flight(loan.request)
-            self._active_at, self._received = time.monotonic(), loan.received
-        else:
-            if not loan.returned:
-                self.connection.detach()
-                loan.request.sent = True
-            self._disconnect(selector)
-            self.add([loan.request])
-
-    def number(self, request: Request) -> bytes:
-        """Gives the request the next id, and returns its body for this broker."""
-        self._request_id += 1
-        request.id = self._request_id
-        return request.body + request.tail if self._has_wait_details() else request.body
-
-    def _add_in_flight(self, request: Request) -> None:
-        request.sent = True
-        self._in_flight[request.id] = request
-        self._in_flight_bytes += request.frame_bytes()
-        self._in_flight_lookups += request.opcode not in (wire.WAIT, wire.END_WAIT)
 
     def end_waits(self, requests: list[Request]) -> None:
         for request in requests:
@@ -281,11 +222,6 @@ class _Exchange:
     def advance(self, selector: selectors.BaseSelector, bell: socket.socket) -> None:
         """Sends what it can, and then waits for one event: an answer, a deadline or the bell."""
         try:
-            if self._received:
-                data, self._received = self._received, b""
-                self._handle_input(data)
-                if self.idle_socket():
-                    return
             if time.monotonic() >= self._resume_at:
                 if not self._socket:
                     self._connect(selector)
@@ -333,7 +269,7 @@ class _Exchange:
         unanswered, self._in_flight = list(self._in_flight.values()), {}
         self._socket = self._probed_at = None
         self._in_flight_bytes = self._in_flight_lookups = 0
-        self._output = self._input = self._received = b""
+        self._output = self._input = b""
         self._waits = deque(request for request in self._waits if request.opcode != wire.END_WAIT)
         self.add([request for request in unanswered if request.opcode != wire.END_WAIT])
 
@@ -346,10 +282,18 @@ class _Exchange:
                 if self._in_flight and self._in_flight_bytes + size + room > self.connection.request_credit_bytes():
                     break
                 if (request := queue.popleft()).waiter:
-                    body = self.number(request)
-                    self._add_in_flight(request)
-                    frames.append(wire.frame(request.opcode, 0, request.id, body))
+                    frames.append(self._start_request(request))
         self._output = b"".join(frames)
+
+    def _start_request(self, request: Request) -> bytes:
+        """Gives the request the next id, counts it as in flight, and returns its frame for this broker."""
+        self._request_id += 1
+        request.id, request.sent = self._request_id, True
+        self._in_flight[request.id] = request
+        self._in_flight_bytes += request.frame_bytes()
+        self._in_flight_lookups += request.opcode not in (wire.WAIT, wire.END_WAIT)
+        body = request.body + request.tail if self._has_wait_details() else request.body
+        return wire.frame(request.opcode, 0, request.id, body)
 
     def _write(self, selector: selectors.BaseSelector) -> None:
         if self._socket and self._output:

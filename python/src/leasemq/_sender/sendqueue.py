@@ -119,7 +119,7 @@ class SendQueue:
             call.sequences, call.in_flight_end = [self._sequence], 1
         try:
             request = wire.send_request(call.topic, [message.numbered(self._producer, call.sequences[0])], answered)
-            if answer := loan.exchange(wire.SEND, wire.FLAG_CREATE, request_id, request, self._timeout / 2):
+            if answer := loan.exchange(request_id, request, self._timeout / 2):
                 with contextlib.suppress(ProtocolError):  # the thread meets the error again, and reports it
                     (result,) = wire.parse_send(answer, 1)
                     sent = result if isinstance(result, Sent) else None

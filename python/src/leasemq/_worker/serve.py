@@ -2,7 +2,7 @@
 
 One thread reads the lines of ``leasemq work``. A ``def`` handler has threads of its own, and all ``async def`` handlers
 share one event loop. The tasks of a topic count as one handler, which is ``async def`` only if all of them are.
-Whichever thread finishes a job writes its outcome. A quick handler's thread may borrow the reader's role (JobQueue).
+Whichever thread finishes a job writes its outcome.
 
 The main thread has imported the application and runs its hooks, so it has the thread-local state that they have set up.
 If the process has only one handler thread, the main thread is that thread. Otherwise it runs the event loop.
@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import _thread
 import os
-import time
 from collections.abc import Awaitable, Callable, Collection
 from concurrent.futures import Future
 from functools import partial
@@ -81,7 +80,6 @@ class _Worker:
         self._green = has_green_threads()
         self._channel = Channel(self._green, features)
         self._stopped: Future[None] = Future()
-        self._input_ended = False
         self._attempts: dict[int, Attempt] = {}
         self._queues = {  # of the handlers that have threads
             s: BatchQueue(s.batch) if s.batch else JobQueue()
@@ -156,32 +154,21 @@ class _Worker:
         )
 
     def _read(self) -> None:
-        borrowers = [queue for queue in self._queues.values() if isinstance(queue, JobQueue) and not self._green]
-        # An async job inherits the context of the reader, which must not have the variables of a def handler.
-        context = process.copy_context()
-        while self._read_lines():
-            for queue in borrowers:
-                queue.lend_if_quick(lambda: context.run(self._read_lines))
-
-    def _read_lines(self) -> bool:
-        """Waits for lines and handles them. Returns False, without reading, once the stop line has been read."""
-        if self._input_ended:
-            return False
-        if not (lines := self._channel.read_lines()):
-            os._exit(1)  # leasemq work has died, so other workers get the jobs
-        for line in lines:
-            if line["type"] == "job":
-                self._accept(line)
-            elif line["type"] == "saved":
-                self._channel.resolve_checkpoint(line)
-            elif line["type"] == "cancel":
-                self._cancel(line)
-            elif line["type"] == "stop":
-                self._input_ended = True
-                self._stopped.set_result(None)
-                for queue in self._queues.values():
-                    queue.close()
-        return True
+        while lines := self._channel.read_lines():
+            for line in lines:
+                if line["type"] == "job":
+                    self._accept(line)
+                elif line["type"] == "saved":
+                    self._channel.resolve_checkpoint(line)
+                elif line["type"] == "cancel":
+                    self._cancel(line)
+                elif line["type"] == "stop":
+                    self._stopped.set_result(None)
+                    for queue in self._queues.values():
+                        queue.close()
+                    return
+            del lines, line  # an idle reader must not keep the bodies
+        os._exit(1)  # leasemq work has died, so other workers get the jobs
 
     def _accept(self, line: dict[str, Any]) -> None:
         subscription = self._subscriptions[line["topic"], line["group"]]
@@ -202,20 +189,15 @@ class _Worker:
                 self._loop.cancel(attempt)
 
     def _serve_queue(self, subscription: Subscription) -> None:
-        queue = self._queues[subscription]
-        for attempts in queue.calls():
-            call = Call(attempts)
-            running_job.set(call.job)
-            self._finish(call, self._run_timed(call, queue))
-            running_job.set(None)
-            del attempts, call  # an idle thread must not keep the bodies
+        for attempts in self._queues[subscription].calls():
+            self._run(Call(attempts))
+            del attempts  # an idle thread must not keep the bodies
 
-    def _run_timed(self, call: Call, queue: JobQueue | BatchQueue) -> Ending:
-        began = time.perf_counter()
+    def _run(self, call: Call) -> None:
+        running_job.set(call.job)
         ending = self._loop.run(call, self._hooks, None) if call.is_async else call.run(self._def_hooks, self._wait)
-        if isinstance(queue, JobQueue):
-            queue.note_call(time.perf_counter() - began)
-        return ending
+        self._finish(call, ending)
+        running_job.set(None)
 
     def _wait(self, call: Call, started: Awaitable[object]) -> Ending:
         if self._green:
