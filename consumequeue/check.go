@@ -7,6 +7,7 @@ import (
 	"os"
 
 	"github.com/leasemq/leasemq/internal/storage/indexsum"
+	"github.com/leasemq/leasemq/internal/storage/readfault"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -60,7 +61,7 @@ func readStored(disk mmaplog.FS, path string, from, to uint64) (entries, sums []
 		}
 	}
 	switch {
-	case unreadable(err), errors.Is(err, fs.ErrNotExist):
+	case readfault.IsMedium(err), errors.Is(err, fs.ErrNotExist):
 		clear(entries)
 	case err != nil && err != io.EOF:
 		return nil, nil, err

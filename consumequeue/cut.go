@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 
 	"github.com/leasemq/leasemq/internal/storage/indexsum"
+	"github.com/leasemq/leasemq/internal/storage/readfault"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -212,7 +213,7 @@ func (f *files) reconcileFile(q *Queue, key fileKey, p *probe, log *slog.Logger)
 // entries are like the ones of an earlier release.
 func eraseFrom(p *probe, index int64) error {
 	sums := make([]byte, index*indexsum.Bytes)
-	if err := p.readAt(sums, indexsum.At(0)); unreadable(err) {
+	if err := p.readAt(sums, indexsum.At(0)); readfault.IsMedium(err) {
 		clear(sums)
 	} else if err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/leasemq/leasemq/internal/storage/indexsum"
+	"github.com/leasemq/leasemq/internal/storage/readfault"
 )
 
 // readBuffer has room for a block as it is stored.
@@ -22,7 +23,7 @@ var readBuffers = sync.Pool{New: func() any { return new(readBuffer) }}
 // Missing, unreadable and damaged entries are returned as zeros.
 func (f *files) read(q *Queue, offset uint64, dst []Entry) error {
 	found, err := f.readFile(q, offset, dst)
-	if unreadable(err) {
+	if readfault.IsMedium(err) {
 		f.log.Error("index entries can't be read and count as lost", "path", keyOf(q, offset).path(f.dir), "offset", offset, "entries", len(dst), "error", err)
 		clear(dst)
 		return nil

@@ -4,20 +4,14 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
-	"syscall"
 
 	"github.com/leasemq/leasemq/internal/storage/indexsum"
+	"github.com/leasemq/leasemq/internal/storage/readfault"
 )
 
 // This file handles disk errors in index files. The log contains everything that the index does, so an unreadable part
 // of a file is not retried. Its entries count as lost, and the broker repairs them from the log. Writes to an
 // unreadable page fail too, in which case the file is recreated from its readable parts.
-
-// unreadable reports whether err means that the disk has lost data, as opposed to a temporary failure.
-func unreadable(err error) bool {
-	return slices.ContainsFunc(mediumErrors, func(e syscall.Errno) bool { return errors.Is(err, e) })
-}
 
 // recreateLocked replaces a file with a new one that has the same readable entries. It does so if a part of the file is
 // unreadable or force is set, and reports whether it did. The caller must hold storeMu and replacing, and must close
@@ -66,10 +60,10 @@ func (f *files) salvage(path string) (content []byte, lost int, err error) {
 	for off := 0; off < len(content); off += BlockBytes {
 		part := content[off : off+BlockBytes]
 		switch err := f.readOrZero(file, part, int64(off)); {
-		case unreadable(err) && off < FileBytes:
+		case readfault.IsMedium(err) && off < FileBytes:
 			clear(part)
 			lost += BlockEntries
-		case unreadable(err): // the entries can no longer be verified
+		case readfault.IsMedium(err): // the entries can no longer be verified
 			const entries = BlockBytes / indexsum.Bytes
 			clear(part)
 			clear(content[(off-FileBytes)/indexsum.Bytes*EntryBytes:][:entries*EntryBytes])

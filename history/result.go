@@ -2,8 +2,10 @@ package history
 
 import (
 	"errors"
+	"fmt"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/storage/readfault"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -57,5 +59,8 @@ func (r *Reader) restoring(position uint64, read func(position uint64) error) er
 	} else if failed != nil {
 		return failed
 	}
-	return read(position)
+	if err = read(position); readfault.IsFailure(err) { // there is a good copy, so the record is not lost
+		return fmt.Errorf("%w: %w", mmaplog.ErrRestorePending, err)
+	}
+	return err
 }

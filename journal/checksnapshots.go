@@ -5,8 +5,8 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
-	"syscall"
 
+	"github.com/leasemq/leasemq/internal/storage/readfault"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/snapshot"
 )
@@ -20,14 +20,14 @@ func (j *Journal) CheckSnapshots(disk mmaplog.FS) (damaged int, failed error) {
 	s.mu.Unlock()
 	for _, k := range kept {
 		err := snapshot.NewStore(disk, filepath.Dir(s.store.Path(k.position))).Verify(k.position)
-		if !isUnusable(err) && !errors.Is(err, syscall.EIO) && !errors.Is(err, fs.ErrNotExist) {
+		if !isUnusable(err) && !readfault.IsMedium(err) && !errors.Is(err, fs.ErrNotExist) {
 			failed = errors.Join(failed, err)
 			continue
 		}
 		s.mu.Lock()
 		if i := slices.Index(s.kept, k); i >= 0 { // otherwise a newer snapshot has replaced it
 			j.logger.Error("a snapshot is damaged, and is being replaced: check this machine's disk", "error", err)
-			if errors.Is(err, syscall.EIO) { // the disk may recover, and a start would then need the file
+			if readfault.IsMedium(err) { // the disk may recover, and a start would then need the file
 				s.unreadable = append(s.unreadable, k.position)
 				s.forget(i)
 			} else {

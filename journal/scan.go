@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/storage/readfault"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -27,8 +28,8 @@ const MostDamageLines = 10
 var errNoRecord = errors.New("no valid record at this position")
 
 // Scan reads the whole log to find its messages. After damage, it continues with the next valid record of the segment.
-// Unreadable bytes count as damage. If a scan ends without an error, any record that it did not find is therefore lost
-// or deleted.
+// It fails at a read error that proves no damage. If a scan ends without an error, any record that it did not find is
+// therefore lost or deleted.
 type Scan struct {
 	Log     *mmaplog.Log
 	To      uint64                           // where the scan ends: a committed record boundary
@@ -73,6 +74,9 @@ func isInterruption(ctx context.Context, err error) bool {
 	return ctx.Err() != nil || errors.Is(err, mmaplog.ErrClosed) || errors.Is(err, mmaplog.ErrRemoved)
 }
 
+// provesNothing reports whether a read has failed in a way that does not show damage.
+func provesNothing(err error) bool { return readfault.IsFailure(err) && !readfault.IsDamage(err) }
+
 // visit calls Each with a record and advances Next past it.
 func (s *Scan) visit(r mmaplog.Record) error {
 	if err := s.Each(r); err != nil {
@@ -109,6 +113,8 @@ func (s *Scan) scanDamagedSegment(ctx context.Context, why error) error {
 		}
 		if isInterruption(ctx, err) {
 			return errors.Join(ctx.Err(), err)
+		} else if provesNothing(err) {
+			return fmt.Errorf("%w: %w", mmaplog.ErrRestorePending, err)
 		}
 		if good && s.Next+LeastMessageBytes <= segmentEnd {
 			s.Places++
@@ -173,6 +179,8 @@ func (s *Scan) search(ctx context.Context, end uint64) (uint64, error) {
 			return bad, ctx.Err()
 		case err != nil && isInterruption(ctx, err):
 			return bad, err
+		case provesNothing(err):
+			return bad, fmt.Errorf("%w: %w", mmaplog.ErrRestorePending, err)
 		case err != nil && size > minSearchBytes:
 			size = minSearchBytes
 			continue

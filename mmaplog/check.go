@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"syscall"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/storage/readfault"
 )
 
 // CheckSegment verifies the header of the segment that contains from, and calls fn for its records in [from, to). Both
@@ -16,7 +16,8 @@ import (
 // cache. Any goroutine may call it after Open.
 //
 // It returns a *RecordError for the first record that is invalid or unreadable, and for an invalid header, whose
-// position is the segment's base. The error wraps ErrRemoved if the segment was deleted.
+// position is the segment's base. The error wraps ErrRemoved if the segment was deleted. A failed read that proves no
+// damage is returned as it is.
 func (l *Log) CheckSegment(disk FS, from, to uint64, fn func(Record)) error {
 	seg, f, err := l.openForCheck(disk, from)
 	if err != nil {
@@ -33,13 +34,17 @@ func (l *Log) CheckSegment(disk FS, from, to uint64, fn func(Record)) error {
 		return nil
 	})
 	switch {
+	case readfault.IsFailure(err):
+		return err
 	case err != nil:
 		return &RecordError{File: seg.path, Offset: l.geo.offset(next), Position: next, What: err.Error()}
 	case !stop.ended && next < to:
 		return &RecordError{File: seg.path, Offset: stop.off, Position: next, What: cmp.Or(stop.why, "the records stop")}
 	}
 	var head [segmentHeaderBytes]byte
-	if _, err = f.ReadAt(head[:], 0); err == nil {
+	if _, err = f.ReadAt(head[:], 0); readfault.IsFailure(err) {
+		return err
+	} else if err == nil {
 		_, err = parseSegmentHeader(head[:])
 	}
 	if err != nil {
@@ -81,21 +86,26 @@ func (l *Log) openForCheck(disk FS, position uint64) (*segment, File, error) {
 		_, gone := l.segmentAt(position)
 		return nil, nil, cmp.Or(gone, err)
 	}
-	return seg, zeroingFile{f}, nil
+	return seg, zeroingFile{f, l}, nil
 }
 
 // zeroingFile reads the blocks that the disk has lost as zeros. A bad sector then damages only its own records, and not
 // all those of a large read.
-type zeroingFile struct{ File }
+type zeroingFile struct {
+	File
+	log *Log
+}
 
 func (f zeroingFile) ReadAt(b []byte, off int64) (int, error) {
-	if n, err := f.File.ReadAt(b, off); !errors.Is(err, syscall.EIO) {
+	if n, err := f.File.ReadAt(b, off); !readfault.IsMedium(err) {
 		return n, err
 	}
 	for done := 0; done < len(b); {
 		at := off + int64(done)
 		block := b[done:min(done+searchBlock-int(at%searchBlock), len(b))]
-		if n, err := f.File.ReadAt(block, at); errors.Is(err, syscall.EIO) {
+		var n int
+		err := readfault.Classify(func() (err error) { n, err = f.File.ReadAt(block, at); return err }, f.log.diskReads)
+		if readfault.IsDamage(err) {
 			clear(block)
 		} else if n < len(block) {
 			return done + n, err

@@ -1,6 +1,10 @@
 package mmaplog
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/leasemq/leasemq/internal/storage/readfault"
+)
 
 // DamageError means that data that had been flushed is damaged or missing. Open fails with it, because continuing would
 // silently lose acknowledged records. A torn tail, which an interrupted write leaves, is not damage.
@@ -69,3 +73,6 @@ type RecordError struct {
 func (e *RecordError) Error() string {
 	return fmt.Sprintf("mmaplog: no good record in %s at byte %d (position %d): %s", e.File, e.Offset, e.Position, e.What)
 }
+
+// Unwrap marks the error as proof of damage for the packages of the broker.
+func (e *RecordError) Unwrap() error { return readfault.ErrDamaged }

@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/storage/readfault"
 )
 
 // Scan calls fn, in log order, for each record that begins in [from, to), including the log's own records. from must be
@@ -83,7 +84,11 @@ func (l *Log) ReadHeader(position uint64) (codec.Header, error) {
 	defer seg.release()
 	base := l.geo.base(seg.index)
 	s := segmentScan{file: seg.file, path: seg.path, base: base}
-	r, err := s.readRecord(l.geo.offset(position), int64(min(written-base, l.geo.segmentBytes)))
+	var r Record
+	err = readfault.Classify(func() (err error) {
+		r, err = s.readRecord(l.geo.offset(position), int64(min(written-base, l.geo.segmentBytes)))
+		return err
+	}, l.diskReads)
 	return r.Header, err
 }
 

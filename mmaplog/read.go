@@ -3,6 +3,8 @@ package mmaplog
 import (
 	"errors"
 	"fmt"
+
+	"github.com/leasemq/leasemq/internal/storage/readfault"
 )
 
 // ErrRemoved is wrapped by the error of a read from a segment that was deleted.
@@ -35,8 +37,8 @@ func (l *Log) read(dst []byte, pos uint64, file func(dst []byte, pos uint64) (bo
 	}
 	end := pos + uint64(len(dst))
 	if end > l.appended.Load() || l.geo.segment(pos) != l.geo.segment(end-1) {
-		return false, fmt.Errorf("mmaplog: read of positions %d to %d: they must lie in one segment and below %d",
-			pos, end, l.appended.Load())
+		return false, &RecordError{File: l.dir, Offset: l.geo.offset(pos), Position: pos, What: fmt.Sprintf(
+			"the positions %d to %d must lie in one segment and below %d", pos, end, l.appended.Load())}
 	}
 	if t := l.segments.Load(); l.geo.segment(pos) < t.first {
 		return false, removed(pos, l.geo.first(t.first)) // even if the ring still has the bytes
@@ -81,7 +83,7 @@ func (l *Log) readFile(dst []byte, pos uint64) (bool, error) {
 		return false, err
 	}
 	defer o.release()
-	return true, o.readAt(dst, l.geo.offset(pos))
+	return true, readfault.Classify(func() error { return o.readAt(dst, l.geo.offset(pos)) }, l.diskReads)
 }
 
 // segmentAt returns the segment that contains pos, which must have been written.

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"syscall"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/storage/readfault"
 	"github.com/leasemq/leasemq/internal/system/directio"
 )
 
@@ -47,20 +47,16 @@ func (l *Log) Restore(position uint64) error {
 	return nil
 }
 
-// confirmLoss is the result of Restore if no other node has the record. A failed read proves a loss only while the disk
-// reads other places. Otherwise an outage of the disk would cost every record that is needed during it.
+// confirmLoss is the result of Restore if no other node has the record.
 func (l *Log) confirmLoss(position uint64) error {
-	_, err := l.ReadHeader(position)
-	if errors.Is(err, syscall.EIO) {
-		if !l.diskReads() {
-			return fmt.Errorf("%w: %w", ErrRestorePending, err)
-		}
-		_, err = l.ReadHeader(position) // the outage may just have ended
-	}
-	if err != nil {
+	switch _, err := l.ReadHeader(position); {
+	case err == nil:
+		return nil
+	case readfault.IsDamage(err):
 		return ErrNoGoodCopy
+	default:
+		return fmt.Errorf("%w: %w", ErrRestorePending, err)
 	}
-	return nil
 }
 
 // diskReads reports whether the header of the newest segment can be read from the disk itself.
@@ -98,12 +94,18 @@ func (l *Log) overwrite(position uint64, raw []byte) error {
 	return err
 }
 
-// ReadWhole is ReadAt for one whole record. In a cluster it restores the record if it is damaged. It may return an
-// error that matches ErrRestorePending. The caller must still verify what it gets.
+// ReadWhole is ReadAt for one whole record. In a cluster it restores the record if it is damaged. If a failed read
+// does not prove that the record is lost, the error matches ErrRestorePending, ErrRemoved or ErrClosed. The caller must
+// still verify what it gets.
 func (l *Log) ReadWhole(dst []byte, position uint64) error {
 	err := l.ReadAt(dst, position)
-	if l.o.Fetch == nil && !errors.Is(err, syscall.EIO) || errors.Is(err, ErrRemoved) || errors.Is(err, ErrClosed) {
+	switch {
+	case errors.Is(err, ErrRemoved), errors.Is(err, ErrClosed):
 		return err
+	case l.o.Fetch == nil && (err == nil || readfault.IsDamage(err)):
+		return err
+	case l.o.Fetch == nil:
+		return fmt.Errorf("%w: %w", ErrRestorePending, err)
 	}
 	if h, _, _, bad := codec.ReadRecord(dst); err == nil && bad == nil && h.Position == position {
 		return nil

@@ -2,8 +2,8 @@ package replica
 
 import (
 	"errors"
-	"syscall"
 
+	"github.com/leasemq/leasemq/internal/storage/readfault"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -46,8 +46,7 @@ func (n *instance) readCommitted(position uint64) (raw []byte, damaged bool) {
 		err = n.entries.log.ReadAt(raw, position)
 	}
 	if err != nil {
-		// The nodes may share the cause of a failed read, and it may pass.
-		return nil, !errors.Is(err, mmaplog.ErrClosed) && !mmaplog.IsShortage(err) && !errors.Is(err, syscall.EIO)
+		return nil, readfault.IsDamage(err) || errors.Is(err, mmaplog.ErrRemoved)
 	}
 	return raw, false
 }

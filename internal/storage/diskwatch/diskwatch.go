@@ -3,10 +3,10 @@ package diskwatch
 
 import (
 	"container/list"
-	"errors"
 	"sync"
-	"syscall"
 	"time"
+
+	"github.com/leasemq/leasemq/internal/storage/readfault"
 )
 
 // failureCounts is how long a disk counts as failing after an operation has failed.
@@ -20,7 +20,8 @@ type Watch struct {
 	failingSince, failed time.Time
 }
 
-// Begin notes an operation until end is called with its result. Only EIO counts as a failure of the disk.
+// Begin notes an operation until end is called with its result. Only an error of the operating system
+// counts as a failure.
 func (w *Watch) Begin() (end func(error)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -28,7 +29,7 @@ func (w *Watch) Begin() (end func(error)) {
 	return func(err error) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if w.pending.Remove(op); errors.Is(err, syscall.EIO) {
+		if w.pending.Remove(op); readfault.IsFailure(err) {
 			if time.Since(w.failed) >= failureCounts {
 				w.failingSince = time.Now()
 			}

@@ -1,6 +1,6 @@
 //go:build !linux
 
-package consumequeue
+package readfault
 
 import "syscall"
 
