@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"bytes"
 	"slices"
 	"testing"
 	"time"
@@ -222,4 +223,22 @@ func TestListTopicsCountsCopiedMessages(t *testing.T) {
 	_, held = c.take(s, 4)
 	c.ack(s, held...)
 	wantStored("when all are done", 1) // nothing can read the copies any more
+}
+
+func TestPeekOfOneMessageFindsAKeptCopy(t *testing.T) {
+	r := newRig(t, shortLog)
+	c, s := r.keyed(protocol.GroupRules{})
+	c.sendBodies("jobs", "done")
+	_, held := c.take(s, 1)
+	c.ack(s, held...)
+	c.sendBodies("jobs", "kept")
+	r.fill(c, "other", 4)
+	r.review(c, s)
+	for offset, want := range []int{0, 1} {
+		var a protocol.PeekAnswer
+		c.ok(protocol.OpPeek, 0, &protocol.PeekRequest{Topic: "jobs", Offset: uint64(offset), Max: 1}, &a)
+		if a.Begin != 2 || len(a.Rows) != want || want == 1 && !bytes.HasSuffix(a.Record(0), []byte("kept")) {
+			t.Errorf("offset %d: got %+v", offset, a)
+		}
+	}
 }

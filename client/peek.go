@@ -14,7 +14,8 @@ type Peeked struct {
 
 // Peek reads messages of a queue without leasing them, starting at offset, or at the first stored message if that is
 // later. The argument most limits their number, and must be from 1 to 256. Peek stops early at about 1 MiB, but always
-// returns the first message.
+// returns the first message. If most is 1, Peek also finds an unfinished message at offset that retention has kept after
+// deleting that part of the queue.
 func (c *Client) Peek(ctx context.Context, topic string, queue int, offset uint64, most int) (*Peeked, error) {
 	if queue < 0 || queue >= protocol.MaxQueuesPerTopic || most < 0 || most > protocol.MaxPeekMessages {
 		return nil, invalid(protocol.OpPeek,

@@ -25,10 +25,20 @@ func (qs *Queries) peek(o *request.Request, r *protocol.PeekRequest) {
 	topicID := qs.State.Topics.At(slot).ID
 	begin := qs.State.Topics.Queue(qs.State.Topics.QueuesOf(slot)[r.Queue]).Begin
 	maxBytes, offset := o.Client.MaxAnswerBytes(), max(r.Offset, begin)
-	if offset >= visible {
+	mayBeCopy := r.Max == 1 && r.Offset < begin
+	if offset >= visible && !mayBeCopy {
 		maxBytes = 0 // consumers use such a PEEK to check that the topic exists
 	}
 	o.Client.Defer(o, request.Job{Workers: &qs.PeekWorkers, Bytes: maxBytes, Answer: func() (protocol.Body, error) {
+		if mayBeCopy { // an old job that retention has kept lies below the beginning of its queue
+			if entry, copied := qs.CopyOf(topicID, r.Queue, r.Offset); copied {
+				var a protocol.PeekAnswer
+				if _, err := qs.peekOne(&a, topicID, r.Queue, r.Offset, entry, maxBytes); err == nil && len(a.Rows) > 0 {
+					a.Begin, a.End = begin, max(begin, visible)
+					return &a, nil
+				}
+			}
+		}
 		return qs.readPeek(topicID, r.Queue, offset, begin, visible, int(r.Max), maxBytes)
 	}})
 }
