@@ -120,3 +120,25 @@ func TestGroupDeleteAsksAboutDeadLetters(t *testing.T) {
 		}
 	})
 }
+
+func TestGroupFilterNamesTheJobsThatItSkipsAndAsks(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "1\n2\n", "send", "--topic", "t", "--tag", "mail")
+		at(t, b, "", "send", "--topic", "t", "--tag", "gpu", "x")
+		at(t, b, "", "send", "--topic", "t", "--tag", "gpu", "--delay", "1h", "x")
+		at(t, b, "", "send", "--topic", "t", "--delay", "1h", "x")
+		at(t, b, "", "group", "create", "g", "--topic", "t")
+		filter := []string{"group", "filter", "g", "--topic", "t", "--tag", "gpu"}
+		const jobs = `2 jobs with the tag "mail", 1 delayed job`
+		if r := atTerminal(t, b, "n\n", filter...); r.code != exitError || !strings.Contains(r.stderr, "g would skip "+jobs+". Change") {
+			t.Fatalf("answered with n: exit code %d, %s%s", r.code, r.stdout, r.stderr)
+		}
+		if r := at(t, b, "", append(filter, "--dry-run")...); !strings.Contains(r.stdout, "it would skip "+jobs+"\n") {
+			t.Errorf("with --dry-run: %s%s", r.stdout, r.stderr)
+		}
+		if r := atTerminal(t, b, "", append(filter, "--yes")...); !strings.Contains(r.stdout, "it skips "+jobs+"\n") {
+			t.Errorf("with --yes: %s%s", r.stdout, r.stderr)
+		}
+	})
+}

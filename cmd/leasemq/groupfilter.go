@@ -21,11 +21,13 @@ type filterLine struct {
 	Changed bool     `json:"changed"`
 	Skipped uint64   `json:"skipped"`
 	Waiting uint64   `json:"waiting"`
+	// Excluded is set if the filter changes to some tags.
+	Excluded *excludedJobs `json:"excluded,omitempty"`
 }
 
 func (a *app) groupFilter() *cobra.Command {
 	var topic string
-	var all, show bool
+	var all, show, yes bool
 	var o client.FilterOptions
 	c := &cobra.Command{
 		Use: "filter NAME --topic T [--tag TAG ... | --all]", Short: "Show or change a group's tag filter for a topic",
@@ -38,7 +40,8 @@ then remove the old tags from the consumers.
 
 Leased jobs finish as usual. Other messages that do not match the new filter are skipped, including
 retrying ones. Messages that were skipped earlier stay skipped; use 'leasemq group reset' to deliver
-them.
+them. The command lists the jobs that it skips. If there are any, it first asks at a terminal. --yes
+skips the question, and scripts are never asked.
 
 Without --tag and --all, the command shows the filter. The broker stores only hashes of the tags, so
 the command looks for their names in the action log and in the topic's oldest and newest messages.
@@ -53,25 +56,54 @@ It reports how many tags it could not name.`,
 			}
 			return nil
 		},
-		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
+		RunE: func(command *cobra.Command, args []string) error {
 			if show {
-				return a.showFilter(ctx, c, args[0], topic)
+				return a.asks(func(ctx context.Context, c *client.Client, args []string) error {
+					return a.showFilter(ctx, c, args[0], topic)
+				})(command, args)
 			}
-			x, err := c.SetFilter(ctx, args[0], topic, o)
-			if err != nil {
-				return err
-			}
-			line := filterLine{args[0], topic, append([]string{}, o.Tags...), o.DryRun, x.Changed, x.Skipped, x.Waiting}
-			return a.print(line, func(w io.Writer) { line.text(w) })
-		}),
+			return a.connects(func(ctx context.Context, c *client.Client, args []string) error {
+				return a.changeFilter(ctx, c, args[0], topic, o, yes)
+			})(command, args)
+		},
 	}
 	flags := c.Flags()
 	flags.StringVar(&topic, "topic", "", "topic that the group reads")
 	flags.StringSliceVar(&o.Tags, "tag", nil, "deliver only messages with one of these tags")
 	flags.BoolVar(&all, "all", false, "remove the filter and deliver every message")
 	flags.BoolVar(&o.DryRun, "dry-run", false, "print the effect without changing anything")
+	flags.BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	c.MarkFlagRequired("topic")
 	return c
+}
+
+func (a *app) changeFilter(ctx context.Context, c *client.Client, group, topic string, o client.FilterOptions, yes bool) error {
+	set := func(dryRun bool) (*client.FilterChange, error) {
+		ctx, cancel := context.WithTimeout(ctx, a.timeout)
+		defer cancel()
+		return c.SetFilter(ctx, group, topic, client.FilterOptions{Tags: o.Tags, DryRun: dryRun})
+	}
+	var excluded *excludedJobs
+	if len(o.Tags) > 0 {
+		x, err := set(true)
+		if err != nil && !errors.Is(err, client.ErrNotAllowed) { // a user may manage a group without looking at it
+			return err
+		}
+		if err != nil || x.Changed {
+			excluded = a.countExcluded(ctx, c, group, topic, o.Tags)
+		}
+	}
+	if excluded != nil && excluded.String() != "" && !o.DryRun && !yes && isTerminal(a.stdin) && isTerminal(a.stderr) {
+		if err := a.confirm(ctx, fmt.Sprintf("%s would skip %s. Change the filter", group, excluded)); err != nil {
+			return err
+		}
+	}
+	x, err := set(o.DryRun)
+	if err != nil {
+		return err
+	}
+	line := filterLine{group, topic, append([]string{}, o.Tags...), o.DryRun, x.Changed, x.Skipped, x.Waiting, excluded}
+	return a.print(line, func(w io.Writer) { line.text(w) })
 }
 
 // checkTags rejects a tag that looks like a list or a pattern. Filters match tags literally, so the group would skip
@@ -105,7 +137,11 @@ func (l *filterLine) text(w io.Writer) {
 	if l.Skipped > 0 {
 		fmt.Fprintf(w, "skipped messages stay skipped: %s\n", counted(l.Skipped, "message"))
 	}
-	if l.Waiting > 0 {
-		fmt.Fprintf(w, "of %d retrying messages, those that do not match will be skipped\n", l.Waiting)
+	switch {
+	case l.Excluded == nil || l.Excluded.String() == "":
+	case l.DryRun:
+		fmt.Fprintf(w, "it would skip %s\n", l.Excluded)
+	default:
+		fmt.Fprintf(w, "it skips %s\n", l.Excluded)
 	}
 }
