@@ -28,6 +28,11 @@ type JobRef struct {
 	UniqueKey string
 	// Delayed is the id from SendResult.Delayed or Reschedule. It finds a delayed message faster than its message id.
 	Delayed DelayedID
+
+	// Tag, if set, is the tag that the message must have, such as the name of a task. Set it for an id that comes from
+	// an untrusted source. The check costs two requests, and needs the right to look at the topic. A message with another
+	// tag is ErrMessageNotFound, and so is one that retention has deleted, even if its result is still stored.
+	Tag string
 }
 
 // JobEnd says how a job has ended.
@@ -44,6 +49,8 @@ type JobEnd struct {
 	HasResult bool
 	// Error says why a job has ended without being done. For a dead job, it is usually the error of the last attempt.
 	Error string
+	// Traceback is that of the last attempt of a dead job, if it has one (see TracedError). Only Wait sets it.
+	Traceback string
 	// OutputIncomplete reports that Follow or InspectJob could not get all output of the last attempt. Output is not
 	// durable, and is freed a minute after its attempt has ended.
 	OutputIncomplete bool
@@ -120,7 +127,11 @@ type JobView struct {
 // several groups read the topic and none is named; ErrGroupMode for an assigned group; ErrNotAllowed; the status
 // LIMIT_EXCEEDED if the client already waits for 16,384 jobs; ErrUnsupported if the broker is too old for this call.
 func (c *Client) Wait(ctx context.Context, job JobRef) (JobEnd, error) {
-	return c.Follow(ctx, job, nil)
+	end, err := c.Follow(ctx, job, nil)
+	if end.Ending == EndingDead {
+		end.Traceback = c.tracebackOf(ctx, &end)
+	}
+	return end, err
 }
 
 // Follow is like Wait, but also passes the job's output (Delivery.Emit) to onChunk, on the caller's goroutine. The
@@ -134,7 +145,7 @@ func (c *Client) Follow(ctx context.Context, job JobRef, onChunk func(Chunk) err
 // FollowFrom is like Follow, for a caller that already has the output up to from (see Chunk.Start). If another attempt
 // has started since then, the first chunk has Restarted set.
 func (c *Client) FollowFrom(ctx context.Context, job JobRef, from OutputPosition, onChunk func(Chunk) error) (JobEnd, error) {
-	r, err := job.request(onChunk != nil)
+	r, err := c.firstRequest(ctx, job, onChunk != nil)
 	if err != nil {
 		return JobEnd{}, err
 	}
@@ -177,7 +188,7 @@ func requestAfter(r *protocol.WaitRequest, a *protocol.WaitAnswer) *protocol.Wai
 // PollJob waits up to await for a job to end, and then returns its state and its result, but no output. With an await
 // of 0, it answers at once. Its errors are those of InspectJob.
 func (c *Client) PollJob(ctx context.Context, job JobRef, await time.Duration) (JobView, error) {
-	r, err := job.request(false)
+	r, err := c.firstRequest(ctx, job, false)
 	if err != nil {
 		return JobView{}, err
 	}
@@ -241,7 +252,7 @@ func (c *Client) CheckWait(ctx context.Context, topic, group string) error {
 // InspectJob returns the state, the result and the output of a job without waiting. Its errors are those of Wait, except
 // that a discarded result is reported in JobView.ResultLost.
 func (c *Client) InspectJob(ctx context.Context, job JobRef) (JobView, error) {
-	r, err := job.request(true)
+	r, err := c.firstRequest(ctx, job, true)
 	if err != nil {
 		return JobView{}, err
 	}
@@ -269,8 +280,8 @@ var openStateNames = map[protocol.JobState]string{
 	protocol.JobLeased: "leased", protocol.JobRetrying: "retrying",
 }
 
-// request returns a WAIT for the job that does not wait.
-func (job *JobRef) request(follow bool) (*protocol.WaitRequest, error) {
+// firstRequest checks the job's tag, and returns a WAIT for the job that does not wait.
+func (c *Client) firstRequest(ctx context.Context, job JobRef, follow bool) (*protocol.WaitRequest, error) {
 	r := &protocol.WaitRequest{
 		MessageID: job.ID, Topic: job.Topic, UniqueKey: []byte(job.UniqueKey), Group: job.Group, Follow: follow,
 	}
@@ -283,7 +294,7 @@ func (job *JobRef) request(follow bool) (*protocol.WaitRequest, error) {
 	if err := r.Validate(); err != nil {
 		return nil, refused(protocol.OpWait, err)
 	}
-	return r, nil
+	return r, c.checkTag(ctx, job)
 }
 
 // awaitMsWithin returns an await time that ends soon after ctx, because a broker without END_WAIT keeps an abandoned request.

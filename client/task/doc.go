@@ -33,12 +33,14 @@
 // The tag of a task's message is its name, and the body is its arguments as a JSON object. The result is stored as JSON.
 // Programs in other languages can therefore send and run the same tasks. Values are converted by encoding/json, except that
 // nil slices and maps are sent as empty ones, and that a number in an interface value arrives as a json.Number, with all
-// its digits.
+// its digits. A string that is not UTF-8 is an error. Python reads the number of a time.Duration as seconds, so use
+// [Duration] in a task that crosses languages.
 //
 // # Deployments
 //
 // Every worker of a topic must know all of its tasks, so two programs that run different tasks need different topics; see
 // [Topic]. If a worker does not know a job's task or one of its arguments, it postpones the job for a newer worker. After
-// about an hour of that, each further attempt fails, and the group's limit on failures ends the job. A missing argument
-// has its zero value.
+// about an hour of that, each further attempt fails, and the group's limit on failures ends the job. The hour is counted
+// as 135 deliveries, so a job that has postponed itself that often fails at once, and has one retry less. A missing
+// argument has its zero value.
 package task

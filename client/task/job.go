@@ -1,6 +1,7 @@
 package task
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,7 +16,8 @@ var ErrNoResult = errors.New("the job is done, but has no result")
 
 // Job is one call of a task whose result has type R.
 type Job[R any] struct {
-	// ID is the id of the job's message. Task.Job, client.Client.CancelMessage and the commands accept it.
+	// ID is the id of the job's message. Task.Job, client.Client.CancelMessage and the commands accept it. It is zero
+	// for a job from Task.JobByKey.
 	ID client.MessageID
 	// Duplicate reports that the send stored nothing because of its UniqueKey, and that this is the earlier job.
 	Duplicate bool
@@ -24,6 +26,9 @@ type Job[R any] struct {
 	task   *declaration
 	topic  string
 	handle uint64 // nonzero if the message was delayed
+
+	uniqueKey  string // names the job instead of ID
+	unverified bool   // the caller has supplied ID, which may be that of another task's job
 }
 
 // JobError is the error of Job.Wait for a job that has ended without being done.
@@ -31,6 +36,8 @@ type JobError struct {
 	ID     client.MessageID
 	Ending client.Ending // such as client.EndingDead or client.EndingCancelled
 	Reason string        // the last error of a dead job
+	// Traceback is that of the last attempt of a dead job, such as the stack of a panic. It may be empty.
+	Traceback string
 }
 
 // Error names the job, its ending and the reason.
@@ -42,9 +49,12 @@ func (e *JobError) Error() string {
 	return text
 }
 
-// Ref identifies the job for client.Client.Follow, PollJob and InspectJob.
+// Ref identifies the job for client.Client.Follow, PollJob, InspectJob and CancelJob.
 func (j *Job[R]) Ref() client.JobRef {
-	ref := client.JobRef{Topic: j.topic, ID: j.ID}
+	ref := client.JobRef{Topic: j.topic, ID: j.ID, UniqueKey: j.uniqueKey}
+	if j.unverified {
+		ref.Tag = j.task.name
+	}
 	if j.handle != 0 {
 		ref.Delayed = client.DelayedID{Handle: j.handle, ID: j.ID}
 	}
@@ -74,14 +84,14 @@ func (j *Job[R]) waitInto(ctx context.Context, result *R) error {
 	case err != nil:
 		return err
 	case end.Ending != client.EndingDone:
-		return &JobError{ID: j.ID, Ending: end.Ending, Reason: end.Error}
+		return &JobError{ID: cmp.Or(end.ID, j.ID), Ending: end.Ending, Reason: end.Error, Traceback: end.Traceback}
 	case !end.HasResult && reflect.TypeFor[R]().Kind() == reflect.Interface: // Python stores None only for an optional result
 		return nil
 	case !end.HasResult:
 		return ErrNoResult
 	}
 	if err := decodeResult(end.Result, result); err != nil {
-		return fmt.Errorf("cannot decode the result of job %s: %w", j.ID, err)
+		return fmt.Errorf("cannot decode the result of job %s: %w", cmp.Or(end.ID, j.ID), err)
 	}
 	return nil
 }

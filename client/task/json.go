@@ -36,7 +36,7 @@ func checkArguments(t reflect.Type) error {
 }
 
 func encodeArguments(args any) ([]byte, error) {
-	body, err := encode(args)
+	body, err := encode(args, "arguments")
 	if err == nil && body[0] != '{' {
 		err = errNotAnObject
 	}
@@ -114,9 +114,12 @@ var (
 )
 
 // encode returns what a pointer points to as JSON. Nil slices and maps become empty ones, because a program in another
-// language would refuse null for a list.
-func encode(pointer any) ([]byte, error) {
+// language would refuse null for a list. Errors call the value what.
+func encode(pointer any, what string) ([]byte, error) {
 	text, err := marshal(pointer)
+	if err == nil && (bytes.Contains(text, []byte(`\ufffd`)) || bytes.Contains(text, []byte("\ufffd"))) {
+		err = checkText(reflect.ValueOf(pointer), what, 0)
+	}
 	if err != nil || !bytes.Contains(text, []byte("null")) {
 		return text, err
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"reflect"
 	"slices"
 
 	"github.com/leasemq/leasemq/client"
@@ -24,6 +25,7 @@ type route struct {
 }
 
 // Handle makes f the function of a task without a result. It panics if mux already has a task with that name.
+// It logs a warning to slog.Default if A has a field of an interface type with methods, which JSON cannot fill.
 func Handle[A any](mux *Mux, t *Task[A, None], f func(context.Context, A) error) {
 	var withResult func(context.Context, A) (None, error)
 	if f != nil {
@@ -44,6 +46,8 @@ func HandleWithResult[A, R any](mux *Mux, t *Task[A, R], f func(context.Context,
 	case mux.routes == nil:
 		mux.routes = map[string]*route{}
 	}
+	t.warnIfUndecodable("arguments", reflect.TypeFor[A]())
+	t.warnIfUndecodable("result", reflect.TypeFor[R]())
 	hasResult := !isNone[R]()
 	mux.routes[t.name] = &route{&t.declaration, func(ctx context.Context, d *client.Delivery, body []byte, w *worker) error {
 		var args A
@@ -61,6 +65,15 @@ func HandleWithResult[A, R any](mux *Mux, t *Task[A, R], f func(context.Context,
 		}
 		return err
 	}}
+}
+
+// warnIfUndecodable does not refuse the type, because a job whose field is nil does work.
+func (t *declaration) warnIfUndecodable(what string, of reflect.Type) {
+	if path, found := undecodableField(of, what, map[reflect.Type]bool{}); found != nil {
+		slog.Warn("a task has a field of an interface type, which cannot be decoded unless it is nil",
+			"task", t.name, "field", path, "type", found.String(),
+			"hint", "use a concrete type, or give the enclosing type an UnmarshalJSON method")
+	}
 }
 
 type deliveryKey struct{}

@@ -19,6 +19,8 @@ type declaration struct {
 	retries     *int
 	timeout     time.Duration
 	schedule    *client.Schedule // only its times are set
+	skipIfOpen  *bool
+	uniqueFor   time.Duration
 	defaults    []SendOption
 }
 
@@ -47,10 +49,19 @@ func Timeout(d time.Duration) Option { return option(func(t *declaration) { t.ti
 //
 // Mux.Run puts a client.Schedule with the task's name, which must therefore be valid as the name of a schedule. Each tick
 // sends one job, however many workers run. The schedule stays if the task is removed from the program, so delete it with
-// "leasemq schedule delete".
+// "leasemq schedule delete". If another program has a schedule with that name on another topic, this one is named
+// NAME.TOPIC; docs/reference/schedules.md has the rules.
 func Cron(expression, zone string) Option {
 	return option(func(t *declaration) { t.schedule = &client.Schedule{Cron: expression, Zone: zone} })
 }
+
+// SkipIfOpen says whether the schedule of a task with Cron skips a tick while its previous job is open; see
+// client.Schedule.SkipIfOpen. Without this option, the schedule keeps what an operator has set, and a new one skips nothing.
+func SkipIfOpen(skip bool) Option { return option(func(t *declaration) { t.skipIfOpen = &skip }) }
+
+// UniqueFor makes the task's topic remember each UniqueKey for d, in whole milliseconds and at most 30 days. All tasks of a
+// topic share this time, so Mux.Run sets the longest that they state. Jobs that were sent before keep their time.
+func UniqueFor(d time.Duration) Option { return option(func(t *declaration) { t.uniqueFor = d }) }
 
 // SendOption changes the message of a job. A program can write its own, for the other fields of a client.Message.
 type SendOption func(*client.Message)
@@ -68,9 +79,9 @@ func At(t time.Time) SendOption { return func(m *client.Message) { m.Delay, m.De
 // Priority lets the job start before or after other jobs of its topic.
 func Priority(p client.Priority) SendOption { return func(m *client.Message) { m.Priority = p } }
 
-// UniqueKey deduplicates the jobs of one task. While the topic remembers the key, by default for 10 minutes, another Send
-// with it returns the first job, with Job.Duplicate set. The message's key is the task's name, a colon and key; see
-// client.Message.UniqueKey.
+// UniqueKey deduplicates the jobs of one task. While the topic remembers the key, by default for 10 minutes (see
+// UniqueFor), another Send with it returns the first job, with Job.Duplicate set. The message's key is the task's name,
+// a colon and key; see client.Message.UniqueKey.
 func UniqueKey(key string) SendOption { return func(m *client.Message) { m.UniqueKey = key } }
 
 // OrderKey sets the key by which an ordered or fair group, or one with limits per key, schedules the job. All tasks of a
@@ -89,6 +100,10 @@ func (t *declaration) checkOptions() error {
 		return fmt.Errorf("the number of retries is %d, but must be 0 to %d", *t.retries, declare.MaxRetries)
 	case t.timeout < 0:
 		return errors.New("the timeout is negative")
+	case t.uniqueFor < 0 || t.uniqueFor > declare.MaxUniqueFor || t.uniqueFor%time.Millisecond != 0:
+		return fmt.Errorf("UniqueFor is %v, but must be whole milliseconds of at most 30 days", t.uniqueFor)
+	case t.schedule == nil && t.skipIfOpen != nil:
+		return errors.New("SkipIfOpen needs Cron")
 	case t.schedule != nil:
 		return t.scheduleToPut().Validate()
 	}
@@ -98,5 +113,6 @@ func (t *declaration) checkOptions() error {
 func (t *declaration) scheduleToPut() *client.Schedule {
 	s := *t.schedule
 	s.Name, s.Message = t.name, *t.message([]byte("{}"), nil)
+	s.SkipIfOpen = t.skipIfOpen != nil && *t.skipIfOpen
 	return &s
 }

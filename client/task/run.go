@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"runtime/debug"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/internal/testhook"
@@ -38,7 +40,8 @@ func init() {
 // gets o.Profile, by default "jobs", and allows as many failures as the tasks' Retries need. An existing group keeps its
 // rules, and Run logs a warning if it allows fewer.
 //
-// Errors: those of client.Consumer.Run, which stop all consumers; an error if the Mux is empty or a schedule is invalid.
+// Errors: those of client.Consumer.Run, which stop all consumers; an error if the Mux is empty or a schedule is invalid;
+// an error if o.FilterTags or the filter of a group omits one of the tasks, because the group would skip its jobs.
 func (mux *Mux) Run(ctx context.Context, c *client.Client, o client.ConsumerOptions) error {
 	if len(mux.routes) == 0 {
 		return errors.New("task: the Mux has no tasks")
@@ -85,13 +88,16 @@ func newGroupRules(profile *protocol.Profile, o *client.ConsumerOptions, retries
 	return rules
 }
 
-// declare creates the missing groups and puts the schedules. It returns nil if ctx ends.
+// declare checks the filters, creates the missing groups, and puts the schedules. It returns nil if ctx ends.
 func (mux *Mux) declare(ctx context.Context, c *client.Client, o *client.ConsumerOptions, retries map[string]int) error {
 	profile, err := protocol.ProfileNamed(o.Profile)
 	if err != nil {
 		return fmt.Errorf("%w: %w", client.ErrInvalid, err)
 	}
 	for group, n := range retries {
+		if err := mux.prepareTopic(ctx, c, o, group); err != nil {
+			return err
+		}
 		switch current, err := declare.Group(ctx, c, o.Logger, group, newGroupRules(profile, o, n)); {
 		case ctx.Err() != nil:
 			return nil
@@ -102,12 +108,37 @@ func (mux *Mux) declare(ctx context.Context, c *client.Client, o *client.Consume
 			declare.WarnAboutRetries(o.Logger, group, current, n)
 		}
 	}
+	var schedules []declare.Schedule
 	for _, r := range mux.routes {
 		if r.schedule != nil {
-			if err := declare.Schedule(ctx, c, o.Logger, *r.scheduleToPut()); err != nil {
-				return err
-			}
+			schedules = append(schedules, declare.Schedule{
+				Schedule: *r.scheduleToPut(), StatesSkipIfOpen: r.skipIfOpen != nil,
+				Program: programName(), ProgramTopics: slices.Collect(maps.Keys(retries)),
+			})
 		}
 	}
-	return nil
+	return declare.Schedules(ctx, c, o.Logger, schedules)
+}
+
+func (mux *Mux) prepareTopic(ctx context.Context, c *client.Client, o *client.ConsumerOptions, topic string) error {
+	var names []string
+	var uniqueFor time.Duration
+	for _, name := range slices.Sorted(maps.Keys(mux.routes)) {
+		if r := mux.routes[name]; r.topic == topic {
+			names, uniqueFor = append(names, name), max(uniqueFor, r.uniqueFor)
+		}
+	}
+	err := declare.CheckFilter(ctx, c, o.Logger, topic, topic, names, o.FilterTags)
+	if err == nil && uniqueFor > 0 {
+		declare.UniqueFor(ctx, c, o.Logger, topic, uniqueFor, true)
+	}
+	return err
+}
+
+// programName returns the import path of the main package, which stays the same from one deployment to the next.
+func programName() string {
+	if info, ok := debug.ReadBuildInfo(); ok && info.Path != "" {
+		return info.Path
+	}
+	return "a Go program"
 }

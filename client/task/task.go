@@ -69,9 +69,7 @@ func (t *Task[A, R]) Send(ctx context.Context, s Sender, args A, options ...Send
 	if err != nil {
 		return nil, t.wrap(err)
 	}
-	job := t.Job(s, sent.ID)
-	job.Duplicate, job.topic, job.handle = sent.Duplicate, m.Topic, sent.Handle
-	return job, nil
+	return &Job[R]{ID: sent.ID, Duplicate: sent.Duplicate, sender: s, task: &t.declaration, topic: m.Topic, handle: sent.Handle}, nil
 }
 
 // Message returns the message that Send would send. Use it with client.Producer.SendBatch or SendAsync, in a
@@ -84,11 +82,21 @@ func (t *Task[A, R]) Message(args A, options ...SendOption) (*client.Message, er
 	return t.message(body, options), nil
 }
 
-// Job returns the job with an id, so that another process than the sender can wait for it. The id must be that of a job
-// of this task.
+// Job returns the job with an id, so that another process than the sender can wait for it. The id may come from an
+// untrusted source: Job.Wait returns client.ErrMessageNotFound unless the broker has a message of this task with that id.
 func (t *Task[A, R]) Job(s Sender, id client.MessageID) *Job[R] {
-	return &Job[R]{ID: id, sender: s, task: &t.declaration, topic: t.topic}
+	return &Job[R]{ID: id, sender: s, task: &t.declaration, topic: t.topic, unverified: true}
 }
+
+// JobByKey returns the job that is sent with UniqueKey(key), so a database row can name its job before the job is sent.
+// Job.Wait returns client.ErrMessageNotFound before that send, or client.ErrTopicNotFound if it will be the topic's first.
+// It also returns client.ErrMessageNotFound once the topic has forgotten the key; see UniqueFor.
+func (t *Task[A, R]) JobByKey(s Sender, key string) *Job[R] {
+	return &Job[R]{sender: s, task: &t.declaration, topic: t.topic, uniqueKey: t.qualify(key)}
+}
+
+// qualify returns the unique key of a message. The keys of a topic are shared by all its tasks.
+func (t *declaration) qualify(key string) string { return t.name + ":" + key }
 
 func (t *declaration) message(body []byte, options []SendOption) *client.Message {
 	both := &struct { // one allocation
@@ -102,8 +110,8 @@ func (t *declaration) message(body []byte, options []SendOption) *client.Message
 	for _, o := range options {
 		o(m)
 	}
-	if m.UniqueKey != "" { // a topic's keys are shared by all its tasks
-		m.UniqueKey = t.name + ":" + m.UniqueKey
+	if m.UniqueKey != "" {
+		m.UniqueKey = t.qualify(m.UniqueKey)
 	}
 	// A topic that this message creates gets priorities, because the message states one. Message.Priority overrides it.
 	both.properties[0] = client.Property{Name: codec.PropertyPriority, Value: "normal"}

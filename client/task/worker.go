@@ -88,7 +88,7 @@ func (w *worker) shouldWarn(name string) bool {
 
 // storeResult attaches what a pointer points to, or the reason why it cannot be stored, to the ack of d.
 func (w *worker) storeResult(d *client.Delivery, pointer any) {
-	text, err := encode(pointer)
+	text, err := encode(pointer, "result")
 	if err != nil {
 		d.DiscardResult("cannot encode the result: " + err.Error())
 	} else {

@@ -3,6 +3,7 @@ package work
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"time"
@@ -19,17 +20,23 @@ type statedSchedule struct {
 	Cron       string `json:"cron"`
 	Zone       string `json:"zone"`
 	EveryMs    int64  `json:"every_ms"`
-	SkipIfOpen bool   `json:"skip_if_open"`
+	SkipIfOpen *bool  `json:"skip_if_open"`
 	Tag        string `json:"tag"`
 	Priority   string `json:"priority"`
 	Body       string `json:"body"`
+
+	Program       string   `json:"program"`
+	ProgramTopics []string `json:"program_topics"`
 }
 
 // putSchedules puts the schedules of a ready line, each only once per run. Otherwise every replaced process of an old
 // deployment would undo the changes of a newer one. An error means that a restart of the process would not help.
 func (r *runner) putSchedules(ctx context.Context, ready *readiness) error {
+	var stated []declare.Schedule
+	var keys []string
 	for _, x := range ready.schedules {
-		if _, done := r.schedulesPut.Load(x); done {
+		key, _ := json.Marshal(x)
+		if _, done := r.declared.Load("schedule " + string(key)); done {
 			continue
 		}
 		const maxEveryMs = 1 << 40 // far above the broker's limit, and small enough for a time.Duration
@@ -41,14 +48,20 @@ func (r *runner) putSchedules(ctx context.Context, ready *readiness) error {
 		if x.Priority != "" || slices.ContainsFunc(ready.subscriptions, wantsPriorities) {
 			m.Properties = []client.Property{{Name: codec.PropertyPriority, Value: cmp.Or(x.Priority, "normal")}}
 		}
-		err := declare.Schedule(ctx, r.client, r.Logger, client.Schedule{
-			Name: x.Name, Cron: x.Cron, Zone: x.Zone, Every: time.Duration(x.EveryMs) * time.Millisecond,
-			SkipIfOpen: x.SkipIfOpen, Message: m,
+		keys = append(keys, "schedule "+string(key))
+		stated = append(stated, declare.Schedule{
+			Schedule: client.Schedule{
+				Name: x.Name, Cron: x.Cron, Zone: x.Zone, Every: time.Duration(x.EveryMs) * time.Millisecond,
+				SkipIfOpen: x.SkipIfOpen != nil && *x.SkipIfOpen, Message: m,
+			},
+			StatesSkipIfOpen: x.SkipIfOpen != nil, Program: x.Program, ProgramTopics: x.ProgramTopics,
 		})
-		if err != nil || ctx.Err() != nil {
-			return err
-		}
-		r.schedulesPut.Store(x, true)
+	}
+	if err := declare.Schedules(ctx, r.client, r.Logger, stated); err != nil || ctx.Err() != nil {
+		return err
+	}
+	for _, key := range keys {
+		r.declared.Store(key, true)
 	}
 	return nil
 }

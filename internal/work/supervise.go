@@ -66,7 +66,7 @@ func (r *runner) supervise(index int) {
 func (r *runner) runPersistent(index int) lifetime {
 	p, err := r.start([]string{
 		workEnvPrefix + "PROTOCOL=1",
-		workEnvPrefix + "FEATURES=rules,retire,result,output,fail_delay,priorities,schedules,retries",
+		workEnvPrefix + "FEATURES=rules,retire,result,output,fail_delay,priorities,schedules,retries,tasks",
 		workEnvPrefix + "INDEX=" + strconv.Itoa(index),
 	}, nil)
 	if err != nil {
@@ -87,7 +87,10 @@ func (r *runner) runPersistent(index int) lifetime {
 		hint.Stop()
 		r.Logger.Info("a process is ready", "worker", index, "pid", p.pid())
 		readyAt := time.Now()
-		err := r.createGroups(usable, ready.subscriptions)
+		err := r.prepareTopics(usable, ready.subscriptions)
+		if err == nil {
+			err = r.createGroups(usable, ready.subscriptions)
+		}
 		if err == nil {
 			err = r.putSchedules(usable, ready)
 		}

@@ -67,6 +67,8 @@ type subscription struct {
 	Rules       statedRules    `json:"rules"`
 	Priorities  bool           `json:"priorities"`
 	Retries     map[string]int `json:"retries"` // by the tag of a message
+	Tasks       []string       `json:"tasks"`   // the tags that no filter may omit
+	UniqueForMs int64          `json:"unique_for_ms"`
 }
 
 // readiness is what a ready line asks for.
@@ -89,7 +91,7 @@ type runner struct {
 	stop     context.CancelFunc
 
 	ruleWarnings  sync.Map // the group rules that the log has warned about
-	schedulesPut  sync.Map // the statedSchedules that this run has put
+	declared      sync.Map // the schedules and subscriptions that this run has declared, as text
 	socketWarning sync.Once
 
 	mu            sync.Mutex

@@ -17,6 +17,7 @@ package tasktest
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -157,15 +158,18 @@ func (q *Queue) DrainDelayed() {
 	q.Drain()
 }
 
-// Wait runs one job until it has ended, even if it is delayed or postponed, and returns what client.Client.Wait would. It
-// finds the job only by its ID. Tests usually call it through task.Job.Wait.
+// Wait runs one job until it has ended, even if it is delayed or postponed, and returns what client.Client.Wait would. Tests
+// usually call it through task.Job.Wait.
 func (q *Queue) Wait(ctx context.Context, ref client.JobRef) (client.JobEnd, error) {
 	q.t.Helper()
 	q.mu.Lock()
 	e := q.byID[ref.ID]
+	if ref.UniqueKey != "" {
+		e = q.byKey[uniqueKey{ref.Topic, ref.UniqueKey}]
+	}
 	q.mu.Unlock()
-	if e == nil {
-		return client.JobEnd{}, fmt.Errorf("%w: there is no message %s", client.ErrMessageNotFound, ref.ID)
+	if e == nil || ref.Tag != "" && (ref.Tag != e.Task || ref.Topic != "" && ref.Topic != e.stored.Topic) {
+		return client.JobEnd{}, fmt.Errorf("%w: there is no such job %s", client.ErrMessageNotFound, cmp.Or(ref.UniqueKey, ref.ID.String()))
 	}
 	if !q.consumes(e) {
 		return client.JobEnd{}, fmt.Errorf("tasktest: job %s cannot end, because the Mux has no task of the topic %s", e.ID, e.stored.Topic)
@@ -196,7 +200,7 @@ func endOf(job *Job, topic string) (client.JobEnd, error) {
 	last := &job.Attempts[len(job.Attempts)-1]
 	end := client.JobEnd{
 		ID: job.ID, Topic: topic, Group: topic, Ending: client.Ending(job.State),
-		Result: slices.Clone(last.Result), HasResult: last.HasResult, Error: last.Reason,
+		Result: slices.Clone(last.Result), HasResult: last.HasResult, Error: last.Reason, Traceback: last.Traceback,
 	}
 	if last.ResultLost != "" {
 		return end, fmt.Errorf("%w: %s", client.ErrResultLost, last.ResultLost)

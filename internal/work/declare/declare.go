@@ -1,4 +1,4 @@
-// Package declare creates the groups and schedules that a worker states in its code.
+// Package declare creates the groups, topics and schedules that a worker states in its code.
 package declare
 
 import (
@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -49,30 +50,6 @@ func WarnAboutRetries(log *slog.Logger, group string, current client.GroupRules,
 	}
 }
 
-// Schedule puts a schedule, and creates its topic if that is missing. It waits for a broker that is down until
-// ctx ends. It returns an error if the schedule is invalid. Other refusals are only logged, because an operator may have
-// put the schedule for a worker that lacks the right, and because the worker can still run jobs.
-func Schedule(ctx context.Context, c *client.Client, log *slog.Logger, s client.Schedule) error {
-	log = log.With("schedule", s.Name)
-	var put client.PutScheduleResult
-	err := untilAnswered(ctx, log, "cannot put a schedule; retrying", func() (err error) {
-		put, err = c.PutSchedule(ctx, s, client.PutScheduleOptions{Create: true})
-		return err
-	})
-	switch {
-	case ctx.Err() != nil:
-	case errors.Is(err, client.ErrInvalid), errors.Is(err, client.ErrTooLarge):
-		return fmt.Errorf("schedule %s: %v", s.Name, err) // a wrapped ErrInvalid would count as a wrong command line
-	case err != nil:
-		log.Error("cannot put a schedule; it is missing or stays as it was", "error", err)
-	case put.Next.IsZero():
-		log.Warn("the schedule is paused", "hint", "run leasemq schedule resume "+s.Name)
-	case put.Changed:
-		log.Info("put a schedule", "next", put.Next)
-	}
-	return nil
-}
-
 // untilAnswered repeats a request once a second until it succeeds, the broker refuses it, or ctx ends.
 func untilAnswered(ctx context.Context, log *slog.Logger, warning string, request func() error) error {
 	for {
@@ -101,6 +78,7 @@ func isFinal(err error) bool {
 	case protocol.Invalid, protocol.TooLarge, protocol.NotAllowed, protocol.Unsupported:
 		return true
 	}
-	// A worker cannot run without its group, but it must not wait until there is room for a schedule.
-	return e.Op == protocol.OpPutSchedule && (e.Status == protocol.LimitExceeded || e.Status == protocol.StoreFull)
+	// A worker cannot run without its group, but it must not wait until there is room for a schedule or a setting.
+	optional := []protocol.Opcode{protocol.OpPutSchedule, protocol.OpPutTopic, protocol.OpCreateTopic, protocol.OpUpdateTopic}
+	return slices.Contains(optional, e.Op) && (e.Status == protocol.LimitExceeded || e.Status == protocol.StoreFull)
 }

@@ -1,0 +1,147 @@
+package task_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/task"
+)
+
+func TestRunRefusesAFilterThatOmitsATask(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		mux := addingMux()
+		task.Handle(mux, task.New[task.None]("gpu"), doNothing)
+		run := func(tags ...string) string {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			return fmt.Sprint(mux.Run(ctx, b.client, client.ConsumerOptions{FilterTags: tags}))
+		}
+		job := send(t, b.producer, add, pair{1, 2})
+		if got := run("gpu"); !strings.Contains(got, `omits the task "add"`) || !strings.Contains(got, "task.Topic") {
+			t.Fatalf("with a filter of the worker: %s", got)
+		}
+		check(t, b.client.CreateGroupWith(t.Context(), "tasks", client.GroupOptions{}))
+		_, err := b.client.Subscribe(t.Context(), "tasks", "tasks", client.SubscribeOptions{Tags: []string{"gpu"}})
+		check(t, err)
+		if got := run(); !strings.Contains(got, "leasemq group filter tasks --topic tasks --all") {
+			t.Fatalf("with a filter of the group: %s", got)
+		}
+		_, err = b.client.SetFilter(t.Context(), "tasks", "tasks", client.FilterOptions{Tags: []string{"gpu", "add"}})
+		check(t, err)
+		if got := run("add", "gpu"); got != "<nil>" {
+			t.Fatalf("with a filter that has all tasks: %s", got)
+		}
+		wantResult(t, job, 3)
+	})
+}
+
+// cleanupMux has the cron task "cleanup" on a topic, and a task on each other topic.
+func cleanupMux(topic string, others []string, options ...task.Option) *task.Mux {
+	var mux task.Mux
+	task.Handle(&mux, task.New[task.None]("cleanup", append(options, task.Topic(topic), task.Cron("@daily", ""))...), doNothing)
+	for _, other := range others {
+		task.Handle(&mux, task.New[task.None]("on-"+other, task.Topic(other)), doNothing)
+	}
+	return &mux
+}
+
+// deploy starts a worker, and returns when it has put its schedules.
+func (b *testBroker) deploy(mux *task.Mux) (stop func()) {
+	defer time.Sleep(time.Second)
+	return b.startWorker(mux)
+}
+
+func (b *testBroker) schedules() []client.ScheduleInfo {
+	b.t.Helper()
+	list, err := b.client.Schedules(b.t.Context(), "")
+	check(b.t, err)
+	return list
+}
+
+func (b *testBroker) wantSchedules(want ...string) {
+	b.t.Helper()
+	var got []string
+	for _, s := range b.schedules() {
+		got = append(got, s.Name+" on "+s.Message.Topic)
+	}
+	if !slices.Equal(got, want) {
+		b.t.Errorf("the schedules are %q, want %q", got, want)
+	}
+}
+
+func TestTwoProgramsKeepTheirSchedules(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		stopA, stopB := b.deploy(cleanupMux("a", nil)), b.deploy(cleanupMux("b", nil))
+		b.wantSchedules("cleanup on a", "cleanup.b on b")
+		stopA()
+		stopB()
+		b.deploy(cleanupMux("b", nil))()
+		b.deploy(cleanupMux("a", nil))()
+		b.wantSchedules("cleanup on a", "cleanup.b on b")
+	})
+}
+
+func TestScheduleThatIsReplacedRightAfterItsCreationIsPutAgain(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		b.startWorker(cleanupMux("a", nil))
+		other := b.schedules()[0].Schedule
+		other.Message.Topic = "b"
+		_, err := b.client.PutSchedule(t.Context(), other, client.PutScheduleOptions{Create: true})
+		check(t, err)
+		time.Sleep(time.Second)
+		b.wantSchedules("cleanup on b", "cleanup.a on a")
+	})
+}
+
+func TestTaskTakesItsScheduleToANewTopic(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		b.deploy(cleanupMux("a", nil))()
+		b.deploy(cleanupMux("b", []string{"c"}))
+		b.wantSchedules("cleanup on b")
+		b.deploy(cleanupMux("c", []string{"b"})) // while the old worker runs
+		b.wantSchedules("cleanup on c")
+	})
+}
+
+func TestWorkerKeepsSkipIfOpenUnlessTheTaskStatesIt(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		want := func(skip bool, options ...task.Option) {
+			t.Helper()
+			if b.deploy(cleanupMux("a", nil, options...))(); b.schedules()[0].SkipIfOpen != skip {
+				t.Errorf("SkipIfOpen is not %v", skip)
+			}
+		}
+		want(false)
+		byOperator := b.schedules()[0].Schedule
+		byOperator.SkipIfOpen = true
+		_, err := b.client.PutSchedule(t.Context(), byOperator, client.PutScheduleOptions{})
+		check(t, err)
+		want(true)
+		want(false, task.SkipIfOpen(false))
+		want(true, task.SkipIfOpen(true))
+	})
+}
+
+func TestUniqueForAppliesWhoeverCreatesTheTopic(t *testing.T) {
+	for _, senderFirst := range []bool{false, true} {
+		withBroker(t, func(t *testing.T, b *testBroker) {
+			if senderFirst {
+				send(t, b.producer, add, pair{})
+			}
+			mux := addingMux()
+			task.Handle(mux, task.New[task.None]("long", task.UniqueFor(time.Hour)), doNothing)
+			task.Handle(mux, task.New[task.None]("short", task.UniqueFor(time.Second)), doNothing)
+			b.startWorker(mux)
+			send(t, b.producer, add, pair{}, task.UniqueKey("k"), task.Priority(client.PriorityHigh))
+			time.Sleep(11 * time.Minute)
+			if !send(t, b.producer, add, pair{}, task.UniqueKey("k")).Duplicate {
+				t.Errorf("sender first %v: the topic has forgotten the key", senderFirst)
+			}
+		})
+	}
+}
