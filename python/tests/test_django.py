@@ -271,6 +271,32 @@ def test_the_system_check_finds_mistakes(entry, error):
     assert (problem.id, error in problem.msg) == ("leasemq.E001", True), problem
 
 
+@pytest.mark.parametrize(
+    ("other", "topic"),
+    [
+        ({"OPTIONS": {"retries": 3}}, "django-default"),
+        ({"QUEUES": []}, "django-default"),
+        ({"QUEUES": ["django-default"], "OPTIONS": {"topic_prefix": ""}}, "django-default"),
+        ({"QUEUES": ["mail"]}, None),
+        ({"OPTIONS": {"topic_prefix": "other-"}}, None),
+        ({"OPTIONS": {"addr": "127.0.0.1:1"}}, None),
+    ],
+)
+def test_the_system_check_warns_about_backends_that_share_a_topic(other, topic):
+    entry = {"BACKEND": "leasemq.django.Backend"}
+    with override_settings(TASKS={"default": entry, "other": entry | other}):
+        problems = [(problem.id, f"share the topic {topic}," in problem.msg) for problem in checks.run_checks()]
+    assert problems == ([("leasemq.W001", True)] if topic else [])
+
+
+def test_an_undecodable_file_name_arrives_equal(site):
+    site.configure()
+    result = tasks.echo.enqueue("caf\udce9")
+    assert fresh(result).args == ["caf\udce9"]
+    site.drain()
+    assert fresh(result).return_value == [["caf\udce9"], {}]
+
+
 def test_the_settings_of_the_manual_pass_the_check():
     page = {"INSTALLED_APPS": []}
     exec(code_blocks("docs/django.md", "python")[0], page)

@@ -13,7 +13,7 @@ import sys
 import textwrap
 from collections import deque
 from dataclasses import dataclass
-from datetime import date, datetime, timezone
+from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path
 from typing import Annotated, Any
@@ -422,6 +422,10 @@ def test_go_python_and_curl_call_each_other(tmp_path):
     def deliver(hook: int, at: datetime, digest: bytes) -> outcomes_app.Receipt:
         raise NotImplementedError
 
+    @app.remote_task("go.double", topic="go")
+    def double(d: timedelta) -> timedelta:
+        raise NotImplementedError
+
     with Broker(app, flags=["--api", "127.0.0.1:0"], timeout=PATIENCE) as broker:
         command = [sys.executable, "-m", "leasemq", "outcomes_app:app"]
         python = subprocess.Popen(command, cwd=Path(__file__).parent, env=broker.env)
@@ -431,6 +435,8 @@ def test_go_python_and_curl_call_each_other(tmp_path):
                 receipt = deliver.send(8, NOW, b"\xfb\xff").wait(PATIENCE)
                 assert receipt == outcomes_app.Receipt(8, NOW, Decimal("2.50"), b"\xfb\xff")
                 assert go.stdout.readline() == "7 2026-12-27T01:30:00Z 1.10 fbff\n"
+                for d in (timedelta(seconds=5), timedelta(days=-400, microseconds=1)):
+                    assert double.send(d).wait(PATIENCE) == 2 * d
                 api = api_address(broker)
                 for topic, tag in (("tasks", "outcomes_app.deliver"), ("go", "go.deliver")):
                     url = f"http://{api}/v1/topics/{topic}/messages?tag={tag}&wait={PATIENCE}s"
@@ -468,7 +474,15 @@ TYPED = """
     async def crop(width: int) -> str:
         raise NotImplementedError
 
+    library = leasemq.TaskSet()
+    app.include(library)
+
+    @library.task(cron="@daily", skip_if_open=True)
+    def prune() -> int:
+        return 0
+
     async def main() -> None:
+        assert_type(prune.job(unique_key="k").wait(), int)
         assert_type(await crop.job("id").await_result(), str)
         assert_type(deliver(7), Receipt)
         assert_type(deliver.options(delay="1m").send(7, note="x").wait(), Receipt)

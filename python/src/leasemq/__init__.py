@@ -4,7 +4,7 @@ Define tasks or handlers on an App, and run them with ``python -m leasemq module
 messages and waits for their results; a program that does only that can use a Sender.
 """
 
-from ._app import App
+from ._app import App, TaskSet
 from ._errors import (
     BatchError,
     BinaryNotFound,
@@ -62,6 +62,7 @@ __all__ = [
     "Task",
     "TaskJob",
     "TaskSender",
+    "TaskSet",
     "Unavailable",
     "WaitTimeout",
     "__version__",

@@ -11,6 +11,7 @@ from typing import Any, ParamSpec, TypeAlias, TypeVar, overload
 
 from . import _rules
 from ._definition import DEFAULT_TOPIC, Definition
+from ._errors import Error
 from ._job import Job
 from ._message import Duration, Priority, check_name, milliseconds
 from ._sender.sender import Sender
@@ -29,12 +30,22 @@ AroundHook: TypeAlias = Callable[[Any], Any]
 """Takes the argument of a handler, and returns a context manager or an asynchronous one."""
 
 _MAX_CONCURRENCY = 4096
+_MAX_UNIQUE_FOR_MS = 30 * 24 * 60 * 60 * 1000
 
 
 @dataclass(frozen=True)
 class Batch:
     size: int
     wait_seconds: float
+
+
+@dataclass(frozen=True)
+class TaskSettings:
+    """What configure_tasks states about a topic."""
+
+    concurrency: int = 1
+    rules: dict[str, str] = field(default_factory=dict)
+    unique_for_ms: int = 0
 
 
 @dataclass(frozen=True, eq=False)
@@ -72,7 +83,7 @@ class Registry:
         self.shutdown: list[Callable[[], object]] = []
         self.around: list[tuple[AroundHook, bool]] = []  # the bool is True for an async hook
         self.tasks: dict[str, Definition] = {}  # including the remote ones
-        self.task_settings: dict[str, tuple[int, dict[str, str]]] = {}  # the concurrency and the rules of a topic
+        self.task_settings: dict[str, TaskSettings] = {}  # by topic
 
     def add_task(self, task: Definition) -> None:
         if other := self.tasks.get(task.name):
@@ -94,22 +105,29 @@ class Registry:
             raise ValueError(f"the topic {task.topic} already has a handler in the group {task.topic}")
         tasks = {**(old.tasks if old else {}), task.name: task}
         is_async = task.is_async and (old is None or old.is_async)
-        concurrency, rules = self.task_settings.get(task.topic, (1, {}))
-        self.subscriptions[key] = Subscription(*key, concurrency, rules, None, True, None, is_async, tasks)
+        stated = self.task_settings.get(task.topic, TaskSettings())
+        self.subscriptions[key] = Subscription(
+            *key, stated.concurrency, stated.rules, None, True, None, is_async, tasks
+        )
 
-    def configure_tasks(self, topic: str, concurrency: int, rules: dict[str, str]) -> None:
-        if self.task_settings.setdefault(topic, (concurrency, rules)) != (concurrency, rules):
+    def unique_for_ms(self, topic: str) -> int:
+        return self.task_settings.get(topic, TaskSettings()).unique_for_ms
+
+    def configure_tasks(self, topic: str, settings: TaskSettings) -> None:
+        if self.task_settings.setdefault(topic, settings) != settings:
             raise ValueError(f"the tasks of the topic {topic} are already configured")
         if (old := self.subscriptions.get((topic, topic))) and old.tasks:
-            self.subscriptions[topic, topic] = replace(old, concurrency=concurrency, rules=rules)
+            self.subscriptions[topic, topic] = replace(old, concurrency=settings.concurrency, rules=settings.rules)
 
 
-class App(Sender):
-    """Tasks and handlers, which ``python -m leasemq module:app`` runs. It is also a Sender, with its arguments."""
+class _TaskDecorators:
+    """The methods that App and TaskSet share."""
 
-    @cached_property
-    def _registry(self) -> Registry:
-        return Registry()
+    def _add_task(self, task: Definition) -> None:
+        raise NotImplementedError
+
+    def _get_sender(self) -> Sender:
+        raise NotImplementedError
 
     @overload
     def task(self, function: Callable[_P, Coroutine[Any, Any, _R]], /) -> AsyncTask[_P, _R]: ...  # type: ignore[overload-overlap]
@@ -126,6 +144,7 @@ class App(Sender):
         priority: Priority = "normal",
         cron: str | None = None,
         zone: str | None = None,
+        skip_if_open: bool | None = None,
     ) -> TaskDecorator: ...
     def task(
         self,
@@ -138,6 +157,7 @@ class App(Sender):
         priority: Priority = "normal",
         cron: str | None = None,
         zone: str | None = None,
+        skip_if_open: bool | None = None,
     ) -> Any:
         """Makes a ``def`` or ``async def`` function a task, so that ``function.send(...)`` runs it in a worker.
 
@@ -147,13 +167,14 @@ class App(Sender):
         ``name`` identifies the task in stored jobs and in other programs, and defaults to module.function. The tasks of
         a ``topic`` share their workers. With ``retries``, from 0 to 253, a job is dead after retries + 1 failures.
         Otherwise only the group's limit applies, by default 25 failures. ``cron`` has the broker send the task on a
-        schedule such as "30 2 * * *", in the time ``zone``, which defaults to UTC.
+        schedule such as "30 2 * * *", in the time ``zone``, which defaults to UTC. ``skip_if_open`` skips a tick while
+        the previous job is open. If it is None, the schedule keeps what an operator has set.
         """
 
         def register(function: Callable[..., object]) -> Task[Any, Any] | AsyncTask[Any, Any]:
-            task = Definition(function, name, topic, priority, retries, cron, zone)
-            self._registry.add_task(task)
-            return AsyncTask(self, task) if task.is_async else Task(self, task)
+            task = Definition(function, name, topic, priority, retries, cron, zone, skip_if_open)
+            self._add_task(task)
+            return AsyncTask(self._get_sender, task) if task.is_async else Task(self._get_sender, task)
 
         return register if function is None else register(function)
 
@@ -166,19 +187,83 @@ class App(Sender):
 
         def declare(function: Callable[..., object]) -> TaskSender[Any, Any]:
             task = Definition(function, name, topic, priority, remote=True)
-            self._registry.add_task(task)
-            return TaskSender(self, task)
+            self._add_task(task)
+            return TaskSender(self._get_sender, task)
 
         return declare
 
-    def configure_tasks(self, topic: str = DEFAULT_TOPIC, *, concurrency: int = 1, **rules: _rules.Rule) -> None:
+
+class TaskSet(_TaskDecorators):
+    """The tasks of a library, which an application adds to its own with App.include. Only then can they be sent."""
+
+    def __init__(self) -> None:
+        self._tasks: list[Definition] = []
+        self._app: App | None = None
+        self._topic = DEFAULT_TOPIC  # of the tasks that name no other
+
+    def _add_task(self, task: Definition) -> None:
+        if self._app:
+            self._add_to(self._app, task)
+        self._tasks.append(task)
+
+    def _add_to(self, app: App, task: Definition) -> None:
+        if task.topic == DEFAULT_TOPIC and not task.remote:
+            task.topic = self._topic
+        if app._registry.tasks.get(task.name) is not task:
+            app._add_task(task)
+
+    def _get_sender(self) -> Sender:
+        if self._app is None:
+            raise Error("no App has included the task's TaskSet; call app.include(...) before its tasks are used")
+        return self._app
+
+
+class App(Sender, _TaskDecorators):
+    """Tasks and handlers, which ``python -m leasemq module:app`` runs. It is also a Sender, with its arguments."""
+
+    @cached_property
+    def _registry(self) -> Registry:
+        return Registry()
+
+    def _add_task(self, task: Definition) -> None:
+        self._registry.add_task(task)
+
+    def _get_sender(self) -> Sender:
+        return self
+
+    def include(self, tasks: TaskSet, *, topic: str = DEFAULT_TOPIC) -> None:
+        """Adds the tasks of a library, also those that it defines later. They then use this App's broker and hooks.
+
+        ``topic`` replaces the default topic for them. If several Apps include one set, its tasks send through the last.
+        """
+        if not isinstance(tasks, TaskSet):
+            raise TypeError(f"include takes a leasemq.TaskSet, not {type(tasks).__name__}")
+        check_name("topic", topic)
+        if tasks._app and topic != tasks._topic:
+            raise ValueError(f"these tasks are already included with the topic {tasks._topic}")
+        tasks._app, tasks._topic = self, topic
+        for task in tasks._tasks:
+            tasks._add_to(self, task)
+
+    def configure_tasks(
+        self,
+        topic: str = DEFAULT_TOPIC,
+        *,
+        concurrency: int = 1,
+        unique_for: Duration | None = None,
+        **rules: _rules.Rule,
+    ) -> None:
         """Sets how many of a topic's tasks each worker process runs at the same time, and the rules of their group.
 
-        Both mean the same as for handler. Call it once per topic, before or after the tasks are defined.
+        Both mean the same as for handler. ``unique_for`` is how long the topic remembers a unique key, up to 30 days.
+        Each worker sets it when it starts. Call this once per topic, before or after the tasks are defined.
         """
         check_name("topic", topic)
         _check_count("concurrency", concurrency)
-        self._registry.configure_tasks(topic, int(concurrency), _rules.encode(rules))
+        unique_for_ms = 0 if unique_for is None else milliseconds("unique_for", unique_for)
+        if unique_for is not None and not 0 < unique_for_ms <= _MAX_UNIQUE_FOR_MS:
+            raise ValueError(f"unique_for must be above 0 and at most 30 days, not {unique_for!r}")
+        self._registry.configure_tasks(topic, TaskSettings(int(concurrency), _rules.encode(rules), unique_for_ms))
 
     def handler(
         self, topic: str, *, group: str, concurrency: int = 1, result: bool = False, **rules: _rules.Rule

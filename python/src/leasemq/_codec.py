@@ -1,31 +1,23 @@
-"""The JSON of a task's arguments and result, by the annotations of its function. Only this module needs pydantic."""
+"""The JSON of a task's arguments and result, by the annotations of its function. It needs pydantic."""
 
 from __future__ import annotations
 
 import base64
-import dataclasses
 import typing
-from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sized
-from datetime import date, timedelta
-from enum import Enum
-from functools import partial
-from numbers import Number
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from functools import cached_property, partial
 from types import NoneType, UnionType
 from typing import Any, Literal
-from uuid import UUID
 
 import pydantic
 from typing_extensions import NotRequired, TypedDict
 
+from ._compare import SEQUENCES, Items, find_changes, has_dict_for_model, refuse_coercion, refuse_unwritable
+from ._jsonrepair import JsonRepair, parts_of
 from ._message import to_json
 
 _MAX_SHOWN_ERRORS = 3
 _CONFIG = pydantic.ConfigDict(ser_json_bytes="base64", val_json_bytes="base64", ser_json_inf_nan="constants")
-_EXACT = "its annotation must be exact and unambiguous"
-_SEQUENCES = (list, tuple, deque)
-_SCALARS = (str, bytes, Number, date, timedelta, Enum, UUID)
-_SECRETS = (pydantic.Secret, pydantic.SecretStr, pydantic.SecretBytes)
 
 
 class Codec:
@@ -39,25 +31,48 @@ class Codec:
         result = hints.get("return", Any)
         self._arguments = _Fields(parameters, "forbid")
         self._result = _Fields({"result": Any if result is typing.NoReturn else result}, "ignore")
+        self._checks_result = "return" in hints and result not in (int, str, bool, NoneType)  # JSON keeps these
+        self._generators = [name for name in parameters if _is_generator(hints.get(name))]
         self.has_optional_result = _is_optional(result)
-        self.decode_arguments = self._arguments.decode
 
     def encode_arguments(self, arguments: dict[str, Any]) -> bytes:
         """Refuses arguments that the worker would refuse, or would get with another meaning."""
-        checked = self._arguments.check(arguments)
-        body = to_json(self._arguments.encode(arguments))
-        received = self._arguments.decode(body)
-        changed = [path for name, value in checked.items() for path in _changes(name, value, received[name])]
-        # A serializer may lose precision on purpose. Its output then stays the same in a second pass.
-        if changed and self._arguments.encode(checked) != self._arguments.encode(received):
-            raise ValueError(
-                f"{changed[0]} would arrive with another value; validators and __post_init__ run again in the worker,"
-                " so they must not change their own output"
-            )
+        fields = self._arguments
+        checked = fields.check(arguments := fields.read_iterators(arguments))
+        body = fields.write(fields.encode(arguments))
+        fields.compare(arguments, checked, fields.decode(body))
         return body
 
+    def decode_arguments(self, body: bytes) -> dict[str, Any]:
+        arguments = self._arguments.decode(body)
+        for name in arguments.keys() & self._generators:
+            if isinstance(arguments[name], list):
+                arguments[name] = (item for item in arguments[name])
+        return arguments
+
     def encode_result(self, result: object) -> bytes:
-        return to_json(self._result.encode({"result": result})["result"])
+        """Refuses a result that fits its annotation, but that the waiter would get with another meaning.
+
+        The work is done, so any other result is stored. Its waiter converts it, or gets an error from decode_result.
+        """
+        fields = self._result
+        given = fields.read_iterators({"result": result})
+        data = fields.write(fields.encode(given))
+        if self._checks_result:
+            self._check_result(given, data)
+        return data.removeprefix(b'{"result":').removesuffix(b"}")
+
+    def _check_result(self, given: dict[str, Any], data: bytes) -> None:
+        fields = self._result
+        try:
+            checked, received = fields.check(given), fields.decode(data)
+        except Exception:  # the application's validators can raise anything
+            return
+        try:
+            fields.compare(given, checked, received)
+        except (TypeError, ValueError):
+            if fields.fits_in_depth(given) and not has_dict_for_model(given, checked):
+                raise
 
     def decode_result(self, data: bytes) -> Any:
         return self._result.decode(b'{"result":%b}' % data)["result"]
@@ -67,40 +82,111 @@ class _Fields:
     """A JSON object with typed fields. ``unknown`` says what decode does with other fields, at any depth."""
 
     def __init__(self, fields: dict[str, Any], unknown: Literal["forbid", "ignore"]) -> None:
+        self._fields = fields
+        self._adapter = self._new_adapter({"extra": unknown})
+        parts = list(parts_of(self._adapter.core_schema))
+        # Models ignore unknown fields by default. The override would also reach a model that is meant to keep them.
+        self._unknown = None if any(_keeps_unknown_fields(part) for part in parts) else unknown
+        self._has_iterables = any(part["type"] == "generator" for part in parts)
+        self._repair = JsonRepair(self._adapter.core_schema)
+        self._validate_json = self._adapter.validator.validate_json
+
+    def _new_adapter(self, config: pydantic.ConfigDict) -> pydantic.TypeAdapter[Any]:
         # The configuration of a TypedDict does not reach the serializer, and TypeAdapter accepts none for a bare one.
         new_class: Any = TypedDict
         new_type: Any = typing.NewType
-        config: pydantic.ConfigDict = {**_CONFIG, "extra": unknown}
         try:
-            self._adapter = pydantic.TypeAdapter(new_type("Fields", new_class("Fields", fields)), config=config)
-            self._adapter.rebuild(raise_errors=True)
+            adapter = pydantic.TypeAdapter(
+                new_type("Fields", new_class("Fields", self._fields)), config=_CONFIG | config
+            )
+            adapter.rebuild(raise_errors=True)
         except pydantic.PydanticUserError as error:
             problem = error.message.partition(". Set `arbitrary_types_allowed")[0]
             raise TypeError(f"an annotation has no JSON form: {problem}") from None
-        # Models ignore unknown fields by default. The override would also reach a model that is meant to keep them.
-        self._unknown = None if _keeps_unknown_fields(self._adapter.core_schema) else unknown
-        self._validate_json = self._adapter.validator.validate_json
+        return adapter
+
+    def read_iterators(self, values: dict[str, Any], kind: type[list[Any]] = list) -> dict[str, Any]:
+        """Replaces iterators with lists. pydantic makes one of each Iterable, and validates it only when it is read."""
+        if not self._has_iterables:
+            return values
+        return {name: _read_iterators(name, value, kind) for name, value in values.items()}
 
     def check(self, values: dict[str, Any]) -> dict[str, Any]:
         try:
-            checked: dict[str, Any] = self._adapter.validate_python(values, strict=True, by_alias=False, by_name=True)
+            checked = self._adapter.validate_python(values, strict=True, by_alias=False, by_name=True)
         except pydantic.ValidationError as error:
-            wrong_type = any(e["type"].endswith(("_type", "_instance_of")) for e in error.errors())
-            raise (TypeError if wrong_type else ValueError)(_describe(error)) from None
-        return checked
+            raise _error_of(error) from None
+        return self.read_iterators(checked, Items)
 
-    def encode(self, values: dict[str, Any]) -> Any:
+    def fits_in_depth(self, values: dict[str, Any]) -> bool:
+        """Unlike check, this also looks into dataclasses, whose constructors accept anything."""
+        try:
+            self._revalidating.validate_python(values, strict=True, by_alias=False, by_name=True)
+        except pydantic.ValidationError as error:
+            return not any(map(_is_about_type, error.errors()))
+        return True
+
+    @cached_property
+    def _revalidating(self) -> pydantic.TypeAdapter[Any]:
+        return self._new_adapter({"revalidate_instances": "always"})
+
+    def encode(self, values: dict[str, Any]) -> dict[str, Any]:
         """Returns only values that JSON has."""
-        dump = partial(self._adapter.dump_python, values, by_alias=True, round_trip=True, warnings=False)
-        encoded = dump(mode="json")
-        return _with_standard_base64(dump(mode="python"), encoded)
+        dump = partial(self._adapter.dump_python, by_alias=True, round_trip=True, warnings=False)
+        encoded: dict[str, Any] = {}
+        for name, value in values.items():  # one at a time, because the errors of pydantic do not name the field
+            try:
+                in_json = dump({name: value}, mode="json")
+                encoded |= _with_standard_base64(dump({name: value}, mode="python"), in_json)
+            except pydantic.ValidationError as error:  # of an Iterable in a model
+                raise _error_of(error, name) from None
+            except (TypeError, ValueError) as error:
+                raise ValueError(f"{error} (in {name})") from None
+        return encoded
+
+    def write(self, encoded: dict[str, Any]) -> bytes:
+        try:
+            data = to_json(encoded)
+        except ValueError:
+            data = b""
+        if not data or b"\\ud" in data:  # to_json escapes surrogates, which pydantic cannot read
+            for name, value in encoded.items():
+                refuse_unwritable(name, value)
+        return data or to_json(encoded)
 
     def decode(self, data: bytes) -> dict[str, Any]:
         try:
-            values: dict[str, Any] = self._validate_json(data, extra=self._unknown)
+            values = self._validate_json(self._repair(data), extra=self._unknown)
+            return self.read_iterators(values)
         except pydantic.ValidationError as error:
             raise ValueError(_describe(error)) from None
-        return values
+        except TypeError as error:
+            raise ValueError(str(error)) from None
+
+    def compare(self, given: dict[str, Any], checked: dict[str, Any], received: dict[str, Any]) -> None:
+        """Raises TypeError or ValueError if the received values differ from those that check has accepted."""
+        changed: list[str] = []
+        for name, value in checked.items():
+            refuse_coercion(name, given.get(name), value)
+            changed += find_changes(name, value, received.get(name))
+        # A serializer may lose precision on purpose. Its output then stays the same in a second pass.
+        if changed and self.encode(checked) != self.encode(received):
+            raise ValueError(
+                f"{changed[0]} would arrive with another value; validators and __post_init__ run again at the receiver,"
+                " so they must not change their own output"
+            )
+
+
+def _read_iterators(path: str, value: Any, kind: type[list[Any]]) -> Any:
+    if type(value) is dict:
+        return {key: _read_iterators(f"{path}.{key}", item, kind) for key, item in value.items()}
+    if not isinstance(value, Iterator) and type(value) not in (list, tuple):
+        return value
+    new = kind if isinstance(value, Iterator) else type(value)
+    try:
+        return new(_read_iterators(f"{path}.{i}", item, kind) for i, item in enumerate(value))
+    except pydantic.ValidationError as error:
+        raise _error_of(error, path) from None
 
 
 def _is_optional(annotation: object) -> bool:
@@ -110,10 +196,13 @@ def _is_optional(annotation: object) -> bool:
     return origin in (typing.Union, UnionType) and NoneType in members
 
 
-def _keeps_unknown_fields(schema: object) -> bool:
-    if isinstance(schema, dict):
-        return schema.get("extra_fields_behavior") == "allow" or any(map(_keeps_unknown_fields, schema.values()))
-    return isinstance(schema, list | tuple) and any(map(_keeps_unknown_fields, schema))
+def _is_generator(annotation: object) -> bool:
+    members = typing.get_args(annotation) if _is_optional(annotation) else [annotation]
+    return Generator in map(typing.get_origin, members)
+
+
+def _keeps_unknown_fields(schema: Mapping[str, Any]) -> bool:
+    return bool(schema.get("config", {}).get("extra_fields_behavior") == "allow")
 
 
 def _with_standard_base64(value: object, encoded: Any) -> Any:
@@ -125,50 +214,23 @@ def _with_standard_base64(value: object, encoded: Any) -> Any:
     if isinstance(encoded, list) and isinstance(value, set | frozenset):  # the two may differ in their order
         originals = {base64.urlsafe_b64encode(v).decode(): v for v in value if isinstance(v, bytes)}
         return [_with_standard_base64(originals.get(e), e) if isinstance(e, str) else e for e in encoded]
-    if isinstance(encoded, list) and isinstance(value, _SEQUENCES) and len(value) == len(encoded):
+    if isinstance(encoded, list) and isinstance(value, SEQUENCES) and len(value) == len(encoded):
         return list(map(_with_standard_base64, value, encoded))
     return encoded
 
 
-def _changes(path: str, sent: object, received: object) -> Iterator[str]:
-    """Yields the paths of the values that differ.
-
-    Raises TypeError if JSON loses a type, as for a datetime without an annotation. A tuple may become a list.
-    """
-    if isinstance(sent, Sized) and isinstance(received, Sized) and len(sent) != len(received):
-        yield path
-    if isinstance(sent, _SECRETS) and sent != received:
-        raise TypeError(f"{path}: a secret would arrive masked; let the task look it up")
-    if isinstance(sent, dict) and isinstance(received, dict):
-        for (key, value), (new_key, new_value) in zip(sent.items(), received.items(), strict=False):
-            yield from _changes(f"a key of {path}", key, new_key)
-            yield from _changes(f"{path}.{key}", value, new_value)
-    elif isinstance(sent, _SEQUENCES) and isinstance(received, _SEQUENCES):
-        for i, (value, new_value) in enumerate(zip(sent, received, strict=False)):
-            yield from _changes(f"{path}.{i}", value, new_value)
-    elif isinstance(sent, set | frozenset) and isinstance(received, set | frozenset):
-        if sent != received and set(map(type, sent)) != set(map(type, received)):
-            raise TypeError(f"{path}: an element would arrive as another type; {_EXACT}")
-    elif type(sent) is type(received):
-        if isinstance(sent, _SCALARS) and sent != received:
-            yield path
-        for name in _field_names(sent):
-            yield from _changes(f"{path}.{name}", getattr(sent, name, None), getattr(received, name, None))
-    elif sent != received:
-        raise TypeError(f"{path}: the {type(sent).__name__} would arrive as {type(received).__name__}; {_EXACT}")
+def _is_about_type(problem: Mapping[str, Any]) -> bool:
+    return bool(problem["type"].endswith(("_type", "_instance_of")))
 
 
-def _field_names(value: object) -> list[str]:
-    if isinstance(value, pydantic.BaseModel):
-        declared = [name for name, field in type(value).model_fields.items() if not field.exclude]
-        return [*declared, *(value.model_extra or ())]
-    return [field.name for field in dataclasses.fields(value)] if dataclasses.is_dataclass(value) else []
+def _error_of(error: pydantic.ValidationError, *path: str) -> Exception:
+    return (TypeError if any(map(_is_about_type, error.errors())) else ValueError)(_describe(error, *path))
 
 
-def _describe(error: pydantic.ValidationError) -> str:
+def _describe(error: pydantic.ValidationError, *path: str) -> str:
     problems = []
     for problem in error.errors()[:_MAX_SHOWN_ERRORS]:
-        place = ".".join(map(str, problem["loc"]))
+        place = ".".join(map(str, (*path, *problem["loc"])))
         text = "unknown name" if problem["type"] == "extra_forbidden" else problem["msg"]
         problems.append(f"{place}: {text}" if place else text)
     text = "; ".join(problems)

@@ -39,6 +39,7 @@ class Definition:
         retries: int | None = None,
         cron: str | None = None,
         zone: str | None = None,
+        skip_if_open: bool | None = None,
         remote: bool = False,
     ) -> None:
         if not inspect.isroutine(inspect.unwrap(function)):
@@ -46,7 +47,7 @@ class Definition:
         self.function = function
         self.name = _default_name(function) if name is None else name
         self.topic, self.priority, self.retries = topic, priority, retries
-        self.cron, self.zone, self.remote = cron, zone, remote
+        self.cron, self.zone, self.skip_if_open, self.remote = cron, zone, skip_if_open, remote
         self.is_async = inspect.iscoroutinefunction(function)
         self._signature = signature_of(function)
         self._required = [p.name for p in self._signature.parameters.values() if p.default is p.empty]
@@ -85,7 +86,11 @@ class Definition:
         if self.cron is None:
             if self.zone is not None:
                 raise ValueError(f"{self}: zone needs cron")
+            if self.skip_if_open is not None:
+                raise ValueError(f"{self}: skip_if_open needs cron")
             return
+        if not isinstance(self.skip_if_open, bool | None):
+            raise TypeError(f"{self}: skip_if_open must be True, False or None, not {self.skip_if_open!r}")
         if not isinstance(self.cron, str) or not isinstance(self.zone, str | None):
             raise TypeError(f'{self}: cron and zone must be strings, such as "30 2 * * *" and "Europe/Berlin"')
         check_name("schedule", name)
@@ -111,6 +116,12 @@ class Definition:
     def load_codec(self) -> None:
         """Raises TypeError unless all annotations are defined and have a JSON form."""
         _ = self.codec
+
+    @property
+    def source(self) -> str:
+        """The file that defines the task. It tells the task from one with the same name in another program."""
+        code = getattr(inspect.unwrap(self.function), "__code__", None)
+        return str(Path(code.co_filename).absolute()) if code else self.name
 
     def is_copy_of(self, other: Definition) -> bool:
         """Reports whether both come from one file, which runs as a script and was also imported."""

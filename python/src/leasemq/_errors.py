@@ -58,8 +58,10 @@ class NotDone(Error):
     """The job has ended, but not with an ack.
 
     ``state`` is "dead", "cancelled", "dropped", "skipped" or "ended". ``error`` is the reason, such as the last error
-    of a dead job.
+    of a dead job. ``traceback`` is that of a dead job's last attempt, or empty if that attempt has none.
     """
+
+    traceback = ""
 
     def __init__(self, id: str, state: JobState, error: str = "") -> None:
         super().__init__(id, state, error)

@@ -89,7 +89,11 @@ def to_bytes(name: str, value: object) -> bytes:
 
 
 def to_json(value: object) -> bytes:
-    return _ENCODER.encode(value).encode(errors="surrogateescape")
+    text = _ENCODER.encode(value)
+    try:
+        return text.encode()
+    except UnicodeEncodeError:  # JSON must be UTF-8, but it can escape the surrogates of an undecodable file name
+        return _BYTE_SURROGATE.sub(lambda match: f"\\u{ord(match[0]):x}", text).encode()
 
 
 def _json_form(value: object) -> object:
@@ -106,6 +110,7 @@ def _json_form(value: object) -> object:
     raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable")
 
 
+_BYTE_SURROGATE = re.compile("[\udc80-\udcff]")
 _ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_json_form)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import math
 import uuid
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
 from contextlib import contextmanager
@@ -28,13 +29,18 @@ class TaskJob(Generic[_R]):
 
     def __init__(self, sender: Sender, task: Definition, id: str, duplicate: bool = False) -> None:
         self._sender, self._task = sender, task
+        self._is_confirmed = True  # the id is known to be that of a job of this task
+        self._unique_key = ""
         self.id = id
-        """The message id. With it, another process gets this job from TaskSender.job."""
+        """The message id. With it, another process gets this job from TaskSender.job.
+
+        If a unique key names the job, the id is empty until a method has found the job.
+        """
         self.duplicate = duplicate
         """Nothing was stored because of the unique key, and this is the earlier job."""
 
     def __repr__(self) -> str:
-        return f"<job {self.id} of {self._task}>"
+        return f"<job {self.id or '(by its unique key)'} of {self._task}>"
 
     def wait(self, timeout: Duration | None = None) -> _R:
         """Waits until the job is done, through all its retries, and returns what the task has returned.
@@ -42,37 +48,56 @@ class TaskJob(Generic[_R]):
         Raises WaitTimeout after ``timeout``, NotDone if the job is dead or cancelled, NoResult if the result was
         discarded or has expired, and ValueError if the result does not fit the task's return annotation.
         """
-        return self._decode(self._ask(functools.partial(tracking.wait, end_by=tracking.deadline(timeout))))
+        self._identify(end_by := tracking.deadline(timeout))
+        return self._decode(self._ask(functools.partial(tracking.wait, end_by=end_by)))
 
     async def await_result(self, timeout: Duration | None = None) -> _R:
         """Like wait, without blocking the event loop."""
-        wait = functools.partial(tracking.wait, end_by=tracking.deadline(timeout))
-        return self._decode(await self._aask(wait))
+        await self._aidentify(end_by := tracking.deadline(timeout))
+        return self._decode(await self._aask(functools.partial(tracking.wait, end_by=end_by)))
 
     def status(self) -> JobStatus:
         """Returns the job's state, without waiting for it."""
+        self._identify()
         return self._ask(tracking.status)
 
     async def astatus(self) -> JobStatus:
         """Like status, without blocking the event loop."""
+        await self._aidentify()
         return await self._aask(tracking.status)
 
     def follow(self, timeout: Duration | None = None) -> Iterator[Chunk]:
         """Yields the job's live output until the job is done."""
-        return self._sender.follow(self.id, group=self.status().group, timeout=timeout)
+        group = self.status().group
+        return self._sender.follow(self.id, group=group, timeout=timeout)
 
     async def afollow(self, timeout: Duration | None = None) -> AsyncIterator[Chunk]:
         """Like follow, for ``async for``."""
-        async for chunk in self._sender.afollow(self.id, group=(await self.astatus()).group, timeout=timeout):
+        group = (await self.astatus()).group
+        async for chunk in self._sender.afollow(self.id, group=group, timeout=timeout):
             yield chunk
 
     def cancel(self) -> bool:
         """Cancels the job, and stops it if it is running. Returns False if it had ended in another way."""
+        self._identify()
         return self._sender.cancel(self.id)
 
     async def acancel(self) -> bool:
         """Like cancel, without blocking the event loop."""
+        await self._aidentify()
         return await self._sender.acancel(self.id)
+
+    def _identify(self, end_by: float = math.inf) -> None:
+        if not self._is_confirmed:
+            self.id, self._is_confirmed = self._sender._finish(self._identifying(end_by)), True
+
+    async def _aidentify(self, end_by: float = math.inf) -> None:
+        if not self._is_confirmed:
+            self.id, self._is_confirmed = await self._sender._afinish(self._identifying(end_by)), True
+
+    def _identifying(self, end_by: float) -> tracking.Steps[str]:
+        job = tracking.job_ref(None if self._unique_key else self.id, self._task.topic, self._unique_key, "")
+        return tracking.identify(job, self._task.name, end_by, self._sender._timeout)
 
     def _ask(self, steps: Callable[..., tracking.Steps[_T]]) -> _T:
         group = ""
@@ -123,12 +148,16 @@ class TaskJob(Generic[_R]):
 class TaskSender(Generic[_P, _R]):
     """Sends the jobs of one task. App.remote_task and ``options`` return one, and every Task is one."""
 
-    def __init__(self, sender: Sender, task: Definition, template: Message | None = None) -> None:
-        self._sender, self._task = sender, task
+    def __init__(self, get_sender: Callable[[], Sender], task: Definition, template: Message | None = None) -> None:
+        self._get_sender, self._task = get_sender, task  # the task of a TaskSet gets its App later
         self._template = template or Message(b"", tag=task.name, priority=task.priority)
 
     def __repr__(self) -> str:
         return f"<{self._task}>"
+
+    @property
+    def _sender(self) -> Sender:
+        return self._get_sender()
 
     @property
     def name(self) -> str:
@@ -169,19 +198,17 @@ class TaskSender(Generic[_P, _R]):
 
         A unique key belongs to the task: the message's key is the task's name, a colon and ``unique_key``.
         """
-        if not isinstance(unique_key, str | None):
-            raise TypeError(f"unique_key must be a str, not {type(unique_key).__name__}")
         given: dict[str, Any] = {
             "delay": delay,
             "start_within": start_within,
             "priority": priority,
-            "unique_key": unique_key and f"{self.name}:{unique_key}",
+            "unique_key": None if unique_key is None else self._qualify(unique_key),
             "order_key": order_key,
             "key": key,
             "properties": properties,
         }
         changes = {name: value for name, value in given.items() if value is not None}
-        return TaskSender(self._sender, self._task, dataclasses.replace(self._template, **changes))
+        return TaskSender(self._get_sender, self._task, dataclasses.replace(self._template, **changes))
 
     def message(self, /, *args: _P.args, **kwargs: _P.kwargs) -> Message:
         """Returns the message that send would send, for ``app.send_batch(task.topic, messages)`` or an outbox."""
@@ -189,16 +216,32 @@ class TaskSender(Generic[_P, _R]):
         properties = {"leasemq-priority": "normal", **(self._template.properties or {})}
         return dataclasses.replace(self._template, body=self._task.encode_call(args, kwargs), properties=properties)
 
-    def job(self, id: str) -> TaskJob[_R]:
-        """Returns the job with this id, which must be a job of this task."""
-        return TaskJob(self._sender, self._task, id)
+    def job(self, id: str | None = None, *, unique_key: str | None = None) -> TaskJob[_R]:
+        """Returns the job with an id, or the job that is sent with ``options(unique_key=...)``. It asks no broker.
+
+        The job's methods raise JobNotFound unless it is a job of this task, so the id may come from a URL. A key finds
+        its job from the send until the topic forgets the key; see ``unique_for`` in App.configure_tasks.
+        """
+        if (id is None) == (unique_key is None):
+            raise TypeError("name the job either by its id or by unique_key")
+        job: TaskJob[_R] = TaskJob(self._sender, self._task, "" if id is None else id)
+        job._is_confirmed, job._unique_key = False, "" if unique_key is None else self._qualify(unique_key)
+        if unique_key == "":
+            raise ValueError("unique_key must not be empty")
+        return job
+
+    def _qualify(self, unique_key: str) -> str:
+        """Returns the unique key of a message. The keys of a topic are shared by all its tasks."""
+        if not isinstance(unique_key, str):
+            raise TypeError(f"unique_key must be a str, not {type(unique_key).__name__}")
+        return unique_key and f"{self.name}:{unique_key}"
 
 
 class _LocalTask(TaskSender[_P, _R]):
     __qualname__: str
 
-    def __init__(self, sender: Sender, task: Definition) -> None:
-        super().__init__(sender, task)
+    def __init__(self, get_sender: Callable[[], Sender], task: Definition) -> None:
+        super().__init__(get_sender, task)
         self._function: Callable[..., Any] = task.function
         functools.update_wrapper(self, task.function, updated=())  # type: ignore[arg-type]
 

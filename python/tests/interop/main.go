@@ -31,6 +31,7 @@ type receipt struct {
 var (
 	inPython = task.NewWithResult[arguments, receipt]("outcomes_app.deliver")
 	inGo     = task.NewWithResult[arguments, receipt]("go.deliver", task.Topic("go"))
+	double   = task.NewWithResult[struct{ D task.Duration }, task.Duration]("go.double", task.Topic("go"))
 )
 
 func main() {
@@ -61,6 +62,9 @@ func run() error {
 	var mux task.Mux
 	task.HandleWithResult(&mux, inGo, func(_ context.Context, a arguments) (receipt, error) {
 		return receipt{Hook: a.Hook, At: a.At, Price: "2.50", Digest: a.Digest}, nil
+	})
+	task.HandleWithResult(&mux, double, func(_ context.Context, a struct{ D task.Duration }) (task.Duration, error) {
+		return 2 * a.D, nil
 	})
 	return mux.Run(ctx, c, client.ConsumerOptions{})
 }

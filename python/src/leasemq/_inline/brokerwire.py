@@ -7,10 +7,11 @@ from datetime import datetime, timezone
 from typing import Any, NamedTuple
 
 from .._message import Message
-from .._sender import jobwire, wire
+from .._sender import history, jobwire, wire
 from .._sender.jobwire import JobRef, WaitAnswer
 from .._sender.wire import short
 
+_MAX_TRACEBACK_BYTES = 8 << 10
 _NUMBERS = {state: (number, 0) for number, state in jobwire._OPEN_STATES.items()}
 _NUMBERS |= {state: (jobwire._ENDED, ending) for ending, state in jobwire._ENDINGS.items()}
 
@@ -57,6 +58,38 @@ def parse_cancel_request(body: bytes) -> JobRef:
     reader = jobwire._Reader(body)
     group = reader.text()
     return _take_ref(reader)._replace(group=group)
+
+
+def id_at(offset: int) -> str:
+    return f"00000001-{offset:016x}"
+
+
+def parse_lookup_request(opcode: int, body: bytes) -> JobRef:
+    """Returns the job that a FIND_MESSAGE, PEEK or SHOW_ATTEMPTS asks about."""
+    reader = jobwire._Reader(body)
+    if opcode == wire.FIND_MESSAGE:
+        return _take_ref(reader)
+    group, offset = ("", body[:8]) if opcode == wire.PEEK else (reader.text(), body[-8:])
+    return JobRef(jobwire.parse_id(id_at(int.from_bytes(offset, "little"))), group=group)
+
+
+def find_answer(job: JobRef) -> bytes:
+    state, offset = jobwire.QUEUED if job.topic else jobwire.UNKNOWN, jobwire._ID.unpack(job.id)[1]
+    return history._FOUND.pack(state, job.id, 0, offset, 0, 0) + short(job.topic.encode()) + bytes(4)
+
+
+def peek_answer(job: JobRef, tag: str) -> bytes:
+    """The record has only the id and the tag."""
+    encoded = wire.encode_message(Message(b"", tag=tag))
+    record = bytes(history._RECORD_ID.start) + job.id + encoded.head + encoded.rest
+    return bytes(16) + struct.pack("<IIII", 1, 0, len(record), len(record)) + record
+
+
+def attempts_answer(traceback: str) -> bytes:
+    """The answer has only the traceback, in one failed attempt."""
+    text = traceback.encode(errors="replace")[-_MAX_TRACEBACK_BYTES:]
+    attempt = history._ATTEMPT.pack(history._FAILED, 1, 0, 0) + short(b"") + short(b"")
+    return struct.pack("<HI", 0, 1) + attempt + struct.pack("<H", len(text)) + text
 
 
 def wait_answer(a: WaitAnswer) -> bytes:

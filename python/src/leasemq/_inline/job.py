@@ -35,7 +35,7 @@ class InlineJob:
         self.attempt: Attempt | None = None
         self.attempt_over: Future[None] = Future()
         self.attempts = self._failures = 0
-        self._error = self._progress = ""
+        self._error = self._progress = self.traceback = ""
         self._checkpoint = self._result = b""
         self._result_kind = 0
         self._output = bytearray()
@@ -127,6 +127,7 @@ class InlineJob:
             self.state, self.is_deferred = "retrying", line["delay_ms"] > 0
         elif line["type"] in ("fail", "reject"):
             self._failures += 1
+            self.traceback = line.get("traceback", "")
             self._error = line["error"] + (f" [at {line['file']}:{line['line']}]" if "file" in line else "")
             assert self.attempt
             rejected = line["type"] == "reject" or (self.attempt.is_last and not line.get("ignore_retries"))

@@ -153,7 +153,7 @@ class _Store:
         return results
 
     def _add(self, topic: str, message: Message) -> Sent:
-        id = f"00000001-{next(_serials):016x}"
+        id = brokerwire.id_at(next(_serials))
         key = message.unique_key.encode(errors="surrogateescape")
         if key and (first := self._unique_ids.setdefault((topic, key), id)) != id:
             return Sent(first, 0, 0, duplicate=True)
@@ -210,7 +210,7 @@ class _Store:
             with self._lock:
                 return brokerwire.cancel_answer(ref, [job.cancel() for job in self._find(ref)])
         if request.opcode != wire.WAIT:
-            raise Error("inline does not imitate Django's get_result; test with one of Django's own backends")
+            return self._look_up(request)
         wait = brokerwire.parse_wait_request(request.body)
         jobs = self._find(wait.job)
         if len(jobs) > 1:
@@ -218,6 +218,15 @@ class _Store:
         if jobs and wait.await_ms and not jobs[0].has_ended:
             await self._advance(jobs[0], wait, blocking)
         return brokerwire.wait_answer(jobs[0].answer(wait) if jobs else _UNKNOWN_JOB)
+
+    def _look_up(self, request: Request) -> bytes:
+        """Answers FIND_MESSAGE, PEEK and SHOW_ATTEMPTS. The offset of a message is the serial number in its id."""
+        jobs = self._find(brokerwire.parse_lookup_request(request.opcode, request.body))
+        if request.opcode == wire.FIND_MESSAGE:
+            return brokerwire.find_answer(jobs[0].answer().job if jobs else JobRef())
+        if request.opcode == wire.PEEK:
+            return brokerwire.peek_answer(jobs[0].answer().job, jobs[0].message.tag)
+        return brokerwire.attempts_answer(jobs[0].traceback)
 
     def _find(self, ref: JobRef) -> list[InlineJob]:
         id = self._unique_ids.get((ref.topic, ref.unique_key), "") if ref.unique_key else jobwire.format_id(ref.id)

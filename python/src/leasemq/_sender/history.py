@@ -1,20 +1,17 @@
-"""Reads all that the broker knows about a job: its message, its state and its attempts. Django's get_result needs it.
-
-The group is the one with the topic's name, as for tasks.
-"""
+"""Reads the message of a job and its attempts. The functions are generators of requests, as in tracking."""
 
 from __future__ import annotations
 
 import struct
 import time
+from collections.abc import Generator
 from datetime import datetime, timedelta, timezone
 from typing import NamedTuple
 
 from .._errors import Error, Refused
 from . import jobwire, wire
-from .jobwire import JobRef, WaitAnswer, _Reader
+from .jobwire import JobRef, WaitAnswer, _Reader, not_found
 from .requestqueue import Request
-from .tracking import Steps, _not_found
 from .wire import short
 
 _FOUND = struct.Struct("<B16sHQQ8xQ")
@@ -61,38 +58,84 @@ class _Place(NamedTuple):
     holder: str
 
 
-def read_history(id: bytes, patience: float) -> Steps[History]:
-    """Raises JobNotFound, also for a job that has ended and whose message retention has deleted."""
+def read_history(id: bytes, patience: float) -> Generator[Request | History, bytes, None]:
+    """Reads all that Django's get_result needs. The group is the one with the topic's name, as for tasks.
 
-    def ask(opcode: int, body: bytes) -> Request:
-        return Request(opcode, body, time.monotonic() + patience)
-
-    while True:
-        place = _parse_place((yield ask(wire.FIND_MESSAGE, jobwire._message(JobRef(id)))))
-        job, topic = place.job, short(place.job.topic.encode())
-        if place.state == jobwire.QUEUED:
-            record = _parse_peek((yield ask(wire.PEEK, struct.pack("<QHH", place.offset, place.queue, 1) + topic)))
-            break
-        if place.state != jobwire.DELAYED:
-            raise _not_found(JobRef(id))
-        try:
-            record = (yield ask(wire.PEEK_DELAYED, struct.pack("<Q", job.handle) + id + topic))[4:]
-            break
-        except Refused as error:
-            if error.status != "NOT_PENDING":  # this one means that the message has just moved
-                raise
-    answer = jobwire.parse_wait((yield ask(wire.WAIT, jobwire.wait_request(job, 0, False, 0, 0))))
-    if answer.state is None or (answer.ended and record[_RECORD_ID] != id):
-        raise _not_found(JobRef(id))
-    if record[_RECORD_ID] != id:
+    Raises JobNotFound, also for a job that has ended and whose message retention has deleted.
+    """
+    place, record = yield from _read_record(JobRef(id), time.monotonic() + patience)
+    if place.state not in (jobwire.QUEUED, jobwire.DELAYED):
+        raise not_found(JobRef(id))
+    body = jobwire.wait_request(place.job, 0, False, 0, 0)
+    answer = jobwire.parse_wait((yield Request(wire.WAIT, body, time.monotonic() + patience)))
+    if answer.state is None or (answer.ended and not record):
+        raise not_found(JobRef(id))
+    if not record:
         raise Error(f"the job {jobwire.format_id(id)} is {answer.state}, but too old for its message to be read")
     attempts = []
     if place.has_group:
-        position = struct.pack("<HQ", place.queue, place.offset)
-        attempts = _parse_attempts((yield ask(wire.SHOW_ATTEMPTS, topic + topic + position)))
+        attempts = yield from _read_attempts(place, place.job.topic, time.monotonic() + patience)
     if answer.state == "leased":  # the attempt may have ended since
         attempts = [attempt for attempt in attempts if attempt.number < answer.attempt]
     yield History(answer, *_parse_record(record), place.sent_at, attempts, place.leased_at, place.holder)
+
+
+def find_id(job: JobRef, answer_by: float) -> Generator[Request, bytes, bytes]:
+    """Returns the id of the message with a unique key. Raises JobNotFound."""
+    try:
+        place = yield from _find(job, answer_by)
+    except Refused as error:
+        if error.status == "TOPIC_NOT_FOUND":
+            raise not_found(job) from None
+        raise
+    if place.state == jobwire.UNKNOWN:
+        raise not_found(job)
+    return place.job.id
+
+
+def has_tag(job: JobRef, tag: str, answer_by: float) -> Generator[Request, bytes, bool]:
+    """Reports whether the broker has the job's message, in the job's topic and with the tag."""
+    place, record = yield from _read_record(job, answer_by)
+    if place.job.topic != job.topic:
+        return False
+    # A recalled message cannot be read, but it has no result either.
+    return _parse_record(record)[0] == tag if record else place.state == jobwire.RECALLED
+
+
+def read_traceback(job: JobRef, answer_by: float) -> Generator[Request, bytes, str]:
+    """Returns the traceback of the job's last attempt, or ""."""
+    place = yield from _find(job, answer_by)
+    attempts = (yield from _read_attempts(place, job.group, answer_by)) if place.state == jobwire.QUEUED else []
+    return attempts[-1].traceback if attempts else ""
+
+
+def _find(job: JobRef, answer_by: float) -> Generator[Request, bytes, _Place]:
+    body = jobwire._message(job if job.unique_key else job._replace(topic=""))
+    return _parse_place((yield Request(wire.FIND_MESSAGE, body, answer_by)))
+
+
+def _read_record(job: JobRef, answer_by: float) -> Generator[Request, bytes, tuple[_Place, bytes]]:
+    """Returns the place of a message and its record, which is empty if it cannot be read."""
+    while True:
+        place, record = (yield from _find(job, answer_by)), b""
+        topic = short(place.job.topic.encode())
+        if place.state == jobwire.QUEUED:
+            body = struct.pack("<QHH", place.offset, place.queue, 1) + topic
+            record = _parse_peek((yield Request(wire.PEEK, body, answer_by)))
+        elif place.state == jobwire.DELAYED:
+            body = struct.pack("<Q", place.job.handle) + job.id + topic
+            try:
+                record = (yield Request(wire.PEEK_DELAYED, body, answer_by))[4:]
+            except Refused as error:
+                if error.status == "NOT_PENDING":  # the message has just moved
+                    continue
+                raise
+        return place, record if record[_RECORD_ID] == job.id else b""
+
+
+def _read_attempts(place: _Place, group: str, answer_by: float) -> Generator[Request, bytes, list[PastAttempt]]:
+    body = short(group.encode()) + short(place.job.topic.encode()) + struct.pack("<HQ", place.queue, place.offset)
+    return _parse_attempts((yield Request(wire.SHOW_ATTEMPTS, body, answer_by)))
 
 
 def _parse_place(body: bytes) -> _Place:

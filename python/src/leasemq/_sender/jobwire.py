@@ -7,6 +7,7 @@ import struct
 from datetime import datetime, timezone
 from typing import NamedTuple
 
+from .._errors import JobNotFound
 from .._message import JobState
 from .wire import ProtocolError, Status, short
 
@@ -78,6 +79,17 @@ def parse_id(text: str) -> bytes:
 def format_id(id: bytes) -> str:
     epoch, serial = _ID.unpack(id)
     return f"{epoch:08x}-{serial:016x}"
+
+
+def not_found(job: JobRef) -> JobNotFound:
+    if job.unique_key:
+        key = job.unique_key.decode(errors="replace")
+        return JobNotFound(
+            f"the topic {job.topic} does not remember the unique key {key!r}: it was never sent, or the topic has"
+            " forgotten it. The job's id still works then."
+        )
+    where = f" in the topic {job.topic}" if job.topic else ""
+    return JobNotFound(f"there is no job {format_id(job.id)}{where}: it never existed, or retention has deleted it")
 
 
 def _message(job: JobRef) -> bytes:

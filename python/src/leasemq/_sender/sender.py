@@ -355,13 +355,17 @@ class Sender:
         """Makes the requests of steps, and yields what it has for the caller."""
         step = next(steps)
         while True:
-            answer = b""
-            if isinstance(step, Request):
-                with self._using(self._request_queue()) as request_queue:
-                    answer = request_queue.call(step)
-            else:
-                yield step
             try:
+                answer = b""
+                if isinstance(step, Request):
+                    try:
+                        with self._using(self._request_queue()) as request_queue:
+                            answer = request_queue.call(step)
+                    except Error as error:
+                        step = steps.throw(error)
+                        continue
+                else:
+                    yield step
                 step = steps.send(answer)
             except StopIteration:
                 return
@@ -369,13 +373,17 @@ class Sender:
     async def _arun(self, steps: tracking.Steps[_T]) -> AsyncIterator[_T]:
         step = next(steps)
         while True:
-            answer = b""
-            if isinstance(step, Request):
-                with self._using(self._request_queue()) as request_queue:
-                    answer = await request_queue.acall(step)
-            else:
-                yield step
             try:
+                answer = b""
+                if isinstance(step, Request):
+                    try:
+                        with self._using(self._request_queue()) as request_queue:
+                            answer = await request_queue.acall(step)
+                    except Error as error:
+                        step = steps.throw(error)
+                        continue
+                else:
+                    yield step
                 step = steps.send(answer)
             except StopIteration:
                 return

@@ -1,7 +1,7 @@
 """The steps of status, wait, follow and cancel, which the blocking and the asynchronous methods share.
 
 Each function is a generator without I/O. It yields a Request to get the body of the answer, and anything else to pass
-it to the caller.
+it to the caller. The Error of a request is raised at its yield.
 """
 
 from __future__ import annotations
@@ -10,12 +10,13 @@ import codecs
 import math
 import time
 from collections.abc import Generator
+from contextlib import suppress
 from typing import TypeAlias, TypeVar
 
-from .._errors import JobNotFound, NoResult, NotDone, OutputLost, Refused, WaitTimeout
+from .._errors import Error, JobNotFound, NoResult, NotDone, OutputLost, Refused, WaitTimeout
 from .._message import Duration, Sent, check_name, seconds
 from .._result import Chunk, JobStatus, Result
-from . import jobwire, wire
+from . import history, jobwire, wire
 from .jobwire import JobRef, WaitAnswer, format_id
 from .requestqueue import Request
 from .wire import Status
@@ -27,6 +28,7 @@ Steps: TypeAlias = Generator[Request | _T, bytes, None]
 _ANSWER_GRACE_SECONDS = 1.0
 # A wait that names no group stays with the first one that reads the topic. If that may be the wrong one, it is short.
 _GROUP_CHECK_MS = 1000
+_TRACEBACK_SECONDS = 2.0
 
 _HOLDUP_TEXTS = {
     "no_group": ", and no group reads the topic {job.topic}",
@@ -61,11 +63,25 @@ def deadline(timeout: Duration | None) -> float:
     return time.monotonic() + length
 
 
+def identify(job: JobRef, tag: str, end_by: float, patience: float) -> Steps[str]:
+    """Yields the id of a task's job. Raises JobNotFound if an id is not that of a message with the tag."""
+    answer_by = min(time.monotonic() + patience, end_by + _ANSWER_GRACE_SECONDS)
+    if job.unique_key:  # a key begins with the name of its task
+        yield format_id((yield from history.find_id(job, answer_by)))
+    elif (yield from history.has_tag(job, tag, answer_by)):
+        yield format_id(job.id)
+    else:
+        raise JobNotFound(
+            f"there is no job {format_id(job.id)} of the task {tag}: it belongs to another task, never existed, or"
+            " retention has deleted its message"
+        )
+
+
 def status(job: JobRef, patience: float, only_group: str = "") -> Steps[JobStatus]:
     body = jobwire.wait_request(job, 0, False, 0, 0)
     answer = jobwire.parse_wait((yield Request(wire.WAIT, body, time.monotonic() + patience)))
     if answer.state is None:
-        raise _not_found(job)
+        raise jobwire.not_found(job)
     _check_group(answer, only_group)
     job, attempt = answer.job, None if answer.ended and not answer.attempt else answer.attempt
     yield JobStatus(
@@ -89,7 +105,7 @@ def wait(job: JobRef, end_by: float, patience: float, only_group: str = "") -> S
     while not (answer := watch.accept((yield watch.request()))).ended:
         watch.check_deadline(answer)
     _check_group(answer, only_group)
-    _check_done(answer)
+    yield from _check_done(answer, end_by)
     id = format_id(answer.job.id)
     if answer.result_kind == jobwire.RESULT_DISCARDED:
         raise NoResult(f"the job {id} is done, but its result was discarded: {answer.result.decode(errors='replace')}")
@@ -113,7 +129,7 @@ def follow(job: JobRef, end_by: float, patience: float) -> Steps[Chunk]:
         if answer.ended:
             break
         watch.check_deadline(answer)
-    _check_done(answer)
+    yield from _check_done(answer, end_by)
     if answer.output_incomplete:
         raise OutputLost(
             f"the job {format_id(answer.job.id)} is done, but some of its output is missing: the output exceeded a"
@@ -126,7 +142,7 @@ def cancel(job: JobRef, patience: float) -> Steps[bool]:
     while True:
         answer = jobwire.parse_cancel((yield Request(wire.CANCEL, jobwire.cancel_request(job), answer_by)))
         if answer.place == jobwire.UNKNOWN:
-            raise _not_found(job)
+            raise jobwire.not_found(job)
         if answer.place != jobwire.DELAYED:
             break
         if job.group:
@@ -168,7 +184,7 @@ class _Watch:
     def accept(self, body: bytes) -> WaitAnswer:
         answer = jobwire.parse_wait(body)
         if answer.state is None:
-            raise _not_found(self._job)
+            raise jobwire.not_found(self._job)
         self._job = answer.job if answer.job.handle else answer.job._replace(handle=self._job.handle)
         if self._only_group not in ("", self._job.group):
             self._job = self._job._replace(group="")  # the right group may still appear
@@ -189,17 +205,16 @@ def _check_group(answer: WaitAnswer, only_group: str) -> None:
         raise Refused("INVALID", f"the group {answer.job.group} reads the topic {answer.job.topic}")
 
 
-def _check_done(answer: WaitAnswer) -> None:
-    if answer.state and answer.state != "done":
-        raise NotDone(format_id(answer.job.id), answer.state, answer.error)
+def _check_done(answer: WaitAnswer, end_by: float) -> Generator[Request, bytes, None]:
+    if not answer.state or answer.state == "done":
+        return
+    error = NotDone(format_id(answer.job.id), answer.state, answer.error)
+    if answer.state == "dead":
+        answer_by = min(time.monotonic() + _TRACEBACK_SECONDS, end_by + _ANSWER_GRACE_SECONDS)
+        with suppress(Error):  # the ending is known, and matters more
+            error.traceback = yield from history.read_traceback(answer.job, answer_by)
+    raise error from (WorkerTraceback(f"\n{error.traceback.rstrip()}") if error.traceback else None)
 
 
-def _not_found(job: JobRef) -> JobNotFound:
-    if job.unique_key:
-        key = job.unique_key.decode(errors="replace")
-        return JobNotFound(
-            f"the topic {job.topic} does not remember the unique key {key!r}: it was never sent, or the topic has"
-            " forgotten it. The job's id still works then."
-        )
-    where = f" in the topic {job.topic}" if job.topic else ""
-    return JobNotFound(f"there is no job {format_id(job.id)}{where}: it never existed, or retention has deleted it")
+class WorkerTraceback(Exception):
+    """As the cause of NotDone, it makes Python print the worker's traceback above that of the waiter."""

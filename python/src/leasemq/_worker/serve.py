@@ -53,6 +53,8 @@ def run(registry: Registry, select: Callable[[Registry], list[Subscription]], fe
         raise UsageError("the leasemq binary is too old for tasks; upgrade it")
     if "rules" not in features and any(s.rules for s in subscriptions):
         raise UsageError("the leasemq binary is too old for the group rules of a handler; upgrade it")
+    if "tasks" not in features and any(registry.unique_for_ms(s.topic) for s in subscriptions):
+        raise UsageError("the leasemq binary is too old for unique_for; upgrade it")
     if "result" not in features and any(s.stores_result for s in subscriptions):
         raise UsageError("the leasemq binary is too old for a handler with result=True; upgrade it")
     loop = EventLoop()
@@ -139,11 +141,14 @@ class _Worker:
         entries = [
             {"topic": s.topic, "group": s.group, "concurrency": s.max_jobs, "rules": s.rules}
             | ({"priorities": True, "retries": s.retries} if s.tasks else {})
+            | ({"tasks": list(s.tasks), "unique_for_ms": self._registry.unique_for_ms(s.topic)} if s.tasks else {})
             for s in subscriptions
         ]
+        task_topics = [s.topic for s in self._registry.subscriptions.values() if s.tasks]  # also those not selected
         schedules = [
             {"name": t.name, "cron": t.cron, "zone": t.zone or ""}
             | {"topic": t.topic, "tag": t.name, "body": "{}", "priority": t.priority}
+            | {"skip_if_open": t.skip_if_open, "program": t.source, "program_topics": task_topics}
             for s in subscriptions
             for t in s.tasks.values()
             if t.cron is not None

@@ -6,12 +6,13 @@ import re
 from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import cached_property
+from itertools import takewhile
 from typing import Any
 
 from django.apps import apps
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
-from django.tasks import Task, TaskResult, TaskResultStatus
+from django.tasks import Task, TaskResult, TaskResultStatus, task_backends
 from django.tasks.backends.base import BaseTaskBackend
 from django.tasks.base import TaskError
 from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
@@ -19,7 +20,7 @@ from django.tasks.signals import task_enqueued
 from django.utils import timezone
 
 from .._definition import CannotRun
-from .._errors import JobNotFound, NoResult
+from .._errors import Error, JobNotFound, NoResult
 from .._message import Priority, check_name
 from .._result import Result
 from .._sender import jobwire
@@ -59,7 +60,34 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
             _ = self._options
         except (ImproperlyConfigured, InvalidTask) as error:
             return [checks.Error(str(error), id="leasemq.E001")]
-        return []
+        earlier = takewhile(lambda alias: alias != self.alias, task_backends)
+        return [
+            checks.Warning(
+                f"TASKS[{alias!r}] and TASKS[{self.alias!r}] share the topic {topic}, so the worker of each also runs"
+                " the other's tasks, with its own options",
+                hint="Give one of them another topic_prefix in OPTIONS, or other QUEUES.",
+                id="leasemq.W001",
+            )
+            for alias in earlier
+            if (topic := self._topic_shared_with(alias))
+        ]
+
+    def _topic_shared_with(self, alias: str) -> str:
+        """Returns a topic that another backend uses on the same broker, or ""."""
+        try:
+            other = task_backends[alias]
+            if not isinstance(other, Backend) or other._options.app._address() != self._options.app._address():
+                return ""
+            for one, two in ((self, other), (other, self)):
+                for topic in sorted(map(one._topic_of, one.queues or ["default"])):
+                    queue = topic.removeprefix(prefix := two._options.topic_prefix)
+                    if topic.startswith(prefix) and (
+                        queue in two.queues or not two.queues
+                    ):  # without QUEUES, all count
+                        return topic
+        except (ImproperlyConfigured, InvalidTask):  # the other backend reports its own mistakes
+            pass
+        return ""
 
     def enqueue(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
         """Returns when the job is stored. Raises the errors of leasemq.Sender.send."""
@@ -81,6 +109,8 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
     def get_result(self, result_id: str) -> TaskResult:
         """Raises TaskResultDoesNotExist, or the errors of leasemq.Sender.status if the broker cannot be asked."""
         app = self._options.app
+        if app._stand_in:
+            raise Error("inline does not imitate Django's get_result; test with one of Django's own backends")
         try:
             id = jobwire.parse_id(str(result_id))
         except ValueError as error:

@@ -1,0 +1,152 @@
+"""Compares a value with what arrives after a trip through JSON. The texts of errors contain paths, but no values."""
+
+from __future__ import annotations
+
+import dataclasses
+import math
+import re
+from collections import deque
+from collections.abc import Iterator, Mapping, Sized
+from datetime import datetime, time, timedelta
+from decimal import Decimal
+from enum import Enum
+from types import NoneType
+from typing import Any
+
+import pydantic
+
+SEQUENCES = (list, tuple, deque)
+_EXACT = "its annotation must be exact and unambiguous"
+_PLAIN = frozenset((str, int, float, bool, NoneType))
+_SECRETS = (pydantic.Secret, pydantic.SecretStr, pydantic.SecretBytes)
+
+
+class Items(list[object]):
+    """What validation has read from a value that it took for an Iterable."""
+
+
+def find_changes(path: str, sent: object, received: object) -> Iterator[str]:
+    """Yields the paths of the values that differ.
+
+    Raises TypeError if JSON loses a type, as for a datetime without an annotation. A tuple may become a list.
+    """
+    if _is_plain_and_equal(sent, received):
+        return
+    if isinstance(received, Iterator):  # an Iterable in a model, which validates its items only when they are read
+        try:
+            received = list(received)
+        except pydantic.ValidationError as error:
+            raise TypeError(f"{path}: {error.errors()[0]['msg']}") from None
+        if isinstance(sent, Iterator):
+            return
+    if isinstance(sent, Sized) and isinstance(received, Sized) and len(sent) != len(received):
+        yield path
+    if isinstance(sent, _SECRETS) and sent != received:
+        raise TypeError(f"{path}: a secret would arrive masked; let the task look it up")
+    _refuse_other_named_tuple(path, sent, received)
+    if isinstance(sent, Mapping) and isinstance(received, Mapping):
+        for (key, value), (new_key, new_value) in zip(sent.items(), received.items(), strict=False):
+            if not _is_plain_and_equal(key, new_key):
+                yield from find_changes(f"a key of {path}", key, new_key)
+            if not _is_plain_and_equal(value, new_value):
+                yield from find_changes(f"{path}.{key}", value, new_value)
+    elif isinstance(sent, SEQUENCES) and isinstance(received, SEQUENCES):
+        for i, (value, new_value) in enumerate(zip(sent, received, strict=False)):
+            if not _is_plain_and_equal(value, new_value):
+                yield from find_changes(f"{path}.{i}", value, new_value)
+    elif isinstance(sent, set | frozenset) and isinstance(received, set | frozenset):
+        if set(map(type, sent - received)) != set(map(type, received - sent)):
+            raise TypeError(f"{path}: an element would arrive as another type; {_EXACT}")
+        for value in sent - received:
+            if not _is_compared_by_identity(value):
+                _refuse_known_loss(path, value)
+                yield path
+    elif type(sent) is not type(received):
+        if sent != received and not (isinstance(sent, Decimal) and isinstance(received, float)):  # pydantic allows it
+            raise _type_changes(path, sent, received)
+    elif isinstance(sent, pydantic.BaseModel) or dataclasses.is_dataclass(sent):
+        for name in _field_names(sent):
+            value, new_value = getattr(sent, name, None), getattr(received, name, None)
+            if not _is_plain_and_equal(value, new_value):
+                yield from find_changes(f"{path}.{name}", value, new_value)
+    elif not _is_compared_by_identity(sent) and (sent != received) is True:  # an array compares its elements
+        _refuse_known_loss(path, sent)
+        yield path
+
+
+def refuse_coercion(path: str, given: object, checked: object) -> None:
+    """Raises TypeError if validation itself has changed a value, as it does to a large int for a float."""
+    _refuse_other_named_tuple(path, given, checked)
+    if isinstance(given, Mapping) and isinstance(checked, Mapping):
+        refuse_coercion(f"a key of {path}", list(given), list(checked))
+        for (key, value), new_value in zip(given.items(), checked.values(), strict=False):
+            refuse_coercion(f"{path}.{key}", value, checked.get(key, new_value))
+    elif isinstance(given, SEQUENCES) and isinstance(checked, SEQUENCES):
+        for i, (value, new_value) in enumerate(zip(given, checked, strict=False)):
+            if type(value) is not type(new_value) or type(value) not in _PLAIN:
+                refuse_coercion(f"{path}.{i}", value, new_value)
+    elif isinstance(given, set | frozenset) and isinstance(checked, set | frozenset):
+        for value in given - checked:
+            if isinstance(value, int) and float(value) in checked:
+                refuse_coercion(path, value, float(value))
+    elif isinstance(given, int) and isinstance(checked, float) and given != checked == float(given):
+        raise _type_changes(path, given, checked)
+    elif isinstance(given, Mapping | str | bytes) and isinstance(checked, Items):
+        raise _type_changes(path, given, [])
+
+
+def has_dict_for_model(given: object, checked: object) -> bool:
+    """Reports whether validation has made a model of a dict, which pydantic does even in strict mode."""
+    if isinstance(given, Mapping) and isinstance(checked, Mapping):
+        return any(has_dict_for_model(value, checked.get(key)) for key, value in given.items())
+    if isinstance(given, SEQUENCES) and isinstance(checked, SEQUENCES):
+        return any(map(has_dict_for_model, given, checked))
+    return isinstance(checked, pydantic.BaseModel) and not isinstance(given, pydantic.BaseModel)
+
+
+def refuse_unwritable(path: str, encoded: object) -> None:
+    """Raises ValueError for a float or a str that pydantic has encoded, but that the JSON of a task cannot hold."""
+    if isinstance(encoded, dict):
+        for key, value in encoded.items():
+            refuse_unwritable(f"a key of {path}", key)
+            refuse_unwritable(f"{path}.{key}", value)
+    elif isinstance(encoded, list):
+        for i, value in enumerate(encoded):
+            refuse_unwritable(f"{path}.{i}", value)
+    elif isinstance(encoded, float) and not math.isfinite(encoded):
+        raise ValueError(f"Out of range float values are not JSON compliant (in {path})")
+    elif isinstance(encoded, str) and any("\ud800" <= character <= "\udfff" for character in encoded):
+        raise ValueError(f"{path}: the str has a surrogate, so it is not Unicode text; use bytes")
+
+
+def _refuse_other_named_tuple(path: str, sent: object, received: object) -> None:
+    """Named tuples of different types can be equal, so the other checks would miss this."""
+    if type(sent) is not type(received) and hasattr(sent, "_fields") and hasattr(received, "_fields"):
+        raise _type_changes(path, sent, received)
+
+
+def _refuse_known_loss(path: str, value: object) -> None:
+    """Refuses what pydantic's own serializers lose. It would look like a loss that the application intends."""
+    if isinstance(value, re.Pattern):
+        raise ValueError(f"{path}: JSON does not keep the flags of a pattern; write them into it, as in (?i)")
+    if isinstance(value, datetime | time) and (value.utcoffset() or timedelta()) % timedelta(minutes=1):
+        raise ValueError(f"{path}: JSON cannot express a UTC offset with seconds; convert the time to UTC")
+
+
+def _type_changes(path: str, sent: object, received: object) -> TypeError:
+    return TypeError(f"{path}: the {type(sent).__name__} would arrive as {type(received).__name__}; {_EXACT}")
+
+
+def _is_plain_and_equal(sent: object, received: object) -> bool:
+    return type(sent) in _PLAIN and type(sent) is type(received) and sent == received
+
+
+def _is_compared_by_identity(value: object) -> bool:
+    return type(value).__eq__ is object.__eq__ and not isinstance(value, Enum)
+
+
+def _field_names(value: Any) -> list[str]:
+    if isinstance(value, pydantic.BaseModel):
+        declared = [name for name, field in type(value).model_fields.items() if not field.exclude]
+        return [*declared, *(value.model_extra or ())]
+    return [field.name for field in dataclasses.fields(value)]

@@ -1,0 +1,158 @@
+"""Rewrites JSON that pydantic would misread, guided by the core schema of the type that it is read as.
+
+pydantic writes a field under its serialization alias, but reads it only under its validation alias. It also reads every
+number with a fraction as a float, even for a Decimal.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator, Mapping
+from decimal import Decimal
+from typing import Any, NamedTuple, TypeAlias
+
+Schema: TypeAlias = Mapping[str, Any]
+
+# A float keeps 15 digits, and exponents of two digits. A match within a string only costs time.
+_MAYBE_INEXACT = re.compile(rb"\d[\d.]{15}|\d[eE][-+]?\d{3}")
+_ANY: Schema = {"type": "any"}
+_NOT_SCHEMAS = ("metadata", "default", "serialization", "expected", "members")  # these hold the application's values
+
+
+class _Number(str):
+    """The text of a JSON number with a fraction or an exponent."""
+
+
+class _Field(NamedTuple):
+    written_as: str
+    read_as: list[str]
+    schema: Schema
+
+
+def parts_of(schema: object) -> Iterator[Schema]:
+    """Yields a schema and all the schemas and fields within it."""
+    if isinstance(schema, dict):
+        is_schema = isinstance(schema.get("type"), str)  # otherwise it holds fields or choices by name
+        if is_schema:
+            yield schema
+        for key, value in schema.items():
+            if not is_schema or key not in _NOT_SCHEMAS:
+                yield from parts_of(value)
+    elif isinstance(schema, list | tuple):
+        for value in schema:
+            yield from parts_of(value)
+
+
+class JsonRepair:
+    """Repairs the JSON of one type. It follows all members of a union at once, and leaves what they disagree on."""
+
+    def __init__(self, schema: Schema) -> None:
+        self._schema = schema
+        parts = list(parts_of(schema))
+        self._by_ref = {part["ref"]: part for part in parts if "ref" in part}
+        self._fields: dict[int, dict[str, _Field]] = {}  # by the id of a schema, and each key that the field can have
+        for part in parts:
+            for inner in self._alternatives(part, {}) if "config" in part else [part]:
+                if inner["type"] in ("model-fields", "dataclass-args", "typed-dict") and id(inner) not in self._fields:
+                    self._fields[id(inner)] = _fields_by_key(inner, part.get("config", {}))
+        self._has_decimals = any(part["type"] == "decimal" for part in parts)
+        self._has_aliases = any(
+            field.written_as not in field.read_as for fields in self._fields.values() for field in fields.values()
+        )
+
+    def __call__(self, data: bytes) -> bytes:
+        """Raises ValueError for a number that would be rounded."""
+        if not self._has_aliases and not (self._has_decimals and _MAYBE_INEXACT.search(data)):
+            return data
+        try:
+            value = json.loads(data.decode(), parse_float=_Number)
+        except (ValueError, RecursionError):
+            return data  # pydantic reports it
+        return json.dumps(self._repair(value, [self._schema], "")).encode()
+
+    def _repair(self, value: object, schemas: list[Schema], path: str) -> object:
+        if not isinstance(value, dict | list | _Number):
+            return value
+        seen: dict[int, Schema] = {}
+        schemas = [each for schema in schemas for each in self._alternatives(schema, seen)]
+        if isinstance(value, dict):
+            return self._repair_object(value, schemas, path)
+        if isinstance(value, list):
+            return [self._repair(item, _of_item(schemas, i), f"{path}{i}.") for i, item in enumerate(value)]
+        types = {schema["type"] for schema in schemas}
+        if "decimal" not in types or types & {"float", "any"} or _fits_a_float(value):
+            return float(value)
+        if "str" in types:
+            raise ValueError(f"{path[:-1]}: the number would be rounded, because the annotation also allows a str")
+        return str(value)
+
+    def _repair_object(self, members: dict[str, object], schemas: list[Schema], path: str) -> dict[str, object]:
+        models = [self._fields[id(schema)] for schema in schemas if id(schema) in self._fields]
+        of_any_key = [
+            s.get("values_schema", _ANY) for s in schemas if "keys_schema" in s or s["type"] in ("dict", "any")
+        ]
+        repaired = {}
+        for key, value in members.items():
+            fields = [model[key] for model in models if key in model]
+            if fields and not of_any_key and not any(key in field.read_as for field in fields):
+                key = next((name for name in fields[0].read_as[:1] if name not in members), key)
+            repaired[key] = self._repair(value, [field.schema for field in fields] + of_any_key, f"{path}{key}.")
+        return repaired
+
+    def _alternatives(self, schema: Schema, seen: dict[int, Schema]) -> Iterator[Schema]:
+        """Yields the schemas that can read a value, without the unions, validators and classes around them."""
+        if id(schema) in seen:
+            return
+        seen[id(schema)] = schema
+        if "schema_ref" in schema:
+            inner = [self._by_ref.get(schema["schema_ref"], _ANY)]
+        elif choices := schema.get("choices"):
+            inner = [
+                c[0] if isinstance(c, tuple) else c
+                for c in (choices.values() if "discriminator" in schema else choices)
+            ]
+        elif "steps" in schema:
+            inner = schema["steps"][:1]
+        else:
+            inner = [
+                schema[key] for key in ("schema", "json_schema", "lax_schema", "arguments_schema") if key in schema
+            ]
+        if not inner or schema["type"] in ("arguments", "json"):
+            yield schema
+            return
+        for each in inner:
+            yield from self._alternatives(each, seen)
+
+
+def _fields_by_key(schema: Schema, config: Mapping[str, Any]) -> dict[str, _Field]:
+    declared = schema["fields"]
+    fields = []
+    for name, field in declared.items() if isinstance(declared, dict) else ((f["name"], f) for f in declared):
+        alias = field.get("validation_alias", name) if config.get("validate_by_alias", True) else name
+        paths = [[alias]] if isinstance(alias, str) else alias if isinstance(alias[0], list) else [alias]
+        read_as = [path[0] for path in paths if len(path) == 1] + ([name] if config.get("validate_by_name") else [])
+        fields.append(_Field(field.get("serialization_alias", name), read_as, field["schema"]))
+    return {field.written_as: field for field in fields} | {key: field for field in fields for key in field.read_as}
+
+
+def _of_item(schemas: list[Schema], index: int) -> list[Schema]:
+    """Returns the schemas that can read one item of a JSON array."""
+    found = []
+    for schema in schemas:
+        if key := {"named-tuple": "fields", "arguments": "arguments_schema"}.get(
+            schema["type"]
+        ):  # by pydantic's version
+            found += [field["schema"] for field in schema[key][index : index + 1]]
+        elif isinstance(items := schema.get("items_schema"), list):
+            found += items if "variadic_item_index" in schema else items[index : index + 1]
+        elif items or schema["type"] == "any":
+            found.append(items or _ANY)
+    return found
+
+
+def _fits_a_float(text: str) -> bool:
+    try:
+        return Decimal(text) == Decimal(repr(float(text)))
+    except ArithmeticError:  # the exponent is too large even for a Decimal
+        return False

@@ -1,0 +1,320 @@
+"""An argument or a result that fits its annotation arrives equal, or an error names its field."""
+
+import dataclasses
+import enum
+import os
+import re
+from collections import deque
+from collections.abc import Generator, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import date, datetime, time, timedelta, timezone
+from decimal import Decimal
+from fractions import Fraction
+from ipaddress import IPv4Address
+from pathlib import PurePosixPath
+from typing import Annotated, Any, Literal, NamedTuple, Union
+from uuid import UUID
+
+import pydantic
+import pytest
+from hypothesis import HealthCheck, given, note, seed, settings
+from hypothesis import strategies as st
+from packaging.version import Version
+from pydantic import AliasChoices, Field
+from pydantic.alias_generators import to_camel
+from typing_extensions import TypedDict
+
+import leasemq
+from leasemq.testing import inline
+
+NOW = datetime(2026, 12, 27, 1, 30, tzinfo=timezone.utc)
+
+
+def returning(annotation, result):
+    """Returns an app and its task, which takes one argument with the annotation and returns result(argument)."""
+
+    def task(value=None):
+        return result(value)
+
+    task.__annotations__ = {"value": annotation, "return": annotation}
+    app = leasemq.App()
+    return app, app.task(name="task")(task)
+
+
+def as_argument(annotation, value):
+    app, task = returning(annotation, lambda _: None)
+    with inline(app) as queue:
+        task.send(value)
+        return queue.sent(task)[0]["value"]
+
+
+def as_result(annotation, value):
+    app, task = returning(annotation, lambda _: value)
+    with inline(app):
+        return task.send().wait()
+
+
+def from_json(annotation, text):
+    app, task = returning(annotation, lambda _: None)
+    with inline(app) as queue:
+        app.send("tasks", f'{{"value": {text}}}', tag="task")
+        return queue.sent(task)[0]["value"]
+
+
+both_ways = pytest.mark.parametrize("carry", [as_argument, as_result])
+
+
+class Total(pydantic.BaseModel):
+    total_cents: int = Field(0, serialization_alias="totalCents")
+
+
+class Camel(pydantic.BaseModel, alias_generator=pydantic.AliasGenerator(serialization_alias=to_camel)):
+    line_totals: list[Total] = []
+    next_page: "Camel | None" = None
+
+
+class Renamed(pydantic.BaseModel, validate_by_name=False):
+    count: int = Field(0, validation_alias=AliasChoices("n", "number"))
+
+
+class Cat(pydantic.BaseModel):
+    pet_type: Literal["cat"] = Field("cat", serialization_alias="petType")
+
+
+class Dog(pydantic.BaseModel):
+    pet_type: Literal["dog"] = Field("dog", serialization_alias="petType")
+
+
+class Lazy(pydantic.BaseModel):
+    numbers: Iterable[int]
+
+
+@dataclass
+class Paid:
+    cents: int
+
+
+@dataclass
+class Refunded:
+    cents: int
+
+
+@dataclass
+class Priced:
+    price: Decimal
+
+
+class Row(NamedTuple):
+    total: Total
+    price: Decimal
+
+
+class OtherRow(NamedTuple):
+    total: Total
+    price: Decimal
+
+
+@both_ways
+@pytest.mark.parametrize(
+    ("annotation", "value"),
+    [
+        (Total, Total(total_cents=1999)),
+        (Camel, Camel(next_page=Camel(line_totals=[Total(total_cents=1)]))),
+        (dict[str, Total | None], {"totalCents": Total(total_cents=1)}),
+        (Row, Row(Total(total_cents=1), Decimal(1))),
+        (Renamed, Renamed(n=3)),
+        (Annotated[Cat | Dog, Field(discriminator="pet_type")], Dog()),
+        (Iterable[int], [1, 2]),
+        (dict[str, Iterable[date]], {"a": [NOW.date()]}),
+    ],
+)
+def test_the_value_arrives_equal(carry, annotation, value):
+    assert carry(annotation, value) == value
+
+
+def test_an_alias_stays_in_the_json():
+    app, task = returning(Total, lambda value: value)
+    with inline(app):
+        assert app.wait(task.send(Total(total_cents=1999)).id).text() == '{"totalCents":1999}'
+    assert from_json(Total, '{"total_cents": 5}') == Total(total_cents=5)
+
+
+@both_ways
+@pytest.mark.parametrize(
+    ("annotation", "value", "says"),
+    [
+        (bytes | str, "done", ": the str would arrive as bytes"),
+        (Paid | Refunded, Refunded(7), ": the Refunded would arrive as Paid"),
+        (Row | OtherRow, OtherRow(Total(), Decimal(1)), ": the OtherRow would arrive as Row"),
+        (dict[str, Any], {"at": NOW}, ".at: the datetime would arrive as str"),
+        (Iterable[str] | Mapping[str, int], {"a": 1}, ": the dict would arrive as list"),
+        (Iterable[str] | str, "ab", ": the str would arrive as list"),
+        (re.Pattern, re.compile("a", re.IGNORECASE), ": .* flags"),
+        (list[float], [2**53 + 1], ".0: the int would arrive as float"),
+        (list[float], [float("nan")], r"\.0\)"),
+        (list[str], ["caf\udce9"], ".*surrogate"),
+        (datetime, NOW.replace(tzinfo=timezone(timedelta(seconds=3208))), ": .* offset with seconds"),
+    ],
+)
+def test_an_error_names_the_field_that_would_change(carry, annotation, value, says):
+    with pytest.raises((TypeError, ValueError, leasemq.NoResult), match=f"(value|result){says}"):
+        carry(annotation, value)
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value", "received"),
+    [
+        (Paid, {"cents": 7}, Paid(7)),
+        (Decimal, 0.1, Decimal("0.1")),
+        (float, Decimal("0.1"), 0.1),
+        (Total, {"totalCents": 1}, Total(total_cents=1)),
+        (Priced, Priced("0.1"), Priced(Decimal("0.1"))),
+    ],
+)
+def test_a_result_that_does_not_fit_is_stored_for_its_waiter_to_convert(annotation, value, received):
+    assert as_result(annotation, value) == received
+
+
+def test_a_result_without_an_annotation_is_stored_as_json():
+    app = leasemq.App()
+    task = app.task(lambda: {"at": NOW})
+    with inline(app):
+        assert task.send().wait() == {"at": "2026-12-27T01:30:00Z"}
+
+
+def test_the_items_of_an_iterable_are_checked():
+    for annotation, value in [(Iterable[int], ["a"]), (Iterable[int], iter("1")), (Lazy, Lazy(numbers=["a"]))]:
+        with pytest.raises((TypeError, ValueError), match=r"cannot send the arguments: value"):
+            as_argument(annotation, value)
+    assert as_argument(Iterable[int], (n for n in (1, 2))) == [1, 2]
+    assert next(as_argument(Generator[int, None, None], (n for n in (1, 2)))) == 1
+    assert list(as_argument(Lazy, Lazy(numbers=[1, 2])).numbers) == [1, 2]
+
+
+@pytest.mark.parametrize("text", ["1.000000000000000001", "-12345678901234567.89", "1e400", "1e-400", "0.1"])
+def test_a_json_number_keeps_its_digits_in_a_decimal(text):
+    exact = Decimal(text)
+    assert from_json(Decimal | None, text) == exact
+    assert from_json(list[Priced], f'[{{"price": {text}}}]') == [Priced(exact)]
+    assert from_json(Row, f"[{{}}, {text}]").price == exact
+    assert from_json(tuple[Decimal, float, Any], f"[{text}, {text}, {text}]") == (exact, float(text), float(text))
+
+
+def test_a_plain_body_keeps_an_undecodable_file_name():
+    assert leasemq.Job({"name": "caf\udce9"}).json() == {"name": "caf\udce9"}
+
+
+class Level(enum.IntEnum):
+    LOW = 1
+    HIGH = 2
+
+
+class Color(enum.Enum):
+    RED = "red"
+    DONE = "done"
+
+
+TEXT = st.text(st.characters(codec=None, exclude_categories=()), max_size=4) | st.sampled_from(
+    ["done", "1", "red", "P1D"]
+)
+ZONES = st.none() | st.timedeltas(timedelta(hours=-23), timedelta(hours=23)).map(timezone) | st.just(timezone.utc)
+LEAVES = {
+    None: st.none(),
+    bool: st.booleans(),
+    int: st.integers(),
+    float: st.floats() | st.integers(),
+    str: TEXT,
+    bytes: st.binary(max_size=4),
+    Decimal: st.decimals(allow_nan=False),
+    Fraction: st.fractions(),
+    datetime: st.datetimes(timezones=ZONES),
+    date: st.dates(),
+    time: st.times(timezones=ZONES),
+    timedelta: st.timedeltas(),
+    UUID: st.uuids(),
+    Level: st.sampled_from(Level),
+    Color: st.sampled_from(Color),
+    IPv4Address: st.ip_addresses(v=4),
+    PurePosixPath: TEXT.map(PurePosixPath),
+    Literal[1, "a"]: st.sampled_from([1, "a"]),
+}
+DEQUES = [(deque, deque)] if Version(pydantic.VERSION) >= Version("2.14") else []
+LEAVES[Any] = st.one_of(*LEAVES.values())
+
+
+class Kind(NamedTuple):
+    """An annotation and the values that fit it."""
+
+    annotation: Any
+    values: st.SearchStrategy
+
+    def __repr__(self):
+        return repr(self.annotation)
+
+
+def record_of(style, kind, field):
+    """Returns a kind whose values have one field. Its type has a new class, so two of them form an ambiguous union."""
+    if style == "dataclass":
+        new = dataclasses.make_dataclass("Data", [("my_field", Annotated[kind.annotation, Field(**field)])])
+    elif style == "typed dict":
+        new = TypedDict("Dict", {"my_field": Annotated[kind.annotation, Field(**field)]})  # noqa: UP013
+    else:
+        model = pydantic.create_model("Model", my_field=(kind.annotation, Field(None, **field)))
+        return Kind(model, kind.values.map(lambda value: model.model_construct(my_field=value)))
+    return Kind(new, kind.values.map(lambda value: new(my_field=value)))
+
+
+def sequence_of(container, kind):
+    annotation, build = container
+    return Kind(annotation[kind.annotation], st.lists(kind.values, max_size=2).map(build))
+
+
+def mapping_of(annotation, keys, kind):
+    return Kind(annotation[keys.annotation, kind.annotation], st.dictionaries(keys.values, kind.values, max_size=2))
+
+
+def kinds_around(inner):
+    aliases = st.sampled_from(
+        [{}, *({name: "myField"} for name in ("alias", "serialization_alias", "validation_alias"))]
+    )
+    containers = st.sampled_from([(list, list), (Sequence, list), (Iterable, list), *DEQUES])
+    return st.one_of(
+        st.builds(sequence_of, containers, inner),
+        st.builds(sequence_of, st.sampled_from([(set, set), (frozenset, frozenset)]), leaves),
+        st.builds(mapping_of, st.sampled_from([dict, Mapping]), leaves, inner),
+        st.builds(lambda a, b: Kind(tuple[a.annotation, b.annotation], st.tuples(a.values, b.values)), inner, inner),
+        st.builds(lambda a, b: Kind(Union[a.annotation, b.annotation], a.values | b.values), inner, inner),  # noqa: UP007
+        st.builds(record_of, st.sampled_from(["dataclass", "typed dict", "model"]), inner, aliases),
+    )
+
+
+leaves = st.sampled_from([Kind(*entry) for entry in LEAVES.items()])
+SEED = os.environ.get("LEASEMQ_TEST_SEED", "1")
+SEED = int(SEED) if SEED.isdigit() else int.from_bytes(os.urandom(4), "little")
+EXAMPLES = 5000 if os.environ.get("LEASEMQ_LONG_TESTS") == "1" else 60
+
+
+def comparable(value):
+    """Returns plain data. As the manual says, sequences may change their type, and an Iterable in a model is lazy."""
+    if isinstance(value, pydantic.BaseModel) or dataclasses.is_dataclass(value):
+        return type(value), comparable(value.my_field)
+    if isinstance(value, dict):
+        return {key: comparable(item) for key, item in value.items()}
+    if isinstance(value, list | tuple | deque) or hasattr(value, "__next__"):
+        return [comparable(item) for item in value]
+    return value
+
+
+@seed(SEED)
+@settings(max_examples=EXAMPLES, deadline=None, database=None, suppress_health_check=list(HealthCheck))
+@given(st.recursive(leaves, kinds_around, max_leaves=4), st.data())
+def test_any_value_arrives_equal_or_an_error_names_its_field(kind, data):
+    note(f"LEASEMQ_TEST_SEED={SEED}")
+    for value in data.draw(st.lists(kind.values, min_size=1, max_size=3)):
+        for carry, name in ((as_argument, "value"), (as_result, "result")):
+            try:
+                received = carry(kind.annotation, value)
+            except (TypeError, ValueError, leasemq.NoResult) as error:
+                assert name in str(error).partition(": ")[2].removeprefix("cannot send the arguments")
+            else:
+                assert comparable(received) == comparable(value)
