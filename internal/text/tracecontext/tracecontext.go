@@ -2,8 +2,10 @@
 package tracecontext
 
 import (
+	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/leasemq/leasemq/client"
@@ -19,17 +21,35 @@ const (
 // Context is a well-formed trace context. The zero value means that there is none.
 type Context struct{ Parent, State string }
 
-var parentForm = regexp.MustCompile(`^00-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$`)
+// parentForm captures the version, the trace id, the parent id, the flags, and the start of any further fields.
+var parentForm = regexp.MustCompile(`^([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(-|$)`)
 
-// Parse returns the zero Context if parent is malformed. It drops a state that is not printable ASCII.
+// Parse returns the zero Context if parent is malformed or has an id of zeros. It converts a later version to version 00,
+// as the specification demands of a program that passes the context on. It drops a state that is not printable ASCII.
 func Parse(parent, state string) Context {
-	if parent == "" || !parentForm.MatchString(parent) {
+	found := parentForm.FindStringSubmatch(parent)
+	if found == nil || strings.Contains(parent, ",") { // a comma joins several headers
 		return Context{}
+	}
+	version, traceID, parentID, flags, hasMore := found[1], found[2], found[3], found[4], found[5] != ""
+	if version == "ff" || version == "00" && hasMore || isZero(traceID) || isZero(parentID) {
+		return Context{}
+	}
+	if version != "00" {
+		parent = "00-" + traceID + "-" + parentID + "-" + knownFlags(flags)
 	}
 	if strings.ContainsFunc(state, func(r rune) bool { return r != '\t' && (r < ' ' || r > '~') }) {
 		state = ""
 	}
 	return Context{parent, state}
+}
+
+func isZero(id string) bool { return strings.Trim(id, "0") == "" }
+
+// knownFlags clears the flags that version 00 does not define. It keeps "sampled" and "random trace id".
+func knownFlags(flags string) string {
+	bits, _ := strconv.ParseUint(flags, 16, 8) // parentForm has checked the digits
+	return fmt.Sprintf("%02x", bits&0x03)
 }
 
 // AddTo stores the context in m, unless m already has one or has no room for it.
