@@ -41,6 +41,8 @@ type stream struct {
 	sent    client.OutputPosition // the end of the output that the caller has
 	partial []byte                // the bytes after sent, which begin a UTF-8 character
 	cut     bool                  // the caller knows that the output of the attempt sent.Token is cut
+
+	resumedID string // the valid Last-Event-ID of the request; empty after the first event
 }
 
 // followOutput streams a job's output until the job ends. After any failure, it closes the stream without the event
@@ -59,6 +61,7 @@ func (x *exchange) followOutput() error {
 		x.writeHeader(http.StatusNoContent, "") // an EventSource stops reconnecting
 		return nil
 	}
+	s.resumedID = lastID
 	view, err := x.readJob(job)
 	if err != nil {
 		return err
@@ -116,8 +119,14 @@ func (s *stream) follow(ctx context.Context, job client.JobRef, first time.Durat
 	return false
 }
 
+// writeComment writes a comment and an empty line. At that line, a client takes the latest id of this connection as its
+// last event id, even if there is none. A resumed stream therefore repeats the caller's id until its first event.
 func (s *stream) writeComment() {
-	_, _ = io.WriteString(s.w, ": keep-alive\n\n") // the next Flush reports an error
+	id := ""
+	if s.resumedID != "" {
+		id = "id: " + s.resumedID + "\n"
+	}
+	_, _ = io.WriteString(s.w, ": keep-alive\n"+id+"\n") // the next Flush reports an error
 }
 
 // followFor writes events for a period. It returns nil after the event "end".
@@ -185,6 +194,7 @@ func (s *stream) writeOutput(data []byte) {
 
 // writeEvent writes an event whose data comes from encode, and so is a single line. The next Flush reports an error.
 func (s *stream) writeEvent(name string, data []byte) {
+	s.resumedID = ""
 	suffix := ""
 	if name == "end" {
 		suffix = endSuffix

@@ -4,6 +4,8 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"fmt"
+	"io"
 	"regexp"
 	"slices"
 	"strings"
@@ -18,11 +20,13 @@ type event struct{ name, id, data string }
 
 var eventForm = regexp.MustCompile(`^event: (output|restart|cut|end)\nid: (\d+-\d+(?:-end)?)\ndata: (\{[^\r\n]*\})\n\n$`)
 
+var commentForm = regexp.MustCompile(`^: keep-alive\n(id: \d+-\d+\n)?\n$`)
+
 // events parses a stream, and checks each event against the OpenAPI file.
 func (r *response) events() (list []event) {
 	r.t.Helper()
 	for block := range strings.SplitAfterSeq(r.want(200).body, "\n\n") {
-		if block == "" || block == ": keep-alive\n\n" {
+		if block == "" || commentForm.MatchString(block) {
 			continue
 		}
 		found := eventForm.FindStringSubmatch(block)
@@ -87,6 +91,38 @@ func TestOutput(t *testing.T) {
 		wantEvents(t, w.do("GET "+path, "Last-Event-ID: "+events[4].id).events(), `"result":"done"`)
 		for _, id := range []string{"x", "1", "1-x", "1-99999999", "-1-1", "-end"} {
 			w.do("GET "+path, "Last-Event-ID: "+id).want(400, "Last-Event-ID")
+		}
+	})
+}
+
+// By the HTML standard, each empty line sets the client's last event id to the latest id of the same connection.
+func TestKeepAliveLeavesTheLastEventIDUnchanged(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		id := w.post(jobs+"/messages", "x").want(201).field("id")
+		defer w.work(emit(40*time.Second, "a", "b", "c"))()
+		time.Sleep(41 * time.Second)
+		job, err := client.ParseMessageID(id)
+		must(t, err)
+		var lastID string
+		_, _ = w.admin.FollowFrom(t.Context(), client.JobRef{Topic: "jobs", ID: job}, client.OutputPosition{}, func(c client.Chunk) error {
+			lastID = fmt.Sprintf("%d-%d", c.Start.Token, len(c.Data))
+			return io.EOF
+		})
+		r := w.do("GET "+jobs+"/messages/"+id+"/output", "Last-Event-ID: "+lastID)
+		wantEvents(t, r.events(), `{"text":"b"}`, `{"text":"c"}`, `"result":"done"`)
+		if !strings.HasPrefix(r.body, ": keep-alive") {
+			t.Fatalf("the stream does not begin with a comment: %q", r.body)
+		}
+		idOfConnection := ""
+		for block := range strings.SplitSeq(strings.TrimSuffix(r.body, "\n\n"), "\n\n") {
+			if _, rest, ok := strings.Cut(block, "\nid: "); ok {
+				idOfConnection, _, _ = strings.Cut(rest, "\n")
+			}
+			if strings.Contains(block, "\ndata: ") {
+				lastID = idOfConnection
+			} else if idOfConnection != lastID {
+				t.Errorf("%q changes the last event id from %q to %q", block, lastID, idOfConnection)
+			}
 		}
 	})
 }
