@@ -51,7 +51,8 @@ var (
 		"Age of the group's oldest lease, or 0 if there is none.", "group")
 )
 
-// measuresCollector exports the measurements of the groups that have had consumers since the broker started.
+// measuresCollector exports the measurements of groups. An idle group, which has had no consumers since the broker
+// started, has only its counters. They must exist at 0, because Prometheus sees no increase in a series' first value.
 type measuresCollector struct {
 	groups []broker.GroupMeasures
 	oldest map[string]time.Duration
@@ -68,11 +69,14 @@ func (c measuresCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 	for i := range c.groups {
 		f := &c.groups[i]
-		ch <- histogram(groupWork, &f.Work, msPerSecond, f.Group)
-		ch <- histogram(groupLate, &f.HeartbeatsLate, msPerSecond, f.Group)
 		for _, cause := range slices.Sorted(maps.Keys(f.Redelivered)) {
 			ch <- counter(groupRedelivered, f.Redelivered[cause], f.Group, cause)
 		}
+		if f.Idle {
+			continue
+		}
+		ch <- histogram(groupWork, &f.Work, msPerSecond, f.Group)
+		ch <- histogram(groupLate, &f.HeartbeatsLate, msPerSecond, f.Group)
 		ch <- gauge(groupStalled, float64(f.Stalled), f.Group)
 		ch <- gauge(groupOldest, c.oldest[f.Group].Seconds(), f.Group)
 	}

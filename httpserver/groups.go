@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	// maxGroupRows limits a response to about 8 MB. A row is one topic of one group.
+	// maxGroupRows limits a response to about 8 MB, plus 1 KB for each idle group. A row is one topic of one group.
 	maxGroupRows = 10_000
-	// measuredRows is how many rows the measurements of one group count as.
+	// measuredRows is how many rows the measurements of a group count as, unless it is idle.
 	measuredRows = 5
 	// maxPatternBytes bounds the memory that a regular expression may take.
 	maxPatternBytes = 1000
@@ -112,11 +112,13 @@ func (s *Server) groupMetrics(w http.ResponseWriter, r *http.Request) {
 			demands = demandsOf(names, rows)
 		}
 		measured.oldest = b.OldestLeases()
+		active := 0
 		b.MeasureGroups(names, func(f *broker.GroupMeasures) bool {
+			measured.groups = append(measured.groups, *f)
 			if !f.Idle {
-				measured.groups = append(measured.groups, *f)
+				active++
 			}
-			tooMany = len(rows)+measuredRows*len(measured.groups) > maxGroupRows
+			tooMany = len(rows)+measuredRows*active > maxGroupRows
 			return !tooMany
 		})
 	})

@@ -13,6 +13,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	hist "github.com/leasemq/leasemq/internal/metrics/histogram"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
+	"github.com/leasemq/leasemq/lease"
 )
 
 // scrape reads the metrics as a Prometheus server with native histograms enabled does.
@@ -84,7 +85,7 @@ func TestHistogramsAreOfBothKinds(t *testing.T) {
 	}
 }
 
-// A group that has consumed messages has counters and histograms, and an idle group has none.
+// A group that has consumed messages has counters and histograms, and an idle group has counters at 0.
 func TestMeasuresOfGroups(t *testing.T) {
 	e, c := startEngine(t)
 	h, url := start(t)
@@ -109,9 +110,20 @@ func TestMeasuresOfGroups(t *testing.T) {
 	for name, want := range map[string]float64{
 		"leasemq_group_lease_renewals_total": 1, "leasemq_group_lease_renewals_refused_total": 0, "leasemq_group_attempts_failed_total": 1,
 	} {
-		if v := value(t, got, name, "pay"); v != want || len(got[name].Metric) != 1 {
+		if v := value(t, got, name, "pay"); v != want {
 			t.Errorf("%s is %v, not %v: %v", name, v, want, got[name].Metric)
 		}
+	}
+	for _, m := range measureMetrics {
+		if v := value(t, got, m.name, "idle"); v != 0 {
+			t.Errorf("%s of the idle group is %v", m.name, v)
+		}
+	}
+	if n := len(got["leasemq_group_messages_redelivered_total"].Metric); n != 2*int(lease.Causes) {
+		t.Errorf("two groups have %d counters of redeliveries", n)
+	}
+	if n := len(got["leasemq_group_lease_work_seconds"].Metric); n != 1 {
+		t.Errorf("%d groups have a histogram, want only the one with consumers", n)
 	}
 	if value(t, got, "leasemq_group_lease_oldest_seconds", "pay") <= 0 {
 		t.Error("a message is held, and the oldest lease has no age")

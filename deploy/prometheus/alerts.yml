@@ -86,11 +86,16 @@ groups:
           summary: "{{ $labels.group }} has consumers, but no owner for {{ $value }} of the queues of {{ $labels.topic }}."
           command: leasemq group offsets {{ $labels.group }}
           runbook: docs/reference/admin-tools.md#assigned-groups
-      # The second line applies if the metrics of groups are not scraped.
+      # The second part reports the dead letters that no group's counter explains, because the group is not scraped or is
+      # newer than the previous scrape. The margin of 0.5 allows for the extrapolation of "increase".
       - alert: LeasemqDeadLetters
         expr: |
           increase(leasemq_group_dead_letters_made_total[15m]) > 0 and ignoring (topic) leasemq_group_dead_letters > 0
-          or on (instance) increase(leasemq_dead_letters_made_total[15m]) > 0 and leasemq_dead_letters > 0
+          or (
+            increase(leasemq_dead_letters_made_total[15m]) > 0 and leasemq_dead_letters > 0
+            unless increase(leasemq_dead_letters_made_total[15m])
+              < on (instance) group_left () (sum by (instance) (increase(leasemq_group_dead_letters_made_total[15m])) + 0.5)
+          )
         labels: {severity: warning}
         annotations:
           summary: New messages {{ with $labels.group }}of {{ . }} {{ end }}have become dead letters.

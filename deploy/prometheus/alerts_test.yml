@@ -321,6 +321,37 @@ tests:
               command: leasemq group list
               runbook: docs/monitoring.md#jobs-fail-or-run-twice
 
+  # The group "idle" has had no consumer before its first job dies. The group "new" is created between two scrapes.
+  - name: LeasemqDeadLetters of one group do not hide those of another
+    interval: 1m
+    input_series:
+      - {series: 'leasemq_dead_letters_made_total{job="leasemq",instance="a"}', values: 0x19 1x4 2x30}
+      - {series: 'leasemq_dead_letters{job="leasemq",instance="a"}', values: 0x19 1x4 2x30}
+      - {series: 'leasemq_group_dead_letters_made_total{job="leasemq-groups",instance="a",group="idle"}', values: 0x19 1x35}
+      - {series: 'leasemq_group_dead_letters{job="leasemq-groups",instance="a",group="idle",topic="t"}', values: 0x19 1x35}
+      - {series: 'leasemq_group_dead_letters_made_total{job="leasemq-groups",instance="a",group="new"}', values: _x25 1x30}
+      - {series: 'leasemq_group_dead_letters{job="leasemq-groups",instance="a",group="new",topic="t"}', values: _x25 1x30}
+    alert_rule_test:
+      - alertname: LeasemqDeadLetters
+        eval_time: 24m
+        exp_alerts:
+          - &idleGroup
+            exp_labels: {severity: warning, job: leasemq-groups, instance: a, group: idle}
+            exp_annotations:
+              summary: New messages of idle have become dead letters.
+              command: leasemq group list
+              runbook: docs/monitoring.md#jobs-fail-or-run-twice
+      - alertname: LeasemqDeadLetters
+        eval_time: 25m
+        exp_alerts:
+          - *idleGroup
+          - exp_labels: {severity: warning, job: leasemq, instance: a}
+            exp_annotations:
+              summary: New messages have become dead letters.
+              command: leasemq group list
+              runbook: docs/monitoring.md#jobs-fail-or-run-twice
+      - {alertname: LeasemqDeadLetters, eval_time: 41m, exp_alerts: []}
+
   - name: LeasemqLeasesExpire
     interval: 1m
     input_series:
