@@ -41,12 +41,21 @@ func (l lookups) DefaultGroup(topic, user string) string {
 	if len(subs) != 1 {
 		return ""
 	}
-	id, users := st.Leases.At(subs[0]).Group, st.Users.Rules()
+	id := st.Leases.At(subs[0]).Group
 	name := st.Sessions.GroupName(id)
-	u, known := users.Named(user)
-	mayLook := users.Len() == 0 || known && u.May(protocol.MayLook, protocol.NamesOfGroups, name)
-	if g, _ := st.Sessions.GroupByID(id); g.Rules.Assigned || !mayLook {
+	if g, _ := st.Sessions.GroupByID(id); g.Rules.Assigned || !l.mayLookAt(protocol.NamesOfGroups, name, user) {
 		return ""
 	}
 	return name
+}
+
+func (l lookups) MayLook(topic, user string) bool {
+	return l.mayLookAt(protocol.NamesOfTopics, topic, user)
+}
+
+// mayLookAt reports whether a user may look at a topic or a group. It needs no lock.
+func (l lookups) mayLookAt(kind protocol.NamesOf, name, user string) bool {
+	users := l.node.State.Users.Rules()
+	u, known := users.Named(user)
+	return users.Len() == 0 || known && u.May(protocol.MayLook, kind, name)
 }

@@ -80,6 +80,9 @@ func startAPI(
 			})
 			return group
 		},
+		MayLook: func(topic, user string) bool {
+			return own.ask(func(e *broker.Engine) bool { return unexported.LookupsOf(e).MayLook(topic, user) })
+		},
 	}
 	scheme := "http://"
 	if f.apiTLS {

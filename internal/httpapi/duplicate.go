@@ -18,6 +18,8 @@ const (
 	idempotencyHeader = "Idempotency-Key"
 	// duplicateHeader marks every response to a send whose unique key the topic already knew.
 	duplicateHeader = "Leasemq-Duplicate"
+	// compareTime limits how long the comparison of a duplicate delays a send that does not wait for its job.
+	compareTime = time.Second
 )
 
 // uniqueKey returns the parameter unique_key or the header Idempotency-Key. An empty value is an error, because the
@@ -78,31 +80,58 @@ func (x *exchange) storedForm(quoted, bare string) (string, error) {
 	return "", errUnavailable
 }
 
-// checkSameBody returns the error 422 if a duplicate has another body than the first message with its key, whose result
-// the caller would otherwise take for its own.
-func (x *exchange) checkSameBody(ctx context.Context, first *client.SendResult, body []byte) error {
+// checkSameJob returns the error 422 if the duplicate m differs from the first message with its key, whose result the
+// caller would otherwise take for its own.
+func (x *exchange) checkSameJob(ctx context.Context, first *client.SendResult, m *client.Message) error {
+	parts, err := x.differingParts(ctx, first, m)
+	if len(parts) == 0 {
+		return err
+	}
+	e := newError(http.StatusUnprocessableEntity, "key_reused", "this "+idempotencyHeader+
+		" belongs to an earlier request with another "+strings.Join(parts, " and ")+": use a new key for each job")
+	e.ID = first.ID.String()
+	return e
+}
+
+// knownDifferences is differingParts for a send that does not wait. That send has succeeded, so it reports no difference
+// if the user may not read the first message, or if the comparison fails or is slow.
+func (x *exchange) knownDifferences(ctx context.Context, first *client.SendResult, m *client.Message) []string {
+	if user, _, _ := x.r.BasicAuth(); !x.server.opts.MayLook(x.topic, user) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, compareTime)
+	defer cancel()
+	parts, _ := x.differingParts(ctx, first, m)
+	return parts
+}
+
+// differingParts returns in which of "body" and "tag" the duplicate m differs from the first message with its key. It
+// returns nothing if that message is gone or damaged, or if the topic compares only keys.
+func (x *exchange) differingParts(ctx context.Context, first *client.SendResult, m *client.Message) (parts []string, err error) {
 	if x.server.lookups.Acquire(ctx, 1) != nil {
-		return errMemory
+		return nil, errMemory
 	}
 	defer x.server.lookups.Release(1)
 	stored, err := x.readFirst(ctx, first)
 	refusal, refused := errors.AsType[*client.StatusError](err)
 	if refused && refusal.Status == protocol.Unreadable && refusal.Reason != protocol.ReasonTemporary {
-		return nil // a damaged message cannot be compared, but its result may be intact
+		return nil, nil // a damaged message cannot be compared, but its result may be intact
 	} else if stored == nil {
-		return err
+		return nil, err
 	}
-	firstBody, err := stored.Body()
-	if err != nil || bytes.Equal(firstBody, body) {
-		return nil
+	if body, err := stored.Body(); err == nil && !bytes.Equal(body, m.Body) {
+		parts = append(parts, "body")
+	}
+	if stored.Tag() != m.Tag {
+		parts = append(parts, "tag")
+	}
+	if len(parts) == 0 {
+		return nil, nil
 	}
 	if joins, err := x.topicJoinsJobs(ctx); joins || err != nil {
-		return err
+		return nil, err
 	}
-	e := newError(http.StatusUnprocessableEntity, "key_reused",
-		"this "+idempotencyHeader+" belongs to an earlier request with another body: use a new key for each job")
-	e.ID = first.ID.String()
-	return e
+	return parts, nil
 }
 
 // readFirst reads the message that a duplicate refers to. It returns nil without an error if that message is gone.

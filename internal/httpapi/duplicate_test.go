@@ -3,6 +3,7 @@ package httpapi
 import (
 	"bytes"
 	"crypto/rand"
+	"encoding/json"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -10,7 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 func (r *response) wantDuplicate(want bool) *response {
@@ -41,12 +44,75 @@ func TestReusedKeyDoesNotReturnAnotherResult(t *testing.T) {
 	})
 }
 
+func TestReusedKeyWithAnotherTagIsRefused(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		defer w.work(obey)()
+		const key, wait = "Idempotency-Key: order-17", jobs + "/messages?wait=5s"
+		w.post(wait+"&tag=shop.bill", "17", key).want(200, "17")
+		w.post(wait+"&tag=shop.bill", "17", key).want(200, "17").wantDuplicate(true)
+		w.post(wait+"&tag=shop.refund", "17", key).want(422, "key_reused", "another tag:", notStored)
+		w.post(wait, "18", key).want(422, "another body and tag:")
+		w.post(wait+"&tag=shop.refund&unique_key=order-17", "17").want(200, "17")
+		w.wantStored(1)
+
+		const delayed = "Idempotency-Key: delayed"
+		w.post(jobs+"/messages?delay=1m&tag=shop.bill", "17", delayed).want(201)
+		for range 2 { // before and after the message is due
+			w.post(wait+"&tag=shop.refund", "17", delayed).want(422)
+			w.post(jobs+"/messages?tag=shop.bill", "17", delayed).want(200).wantDiffers("")
+			time.Sleep(time.Minute)
+		}
+	})
+}
+
+// wantDiffers checks the field "differs", whose parts want separates by spaces.
+func (r *response) wantDiffers(want string) *response {
+	r.t.Helper()
+	var answer struct{ Differs []string }
+	must(r.t, json.Unmarshal([]byte(r.body), &answer))
+	if got := strings.Join(answer.Differs, " "); got != want {
+		r.t.Errorf("%s: differs in %q, want %q", r.what, got, want)
+	}
+	return r
+}
+
+func TestDuplicateWithoutWaitSaysWhatDiffers(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.addUser("shop", "send,look topic:jobs")
+		w.addUser("sender", "send topic:jobs", "look group:*")
+		const key, send = "Idempotency-Key: k", jobs + "/messages?tag="
+		w.post(send+"bill", "17", key, as("shop")).want(201).wantDiffers("")
+		w.post(send+"bill", "17", key, as("shop")).want(200).wantDiffers("")
+		w.post(send+"refund", "17", key, as("shop")).want(200).wantDiffers("tag")
+		w.post(send+"bill", "18", key, as("shop")).want(200).wantDiffers("body")
+		w.post(send+"refund", "18", key, as("shop")).want(200, `"duplicate":true`).wantDiffers("body tag")
+		w.post(send+"refund&unique_key=k", "18", as("shop")).want(200).wantDiffers("")
+		w.post(send+"refund", "18", key, as("sender")).want(200).wantDiffers("")
+		w.wantStored(1)
+	})
+}
+
+func TestDuplicateWithoutWaitSucceedsIfItCannotBeCompared(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		const key, send = "Idempotency-Key: k", jobs + "/messages"
+		w.send("first", key)
+		w.restart()
+		w.badDisk.Store(true)
+		w.post(send, "second", key).want(200).wantDiffers("")
+		w.badDisk.Store(false)
+		w.post(send, "second", key).want(200).wantDiffers("body")
+		w.front.Hold(brokertest.ToBroker, protocol.OpPeek)
+		w.post(send, "second", key).want(200).wantDiffers("").after(time.Second)
+	})
+}
+
 func TestTopicWithOneJobPerKeyComparesOnlyTheKey(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		must(t, w.admin.CreateTopicWith(t.Context(), "reports", client.TopicOptions{Queues: 1, UniqueUntil: client.UniqueUntilEnded}))
 		const target = "/v1/topics/reports/messages?wait=1s"
 		id := w.post(target, "first", "Idempotency-Key: k").want(202).field("id")
-		w.post(target, "second", "Idempotency-Key: k").want(202, id).wantDuplicate(true)
+		w.post(target+"&tag=other", "second", "Idempotency-Key: k").want(202, id).wantDuplicate(true)
+		w.post("/v1/topics/reports/messages?tag=other", "second", "Idempotency-Key: k").want(200, id).wantDiffers("")
 	})
 }
 

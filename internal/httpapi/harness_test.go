@@ -145,6 +145,7 @@ func simulate(t *testing.T, test func(*testing.T, *world), adjust ...func(*Optio
 				return !w.closed.Load() && unexported.LookupsOf(engine).KnowsUniqueKey(topic, key), !w.closed.Load()
 			},
 			DefaultGroup: unexported.LookupsOf(engine).DefaultGroup,
+			MayLook:      unexported.LookupsOf(engine).MayLook,
 		}
 		for _, f := range adjust {
 			f(&o)

@@ -36,6 +36,7 @@ func startOnNetwork(t testing.TB, l net.Listener) string {
 		Listener: l, MaxConnections: maxConnections, LoginLimit: loginlimit.New(quiet), Logger: quiet,
 		HasLeader: func() bool { return true }, Upgraded: func() bool { return true },
 		DefaultGroup: unexported.LookupsOf(engine).DefaultGroup,
+		MayLook:      unexported.LookupsOf(engine).MayLook,
 		Connect:      func(_ context.Context, caller string) (net.Conn, error) { return server.Connect(caller) },
 	})
 	t.Cleanup(api.Shutdown)

@@ -22,8 +22,9 @@ info:
     - The port serves up to 10,000 connections and 256 different logins at a time. All request bodies together may use
       256 MiB. Beyond these limits, the status is 429.
     - All responses that are being written may use 256 MiB. Beyond that, the slowest readers are disconnected.
-    - An address may try two wrong passwords per second. Beyond that, the status is 429 for any password, except on a
-      direct connection that has already logged in. A right password counts as well until it has been checked.
+    - An address may try two wrong passwords per second for each user, and ten in all, on all ports of the broker together.
+      Beyond that, the status is 429 for any password, except on a direct connection that has already logged in. A right
+      password counts as well until it has been checked.
     - A request waits up to 10 s for a leader (then 503), or for a rate limit of its user (then 429). Once a node has been
       without a leader for that long, it answers 503 at once.
 
@@ -59,8 +60,9 @@ paths:
           in: header
           description: |
             Like `unique_key`, and equal to it if both are given. Double quotes around the key are removed. With `wait`,
-            a body that differs from that of the first message gets 422, as long as that message can be read. A topic
-            with `--unique-until started` or `ended` compares only the key.
+            a body or a tag that differs from that of the first message gets 422, as long as that message can be read.
+            Without `wait`, the status is 200, and the field `differs` names the difference. A topic with
+            `--unique-until started` or `ended` compares only the key.
           schema: {type: string, minLength: 1, maxLength: 255}
         - name: unique_key
           in: query
@@ -165,7 +167,7 @@ paths:
         "413": {$ref: "#/components/responses/TooLarge"}
         "415": {$ref: "#/components/responses/UnsupportedEncoding"}
         "422":
-          description: The `Idempotency-Key` belongs to the job `id`, which has another body (`key_reused`).
+          description: The `Idempotency-Key` belongs to the job `id`, which has another body or tag (`key_reused`).
           headers:
             Leasemq-Duplicate: {$ref: "#/components/headers/Duplicate"}
           content:
@@ -297,7 +299,9 @@ paths:
         - `end` says how the job has ended, and has its result (`EndEvent`). A request that resumes after it gets
           204, which stops an `EventSource`.
 
-        A comment is sent every 15 s. If the stream closes without `end`, reconnect to any node with `Last-Event-ID`.
+        A comment is sent every 15 s. Until the first event of a resumed stream, it comes with the `id` of the request's
+        `Last-Event-ID`, which keeps the client from forgetting that id.
+        If the stream closes without `end`, reconnect to any node with `Last-Event-ID`.
         An `EventSource` gives up at any status but 200. A request with `Accept: text/event-stream` therefore never
         gets 429 or 503, but a stream that has only the error's code as a comment, and the field `retry`.
       parameters:
@@ -551,7 +555,8 @@ components:
       name: traceparent
       in: header
       description: |
-        A W3C trace context, which is stored as the property `traceparent`. It is ignored if it is malformed, or if the
+        A W3C trace context, which is stored as the property `traceparent`. A later version than 00 is converted to 00.
+        It is ignored if it is malformed or has an id of zeros, or if the
         message already has a context or has no room for it.
       schema: {type: string}
     Tracestate:
@@ -724,6 +729,13 @@ components:
         id: {type: string, example: 6553f100-0000000000000f80}
         duplicate: {type: boolean, description: "The topic knew the unique key, and `id` is that of the earlier message."}
         delayed_id: {type: string, description: "Only for a delayed message, which it finds faster than `id` does."}
+        differs:
+          type: array
+          items: {type: string, enum: [body, tag]}
+          description: |
+            The parts in which a duplicate with an `Idempotency-Key` differs from the earlier message. This request's job
+            was not stored, so send it with a new key. The field is also absent if the user lacks the right `look` on the
+            topic, or if the earlier message could not be read within a second.
 
     BatchMessage:
       type: object

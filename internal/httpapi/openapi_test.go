@@ -102,7 +102,7 @@ func TestFileHasTheRoutesAndTheirParameters(t *testing.T) {
 func TestFileHasAllFields(t *testing.T) {
 	doc, _ := specification()
 	for name, value := range map[string]any{
-		"Error": apiError{}, "Sent": sent{}, "BatchResults": batchAnswer{}, "BatchResult": lineResult{}, "OpenJob": openJob{},
+		"Error": apiError{}, "Sent": sendAnswer{}, "BatchResults": batchAnswer{}, "BatchResult": lineResult{}, "OpenJob": openJob{},
 		"EndedJob": endedJob{}, "OutputEvent": outputEvent{}, "EndEvent": messagejson.End{}, "Message": messagejson.Status{},
 		"Job": messagejson.Job{}, "Attempt": messagejson.Attempt{}, "Cancellation": messagejson.Cancellation{},
 	} {

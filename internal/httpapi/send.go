@@ -24,6 +24,12 @@ type sent struct {
 	DelayedID string `json:"delayed_id,omitempty"`
 }
 
+// sendAnswer is the response to a send that does not wait for its job.
+type sendAnswer struct {
+	*sent
+	Differs []string `json:"differs,omitempty"` // the parts in which a duplicate is known to differ from the first message
+}
+
 func sentOf(r *client.SendResult) *sent {
 	s := &sent{ID: r.ID.String(), Duplicate: r.Duplicate}
 	if id, delayed := r.Delayed(); delayed {
@@ -47,7 +53,7 @@ func (x *exchange) send() error {
 	if !waits && group != "" {
 		return invalid("the parameter group needs the parameter wait: every group that reads the topic gets the message")
 	}
-	result, err := x.store(m, waits)
+	result, differs, err := x.store(m, waits)
 	if err != nil {
 		return err
 	}
@@ -64,7 +70,7 @@ func (x *exchange) send() error {
 	if result.Duplicate {
 		status = http.StatusOK
 	}
-	x.writeJSON(status, sentOf(&result))
+	x.writeJSON(status, sendAnswer{sentOf(&result), differs})
 	return nil
 }
 
@@ -84,31 +90,35 @@ func (x *exchange) setLocation(job client.JobRef) {
 }
 
 // store sends m with the request's body. If the caller wants to wait for the job, store first checks that it can.
-func (x *exchange) store(m client.Message, waits bool) (client.SendResult, error) {
+// Otherwise it also returns the parts in which a duplicate differs from the first message.
+func (x *exchange) store(m client.Message, waits bool) (result client.SendResult, differs []string, err error) {
 	producer, err := x.producer()
 	if err != nil {
-		return client.SendResult{}, err
+		return result, nil, err
 	}
 	defer x.releaseBody()
 	if m.Body, err = x.readBody(codec.MaxDecompressed); err != nil {
-		return client.SendResult{}, err
+		return result, nil, err
 	}
 	ctx, cancel := x.brokerContext()
 	defer cancel()
 	if waits {
 		if err := x.login.client.CheckWait(ctx, x.topic, x.query.Get("group")); err != nil {
-			return client.SendResult{}, err
+			return result, nil, err
 		}
 	}
-	result, err := producer.Send(ctx, &m)
-	if err != nil || !result.Duplicate {
-		return result, err
+	if result, err = producer.Send(ctx, &m); err != nil || !result.Duplicate {
+		return result, nil, err
 	}
 	x.w.Header().Set(duplicateHeader, "true")
-	if waits && x.r.Header[idempotencyHeader] != nil {
-		err = x.checkSameBody(ctx, &result, m.Body)
+	switch {
+	case x.r.Header[idempotencyHeader] == nil:
+	case waits:
+		err = x.checkSameJob(ctx, &result, &m)
+	default:
+		differs = x.knownDifferences(ctx, &result, &m)
 	}
-	return result, err
+	return result, differs, err
 }
 
 // message returns the message that the parameters describe, without its body.

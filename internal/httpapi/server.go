@@ -73,6 +73,8 @@ type Options struct {
 	KnowsKey func(topic, key string) (known, open bool)
 	// DefaultGroup returns the only group that reads a topic, if a user may wait in it, and otherwise "".
 	DefaultGroup func(topic, user string) string
+	// MayLook reports whether a user may read the messages of a topic. It spares the broker lookups that it would refuse.
+	MayLook func(topic, user string) bool
 	// LoginLimit limits the guessing of passwords.
 	LoginLimit *loginlimit.Limit
 	Logger     *slog.Logger

@@ -13,6 +13,8 @@ type Lookups interface {
 	// DefaultGroup returns the group in which a wait for a job of a topic looks if it names none. It returns "" if there
 	// is no such group, or if the user may not look at it.
 	DefaultGroup(topic, user string) string
+	// MayLook reports whether a user may read the messages of a topic.
+	MayLook(topic, user string) bool
 }
 
 // LookupsOf returns the Lookups of a *broker.Engine.
