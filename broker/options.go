@@ -9,6 +9,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/internal/cluster/quorum"
+	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/state"
@@ -53,6 +54,9 @@ type Options struct {
 	// Quorum makes the engine a node of a cluster, which follows until Engine.Lead is called. Only the broker command
 	// can set it.
 	Quorum quorum.Quorum
+	// LoginLimit is the limit on wrong passwords that the engine shares with the HTTP ports. Only the broker command can
+	// set it. If it is nil, the engine has its own limit.
+	LoginLimit *loginlimit.Limit
 	// FrontStats, if set, returns network metrics that STATS adds to its answer. Event loops call it.
 	FrontStats func() []protocol.Stat
 	// Cluster marks the engine as a node of a cluster. It then never tells clients that their leases stand still, and
@@ -99,6 +103,7 @@ func (o Options) forNode() node.Options {
 		LocalWithoutUsers: o.LocalWithoutUsers,
 		Standby:           o.Standby,
 		Quorum:            o.Quorum,
+		LoginLimit:        o.LoginLimit,
 		FrontStats:        o.FrontStats,
 		Cluster:           o.Cluster,
 		Members:           o.Members,

@@ -175,7 +175,7 @@ func (e *StatusError) outcomeUnknown() bool {
 			return false
 		}
 	}
-	return !e.Op.Repeatable()
+	return !e.Op.Repeatable() && e.Op != protocol.OpLogin // a refused login has changed nothing
 }
 
 // refused converts a validation error of protocol or codec, for a request that was not sent, into a *StatusError.

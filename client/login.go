@@ -97,6 +97,12 @@ func loginRefused(err error) bool {
 	return ok && (e.Status == protocol.LoginRequired || e.Status == protocol.LoginFailed)
 }
 
+// loginLimited reports whether err is the broker's temporary refusal of a login after too many wrong passwords.
+func loginLimited(err error) bool {
+	e, ok := errors.AsType[*StatusError](err)
+	return ok && e.Op == protocol.OpLogin && e.Status == protocol.Internal
+}
+
 // conversation gets the credentials from Login, and starts a SCRAM exchange. It also returns the user name.
 func (a *authenticator) conversation(ctx context.Context) (*scram.ClientConversation, string, error) {
 	var user, password string

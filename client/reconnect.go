@@ -37,7 +37,7 @@ func (l *link) supervise(c *conn) {
 func (l *link) reconnect(wait *backOff) *conn {
 	timer := time.NewTimer(wait.within(l.maxReconnectWait()))
 	defer timer.Stop()
-	refused := minLoginRetry
+	refused, warned := minLoginRetry, false
 	for {
 		select {
 		case <-timer.C:
@@ -67,6 +67,9 @@ func (l *link) reconnect(wait *backOff) *conn {
 		if loginRefused(err) {
 			again, refused = refused, min(2*refused, maxLoginRetry)
 			l.reportLoginRefused(err, again)
+		} else if loginLimited(err) && !warned {
+			warned = true
+			l.log.Warn("cannot log in yet; trying again", "broker", l.addr, "error", err)
 		}
 		timer.Reset(again)
 	}

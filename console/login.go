@@ -131,7 +131,7 @@ func (l *logins) endAll() {
 
 // BeginLogin counts an attempt to log in against the console's limits on concurrent attempts, so that another port of
 // the broker gives a guesser no further tries. It returns false if there are too many. Otherwise the caller must call
-// end when the broker has answered.
+// end when the broker has answered. All such attempts from one address count as those of one user.
 func (c *Console) BeginLogin(r *http.Request) (end func(), ok bool) {
 	return c.attempts.Begin(webport.CallerOf(r))
 }
@@ -151,7 +151,14 @@ func (c *Console) logIn(w http.ResponseWriter, r *http.Request) {
 		refuse(w, err)
 		return
 	}
-	end, ok := c.BeginLogin(r)
+	user, password := r.PostForm.Get("user"), r.PostForm.Get("password")
+	if user == "" || password == "" {
+		writeJSON(w, http.StatusUnauthorized, map[string]string{"error": "a user and a password are needed"})
+		return
+	}
+	caller := webport.CallerOf(r)
+	caller.User = user
+	end, ok := c.attempts.Begin(caller)
 	if !ok {
 		w.Header().Set("Retry-After", "1")
 		writeJSON(w, http.StatusTooManyRequests, map[string]string{"error": "too many log-ins at once: try again in a second"})
@@ -161,11 +168,6 @@ func (c *Console) logIn(w http.ResponseWriter, r *http.Request) {
 	// The attempt runs to its end even if the browser hangs up, or a guesser could skip the delay of a wrong password.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), askTime)
 	defer cancel()
-	user, password := r.PostForm.Get("user"), r.PostForm.Get("password")
-	if user == "" || password == "" {
-		writeJSON(w, http.StatusUnauthorized, map[string]string{"error": "a user and a password are needed"})
-		return
-	}
 	x := &login{user: user, remote: webport.IsRemote(r)}
 	// The credentials serve only once. If the client needs them again, for example because the user was deleted or the
 	// password has changed, the log-in ends.

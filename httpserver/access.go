@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/internal/system/webport"
 )
 
@@ -18,6 +19,30 @@ import (
 type access struct {
 	token    atomic.Pointer[string] // the bearer token for metrics; if empty, local clients need none
 	anywhere bool                   // other machines are treated like local clients
+	guesses  *loginlimit.Limit
+}
+
+type provenKey struct{}
+
+// withProven gives a connection the means to remember that it has presented the right token.
+func withProven(ctx context.Context, _ net.Conn) context.Context {
+	return context.WithValue(ctx, provenKey{}, new(loginlimit.Proven))
+}
+
+// admitsToken counts a token against the limit on guesses. A direct connection is exempt while its token is right.
+func (a *access) admitsToken(r *http.Request, right bool) bool {
+	caller := webport.CallerOf(r)
+	var proven *loginlimit.Proven
+	if !caller.Proxied {
+		proven, _ = r.Context().Value(provenKey{}).(*loginlimit.Proven)
+	}
+	if !proven.Exempts(caller.User, right) && !a.guesses.TryToken(caller, right) {
+		return false
+	}
+	if right {
+		proven.Add(caller.User)
+	}
+	return true
 }
 
 // metrics wraps next with the access check for metrics.
@@ -35,12 +60,18 @@ func (a *access) metrics(next http.Handler) http.Handler {
 		scheme, named, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 		want := sha256.Sum256([]byte(token))
 		got := sha256.Sum256([]byte(strings.TrimSpace(named))) // hashing hides the token's length from timing
-		if !strings.EqualFold(scheme, "Bearer") || subtle.ConstantTimeCompare(got[:], want[:]) != 1 {
+		isGuess, right := strings.EqualFold(scheme, "Bearer"), subtle.ConstantTimeCompare(got[:], want[:]) == 1
+		switch {
+		case isGuess && !a.admitsToken(r, right):
+			w.Header().Set("Retry-After", "1")
+			writeText(w, http.StatusTooManyRequests,
+				"too many requests from this address had a wrong token or password, so this one was not checked: try again in a second")
+		case isGuess && right:
+			next.ServeHTTP(w, r)
+		default:
 			w.Header().Set("WWW-Authenticate", "Bearer")
 			writeText(w, http.StatusUnauthorized, "metrics need a token: Authorization: Bearer TOKEN")
-			return
 		}
-		next.ServeHTTP(w, r)
 	})
 }
 

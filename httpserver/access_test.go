@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/internal/config/certificate"
+	"github.com/leasemq/leasemq/internal/system/loginlimit"
 )
 
 // farListener makes all connections appear to come from another machine.
@@ -221,4 +222,23 @@ func TestSilentConnectionsGiveWay(t *testing.T) {
 	if r, text := ask(t, visitor, "https://"+l.Addr().String()+"/healthz", "", ""); r.StatusCode != http.StatusOK {
 		t.Errorf("got %d %s", r.StatusCode, text)
 	}
+}
+
+func TestOpenScrapeConnectionSurvivesAGuesserAtItsAddress(t *testing.T) {
+	l, limit := &farListener{Listener: listen(t)}, loginlimit.New(slog.New(slog.DiscardHandler))
+	_, scraper := startTLS(t, l, Options{MetricsToken: "right", LoginLimit: limit})
+	want := func(code int, header string) {
+		t.Helper()
+		if r, text := ask(t, scraper, "https://"+l.Addr().String()+"/metrics", "Authorization", header); r.StatusCode != code {
+			t.Errorf("%q: got %d %.100s, want %d", header, r.StatusCode, text, code)
+		}
+	}
+	want(http.StatusOK, "Bearer right")
+	for range 2 { // as two wrong tokens do, but without an end
+		limit.Begin(loginlimit.Caller{Addr: "192.0.2.0:1"})
+	}
+	want(http.StatusOK, "Bearer right")
+	want(http.StatusUnauthorized, "")
+	want(http.StatusTooManyRequests, "Bearer wrong")
+	want(http.StatusTooManyRequests, "Bearer right") // an undeclared proxy may share the connection with the guesser
 }

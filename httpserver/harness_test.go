@@ -57,7 +57,7 @@ func startEngine(t *testing.T) (*broker.Engine, *client.Client) {
 		Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncInterval, SegmentBytes: 4 << 20, Watermark: 100,
 		FrontStats: func() []protocol.Stat {
 			return append(server.Stats().Named(), // as cmd/leasemq does
-				protocol.Stat{Name: "tls_certificate_expires", Value: 1}, protocol.Stat{Name: "logins_limited"})
+				protocol.Stat{Name: "tls_certificate_expires", Value: 1})
 		},
 	})
 	if err != nil {

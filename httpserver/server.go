@@ -19,6 +19,7 @@
 package httpserver
 
 import (
+	"cmp"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -33,6 +34,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/internal/system/webport"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -71,6 +73,9 @@ type Options struct {
 	// MetricsToken is the token that requests for metrics must send, as in "Authorization: Bearer TOKEN". If it is
 	// empty, local clients need no token, and other machines are refused unless Anywhere is set.
 	MetricsToken string
+	// LoginLimit is the limit on wrong tokens that the server shares with the broker's other ports. Only the broker
+	// command can set it. If it is nil, the server has its own limit.
+	LoginLimit *loginlimit.Limit
 	// Anywhere gives other machines the same access to metrics and health as local clients. It does not affect the
 	// console.
 	Anywhere bool
@@ -116,6 +121,7 @@ func Start(o Options) *Server {
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), brokerCollector{s, o.Version},
 	)
 	s.access.anywhere = o.Anywhere
+	s.access.guesses = cmp.Or(o.LoginLimit, loginlimit.New(cmp.Or(o.Logger, slog.New(slog.DiscardHandler))))
 	s.SetMetricsToken(o.MetricsToken)
 	hosts := strings.FieldsFunc(o.Hosts, func(r rune) bool { return r == ',' || r == ' ' })
 	proxies, _ := webport.ParseProxies(o.TrustedProxies)
@@ -123,7 +129,7 @@ func Start(o Options) *Server {
 	s.http = http.Server{
 		Handler: proxies.Resolve(checkHost(o.Listener.Addr(), s.routes(o.Console), hosts...)), ConnState: connections.Track,
 		ReadHeaderTimeout: readTime, ReadTimeout: readTime, WriteTimeout: writeTime,
-		IdleTimeout: idleTime, MaxHeaderBytes: maxHeaderBytes, ErrorLog: webport.ErrorLog(o.Logger),
+		IdleTimeout: idleTime, MaxHeaderBytes: maxHeaderBytes, ErrorLog: webport.ErrorLog(o.Logger), ConnContext: withProven,
 	}
 	var l net.Listener = connections
 	if o.TLS != nil {

@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
+	"strings"
 	"syscall"
 	"time"
 
@@ -22,6 +23,7 @@ import (
 	"github.com/leasemq/leasemq"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/config/certificate"
+	"github.com/leasemq/leasemq/internal/config/secretfile"
 	"github.com/leasemq/leasemq/internal/gateway"
 	"github.com/leasemq/leasemq/internal/system/logline"
 )
@@ -196,6 +198,10 @@ func readKeys(path string, log *slog.Logger) (*gateway.Keys, error) {
 	}
 	if info, err := os.Stat(path); err == nil && info.Mode()&0o004 != 0 {
 		log.Warn("every user of this machine can read the access keys", "file", path)
+	}
+	if names := keys.WithShortSecrets(); len(names) > 0 {
+		log.Warn("some access keys have a secret that is short enough to be guessed: replace it with a random one",
+			"keys", strings.Join(names, ","), "min_length", secretfile.MinLength)
 	}
 	return keys, nil
 }

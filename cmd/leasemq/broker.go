@@ -259,7 +259,7 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	defer page.Close()
 	logins := loginlimit.New(logger)
 	unexported.SetLoginLimit(page, logins)
-	http, err := startHTTP(ctx, f, certificates, own.guardActions(page), logger)
+	http, err := startHTTP(ctx, f, certificates, own.guardActions(page), logins, logger)
 	if err != nil {
 		return err
 	}
@@ -286,11 +286,11 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 		logger.Warn(warning)
 	}
 	options := f.engineOptions(logger)
+	options.LoginLimit = logins
 	options.Verify = a.env.Get(verifyEnv) == "1"
 	options.LocalWithoutUsers = !legacyAccess && !f.listenAnywhere
 	r := &running{
 		started: s, settings: s, read: read, hangups: hangups, lines: lines, certificates: certificates, http: http,
-		logins: logins,
 	}
 	if f.cluster.enabled() {
 		node.Broker = options
@@ -321,7 +321,7 @@ func (r *running) runAlone(ctx context.Context, options broker.Options, own *own
 	var front atomic.Pointer[netserver.Server]
 	options.FrontStats = func() []protocol.Stat {
 		if s := front.Load(); s != nil {
-			return append(s.Stats().Named(), r.portStats()...)
+			return append(s.Stats().Named(), certificateStats(r.certificates)...)
 		}
 		return nil // the server is not listening yet
 	}

@@ -56,6 +56,10 @@ func (a *app) dialOnce(ctx context.Context) (*client.Client, error) {
 		if !mayBeStarting(err) || time.Since(began) > startPatience {
 			return nil, a.noBroker(err)
 		}
+		if status, refused := errors.AsType[*client.StatusError](err); !told && refused && status.Op == protocol.OpLogin {
+			told = true
+			a.note("leasemq: the broker limits logins from this address; trying for some seconds")
+		}
 		if !told && time.Since(began) > time.Second {
 			told = true
 			a.note("leasemq: there is no broker at %s yet; trying for some seconds", a.addr)

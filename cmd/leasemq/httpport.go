@@ -21,8 +21,8 @@ import (
 	"github.com/leasemq/leasemq/internal/cluster"
 	"github.com/leasemq/leasemq/internal/config/certificate"
 	"github.com/leasemq/leasemq/internal/config/secretfile"
+	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/internal/system/webport"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 // checkHTTP returns an error if --http is malformed, or if other machines can reach it without --http-tls or
@@ -86,13 +86,11 @@ func (f *brokerFlags) checkProxies() error {
 	return err
 }
 
-// portStats returns the metrics of the certificate and the HTTP ports.
-func (r *running) portStats() []protocol.Stat {
-	return append(certificateStats(r.certificates), protocol.Stat{Name: "logins_limited", Value: r.logins.Refusals()})
-}
-
 // startHTTP starts the HTTP server at --http. It returns nil if that setting is empty.
-func startHTTP(ctx context.Context, f *brokerFlags, certificates *certificate.Store, page http.Handler, logger *slog.Logger) (*httpserver.Server, error) {
+func startHTTP(
+	ctx context.Context, f *brokerFlags, certificates *certificate.Store, page http.Handler, logins *loginlimit.Limit,
+	logger *slog.Logger,
+) (*httpserver.Server, error) {
 	if f.http == "" {
 		return nil, nil
 	}
@@ -104,7 +102,9 @@ func startHTTP(ctx context.Context, f *brokerFlags, certificates *certificate.St
 	if err != nil {
 		return nil, fmt.Errorf("--http: %w", err)
 	}
-	o := httpserver.Options{Listener: listener, Version: version(), Logger: logger, MetricsToken: token, Anywhere: f.httpAnywhere}
+	o := httpserver.Options{
+		Listener: listener, Version: version(), Logger: logger, MetricsToken: token, Anywhere: f.httpAnywhere, LoginLimit: logins,
+	}
 	o.Hosts, o.TrustedProxies = strings.Join(f.proxiedHosts(), ","), f.proxyList()
 	at := "http://" + listener.Addr().String()
 	if f.httpTLS {
@@ -130,6 +130,10 @@ func (f *brokerFlags) readMetricsToken(logger *slog.Logger) (string, error) {
 	}
 	if readableByAll(f.metricsToken) {
 		logger.Warn("every user of the machine can read the file with the token for metrics: chmod 0600, or 0640 for a group", "file", f.metricsToken)
+	}
+	if secretfile.IsShort(token) {
+		logger.Warn("the metrics token is short enough to be guessed: replace it with a random one", "file", f.metricsToken,
+			"min_length", secretfile.MinLength)
 	}
 	return token, nil
 }

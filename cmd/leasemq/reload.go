@@ -15,7 +15,6 @@ import (
 	"github.com/leasemq/leasemq/internal/cluster"
 	"github.com/leasemq/leasemq/internal/config/certificate"
 	"github.com/leasemq/leasemq/internal/config/settings"
-	"github.com/leasemq/leasemq/internal/system/loginlimit"
 )
 
 // running is a running broker, with the parts that a reload of its settings can change.
@@ -30,7 +29,6 @@ type running struct {
 	certificates *certificate.Store // nil if no port uses TLS
 	http         *httpserver.Server // nil without --http
 	node         *cluster.Node      // nil for a single broker
-	logins       *loginlimit.Limit
 }
 
 // reloads lists the settings that SIGHUP can change, with the function that applies them. If the new settings are

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/config/secretfile"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -100,6 +101,7 @@ creates the first user. --yes skips the question, and scripts are never asked.
 			if err := c.AddLimitedUser(ctx, args[0], password, *limits, rights...); err != nil {
 				return err
 			}
+			a.warnIfShort(args[0], password)
 			if len(users) == 0 {
 				a.note("leasemq: from now on every client has to log in: --user %s, or %s=%s",
 					args[0], userEnv, args[0])
@@ -141,6 +143,14 @@ func (a *app) newPassword(ctx context.Context, user, file string) (string, error
 		err = errors.New("the two passwords differ: nothing was done")
 	}
 	return password, err
+}
+
+// warnIfShort warns about a new password. The broker cannot, because it never learns a password.
+func (a *app) warnIfShort(user, password string) {
+	if secretfile.IsShort(password) {
+		a.note("leasemq: the password of %s is short enough to be guessed: set one of at least %d characters with 'leasemq user passwd %[1]s'",
+			user, secretfile.MinLength)
+	}
 }
 
 type userLine struct {
@@ -258,6 +268,7 @@ A new password is asked for twice at the terminal, or read from --password-file.
 			if err := c.SetPassword(ctx, name, password); err != nil {
 				return err
 			}
+			a.warnIfShort(name, password)
 			return a.done("updated", "user", name)
 		}),
 	}

@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"google.golang.org/grpc/codes"
@@ -15,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/tap"
 
+	"github.com/leasemq/leasemq/internal/config/secretfile"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 )
@@ -68,6 +70,17 @@ func ParseKeys(text string) (*Keys, error) {
 	return k, nil
 }
 
+// WithShortSecrets returns the sorted names of the access keys whose secret is short enough to be guessed.
+func (k *Keys) WithShortSecrets() (names []string) {
+	for name, key := range k.byName {
+		if secretfile.IsShort(key.secret) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
 // verify returns the access key that a call names, its user, and whether the signature is right. The call's
 // authorization header has the form
 //
@@ -107,7 +120,8 @@ func (g *Gateway) limitUnsigned(ctx context.Context, _ *tap.Info) (context.Conte
 	from, _ := peer.FromContext(ctx)
 	proven := &from.AuthInfo.(connInfo).conn.proven
 	name, _, right := keys.verify(header(ctx, "authorization"), header(ctx, "x-mq-date-time"))
-	if name != "" && !proven.Exempts(name, right) && !g.guesses.Try(loginlimit.Caller{Addr: from.Addr.String()}, right) {
+	guess := loginlimit.Caller{Addr: from.Addr.String(), User: name}
+	if name != "" && !proven.Exempts(name, right) && !g.guesses.Try(guess, right) {
 		return ctx, errTooManyGuesses
 	}
 	if right {

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -98,6 +99,27 @@ func TestHeartbeatsDoNotPileUpWhileTheBrokerIsDown(t *testing.T) {
 			w.Errorf("%d goroutines wait for the broker, want 1", waiting)
 		}
 	})
+}
+
+func TestWrongSecretOfOneKeyDoesNotLockOutAnother(t *testing.T) {
+	inWorld(t, func(w *world, _ *testGateway) {
+		g := w.startGatewayWithKey("K")
+		stale := g.client("stale").sign("OLD", "secret")
+		for range 20 {
+			_ = stale.try("SendMessage", new(wire.SendRequest), new(wire.SendReply))
+		}
+		g.client("shop").sign("K", "secret").sendBodies("job")
+	})
+}
+
+func TestShortSecretsAreNamed(t *testing.T) {
+	keys, err := ParseKeys("B short root p\nLONG 0123456789abcdef root p\nA 0123456789abcde root p")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := keys.WithShortSecrets(); !slices.Equal(got, []string{"A", "B"}) {
+		t.Errorf("got %v", got)
+	}
 }
 
 func TestGuesserCannotTellARightSecretFromAWrongOne(t *testing.T) {

@@ -150,6 +150,7 @@ func (ls *logins) join(key loginKey, r *http.Request, user, password string, may
 		return nil, errStopping
 	}
 	l, caller := ls.byKey[key], webport.CallerOf(r)
+	caller.User = user
 	from, _, _ := net.SplitHostPort(caller.Addr)
 	accepted := l != nil && l.client != nil
 	switch {

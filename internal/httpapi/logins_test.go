@@ -166,7 +166,7 @@ func TestRightAndWrongPasswordsWaitEquallyLongForASlot(t *testing.T) {
 func TestRequestThatNeverGetsASlotIsCountedAsRefused(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.addUser("ada", "send topic:jobs")
-		caller, limit := loginlimit.Caller{Addr: "192.0.2.7:1"}, w.api.opts.LoginLimit
+		caller, limit := loginlimit.Caller{Addr: "192.0.2.7:1", User: "ada"}, w.api.opts.LoginLimit
 		w.responseOn(w.guessOn(caller.Addr, passwordOf("ada"))).want(201)
 		limit.Begin(caller)
 		end, _ := limit.Begin(caller)

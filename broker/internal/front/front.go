@@ -101,6 +101,8 @@ func (fr *Front) handler(code protocol.Opcode) (*leader.Handler, error) {
 func (fr *Front) loops() []*Loop { return *fr.loopList.Load() }
 
 func (fr *Front) addStats(add func(string, uint64)) {
+	add("logins_limited", fr.Options.LoginLimit.Refusals())
+	add("metrics_tokens_wrong", fr.Options.LoginLimit.WrongTokens())
 	fr.userLimitStats(add)
 	fr.callStats(add)
 }

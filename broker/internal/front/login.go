@@ -7,12 +7,10 @@ import (
 	"github.com/leasemq/leasemq/access"
 	"github.com/leasemq/leasemq/broker/internal/leader"
 	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/xdg-go/scram"
 )
-
-// failedLogin is how long the answer to a failed log-in is delayed.
-const failedLogin = time.Second
 
 // usualIterations is the iteration count that is reported for an unknown user name.
 const usualIterations = 100_000
@@ -23,8 +21,10 @@ const loginTimeout = 10 * time.Second
 // scramExchange is a log-in between its two steps.
 type scramExchange struct {
 	*scram.ServerConversation
-	user  *access.User  // as of the first step; nil: the name is unknown
-	began time.Duration // on the monotonic clock
+	user       *access.User  // as of the first step; nil: the name is unknown
+	began      time.Duration // on the monotonic clock
+	challenged bool          // the first step is done, so the next one tries a password
+	limited    bool          // the limit on wrong passwords has refused the second step
 }
 
 func (fr *Front) newScramExchange() (*scramExchange, error) {
@@ -89,9 +89,11 @@ func (l *Loop) loginStep(c *conn, o *leader.Request, data string) bool {
 		}
 	}
 	answer, err := c.login.Step(data)
-	if err != nil {
+	c.login.limited = c.login.challenged && !l.admitsGuess(c)
+	if err != nil || c.login.limited {
 		return false
 	}
+	c.login.challenged = true
 	done := c.login.Done()
 	if done {
 		since := l.front.UserChanges.Load()
@@ -103,6 +105,13 @@ func (l *Loop) loginStep(c *conn, o *leader.Request, data string) bool {
 	}
 	o.Body = (&protocol.LoginAnswer{Done: done, Data: []byte(answer)}).Append(o.Body[:0])
 	return true
+}
+
+// admitsGuess counts the proof of a finished exchange against the limit on wrong passwords. The console and the HTTP API
+// apply that limit before they connect, and their open logins must survive a guesser at the same address.
+func (l *Loop) admitsGuess(c *conn) bool {
+	caller := loginlimit.Caller{Addr: c.peer.Addr(), User: c.login.Username()}
+	return c.peer.InProcess() || l.front.Options.LoginLimit.Try(caller, c.login.Valid())
 }
 
 // loginByCertificate logs in the user whose name is the common name of the client's certificate, which TLS has
@@ -136,17 +145,30 @@ func (l *Loop) loggedIn(c *conn, o *leader.Request, u *access.User, since uint64
 	l.front.Stats.Logins.Add(1)
 }
 
-// failLogin refuses a log-in after a delay, which slows down password guessing.
+const tooManyGuesses = "too many logins from this address had a wrong password, so this one was not checked: try again in a second"
+
+// failLogin refuses a log-in after a delay, which also keeps clients that retry at once from flooding the broker.
 func (l *Loop) failLogin(c *conn, o *leader.Request) {
-	name := ""
+	name, limited := "", false
 	if c.login != nil {
-		name = c.login.Username()
+		name, limited = c.login.Username(), c.login.limited
 	}
 	c.login, c.loginFails = nil, true
-	l.front.Stats.LoginsFailed.Add(1)
-	l.front.Logger.Warn("a log-in has failed", "user", name, "addr", c.peer.Addr())
-	o.Refuse(protocol.LoginFailed, 0, "the user is unknown, or the password is wrong")
-	time.AfterFunc(failedLogin, func() {
+	switch {
+	case limited && c.stranger:
+		// The released Go and Python clients all retry only after this status and two others, which mean that the broker
+		// is down and that its leases may stand still.
+		o.Refuse(protocol.Internal, 0, tooManyGuesses)
+	case limited:
+		// The connection is in use, as when it is older than the first user. Clients retry on it after this status, whereas
+		// any other status makes them close it, which can end their sessions.
+		o.Refuse(protocol.LoginFailed, 0, tooManyGuesses)
+	default:
+		l.front.Stats.LoginsFailed.Add(1)
+		l.front.Logger.Warn("a log-in has failed", "user", name, "addr", c.peer.Addr())
+		o.Refuse(protocol.LoginFailed, 0, "the user is unknown, or the password is wrong")
+	}
+	time.AfterFunc(loginlimit.Penalty, func() {
 		l.put(inboxItem{call: func() {
 			if c.loginFails = false; !c.closed {
 				l.answerNow(c, o)

@@ -17,6 +17,7 @@ import (
 	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/internal/admin/actionlog"
 	"github.com/leasemq/leasemq/internal/cluster/quorum"
+	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -28,6 +29,7 @@ import (
 // New returns a node that is not open yet.
 func New(o Options) *Node {
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
+	o.LoginLimit = cmp.Or(o.LoginLimit, loginlimit.New(o.Logger))
 	if o.Clock == nil {
 		o.Clock = journal.SystemClock()
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/internal/cluster/quorum"
+	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
@@ -53,6 +54,7 @@ type Options struct {
 	LocalWithoutUsers bool
 	Standby           bool
 	Quorum            quorum.Quorum
+	LoginLimit        *loginlimit.Limit
 	FrontStats        func() []protocol.Stat
 	Cluster           bool
 	Members           func() protocol.ListMembersAnswer

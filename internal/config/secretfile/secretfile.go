@@ -8,10 +8,17 @@ import (
 	"os"
 	"runtime"
 	"strings"
+	"unicode/utf8"
 )
 
 // maxBytes limits a password. A longer line means that the wrong file was named.
 const maxBytes = 1 << 10
+
+// MinLength is the number of characters below which a password or a token deserves a warning.
+const MinLength = 16
+
+// IsShort reports whether a secret has fewer than MinLength characters.
+func IsShort(secret string) bool { return utf8.RuneCountInString(secret) < MinLength }
 
 // ErrEmpty means that the first line of a file is empty.
 var ErrEmpty = errors.New("it is empty")

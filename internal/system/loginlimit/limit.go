@@ -1,82 +1,118 @@
-// Package loginlimit limits how fast an address can guess passwords and access keys.
+// Package loginlimit limits how fast an address can guess passwords, tokens and access keys.
 //
-// Each address has a few slots. A check of a password occupies one while it runs, and a wrong guess occupies it for at
-// least Penalty. An address without a free slot is refused whether its guess is right or wrong, so it learns nothing. A
-// server must therefore ask the Limit before it acts on a password, even if it remembers that the password is right.
+// Each address has a few slots for each user name, and more slots for all names together. A guess needs one of each. A
+// slow check of a password occupies them while it runs, and a wrong guess occupies them for at least Penalty. A caller
+// without a free slot is refused whether its guess is right or wrong, so it learns nothing. A server must therefore ask
+// the Limit before it acts on a password, even if it remembers that the password is right.
 package loginlimit
 
 import (
+	"hash/maphash"
 	"log/slog"
 	"net/netip"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
+	"unicode"
+
+	"github.com/xdg-go/stringprep"
 )
 
 // Penalty is how long a wrong guess occupies a slot. The broker delays its answer to a wrong password for as long.
 const Penalty = time.Second
 
 const (
-	slotsOfHost = 2
-	// slotsOfLoopback is larger, because all local programs and the clients of an undeclared proxy share the address.
-	slotsOfLoopback = 16
+	slotsOfUser, slotsOfHost = 2, 10
+	// The loopback has more slots, because all local programs and the clients of an undeclared proxy share the address.
+	slotsOfLocalUser, slotsOfLoopback = 16, 24
 	// maxChecks limits the slow checks of all addresses, which cost CPU time. No single address can reach it.
-	maxChecks = 2 * slotsOfLoopback
+	maxChecks = 32
 )
 
 // patience is how long after the start of a check its slot may still be free soon. A right password takes less time.
 const patience = Penalty / 2
 
-// Caller says where a guess comes from.
+// Caller says where a guess comes from, and whose secret it tries.
 type Caller struct {
 	Addr    string // IP:PORT; all addresses that cannot be parsed count as one
 	Proxied bool   // a trusted proxy has reported Addr
+	User    string // the name of a user or an access key, which need not exist; empty for the metrics token
 }
 
-// host returns the network that identifies c, and its number of slots. For IPv6 it is a /64, because one machine can
-// use all of those addresses.
-func (c Caller) host() (host netip.Prefix, slots int) {
+// pool identifies a set of slots.
+type pool struct {
+	host  netip.Prefix // for IPv6 a /64, because one machine can use all of those addresses
+	user  uint64       // the hash of a name, or 0 for all names together
+	slots int
+}
+
+// pools holds the pool of a caller's user and the pool of its address.
+type pools [2]pool
+
+var nameSeed = maphash.MakeSeed()
+
+func (c Caller) pools() pools {
 	addr, _ := netip.ParseAddrPort(c.Addr) // the zero address has the zero prefix
 	ip := addr.Addr().Unmap()
-	host, _ = ip.Prefix(min(ip.BitLen(), 64))
+	host, _ := ip.Prefix(min(ip.BitLen(), 64))
+	user := maphash.String(nameSeed, canonicalName(c.User))
 	if ip.IsLoopback() && !c.Proxied {
-		return host, slotsOfLoopback
+		return pools{{host, user, slotsOfLocalUser}, {host, 0, slotsOfLoopback}}
 	}
-	return host, slotsOfHost
+	return pools{{host, user, slotsOfUser}, {host, 0, slotsOfHost}}
+}
+
+// canonicalName returns the name that a SCRAM client sends. Many spellings, such as those with a soft hyphen, log in as
+// the same user on the HTTP ports, so they must share their slots.
+func canonicalName(name string) string {
+	if strings.ContainsFunc(name, func(r rune) bool { return r > unicode.MaxASCII }) {
+		if prepared, err := stringprep.SASLprep.Prepare(name); err == nil {
+			return prepared
+		}
+	}
+	return name
+}
+
+// usage is the state of a pool that has occupied slots.
+type usage struct {
+	occupied int
+	checkAt  time.Time // when the latest slow check began
 }
 
 // Limit holds the slots of all addresses. It is safe for concurrent use.
 type Limit struct {
-	log      *slog.Logger
-	refusals atomic.Uint64
+	log                   *slog.Logger
+	refusals, wrongTokens atomic.Uint64
 
-	mu       sync.Mutex
-	checks   int
-	occupied map[netip.Prefix]int
-	checkAt  map[netip.Prefix]time.Time // when an address in occupied last began a check
+	mu     sync.Mutex
+	checks int
+	used   map[pool]usage
 }
 
 // New returns a Limit that logs its refusals.
-func New(log *slog.Logger) *Limit {
-	return &Limit{log: log, occupied: map[netip.Prefix]int{}, checkAt: map[netip.Prefix]time.Time{}}
-}
+func New(log *slog.Logger) *Limit { return &Limit{log: log, used: map[pool]usage{}} }
 
-// Refusals returns how often Begin and Try have returned false.
+// Refusals returns how many guesses the Limit has refused.
 func (l *Limit) Refusals() uint64 { return l.refusals.Load() }
+
+// WrongTokens returns how many wrong tokens TryToken has admitted.
+func (l *Limit) WrongTokens() uint64 { return l.wrongTokens.Load() }
 
 // Begin occupies a slot for a slow check, unless it returns false. The caller must call end when the check is over, but
 // for a password that may be wrong not before Penalty has passed.
 func (l *Limit) Begin(c Caller) (end func(), ok bool) {
-	host, slots := c.host()
+	ps := c.pools()
 	l.mu.Lock()
 	switch {
-	case l.occupied[host] >= slots:
+	case !l.hasRoom(ps):
 	case l.checks >= maxChecks: // Try still admits remembered passwords, so this refusal reveals a wrong guess
-		l.penalize(host)
+		l.penalize(ps)
 	default:
 		l.checks++
-		l.occupied[host]++
-		l.checkAt[host] = time.Now()
+		for _, p := range ps {
+			l.used[p] = usage{l.used[p].occupied + 1, time.Now()}
+		}
 		ok = true
 	}
 	l.mu.Unlock()
@@ -88,26 +124,32 @@ func (l *Limit) Begin(c Caller) (end func(), ok bool) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.checks--
-		l.free(host)
+		l.add(ps, -1)
 	}, true
 }
 
-// Checking reports whether all slots of c are occupied, but one of them by a check that has only just begun. A server
-// that then lets the request wait, whatever its password is, does not refuse several right passwords that come at once.
+// Checking reports whether c has no free slot, but may get one from a check that has only just begun. A server that
+// then lets the request wait, whatever its password is, does not refuse several right passwords that come at once.
 func (l *Limit) Checking(c Caller) bool {
-	host, slots := c.host()
+	ps := c.pools()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.occupied[host] >= slots && time.Since(l.checkAt[host]) < patience
+	for _, p := range ps {
+		if u := l.used[p]; u.occupied >= p.slots && time.Since(u.checkAt) >= patience {
+			return false
+		}
+	}
+	return !l.hasRoom(ps)
 }
 
-// Try counts a guess that the server has already checked. If it returns false, the response must not depend on right.
+// Try counts a guess that the server has already checked. A right guess occupies no slot. If Try returns false, the
+// response must not depend on right.
 func (l *Limit) Try(c Caller, right bool) bool {
-	host, slots := c.host()
+	ps := c.pools()
 	l.mu.Lock()
-	ok := l.occupied[host] < slots
+	ok := l.hasRoom(ps)
 	if ok && !right {
-		l.penalize(host)
+		l.penalize(ps)
 	}
 	l.mu.Unlock()
 	if !ok {
@@ -116,64 +158,45 @@ func (l *Limit) Try(c Caller, right bool) bool {
 	return ok
 }
 
-// penalize occupies a slot for Penalty. The caller holds l.mu.
-func (l *Limit) penalize(host netip.Prefix) {
-	l.occupied[host]++
+// TryToken is Try for the metrics token. It also counts and logs a wrong token, as the broker does for a password.
+func (l *Limit) TryToken(c Caller, right bool) bool {
+	ok := l.Try(c, right)
+	if ok && !right {
+		l.wrongTokens.Add(1)
+		l.log.Warn("a request for metrics has a wrong token", "addr", c.Addr)
+	}
+	return ok
+}
+
+// hasRoom reports whether both pools have a free slot. The caller holds l.mu.
+func (l *Limit) hasRoom(ps pools) bool {
+	return l.used[ps[0]].occupied < ps[0].slots && l.used[ps[1]].occupied < ps[1].slots
+}
+
+// penalize occupies a slot of both pools for Penalty. The caller holds l.mu.
+func (l *Limit) penalize(ps pools) {
+	l.add(ps, 1)
 	time.AfterFunc(Penalty, func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.free(host)
+		l.add(ps, -1)
 	})
 }
 
-// free releases a slot. The caller holds l.mu.
-func (l *Limit) free(host netip.Prefix) {
-	if l.occupied[host]--; l.occupied[host] == 0 {
-		delete(l.occupied, host)
-		delete(l.checkAt, host)
+// add changes the number of occupied slots in both pools. The caller holds l.mu.
+func (l *Limit) add(ps pools, n int) {
+	for _, p := range ps {
+		u := l.used[p]
+		if u.occupied += n; u.occupied == 0 {
+			delete(l.used, p)
+		} else {
+			l.used[p] = u
+		}
 	}
 }
 
 func (l *Limit) report(c Caller) {
+	const maxLoggedBytes = 255
 	l.refusals.Add(1)
-	l.log.Warn("a login is refused: there are too many attempts", "addr", c.Addr)
-}
-
-// maxProven limits the users that one connection can add to Proven.
-const maxProven = 16
-
-// Proven remembers the users as which one connection has logged in. Their requests on it need no slot, so a guesser at
-// the same address does not interrupt them. The zero value is empty, and a nil *Proven remembers nothing.
-type Proven struct {
-	mu    sync.Mutex
-	users map[string]bool
-}
-
-// Add records that the connection has presented the right password of a user.
-func (p *Proven) Add(user string) {
-	if p == nil {
-		return
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.users == nil {
-		p.users = map[string]bool{}
-	}
-	if len(p.users) < maxProven {
-		p.users[user] = true
-	}
-}
-
-// Exempts reports whether a request needs no slot. A password that is not known to be right ends the user's exemption,
-// because the connection may belong to a proxy that shares it with a guesser.
-func (p *Proven) Exempts(user string, right bool) bool {
-	if p == nil {
-		return false
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if !right {
-		delete(p.users, user)
-	}
-	return p.users[user]
+	l.log.Warn("a login is refused: there are too many attempts", "user", c.User[:min(len(c.User), maxLoggedBytes)], "addr", c.Addr)
 }

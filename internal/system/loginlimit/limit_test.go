@@ -10,12 +10,49 @@ import (
 
 func TestHostsAndTheirSlots(t *testing.T) {
 	for c, want := range map[Caller]string{
-		{Addr: "[::ffff:192.0.2.7]:1"}: "192.0.2.7/32 2", {Addr: "[2001:db8::1:2:3:4]:1"}: "2001:db8::/64 2",
-		{Addr: "[fe80::1%eth0]:1"}: "fe80::/64 2", {Addr: ""}: "invalid Prefix 2",
-		{Addr: "127.0.0.1:1"}: "127.0.0.1/32 16", {Addr: "127.0.0.1:0", Proxied: true}: "127.0.0.1/32 2",
+		{Addr: "[::ffff:192.0.2.7]:1"}: "192.0.2.7/32 2 10", {Addr: "[2001:db8::1:2:3:4]:1"}: "2001:db8::/64 2 10",
+		{Addr: "[fe80::1%eth0]:1"}: "fe80::/64 2 10", {Addr: ""}: "invalid Prefix 2 10",
+		{Addr: "127.0.0.1:1"}: "127.0.0.1/32 16 24", {Addr: "127.0.0.1:0", Proxied: true}: "127.0.0.1/32 2 10",
 	} {
-		if got := fmt.Sprint(c.host()); got != want {
+		ps := c.pools()
+		if got := fmt.Sprint(ps[0].host, ps[0].slots, ps[1].slots); got != want {
 			t.Errorf("%v: got %s, want %s", c, got, want)
+		}
+	}
+}
+
+func TestUsersHaveTheirOwnSlotsUnderTheLimitOfTheAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := New(slog.New(slog.DiscardHandler))
+		admitted := func(user string, right bool) (n int) {
+			for port := range 100 {
+				if l.Try(Caller{Addr: fmt.Sprint("192.0.2.7:", port), User: user}, right) {
+					n++
+				}
+			}
+			return n
+		}
+		for i := range slotsOfHost / slotsOfUser {
+			user := fmt.Sprint("user", i)
+			if got := [...]int{admitted(user, true), admitted(user, false), admitted(user, true)}; got != [...]int{100, slotsOfUser, 0} {
+				t.Errorf("%s: of 100 right, wrong and right passwords, %v are admitted", user, got)
+			}
+		}
+		if n := admitted("another", true); n != 0 {
+			t.Errorf("%d passwords are admitted beyond the limit of the address", n)
+		}
+		time.Sleep(Penalty + time.Millisecond)
+		synctest.Wait()
+		if len(l.used) != 0 {
+			t.Errorf("after the penalty, the limit still holds %v", l.used)
+		}
+	})
+}
+
+func TestSpellingsOfOneUserShareTheirSlots(t *testing.T) {
+	for _, name := range []string{"a\u00adda", "\uff41da"} {
+		if (Caller{User: name}).pools() != (Caller{User: "ada"}).pools() {
+			t.Errorf("%+q has its own slots, but logs in as ada", name)
 		}
 	}
 }
@@ -26,7 +63,7 @@ func TestManyGuessersNeitherLockOutOthersNorGuessFaster(t *testing.T) {
 		for i := range maxChecks {
 			l.Begin(Caller{Addr: fmt.Sprintf("192.0.2.%d:1", i)})
 		}
-		for range slotsOfHost {
+		for range slotsOfUser {
 			if !l.Try(c, true) {
 				t.Error("a remembered password is refused")
 			}

@@ -1,0 +1,315 @@
+package main
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/sha1"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/spf13/pflag"
+	"github.com/xdg-go/scram"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/cluster/peer"
+	"github.com/leasemq/leasemq/internal/gateway"
+	"github.com/leasemq/leasemq/internal/gateway/wire"
+	"github.com/leasemq/leasemq/internal/testing/testwait"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+const (
+	rightSecret = "the-right-secret-of-ada"
+	// guessesPerSecond is the limit for one user at a loopback address, which docs/security.md states.
+	guessesPerSecond = 16
+)
+
+// What an entrance says about a secret. Any other text describes an unexpected answer.
+const accepted, rejected, notChecked = "accepted", "rejected", "not checked"
+
+// entrance is a way to present a secret.
+type entrance struct {
+	name, flag string // flag opens the entrance's port
+	// limit names the limit that the entrance shares with others. It is empty if the secret must be too long to guess.
+	limit string
+	try   func(secret string) string
+}
+
+// portsWithoutSecret are the flags that open a port on which no secret is checked.
+var portsWithoutSecret = map[string]bool{"profile": true}
+
+// openEntrances starts a cluster with the user ada and a gateway, and returns the entrances of its leader.
+func openEntrances(t *testing.T) (entrances []entrance, leader *testNode) {
+	certs := devCertificates(t)
+	nodes := startCluster(t, certs, "tls-client-cert: optional", "metrics-token-file: "+writeSecret(t, rightSecret))
+	eventually(t, "ada is added", func() error { return addAda(t, nodes.leader(t, 0).plain) })
+	actAs(t, "ada", rightSecret)
+	leader = nodes.leader(t, 0)
+	secured := trusting(t, certs+"/ca.crt").Transport.(*http.Transport).TLSClientConfig
+	return []entrance{
+		{"binary port", "listen", "password", loginAt(leader.plain, nil)},
+		{"binary port of a follower", "listen", "password", loginAt(nodes[nodes.follower(t)].plain, nil)},
+		{"TLS port", "tls-listen", "password", loginAt(leader.secured, secured)},
+		{"console", "http", "password", func(secret string) string {
+			form := url.Values{"user": {"ada"}, "password": {secret}}.Encode()
+			r, _ := http.NewRequest(http.MethodPost, "http://"+leader.web+"/api/login", strings.NewReader(form))
+			r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+			r.Header.Set("X-Leasemq-Console", "1")
+			return verdictOnRequest(r)
+		}},
+		{"HTTP API", "api", "password", func(secret string) string {
+			r, _ := http.NewRequest(http.MethodPost, "http://"+leader.api+"/v1/topics/jobs/messages?create=true", nil)
+			r.SetBasicAuth("ada", secret)
+			return verdictOnRequest(r)
+		}},
+		{"metrics", "http", "token", scrapeAt(leader.web + "/metrics")},
+		{"metrics of groups", "http", "token", scrapeAt(leader.web + "/metrics/groups?group=.*")},
+		{"gateway", "", "access key", callGateway(t, leader.plain)},
+		{"peer port", "cluster-listen", "", greetPeer(t, leader)},
+	}, leader
+}
+
+// addAda adds a user with the cheapest possible password check, so that hundreds of guesses fit into a second.
+func addAda(t *testing.T, addr string) error {
+	const salt = "0123456789abcdef"
+	password, err := scram.SHA256.NewClient("ada", rightSecret, "")
+	noError(t, err)
+	keys, err := password.GetStoredCredentialsWithError(scram.KeyFactors{Salt: salt, Iters: protocol.MinIterations})
+	noError(t, err)
+	c, err := net.Dial("tcp", addr)
+	noError(t, err)
+	defer c.Close()
+	_, err = c.Write(slices.Concat(
+		frameOf(protocol.OpHello, &protocol.HelloRequest{MinVersion: protocol.Version, MaxVersion: protocol.Version}),
+		frameOf(protocol.OpPutUser, &protocol.PutUserRequest{
+			Create: true, SetSecret: true, SetRights: true, Name: "ada",
+			Secret: protocol.UserSecret{
+				Iterations: protocol.MinIterations, Salt: []byte(salt), StoredKey: keys.StoredKey, ServerKey: keys.ServerKey,
+			},
+		})))
+	for head := make([]byte, protocol.HeaderBytes); err == nil; {
+		if _, err = io.ReadFull(c, head); err != nil {
+			break
+		}
+		h, _ := protocol.ParseHeader(head)
+		if h.Status != protocol.OK {
+			return errors.New(h.Status.String())
+		} else if h.Opcode == protocol.OpPutUser {
+			break
+		}
+		_, err = io.CopyN(io.Discard, c, int64(h.BodyLen))
+	}
+	return err
+}
+
+var discard = slog.New(slog.DiscardHandler)
+
+func loginAt(addr string, secured *tls.Config) func(string) string {
+	return func(secret string) string {
+		c, err := client.Dial(context.Background(), addr,
+			client.Options{Login: client.LoginAs("ada", secret), TLS: secured, Logger: discard, ConnectTimeout: patience})
+		refusal, refused := errors.AsType[*client.StatusError](err)
+		switch {
+		case err == nil:
+			c.Close()
+			return accepted
+		case errors.Is(err, client.ErrLoginFailed):
+			return rejected
+		case refused && refusal.Op == protocol.OpLogin && refusal.Status == protocol.Internal:
+			return notChecked
+		}
+		return err.Error()
+	}
+}
+
+func scrapeAt(target string) func(string) string {
+	return func(secret string) string {
+		r, _ := http.NewRequest(http.MethodGet, "http://"+target, nil)
+		r.Header.Set("Authorization", "Bearer "+secret)
+		return verdictOnRequest(r)
+	}
+}
+
+func verdictOnRequest(r *http.Request) string {
+	r.Close = true
+	response, err := (&http.Client{Timeout: patience}).Do(r)
+	if err != nil {
+		return err.Error()
+	}
+	defer response.Body.Close()
+	body, _ := io.ReadAll(response.Body)
+	switch code := response.StatusCode; {
+	case code/100 == 2:
+		return accepted
+	case code == http.StatusUnauthorized:
+		return rejected
+	case code == http.StatusTooManyRequests && response.Header.Get("Retry-After") != "":
+		return notChecked
+	}
+	return fmt.Sprintf("%s %s", response.Status, body)
+}
+
+func callGateway(t *testing.T, broker string) func(string) string {
+	keys, err := gateway.ParseKeys("KEY " + rightSecret + " ada " + rightSecret)
+	l, listenErr := net.Listen("tcp", "127.0.0.1:0")
+	noError(t, err, listenErr)
+	g := gateway.New(gateway.Options{Addr: broker, Keys: keys, TLS: new(tls.Config), Plaintext: true, Logger: discard})
+	go g.Serve(l)
+	t.Cleanup(func() { g.Shutdown(context.Background()) })
+	return func(secret string) string {
+		conn, err := grpc.NewClient(l.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+		if err != nil {
+			return err.Error()
+		}
+		defer conn.Close()
+		const date = "20260102T030405Z"
+		mac := hmac.New(sha1.New, []byte(secret))
+		mac.Write([]byte(date))
+		ctx := metadata.AppendToOutgoingContext(t.Context(), "x-mq-client-id", "c", "x-mq-date-time", date, "authorization",
+			fmt.Sprintf("MQv2-HMAC-SHA1 Credential=KEY, SignedHeaders=x-mq-date-time, Signature=%X", mac.Sum(nil)))
+		var reply wire.StatusReply
+		err = conn.Invoke(ctx, "/apache.rocketmq.v2.MessagingService/Heartbeat", new(wire.GroupRequest), &reply)
+		switch code := reply.GetStatus().GetCode(); {
+		case code == wire.Code_UNAUTHORIZED, status.Code(err) == codes.Unauthenticated:
+			return rejected
+		case status.Code(err) == codes.ResourceExhausted:
+			return notChecked
+		case err == nil: // the request itself is empty, and may be refused for that
+			return accepted
+		}
+		return err.Error()
+	}
+}
+
+// greetPeer begins the handshake between nodes, as a node that the cluster does not know.
+func greetPeer(t *testing.T, n *testNode) func(string) string {
+	_, rest, _ := strings.Cut(read(t, n.config), "[a=")
+	addr, _, _ := strings.Cut(rest, ",")
+	return func(secret string) string {
+		e, err := peer.New(peer.Config{
+			Node: "x", Members: map[string]string{"a": addr, "x": ""}, Secret: []byte(secret), HandshakeTimeout: patience, Logger: discard,
+		})
+		if err == nil {
+			_, err = e.Dial(t.Context(), "a", peer.Control)
+		}
+		if refusal, ok := errors.AsType[*peer.Refusal](err); ok && refusal.Kind == "secret" {
+			return rejected
+		}
+		return fmt.Sprint(err)
+	}
+}
+
+func TestEveryEntranceLimitsGuessing(t *testing.T) {
+	t.Parallel()
+	entrances, leader := openEntrances(t)
+	covered, byLimit := map[string]bool{}, map[string][]entrance{}
+	for _, e := range entrances {
+		covered[e.flag], byLimit[e.limit] = true, append(byLimit[e.limit], e)
+	}
+	flags := pflag.NewFlagSet("broker", pflag.ContinueOnError)
+	new(brokerFlags).define(flags)
+	flags.VisitAll(func(f *pflag.Flag) {
+		if kind, _ := pflag.UnquoteUsage(f); strings.HasPrefix(kind, "HOST:PORT") && !covered[f.Name] && !portsWithoutSecret[f.Name] {
+			t.Errorf("--%s opens a port: add its entrances to openEntrances, or the flag to portsWithoutSecret", f.Name)
+		}
+	})
+
+	for limit, sharing := range byLimit {
+		if limit == "" {
+			for _, e := range sharing {
+				if got := e.try("a-wrong-but-long-secret"); got != rejected {
+					t.Errorf("%s: a wrong secret is %s", e.name, got)
+				}
+			}
+			continue
+		}
+		for _, e := range sharing {
+			eventually(t, e.name+" accepts the right secret", func() error {
+				if got := e.try(rightSecret); got != accepted {
+					return errors.New(got)
+				}
+				return nil
+			})
+		}
+		guessAtOnce(t, sharing)
+	}
+	if _, err := readSecret(writeSecret(t, "fifteen-letters")); err == nil {
+		t.Error("the peer port, which has no limit, may have a short secret")
+	}
+	stats := object(t, succeeds(t, "", "stats", "--addr", leader.plain, "-o", "json").stdout)
+	for _, name := range []string{"logins_failed", "logins_limited", "metrics_tokens_wrong"} {
+		if n, _ := stats[name].(float64); n == 0 {
+			t.Errorf("%s is %v", name, stats[name])
+		}
+	}
+}
+
+// guessAtOnce tries many wrong secrets at each entrance, and checks that all entrances together stay within one limit.
+func guessAtOnce(t *testing.T, sharing []entrance) {
+	var mu sync.Mutex
+	var guessers sync.WaitGroup
+	checked, began := 0, time.Now()
+	for i := range 3 * guessesPerSecond {
+		for _, e := range sharing {
+			guessers.Go(func() {
+				got := e.try(fmt.Sprint("guess-", i))
+				mu.Lock()
+				defer mu.Unlock()
+				switch got {
+				case rejected:
+					checked++
+				case notChecked:
+				default:
+					t.Errorf("%s: a wrong secret got: %s", e.name, got)
+				}
+			})
+		}
+	}
+	guessers.Wait()
+	took := time.Since(began)
+	if sharing[0].limit == "password" {
+		took -= time.Second // the answer to a wrong password comes this long after its check
+	}
+	most := guessesPerSecond * (1 + int(took/time.Second))
+	if checked == 0 || checked > most {
+		t.Errorf("%s and the entrances that share its limit have checked %d guesses, want 1 to %d", sharing[0].name, checked, most)
+	}
+	t.Logf("limit on the %s: %d guesses were checked in %v", sharing[0].limit, checked, took)
+}
+
+func TestShortSecretsWorkWithAWarning(t *testing.T) {
+	t.Parallel()
+	for secret, isShort := range map[string]bool{"fifteen-letters": true, "sixteen-letters!": false} {
+		actAs(t, "ada", secret)
+		const warning = "short enough to be guessed"
+		web := reservedAddr(t)
+		b := startBroker(t, t.TempDir(), "", "--http", web, "--metrics-token-file", writeSecret(t, secret))
+		if got := scrapeAt(web + "/metrics")(secret); got != accepted || strings.Contains(b.LastLines(), warning) != isShort {
+			t.Errorf("the token %q is %s, and the log has:\n%s", secret, got, b.LastLines())
+		}
+		scrapeAt(web + "/metrics")("wrong")
+		testwait.Until(t, "the wrong token is logged", func() bool { return strings.Contains(b.LastLines(), "has a wrong token") })
+		for _, command := range []string{"add", "passwd"} {
+			r := leasemq(t, strings.NewReader(secret), "user", command, "ada", "--password-file", "-", "--addr", b.Addr)
+			if r.code != exitOK || strings.Contains(r.stderr, warning) != isShort {
+				t.Errorf("user %s with the password %q: %+v", command, secret, r)
+			}
+		}
+	}
+}
