@@ -19,13 +19,13 @@ import (
 // position is the segment's base. The error wraps ErrRemoved if the segment was deleted. A failed read that proves no
 // damage is returned as it is.
 func (l *Log) CheckSegment(disk FS, from, to uint64, fn func(Record)) error {
-	seg, f, err := l.openForCheck(disk, from)
+	seg, file, err := l.openForCheck(disk, from)
 	if err != nil {
 		return err
 	}
-	defer f.Close()
-	base, next := l.geo.base(seg.index), from
-	s := segmentScan{file: f, path: seg.path, base: base, size: int64(l.geo.segmentBytes)}
+	defer file.Close()
+	base, next, f := l.geo.base(seg.index), from, &zeroingFile{file: file, diskReads: l.diskReads}
+	s := segmentScan{file: f, disk: f, path: seg.path, base: base, size: int64(l.geo.segmentBytes)}
 	s.readLimit = int64(min(to-base, l.geo.segmentBytes))
 	s.to = s.readLimit
 	stop, err := s.run(&chain{}, l.geo.offset(from), func(r Record) error {
@@ -63,8 +63,8 @@ func (l *Log) NextRecord(disk FS, from, to uint64) (next uint64, err error) {
 		return next, err
 	}
 	defer f.Close()
-	base := l.geo.base(seg.index)
-	s := segmentScan{file: f, path: seg.path, base: base, size: int64(min(to-base, l.geo.segmentBytes))}
+	base, zeroing := l.geo.base(seg.index), &zeroingFile{file: f, diskReads: l.diskReads}
+	s := segmentScan{file: zeroing, path: seg.path, base: base, size: int64(min(to-base, l.geo.segmentBytes))}
 	_, err = s.search(l.geo.offset(from)+codec.Align, func(r Record) error {
 		next = r.Header.Position
 		return errStop
@@ -86,33 +86,7 @@ func (l *Log) openForCheck(disk FS, position uint64) (*segment, File, error) {
 		_, gone := l.segmentAt(position)
 		return nil, nil, cmp.Or(gone, err)
 	}
-	return seg, zeroingFile{f, l}, nil
-}
-
-// zeroingFile reads the blocks that the disk has lost as zeros. A bad sector then damages only its own records, and not
-// all those of a large read.
-type zeroingFile struct {
-	File
-	log *Log
-}
-
-func (f zeroingFile) ReadAt(b []byte, off int64) (int, error) {
-	if n, err := f.File.ReadAt(b, off); !readfault.IsMedium(err) {
-		return n, err
-	}
-	for done := 0; done < len(b); {
-		at := off + int64(done)
-		block := b[done:min(done+searchBlock-int(at%searchBlock), len(b))]
-		var n int
-		err := readfault.Classify(func() (err error) { n, err = f.File.ReadAt(block, at); return err }, f.log.diskReads)
-		if readfault.IsDamage(err) {
-			clear(block)
-		} else if n < len(block) {
-			return done + n, err
-		}
-		done += len(block)
-	}
-	return len(b), nil
+	return seg, f, nil
 }
 
 // rebuildHeader writes the header of the segment at base again.
@@ -121,17 +95,15 @@ func (l *Log) rebuildHeader(base uint64) error {
 	if err != nil {
 		return err
 	}
-	head := make([]byte, segmentHeaderBytes)
-	segmentHeader{seg.version, int64(l.geo.segmentBytes), base}.put(head)
-	if err := l.overwrite(base, head); err != nil {
+	if err := l.overwrite(base, l.headerOf(seg)); err != nil {
 		return fmt.Errorf("mmaplog: rewrite the header of %s: %w", seg.path, err)
 	}
 	l.o.Logger.Warn("a damaged segment header was written again: check this machine's disk", slog.String("file", seg.path))
 	return nil
 }
 
-// Rewrite repairs a record or a segment header that CheckSegment has found damaged. If the page cache still has a valid
-// copy of the record, Rewrite stores that. Otherwise it is like Restore.
+// Rewrite repairs a record or a segment header that CheckSegment has found damaged. If the page cache or the log's
+// memory has a valid copy of the record, Rewrite stores that. Otherwise it is like Restore.
 func (l *Log) Rewrite(position uint64) error {
 	if l.geo.offset(position) == 0 {
 		return l.rebuildHeader(position)
@@ -150,6 +122,7 @@ func (l *Log) Rewrite(position uint64) error {
 		err = l.overwrite(position, raw)
 	}
 	if err != nil {
+		storeMax(&l.lastDamage, position)
 		return fmt.Errorf("mmaplog: rewrite the record at position %d: %w", position, err)
 	}
 	l.o.Logger.Warn("a damaged record was restored from the page cache: check this machine's disk", slog.Uint64("position", position))

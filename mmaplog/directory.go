@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/leasemq/leasemq/internal/storage/readfault"
 )
 
 // segmentFile is a file that is named like a segment, as recovery or a Reader finds it. Its records are not yet
@@ -65,6 +67,8 @@ type fileReader struct {
 	path string
 	last File // the open file at path, or nil
 	kept map[string]File
+	// diskReads, if set, lets a medium error prove damage; see readfault.Classify.
+	diskReads func() bool
 }
 
 // open returns the file at path. The file is valid until the next call, and the caller must not close it.
@@ -120,7 +124,12 @@ func (p *pathReader) ReadAt(b []byte, off int64) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	return f.ReadAt(b, off)
+	if p.files.diskReads == nil {
+		return f.ReadAt(b, off)
+	}
+	var n int // withoutPath would later drop the mark of damage together with the path
+	err = readfault.Classify(func() (err error) { n, err = f.ReadAt(b, off); return withoutPath(err) }, p.files.diskReads)
+	return n, err
 }
 
 func (f *segmentFile) check() error {

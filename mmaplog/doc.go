@@ -50,6 +50,12 @@
 //
 // The lock order is Log.removeMu, Log.segMu, openSegments.mu. Log.mu is a leaf, and is never held together with segMu.
 //
+// # Repair
+//
+// A running log replaces a damaged record by another node's copy (restore.go). It writes an unreadable page whole
+// (overwrite.go), keeps a copy that it cannot write in memory (memorycopies.go), and writes a deleted file again
+// (recreate.go).
+//
 // # Recovery and deletion
 //
 // A replay begins at the position of a snapshot (begin.go). Older segments can be deleted (remove.go) while reads and

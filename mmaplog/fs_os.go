@@ -10,6 +10,9 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/leasemq/leasemq/internal/storage/readfault"
+	"github.com/leasemq/leasemq/internal/system/directio"
 )
 
 // osFS is the operating system's file system.
@@ -118,7 +121,16 @@ type osFile struct{ f *os.File }
 
 var _ File = (*osFile)(nil)
 
-func (o *osFile) ReadAt(b []byte, off int64) (int, error)     { return o.f.ReadAt(b, off) }
+// ReadAt fails only if the range itself is unreadable. The page cache reads in units of up to megabytes, and fails all
+// reads of a unit that has one bad sector.
+func (o *osFile) ReadAt(b []byte, off int64) (int, error) {
+	n, err := o.f.ReadAt(b, off)
+	if readfault.IsMedium(err) && directio.Reread(o.f, b[n:], off+int64(n)) {
+		return len(b), nil
+	}
+	return n, err
+}
+
 func (o *osFile) WriteAt(b []byte, off int64) (int, error)    { return o.f.WriteAt(b, off) }
 func (o *osFile) ReadNoWait(b []byte, off int64) (int, error) { return readNoWait(o.f, b, off) }
 func (o *osFile) Evict(off, n int64)                          { evict(o.f, off, n) }

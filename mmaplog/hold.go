@@ -55,10 +55,17 @@ func (l *Log) Held(end uint64) bool {
 // ReadFile fills dst with the raw bytes of a segment file, including its header, starting at position. The range must
 // lie within one segment and below Written. The error wraps ErrRemoved if the segment was deleted.
 func (l *Log) ReadFile(dst []byte, position uint64) error {
-	end := position + uint64(len(dst))
-	if len(dst) == 0 || end < position || end > l.written.Load() || l.geo.segment(position) != l.geo.segment(end-1) {
-		return fmt.Errorf("mmaplog: read of %d bytes at position %d: they must lie in one segment and below %d", len(dst), position, l.written.Load())
+	err := l.checkFileRange(len(dst), position)
+	if err == nil {
+		_, err = l.readFile(dst, position)
 	}
-	_, err := l.readFile(dst, position)
 	return err
+}
+
+func (l *Log) checkFileRange(n int, position uint64) error {
+	end := position + uint64(n)
+	if n == 0 || end < position || end > l.written.Load() || l.geo.segment(position) != l.geo.segment(end-1) {
+		return fmt.Errorf("mmaplog: read of %d bytes at position %d: they must lie in one segment and below %d", n, position, l.written.Load())
+	}
+	return nil
 }

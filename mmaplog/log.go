@@ -100,6 +100,10 @@ type Log struct {
 	stopWaiting atomic.Bool       // see StopWaiting
 	feeders     map[uint64]feeder // the segments that are open for writing: the oldest unsynced one and later ones
 
+	copies     memoryCopies
+	lastDamage atomic.Uint64          // see LastDamage
+	interlude  atomic.Pointer[func()] // work that the writer must do between two writes, or nil
+
 	removeMu sync.Mutex // serializes deletions, and guards removing
 	removing *segment   // a segment that has left the table, but whose file may still exist
 

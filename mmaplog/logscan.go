@@ -12,8 +12,8 @@ import (
 // a record boundary. Scan reads the segment files, so it waits for the disk, and stops at the first record that was not
 // completely written when it was called. Any goroutine may call it after Open.
 //
-// Scan returns a *RecordError for an invalid record, and an error that wraps ErrRemoved when it reaches a deleted
-// segment. It does not prevent deletions, but can finish the segment that it is reading.
+// Scan returns a *RecordError for an invalid or lost record, and an error that wraps ErrRemoved when it reaches a
+// deleted segment. It does not prevent deletions, but can finish the segment that it is reading.
 func (l *Log) Scan(ctx context.Context, from, to uint64, fn func(Record) error) error {
 	written := l.written.Load()
 	done := ctx.Done()
@@ -51,7 +51,8 @@ func (l *Log) scanSegment(c *chain, buf []byte, from, to, written uint64, fn fun
 	}
 	defer seg.release()
 	base, off := l.geo.base(seg.index), l.geo.offset(from)
-	s := segmentScan{file: seg.file, path: seg.path, base: base, size: int64(l.geo.segmentBytes), buf: buf}
+	s := l.scanOf(seg)
+	s.buf = buf
 	// from is below both limits, so a limit in this segment has an offset above 0, and 0 can mean no limit.
 	if to-base < l.geo.segmentBytes {
 		s.to = int64(to - base)
@@ -76,6 +77,9 @@ func (l *Log) ReadHeader(position uint64) (codec.Header, error) {
 	written := l.written.Load()
 	if position >= written {
 		return codec.Header{}, &RecordError{File: l.dir, Position: position, What: "it was not written yet"}
+	}
+	if c, ok := l.copies.first(position, 1); ok && c.position == position && position >= l.First() {
+		return codec.ParseHeader(c.raw), nil
 	}
 	seg, err := l.openAt(position)
 	if err != nil {

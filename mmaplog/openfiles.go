@@ -111,6 +111,18 @@ func (t *openSegments) remove(s *segment) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s.removed = true
+	t.closeIfOpen(s)
+}
+
+// reopen makes the next read of a segment open its file again.
+func (t *openSegments) reopen(s *segment) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.closeIfOpen(s)
+}
+
+// closeIfOpen closes a segment's file. The caller holds mu.
+func (t *openSegments) closeIfOpen(s *segment) {
 	if i := slices.Index(t.list, s); i >= 0 {
 		t.close(i)
 	}

@@ -42,6 +42,9 @@ type Options struct {
 	// Fetch, if set, returns another node's copy of the record at a position, for Restore. It returns the same errors
 	// as Restore.
 	Fetch func(position uint64) ([]byte, error)
+	// FetchFile, if set, fills dst with the bytes that another node's segment file has at a position, for
+	// RecreateSegment. dst has at most 1 MiB.
+	FetchFile func(dst []byte, position uint64) error
 	// End, unless it is 0, makes recovery discard everything from this position on, whatever the records there promise.
 	// It must be a record boundary. The caller must pass it again after a crash, until Open has succeeded.
 	End uint64

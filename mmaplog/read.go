@@ -73,17 +73,25 @@ func (l *Log) readCached(dst []byte, pos uint64) (bool, error) {
 		return false, nil
 	}
 	defer o.release()
+	if _, replaced := l.copies.first(pos, len(dst)); replaced {
+		return false, nil
+	}
 	return o.readNoWait(dst, l.geo.offset(pos))
 }
 
-// readFile reads from the segment file, and may wait for the disk.
+// readFile reads from the segment file or from the copies in memory, and may wait for the disk.
 func (l *Log) readFile(dst []byte, pos uint64) (bool, error) {
+	err := l.copies.read(dst, pos, l.readDisk)
+	return err == nil, err
+}
+
+func (l *Log) readDisk(dst []byte, pos uint64) error {
 	o, err := l.openAt(pos)
 	if err != nil {
-		return false, err
+		return err
 	}
 	defer o.release()
-	return true, readfault.Classify(func() error { return o.readAt(dst, l.geo.offset(pos)) }, l.diskReads)
+	return readfault.Classify(func() error { return o.readAt(dst, l.geo.offset(pos)) }, l.diskReads)
 }
 
 // segmentAt returns the segment that contains pos, which must have been written.

@@ -138,6 +138,9 @@ func (v *recoverer) openFiles() error {
 	if err != nil {
 		return err
 	}
+	if v.l.o.Replicated { // other nodes can replace a log that has lost a sector
+		v.reader.diskReads = func() bool { return readsHeader(fs, filepath.Join(dir, segmentName(bases[len(bases)-1]))) }
+	}
 	for _, base := range bases {
 		f, err := inspectSegment(&v.reader, dir, base)
 		if err != nil {

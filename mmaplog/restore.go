@@ -19,79 +19,76 @@ var (
 	ErrRestorePending = errors.New("mmaplog: the record cannot be read here, and a node or disk that may have a good copy does not answer")
 )
 
-// Restore overwrites a damaged record with another node's copy. It waits for the network and the disk. It returns nil
-// if the record is now valid, ErrNoGoodCopy, or an error that matches ErrRestorePending.
+// Restore makes a record readable with another node's copy. It overwrites a damaged record, and repairs an unreadable
+// page. If the write fails, or if the read has failed for another reason, the log serves the copy from memory until
+// 4,096 newer copies or 64 MiB of them have displaced it.
+//
+// Restore waits for the network and the disk. It returns nil if the record can now be read, ErrNoGoodCopy, or an error
+// that matches ErrRestorePending.
 func (l *Log) Restore(position uint64) error {
-	if l.o.Fetch == nil {
-		return l.confirmLoss(position)
+	_, own := l.ReadHeader(position)
+	if own == nil {
+		return nil // the checksums of two nodes differ, and a snapshot may name this one
+	} else if errors.Is(own, ErrRemoved) || errors.Is(own, ErrClosed) {
+		return fmt.Errorf("%w: %w", ErrRestorePending, own)
 	}
-	raw, err := l.o.Fetch(position)
-	if errors.Is(err, ErrNoGoodCopy) {
-		return l.confirmLoss(position)
+	damaged := readfault.IsDamage(own)
+	if damaged && position < l.Written() {
+		storeMax(&l.lastDamage, position)
+	}
+	_, raw, err := l.fetch(position)
+	if errors.Is(err, ErrNoGoodCopy) && !damaged {
+		return fmt.Errorf("%w: %w", ErrRestorePending, own)
 	} else if err != nil {
 		return err
 	}
-	h, _, _, err := codec.ReadRecord(raw)
-	if err != nil || h.Position != position || int(h.Length) != len(raw) || !l.SameSegment(position, position+uint64(len(raw))-1) {
-		return fmt.Errorf("%w: the copy of the record at position %d is not valid", ErrRestorePending, position)
-	}
-	if own, err := l.ReadHeader(position); err == nil && own.Length == h.Length {
-		return nil // the checksums of two nodes differ, and a snapshot may name this one
-	}
-	if err := l.overwrite(position, raw); err != nil {
-		return fmt.Errorf("%w: %w", ErrRestorePending, err)
+	if err = own; damaged {
+		err = l.overwrite(position, raw)
 	}
 	l.stats.restored.Add(1)
-	l.o.Logger.Warn("a damaged record was restored from another node: check this node's disk",
-		slog.Uint64("position", position), slog.Int("bytes", len(raw)))
+	if err == nil {
+		l.o.Logger.Warn("a damaged record was restored from another node: check this node's disk",
+			slog.Uint64("position", position), slog.Int("bytes", len(raw)))
+	} else if l.copies.add(position, raw) {
+		l.o.Logger.Error("a record from another node is served from memory, because this node's disk fails: check that disk",
+			slog.Uint64("position", position), slog.Any("error", err))
+	}
 	return nil
 }
 
-// confirmLoss is the result of Restore if no other node has the record.
-func (l *Log) confirmLoss(position uint64) error {
-	switch _, err := l.ReadHeader(position); {
-	case err == nil:
-		return nil
-	case readfault.IsDamage(err):
-		return ErrNoGoodCopy
-	default:
-		return fmt.Errorf("%w: %w", ErrRestorePending, err)
+// fetch returns another node's verified copy of a record, with its padding. It returns the errors of Restore.
+func (l *Log) fetch(position uint64) (h codec.Header, raw []byte, err error) {
+	if l.o.Fetch == nil {
+		return h, nil, ErrNoGoodCopy
 	}
+	if raw, err = l.o.Fetch(position); err != nil {
+		return h, nil, err
+	}
+	h, _, _, err = codec.ReadRecord(raw)
+	if err != nil || h.Position != position || int(h.Length) != len(raw) || !l.SameSegment(position, position+uint64(len(raw))-1) {
+		return h, nil, fmt.Errorf("%w: the copy of the record at position %d is not valid", ErrRestorePending, position)
+	}
+	return h, append(raw, make([]byte, codec.Padded(len(raw))-len(raw))...), nil
 }
+
+// LastDamage returns the highest position at which the log's files have been found damaged since it was opened, or 0. The
+// record there may have been replaced by another node's copy, which has another checksum.
+func (l *Log) LastDamage() uint64 { return l.lastDamage.Load() }
 
 // diskReads reports whether the header of the newest segment can be read from the disk itself.
 func (l *Log) diskReads() bool {
 	list := l.segments.Load().list
-	if len(list) == 0 {
-		return false
-	}
-	f, err := directio.Open(l.o.FS.OpenFile, list[len(list)-1].path, os.O_RDONLY, 0)
+	return len(list) > 0 && readsHeader(l.o.FS, list[len(list)-1].path)
+}
+
+func readsHeader(disk FS, path string) bool {
+	f, err := directio.Open(disk.OpenFile, path, os.O_RDONLY, 0)
 	if err != nil {
 		return false
 	}
 	defer f.Close()
 	_, err = f.ReadAt(directio.Buffer(directio.Align), 0)
 	return err == nil
-}
-
-func (l *Log) overwrite(position uint64, raw []byte) error {
-	l.removeMu.Lock() // keeps the directory locked and the segment from being deleted
-	defer l.removeMu.Unlock()
-	s, err := l.segmentAt(position)
-	if err != nil {
-		return err
-	}
-	f, err := l.o.FS.OpenFile(s.path, os.O_RDWR, 0)
-	if err != nil {
-		return err
-	}
-	if _, err = f.WriteAt(raw, l.geo.offset(position)); err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err == nil && l.geo.offset(position) > 0 {
-		_, err = l.ReadHeader(position)
-	}
-	return err
 }
 
 // ReadWhole is ReadAt for one whole record. In a cluster it restores the record if it is damaged. If a failed read

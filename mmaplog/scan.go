@@ -44,6 +44,7 @@ type chain struct {
 // segmentScan reads the records of one segment in order.
 type segmentScan struct {
 	file      io.ReaderAt
+	disk      *zeroingFile // the file below file, if it reads lost blocks as zeros
 	path      string
 	base      uint64
 	size      int64
@@ -88,6 +89,8 @@ func (s *segmentScan) run(c *chain, off int64, fn func(Record) error) (scanStop,
 		own := binary.LittleEndian.Uint64(head[headerPos:])
 		pos := s.base + uint64(at)
 		switch {
+		case s.disk.hasLost(at, at+codec.HeaderBytes):
+			return stop("the disk cannot read a sector of the record")
 		case length == 0:
 			return scanStop{off: at}, nil
 		case length < codec.HeaderBytes || length > MaxRecordBytes || at+length > s.size:
@@ -104,6 +107,8 @@ func (s *segmentScan) run(c *chain, off int64, fn func(Record) error) (scanStop,
 		h, assigned, payload, err := codec.ReadRecord(raw)
 		contradiction := ""
 		switch {
+		case s.disk.hasLost(at, at+length):
+			return stop("the disk cannot read a sector of the record")
 		case err != nil:
 			return stop("%v", err)
 		case h.Epoch < c.last.Epoch:

@@ -24,6 +24,9 @@ type writer struct {
 func (l *Log) runWriter() {
 	w := writer{l: l, pos: l.written.Load()}
 	for {
+		if l.interlude.Load() != nil && !w.runInterlude() {
+			return
+		}
 		target := l.appended.Load()
 		if w.pos == target {
 			if !w.sleep() {

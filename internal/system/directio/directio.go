@@ -4,6 +4,7 @@ package directio
 import (
 	"errors"
 	"io/fs"
+	"os"
 	"syscall"
 	"unsafe"
 )
@@ -25,4 +26,21 @@ func Open[File any](open func(string, int, fs.FileMode) (File, error), name stri
 		return open(name, flag, perm)
 	}
 	return f, err
+}
+
+// Reread fills b from an open file again, past the page cache, and reports whether it could.
+func Reread(f *os.File, b []byte, off int64) bool {
+	again, err := os.OpenFile(f.Name(), os.O_RDONLY|direct, 0)
+	if err != nil {
+		return false
+	}
+	defer again.Close()
+	before, err := f.Stat()
+	if now, failed := again.Stat(); err != nil || failed != nil || !os.SameFile(before, now) {
+		return false
+	}
+	skip := int(off % Align)
+	blocks := Buffer((skip + len(b) + Align - 1) / Align * Align)
+	n, _ := again.ReadAt(blocks, off-int64(skip)) // the last block may end early
+	return n >= skip+len(b) && copy(b, blocks[skip:]) == len(b)
 }
