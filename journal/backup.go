@@ -96,12 +96,13 @@ func (b *Backup) Continues(position uint64, crc uint32) bool {
 
 // ReadLog fills dst with the bytes of the segment files, starting at position. The range must lie within one segment
 // and below Position. Segments must be read in order, because reading one allows retention to delete the earlier ones.
+// Blocks that the disk has lost read as zeros, as in mmaplog.Log.Salvage.
 func (b *Backup) ReadLog(dst []byte, position uint64) error {
 	if end := position + uint64(len(dst)); end < position || end > b.Position {
 		return fmt.Errorf("positions %d to %d are beyond the backup, which ends at %d", position, end, b.Position)
 	}
 	b.hold.Move(position - position%b.SegmentBytes)
-	return b.log.ReadFile(dst, position)
+	return b.log.Salvage(dst, position)
 }
 
 // ReadSnapshot fills dst from the file of the snapshot at position, starting at offset.

@@ -113,7 +113,7 @@ func New(o Options) *Journal {
 	j.o.Log.Begin = j.loadSnapshot
 	if o.Quorum != nil {
 		j.o.Log.Replicated, j.o.Log.End, j.o.Log.OnCommit = true, o.Quorum.End(), o.Quorum.Kick
-		j.o.Log.Fetch, j.o.Log.OnDoubt = o.Quorum.Fetch, o.Quorum.Doubt
+		j.o.Log.Fetch, j.o.Log.FetchFile, j.o.Log.OnDoubt = o.Quorum.Fetch, o.Quorum.FetchFile, o.Quorum.Doubt
 	}
 	return j
 }

@@ -117,6 +117,18 @@ func (j *Journal) Newest() (position uint64, bytes int64) {
 	return j.snaps.newest.Load(), j.snaps.newestBytes.Load()
 }
 
+// ReplayFrom returns the position of the oldest record that a start would read: the last one before the newest snapshot.
+// It returns 0 if there is no snapshot, and waits for one that is being taken.
+func (j *Journal) ReplayFrom() uint64 {
+	s := &j.snaps
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.kept) == 0 {
+		return 0
+	}
+	return s.kept[0].last
+}
+
 // SnapshotPath returns the path of the snapshot at a position.
 func (j *Journal) SnapshotPath(position uint64) string { return j.snaps.store.Path(position) }
 

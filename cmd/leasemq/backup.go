@@ -24,10 +24,12 @@ type backupLine struct {
 	Bytes    int64     `json:"bytes"`
 	Copied   int64     `json:"copied_bytes"`
 	TookS    float64   `json:"took_s"`
+	// Damage lists the places of the broker's log of which the backup has no good copy.
+	Damage []backup.Damage `json:"damage,omitempty"`
 }
 
 func backupLineOf(m *backup.Manifest, copied int64, began time.Time) backupLine {
-	return backupLine{m.Time, m.Position, len(m.Files), m.Bytes(), copied, timetext.Seconds(time.Since(began).Round(time.Millisecond))}
+	return backupLine{m.Time, m.Position, len(m.Files), m.Bytes(), copied, timetext.Seconds(time.Since(began).Round(time.Millisecond)), nil}
 }
 
 func (a *app) backupCommand() *cobra.Command {
@@ -45,6 +47,10 @@ the broker has deleted. The previous backup stays valid until the new one is com
 interrupted backup resumes where it stopped. Files that were modified after they were copied are
 verified against their checksums, and copied again if they are damaged; --check verifies all files.
 The command refuses to overwrite a backup that holds newer data than the broker.
+
+The command checks every record that it copies. A damaged one is taken from another node of the
+cluster or from the previous backup. If neither has it, the command prints a warning. It fails, and
+keeps the previous backup, if the damage would prevent a restore.
 
 With -, the command writes a tar stream to standard output:
 
@@ -91,6 +97,7 @@ func (a *app) backUp(ctx context.Context, c *client.Client, to string, rate int6
 	if to == "-" {
 		r, err := backup.ToStream(ctx, c, a.stdout, o)
 		if err == nil {
+			a.warnOfDamage(r.Lost)
 			a.note("backup of %s: %d files, %s", shownMoment(r.Time), len(r.Files), shownBytes(r.Bytes()))
 		}
 		return err
@@ -105,11 +112,25 @@ func (a *app) backUp(ctx context.Context, c *client.Client, to string, rate int6
 	for _, name := range r.Damaged {
 		a.note("leasemq: %s in %s was damaged or missing, and is replaced", name, to)
 	}
+	a.warnOfDamage(r.Lost)
 	line := backupLineOf(r.Manifest, r.Copied, began)
+	line.Damage = r.Lost
 	return a.print(line, func(w io.Writer) {
 		fmt.Fprintf(w, "backup of %s in %s: %d files, %s, of which %s were copied in %v\n",
 			shownMoment(line.Time), to, line.Files, shownBytes(line.Bytes), shownBytes(line.Copied), time.Since(began).Round(100*time.Millisecond))
 	})
+}
+
+// warnOfDamage reports the records that a successful backup lacks.
+func (a *app) warnOfDamage(lost []backup.Damage) {
+	const mostLines = 10
+	for _, d := range lost[:min(len(lost), mostLines)] {
+		a.note("leasemq: warning: the broker's %s is damaged: %d bytes from byte %d on have no valid record", d.File, d.Bytes, d.Offset)
+	}
+	if len(lost) > 0 {
+		a.note("leasemq: warning: the backup can be restored, but lacks the messages and results in %s. Check the broker's disk",
+			counted(len(lost), "damaged place"))
+	}
 }
 
 func (a *app) backupVerify() *cobra.Command {

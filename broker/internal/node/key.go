@@ -53,6 +53,9 @@ func loadKey(dir string, logEmpty bool, q quorum.Quorum) ([]byte, error) {
 	return secret, nil
 }
 
+// KeyFileBytes returns the contents that KeyFile should have.
+func (nd *Node) KeyFileBytes() []byte { return keyFileBytes(nd.secret) }
+
 func keyFileBytes(secret []byte) []byte {
 	return binary.LittleEndian.AppendUint32(bytes.Clone(secret), codec.Checksum(0, secret))
 }

@@ -128,7 +128,7 @@ type Node struct {
 
 	secret   []byte    // of Key
 	follower *follower // nil on a single broker
-	scrubber scrub.Scrubber
+	Scrubber scrub.Scrubber
 	front    Front
 	leader   atomic.Pointer[Hooks]
 	cancel   context.CancelFunc

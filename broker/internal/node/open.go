@@ -375,7 +375,7 @@ func (nd *Node) stopReaders() {
 	nd.FindWorkers.Stop()
 	nd.ScanWorkers.Stop()
 	nd.ClusterWorkers.Stop()
-	nd.scrubber.Stop()
+	nd.Scrubber.Stop()
 	nd.Mender.Stop()
 	nd.noting.Wait()
 }

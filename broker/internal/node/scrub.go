@@ -11,8 +11,8 @@ import (
 // prepareScrubber connects the background check to the node. A follower starts it at once, and a single broker when it
 // leads.
 func (nd *Node) prepareScrubber() {
-	nd.scrubber.Options = scrub.Options{
-		FS: nd.Options.FS, Journal: nd.Journal, Index: nd.Index, Mender: nd.Mender, Logger: nd.Logger,
+	nd.Scrubber.Options = scrub.Options{
+		Dir: nd.Options.Dir, FS: nd.Options.FS, Journal: nd.Journal, Index: nd.Index, Mender: nd.Mender, Logger: nd.Logger,
 		Queues:   nd.queuesWithMessages,
 		Snapshot: func(ctx context.Context) error { _, err := nd.Snapshot(ctx); return err },
 	}
@@ -20,7 +20,7 @@ func (nd *Node) prepareScrubber() {
 
 func (nd *Node) startScrubber() {
 	if !nd.Options.Manual {
-		nd.scrubber.Start()
+		nd.Scrubber.Start()
 	}
 }
 
@@ -37,4 +37,4 @@ func (nd *Node) queuesWithMessages() (names []state.QueueName) {
 }
 
 // CheckSnapshots implements quorum.Store.
-func (f *follower) CheckSnapshots() { f.scrubber.CheckSnapshotsSoon() }
+func (f *follower) CheckSnapshots() { f.Scrubber.CheckSnapshotsSoon() }

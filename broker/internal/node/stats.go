@@ -6,8 +6,8 @@ import "github.com/leasemq/leasemq/journal"
 func (rd *Reader) AddStorageStats(add func(name string, value uint64)) {
 	nd := rd.node
 	add("index_entries_mended", nd.Mender.Stored())
-	add("scrub_passes", nd.scrubber.Passes.Load())
-	add("scrub_damage", nd.scrubber.Damage.Load())
+	add("scrub_passes", nd.Scrubber.Passes.Load())
+	add("scrub_damage", nd.Scrubber.Damage.Load())
 	add("log_appended", nd.Log.Appended())
 	add("log_written", nd.Log.Written())
 	add("log_records_restored", nd.Log.Restored())

@@ -3,7 +3,6 @@
 package scrub
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -30,6 +29,7 @@ const (
 
 // Options are the parts of a node that a Scrubber uses. All must be set.
 type Options struct {
+	Dir     string     // the data directory
 	FS      mmaplog.FS // of the log and the snapshots
 	Journal *journal.Journal
 	Index   *consumequeue.Index
@@ -48,20 +48,24 @@ type Scrubber struct {
 	// Passes counts the finished checks of the log and the index. Damage counts the damaged places that were found.
 	Passes, Damage atomic.Uint64
 
-	log, snapshots background.Loop
+	log, snapshots, watcher background.Loop
+	missing                 []uint64 // the deleted segments that the watcher has reported and could not repair, in order
 }
 
 // Start starts the checks. They need no lock.
 func (s *Scrubber) Start() {
 	s.repeat(&s.log, s.checkIndexAndLog)
-	s.repeat(&s.snapshots, s.checkSnapshots)
+	s.repeat(&s.snapshots, func(ctx context.Context) error { return s.CheckSnapshots(ctx, slowread.New(ctx, s.FS)) })
+	s.watcher.Start(nil, s.watch)
 }
 
 // Stop ends the checks and waits for them.
 func (s *Scrubber) Stop() {
 	s.log.Stop()
 	s.snapshots.Stop()
+	s.watcher.Stop()
 	s.log.Wait()
+	s.watcher.Wait()
 	s.snapshots.Wait()
 }
 
@@ -83,9 +87,9 @@ func (s *Scrubber) repeat(loop *background.Loop, check func(context.Context) err
 	})
 }
 
-// checkSnapshots replaces the damaged snapshots.
-func (s *Scrubber) checkSnapshots(ctx context.Context) error {
-	damaged, err := s.Journal.CheckSnapshots(slowread.New(ctx, s.FS))
+// CheckSnapshots reads the snapshots through disk, and replaces the damaged ones. Any goroutine may call it.
+func (s *Scrubber) CheckSnapshots(ctx context.Context, disk mmaplog.FS) error {
+	damaged, err := s.Journal.CheckSnapshots(disk)
 	if damaged > 0 {
 		s.Damage.Add(uint64(damaged))
 		err = errors.Join(err, s.Snapshot(ctx))
@@ -141,18 +145,15 @@ func (s *Scrubber) checkLog(ctx context.Context, each func(mmaplog.Record)) (ret
 		}
 		from = log.SegmentEnd(from) + mmaplog.FirstPosition
 		if bad, damaged := errors.AsType[*mmaplog.RecordError](err); damaged {
-			isRecord, failed := bad.Offset > 0, mmaplog.ErrNoGoodCopy
-			if !isRecord || bad.Position != repaired { // otherwise the disk has not kept the repair
-				failed = log.Rewrite(bad.Position)
-			}
+			isRecord, failed := bad.Offset > 0, s.rewrite(bad, &repaired)
 			switch err = nil; {
-			case failed == nil:
-				if s.Damage.Add(1); isRecord {
-					from, repaired = bad.Position, bad.Position
+			case failed == nil && isRecord:
+				from = bad.Position
+			case failed != nil && !errors.Is(failed, mmaplog.ErrRemoved):
+				if s.reportLasting(bad); !errors.Is(failed, mmaplog.ErrNoGoodCopy) {
+					retry = failed
 				}
-			case !errors.Is(failed, mmaplog.ErrRemoved):
-				retry = cmp.Or(s.reportLasting(ctx, bad, failed), retry)
-				if isRecord {
+				if s.watcher.Kick(); isRecord {
 					from, err = log.NextRecord(disk, bad.Position, end)
 				}
 			}
@@ -160,19 +161,6 @@ func (s *Scrubber) checkLog(ctx context.Context, each func(mmaplog.Record)) (ret
 		if err != nil && !errors.Is(err, mmaplog.ErrRemoved) {
 			retry = err
 		}
-	}
-	return retry
-}
-
-// reportLasting handles damage whose repair has failed. It returns an error if another pass may do better.
-func (s *Scrubber) reportLasting(ctx context.Context, bad *mmaplog.RecordError, failed error) (retry error) {
-	s.report("the log is damaged, and could not be repaired: check this machine's disk",
-		"file", bad.File, "byte", bad.Offset, "why", bad.What)
-	if !errors.Is(failed, mmaplog.ErrNoGoodCopy) {
-		retry = failed
-	}
-	if newest, _ := s.Journal.Newest(); bad.Position >= newest { // otherwise the next start would stop there
-		retry = errors.Join(retry, s.Snapshot(ctx))
 	}
 	return retry
 }

@@ -7,6 +7,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -19,6 +21,7 @@ import (
 	"github.com/leasemq/leasemq/internal/system/durable"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/snapshot"
 )
 
 // ToDirectory updates a backup in four steps. The directory holds a complete backup whenever the process is
@@ -49,7 +52,8 @@ var afterStep = func() {}
 type Report struct {
 	*Manifest
 	Copied  int64    // bytes read from the broker; the other files were reused
-	Damaged []string // files of the previous backup that were damaged or missing
+	Damaged []string // files of the previous backup that were damaged or missing, and were replaced by intact ones
+	Lost    []Damage // the places of the broker's log of which the backup has no good copy; they do not prevent a restore
 }
 
 // target is the directory of a backup that is being updated.
@@ -59,7 +63,8 @@ type target struct {
 	have map[string]entry // by name: the files that are reused or already copied
 	part *os.File         // backup.part, open for appending
 
-	damaged []string // listed files that are missing or fail their checksum
+	damaged []string // listed files that are missing, fail their checksum or have damaged contents
+	lost    []Damage
 }
 
 // entry is a line of backup.part.
@@ -97,8 +102,15 @@ func ToDirectory(ctx context.Context, c *client.Client, dir string, o Options) (
 	for i := range parts {
 		p := &parts[i]
 		if there, ok := t.have[p.Name]; ok {
-			p.File = there.File
-		} else if err := t.copy(ctx, s, p); err != nil {
+			if p.File = there.File; p.of == protocol.BackupSnapshot && p.Intact {
+				err = s.checker.noteStoredSnapshot(pathIn(dir, there.path()), &p.File)
+			}
+		} else {
+			err = t.copy(ctx, s, p)
+		}
+		if errors.Is(err, errDamaged) {
+			return nil, fmt.Errorf("%w. An earlier backup in %s is unchanged. Check the broker's disk and its log messages", err, dir)
+		} else if err != nil {
 			return nil, fmt.Errorf("%w. What was copied stays in %s, and the next backup goes on from there", err, dir)
 		}
 		m.Files = append(m.Files, p.File)
@@ -108,7 +120,8 @@ func ToDirectory(ctx context.Context, c *client.Client, dir string, o Options) (
 	}
 	s.complete = true
 	slices.Sort(t.damaged)
-	return &Report{m, s.done.Bytes, slices.Compact(t.damaged)}, nil
+	replaced := slices.DeleteFunc(slices.Compact(t.damaged), func(name string) bool { f := m.file(name); return f != nil && !f.Intact })
+	return &Report{m, s.done.Bytes, replaced, t.lost}, nil
 }
 
 // open verifies the existing files, and then begins the backup on the broker. The order matters, because the broker
@@ -154,14 +167,20 @@ func (t *target) beginAtAnotherLeader(ctx context.Context, c *client.Client, s *
 }
 
 // dropDamaged removes the missing and damaged files from t.have. It verifies the checksums of the files whose
-// modification time has changed, or of all files.
+// modification time has changed, or of all files. It checks the contents of those that are not known to be intact.
 func (t *target) dropDamaged(ctx context.Context, m *Manifest, all bool) error {
+	var contents checker
 	for name, x := range t.have {
 		path := pathIn(t.dir, x.path())
 		info, err := os.Lstat(path)
 		good := err == nil && info.Mode().IsRegular() && info.Size() == m.size(&x.File)
 		if good && (all || name == keyName || info.ModTime().UnixNano() != x.ModifiedNs) {
 			good = m.verify(ctx, path, &x.File, func(int) {}) == nil
+		}
+		if good && !x.Intact {
+			contents.newest = snapshot.Head{} // an interrupted run may have files of two nodes
+			found, err := contents.checkFile(path, &x.File)
+			good = err == nil && len(found) == 0
 		}
 		if err := ctx.Err(); err != nil {
 			return err
@@ -267,7 +286,7 @@ func (t *target) useOld() *Manifest {
 // backup needs, and writes backup.part.
 func (t *target) begin(ctx context.Context, s *source, known *Manifest, parts []part) error {
 	key := new(bytes.Buffer)
-	if err := s.copy(ctx, key, &parts[0]); err != nil {
+	if _, err := s.copyChecked(ctx, key, &parts[0]); err != nil {
 		return err
 	}
 	s.done = Progress{}
@@ -277,7 +296,7 @@ func (t *target) begin(ctx context.Context, s *source, known *Manifest, parts []
 		return fmt.Errorf("%s has a backup of another broker: choose another directory", t.dir)
 	}
 	if t.old != nil && s.lacks(known) {
-		return fmt.Errorf("the backup in %s, of %s, holds newer data than this broker, as when the broker was restored from an older backup, or its log was repaired. "+
+		return fmt.Errorf("the backup in %s, of %s, holds newer data than this broker, as when the broker was restored from an older backup, or its log was repaired or is damaged there. "+
 			"The backup stays as it is: choose another directory, or restore the broker from this one", t.dir, t.old.Time.Format(time.RFC3339))
 	}
 	if t.old != nil && !ok && !s.Continues {
@@ -391,11 +410,15 @@ func (t *target) remove(keep func(name string) bool) error {
 // copy copies a file from the broker, and adds it to backup.part.
 func (t *target) copy(ctx context.Context, s *source, p *part) error {
 	tmp := pathIn(t.dir, p.Name+tmpMark)
-	f, err := os.OpenFile(tmp, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	f, err := os.OpenFile(tmp, os.O_CREATE|os.O_TRUNC|os.O_RDWR, 0o600)
 	if err != nil {
 		return err
 	}
-	err = s.copy(ctx, f, p)
+	found, err := s.copyChecked(ctx, f, p)
+	if err == nil && len(found) > 0 && t.old != nil && t.old.file(p.Name) != nil {
+		found, err = t.keepGoodRecords(s, f, p, found)
+	}
+	t.lost, err = append(t.lost, found...), cmp.Or(err, s.checker.refuseFatal(found))
 	if err == nil {
 		err = f.Truncate(s.manifest().size(&p.File)) // the zeros after the end of the log become a hole
 	}
@@ -420,6 +443,19 @@ func (t *target) copy(ctx context.Context, s *source, p *part) error {
 	afterStep()
 	_, err = t.part.Write(x.line())
 	return err
+}
+
+// keepGoodRecords repairs the new copy f of a segment from the previous backup. It returns the damage that remains.
+func (t *target) keepGoodRecords(s *source, f *os.File, p *part, found []Damage) ([]Damage, error) {
+	if err := fillFromEarlier(f, found, pathIn(t.dir, p.Name), t.old.file(p.Name)); err != nil {
+		return nil, err
+	}
+	sum := crc32.New(castagnoli)
+	if _, err := io.Copy(sum, io.NewSectionReader(f, 0, p.Bytes)); err != nil {
+		return nil, err
+	}
+	p.CRC = sum.Sum32()
+	return s.checker.checkFile(f.Name(), &p.File)
 }
 
 // commit replaces the previous backup with m, and deletes the files that m does not list.

@@ -2,6 +2,7 @@
 //
 // A backup consists of the files of a data directory, under the same names, and of backup.json, which lists them with
 // their checksums. The files are in a state that a crash of the broker could leave, so an ordinary start recovers them.
+// The contents of each file are checked while it is copied (damage.go).
 //
 // An interrupted backup leaves the previous one intact (directory.go), and no broker starts on an interrupted restore
 // (restore.go). The lock file of the destination keeps other backups, restores and brokers out.
@@ -44,6 +45,8 @@ type File struct {
 	// ModifiedNs is the modification time of the file in a backup directory when its checksum was last known to be
 	// right.
 	ModifiedNs int64 `json:"modified_ns,omitempty"`
+	// Intact says that the contents of the file were checked too, and have no damage. The next backup checks other files again.
+	Intact bool `json:"intact,omitempty"`
 }
 
 // Bytes returns the total size of the files.

@@ -27,11 +27,17 @@ type running struct {
 func start(t *testing.T, dir string) *running { return startWith(t, dir, broker.Retention{}) }
 
 func startWith(t *testing.T, dir string, retention broker.Retention) *running {
+	return startChanged(t, dir, func(o *broker.Options) { o.Retention = retention })
+}
+
+func startChanged(t *testing.T, dir string, change func(*broker.Options)) *running {
 	t.Helper()
-	e, err := broker.Open(broker.Options{
+	o := broker.Options{
 		Dir: dir, IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 64 << 10, SnapshotBytes: 96 << 10, RingBytes: 1 << 20,
-		Retention: retention, Logger: slog.New(slog.DiscardHandler),
-	})
+		Logger: slog.New(slog.DiscardHandler),
+	}
+	change(&o)
+	e, err := broker.Open(o)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -44,6 +44,7 @@ type source struct {
 	complete bool // the backup is stored completely
 	// otherLeader says that the broker has the records of the older backup, but perhaps with other checksums.
 	otherLeader bool
+	checker     checker
 }
 
 func begin(ctx context.Context, c *client.Client, older *Manifest, o Options) (*source, error) {
@@ -58,7 +59,12 @@ func begin(ctx context.Context, c *client.Client, older *Manifest, o Options) (*
 	if err != nil {
 		return nil, err
 	}
-	return &source{Backup: b, o: o, began: time.Now()}, nil
+	s := &source{Backup: b, o: o, began: time.Now()}
+	if b.First > 0 && len(b.Snapshots) == 0 {
+		s.end()
+		return nil, fmt.Errorf("%w: no snapshot replaces the deleted beginning of the log", errDamaged)
+	}
+	return s, nil
 }
 
 // end allows the broker to delete old segments again. If the request fails, the broker does so after a minute.
@@ -94,6 +100,9 @@ func (s *source) hasLastRecordOf(ctx context.Context, older *Manifest, dir strin
 	stored := make([]byte, codec.HeaderBytes)
 	if _, err := f.ReadAt(stored, int64(offset)); err != nil {
 		return false, nil
+	}
+	if h := codec.ParseHeader(stored); h.Position == older.LastPosition && h.Epoch == s.Epoch {
+		return true, nil // this broker has written the record, even if its copy is damaged now
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.o.Within)
 	defer cancel()
@@ -143,6 +152,24 @@ func (s *source) parts() []part {
 		})
 	}
 	return list
+}
+
+// copyChecked is copy with a check of the file's contents. It returns the results of checker.check.
+func (s *source) copyChecked(ctx context.Context, w io.Writer, p *part) ([]Damage, error) {
+	contents, toChecker := io.Pipe()
+	copied, checked := make(chan error, 1), p.File
+	go func() {
+		err := s.copy(ctx, io.MultiWriter(w, toChecker), p)
+		toChecker.CloseWithError(err)
+		copied <- err
+	}()
+	found, err := s.checker.check(contents, &checked)
+	_, _ = io.Copy(io.Discard, contents) // the unused end of a segment
+	if failed := <-copied; failed != nil {
+		return nil, failed
+	}
+	p.Intact = checked.Intact
+	return found, err
 }
 
 // copy writes a file of the broker to w, and stores its checksum in p.

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"archive/tar"
+	"cmp"
 	"context"
 	"io"
 
@@ -24,15 +25,17 @@ func ToStream(ctx context.Context, c *client.Client, w io.Writer, o Options) (*R
 	add := func(name string, size int64) error {
 		return out.WriteHeader(&tar.Header{Name: name, Typeflag: tar.TypeReg, Size: size, Mode: 0o600, ModTime: m.Time})
 	}
+	var lost []Damage
 	for i := range parts {
 		p := &parts[i]
 		if err := add(p.Name, p.Bytes); err != nil {
 			return nil, err
 		}
-		if err := s.copy(ctx, out, p); err != nil {
+		found, err := s.copyChecked(ctx, out, p)
+		if err = cmp.Or(err, s.checker.refuseFatal(found)); err != nil {
 			return nil, err
 		}
-		m.Files = append(m.Files, p.File)
+		m.Files, lost = append(m.Files, p.File), append(lost, found...)
 	}
 	b := m.encode()
 	if err := add(manifestName, int64(len(b))); err != nil {
@@ -45,5 +48,5 @@ func ToStream(ctx context.Context, c *client.Client, w io.Writer, o Options) (*R
 		return nil, err
 	}
 	s.complete = true
-	return &Report{Manifest: m, Copied: s.done.Bytes}, nil
+	return &Report{Manifest: m, Copied: s.done.Bytes, Lost: lost}, nil
 }

@@ -38,6 +38,8 @@ type Quorum interface {
 	OldMembers() []string
 	// Fetch is mmaplog.Options.Fetch.
 	Fetch(position uint64) ([]byte, error)
+	// FetchFile is mmaplog.Options.FetchFile.
+	FetchFile(dst []byte, position uint64) error
 
 	// End returns the position at which the engine must cut its log when it opens, or 0.
 	End() uint64

@@ -24,6 +24,7 @@ import (
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/testing/badsector"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/mmaplog/crashfs"
 )
@@ -72,6 +73,8 @@ type node struct {
 	dir  string
 	disk *disk
 	skew time.Duration // of its wall clock
+	// sectors are those that its disk has lost.
+	sectors badsector.Pages
 	// A flush takes leastFlush and a random part of flush, in ns.
 	flush, leastFlush atomic.Int64
 
@@ -192,7 +195,7 @@ func (x *node) options() Options {
 	for _, y := range x.c.nodes {
 		o.Members = append(o.Members, y.name)
 	}
-	o.Broker.Dir, o.Broker.FS, o.Broker.Clock = x.dir, sickDisk{x.disk, x}, skewedClock{time.Now(), x.skew}
+	o.Broker.Dir, o.Broker.FS, o.Broker.Clock = x.dir, x.sectors.On(sickDisk{x.disk, x}), skewedClock{time.Now(), x.skew}
 	o.Broker.Logger = slog.New(slog.NewTextHandler(x.c, nil)).With("node", x.name)
 	o.Broker.IndexRead = x.readIndex
 	if x.adjust != nil {

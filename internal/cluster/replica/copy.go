@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/storage/readfault"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/snapshot"
 )
@@ -71,14 +73,14 @@ func (n *instance) manifestFor(request *note) *manifest {
 	return m
 }
 
-// readForCopy returns a part of a segment or of a snapshot, or nil.
+// readForCopy returns a part of a segment or of a snapshot, or nil. A lost sector of a segment reads as zeros.
 func (n *instance) readForCopy(request *note) []byte {
 	if request.Bytes <= 0 || request.Bytes > copyChunkBytes || request.Offset < 0 {
 		return nil
 	}
 	data := make([]byte, request.Bytes)
 	if request.Kind == noteSegment {
-		if request.Position+uint64(len(data)) > n.Stable() || n.entries.log.ReadFile(data, request.Position) != nil {
+		if request.Position+uint64(len(data)) > n.Stable() || n.entries.log.Salvage(data, request.Position) != nil {
 			return nil
 		}
 		return data
@@ -88,7 +90,10 @@ func (n *instance) readForCopy(request *note) []byte {
 		return nil
 	}
 	defer f.Close()
-	if got, _ := f.ReadAt(data, request.Offset); got < len(data) {
+	if got, err := f.ReadAt(data, request.Offset); got < len(data) {
+		if readfault.IsMedium(err) {
+			n.store.CheckSnapshots()
+		}
 		return nil
 	}
 	return data
@@ -254,8 +259,10 @@ func (c *copier) read(request note) (data []byte, err error) {
 // verify checks the snapshot and every record of the copy. It tells the source about damage, so that the source repairs
 // itself, and deletes a segment that is not whole, so that it is copied again.
 func (c *copier) verify() error {
+	var replayFrom uint64 // the record before the snapshot
 	if c.Snapshot != 0 {
-		err := c.snapshots().Verify(c.Snapshot)
+		head, err := c.snapshots().Read(c.Snapshot, func(codec.RowKind, []byte) error { return nil })
+		replayFrom = head.LastPosition
 		if d, damaged := errors.AsType[*snapshot.DamagedError](err); damaged {
 			_, _ = c.ask(c.ctx, c.from, note{Kind: noteSuspect})
 			return fmt.Errorf("the snapshot that node %s has sent is damaged at byte %d: %s", c.from.name, d.Offset, d.What)
@@ -273,15 +280,16 @@ func (c *copier) verify() error {
 		if err != nil || tail.End == c.End {
 			return err
 		}
-		// No start reads the records below the snapshot. If the source cannot restore one, it must not keep this node
-		// out, which will restore the record as the source would, should it ever be needed.
+		// No start reads the records below replayFrom. If the source cannot restore one, it must not keep this node
+		// out, which will restore the record as the source would, should it ever be needed. After later damage, the
+		// source takes a new snapshot.
 		_, _ = c.ask(c.ctx, c.from, note{Kind: noteRestore, Position: tail.End})
-		if tail.End >= c.Snapshot || !c.sourceLacks(tail.End) {
+		if tail.End >= replayFrom || !c.sourceLacks(tail.End) {
 			return errors.Join(fmt.Errorf("the record that node %s has sent for position %d is damaged", c.from.name, tail.End),
 				c.dir.fs.Remove(log.SegmentPath(tail.End)))
 		}
 		c.logger.Warn("the copy has a damaged record that its source cannot restore", "from", c.from.name, "position", tail.End)
-		from = min(tail.End-tail.End%c.segmentBytes+c.segmentBytes+mmaplog.FirstPosition, c.Snapshot)
+		from = min(tail.End-tail.End%c.segmentBytes+c.segmentBytes+mmaplog.FirstPosition, replayFrom)
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/storage/readfault"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -34,12 +35,14 @@ type behindError struct {
 
 func (e behindError) Error() string { return e.why }
 
-// isDamage reports whether an error proves that the node's data is damaged or missing. A failed read proves nothing.
+// isDamage reports whether an error proves that the node's data is damaged or missing. A failed read does so only for
+// a sector that the disk has lost.
 func isDamage(err error) bool {
 	_, damaged := errors.AsType[*mmaplog.DamageError](err)
 	_, unanchored := errors.AsType[*mmaplog.AnchorError](err)
 	_, uncovered := errors.AsType[*journal.UncoveredError](err)
-	return damaged || unanchored || uncovered || errors.Is(err, errDamagedEntry) || errors.Is(err, errLogMissing)
+	lostSector := readfault.IsMedium(err) && readfault.IsDamage(err)
+	return damaged || unanchored || uncovered || lostSector || errors.Is(err, errDamagedEntry) || errors.Is(err, errLogMissing)
 }
 
 // source is a node's answer to a request for a manifest.

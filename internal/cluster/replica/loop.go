@@ -45,6 +45,8 @@ type instance struct {
 	ended     sync.WaitGroup    // of the loop
 	restoring atomic.Bool       // see restoreFrom
 
+	lastSource atomic.Uint64 // see sources
+
 	probes  diskwatch.Watch
 	probing atomic.Bool
 

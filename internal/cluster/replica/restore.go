@@ -2,6 +2,8 @@ package replica
 
 import (
 	"errors"
+	"fmt"
+	"slices"
 
 	"github.com/leasemq/leasemq/internal/storage/readfault"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -16,16 +18,8 @@ func (n *instance) Fetch(position uint64) ([]byte, error) {
 		return nil, mmaplog.ErrRestorePending
 	}
 	result := mmaplog.ErrNoGoodCopy
-	for _, x := range n.r.dir.load().Members.Nodes {
-		if x.ID == n.opens.ID {
-			continue
-		}
-		answer := &note{}
-		if k := n.r.links[x.Name]; k != nil {
-			if got, err := n.r.ask(n.ctx, k, note{Kind: noteRecord, Position: position}); err == nil {
-				answer = got
-			}
-		}
+	for _, x := range n.sources() {
+		answer := n.askSource(x, note{Kind: noteRecord, Position: position})
 		if len(answer.data) > 0 {
 			return answer.data, nil
 		} else if !answer.Damaged && !x.Learner {
@@ -33,6 +27,48 @@ func (n *instance) Fetch(position uint64) ([]byte, error) {
 		}
 	}
 	return nil, result
+}
+
+// FetchFile implements quorum.Quorum.
+func (n *instance) FetchFile(dst []byte, position uint64) error {
+	if position+uint64(len(dst)) <= n.Stable() {
+		for _, x := range n.sources() {
+			if answer := n.askSource(x, note{Kind: noteSegment, Position: position, Bytes: len(dst)}); len(answer.data) == len(dst) {
+				copy(dst, answer.data)
+				return nil
+			}
+		}
+	}
+	return fmt.Errorf("no other node can send the log at position %d now", position)
+}
+
+// sources returns the other members, beginning with the one that last sent data. A repair needs many requests, which
+// must not each wait for a node that is down.
+func (n *instance) sources() (list []member) {
+	for _, x := range n.r.dir.load().Members.Nodes {
+		if x.ID == n.lastSource.Load() {
+			list = slices.Insert(list, 0, x)
+		} else if x.ID != n.opens.ID {
+			list = append(list, x)
+		}
+	}
+	return list
+}
+
+// askSource returns a member's answer, which is empty if the member cannot be reached.
+func (n *instance) askSource(x member, request note) *note {
+	k := n.r.links[x.Name]
+	if k == nil {
+		return &note{}
+	}
+	answer, err := n.r.ask(n.ctx, k, request)
+	if err != nil {
+		return &note{}
+	}
+	if len(answer.data) > 0 {
+		n.lastSource.Store(x.ID)
+	}
+	return answer
 }
 
 // readCommitted returns the record at a position for a peer. It returns neither if this node does not know.

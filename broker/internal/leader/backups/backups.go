@@ -4,8 +4,6 @@ package backups
 import (
 	"context"
 	"fmt"
-	"os"
-	"path/filepath"
 	"sync"
 	"time"
 
@@ -39,6 +37,10 @@ type runningBackup struct {
 	*journal.Backup
 	usedAt time.Duration    // on the monotonic clock
 	action *actionlog.Entry // recorded when the backup ends
+
+	replayFrom uint64 // a restored broker starts without reading the records below it
+	// The records from checkedSegment, which is the first position of a segment, to checkedTo have been checked.
+	checkedSegment, checkedTo uint64
 }
 
 // Begin fixes the contents of a backup, and answers when all of them are durable.
@@ -58,7 +60,7 @@ func (bk *Backups) openBackup(older *protocol.BeginBackupRequest, action *action
 	}
 	ctx, cancel := context.WithTimeout(bk.Ctx, backupIdle)
 	defer cancel()
-	b, err := bk.Journal.Backup(ctx)
+	b, err := bk.openChecked(ctx, older)
 	if err != nil {
 		return nil, err
 	}
@@ -67,7 +69,7 @@ func (bk *Backups) openBackup(older *protocol.BeginBackupRequest, action *action
 		bk.last = uint64(b.Epoch) << 32 // numbers from before a restart never match
 	}
 	bk.last++
-	bk.list[bk.last] = &runningBackup{b, bk.Clock.Mono(), action}
+	bk.list[bk.last], b.usedAt, b.action = b, bk.Clock.Mono(), action
 	bk.Logger.Info("a backup has begun", "backup", bk.last, "from", b.First, "to", b.Position)
 	a := &protocol.BeginBackupAnswer{
 		Backup: bk.last, First: b.First, Position: b.Position,
@@ -100,7 +102,7 @@ func (bk *Backups) pieceOf(r *protocol.ReadBackupRequest) (protocol.Body, error)
 	data := make([]byte, r.Length)
 	switch r.Of {
 	case protocol.BackupLog:
-		err = b.ReadLog(data, r.Position+r.Offset)
+		err = bk.readLog(b, data, r.Position+r.Offset)
 	case protocol.BackupSnapshot:
 		err = b.ReadSnapshot(data, r.Position, int64(r.Offset))
 	default:
@@ -111,10 +113,7 @@ func (bk *Backups) pieceOf(r *protocol.ReadBackupRequest) (protocol.Body, error)
 }
 
 func (bk *Backups) pieceOfKey(r *protocol.ReadBackupRequest) ([]byte, error) {
-	b, err := os.ReadFile(filepath.Join(bk.Options.Dir, node.KeyFile))
-	if err != nil {
-		return nil, err
-	}
+	b := bk.KeyFileBytes() // the file may be damaged
 	if r.Offset+uint64(r.Length) > uint64(len(b)) {
 		return nil, fmt.Errorf("%s has %d bytes", node.KeyFile, len(b))
 	}
