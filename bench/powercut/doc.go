@@ -11,6 +11,8 @@
 //   - broker: one broker under load, judged by a bench.Ledger, by its log and by "leasemq log verify".
 //   - cluster: the same with three nodes, which lose power at the same time.
 //   - commands: the commands that write. What a command has done must survive a cut at its exit.
+//   - sectors: a block is unreadable until it is written again. A cluster must repair it, and a single broker must still
+//     be backed up and become a cluster.
 //
 // A violation ends its series. The command then keeps the brokers' logs and a copy of their files, and exits with 1
 // after the last series. The seed repeats the choices of a run, but not its timing.

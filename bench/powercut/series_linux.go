@@ -23,7 +23,7 @@ const (
 	keptDir = "failed"
 )
 
-var scenarios = []string{"broker", "cluster", "commands"}
+var scenarios = []string{"broker", "cluster", "commands", "sectors"}
 
 // series is a sequence of cuts on one set of file systems.
 type series struct {
@@ -99,6 +99,8 @@ func (s *series) run(ctx context.Context, scenario, fileSystem, kept string) (su
 		summary, err = s.runLoad(ctx, fileSystem, 3)
 	case "commands":
 		summary, err = s.runCommands(ctx, fileSystem)
+	case "sectors":
+		summary, err = s.runSectors(ctx, fileSystem)
 	}
 	if err == nil {
 		return summary, os.RemoveAll(kept)

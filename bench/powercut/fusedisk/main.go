@@ -82,8 +82,8 @@ func (*image) Open(context.Context, uint32) (fs.FileHandle, uint32, syscall.Errn
 }
 
 func (i *image) Read(_ context.Context, _ fs.FileHandle, p []byte, off int64) (fuse.ReadResult, syscall.Errno) {
-	i.array.Read(i.disk, p, off)
-	return fuse.ReadResultData(p), 0
+	errno := i.array.Read(i.disk, p, off)
+	return fuse.ReadResultData(p), errno
 }
 
 func (i *image) Write(_ context.Context, _ fs.FileHandle, p []byte, off int64) (uint32, syscall.Errno) {

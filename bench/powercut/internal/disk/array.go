@@ -1,7 +1,10 @@
 package disk
 
 import (
+	"bytes"
+	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"syscall"
 )
@@ -48,6 +51,12 @@ type Failure struct {
 	Requests int
 }
 
+// A Loss makes the durable blocks of a disk that contain a text unreadable, until they are written again.
+type Loss struct {
+	Disk int
+	Text string
+}
+
 // None is the type of an absent argument or result.
 type None = struct{}
 
@@ -61,11 +70,17 @@ func NewArray() *Array {
 	return a
 }
 
-// Read fills p from the byte offset off of a disk. It never waits or fails.
-func (a *Array) Read(disk int, p []byte, off int64) {
+// Read fills p from the byte offset off of a disk. It never waits. It returns EIO if a block is lost, and otherwise 0.
+func (a *Array) Read(disk int, p []byte, off int64) syscall.Errno {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	for off := range split(p, off) {
+		if a.disks[disk].lost[off/blockBytes] {
+			return syscall.EIO
+		}
+	}
 	a.disks[disk].read(p, off)
+	return 0
 }
 
 // Write stores p in the cache of a disk, at the byte offset off. It returns 0 or EIO.
@@ -156,6 +171,30 @@ func (a *Array) Fail(f Failure, _ *None) error {
 	return nil
 }
 
+// Lose makes blocks unreadable. If the text crosses the edge of a block, it takes the block in which the text begins.
+func (a *Array) Lose(l Loss, _ *None) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	d := a.disks[l.Disk]
+	for index, b := range d.durable {
+		if bytes.Contains(slices.Concat(b[:], lookUp(index+1, d.durable)[:len(l.Text)-1]), []byte(l.Text)) {
+			d.lost[index] = true
+		}
+	}
+	if len(d.lost) == 0 {
+		return fmt.Errorf("disk %d does not contain %q", l.Disk, l.Text)
+	}
+	return nil
+}
+
+// LostBlocks returns the number of unreadable blocks of a disk.
+func (a *Array) LostBlocks(disk int, n *int) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	*n = len(a.disks[disk].lost)
+	return nil
+}
+
 // Cut makes a random subset of each cache durable. Until PowerOn, the disks seem to work, but nothing more becomes
 // durable.
 func (a *Array) Cut(seed uint64, _ *None) error {
@@ -177,6 +216,7 @@ func (a *Array) PowerOn(erase bool, _ *None) error {
 	for _, d := range a.disks {
 		if d.dropCache(); erase {
 			clear(d.durable)
+			clear(d.lost)
 		}
 	}
 	a.setPower(on)

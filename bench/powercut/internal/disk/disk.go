@@ -27,9 +27,12 @@ type disk struct {
 	durable map[int64]*block // an absent block is all zeros
 	cached  map[int64]*block // the newest contents of the blocks in writes
 	writes  []blockWrite     // since the last flush, oldest first
+	lost    map[int64]bool   // the blocks that cannot be read
 }
 
-func newDisk() *disk { return &disk{durable: map[int64]*block{}, cached: map[int64]*block{}} }
+func newDisk() *disk {
+	return &disk{durable: map[int64]*block{}, cached: map[int64]*block{}, lost: map[int64]bool{}}
+}
 
 var zeros block
 
@@ -68,6 +71,9 @@ func (d *disk) write(p []byte, off int64) {
 		after := new(*lookUp(index, d.cached, d.durable))
 		if copy(after[from:], part); *after == zeros {
 			after = &zeros // saves memory, because mkfs and the broker write many zeros
+		}
+		if len(part) == blockBytes {
+			delete(d.lost, index)
 		}
 		d.cached[index] = after
 		d.writes = append(d.writes, blockWrite{index, from, from + len(part), after})
