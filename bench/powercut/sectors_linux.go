@@ -35,14 +35,14 @@ func (s *series) runSectors(ctx context.Context, fileSystem string) (summary str
 	if err := os.WriteFile(filepath.Join(s.dir, "jobs"), []byte(jobs.String()), 0o600); err != nil {
 		return "", err
 	}
-	if err := s.checkWaysOffADyingDisk(ctx, fileSystem); err != nil {
-		return "", fmt.Errorf("single broker: %w", err)
-	}
 	if err := s.checkSectorRepair(ctx, fileSystem, false); err != nil {
 		return "", fmt.Errorf("cluster: %w", err)
 	}
 	if err := s.checkSectorRepair(ctx, fileSystem, true); err != nil {
 		return "", fmt.Errorf("cluster without snapshots: %w", err)
+	}
+	if err := s.checkWaysOffADyingDisk(ctx, fileSystem); err != nil {
+		return "", fmt.Errorf("single broker: %w", err)
 	}
 	return "a cluster repaired a sector; a broker with one was backed up and became a cluster", nil
 }
