@@ -23,18 +23,24 @@ import (
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 )
 
-// previousRelease is the commit from which a cluster must be upgradable one node at a time.
-const previousRelease = "486eae6"
+// release is a released commit, and the format that its clusters write.
+type release struct {
+	commit string
+	format uint32
+}
 
-// buildPreviousRelease returns the path of that release's binary.
-func buildPreviousRelease(t *testing.T) string {
+// upgradableReleases are the oldest and the newest release from which a cluster upgrades one node at a time.
+var upgradableReleases = []release{{"486eae6", 8}, {"6c7f89e4", 10}}
+
+// buildRelease returns the path of a release's binary.
+func buildRelease(t *testing.T, commit string) string {
 	testsize.NeedLong(t, "it compiles another release")
-	if exec.Command("git", "cat-file", "-e", previousRelease+"^{commit}").Run() != nil {
-		t.Skipf("this clone does not have commit %s", previousRelease)
+	if exec.Command("git", "cat-file", "-e", commit+"^{commit}").Run() != nil {
+		t.Skipf("this clone does not have commit %s", commit)
 	}
 	dir := t.TempDir()
 	script := `git -C ../.. archive "$1" | tar -x -C "$2" && go -C "$2" build -trimpath -buildvcs=false -o leasemq ./cmd/leasemq`
-	if out, err := exec.Command("sh", "-c", script, "sh", previousRelease, dir).CombinedOutput(); err != nil {
+	if out, err := exec.Command("sh", "-c", script, "sh", commit, dir).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	return filepath.Join(dir, "leasemq")
@@ -148,7 +154,7 @@ func (u *upgrade) startLoad() {
 }
 
 // finish checks that the cluster uses the new format, and that every confirmed message was delivered.
-func (u *upgrade) finish() {
+func (u *upgrade) finish(from release) {
 	t := u.t
 	testwait.Until(t, "a snapshot of the new format", func() bool {
 		paths, _ := filepath.Glob(filepath.Join(u.nodes["c"].dir, "snapshots", "*.snap"))
@@ -166,6 +172,10 @@ func (u *upgrade) finish() {
 		if m.Format != codec.NewestFormat || m.Version != version() || m.Diverged {
 			t.Errorf("the cluster has the member %+v", m)
 		}
+	}
+
+	if from.format == codec.NewestFormat {
+		return
 	}
 
 	// The old release stops at the data of the new one.
@@ -196,7 +206,13 @@ func (u *upgrade) members() (members []memberLine) {
 
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
-	old := buildPreviousRelease(t)
+	for _, from := range upgradableReleases {
+		t.Run("from "+from.commit, func(t *testing.T) { testRollingUpgrade(t, from) })
+	}
+}
+
+func testRollingUpgrade(t *testing.T, from release) {
+	old := buildRelease(t, from.commit)
 	t.Run("under an old leader", func(t *testing.T) {
 		u := startUpgrade(t, old)
 		u.leadWith("a")
@@ -205,14 +221,14 @@ func TestRollingUpgrade(t *testing.T) {
 		u.restart("b", old, false) // a rollback
 		u.restart("b", "", false)
 		u.restart("a", "", false)
-		u.finish()
+		u.finish(from)
 	})
 	t.Run("with old followers", func(t *testing.T) {
 		u := startUpgrade(t, old)
 		u.restart("a", "", false)
 		u.leadWith("a")
 		eventually(t, "cluster list names the old nodes", func() error {
-			if m := u.members(); fmt.Sprint(m[0].Problems, m[2].Problems) != "[] [older release]" {
+			if m := u.members(); from.format < codec.NewestFormat && fmt.Sprint(m[0].Problems, m[2].Problems) != "[] [older release]" {
 				return fmt.Errorf("%+v", m)
 			}
 			return nil
@@ -232,6 +248,6 @@ func TestRollingUpgrade(t *testing.T) {
 		u.awaitWhole()
 		u.restart("b", "", false)
 		u.restart("c", "", false)
-		u.finish()
+		u.finish(from)
 	})
 }
