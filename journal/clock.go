@@ -93,8 +93,8 @@ func (c *LeaseClock) Tick(mono time.Duration) int64 {
 }
 
 // TickLeaseClock advances the lease clock. The clock stops MaxStepMs after the tick that first saw a pending commit,
-// and resumes with the first tick after that commit. It also stops while readIsLate, which says that an answer with
-// leases has waited longer than MaxStepMs for a read.
+// and resumes with the first tick after that commit. It also stops while readIsLate is set. The broker never sets it,
+// because one slow read would then hide the dead workers of all groups.
 func (tx *Tx) TickLeaseClock(readIsLate bool) {
 	j := tx.j
 	if c, mono := &j.Lease, j.clock.Mono(); j.Stable() >= c.awaited && !readIsLate {

@@ -5,11 +5,8 @@ import (
 	"fmt"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/journal"
-	"github.com/leasemq/leasemq/mmaplog"
-	"github.com/leasemq/leasemq/reindex"
-	"github.com/leasemq/leasemq/state"
 )
 
 // This file copies the unfinished messages of a segment to the end of the log before the segment is deleted.
@@ -21,12 +18,13 @@ func (s *segment) copyNeeded() (bool, error) {
 		if ok, err := s.gather(); !ok {
 			return false, err
 		}
-		bytes, ok, err := s.locateLive()
+		bytes, ok := s.locateLive()
 		if !ok {
-			return false, err
+			return false, nil
 		}
 		smallBytes := s.r.log.Recovery().SegmentBytes / CopyShare
 		if !allowed && !s.sparse && (s.more || bytes > smallBytes) {
+			var err error
 			if allowed, err = s.worthCopying(); err != nil {
 				return false, err
 			}
@@ -81,14 +79,14 @@ func (s *segment) hasRoom(bytes, smallBytes int64) bool {
 
 // locateLive finds the records of the messages in s.live, and returns their total size. ok is false if the pass must
 // end.
-func (s *segment) locateLive() (bytes int64, ok bool, err error) {
+func (s *segment) locateLive() (bytes int64, ok bool) {
 	for i := range s.live {
-		if ok, err := s.locate(&s.live[i]); !ok {
-			return 0, false, err
+		if !s.locate(&s.live[i]) {
+			return 0, false
 		}
 		bytes += int64(codec.Padded(int(s.live[i].entry.Size)))
 	}
-	return bytes, true, nil
+	return bytes, true
 }
 
 // keepFirst shortens s.live to its first messages, up to a total of bytes. The others will be dropped.
@@ -104,68 +102,49 @@ func (s *segment) keepFirst(bytes int64) {
 
 // locate sets m.entry from the index, unless it is set already, or marks m as damaged. It returns false if the pass
 // must end.
-func (s *segment) locate(m *liveMessage) (bool, error) {
-	r := s.r
+func (s *segment) locate(m *liveMessage) bool {
 	if m.entry.Written() { // already known, for example from a copy
-		return true, nil
+		return true
 	}
-	var entry [1]consumequeue.Entry
-	n, err := r.Index.Read(m.Topic, m.Queue, m.Offset, entry[:])
-	switch removed, gone := errors.AsType[*consumequeue.RemovedError](err); {
-	case gone && m.Offset < removed.Begin: // the topic was purged or deleted
-		s.retrySoon = true
-		return false, nil
-	case err != nil:
-		return false, err
-	case n == 0 || !reindex.Sound(r.log, entry[0]):
-		return s.handleBadRecord(m), nil
-	case entry[0].Position < s.first && state.WasDelayed(entry[0], m.MessageName):
-		// The record was deleted with an earlier segment, when no group that held data needed it.
-		s.damaged[m.MessageName] = true
-		return true, nil
-	}
-	m.entry = entry[0]
-	return true, nil
+	var err error
+	m.entry, err = s.r.messages.Entry(m.MessageName, m.entry)
+	return err == nil || s.handleUnreadable(m, err)
 }
 
-// handleBadRecord handles a message whose record is not where its entry points. If the index may be wrong, it requests
-// a repair and returns false. If the entry is that of a copy, or a repair has failed to find the message, it marks the
-// message as damaged and returns true.
-func (s *segment) handleBadRecord(m *liveMessage) (damaged bool) {
-	r := s.r
-	if !m.copied && m.entry.Flags&reindex.Lost == 0 && !r.Mender.Lost(m.Topic, m.Queue, m.Offset) {
-		r.Mender.Wrong(m.Topic, m.Queue)
-		s.held, s.retrySoon = "a queue index that is being repaired", true
+// handleUnreadable handles a failed read of m. It marks a lost or deleted message as damaged, so that it counts as
+// dropped with its segment. If the message may be readable later, it returns false, and the pass must end.
+func (s *segment) handleUnreadable(m *liveMessage, why error) bool {
+	switch {
+	case errors.Is(why, stored.ErrLater):
+		s.holdForRead(why)
 		return false
+	case errors.Is(why, stored.ErrLost):
+		s.r.Logger.Error("an unfinished message is damaged and cannot be kept",
+			"topic", m.Topic, "queue", m.Queue, "offset", m.Offset, "position", m.entry.Position)
 	}
-	// The message can never be delivered. It is deleted with its segment, and counts as dropped.
 	s.damaged[m.MessageName] = true
-	r.Logger.Error("an unfinished message is damaged and cannot be kept",
-		"topic", m.Topic, "queue", m.Queue, "offset", m.Offset,
-		"position", m.entry.Position)
 	return true
 }
 
+// holdForRead keeps the segment for now, after a read has ended with stored.ErrLater.
+func (s *segment) holdForRead(why error) {
+	if s.held, s.retrySoon = "a message that cannot be read now", true; stored.AwaitsRepair(why) {
+		s.held = "a queue index that is being repaired"
+	}
+}
+
 // copyOne copies m to the end of the log, unless it is damaged or no longer needed. It returns false if the pass must
-// end, because there is no room or the index must be repaired first.
+// end, because there is no room or the message cannot be read now.
 func (s *segment) copyOne(m *liveMessage) (bool, error) {
 	r := s.r
 	if s.damaged[m.MessageName] {
 		return true, nil
 	}
-	raw := make([]byte, m.entry.Size)
-	err := r.log.ReadWhole(raw, m.entry.Position)
-	if errors.Is(err, mmaplog.ErrClosed) || errors.Is(err, mmaplog.ErrRestorePending) {
-		return false, err
+	read, err := r.messages.Record(m.MessageName, m.entry)
+	if err != nil {
+		return s.handleUnreadable(m, err), nil
 	}
-	var h codec.Header
-	var payload []byte
-	if err == nil {
-		h, _, payload, err = codec.ReadRecord(raw)
-	}
-	if err != nil || h.Position != m.entry.Position || !state.IsRecordOf(raw, h.Type, m.MessageName, m.entry.Flags) {
-		return s.handleBadRecord(m), nil
-	}
+	raw, h, payload := read.Raw, read.Header, read.Payload()
 	place := placeIn(raw, h.Type, m.Offset)
 	if h.Type == codec.TypeDelayed {
 		due := codec.ParseDelayedPlace(raw[codec.HeaderBytes:])

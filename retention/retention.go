@@ -47,6 +47,7 @@ import (
 	"github.com/leasemq/leasemq/background"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/reindex"
@@ -87,7 +88,7 @@ const (
 	reviewSoonMs  = 1000
 )
 
-// Options configure a Retention. All fields except Policy, MayAppend and BeforeRemove must be set.
+// Options configure a Retention. All fields except Policy, Messages, MayAppend and BeforeRemove must be set.
 type Options struct {
 	Policy Policy
 	// MostKept limits the total number of copies, each of which takes memory. Messages that no group has received are
@@ -101,6 +102,8 @@ type Options struct {
 	Mender  *reindex.Mender
 	Delayed *scheduler.Scheduler
 	Logger  *slog.Logger
+	// Messages is the broker's reader of messages. If it is nil, retention makes its own.
+	Messages *stored.Reader
 
 	// The broker provides the following functions.
 
@@ -126,7 +129,8 @@ type Options struct {
 // Retention deletes old segments. Its methods must not be called concurrently, except where they say otherwise.
 type Retention struct {
 	Options
-	log *mmaplog.Log
+	log      *mmaplog.Log
+	messages *stored.Reader
 
 	vacated         atomic.Bool   // Vacate was called, and the oldest segment has not been examined since
 	vacatedAt       atomic.Uint64 // end of the log at the last call of Vacate
@@ -153,7 +157,12 @@ type Retention struct {
 
 // New returns a Retention for an open journal.
 func New(o Options) *Retention {
-	r := &Retention{Options: o, log: o.Journal.Log()}
+	r := &Retention{Options: o, log: o.Journal.Log(), messages: o.Messages}
+	if r.messages == nil {
+		r.messages = stored.NewReader(stored.Options{
+			Journal: o.Journal, Index: o.Index, Mender: o.Mender, Hold: o.Hold, Logger: o.Logger, Clock: o.Clock,
+		})
+	}
 	r.SetPolicy(o.Policy)
 	return r
 }

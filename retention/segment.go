@@ -10,6 +10,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
+	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/reindex"
@@ -278,40 +279,24 @@ func (s *segment) verifyBegin(topic uint32, q uint16, begin uint64) bool {
 	return true
 }
 
-// verifyEntry reports whether an index entry can be relied on: it matches the log, points into a deleted segment for a
-// known reason, or belongs to a message that is known to be lost. Otherwise it requests a repair of the index.
+// verifyEntry reports whether an index entry can be relied on: it matches the log, or its message is known to be deleted
+// or lost. Otherwise the segment must stay for now.
 func (s *segment) verifyEntry(m state.MessageName, entry consumequeue.Entry) bool {
 	r := s.r
-	if reindex.Sound(r.log, entry) && (s.isAt(m, entry) || entry.Position < s.first && (state.WasDelayed(entry, m) || r.hasCopy(m))) ||
-		entry.Flags&reindex.Lost != 0 || r.Mender.Lost(m.Topic, m.Queue, m.Offset) {
-		return true
+	if !entry.Written() {
+		if r.Mender.Lost(m.Topic, m.Queue, m.Offset) {
+			return true
+		}
+		r.Mender.Wrong(m.Topic, m.Queue)
+		s.held, s.retrySoon = "a queue index that is being repaired", true
+		return false
 	}
-	r.Mender.Wrong(m.Topic, m.Queue)
-	s.held, s.retrySoon = "a queue index that is being repaired", true
-	return false
-}
-
-// isAt reports whether the record of m is at the position in entry.
-func (s *segment) isAt(m state.MessageName, entry consumequeue.Entry) bool {
-	raw, err := s.r.readPlace(m, entry)
-	return err == nil && raw != nil
-}
-
-// readPlace reads the header and the assigned fields of m's record at the position in entry. It returns nil if a
-// different record is there.
-func (r *Retention) readPlace(m state.MessageName, entry consumequeue.Entry) ([]byte, error) {
-	raw := make([]byte, codec.HeaderBytes+codec.MessageAssignedBytes)
-	if entry.Flags&delay.QueueEntryFlag != 0 {
-		raw = make([]byte, codec.HeaderBytes+codec.DelayedAssignedBytes)
+	_, err := r.messages.Head(m, entry, 0)
+	if errors.Is(err, stored.ErrLater) {
+		s.holdForRead(err)
+		return false
 	}
-	if err := r.log.ReadAt(raw, entry.Position); err != nil {
-		return nil, err
-	}
-	h := codec.ParseHeader(raw)
-	if h.Position != entry.Position || (h.Type == codec.TypeDelayed) != (entry.Flags&delay.QueueEntryFlag != 0) || !state.IsRecordOf(raw, h.Type, m, entry.Flags) {
-		return nil, nil
-	}
-	return raw, nil
+	return true
 }
 
 // inBatches calls do under the journal lock with each batch of s.begins, and once even if s.begins is empty. It stops

@@ -178,13 +178,3 @@ func (s *segment) isInSegment(m state.MessageName, entry consumequeue.Entry) (is
 	}
 	return entry.Position >= s.first && entry.Position < s.end, true
 }
-
-// hasCopy reports whether m has been copied forward.
-func (r *Retention) hasCopy(m state.MessageName) (copied bool) {
-	r.Hold(func(tx *journal.Tx) {
-		if slot, ok := tx.State.Topics.QueueSlot(m.Topic, m.Queue); ok {
-			_, copied = tx.State.Topics.CopyAt(slot, m.Offset)
-		}
-	})
-	return copied
-}

@@ -4,10 +4,9 @@ import (
 	"errors"
 	"sort"
 
-	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
-	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/reindex"
 	"github.com/leasemq/leasemq/state"
 )
@@ -100,43 +99,21 @@ func (r *Retention) countExpired(q state.QueueName, from uint64, entries []consu
 // visibleMs returns the time at which a message became visible, on the delay clock. ok is false if its record cannot be
 // read now.
 func (r *Retention) visibleMs(m state.MessageName, entry consumequeue.Entry) (ms int64, ok bool) {
-	if !entry.Written() { // it is being repaired
-		return 0, false
-	}
-	if entry.Flags&reindex.Lost != 0 || entry.Position < r.log.First() {
-		var copied bool
-		r.Hold(func(tx *journal.Tx) {
-			if slot, ok := tx.State.Topics.QueueSlot(m.Topic, m.Queue); ok {
-				entry, copied = tx.State.Topics.CopyAt(slot, m.Offset)
-			}
-		})
-		if !copied {
-			return 0, true // the message is gone, so it counts as expired
-		}
-		ms, err := r.copyVisibleMs(&liveMessage{MessageName: m, entry: entry, copied: true})
-		return ms, err == nil
-	}
-	if !reindex.Sound(r.log, entry) {
-		r.Mender.Wrong(m.Topic, m.Queue)
-		return 0, false
-	}
-	raw, err := r.readPlace(m, entry)
+	head, err := r.messages.Head(m, entry, state.VisibleBytes)
 	if err != nil {
-		return 0, false
+		return 0, !errors.Is(err, stored.ErrLater) // a deleted or lost message counts as expired
 	}
-	if raw == nil {
-		r.Mender.Wrong(m.Topic, m.Queue)
-		return 0, false
-	}
-	return state.VisibleMs(raw, entry.Flags, r.Journal.Delay.AheadMs()), true
+	return head.VisibleMs(r.Journal.Delay.AheadMs()), true
 }
 
 // cutOldCopies sets q.copiesCut past the leading copies below the queue's begin that became visible before oldMs.
 func (r *Retention) cutOldCopies(q *topicQueue, oldMs int64) {
 	r.eachBelowBegin(q.QueueName, q.begin, func(list []liveMessage) bool {
 		for i := range list {
-			ms, err := r.copyVisibleMs(&list[i])
-			if err != nil || ms >= oldMs {
+			if !list[i].copied {
+				return false
+			}
+			if ms, ok := r.visibleMs(list[i].MessageName, list[i].entry); !ok || ms >= oldMs {
 				return false
 			}
 			q.copiesCut = list[i].Offset + 1
@@ -144,20 +121,3 @@ func (r *Retention) cutOldCopies(q *topicQueue, oldMs int64) {
 		return true
 	})
 }
-
-// copyVisibleMs returns the time at which a copied message became visible, on the delay clock.
-func (r *Retention) copyVisibleMs(m *liveMessage) (int64, error) {
-	if !m.copied {
-		return 0, errNoCopy
-	}
-	raw := make([]byte, m.entry.Size)
-	if err := r.log.ReadAt(raw, m.entry.Position); err != nil {
-		return 0, err
-	}
-	if _, _, _, err := codec.ReadRecord(raw); err != nil {
-		return 0, err
-	}
-	return state.VisibleMs(raw, m.entry.Flags, r.Journal.Delay.AheadMs()), nil
-}
-
-var errNoCopy = errors.New("broker: the message has no copy")

@@ -133,8 +133,8 @@ func (s *segment) trimTo(tx *journal.Tx, topic uint32, x *codec.QueueTrim, left 
 func (s *segment) copySurvivors(toCopy []liveMessage) (ok bool, err error) {
 	for i := range toCopy {
 		m := &toCopy[i]
-		if ok, err := s.locate(m); !ok {
-			return false, err
+		if !s.locate(m) {
+			return false, nil
 		}
 		if !s.ifCurrent(func(tx *journal.Tx) bool { return s.r.mayDrop(tx, int(m.entry.Size)+2*maxSmallBytes) }) {
 			return false, nil

@@ -19,7 +19,7 @@ func (s *Scheduler) Read(ctx context.Context, topic uint32, ref protocol.DelayRe
 			return true
 		}
 		raw := make([]byte, at.size)
-		if err = s.j.Log().ReadAt(raw, at.position); errors.Is(err, mmaplog.ErrRemoved) {
+		if err = s.j.Log().ReadWhole(raw, at.position); errors.Is(err, mmaplog.ErrRemoved) {
 			err = nil
 			return false // retention has moved the message
 		}

@@ -57,7 +57,7 @@ func (s *Scheduler) Reschedule(ctx context.Context, topic uint32, entries []prot
 // pending.
 func (s *Scheduler) rescheduleOne(ctx context.Context, r *protocol.RescheduleEntry, at *located, res *protocol.DelayResult) (decided bool) {
 	raw := make([]byte, at.size)
-	err := s.j.Log().ReadAt(raw, at.position)
+	err := s.j.Log().ReadWhole(raw, at.position)
 	var payload []byte
 	if err == nil {
 		_, _, payload, err = codec.ReadRecord(raw)

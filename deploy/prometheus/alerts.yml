@@ -268,6 +268,21 @@ groups:
           summary: One in a hundred flushes takes longer than 250 ms, and answers wait for them.
           command: leasemq stats
           runbook: docs/monitoring.md#the-broker-is-slow-or-refuses-requests
+      - alert: LeasemqLeaseClockStopped
+        expr: rate(leasemq_lease_clock_stopped_seconds_total[2m]) > 0.5
+        labels: {severity: critical}
+        annotations:
+          summary: The lease clock of {{ $labels.instance }} stands still most of the time, so the jobs of dead workers do not return. Its commits are slow, or its process is paused.
+          command: leasemq stats
+          runbook: docs/reference/storage-rules.md#the-system-clock
+      - alert: LeasemqReadsFail
+        expr: increase(leasemq_reads_postponed_total[2m]) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Some messages cannot be read on {{ $labels.instance }}, and their jobs wait. Its log names them and the cause.
+          command: leasemq stats
+          runbook: docs/storage.md#when-reads-fail
       - alert: LeasemqMessagesLost
         expr: increase(leasemq_messages_dropped_total[15m]) > 0 or increase(leasemq_messages_unreadable_total[15m]) > 0
         labels: {severity: critical}

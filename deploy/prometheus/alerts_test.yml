@@ -626,6 +626,38 @@ tests:
               command: leasemq group list
               runbook: docs/storage.md#retention
 
+  - name: LeasemqLeaseClockStopped
+    interval: 30s
+    input_series:
+      - {series: 'leasemq_lease_clock_stopped_seconds_total{instance="bad"}', values: 0x8 30+30x20}
+      - {series: 'leasemq_lease_clock_stopped_seconds_total{instance="ok"}', values: 0x8 10x20}
+    alert_rule_test:
+      - {alertname: LeasemqLeaseClockStopped, eval_time: 4m, exp_alerts: []}
+      - alertname: LeasemqLeaseClockStopped
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: bad}
+            exp_annotations:
+              summary: The lease clock of bad stands still most of the time, so the jobs of dead workers do not return. Its commits are slow, or its process is paused.
+              command: leasemq stats
+              runbook: docs/reference/storage-rules.md#the-system-clock
+
+  - name: LeasemqReadsFail
+    interval: 30s
+    input_series:
+      - {series: 'leasemq_reads_postponed_total{instance="bad"}', values: 0x2 6+6x30}
+      - {series: 'leasemq_reads_postponed_total{instance="ok"}', values: 0x2 50x30}
+    alert_rule_test:
+      - {alertname: LeasemqReadsFail, eval_time: 4m, exp_alerts: []}
+      - alertname: LeasemqReadsFail
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: bad}
+            exp_annotations:
+              summary: Some messages cannot be read on bad, and their jobs wait. Its log names them and the cause.
+              command: leasemq stats
+              runbook: docs/storage.md#when-reads-fail
+
   - name: LeasemqDataDamaged
     interval: 1m
     input_series:

@@ -24,10 +24,11 @@ func (l *Loop) finishPop(c *conn, w *leader.Pop) {
 	}
 	bytes, gate := ld.AnswerBytes(w), l.front.gateOf(w)
 	out := c.peer.Room(bytes)
+	// Encoding may change the leases, and then raises w.Gate.
 	if encoded, ok := ld.Encode(out, w); ok {
 		// After an empty answer the client pops again, so it must first learn of the leases that it has lost.
 		empty := w.Status == protocol.Empty
-		l.deliver(c, encoded, len(out), gatedAnswer{Call: w.Call, gate: gate, output: w.Output, afterPushes: empty})
+		l.deliver(c, encoded, len(out), gatedAnswer{Call: w.Call, gate: max(gate, w.Gate), output: w.Output, afterPushes: empty})
 		l.recycle(w)
 		return
 	}
@@ -41,7 +42,7 @@ func (l *Loop) finishPop(c *conn, w *leader.Pop) {
 				l.end(c, &w.Call, nil)
 			default:
 				c.keep(len(frame))
-				l.frameReady(gatedAnswer{Call: w.Call, gate: gate, conn: c, frame: frame, output: w.Output})
+				l.frameReady(gatedAnswer{Call: w.Call, gate: max(gate, w.Gate), conn: c, frame: frame, output: w.Output})
 			}
 		})
 	})

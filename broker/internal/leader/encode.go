@@ -3,13 +3,15 @@ package leader
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"slices"
-	"time"
 
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/history"
+	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -35,30 +37,31 @@ func (ld *Leader) Encode(dst []byte, w *Pop) (_ []byte, ok bool) {
 		return dst, false
 	}
 	dst, err := en.appendAnswer(dst, w, en.readMemory)
-	return dst, err == nil && en.fitLeases(w, dst[at:])
+	return dst, err == nil && en.endProtection(w, dst[at:]) == nil && en.fitLeases(w, dst[at:])
 }
 
 // EncodeLater has a worker encode the answer to w and call done with the frame. A nil frame means that the pop was
 // decided again: it waits or goes to Receiver.Answer, and done must not touch it.
 func (ld *Leader) EncodeLater(w *Pop, done func(frame []byte)) {
-	end := func() {}
 	if !w.pull.on {
-		// Many slow reads, or the wait for a worker, can outlast a lease although no single read hangs. The lease clock
-		// stops two steps after the grace, which leaves half of the lease.
-		graceMs := cmp.Or(w.result.leaseMs, w.leaseMs)/2 - 2*journal.MaxStepMs
-		end = ld.PopReads.BeginAfter(time.Duration(graceMs) * time.Millisecond)
+		ld.Hold(func(*journal.Tx) { ld.unsent.add(w) })
 	}
-	ld.PopWorkers.Add(w.conn, func() {
-		defer end()
-		done(ld.encoder.encodeFromDisk(w))
-	})
+	ld.PopWorkers.AddInLane(w.group, w.conn, func() { done(ld.encoder.encodeFromDisk(w)) })
+}
+
+// endProtection calls unsentAnswers.send if the leases of w are protected. It takes the lock.
+func (en *encoder) endProtection(w *Pop, frame []byte) (withdrawn []undeliverableRow) {
+	if w.unsent != nil {
+		en.Hold(func(*journal.Tx) { withdrawn = en.unsent.send(w, frame) })
+	}
+	return withdrawn
 }
 
 // AnswerBytes returns how much room Encode needs at most. It needs no lock.
 func (ld *Leader) AnswerBytes(w *Pop) int { return ld.encoder.popBytes(w) }
 
-// readCheckpoints reads the checkpoints of the granted messages. An unreadable checkpoint is omitted, because the job
-// can run without it. If an unreachable node may have a good copy, the row is returned instead and must wait.
+// readCheckpoints reads the checkpoints of the granted messages. A lost checkpoint is omitted, because the job can run
+// without it. If the checkpoint may be readable later, the row is returned instead and must wait.
 func (en *encoder) readCheckpoints(w *Pop) (waiting []undeliverableRow) {
 	res := &w.result
 	if !res.noted {
@@ -68,7 +71,7 @@ func (en *encoder) readCheckpoints(w *Pop) (waiting []undeliverableRow) {
 	res.checkpoints = make([][]byte, len(res.rows))
 	for i := range res.rows {
 		row := &res.rows[i]
-		end := en.PopReads.Begin()
+		end := en.Messages.Reads.Begin()
 		data, err := reader.Checkpoint(row.checkpoint)
 		if errors.Is(err, mmaplog.ErrRemoved) { // retention has copied it forward
 			var h node.History
@@ -76,10 +79,9 @@ func (en *encoder) readCheckpoints(w *Pop) (waiting []undeliverableRow) {
 			data = h.Checkpoint
 		}
 		end(err)
-		if errors.Is(err, mmaplog.ErrRestorePending) {
-			waiting = append(waiting, undeliverableRow{
-				popRow: *row, misplaced: true, pending: true, inCheckpoint: true, why: "its checkpoint: " + err.Error(),
-			})
+		if errors.Is(err, mmaplog.ErrRestorePending) || errors.Is(err, mmaplog.ErrClosed) {
+			why := en.Messages.Later(fmt.Errorf("its checkpoint: %w", err), "queue", row.queue, "offset", row.offset, "position", row.checkpoint)
+			waiting = append(waiting, undeliverableRow{popRow: *row, why: why})
 		} else if err != nil {
 			en.Logger.Warn("a checkpoint cannot be read", "queue", row.queue, "offset", row.offset, "error", err)
 		}
@@ -111,18 +113,18 @@ var (
 // reader reads log bytes into dst. ok is false when that would have to wait for the disk.
 type reader func(dst []byte, position uint64) (ok bool, err error)
 
-// checkRecord verifies the record that the index names for row. misplaced means that the record does not identify
-// itself as that message, in which case the index may be wrong.
-func checkRecord(w *Pop, row *popRow, record []byte) (misplaced bool, err error) {
+// isGoodRecord reports whether record is the undamaged record of a row.
+func isGoodRecord(w *Pop, row *popRow, record []byte) bool {
 	h, _, _, err := codec.ReadRecord(record)
-	if h.Position != row.position || h.Length != row.size {
-		return true, cmp.Or(err, errors.New("the log has a different record at that position"))
-	}
-	name := state.MessageName{Topic: w.topic, Queue: row.queue, Offset: row.offset}
-	if !state.IsRecordOf(record, h.Type, name, row.flags) {
-		return true, cmp.Or(err, errors.New("the log has a different message at that position"))
-	}
-	return false, err
+	return err == nil && stored.IsRecordOf(w.nameOf(row), row.entry(), h, record)
+}
+
+func (w *Pop) nameOf(row *popRow) state.MessageName {
+	return state.MessageName{Topic: w.topic, Queue: row.queue, Offset: row.offset}
+}
+
+func (row *popRow) entry() consumequeue.Entry {
+	return consumequeue.Entry{Position: row.position, Size: row.size, Flags: row.flags}
 }
 
 // popBytes returns the peak size of a pop's answer during encoding, including the gaps that compact removes.
@@ -170,7 +172,7 @@ func (en *encoder) appendAnswer(dst []byte, w *Pop, read reader) ([]byte, error)
 		for i := first; i < first+n; i++ {
 			row := &rows[i]
 			record := dst[place : place+int(row.size)]
-			if _, err := checkRecord(w, row, record); err != nil || en.isLate(row, record) {
+			if !isGoodRecord(w, row, record) || en.isLate(row, record) {
 				return dst[:at], errUndeliverable
 			}
 			w.noteLength(i, payloadOf(row.flags, record))

@@ -36,6 +36,9 @@ import (
 	"github.com/leasemq/leasemq/timingwheel"
 )
 
+// popWorkers is how many reads for pops can wait for the disk at once.
+const popWorkers = 16
+
 // Leader is a node while it leads.
 type Leader struct {
 	*node.Node
@@ -47,6 +50,7 @@ type Leader struct {
 	planner  planner       // which messages a pop gets
 	waiting  waitingPops   // pops that have found nothing yet
 	encoder  encoder       // answers to pops, with their bodies
+	unsent   unsentAnswers // answers to pops that wait for the disk
 	leases   leases        // acks, renewals, releases and expiries
 	sessions sessions
 	stalls   stalls // consumers that make no progress
@@ -67,7 +71,7 @@ type Leader struct {
 	Retention *retention.Retention
 	disturbed <-chan struct{} // see chaos
 
-	PopWorkers request.Workers // read bodies that are not in memory
+	PopWorkers request.Workers // read bodies that are not in memory, with a lane for each group
 
 	workLeft atomic.Bool // Serve has left work for a later call
 
@@ -108,6 +112,7 @@ func Lead(nd *node.Node, front Front) (*Leader, error) {
 		Leader: ld, ruleGates: map[uint32]uint64{}, paused: map[uint32]bool{}, pauseEnds: protocol.PauseForever,
 	}
 	ld.pops = pops{Leader: ld, starting: map[subName]*startSearch{}}
+	ld.unsent = unsentAnswers{Leader: ld, bySession: map[uint64][]*unsentAnswer{}}
 	ld.waiting = waitingPops{Leader: ld, wheel: timingwheel.New(0)}
 	ld.sessions = sessions{Leader: ld, progress: newProgressNotes()}
 	ld.stalls = stalls{Leader: ld, wheel: timingwheel.New(0)}
@@ -126,7 +131,8 @@ func Lead(nd *node.Node, front Front) (*Leader, error) {
 	if err := nd.Start(ld.takeOver); err != nil {
 		return nil, err
 	}
-	ld.PopWorkers.Start(2)
+	nd.Hold(func(*journal.Tx) { ld.ticker.noteStart() })
+	ld.PopWorkers.Start(popWorkers)
 	ld.waits.Start()
 	ld.sender.RecallWorkers.Start(1)
 	ld.backups.Workers.Start(1)

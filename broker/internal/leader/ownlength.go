@@ -78,14 +78,19 @@ func (en *encoder) writeLengths(w *Pop, frame []byte) {
 		rec.Entries = append(rec.Entries, codec.ChangeEntry{
 			Queue: row.queue, Kind: codec.ChangeFitted, Offset: row.offset, Token: got.Token, AtMs: endMs,
 		})
-		left, budgetMs := lease.Budget(rules, got.Renewals, endMs, got.SinceMs)
-		protocol.PutLeaseTerms(frame[protocol.HeaderBytes:], x.row, uint32(max(endMs-nowMs, 0)),
-			uint32(min(budgetMs, 1<<32-1)), left)
+		got.EndMs = endMs
+		putLeaseTerms(frame, x.row, rules, &got, nowMs)
 	}
 	if len(rec.Entries) > 0 {
 		en.leases.flushChange(rec)
 		w.Gate = en.Log.Appended()
 	}
+}
+
+// putLeaseTerms writes the time and the renewals that a lease has left into a row of an encoded answer.
+func putLeaseTerms(frame []byte, row int, rules *protocol.GroupRules, got *lease.Granted, nowMs int64) {
+	left, budgetMs := lease.Budget(rules, got.Renewals, got.EndMs, got.SinceMs)
+	protocol.PutLeaseTerms(frame[protocol.HeaderBytes:], row, uint32(max(got.EndMs-nowMs, 0)), uint32(min(budgetMs, 1<<32-1)), left)
 }
 
 // fittedEnd returns the end of a lease whose message specifies ms, within the rules of its group. It never shortens a
@@ -101,5 +106,5 @@ func (en *encoder) fittedEnd(w *Pop, ms int64, got *lease.Granted, rules *protoc
 	if ms == w.result.leaseMs || ms < w.result.leaseMs && mustNotShorten {
 		return got.EndMs
 	}
-	return w.result.startMs + ms // counted from the grant, however long the read took
+	return w.result.startMs + ms
 }

@@ -147,6 +147,7 @@ func (ps *pops) repeat(w *Pop, nowMs int64) popOutcome {
 	w.Status, w.Gate = protocol.OK, ps.Log.Appended()
 	run := &ps.bySession[w.sessSlot]
 	run.repeated = max(run.repeated, w.repeats)
+	ps.unsent.handOver(w)
 	ps.Stats.PopsRepeated.Add(1)
 	return popGranted
 }

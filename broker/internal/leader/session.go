@@ -223,6 +223,7 @@ func (ss *sessions) endSession(id uint64, cause codec.EndCause) {
 	if live, ok := ss.State.Sessions.Live(id); ok {
 		silentMs = max(ss.NowMs()-live.LastSeen(), 0)
 	}
+	ss.unsent.sessionEnding(id)
 	ss.keys.SessionEnding(&s, cause)
 	rec := &ss.endRecord
 	*rec = codec.SessionEnd{Session: id, Cause: cause, Releases: rec.Releases[:0]}

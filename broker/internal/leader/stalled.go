@@ -200,6 +200,7 @@ func (sl *stalls) checkSession(live *heartbeat.Live, nowMs int64) (examined int)
 	}
 	sinceMs, reports := live.StillSince()
 	oldestMs, holds := sl.State.Leases.OldestOf(live.Slot)
+	holds = holds && !sl.unsent.waitsForAll(live.ID, live.Slot)
 	if !holds && reports { // a member of an assigned group has queues instead of leases
 		holds = sl.State.Assigned.Owned(live.ID) > 0
 	}
@@ -228,7 +229,8 @@ func (sl *stalls) checkSession(live *heartbeat.Live, nowMs int64) (examined int)
 			// A younger lease has not had the rule's time. The client may report one, because it measures real time,
 			// which includes the time in which the broker was down.
 			sl.releaseLeases(live, slices.DeleteFunc(leases, func(x keyhold.Revocation) bool {
-				return nowMs-sl.State.Leases.Look(x.Sub, x.Queue, x.Offset).SinceMs < stallMs(rules)
+				return nowMs-sl.State.Leases.Look(x.Sub, x.Queue, x.Offset).SinceMs < stallMs(rules) ||
+					sl.unsent.find(live.ID, x.Token) != nil
 			}))
 		}
 		sl.wheel.Schedule(live.Slot, nowMs+stalledCheckMs)

@@ -89,7 +89,7 @@ func (ps *pops) searchStart(w *Pop, topicSlot uint32, at subscriptionStart, r *p
 	s.add(w, r)
 	ps.starting[s.subName] = s
 	spans := ps.SpansOf(topicSlot)
-	ps.PopWorkers.Add(w.conn, func() {
+	ps.PopWorkers.AddInLane(w.group, w.conn, func() {
 		s.starts, s.err = ps.SearchTime(s.topic, spans, at.ms)
 		ps.endSearch(s)
 	})
@@ -121,7 +121,7 @@ func (ps *pops) endSearch(s *startSearch) {
 	if len(s.pops) == 0 {
 		delete(ps.starting, s.subName)
 	} else {
-		ps.PopWorkers.Add(s.pops[0].w.conn, func() {
+		ps.PopWorkers.AddInLane(s.pops[0].w.group, s.pops[0].w.conn, func() {
 			time.Sleep(pause)
 			ps.endSearch(s)
 		})

@@ -16,6 +16,8 @@ const (
 	tickCoarseMs = 250 // otherwise
 	nearMs       = 1000
 	indexTickMs  = 1000
+	// longStopMs is how much time the lease clock may lose before that is logged.
+	longStopMs = 10_000
 )
 
 // FineTick is the time between ticks while a deadline is near or a pop is held back.
@@ -29,6 +31,9 @@ type ticker struct {
 	// Guarded by the journal lock.
 	coarse    bool
 	indexedMs int64
+	// The previous readings of the monotonic clock and the lease clock, and for how long the latter has been behind.
+	monoMs, leaseMs, behindMs int64
+	reportedStop              bool
 }
 
 func (tk *ticker) start() {
@@ -38,6 +43,9 @@ func (tk *ticker) start() {
 		return next
 	})
 }
+
+// noteStart sets the readings from which lost time is counted. It needs the lock.
+func (tk *ticker) noteStart() { tk.monoMs, tk.leaseMs = tk.Clock.Mono().Milliseconds(), tk.Lease.Now() }
 
 // stop ends the loop and waits for it. It must be called without the lock.
 func (tk *ticker) stop() {
@@ -120,8 +128,9 @@ func (tk *ticker) tickOnce(run background.Run, first bool) (more bool, held time
 	case tk.Options.Manual: // the test's clock outruns any disk
 		tk.Lease.Tick(tk.Clock.Mono())
 	default:
-		tk.Tx.TickLeaseClock(tk.ReadIsLate())
+		tk.Tx.TickLeaseClock(false)
 	}
+	tk.reportStoppedClock()
 	if first && !tk.Stopping.Load() {
 		if nowMs := tk.Lease.Now(); nowMs-tk.indexedMs >= indexTickMs {
 			tk.indexedMs = nowMs
@@ -137,6 +146,29 @@ func (tk *ticker) tickOnce(run background.Run, first bool) (more bool, held time
 	return more, time.Since(began)
 }
 
+// reportStoppedClock counts the time that the lease clock has lost, and logs when much is lost in a short time.
+func (tk *ticker) reportStoppedClock() {
+	monoMs, leaseMs := tk.Clock.Mono().Milliseconds(), tk.Lease.Now()
+	ranMs := leaseMs - tk.leaseMs
+	lostMs := monoMs - tk.monoMs - ranMs
+	tk.monoMs, tk.leaseMs = monoMs, leaseMs
+	if lostMs <= 1 || tk.Stopping.Load() { // the two clocks round differently
+		lostMs = 0
+	}
+	tk.Stats.LeaseClockStoppedMs.Add(uint64(lostMs))
+	// Time in which the clock runs makes up for lost time, so that a clock that crawls is reported once.
+	tk.behindMs = min(max(tk.behindMs+lostMs-ranMs, 0), longStopMs)
+	if tk.behindMs == longStopMs && !tk.reportedStop {
+		tk.reportedStop = true
+		tk.Later(func() {
+			tk.Logger.Warn("the lease clock stands still, so no lease or session expires: commits are slow, or the process was paused")
+		})
+	} else if tk.behindMs == 0 && tk.reportedStop {
+		tk.reportedStop = false
+		tk.Later(func() { tk.Logger.Info("the lease clock runs normally again") })
+	}
+}
+
 // runTimers runs some of the due timers, and reports whether more are due.
 func (tk *ticker) runTimers(nowMs int64, first bool) (more bool) {
 	if first {
@@ -147,7 +179,7 @@ func (tk *ticker) runTimers(nowMs int64, first bool) (more bool) {
 		tk.dead.DropExpired()
 		tk.planner.retryReservedPops()
 	}
-	more = tk.leases.expireLeases(nowMs)
+	more = tk.unsent.extendDue(nowMs) || tk.leases.expireLeases(nowMs)
 	more = tk.keys.Expire(nowMs) || more
 	more = tk.sessions.watchSessions(nowMs) || more
 	tk.shares.TakeOverdueQueues(nowMs)

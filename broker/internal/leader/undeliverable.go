@@ -2,13 +2,13 @@ package leader
 
 import (
 	"errors"
+	"math"
 	"slices"
 	"time"
 
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/consumequeue"
-	"github.com/leasemq/leasemq/delay"
+	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
@@ -21,35 +21,16 @@ import (
 // reads the messages one by one before it skips any. It returns nil if the pop waits again or was answered, or if the
 // node is closing.
 func (en *encoder) encodeFromDisk(w *Pop) []byte {
-	stopped := false
-	watched := func(read func([]byte, uint64) error) reader {
-		return func(dst []byte, position uint64) (bool, error) {
-			end := en.PopReads.Begin()
-			err := read(dst, position)
-			end(err)
-			stopped = stopped || errors.Is(err, mmaplog.ErrClosed)
-			return true, err
-		}
-	}
-	read := watched(en.Log.ReadAt)
-	waiting := en.readCheckpoints(w)
-	frame, err := en.appendAnswer(make([]byte, 0, en.popBytes(w)), w, read)
-	for err != nil || len(waiting) > 0 {
-		rows := waiting
-		if len(rows) == 0 {
-			w.readSingly = w.readSingly || err != errUndeliverable // the unreadable bytes may lie between the messages
-			rows = en.findUndeliverable(w, watched(en.Log.ReadWhole))
-		}
-		if stopped {
-			return nil // a closed log says nothing about the messages
+	frame, bad := en.tryEncoding(w)
+	for ; len(bad) > 0; frame, bad = en.tryEncoding(w) {
+		if slices.ContainsFunc(bad, func(b undeliverableRow) bool { return errors.Is(b.why, mmaplog.ErrClosed) }) {
+			return nil
 		}
 		if w.pull.on {
-			en.skipUnreadable(w, rows)
-		} else if en.skipUndeliverable(w, rows) {
+			en.skipUnreadable(w, bad)
+		} else if en.skipUndeliverable(w, bad) {
 			return nil // the pop was answered or waits again
 		}
-		waiting = en.readCheckpoints(w)
-		frame, err = en.appendAnswer(nil, w, read)
 	}
 	for range ringPauses {
 		if en.fitLeases(w, frame) {
@@ -63,41 +44,63 @@ func (en *encoder) encodeFromDisk(w *Pop) []byte {
 // undeliverableRow is a granted message that cannot be delivered.
 type undeliverableRow struct {
 	popRow
-	misplaced    bool // the index points to no record or to another one
-	pending      bool // it cannot be read now, but a good copy may exist
-	inCheckpoint bool // only its checkpoint is pending, so the index needs no repair
-	gone         bool // its segment was removed; retention may have copied it
-	late         bool // it has missed its start deadline
-	why          string
+	why error // errLate, errWithdrawn, or a failure of package stored
 }
 
-// findUndeliverable reads the records of a pop one by one, and returns those that cannot be delivered.
-func (en *encoder) findUndeliverable(w *Pop, read reader) (bad []undeliverableRow) {
-	for i := range w.result.rows {
-		row := w.result.rows[i]
-		record := make([]byte, row.size)
-		_, err := read(record, row.position)
-		pending := errors.Is(err, mmaplog.ErrRestorePending)
-		misplaced := pending // the message waits in the same way
-		if err == nil {
-			misplaced, err = checkRecord(w, &row, record)
+var (
+	errLate      = errors.New("broker: the message has missed its start deadline")
+	errWithdrawn = errors.New("broker: the lease no longer belongs to this answer")
+)
+
+// tryEncoding returns the answer to a pop, or the rows that must be removed from it first.
+func (en *encoder) tryEncoding(w *Pop) (frame []byte, bad []undeliverableRow) {
+	if bad = en.readCheckpoints(w); bad != nil {
+		return nil, bad
+	}
+	startMs := en.NowMs()
+	frame, err := en.appendAnswer(make([]byte, 0, en.popBytes(w)), w, func(dst []byte, position uint64) (bool, error) {
+		return true, en.Messages.ReadLog(dst, position)
+	})
+	for err != nil { // a message can miss its start deadline between the two steps
+		var records map[uint64][]byte
+		if records, bad = en.readEach(w); bad != nil {
+			return nil, bad
 		}
+		startMs, w.readSingly = en.NowMs(), true
+		frame, err = en.appendAnswer(frame[:0], w, func(dst []byte, position uint64) (bool, error) {
+			clear(dst[copy(dst, records[position]):])
+			return true, nil
+		})
+		w.readSingly = false
+	}
+	if !w.pull.on && w.Status == protocol.OK { // the leases have been running during the reads
+		protocol.AgePopAnswer(frame[protocol.HeaderBytes:], uint32(min(en.NowMs()-startMs, math.MaxUint32)))
+	}
+	return frame, en.endProtection(w, frame)
+}
+
+// readEach reads the records of a pop one by one. It returns them by position, and the rows that cannot be delivered.
+func (en *encoder) readEach(w *Pop) (records map[uint64][]byte, bad []undeliverableRow) {
+	records = map[uint64][]byte{}
+	for i := range w.result.rows {
+		row := &w.result.rows[i]
+		m, err := en.Messages.Record(w.nameOf(row), row.entry())
 		if err != nil {
-			gone := errors.Is(err, mmaplog.ErrRemoved)
-			bad = append(bad, undeliverableRow{popRow: row, misplaced: misplaced || gone, pending: pending, gone: gone, why: err.Error()})
-		} else if en.isLate(&row, record) {
-			if en.runsAlthoughLate(w, &row) {
-				w.result.rows[i].allowLate = true
-			} else {
-				bad = append(bad, undeliverableRow{popRow: row, late: true})
+			bad = append(bad, undeliverableRow{popRow: *row, why: err})
+			continue
+		}
+		row.position, row.size, row.flags = m.Entry.Position, m.Entry.Size, m.Entry.Flags
+		if records[row.position] = m.Raw; en.isLate(row, m.Raw) {
+			if row.allowLate = en.runsAlthoughLate(w, row); !row.allowLate {
+				bad = append(bad, undeliverableRow{popRow: *row, why: errLate})
 			}
 		}
 	}
-	return bad
+	return records, bad
 }
 
-// misplacedWaitMs is how long a message with a wrong index entry waits for the index to be repaired.
-const misplacedWaitMs = 5_000
+// unreadableWaitMs is how long a message that cannot be read now waits for its next try.
+const unreadableWaitMs = 5_000
 
 // skipUndeliverable removes the bad rows from a pop and ends their leases. If no row is left, it retries the pop. It
 // returns true if the pop now waits again or was answered. It takes the lock.
@@ -109,13 +112,15 @@ func (en *encoder) skipUndeliverable(w *Pop, bad []undeliverableRow) (finished b
 		w.conn.Answer(w)
 		return true
 	}
-	bad = slices.DeleteFunc(bad, func(b undeliverableRow) bool { return b.gone && en.findCopy(w, &b) })
+	replaced := w.isReplaced()
 	for i := range bad {
-		// After a refusal the lease stays, and the message is retried when it expires.
-		en.TryWrite(journal.Need{Bytes: node.SmallRecordBytes}, func(*journal.Tx) { en.skipRow(w, &bad[i]) })
+		if !replaced && bad[i].why != errWithdrawn {
+			// After a refusal the lease stays, and the message is retried when it expires.
+			en.TryWrite(journal.Need{Bytes: node.SmallRecordBytes}, func(*journal.Tx) { en.skipRow(w, &bad[i]) })
+		}
 	}
 	w.result.drop(func(r *popRow) bool {
-		return slices.ContainsFunc(bad, func(b undeliverableRow) bool {
+		return replaced || slices.ContainsFunc(bad, func(b undeliverableRow) bool {
 			return b.queue == r.queue && b.offset == r.offset
 		})
 	})
@@ -125,11 +130,12 @@ func (en *encoder) skipUndeliverable(w *Pop, bad []undeliverableRow) (finished b
 		return false
 	}
 	w.uncountOutput()
+	en.unsent.remove(w)
 	if en.admin.refuseIfRevoked(w) {
 		w.conn.Answer(w)
 		return true
 	}
-	if en.pops.superseded(w) {
+	if replaced || en.pops.superseded(w) {
 		en.waiting.finish(w, supersededBy(0))
 		w.conn.Answer(w)
 		return true
@@ -137,6 +143,7 @@ func (en *encoder) skipUndeliverable(w *Pop, bad []undeliverableRow) (finished b
 	nowMs := en.NowMs()
 	switch outcome := en.pops.offer(w, nowMs); {
 	case outcome == popGranted:
+		en.unsent.add(w)
 		return false
 	case outcome == popGone:
 		en.setGone(w)
@@ -164,24 +171,6 @@ func (en *encoder) setGone(w *Pop) {
 	}
 }
 
-// findCopy points a row at the copy that retention has made, and returns false if there is none. It needs the lock.
-func (en *encoder) findCopy(w *Pop, bad *undeliverableRow) bool {
-	queueSlot, ok := en.State.Topics.QueueSlot(w.topic, bad.queue)
-	if !ok {
-		return false
-	}
-	entry, ok := en.State.Topics.CopyAt(queueSlot, bad.offset)
-	if !ok || entry.Position == bad.position {
-		return false
-	}
-	for i := range w.result.rows {
-		if row := &w.result.rows[i]; row.queue == bad.queue && row.offset == bad.offset {
-			row.position, row.size, row.flags = entry.Position, entry.Size, entry.Flags
-		}
-	}
-	return true
-}
-
 // drop removes the rows for which out returns true.
 func (res *popResult) drop(out func(*popRow) bool) {
 	kept := 0
@@ -199,63 +188,49 @@ func (res *popResult) drop(out func(*popRow) bool) {
 	res.terms = res.terms[:min(kept, len(res.terms))]
 }
 
-// skipRow ends the lease of an undeliverable message. A damaged message is skipped, a late one becomes a dead letter,
-// and one with a wrong index entry is retried after misplacedWaitMs. It needs the lock.
+// skipRow ends the lease of an undeliverable message. A lost message is skipped, a late one becomes a dead letter, and
+// one that cannot be read now is retried after unreadableWaitMs. It needs the lock.
 func (en *encoder) skipRow(w *Pop, row *undeliverableRow) {
 	got, ok := en.State.Leases.Granted(w.sub, row.queue, row.offset)
 	if !ok || got.Token != w.result.token || en.subs.bySlot[w.sub].id != w.subID {
 		return
 	}
 	en.keys.RefundStart(w.subID, row.queue, row.offset)
-	if row.late {
+	taken := codec.ChangeEntry{Queue: row.queue, Kind: codec.ChangeTaken, Offset: row.offset, Token: got.Token}
+	switch {
+	case row.why == errLate:
 		en.deadLetterLate(w, row, got.Token)
-		return
-	}
-	if row.gone && en.IsRemoved(consumequeue.Entry{Position: row.position, Flags: row.flags}) &&
-		delay.InPlace(row.flags, w.topic, row.queue, row.offset, row.position) {
-		// Retention made no copy. The next pop that reaches the message skips it as dropped.
-		en.leases.flushChange(en.leases.beginChange(w.subID, w.session, codec.ChangeEntry{
-			Queue: row.queue, Kind: codec.ChangeTaken, Offset: row.offset, Token: got.Token,
-		}))
-		return
-	}
-	if row.misplaced && en.Mender.Lost(w.topic, row.queue, row.offset) {
-		row.misplaced = false
-	}
-	if row.misplaced {
-		if !row.inCheckpoint {
+	case errors.Is(row.why, stored.ErrLost):
+		en.Tx.Append(&codec.Unreadable{Sub: w.subID, Queue: row.queue, Offset: row.offset, Token: got.Token})
+		en.waiting.leaseEnded(w.subID, row.queue, w.session)
+		en.reportSkipped(w, row)
+	case errors.Is(row.why, stored.ErrGone): // the next pop that reaches the message skips it as dropped
+		en.leases.flushChange(en.leases.beginChange(w.subID, w.session, taken))
+	default:
+		if stored.AwaitsRepair(row.why) {
 			en.Stats.IndexHoles.Add(1)
 		}
-		en.leases.flushChange(en.leases.beginChange(w.subID, w.session, codec.ChangeEntry{
-			Queue: row.queue, Kind: codec.ChangeTaken,
-			Offset: row.offset, Token: got.Token, AtMs: en.Lease.Now() + misplacedWaitMs,
-		}))
-	} else {
-		en.Stats.Unreadable.Add(1)
-		rec := codec.Unreadable{Sub: w.subID, Queue: row.queue, Offset: row.offset, Token: got.Token}
-		en.Tx.Append(&rec)
-		en.waiting.leaseEnded(w.subID, row.queue, w.session)
+		taken.AtMs = en.Lease.Now() + unreadableWaitMs
+		en.leases.flushChange(en.leases.beginChange(w.subID, w.session, taken))
 	}
-	topic, group, bad := w.topic, w.group, *row
-	name := en.State.Topics.Name(en.State.Topics.SlotOf(topic))
-	en.Later(func() {
-		what := "a damaged message was skipped"
-		if bad.misplaced {
-			what = "the queue index points to the wrong record and is being repaired from the log"
-			if bad.pending {
-				what = "a message cannot be read now, and is delivered later"
-			}
-			if !bad.inCheckpoint {
-				en.Mender.Wrong(topic, bad.queue)
-			}
-		}
-		en.Logger.Error(what, "topic", name, "queue", bad.queue, "offset", bad.offset,
-			"position", bad.position, "group", group, "why", bad.why)
-	})
+}
+
+// reportSkipped counts and logs a lost message. It needs the lock.
+func (en *encoder) reportSkipped(w *Pop, row *undeliverableRow) {
+	en.Stats.Unreadable.Add(1)
+	var topic string
+	if slot, ok := en.State.Topics.WithID(w.topic); ok {
+		topic = en.State.Topics.Name(slot)
+	}
+	args := []any{"topic", topic, "queue", row.queue, "offset", row.offset, "position", row.position, "group", w.group, "why", row.why.Error()}
+	en.Later(func() { en.Logger.Error("a damaged message was skipped", args...) })
 }
 
 // Abandon releases what was granted to a pop whose client has disconnected before the answer. It takes the lock.
 func (ld *Leader) Abandon(w *Pop) {
+	if w.unsent != nil {
+		ld.Hold(func(*journal.Tx) { ld.unsent.remove(w) })
+	}
 	// A pull is granted nothing. A pop with a sequence is repeated, or the next one releases its leases.
 	if w.Status != protocol.OK || w.pull.on || w.sequence != 0 {
 		return
@@ -278,36 +253,27 @@ func (ld *Leader) Abandon(w *Pop) {
 	})
 }
 
-// misplacedPause delays the answer to a PULL that has met a wrong index entry.
-const misplacedPause = 100 * time.Millisecond
+// unreadablePause delays the answer to a PULL that has met a message that cannot be read now.
+const unreadablePause = 100 * time.Millisecond
 
-// skipUnreadable removes unreadable messages from the answer to a PULL. A message with a wrong index entry is not
-// skipped: the answer ends before it, and the index is repaired. It takes the lock.
+// skipUnreadable removes lost and deleted messages from the answer to a PULL. The answer ends before a message that may
+// be readable later. It takes the lock.
 func (en *encoder) skipUnreadable(w *Pop, bad []undeliverableRow) {
 	en.Lock()
 	defer en.Unlock()
 	for i := range bad {
 		b := &bad[i]
-		if b.gone && en.findCopy(w, b) {
-			continue
-		}
-		if b.misplaced && !b.gone && !en.Mender.Lost(w.topic, b.queue, b.offset) {
-			en.Mender.Wrong(w.topic, b.queue)
+		if errors.Is(b.why, stored.ErrLater) {
 			w.result.drop(func(r *popRow) bool { return r.offset >= b.offset })
 			w.pull.offset = b.offset
-			en.Later(func() { time.Sleep(misplacedPause) }) // an immediate retry would meet the same entry
+			en.Later(func() { time.Sleep(unreadablePause) }) // an immediate retry would fail too
 			break
 		}
 		w.result.drop(func(r *popRow) bool { return r.offset == b.offset })
-		if b.gone {
-			continue
+		if !errors.Is(b.why, stored.ErrGone) {
+			w.pull.damaged++
+			en.reportSkipped(w, b)
 		}
-		w.pull.damaged++
-		en.Stats.Unreadable.Add(1)
-		en.Later(func() {
-			en.Logger.Error("a damaged message was skipped", "topic", w.topic, "queue", b.queue,
-				"offset", b.offset, "position", b.position, "group", w.group, "why", b.why)
-		})
 	}
 	if len(w.result.rows) == 0 {
 		w.Status = protocol.Empty

@@ -2,11 +2,12 @@ package node
 
 import (
 	"errors"
+	"fmt"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
-	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/reindex"
 	"github.com/leasemq/leasemq/state"
@@ -34,37 +35,31 @@ func (rd *Reader) VisibleMs(record []byte, flags uint32) int64 {
 // ReadVisibleMs reads from the log when a message became visible, by the delay clock. ok is false if the message is
 // gone or unreadable. It must be called without the lock.
 func (rd *Reader) ReadVisibleMs(m *WaitingMessage) (ms int64, ok bool) {
-	if !m.Entry.Written() {
-		var one [1]consumequeue.Entry
-		if n, err := rd.Index.Read(m.Topic, m.Queue, m.Offset, one[:]); err != nil || n == 0 {
-			return 0, false
-		}
-		m.Entry = one[0]
-	}
-	var room [state.VisibleBytes]byte
-	head := room[:min(int(m.Entry.Size), len(room))]
-	if rd.Ctx.Err() != nil || len(head) < codec.HeaderBytes || rd.Log.ReadAt(head, m.Entry.Position) != nil {
+	if rd.Ctx.Err() != nil {
 		return 0, false
 	}
-	if h := codec.ParseHeader(head); h.Position != m.Entry.Position {
+	head, err := rd.Messages.Head(m.MessageName, m.Entry, state.VisibleBytes)
+	if err != nil {
 		return 0, false
 	}
-	return rd.VisibleMs(room[:], m.Entry.Flags), true
+	return head.VisibleMs(rd.Delay.AheadMs()), true
 }
-
-// ErrIndexLost means that the index entry of a message is missing or wrong.
-var ErrIndexLost = UnreadableNow(errors.New("the queue index has lost the entry and is being repaired from the log"))
 
 // UnreadableNow returns the refusal for a failed read that may succeed later.
 func UnreadableNow(err error) error {
 	return &protocol.TemporaryError{RequestError: protocol.RequestError{Status: protocol.Unreadable, Message: err.Error()}}
 }
 
+// Unreadable is UnreadableAt with the queue and the offset as the place.
+func Unreadable(m state.MessageName, err error) error {
+	return UnreadableAt(fmt.Sprintf("queue %d, offset %d", m.Queue, m.Offset), m.Offset, err)
+}
+
 // UnreadableAt returns the refusal for a message that cannot be read. place names the message for the user.
 func UnreadableAt(place string, offset uint64, err error) error {
 	_, why := protocol.Refusal(err)
 	refusal := protocol.RequestError{Status: protocol.Unreadable, Message: place + ": " + why.Message, Detail: offset}
-	if why.Reason == protocol.ReasonTemporary || errors.Is(err, mmaplog.ErrRestorePending) {
+	if why.Reason == protocol.ReasonTemporary || errors.Is(err, stored.ErrLater) {
 		return &protocol.TemporaryError{RequestError: refusal}
 	}
 	return &refusal

@@ -1,11 +1,13 @@
 package node
 
 import (
+	"cmp"
 	"errors"
 
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/scheduler"
@@ -60,14 +62,20 @@ type FoundMessage struct {
 // lock.
 func (rd *Reader) findBriefly(l *Lookup) (done bool) {
 	if l.Found.State == protocol.MessageQueued {
-		// If retention has just moved the message, or its index entry is lost, the search continues by its id.
-		if found, err := rd.findAt(l.Found); !errors.Is(err, mmaplog.ErrRemoved) && !errors.Is(err, ErrIndexLost) {
-			if l.Found, l.Err = found, err; err == nil && found.State == protocol.MessageUnknown {
-				// The queue no longer has the message. Its record may still be there, and tell where it was.
-				if found, _, _ := rd.findAtOrigin(l.ID); found.Trimmed {
-					l.Found = found
-				}
+		switch head, err := rd.Messages.Head(l.Found.MessageName, consumequeue.Entry{}, 0); {
+		case err == nil:
+			l.Found.tagHash, l.Found.BornMs, l.Err = head.Entry.TagHash, head.Header.Born(), nil
+			return true
+		case errors.Is(err, stored.ErrGone): // its record may still be there, and tell where it was
+			if l.Found, _, _ = rd.findAtOrigin(l.ID); !l.Found.Trimmed {
+				l.Found = FoundMessage{}
 			}
+			l.Err = nil
+			return true
+		case stored.AwaitsRepair(err): // its id may still lead to its record
+			l.skipped = err
+		default:
+			l.Err = err
 			return true
 		}
 	}
@@ -85,7 +93,9 @@ func (rd *Reader) findBriefly(l *Lookup) (done bool) {
 	if errors.Is(err, mmaplog.ErrRemoved) { // retention may just have copied the message
 		return false
 	}
-	l.Found, l.Err = found, err
+	if l.Found, l.Err = found, err; err == nil && found.State == protocol.MessageUnknown {
+		l.Err = l.skipped
+	}
 	return true
 }
 
@@ -103,7 +113,8 @@ func (rd *Reader) findAtOrigin(id codec.MessageID) (found FoundMessage, delayed 
 	if position%codec.Align != 0 || position >= end || end-position < codec.HeaderBytes+codec.MessageAssignedBytes {
 		return found, false, nil
 	}
-	if err := rd.Log.ReadAt(raw[:min(uint64(len(raw)), end-position)], position); err != nil {
+	head := raw[:min(uint64(len(raw)), end-position, rd.Log.SegmentEnd(position)-position)]
+	if err := rd.Messages.HeadAt(head, position); err != nil {
 		return found, false, err
 	}
 	h := codec.ParseHeader(raw[:])
@@ -152,25 +163,26 @@ func (rd *Reader) foundDelayed(q *scheduler.Query) (found FoundMessage, err erro
 }
 
 // confirm returns m with the state MessageQueued if the queue index has it at a log position. If the topic's limits
-// removed the message while it was leased, its copy is checked instead. A lost entry refutes nothing, and a producer
+// removed the message while it was leased, its copy is checked instead. A lost or wrong entry refutes nothing, and a producer
 // cannot foresee it, so the record counts until the entry is repaired.
 func (rd *Reader) confirm(m FoundMessage, id codec.MessageID, position uint64) (FoundMessage, error) {
 	var entry [1]consumequeue.Entry
 	n, err := rd.Index.Read(m.Topic, m.Queue, m.Offset, entry[:])
 	if _, removed := errors.AsType[*consumequeue.RemovedError](err); removed {
-		at, copied := rd.CopyOf(m.Topic, m.Queue, m.Offset)
-		var raw [codec.HeaderBytes + codec.MessageAssignedBytes]byte
-		if copied {
-			if err := rd.Log.ReadAt(raw[:], at.Position); err != nil {
-				return FoundMessage{}, err
-			}
+		head, err := rd.Messages.Head(m.MessageName, consumequeue.Entry{}, 0)
+		if err != nil && !errors.Is(err, stored.ErrGone) {
+			return FoundMessage{}, err
 		}
-		if !copied || codec.ParseMessagePlace(raw[codec.HeaderBytes:]).ID != id {
+		if err != nil || head.ID() != id {
 			m.Trimmed = true
 			return m, nil
 		}
-	} else if n != 1 || entry[0].Written() && entry[0].Position != position {
+	} else if n != 1 {
 		return FoundMessage{}, err
+	} else if entry[0].Written() && entry[0].Position != position { // either the id is forged or the entry is wrong
+		if _, err := rd.Messages.Head(m.MessageName, entry[0], 0); !stored.AwaitsRepair(err) {
+			return FoundMessage{}, nil
+		}
 	}
 	m.State = protocol.MessageQueued
 	return m, nil
@@ -178,30 +190,6 @@ func (rd *Reader) confirm(m FoundMessage, id codec.MessageID, position uint64) (
 
 // copiesPage is how many copies one hold of the lock looks up.
 const copiesPage = 1000
-
-// findAt completes found, whose queue and offset are known.
-func (rd *Reader) findAt(found FoundMessage) (FoundMessage, error) {
-	var one [1]consumequeue.Entry
-	n, err := rd.Index.Read(found.Topic, found.Queue, found.Offset, one[:])
-	entry, copied := rd.CopyOf(found.Topic, found.Queue, found.Offset) // second, because retention copies before it trims
-	if !copied {
-		if _, removed := errors.AsType[*consumequeue.RemovedError](err); removed || err == nil && n == 0 {
-			return FoundMessage{}, nil
-		}
-		if err != nil {
-			return found, err
-		}
-		if entry = one[0]; !entry.Written() {
-			return found, ErrIndexLost
-		}
-	}
-	h, err := rd.Log.ReadHeader(entry.Position)
-	if err != nil {
-		return found, err
-	}
-	found.State, found.tagHash, found.BornMs = protocol.MessageQueued, entry.TagHash, h.Born()
-	return found, nil
-}
 
 // findAmongCopies searches the copies that retention has made, and returns the lookups that it has not answered.
 func (rd *Reader) findAmongCopies(lookups []*Lookup) (rest []*Lookup) {
@@ -246,7 +234,7 @@ func (rd *Reader) findAmongCopies(lookups []*Lookup) (rest []*Lookup) {
 	}
 	for _, same := range open {
 		for _, l := range same {
-			l.skipped = skipped
+			l.skipped = cmp.Or(skipped, l.skipped)
 		}
 		rest = append(rest, same...)
 	}

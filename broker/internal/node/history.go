@@ -7,6 +7,7 @@ import (
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/history"
+	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
@@ -83,64 +84,33 @@ func (rd *Reader) describe(reader *history.Reader, x *MessageRow, body bool) (d 
 	return d, ok, err
 }
 
-// describeMessage reads the record of a message, or only its head unless body is set. ok is false if it is gone.
+// describeMessage reads the record of a message, or only its head unless body is set. ok is false if it is gone. Without
+// its body, a lost message is described as far as the state knows it, so that it does not hide the others of its list.
 func (rd *Reader) describeMessage(d *protocol.DeadLetter, x *MessageRow, body bool) (ok bool, err error) {
-	for range 3 {
-		if !x.Copied {
-			var one [1]consumequeue.Entry
-			n, err := rd.Index.Read(x.Name.Topic, x.Name.Queue, x.Offset, one[:])
-			if _, removed := errors.AsType[*consumequeue.RemovedError](err); !removed && err != nil {
-				return false, err
-			} else if !removed && n == 1 && !one[0].Written() {
-				return false, ErrIndexLost
-			} else if !removed && n == 1 && one[0].Position >= rd.Log.First() {
-				x.Entry = one[0]
-			} else if x.Entry, x.Copied = rd.CopyOf(x.Name.Topic, x.Name.Queue, x.Offset); !x.Copied {
-				return false, nil
-			}
-		}
-		size := int(x.Entry.Size)
-		if !body {
-			size = min(size, codec.HeaderBytes+codec.DelayedAssignedBytes+codec.MaxKeysBytes)
-		}
-		record := make([]byte, size)
-		read := rd.Log.ReadAt
-		if size == int(x.Entry.Size) {
-			read = rd.Log.ReadWhole
-		}
-		switch err = read(record, x.Entry.Position); {
-		case errors.Is(err, mmaplog.ErrRemoved):
-			x.Copied = false
-			continue
-		case err != nil:
-			return false, err
-		}
-		h := codec.ParseHeader(record)
-		if h.Position != x.Entry.Position || !state.IsRecordOf(record, h.Type, x.Name, x.Entry.Flags) {
-			return false, ErrIndexLost
-		}
-		assigned := h.Type.AssignedBytes()
-		key, _ := codec.Keys(record[codec.HeaderBytes+assigned:])
-		x.Tag = string(codec.Tag(record[codec.HeaderBytes+assigned:]))
-		d.Key, d.Bytes, d.BornMs = string(key), h.Length, uint64(rd.Delay.ShownMs(h.Born()))
-		if h.Type == codec.TypeDelayed {
-			d.MessageID = codec.ParseDelayedPlace(record[codec.HeaderBytes:]).ID
-		} else {
-			d.MessageID = codec.ParseMessagePlace(record[codec.HeaderBytes:]).ID
-		}
-		if body {
-			if _, _, _, err := codec.ReadRecord(record); err != nil {
-				return false, err
-			}
-			if x.Entry.Flags&delay.QueueEntryFlag != 0 {
-				record = record[codec.Delivered(record, x.Offset):]
-			}
-			rd.ShowWallTime(record)
-			d.Record = record
-		}
-		return true, nil
+	var m stored.Message
+	if body {
+		m, err = rd.Messages.Record(x.Name, x.Entry)
+	} else {
+		m, err = rd.Messages.Head(x.Name, x.Entry, codec.HeaderBytes+codec.DelayedAssignedBytes+codec.MaxKeysBytes)
 	}
-	return false, err
+	switch {
+	case errors.Is(err, stored.ErrGone):
+		return false, nil
+	case errors.Is(err, stored.ErrLost) && !body:
+		return true, nil
+	case err != nil:
+		return false, err
+	}
+	key, _ := codec.Keys(m.Payload())
+	x.Entry, x.Tag = m.Entry, string(codec.Tag(m.Payload()))
+	d.MessageID, d.Key, d.Bytes, d.BornMs = m.ID(), string(key), m.Header.Length, uint64(rd.Delay.ShownMs(m.Header.Born()))
+	if body {
+		if d.Record = m.Raw; m.Entry.Flags&delay.QueueEntryFlag != 0 {
+			d.Record = m.Raw[codec.Delivered(m.Raw, x.Offset):]
+		}
+		rd.ShowWallTime(d.Record)
+	}
+	return true, nil
 }
 
 // Describer returns a function that reads the details of a message, with its body if bodies is set. ok is false if the

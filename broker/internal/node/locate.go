@@ -8,6 +8,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/dedup"
+	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/scheduler"
@@ -39,7 +40,7 @@ type Lookup struct {
 	Err   error
 
 	scanned func()
-	skipped error // the failure to read a copy that may be the message's
+	skipped error // the failure to read a record that may be the message's
 }
 
 // scanQueue holds the lookups that wait for the next scan of the copies and the delayed messages. One scan serves all
@@ -100,11 +101,13 @@ func (rd *Reader) search(lookups []*Lookup, find func()) {
 			case panicked != nil:
 				l.Err = errors.New("the search has failed")
 				l.Client.Abort(panicked)
+			case errors.Is(l.Err, stored.ErrLost):
+				l.Err = &protocol.RequestError{Status: protocol.Unreadable, Message: l.Err.Error()}
 			case errors.Is(l.Err, mmaplog.ErrRemoved): // the segment was deleted during the search
 				l.Found, l.Err = FoundMessage{}, nil
 			case errors.Is(l.Err, scheduler.ErrSearchLimit):
 				l.Err = &protocol.RequestError{Status: protocol.LimitExceeded, Message: l.Err.Error()}
-			case l.Err != nil && !errors.Is(l.Err, ErrIndexLost): // a read has failed
+			case l.Err != nil: // a read has failed
 				l.Err = UnreadableNow(l.Err)
 			}
 		}

@@ -29,6 +29,7 @@ import (
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/internal/admin/actionlog"
 	"github.com/leasemq/leasemq/internal/storage/diskwatch"
+	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -67,7 +68,6 @@ type Reader struct {
 		Appended() uint64
 		SegmentEnd(position uint64) uint64
 		ReadAt(dst []byte, position uint64) error
-		ReadWhole(dst []byte, position uint64) error
 		ReadHeader(position uint64) (codec.Header, error)
 	}
 	Index interface {
@@ -80,7 +80,8 @@ type Reader struct {
 		Read(ctx context.Context, topic uint32, ref protocol.DelayRef) ([]byte, error)
 		Lateness() (bounds []int64, counts []uint64, sum int64)
 	}
-	Actions *actionlog.Log
+	Messages *stored.Reader
+	Actions  *actionlog.Log
 
 	Stats    stats.Counters
 	Measures *stats.Leases
@@ -117,8 +118,6 @@ type Node struct {
 	HasFailed   atomic.Bool               // see Fail
 	Reindexed   bool                      // Open has rebuilt the queue index
 
-	// PopReads watches the reads of messages that are already leased.
-	PopReads   diskwatch.Watch
 	indexReads diskwatch.Watch
 
 	indexWasAbsent bool // as after a restore, or after a copy from another node

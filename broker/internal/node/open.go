@@ -17,6 +17,7 @@ import (
 	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/internal/admin/actionlog"
 	"github.com/leasemq/leasemq/internal/cluster/quorum"
+	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/lease"
@@ -120,6 +121,9 @@ func (nd *Node) recoverState() (err error) {
 		Journal: nd.Journal, Index: nd.Index, Logger: nd.Logger, Visible: nd.visibleRange, Mended: nd.onRepaired, Fail: nd.Fail,
 		Copied: func(m state.MessageName) (consumequeue.Entry, bool) { return nd.CopyOf(m.Topic, m.Queue, m.Offset) },
 		Sync:   func() { nd.Hold(func(*journal.Tx) {}) },
+	})
+	nd.Messages = stored.NewReader(stored.Options{
+		Journal: nd.Journal, Index: nd.Index, Mender: nd.Mender, Hold: nd.Hold, Logger: nd.Logger, Clock: nd.Clock,
 	})
 	if err := nd.Delays.FinishReplay(nd.Ctx, found.From); err != nil {
 		return err

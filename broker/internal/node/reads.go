@@ -2,18 +2,9 @@ package node
 
 import (
 	"os"
-	"time"
 
 	"github.com/leasemq/leasemq/internal/storage/diskwatch"
-	"github.com/leasemq/leasemq/journal"
 )
-
-// ReadIsLate reports whether a read must stop the lease clock. Reads of the index do not count, because a pop needs them
-// before its grant.
-func (nd *Node) ReadIsLate() bool {
-	waited, _ := nd.PopReads.Look()
-	return waited > journal.MaxStepMs*time.Millisecond
-}
 
 // readIndex is consumequeue.Options.ReadAt.
 func (nd *Node) readIndex(f *os.File, b []byte, off int64) (int, error) {
@@ -28,4 +19,4 @@ func (nd *Node) readIndex(f *os.File, b []byte, off int64) (int, error) {
 }
 
 // Reads implements quorum.Store.
-func (f *follower) Reads() (pops, index *diskwatch.Watch) { return &f.PopReads, &f.indexReads }
+func (f *follower) Reads() (pops, index *diskwatch.Watch) { return &f.Messages.Reads, &f.indexReads }

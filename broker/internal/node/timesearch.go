@@ -1,12 +1,13 @@
 package node
 
 import (
-	"fmt"
+	"errors"
 	"slices"
 	"sort"
 
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
+	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/state"
@@ -17,22 +18,22 @@ import (
 
 // SearchTime returns, for each queue of a topic, the offset of the first message that became visible at ms or later. It
 // reads the log and must be called without the lock. The result is invalid if Ctx has ended. The request must be refused
-// with the error if the result depends on an index entry that awaits its repair.
+// with the error if the result depends on a message that cannot be read now.
 func (rd *Reader) SearchTime(topic uint32, spans []QueueSpan, ms int64) ([]uint64, error) {
 	starts := make([]uint64, len(spans))
 	for q, span := range spans {
-		var lostEntry bool
-		if starts[q], lostEntry = rd.searchQueue(topic, uint16(q), span, ms); lostEntry {
-			return nil, UnreadableAt(fmt.Sprintf("queue %d, offset %d", q, starts[q]), starts[q], ErrIndexLost)
+		var err error
+		if starts[q], err = rd.searchQueue(topic, uint16(q), span, ms); err != nil {
+			return nil, Unreadable(state.MessageName{Queue: uint16(q), Offset: starts[q]}, err)
 		}
 	}
 	return starts, nil
 }
 
 // searchQueue narrows the range by segments, then by messages without a delay, and then reads each remaining delayed
-// message. A message whose time is unknown is included rather than skipped. lostEntry says that the time of the message
-// at first is unknown only until the index is repaired.
-func (rd *Reader) searchQueue(topic uint32, q uint16, span QueueSpan, ms int64) (first uint64, lostEntry bool) {
+// message. A message whose time is unknown is included rather than skipped. later is set if the message at first
+// cannot be read now.
+func (rd *Reader) searchQueue(topic uint32, q uint16, span QueueSpan, ms int64) (first uint64, later error) {
 	// All messages before first are too old.
 	first = span.Begin + uint64(sort.Search(int(span.Next-span.Begin), func(i int) bool {
 		return !rd.segmentEndedBefore(topic, q, span.Begin+uint64(i), ms)
@@ -50,25 +51,17 @@ func (rd *Reader) searchQueue(topic uint32, q uint16, span QueueSpan, ms int64) 
 		}
 	}
 	for at := first; at < end && rd.Ctx.Err() == nil; at++ {
-		name := state.MessageName{Topic: topic, Queue: q, Offset: at}
-		lost := at == first && rd.awaitsRepair(name) // checked first, because the repair may end at any time
-		switch visibleMs, known := rd.visibleSince(name); {
-		case known && visibleMs >= ms:
-			return first, lostEntry
-		case known:
-			first, lostEntry = at+1, false
-		case lost:
-			lostEntry = true
+		head, err := rd.Messages.Head(state.MessageName{Topic: topic, Queue: q, Offset: at}, consumequeue.Entry{}, state.VisibleBytes)
+		switch {
+		case err == nil && head.VisibleMs(rd.Delay.AheadMs()) >= ms:
+			return first, later
+		case err == nil:
+			first, later = at+1, nil
+		case at == first && errors.Is(err, stored.ErrLater):
+			later = err
 		}
 	}
-	return first, lostEntry
-}
-
-// awaitsRepair reports whether the index entry of a message is lost, and no repair has yet failed to find the record.
-func (rd *Reader) awaitsRepair(m state.MessageName) bool {
-	var one [1]consumequeue.Entry
-	n, err := rd.Index.Read(m.Topic, m.Queue, m.Offset, one[:])
-	return err == nil && n == 1 && !one[0].Written() && !rd.node.Mender.Lost(m.Topic, m.Queue, m.Offset)
+	return first, later
 }
 
 // segmentEndedBefore reports whether a message got its offset in a segment that is known to have ended before ms.
@@ -146,14 +139,7 @@ func (rd *Reader) someUnsettled(subID uint32, q uint16, from, end uint64) (offse
 	return offsets
 }
 
-// visibleSince is ReadVisibleMs with a fallback to the message's copy.
+// visibleSince is ReadVisibleMs for a message whose index entry is not known.
 func (rd *Reader) visibleSince(name state.MessageName) (ms int64, ok bool) {
-	m := WaitingMessage{MessageName: name}
-	if ms, ok = rd.ReadVisibleMs(&m); ok {
-		return ms, true
-	}
-	if m.Entry, ok = rd.CopyOf(name.Topic, name.Queue, name.Offset); !ok {
-		return 0, false
-	}
-	return rd.ReadVisibleMs(&m)
+	return rd.ReadVisibleMs(&WaitingMessage{MessageName: name})
 }

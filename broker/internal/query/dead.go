@@ -88,7 +88,9 @@ func (p *pageReader) appendTag(tags []string, x *node.MessageRow) []string {
 
 // read returns the details of a message, without those that the user may not see. ok is false if it is gone.
 func (p *pageReader) read(x *node.MessageRow) (letter protocol.DeadLetter, ok bool, err error) {
-	letter, ok, err = p.describe(x)
+	if letter, ok, err = p.describe(x); err != nil {
+		err = node.Unreadable(x.Name, err)
+	}
 	if !request.MaySee(p.user, protocol.NamesOfTopics, x.Topic) {
 		letter.Key, x.Tag, letter.Error = "", "", hiddenError(x.Topic)
 	}

@@ -1,10 +1,13 @@
 package query
 
 import (
+	"errors"
 	"math"
 
+	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/scheduler"
 )
@@ -46,7 +49,9 @@ func (qs *Queries) peekDelayed(o *request.Request, r *protocol.PeekDelayedReques
 	topic, ref := qs.State.Topics.At(slot).ID, protocol.DelayRef{Handle: r.Handle, MessageID: r.MessageID}
 	read := func() (protocol.Body, error) {
 		record, err := qs.Delays.Read(qs.Ctx, topic, ref)
-		if err != nil {
+		if errors.Is(err, mmaplog.ErrRestorePending) {
+			return nil, node.UnreadableNow(err)
+		} else if err != nil {
 			return nil, err
 		}
 		if record == nil {

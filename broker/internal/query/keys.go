@@ -12,6 +12,7 @@ import (
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/state"
 )
 
 const (
@@ -135,23 +136,9 @@ func (qs *Queries) readKey(k *waitingKey) string {
 	if k.topic == 0 {
 		return ""
 	}
-	if !k.entry.Written() {
-		var one [1]consumequeue.Entry
-		if n, err := qs.Index.Read(k.topic, k.Queue, k.Offset, one[:]); err != nil || n == 0 {
-			return ""
-		}
-		k.entry = one[0]
-	}
-	if uint64(k.entry.Size) > qs.Journal.SegmentBytes() || !qs.IsValidEntry(k.entry) {
-		return ""
-	}
-	record := make([]byte, k.entry.Size)
-	if qs.Log.ReadAt(record, k.entry.Position) != nil {
-		return ""
-	}
-	h, _, payload, err := codec.ReadRecord(record)
+	m, err := qs.Messages.Record(state.MessageName{Topic: k.topic, Queue: k.Queue, Offset: k.Offset}, k.entry)
 	var v codec.View
-	if err != nil || h.Position != k.entry.Position || v.Parse(payload) != nil {
+	if err != nil || v.Parse(m.Payload()) != nil {
 		return ""
 	}
 	return string(v.OrderKey)

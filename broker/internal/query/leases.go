@@ -39,7 +39,7 @@ func (qs *Queries) listLeases(o *request.Request, r *protocol.ListLeasesRequest)
 		for i := range rows {
 			letter, ok, err := describe(&rows[i])
 			if err != nil {
-				return nil, err
+				return nil, node.Unreadable(rows[i].Name, err)
 			}
 			if !ok { // it was settled and deleted meanwhile
 				continue

@@ -9,6 +9,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
+	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -179,18 +180,18 @@ func (p *openPage) indexEntry(x *openRow) (entry consumequeue.Entry, ok bool, er
 	m := x.Name
 	if m.Queue != p.blockQueue || m.Offset < p.blockFirst || m.Offset-p.blockFirst >= uint64(len(p.block)) {
 		p.block = slices.Grow(p.block[:0], consumequeue.BlockEntries)[:consumequeue.BlockEntries]
-		n, err := p.qs.Index.Read(m.Topic, m.Queue, m.Offset, p.block)
+		n, _ := p.qs.Index.Read(m.Topic, m.Queue, m.Offset, p.block) // Messages.Entry deals with a failure
 		p.block, p.blockQueue, p.blockFirst = p.block[:n], m.Queue, m.Offset
-		if _, removed := errors.AsType[*consumequeue.RemovedError](err); err != nil && !removed {
-			return entry, false, err
-		}
-		if n == 0 {
-			entry, ok = p.qs.CopyOf(m.Topic, m.Queue, m.Offset)
-			return entry, ok, nil
-		}
 	}
-	if entry = p.block[m.Offset-p.blockFirst]; !entry.Written() {
-		return entry, false, node.ErrIndexLost
+	if len(p.block) > 0 {
+		entry = p.block[m.Offset-p.blockFirst]
+	}
+	if !entry.Written() {
+		if entry, err = p.qs.Messages.Entry(m, entry); errors.Is(err, stored.ErrGone) || errors.Is(err, stored.ErrLost) {
+			return entry, false, nil
+		} else if err != nil {
+			return entry, false, node.Unreadable(m, err)
+		}
 	}
 	return entry, true, nil
 }

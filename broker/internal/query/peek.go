@@ -9,7 +9,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
-	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/state"
 )
@@ -55,7 +55,7 @@ func (qs *Queries) readPeek(topic uint32, q uint16, offset, begin, visible uint6
 			continue
 		}
 		if err != nil {
-			return nil, err
+			return nil, node.UnreadableNow(err)
 		}
 		more = n > 0
 		if a.Records == nil {
@@ -87,43 +87,25 @@ func answerBytes(entries []consumequeue.Entry, maxBytes int) (n int) {
 
 // peekOne adds a message to the answer of a PEEK, unless it was deleted. more is false if the answer is full.
 func (qs *Queries) peekOne(a *protocol.PeekAnswer, topic uint32, q uint16, offset uint64, entry consumequeue.Entry, maxBytes int) (more bool, err error) {
-	if !qs.IsValidEntry(entry) {
-		return false, node.ErrIndexLost
+	name, at := state.MessageName{Topic: topic, Queue: q, Offset: offset}, len(a.Records)
+	isFull := func(entry consumequeue.Entry) bool {
+		return len(a.Rows) > 0 && at+codec.Padded(int(entry.Size)) > maxBytes
 	}
-	m := state.MessageName{Topic: topic, Queue: q, Offset: offset}
-	if entry.Position < qs.Log.First() {
-		at, copied := qs.CopyOf(topic, q, offset)
-		if copied {
-			entry = at
-		} else if state.WasDelayed(entry, m) {
-			return true, nil
-		}
-	}
-	size, at := codec.Padded(int(entry.Size)), len(a.Records)
-	if len(a.Rows) > 0 && at+size > maxBytes {
+	if isFull(entry) {
 		return false, nil
 	}
-	a.Records = append(a.Records, make([]byte, size)...)
-	err = qs.Log.ReadWhole(a.Records[at:], entry.Position)
-	if errors.Is(err, mmaplog.ErrRemoved) { // the segment was deleted just now
-		a.Records = a.Records[:at]
-		if _, copied := qs.CopyOf(topic, q, offset); copied || state.WasDelayed(entry, m) {
-			return qs.peekOne(a, topic, q, offset, entry, maxBytes)
+	m, err := qs.Messages.Record(name, entry)
+	switch {
+	case errors.Is(err, stored.ErrGone):
+		if !state.WasDelayed(entry, name) { // retention has just moved the beginning of the queue
+			a.Begin = offset + 1
 		}
-		a.Begin = offset + 1
 		return true, nil
-	}
-	if err != nil {
+	case err != nil || isFull(m.Entry):
 		return false, err
 	}
-	record := a.Records[at : at+int(entry.Size)]
-	h, _, _, err := codec.ReadRecord(record)
-	if err != nil {
-		return false, err
-	}
-	if h.Position != entry.Position || !state.IsRecordOf(record, h.Type, m, entry.Flags) {
-		return false, errors.New("the index names another record")
-	}
+	entry = m.Entry
+	a.Records = append(append(a.Records, m.Raw...), make([]byte, codec.Padded(len(m.Raw))-len(m.Raw))...)
 	skip := 0
 	if entry.Flags&delay.QueueEntryFlag != 0 {
 		skip = codec.Delivered(a.Records[at:], offset)

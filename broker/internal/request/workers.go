@@ -11,6 +11,7 @@ type Workers struct {
 	mu      sync.Mutex
 	more    sync.Cond
 	queue   []task
+	lanes   map[uint32]*lane
 	Stopped bool
 	done    sync.WaitGroup
 	pending atomic.Int64
@@ -20,23 +21,62 @@ type Workers struct {
 type task struct {
 	client Client
 	do     func()
+	lane   uint32 // 0 for none
+}
+
+// laneWorkers is how many workers the tasks of one lane may occupy.
+const laneWorkers = 2
+
+// lane holds the tasks that wait because their lane occupies laneWorkers already.
+type lane struct {
+	admitted int // queued or running
+	waiting  []task
 }
 
 // Start starts n workers. A worker that panics disconnects the client of its task, and goes on.
 func (w *Workers) Start(n int) {
-	w.more.L = &w.mu
+	w.more.L, w.lanes = &w.mu, map[uint32]*lane{}
 	for range n {
 		w.done.Go(w.run)
 	}
 }
 
 // Add queues do as work for a request of c.
-func (w *Workers) Add(c Client, do func()) {
+func (w *Workers) Add(c Client, do func()) { w.AddInLane(0, c, do) }
+
+// AddInLane is Add for work that may be slow or hang together with all other work of its lane, such as the reads of one
+// group. The remaining workers stay free for other lanes. Lane 0 has no limit.
+func (w *Workers) AddInLane(id uint32, c Client, do func()) {
 	w.pending.Add(1)
 	w.mu.Lock()
-	w.queue = append(w.queue, task{c, do})
-	w.mu.Unlock()
+	defer w.mu.Unlock()
+	t := task{c, do, id}
+	if id != 0 {
+		l := w.lanes[id]
+		if l == nil {
+			l = &lane{}
+			w.lanes[id] = l
+		}
+		if l.admitted == laneWorkers {
+			l.waiting = append(l.waiting, t)
+			return
+		}
+		l.admitted++
+	}
+	w.queue = append(w.queue, t)
 	w.more.Signal()
+}
+
+// leaveLane admits the next task of a lane after one has ended. The calling worker then looks at the queue.
+func (w *Workers) leaveLane(id uint32) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if l := w.lanes[id]; len(l.waiting) > 0 {
+		w.queue = append(w.queue, l.waiting[0])
+		l.waiting[0], l.waiting = task{}, l.waiting[1:]
+	} else if l.admitted--; l.admitted == 0 {
+		delete(w.lanes, id)
+	}
 }
 
 func (w *Workers) run() {
@@ -52,7 +92,9 @@ func (w *Workers) run() {
 		t := w.queue[0]
 		w.queue[0], w.queue = task{}, w.queue[1:] // let the garbage collector free the task
 		w.mu.Unlock()
-		w.do(t)
+		if w.do(t); t.lane != 0 {
+			w.leaveLane(t.lane)
+		}
 		w.pending.Add(-1)
 	}
 }

@@ -45,7 +45,7 @@ type Cleaner struct {
 func New(nd *node.Node, b *backups.Backups, retained func(queues []codec.QueueBegin, lost uint64)) *Cleaner {
 	return &Cleaner{Node: nd, backups: b, Retention: retention.New(retention.Options{
 		Policy: *nd.Policy.Load(), MostKept: min(maxKeptMessages, nd.Limits.Unsettled/8), Context: nd.Ctx,
-		Journal: nd.Journal, Clock: nd.Clock, Index: nd.Index, Mender: nd.Mender, Delayed: nd.Delays,
+		Journal: nd.Journal, Clock: nd.Clock, Index: nd.Index, Mender: nd.Mender, Delayed: nd.Delays, Messages: nd.Messages,
 		Logger: nd.Logger, Hold: nd.Hold, Failed: nd.HasFailed.Load, Retained: retained, DiskRoom: nd.CopyRoom,
 	})}
 }

@@ -14,9 +14,9 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/dedup"
+	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/lease"
-	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/state"
 )
@@ -86,7 +86,7 @@ func (d *Copier) copyDead(rows []node.MessageRow, group string, wanted func() bo
 	describe := d.Describer(true)
 	for i := range rows {
 		letter, ok, err := describe(&rows[i])
-		if errors.Is(err, mmaplog.ErrRestorePending) {
+		if errors.Is(err, stored.ErrLater) {
 			return false // a later pass retries
 		}
 		var m *send.Message

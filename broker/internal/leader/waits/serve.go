@@ -156,7 +156,7 @@ func (ws *Waits) complete(w *wait, d *draft) error {
 		}
 		err = fmt.Errorf("the job is done, but its result at position %d cannot be read: %w", d.result.Position, err)
 		if errors.Is(err, mmaplog.ErrRestorePending) {
-			return node.UnreadableNow(err)
+			return node.UnreadableNow(ws.Messages.Later(err, "topic", d.Topic, "position", d.result.Position))
 		}
 		return err
 	}

@@ -1,0 +1,158 @@
+package broker
+
+import (
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/internal/testing/logtest"
+	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// hangingRead is a broker whose read of the job "job" hangs until resume is called. The group g has leases of 2 s, and
+// its first expiry or session loss makes a job dead.
+type hangingRead struct {
+	*rig
+	consumer *worker
+	pop      *protocol.PopRequest
+	request  uint64
+	resume   func()
+}
+
+func newHangingRead(t *testing.T, rules protocol.GroupRules) *hangingRead {
+	r, disk := newSickRig(t, nil)
+	c := r.dial()
+	rules.InvisibleMs, rules.MaxExpiries, rules.MaxSessionLosses = 2000, 1, 1
+	c.createGroup("g", rules)
+	c.createTopic("jobs", 1)
+	position := uint64(positionOf(c.sendBodies("jobs", "job")[0]))
+	c.sendBodies("others", "other")
+	r.leaveOnDisk()
+
+	healed := make(chan struct{})
+	disk.set(func(from, _ uint64) error {
+		if from == position {
+			<-healed
+		}
+		return nil
+	})
+	x := &hangingRead{rig: r, consumer: r.worker("g", "a"), resume: sync.OnceFunc(func() { close(healed) })}
+	t.Cleanup(x.resume)
+	x.pop = popRequest(x.consumer.session, "jobs", 1)
+	x.pop.Sequence = 1
+	x.request = x.startPop()
+	return x
+}
+
+// startPop sends the pop, and waits until a worker has its answer.
+func (x *hangingRead) startPop() (request uint64) {
+	before := x.e.leader().PopWorkers.Pending()
+	request = x.consumer.start(protocol.OpPop, 0, x.pop)
+	x.until("a worker has the pop", func() bool { return x.e.leader().PopWorkers.Pending() > before })
+	return request
+}
+
+// wantFirstAttempt checks that an answer has the job with a whole lease, and that nothing was counted against the job.
+func (x *hangingRead) wantFirstAttempt(p protocol.PopAnswer) {
+	x.t.Helper()
+	x.want(x.consumer.bodiesOf(p), "job")
+	if row := p.Rows[0]; row.Attempt != 1 || row.Expiries+row.SessionLosses != 0 || row.RemainingMs != 2000 {
+		x.t.Errorf("the job comes as attempt %d with %d ms, after %d expiries and %d session losses",
+			row.Attempt, row.RemainingMs, row.Expiries, row.SessionLosses)
+	}
+}
+
+// wantExpiryAfterTwoSeconds checks that the lease, once delivered, runs like any other.
+func (x *hangingRead) wantExpiryAfterTwoSeconds() {
+	x.t.Helper()
+	if x.advance(1750 * time.Millisecond); x.consumer.stat("leases_expired") != 0 {
+		x.t.Error("the lease has expired early")
+	}
+	if x.advance(500 * time.Millisecond); x.consumer.stat("leases_expired") != 1 {
+		x.t.Error("the lease has not expired")
+	}
+}
+
+func TestALeaseBeginsWhenItsSlowAnswerLeaves(t *testing.T) {
+	x := newHangingRead(t, protocol.GroupRules{StalledMs: 10_000, OnStalled: protocol.OnStalledRelease})
+	x.live(100*time.Second, x.consumer)
+	if x.consumer.stat("sessions_found_stalled") != 0 {
+		t.Error("the consumer counts as stalled although it has received nothing")
+	}
+	x.resume()
+	x.wantFirstAttempt(x.consumer.popped(x.consumer.wait(x.request)))
+	x.wantExpiryAfterTwoSeconds()
+}
+
+func TestARepeatedPopTakesOverAnUnsentAnswer(t *testing.T) {
+	x := newHangingRead(t, protocol.GroupRules{})
+	x.live(20*time.Second, x.consumer)
+	repeated := x.startPop()
+	x.live(50*time.Second, x.consumer)
+	x.resume()
+	if a := x.consumer.wait(x.request); a.Status != protocol.Superseded {
+		t.Errorf("the first pop gets %s, want SUPERSEDED", a.Status)
+	}
+	x.wantFirstAttempt(x.consumer.popped(x.consumer.wait(repeated)))
+	x.wantExpiryAfterTwoSeconds()
+}
+
+func TestASessionThatEndsCostsItsUnsentJobsNothing(t *testing.T) {
+	x := newHangingRead(t, protocol.GroupRules{})
+	x.advance(time.Minute)
+	x.resume()
+	if a := x.consumer.wait(x.request); a.Status != protocol.SessionNotFound {
+		t.Errorf("the pop gets %s, want SESSION_NOT_FOUND", a.Status)
+	}
+	x.wantFirstAttempt(x.worker("g", "b").take(1))
+}
+
+func TestASlowAnswerUsesUpNoTotalTime(t *testing.T) {
+	x := newHangingRead(t, protocol.GroupRules{MaxTotalMs: 10_000})
+	x.live(20*time.Second, x.consumer)
+	x.resume()
+	p := x.consumer.popped(x.consumer.wait(x.request))
+	if x.wantFirstAttempt(p); p.Rows[0].BudgetMs != 8000 {
+		t.Errorf("renewals can add %d ms to the lease, want 8000", p.Rows[0].BudgetMs)
+	}
+}
+
+func TestHangingReadsOfOneGroupDelayNoOtherGroup(t *testing.T) {
+	x := newHangingRead(t, protocol.GroupRules{})
+	for range 40 {
+		x.startPop()
+	}
+	c := x.dial()
+	x.want(c.bodiesOf(c.pop(popRequest(c.register("h", "b").Session, "others", 1))), "other")
+}
+
+func TestALeaseClockThatStandsStillIsLoggedAndCounted(t *testing.T) {
+	var logs logtest.Buffer
+	disk := &stallFS{FS: unsyncedFS{mmaplog.OS}}
+	r := newRig(t, func(o *Options) {
+		o.FS, o.Fsync, o.Logger = disk, mmaplog.SyncAlways, slog.New(slog.NewTextHandler(&logs, nil))
+	})
+	c := r.dial()
+	c.sendBodies("jobs", "a")
+	const line = "the lease clock stands still"
+	if r.advance(time.Minute); strings.Contains(logs.String(), line) || c.stat("lease_clock_stopped_ms") != 0 {
+		t.Fatalf("the clock of a healthy broker counts as stopped:\n%s", logs.String())
+	}
+
+	disk.stall.Lock()
+	send := c.start(protocol.OpSend, 0, &protocol.SendRequest{Topic: "jobs", Messages: [][]byte{encoded(t, "b")}})
+	r.e.node.Options.Manual = false // the lease clock now waits for the disk
+	r.advance(30 * time.Second)
+	r.e.node.Options.Manual = true
+	disk.stall.Unlock()
+	c.wait(send)
+	if n := strings.Count(logs.String(), line); n != 1 {
+		t.Errorf("the log has %d lines about the clock, want 1:\n%s", n, logs.String())
+	}
+	if ms := c.stat("lease_clock_stopped_ms"); ms < 29_000 || ms > 30_000 {
+		t.Errorf("the clock has stood still for %d ms, want almost 30 s", ms)
+	}
+}
