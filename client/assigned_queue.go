@@ -269,6 +269,8 @@ func (q *queueRun) reportFailure(t *turn) {
 	level, what, stack := slog.LevelWarn, "a handler failed", ""
 	if panicked, ok := t.outcome.err.(*panicError); ok {
 		level, what, stack = slog.LevelError, "panic in a handler", panicked.stack
+	} else if t.outcome.exhausted {
+		level, what = slog.LevelError, "a handler failed, and its message has no retries left: the group does not get it again"
 	} else if t.outcome.kind == OutcomeRejected {
 		level, what = slog.LevelError, "a handler rejected a message: the group does not get it again"
 	}

@@ -10,10 +10,12 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
+// DefaultFinishWithin is the default of ConsumerOptions.FinishWithin.
+const DefaultFinishWithin = 20 * time.Second
+
 const (
-	defaultBatch        = 64
-	defaultFinishWithin = 20 * time.Second
-	defaultStopWithin   = 5 * time.Second
+	defaultBatch      = 64
+	defaultStopWithin = 5 * time.Second
 	// fetchAwait is how long a consumer's pop waits at the broker.
 	fetchAwait = 20 * time.Second
 	// maxJobs is the most messages that a consumer holds, including those whose outcome has yet to be sent or passed to
@@ -126,7 +128,7 @@ func (o ConsumerOptions) withDefaults(c *Client) ConsumerOptions {
 		o.Batch = defaultBatch
 	}
 	if o.FinishWithin == 0 {
-		o.FinishWithin = defaultFinishWithin
+		o.FinishWithin = DefaultFinishWithin
 	}
 	if o.StopWithin <= 0 {
 		o.StopWithin = defaultStopWithin

@@ -22,8 +22,9 @@ func init() {
 // offlineLease replaces the broker for a delivery of clienttest. A literal Delivery has a nil offlineLease, which
 // remembers nothing.
 type offlineLease struct {
-	group   string
-	earlier []Attempt
+	group       string
+	earlier     []Attempt
+	maxFailures int // the limit of the group that tasktest imitates, or 0
 
 	mu         sync.Mutex
 	checkpoint []byte
@@ -92,6 +93,7 @@ func deliverOffline(payload []byte, group string, earlier []Attempt) *Delivery {
 // runOffline calls h on the caller's goroutine, so that the handler may call the methods of a testing.T.
 func runOffline(ctx context.Context, h Handler, d *Delivery) testhook.Report {
 	d.offline.saveCheckpoint(d.Checkpoint)
+	d.offline.maxFailures, _ = ctx.Value(testhook.MaxFailuresKey{}).(int)
 	ctx, cancel := context.WithCancel(context.WithValue(ctx, deliveriesKey{}, []*Delivery{d}))
 	defer cancel()
 	var r testhook.Report

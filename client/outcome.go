@@ -71,13 +71,14 @@ func OutcomesOf(ctx context.Context, err error, n int) []Outcome {
 
 // outcome is an Outcome together with its parameters.
 type outcome struct {
-	kind    Outcome
-	delay   time.Duration // for OutcomePostponed; for OutcomeFailed, 0 selects the group's back-off
-	reason  string        // the text for the log and the broker
-	err     error         // what the handler returned
-	traced  *TracedError  // where a failure or a rejection came from, or nil
-	crashed bool          // the lease is left to end with the session; see ErrCrashed
-	unseen  bool          // no handler has received the message
+	kind      Outcome
+	delay     time.Duration // for OutcomePostponed; for OutcomeFailed, 0 selects the group's back-off
+	reason    string        // the text for the log and the broker
+	err       error         // what the handler returned
+	traced    *TracedError  // where a failure or a rejection came from, or nil
+	crashed   bool          // the lease is left to end with the session; see ErrCrashed
+	exhausted bool          // a failure became a rejection; see Delivery.LimitRetries
+	unseen    bool          // no handler has received the message
 }
 
 // acks reports whether the outcome is sent as an ack. All other outcomes are sent as changes of the lease.
@@ -91,7 +92,7 @@ func (d *Delivery) LimitRetries(n int) { d.noRetriesLeft.Store(d.Failures >= n) 
 // applyRetryLimit turns a failure of d into a rejection if Delivery.LimitRetries allows no further attempt.
 func (o *outcome) applyRetryLimit(d *Delivery) {
 	if o.kind == OutcomeFailed && d.noRetriesLeft.Load() {
-		o.kind, o.delay = OutcomeRejected, 0
+		o.kind, o.delay, o.exhausted = OutcomeRejected, 0, true
 	}
 }
 

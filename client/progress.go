@@ -6,6 +6,9 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
+// progressDelay is how long a new note waits to be sent. Most jobs end sooner, and so cost no request.
+const progressDelay = 500 * time.Millisecond
+
 // progressNote is a handler's latest progress report for a message.
 type progressNote struct {
 	text string
@@ -14,8 +17,8 @@ type progressNote struct {
 }
 
 // Progress reports that the work is advancing, with an optional short note such as "page 7 of 12". Calls are cheap. The
-// next heartbeat carries the first 255 bytes of the latest note to the broker, which shows it with the lease. The note
-// is not durable; use SaveCheckpoint to resume after a crash.
+// first 255 bytes of the latest note reach the broker within about a second, which shows them with the lease and to
+// callers that inspect the job. The note is not durable; use SaveCheckpoint to resume after a crash.
 //
 // In a Consumer's handler, Progress also restarts ConsumerOptions.ProgressTimeout, and a stall is reported with the
 // last note. In RunAssigned, the note is not sent to the broker.
@@ -49,14 +52,38 @@ func (s *Session) noteProgress(d *Delivery, note progressNote) {
 	if s.notes == nil {
 		s.notes = map[*Delivery]*progressNote{}
 	}
-	if old := s.notes[d]; old != nil {
-		if note.text == "" {
-			note.text = old.text
-		}
-		*old = note
-	} else {
-		s.notes[d] = &note
+	old := s.notes[d]
+	if old == nil {
+		old = new(progressNote)
+		s.notes[d] = old
 	}
+	if note.text == "" {
+		note.text = old.text
+	}
+	if note.text != old.text { // for a note that has only become younger, the next heartbeat is early enough
+		s.scheduleProgress()
+	}
+	*old = note
+}
+
+// scheduleProgress has the unsent notes sent after progressDelay. The caller holds s.mu.
+func (s *Session) scheduleProgress() {
+	if s.notesScheduled {
+		return
+	}
+	s.notesScheduled = true
+	time.AfterFunc(progressDelay, func() {
+		s.mu.Lock()
+		s.notesScheduled = false
+		ended := s.err != nil
+		if s.sendingNotes && !ended {
+			s.scheduleProgress()
+		}
+		s.mu.Unlock()
+		if !ended {
+			s.sendProgress()
+		}
+	})
 }
 
 // sendProgress sends the unsent progress notes, without waiting for the answer. If that fails, they are sent again
@@ -112,6 +139,7 @@ func (s *Session) unsentProgress() (request protocol.ProgressRequest, told []*pr
 			continue
 		}
 		if len(told) == protocol.MaxProgressNotes {
+			s.scheduleProgress()
 			break
 		}
 		note.sent = true

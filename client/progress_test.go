@@ -10,9 +10,9 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// The latest note of each message is sent once, after a heartbeat. It is sent again if it did not arrive or the broker
-// has restarted.
-func TestProgressGoesWithHeartbeats(t *testing.T) {
+// The latest note of each message is sent once. After a heartbeat, it is sent again if it did not arrive or the broker has
+// restarted.
+func TestProgressIsSentOnceUnlessItIsLost(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		b.hello.Features = protocol.Features
 		c, p := b.client(Options{})
@@ -27,7 +27,6 @@ func TestProgressGoesWithHeartbeats(t *testing.T) {
 		notes := func(status protocol.Status, want ...string) {
 			t.Helper()
 			var m protocol.ProgressRequest
-			beat()
 			p.answer(p.expect(protocol.OpProgress, &m), status, nil)
 			got := map[string]protocol.ProgressNote{}
 			for _, x := range m.Notes {
@@ -45,6 +44,7 @@ func TestProgressGoesWithHeartbeats(t *testing.T) {
 		second.Progress("line\n" + strings.Repeat("x", 300))
 		notes(protocol.Internal, "page 2", "line "+strings.Repeat("x", 250))
 		second.Progress("") // it goes on
+		beat()
 		notes(protocol.OK, "page 2", "line "+strings.Repeat("x", 250))
 		beat()
 		beat() // without notes: there is nothing new
@@ -56,6 +56,7 @@ func TestProgressGoesWithHeartbeats(t *testing.T) {
 		beat()
 		beat() // without notes: the message is settled
 		c.brokerRestarted(8)
+		beat()
 		notes(protocol.OK, "line "+strings.Repeat("x", 250))
 	})
 }

@@ -112,9 +112,12 @@ type Session struct {
 	progressAt     time.Time // the latest progress on those messages; see markProgress and addLeases
 	notes          map[*Delivery]*progressNote
 	notesEpoch     uint32 // the broker epoch in which the notes were sent
+	notesScheduled bool   // a timer will send the notes
 	sendingNotes   bool   // a PROGRESS request is in flight
 	stalls         stallReports
 	outputs        outputSender
+
+	failureLimit failureLimit // has a lock of its own
 }
 
 // Register opens a session in group.

@@ -300,6 +300,8 @@ func (r *consumerRun) reportFailure(j *job) {
 	level, what, stack := slog.LevelWarn, "a handler failed", ""
 	if panicked, ok := j.outcome.err.(*panicError); ok {
 		level, what, stack = slog.LevelError, "panic in a handler", panicked.stack
+	} else if j.outcome.exhausted {
+		what = "a handler failed, and its message is dead because it has no retries left"
 	} else if j.outcome.kind == OutcomeRejected {
 		what = "a handler rejected a message"
 	}

@@ -9,6 +9,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -54,7 +55,7 @@ func (mux *Mux) Run(ctx context.Context, c *client.Client, o client.ConsumerOpti
 
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	h, topics := mux.handler(o.Logger), slices.Sorted(maps.Keys(retries))
+	h, topics := logShutdown(ctx, &o, mux.handler(o.Logger)), slices.Sorted(maps.Keys(retries))
 	errs := make([]error, len(topics))
 	var consumers sync.WaitGroup
 	for i, topic := range topics {
@@ -67,6 +68,22 @@ func (mux *Mux) Run(ctx context.Context, c *client.Client, o client.ConsumerOpti
 	}
 	consumers.Wait()
 	return errors.Join(errs...)
+}
+
+// logShutdown returns h with a count of its calls, and logs what the shutdown waits for when ctx ends.
+func logShutdown(ctx context.Context, o *client.ConsumerOptions, h client.Handler) client.Handler {
+	var running atomic.Int64
+	context.AfterFunc(ctx, func() {
+		if n := running.Load(); n > 0 && o.FinishWithin >= 0 {
+			o.Logger.Info("shutting down; waiting for the running jobs to finish", "jobs", n,
+				"at_most", cmp.Or(o.FinishWithin, client.DefaultFinishWithin))
+		}
+	})
+	return func(ctx context.Context, d *client.Delivery) error {
+		running.Add(1)
+		defer running.Add(-1)
+		return h(ctx, d)
+	}
 }
 
 // retriesByTopic returns every topic of the Mux, with the largest Retries of its tasks.

@@ -27,6 +27,7 @@ type jobLine struct {
 	Group            string            `json:"group"`
 	Attempt          int               `json:"attempt"`
 	Failures         int               `json:"failures"`
+	LastAttempt      bool              `json:"last_attempt,omitempty"`
 	Token            uint64            `json:"token,string"`
 	Queue            int               `json:"queue"`
 	Tick             time.Time         `json:"tick,omitzero"`
@@ -49,7 +50,7 @@ type jobLine struct {
 func newJobLine(number uint64, d *client.Delivery, body []byte) jobLine {
 	l := jobLine{
 		Type: "job", Job: number, ID: d.ID, Topic: d.Topic, Group: d.Group(), Queue: d.Queue,
-		Attempt: d.Attempt, Failures: d.Failures, Token: d.Token, Tick: d.Tick(),
+		Attempt: d.Attempt, Failures: d.Failures, LastAttempt: d.IsLastAttempt(), Token: d.Token, Tick: d.Tick(),
 	}
 	l.Tag, l.TagBase64 = textOrBytes([]byte(d.Tag()))
 	l.Key, l.KeyBase64 = textOrBytes([]byte(d.Key()))
@@ -97,6 +98,8 @@ type controlLine struct {
 	Job   uint64 `json:"job,omitempty"`
 	Cause string `json:"cause,omitempty"`
 	Error string `json:"error,omitempty"`
+	// TimedOut means that the job is cancelled for being too slow, so a fail line counts as a failure.
+	TimedOut bool `json:"timed_out,omitempty"`
 }
 
 // cancelLine tells the child why the context of a job has ended.
@@ -108,7 +111,11 @@ func cancelLine(number uint64, cause error) *controlLine {
 	case errors.Is(cause, client.ErrShutdown):
 		l.Cause = "shutdown"
 	case errors.Is(cause, client.ErrStalled):
-		l.Cause = "stalled"
+		l.Cause, l.TimedOut = "stalled", true
+	case errors.Is(cause, errTimeout):
+		l.Cause, l.TimedOut = "timeout", true
+	case errors.Is(cause, client.ErrRenewLimit):
+		l.TimedOut = true
 	}
 	return l
 }

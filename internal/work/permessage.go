@@ -147,6 +147,9 @@ func jobEnv(d *client.Delivery) []string {
 	set("GROUP", d.Group())
 	set("ATTEMPT", strconv.Itoa(d.Attempt))
 	set("FAILURES", strconv.Itoa(d.Failures))
+	if d.IsLastAttempt() {
+		set("LAST_ATTEMPT", "true")
+	}
 	set("TOKEN", strconv.FormatUint(d.Token, 10))
 	set("TAG", d.Tag())
 	set("KEY", d.Key())

@@ -18,6 +18,13 @@ type jobName struct {
 	id    client.MessageID
 }
 
+func (s *runningJobs) count() (n int) {
+	for range s.ended.Range {
+		n++
+	}
+	return n
+}
+
 // exclusively calls h when no other handler has the job of l. The wait is bounded, because that handler was cancelled
 // and its process will be killed.
 func (s *runningJobs) exclusively(ctx context.Context, l *lease, h handler) error {

@@ -66,7 +66,7 @@ func (r *runner) supervise(index int) {
 func (r *runner) runPersistent(index int) lifetime {
 	p, err := r.start([]string{
 		workEnvPrefix + "PROTOCOL=1",
-		workEnvPrefix + "FEATURES=rules,retire,result,output,fail_delay,priorities,schedules,retries,tasks",
+		workEnvPrefix + "FEATURES=rules,retire,result,output,fail_delay,priorities,schedules,retries,tasks,timeouts,last_attempt",
 		workEnvPrefix + "INDEX=" + strconv.Itoa(index),
 	}, nil)
 	if err != nil {
@@ -154,6 +154,9 @@ func (r *runner) subscriptionsOf(ready *report) ([]subscription, error) {
 		}
 		if s.Concurrency < 1 || s.Concurrency > MaxConcurrency {
 			return nil, fmt.Errorf("the concurrency must be between 1 and %d", MaxConcurrency)
+		}
+		if err := checkTimeouts(s.TimeoutsMs); err != nil {
+			return nil, err
 		}
 		if r.MaxJobs > 0 {
 			s.Concurrency = min(s.Concurrency, r.MaxJobs)

@@ -61,14 +61,15 @@ type Options struct {
 
 // subscription is a topic that a group consumes.
 type subscription struct {
-	Topic       string         `json:"topic"`
-	Group       string         `json:"group"`
-	Concurrency int            `json:"concurrency"`
-	Rules       statedRules    `json:"rules"`
-	Priorities  bool           `json:"priorities"`
-	Retries     map[string]int `json:"retries"` // by the tag of a message
-	Tasks       []string       `json:"tasks"`   // the tags that no filter may omit
-	UniqueForMs int64          `json:"unique_for_ms"`
+	Topic       string           `json:"topic"`
+	Group       string           `json:"group"`
+	Concurrency int              `json:"concurrency"`
+	Rules       statedRules      `json:"rules"`
+	Priorities  bool             `json:"priorities"`
+	Retries     map[string]int   `json:"retries"` // by the tag of a message
+	Tasks       []string         `json:"tasks"`   // the tags that no filter may omit
+	UniqueForMs int64            `json:"unique_for_ms"`
+	TimeoutsMs  map[string]int64 `json:"timeouts_ms"` // by the tag of a message
 }
 
 // readiness is what a ready line asks for.
@@ -116,6 +117,8 @@ func Run(ctx context.Context, c *client.Client, o Options) error {
 	r.stopping, r.stop = context.WithCancel(ctx)
 	defer r.stop()
 
+	defer context.AfterFunc(ctx, r.logShutdown)()
+
 	whileRunning, finished := context.WithCancel(context.Background())
 	defer finished()
 	r.children.followSuspension(whileRunning)
@@ -137,6 +140,14 @@ func Run(ctx context.Context, c *client.Client, o Options) error {
 	}
 	running.Wait()
 	return r.err
+}
+
+// logShutdown tells the user who has stopped the worker why it does not exit at once.
+func (r *runner) logShutdown() {
+	if n := r.running.count(); n > 0 {
+		r.Logger.Info("shutting down; waiting for the running jobs to finish", "jobs", n, "at_most", r.Consumer.FinishWithin,
+			"hint", "to stop now, press Ctrl-C again or send a second signal; the jobs will then run again")
+	}
 }
 
 // fail starts a graceful shutdown, after which Run returns err.
@@ -165,6 +176,7 @@ func (r *runner) consume(ctx context.Context, s subscription, drain <-chan struc
 	// A cancelled handler returns after SIGKILL at the latest. The rest is a margin for the kernel.
 	o.StopWithin = 2*r.KillAfter + 10*time.Second
 	consumer := r.client.Consumer(s.Group, s.Topic, o)
+	h = withTimeouts(h, s.TimeoutsMs)
 	if registered != nil {
 		defer watchRegistration(consumer, registered)()
 	}

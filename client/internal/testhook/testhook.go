@@ -18,6 +18,9 @@ var (
 // task of that topic. Package task sets it.
 var MaxFailures func(mux any, topic string) int
 
+// MaxFailuresKey is the key under which the context of Run may have the group's limit on failures, as an int.
+type MaxFailuresKey struct{}
+
 // Report is what a consumer would have told the broker about an attempt.
 type Report struct {
 	Outcome   uint8 // a client.Outcome

@@ -232,7 +232,9 @@ func (q *Queue) attempt(e *entry, from string) {
 		close(e.released)
 	}()
 	// The test's context is cancelled before its cleanup functions run, and they may drain the queue.
-	r = e.stored.Run(context.WithoutCancel(q.t.Context()), q.handler())
+	ctx := context.WithoutCancel(q.t.Context())
+	ctx = context.WithValue(ctx, testhook.MaxFailuresKey{}, testhook.MaxFailures(q.mux, e.stored.Topic))
+	r = e.stored.Run(ctx, q.handler())
 	next = q.stateAfter(e, &r)
 }
 
