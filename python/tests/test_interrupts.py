@@ -134,3 +134,39 @@ gevent.joinall([gevent.spawn(sender.send, "t", i) for i in range(10)], raise_err
 assert len(used) == 1, used
 """
     subprocess.run([sys.executable, "-c", program], env=broker.env, check=True, timeout=PATIENCE)
+
+
+@pytest.mark.parametrize("before", ["", "sender.status(sender.send('t', 'first'))"], ids=["unused", "used"])
+def test_a_finalizer_can_use_and_close_the_sender_at_the_exit(broker, before):
+    program = f"""
+import leasemq
+class Owner:
+    def __init__(self):
+        self.sender = leasemq.Sender(timeout={PATIENCE})
+    def __del__(self):
+        print(self.sender.status(self.sender.send("t", "last")).state)
+        self.sender.close()
+        print("closed")
+owner = Owner()
+sender = owner.sender
+{before}
+"""
+    command = [sys.executable, "-c", program]
+    done = subprocess.run(command, env=broker.env, capture_output=True, text=True, timeout=PATIENCE)
+    assert (done.returncode, done.stdout, done.stderr) == (0, "ready\nclosed\n", "")
+
+
+def test_a_first_call_from_the_thread_pool_of_gevent_does_not_stall_later_ones(broker):
+    program = """
+import gevent.monkey
+gevent.monkey.patch_all()
+import leasemq
+sender = leasemq.Sender(timeout=30)
+use = lambda: sender.status(sender.send("t", "x"))
+for _ in range(2):
+    gevent.get_hub().threadpool.apply(use)
+    use()
+sender.close()
+"""
+    subprocess.run([sys.executable, "-c", program], env=broker.env, check=True, timeout=PATIENCE)
+    assert len(bodies(broker)) == 4

@@ -7,7 +7,10 @@ import urllib.error
 import urllib.request
 
 import pytest
-from conftest import PATIENCE, wait_for
+from conftest import PATIENCE, stored, wait_for
+
+import leasemq
+from leasemq.testing import Broker
 
 HANDLERS = """
 for topic, group in [("mail", "g"), ("mail", "audit"), ("sms", "g"), ("gpu", "g")]:
@@ -88,3 +91,51 @@ def test_a_slow_startup_hook_delays_readiness_and_gets_no_advice_about_npm(proje
     assert (status_of(url + "/healthz"), status_of(url + "/readyz")) == (200, 503)
     (project.directory / "loaded").touch()
     wait_for(lambda: status_of(url + "/readyz") == 200, "readiness")
+
+
+def test_the_worker_starts_although_an_import_changes_the_directory(project, sender):
+    (project.directory / "data").mkdir()
+    project.write("""
+        os.chdir("data")
+        app.handler("t", group="g")(lambda job: note("ran"))
+    """)
+    sender.send("t", "x")
+    project.drain()
+    assert (project.directory / "data/notes").read_text() == "ran\n"
+
+
+@pytest.mark.parametrize("setting", ["variable", "nothing", "variable and flag"])
+def test_a_plain_sender_in_a_job_follows_the_variable_and_else_the_worker(project, sender, setting):
+    project.write(
+        """
+        @app.handler("t", group="g")
+        def handle(job):
+            leasemq.Sender().send("out", "plain")
+            app.send("out", "app")
+        """,
+        app=f"leasemq.App({project.broker.addr!r})",
+    )
+    sender.send("t", "x")
+    with Broker(timeout=PATIENCE) as other:
+        env = other.env
+        if setting == "nothing":
+            del env["LEASEMQ_ADDR"]
+        flags = ["--addr", project.broker.addr] if "flag" in setting else []
+        command = [sys.executable, "-m", "leasemq", "worker:app", "--until-empty", *flags]
+        subprocess.run(command, cwd=project.directory, env=env, check=True, timeout=PATIENCE)
+        of_worker = sorted(message["body"] for message in stored(project.broker, "out"))
+        assert of_worker == (["app"] if setting == "variable" else ["app", "plain"])
+        if setting == "variable":
+            assert [message["body"] for message in stored(other, "out")] == ["plain"]
+
+
+def test_the_flag_concurrency_overrides_the_app(project, sender):
+    project.write(f"""
+        import threading
+        together = threading.Barrier(3, timeout={PATIENCE / 2})
+        app.task(name="meet", retries=0)(lambda: note(together.wait()))
+    """)
+    sender.send_batch("tasks", [leasemq.Message({}, tag="meet")] * 3)
+    assert sorted(project.drain("--concurrency", "3")) == ["0", "1", "2"]
+    for wrong in ("0", "4097", "many"):
+        assert project.start(f"--concurrency={wrong}").wait(PATIENCE) == 2

@@ -410,3 +410,13 @@ def test_rights_limits_and_wrong_passwords(broker, tmp_path, monkeypatch):
         with pytest.raises(leasemq.Refused) as error:
             sender.send("u", "x")
         assert error.value.status == status
+
+
+def test_without_a_broker_the_error_says_how_to_start_one():
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        address = f"127.0.0.1:{unused.getsockname()[1]}"
+        with leasemq.Sender(address, timeout=0.5) as sender:
+            for call in (lambda: sender.send("t", "x"), lambda: sender.status(topic="t", unique_key="k")):
+                with pytest.raises(leasemq.Unavailable, match=f"leasemq broker --listen {address}$"):
+                    call()

@@ -17,6 +17,7 @@ class Transport(sentry_sdk.Transport):
 
 sentry_sdk.init("http://key@127.0.0.1/1", transport=Transport, integrations={integrations})
 """
+(RECIPE,) = (block for block in code_blocks("docs/reference/tracing.md", "python") if "sentry" in block)
 
 
 @pytest.mark.parametrize(
@@ -38,11 +39,12 @@ def test_each_failure_is_reported_once_with_its_own_scope(project, sender, kind,
             if name not in ("fine", "postponed"):
                 raise errors.get(name, ValueError)(name)
     """
-    (recipe,) = (block for block in code_blocks("docs/reference/tracing.md", "python") if "sentry" in block)
     project.group("--max-failures", "1")
-    project.write(SETUP.format(integrations=integrations) + recipe + textwrap.dedent(handler))
+    project.write(SETUP.format(integrations=integrations) + RECIPE + textwrap.dedent(handler))
     names = ["fine", "ada", "anonymous", "duplicate", "postponed", "rejected", "exited"]
     ids = {name: sender.send("t", name, key="one queue").id for name in names}
+    events = [json.loads(line) for line in project.drain()]
+    assert len({event["contexts"]["trace"]["trace_id"] for event in events}) == len(events)
     reported = [
         (
             event["exception"]["values"][-1]["value"],
@@ -50,7 +52,38 @@ def test_each_failure_is_reported_once_with_its_own_scope(project, sender, kind,
             [crumb["message"] for crumb in event["breadcrumbs"]["values"]],
             event["tags"]["leasemq.job"],
         )
-        for event in map(json.loads, project.drain())
+        for event in events
     ]
     users = {"ada": {"id": "ada"}, "anonymous": None, "rejected": {"id": "rejected"}, "exited": {"id": "exited"}}
     assert reported == [(name, user, [name], ids[name]) for name, user in users.items()]
+
+
+def test_timeouts_and_unknown_tasks_are_reported_once_with_log_capture(project, sender):
+    tasks = """
+        import leasemq._worker.call
+        leasemq._worker.call._MAX_POSTPONED_ATTEMPTS = 0
+        app.configure_tasks(max_failures=1, concurrency=4)
+
+        @app.task(name="waits", timeout=1)
+        async def waits():
+            await asyncio.sleep(1000)
+
+        @app.task(name="polls", timeout=1)
+        def polls():
+            while not leasemq.current_job().cancelled:
+                time.sleep(0.01)
+
+        @app.task(name="logs")
+        def logs():
+            logging.getLogger("leasemq").error("not an event")
+    """
+    setup = SETUP.format(integrations="[LoggingIntegration(event_level=logging.ERROR)]")
+    project.write(setup + RECIPE + textwrap.dedent(tasks))
+    for name in ("waits", "polls", "unknown", "logs"):
+        sender.send("tasks", {}, tag=name)
+    reported = [
+        (event.get("tags", {}).get("leasemq.tag", ""), event["exception"]["values"][-1]["value"])
+        for event in map(json.loads, project.drain())
+    ]
+    timeout = "the attempt exceeded its timeout of 1s"
+    assert sorted(reported) == [("", 'unknown task "unknown"'), ("polls", timeout), ("waits", timeout)]

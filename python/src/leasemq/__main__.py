@@ -5,6 +5,8 @@ usage: python -m leasemq MODULE:APP [flags]
 
   --topic NAME       run only this topic of the App; can be repeated
   --group NAME       run only this group of the App; can be repeated
+  --concurrency N    run N jobs of each topic or handler at a time in each process, whatever the App states;
+                     also -c. These are threads or coroutines, so use --workers for CPU-bound jobs
 
 The other flags are those of "leasemq work". The most common ones are:
 

@@ -70,6 +70,11 @@ class Subscription:
         return {name: task.retries for name, task in self.tasks.items() if task.retries is not None}
 
     @property
+    def timeouts_ms(self) -> dict[str, int]:
+        """The timeouts of the tasks that state them, by name."""
+        return {name: task.timeout_ms for name, task in self.tasks.items() if task.timeout_ms}
+
+    @property
     def max_jobs(self) -> int:
         """The number of jobs that a process leases at the same time."""
         return self.concurrency * (self.batch.size if self.batch else 1)
@@ -141,6 +146,7 @@ class _TaskDecorators:
         name: str | None = None,
         topic: str = DEFAULT_TOPIC,
         retries: int | None = None,
+        timeout: Duration | None = None,
         priority: Priority = "normal",
         cron: str | None = None,
         zone: str | None = None,
@@ -154,6 +160,7 @@ class _TaskDecorators:
         name: str | None = None,
         topic: str = DEFAULT_TOPIC,
         retries: int | None = None,
+        timeout: Duration | None = None,
         priority: Priority = "normal",
         cron: str | None = None,
         zone: str | None = None,
@@ -169,10 +176,13 @@ class _TaskDecorators:
         Otherwise only the group's limit applies, by default 25 failures. ``cron`` has the broker send the task on a
         schedule such as "30 2 * * *", in the time ``zone``, which defaults to UTC. ``skip_if_open`` skips a tick while
         the previous job is open. If it is None, the schedule keeps what an operator has set.
+
+        After ``timeout``, an attempt is cancelled and has failed: an ``async def`` gets CancelledError, and a ``def``
+        gets Cancelled from its next call of Job.progress. If it still runs after --kill-after, its process is ended.
         """
 
         def register(function: Callable[..., object]) -> Task[Any, Any] | AsyncTask[Any, Any]:
-            task = Definition(function, name, topic, priority, retries, cron, zone, skip_if_open)
+            task = Definition(function, name, topic, priority, retries, cron, zone, skip_if_open, timeout=timeout)
             self._add_task(task)
             return AsyncTask(self._get_sender, task) if task.is_async else Task(self._get_sender, task)
 
@@ -259,7 +269,7 @@ class App(Sender, _TaskDecorators):
         Each worker sets it when it starts. Call this once per topic, before or after the tasks are defined.
         """
         check_name("topic", topic)
-        _check_count("concurrency", concurrency)
+        check_count("concurrency", concurrency)
         unique_for_ms = 0 if unique_for is None else milliseconds("unique_for", unique_for)
         if unique_for is not None and not 0 < unique_for_ms <= _MAX_UNIQUE_FOR_MS:
             raise ValueError(f"unique_for must be above 0 and at most 30 days, not {unique_for!r}")
@@ -299,7 +309,7 @@ class App(Sender, _TaskDecorators):
         its job, and any other entry acks the job. Raising Postpone or Retry applies to all jobs. After any other
         exception, the function is called again for each job alone. With ``result=True``, the entries are the results.
         """
-        _check_count("size", size)
+        check_count("size", size)
         batch = Batch(size, milliseconds("wait", wait) / 1000)
         return self._subscribe(topic, group, concurrency, rules, batch, result)
 
@@ -308,9 +318,9 @@ class App(Sender, _TaskDecorators):
     ) -> Callable[[_Function], _Function]:
         check_name("group", group)
         check_name("topic", topic.removeprefix("%DLQ%") if isinstance(topic, str) else topic)
-        _check_count("concurrency", concurrency)
+        check_count("concurrency", concurrency)
         if batch:
-            _check_count("size times concurrency", batch.size * concurrency)
+            check_count("size times concurrency", batch.size * concurrency)
         if not isinstance(result, bool):
             raise TypeError(f"result must be True or False, not {result!r}")
         flags = _rules.encode(rules)
@@ -363,6 +373,6 @@ class App(Sender, _TaskDecorators):
         return hook
 
 
-def _check_count(name: str, count: int) -> None:
+def check_count(name: str, count: int) -> None:
     if not isinstance(count, int) or not 1 <= count <= _MAX_CONCURRENCY:
         raise ValueError(f"{name} must be an int between 1 and {_MAX_CONCURRENCY}, not {count!r}")

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from ._job import Job
-from ._message import Priority, check_name, check_priority
+from ._message import Duration, Priority, check_name, check_priority, milliseconds
 from ._signature import signature_of
 
 if TYPE_CHECKING:
@@ -30,6 +30,8 @@ class CannotRun(Exception):
 class Definition:
     """A task. The constructor raises TypeError or ValueError if the function or an option is invalid."""
 
+    timeout_ms: int | None = None
+
     def __init__(
         self,
         function: Callable[..., object],
@@ -41,6 +43,7 @@ class Definition:
         zone: str | None = None,
         skip_if_open: bool | None = None,
         remote: bool = False,
+        timeout: Duration | None = None,
     ) -> None:
         if not inspect.isroutine(inspect.unwrap(function)):
             raise TypeError(f"a task must be a function, not {type(function).__name__}; pass options by keyword")
@@ -53,6 +56,10 @@ class Definition:
         self._required = [p.name for p in self._signature.parameters.values() if p.default is p.empty]
         self._check_function()
         self._check_options()
+        if timeout is not None:
+            self.timeout_ms = milliseconds(f"{self}: timeout", timeout)
+            if not self.timeout_ms:
+                raise ValueError(f"{self}: timeout must be above 0; for no limit, leave it out")
         try:
             self.load_codec()
         except TypeError as error:

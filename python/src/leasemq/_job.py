@@ -69,6 +69,8 @@ class Job:
     """The number of deliveries, including this one."""
     failures: int = 0
     """The number of earlier attempts that failed."""
+    is_last_attempt: bool = False
+    """The job is dead if this attempt fails, because of the task's retries or the group's limit on failures."""
     token: int = 1
     """The fencing token, which grows with every delivery of the message."""
     key: str = ""
@@ -93,6 +95,7 @@ class Job:
             group: str = ...,
             attempt: int = ...,
             failures: int = ...,
+            is_last_attempt: bool = ...,
             token: int = ...,
             key: str = ...,
             order_key: str = ...,

@@ -17,6 +17,8 @@ CERT = "LEASEMQ_CERT"
 CERT_KEY = "LEASEMQ_CERT_KEY"
 SERVER_NAME = "LEASEMQ_SERVER_NAME"
 
+VARIABLES = (ADDR, USER, PASSWORD, PASSWORD_FILE, TLS, CA, CERT, CERT_KEY, SERVER_NAME)
+
 _DEFAULT_HOST, _DEFAULT_PORT = "127.0.0.1", 7650
 _ADDRESS = re.compile(r"(?:\[(?P<literal>[^\]]+)\]|(?P<name>[^:/@\[\]\s]*))(?::(?P<port>[0-9]{1,5}))?")
 
@@ -32,6 +34,12 @@ def merge(given: Mapping[str, str]) -> dict[str, str]:
     if given.get(TLS) == "false":
         dropped += (CA, CERT, CERT_KEY)
     return {name: value for name, value in os.environ.items() if name not in dropped} | dict(given)
+
+
+def with_absolute_paths(settings: Mapping[str, str]) -> dict[str, str]:
+    """Returns settings that name the same files after a change of the working directory."""
+    paths = (PASSWORD_FILE, CA, CERT, CERT_KEY)
+    return {name: os.path.abspath(value) if value and name in paths else value for name, value in settings.items()}
 
 
 def to_text(variable: str, value: str | os.PathLike[str]) -> str:

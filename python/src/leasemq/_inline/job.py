@@ -71,6 +71,7 @@ class InlineJob:
         line |= {
             "attempt": self.attempts,
             "failures": self._failures,
+            "last_attempt": self._failures + 1 == self._max_failures(),
             "properties": {**(self.message.properties or {})},
         }
         line["body_base64"] = base64.b64encode(self.message.body)

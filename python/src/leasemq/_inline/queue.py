@@ -46,7 +46,7 @@ def inline(*senders: Sender, eager: bool = False, raise_errors: bool = True) -> 
 
     Jobs run in the test's own thread or event loop, when the test drains the queue or waits for a job. Mocks and a test
     database therefore apply. Encoding, hooks, retries, results, output and checkpoints work as on a broker, but
-    back-offs take no time. Order, priorities, rates, leases, deadlines and schedules are not imitated.
+    back-offs take no time. Order, priorities, rates, leases, start deadlines and schedules are not imitated.
 
     With ``eager``, each send outside a job also drains the queue.
 
@@ -119,7 +119,7 @@ class InlineQueue:
         _complete(self._store.drain(delayed, blocking=True))
 
     async def adrain(self, *, delayed: bool = False) -> None:
-        """Like drain, in the running event loop. ``def`` functions block that loop while they run."""
+        """Like drain, in the running event loop. ``def`` functions block that loop, except under Django."""
         await self._store.drain(delayed, blocking=False)
 
 

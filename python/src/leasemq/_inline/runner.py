@@ -3,17 +3,29 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import threading
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterable
-from contextlib import closing
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import closing, contextmanager
+from functools import partial
+from typing import TypeVar
 
-from .._app import Registry, Subscription
+from .._app import AroundHook, Registry, Subscription
 from .._errors import Error, Postpone
 from .._job import _in_event_loop, running_job
-from .._worker.call import Call, Ending
+from .._worker import djangohooks
+from .._worker.call import Attempt, Call, Ending
 from .._worker.errorgroups import CHOSEN_OUTCOMES
-from .._worker.eventloop import run_in_this_context, stop_tasks
+from .._worker.eventloop import create_task, run_in_this_context, stop_tasks
+from .._worker.process import copy_context
+
+_T = TypeVar("_T")
+
+
+_NOT_FROM_BLOCKING_CODE = (
+    "cannot be run from blocking code in an event loop; use async with inline(...), adrain, asend and await_result"
+)
 
 
 class Runner:
@@ -21,13 +33,16 @@ class Runner:
 
     Its coroutines serve both kinds of test. With ``blocking``, they never suspend, and run whatever has to be awaited
     in an event loop of their own.
+
+    Django binds the connection of a test to the test's thread, and refuses queries on a thread whose event loop is
+    running. With Django, event loops therefore run on other threads, and asgiref brings all queries to the test's.
     """
 
     def __init__(self, registries: list[Registry], raise_errors: bool) -> None:
         self._registries, self._raise_errors = registries, raise_errors
         self._started: list[Registry] = []
         self._prepared_threads: set[tuple[Registry, threading.Thread]] = set()
-        self._loops: dict[threading.Thread, asyncio.AbstractEventLoop] = {}
+        self._loops: dict[threading.Thread, list[asyncio.AbstractEventLoop]] = {}
 
     async def prepare(self, subscription: Subscription, blocking: bool) -> None:
         """Runs the hooks that precede the first job."""
@@ -49,15 +64,17 @@ class Runner:
                 await self._run_hooks(reversed(self._started.pop().shutdown), blocking)
         finally:
             while self._loops:
-                with closing(self._loops.popitem()[1]) as loop:
-                    if not _in_event_loop():
-                        stop_tasks(loop)
+                for loop in self._loops.popitem()[1]:
+                    with closing(loop):
+                        if not _in_event_loop():
+                            stop_tasks(loop)
 
     async def run(self, call: Call, blocking: bool) -> None:
         """Calls the function, reports the outcomes, and then raises what the test should see."""
         token = running_job.set(call.job)
         try:
-            ending = await self._call(call, blocking)
+            with _timeout(call.attempts[0]):
+                ending = await self._call(call, blocking)
             errors = call.errors(ending)
             if errors is None and not self._must_raise(ending.error):
                 return await self._run_each(call, blocking)
@@ -66,9 +83,12 @@ class Runner:
                 attempt.report(errors[i], call.result(ending, i))
         finally:
             running_job.reset(token)
-        for error in errors:
-            if error is not None and self._must_raise(error):
-                raise error
+        for attempt, error in zip(call.attempts, errors, strict=True):
+            shown = _explain(attempt, error, blocking)
+            if shown is not None and self._must_raise(shown):
+                raise shown
+            attempt.release()
+        call.release(ending)
 
     async def _run_each(self, call: Call, blocking: bool) -> None:
         alone, released = call.split()
@@ -81,18 +101,23 @@ class Runner:
                 attempt.report(Postpone(0), None)
 
     async def _call(self, call: Call, blocking: bool) -> Ending:
-        around = self._registry_of(call.subscription).around
+        """Calls the function in a context of its own, as a worker does."""
+        around, context = self._registry_of(call.subscription).around, copy_context()
 
-        def wait(call: Call, started: Awaitable[object]) -> Ending:
-            return self._loop().run_until_complete(call.arun([h for h, is_async in around if is_async], started))
+        def wait(call: Call, started: Awaitable[object] | None, hooks: Sequence[AroundHook]) -> Ending:
+            return self._in_loop(lambda loop: loop.run_until_complete(create_task(loop, call, hooks, started)))
 
-        if not call.is_async:
-            return call.run([hook for hook, is_async in around if not is_async], wait)
-        hooks = [hook for hook, _ in around]
-        if not blocking:
-            return await call.arun(hooks, None)
         try:
-            return self._loop().run_until_complete(call.arun(hooks, None))
+            if not call.is_async:
+                wait_within = partial(wait, hooks=[hook for hook, is_async in around if is_async])
+                run = partial(call.run, [hook for hook, is_async in around if not is_async], wait_within)
+                if _needs_test_thread(blocking):
+                    return await context.run(asyncio.ensure_future, _on_test_thread(run))
+                return context.run(run)
+            hooks = [hook for hook, _ in around]
+            if blocking:
+                return context.run(wait, call, None, hooks)
+            return await context.run(create_task, asyncio.get_running_loop(), call, hooks, None)
         except BaseException as error:  # the job needs an outcome in any case
             return Ending(error=error)
 
@@ -104,27 +129,84 @@ class Runner:
 
     async def _run_hooks(self, hooks: Iterable[Callable[[], object]], blocking: bool) -> None:
         for hook in hooks:
-            if isinstance(result := hook(), Awaitable):
+            # sync_to_async refuses an async def, and calling one runs none of its code.
+            moves = _needs_test_thread(blocking) and not inspect.iscoroutinefunction(hook)
+            if isinstance(result := await _on_test_thread(hook) if moves else hook(), Awaitable):
                 if blocking:
-                    run_in_this_context(self._loop(), result)
+                    self._in_loop(partial(run_in_this_context, started=result))
                 else:
                     await result
 
-    def _loop(self) -> asyncio.AbstractEventLoop:
-        """Returns the same loop for all jobs of a thread, because clients that a hook has opened are bound to it."""
+    def _in_loop(self, run: Callable[[asyncio.AbstractEventLoop], _T]) -> _T:
+        """Calls a function that runs an event loop.
+
+        All jobs of a thread get the same loop, because clients that a hook has opened are bound to it. That loop is
+        busy only if one of its jobs has come back to this thread with sync_to_async, and waits there for another job.
+        """
         if _in_event_loop():
-            raise _LoopIsRunning(
-                "an async def function cannot be run from blocking code in an event loop; use async with inline(...),"
-                " adrain and await_result"
-            )
-        thread = threading.current_thread()
-        if thread not in self._loops:
-            self._loops[thread] = asyncio.new_event_loop()
-        return self._loops[thread]
+            raise _LoopIsRunning(f"an async def function {_NOT_FROM_BLOCKING_CODE}")
+        loops = self._loops.setdefault(threading.current_thread(), [])
+        if not (loop := next((loop for loop in loops if not loop.is_running()), None)):
+            loops.append(loop := asyncio.new_event_loop())
+        return _beside_test_thread(partial(run, loop)) if djangohooks.is_set_up() else run(loop)
 
     def _registry_of(self, subscription: Subscription) -> Registry:
         key = subscription.topic, subscription.group
         return next(registry for registry in reversed(self._registries) if key in registry.subscriptions)
+
+
+def _needs_test_thread(blocking: bool) -> bool:
+    return not blocking and djangohooks.is_set_up()
+
+
+async def _on_test_thread(function: Callable[[], _T]) -> _T:
+    """Runs a ``def`` function where the queries of an async Django test run."""
+    from asgiref.sync import sync_to_async
+
+    return await sync_to_async(function)()
+
+
+def _beside_test_thread(function: Callable[[], _T]) -> _T:
+    """Runs a function on another thread, while this one runs the calls of sync_to_async that the function leads to."""
+    from asgiref.sync import async_to_sync, sync_to_async
+
+    async def run() -> _T:
+        try:
+            return await sync_to_async(function, thread_sensitive=False)()
+        finally:
+            # A later async_to_sync uses the loop of the thread's last call. It would hang on one that has only stopped.
+            await _on_test_thread(lambda: None)
+
+    return async_to_sync(run)()
+
+
+@contextmanager
+def _timeout(attempt: Attempt) -> Iterator[None]:
+    """Stops the attempt after the timeout of its task, as ``leasemq work`` does."""
+    if not attempt.task or not attempt.task.timeout_ms:
+        yield
+        return
+    seconds = attempt.task.timeout_ms / 1000
+    timer = threading.Timer(seconds, attempt.stop, ("timeout", f"the attempt exceeded its timeout of {seconds:g}s"))
+    timer.start()
+    try:
+        yield
+    finally:
+        timer.cancel()
+        timer.join()
+
+
+def _explain(attempt: Attempt, error: BaseException | None, blocking: bool) -> BaseException | None:
+    """Returns the exception that tells the test best how an attempt has ended."""
+    explained: BaseException
+    if attempt.timeout_text and (attempt.noticed if error is None else attempt.is_stopped_by(error)):
+        explained = TimeoutError(f"{attempt.task}: {attempt.timeout_text}")
+    elif blocking and type(error).__name__ == "SynchronousOnlyOperation" and _in_event_loop():
+        explained = _LoopIsRunning(f"a function that makes Django queries {_NOT_FROM_BLOCKING_CODE}")
+    else:
+        return error
+    explained.__cause__ = error
+    return explained
 
 
 class _LoopIsRunning(Error):

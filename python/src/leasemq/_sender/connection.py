@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import os
 import secrets
 import socket
@@ -42,6 +43,8 @@ WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 MIN_PAUSE_SECONDS, MAX_PAUSE_SECONDS = 0.05, 1.0
 IDLE_SECONDS = 60.0
 THREAD_EXIT_SECONDS = 2.0
+
+codecs.lookup("idna")  # a name lookup needs it, and a finalizer at the interpreter's exit cannot import it
 TEMPORARY = (
     Status.STORE_FAILED,
     Status.INTERNAL,
@@ -100,6 +103,10 @@ class Connection:
                 errors.append(error)
         if any(isinstance(error, TimeoutError) for error in errors):
             self._patience = 1.5 * timeout  # the network may just be slow
+        if len(addresses) == 1 and isinstance(errors[0], ConnectionRefusedError):
+            host, port = addresses[0]
+            listen = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+            raise ConnectionRefusedError(f"{errors[0]}. To start a broker there: leasemq broker --listen {listen}")
         # A broker's own refusal says more than an address that did not answer.
         raise next((error for error in errors if isinstance(error, StatusError | ssl.SSLError)), errors[-1])
 

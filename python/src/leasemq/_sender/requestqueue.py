@@ -13,6 +13,7 @@ import math
 import random
 import selectors
 import socket
+import sys
 import threading
 import time
 from collections import deque
@@ -118,6 +119,9 @@ class RequestQueue:
         raise unavailable
 
     def _submit(self, request: Request) -> None:
+        if sys.is_finalizing():  # no thread can start, so the caller does the thread's work
+            self._exchange.complete(request)
+            return
         with self._lock:
             self._arrived.append(request)
             if not self._thread:
@@ -154,7 +158,7 @@ class RequestQueue:
             thread.join(min(self._timeout, connection.THREAD_EXIT_SECONDS))
 
     def abandon(self) -> None:
-        """Closes a forked child's copy of the connection. It takes no lock, since the lock's owner may be gone."""
+        """Closes the connection after a fork or at the exit. It takes no lock, since the lock's owner may be gone."""
         self._exchange.connection.close()
 
     def _run(self, bell: socket.socket, ringer: socket.socket) -> None:
@@ -219,7 +223,14 @@ class _Exchange:
     def unavailable(self) -> Unavailable:
         return Unavailable(f"cannot reach the broker at {_settings.shown_address(self._settings)}: {self._trouble}")
 
-    def advance(self, selector: selectors.BaseSelector, bell: socket.socket) -> None:
+    def complete(self, request: Request) -> None:
+        """Advances until the request has its answer, or its caller gives up."""
+        with selectors.DefaultSelector() as selector:
+            self.add([request])
+            while request.answer is None and (left := request.seconds_left()) > 0:
+                self.advance(selector, None, left)
+
+    def advance(self, selector: selectors.BaseSelector, bell: socket.socket | None, seconds: float = math.inf) -> None:
         """Sends what it can, and then waits for one event: an answer, a deadline or the bell."""
         try:
             if time.monotonic() >= self._resume_at:
@@ -227,8 +238,9 @@ class _Exchange:
                     self._connect(selector)
                 self._encode_requests()
             self._write(selector)
-            ready = {key.fileobj for key, _ in selector.select(max(self._next_time() - time.monotonic(), 0))}
-            if bell in ready:
+            seconds = max(min(self._next_time() - time.monotonic(), seconds), 0)
+            ready = {key.fileobj for key, _ in selector.select(seconds)}
+            if bell and bell in ready:
                 bell.recv(READ_BYTES)
             if self._socket in ready:
                 self._read()

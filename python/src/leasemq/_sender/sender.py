@@ -13,6 +13,7 @@ from typing import Any, Protocol, TypeAlias, TypeVar
 
 from .. import _interrupts, _settings
 from .._errors import BatchError, Error
+from .._green import is_beside_main_hub
 from .._message import Duration, Message, Priority, Sending, Sent, check_name, seconds
 from .._result import Chunk, JobStatus, Result
 from .._signature import check_signature
@@ -321,10 +322,14 @@ class Sender:
 
     @contextmanager
     def _using(self, shared: _Carrier) -> Iterator[_Carrier]:
-        """Surrounds each call. A signal handler or finalizer that holds up the shared connection gets its own."""
+        """Surrounds each call. A caller that the shared connection's thread cannot serve gets a connection of its own.
+
+        That is a signal handler or finalizer that holds up the thread, any caller at the interpreter's exit, when the
+        thread is frozen, and a system thread beside the greenlets.
+        """
         if not isinstance(shared, (SendQueue, RequestQueue)):
             yield shared
-        elif _interrupts.is_reentry(shared._lock):
+        elif sys.is_finalizing() or _interrupts.is_reentry(shared._lock) or is_beside_main_hub():
             spare = type(shared)(shared._settings, self._timeout)
             try:
                 yield spare
@@ -449,6 +454,9 @@ def _messages(topic: str, messages: Iterable[object]) -> Iterator[Message]:
 
 
 def _close(carrier: SendQueue | RequestQueue) -> None:
+    if sys.is_finalizing():  # the thread will never run again, and may hold the lock
+        carrier.abandon()
+        return
     if _interrupts.is_reentry(carrier._lock):
         carrier.close(wait=False)
         return

@@ -13,6 +13,7 @@ import asyncio
 import contextlib
 import random
 import secrets
+import sys
 import threading
 import time
 from collections.abc import Callable, Mapping
@@ -184,6 +185,10 @@ class SendQueue:
         return 0
 
     def _submit(self, call: _Call) -> None:
+        if sys.is_finalizing():  # no thread can start, so the caller does the thread's work
+            self._thread, self._arrived, self._closing = threading.current_thread(), [call], True
+            self._run()
+            return
         with self._lock:
             if not self._thread:
                 self._thread = _interrupts.start_thread(_interrupts.SENDER_THREAD, self._run)
@@ -204,7 +209,7 @@ class SendQueue:
             thread.join(min(self._timeout, THREAD_EXIT_SECONDS))
 
     def abandon(self) -> None:
-        """Closes a forked child's copy of the connection. It takes no lock, since the lock's owner may be gone."""
+        """Closes the connection after a fork or at the exit. It takes no lock, since the lock's owner may be gone."""
         self._connection.close()
 
     def _run(self) -> None:

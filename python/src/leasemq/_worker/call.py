@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import contextvars
 import inspect
 import json
 import logging
+import sys
+import threading
 import time
 import traceback
 import warnings
@@ -14,16 +17,18 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
+from functools import partial
+from types import FrameType
 from typing import Any, Protocol
 
 from .._app import AroundHook, Subscription
 from .._definition import CannotRun, bind
 from .._errors import Cancelled, Duplicate, Postpone, Reject, Retry
-from .._job import CopiedLink, Link
+from .._job import CopiedLink, Job, Link
 from .._message import to_bytes
 from . import errorplace
 from .channel import decode_job
-from .errorgroups import choose, first_unexpected, reason_of
+from .errorgroups import choose, first_unexpected, reason_of, unlink_from_group
 
 _MAX_TEXT_CHARACTERS = 1024
 _MAX_RESULT_BYTES = 256 << 10
@@ -35,7 +40,10 @@ _MAX_POSTPONEMENT_SECONDS = 30
 _MAX_POSTPONED_ATTEMPTS = 135  # these postponements add up to one hour
 _MAX_WARNED_NAMES = 1000  # senders choose the names
 
+_FINISHED_JOB = Job(b"")
+
 _log = logging.getLogger("leasemq")
+_worker_log = logging.getLogger("leasemq.worker")  # for the failures that the worker detects, which no hook sees
 _warned: dict[int, set[str]] = {}  # the names of the postponed tasks that were logged in the current minute
 
 
@@ -59,7 +67,11 @@ class Attempt(Link):
         self.number: int = line["job"]
         self.job = decode_job(line, self)
         self.task = subscription.tasks.get(self.job.tag)
-        self.interrupt: Callable[[], None] | None = None  # cancels the job's task; only the event loop uses it
+        self.job.is_last_attempt |= self.is_last  # an older binary does not say so
+        self.call: Call | None = None
+        self.interrupt: Callable[[], object] | None = None  # cancels the job's asyncio task, from any thread
+        self.timeout_text = ""  # set if the job has to stop because it is too slow, which counts as a failure
+        self._timeout_place: dict[str, object] = {}
         self.queue: int | None = line.get("queue")
         self.returned_error: BaseException | None = (
             None  # the job's entry in the list that a batch handler has returned
@@ -87,6 +99,33 @@ class Attempt(Link):
 
     def checkpoint(self, data: bytes) -> Future[None]:
         return self._channel.request_checkpoint(self.number, data)
+
+    def stop(self, cause: str, timeout_text: str = "") -> None:
+        """Tells the handler to stop. Any thread may call it.
+
+        A timeout is logged at once, with the handler's stack, because a handler that hangs never gets to report it.
+        """
+        if timeout_text:
+            call = self.call
+            error = TimeoutError(timeout_text).with_traceback(errorplace.as_traceback(call.stack() if call else []))
+            self.timeout_text = timeout_text
+            self._timeout_place = errorplace.describe(error, error, self._user_function())
+            context = call.context.copy() if call and call.context is not None else contextvars.Context()
+            log = partial(_log_error, logging.ERROR, error, "%s timed out", self._name(), log=_worker_log)
+            threading.Thread(target=context.run, args=(log,), daemon=False).start()  # a log handler can be slow
+        self.cause = cause
+        if interrupt := self.interrupt:
+            interrupt()
+
+    def _name(self) -> str:
+        return f"attempt {self.job.attempt} of job {self.job.id}" + (f" of {self.task}" if self.task else "")
+
+    def _user_function(self) -> object:
+        return self.task.function if self.task else self.subscription.function
+
+    def release(self) -> None:
+        """Ends the reference cycles of a job that has its outcome. They would keep its body and its error in memory."""
+        self.job, self.call, self.returned_error = _FINISHED_JOB, None, None
 
     def report(self, error: BaseException | None, result: object) -> None:
         """Writes the outcome for the exception that the handler has raised, or for None if it has returned result."""
@@ -120,15 +159,15 @@ class Attempt(Link):
             return self._decline(error)
         outcome: dict[str, object] = {"type": "fail"}
         if error is None or self.is_stopped_by(error):
-            return outcome | {"error": f"the job was stopped: {self.cause}"}
+            text = self.timeout_text if self.cause == "timeout" else f"the job was stopped: {self.cause}"
+            return outcome | {"error": text} | self._timeout_place
         level = logging.ERROR
         if isinstance(error, Retry) and not self.is_last:
             level, outcome["delay_ms"] = logging.WARNING, max(error.delay_ms, 1)  # 0 would mean the back-off
             if "fail_delay" not in self._channel.features:
                 warnings.warn("the leasemq binary is too old for the delay of Retry; upgrade it", stacklevel=1)
         error = reason_of(error)
-        of_task = f" of {self.task}" if self.task else ""
-        _log_error(level, error, "attempt %d of job %s%s failed", self.job.attempt, self.job.id, of_task)
+        _log_error(level, error, "%s failed%s", self._name(), ", and was its last" * self.job.is_last_attempt)
         return outcome | self._describe(error)
 
     def _describe(self, error: BaseException) -> dict[str, object]:
@@ -136,7 +175,7 @@ class Attempt(Link):
         name = (self.task and self.task.name_error(shown)) or (
             "" if isinstance(shown, Reject) else type(shown).__name__
         )
-        handler = self.task.function if self.task else self.subscription.function
+        handler = self._user_function()
         return {"error": ": ".join(filter(None, (name, _shorten(shown))))} | errorplace.describe(shown, error, handler)
 
     def is_stopped_by(self, error: BaseException) -> bool:
@@ -150,7 +189,7 @@ class Attempt(Link):
         for kind, name in ((Duplicate, "duplicate"), (Postpone, "postponed"), (Reject, "rejected")):
             if error is not None and isinstance(choose(error), kind):
                 return name
-        return "failed" if self.cause in ("", "stalled") else "returned"
+        return "failed" if not self.cause or self.timeout_text else "returned"
 
     @property
     def is_last(self) -> bool:
@@ -161,7 +200,8 @@ class Attempt(Link):
         """Leaves the job to a newer worker. If none comes, the job fails until the group's limit makes it dead."""
         job, text = self.job, _shorten(error)
         if job.attempt > _MAX_POSTPONED_ATTEMPTS:
-            _log_error(logging.ERROR, None, "attempt %d of job %s failed: %s", job.attempt, job.id, text)
+            shown = CannotRun(text)  # without the frames of this package
+            _log_error(logging.ERROR, shown, "%s failed: %s", self._name(), text, log=_worker_log)
             return {"type": "fail", "error": text, "ignore_retries": True}
         if _is_first_in_this_minute(job.tag):
             message = (
@@ -180,6 +220,10 @@ class Ending:
     result: object = None
     error: BaseException | None = None
 
+    def clear(self) -> None:
+        """Ends a reference cycle: the error's traceback has frames that refer to this object."""
+        self.result = self.error = None
+
 
 class Call:
     """A call of a task or handler with one job, or of a batch handler with several."""
@@ -193,6 +237,10 @@ class Call:
         self.job = None if self.subscription.batch else first.job  # for current_job
         self._argument = self.job or [attempt.job for attempt in attempts]
         self._function: Any = self.subscription.function
+        self.context: contextvars.Context | None = None  # the variables of the handler, with those of its hooks
+        self._running: int | Awaitable[object] | None = None  # the id of the handler's thread, or its coroutine
+        for attempt in attempts:
+            attempt.call = self
         if len(attempts) > 1:
             for attempt in attempts:
                 if attempt.job.attempt > attempt.job.failures + 1:
@@ -207,6 +255,30 @@ class Call:
         for attempt in self.attempts:
             attempt.held_output = attempt.returned_error = None
         return [a for a in self.attempts if not a.has_emitted], [a for a in self.attempts if a.has_emitted]
+
+    def release(self, ending: Ending) -> None:
+        """Ends the reference cycles of the errors, which have been reported. They would keep the job's variables."""
+        if ending.error is not None:
+            unlink_from_group(ending.error)
+        elif self.subscription.batch and isinstance(ending.result, list | tuple):
+            for entry in ending.result:
+                if isinstance(entry, BaseException):  # its traceback has the handler's frame, which has the list
+                    entry.__traceback__ = None
+        ending.clear()
+
+    def stack(self) -> list[FrameType]:
+        """Returns the frames of the running handler, outermost first. Any thread may call it."""
+        frames: list[FrameType] = []
+        if isinstance(running := self._running, int):
+            frame = sys._current_frames().get(running)
+            while frame and frame.f_code is not Call._call_within.__code__:
+                frames.append(frame)
+                frame = frame.f_back
+            return frames[::-1] if frame else []
+        while frame := getattr(running, "cr_frame", None):
+            frames.append(frame)
+            running = getattr(running, "cr_await", None)
+        return frames
 
     def _bind_task(self) -> None:
         """Runs before the hooks, so that a hook which suppresses exceptions cannot ack a job that has not run."""
@@ -226,6 +298,7 @@ class Call:
             with hooks[0](self._argument):
                 return self._call_within(hooks[1:], wait)
             return None  # the hook has suppressed an exception
+        self.context, self._running = contextvars.copy_context(), threading.get_ident()
         try:
             result = self._function(self._argument)
         except BaseException as error:
@@ -254,6 +327,7 @@ class Call:
         try:
             result = started or self._function(self._argument)
             assert inspect.isawaitable(result)
+            self.context, self._running = contextvars.copy_context(), result
             result = await result
             while inspect.iscoroutine(result):  # an async decorator may return the coroutine that it wraps
                 result = await result
@@ -265,7 +339,10 @@ class Call:
     def _pass_to_hooks(self, ending: Ending) -> object:
         """Raises outside the except block, where an exception from a group keeps its own __context__."""
         if ending.error is not None:
-            raise ending.error
+            try:
+                raise ending.error
+            finally:
+                ending.clear()
         if self.subscription.batch:
             for i, attempt in enumerate(self.attempts):
                 attempt.returned_error = entry if isinstance(entry := self.result(ending, i), BaseException) else None
@@ -336,10 +413,12 @@ def _is_first_in_this_minute(name: str) -> bool:
     return True
 
 
-def _log_error(level: int, error: BaseException | None, message: str, *arguments: object) -> None:
-    _log.disabled = False  # dictConfig and fileConfig disable every logger that they do not name
+def _log_error(
+    level: int, error: BaseException | None, message: str, *arguments: object, log: logging.Logger = _log
+) -> None:
+    log.disabled = False  # dictConfig and fileConfig disable every logger that they do not name
     try:
-        _log.log(level, message, *arguments, exc_info=error)
+        log.log(level, message, *arguments, exc_info=error)
     except Exception:  # a broken filter or handler must not leave the job without an outcome
         if error is not None:
             traceback.print_exception(error)

@@ -132,6 +132,7 @@ def _decode_rare_fields(line: dict[str, Any], job: Job) -> None:
         job.properties[_text_from_base64(name)] = _text_from_base64(value)
     if "tick" in line:  # before Python 3.11, fromisoformat does not accept "Z"
         job.tick = datetime.fromisoformat(line["tick"].replace("Z", "+00:00"))
+    job.is_last_attempt = line.get("last_attempt", False)
     job.saved = _bytes_field(line, "checkpoint", "checkpoint_base64")
 
 

@@ -11,13 +11,28 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 from .._app import AroundHook
 
 
+def is_set_up() -> bool:
+    """Reports whether the application uses Django. It imports nothing."""
+    registry = sys.modules.get("django.apps")
+    return registry is not None and bool(registry.apps.ready)
+
+
+def create_caches() -> None:
+    """Gives this thread its cache clients. Those that a job creates end with its context, as do their pools."""
+    if is_set_up():
+        from django.core.cache import caches
+
+        for alias in caches:
+            with suppress(Exception):  # a cache that the worker never uses may lack its library
+                caches[alias]
+
+
 def hooks() -> list[tuple[AroundHook, bool]]:
     """Returns entries for Registry.around if the application has set Django up, and otherwise none.
 
     Call it after the startup hooks, and before their context is copied for the handlers.
     """
-    registry = sys.modules.get("django.apps")
-    if registry is None or not registry.apps.ready:
+    if not is_set_up():
         return []
     from asgiref.sync import ThreadSensitiveContext, sync_to_async
     from django.core.cache import caches

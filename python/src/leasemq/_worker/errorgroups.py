@@ -25,6 +25,12 @@ def choose(error: BaseException) -> BaseException:
     return error
 
 
+def unlink_from_group(error: BaseException) -> None:
+    """Ends the reference cycle that choose makes between a group and its chosen member."""
+    if (context := error.__context__) is not None and any(member is error for member in _members(context)):
+        error.__context__ = None
+
+
 def reason_of(error: BaseException) -> BaseException:
     """Returns the error behind a Retry without a text of its own, and otherwise the exception itself."""
     if isinstance(error, Retry) and not str(error):

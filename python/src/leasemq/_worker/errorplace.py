@@ -35,6 +35,14 @@ def describe(error: BaseException, whole: BaseException, handler: object) -> dic
     return fields | {"traceback": text[-_MAX_TRACEBACK_CHARACTERS:]}
 
 
+def as_traceback(frames: list[FrameType]) -> TracebackType | None:
+    """Converts a stack, outermost frame first, to the traceback of an exception that was never raised."""
+    first = None
+    for frame in reversed(frames):
+        first = TracebackType(first, frame, frame.f_lasti, frame.f_lineno or frame.f_code.co_firstlineno)
+    return first
+
+
 def _skip_own_frames(error: BaseException) -> TracebackType | None:
     first = error.__traceback__
     while first and first.tb_frame.f_code.co_filename.startswith(_OWN_DIRECTORY):

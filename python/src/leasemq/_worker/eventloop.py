@@ -7,11 +7,12 @@ import contextvars
 import threading
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
 from typing import Any, ParamSpec, TypeVar
 
 from .._app import AroundHook
 from .._job import running_job
-from .call import Attempt, Call, Ending
+from .call import Call, Ending
 from .process import copy_context, start_thread
 
 _P = ParamSpec("_P")
@@ -53,6 +54,30 @@ def stop_tasks(loop: asyncio.AbstractEventLoop) -> None:
         if not task.cancelled() and (error := task.exception()):
             loop.call_exception_handler({"message": "a task failed at shutdown", "exception": error, "task": task})
     loop.run_until_complete(loop.shutdown_asyncgens())
+
+
+def create_task(
+    loop: asyncio.AbstractEventLoop, call: Call, hooks: Sequence[AroundHook], started: Awaitable[object] | None
+) -> asyncio.Task[Ending]:
+    """Runs Call.arun in a task, which Attempt.stop cancels."""
+
+    def interrupt() -> None:
+        if not call.interrupted and task.cancel():
+            call.interrupted = True
+            for attempt in call.attempts:
+                attempt.noticed |= bool(attempt.cause)
+
+    def forget(_: object) -> None:
+        for attempt in call.attempts:
+            attempt.interrupt = None
+
+    task = loop.create_task(call.arun(hooks, started))
+    task.add_done_callback(forget)
+    for attempt in call.attempts:
+        attempt.interrupt = partial(loop.call_soon_threadsafe, interrupt)
+    if any(attempt.cause for attempt in call.attempts):
+        interrupt()
+    return task
 
 
 class EventLoop:
@@ -107,16 +132,10 @@ class EventLoop:
         finally:
             self.move_to_background()
 
-    def cancel(self, attempt: Attempt) -> None:
-        """Cancels the task of a job, if it has one. Any thread may call it."""
-        self._loop.call_soon_threadsafe(lambda: attempt.interrupt and attempt.interrupt())
-
     def _start_task(
         self, call: Call, hooks: Sequence[AroundHook], started: Awaitable[object] | None, done: Callable[[Ending], None]
     ) -> None:
         def finish(task: asyncio.Task[Ending]) -> None:
-            for attempt in call.attempts:
-                attempt.interrupt = None
             ending = Ending(error=asyncio.CancelledError()) if task.cancelled() else task.result()
             if calls and any(attempt.cause for attempt in call.attempts):
                 # Cancelling a task does not stop its threads. Without an outcome, leasemq work terminates the process.
@@ -125,18 +144,7 @@ class EventLoop:
             else:
                 done(ending)
 
-        def interrupt() -> None:
-            if not call.interrupted and task.cancel():
-                call.interrupted = True
-                for attempt in call.attempts:
-                    attempt.noticed |= bool(attempt.cause)
-
         calls: set[Future[Any]] = set()
         _thread_calls.set(calls)
         running_job.set(call.job)
-        task = self._loop.create_task(call.arun(hooks, started))
-        task.add_done_callback(finish)
-        for attempt in call.attempts:
-            attempt.interrupt = interrupt
-        if any(attempt.cause for attempt in call.attempts):
-            interrupt()
+        create_task(self._loop, call, hooks, started).add_done_callback(finish)

@@ -9,20 +9,25 @@ import argparse
 import faulthandler
 import importlib
 import io
+import json
 import os
 import sys
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from itertools import pairwise
 from typing import NoReturn
 
 from .. import _settings
-from .._app import App, Registry, Subscription
+from .._app import App, Registry, Subscription, check_count
 from .._binary import find_binary
 from . import serve
 from .channel import hide_descriptors
 from .serve import UsageError
 
 __all__ = ["UsageError", "import_app", "run"]
+
+_HIDDEN_SETTINGS = "LEASEMQ_PYTHON_HIDDEN_SETTINGS"
+"""Tells the children, as JSON, the values of the variables that the App's settings have replaced for the binary."""
 
 
 def import_app(target: str) -> App:
@@ -51,24 +56,65 @@ def run(load: Callable[[], tuple[App, Sequence[str]]], name: str, flags: Sequenc
     selection = _Selection(flags)
     if os.environ.pop("LEASEMQ_WORK_PROTOCOL", None):
         features = _prepare_child()
+        of_worker = _restore_hidden_settings()
         app = _load_checked(load, name, selection)
-        # Handlers send to the broker that their jobs come from, even if a flag has overridden the App's address.
-        app._reconfigure({name: value for name, value in app._given.items() if name not in os.environ})
+        # The App sends to the broker that its jobs come from, even if a flag has overridden its address.
+        app._reconfigure(app._given | of_worker)
         serve.run(app._registry, selection.apply, features)
         return
-    binary = find_binary()
+    binary, directory = find_binary(), _start_directory()
     app = _load_checked(load, name, selection)
     used = {task.topic for task in app._registry.tasks.values()} | {
         s.topic for s in app._registry.subscriptions.values() if s.tasks
     }
     for topic in app._registry.task_settings.keys() - used:
         print(f"leasemq: warning: configure_tasks names the topic {topic}, which has no tasks", file=sys.stderr)
+    hidden = json.dumps(_hidden_settings(app._given, flags))
+    env = _settings.merge(_settings.with_absolute_paths(app._given)) | {_HIDDEN_SETTINGS: hidden}
     child = [sys.executable, *sys.orig_argv[1:]]  # keeps the interpreter's options
+    os.chdir(directory)  # an import may have left it, and the command line can have relative paths
     sys.stdout.flush()
     sys.stderr.flush()
     # Replacing this process means that signals and the exit code need no forwarding.
-    command = [binary, "work", "--persistent", *selection.other_flags, "--", *child]
-    os.execve(binary, command, _settings.merge(app._given))
+    os.execve(binary, [binary, "work", "--persistent", *selection.other_flags, "--", *child], env)
+
+
+def _start_directory() -> str:
+    """Returns the working directory at the start of the process. Django's settings may have changed it already."""
+    script, typed = getattr(sys.modules["__main__"], "__file__", None) or "", sys.argv[0]
+    if typed in sys.orig_argv and script.endswith(os.sep + typed):  # Python has put the directory before the path
+        return script.removesuffix(typed)
+    return os.getcwd()
+
+
+def _hidden_settings(given: dict[str, str], flags: Sequence[str]) -> dict[str, str | None]:
+    """Returns the variables that must keep their values, or stay unset, although the App overrides them.
+
+    A plain Sender in a job then has the broker and the user that it has in any other process. Where the environment
+    names none, or a flag overrides it, the Sender gets those of the worker.
+    """
+
+    def is_overridden(name: str, flag: str) -> bool:
+        has_flag = any(word.partition("=")[0] == flag for word in flags)
+        return bool(value := os.environ.get(name)) and given.get(name, value) != value and not has_flag
+
+    names: Sequence[str] = ()
+    if is_overridden(_settings.ADDR, "--addr"):
+        names = _settings.VARIABLES
+    elif is_overridden(_settings.USER, "--user"):
+        names = _settings.USER, _settings.PASSWORD, _settings.PASSWORD_FILE
+    return {name: os.environ.get(name) for name in names}
+
+
+def _restore_hidden_settings() -> dict[str, str]:
+    """Undoes in a child what the launcher has changed in the environment. Returns the settings of the worker."""
+    of_worker = {name: os.environ[name] for name in _settings.VARIABLES if name in os.environ}
+    for name, value in json.loads(os.environ.pop(_HIDDEN_SETTINGS, "{}")).items():
+        if value is None:
+            os.environ.pop(name, None)
+        else:
+            os.environ[name] = value
+    return _settings.with_absolute_paths(of_worker)
 
 
 def _prepare_child() -> list[str]:
@@ -108,16 +154,18 @@ class _Parser(argparse.ArgumentParser):
 
 
 class _Selection:
-    """The flags --topic and --group. To ``leasemq work``, they would only be defaults, which an App never needs."""
+    """The flags that apply to the App. To ``leasemq work``, --topic and --group would only be defaults."""
 
     def __init__(self, flags: Sequence[str]) -> None:
         parser = _Parser(add_help=False, allow_abbrev=False)
         for flag in ("--topic", "--group"):
             parser.add_argument(flag, action="extend", type=lambda names: names.split(","), default=[])
+        parser.add_argument("--concurrency", "-c", type=int)
         _refuse_arguments(flags)
         chosen, self.other_flags = parser.parse_known_args(flags)
         self.topics: list[str] = chosen.topic
         self.groups: list[str] = chosen.group
+        self.concurrency: int | None = chosen.concurrency
 
     def apply(self, registry: Registry) -> list[Subscription]:
         """Returns the selected subscriptions. Raises UsageError for a name that selects none."""
@@ -133,4 +181,12 @@ class _Selection:
             raise UsageError(f"none of the chosen groups reads the topic {min(unmatched)}")
         if unmatched := {*self.groups} - {s.group for s in selected}:
             raise UsageError(f"the group {min(unmatched)} reads none of the chosen topics")
+        if self.concurrency is None:
+            return selected
+        selected = [replace(s, concurrency=self.concurrency) for s in selected]
+        try:
+            check_count("--concurrency", self.concurrency)
+            check_count("--concurrency times the size of a batch", max(s.max_jobs for s in selected))
+        except ValueError as error:
+            raise UsageError(str(error)) from None
         return selected

@@ -6,6 +6,7 @@ Whichever thread finishes a job writes its outcome.
 
 The main thread has imported the application and runs its hooks, so it has the thread-local state that they have set up.
 If the process has only one handler thread, the main thread is that thread. Otherwise it runs the event loop.
+Each job runs in a copy of its thread's context, so the context variables that it sets end with it.
 """
 
 from __future__ import annotations
@@ -51,6 +52,8 @@ def run(registry: Registry, select: Callable[[Registry], list[Subscription]], fe
     subscriptions = select(registry)
     if "retries" not in features and any(s.tasks for s in subscriptions):
         raise UsageError("the leasemq binary is too old for tasks; upgrade it")
+    if "timeouts" not in features and any(s.timeouts_ms for s in subscriptions):
+        raise UsageError("the leasemq binary is too old for the timeout of a task; upgrade it")
     if "rules" not in features and any(s.rules for s in subscriptions):
         raise UsageError("the leasemq binary is too old for the group rules of a handler; upgrade it")
     if "tasks" not in features and any(registry.unique_for_ms(s.topic) for s in subscriptions):
@@ -130,6 +133,7 @@ class _Worker:
 
     def _prepare_thread(self, subscription: Subscription) -> None:
         if not subscription.is_async:
+            djangohooks.create_caches()
             for hook in self._registry.thread_start:
                 hook()
 
@@ -140,7 +144,7 @@ class _Worker:
         subscriptions = self._subscriptions.values()
         entries = [
             {"topic": s.topic, "group": s.group, "concurrency": s.max_jobs, "rules": s.rules}
-            | ({"priorities": True, "retries": s.retries} if s.tasks else {})
+            | ({"priorities": True, "retries": s.retries, "timeouts_ms": s.timeouts_ms} if s.tasks else {})
             | ({"tasks": list(s.tasks), "unique_for_ms": self._registry.unique_for_ms(s.topic)} if s.tasks else {})
             for s in subscriptions
         ]
@@ -186,23 +190,21 @@ class _Worker:
 
     def _cancel(self, line: dict[str, Any]) -> None:
         if attempt := self._attempts.get(line["job"]):
-            attempt.cause = line["cause"]
+            timed_out = line.get("timed_out") or line["cause"] == "stalled"  # an older binary has only the cause
+            attempt.stop(line["cause"], line["error"] if timed_out else "")
             queue = self._queues.get(attempt.subscription)
             if isinstance(queue, BatchQueue) and queue.remove(attempt):
                 self._report(attempt, Cancelled(attempt.cause))
-            elif not self._green:
-                self._loop.cancel(attempt)
 
     def _serve_queue(self, subscription: Subscription) -> None:
         for attempts in self._queues[subscription].calls():
-            self._run(Call(attempts))
+            process.copy_context().run(self._run, Call(attempts))
             del attempts  # an idle thread must not keep the bodies
 
     def _run(self, call: Call) -> None:
         running_job.set(call.job)
         ending = self._loop.run(call, self._hooks, None) if call.is_async else call.run(self._def_hooks, self._wait)
         self._finish(call, ending)
-        running_job.set(None)
 
     def _wait(self, call: Call, started: Awaitable[object]) -> Ending:
         if self._green:
@@ -211,6 +213,10 @@ class _Worker:
 
     def _finish(self, call: Call, ending: Ending) -> None:
         self._channel.release_leaked_locks()
+        self._report_all(call, ending)
+        call.release(ending)
+
+    def _report_all(self, call: Call, ending: Ending) -> None:
         if errors := call.errors(ending):
             for i, attempt in enumerate(call.attempts):
                 self._report(attempt, errors[i], call.result(ending, i))
@@ -228,3 +234,4 @@ class _Worker:
     def _report(self, attempt: Attempt, error: BaseException | None, result: object = None) -> None:
         del self._attempts[attempt.number]
         attempt.report(error, result)
+        attempt.release()

@@ -83,7 +83,7 @@ class _DjangoTask(Definition):
         except BaseException as error:
             assert isinstance(job._link, Attempt)
             outcome = job._link.outcome_name(error)
-            if outcome == "rejected" or (outcome == "failed" and job._link.is_last):
+            if outcome == "rejected" or (outcome == "failed" and job.is_last_attempt):
                 path = self.name_error(first_unexpected(reason_of(choose(error))))
                 result.errors.append(TaskError(exception_class_path=path, traceback=traceback.format_exc()))
                 _tasks.update(result, status=TaskResultStatus.FAILED, finished_at=timezone.now())
@@ -101,4 +101,5 @@ class _DjangoTask(Definition):
         except Exception as error:
             if isinstance(chosen := choose(error), Duplicate):  # Django has no such state
                 return chosen.result
+            del chosen  # the error's traceback has this frame
             raise

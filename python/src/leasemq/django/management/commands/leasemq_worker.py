@@ -17,7 +17,7 @@ from ..._modules import import_task_modules
 class Command(BaseCommand):  # type: ignore[misc]
     help = (
         "Runs the tasks of a leasemq backend in TASKS. All other flags are those of 'python -m leasemq' and 'leasemq"
-        " work', such as --workers N, --until-empty and --health :PORT."
+        " work', such as --workers N, --concurrency N, --until-empty and --health :PORT."
     )
 
     def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
@@ -36,6 +36,13 @@ class Command(BaseCommand):  # type: ignore[misc]
         parser.add_argument("--app", metavar="MODULE:APP", help="run this leasemq.App instead of a backend")
 
     def handle(self, *, app: str | None, backend: str, queue: list[str], flags: list[str], **_: Any) -> None:
+        if not self._called_from_command_line:
+            raise CommandError(
+                "leasemq_worker cannot be run with call_command, because it replaces its process and starts the same"
+                " command line again for each worker process. Run manage.py leasemq_worker as a process of its own. In"
+                " a test, use leasemq.testing.inline or Django's ImmediateBackend."
+            )
+
         def load() -> tuple[App, list[str]]:
             if app is None:
                 return _load_backend(backend, queue)
