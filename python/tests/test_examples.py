@@ -10,7 +10,7 @@ from datetime import datetime, timezone
 from pathlib import Path
 
 import pytest
-from conftest import PATIENCE, ROOT, api_address, code_blocks, long, stored
+from conftest import PATIENCE, ROOT, api_address, code_blocks, stored
 from packaging.version import Version
 
 import leasemq
@@ -70,51 +70,6 @@ def test_the_task_that_was_ported_from_celery_runs_six_times():
         queue.drain(delayed=True)
         assert calls == [(7, now)] * 6
         assert queue.dead[0].error.startswith("ConnectionError: refused")
-
-
-def unpack_release(directory):
-    run(["git", "-C", ROOT, "archive", "--output", directory / "release.tar", "486eae6"])
-    run(["tar", "-xf", "release.tar"], cwd=directory)
-
-
-@long
-def test_results_with_a_released_broker(tmp_path, monkeypatch):
-    unpack_release(tmp_path)
-    released = tmp_path / "released"
-    run(["go", "build", "-o", released, "./cmd/leasemq"], cwd=tmp_path)
-    with monkeypatch.context() as patch:
-        patch.setenv("LEASEMQ_BINARY", str(released))
-        broker = Broker(timeout=PATIENCE)
-    (tmp_path / "worker.py").write_text(
-        "import leasemq\n"
-        "app = leasemq.App()\n"
-        "app.handler('t', group='g', result=True, max_failures=1)(lambda job: job.emit('x') or 1 / job.json())\n"
-    )
-    with broker, leasemq.Sender(broker.addr, timeout=PATIENCE) as sender:
-        done, dead, delayed = sender.send_batch("t", [1, 0, leasemq.Message(1, delay="1h")])
-        for call in (sender.status, sender.wait, lambda job: list(sender.follow(job))):
-            with pytest.raises(leasemq.Refused, match="the broker is too old"):
-                call(done)
-        assert sender.cancel(delayed)
-        worker = [sys.executable, "-m", "leasemq", "worker:app", "--addr", broker.addr, "--until-empty"]
-        log = subprocess.run(worker, cwd=tmp_path, capture_output=True, text=True, timeout=PATIENCE, check=True).stderr
-        assert "its result is discarded" in log and "output is dropped" in log
-        assert '"ending":"done"' in broker.run("message", "show", done.id, "-o", "json")
-        assert "division by zero" in broker.run("message", "show", dead.id)
-
-
-@long
-def test_the_released_package_works_with_this_binary(tmp_path):
-    unpack_release(tmp_path)
-    # A send that creates a topic gives it priorities, so only an existing topic can refuse a priority.
-    sender_tests = tmp_path / "python/tests/test_sender.py"
-    refusal = 'with pytest.raises(leasemq.Refused, match="the topic has no priorities"):'
-    create = 'broker.run("topic", "create", "plain")'
-    sender_tests.write_text(sender_tests.read_text().replace(refusal, f"{create}\n    {refusal}"))
-    env = os.environ | {"PYTHONPATH": str(tmp_path / "python/src")}
-    assert run([sys.executable, "-c", "import leasemq; print(leasemq.__file__)"], env=env).startswith(str(tmp_path))
-    tests = [sys.executable, "-m", "pytest", "-q", "-n", "2", "-k", "not readme", "--basetemp", "temp", "python/tests"]
-    run(tests, cwd=tmp_path, env=env)
 
 
 def install(directory, requirement):

@@ -1,0 +1,139 @@
+"""Released versions: their tests with this package, their packages with this binary, and their brokers."""
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+
+import pytest
+from conftest import PATIENCE, ROOT, long
+from test_examples import run
+
+import leasemq
+from leasemq.testing import Broker
+
+LAST_RELEASE = "6c7f89e4"
+
+MOVED_MODULES = {
+    "_call": "_worker.call",
+    "_channel": "_worker.channel",
+    "_connection": "_sender.connection",
+    "_history": "_sender.history",
+    "_jobwire": "_sender.jobwire",
+    "_lender": "_sender.lender",
+    "_outbox": "_sender.sendqueue",
+    "_pipeline": "_sender.requestqueue",
+    "_scram": "_sender.scram",
+    "_tracking": "_sender.tracking",
+    "_wire": "_sender.wire",
+}
+RENAMED = {
+    r"\bOutbox\b": "SendQueue",
+    r"\bPipeline\b": "RequestQueue",
+    r"\._outbox\b": "._send_queue",
+    r"\._pipeline\(\)\._lender\._socket": "._send_queue()._lender._socket",
+    r"\._pipeline\b": "._request_queue",
+    r"\b_history\.read\b": "_history.read_history",
+}
+OBSOLETE_TESTS = [
+    # Handler threads do not borrow the input, and waits do not borrow their connection.
+    "test_inbox.py",
+    "test_lender.py::test_a_lone_call_needs_no_other_thread[status]",
+    "test_lender.py::test_the_thread_reads_the_rest_of_a_late_answer[0-status]",
+    "test_lender.py::test_the_thread_reads_the_rest_of_a_late_answer[10-status]",
+    "test_lender.py::test_the_thread_reads_the_rest_of_a_late_answer[30-status]",
+    "test_lender.py::test_a_signal_handler_can_use_the_sender_of_a_borrower[status]",
+    "test_lender.py::test_other_requests_do_not_queue_behind_a_borrowed_wait",
+]
+"""The tests of the last release whose behavior was deleted or corrected."""
+
+SAMPLE = [
+    "test_inline.py",
+    "test_hooks.py",
+    "test_rules.py",
+    "test_wire.py",
+    "test_examples.py::test_the_page_on_tasks",
+]
+
+
+def unpack_release(directory, commit):
+    run(["git", "-C", ROOT, "archive", "--output", directory / "release.tar", commit])
+    run(["tar", "-xf", "release.tar"], cwd=directory)
+
+
+def run_released_tests(directory, *arguments):
+    """Runs pytest in an unpacked release, with the package in its python/src and without the long tests."""
+    env = os.environ | {"PYTHONPATH": str(directory / "python/src")}
+    assert run([sys.executable, "-c", "import leasemq; print(leasemq.__file__)"], env=env).startswith(str(directory))
+    # The tests of the README install the package, and compare its version with that of this binary.
+    command = [sys.executable, "-m", "pytest", "-q", "-k", "not readme", "--basetemp", directory / "temp", *arguments]
+    done = subprocess.run(command, cwd=directory / "python/tests", env=env, capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def adapt_private_names(source):
+    def split_import(match):
+        indent, lines = match[1], []
+        for name in match[2].split(", "):
+            moved = name in MOVED_MODULES
+            lines.append(f"import leasemq.{MOVED_MODULES[name]} as {name}" if moved else f"from leasemq import {name}")
+        return indent + "; ".join(lines)
+
+    source = re.sub(r"\bleasemq\.(_\w+)", lambda match: "leasemq." + MOVED_MODULES.get(match[1], match[1]), source)
+    source = re.sub(r"(?m)^( *)from leasemq import ([\w, ]+)$", split_import, source)
+    for pattern, name in RENAMED.items():
+        source = re.sub(pattern, name, source)
+    return source
+
+
+@pytest.mark.parametrize("arguments", [SAMPLE, pytest.param(["-n", "4"], marks=long)], ids=["sample", "all"])
+def test_the_tests_of_the_last_release_pass_with_this_package(tmp_path, arguments):
+    unpack_release(tmp_path, LAST_RELEASE)
+    shutil.rmtree(tmp_path / "python/src")
+    shutil.copytree(ROOT / "python/src", tmp_path / "python/src")
+    for path in tmp_path.glob("python/tests/*.py"):
+        if path.name in OBSOLETE_TESTS:
+            path.unlink()
+        else:
+            path.write_text(adapt_private_names(path.read_text()))
+    run_released_tests(tmp_path, *(f"--deselect=tests/{name}" for name in OBSOLETE_TESTS), *arguments)
+
+
+@long
+@pytest.mark.parametrize("commit", ["486eae6", LAST_RELEASE])
+def test_a_released_package_works_with_this_binary(tmp_path, commit):
+    unpack_release(tmp_path, commit)
+    if commit == "486eae6":
+        # A send that creates a topic gives it priorities, so only an existing topic can refuse a priority.
+        sender_tests = tmp_path / "python/tests/test_sender.py"
+        refusal = 'with pytest.raises(leasemq.Refused, match="the topic has no priorities"):'
+        create = 'broker.run("topic", "create", "plain")'
+        sender_tests.write_text(sender_tests.read_text().replace(refusal, f"{create}\n    {refusal}"))
+    run_released_tests(tmp_path, "-n", "4")
+
+
+@long
+def test_results_with_a_released_broker(tmp_path, monkeypatch):
+    unpack_release(tmp_path, "486eae6")
+    released = tmp_path / "released"
+    run(["go", "build", "-o", released, "./cmd/leasemq"], cwd=tmp_path)
+    with monkeypatch.context() as patch:
+        patch.setenv("LEASEMQ_BINARY", str(released))
+        broker = Broker(timeout=PATIENCE)
+    (tmp_path / "worker.py").write_text(
+        "import leasemq\n"
+        "app = leasemq.App()\n"
+        "app.handler('t', group='g', result=True, max_failures=1)(lambda job: job.emit('x') or 1 / job.json())\n"
+    )
+    with broker, leasemq.Sender(broker.addr, timeout=PATIENCE) as sender:
+        done, dead, delayed = sender.send_batch("t", [1, 0, leasemq.Message(1, delay="1h")])
+        for call in (sender.status, sender.wait, lambda job: list(sender.follow(job))):
+            with pytest.raises(leasemq.Refused, match="the broker is too old"):
+                call(done)
+        assert sender.cancel(delayed)
+        worker = [sys.executable, "-m", "leasemq", "worker:app", "--addr", broker.addr, "--until-empty"]
+        log = subprocess.run(worker, cwd=tmp_path, capture_output=True, text=True, timeout=PATIENCE, check=True).stderr
+        assert "its result is discarded" in log and "output is dropped" in log
+        assert '"ending":"done"' in broker.run("message", "show", done.id, "-o", "json")
+        assert "division by zero" in broker.run("message", "show", dead.id)
