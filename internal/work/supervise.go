@@ -32,7 +32,7 @@ const (
 // lifetime is what the supervisor needs to know about a process that has exited.
 type lifetime struct {
 	started bool  // it read a job, or was ready for stableAfter
-	worked  bool  // it finished a job, or was ready for stableAfter
+	worked  bool  // it finished a job, was terminated to stop one, or was ready for stableAfter
 	retired bool  // it was asked to exit, to be replaced
 	end     error // why it exited
 }
@@ -119,7 +119,8 @@ func (r *runner) runPersistent(index int) lifetime {
 	}
 	<-c.gone
 	stable := readyFor >= stableAfter
-	return lifetime{started: c.readBytes > 0 || stable, worked: c.worked || stable, retired: retired, end: c.end}
+	worked := c.worked || stable || c.stoppedForJob.Load()
+	return lifetime{started: c.readBytes > 0 || stable, worked: worked, retired: retired, end: c.end}
 }
 
 // launcherPattern matches a command line that runs a launcher which closes descriptors 3 and 4.
