@@ -136,10 +136,18 @@ assert len(used) == 1, used
     subprocess.run([sys.executable, "-c", program], env=broker.env, check=True, timeout=PATIENCE)
 
 
-@pytest.mark.parametrize("before", ["", "sender.status(sender.send('t', 'first'))"], ids=["unused", "used"])
+FREEZE_WITH_LOCK = """
+sender.status(sender.send("t", "first"))
+holder = threading.Thread(target=sender._send_queue()._lock.acquire)  # as the sender's thread can when it is frozen
+holder.start()
+holder.join()
+"""
+
+
+@pytest.mark.parametrize("before", ["", FREEZE_WITH_LOCK], ids=["unused", "used"])
 def test_a_finalizer_can_use_and_close_the_sender_at_the_exit(broker, before):
     program = f"""
-import leasemq
+import leasemq, threading
 class Owner:
     def __init__(self):
         self.sender = leasemq.Sender(timeout={PATIENCE})
