@@ -263,6 +263,10 @@ func (j *Journal) checkLogStart() error {
 	if first == 0 || first < j.log.SegmentEnd(need) {
 		return nil // retention deletes only what lies before need
 	}
+	if j.o.Quorum != nil { // the node then asks for a copy
+		base := need - need%j.segmentBytes
+		return &mmaplog.DamageError{File: mmaplog.SegmentPath(j.o.Log.Dir, base), Position: base, What: "the segment is missing"}
+	}
 	return fmt.Errorf("broker: the log begins at position %d, but messages from position %d on are still needed: "+
 		"a segment file is missing; restore it from a backup", first, need)
 }

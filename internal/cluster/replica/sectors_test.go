@@ -200,6 +200,19 @@ func TestDeletedSegmentIsReportedAndWrittenAgain(t *testing.T) {
 	}
 }
 
+func TestNodeThatStartsWithoutItsOldestSegmentGetsACopy(t *testing.T) {
+	tell(t, nil, func(t *testing.T, s *story) {
+		s.sendJobs(20)
+		x := s.others(s.first)[0]
+		x.shutDown()
+		must(t, x.disk.Remove(mmaplog.SegmentPath(x.dir, 0)))
+		x.damaged = true
+		x.start()
+		s.eventually("the node is ready", time.Minute, func() bool { s.send("more"); return x.isReady() })
+		x.wantValidLog()
+	})
+}
+
 func TestBackupRepairsTheLeadersDamage(t *testing.T) {
 	tell(t, rareSnapshots, func(t *testing.T, s *story) {
 		s.sendJobs(100)
