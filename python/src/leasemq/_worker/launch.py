@@ -48,10 +48,10 @@ def import_app(target: str) -> App:
     return app
 
 
-def run(load: Callable[[], tuple[App, Sequence[str]]], name: str, flags: Sequence[str]) -> None:
+def run(load: Callable[[], tuple[App, Sequence[str]]], name: str, flags: Sequence[str], refusal: str = "") -> None:
     """Runs a worker. ``load`` returns the App, which errors call ``name``, and topics to select besides --topic.
 
-    Raises UsageError or BinaryNotFound.
+    ``refusal`` says why this process must not be replaced, if that is so. Raises UsageError or BinaryNotFound.
     """
     selection = _Selection(flags)
     if os.environ.pop("LEASEMQ_WORK_PROTOCOL", None):
@@ -69,6 +69,8 @@ def run(load: Callable[[], tuple[App, Sequence[str]]], name: str, flags: Sequenc
     }
     for topic in app._registry.task_settings.keys() - used:
         print(f"leasemq: warning: configure_tasks names the topic {topic}, which has no tasks", file=sys.stderr)
+    if refusal:
+        raise UsageError(refusal)
     hidden = json.dumps(_hidden_settings(app._given, flags))
     env = _settings.merge(_settings.with_absolute_paths(app._given)) | {_HIDDEN_SETTINGS: hidden}
     child = [sys.executable, *sys.orig_argv[1:]]  # keeps the interpreter's options

@@ -13,6 +13,12 @@ from ...._errors import BinaryNotFound
 from ...._worker import launch
 from ..._modules import import_task_modules
 
+_NO_CALL_COMMAND = (
+    "leasemq_worker cannot be run with call_command, because it replaces its process and starts the same command line"
+    " again for each worker process. Run manage.py leasemq_worker as a process of its own. In a test, use"
+    " leasemq.testing.inline or Django's ImmediateBackend."
+)
+
 
 class Command(BaseCommand):  # type: ignore[misc]
     help = (
@@ -36,13 +42,6 @@ class Command(BaseCommand):  # type: ignore[misc]
         parser.add_argument("--app", metavar="MODULE:APP", help="run this leasemq.App instead of a backend")
 
     def handle(self, *, app: str | None, backend: str, queue: list[str], flags: list[str], **_: Any) -> None:
-        if not self._called_from_command_line:
-            raise CommandError(
-                "leasemq_worker cannot be run with call_command, because it replaces its process and starts the same"
-                " command line again for each worker process. Run manage.py leasemq_worker as a process of its own. In"
-                " a test, use leasemq.testing.inline or Django's ImmediateBackend."
-            )
-
         def load() -> tuple[App, list[str]]:
             if app is None:
                 return _load_backend(backend, queue)
@@ -52,7 +51,7 @@ class Command(BaseCommand):  # type: ignore[misc]
             return launch.import_app(app), []
 
         try:
-            launch.run(load, app or backend, flags)
+            launch.run(load, app or backend, flags, refusal="" if self._called_from_command_line else _NO_CALL_COMMAND)
         except (launch.UsageError, BinaryNotFound) as error:
             raise CommandError(error, returncode=2 if isinstance(error, launch.UsageError) else 1) from None
 
