@@ -2,6 +2,8 @@ package replica
 
 import (
 	"context"
+	"errors"
+	"net"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -64,16 +66,25 @@ func (s *story) killWorkerBesideBacklog(fault *atomic.Bool) {
 	_, err := s.producer.Send(s.ctx, &client.Message{Topic: "payments", Body: []byte("payment")})
 	must(s.t, err)
 	payments := client.PopOptions{Topic: "payments", Max: 1, Await: time.Minute}
-	dying := s.dial(s.nodes[0].connect)
+	var conn net.Conn
+	dying := s.dial(func(ctx context.Context, addr string) (_ net.Conn, err error) {
+		if conn != nil {
+			return nil, errors.New("the worker is dead")
+		}
+		conn, err = s.nodes[0].connect(ctx, addr)
+		return conn, err
+	})
 	session, err := dying.Register(s.ctx, "payments", client.RegisterOptions{})
 	must(s.t, err)
 	_, err = session.Pop(s.ctx, payments)
 	must(s.t, err)
-	dying.Close()
+	conn.Close()
 	diedAt := time.Now()
 	session, err = s.Register(s.ctx, "payments", client.RegisterOptions{})
 	must(s.t, err)
-	batch, err := session.Pop(s.ctx, payments)
+	patient, cancel := context.WithTimeout(s.ctx, time.Minute)
+	defer cancel()
+	batch, err := session.Pop(patient, payments)
 	must(s.t, err)
 	if took := time.Since(diedAt); len(batch.Deliveries) != 1 || took > sessionTimeout+time.Second {
 		s.t.Errorf("%d jobs of the dead worker have returned after %v", len(batch.Deliveries), took)
