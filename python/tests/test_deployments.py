@@ -1,6 +1,8 @@
 """What the workers of tasks do to the filters, schedules and topics that they find."""
 
 import json
+import subprocess
+import sys
 
 import pytest
 from conftest import PATIENCE, Project
@@ -8,9 +10,8 @@ from conftest import PATIENCE, Project
 import leasemq
 
 
-def rows(broker, *command):
-    listed = [json.loads(line) for line in broker.run(*command, "list", "-o", "json").splitlines()]
-    return listed[0] if listed and isinstance(listed[0], list) else listed
+def rows(broker, command):
+    return json.loads(broker.run(command, "list", "-o", "json"))
 
 
 def schedules(broker):
@@ -31,7 +32,11 @@ def test_a_worker_refuses_a_filter_that_omits_a_task(project, sender, capfd):
 
 
 def test_a_schedule_follows_its_task_and_not_that_of_another_program(project, broker, tmp_path):
-    source = "app.task(name='tasks.cleanup', topic={!r}, cron='0 0 29 2 *', skip_if_open={})(lambda: None)"
+    # Both programs get the task's function from the same file, as from a library.
+    source = """
+        from gettext import textdomain
+        app.task(name="tasks.cleanup", topic={!r}, cron="0 0 29 2 *", skip_if_open={})(textdomain)
+    """
     (tmp_path / "other").mkdir()
     other = Project(broker, tmp_path / "other")
     for program, topic, skip in ((project, "a", True), (other, "b", None)):
@@ -41,6 +46,24 @@ def test_a_schedule_follows_its_task_and_not_that_of_another_program(project, br
     project.write(source.format("moved", None))
     project.drain()
     assert schedules(broker) == {"tasks.cleanup": ("moved", True), "tasks.cleanup.b": ("b", False)}
+
+
+def test_a_schedule_that_the_worker_may_not_see_does_not_take_its_name(project, broker):
+    project.write("app.task(name='cleanup', topic='own', cron='0 0 29 2 *')(lambda: None)")
+    broker.run("topic", "create", "hidden")
+    broker.run("schedule", "put", "cleanup", "--topic", "hidden", "--cron", "0 0 29 2 *", "{}")
+    broker.run("user", "add", "ada", "--yes", "--password-file", "-", input="secret")
+    rights = [word for kind in ("topic", "group") for word in ("--allow", f"consume,look,manage {kind}:own")]
+    env = broker.env | {"LEASEMQ_USER": "ada", "LEASEMQ_PASSWORD": "secret"}
+
+    def run(*arguments):
+        return subprocess.check_output([env["LEASEMQ_BINARY"], *arguments], input="secret", env=env, text=True)
+
+    run("user", "add", "shop", *rights, "--password-file", "-")
+    worker = [sys.executable, "-m", "leasemq", "worker:app", "--until-empty"]
+    subprocess.run(worker, cwd=project.directory, env=env | {"LEASEMQ_USER": "shop"}, timeout=PATIENCE, check=True)
+    listed = json.loads(run("schedule", "list", "-o", "json"))
+    assert {row["name"]: row["topic"] for row in listed} == {"cleanup": "hidden", "cleanup.own": "own"}
 
 
 def test_a_worker_sets_unique_for_on_an_existing_topic(project, broker, sender):

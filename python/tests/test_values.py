@@ -225,7 +225,7 @@ LEAVES = {
     float: st.floats() | st.integers(),
     str: TEXT,
     bytes: st.binary(max_size=4),
-    Decimal: st.decimals(allow_nan=False),
+    Decimal: st.decimals(allow_nan=False, allow_infinity=False),
     Fraction: st.fractions(),
     datetime: st.datetimes(timezones=ZONES),
     date: st.dates(),

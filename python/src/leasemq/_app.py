@@ -89,6 +89,7 @@ class Registry:
         self.around: list[tuple[AroundHook, bool]] = []  # the bool is True for an async hook
         self.tasks: dict[str, Definition] = {}  # including the remote ones
         self.task_settings: dict[str, TaskSettings] = {}  # by topic
+        self.program = ""  # in a worker, tells this App from that of another program with the same tasks
 
     def add_task(self, task: Definition) -> None:
         if other := self.tasks.get(task.name):

@@ -124,12 +124,6 @@ class Definition:
         """Raises TypeError unless all annotations are defined and have a JSON form."""
         _ = self.codec
 
-    @property
-    def source(self) -> str:
-        """The file that defines the task. It tells the task from one with the same name in another program."""
-        code = getattr(inspect.unwrap(self.function), "__code__", None)
-        return str(Path(code.co_filename).absolute()) if code else self.name
-
     def is_copy_of(self, other: Definition) -> bool:
         """Reports whether both come from one file, which runs as a script and was also imported."""
         one, two = self.function, other.function

@@ -137,6 +137,7 @@ def _load_checked(load: Callable[[], tuple[App, Sequence[str]]], name: str, sele
             task.load_codec()
     except TypeError as error:
         raise UsageError(str(error)) from None
+    app._registry.program = f"{os.getcwd()} {name}"
     selection.topics += topics
     serve.check_green_threads(selection.apply(app._registry))
     return app

@@ -152,7 +152,7 @@ class _Worker:
         schedules = [
             {"name": t.name, "cron": t.cron, "zone": t.zone or ""}
             | {"topic": t.topic, "tag": t.name, "body": "{}", "priority": t.priority}
-            | {"skip_if_open": t.skip_if_open, "program": t.source, "program_topics": task_topics}
+            | {"skip_if_open": t.skip_if_open, "program": self._registry.program, "program_topics": task_topics}
             for s in subscriptions
             for t in s.tasks.values()
             if t.cron is not None
