@@ -133,8 +133,8 @@ func (a *app) clusterTransfer() *cobra.Command {
 	return &cobra.Command{
 		Use:   "transfer [NODE]",
 		Short: "Pass the lead to another node",
-		Long: `Passes the lead to NODE, or to the follower that has the most of the log, and waits until the new
-leader answers. Clients reconnect by themselves, and sessions and leases survive.
+		Long: `Passes the lead to NODE, or to the healthiest follower, and waits until the new leader answers. A node
+that reports a sick disk is refused. Clients reconnect by themselves, and sessions and leases survive.
 
 A leader that gets SIGTERM passes the lead on by itself, so a restart does not need this command.`,
 		Example: "  leasemq cluster transfer b --addr a:7650,b:7650,c:7650",

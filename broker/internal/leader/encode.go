@@ -11,6 +11,7 @@ import (
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/history"
+	"github.com/leasemq/leasemq/internal/storage/diskwatch"
 	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/lease"
@@ -71,7 +72,7 @@ func (en *encoder) readCheckpoints(w *Pop) (waiting []undeliverableRow) {
 	res.checkpoints = make([][]byte, len(res.rows))
 	for i := range res.rows {
 		row := &res.rows[i]
-		end := en.Messages.Reads.Begin()
+		end := en.Messages.Reads.BeginAt(diskwatch.InLog(row.checkpoint, codec.HeaderBytes))
 		data, err := reader.Checkpoint(row.checkpoint)
 		if errors.Is(err, mmaplog.ErrRemoved) { // retention has copied it forward
 			var h node.History

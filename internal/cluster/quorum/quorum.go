@@ -47,7 +47,8 @@ type Quorum interface {
 	Flushed() uint64
 	// Doubt is mmaplog.Options.OnDoubt.
 	Doubt(position uint64) error
-	// WallAheadMs returns a recent result of Store.WallAheadMs from before the engine opened, if there was one.
+	// WallAheadMs returns a recent result of Store.WallAheadMs from before the engine opened, if there was one. It is
+	// larger if a majority of the voters would otherwise be behind the delay clock.
 	WallAheadMs() (ms int64, ok bool)
 	// ReceiptKey returns the secret with which all nodes sign receipts, or nil if the engine must use its own.
 	ReceiptKey() []byte
@@ -81,6 +82,9 @@ type Store interface {
 	Advanced()
 	// Reads returns the watches on the reads of messages for pops, and of the queue index. It takes no lock.
 	Reads() (pops, index *diskwatch.Watch)
+	// Reread repeats a read of one of those watches, without being watched. It returns nil if the data is no longer
+	// there or is proven damaged, which says nothing against the disk. It takes no lock.
+	Reread(diskwatch.Place) error
 	// FollowersChanged says that the result of Quorum.Followers has changed.
 	FollowersChanged()
 	// DiskIsShort reports whether the disk is too full for more messages.

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"time"
-
-	"go.etcd.io/raft/v3/tracker"
 )
 
 // Transfer asks the leader to pass the lead to the member with a name, or to the best follower if name is "". It returns
@@ -17,7 +15,7 @@ func (r *Replica) Transfer(ctx context.Context, name string) error {
 		return ErrNotLeader
 	}
 	return n.inLoop(ctx, func() error {
-		_, isMember := n.members.named(name)
+		x, isMember := n.members.named(name)
 		switch {
 		case n.lead == nil:
 			return ErrNotLeader
@@ -25,10 +23,12 @@ func (r *Replica) Transfer(ctx context.Context, name string) error {
 			return nil
 		case name != "" && !isMember:
 			return fmt.Errorf("node %q is not a member", name)
-		case n.handOver(func(p *peerState, _ *tracker.Progress) bool { return name == "" || p.name == name }):
+		case n.handOver(func(p *peerState) bool { return p.isNotSick() && (name == "" || p.name == name) }):
 			return nil
 		case name == "":
 			return errors.New("no follower can take the lead")
+		case n.peers[x.ID].reachable() && !n.peers[x.ID].isNotSick():
+			return fmt.Errorf("node %q cannot take the lead: %s", name, n.peers[x.ID].report.Sickness)
 		}
 		return fmt.Errorf("node %q cannot take the lead: it is unreachable or still joining", name)
 	})

@@ -85,7 +85,9 @@ type node struct {
 
 	readsHang, readsFail, losesLargeFrames atomic.Bool // see sicknesses
 	readsAreSlow                           atomic.Bool
-	indexHangs, indexFails                 atomic.Bool // see readIndex
+	indexHangs, indexFails                 atomic.Bool  // see readIndex
+	readError                              atomic.Int64 // the syscall.Errno of failing reads; 0 means EIO
+	failsEveryNthRead, reads               atomic.Int64 // of its log
 
 	damaged  bool         // the test has damaged its data, so it may replace that
 	failRead atomic.Int64 // the read of its next start that fails, from 1; 0 if none does or it has failed
@@ -153,6 +155,7 @@ func (c *cluster) close() {
 		x.kill()
 	}
 	c.net.close()
+	time.Sleep(time.Minute) // a probe of a sick disk may outlive its node
 	if c.t.Failed() || os.Getenv("LEASEMQ_TEST_LOG") != "" {
 		c.t.Logf("the nodes logged:\n%s", c.logged())
 	}
@@ -242,7 +245,7 @@ func (x *node) fault(d *disk, slow bool) func(op, name string) error {
 	return func(op, name string) error {
 		if (op == "read" || op == "openread") && x.failRead.Load() > 0 && x.failRead.Add(-1) == 0 {
 			x.c.note("a read of %s fails on %s", name, x.name)
-			return map[string]error{"read": syscall.EIO, "openread": syscall.EMFILE}[op]
+			return map[string]error{"read": x.failedRead(), "openread": syscall.EMFILE}[op]
 		}
 		if !slow || op != "flush" {
 			return nil
@@ -385,6 +388,8 @@ func (x *node) freeze() {
 func (x *node) wake() {
 	x.stalled.Store(false)
 	x.readsHang.Store(false)
+	x.readsAreSlow.Store(false)
+	x.failsEveryNthRead.Store(0)
 	x.indexHangs.Store(false)
 	x.indexFails.Store(false)
 	x.losesLargeFrames.Store(false)

@@ -116,6 +116,7 @@ func TestStalledDiskHoldsUpNobody(t *testing.T) {
 		s.fill(600)
 		follower.wake()
 		s.wantEqualNodes()
+		time.Sleep(healthyAfter + reportEvery)
 		s.first.stalled.Store(true)
 		ctx, cancel := context.WithTimeout(s.ctx, 3*time.Second)
 		defer cancel()

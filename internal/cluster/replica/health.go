@@ -11,11 +11,11 @@ import (
 )
 
 // A leader whose heartbeats arrive stays elected, even if it can serve no client. It therefore gives way by itself, but
-// only if the other voters report that they are healthy and form a majority. Otherwise the fault may be theirs, and a
-// leader that stays at least answers the heartbeats of its clients.
+// only if another voter is healthy, and the other voters can commit entries without it. Otherwise the fault may be theirs,
+// and a leader that stays at least answers the heartbeats of its clients.
 //
-// A node that has given way does not report itself healthy for a while. If all nodes have the same fault, its successors
-// soon lack a healthy majority, and the lead stays where it is.
+// Only the time of a single operation counts as sickness, never the wait for a turn. A busy leader would pass its load on
+// together with the lead.
 
 const (
 	// sickAfter is how long a leader must have been unable to serve before it gives way. A fault that all nodes
@@ -28,71 +28,74 @@ const (
 	transferTime = 2 * electionTicks * tickEvery
 	// abstainFor is the longest time for which a node that has given way does not campaign.
 	abstainFor = 5 * time.Second
-	// suspectFor is the longest time for which a node that has given way does not report itself healthy.
-	suspectFor = 10 * time.Minute
-	// largeFrameBytes is the size of a frame that needs the largest packets of a network, even with jumbo frames.
-	largeFrameBytes = 10 << 10
 )
 
 // health is what a node knows of its own fitness. It outlives the engine.
 type health struct {
-	healthyAt atomic.Pointer[time.Time] // when the Raft loop last found nothing wrong; nil if it found something
-	// gaveWay is when the node last gave way, or nil. A large frame from another leader clears it, unless the cause
-	// was a read: a follower serves no pops, so it cannot tell whether those work again.
-	gaveWay atomic.Pointer[givenWay]
+	checked   atomic.Pointer[checkup]   // the newest one; nil before the first
+	suspicion atomic.Pointer[suspicion] // nil until the node has given way
 	// roomWaits has the frames that cannot be stored yet.
 	roomWaits diskwatch.Watch
 
 	abstainsUntil time.Time // only the Raft loop uses it
 }
 
-// givenWay is the moment at which a sick leader began to give way.
-type givenWay struct {
+// checkup is what the Raft loop has found out about its own node.
+type checkup struct {
 	at       time.Time
-	forReads bool
+	sickness string
+	stores   bool // any sickness concerns only reads
 }
 
-// noteFrame takes the size of a frame with a leader's entries.
-func (h *health) noteFrame(bytes int) {
-	if g := h.gaveWay.Load(); g != nil && !g.forReads && bytes >= largeFrameBytes {
-		h.gaveWay.CompareAndSwap(g, nil)
+// describe sets the fields of a report that concern the node's health.
+func (h *health) describe(r *report) {
+	if c, s := h.checked.Load(), h.suspicion.Load(); c != nil && time.Since(c.at) < reportEvery {
+		r.Sickness, r.Healthy = c.sickness, c.sickness == "" && !s.lasts()
+		r.Stores = c.stores && !(s.lasts() && s.inNetwork)
 	}
-}
-
-// isHealthy returns report.Healthy.
-func (h *health) isHealthy() bool {
-	at, gaveWay := h.healthyAt.Load(), h.gaveWay.Load()
-	return at != nil && time.Since(*at) < reportEvery && (gaveWay == nil || time.Since(gaveWay.at) > suspectFor)
 }
 
 // watchHealth checks this node, and has a sick leader give way. It returns errReopen if the node must stop leading.
 func (n *instance) watchHealth() error {
 	if n.ticks%uint64(reportEvery/tickEvery) == 0 {
 		n.probeReads()
+		n.retryFault()
 	}
-	var healthyAt *time.Time
-	waitedForRoom, _ := n.r.health.roomWaits.Look()
-	if n.doubt == 0 && !n.flushIsLate() && waitedForRoom < slowFlush && n.readProblem(slowFlush) == "" {
-		healthyAt = new(time.Now())
+	now := n.checkOwnHealth()
+	if before := n.r.health.checked.Swap(now); before != nil && (before.sickness == "") != (now.sickness == "") {
+		n.r.reportSoon()
 	}
-	n.r.health.healthyAt.Store(healthyAt)
 	if !n.leads() {
 		return nil
 	}
 	return n.giveWayIfSick()
 }
 
+func (n *instance) checkOwnHealth() *checkup {
+	c := &checkup{at: time.Now()}
+	switch waitedForRoom, _ := n.r.health.roomWaits.Look(); {
+	case n.doubt != 0:
+		c.sickness = "the end of the node's log is damaged"
+	case n.flushIsLate():
+		c.sickness = "the node's flushes are slow"
+	case waitedForRoom.For >= slowFlush:
+		c.sickness = "the node cannot store more records"
+	default:
+		c.sickness, c.stores = n.readFault(slowFlush).why, true
+	}
+	return c
+}
+
 func (n *instance) giveWayIfSick() error {
-	l, why := n.lead, n.sickness()
-	voters, healthy := n.countVoters(func(_ uint64, p *peerState) bool { return p != nil && p.isHealthy() })
+	l, f := n.lead, n.leaderFault()
 	switch {
-	case why == "" || healthy <= voters/2:
+	case f.why == "" || !n.canBeReplaced():
 		l.givingWay = time.Time{}
 	case l.givingWay.IsZero():
 		l.givingWay = time.Now()
-		n.r.health.gaveWay.Store(&givenWay{l.givingWay, n.readProblem(sickAfter) != ""})
-		n.r.logger.Error("this node gives up the lead, because it cannot serve and the other voters are healthy", "why", why)
-		n.handOver(func(p *peerState, _ *tracker.Progress) bool { return p.isHealthy() })
+		n.beginSuspicion(f)
+		n.r.logger.Error("this node gives up the lead, because it cannot serve and another voter is healthy", "why", f.why)
+		n.handOver((*peerState).isHealthy)
 	case time.Since(l.givingWay) > transferTime:
 		// The log of this node may be the longest, so it would win the next election.
 		n.r.health.abstainsUntil = time.Now().Add(abstainFor)
@@ -101,17 +104,27 @@ func (n *instance) giveWayIfSick() error {
 	return nil
 }
 
-// sickness returns why the leader cannot serve, or "".
-func (n *instance) sickness() string {
-	if problem := n.readProblem(sickAfter); problem != "" {
-		return problem
+// canBeReplaced reports whether the other voters can serve without this node, which may be unable to reopen its log.
+func (n *instance) canBeReplaced() bool {
+	_, healthy := n.countVoters(func(_ uint64, p *peerState) bool { return p != nil && p.isHealthy() })
+	voters, storing := n.countVoters(func(_ uint64, p *peerState) bool {
+		return p != nil && p.reachable() && p.reportsNow() && (p.report.Stores || p.report.Healthy)
+	})
+	return healthy > 0 && storing > voters/2
+}
+
+// leaderFault returns why the leader cannot serve.
+func (n *instance) leaderFault() fault {
+	if f := n.readFault(sickAfter); f.why != "" {
+		return f
 	}
-	if len(n.flushing) > 0 && time.Since(n.flushing[0].since) > sickAfter {
-		return "the leader cannot flush its log"
+	// If the others have committed all entries without this node, the delay is not one that they share.
+	if n.flushTime() > sickAfter || n.flushIsLate() && n.commit == n.entries.last.Index {
+		return fault{why: "the leader cannot flush its log"}
 	}
 	index, since := n.lead.oldestUncommitted()
 	if index <= n.commit || time.Since(since) < sickAfter {
-		return ""
+		return fault{}
 	}
 	stuck := true
 	n.raft.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
@@ -120,9 +133,9 @@ func (n *instance) sickness() string {
 		}
 	})
 	if !stuck {
-		return ""
+		return fault{}
 	}
-	return "the leader's entries do not reach the other voters"
+	return fault{why: "the leader's entries do not reach the other voters", inNetwork: true}
 }
 
 // abstains reports whether the node must not campaign, because it has just stopped leading for being sick.

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"io/fs"
 	"os"
@@ -42,18 +43,27 @@ func (f sickFile) ReadAt(b []byte, off int64) (int, error) {
 	if f.x.readsAreSlow.Load() {
 		time.Sleep(400 * time.Millisecond)
 	}
-	if f.x.readsFail.Load() {
-		return 0, syscall.EIO
+	if nth := f.x.failsEveryNthRead.Load(); f.x.readsFail.Load() || nth > 0 && f.x.reads.Add(1)%nth == 0 {
+		return 0, f.x.failedRead()
 	}
 	return f.File.ReadAt(b, off)
 }
 
 func (f sickFile) ReadNoWait(b []byte, off int64) (int, error) {
-	if f.x.readsHang.Load() || f.x.readsFail.Load() || f.x.readsAreSlow.Load() {
+	if f.x.readsHang.Load() || f.x.readsFail.Load() || f.x.readsAreSlow.Load() || f.x.failsEveryNthRead.Load() > 0 {
 		return 0, mmaplog.ErrWouldBlock
 	}
 	return f.File.ReadNoWait(b, off)
 }
+
+// readErrors are the errors with which the simulation fails reads.
+var readErrors = []syscall.Errno{syscall.EIO, syscall.ETIMEDOUT, syscall.ESTALE, syscall.ENOTCONN, errRemoteIO, syscall.ENOMEM}
+
+// errRemoteIO is EREMOTEIO, which only Linux has.
+const errRemoteIO = syscall.Errno(121)
+
+// failedRead returns the error of the node's failing reads.
+func (x *node) failedRead() error { return cmp.Or(syscall.Errno(x.readError.Load()), syscall.EIO) }
 
 // readIndex reads from the node's queue index, unless its indexHangs or indexFails is set.
 func (x *node) readIndex(f *os.File, b []byte, off int64) (int, error) {
@@ -61,7 +71,7 @@ func (x *node) readIndex(f *os.File, b []byte, off int64) (int, error) {
 		time.Sleep(100 * time.Millisecond)
 	}
 	if x.indexFails.Load() {
-		return 0, syscall.EIO
+		return 0, x.failedRead()
 	}
 	return f.ReadAt(b, off)
 }
@@ -106,7 +116,7 @@ func (c *cluster) sendLarge() (confirmed *atomic.Int64, stop func()) {
 // sickenLeader gives the leader of a whole cluster one of the sicknesses. Another node must serve within ten seconds.
 func (c *cluster) sickenLeader(kind int) {
 	for _, x := range c.nodes {
-		x.replica.health.gaveWay.Store(nil) // earlier faults say nothing about this one
+		x.replica.health.suspicion.Store(nil) // earlier faults say nothing about this one
 	}
 	time.Sleep(healthyAfter)
 	old := c.awaitLeader()
@@ -158,13 +168,7 @@ func TestLeadDoesNotCircleAmongSickNodes(t *testing.T) {
 // A follower serves no pops, so it cannot tell that its index is as unreadable as the leader's.
 func TestLeadDoesNotCircleAmongNodesThatCannotReadTheirIndex(t *testing.T) {
 	tell(t, nil, func(t *testing.T, s *story) {
-		s.sendBacklog()
-		for _, x := range s.nodes {
-			x.shutDown() // so that the index is not in memory
-			x.start()
-			s.eventually("the node has caught up", time.Minute, s.isWhole)
-		}
-		time.Sleep(2 * healthyAfter)
+		s.forgetIndexes()
 		before := s.terms.Load()
 		for _, x := range s.nodes {
 			x.indexHangs.Store(true)

@@ -17,7 +17,8 @@ import (
 // size themselves. Their ENTRY records and one MEMBERS record must fit mmaplog.SpareBytes.
 const unstableEntries = 2
 
-// leadership is the state of a node that has won an election. It lasts until the engine is closed.
+// leadership is the state of a node that has won an election. Once the node has begun to take over, it lasts until the
+// engine is closed.
 type leadership struct {
 	term       uint64
 	since      time.Time
@@ -25,7 +26,7 @@ type leadership struct {
 	hold       *mmaplog.Hold // keeps the log that followers still need
 
 	change        *change   // of members, from its beginning until it is applied; its Index is 0 until it is in the log
-	handedOver    time.Time // when the leader last tried to pass the lead on because of its disk
+	handedOver    time.Time // when the leader last tried to pass the lead on because its disk is nearly full
 	warned        time.Time // when it last logged that an entry is not committed
 	refusedOld    time.Time // when it last logged that a node is too old to join
 	givingWay     time.Time // when it began to give way for being sick; zero unless that is under way
@@ -82,7 +83,7 @@ func (n *instance) beginRounds() {
 		// The engine takes the whole log for committed, which it is once an entry of this term is. It also sets its
 		// clocks for good.
 		n.agreeOnClock()
-		if l.takingOver = n.stableIndex >= l.firstIndex && n.r.agreed.isAgreed(); l.takingOver {
+		if l.takingOver = !n.declinesLead() && n.stableIndex >= l.firstIndex && n.r.agreed.isAgreed(); l.takingOver {
 			l.takeOver.Go(n.takeOver)
 		}
 		return

@@ -83,7 +83,7 @@ type received struct {
 // responses are messages that the library holds back until the log is flushed up to end.
 type responses struct {
 	end            uint64
-	since          time.Time
+	since          time.Time // when they were held back, or when the flush before theirs ended
 	messages       []*pb.Message
 	changesMembers bool // one of the entries that they confirm does
 }

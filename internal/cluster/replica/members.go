@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
@@ -258,21 +257,3 @@ func (n *instance) countVoters(match func(id uint64, p *peerState) bool) (voters
 	}
 	return voters, matching
 }
-
-// handOver asks the best follower that matches to take the lead. It reports whether there was one to ask.
-func (n *instance) handOver(match func(*peerState, *tracker.Progress) bool) bool {
-	var best, longest uint64
-	if n.lead != nil {
-		n.raft.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
-			if p := n.peers[id]; p != nil && !pr.IsLearner && p.reachable() && pr.Match > longest && match(p, &pr) {
-				best, longest = id, pr.Match
-			}
-		})
-	}
-	if best != 0 {
-		n.raft.TransferLeader(best)
-	}
-	return best != 0
-}
-
-func anyFollower(*peerState, *tracker.Progress) bool { return true }

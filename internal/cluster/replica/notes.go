@@ -25,6 +25,7 @@ const (
 	noteRecord   = "record"   // the committed record at Position
 	noteRestore  = "restore"  // the receiver's record at Position seems to be damaged
 	noteSuspect  = "suspect"  // the receiver's snapshot seems to be damaged
+	noteProbe    = "probe"    // only shows that a large frame arrives; every release answers it
 	noteAnswer   = "answer"
 )
 

@@ -92,7 +92,7 @@ func (n *instance) leaderProblem() string {
 				"and whether the network to them drops large packets", "voters", lacking, "index", waiting)
 		}
 		return "the leader cannot commit an entry, because these voters lack it: " + lacking
-	case len(n.flushing) > 0 && time.Since(n.flushing[0].since) > maxReadyLag:
+	case n.flushTime() > maxReadyLag:
 		return "the leader cannot flush its log"
 	case !l.serves.Load():
 		return "the node is taking over as the leader"

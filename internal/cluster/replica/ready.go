@@ -18,6 +18,7 @@ const clockMarginMs = 250
 // handleReady stores and sends what the library has decided. The order of its steps is what makes it safe.
 func (n *instance) handleReady(rd raft.Ready) error {
 	status := n.raft.BasicStatus()
+	n.forgetUnusedLead(&status)
 	if n.lead != nil && status.RaftState != raft.StateLeader && n.flushIsLate() {
 		return errReopen // storing the vote would keep the clients waiting for this disk
 	}
@@ -175,7 +176,9 @@ func (n *instance) deliverFlushed() error {
 		// A node in doubt relies on the members that it has stored, so it stores committed changes before it confirms more.
 		n.deliver(n.flushing[done].messages, n.flushing[done].changesMembers || len(n.heldAcks) > 0)
 	}
-	n.flushing = slices.Delete(n.flushing, 0, done)
+	if n.flushing = slices.Delete(n.flushing, 0, done); done > 0 && len(n.flushing) > 0 {
+		n.flushing[0].since = time.Now()
+	}
 
 	var stable entry
 	for n.stableIndex < n.applied {

@@ -177,7 +177,6 @@ func (r *Replica) Receive(from string, frame []byte) error {
 		}
 		return nil
 	}
-	r.health.noteFrame(len(frame))
 	if n.awaitRoom(len(frame)) != nil {
 		return nil
 	}

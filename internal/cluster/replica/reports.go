@@ -46,8 +46,14 @@ type report struct {
 	Leaderless bool `json:"leaderless,omitempty"`
 	// RoomForResults says that the disk is short, but can still take results. Versions up to 0.4 never say so.
 	RoomForResults bool `json:"room_for_results,omitempty"`
+	// SoonShort says that the disk is short, or will be within two segments. Versions up to 0.5 never say so.
+	SoonShort bool `json:"soon_short,omitempty"`
 	// Healthy says that the node could serve as the leader. Versions up to 0.4 never say so.
 	Healthy bool `json:"healthy,omitempty"`
+	// Sickness says why the node could not serve as the leader now. Versions up to 0.5 leave it out.
+	Sickness string `json:"sickness,omitempty"`
+	// Stores says that the node can do a follower's part, even if it is not healthy. Versions up to 0.5 never say so.
+	Stores bool `json:"stores,omitempty"`
 	// Log describes the node's segment files. Versions up to 0.4 leave it out.
 	Log *logFiles `json:"log,omitempty"`
 }
@@ -103,8 +109,9 @@ func (r *Replica) sendReports(ctx context.Context) {
 			*own.Log = n.logFiles()
 			level := n.diskLevel()
 			own.DiskIsShort, own.RoomForResults, own.Check = level >= noSends, level == noSends, n.store.StateCheck()
+			own.SoonShort = n.store.SpareBytes() < 2*s.SegmentBytes
 		}
-		own.Healthy = r.health.isHealthy()
+		r.health.describe(own)
 		own.WallMs = r.clock.Wall().UnixMilli()
 		for _, k := range r.links {
 			k.sendNote(&note{Kind: noteReport, From: s.ID, Report: own})

@@ -98,7 +98,7 @@ func (n *instance) publishStatus() {
 	} else {
 		s.Problem = n.followerProblem(self)
 	}
-	s.Problem = cmp.Or(n.readProblem(maxReadyLag), s.Problem)
+	s.Problem = cmp.Or(n.readFault(maxReadyLag).why, s.Problem)
 	s.CaughtUp = s.Leader != "" && s.Problem == ""
 	n.r.status.Store(s)
 }

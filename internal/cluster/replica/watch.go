@@ -19,7 +19,7 @@ const (
 	heldSegments = 8
 	// heldSegmentsOverLimit applies while the log exceeds a size limit, and only to followers that run.
 	heldSegmentsOverLimit = 2
-	// slowFlush is how long the leader's flush may take before it passes the lead to a follower with a faster disk.
+	// slowFlush is how long a flush or a read may take on a healthy node.
 	slowFlush = 2 * time.Second
 	warnEvery = time.Minute
 )
@@ -115,7 +115,7 @@ func (n *instance) heldBytes() (forAbsent, forRunning uint64) {
 	return held, held
 }
 
-// watchDisks refuses writes that a majority has no room for, and passes the lead on if the leader's disk is in the way.
+// watchDisks refuses writes that a majority has no room for, and passes the lead on if the leader's disk is nearly full.
 func (n *instance) watchDisks() {
 	own := n.diskLevel()
 	hasRoom, refuseSends := n.roomBelow(noSends, own)
@@ -123,23 +123,22 @@ func (n *instance) watchDisks() {
 	n.majorityFull.Store(refuseSends)
 	n.resultsRefused.Store(refuseResults)
 	n.watchFollowerDisks()
-	if time.Since(n.lead.handedOver) < slowFlush {
-		return
+	// Disks of the same size fill together, and the leader notices it first. Without a margin, the lead would circle.
+	canStoreMore := func(p *peerState) bool {
+		return p.isNotSick() && p.report.WallMs != 0 && !p.report.DiskIsShort && !p.report.SoonShort
 	}
-	why := ""
-	switch {
-	case n.flushIsLate() && n.handOver(func(_ *peerState, pr *tracker.Progress) bool { return pr.Match == n.entries.last.Index }):
-		why = "slow"
-	case own >= noSends && hasRoom &&
-		n.handOver(func(p *peerState, _ *tracker.Progress) bool { return p.report.WallMs != 0 && !p.report.DiskIsShort }):
-		why = "nearly full"
-	default:
-		return
+	if own >= noSends && hasRoom && time.Since(n.lead.handedOver) > transferTime && n.handOver(canStoreMore) {
+		n.lead.handedOver = time.Now()
+		n.r.logger.Warn("this node passes the lead on because of its disk", "disk", "nearly full")
 	}
-	n.lead.handedOver = time.Now()
-	n.r.logger.Warn("this node passes the lead on because of its disk", "disk", why)
 }
 
-func (n *instance) flushIsLate() bool {
-	return len(n.flushing) > 0 && time.Since(n.flushing[0].since) > slowFlush
+// flushTime returns how long the running flush has taken. The time that it has waited for earlier ones does not count.
+func (n *instance) flushTime() time.Duration {
+	if len(n.flushing) == 0 {
+		return 0
+	}
+	return time.Since(n.flushing[0].since)
 }
+
+func (n *instance) flushIsLate() bool { return n.flushTime() > slowFlush }

@@ -230,7 +230,7 @@ func IsRecordOf(name state.MessageName, entry consumequeue.Entry, h codec.Header
 // ReadLog is mmaplog.Log.ReadAt with the read noted in Reads, for callers that read many records at once. They must use
 // Record for every message that they cannot verify.
 func (r *Reader) ReadLog(dst []byte, position uint64) error {
-	end := r.Reads.Begin()
+	end := r.Reads.BeginAt(diskwatch.InLog(position, len(dst)))
 	err := r.o.Journal.Log().ReadAt(dst, position)
 	if readfault.IsDamage(err) { // the disk reads other places, so it is not failing
 		end(nil)
