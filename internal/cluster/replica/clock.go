@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"sync/atomic"
@@ -26,6 +27,8 @@ type agreedClock struct {
 	// limit is the time that a majority has reached, in ns since 1970, minus the monotonic time. It does not depend on
 	// this machine's wall clock, so it also catches a step between two reports. Only the Raft loop changes it.
 	limit atomic.Int64
+	// delayLimit is the same for the voters' estimates of the delay clock. It is valid while limit is a time.
+	delayLimit atomic.Int64
 }
 
 // Wall implements journal.Clock.
@@ -55,17 +58,18 @@ func (c *agreedClock) excess(own time.Time) time.Duration {
 // isAgreed reports whether enough voters have reported their clocks.
 func (c *agreedClock) isAgreed() bool { return c.limit.Load() != limitUnknown }
 
-// noteClock takes the wall time in a peer's report.
-func (k *link) noteClock(wallMs int64, mono time.Duration) {
+// noteClock takes the times in a peer's report. The wall clock stands in for a missing estimate of the delay clock.
+func (k *link) noteClock(r *report, mono time.Duration) {
 	k.clockMu.Lock()
 	defer k.clockMu.Unlock()
-	k.clock.add(time.Duration(wallMs)*time.Millisecond-mono, time.Now())
+	k.clock.add(time.Duration(r.WallMs)*time.Millisecond-mono, time.Now())
+	k.delayClock = time.Duration(cmp.Or(r.ClockMs, r.WallMs))*time.Millisecond - mono
 }
 
-// agreeOnClock sets the limit of the node's clock. The clock of a voter that has stopped reporting still counts, so that
+// agreeOnClock sets the limits of the node's clock. The clock of a voter that has stopped reporting still counts, so that
 // the loss of the leader does not leave the decision to a single follower.
 func (n *instance) agreeOnClock() {
-	var clocks []time.Duration
+	var clocks, delayClocks []time.Duration
 	voters, heard := n.countVoters(func(_ uint64, p *peerState) bool {
 		if p == nil {
 			return true
@@ -75,15 +79,19 @@ func (n *instance) agreeOnClock() {
 		if p.clock.lastSample.IsZero() {
 			return false
 		}
-		clocks = append(clocks, p.clock.ahead)
+		clocks, delayClocks = append(clocks, p.clock.ahead), append(delayClocks, p.delayClock)
 		return true
 	})
 	c := &n.r.agreed
-	switch slices.Sort(clocks); {
+	slices.Sort(clocks)
+	slices.Sort(delayClocks)
+	switch {
 	case voters == 1 && len(clocks) == 0:
 		c.limit.Store(limitNone)
 	case heard > voters/2:
-		c.limit.Store(int64(clocks[len(clocks)-max(voters/2, 1)])) // with this node, these are a majority
+		reached := len(clocks) - max(voters/2, 1) // with this node, the clocks from here on are a majority
+		c.delayLimit.Store(int64(delayClocks[reached]))
+		c.limit.Store(int64(clocks[reached]))
 	case c.limit.Load() == limitNone: // a second voter has joined
 		c.limit.Store(limitUnknown)
 	}
@@ -99,4 +107,32 @@ func (n *instance) agreeOnClock() {
 func (n *instance) machineAheadMs() (ms int64, ok bool) {
 	ms, ok = n.store.WallAheadMs()
 	return ms + n.r.agreed.excess(n.r.clock.Wall()).Milliseconds(), ok
+}
+
+// estimateDelayClock returns report.ClockMs. n is nil while the engine is closed.
+func (r *Replica) estimateDelayClock(n *instance, s *state) int64 {
+	wallMs := r.clock.Wall().UnixMilli()
+	if n != nil {
+		if aheadMs, ok := n.machineAheadMs(); ok {
+			return wallMs - aheadMs
+		}
+	}
+	if s.WallAheadMs == nil {
+		return 0
+	}
+	return wallMs - *s.WallAheadMs
+}
+
+// WallAheadMs implements quorum.Quorum. The stored offset is wrong if the wall clock was set while the node was down, and
+// the step would count as downtime. The result is therefore raised until a majority has reached the time that it gives.
+func (n *instance) WallAheadMs() (ms int64, ok bool) {
+	stored, c := n.opens.WallAheadMs, &n.r.agreed
+	if stored == nil {
+		return 0, false
+	}
+	if limit := c.limit.Load(); limit == limitUnknown || limit == limitNone {
+		return *stored, true
+	}
+	majority := time.Unix(0, c.delayLimit.Load()).Add(c.Mono())
+	return max(*stored, c.Wall().Sub(majority).Milliseconds()), true
 }

@@ -97,3 +97,57 @@ func TestOneClockThatIsSetChangesNoDueTime(t *testing.T) {
 		s.wantStored("due", "due")
 	})
 }
+
+// The step of a clock that is corrected at boot looks like downtime to its own node.
+func TestClockThatIsCorrectedAtBootMovesNoTime(t *testing.T) {
+	const behind = -48 * time.Hour
+	for name, oldOthers := range map[string]bool{"in one version": false, "beside older versions": true} {
+		t.Run(name, func(t *testing.T) {
+			tell(t, nil, func(t *testing.T, s *story) {
+				if oldOthers {
+					s.net.rewriteReports(func(r *report) { r.ClockMs = 0 })
+				}
+				wrong := s.others(s.first)[0]
+				s.losePower(wrong)
+				wrong.skew = behind
+				wrong.start()
+				s.wantEqualNodes()
+				payment := client.Message{Topic: topic, Body: []byte("payment"), UniqueKey: "order-1"}
+				_, err := s.producer.Send(s.ctx, new(payment))
+				must(t, err)
+				s.sendDelayed(30 * time.Second)
+				due := time.Now().Add(30 * time.Second)
+				s.electAfterReboot(0)
+				_, err = s.producer.Send(s.ctx, new(payment))
+				must(t, err)
+				time.Sleep(time.Until(due) - time.Second)
+				s.wantStored("payment")
+				time.Sleep(4 * time.Second)
+				s.wantStored("payment", "due", "due")
+			})
+		})
+	}
+}
+
+// The delay clock begins with the wall clock of the first leader, so it is behind if the founders' clocks are.
+func TestClockThatIsCorrectedLastMovesNoTime(t *testing.T) {
+	tell(t, func(c *cluster) {
+		for _, x := range c.nodes {
+			x.skew = -48 * time.Hour
+		}
+	}, func(t *testing.T, s *story) {
+		leader := s.first
+		for _, x := range []*node{s.others(leader)[1], leader} {
+			x.shutDown()
+			x.skew = 0
+			x.start()
+			s.wantEqualNodes()
+		}
+		s.leadWith(leader)
+		_, err := s.producer.Send(s.ctx, &client.Message{Topic: topic, Body: []byte("due"), Delay: 24 * time.Hour})
+		must(t, err)
+		s.electAfterReboot(0)
+		time.Sleep(5 * time.Second)
+		s.wantStored()
+	})
+}

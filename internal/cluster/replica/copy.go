@@ -68,7 +68,8 @@ func (n *instance) manifestFor(request *note) *manifest {
 	if ahead, ok := n.machineAheadMs(); ok {
 		m.ClockMs = n.r.clock.Wall().UnixMilli() - ahead - clockMarginMs
 	} else if n.agreeOnClock(); n.wallAheadMs != nil && n.r.agreed.isAgreed() {
-		m.ClockMs = n.r.agreed.Wall().UnixMilli() - *n.wallAheadMs
+		ahead, _ = n.WallAheadMs()
+		m.ClockMs = n.r.agreed.Wall().UnixMilli() - ahead
 	}
 	return m
 }

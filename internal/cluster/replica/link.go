@@ -6,6 +6,7 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -52,6 +53,8 @@ type link struct {
 
 	clockMu sync.Mutex
 	clock   skewEstimate // of the peer's wall clock against this node's monotonic time
+	// delayClock is the peer's newest estimate of the cluster's delay clock, minus this node's monotonic time.
+	delayClock time.Duration
 }
 
 func newLink(name string) *link {

@@ -3,6 +3,8 @@ package replica
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"sync"
 	"time"
@@ -191,5 +193,21 @@ func (n *network) deliver(w wire, p packet) {
 	}
 	if err := r.Receive(w.from.name, p.frame); err != nil && !w.from.mayFail.Load() {
 		n.c.t.Error(err)
+	}
+}
+
+// rewriteReports changes the reports of all nodes on their way.
+func (n *network) rewriteReports(change func(*report)) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.rewrite = func(_ *node, frame []byte) []byte {
+		var m note
+		head, _, _ := splitFrame(frame)
+		if frame[0] != noteFrame || json.Unmarshal(head, &m) != nil || m.Report == nil {
+			return frame
+		}
+		change(m.Report)
+		head, _ = json.Marshal(m)
+		return append(binary.LittleEndian.AppendUint32([]byte{noteFrame}, uint32(len(head))), head...)
 	}
 }

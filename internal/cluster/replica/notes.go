@@ -115,7 +115,7 @@ func (r *Replica) receiveNote(k *link, frame []byte) error {
 	case noteReport, noteRemoved, noteStartOver:
 		if m.Report != nil {
 			k.lastReport.Store(&receivedReport{m.Report, time.Now()})
-			k.noteClock(m.Report.WallMs, r.clock.Mono())
+			k.noteClock(m.Report, r.clock.Mono())
 		} else if m.Kind == noteRemoved && m.To == r.dir.load().ID {
 			r.removed.Store(m.To)
 		}

@@ -39,13 +39,6 @@ func (p *progress) End() uint64               { return p.opens.Cut }
 func (p *progress) Flushed() uint64           { return p.opens.Flushed }
 func (p *progress) Attach(store quorum.Store) { p.store = store }
 
-func (p *progress) WallAheadMs() (ms int64, ok bool) {
-	if p.opens.WallAheadMs == nil {
-		return 0, false
-	}
-	return *p.opens.WallAheadMs, true
-}
-
 func (p *progress) ReceiptKey() []byte   { return p.opens.ReceiptKey }
 func (p *progress) MajorityIsFull() bool { return p.majorityFull.Load() }
 

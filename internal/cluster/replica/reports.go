@@ -54,6 +54,8 @@ type report struct {
 	Sickness string `json:"sickness,omitempty"`
 	// Stores says that the node can do a follower's part, even if it is not healthy. Versions up to 0.5 never say so.
 	Stores bool `json:"stores,omitempty"`
+	// ClockMs is the cluster's delay clock as this node would resume it, or 0. Versions up to 0.5 leave it out.
+	ClockMs int64 `json:"clock_ms,omitempty"`
 	// Log describes the node's segment files. Versions up to 0.4 leave it out.
 	Log *logFiles `json:"log,omitempty"`
 }
@@ -112,6 +114,7 @@ func (r *Replica) sendReports(ctx context.Context) {
 			own.SoonShort = n.store.SpareBytes() < 2*s.SegmentBytes
 		}
 		r.health.describe(own)
+		own.ClockMs = r.estimateDelayClock(n, &s)
 		own.WallMs = r.clock.Wall().UnixMilli()
 		for _, k := range r.links {
 			k.sendNote(&note{Kind: noteReport, From: s.ID, Report: own})
