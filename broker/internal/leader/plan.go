@@ -111,6 +111,10 @@ func (pl *planner) planAndGrant(w *Pop, most int, rated bool, nowMs int64) popOu
 	default:
 		pl.bySub[w.sub].sorting.unfinished = false
 	}
+	if err := pl.CheckRoomForPop(grantNeed, len(p.Rows), p.Bytes()); err != nil && !alone {
+		pl.waiting.finish(w, err)
+		return popTooSmall
+	}
 	if rated && len(p.Rows) > 0 {
 		p.HasKeys = true // GRANT_BY_KEY has the exact time of the starts, and its answer waits until it is stable
 	}

@@ -145,6 +145,8 @@ func (en *encoder) skipUndeliverable(w *Pop, bad []undeliverableRow) (finished b
 	case outcome == popGranted:
 		en.unsent.add(w)
 		return false
+	case outcome == popTooSmall:
+		w.conn.Answer(w)
 	case outcome == popGone:
 		en.setGone(w)
 		w.conn.Answer(w)

@@ -308,6 +308,10 @@ func (wp *waitingPops) serve(limit int) (more bool) {
 				limit -= w.serveWeight()
 				wp.remove(w)
 				w.conn.Answer(w)
+			case popTooSmall:
+				limit--
+				wp.remove(w)
+				w.conn.Answer(w)
 			case popNothing:
 				if w.awaitMs == 0 || w.pull.on && w.dueMs <= nowMs { // it waited only for the index
 					wp.endEmpty(w)
@@ -383,7 +387,7 @@ func (wp *waitingPops) expire(nowMs int64, limit int) (more bool) {
 			return
 		case outcome == popNoRoom:
 			wp.finish(w, wp.Tx.Admit(grantNeed))
-		case outcome != popGranted:
+		case outcome != popGranted && outcome != popTooSmall:
 			wp.setEmpty(w)
 		}
 		wp.remove(w)

@@ -25,7 +25,8 @@ import (
 // drain a disk that other programs have filled (docs/decisions/010).
 //
 // If the next segment cannot be allocated, each class of writes must leave a part of the current one free (keptShare).
-// While the allocation is pending, a send that would use that part waits for the outcome (SegmentReady).
+// While the allocation is pending, a send that would use that part waits for the outcome (SegmentReady). Small pops must
+// leave more than large ones (CheckRoomForPop).
 //
 // In a cluster, a write needs room on the leader and on enough followers for a majority, so all three checks also cover
 // their disks (quorum.Quorum).
@@ -37,6 +38,7 @@ type diskSpace struct {
 	short       atomic.Bool  // the disk lacks some of its reserve
 	unknown     atomic.Bool  // the free space could not be read
 	unheld      atomic.Bool  // the log could not hold what keepReserve asked for
+	backlog     backlogCount
 }
 
 func (d *diskSpace) refresh(l *mmaplog.Log) error {

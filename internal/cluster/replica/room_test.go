@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
 )
 
@@ -157,4 +158,61 @@ func TestFollowerCatchesUpWithEntriesThatTogetherExceedItsBuffer(t *testing.T) {
 		s.send(strings.Repeat("-", 150<<10))
 		late.start()
 	})
+}
+
+func TestLargePopsDrainWhatSinglePopsCannot(t *testing.T) {
+	for name, retentionBytes := range map[string]int64{"with a retention size": 1 << 30, "without one": 0} {
+		t.Run(name, func(t *testing.T) {
+			tell(t, func(c *cluster) {
+				withWatermark(retentionBytes)(c)
+				c.options.Verify, c.options.SegmentBytes, c.options.SnapshotBytes = false, 256<<10, 1<<20
+				for _, x := range c.nodes {
+					x.disk.SetSpace(3 << 20)
+				}
+			}, func(t *testing.T, s *story) {
+				left := 0
+				for err := error(nil); !errors.Is(err, client.ErrStoreFull); time.Sleep(20 * time.Millisecond) {
+					batch := make([]*client.Message, 100)
+					for i := range batch {
+						batch[i] = &client.Message{Body: make([]byte, 200)}
+					}
+					if _, err = s.producer.SendBatch(s.ctx, topic, batch); err == nil {
+						left += len(batch)
+					}
+				}
+				if time.Sleep(2 * time.Second); s.terms.Load() != 1 {
+					t.Error("the lead has moved among disks that are equally full")
+				}
+				session := s.register(s.Client)
+				pop := func(most int) error {
+					batch, err := session.Pop(s.ctx, client.PopOptions{Topic: topic, Max: most})
+					if err == nil && len(batch.Deliveries) > 0 {
+						left -= len(batch.Deliveries)
+						s.ack(session, batch.Deliveries)
+					}
+					return err
+				}
+				var refusal error
+				for refusals := 0; refusals < 10 && left > 0; {
+					if refusal = pop(1); refusal != nil {
+						refusals++
+						time.Sleep(time.Second)
+					} else {
+						refusals = 0
+					}
+				}
+				if !errors.Is(refusal, client.ErrStoreFull) || !strings.Contains(refusal.Error(), "Pop 64 or more jobs") ||
+					strings.Contains(refusal.Error(), "--retention-size") != (retentionBytes == 0) {
+					t.Errorf("with %d jobs left, single pops end with: %v", left, refusal)
+				}
+				for _, x := range s.nodes {
+					x.replica.Adjust(broker.Adjustable{
+						Watermark: 90, SnapshotBytes: s.options.SnapshotBytes, Retention: broker.Retention{Bytes: 1 << 30},
+					})
+				}
+				s.eventually("the backlog is drained", 2*time.Minute, func() bool { _ = pop(64); return left == 0 })
+				s.awaitSendsAreAccepted()
+			})
+		})
+	}
 }
