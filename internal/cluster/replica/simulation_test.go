@@ -82,6 +82,9 @@ func simulate(t *testing.T, seed uint64) *cluster {
 	}
 	for round := 0; round < 8 && !t.Failed(); round++ {
 		time.Sleep(c.rnd.upTo(1500 * time.Millisecond))
+		for _, x := range c.nodes {
+			x.readError.Store(int64(readErrors[c.rnd.intN(len(readErrors))]))
+		}
 		if seed%2 == 1 && c.rnd.intN(3) == 0 && c.isWhole() {
 			c.replaceMember()
 		} else if c.rnd.intN(3) == 0 && c.isWhole() {
@@ -119,7 +122,7 @@ func (c *cluster) randomFault() {
 	if x.disk.Frozen() {
 		c.losePower(x)
 	}
-	switch c.rnd.intN(18) {
+	switch c.rnd.intN(20) {
 	case 0:
 		x.kill()
 	case 1:
@@ -159,9 +162,35 @@ func (c *cluster) randomFault() {
 			read += 1 + c.rnd.intN(12)
 			reached = x.startWithFailedRead(read)
 		}
+	case 16:
+		c.interruptReads(x)
+	case 17:
+		c.interruptReads(c.nodes...)
 	default:
 		c.losePower(x)
 		x.start()
+	}
+}
+
+// interruptReads fails all reads of some nodes for a while. That must cost no job, whatever the error is.
+func (c *cluster) interruptReads(nodes ...*node) {
+	for _, x := range nodes {
+		c.note("the reads of %s fail with: %v", x.name, x.failedRead())
+		x.mayFail.Store(true) // it exits if it reopens its log
+		x.readsFail.Store(true)
+		x.indexFails.Store(true)
+	}
+	time.Sleep(c.rnd.upTo(3 * time.Second))
+	for _, x := range nodes {
+		x.readsFail.Store(false)
+		x.wake()
+	}
+	time.Sleep(2 * time.Second)
+	for _, x := range nodes {
+		if len(x.done) > 0 {
+			x.kill()
+		}
+		x.mayFail.Store(false)
 	}
 }
 
