@@ -320,3 +320,27 @@ func TestEachReaderAnswersEachFaultAsRecorded(t *testing.T) {
 		})
 	}
 }
+
+func TestADamagedRecordExpiresNoYoungerMessages(t *testing.T) {
+	for name, inject := range map[string]func(*readCase){
+		"bad sector": func(x *readCase) { x.failRecord(syscall.EIO) },
+		"time of 1970": func(x *readCase) {
+			const wallMsOffset = 32
+			x.harm("log/*.log", func(b []byte) { clear(b[x.position+wallMsOffset:][:8]) })
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r, disk := newSickRig(t, nil)
+			c := r.dial()
+			c.createTopic("jobs", 1)
+			sent := c.sendBodies("jobs", "a", "b", "c")
+			r.leaveOnDisk()
+			inject(&readCase{mendRig: &mendRig{rig: r}, sick: disk, position: uint64(positionOf(sent[2]))})
+			r.dial().limit("jobs", uint64(24*time.Hour/time.Millisecond), 0)
+			r.pass(time.Minute)
+			if begin, _ := r.offsets("jobs"); begin != 0 {
+				t.Errorf("the topic begins at offset %d", begin)
+			}
+		})
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
@@ -22,13 +23,13 @@ type hangingRead struct {
 	resume   func()
 }
 
-func newHangingRead(t *testing.T, rules protocol.GroupRules) *hangingRead {
+func newHangingRead(t *testing.T, rules protocol.GroupRules, properties ...codec.Property) *hangingRead {
 	r, disk := newSickRig(t, nil)
 	c := r.dial()
 	rules.InvisibleMs, rules.MaxExpiries, rules.MaxSessionLosses = 2000, 1, 1
 	c.createGroup("g", rules)
 	c.createTopic("jobs", 1)
-	position := uint64(positionOf(c.sendBodies("jobs", "job")[0]))
+	position := uint64(positionOf(c.send("jobs", codec.Message{Body: []byte("job"), Properties: properties})[0]))
 	c.sendBodies("others", "other")
 	r.leaveOnDisk()
 
@@ -47,11 +48,11 @@ func newHangingRead(t *testing.T, rules protocol.GroupRules) *hangingRead {
 	return x
 }
 
-// startPop sends the pop, and waits until a worker has its answer.
+// startPop sends the pop, and waits until the memory for its answer is set aside.
 func (x *hangingRead) startPop() (request uint64) {
-	before := x.e.leader().PopWorkers.Pending()
+	before := x.consumer.kept
 	request = x.consumer.start(protocol.OpPop, 0, x.pop)
-	x.until("a worker has the pop", func() bool { return x.e.leader().PopWorkers.Pending() > before })
+	x.until("the pop waits for its read", func() bool { return x.consumer.kept > before })
 	return request
 }
 
@@ -122,11 +123,31 @@ func TestASlowAnswerUsesUpNoTotalTime(t *testing.T) {
 
 func TestHangingReadsOfOneGroupDelayNoOtherGroup(t *testing.T) {
 	x := newHangingRead(t, protocol.GroupRules{})
-	for range 40 {
+	for range 40 { // each of these sessions is granted the job, which its predecessor has not seen
+		x.consumer.session = x.consumer.register("g", "a").Session
+		x.pop.Session = x.consumer.session
 		x.startPop()
 	}
 	c := x.dial()
 	x.want(c.bodiesOf(c.pop(popRequest(c.register("h", "b").Session, "others", 1))), "other")
+}
+
+func TestOneHangingReadDelaysNoOtherJobOfItsGroup(t *testing.T) {
+	x := newHangingRead(t, protocol.GroupRules{})
+	for range 5 {
+		x.startPop()
+	}
+	c := x.dial()
+	x.want(c.bodiesOf(c.pop(popRequest(c.register("g", "b").Session, "others", 1))), "other")
+}
+
+func TestAMessagesOwnLeaseLengthBeginsAfterItsRead(t *testing.T) {
+	x := newHangingRead(t, protocol.GroupRules{}, codec.Property{Name: codec.PropertyInvisible, Value: "100"})
+	x.advance(150 * time.Millisecond)
+	x.resume()
+	if p := x.consumer.popped(x.consumer.wait(x.request)); len(p.Rows) != 1 || p.Rows[0].RemainingMs != 100 {
+		t.Errorf("the answer has the leases %+v, want one of 100 ms", p.Rows)
+	}
 }
 
 func TestALeaseClockThatStandsStillIsLoggedAndCounted(t *testing.T) {

@@ -73,37 +73,42 @@ func (r *Retention) countExpired(q state.QueueName, from uint64, entries []consu
 			inOrder = append(inOrder, i)
 		}
 	}
-	isOld := func(i int) bool {
-		ms, ok := r.visibleMs(state.MessageName{Topic: q.Topic, Queue: q.Queue, Offset: from + uint64(i)}, entries[i])
-		if ok && ms < oldMs {
+	// A message that is gone or lost has no time. It may be deleted, but says nothing about the messages before it.
+	isOld := func(i int, withoutTime bool) bool {
+		ms, err := r.visibleMs(state.MessageName{Topic: q.Topic, Queue: q.Queue, Offset: from + uint64(i)}, entries[i], oldMs)
+		if err == nil && ms < oldMs || err != nil && withoutTime && !errors.Is(err, stored.ErrLater) {
 			return true
 		}
-		if young = (visibleMessage{from + uint64(i), ms}); !ok {
+		if young = (visibleMessage{from + uint64(i), ms}); err != nil {
 			young.ms = oldMs - 1 // the time is unknown, so make the next pass check again
 		}
 		return false
 	}
 	n := len(inOrder)
-	if n > 0 && !isOld(inOrder[n-1]) {
-		n = sort.Search(n-1, func(k int) bool { return !isOld(inOrder[k]) })
+	if n > 0 && !isOld(inOrder[n-1], false) {
+		n = sort.Search(n-1, func(k int) bool { return !isOld(inOrder[k], false) })
 	}
 	if n > 0 {
 		old = inOrder[n-1] + 1
 	}
-	for old < len(entries) && isOld(old) {
+	for old < len(entries) && isOld(old, true) {
 		old++
 	}
 	return old, young
 }
 
-// visibleMs returns the time at which a message became visible, on the delay clock. ok is false if its record cannot be
-// read now.
-func (r *Retention) visibleMs(m state.MessageName, entry consumequeue.Entry) (ms int64, ok bool) {
-	head, err := r.messages.Head(m, entry, state.VisibleBytes)
-	if err != nil {
-		return 0, !errors.Is(err, stored.ErrLater) // a deleted or lost message counts as expired
+// visibleMs returns the time at which a message became visible, on the delay clock, or an error of package stored. A time
+// before oldMs deletes messages, so it is verified with the checksum of the whole record.
+func (r *Retention) visibleMs(name state.MessageName, entry consumequeue.Entry, oldMs int64) (int64, error) {
+	aheadMs := r.Journal.Delay.AheadMs()
+	m, err := r.messages.Head(name, entry, state.VisibleBytes)
+	if err == nil && m.VisibleMs(aheadMs) < oldMs {
+		m, err = r.messages.Record(name, m.Entry)
 	}
-	return head.VisibleMs(r.Journal.Delay.AheadMs()), true
+	if err != nil {
+		return 0, err
+	}
+	return m.VisibleMs(aheadMs), nil
 }
 
 // cutOldCopies sets q.copiesCut past the leading copies below the queue's begin that became visible before oldMs.
@@ -113,7 +118,7 @@ func (r *Retention) cutOldCopies(q *topicQueue, oldMs int64) {
 			if !list[i].copied {
 				return false
 			}
-			if ms, ok := r.visibleMs(list[i].MessageName, list[i].entry); !ok || ms >= oldMs {
+			if ms, err := r.visibleMs(list[i].MessageName, list[i].entry, oldMs); errors.Is(err, stored.ErrLater) || ms >= oldMs {
 				return false
 			}
 			q.copiesCut = list[i].Offset + 1

@@ -24,7 +24,7 @@ func (l *Loop) finishPop(c *conn, w *leader.Pop) {
 	}
 	bytes, gate := ld.AnswerBytes(w), l.front.gateOf(w)
 	out := c.peer.Room(bytes)
-	// Encoding may change the leases, and then raises w.Gate.
+	// Encoding may change the leases, and a worker may even grant others. Both raise the gate.
 	if encoded, ok := ld.Encode(out, w); ok {
 		// After an empty answer the client pops again, so it must first learn of the leases that it has lost.
 		empty := w.Status == protocol.Empty
@@ -42,7 +42,7 @@ func (l *Loop) finishPop(c *conn, w *leader.Pop) {
 				l.end(c, &w.Call, nil)
 			default:
 				c.keep(len(frame))
-				l.frameReady(gatedAnswer{Call: w.Call, gate: max(gate, w.Gate), conn: c, frame: frame, output: w.Output})
+				l.frameReady(gatedAnswer{Call: w.Call, gate: max(gate, l.front.gateOf(w)), conn: c, frame: frame, output: w.Output})
 			}
 		})
 	})

@@ -44,10 +44,15 @@ func (ld *Leader) Encode(dst []byte, w *Pop) (_ []byte, ok bool) {
 // EncodeLater has a worker encode the answer to w and call done with the frame. A nil frame means that the pop was
 // decided again: it waits or goes to Receiver.Answer, and done must not touch it.
 func (ld *Leader) EncodeLater(w *Pop, done func(frame []byte)) {
-	if !w.pull.on {
-		ld.Hold(func(*journal.Tx) { ld.unsent.add(w) })
+	encode := func() { done(ld.encoder.encodeFromDisk(w)) }
+	if w.pull.on {
+		ld.PopWorkers.AddInLane(w.group, w.conn, encode)
+		return
 	}
-	ld.PopWorkers.AddInLane(w.group, w.conn, func() { done(ld.encoder.encodeFromDisk(w)) })
+	var read *popRead
+	if ld.Hold(func(*journal.Tx) { read = ld.unsent.queueRead(w, encode) }); read != nil {
+		ld.PopWorkers.AddInLane(w.group, w.conn, func() { ld.unsent.work(read) })
+	}
 }
 
 // endProtection calls unsentAnswers.send if the leases of w are protected. It takes the lock.

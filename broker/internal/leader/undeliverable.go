@@ -1,6 +1,7 @@
 package leader
 
 import (
+	"cmp"
 	"errors"
 	"math"
 	"slices"
@@ -21,6 +22,12 @@ import (
 // reads the messages one by one before it skips any. It returns nil if the pop waits again or was answered, or if the
 // node is closing.
 func (en *encoder) encodeFromDisk(w *Pop) []byte {
+	if w.repeats != 0 && w.unsent != nil { // it may have waited behind its original, and need no reads any more
+		var replaced bool
+		if en.Hold(func(*journal.Tx) { replaced = w.isReplaced() }); replaced && en.skipUndeliverable(w, nil) {
+			return nil
+		}
+	}
 	frame, bad := en.tryEncoding(w)
 	for ; len(bad) > 0; frame, bad = en.tryEncoding(w) {
 		if slices.ContainsFunc(bad, func(b undeliverableRow) bool { return errors.Is(b.why, mmaplog.ErrClosed) }) {
@@ -130,7 +137,7 @@ func (en *encoder) skipUndeliverable(w *Pop, bad []undeliverableRow) (finished b
 		return false
 	}
 	w.uncountOutput()
-	en.unsent.remove(w)
+	read := en.unsent.remove(w)
 	if en.admin.refuseIfRevoked(w) {
 		w.conn.Answer(w)
 		return true
@@ -143,7 +150,7 @@ func (en *encoder) skipUndeliverable(w *Pop, bad []undeliverableRow) (finished b
 	nowMs := en.NowMs()
 	switch outcome := en.pops.offer(w, nowMs); {
 	case outcome == popGranted:
-		en.unsent.add(w)
+		en.unsent.add(w, cmp.Or(read, &popRead{ended: true}))
 		return false
 	case outcome == popTooSmall:
 		w.conn.Answer(w)
@@ -224,8 +231,11 @@ func (en *encoder) reportSkipped(w *Pop, row *undeliverableRow) {
 	if slot, ok := en.State.Topics.WithID(w.topic); ok {
 		topic = en.State.Topics.Name(slot)
 	}
-	args := []any{"topic", topic, "queue", row.queue, "offset", row.offset, "position", row.position, "group", w.group, "why", row.why.Error()}
-	en.Later(func() { en.Logger.Error("a damaged message was skipped", args...) })
+	bad, group := *row, w.group
+	en.Later(func() {
+		en.Logger.Error("a damaged message was skipped", "topic", topic, "queue", bad.queue, "offset", bad.offset,
+			"position", bad.position, "group", group, "why", bad.why.Error())
+	})
 }
 
 // Abandon releases what was granted to a pop whose client has disconnected before the answer. It takes the lock.

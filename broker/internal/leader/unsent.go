@@ -35,17 +35,25 @@ type unsentAnswer struct {
 	sinceMs  int64
 	extendMs int64 // when its leases are extended next
 	released bool  // its session has ended
+	read     *popRead
 }
 
-// unsentAnswers protects the leases of unsent answers. Its methods need the lock.
+// popRead is the work of one worker: the answer to a pop, and then those to its repetitions. A client repeats its pop
+// for as long as a read hangs, and each repetition would otherwise occupy another worker.
+type popRead struct {
+	queued []func()
+	ended  bool
+}
+
+// unsentAnswers protects the leases of unsent answers. Its methods need the lock, unless they say otherwise.
 type unsentAnswers struct {
 	*Leader
 	bySession map[uint64][]*unsentAnswer
 	nextMs    int64 // no answer has an earlier extendMs
 }
 
-// add protects the leases that w was granted.
-func (ua *unsentAnswers) add(w *Pop) {
+// add protects the leases that w was granted, whose messages read is about to read.
+func (ua *unsentAnswers) add(w *Pop, read *popRead) {
 	// If a repetition has been answered, the consumer knows of the leases.
 	if w.unsent != nil || w.pull.on || w.Status != protocol.OK || w.repeats != 0 ||
 		ua.sessions.bySlot[w.sessSlot].id != w.session || w.result.token <= ua.pops.bySession[w.sessSlot].repeated {
@@ -54,10 +62,43 @@ func (ua *unsentAnswers) add(w *Pop) {
 	nowMs := ua.NowMs()
 	w.unsent = &unsentAnswer{
 		pop: w, session: w.session, sessSlot: w.sessSlot, subID: w.subID, token: w.result.token,
-		leaseMs: w.result.leaseMs, sinceMs: nowMs, extendMs: nowMs + w.result.leaseMs/lateShare + 1,
+		leaseMs: w.result.leaseMs, sinceMs: nowMs, extendMs: nowMs + w.result.leaseMs/lateShare + 1, read: read,
 	}
 	ua.bySession[w.session] = append(ua.bySession[w.session], w.unsent)
 	ua.nextMs = min(ua.nextMs, w.unsent.extendMs)
+}
+
+// queueRead has encode run by the worker that reads for the original of the repeated pop w. If there is none, it
+// returns a new read, for which the caller must find a worker.
+func (ua *unsentAnswers) queueRead(w *Pop, encode func()) (fresh *popRead) {
+	if a := w.unsent; a != nil && !a.read.ended {
+		a.read.queued = append(a.read.queued, encode)
+		return nil
+	}
+	fresh = &popRead{queued: []func(){encode}}
+	if ua.add(w, fresh); w.unsent != nil {
+		w.unsent.read = fresh
+	}
+	return fresh
+}
+
+// work runs what is queued in read until nothing is left. It takes the lock.
+func (ua *unsentAnswers) work(read *popRead) {
+	var list []func()
+	defer func() {
+		if len(list) > 0 { // after a panic, the next repetition starts a new read
+			ua.Hold(func(*journal.Tx) { read.ended = true })
+		}
+	}()
+	for {
+		ua.Hold(func(*journal.Tx) { list, read.queued, read.ended = read.queued, nil, len(read.queued) == 0 })
+		if len(list) == 0 {
+			return
+		}
+		for _, encode := range list {
+			encode()
+		}
+	}
 }
 
 // handOver lets the repeated pop w take the place of the original, if the original's answer is still unsent.
@@ -80,11 +121,11 @@ func (ua *unsentAnswers) find(session, token uint64) *unsentAnswer {
 // neither deliver nor end them.
 func (w *Pop) isReplaced() bool { return w.unsent != nil && w.unsent.pop != w }
 
-// remove ends the protection of the leases of w, unless a repetition has taken its place.
-func (ua *unsentAnswers) remove(w *Pop) {
+// remove ends the protection of the leases of w, unless a repetition has taken its place. It returns their read.
+func (ua *unsentAnswers) remove(w *Pop) *popRead {
 	a := w.unsent
 	if w.unsent = nil; a == nil || a.pop != w {
-		return
+		return nil
 	}
 	a.pop = nil
 	if rest := slices.DeleteFunc(ua.bySession[a.session], func(x *unsentAnswer) bool { return x == a }); len(rest) > 0 {
@@ -92,6 +133,7 @@ func (ua *unsentAnswers) remove(w *Pop) {
 	} else {
 		delete(ua.bySession, a.session)
 	}
+	return a.read
 }
 
 // waitsForAll reports whether a session holds no leases other than unsent ones.
@@ -139,7 +181,9 @@ func (ua *unsentAnswers) sessionEnding(session uint64) {
 
 // change applies one change to all leases of an answer, and reports whether the log had room for it.
 func (ua *unsentAnswers) change(a *unsentAnswer, kind codec.ChangeKind, atMs int64) bool {
-	need := journal.Need{Bytes: protocol.MaxPopMessages*changeEntryBytes + node.SmallRecordBytes, Format: journal.FormatRules}
+	need := journal.Need{
+		Bytes: protocol.MaxPopMessages*changeEntryBytes + node.SmallRecordBytes, Format: journal.FormatRules, Extra: true,
+	}
 	return ua.TryWrite(need, func(*journal.Tx) {
 		rec := ua.leases.beginChange(a.subID, a.session)
 		ua.State.Leases.EachOf(a.sessSlot, a.token, func(queue uint16, offset uint64, _ lease.Granted) {
@@ -155,16 +199,24 @@ func (ua *unsentAnswers) send(w *Pop, frame []byte) (withdrawn []undeliverableRo
 	a, res, nowMs := w.unsent, &w.result, ua.NowMs()
 	waitedMs := nowMs - a.sinceMs
 	if a.pop == w && !a.released && waitedMs <= a.leaseMs/lateShare {
+		if len(res.lengths) > 0 { // a message's own length may be shorter than the wait
+			res.startMs = nowMs
+		}
 		ua.remove(w)
 		return nil
 	}
 	g, _ := ua.State.Sessions.GroupByID(w.group)
 	rules := g.Rules.Of(a.token)
-	if a.pop == w && !a.released && !w.grantedAgain && rules.MaxTotalMs > 0 && waitedMs > int64(rules.MaxTotalMs)/lateShare {
-		// The total time counts from the grant, so only a new grant restores it. The disk may always be this slow, so a
-		// pop tries that once.
-		w.grantedAgain = true
-		ua.change(a, ua.leases.unseenKind(), 0)
+	if a.pop == w && !a.released && rules.MaxTotalMs > 0 && waitedMs > int64(rules.MaxTotalMs)/lateShare {
+		// The total time counts from the grant, so only a new grant restores it. The disk may always be this slow, so
+		// that is not tried twice in a row.
+		again := false
+		ua.State.Leases.EachOf(a.sessSlot, a.token, func(_ uint16, _ uint64, got lease.Granted) {
+			again = again || got.After == lease.CauseUnseen
+		})
+		if !again {
+			ua.change(a, ua.leases.unseenKind(), 0)
+		}
 	}
 	held := make([]lease.Granted, len(res.rows))
 	for i, row := range res.rows {

@@ -37,28 +37,27 @@ func (wp *waitingPops) mayHaveDied(w *Pop, nowMs int64) bool {
 // The journal lock guards it until it is decided, and then it belongs to the goroutine that encodes the answer.
 type Pop struct {
 	request.Call
-	conn         *Conn
-	login        request.Login
-	session      uint64
-	sessSlot     uint32
-	group        uint32
-	sub          uint32 // slot
-	subID        uint32
-	topic        uint32
-	max          int
-	askedBytes   int
-	maxBytes     int // askedBytes, limited by the connection's room for output
-	leaseMs      int64
-	awaitMs      int64
-	slot         uint8
-	lost         bool
-	sequence     uint64
-	repeats      uint64        // token of the answer that it asks for again; 0 for a new pop
-	fullGate     bool          // its answer must wait for the whole log, whatever it is granted
-	starting     bool          // it waits for the start of its subscription: see startsearch.go
-	readSingly   bool          // a read has failed, so its messages are read one by one
-	grantedAgain bool          // its first grant was withdrawn because the answer was late
-	unsent       *unsentAnswer // set while its leases are protected
+	conn       *Conn
+	login      request.Login
+	session    uint64
+	sessSlot   uint32
+	group      uint32
+	sub        uint32 // slot
+	subID      uint32
+	topic      uint32
+	max        int
+	askedBytes int
+	maxBytes   int // askedBytes, limited by the connection's room for output
+	leaseMs    int64
+	awaitMs    int64
+	slot       uint8
+	lost       bool
+	sequence   uint64
+	repeats    uint64        // token of the answer that it asks for again; 0 for a new pop
+	fullGate   bool          // its answer must wait for the whole log, whatever it is granted
+	starting   bool          // it waits for the start of its subscription: see startsearch.go
+	readSingly bool          // a read has failed, so its messages are read one by one
+	unsent     *unsentAnswer // set while its leases are protected
 	// lengthOpen is set if the pop names no invisible time, so that messages may specify their own.
 	lengthOpen bool
 

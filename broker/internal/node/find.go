@@ -163,8 +163,8 @@ func (rd *Reader) foundDelayed(q *scheduler.Query) (found FoundMessage, err erro
 }
 
 // confirm returns m with the state MessageQueued if the queue index has it at a log position. If the topic's limits
-// removed the message while it was leased, its copy is checked instead. A lost or wrong entry refutes nothing, and a producer
-// cannot foresee it, so the record counts until the entry is repaired.
+// removed the message while it was leased, its copy is checked instead. A lost or wrong entry refutes nothing, and a
+// producer cannot foresee it, so the record counts until the entry is repaired.
 func (rd *Reader) confirm(m FoundMessage, id codec.MessageID, position uint64) (FoundMessage, error) {
 	var entry [1]consumequeue.Entry
 	n, err := rd.Index.Read(m.Topic, m.Queue, m.Offset, entry[:])
@@ -180,8 +180,10 @@ func (rd *Reader) confirm(m FoundMessage, id codec.MessageID, position uint64) (
 	} else if n != 1 {
 		return FoundMessage{}, err
 	} else if entry[0].Written() && entry[0].Position != position { // either the id is forged or the entry is wrong
-		if _, err := rd.Messages.Head(m.MessageName, entry[0], 0); !stored.AwaitsRepair(err) {
+		if _, err := rd.Messages.Head(m.MessageName, entry[0], 0); !errors.Is(err, stored.ErrLater) {
 			return FoundMessage{}, nil
+		} else if !stored.AwaitsRepair(err) {
+			return FoundMessage{}, err
 		}
 	}
 	m.State = protocol.MessageQueued
@@ -190,6 +192,9 @@ func (rd *Reader) confirm(m FoundMessage, id codec.MessageID, position uint64) (
 
 // copiesPage is how many copies one hold of the lock looks up.
 const copiesPage = 1000
+
+// maxFailedCopies ends a search during an outage of the disk, in which every read would ask the other nodes.
+const maxFailedCopies = 100
 
 // findAmongCopies searches the copies that retention has made, and returns the lookups that it has not answered.
 func (rd *Reader) findAmongCopies(lookups []*Lookup) (rest []*Lookup) {
@@ -201,34 +206,35 @@ func (rd *Reader) findAmongCopies(lookups []*Lookup) (rest []*Lookup) {
 			rest = append(rest, l)
 		}
 	}
-	var raw [codec.HeaderBytes + codec.MessageAssignedBytes]byte
 	var skipped error
+	failures := 0
 	for from := uint64(0); len(open) > 0 && rd.Ctx.Err() == nil; {
 		page := func() []state.CopiedMessage {
 			rd.Lock()
 			defer rd.Unlock()
 			return rd.State.Topics.CopiesFrom(from, copiesPage)
 		}()
-		more := len(page) == copiesPage
+		// A message that is copied again meanwhile is followed by Head, or appears in a later page.
 		for _, m := range page {
 			from = m.Entry.Position + 1
-			if err := rd.Log.ReadAt(raw[:], m.Entry.Position); errors.Is(err, mmaplog.ErrRemoved) {
-				more = true // the message was copied again, and the new copy comes later
-				continue
-			} else if err != nil {
+			if failures == maxFailedCopies {
+				break
+			}
+			head, err := rd.Messages.Head(m.MessageName, m.Entry, 0)
+			if errors.Is(err, stored.ErrLater) {
 				skipped = err
+				failures++
+			}
+			if err != nil {
 				continue
 			}
-			if h := codec.ParseHeader(raw[:]); h.Position == m.Entry.Position {
-				p := codec.ParseMessagePlace(raw[codec.HeaderBytes:])
-				for _, l := range open[p.ID] {
-					l.Found = FoundMessage{MessageName: m.MessageName, State: protocol.MessageQueued, tagHash: p.TagHash, BornMs: h.Born()}
-					l.Err = nil
-				}
-				delete(open, p.ID)
+			for _, l := range open[head.ID()] {
+				l.Found = FoundMessage{MessageName: m.MessageName, State: protocol.MessageQueued, tagHash: head.Entry.TagHash, BornMs: head.Header.Born()}
+				l.Err = nil
 			}
+			delete(open, head.ID())
 		}
-		if !more {
+		if len(page) < copiesPage || failures == maxFailedCopies {
 			break
 		}
 	}
