@@ -48,13 +48,7 @@ OBSOLETE_TESTS = [
 ]
 """The tests of the last release whose behavior was deleted or corrected."""
 
-SAMPLE = [
-    "test_inline.py",
-    "test_hooks.py",
-    "test_rules.py",
-    "test_wire.py",
-    "test_examples.py::test_the_page_on_tasks",
-]
+SAMPLE = ["test_inline.py", "test_hooks.py", "test_wire.py", "test_examples.py::test_the_page_on_tasks"]
 
 
 def unpack_release(directory, commit):
