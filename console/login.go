@@ -151,7 +151,7 @@ func (c *Console) logIn(w http.ResponseWriter, r *http.Request) {
 		refuse(w, err)
 		return
 	}
-	user, password := r.PostForm.Get("user"), r.PostForm.Get("password")
+	user, password := loginlimit.CanonicalName(r.PostForm.Get("user")), r.PostForm.Get("password")
 	if user == "" || password == "" {
 		writeJSON(w, http.StatusUnauthorized, map[string]string{"error": "a user and a password are needed"})
 		return
@@ -164,7 +164,6 @@ func (c *Console) logIn(w http.ResponseWriter, r *http.Request) {
 		writeJSON(w, http.StatusTooManyRequests, map[string]string{"error": "too many log-ins at once: try again in a second"})
 		return
 	}
-	defer end()
 	// The attempt runs to its end even if the browser hangs up, or a guesser could skip the delay of a wrong password.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), askTime)
 	defer cancel()
@@ -172,7 +171,15 @@ func (c *Console) logIn(w http.ResponseWriter, r *http.Request) {
 	// The credentials serve only once. If the client needs them again, for example because the user was deleted or the
 	// password has changed, the log-in ends.
 	credentials := once(client.LoginAs(user, password), func() { go c.logins.end(x) })
+	began := time.Now()
 	broker, err := c.dial(ctx, asker(r), credentials)
+	if err == nil || errors.Is(err, client.ErrLoginFailed) || errors.Is(err, client.ErrLoginRequired) {
+		end()
+	} else {
+		// The broker may have closed the connection while it delayed its answer to a wrong password. A guesser can cause
+		// that by opening many connections.
+		time.AfterFunc(loginlimit.Penalty-time.Since(began), end)
+	}
 	if errors.Is(err, client.ErrLoginRequired) { // there are no users
 		writeJSON(w, http.StatusUnauthorized, map[string]string{"error": errorText(err)})
 		return

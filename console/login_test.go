@@ -4,15 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"net/http/cookiejar"
 	"net/http/httptest"
 	"net/url"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 )
 
@@ -236,6 +239,33 @@ func TestHangingUpDoesNotCutALogInShort(t *testing.T) {
 	if w.console.ServeHTTP(answer, r); !strings.Contains(answer.Body.String(), "the password is wrong") {
 		t.Errorf("the attempt ended with %d %s", answer.Code, answer.Body)
 	}
+}
+
+func TestLogInThatIsCutShortCountsAsAGuess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &Console{
+			attempts: loginlimit.New(slog.New(slog.DiscardHandler)),
+			dial: func(context.Context, Asker, client.Login) (*client.Client, error) {
+				return nil, client.ErrConnectionLost
+			},
+		}
+		try := func(user string, want int) {
+			t.Helper()
+			form := url.Values{"user": {user}, "password": {"guess"}}.Encode()
+			r, answer := httptest.NewRequest(http.MethodPost, "/api/login", strings.NewReader(form)), httptest.NewRecorder()
+			r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+			if c.logIn(answer, r); answer.Code != want {
+				t.Errorf("%+q: got %d %s, want %d", user, answer.Code, answer.Body, want)
+			}
+		}
+		try("ada", http.StatusBadGateway)
+		try("ada", http.StatusBadGateway)
+		try("ada", http.StatusTooManyRequests)
+		try("a\u00adda", http.StatusTooManyRequests)
+		time.Sleep(loginlimit.Penalty)
+		synctest.Wait()
+		try("ada", http.StatusBadGateway)
+	})
 }
 
 func TestRightToCancelSuffices(t *testing.T) {

@@ -87,15 +87,15 @@ func newLogins(connect func(context.Context, string) (net.Conn, error), limit *l
 // acquire returns the login for the credentials of r. While the broker is not available, it keeps trying for
 // brokerTime. After a success, the caller must call release.
 func (ls *logins) acquire(r *http.Request) (*login, error) {
-	user, password, named := r.BasicAuth()
-	remote := webport.IsRemote(r)
+	spelling, password, named := r.BasicAuth()
+	user, remote := loginlimit.CanonicalName(spelling), webport.IsRemote(r)
 	switch {
 	case !named && (remote || r.Header.Get("Authorization") != ""):
 		return nil, errNoLogin
 	case named && (user == "" || password == ""):
 		return nil, errLogin
 	}
-	key := loginKey{sha256.Sum256([]byte(ls.secret + user + ":" + password)), remote} // a user has no colon
+	key := loginKey{sha256.Sum256([]byte(ls.secret + spelling + ":" + password)), remote} // a spelling has no colon
 	for deadline := time.Now().Add(brokerTime); ; {
 		l, err := ls.join(key, r, user, password, time.Now().Before(deadline))
 		if err == errChecking {

@@ -148,6 +148,18 @@ func TestGuesserCannotTellARightPasswordFromAWrongOne(t *testing.T) {
 	}
 }
 
+func TestSpellingsOfOneUserShareTheLimit(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.addUser("ada", "send topic:jobs")
+		const send = "POST " + jobs + "/messages"
+		w.do(send, basic("\uff41da", passwordOf("ada"))).want(201)
+		w.do(send, basic("ada"+strings.Repeat("\u00ad", 300), passwordOf("ada"))).want(401, "login_failed").after(0)
+		for w.api.opts.LoginLimit.Try(loginlimit.Caller{Addr: "127.0.0.1:1", User: "ada"}, false) {
+		}
+		w.do(send, basic("a\u00adda", "guess")).want(429, "too_many_logins")
+	})
+}
+
 func TestRightAndWrongPasswordsWaitEquallyLongForASlot(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.addUser("ada", "send topic:jobs")

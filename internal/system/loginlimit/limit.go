@@ -37,12 +37,12 @@ const patience = Penalty / 2
 type Caller struct {
 	Addr    string // IP:PORT; all addresses that cannot be parsed count as one
 	Proxied bool   // a trusted proxy has reported Addr
-	User    string // the name of a user or an access key, which need not exist; empty for the metrics token
+	User    string // the exact name of a user or an access key, which need not exist; empty for the metrics token
 }
 
 // pool identifies a set of slots.
 type pool struct {
-	host  netip.Prefix // for IPv6 a /64, because one machine can use all of those addresses
+	host  netip.Prefix // see hostOf
 	user  uint64       // the hash of a name, or 0 for all names together
 	slots int
 }
@@ -55,17 +55,33 @@ var nameSeed = maphash.MakeSeed()
 func (c Caller) pools() pools {
 	addr, _ := netip.ParseAddrPort(c.Addr) // the zero address has the zero prefix
 	ip := addr.Addr().Unmap()
-	host, _ := ip.Prefix(min(ip.BitLen(), 64))
-	user := maphash.String(nameSeed, canonicalName(c.User))
+	host, user := hostOf(ip), maphash.String(nameSeed, c.User)
 	if ip.IsLoopback() && !c.Proxied {
 		return pools{{host, user, slotsOfLocalUser}, {host, 0, slotsOfLoopback}}
 	}
 	return pools{{host, user, slotsOfUser}, {host, 0, slotsOfHost}}
 }
 
-// canonicalName returns the name that a SCRAM client sends. Many spellings, such as those with a soft hyphen, log in as
-// the same user on the HTTP ports, so they must share their slots.
-func canonicalName(name string) string {
+var loopback = netip.MustParsePrefix("127.0.0.0/8")
+
+// hostOf returns the network that counts as one address, because one machine can use all of it: the whole loopback, an
+// IPv6 /64, or a single IPv4 address.
+func hostOf(ip netip.Addr) netip.Prefix {
+	if ip.IsLoopback() {
+		return loopback
+	}
+	host, _ := ip.Prefix(min(ip.BitLen(), 64))
+	return host
+}
+
+// CanonicalName returns the name that a SCRAM client sends for a name, or "" if that is too long to be a user's. Many
+// spellings, such as those with a soft hyphen, log in as the same user on the HTTP ports, so they must share their slots.
+// The conversion is slow, so the caller must not hold a lock.
+func CanonicalName(name string) string {
+	const maxBytes = 512
+	if len(name) > maxBytes {
+		return ""
+	}
 	if strings.ContainsFunc(name, func(r rune) bool { return r > unicode.MaxASCII }) {
 		if prepared, err := stringprep.SASLprep.Prepare(name); err == nil {
 			return prepared

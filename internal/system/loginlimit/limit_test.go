@@ -3,6 +3,7 @@ package loginlimit
 import (
 	"fmt"
 	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,7 +13,8 @@ func TestHostsAndTheirSlots(t *testing.T) {
 	for c, want := range map[Caller]string{
 		{Addr: "[::ffff:192.0.2.7]:1"}: "192.0.2.7/32 2 10", {Addr: "[2001:db8::1:2:3:4]:1"}: "2001:db8::/64 2 10",
 		{Addr: "[fe80::1%eth0]:1"}: "fe80::/64 2 10", {Addr: ""}: "invalid Prefix 2 10",
-		{Addr: "127.0.0.1:1"}: "127.0.0.1/32 16 24", {Addr: "127.0.0.1:0", Proxied: true}: "127.0.0.1/32 2 10",
+		{Addr: "127.0.0.1:1"}: "127.0.0.0/8 16 24", {Addr: "127.0.0.1:0", Proxied: true}: "127.0.0.0/8 2 10",
+		{Addr: "127.8.9.10:1"}: "127.0.0.0/8 16 24", {Addr: "[::1]:1"}: "127.0.0.0/8 16 24",
 	} {
 		ps := c.pools()
 		if got := fmt.Sprint(ps[0].host, ps[0].slots, ps[1].slots); got != want {
@@ -49,11 +51,20 @@ func TestUsersHaveTheirOwnSlotsUnderTheLimitOfTheAddress(t *testing.T) {
 	})
 }
 
-func TestSpellingsOfOneUserShareTheirSlots(t *testing.T) {
-	for _, name := range []string{"a\u00adda", "\uff41da"} {
-		if (Caller{User: name}).pools() != (Caller{User: "ada"}).pools() {
-			t.Errorf("%+q has its own slots, but logs in as ada", name)
+func TestCanonicalName(t *testing.T) {
+	for name, want := range map[string]string{
+		"ada": "ada", "a\u00adda": "ada", "\uff41da": "ada", "ada" + strings.Repeat("\u00ad", 300): "",
+	} {
+		if got := CanonicalName(name); got != want {
+			t.Errorf("%+q: got %+q, want %+q", name, got, want)
 		}
+	}
+}
+
+func TestLimitDoesNotConvertNames(t *testing.T) {
+	c := Caller{Addr: "192.0.2.7:1", User: strings.Repeat("\ufdfa", 1000)}
+	if n := testing.AllocsPerRun(1, func() { c.pools() }); n != 0 {
+		t.Errorf("%v allocations for a name, although event loops call the limit", n)
 	}
 }
 
