@@ -45,10 +45,10 @@ its variable. The exit code is 0 if the configuration is valid, and 2 if it is n
 			file = args[0]
 		}
 		s := a.readSettings(ctx, pflag.NewFlagSet("none", pflag.ContinueOnError), file)
-		if len(s.Mistakes) == 0 {
-			s.checkStart(ctx)
-		}
 		warnings := s.warnings(a.env)
+		if len(s.Mistakes) == 0 {
+			warnings = append(warnings, s.checkStart(ctx)...)
+		}
 		for _, said := range warnings {
 			a.note("leasemq: %s", said)
 		}

@@ -56,7 +56,8 @@ func (a *app) dialOnce(ctx context.Context) (*client.Client, error) {
 		if !mayBeStarting(err) || time.Since(began) > startPatience {
 			return nil, a.noBroker(err)
 		}
-		if status, refused := errors.AsType[*client.StatusError](err); !told && refused && status.Op == protocol.OpLogin {
+		status, refused := errors.AsType[*client.StatusError](err)
+		if !told && refused && status.Op == protocol.OpLogin && status.Status == protocol.Internal {
 			told = true
 			a.note("leasemq: the broker limits logins from this address; trying for some seconds")
 		}

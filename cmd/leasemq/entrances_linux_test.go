@@ -12,6 +12,8 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -298,8 +300,13 @@ func TestShortSecretsWorkWithAWarning(t *testing.T) {
 	for secret, isShort := range map[string]bool{"fifteen-letters": true, "sixteen-letters!": false} {
 		actAs(t, "ada", secret)
 		const warning = "short enough to be guessed"
-		web := reservedAddr(t)
-		b := startBroker(t, t.TempDir(), "", "--http", web, "--metrics-token-file", writeSecret(t, secret))
+		web, tokenFile := reservedAddr(t), writeSecret(t, secret)
+		config := filepath.Join(t.TempDir(), "leasemq.yaml")
+		noError(t, os.WriteFile(config, []byte("http: "+web+"\nmetrics-token-file: "+tokenFile+"\n"), 0o600))
+		if r := leasemq(t, nil, "config", "check", config); r.code != exitOK || strings.Contains(r.stderr, warning) != isShort {
+			t.Errorf("config check with the token %q: %+v", secret, r)
+		}
+		b := startBroker(t, t.TempDir(), "", "--http", web, "--metrics-token-file", tokenFile)
 		if got := scrapeAt(web + "/metrics")(secret); got != accepted || strings.Contains(b.LastLines(), warning) != isShort {
 			t.Errorf("the token %q is %s, and the log has:\n%s", secret, got, b.LastLines())
 		}

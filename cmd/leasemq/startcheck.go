@@ -14,8 +14,8 @@ import (
 )
 
 // checkStart records the further mistakes that a starting broker would find: unusable certificate, token and secret
-// files, and a port without TLS that other machines can reach.
-func (s *brokerSettings) checkStart(ctx context.Context) {
+// files, and a port without TLS that other machines can reach. It returns the warnings about those files.
+func (s *brokerSettings) checkStart(ctx context.Context) (warnings []string) {
 	for _, x := range []struct{ setting, file string }{
 		{"tls-cert", s.tls.cert}, {"tls-key", s.tls.key}, {"tls-client-ca", s.tls.clientCA}, {"metrics-token-file", s.metricsToken},
 		{"cluster-secret-file", s.cluster.secretFile}, {"cluster-extra-secret-file", s.cluster.extraSecretFile},
@@ -25,7 +25,7 @@ func (s *brokerSettings) checkStart(ctx context.Context) {
 				"%s cannot be read by the user %s, who owns the data directory and runs the broker: chgrp %s %[1]s; "+
 					"chmod 0640 %[1]s",
 				x.file, user, group))
-			return // root can read the file, so the checks below would pass
+			return nil // root can read the file, so the checks below would pass
 		}
 	}
 	certificates, err := s.openCertificates(slog.New(slog.DiscardHandler))
@@ -36,8 +36,12 @@ func (s *brokerSettings) checkStart(ctx context.Context) {
 		s.Refuse("tls-cert", err)
 	}
 	if s.metricsToken != "" {
-		if _, _, err := secretfile.Read(s.metricsToken); err != nil {
+		if token, _, err := secretfile.Read(s.metricsToken); err != nil {
 			s.Refuse("metrics-token-file", err)
+		} else if secretfile.IsShort(token) {
+			warnings = append(warnings, fmt.Sprintf(
+				"the metrics token in %s is short enough to be guessed: replace it with a random one of at least %d characters",
+				s.metricsToken, secretfile.MinLength))
 		}
 	}
 	if s.cluster.secretFile != "" {
@@ -54,4 +58,5 @@ func (s *brokerSettings) checkStart(ctx context.Context) {
 			s.Refuse("listen", err)
 		}
 	}
+	return warnings
 }
