@@ -5,6 +5,7 @@ import (
 	"crypto/hmac"
 	"crypto/sha1"
 	"crypto/tls"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -56,12 +57,8 @@ type entrance struct {
 // portsWithoutSecret are the flags that open a port on which no secret is checked.
 var portsWithoutSecret = map[string]bool{"profile": true}
 
-// openEntrances starts a cluster with the user ada and a gateway, and returns the entrances of its leader.
-func openEntrances(t *testing.T) (entrances []entrance, leader *testNode) {
-	certs := devCertificates(t)
-	nodes := startCluster(t, certs, "tls-client-cert: optional", "metrics-token-file: "+writeSecret(t, rightSecret))
-	eventually(t, "ada is added", func() error { return addAda(t, nodes.leader(t, 0).plain) })
-	actAs(t, "ada", rightSecret)
+// openEntrances starts a gateway, and returns the entrances of the leader of a cluster that has the user ada.
+func openEntrances(t *testing.T, nodes testCluster, certs string) (entrances []entrance, leader *testNode) {
 	leader = nodes.leader(t, 0)
 	secured := trusting(t, certs+"/ca.crt").Transport.(*http.Transport).TLSClientConfig
 	return []entrance{
@@ -219,7 +216,39 @@ func greetPeer(t *testing.T, n *testNode) func(string) string {
 
 func TestEveryEntranceLimitsGuessing(t *testing.T) {
 	t.Parallel()
-	entrances, leader := openEntrances(t)
+	certs := devCertificates(t)
+	nodes := startCluster(t, certs, "tls-client-cert: optional", "metrics-token-file: "+writeSecret(t, rightSecret))
+	eventually(t, "ada is added", func() error { return addAda(t, nodes.leader(t, 0).plain) })
+	actAs(t, "ada", rightSecret)
+	if _, err := readSecret(writeSecret(t, "fifteen-letters")); err == nil {
+		t.Error("the peer port, which has no limit, may have a short secret")
+	}
+	// On a loaded machine the lead may move, which closes connections and puts another node's limit in charge.
+	const rounds = 3
+	for round := 1; ; round++ {
+		term := latestTerm(t, nodes)
+		entrances, leader := openEntrances(t, nodes, certs)
+		failures := tryEntrances(t, entrances, leader)
+		if len(failures) == 0 {
+			return
+		}
+		if round == rounds || latestTerm(t, nodes) == term {
+			t.Fatal(strings.Join(failures, "\n"))
+		}
+	}
+}
+
+func latestTerm(t *testing.T, nodes testCluster) (term uint64) {
+	var members []memberLine
+	noError(t, json.Unmarshal([]byte(succeeds(t, "", "cluster", "list", "--addr", nodes.addrs(), "-o", "json").stdout), &members))
+	for _, m := range members {
+		term = max(term, m.Term)
+	}
+	return term
+}
+
+// tryEntrances presents right and wrong secrets at each entrance, and returns the results that break the limit's rules.
+func tryEntrances(t *testing.T, entrances []entrance, leader *testNode) (failures []string) {
 	covered, byLimit := map[string]bool{}, map[string][]entrance{}
 	for _, e := range entrances {
 		covered[e.flag], byLimit[e.limit] = true, append(byLimit[e.limit], e)
@@ -236,7 +265,7 @@ func TestEveryEntranceLimitsGuessing(t *testing.T) {
 		if limit == "" {
 			for _, e := range sharing {
 				if got := e.try("a-wrong-but-long-secret"); got != rejected {
-					t.Errorf("%s: a wrong secret is %s", e.name, got)
+					failures = append(failures, e.name+": a wrong secret is "+got)
 				}
 			}
 			continue
@@ -249,21 +278,19 @@ func TestEveryEntranceLimitsGuessing(t *testing.T) {
 				return nil
 			})
 		}
-		guessAtOnce(t, sharing)
-	}
-	if _, err := readSecret(writeSecret(t, "fifteen-letters")); err == nil {
-		t.Error("the peer port, which has no limit, may have a short secret")
+		failures = append(failures, guessAtOnce(t, sharing)...)
 	}
 	stats := object(t, succeeds(t, "", "stats", "--addr", leader.plain, "-o", "json").stdout)
 	for _, name := range []string{"logins_failed", "logins_limited", "metrics_tokens_wrong"} {
 		if n, _ := stats[name].(float64); n == 0 {
-			t.Errorf("%s is %v", name, stats[name])
+			failures = append(failures, fmt.Sprintf("%s is %v", name, stats[name]))
 		}
 	}
+	return failures
 }
 
 // guessAtOnce tries many wrong secrets at each entrance, and checks that all entrances together stay within one limit.
-func guessAtOnce(t *testing.T, sharing []entrance) {
+func guessAtOnce(t *testing.T, sharing []entrance) (failures []string) {
 	var mu sync.Mutex
 	var guessers sync.WaitGroup
 	checked, began := 0, time.Now()
@@ -278,7 +305,7 @@ func guessAtOnce(t *testing.T, sharing []entrance) {
 					checked++
 				case notChecked:
 				default:
-					t.Errorf("%s: a wrong secret got: %s", e.name, got)
+					failures = append(failures, e.name+": a wrong secret got: "+got)
 				}
 			})
 		}
@@ -290,9 +317,11 @@ func guessAtOnce(t *testing.T, sharing []entrance) {
 	}
 	most := guessesPerSecond * (1 + int(took/time.Second))
 	if checked == 0 || checked > most {
-		t.Errorf("%s and the entrances that share its limit have checked %d guesses, want 1 to %d", sharing[0].name, checked, most)
+		failures = append(failures,
+			fmt.Sprintf("%s and the entrances that share its limit have checked %d guesses, want 1 to %d", sharing[0].name, checked, most))
 	}
 	t.Logf("limit on the %s: %d guesses were checked in %v", sharing[0].limit, checked, took)
+	return failures
 }
 
 func TestShortSecretsWorkWithAWarning(t *testing.T) {
