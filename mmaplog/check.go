@@ -114,6 +114,7 @@ func (l *Log) Rewrite(position uint64) error {
 	} else if err != nil {
 		return l.Restore(position)
 	}
+	storeMax(&l.lastDamage, position) // even if the write succeeds, the disk may not keep it
 	raw := make([]byte, h.Length)
 	if _, err = l.readFile(raw, position); err == nil {
 		_, _, _, err = codec.ReadRecord(raw)
@@ -122,7 +123,6 @@ func (l *Log) Rewrite(position uint64) error {
 		err = l.overwrite(position, raw)
 	}
 	if err != nil {
-		storeMax(&l.lastDamage, position)
 		return fmt.Errorf("mmaplog: rewrite the record at position %d: %w", position, err)
 	}
 	l.o.Logger.Warn("a damaged record was restored from the page cache: check this machine's disk", slog.Uint64("position", position))

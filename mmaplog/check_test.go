@@ -39,6 +39,9 @@ func TestCheckSegmentFindsDamageOnTheDisk(t *testing.T) {
 	if err := r.Rewrite(positions[3]); err != nil || writes != 1 {
 		t.Errorf("a record that still reads correctly was written %d times: %v", writes, err)
 	}
+	if got := r.LastDamage(); got != positions[3] { // the disk may not keep the repair
+		t.Errorf("LastDamage is %d, want %d", got, positions[3])
+	}
 	cache.Poke(SegmentPath("/data", 0), func(b []byte) { b[positions[3]+100] ^= 1 })
 	if err := r.Rewrite(positions[3]); !errors.Is(err, ErrNoGoodCopy) {
 		t.Errorf("the rewrite of a damaged record returns %v", err)

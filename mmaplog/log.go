@@ -290,6 +290,11 @@ func (l *Log) startWriting() (upgrade bool, err error) {
 	if upgrade, err = l.prepareUpgrade(); err != nil {
 		return false, err
 	}
+	for index := range l.feeders { // RecreateSegment can save a deleted file only if it is open for reading
+		if o := l.tryOpenAt(l.geo.base(index)); o != nil {
+			o.release()
+		}
+	}
 	l.started = true
 	l.ring.fill(0, ringAheadBytes)
 	l.run("writer", l.runWriter)

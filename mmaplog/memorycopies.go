@@ -33,7 +33,7 @@ func (c memoryCopy) end() uint64 { return c.position + uint64(len(c.raw)) }
 func (m *memoryCopies) add(position uint64, raw []byte) (report bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	list := append(m.without(position), memoryCopy{position, raw})
+	list := append(m.without(position, position+1), memoryCopy{position, raw})
 	keep, bytes := len(list), 0
 	for keep > 0 && len(list)-keep < maxCopies && bytes+len(list[keep-1].raw) <= maxCopyBytes {
 		keep--
@@ -46,22 +46,22 @@ func (m *memoryCopies) add(position uint64, raw []byte) (report bool) {
 	return report
 }
 
-// remove drops the copy of a record that the disk has again.
-func (m *memoryCopies) remove(position uint64) {
+// remove drops the copies of the records that begin in [from, to).
+func (m *memoryCopies) remove(from, to uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.list.Load() != nil {
-		m.list.Store(new(m.without(position)))
+		m.list.Store(new(m.without(from, to)))
 	}
 }
 
-// without returns a new list that lacks the copy at a position.
-func (m *memoryCopies) without(position uint64) []memoryCopy {
+// without returns a new list that lacks the copies that begin in [from, to).
+func (m *memoryCopies) without(from, to uint64) []memoryCopy {
 	list := m.list.Load()
 	if list == nil {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(*list), func(c memoryCopy) bool { return c.position == position })
+	return slices.DeleteFunc(slices.Clone(*list), func(c memoryCopy) bool { return from <= c.position && c.position < to })
 }
 
 // first returns the copy with the lowest position among those that overlap n bytes at a position.

@@ -34,7 +34,7 @@ func (l *Log) overwrite(position uint64, raw []byte) error {
 		err = l.readDisk(make([]byte, len(raw)), position)
 	}
 	if err == nil {
-		l.copies.remove(position)
+		l.copies.remove(position, end)
 	}
 	return err
 }

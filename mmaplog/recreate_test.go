@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"errors"
 	"slices"
+	"strings"
+	"syscall"
 	"testing"
 )
 
@@ -68,5 +70,52 @@ func TestCopiesInMemoryAreBoundedAndReplaceOnlyTheirRecords(t *testing.T) {
 	}
 	if err := m.read(got, 1<<30, func([]byte, uint64) error { return ErrClosed }); !errors.Is(err, ErrClosed) {
 		t.Errorf("the oldest copy is still served: %v", err)
+	}
+}
+
+// The writer would otherwise go on confirming records in a file that no start can find.
+func TestCurrentSegmentIsWrittenAgainAlthoughNothingWasReadSinceTheStart(t *testing.T) {
+	o := smallOptions(OS, IOStaged)
+	o.Dir = t.TempDir()
+	r, _ := open(t, o)
+	r.add(100)
+	noError(t, r.Close())
+	r, _ = open(t, o)
+	noError(t, OS.Remove(SegmentPath(o.Dir, 0)))
+	r.add(100)
+	r.commitAll()
+	noError(t, r.RecreateSegment(t.Context(), 0))
+	noError(t, r.Close())
+	if _, replayed := open(t, o); len(replayed.own()) != 2 {
+		t.Errorf("the log has %d records, want 2", len(replayed.own()))
+	}
+}
+
+func TestCopyInMemoryIsNotedAndEndsWithItsSegment(t *testing.T) {
+	disk := newMemFS()
+	o := smallOptions(disk, IOStaged)
+	var first kept
+	o.Fetch = func(uint64) ([]byte, error) { return slices.Clone(first.raw), nil }
+	r, _ := open(t, o)
+	for first = r.add(100); r.geo.segment(r.Appended()) == 0; r.commitAll() {
+		r.add(30_000)
+	}
+	noError(t, r.Sync())
+	disk.SetFault(func(op, name string) error {
+		if op == "read" && strings.Contains(name, segmentName(0)) {
+			return syscall.ETIMEDOUT
+		}
+		return nil
+	})
+	position := first.header.Position
+	noError(t, r.Restore(position))
+	if _, ok := r.copies.first(position, 1); !ok || r.LastDamage() != position {
+		t.Errorf("the copy is in memory: %v, and LastDamage is %d, want %d", ok, r.LastDamage(), position)
+	}
+	if n, _, err := r.RemoveBefore(r.Appended()); n != 1 || err != nil {
+		t.Fatalf("%d segments were removed: %v", n, err)
+	}
+	if _, ok := r.copies.first(position, 1); ok {
+		t.Error("the copy has outlived its segment")
 	}
 }

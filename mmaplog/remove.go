@@ -28,6 +28,7 @@ func (l *Log) RemoveBefore(position uint64) (segments int, bytes int64, err erro
 				return segments, bytes, nil
 			}
 		}
+		l.copies.remove(0, l.First()) // every read of a file searches the copies
 		path := l.removing.path
 		if err := l.o.FS.Remove(path); err != nil && !isNotExist(err) { // an earlier attempt may have unlinked it
 			return segments, bytes, fmt.Errorf("mmaplog: remove %s: %w", path, withoutPath(err))

@@ -21,7 +21,7 @@ var (
 
 // Restore makes a record readable with another node's copy. It overwrites a damaged record, and repairs an unreadable
 // page. If the write fails, or if the read has failed for another reason, the log serves the copy from memory until
-// 4,096 newer copies or 64 MiB of them have displaced it.
+// its segment is deleted, or 4,096 newer copies or 64 MiB of them have displaced it.
 //
 // Restore waits for the network and the disk. It returns nil if the record can now be read, ErrNoGoodCopy, or an error
 // that matches ErrRestorePending.
@@ -44,6 +44,8 @@ func (l *Log) Restore(position uint64) error {
 	}
 	if err = own; damaged {
 		err = l.overwrite(position, raw)
+	} else {
+		storeMax(&l.lastDamage, position) // backups and other nodes now get this copy, which has another checksum
 	}
 	l.stats.restored.Add(1)
 	if err == nil {
@@ -71,8 +73,8 @@ func (l *Log) fetch(position uint64) (h codec.Header, raw []byte, err error) {
 	return h, append(raw, make([]byte, codec.Padded(len(raw))-len(raw))...), nil
 }
 
-// LastDamage returns the highest position at which the log's files have been found damaged since it was opened, or 0. The
-// record there may have been replaced by another node's copy, which has another checksum.
+// LastDamage returns the highest position at which a record has been found damaged, or was replaced by another node's
+// copy, since the log was opened. It returns 0 if there is none. A copy has another checksum than the original.
 func (l *Log) LastDamage() uint64 { return l.lastDamage.Load() }
 
 // diskReads reports whether the header of the newest segment can be read from the disk itself.
