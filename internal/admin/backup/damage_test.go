@@ -7,6 +7,8 @@ import (
 	"hash/crc32"
 	"os"
 	"path/filepath"
+	"strings"
+	"sync"
 	"testing"
 
 	"github.com/leasemq/leasemq/broker"
@@ -79,6 +81,27 @@ func TestBackupOfADamagedLogCanBeRestored(t *testing.T) {
 				t.Errorf("the restored broker has %d jobs, want 79", got)
 			}
 		})
+	}
+}
+
+func TestDamageThatAppearsDuringABackupFailsOnlyThatRun(t *testing.T) {
+	d, dir := startDying(t), t.TempDir()
+	d.sendJobs(20)
+	d.backUp(dir, Options{})
+	d.sendJobs(20)
+	flip := sync.OnceFunc(func() { d.flip(30) })
+	_, err := ToDirectory(within(t), d.Client, dir, Options{Progress: func(Progress) { flip() }})
+	if err == nil || !strings.Contains(err.Error(), "run the backup again") {
+		t.Fatalf("the backup has the result %v", err)
+	}
+	if got := restoredJobs(t, dir, "g"); got != 20 {
+		t.Errorf("the previous backup has %d jobs, want 20", got)
+	}
+	if lost := d.backUp(dir, Options{}).Lost; len(lost) != 1 {
+		t.Errorf("the next backup lacks %v, want one place", lost)
+	}
+	if got := restoredJobs(t, dir, "g"); got != 39 {
+		t.Errorf("the next backup has %d jobs, want 39", got)
 	}
 }
 
