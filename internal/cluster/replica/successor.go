@@ -33,7 +33,7 @@ func (r *report) fitness() fitness {
 }
 
 // handOver asks the best reachable voter that qualifies to take the lead, and reports whether there was one. It prefers
-// the fittest voter, then the one with the most room on its disk, and then the one with the longest log.
+// the fittest voter, then the one whose disk refuses the fewest kinds of writes, and then the one with the longest log.
 func (n *instance) handOver(qualifies func(*peerState) bool) bool {
 	if n.lead == nil {
 		return false
