@@ -26,6 +26,8 @@ const MaxAlike = 1024
 // concurrent use.
 type Reader struct {
 	Log *mmaplog.Log
+	// ReadAt, if set, is called instead of Log.ReadAt, for example to measure the reads.
+	ReadAt func(dst []byte, position uint64) error
 
 	position uint64 // position of the cached record, or 0
 	header   codec.Header
@@ -51,10 +53,17 @@ func (r *Reader) load(position uint64) error {
 	return r.restoring(position, r.read)
 }
 
+func (r *Reader) readAt(dst []byte, position uint64) error {
+	if r.ReadAt != nil {
+		return r.ReadAt(dst, position)
+	}
+	return r.Log.ReadAt(dst, position)
+}
+
 func (r *Reader) read(position uint64) error {
 	r.position = 0
 	head := make([]byte, codec.HeaderBytes)
-	if err := r.Log.ReadAt(head, position); err != nil {
+	if err := r.readAt(head, position); err != nil {
 		return err
 	}
 	size := binary.LittleEndian.Uint32(head)
@@ -62,7 +71,7 @@ func (r *Reader) read(position uint64) error {
 		return fmt.Errorf("the record at position %d has the invalid size of %d bytes", position, size)
 	}
 	r.raw = append(r.raw[:0], make([]byte, size)...)
-	if err := r.Log.ReadAt(r.raw, position); err != nil {
+	if err := r.readAt(r.raw, position); err != nil {
 		return err
 	}
 	h, _, payload, err := codec.ReadRecord(r.raw)

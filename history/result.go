@@ -21,7 +21,7 @@ func (r *Reader) Result(position uint64) (result codec.ResultCopy, err error) {
 
 func (r *Reader) readResult(position uint64, result *codec.ResultCopy) error {
 	var head [codec.HeaderBytes]byte
-	if err := r.Log.ReadAt(head[:], position); err != nil {
+	if err := r.readAt(head[:], position); err != nil {
 		return err
 	}
 	h := codec.ParseHeader(head[:])
@@ -29,7 +29,7 @@ func (r *Reader) readResult(position uint64, result *codec.ResultCopy) error {
 		return codec.ErrNoRecord
 	}
 	record := make([]byte, h.Length)
-	if err := r.Log.ReadAt(record, position); err != nil {
+	if err := r.readAt(record, position); err != nil {
 		return err
 	}
 	_, _, payload, err := codec.ReadRecord(record)

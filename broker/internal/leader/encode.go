@@ -11,7 +11,6 @@ import (
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/history"
-	"github.com/leasemq/leasemq/internal/storage/diskwatch"
 	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/lease"
@@ -73,18 +72,16 @@ func (en *encoder) readCheckpoints(w *Pop) (waiting []undeliverableRow) {
 	if !res.noted {
 		return nil
 	}
-	reader := history.Reader{Log: en.Log}
+	reader := history.Reader{Log: en.Log, ReadAt: en.Messages.ReadLog}
 	res.checkpoints = make([][]byte, len(res.rows))
 	for i := range res.rows {
 		row := &res.rows[i]
-		end := en.Messages.Reads.BeginAt(diskwatch.InLog(row.checkpoint, codec.HeaderBytes))
 		data, err := reader.Checkpoint(row.checkpoint)
 		if errors.Is(err, mmaplog.ErrRemoved) { // retention has copied it forward
 			var h node.History
 			h, err = en.HistoryOf(history.Message{Sub: w.subID, Queue: row.queue, Offset: row.offset})
 			data = h.Checkpoint
 		}
-		end(err)
 		if errors.Is(err, mmaplog.ErrRestorePending) || errors.Is(err, mmaplog.ErrClosed) {
 			why := en.Messages.Later(fmt.Errorf("its checkpoint: %w", err), "queue", row.queue, "offset", row.offset, "position", row.checkpoint)
 			waiting = append(waiting, undeliverableRow{popRow: *row, why: why})
