@@ -89,6 +89,30 @@ class Lazy(pydantic.BaseModel):
     numbers: Iterable[int]
 
 
+class Loose(pydantic.BaseModel, extra="allow"):
+    data: Any = None
+
+
+class Tight(pydantic.BaseModel, val_json_bytes="base64"):
+    data: bytes | str
+
+
+Days = pydantic.RootModel[dict[str, str | date]]
+
+
+class Report(pydantic.BaseModel):
+    folder: PurePosixPath = "/srv"  # pydantic does not validate a default
+
+
+class Entry(TypedDict):
+    data: object
+
+
+@dataclass
+class Cached:
+    rows: Annotated[int | None, Field(exclude=True)] = None
+
+
 @dataclass
 class Paid:
     cents: int
@@ -125,6 +149,7 @@ class OtherRow(NamedTuple):
         (Renamed, Renamed(n=3)),
         (Annotated[Cat | Dog, Field(discriminator="pet_type")], Dog()),
         (Iterable[int], [1, 2]),
+        (Row, OtherRow(Total(), Decimal(1))),
         (dict[str, Iterable[date]], {"a": [NOW.date()]}),
     ],
 )
@@ -146,7 +171,10 @@ def test_an_alias_stays_in_the_json():
         (bytes | str, "done", ": the str would arrive as bytes"),
         (Paid | Refunded, Refunded(7), ": the Refunded would arrive as Paid"),
         (Row | OtherRow, OtherRow(Total(), Decimal(1)), ": the OtherRow would arrive as Row"),
-        (dict[str, Any], {"at": NOW}, ".at: the datetime would arrive as str"),
+        (dict[str, str | datetime], {"at": NOW}, ".at: the datetime would arrive as str"),
+        (tuple[Any, bytes | str], (1, "done"), ".1: the str would arrive as bytes"),
+        (Days, Days({"a": date.min}), ".root.a"),
+        (Tight | Loose, Tight(data="done"), ".data: the str would arrive as bytes"),
         (Iterable[str] | Mapping[str, int], {"a": 1}, ": the dict would arrive as list"),
         (Iterable[str] | str, "ab", ": the str would arrive as list"),
         (re.Pattern, re.compile("a", re.IGNORECASE), ": .* flags"),
@@ -169,10 +197,35 @@ def test_an_error_names_the_field_that_would_change(carry, annotation, value, sa
         (float, Decimal("0.1"), 0.1),
         (Total, {"totalCents": 1}, Total(total_cents=1)),
         (Priced, Priced("0.1"), Priced(Decimal("0.1"))),
+        (Report, Report(), Report(folder=PurePosixPath("/srv"))),
+        (Cached, Cached(7), Cached()),
+        (pydantic.Base64Bytes, b"YQ==", b"YQ=="),
     ],
 )
 def test_a_result_that_does_not_fit_is_stored_for_its_waiter_to_convert(annotation, value, received):
     assert as_result(annotation, value) == received
+
+
+@pytest.mark.parametrize(
+    ("annotation", "around"),
+    [
+        (Any, lambda value: value),
+        (dict[str, Any] | None, lambda value: {"at": value}),
+        (dict, lambda value: {value: [value]}),
+        (Mapping[str, list[object]], lambda value: {"at": [value]}),
+        (tuple[int, Any], lambda value: (1, value)),
+        (set[Any], lambda value: {value}),
+        (Iterable[Any], lambda value: [value]),
+        (Entry, lambda value: {"data": value}),
+        (Loose, lambda value: Loose(data={"at": value}, more=value)),
+        (pydantic.RootModel[list], lambda value: pydantic.RootModel[list]([value])),
+    ],
+)
+def test_an_untyped_part_of_a_result_is_stored_as_json(annotation, around):
+    for value, text in [(NOW, "2026-12-27T01:30:00Z"), (Decimal("0.10"), "0.10"), (UUID(int=1), str(UUID(int=1)))]:
+        assert as_result(annotation, around(value)) == around(text)
+        with pytest.raises(TypeError, match="would arrive as"):
+            as_argument(annotation, around(value))
 
 
 def test_a_result_without_an_annotation_is_stored_as_json():
@@ -187,6 +240,7 @@ def test_the_items_of_an_iterable_are_checked():
         with pytest.raises((TypeError, ValueError), match=r"cannot send the arguments: value"):
             as_argument(annotation, value)
     assert as_argument(Iterable[int], (n for n in (1, 2))) == [1, 2]
+    assert as_argument(Iterable[str] | None, {"a": 1}) == ["a"]
     assert next(as_argument(Generator[int, None, None], (n for n in (1, 2)))) == 1
     assert list(as_argument(Lazy, Lazy(numbers=[1, 2])).numbers) == [1, 2]
 
@@ -239,7 +293,6 @@ LEAVES = {
     Literal[1, "a"]: st.sampled_from([1, "a"]),
 }
 DEQUES = [(deque, deque)] if Version(pydantic.VERSION) >= Version("2.14") else []
-LEAVES[Any] = st.one_of(*LEAVES.values())
 
 
 class Kind(NamedTuple):
@@ -273,7 +326,7 @@ def mapping_of(annotation, keys, kind):
     return Kind(annotation[keys.annotation, kind.annotation], st.dictionaries(keys.values, kind.values, max_size=2))
 
 
-def kinds_around(inner):
+def kinds_around(leaves, inner):
     aliases = st.sampled_from(
         [{}, *({name: "myField"} for name in ("alias", "serialization_alias", "validation_alias"))]
     )
@@ -288,7 +341,15 @@ def kinds_around(inner):
     )
 
 
-leaves = st.sampled_from([Kind(*entry) for entry in LEAVES.items()])
+def kinds_of(leaves):
+    leaves = st.sampled_from([Kind(*entry) for entry in leaves.items()])
+    return st.recursive(leaves, lambda inner: kinds_around(leaves, inner), max_leaves=4)
+
+
+KINDS = {  # Any promises nothing about a result
+    "value": kinds_of(LEAVES | {Any: st.one_of(*LEAVES.values())}),
+    "result": kinds_of(LEAVES),
+}
 SEED = os.environ.get("LEASEMQ_TEST_SEED", "1")
 SEED = int(SEED) if SEED.isdigit() else int.from_bytes(os.urandom(4), "little")
 EXAMPLES = 5000 if os.environ.get("LEASEMQ_LONG_TESTS") == "1" else 60
@@ -305,16 +366,17 @@ def comparable(value):
     return value
 
 
+@pytest.mark.parametrize(("carry", "name"), [(as_argument, "value"), (as_result, "result")])
 @seed(SEED)
 @settings(max_examples=EXAMPLES, deadline=None, database=None, suppress_health_check=list(HealthCheck))
-@given(st.recursive(leaves, kinds_around, max_leaves=4), st.data())
-def test_any_value_arrives_equal_or_an_error_names_its_field(kind, data):
+@given(st.data())
+def test_any_value_arrives_equal_or_an_error_names_its_field(carry, name, data):
     note(f"LEASEMQ_TEST_SEED={SEED}")
+    kind = data.draw(KINDS[name])
     for value in data.draw(st.lists(kind.values, min_size=1, max_size=3)):
-        for carry, name in ((as_argument, "value"), (as_result, "result")):
-            try:
-                received = carry(kind.annotation, value)
-            except (TypeError, ValueError, leasemq.NoResult) as error:
-                assert name in str(error).partition(": ")[2].removeprefix("cannot send the arguments")
-            else:
-                assert comparable(received) == comparable(value)
+        try:
+            received = carry(kind.annotation, value)
+        except (TypeError, ValueError, leasemq.NoResult) as error:
+            assert name in str(error).partition(": ")[2].removeprefix("cannot send the arguments")
+        else:
+            assert comparable(received) == comparable(value)

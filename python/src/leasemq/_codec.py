@@ -12,9 +12,18 @@ from typing import Any, Literal
 import pydantic
 from typing_extensions import NotRequired, TypedDict
 
-from ._compare import SEQUENCES, Items, find_changes, has_dict_for_model, refuse_coercion, refuse_unwritable
-from ._jsonrepair import JsonRepair, parts_of
+from ._compare import (
+    SEQUENCES,
+    Items,
+    find_changes,
+    has_dict_for_model,
+    is_about_type,
+    refuse_coercion,
+    refuse_unwritable,
+)
+from ._jsonrepair import JsonRepair
 from ._message import to_json
+from ._schema import Place, Schemas
 
 _MAX_SHOWN_ERRORS = 3
 _CONFIG = pydantic.ConfigDict(ser_json_bytes="base64", val_json_bytes="base64", ser_json_inf_nan="constants")
@@ -29,9 +38,9 @@ class Codec:
         parameters = {name: hints.get(name, Any) for name in required}
         parameters |= {name: NotRequired[hints.get(name, Any)] for name in optional}
         result = hints.get("return", Any)
-        self._arguments = _Fields(parameters, "forbid")
-        self._result = _Fields({"result": Any if result is typing.NoReturn else result}, "ignore")
-        self._checks_result = "return" in hints and result not in (int, str, bool, NoneType)  # JSON keeps these
+        self._arguments = _Fields(parameters, is_result=False)
+        self._result = _Fields({"result": Any if result is typing.NoReturn else result}, is_result=True)
+        self._checks_result = result not in (int, str, bool, NoneType, Any, object)  # these cannot arrive wrong
         self._generators = [name for name in parameters if _is_generator(hints.get(name))]
         self.has_optional_result = _is_optional(result)
 
@@ -54,6 +63,7 @@ class Codec:
         """Refuses a result that fits its annotation, but that the waiter would get with another meaning.
 
         The work is done, so any other result is stored. Its waiter converts it, or gets an error from decode_result.
+        Any and object promise no type, so the parts of a result that they annotate are not checked.
         """
         fields = self._result
         given = fields.read_iterators({"result": result})
@@ -71,7 +81,8 @@ class Codec:
         try:
             fields.compare(given, checked, received)
         except (TypeError, ValueError):
-            if fields.fits_in_depth(given) and not has_dict_for_model(given, checked):
+            fits = fields.fits_in_depth(given) and not has_dict_for_model(given, checked)
+            if fits and not fields.are_equal(given, received):  # a serializer can undo a validator, as in Base64Bytes
                 raise
 
     def decode_result(self, data: bytes) -> Any:
@@ -79,16 +90,19 @@ class Codec:
 
 
 class _Fields:
-    """A JSON object with typed fields. ``unknown`` says what decode does with other fields, at any depth."""
+    """A JSON object with typed fields. Other fields, at any depth, are ignored in a result, and otherwise refused."""
 
-    def __init__(self, fields: dict[str, Any], unknown: Literal["forbid", "ignore"]) -> None:
+    def __init__(self, fields: dict[str, Any], is_result: bool) -> None:
+        unknown: Literal["forbid", "ignore"] = "ignore" if is_result else "forbid"
         self._fields = fields
         self._adapter = self._new_adapter({"extra": unknown})
-        parts = list(parts_of(self._adapter.core_schema))
+        schemas = Schemas(self._adapter.core_schema)
+        parts = schemas.parts
+        self._places = {name: Place.of_field(name, schemas, is_result) for name in fields}
         # Models ignore unknown fields by default. The override would also reach a model that is meant to keep them.
         self._unknown = None if any(_keeps_unknown_fields(part) for part in parts) else unknown
         self._has_iterables = any(part["type"] == "generator" for part in parts)
-        self._repair = JsonRepair(self._adapter.core_schema)
+        self._repair = JsonRepair(schemas)
         self._validate_json = self._adapter.validator.validate_json
 
     def _new_adapter(self, config: pydantic.ConfigDict) -> pydantic.TypeAdapter[Any]:
@@ -123,7 +137,7 @@ class _Fields:
         try:
             self._revalidating.validate_python(values, strict=True, by_alias=False, by_name=True)
         except pydantic.ValidationError as error:
-            return not any(map(_is_about_type, error.errors()))
+            return not any(map(is_about_type, error.errors()))
         return True
 
     @cached_property
@@ -165,16 +179,22 @@ class _Fields:
 
     def compare(self, given: dict[str, Any], checked: dict[str, Any], received: dict[str, Any]) -> None:
         """Raises TypeError or ValueError if the received values differ from those that check has accepted."""
-        changed: list[str] = []
+        changed: list[Place] = []
         for name, value in checked.items():
-            refuse_coercion(name, given.get(name), value)
-            changed += find_changes(name, value, received.get(name))
+            refuse_coercion(self._places[name], given.get(name), value)
+            changed += find_changes(self._places[name], value, received.get(name))
         # A serializer may lose precision on purpose. Its output then stays the same in a second pass.
         if changed and self.encode(checked) != self.encode(received):
             raise ValueError(
                 f"{changed[0]} would arrive with another value; validators and __post_init__ run again at the receiver,"
                 " so they must not change their own output"
             )
+
+    def are_equal(self, given: dict[str, Any], received: dict[str, Any]) -> bool:
+        try:
+            return not any(any(find_changes(self._places[name], given[name], received[name])) for name in given)
+        except (TypeError, ValueError):
+            return False
 
 
 def _read_iterators(path: str, value: Any, kind: type[list[Any]]) -> Any:
@@ -219,12 +239,8 @@ def _with_standard_base64(value: object, encoded: Any) -> Any:
     return encoded
 
 
-def _is_about_type(problem: Mapping[str, Any]) -> bool:
-    return bool(problem["type"].endswith(("_type", "_instance_of")))
-
-
 def _error_of(error: pydantic.ValidationError, *path: str) -> Exception:
-    return (TypeError if any(map(_is_about_type, error.errors())) else ValueError)(_describe(error, *path))
+    return (TypeError if any(map(is_about_type, error.errors())) else ValueError)(_describe(error, *path))
 
 
 def _describe(error: pydantic.ValidationError, *path: str) -> str:

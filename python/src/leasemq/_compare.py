@@ -15,6 +15,8 @@ from typing import Any
 
 import pydantic
 
+from ._schema import Place
+
 SEQUENCES = (list, tuple, deque)
 _EXACT = "its annotation must be exact and unambiguous"
 _PLAIN = frozenset((str, int, float, bool, NoneType))
@@ -25,12 +27,13 @@ class Items(list[object]):
     """What validation has read from a value that it took for an Iterable."""
 
 
-def find_changes(path: str, sent: object, received: object) -> Iterator[str]:
+def find_changes(path: Place, sent: object, received: object) -> Iterator[Place]:
     """Yields the paths of the values that differ.
 
     Raises TypeError if JSON loses a type, as for a datetime without an annotation. A tuple may become a list.
+    The work of a result is done, so the parts of a result for which no type was promised may change.
     """
-    if _is_plain_and_equal(sent, received):
+    if _is_plain_and_equal(sent, received) or (path.in_result and path.is_untyped()):
         return
     if isinstance(received, Iterator):  # an Iterable in a model, which validates its items only when they are read
         try:
@@ -47,14 +50,16 @@ def find_changes(path: str, sent: object, received: object) -> Iterator[str]:
     if isinstance(sent, Mapping) and isinstance(received, Mapping):
         for (key, value), (new_key, new_value) in zip(sent.items(), received.items(), strict=False):
             if not _is_plain_and_equal(key, new_key):
-                yield from find_changes(f"a key of {path}", key, new_key)
+                yield from find_changes(path.key(), key, new_key)
             if not _is_plain_and_equal(value, new_value):
-                yield from find_changes(f"{path}.{key}", value, new_value)
+                yield from find_changes(path.value(key), value, new_value)
     elif isinstance(sent, SEQUENCES) and isinstance(received, SEQUENCES):
         for i, (value, new_value) in enumerate(zip(sent, received, strict=False)):
             if not _is_plain_and_equal(value, new_value):
-                yield from find_changes(f"{path}.{i}", value, new_value)
+                yield from find_changes(path.item(i), value, new_value)
     elif isinstance(sent, set | frozenset) and isinstance(received, set | frozenset):
+        if path.in_result and path.item(0).is_untyped():
+            return
         if set(map(type, sent - received)) != set(map(type, received - sent)):
             raise TypeError(f"{path}: an element would arrive as another type; {_EXACT}")
         for value in sent - received:
@@ -67,31 +72,38 @@ def find_changes(path: str, sent: object, received: object) -> Iterator[str]:
     elif isinstance(sent, pydantic.BaseModel) or dataclasses.is_dataclass(sent):
         for name in _field_names(sent):
             value, new_value = getattr(sent, name, None), getattr(received, name, None)
-            if not _is_plain_and_equal(value, new_value):
-                yield from find_changes(f"{path}.{name}", value, new_value)
+            if _is_plain_and_equal(value, new_value):
+                continue
+            try:
+                yield from find_changes(path.attribute(type(sent), name), value, new_value)
+            except TypeError:
+                if not (path.in_result and _has_wrong_type(sent, name)):
+                    raise
     elif not _is_compared_by_identity(sent) and (sent != received) is True:  # an array compares its elements
         _refuse_known_loss(path, sent)
         yield path
 
 
-def refuse_coercion(path: str, given: object, checked: object) -> None:
+def refuse_coercion(path: Place, given: object, checked: object) -> None:
     """Raises TypeError if validation itself has changed a value, as it does to a large int for a float."""
     _refuse_other_named_tuple(path, given, checked)
     if isinstance(given, Mapping) and isinstance(checked, Mapping):
-        refuse_coercion(f"a key of {path}", list(given), list(checked))
-        for (key, value), new_value in zip(given.items(), checked.values(), strict=False):
-            refuse_coercion(f"{path}.{key}", value, checked.get(key, new_value))
+        for (key, value), (new_key, new_value) in zip(given.items(), checked.items(), strict=False):
+            if not _is_plain_and_equal(key, new_key):
+                refuse_coercion(path.key(), key, new_key)
+            if not _is_plain_and_equal(value, new_value := checked.get(key, new_value)):
+                refuse_coercion(path.value(key), value, new_value)
     elif isinstance(given, SEQUENCES) and isinstance(checked, SEQUENCES):
         for i, (value, new_value) in enumerate(zip(given, checked, strict=False)):
             if type(value) is not type(new_value) or type(value) not in _PLAIN:
-                refuse_coercion(f"{path}.{i}", value, new_value)
+                refuse_coercion(path.item(i), value, new_value)
     elif isinstance(given, set | frozenset) and isinstance(checked, set | frozenset):
         for value in given - checked:
             if isinstance(value, int) and float(value) in checked:
                 refuse_coercion(path, value, float(value))
     elif isinstance(given, int) and isinstance(checked, float) and given != checked == float(given):
         raise _type_changes(path, given, checked)
-    elif isinstance(given, Mapping | str | bytes) and isinstance(checked, Items):
+    elif isinstance(given, Mapping | str | bytes) and isinstance(checked, Items) and path.is_union():
         raise _type_changes(path, given, [])
 
 
@@ -102,6 +114,11 @@ def has_dict_for_model(given: object, checked: object) -> bool:
     if isinstance(given, SEQUENCES) and isinstance(checked, SEQUENCES):
         return any(map(has_dict_for_model, given, checked))
     return isinstance(checked, pydantic.BaseModel) and not isinstance(given, pydantic.BaseModel)
+
+
+def is_about_type(problem: Mapping[str, Any]) -> bool:
+    """Reports whether an entry of a ValidationError is about the type of a value, and not about a constraint."""
+    return bool(problem["type"].endswith(("_type", "_instance_of")))
 
 
 def refuse_unwritable(path: str, encoded: object) -> None:
@@ -119,13 +136,29 @@ def refuse_unwritable(path: str, encoded: object) -> None:
         raise ValueError(f"{path}: the str has a surrogate, so it is not Unicode text; use bytes")
 
 
-def _refuse_other_named_tuple(path: str, sent: object, received: object) -> None:
-    """Named tuples of different types can be equal, so the other checks would miss this."""
-    if type(sent) is not type(received) and hasattr(sent, "_fields") and hasattr(received, "_fields"):
+def _has_wrong_type(model: object, name: str) -> bool:
+    """Reports whether a field does not fit its annotation. pydantic validates neither defaults nor assignments."""
+    if not isinstance(model, pydantic.BaseModel) or isinstance(model, pydantic.RootModel):
+        return False
+    try:
+        model.model_validate(dict(model), strict=True, by_alias=False, by_name=True)
+    except pydantic.ValidationError as error:
+        return any(problem["loc"][:1] == (name,) and is_about_type(problem) for problem in error.errors())
+    return False
+
+
+def _refuse_other_named_tuple(path: Place, sent: object, received: object) -> None:
+    """Named tuples of different types can be equal, so the other checks would miss the wrong member of a union."""
+    if (
+        type(sent) is not type(received)
+        and hasattr(sent, "_fields")
+        and hasattr(received, "_fields")
+        and path.is_union()
+    ):
         raise _type_changes(path, sent, received)
 
 
-def _refuse_known_loss(path: str, value: object) -> None:
+def _refuse_known_loss(path: Place, value: object) -> None:
     """Refuses what pydantic's own serializers lose. It would look like a loss that the application intends."""
     if isinstance(value, re.Pattern):
         raise ValueError(f"{path}: JSON does not keep the flags of a pattern; write them into it, as in (?i)")
@@ -133,7 +166,7 @@ def _refuse_known_loss(path: str, value: object) -> None:
         raise ValueError(f"{path}: JSON cannot express a UTC offset with seconds; convert the time to UTC")
 
 
-def _type_changes(path: str, sent: object, received: object) -> TypeError:
+def _type_changes(path: Place, sent: object, received: object) -> TypeError:
     return TypeError(f"{path}: the {type(sent).__name__} would arrive as {type(received).__name__}; {_EXACT}")
 
 

@@ -8,16 +8,14 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from decimal import Decimal
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
-Schema: TypeAlias = Mapping[str, Any]
+from ._schema import ANY, Schema, Schemas, fields_of, of_item
 
 # A float keeps 15 digits, and exponents of two digits. A match within a string only costs time.
 _MAYBE_INEXACT = re.compile(rb"\d[\d.]{15}|\d[eE][-+]?\d{3}")
-_ANY: Schema = {"type": "any"}
-_NOT_SCHEMAS = ("metadata", "default", "serialization", "expected", "members")  # these hold the application's values
 
 
 class _Number(str):
@@ -30,30 +28,14 @@ class _Field(NamedTuple):
     schema: Schema
 
 
-def parts_of(schema: object) -> Iterator[Schema]:
-    """Yields a schema and all the schemas and fields within it."""
-    if isinstance(schema, dict):
-        is_schema = isinstance(schema.get("type"), str)  # otherwise it holds fields or choices by name
-        if is_schema:
-            yield schema
-        for key, value in schema.items():
-            if not is_schema or key not in _NOT_SCHEMAS:
-                yield from parts_of(value)
-    elif isinstance(schema, list | tuple):
-        for value in schema:
-            yield from parts_of(value)
-
-
 class JsonRepair:
     """Repairs the JSON of one type. It follows all members of a union at once, and leaves what they disagree on."""
 
-    def __init__(self, schema: Schema) -> None:
-        self._schema = schema
-        parts = list(parts_of(schema))
-        self._by_ref = {part["ref"]: part for part in parts if "ref" in part}
+    def __init__(self, schemas: Schemas) -> None:
+        self._schemas, parts = schemas, schemas.parts
         self._fields: dict[int, dict[str, _Field]] = {}  # by the id of a schema, and each key that the field can have
         for part in parts:
-            for inner in self._alternatives(part, {}) if "config" in part else [part]:
+            for inner in schemas.alternatives([part]) if "config" in part else [part]:
                 if inner["type"] in ("model-fields", "dataclass-args", "typed-dict") and id(inner) not in self._fields:
                     self._fields[id(inner)] = _fields_by_key(inner, part.get("config", {}))
         self._has_decimals = any(part["type"] == "decimal" for part in parts)
@@ -69,17 +51,16 @@ class JsonRepair:
             value = json.loads(data.decode(), parse_float=_Number)
         except (ValueError, RecursionError):
             return data  # pydantic reports it
-        return json.dumps(self._repair(value, [self._schema], "")).encode()
+        return json.dumps(self._repair(value, [self._schemas.root], "")).encode()
 
     def _repair(self, value: object, schemas: list[Schema], path: str) -> object:
         if not isinstance(value, dict | list | _Number):
             return value
-        seen: dict[int, Schema] = {}
-        schemas = [each for schema in schemas for each in self._alternatives(schema, seen)]
+        schemas = self._schemas.alternatives(schemas)
         if isinstance(value, dict):
             return self._repair_object(value, schemas, path)
         if isinstance(value, list):
-            return [self._repair(item, _of_item(schemas, i), f"{path}{i}.") for i, item in enumerate(value)]
+            return [self._repair(item, of_item(schemas, i), f"{path}{i}.") for i, item in enumerate(value)]
         types = {schema["type"] for schema in schemas}
         if "decimal" not in types or types & {"float", "any"} or _fits_a_float(value):
             return float(value)
@@ -90,7 +71,7 @@ class JsonRepair:
     def _repair_object(self, members: dict[str, object], schemas: list[Schema], path: str) -> dict[str, object]:
         models = [self._fields[id(schema)] for schema in schemas if id(schema) in self._fields]
         of_any_key = [
-            s.get("values_schema", _ANY) for s in schemas if "keys_schema" in s or s["type"] in ("dict", "any")
+            s.get("values_schema", ANY) for s in schemas if "keys_schema" in s or s["type"] in ("dict", "any")
         ]
         repaired = {}
         for key, value in members.items():
@@ -100,55 +81,15 @@ class JsonRepair:
             repaired[key] = self._repair(value, [field.schema for field in fields] + of_any_key, f"{path}{key}.")
         return repaired
 
-    def _alternatives(self, schema: Schema, seen: dict[int, Schema]) -> Iterator[Schema]:
-        """Yields the schemas that can read a value, without the unions, validators and classes around them."""
-        if id(schema) in seen:
-            return
-        seen[id(schema)] = schema
-        if "schema_ref" in schema:
-            inner = [self._by_ref.get(schema["schema_ref"], _ANY)]
-        elif choices := schema.get("choices"):
-            inner = [
-                c[0] if isinstance(c, tuple) else c
-                for c in (choices.values() if "discriminator" in schema else choices)
-            ]
-        elif "steps" in schema:
-            inner = schema["steps"][:1]
-        else:
-            inner = [
-                schema[key] for key in ("schema", "json_schema", "lax_schema", "arguments_schema") if key in schema
-            ]
-        if not inner or schema["type"] in ("arguments", "json"):
-            yield schema
-            return
-        for each in inner:
-            yield from self._alternatives(each, seen)
-
 
 def _fields_by_key(schema: Schema, config: Mapping[str, Any]) -> dict[str, _Field]:
-    declared = schema["fields"]
     fields = []
-    for name, field in declared.items() if isinstance(declared, dict) else ((f["name"], f) for f in declared):
+    for name, field in fields_of(schema).items():
         alias = field.get("validation_alias", name) if config.get("validate_by_alias", True) else name
         paths = [[alias]] if isinstance(alias, str) else alias if isinstance(alias[0], list) else [alias]
         read_as = [path[0] for path in paths if len(path) == 1] + ([name] if config.get("validate_by_name") else [])
         fields.append(_Field(field.get("serialization_alias", name), read_as, field["schema"]))
     return {field.written_as: field for field in fields} | {key: field for field in fields for key in field.read_as}
-
-
-def _of_item(schemas: list[Schema], index: int) -> list[Schema]:
-    """Returns the schemas that can read one item of a JSON array."""
-    found = []
-    for schema in schemas:
-        if key := {"named-tuple": "fields", "arguments": "arguments_schema"}.get(
-            schema["type"]
-        ):  # by pydantic's version
-            found += [field["schema"] for field in schema[key][index : index + 1]]
-        elif isinstance(items := schema.get("items_schema"), list):
-            found += items if "variadic_item_index" in schema else items[index : index + 1]
-        elif items or schema["type"] == "any":
-            found.append(items or _ANY)
-    return found
 
 
 def _fits_a_float(text: str) -> bool:

@@ -1,0 +1,148 @@
+"""Finds the parts of pydantic's core schema that describe a part of a value. It follows all members of a union."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any, TypeAlias
+
+Schema: TypeAlias = Mapping[str, Any]
+
+ANY: Schema = {"type": "any"}
+_NOT_SCHEMAS = ("metadata", "default", "serialization", "expected", "members")  # these hold the application's values
+
+
+class Schemas:
+    """The core schema of one type, and all the schemas and fields within it."""
+
+    def __init__(self, root: Schema) -> None:
+        self.root = root
+        self.parts = list(_parts_of(root))
+        self._by_ref = {part["ref"]: part for part in self.parts if "ref" in part}
+
+    def alternatives(self, schemas: Iterable[Schema]) -> list[Schema]:
+        """Returns the schemas that can read a value, without the unions, validators and classes around them."""
+        seen: set[int] = set()
+        return [each for schema in schemas for each in self._unwrap(schema, seen)]
+
+    def _unwrap(self, schema: Schema, seen: set[int]) -> Iterator[Schema]:
+        if id(schema) in seen:
+            return
+        seen.add(id(schema))
+        if "schema_ref" in schema:
+            inner = [self._by_ref.get(schema["schema_ref"], ANY)]
+        elif choices := schema.get("choices"):
+            inner = [
+                c[0] if isinstance(c, tuple) else c
+                for c in (choices.values() if "discriminator" in schema else choices)
+            ]
+        elif "steps" in schema:
+            inner = schema["steps"][:1]
+        else:
+            inner = [
+                schema[key] for key in ("schema", "json_schema", "lax_schema", "arguments_schema") if key in schema
+            ]
+        if not inner or schema["type"] in ("arguments", "json"):
+            yield schema
+            return
+        for each in inner:
+            yield from self._unwrap(each, seen)
+
+
+class Place:
+    """A part of the arguments or of a result. Its str is its path. Its schemas are looked up only when needed."""
+
+    def __init__(self, path: str, schemas: Schemas, find: Callable[[], list[Schema]], in_result: bool) -> None:
+        self._path, self._all, self._find, self.in_result = path, schemas, find, in_result
+        self._found: list[Schema] | None = None
+
+    @classmethod
+    def of_field(cls, name: str, schemas: Schemas, in_result: bool) -> Place:
+        """Returns the place of a field of the TypedDict that ``schemas`` describe."""
+        return cls(name, schemas, lambda: _of_key(schemas.alternatives([schemas.root]), name), in_result)
+
+    def __str__(self) -> str:
+        return self._path
+
+    def is_untyped(self) -> bool:
+        """Reports whether the annotation promises no type here, as Any and object do."""
+        return any(schema["type"] == "any" for schema in self._schemas())
+
+    def is_union(self) -> bool:
+        """Reports whether the annotation has a choice of types here, apart from None."""
+        return len(self._schemas()) > 1
+
+    def item(self, index: int) -> Place:
+        return self._child(f"{self}.{index}", lambda: of_item(self._schemas(), index))
+
+    def key(self) -> Place:
+        return self._child(
+            f"a key of {self}", lambda: [s["keys_schema"] for s in self._schemas() if "keys_schema" in s]
+        )
+
+    def value(self, key: object) -> Place:
+        return self._child(f"{self}.{key}", lambda: _of_key(self._schemas(), key))
+
+    def attribute(self, owner: type, name: str) -> Place:
+        """Returns the place of a field of a model or a dataclass."""
+
+        def find() -> list[Schema]:
+            if getattr(owner, "__pydantic_root_model__", False):
+                return self._schemas()
+            classes = [s for s in self._schemas() if s["type"] in ("model-fields", "dataclass-args")]
+            own = [s for s in classes if owner.__name__ in (s.get("model_name"), s.get("dataclass_name"))] or classes
+            return _of_field(own, name) or [s.get("extras_schema", ANY) for s in own]
+
+        return self._child(f"{self}.{name}", find)
+
+    def _child(self, path: str, find: Callable[[], list[Schema]]) -> Place:
+        return Place(path, self._all, find, self.in_result)
+
+    def _schemas(self) -> list[Schema]:
+        if self._found is None:
+            self._found = self._all.alternatives(self._find())
+        return self._found
+
+
+def fields_of(schema: Schema) -> Mapping[str, Schema]:
+    """Returns the fields of a model, a dataclass or a TypedDict by name."""
+    declared = schema["fields"]
+    return declared if isinstance(declared, dict) else {field["name"]: field for field in declared}
+
+
+def of_item(schemas: list[Schema], index: int) -> list[Schema]:
+    """Returns the schemas that can read one item of a JSON array."""
+    found = []
+    for schema in schemas:
+        # The schema of a named tuple depends on the version of pydantic.
+        if key := {"named-tuple": "fields", "arguments": "arguments_schema"}.get(schema["type"]):
+            found += [field["schema"] for field in schema[key][index : index + 1]]
+        elif isinstance(items := schema.get("items_schema"), list):
+            found += items if "variadic_item_index" in schema else items[index : index + 1]
+        elif items or schema["type"] == "any":
+            found.append(items or ANY)
+    return found
+
+
+def _of_key(schemas: list[Schema], key: Any) -> list[Schema]:
+    typed = [s for s in schemas if s["type"] == "typed-dict"]
+    found = _of_field(typed, key) + [s.get("values_schema", ANY) for s in schemas if "keys_schema" in s]
+    return found or [s.get("extras_schema", ANY) for s in typed]
+
+
+def _of_field(schemas: list[Schema], name: str) -> list[Schema]:
+    """A field that is not sent counts as untyped."""
+    fields = [field for schema in schemas if (field := fields_of(schema).get(name))]
+    return [ANY if field.get("serialization_exclude") else field["schema"] for field in fields]
+
+
+def _parts_of(schema: object) -> Iterator[Schema]:
+    if isinstance(schema, dict):
+        is_schema = isinstance(schema.get("type"), str)  # otherwise it holds fields or choices by name
+        if is_schema:
+            yield schema
+        for key, value in schema.items():
+            if not is_schema or key not in _NOT_SCHEMAS:
+                yield from _parts_of(value)
+    elif isinstance(schema, list | tuple):
+        for value in schema:
+            yield from _parts_of(value)
