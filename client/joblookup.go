@@ -5,42 +5,103 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/leasemq/leasemq/protocol"
 )
 
-// checkTag returns ErrMessageNotFound unless the message of a job has the tag that job asks for.
-func (c *Client) checkTag(ctx context.Context, job JobRef) error {
+// tagCheck is what the message of a job says about the tag that a JobRef asks for.
+type tagCheck uint8
+
+const (
+	tagMatches    tagCheck = iota // or the JobRef asks for no tag
+	tagDiffers                    // or the message is in another topic
+	tagUnreadable                 // the user may not read the message, or retention has deleted its record
+	tagNoMessage                  // the broker hides the message, or has at most its result
+)
+
+const uncheckedReason = "retention has deleted the job's message, so the job may belong to another task"
+
+// checkTag returns ErrMessageNotFound if the message of a job lacks the tag that job asks for.
+func (c *Client) checkTag(ctx context.Context, job JobRef) (tagCheck, error) {
 	if job.Tag == "" {
-		return nil
+		return tagMatches, nil
 	}
 	for wait := (backOff{}); ; pause(ctx, wait.next()) {
 		// ErrNotPending means that a delayed message has just moved. The other two mean that the broker is going down.
-		switch matches, err := c.hasTag(ctx, job); {
+		switch found, err := c.readTag(ctx, job); {
 		case errors.Is(err, ErrNotPending), errors.Is(err, ErrDraining), errors.Is(err, ErrStoreFailed):
-		case matches, err != nil && !errors.Is(err, ErrMessageNotFound):
-			return err
+		case errors.Is(err, ErrNotAllowed):
+			return tagUnreadable, nil
+		case errors.Is(err, ErrMessageNotFound):
+			return tagNoMessage, nil
+		case err == nil && found == tagDiffers:
+			return found, fmt.Errorf("%w: there is no such job with the tag %q", ErrMessageNotFound, job.Tag)
 		default:
-			return fmt.Errorf("%w: the job has no message with the tag %q; it belongs to another task, never existed, "+
-				"or retention has deleted its message", ErrMessageNotFound, job.Tag)
+			return found, err
 		}
 	}
 }
 
-func (c *Client) hasTag(ctx context.Context, job JobRef) (bool, error) {
+// checkTagToCancel is like checkTag, but also refuses an unknown id, which another task's message could get next. A user
+// who may cancel but not look finds no message at all, and is let through.
+func (c *Client) checkTagToCancel(ctx context.Context, job JobRef) error {
+	if found, err := c.checkTag(ctx, job); err != nil || found != tagNoMessage {
+		return err
+	}
+	if job.Topic == "" {
+		return ErrMessageNotFound
+	}
+	// A search by id hides what the user may not look at, but a search by any key is refused.
+	switch _, err := c.FindMessageByKey(ctx, job.Topic, "-"); {
+	case errors.Is(err, ErrNotAllowed):
+		return nil
+	case err != nil:
+		return err
+	}
+	return ErrMessageNotFound
+}
+
+func (c *Client) readTag(ctx context.Context, job JobRef) (tagCheck, error) {
 	place, err := c.findJob(ctx, job)
-	switch {
-	case err != nil || job.Topic != "" && place.Topic != job.Topic:
-		return false, err
-	case place.State == MessageTakenBack: // it cannot be read, but it has no result either
-		return true, nil
-	case place.State == MessageDelayed:
+	if err != nil || job.Topic != "" && place.Topic != job.Topic {
+		return tagDiffers, err
+	}
+	var tag string
+	switch place.State {
+	case MessageTakenBack: // it cannot be read, but it has no result either
+		return tagMatches, nil
+	case MessageDelayed:
 		m, err := c.PeekDelayed(ctx, place.Topic, place.Delayed)
-		return err == nil && m.Tag() == job.Tag, err
+		if err != nil {
+			return tagUnreadable, err
+		}
+		tag = m.Tag()
+	default:
+		seen, err := c.Peek(ctx, place.Topic, place.Queue, place.Offset, 1)
+		if err != nil || len(seen.Messages) == 0 || seen.Messages[0].ID != place.ID {
+			return tagUnreadable, err
+		}
+		tag = seen.Messages[0].Tag()
 	}
-	seen, err := c.Peek(ctx, place.Topic, place.Queue, place.Offset, 1)
-	if err != nil || len(seen.Messages) == 0 {
-		return false, err
+	if tag != job.Tag {
+		return tagDiffers, nil
 	}
-	return seen.Messages[0].ID == place.ID && seen.Messages[0].Tag() == job.Tag, nil
+	return tagMatches, nil
+}
+
+// withhold removes what a handler has produced from the answer about a job whose tag could not be checked.
+func (t tagCheck) withhold(a *protocol.WaitAnswer, wantsOutput bool) error {
+	if t == tagMatches {
+		return nil
+	}
+	if a.State == protocol.JobEnded && a.Ending == protocol.EndingDead { // its error and its traceback are such products
+		return fmt.Errorf("%w: the job is dead, but %s", ErrMessageNotFound, uncheckedReason)
+	}
+	if a.ResultKind != protocol.ResultNone {
+		a.ResultKind, a.Result = protocol.ResultLost, []byte(uncheckedReason)
+	}
+	a.Progress, a.OutputIncomplete = "", wantsOutput
+	return nil
 }
 
 func (c *Client) findJob(ctx context.Context, job JobRef) (*MessageStatus, error) {

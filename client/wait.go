@@ -30,8 +30,10 @@ type JobRef struct {
 	Delayed DelayedID
 
 	// Tag, if set, is the tag that the message must have, such as the name of a task. Set it for an id that comes from
-	// an untrusted source. The check costs two requests, and needs the right to look at the topic. A message with another
-	// tag is ErrMessageNotFound, and so is one that retention has deleted, even if its result is still stored.
+	// an untrusted source. The check costs two requests, and a message with another tag is ErrMessageNotFound.
+	//
+	// A message that retention has deleted cannot be checked. The job's state is then reported, but its result counts
+	// as lost, and its output as incomplete. CancelJob also skips the check if the user may not look at Topic.
 	Tag string
 }
 
@@ -145,7 +147,7 @@ func (c *Client) Follow(ctx context.Context, job JobRef, onChunk func(Chunk) err
 // FollowFrom is like Follow, for a caller that already has the output up to from (see Chunk.Start). If another attempt
 // has started since then, the first chunk has Restarted set.
 func (c *Client) FollowFrom(ctx context.Context, job JobRef, from OutputPosition, onChunk func(Chunk) error) (JobEnd, error) {
-	r, err := c.firstRequest(ctx, job, onChunk != nil)
+	r, tag, err := c.firstRequest(ctx, job, onChunk != nil)
 	if err != nil {
 		return JobEnd{}, err
 	}
@@ -155,6 +157,9 @@ func (c *Client) FollowFrom(ctx context.Context, job JobRef, from OutputPosition
 			r.AwaitMs = awaitMsWithin(ctx)
 		}
 		a, err := c.askAboutJob(ctx, r)
+		if err == nil {
+			err = tag.withhold(a, onChunk != nil)
+		}
 		if err != nil {
 			return JobEnd{}, err
 		}
@@ -188,7 +193,7 @@ func requestAfter(r *protocol.WaitRequest, a *protocol.WaitAnswer) *protocol.Wai
 // PollJob waits up to await for a job to end, and then returns its state and its result, but no output. With an await
 // of 0, it answers at once. Its errors are those of InspectJob.
 func (c *Client) PollJob(ctx context.Context, job JobRef, await time.Duration) (JobView, error) {
-	r, err := c.firstRequest(ctx, job, false)
+	r, tag, err := c.firstRequest(ctx, job, false)
 	if err != nil {
 		return JobView{}, err
 	}
@@ -198,6 +203,9 @@ func (c *Client) PollJob(ctx context.Context, job JobRef, await time.Duration) (
 			r.AwaitMs = uint32(min(leftMs, protocol.MaxWaitMs))
 		}
 		a, err := c.askUntil(ctx, r, deadline)
+		if err == nil {
+			err = tag.withhold(a, false)
+		}
 		if err != nil {
 			return JobView{}, err
 		}
@@ -252,11 +260,14 @@ func (c *Client) CheckWait(ctx context.Context, topic, group string) error {
 // InspectJob returns the state, the result and the output of a job without waiting. Its errors are those of Wait, except
 // that a discarded result is reported in JobView.ResultLost.
 func (c *Client) InspectJob(ctx context.Context, job JobRef) (JobView, error) {
-	r, err := c.firstRequest(ctx, job, true)
+	r, tag, err := c.firstRequest(ctx, job, true)
 	if err != nil {
 		return JobView{}, err
 	}
 	a, err := c.askAboutJob(ctx, r)
+	if err == nil {
+		err = tag.withhold(a, true)
+	}
 	if err != nil {
 		return JobView{}, err
 	}
@@ -281,20 +292,22 @@ var openStateNames = map[protocol.JobState]string{
 }
 
 // firstRequest checks the job's tag, and returns a WAIT for the job that does not wait.
-func (c *Client) firstRequest(ctx context.Context, job JobRef, follow bool) (*protocol.WaitRequest, error) {
+func (c *Client) firstRequest(ctx context.Context, job JobRef, follow bool) (*protocol.WaitRequest, tagCheck, error) {
 	r := &protocol.WaitRequest{
-		MessageID: job.ID, Topic: job.Topic, UniqueKey: []byte(job.UniqueKey), Group: job.Group, Follow: follow,
+		MessageID: job.ID, Topic: job.Topic, UniqueKey: []byte(job.UniqueKey), Group: job.Group,
 	}
 	if job.Delayed != (DelayedID{}) {
 		if job.ID != (MessageID{}) && job.ID != job.Delayed.ID {
-			return nil, invalid(protocol.OpWait, "ID and Delayed name different messages")
+			return nil, 0, invalid(protocol.OpWait, "ID and Delayed name different messages")
 		}
 		r.MessageID, r.Handle = job.Delayed.ID, job.Delayed.Handle
 	}
 	if err := r.Validate(); err != nil {
-		return nil, refused(protocol.OpWait, err)
+		return nil, 0, refused(protocol.OpWait, err)
 	}
-	return r, c.checkTag(ctx, job)
+	tag, err := c.checkTag(ctx, job)
+	r.Follow = follow && tag == tagMatches
+	return r, tag, err
 }
 
 // awaitMsWithin returns an await time that ends soon after ctx, because a broker without END_WAIT keeps an abandoned request.

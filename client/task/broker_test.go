@@ -21,6 +21,7 @@ type testBroker struct {
 	t        *testing.T
 	client   *client.Client
 	producer *client.Producer
+	server   *brokertest.Server
 	log      logtest.Buffer // of the client
 }
 
@@ -37,7 +38,7 @@ func withBroker(t *testing.T, f func(*testing.T, *testBroker)) {
 			server.Close()
 			check(t, errors.Join(e.Err(), e.Close()))
 		})
-		b := &testBroker{t: t}
+		b := &testBroker{t: t, server: server}
 		options := client.Options{Dialer: server.Dial, Logger: slog.New(slog.NewTextHandler(&b.log, nil))}
 		b.client, err = client.Dial(t.Context(), "broker", options)
 		check(t, err)
@@ -45,6 +46,13 @@ func withBroker(t *testing.T, f func(*testing.T, *testBroker)) {
 		b.producer = b.client.Producer(client.ProducerOptions{Create: true})
 		f(t, b)
 	})
+}
+
+func (b *testBroker) dialAs(user, password string) *client.Client {
+	c, err := client.Dial(b.t.Context(), "broker", client.Options{Dialer: b.server.Dial, Login: client.LoginAs(user, password)})
+	check(b.t, err)
+	b.t.Cleanup(func() { c.Close() })
+	return c
 }
 
 // startWorker runs mux until stop is called or the test ends. It returns when the worker is idle.

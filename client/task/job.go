@@ -28,7 +28,7 @@ type Job[R any] struct {
 	handle uint64 // nonzero if the message was delayed
 
 	uniqueKey  string // names the job instead of ID
-	unverified bool   // the caller has supplied ID, which may be that of another task's job
+	unverified bool   // the caller has supplied ID or uniqueKey, which may be that of another task's job
 }
 
 // JobError is the error of Job.Wait for a job that has ended without being done.

@@ -61,6 +61,60 @@ func TestKeyNamesAJobBeforeItIsSent(t *testing.T) {
 	})
 }
 
+func TestKeyDoesNotReachATaskWithALongerName(t *testing.T) {
+	var mux task.Mux
+	private := task.NewWithResult[task.None, int]("report:private")
+	task.HandleWithResult(&mux, private, func(context.Context, task.None) (int, error) { return 3, nil })
+	withBothSenders(t, &mux, func(t *testing.T, s task.Sender) {
+		send(t, s, private, task.None{}, task.UniqueKey("7"))
+		wantResult(t, private.JobByKey(s, "7"), 3)
+		got, err := task.NewWithResult[task.None, int]("report").JobByKey(s, "private:7").Wait(t.Context())
+		if !errors.Is(err, client.ErrMessageNotFound) {
+			t.Errorf("got %d, %v", got, err)
+		}
+	})
+}
+
+func TestJobWhoseMessageIsDeletedHasAStateButNoResult(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		b.startWorker(addingMux())
+		sent := send(t, b.producer, add, pair{1, 2})
+		wantResult(t, sent, 3)
+		check(t, b.client.UpdateTopicWith(t.Context(), sent.Ref().Topic, client.TopicOptions{MaxAge: time.Second}))
+		time.Sleep(time.Minute)
+
+		wantResult(t, sent, 3)
+		job := add.Job(b.producer, sent.ID)
+		if got, err := job.Wait(t.Context()); !errors.Is(err, client.ErrResultLost) {
+			t.Errorf("Wait: got %d, %v", got, err)
+		}
+		inspected, err := b.client.InspectJob(t.Context(), job.Ref())
+		check(t, err)
+		polled, err := b.client.PollJob(t.Context(), job.Ref(), 0)
+		check(t, err)
+		for _, v := range []client.JobView{inspected, polled} {
+			if v.State != "done" || v.HasResult || !strings.Contains(v.ResultLost, "another task") {
+				t.Errorf("got %+v", v)
+			}
+		}
+		_, err = task.New[pair](add.Name()).Job(b.producer, sent.ID).Wait(t.Context())
+		check(t, err)
+	})
+}
+
+func TestRightToCancelSufficesForTheRefOfAJob(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		ref := add.Job(b.producer, send(t, b.producer, add, pair{1, 2}, task.Delay(time.Hour)).ID).Ref()
+		const password = "a password for a test"
+		cancel, err := client.ParseRight("cancel topic:" + ref.Topic)
+		check(t, err)
+		check(t, b.client.AddUser(t.Context(), "root", password))
+		check(t, b.dialAs("root", password).AddUser(t.Context(), "shop", password, cancel))
+		_, err = b.dialAs("shop", password).CancelJob(t.Context(), ref)
+		check(t, err)
+	})
+}
+
 func TestWaiterGetsTheTracebackOfADeadJob(t *testing.T) {
 	var mux task.Mux
 	crash := task.New[task.None]("crash", task.Retries(1))

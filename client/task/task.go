@@ -83,7 +83,8 @@ func (t *Task[A, R]) Message(args A, options ...SendOption) (*client.Message, er
 }
 
 // Job returns the job with an id, so that another process than the sender can wait for it. The id may come from an
-// untrusted source: Job.Wait returns client.ErrMessageNotFound unless the broker has a message of this task with that id.
+// untrusted source: Job.Wait returns client.ErrMessageNotFound for the job of another task. That check reads the job's
+// message. Once retention has deleted it, Job.Wait returns client.ErrResultLost instead of a result.
 func (t *Task[A, R]) Job(s Sender, id client.MessageID) *Job[R] {
 	return &Job[R]{ID: id, sender: s, task: &t.declaration, topic: t.topic, unverified: true}
 }
@@ -92,7 +93,9 @@ func (t *Task[A, R]) Job(s Sender, id client.MessageID) *Job[R] {
 // Job.Wait returns client.ErrMessageNotFound before that send, or client.ErrTopicNotFound if it will be the topic's first.
 // It also returns client.ErrMessageNotFound once the topic has forgotten the key; see UniqueFor.
 func (t *Task[A, R]) JobByKey(s Sender, key string) *Job[R] {
-	return &Job[R]{sender: s, task: &t.declaration, topic: t.topic, uniqueKey: t.qualify(key)}
+	key = t.qualify(key)
+	ambiguous := strings.Count(key, ":") > 1 // the name of the task could end at either colon
+	return &Job[R]{sender: s, task: &t.declaration, topic: t.topic, uniqueKey: key, unverified: ambiguous}
 }
 
 // qualify returns the unique key of a message. The keys of a topic are shared by all its tasks.

@@ -18,12 +18,15 @@ def test_right_to_cancel_suffices(broker):
     for user, right in [("shop", "send,cancel topic:t"), ("web", "send topic:t")]:
         assert run("ada", "user", "add", user, "--allow", right, "--password-file", "-") == 0
     with (
-        leasemq.Sender(broker.addr, user="shop", password="secret") as shop,
+        leasemq.App(broker.addr, user="shop", password="secret") as shop,
         leasemq.Sender(broker.addr, user="web", password="secret") as web,
     ):
         with pytest.raises(leasemq.Refused, match="NOT_ALLOWED"):
             web.cancel(web.send("t", "x"))
         assert shop.cancel(shop.send("t", "x"))
         assert shop.cancel(shop.send("t", "x", delay=3600))
+        task = shop.remote_task("task", topic="t")(lambda: None)
+        assert task.job(task.send().id).cancel()
+        assert task.job(task.options(delay=3600).send().id).cancel()
         job = shop.send("t", "x").id
     assert [run(user, "message", "cancel", job) for user in ("web", "shop")] == [1, 0]

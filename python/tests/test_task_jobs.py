@@ -9,7 +9,7 @@ import uuid
 from pathlib import Path
 
 import pytest
-from conftest import PATIENCE
+from conftest import PATIENCE, wait_for
 
 import leasemq
 from leasemq.testing import Broker, inline
@@ -26,6 +26,11 @@ def greeting(name: str) -> str:
 
 @app.task
 def secret() -> str:
+    return "s3cret"
+
+
+@app.task(name=f"{greeting.name}:private")
+def private_greeting() -> str:
     return "s3cret"
 
 
@@ -84,6 +89,36 @@ def test_a_unique_key_names_a_job_before_it_is_sent(backend):
     for wrong in ({}, {"id": sent.id, "unique_key": key}, {"unique_key": 7}, {"unique_key": ""}):
         with pytest.raises((TypeError, ValueError)):
             greeting.job(**wrong)
+
+
+def test_a_unique_key_does_not_reach_a_task_with_a_longer_name(backend):
+    private_greeting.options(unique_key="7").send()
+    assert private_greeting.job(unique_key="7").wait(PATIENCE) == "s3cret"
+    with pytest.raises(leasemq.JobNotFound, match="of the task"):
+        greeting.job(unique_key="private:7").wait(PATIENCE)
+
+
+def test_a_job_whose_message_is_deleted_has_a_state_but_no_result(project):
+    project.write('app.task(name="loud")(lambda: "s3cret")')
+    with leasemq.App(project.broker.addr, timeout=PATIENCE) as caller:
+        quiet, loud = (caller.remote_task(name)(lambda: None) for name in ("quiet", "loud"))
+        loud_id = loud.send().id
+        project.drain()
+        project.broker.run("topic", "update", "tasks", "--max-age", "1s")
+
+        def is_withheld():
+            try:
+                assert loud.job(loud_id).wait(PATIENCE) == "s3cret"
+            except leasemq.NoResult as error:
+                return "may belong to another task" in str(error)
+
+        wait_for(is_withheld, "retention")
+        assert caller.wait(loud_id).json() == "s3cret"
+        assert loud.job(loud_id).status().state == "done"
+        with pytest.raises(leasemq.NoResult):
+            asyncio.run(quiet.job(loud_id).await_result(PATIENCE))
+        with pytest.raises(leasemq.OutputLost):
+            quiet.job(loud_id).follow()
 
 
 def test_a_unique_key_of_a_missing_topic_is_not_found(backend):

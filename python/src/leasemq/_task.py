@@ -12,7 +12,7 @@ from datetime import datetime
 from typing import Any, Generic, ParamSpec, Protocol, TypeVar, overload
 
 from ._definition import Definition
-from ._errors import NoResult, Refused
+from ._errors import NoResult, OutputLost, Refused
 from ._job import Job, running_job
 from ._message import Duration, Message, Priority
 from ._result import Chunk, JobStatus, Result
@@ -68,36 +68,42 @@ class TaskJob(Generic[_R]):
 
     def follow(self, timeout: Duration | None = None) -> Iterator[Chunk]:
         """Yields the job's live output until the job is done."""
-        group = self.status().group
+        group = self._group_to_follow(self.status())
         return self._sender.follow(self.id, group=group, timeout=timeout)
 
     async def afollow(self, timeout: Duration | None = None) -> AsyncIterator[Chunk]:
         """Like follow, for ``async for``."""
-        group = (await self.astatus()).group
+        group = self._group_to_follow(await self.astatus())
         async for chunk in self._sender.afollow(self.id, group=group, timeout=timeout):
             yield chunk
 
     def cancel(self) -> bool:
         """Cancels the job, and stops it if it is running. Returns False if it had ended in another way."""
-        self._identify()
+        self._identify(must_exist=True)
         return self._sender.cancel(self.id)
 
     async def acancel(self) -> bool:
         """Like cancel, without blocking the event loop."""
-        await self._aidentify()
+        await self._aidentify(must_exist=True)
         return await self._sender.acancel(self.id)
 
-    def _identify(self, end_by: float = math.inf) -> None:
+    def _identify(self, end_by: float = math.inf, must_exist: bool = False) -> None:
         if not self._is_confirmed:
-            self.id, self._is_confirmed = self._sender._finish(self._identifying(end_by)), True
+            self.id, self._is_confirmed = self._sender._finish(self._identifying(end_by, must_exist))
 
-    async def _aidentify(self, end_by: float = math.inf) -> None:
+    async def _aidentify(self, end_by: float = math.inf, must_exist: bool = False) -> None:
         if not self._is_confirmed:
-            self.id, self._is_confirmed = await self._sender._afinish(self._identifying(end_by)), True
+            self.id, self._is_confirmed = await self._sender._afinish(self._identifying(end_by, must_exist))
 
-    def _identifying(self, end_by: float) -> tracking.Steps[str]:
-        job = tracking.job_ref(None if self._unique_key else self.id, self._task.topic, self._unique_key, "")
-        return tracking.identify(job, self._task.name, end_by, self._sender._timeout)
+    def _identifying(self, end_by: float, must_exist: bool) -> tracking.Steps[tuple[str, bool]]:
+        unique_key = "" if self.id else self._unique_key  # a job that was found stays the same job
+        job = tracking.job_ref(None if unique_key else self.id, self._task.topic, unique_key, "")
+        return tracking.identify(job, self._task.name, end_by, self._sender._timeout, must_exist)
+
+    def _group_to_follow(self, status: JobStatus) -> str:
+        if not self._is_confirmed:
+            raise OutputLost(f"the output of the job {self.id} is withheld: {tracking.UNCHECKED}")
+        return status.group
 
     def _ask(self, steps: Callable[..., tracking.Steps[_T]]) -> _T:
         group = ""
@@ -117,7 +123,8 @@ class TaskJob(Generic[_R]):
 
     def _start(self, steps: Callable[..., tracking.Steps[_T]], group: str) -> tracking.Steps[_T]:
         topic = self._task.topic
-        return steps(tracking.job_ref(self.id, topic, "", group), patience=self._sender._timeout, only_group=topic)
+        job = tracking.job_ref(self.id, topic, "", group)
+        return steps(job, patience=self._sender._timeout, only_group=topic, unchecked=not self._is_confirmed)
 
     def _group_after(self, error: Refused, group: str) -> str:
         """Returns the group to name in a second request, or raises the error.
@@ -219,8 +226,11 @@ class TaskSender(Generic[_P, _R]):
     def job(self, id: str | None = None, *, unique_key: str | None = None) -> TaskJob[_R]:
         """Returns the job with an id, or the job that is sent with ``options(unique_key=...)``. It asks no broker.
 
-        The job's methods raise JobNotFound unless it is a job of this task, so the id may come from a URL. A key finds
-        its job from the send until the topic forgets the key; see ``unique_for`` in App.configure_tasks.
+        The job's methods raise JobNotFound for the job of another task, so the id may come from a URL. That check reads
+        the job's message. Once retention has deleted it, wait raises NoResult instead of returning a result. Without
+        the right to look at the topic, cancel skips the check.
+
+        A key finds its job from the send until the topic forgets the key; see ``unique_for`` in App.configure_tasks.
         """
         if (id is None) == (unique_key is None):
             raise TypeError("name the job either by its id or by unique_key")

@@ -93,13 +93,28 @@ def find_id(job: JobRef, answer_by: float) -> Generator[Request, bytes, bytes]:
     return place.job.id
 
 
-def has_tag(job: JobRef, tag: str, answer_by: float) -> Generator[Request, bytes, bool]:
-    """Reports whether the broker has the job's message, in the job's topic and with the tag."""
-    place, record = yield from _read_record(job, answer_by)
+def has_tag(job: JobRef, tag: str, answer_by: float, must_exist: bool) -> Generator[Request, bytes, bool | None]:
+    """Reports whether the job's message is in the job's topic and has the tag.
+
+    Returns None if the user may not read the message, or if retention has deleted it. An unknown message may still have
+    a result, so that is None too, unless the message ``must_exist``: another task's message could get its id next.
+    """
+    try:
+        place, record = yield from _read_record(job, answer_by)
+        if place.state == jobwire.UNKNOWN and must_exist:
+            # A search by id hides what the user may not look at, but a search by any key is refused.
+            yield from _find(JobRef(topic=job.topic, unique_key=b"-"), answer_by)
+    except Refused as error:
+        if error.status in ("NOT_ALLOWED", "TOPIC_NOT_FOUND"):
+            return None if error.status == "NOT_ALLOWED" else False
+        raise
+    if place.state == jobwire.UNKNOWN:
+        return False if must_exist else None
     if place.job.topic != job.topic:
         return False
-    # A recalled message cannot be read, but it has no result either.
-    return _parse_record(record)[0] == tag if record else place.state == jobwire.RECALLED
+    if place.state == jobwire.RECALLED:  # it cannot be read, but it has no result either
+        return True
+    return _parse_record(record)[0] == tag if record else None
 
 
 def read_traceback(job: JobRef, answer_by: float) -> Generator[Request, bytes, str]:

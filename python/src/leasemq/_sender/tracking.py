@@ -30,6 +30,8 @@ _ANSWER_GRACE_SECONDS = 1.0
 _GROUP_CHECK_MS = 1000
 _TRACEBACK_SECONDS = 2.0
 
+UNCHECKED = "retention has deleted the job's message, so the job may belong to another task"
+
 _HOLDUP_TEXTS = {
     "no_group": ", and no group reads the topic {job.topic}",
     "not_subscribed": ", and the group {job.group} does not read the topic {job.topic}",
@@ -63,26 +65,35 @@ def deadline(timeout: Duration | None) -> float:
     return time.monotonic() + length
 
 
-def identify(job: JobRef, tag: str, end_by: float, patience: float) -> Steps[str]:
-    """Yields the id of a task's job. Raises JobNotFound if an id is not that of a message with the tag."""
+def identify(job: JobRef, tag: str, end_by: float, patience: float, must_exist: bool) -> Steps[tuple[str, bool]]:
+    """Yields the id of a task's job, and whether its task could be checked. Raises JobNotFound for another task's."""
     answer_by = min(time.monotonic() + patience, end_by + _ANSWER_GRACE_SECONDS)
-    if job.unique_key:  # a key begins with the name of its task
-        yield format_id((yield from history.find_id(job, answer_by)))
-    elif (yield from history.has_tag(job, tag, answer_by)):
-        yield format_id(job.id)
-    else:
-        raise JobNotFound(
-            f"there is no job {format_id(job.id)} of the task {tag}: it belongs to another task, never existed, or"
-            " retention has deleted its message"
-        )
+    # A key is the name of its task, a colon and the caller's key. With a second colon, the name could end at either.
+    key_names_task = job.unique_key.count(b":") == 1
+    if job.unique_key:
+        job = JobRef((yield from history.find_id(job, answer_by)), topic=job.topic)
+    matches = key_names_task or (yield from history.has_tag(job, tag, answer_by, must_exist))
+    if matches is False:
+        raise JobNotFound(f"there is no job {format_id(job.id)} of the task {tag}")
+    yield format_id(job.id), bool(matches)
 
 
-def status(job: JobRef, patience: float, only_group: str = "") -> Steps[JobStatus]:
+def _withhold(answer: WaitAnswer) -> WaitAnswer:
+    """Removes what a handler has produced from the answer about a job whose task could not be checked."""
+    if answer.state == "dead":  # its error and its traceback are such products
+        raise JobNotFound(f"the job {format_id(answer.job.id)} is dead, but {UNCHECKED}")
+    if answer.result_kind:
+        answer = answer._replace(result_kind=jobwire.RESULT_DISCARDED, result=UNCHECKED.encode())
+    return answer._replace(progress="")
+
+
+def status(job: JobRef, patience: float, only_group: str = "", unchecked: bool = False) -> Steps[JobStatus]:
     body = jobwire.wait_request(job, 0, False, 0, 0)
     answer = jobwire.parse_wait((yield Request(wire.WAIT, body, time.monotonic() + patience)))
     if answer.state is None:
         raise jobwire.not_found(job)
     _check_group(answer, only_group)
+    answer = _withhold(answer) if unchecked else answer
     job, attempt = answer.job, None if answer.ended and not answer.attempt else answer.attempt
     yield JobStatus(
         format_id(job.id),
@@ -100,11 +111,12 @@ def status(job: JobRef, patience: float, only_group: str = "") -> Steps[JobStatu
     )
 
 
-def wait(job: JobRef, end_by: float, patience: float, only_group: str = "") -> Steps[Result]:
+def wait(job: JobRef, end_by: float, patience: float, only_group: str = "", unchecked: bool = False) -> Steps[Result]:
     watch = _Watch(job, end_by, patience, follow=False, only_group=only_group)
     while not (answer := watch.accept((yield watch.request()))).ended:
         watch.check_deadline(answer)
     _check_group(answer, only_group)
+    answer = _withhold(answer) if unchecked else answer
     yield from _check_done(answer, end_by)
     id = format_id(answer.job.id)
     if answer.result_kind == jobwire.RESULT_DISCARDED:
