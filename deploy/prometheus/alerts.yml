@@ -87,14 +87,18 @@ groups:
           command: leasemq group offsets {{ $labels.group }}
           runbook: docs/reference/admin-tools.md#assigned-groups
       # The second part reports the dead letters that no group's counter explains, because the group is not scraped or is
-      # newer than the previous scrape. The margin of 0.5 allows for the extrapolation of "increase".
+      # newer than the previous scrape. The two jobs are scraped at different times, so the broker's count from 15 to 2
+      # minutes ago is compared with the groups' count in a longer period. "increase" would extrapolate the two unequally.
+      # While scraped groups keep making dead letters, this part therefore needs more than they make in 3 minutes.
       - alert: LeasemqDeadLetters
         expr: |
           increase(leasemq_group_dead_letters_made_total[15m]) > 0 and ignoring (topic) leasemq_group_dead_letters > 0
           or (
             increase(leasemq_dead_letters_made_total[15m]) > 0 and leasemq_dead_letters > 0
-            unless increase(leasemq_dead_letters_made_total[15m])
-              < on (instance) group_left () (sum by (instance) (increase(leasemq_group_dead_letters_made_total[15m])) + 0.5)
+            unless min_over_time(leasemq_dead_letters_made_total[2m]) - min_over_time(leasemq_dead_letters_made_total[15m])
+              <= on (instance) group_left () sum by (instance) (
+                leasemq_group_dead_letters_made_total - min_over_time(leasemq_group_dead_letters_made_total[16m])
+              )
           )
         labels: {severity: warning}
         annotations:

@@ -342,15 +342,33 @@ tests:
               command: leasemq group list
               runbook: docs/monitoring.md#jobs-fail-or-run-twice
       - alertname: LeasemqDeadLetters
-        eval_time: 25m
+        eval_time: 27m
         exp_alerts:
           - *idleGroup
-          - exp_labels: {severity: warning, job: leasemq, instance: a}
+          - &noGroup
+            exp_labels: {severity: warning, job: leasemq, instance: a}
             exp_annotations:
               summary: New messages have become dead letters.
               command: leasemq group list
               runbook: docs/monitoring.md#jobs-fail-or-run-twice
       - {alertname: LeasemqDeadLetters, eval_time: 41m, exp_alerts: []}
+
+  # The groups' job sees the dead letters at 20m one scrape later than the broker's job. The broker restarts at 25m, and a job
+  # of a group that is not scraped dies at 28m.
+  - name: LeasemqDeadLetters has no second alert for a group that is scraped at other times
+    interval: 15s
+    input_series:
+      - {series: 'leasemq_dead_letters_made_total{job="leasemq",instance="a"}', values: 0x78 1 2 1000x18 0x11 1x20}
+      - {series: 'leasemq_dead_letters{job="leasemq",instance="a"}', values: 0x78 1 2 1000x30 1001x20}
+      - {series: 'leasemq_group_dead_letters_made_total{job="leasemq-groups",instance="a",group="idle"}', values: 0x79 1 2 1000x17 0x32}
+      - {series: 'leasemq_group_dead_letters{job="leasemq-groups",instance="a",group="idle",topic="t"}', values: 0x79 1 2 1000x50}
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname="LeasemqDeadLetters",group=""}[27m])
+        eval_time: 27m
+        exp_samples: []
+    alert_rule_test:
+      - {alertname: LeasemqDeadLetters, eval_time: 24m, exp_alerts: [*idleGroup]}
+      - {alertname: LeasemqDeadLetters, eval_time: 31m, exp_alerts: [*idleGroup, *noGroup]}
 
   - name: LeasemqLeasesExpire
     interval: 1m
