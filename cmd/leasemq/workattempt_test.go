@@ -13,14 +13,17 @@ func TestWorkFailsAnAttemptAtTheTimeoutOfItsTag(t *testing.T) {
 	w := newWorkTest(t, "--max-failures", "1")
 	stops := w.send(client.Message{Tag: "slow", Body: []byte("stops")})
 	hangs := w.send(client.Message{Tag: "slow", Body: []byte("hangs")})
+	stuck := w.send(client.Message{Tag: "slow", Body: []byte("stuck")})
 	w.drain(`ready ',"subscriptions":[{"timeouts_ms":{"slow":50}}]'
 		while next; do case $line in
+			*stuck*) say stack ',"file":"a.sh","line":7,"traceback":"in sleep"'; exec sleep 1000;;
 			*hangs*) exec sleep 1000;;
 			*) next; echo "$line" >cancel; say fail ',"error":"stopped"';;
 		esac; done`, "--persistent", "--kill-after", "1s")
 	w.wantFile("cancel", `{"type":"cancel","job":1,"cause":"timeout","error":"the attempt exceeded its timeout of 50ms","timed_out":true}`+"\n")
 	w.wantDead(stops, client.AttemptFailed, "stopped")
 	w.wantDead(hangs, client.AttemptFailed, "the attempt exceeded its timeout of 50ms")
+	w.wantDead(stuck, client.AttemptFailed, "the attempt exceeded its timeout of 50ms [at a.sh:7]")
 }
 
 func TestWorkTellsAJobThatItsAttemptIsTheLast(t *testing.T) {

@@ -15,6 +15,8 @@ import (
 // outcomeAfterExit returns the outcome of a job whose process has exited without reporting one.
 func (c *child) outcomeAfterExit(ctx context.Context, j *job) error {
 	switch {
+	case ctx.Err() != nil && j.stack != nil:
+		return j.stack.traced(context.Cause(ctx))
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case j.offset >= c.readBytes, c.stoppedForJob.Load(), c.blameless:

@@ -186,7 +186,7 @@ func (r *report) delay() time.Duration {
 	return time.Duration(min(max(math.Ceil(r.DelayMs), 0), math.MaxUint32)) * time.Millisecond
 }
 
-// traced adds the place and the traceback of a fail or reject line to its error.
+// traced adds the place and the traceback of a fail, reject or stack line to an error.
 func (r *report) traced(err error) error {
 	line, _ := strconv.Atoi(string(r.Line))
 	return &client.TracedError{Err: err, File: string(r.File), Line: max(line, 0), Traceback: string(r.Traceback)}

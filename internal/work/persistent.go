@@ -53,6 +53,7 @@ type job struct {
 	lease   *lease
 	offset  int64        // of its line in the stream to the process
 	reports chan *report // checkpoints, and then the outcome
+	stack   *report      // the last stack line; it is final when the child is gone
 }
 
 func newChild(r *runner, p *process, stopConsumers func()) *child {
@@ -161,7 +162,7 @@ func (c *child) dispatch(line *report) error {
 		return nil
 	}
 	ends, _ := line.outcome()
-	if !ends && line.Type != "progress" && line.Type != "checkpoint" && line.Type != "output" {
+	if !ends && line.Type != "progress" && line.Type != "checkpoint" && line.Type != "output" && line.Type != "stack" {
 		return fmt.Errorf("the type %.20q is unknown", line.Type)
 	}
 	c.mu.Lock()
@@ -189,6 +190,8 @@ func (c *child) dispatch(line *report) error {
 		j.lease.Progress(line.Note)
 	case line.Type == "output":
 		c.runner.emit(j.lease, line)
+	case line.Type == "stack":
+		j.stack = line
 	default:
 		j.reports <- line
 	}

@@ -21,30 +21,44 @@ def test_an_attempt_fails_at_its_timeout_and_names_the_place(project, sender):
         def reports():
             while True: leasemq.current_job().progress(); time.sleep(0.01)
 
+        @app.task(name="retries", timeout=1, retries=1)
+        async def chooses_its_delay():
+            try:
+                await asyncio.Event().wait()
+            except asyncio.CancelledError:
+                raise leasemq.Retry(after=0.01)
+
         @app.task(name="quick", timeout="1h")
         def quick(): pass
     """)
-    waits, reports, quick = (sender.send("tasks", {}, tag=name) for name in ("waits", "reports", "quick"))
+    names = "waits", "reports", "retries", "quick"
+    waits, reports, retries, quick = (sender.send("tasks", {}, tag=name) for name in names)
     project.drain()
     assert sender.status(quick).state == "done"
     source = (project.directory / "worker.py").read_text().splitlines()
-    for job, text in ((waits, "asyncio.sleep"), (reports, "while True")):
+    for job, text in ((waits, "asyncio.sleep"), (reports, "while True"), (retries, "asyncio.Event")):
         line = next(i for i, line in enumerate(source, 1) if text in line)
         status = sender.status(job)
         assert (status.state, status.attempt) == ("dead", 2)
         assert status.error == f"the attempt exceeded its timeout of 1s [at worker.py:{line}]"
 
 
-def test_a_task_that_hangs_beyond_its_timeout_is_killed_and_its_stack_is_logged(project, sender, capfd):
-    project.write("""
+@pytest.mark.parametrize("patch", ["", "import gevent.monkey; gevent.monkey.patch_all()"])
+def test_a_task_that_hangs_beyond_its_timeout_is_killed_and_its_stack_is_kept(project, sender, capfd, patch):
+    if patch:
+        pytest.importorskip("gevent")
+    project.write(f"""
+        {patch}
         @app.task(name="hangs", timeout=1, retries=0)
         def hangs():
             time.sleep(1000)
     """)
     sent = sender.send("tasks", {}, tag="hangs")
     project.drain("--kill-after", "2s")
-    assert sender.status(sent).error.startswith("the attempt exceeded its timeout of 1s")
-    assert "in hangs\n    time.sleep(1000)\nTimeoutError" in capfd.readouterr().err
+    with pytest.raises(leasemq.NotDone, match=r"the attempt exceeded its timeout of 1s \[at worker.py:11\]") as dead:
+        sender.wait(sent)
+    assert "in hangs\n    time.sleep(1000)\n" in dead.value.traceback
+    assert "in hangs\n    time.sleep(1000)\n" in capfd.readouterr().err
 
 
 @pytest.mark.parametrize("name", ["waits", "polls"])

@@ -17,6 +17,12 @@ def has_green_threads() -> bool:
     )
 
 
+def current_greenlet() -> object:
+    """Returns the caller's greenlet if threads are greenlets, and otherwise None."""
+    greenlet = sys.modules.get("greenlet")
+    return greenlet.getcurrent() if greenlet and has_green_threads() else None
+
+
 def is_beside_main_hub() -> bool:
     """Reports whether greenlets are in use, and the caller runs on another system thread, such as one of gevent's pool.
 

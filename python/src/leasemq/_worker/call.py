@@ -24,6 +24,7 @@ from typing import Any, Protocol
 from .._app import AroundHook, Subscription
 from .._definition import CannotRun, bind
 from .._errors import Cancelled, Duplicate, Postpone, Reject, Retry
+from .._green import current_greenlet
 from .._job import CopiedLink, Job, Link
 from .._message import to_bytes
 from . import errorplace
@@ -103,13 +104,15 @@ class Attempt(Link):
     def stop(self, cause: str, timeout_text: str = "") -> None:
         """Tells the handler to stop. Any thread may call it.
 
-        A timeout is logged at once, with the handler's stack, because a handler that hangs never gets to report it.
+        A timeout is reported at once, with the handler's stack, because a handler that hangs never gets to do that.
         """
         if timeout_text:
             call = self.call
             error = TimeoutError(timeout_text).with_traceback(errorplace.as_traceback(call.stack() if call else []))
             self.timeout_text = timeout_text
             self._timeout_place = errorplace.describe(error, error, self._user_function())
+            if self._timeout_place and "stack" in self._channel.features:
+                self._channel.write({"type": "stack", "job": self.number} | self._timeout_place)
             context = call.context.copy() if call and call.context is not None else contextvars.Context()
             log = partial(_log_error, logging.ERROR, error, "%s timed out", self._name(), log=_worker_log)
             threading.Thread(target=context.run, args=(log,), daemon=False).start()  # a log handler can be slow
@@ -158,15 +161,14 @@ class Attempt(Link):
         if isinstance(error, CannotRun):
             return self._decline(error)
         outcome: dict[str, object] = {"type": "fail"}
-        if error is None or self.is_stopped_by(error):
-            text = self.timeout_text if self.cause == "timeout" else f"the job was stopped: {self.cause}"
-            return outcome | {"error": text} | self._timeout_place
         level = logging.ERROR
         if isinstance(error, Retry) and not self.is_last:
             level, outcome["delay_ms"] = logging.WARNING, max(error.delay_ms, 1)  # 0 would mean the back-off
             if "fail_delay" not in self._channel.features:
                 warnings.warn("the leasemq binary is too old for the delay of Retry; upgrade it", stacklevel=1)
-        error = reason_of(error)
+        if error is None or self.is_stopped_by(error := reason_of(error)):
+            text = self.timeout_text if self.cause == "timeout" else f"the job was stopped: {self.cause}"
+            return outcome | {"error": text} | self._timeout_place
         _log_error(level, error, "%s failed%s", self._name(), ", and was its last" * self.job.is_last_attempt)
         return outcome | self._describe(error)
 
@@ -238,7 +240,7 @@ class Call:
         self._argument = self.job or [attempt.job for attempt in attempts]
         self._function: Any = self.subscription.function
         self.context: contextvars.Context | None = None  # the variables of the handler, with those of its hooks
-        self._running: int | Awaitable[object] | None = None  # the id of the handler's thread, or its coroutine
+        self._running: object = None  # the id of the handler's thread, or its greenlet, or its coroutine
         for attempt in attempts:
             attempt.call = self
         if len(attempts) > 1:
@@ -269,8 +271,9 @@ class Call:
     def stack(self) -> list[FrameType]:
         """Returns the frames of the running handler, outermost first. Any thread may call it."""
         frames: list[FrameType] = []
-        if isinstance(running := self._running, int):
-            frame = sys._current_frames().get(running)
+        running = self._running
+        frame = sys._current_frames().get(running) if isinstance(running, int) else getattr(running, "gr_frame", None)
+        if frame:
             while frame and frame.f_code is not Call._call_within.__code__:
                 frames.append(frame)
                 frame = frame.f_back
@@ -298,7 +301,7 @@ class Call:
             with hooks[0](self._argument):
                 return self._call_within(hooks[1:], wait)
             return None  # the hook has suppressed an exception
-        self.context, self._running = contextvars.copy_context(), threading.get_ident()
+        self.context, self._running = contextvars.copy_context(), current_greenlet() or threading.get_ident()
         try:
             result = self._function(self._argument)
         except BaseException as error:
