@@ -1,6 +1,8 @@
 """What the workers of tasks do to the filters, schedules and topics that they find."""
 
 import json
+import re
+import runpy
 import subprocess
 import sys
 
@@ -8,6 +10,7 @@ import pytest
 from conftest import PATIENCE, Project
 
 import leasemq
+from leasemq.testing import Broker, inline
 
 
 def rows(broker, command):
@@ -48,6 +51,28 @@ def test_a_schedule_follows_its_task_and_not_that_of_another_program(project, br
     assert schedules(broker) == {"tasks.cleanup": ("moved", True), "tasks.cleanup.b": ("b", False)}
 
 
+def test_two_programs_in_the_same_directory_keep_their_schedules(project, broker):
+    # In containers, many programs have the same directory and the same name for their App.
+    for topic in ("shop", "blog"):
+        project.write(f"""
+            app.task(name="tasks.cleanup", topic="{topic}", cron="0 0 29 2 *")(lambda: None)
+            app.task(name="tasks.update_{topic}", topic="{topic}")(lambda: None)
+        """)
+        project.drain()
+    assert schedules(broker) == {"tasks.cleanup": ("shop", False), "tasks.cleanup.blog": ("blog", False)}
+
+
+def test_a_worker_warns_if_its_task_has_two_schedules(project, broker, capfd):
+    project.write("app.task(name='cleanup', topic='own', cron='0 0 29 2 *')(lambda: None)")
+    broker.run("topic", "create", "own")
+    put = "--topic", "own", "--cron", "0 0 29 2 *", "--tag", "cleanup"
+    broker.run("schedule", "put", "cleanup", *put, "{}")  # as a worker of version 0.5 does
+    broker.run("schedule", "put", "cleanup.own", *put, "--property", "leasemq-program=x", "{}")
+    broker.run("schedule", "put", "by-operator", *put, "{}")
+    project.drain()
+    assert re.findall(r"schedule delete ([\w.-]+)", capfd.readouterr().err) == ["cleanup.own"]
+
+
 def test_a_schedule_that_the_worker_may_not_see_does_not_take_its_name(project, broker):
     project.write("app.task(name='cleanup', topic='own', cron='0 0 29 2 *')(lambda: None)")
     broker.run("topic", "create", "hidden")
@@ -80,3 +105,37 @@ def test_a_worker_sets_unique_for_on_an_existing_topic(project, broker, sender):
 def test_unique_for_has_limits(unique_for):
     with pytest.raises(ValueError, match="unique_for must be"):
         leasemq.App().configure_tasks(unique_for=unique_for)
+
+
+def test_the_tasks_of_a_library_send_through_the_app_that_runs(project, broker):
+    source = """
+        library, unused = leasemq.TaskSet(), leasemq.App()
+
+        @library.task(name="count")
+        def count(n: int = 1):
+            if n:
+                count.send(n - 1)
+
+        @unused.around_send
+        def refuse(sending):
+            raise leasemq.Reject("sent through the wrong App")
+            yield
+
+        app.include(library)
+        unused.include(library)
+    """
+    project.write(source)
+    module = runpy.run_path(project.directory / "worker.py")
+    app, count = module["app"], module["count"]
+    with inline(app) as queue:
+        count.send().wait()
+        assert queue.sent(count) == [{}, {"n": 0}]
+    with Broker(app, timeout=PATIENCE):
+        count.send()
+    with pytest.raises(leasemq.Reject):
+        count.send()
+
+    with leasemq.Sender(broker.addr, timeout=PATIENCE) as sender:
+        sent = sender.send("tasks", {}, tag="count")
+        project.drain()
+        assert sender.status(sent).state == "done"

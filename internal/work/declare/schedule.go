@@ -142,6 +142,9 @@ func (p *placer) findOwn(ctx context.Context, s *Schedule) (own *client.Schedule
 			elsewhere = append(elsewhere, x)
 		case own == nil:
 			own = x
+		default: // a worker of version 0.5 always puts the task's own name
+			p.log.Warn("the task has a second schedule on its topic, so it runs twice", "other", x.Name,
+				"hint", "run leasemq schedule delete "+x.Name)
 		}
 	}
 	for _, x := range elsewhere {

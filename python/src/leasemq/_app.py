@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import ExitStack, asynccontextmanager, contextmanager
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any, ParamSpec, TypeAlias, TypeVar, overload
@@ -89,6 +89,7 @@ class Registry:
         self.around: list[tuple[AroundHook, bool]] = []  # the bool is True for an async hook
         self.tasks: dict[str, Definition] = {}  # including the remote ones
         self.task_settings: dict[str, TaskSettings] = {}  # by topic
+        self.task_sets: set[TaskSet] = set()
         self.program = ""  # in a worker, tells this App from that of another program with the same tasks
 
     def add_task(self, task: Definition) -> None:
@@ -245,7 +246,8 @@ class App(Sender, _TaskDecorators):
     def include(self, tasks: TaskSet, *, topic: str = DEFAULT_TOPIC) -> None:
         """Adds the tasks of a library, also those that it defines later. They then use this App's broker and hooks.
 
-        ``topic`` replaces the default topic for them. If several Apps include one set, its tasks send through the last.
+        ``topic`` replaces the default topic for them. If several Apps include one set, its tasks send through the App
+        that the worker runs or that is under test, and otherwise through the last.
         """
         if not isinstance(tasks, TaskSet):
             raise TypeError(f"include takes a leasemq.TaskSet, not {type(tasks).__name__}")
@@ -253,8 +255,19 @@ class App(Sender, _TaskDecorators):
         if tasks._app and topic != tasks._topic:
             raise ValueError(f"these tasks are already included with the topic {tasks._topic}")
         tasks._app, tasks._topic = self, topic
+        self._registry.task_sets.add(tasks)
         for task in tasks._tasks:
             tasks._add_to(self, task)
+
+    def _claim_task_sets(self) -> ExitStack:
+        """Makes the included tasks send through this App, until the result is closed. Another App may include them."""
+        undo = ExitStack()
+        for tasks in self._registry.task_sets:
+            undo.callback(setattr, tasks, "_app", tasks._app)
+            tasks._app = self
+            for task in tasks._tasks:  # those that were defined while the set belonged to another App
+                tasks._add_to(self, task)
+        return undo
 
     def configure_tasks(
         self,

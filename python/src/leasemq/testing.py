@@ -14,9 +14,11 @@ import sys
 import tempfile
 import time
 from collections.abc import Sequence
+from contextlib import ExitStack
 from pathlib import Path
 
 from . import _binary, _settings
+from ._app import App
 from ._errors import Error
 from ._inline.queue import InlineQueue, inline
 from ._sender.sender import Sender
@@ -37,6 +39,7 @@ class Broker:
     def __init__(self, *senders: Sender, flags: Sequence[str] = (), timeout: float = 60) -> None:
         self._binary = _binary.find_binary()
         self._senders = {sender: sender._given for sender in senders}
+        self._claims = ExitStack()
         self._flags = flags
         self._timeout = timeout
         self._process: subprocess.Popen[bytes] | None = None
@@ -51,9 +54,12 @@ class Broker:
             raise
         for sender in self._senders:
             sender._reconfigure({_settings.ADDR: self.addr, _settings.TLS: "false"})
+            if isinstance(sender, App):
+                self._claims.enter_context(sender._claim_task_sets())
         return self
 
     def __exit__(self, *_: object) -> None:
+        self._claims.close()
         for sender, given in self._senders.items():
             sender._reconfigure(given)
         self.kill()

@@ -12,6 +12,7 @@ import itertools
 import threading
 from collections import deque
 from collections.abc import Coroutine, Iterable
+from contextlib import ExitStack
 from contextvars import ContextVar
 from typing import Any, TypeVar, overload
 
@@ -64,10 +65,13 @@ class InlineQueue:
     def __init__(self, senders: Iterable[Sender], eager: bool, raise_errors: bool) -> None:
         self._senders: dict[Sender, StandIn | None] = dict.fromkeys(senders)
         self._store = _Store([s._registry for s in self._senders if isinstance(s, App)], eager, raise_errors)
+        self._claims = ExitStack()
 
     def __enter__(self) -> InlineQueue:
         for sender in self._senders:
             self._senders[sender], sender._stand_in = sender._stand_in, self._store
+            if isinstance(sender, App):
+                self._claims.enter_context(sender._claim_task_sets())
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -86,6 +90,7 @@ class InlineQueue:
             self._restore()
 
     def _restore(self) -> None:
+        self._claims.close()
         for sender, earlier in self._senders.items():
             sender._stand_in = earlier
 

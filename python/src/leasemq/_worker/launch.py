@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import argparse
 import faulthandler
+import hashlib
 import importlib
 import io
 import json
@@ -130,6 +131,7 @@ def _prepare_child() -> list[str]:
 
 def _load_checked(load: Callable[[], tuple[App, Sequence[str]]], name: str, selection: _Selection) -> App:
     app, topics = load()
+    app._claim_task_sets()
     if not app._registry.subscriptions:
         raise UsageError(f"{name} has no handlers or tasks; import the modules that define them")
     try:
@@ -137,7 +139,9 @@ def _load_checked(load: Callable[[], tuple[App, Sequence[str]]], name: str, sele
             task.load_codec()
     except TypeError as error:
         raise UsageError(str(error)) from None
-    app._registry.program = f"{os.getcwd()} {name}"
+    # In containers, many programs have the same directory and the same name for their App.
+    own_tasks = sorted(task.name for task in app._registry.tasks.values() if not task.remote)
+    app._registry.program = hashlib.sha256(repr((os.getcwd(), name, own_tasks)).encode()).hexdigest()
     selection.topics += topics
     serve.check_green_threads(selection.apply(app._registry))
     return app
