@@ -84,8 +84,12 @@ func CanonicalName(name string) string {
 	}
 	if strings.ContainsFunc(name, func(r rune) bool { return r > unicode.MaxASCII }) {
 		if prepared, err := stringprep.SASLprep.Prepare(name); err == nil {
-			return prepared
+			name = prepared
 		}
+	}
+	// SASLprep can lengthen a name, and SCRAM triples each "," and "=". The result must still fit into a LOGIN request.
+	if len(name) > maxBytes/2 {
+		return ""
 	}
 	return name
 }

@@ -54,6 +54,7 @@ func TestUsersHaveTheirOwnSlotsUnderTheLimitOfTheAddress(t *testing.T) {
 func TestCanonicalName(t *testing.T) {
 	for name, want := range map[string]string{
 		"ada": "ada", "a\u00adda": "ada", "\uff41da": "ada", "ada" + strings.Repeat("\u00ad", 300): "",
+		strings.Repeat("a", 127): strings.Repeat("a", 127), strings.Repeat(",", 500): "", strings.Repeat("\ufdfa", 50): "",
 	} {
 		if got := CanonicalName(name); got != want {
 			t.Errorf("%+q: got %+q, want %+q", name, got, want)
