@@ -24,6 +24,7 @@ type finder struct {
 	refs    []protocol.DelayRef
 	results []protocol.DelayResult
 	existed []bool // the message's original record was found, so the message has existed
+	unread  []bool // a pending record that may be the message's could not be read
 
 	// decide handles refs[i], whose record is at, and sets res. It returns false if that record is no longer pending,
 	// because the message has ended or moved.
@@ -34,6 +35,7 @@ type finder struct {
 func (s *Scheduler) find(ctx context.Context, topic uint32, refs []protocol.DelayRef,
 	decide func(i int, at *located, res *protocol.DelayResult) bool) []protocol.DelayResult {
 	f := finder{s: s, ctx: ctx, topic: topic, refs: refs, results: make([]protocol.DelayResult, len(refs)), existed: make([]bool, len(refs)), decide: decide}
+	f.unread = make([]bool, len(refs))
 	f.run()
 	return f.results
 }
@@ -109,8 +111,12 @@ func (f *finder) searchIndex(open []int) (left []int, moved bool) {
 		k, _ := slices.BinarySearchFunc(open, x.Mark, func(i int, mark uint32) int { return cmp.Compare(f.handle(i).Mark(), mark) })
 		for k < len(open) && f.handle(open[k]).Mark() == x.Mark {
 			i := open[k]
-			at, _ := s.recordAt(x.Position)
+			at, err := s.recordAt(x.Position)
 			switch {
+			case err != nil && x.Position >= s.j.Log().First() && s.isPending(x.Number):
+				f.unread[i] = true
+				k++
+				continue
 			case !at.ok || at.place.ID != codec.MessageID(f.refs[i].MessageID) || !s.isPending(x.Number):
 				k++
 				continue

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/delay"
+	"github.com/leasemq/leasemq/internal/storage/readfault"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -89,11 +90,13 @@ func (s *Scheduler) listKind(
 		fromMs = max(fromMs-s.j.Delay.AheadMs(), 0)
 	}
 	var batch []delay.Entry
+	var failed error
 	addRows := func() {
 		keep := s.deliverable(batch)
 		for i := range batch {
-			if keep[i] && len(rows) < limit {
-				if row, ok := s.readRow(kind, &batch[i]); ok {
+			if keep[i] && len(rows) < limit && failed == nil {
+				row, ok, err := s.readRow(kind, &batch[i])
+				if failed = err; ok {
 					rows = append(rows, listedRow{row, uint64(kind)<<placeKindBit | batch[i].Number})
 				}
 			}
@@ -107,10 +110,10 @@ func (s *Scheduler) listKind(
 		if len(batch) >= min(listBatch, limit) {
 			addRows()
 		}
-		return len(rows) < limit && ctx.Err() == nil
+		return len(rows) < limit && failed == nil && ctx.Err() == nil
 	})
 	addRows()
-	return rows, err
+	return rows, cmp.Or(failed, err)
 }
 
 // deliverable reports for each entry whether its message is still pending in a topic that was not deleted or purged.
@@ -125,16 +128,20 @@ func (s *Scheduler) deliverable(entries []delay.Entry) []bool {
 	return keep
 }
 
-// readRow reads the list row for x from the log. ok is false if the record cannot be read.
-func (s *Scheduler) readRow(kind delay.Kind, x *delay.Entry) (row protocol.DelayedRow, ok bool) {
-	at, _ := s.recordAt(x.Position)
+// readRow reads the list row for x from the log. ok is false if the record is deleted or damaged. An error means that
+// the read may work later.
+func (s *Scheduler) readRow(kind delay.Kind, x *delay.Entry) (row protocol.DelayedRow, ok bool, err error) {
+	at, err := s.recordAt(x.Position)
+	if readfault.IsFailure(err) && !readfault.IsDamage(err) {
+		return row, false, err
+	}
 	if !at.ok || at.place.Number != x.Number {
-		return row, false
+		return row, false, nil
 	}
 	p := &at.place
 	key, _ := s.readKeys(&at)
 	return protocol.DelayedRow{
 		Handle: uint64(p.Handle()), MessageID: p.ID, Calendar: kind == delay.Calendar, DueMs: uint64(s.toWallMs(p.Kind, p.DueMs)),
 		BornMs: uint64(s.j.Delay.ShownMs(at.bornMs)), Queue: p.Queue, Bytes: at.size, Key: string(key),
-	}, true
+	}, true, nil
 }

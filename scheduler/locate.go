@@ -22,27 +22,27 @@ func (s *Scheduler) originalRecord(id codec.MessageID) (at located, readable boo
 	if position < s.j.Log().First() {
 		return at, false
 	}
-	at, readable = s.recordAt(position)
+	at, err := s.recordAt(position)
 	at.ok = at.ok && at.place.ID == id
-	return at, readable
+	return at, err == nil
 }
 
 // recordAt reads the start of the record at position. at.ok is set if it looks like a DELAYED record, which is no proof
-// for a position that a client supplied (see confirmInIndex). readable is false if the read fails.
-func (s *Scheduler) recordAt(position uint64) (at located, readable bool) {
+// for a position that a client supplied (see confirmInIndex).
+func (s *Scheduler) recordAt(position uint64) (at located, err error) {
 	l := s.j.Log()
 	var raw [codec.HeaderBytes + codec.DelayedAssignedBytes]byte
 	if position%codec.Align != 0 || position+uint64(len(raw)) > l.Appended() {
-		return at, true
+		return at, nil
 	}
 	if err := l.ReadAt(raw[:], position); err != nil {
-		return at, false
+		return at, err
 	}
 	h := codec.ParseHeader(raw[:])
 	at.place = codec.ParseDelayedPlace(raw[codec.HeaderBytes:])
 	at.ok = h.Type == codec.TypeDelayed && h.Position == position && delay.Kind(at.place.Kind) < delay.Kinds
 	at.position, at.size, at.bornMs = position, h.Length, h.Born()
-	return at, true
+	return at, nil
 }
 
 // readKeys reads the key and the unique key of a message, without its body. It cannot verify the record's checksum, so

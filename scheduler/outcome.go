@@ -19,8 +19,8 @@ import (
 // maxFiresPerSecond limits the FIRE records that are read in a search for the messages of one second.
 const maxFiresPerSecond = 8192
 
-// reportEnded sets the results of the refs in open, whose messages are not pending. Their handles must be sorted, and
-// have the same kind and second.
+// reportEnded sets the results of the refs in open, whose messages were not found pending. Their handles must be sorted,
+// and have the same kind and second.
 func (f *finder) reportEnded(open []int) {
 	if len(open) == 0 {
 		return
@@ -28,7 +28,9 @@ func (f *finder) reportEnded(open []int) {
 	open, complete := f.searchFires(open)
 	for _, i := range open {
 		f.results[i].Status = protocol.HandleNotFound
-		if f.existed[i] && complete {
+		if f.unread[i] {
+			f.results[i].Status = protocol.Unreadable
+		} else if f.existed[i] && complete {
 			f.results[i].Status = protocol.NotPending
 		}
 	}

@@ -3,8 +3,10 @@ package scheduler
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
@@ -35,7 +37,7 @@ func (s *Scheduler) Read(ctx context.Context, topic uint32, ref protocol.DelayRe
 	case record != nil || err != nil:
 		return record, err
 	case results[0].Status == protocol.Unreadable:
-		return nil, errors.New("the index of delayed messages is incomplete")
+		return nil, fmt.Errorf("%w: its record or the index of delayed messages is unavailable", stored.ErrLater)
 	}
 	return nil, ctx.Err()
 }

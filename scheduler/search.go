@@ -240,8 +240,8 @@ func (sc search) eachOpen(do func(q *Query, born uint64)) {
 
 // candidateAt reads a record whose id has the mark of open queries. If that fails, their messages may still exist.
 func (sc search) candidateAt(position uint64, mark uint32) located {
-	at, readable := sc.s.recordAt(position)
-	if !readable && position >= sc.s.j.Log().First() {
+	at, err := sc.s.recordAt(position)
+	if err != nil && position >= sc.s.j.Log().First() {
 		for _, q := range sc.open[mark] {
 			q.skipped = fmt.Errorf("the delayed message at position %d cannot be read", position)
 		}

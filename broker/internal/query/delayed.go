@@ -7,6 +7,8 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/storage/readfault"
+	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/scheduler"
@@ -32,6 +34,9 @@ func (qs *Queries) pageOfDelayed(o *request.Request, r *protocol.ListDelayedRequ
 	most := int(min(uint64(r.Max), pending)) // stop the scan once all are found
 	o.Lookup(&qs.PeekWorkers, func() (protocol.Body, error) {
 		rows, next, err := qs.Delays.ListMatching(qs.Ctx, id, match, from, most)
+		if readfault.IsFailure(err) {
+			return nil, node.UnreadableNow(err)
+		}
 		a := &protocol.ListDelayedAnswer{Pending: pending, Rows: rows}
 		if paged && uint64(len(rows)) < pending {
 			a.Next = next
@@ -49,7 +54,7 @@ func (qs *Queries) peekDelayed(o *request.Request, r *protocol.PeekDelayedReques
 	topic, ref := qs.State.Topics.At(slot).ID, protocol.DelayRef{Handle: r.Handle, MessageID: r.MessageID}
 	read := func() (protocol.Body, error) {
 		record, err := qs.Delays.Read(qs.Ctx, topic, ref)
-		if errors.Is(err, mmaplog.ErrRestorePending) {
+		if errors.Is(err, mmaplog.ErrRestorePending) || errors.Is(err, stored.ErrLater) {
 			return nil, node.UnreadableNow(err)
 		} else if err != nil {
 			return nil, err
