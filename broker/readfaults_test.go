@@ -243,7 +243,7 @@ func (c *conn) findOutcome(r *protocol.FindMessageRequest) string {
 func (c *conn) deadOutcome(bodies bool) string {
 	var a protocol.ListDeadAnswer
 	return c.outcome(protocol.OpListDead, &protocol.ListDeadRequest{Group: "g", Max: 3, Bodies: bodies}, &a, func() bool {
-		return len(a.Rows) == 3 && a.Rows[1].Key == "key"
+		return len(a.Rows) == 3 && a.Rows[1].Key == "key" && bodies == (len(a.Rows[1].Record) > 0)
 	})
 }
 

@@ -41,7 +41,7 @@ type DeadLetter struct {
 	Error      string // at most 255 bytes; may be empty
 	ConsumerID string
 
-	Message *StoredMessage // nil unless DeadQuery.Messages is set
+	Message *StoredMessage // nil unless DeadQuery.Messages is set; its Err is set if the stored message is damaged
 }
 
 // DeadQuery selects the dead letters of a group that match all nonzero fields. The zero value selects all.

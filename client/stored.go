@@ -1,6 +1,7 @@
 package client
 
 import (
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -51,6 +52,8 @@ func (m *StoredMessage) read(op protocol.Opcode, topic string, record []byte) {
 	h, assigned, payload, err := codec.ReadRecord(record)
 	var v codec.View
 	switch {
+	case len(record) == 0:
+		err = errors.New("the stored message is damaged")
 	case err != nil:
 	case h.Type != codec.TypeMessage && h.Type != codec.TypeCopy:
 		err = fmt.Errorf("a record of type %d, not a message", h.Type)

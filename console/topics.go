@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math"
 	"net/url"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/admin/jobsearch"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -114,37 +116,46 @@ func stored(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 		return nil, client.ErrTopicNotFound
 	}
 	queues := int(topics[i].Queues)
-	rows := []storedRow{}
+	var peeked peekedRows
 	for queue := range min(queues, maxLookedQueues) {
-		ends, err := broker.Peek(ctx, topics[i].Name, queue, 0, 1)
+		ends, err := broker.Peek(ctx, topics[i].Name, queue, math.MaxUint64, 1)
 		if err != nil {
 			return nil, err
 		}
-		if rows, err = appendPeeked(ctx, broker, topics[i].Name, queue, ends.End-min(ends.End, shownOfQueue), rows); err != nil {
+		if err := peeked.add(ctx, broker, topics[i].Name, queue, ends.End-min(ends.End, shownOfQueue)); err != nil {
 			return nil, err
 		}
 	}
-	rows, searched, err := addKeyMatches(ctx, broker, q, rows)
+	rows, searched, err := addKeyMatches(ctx, broker, q, append([]storedRow{}, peeked.rows...))
 	if err != nil {
 		return nil, err
 	}
 	slices.SortStableFunc(rows, func(a, b storedRow) int { return b.Sent.Compare(a.Sent) })
 	chosen, err := choose(rows, q)
 	return map[string]any{
-		"list": chosen, "queues": queues, "looked": min(queues, maxLookedQueues), "searched": searched,
+		"list": chosen, "queues": queues, "looked": min(queues, maxLookedQueues), "searched": searched, "unreadable": peeked.unreadable,
 	}, err
 }
 
-// appendPeeked appends up to shownOfQueue messages of a queue to rows, starting at offset.
-func appendPeeked(ctx context.Context, broker *client.Client, topic string, queue int, offset uint64, rows []storedRow) ([]storedRow, error) {
-	some, err := broker.Peek(ctx, topic, queue, offset, shownOfQueue)
+// peekedRows collects messages of several queues, and counts those that are damaged.
+type peekedRows struct {
+	rows       []storedRow
+	unreadable count
+}
+
+// add adds up to shownOfQueue messages of a queue, starting at offset.
+func (p *peekedRows) add(ctx context.Context, broker *client.Client, topic string, queue int, offset uint64) error {
+	some, unreadable, err := jobsearch.PeekReadable(ctx, func(ctx context.Context, offset uint64, size int) (*client.Peeked, error) {
+		return broker.Peek(ctx, topic, queue, offset, size)
+	}, offset, shownOfQueue)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	for _, m := range some.Messages {
-		rows = append(rows, storedRowOf(topic, queue, m))
+		p.rows = append(p.rows, storedRowOf(topic, queue, m))
 	}
-	return rows, nil
+	p.unreadable += count(unreadable)
+	return nil
 }
 
 func storedRowOf(topic string, queue int, m *client.StoredMessage) storedRow {
@@ -167,7 +178,7 @@ func ready(ctx context.Context, broker *client.Client, group string, q url.Value
 		n[backlog[i].Topic] = count(backlog[i].Ready)
 	}
 	topic, topics := choices(n, q.Get("topic"))
-	rows, queues, waiting := []storedRow{}, 0, count(0)
+	peeked, queues, waiting := peekedRows{}, 0, count(0)
 	var keys []backlogRow
 	if topic != "" {
 		info, err := broker.ShowGroup(ctx, group)
@@ -187,11 +198,12 @@ func ready(ctx context.Context, broker *client.Client, group string, q url.Value
 			if queues++; queues > maxLookedQueues {
 				continue
 			}
-			if rows, err = appendPeeked(ctx, broker, topic, int(c.Queue), c.Next, rows); err != nil {
+			if err := peeked.add(ctx, broker, topic, int(c.Queue), c.Next); err != nil {
 				return nil, err
 			}
 		}
 	}
+	rows := peeked.rows
 	slices.SortStableFunc(rows, func(a, b storedRow) int { return cmp.Or(a.rank()-b.rank(), a.Sent.Compare(b.Sent)) })
 	rows, err = waitingOf(ctx, broker, group, rows[:min(len(rows), pageRows)])
 	if err != nil {
@@ -200,6 +212,7 @@ func ready(ctx context.Context, broker *client.Client, group string, q url.Value
 	chosen, err := choose(rows, q)
 	return map[string]any{
 		"topic": topic, "topics": topics, "ready": n[topic], "later": waiting, "list": chosen, "keys": keys,
+		"unreadable": peeked.unreadable,
 	}, err
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/admin/jobsearch"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -83,12 +84,16 @@ func (a *app) runPeek(unlimited context.Context, c *client.Client, f *peekFlags)
 	}
 	var messages []*client.StoredMessage
 	var there uint64 // messages at or after the offset
+	var unreadable uint64
 	var last *client.Peeked
 	for i := range queues {
-		seen, err := c.Peek(ctx, f.topic, queue+i, f.offset, f.max)
+		seen, damaged, err := jobsearch.PeekReadable(ctx, func(ctx context.Context, offset uint64, size int) (*client.Peeked, error) {
+			return c.Peek(ctx, f.topic, queue+i, offset, size)
+		}, f.offset, f.max)
 		if err != nil {
 			return err
 		}
+		unreadable += damaged
 		if first := max(seen.Begin, f.offset); first < seen.End {
 			there += seen.End - first
 		}
@@ -97,6 +102,9 @@ func (a *app) runPeek(unlimited context.Context, c *client.Client, f *peekFlags)
 	}
 	if err := a.printPeeked(messages, queues > 1); err != nil {
 		return err
+	}
+	if unreadable > 0 {
+		return fmt.Errorf("%s could not be read; check the broker's disk", counted(unreadable, "message"))
 	}
 	switch left := there - min(there, uint64(len(messages))); {
 	case queues > 1 && left > 0:

@@ -1,10 +1,14 @@
 package main
 
 import (
+	"bytes"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/leasemq/leasemq/mmaplog"
 )
 
 // Without --queue messages are seen wherever they lie, and those that are left out are counted.
@@ -37,6 +41,35 @@ func TestPeekSeesAllQueues(t *testing.T) {
 		later := at(t, b, "", "peek", "--topic", "t", "--offset", "4")
 		if n := strings.Count(later.stdout, "\n"); n != 2 || !strings.Contains(later.stderr, "2 messages") {
 			t.Errorf("from offset 4 on: %q, %s", later.stdout, later.stderr)
+		}
+	})
+}
+
+// damageText flips a bit of a text in the first log segment of a broker, while it is stopped.
+func (b *simulatedBroker) damageText(text string) {
+	b.stop()
+	defer b.start()
+	path := mmaplog.SegmentPath(b.Dir, 0)
+	data, err := os.ReadFile(path)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	data[bytes.Index(data, []byte(text))] ^= 1
+	if err := os.WriteFile(path, data, 0o600); err != nil {
+		b.t.Fatal(err)
+	}
+}
+
+func TestPeekPrintsTheMessagesAroundADamagedOne(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "", "topic", "create", "t", "--queues", "1")
+		at(t, b, "first\nsecond\nthird\n", "send", "--topic", "t", "--file", "-")
+		b.damageText("second")
+		var stdout, stderr strings.Builder
+		code := run(t.Context(), t, []string{"peek", "--topic", "t", "--addr", b.Addr}, nil, &stdout, &stderr)
+		if code != 1 || stdout.String() != "0\tfirst\n2\tthird\n" || !strings.Contains(stderr.String(), "1 message could not be read") {
+			t.Errorf("exit code %d, output %q, error %q", code, &stdout, &stderr)
 		}
 	})
 }

@@ -3,7 +3,7 @@ import { createGroupButton, createTopicButton, sendButton } from "./forms.js";
 import { payloadColumn } from "./payload.js";
 import { address } from "./place.js";
 import { gapsOf } from "./search.js";
-import { ago, count, el, messageLink, more, note, number, table } from "./show.js";
+import { ago, count, el, messageLink, messages, more, note, number, table } from "./show.js";
 
 export async function topics(query) {
   if (query.topic) return stored(query);
@@ -32,7 +32,7 @@ export async function topics(query) {
 }
 
 async function stored(query) {
-  const { list, queues, looked, searched } = await ask("stored", query);
+  const { list, queues, looked, searched, unreadable } = await ask("stored", query);
   const listed = searched ? "The whole topic is searched for the key"
     : `Up to 10 of each ${looked < queues ? `of the first ${looked} queues` : "queue"}`;
   const noMatch = searched?.gaps.length === 0 ? "no message matches" : noListedMatch;
@@ -40,10 +40,14 @@ async function stored(query) {
     once: !!searched, title: `${searched ? "Messages" : "Newest messages"} of ${query.topic}`,
     actions: query.topic.startsWith("%") ? [] : [sendButton(query.topic), createGroupButton(query.topic)],
     top: [el("p", {}, el("a", { href: address("topics") }, "← all topics")),
-      note(`${listed}, including done messages. Viewing does not consume them.`), searched ? gapsOf(searched, query) : ""],
+      note(`${listed}, including done messages. Viewing does not consume them.`, leftOut(unreadable)),
+      searched ? gapsOf(searched, query) : ""],
     filter: list, content: [storedMessages(list.rows, query.q ? noMatch : "the topic has no messages"), more(list)],
   };
 }
+
+// leftOut is the sentence about the damaged messages that a list lacks.
+export const leftOut = (n) => (n === "0" ? "" : ` The list leaves out ${messages(n)} that could not be read.`);
 
 export const noListedMatch = "None of the listed messages matches. To search all messages by ID or key, use the field in the header.";
 

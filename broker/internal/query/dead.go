@@ -1,6 +1,7 @@
 package query
 
 import (
+	"errors"
 	"iter"
 	"slices"
 
@@ -8,6 +9,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/history"
+	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -65,16 +67,18 @@ func (qs *Queries) listedSubscriptions(o *request.Request, r *protocol.ListDeadR
 
 // pageReader reads the rows of one page of LIST_DEAD or LIST_OPEN from the log. It is used without the lock.
 type pageReader struct {
-	describe func(*node.MessageRow) (protocol.DeadLetter, bool, error)
-	user     *access.User
-	withTags bool // the client has FeatureListedTags
-	maxRows  int
-	bytes    int // of the records that were read
+	describe    func(*node.MessageRow) (protocol.DeadLetter, bool, error)
+	withoutBody func(*node.MessageRow) (protocol.DeadLetter, bool, error)
+	user        *access.User
+	withTags    bool // the client has FeatureListedTags
+	maxRows     int
+	bytes       int // of the records that were read
 }
 
 func (qs *Queries) pageReader(o *request.Request, r *protocol.ListDeadRequest) *pageReader {
 	return &pageReader{
-		describe: qs.Describer(r.Bodies), user: o.User, withTags: o.Features&protocol.FeatureListedTags != 0, maxRows: int(r.Max),
+		describe: qs.Describer(r.Bodies), withoutBody: qs.Describer(false),
+		user: o.User, withTags: o.Features&protocol.FeatureListedTags != 0, maxRows: int(r.Max),
 	}
 }
 
@@ -88,7 +92,11 @@ func (p *pageReader) appendTag(tags []string, x *node.MessageRow) []string {
 
 // read returns the details of a message, without those that the user may not see. ok is false if it is gone.
 func (p *pageReader) read(x *node.MessageRow) (letter protocol.DeadLetter, ok bool, err error) {
-	if letter, ok, err = p.describe(x); err != nil {
+	letter, ok, err = p.describe(x)
+	if errors.Is(err, stored.ErrLost) { // it must not hide the other messages of its page
+		letter, ok, err = p.withoutBody(x)
+	}
+	if err != nil {
 		err = node.Unreadable(x.Name, err)
 	}
 	if !request.MaySee(p.user, protocol.NamesOfTopics, x.Topic) {

@@ -4,6 +4,7 @@ package jobsearch
 import (
 	"context"
 	"errors"
+	"math"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/protocol"
@@ -49,4 +50,20 @@ func Scan(
 		}
 	}
 	return unreadable, nil
+}
+
+// PeekReadable is peek, but leaves out damaged messages instead of failing, and returns their number.
+func PeekReadable(ctx context.Context, peek Peek, offset uint64, size int) (page *client.Peeked, unreadable uint64, err error) {
+	page, err = peek(ctx, offset, size)
+	if e, ok := errors.AsType[*client.StatusError](err); !ok || e.Status != protocol.Unreadable || e.Reason == protocol.ReasonTemporary {
+		return page, 0, err
+	}
+	if page, err = peek(ctx, math.MaxUint64, 1); err != nil { // only the bounds of the queue
+		return nil, 0, err
+	}
+	unreadable, err = Scan(ctx, peek, max(offset, page.Begin), page.End, func(m *client.StoredMessage) bool {
+		page.Messages = append(page.Messages, m)
+		return len(page.Messages) < size
+	})
+	return page, unreadable, err
 }
