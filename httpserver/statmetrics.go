@@ -44,6 +44,8 @@ var statMetrics = []statMetric{
 		help: "Messages that pops skipped because their stored data is damaged."},
 	{stat: "reads_postponed", metric: "leasemq_reads_postponed_total",
 		help: "Reads of stored messages that failed without proving a loss, and that must be tried again."},
+	{stat: "read_oldest_ms", metric: "leasemq_read_oldest_seconds", per: msPerSecond,
+		help: "Time for which the oldest pending read of a stored message has been waiting for the disk."},
 	{stat: "lease_clock_stopped_ms", metric: "leasemq_lease_clock_stopped_seconds_total", per: msPerSecond,
 		help: "Time in which no lease or session could expire, because commits were slow or the process was paused."},
 	redelivered("expired"), redelivered("session_lost"), redelivered("failed"), redelivered("postponed"),

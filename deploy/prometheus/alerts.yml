@@ -280,11 +280,11 @@ groups:
           command: leasemq stats
           runbook: docs/reference/storage-rules.md#the-system-clock
       - alert: LeasemqReadsFail
-        expr: increase(leasemq_reads_postponed_total[2m]) > 0
+        expr: increase(leasemq_reads_postponed_total[2m]) > 0 or leasemq_read_oldest_seconds > 10
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: Some messages cannot be read on {{ $labels.instance }}, and their jobs wait. Its log names them and the cause.
+          summary: Some messages cannot be read on {{ $labels.instance }}, and their jobs wait. Its log has the cause.
           command: leasemq stats
           runbook: docs/storage.md#when-reads-fail
       - alert: LeasemqMessagesLost

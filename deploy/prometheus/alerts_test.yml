@@ -672,7 +672,22 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: bad}
             exp_annotations:
-              summary: Some messages cannot be read on bad, and their jobs wait. Its log names them and the cause.
+              summary: Some messages cannot be read on bad, and their jobs wait. Its log has the cause.
+              command: leasemq stats
+              runbook: docs/storage.md#when-reads-fail
+
+  - name: LeasemqReadsFail for a hanging read
+    interval: 30s
+    input_series:
+      - {series: 'leasemq_read_oldest_seconds{instance="bad"}', values: 0x2 30+30x30}
+      - {series: 'leasemq_read_oldest_seconds{instance="ok"}', values: 1x32}
+    alert_rule_test:
+      - alertname: LeasemqReadsFail
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: bad}
+            exp_annotations:
+              summary: Some messages cannot be read on bad, and their jobs wait. Its log has the cause.
               command: leasemq stats
               runbook: docs/storage.md#when-reads-fail
 

@@ -116,7 +116,7 @@ func (c *conn) Defer(o *request.Request, job request.Job) {
 			l.frameReady(gatedAnswer{Call: call, gate: gate, conn: c, frame: frame})
 		})
 	}
-	job.Workers.Add(c, func() {
+	job.Workers.AddInLane(job.Lane, c, func() {
 		if job.Prepare == nil || c.Gone() || job.Prepare(func() { job.Workers.Add(c, answer) }) {
 			answer()
 		}

@@ -33,8 +33,10 @@ func (rd *Reader) FindMessageThen(o *request.Request, r *protocol.FindMessageReq
 		}
 	}
 	l := &Lookup{ID: id, Client: o.Client, Found: hint}
+	_, position := id.Birth()
 	o.Client.Defer(o, request.Job{
 		Workers: &rd.FindWorkers,
+		Lane:    1 + uint32(position/rd.Journal.SegmentBytes()),
 		Prepare: func(resume func()) bool { return rd.Locate(l, resume) },
 		Answer: func() (protocol.Body, error) {
 			if l.Err != nil {

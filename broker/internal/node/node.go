@@ -92,6 +92,7 @@ type Reader struct {
 	// ScanWorkers serve only scans.
 	ScanWorkers request.Workers
 	scans       scanQueue
+	ages        ageReads
 	// ClusterWorkers wait for changes of the cluster. They run only if Options.ChangeCluster is set.
 	ClusterWorkers request.Workers
 
@@ -119,6 +120,7 @@ type Node struct {
 	Reindexed   bool                      // Open has rebuilt the queue index
 
 	indexReads diskwatch.Watch
+	watching   sync.WaitGroup // see watchReads
 
 	indexWasAbsent bool // as after a restore, or after a copy from another node
 	// TailMayBeLost says that the log may lack records that clients have seen: the machine crashed, a backup was

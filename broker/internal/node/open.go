@@ -63,6 +63,8 @@ func (nd *Node) Open(front Front) error {
 	nd.PeekWorkers.Start(1)
 	nd.FindWorkers.Start(1)
 	nd.ScanWorkers.Start(1)
+	nd.ages.start()
+	nd.watching.Go(nd.watchReads)
 	if nd.Options.ChangeCluster != nil {
 		nd.ClusterWorkers.Start(2) // the second one refuses a change while the first one waits
 	}
@@ -375,6 +377,8 @@ func (nd *Node) stopReaders() {
 	if nd.follower != nil {
 		nd.follower.stopFollowing()
 	}
+	nd.watching.Wait()
+	nd.ages.workers.Stop()
 	nd.PeekWorkers.Stop()
 	nd.FindWorkers.Stop()
 	nd.ScanWorkers.Stop()

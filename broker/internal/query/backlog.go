@@ -90,7 +90,7 @@ func (qs *Queries) findOldest(page *backlogPage) {
 	nowMs := qs.DelayNowMs()
 	for i := range page.first {
 		m := &page.first[i]
-		if ms, ok := qs.ReadVisibleMs(m); ok {
+		if ms, ok := qs.ReadVisibleMsBriefly(*m); ok {
 			row := &page.answer.Rows[m.Row]
 			row.OldestMs = max(row.OldestMs, uint64(max(nowMs-ms, 1)))
 		}

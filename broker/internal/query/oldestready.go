@@ -55,7 +55,7 @@ func (qs *Queries) waitedFor(list *oldestWaiting) time.Duration {
 	var longestMs int64
 	nowMs := qs.DelayNowMs()
 	if list.first.Entry.Written() {
-		if ms, ok := qs.ReadVisibleMs(&list.first); ok {
+		if ms, ok := qs.ReadVisibleMsBriefly(list.first); ok {
 			longestMs = max(nowMs-ms, 0)
 		}
 	}
@@ -74,7 +74,7 @@ func (qs *Queries) waitedFor(list *oldestWaiting) time.Duration {
 				continue
 			}
 			reads++
-			if ms, ok = qs.ReadVisibleMs(m); !ok {
+			if ms, ok = qs.ReadVisibleMsBriefly(*m); !ok {
 				continue
 			}
 			known.ms[m.MessageName] = ms

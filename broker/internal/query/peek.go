@@ -26,10 +26,11 @@ func (qs *Queries) peek(o *request.Request, r *protocol.PeekRequest) {
 	begin := qs.State.Topics.Queue(qs.State.Topics.QueuesOf(slot)[r.Queue]).Begin
 	maxBytes, offset := o.Client.MaxAnswerBytes(), max(r.Offset, begin)
 	mayBeCopy := r.Max == 1 && r.Offset < begin
-	if offset >= visible && !mayBeCopy {
-		maxBytes = 0 // consumers use such a PEEK to check that the topic exists
+	if offset >= visible && !mayBeCopy { // senders and consumers use this to check that a topic exists, which must not wait for the disk
+		o.Reply(&protocol.PeekAnswer{Begin: begin, End: max(begin, visible)})
+		return
 	}
-	o.Client.Defer(o, request.Job{Workers: &qs.PeekWorkers, Bytes: maxBytes, Answer: func() (protocol.Body, error) {
+	o.Client.Defer(o, request.Job{Workers: &qs.PeekWorkers, Lane: topicID, Bytes: maxBytes, Answer: func() (protocol.Body, error) {
 		if mayBeCopy { // an old job that retention has kept lies below the beginning of its queue
 			if entry, copied := qs.CopyOf(topicID, r.Queue, r.Offset); copied {
 				var a protocol.PeekAnswer

@@ -93,6 +93,7 @@ func (qs *Queries) stateStats() []protocol.Stat {
 	add("messages_noted", uint64(qs.State.Leases.Notes()))
 	add("messages_unreadable", s.Unreadable.Load())
 	add("reads_postponed", qs.Messages.Postponed())
+	add("read_oldest_ms", uint64(qs.OldestRead().Milliseconds()))
 	add("index_holes", s.IndexHoles.Load())
 	add("heartbeats", s.Heartbeats.Load())
 	add("heartbeats_near_timeout", qs.State.Sessions.Beats().NearTimeout)

@@ -44,6 +44,8 @@ type Login interface {
 // Job is the part of a request that may wait for the disk.
 type Job struct {
 	Workers *Workers
+	// Lane is as for Workers.AddInLane.
+	Lane uint32
 	// Bytes is the expected size of a large answer. It counts as unread output from the start.
 	Bytes int
 	// Unlimited exempts the job from protocol.MaxLookups, and runs it even if the client has disconnected.

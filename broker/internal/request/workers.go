@@ -12,6 +12,8 @@ type Workers struct {
 	more    sync.Cond
 	queue   []task
 	lanes   map[uint32]*lane
+	size    int // how many workers there should be
+	running int
 	Stopped bool
 	done    sync.WaitGroup
 	pending atomic.Int64
@@ -36,12 +38,20 @@ type lane struct {
 // Start starts n workers. A worker that panics disconnects the client of its task, and goes on.
 func (w *Workers) Start(n int) {
 	w.more.L, w.lanes = &w.mu, map[uint32]*lane{}
-	for range n {
-		w.done.Go(w.run)
-	}
+	w.Resize(n)
 }
 
-// Add queues do as work for a request of c.
+// Resize changes the number of workers. Surplus workers end after their current tasks.
+func (w *Workers) Resize(n int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for w.size = n; w.running < n && !w.Stopped; w.running++ {
+		w.done.Go(w.run)
+	}
+	w.more.Broadcast()
+}
+
+// Add queues do as work for a request of c. If c is nil, a panic of do is not recovered.
 func (w *Workers) Add(c Client, do func()) { w.AddInLane(0, c, do) }
 
 // AddInLane is Add for work that may be slow or hang together with all other work of its lane, such as the reads of one
@@ -82,10 +92,12 @@ func (w *Workers) leaveLane(id uint32) {
 func (w *Workers) run() {
 	for {
 		w.mu.Lock()
-		for len(w.queue) == 0 && !w.Stopped {
+		for len(w.queue) == 0 && !w.Stopped && w.running <= w.size {
 			w.more.Wait()
 		}
-		if w.Stopped {
+		if w.Stopped || w.running > w.size {
+			w.running--
+			w.more.Signal() // another worker takes the task for which this one may have been woken
 			w.mu.Unlock()
 			return
 		}
@@ -101,6 +113,9 @@ func (w *Workers) run() {
 
 func (w *Workers) do(t task) {
 	defer func() {
+		if t.client == nil {
+			return
+		}
 		if r := recover(); r != nil {
 			t.client.Abort(r)
 		}
