@@ -2,9 +2,8 @@ package replica
 
 import (
 	"context"
-	"regexp"
 	"slices"
-	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -26,7 +25,9 @@ type rankedLoad struct {
 	askedAt time.Time // when the pop that got the newest job was sent
 	high    int       // high jobs since the last other one
 	failed  int       // failed requests that may still take a high job unnoticed, because they can arrive late
-	logRead int       // how much of the cluster's log countUnreadable has read
+	logRead int       // how much of the cluster's log noteFailedReads has read
+	// readsFailUntil is the time until which high jobs may be waiting because a pop could not read them.
+	readsFailUntil time.Time
 }
 
 func (c *cluster) startRankedLoad() *rankedLoad {
@@ -79,10 +80,11 @@ func (l *rankedLoad) check(d *client.Delivery, askedAt time.Time) {
 	if apart := time.Since(l.askedAt); apart < spacing {
 		l.c.t.Errorf("%v started at most %v after the previous job, at a rate of %d per second", d, apart, ratedStarts)
 	}
+	if l.noteFailedReads(); l.askedAt.Before(l.readsFailUntil) {
+		l.high = 9
+	}
 	l.askedAt = askedAt
-	switch ranOut := l.countUnreadable(); {
-	case ranOut:
-		l.stop()
+	switch {
 	case d.Queue != int(d.Priority()):
 		l.c.t.Errorf("%v has the priority %s", d, d.Priority())
 	case d.Priority() == client.PriorityHigh:
@@ -96,18 +98,14 @@ func (l *rankedLoad) check(d *client.Delivery, askedAt time.Time) {
 	}
 }
 
-// unreadableHigh matches the report of a high job that a pop has taken, but that the leader's disk could not read.
-var unreadableHigh = regexp.MustCompile(`is delivered later" node=\w+ topic=` + rankedTopic + ` queue=1 offset=(\d+)`)
-
-// countUnreadable counts those jobs like delivered ones, and reports whether they have used up the high jobs.
-func (l *rankedLoad) countUnreadable() (ranOut bool) {
+// noteFailedReads looks for new reports of jobs that a pop has taken, but that the leader's disk could not read. One
+// report stands for the next 10 seconds, and such a job returns after 5 more.
+func (l *rankedLoad) noteFailedReads() {
 	text := l.c.logged()
-	for _, match := range unreadableHigh.FindAllStringSubmatch(text[l.logRead:], -1) {
-		offset, _ := strconv.Atoi(match[1])
-		l.high, ranOut = l.high+1, ranOut || offset > rankedHigh-20
+	if strings.Contains(text[l.logRead:], "a message cannot be read now") {
+		l.readsFailUntil = time.Now().Add(15 * time.Second)
 	}
 	l.logRead = len(text)
-	return ranOut
 }
 
 func (l *rankedLoad) finish() {
