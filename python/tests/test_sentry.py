@@ -79,11 +79,13 @@ def test_timeouts_and_unknown_tasks_are_reported_once_with_log_capture(project, 
     """
     setup = SETUP.format(integrations="[LoggingIntegration(event_level=logging.ERROR)]")
     project.write(setup + RECIPE + textwrap.dedent(tasks))
-    for name in ("waits", "polls", "unknown", "logs"):
-        sender.send("tasks", {}, tag=name)
+    ids = [sender.send("tasks", {}, tag=name).id for name in ("waits", "polls", "unknown", "unknown", "logs")]
+    events = [json.loads(line) for line in project.drain()]
     reported = [
-        (event.get("tags", {}).get("leasemq.tag", ""), event["exception"]["values"][-1]["value"])
-        for event in map(json.loads, project.drain())
+        (event.get("tags", {}).get("leasemq.tag", ""), event["exception"]["values"][-1]["value"]) for event in events
     ]
     timeout = "the attempt exceeded its timeout of 1s"
-    assert sorted(reported) == [("", 'unknown task "unknown"'), ("polls", timeout), ("waits", timeout)]
+    assert sorted(reported) == 2 * [("", 'unknown task "unknown"')] + [("polls", timeout), ("waits", timeout)]
+    assert len({event["contexts"]["trace"]["trace_id"] for event in events}) == len(events)
+    logs = " ".join(event["contexts"]["leasemq"]["log"] for event in events)
+    assert all(job_id in logs for job_id in ids[:4])

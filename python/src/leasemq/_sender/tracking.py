@@ -90,7 +90,8 @@ def _withhold(answer: WaitAnswer) -> WaitAnswer:
 def status(job: JobRef, patience: float, only_group: str = "", unchecked: bool = False) -> Steps[JobStatus]:
     body = jobwire.wait_request(job, 0, False, 0, 0)
     answer = jobwire.parse_wait((yield Request(wire.WAIT, body, time.monotonic() + patience)))
-    if answer.state is None:
+    state = answer.state
+    if state is None:
         raise jobwire.not_found(job)
     _check_group(answer, only_group)
     answer = _withhold(answer) if unchecked else answer
@@ -99,7 +100,7 @@ def status(job: JobRef, patience: float, only_group: str = "", unchecked: bool =
         format_id(job.id),
         job.topic,
         job.group,
-        answer.state,
+        state,
         answer.ended,
         attempt,
         answer.progress,
