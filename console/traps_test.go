@@ -79,7 +79,7 @@ func TestBigNumbersAreNotRounded(t *testing.T) {
 // The clock of the machine with the browser may be wrong, and that of the broker may have been put back.
 func TestNoTimeIsNegative(t *testing.T) {
 	rows := []storedRow{{ID: "x", Sent: time.Now().Add(time.Hour).UTC()}}
-	answer := map[string]any{"queues": 1, "looked": 1, "list": list[storedRow]{Rows: rows, Found: 1, Fields: []string{}}}
+	answer := map[string]any{"queues": 1, "looked": 1, "unreadable": count(0), "list": list[storedRow]{Rows: rows, Found: 1, Fields: []string{}}}
 	w := startWork(t)
 	_, b := openBetween(t, w, map[string]any{"stored": answer})
 	b.open("topics?topic=payments")

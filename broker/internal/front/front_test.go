@@ -46,6 +46,8 @@ type bufferPeer struct {
 func (p *bufferPeer) Room(int) []byte    { return p.out }
 func (p *bufferPeer) SetOut(b []byte)    { p.out = b }
 func (p *bufferPeer) Keep(int)           {}
+func (p *bufferPeer) Addr() string       { return "test" }
+func (p *bufferPeer) InProcess() bool    { return true }
 func (p *bufferPeer) Congested(int) bool { return false }
 
 // A large answer may have its turn, wait for the log, and need another turn. Small answers pass it; a push does not.
@@ -87,7 +89,7 @@ func FuzzLogin(f *testing.F) {
 	}}
 	write(f, l, func(tx *journal.Tx) { tx.Append(root.Record(codec.OpCreate)) })
 	f.Fuzz(func(t *testing.T, first, last string) {
-		c, o := new(conn), new(leader.Request)
+		c, o := &conn{peer: new(bufferPeer)}, new(leader.Request)
 		for _, text := range []string{first, last, last} {
 			if !l.loginStep(c, o, text) {
 				return
