@@ -28,7 +28,7 @@ from ._job import Job, current_job
 from ._message import JobState, Message, Priority, Sending, Sent
 from ._result import Chunk, JobStatus, Result
 from ._sender.sender import Sender
-from ._task import AsyncTask, Task, TaskJob, TaskSender
+from ._task import AsyncTask, Task, TaskJob, TaskMessage, TaskSender
 from ._version import __version__
 
 __all__ = [
@@ -61,6 +61,7 @@ __all__ = [
     "Sent",
     "Task",
     "TaskJob",
+    "TaskMessage",
     "TaskSender",
     "TaskSet",
     "Unavailable",

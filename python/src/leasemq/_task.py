@@ -21,7 +21,50 @@ from ._sender.sender import Sender
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
+_R_co = TypeVar("_R_co", covariant=True)
 _T = TypeVar("_T")
+
+_MESSAGE_FIELDS = tuple(field.name for field in dataclasses.fields(Message))
+
+
+@dataclasses.dataclass(frozen=True, eq=False)
+class TaskMessage(Message, Generic[_R_co]):
+    """The message of one call of a task, which TaskSender.message returns. It also knows the task's topic.
+
+    It equals a Message with the same fields. ``dataclasses.replace`` keeps the task, but ``pickle`` and ``copy`` return
+    a plain Message.
+    """
+
+    # An InitVar is not a field, so dataclasses.asdict omits it. dataclasses.replace copies it because it has a default.
+    _task: dataclasses.InitVar[Definition] = None
+
+    def __post_init__(self, _task: Definition) -> None:
+        if _task is None:
+            raise TypeError("a TaskMessage comes from task.message(...)")
+        object.__setattr__(self, "_task", _task)
+
+    @property
+    def topic(self) -> str:
+        """The topic of the task."""
+        return self._definition.topic
+
+    @property
+    def _definition(self) -> Definition:
+        task: Definition = vars(self)["_task"]  # type checkers do not know that the InitVar is kept
+        return task
+
+    def __eq__(self, other: object) -> bool:
+        return _fields_of(self) == _fields_of(other) if isinstance(other, Message) else NotImplemented
+
+    def __hash__(self) -> int:
+        return super().__hash__()
+
+    def __reduce__(self) -> tuple[Callable[[], Message], tuple[()]]:
+        return functools.partial(Message, **_fields_of(self)), ()
+
+
+def _fields_of(message: Message) -> dict[str, Any]:
+    return {name: getattr(message, name) for name in _MESSAGE_FIELDS}
 
 
 class TaskJob(Generic[_R]):
@@ -217,11 +260,13 @@ class TaskSender(Generic[_P, _R]):
         changes = {name: value for name, value in given.items() if value is not None}
         return TaskSender(self._get_sender, self._task, dataclasses.replace(self._template, **changes))
 
-    def message(self, /, *args: _P.args, **kwargs: _P.kwargs) -> Message:
+    def message(self, /, *args: _P.args, **kwargs: _P.kwargs) -> TaskMessage[_R]:
         """Returns the message that send would send, for ``app.send_batch(task.topic, messages)`` or an outbox."""
         # A topic gets priorities if the message that creates it states one. Message.priority overrides the property.
         properties = {"leasemq-priority": "normal", **(self._template.properties or {})}
-        return dataclasses.replace(self._template, body=self._task.encode_call(args, kwargs), properties=properties)
+        fields = _fields_of(self._template)
+        fields.update(body=self._task.encode_call(args, kwargs), properties=properties)
+        return TaskMessage(**fields, _task=self._task)
 
     def job(self, id: str | None = None, *, unique_key: str | None = None) -> TaskJob[_R]:
         """Returns the job with an id, or the job that is sent with ``options(unique_key=...)``. It asks no broker.
