@@ -87,7 +87,18 @@ require (
 	honnef.co/go/tools v0.8.2 // indirect
 )
 
-require github.com/pandatix/go-abnf v0.5.5 // indirect
+require (
+	github.com/go-sql-driver/mysql v1.11.0
+	github.com/jackc/pgx/v5 v5.13.0
+)
+
+require (
+	filippo.io/edwards25519 v1.2.0 // indirect
+	github.com/jackc/pgpassfile v1.0.0 // indirect
+	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
+	github.com/jackc/puddle/v2 v2.2.3 // indirect
+	github.com/pandatix/go-abnf v0.5.5 // indirect
+)
 
 tool (
 	golang.org/x/exp/cmd/apidiff

@@ -69,14 +69,17 @@ func TestDashboardIsWhole(t *testing.T) {
 	}
 }
 
-const alertTestsFile = "../deploy/prometheus/alerts_test.yml"
+const (
+	alertTestsFile       = "../deploy/prometheus/alerts_test.yml"
+	outboxAlertTestsFile = "../deploy/prometheus/outbox-alerts_test.yml"
+)
 
 func TestAlertRulesPassTheirUnitTests(t *testing.T) {
 	program, err := exec.LookPath("promtool")
 	if err != nil {
 		t.Skip("there is no promtool")
 	}
-	if out, err := exec.Command(program, "test", "rules", alertTestsFile).CombinedOutput(); err != nil {
+	if out, err := exec.Command(program, "test", "rules", alertTestsFile, outboxAlertTestsFile).CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}
 }

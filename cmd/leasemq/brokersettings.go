@@ -34,7 +34,7 @@ type brokerSettings struct {
 
 // otherVariables returns the LEASEMQ_ variables that are known but are not settings of the broker.
 func otherVariables() []string {
-	return slices.AppendSeq([]string{addrEnv, configEnv, verifyEnv}, maps.Values(secureEnv))
+	return slices.AppendSeq([]string{addrEnv, configEnv, databaseURLEnv, verifyEnv}, maps.Values(secureEnv))
 }
 
 // configFlag adds --config, which is not a setting itself.

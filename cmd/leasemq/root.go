@@ -102,6 +102,7 @@ func (a *app) rootCommand() *cobra.Command {
 		a.certCommand(), a.statsCommand(), a.topCommand(), a.backupCommand(), a.restoreCommand(), a.logCommand(), a.benchCommand(), a.demoCommand(), a.demoWorkerCommand(), a.versionCommand(),
 		a.applyCommand(), a.exportCommand(), scheduleCommand(a),
 		a.healthCommand(), a.manCommand(), a.workCommand(), a.workGuardCommand(), a.clusterCommand(),
+		a.outboxCommand(),
 	)
 	strictDefaults(root)
 	return root

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"os"
 	"os/signal"
 	"syscall"
@@ -63,8 +62,8 @@ func (a *app) workCommand() *cobra.Command {
 			o.Command, o.Consumer.Profile = args, profile.value
 			o.StdoutIsResult = result.value == "stdout"
 			o.ParseRules = workRulesParser(profile.value)
-			if _, _, err := net.SplitHostPort(health); health != "" && err != nil {
-				return fmt.Errorf("--health %s: the address must be HOST:PORT or :PORT", health)
+			if err := checkHealthAddr(health); err != nil {
+				return err
 			}
 			return checkWork(&o)
 		},
@@ -138,17 +137,11 @@ func (a *app) runWork(ctx context.Context, o work.Options, healthAddr string) er
 	// A closed log must not end the worker. Unlike an ignored signal, a handled one is not inherited by the children.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 
-	var handler slog.Handler = slog.NewTextHandler(a.stderr, nil)
-	if a.json() {
-		handler = slog.NewJSONHandler(a.stderr, nil)
-	}
-	lines := logline.NewHandler(handler)
-	defer lines.Rest(logFlushTimeout)
-	a.clientLog = slog.New(lines)
+	defer a.startClientLog().Rest(logFlushTimeout)
 	dial := a.dial
 	if healthAddr != "" {
 		o.Health, dial = work.NewHealth(ctx, o), a.dialThroughOutage
-		stop, err := a.serveWorkHealth(healthAddr, o.Health)
+		stop, err := a.serveHealth(healthAddr, o.Health.Handler(), "/healthz and /readyz")
 		if err != nil {
 			return err
 		}
@@ -165,6 +158,17 @@ func (a *app) runWork(ctx context.Context, o work.Options, healthAddr string) er
 	o.Guard, o.Env = []string{self, guardCommandName}, a.connectionEnv()
 	o.Stdout, o.Stderr, o.Logger = a.stdout, a.stderr, a.clientLog
 	return work.Run(ctx, c, o)
+}
+
+// startClientLog sets a.clientLog to a log on standard error that never blocks. The caller must flush it.
+func (a *app) startClientLog() *logline.Handler {
+	var handler slog.Handler = slog.NewTextHandler(a.stderr, nil)
+	if a.json() {
+		handler = slog.NewJSONHandler(a.stderr, nil)
+	}
+	lines := logline.NewHandler(handler)
+	a.clientLog = slog.New(lines)
+	return lines
 }
 
 // repeatedSignalTime is how long after the first signal another one counts as a copy of it.

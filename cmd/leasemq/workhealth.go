@@ -11,7 +11,6 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/webport"
-	"github.com/leasemq/leasemq/internal/work"
 )
 
 const (
@@ -20,19 +19,26 @@ const (
 	outageRedialEvery   = time.Second
 )
 
-// serveWorkHealth serves the probes of a worker until stop is called.
-func (a *app) serveWorkHealth(addr string, health *work.Health) (stop func() error, err error) {
+func checkHealthAddr(addr string) error {
+	if _, _, err := net.SplitHostPort(addr); addr != "" && err != nil {
+		return fmt.Errorf("--health %s: the address must be HOST:PORT or :PORT", addr)
+	}
+	return nil
+}
+
+// serveHealth serves the port of the flag --health until stop is called. paths names the handler's paths for the log.
+func (a *app) serveHealth(addr string, handler http.Handler, paths string) (stop func() error, err error) {
 	listener, err := net.Listen("tcp", addr)
 	if err != nil {
 		return nil, fmt.Errorf("--health %s: %w", addr, err)
 	}
 	connections := webport.Limit(listener, webport.Limits{Total: maxProbeConnections}, a.clientLog)
 	server := &http.Server{
-		Handler: health.Handler(), ErrorLog: webport.ErrorLog(a.clientLog), ConnState: connections.Track,
+		Handler: handler, ErrorLog: webport.ErrorLog(a.clientLog), ConnState: connections.Track,
 		ReadTimeout: probeTimeout, WriteTimeout: probeTimeout, MaxHeaderBytes: 16 << 10,
 	}
 	go server.Serve(connections)
-	a.clientLog.Info("serving /healthz and /readyz", "address", listener.Addr().String())
+	a.clientLog.Info("serving "+paths, "address", listener.Addr().String())
 	return server.Close, nil
 }
 

@@ -29,6 +29,7 @@ contents:
   - {src: leasemq.yaml, dst: /etc/leasemq/leasemq.yaml, type: config|noreplace, file_info: {mode: 0640, group: leasemq}}
   - {dst: /var/lib/leasemq, type: dir, file_info: {mode: 0750, owner: leasemq, group: leasemq}}
   - {src: package/leasemq.service, dst: /usr/lib/systemd/system/leasemq.service, file_info: {mode: 0644}}
+  - {src: package/leasemq-outbox@.service, dst: /usr/lib/systemd/system/leasemq-outbox@.service, file_info: {mode: 0644}}
   - {src: man/, dst: /usr/share/man/man1, type: tree}
   - {src: completions/leasemq.bash, dst: /usr/share/bash-completion/completions/leasemq}
   - {src: completions/leasemq.zsh, dst: /usr/share/zsh/vendor-completions/_leasemq, packager: deb}

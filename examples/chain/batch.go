@@ -118,8 +118,8 @@ func addJob(ctx context.Context, tx *sql.Tx, uniqueKey, topic string, body []byt
 	return err
 }
 
-// relayOne sends the oldest job of the outbox and deletes it. It returns false if the outbox is empty. The relay in
-// examples/outbox sends many jobs at once, and continues after a job that the broker refuses.
+// relayOne sends the oldest job of the outbox and deletes it. It returns false if the outbox is empty. With PostgreSQL
+// or MySQL, use "leasemq outbox relay" instead.
 func relayOne(ctx context.Context, db *sql.DB, p *client.Producer) (bool, error) {
 	var m client.Message
 	err := db.QueryRowContext(ctx, `SELECT unique_key, topic, body FROM outbox ORDER BY rowid LIMIT 1`).

@@ -1,4 +1,5 @@
 // Package testhook gives clienttest and tasktest access to code in client and task that is not part of the public API.
+// Package outbox also uses Encode, to validate a message without a connection.
 package testhook
 
 import "time"

@@ -7,9 +7,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"regexp"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
@@ -91,6 +93,21 @@ func (t *text) UnmarshalJSON(b []byte) error {
 	}
 	*t = text(b)
 	return nil
+}
+
+// Parse reads a message from a text that must be one JSON object in UTF-8. It ignores the options for files.
+func Parse(object []byte, o Options) (*client.Message, error) {
+	if !utf8.Valid(object) {
+		return nil, errors.New("the text is not UTF-8")
+	}
+	if !bytes.HasPrefix(bytes.TrimSpace(object), []byte("{")) {
+		return nil, errors.New(`a JSON object like {"body":"..."} is needed`)
+	}
+	m, err := parseObject(object, &o)
+	if errors.Is(err, io.ErrUnexpectedEOF) {
+		err = errors.New("invalid JSON: the object does not end")
+	}
+	return m, err
 }
 
 // parseObject reads a message from one JSON object.

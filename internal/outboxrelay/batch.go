@@ -1,0 +1,206 @@
+package outboxrelay
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/calendar/timetext"
+	"github.com/leasemq/leasemq/internal/text/messagefile"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+const (
+	minBatchRows   = 16
+	maxReasonBytes = 255
+)
+
+// serve sends the rows of a topic until none is left, the claim is lost or ctx ends.
+func (r *Relay) serve(ctx context.Context, topic string) {
+	failures := failureLog{log: r.log.With("topic", topic), message: "the rows of a topic must wait"}
+	finishing := context.WithoutCancel(ctx) // an abandoned batch would be sent again, perhaps after its keys are forgotten
+	b := &batch{topic: topic, limit: maxBatchRows}
+	for {
+		r.turns <- struct{}{}
+		// Rows that were sent during an outage of the database are deleted first, however long that takes.
+		more, err := false, r.record(finishing, b)
+		if err == nil && ctx.Err() == nil && r.isActive() {
+			more, err = r.send(finishing, b)
+			err = errors.Join(err, r.record(finishing, b))
+		}
+		<-r.turns
+		if failures.note(err) && ctx.Err() == nil {
+			sleep(ctx, r.options.topicPause)
+		} else if !more {
+			return
+		}
+	}
+}
+
+// batch holds the outcomes of a topic's rows until they are recorded in the table.
+type batch struct {
+	topic   string
+	limit   int // of the rows in the next batch
+	sent    []row
+	invalid map[string][]row // by reason
+}
+
+// job is a valid row.
+type job struct {
+	row     row
+	message *client.Message
+}
+
+func (b *batch) reject(r row, err error) {
+	// The reason may quote the row. In ASCII, it fits the column in every encoding.
+	var reason []byte
+	for _, c := range err.Error() {
+		if c >= ' ' && c <= '~' {
+			reason = append(reason, byte(c))
+		} else {
+			quoted := strconv.QuoteRuneToASCII(c)
+			reason = append(reason, quoted[1:len(quoted)-1]...)
+		}
+		if len(reason) >= maxReasonBytes {
+			reason = reason[:maxReasonBytes]
+			break
+		}
+	}
+	b.invalid[string(reason)] = append(b.invalid[string(reason)], r)
+}
+
+// send reads the first rows of a topic and sends them. It reports whether more rows may be waiting.
+func (r *Relay) send(ctx context.Context, b *batch) (more bool, err error) {
+	// The time starts before the read, so a relay that was frozen sends no row that another has deleted long ago.
+	began := time.Now()
+	ctx, cancel := context.WithTimeout(ctx, r.options.batchTimeout)
+	defer cancel()
+	b.invalid = map[string][]row{}
+	defer func() { // large rows, long order keys and slow links need smaller batches, and an outage risks fewer rows
+		finished := len(b.sent)
+		for _, rows := range b.invalid {
+			finished += len(rows)
+		}
+		b.limit = min(max(2*finished, minBatchRows), maxBatchRows)
+	}()
+
+	rows, more, err := r.table.firstRows(ctx, b.topic, b.limit)
+	if err != nil {
+		return false, fmt.Errorf("cannot read them: %w", err)
+	}
+	var jobs []job
+	for _, row := range rows {
+		m, err := decode(b.topic, row)
+		if row.message = nil; err != nil {
+			b.reject(row, err)
+		} else {
+			jobs = append(jobs, job{row, m})
+		}
+	}
+	for i, round := range rounds(jobs) {
+		// After a freeze, ctx may not have noticed its deadline yet.
+		if age := time.Since(began); age > r.options.batchTimeout || i > 0 && age > r.options.batchTimeout/2 {
+			return true, nil
+		}
+		if err := r.sendRound(ctx, b, round); err != nil {
+			return false, err
+		}
+	}
+	return more, nil
+}
+
+func decode(topic string, r row) (*client.Message, error) {
+	if err := protocol.CheckName("topic", topic); err != nil {
+		return nil, err
+	}
+	if r.bytes > maxBatchBytes {
+		return nil, fmt.Errorf("the message has %d bytes, limit %d", r.bytes, maxBatchBytes)
+	}
+	m, err := messagefile.Parse(r.message, messagefile.Options{
+		Topic: topic, WithoutFlags: true, Duration: timetext.Duration,
+		Moment: func(s string) (time.Time, error) { return timetext.Future(s, time.Now().UTC()) },
+	})
+	if err != nil {
+		return nil, err
+	}
+	if len(m.Body) > codec.MaxBody {
+		return nil, fmt.Errorf("the body has %d bytes, limit %d", len(m.Body), codec.MaxBody)
+	}
+	m.UniqueKey = cmp.Or(m.UniqueKey, r.token)
+	return m, nil
+}
+
+// rounds divides jobs so that round n has the nth job of each order key. The broker can refuse one message of a request
+// and store the next, so two jobs of one key must not share a request.
+func rounds(jobs []job) (all [][]job) {
+	earlier := map[string]int{}
+	for _, j := range jobs {
+		n := earlier[j.message.OrderKey]
+		if j.message.OrderKey != "" {
+			earlier[j.message.OrderKey]++
+		}
+		if n == len(all) {
+			all = append(all, nil)
+		}
+		all[n] = append(all[n], j)
+	}
+	return all
+}
+
+// sendRound returns an error if a job must be sent again.
+func (r *Relay) sendRound(ctx context.Context, b *batch, round []job) (failure error) {
+	messages := make([]*client.Message, len(round))
+	for i := range round {
+		messages[i] = round[i].message
+	}
+	results, _ := r.producer.SendBatch(ctx, b.topic, messages)
+	duplicates := 0
+	for i, result := range results {
+		refusal, refused := errors.AsType[*client.StatusError](result.Err)
+		switch {
+		case result.Err == nil:
+			b.sent = append(b.sent, round[i].row)
+			if result.Duplicate && messages[i].UniqueKey == round[i].row.token {
+				duplicates++
+			}
+		case refused && refusal.Op == protocol.OpSend && !errors.Is(result.Err, client.ErrOutcomeUnknown) &&
+			(refusal.Status == protocol.Invalid || refusal.Status == protocol.TooLarge):
+			b.reject(round[i].row, refusal)
+		default:
+			failure = cmp.Or(failure, result.Err)
+			if !refused || errors.Is(result.Err, client.ErrNotConnected) {
+				r.unanswered.Store(true)
+			}
+		}
+	}
+	if duplicates > 0 {
+		r.log.Info("the broker has dropped rows that were sent before", "topic", b.topic, "rows", duplicates)
+	}
+	return failure
+}
+
+// record deletes the rows that were sent, and marks the invalid ones. After an error, it can be called again.
+func (r *Relay) record(ctx context.Context, b *batch) error {
+	if len(b.sent) > 0 {
+		if err := r.table.remove(ctx, b.topic, b.sent); err != nil {
+			return fmt.Errorf("cannot delete the rows that were sent: %w", err)
+		}
+		r.metrics.sent.Add(float64(len(b.sent)))
+		r.sentTo.LoadOrStore(b.topic, false)
+		b.sent = nil
+	}
+	for reason, rows := range b.invalid {
+		if err := r.table.markInvalid(ctx, b.topic, rows, reason); err != nil {
+			return fmt.Errorf("cannot mark invalid rows: %w", err)
+		}
+		r.log.Error("rows are invalid, and stay in the outbox", "topic", b.topic, "rows", len(rows), "first_id", rows[0].id,
+			"error", reason)
+		delete(b.invalid, reason)
+	}
+	return nil
+}

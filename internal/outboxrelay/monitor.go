@@ -1,0 +1,111 @@
+package outboxrelay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+const monitorInterval = 5 * time.Second
+
+type metrics struct {
+	registry *prometheus.Registry
+	sent     prometheus.Counter
+	invalid  prometheus.Gauge
+	oldest   *prometheus.GaugeVec
+}
+
+func newMetrics(isActive func() bool) *metrics {
+	m := &metrics{registry: prometheus.NewRegistry()}
+	with := promauto.With(m.registry)
+	with.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "leasemq_outbox_relay_active", Help: "1 if this relay holds the claim on the outbox, otherwise 0.",
+	}, func() float64 {
+		if isActive() {
+			return 1
+		}
+		return 0
+	})
+	m.sent = with.NewCounter(prometheus.CounterOpts{
+		Name: "leasemq_outbox_rows_sent_total", Help: "Rows that this relay has sent and deleted.",
+	})
+	m.invalid = with.NewGauge(prometheus.GaugeOpts{Name: "leasemq_outbox_rows_invalid", Help: "Rows that have an error."})
+	m.oldest = with.NewGaugeVec(prometheus.GaugeOpts{
+		Name: "leasemq_outbox_oldest_row_seconds", Help: "Time since the insert of the topic's first unsent row.",
+	}, []string{"topic"})
+	return m
+}
+
+// Handler serves /metrics and /healthz. Neither queries the database, and an outage does not make /healthz fail.
+func (r *Relay) Handler() http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("GET /metrics", promhttp.HandlerFor(r.metrics.registry, promhttp.HandlerOpts{}))
+	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
+	return mux
+}
+
+// measure keeps the metrics of the table current until ctx ends. It also runs while the relay stands by.
+func (r *Relay) measure(ctx context.Context) {
+	failures := failureLog{log: r.log, message: "cannot measure the outbox"}
+	var shown map[string]float64
+	for pause := time.Duration(0); sleep(ctx, pause); pause = min(monitorInterval, r.options.Takeover/3) {
+		ages, err := r.table.topics(ctx)
+		var invalid int64
+		if err == nil {
+			invalid, err = r.table.countInvalid(ctx)
+		}
+		if ctx.Err() != nil || failures.note(err) {
+			continue
+		}
+		r.metrics.invalid.Set(float64(invalid))
+		for topic := range shown {
+			if _, waiting := ages[topic]; !waiting {
+				r.metrics.oldest.DeleteLabelValues(topic)
+			}
+		}
+		for topic, age := range ages {
+			if protocol.CheckName("topic", topic) == nil {
+				r.metrics.oldest.WithLabelValues(topic).Set(age)
+			}
+		}
+		shown = ages
+	}
+}
+
+// watchTopicRules warns once of each topic that has got rows and frees unique keys early, until ctx ends.
+func (r *Relay) watchTopicRules(ctx context.Context, c *client.Client) {
+	for sleep(ctx, min(monitorInterval, r.options.Takeover/3)) {
+		unchecked := map[string]bool{}
+		for topic, checked := range r.sentTo.Range {
+			if !checked.(bool) {
+				unchecked[topic.(string)] = true
+			}
+		}
+		if len(unchecked) == 0 {
+			continue
+		}
+		topics, err := c.ListTopics(ctx)
+		rules, rulesErr := c.TopicRules(ctx)
+		if err = errors.Join(err, rulesErr); err != nil && !errors.Is(err, client.ErrNotAllowed) && !errors.Is(err, client.ErrUnsupported) {
+			continue
+		}
+		for _, topic := range topics {
+			if unchecked[topic.Name] && rules[topic.ID].UniqueUntil != protocol.UniqueUntilWindow {
+				r.log.Warn("a topic frees unique keys early, so a row that is sent again can become a second job; "+
+					"set --unique-until window", "topic", topic.Name)
+			}
+		}
+		for topic := range unchecked {
+			r.sentTo.Store(topic, true)
+		}
+	}
+}

@@ -1,0 +1,280 @@
+package outboxrelay
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/broker/brokertest"
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testing/testdb"
+	"github.com/leasemq/leasemq/internal/testing/testwait"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// TestRelay runs all scenarios on one server of each kind, each with its own database and broker.
+func TestRelay(t *testing.T) {
+	testdb.Each(t, func(t *testing.T, server *testdb.Server) {
+		// This scenario kills the server, so it runs before the parallel ones.
+		t.Run("rows sent during an outage of the database are not sent again", func(t *testing.T) {
+			databaseOutage(t, newShop(t, server).embedBroker())
+		})
+		for name, scenario := range map[string]func(*testing.T, *shop){
+			"only committed rows become jobs":                commitAndRollback,
+			"an open transaction delays no other row":        openTransaction,
+			"invalid rows are marked and block nothing":      invalidRows,
+			"large rows keep their order":                    largeRows,
+			"a topic that refuses rows delays no other":      forbiddenTopic,
+			"a refused row holds back its order key":         refusedRow,
+			"a row whose answer was lost is stored once":     lostAnswer,
+			"a row that reuses an id is not deleted":         reusedID,
+			"a standby takes over when the claim ends":       takeover,
+			"a relay without a broker leaves the claim":      cutOffRelay,
+			"a topic that frees keys early gets a warning":   earlyKeys,
+			"a wrong password or a missing table is refused": misconfiguration,
+		} {
+			t.Run(name, func(t *testing.T) {
+				t.Parallel()
+				scenario(t, newShop(t, server).embedBroker())
+			})
+		}
+	})
+}
+
+func commitAndRollback(t *testing.T, s *shop) {
+	committed, rolledBack := s.begin(), s.begin()
+	key := s.add(committed, "t", "", "kept 🚚 \x00")
+	s.add(rolledBack, "t", "", "dropped")
+	must(t, errors.Join(committed.Commit(), rolledBack.Rollback()))
+	s.insert("plain", `{"tag": "ship", "unique_key": "own", "body": {"z": 1.10, "a": 12345678901234567890, "s": "\u0000"}}`)
+	r := s.startRelay(quick, s.dial)
+	s.awaitWaiting()
+	s.expectBodies("t", "kept 🚚 \x00")
+	s.expectBodies("plain", `{"z":1.10,"a":12345678901234567890,"s":"\u0000"}`)
+	if got, own := s.stored("t")[0].UniqueKey(), s.stored("plain")[0].UniqueKey(); got != key || own != "own" {
+		t.Errorf("the unique keys are %q and %q, want %q and own", got, own, key)
+	}
+	r.awaitMetric("leasemq_outbox_rows_sent_total 2\n")
+}
+
+func openTransaction(t *testing.T, s *shop) {
+	slow := s.begin()
+	s.add(slow, "t", "k", "lower id")
+	s.add(s.db, "t", "k", "higher id")
+	s.insert("t", "{")
+	s.startRelay(quick, s.dial)
+	s.awaitWaiting()
+	s.expectBodies("t", "higher id")
+	must(t, slow.Commit())
+	s.awaitWaiting()
+	s.expectBodies("t", "higher id", "lower id")
+}
+
+func invalidRows(t *testing.T, s *shop) {
+	must(t, s.client.CreateTopic(t.Context(), "t", 1))
+	cases := []struct{ topic, message, reason string }{
+		{"t", `{"order_key": "k", "body": `, "invalid JSON"},
+		{"t", `null`, "a JSON object"},
+		{"t", ``, "a JSON object"},
+		{"t", `{"boddy": 1}`, "did you mean body?"},
+		{"t", `{"delay": "\u0000` + strings.Repeat("é", 300) + `"}`, `delay is "\x00\u00e9`},
+		{"t", `{"delay": "-1s"}`, "negative"},
+		{"t", `{"order_key": "k", "body": "` + strings.Repeat("x", 5_000_000) + `"}`, "the body has 5000000 bytes"},
+		{"t", strings.Repeat("x", maxBatchBytes+1), "the message has 8388609 bytes"},
+		{"", `{}`, "the topic has no name"},
+		{"t ", `{}`, "are legal"},
+		{"%DLQ%g", `{}`, "reserved"},
+		{"t", `{"order_key": "k", "priority": "high", "body": "urgent"}`, "priorities"},
+	}
+	for _, c := range cases {
+		s.insert(c.topic, c.message)
+	}
+	s.add(s.db, "t", "k", "valid")
+	r := s.startRelay(quick, s.dial)
+	s.awaitWaiting()
+	s.expectBodies("t", "valid")
+	reasons := s.column("SELECT error FROM leasemq_outbox ORDER BY id")
+	if len(reasons) != len(cases) {
+		t.Fatalf("the errors are %q", reasons)
+	}
+	for i, c := range cases {
+		if !strings.Contains(reasons[i], c.reason) {
+			t.Errorf("%.50s has the error %q, want %q", c.message, reasons[i], c.reason)
+		}
+	}
+	r.awaitLog("the body has 5000000 bytes")
+	r.awaitMetric(fmt.Sprintln("leasemq_outbox_rows_invalid", len(cases)))
+
+	s.exec(`UPDATE leasemq_outbox SET message = '{"body": "repaired"}', error = '' WHERE message = 'null'`)
+	s.awaitWaiting()
+	s.expectBodies("t", "valid", "repaired")
+}
+
+func largeRows(t *testing.T, s *shop) {
+	binary := make([]byte, codec.MaxBody)
+	rand.Read(binary)
+	want := []string{"first", string(binary), strings.Repeat("m", smallBytes), strings.Repeat("\x01", 1<<20), "last"}
+	for _, body := range want {
+		s.add(s.db, "t", "k", body)
+	}
+	s.startRelay(quick, s.dial)
+	s.awaitWaiting()
+	s.expectBodies("t", want...)
+}
+
+func forbiddenTopic(t *testing.T, s *shop) {
+	right := func(text string) client.UserRight {
+		right, err := client.ParseRight(text)
+		must(t, err)
+		return right
+	}
+	must(t, errors.Join(s.client.CreateTopic(t.Context(), "open", 1), s.client.CreateTopic(t.Context(), "closed", 1)))
+	must(t, s.client.AddUser(t.Context(), "root", "root", right("manage *")))
+	admin, err := s.dialAs("root")(t.Context())
+	must(t, err)
+	s.client.Close()
+	s.client = admin
+	must(t, admin.AddUser(t.Context(), "relay", "relay", right("send topic:open")))
+	tx := s.begin()
+	for range maxBatchRows + 1 {
+		s.add(tx, "closed", "", "")
+	}
+	s.add(tx, "open", "", "passes")
+	must(t, tx.Commit())
+	r := s.startRelay(quick, s.dialAs("relay"))
+	s.awaitWaiting("closed")
+	r.awaitLog("NOT_ALLOWED")
+	r.awaitMetric(`leasemq_outbox_oldest_row_seconds{topic="closed"} `)
+	s.expectBodies("open", "passes")
+
+	must(t, admin.SetRights(t.Context(), "relay", right("send topic:*")))
+	s.awaitWaiting()
+	if n := len(s.stored("closed")); n != maxBatchRows+1 {
+		t.Errorf("%d rows were sent after the right was granted", n)
+	}
+	testwait.Until(t, "the end of the metric", func() bool { return !strings.Contains(r.metricsText(), "closed") })
+}
+
+// The broker refuses the first row of a key because of its limit on delayed messages, and would store the second.
+func refusedRow(t *testing.T, s *shop) {
+	s = (&shop{t: t, db: s.db, url: s.url, dialect: s.dialect, limits: broker.Limits{Delayed: 2}}).embedBroker() // 1 per topic
+	s.insert("t", `{"delay": "1h"}`)
+	s.insert("t", `{"order_key": "k", "delay": "1h"}`)
+	s.add(s.db, "t", "k", "second")
+	r := s.startRelay(quick, s.dial)
+	r.awaitLog("LIMIT_EXCEEDED")
+	r.stop()
+	s.expectBodies("t")
+	if left := s.column("SELECT error FROM leasemq_outbox"); !slices.Equal(left, []string{"", ""}) {
+		t.Errorf("the rows that are left have the errors %q", left)
+	}
+}
+
+func lostAnswer(t *testing.T, s *shop) {
+	s.add(s.db, "t", "k", "first")
+	s.add(s.db, "t", "k", "second")
+	s.network.Drop(brokertest.ToClients, protocol.OpSend, 1)
+	r := s.startRelay(Options{Takeover: time.Second, batchTimeout: time.Second}, s.dial)
+	s.awaitWaiting()
+	s.expectBodies("t", "first", "second")
+	r.awaitLog("dropped rows that were sent before")
+}
+
+// holdAnswer starts a relay, and returns when the broker has stored a row whose answer the relay still awaits.
+func (s *shop) holdAnswer() *runningRelay {
+	s.add(s.db, "t", "k", "first")
+	s.network.Hold(brokertest.ToClients, protocol.OpSend)
+	r := s.startRelay(Options{Takeover: time.Second, batchTimeout: testwait.Limit}, s.dial)
+	s.t.Cleanup(func() { s.network.Pass(brokertest.ToClients, protocol.OpSend) })
+	testwait.Until(s.t, "the send", func() bool { return len(s.stored("t")) == 1 })
+	return r
+}
+
+func reusedID(t *testing.T, s *shop) {
+	s.holdAnswer()
+	s.exec("DELETE FROM leasemq_outbox") // as after a fail-over to a replica that lacks the row
+	s.exec(`INSERT INTO leasemq_outbox (id, topic, message) VALUES (1, 't', '{"order_key": "k", "body": "second"}')`)
+	s.network.Pass(brokertest.ToClients, protocol.OpSend)
+	s.awaitWaiting()
+	s.expectBodies("t", "first", "second")
+}
+
+func databaseOutage(t *testing.T, s *shop) {
+	r := s.holdAnswer()
+	s.server.Kill()
+	s.network.Pass(brokertest.ToClients, protocol.OpSend)
+	r.awaitLog("cannot delete the rows that were sent")
+	must(t, s.client.DeleteTopic(t.Context(), "t")) // the broker forgets the key, as it does in a long outage
+	s.server.Restart()
+	testwait.NoError(t, s.db.Ping)
+	s.db.SetMaxIdleConns(0)
+	s.add(s.db, "t", "k", "second")
+	s.awaitWaiting()
+	s.expectBodies("t", "second")
+}
+
+func takeover(t *testing.T, s *shop) {
+	first := s.startRelay(Options{Takeover: time.Hour}, s.dial)
+	first.awaitMetric("leasemq_outbox_relay_active 1")
+	second := s.startRelay(quick, s.dial)
+	second.awaitLog("standing by")
+	second.awaitMetric("leasemq_outbox_relay_active 0")
+	first.stop()
+	second.awaitMetric("leasemq_outbox_relay_active 1")
+	second.stop()
+
+	if claimed, err := s.startRelay(quick, neverDial).table.claim(t.Context(), "dead", 500*time.Millisecond); !claimed {
+		t.Fatalf("a relay that has stopped still has the claim: %v", err)
+	}
+	s.add(s.db, "t", "", "late")
+	s.startRelay(quick, s.dial)
+	s.awaitWaiting()
+}
+
+func neverDial(ctx context.Context) (*client.Client, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+func cutOffRelay(t *testing.T, s *shop) {
+	unreachable := (&shop{t: t}).embedBroker()
+	first := s.startRelay(Options{Takeover: time.Second, batchTimeout: 500 * time.Millisecond}, unreachable.dial)
+	first.awaitLog("this relay is active")
+	unreachable.network.Close()
+	s.startRelay(quick, s.dial)
+	s.add(s.db, "t", "", "passes")
+	s.awaitWaiting()
+	s.expectBodies("t", "passes")
+}
+
+func earlyKeys(t *testing.T, s *shop) {
+	must(t, s.client.CreateTopicWith(t.Context(), "early", client.TopicOptions{Queues: 8, UniqueUntil: client.UniqueUntilEnded}))
+	s.add(s.db, "early", "", "")
+	s.startRelay(quick, s.dial).awaitLog(`--unique-until window" topic=early`)
+}
+
+func misconfiguration(t *testing.T, s *shop) {
+	s.exec("DROP TABLE leasemq_outbox_relay")
+	for url, want := range map[string][]string{
+		s.url: {"create the tables with 'leasemq outbox schema'"},
+		strings.Replace(s.url, testdb.Password, "wrong-horse", 1): {"authentication failed", "Access denied"},
+	} {
+		table, err := Open(url)
+		must(t, err)
+		defer table.Close()
+		ctx, cancel := context.WithTimeout(t.Context(), testwait.Limit)
+		defer cancel()
+		said := fmt.Sprint(New(table, Options{Logger: slog.New(slog.DiscardHandler)}).Run(ctx, s.dial))
+		if !slices.ContainsFunc(want, func(cause string) bool { return strings.Contains(said, cause) }) || strings.Contains(said, "horse") {
+			t.Errorf("the error is %q, want one of %q", said, want)
+		}
+	}
+}

@@ -1,0 +1,243 @@
+package outboxrelay
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	maxBatchRows = 500
+	// maxBatchBytes limits the messages of a batch, and thus of one row. It has room for the largest body in base64.
+	maxBatchBytes = 8 << 20
+	// smallBytes is the size up to which a message is read with the list of rows. Larger ones need a query each.
+	smallBytes = maxBatchBytes / maxBatchRows
+
+	statementTimeout = 10 * time.Second
+)
+
+// dialect has the SQL that differs between databases.
+type dialect struct {
+	topicAndAge          string // the beginning of a query
+	firstRows            string // takes smallBytes, a topic and the number of rows
+	read, remove, update string // the beginnings of statements about given rows
+	claim                string // takes an owner and seconds, and affects a row if the owner has the claim afterwards
+	numbersParameters    bool   // placeholders are $1 and $2 instead of ?
+}
+
+// Table is the outbox of one database. Each of its statements commits by itself, so a relay that freezes holds no lock.
+// It is safe for concurrent use.
+type Table struct {
+	db      *sql.DB
+	dialect *dialect
+}
+
+// Open returns the outbox at a postgres:// or mysql:// URL, without connecting. No error of this package contains the
+// URL's password.
+func Open(databaseURL string) (*Table, error) {
+	var connect func(string) (driver.Connector, error)
+	t := new(Table)
+	scheme, rest, _ := strings.Cut(databaseURL, "://")
+	switch scheme {
+	case "postgres", "postgresql":
+		t.dialect, connect = &postgres, connectPostgres
+	case "mysql":
+		t.dialect, connect = &mySQL, connectMySQL
+	default:
+		return nil, errors.New("the database's URL must begin with postgres:// or mysql://")
+	}
+	// A parser would take a part of such a password for the host or the database, which errors name.
+	login := rest[:max(strings.LastIndex(rest, "@"), 0)]
+	if _, err := url.PathUnescape(rest); err != nil || strings.ContainsAny(login, "@/?#") {
+		return nil, errors.New("in the database's URL, write @ / ? # % within a value as %40 %2F %3F %23 %25")
+	}
+	connector, err := connect(databaseURL)
+	if err != nil {
+		return nil, fmt.Errorf("the database's URL is invalid: %w", err)
+	}
+	t.db = sql.OpenDB(connector)
+	const connections = maxConcurrentBatches + 3 // with the poll, the claim and the metrics
+	t.db.SetMaxOpenConns(connections)
+	t.db.SetMaxIdleConns(connections)
+	t.db.SetConnMaxLifetime(time.Minute) // after a fail-over, a connection may lead to a server that is read-only now
+	return t, nil
+}
+
+// Close closes the connections.
+func (t *Table) Close() error { return t.db.Close() }
+
+// failure is a kind of error of the database.
+type failure int
+
+const (
+	temporary failure = iota // or unknown
+	missingTable
+	misconfigured
+)
+
+func failureOf(err error) failure { return max(postgresFailure(err), mySQLFailure(err)) }
+
+// explain adds the remedy to an error of the database, if there is a common one.
+func explain(err error) error {
+	if failureOf(err) == missingTable {
+		return fmt.Errorf("%w; create the tables with 'leasemq outbox schema'", err)
+	}
+	return err
+}
+
+// check tries each kind of statement on no rows. A relay that could read rows but not delete them would repeat jobs.
+func (t *Table) check(ctx context.Context) error {
+	for _, statement := range []string{
+		"SELECT id, token, topic, message, created_at FROM leasemq_outbox", "DELETE FROM leasemq_outbox",
+		"UPDATE leasemq_outbox SET error = ''", "UPDATE leasemq_outbox_relay SET owner = ''", "DELETE FROM leasemq_outbox_relay",
+		"INSERT INTO leasemq_outbox_relay SELECT * FROM leasemq_outbox_relay",
+	} {
+		if _, err := t.exec(ctx, statement+" WHERE 1 = 0"); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (t *Table) exec(ctx context.Context, statement string, args ...any) (affected int64, err error) {
+	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+	defer cancel()
+	result, err := t.db.ExecContext(ctx, statement, args...)
+	if err != nil {
+		return 0, explain(err)
+	}
+	return result.RowsAffected()
+}
+
+// scanOne runs a query and stores the columns of its only row.
+func (t *Table) scanOne(ctx context.Context, query string, args []any, columns ...any) error {
+	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+	defer cancel()
+	return explain(t.db.QueryRowContext(ctx, query, args...).Scan(columns...))
+}
+
+// placeholder returns the placeholder of parameter n, counted from 1.
+func (t *Table) placeholder(n int) string {
+	if t.dialect.numbersParameters {
+		return "$" + strconv.Itoa(n)
+	}
+	return "?"
+}
+
+// claim makes owner the active relay for a time, by the database's clock. It returns false if another relay is active.
+func (t *Table) claim(ctx context.Context, owner string, d time.Duration) (bool, error) {
+	affected, err := t.exec(ctx, t.dialect.claim, owner, d.Seconds())
+	return affected > 0, err
+}
+
+func (t *Table) release(ctx context.Context, owner string) error {
+	_, err := t.exec(ctx, "DELETE FROM leasemq_outbox_relay WHERE owner = "+t.placeholder(1), owner)
+	return err
+}
+
+// topics returns the topics that have rows to send, each with the age of its first row in seconds. It reads one index
+// entry per topic, whatever the backlog.
+func (t *Table) topics(ctx context.Context) (map[string]float64, error) {
+	ages := map[string]float64{}
+	for topic, comparison := "", ">="; ; comparison = ">" { // a row may have an empty topic
+		var age float64
+		query := fmt.Sprintf("%s WHERE error = '' AND topic %s %s ORDER BY topic, id LIMIT 1",
+			t.dialect.topicAndAge, comparison, t.placeholder(1))
+		switch err := t.scanOne(ctx, query, []any{topic}, &topic, &age); {
+		case errors.Is(err, sql.ErrNoRows):
+			return ages, nil
+		case err != nil:
+			return nil, err
+		}
+		ages[topic] = max(age, 0)
+	}
+}
+
+func (t *Table) countInvalid(ctx context.Context) (n int64, err error) {
+	err = t.scanOne(ctx, "SELECT count(*) FROM leasemq_outbox WHERE error > ''", nil, &n)
+	return n, err
+}
+
+// row is a row of the table.
+type row struct {
+	id      int64
+	token   string
+	bytes   int    // of the message in the table
+	message []byte // empty if it exceeds maxBatchBytes
+}
+
+// firstRows returns up to limit rows of a topic in the order of their ids, and whether there may be more. It starts from
+// the beginning each time, because a row with a lower id can commit later.
+func (t *Table) firstRows(ctx context.Context, topic string, limit int) (rows []row, more bool, err error) {
+	listed, err := t.list(ctx, topic, limit)
+	if err != nil {
+		return nil, false, explain(err)
+	}
+	room := maxBatchBytes
+	for _, r := range listed {
+		if r.bytes <= maxBatchBytes {
+			if room -= r.bytes; room < 0 {
+				return rows, true, nil
+			}
+		}
+		if r.bytes > smallBytes && r.bytes <= maxBatchBytes {
+			where, args := t.where(nil, topic, []row{r})
+			if err := t.scanOne(ctx, t.dialect.read+where, args, &r.message); errors.Is(err, sql.ErrNoRows) {
+				continue // another relay has sent it
+			} else if err != nil {
+				return nil, false, err
+			}
+		}
+		rows = append(rows, r)
+	}
+	return rows, len(listed) == limit, nil
+}
+
+func (t *Table) list(ctx context.Context, topic string, limit int) (rows []row, err error) {
+	result, err := t.db.QueryContext(ctx, t.dialect.firstRows, smallBytes, topic, limit)
+	if err != nil {
+		return nil, err
+	}
+	defer result.Close()
+	for result.Next() {
+		var r row
+		if err := result.Scan(&r.id, &r.token, &r.bytes, &r.message); err != nil {
+			return nil, err
+		}
+		rows = append(rows, r)
+	}
+	return rows, result.Err()
+}
+
+func (t *Table) remove(ctx context.Context, topic string, rows []row) error {
+	where, args := t.where(nil, topic, rows)
+	_, err := t.exec(ctx, t.dialect.remove+where, args...)
+	return err
+}
+
+// markInvalid stores a reason in rows, which are not sent again until the user clears it.
+func (t *Table) markInvalid(ctx context.Context, topic string, rows []row, reason string) error {
+	where, args := t.where([]any{reason}, topic, rows)
+	_, err := t.exec(ctx, t.dialect.update+" SET error = "+t.placeholder(1)+where, args...)
+	return err
+}
+
+// where returns the clause that selects rows, and appends its parameters to args. It matches the tokens too, because a
+// fail-over of the database can give an id to another row. With the topic, either index finds the rows without a scan.
+func (t *Table) where(args []any, topic string, rows []row) (string, []any) {
+	args = append(args, topic)
+	ofTopic := t.placeholder(len(args))
+	ids, tokens := make([]string, len(rows)), make([]string, len(rows))
+	for i, r := range rows {
+		args = append(args, r.token)
+		ids[i], tokens[i] = strconv.FormatInt(r.id, 10), t.placeholder(len(args))
+	}
+	return fmt.Sprintf(" WHERE error = '' AND topic = %s AND id IN (%s) AND token IN (%s)",
+		ofTopic, strings.Join(ids, ","), strings.Join(tokens, ",")), args
+}

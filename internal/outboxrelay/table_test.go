@@ -1,0 +1,86 @@
+package outboxrelay
+
+import (
+	"os"
+	"reflect"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/outbox"
+)
+
+func TestAnInvalidURLIsRefusedWithoutItsPassword(t *testing.T) {
+	urls := []string{
+		"host=127.0.0.1 password=horse", "redis://u:horse@127.0.0.1", "postgres://u:horse@127.0.0.1/d?sslmode=wrong",
+		"postgres://127.0.0.1/d?password=horse&sslmode=wrong", "postgres://127.0.0.1/d?password=horse%zz",
+		"mysql://u:horse@127.0.0.1", "mysql://u@127.0.0.1/d?password=horse", "mysql://u:horse@127.0.0.1/d?tls=wrong",
+		"mysql://u:horse@127.0.0.1/d?tls-ca=" + os.DevNull,
+	}
+	for _, rest := range []string{
+		"u:12/horse@127.0.0.1/d", "u:a@horse@127.0.0.1/d", "u:1?horse@127.0.0.1/d", "u:#horse@127.0.0.1/d",
+		"u:horse%zz@127.0.0.1/d", "u:horse@127.0.0.1:port/d",
+	} {
+		urls = append(urls, "postgres://"+rest, "mysql://"+rest)
+	}
+	for _, url := range urls {
+		if _, err := Open(url); err == nil || strings.Contains(err.Error(), "horse") {
+			t.Errorf("%s: %v", url, err)
+		}
+	}
+}
+
+func TestTheRelayDecodesWhatNewRowEncodes(t *testing.T) {
+	for _, m := range []client.Message{
+		{UniqueKey: "u", Tag: "<tag>", Key: "\xff", OrderKey: "é", Body: []byte(`{"a": "\udc80"}`), Delay: 1500 * time.Microsecond},
+		{UniqueKey: "\x00\xfe", Body: []byte{0xff}, DeliverAt: time.Unix(2e9, 1).UTC(), StartWithin: time.Hour, Invisible: time.Second},
+		{UniqueKey: "u", Body: []byte("null"), DelayLevel: 3, Properties: []client.Property{{Name: "a", Value: ""}, {Name: "b", Value: "\xff"}}},
+	} {
+		m.Topic = "t"
+		r, err := outbox.NewRow(&m)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := decode(r.Topic, row{token: r.Token, message: []byte(r.Message)})
+		if m.Topic = ""; err != nil || !reflect.DeepEqual(*got, m) {
+			t.Errorf("%s is decoded as %#v, %v", r.Message, got, err)
+		}
+	}
+}
+
+func TestThePriorityOfAMessageOverridesThatOfItsTask(t *testing.T) {
+	normal := []client.Property{{Name: "leasemq-priority", Value: "normal"}}
+	r, err := outbox.NewRow(&client.Message{Topic: "t", Priority: client.PriorityHigh, Properties: normal})
+	if err != nil {
+		t.Fatal(err)
+	}
+	m, err := decode("t", row{token: r.Token, message: []byte(r.Message)})
+	if err != nil || len(m.Properties) != 1 || m.Properties[0].Value != "high" || m.UniqueKey != r.Token {
+		t.Errorf("%s is decoded as %#v, %v", r.Message, m, err)
+	}
+}
+
+func TestTheAlertsUseMetricsThatExist(t *testing.T) {
+	m := newMetrics(func() bool { return true })
+	m.oldest.WithLabelValues("t")
+	families, err := m.registry.Gather()
+	alerts, readErr := os.ReadFile("../../deploy/prometheus/outbox-alerts.yml")
+	if err != nil || readErr != nil {
+		t.Fatal(err, readErr)
+	}
+	exists := map[string]bool{}
+	for _, family := range families {
+		exists[family.GetName()] = true
+	}
+	names := regexp.MustCompile(`leasemq_outbox_\w+`).FindAllString(string(alerts), -1)
+	for _, name := range names {
+		if !exists[name] {
+			t.Errorf("there is no metric %s", name)
+		}
+	}
+	if len(names) < 3 {
+		t.Errorf("the alerts use only %q", names)
+	}
+}
