@@ -13,7 +13,7 @@ LAYERS = [
     ["_app", "_task"],
     ["_worker"],
     ["_inline"],
-    ["", "__main__", "django", "otel", "testing"],
+    ["", "__main__", "django", "otel", "outbox", "testing"],
 ]
 """A module may import its own layer and earlier ones."""
 

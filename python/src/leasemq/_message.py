@@ -72,7 +72,7 @@ class Sending:
     is_batch: bool
     """The call is send_batch or asend_batch."""
     sent: list[Sent] = field(default_factory=list)
-    """After the yield, where each message is stored. It is empty if the call has failed."""
+    """After the yield, where each message is stored. It is empty if the call has failed. The outbox gives empty ids."""
 
 
 def to_bytes(name: str, value: object) -> bytes:

@@ -37,11 +37,12 @@ class TaskMessage(Message, Generic[_R_co]):
 
     # An InitVar is not a field, so dataclasses.asdict omits it. dataclasses.replace copies it because it has a default.
     _task: dataclasses.InitVar[Definition] = None
+    _get_sender: dataclasses.InitVar[Callable[[], Sender] | None] = None
 
-    def __post_init__(self, _task: Definition) -> None:
+    def __post_init__(self, _task: Definition, _get_sender: Callable[[], Sender] | None) -> None:
         if _task is None:
             raise TypeError("a TaskMessage comes from task.message(...)")
-        object.__setattr__(self, "_task", _task)
+        vars(self).update(_task=_task, _get_sender=_get_sender)
 
     @property
     def topic(self) -> str:
@@ -52,6 +53,11 @@ class TaskMessage(Message, Generic[_R_co]):
     def _definition(self) -> Definition:
         task: Definition = vars(self)["_task"]  # type checkers do not know that the InitVar is kept
         return task
+
+    @property
+    def _sender(self) -> Sender:
+        sender: Sender = vars(self)["_get_sender"]()
+        return sender
 
     def __eq__(self, other: object) -> bool:
         return _fields_of(self) == _fields_of(other) if isinstance(other, Message) else NotImplemented
@@ -266,7 +272,7 @@ class TaskSender(Generic[_P, _R]):
         properties = {"leasemq-priority": "normal", **(self._template.properties or {})}
         fields = _fields_of(self._template)
         fields.update(body=self._task.encode_call(args, kwargs), properties=properties)
-        return TaskMessage(**fields, _task=self._task)
+        return TaskMessage(**fields, _task=self._task, _get_sender=self._get_sender)
 
     def job(self, id: str | None = None, *, unique_key: str | None = None) -> TaskJob[_R]:
         """Returns the job with an id, or the job that is sent with ``options(unique_key=...)``. It asks no broker.

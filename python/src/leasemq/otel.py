@@ -79,7 +79,7 @@ class _Hooks:
             except BaseException as error:
                 _record(span_of_send, error, _error_type(error))
                 raise
-            if not sending.is_batch:
+            if not sending.is_batch and sending.sent[0].id:  # a row of the outbox has no id
                 span_of_send.set_attributes(_message_attributes(sending.sent[0].id, sending.sent[0].queue))
 
     def process(self, argument: Job | list[Job]) -> Iterator[None]:

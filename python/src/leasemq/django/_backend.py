@@ -12,6 +12,7 @@ from typing import Any
 from django.apps import apps
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
+from django.db import connections, transaction
 from django.tasks import Task, TaskResult, TaskResultStatus, task_backends
 from django.tasks.backends.base import BaseTaskBackend
 from django.tasks.base import TaskError
@@ -19,9 +20,10 @@ from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
 from django.tasks.signals import task_enqueued
 from django.utils import timezone
 
+from .. import outbox
 from .._definition import CannotRun
 from .._errors import Error, JobNotFound, NoResult
-from .._message import Priority, check_name
+from .._message import Message, Priority, check_name
 from .._result import Result
 from .._sender import jobwire
 from .._sender.history import History, read_history
@@ -41,6 +43,8 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
 
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
         super().__init__(alias, params)
+        if self.options.get("outbox") is not None:
+            self.supports_get_result = False  # a row has no message id
         # A system check would not do: without the app, nothing registers Django's check of TASKS in time.
         if apps.apps_ready and not apps.is_installed("leasemq.django"):
             raise ImproperlyConfigured(
@@ -90,24 +94,42 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         return ""
 
     def enqueue(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
-        """Returns when the job is stored. Raises the errors of leasemq.Sender.send."""
+        """Returns when the job is stored, or is in the outbox. Raises the errors of Sender.send, or of the database."""
         self.validate_task(task)
         result = _tasks.new_result(task, "", self.alias, args, kwargs, timezone.now())
         level: Priority = "high" if task.priority > 0 else "low" if task.priority < 0 else "normal"
-        sent = self._options.app.send(
-            self._topic_of(task.queue_name),
+        topic = self._topic_of(task.queue_name)
+        message = Message(
             _tasks.encode(result),
             tag=task.module_path,
             delay=_tasks.aware(task.run_after) if task.run_after else 0,
             properties={"leasemq-priority": level},  # even "normal" gives a new topic priorities
             priority=level,
         )
-        result = replace(result, id=sent.id)
+        if self._options.outbox is None:
+            result = replace(result, id=self._options.app._send_one(topic, message).id)
+        else:
+            result = replace(result, id=self._add_to_outbox(self._options.outbox, topic, message))
         task_enqueued.send(type(self), task_result=result)
         return result
 
+    def _add_to_outbox(self, database: str, topic: str, message: Message) -> str:
+        app, connection = self._options.app, connections[database]
+        with connection.cursor() as cursor:
+            unique_key = outbox.add(cursor, message, topic=topic, sender=app)
+
+        def relay() -> None:
+            with connection.cursor() as cursor:
+                outbox.relay(cursor, app)
+
+        if connection.vendor == "sqlite":  # leasemq outbox relay cannot read it
+            transaction.on_commit(relay, using=database, robust=True)
+        return unique_key
+
     def get_result(self, result_id: str) -> TaskResult:
         """Raises TaskResultDoesNotExist, or the errors of leasemq.Sender.status if the broker cannot be asked."""
+        if not self.supports_get_result:
+            raise NotImplementedError("a backend with the option outbox does not support get_result")
         app = self._options.app
         if app._stand_in:
             raise Error("inline does not imitate Django's get_result; test with one of Django's own backends")

@@ -6,6 +6,8 @@ import inspect
 from collections.abc import Mapping
 from typing import Any
 
+from django.apps import apps
+from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 
 from .._app import App
@@ -14,7 +16,14 @@ from .._sender.sender import Sender
 from .._worker import launch
 
 _CONNECTION = list(inspect.signature(Sender).parameters)
-_DEFAULTS: dict[str, object] = {"app": None, "topic_prefix": "django-", "retries": 0, "concurrency": 1, "rules": {}}
+_DEFAULTS: dict[str, object] = {
+    "app": None,
+    "topic_prefix": "django-",
+    "retries": 0,
+    "concurrency": 1,
+    "rules": {},
+    "outbox": None,
+}
 
 _apps: dict[str, App] = {}  # Django makes a backend for each thread, and all of them share one connection
 
@@ -26,6 +35,7 @@ class Options:
         values: dict[str, Any] = {**_DEFAULTS, **given}
         self.topic_prefix: str = values["topic_prefix"]
         self.retries: int = values["retries"]
+        self.outbox: str | None = values["outbox"]
         self._concurrency, self._rules = values["concurrency"], values["rules"]
         connection = {name: given[name] for name in _CONNECTION if name in given}
         try:
@@ -34,6 +44,8 @@ class Options:
             if values["app"] and connection:
                 raise ValueError(f"with app, pass {next(iter(connection))} to that App instead")
             check_retries(self.retries)
+            if self.outbox is not None:
+                _check_outbox(self.outbox)
             self.configure(App(), self.topic_prefix + "default")
             self.app = launch.import_app(values["app"]) if values["app"] else _shared_app(connection)
         except (TypeError, ValueError, launch.UsageError) as error:
@@ -43,6 +55,13 @@ class Options:
         """States the concurrency and the rules of a topic, unless the app has done so."""
         if topic not in app._registry.task_settings:
             app.configure_tasks(topic, concurrency=self._concurrency, **self._rules)
+
+
+def _check_outbox(alias: object) -> None:
+    if not isinstance(alias, str) or alias not in settings.DATABASES:
+        raise ValueError(f"outbox must name an entry of DATABASES, such as 'default', not {alias!r}")
+    if not apps.is_installed("leasemq.django.outbox"):
+        raise ValueError('for outbox, add "leasemq.django.outbox" to INSTALLED_APPS, and run migrate')
 
 
 def _shared_app(connection: dict[str, Any]) -> App:

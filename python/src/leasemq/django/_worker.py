@@ -58,7 +58,8 @@ class _DjangoTask(Definition):
         self.cron = None
 
     def bind(self, job: Job) -> Callable[[Job], object]:
-        return partial(self._run, self._backend._decode(self._task, job.id, job.topic, job.body))
+        id = (self._backend._options.outbox and job.unique_key) or job.id  # as enqueue has returned it
+        return partial(self._run, self._backend._decode(self._task, id, job.topic, job.body))
 
     def stores_none(self) -> bool:
         return False

@@ -1,0 +1,134 @@
+"""leasemq.outbox on SQLite, and the agreement of its rows and tables with the leasemq command."""
+
+import json
+import sqlite3
+from contextlib import closing
+from dataclasses import replace
+from datetime import datetime, timezone
+
+import pytest
+from conftest import stored
+
+import leasemq
+from leasemq import Message, outbox
+from leasemq.testing import inline
+
+app = leasemq.App()
+
+
+@app.task(name="ship")
+def ship(order: int) -> int:
+    return order
+
+
+MESSAGES = [
+    Message({"a": "é🚚\0\udc80"}, tag="t", key="\udcff", order_key="é", start_within="1h", priority="high"),
+    Message(b"\xff\0", unique_key="own", properties={"a": "", "b": "\udcfe"}),
+    Message("\x01" * ((1 << 20) + 1)),
+    Message("null", delay=datetime(2020, 1, 1, 1, 1, 1, 5000, tzinfo=timezone.utc)),
+    Message(b"", delay=0.001),
+]
+
+
+@pytest.fixture
+def database():
+    with closing(sqlite3.connect(":memory:")) as connection:
+        for statement in outbox.schema("sqlite"):
+            connection.execute(statement)
+        yield connection
+
+
+def test_only_a_committed_job_runs(database):
+    with inline(app) as queue:
+        outbox.add(database.cursor(), ship.message(1))
+        database.rollback()
+        key = outbox.add(database.cursor(), ship.message(2))
+        database.commit()
+        assert queue.sent(ship) == []
+        assert [outbox.relay(database.cursor(), app) for _ in range(2)] == [1, 0]
+        assert queue.sent(ship) == [{"order": 2}]
+        assert app.wait(topic=ship.topic, unique_key=key).json() == 2
+
+
+def test_relay_sends_what_a_direct_send_would(database):
+    with inline(app) as queue:
+        keys = [outbox.add(database, message, topic="outbox") for message in MESSAGES]
+        outbox.relay(database.cursor(), app)
+        app.send_batch("direct", [replace(m, unique_key=key) for m, key in zip(MESSAGES, keys, strict=True)])
+        assert queue.sent("outbox") == queue.sent("direct") and keys[1] == "own"
+
+
+def test_the_command_reads_a_row_as_a_direct_send(broker, sender):
+    broker.run("topic", "create", "rows", "--priorities")
+    rows = "\n".join(outbox.row(message, topic="rows")["message"] for message in MESSAGES)
+    broker.run("send", "--topic", "rows", "--format", "jsonl", input=rows)
+    sender.send_batch("direct", MESSAGES)
+
+    def contents(topic):
+        names = ("body", "tag", "key", "order_key", "unique_key", "properties")
+        parts = [{k: v for k, v in m.items() if k.removesuffix("_base64") in names} for m in stored(broker, topic)]
+        return sorted(json.dumps(part, sort_keys=True) for part in parts if set(part) - {"body"} or part.get("body"))
+
+    assert len(direct := contents("direct")) == len(MESSAGES) - 1  # the last one may still be delayed
+    assert contents("rows") == direct
+
+
+@pytest.mark.parametrize("kind", ["postgres", "mysql"])
+def test_the_schema_is_that_of_the_command(broker, kind):
+    assert ";\n\n".join(outbox.schema(kind)) + ";\n" == broker.run("outbox", "schema", "--database", kind)
+
+
+def test_hooks_run_once_and_add_the_trace_context(database):
+    sdk = pytest.importorskip("opentelemetry.sdk.trace")
+    from leasemq.otel import instrument
+
+    traced, provider, calls = leasemq.App(), sdk.TracerProvider(), []
+    instrument(traced, tracer_provider=provider)
+
+    @traced.around_send
+    def count(sending):
+        yield calls.append(sending.topic)
+
+    @traced.task(name="noop")
+    def noop() -> None: ...
+
+    with inline(traced) as queue:
+        with provider.get_tracer("test").start_as_current_span("request") as span:
+            outbox.add(database, replace(noop.message(), key="k"))
+        outbox.relay(database.cursor(), traced)
+        assert f"{span.get_span_context().trace_id:032x}" in queue.sent("tasks")[0].properties["traceparent"]
+    assert calls == ["tasks"]
+
+
+def test_an_invalid_message_is_not_inserted(database):
+    class AsyncCursor:
+        async def execute(self, statement, parameters): ...
+
+    for cursor, message, options, error in [
+        (database, Message(b"x" * 5_000_000), {"topic": "t"}, "the limit is"),
+        (database, Message(b""), {"topic": "a b"}, "topic name"),
+        (database, Message(b""), {}, "needs topic="),
+        (database, "body", {"topic": "t"}, "not str"),
+        (AsyncCursor(), ship.message(1), {}, "outbox.row"),
+    ]:
+        with pytest.raises((TypeError, ValueError), match=error):
+            outbox.add(cursor, message, **options)
+    assert database.execute("SELECT * FROM leasemq_outbox").fetchall() == []
+
+
+def test_relay_marks_an_invalid_row_and_continues(database):
+    for text in ("{", "[]", '{"boddy": 1}', '{"tag": "ship", "body": {"order": 7}, "priority": "normal"}'):
+        database.execute("INSERT INTO leasemq_outbox (topic, message) VALUES ('tasks', ?)", [text])
+    with inline(app) as queue:
+        assert outbox.relay(database.cursor(), app) == 1
+        assert queue.sent(ship) == [{"order": 7}]
+    errors = [error for (error,) in database.execute("SELECT error FROM leasemq_outbox")]
+    assert len(errors) == 3 and all(errors) and "boddy" in errors[2]
+
+
+def test_a_row_stays_while_the_broker_is_down(database, broker):
+    outbox.add(database, ship.message(1))
+    broker.kill()
+    with leasemq.Sender(broker.addr, timeout=0.1) as sender, pytest.raises(leasemq.Unavailable):
+        outbox.relay(database.cursor(), sender)
+    assert database.execute("SELECT error FROM leasemq_outbox").fetchall() == [("",)]
