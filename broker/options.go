@@ -157,6 +157,7 @@ type Limits struct {
 	OutputBytes      int // 256 MiB for the output of all jobs
 	MaxBodyBytes     int // 4 MiB for one message as stored
 	CreditBytes      int // 4 MiB of unanswered requests per connection, and as much again for session requests
+	Steps            int // 16 M steps, children and signals of all jobs; above half of that, new jobs with steps are postponed
 }
 
 // Set sets the limit with a name from [LimitNames]. It returns an error if the name is unknown or n is out of range.

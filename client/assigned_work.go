@@ -227,7 +227,7 @@ func (q *queueRun) finish(t *turn, o *outcome) {
 	case OutcomeFailed:
 		wait = cmp.Or(o.delay, min(minRetryDelay<<min(t.d.Failures, 10), maxRetryDelay))
 		next.d.Failures++
-	case OutcomePostponed:
+	case OutcomePostponed, OutcomeSuspended:
 		wait = max(o.delay, protocol.MinInvisibleMs*time.Millisecond)
 	}
 	q.retry, q.retryAt = next, time.Now().Add(wait)

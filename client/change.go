@@ -23,6 +23,8 @@ const (
 	CauseUnseen = protocol.CauseUnseen
 	// CauseReject makes the message a dead letter at once. An older broker treats it as CauseFailed.
 	CauseReject = protocol.CauseReject
+	// CauseSuspended releases a job until the step that it awaits can continue. The attempt is not counted.
+	CauseSuspended = protocol.CauseSuspended
 )
 
 // Change is one entry of Session.ChangeInvisible.
@@ -41,7 +43,7 @@ type Change struct {
 	//	CauseRenew                the new remaining time of the lease; 0 releases the message
 	//	CausePostponed            the delay
 	//	CauseFailed               the delay; 0 selects the group's back-off
-	//	CauseUnseen, CauseReject  must be 0
+	//	the other causes          must be 0
 	Invisible time.Duration
 	// Reason is stored with the message for operators to read. It is cut to 255 bytes, and control characters are
 	// replaced by spaces.

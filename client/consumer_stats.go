@@ -14,6 +14,7 @@ type ConsumerStats struct {
 	Postponed  uint64
 	Rejected   uint64 // made dead by ErrReject
 	Returned   uint64 // released without a failure, because the handler never started or was cancelled
+	Suspended  uint64 // released to wait for a step
 
 	Refused   uint64 // handled, but the outcome was not recorded
 	Panics    uint64
@@ -31,7 +32,7 @@ type ConsumerStats struct {
 // consumerCounters holds the atomic counters behind ConsumerStats.
 type consumerCounters struct {
 	popped, handled, acked, duplicates, failed, postponed, rejected, returned, refused, panics, cancelled, stalled,
-	renewals, renewalsFailed, leasesLost, sessions, reclaimed atomic.Uint64
+	renewals, renewalsFailed, leasesLost, sessions, reclaimed, suspended atomic.Uint64
 }
 
 // Stats returns the consumer's counters. It may be called at any time. The counters are not read atomically as a set.
@@ -40,7 +41,7 @@ func (k *Consumer) Stats() ConsumerStats {
 	return ConsumerStats{
 		Popped: c.popped.Load(), Handled: c.handled.Load(),
 		Acked: c.acked.Load(), Duplicates: c.duplicates.Load(), Failed: c.failed.Load(),
-		Postponed: c.postponed.Load(), Rejected: c.rejected.Load(), Returned: c.returned.Load(),
+		Postponed: c.postponed.Load(), Rejected: c.rejected.Load(), Returned: c.returned.Load(), Suspended: c.suspended.Load(),
 		Refused: c.refused.Load(), Panics: c.panics.Load(), Cancelled: c.cancelled.Load(), Stalled: c.stalled.Load(),
 		Renewals: c.renewals.Load(), RenewalsFailed: c.renewalsFailed.Load(), LeasesLost: c.leasesLost.Load(),
 		Sessions: c.sessions.Load(), Reclaimed: c.reclaimed.Load(),
@@ -63,5 +64,7 @@ func (c *consumerCounters) done(kind Outcome) {
 		c.rejected.Add(1)
 	case OutcomeReturned:
 		c.returned.Add(1)
+	case OutcomeSuspended:
+		c.suspended.Add(1)
 	}
 }

@@ -37,6 +37,10 @@ type Delivery struct {
 	// Checkpoint is the data that an earlier attempt stored with SaveCheckpoint, if any.
 	Checkpoint []byte
 
+	// HasSteps says that an earlier attempt has saved steps, so code without steps must not run the job. MayHaveSteps says
+	// that the broker admits steps for it. Package step checks both.
+	HasSteps, MayHaveSteps bool
+
 	session *Session
 	run     *consumerRun          // set by Consumer.Run before the handler gets the message
 	job     *job                  // guarded by run.mu; nil once the message is done and its job was recycled
@@ -45,7 +49,8 @@ type Delivery struct {
 	reply   atomic.Pointer[reply] // nil until the handler has a result or output
 	offline *offlineLease         // set by clienttest, where there is no session
 
-	noRetriesLeft atomic.Bool // see LimitRetries
+	maxFailures atomic.Int32 // the argument of LimitRetries plus one, or 0
+	hasNewStep  atomic.Bool  // Failures no longer counts
 
 	// Guarded by session.mu.
 	deadline     time.Time     // add Session.downtime to get the real deadline

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -76,7 +77,15 @@ func endingOf(endings []protocol.Ending, i int, state protocol.GroupState) Endin
 	case i >= len(endings): // an older broker reports cancelled messages as settled
 		return EndingUnknown
 	}
-	switch endings[i] {
+	return cmp.Or(endingName(endings[i]), EndingUnknown)
+}
+
+func endingName(ending protocol.Ending) Ending {
+	switch ending {
+	case protocol.EndingNone:
+		return ""
+	case protocol.EndingDead:
+		return EndingDead
 	case protocol.EndingDone:
 		return EndingDone
 	case protocol.EndingCancelled:

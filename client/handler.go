@@ -15,6 +15,7 @@ import (
 //	ErrDuplicate           the message is done, and is counted as a duplicate
 //	ErrPostpone(d)         the message is delivered again after d; no failure is counted
 //	ErrReject(reason)      the message is a dead letter at once
+//	ErrSuspended           the job waits for one of its steps; see package step
 //	RetryAfter(err, d)     the attempt has failed, and the message is retried after d
 //	another error, panic   the attempt has failed, and the message is retried after the group's back-off
 //

@@ -18,7 +18,7 @@ import (
 func (d *Delivery) IsLastAttempt() bool {
 	var limit int
 	switch {
-	case d.noRetriesLeft.Load():
+	case d.noRetriesLeft():
 		return true
 	case d.offline != nil:
 		limit = d.offline.maxFailures
@@ -28,7 +28,7 @@ func (d *Delivery) IsLastAttempt() bool {
 	default:
 		limit = d.session.maxFailures(time.Second)
 	}
-	return limit > 0 && d.Failures+1 >= limit
+	return limit > 0 && d.failures()+1 >= limit
 }
 
 // failureLimit caches the group's limit on failures, which the broker does not send with sessions or leases.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 )
 
@@ -18,9 +19,10 @@ const (
 	OutcomePostponed                // released for a given time; no failure is counted
 	OutcomeReturned                 // released at once after the context was cancelled; no failure is counted
 	OutcomeRejected                 // made a dead letter
+	OutcomeSuspended                // released until one of its steps can continue; the attempt is not counted
 )
 
-var outcomeNames = [...]string{"none", "acked", "duplicate", "failed", "postponed", "returned", "rejected"}
+var outcomeNames = [...]string{"none", "acked", "duplicate", "failed", "postponed", "returned", "rejected", "suspended"}
 
 func (o Outcome) String() string {
 	if int(o) < len(outcomeNames) {
@@ -87,11 +89,29 @@ func (o *outcome) acks() bool { return o.kind == OutcomeAcked || o.kind == Outco
 // LimitRetries gives this message a lower limit on failures than its group has. If this attempt fails after n or more
 // earlier failures, the message is rejected with the attempt's error instead of being retried. That includes a panic and
 // RetryAfter. The limit is not stored, so a handler calls LimitRetries at the start of every attempt.
-func (d *Delivery) LimitRetries(n int) { d.noRetriesLeft.Store(d.Failures >= n) }
+func (d *Delivery) LimitRetries(n int) { d.maxFailures.Store(int32(min(max(n, 0), math.MaxInt16)) + 1) }
+
+// failures returns the number of earlier failures that still count.
+func (d *Delivery) failures() int {
+	if d.hasNewStep.Load() {
+		return 0
+	}
+	return d.Failures
+}
+
+func (d *Delivery) noRetriesLeft() bool {
+	limit := int(d.maxFailures.Load())
+	return limit > 0 && d.failures()+1 >= limit
+}
 
 // applyRetryLimit turns a failure of d into a rejection if Delivery.LimitRetries allows no further attempt.
+// Before that, it applies Delivery.ForceOutcome.
 func (o *outcome) applyRetryLimit(d *Delivery) {
-	if o.kind == OutcomeFailed && d.noRetriesLeft.Load() {
+	if forced := d.forcedOutcome(); forced != nil && !o.crashed && !errors.Is(o.err, forced) {
+		*o = outcomeOf(forced, nil)
+		o.reason = shortened(o.reason)
+	}
+	if o.kind == OutcomeFailed && d.noRetriesLeft() {
 		o.kind, o.delay, o.exhausted = OutcomeRejected, 0, true
 	}
 }
@@ -120,6 +140,8 @@ func outcomeOf(err, cause error) (o outcome) {
 	switch {
 	case errors.As(err, &panicked):
 		return outcome{kind: OutcomeFailed, reason: panicked.Error(), err: err, traced: panicked.traced}
+	case errors.Is(err, ErrSuspended):
+		return outcome{kind: OutcomeSuspended, err: err}
 	case errors.Is(err, ErrDuplicate):
 		return outcome{kind: OutcomeDuplicate, err: err}
 	case errors.As(err, &postpone):

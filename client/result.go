@@ -25,6 +25,7 @@ type reply struct {
 	result   []byte // the data, or why it was discarded; replaced, but never changed
 	output   []byte // only grows
 	produced int    // the length of output, plus the bytes that Emit has refused
+	forced   error  // see Delivery.ForceOutcome
 }
 
 // ensureReply returns the reply of d, and creates it if necessary.

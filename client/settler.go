@@ -201,6 +201,8 @@ func sendChanges(ctx context.Context, c *settlement) {
 			changes[i].Cause = CauseFailed
 		case o.kind == OutcomeRejected:
 			changes[i].Cause = CauseReject
+		case o.kind == OutcomeSuspended:
+			changes[i].Cause = CauseSuspended
 		case o.unseen:
 			changes[i].Cause = CauseUnseen
 		}

@@ -288,7 +288,7 @@ func jobViewOf(a *protocol.WaitAnswer) JobView {
 
 var openStateNames = map[protocol.JobState]string{
 	protocol.JobDelayed: "delayed", protocol.JobReady: "ready", protocol.JobBlocked: "blocked",
-	protocol.JobLeased: "leased", protocol.JobRetrying: "retrying",
+	protocol.JobLeased: "leased", protocol.JobRetrying: "retrying", protocol.JobSuspended: "suspended",
 }
 
 // firstRequest checks the job's tag, and returns a WAIT for the job that does not wait.

@@ -69,6 +69,8 @@ var documented = []struct {
 	{name: "RESULT, type 110", value: Result{}},
 	{name: "TIMED_RESULT, type 111", value: TimedResult{}},
 	{name: "RESULT_COPY, type 112", value: ResultCopy{}},
+	{name: "STEP, type 113", value: Step{}},
+	{name: "STEPS_END, type 114", value: StepsEnd{}},
 	{name: "row 1, STATE", value: StateRow{}},
 	{name: "row 2, EPOCH", value: EpochRow{}},
 	{name: "row 3, TOPIC", value: TopicRow{}},
@@ -108,6 +110,9 @@ var documented = []struct {
 	{name: "row 53, DELAYED_TOPIC", value: DelayedTopicRow{}},
 	{name: "row 60, ENDINGS", value: EndingsRow{}},
 	{name: "row 110, RESULTS", value: ResultsRow{}},
+	{name: "row 113, STEP_JOB", value: StepJobRow{}},
+	{name: "row 114, STEP", value: StepRow{}},
+	{name: "row 115, STEP_CHILD", value: StepChildRow{}},
 }
 
 // words is a field's name as the document has it.

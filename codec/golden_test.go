@@ -300,6 +300,17 @@ func vectors() []vector {
 		stateVector("KEY_HOLDS", &KeyHolds{Holds: []KeyHold{{0x0102030405060708, 2, 0x1112, 3, 0x21222324, 4, 5}}}),
 		stateVector("LEASE_KEYS", &LeaseKeys{Messages: []LeaseKey{{0x01020304, 0x1112, 2, 0x2122232425262728}}}),
 		stateVector("row KEYS", &KeysRow{Messages: []KeyedMessage{{0x0102030405060708, 0x1112131415161718}}}),
+		stateVector("STEP", &Step{
+			Op: StepCopy, Kind: 6, Job: JobPlace{1, 2, 3}, ID: NewMessageID(4, 5), Token: 6, Hash: 8, AddedMs: 9, Ms: 10, DeadlineMs: 11,
+			GatherHash: 12, Child: ChildPlace{13, 14, 15}, Ending: 2, ResultKind: ResultStored, From: 16, FromResult: 17,
+			Name: []byte("check"), Key: []byte("a"), Value: Blob("42"),
+		}),
+		stateVector("STEPS_END", &StepsEnd{Jobs: []JobPlace{{1, 2, 3}}, Children: []ChildPlace{{4, 5, 6}}}),
+		stateVector("row STEP_JOB", &StepJobRow{Job: JobPlace{1, 2, 3}, ID: NewMessageID(4, 5)}),
+		stateVector("row STEP", &StepRow{Kind: 3, Awaited: true, TimedOut: true, Hash: 2, Position: 3, ValueBytes: 4, Ms: 5, DeadlineMs: 6}),
+		stateVector("row STEP_CHILD", &StepChildRow{
+			Child: ChildPlace{1, 2, 3}, ID: NewMessageID(4, 5), GatherHash: 6, State: 4, Ending: 2, Result: 7, ResultBytes: 8, EndedMs: 9,
+		}),
 		stateVector("row RESULTS", &ResultsRow{Results: []KeptResult{
 			{NewMessageID(0x01020304, 0x1112131415161718), 0x2122, ResultLost, 0x3132333435363738, 0x4142434445464748, 0x5152535455565758},
 		}}),

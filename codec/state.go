@@ -325,6 +325,9 @@ const (
 	// ChangeStalled revokes a lease whose holder makes no progress, and counts as an expiry. It has no ordinal, and
 	// needs format version 6.
 	ChangeStalled ChangeKind = 11
+	// ChangeSuspended releases a job until the step that it awaits can continue, and at most until AtMs. The grant does
+	// not count as an attempt. It needs format version 11.
+	ChangeSuspended ChangeKind = 12
 )
 
 // ChangeEntry is a change to one lease. AtMs is the new deadline or, if the lease ends, the time at which the message

@@ -83,6 +83,10 @@ func NewStateRecord(t Type) StateRecord {
 		return new(TimedResult)
 	case TypeResultCopy:
 		return new(ResultCopy)
+	case TypeStep:
+		return new(Step)
+	case TypeStepsEnd:
+		return new(StepsEnd)
 	case TypeChange:
 		return new(Change)
 	case TypeExpire:

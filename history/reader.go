@@ -1,4 +1,4 @@
-// Package history reads the attempt history, the checkpoint and the result of a message from the log. Each ATTEMPTS
+// Package history reads the attempt history, the checkpoint, the steps and the result of a message from the log. Each ATTEMPTS
 // record points to the record of the message's previous attempt, and the state stores only the position of the latest
 // one (lease.Note). A chain may end in a HISTORY record, which holds a copy of earlier attempts and of the checkpoint.
 // TRACED_ATTEMPTS and TRACED_HISTORY take the place of these records where there is a traceback.

@@ -20,22 +20,35 @@ func (r *Reader) Result(position uint64) (result codec.ResultCopy, err error) {
 }
 
 func (r *Reader) readResult(position uint64, result *codec.ResultCopy) error {
-	var head [codec.HeaderBytes]byte
-	if err := r.readAt(head[:], position); err != nil {
-		return err
-	}
-	h := codec.ParseHeader(head[:])
-	if h.Position != position || h.Length > codec.HeaderBytes+codec.MaxResultCopyFieldBytes+protocol.MaxResultBytes {
-		return codec.ErrNoRecord
-	}
-	record := make([]byte, h.Length)
-	if err := r.readAt(record, position); err != nil {
-		return err
-	}
-	_, _, payload, err := codec.ReadRecord(record)
+	h, payload, err := r.readWithValue(position)
 	if err != nil {
 		return err
 	}
+	return decodeResult(&h, payload, result)
+}
+
+// maxValueRecordBytes is an upper bound of the size of a record that holds a result or the value of a step.
+const maxValueRecordBytes = codec.HeaderBytes + protocol.MaxResultBytes +
+	max(codec.MaxResultCopyFieldBytes, codec.StepFieldBytes+2*protocol.MaxFieldBytes)
+
+// readWithValue reads and verifies a record that may hold a result or the value of a step.
+func (r *Reader) readWithValue(position uint64) (h codec.Header, payload []byte, err error) {
+	var head [codec.HeaderBytes]byte
+	if err := r.readAt(head[:], position); err != nil {
+		return h, nil, err
+	}
+	if h = codec.ParseHeader(head[:]); h.Position != position || h.Length > maxValueRecordBytes {
+		return h, nil, codec.ErrNoRecord
+	}
+	record := make([]byte, h.Length)
+	if err := r.readAt(record, position); err != nil {
+		return h, nil, err
+	}
+	_, _, payload, err = codec.ReadRecord(record)
+	return h, payload, err
+}
+
+func decodeResult(h *codec.Header, payload []byte, result *codec.ResultCopy) error {
 	switch result.EndedMs = h.WallMs; h.Type {
 	case codec.TypeResult:
 		return result.Result.Decode(payload)

@@ -125,6 +125,11 @@ var statMetrics = []statMetric{
 
 	{stat: "waits_parked", metric: "leasemq_waits", help: "Requests that are waiting for the end or the output of a job."},
 	{stat: "results_kept", metric: "leasemq_results", help: "Results that the broker remembers, of at most 4,194,304."},
+	{stat: "messages_suspended", metric: "leasemq_messages_suspended", help: "Jobs in all groups that sleep, or wait for a signal or for their children."},
+	{stat: "steps", metric: "leasemq_steps", help: "Steps, children and signals of all unfinished jobs."},
+	{stat: "suspensions", metric: "leasemq_suspensions_total", help: "Times that a job was suspended to wait for one of its steps."},
+	{stat: "steps_added", metric: "leasemq_steps_added_total", help: "Steps and children that jobs have stored."},
+	{stat: "signals", metric: "leasemq_signals_total", help: "Signals that were stored for jobs."},
 	{stat: "results_stored", metric: "leasemq_results_stored_total", help: "Results that were stored with an ack."},
 	{stat: "results_discarded", metric: "leasemq_results_discarded_total",
 		help: "Jobs that were acked, but whose result could not be stored."},

@@ -89,7 +89,7 @@ func (d *describer) line(r *mmaplog.Record, rec *decoded, broken error) *Line {
 	case rec.grant != nil, rec.keep != nil, rec.settle != nil, rec.result != nil, rec.change != nil, rec.expire != nil, rec.unreadable != nil:
 		d.leases(l, rec)
 	case rec.attempts != nil, rec.history != nil, rec.checkpoint != nil, rec.retry != nil, rec.tooLate != nil,
-		rec.discard != nil, rec.published != nil:
+		rec.discard != nil, rec.published != nil, rec.step != nil, rec.stepsEnd != nil:
 		d.attempts(l, rec)
 	default:
 		d.others(l, rec)
@@ -182,6 +182,7 @@ var changeKinds = map[codec.ChangeKind]string{
 	codec.ChangeRenewed: "renewed", codec.ChangeShortened: "shortened", codec.ChangeReleased: "released", codec.ChangeFailed: "failed",
 	codec.ChangePostponed: "postponed", codec.ChangeTaken: "taken back", codec.ChangeUnseen: "released unseen", codec.ChangeRejected: "rejected", codec.ChangeTooLate: "too late to begin",
 	codec.ChangeExtended: "extended", codec.ChangeFitted: "as long as its message asks", codec.ChangeStalled: "taken from a stalled holder",
+	codec.ChangeSuspended: "suspended",
 }
 
 var endCauses = map[codec.EndCause]string{codec.EndExpired: "expired", codec.EndFenced: "fenced", codec.EndLeft: "left"}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 var attemptEnds = map[codec.AttemptEnd]string{
@@ -34,6 +35,15 @@ func (d *describer) attempts(l *Line, rec *decoded) {
 	case rec.checkpoint != nil:
 		r := rec.checkpoint
 		d.messages(l, &t, r.Sub, fmt.Sprintf("%d bytes", len(r.Data)), codec.HeldMessage{Queue: r.Queue, Offset: r.Offset})
+	case rec.step != nil:
+		r := rec.step
+		what := fmt.Sprintf("%s %s %016x", enumName(stepOps, r.Op), protocol.StepKind(r.Kind), r.Hash)
+		if len(r.Name) > 0 {
+			what += fmt.Sprintf(" %q, %d bytes", r.Name, len(r.Value))
+		}
+		d.messages(l, &t, r.Job.Sub, what, codec.HeldMessage{Queue: r.Job.Queue, Offset: r.Job.Offset})
+	case rec.stepsEnd != nil:
+		fmt.Fprintf(&t, "%d jobs, %d children", len(rec.stepsEnd.Jobs), len(rec.stepsEnd.Children))
 	case rec.retry != nil:
 		d.messages(l, &t, rec.retry.Sub, "ready again", rec.retry.Messages...)
 	case rec.tooLate != nil:
@@ -44,6 +54,10 @@ func (d *describer) attempts(l *Line, rec *decoded) {
 		d.messages(l, &t, rec.published.Sub, "copied to the dead-letter topic", rec.published.Messages...)
 	}
 	l.Detail = t.text()
+}
+
+var stepOps = map[codec.StepOp]string{
+	codec.StepAdd: "add", codec.StepAwait: "await", codec.StepTimeOut: "time out", codec.StepClose: "close", codec.StepCopy: "copy",
 }
 
 // messages lists the messages of one subscription that a record concerns. what summarizes the record.

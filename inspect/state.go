@@ -21,6 +21,7 @@ var typeNames = map[codec.Type]string{
 	codec.TypeSessionStart: "SESSION_START", codec.TypeSessionEnd: "SESSION_END", codec.TypeUser: "USER", codec.TypeSessionOwner: "SESSION_OWNER",
 	codec.TypeRetryNow: "RETRY_NOW", codec.TypeResult: "RESULT", codec.TypeAnswered: "ANSWERED",
 	codec.TypeTooLate: "TOO_LATE", codec.TypeTimedResult: "TIMED_RESULT", codec.TypeResultCopy: "RESULT_COPY",
+	codec.TypeStep: "STEP", codec.TypeStepsEnd: "STEPS_END",
 	codec.TypeKeyLimit: "KEY_LIMIT", codec.TypeGrantByKey: "GRANT_BY_KEY", codec.TypeAbandon: "ABANDON",
 	codec.TypeKeyHolds: "KEY_HOLDS", codec.TypeKeyStart: "KEY_START", codec.TypeLeaseKeys: "LEASE_KEYS",
 	codec.TypeSchedule: "SCHEDULE", codec.TypeTick: "TICK", codec.TypeScheduleControl: "SCHEDULE_CONTROL",
@@ -84,6 +85,8 @@ type decoded struct {
 	checkpoint   *codec.Checkpoint
 	retry        *codec.Retry
 	tooLate      *codec.Retry
+	step         *codec.Step
+	stepsEnd     *codec.StepsEnd
 	discard      *codec.Discard
 	published    *codec.Published
 	user         *codec.User
@@ -116,6 +119,8 @@ type stateDecoder struct {
 	grant        codec.Grant
 	settle       codec.Settle
 	result       codec.ResultCopy
+	step         codec.Step
+	stepsEnd     codec.StepsEnd
 	change       codec.Change
 	expire       codec.Expire
 	unreadable   codec.Unreadable
@@ -179,6 +184,10 @@ func (s *stateDecoder) decode(t codec.Type, payload []byte) (decoded, error) {
 		return decoded{result: &s.result.Result}, s.result.TimedResult.Decode(payload)
 	case codec.TypeResultCopy:
 		return decoded{result: &s.result.Result}, s.result.Decode(payload)
+	case codec.TypeStep:
+		return decoded{step: &s.step}, s.step.Decode(payload)
+	case codec.TypeStepsEnd:
+		return decoded{stepsEnd: &s.stepsEnd}, s.stepsEnd.Decode(payload)
 	case codec.TypeChange:
 		return decoded{change: &s.change}, s.change.Decode(payload)
 	case codec.TypeExpire, codec.TypeAbandon:

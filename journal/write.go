@@ -46,6 +46,9 @@ const (
 	FormatResultCopies = 10 // results with their duration and worker, and copies of results
 )
 
+// FormatSteps is the oldest format version that can hold steps, suspensions, and users with the right to signal.
+const FormatSteps = 11
+
 // The oldest format versions that can hold certain values of older records.
 const (
 	FormatSaltedIDs     = 9 // message ids with random digits

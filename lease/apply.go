@@ -263,6 +263,7 @@ func (t *Table) leaveRequeued(c *cursor, i uint32) {
 		t.leaveReady(c, i)
 	} else {
 		t.wheel.Cancel(i)
+		t.countSuspended(i, -1)
 	}
 	c.requeued--
 	t.subs.Mut(c.sub).requeued--
@@ -294,6 +295,7 @@ func (t *Table) endLease(c *cursor, i uint32, atMs, stampMs int64, how ending) {
 		t.makeReady(i)
 	} else {
 		t.wheel.Schedule(i, atMs)
+		t.countSuspended(i, 1)
 	}
 	t.keyMessageRequeued(i)
 }
@@ -425,10 +427,11 @@ func (t *Table) change(ci uint32, x *codec.ChangeEntry, stampMs int64, holder ui
 	e.ordinal = uint16(x.Ordinal) // 0 if the broker revoked a lease that the holder never saw and so cannot repeat
 	switch x.Kind {
 	case codec.ChangeUnseen:
-		if e.attempts < 65535 { // once attempts has saturated, the true number of grants is unknown
-			bump16(&e.unseen)
-		}
+		e.uncountGrant()
 		t.endLease(c, i, x.AtMs, stampMs, endedUnseen)
+	case codec.ChangeSuspended:
+		e.uncountGrant()
+		t.endLease(c, i, x.AtMs, stampMs, endedSuspended)
 	case codec.ChangeRenewed:
 		e.atMs, e.ready = x.AtMs, false // Advance reschedules the old timer when it fires
 		bump16(&e.renewals)
@@ -442,9 +445,7 @@ func (t *Table) change(ci uint32, x *codec.ChangeEntry, stampMs int64, holder ui
 		bump8(&e.failures)
 		t.endLease(c, i, x.AtMs, stampMs, endedFailed)
 	case codec.ChangeTooLate:
-		if e.attempts < 65535 {
-			bump16(&e.unseen)
-		}
+		e.uncountGrant()
 		t.endLease(c, i, x.AtMs, stampMs, endedTooLate)
 	case codec.ChangeRejected:
 		bump8(&e.failures)
@@ -475,7 +476,7 @@ func (e *entry) acceptsChange(x *codec.ChangeEntry) bool {
 		if x.AtMs > e.atMs {
 			return false
 		}
-	case codec.ChangeReleased, codec.ChangeFailed, codec.ChangePostponed:
+	case codec.ChangeReleased, codec.ChangeFailed, codec.ChangePostponed, codec.ChangeSuspended:
 	case codec.ChangeRejected:
 		if x.AtMs != codec.DeadAtMs {
 			return false

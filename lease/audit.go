@@ -140,6 +140,9 @@ func (t *Table) Audit() error {
 		return fmt.Errorf("there are %d subscriptions, but %d are indexed by topic, %d by group, %d by id and %d by pair",
 			t.subs.Len(), ofTopic, ofGroup, len(t.byID), len(t.byPair))
 	}
+	if err := t.auditSuspended(); err != nil {
+		return err
+	}
 	if err := t.auditResults(); err != nil {
 		return err
 	}

@@ -16,7 +16,7 @@ type Blocker struct {
 // count, because it is meant for a late ack.
 func (t *Table) isBlocker(i uint32) bool {
 	e := t.entries.At(i)
-	if e.state != requeued || e.ready || e.ending.byTime() || t.cursors.At(e.cursor).sub == 0 {
+	if e.state != requeued || e.ready || e.ending.byTime() || e.ending == endedSuspended || t.cursors.At(e.cursor).sub == 0 {
 		return false
 	}
 	l := t.keyQueueOf(i)

@@ -311,6 +311,8 @@ func (e *entry) mayRepeat(x Change) bool {
 		return x.Cause == protocol.CauseReject
 	case endedPostponed:
 		return x.Cause == protocol.CausePostponed
+	case endedSuspended:
+		return x.Cause == protocol.CauseSuspended
 	}
 	return !extends // an old snapshot does not say which change ended the lease
 }
@@ -333,6 +335,8 @@ func kindOf(e *entry, x Change, rules *protocol.GroupRules, nowMs int64, rnd *ra
 		}
 	case x.Cause == protocol.CausePostponed:
 		kind = codec.ChangePostponed
+	case x.Cause == protocol.CauseSuspended:
+		kind = codec.ChangeSuspended
 	case x.Cause == protocol.CauseUnseen:
 		kind = codec.ChangeUnseen
 	case waitMs == 0:

@@ -53,6 +53,7 @@ func (t *Table) dropSub(slot uint32) {
 	t.dead -= int(s.dead.count)
 	t.unpublished -= int(s.nUnpublished)
 	t.leased -= int(s.leased)
+	t.suspended -= int(s.suspended)
 	t.garbage.drops++
 	t.queues[slot] = nil
 	t.tombstones.live -= int(s.tombstones.count)

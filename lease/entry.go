@@ -38,6 +38,7 @@ const (
 	endedFiltered  ending = 14 // the message was skipped because it does not match a changed filter
 	endedStalled   ending = 15 // the broker revoked the lease of a stalled holder; the receipt is invalid
 
+	endedSuspended ending = 16 // the job waits for one of its steps; the attempt does not count
 	// Like endedExpired, but the holder was absent when the lease expired. It needs format version 7.
 	endedAbandoned ending = 20
 
@@ -127,6 +128,13 @@ func (e *entry) isShortenedBy(atMs int64) bool { return 5*(e.atMs-atMs) >= max(e
 
 // countedAttempts returns the number of grants in which a handler may have started the message.
 func (e *entry) countedAttempts() uint16 { return e.attempts - min(e.attempts, e.unseen) }
+
+// uncountGrant makes the latest grant not count as an attempt.
+func (e *entry) uncountGrant() {
+	if e.attempts < 65535 { // once attempts has saturated, the true number of grants is unknown
+		bump16(&e.unseen)
+	}
+}
 
 func bump8(v *uint8) {
 	if *v < 255 {

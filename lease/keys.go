@@ -26,7 +26,7 @@ type activeKey struct {
 	firstQueue  uint32 // head of the list of the key's keyQueues
 }
 
-func (k *activeKey) mapKey() (group uint32, hash uint64) { return k.group, k.hash }
+func (k *activeKey) MapKey() (group uint32, hash uint64) { return k.group, k.hash }
 
 // keyQueue holds the unfinished messages that one key has in one cursor.
 type keyQueue struct {
@@ -75,7 +75,7 @@ type keyMember struct {
 	keyQueue uint32
 }
 
-func (m *keyMember) mapKey() (cursor uint32, offset uint64) { return m.cursor, m.offset }
+func (m *keyMember) MapKey() (cursor uint32, offset uint64) { return m.cursor, m.offset }
 
 // idleKey names a key that has no messages left. Its activeKey is kept until its rate no longer delays the next start.
 type idleKey struct {

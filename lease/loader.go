@@ -218,6 +218,7 @@ func (l *Loader) newMessage(r *codec.MessageRow) error {
 			l.unlistedReady++
 		default:
 			t.wheel.Schedule(i, e.atMs)
+			t.countSuspended(i, 1)
 		}
 	case dead, published:
 		l.dead = append(l.dead, i)

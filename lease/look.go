@@ -31,6 +31,8 @@ type Look struct {
 	AtMs                       int64  // when the lease ends (Leased), or when the message is ready (Waiting)
 	After                      Cause  // how the last lease ended
 	Retried                    bool   // it was retried as a dead letter, so its start deadline does not apply
+	Suspended                  bool   // it is Waiting for one of its steps, until AtMs at the latest
+	HasWaited                  bool   // it has waited for one of its steps, so it has started and its start deadline does not apply
 
 	unsuccessful bool // see AwaitsRetry
 }
@@ -60,6 +62,7 @@ func (t *Table) Look(slot uint32, queue uint16, offset uint64) (l Look) {
 		Known: true, Counted: true, Attempts: e.countedAttempts(), Token: e.token,
 		Failures: e.failures, Expiries: e.expiries, Losses: e.losses, SinceMs: e.sinceMs, AtMs: e.atMs,
 		After: e.ending.cause(), Retried: t.wasRetried(e), unsuccessful: e.unsuccessful(),
+		Suspended: e.suspended(), HasWaited: t.hasWaited(e),
 	}
 	switch {
 	case e.cancelled():

@@ -114,23 +114,23 @@ func (t *Table) restoreLostLease(ci uint32, c *cursor, x *codec.ChangeEntry, sta
 	return true
 }
 
-// entryOfLost returns the entry for the checkpoint of a grant that was lost in a crash, or zero if the record does not
+// entryOfLost returns the entry for a checkpoint or a step of a grant that was lost in a crash, or zero if the record does not
 // fit. A message without an entry gets one and stays ready in its place. The lease is not restored, because its end was
 // lost with the grant; the holder's next renewal restores it.
-func (t *Table) entryOfLost(r *codec.Checkpoint) uint32 {
+func (t *Table) entryOfLost(r codec.JobPlace, token uint64) uint32 {
 	slot, ok := t.byID[r.Sub]
 	if !ok || int(r.Queue) >= len(t.queues[slot]) {
 		return 0
 	}
 	if i, e := t.lookup(slot, r.Queue, r.Offset); e != nil {
-		if e.token > r.Token {
+		if e.token > token {
 			return 0
 		}
 		return i
 	}
 	ci := t.queues[slot][r.Queue]
 	c := t.cursors.Mut(ci)
-	i := t.takeLost(ci, c, r.Offset, r.Token)
+	i := t.takeLost(ci, c, r.Offset, token)
 	if i != 0 {
 		e := t.entries.Mut(i)
 		e.state, e.ending = requeued, endedUnseen

@@ -17,7 +17,7 @@ type note struct {
 	retried bool
 }
 
-func (n *note) mapKey() (cursor uint32, offset uint64) { return n.cursor, n.offset }
+func (n *note) MapKey() (cursor uint32, offset uint64) { return n.cursor, n.offset }
 
 // Note holds the log positions of the records with a message's latest attempt (Newest) and its checkpoint. A position
 // is 0 if there is no such record.
@@ -115,7 +115,7 @@ func (t *Table) History(r *codec.History, position uint64) {
 func (t *Table) Checkpoint(r *codec.Checkpoint, position uint64) {
 	_, i := t.messageOf(r.Sub, &codec.HeldMessage{Queue: r.Queue, Offset: r.Offset, Token: r.Token})
 	if i == 0 && t.lostToken(r.Token) {
-		i = t.entryOfLost(r)
+		i = t.entryOfLost(codec.JobPlace{Sub: r.Sub, Queue: r.Queue, Offset: r.Offset}, r.Token)
 	}
 	if i == 0 || t.entries.At(i).state == finished {
 		t.violate("checkpoint of offset %d with token %d, which is finished or has another token", r.Offset, r.Token)

@@ -17,6 +17,7 @@ func (t *Table) RetryNow(r *codec.RetryNow) {
 		e.atMs = min(e.atMs, e.sinceMs)
 		if !e.ready {
 			t.wheel.Cancel(i)
+			t.countSuspended(i, -1)
 			t.makeReady(i)
 		}
 	}
@@ -28,7 +29,9 @@ func (l *Look) IsOpen() bool {
 }
 
 // IsRetrying reports whether the message is in its back-off at nowMs on the lease clock.
-func (l *Look) IsRetrying(nowMs int64) bool { return l.Progress == Waiting && l.AtMs > nowMs }
+func (l *Look) IsRetrying(nowMs int64) bool {
+	return l.Progress == Waiting && l.AtMs > nowMs && !l.Suspended
+}
 
 // AwaitsRetry reports whether an attempt at the message has failed or was postponed, and the next one has not started.
 // Unlike IsRetrying, it stays true when the back-off has passed.

@@ -23,7 +23,7 @@ type pastAttempts struct {
 	failures, expiries, losses uint8
 }
 
-func (p *pastAttempts) mapKey() (cursor uint32, offset uint64) { return p.cursor, p.offset }
+func (p *pastAttempts) MapKey() (cursor uint32, offset uint64) { return p.cursor, p.offset }
 
 // mayBeginBefore reports whether the history may have a record below a log position. Snapshots omit its beginning.
 func (p *pastAttempts) mayBeginBefore(position uint64) bool {
@@ -85,13 +85,13 @@ func (t *Table) forgetPastAttempts(cursor uint32, offset uint64) {
 
 // removeTombstone frees tombstone i, which must be on no list, together with the attempts at its message.
 func (t *Table) removeTombstone(i uint32) {
-	t.forgetPastAttempts(t.tombstones.rows.At(i).mapKey())
+	t.forgetPastAttempts(t.tombstones.rows.At(i).MapKey())
 	t.tombstones.remove(i)
 }
 
 // countPastAttempts fills in the counters of l, which describes the tombstone m.
 func (t *Table) countPastAttempts(m *tombstone, l *Look) {
-	i := t.past.find(m.mapKey())
+	i := t.past.find(m.MapKey())
 	l.Counted = i != 0 || m.token == 0 // a message without a token never had a grant
 	if i != 0 {
 		p := t.past.rows.At(i)
@@ -174,7 +174,7 @@ func (l *Loader) pastAttempts(b []byte) error {
 // auditPastAttempts checks that no row has outlived its message.
 func (t *Table) auditPastAttempts() error {
 	for i := uint32(1); i < t.past.rows.End(); i++ {
-		if t.past.rows.Used(i) && !t.isFinished(t.past.rows.At(i).mapKey()) {
+		if t.past.rows.Used(i) && !t.isFinished(t.past.rows.At(i).MapKey()) {
 			return fmt.Errorf("the past attempts at offset %d have no finished message", t.past.rows.At(i).offset)
 		}
 	}

@@ -139,6 +139,8 @@ func (t *Table) replaceCursor(slot uint32, q codec.NewStart, dropDead bool) {
 	s := t.subs.Mut(slot)
 	s.leased -= uint64(old.leased)
 	s.requeued -= uint64(old.requeued)
+	s.suspended -= uint64(old.suspended)
+	t.suspended -= int(old.suspended)
 	s.nSuspects -= old.nSuspects
 	t.leased -= int(old.leased)
 	t.garbage.unfinished += int(old.leased) + int(old.requeued)

@@ -32,7 +32,7 @@ type result struct {
 	kind     codec.ResultKind
 }
 
-func (r *result) mapKey() (sub uint32, born uint64) { return r.sub, r.born }
+func (r *result) MapKey() (sub uint32, born uint64) { return r.sub, r.born }
 
 func (r *result) kept() codec.KeptResult {
 	return codec.KeptResult{
@@ -106,7 +106,7 @@ func (t *Table) keepResult(slot uint32, x *codec.KeptResult) {
 	s, set := t.subs.Mut(slot), &t.results
 	row := result{offset: x.Offset, position: x.Position, sinceMs: x.SinceMs, sub: s.id, queue: x.Queue, kind: x.Kind}
 	row.epoch, row.born = x.ID.Parts()
-	if i := set.find(row.mapKey()); i != 0 {
+	if i := set.find(row.MapKey()); i != 0 {
 		row.next = set.rows.At(i).next
 		*set.rows.Mut(i) = row
 		return
@@ -210,7 +210,7 @@ func (t *Table) auditResults() error {
 	for _, slot := range t.Subs() {
 		s, n, last := t.subs.At(slot), uint32(0), uint32(0)
 		for i := s.results.head; i != 0; i = set.rows.At(i).next {
-			if r := set.rows.At(i); r.sub != s.id || set.find(r.mapKey()) != i {
+			if r := set.rows.At(i); r.sub != s.id || set.find(r.MapKey()) != i {
 				return fmt.Errorf("the result at position %d is misplaced in subscription %d", r.position, s.id)
 			}
 			n, last = n+1, i
@@ -267,10 +267,13 @@ func (t *Table) resultRowBytes() int64 {
 	return int64(t.results.live)*resultBytes + int64(rows)*(resultsRowBytes+codec.RowBlockBytes)
 }
 
-// noteChanged calls OnChanged for a message of cursor c.
+// noteChanged calls OnChanged and OnEnded for a message of cursor c.
 func (t *Table) noteChanged(c *cursor, offset uint64, ended bool) {
 	if t.OnChanged != nil {
 		t.OnChanged(c.sub, c.queue, offset, ended)
+	}
+	if ended && t.OnEnded != nil {
+		t.OnEnded(c.sub, c.queue, offset)
 	}
 }
 

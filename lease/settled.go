@@ -43,7 +43,7 @@ const notAckedBit = 1 << 31
 
 func (m *tombstone) cursorIndex() uint32 { return m.cursor &^ (notAckedBit | markBits) }
 
-func (m *tombstone) mapKey() (cursor uint32, offset uint64) { return m.cursorIndex(), m.offset }
+func (m *tombstone) MapKey() (cursor uint32, offset uint64) { return m.cursorIndex(), m.offset }
 
 func (m *tombstone) notAcked() bool { return m.cursor&notAckedBit != 0 }
 

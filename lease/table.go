@@ -57,7 +57,8 @@ type sub struct {
 	horizonMs int64
 	leased    uint64
 	requeued  uint64
-	dead      list // dead letters, oldest first; the order is derived
+	suspended uint64 // those among requeued that are suspended; derived
+	dead      list   // dead letters, oldest first; the order is derived
 	// firstUnpublished is the oldest dead letter not yet copied to the dead-letter topic, or 0. It is derived.
 	firstUnpublished uint32
 	nUnpublished     uint32
@@ -86,6 +87,7 @@ type cursor struct {
 
 	leased     uint32
 	requeued   uint32
+	suspended  uint32 // those among requeued that are suspended; derived
 	ahead      uint32 // entries at or above next
 	finished   uint64 // messages below next that were acked, committed or discarded
 	skipped    uint64
@@ -153,6 +155,7 @@ type Table struct {
 	finishedEntries int                 // entries of finished messages that their cursor has not passed
 	dead            int
 	leased          int
+	suspended       int
 	unpublished     int // dead letters that have not been copied to a dead-letter topic
 	garbage         garbage
 	dropped         uint64 // unfinished messages that retention has removed since New
@@ -176,6 +179,11 @@ type Table struct {
 	// lease has ended, or it was finished or cancelled, or became a dead letter. It is called while a record is applied,
 	// and must not read the message's state. Messages that end in bulk, as in a reset or a purge, are not reported.
 	OnChanged func(sub uint32, queue uint16, offset uint64, ended bool)
+	// OnEnded, if not nil, is called like OnChanged, but only where that has ended set.
+	OnEnded func(sub uint32, queue uint16, offset uint64)
+	// HasWaited, if not nil, reports whether a job has ever waited for one of its steps. Its answer must depend only on
+	// the records that were applied.
+	HasWaited func(codec.JobPlace) bool
 	// OnDropped, if not nil, is called like OnChanged when the messages at the offsets [from, end) were deleted before
 	// their first delivery. The table does not remember that ending. Messages with an entry or a tombstone are exempt.
 	OnDropped func(sub uint32, queue uint16, from, end uint64)
@@ -215,18 +223,19 @@ func New() *Table {
 func pair(group, topic uint32) uint64 { return uint64(group)<<32 | uint64(topic) }
 
 // Sub summarizes a subscription. Slot is its index in memory, which may be reused. ID identifies it in records and
-// receipts. Waiting counts the requeued messages: those that are retrying or ready again.
+// receipts. Waiting counts the requeued messages that are retrying or ready again, and Suspended the others.
 type Sub struct {
 	Slot             uint32
 	ID, Group, Topic uint32
 	Leased, Waiting  uint64
 	Dead             uint32
+	Suspended        uint64
 }
 
 func (t *Table) subAt(slot uint32) Sub {
 	s := t.subs.At(slot)
-	return Sub{Slot: slot, ID: s.id, Group: s.group, Topic: s.topic, Leased: s.leased, Waiting: s.requeued,
-		Dead: s.dead.count}
+	return Sub{Slot: slot, ID: s.id, Group: s.group, Topic: s.topic, Leased: s.leased, Waiting: s.requeued - s.suspended,
+		Dead: s.dead.count, Suspended: s.suspended}
 }
 
 // Find returns the subscription of a group to a topic, if there is one.
@@ -301,6 +310,7 @@ type Position struct {
 	Ready                        uint32 // requeued messages that are ready and have no known key
 	Unseen                       uint32 // those among Ready that keep their place in the queue
 	Dead                         uint32
+	Suspended                    uint32 // jobs that wait for one of their steps; not in Waiting
 	Kept                         uint64 // dead letters and copied messages below Start that a reset kept
 
 	ByKey    bool   // the cursor tracks keys, because the group has or had key rules
@@ -317,7 +327,7 @@ type Position struct {
 func (t *Table) Position(slot uint32, queue uint16) Position {
 	c := t.cursors.At(t.queues[slot][queue])
 	p := Position{
-		Start: c.start, Next: c.next, Leased: c.leased, Waiting: c.requeued, Ahead: c.ahead,
+		Start: c.start, Next: c.next, Leased: c.leased, Waiting: c.requeued - c.suspended, Ahead: c.ahead, Suspended: c.suspended,
 		Settled: c.finished, Skipped: c.skipped, Unreadable: c.unreadable, Dropped: c.dropped,
 		Ready: c.ready.count + c.nUnseen, Unseen: c.nUnseen, Dead: c.nDead, Kept: c.keptByReset,
 	}
@@ -375,6 +385,7 @@ type Granted struct {
 	EndMs, SinceMs             int64  // when the lease ends and when it was granted, on the lease clock
 	Checkpoint                 uint64 // log position of the record that holds the checkpoint, or 0
 	After                      Cause  // how the previous lease ended, if there was one
+	Resumed                    bool   // the job was suspended before this lease
 }
 
 // Granted returns the current lease of a message. ok is false if the message is not leased.
@@ -390,7 +401,7 @@ func (t *Table) Granted(slot uint32, queue uint16, offset uint64) (g Granted, ok
 
 func (e *entry) granted() Granted {
 	return Granted{e.token, e.countedAttempts(), e.renewals, e.ordinal, e.failures, e.expiries, e.losses, e.atMs,
-		e.sinceMs, 0, e.ending.cause()}
+		e.sinceMs, 0, e.ending.cause(), e.ending == endedSuspended}
 }
 
 func (t *Table) find(slot uint32, queue uint16, offset uint64) *entry {
@@ -438,10 +449,10 @@ func (t *Table) EpochStart() (position uint64, ok bool) {
 	return t.epochs[len(t.epochs)-1].start, true
 }
 
-// Unsettled returns the number of leased and requeued messages of all subscriptions. It excludes dead letters and the
-// blocked messages that have never been delivered.
+// Unsettled returns the number of leased and requeued messages of all subscriptions. It excludes suspended jobs, dead
+// letters and the blocked messages that have never been delivered.
 func (t *Table) Unsettled() int {
-	return t.entries.Len() - t.finishedEntries - t.dead - t.garbage.unfinished
+	return t.entries.Len() - t.finishedEntries - t.dead - t.suspended - t.garbage.unfinished
 }
 
 // Leased returns the number of leases of all subscriptions.
@@ -489,6 +500,7 @@ func (t *Table) Advance(nowMs int64, limit int, proposals []codec.ReleaseEntry) 
 			t.wheel.Schedule(i, e.atMs)
 		case t.cursors.At(e.cursor).sub == 0: // the cursor was dropped
 		case e.state == requeued:
+			t.countSuspended(i, -1)
 			t.makeReady(i)
 		case e.state == leased:
 			c := t.cursors.At(e.cursor)

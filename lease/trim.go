@@ -1,10 +1,11 @@
 package lease
 
 // Outlasts reports whether a subscription keeps a message that its topic's limits remove from the queue. It keeps
-// leased messages, dead letters, and retried dead letters that have not had their next attempt.
+// leased messages, dead letters, retried dead letters that have not had their next attempt, and jobs that have waited
+// for one of their steps.
 func (t *Table) Outlasts(slot uint32, queue uint16, offset uint64) bool {
 	e := t.find(slot, queue, offset)
-	return e != nil && (e.state == leased || e.state == dead || e.retried())
+	return e != nil && (e.state == leased || e.state == dead || e.retried() || t.hasWaited(e))
 }
 
 // Trim applies the removal of a queue's messages below begin by its topic's limits. In every subscription, it drops the

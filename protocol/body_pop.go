@@ -72,7 +72,7 @@ func (m *PopRequest) Decode(b []byte) error {
 //	          32  u8   failures
 //	          33  u8   expiries
 //	          34  u8   session losses
-//	          35  u8   zero
+//	          35  u8   step flags; zero without FeatureSteps
 //	          36       receipt, ReceiptBytes
 //	         checkpoints of the rows, in their order, without gaps
 //	    u32  length of the records
@@ -120,7 +120,7 @@ func PutLeaseRow(body []byte, i int, row *LeaseRow) {
 	binary.LittleEndian.PutUint32(b[24:], row.BudgetMs)
 	binary.LittleEndian.PutUint16(b[28:], row.RenewalsLeft)
 	binary.LittleEndian.PutUint16(b[30:], uint16(len(row.Checkpoint)))
-	b[32], b[33], b[34], b[35] = row.Failures, row.Expiries, row.SessionLosses, 0
+	b[32], b[33], b[34], b[35] = row.Failures, row.Expiries, row.SessionLosses, byte(row.Steps)
 	copy(b[36:], row.Receipt)
 }
 
@@ -171,8 +171,8 @@ func (m *PopAnswer) Decode(b []byte) error {
 		row.BudgetMs = binary.LittleEndian.Uint32(b[24:])
 		row.RenewalsLeft = binary.LittleEndian.Uint16(b[28:])
 		row.Failures, row.Expiries, row.SessionLosses = b[32], b[33], b[34]
-		if b[35] != 0 {
-			r.fail(Invalid, "reserved byte", 0, "not zero")
+		if row.Steps = StepFlags(b[35]); row.Steps&^(JobHasSteps|JobMayHaveSteps) != 0 {
+			r.fail(Invalid, "step flags", 0, "have an unknown bit")
 		}
 		row.Receipt = b[36:LeaseRowBytes:LeaseRowBytes]
 		row.Checkpoint = r.bytes("checkpoint", int(binary.LittleEndian.Uint16(b[30:])), MaxCheckpointBytes)

@@ -129,9 +129,14 @@ const (
 	// WaitAnswer.OutputCut and the fields after it.
 	FeatureWaitDetails uint64 = 1 << 59
 
+	// FeatureSteps: the broker supports STEP, LIST_STEPS, SIGNAL and CauseSuspended, sets LeaseRow.Steps, and reports
+	// suspended jobs as such. Without it, they appear as retrying.
+	FeatureSteps uint64 = 1 << 54
+
 	// Features is the set of all features that this version knows.
 	Features = FeatureDuplicates |
 		FeatureSuspects |
+		FeatureSteps |
 		FeatureHistories | FeatureListedTags |
 		FeatureStalledHandlers | FeatureEndings |
 		FeaturePriorities |

@@ -181,6 +181,7 @@ type LeaseRow struct {
 	Failures      uint8
 	Expiries      uint8
 	SessionLosses uint8
+	Steps         StepFlags
 	BudgetMs      uint32 // total time by which the lease can still be extended
 	Receipt       []byte // ReceiptBytes long
 	Checkpoint    []byte
@@ -242,6 +243,9 @@ const (
 	// CauseReject makes the message a dead letter at once, because a retry would be pointless. InvisibleMs must be 0.
 	// It needs FeatureReject.
 	CauseReject Cause = 4
+	// CauseSuspended releases the job until the step that it awaits can continue. The attempt does not count, and
+	// InvisibleMs must be 0. It needs FeatureSteps.
+	CauseSuspended Cause = 5
 )
 
 // ChangeEntry changes the invisible time of one lease. CauseRenew with an InvisibleMs of 0 releases the message and

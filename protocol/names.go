@@ -144,6 +144,8 @@ func (c Cause) String() string {
 		return "UNSEEN"
 	case CauseReject:
 		return "REJECT"
+	case CauseSuspended:
+		return "SUSPENDED"
 	}
 	return fmt.Sprintf("CAUSE_%d", uint8(c))
 }

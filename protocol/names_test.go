@@ -32,7 +32,7 @@ func TestEveryNumberHasItsWords(t *testing.T) {
 		{SessionNotFound, "SESSION_NOT_FOUND"}, {Status(9), "STATUS_9"}, {Status(65535), "STATUS_65535"},
 		{OpChangeInvisible, "CHANGE_INVISIBLE"}, {Opcode(0xff), "OPCODE_0xff"}, {Opcode(0), "OPCODE_0x00"},
 		{ReasonSessionLeft, "SESSION_LEFT"}, {Reason(200), "REASON_200"},
-		{CauseRenew, "RENEW"}, {CauseFailed, "FAILED"}, {CausePostponed, "POSTPONED"}, {CauseUnseen, "UNSEEN"}, {CauseReject, "REJECT"}, {Cause(5), "CAUSE_5"},
+		{CauseRenew, "RENEW"}, {CauseFailed, "FAILED"}, {CausePostponed, "POSTPONED"}, {CauseUnseen, "UNSEEN"}, {CauseReject, "REJECT"}, {CauseSuspended, "SUSPENDED"}, {Cause(6), "CAUSE_6"},
 		{BackOffExponential, "EXPONENTIAL"}, {BackOffNone, "NONE"}, {BackOffFixed, "FIXED"}, {BackOffLevels, "LEVELS"}, {BackOff(9), "BACK_OFF_9"},
 	} {
 		if got := want.value.String(); got != want.name {

@@ -38,6 +38,9 @@ const (
 	OpFinish          Opcode = 0x1e
 	OpOutput          Opcode = 0x1f
 	OpEndWait         Opcode = 0x74
+	OpStep            Opcode = 0x75
+	OpListSteps       Opcode = 0x76
+	OpSignal          Opcode = 0x77
 
 	OpCreateTopic    Opcode = 0x20
 	OpUpdateTopic    Opcode = 0x21

@@ -112,6 +112,10 @@ var opcodeTable = [256]opcodeRow{
 	OpPeekDelayed:     {name: "PEEK_DELAYED", traits: repeatable | lookup | dataAnswer | aliasesFrame},
 	OpShowRules:       {name: "SHOW_RULES", traits: repeatable},
 
+	OpStep:      {name: "STEP", traits: writes | ofSession | repeatable | unthrottled},
+	OpListSteps: {name: "LIST_STEPS", traits: repeatable | lookup | dataAnswer | aliasesFrame},
+	OpSignal:    {name: "SIGNAL", traits: writes | repeatable | lookup, action: "message signal"},
+
 	OpPutSchedule:    {name: "PUT_SCHEDULE", traits: writes, action: "schedule put"},
 	OpDeleteSchedule: {name: "DELETE_SCHEDULE", traits: writes, action: "schedule delete"},
 	OpChangeSchedule: {name: "CHANGE_SCHEDULE", traits: writes, action: "schedule pause"},

@@ -47,7 +47,7 @@ func TestRowsOfOpcodesAreConsistent(t *testing.T) {
 	// The broker recognizes a repetition of these writes. Any other write would be done twice.
 	idempotent := []Opcode{
 		OpRegister, OpUnregister, OpPop, OpAck, OpChangeInvisible, OpCheckpoint, OpJoinTopic, OpGiveUpQueues,
-		OpCommitOffset, OpFail, OpFinish, OpRetryDead, OpDropDead, OpChangeOpen, OpBeginBackup,
+		OpCommitOffset, OpFail, OpFinish, OpRetryDead, OpDropDead, OpChangeOpen, OpBeginBackup, OpStep, OpSignal,
 	}
 	all := layouts(t)
 	for n := range 256 {

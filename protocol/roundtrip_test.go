@@ -24,6 +24,7 @@ func bodies() []Body {
 		&ChangeScheduleRequest{}, &ChangeScheduleAnswer{},
 		&ShowTimelineRequest{}, &ShowTimelineAnswer{},
 		&CheckpointRequest{}, &ListDeadRequest{}, &ListDeadAnswer{}, &DeadRequest{}, &DeadAnswer{}, &ShowAttemptsRequest{}, &ShowAttemptsAnswer{},
+		&StepRequest{}, &StepAnswer{}, &ListStepsRequest{}, &ListStepsAnswer{}, &SignalRequest{}, &SignalAnswer{},
 		&WaitRequest{}, &WaitAnswer{}, &EndWaitRequest{}, &FinishRequest{}, &OutputRequest{}, &OutputAnswer{},
 		&ListOpenRequest{}, &ListOpenAnswer{}, &ChangeOpenRequest{},
 		&CancelRequest{}, &CancelAnswer{}, &Cancelled{},
@@ -111,6 +112,7 @@ func randomiseRecords(rng *rand.Rand, m any) {
 		}
 	case *LeaseRow:
 		m.Receipt = countingBytes(byte(rng.Uint32()), ReceiptBytes)
+		m.Steps &= JobHasSteps | JobMayHaveSteps
 	case *PopAnswer:
 		for i := range m.Rows {
 			m.Rows[i].RecordOffset, m.Rows[i].RecordLength = place(m.Records)

@@ -70,6 +70,7 @@ var featureNames = map[uint64]string{
 	FeatureListedTags:      "LISTED_TAGS",
 	FeatureResults:         "RESULTS",
 	FeatureStoresResults:   "STORES_RESULTS",
+	FeatureSteps:           "STEPS",
 	FeatureWaitDetails:     "WAIT_DETAILS",
 	FeatureAnswered:        "ANSWERED",
 	FeatureSuspects:        "SUSPECTS",

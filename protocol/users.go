@@ -49,8 +49,9 @@ const (
 	MayLook    uint8 = 1 << 2 // see topics and groups, including their messages
 	MayManage  uint8 = 1 << 3 // create, change and delete, and act on other clients' work; includes all other actions
 	MayCancel  uint8 = 1 << 4 // cancel single jobs, and recall delayed ones
+	MaySignal  uint8 = 1 << 5 // send signals to the jobs of topics
 
-	mayAll = MaySend | MayConsume | MayLook | MayManage | MayCancel
+	mayAll = MaySend | MayConsume | MayLook | MayManage | MayCancel | MaySignal
 )
 
 // NamesOf selects the kinds of objects whose names the pattern of a right matches.
@@ -257,7 +258,7 @@ func (m *ListUsersAnswer) Decode(b []byte) error {
 func (s UserSecret) String() string { return fmt.Sprintf("secret of %d iterations", s.Iterations) }
 
 // actionNames holds the names of the actions, in the order of their bits.
-var actionNames = [...]string{"send", "consume", "look", "manage", "cancel"}
+var actionNames = [...]string{"send", "consume", "look", "manage", "cancel", "signal"}
 
 // String formats the right as ParseRight reads it, for example "send,consume topic:orders*".
 func (x UserRight) String() string {

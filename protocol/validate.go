@@ -121,8 +121,10 @@ func (m *ChangeInvisibleRequest) Validate() error { return checkEntries(len(m.En
 // Validate checks one entry. The status of the error becomes the entry's result.
 func (m *ChangeEntry) Validate() error {
 	switch {
-	case m.Cause > CauseReject:
-		return invalid(uint64(CauseReject), "unknown cause %d", m.Cause)
+	case m.Cause > CauseSuspended:
+		return invalid(uint64(CauseSuspended), "unknown cause %d", m.Cause)
+	case m.Cause == CauseSuspended && m.InvisibleMs > 0:
+		return invalid(0, "a suspended job cannot have an invisible time, but %d ms was given", m.InvisibleMs)
 	case m.Cause == CauseReject && m.InvisibleMs > 0:
 		return invalid(0, "a rejected message cannot have an invisible time, but %d ms was given", m.InvisibleMs)
 	case m.Cause == CauseUnseen && m.InvisibleMs > 0:

@@ -482,6 +482,18 @@ func vectors() []vector {
 		answer("WAIT", OpWait, &WaitAnswer{
 			State: JobReady, MessageID: [16]byte{5, 8: 0x40}, Topic: "prompts", Group: "inference", Holdup: WaitPaused,
 		}).of("a holdup"),
+		request("STEP", OpStep, &StepRequest{Session: session, Receipt: make([]byte, ReceiptBytes), Entries: []StepEntry{
+			{Op: SaveValue, Ms: 12, Name: "reserve", Data: []byte(`{"hold":7}`)}, {Op: AwaitSignal, Ms: 60_000, Name: "approved"},
+		}}),
+		answer("STEP", OpStep, &StepAnswer{Results: []StepResult{{State: StepDone, Added: true}, {State: StepOpen}}}),
+		request("LIST_STEPS", OpListSteps, &ListStepsRequest{Group: "tasks", Topic: "tasks", Queue: 3, Offset: 17, MaxValueBytes: 1024}),
+		answer("LIST_STEPS", OpListSteps, &ListStepsAnswer{Bytes: 10, Rows: []StepRow{
+			{Kind: StepRun, State: StepDone, Name: "reserve", AddedMs: 1_700_000_000_000, Ms: 12, HasValue: true, ValueBytes: 10, Value: []byte(`{"hold":7}`)},
+			{Kind: StepGather, State: StepOpen, Awaited: true, Name: "check", AddedMs: 1_700_000_000_001, Ms: 60_000, LeftMs: 59_000},
+			{Kind: StepChild, State: StepOpen, Name: "check", Key: "a", AddedMs: 1_700_000_000_001, MessageID: [16]byte{5, 8: 64}, Topic: "tasks", Queue: 1, Offset: 18},
+		}}),
+		request("SIGNAL", OpSignal, &SignalRequest{MessageID: [16]byte{5, 8: 64}, Topic: "tasks", Name: "approved", Value: []byte("true")}),
+		answer("SIGNAL", OpSignal, &SignalAnswer{Outcome: SignalStored, MessageID: [16]byte{5, 8: 64}, Topic: "tasks"}),
 		request("END_WAIT", OpEndWait, &EndWaitRequest{RequestID: 6}),
 		answer("END_WAIT", OpEndWait, nil),
 		request("FINISH", OpFinish, &FinishRequest{Session: session, Entries: []FinishEntry{

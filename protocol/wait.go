@@ -42,6 +42,9 @@ const (
 	JobLeased   JobState = 4 // a consumer holds it
 	JobRetrying JobState = 5 // it waits for its next attempt
 	JobEnded    JobState = 6 // WaitAnswer.Ending says how
+	// JobSuspended says that the job sleeps, or waits for a signal or for its children. WaitAnswer.Progress names the
+	// step. It needs FeatureSteps.
+	JobSuspended JobState = 7
 )
 
 // WaitHoldup says what keeps a ready or blocked job from starting.

@@ -35,8 +35,7 @@ func (s *segment) copyNeeded() (bool, error) {
 			case s.force:
 				s.keepFirst(smallBytes)
 			default:
-				s.held = fmt.Sprintf("unfinished and delayed messages of %d bytes, which are more than half of the log", s.r.neededBytes())
-				s.kept = &KeptLog{From: s.first, Why: s.held}
+				s.holdForNeeded()
 				return false, nil
 			}
 		}
@@ -55,6 +54,12 @@ func (s *segment) copyNeeded() (bool, error) {
 			return false, nil
 		}
 	}
+}
+
+// holdForNeeded keeps the segment because too much of the log is needed for copying to be worthwhile.
+func (s *segment) holdForNeeded() {
+	s.held = fmt.Sprintf("unfinished and delayed messages of %d bytes, which are more than half of the log", s.r.neededBytes())
+	s.kept = &KeptLog{From: s.first, Why: s.held}
 }
 
 // hasRoom reports whether the disk has room for bytes of copies without using the space reserved for acks. Up to

@@ -37,11 +37,17 @@ func (r *Retention) holdsData(tx *journal.Tx, group uint32) bool {
 }
 
 // eachKept calls visit with each offset in [from, end) of a queue that must be kept for the subscription in slot, in
-// order, until visit returns false. These are all unfinished messages if the group holds data, and otherwise only its
-// dead letters.
+// order, until visit returns false. These are all unfinished messages if the group holds data, and otherwise only those
+// that outlast its hold.
 func (r *Retention) eachKept(tx *journal.Tx, slot uint32, queue uint16, from, end uint64, visit func(offset uint64) bool) {
 	if r.holdsData(tx, tx.State.Leases.At(slot).Group) {
 		tx.State.Leases.UnsettledBetween(slot, queue, from, end, visit)
+		return
+	}
+	if table := tx.State.Leases; tx.State.Steps.HasJobsIn(table.At(slot).ID) {
+		table.UnsettledBetween(slot, queue, from, end, func(offset uint64) bool {
+			return !table.OutlastsHold(slot, queue, offset) || visit(offset)
+		})
 		return
 	}
 	tx.State.Leases.EachDead(slot, queue, from, func(d lease.DeadLetter) bool { return d.Offset < end && visit(d.Offset) })

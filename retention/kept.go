@@ -14,7 +14,7 @@ type KeptLog struct {
 // their key.
 func (k *KeptLog) For(sub lease.Sub, blocked uint64) bool {
 	if k.group == 0 {
-		return sub.Leased+sub.Waiting+uint64(sub.Dead)+blocked > 0
+		return sub.Leased+sub.Waiting+sub.Suspended+uint64(sub.Dead)+blocked > 0
 	}
 	return k.group == sub.Group && k.topic == sub.Topic
 }

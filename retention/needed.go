@@ -50,9 +50,11 @@ func (s *segment) maxNeededBytes() int64 {
 	return limit
 }
 
-// neededBytes returns the size of the unfinished messages, as last measured, plus that of the delayed messages.
+// neededBytes returns the size of the unfinished messages, as last measured, plus that of the delayed messages and steps.
 func (r *Retention) neededBytes() (bytes int64) {
-	r.Hold(func(tx *journal.Tx) { bytes = r.unfinished.bytes + int64(tx.State.Delayed.Bytes()) })
+	r.Hold(func(tx *journal.Tx) {
+		bytes = r.unfinished.bytes + int64(tx.State.Delayed.Bytes()) + tx.State.Steps.LogBytes()
+	})
 	return bytes
 }
 
@@ -61,7 +63,7 @@ func (s *segment) measureIfStale() error {
 	r := s.r
 	var count int
 	r.Hold(func(tx *journal.Tx) {
-		count = tx.State.Leases.Unsettled() + tx.State.Leases.Dead() + tx.State.Leases.Parked()
+		count = tx.State.Leases.Unsettled() + tx.State.Leases.Dead() + tx.State.Leases.Parked() + tx.State.Leases.Suspended()
 	})
 	u := &r.unfinished
 	grown := r.log.Appended() - u.at
@@ -116,7 +118,7 @@ func (r *Retention) unfinishedQueues() (queues []state.QueueName) {
 				for q := range topic.Queues {
 					if slices.ContainsFunc(subs, func(slot uint32) bool {
 						x := tx.State.Leases.Position(slot, q)
-						return x.Leased+x.Waiting+x.Dead+x.Parked > 0
+						return x.Leased+x.Waiting+x.Dead+x.Parked+x.Suspended > 0
 					}) {
 						queues = append(queues, state.QueueName{Topic: topic.ID, Queue: q})
 					}

@@ -22,7 +22,7 @@ import (
 // outcomes describes the outcomes in a part of the log.
 type outcomes struct {
 	results     int
-	bytes       uint64    // an estimate
+	bytes       uint64    // an estimate, which includes the steps of unfinished jobs
 	before      queueEnds // the messages that can have attempts in that part
 	keepSegment bool      // they prevent the deletion of their segment
 }
@@ -64,7 +64,7 @@ func (r *Retention) measureOutcomes(first, end uint64, before queueEnds) outcome
 		record, _ := readHistory(&reader, m)
 		return codec.HeaderBytes + len(record.Append(nil))
 	})
-	return outcomes{results: results.count, bytes: bytes, before: before}
+	return outcomes{results: results.count, bytes: bytes + uint64(r.stepBytes(first, end)), before: before}
 }
 
 // eachResult calls visit, without the lock, with the position of each result in the log range [first, end), until visit

@@ -20,8 +20,8 @@
 //  1. A binary search of each queue's index finds the queue's messages in the segment (segment.go).
 //  2. Unfinished messages, which a group has received but not acked, are copied forward: COPY records repeat them at
 //     the end of the log (copy.go). They keep their offset, id and state (docs/decisions/006). needed.go limits how
-//     much is copied. Delayed messages (pending.go, late.go) and attempt histories (history.go) are moved too. If the
-//     segment has not expired, so are the results and histories of finished jobs (outcomes.go).
+//     much is copied. Delayed messages (pending.go, late.go), attempt histories (history.go) and steps (steps.go) are
+//     moved too. If the segment has not expired, so are the results and histories of finished jobs (outcomes.go).
 //  3. RETAIN records advance the first offset, or begin, of each queue, for a batch of queues at a time (remove.go).
 //  4. When those records are durable, the file is deleted. After a crash in between, the next pass deletes it.
 //

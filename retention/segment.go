@@ -124,6 +124,9 @@ func (s *segment) retire() (deleted bool, err error) {
 		if ok, err := s.moveHistories(); !ok {
 			return false, err
 		}
+		if ok, err := s.moveSteps(); !ok {
+			return false, err
+		}
 		if !expired {
 			if ok, err := s.moveOutcomes(); !ok {
 				return false, err
@@ -467,12 +470,12 @@ func (s *segment) hasNeededCopy(tx *journal.Tx, start uint64) (missed bool) {
 	return missed
 }
 
-// isWanted reports whether any group needs m: it is a dead letter, or a group that holds data has not finished it or
-// has yet to receive it.
+// isWanted reports whether any group needs m: it outlasts the hold of its group, or a group that holds data has not
+// finished it or has yet to receive it.
 func (r *Retention) isWanted(tx *journal.Tx, m state.MessageName, tagHash uint64) bool {
 	table := tx.State.Leases
 	for _, slot := range table.SubsOf(m.Topic) {
-		if _, dead := table.DeadAt(slot, m.Queue, m.Offset); dead {
+		if table.OutlastsHold(slot, m.Queue, m.Offset) {
 			return true
 		}
 		if !r.holdsData(tx, table.At(slot).Group) {

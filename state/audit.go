@@ -19,6 +19,7 @@ func (st *State) Hash() Hash {
 		h[5] = xxhash.Sum64(st.Clocks.Append(nil))
 	}
 	h[0] ^= st.Schedules.hash()
+	h[2] ^= st.Steps.StateHash()
 	h[5] ^= uint64(st.Format())
 	h[6], h[7] = st.Users.Hash(), st.Assigned.Hash()
 	return h
@@ -34,6 +35,9 @@ func (st *State) Audit() error {
 	}
 	if err := st.Leases.Audit(); err != nil {
 		return fmt.Errorf("leases: %w", err)
+	}
+	if err := st.Steps.Audit(); err != nil {
+		return fmt.Errorf("steps: %w", err)
 	}
 	if err := st.Stored.Audit(); err != nil {
 		return fmt.Errorf("stored sends: %w", err)

@@ -14,6 +14,7 @@ func (st *State) Appended(h *codec.Header, p *codec.MessagePlace, topicSlot, que
 	st.Stamp(h)
 	st.Topics.queues.Mut(queueSlot).Next++
 	st.Topics.messages++
+	st.Steps.Sent(p)
 	st.Sent(topicSlot, s, dedup.Place{Queue: p.Queue, Offset: p.Offset, ID: p.ID}, h.WallMs)
 	if s.Keyed {
 		st.noteJob(topicSlot, s.Key, dedup.Job{TagHash: p.TagHash, Deadline: s.deadlineFrom(h.WallMs, false)})
@@ -27,6 +28,7 @@ func (st *State) Message(h *codec.Header, p *codec.MessagePlace, payload []byte)
 	if !ok {
 		return false
 	}
+	st.Steps.Sent(p)
 	s := sendingOf(payload)
 	st.Sent(slot, &s, dedup.Place{Queue: p.Queue, Offset: p.Offset, ID: p.ID}, h.WallMs)
 	if s.Keyed {

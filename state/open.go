@@ -94,10 +94,10 @@ func (st *State) awaits(sub uint32, m MessageName, job dedup.Job, until protocol
 	case lease.Leased:
 		return untilEnded
 	case lease.Waiting:
-		if !l.Retried && now.Misses(job.Deadline, l.AtMs) {
+		if !l.Retried && !l.HasWaited && now.Misses(job.Deadline, l.AtMs) {
 			return false
 		}
-		return (untilEnded || l.Attempts == 0) && st.Leases.Accepts(sub, job.TagHash) // the filter may have changed
+		return (untilEnded || l.Attempts == 0 && !l.HasWaited) && st.Leases.Accepts(sub, job.TagHash) // the filter may have changed
 	case lease.NotReached, lease.Parked:
 		if late := now.Misses(job.Deadline, 0); late || !untilEnded {
 			// An assigned group ignores deadlines, and the broker does not record what its consumers have started.

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/leasemq/leasemq/access"
@@ -9,6 +10,7 @@ import (
 	"github.com/leasemq/leasemq/dedup"
 	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/heartbeat"
+	"github.com/leasemq/leasemq/internal/steps/steptable"
 	"github.com/leasemq/leasemq/lease"
 )
 
@@ -27,6 +29,7 @@ type View struct {
 	assigned *assign.View
 
 	schedules *Schedules
+	steps     *steptable.View
 }
 
 // Freeze returns a view of the state, which is valid until Thaw. It copies only page tables; a page is copied when the
@@ -39,7 +42,7 @@ func (st *State) Freeze() *View {
 	}
 	v.format.Version, v.clocks, v.users = st.Format(), st.Clocks, st.Users.Rules()
 	v.assigned = st.Assigned.Freeze()
-	v.schedules = st.Schedules.Copy()
+	v.schedules, v.steps = st.Schedules.Copy(), st.Steps.Freeze()
 	return v
 }
 
@@ -50,6 +53,7 @@ func (st *State) Thaw() {
 	st.Leases.Thaw()
 	st.Stored.Thaw()
 	st.Delayed.Thaw()
+	st.Steps.Thaw()
 }
 
 // Rows calls emit for every row of the state, in the order that a Loader requires.
@@ -88,6 +92,9 @@ func (v *View) Rows(emit Emit) error {
 	if err := v.leases.Rows(v.sessions.SessionID, emit); err != nil {
 		return err
 	}
+	if err := v.steps.Rows(emit); err != nil {
+		return err
+	}
 	if err := v.stored.Rows(emit); err != nil {
 		return err
 	}
@@ -99,13 +106,14 @@ type Loader struct {
 	st       *State
 	leases   *lease.Loader
 	assigned *assign.Loader
+	steps    *steptable.Loader
 }
 
 // Load returns a Loader for st, which must be empty. The arguments are the epoch and the clocks of the last record that
 // the snapshot includes.
 func (st *State) Load(epoch uint32, leaseMs, wallMs int64) *Loader {
 	st.Epoch, st.LeaseMs, st.WallMs = epoch, leaseMs, wallMs
-	return &Loader{st: st, assigned: st.Assigned.Load()}
+	return &Loader{st: st, assigned: st.Assigned.Load(), steps: st.Steps.Load()}
 }
 
 // Row loads one row. It returns an error if the row is malformed or contradicts earlier rows.
@@ -188,6 +196,8 @@ func (l *Loader) loadRow(kind codec.RowKind, b []byte) error {
 		return l.st.Sessions.LoadOwner(&r)
 	case codec.RowShare, codec.RowMember:
 		return l.assigned.Row(kind, b)
+	case codec.RowStepJob, codec.RowStep, codec.RowStepChild:
+		return l.steps.Row(kind, b)
 	case codec.RowUsers, codec.RowUser:
 		return l.st.Users.Load(kind, b)
 	case codec.RowProducer, codec.RowSequences, codec.RowUniqueKey, codec.RowSingleSend, codec.RowUniqueJob,
@@ -216,7 +226,7 @@ func (l *Loader) Finish() error {
 	if err := l.leases.Finish(); err != nil {
 		return err
 	}
-	if err := l.assigned.Finish(); err != nil {
+	if err := cmp.Or(l.assigned.Finish(), l.steps.Finish()); err != nil {
 		return err
 	}
 	l.st.Topics.sortPlaces()

@@ -1,6 +1,6 @@
 // Package state holds the broker's in-memory state, which is the result of applying the records of the log in order. It
 // routes each record to the parts that it changes: the topics and schedules in this package, and the tables of packages
-// heartbeat, lease, dedup, delay, access and assign. It also converts the state to and from the rows of a snapshot.
+// heartbeat, lease, dedup, delay, access, assign and steptable. It also converts the state to and from the rows of a snapshot.
 //
 // These invariants hold:
 //
@@ -25,6 +25,7 @@ import (
 	"github.com/leasemq/leasemq/dedup"
 	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/heartbeat"
+	"github.com/leasemq/leasemq/internal/steps/steptable"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -46,6 +47,7 @@ type State struct {
 	Stored   *dedup.Table // recent sends, for deduplication
 	Delayed  *delay.Table
 	Users    *access.Table
+	Steps    *steptable.Table
 	Assigned *assign.Table // queue ownership in assigned groups
 
 	Schedules Schedules
@@ -72,6 +74,8 @@ func New(segmentBytes uint64, onViolation func(string)) *State {
 		records: map[codec.Type]codec.StateRecord{}, OnViolation: onViolation,
 	}
 	st.Topics = newTopics(st.violate)
+	st.Steps = steptable.New(stepJobs{st}, st.violate)
+	st.Leases.HasWaited = st.Steps.HasWaited
 	st.Sessions.OnViolation = onViolation
 	st.Leases.OnViolation = onViolation
 	st.Leases.LevelQueues = func(topic uint32) uint16 { return st.Topics.At(st.Topics.SlotOf(topic)).LevelQueues() }
@@ -192,11 +196,12 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 	case *codec.GrantByKey:
 		st.applyGrant(h, &r.Grant, func(holder uint32) { st.Leases.GrantByKey(r, h.Epoch, h.LeaseMs, holder) })
 	case *codec.Settle:
+		st.ackSteps(r.Sub, r.Runs, steptable.Result{AckedMs: h.WallMs})
 		st.Leases.Settle(r, h.LeaseMs)
 	case *codec.Result:
-		st.Leases.Result(r, h.Position, h.LeaseMs)
+		st.applyResult(h, r)
 	case *codec.TimedResult:
-		st.Leases.Result(&r.Result, h.Position, h.LeaseMs)
+		st.applyResult(h, &r.Result)
 	case *codec.ResultCopy:
 		st.Leases.MoveResult(r, h.Position)
 	case *codec.Change:
@@ -217,12 +222,17 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 		st.Leases.History(&r.History, h.Position)
 	case *codec.Checkpoint:
 		st.Leases.Checkpoint(r, h.Position)
+	case *codec.Step:
+		st.applyStep(h, r)
+	case *codec.StepsEnd:
+		st.Steps.End(r)
 	case *codec.RetryNow:
 		st.Leases.RetryNow(r)
 	case *codec.TooLate:
 		st.Leases.TooLate(r, h.LeaseMs)
 	case *codec.Retry:
 		st.Leases.Retry(r, h.LeaseMs)
+		st.retrySteps(h, r)
 		// Retention must keep the retried messages.
 		if slot, ok := st.Leases.SlotOf(r.Sub); ok {
 			st.Sessions.HoldAnew(st.Leases.At(slot).Group, h.WallMs)
@@ -275,6 +285,7 @@ func (st *State) StartEpoch(h *codec.Header) {
 	st.Leases.StartEpoch(h.Epoch, h.Position)
 	st.Delayed.StartEpoch(h.Epoch)
 	st.undoUnsentTicks()
+	st.Steps.RemoveUnsent()
 }
 
 func (st *State) applyTopic(h *codec.Header, r *codec.Topic) {

@@ -156,6 +156,9 @@ func describeAction(x *actionlog.Entry, code protocol.Opcode, asked any) {
 		if x.Names = codec.MessageID(r.MessageID).String(); len(r.UniqueKey) > 0 {
 			x.Names = string(r.UniqueKey)
 		}
+	case *protocol.SignalRequest:
+		describeAction(x, code, &protocol.CancelRequest{Group: r.Group, Topic: r.Topic, MessageID: r.MessageID, UniqueKey: r.UniqueKey})
+		x.Details = r.Name
 	case *protocol.DeadRequest:
 		x.Group, x.Topic = r.Group, r.Topic
 		x.Names = firstNames(r.Entries, func(d *protocol.DeadRef) string { return fmt.Sprintf("%d/%d", d.Queue, d.Offset) })
@@ -239,6 +242,11 @@ func noteOutcome(x *actionlog.Entry, code protocol.Opcode, body []byte) {
 			if g.Cancelled {
 				x.Messages = 1
 			}
+		}
+	case protocol.OpSignal:
+		var a protocol.SignalAnswer
+		if a.Decode(body) == nil && a.Outcome == protocol.SignalStored {
+			x.Topic, x.Names, x.Messages = a.Topic, codec.MessageID(a.MessageID).String(), 1
 		}
 	case protocol.OpRetryDead, protocol.OpDropDead, protocol.OpChangeOpen:
 		var a protocol.DeadAnswer

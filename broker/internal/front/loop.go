@@ -308,11 +308,11 @@ func (l *Loop) hello(c *conn, h protocol.Header, call request.Call, b []byte) {
 // Peer is a connection as the engine sees it.
 type Peer = netconn.Peer
 
-// bufferShare returns how many bytes of the log's buffer an opcode may fill. SENDs get three quarters, so that acks
-// continue while sends wait. The buffer is the only queue between requests and the disk (docs/decisions/003).
+// bufferShare returns how many bytes of the log's buffer an opcode may fill. SEND and STEP get three quarters, so
+// that acks continue while they wait. The buffer is the only queue between requests and the disk (docs/decisions/003).
 func (fr *Front) bufferShare(code protocol.Opcode) int64 {
 	ring := int64(fr.Log.RingBytes())
-	if code == protocol.OpSend {
+	if code == protocol.OpSend || code == protocol.OpStep {
 		return ring / 4 * 3
 	}
 	return ring
@@ -339,8 +339,11 @@ func (fr *Front) reserve(code protocol.Opcode, worst int) bool {
 	switch code {
 	case protocol.OpSend:
 		ready = fr.Index.DirtyFree() > 0 && fr.Delays.Room() && fr.SegmentReady(int64(worst), fr.Journal.Promised()-int64(worst))
+	case protocol.OpStep:
+		ready = fr.Index.DirtyFree() > 0
+		fallthrough
 	case protocol.OpFinish: // results must not outrun the allocation of segments either, but may exceed a tiny segment
-		ready = fr.SegmentReady(min(fr.Journal.Promised(), fr.Log.Recovery().SegmentBytes/2), 0)
+		ready = ready && fr.SegmentReady(min(fr.Journal.Promised(), fr.Log.Recovery().SegmentBytes/2), 0)
 	}
 	if !ready {
 		fr.Journal.Return(worst)

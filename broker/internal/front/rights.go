@@ -126,6 +126,15 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 			return request.Right{} // package waits checks the topic that it finds, and always the group
 		},
 		protocol.OpCancel: rightToCancel,
+		protocol.OpSignal: func(o *leader.Request) request.Right {
+			r := o.Args.(*protocol.SignalRequest)
+			if r.Topic == "" && o.User.MaySome(protocol.MaySignal, topic) {
+				return request.Right{} // the handler checks the topic that it finds
+			}
+			return request.SignalInTopic(r.Topic)
+		},
+		// The handlers also check the topic of the job, and those of its children.
+		protocol.OpListSteps: named(look, group, func(r *protocol.ListStepsRequest) string { return r.Group }),
 
 		protocol.OpShowAttempts: named(look, group, func(r *protocol.ShowAttemptsRequest) string { return r.Group }),
 		protocol.OpListDead:     named(look, group, func(r *protocol.ListDeadRequest) string { return r.Group }),

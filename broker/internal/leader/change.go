@@ -125,18 +125,22 @@ func (ls *leases) change(o *Request) {
 		case done:
 		case t.bad != protocol.OK:
 			res.Status = t.bad
-		case len(x.Checkpoint) > 0 && !ls.Journal.Supports(journal.FormatAttempts):
+		case len(x.Checkpoint) > 0 && !ls.Journal.Supports(journal.FormatAttempts),
+			x.Cause == protocol.CauseSuspended && !ls.Journal.Supports(journal.FormatSteps):
 			res.Status = protocol.Unsupported
 		case int64(x.InvisibleMs) > int64(g.Rules.MaxInvisibleMs):
 			res.Status, res.BudgetMs = protocol.Invalid, g.Rules.MaxInvisibleMs
 		default:
-			cause := x.Cause
+			cause, invisibleMs := x.Cause, int64(x.InvisibleMs)
+			if cause == protocol.CauseSuspended {
+				invisibleMs = ls.steps.SuspensionMs(&t.receipt)
+			}
 			if cause == protocol.CauseUnseen && !ls.Journal.Supports(journal.FormatUnseen) {
 				cause = protocol.CauseRenew // a renewal by 0 ms releases the lease
 			}
 			c := ls.State.Leases.CheckChange(&t.receipt, lease.Change{
 				Ordinal: x.Ordinal, Cause: cause,
-				InvisibleMs: int64(x.InvisibleMs), MaxFailures: maxFailures, Full: full,
+				InvisibleMs: invisibleMs, MaxFailures: maxFailures, Full: full,
 			}, g.Rules.Of(t.receipt.Token), nowMs, ls.rnd)
 			restores := c.Lost && c.Entry.Kind <= codec.ChangeShortened
 			if restores && c.Apply {
@@ -223,6 +227,8 @@ func (ls *leases) countChange(group uint32, c *lease.Changed) {
 	case c.Apply && c.Entry.Kind == codec.ChangeRenewed:
 		ls.Stats.Renewals.Add(1)
 		ls.Measures.Of(group).Renewals++
+	case c.Apply && c.Entry.Kind == codec.ChangeSuspended:
+		ls.Stats.Suspensions.Add(1)
 	case c.Apply && c.Entry.Kind != codec.ChangeShortened:
 		ls.Stats.Releases.Add(1)
 	}

@@ -225,7 +225,7 @@ func (en *encoder) putLease(body []byte, i int, w *Pop, record []byte, at protoc
 	protocol.PutLeaseRow(body, i, &protocol.LeaseRow{
 		RecordOffset: at.Offset, RecordLength: at.Length, Token: res.token, Attempt: uint32(row.attempts),
 		RemainingMs: uint32(max(terms.endMs-nowMs, 0)), RenewalsLeft: terms.renewals,
-		Failures: row.failures, Expiries: row.expiries, SessionLosses: row.losses,
+		Failures: row.failures, Expiries: row.expiries, SessionLosses: row.losses, Steps: row.steps,
 		BudgetMs: uint32(min(terms.budgetMs, 1<<32-1)), Receipt: receipt, Checkpoint: res.checkpointOf(i),
 	})
 }

@@ -56,7 +56,7 @@ func (sb *subscriptions) setFilter(o *request.Request, r *protocol.SetFilterRequ
 	}
 	filter := filterHashes(r.Tags)
 	a := protocol.SetFilterAnswer{
-		Changed: !slices.Equal(sb.State.Leases.Filter(sub.Slot), filter), Waiting: sub.Waiting,
+		Changed: !slices.Equal(sb.State.Leases.Filter(sub.Slot), filter), Waiting: sub.Waiting + sub.Suspended,
 	}
 	for q := range sb.State.Leases.Queues(sub.Slot) {
 		a.Skipped += sb.State.Leases.Position(sub.Slot, uint16(q)).Skipped

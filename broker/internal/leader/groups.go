@@ -192,7 +192,7 @@ func (ad *admin) mayChangeMode(o *request.Request, g *heartbeat.Group, assigned 
 	var n uint64
 	for _, slot := range ad.State.Leases.SubsOfGroup(g.ID) {
 		sub := ad.State.Leases.At(slot)
-		n += sub.Leased + sub.Waiting + uint64(sub.Dead)
+		n += sub.Leased + sub.Waiting + sub.Suspended + uint64(sub.Dead)
 		for q := range ad.State.Leases.Queues(slot) {
 			n += uint64(ad.State.Leases.Position(slot, uint16(q)).Parked)
 		}

@@ -5,6 +5,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/leader/deadletter"
 	"github.com/leasemq/leasemq/broker/internal/leader/schedules"
 	"github.com/leasemq/leasemq/broker/internal/leader/send"
+	"github.com/leasemq/leasemq/broker/internal/leader/steps"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/journal"
@@ -99,6 +100,8 @@ func (ld *Leader) addHandlers() {
 		protocol.OpFail:       {Read: ls.readFail, LogBytes: failLogBytes, Decide: ls.change, Answer: answerSettled},
 		protocol.OpCheckpoint: {Read: ls.readCheckpoint, LogBytes: small, Decide: ls.checkpoint, Answer: answerSettled},
 		protocol.OpFinish:     {Read: ls.readFinish, LogBytes: finishLogBytes, Decide: ls.ack, Answer: answerSettled},
+		protocol.OpStep:       {Read: ls.readStep, LogBytes: steps.LogBytes, Decide: ls.step},
+		protocol.OpListSteps:  plain(nil, request.Handle(ld.steps.List)),
 		protocol.OpOutput:     {Read: ls.readOutput, Decide: ls.output},
 		protocol.OpWait:       ld.waitHandler(),
 		protocol.OpEndWait:    ld.endWaitHandler(),
@@ -141,6 +144,7 @@ func (ld *Leader) addHandlers() {
 
 		// These requests read the log first, so a worker appends their records.
 		protocol.OpCancel:     plain(nil, request.Handle(ad.cancel)),
+		protocol.OpSignal:     plain(nil, request.Handle(ld.steps.Signal)),
 		protocol.OpResetGroup: plain(nil, alone(request.Handle(ad.resetGroup))),
 		protocol.OpSubscribe:  plain(nil, alone(request.Handle(ld.subs.handleSubscribe))),
 		protocol.OpRecall:     plain(nil, request.Handle(sd.Recall)),

@@ -26,6 +26,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/leader/keyhold"
 	"github.com/leasemq/leasemq/broker/internal/leader/schedules"
 	"github.com/leasemq/leasemq/broker/internal/leader/send"
+	"github.com/leasemq/leasemq/broker/internal/leader/steps"
 	"github.com/leasemq/leasemq/broker/internal/leader/waits"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
@@ -63,6 +64,7 @@ type Leader struct {
 	late      *deadletter.LateRetries
 	schedules *schedules.Schedules
 	waits     *waits.Waits
+	steps     *steps.Steps
 	keys      *keyhold.Holds
 	shares    *assigned.Shares
 	backups   *backups.Backups
@@ -122,6 +124,7 @@ func Lead(nd *node.Node, front Front) (*Leader, error) {
 	ld.copier = deadletter.NewCopier(nd, ld.sender, ld.admin.makeDeadTopic)
 	ld.late = deadletter.NewLateRetries(ld.dead, ld.waiting.retryingMessageDied)
 	ld.waits = waits.New(nd, ld.Progress, ld.late.EndIfLate)
+	ld.steps = steps.New(nd, steps.Leader{Sender: ld.sender, Cancel: ld.admin.cancelIn, EndMissed: ld.late.EndMissed})
 	ld.sender.OnDelayedMoved = ld.waits.DelayedMoved
 	ld.schedules = schedules.New(nd, ld.sender, ld.admin.topicForMessages)
 	ld.shares = assigned.New(nd, sharesLeader{front, ld})
@@ -134,6 +137,7 @@ func Lead(nd *node.Node, front Front) (*Leader, error) {
 	nd.Hold(func(*journal.Tx) { ld.ticker.noteStart() })
 	ld.PopWorkers.Start(popWorkers)
 	ld.waits.Start()
+	ld.steps.Workers.Start(popWorkers)
 	ld.sender.RecallWorkers.Start(1)
 	ld.backups.Workers.Start(1)
 	if !nd.Options.Manual {
@@ -170,6 +174,7 @@ func (ld *Leader) takeOver() {
 	ld.State.Leases.OnReady, ld.State.Leases.OnStartRoom = ld.subs.markActive, ld.waiting.markDirty
 	ld.State.Leases.OnLeaseDropped, ld.State.Leases.OnBlocker = ld.keys.NoteDropped, ld.late.Note
 	ld.waits.TakeOver()
+	ld.steps.TakeOver()
 	servePops := func() {
 		ld.keys.BeginForDropped() // retention may have removed leased messages
 		ld.serveWaitingPops()
@@ -207,6 +212,7 @@ func (ld *Leader) Stop() {
 	stop(&ld.evictor.Loop)
 	ld.PopWorkers.Stop()
 	ld.waits.Stop()
+	ld.steps.Workers.Stop()
 	ld.sender.RecallWorkers.Stop()
 	ld.backups.Stop()
 	ld.Hold(func(*journal.Tx) { ld.sessions.flushEndLog(true) })
@@ -225,6 +231,7 @@ func (ld *Leader) Serve() (more bool) {
 	}
 	more = ld.sessions.endOwnerlessSessions()
 	more = ld.shares.Balance() || more
+	more = ld.steps.CheckChanged() || more
 	more = ld.Dispatch() || more
 	if more = ld.waiting.serve(serveSlice) || more; more {
 		ld.workLeft.Store(true)
@@ -259,7 +266,8 @@ func (ld *Leader) IndexLoaded() { ld.workLeft.Store(true) }
 
 // PendingJobs returns how many requests the leader's workers have still to answer. It needs no lock.
 func (ld *Leader) PendingJobs() int {
-	return ld.PopWorkers.Pending() + ld.sender.RecallWorkers.Pending() + ld.backups.Workers.Pending() + ld.waits.Pending()
+	return ld.PopWorkers.Pending() + ld.sender.RecallWorkers.Pending() + ld.backups.Workers.Pending() + ld.waits.Pending() +
+		ld.steps.Workers.Pending()
 }
 
 // LimitsChanged retries whatever a limit or the retention policy has held back. It takes the lock.

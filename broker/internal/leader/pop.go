@@ -49,6 +49,7 @@ type popRow struct {
 	failures  uint8
 	expiries  uint8
 	losses    uint8
+	steps     protocol.StepFlags
 	allowLate bool // deliver the message even if it is late
 	// checkpoint is the log position of the message's checkpoint, or 0.
 	checkpoint uint64
@@ -273,6 +274,7 @@ func (ps *pops) grant(w *Pop, p *pick.Plan, nowMs int64) {
 		row := &res.rows[i]
 		row.offset, row.position, row.size, row.flags, row.queue, row.attempts = r.Offset, r.Position, r.Size, r.Flags, r.Queue, 1
 	}
+	ps.flagSteps(w)
 	res.noted, res.checkpoints = false, nil
 	res.token = uint64(epoch)<<32 | uint64(rec.Number)
 	res.grantMs, res.leaseMs, res.startMs = h.LeaseMs, leaseMs, nowMs
@@ -292,7 +294,7 @@ func (ps *pops) grant(w *Pop, p *pick.Plan, nowMs int64) {
 				row.attempts, row.failures, row.expiries, row.losses = got.Attempts, got.Failures, got.Expiries, got.Losses
 				row.checkpoint = got.Checkpoint
 				res.noted = res.noted || got.Checkpoint != 0
-				if got.Attempts > 1 && p.MayHaveRun {
+				if got.Attempts > 1 && p.MayHaveRun && !got.Resumed {
 					ps.Stats.Redelivered.Add(1)
 					ps.Stats.RedeliveredAfter[got.After].Add(1)
 					ps.Measures.Of(w.group).Redelivered[got.After]++

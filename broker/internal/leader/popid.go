@@ -142,6 +142,7 @@ func (ps *pops) repeat(w *Pop, nowMs int64) popOutcome {
 	case len(res.rows) == 0:
 		return popNothing
 	}
+	ps.flagSteps(w)
 	sub := table.At(w.sub)
 	res.token, res.leased, res.waiting = w.repeats, sub.Leased, sub.Waiting
 	w.Status, w.Gate = protocol.OK, ps.Log.Appended()

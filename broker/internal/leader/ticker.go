@@ -186,6 +186,7 @@ func (tk *ticker) runTimers(nowMs int64, first bool) (more bool) {
 	more = tk.stalls.tick(nowMs) || more
 	more = tk.waiting.expire(nowMs, expireSlice) || more
 	more = tk.waits.Tick(nowMs) || more
+	more = tk.steps.Sweep(nowMs) || more
 	tk.sessions.flushEndLog(false)
 	tk.subs.endPauses()
 	tk.subs.endDrain(nowMs)

@@ -78,6 +78,9 @@ func userNeed(rights []protocol.UserRight) journal.Need {
 	if slices.ContainsFunc(rights, func(x protocol.UserRight) bool { return x.Actions&protocol.MayCancel != 0 }) {
 		need.Format, need.What = journal.FormatCancelRight, "the right to cancel"
 	}
+	if slices.ContainsFunc(rights, func(x protocol.UserRight) bool { return x.Actions&protocol.MaySignal != 0 }) {
+		need.Format, need.What = journal.FormatSteps, "the right to signal"
+	}
 	return need
 }
 

@@ -119,7 +119,7 @@ func (nd *Node) owed() int64 {
 	if nd.Options.Quorum != nil {
 		perAck += codec.EntryBytes // an ack may be committed alone
 	}
-	return int64(nd.State.Leases.Unsettled())*perAck + int64(nd.State.Leases.Dead())*codec.HeldMessageBytes
+	return int64(nd.State.Leases.Unsettled()+nd.State.Leases.Suspended())*perAck + int64(nd.State.Leases.Dead())*codec.HeldMessageBytes
 }
 
 // fireBytes is the disk space that a delayed message takes when it becomes due: an entry in a FIRE record and one in

@@ -60,9 +60,17 @@ type FoundMessage struct {
 	Trimmed bool
 }
 
+// HasTag reports whether the message has a tag.
+func (m *FoundMessage) HasTag(tag string) bool { return m.tagHash == codec.TagHash(tag) }
+
 // findBriefly sets the result of l, or returns false if that needs a scan. It and the functions below run without the
 // lock.
 func (rd *Reader) findBriefly(l *Lookup) (done bool) {
+	if l.Found.State != protocol.MessageQueued && rd.OriginIsDeleted(l.ID) {
+		if m, ok := rd.placeOfJobWithSteps(l.ID); ok {
+			l.Found = FoundMessage{State: protocol.MessageQueued, MessageName: m}
+		}
+	}
 	if l.Found.State == protocol.MessageQueued {
 		switch head, err := rd.Messages.Head(l.Found.MessageName, consumequeue.Entry{}, 0); {
 		case err == nil:

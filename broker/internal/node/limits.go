@@ -32,6 +32,7 @@ type Limits struct {
 	OutputBytes      int
 	MaxBodyBytes     int
 	CreditBytes      int
+	Steps            int
 }
 
 // limit is a limit that the operator can set by its name.
@@ -59,6 +60,7 @@ var limitTable = []limit{
 	{"parked", func(l *Limits) *int { return &l.Parked }, 64 << 20, 1 << 30, 0},
 	{"delayed", func(l *Limits) *int { return &l.Delayed }, 256 << 20, 1 << 30, 0},
 	{"dead-letters", func(l *Limits) *int { return &l.DeadLetters }, 16 << 20, 1 << 30, 0},
+	{"steps", func(l *Limits) *int { return &l.Steps }, 16 << 20, 1 << 30, 0},
 	{"unique-keys", func(l *Limits) *int { return &l.UniqueKeys }, 32 << 20, 1 << 30, 0},
 	{"producers", func(l *Limits) *int { return &l.Producers }, 16 << 20, 1 << 30, 0},
 	{"sequences", func(l *Limits) *int { return &l.Sequences }, 64 << 20, 1 << 30, 0},

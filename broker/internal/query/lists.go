@@ -39,7 +39,7 @@ func (qs *Queries) neededCopies(topicID, queueSlot uint32) uint64 {
 	var unfinished uint64
 	for _, sub := range qs.State.Leases.SubsOf(topicID) {
 		pos := qs.State.Leases.Position(sub, qs.State.Topics.Queue(queueSlot).Index)
-		if unfinished += uint64(pos.Leased) + uint64(pos.Waiting) + uint64(pos.Parked) + uint64(pos.Dead); unfinished >= copies {
+		if unfinished += uint64(pos.Leased) + uint64(pos.Waiting+pos.Suspended) + uint64(pos.Parked) + uint64(pos.Dead); unfinished >= copies {
 			return copies
 		}
 	}

@@ -61,6 +61,9 @@ func LookAtTopic(name string) Right { return Right{protocol.MayLook, protocol.Na
 // CancelInTopic is the right to cancel the jobs of a topic.
 func CancelInTopic(name string) Right { return Right{protocol.MayCancel, protocol.NamesOfTopics, name} }
 
+// SignalInTopic is the right to send signals to the jobs of a topic.
+func SignalInTopic(name string) Right { return Right{protocol.MaySignal, protocol.NamesOfTopics, name} }
+
 // CancelInGroup is the right to cancel the jobs of a group.
 func CancelInGroup(name string) Right { return Right{protocol.MayCancel, protocol.NamesOfGroups, name} }
 

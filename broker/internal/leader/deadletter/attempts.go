@@ -151,7 +151,8 @@ func (dl *Letters) countFailure(x *Attempt) {
 	}
 }
 
-// WasRetried reports whether a leased or retrying message was retried as a dead letter. ended lists its recorded
+// WasRetried reports whether a leased or retrying message was retried as a dead letter, or has waited for a
+// step. In both cases its start deadline no longer applies. ended lists its recorded
 // attempts, newest first. They show a retry that a snapshot before format version 9 has forgotten: attempt numbers only
 // grow, except that a retry restarts them at 1.
 func WasRetried(l lease.Look, ended []codec.Attempt) bool {
@@ -165,5 +166,5 @@ func WasRetried(l lease.Look, ended []codec.Attempt) bool {
 		}
 		next = ended[i].Number
 	}
-	return l.Retried
+	return l.Retried || l.HasWaited
 }

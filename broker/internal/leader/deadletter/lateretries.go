@@ -108,7 +108,7 @@ func (lr *LateRetries) next() (list []blocker, more bool, pause time.Duration) {
 	}
 	n := min(len(lr.unread), blockerSlice)
 	for _, b := range lr.unread[:n] {
-		if look, ok := lr.State.Leases.LookAtBlocker(b); ok && !look.Retried {
+		if look, ok := lr.State.Leases.LookAtBlocker(b); ok && !look.Retried && !look.HasWaited {
 			slot, _ := lr.State.Leases.SlotOf(b.Sub)
 			list = append(list, blocker{Blocker: b, topic: lr.State.Leases.At(slot).Topic, look: look})
 		}
@@ -150,22 +150,29 @@ func (lr *LateRetries) EndIfLate(sub uint32, m state.MessageName, deadline codec
 	}
 	h, _ := lr.HistoryOf(history.Message{Sub: sub, Queue: m.Queue, Offset: m.Offset})
 	lr.Hold(func(*journal.Tx) {
-		slot, ok := lr.State.Leases.SlotOf(sub)
-		if !ok {
-			return
-		}
-		l := lr.State.Leases.Look(slot, m.Queue, m.Offset)
-		late = l.Ending == protocol.EndingNone && l.Progress != lease.Leased && !WasRetried(l, h.Attempts) && lr.letters.HasRoom()
-		need := tooLateNeed
-		if l.Token == 0 {
-			need.Format = journal.FormatTooLateUnleased
-		}
-		// A dead letter that blocks its key must not do so before the key's earlier jobs have run.
-		if late && (l.Token != 0 || !lr.State.Leases.HoldsDead(lr.State.Leases.At(slot).Group)) {
-			b := lease.Blocker{Sub: sub, HeldMessage: codec.HeldMessage{Queue: m.Queue, Offset: m.Offset, Token: l.Token}}
-			lr.TryWrite(need, func(*journal.Tx) { lr.makeDead(b) })
-		}
+		late = lr.EndMissed(codec.JobPlace{Sub: sub, Queue: m.Queue, Offset: m.Offset}, h.Attempts)
 	})
+	return late
+}
+
+// EndMissed is EndIfLate for a caller that holds the lock, and knows that the deadline has passed. ended is as for
+// WasRetried.
+func (lr *LateRetries) EndMissed(m codec.JobPlace, ended []codec.Attempt) (late bool) {
+	slot, ok := lr.State.Leases.SlotOf(m.Sub)
+	if !ok {
+		return false
+	}
+	l := lr.State.Leases.Look(slot, m.Queue, m.Offset)
+	late = l.Ending == protocol.EndingNone && l.Progress != lease.Leased && !WasRetried(l, ended) && lr.letters.HasRoom()
+	need := tooLateNeed
+	if need.Extra = true; l.Token == 0 {
+		need.Format = journal.FormatTooLateUnleased
+	}
+	// A dead letter that blocks its key must not do so before the key's earlier jobs have run.
+	if late && (l.Token != 0 || !lr.State.Leases.HoldsDead(lr.State.Leases.At(slot).Group)) {
+		b := lease.Blocker{Sub: m.Sub, HeldMessage: codec.HeldMessage{Queue: m.Queue, Offset: m.Offset, Token: l.Token}}
+		lr.TryWrite(need, func(*journal.Tx) { lr.makeDead(b) })
+	}
 	return late
 }
 

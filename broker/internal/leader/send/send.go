@@ -65,38 +65,43 @@ func (sd *Sender) Read(o *request.Request, batch *Batch, b []byte) error {
 	o.Args = r
 	var v codec.View
 	for _, payload := range r.Messages {
-		m := Message{Message: journal.Message{Payload: payload}}
-		err := v.Parse(payload)
-		if err == nil {
-			err = v.CheckCompressed()
-		}
-		switch {
-		case err != nil:
-			m.status = protocol.Invalid
-			if errors.Is(err, codec.ErrTooLarge) {
-				m.status = protocol.TooLarge
-			}
-		case len(v.Body) > sd.Limits.MaxBodyBytes:
-			m.status = protocol.TooLarge
-		case v.ProducerID != 0 && v.Sequence == 0:
-			m.status = protocol.Invalid
-		default:
-			m.CRC = codec.Checksum(0, payload)
-			m.TagHash = codec.TagHash(v.Tag)
-			m.Order = codec.TagHash(v.OrderKey)
-			m.route, m.routed = v.RouteHash()
-			m.readPriority()
-			m.Sending.Producer, m.Sending.Sequence = v.ProducerID, v.Sequence
-			if m.Sending.Keyed = len(v.UniqueKey) > 0; m.Sending.Keyed {
-				m.Sending.Key, m.Sending.StartWithinMs = dedup.Hash(v.UniqueKey), codec.StartWithin(payload)
-			}
-			if v.Delayed {
-				sd.prepareDelayed(&m, &v)
-			}
-		}
-		batch.Messages = append(batch.Messages, m)
+		batch.Messages = append(batch.Messages, sd.read(payload, &v))
 	}
 	return nil
+}
+
+// read checks one encoded message, which it parses into v.
+func (sd *Sender) read(payload []byte, v *codec.View) (m Message) {
+	m = Message{Message: journal.Message{Payload: payload}}
+	err := v.Parse(payload)
+	if err == nil {
+		err = v.CheckCompressed()
+	}
+	switch {
+	case err != nil:
+		m.status = protocol.Invalid
+		if errors.Is(err, codec.ErrTooLarge) {
+			m.status = protocol.TooLarge
+		}
+	case len(v.Body) > sd.Limits.MaxBodyBytes:
+		m.status = protocol.TooLarge
+	case v.ProducerID != 0 && v.Sequence == 0:
+		m.status = protocol.Invalid
+	default:
+		m.CRC = codec.Checksum(0, payload)
+		m.TagHash = codec.TagHash(v.Tag)
+		m.Order = codec.TagHash(v.OrderKey)
+		m.route, m.routed = v.RouteHash()
+		m.readPriority()
+		m.Sending.Producer, m.Sending.Sequence = v.ProducerID, v.Sequence
+		if m.Sending.Keyed = len(v.UniqueKey) > 0; m.Sending.Keyed {
+			m.Sending.Key, m.Sending.StartWithinMs = dedup.Hash(v.UniqueKey), codec.StartWithin(payload)
+		}
+		if v.Delayed {
+			sd.prepareDelayed(&m, v)
+		}
+	}
+	return m
 }
 
 // LogBytes returns the log space of a SEND in the worst case, in which all its messages are delayed.

@@ -8,6 +8,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/steps/steptable"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
@@ -26,8 +27,9 @@ const (
 // draft is an answer without the parts that must be read from the log.
 type draft struct {
 	protocol.WaitAnswer
-	result *codec.KeptResult // the record to read, or nil
-	gate   uint64
+	result  *codec.KeptResult // the record to read, or nil
+	awaited steptable.Records // the step whose name must be read, if the job is suspended
+	gate    uint64
 	// staleToken is the newest token of the job's runs before a reset, if the job has run again since.
 	staleToken uint64
 }
@@ -300,6 +302,9 @@ func (ws *Waits) describe(w *wait, d *draft, sub *lease.Sub, out *output, nowMs 
 	case l.Progress == lease.Leased:
 		d.State = protocol.JobLeased
 		d.Progress, _ = ws.progress(ws.State.Sessions.SessionAt(l.Holder).ID, l.Token, w.found.Queue, w.found.Offset, nowMs)
+	case l.Suspended:
+		d.State = protocol.JobSuspended
+		d.awaited, _ = ws.State.Steps.Awaited(codec.JobPlace{Sub: sub.ID, Queue: w.found.Queue, Offset: w.found.Offset})
 	case ws.State.Leases.WaitsForKey(sub.Slot, w.found.Queue, w.found.Offset):
 		d.State = protocol.JobBlocked
 	case l.IsRetrying(nowMs):

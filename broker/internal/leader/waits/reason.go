@@ -26,6 +26,14 @@ var attemptReasons = map[codec.AttemptEnd]string{
 	codec.AttemptTaken:    "the lease of its last attempt was revoked",
 }
 
+// ReasonOf explains why a job has ended without an ack. attempts is the history of a dead job, and may be empty.
+func ReasonOf(ending protocol.Ending, attempts []codec.Attempt) string {
+	if len(attempts) > 0 {
+		return reasonOfDeath(attempts)
+	}
+	return endingReasons[ending]
+}
+
 // reasonOfDeath explains the death of a job. attempts is its history, newest first, and must not be empty.
 func reasonOfDeath(attempts []codec.Attempt) string {
 	last := &attempts[0]

@@ -130,6 +130,12 @@ func (ws *Waits) complete(w *wait, d *draft) error {
 	if d.State == protocol.JobEnded && d.Error == "" {
 		d.Error = endingReasons[d.Ending]
 	}
+	if d.State == protocol.JobSuspended && !w.knowsSteps {
+		d.State = protocol.JobRetrying
+	} else if d.awaited.Position != 0 {
+		step, _ := ws.ReadStep(&history.Reader{Log: ws.Log}, d.awaited) // the state matters more than the name
+		d.Progress = string(step.Name)
+	}
 	if d.result == nil {
 		return nil
 	}

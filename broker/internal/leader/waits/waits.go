@@ -57,6 +57,7 @@ type wait struct {
 	placeOnly  bool   // a result or output has located the job, so found lacks the message's tag
 	tagSought  bool   // a search for that tag has been made; a second one would find no more
 	delayMoves uint64 // Waits.delayMoves when the latest search began
+	knowsSteps bool   // the client has protocol.FeatureSteps
 	details    bool   // the client has protocol.FeatureWaitDetails
 
 	start startCheck
@@ -151,6 +152,7 @@ func (ws *Waits) Decide(o *request.Request, r *protocol.WaitRequest, client Clie
 	w := &wait{
 		Call: o.Call, client: client, login: client.Login(), conn: conn, args: r, id: r.MessageID,
 		deadlineMs: ws.NowMs() + int64(r.AwaitMs), details: o.Features&protocol.FeatureWaitDetails != 0,
+		knowsSteps: o.Features&protocol.FeatureSteps != 0,
 	}
 	if r.Topic != "" {
 		slot, ok := ws.Topic(o, r.Topic)

@@ -1,0 +1,60 @@
+package leader
+
+import (
+	"github.com/leasemq/leasemq/broker/internal/leader/steps"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// This file connects package steps with leases: it checks the receipt of a STEP, and flags deliveries.
+
+// readStep reads a STEP, without the lock.
+func (ls *leases) readStep(o *Request, b []byte) error {
+	r, err := ls.steps.Read(b)
+	if err != nil {
+		return err
+	}
+	o.Args = r
+	o.Client.Touch(r.Session)
+	o.addTicket(&ls.Key, r.Receipt)
+	return nil
+}
+
+// step decides a STEP. Only the current holder of a job can change its steps.
+func (ls *leases) step(o *Request) {
+	r := o.Args.(*steps.Request)
+	s, ok := ls.LiveSession(&o.Request, r.Session)
+	if !ok {
+		return
+	}
+	t := &o.tickets[0]
+	res, refused := ls.checkTicket(t, &s)
+	if !refused {
+		v := ls.State.Leases.CheckHeld(&t.receipt)
+		res, refused = ls.settleResult(&v), !v.Apply
+	}
+	if refused {
+		steps.RefuseLease(&o.Request, res.Status, res.Reason)
+		return
+	}
+	ls.stalls.markProgress(s.Slot, ls.NowMs())
+	wasSuspect := ls.State.Leases.RunsAlone(s.Slot)
+	ls.steps.Change(&o.Request, r, &t.receipt)
+	if wasSuspect { // a new step resets the job's session losses
+		ls.waiting.retryPopsOf(s.Slot)
+	}
+}
+
+// flagSteps sets the step flags in the rows of a pop's answer, if its client knows them.
+func (ps *pops) flagSteps(w *Pop) {
+	if w.conn.Features&protocol.FeatureSteps == 0 {
+		return
+	}
+	flags, forAll := ps.steps.CommonFlags(w.subID)
+	for i := range w.result.rows {
+		row := &w.result.rows[i]
+		if row.steps = flags; !forAll {
+			row.steps = ps.steps.Flags(codec.JobPlace{Sub: w.subID, Queue: row.queue, Offset: row.offset}, w.topic)
+		}
+	}
+}

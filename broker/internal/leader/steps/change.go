@@ -1,0 +1,287 @@
+package steps
+
+import (
+	"cmp"
+	"encoding/binary"
+	"fmt"
+
+	"github.com/leasemq/leasemq/broker/internal/leader/send"
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/steps/steptable"
+	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// Request is a STEP whose entries were checked and prepared without the lock.
+type Request struct {
+	protocol.StepRequest
+	entries []entry
+}
+
+type entry struct {
+	*protocol.StepEntry
+	kind             protocol.StepKind
+	hash, gatherHash uint64
+	message          send.Message
+}
+
+// kindOfOp has the kind of the step that each operation concerns.
+var kindOfOp = [...]protocol.StepKind{
+	protocol.SaveValue: protocol.StepRun, protocol.StartSleep: protocol.StepSleep, protocol.AwaitSignal: protocol.StepWait,
+	protocol.SendChild: protocol.StepSend, protocol.BeginGather: protocol.StepGather, protocol.AddChild: protocol.StepChild,
+	protocol.AwaitChildren: protocol.StepGather, protocol.CloseChild: protocol.StepChild,
+}
+
+// Read decodes and checks a STEP. It needs no lock.
+func (ss *Steps) Read(body []byte) (*Request, error) {
+	r := &Request{}
+	if err := r.Decode(body); err != nil {
+		return nil, err
+	}
+	if err := r.Validate(); err != nil {
+		return nil, err
+	}
+	r.entries = make([]entry, len(r.Entries))
+	for i := range r.entries {
+		x := &r.entries[i]
+		x.StepEntry = &r.Entries[i]
+		x.kind = kindOfOp[x.Op]
+		x.hash = steptable.Hash(x.kind, x.Name, x.Key)
+		if x.kind == protocol.StepChild {
+			x.gatherHash = steptable.Hash(protocol.StepGather, x.Name, "")
+		}
+		var err error
+		if x.sendsChild() {
+			x.message, err = ss.leader.Sender.ReadChild(x.Data)
+		} else {
+			err = ss.checkValue(x.Name, x.Data)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return r, nil
+}
+
+func (x *entry) sendsChild() bool { return x.Op == protocol.SendChild || x.Op == protocol.AddChild }
+
+// LogBytes returns the most that Change appends for a request body, apart from new topics.
+func LogBytes(body []byte) int {
+	const (
+		countAt = 8
+		// An entry appends a STEP, and then a MESSAGE, a DISCARD or a second STEP.
+		perEntry = 2 * recordBytes
+	)
+	entries := 0
+	if len(body) >= countAt+4 {
+		entries = int(min(binary.LittleEndian.Uint32(body[countAt:]), protocol.MaxStepEntries))
+	}
+	return len(body) + entries*perEntry + node.SmallRecordBytes
+}
+
+// Change decides a STEP. The caller has checked that held is the receipt of the job's current lease.
+func (ss *Steps) Change(o *request.Request, r *Request, held *lease.Receipt) {
+	c := change{Steps: ss, o: o, held: held, job: jobOf(held), nowMs: ss.DelayNowMs()}
+	answer := protocol.StepAnswer{Results: make([]protocol.StepResult, len(r.entries))}
+	ss.EntriesHandled += len(r.entries)
+	defer ss.watchEndings()
+	for i := range r.entries {
+		var err error
+		if answer.Results[i], err = c.decide(&r.entries[i]); o.Refused(err) {
+			return
+		}
+	}
+	answer.Full = ss.table.Usage(c.job).IsFull()
+	o.Reply(&answer)
+}
+
+// change is the decision of one STEP.
+type change struct {
+	*Steps
+	o     *request.Request
+	held  *lease.Receipt
+	job   codec.JobPlace
+	nowMs int64
+}
+
+func (c *change) decide(x *entry) (result protocol.StepResult, err error) {
+	s, exists := c.table.Find(c.job, x.hash, c.nowMs)
+	switch {
+	case exists && s.Kind != x.kind:
+		return result, invalid("step %q is stored as a %s, and cannot become a %s", x.Name, s.Kind, x.kind)
+	case !exists && (x.Op == protocol.AwaitChildren || x.Op == protocol.CloseChild):
+		return result, invalid("the job has no %s named %q", x.kind, x.Name)
+	case !exists && x.kind == protocol.StepChild:
+		gather, ok := c.table.Find(c.job, x.gatherHash, c.nowMs)
+		if !ok || gather.Kind != protocol.StepGather {
+			return result, invalid("the job has no gather named %q", x.Name)
+		}
+		if gather.State == protocol.StepTimedOut {
+			return protocol.StepResult{State: protocol.StepTimedOut}, nil
+		}
+		fallthrough
+	case !exists:
+		if err := c.add(x); err != nil {
+			return result, err
+		}
+		s, _ = c.table.Find(c.job, x.hash, c.nowMs)
+	}
+	switch {
+	case x.Op == protocol.CloseChild && s.State == protocol.StepFailed:
+		s.State, err = protocol.StepClosed, c.close(x, &s)
+	case x.Op != protocol.StartSleep && x.Op != protocol.AwaitSignal && x.Op != protocol.AwaitChildren:
+	case s.IsOverdue(c.nowMs):
+		s.State, err = protocol.StepTimedOut, c.mark(codec.StepTimeOut, x)
+	case s.State == protocol.StepOpen && !s.Awaited:
+		err = c.mark(codec.StepAwait, x)
+	}
+	return protocol.StepResult{State: s.State, Added: !exists, MessageID: s.ChildID}, err
+}
+
+func invalid(format string, args ...any) error {
+	return request.Refusal(protocol.Invalid, 0, fmt.Sprintf(format, args...))
+}
+
+// record returns a record about the step of x.
+func (c *change) record(op codec.StepOp, x *entry) *codec.Step {
+	return &codec.Step{Op: op, Kind: uint8(x.kind), Job: c.job, ID: c.held.ID, Token: c.held.Token, Hash: x.hash, AddedMs: c.nowMs}
+}
+
+// admit returns the refusal of the record of x. Like a result, a step ignores the disk's watermark, so that started work
+// can finish.
+func (c *change) admit(x *entry) error {
+	return c.Tx.Admit(journal.Need{Bytes: 2*recordBytes + len(x.Data), Disk: journal.ForResults, Format: journal.FormatSteps, What: "steps"})
+}
+
+func (c *change) mark(op codec.StepOp, x *entry) error {
+	err := c.admit(x)
+	if err == nil {
+		c.Tx.Append(c.record(op, x))
+	}
+	return err
+}
+
+func (c *change) add(x *entry) error {
+	if err := cmp.Or(c.admit(x), c.checkJobLimits(x)); err != nil {
+		return err
+	}
+	rec := c.record(codec.StepAdd, x)
+	rec.Name, rec.Key, rec.GatherHash = []byte(x.Name), []byte(x.Key), x.gatherHash
+	switch {
+	case x.sendsChild():
+		return c.addChild(x, rec)
+	case x.kind == protocol.StepRun:
+		rec.Value = x.Data
+	case x.kind == protocol.StepSleep || x.Ms > 0:
+		rec.DeadlineMs = c.nowMs + int64(x.Ms)
+	}
+	rec.Ms = int64(x.Ms)
+	c.Tx.Append(rec)
+	c.Stats.StepsAdded.Add(1)
+	return nil
+}
+
+// checkJobLimits returns the refusal of a new step of a job that has too many.
+func (c *change) checkJobLimits(x *entry) error {
+	u := c.table.Usage(c.job)
+	switch x.kind {
+	case protocol.StepChild:
+		if u.Children < protocol.MaxJobChildren {
+			return nil
+		}
+		return request.Refusal(protocol.TooLarge, protocol.MaxJobChildren, fmt.Sprintf(
+			"the job has awaited %d children, which is the limit: let each child do more, or gather in two levels", u.Children))
+	case protocol.StepRun: // its function has run, perhaps beside the one whose value has filled the job
+		u.Steps, u.Bytes = u.Steps/2, u.Bytes/2
+	}
+	if u.IsFull() {
+		return request.Refusal(protocol.TooLarge, protocol.MaxJobSteps, protocol.JobIsFull)
+	}
+	return nil
+}
+
+func (c *change) addChild(x *entry, rec *codec.Step) error {
+	if err := cmp.Or(c.checkRights(x), c.checkRoom()); err != nil {
+		return err
+	}
+	if g, ok := c.State.Sessions.GroupNamed(x.Topic); ok && g.Rules.Assigned && x.kind == protocol.StepChild {
+		return invalid("the group %s has assigned queues: it does not ack single jobs, so step %q cannot await one", x.Topic, x.Name)
+	}
+	if x.kind == protocol.StepChild && c.blocksKey(x.Topic, x.message.Order) {
+		return invalid("a child of step %q would wait forever, because a job that awaits it blocks its order key in the "+
+			"ordered group %s: give the child another key or topic", x.Name, x.Topic)
+	}
+	if withinMs := codec.StartWithin(x.Data); withinMs != 0 {
+		rec.DeadlineMs = c.StampMs() + min(withinMs, protocol.MaxStepMs)
+	}
+	return c.leader.Sender.StoreChild(c.o, x.Topic, &x.message, func(place codec.ChildPlace) {
+		rec.Child = place
+		c.Tx.Append(rec)
+		c.Stats.StepsAdded.Add(1)
+	})
+}
+
+// checkRights returns the refusal of a child that the user may not send, or may not wait for.
+func (c *change) checkRights(x *entry) error {
+	needs := []request.Right{
+		{Action: protocol.MaySend, Of: protocol.NamesOfTopics, Name: x.Topic},
+		request.LookAtTopic(x.Topic), {Action: protocol.MayLook, Of: protocol.NamesOfGroups, Name: x.Topic},
+	}
+	if x.kind == protocol.StepSend {
+		needs = needs[:1]
+	}
+	for _, right := range needs {
+		if !right.HeldBy(c.o.User) {
+			return request.Refusal(protocol.NotAllowed, 0, right.LackedBy(c.o.User))
+		}
+	}
+	return nil
+}
+
+// maxAncestors bounds the search of blocksKey.
+const maxAncestors = 16
+
+// blocksKey reports whether the job, or a job that awaits it, blocks an order key in the group with a name.
+func (c *change) blocksKey(group string, key uint64) bool {
+	g, ok := c.State.Sessions.GroupNamed(group)
+	if !ok || !g.Rules.Ordered || key == 0 {
+		return false
+	}
+	leases, job := c.State.Leases, c.job
+	for range maxAncestors {
+		slot, ok := leases.SlotOf(job.Sub)
+		if !ok {
+			break
+		}
+		sub := leases.At(slot)
+		if sub.Group == g.ID && leases.OrderedKey(slot, job.Queue, job.Offset) == key {
+			return true
+		}
+		if job, ok = c.table.ParentOf(codec.ChildPlace{Topic: sub.Topic, Queue: job.Queue, Offset: job.Offset}); !ok {
+			break
+		}
+	}
+	return false
+}
+
+// close makes the failure of the child s final. A dead child is cancelled first, so that no crash can leave a child that
+// an operator could retry after its parent has made up for it.
+func (c *change) close(x *entry, s *steptable.Step) error {
+	if err := c.admit(x); err != nil {
+		return err
+	}
+	if sub, ok := c.State.OwnSubscription(s.Child.Topic); ok && s.Ending == protocol.EndingDead {
+		c.cancel(&sub, []codec.HeldMessage{{Queue: s.Child.Queue, Offset: s.Child.Offset}})
+	}
+	rec := c.record(codec.StepClose, x)
+	rec.Ending, rec.Value = uint8(s.Ending), x.Data
+	c.Tx.Append(rec)
+	return nil
+}
+
+func (ss *Steps) cancel(sub *lease.Sub, messages []codec.HeldMessage) {
+	ss.leader.Cancel(sub.Slot, messages, ss.State.Topics.Name(ss.State.Topics.SlotOf(sub.Topic)))
+}

@@ -1,0 +1,151 @@
+package steps
+
+import (
+	"errors"
+
+	"github.com/leasemq/leasemq/access"
+	"github.com/leasemq/leasemq/broker/internal/leader/waits"
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/history"
+	"github.com/leasemq/leasemq/internal/steps/steptable"
+	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// page builds one answer to LIST_STEPS. The states are read under the lock, and a worker adds the names and values.
+type page struct {
+	*Steps
+	answer   protocol.ListStepsAnswer
+	sources  []source // for each row of the answer
+	maxBytes int      // of one value
+	reader   history.Reader
+}
+
+// source says where the rest of a row is.
+type source struct {
+	steptable.Records
+	endedMs int64
+	dead    history.Message // the child, if it is dead
+	hidden  bool            // the user may not look at the topic of the child
+}
+
+// List decides a LIST_STEPS.
+func (ss *Steps) List(o *request.Request, r *protocol.ListStepsRequest) {
+	if !o.Require(request.LookAtTopic(r.Topic)) {
+		return
+	}
+	sub, ok := ss.Subscription(o, r.Group, r.Topic)
+	job := codec.JobPlace{Sub: sub.ID, Queue: r.Queue, Offset: r.Offset}
+	if !ok || len(r.Receipt) > 0 && !ss.isHeld(o, job, r.Receipt) {
+		return
+	}
+	usage := ss.table.Usage(job)
+	p := &page{
+		Steps: ss, answer: protocol.ListStepsAnswer{Full: usage.IsFull(), Bytes: usage.Bytes},
+		maxBytes: int(min(r.MaxValueBytes, protocol.MaxStepValueBytes)),
+		reader:   history.Reader{Log: ss.Log, ReadAt: ss.Messages.ReadLog},
+	}
+	nowMs, bytes := ss.DelayNowMs(), 0
+	p.answer.Next = ss.table.List(job, r.Name, r.From, nowMs, func(s *steptable.Step) bool {
+		if n := len(p.sources); n == protocol.MaxStepEntries || n > 0 && bytes+s.Bytes > protocol.MaxPopBytes {
+			return false
+		}
+		bytes += s.Bytes // the whole record is read, even if its value is cut
+		p.add(s, o.User, nowMs)
+		return true
+	})
+	ss.EntriesHandled += len(p.sources)
+	o.Client.Defer(o, request.Job{Workers: &ss.Workers, Lane: sub.Group, Bytes: bytes, Answer: p.fill})
+}
+
+// isHeld reports whether a receipt is that of a job's current lease, and refuses the request if not. A former holder
+// must not learn that a job has no steps, which may be so because the job has finished.
+func (ss *Steps) isHeld(o *request.Request, job codec.JobPlace, receipt []byte) bool {
+	var r lease.Receipt
+	if !ss.Key.Parse(receipt, &r) || r.Queue != job.Queue || r.Offset != job.Offset {
+		o.Refuse(protocol.InvalidReceipt, 0, "the receipt is not that of the job")
+		return false
+	}
+	v := lease.Verdict{Status: protocol.Stale, Reason: protocol.ReasonReset}
+	if r.Sub == job.Sub {
+		v = ss.State.Leases.CheckHeld(&r)
+	}
+	if !v.Apply {
+		RefuseLease(o, v.Status, v.Reason)
+	}
+	return v.Apply
+}
+
+// RefuseLease refuses a request about steps whose lease is no longer valid.
+func RefuseLease(o *request.Request, status protocol.Status, reason protocol.Reason) {
+	o.Refuse(status, 0, "the job is no longer leased with this receipt")
+	o.Why.Reason = reason
+}
+
+func (p *page) add(s *steptable.Step, user *access.User, nowMs int64) {
+	row := protocol.StepRow{
+		Kind: s.Kind, State: s.State, Awaited: s.Awaited, MessageID: s.ChildID, Queue: s.Child.Queue, Offset: s.Child.Offset,
+		Ending: s.Ending,
+	}
+	if s.State == protocol.StepOpen && s.DeadlineMs != 0 {
+		row.LeftMs = uint64(max(s.DeadlineMs-nowMs, 1))
+	}
+	from := source{Records: s.Records, endedMs: s.EndedMs}
+	if slot, ok := p.State.Topics.WithID(s.Child.Topic); ok {
+		row.Topic = p.State.Topics.Name(slot)
+		from.hidden = !request.LookAtTopic(row.Topic).HeldBy(user)
+	}
+	if s.State == protocol.StepFailed && s.Ending == protocol.EndingDead {
+		sub, _ := p.State.OwnSubscription(s.Child.Topic)
+		from.dead = history.Message{Sub: sub.ID, Queue: s.Child.Queue, Offset: s.Child.Offset}
+	}
+	p.answer.Rows, p.sources = append(p.answer.Rows, row), append(p.sources, from)
+}
+
+// fill completes the rows from the log. It runs without the lock.
+func (p *page) fill() (protocol.Body, error) {
+	for i := range p.sources {
+		row, from := &p.answer.Rows[i], &p.sources[i]
+		rec, err := p.ReadStep(&p.reader, from.Records)
+		if _, temporary := errors.AsType[*protocol.TemporaryError](err); temporary {
+			return nil, err
+		}
+		row.Name, row.Key, row.Ms, row.Value = string(rec.Name), string(rec.Key), uint64(rec.Ms), rec.Value
+		if rec.AddedMs != 0 {
+			row.AddedMs = uint64(p.Delay.ShownMs(rec.AddedMs))
+		}
+		switch {
+		case err != nil:
+			row.State, row.Value = protocol.StepLost, []byte("its record is damaged, or was deleted by the log's hard limit")
+		case row.Kind == protocol.StepChild:
+			p.fillChild(row, from, &rec)
+		default:
+			row.HasValue = row.Kind == protocol.StepRun || row.Kind == protocol.StepSignal
+		}
+		row.ValueBytes, row.Value = uint32(len(row.Value)), row.Value[:min(len(row.Value), p.maxBytes)]
+	}
+	return &p.answer, nil
+}
+
+func (p *page) fillChild(row *protocol.StepRow, from *source, rec *codec.Step) {
+	switch {
+	case from.hidden && row.State != protocol.StepOpen:
+		row.Value = []byte(request.HiddenText)
+	case row.State == protocol.StepDone:
+		row.HasValue = rec.ResultKind == codec.ResultStored
+		if rec.ResultKind == codec.ResultLost {
+			row.State = protocol.StepLost
+		}
+	case row.State == protocol.StepFailed:
+		var h node.History
+		if from.dead.Sub != 0 {
+			h, _ = p.HistoryOf(from.dead) // the failure matters more than its reason
+		}
+		row.Value = []byte(waits.ReasonOf(row.Ending, h.Attempts))
+	}
+	if row.Ending == protocol.EndingDone {
+		row.Ms = uint64(max(from.endedMs-rec.AddedMs, 0))
+	}
+}

@@ -1,0 +1,139 @@
+package steps
+
+import (
+	"cmp"
+	"iter"
+	"slices"
+
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/steps/steptable"
+	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/lease"
+)
+
+// This file appends the records that checks of the table ask for. If a write is refused, its work is dropped, because
+// the next sweep finds it again.
+
+const (
+	// sweepPerMs is how many entries the sweep checks per millisecond, on average.
+	sweepPerMs = 50
+	// sweepEveryMs is the least time between the beginnings of two sweeps.
+	sweepEveryMs = 1000
+)
+
+// sweep is the progress of the check of all entries.
+type sweep struct {
+	next   steptable.Entry
+	budget int   // entries that may be checked now
+	lastMs int64 // when budget was last raised
+	dueMs  int64 // when the next sweep may begin
+}
+
+// Sweep continues the check of all entries at nowMs on the lease clock. It reports whether it should be called again
+// at once.
+func (ss *Steps) Sweep(nowMs int64) (more bool) {
+	w := &ss.sweep
+	w.budget, w.lastMs = min(w.budget+int(min(nowMs-w.lastMs, sweepEveryMs))*sweepPerMs, sweepPerMs*sweepEveryMs/2), nowMs
+	if w.next == (steptable.Entry{}) {
+		if ss.watchEndings(); ss.table.IsEmpty() || nowMs < w.dueMs {
+			return false
+		}
+		w.dueMs = nowMs + sweepEveryMs
+		if ss.isCrowded() {
+			const what = "more than half of all steps are in use; new jobs with steps are postponed"
+			ss.WarnLimit("steps", node.AtLimit(what, "steps", ss.Limits.Steps))
+		}
+	}
+	var cost int
+	w.next, cost = ss.table.Sweep(w.next, min(w.budget, node.EntriesPerHold), ss.DelayNowMs(), &ss.work)
+	w.budget = max(w.budget-cost, 0)
+	ss.carryOut()
+	return w.next != (steptable.Entry{}) && w.budget >= node.EntriesPerHold
+}
+
+// CheckChanged checks some of the entries that records have changed, and reports whether more remain.
+func (ss *Steps) CheckChanged() (more bool) {
+	if len(ss.changed) == 0 {
+		return false
+	}
+	for cost, nowMs := 0, ss.DelayNowMs(); len(ss.changed) > 0 && cost < node.EntriesPerHold; {
+		n := 0
+		for ; n < len(ss.changed) && cost < node.EntriesPerHold; n++ {
+			if e := ss.changed[n]; n == 0 || e != ss.changed[n-1] { // siblings often end together
+				cost += ss.table.Check(e, nowMs, &ss.work)
+			}
+		}
+		ss.changed = ss.changed[n:]
+		ss.carryOut() // its records may change further entries
+	}
+	return len(ss.changed) > 0
+}
+
+// Subscribed cancels the children that were abandoned while no group read their topic, before a pop can get them.
+func (ss *Steps) Subscribed(topic uint32) {
+	ss.table.NoteAbandoned(topic)
+	for ss.CheckChanged() {
+	}
+}
+
+// carryOut appends the records for ss.work, and empties it.
+func (ss *Steps) carryOut() {
+	w := &ss.work
+	defer w.Reset()
+	for sub, messages := range ss.bySubscription(w.Resume) {
+		ss.write(journal.ForState, len(messages), func() { ss.Tx.Append(&codec.RetryNow{Sub: sub.ID, Messages: messages}) })
+	}
+	for sub, messages := range ss.bySubscription(ss.placesInGroups(w.Retry)) {
+		ss.write(journal.ForState, len(messages), func() {
+			ss.Tx.Append(&codec.Retry{Sub: sub.ID, Messages: messages})
+			ss.Stats.DeadRetried.Add(uint64(len(messages)))
+		})
+	}
+	for sub, messages := range ss.bySubscription(ss.placesInGroups(w.Cancel)) {
+		ss.write(journal.ForDrops, len(messages), func() { ss.cancel(sub, messages) })
+	}
+	for _, job := range ss.placesInGroups(w.Late) {
+		ss.leader.EndMissed(job, nil)
+	}
+	if n := len(w.End.Jobs) + len(w.End.Children); n > 0 {
+		ss.write(journal.ForDrops, n, func() { ss.Tx.Append(&w.End) })
+	}
+}
+
+// write calls do, which appends a record about n messages, unless the log refuses it.
+func (ss *Steps) write(disk journal.DiskClass, n int, do func()) {
+	need := journal.Need{Bytes: n*codec.HeldMessageBytes + node.SmallRecordBytes, Disk: disk, Format: journal.FormatSteps, Extra: true}
+	ss.TryWrite(need, func(*journal.Tx) { do() })
+}
+
+// placesInGroups returns the places of children in the groups of their topics. It omits those that have no group.
+func (ss *Steps) placesInGroups(children []codec.ChildPlace) (jobs []codec.JobPlace) {
+	for _, c := range children {
+		if sub, ok := ss.State.OwnSubscription(c.Topic); ok {
+			jobs = append(jobs, codec.JobPlace{Sub: sub.ID, Queue: c.Queue, Offset: c.Offset})
+		}
+	}
+	return jobs
+}
+
+// bySubscription yields the distinct jobs of each subscription, with their tokens. It sorts jobs.
+func (ss *Steps) bySubscription(jobs []codec.JobPlace) iter.Seq2[*lease.Sub, []codec.HeldMessage] {
+	return func(yield func(*lease.Sub, []codec.HeldMessage) bool) {
+		slices.SortFunc(jobs, func(a, b codec.JobPlace) int {
+			return cmp.Or(cmp.Compare(a.Sub, b.Sub), cmp.Compare(a.Offset, b.Offset), cmp.Compare(a.Queue, b.Queue))
+		})
+		for rest := slices.Compact(jobs); len(rest) > 0; {
+			slot, _ := ss.State.Leases.SlotOf(rest[0].Sub)
+			sub := ss.State.Leases.At(slot)
+			var messages []codec.HeldMessage
+			for ; len(rest) > 0 && rest[0].Sub == sub.ID; rest = rest[1:] {
+				token := ss.State.Leases.Look(slot, rest[0].Queue, rest[0].Offset).Token
+				messages = append(messages, codec.HeldMessage{Queue: rest[0].Queue, Offset: rest[0].Offset, Token: token})
+			}
+			if !yield(&sub, messages) {
+				return
+			}
+		}
+	}
+}

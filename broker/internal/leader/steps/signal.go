@@ -1,0 +1,133 @@
+package steps
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/leasemq/leasemq/access"
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/steps/steptable"
+	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// signal is a SIGNAL while a worker searches for its job.
+type signal struct {
+	*Steps
+	*protocol.SignalRequest
+	user  *access.User
+	login request.Login
+}
+
+// Signal decides a SIGNAL.
+func (ss *Steps) Signal(o *request.Request, r *protocol.SignalRequest) {
+	r.Value = slices.Clone(r.Value) // it points into the frame
+	s := &signal{Steps: ss, SignalRequest: r, user: o.User, login: o.Client.Login()}
+	if o.Refused(ss.checkValue(r.Name, r.Value)) {
+		return
+	}
+	find := &protocol.FindMessageRequest{MessageID: r.MessageID, Handle: r.Handle, Topic: r.Topic, UniqueKey: r.UniqueKey}
+	ss.FindMessageThen(o, find, &protocol.SignalAnswer{}, func(id codec.MessageID, found *node.FoundMessage) (protocol.Body, error) {
+		answer, err := &protocol.SignalAnswer{}, error(nil)
+		ss.Hold(func(*journal.Tx) { err = s.decide(id, found, answer) })
+		return answer, err
+	})
+}
+
+func (s *signal) decide(id codec.MessageID, found *node.FoundMessage, a *protocol.SignalAnswer) (err error) {
+	topicSlot, ok := s.State.Topics.WithID(found.Topic)
+	if found.State == protocol.MessageUnknown || !ok || s.Tag != "" && !found.HasTag(s.Tag) {
+		return nil
+	}
+	topic := s.State.Topics.Name(topicSlot)
+	if s.Topic != "" && s.Topic != topic {
+		return nil
+	}
+	if err := s.login.Check(request.SignalInTopic(topic)); err != nil {
+		if !request.MaySee(s.user, protocol.NamesOfTopics, topic) {
+			return nil
+		}
+		return err
+	}
+	a.MessageID, a.Topic = id, topic
+	sub, ok, err := s.subscription(found.Topic, topic)
+	switch {
+	case err != nil:
+	case found.State == protocol.MessageTakenBack:
+		a.Outcome = protocol.SignalEnded
+	case found.State == protocol.MessageDelayed || !ok:
+		a.Outcome = protocol.SignalLater
+	default:
+		if ending := s.EndingInGroup(sub.Slot, found); ending != protocol.EndingNone && ending != protocol.EndingDead {
+			a.Outcome = protocol.SignalEnded
+			break
+		}
+		a.Outcome, err = s.store(codec.JobPlace{Sub: sub.ID, Queue: found.Queue, Offset: found.Offset}, id)
+	}
+	return err
+}
+
+// subscription returns the subscription whose job gets the signal. ok is false if it does not exist yet.
+func (s *signal) subscription(topicID uint32, topic string) (sub lease.Sub, ok bool, err error) {
+	g, exists := s.State.Sessions.GroupNamed(cmp.Or(s.Group, topic))
+	if exists {
+		sub, ok = s.State.Leases.Find(g.ID, topicID)
+	}
+	if subs := s.SubsToWaitIn(topicID); !ok && s.Group == "" && len(subs) > 0 {
+		if len(subs) > 1 {
+			return sub, false, invalid("name a group, because %d groups read the topic %s", len(subs), topic)
+		}
+		sub, ok = s.State.Leases.At(subs[0]), true
+		g, _ = s.State.Sessions.GroupByID(sub.Group)
+	}
+	if ok && g.Rules.Assigned {
+		return sub, false, request.Refusal(protocol.GroupModeConflict, 0, "the group has assigned queues, so its jobs have no steps")
+	}
+	return sub, ok, nil
+}
+
+// store adds the signal to an open or dead job, unless an earlier signal or the time-out has won.
+func (s *signal) store(job codec.JobPlace, id codec.MessageID) (protocol.SignalOutcome, error) {
+	nowMs, hash := s.DelayNowMs(), steptable.Hash(protocol.StepSignal, s.Name, "")
+	if _, exists := s.table.Find(job, hash, nowMs); exists {
+		return protocol.SignalDuplicate, nil
+	}
+	wait, _ := s.table.Find(job, steptable.Hash(protocol.StepWait, s.Name, ""), nowMs)
+	if wait.Kind == protocol.StepWait && wait.State == protocol.StepTimedOut {
+		return protocol.SignalTooLate, nil
+	}
+	if err := s.checkJobLimits(job); err != nil {
+		return 0, err
+	}
+	if !wait.Awaited { // the signal that a job waits for lets it finish, which makes room
+		if err := s.checkRoom(); err != nil {
+			return 0, err
+		}
+	}
+	need := journal.Need{
+		Bytes: recordBytes + len(s.Name) + len(s.Value) + node.SmallRecordBytes, Disk: journal.ForMessages, Format: journal.FormatSteps,
+		What: "signals",
+	}
+	_, err := s.Tx.Write(need, func(tx *journal.Tx) {
+		tx.Append(&codec.Step{
+			Op: codec.StepAdd, Kind: uint8(protocol.StepSignal), Job: job, ID: id, Hash: hash, AddedMs: nowMs,
+			Name: []byte(s.Name), Value: s.Value,
+		})
+		s.Stats.Signals.Add(1)
+	})
+	s.watchEndings()
+	return protocol.SignalStored, err
+}
+
+func (s *signal) checkJobLimits(job codec.JobPlace) error {
+	const mostSignals, mostBytes = protocol.MaxJobSteps / 10, protocol.MaxJobStepBytes / 10
+	if u := s.table.Usage(job); u.Signals >= mostSignals || u.SignalBytes+uint64(len(s.Value)) > mostBytes {
+		return request.Refusal(protocol.TooLarge, mostSignals, fmt.Sprintf(
+			"the job has %d signals of %d bytes, and the limits are %d signals and %d bytes", u.Signals, u.SignalBytes, mostSignals, mostBytes))
+	}
+	return nil
+}

@@ -1,0 +1,121 @@
+// Package steps serves the requests about the steps of jobs: STEP (change.go), LIST_STEPS (list.go) and SIGNAL
+// (signal.go). It also appends the records that resume suspended jobs, and that retry and cancel their children
+// (progress.go). Package steptable holds the state and finds that work.
+//
+// A method needs the journal lock unless its comment says otherwise.
+package steps
+
+import (
+	"fmt"
+
+	"github.com/leasemq/leasemq/broker/internal/leader/send"
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/steps/steptable"
+	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// Leader is what steps need from the other subjects of the leader.
+type Leader struct {
+	Sender *send.Sender
+	// Cancel cancels distinct messages of the subscription in a slot, and notifies their holders.
+	Cancel func(sub uint32, messages []codec.HeldMessage, topic string)
+	// EndMissed makes a job that has missed its start deadline a dead letter.
+	EndMissed func(job codec.JobPlace, ended []codec.Attempt) bool
+}
+
+// Steps is the leader's subject of steps.
+type Steps struct {
+	*node.Node
+	// Workers read the values of steps.
+	Workers request.Workers
+	leader  Leader
+	table   *steptable.Table
+
+	changed []steptable.Entry // to be checked before the lock is released
+	work    steptable.Work
+	sweep   sweep
+}
+
+// New returns the steps of a node.
+func New(nd *node.Node, leader Leader) *Steps { return &Steps{Node: nd, leader: leader} }
+
+// TakeOver begins to watch the state for changes that let jobs continue.
+func (ss *Steps) TakeOver() {
+	ss.table = ss.State.Steps
+	ss.table.OnChange = func(e steptable.Entry) { ss.changed = append(ss.changed, e) }
+	ss.watchEndings()
+}
+
+// watchEndings has the lease table report the ends of jobs, but only while there are steps, so that other brokers do not
+// pay for a call per ack.
+func (ss *Steps) watchEndings() {
+	switch leases := ss.State.Leases; {
+	case ss.table.IsEmpty():
+		leases.OnEnded = nil
+	case leases.OnEnded == nil:
+		leases.OnEnded = func(slot uint32, queue uint16, offset uint64) {
+			sub := leases.At(slot)
+			ss.table.NoteEnded(codec.JobPlace{Sub: sub.ID, Queue: queue, Offset: offset}, sub.Topic)
+		}
+	}
+}
+
+// CommonFlags returns the flags of the deliveries of a subscription. If forAll is false, some of them may differ, and the
+// caller must use Flags.
+func (ss *Steps) CommonFlags(sub uint32) (flags protocol.StepFlags, forAll bool) {
+	if !ss.Journal.Supports(journal.FormatSteps) {
+		return 0, true
+	}
+	return protocol.JobMayHaveSteps, ss.table.IsEmpty() || !ss.table.HasJobsIn(sub) && !ss.isCrowded()
+}
+
+// Flags returns the flags of the delivery of a job of a topic.
+func (ss *Steps) Flags(job codec.JobPlace, topic uint32) protocol.StepFlags {
+	if ss.table.Usage(job).Steps > 0 {
+		return protocol.JobHasSteps | protocol.JobMayHaveSteps
+	}
+	if ss.isCrowded() {
+		if _, isChild := ss.table.ParentOf(codec.ChildPlace{Topic: topic, Queue: job.Queue, Offset: job.Offset}); !isChild {
+			return 0
+		}
+	}
+	return protocol.JobMayHaveSteps
+}
+
+// isCrowded reports whether the remaining room for steps is left to the jobs that have started, and to their children.
+func (ss *Steps) isCrowded() bool { return ss.table.Len() > ss.Limits.Steps/2 }
+
+// checkRoom returns the refusal of a new child or signal if the broker has reached its limit on steps.
+func (ss *Steps) checkRoom() error {
+	if ss.table.Len() < ss.Limits.Steps {
+		return nil
+	}
+	why := node.AtLimit("steps of all jobs; new children and signals are refused", "steps", ss.Limits.Steps)
+	ss.WarnLimit("steps", why)
+	return why
+}
+
+// SuspensionMs returns for how long a job that suspends now waits at most, or 0 if it can continue at once.
+func (ss *Steps) SuspensionMs(r *lease.Receipt) int64 {
+	return ss.table.SuspensionMs(jobOf(r), ss.DelayNowMs())
+}
+
+func jobOf(r *lease.Receipt) codec.JobPlace {
+	return codec.JobPlace{Sub: r.Sub, Queue: r.Queue, Offset: r.Offset}
+}
+
+// recordBytes is an upper bound of the size of a STEP record without its name, key and value.
+const recordBytes = codec.HeaderBytes + codec.StepFieldBytes + codec.Align
+
+// checkValue returns the refusal of a value that does not fit into a segment of this log.
+func (ss *Steps) checkValue(name string, value []byte) error {
+	if most := ss.Limits.MaxBodyBytes; len(value) > most {
+		return request.Refusal(protocol.TooLarge, uint64(most),
+			fmt.Sprintf("the value of %q has %d bytes, but this broker's limit is %d", name, len(value), most))
+	}
+	return nil
+}

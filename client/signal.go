@@ -1,0 +1,55 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// The errors of Client.Signal.
+var (
+	// ErrSignalTooLate means that the job has stopped waiting for the signal, because its time-out had passed.
+	ErrSignalTooLate = errors.New("leasemq: the job's wait for this signal has timed out")
+	// ErrJobEnded means that the job has finished. It does not say whether an earlier copy of the signal had arrived.
+	ErrJobEnded = errors.New("leasemq: the job has ended")
+	// ErrSignalTooEarly means that the job is delayed, or that its group does not read the topic yet. Try again later.
+	ErrSignalTooEarly = errors.New("leasemq: the job cannot take signals yet: it is delayed, or its group does not read the topic")
+)
+
+// Signal stores a value of at most 256 KiB for the job's wait with the same name, and resumes the job if it is waiting.
+// The job may be ready, leased, retrying, suspended or dead, and need not have reached its wait. A signal is as durable as
+// an ack. The first one with a name wins; duplicate reports that the job already had one, or that the client had to
+// repeat the request. The user needs the right to signal on the topic.
+//
+// job.Group may be empty if only one group reads the topic, or if one of them has the topic's name.
+//
+// Errors: ErrMessageNotFound, ErrSignalTooLate, ErrJobEnded, ErrSignalTooEarly; ErrTooLarge if the value or the job's
+// signals exceed their limit; ErrStoreFull; ErrUnsupported if the broker is too old for steps.
+func (c *Client) Signal(ctx context.Context, job JobRef, name string, value []byte) (duplicate bool, err error) {
+	r := &protocol.SignalRequest{
+		MessageID: cmp.Or(job.ID, job.Delayed.ID), Handle: job.Delayed.Handle, Topic: job.Topic, UniqueKey: []byte(job.UniqueKey),
+		Group: job.Group, Tag: job.Tag, Name: name, Value: value,
+	}
+	var a protocol.SignalAnswer
+	if err := c.admin(ctx, protocol.OpSignal, r.Validate(), r, &a); err != nil {
+		return false, err
+	}
+	switch a.Outcome {
+	case protocol.SignalStored, protocol.SignalDuplicate:
+		return a.Outcome == protocol.SignalDuplicate, nil
+	case protocol.SignalTooLate:
+		return false, ErrSignalTooLate
+	case protocol.SignalEnded:
+		return false, ErrJobEnded
+	case protocol.SignalLater:
+		return false, ErrSignalTooEarly
+	}
+	return false, ErrMessageNotFound
+}
+
+// Signal calls Client.Signal, so that code that sends a job and signals it needs only a producer.
+func (p *Producer) Signal(ctx context.Context, job JobRef, name string, value []byte) (duplicate bool, err error) {
+	return p.client.Signal(ctx, job, name, value)
+}

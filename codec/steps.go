@@ -1,0 +1,220 @@
+package codec
+
+// These records need format version 11.
+const (
+	TypeStep     Type = 113 // adds or changes one step of a job
+	TypeStepsEnd Type = 114 // forgets the steps of finished jobs, and children that have lost their parent
+)
+
+// These rows need format version 11.
+const (
+	RowStepJob   RowKind = 113 // a JobPlace with the message's id
+	RowStep      RowKind = 114 // belongs to the preceding job; in the order in which the steps were added
+	RowStepChild RowKind = 115 // belongs to the preceding step; those before the first job have no parent
+)
+
+// The properties that a worker gives to the children of a job. The broker does not interpret them.
+const (
+	PropertyParent  = "leasemq-parent"   // the id of the job that has sent the child
+	PropertyStepKey = "leasemq-step-key" // replaces the child's id in the idempotency keys of its steps
+)
+
+// StepOp says what a STEP record does. The numbers are part of the on-disk format.
+type StepOp uint8
+
+const (
+	// StepAdd adds a step. A sleep or a wait becomes the step that the job awaits. The record of a child directly
+	// precedes its MESSAGE record. If an EPOCH record follows instead, the step is removed again.
+	StepAdd     StepOp = 1
+	StepAwait   StepOp = 2 // makes a step the one that the job awaits
+	StepTimeOut StepOp = 3 // ends a wait, or a wait for children, without success
+	StepClose   StepOp = 4 // makes the failure of a child final; Value is the reason
+	// StepCopy repeats a step whose segment is about to be deleted. It replaces the record at From. If FromResult is not
+	// 0, it also replaces that record, which holds the result or the reason of a child.
+	StepCopy StepOp = 5
+)
+
+// JobPlace identifies a message of a subscription.
+type JobPlace struct {
+	Sub    uint32
+	Queue  uint16
+	Offset uint64
+}
+
+// ChildPlace identifies the message of a child job.
+type ChildPlace struct {
+	Topic  uint32
+	Queue  uint16
+	Offset uint64
+}
+
+// PlaceBytes is the encoded size of a JobPlace or a ChildPlace.
+const PlaceBytes = 14
+
+func appendPlace(dst []byte, id uint32, queue uint16, offset uint64) []byte {
+	return le.AppendUint64(le.AppendUint16(le.AppendUint32(dst, id), queue), offset)
+}
+
+func (p JobPlace) append(dst []byte) []byte   { return appendPlace(dst, p.Sub, p.Queue, p.Offset) }
+func (p ChildPlace) append(dst []byte) []byte { return appendPlace(dst, p.Topic, p.Queue, p.Offset) }
+func (f *fields) jobPlace() JobPlace          { return JobPlace{f.u32(), f.u16(), f.u64()} }
+func (f *fields) childPlace() ChildPlace      { return ChildPlace{f.u32(), f.u16(), f.u64()} }
+
+// Step is the payload of a STEP record. Times are on the delay clock.
+type Step struct {
+	Op    StepOp
+	Kind  uint8 // a protocol.StepKind
+	Job   JobPlace
+	ID    MessageID // of the job
+	Token uint64    // of the lease under which the record was written; 0 for a signal or a copy
+	Hash  uint64    // identifies the step within its job
+
+	AddedMs int64
+	Ms      int64 // the length of a sleep, a time-out, or the time that a function has run
+	// DeadlineMs is when a sleep ends, a time-out passes, or a child misses its start deadline; 0 for never.
+	DeadlineMs int64
+
+	GatherHash uint64 // the Hash of the step that awaits the child
+	Child      ChildPlace
+	Ending     uint8      // with StepClose: a protocol.Ending
+	ResultKind ResultKind // with FromResult: what Value is
+
+	From, FromResult uint64
+
+	Name, Key []byte
+	Value     Blob
+}
+
+// StepFieldBytes is the length of the payload of a STEP record without its name, key and value.
+const StepFieldBytes = 118
+
+// Type returns TypeStep.
+func (*Step) Type() Type { return TypeStep }
+
+// Append appends the payload to dst.
+func (r *Step) Append(dst []byte) []byte {
+	dst = append(r.Job.append(append(dst, byte(r.Op), r.Kind)), r.ID[:]...)
+	for _, v := range [...]uint64{r.Token, r.Hash, uint64(r.AddedMs), uint64(r.Ms), uint64(r.DeadlineMs), r.GatherHash} {
+		dst = le.AppendUint64(dst, v)
+	}
+	dst = append(r.Child.append(dst), r.Ending, byte(r.ResultKind))
+	dst = appendShort(appendShort(le.AppendUint64(le.AppendUint64(dst, r.From), r.FromResult), r.Name), r.Key)
+	return append(le.AppendUint32(dst, uint32(len(r.Value))), r.Value...)
+}
+
+// Decode reads a payload, into which Name, Key and Value then point. It returns ErrFields if the payload is malformed.
+func (r *Step) Decode(b []byte) error {
+	f := fields{b: b}
+	r.Op, r.Kind, r.Job = StepOp(f.u8()), f.u8(), f.jobPlace()
+	copy(r.ID[:], f.take(len(r.ID)))
+	r.Token, r.Hash, r.AddedMs, r.Ms, r.DeadlineMs, r.GatherHash = f.u64(), f.u64(), f.i64(), f.i64(), f.i64(), f.u64()
+	r.Child, r.Ending, r.ResultKind = f.childPlace(), f.u8(), ResultKind(f.u8())
+	r.From, r.FromResult, r.Name, r.Key = f.u64(), f.u64(), f.short(), f.short()
+	r.Value = f.take(f.count(1))
+	return f.end()
+}
+
+// StepsEnd is the payload of a STEPS_END record. The awaited children of Jobs that have no outcome yet stay without a
+// parent, until they have been cancelled and a later record lists them in Children.
+type StepsEnd struct {
+	Jobs     []JobPlace
+	Children []ChildPlace
+}
+
+// Type returns TypeStepsEnd.
+func (*StepsEnd) Type() Type { return TypeStepsEnd }
+
+// Append appends the payload to dst.
+func (r *StepsEnd) Append(dst []byte) []byte {
+	dst = le.AppendUint32(dst, uint32(len(r.Jobs)))
+	for _, p := range r.Jobs {
+		dst = p.append(dst)
+	}
+	dst = le.AppendUint32(dst, uint32(len(r.Children)))
+	for _, p := range r.Children {
+		dst = p.append(dst)
+	}
+	return dst
+}
+
+// Decode reads a payload. It returns ErrFields if the payload is malformed.
+func (r *StepsEnd) Decode(b []byte) error {
+	f := fields{b: b}
+	r.Jobs, r.Children = r.Jobs[:0], r.Children[:0]
+	for n := f.count(PlaceBytes); n > 0; n-- {
+		r.Jobs = append(r.Jobs, f.jobPlace())
+	}
+	for n := f.count(PlaceBytes); n > 0; n-- {
+		r.Children = append(r.Children, f.childPlace())
+	}
+	return f.end()
+}
+
+// StepJobRow is a job that has steps or signals.
+type StepJobRow struct {
+	Job JobPlace
+	ID  MessageID
+}
+
+// Append appends the row to dst.
+func (r *StepJobRow) Append(dst []byte) []byte { return append(r.Job.append(dst), r.ID[:]...) }
+
+// Decode reads a row. It returns ErrFields if the row is malformed.
+func (r *StepJobRow) Decode(b []byte) error {
+	f := fields{b: b}
+	r.Job = f.jobPlace()
+	copy(r.ID[:], f.take(len(r.ID)))
+	return f.end()
+}
+
+// StepRow is one step. Its fields are those of the Step that added it.
+type StepRow struct {
+	Kind       uint8
+	Awaited    bool
+	TimedOut   bool
+	Hash       uint64
+	Position   uint64 // of its STEP record
+	ValueBytes uint32
+	Ms         int64
+	DeadlineMs int64
+}
+
+// Append appends the row to dst.
+func (r *StepRow) Append(dst []byte) []byte {
+	dst = le.AppendUint64(le.AppendUint64(append(dst, r.Kind, boolByte(r.Awaited), boolByte(r.TimedOut)), r.Hash), r.Position)
+	return le.AppendUint64(le.AppendUint64(le.AppendUint32(dst, r.ValueBytes), uint64(r.Ms)), uint64(r.DeadlineMs))
+}
+
+// Decode reads a row. It returns ErrFields if the row is malformed.
+func (r *StepRow) Decode(b []byte) error {
+	f := fields{b: b}
+	*r = StepRow{f.u8(), f.bool(), f.bool(), f.u64(), f.u64(), f.u32(), f.i64(), f.i64()}
+	return f.end()
+}
+
+// StepChildRow is the child of a step.
+type StepChildRow struct {
+	Child       ChildPlace
+	ID          MessageID // zero if its MESSAGE record has not followed yet
+	GatherHash  uint64    // 0 if it is not awaited, or has no parent
+	State       uint8     // the reference of the file formats lists the values
+	Ending      uint8
+	Result      uint64 // the position of the record with its result or its reason, or 0
+	ResultBytes uint32
+	EndedMs     int64
+}
+
+// Append appends the row to dst.
+func (r *StepChildRow) Append(dst []byte) []byte {
+	dst = append(le.AppendUint64(append(r.Child.append(dst), r.ID[:]...), r.GatherHash), r.State, r.Ending)
+	return le.AppendUint64(le.AppendUint32(le.AppendUint64(dst, r.Result), r.ResultBytes), uint64(r.EndedMs))
+}
+
+// Decode reads a row. It returns ErrFields if the row is malformed.
+func (r *StepChildRow) Decode(b []byte) error {
+	f := fields{b: b}
+	r.Child = f.childPlace()
+	copy(r.ID[:], f.take(len(r.ID)))
+	r.GatherHash, r.State, r.Ending, r.Result, r.ResultBytes, r.EndedMs = f.u64(), f.u8(), f.u8(), f.u64(), f.u32(), f.i64()
+	return f.end()
+}

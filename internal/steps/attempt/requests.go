@@ -1,0 +1,155 @@
+package attempt
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// This file makes the requests of an attempt, and decides what their errors mean for the job.
+
+const (
+	// grace is how long requests continue after the handler's context has ended, so that a worker that shuts down still
+	// saves the value of a function that has run.
+	grace = 5 * time.Second
+	// saveRetryEvery is the longest pause between two tries to save a value.
+	saveRetryEvery = time.Second
+)
+
+// requestContext returns the context for a request.
+func (a *Attempt) requestContext() (ctx context.Context, release func()) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(a.ctx))
+	stop := context.AfterFunc(a.ctx, func() { time.AfterFunc(grace, cancel) })
+	return ctx, func() {
+		stop()
+		cancel()
+	}
+}
+
+// load reads the stored steps, unless that is done or there are none. The caller holds a.entering.
+func (a *Attempt) load() error {
+	if a.loaded {
+		return nil
+	}
+	saved, err := a.list("")
+	if err == nil {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		a.saved, a.loaded = saved, true
+	}
+	return err
+}
+
+// reload reads one step, which the broker has just reported, and its signal.
+func (a *Attempt) reload(name string) (*savedStep, error) {
+	saved, err := a.list(name)
+	if err == nil && saved[name] == nil {
+		err = a.Stop(postponed(fmt.Errorf("the broker has lost step %q", name)))
+	}
+	return saved[name], err
+}
+
+// list reads the steps with a name, or all steps, and notes the signals among them.
+func (a *Attempt) list(name string) (map[string]*savedStep, error) {
+	ctx, release := a.requestContext()
+	defer release()
+	list, err := a.d.ListSteps(ctx, name)
+	if err != nil {
+		return nil, a.Stop(outcomeOf(fmt.Errorf("cannot read the saved steps: %w", err)))
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.full = a.full || list.Full
+	saved := map[string]*savedStep{}
+	for i := range list.Steps {
+		switch s := &list.Steps[i]; {
+		case s.State == protocol.StepLost: // its work has happened, so it must neither run again nor count as failed
+			return nil, a.stopLocked(mistake("%s is lost: %s", describe(s), s.Value))
+		case s.Kind == protocol.StepSignal:
+			if a.signals == nil {
+				a.signals = map[string][]byte{}
+			}
+			a.signals[s.Name] = s.Value
+		case s.Kind != protocol.StepChild:
+			saved[s.Name] = &savedStep{Step: *s}
+		case saved[s.Name] != nil:
+			if saved[s.Name].children == nil {
+				saved[s.Name].children = map[string]*client.Step{}
+			}
+			saved[s.Name].children[s.Key] = s
+		}
+	}
+	return saved, nil
+}
+
+func describe(s *client.Step) string {
+	switch {
+	case s.Name == "":
+		return "a saved step"
+	case s.Kind == protocol.StepChild:
+		return fmt.Sprintf("the result of child %s of step %q", s.ID, s.Name)
+	}
+	return fmt.Sprintf("the value of step %q", s.Name)
+}
+
+// change applies changes to steps. An error has stopped the attempt. The saving of a value is repeated for as long as
+// that can help, because otherwise its function would run again.
+func (a *Attempt) change(changes ...client.StepChange) ([]protocol.StepResult, error) {
+	ctx, release := a.requestContext()
+	defer release()
+	for pause := 10 * time.Millisecond; ; pause = min(2*pause, saveRetryEvery) {
+		results, full, err := a.d.ChangeSteps(ctx, changes)
+		if err == nil {
+			a.mu.Lock()
+			defer a.mu.Unlock()
+			a.full = a.full || full
+			return results, nil
+		}
+		if changes[0].Op == protocol.SaveValue && isTemporary(err) && a.ctx.Err() == nil {
+			select {
+			case <-time.After(pause):
+			case <-a.ctx.Done():
+			}
+			continue
+		}
+		return nil, a.Stop(outcomeOf(fmt.Errorf("step %q: %w", changes[0].Name, err)))
+	}
+}
+
+func isAny(err error, targets ...error) bool {
+	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
+}
+
+func isMistake(err error) bool {
+	return isAny(err, client.ErrInvalid, client.ErrTooLarge, client.ErrNotLeased)
+}
+
+// needsOperator reports whether a request fails until the broker's users or topics are changed.
+func needsOperator(err error) bool { return isAny(err, client.ErrNotAllowed, client.ErrTopicNotFound) }
+
+// isLeaseLost reports whether the job is no longer this worker's. After a lost session it may be, because a consumer
+// reclaims its leases.
+func isLeaseLost(err error) bool {
+	return isAny(err, client.ErrStale, client.ErrAlreadySettled, client.ErrInvalidReceipt, client.ErrSessionFenced,
+		client.ErrGroupNotFound, client.ErrClosed)
+}
+
+func isTemporary(err error) bool { return !isMistake(err) && !needsOperator(err) && !isLeaseLost(err) }
+
+// outcomeOf returns the handler's error for a request that has failed.
+func outcomeOf(err error) error {
+	switch {
+	case isMistake(err):
+		return mistake("%v", err)
+	case needsOperator(err):
+		return err
+	case isLeaseLost(err), errors.Is(err, context.Canceled):
+		return &postponedError{err, 0}
+	}
+	return postponed(err)
+}

@@ -1,0 +1,167 @@
+package steptable
+
+import (
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// This file finds the records that the leader must append so that jobs make progress. A check reads only the table and
+// the state of messages, so it can be repeated at any time. Sweep alone is enough for progress, also after events that
+// end many jobs at once, and after a change of leader. Checking the entries that have changed only saves time.
+
+// Entry is a job or a child to be checked. It may outlive its entry, in which case a check of it does no harm.
+type Entry struct {
+	index   uint32
+	isChild bool
+}
+
+// Work is what checks have found. If an entry was checked twice, its work appears twice.
+type Work struct {
+	Resume []codec.JobPlace   // suspended jobs whose step can continue
+	Retry  []codec.ChildPlace // dead children whose parent was retried
+	Cancel []codec.ChildPlace // open or dead children that nothing awaits any more
+	Late   []codec.ChildPlace // children that have missed their start deadline
+	End    codec.StepsEnd
+}
+
+// Reset empties w and keeps its memory.
+func (w *Work) Reset() {
+	*w = Work{w.Resume[:0], w.Retry[:0], w.Cancel[:0], w.Late[:0], codec.StepsEnd{Jobs: w.End.Jobs[:0], Children: w.End.Children[:0]}}
+}
+
+// NoteEnded calls OnChange for the entries that depend on a message whose lease or life has just ended. topic is the
+// topic of the job's subscription.
+func (t *Table) NoteEnded(p codec.JobPlace, topic uint32) {
+	if i := t.findJob(p); i != 0 {
+		t.noteChange(Entry{index: i})
+	}
+	if i := t.findChild(codec.ChildPlace{Topic: topic, Queue: p.Queue, Offset: p.Offset}); i != 0 {
+		if c := t.children.Rows.At(i); c.isPending() {
+			t.noteChange(Entry{index: t.parentOf(i)})
+		} else if c.step == 0 {
+			t.noteChange(Entry{index: i, isChild: true})
+		}
+	}
+}
+
+// NoteAbandoned calls OnChange for the children of a topic that must be cancelled.
+func (t *Table) NoteAbandoned(topic uint32) {
+	if t.abandoned == 0 || !t.HasChildrenIn(topic) {
+		return
+	}
+	for i, rows := uint32(1), t.children.Rows; i < rows.End(); i++ {
+		if c := rows.At(i); rows.Used(i) && c.state == childAbandoned && c.topic == topic {
+			t.noteChange(Entry{index: i, isChild: true})
+		}
+	}
+}
+
+// Check adds the work that an entry needs to w. It returns the cost of the check and of that work, in entries.
+func (t *Table) Check(e Entry, nowMs int64, w *Work) (cost int) {
+	switch {
+	case e.isChild && t.children.Rows.Used(e.index):
+		t.checkChild(t.children.Rows.At(e.index), nowMs, w)
+	case !e.isChild && t.jobs.Rows.Used(e.index):
+		j := t.jobs.Rows.At(e.index)
+		switch l := t.world.LookAtJob(j.place()); {
+		case !l.IsOpen() && l.Progress != lease.Dead:
+			w.End.Jobs = append(w.End.Jobs, j.place())
+			cost = int(j.steps) + int(j.children) + int(j.signals)
+		case l.Suspended && t.canContinue(j, nowMs):
+			w.Resume = append(w.Resume, j.place())
+		}
+	}
+	return cost + 1
+}
+
+func (t *Table) checkChild(c *child, nowMs int64, w *Work) {
+	switch c.state {
+	case childMarked:
+		if t.world.LookAtChild(c.place()).Progress == lease.Dead {
+			w.Retry = append(w.Retry, c.place())
+		}
+	case childAbandoned:
+		if l := t.world.LookAtChild(c.place()); l.IsOpen() || l.Progress == lease.Dead {
+			w.Cancel = append(w.Cancel, c.place())
+		} else if c.step == 0 {
+			w.End.Children = append(w.End.Children, c.place())
+		}
+	case childAwaited: // otherwise only a pop would notice, and the child's topic may have no worker
+		if hasPassed(t.steps.Rows.At(c.step).deadlineMs, nowMs-1) {
+			if l := t.world.LookAtChild(c.place()); l.IsOpen() && l.Progress != lease.Leased && !l.Retried && !l.HasWaited {
+				w.Late = append(w.Late, c.place())
+			}
+		}
+	}
+}
+
+// Sweep checks entries, beginning at from, until their cost reaches budget. It returns where to continue, which is the
+// zero Entry after the last one, and the cost.
+func (t *Table) Sweep(from Entry, budget int, nowMs int64, w *Work) (next Entry, cost int) {
+	for e := from; ; e.index++ {
+		if !e.isChild && e.index >= t.jobs.Rows.End() {
+			e = Entry{isChild: true}
+		}
+		if e.isChild && e.index >= t.children.Rows.End() {
+			return Entry{}, cost
+		}
+		if cost >= budget {
+			return e, cost
+		}
+		cost += t.Check(e, nowMs, w)
+	}
+}
+
+// maxSuspensionMs is how long a job is suspended if its step has no deadline. It then suspends again.
+const maxSuspensionMs = 365 * 24 * 60 * 60 * 1000
+
+// SuspensionMs returns for how long a job that suspends now must wait at most, or 0 if it can continue at once.
+func (t *Table) SuspensionMs(p codec.JobPlace, nowMs int64) int64 {
+	i := t.findJob(p)
+	if i == 0 || t.canContinue(t.jobs.Rows.At(i), nowMs) {
+		return 0
+	}
+	if deadlineMs := t.steps.Rows.At(t.jobs.Rows.At(i).awaited).deadlineMs; deadlineMs != 0 {
+		return min(deadlineMs-nowMs+1, maxSuspensionMs) // the lease clock and the delay clock round differently
+	}
+	return maxSuspensionMs
+}
+
+// canContinue reports whether the step that j awaits no longer needs it to wait.
+func (t *Table) canContinue(j *job, nowMs int64) bool {
+	if j.awaited == 0 {
+		return true
+	}
+	s := t.steps.Rows.At(j.awaited)
+	switch {
+	case s.timedOut || hasPassed(s.deadlineMs, nowMs):
+		return true
+	case s.kind == protocol.StepWait:
+		return t.hasSignal(s)
+	case s.kind == protocol.StepGather:
+		return !t.hasOpenChild(j.awaited)
+	}
+	return false
+}
+
+func hasPassed(deadlineMs, nowMs int64) bool { return deadlineMs != 0 && deadlineMs <= nowMs }
+
+func (t *Table) hasSignal(wait *step) bool { return t.steps.Find(wait.job, wait.hash|signalBit) != 0 }
+
+// hasOpenChild reports whether any child of gather i is open. It begins where it has last found one, so that the ends of
+// many children do not each look at all the others.
+func (t *Table) hasOpenChild(i uint32) bool {
+	g := *t.steps.Rows.At(i)
+	for _, part := range [...][2]uint32{{g.openChild, 0}, {g.child, g.openChild}} {
+		for c := part[0]; c != part[1]; c = t.children.Rows.At(c).sibling {
+			if state, _ := t.stateOfChild(t.children.Rows.At(c)); state == protocol.StepOpen {
+				if c != g.openChild {
+					t.steps.Rows.Mut(i).openChild = c
+				}
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -1,0 +1,79 @@
+package protocol
+
+import "cmp"
+
+var (
+	_ Body = (*SignalRequest)(nil)
+	_ Body = (*SignalAnswer)(nil)
+)
+
+// SignalRequest stores a value for a job's wait of the same name. It identifies the job as a WaitRequest does.
+type SignalRequest struct {
+	MessageID [16]byte // all zero to search by UniqueKey
+	Handle    uint64   // with MessageID: the handle of a delayed message; 0 if unknown
+	Topic     string   // required with UniqueKey
+	UniqueKey []byte
+	// Group may be empty if only one group reads the topic, or if one of them has the topic's name.
+	Group string
+	Tag   string // if not empty, a message with another tag is not found
+	Name  string
+	Value []byte // at most MaxStepValueBytes
+}
+
+// SignalOutcome says what became of a signal.
+type SignalOutcome uint8
+
+const (
+	SignalNotFound  SignalOutcome = 0 // there is no such job
+	SignalStored    SignalOutcome = 1
+	SignalDuplicate SignalOutcome = 2 // the job already has a signal with this name, which it keeps
+	SignalTooLate   SignalOutcome = 3 // the job has saved the time-out of its wait
+	SignalEnded     SignalOutcome = 4 // the job has finished, with or without an earlier copy of the signal
+	SignalLater     SignalOutcome = 5 // the job is delayed, or its group does not read the topic yet
+)
+
+// SignalAnswer is the answer to SIGNAL. With SignalNotFound, the other fields are zero.
+type SignalAnswer struct {
+	Outcome   SignalOutcome
+	MessageID [16]byte
+	Topic     string
+}
+
+func (m *SignalRequest) Append(dst []byte) []byte {
+	dst = appendShort(appendShort(appendU64(append(dst, m.MessageID[:]...), m.Handle), m.Topic), m.UniqueKey)
+	return appendLong(appendShort(appendShort(appendShort(dst, m.Group), m.Tag), m.Name), m.Value)
+}
+
+func (m *SignalRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "SIGNAL request"}
+	copy(m.MessageID[:], r.take("message_id", 16))
+	m.Handle = r.u64("handle")
+	r.text("topic", MaxWireNameBytes, &m.Topic)
+	m.UniqueKey = r.short("unique_key")
+	r.text("group", MaxWireNameBytes, &m.Group)
+	r.text("tag", MaxFieldBytes, &m.Tag)
+	r.text("name", MaxFieldBytes, &m.Name)
+	m.Value = r.long("value")
+	return r.done()
+}
+
+// Validate checks that the request names one job, and that its values are within their limits.
+func (m *SignalRequest) Validate() error {
+	if len(m.Tag) > MaxFieldBytes {
+		return invalid(MaxFieldBytes, "the tag has %d bytes, but the limit is %d", len(m.Tag), MaxFieldBytes)
+	}
+	job := WaitRequest{MessageID: m.MessageID, Handle: m.Handle, Topic: m.Topic, UniqueKey: m.UniqueKey, Group: m.Group}
+	return cmp.Or(job.Validate(), CheckStepName(m.Name), checkStepValue(m.Name, m.Value))
+}
+
+func (m *SignalAnswer) Append(dst []byte) []byte {
+	return appendShort(append(append(dst, byte(m.Outcome)), m.MessageID[:]...), m.Topic)
+}
+
+func (m *SignalAnswer) Decode(b []byte) error {
+	r := reader{b: b, body: "SIGNAL answer"}
+	m.Outcome = SignalOutcome(r.u8("outcome"))
+	copy(m.MessageID[:], r.take("message_id", 16))
+	r.text("topic", MaxWireNameBytes, &m.Topic)
+	return r.done()
+}
