@@ -187,7 +187,7 @@ func (r *Relay) sendRound(ctx context.Context, b *batch, round []job) (failure e
 // record deletes the rows that were sent, and marks the invalid ones. After an error, it can be called again.
 func (r *Relay) record(ctx context.Context, b *batch) error {
 	if len(b.sent) > 0 {
-		if err := r.table.remove(ctx, b.topic, b.sent); err != nil {
+		if err := r.table.remove(ctx, b.sent); err != nil {
 			return fmt.Errorf("cannot delete the rows that were sent: %w", err)
 		}
 		r.metrics.sent.Add(float64(len(b.sent)))
@@ -195,7 +195,7 @@ func (r *Relay) record(ctx context.Context, b *batch) error {
 		b.sent = nil
 	}
 	for reason, rows := range b.invalid {
-		if err := r.table.markInvalid(ctx, b.topic, rows, reason); err != nil {
+		if err := r.table.markInvalid(ctx, rows, reason); err != nil {
 			return fmt.Errorf("cannot mark invalid rows: %w", err)
 		}
 		r.log.Error("rows are invalid, and stay in the outbox", "topic", b.topic, "rows", len(rows), "first_id", rows[0].id,

@@ -129,12 +129,15 @@ func measureBacklog(b *testing.B, d *deployment) {
 	var memory []string
 	began, last, before := time.Now(), time.Now(), 0
 	for tenth := 1; tenth <= 10; tenth++ {
-		sent := 0
-		testwait.Until(b, "a tenth of the rows", func() bool {
-			time.Sleep(20 * time.Millisecond)
-			sent = d.countSent()
-			return sent >= *backlogRows*tenth/10
-		})
+		sent := before
+		for sent < *backlogRows*tenth/10 {
+			earlier := sent
+			testwait.Until(b, "progress", func() bool {
+				time.Sleep(20 * time.Millisecond)
+				sent = d.countSent()
+				return sent > earlier
+			})
+		}
 		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", relay.Process.Pid))
 		must(b, err)
 		memory = append(memory, string(regexp.MustCompile(`VmRSS:\s*(\d+)`).FindSubmatch(status)[1]))

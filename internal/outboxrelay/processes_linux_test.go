@@ -328,11 +328,18 @@ func TestFrozenRelay(t *testing.T) {
 		d.awaitLog("this relay is active", 2)
 		t.Logf("frozen with %d jobs stored and %d rows left; replaced after %v", stored, left, time.Since(frozenAt))
 		d.awaitWaiting()
+		d.expectBodies("t", want...)
+		must(t, d.client.DeleteTopic(t.Context(), "t")) // the broker forgets the keys, as it would during a long freeze
+		must(t, d.client.CreateTopic(t.Context(), "t", 1))
 		must(t, frozen.Process.Signal(syscall.SIGCONT))
 		d.awaitLog("standing by", 2)
 		must(t, standby.Process.Signal(syscall.SIGTERM))
 		must(t, standby.Wait())
 		d.awaitLog("this relay is active", 3)
+
+		want = []string{"after the pause that follows the abandoned batch"}
+		d.add(d.db, "t", "k", want[0])
+		d.awaitWaiting()
 
 		var longest time.Duration
 		for ; time.Since(began) < time.Minute; time.Sleep(time.Second) {

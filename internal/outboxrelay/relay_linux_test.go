@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -39,6 +40,7 @@ func TestRelay(t *testing.T) {
 			"a standby takes over when the claim ends":       takeover,
 			"a relay without a broker leaves the claim":      cutOffRelay,
 			"a topic that frees keys early gets a warning":   earlyKeys,
+			"stale statistics cause no scan of a backlog":    staleStatistics,
 			"a wrong password or a missing table is refused": misconfiguration,
 		} {
 			t.Run(name, func(t *testing.T) {
@@ -259,6 +261,32 @@ func earlyKeys(t *testing.T, s *shop) {
 	must(t, s.client.CreateTopicWith(t.Context(), "early", client.TopicOptions{Queues: 8, UniqueUntil: client.UniqueUntilEnded}))
 	s.add(s.db, "early", "", "")
 	s.startRelay(quick, s.dial).awaitLog(`--unique-until window" topic=early`)
+}
+
+func staleStatistics(t *testing.T, s *shop) {
+	if s.server.Kind == testdb.MySQL {
+		return // its statements name their indexes
+	}
+	table, err := Open(s.url)
+	must(t, err)
+	defer table.Close()
+	s.exec("ALTER TABLE leasemq_outbox SET (autovacuum_enabled = false)")
+	for _, statistics := range []string{"none", "those of an empty table"} {
+		s.exec("INSERT INTO leasemq_outbox (topic, message) SELECT 't', repeat('x', 500) FROM generate_series(1, 10000)")
+		rows, _, err := table.firstRows(t.Context(), "t", minBatchRows)
+		must(t, err)
+		where, args := table.where(nil, rows)
+		for statement, args := range map[string][]any{postgres.firstRows: {smallBytes, "t", maxBatchRows}, postgres.remove + where: args} {
+			var plan string
+			must(t, table.scanOne(t.Context(), "EXPLAIN (ANALYZE, FORMAT JSON) "+statement, args, &plan))
+			if scan := regexp.MustCompile(`"(Actual Rows|Rows Removed by Filter)": \d{4}`); scan.MatchString(plan) ||
+				strings.HasPrefix(statement, "DELETE") && !strings.Contains(plan, "leasemq_outbox_pkey") {
+				t.Errorf("with the statistics %s, the plan of %.50s is %s", statistics, statement, plan)
+			}
+		}
+		s.exec("DELETE FROM leasemq_outbox")
+		s.exec("VACUUM (ANALYZE, TRUNCATE false) leasemq_outbox")
+	}
 }
 
 func misconfiguration(t *testing.T, s *shop) {

@@ -160,7 +160,7 @@ func (t *Table) topics(ctx context.Context) (map[string]float64, error) {
 }
 
 func (t *Table) countInvalid(ctx context.Context) (n int64, err error) {
-	err = t.scanOne(ctx, "SELECT count(*) FROM leasemq_outbox WHERE error > ''", nil, &n)
+	err = t.scanOne(ctx, "SELECT count(*) FROM leasemq_outbox WHERE error <> ''", nil, &n)
 	return n, err
 }
 
@@ -187,7 +187,7 @@ func (t *Table) firstRows(ctx context.Context, topic string, limit int) (rows []
 			}
 		}
 		if r.bytes > smallBytes && r.bytes <= maxBatchBytes {
-			where, args := t.where(nil, topic, []row{r})
+			where, args := t.where(nil, []row{r})
 			if err := t.scanOne(ctx, t.dialect.read+where, args, &r.message); errors.Is(err, sql.ErrNoRows) {
 				continue // another relay has sent it
 			} else if err != nil {
@@ -215,29 +215,27 @@ func (t *Table) list(ctx context.Context, topic string, limit int) (rows []row, 
 	return rows, result.Err()
 }
 
-func (t *Table) remove(ctx context.Context, topic string, rows []row) error {
-	where, args := t.where(nil, topic, rows)
+func (t *Table) remove(ctx context.Context, rows []row) error {
+	where, args := t.where(nil, rows)
 	_, err := t.exec(ctx, t.dialect.remove+where, args...)
 	return err
 }
 
 // markInvalid stores a reason in rows, which are not sent again until the user clears it.
-func (t *Table) markInvalid(ctx context.Context, topic string, rows []row, reason string) error {
-	where, args := t.where([]any{reason}, topic, rows)
+func (t *Table) markInvalid(ctx context.Context, rows []row, reason string) error {
+	where, args := t.where([]any{reason}, rows)
 	_, err := t.exec(ctx, t.dialect.update+" SET error = "+t.placeholder(1)+where, args...)
 	return err
 }
 
 // where returns the clause that selects rows, and appends its parameters to args. It matches the tokens too, because a
-// fail-over of the database can give an id to another row. With the topic, either index finds the rows without a scan.
-func (t *Table) where(args []any, topic string, rows []row) (string, []any) {
-	args = append(args, topic)
-	ofTopic := t.placeholder(len(args))
+// fail-over of the database can give an id to another row. A condition on error would let PostgreSQL choose
+// the partial index, and scan the topic's whole backlog.
+func (t *Table) where(args []any, rows []row) (string, []any) {
 	ids, tokens := make([]string, len(rows)), make([]string, len(rows))
 	for i, r := range rows {
 		args = append(args, r.token)
 		ids[i], tokens[i] = strconv.FormatInt(r.id, 10), t.placeholder(len(args))
 	}
-	return fmt.Sprintf(" WHERE error = '' AND topic = %s AND id IN (%s) AND token IN (%s)",
-		ofTopic, strings.Join(ids, ","), strings.Join(tokens, ",")), args
+	return fmt.Sprintf(" WHERE id IN (%s) AND token IN (%s)", strings.Join(ids, ","), strings.Join(tokens, ",")), args
 }

@@ -11,7 +11,9 @@ CREATE TABLE IF NOT EXISTS leasemq_outbox (
   error varchar(255) NOT NULL DEFAULT ''
 ) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 10000);
 
-CREATE INDEX IF NOT EXISTS leasemq_outbox_waiting ON leasemq_outbox (error, topic, id);
+CREATE INDEX IF NOT EXISTS leasemq_outbox_waiting ON leasemq_outbox (topic, id) WHERE error = '';
+
+CREATE INDEX IF NOT EXISTS leasemq_outbox_invalid ON leasemq_outbox (topic) WHERE error <> '';
 
 CREATE TABLE IF NOT EXISTS leasemq_outbox_relay (
   id integer PRIMARY KEY,
