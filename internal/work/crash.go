@@ -25,7 +25,7 @@ func (c *child) outcomeAfterExit(ctx context.Context, j *job) error {
 		return errRelease // many programs answer the signal of a service manager by exiting with 0
 	case c.severalJobs:
 		return client.ErrCrashed
-	case c.runner.reachesLossLimit(ctx, j.lease.Delivery):
+	case j.lease.steps == nil && c.runner.reachesLossLimit(ctx, j.lease.Delivery): // a new step resets the losses
 		// Losing the session would make the job dead too, but without the error text.
 		return c.withStderr(client.ErrReject(c.end.Error()))
 	}

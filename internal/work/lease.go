@@ -17,6 +17,7 @@ type lease struct {
 	*client.Delivery
 	session       *client.Session
 	outputRefused atomic.Bool // the log has said so
+	steps         *jobSteps   // nil unless the process has declared steps for the job
 }
 
 // end returns the time from which the broker may deliver the job again. Renewals and heartbeats move it.

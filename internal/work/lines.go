@@ -28,6 +28,7 @@ type jobLine struct {
 	Attempt          int               `json:"attempt"`
 	Failures         int               `json:"failures"`
 	LastAttempt      bool              `json:"last_attempt,omitempty"`
+	NextIsNew        bool              `json:"next_is_new,omitempty"`
 	Token            uint64            `json:"token,string"`
 	Queue            int               `json:"queue"`
 	Tick             time.Time         `json:"tick,omitzero"`
@@ -149,11 +150,13 @@ type report struct {
 	File           anyText          `json:"file"`
 	Line           anyText          `json:"line"`
 	Traceback      anyText          `json:"traceback"`
+	Steps          stepTags         `json:"steps"`
 
-	longResult, longData bool // the value was skipped, because it made the line too long
+	longResult, longData bool      // the value was skipped, because it made the line too long
+	step                 *stepLine // the other fields of a step line
 }
 
-// data returns the bytes of a checkpoint or output line.
+// data returns the bytes of a checkpoint, output or step line.
 func (r *report) data() []byte {
 	if r.DataBase64 != nil {
 		return r.DataBase64

@@ -39,7 +39,7 @@ func TestReferenceNamesEveryField(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, line := range []any{jobLine{}, controlLine{}, report{}, subscription{}} {
+	for _, line := range []any{jobLine{}, controlLine{}, report{}, subscription{}, stepLine{}, childLine{}, stepReply{}, endedChild{}} {
 		for field := range reflect.TypeOf(line).Fields() {
 			name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 			if field.IsExported() && !bytes.Contains(page, []byte("`"+strings.TrimSuffix(name, "_base64")+"`")) {

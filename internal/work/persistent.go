@@ -37,7 +37,7 @@ type child struct {
 	jobs      map[uint64]*job // those without an outcome
 	lastJob   uint64
 	outbox    []byte
-	replies   int   // checkpoints since the outbox was last emptied
+	replies   int   // checkpoints and step requests since the outbox was last emptied
 	sentBytes int64 // of all lines that were ever put into the outbox
 	worked    bool  // the process has reported an outcome
 
@@ -104,8 +104,8 @@ var lacksDescriptorsPattern = regexp.MustCompile(`EBADF|EINVAL|ERR_INVALID_FD_TY
 const launcherHint = "launchers such as npm do not pass descriptors 3 and 4 on, so a program behind one must connect " +
 	"to the socket in " + socketEnv
 
-// send queues a control line.
-func (c *child) send(l *controlLine) {
+// send queues a controlLine or a stepReply.
+func (c *child) send(l any) {
 	line := encodeLine(l)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -162,7 +162,7 @@ func (c *child) dispatch(line *report) error {
 		return nil
 	}
 	ends, _ := line.outcome()
-	if !ends && line.Type != "progress" && line.Type != "checkpoint" && line.Type != "output" && line.Type != "stack" {
+	if !ends && line.Type != "progress" && line.Type != "checkpoint" && line.Type != "output" && line.Type != "stack" && line.step == nil {
 		return fmt.Errorf("the type %.20q is unknown", line.Type)
 	}
 	c.mu.Lock()
@@ -171,20 +171,22 @@ func (c *child) dispatch(line *report) error {
 		delete(c.jobs, line.Job)
 		c.worked = true
 	}
-	if line.Type == "checkpoint" {
+	if line.Type == "checkpoint" || line.step != nil && line.step.Request != 0 {
 		c.replies++
 	}
 	replies := c.replies
 	c.mu.Unlock()
 	switch {
 	case replies > maxUnreadReplies:
-		return fmt.Errorf("the process has not read the replies to %d checkpoints", maxUnreadReplies)
+		return fmt.Errorf("the process has not read the replies to %d checkpoints or steps", maxUnreadReplies)
 	case !known:
 		return fmt.Errorf("there is no job %d", line.Job)
 	case j == nil && ends:
 		return fmt.Errorf("job %d already has an outcome", line.Job)
 	case j == nil && line.Type == "checkpoint":
 		c.send(&controlLine{Type: "saved", Job: line.Job, Error: "the job already has an outcome"})
+	case line.step != nil:
+		return c.serveStep(j, line.step)
 	case j == nil: // a thread may report progress or output a moment too late
 	case line.Type == "progress":
 		j.lease.Progress(line.Note)
@@ -194,6 +196,21 @@ func (c *child) dispatch(line *report) error {
 		j.stack = line
 	default:
 		j.reports <- line
+	}
+	return nil
+}
+
+// serveStep handles a step line. j is nil if the job has an outcome.
+func (c *child) serveStep(j *job, line *stepLine) error {
+	switch {
+	case j != nil && j.lease.steps == nil:
+		return fmt.Errorf("the ready line declares no steps for the tag %.40q", j.lease.Tag())
+	case j != nil:
+		return j.lease.steps.serve(line, func(reply *stepReply) { c.send(reply) })
+	case line.Request != 0 && !line.More:
+		reply := line.newReply()
+		reply.setStop(errors.New("the job already has an outcome"))
+		c.send(reply)
 	}
 	return nil
 }
@@ -229,7 +246,9 @@ func (c *child) handle(ctx context.Context, l *lease) error {
 		}
 	}
 	defer c.leases.add(l)()
-	line := encodeLine(newJobLine(number, d, body))
+	fields := newJobLine(number, d, body)
+	fields.NextIsNew = l.steps != nil && l.steps.attempt.NextIsNew()
+	line := encodeLine(fields)
 	c.mu.Lock()
 	j := &job{lease: l, offset: c.sentBytes, reports: make(chan *report, 4)}
 	c.jobs[number] = j

@@ -31,7 +31,11 @@ func readReports(input io.Reader, handle func(*report) error) error {
 			return nil
 		case len(bytes.TrimSpace(line)) == 0:
 		default:
-			if err = json.Unmarshal(line, r); err == nil {
+			if err = json.Unmarshal(line, r); err == nil && r.Type == "step" {
+				r.step = &stepLine{report: r}
+				err = json.Unmarshal(line, r.step)
+			}
+			if err == nil {
 				err = handle(r)
 			}
 		}

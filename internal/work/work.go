@@ -17,6 +17,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -70,6 +71,7 @@ type subscription struct {
 	Tasks       []string         `json:"tasks"`   // the tags that no filter may omit
 	UniqueForMs int64            `json:"unique_for_ms"`
 	TimeoutsMs  map[string]int64 `json:"timeouts_ms"` // by the tag of a message
+	Steps       stepTags         `json:"steps"`
 }
 
 // readiness is what a ready line asks for.
@@ -94,6 +96,8 @@ type runner struct {
 	ruleWarnings  sync.Map // the group rules that the log has warned about
 	declared      sync.Map // the schedules and subscriptions that this run has declared, as text
 	socketWarning sync.Once
+
+	postponementMinute atomic.Int64 // of the latest warning about a job with steps
 
 	mu            sync.Mutex
 	err           error          // the first error that ended the run
@@ -176,7 +180,7 @@ func (r *runner) consume(ctx context.Context, s subscription, drain <-chan struc
 	// A cancelled handler returns after SIGKILL at the latest. The rest is a margin for the kernel.
 	o.StopWithin = 2*r.KillAfter + 10*time.Second
 	consumer := r.client.Consumer(s.Group, s.Topic, o)
-	h = withTimeouts(h, s.TimeoutsMs)
+	h = withTimeouts(r.withSteps(h, s.Steps), s.TimeoutsMs)
 	if registered != nil {
 		defer watchRegistration(consumer, registered)()
 	}

@@ -2,6 +2,8 @@ package attempt
 
 import (
 	"bytes"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -140,6 +142,26 @@ func (a *Attempt) Send(name string, m *client.Message) (client.MessageID, error)
 		return client.MessageID{}, err
 	}
 	return results[0].MessageID, nil
+}
+
+// SentKeys returns the keys of the children that the step with a name has sent in earlier attempts, without beginning the
+// step. The child of Send has the empty key. Send and Gather ignore the messages of these children.
+func (a *Attempt) SentKeys(name string) ([]string, error) {
+	a.entering.Lock()
+	defer a.entering.Unlock()
+	if err := a.load(); err != nil {
+		return nil, err
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	switch s := a.saved[name]; {
+	case s == nil:
+		return nil, a.stopped
+	case s.Kind == protocol.StepSend:
+		return []string{""}, a.stopped
+	default:
+		return slices.Sorted(maps.Keys(s.children)), a.stopped
+	}
 }
 
 // Child is a job that a step sends and awaits.

@@ -1,0 +1,205 @@
+package work
+
+import (
+	"errors"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/steps/attempt"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// stepLine is a line of the type step from the child. Like the lines in lines.go, it is a released interface.
+type stepLine struct {
+	Request    uint64      `json:"request"`
+	Op         string      `json:"op"`
+	Name       string      `json:"name"`
+	DurationMs float64     `json:"duration_ms"`
+	Children   []childLine `json:"children"`
+	More       bool        `json:"more"`
+
+	report *report // has the fields that other types of lines have too
+}
+
+type childLine struct {
+	ChildKey      string            `json:"child_key"`
+	Topic         string            `json:"topic"`
+	Tag           string            `json:"tag"`
+	Key           string            `json:"key"`
+	OrderKey      string            `json:"order_key"`
+	Priority      string            `json:"priority"`
+	StartWithinMs float64           `json:"start_within_ms"`
+	Properties    map[string]string `json:"properties"`
+	Body          string            `json:"body"`
+	BodyBase64    []byte            `json:"body_base64"`
+}
+
+// stepReply answers a stepLine.
+type stepReply struct {
+	Type        string       `json:"type"`
+	Job         uint64       `json:"job"`
+	Request     uint64       `json:"request"`
+	Stopped     string       `json:"stopped,omitempty"`
+	Error       string       `json:"error,omitempty"`
+	NextIsNew   bool         `json:"next_is_new,omitempty"`
+	LastAttempt bool         `json:"last_attempt,omitempty"`
+	Saved       bool         `json:"saved,omitempty"`
+	TimedOut    bool         `json:"timed_out,omitempty"`
+	ID          string       `json:"id,omitempty"`
+	ChildKeys   []string     `json:"child_keys,omitempty"`
+	Children    []endedChild `json:"children,omitempty"`
+	Data        string       `json:"data,omitempty"`
+	DataBase64  []byte       `json:"data_base64,omitempty"`
+}
+
+type endedChild struct {
+	ID         string        `json:"id,omitempty"`
+	State      string        `json:"state"`
+	Ending     client.Ending `json:"ending,omitempty"`
+	Error      string        `json:"error,omitempty"`
+	Data       string        `json:"data,omitempty"`
+	DataBase64 []byte        `json:"data_base64,omitempty"`
+}
+
+// stepOp is what a stepLine can ask for.
+type stepOp struct {
+	inOrder  bool // later lines of the job wait for it, so that it needs no reply
+	suspends bool
+	run      func(a *attempt.Attempt, l *stepLine, children []attempt.Child, reply *stepReply) error
+}
+
+var stepOps = map[string]stepOp{
+	"begin": {inOrder: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, reply *stepReply) error {
+		value, saved, err := a.BeginRun(l.Name)
+		reply.Saved = saved
+		reply.Data, reply.DataBase64 = textOrBytes(value)
+		return err
+	}},
+	"save": {run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, reply *stepReply) error {
+		value := l.report.data()
+		if l.report.longData {
+			a.AbandonRun(l.Name)
+			return a.Reject("the value of step %q is larger than %d bytes: store it elsewhere and save its name",
+				l.Name, protocol.MaxStepValueBytes)
+		}
+		stored, err := a.Save(l.Name, value, l.duration())
+		if reply.Saved = err == nil && !slices.Equal(stored, value); reply.Saved {
+			reply.Data, reply.DataBase64 = textOrBytes(stored)
+		}
+		return err
+	}},
+	"abandon": {inOrder: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, _ *stepReply) error {
+		a.AbandonRun(l.Name)
+		return nil
+	}},
+	"sleep": {suspends: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, _ *stepReply) error {
+		return a.Sleep(l.Name, l.duration())
+	}},
+	"wait": {suspends: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, reply *stepReply) error {
+		value, timedOut, err := a.Wait(l.Name, l.duration())
+		reply.TimedOut = timedOut
+		reply.Data, reply.DataBase64 = textOrBytes(value)
+		return err
+	}},
+	"list_sent": {run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, reply *stepReply) (err error) {
+		reply.ChildKeys, err = a.SentKeys(l.Name)
+		return err
+	}},
+	"send": {run: func(a *attempt.Attempt, l *stepLine, children []attempt.Child, reply *stepReply) error {
+		if len(children) != 1 {
+			return a.Reject("step %q must send one child, not %d", l.Name, len(children))
+		}
+		id, err := a.Send(l.Name, children[0].Message)
+		reply.ID = idText(id)
+		return err
+	}},
+	"gather": {suspends: true, run: func(a *attempt.Attempt, l *stepLine, children []attempt.Child, reply *stepReply) error {
+		ended, timedOut, err := a.Gather(l.Name, children, l.duration())
+		reply.TimedOut = timedOut
+		for i := range ended {
+			reply.Children = append(reply.Children, newEndedChild(&ended[i]))
+		}
+		return err
+	}},
+	"reject": {inOrder: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, _ *stepReply) error {
+		return a.Reject("%s", l.report.Error)
+	}},
+	"decline": {inOrder: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, _ *stepReply) error {
+		return a.Decline(errors.New(l.report.Error))
+	}},
+}
+
+func (l *stepLine) duration() time.Duration { return fromMs(l.DurationMs) }
+
+// fromMs rounds up. It keeps a time that is too long above the limit of steps, where it is refused.
+func fromMs(ms float64) time.Duration {
+	return time.Duration(min(max(math.Ceil(ms), 0), protocol.MaxStepMs+1)) * time.Millisecond
+}
+
+func (l *stepLine) children() []attempt.Child {
+	children := make([]attempt.Child, len(l.Children))
+	for i, c := range l.Children {
+		m := &client.Message{
+			Topic: c.Topic, Tag: c.Tag, Key: c.Key, OrderKey: c.OrderKey, StartWithin: fromMs(c.StartWithinMs), Body: c.BodyBase64,
+		}
+		if m.Body == nil {
+			m.Body = []byte(c.Body)
+		}
+		properties := map[string]string{}
+		if maps.Copy(properties, c.Properties); c.Priority != "" {
+			properties[codec.PropertyPriority] = c.Priority
+		}
+		for _, name := range slices.Sorted(maps.Keys(properties)) {
+			m.Properties = append(m.Properties, client.Property{Name: name, Value: properties[name]})
+		}
+		// The broker reads its own properties only at the front.
+		slices.SortStableFunc(m.Properties, func(a, b client.Property) int {
+			return codec.PropertyRank(a.Name) - codec.PropertyRank(b.Name)
+		})
+		children[i] = attempt.Child{Key: c.ChildKey, Message: m}
+	}
+	return children
+}
+
+func (l *stepLine) newReply() *stepReply {
+	return &stepReply{Type: "step", Job: l.report.Job, Request: l.Request}
+}
+
+// setStop describes the error that has stopped the attempt, if there is one.
+func (r *stepReply) setStop(err error) {
+	switch {
+	case err == nil:
+		return
+	case errors.Is(err, client.ErrSuspended):
+		r.Stopped = "suspended"
+	case errors.As(err, new(client.ErrPostpone)):
+		r.Stopped = "postponed"
+	case errors.As(err, new(client.ErrReject)):
+		r.Stopped = "rejected"
+	default:
+		r.Stopped = "failed"
+	}
+	r.Error = err.Error()
+}
+
+func newEndedChild(s *client.Step) endedChild {
+	c := endedChild{ID: idText(s.ID), State: s.State.String()}
+	switch s.State {
+	case protocol.StepDone:
+		c.Data, c.DataBase64 = textOrBytes(s.Value)
+	case protocol.StepFailed, protocol.StepClosed:
+		c.State, c.Ending, c.Error = "failed", s.Ending, string(s.Value)
+	}
+	return c
+}
+
+func idText(id client.MessageID) string {
+	if id == (client.MessageID{}) {
+		return ""
+	}
+	return id.String()
+}

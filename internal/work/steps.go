@@ -1,0 +1,147 @@
+package work
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/steps/attempt"
+)
+
+// This file connects the step lines of a job to package attempt, which holds the rules. steplines.go has their JSON.
+
+// stepTags says which jobs of a subscription have steps: true for all, or a list of tags.
+type stepTags struct {
+	all  bool
+	tags []string
+}
+
+// UnmarshalJSON ignores any other value, for the reason given at anyText.
+func (s *stepTags) UnmarshalJSON(value []byte) error {
+	s.all = string(value) == "true"
+	_ = json.Unmarshal(value, &s.tags)
+	return nil
+}
+
+func (s stepTags) has(tag string) bool { return s.all || slices.Contains(s.tags, tag) }
+
+// withSteps gives the declared jobs their steps. It declines any other job that has steps, because a process that knows
+// nothing of them would repeat their work.
+func (r *runner) withSteps(h handler, declared stepTags) handler {
+	return func(ctx context.Context, l *lease) error {
+		if !declared.has(l.Tag()) {
+			if l.HasSteps {
+				return r.decline(l, attempt.ErrUndeclared)
+			}
+			return h(ctx, l)
+		}
+		a, err := attempt.Begin(ctx, l.Delivery, func(why error) error { return r.decline(l, why) })
+		if err != nil {
+			r.warnOfPostponement(l, err)
+			return err
+		}
+		l.steps = newJobSteps(a, l.Delivery)
+		return l.steps.finish(h(ctx, l))
+	}
+}
+
+// A declined job is postponed by one second per attempt so far, as by the libraries for tasks.
+const (
+	maxPostponement      = 30 * time.Second
+	maxPostponedAttempts = 135 // these postponements add up to one hour
+)
+
+// decline returns the error for a job that this worker cannot run, but that a worker of another version perhaps can.
+func (r *runner) decline(l *lease, why error) error {
+	if l.Attempt > maxPostponedAttempts {
+		l.LimitRetries(math.MaxInt)
+		return why
+	}
+	r.warnOfPostponement(l, why)
+	return &declined{why, min(time.Duration(l.Attempt)*time.Second, maxPostponement)}
+}
+
+type declined struct {
+	error
+	delay time.Duration
+}
+
+func (e *declined) Unwrap() error { return client.ErrPostpone(e.delay) }
+
+// warnOfPostponement logs at most once a minute.
+func (r *runner) warnOfPostponement(l *lease, why error) {
+	if minute := time.Now().Unix() / 60; r.postponementMinute.Swap(minute) != minute {
+		r.Logger.Warn("postponed a job with steps that this worker cannot run", "message", l.ID, "tag", l.Tag(), "error", why)
+	}
+}
+
+// jobSteps serves the step lines of one job. Each line has a goroutine, because a suspension waits for later lines.
+type jobSteps struct {
+	attempt  *attempt.Attempt
+	delivery *client.Delivery
+
+	storing  sync.WaitGroup // the lines that the job's outcome must not overtake
+	replying sync.Mutex     // keeps an older value of NextIsNew from following a newer one
+
+	// Only the goroutine that reads the lines uses these fields.
+	turn     chan struct{}              // closed when the next line may start
+	children map[uint64][]attempt.Child // of unfinished requests
+}
+
+func newJobSteps(a *attempt.Attempt, d *client.Delivery) *jobSteps {
+	s := &jobSteps{attempt: a, delivery: d, turn: make(chan struct{}), children: map[uint64][]attempt.Child{}}
+	close(s.turn)
+	return s
+}
+
+// serve starts to handle a line, and passes the reply to send if the line asks for one.
+func (s *jobSteps) serve(line *stepLine, send func(*stepReply)) error {
+	op, ok := stepOps[line.Op]
+	if !ok {
+		return errors.New("the op of the step is unknown")
+	}
+	children := append(s.children[line.Request], line.children()...)
+	if delete(s.children, line.Request); line.More {
+		s.children[line.Request] = children
+		return nil
+	}
+	turn, next := s.turn, make(chan struct{})
+	if s.turn = next; !op.suspends {
+		s.storing.Add(1)
+	}
+	go func() {
+		if <-turn; op.inOrder {
+			defer close(next)
+		} else {
+			close(next)
+		}
+		reply := line.newReply()
+		reply.setStop(op.run(s.attempt, line, children, reply))
+		if !op.suspends {
+			s.storing.Done()
+		}
+		if line.Request != 0 {
+			reply.LastAttempt = s.delivery.IsLastAttempt()
+			s.replying.Lock()
+			defer s.replying.Unlock()
+			reply.NextIsNew = s.attempt.NextIsNew()
+			send(reply)
+		}
+	}()
+	return nil
+}
+
+// finish returns the job's outcome, given the one that the process has reported.
+func (s *jobSteps) finish(reported error) error {
+	s.storing.Wait()
+	outcome := s.attempt.Finish(reported)
+	if traced, ok := errors.AsType[*client.TracedError](reported); ok && !errors.Is(outcome, traced) {
+		return &client.TracedError{Err: outcome, File: traced.File, Line: traced.Line, Traceback: traced.Traceback}
+	}
+	return outcome
+}
