@@ -10,10 +10,10 @@ SOURCE = ROOT / "python/src"
 LAYERS = [
     [],  # the private modules that no other layer names: values, errors and settings
     ["_sender"],
-    ["_app", "_task"],
+    ["_app", "_children", "_task"],
     ["_worker"],
     ["_inline"],
-    ["", "__main__", "django", "otel", "outbox", "testing"],
+    ["", "__main__", "django", "otel", "outbox", "step", "testing"],
 ]
 """A module may import its own layer and earlier ones."""
 

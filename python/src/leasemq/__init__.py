@@ -4,6 +4,7 @@ Define tasks or handlers on an App, and run them with ``python -m leasemq module
 messages and waits for their results; a program that does only that can use a Sender.
 """
 
+from . import step
 from ._app import App, TaskSet
 from ._errors import (
     BatchError,
@@ -12,6 +13,7 @@ from ._errors import (
     CheckpointError,
     Duplicate,
     Error,
+    JobEnded,
     JobNotFound,
     NoResult,
     NotDone,
@@ -21,6 +23,8 @@ from ._errors import (
     Refused,
     Reject,
     Retry,
+    SignalTooEarly,
+    SignalTooLate,
     Unavailable,
     WaitTimeout,
 )
@@ -42,6 +46,7 @@ __all__ = [
     "Duplicate",
     "Error",
     "Job",
+    "JobEnded",
     "JobNotFound",
     "JobState",
     "JobStatus",
@@ -59,6 +64,8 @@ __all__ = [
     "Sender",
     "Sending",
     "Sent",
+    "SignalTooEarly",
+    "SignalTooLate",
     "Task",
     "TaskJob",
     "TaskMessage",
@@ -68,4 +75,5 @@ __all__ = [
     "WaitTimeout",
     "__version__",
     "current_job",
+    "step",
 ]

@@ -10,7 +10,7 @@ from functools import cached_property
 from typing import Any, ParamSpec, TypeAlias, TypeVar, overload
 
 from . import _rules
-from ._definition import DEFAULT_TOPIC, Definition
+from ._definition import DEFAULT_TOPIC, Definition, check_switch
 from ._errors import Error
 from ._job import Job
 from ._message import Duration, Priority, check_name, milliseconds
@@ -63,6 +63,8 @@ class Subscription:
     is_async: bool
     """All functions are ``async def``."""
     tasks: Mapping[str, Definition] = field(default_factory=dict)
+    has_steps: bool = False
+    """The handler has declared steps."""
 
     @property
     def retries(self) -> dict[str, int]:
@@ -153,6 +155,7 @@ class _TaskDecorators:
         cron: str | None = None,
         zone: str | None = None,
         skip_if_open: bool | None = None,
+        steps: bool = False,
     ) -> TaskDecorator: ...
     def task(
         self,
@@ -167,6 +170,7 @@ class _TaskDecorators:
         cron: str | None = None,
         zone: str | None = None,
         skip_if_open: bool | None = None,
+        steps: bool = False,
     ) -> Any:
         """Makes a ``def`` or ``async def`` function a task, so that ``function.send(...)`` runs it in a worker.
 
@@ -181,10 +185,14 @@ class _TaskDecorators:
 
         After ``timeout``, an attempt is cancelled and has failed: an ``async def`` gets CancelledError, and a ``def``
         gets Cancelled from its next call of Job.progress. If it still runs after --kill-after, its process is ended.
+
+        With ``steps=True``, the function can use leasemq.step. Keep the option until the task's last job has ended.
         """
 
         def register(function: Callable[..., object]) -> Task[Any, Any] | AsyncTask[Any, Any]:
-            task = Definition(function, name, topic, priority, retries, cron, zone, skip_if_open, timeout=timeout)
+            task = Definition(
+                function, name, topic, priority, retries, cron, zone, skip_if_open, timeout=timeout, steps=steps
+            )
             self._add_task(task)
             return AsyncTask(self._get_sender, task) if task.is_async else Task(self._get_sender, task)
 
@@ -290,7 +298,14 @@ class App(Sender, _TaskDecorators):
         self._registry.configure_tasks(topic, TaskSettings(int(concurrency), _rules.encode(rules), unique_for_ms))
 
     def handler(
-        self, topic: str, *, group: str, concurrency: int = 1, result: bool = False, **rules: _rules.Rule
+        self,
+        topic: str,
+        *,
+        group: str,
+        concurrency: int = 1,
+        result: bool = False,
+        steps: bool = False,
+        **rules: _rules.Rule,
     ) -> Callable[[_Handler], _Handler]:
         """Registers a ``def`` or ``async def`` function that takes a Job, and returns the function unchanged.
 
@@ -298,12 +313,13 @@ class App(Sender, _TaskDecorators):
         Returning acks the job. An exception fails the attempt, except for Reject, Postpone and Duplicate.
 
         With ``result=True``, the return value is stored with the ack, for Sender.wait. It is encoded like a body. A
-        value that cannot be encoded or exceeds 256 KiB is discarded, and the job is still done.
+        value that cannot be encoded or exceeds 256 KiB is discarded, and the job is still done. With ``steps=True``,
+        the function can use leasemq.step.
 
         ``rules`` apply if the worker creates the group. They are the flags of ``leasemq group create``, as in
         ``max_failures=3`` or ``max_total="10m"``. A group that exists keeps its rules.
         """
-        return self._subscribe(topic, group, concurrency, rules, None, result)
+        return self._subscribe(topic, group, concurrency, rules, None, result, check_switch("steps", steps))
 
     def batch_handler(
         self,
@@ -324,27 +340,36 @@ class App(Sender, _TaskDecorators):
         exception, the function is called again for each job alone. With ``result=True``, the entries are the results.
         """
         check_count("size", size)
+        if "steps" in rules:
+            raise TypeError("a batch handler cannot have steps; use a handler or a task")
         batch = Batch(size, milliseconds("wait", wait) / 1000)
-        return self._subscribe(topic, group, concurrency, rules, batch, result)
+        return self._subscribe(topic, group, concurrency, rules, batch, result, False)
 
     def _subscribe(
-        self, topic: str, group: str, concurrency: int, rules: dict[str, _rules.Rule], batch: Batch | None, result: bool
+        self,
+        topic: str,
+        group: str,
+        concurrency: int,
+        rules: dict[str, _rules.Rule],
+        batch: Batch | None,
+        result: bool,
+        steps: bool,
     ) -> Callable[[_Function], _Function]:
         check_name("group", group)
         check_name("topic", topic.removeprefix("%DLQ%") if isinstance(topic, str) else topic)
         check_count("concurrency", concurrency)
         if batch:
             check_count("size times concurrency", batch.size * concurrency)
-        if not isinstance(result, bool):
-            raise TypeError(f"result must be True or False, not {result!r}")
+        check_switch("result", result)
         flags = _rules.encode(rules)
 
         def register(function: _Function) -> _Function:
             check_function("a handler", function, "jobs" if batch else "job")
             if (topic, group) in self._registry.subscriptions:
                 raise ValueError(f"the topic {topic} already has a handler or tasks in the group {group}")
+            is_async = inspect.iscoroutinefunction(function)
             self._registry.subscriptions[topic, group] = Subscription(
-                topic, group, int(concurrency), flags, batch, result, function, inspect.iscoroutinefunction(function)
+                topic, group, int(concurrency), flags, batch, result, function, is_async, has_steps=steps
             )
             return function
 

@@ -31,6 +31,7 @@ class Definition:
     """A task. The constructor raises TypeError or ValueError if the function or an option is invalid."""
 
     timeout_ms: int | None = None
+    has_steps = False
 
     def __init__(
         self,
@@ -44,6 +45,7 @@ class Definition:
         skip_if_open: bool | None = None,
         remote: bool = False,
         timeout: Duration | None = None,
+        steps: bool = False,
     ) -> None:
         if not inspect.isroutine(inspect.unwrap(function)):
             raise TypeError(f"a task must be a function, not {type(function).__name__}; pass options by keyword")
@@ -51,6 +53,7 @@ class Definition:
         self.name = _default_name(function) if name is None else name
         self.topic, self.priority, self.retries = topic, priority, retries
         self.cron, self.zone, self.skip_if_open, self.remote = cron, zone, skip_if_open, remote
+        self.has_steps = check_switch("steps", steps)
         self.is_async = inspect.iscoroutinefunction(function)
         self._signature = signature_of(function)
         self._required = [p.name for p in self._signature.parameters.values() if p.default is p.empty]
@@ -173,6 +176,12 @@ def bind(task: Definition | None, job: Job) -> Callable[[Job], object]:
     if task is None:
         raise CannotRun(f"unknown task {_quote(job.tag)}")
     return task.bind(job)
+
+
+def check_switch(name: str, value: bool) -> bool:
+    if not isinstance(value, bool):
+        raise TypeError(f"{name} must be True or False, not {value!r}")
+    return value
 
 
 def check_retries(retries: object, prefix: str = "") -> None:

@@ -79,6 +79,18 @@ class NoResult(Error):
     """The job is done, but its result was discarded, has expired or was never stored."""
 
 
+class SignalTooLate(Error):
+    """The job has stopped waiting for the signal, because the timeout of its step has passed."""
+
+
+class SignalTooEarly(Error):
+    """The job is delayed, or its group does not read the topic yet. Send the signal again later."""
+
+
+class JobEnded(Error):
+    """The job has finished, so it takes no signals. An earlier copy of the signal may have reached it."""
+
+
 class OutputLost(Error):
     """The job is done, but a part of its output is no longer available. Its result is not affected."""
 

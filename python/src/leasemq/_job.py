@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, overload
 
 from ._errors import Cancelled
 from ._message import to_bytes
+from ._steps import Steps
 
 MAX_CHECKPOINT_BYTES = 1024
 
@@ -26,6 +27,8 @@ class Link:
     """Why the job has to stop, or "" if it does not."""
     noticed = False
     """The handler knows that the job has to stop, so a normal return does not mean that the work is complete."""
+    steps: Steps | None = None
+    """None unless the task or handler has declared steps."""
 
     def progress(self, note: str) -> None:
         pass

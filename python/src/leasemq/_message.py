@@ -19,7 +19,18 @@ Duration: TypeAlias = float | timedelta | str
 Priority: TypeAlias = Literal["high", "normal", "low"]
 
 JobState: TypeAlias = Literal[
-    "delayed", "ready", "blocked", "leased", "retrying", "done", "cancelled", "dead", "dropped", "skipped", "ended"
+    "delayed",
+    "ready",
+    "blocked",
+    "leased",
+    "suspended",
+    "retrying",
+    "done",
+    "cancelled",
+    "dead",
+    "dropped",
+    "skipped",
+    "ended",
 ]
 
 MAX_DELAY_MS = 365 * 24 * 60 * 60 * 1000
@@ -72,7 +83,7 @@ class Sending:
     is_batch: bool
     """The call is send_batch or asend_batch."""
     sent: list[Sent] = field(default_factory=list)
-    """After the yield, where each message is stored. It is empty if the call has failed. The outbox gives empty ids."""
+    """After the yield, where each message is stored, or empty after a failure. Steps and the outbox give empty ids."""
 
 
 def to_bytes(name: str, value: object) -> bytes:

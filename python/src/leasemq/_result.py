@@ -72,7 +72,7 @@ class JobStatus:
     attempt: int | None
     """The number of deliveries so far. None if the job has ended and the broker does not know the number."""
     progress: str
-    """The latest progress note of a leased job."""
+    """The latest progress note of a leased job, or the name of the step for which a job is suspended."""
     error: str
     """Why the job has ended without being done, such as the last error of a dead job."""
     ended_at: datetime | None = field(default=None, compare=False)

@@ -136,6 +136,19 @@ class TaskJob(Generic[_R]):
         await self._aidentify(must_exist=True)
         return await self._sender.acancel(self.id)
 
+    def signal(self, name: str, value: object) -> bool:
+        """Stores a value for the job's step.wait with this name. Returns False if the job already has that signal."""
+        return self._sender._finish(self._signalling(name, value))
+
+    async def asignal(self, name: str, value: object) -> bool:
+        """Like signal, without blocking the event loop."""
+        return await self._sender._afinish(self._signalling(name, value))
+
+    def _signalling(self, name: str, value: object) -> tracking.Steps[bool]:
+        """The broker checks the task, so the user needs no right to look at the topic."""
+        job = tracking.job_ref(self.id or None, self._task.topic, "" if self.id else self._unique_key, "")
+        return tracking.signal(job, name, value, self._sender._timeout, self._task.name)
+
     def _identify(self, end_by: float = math.inf, must_exist: bool = False) -> None:
         if not self._is_confirmed:
             self.id, self._is_confirmed = self._sender._finish(self._identifying(end_by, must_exist))

@@ -20,6 +20,7 @@ from ._job import Job
 from ._message import Message, Sending, Sent
 from ._sender import wire
 from ._sender.sender import Sender
+from ._steps import PARENT
 from ._version import __version__
 from ._worker.call import Attempt
 from ._worker.errorgroups import first_unexpected
@@ -41,7 +42,8 @@ def instrument(
     """Adds hooks that trace the sends of a Sender or an App, and the jobs of an App. Call it once per sender.
 
     The provider and the propagator default to the global ones, even if those are set later. The span of a job links to
-    the span of its send. With ``sender_as_parent``, it is also that span's child, except in a batch handler.
+    the span of its send. With ``sender_as_parent``, it is also that span's child, except in a batch handler. That
+    always holds for a job with steps and for its children, so that they share one trace.
     """
     hooks = _Hooks(
         sender, trace.get_tracer("leasemq", __version__, tracer_provider, _SCHEMA_URL), propagator, sender_as_parent
@@ -99,7 +101,7 @@ class _Hooks:
                 "messaging.leasemq.failures": argument.failures,
             }
             parent = self._propagator.extract(argument.properties, parent)  # with the sender's baggage
-            if not self._sender_as_parent:
+            if not (self._sender_as_parent or attempts[0].steps or PARENT in argument.properties):
                 parent = trace.set_span_in_context(trace.get_current_span(), parent)
         else:
             attributes["messaging.batch.message_count"] = len(jobs)

@@ -60,6 +60,16 @@ def parse_cancel_request(body: bytes) -> JobRef:
     return _take_ref(reader)._replace(group=group)
 
 
+def parse_signal_request(body: bytes) -> tuple[JobRef, str, str, bytes]:
+    """Returns the job, the tag, the name and the value."""
+    reader = jobwire._Reader(body)
+    return _take_ref(reader)._replace(group=reader.text()), reader.text(), reader.text(), reader.take(reader.u32())
+
+
+def signal_answer(outcome: int, job: JobRef) -> bytes:
+    return bytes([outcome]) + job.id + short(job.topic.encode())
+
+
 def id_at(offset: int) -> str:
     return f"00000001-{offset:016x}"
 

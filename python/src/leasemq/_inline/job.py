@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from concurrent.futures import Future
 from datetime import datetime, timezone
 from typing import Any
@@ -14,8 +14,10 @@ from .._errors import CheckpointError
 from .._message import JobState, Message
 from .._sender import jobwire
 from .._sender.jobwire import JobRef, WaitAnswer
+from .._steps import Line
 from .._worker.call import MAX_OUTPUT_BYTES, Attempt
 from .brokerwire import WaitRequest
+from .steps import Family, InlineSteps
 
 _PROFILE_FAILURES = {"jobs": 25, "events": 16}
 
@@ -23,9 +25,13 @@ _PROFILE_FAILURES = {"jobs": 25, "events": 16}
 class InlineJob:
     """One message in one group. ``subscription`` is None if the apps under test do not consume its topic."""
 
-    features: Collection[str] = ("output", "fail_delay")
+    features: Collection[str] = ("output", "fail_delay", "steps")
 
-    def __init__(self, id: str, topic: str, message: Message, subscription: Subscription | None) -> None:
+    def __init__(
+        self, id: str, topic: str, message: Message, subscription: Subscription | None, family: Family
+    ) -> None:
+        self._family = family
+        self.steps = InlineSteps(self, family)
         self.id, self.topic, self.message, self.subscription = id, topic, message, subscription
         self.group = subscription.group if subscription else ""
         delay = message.delay
@@ -34,7 +40,7 @@ class InlineJob:
         self.state: JobState = "delayed" if self.is_deferred else "ready"
         self.attempt: Attempt | None = None
         self.attempt_over: Future[None] = Future()
-        self.attempts = self._failures = 0
+        self.attempts = self._failures = self._suspensions = 0
         self._error = self._progress = self.traceback = ""
         self._checkpoint = self._result = b""
         self._result_kind = 0
@@ -58,20 +64,52 @@ class InlineJob:
             self.state, self._error = "cancelled", "a client or an operator withdrew it"
             if self.attempt:
                 self.attempt.cause = "cancelled"
+            self.steps.follow_state()
         return self.state == "cancelled"
+
+    def withdraw(self) -> None:
+        """Cancels a child that its parent no longer needs, also if it is dead."""
+        if self.state == "dead":
+            self.state = "retrying"
+        self.cancel()
+
+    def resume(self) -> None:
+        """Makes a suspended job ready if its step can continue."""
+        if self.state == "suspended" and self.steps.can_continue():
+            self.state = "ready"
+            self._family.add_ready(self)
+
+    def note_new_step(self) -> None:
+        self._failures = 0
+
+    def is_last_attempt(self) -> bool:
+        assert self.subscription
+        retries = self.subscription.retries.get(self.message.tag)
+        return self._failures + 1 == self._max_failures() or (retries is not None and self._failures >= retries)
+
+    def as_child(self) -> Line:
+        """Returns the entry of this job, which has ended, in the reply to its parent's gather."""
+        if self.state != "done":
+            return {"id": self.id, "state": "failed", "ending": self.state, "error": self._error}
+        state = "lost" if self._result_kind == jobwire.RESULT_DISCARDED else "done"
+        return {"id": self.id, "state": state, "data_base64": base64.b64encode(self._result)}
+
+    def request_step(self, line: Line, on_reply: Callable[[Line], None] | None, parts: list[bytes]) -> None:
+        self.steps.request(line, on_reply, parts)
 
     def start(self) -> Attempt:
         assert self.subscription and isinstance(self.message.body, bytes)
         self.state, self._progress, self._output = "leased", "", bytearray()
         self.attempts += 1
+        self.steps.begin_attempt()
         self.attempt_over = Future()
         self.attempt_over.set_running_or_notify_cancel()  # cancelling a task that awaits it must not cancel it
         line = {name: getattr(self.message, name) for name in ("tag", "key", "order_key", "unique_key")}
         line |= {"job": 0, "id": self.id, "topic": self.topic, "group": self.group, "queue": 0, "token": self.attempts}
         line |= {
-            "attempt": self.attempts,
+            "attempt": self.attempts - self._suspensions,
             "failures": self._failures,
-            "last_attempt": self._failures + 1 == self._max_failures(),
+            "last_attempt": self.is_last_attempt(),
             "properties": {**(self.message.properties or {})},
         }
         line["body_base64"] = base64.b64encode(self.message.body)
@@ -87,8 +125,8 @@ class InlineJob:
             JobRef(jobwire.parse_id(self.id), topic=self.topic, group=self.group),
             self.state,
             self.has_ended,
-            self.attempts,
-            self._progress if self.state == "leased" else "",
+            self.attempts - self._suspensions,
+            {"leased": self._progress, "suspended": self.steps.awaited}.get(self.state, ""),
             self._error if self.state in ("dead", "cancelled") else "",
             self.attempts,
             offset,
@@ -121,11 +159,15 @@ class InlineJob:
         if self.state == "leased":
             self._apply_outcome(line)
         self.attempt = None
+        self.steps.follow_state()
         self.attempt_over.set_result(None)
 
     def _apply_outcome(self, line: dict[str, Any]) -> None:
-        if line["type"] == "postpone":
-            self.state, self.is_deferred = "retrying", line["delay_ms"] > 0
+        if self.steps.stop.get("stopped") == "suspended":
+            self.state = "suspended"
+            self._suspensions += 1
+        elif line["type"] == "postpone":
+            self.state, self.is_deferred = "retrying", bool(self.steps.stop) or line["delay_ms"] > 0
         elif line["type"] in ("fail", "reject"):
             self._failures += 1
             self.traceback = line.get("traceback", "")

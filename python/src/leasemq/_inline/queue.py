@@ -118,8 +118,9 @@ class InlineQueue:
     def drain(self, *, delayed: bool = False) -> None:
         """Runs jobs, their retries and the jobs that they send, until none is ready.
 
-        With ``delayed``, the jobs that are delayed or postponed at this moment run too. ``async def`` functions run in
-        an event loop of the queue.
+        With ``delayed``, the jobs that are delayed or postponed at this moment run too. When no job is ready, the
+        sleeps and timeouts of the suspended jobs then end, shortest first. Those that begin later need another call.
+        ``async def`` functions run in an event loop of the queue.
         """
         _complete(self._store.drain(delayed, blocking=True))
 
@@ -135,13 +136,14 @@ class _Store:
         self._eager = eager
         self.runner = Runner(registries, raise_errors)
         self._registries = registries
-        self._lock = threading.Lock()
+        self.lock = threading.RLock()
+        self.now_ms = 0
         self._jobs: dict[str, list[InlineJob]] = {}  # by id, with one job for each group
         self._unique_ids: dict[tuple[str, bytes], str] = {}  # by topic and unique key
         self._ready: deque[InlineJob] = deque()  # it may also hold jobs that cannot start
 
     def messages(self) -> list[list[InlineJob]]:
-        with self._lock:
+        with self.lock:
             return list(self._jobs.values())
 
     def send(self, topic: str, messages: list[wire.Encoded]) -> Results:
@@ -151,7 +153,7 @@ class _Store:
         return await self._accept(topic, messages, blocking=False)
 
     async def _accept(self, topic: str, messages: list[wire.Encoded], blocking: bool) -> Results:
-        with self._lock:
+        with self.lock:
             results: Results = [self._add(topic, brokerwire.parse_message(message)) for message in messages]
         if self._eager and not _in_worker.get():
             await self.drain(False, blocking)
@@ -165,9 +167,19 @@ class _Store:
         groups = {
             s.group: s for registry in self._registries for s in registry.subscriptions.values() if s.topic == topic
         }
-        self._jobs[id] = [InlineJob(id, topic, message, s) for s in groups.values() or [None]]
+        self._jobs[id] = [InlineJob(id, topic, message, s, self) for s in groups.values() or [None]]
         self._ready += self._jobs[id]
         return Sent(id, 0, 0)
+
+    def add_child(self, topic: str, message: Message) -> InlineJob:
+        """A child counts in the group that has its topic's name."""
+        jobs = self._jobs[self._add(topic, brokerwire.parse_message(wire.encode_message(message))).id]
+        if not any(job.group in (topic, "") for job in jobs):
+            jobs.append(InlineJob(jobs[0].id, topic, message, None, self))
+        return next(job for job in jobs if job.group in (topic, ""))
+
+    def add_ready(self, job: InlineJob) -> None:
+        self._ready.append(job)
 
     async def drain(self, delayed: bool, blocking: bool) -> None:
         if delayed:
@@ -177,9 +189,20 @@ class _Store:
                     self._ready.append(job)
         while ready := self._pop():
             await self._run(ready, blocking)
+        if delayed:
+            await self._end_sleeps(blocking)
+
+    async def _end_sleeps(self, blocking: bool) -> None:
+        jobs = itertools.chain.from_iterable(self.messages())
+        timers = [(due_ms, job, job.steps.awaited) for job in jobs if (due_ms := job.steps.due_ms) is not None]
+        for due_ms, job, name in sorted(timers, key=lambda timer: timer[0]):
+            if job.state == "suspended" and job.steps.awaited == name:
+                self.now_ms = max(self.now_ms, due_ms)
+                job.steps.follow_state()
+                await self.drain(False, blocking)
 
     def _pop(self) -> InlineJob | None:
-        with self._lock:
+        with self.lock:
             return self._ready.popleft() if self._ready else None
 
     async def _run(self, job: InlineJob, blocking: bool) -> None:
@@ -191,7 +214,7 @@ class _Store:
             if job.attempts >= _MAX_ATTEMPTS:
                 raise Error(f"the job {job.id} has run {_MAX_ATTEMPTS} times, and would never end")
             await self.runner.prepare(job.subscription, blocking)
-            with self._lock:
+            with self.lock:
                 if batch := job.subscription.batch:
                     jobs += (other for other in self._ready if other.subscription is job.subscription)
                 jobs = [j for j in dict.fromkeys(jobs) if j.can_start][: batch.size if batch else 1]
@@ -200,7 +223,7 @@ class _Store:
                 await self.runner.run(Call(attempts), blocking)
         finally:
             _in_worker.reset(token)
-            with self._lock:
+            with self.lock:
                 self._ready += (j for j in jobs if j.can_start)
 
     def call(self, request: Request) -> bytes:
@@ -212,8 +235,13 @@ class _Store:
     async def _answer(self, request: Request, blocking: bool) -> bytes:
         if request.opcode == wire.CANCEL:
             ref = brokerwire.parse_cancel_request(request.body)
-            with self._lock:
+            with self.lock:
                 return brokerwire.cancel_answer(ref, [job.cancel() for job in self._find(ref)])
+        if request.opcode == wire.SIGNAL:
+            answer = self._signal(*brokerwire.parse_signal_request(request.body))
+            if self._eager and not _in_worker.get():
+                await self.drain(False, blocking)
+            return answer
         if request.opcode != wire.WAIT:
             return self._look_up(request)
         wait = brokerwire.parse_wait_request(request.body)
@@ -223,6 +251,16 @@ class _Store:
         if jobs and wait.await_ms and not jobs[0].has_ended:
             await self._advance(jobs[0], wait, blocking)
         return brokerwire.wait_answer(jobs[0].answer(wait) if jobs else _UNKNOWN_JOB)
+
+    def _signal(self, ref: JobRef, tag: str, name: str, value: bytes) -> bytes:
+        jobs = [job for job in self._find(ref) if tag in ("", job.message.tag)]
+        if len(jobs) > 1 and not (jobs := [job for job in jobs if job.group == job.topic]):
+            raise Refused("INVALID", "several groups read the job's topic; name one")
+        if not jobs:
+            return brokerwire.signal_answer(jobwire.SIGNAL_NOT_FOUND, JobRef())
+        is_early = jobs[0].state == "delayed" or not jobs[0].subscription
+        outcome = jobwire.SIGNAL_LATER if is_early else jobs[0].steps.signal(name, value)
+        return brokerwire.signal_answer(outcome, jobs[0].answer().job)
 
     def _look_up(self, request: Request) -> bytes:
         """Answers FIND_MESSAGE, PEEK and SHOW_ATTEMPTS. The offset of a message is the serial number in its id."""
@@ -250,10 +288,28 @@ class _Store:
             await asyncio.wait([asyncio.wrap_future(job.attempt_over)], timeout=wait.await_ms / 1000)
         elif job.can_start:
             await self._run(job, blocking)
+        elif job.state == "suspended":
+            if not await self._run_descendants(job, blocking):
+                raise WaitTimeout(
+                    f"the job {job.id} is suspended at step {job.steps.awaited!r}; send its signal, or end its sleeps"
+                    " and timeouts with drain(delayed=True) before you wait"
+                )
         elif not job.subscription:
             raise WaitTimeout(f"the job {job.id} cannot end, because no app under test reads the topic {job.topic}")
         else:
             raise WaitTimeout(f"the job {job.id} is {job.state}; run it with drain(delayed=True) before you wait")
+
+    async def _run_descendants(self, job: InlineJob, blocking: bool) -> bool:
+        """Runs the jobs that a suspended job waits for, and reports whether any could start."""
+        has_run = False
+        for child in job.steps.awaited_children():
+            assert isinstance(child, InlineJob)
+            if child.can_start:
+                has_run = True
+                await self._run(child, blocking)
+            elif child.state == "suspended":
+                has_run |= await self._run_descendants(child, blocking)
+        return has_run
 
 
 def _complete(coroutine: Coroutine[Any, Any, _T]) -> _T:

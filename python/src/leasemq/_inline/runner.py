@@ -14,6 +14,7 @@ from typing import TypeVar
 from .._app import AroundHook, Registry, Subscription
 from .._errors import Error, Postpone
 from .._job import _in_event_loop, running_job
+from .._steps import Mistake, Stopped
 from .._worker import djangohooks
 from .._worker.call import Attempt, Call, Ending
 from .._worker.errorgroups import CHOSEN_OUTCOMES
@@ -122,7 +123,7 @@ class Runner:
             return Ending(error=error)
 
     def _must_raise(self, error: BaseException | None) -> bool:
-        if isinstance(error, CHOSEN_OUTCOMES):
+        if isinstance(error, (*CHOSEN_OUTCOMES, Stopped)):
             return False
         # The test framework's own exceptions, such as that of pytest.fail, are not an Exception.
         return self._raise_errors or isinstance(error, _LoopIsRunning) or not isinstance(error, Exception | SystemExit)
@@ -201,6 +202,8 @@ def _explain(attempt: Attempt, error: BaseException | None, blocking: bool) -> B
     explained: BaseException
     if attempt.timeout_text and (attempt.noticed if error is None else attempt.is_stopped_by(error)):
         explained = TimeoutError(f"{attempt.task}: {attempt.timeout_text}")
+    elif attempt.steps and isinstance(mistake := attempt.steps.override(error), Mistake):
+        explained = Error(str(mistake))
     elif blocking and type(error).__name__ == "SynchronousOnlyOperation" and _in_event_loop():
         explained = _LoopIsRunning(f"a function that makes Django queries {_NOT_FROM_BLOCKING_CODE}")
     else:

@@ -27,6 +27,7 @@ _FEATURES = (
     | wire.FEATURE_ANSWERED
     | wire.FEATURE_WAIT_DETAILS
     | wire.FEATURE_HISTORIES
+    | wire.FEATURE_STEPS
 )
 
 # A frozen node neither refuses nor closes connections. These limits keep a fail-over below 3 s.

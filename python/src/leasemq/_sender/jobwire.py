@@ -1,4 +1,4 @@
-"""The bodies of WAIT, CANCEL and RECALL. This module does no I/O."""
+"""The bodies of WAIT, CANCEL, RECALL and SIGNAL. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ NO_ID = bytes(16)
 KNOWS_CUT = b"\1"  # the optional end of a WAIT request
 RESULT_STORED, RESULT_DISCARDED = 1, 2
 UNKNOWN, QUEUED, DELAYED, RECALLED = range(4)
+SIGNAL_NOT_FOUND, SIGNAL_STORED, SIGNAL_DUPLICATE, SIGNAL_TOO_LATE, SIGNAL_ENDED, SIGNAL_LATER = range(6)
 
 _ID_TEXT = re.compile(r"([0-9a-fA-F]{8})-([0-9a-fA-F]{16})")
 _ID = struct.Struct("<I4xQ")
@@ -23,7 +24,7 @@ _WAIT_TAIL = struct.Struct("<I?QI")
 _WAIT_HEAD = struct.Struct("<BBB?16sQIQI")
 _WAIT_DETAILS = struct.Struct("<?BQI")
 _CANCEL_HEAD = struct.Struct("<B16s10xQ")
-_OPEN_STATES: dict[int, JobState] = {1: "delayed", 2: "ready", 3: "blocked", 4: "leased", 5: "retrying"}
+_OPEN_STATES: dict[int, JobState] = {1: "delayed", 2: "ready", 3: "blocked", 4: "leased", 5: "retrying", 7: "suspended"}
 _ENDINGS: dict[int, JobState] = {1: "done", 2: "cancelled", 3: "dead", 4: "dropped", 5: "skipped"}
 _HOLDUPS = {1: "no_group", 2: "not_subscribed", 3: "paused", 4: "no_workers"}
 _ENDED, _ENDING_CANCELLED = 6, 2
@@ -147,6 +148,17 @@ def recall_request(job: JobRef) -> bytes:
 
 def parse_recall(body: bytes) -> Status:
     return Status(int.from_bytes(_Reader(body).take(6)[4:], "little"))
+
+
+def signal_request(job: JobRef, tag: str, name: str, value: bytes) -> bytes:
+    texts = b"".join(short(text.encode()) for text in (job.group, tag, name))
+    return _message(job) + texts + struct.pack("<I", len(value)) + value
+
+
+def parse_signal(body: bytes) -> tuple[int, bytes]:
+    """Returns the outcome and the job's id."""
+    reader = _Reader(body)
+    return reader.take(1)[0], reader.take(16)
 
 
 class _Reader:

@@ -116,6 +116,8 @@ class RequestQueue:
             raise WaitTimeout(f"the job was not seen to end in time; {unavailable}")
         if request.opcode in (wire.CANCEL, wire.RECALL) and request.sent:
             raise OutcomeUnknown(f"the job may be cancelled, since an attempt got no answer; after that: {unavailable}")
+        if request.opcode == wire.SIGNAL and request.sent:
+            raise OutcomeUnknown(f"the signal may be stored, since an attempt got no answer; after that: {unavailable}")
         raise unavailable
 
     def _submit(self, request: Request) -> None:
@@ -394,6 +396,8 @@ class _Exchange:
             return None
         elif error.status == Status.UNSUPPORTED and request.opcode == wire.WAIT:
             request.answer = Refused("UNSUPPORTED", "the broker is too old for status, wait and follow; upgrade it")
+        elif error.status == Status.UNSUPPORTED and request.opcode == wire.SIGNAL:
+            request.answer = Refused("UNSUPPORTED", "the broker or a node of its cluster is too old for signals")
         else:
             request.answer = error.refused()
         return request

@@ -258,6 +258,40 @@ class Sender:
         ref = tracking.job_ref(job, topic, unique_key, group)
         return await self._afinish(tracking.cancel(ref, self._timeout))
 
+    def signal(
+        self,
+        job: Sent | str | None,
+        name: str,
+        value: object,
+        *,
+        topic: str = "",
+        unique_key: str = "",
+        group: str = "",
+    ) -> bool:
+        """Stores a value for the job's step.wait with this name, and resumes the job if it is waiting.
+
+        The job is named as for status, and need not have reached that step. The value becomes JSON of up to 256 KiB,
+        which needs the extra [tasks]. The first signal with a name wins, and a later one returns False.
+
+        Raises SignalTooLate, SignalTooEarly, JobEnded, and the errors of cancel.
+        """
+        ref = tracking.job_ref(job, topic, unique_key, group)
+        return self._finish(tracking.signal(ref, name, value, self._timeout))
+
+    async def asignal(
+        self,
+        job: Sent | str | None,
+        name: str,
+        value: object,
+        *,
+        topic: str = "",
+        unique_key: str = "",
+        group: str = "",
+    ) -> bool:
+        """Like signal, without blocking the event loop."""
+        ref = tracking.job_ref(job, topic, unique_key, group)
+        return await self._afinish(tracking.signal(ref, name, value, self._timeout))
+
     def close(self) -> None:
         """Waits for the sends that are under way, and closes the connections. A later call connects again.
 

@@ -1,4 +1,4 @@
-"""The steps of status, wait, follow and cancel, which the blocking and the asynchronous methods share.
+"""The steps of status, wait, follow, cancel and signal, which the blocking and the asynchronous methods share.
 
 Each function is a generator without I/O. It yields a Request to get the body of the answer, and anything else to pass
 it to the caller. The Error of a request is raised at its yield.
@@ -13,9 +13,22 @@ from collections.abc import Generator
 from contextlib import suppress
 from typing import TypeAlias, TypeVar
 
-from .._errors import Error, JobNotFound, NoResult, NotDone, OutputLost, Refused, WaitTimeout
+from .._errors import (
+    Error,
+    JobEnded,
+    JobNotFound,
+    NoResult,
+    NotDone,
+    OutputLost,
+    Refused,
+    SignalTooEarly,
+    SignalTooLate,
+    WaitTimeout,
+)
 from .._message import Duration, Sent, check_name, seconds
 from .._result import Chunk, JobStatus, Result
+from .._steps import check_step_name
+from .._stepvalues import encode_signal
 from . import history, jobwire, wire
 from .jobwire import JobRef, WaitAnswer, format_id
 from .requestqueue import Request
@@ -171,6 +184,23 @@ def cancel(job: JobRef, patience: float) -> Steps[bool]:
         readers = f"the group {job.group} does not read" if job.group else "no group reads"
         raise Refused("GROUP_NOT_FOUND", f"{readers} the topic {answer.job.topic} yet, so the job was not cancelled")
     yield answer.place == jobwire.RECALLED or any(answer.cancelled)
+
+
+def signal(job: JobRef, name: str, value: object, patience: float, tag: str = "") -> Steps[bool]:
+    """Yields whether the signal is new. With a tag, the job of another task is not found."""
+    check_step_name(name)
+    body = jobwire.signal_request(job, tag, name, encode_signal(value))
+    outcome, id = jobwire.parse_signal((yield Request(wire.SIGNAL, body, time.monotonic() + patience)))
+    what = f"the job {format_id(id)}"
+    if outcome == jobwire.SIGNAL_TOO_LATE:
+        raise SignalTooLate(f"{what} no longer waits for the signal {name!r}, because its timeout has passed")
+    if outcome == jobwire.SIGNAL_ENDED:
+        raise JobEnded(f"{what} has finished, with or without an earlier copy of the signal {name!r}")
+    if outcome == jobwire.SIGNAL_LATER:
+        raise SignalTooEarly(f"{what} is delayed, or its group does not read the topic yet; send the signal later")
+    if outcome not in (jobwire.SIGNAL_STORED, jobwire.SIGNAL_DUPLICATE):
+        raise jobwire.not_found(job)
+    yield outcome == jobwire.SIGNAL_STORED
 
 
 class _Watch:

@@ -27,6 +27,7 @@ from .._errors import Cancelled, Duplicate, Postpone, Reject, Retry
 from .._green import current_greenlet
 from .._job import CopiedLink, Job, Link
 from .._message import to_bytes
+from .._steps import StepChannel, Steps, Stopped
 from . import errorplace
 from .channel import decode_job
 from .errorgroups import choose, first_unexpected, reason_of, unlink_from_group
@@ -48,7 +49,7 @@ _worker_log = logging.getLogger("leasemq.worker")  # for the failures that the w
 _warned: dict[int, set[str]] = {}  # the names of the postponed tasks that were logged in the current minute
 
 
-class Reporter(Protocol):
+class Reporter(StepChannel, Protocol):
     """Where an attempt writes its lines: a Channel, or its stand-in in testing.inline."""
 
     features: Collection[str]
@@ -69,6 +70,8 @@ class Attempt(Link):
         self.job = decode_job(line, self)
         self.task = subscription.tasks.get(self.job.tag)
         self.job.is_last_attempt |= self.is_last  # an older binary does not say so
+        if self.task.has_steps if self.task else subscription.has_steps:
+            self.steps = Steps(channel, line, self.job)
         self.call: Call | None = None
         self.interrupt: Callable[[], object] | None = None  # cancels the job's asyncio task, from any thread
         self.timeout_text = ""  # set if the job has to stop because it is too slow, which counts as a failure
@@ -129,12 +132,16 @@ class Attempt(Link):
     def release(self) -> None:
         """Ends the reference cycles of a job that has its outcome. They would keep its body and its error in memory."""
         self.job, self.call, self.returned_error = _FINISHED_JOB, None, None
+        if self.steps:
+            self.steps.release()
 
     def report(self, error: BaseException | None, result: object) -> None:
         """Writes the outcome for the exception that the handler has raised, or for None if it has returned result."""
         if held := self.held_output:
             self.held_output = None
             self.emit(bytes(held))
+        if self.steps:
+            error = self.steps.override(error)
         if error is None and not self.noticed:
             stores = (result is not None or self.task.stores_none()) if self.task else self.subscription.stores_result
             field = self._result_field(result) if stores else b""
@@ -156,6 +163,8 @@ class Attempt(Link):
     def _outcome(self, error: BaseException | None) -> dict[str, object]:
         if isinstance(error, Postpone):
             return {"type": "postpone", "delay_ms": error.delay_ms}
+        if isinstance(error, Stopped):  # leasemq work knows the reason, which overrides this outcome
+            return {"type": "postpone"}
         if isinstance(error, Reject):
             return {"type": "reject"} | self._describe(error)
         if isinstance(error, CannotRun):
@@ -186,6 +195,8 @@ class Attempt(Link):
 
     def outcome_name(self, error: BaseException | None) -> str:
         """Returns what ``leasemq work`` makes of an exception or a return, in the words of client.Outcome."""
+        if self.steps and isinstance(error := self.steps.override(error), Stopped):
+            return error.outcome
         if error is None and not self.noticed:
             return "acked"
         for kind, name in ((Duplicate, "duplicate"), (Postpone, "postponed"), (Reject, "rejected")):
@@ -196,7 +207,17 @@ class Attempt(Link):
     @property
     def is_last(self) -> bool:
         """The task has no retry left, so ``leasemq work`` rejects the job if this attempt fails."""
+        if self.steps:  # a new step resets the failures
+            return self.job.is_last_attempt
         return self.task is not None and self.task.retries is not None and self.job.failures >= self.task.retries
+
+    def require_steps(self) -> None:
+        """Postpones a job with steps if the binary cannot store them. That never becomes a failure."""
+        if self.steps and "steps" not in self._channel.features:
+            if _is_first_in_this_minute(self.job.tag):
+                message = "postponed job %s, because the leasemq binary is too old for steps; upgrade it"
+                _log_error(logging.WARNING, None, message, self.job.id)
+            raise Postpone(_MAX_POSTPONEMENT_SECONDS)
 
     def _decline(self, error: CannotRun) -> dict[str, object]:
         """Leaves the job to a newer worker. If none comes, the job fails until the group's limit makes it dead."""
@@ -285,6 +306,7 @@ class Call:
 
     def _bind_task(self) -> None:
         """Runs before the hooks, so that a hook which suppresses exceptions cannot ack a job that has not run."""
+        self.attempts[0].require_steps()
         if self._function is None:
             self._function = bind(self.attempts[0].task, self.attempts[0].job)
 
@@ -341,6 +363,8 @@ class Call:
 
     def _pass_to_hooks(self, ending: Ending) -> object:
         """Raises outside the except block, where an exception from a group keeps its own __context__."""
+        if steps := self.attempts[0].steps:
+            ending.error = steps.override(ending.error)
         if ending.error is not None:
             try:
                 raise ending.error

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import base64
+import itertools
 import json
 import os
 import select
 import threading
 from collections import deque
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from concurrent.futures import Future
 from datetime import datetime
 from typing import Any
@@ -16,6 +17,7 @@ from typing import Any
 from .._errors import CheckpointError
 from .._interrupts import release_leaked
 from .._job import Job, Link
+from .._steps import Line
 
 _INPUT, _OUTPUT = 3, 4
 _READ_BYTES = 1 << 16
@@ -42,6 +44,8 @@ class Channel:
         self._write_lock = threading.RLock()
         self._replies_lock = threading.RLock()
         self._replies: dict[int, deque[Future[None]]] = {}  # the unanswered checkpoints of each job
+        self._step_requests = itertools.count(1)
+        self._step_replies: dict[int, Callable[[Line], None]] = {}  # by request
         self._unfinished: list[bytes] = []  # the parts of a line whose end has not arrived
 
     def write(self, line: dict[str, object]) -> None:
@@ -68,6 +72,19 @@ class Channel:
                 self._replies.setdefault(number, deque()).append(reply)
             self.write({"type": "checkpoint", "job": number, "data_base64": base64.b64encode(data).decode()})
         return reply
+
+    def request_step(self, line: Line, on_reply: Callable[[Line], None] | None, parts: list[bytes]) -> None:
+        if on_reply:
+            line["request"] = next(self._step_requests)
+            self._step_replies[line["request"]] = on_reply
+        if not parts:
+            self.write(line)
+        for i, part in enumerate(parts, 1):
+            head = json.dumps(line | {"more": i < len(parts)}).encode().removesuffix(b"}")
+            self.write_bytes(b'%b,"children":%b}\n' % (head, part))
+
+    def resolve_step(self, line: Line) -> None:
+        self._step_replies.pop(line["request"])(line)
 
     def release_leaked_locks(self) -> None:
         """Is called after a handler, whose alarm may have interrupted a write."""

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import gc
 import logging
 import sys
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
+from typing import Any
 
 from .._app import AroundHook
 
@@ -25,6 +27,26 @@ def create_caches() -> None:
         for alias in caches:
             with suppress(Exception):  # a cache that the worker never uses may lack its library
                 caches[alias]
+
+
+def open_transaction() -> str:
+    """Returns the alias of a database on which the caller is inside atomic, or "". Those of TestCase do not count."""
+    if is_set_up():
+        from django.db import connections
+
+        for connection in connections.all(initialized_only=True):
+            if any(not getattr(block, "_from_testcase", False) for block in connection.atomic_blocks):
+                return str(connection.alias)
+    return ""
+
+
+async def to_thread(function: Callable[..., object], /, *args: Any, **kwargs: Any) -> object:
+    """Like asyncio.to_thread. With Django, it uses the thread of the job's queries, whose connections get closed."""
+    if not is_set_up():
+        return await asyncio.to_thread(function, *args, **kwargs)
+    from asgiref.sync import sync_to_async
+
+    return await sync_to_async(lambda: function(*args, **kwargs))()
 
 
 def hooks() -> list[tuple[AroundHook, bool]]:

@@ -11,6 +11,9 @@ import traceback
 from collections.abc import Callable
 from typing import Any
 
+is_serving = False
+"""This process is a worker between its startup and shutdown hooks."""
+
 
 def copy_context() -> contextvars.Context:
     """Copies the current context variables. The context of decimal is mutable, so the copy gets its own."""

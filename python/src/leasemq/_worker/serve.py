@@ -66,7 +66,9 @@ def run(registry: Registry, select: Callable[[Registry], list[Subscription]], fe
     subscriptions = select(registry)  # a hook may have added some
     check_green_threads(subscriptions)
     # A hook may also have patched threading, so no lock or thread exists before this line.
+    process.is_serving = True
     _Worker(registry, subscriptions, loop, features).serve()
+    process.is_serving = False
     try:
         for hook in reversed(registry.shutdown):
             loop.run_hook(hook)
@@ -144,6 +146,7 @@ class _Worker:
         subscriptions = self._subscriptions.values()
         entries = [
             {"topic": s.topic, "group": s.group, "concurrency": s.max_jobs, "rules": s.rules}
+            | {"steps": s.has_steps or [name for name, task in s.tasks.items() if task.has_steps]}
             | ({"priorities": True, "retries": s.retries, "timeouts_ms": s.timeouts_ms} if s.tasks else {})
             | ({"tasks": list(s.tasks), "unique_for_ms": self._registry.unique_for_ms(s.topic)} if s.tasks else {})
             for s in subscriptions
@@ -167,6 +170,8 @@ class _Worker:
             for line in lines:
                 if line["type"] == "job":
                     self._accept(line)
+                elif line["type"] == "step":
+                    self._channel.resolve_step(line)
                 elif line["type"] == "saved":
                     self._channel.resolve_checkpoint(line)
                 elif line["type"] == "cancel":

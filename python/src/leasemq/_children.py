@@ -1,0 +1,163 @@
+"""The children of a step: how they are sent, and what their endings mean."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import json
+from collections.abc import Iterable, Mapping
+from contextlib import ExitStack
+from typing import Any
+
+from ._errors import Reject
+from ._message import Message, Sent, milliseconds, to_bytes, to_json
+from ._sender import wire
+from ._sender.sender import Sender
+from ._steps import MAX_NAME_BYTES, Exchange, Line, Steps
+from ._task import TaskMessage
+
+MAX_CHILDREN = 10_000
+_MAX_BODY_BYTES = 1 << 20
+_PART_BYTES = 256 << 10  # with one more child of the largest size, a line stays below its limit
+
+
+class Failed(Reject):
+    """A child has ended without being done, or a signal does not fit its type. Unless it is caught, the job is dead.
+
+    ``step`` is the step's name. ``id`` is that of the child, ``state`` is how it has ended, such as "dead" or
+    "cancelled", and ``error`` is the reason. If gather raises it, these describe the first child that has failed,
+    ``failures`` has a Failed for each such key, and ``results`` has the results of the other children.
+    """
+
+    def __init__(self, text: str, step: str = "", id: str = "", state: str = "", error: str = "") -> None:
+        super().__init__(text)
+        self.step, self.id, self.state, self.error = step, id, state, error
+        self.failures: dict[Any, Failed] = {}
+        self.results: dict[Any, Any] = {}
+
+
+class Timeout(Failed):
+    """The timeout of call or gather has passed. The unfinished children are cancelled, but may already have acted."""
+
+
+def by_key(steps: Steps, name: str, children: Iterable[tuple[object, object]]) -> dict[str, TaskMessage[Any]]:
+    """Returns the children by the texts that identify them in every attempt."""
+    keyed: dict[str, TaskMessage[Any]] = {}
+    for key, message in children:
+        if not isinstance(message, TaskMessage):
+            raise steps.reject(f"a child of step {name!r} must come from task.message(...), not be a {_kind(message)}")
+        try:
+            text = _key_text(key)
+        except (TypeError, ValueError):
+            raise steps.reject(f"a key of step {name!r} is a {_kind(key)}; use a str, a number or a tuple") from None
+        if text in keyed:
+            raise steps.reject(f"two children of step {name!r} have the key {text!r}: give each its own")
+        keyed[text] = message
+    if len(keyed) > MAX_CHILDREN:
+        raise steps.reject(
+            f"step {name!r} has {len(keyed)} children, but the limit is {MAX_CHILDREN}: let each child do more, or"
+            " gather in two levels"
+        )
+    return keyed
+
+
+def _kind(value: object) -> str:
+    return type(value).__name__
+
+
+def _key_text(key: object) -> str:
+    data = key.encode() if isinstance(key, str) else to_json(key).strip(b'"')
+    if len(data) > MAX_NAME_BYTES:
+        data = b"%b#%b" % (data[:190], hashlib.sha256(data).hexdigest().encode())
+    return data.decode(errors="ignore")
+
+
+def send(steps: Steps, op: str, name: str, children: Mapping[str, TaskMessage[Any]], **fields: int) -> Exchange[Line]:
+    """Makes a request with children. Only those that no earlier attempt has sent pass through around_send."""
+    lines: dict[str, Line] = {key: {"child_key": key} for key in children}
+    sent = set()
+    if not steps.is_new(name):
+        sent = set((yield from steps.request("list_sent", name=name)).get("child_keys", ()))
+    batches: dict[tuple[Sender, str], list[str]] = {}
+    for key, child in children.items():
+        if key not in sent:
+            batches.setdefault((child._sender, child.topic), []).append(key)
+    with ExitStack() as hooks:
+        for (sender, topic), keys in batches.items():
+            sending = hooks.enter_context(sender._within_hooks(topic, map(children.get, keys), len(children) > 1))
+            hooks.push(lambda kind, *_, s=sending: None if kind else s.sent.extend([Sent("", 0, 0)] * len(s.messages)))
+            for key, message in zip(keys, sending.messages, strict=True):
+                lines[key] |= _fields_of(steps, name, topic, message)
+        reply = yield from steps.ask(op, _parts(lines.values()), name=name, **fields)
+        if reply.get("stopped") != "suspended":  # a suspension is no failure of the send
+            steps.accept(reply)
+    return steps.accept(reply)
+
+
+def _fields_of(steps: Steps, name: str, topic: str, message: Message) -> Line:
+    if message.delay or message.unique_key:
+        raise steps.reject(
+            f"a child of step {name!r} cannot have a delay or a unique key: its step already sends it only once, and"
+            " the parent can sleep before that step"
+        )
+    try:
+        wire.encode_message(message)
+        if len(body := to_bytes("body", message.body)) > _MAX_BODY_BYTES:
+            raise ValueError(f"it has {len(body)} bytes, but the limit is {_MAX_BODY_BYTES}: pass a reference instead")
+    except (TypeError, ValueError) as error:
+        raise steps.reject(f"cannot send a child of step {name!r}: {error}") from None
+    fields: Line = {"topic": topic, "body_base64": base64.b64encode(body).decode()}
+    optional = {
+        "tag": message.tag,
+        "key": message.key,
+        "order_key": message.order_key,
+        "properties": dict(message.properties or {}),
+        "priority": message.priority != "normal" and message.priority,
+        "start_within_ms": message.start_within and milliseconds("start_within", message.start_within),
+    }
+    return fields | {field: value for field, value in optional.items() if value}
+
+
+def _parts(lines: Iterable[Line]) -> list[bytes]:
+    parts: list[list[str]] = [[]]
+    size = 0
+    for text in map(json.dumps, lines):
+        if size > _PART_BYTES:
+            parts.append([])
+            size = 0
+        parts[-1].append(text)
+        size += len(text)
+    return [f"[{','.join(part)}]".encode() for part in parts]
+
+
+def data_of(fields: Line) -> bytes:
+    """Returns the JSON in a reply. A child without a result has returned None."""
+    data: bytes = base64.b64decode(fields["data_base64"]) if "data_base64" in fields else b""
+    return data or fields.get("data", "").encode() or b"null"
+
+
+def outcome_of(steps: Steps, name: str, key: str, child: TaskMessage[Any], ended: Line) -> Any:
+    """Returns the result of a child, or a Failed."""
+    id, task = ended.get("id", ""), child._definition
+    if ended["state"] == "done":
+        try:
+            return task.codec.decode_result(data_of(ended))
+        except Exception as error:  # the application's validators can raise anything
+            raise steps.decline(f"the result of the job {id} of step {name!r} does not fit {task}: {error}") from None
+    what = f"step {name!r}: the child {key!r}" if key else f"step {name!r}: the job of {task}"
+    if ended["state"] == "timed_out":
+        return Timeout(f"{what} was not done in time", name, id, "cancelled")
+    state, reason = ended.get("ending", "ended"), ended.get("error", "")
+    return Failed(f"{what} is {state}" + (f": {reason}" if reason else ""), name, id, state, reason)
+
+
+def failure_of(outcomes: dict[Any, Any]) -> Failed | None:
+    """Returns the exception of a gather that has these outcomes, or None if all are results."""
+    failures = {key: value for key, value in outcomes.items() if isinstance(value, Failed)}
+    if not failures:
+        return None
+    first = min(failures.values(), key=lambda failure: not isinstance(failure, Timeout))
+    text = str(first) + (f"; {len(failures)} of {len(outcomes)} children have failed" if len(failures) > 1 else "")
+    whole = type(first)(text, first.step, first.id, first.state, first.error)
+    whole.failures, whole.results = failures, {key: outcomes[key] for key in outcomes if key not in failures}
+    return whole

@@ -1,0 +1,91 @@
+"""The JSON of the values of steps and signals, by their annotations. It needs pydantic."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import typing
+import weakref
+from collections.abc import Callable
+from contextlib import suppress
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any
+
+from ._signature import signature_of
+from ._steps import MAX_VALUE_BYTES
+
+if TYPE_CHECKING:
+    from ._codec import Codec
+
+_of_function: weakref.WeakKeyDictionary[object, Codec] = weakref.WeakKeyDictionary()
+
+
+def codec_of_type(annotation: object) -> Codec:
+    """Returns a codec whose result has the type. Raises TypeError if the type has no JSON form."""
+    try:
+        hash(annotation)
+    except TypeError:
+        return _new_codec.__wrapped__(annotation)
+    return _new_codec(annotation)
+
+
+@functools.lru_cache(maxsize=1024)
+def _new_codec(annotation: object) -> Codec:
+    try:
+        from ._codec import Codec
+    except ImportError as error:
+        raise ImportError(f"steps need pydantic; install leasemq with its extra [tasks]: {error}") from None
+
+    def function() -> None: ...
+
+    function.__annotations__ = {"return": annotation}
+    return Codec(function, (), ())
+
+
+def codec_of_function(function: Callable[..., object]) -> Codec:
+    """Returns the codec for what a function returns. Raises TypeError if its annotation is missing or unusable."""
+    while isinstance(function, functools.partial):
+        function = function.func
+    identity = getattr(function, "__func__", function)  # each access to a method makes a new object
+    with suppress(KeyError, TypeError):
+        return _of_function[identity]
+    codec = codec_of_type(function if isinstance(function, type) else _return_type(function))
+    with suppress(TypeError):  # it cannot be hashed or weakly referenced
+        _of_function[identity] = codec
+    return codec
+
+
+def _return_type(function: Callable[..., object]) -> object:
+    """Resolves only the return annotation. The types of the parameters may exist only for type checkers."""
+    annotation = inspect.Signature.empty
+    with suppress(ValueError):  # many functions in C have no signature
+        annotation = signature_of(function).return_annotation
+    if annotation is inspect.Signature.empty:
+        raise TypeError(
+            f"{getattr(function, '__name__', 'the function')} has no return annotation, which is needed to decode its"
+            " saved value: add one, or call it from a def that has one"
+        )
+    inner = inspect.unwrap(function)
+    names = getattr(inner if inspect.isroutine(inner) else type(inner).__call__, "__globals__", {})
+    try:
+        holder = SimpleNamespace(__annotations__={"return": annotation})
+        return typing.get_type_hints(holder, names, include_extras=True)["return"]
+    except NameError as error:
+        raise TypeError(f"the return annotation must exist at run time, but {error}") from None
+
+
+def encode(codec: Codec, value: object) -> bytes:
+    """Raises TypeError or ValueError."""
+    data = codec.encode_result(value)
+    if len(data) > MAX_VALUE_BYTES:
+        raise ValueError(
+            f"it has {len(data)} bytes, but the limit is {MAX_VALUE_BYTES}: store it elsewhere and use its name"
+        )
+    return data
+
+
+def encode_signal(value: object) -> bytes:
+    try:
+        return encode(codec_of_type(Any), value)
+    except ValueError as error:
+        raise ValueError(f"cannot send the value of the signal: {error}") from None

@@ -1,0 +1,331 @@
+"""The tasks of test_steps.py, which run both in the test's process and in a worker."""
+
+import asyncio
+import contextvars
+import os
+import threading
+import uuid
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from datetime import datetime, timezone
+from pathlib import Path
+
+import leasemq
+from leasemq import current_job, step
+
+app = leasemq.App()
+app.configure_tasks(concurrency=4, back_off="none")
+app.configure_tasks("single", concurrency=1)
+
+SHORT = 0.2
+
+
+def events(id):
+    """Counts the events of a job and its descendants."""
+    path = Path(os.environ["STEPS_EVENTS"], id)
+    return Counter(path.read_text().splitlines() if path.exists() else ())
+
+
+def note(event: str) -> int:
+    """Records an event, and returns how often it has happened."""
+    job = current_job()
+    root = job.properties.get("root", job.id)
+    with open(Path(os.environ["STEPS_EVENTS"], root), "a") as file:
+        file.write(event + "\n")
+    return events(root)[event]
+
+
+@app.around_send
+def name_the_root(sending):
+    if job := current_job(None):
+        root = {"root": job.properties.get("root", job.id)}
+        sending.messages[:] = [replace(m, properties={**m.properties, **root}) for m in sending.messages]
+        note(f"sending {len(sending.messages)}")
+    yield
+    assert len(sending.sent) == len(sending.messages)
+
+
+@app.around_job
+def swallow(job):
+    try:
+        yield
+    except BaseException as error:
+        note(f"hook saw {type(error).__name__}")
+        if job.key != "swallow":
+            raise
+
+
+@dataclass
+class Approval:
+    by: str
+    at: datetime | None = None
+
+
+def pair() -> tuple[uuid.UUID, Approval]:
+    note("pair")
+    return uuid.uuid4(), Approval("ann", datetime.now(timezone.utc))
+
+
+@app.task(retries=0)
+def square(n: int) -> int:
+    note(f"square {n}")
+    if n < 0:
+        raise ValueError("negative")
+    return n * n
+
+
+@app.remote_task("nobody.runs", topic="nobody")
+def unserved() -> int: ...
+
+
+@app.task(steps=True)
+def replay() -> list[int]:
+    note("start")
+    id, approval = step.run("pair", pair)
+    note(f"{id!r} {approval.at.isoformat()}")
+    step.sleep("nap", SHORT)
+    step.sleep("past", datetime(2000, 1, 1, tzinfo=timezone.utc))
+    return [current_job().attempt, current_job().failures]
+
+
+@app.task(steps=True)
+async def every_async_form() -> list[object]:
+    async def slow() -> int:
+        await asyncio.sleep(2 * SHORT)
+        return note("slow")
+
+    ran = await asyncio.gather(step.arun("slow", slow), step.arun("def", note, "def"), step.asleep("nap", SHORT))
+    called = await step.acall("call", square.message(2))
+    gathered = await step.agather("gather", {n: square.message(n) for n in (3, 4)})
+    await step.asend("send", square.message(5))
+    return [*ran, called, gathered[3], gathered[4], await step.await_signal("go", str)]
+
+
+@app.task(steps=True)
+def in_threads() -> list[int]:
+    together = threading.Barrier(3)
+
+    def meet(n: int) -> int:
+        together.wait(60)
+        return n * note(f"meet {n}")
+
+    with ThreadPoolExecutor(3) as pool:
+        runs = [pool.submit(contextvars.copy_context().run, step.run, f"meet {n}", meet, n) for n in range(3)]
+    step.sleep("nap", SHORT)
+    return [run.result() for run in runs]
+
+
+@app.task(steps=True, retries=1)
+def each_step_fails_once(last_fails: int) -> None:
+    def flaky(name: str, failures: int) -> None:
+        if note(name) <= failures:
+            note(f"{name} last={current_job().is_last_attempt}")
+            raise ValueError(f"{name} has failed")
+
+    for name, failures in {"a": 1, "b": 1, "c": last_fails}.items():
+        step.run(name, flaky, name, failures)
+
+
+@app.task(steps=True)
+def tries_again_at_once() -> int:
+    def flaky() -> int:
+        return 1 // (note("flaky") - 1)
+
+    with suppress(ZeroDivisionError):
+        step.run("flaky", flaky)
+    return step.run("flaky", flaky)
+
+
+@app.task(steps=True)
+def total(numbers: list[int]) -> int:
+    if note("start") > 1:
+        numbers.reverse()
+    squares = step.gather("squares", {n: square.message(n) for n in numbers})
+    assert list(squares.items()) == [(n, n * n) for n in numbers]
+    return sum(squares.values())
+
+
+@app.task(steps=True, retries=2)
+def changes_between_runs() -> list[int]:
+    first = note("start") == 1
+    for name in ("a", "b") if first else ("new", "b", "a"):
+        step.run(name, note, name)
+    sent = step.send("mail", square.message(7 if first else 8))
+    note(sent)
+    if first:
+        raise ValueError("after the send")
+    numbers = (1,) if note("gather") == 1 else (2, 1)
+    return list(step.gather("squares", {("n", n, "x" * 300): square.message(n) for n in numbers}).values())
+
+
+@app.task(steps=True)
+def compensates() -> list[object]:
+    try:
+        step.gather("charge", {"good": square.message(3), "bad": square.message(-1)})
+    except step.Failed as failed:
+        step.run("release", note, "release")
+        step.sleep("nap", SHORT)
+        return [failed.step, failed.id, failed.state, failed.error, list(failed.failures), failed.results]
+    return []
+
+
+@app.task(steps=True)
+def collects_failures() -> list[str]:
+    first = step.gather("first", {n: square.message(n) for n in (1, -2)}, return_failures=True)
+    second = step.gather("second", {1: square.message(1), 2: unserved.message()}, timeout=2, return_failures=True)
+    return [type(value).__name__ for value in (*first.values(), *second.values())]
+
+
+@app.task(steps=True)
+def times_out() -> str:
+    try:
+        step.call("late", approve.message(None), timeout=SHORT)
+    except step.Timeout as timeout:
+        return timeout.id
+    return ""
+
+
+@app.task(steps=True)
+def approve(timeout_seconds: float | None) -> Approval | None:
+    note(f"approver {current_job().id}")
+    approval = step.wait("approved", Approval, timeout=timeout_seconds)
+    step.run("own", note, "own")
+    step.wait("end", bool)
+    return approval
+
+
+@app.task(steps=True)
+def awaits_approver() -> Approval | None:
+    return step.call("child", approve.message(None))
+
+
+@app.task(steps=True, topic="single")
+def tree(depth: int) -> int:
+    return sum(step.gather("parts", {n: tree.message(depth - 1) for n in range(2)}).values()) if depth else 1
+
+
+@app.task(steps=True)
+def wraps_suspension(how: str) -> str:
+    try:
+        step.sleep("nap", SHORT)
+    except step.Suspended as suspended:
+        if how == "replace":
+            raise ValueError("wrapped") from suspended
+        if how == "next step":
+            step.run("next", note, "too early")
+        return "too early"
+    return "resumed"
+
+
+@app.task
+def echo(text: str) -> str:
+    return text
+
+
+@app.task
+def too_much() -> str:
+    return "x" * (300 << 10)
+
+
+@app.task(steps=True)
+def large_children() -> int:
+    texts = step.gather("large", {n: echo.message("é" * 100_000) for n in range(15)})
+    return sum(map(len, texts.values()))
+
+
+@app.task
+def child_key() -> str:
+    return step.key()
+
+
+@app.task(steps=True)
+def keys() -> list[str]:
+    note(step.key())
+    own = [step.key(), step.run("a", step.key), step.run("b", step.key)]
+    return own + list(step.gather("children", {n: child_key.message() for n in range(2)}).values())
+
+
+@app.task
+def child_options() -> list[str]:
+    job = current_job()
+    names = "leasemq-parent", "leasemq-priority", "leasemq-start-within-ms", "mine"
+    return [job.key, job.order_key, *(job.properties[name] for name in names)]
+
+
+@app.task(steps=True)
+def sends_options() -> list[str]:
+    options = {"key": "k", "order_key": "o", "priority": "high", "start_within": "1h", "properties": {"mine": "é"}}
+    return step.call("child", child_options.options(**options).message())
+
+
+@app.handler("plain", group="g", steps=True, result=True)
+def handler(job):
+    return step.run("a", note, "a") + step.wait("n", int)
+
+
+@app.task(retries=0)
+def undeclared() -> None:
+    step.run("a", note, "ran")
+
+
+def nested() -> int:
+    return step.run("inner", note, "ran")
+
+
+def large() -> str:
+    return "x" * (256 << 10)
+
+
+def wrong_type() -> int:
+    return "many"
+
+
+@dataclass
+class Grows:
+    n: int
+
+    def __post_init__(self):
+        self.n += 1
+
+
+async def coroutine() -> None:
+    note("ran")
+
+
+MISTAKES = {
+    "used twice": lambda: [step.run("a", note, "a") for _ in range(2)],
+    "is inside step 'outer'": lambda: step.run("outer", nested),
+    "has no return annotation": lambda: step.run("a", lambda: note("ran")),
+    "must be the name": lambda: step.run(nested, nested),
+    "1 to 255 bytes": lambda: step.sleep("", 1),
+    "store it elsewhere": lambda: step.run("a", large),
+    "its value cannot be saved": lambda: step.run("a", wrong_type),
+    "would arrive with another value": lambda: step.run("a", Grows, 1),
+    "use await step.arun": lambda: step.run("a", coroutine),
+    "must come from task.message": lambda: step.call("a", leasemq.Message("x")),
+    "needs a dict": lambda: step.gather("a", [square.message(1)]),
+    "have the key '1'": lambda: step.gather("a", {1: square.message(1), "1": square.message(1)}),
+    "gather in two levels": lambda: step.gather("a", dict.fromkeys(range(10_001), square.message(1))),
+    "cannot have a delay": lambda: step.send("a", square.options(delay=1).message(1)),
+    "or a unique key": lambda: step.call("a", square.options(unique_key="k").message(1)),
+    "pass a reference": lambda: step.call("a", echo.message("x" * (1 << 20))),
+    "is lost": lambda: step.call("a", too_much.message()),
+}
+ASYNC_MISTAKES = {
+    "wait at the same time": lambda: asyncio.gather(step.asleep("a", "1h"), step.await_signal("b", int)),
+    "use await step.asleep": lambda: step.sleep("a", 1),
+}
+
+
+@app.task(steps=True)
+def swallows_mistake(name: str) -> None:
+    with suppress(Exception):
+        MISTAKES[name]()
+    step.run("later", note, "ran")
+
+
+@app.task(steps=True)
+async def makes_async_mistake(name: str) -> None:
+    await ASYNC_MISTAKES[name]()

@@ -1,0 +1,252 @@
+"""The guarantees of steps that involve no crash. Each test runs against testing.inline and against a real broker."""
+
+import asyncio
+import os
+import subprocess
+import sys
+from datetime import datetime, timezone
+from pathlib import Path
+
+import pytest
+import steps_app as tasks
+from conftest import PATIENCE, wait_for
+from steps_app import Approval, app, events
+
+import leasemq
+from leasemq.testing import Broker, inline
+
+
+class World:
+    def __init__(self, queue):
+        self.queue = queue
+
+    def finish(self, job):
+        """Lets time pass until the job has ended, and returns its result."""
+        while self.queue and not job.status().ended:
+            self.queue.drain(delayed=True)
+        return job.wait(PATIENCE)
+
+    def death(self, job):
+        with pytest.raises(leasemq.NotDone) as raised:
+            self.finish(job)
+        assert raised.value.state == "dead"
+        return raised.value
+
+    def reach(self, job, state, progress="", pass_time=False):
+        if self.queue:
+            self.queue.drain(delayed=pass_time)
+            assert (job.status().state, job.status().progress) == (state, progress)
+        wait_for(lambda: ((status := job.status()).state, status.progress) == (state, progress), state)
+
+
+@pytest.fixture(scope="module", params=["inline", "broker"])
+def world(request, tmp_path_factory):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("STEPS_EVENTS", str(tmp_path_factory.mktemp("events")))
+        if request.param == "inline":
+            with inline(app, raise_errors=False) as queue:
+                yield World(queue)
+            return
+        with Broker(app, timeout=PATIENCE) as broker:
+            env = broker.env | {"PYTHONPATH": os.pathsep.join(sys.path)}
+            command = [sys.executable, "-m", "leasemq", "steps_app:app"]
+            with subprocess.Popen(command, cwd=Path(__file__).parent, env=env) as worker:
+                try:
+                    for job in tasks.square.send(0), tasks.tree.send(0):
+                        job.wait(PATIENCE)
+                    yield World(None)
+                finally:
+                    worker.terminate()
+
+
+def test_the_function_starts_again_and_a_saved_step_returns_the_same_typed_value(world):
+    job = tasks.replay.send()
+    assert world.finish(job) == [1, 0]  # a resumption is neither an attempt nor a failure
+    seen = events(job.id)
+    assert (seen["start"], seen["pair"], seen["hook saw Suspended"]) == (2, 1, 1)
+    assert [count for event, count in seen.items() if event.startswith("UUID(")] == [2]
+
+
+def test_async_steps_work_and_a_suspension_waits_for_the_running_ones(world):
+    job = tasks.every_async_form.send()
+    assert asyncio.run(job.asignal("go", "now"))
+    assert world.finish(job) == [1, 1, None, 4, 9, 16, "now"]
+    assert (events(job.id)["slow"], events(job.id)["def"]) == (1, 1)
+
+
+def test_threads_run_steps_at_the_same_time(world):
+    assert world.finish(tasks.in_threads.send()) == [0, 1, 2]
+
+
+def test_retries_apply_to_each_step(world):
+    world.finish(tasks.each_step_fails_once.send(1))
+    job = tasks.each_step_fails_once.send(2)
+    assert "c has failed" in world.death(job).error
+    seen = events(job.id)
+    assert [seen[name] for name in ("a", "b", "c")] == [2, 2, 2]
+    assert [seen[name] for name in ("b last=False", "c last=False", "c last=True")] == [1, 1, 1]
+
+
+def test_a_step_whose_function_raises_saves_nothing_and_frees_its_name(world):
+    assert world.finish(tasks.tries_again_at_once.send()) == 1
+
+
+@pytest.mark.parametrize("numbers", [[], [3], list(range(30))], ids=len)
+def test_each_child_is_sent_once_although_the_order_changes(world, numbers):
+    job = tasks.total.send(numbers)
+    assert world.finish(job) == sum(n * n for n in numbers)
+    seen = events(job.id)
+    assert [seen[f"square {n}"] for n in numbers] == [1] * len(numbers)
+    assert seen[f"sending {len(numbers)}"] == bool(numbers)
+
+
+def test_names_and_keys_identify_steps_and_children_through_retries_and_changes(world):
+    job = tasks.changes_between_runs.send()
+    assert world.finish(job) == [4, 1]
+    wait_for(lambda: events(job.id)["square 7"], "the child that is not awaited")
+    seen = events(job.id)
+    assert [seen[name] for name in ("a", "b", "new", "square 1", "square 2", "square 7", "square 8")] == [1] * 6 + [0]
+    assert [count for event, count in seen.items() if event[8:9] == "-"] == [seen["start"]]  # the id from send
+
+
+def test_an_unhandled_failure_makes_the_parent_dead_after_all_siblings_have_ended(world):
+    job = tasks.total.send([-1, 2, -3])
+    error = world.death(job)
+    assert "step 'squares': the child '-" in error.error
+    assert "is dead: ValueError: negative" in error.error
+    assert "2 of 3 children have failed" in error.error
+    assert "steps_app.py" in error.traceback
+    assert events(job.id)["square 2"] == 1
+
+
+def test_a_handled_failure_is_final_and_cancels_the_dead_child(world):
+    job = tasks.compensates.send()
+    name, id, state, error, failures, results = world.finish(job)
+    assert (name, state, failures, results) == ("charge", "dead", ["bad"], {"good": 9})
+    assert error.startswith("ValueError: negative")
+    world.reach(tasks.square.job(id), "cancelled")
+    assert (events(job.id)["release"], events(job.id)["square -1"]) == (1, 1)
+
+
+def test_failures_and_timeouts_can_be_returned(world):
+    assert world.finish(tasks.collects_failures.send()) == ["int", "Failed", "int", "Timeout"]
+
+
+def test_a_timeout_cancels_the_child(world):
+    world.reach(tasks.approve.job(world.finish(tasks.times_out.send())), "cancelled")
+
+
+def start_family(world):
+    parent = tasks.awaits_approver.send()
+    world.reach(parent, "suspended", "child")
+    started = wait_for(lambda: [event for event in events(parent.id) if event.startswith("approver")], "the child")
+    return parent, tasks.approve.job(started[0].split()[1])
+
+
+def test_cancelling_the_parent_cancels_its_child(world):
+    parent, child = start_family(world)
+    assert parent.cancel()
+    world.reach(child, "cancelled")
+
+
+def test_cancelling_the_child_resumes_its_parent(world):
+    parent, child = start_family(world)
+    assert child.cancel()
+    assert "is cancelled" in world.death(parent).error
+
+
+def test_one_handler_finishes_three_levels(world):
+    assert tasks.tree.send(3).wait(PATIENCE) == 8
+
+
+def test_children_may_exceed_the_length_of_a_line(world):
+    assert world.finish(tasks.large_children.send()) == 1_500_000
+
+
+def test_a_child_has_its_options_and_names_its_parent(world):
+    job = tasks.sends_options.send()
+    assert world.finish(job) == ["k", "o", job.id, "high", "3600000", "é"]
+
+
+def test_the_first_signal_wins_and_cannot_fill_in_another_kind_of_step(world):
+    job = tasks.approve.options(unique_key="order 7").send(None)
+    assert job.signal("own", 5)
+    world.reach(job, "suspended", "approved")
+    approval = Approval("ann", datetime(2026, 1, 2, tzinfo=timezone.utc))
+    assert tasks.approve.job(unique_key="order 7").signal("approved", approval)
+    assert not job.signal("approved", Approval("bob"))
+    with pytest.raises(leasemq.JobNotFound):
+        tasks.square.job(job.id).signal("end", True)
+    job.signal("end", True)
+    assert job.wait(PATIENCE) == approval
+    assert events(job.id)["own"] == 1
+    with pytest.raises(leasemq.JobEnded):
+        job.signal("other", 1)
+
+
+def test_a_signal_after_the_timeout_is_too_late(world):
+    job = tasks.approve.send(tasks.SHORT)
+    world.reach(job, "suspended", "end", pass_time=True)
+    with pytest.raises(leasemq.SignalTooLate):
+        job.signal("approved", Approval("ann"))
+    job.signal("end", True)
+    assert job.wait(PATIENCE) is None
+
+
+def test_a_signal_needs_a_job_that_its_group_can_start(world):
+    delayed = tasks.approve.options(delay="1h").send(None)
+    for job in delayed, tasks.unserved.send():
+        with pytest.raises(leasemq.SignalTooEarly):
+            job.signal("approved", 1)
+    delayed.cancel()
+    with pytest.raises(leasemq.JobNotFound):
+        tasks.approve.job(unique_key="unknown").signal("approved", 1)
+    with pytest.raises(ValueError, match="store it elsewhere"):
+        delayed.signal("approved", "x" * (256 << 10))
+
+
+def test_a_signal_of_another_type_fails_the_step(world):
+    job = tasks.approve.send(None)
+    job.signal("approved", {"by": 7})
+    assert "the signal does not fit its type" in world.death(job).error
+
+
+def test_a_handler_has_steps(world):
+    sent = app.send("plain", "")
+    if world.queue:
+        world.queue.drain()
+    wait_for(lambda: app.status(sent).state == "suspended", "the suspension")
+    assert app.signal(sent, "n", 4)
+    assert app.wait(sent, timeout=PATIENCE).json() == 5
+
+
+@pytest.mark.parametrize("how", ["return", "replace", "next step"])
+@pytest.mark.parametrize("hook", ["raise", "swallow"])
+def test_a_suspension_cannot_be_swallowed(world, how, hook):
+    job = tasks.wraps_suspension.options(key=hook).send(how)
+    assert world.finish(job) == "resumed"
+    assert events(job.id) == {"hook saw Suspended": 1}
+
+
+@pytest.mark.parametrize("text", [*tasks.MISTAKES, *tasks.ASYNC_MISTAKES])
+def test_a_mistake_rejects_the_job_even_if_it_is_swallowed(world, text):
+    job = (tasks.swallows_mistake if text in tasks.MISTAKES else tasks.makes_async_mistake).send(text)
+    error = world.death(job)
+    assert text in error.error
+    assert "steps_app.py" in error.traceback
+    assert (events(job.id)["ran"], events(job.id)["hook saw Mistake"]) == (0, 1)
+
+
+def test_a_step_in_a_task_without_the_option_names_it(world):
+    job = tasks.undeclared.send()
+    assert 'declare task "steps_app.undeclared" with steps=True' in world.death(job).error
+    assert not events(job.id)["ran"]
+
+
+def test_keys_are_stable_and_distinct(world):
+    job = tasks.keys.send()
+    keys = world.finish(job)
+    assert len(set(keys)) == 5
+    assert [event for event in events(job.id) if event[8:9] == "-"] == keys[:1]
+    of_child = leasemq._steps.key_of(job.id, {}, "tasks", "children", "0")  # leasemq work computes this one
+    assert keys[3] == leasemq._steps.key_of(of_child, {}, "tasks", "")
