@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -25,10 +26,17 @@ type offlineLease struct {
 	group       string
 	earlier     []Attempt
 	maxFailures int // the limit of the group that tasktest imitates, or 0
+	steps       offlineSteps
 
 	mu         sync.Mutex
 	checkpoint []byte
 	progress   string
+}
+
+// offlineSteps keeps the steps of a job in memory.
+type offlineSteps interface {
+	List(name string) JobSteps
+	Change([]StepChange) (results []protocol.StepResult, full bool, err error)
 }
 
 func (l *offlineLease) groupName() string {
@@ -43,6 +51,13 @@ func (l *offlineLease) attempts() []Attempt {
 		return nil
 	}
 	return slices.Clone(l.earlier)
+}
+
+func (l *offlineLease) listSteps(name string) JobSteps {
+	if l == nil {
+		return JobSteps{}
+	}
+	return l.steps.List(name)
 }
 
 func (l *offlineLease) saveCheckpoint(data []byte) {
@@ -69,8 +84,7 @@ func encodeOffline(m *Message) ([]byte, error) {
 	if _, err := m.queue(); err != nil {
 		return nil, err
 	}
-	p := &Producer{link: new(link), compression: codec.Zstd, compressAbove: codec.MaxBody}
-	p.link.limits.Store(&limits{body: codec.MaxBody, reject: true, ownLengths: true, priorities: true})
+	p := &Producer{link: offlineLink(), compression: codec.Zstd, compressAbove: codec.MaxBody}
 	var x codec.Message
 	if err := p.stored(&x, m); err != nil {
 		return nil, err
@@ -82,8 +96,14 @@ func encodeOffline(m *Message) ([]byte, error) {
 	return payload, nil
 }
 
-func deliverOffline(payload []byte, group string, earlier []Attempt) *Delivery {
-	d := &Delivery{offline: &offlineLease{group: group, earlier: earlier}}
+func offlineLink() *link {
+	l := new(link)
+	l.limits.Store(&limits{body: codec.MaxBody, reject: true, ownLengths: true, priorities: true})
+	return l
+}
+
+func deliverOffline(payload []byte, group string, earlier []Attempt, steps any) *Delivery {
+	d := &Delivery{offline: &offlineLease{group: group, earlier: earlier, steps: steps.(offlineSteps)}, MayHaveSteps: true}
 	var v codec.View
 	d.err = v.Parse(payload)
 	d.contents = contentsOf(payload, &v)
@@ -109,7 +129,10 @@ func runOffline(ctx context.Context, h Handler, d *Delivery) testhook.Report {
 	var decided [1]outcome
 	outcomesOf(r.Err, context.Cause(ctx), decided[:])
 	o := &decided[0]
-	r.Delay = o.delay
+	if forced := d.forcedOutcome(); forced != nil && !errors.Is(r.Err, forced) {
+		r.Err, *o = forced, outcomeOf(forced, nil)
+	}
+	r.Delay, r.HasNewStep = o.delay, d.hasNewStep.Load()
 	o.applyRetryLimit(d)
 	r.Outcome, r.Reason = uint8(o.kind), reasonText(o.reason)
 	if t := o.traced; t != nil {
@@ -135,4 +158,18 @@ func runOffline(ctx context.Context, h Handler, d *Delivery) testhook.Report {
 // offlineDeadline is the deadline of a lease that has just been renewed.
 func offlineDeadline() time.Time {
 	return time.Now().Add(protocol.DefaultInvisibleMs * time.Millisecond)
+}
+
+// changeStepsOffline refuses what a client with the default limits would refuse.
+func (d *Delivery) changeStepsOffline(changes []StepChange) (results []protocol.StepResult, full bool, err error) {
+	if _, err = (&Client{link: offlineLink()}).stepEntries(changes); err != nil {
+		return nil, false, err
+	}
+	if d.offline == nil {
+		return slices.Repeat([]protocol.StepResult{{State: protocol.StepDone, Added: true}}, len(changes)), false, nil
+	}
+	if results, full, err = d.offline.steps.Change(changes); err == nil {
+		d.noteSteps(changes)
+	}
+	return results, full, err
 }

@@ -53,15 +53,13 @@ func (d *Delivery) Outcome() (Outcome, error) {
 
 // OutcomesOf returns the outcomes that a Consumer derives from err, which a handler returned for n messages. ctx is the
 // handler's context; if it is cancelled, an error may become OutcomeReturned. Until the handler returns, the
-// result also follows Delivery.LimitRetries. The function is for wrappers that count or time a handler's calls.
+// result also follows Delivery.LimitRetries and ForceOutcome. The function is for wrappers that count or time calls.
 func OutcomesOf(ctx context.Context, err error, n int) []Outcome {
 	decided := make([]outcome, n)
 	outcomesOf(err, context.Cause(ctx), decided)
-	if err != nil {
-		if deliveries, _ := ctx.Value(deliveriesKey{}).([]*Delivery); len(deliveries) == n {
-			for i, d := range deliveries {
-				decided[i].applyRetryLimit(d)
-			}
+	if deliveries, _ := ctx.Value(deliveriesKey{}).([]*Delivery); len(deliveries) == n {
+		for i, d := range deliveries {
+			decided[i].applyRetryLimit(d)
 		}
 	}
 	kinds := make([]Outcome, n)

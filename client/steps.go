@@ -85,6 +85,9 @@ func (c *Client) ListSteps(ctx context.Context, o StepsOptions) (JobSteps, error
 //
 // Errors: those of SaveCheckpoint; ErrTooLarge if the results of its children have filled the job far beyond its limit.
 func (d *Delivery) ListSteps(ctx context.Context, name string) (JobSteps, error) {
+	if d.turn == nil && d.session == nil {
+		return d.offline.listSteps(name), nil
+	}
 	held, err := d.heldForSteps(protocol.OpListSteps)
 	if err != nil {
 		return JobSteps{}, err
@@ -148,6 +151,9 @@ type StepChange struct {
 //
 // Errors: those of SaveCheckpoint and of Producer.Send.
 func (d *Delivery) ChangeSteps(ctx context.Context, changes []StepChange) (results []protocol.StepResult, full bool, err error) {
+	if d.turn == nil && d.session == nil {
+		return d.changeStepsOffline(changes)
+	}
 	held, err := d.heldForSteps(protocol.OpStep)
 	if err != nil {
 		return nil, false, err
@@ -190,7 +196,7 @@ func (d *Delivery) noteSteps(changes []StepChange) {
 
 // heldForSteps returns the delivery that has the job's current lease.
 func (d *Delivery) heldForSteps(op protocol.Opcode) (*Delivery, error) {
-	if d.turn != nil || d.session == nil {
+	if d.turn != nil {
 		return nil, notLeased(op)
 	}
 	held := d.held()

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/leasemq/leasemq/client/internal/testhook"
 )
 
 // workContext is the context of a handler. Most handlers are quick and never use it, so it creates the underlying
@@ -23,7 +25,7 @@ type workContext struct {
 type handlerCall interface{ deliveries() []*Delivery }
 
 // deliveriesKey is the key under which a handler's context has the []*Delivery of its call, for OutcomesOf.
-type deliveriesKey struct{}
+type deliveriesKey = testhook.DeliveriesKey
 
 // endCall cancels the context of a handler that has returned.
 func (c *workContext) endCall() {

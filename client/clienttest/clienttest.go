@@ -8,7 +8,7 @@
 // The message passes through the real encoding, and the outcome follows the rules of a [client.Consumer]. The handler runs
 // on the test's goroutine. Its lease never ends, and no group rules apply. A [Job] runs several attempts at one message.
 //
-// The package tasktest does the same for tasks.
+// The package tasktest does the same for tasks. Use it for steps that need children or signals.
 package clienttest
 
 import (
@@ -20,13 +20,14 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/internal/memsteps"
 	"github.com/leasemq/leasemq/client/internal/testhook"
 	"github.com/leasemq/leasemq/codec"
 )
 
 var (
 	encode  = testhook.Encode.(func(*client.Message) ([]byte, error))
-	deliver = testhook.Deliver.(func([]byte, string, []client.Attempt) *client.Delivery)
+	deliver = testhook.Deliver.(func([]byte, string, []client.Attempt, any) *client.Delivery)
 	run     = testhook.Run.(func(context.Context, client.Handler, *client.Delivery) testhook.Report)
 )
 
@@ -73,7 +74,8 @@ func Run(t testing.TB, h client.Handler, m *client.Message) Report {
 // The test may change the exported fields before that call. NewDelivery stops the test if a broker would refuse m.
 func NewDelivery(t testing.TB, m *client.Message) *client.Delivery {
 	t.Helper()
-	return mustNewJob(t, m).delivery()
+	j := mustNewJob(t, m)
+	return j.delivery(j.steps)
 }
 
 func mustNewJob(t testing.TB, m *client.Message) *Job {
@@ -99,6 +101,7 @@ type Job struct {
 	payload []byte
 	offset  uint64
 	history []client.Attempt // newest first
+	steps   *memsteps.Store
 }
 
 // NewJob returns a job for m that has had no attempt. It ignores the delay of m. The error is the one with which a
@@ -111,31 +114,55 @@ func NewJob(m *client.Message) (*Job, error) {
 		return nil, err
 	}
 	n := serial.Add(1)
-	return &Job{ID: codec.NewMessageID(1, n), Topic: sent.Topic, Group: "test", BornAt: time.Now(), payload: payload, offset: n}, nil
+	return &Job{
+		ID: codec.NewMessageID(1, n), Topic: sent.Topic, Group: "test", BornAt: time.Now(), payload: payload, offset: n,
+		steps: memsteps.New(new(memsteps.Clock), idleChildren{}),
+	}, nil
 }
 
+// idleChildren accepts the children of a job, and never runs them.
+type idleChildren struct{}
+
+func (idleChildren) Send(*client.Message) (client.MessageID, error) {
+	return codec.NewMessageID(1, serial.Add(1)), nil
+}
+func (idleChildren) End(client.MessageID) (client.JobEnd, error) { return client.JobEnd{}, nil }
+func (idleChildren) Cancel(client.MessageID)                     {}
+
 // delivery returns the delivery for the job's next attempt. It does not change the job.
-func (j *Job) delivery() *client.Delivery {
-	d := deliver(j.payload, j.Group, j.history)
+func (j *Job) delivery(steps *memsteps.Store) *client.Delivery {
+	d := deliver(j.payload, j.Group, j.history, steps)
+	d.HasSteps = steps.HasSteps()
 	d.ID, d.Topic, d.Offset, d.BornAt = j.ID, j.Topic, j.offset, j.BornAt
 	d.Attempt, d.Failures, d.Checkpoint, d.Token = j.Attempts+1, j.Failures, slices.Clone(j.Checkpoint), serial.Add(1)
 	return d
 }
 
-// Run makes the next attempt at the job, without waiting for a back-off. It updates the counters, the checkpoint and the
-// result of Delivery.Attempts.
+// Run makes the next attempt at the job, without waiting for a back-off, a sleep or the time-out of a step. It updates the
+// counters, the checkpoint, the steps and the result of Delivery.Attempts.
 //
 // The handler's context is cancelled with ctx. To test the loss of a lease or a shutdown, cancel ctx with a cause such as
 // client.ErrLeaseLost or client.ErrShutdown.
 func (j *Job) Run(ctx context.Context, h client.Handler) Report {
 	began := time.Now()
-	x := run(ctx, h, j.delivery())
+	steps, ok := ctx.Value(testhook.StepsKey{}).(*memsteps.Store)
+	if !ok {
+		steps = j.steps
+		steps.Clock.AdvanceTo(steps.Waiting().Deadline)
+	}
+	steps.BeginAttempt()
+	x := run(ctx, h, j.delivery(steps))
 	r := Report{
 		Outcome: client.Outcome(x.Outcome), Err: x.Err, Panicked: x.Panicked, Delay: x.Delay,
 		Result: x.Result, HasResult: x.HasResult, ResultLost: x.ResultLost,
 		Output: x.Output, Checkpoint: x.Checkpoint, Progress: x.Progress,
 	}
-	j.Attempts++
+	if r.Outcome != client.OutcomeSuspended {
+		j.Attempts++
+	}
+	if x.HasNewStep {
+		j.Failures = 0
+	}
 	j.Checkpoint = slices.Clone(r.Checkpoint)
 	end := client.AttemptRejected
 	switch r.Outcome {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/internal/taskjson"
 )
 
 // ErrNoResult means that a job is done, but has no result. The result has expired, or the worker has stored none.
@@ -90,8 +91,35 @@ func (j *Job[R]) waitInto(ctx context.Context, result *R) error {
 	case !end.HasResult:
 		return ErrNoResult
 	}
-	if err := decodeResult(end.Result, result); err != nil {
+	if err := taskjson.Decode(end.Result, result); err != nil {
 		return fmt.Errorf("cannot decode the result of job %s: %w", cmp.Or(end.ID, j.ID), err)
+	}
+	return nil
+}
+
+// Signaler is a Sender that can also send signals. A *client.Producer, a producer of otelleasemq and a tasktest.Queue are
+// Signalers.
+type Signaler interface {
+	Signal(ctx context.Context, job client.JobRef, name string, value []byte) (duplicate bool, err error)
+}
+
+// Signal stores value as JSON for the job's step.Wait with the same name. The job need not have reached that step. The
+// first signal with a name wins, and a later one returns nil without an effect.
+//
+// Errors: errors.ErrUnsupported if the job's Sender is not a Signaler; those of client.Client.Signal.
+func (j *Job[R]) Signal(ctx context.Context, name string, value any) error {
+	s, ok := j.sender.(Signaler)
+	if !ok {
+		return j.task.wrap(fmt.Errorf("%T cannot send signals, because it is not a task.Signaler: %w", j.sender, errors.ErrUnsupported))
+	}
+	text, err := taskjson.Encode(&value, "value")
+	if err == nil {
+		ref := j.Ref()
+		ref.Group = j.topic
+		_, err = s.Signal(ctx, ref, name, text)
+	}
+	if err != nil {
+		return j.task.wrap(fmt.Errorf("signal %q: %w", name, err))
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/internal/taskjson"
 )
 
 // Mux holds the functions of a worker, and calls the right one for each job. The zero value is ready to use. Add all
@@ -51,7 +52,7 @@ func HandleWithResult[A, R any](mux *Mux, t *Task[A, R], f func(context.Context,
 	hasResult := !isNone[R]()
 	mux.routes[t.name] = &route{&t.declaration, func(ctx context.Context, d *client.Delivery, body []byte, w *worker) error {
 		var args A
-		if err := decodeArguments(body, &args); err != nil {
+		if err := taskjson.DecodeArguments(body, &args); err != nil {
 			return w.decline(d, t.wrap(fmt.Errorf("cannot decode the arguments: %w", err)))
 		}
 		if t.timeout > 0 {
@@ -69,7 +70,7 @@ func HandleWithResult[A, R any](mux *Mux, t *Task[A, R], f func(context.Context,
 
 // warnIfUndecodable does not refuse the type, because a job whose field is nil does work.
 func (t *declaration) warnIfUndecodable(what string, of reflect.Type) {
-	if path, found := undecodableField(of, what, map[reflect.Type]bool{}); found != nil {
+	if path, found := taskjson.UndecodableField(of, what, map[reflect.Type]bool{}); found != nil {
 		slog.Warn("a task has a field of an interface type, which cannot be decoded unless it is nil",
 			"task", t.name, "field", path, "type", found.String(),
 			"hint", "use a concrete type, or give the enclosing type an UnmarshalJSON method")
@@ -109,8 +110,12 @@ func (mux *Mux) handler(log *slog.Logger) client.Handler {
 	}
 	return func(ctx context.Context, d *client.Delivery) error {
 		// The limit is set before the middleware runs, because an error of the middleware is a failure too.
-		if r := w.routes[d.Tag()]; r != nil && r.retries != nil {
+		r := w.routes[d.Tag()]
+		if r != nil && r.retries != nil {
 			d.LimitRetries(*r.retries)
+		}
+		if r != nil && r.hasSteps { // outside the middleware, which must not be able to change a suspension
+			return w.handleWithSteps(ctx, d, h)
 		}
 		return h(ctx, d)
 	}

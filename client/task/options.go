@@ -21,6 +21,7 @@ type declaration struct {
 	schedule    *client.Schedule // only its times are set
 	skipIfOpen  *bool
 	uniqueFor   time.Duration
+	hasSteps    bool
 	defaults    []SendOption
 }
 
@@ -62,6 +63,13 @@ func SkipIfOpen(skip bool) Option { return option(func(t *declaration) { t.skipI
 // UniqueFor makes the task's topic remember each UniqueKey for d, in whole milliseconds and at most 30 days. All tasks of a
 // topic share this time, so Mux.Run sets the longest that they state. Jobs that were sent before keep their time.
 func UniqueFor(d time.Duration) Option { return option(func(t *declaration) { t.uniqueFor = d }) }
+
+// WithSteps lets the task's function use package step. Retries then counts the failures since the last new step, and
+// Timeout applies to each resumption.
+//
+// All workers of the topic must have version 0.6 or later first. Keep the option until the task's last job has ended,
+// because a worker without it postpones the jobs that have steps.
+func WithSteps() Option { return option(func(t *declaration) { t.hasSteps = true }) }
 
 // SendOption changes the message of a job. A program can write its own, for the other fields of a client.Message.
 type SendOption func(*client.Message)

@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/internal/taskjson"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -35,7 +36,7 @@ func NewWithResult[A, R any](name string, options ...Option) *Task[A, R] {
 	for _, o := range options {
 		o.apply(&t.declaration)
 	}
-	if err := errors.Join(checkName(name), checkArguments(reflect.TypeFor[A]()), t.checkOptions()); err != nil {
+	if err := errors.Join(checkName(name), taskjson.CheckArguments(reflect.TypeFor[A]()), t.checkOptions()); err != nil {
 		panic(t.wrap(err))
 	}
 	return t
@@ -75,7 +76,7 @@ func (t *Task[A, R]) Send(ctx context.Context, s Sender, args A, options ...Send
 // Message returns the message that Send would send. Use it with client.Producer.SendBatch or SendAsync, in a
 // client.Schedule, or in an outbox. It fails if args cannot be encoded as a JSON object.
 func (t *Task[A, R]) Message(args A, options ...SendOption) (*client.Message, error) {
-	body, err := encodeArguments(&args)
+	body, err := taskjson.EncodeArguments(&args)
 	if err != nil {
 		return nil, t.wrap(err)
 	}

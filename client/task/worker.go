@@ -10,10 +10,12 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/internal/taskjson"
+	"github.com/leasemq/leasemq/internal/steps/attempt"
 )
 
 // ErrCannotRun is matched by the error that middleware sees if the Mux does not know a job's task, or cannot decode its
-// arguments.
+// arguments or its saved steps.
 var ErrCannotRun = errors.New("this worker cannot run the job")
 
 // A job that a worker cannot run is postponed by one second per attempt so far, up to maxPostponement. Counting attempts
@@ -47,7 +49,18 @@ func (w *worker) handle(ctx context.Context, d *client.Delivery) error {
 	if r == nil {
 		return w.decline(d, fmt.Errorf("unknown task %q", d.Tag()))
 	}
+	if d.HasSteps && !r.hasSteps {
+		return w.decline(d, r.wrap(attempt.ErrUndeclared))
+	}
 	return r.call(ctx, d, body, w)
+}
+
+func (w *worker) handleWithSteps(ctx context.Context, d *client.Delivery, h client.Handler) error {
+	err := attempt.Handle(ctx, d, h, func(why error) error { return w.decline(d, fmt.Errorf("task %q: %w", d.Tag(), why)) })
+	if !d.MayHaveSteps && w.shouldWarn(d.Tag()) {
+		w.log.Warn("postponed a job that needs steps", "topic", d.Topic, "task", d.Tag(), "id", d.ID, "error", err)
+	}
+	return err
 }
 
 // decline returns the error for a job that this worker cannot run, but that a newer worker perhaps can.
@@ -88,7 +101,7 @@ func (w *worker) shouldWarn(name string) bool {
 
 // storeResult attaches what a pointer points to, or the reason why it cannot be stored, to the ack of d.
 func (w *worker) storeResult(d *client.Delivery, pointer any) {
-	text, err := encode(pointer, "result")
+	text, err := taskjson.Encode(pointer, "result")
 	if err != nil {
 		d.DiscardResult("cannot encode the result: " + err.Error())
 	} else {

@@ -1,5 +1,5 @@
 // Package testhook gives clienttest and tasktest access to code in client and task that is not part of the public API.
-// Package outbox also uses Encode, to validate a message without a connection.
+// Package outbox also uses Encode, to validate a message without a connection, and package step uses DeliveriesKey.
 package testhook
 
 import "time"
@@ -9,7 +9,8 @@ import "time"
 var (
 	// Encode is a func(*client.Message) (payload []byte, err error). It fails as a send would.
 	Encode any
-	// Deliver is a func(payload []byte, group string, earlier []client.Attempt) *client.Delivery.
+	// Deliver is a func(payload []byte, group string, earlier []client.Attempt, steps any) *client.Delivery. steps is
+	// a *memsteps.Store.
 	Deliver any
 	// Run is a func(context.Context, client.Handler, *client.Delivery) Report, for a result of Deliver.
 	Run any
@@ -22,6 +23,12 @@ var MaxFailures func(mux any, topic string) int
 // MaxFailuresKey is the key under which the context of Run may have the group's limit on failures, as an int.
 type MaxFailuresKey struct{}
 
+// StepsKey is the key under which the context of Run may have the *memsteps.Store that replaces the job's own.
+type StepsKey struct{}
+
+// DeliveriesKey is the key under which the context of a handler has its []*client.Delivery.
+type DeliveriesKey struct{}
+
 // Report is what a consumer would have told the broker about an attempt.
 type Report struct {
 	Outcome   uint8 // a client.Outcome
@@ -32,6 +39,6 @@ type Report struct {
 	Traceback string
 
 	Result, Output, Checkpoint []byte
-	HasResult                  bool
+	HasResult, HasNewStep      bool
 	ResultLost, Progress       string
 }

@@ -11,6 +11,9 @@
 // through the real encoding, and middleware runs. Retries, rejections, results, output and checkpoints behave as on a
 // broker whose groups [task.Mux.Run] has created with the default profile, but back-offs take no time.
 //
+// A job with steps is suspended and started again as on a broker, so a test reveals effects outside its steps. Its sleeps
+// and time-outs end only in [Queue.DrainDelayed] and [Queue.Wait].
+//
 // A Queue is not a broker. It ignores priorities, order keys, rates, start deadlines and schedules, its leases never end,
 // and it remembers a unique key for the whole test.
 package tasktest
@@ -29,6 +32,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/clienttest"
+	"github.com/leasemq/leasemq/client/internal/memsteps"
 	"github.com/leasemq/leasemq/client/internal/testhook"
 	"github.com/leasemq/leasemq/client/task"
 )
@@ -47,6 +51,7 @@ type Queue struct {
 	t       testing.TB
 	mux     *task.Mux
 	handler func() client.Handler // builds the middleware once, as Mux.Run does
+	clock   memsteps.Clock
 
 	mu      sync.Mutex
 	jobs    []*entry // in the order of their sends
@@ -62,7 +67,8 @@ type Job struct {
 	ID   client.MessageID
 	Task string // the task's name
 	Body []byte // the arguments as JSON
-	// State is "delayed", "ready", "leased", "retrying", "done" or "dead". A postponed job is retrying.
+	// State is "delayed", "ready", "leased", "suspended", "retrying", "done", "cancelled" or "dead". A postponed job is
+	// retrying. Only a child is ever cancelled, by its parent.
 	State    string
 	Attempts []clienttest.Report // oldest first
 }
@@ -72,16 +78,19 @@ type Job struct {
 type entry struct {
 	Job
 	stored   *clienttest.Job
-	released chan struct{} // closed when the current attempt ends
+	steps    *memsteps.Store // never called while Queue.mu is held, because it calls the queue
+	released chan struct{}   // closed when the current attempt ends
 }
 
 const (
-	delayed  = "delayed"
-	ready    = "ready"
-	leased   = "leased"
-	retrying = "retrying"
-	done     = string(client.EndingDone)
-	dead     = string(client.EndingDead)
+	delayed   = "delayed"
+	ready     = "ready"
+	leased    = "leased"
+	suspended = "suspended"
+	retrying  = "retrying"
+	cancelled = string(client.EndingCancelled)
+	done      = string(client.EndingDone)
+	dead      = string(client.EndingDead)
 )
 
 // New returns an empty queue whose jobs the tasks of mux run. Tasks and middleware may be added to mux until the first job
@@ -110,6 +119,7 @@ func (q *Queue) Send(ctx context.Context, m *client.Message) (client.SendResult,
 	}
 	stored.Group = stored.Topic
 	e := &entry{Job: Job{ID: stored.ID, Task: m.Tag, Body: slices.Clone(m.Body), State: ready}, stored: stored}
+	e.steps = memsteps.New(&q.clock, children{q})
 	if m.Delay > 0 || m.DelayLevel > 0 || m.DeliverAt.After(time.Now()) {
 		e.State = delayed
 	}
@@ -126,11 +136,12 @@ func (q *Queue) Send(ctx context.Context, m *client.Message) (client.SendResult,
 	return client.SendResult{ID: e.ID}, nil
 }
 
-// Drain runs the ready jobs, including their retries and the jobs that they send, until none is left. Delayed and postponed
-// jobs stay in the queue.
+// Drain runs the ready jobs, including their retries and the jobs that they send, until none is left. It resumes a job whose
+// signal has arrived or whose children have ended. Delayed, postponed and sleeping jobs stay in the queue.
 func (q *Queue) Drain() {
 	q.t.Helper()
 	for {
+		q.resumeAll()
 		q.mu.Lock()
 		q.pending = slices.DeleteFunc(q.pending, (*entry).hasEnded)
 		list := slices.DeleteFunc(slices.Clone(q.pending), func(e *entry) bool { return e.State != ready || !q.consumes(e) })
@@ -146,8 +157,12 @@ func (q *Queue) Drain() {
 
 // DrainDelayed makes the jobs that are now delayed or postponed ready, and then calls Drain. Jobs that are delayed or
 // postponed during the call stay in the queue, so a task that sends itself again runs once per call.
+//
+// DrainDelayed also lets time pass for steps, until the sleeps and time-outs that have already begun are over. They end
+// in the order of their deadlines.
 func (q *Queue) DrainDelayed() {
 	q.t.Helper()
+	_, until := q.deadlines()
 	q.mu.Lock()
 	for _, e := range q.pending {
 		if e.State == delayed || e.State == retrying {
@@ -155,48 +170,106 @@ func (q *Queue) DrainDelayed() {
 		}
 	}
 	q.mu.Unlock()
-	q.Drain()
+	for {
+		q.Drain()
+		next, _ := q.deadlines()
+		if next == 0 || next > until {
+			return
+		}
+		q.clock.AdvanceTo(next)
+	}
 }
 
 // Wait runs one job until it has ended, even if it is delayed or postponed, and returns what client.Client.Wait would. Tests
 // usually call it through task.Job.Wait.
+//
+// Wait also runs the children that the job awaits, and lets its sleeps and time-outs end when nothing else can happen. It
+// returns an error if the job needs a signal that has not been sent.
 func (q *Queue) Wait(ctx context.Context, ref client.JobRef) (client.JobEnd, error) {
 	q.t.Helper()
+	e, err := q.find(ref)
+	if err != nil {
+		return client.JobEnd{}, err
+	}
+	for w := (waiter{Queue: q, ctx: ctx, attempts: map[*entry]int{}}); ctx.Err() == nil; {
+		if job := q.snapshot(e); job.hasEnded() {
+			return endOf(&job, ref.Topic)
+		}
+		w.deadline, w.obstacle = 0, nil
+		switch {
+		case w.advance(e):
+		case w.deadline != 0:
+			q.clock.AdvanceTo(w.deadline)
+		case w.obstacle != nil:
+			return client.JobEnd{}, w.obstacle
+		}
+	}
+	return client.JobEnd{}, ctx.Err()
+}
+
+// waiter is one call of Wait.
+type waiter struct {
+	*Queue
+	ctx      context.Context
+	attempts map[*entry]int
+
+	// If advance has returned false, these are the earliest deadline of a step or 0, and a reason why a job cannot run.
+	deadline time.Duration
+	obstacle error
+}
+
+// advance runs e once, or else the jobs that it awaits. It reports whether any of them could run.
+func (w *waiter) advance(e *entry) (ran bool) {
+	w.t.Helper()
+	w.mu.Lock()
+	state, released := e.State, e.released
+	w.mu.Unlock()
+	switch {
+	case state == done, state == dead, state == cancelled, w.ctx.Err() != nil:
+		return true
+	case state == leased: // by another goroutine
+		select {
+		case <-released:
+		case <-w.ctx.Done():
+		}
+		return true
+	case state == suspended:
+		return w.advanceSuspended(e)
+	case !w.consumes(e):
+		w.obstacle = fmt.Errorf("tasktest: job %s cannot end, because the Mux has no task of the topic %s", e.ID, e.stored.Topic)
+	case w.attempts[e] == maxAttempts:
+		w.obstacle = fmt.Errorf("tasktest: job %s has not ended after %d attempts", e.ID, maxAttempts)
+	default:
+		w.attempts[e]++
+		w.attempt(e, state)
+		return true
+	}
+	return false
+}
+
+func (q *Queue) find(ref client.JobRef) (*entry, error) {
 	q.mu.Lock()
+	defer q.mu.Unlock()
 	e := q.byID[ref.ID]
 	if ref.UniqueKey != "" {
 		e = q.byKey[uniqueKey{ref.Topic, ref.UniqueKey}]
 	}
-	q.mu.Unlock()
 	if e == nil || ref.Tag != "" && (ref.Tag != e.Task || ref.Topic != "" && ref.Topic != e.stored.Topic) {
-		return client.JobEnd{}, fmt.Errorf("%w: there is no such job %s", client.ErrMessageNotFound, cmp.Or(ref.UniqueKey, ref.ID.String()))
+		return nil, fmt.Errorf("%w: there is no such job %s", client.ErrMessageNotFound, cmp.Or(ref.UniqueKey, ref.ID.String()))
 	}
-	if !q.consumes(e) {
-		return client.JobEnd{}, fmt.Errorf("tasktest: job %s cannot end, because the Mux has no task of the topic %s", e.ID, e.stored.Topic)
-	}
-	for range maxAttempts {
-		if err := ctx.Err(); err != nil {
-			return client.JobEnd{}, err
-		}
-		q.mu.Lock()
-		job, released := e.Job, e.released
-		q.mu.Unlock()
-		switch job.State {
-		case done, dead:
-			return endOf(&job, ref.Topic)
-		case leased: // by another goroutine
-			select {
-			case <-released:
-			case <-ctx.Done():
-			}
-		default:
-			q.attempt(e, job.State)
-		}
-	}
-	return client.JobEnd{}, fmt.Errorf("tasktest: job %s has not ended after %d attempts", e.ID, maxAttempts)
+	return e, nil
+}
+
+func (q *Queue) snapshot(e *entry) Job {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return e.Job
 }
 
 func endOf(job *Job, topic string) (client.JobEnd, error) {
+	if job.State == cancelled {
+		return client.JobEnd{ID: job.ID, Topic: topic, Group: topic, Ending: client.EndingCancelled}, nil
+	}
 	last := &job.Attempts[len(job.Attempts)-1]
 	end := client.JobEnd{
 		ID: job.ID, Topic: topic, Group: topic, Ending: client.Ending(job.State),
@@ -211,7 +284,7 @@ func endOf(job *Job, topic string) (client.JobEnd, error) {
 // consumes reports whether a worker of the Mux would get the job.
 func (q *Queue) consumes(e *entry) bool { return testhook.MaxFailures(q.mux, e.stored.Topic) > 0 }
 
-func (e *entry) hasEnded() bool { return e.State == done || e.State == dead }
+func (j *Job) hasEnded() bool { return j.State == done || j.State == dead || j.State == cancelled }
 
 // attempt runs a job once, unless it has left the state from.
 func (q *Queue) attempt(e *entry, from string) {
@@ -228,14 +301,18 @@ func (q *Queue) attempt(e *entry, from string) {
 	defer func() {
 		q.mu.Lock()
 		defer q.mu.Unlock()
-		e.State, e.Attempts = next, append(slices.Clip(e.Attempts), r)
+		if e.Attempts = append(slices.Clip(e.Attempts), r); e.State != cancelled {
+			e.State = next
+		}
 		close(e.released)
 	}()
 	// The test's context is cancelled before its cleanup functions run, and they may drain the queue.
 	ctx := context.WithoutCancel(q.t.Context())
 	ctx = context.WithValue(ctx, testhook.MaxFailuresKey{}, testhook.MaxFailures(q.mux, e.stored.Topic))
-	r = e.stored.Run(ctx, q.handler())
-	next = q.stateAfter(e, &r)
+	r = e.stored.Run(context.WithValue(ctx, testhook.StepsKey{}, e.steps), q.handler())
+	if next = q.stateAfter(e, &r); next == done {
+		e.steps.CancelChildren()
+	}
 }
 
 // stateAfter returns the state of a job after an attempt. It fails the test if the attempt has gone wrong unexpectedly.
@@ -245,6 +322,11 @@ func (q *Queue) stateAfter(e *entry, r *clienttest.Report) string {
 	switch {
 	case r.Outcome == client.OutcomeAcked, r.Outcome == client.OutcomeDuplicate:
 		return done
+	case r.Outcome == client.OutcomeSuspended && e.steps.Waiting().Name == "":
+		q.t.Errorf("tasktest: task %q returned ErrSuspended, but none of its steps waits", e.Task)
+		return dead
+	case r.Outcome == client.OutcomeSuspended:
+		return suspended
 	case errors.Is(r.Err, task.ErrCannotRun):
 		q.t.Errorf("tasktest: %v", r.Err)
 		r.Reason = r.Err.Error()

@@ -24,6 +24,8 @@ type Attempt struct {
 	d       *client.Delivery
 	ctx     context.Context // the handler's
 	decline func(why error) error
+	// waitsAtEnd says that Handle waits for the running functions after a suspension, so the step does not.
+	waitsAtEnd bool
 
 	// entering is held while a step begins, which may need requests. It is taken before mu.
 	entering sync.Mutex
@@ -182,6 +184,14 @@ func (a *Attempt) leave() {
 // suspend stops the attempt, and waits until the functions that are running have been saved. The caller's error often
 // cancels them.
 func (a *Attempt) suspend() error {
+	err := a.Stop(client.ErrSuspended)
+	if !a.waitsAtEnd {
+		a.awaitRunning()
+	}
+	return err
+}
+
+func (a *Attempt) awaitRunning() {
 	defer context.AfterFunc(a.ctx, func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
@@ -189,11 +199,9 @@ func (a *Attempt) suspend() error {
 	})()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	err := a.stopLocked(client.ErrSuspended)
 	for a.running > 0 && !a.finished && a.ctx.Err() == nil {
 		a.changed.Wait()
 	}
-	return err
 }
 
 // closeFailures makes the failures of children final, because the job's code has gone on. If an operator has retried one

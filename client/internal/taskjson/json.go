@@ -1,4 +1,6 @@
-package task
+// Package taskjson converts the arguments, results, saved values and signals of tasks to JSON that other languages can
+// read, and back.
+package taskjson
 
 import (
 	"bytes"
@@ -7,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 )
@@ -16,27 +19,32 @@ const jsonSpace = " \t\r\n"
 
 var errNotAnObject = errors.New("they are not a JSON object")
 
-// checkArguments refuses a type that cannot hold arguments by name.
-func checkArguments(t reflect.Type) error {
+// CheckArguments refuses a type that cannot hold arguments by name.
+func CheckArguments(t reflect.Type) error {
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
 	switch {
 	case t.Kind() != reflect.Struct && t.Kind() != reflect.Map:
 		return fmt.Errorf("the arguments must be a struct or a map, not %v", t)
-	case t.Kind() == reflect.Map || t.NumField() == 0 || encodesItself(t):
-		return nil
+	case t.Kind() == reflect.Struct && IsOpaque(t):
+		return fmt.Errorf("%v has no exported fields, so its arguments would not be sent", t)
 	}
-	for _, f := range reflect.VisibleFields(t) {
-		if f.IsExported() {
-			return nil
-		}
-	}
-	return fmt.Errorf("%v has no exported fields, so its arguments would not be sent", t)
+	return nil
 }
 
-func encodeArguments(args any) ([]byte, error) {
-	body, err := encode(args, "arguments")
+// IsOpaque reports whether t is a struct without exported fields, or a pointer, slice or map of one. JSON omits its data.
+func IsOpaque(t reflect.Type) bool {
+	if kind := t.Kind(); !encodesItself(t) && (kind == reflect.Pointer || kind == reflect.Slice || kind == reflect.Map) {
+		t = t.Elem()
+	}
+	return t.Kind() == reflect.Struct && t.NumField() > 0 && !encodesItself(t) &&
+		!slices.ContainsFunc(reflect.VisibleFields(t), reflect.StructField.IsExported)
+}
+
+// EncodeArguments is like Encode, but the result must be a JSON object.
+func EncodeArguments(args any) ([]byte, error) {
+	body, err := Encode(args, "arguments")
 	if err == nil && body[0] != '{' {
 		err = errNotAnObject
 	}
@@ -46,8 +54,8 @@ func encodeArguments(args any) ([]byte, error) {
 	return body, nil
 }
 
-// decodeArguments refuses an unknown argument, because dropping it could change what the job does.
-func decodeArguments(body []byte, args any) error {
+// DecodeArguments refuses an unknown argument, because dropping it could change what the job does.
+func DecodeArguments(body []byte, args any) error {
 	if body = bytes.Trim(body, jsonSpace); len(body) == 0 {
 		body = []byte("{}")
 	}
@@ -70,8 +78,8 @@ func decodeArguments(body []byte, args any) error {
 	return nil
 }
 
-// decodeResult is like json.Unmarshal, but decodes numbers as decodeArguments does.
-func decodeResult(text []byte, result any) error {
+// Decode is like json.Unmarshal, but decodes numbers as DecodeArguments does.
+func Decode(text []byte, result any) error {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.UseNumber()
 	if err := d.Decode(result); err != nil {
@@ -113,9 +121,9 @@ var (
 	}}
 )
 
-// encode returns what a pointer points to as JSON. Nil slices and maps become empty ones, because a program in another
+// Encode returns what a pointer points to as JSON. Nil slices and maps become empty ones, because a program in another
 // language would refuse null for a list. Errors call the value what.
-func encode(pointer any, what string) ([]byte, error) {
+func Encode(pointer any, what string) ([]byte, error) {
 	text, err := marshal(pointer)
 	if err == nil && (bytes.Contains(text, []byte(`\ufffd`)) || bytes.Contains(text, []byte("\ufffd"))) {
 		err = checkText(reflect.ValueOf(pointer), what, 0)

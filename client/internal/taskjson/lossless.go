@@ -1,4 +1,4 @@
-package task
+package taskjson
 
 import (
 	"encoding"
@@ -11,9 +11,9 @@ import (
 
 // This file finds what encoding/json would encode without an error, but could not decode to an equal value.
 
-// undecodableField returns the path and the type of a field of t that is an interface with methods. The type is nil if
+// UndecodableField returns the path and the type of a field of t that is an interface with methods. The type is nil if
 // there is no such field.
-func undecodableField(t reflect.Type, path string, seen map[reflect.Type]bool) (string, reflect.Type) {
+func UndecodableField(t reflect.Type, path string, seen map[reflect.Type]bool) (string, reflect.Type) {
 	p := reflect.PointerTo(t)
 	if seen[t] || p.Implements(reflect.TypeFor[json.Unmarshaler]()) || p.Implements(reflect.TypeFor[encoding.TextUnmarshaler]()) {
 		return "", nil
@@ -25,10 +25,10 @@ func undecodableField(t reflect.Type, path string, seen map[reflect.Type]bool) (
 			return path, t
 		}
 	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
-		return undecodableField(t.Elem(), path, seen)
+		return UndecodableField(t.Elem(), path, seen)
 	case reflect.Struct:
 		for f := range encodedFields(t) {
-			if path, found := undecodableField(f.Type, path+"."+f.Name, seen); found != nil {
+			if path, found := UndecodableField(f.Type, path+"."+f.Name, seen); found != nil {
 				return path, found
 			}
 		}

@@ -1,0 +1,44 @@
+// Package step lets a job resume where it stopped, sleep for weeks, and wait for other jobs and for people:
+//
+//	var Checkout = task.NewWithResult[Order, Receipt]("shop.checkout", task.WithSteps())
+//
+//	func checkout(ctx context.Context, o Order) (Receipt, error) {
+//		hold, err := step.Run(ctx, "reserve", func(ctx context.Context) (Hold, error) { return reserve(ctx, o) })
+//		if err != nil {
+//			return Receipt{}, err
+//		}
+//		if _, err := step.Wait[Approval](ctx, "approved", 72*time.Hour); err != nil {
+//			return Receipt{}, err
+//		}
+//		return step.Call(ctx, "charge", Charge, ChargeArgs{Hold: hold.ID})
+//	}
+//
+// A task needs the option task.WithSteps, and a plain handler needs [Handler]. Outside a job, [Run] and [Do] call their
+// function, and the other steps return an error. The package tasktest runs steps without a broker.
+//
+// # Suspension
+//
+// [Sleep], [Wait], [Call] and [Gather] suspend the job by returning [ErrSuspended], which frees its worker. The function
+// later starts again from its first line, and each step that is saved under its name returns its value at once.
+//
+//   - Return the errors of steps that you do not expect. Compensate only after a [*FailedError], never after any error.
+//   - Code outside steps runs again at every resumption and retry, including deferred calls. Put effects, clocks, random
+//     numbers and reads of changing data into steps.
+//   - The function of a step can run twice, because a worker can die before the save. Give providers [Key].
+//   - Put a database transaction inside a step, never around one. A rollback does not undo the save.
+//   - Names identify steps, so number them in a loop. Steps can be added, removed or reordered. A renamed step runs again,
+//     and changed arguments are ignored.
+//   - Every resumption reads all saved values, so save references to large ones.
+//
+// # Mistakes
+//
+// These mistakes reject the job, because a retry would repeat them: a name that is used twice, a step within the function
+// of another, two steps that wait at the same time, and a value that exceeds 256 KiB or does not survive its encoding. So
+// does exceeding 10,000 steps, 10,000 awaited children or 64 MiB of values. Calls of Run may be concurrent.
+//
+// A suspension or a mistake decides the outcome of the attempt even if the function or middleware drops the error, and all
+// later steps return it without running. If a saved value no longer fits its type, the job is postponed for another
+// version of the worker.
+//
+// Values are converted to JSON as in package task, so unexported fields are not saved.
+package step

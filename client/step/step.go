@@ -1,0 +1,212 @@
+package step
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"reflect"
+	"runtime"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/internal/taskjson"
+	"github.com/leasemq/leasemq/client/internal/testhook"
+	"github.com/leasemq/leasemq/client/task"
+	"github.com/leasemq/leasemq/internal/steps/attempt"
+)
+
+// declineFor is how long a plain handler postpones a job whose saved steps do not fit its code.
+const declineFor = 30 * time.Second
+
+// Handler declares that h uses steps, as task.WithSteps does for a task. Put it outside all wrappers of h. It needs a
+// client.Consumer, whose group must not have assigned queues. Batch handlers have no steps.
+func Handler(h client.Handler) client.Handler {
+	return func(ctx context.Context, d *client.Delivery) error {
+		return attempt.Handle(ctx, d, h, func(why error) error {
+			return fmt.Errorf("%w: %w: %w", task.ErrCannotRun, why, client.ErrPostpone(declineFor))
+		})
+	}
+}
+
+// Declared reports whether ctx belongs to a job that may use steps.
+func Declared(ctx context.Context) bool { return attempt.FromContext(ctx) != nil }
+
+// deliveries returns the messages of the handler that got ctx, whether it has declared steps or not.
+func deliveries(ctx context.Context) []*client.Delivery {
+	if a := attempt.FromContext(ctx); a != nil {
+		return []*client.Delivery{a.Delivery()}
+	}
+	list, _ := ctx.Value(testhook.DeliveriesKey{}).([]*client.Delivery)
+	return list
+}
+
+// runningKey is the key of the step's name in the context of its function.
+type runningKey struct{}
+
+// begin returns the attempt in which a step with a name may begin.
+func begin(ctx context.Context, name string) (*attempt.Attempt, error) {
+	switch a := attempt.FromContext(ctx); {
+	case a == nil && len(deliveries(ctx)) == 0:
+		return nil, fmt.Errorf("step %q needs the context of a job: in a test, run the task with package tasktest", name)
+	case a == nil:
+		err := client.ErrReject(fmt.Sprintf("step %q is in a job that declares no steps: "+
+			"give its task the option task.WithSteps, or wrap its handler in step.Handler", name))
+		for _, d := range deliveries(ctx) {
+			d.ForceOutcome(err)
+		}
+		return nil, err
+	case ctx.Value(runningKey{}) != nil || isInsideFunction():
+		return nil, a.Reject("step %q is inside the function of another step: call it before or after that step", name)
+	default:
+		return a, nil
+	}
+}
+
+// callFunction marks the stack for isInsideFunction.
+func callFunction(f func()) { f() }
+
+var (
+	callFunctionName = runtime.FuncForPC(reflect.ValueOf(callFunction).Pointer()).Name()
+	handleName       = runtime.FuncForPC(reflect.ValueOf(attempt.Handle).Pointer()).Name()
+)
+
+// isInsideFunction reports whether this goroutine is running the function of a step. The context does not show that if
+// the function uses the job's context instead of its own.
+func isInsideFunction() bool {
+	callers := make([]uintptr, 64)
+	n := runtime.Callers(0, callers)
+	for n == len(callers) {
+		callers = make([]uintptr, 4*n)
+		n = runtime.Callers(0, callers)
+	}
+	for frames := runtime.CallersFrames(callers[:n]); ; {
+		if f, more := frames.Next(); f.Function == callFunctionName || f.Function == handleName || !more {
+			return f.Function == callFunctionName
+		}
+	}
+}
+
+// Run returns the value that is saved under name. If there is none, it calls f and saves its value, as durably as an ack.
+// Run always returns the value as it is decoded from JSON, also the first time. It never suspends the job.
+//
+// If f fails, nothing is saved, and Run returns its error. The name may then be used again.
+func Run[T any](ctx context.Context, name string, f func(context.Context) (T, error)) (T, error) {
+	var zero T
+	if len(deliveries(ctx)) == 0 {
+		return f(ctx)
+	}
+	a, err := begin(ctx, name)
+	if err != nil {
+		return zero, err
+	}
+	if t := reflect.TypeFor[T](); taskjson.IsOpaque(t) {
+		return zero, a.Reject("step %q: %v has no exported fields, so its value would not be saved", name, t)
+	}
+	text, saved, err := a.BeginRun(name)
+	if err == nil && !saved {
+		text, err = runAndSave(ctx, a, name, f)
+	}
+	if err != nil {
+		return zero, err
+	}
+	var value T
+	if err := taskjson.Decode(text, &value); err != nil {
+		return zero, a.Decline(fmt.Errorf("cannot decode the saved value of step %q: %w", name, err))
+	}
+	return value, nil
+}
+
+func runAndSave[T any](ctx context.Context, a *attempt.Attempt, name string, f func(context.Context) (T, error)) (text []byte, err error) {
+	defer a.AbandonRun(name) // also after a panic; it has no effect after Save
+	ctx, release := a.RunContext(context.WithValue(ctx, runningKey{}, name))
+	defer release()
+	var value T
+	began := time.Now()
+	if callFunction(func() { value, err = f(ctx) }); err != nil {
+		return nil, err
+	}
+	ran := time.Since(began)
+	if text, err = encodeExactly(value); err != nil {
+		return nil, a.Reject("cannot save the value of step %q: %v", name, err)
+	}
+	return a.Save(name, text, ran)
+}
+
+// encodeExactly refuses a value whose JSON would decode to something else.
+func encodeExactly[T any](value T) ([]byte, error) {
+	text, err := taskjson.Encode(&value, "value")
+	if err != nil {
+		return nil, err
+	}
+	var decoded T
+	if err := taskjson.Decode(text, &decoded); err != nil {
+		return nil, err
+	}
+	if again, err := taskjson.Encode(&decoded, "value"); err != nil || !bytes.Equal(again, text) {
+		return nil, fmt.Errorf("it would decode changed: use a concrete type that encoding/json can restore, not %v", reflect.TypeFor[T]())
+	}
+	return text, nil
+}
+
+// Do is Run for a function without a value.
+func Do(ctx context.Context, name string, f func(context.Context) error) error {
+	_, err := Run(ctx, name, func(ctx context.Context) (*task.None, error) { return nil, f(ctx) })
+	return err
+}
+
+// Key returns an idempotency key for a provider, as a UUID. With the context that the function of Run or Do has received,
+// it identifies that step of the job. With the job's own context, it identifies the job, which need not declare steps. It
+// is the same in every attempt, and also for a child that its parent sends again after a restore.
+//
+// Outside a job and in a batch handler, Key returns a random key.
+func Key(ctx context.Context) string {
+	name, _ := ctx.Value(runningKey{}).(string)
+	if list := deliveries(ctx); len(list) == 1 {
+		return attempt.Key(list[0], name)
+	}
+	return attempt.Key(new(client.Delivery), rand.Text())
+}
+
+// Sleep suspends the job until d has passed since the step first began. No worker needs to run meanwhile.
+func Sleep(ctx context.Context, name string, d time.Duration) error {
+	a, err := begin(ctx, name)
+	if err != nil {
+		return err
+	}
+	return a.Sleep(name, d)
+}
+
+// Wait returns the signal with a name, and suspends the job until there is one; see task.Job.Signal. The signal may have
+// arrived before the step. timeout counts from when the step first began. With 0 there is none, and a negative one has
+// already passed. Wait[task.None] accepts any value.
+//
+// Errors: a *FailedError if the signal is not a T, or if the time-out has passed. The latter matches ErrTimeout.
+func Wait[T any](ctx context.Context, name string, timeout time.Duration) (T, error) {
+	var value, zero T
+	a, err := begin(ctx, name)
+	if err != nil {
+		return zero, err
+	}
+	switch text, timedOut, err := a.Wait(name, passedIfNegative(timeout)); {
+	case err != nil || isNone[T]() && !timedOut:
+		return zero, err
+	case timedOut:
+		return zero, &FailedError{Step: name, TimedOut: true}
+	default:
+		if err := taskjson.Decode(text, &value); err != nil {
+			return zero, &FailedError{Step: name, badSignal: err}
+		}
+		return value, nil
+	}
+}
+
+// passedIfNegative keeps the result of time.Until for a past deadline from meaning that there is no time-out.
+func passedIfNegative(timeout time.Duration) time.Duration {
+	if timeout < 0 {
+		return time.Millisecond
+	}
+	return timeout
+}
+
+func isNone[T any]() bool { return reflect.TypeFor[T]() == reflect.TypeFor[task.None]() }

@@ -1,0 +1,70 @@
+package attempt
+
+import (
+	"context"
+	"errors"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+type contextKey struct{}
+
+// FromContext returns the attempt of a handler that Handle has called, or nil.
+func FromContext(ctx context.Context) *Attempt {
+	a, _ := ctx.Value(contextKey{}).(*Attempt)
+	return a
+}
+
+var errNotReturned = errors.New("the handler has not returned")
+
+// Handle runs a Go handler between Begin and Finish.
+//
+// A step that suspends the job returns at once, and Handle waits for the running functions. Go cannot tell whether one of
+// them has started the goroutine of that step and waits for it, so a step that waited for them could hang.
+func Handle(ctx context.Context, d *client.Delivery, h client.Handler, decline func(why error) error) (err error) {
+	a, err := Begin(ctx, d, decline)
+	if err != nil {
+		return err
+	}
+	a.waitsAtEnd, err = true, errNotReturned
+	defer func() {
+		if a.isSuspended() {
+			a.awaitRunning()
+		}
+		err = a.Finish(err)
+	}()
+	return h(context.WithValue(ctx, contextKey{}, a), d)
+}
+
+func (a *Attempt) isSuspended() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return errors.Is(a.stopped, client.ErrSuspended)
+}
+
+// Delivery returns the delivery that the attempt works on.
+func (a *Attempt) Delivery() *client.Delivery { return a.d }
+
+// RunContext returns the context for the function of a step. It ends with ctx, except that it ignores a cancellation after
+// a suspension, such as that of an errgroup. The function can then finish and be saved.
+func (a *Attempt) RunContext(ctx context.Context) (_ context.Context, release func()) {
+	run, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	follow := func() {
+		if errors.Is(ctx.Err(), context.Canceled) && !a.isSuspended() {
+			cancel(context.Cause(ctx))
+		}
+	}
+	follow()
+	stopFollowing := context.AfterFunc(ctx, follow)
+	stopWatching := context.AfterFunc(a.ctx, func() { cancel(context.Cause(a.ctx)) })
+	stopTimer := func() {}
+	if deadline, ok := ctx.Deadline(); ok {
+		run, stopTimer = context.WithDeadline(run, deadline)
+	}
+	return run, func() {
+		stopFollowing()
+		stopWatching()
+		stopTimer()
+		cancel(nil)
+	}
+}
