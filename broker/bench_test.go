@@ -50,14 +50,18 @@ func (c *conn) exchange(h protocol.Header, body []byte) []byte {
 	return out
 }
 
-func benchMessages(b *testing.B) *protocol.SendRequest {
-	m := codec.Message{Body: make([]byte, 1024)}
-	payload, err := m.Append(nil)
-	if err != nil {
-		b.Fatal(err)
-	}
+// benchMessages returns a batch whose messages take turns with the given number of tags.
+func benchMessages(b *testing.B, tags int) *protocol.SendRequest {
 	req := &protocol.SendRequest{Topic: "bench", Queue: protocol.AnyQueue}
-	for range benchBatch {
+	for i := range benchBatch {
+		m := codec.Message{Body: make([]byte, 1024)}
+		if tags > 0 {
+			m.Tag = fmt.Sprint("shop.tasks.task", i%tags)
+		}
+		payload, err := m.Append(nil)
+		if err != nil {
+			b.Fatal(err)
+		}
 		req.Messages = append(req.Messages, payload)
 	}
 	return req
@@ -66,7 +70,7 @@ func benchMessages(b *testing.B) *protocol.SendRequest {
 func BenchmarkSend(b *testing.B) {
 	r := benchRig(b)
 	c := r.dial()
-	h, body := frameOf(protocol.OpSend, benchMessages(b))
+	h, body := frameOf(protocol.OpSend, benchMessages(b, 0))
 	b.SetBytes(1024)
 	b.ReportAllocs()
 	b.ResetTimer()
@@ -75,11 +79,14 @@ func BenchmarkSend(b *testing.B) {
 	}
 }
 
-func BenchmarkPopAck(b *testing.B) {
+func BenchmarkPopAck(b *testing.B)      { benchPopAck(b, 0) }
+func BenchmarkPopAckTasks(b *testing.B) { benchPopAck(b, 10) }
+
+func benchPopAck(b *testing.B, tags int) {
 	r := benchRig(b)
 	c := r.dial()
 	s := c.register("g", "worker")
-	h, body := frameOf(protocol.OpSend, benchMessages(b))
+	h, body := frameOf(protocol.OpSend, benchMessages(b, tags))
 	for n := 0; n < b.N; n += benchBatch {
 		c.exchange(h, body)
 	}

@@ -44,6 +44,8 @@ type (
 	GroupFigures = query.GroupFigures
 	// GroupMeasures is what was measured of one group since the broker started.
 	GroupMeasures = query.GroupMeasures
+	// TaskMeasures is what was measured of one task since the broker began to lead.
+	TaskMeasures = query.TaskMeasures
 	// Distribution is a histogram.
 	Distribution = stats.Distribution
 )
@@ -175,6 +177,12 @@ func (e *Engine) AllGroups() GroupFigures { return e.front.Queries.AllGroups() }
 // MeasureGroups calls visit with the measurements of each group that exists, until visit returns false.
 func (e *Engine) MeasureGroups(groups []string, visit func(*GroupMeasures) bool) {
 	e.front.Queries.MeasureGroups(groups, visit)
+}
+
+// MeasureTasks returns the measurements of the declared tasks of the groups that match. Each topic with tasks has one
+// more entry, with an empty name, that sums its other jobs. The result is empty unless the engine leads.
+func (e *Engine) MeasureTasks(match func(group string) bool) []TaskMeasures {
+	return e.front.Queries.MeasureTasks(match)
 }
 
 // OldestLeases returns the age of the oldest lease of each group that has one.

@@ -373,6 +373,7 @@ func TestSessionsBelongToUsers(t *testing.T) {
 			protocol.OpFinish:          &protocol.FinishRequest{Session: session.Session, Entries: []protocol.FinishEntry{{Receipt: receipt}}},
 			protocol.OpOutput:          &protocol.OutputRequest{Session: session.Session, Entries: []protocol.OutputEntry{{Receipt: receipt}}},
 			protocol.OpReportStalled:   &protocol.ReportStalledRequest{Session: session.Session},
+			protocol.OpDeclareTasks:    &protocol.DeclareTasksRequest{Session: session.Session, Topic: "orders"},
 			protocol.OpProgress:        &protocol.ProgressRequest{Session: session.Session, Notes: make([]protocol.ProgressNote, 1)},
 		} {
 			if !code.OfSession() {
@@ -456,6 +457,7 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpShowGroup:     {&protocol.NameRequest{Name: "billing"}, "look group:billing"},
 		protocol.OpMeasureGroup:  {&protocol.NameRequest{Name: "billing"}, "look group:billing"},
 		protocol.OpShowDemand:    {&protocol.NameRequest{Name: "billing"}, "look group:billing"},
+		protocol.OpListTasks:     {&protocol.ListTasksRequest{Group: "billing"}, "look group:billing"},
 		protocol.OpShowTimeline:  {&protocol.ShowTimelineRequest{MaxPoints: 1, Groups: []string{"billing"}}, "look group:billing"},
 		protocol.OpResetGroup:    {&protocol.ResetGroupRequest{Group: "billing", Topic: "orders"}, "manage group:billing"},
 		protocol.OpSetFilter:     {&protocol.SetFilterRequest{Group: "billing", Topic: "orders"}, "manage group:billing"},

@@ -140,9 +140,11 @@ func (c *Client) brokerRestarted(epoch uint32) {
 	for _, s := range c.sessions {
 		s.brokerEpoch.Store(epoch)
 		go s.resendOutputs()
-		select {
-		case s.restarted <- struct{}{}:
-		default:
+		for _, signal := range [...]chan struct{}{s.restarted, s.redeclare} {
+			select {
+			case signal <- struct{}{}:
+			default:
+			}
 		}
 	}
 }

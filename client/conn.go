@@ -166,6 +166,7 @@ func (c *conn) greet(request *protocol.HelloRequest) error {
 			priorities:    answer.Features&protocol.FeaturePriorities != 0,
 			results:       answer.Features&protocol.FeatureResults != 0,
 			answered:      answer.Features&protocol.FeatureAnswered != 0,
+			tasks:         answer.Features&protocol.FeatureTasks != 0,
 			waitDetails:   answer.Features&protocol.FeatureWaitDetails != 0,
 			storesResults: answer.Features&protocol.FeatureStoresResults != 0,
 		}

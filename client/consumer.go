@@ -49,6 +49,10 @@ type ConsumerOptions struct {
 	FilterTags []string
 	Start      Start
 	StartAt    time.Time
+	// Tasks lists all tags that the handler can run. The broker exports metrics for them, and tells operators about jobs
+	// and schedules that no worker knows; see Client.Tasks. It does not affect which messages the consumer gets.
+	// task.Mux.Run sets the option, and RunAssigned ignores it.
+	Tasks []DeclaredTask
 
 	// Workers is the number of handlers that run concurrently, at most 4,096. Default: 1.
 	Workers int

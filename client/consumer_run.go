@@ -190,6 +190,9 @@ func (r *consumerRun) register(ctx context.Context, before *Session, wait *backO
 	s, err := r.k.register(ctx, &o, group, wait, r.logRetry)
 	if s != nil {
 		r.adopt(s, former)
+		if len(r.opts.Tasks) > 0 {
+			go r.k.declareTasks(s)
+		}
 	}
 	return s, err
 }

@@ -28,6 +28,7 @@ type limits struct {
 
 	results       bool // the broker supports WAIT, FINISH and OUTPUT
 	storesResults bool // its log can hold results
+	tasks         bool // the broker supports DECLARE_TASKS
 	waitDetails   bool // the broker supports END_WAIT and WaitRequest.KnowsCut
 }
 

@@ -56,6 +56,10 @@ type DeadQuery struct {
 	// Tag is a message's tag, such as the name of a task. It matches nothing in a topic that the user may not look at. If
 	// the broker is too old to list tags, the call fails with ErrUnsupported.
 	Tag string
+	// Untagged selects the messages that have no tag.
+	Untagged bool
+	// Words is a list of words, separated by spaces. Each must be a substring of the error text or of the tag, ignoring case.
+	Words string
 
 	// Messages also returns the message of each dead letter, which requires the right to look at its topic. Without
 	// that right, a query for one Topic fails with ErrNotAllowed, and a query for all topics skips that topic.

@@ -153,6 +153,7 @@ type DelayedInfo struct {
 	BornAt   time.Time
 	Bytes    int // size of its record in the log
 	Key      string
+	Tag      string // for a task, its name; empty if the broker is too old to list tags
 }
 
 // ListDelayed returns a topic's delayed messages that are due at from or later, earliest first. A zero from selects
@@ -230,7 +231,7 @@ func (p *DelayedPages) Next(ctx context.Context, most int) (list []DelayedInfo, 
 		p.request.FromMs = r.DueMs
 		list = append(list, DelayedInfo{
 			ID: DelayedID{r.Handle, r.MessageID}, Queue: int(r.Queue), Due: time.UnixMilli(int64(r.DueMs)), Calendar: r.Calendar,
-			BornAt: time.UnixMilli(int64(r.BornMs)), Bytes: int(r.Bytes), Key: r.Key,
+			BornAt: time.UnixMilli(int64(r.BornMs)), Bytes: int(r.Bytes), Key: r.Key, Tag: entryAt(answer.Tags, i),
 		})
 	}
 	return list, nil

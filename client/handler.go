@@ -57,6 +57,8 @@ var (
 // delivered again after that time, and no failure is counted. The time is capped at the group's MaxInvisible (6 h by
 // default), and the client logs when that happens. For a longer wait, send a new message with Message.Delay and return
 // nil.
+//
+// An error that wraps it gives the reason, which operators and waiters see: fmt.Errorf("rate limited: %w", ErrPostpone(d)).
 type ErrPostpone time.Duration
 
 func (e ErrPostpone) Error() string { return "leasemq: postponed by " + time.Duration(e).String() }

@@ -174,12 +174,17 @@ func (p *jobPages) fits(x *DeadLetter) bool {
 	switch {
 	case q.ID != (MessageID{}) && x.ID != q.ID,
 		q.Key != "" && x.Key != q.Key,
-		q.Tag != "" && x.Tag != q.Tag,
-		q.Kind != "" && x.Kind != q.Kind,
+		q.Tag != "" && x.Tag != q.Tag, q.Untagged && x.Tag != "",
+		q.Kind != "" && x.Kind != q.Kind && (x.End != AttemptPostponed || q.Kind != ErrorKind(x.End)), // whatever the reason
 		!q.DiedAfter.IsZero() && !x.DiedAt.After(q.DiedAfter),
 		!q.DiedBefore.IsZero() && !x.DiedAt.Before(q.DiedBefore),
 		p.text != "" && !strings.Contains(strings.ToLower(x.Error), p.text):
 		return false
+	}
+	for word := range strings.FieldsSeq(strings.ToLower(q.Words)) {
+		if !strings.Contains(strings.ToLower(x.Error), word) && !strings.Contains(strings.ToLower(x.Tag), word) {
+			return false
+		}
 	}
 	return true
 }

@@ -18,6 +18,7 @@ type Lease struct {
 	Offset uint64
 	Token  uint64 // fencing token
 	Key    string
+	Tag    string // for a task, its name; empty if the broker is too old to list tags
 
 	// SessionID identifies the holder.
 	SessionID  uint64
@@ -135,14 +136,23 @@ func (c *Client) askLeases(ctx context.Context, request *protocol.ListLeasesRequ
 	return answer, c.admin(ctx, protocol.OpListLeases, request.Validate(), request, answer)
 }
 
-// leaseRow is a row of a page, together with its flag from the page's list of suspects.
+// leaseRow is a row of a page, together with its entries in the page's other lists.
 type leaseRow struct {
 	*protocol.Lease
 	suspect bool
+	tag     string
 }
 
 func leaseRowAt(page *protocol.ListLeasesAnswer, i int) leaseRow {
-	return leaseRow{&page.Rows[i], slices.Contains(page.Suspects, uint16(i))}
+	return leaseRow{&page.Rows[i], slices.Contains(page.Suspects, uint16(i)), entryAt(page.Tags, i)}
+}
+
+// entryAt returns an entry of a list that an older broker omits, or else the zero value.
+func entryAt[T any](list []T, i int) (x T) {
+	if i < len(list) {
+		return list[i]
+	}
+	return x
 }
 
 // leaseRows yields the rows of all pages.
@@ -206,7 +216,7 @@ func (c *Client) eachOf(
 
 func leaseOf(x leaseRow) *Lease {
 	return &Lease{
-		ID: x.MessageID, Topic: x.Topic, Queue: int(x.Queue), Offset: x.Offset, Token: x.Token, Key: x.Key,
+		ID: x.MessageID, Topic: x.Topic, Queue: int(x.Queue), Offset: x.Offset, Token: x.Token, Key: x.Key, Tag: x.tag,
 		SessionID: x.Session, ConsumerID: x.ConsumerID, ClientInfo: x.ClientInfo,
 		Held: time.Duration(x.HeldMs) * time.Millisecond, Left: time.Duration(x.LeftMs) * time.Millisecond, Renewals: int(x.Renewals),
 		Attempt: int(x.Attempt), Failures: int(x.Failures), Expiries: int(x.Expiries), SessionLosses: int(x.SessionLosses),

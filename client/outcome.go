@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"strings"
 	"time"
 )
 
@@ -143,7 +144,11 @@ func outcomeOf(err, cause error) (o outcome) {
 	case errors.Is(err, ErrDuplicate):
 		return outcome{kind: OutcomeDuplicate, err: err}
 	case errors.As(err, &postpone):
-		return outcome{kind: OutcomePostponed, delay: max(time.Duration(postpone), 0), err: err}
+		o = outcome{kind: OutcomePostponed, delay: max(time.Duration(postpone), 0), err: err}
+		if _, bare := err.(ErrPostpone); !bare {
+			o.reason = strings.TrimSuffix(err.Error(), ": "+postpone.Error())
+		}
+		return o
 	case errors.As(err, &reject):
 		return outcome{kind: OutcomeRejected, reason: err.Error(), err: err, traced: traced}
 	case errors.Is(err, ErrCrashed):

@@ -129,6 +129,11 @@ func (p *Producer) Wait(ctx context.Context, job JobRef) (JobEnd, error) {
 	return p.client.Wait(ctx, job)
 }
 
+// PollJob is Client.PollJob.
+func (p *Producer) PollJob(ctx context.Context, job JobRef, await time.Duration) (JobView, error) {
+	return p.client.PollJob(ctx, job, await)
+}
+
 // newSend returns a SEND call whose frame has a capacity of about room bytes.
 func (p *Producer) newSend(room int) *call {
 	c := p.link.newCall(protocol.OpSend, p.flags, room)

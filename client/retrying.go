@@ -50,7 +50,9 @@ type RetryQuery struct {
 	FailedBefore time.Time
 	Key          string
 	ID           MessageID
-	Tag          string // as in DeadQuery
+	Tag          string // this field and the next two are as in DeadQuery
+	Untagged     bool
+	Words        string
 
 	// Messages and AnswerWithin are as in DeadQuery.
 	Messages     bool
@@ -131,7 +133,7 @@ func (c *Client) CancelMessages(ctx context.Context, group string, q CancelQuery
 func (c *Client) retryingPages(group string, q RetryQuery) *jobPages {
 	p := c.jobPages(protocol.OpListOpen, group, DeadQuery{
 		Topic: q.Topic, Error: q.Error, Kind: q.Kind, DiedAfter: q.FailedAfter, DiedBefore: q.FailedBefore,
-		Key: q.Key, Tag: q.Tag, ID: q.ID, Messages: q.Messages, AnswerWithin: q.AnswerWithin,
+		Key: q.Key, Tag: q.Tag, Untagged: q.Untagged, Words: q.Words, ID: q.ID, Messages: q.Messages, AnswerWithin: q.AnswerWithin,
 	})
 	p.request.Retrying = true
 	return p

@@ -66,6 +66,13 @@ type ScheduleInfo struct {
 	Problem string
 	// Paused is true between PauseSchedule and ResumeSchedule.
 	Paused bool
+
+	// LastRun is the state of the job of Last, as in JobView.State. If several groups read the topic, it is the worst of
+	// their states. It is empty if there is no such job or no group, or if the broker is too old to tell.
+	LastRun string
+	// Undeclared reports that the schedule seems to be left over from a task that no longer has one: the topic's workers
+	// declare their tasks, but not this schedule.
+	Undeclared bool
 }
 
 // PutSchedule creates a schedule, or replaces the one with the same name. Putting an identical schedule changes
@@ -197,14 +204,16 @@ func (c *Client) Schedules(ctx context.Context, topic string) (list []ScheduleIn
 		if err := c.link.roundTripAliased(ctx, protocol.OpListSchedules, &r, &a); err != nil {
 			return nil, err
 		}
-		for _, x := range a.Rows {
+		for i, x := range a.Rows {
 			m, err := scheduledMessage(x.Topic, x.Message)
 			if err != nil {
 				return nil, refused(protocol.OpListSchedules, err)
 			}
+			run := entryAt(a.Runs, i)
 			list = append(list, ScheduleInfo{
 				Schedule{x.Name, x.Cron, x.Zone, time.Duration(x.EveryMs) * time.Millisecond, x.SkipIfOpen, m},
 				tickTime(x.NextMs), tickTime(x.LastMs), x.Sent, x.Skipped, x.Missed, x.Problem, x.IsPaused(),
+				jobViewOf(&protocol.WaitAnswer{State: run.State, Ending: run.Ending}).State, run.Undeclared,
 			})
 			r.After = x.Name
 		}

@@ -81,6 +81,7 @@ type Session struct {
 	lost             chan struct{}
 	answered         chan struct{} // signals that a heartbeat was answered
 	restarted        chan struct{} // signals that the broker has restarted
+	redeclare        chan struct{} // signals the same to Consumer.declareTasks
 	brokerEpoch      atomic.Uint32 // the broker's epoch after that restart
 	shortest         atomic.Int64  // the shortest lease seen, in ns, if it was short; see awake
 	outage           OutageRule
@@ -204,6 +205,7 @@ func newSession(c *Client, request *protocol.RegisterRequest, answer *protocol.R
 		lost:          make(chan struct{}),
 		answered:      make(chan struct{}, 1),
 		restarted:     make(chan struct{}, 1),
+		redeclare:     make(chan struct{}, 1),
 		disconnected:  make(chan struct{}, 1),
 		queuesChanged: make(chan struct{}, 1),
 		aliveAt:       sentAt,

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
@@ -83,7 +84,7 @@ type OutputPosition struct {
 	Offset uint32 // bytes from the beginning of the attempt's output
 }
 
-// JobHoldup says what keeps a ready or blocked job from starting.
+// JobHoldup says what keeps an open job from starting.
 type JobHoldup string
 
 const (
@@ -95,11 +96,16 @@ const (
 	HoldupPaused JobHoldup = "paused"
 	// HoldupNoWorkers means that the group has no live session.
 	HoldupNoWorkers JobHoldup = "no_workers"
+	// HoldupPostponed means that a handler has postponed the job. JobView.PostponeReason may say why.
+	HoldupPostponed JobHoldup = "postponed"
+	// HoldupBusy means that the job is ready, but that all handlers of the group have other jobs.
+	HoldupBusy JobHoldup = "busy"
 )
 
 var jobHoldups = map[protocol.WaitHoldup]JobHoldup{
 	protocol.WaitNoGroup: HoldupNoGroup, protocol.WaitNotSubscribed: HoldupNotSubscribed,
 	protocol.WaitPaused: HoldupPaused, protocol.WaitNoWorkers: HoldupNoWorkers,
+	protocol.WaitPostponed: HoldupPostponed, protocol.WaitBusy: HoldupBusy,
 }
 
 // JobView is the state of a job at one moment. Its Ending is empty while the job is open.
@@ -119,6 +125,27 @@ type JobView struct {
 	OutputCut bool
 	// Holdup is empty if nothing is missing for the job to start, or if the broker is too old to tell.
 	Holdup JobHoldup
+	// PostponeReason is the reason that the handler gave, with HoldupPostponed; see ErrPostpone. It may be empty.
+	PostponeReason string
+}
+
+// HoldupText says in words what keeps the job from starting, or returns "" if nothing does.
+func (v *JobView) HoldupText() string {
+	switch v.Holdup {
+	case HoldupNoGroup:
+		return "no group reads the topic " + v.Topic
+	case HoldupNotSubscribed:
+		return "the group " + v.Group + " does not read the topic " + v.Topic
+	case HoldupPaused:
+		return "the group " + v.Group + " is paused"
+	case HoldupNoWorkers:
+		return "the group " + v.Group + " has no workers"
+	case HoldupPostponed:
+		return strings.TrimSuffix("a worker has postponed the job: "+v.PostponeReason, ": ")
+	case HoldupBusy:
+		return "all handlers of the group " + v.Group + " are busy"
+	}
+	return ""
 }
 
 // Wait waits until a job has ended, and returns its ending and its result. It continues through lost connections,
@@ -277,6 +304,9 @@ func (c *Client) InspectJob(ctx context.Context, job JobRef) (JobView, error) {
 func jobViewOf(a *protocol.WaitAnswer) JobView {
 	v := JobView{JobEnd: jobEndOf(a), Attempt: int(a.Attempt), Progress: a.Progress, Output: a.Output}
 	v.OutputCut, v.Holdup = a.OutputCut, jobHoldups[a.Holdup]
+	if v.Holdup == HoldupPostponed {
+		v.PostponeReason, v.Error = a.Error, ""
+	}
 	if v.State = openStateNames[a.State]; v.State == "" {
 		v.State = string(v.Ending)
 	}

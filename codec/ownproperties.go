@@ -15,6 +15,8 @@ const (
 	PropertyInvisible = "leasemq-invisible-ms"
 	// PropertyPriority names the property that holds the priority of a message: high, normal or low.
 	PropertyPriority = "leasemq-priority"
+	// PropertyProgram names the property with which a worker marks the schedule of a task. It identifies the program.
+	PropertyProgram = "leasemq-program"
 )
 
 // PropertyRank returns the sort key that puts the broker's properties first and in their order.

@@ -136,6 +136,22 @@ func (q *Queue) Block(offset uint64) (b *Block, ok bool) {
 	return b, true
 }
 
+// Cached returns the entry of an offset if it is in memory. Unlike Block, it loads nothing, and does not keep the entry
+// in memory for longer. The caller must hold the journal lock.
+func (q *Queue) Cached(offset uint64) (e *Entry, ok bool) {
+	if offset < q.begin.Load() {
+		return nil, false
+	}
+	b := q.last
+	if b == nil || !b.contains(offset) {
+		if b = q.index.table.get(q, blockStart(offset)); b == nil || !b.contains(offset) {
+			return nil, false
+		}
+	}
+	e = &b.Entries[offset-b.First]
+	return e, e.Written()
+}
+
 // openTail makes the block for offset the tail of q. That block may already be in memory, because it was closed as an
 // idle tail and not yet evicted, or because it was looked up.
 func (q *Queue) openTail(offset uint64) *Block {

@@ -145,10 +145,10 @@ func (m *ListDelayedAnswer) Append(dst []byte) []byte {
 		dst = appendU64(appendU64(appendBool(appendDelayRef(dst, x.Handle, &x.MessageID), x.Calendar), x.DueMs), x.BornMs)
 		dst = appendShort(appendU32(appendU16(dst, x.Queue), x.Bytes), x.Key)
 	}
-	if m.Next != 0 {
+	if m.Next != 0 || len(m.Tags) > 0 {
 		dst = appendU64(dst, m.Next)
 	}
-	return dst
+	return appendRowTags(dst, m.Tags)
 }
 
 func (m *ListDelayedAnswer) Decode(b []byte) error {
@@ -165,9 +165,10 @@ func (m *ListDelayedAnswer) Decode(b []byte) error {
 	}
 	r.list = ""
 	if m.Next = 0; len(r.b) > 0 {
-		if m.Next = r.u64("next"); m.Next == 0 {
+		if m.Next = r.u64("next"); m.Next == 0 && len(r.b) == 0 {
 			r.fail(Invalid, "next", 0, "is present but zero")
 		}
 	}
+	r.rowTags(&m.Tags)
 	return r.done()
 }

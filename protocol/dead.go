@@ -196,7 +196,7 @@ func appendRowTags(dst []byte, tags []string) []byte {
 	return dst
 }
 
-// rowTags reads the optional end of an answer to LIST_DEAD or LIST_OPEN.
+// rowTags reads the optional end of an answer that lists messages.
 func (r *reader) rowTags(to *[]string) {
 	const list = "tags"
 	if r.list, *to = "", (*to)[:0]; len(r.b) == 0 {

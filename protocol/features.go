@@ -98,6 +98,11 @@ const (
 	// FeatureFair: the answer to SHOW_RULES may have the rule Fair. Clients without it reject a rule that they do not know.
 	FeatureFair uint64 = 1 << 61
 
+	// FeatureTasks: the broker knows DECLARE_TASKS and LIST_TASKS. The answers to LIST_LEASES and LIST_DELAYED may end
+	// with the tags of their rows, and that to LIST_SCHEDULES with ListSchedulesAnswer.Runs. LIST_OPEN and WAIT report the
+	// reason of a postponement, and WAIT may report WaitPostponed and WaitBusy.
+	FeatureTasks uint64 = 1 << 62
+
 	// FeatureSuspects: the answer to LIST_LEASES may end with ListLeasesAnswer.Suspects.
 	FeatureSuspects uint64 = 1 << 34
 
@@ -140,7 +145,7 @@ const (
 		FeatureHistories | FeatureListedTags |
 		FeatureStalledHandlers | FeatureEndings |
 		FeaturePriorities |
-		FeatureHoldups | FeatureFair |
+		FeatureHoldups | FeatureFair | FeatureTasks |
 		FeatureSupersede | FeatureAnswered |
 		FeatureResults | FeatureStoresResults | FeatureWaitDetails |
 		FeatureCluster |

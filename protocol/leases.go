@@ -52,6 +52,7 @@ type ListLeasesAnswer struct {
 	Rows   []Lease
 	// Suspects has the indexes of the rows whose messages may be killing their workers; only with FeatureSuspects.
 	Suspects []uint16
+	Tags     []string // the tag of each row; only with FeatureTasks
 }
 
 // ChangeLeaseRequest lets an operator extend a lease, or end it at once so that other consumers can get the message.
@@ -131,13 +132,13 @@ func (m *ListLeasesAnswer) Append(dst []byte) []byte {
 		dst = appendShort(appendShort(appendShort(dst, x.ConsumerID), x.ClientInfo), x.Error)
 		dst = appendShort(appendU64(dst, x.ProgressMs), x.Progress)
 	}
-	if len(m.Suspects) > 0 {
+	if len(m.Suspects) > 0 || len(m.Tags) > 0 {
 		dst = appendCount(dst, len(m.Suspects))
 		for _, row := range m.Suspects {
 			dst = appendU16(dst, row)
 		}
 	}
-	return dst
+	return appendRowTags(dst, m.Tags)
 }
 
 // minLeaseRowBytes is the length of a row whose strings are all empty.
@@ -175,10 +176,11 @@ func (m *ListLeasesAnswer) Decode(b []byte) error {
 		r.text("progress", MaxFieldBytes, &x.Progress)
 	}
 	r.suspects(&m.Suspects)
+	r.rowTags(&m.Tags)
 	return r.done()
 }
 
-// suspects reads the optional list at the end of a LIST_LEASES answer.
+// suspects reads the optional list of a LIST_LEASES answer. It may be empty only if tags follow.
 func (r *reader) suspects(to *[]uint16) {
 	r.list = ""
 	if *to = (*to)[:0]; len(r.b) == 0 {
@@ -186,7 +188,7 @@ func (r *reader) suspects(to *[]uint16) {
 	}
 	const list = "suspects"
 	n := r.count(list, 2, 0)
-	if n == 0 {
+	if n == 0 && len(r.b) == 0 {
 		r.fail(Invalid, list, 0, "is present but empty")
 	}
 	*to = resize(*to, n)

@@ -256,7 +256,7 @@ type ChangeEntry struct {
 	Cause       Cause
 	InvisibleMs uint32 // counted from now; with CauseFailed, it overrides the group's back-off unless it is 0
 	Checkpoint  []byte // stored as by CHECKPOINT; empty keeps the current checkpoint
-	Reason      string // the error of a failed attempt, which is stored with the message
+	Reason      string // the error of a failed attempt, which is stored with the message, or why it is postponed
 }
 
 // ChangeInvisibleRequest renews or releases leases.
@@ -340,6 +340,7 @@ type ListDelayedAnswer struct {
 	Rows    []DelayedRow
 	// Next is the ListDelayedRequest.Behind for the next page. It is 0 on the last page, and without FeatureListPages.
 	Next uint64
+	Tags []string // the tag of each row; only with FeatureTasks
 }
 
 // PeekRequest reads messages without leasing them.

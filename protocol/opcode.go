@@ -93,6 +93,9 @@ const (
 	OpListSchedules  Opcode = 0x68
 	OpChangeSchedule Opcode = 0x69
 
+	OpDeclareTasks Opcode = 0x78
+	OpListTasks    Opcode = 0x79
+
 	// OpSessionEnded is pushed when a session that the connection has used ends (body: SessionEnded).
 	OpSessionEnded Opcode = 0x80
 	// OpDrain is pushed when the broker begins to shut down gracefully (no body).

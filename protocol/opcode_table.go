@@ -102,6 +102,8 @@ var opcodeTable = [256]opcodeRow{
 	OpJoinTopic:       {name: "JOIN_TOPIC", traits: writes | repeatable | ofSession | asksForWork},
 	OpGiveUpQueues:    {name: "GIVE_UP_QUEUES", traits: writes | keepsAlive},
 	OpReportStalled:   {name: "REPORT_STALLED", traits: ofSession | repeatable | unthrottled},
+	OpDeclareTasks:    {name: "DECLARE_TASKS", traits: ofSession | repeatable | unthrottled},
+	OpListTasks:       {name: "LIST_TASKS", traits: repeatable | lookup | listAnswer},
 	OpListStalled:     {name: "LIST_STALLED", traits: repeatable | listAnswer},
 	OpPrepareStop:     {name: "PREPARE_STOP", action: "broker drain"},
 	OpListMembers:     {name: "LIST_MEMBERS", traits: repeatable},

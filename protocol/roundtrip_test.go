@@ -32,6 +32,7 @@ func bodies() []Body {
 		&SubscribeRequest{}, &SubscribeAnswer{}, &ListFailuresAnswer{}, &FindDelayedRequest{},
 		&ListLeasesRequest{}, &ListLeasesAnswer{}, &ChangeLeaseRequest{}, &ChangeLeaseAnswer{}, &LeaseChanged{},
 		&ListHiddenAnswer{},
+		&DeclareTasksRequest{}, &ListTasksRequest{}, &ListTasksAnswer{},
 		&FailRequest{},
 		&ListMembersAnswer{}, &ChangeClusterRequest{},
 		&ListSessionsRequest{}, &ListSessionsAnswer{}, &ListStalledAnswer{}, &FenceSessionRequest{}, &FenceSessionAnswer{},

@@ -61,6 +61,17 @@ func (r *ScheduleRow) IsPaused() bool { return r.NextMs == 0 && r.Problem == "" 
 type ListSchedulesAnswer struct {
 	More bool // another page follows
 	Rows []ScheduleRow
+	Runs []ScheduleRun // one for each row; only with FeatureTasks
+}
+
+// ScheduleRun says what has become of the newest job of a schedule. If several groups read the topic, it describes the
+// group in which the job has fared worst.
+type ScheduleRun struct {
+	State  JobState // JobUnknown if there is no such job, or no group that the user may look at
+	Ending Ending   // with JobEnded
+	// Undeclared says that the schedule is that of a task, but that no worker of the topic has declared it, although all of
+	// them declare their tasks.
+	Undeclared bool
 }
 
 // Append adds the body to dst.
@@ -166,6 +177,12 @@ func (m *ListSchedulesAnswer) Append(dst []byte) []byte {
 		}
 		dst = appendText(x.Schedule.Append(dst), x.Problem)
 	}
+	if len(m.Runs) > 0 {
+		dst = appendCount(dst, len(m.Runs))
+	}
+	for _, x := range m.Runs {
+		dst = appendBool(append(dst, byte(x.State), byte(x.Ending)), x.Undeclared)
+	}
 	return dst
 }
 
@@ -181,6 +198,15 @@ func (m *ListSchedulesAnswer) Decode(b []byte) error {
 		x.Sent, x.Skipped, x.Missed = r.u64("sent"), r.u64("skipped"), r.u64("missed")
 		x.read(&r)
 		r.text("problem", MaxFieldBytes, &x.Problem)
+	}
+	if r.list, m.Runs = "", m.Runs[:0]; len(r.b) > 0 {
+		if m.Runs = resize(m.Runs, r.count("runs", 3, MaxListSchedules)); len(m.Runs) == 0 {
+			r.fail(Invalid, "runs", 0, "is present but empty")
+		}
+		for i := range m.Runs {
+			r.entry("runs", i)
+			m.Runs[i] = ScheduleRun{JobState(r.u8("state")), Ending(r.u8("ending")), r.bool("undeclared")}
+		}
 	}
 	return r.done()
 }

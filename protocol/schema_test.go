@@ -77,6 +77,7 @@ var featureNames = map[uint64]string{
 	FeatureMemberDetails:   "MEMBER_DETAILS",
 	FeatureSupersede:       "SUPERSEDE",
 	FeatureHoldups:         "HOLDUPS",
+	FeatureTasks:           "TASKS",
 	FeatureFair:            "FAIR",
 	FeatureCluster:         "CLUSTER",
 	FeatureStalled:         "STALLED",

@@ -117,8 +117,8 @@ func describe(b *strings.Builder, name string, v reflect.Value) {
 				field = ""
 			}
 			switch v.Interface().(type) {
-			case ListDeadAnswer, ListOpenAnswer:
-				if field == "tags" && v.Field(i).Len() == 0 { // the list is optional here, unlike in a tag filter
+			case ListDeadAnswer, ListOpenAnswer, ListLeasesAnswer, ListDelayedAnswer, ListSchedulesAnswer:
+				if (field == "tags" || field == "runs") && v.Field(i).Len() == 0 { // the list is optional here, unlike in a tag filter
 					continue
 				}
 			}
@@ -433,6 +433,33 @@ func vectors() []vector {
 		answer("LIST_LEASES", OpListLeases, &ListLeasesAnswer{Leases: 1, Rows: []Lease{{
 			Sub: 3, Offset: 41, Token: 5<<32 | 17, Session: session, Attempt: 3, SessionLosses: 2, End: AttemptLost,
 		}}, Suspects: []uint16{0}}).of("SUSPECTS"),
+		answer("LIST_LEASES", OpListLeases, &ListLeasesAnswer{
+			Leases: 1, Rows: []Lease{{Sub: 3, Offset: 41}}, Suspects: []uint16{0}, Tags: []string{"shop.charge"},
+		}).of("SUSPECTS").of("TASKS"),
+		answer("LIST_DELAYED", OpListDelayed, &ListDelayedAnswer{
+			Pending: 12, Rows: []DelayedRow{{DueMs: 1_700_000_600_000}}, Next: 7, Tags: []string{"shop.charge"},
+		}).of("LIST_PAGES").of("TASKS"),
+		answer("LIST_SCHEDULES", OpListSchedules, &ListSchedulesAnswer{
+			Rows: []ScheduleRow{{Sent: 1, Schedule: Schedule{EveryMs: 600_000, Name: "paid", Topic: "tasks", Message: vectorPayload()}}},
+			Runs: []ScheduleRun{{State: JobEnded, Ending: EndingDead, Undeclared: true}},
+		}).of("TASKS"),
+		request("DECLARE_TASKS", OpDeclareTasks, &DeclareTasksRequest{
+			Session: session, Topic: "tasks", Tasks: []DeclaredTask{{false, "shop.charge"}, {true, "shop.cleanup"}},
+		}),
+		answer("DECLARE_TASKS", OpDeclareTasks, nil),
+		request("LIST_TASKS", OpListTasks, &ListTasksRequest{Census: true, Group: "tasks", Tag: "shop.charge"}),
+		answer("LIST_TASKS", OpListTasks, &ListTasksAnswer{
+			NowMs: 1_798_335_600_000, BeganMs: 1_798_300_000_000, AtLeast: CensusReady,
+			Rows: []TaskRow{{
+				Flags: TaskDeclared, Workers: 1, Ready: 100_000, Blocked: 2, Leased: 4, Retrying: 17, Dead: 223,
+				Done: 8210, Failed: 304, Expired: 3, Lost: 5, Postponed: 6, Died: 220,
+				Runs: 5120, RunP50Ms: 90, RunP99Ms: 2000, Waits: 5300, WaitP50Ms: 40, WaitP99Ms: 700,
+				FailingMs: 1_798_335_000_000, FailedMs: 1_798_335_599_000, PostponedMs: 1_798_334_000_000, DoneMs: 1_798_335_598_000,
+				End: AttemptFailed, Group: "tasks", Topic: "tasks", Tag: "shop.charge", Error: "no route to host", Reason: "rate limited",
+			}},
+			Minutes: []TaskMinute{{0, 0, 10, 300}, {0, 59, 8200, 12}},
+			Jobs:    []TaskJob{{vectorMessageID(), 1_798_335_598_000, 85}}, Workers: []string{"host-3:9921"},
+		}),
 		request("CHANGE_LEASE", OpChangeLease, &ChangeLeaseRequest{Group: "billing", Topic: "orders", Queue: 5, Offset: 41, Token: 5<<32 | 17, ExtendMs: 600_000, Beyond: true}),
 		answer("CHANGE_LEASE", OpChangeLease, &ChangeLeaseAnswer{Token: 5<<32 | 17, Session: session, HeldMs: 312_000, LeftMs: 648_000, ConsumerID: "host-3:9921"}),
 		request("LIST_SESSIONS", OpListSessions, &ListSessionsRequest{Group: "billing", From: session, Max: 100}),

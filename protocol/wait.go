@@ -47,7 +47,7 @@ const (
 	JobSuspended JobState = 7
 )
 
-// WaitHoldup says what keeps a ready or blocked job from starting.
+// WaitHoldup says what keeps an open job from starting.
 type WaitHoldup uint8
 
 const (
@@ -56,6 +56,8 @@ const (
 	WaitNotSubscribed WaitHoldup = 2 // the named group does not read the topic
 	WaitPaused        WaitHoldup = 3 // the group is paused
 	WaitNoWorkers     WaitHoldup = 4 // the group has no live session
+	WaitPostponed     WaitHoldup = 5 // a handler has postponed the job; only with FeatureTasks
+	WaitBusy          WaitHoldup = 6 // all handlers have other jobs; only with FeatureTasks
 )
 
 // WaitAnswer describes a job. If State is JobUnknown, all other fields are zero.
@@ -76,7 +78,7 @@ type WaitAnswer struct {
 	Topic    string
 	Group    string // empty while no group reads the topic
 	Progress string // with JobLeased: the holder's newest progress note
-	Error    string // with any ending but EndingDone: the reason, such as the error of the last attempt
+	Error    string // with any ending but EndingDone, or with WaitPostponed: the reason, such as the last error
 	Output   []byte
 	Result   []byte // the data for ResultStored, or the reason for ResultLost
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/internal/storage/readfault"
 	"github.com/leasemq/leasemq/journal"
@@ -40,6 +41,7 @@ func (p ListPlace) startOf(kind delay.Kind) (dueMs int64, afterNumber uint64) {
 // listedRow is a row with the value of ListPlace.Behind that continues the list after it.
 type listedRow struct {
 	protocol.DelayedRow
+	tag    string
 	behind uint64
 }
 
@@ -60,26 +62,34 @@ func (m Match) selects(x *delay.Entry) bool {
 func (s *Scheduler) ListMatching(
 	ctx context.Context, topic uint32, match Match, from ListPlace, limit int,
 ) (rows []protocol.DelayedRow, next uint64, err error) {
+	page, err := s.ListPage(ctx, topic, match, from, limit)
+	return page.Rows, page.Next, err
+}
+
+// ListPage is like ListMatching, but also returns the tags of the rows. It does not set Pending.
+func (s *Scheduler) ListPage(
+	ctx context.Context, topic uint32, match Match, from ListPlace, limit int,
+) (page protocol.ListDelayedAnswer, err error) {
 	if limit == 0 {
-		return nil, 0, nil
+		return page, nil
 	}
 	var list []listedRow
 	for kind := range delay.Kind(delay.Kinds) {
 		ofKind, err := s.listKind(ctx, kind, topic, match, from, limit)
 		if err != nil {
-			return nil, 0, err
+			return page, err
 		}
 		list = append(list, ofKind...)
 	}
 	slices.SortStableFunc(list, func(x, y listedRow) int { return cmp.Compare(x.DueMs, y.DueMs) })
 	if len(list) >= limit { // there may be more
 		list = list[:limit]
-		next = list[limit-1].behind
+		page.Next = list[limit-1].behind
 	}
 	for i := range list {
-		rows = append(rows, list[i].DelayedRow)
+		page.Rows, page.Tags = append(page.Rows, list[i].DelayedRow), append(page.Tags, list[i].tag)
 	}
-	return rows, next, nil
+	return page, nil
 }
 
 func (s *Scheduler) listKind(
@@ -97,7 +107,8 @@ func (s *Scheduler) listKind(
 			if keep[i] && len(rows) < limit && failed == nil {
 				row, ok, err := s.readRow(kind, &batch[i])
 				if failed = err; ok {
-					rows = append(rows, listedRow{row, uint64(kind)<<placeKindBit | batch[i].Number})
+					row.behind = uint64(kind)<<placeKindBit | batch[i].Number
+					rows = append(rows, row)
 				}
 			}
 		}
@@ -130,7 +141,7 @@ func (s *Scheduler) deliverable(entries []delay.Entry) []bool {
 
 // readRow reads the list row for x from the log. ok is false if the record is deleted or damaged. An error means that
 // the read may work later.
-func (s *Scheduler) readRow(kind delay.Kind, x *delay.Entry) (row protocol.DelayedRow, ok bool, err error) {
+func (s *Scheduler) readRow(kind delay.Kind, x *delay.Entry) (row listedRow, ok bool, err error) {
 	at, err := s.recordAt(x.Position)
 	if readfault.IsFailure(err) && !readfault.IsDamage(err) {
 		return row, false, err
@@ -139,9 +150,10 @@ func (s *Scheduler) readRow(kind delay.Kind, x *delay.Entry) (row protocol.Delay
 		return row, false, nil
 	}
 	p := &at.place
-	key, _ := s.readKeys(&at)
-	return protocol.DelayedRow{
+	head := s.readHead(&at)
+	key, _ := codec.Keys(head)
+	return listedRow{tag: string(codec.Tag(head)), DelayedRow: protocol.DelayedRow{
 		Handle: uint64(p.Handle()), MessageID: p.ID, Calendar: kind == delay.Calendar, DueMs: uint64(s.toWallMs(p.Kind, p.DueMs)),
 		BornMs: uint64(s.j.Delay.ShownMs(at.bornMs)), Queue: p.Queue, Bytes: at.size, Key: string(key),
-	}, true, nil
+	}}, true, nil
 }

@@ -45,15 +45,15 @@ func (s *Scheduler) recordAt(position uint64) (at located, err error) {
 	return at, nil
 }
 
-// readKeys reads the key and the unique key of a message, without its body. It cannot verify the record's checksum, so
+// readHead reads the start of a message's payload, with its tag and keys. It cannot verify the record's checksum, so
 // the caller must tolerate damaged or missing keys.
-func (s *Scheduler) readKeys(at *located) (key, unique []byte) {
+func (s *Scheduler) readHead(at *located) []byte {
 	const before = codec.HeaderBytes + codec.DelayedAssignedBytes
 	payload := make([]byte, min(max(int64(at.size)-before, 0), codec.MaxKeysBytes))
 	if s.j.Log().ReadAt(payload, at.position+before) != nil {
-		return nil, nil
+		return nil
 	}
-	return codec.Keys(payload)
+	return payload
 }
 
 // confirmInIndex reports whether the index has an entry for the record at. complete is false if a part of the index is

@@ -25,7 +25,7 @@ func (s *Scheduler) Recall(ctx context.Context, topic uint32, refs []protocol.De
 // key, so that the client can send the message again.
 func (s *Scheduler) recallOne(ctx context.Context, at *located, res *protocol.DelayResult) (decided bool) {
 	p := &at.place
-	_, unique := s.readKeys(at)
+	_, unique := codec.Keys(s.readHead(at))
 	key := dedup.Hash(unique)
 	return s.whilePending(ctx, at, maxSmallBytes, false, res, func(tx *journal.Tx) {
 		rec := codec.Recall{Number: p.Number, Position: at.position, Size: at.size, Topic: p.Topic}

@@ -6,6 +6,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"strings"
 
 	"go.opentelemetry.io/otel/attribute"
 	semconv "go.opentelemetry.io/otel/semconv/v1.44.0"
@@ -18,6 +19,7 @@ const (
 
 	attemptKey  = attribute.Key("messaging.leasemq.attempt")
 	failuresKey = attribute.Key("messaging.leasemq.failures")
+	taskKey     = attribute.Key("messaging.leasemq.task")
 	outcomeKey  = attribute.Key("messaging.leasemq.outcome")
 )
 
@@ -101,4 +103,24 @@ func errorType(err error) string {
 		}
 	}
 	return semconv.ErrorType(err).Value.AsString()
+}
+
+// withTask returns attributes with the name of a task, unless that is empty. It does not modify their array.
+func withTask(tag string, attributes ...attribute.KeyValue) []attribute.KeyValue {
+	if tag == "" {
+		return attributes
+	}
+	return append(slices.Clip(attributes), taskKey.String(strings.ToValidUTF8(tag, "\uFFFD")))
+}
+
+// commonTag returns the tag that all messages have, or "" if they differ.
+func commonTag[M any](messages []M, tagOf func(M) string) (tag string) {
+	for i, m := range messages {
+		if i == 0 {
+			tag = tagOf(m)
+		} else if tagOf(m) != tag {
+			return ""
+		}
+	}
+	return tag
 }

@@ -69,8 +69,8 @@ func (t *telemetry) beginOne(ctx context.Context, d *client.Delivery) (context.C
 		}
 	}
 	p := &processing{telemetry: t, messages: 1}
-	p.begin(ctx, d, links, semconv.MessagingMessageID(d.ID.String()), partition(d.Queue),
-		attemptKey.Int(d.Attempt), failuresKey.Int(d.Failures))
+	p.begin(ctx, d, links, withTask(d.Tag(), semconv.MessagingMessageID(d.ID.String()), partition(d.Queue),
+		attemptKey.Int(d.Attempt), failuresKey.Int(d.Failures))...)
 	return p.ctx, p
 }
 
@@ -84,7 +84,7 @@ func (t *telemetry) beginBatch(ctx context.Context, batch []*client.Delivery) (c
 		}
 	}
 	p := &processing{telemetry: t, messages: len(batch), batch: true}
-	p.begin(ctx, batch[0], links, semconv.MessagingBatchMessageCount(len(batch)))
+	p.begin(ctx, batch[0], links, withTask(commonTag(batch, (*client.Delivery).Tag), semconv.MessagingBatchMessageCount(len(batch)))...)
 	return p.ctx, p
 }
 

@@ -18,6 +18,7 @@
 // their child, because hours may lie between the two, and a message can be handled several times. It has the attributes
 // of the semantic conventions, and these:
 //
+//	messaging.leasemq.task      the tag of the messages, which names their task; "send orders" has it too
 //	messaging.leasemq.attempt   the number of deliveries to the group, including this one
 //	messaging.leasemq.failures  the number of earlier attempts that failed
 //	messaging.leasemq.outcome   acked, duplicate, postponed, failed, rejected or returned

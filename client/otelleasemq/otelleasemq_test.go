@@ -24,7 +24,7 @@ import (
 func TestSendAndProcess(t *testing.T) {
 	onStage(t, func(s *stage) {
 		ctx, order := s.begin()
-		m := &client.Message{Topic: "orders", Properties: make([]client.Property, 1, 8)}
+		m := &client.Message{Topic: "orders", Tag: "shop.charge", Properties: make([]client.Property, 1, 8)}
 		m.Properties[0] = client.Property{Name: "shop", Value: "3"}
 		kept := slices.Clone(m.Properties[:8])
 		sent, err := s.producer().Send(ctx, m)
@@ -53,6 +53,7 @@ func TestSendAndProcess(t *testing.T) {
 		common := map[string]any{
 			"messaging.system": "leasemq", "messaging.destination.name": "orders", "server.address": "broker", "server.port": int64(7650),
 			"messaging.message.id": sent.ID.String(), "messaging.destination.partition.id": fmt.Sprint(sent.Queue),
+			"messaging.leasemq.task": "shop.charge",
 		}
 		want := maps.Clone(common)
 		want["messaging.operation.name"], want["messaging.operation.type"] = "send", "send"

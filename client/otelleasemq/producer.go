@@ -95,7 +95,8 @@ func (p *Producer) begin(ctx context.Context, topic string, messages ...*client.
 		kind = trace.SpanKindClient
 	}
 	s.ctx, s.span = t.tracer.Start(ctx, "send "+topic, trace.WithTimestamp(s.began), trace.WithSpanKind(kind),
-		trace.WithAttributes(s.common.list...), trace.WithLinks(links...))
+		trace.WithAttributes(withTask(commonTag(messages, func(m *client.Message) string { return m.Tag }), s.common.list...)...),
+		trace.WithLinks(links...))
 	var carried Properties
 	t.propagator.Inject(s.ctx, &carried)
 	s.messages = messages

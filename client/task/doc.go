@@ -43,5 +43,5 @@
 // [Topic]. If a worker does not know a job's task or one of its arguments, it postpones the job for a newer worker. After
 // about an hour of that, each further attempt fails, and the group's limit on failures ends the job. The hour is counted
 // as 135 deliveries, so a job that has postponed itself that often fails at once, and has one retry less. A missing
-// argument has its zero value.
+// argument has its zero value. A job whose body is neither empty nor a JSON object is rejected at once.
 package task

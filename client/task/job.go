@@ -67,7 +67,7 @@ func (j *Job[R]) Ref() client.JobRef {
 //
 // Errors: a *JobError if the job is dead or cancelled; ErrNoResult, unless R is None or an interface; an error of
 // encoding/json if the result is not an R; client.ErrGroupNotFound if only other groups than the task's read its topic;
-// those of client.Client.Wait.
+// those of client.Client.Wait. After a deadline, Wait takes up to 100 ms more to add why the job has not started.
 func (j *Job[R]) Wait(ctx context.Context) (R, error) {
 	var result R
 	if err := j.waitInto(ctx, &result); err != nil {
@@ -82,6 +82,8 @@ func (j *Job[R]) waitInto(ctx context.Context, result *R) error {
 	switch {
 	case isNone[R]() && end.Ending == client.EndingDone:
 		return nil
+	case errors.Is(err, context.DeadlineExceeded):
+		return j.withHoldup(ctx, err)
 	case err != nil:
 		return err
 	case end.Ending != client.EndingDone:
@@ -122,6 +124,31 @@ func (j *Job[R]) Signal(ctx context.Context, name string, value any) error {
 		return j.task.wrap(fmt.Errorf("signal %q: %w", name, err))
 	}
 	return nil
+}
+
+// holdupWithin limits the request with which a wait that has timed out asks why its job has not run.
+const holdupWithin = 100 * time.Millisecond
+
+// withHoldup adds what keeps the job from starting to the error of a wait that has timed out.
+func (j *Job[R]) withHoldup(ctx context.Context, timedOut error) error {
+	c, ok := j.sender.(interface {
+		PollJob(context.Context, client.JobRef, time.Duration) (client.JobView, error)
+	})
+	if !ok {
+		return timedOut
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), holdupWithin)
+	defer cancel()
+	ref := j.Ref()
+	ref.Group = j.topic
+	job, err := c.PollJob(ctx, ref, 0)
+	if errors.Is(err, client.ErrGroupNotFound) {
+		job, err = c.PollJob(ctx, j.Ref(), 0)
+	}
+	if err != nil || job.Holdup == "" {
+		return timedOut
+	}
+	return fmt.Errorf("%w: %s", timedOut, job.HoldupText())
 }
 
 // groupCheckEvery is how often a wait looks for the task's group while that does not exist.

@@ -53,7 +53,11 @@ func HandleWithResult[A, R any](mux *Mux, t *Task[A, R], f func(context.Context,
 	mux.routes[t.name] = &route{&t.declaration, func(ctx context.Context, d *client.Delivery, body []byte, w *worker) error {
 		var args A
 		if err := taskjson.DecodeArguments(body, &args); err != nil {
-			return w.decline(d, t.wrap(fmt.Errorf("cannot decode the arguments: %w", err)))
+			err = t.wrap(fmt.Errorf("cannot decode the arguments: %w", err))
+			if !taskjson.IsEmptyOrObject(body) { // no version of the task can run the job
+				return &declined{err, []error{ErrCannotRun, client.ErrReject(err.Error())}}
+			}
+			return w.decline(d, err, hintArguments)
 		}
 		if t.timeout > 0 {
 			var cancel context.CancelFunc

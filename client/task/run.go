@@ -59,6 +59,8 @@ func (mux *Mux) Run(ctx context.Context, c *client.Client, o client.ConsumerOpti
 	errs := make([]error, len(topics))
 	var consumers sync.WaitGroup
 	for i, topic := range topics {
+		o := o
+		o.Tasks = mux.tasksOf(topic)
 		consumers.Go(func() {
 			if err := c.Consumer(topic, topic, o).Run(ctx, h); err != nil {
 				errs[i] = fmt.Errorf("tasks of topic %s: %w", topic, err)
@@ -84,6 +86,15 @@ func logShutdown(ctx context.Context, o *client.ConsumerOptions, h client.Handle
 		defer running.Add(-1)
 		return h(ctx, d)
 	}
+}
+
+func (mux *Mux) tasksOf(topic string) (list []client.DeclaredTask) {
+	for name, r := range mux.routes {
+		if r.topic == topic {
+			list = append(list, client.DeclaredTask{Name: name, Scheduled: r.schedule != nil})
+		}
+	}
+	return list
 }
 
 // retriesByTopic returns every topic of the Mux, with the largest Retries of its tasks.

@@ -110,19 +110,22 @@ func TestArgumentsThatCannotBeEncodedAreNotSent(t *testing.T) {
 
 func TestWorkerRunsOnlyArgumentsThatItUnderstands(t *testing.T) {
 	h := addingMux().Handler()
-	const postponed = ""
+	const postponed, rejected = "postponed", "rejected"
 	cases := [][2]string{
 		{``, "0"}, {" \n", "0"}, {`{}`, "0"}, {`{"a":1}`, "1"}, {" {\"b\":2, \"a\":1}\n", "3"},
-		{`{"a":1,"c":1}`, postponed}, {`{"a":"1"}`, postponed}, {`{"a":1.5}`, postponed}, {`{"a":1`, postponed},
-		{`{"a":1} {"a":2}`, postponed}, {`{"a":1}}`, postponed}, {`null`, postponed}, {`[1,2]`, postponed}, {"\xff", postponed},
+		{`{"a":1,"c":1}`, postponed}, {`{"a":"1"}`, postponed}, {`{"a":1.5}`, postponed}, {`{"a":1`, rejected},
+		{`{"a":1} {"a":2}`, rejected}, {`{"a":1}}`, rejected}, {`null`, rejected}, {`[1,2]`, rejected}, {"\xff", rejected},
 	}
 	// Each body follows each other one, because a body must not affect the next job.
 	for _, before := range cases {
 		for _, c := range cases {
 			clienttest.Run(t, h, &client.Message{Tag: "add", Body: []byte(before[0])})
 			got := clienttest.Run(t, h, &client.Message{Tag: "add", Body: []byte(c[0])})
-			declined := got.Outcome == client.OutcomePostponed && errors.Is(got.Err, task.ErrCannotRun)
-			if string(got.Result) != c[1] || declined != (c[1] == postponed) {
+			ended := string(got.Result)
+			if errors.Is(got.Err, task.ErrCannotRun) {
+				ended += got.Outcome.String()
+			}
+			if ended != c[1] {
 				t.Errorf("%q after %q: %v with the result %q, %v", c[0], before[0], got.Outcome, got.Result, got.Err)
 			}
 		}

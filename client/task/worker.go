@@ -30,6 +30,12 @@ const (
 	maxWarnedNames = 1000 // senders choose the names, so their number needs a limit
 )
 
+// The advice in the log for a job that a worker cannot run.
+const (
+	hintUnknownTask = "programs that run different tasks need different topics"
+	hintArguments   = "the sender's arguments do not fit the task; correct the sender, and cancel the job"
+)
+
 // worker is the innermost handler of a Mux.
 type worker struct {
 	routes map[string]*route
@@ -47,7 +53,7 @@ func (w *worker) handle(ctx context.Context, d *client.Delivery) error {
 	}
 	r := w.routes[d.Tag()]
 	if r == nil {
-		return w.decline(d, fmt.Errorf("unknown task %q", d.Tag()))
+		return w.decline(d, fmt.Errorf("unknown task %q", d.Tag()), hintUnknownTask)
 	}
 	if d.HasSteps && !r.hasSteps {
 		return w.decline(d, r.wrap(attempt.ErrUndeclared))
@@ -64,14 +70,14 @@ func (w *worker) handleWithSteps(ctx context.Context, d *client.Delivery, h clie
 }
 
 // decline returns the error for a job that this worker cannot run, but that a newer worker perhaps can.
-func (w *worker) decline(d *client.Delivery, why error) error {
+func (w *worker) decline(d *client.Delivery, why error, hint string) error {
 	if d.Attempt > maxPostponedAttempts {
 		d.LimitRetries(math.MaxInt) // the task's own limit is for runs of its function
 		return &declined{why, []error{ErrCannotRun}}
 	}
 	if w.shouldWarn(d.Tag()) {
 		w.log.Warn("postponed a job that this worker cannot run", "topic", d.Topic, "id", d.ID, "error", why,
-			"hint", "this is normal during a deployment; otherwise, programs that run different tasks need different topics")
+			"hint", "this is normal during a deployment; otherwise, "+hint)
 	}
 	delay := min(time.Duration(d.Attempt)*time.Second, maxPostponement)
 	return &declined{why, []error{ErrCannotRun, client.ErrPostpone(delay)}}

@@ -13,7 +13,6 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
-	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/text/plaintext"
 )
 
@@ -114,7 +113,7 @@ func (a *app) waitFor(ctx context.Context, c *client.Client, job client.JobRef, 
 	}
 	switch {
 	case f.maxWait > 0 && errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, client.ErrNotConnected):
-		return fmt.Errorf("the job has not ended within %v (--max-wait); it was not cancelled", f.maxWait)
+		return fmt.Errorf("the job has not ended within %v (--max-wait)%s; it was not cancelled", f.maxWait, lastHoldup(ctx, c, job))
 	case err != nil && !errors.Is(err, client.ErrResultLost):
 		return err
 	default:
@@ -126,6 +125,16 @@ func (a *app) waitFor(ctx context.Context, c *client.Client, job client.JobRef, 
 		return err
 	}
 	return notDone(&end)
+}
+
+// lastHoldup returns a clause that says why a job has not started, or "". ctx may have ended.
+func lastHoldup(ctx context.Context, c *client.Client, job client.JobRef) string {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 250*time.Millisecond)
+	defer cancel()
+	if view, err := c.PollJob(ctx, job, 0); err == nil && view.Holdup != "" {
+		return ", because " + escaped(view.HoldupText())
+	}
+	return ""
 }
 
 // notDone returns the error for a job that has ended without being done.
@@ -164,9 +173,9 @@ func watchHoldups(ctx context.Context, c *client.Client, job client.JobRef, note
 			continue
 		}
 		job.ID, job.UniqueKey, job.Group = view.ID, "", view.Group // the topic may forget the key, or get another group
-		text := summary.HoldupText(&view)
+		text := view.HoldupText()
 		if text != "" && text != reported {
-			note("leasemq: still waiting, because " + text)
+			note("leasemq: still waiting, because " + escaped(text))
 		}
 		reported = text
 	}

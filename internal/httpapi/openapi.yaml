@@ -800,8 +800,8 @@ components:
           type: string
           description: |
             What keeps the job from starting: no group reads its topic, the named group does not, the group is paused,
-            or the group has no workers.
-          enum: [no_group, not_subscribed, paused, no_workers]
+            the group has no workers, a worker has postponed the job, or all handlers are busy.
+          enum: [no_group, not_subscribed, paused, no_workers, postponed, busy]
 
     EndedJob:
       type: object

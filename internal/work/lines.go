@@ -7,6 +7,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"math"
 	"strconv"
 	"time"
@@ -180,7 +181,10 @@ func (r *report) outcome() (ends bool, err error) {
 	case "reject":
 		return true, r.traced(client.ErrReject(r.Error))
 	case "postpone":
-		return true, client.ErrPostpone(r.delay())
+		if err = client.ErrPostpone(r.delay()); r.Error != "" {
+			err = fmt.Errorf("%s: %w", r.Error, err)
+		}
+		return true, err
 	}
 	return false, nil
 }

@@ -100,7 +100,7 @@ func (r *runner) runPersistent(index int) lifetime {
 		var consumers sync.WaitGroup
 		registered := r.Health.expect(index, len(ready.subscriptions))
 		for _, s := range ready.subscriptions {
-			if usable.Err() == nil {
+			if s.declared = r.tasksOf(&s, ready.schedules); usable.Err() == nil {
 				consumers.Go(func() { r.consume(usable, s, c.retiring, c.handle, registered) })
 			}
 		}

@@ -1,10 +1,12 @@
 package work
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
 
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/work/declare"
 )
 
@@ -33,4 +35,18 @@ func (r *runner) prepareTopics(ctx context.Context, subscriptions []subscription
 		r.declared.Store(key, true)
 	}
 	return nil
+}
+
+// tasksOf returns the tasks of a subscription, and marks those that have one of the schedules.
+func (r *runner) tasksOf(s *subscription, schedules []statedSchedule) (list []client.DeclaredTask) {
+	scheduled := map[string]bool{}
+	for _, x := range schedules {
+		if cmp.Or(x.Topic, r.Topic) == s.Topic {
+			scheduled[x.Name] = true
+		}
+	}
+	for _, name := range s.Tasks {
+		list = append(list, client.DeclaredTask{Name: name, Scheduled: scheduled[name]})
+	}
+	return list
 }

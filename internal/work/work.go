@@ -68,10 +68,12 @@ type subscription struct {
 	Rules       statedRules      `json:"rules"`
 	Priorities  bool             `json:"priorities"`
 	Retries     map[string]int   `json:"retries"` // by the tag of a message
-	Tasks       []string         `json:"tasks"`   // the tags that no filter may omit
+	Tasks       []string         `json:"tasks"`   // all tags that the process can run
 	UniqueForMs int64            `json:"unique_for_ms"`
 	TimeoutsMs  map[string]int64 `json:"timeouts_ms"` // by the tag of a message
 	Steps       stepTags         `json:"steps"`
+
+	declared []client.DeclaredTask // see tasksOf
 }
 
 // readiness is what a ready line asks for.
@@ -177,6 +179,7 @@ func (r *runner) consume(ctx context.Context, s subscription, drain <-chan struc
 	r.mu.Unlock()
 	o := r.Consumer
 	o.Workers, o.Priorities, o.Drain, o.Logger = s.Concurrency, s.Priorities, drain, r.Logger
+	o.Tasks = s.declared
 	// A cancelled handler returns after SIGKILL at the latest. The rest is a margin for the kernel.
 	o.StopWithin = 2*r.KillAfter + 10*time.Second
 	consumer := r.client.Consumer(s.Group, s.Topic, o)

@@ -100,12 +100,13 @@ def test_the_span_of_a_job_links_to_its_send_and_has_its_outcome(error, outcome,
 
     with inline(traced.app, raise_errors=False) as queue:
         token = context.attach(baggage.set_baggage("tenant", "7"))
-        sent = traced.app.send("t", "x")
+        sent = traced.app.send("t", "x", tag="shop.charge")
         context.detach(token)
         queue.drain()
     (send,), (process,) = traced.spans("send t"), traced.spans("process t")
     assert (process.parent, [link.context.span_id for link in process.links]) == (None, [send.context.span_id])
     assert inside == [process.context, "7"]
+    assert process.attributes["messaging.leasemq.task"] == send.attributes["messaging.leasemq.task"] == "shop.charge"
     assert process.attributes["messaging.message.id"] == send.attributes["messaging.message.id"] == sent.id
     assert (process.attributes["messaging.leasemq.outcome"], process.attributes.get("error.type")) == (
         outcome,

@@ -524,3 +524,29 @@ def test_only_tasks_need_pydantic():
     )
     done = subprocess.run([sys.executable, "-c", source], capture_output=True, text=True, timeout=PATIENCE)
     assert "ImportError: tasks need pydantic; install leasemq with its extra [tasks]" in done.stderr
+
+
+def test_a_worker_declares_its_tasks_and_says_why_it_cannot_run_a_job(project, sender, capfd):
+    project.write("""
+        @app.task(cron="0 3 1 1 *")
+        def greet(name: str = ""): ...
+    """)
+    calls = [("wave", b"{}"), ("greet", b'{"loud": true}'), ("greet", b"Ada"), ("greet", b'{"name":')]
+    sent = [sender.send("tasks", body, tag=f"worker.{name}") for name, body in calls]
+    project.start()
+    wait_for(lambda: [sender.status(job).state for job in sent] == ["retrying", "retrying", "dead", "dead"], "attempts")
+    assert "they are not a JSON object" in sender.status(sent[2]).error
+
+    def times_out_with(job, reason):  # the job is leased for a moment now and then
+        with pytest.raises(leasemq.WaitTimeout) as timeout:
+            sender.wait(job, timeout=0)
+        return reason in str(timeout.value)
+
+    wait_for(lambda: times_out_with(sent[0], 'has postponed it: unknown task "worker.wave"'), "the reason")
+    wait_for(lambda: times_out_with(sent[1], "loud: unknown name"), "the reason")
+    tasks = json.loads(project.broker.run("task", "list", "--sort", "name", "-o", "json"))
+    assert [(task["task"], task["workers"]) for task in tasks] == [("worker.greet", 1), ("worker.wave", 0)]
+    assert [note["kind"] for note in tasks[0]["notes"]] == ["failing", "postponed", "next_run"]
+    assert [note["kind"] for note in tasks[1]["notes"]] == ["unknown"]
+    (advice,) = [line for line in capfd.readouterr().err.splitlines() if "loud: unknown name" in line]
+    assert "correct the sender" in advice and "import" not in advice

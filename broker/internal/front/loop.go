@@ -171,7 +171,7 @@ func (l *Loop) Pending() int {
 		n += ld.PendingJobs()
 	}
 	n += l.front.PeekWorkers.Pending() + l.front.FindWorkers.Pending() + l.front.ScanWorkers.Pending() +
-		l.front.ClusterWorkers.Pending()
+		l.front.ClusterWorkers.Pending() + l.front.CensusWorkers.Pending()
 	return n + int(l.pending.Load()) + l.ready
 }
 

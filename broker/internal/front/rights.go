@@ -144,6 +144,15 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 		protocol.OpShowGroup:    named(look, group, func(r *protocol.NameRequest) string { return r.Name }),
 		protocol.OpMeasureGroup: named(look, group, func(r *protocol.NameRequest) string { return r.Name }),
 		protocol.OpShowDemand:   named(look, group, func(r *protocol.NameRequest) string { return r.Name }),
+		protocol.OpDeclareTasks: func(o *leader.Request) request.Right {
+			return request.Right{Action: consume, Of: topic, Name: o.DeclaredTopic()}
+		},
+		protocol.OpListTasks: func(o *leader.Request) request.Right {
+			if r := o.Args.(*protocol.ListTasksRequest); r.Group != "" {
+				return request.Right{Action: look, Of: group, Name: r.Group}
+			}
+			return request.Right{} // the list omits the groups that the user may not look at
+		},
 		protocol.OpRetryDead:    manageDead,
 		protocol.OpDropDead:     manageDead,
 		protocol.OpListOpen:     named(look, group, func(r *protocol.ListOpenRequest) string { return r.Page.Group }),

@@ -161,6 +161,7 @@ func (ls *leases) ack(o *Request) {
 		o.settled = append(o.settled, res)
 	}
 	ls.flushSettle(rec)
+	ls.FlushDone(nowMs)
 }
 
 func (ls *leases) countAck(v *lease.Verdict, duplicate bool) {
@@ -235,6 +236,7 @@ func (ls *leases) measureAck(m *stats.Group, r *lease.Receipt, v *lease.Verdict,
 	ls.Measures.Work.Add(nowMs - granted)
 	ls.Measures.Renewals.Add(int64(v.Renewals))
 	m.Work.Add(nowMs - granted)
+	ls.CountDone(r, nowMs-granted)
 	if v.Late || v.Renewals == 0 && v.EndMs > 0 && nearEnd(nowMs-granted, v.EndMs-granted) {
 		m.AckedLate++
 		ls.Stats.AckedLate.Add(1)

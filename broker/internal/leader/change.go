@@ -165,7 +165,11 @@ func (ls *leases) change(o *Request) {
 				if tracebacks != nil {
 					failure.Traceback = tracebacks[i]
 				}
-				ls.changeEnds(&s, rec.Sub, &c.Entry, failure)
+				if c.Entry.Kind != codec.ChangePostponed {
+					ls.changeEnds(&s, rec.Sub, &c.Entry, failure)
+				} else if x.InvisibleMs > 0 { // clients release jobs by a postponement without a delay
+					ls.notePostponement(rec.Sub, &c.Entry, x.Reason, t.print)
+				}
 				if restores || c.Lost && len(x.Checkpoint) > 0 {
 					ls.flushChange(rec) // later checks must see the restored lease
 				}
@@ -204,11 +208,11 @@ func (ls *leases) changeEnds(s *heartbeat.Session, sub uint32, x *codec.ChangeEn
 	}
 	ls.Stats.Failures.Add(1)
 	ls.Measures.Of(s.Group).Failures++
-	if x.AtMs == codec.DeadAtMs {
-		ls.dead.CountDead(s.Group)
-	}
 	failure.End, failure.Session = end, s.ID
 	failure.Message = codec.Attempted{Sub: sub, Queue: x.Queue, Offset: x.Offset, Token: x.Token}
+	if x.AtMs == codec.DeadAtMs {
+		ls.dead.CountDead(s.Group, &failure.Message)
+	}
 	ls.dead.NoteAttemptEnd(failure)
 }
 

@@ -151,6 +151,7 @@ func (en *encoder) appendAnswer(dst []byte, w *Pop, read reader) ([]byte, error)
 	if res.lengths = res.lengths[:0]; w.Status == protocol.Empty {
 		res.rows, res.checkpoints = res.rows[:0], nil
 	}
+	defer res.forgetStarts()
 	rows, checkpoints := res.rows, res.checkpointBytes()
 	head, ranges := protocol.PopAnswerHeadBytes(len(rows), checkpoints), []protocol.RecordRange(nil)
 	if w.pull.on {
@@ -178,7 +179,11 @@ func (en *encoder) appendAnswer(dst []byte, w *Pop, read reader) ([]byte, error)
 			if !isGoodRecord(w, row, record) || en.isLate(row, record) {
 				return dst[:at], errUndeliverable
 			}
-			w.noteLength(i, payloadOf(row.flags, record))
+			payload := payloadOf(row.flags, record)
+			w.noteLength(i, payload)
+			if tag := codec.Tag(payload); len(tag) > 0 && !w.pull.on {
+				en.noteStart(res, row, record, tag)
+			}
 			skip := 0
 			if row.flags&delay.QueueEntryFlag != 0 {
 				skip = codec.Delivered(record, row.offset)
@@ -206,6 +211,7 @@ func (en *encoder) appendAnswer(dst []byte, w *Pop, read reader) ([]byte, error)
 		}
 	}
 	protocol.EndFrame(dst, at)
+	en.countStarts(w, nowMs)
 	return dst, nil
 }
 

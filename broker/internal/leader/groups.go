@@ -131,6 +131,7 @@ func (ad *admin) deleteGroup(o *request.Request, r *protocol.NameRequest) {
 	ad.Tx.Append(&codec.Group{Op: codec.OpDelete, ID: g.ID, Name: []byte(r.Name)})
 	ad.keys.ForgetGroup(g.ID)
 	delete(ad.Measures.Groups, g.ID)
+	ad.Tasks.Forget(g.ID, 0)
 	ad.subs.groupDeleted(g.ID, subs)
 }
 

@@ -111,6 +111,7 @@ func (ld *Leader) addHandlers() {
 
 		protocol.OpHeartbeat:     plain(nil, request.Handle(ss.heartbeat)),
 		protocol.OpProgress:      plain(nil, request.Handle(ss.noteProgress)),
+		protocol.OpDeclareTasks:  plain(nil, alone(request.Handle(ss.declareTasks))),
 		protocol.OpReportStalled: plain(nil, request.Handle(ld.stalls.noteReport)),
 		protocol.OpUnregister:    plain(atMost(maxSessionEndBytes), request.Handle(ss.unregister)),
 		protocol.OpFenceSession:  plain(atMost(maxSessionEndBytes), alone(request.Handle(ss.fenceSession))),

@@ -44,8 +44,8 @@ func (en *encoder) runsAlthoughLate(w *Pop, row *popRow) bool {
 
 // deadLetterLate turns a leased message that its holder has not received into a dead letter. It needs the lock.
 func (en *encoder) deadLetterLate(w *Pop, row *undeliverableRow, token uint64) {
-	en.dead.CountDead(w.group)
 	m := codec.Attempted{Sub: w.subID, Queue: row.queue, Offset: row.offset, Token: token}
+	en.dead.CountDead(w.group, &m)
 	en.dead.NoteAttemptEnd(deadletter.Attempt{End: codec.AttemptTooLate, Session: w.session, Message: m})
 	en.leases.flushChange(en.leases.beginChange(w.subID, w.session, codec.ChangeEntry{
 		Queue: row.queue, Kind: codec.ChangeTooLate, Offset: row.offset, Token: token, AtMs: codec.DeadAtMs,

@@ -135,6 +135,7 @@ func Lead(nd *node.Node, front Front) (*Leader, error) {
 		return nil, err
 	}
 	nd.Hold(func(*journal.Tx) { ld.ticker.noteStart() })
+	nd.StartCountingTasks()
 	ld.PopWorkers.Start(popWorkers)
 	ld.waits.Start()
 	ld.steps.Workers.Start(popWorkers)

@@ -7,6 +7,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/leader/pick"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/broker/internal/tasks"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/heartbeat"
 	"github.com/leasemq/leasemq/journal"
@@ -67,10 +68,12 @@ type popResult struct {
 	leased      uint64
 	waiting     uint64
 	rows        []popRow
-	noted       bool         // some rows have checkpoints
-	checkpoints [][]byte     // per row, if noted; a worker reads them
-	terms       []leaseTerms // per row, only in a repeated answer
-	lengths     []ownLength  // the lease lengths that messages ask for
+	noted       bool          // some rows have checkpoints
+	checkpoints [][]byte      // per row, if noted; a worker reads them
+	terms       []leaseTerms  // per row, only in a repeated answer
+	lengths     []ownLength   // the lease lengths that messages ask for
+	starts      []tasks.Start // the rows with tags, while the answer is encoded
+	counted     uint64        // the token whose starts were counted
 }
 
 // leaseTerms is the time and the renewals that one lease has left.

@@ -268,6 +268,7 @@ func (ss *sessions) endSession(id uint64, cause codec.EndCause) {
 		ss.Measures.Of(s.Group).SessionsExpired++
 	}
 	ss.stalls.sessionEnded(&s)
+	ss.Tasks.SessionEnded(id, nowMs)
 	ss.bySlot[s.Slot].id = 0
 	ss.front.SessionEnded(id, endReason(cause))
 }

@@ -136,6 +136,7 @@ func (ad *admin) deleteTopic(o *request.Request, r *protocol.NameRequest) {
 		ad.subs.drop(sub, errTopicDeleted)
 	}
 	ad.DropQueues(id, queues)
+	ad.Tasks.Forget(0, id)
 	ad.waiting.leasesEnded(groups)
 	ad.Retention.Vacate()
 }

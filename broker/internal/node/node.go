@@ -25,6 +25,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/broker/internal/scrub"
 	"github.com/leasemq/leasemq/broker/internal/stats"
+	"github.com/leasemq/leasemq/broker/internal/tasks"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/internal/admin/actionlog"
@@ -74,9 +75,9 @@ type Reader struct {
 		Read(topic uint32, queue uint16, offset uint64, dst []consumequeue.Entry) (int, error)
 	}
 	Delays interface {
-		ListMatching(
+		ListPage(
 			ctx context.Context, topic uint32, match scheduler.Match, from scheduler.ListPlace, most int,
-		) ([]protocol.DelayedRow, uint64, error)
+		) (protocol.ListDelayedAnswer, error)
 		Read(ctx context.Context, topic uint32, ref protocol.DelayRef) ([]byte, error)
 		Lateness() (bounds []int64, counts []uint64, sum int64)
 	}
@@ -86,13 +87,18 @@ type Reader struct {
 	Stats    stats.Counters
 	Measures *stats.Leases
 	Flushes  stats.Flushes
+	Tasks    *tasks.Table // empty unless the node leads
+	Reasons  *tasks.Reasons
+	counting taskCounting
 
 	// Searches have their own workers, so that a long search does not delay a PEEK.
 	PeekWorkers, FindWorkers request.Workers
 	// ScanWorkers serve only scans.
 	ScanWorkers request.Workers
-	scans       scanQueue
-	ages        ageReads
+	// CensusWorkers has one worker, so that only one census of jobs runs at a time.
+	CensusWorkers request.Workers
+	scans         scanQueue
+	ages          ageReads
 	// ClusterWorkers wait for changes of the cluster. They run only if Options.ChangeCluster is set.
 	ClusterWorkers request.Workers
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker/internal/stats"
+	"github.com/leasemq/leasemq/broker/internal/tasks"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
@@ -41,6 +42,7 @@ func New(o Options) *Node {
 	nd := &Node{Options: o, failed: make(chan struct{}), Reader: Reader{
 		Logger: o.Logger, Clock: o.Clock, Limits: o.Limits.withDefaults(),
 		Measures: stats.NewLeases(o.Clock.Mono()), Flushes: stats.NewFlushes(),
+		Tasks: tasks.NewTable(), Reasons: tasks.NewReasons(),
 	}}
 	nd.node = nd
 	nd.Ctx, nd.cancel = context.WithCancel(context.Background())
@@ -63,6 +65,7 @@ func (nd *Node) Open(front Front) error {
 	nd.PeekWorkers.Start(1)
 	nd.FindWorkers.Start(1)
 	nd.ScanWorkers.Start(1)
+	nd.CensusWorkers.Start(1)
 	nd.ages.start()
 	nd.watching.Go(nd.watchReads)
 	if nd.Options.ChangeCluster != nil {
@@ -382,6 +385,8 @@ func (nd *Node) stopReaders() {
 	nd.PeekWorkers.Stop()
 	nd.FindWorkers.Stop()
 	nd.ScanWorkers.Stop()
+	nd.CensusWorkers.Stop()
+	nd.stopCountingTasks()
 	nd.ClusterWorkers.Stop()
 	nd.Scrubber.Stop()
 	nd.Mender.Stop()

@@ -32,16 +32,19 @@ func (qs *Queries) pageOfDelayed(o *request.Request, r *protocol.ListDelayedRequ
 	id, from := qs.State.Topics.At(slot).ID, scheduler.ListPlace{DueMs: int64(min(r.FromMs, math.MaxInt64/2)), Behind: r.Behind}
 	pending := qs.State.Delayed.OfTopic(id)
 	most := int(min(uint64(r.Max), pending)) // stop the scan once all are found
+	withTags := o.Features&protocol.FeatureTasks != 0
 	o.Lookup(&qs.PeekWorkers, func() (protocol.Body, error) {
-		rows, next, err := qs.Delays.ListMatching(qs.Ctx, id, match, from, most)
+		a, err := qs.Delays.ListPage(qs.Ctx, id, match, from, most)
 		if readfault.IsFailure(err) {
 			return nil, node.UnreadableNow(err)
 		}
-		a := &protocol.ListDelayedAnswer{Pending: pending, Rows: rows}
-		if paged && uint64(len(rows)) < pending {
-			a.Next = next
+		if a.Pending = pending; !paged || uint64(len(a.Rows)) >= pending {
+			a.Next = 0
 		}
-		return a, err
+		if !withTags {
+			a.Tags = nil
+		}
+		return &a, err
 	})
 }
 

@@ -33,7 +33,7 @@ func (qs *Queries) listLeases(o *request.Request, r *protocol.ListLeasesRequest)
 		o.Reply(a)
 		return
 	}
-	user := o.User
+	user, withTags := o.User, o.Features&protocol.FeatureTasks != 0
 	o.Lookup(&qs.PeekWorkers, func() (protocol.Body, error) {
 		describe, told := qs.Describer(false), a.Rows[:0]
 		for i := range rows {
@@ -47,12 +47,14 @@ func (qs *Queries) listLeases(o *request.Request, r *protocol.ListLeasesRequest)
 			x := a.Rows[i]
 			x.MessageID, x.Key, x.End, x.Error = letter.MessageID, letter.Key, letter.End, letter.Error
 			if !request.MaySee(user, protocol.NamesOfTopics, x.Topic) {
-				x.Key, x.Progress, x.ProgressMs = "", "", 0
+				x.Key, rows[i].Tag, x.Progress, x.ProgressMs = "", "", "", 0
 				if x.Error != "" {
 					x.Error = hiddenError(x.Topic)
 				}
 			}
-			told = append(told, x)
+			if told = append(told, x); withTags {
+				a.Tags = append(a.Tags, rows[i].Tag)
+			}
 		}
 		a.Rows, a.Suspects = told, suspectsAmong(told, suspect)
 		return a, nil

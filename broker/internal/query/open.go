@@ -1,6 +1,7 @@
 package query
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 
@@ -23,6 +24,8 @@ type openPage struct {
 	rows   []openRow
 	filter []uint64 // tag hashes of the subscription
 	left   int      // how many more messages and cursors may be inspected
+	// withReasons gives a postponed message the reason of its postponement as its error.
+	withReasons bool
 
 	block      []consumequeue.Entry // the index entries that were read last
 	blockQueue uint16
@@ -34,7 +37,8 @@ type openRow struct {
 	node.MessageRow
 	unreached   bool // no pop has come to it
 	leftMs      uint64
-	postponedMs int64 // when its handler postponed it, by the delay clock; 0 if its last attempt ended otherwise
+	postponedMs int64  // when its handler postponed it, by the delay clock; 0 if its last attempt ended otherwise
+	reason      string // of that postponement
 }
 
 // listOpen answers with a page of a group's open messages.
@@ -51,7 +55,7 @@ func (qs *Queries) listOpen(o *request.Request, r *protocol.ListOpenRequest) {
 			}
 		}
 	}
-	p := &openPage{qs: qs, r: r, left: deadSlice}
+	p := &openPage{qs: qs, r: r, left: deadSlice, withReasons: o.Features&protocol.FeatureTasks != 0}
 	p.answer.Position = qs.Log.Appended()
 	p.collect(subs)
 	reader := qs.pageReader(o, &r.Page)
@@ -112,6 +116,10 @@ func (p *openPage) addRow(sub *lease.Sub, q uint16, offset uint64, l *lease.Look
 	}
 	if l.Progress == lease.Waiting && l.After == lease.CausePostponed { // the note is that of an earlier attempt
 		x.postponedMs = p.qs.DelayNowMs() - (nowMs - l.SinceMs)
+		if p.withReasons {
+			reason := p.qs.Reasons.Of(sub.ID, q, offset, l.Token)
+			x.reason, d.Note.Print = reason.Text, reason.Print
+		}
 	} else if l.Known {
 		d.Note = p.qs.State.Leases.NoteAt(sub.Slot, q, offset)
 	}
@@ -157,6 +165,7 @@ func (p *openPage) fill(reader *pageReader) error {
 		}
 		if x.postponedMs != 0 {
 			letter.End, letter.DiedMs = protocol.AttemptPostponed, uint64(p.qs.Delay.ShownMs(x.postponedMs))
+			letter.Error = cmp.Or(letter.Error, x.reason) // an error that is already set says that the topic is hidden
 		}
 		a.Rows = append(a.Rows, protocol.OpenMessage{DeadLetter: letter, LeftMs: x.leftMs})
 		a.Tags = reader.appendTag(a.Tags, &x.MessageRow)

@@ -25,6 +25,7 @@ type Queries struct {
 	frontStats   func(func(string, uint64)) // runs under the journal lock
 	networkStats func() []protocol.Stat     // runs without it; may be nil
 	waited       knownWaiting
+	censuses     map[uint32]*census // the recent ones, by group; only the census worker uses them
 }
 
 // Leader provides what only a leader knows. Its methods are called under the journal lock.
@@ -87,6 +88,7 @@ func (qs *Queries) Handlers() map[protocol.Opcode]request.Handler {
 		protocol.OpMeasureGroup:   alone(request.Handle(qs.measureGroup)),
 		protocol.OpShowDemand:     alone(request.Handle(qs.showDemand)),
 		protocol.OpShowTimeline:   alone(request.Handle(qs.showTimeline)),
+		protocol.OpListTasks:      alone(request.Handle(qs.listTasks)),
 		protocol.OpShowRules:      request.Handle(qs.showRules),
 		protocol.OpListHidden:     alone(request.HandleEmpty(qs.listHidden)),
 		protocol.OpListFailures:   alone(request.HandleEmpty(qs.listFailures)),

@@ -1,9 +1,14 @@
 package query
 
 import (
+	"slices"
+
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/broker/internal/tasks"
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/calendar/timetable"
+	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/state"
 )
@@ -28,7 +33,10 @@ func (qs *Queries) listSchedules(o *request.Request, r *protocol.ListSchedulesRe
 		if a.More = len(page) == protocol.MaxListSchedules; a.More {
 			break
 		}
-		page = append(page, s)
+		if page = append(page, s); o.Features&protocol.FeatureTasks != 0 {
+			a.Runs = append(a.Runs, qs.lastRun(o, name, s))
+			looked += len(qs.State.Leases.SubsOf(s.Topic))
+		}
 		a.Rows = append(a.Rows, protocol.ScheduleRow{
 			LastMs: uint64(s.Current.SentMs), Sent: s.Current.Sent, Skipped: s.Current.Skipped, Missed: s.Current.Missed,
 			Schedule: protocol.Schedule{
@@ -55,4 +63,61 @@ func (qs *Queries) listSchedules(o *request.Request, r *protocol.ListSchedulesRe
 		}
 		return &a, nil
 	})
+}
+
+// lastRun describes the newest job of a schedule, in the groups that the user may look at.
+func (qs *Queries) lastRun(o *request.Request, name string, s *state.Schedule) (worst protocol.ScheduleRun) {
+	tag, nowMs := codec.Tag(s.Message), qs.NowMs()
+	ofTask, omitted, declared := name == string(tag) || hasProgram(s.Message), false, false
+	for _, slot := range qs.State.Leases.SubsOf(s.Topic) {
+		g, _ := qs.State.Sessions.GroupByID(qs.State.Leases.At(slot).Group)
+		if !request.MaySee(o.User, protocol.NamesOfGroups, qs.State.Sessions.GroupName(g.ID)) ||
+			!qs.State.Leases.Accepts(slot, codec.TagHash(tag)) {
+			continue
+		}
+		if ofTask {
+			marked := qs.Tasks.IsScheduled(tasks.Key{Group: g.ID, Topic: s.Topic}, codec.TagHash(tag))
+			declared, omitted = declared || marked, omitted || qs.Tasks.AllHaveDeclared(g.ID, g.Live)
+		}
+		if s.Current.SentMs == 0 || int(s.Current.Queue) >= qs.State.Leases.Queues(slot) {
+			continue
+		}
+		l := qs.State.Leases.Look(slot, s.Current.Queue, s.Current.Offset)
+		run := protocol.ScheduleRun{State: protocol.JobReady}
+		switch {
+		case !l.IsOpen():
+			run = protocol.ScheduleRun{State: protocol.JobEnded, Ending: l.Ending}
+		case l.Progress == lease.Leased:
+			run.State = protocol.JobLeased
+		case l.AwaitsRetry(nowMs):
+			run.State = protocol.JobRetrying
+		}
+		if severityOf(run) > severityOf(worst) {
+			worst = run
+		}
+	}
+	worst.Undeclared = omitted && !declared
+	return worst
+}
+
+// hasProgram reports whether a worker has marked the message of a schedule as that of a task.
+func hasProgram(payload []byte) bool {
+	var v codec.View
+	return v.Parse(payload) == nil &&
+		slices.ContainsFunc(v.Message().Properties, func(p codec.Property) bool { return p.Name == codec.PropertyProgram })
+}
+
+// severityOf ranks the state of a job by how much it should worry an operator.
+func severityOf(run protocol.ScheduleRun) int {
+	switch {
+	case run.State == protocol.JobUnknown:
+		return 0
+	case run.Ending == protocol.EndingDead:
+		return 4
+	case run.State == protocol.JobRetrying:
+		return 3
+	case run.State != protocol.JobEnded:
+		return 2
+	}
+	return 1
 }

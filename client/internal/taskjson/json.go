@@ -78,6 +78,12 @@ func DecodeArguments(body []byte, args any) error {
 	return nil
 }
 
+// IsEmptyOrObject reports whether body can be the arguments of any task.
+func IsEmptyOrObject(body []byte) bool {
+	body = bytes.Trim(body, jsonSpace)
+	return len(body) == 0 || body[0] == '{' && json.Valid(body)
+}
+
 // Decode is like json.Unmarshal, but decodes numbers as DecodeArguments does.
 func Decode(text []byte, result any) error {
 	d := json.NewDecoder(bytes.NewReader(text))

@@ -64,7 +64,10 @@ type Histogram struct {
 }
 
 // Add counts a value. A negative value, which the difference of two clock readings can be, counts as 0.
-func (h *Histogram) Add(v int64) {
+func (h *Histogram) Add(v int64) { h.AddN(v, 1) }
+
+// AddN counts a value n times.
+func (h *Histogram) AddN(v int64, n uint64) {
 	v = min(max(v, 0), maxValue)
 	class := int(h.Scale.first[cellOf(v)])
 	for v > h.Scale.ends[class] {
@@ -77,9 +80,9 @@ func (h *Histogram) Add(v int64) {
 	if h.parts[part] == nil {
 		h.parts[part] = new([partSize]uint64)
 	}
-	h.parts[part][class%partSize]++
-	h.Count++
-	h.Sum += v
+	h.parts[part][class%partSize] += n
+	h.Count += n
+	h.Sum += v * int64(n)
 	h.Max = max(h.Max, v)
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -26,9 +27,6 @@ type Schedule struct {
 	Program       string
 	ProgramTopics []string
 }
-
-// programProperty marks the schedule of a task. Its value is a hash of Schedule.Program.
-const programProperty = "leasemq-program"
 
 // recheckAfter is how long after creating a task's schedule a worker looks at it again. Another program that has started
 // at the same moment may have found the same name free, and replaced the schedule.
@@ -99,7 +97,7 @@ func (p *placer) put(ctx context.Context, s *Schedule) (name string, result clie
 	}
 	wanted, old := s.Schedule, p.named(s.Name)
 	if s.Program != "" {
-		mark := client.Property{Name: programProperty, Value: shortHash(s.Program)}
+		mark := client.Property{Name: codec.PropertyProgram, Value: shortHash(s.Program)}
 		wanted.Message.Properties = append(slices.Clip(wanted.Message.Properties), mark)
 		if old, err = p.findOwn(ctx, s); err != nil {
 			return "", result, err
@@ -197,7 +195,7 @@ func (p *placer) nameWithTopic(s *Schedule) string {
 // programOf returns the mark of a task's schedule. It is empty for other schedules, and for those of version 0.5.
 func programOf(x *client.ScheduleInfo) string {
 	for _, p := range x.Message.Properties {
-		if p.Name == programProperty {
+		if p.Name == codec.PropertyProgram {
 			return p.Value
 		}
 	}

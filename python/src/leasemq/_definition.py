@@ -10,6 +10,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from ._errors import Reject
 from ._job import Job
 from ._message import Duration, Priority, check_name, check_priority, milliseconds
 from ._signature import signature_of
@@ -172,10 +173,24 @@ class Definition:
 
 
 def bind(task: Definition | None, job: Job) -> Callable[[Job], object]:
-    """Like Definition.bind, for a task that may be unknown."""
+    """Like Definition.bind, for a task that may be unknown. Raises Reject if no version of the task can run."""
     if task is None:
         raise CannotRun(f"unknown task {_quote(job.tag)}")
-    return task.bind(job)
+    try:
+        return task.bind(job)
+    except CannotRun:
+        if _is_empty_or_object(job.body):
+            raise
+    raise Reject(f"{task}: cannot decode the arguments: they are not a JSON object")
+
+
+def _is_empty_or_object(body: bytes) -> bool:
+    try:
+        return isinstance(json.loads(body.strip().decode() or "{}", parse_int=str), dict)
+    except ValueError:
+        return False
+    except RecursionError:  # another parser may go deeper
+        return body.lstrip().startswith(b"{")
 
 
 def check_switch(name: str, value: bool) -> bool:

@@ -74,7 +74,7 @@ class JobStatus:
     progress: str
     """The latest progress note of a leased job, or the name of the step for which a job is suspended."""
     error: str
-    """Why the job has ended without being done, such as the last error of a dead job."""
+    """Why the job has ended without being done, such as the last error of a dead job, or why it is postponed."""
     ended_at: datetime | None = field(default=None, compare=False)
     """When the job ended, in UTC. None if the broker does not know."""
     ran_seconds: float | None = field(default=None, compare=False)
@@ -82,4 +82,4 @@ class JobStatus:
     consumer: str = field(default="", compare=False)
     """The consumer id of that attempt. Empty if the broker does not know."""
     holdup: str = field(default="", compare=False)
-    """What keeps the job from starting: "no_group", "not_subscribed", "paused" or "no_workers". Otherwise empty."""
+    """What keeps the job from starting: "no_group", "not_subscribed", "paused", "no_workers", "postponed" or "busy"."""

@@ -5,7 +5,7 @@ This module needs the extra [otel].
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 
@@ -68,7 +68,7 @@ class _Hooks:
         messages = sending.messages
         links = [Link(span) for message in messages if (span := self._sender_of(message.properties)).is_valid]
         kind = SpanKind.CLIENT if links and len(links) == len(messages) else SpanKind.PRODUCER
-        attributes = self._common_attributes("send", sending.topic)
+        attributes = self._common_attributes("send", sending.topic) | _task_attribute(messages)
         if sending.is_batch:
             attributes["messaging.batch.message_count"] = len(messages)
         span_of_send = self._tracer.start_span(f"send {sending.topic}", kind=kind, attributes=attributes, links=links)
@@ -87,7 +87,7 @@ class _Hooks:
     def process(self, argument: Job | list[Job]) -> Iterator[None]:
         jobs = argument if isinstance(argument, list) else [argument]
         attempts = [job._link for job in jobs if isinstance(job._link, Attempt)]
-        attributes = self._common_attributes("process", jobs[0].topic)
+        attributes = self._common_attributes("process", jobs[0].topic) | _task_attribute(jobs)
         attributes["messaging.consumer.group.name"] = jobs[0].group
         links, parent = [], context.get_current()
         for job in jobs:
@@ -148,6 +148,13 @@ class _Hooks:
         except ValueError:
             return message
         return traced
+
+
+def _task_attribute(messages: Iterable[Message | Job]) -> dict[str, str | int]:
+    """Names the task, if all messages have the same tag."""
+    tags = {message.tag for message in messages}
+    tag = tags.pop() if len(tags) == 1 else ""
+    return {"messaging.leasemq.task": tag.encode(errors="replace").decode()} if tag else {}
 
 
 def _message_attributes(id: str, queue: int | None) -> dict[str, str | int]:

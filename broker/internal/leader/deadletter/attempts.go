@@ -2,6 +2,7 @@ package deadletter
 
 import (
 	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/tasks"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/history"
 	"github.com/leasemq/leasemq/journal"
@@ -40,7 +41,7 @@ func (dl *Letters) ReachesLimit(group uint32, m *codec.Attempted, ends int, limi
 	if limit == 0 || ends < int(limit) || dl.isCancelled(m) || !dl.HasRoom() {
 		return false
 	}
-	dl.CountDead(group)
+	dl.CountDead(group, m)
 	return true
 }
 
@@ -51,9 +52,10 @@ func (dl *Letters) isCancelled(m *codec.Attempted) bool {
 }
 
 // CountDead counts a new dead letter of a group in the metrics.
-func (dl *Letters) CountDead(group uint32) {
+func (dl *Letters) CountDead(group uint32, m *codec.Attempted) {
 	dl.Stats.Died.Add(1)
 	dl.Measures.Of(group).Died++
+	dl.CountForTask(m, tasks.Event{Outcome: tasks.Died})
 }
 
 // NoteAttemptEnd queues an attempt that the next record ends. Call WriteAttempts after appending that record.
@@ -148,6 +150,7 @@ func (dl *Letters) countFailure(x *Attempt) {
 	byOperator := x.End == codec.AttemptTaken && x.Error == "" // the release of a stalled consumer has an error
 	if slot, ok := dl.State.Leases.SlotOf(x.Message.Sub); ok && x.End != codec.AttemptTooLate && !byOperator {
 		dl.Measures.Of(dl.State.Leases.At(slot).Group).Failed.Add(dl.Lease.Now())
+		dl.CountForTask(&x.Message, tasks.Failure(protocol.AttemptEnd(x.End), x.Error))
 	}
 }
 

@@ -178,8 +178,8 @@ func (lr *LateRetries) EndMissed(m codec.JobPlace, ended []codec.Attempt) (late 
 
 func (lr *LateRetries) makeDead(b lease.Blocker) {
 	slot, _ := lr.State.Leases.SlotOf(b.Sub)
-	lr.letters.CountDead(lr.State.Leases.At(slot).Group)
 	m := codec.Attempted{Sub: b.Sub, Queue: b.Queue, Offset: b.Offset, Token: b.Token}
+	lr.letters.CountDead(lr.State.Leases.At(slot).Group, &m)
 	lr.letters.NoteAttemptEnd(Attempt{End: codec.AttemptTooLate, Message: m})
 	lr.Tx.Append(&codec.TooLate{Sub: b.Sub, Messages: []codec.HeldMessage{b.HeldMessage}})
 	lr.letters.WriteAttempts()

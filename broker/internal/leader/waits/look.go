@@ -99,6 +99,9 @@ func (ws *Waits) look(w *wait, d *draft) (step, error) {
 	if d.State == protocol.JobReady || d.State == protocol.JobBlocked {
 		d.Holdup = ws.holdup(w, sub)
 	}
+	if w.tasks && sub != nil && d.Holdup == protocol.WaitNoHoldup && w.deadlineMs <= nowMs {
+		ws.explainWorkers(w, d, sub, nowMs)
+	}
 
 	restarted := d.Token != w.args.Token && w.args.Offset > 0
 	newlyCut := w.details && d.OutputCut && (!w.args.KnowsCut || d.Token != w.args.Token)
@@ -142,6 +145,22 @@ func (ws *Waits) holdup(w *wait, sub *lease.Sub) protocol.WaitHoldup {
 		return protocol.WaitNoWorkers
 	}
 	return protocol.WaitNoHoldup
+}
+
+// explainWorkers sets the holdup of a job that a handler has postponed, or for which no handler is free.
+func (ws *Waits) explainWorkers(w *wait, d *draft, sub *lease.Sub, nowMs int64) {
+	if d.State != protocol.JobReady && d.State != protocol.JobRetrying {
+		return
+	}
+	leases, q := ws.State.Leases, w.found.Queue
+	g, _ := ws.State.Sessions.GroupByID(sub.Group)
+	switch l := leases.Look(sub.Slot, q, w.found.Offset); {
+	case d.State == protocol.JobRetrying && l.After == lease.CausePostponed:
+		d.Holdup, d.Error = protocol.WaitPostponed, ws.Reasons.Of(sub.ID, q, w.found.Offset, l.Token).Text
+	case d.State == protocol.JobReady && sub.Leased > 0 && !leases.AtRate(sub.Group, nowMs) &&
+		leases.Position(sub.Slot, q).Leased < g.Rules.MaxInFlight: // no limit holds the job back, so no pop is waiting
+		d.Holdup = protocol.WaitBusy
+	}
 }
 
 // locateDelivered notes the place of a job that has a result or output, which saves a search of the log.

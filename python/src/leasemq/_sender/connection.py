@@ -28,6 +28,7 @@ _FEATURES = (
     | wire.FEATURE_WAIT_DETAILS
     | wire.FEATURE_HISTORIES
     | wire.FEATURE_STEPS
+    | wire.FEATURE_TASKS
 )
 
 # A frozen node neither refuses nor closes connections. These limits keep a fail-over below 3 s.

@@ -50,6 +50,8 @@ _HOLDUP_TEXTS = {
     "not_subscribed": ", and the group {job.group} does not read the topic {job.topic}",
     "paused": ", and the group {job.group} is paused",
     "no_workers": ", and the group {job.group} has no workers",
+    "postponed": ", because a worker has postponed it",
+    "busy": ", and all handlers of the group {job.group} are busy",
 }
 
 
@@ -238,7 +240,7 @@ class _Watch:
         if time.monotonic() >= self._end_by:
             _check_group(answer, self._only_group)
             holdup = answer.holdup if answer.job.group else "no_group"  # an older broker reports no holdups
-            why = _HOLDUP_TEXTS.get(holdup, "").format(job=answer.job)
+            why = _HOLDUP_TEXTS.get(holdup, "").format(job=answer.job) + (answer.error and f": {answer.error}")
             raise WaitTimeout(f"the job {format_id(answer.job.id)} has not ended in time; it is {answer.state}{why}")
 
 

@@ -41,6 +41,11 @@ MAX_OUTPUT_BYTES = 1 << 20
 _MAX_POSTPONEMENT_SECONDS = 30
 _MAX_POSTPONED_ATTEMPTS = 135  # these postponements add up to one hour
 _MAX_WARNED_NAMES = 1000  # senders choose the names
+_TASK_ADVICE = (
+    "Otherwise, import the task's module when the worker starts."
+    " Programs that run different tasks need different topics"
+)
+_ARGUMENTS_ADVICE = "Otherwise, the sender's arguments do not fit the task: correct the sender, and cancel the job"
 
 _FINISHED_JOB = Job(b"")
 
@@ -227,13 +232,9 @@ class Attempt(Link):
             _log_error(logging.ERROR, shown, "%s failed: %s", self._name(), text, log=_worker_log)
             return {"type": "fail", "error": text, "ignore_retries": True}
         if _is_first_in_this_minute(job.tag):
-            message = (
-                "postponed job %s, which this worker cannot run: %s. This is normal during a deployment. Otherwise,"
-                " import the task's module when the worker starts. Programs that run different tasks need different"
-                " topics"
-            )
-            _log_error(logging.WARNING, None, message, job.id, text)
-        return {"type": "postpone", "delay_ms": 1000 * min(job.attempt, _MAX_POSTPONEMENT_SECONDS)}
+            message = "postponed job %s, which this worker cannot run: %s. This is normal during a deployment. %s"
+            _log_error(logging.WARNING, None, message, job.id, text, _ARGUMENTS_ADVICE if self.task else _TASK_ADVICE)
+        return {"type": "postpone", "delay_ms": 1000 * min(job.attempt, _MAX_POSTPONEMENT_SECONDS), "error": text}
 
 
 @dataclass(slots=True)

@@ -1,0 +1,72 @@
+package leader
+
+import (
+	"crypto/sha256"
+
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/broker/internal/tasks"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// This file feeds the counts per task (package tasks) with declarations, deliveries and postponements.
+
+// declaration is a decoded DECLARE_TASKS.
+type declaration struct {
+	protocol.DeclareTasksRequest
+	digest [sha256.Size]byte
+}
+
+// Decode reads the request and computes its digest, without the lock.
+func (d *declaration) Decode(b []byte) error {
+	err := d.DeclareTasksRequest.Decode(b)
+	if err == nil {
+		d.digest = tasks.Digest(d.DeclareTasksRequest)
+	}
+	return err
+}
+
+// DeclaredTopic returns the topic of a DECLARE_TASKS, for the check of rights.
+func (o *Request) DeclaredTopic() string { return o.Args.(*declaration).Topic }
+
+// declareTasks notes the tasks that a session can run.
+func (ss *sessions) declareTasks(o *request.Request, r *declaration) {
+	s, ok := ss.LiveSession(o, r.Session)
+	if !ok {
+		return
+	}
+	if slot, ok := ss.Topic(o, r.Topic); ok {
+		ss.Tasks.Declare(tasks.Key{Group: s.Group, Topic: ss.State.Topics.At(slot).ID}, &r.DeclareTasksRequest, r.digest, ss.NowMs())
+	}
+}
+
+// notePostponement counts a postponement, and keeps its reason, which has the fingerprint print.
+func (ls *leases) notePostponement(sub uint32, x *codec.ChangeEntry, reason string, print uint64) {
+	ls.CountForTask(&codec.Attempted{Sub: sub, Queue: x.Queue, Offset: x.Offset}, tasks.Event{Outcome: tasks.Postponed, Text: reason})
+	if reason != "" {
+		ls.Reasons.Add(sub, x.Queue, x.Offset, x.Token, tasks.Reason{Text: reason, Print: print})
+	}
+}
+
+// noteStart notes the delivery of a job whose verified record has a tag.
+func (en *encoder) noteStart(res *popResult, row *popRow, record, tag []byte) {
+	s := tasks.Start{Tag: tag, First: row.attempts <= 1}
+	if s.First {
+		s.VisibleMs = en.VisibleMs(record, row.flags)
+	}
+	res.starts = append(res.starts, s)
+}
+
+// countStarts counts the noted deliveries, unless the answer was encoded before.
+func (en *encoder) countStarts(w *Pop, nowMs int64) {
+	if res := &w.result; len(res.starts) > 0 && w.repeats == 0 && res.counted != res.token {
+		res.counted = res.token
+		en.Tasks.Started(tasks.Key{Group: w.group, Topic: w.topic}, res.starts, nowMs, en.DelayNowMs())
+	}
+}
+
+// forgetStarts drops the references to the answer's buffer.
+func (res *popResult) forgetStarts() {
+	clear(res.starts)
+	res.starts = res.starts[:0]
+}
