@@ -140,6 +140,7 @@ var questions = map[string]answerer{
 	"blocked":  ofGroup(func(b *client.Backlog) uint64 { return b.ForKeys }, blocked),
 
 	"schedules": schedules,
+	"tasks":     tasks,
 
 	"ready":    ofGroup(func(b *client.Backlog) uint64 { return b.Ready }, ready),
 	"failed":   ofGroup(deadJobs.total, deadJobs.kinds),
@@ -206,6 +207,19 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // count), times are RFC 3339 in UTC, and durations are seconds.
 type answerer func(ctx context.Context, broker *client.Client, q url.Values) (any, error)
 
+// stream is a result that is sent in parts, as lines of JSON. If it fails, its last line has the field "error".
+type stream func(send func(part any) error) error
+
+func (s stream) writeTo(w http.ResponseWriter) {
+	w.Header().Set("Content-Type", "application/jsonl; charset=utf-8")
+	w.Header().Set("X-Accel-Buffering", "no") // nginx would hold the parts back
+	lines := json.NewEncoder(w)
+	err := s(func(part any) error { return errors.Join(lines.Encode(part), http.NewResponseController(w).Flush()) })
+	if err != nil {
+		_ = lines.Encode(map[string]string{"error": errorText(err)}) // an error means that the client is gone
+	}
+}
+
 // count is a uint64 that JSON encodes as a string, so that JavaScript loses no precision.
 type count uint64
 
@@ -262,6 +276,10 @@ func (c *Console) answer(ask answerer) http.HandlerFunc {
 			w.Header().Set("Content-Type", "application/octet-stream")
 			w.Header().Set("Content-Disposition", `attachment; filename="`+file.name+`"`)
 			_, _ = w.Write(file.body) // an error means that the client is gone
+			return
+		}
+		if parts, is := result.(stream); is && err == nil {
+			parts.writeTo(w)
 			return
 		}
 		if err == nil {

@@ -19,6 +19,7 @@ type delayedRow struct {
 	ID    string    `json:"id"` // the message ID
 	Name  string    `json:"name"`
 	Due   time.Time `json:"due"`
+	Tag   string    `json:"tag"`
 	Key   string    `json:"key"`
 	Queue int       `json:"queue"`
 	Sent  time.Time `json:"sent"`
@@ -26,12 +27,13 @@ type delayedRow struct {
 }
 
 // delayedFields are the fields by which delayed messages can be filtered.
-var delayedFields = []string{"due", "key", "id"}
+var delayedFields = []string{"due", "key", "task", "tag", "id"}
 
 // delayedQuery is a parsed filter for delayed messages.
 type delayedQuery struct {
 	from, until time.Time // bounds of the due time; zero for no bound
-	key         string
+	key, tag    string
+	word        string // part of the key or of the tag
 	id          string
 }
 
@@ -53,8 +55,12 @@ func readDelayedQuery(text string, now time.Time) (d delayedQuery, err error) {
 			}
 		case "id":
 			d.id = value
-		default:
+		case "task", "tag":
+			d.tag = value
+		case "key":
 			d.key = value
+		default:
+			d.word = value
 		}
 	})
 	return d, err
@@ -124,8 +130,9 @@ func nextDelayed(ctx context.Context, pages *client.DelayedPages, query *delayed
 			if !query.until.IsZero() && m.Due.After(query.until) {
 				return rows, true, true, nil
 			}
-			if query.key == "" || strings.Contains(m.Key, query.key) {
-				rows = append(rows, delayedRow{m.ID.ID.String(), m.ID.String(), m.Due.UTC(), m.Key, m.Queue, m.BornAt.UTC(), m.Bytes})
+			if strings.Contains(m.Key, query.key) && (query.tag == "" || m.Tag == query.tag) &&
+				(strings.Contains(m.Key, query.word) || strings.Contains(m.Tag, query.word)) {
+				rows = append(rows, delayedRow{m.ID.ID.String(), m.ID.String(), m.Due.UTC(), m.Tag, m.Key, m.Queue, m.BornAt.UTC(), m.Bytes})
 			}
 		}
 		if time.Since(began) > lookTime {
@@ -151,7 +158,11 @@ func delayedByID(ctx context.Context, broker *client.Client, text string) (any, 
 	}
 	chosen := list[delayedRow]{Rows: []delayedRow{}, Fields: delayedFields}
 	if m.State == client.MessageDelayed {
-		chosen.Rows = append(chosen.Rows, delayedRow{ID: m.ID.String(), Name: m.Delayed.String(), Due: m.Due.UTC(), Queue: m.Queue, Sent: m.BornAt.UTC()})
+		row := delayedRow{ID: m.ID.String(), Name: m.Delayed.String(), Due: m.Due.UTC(), Queue: m.Queue, Sent: m.BornAt.UTC()}
+		if stored := storedMessage(ctx, broker, m); stored != nil {
+			row.Tag, row.Key = stored.Tag(), stored.Key()
+		}
+		chosen.Rows = append(chosen.Rows, row)
 	}
 	chosen.Found = len(chosen.Rows)
 	return map[string]any{

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/summary"
@@ -17,7 +18,11 @@ import (
 
 type kindRow struct {
 	Kind   string    `json:"kind"`
+	Task   string    `json:"task"` // as the page shows it
+	Tag    string    `json:"tag"`
+	AnyTag bool      `json:"any_tag"` // the row has the jobs of many tags
 	Count  count     `json:"count"`
+	Oldest time.Time `json:"oldest"`
 	Newest time.Time `json:"newest"`
 	Error  string    `json:"error"`
 	Next   time.Time `json:"next,omitzero"` // for retrying jobs, the earliest next attempt
@@ -39,11 +44,11 @@ type failedJobs struct {
 var (
 	deadJobs = &failedJobs{
 		list: summary.DeadJobs, total: func(b *client.Backlog) uint64 { return b.Dead },
-		fields: []string{"error", "key", "tag", "topic", "id", "died"},
+		fields: []string{"error", "key", "task", "tag", "topic", "id", "died"},
 	}
 	retryingJobs = &failedJobs{
 		list: summary.RetryingJobs, total: requeued,
-		fields: []string{"error", "key", "tag", "topic", "id", "failed"},
+		fields: []string{"error", "key", "task", "tag", "topic", "id", "failed"},
 	}
 )
 
@@ -62,8 +67,8 @@ func (of *failedJobs) nextAt(in time.Duration) time.Time {
 // query converts a request's filter to a query. Lists and actions share it, so an action affects exactly the jobs that
 // the list shows.
 func (of *failedJobs) query(q url.Values) (d client.DeadQuery, err error) {
-	d.Kind = client.ErrorKind(q.Get("kind"))
-	var words []string // terms without a field match the error text
+	d.Kind, d.Untagged = client.ErrorKind(q.Get("kind")), q.Get("untagged") != ""
+	var words, phrases []string // a word matches the error or the task, and a phrase only the error
 	set := func(field *string, value string) {
 		if *field != "" {
 			err = fmt.Errorf("%q and %q: one of them is possible", *field, value)
@@ -75,7 +80,7 @@ func (of *failedJobs) query(q url.Values) (d client.DeadQuery, err error) {
 		switch name {
 		case "key":
 			set(&d.Key, value)
-		case "tag":
+		case "tag", "task":
 			set(&d.Tag, value)
 		case "topic":
 			set(&d.Topic, value)
@@ -95,10 +100,17 @@ func (of *failedJobs) query(q url.Values) (d client.DeadQuery, err error) {
 				d.DiedBefore = at
 			}
 		default:
-			words = append(words, value)
+			if name == "" && !strings.ContainsFunc(value, unicode.IsSpace) {
+				words = append(words, value)
+			} else {
+				phrases = append(phrases, value)
+			}
 		}
 	})
-	d.Error = strings.Join(words, " ")
+	if tag := q.Get("tag"); tag != "" && tag != d.Tag { // the task of a row
+		set(&d.Tag, tag)
+	}
+	d.Error, d.Words = strings.Join(phrases, " "), strings.Join(words, " ")
 	if id != "" && err == nil {
 		d.ID, err = client.ParseMessageID(id)
 	}
@@ -108,7 +120,7 @@ func (of *failedJobs) query(q url.Values) (d client.DeadQuery, err error) {
 	return d, nil
 }
 
-// kinds lists the jobs of a group by error, the most frequent error first.
+// kinds lists the jobs of a group by task and error, the most frequent error first.
 func (of *failedJobs) kinds(
 	ctx context.Context, broker *client.Client, group string, q url.Values,
 ) (map[string]any, error) {
@@ -130,7 +142,7 @@ func (of *failedJobs) kinds(
 	rows := make([]kindRow, len(found))
 	for i, k := range found {
 		rows[i] = kindRow{
-			string(k.Kind), count(k.Count), k.Newest.UTC(), cmp.Or(k.Error, string(k.End)),
+			string(k.Kind), k.Task(), k.Tag, k.AnyTag, count(k.Count), k.Oldest.UTC(), k.Newest.UTC(), cmp.Or(k.Error, string(k.End)),
 			of.nextAt(k.FirstIn), of.nextAt(k.LastIn),
 		}
 	}

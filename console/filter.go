@@ -26,7 +26,7 @@ type column struct {
 }
 
 // stateNames maps JSON fields to the names that the page shows for them. A filter accepts both.
-var stateNames = map[string]string{"held": "leased", "later": "retrying", "for_keys": "blocked", "failed": "dead"}
+var stateNames = map[string]string{"held": "leased", "later": "retrying", "for_keys": "blocked", "failed": "dead", "tag": "task"}
 
 // columnsOf returns the fields of a row type, except those tagged filter:"no".
 func columnsOf(row reflect.Type) (columns []column) {

@@ -19,12 +19,15 @@ const maxNamedGroups = 3
 const manyRetrying = 10
 
 // problems are the kinds of finding, the most serious first. size is 0 for a group that does not have the problem.
+// The findings about tasks replace those about the failures of their group.
 var problems = []struct {
 	kind string
 	size func(*groupRow) count
 }{
-	{"failing", func(r *groupRow) count { return countIf(r.Failing, r.FailedLastMinute) }},
-	{"retrying", func(r *groupRow) count { return countIf(!r.Failing && r.Retrying >= manyRetrying, r.Retrying) }},
+	{"failing", func(r *groupRow) count { return countIf(r.Failing && r.FailingTasks == 0, r.FailedLastMinute) }},
+	{"retrying", func(r *groupRow) count {
+		return countIf(!r.Failing && r.FailingTasks == 0 && r.Retrying >= manyRetrying, r.Retrying)
+	}},
 	{"stalled", func(r *groupRow) count { return count(r.Stalled) }},
 	{"unattended", func(r *groupRow) count { return countIf(r.Consumers == 0 && !r.Paused, r.Ready) }},
 	{"paused", func(r *groupRow) count { return countIf(r.Paused, r.Ready+1) }},

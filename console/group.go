@@ -88,6 +88,11 @@ func group(ctx context.Context, broker *client.Client, q url.Values) (any, error
 	if err != nil {
 		return nil, err
 	}
+	rows := []groupRow{row}
+	troubled, err := findTroubledTasks(ctx, broker, name, rows)
+	if err != nil {
+		return nil, err
+	}
 	charts, err := chartsOf(ctx, broker, q, name)
 	if err != nil {
 		return nil, err
@@ -97,8 +102,8 @@ func group(ctx context.Context, broker *client.Client, q url.Values) (any, error
 		return nil, err
 	}
 	return map[string]any{
-		"keys":    keys,
-		"summary": row, "findings": findingsOf([]groupRow{row}), "charts": charts, "job_times": jobTimes(&measures.Work),
+		"keys": keys, "task_findings": troubled,
+		"summary": row, "findings": findingsOf(rows), "charts": charts, "job_times": jobTimes(&measures.Work),
 		"list": read, "queues": queues, "members": members[:min(found, pageRows)], "members_found": found, "settings": settings, "actions": done,
 		"redelivered": redelivered(&measures.Redelivered), "measured_s": measures.Since.Seconds(), "advice": adviceFor(info, measures, members),
 		"paused": info.Rules.PauseMs != 0, "pause_left_s": pauseLeft(info.Rules.PauseMs),

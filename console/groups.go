@@ -33,8 +33,9 @@ type groupRow struct {
 
 	FailedAttempts   count    `json:"failed_attempts" filter:"no"` // since the broker started
 	FailedLastMinute count    `json:"failed_last_minute" filter:"no"`
-	Failing          bool     `json:"failing"`           // see markFailing
-	Trend            []uint64 `json:"trend" filter:"no"` // the backlog during the last hour
+	Failing          bool     `json:"failing"`                   // see markFailing
+	FailingTasks     int      `json:"failing_tasks" filter:"no"` // see findTroubledTasks
+	Trend            []uint64 `json:"trend" filter:"no"`         // the backlog during the last hour
 	Outlook          outlook  `json:"outlook" filter:"no"`
 }
 
@@ -138,6 +139,10 @@ func groups(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 	if err := markFailing(ctx, broker, rows); err != nil {
 		return nil, err
 	}
+	troubled, err := findTroubledTasks(ctx, broker, "", rows)
+	if err != nil {
+		return nil, err
+	}
 	chosen, err := chooseGroups(rows, q)
 	if err != nil {
 		return nil, err
@@ -156,7 +161,7 @@ func groups(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 		}
 	}
 	return map[string]any{
-		"list": chosen, "figures": metrics, "oldest": oldest, "charts": charts, "findings": findingsOf(rows),
+		"list": chosen, "figures": metrics, "oldest": oldest, "charts": charts, "findings": findingsOf(rows), "task_findings": troubled,
 		"unread": unread[:min(len(unread), maxShownTopics)], "unread_found": len(unread),
 	}, nil
 }

@@ -16,6 +16,7 @@ import (
 type leaseRow struct {
 	ID       string  `json:"id"`
 	Topic    string  `json:"topic"`
+	Tag      string  `json:"tag"`
 	Key      string  `json:"key"`
 	Consumer string  `json:"consumer"`
 	Client   string  `json:"client" filter:"part"`
@@ -75,7 +76,7 @@ func longestHeld(all iter.Seq2[*client.Lease, error], f *filter, enough func() b
 			return nil, 0, false, err
 		}
 		row := leaseRow{
-			x.ID.String(), x.Topic, x.Key, x.ConsumerID, x.ClientInfo, count(x.SessionID), count(x.Token), x.Held.Seconds(), x.Left.Seconds(),
+			x.ID.String(), x.Topic, x.Tag, x.Key, x.ConsumerID, x.ClientInfo, count(x.SessionID), count(x.Token), x.Held.Seconds(), x.Left.Seconds(),
 			x.Renewals, x.Attempt, x.LastError, x.Progress, x.ProgressAge.Seconds(), x.Queue, count(x.Offset),
 		}
 		if f.fits(reflect.ValueOf(&row).Elem()) {

@@ -38,6 +38,7 @@ type jobRow struct {
 	NotedS   float64      `json:"noted_s"`  // the age of that report
 	Attempts []attemptRow `json:"attempts"`
 
+	Holdup     string   `json:"holdup,omitempty"`    // why the job does not start
 	Traceback  string   `json:"traceback,omitempty"` // of the last failure
 	Result     *content `json:"result,omitempty"`
 	ResultLost string   `json:"result_lost,omitempty"` // why the result is not available
@@ -151,6 +152,7 @@ func jobRowOf(
 	}
 	x.Output = strings.ToValidUTF8(string(view.Output[max(len(view.Output)-maxShownOutput, 0):]), "\uFFFD")
 	x.OutputCut = len(view.Output) > maxShownOutput || view.OutputIncomplete
+	x.Holdup = view.HoldupText()
 	x.OutputStopped, x.LastRun = view.OutputCut, messagejson.LastRunOf(&view.JobEnd)
 	if history, err := broker.ShowAttempts(ctx, g.Group, m.Topic, m.Queue, m.Offset); err == nil {
 		x.Traceback, x.FailuresBeforeRetry = history.Traceback, summary.FailuresBeforeRetry(g, history)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/calendar/timetable"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -28,6 +29,10 @@ type scheduleRow struct {
 	Missed     count     `json:"missed"`
 	Problem    string    `json:"problem" filter:"part"`
 	Paused     bool      `json:"paused" filter:"no"`
+	Tag        string    `json:"tag"`
+	Run        string    `json:"run"` // the state of the newest job
+	RunLevel   string    `json:"run_level" filter:"no"`
+	Undeclared bool      `json:"undeclared"`
 }
 
 // scheduleBodyBytes is how much of a schedule's body the list shows.
@@ -52,6 +57,7 @@ func schedules(ctx context.Context, broker *client.Client, q url.Values) (any, e
 		rows[i] = scheduleRow{
 			s.Name, s.Message.Topic, when, zone, s.SkipIfOpen, body, s.Next, s.Last,
 			count(s.Sent), count(s.Skipped), count(s.Missed), s.Problem, s.Paused,
+			s.Message.Tag, s.LastRun, summary.LevelOfRun(s.LastRun), s.Undeclared,
 		}
 	}
 	chosen, err := choose(rows, q)

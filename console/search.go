@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,8 +18,9 @@ import (
 
 const (
 	maxMatches = 100
-	// longSearchTime is the time limit of a search that the user repeats after it has run out of lookTime.
+	// longSearchTime is the time limit of a search that the user can stop, or repeats after it has run out of lookTime.
 	longSearchTime = 30 * time.Second
+	progressEvery  = 200 * time.Millisecond
 )
 
 // matchRow is a message that a search has found.
@@ -27,11 +29,17 @@ type matchRow struct {
 	Name      string     `json:"name"` // the delayed ID, or else the message ID
 	Topic     string     `json:"topic"`
 	Sent      time.Time  `json:"sent"`
+	Tag       string     `json:"tag"`
 	Key       string     `json:"key"`
 	OrderKey  string     `json:"order_key"`
 	UniqueKey string     `json:"unique_key"`
 	State     string     `json:"state"` // of the message, as in messageAnswer
 	Groups    []stateRow `json:"groups"`
+}
+
+// rank is 1 for the copy of a dead letter, which is newer than the job that the user is looking for, and otherwise 0.
+func (r *matchRow) rank() count {
+	return countIf(strings.HasPrefix(r.Topic, protocol.DeadLetterPrefix), 1)
 }
 
 type stateRow struct {
@@ -42,25 +50,28 @@ type stateRow struct {
 // coverage says how much a search has covered. The search is complete if it has no gaps.
 type coverage struct {
 	Read    count    `json:"read"`
+	Stored  count    `json:"stored"`
 	Expired bool     `json:"expired"` // a longer search may find more
 	Gaps    []string `json:"gaps"`    // sentences that say what was left out
 }
 
 type searchAnswer struct {
 	ByID   bool       `json:"by_id"` // the text is the ID of the only row
+	Done   bool       `json:"done"`
 	Rows   []matchRow `json:"rows"`
 	Topics []string   `json:"topics"` // to narrow the search
 	coverage
 }
 
-// search finds the messages whose ID, key, order key or unique key is the parameter "text". "topic" narrows a search by
-// key, and "long" gives it more time.
+// search finds the messages that match the parameter "text", which is an ID, a key, or terms as in jobsearch.Query.
+// "topic" narrows the search. With "live", the answer is a stream: each of its answers has the rows that were found since
+// the previous one, and the last has Done set.
 func search(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	text := strings.TrimSpace(q.Get("text"))
 	if text == "" || len(text) > protocol.MaxFieldBytes {
-		return nil, badRequest{fmt.Errorf("enter a message ID, a key or a unique key of 1 to %d bytes", protocol.MaxFieldBytes)}
+		return nil, badRequest{fmt.Errorf("enter an ID, a key, a task or an argument, in 1 to %d bytes", protocol.MaxFieldBytes)}
 	}
-	a := searchAnswer{Rows: []matchRow{}, coverage: coverage{Gaps: []string{}}}
+	a := searchAnswer{Rows: []matchRow{}, Done: true, coverage: coverage{Gaps: []string{}}}
 	if id, err := parseMessageName(strings.TrimPrefix(text, "id:")); err == nil {
 		m, err := broker.FindDelayed(ctx, id)
 		if err == nil {
@@ -70,76 +81,86 @@ func search(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 			return nil, err
 		}
 	}
-	keys := []string{text}
+	query := jobsearch.Query{Topic: q.Get("topic"), Keys: []string{text}, Text: text}
 	if key, ok := strings.CutPrefix(text, "key:"); ok && key != "" { // the syntax of the filters
-		keys = append(keys, key)
+		query.Keys = append(query.Keys, key)
 	}
 	if raw := q.Get("text"); raw != text && len(raw) <= protocol.MaxFieldBytes {
-		keys = append(keys, raw)
+		query.Keys = append(query.Keys, raw)
 	}
-	found, covered, err := searchKeys(ctx, broker, q, keys)
+	topics, err := broker.ListTopics(ctx)
 	if err != nil {
 		return nil, err
 	}
-	var copies []matchRow // of dead letters, which are newer than the jobs that the user is looking for
-	for _, m := range found {
-		if row := matchRowOf(ctx, broker, m); strings.HasPrefix(m.Topic, protocol.DeadLetterPrefix) {
-			copies = append(copies, row)
-		} else {
-			a.Rows = append(a.Rows, row)
-		}
-	}
-	a.Rows = append(a.Rows, copies...)
-	topics, err := broker.ListTopics(ctx)
 	for _, t := range topics {
 		a.Topics = append(a.Topics, t.Name)
 	}
-	a.coverage = covered
-	return a, err
+	add := func(m *client.MessageStatus) { a.Rows = append(a.Rows, matchRowOf(ctx, broker, m)) }
+	if q.Get("live") == "" {
+		a.coverage, err = findMatches(ctx, broker, query, timeOfSearch(q), add, nil)
+		slices.SortStableFunc(a.Rows, func(x, y matchRow) int { return cmp.Or(cmp.Compare(x.rank(), y.rank()), y.Sent.Compare(x.Sent)) })
+		return a, err
+	}
+	return stream(func(send func(any) error) (err error) {
+		var sentAt time.Time
+		progress := func(r *jobsearch.Result) error {
+			if time.Since(sentAt) < progressEvery {
+				return nil
+			}
+			part := searchAnswer{Rows: a.Rows, Topics: a.Topics, coverage: coverage{Read: count(r.Read), Stored: count(r.Stored)}}
+			sentAt, a.Rows = time.Now(), []matchRow{}
+			return send(part)
+		}
+		if a.coverage, err = findMatches(ctx, broker, query, longSearchTime, add, progress); err != nil {
+			return err
+		}
+		return send(a)
+	}), nil
 }
 
-// searchKeys returns the messages that have one of keys, newest first. It reads the parameters "topic" and "long".
-func searchKeys(
-	ctx context.Context, broker *client.Client, q url.Values, keys []string,
-) (found []*client.MessageStatus, covered coverage, err error) {
-	limit, began := lookTime, time.Now()
+// timeOfSearch returns the time limit of a search whose answer is not a stream.
+func timeOfSearch(q url.Values) time.Duration {
 	if q.Get("long") != "" {
-		limit = longSearchTime
+		return longSearchTime
 	}
-	r, err := jobsearch.Search(ctx, broker, jobsearch.Query{
-		Topic: q.Get("topic"), Keys: keys, Max: maxMatches, Expired: func() bool { return time.Since(began) > limit },
-	})
-	if err != nil {
-		return nil, covered, err
-	}
-	covered = coverageOf(r, limit)
-	for _, match := range r.Matches {
-		m, err := broker.FindDelayed(ctx, match.ID)
-		if e, ok := errors.AsType[*client.StatusError](err); ok && e.Status == protocol.LimitExceeded {
-			covered.Gaps = append(covered.Gaps, fmt.Sprintf("The message %s matches, but its state is unknown.", match.ID.ID))
-		} else if err == nil {
-			found = append(found, m)
-		} else if !errors.Is(err, client.ErrMessageNotFound) { // retention may just have deleted it
-			return nil, covered, err
+	return lookTime
+}
+
+// findMatches searches for at most limit, and calls found for each match. It calls progress in between, unless that is nil.
+func findMatches(
+	ctx context.Context, broker *client.Client, query jobsearch.Query, limit time.Duration,
+	found func(*client.MessageStatus), progress func(*jobsearch.Result) error,
+) (coverage, error) {
+	began, seen := time.Now(), 0
+	var unknown []string
+	query.Max, query.Expired = maxMatches, func() bool { return time.Since(began) > limit }
+	query.Report = func(r *jobsearch.Result) error {
+		for _, match := range r.Matches[seen:] {
+			m, err := broker.FindDelayed(ctx, match.ID)
+			if e, ok := errors.AsType[*client.StatusError](err); ok && e.Status == protocol.LimitExceeded {
+				unknown = append(unknown, fmt.Sprintf("The message %s matches, but its state is unknown.", match.ID.ID))
+			} else if err == nil {
+				found(m)
+			} else if !errors.Is(err, client.ErrMessageNotFound) { // retention may just have deleted it
+				return err
+			}
 		}
+		if seen = len(r.Matches); progress == nil {
+			return nil
+		}
+		return progress(r)
 	}
-	return found, covered, nil
+	r, err := jobsearch.Search(ctx, broker, query)
+	if err != nil {
+		return coverage{}, err
+	}
+	covered := coverageOf(r, limit)
+	covered.Gaps = append(covered.Gaps, unknown...)
+	return covered, nil
 }
 
 func coverageOf(r *jobsearch.Result, limit time.Duration) coverage {
-	c := coverage{Read: count(r.Read), Expired: r.Expired, Gaps: []string{}}
-	gap := func(exists bool, format string, args ...any) {
-		if exists {
-			c.Gaps = append(c.Gaps, fmt.Sprintf(format, args...))
-		}
-	}
-	gap(r.More, "It stopped after %d matches.", maxMatches)
-	gap(r.Expired && r.Read < r.Stored, "It stopped after %v, and read %d of %d messages, the newest first.",
-		limit, r.Read, r.Stored)
-	gap(r.Expired && r.Read >= r.Stored, "It stopped after %v, before it had read the oldest open and dead jobs.", limit)
-	gap(r.Unreadable > 0, "Damaged messages that it could not read: %d.", r.Unreadable)
-	gap(r.Forbidden > 0, "Topics or groups that you may not look at: %d.", r.Forbidden)
-	return c
+	return coverage{Read: count(r.Read), Stored: count(r.Stored), Expired: r.Expired, Gaps: r.Gaps(limit)}
 }
 
 func matchRowOf(ctx context.Context, broker *client.Client, m *client.MessageStatus) matchRow {
@@ -152,7 +173,7 @@ func matchRowOf(ctx context.Context, broker *client.Client, m *client.MessageSta
 	}
 	stored := storedMessage(ctx, broker, m)
 	if stored != nil {
-		row.Key, row.OrderKey, row.UniqueKey = stored.Key(), stored.OrderKey(), stored.UniqueKey()
+		row.Tag, row.Key, row.OrderKey, row.UniqueKey = stored.Tag(), stored.Key(), stored.OrderKey(), stored.UniqueKey()
 	}
 	for _, g := range m.Groups {
 		row.Groups = append(row.Groups, stateRow{g.Group, summary.StateOf(ctx, broker, m, &g, stored)})
@@ -174,12 +195,12 @@ func addKeyMatches(
 	if key == "" {
 		return rows, nil, nil
 	}
-	found, searched, err := searchKeys(ctx, broker, q, []string{key})
-	for _, m := range found {
+	query := jobsearch.Query{Topic: q.Get("topic"), Keys: []string{key}}
+	searched, err := findMatches(ctx, broker, query, timeOfSearch(q), func(m *client.MessageStatus) {
 		listed := slices.ContainsFunc(rows, func(row storedRow) bool { return row.ID == m.ID.String() })
 		if stored := storedMessage(ctx, broker, m); stored != nil && !listed {
 			rows = append(rows, storedRowOf(m.Topic, m.Queue, stored))
 		}
-	}
+	}, nil)
 	return rows, &searched, err
 }

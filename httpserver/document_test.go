@@ -60,13 +60,19 @@ func (*telling) MeasureGroups(_ []string, visit func(*broker.GroupMeasures) bool
 	visit(&broker.GroupMeasures{Group: "g", Redelivered: map[string]uint64{"failed": 0}})
 }
 
+func (*telling) MeasureTasks(func(string) bool) []broker.TaskMeasures {
+	x := broker.TaskMeasures{Group: "g", Topic: "t"}
+	x.Task = "shop.charge"
+	return []broker.TaskMeasures{x}
+}
+
 // metricNames returns all metrics of the broker, as Prometheus sees them.
 func metricNames(t *testing.T) map[string]*dto.MetricFamily {
 	t.Helper()
 	s, url := start(t)
 	s.Attach(&telling{})
 	all := map[string]*dto.MetricFamily{}
-	for _, path := range []string{"/metrics", "/metrics/groups?group=g"} {
+	for _, path := range []string{"/metrics", "/metrics/groups?group=g", "/metrics/tasks?group=g"} {
 		_, text := get(t, url+path)
 		maps.Copy(all, parse(t, text))
 	}

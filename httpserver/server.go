@@ -42,6 +42,7 @@ import (
 // Broker is the source of the server's data. *broker.Engine implements it.
 //
 // A node of a cluster also has the method Unready() string. While that returns a reason, the node counts as recovering.
+// /metrics/tasks is empty unless the broker also has the method MeasureTasks of *broker.Engine.
 type Broker interface {
 	// Err returns why the broker has failed, or nil.
 	Err() error
@@ -190,6 +191,7 @@ func (s *Server) routes(console http.Handler) http.Handler {
 		writeText(w, http.StatusOK, "leasemq\n\n"+
 			"/metrics                      metrics of the broker, sums of all groups and topics\n"+
 			"/metrics/groups?group=REGEX   metrics of single groups\n"+
+			"/metrics/tasks?group=REGEX    metrics of their tasks\n"+
 			"/healthz                      200 unless the broker has failed\n"+
 			"/readyz                       200 if it takes all requests")
 	}
@@ -201,6 +203,7 @@ func (s *Server) routes(console http.Handler) http.Handler {
 	mux.HandleFunc("GET /healthz", s.health)
 	mux.HandleFunc("GET /readyz", s.ready)
 	mux.Handle("GET /metrics", s.access.metrics(s.metrics()))
+	mux.Handle("GET /metrics/tasks", s.access.metrics(http.HandlerFunc(s.taskMetrics)))
 	mux.Handle("GET /metrics/groups", s.access.metrics(http.HandlerFunc(s.groupMetrics)))
 	return mux
 }

@@ -53,6 +53,8 @@ type Look struct {
 	Cluster *client.ClusterStatus // nil for a single broker
 	// FailedAttempts are those of all groups, by name. It is nil if the broker is too old to report them.
 	FailedAttempts map[string]client.FailedAttempts
+	// FailingTasks are the tasks that fail often, of Group or of all groups, the worst first.
+	FailingTasks []client.TaskInfo
 
 	// These are fetched only if Group is set.
 	Leases   []*client.Lease // with very many leases, only the first ones in Order
@@ -91,6 +93,9 @@ func Ask(ctx context.Context, c *client.Client, q Question) (*Look, error) {
 		return nil, err
 	}
 	if l.Backlog, err = c.Backlog(ctx, client.BacklogFilter{Group: q.Group}); err != nil {
+		return nil, err
+	}
+	if l.FailingTasks, _, err = summary.TroubledTasks(ctx, c, q.Group); err != nil {
 		return nil, err
 	}
 	if q.Group == "" {

@@ -154,7 +154,7 @@ func leaseTable(group string, command func(words ...string) string) *table[lease
 		empty: "no message is leased",
 		name:  func(x lease) string { return x.ID.String() },
 		texts: func(x lease) []string {
-			return []string{x.ID.String(), x.Topic, x.Key, x.ConsumerID, x.ClientInfo, x.LastError}
+			return []string{x.ID.String(), x.Topic, x.Tag, x.Key, x.ConsumerID, x.ClientInfo, x.LastError}
 		},
 		columns: []column[lease]{
 			{title: "CONSUMER", text: func(x lease) string { return plaintext.Escape(x.ConsumerID) }, alignLeft: true, maxWidth: idCells},
@@ -162,6 +162,7 @@ func leaseTable(group string, command func(words ...string) string) *table[lease
 				by: descending(func(x lease) time.Duration { return x.Held })},
 			{title: "LEFT", text: func(x lease) string { return span(x.Left) }, by: func(a, b lease) int { return cmp.Compare(a.Left, b.Left) }},
 			{title: "ATTEMPT", text: func(x lease) string { return fmt.Sprint(x.Attempt) }, style: styled(warning, func(x lease) bool { return x.Attempt > 1 }), by: descending(func(x lease) int { return x.Attempt })},
+			{title: "TASK", text: func(x lease) string { return plaintext.Escape(x.Tag) }, alignLeft: true, maxWidth: 30, blank: func(x lease) bool { return x.Tag == "" }},
 			{title: "KEY", text: func(x lease) string { return plaintext.Escape(x.Key) }, alignLeft: true, maxWidth: 20, dropOrder: 3},
 			{title: "TOPIC", text: func(x lease) string { return x.Topic }, alignLeft: true, maxWidth: 20, dropOrder: 5},
 			{title: "PROGRESS", text: progress, alignLeft: true, maxWidth: 22, dropOrder: 1, blank: func(x lease) bool { return x.ProgressAge == 0 }},
@@ -230,17 +231,22 @@ func failureTable(group string, command func(words ...string) string) *table[kin
 	}
 	return &table[kind]{
 		empty: "there are no dead letters",
-		name:  func(x kind) string { return string(x.Kind) },
-		texts: func(x kind) []string { return []string{x.Error, string(x.End), string(x.Kind)} },
+		name:  func(x kind) string { return string(x.Kind) + x.Tag },
+		texts: func(x kind) []string { return []string{x.Error, x.Tag, string(x.End), string(x.Kind)} },
 		columns: []column[kind]{
 			{title: "MESSAGES", text: number(func(x kind) uint64 { return x.Count }), by: descending(func(x kind) uint64 { return x.Count })},
 			{title: "NEWEST", text: newest, by: func(a, b kind) int { return b.Newest.Compare(a.Newest) }},
+			{title: "TASK", text: func(x kind) string { return plaintext.Escape(x.Task()) }, alignLeft: true, maxWidth: 30, blank: func(x kind) bool { return x.Task() == "" }},
 			{title: "ERROR", text: func(x kind) string { return plaintext.Error(x.Error, x.End) }, alignLeft: true, grows: true},
 		},
 		more: func(x kind) [][2]string {
+			which := "--kind " + string(x.Kind)
+			if x.Tag != "" {
+				which += " --tag '" + strings.ReplaceAll(plaintext.Escape(x.Tag), "'", `'\''`) + "'"
+			}
 			return [][2]string{
 				{"messages", fmt.Sprint(x.Count)}, {"newest", newest(x)}, {"error", plaintext.Error(x.Error, x.End)},
-				{"", ""}, {"list them", command("dlq list --group", group, "--kind", string(x.Kind))}, {"retry them", command("dlq retry --group", group, "--kind", string(x.Kind))},
+				{"", ""}, {"list them", command("dlq list --group", group, which)}, {"retry them", command("dlq retry --group", group, which)},
 			}
 		},
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/charmbracelet/x/ansi"
 
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/text/plaintext"
 )
 
 // The styles use only the 16 ANSI colours, for which every terminal theme has readable shades.
@@ -181,9 +182,16 @@ func (g *Group) metrics() []metric {
 	return list
 }
 
-// failingWarning returns a line about the failing group with the most retrying jobs, or nothing. The line needs no
-// colour, and does not depend on how the table is sorted.
+// failingWarning returns a line about the task that fails most, or else about the failing group with the most retrying
+// jobs, or nothing. The line needs no colour, and does not depend on how the table is sorted.
 func (s *screen) failingWarning() []string {
+	if tasks := s.work.Look.FailingTasks; len(tasks) > 0 {
+		text := fmt.Sprintf(" FAILING: task %s since %s", plaintext.Escape(tasks[0].Name), tasks[0].FailingSince.Format("15:04"))
+		if len(tasks) > 1 {
+			text += fmt.Sprintf(" and %d more", len(tasks)-1)
+		}
+		return []string{bad.Render(text) + "  see: " + s.command("task list")}
+	}
 	var worst *Group
 	others := -1
 	for _, g := range s.work.Groups {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -149,6 +150,8 @@ type delayedRow struct {
 	Key      string    `json:"key,omitempty"`
 
 	KeyBase64 []byte `json:"key_base64,omitempty"` // replaces Key if that is not UTF-8
+	Tag       string `json:"tag,omitempty"`
+	TagBase64 []byte `json:"tag_base64,omitempty"`
 }
 
 func (a *app) delayList() *cobra.Command {
@@ -171,16 +174,18 @@ func (a *app) delayList() *cobra.Command {
 				}
 				for _, m := range list {
 					key, bytes := messagejson.Text(m.Key)
-					rows = append(rows, delayedRow{m.ID.String(), topic, m.Queue, m.Due.UTC(), m.Calendar, m.BornAt.UTC(), m.Bytes, key, bytes})
+					tag, tagBytes := messagejson.Text(m.Tag)
+					rows = append(rows, delayedRow{m.ID.String(), topic, m.Queue, m.Due.UTC(), m.Calendar, m.BornAt.UTC(), m.Bytes, key, bytes, tag, tagBytes})
 				}
 				if len(list) == 0 || len(rows) >= most {
 					break
 				}
 			}
 			err := a.print(rows, func(w io.Writer) {
-				fmt.Fprintln(w, "ID\tDUE\tIN\tQUEUE\tBYTES\tKEY")
+				fmt.Fprintln(w, "ID\tDUE\tIN\tQUEUE\tBYTES\tTAG\tKEY")
 				for _, r := range rows {
-					fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%s\n", r.ID, r.Due.Format(time.RFC3339Nano), time.Until(r.Due).Round(time.Second), r.Queue, r.Bytes, escaped(r.Key+string(r.KeyBase64)))
+					fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%s\t%s\n", r.ID, r.Due.Format(time.RFC3339Nano), time.Until(r.Due).Round(time.Second), r.Queue, r.Bytes,
+						cmp.Or(escaped(r.Tag+string(r.TagBase64)), "-"), escaped(r.Key+string(r.KeyBase64)))
 				}
 			})
 			if err == nil {

@@ -74,8 +74,8 @@ func (a *app) dlqList(of *jobState) *cobra.Command {
 		Aliases: []string{"ls"},
 		Short:   "List " + of.noun + "s, grouped by error",
 		Long: fmt.Sprintf(`Lists the errors of %ss, with a count and an example for each. Errors that differ only in
-numbers, IDs and quoted text share a row, unless they come from different lines of code. To select
-the %[1]ss of a row, pass its KIND to --kind.
+numbers, IDs and quoted text share a row, unless they come from different tasks or lines of code. To
+select the %[1]ss of a row, pass its KIND to --kind, and its TAG to --tag.
 
 With --all or a filter, the command lists individual %[1]ss. Without --group, it covers all
 groups.`, of.noun),
@@ -173,7 +173,10 @@ func errorOf(text string, end client.AttemptEnd) string { return plaintext.Error
 type kindLine struct {
 	Group  string     `json:"group,omitempty"` // only in dlq list
 	Kind   string     `json:"kind"`
+	Tag    string     `json:"tag,omitempty"`
+	AnyTag bool       `json:"any_tag,omitempty"` // the row has the jobs of many tags
 	Count  uint64     `json:"count"`
+	Oldest *time.Time `json:"oldest,omitempty"`
 	Newest *time.Time `json:"newest,omitempty"`
 	Error  string     `json:"error,omitempty"` // the newest error, as an example
 	End    string     `json:"end"`
@@ -182,11 +185,13 @@ type kindLine struct {
 	FirstInS float64 `json:"first_in_s,omitempty"`
 	LastInS  float64 `json:"last_in_s,omitempty"`
 	next     string  // both times, formatted for a table
+	task     string  // the tag, formatted for a table
 }
 
 func kindLineOf(k *summary.Kind) kindLine {
 	return kindLine{
 		Kind: string(k.Kind), Count: k.Count, Newest: utc(k.Newest), Error: k.Error, End: string(k.End),
+		Tag: k.Tag, AnyTag: k.AnyTag, Oldest: utc(k.Oldest), task: cmp.Or(escaped(k.Task()), "-"),
 		FirstInS: timetext.Seconds(k.FirstIn), LastInS: timetext.Seconds(k.LastIn), next: nextAttempts(k.FirstIn, k.LastIn),
 	}
 }
@@ -222,16 +227,19 @@ func (a *app) listKinds(
 		if of == retryingJobs {
 			title = "NEXT ATTEMPT"
 		}
-		fmt.Fprintln(w, scope.column("GROUP")+"KIND\tCOUNT\t"+title+"\tERROR")
+		fmt.Fprintln(w, scope.column("GROUP")+"KIND\tCOUNT\tOLDEST\t"+title+"\tTAG\tERROR")
 		for _, r := range rows {
-			when := "-"
+			oldest, when := "-", "-"
+			if r.Oldest != nil {
+				oldest = shownMoment(r.Oldest.Local())
+			}
 			if of == retryingJobs {
 				when = r.next
 			} else if r.Newest != nil {
 				when = shownMoment(r.Newest.Local())
 			}
 			io.WriteString(w, scope.column(r.Group))
-			fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", r.Kind, r.Count, when, errorOf(r.Error, client.AttemptEnd(r.End)))
+			fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%s\t%s\n", r.Kind, r.Count, oldest, when, r.task, errorOf(r.Error, client.AttemptEnd(r.End)))
 		}
 	})
 	if err != nil {

@@ -18,8 +18,8 @@ import (
 )
 
 func (a *app) messageCommand() *cobra.Command {
-	c := &cobra.Command{Use: "message", Short: "Show, cancel or wait for a message", Args: onlyCommands, RunE: needsSubcommand}
-	c.AddCommand(a.messageShow(), a.messageCancel(), a.messageWait())
+	c := &cobra.Command{Use: "message", Short: "Find, show, cancel or wait for a message", Args: onlyCommands, RunE: needsSubcommand}
+	c.AddCommand(a.messageShow(), a.messageCancel(), a.messageWait(), messageSearch(a))
 	return c
 }
 
@@ -129,6 +129,9 @@ func (a *app) showFound(ctx context.Context, c *client.Client, m *client.Message
 			fmt.Fprintf(w, "\nThe content cannot be read: %s\n", escaped(d.Unreadable))
 		}
 		for i, h := range d.Histories {
+			if job := &d.Views[i]; job.Holdup == client.HoldupPostponed || job.Holdup == client.HoldupBusy {
+				fmt.Fprintf(w, "\nIt does not start in %s, because %s\n", job.Group, escaped(job.HoldupText()))
+			}
 			showLastRun(w, m.Groups[i].Group, &d.Views[i])
 			showResult(w, m.Groups[i].Group, &d.Views[i])
 			if h != nil && len(h.Attempts)+len(h.Checkpoint) > 0 {

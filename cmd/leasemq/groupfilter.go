@@ -41,7 +41,8 @@ then remove the old tags from the consumers.
 Leased jobs finish as usual. Other messages that do not match the new filter are skipped, including
 retrying ones. Messages that were skipped earlier stay skipped; use 'leasemq group reset' to deliver
 them. The command lists the jobs that it skips. If there are any, it first asks at a terminal. --yes
-skips the question, and scripts are never asked.
+skips the question, and scripts are never asked. A filter therefore cannot pause a task. Give such a
+task its own topic, and pause its group.
 
 Without --tag and --all, the command shows the filter. The broker stores only hashes of the tags, so
 the command looks for their names in the action log and in the topic's oldest and newest messages.

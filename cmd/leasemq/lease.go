@@ -40,6 +40,8 @@ type leaseLine struct {
 	Token         string  `json:"token"` // a string, like Session: it may not fit a float64
 	Key           string  `json:"key,omitempty"`
 	KeyBase64     []byte  `json:"key_base64,omitempty"` // replaces Key if that is not UTF-8
+	Tag           string  `json:"tag,omitempty"`
+	TagBase64     []byte  `json:"tag_base64,omitempty"`
 	Consumer      string  `json:"consumer"`
 	Client        string  `json:"client"`
 	Session       string  `json:"session"`
@@ -70,6 +72,7 @@ func leaseLineOf(x *client.Lease) leaseLine {
 		line.LastEnd = string(x.LastEnd)
 	}
 	line.Key, line.KeyBase64 = messagejson.Text(x.Key)
+	line.Tag, line.TagBase64 = messagejson.Text(x.Tag)
 	line.Progress = messagejson.Progress{Note: x.Progress, AgeS: timetext.Seconds(x.ProgressAge)}
 	return line
 }
@@ -179,7 +182,7 @@ func (a *app) listLeases(ctx context.Context, c *client.Client, scope groupScope
 			err = jsonTo(out, line)
 		} else {
 			if n == 0 {
-				fmt.Fprintln(table, scope.column("GROUP")+"ID\tTOPIC\tQUEUE\tOFFSET\tKEY\tCONSUMER\tCLIENT\tSINCE\tLEFT\tRENEWALS\tATTEMPT\tPROGRESS\tLAST ERROR")
+				fmt.Fprintln(table, scope.column("GROUP")+"ID\tTOPIC\tQUEUE\tOFFSET\tTAG\tKEY\tCONSUMER\tCLIENT\tSINCE\tLEFT\tRENEWALS\tATTEMPT\tPROGRESS\tLAST ERROR")
 			}
 			last := "-"
 			if x.LastEnd != client.AttemptUnknown {
@@ -189,7 +192,8 @@ func (a *app) listLeases(ctx context.Context, c *client.Client, scope groupScope
 				last = "suspect: " + last
 			}
 			io.WriteString(table, scope.column(lease.group))
-			_, err = fmt.Fprintf(table, "%s\t%s\t%d\t%d\t%s\t%s\t%s\t%s\t%s\t%d\t%d\t%s\t%s\n", x.ID, x.Topic, x.Queue, x.Offset, cmp.Or(escaped(x.Key), "-"),
+			_, err = fmt.Fprintf(table, "%s\t%s\t%d\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%d\t%d\t%s\t%s\n", x.ID, x.Topic, x.Queue, x.Offset,
+				cmp.Or(escaped(x.Tag), "-"), cmp.Or(escaped(x.Key), "-"),
 				escaped(x.ConsumerID), cmp.Or(escaped(x.ClientInfo), "-"), shownTime(x.Held), shownTime(x.Left), x.Renewals, x.Attempt,
 				shownProgress(x.Progress, x.ProgressAge), last)
 		}

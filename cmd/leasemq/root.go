@@ -100,7 +100,7 @@ func (a *app) rootCommand() *cobra.Command {
 	root.AddCommand(
 		a.brokerCommand(), a.configCommand(), a.topicCommand(), a.groupCommand(), a.sendCommand(), a.popCommand(), a.peekCommand(), a.messageCommand(), a.delayCommand(), retryCommand(a), a.dlqCommand(), a.leaseCommand(), a.sessionCommand(), a.userCommand(), a.actionsCommand(),
 		a.certCommand(), a.statsCommand(), a.topCommand(), a.backupCommand(), a.restoreCommand(), a.logCommand(), a.benchCommand(), a.demoCommand(), a.demoWorkerCommand(), a.versionCommand(),
-		a.applyCommand(), a.exportCommand(), scheduleCommand(a),
+		a.applyCommand(), a.exportCommand(), scheduleCommand(a), taskCommand(a),
 		a.healthCommand(), a.manCommand(), a.workCommand(), a.workGuardCommand(), a.clusterCommand(),
 		a.outboxCommand(),
 	)

@@ -192,6 +192,8 @@ type scheduleRow struct {
 	Skipped       uint64          `json:"skipped"`
 	Missed        uint64          `json:"missed"`
 	Problem       string          `json:"problem,omitempty"`
+	LastRun       string          `json:"last_run,omitempty"`
+	Undeclared    bool            `json:"undeclared,omitempty"`
 	StartWithinMs int64           `json:"start_within_ms,omitempty"`
 	InvisibleMs   int64           `json:"invisible_ms,omitempty"`
 	Priority      client.Priority `json:"priority,omitempty"`
@@ -203,7 +205,7 @@ func newScheduleRow(s *client.ScheduleInfo) scheduleRow {
 	r := scheduleRow{
 		Name: s.Name, Topic: m.Topic, Cron: s.Cron, EveryMs: s.Every.Milliseconds(), SkipIfOpen: s.SkipIfOpen,
 		Next: s.Next, Last: s.Last, Sent: s.Sent, Skipped: s.Skipped, Missed: s.Missed, Problem: s.Problem,
-		Paused:        s.Paused,
+		Paused: s.Paused, LastRun: s.LastRun, Undeclared: s.Undeclared,
 		StartWithinMs: m.StartWithin.Milliseconds(), InvisibleMs: m.Invisible.Milliseconds(), Priority: m.Priority,
 	}
 	if s.Cron != "" {
@@ -242,8 +244,9 @@ func scheduleList(a *app) *cobra.Command {
   SENT       ticks that sent a message
   SKIPPED    ticks that --skip-if-open skipped
   MISSED     ticks that were not sent because a later one was already due, as after downtime
+  LAST RUN   the state of the job of the last tick
 
-If a schedule is not sending on time, standard error gives the reason.`,
+Standard error says why a schedule is not sending on time, and if no worker declares it any more.`,
 		Args: noArguments,
 		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
 			list, err := c.Schedules(ctx, topic)
@@ -255,16 +258,19 @@ If a schedule is not sending on time, standard error gives the reason.`,
 				if rows[i] = newScheduleRow(&list[i]); rows[i].Problem != "" {
 					a.note("leasemq: schedule %s: %s", rows[i].Name, rows[i].Problem)
 				}
+				if rows[i].Undeclared {
+					a.note("leasemq: no worker declares the schedule %s; if it is left over, run: leasemq schedule delete %[1]s", rows[i].Name)
+				}
 			}
 			return a.print(rows, func(w io.Writer) {
-				fmt.Fprintln(w, "SCHEDULE\tTOPIC\tWHEN\tNEXT TICK\tIN\tLAST TICK\tSENT\tSKIPPED\tMISSED")
+				fmt.Fprintln(w, "SCHEDULE\tTOPIC\tWHEN\tNEXT TICK\tIN\tLAST TICK\tSENT\tSKIPPED\tMISSED\tLAST RUN")
 				for _, r := range rows {
 					next := tickText(r.Next, r.Zone)
 					if r.Paused {
 						next = "paused"
 					}
-					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%d\t%d\t%d\n", r.Name, r.Topic, r.when(),
-						next, untilTick(r.Next), tickText(r.Last, r.Zone), r.Sent, r.Skipped, r.Missed)
+					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%d\t%d\t%d\t%s\n", r.Name, r.Topic, r.when(),
+						next, untilTick(r.Next), tickText(r.Last, r.Zone), r.Sent, r.Skipped, r.Missed, cmp.Or(r.LastRun, "-"))
 				}
 			})
 		}),

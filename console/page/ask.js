@@ -16,6 +16,21 @@ export async function act(path, query) {
   return answer(await fetch(`api/${path}`, { method: "POST", headers: { "X-Leasemq-Console": "1" }, body: new URLSearchParams(query) }));
 }
 
+// askInParts calls each for the parts of an answer that is a stream, or once for any other answer.
+export async function askInParts(path, query, signal, each) {
+  const response = await fetch(`api/${path}?${new URLSearchParams(query)}`, { signal });
+  if (!response.headers.get("Content-Type")?.startsWith("application/jsonl")) return each(await answer(response));
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  for (let rest = "", chunk; !(chunk = await reader.read()).done;) {
+    const lines = (rest + chunk.value).split("\n");
+    rest = lines.pop();
+    for (const part of lines.map((line) => JSON.parse(line))) {
+      if (part.error) throw new Error(part.error);
+      each(part);
+    }
+  }
+}
+
 let version; // of the page
 
 async function answer(response) {

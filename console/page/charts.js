@@ -19,7 +19,10 @@ const kinds = [
     { column: "wait_s", label: "oldest ready job", color: "series" }] },
 ];
 
-let made;
+const attempts = { title: "Attempts per minute", words: number, tick: compact, steps: whole, least: 4, series: [
+  { column: "done", label: "done", color: "good" }, { column: "failed", label: "failed or lost", color: "bad" }] };
+
+let made, ofTask;
 
 // charts shows the timeline of a group, or of all groups. query.span selects the period.
 export function charts(data, query) {
@@ -38,6 +41,29 @@ export function charts(data, query) {
     el("div", { class: "period" },
       young ? el("span", { class: "dim" }, `History began ${span(data.age_s[0])} ago`) : "",
       period("10 min", "10m"), period("1 hour", "")));
+}
+
+// minutesOf returns how many of the 60 minutes of a task to show, if the broker has counted for the given seconds.
+const minutesOf = (counted) => Math.min(Math.max(Math.ceil(counted / 60) + 1, 10), 60);
+
+// attemptChart shows the attempts of a task in each minute, oldest first.
+export function attemptChart(done, failed, counted) {
+  ofTask ??= makeChart(attempts);
+  const now = Date.now() / 1000, n = minutesOf(counted);
+  const data = { age_s: Array.from({ length: n }, (_, i) => (n - 1 - i) * 60), done: done.slice(-n), failed: failed.slice(-n) };
+  ofTask.show(data, now - data.age_s[0], now);
+  return el("div", { class: "charts" }, ofTask.node);
+}
+
+// attemptBars is attemptChart for a table, with the failed attempts on top of the done ones.
+export function attemptBars(done, failed, counted) {
+  const n = minutesOf(counted), [good, bad] = [done.slice(-n), failed.slice(-n)];
+  const peak = Math.max(...good.map((x, i) => x + bad[i])), width = 100 / n;
+  const heightOf = (x) => (x ? Math.max(x * 21 / peak, 1.5) : 0); // a single failure must be visible
+  const bars = (values, base) => values.map((x, i) => (x ? `M${i * width},${24 - base(i)}v-${heightOf(x)}h${width * 0.8}v${heightOf(x)}z` : "")).join("");
+  const chart = svg("svg", { class: "sparkline", viewBox: "0 0 100 24", role: "img", "aria-label": `up to ${number(peak)} attempts per minute` });
+  chart.append(svg("path", { class: "good", d: bars(good, () => 0) }), svg("path", { class: "bad", d: bars(bad, (i) => heightOf(good[i])) }));
+  return chart;
 }
 
 // outlookOf says when a backlog will be gone.
@@ -106,18 +132,19 @@ function roundSpan(seconds) {
   return seconds ? `${Number((seconds / size).toFixed(2))} ${unit}` : "0";
 }
 
-const redraw = () => made?.forEach((chart) => chart.plot.redraw(false));
+const redraw = () => [...made ?? [], ofTask].forEach((chart) => chart?.plot.redraw(false));
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", redraw);
 new MutationObserver(redraw).observe(document.documentElement, { attributeFilter: ["data-theme"] });
+
+function svg(name, attributes) {
+  const node = document.createElementNS("http://www.w3.org/2000/svg", name);
+  for (const [key, value] of Object.entries(attributes)) node.setAttribute(key, value);
+  return node;
+}
 
 // sparkline is a small chart for a table. It is plain SVG, because a page may have 200 of them.
 export function sparkline(values) {
   if (!(values?.length > 1)) return "";
-  const svg = (name, attributes) => {
-    const node = document.createElementNS("http://www.w3.org/2000/svg", name);
-    for (const [key, value] of Object.entries(attributes)) node.setAttribute(key, value);
-    return node;
-  };
   const peak = Math.max(...values), scale = Math.max(peak, 10); // a few jobs must not look like a mountain
   const points = values.map((n, i) => `${(i * 100 / (values.length - 1)).toFixed(1)},${(23 - n * 22 / scale).toFixed(1)}`);
   const chart = svg("svg", { class: "sparkline", viewBox: "0 0 100 24", role: "img", "aria-label": `up to ${number(peak)}` });

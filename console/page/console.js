@@ -14,6 +14,7 @@ import { overview } from "./overview.js";
 import { ready } from "./ready.js";
 import { schedules } from "./schedules.js";
 import { search } from "./search.js";
+import { tasks } from "./tasks.js";
 import { topics } from "./topics.js";
 import { say } from "./ask.js";
 import { address, place, renew } from "./place.js";
@@ -32,6 +33,7 @@ import "./settings.js";
 //   once     the page costs too much to refresh by itself
 const pages = {
   "": { name: "Overview", make: overview },
+  tasks: { name: "Tasks", make: tasks },
   retrying: { name: "Retrying", make: retrying },
   failed: { name: "Dead letters", make: failed },
   leases: { name: "Leases", make: leases },

@@ -2,7 +2,7 @@ import { act, ask, asked, confirmed, run } from "./ask.js";
 import { chooser } from "./choice.js";
 import { payloadColumn } from "./payload.js";
 import { address } from "./place.js";
-import { ago, bytes, button, due, el, messageLink, messages, note, number, table } from "./show.js";
+import { ago, bytes, button, due, el, messageLink, messages, note, number, table, taskColumn } from "./show.js";
 
 // delayed is the messages of a topic that become visible later.
 export async function delayed(query) {
@@ -10,6 +10,7 @@ export async function delayed(query) {
   if (!topic) return { title: "Delayed", content: note("nothing is delayed") };
   const columns = [
     { title: "message", cell: (x) => messageLink(x.id) },
+    taskColumn(list.rows, "", false),
     payloadColumn,
     { title: "due", cell: (x) => due(x.due) },
     { title: "key", cell: (x) => x.key },
@@ -17,7 +18,7 @@ export async function delayed(query) {
     { title: "queue", class: "number", cell: (x) => number(x.queue) },
     { title: "size", class: "number", cell: (x) => (x.bytes ? bytes(x.bytes) : "-") },
     { title: "", class: "actions", cell: (x) => delayedButtons(topic, x) },
-  ];
+  ].filter(Boolean);
   const elsewhere = state && state !== "delayed" ? el("p", {}, messageLink(id), ` is not delayed: it ${state === "queued" ? "is in its queue" : "was recalled or purged"}.`) : "";
   return {
     title: `Delayed: ${messages(pending)} of ${topic}`, filter: list, choice: chooser("topic", choices, topic),

@@ -4,7 +4,7 @@ import { act, ask, asked, confirmed, run, say } from "./ask.js";
 import { chooser, noGroup } from "./choice.js";
 import { messageColumn } from "./payload.js";
 import { address } from "./place.js";
-import { ago, button, consumerName, count, due, el, messages, more, note, number, table } from "./show.js";
+import { ago, button, consumerName, count, due, el, messages, more, note, number, table, taskColumn } from "./show.js";
 
 // An action has a button, a path, a word for the result, and a sentence that explains it before it is confirmed.
 const deadLetters = {
@@ -37,22 +37,34 @@ const cancelOpen = {
 export const failed = (query) => (query.kind || query.each ? each : kinds)(deadLetters, query);
 export const retrying = (query) => (query.kind || query.each ? each : kinds)(retryingJobs, query);
 
+// errorsOfTask is the table of errors for the page of a task, or "" if there are none. answer is that for the page.
+export function errorsOfTask(page, { group, list }, q) {
+  const columns = kindColumns(page === "failed" ? deadLetters : retryingJobs, group, [], q);
+  return list.rows.length ? table(columns.map((c) => ({ ...c, field: undefined })), list.rows) : "";
+}
+
+function kindColumns(of, group, rows, q) {
+  const selection = (k) => ({ kind: k.kind, tag: k.tag, untagged: k.tag || k.any_tag ? "" : "1", q });
+  const jobsOf = (k) => address(of.page, { group, ...selection(k) });
+  return [
+    { title: "messages", field: "count", class: "number", cell: (k) => count(k.count, jobsOf(k)) },
+    taskColumn(rows, group),
+    { title: "error", field: "error", class: "text", cell: (k) => el("a", { href: jobsOf(k) }, k.error) },
+    { title: "oldest", field: "oldest", cell: (k) => ago(k.oldest) },
+    { title: "newest", field: "newest", cell: (k) => ago(k.newest) },
+    of.waits && { title: "next attempt", field: "next", cell: (k) => between(due(k.next), due(k.last)) },
+    { title: "", class: "actions", cell: (k) => buttons(of, group, selection(k)) },
+  ].filter(Boolean);
+}
+
 async function kinds(of, query) {
   const { group, choices, total, paused, looked, whole, list } = await ask(of.page, query);
   if (!group) return noGroup(of.title);
-  const columns = [
-    { title: "messages", field: "count", class: "number",
-      cell: (k) => count(k.count, address(of.page, { group, kind: k.kind, q: query.q })) },
-    { title: "error", field: "error", class: "text",
-      cell: (k) => el("a", { href: address(of.page, { group, kind: k.kind, q: query.q }) }, k.error) },
-    { title: "newest", field: "newest", cell: (k) => ago(k.newest) },
-    of.waits && { title: "next attempt", field: "next", cell: (k) => between(due(k.next), due(k.last)) },
-    { title: "", class: "actions", cell: (k) => buttons(of, group, { kind: k.kind, q: query.q }) },
-  ].filter(Boolean);
+  const columns = kindColumns(of, group, list.rows, query.q);
   return {
     title: `${of.title}: ${messages(total)} of ${group}`,
     top: [
-      note(`${of.about} Errors that differ only in numbers, IDs and quoted text share a row, unless they come from different lines.`,
+      note(`${of.about} Errors that differ only in numbers, IDs and quoted text share a row, unless they come from different tasks or lines.`,
         whole ? "" : ` These are the first ${number(looked)}.`, " ",
         el("a", { href: address(of.page, { group, each: 1, q: query.q }) }, "Show them one by one")),
       paused ? el("p", { class: "warn" }, `${group} is paused. Retried jobs start when it is resumed.`) : "",
@@ -74,7 +86,7 @@ async function each(of, query) {
   const columns = [
     messageColumn,
     list.rows.some((x) => x.topic !== list.rows[0].topic) && { title: "topic", field: "topic", cell: (x) => x.topic },
-    list.rows.some((x) => x.tag) && { title: "tag", field: "tag", cell: (x) => x.tag },
+    taskColumn(list.rows, group),
     list.rows.some((x) => x.key) && { title: "key", field: "key", cell: (x) => x.key },
     { title: "error", field: "error", class: "text",
       cell: (x) => [x.error || x.end, el("div", { class: "dim" }, consumerName(x.consumer))] },
@@ -88,7 +100,7 @@ async function each(of, query) {
   return {
     title: query.each ? `${of.title} of ${group}` : first ? first.error || first.end : `No ${of.noun} with this error are left`,
     top: el("p", {}, el("a", { href: address(of.page, { group, q: query.q }) }, `← all errors of ${group}`)),
-    filter: list, buttons: first ? buttons(of, group, { kind: query.kind, q: query.q, all: 1 }, " all") : [],
+    filter: list, buttons: first ? buttons(of, group, { kind: query.kind, tag: query.tag, untagged: query.untagged, q: query.q, all: 1 }, " all") : [],
     content: [table(columns, list.rows, "nothing"), others ? note(`There are more. ${all} include them.`) : ""],
   };
 }

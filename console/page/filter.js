@@ -9,12 +9,12 @@ const list = document.getElementById("suggested");
 const maxSuggested = 30;
 
 // The names under which fields are suggested, where they differ from the JSON names. See stateNames in filter.go.
-const stateNames = { held: "leased", later: "retrying", for_keys: "blocked", failed: "dead" };
+const stateNames = { held: "leased", later: "retrying", for_keys: "blocked", failed: "dead", tag: "task" };
 let known = { fields: [], rows: [] }, waits;
 
 // suggest offers the fields of the list, and the values that its rows have.
 export function suggest(by) {
-  known = { ...by, fields: by.fields.map((name) => stateNames[name] ?? name) };
+  known = { ...by, fields: [...new Set(by.fields.map((name) => stateNames[name] ?? name))] };
   offer();
 }
 
@@ -22,7 +22,7 @@ function offer() {
   const [, before, token] = /^(.*?)((?:[a-z]+:)?(?:"[^"]*|\S*))$/s.exec(input.value);
   const [, field, begun] = /^([a-z]+):"?(.*)$/s.exec(token) ?? [];
   const offers = known.fields.includes(field)
-    ? [...new Set(known.rows.map((row) => row[field]))].filter((value) => typeof value === "string" && value.toLowerCase().startsWith(begun.toLowerCase()))
+    ? [...new Set(known.rows.map((row) => (field === "task" ? row.tag : row[field])))].filter((value) => typeof value === "string" && value.toLowerCase().startsWith(begun.toLowerCase()))
       .slice(0, maxSuggested).map((value) => where(field, value))
     : known.fields.filter((name) => name.startsWith(token)).map((name) => `${name}:`);
   const texts = offers.map((text) => before + text);

@@ -1,7 +1,7 @@
 // Findings are short labelled items about what needs attention.
 
 import { address } from "./place.js";
-import { el, number, plural } from "./show.js";
+import { clockTime, el, number, plural, taskLink } from "./show.js";
 
 // finding is one item. level is "bad", "warn" or "dim".
 export function finding(level, label, ...text) {
@@ -15,6 +15,7 @@ export function findingList(...items) {
 
 // failuresOf is the page that shows why a group's attempts fail.
 export function failuresOf(g) {
+  if (g.failing_tasks) return address("tasks", { group: g.group });
   return address(g.retrying === "0" && g.failed !== "0" ? "failed" : "retrying", { group: g.group });
 }
 
@@ -65,5 +66,16 @@ export function groupFindings(findings = [], named = true) {
     const links = groups.map((g) => el("span", {}, named ? `${g.group}: ` : "", el("a", { href: page(g) }, text(g))));
     const rest = found > groups.length && el("a", { href: address("", { q: filter }) }, `all ${number(found)} groups`);
     return finding(level, label, links, rest || "");
+  });
+}
+
+// taskFindings returns the items about tasks that fail often, or that no worker knows.
+export function taskFindings(findings = []) {
+  return findings.map(({ kind, found, tasks }) => {
+    const failing = kind === "failing";
+    const lines = tasks.map((t) => el("span", { class: "line" }, taskLink(t.group, t.task, t.topic === t.group ? "" : t.topic),
+      failing ? [" since ", clockTime(t.since), `: ${t.error}`] : ": no running worker knows this task"));
+    const rest = found > tasks.length ? el("a", { href: address("tasks", { group: tasks[0].group }) }, `${number(found - tasks.length)} more`) : "";
+    return finding(failing ? "bad" : "warn", failing ? "Failing tasks" : "Unknown tasks", lines, rest);
   });
 }

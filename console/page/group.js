@@ -5,7 +5,7 @@ import { largestBacklogs } from "./blocked.js";
 import { charts } from "./charts.js";
 import { members } from "./consumers.js";
 import { cancelManyButton } from "./failed.js";
-import { finding, findingList, groupFindings } from "./findings.js";
+import { finding, findingList, groupFindings, taskFindings } from "./findings.js";
 import { sendButton } from "./forms.js";
 import { stateFigures } from "./overview.js";
 import { address } from "./place.js";
@@ -40,7 +40,7 @@ export async function group(query) {
   ];
   return {
     title: `Group ${name}`, top: topOf(g, query), filter: (query.q || g.list.found > fewTopics) && g.list,
-    actions: [sendButton(g.list.rows[0]?.topic), pauseButton(name, g.paused), resetButton(name), cancelManyButton(name)],
+    actions: [el("a", { href: address("tasks", { group: name }) }, "Tasks"), sendButton(g.list.rows[0]?.topic), pauseButton(name, g.paused), resetButton(name), cancelManyButton(name)],
     content: [
       table(columns, g.list.rows, query.q ? "no topic matches" : "The group has not read any topic yet."),
       largestBacklogs(name, g.keys),
@@ -63,7 +63,7 @@ function topOf(g, query) {
   const s = g.summary;
   const resumes = g.pause_left_s ? `for ${span(g.pause_left_s)} more` : "until it is resumed";
   return [
-    findingList(groupFindings(g.findings.filter((x) => x.kind !== "paused"), false),
+    findingList(taskFindings(g.task_findings), groupFindings(g.findings.filter((x) => x.kind !== "paused"), false),
       g.paused && finding("warn", "Paused", `The group gets no jobs ${resumes}.`)),
     el("div", { class: "figures" },
       stateFigures({ ready: s.ready, leases: s.held, retrying: s.retrying, blocked: s.blocked, dead_letters: s.failed }, s.group),

@@ -1,14 +1,27 @@
 import { act, ask, confirmed, run } from "./ask.js";
 import { chooser, noGroup } from "./choice.js";
 import { messageColumn } from "./payload.js";
-import { button, consumerName, el, messages, note, number, span, table } from "./show.js";
+import { button, consumerName, el, messages, note, number, span, table, taskColumn } from "./show.js";
 
 // leases is who holds which message of a group.
 export async function leases(query) {
   const { group, choices, total, whole, list } = await ask("leases", query);
   if (!group) return noGroup("Leases");
+  return {
+    title: `Leases: ${group} holds ${messages(total)}`, filter: list, choice: chooser("group", choices, group),
+    content: [
+      leaseTable(group, list.rows, query.q ? "no lease matches" : "no message is leased"),
+      list.found > list.rows.length ? note(`These are the ${number(list.rows.length)} oldest of ${number(list.found)} leases.`) : "",
+      whole ? "" : note("The search stopped early because there are so many leases."),
+    ],
+  };
+}
+
+// leaseTable shows leases. A table that is only a part of its page has no task column, and cannot be sorted.
+export function leaseTable(group, rows, empty, isWholePage = true) {
   const columns = [
     messageColumn,
+    isWholePage && taskColumn(rows, group),
     { title: "key", field: "key", cell: (x) => x.key },
     { title: "consumer", field: "consumer", class: "client", cell: (x) => consumerName(x.consumer, x.client) },
     { title: "leased for", field: "held", class: "number", cell: (x) => span(x.held_s) },
@@ -17,15 +30,8 @@ export async function leases(query) {
     { title: "progress", field: "progress", class: "text", cell: (x) => (x.progress ? [x.progress, el("div", { class: "dim" }, `${span(x.noted_s)} ago`)] : "") },
     { title: "last error", field: "error", class: "text", cell: (x) => x.error },
     { title: "", class: "actions", cell: (x) => [button("+ 10 min", () => run(() => extend(group, x))), " ", button("Release", () => release(group, x))] },
-  ];
-  return {
-    title: `Leases: ${group} holds ${messages(total)}`, filter: list, choice: chooser("group", choices, group),
-    content: [
-      table(withoutEmpty(columns, list.rows), list.rows, query.q ? "no lease matches" : "no message is leased"),
-      list.found > list.rows.length ? note(`These are the ${number(list.rows.length)} oldest of ${number(list.found)} leases.`) : "",
-      whole ? "" : note("The search stopped early because there are so many leases."),
-    ],
-  };
+  ].filter(Boolean);
+  return table(withoutEmpty(columns, rows).map((c) => (isWholePage ? c : { ...c, field: undefined })), rows, empty);
 }
 
 // withoutEmpty leaves out the text columns that no row has a value for, which makes room for the payload.

@@ -4,7 +4,7 @@ import { bodyOf, textOf } from "./body.js";
 import { delayedButtons } from "./delayed.js";
 import { deadButtons, retryNowButton } from "./failed.js";
 import { address } from "./place.js";
-import { ago, button, consumerName, due, el, note, number, plural, span, table } from "./show.js";
+import { ago, button, consumerName, due, el, note, number, plural, span, table, taskLink } from "./show.js";
 
 // message is the story of one message.
 export async function message(query) {
@@ -12,7 +12,7 @@ export async function message(query) {
   const facts = [
     ["topic", [el("a", { href: address("topics", { topic: m.topic }) }, m.topic), `, queue ${m.queue}, offset ${m.offset}`]],
     ["sent", ago(m.sent)], ["state", { delayed: "delayed", "taken back": "recalled or purged" }[m.state]], ["due", m.name && due(m.due)], ["key", m.key],
-    ["tag", m.tag], ["order key", m.order_key], ["unique key", m.unique_key],
+    ["task or tag", m.groups.length ? taskLink(m.groups[0].group, m.tag) : m.tag], ["order key", m.order_key], ["unique key", m.unique_key],
     ["groups that you may not see", m.hidden_groups && String(m.hidden_groups)], ...Object.entries(m.properties),
   ].filter(([, value]) => value);
   return {
@@ -40,6 +40,7 @@ function ofGroup(m, g, query) {
     el("h2", {}, el("a", { href: address("group", { group: g.group }) }, g.group), `: ${g.state_name}`, g.consumer ? [" to ", consumerName(g.consumer), ` for ${span(g.since_s)}`] : ""),
     el("div", { class: "bar" }, g.state_name === "retrying" ? retryNowButton(g.group, m.id) : "", buttons),
     endings[g.ending] ? el("p", { class: "dim" }, endings[g.ending]) : "",
+    g.holdup ? el("p", { class: "warn" }, `The job does not start, because ${g.holdup}`) : "",
     g.progress ? el("p", {}, g.progress, el("span", { class: "dim" }, ` ${span(g.noted_s)} ago`)) : "",
     lastRunOf(g), countsOf(g), outputOf(m, g), resultOf(m, g, query),
     g.traceback ? [el("h3", {}, "Traceback of the last failure"), textOf(g.traceback, `${m.id} ${g.group} traceback`)] : "",

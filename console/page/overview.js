@@ -1,6 +1,6 @@
 import { ask } from "./ask.js";
 import { charts, outlookOf, sparkline } from "./charts.js";
-import { failuresOf, finding, findingList, groupFindings } from "./findings.js";
+import { failuresOf, finding, findingList, groupFindings, taskFindings } from "./findings.js";
 import { createGroupButton, createTopicButton, sendButton } from "./forms.js";
 import { address } from "./place.js";
 import { rates } from "./rates.js";
@@ -14,19 +14,19 @@ export async function overview(query) {
     sent: f.messages_sent, done: f.messages_acked, ...Object.fromEntries(list.rows.map((g) => [`of ${g.group}`, g.done])),
   });
   const full = f.disk_reserve_short === "1";
-  const failing = findings.find((x) => x.kind === "failing");
+  const failing = list.rows.find((g) => g.failing_tasks) ?? findings.find((x) => x.kind === "failing")?.groups[0];
   const figures = el("div", { class: "figures" },
     stateFigures(f),
     figure("oldest ready", oldest.group ? span(oldest.age_s) : "-",
       oldest.group ? address("ready", { group: oldest.group, topic: oldest.topic }) : undefined),
     figure("sent/s", rate("sent"), address("topics")), figure("done/s", rate("done", answer.charts?.done.at(-1))),
     figure("failed attempts/s", perSecond((f.failed_last_minute ?? 0) / 60),
-      failing ? failuresOf(failing.groups[0]) : address("retrying"), failing && "bad"),
+      failing ? failuresOf(failing) : address("retrying"), failing && "bad"),
     f.cluster_voters ? clusterFigure(f) : "",
     full ? figure("disk left", "full", undefined, "bad") : figure("disk left", bytes(f.disk_left)));
   const said = findingList(
     full && finding("bad", "Disk full", "The disk is full: messages are refused until there is room."),
-    groupFindings(findings),
+    taskFindings(answer.task_findings), groupFindings(findings),
     +f.drain_left_ms > 0 && finding("warn", "Draining",
       `The broker is draining and delivers no messages. Deliveries resume in ${span(f.drain_left_ms / 1000)}.`),
     answer.unread_found > 0 && unreadFinding(answer.unread, answer.unread_found));

@@ -1,19 +1,21 @@
 import { act, ask, confirmed, run } from "./ask.js";
 import { formButton } from "./forms.js";
 import { address } from "./place.js";
-import { ago, button, due, el, more, note, number, table } from "./show.js";
+import { ago, button, due, el, more, note, number, table, taskName } from "./show.js";
 
 // schedules lists the schedules with their next ticks.
 export async function schedules(query) {
   const { list } = await ask("schedules", query);
   const detail = (text, kind = "dim") => (text ? el("div", { class: kind }, text) : "");
   const columns = [
-    { title: "schedule", field: "name", class: "text", cell: (x) => [x.name, detail(x.problem, "bad")] },
+    { title: "schedule", field: "name", class: "text", cell: (x) => [el("span", { class: "task" }, taskName(x.name)),
+      detail(x.tag !== x.name && x.tag), detail(x.problem, "bad"), detail(x.undeclared && "No worker declares this schedule.", "warn")] },
     { title: "topic", field: "topic", cell: (x) => el("a", { href: address("topics", { topic: x.topic }) }, x.topic) },
     { title: "when", cell: (x) => [el("code", {}, x.when), detail(x.zone), detail(x.skip_if_open && "skips if open")] },
     { title: "body", class: "text", cell: (x) => x.body },
     { title: "next tick", field: "next", cell: (x) => (x.paused ? el("strong", {}, "paused") : due(x.next)) },
     { title: "last tick", field: "last", cell: (x) => ago(x.last) },
+    { title: "last run", field: "run", cell: (x) => el("span", { class: x.run_level }, x.run || "-") },
     ...["sent", "skipped", "missed"].map((field) => ({ title: field, field, class: "number", cell: (x) => number(x[field]) })),
     { title: "", class: "actions", cell: buttons },
   ];

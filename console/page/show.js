@@ -83,6 +83,12 @@ export function due(time) {
   return moment(time, (s) => (s > 0 ? `in ${span(s)}` : "now"));
 }
 
+// clockTime is a moment by the local clock, with its date unless that is today.
+export function clockTime(time) {
+  const at = new Date(time), today = at.toDateString() === new Date().toDateString();
+  return moment(time, () => (today ? "" : `${at.toLocaleDateString("en", { month: "short", day: "numeric" })}, `) + at.toTimeString().slice(0, 5));
+}
+
 export function bytes(text) {
   const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
   let n = Number(text), unit = 0;
@@ -93,6 +99,22 @@ export function bytes(text) {
 // messageLink leads to what became of a message.
 export function messageLink(id) {
   return el("a", { href: address("message", { id }) }, el("code", {}, id));
+}
+
+// taskName shows the name of a task. A line breaks after a dot, and elsewhere only in a part that does not fit a line.
+export function taskName(name) {
+  return name.split(/(?<=\.)/).map((part) => el("span", { class: "part" }, part));
+}
+
+// taskLink leads to the page of a task in a group.
+export function taskLink(group, task, topic) {
+  return task ? el("a", { href: address("tasks", { group, task, topic }), class: "task" }, taskName(task)) : "";
+}
+
+// taskColumn names the task of each row, and is false if no row has one. With a group, the names are links.
+export function taskColumn(rows, group, sortable = true) {
+  const cell = (x) => (group ? taskLink(group, x.tag) : x.tag ? el("span", { class: "task" }, taskName(x.tag)) : "") || (x.task ?? "");
+  return rows.some((x) => x.tag || x.task) && { title: "task", field: sortable && "tag", cell };
 }
 
 // consumerName names a consumer by its host and process, which the project's clients put into their description and into
@@ -127,8 +149,8 @@ export function note(...text) {
 }
 
 // table shows rows. A column has a title, a cell (row to node or text), and may have a class and the field by which the
-// broker sorts. classOf gives the class of a row.
-export function table(columns, rows, empty = "nothing", classOf) {
+// broker sorts. classOf gives the class of a row, and notesOf what to show below it.
+export function table(columns, rows, empty = "nothing", classOf, notesOf) {
   if (rows.length === 0) return note(empty);
   const [, { sort, down }] = place();
   const head = columns.map((c) => {
@@ -137,8 +159,14 @@ export function table(columns, rows, empty = "nothing", classOf) {
       c.field ? button(c.title, () => change({ sort: c.field, down: (sorted ? !down : c.class === "number") ? "1" : "" })) : c.title || el("span", { class: "unseen" }, "actions"));
   });
   // Small screens show a row as a card, where each cell has its title. The roles say that it is still a table.
-  const body = rows.map((row) => el("tr", { role: "row", class: classOf?.(row) },
-    columns.map((c) => el("td", { role: "cell", class: c.class, "data-title": c.title }, c.cell(row)))));
+  const body = rows.map((row) => {
+    const kind = classOf?.(row), notes = notesOf?.(row);
+    return [
+      el("tr", { role: "row", class: kind },
+        columns.map((c) => el("td", { role: "cell", class: c.class, "data-title": c.title }, c.cell(row)))),
+      notes ? el("tr", { role: "row", class: `notes ${kind || ""}` }, el("td", { role: "cell", colspan: columns.length }, el("div", {}, notes))) : null,
+    ];
+  });
   return el("div", { class: "scroll" },
     el("table", { role: "table" }, el("thead", { role: "rowgroup" }, el("tr", { role: "row" }, head)), el("tbody", { role: "rowgroup" }, body)));
 }

@@ -3,7 +3,7 @@ import { createGroupButton, createTopicButton, sendButton } from "./forms.js";
 import { payloadColumn } from "./payload.js";
 import { address } from "./place.js";
 import { gapsOf } from "./search.js";
-import { ago, count, el, messageLink, messages, more, note, number, table } from "./show.js";
+import { ago, count, el, messageLink, messages, more, note, number, table, taskColumn } from "./show.js";
 
 export async function topics(query) {
   if (query.topic) return stored(query);
@@ -49,7 +49,7 @@ async function stored(query) {
 // leftOut is the sentence about the damaged messages that a list lacks.
 export const leftOut = (n) => (n === "0" ? "" : ` The list leaves out ${messages(n)} that could not be read.`);
 
-export const noListedMatch = "None of the listed messages matches. To search all messages by ID or key, use the field in the header.";
+export const noListedMatch = "None of the listed messages matches. To search all messages, use the field in the header.";
 
 // storedMessages is a table of messages as they stand in their queues.
 export function storedMessages(rows, empty) {
@@ -57,7 +57,7 @@ export function storedMessages(rows, empty) {
     { title: "message", cell: (x) => messageLink(x.id) },
     payloadColumn,
     { title: "sent", field: "sent", cell: (x) => ago(x.sent) },
-    { title: "key", field: "key", cell: (x) => x.key }, { title: "tag", field: "tag", cell: (x) => x.tag },
+    { title: "key", field: "key", cell: (x) => x.key }, ...[taskColumn(rows)].filter(Boolean),
     ...(rows.some((x) => x.priority !== "normal") ? [{ title: "priority", field: "priority", cell: (x) => x.priority }] : []),
     { title: "queue", field: "queue", class: "number", cell: (x) => number(x.queue) },
     { title: "offset", field: "offset", class: "number", cell: (x) => number(x.offset) },

@@ -126,7 +126,18 @@ groups:
           summary: More than half of the attempts of {{ $labels.group }} fail.
           command: leasemq top --group {{ $labels.group }}
           runbook: docs/monitoring.md#jobs-fail-or-run-twice
-      # With a long back-off, failures can be too rare for the two alerts above. The last condition leaves out groups
+      # One task can fail while its group looks healthy. The sums leave out the instance, so a new leader continues them.
+      - alert: LeasemqTaskFailing
+        expr: |
+          sum by (group, task) (rate(leasemq_task_attempts_total{task!="",outcome=~"failed|expired|lost"}[15m]))
+          > sum by (group, task) (rate(leasemq_task_attempts_total{task!="",outcome="done"}[15m]))
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: More than half of the attempts of the task {{ $labels.task }} in {{ $labels.group }} fail.
+          command: leasemq task list --group {{ $labels.group }}
+          runbook: docs/monitoring.md#jobs-fail-or-run-twice
+      # With a long back-off, failures can be too rare for the alerts above. The last condition leaves out groups
       # that only postpone their jobs.
       - alert: LeasemqJobsRetrying
         expr: |

@@ -886,6 +886,26 @@ tests:
               command: leasemq stats
               runbook: docs/clusters.md#disk-problems
 
+  - name: LeasemqTaskFailing
+    interval: 1m
+    input_series:
+      - {series: 'leasemq_task_attempts_total{instance="a",group="g",task="bad",outcome="failed"}', values: 0+2x30}
+      - {series: 'leasemq_task_attempts_total{instance="a",group="g",task="bad",outcome="lost"}', values: 0+2x30}
+      - {series: 'leasemq_task_attempts_total{instance="a",group="g",task="bad",outcome="done"}', values: 0+3x30}
+      - {series: 'leasemq_task_attempts_total{instance="a",group="g",task="ok",outcome="failed"}', values: 0+2x30}
+      - {series: 'leasemq_task_attempts_total{instance="a",group="g",task="ok",outcome="postponed"}', values: 0+9x30}
+      - {series: 'leasemq_task_attempts_total{instance="a",group="g",task="ok",outcome="done"}', values: 0+3x30}
+    alert_rule_test:
+      - {alertname: LeasemqTaskFailing, eval_time: 9m, exp_alerts: []}
+      - alertname: LeasemqTaskFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, group: g, task: bad}
+            exp_annotations:
+              summary: More than half of the attempts of the task bad in g fail.
+              command: leasemq task list --group g
+              runbook: docs/monitoring.md#jobs-fail-or-run-twice
+
   - name: The alerts on the backlog leave out followers
     interval: 1m
     input_series:

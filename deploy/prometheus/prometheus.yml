@@ -23,3 +23,13 @@ scrape_configs:
     authorization: {credentials_file: /etc/prometheus/leasemq-token}
     static_configs:
       - targets: ["desk-1:7652"]
+
+  # Metrics of single tasks, for the dashboard's task panels and the alert LeasemqTaskFailing.
+  - job_name: leasemq-tasks
+    metrics_path: /metrics/tasks
+    params: {group: [".*"]}
+    scheme: https
+    tls_config: {ca_file: /etc/prometheus/leasemq-ca.crt}
+    authorization: {credentials_file: /etc/prometheus/leasemq-token}
+    static_configs:
+      - targets: ["desk-1:7652"]

@@ -1,4 +1,4 @@
-// Package jobsearch finds messages by their keys. The broker has no index of keys, so a search reads the messages.
+// Package jobsearch finds messages by their keys, tasks and bodies. The broker has no index of those, so a search reads the messages.
 package jobsearch
 
 import (

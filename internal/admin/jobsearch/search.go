@@ -3,6 +3,7 @@ package jobsearch
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"slices"
 	"time"
@@ -14,11 +15,20 @@ import (
 // Query describes a search.
 type Query struct {
 	Topic string // empty for all topics
-	// Keys lists the texts to find. A message matches if its key, order key or unique key equals one of them.
+	// Keys lists the texts to find. A message matches if its key, order key or unique key equals one of them. The name of
+	// a task at the start of a unique key may be left out.
 	Keys []string
+	// Text has terms, and a message also matches if all of them do. A term is task:NAME, key:KEY, FIELD:VALUE of a JSON
+	// body, or a word that is a key, a task or part of the body. Quotes keep the spaces in a value.
+	Text string
 	Max  int // the search stops when it has more matches than this
-	// Expired is called between requests to the broker. The search stops when it returns true.
+	// Expired is called between requests to the broker. The search stops when it returns true. It may be nil.
 	Expired func() bool
+	// Report, unless it is nil, is called between requests and at the end, with the matches in the order of their
+	// discovery. Its error ends the search.
+	Report func(*Result) error
+	// AnswerWithin limits the wait for each page of a queue. With 0, only the context does.
+	AnswerWithin time.Duration
 }
 
 // Match is a message that a search has found.
@@ -35,9 +45,26 @@ type Result struct {
 	Stored  uint64  // how many of those there are
 
 	More       bool   // there are more than Query.Max matches
-	Expired    bool   // the search ran out of time
+	Expired    bool   // the search ran out of time, or its context was cancelled
 	Unreadable uint64 // damaged messages
 	Forbidden  int    // topics and groups that the user may not look at
+}
+
+// Gaps returns sentences that say what a search that has lasted for took has left out. A complete search has none.
+func (r *Result) Gaps(took time.Duration) []string {
+	gaps := []string{}
+	gap := func(exists bool, format string, args ...any) {
+		if exists {
+			gaps = append(gaps, fmt.Sprintf(format, args...))
+		}
+	}
+	gap(r.More, "It stopped after %d matches.", len(r.Matches))
+	gap(r.Expired && r.Read < r.Stored, "It stopped after %v, and read %d of %d messages, the newest first.",
+		took, r.Read, r.Stored)
+	gap(r.Expired && r.Read >= r.Stored, "It stopped after %v, before it had read the oldest open and dead jobs.", took)
+	gap(r.Unreadable > 0, "Damaged messages that it could not read: %d.", r.Unreadable)
+	gap(r.Forbidden > 0, "Topics or groups that you may not look at: %d.", r.Forbidden)
+	return gaps
 }
 
 // errStopped ends a search that has expired or has enough matches.
@@ -47,7 +74,10 @@ var errStopped = errors.New("the search has stopped")
 type search struct {
 	Query
 	Result
-	client *client.Client
+	client    *client.Client
+	terms     []term
+	candidate candidate
+	taskNames map[string][]string // by topic
 }
 
 // queue is the part of a queue that a search has not read yet.
@@ -60,11 +90,20 @@ type queue struct {
 // Search finds messages in queues, delayed messages, and the jobs that retention has kept beyond the beginning of their
 // queue. It reads the newest messages of all queues first, so that a search that expires has covered the recent ones.
 //
+// If ctx is cancelled, Search returns what it has found so far.
+//
 // Errors: client.ErrTopicNotFound if Query.Topic does not exist, and those of the client's calls.
 func Search(ctx context.Context, c *client.Client, q Query) (*Result, error) {
-	s := &search{Query: q, client: c}
-	if err := s.run(ctx); err != nil && !errors.Is(err, errStopped) {
+	s := &search{Query: q, client: c, terms: parseTerms(q.Text)}
+	switch err := s.run(ctx); {
+	case err != nil && errors.Is(ctx.Err(), context.Canceled):
+		s.Result.Expired = true
+	case err != nil && !errors.Is(err, errStopped):
 		return nil, err
+	case q.Report != nil:
+		if err := q.Report(&s.Result); err != nil {
+			return nil, err
+		}
 	}
 	slices.SortStableFunc(s.Matches, func(a, b Match) int { return b.BornAt.Compare(a.BornAt) })
 	return &s.Result, nil
@@ -90,6 +129,8 @@ func (s *search) run(ctx context.Context) error {
 	for _, t := range topics {
 		s.Stored += t.Messages + delayed[t.Name]
 	}
+
+	s.readTaskNames(ctx)
 
 	var queues []queue
 	trimmed := map[string]bool{} // the readable topics; true if retention has deleted some of their messages
@@ -136,7 +177,12 @@ func (s *search) skipOrFail(err error) error {
 
 // checkStop returns errStopped if the search must not go on.
 func (s *search) checkStop() error {
-	if s.Result.Expired = !s.More && s.Query.Expired(); s.More || s.Result.Expired {
+	if s.Report != nil {
+		if err := s.Report(&s.Result); err != nil {
+			return err
+		}
+	}
+	if s.Result.Expired = !s.More && s.Query.Expired != nil && s.Query.Expired(); s.More || s.Result.Expired {
 		return errStopped
 	}
 	return nil
@@ -153,14 +199,48 @@ func (s *search) add(id client.DelayedID, bornAt time.Time) {
 }
 
 func (s *search) matches(m *client.StoredMessage) bool {
-	return m.Err() == nil && slices.ContainsFunc(s.Keys, func(key string) bool {
-		return key == m.Key() || key == m.UniqueKey() || key == m.OrderKey()
-	})
+	if m.Err() != nil {
+		return false
+	}
+	if slices.ContainsFunc(s.Keys, func(key string) bool { return hasKey(m, key) }) {
+		return true
+	}
+	s.candidate.StoredMessage, s.candidate.hasBody = m, false
+	for i := range s.terms {
+		if !s.terms[i].matches(&s.candidate) {
+			return false
+		}
+	}
+	return len(s.terms) > 0
+}
+
+// maxTaskNames limits the tasks for which a search looks up unique keys. It finds those of other tasks by reading.
+const maxTaskNames = 200
+
+// readTaskNames learns with which names unique keys can start. That only speeds the search up, so errors are ignored.
+func (s *search) readTaskNames(ctx context.Context) {
+	s.taskNames = map[string][]string{}
+	if list, err := s.client.Tasks(ctx, client.TaskQuery{Topic: s.Topic}); err == nil {
+		for _, x := range list.Tasks[:min(len(list.Tasks), maxTaskNames)] {
+			s.taskNames[x.Topic] = append(s.taskNames[x.Topic], x.Name)
+		}
+	}
+}
+
+// uniqueKeysIn returns the unique keys that a match can have in a topic.
+func (s *search) uniqueKeysIn(topic string) (keys []string) {
+	for _, key := range s.Keys {
+		keys = append(keys, key)
+		for _, task := range s.taskNames[topic] {
+			keys = append(keys, task+":"+key)
+		}
+	}
+	return slices.DeleteFunc(keys, func(key string) bool { return len(key) > protocol.MaxFieldBytes })
 }
 
 // openTopic looks up the unique keys that a topic remembers, which is fast, and returns the topic's queues.
 func (s *search) openTopic(ctx context.Context, t *client.TopicInfo) (queues []queue, err error) {
-	for _, key := range s.Keys {
+	for _, key := range s.uniqueKeysIn(t.Name) {
 		m, err := s.client.FindMessageByKey(ctx, t.Name, key)
 		if err == nil {
 			s.add(client.DelayedID{ID: m.ID, Handle: m.Delayed.Handle}, m.BornAt)
@@ -204,6 +284,11 @@ func (s *search) readQueues(ctx context.Context, queues []queue) error {
 
 func (s *search) readLastPage(ctx context.Context, q *queue) error {
 	peek := func(ctx context.Context, offset uint64, size int) (*client.Peeked, error) {
+		if s.AnswerWithin > 0 {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, s.AnswerWithin)
+			defer cancel()
+		}
 		return s.client.Peek(ctx, q.topic, q.number, offset, size)
 	}
 	from := q.end - min(q.end-q.begin, protocol.MaxPeekMessages)

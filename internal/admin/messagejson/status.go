@@ -45,6 +45,8 @@ type Job struct {
 	Session       string  `json:"session,omitempty"` // a string, because it may not fit a float64
 	Consumer      string  `json:"consumer,omitempty"`
 	PauseMs       int64   `json:"pause_ms,omitempty"` // the group's pause
+	Holdup        string  `json:"holdup,omitempty"`   // what keeps the job from starting
+	Reason        string  `json:"postpone_reason,omitempty"`
 	Progress
 	LastRun
 
@@ -159,6 +161,7 @@ func jobOf(g *client.JobStatus, history *client.AttemptHistory, view *client.Job
 		SinceS: timetext.Seconds(g.Since), LeftS: timetext.Seconds(g.Left), Consumer: g.ConsumerID, PauseMs: PauseMs(g.Paused, g.PauseLeft),
 		Progress: Progress{g.Progress, timetext.Seconds(g.ProgressAge)}, ResultLost: view.ResultLost, OutputCut: view.OutputCut,
 		LastRun: LastRunOf(&view.JobEnd), FailuresBeforeRetry: summary.FailuresBeforeRetry(g, history),
+		Holdup: string(view.Holdup), Reason: view.PostponeReason,
 	}
 	if !g.CountsUnknown {
 		x.Attempt, x.Failures, x.Expiries, x.SessionLosses = &g.Attempt, &g.Failures, &g.Expiries, &g.SessionLosses

@@ -49,10 +49,14 @@ func ByGroup(rows []client.Backlog) map[string]*client.Backlog {
 // Retrying returns how many messages wait for their next attempt after a failure, an expiry or a postponement.
 func Retrying(x *client.Backlog) uint64 { return x.Open - min(x.Open, x.Ready+x.Leased+x.ForKeys) }
 
-// Kind summarizes the dead letters or retrying jobs whose errors have the same fingerprint.
+// Kind summarizes the dead letters or retrying jobs of one task whose errors have the same fingerprint.
 type Kind struct {
-	Kind   client.ErrorKind
+	Kind client.ErrorKind
+	Tag  string // the task
+	// AnyTag means that more than maxTagsOfKind tags have this error, and that the entry covers them all.
+	AnyTag bool
 	Count  uint64
+	Oldest time.Time // when the earliest of their last attempts ended; zero if that is unknown
 	Newest time.Time // when the latest of their attempts ended; zero if that is unknown
 	Error  string    // the error of that attempt; may be empty
 	End    client.AttemptEnd
@@ -61,30 +65,66 @@ type Kind struct {
 	FirstIn, LastIn time.Duration
 }
 
-// Kinds groups jobs by the fingerprint of their error, the most frequent kind first. It reads until enough returns
-// true, or to the end if enough is nil. looked is the number of jobs read. Only the first most kinds are returned, so
-// looked may exceed the sum of their counts.
+// maxTagsOfKind keeps a list short if senders use tags for something other than tasks, such as ids.
+const maxTagsOfKind = 50
+
+// Task returns the name that people see for the task of a kind. It is empty if the jobs have no tag.
+func (k *Kind) Task() string {
+	if k.AnyTag {
+		return "(many)"
+	}
+	return k.Tag
+}
+
+func (k *Kind) add(x *Kind) {
+	if k.Count == 0 {
+		k.FirstIn, k.Oldest = x.FirstIn, x.Oldest
+	}
+	if k.Count == 0 || x.Newest.After(k.Newest) {
+		k.Newest, k.Error, k.End = x.Newest, x.Error, x.End
+	}
+	if !x.Oldest.IsZero() && (k.Oldest.IsZero() || x.Oldest.Before(k.Oldest)) {
+		k.Oldest = x.Oldest
+	}
+	k.Count, k.FirstIn, k.LastIn = k.Count+x.Count, min(k.FirstIn, x.FirstIn), max(k.LastIn, x.LastIn)
+}
+
+// Kinds groups jobs by their task and the fingerprint of their error, the most frequent kind first. It reads until enough
+// returns true, or to the end if enough is nil. looked is the number of jobs read. Only the first most kinds are returned,
+// so looked may exceed the sum of their counts.
 func Kinds(letters iter.Seq2[*Job, error], most int, enough func() bool) (kinds []*Kind, looked uint64, err error) {
-	found := map[client.ErrorKind]*Kind{}
+	found, n := map[client.ErrorKind][]*Kind{}, 0
 	for x, err := range letters {
 		if err != nil {
 			return nil, looked, err
 		}
-		k := found[x.Kind]
-		if k == nil && len(kinds) < most {
-			k = &Kind{Kind: x.Kind, FirstIn: x.NextIn}
-			found[x.Kind], kinds = k, append(kinds, k)
-		}
-		if k != nil {
-			k.FirstIn, k.LastIn = min(k.FirstIn, x.NextIn), max(k.LastIn, x.NextIn)
-			if k.Count++; k.Count == 1 || x.DiedAt.After(k.Newest) {
-				k.Newest, k.Error, k.End = x.DiedAt, x.Error, x.End
+		list := found[x.Kind]
+		i := slices.IndexFunc(list, func(k *Kind) bool { return k.AnyTag || k.Tag == x.Tag })
+		switch {
+		case i >= 0:
+		case len(list) == maxTagsOfKind:
+			all := &Kind{Kind: x.Kind, AnyTag: true}
+			for _, k := range list {
+				all.add(k)
 			}
+			found[x.Kind], i, n = []*Kind{all}, 0, n-len(list)+1
+		case n < most:
+			found[x.Kind], i, n = append(list, &Kind{Kind: x.Kind, Tag: x.Tag}), len(list), n+1
+		}
+		if i >= 0 {
+			found[x.Kind][i].add(&Kind{
+				Count: 1, Oldest: x.DiedAt, Newest: x.DiedAt, Error: x.Error, End: x.End, FirstIn: x.NextIn, LastIn: x.NextIn,
+			})
 		}
 		if looked++; enough != nil && enough() {
 			break
 		}
 	}
-	slices.SortFunc(kinds, func(a, b *Kind) int { return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.Kind, b.Kind)) })
+	for _, list := range found {
+		kinds = append(kinds, list...)
+	}
+	slices.SortFunc(kinds, func(a, b *Kind) int {
+		return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Tag, b.Tag))
+	})
 	return kinds, looked, nil
 }

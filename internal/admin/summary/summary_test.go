@@ -2,6 +2,7 @@ package summary
 
 import (
 	"errors"
+	"fmt"
 	"iter"
 	"testing"
 	"time"
@@ -69,5 +70,16 @@ func TestTopicWithHiddenGroupsIsNotUnread(t *testing.T) {
 	unread, err := Unread(t.Context(), nil, []client.Backlog{{Topic: "rem", Delayed: 50, HiddenGroups: 1}})
 	if len(unread) != 0 || err != nil {
 		t.Errorf("got %v, %v", unread, err)
+	}
+}
+
+func TestAnErrorWithVeryManyTagsHasOneKind(t *testing.T) {
+	kinds, _, _ := Kinds(func(yield func(*Job, error) bool) {
+		for i := range 200 {
+			yield(&Job{DeadLetter: client.DeadLetter{Kind: "a", Tag: fmt.Sprint(i), DiedAt: time.Unix(int64(i+1), 0)}}, nil)
+		}
+	}, 100, nil)
+	if k := kinds[0]; len(kinds) != 1 || !k.AnyTag || k.Count != 200 || k.Oldest.Unix() != 1 || k.Newest.Unix() != 200 {
+		t.Errorf("%d kinds, and the first is %+v", len(kinds), k)
 	}
 }

@@ -1,0 +1,70 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"regexp"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/task"
+)
+
+func TestOneCommandAnswersEachQuestionAboutTasks(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		type order struct {
+			ID int `json:"order_id"`
+		}
+		var mux task.Mux
+		add := func(name string, takes time.Duration, err error, options ...task.Option) {
+			task.Handle(&mux, task.New[order](name, options...), func(ctx context.Context, _ order) error {
+				select {
+				case <-time.After(takes):
+				case <-ctx.Done():
+				}
+				return err
+			})
+		}
+		add("charge", 0, errors.New("no route \x1b[2J"), task.Retries(0))
+		add("render", 30*time.Second, nil)
+		add("hang", time.Hour, nil)
+		add("nightly", 0, client.ErrReject("disk full"), task.Cron("* * * * *", ""))
+		ctx, stop := context.WithCancel(t.Context())
+		c, ended := dial(t, b), make(chan error)
+		go func() {
+			ended <- mux.Run(ctx, c, client.ConsumerOptions{Workers: 4, Logger: slog.New(slog.DiscardHandler)})
+		}()
+		defer func() { stop(); <-ended }()
+		time.Sleep(time.Second)
+		for i, name := range []string{"charge", "render", "hang", "resize"} {
+			at(t, b, fmt.Sprintf(`{"order_id":%d}`, 17+i), "send", "--topic", "tasks", "--tag", name)
+		}
+		at(t, b, "{}", "send", "--topic", "tasks", "--tag", "render", "--delay", "1h")
+		time.Sleep(80 * time.Second)
+
+		want := func(pattern string, args ...string) {
+			t.Helper()
+			if out := at(t, b, "", args...).stdout; !regexp.MustCompile(pattern).MatchString(out) {
+				t.Errorf("%q does not match %s:\n%s", args, pattern, out)
+			}
+		}
+		want(`tasks +charge +0 +0 +0 +1 +0 +1 .*\n  Failing since \S+ \S+: no route`, "task", "list")
+		want(`WAIT\nrender +0 +0 +0 +0 +1 +0 +0 +0 +30s +30s`, "task", "list", "--group", "tasks", "--sort", "slow")
+		want(`resize .*\n  No running worker knows this task`, "task", "list")
+		want(`"task":"hang","workers":1,"ready":0,"blocked":0,"leased":1`, "task", "list", "-o", "json")
+		want(` hang `, "lease", "list")
+		want(` render `, "delay", "list", "--topic", "tasks")
+		want(`resize +unknown task "resize"`, "retry", "list")
+		want(`^\S+ .* tasks  charge  tasks: dead  {"order_id":17}\n$`, "message", "search", "order_id:17", "--topic", "tasks")
+		want(`nightly .* dead\n`, "schedule", "list")
+
+		b.stop()
+		b.start()
+		time.Sleep(5 * time.Second)
+		want(`"task":"charge","workers":1,.*?"dead":1,"since":"[^"]+","done":0,"failed":0,`, "task", "list", "-o", "json")
+	})
+}

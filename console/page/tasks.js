@@ -1,0 +1,102 @@
+// The page of a group's tasks, and the page of one task.
+
+import { ask } from "./ask.js";
+import { attemptBars, attemptChart } from "./charts.js";
+import { chooser, noGroup } from "./choice.js";
+import { errorsOfTask } from "./failed.js";
+import { finding, findingList, groupFindings } from "./findings.js";
+import { leaseTable } from "./leases.js";
+import { payloadColumn } from "./payload.js";
+import { address, where } from "./place.js";
+import { ago, clockTime, consumerName, count, el, figure, messageLink, more, note, number, span, table, taskLink, taskName } from "./show.js";
+
+// tasks lists the tasks of a group. With query.task, it shows that task.
+export async function tasks(query) {
+  const answer = await ask("tasks", query);
+  if (!answer.group) return noGroup("Tasks");
+  return (query.task ? oneTask : allTasks)(answer, query);
+}
+
+const filterOf = (x) => (x.tag ? where("task", x.tag) : "");
+const timeOf = (seconds) => (seconds < 0 ? el("span", { class: "dim" }, "-") : seconds < 0.001 ? "< 1 ms" : span(seconds));
+
+// pageOf is the page that lists a task's jobs in a state.
+function pageOf(state, group, x) {
+  const page = { ready: "ready", blocked: "blocked", leased: "leases", retrying: "retrying", dead: "failed" }[state];
+  return address(page, { group, q: state === "blocked" ? "" : filterOf(x) });
+}
+
+function allTasks({ group, choices, list, findings, at_least: atLeast, ...counting }, query) {
+  const { rows } = list;
+  const any = (field) => rows.some((x) => x[field] !== "0");
+  const jobs = (state, kind) => ({
+    title: state, field: state, class: "number",
+    cell: (x) => [atLeast[state] && x[state] !== "0" ? "≥\u00a0" : "", count(x[state], pageOf(state, group, x), kind)],
+  });
+  const attempts = (title, field, kind) => (
+    { title, field, class: "number", cell: (x) => el("span", { class: x[field] === "0" ? "dim" : kind }, number(x[field])) });
+  const time = (title, field) => ({ title, field, class: "number", cell: (x) => timeOf(x[`${field}_s`]) });
+  const severalTopics = rows.some((x) => x.topic !== rows[0].topic);
+  const name = (x) => [x.tag ? taskLink(group, x.tag, severalTopics ? x.topic : "") : x.task, severalTopics ? el("div", { class: "dim" }, x.topic) : ""];
+  const columns = [
+    { title: "task", field: "task", class: "name", cell: name },
+    jobs("ready"), any("blocked") && jobs("blocked"), jobs("leased"), jobs("retrying", "warn"), jobs("dead", "bad"),
+    { ...attempts("done", "done"), class: "number apart" }, attempts("failed", "failures", "bad"),
+    any("lost") && attempts("lost", "lost", "warn"), any("postponed") && attempts("postponed", "postponed", "warn"),
+    { ...time("run p50", "median"), class: "number apart" }, time("run p99", "slow"), time("wait p50", "wait"),
+    { title: "attempts", class: "trend", cell: (x) => attemptBars(x.done_by_minute, x.failed_by_minute, counting.counted_s) },
+  ].filter(Boolean);
+  const notesOf = (x) => x.notes.length > 0 && x.notes.map((n) => el("span", { class: n.level }, sentenceOf(n)));
+  const empty = query.q ? "no task matches" : `${group} has no tasks. A task is the tag of a message.`;
+  return {
+    title: `Tasks of ${group}`, top: findingList(groupFindings(findings, false)),
+    filter: list, choice: [chooser("group", choices, group), sinceOf(counting)],
+    content: [
+      table(columns, rows, empty, (x) => x.notes[0]?.level === "bad" && "failing", notesOf), more(list),
+      rows.length ? note("Ready, leased, retrying and dead count current jobs. The other counts are attempts, and an attempt is lost if its worker dies. ",
+        "A run lasts from the delivery to the ack, and can include 80 ms of prefetching. Times cover the last 30 to 60 minutes.",
+        Object.values(atLeast).includes(true) ? " The broker stops counting jobs at 100\u202f000, so numbers with ≥ may be higher." : "") : "",
+    ],
+  };
+}
+
+// sinceOf says which period the counts of attempts cover.
+function sinceOf({ began, counted_s: counted }) {
+  return el("span", { class: "dim" }, counted >= 3600 ? "Attempts of the last hour"
+    : ["Attempts since ", clockTime(began), ", when this broker started or became the leader"]);
+}
+
+const sentenceOf = ({ label, at, text }) => [label, at ? [" ", clockTime(at)] : "", text ? `: ${text}` : "."];
+
+async function oneTask({ group, list, findings, done, workers, at_least: atLeast, ...counting }, query) {
+  const x = list.rows[0] ?? { tag: query.task };
+  const q = [filterOf(x), query.topic && where("topic", query.topic)].filter(Boolean).join(" ");
+  const [retrying, dead, leased] = await Promise.all(["retrying", "failed", "leases"].map((path) => ask(path, { group, q })));
+  const back = el("p", {}, el("a", { href: address("tasks", { group }) }, `← all tasks of ${group}`));
+  const jobs = (state, kind) => figure(state, `${atLeast[state] ? "≥ " : ""}${number(x[state])}`, pageOf(state, group, x), x[state] !== "0" && kind);
+  const labels = { failing: "Failing", unknown: "Unknown task", postponed: "Postponed" };
+  const section = (title, content) => (content ? [el("h2", {}, title), content] : "");
+  const top = !list.rows.length ? note("The broker has counted no job of this task in the last hour.") : [
+    findingList(x.notes.map((n) => finding(n.level, labels[n.kind] ?? "Schedule", el("span", {}, sentenceOf(n)))), groupFindings(findings, false)),
+    el("div", { class: "figures" },
+      jobs("ready"), x.blocked !== "0" ? jobs("blocked") : "", jobs("leased"), jobs("retrying", "warn"), jobs("dead", "bad"),
+      figure("run p50", timeOf(x.median_s)), figure("run p99", timeOf(x.slow_s)),
+      figure("wait p50", timeOf(x.wait_s)), figure("wait p99", timeOf(x.slow_wait_s))),
+    attemptChart(x.done_by_minute, x.failed_by_minute, counting.counted_s),
+    el("p", {}, sinceOf(counting), `: ${number(x.done)} done, ${number(x.failures)} failed, ${number(x.lost)} lost, ${number(x.postponed)} postponed`),
+  ];
+  return {
+    title: ["Task ", ...taskName(query.task)], top: [back, top],
+    actions: el("a", { href: address("search", { text: filterOf(x) }) }, "Find its jobs"),
+    content: [
+      section("Retrying jobs", errorsOfTask("retrying", retrying, q)), section("Dead letters", errorsOfTask("failed", dead, q)),
+      section("Leased jobs", leased.list.rows.length && [leaseTable(group, leased.list.rows.slice(0, 20), "", false),
+        leased.list.found > 20 ? el("p", {}, el("a", { href: pageOf("leased", group, x) }, `all ${number(leased.list.found)}`)) : ""]),
+      section("Newest done jobs", done.length && table([
+        { title: "message", cell: (job) => messageLink(job.id) }, payloadColumn,
+        { title: "done", cell: (job) => ago(job.done) }, { title: "ran", class: "number", cell: (job) => timeOf(job.ran_s) },
+      ], done)),
+      section("Workers", table([{ title: "consumer", cell: (id) => consumerName(id) }], workers, "No running worker has declared this task.")),
+    ],
+  };
+}

@@ -1,0 +1,36 @@
+package jobsearch
+
+import (
+	"testing"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/clienttest"
+)
+
+func TestTermsMatchTasksKeysFieldsAndWholeWords(t *testing.T) {
+	d := clienttest.NewDelivery(t, &client.Message{
+		Topic: "tasks", Tag: "shop.charge", Key: "user7", UniqueKey: "shop.charge:order-17",
+		Body: []byte(`{"order_id": 17, "note": "Hi\nAda Lovelace", "items": [{"sku": "a\u0026b"}], "ids": [9007199254740993], ` +
+			`"paid": true, "url": "https://example.com/x", "city": "Zürich 東京都"}`),
+	})
+	for text, want := range map[string]bool{
+		"task:shop.charge": true, "task:charge": true, "task:arge": false, "charge": true,
+		"order-17": true, "key:order-17": true, "key:17": false, "user7": true, "user": false,
+		"order_id:17": true, "order_id=17": true, "order_id:1": false, "id:17": false, "note:17": false,
+		"sku:a&b": true, "ids:9007199254740993": true, "ids:9007199254740992": false, "paid:true": true,
+		"17": true, "7": false, "ada": true, `"ada lovelace"`: true, `"lovelace ada"`: false, "love": false,
+		"https://example.com/x": true, "ZÜRICH": true, "東京": true,
+		"task:charge order_id:17": true, "task:charge order_id:18": false, `""`: false,
+	} {
+		if s := (&search{terms: parseTerms(text)}); s.matches(&d.StoredMessage) != want {
+			t.Errorf("%s: want %t", text, want)
+		}
+	}
+}
+
+func TestArgumentsKeepTheirSpaces(t *testing.T) {
+	got := JoinTerms([]string{"Ada Lovelace", "name:Ada Lovelace", "task:charge", `note:"a b"`})
+	if want := `"Ada Lovelace" name:"Ada Lovelace" task:charge note:"a b"`; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
