@@ -66,7 +66,7 @@ type TaskList struct {
 	// Began is when the broker began to count attempts. A restart or a change of leader starts the counts again.
 	Began time.Time
 	// AtLeast says which numbers of TaskInfo.Jobs may be too low, because the broker stops counting at 100,000 jobs.
-	// Retrying also stands for the blocked jobs.
+	// Retrying also stands for the blocked and the suspended jobs.
 	AtLeast struct{ Ready, Leased, Retrying, Dead bool }
 	// Omitted is the number of tasks beyond the 4,000 that an answer can have.
 	Omitted int
@@ -106,7 +106,7 @@ type TaskInfo struct {
 }
 
 // TaskJobs counts the current jobs of a task by their state.
-type TaskJobs struct{ Ready, Blocked, Leased, Retrying, Dead int }
+type TaskJobs struct{ Ready, Blocked, Leased, Retrying, Suspended, Dead int }
 
 // TaskAttempts counts attempts by how they ended. Died counts the jobs that became dead letters.
 type TaskAttempts struct{ Done, Failed, Expired, Lost, Postponed, Died uint64 }
@@ -159,7 +159,7 @@ func taskInfoOf(x *protocol.TaskRow) TaskInfo {
 	return TaskInfo{
 		Group: x.Group, Topic: x.Topic, Name: x.Tag, Other: x.Flags&protocol.TaskOther != 0,
 		Declared: x.Flags&protocol.TaskDeclared != 0, Workers: int(x.Workers), Unknown: x.Flags&protocol.TaskUnknown != 0,
-		Jobs:     TaskJobs{int(x.Ready), int(x.Blocked), int(x.Leased), int(x.Retrying), int(x.Dead)},
+		Jobs:     TaskJobs{int(x.Ready), int(x.Blocked), int(x.Leased), int(x.Retrying), int(x.Suspended), int(x.Dead)},
 		LastHour: TaskAttempts{x.Done, x.Failed, x.Expired, x.Lost, x.Postponed, x.Died},
 		Minutes:  make([]TaskMinute, protocol.MaxTaskMinutes),
 		Run:      TaskTimes{x.Runs, durationOf(x.RunP50Ms), durationOf(x.RunP99Ms)},

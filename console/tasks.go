@@ -16,11 +16,12 @@ type taskRow struct {
 	Tag   string `json:"tag" filter:"no"`    // empty for the jobs without a tag, and for the other tasks
 	Topic string `json:"topic"`
 
-	Ready    count `json:"ready"`
-	Blocked  count `json:"blocked"`
-	Leased   count `json:"leased"`
-	Retrying count `json:"retrying"`
-	Dead     count `json:"dead"`
+	Ready     count `json:"ready"`
+	Blocked   count `json:"blocked"`
+	Leased    count `json:"leased"`
+	Retrying  count `json:"retrying"`
+	Suspended count `json:"suspended"`
+	Dead      count `json:"dead"`
 
 	Done      count `json:"done"`
 	Failures  count `json:"failures"` // failed and expired attempts
@@ -52,7 +53,7 @@ func taskRowOf(x *client.TaskInfo, now time.Time, schedules []client.ScheduleInf
 	r := taskRow{
 		Task: summary.TaskName(x), Tag: x.Name, Topic: x.Topic, Workers: x.Workers,
 		Ready: count(x.Jobs.Ready), Blocked: count(x.Jobs.Blocked), Leased: count(x.Jobs.Leased),
-		Retrying: count(x.Jobs.Retrying), Dead: count(x.Jobs.Dead),
+		Retrying: count(x.Jobs.Retrying), Suspended: count(x.Jobs.Suspended), Dead: count(x.Jobs.Dead),
 		Done: count(x.LastHour.Done), Failures: count(x.LastHour.Failed + x.LastHour.Expired),
 		Lost: count(x.LastHour.Lost), Postponed: count(x.LastHour.Postponed),
 		MedianS: seconds(&x.Run, x.Run.P50), SlowS: seconds(&x.Run, x.Run.P99),
@@ -109,8 +110,10 @@ func tasks(ctx context.Context, broker *client.Client, q url.Values) (any, error
 	return map[string]any{
 		"group": group, "choices": groups, "list": chosen, "findings": findings,
 		"began": found.Began.UTC(), "counted_s": found.Now.Sub(found.Began).Seconds(),
-		"at_least": map[string]bool{"ready": at.Ready, "blocked": at.Retrying, "leased": at.Leased, "retrying": at.Retrying, "dead": at.Dead},
-		"done":     done, "workers": append([]string{}, found.Workers...),
+		"at_least": map[string]bool{
+			"ready": at.Ready, "blocked": at.Retrying, "leased": at.Leased, "retrying": at.Retrying, "suspended": at.Retrying, "dead": at.Dead,
+		},
+		"done": done, "workers": append([]string{}, found.Workers...),
 	}, err
 }
 

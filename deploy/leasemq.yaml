@@ -102,6 +102,7 @@ limit:
 #  parked: 64M
 #  delayed: 256M
 #  dead-letters: 16M
+#  steps: 16M
 #  unique-keys: 32M
 #  producers: 16M
 #  sequences: 64M

@@ -57,7 +57,7 @@ type CensusParts uint8
 // The parts of a census.
 const (
 	CensusLeased   CensusParts = 1 << 0
-	CensusRetrying CensusParts = 1 << 1 // retrying and blocked jobs
+	CensusRetrying CensusParts = 1 << 1 // retrying, blocked and suspended jobs
 	CensusDead     CensusParts = 1 << 2
 	CensusReady    CensusParts = 1 << 3
 )
@@ -68,7 +68,7 @@ type TaskRow struct {
 	Workers uint32 // live sessions that have declared the task
 
 	// The census counts these jobs.
-	Ready, Blocked, Leased, Retrying, Dead uint32
+	Ready, Blocked, Leased, Retrying, Suspended, Dead uint32
 
 	// These count the attempts of the last hour by how they ended. Died counts new dead letters.
 	Done, Failed, Expired, Lost, Postponed, Died uint64
@@ -215,7 +215,7 @@ func (m *ListTasksAnswer) Append(dst []byte) []byte {
 
 func (x *TaskRow) append(dst []byte) []byte {
 	dst = append(dst, byte(x.Flags))
-	for _, v := range [...]uint32{x.Workers, x.Ready, x.Blocked, x.Leased, x.Retrying, x.Dead} {
+	for _, v := range [...]uint32{x.Workers, x.Ready, x.Blocked, x.Leased, x.Retrying, x.Suspended, x.Dead} {
 		dst = appendU32(dst, v)
 	}
 	for _, v := range [...]uint64{
@@ -229,7 +229,7 @@ func (x *TaskRow) append(dst []byte) []byte {
 }
 
 // minTaskRowBytes is the length of a row whose strings are all empty.
-const minTaskRowBytes = 159
+const minTaskRowBytes = 163
 
 // Decode reads a body. The error is a *BodyError.
 func (m *ListTasksAnswer) Decode(b []byte) error {
@@ -267,7 +267,7 @@ func (m *ListTasksAnswer) Decode(b []byte) error {
 func (x *TaskRow) read(r *reader) {
 	x.Flags, x.Workers = TaskFlags(r.u8("flags")), r.u32("workers")
 	x.Ready, x.Blocked, x.Leased = r.u32("ready"), r.u32("blocked"), r.u32("leased")
-	x.Retrying, x.Dead = r.u32("retrying"), r.u32("dead")
+	x.Retrying, x.Suspended, x.Dead = r.u32("retrying"), r.u32("suspended"), r.u32("dead")
 	x.Done, x.Failed, x.Expired = r.u64("done"), r.u64("failed"), r.u64("expired")
 	x.Lost, x.Postponed, x.Died = r.u64("lost"), r.u64("postponed"), r.u64("died")
 	x.Runs, x.RunP50Ms, x.RunP99Ms = r.u64("runs"), r.u64("run p50 ms"), r.u64("run p99 ms")

@@ -451,7 +451,7 @@ func vectors() []vector {
 		answer("LIST_TASKS", OpListTasks, &ListTasksAnswer{
 			NowMs: 1_798_335_600_000, BeganMs: 1_798_300_000_000, AtLeast: CensusReady,
 			Rows: []TaskRow{{
-				Flags: TaskDeclared, Workers: 1, Ready: 100_000, Blocked: 2, Leased: 4, Retrying: 17, Dead: 223,
+				Flags: TaskDeclared, Workers: 1, Ready: 100_000, Blocked: 2, Leased: 4, Retrying: 17, Suspended: 8, Dead: 223,
 				Done: 8210, Failed: 304, Expired: 3, Lost: 5, Postponed: 6, Died: 220,
 				Runs: 5120, RunP50Ms: 90, RunP99Ms: 2000, Waits: 5300, WaitP50Ms: 40, WaitP99Ms: 700,
 				FailingMs: 1_798_335_000_000, FailedMs: 1_798_335_599_000, PostponedMs: 1_798_334_000_000, DoneMs: 1_798_335_598_000,

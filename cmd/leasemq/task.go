@@ -33,12 +33,13 @@ type taskLine struct {
 	Other      bool   `json:"other,omitempty"`
 	Workers    int    `json:"workers"`
 
-	Ready    int      `json:"ready"`
-	Blocked  int      `json:"blocked"`
-	Leased   int      `json:"leased"`
-	Retrying int      `json:"retrying"`
-	Dead     int      `json:"dead"`
-	AtLeast  []string `json:"at_least,omitempty"` // the counts of jobs that may be too low
+	Ready     int      `json:"ready"`
+	Blocked   int      `json:"blocked"`
+	Leased    int      `json:"leased"`
+	Retrying  int      `json:"retrying"`
+	Suspended int      `json:"suspended"`
+	Dead      int      `json:"dead"`
+	AtLeast   []string `json:"at_least,omitempty"` // the counts of jobs that may be too low
 
 	Since     time.Time `json:"since"` // the start of the period that the following counts cover
 	Done      uint64    `json:"done"`
@@ -70,15 +71,15 @@ func taskLineOf(x *client.TaskInfo, list *client.TaskList, schedules []client.Sc
 	jobs, hour := &x.Jobs, &x.LastHour
 	line := taskLine{
 		Group: x.Group, Topic: x.Topic, Other: x.Other, Workers: x.Workers, info: x,
-		Ready: jobs.Ready, Blocked: jobs.Blocked, Leased: jobs.Leased, Retrying: jobs.Retrying, Dead: jobs.Dead,
+		Ready: jobs.Ready, Blocked: jobs.Blocked, Leased: jobs.Leased, Retrying: jobs.Retrying, Suspended: jobs.Suspended, Dead: jobs.Dead,
 		Since: list.Now.Add(-min(list.Now.Sub(list.Began), time.Hour)).UTC(),
 		Done:  hour.Done, Failed: hour.Failed, Expired: hour.Expired, Lost: hour.Lost, Postponed: hour.Postponed, Died: hour.Died,
 		Run: times(x.Run), Wait: times(x.Wait), Notes: summary.TaskNotes(x, list.Now, schedules),
 	}
 	line.Task, line.TaskBase64 = messagejson.Text(x.Name)
 	at := &list.AtLeast
-	for i, name := range []string{"ready", "blocked", "leased", "retrying", "dead"} {
-		if []bool{at.Ready, at.Retrying, at.Leased, at.Retrying, at.Dead}[i] {
+	for i, name := range []string{"ready", "blocked", "leased", "retrying", "suspended", "dead"} {
+		if []bool{at.Ready, at.Retrying, at.Leased, at.Retrying, at.Retrying, at.Dead}[i] {
 			line.AtLeast = append(line.AtLeast, name)
 		}
 	}
@@ -194,8 +195,9 @@ func printTasks(w io.Writer, scope groupScope, lines []taskLine) {
 	}
 	topics := slices.ContainsFunc(lines, func(x taskLine) bool { return x.Topic != x.Group })
 	blocked := slices.ContainsFunc(lines, func(x taskLine) bool { return x.Blocked > 0 })
-	fmt.Fprintf(table, "%s%sTASK\tREADY\t%sLEASED\tRETRYING\tDEAD\tDONE\tFAILED\tLOST\tPOSTPONED\tP50\tP99\tWAIT\n",
-		scope.column("GROUP"), optional(topics, "TOPIC"), optional(blocked, "BLOCKED"))
+	suspended := slices.ContainsFunc(lines, func(x taskLine) bool { return x.Suspended > 0 })
+	fmt.Fprintf(table, "%s%sTASK\tREADY\t%sLEASED\tRETRYING\t%sDEAD\tDONE\tFAILED\tLOST\tPOSTPONED\tP50\tP99\tWAIT\n",
+		scope.column("GROUP"), optional(topics, "TOPIC"), optional(blocked, "BLOCKED"), optional(suspended, "SUSPENDED"))
 	for i := range lines {
 		x := &lines[i]
 		jobs := func(state string, n int) string {
@@ -205,10 +207,11 @@ func printTasks(w io.Writer, scope groupScope, lines []taskLine) {
 			return fmt.Sprint(n)
 		}
 		run, wait := x.info.Run, x.info.Wait
-		fmt.Fprintf(table, "%s%s%s\t%s\t%s%s\t%s\t%s\t%d\t%d\t%d\t%d\t%s\t%s\t%s\n",
+		fmt.Fprintf(table, "%s%s%s\t%s\t%s%s\t%s\t%s%s\t%d\t%d\t%d\t%d\t%s\t%s\t%s\n",
 			scope.column(x.Group), optional(topics, x.Topic), escaped(summary.TaskName(x.info)),
 			jobs("ready", x.Ready), optional(blocked, jobs("blocked", x.Blocked)), jobs("leased", x.Leased),
-			jobs("retrying", x.Retrying), jobs("dead", x.Dead), x.Done, x.Failed+x.Expired, x.Lost, x.Postponed,
+			jobs("retrying", x.Retrying), optional(suspended, jobs("suspended", x.Suspended)), jobs("dead", x.Dead),
+			x.Done, x.Failed+x.Expired, x.Lost, x.Postponed,
 			taskTime(run, run.P50), taskTime(run, run.P99), taskTime(wait, wait.P50))
 	}
 	table.Flush()

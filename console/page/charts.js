@@ -59,6 +59,7 @@ export function attemptChart(done, failed, counted) {
 export function attemptBars(done, failed, counted) {
   const n = minutesOf(counted), [good, bad] = [done.slice(-n), failed.slice(-n)];
   const peak = Math.max(...good.map((x, i) => x + bad[i])), width = 100 / n;
+  if (!peak) return "";
   const heightOf = (x) => (x ? Math.max(x * 21 / peak, 1.5) : 0); // a single failure must be visible
   const bars = (values, base) => values.map((x, i) => (x ? `M${i * width},${24 - base(i)}v-${heightOf(x)}h${width * 0.8}v${heightOf(x)}z` : "")).join("");
   const chart = svg("svg", { class: "sparkline", viewBox: "0 0 100 24", role: "img", "aria-label": `up to ${number(peak)} attempts per minute` });
@@ -94,7 +95,7 @@ function makeChart({ title, words, tick, steps, least, series }) {
     cursor: { y: false, drag: { x: false }, sync: { key: "history" }, points: { size: 6 } },
     scales: { x: { range: () => range }, y: { range: (_, __, max) => [0, Math.max(max * 1.1, least)] } },
     axes: [
-      { ...axis, size: 24, space: () => (range[1] - range[0] < 180 ? 72 : 44), grid: { show: false },
+      { ...axis, size: 24, space: (u) => (range[1] - range[0] < 180 || u.width > 600 ? 72 : 44), grid: { show: false },
         values: (_, times, __, ___, step) => times.map((t) => clock(t, step < 60)) },
       { ...axis, size: 48, space: 28, incrs: steps, values: (_, ticks) => ticks.map((n) => tick(n)) },
     ],

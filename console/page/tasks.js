@@ -23,7 +23,7 @@ const timeOf = (seconds) => (seconds < 0 ? el("span", { class: "dim" }, "-") : s
 // pageOf is the page that lists a task's jobs in a state.
 function pageOf(state, group, x) {
   const page = { ready: "ready", blocked: "blocked", leased: "leases", retrying: "retrying", dead: "failed" }[state];
-  return address(page, { group, q: state === "blocked" ? "" : filterOf(x) });
+  return page && address(page, { group, q: state === "blocked" ? "" : filterOf(x) });
 }
 
 function allTasks({ group, choices, list, findings, at_least: atLeast, ...counting }, query) {
@@ -40,7 +40,8 @@ function allTasks({ group, choices, list, findings, at_least: atLeast, ...counti
   const name = (x) => [x.tag ? taskLink(group, x.tag, severalTopics ? x.topic : "") : x.task, severalTopics ? el("div", { class: "dim" }, x.topic) : ""];
   const columns = [
     { title: "task", field: "task", class: "name", cell: name },
-    jobs("ready"), any("blocked") && jobs("blocked"), jobs("leased"), jobs("retrying", "warn"), jobs("dead", "bad"),
+    jobs("ready"), any("blocked") && jobs("blocked"), jobs("leased"), jobs("retrying", "warn"),
+    any("suspended") && jobs("suspended"), jobs("dead", "bad"),
     { ...attempts("done", "done"), class: "number apart" }, attempts("failed", "failures", "bad"),
     any("lost") && attempts("lost", "lost", "warn"), any("postponed") && attempts("postponed", "postponed", "warn"),
     { ...time("run p50", "median"), class: "number apart" }, time("run p99", "slow"), time("wait p50", "wait"),
@@ -49,11 +50,11 @@ function allTasks({ group, choices, list, findings, at_least: atLeast, ...counti
   const notesOf = (x) => x.notes.length > 0 && x.notes.map((n) => el("span", { class: n.level }, sentenceOf(n)));
   const empty = query.q ? "no task matches" : `${group} has no tasks. A task is the tag of a message.`;
   return {
-    title: `Tasks of ${group}`, top: findingList(groupFindings(findings, false)),
+    title: `Tasks of the group ${group}`, top: findingList(groupFindings(findings, false)),
     filter: list, choice: [chooser("group", choices, group), sinceOf(counting)],
     content: [
       table(columns, rows, empty, (x) => x.notes[0]?.level === "bad" && "failing", notesOf), more(list),
-      rows.length ? note("Ready, leased, retrying and dead count current jobs. The other counts are attempts, and an attempt is lost if its worker dies. ",
+      rows.length ? note("The columns from ready to dead count current jobs. The next ones count attempts, and an attempt is lost if its worker dies. ",
         "A run lasts from the delivery to the ack, and can include 80 ms of prefetching. Times cover the last 30 to 60 minutes.",
         Object.values(atLeast).includes(true) ? " The broker stops counting jobs at 100\u202f000, so numbers with ≥ may be higher." : "") : "",
     ],
@@ -72,14 +73,15 @@ async function oneTask({ group, list, findings, done, workers, at_least: atLeast
   const x = list.rows[0] ?? { tag: query.task };
   const q = [filterOf(x), query.topic && where("topic", query.topic)].filter(Boolean).join(" ");
   const [retrying, dead, leased] = await Promise.all(["retrying", "failed", "leases"].map((path) => ask(path, { group, q })));
-  const back = el("p", {}, el("a", { href: address("tasks", { group }) }, `← all tasks of ${group}`));
+  const back = el("p", {}, el("a", { href: address("tasks", { group }) }, `← all tasks of the group ${group}`));
   const jobs = (state, kind) => figure(state, `${atLeast[state] ? "≥ " : ""}${number(x[state])}`, pageOf(state, group, x), x[state] !== "0" && kind);
-  const labels = { failing: "Failing", unknown: "Unknown task", postponed: "Postponed" };
+  const labels = { failing: "Errors", unknown: "Unknown task", postponed: "Not started" };
   const section = (title, content) => (content ? [el("h2", {}, title), content] : "");
   const top = !list.rows.length ? note("The broker has counted no job of this task in the last hour.") : [
     findingList(x.notes.map((n) => finding(n.level, labels[n.kind] ?? "Schedule", el("span", {}, sentenceOf(n)))), groupFindings(findings, false)),
     el("div", { class: "figures" },
-      jobs("ready"), x.blocked !== "0" ? jobs("blocked") : "", jobs("leased"), jobs("retrying", "warn"), jobs("dead", "bad"),
+      jobs("ready"), x.blocked !== "0" ? jobs("blocked") : "", jobs("leased"), jobs("retrying", "warn"),
+      x.suspended !== "0" ? jobs("suspended") : "", jobs("dead", "bad"),
       figure("run p50", timeOf(x.median_s)), figure("run p99", timeOf(x.slow_s)),
       figure("wait p50", timeOf(x.wait_s)), figure("wait p99", timeOf(x.slow_wait_s))),
     attemptChart(x.done_by_minute, x.failed_by_minute, counting.counted_s),

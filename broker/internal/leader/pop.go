@@ -52,6 +52,7 @@ type popRow struct {
 	losses    uint8
 	steps     protocol.StepFlags
 	allowLate bool // deliver the message even if it is late
+	resumed   bool // the job was suspended, which does not count as an attempt
 	// checkpoint is the log position of the message's checkpoint, or 0.
 	checkpoint uint64
 }
@@ -295,7 +296,7 @@ func (ps *pops) grant(w *Pop, p *pick.Plan, nowMs int64) {
 			row := &res.rows[i]
 			if got, ok := table.Granted(w.sub, row.queue, row.offset); ok {
 				row.attempts, row.failures, row.expiries, row.losses = got.Attempts, got.Failures, got.Expiries, got.Losses
-				row.checkpoint = got.Checkpoint
+				row.checkpoint, row.resumed = got.Checkpoint, got.Resumed
 				res.noted = res.noted || got.Checkpoint != 0
 				if got.Attempts > 1 && p.MayHaveRun && !got.Resumed {
 					ps.Stats.Redelivered.Add(1)

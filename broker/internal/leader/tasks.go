@@ -50,7 +50,7 @@ func (ls *leases) notePostponement(sub uint32, x *codec.ChangeEntry, reason stri
 
 // noteStart notes the delivery of a job whose verified record has a tag.
 func (en *encoder) noteStart(res *popResult, row *popRow, record, tag []byte) {
-	s := tasks.Start{Tag: tag, First: row.attempts <= 1}
+	s := tasks.Start{Tag: tag, First: row.attempts <= 1 && !row.resumed}
 	if s.First {
 		s.VisibleMs = en.VisibleMs(record, row.flags)
 	}

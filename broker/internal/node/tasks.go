@@ -24,6 +24,11 @@ type taskCounting struct {
 	jobs   []state.MessageName // of those events
 	cold   []coldEvent
 
+	// These describe the subscription of the latest event, until FlushDone.
+	key        tasks.Key
+	queueSlots []uint32
+	hasRows    bool
+
 	loop    background.Loop
 	reading sync.Mutex // keeps the order of cold events; only TryLock is used, because reads can hang
 }
@@ -51,42 +56,60 @@ func (nd *Node) stopCountingTasks() {
 
 // CountDone counts an ack for the task of its job. FlushDone must follow in the same hold of the lock.
 func (rd *Reader) CountDone(r *lease.Receipt, ranMs int64) {
-	rd.addEvent(state.MessageName{Topic: r.Topic, Queue: r.Queue, Offset: r.Offset},
-		&tasks.Event{Key: tasks.Key{Group: r.Group, Topic: r.Topic}, Outcome: tasks.Done, RanMs: ranMs, ID: r.ID})
+	key := tasks.Key{Group: r.Group, Topic: r.Topic}
+	if hash, cached, counts := rd.tagHashOf(key, r.Queue, r.Offset); counts {
+		rd.addEvent(&tasks.Event{Key: key, Hash: hash, Outcome: tasks.Done, RanMs: ranMs, ID: r.ID}, r.Queue, r.Offset, cached)
+	}
 }
 
 // CountForTask counts the end of an attempt for the task of its job. It fills in the Key and the Hash of e.
 func (rd *Reader) CountForTask(m *codec.Attempted, e tasks.Event) {
-	if slot, ok := rd.State.Leases.SlotOf(m.Sub); ok {
-		sub := rd.State.Leases.At(slot)
-		e.Key = tasks.Key{Group: sub.Group, Topic: sub.Topic}
-		rd.addEvent(state.MessageName{Topic: sub.Topic, Queue: m.Queue, Offset: m.Offset}, &e)
-		rd.FlushDone(rd.NowMs())
-	}
-}
-
-func (rd *Reader) addEvent(job state.MessageName, e *tasks.Event) {
-	c := &rd.counting
-	slot, ok := rd.State.Topics.QueueSlot(job.Topic, job.Queue)
+	slot, ok := rd.State.Leases.SlotOf(m.Sub)
 	if !ok {
 		return
 	}
-	if entry, ok := rd.queues[slot].index.Cached(job.Offset); ok {
-		e.Hash = entry.TagHash
-	} else if copied, ok := rd.State.Topics.CopyAt(slot, job.Offset); ok {
-		e.Hash = copied.TagHash
-	} else {
-		if !rd.addColdEvent(job, e) {
-			rd.Tasks.CountNamed(e, nil, rd.NowMs())
-		}
-		return
+	sub := rd.State.Leases.At(slot)
+	e.Key = tasks.Key{Group: sub.Group, Topic: sub.Topic}
+	if hash, cached, counts := rd.tagHashOf(e.Key, m.Queue, m.Offset); counts {
+		e.Hash = hash
+		rd.addEvent(&e, m.Queue, m.Offset, cached)
 	}
-	c.events, c.jobs = append(c.events, *e), append(c.jobs, job)
+	rd.FlushDone(rd.NowMs())
+}
+
+// tagHashOf returns the hash of a job's tag if that is in memory. counts is false if no row can count the job.
+func (rd *Reader) tagHashOf(key tasks.Key, q uint16, offset uint64) (hash uint64, cached, counts bool) {
+	c := &rd.counting
+	if c.key != key {
+		slot, ok := rd.State.Topics.WithID(key.Topic)
+		if !ok {
+			return 0, false, false
+		}
+		c.key, c.queueSlots, c.hasRows = key, rd.State.Topics.QueuesOf(slot), rd.Tasks.HasRows(key)
+	}
+	if int(q) >= len(c.queueSlots) {
+		return 0, false, false
+	}
+	if entry, ok := rd.queues[c.queueSlots[q]].index.Cached(offset); ok {
+		return entry.TagHash, true, entry.TagHash != 0 || c.hasRows
+	}
+	copied, ok := rd.State.Topics.CopyAt(c.queueSlots[q], offset)
+	return copied.TagHash, ok, true
+}
+
+func (rd *Reader) addEvent(e *tasks.Event, q uint16, offset uint64, hasHash bool) {
+	c, job := &rd.counting, state.MessageName{Topic: e.Topic, Queue: q, Offset: offset}
+	if hasHash {
+		c.events, c.jobs = append(c.events, *e), append(c.jobs, job)
+	} else if !rd.addColdEvent(job, e) {
+		rd.Tasks.CountNamed(e, nil, rd.NowMs())
+	}
 }
 
 // FlushDone passes the counted acks to the table.
 func (rd *Reader) FlushDone(nowMs int64) {
-	if c := &rd.counting; len(c.events) > 0 {
+	c := &rd.counting
+	if c.key = (tasks.Key{}); len(c.events) > 0 {
 		rd.Tasks.Count(c.events, nowMs, func(i int) bool { return rd.addColdEvent(c.jobs[i], &c.events[i]) })
 		c.events, c.jobs = c.events[:0], c.jobs[:0]
 	}

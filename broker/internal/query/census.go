@@ -42,6 +42,7 @@ const (
 	jobBlocked
 	jobLeased
 	jobRetrying
+	jobSuspended
 	jobDead
 	jobStates // the number of states
 )
@@ -173,6 +174,8 @@ func (w *censusWalk) collectQueue(part protocol.CensusParts, sub *lease.Sub, q u
 		}
 		switch l := leases.Look(sub.Slot, q, offset); {
 		case !l.IsOpen() || l.Progress == lease.Leased:
+		case l.Suspended:
+			add(offset, jobSuspended, false)
 		case l.IsRetrying(nowMs):
 			add(offset, jobRetrying, false)
 		case pos.ByKey && leases.WaitsForKey(sub.Slot, q, offset):
@@ -189,7 +192,7 @@ func (w *censusWalk) collectQueue(part protocol.CensusParts, sub *lease.Sub, q u
 			return true
 		})
 	case protocol.CensusRetrying:
-		if pos.Waiting+pos.Parked > 0 {
+		if pos.Waiting+pos.Parked+pos.Suspended > 0 {
 			leases.UnsettledBetween(sub.Slot, q, from, pos.Next, addOpen)
 		}
 	case protocol.CensusDead:

@@ -89,6 +89,8 @@ func (qs *Queries) lastRun(o *request.Request, name string, s *state.Schedule) (
 			run = protocol.ScheduleRun{State: protocol.JobEnded, Ending: l.Ending}
 		case l.Progress == lease.Leased:
 			run.State = protocol.JobLeased
+		case l.Suspended:
+			run.State = protocol.JobSuspended
 		case l.AwaitsRetry(nowMs):
 			run.State = protocol.JobRetrying
 		}

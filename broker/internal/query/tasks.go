@@ -117,7 +117,8 @@ func (l *taskList) addCensus() (atLeast protocol.CensusParts) {
 			i, l.rows = len(l.rows), append(l.rows, x)
 		}
 		x, jobs := &l.rows[i], &count.jobs
-		x.Ready, x.Blocked, x.Leased, x.Retrying, x.Dead = jobs[jobReady], jobs[jobBlocked], jobs[jobLeased], jobs[jobRetrying], jobs[jobDead]
+		x.Ready, x.Blocked, x.Leased = jobs[jobReady], jobs[jobBlocked], jobs[jobLeased]
+		x.Retrying, x.Suspended, x.Dead = jobs[jobRetrying], jobs[jobSuspended], jobs[jobDead]
 	}
 	return c.atLeast
 }

@@ -112,6 +112,13 @@ func (t *Table) BeganMs() int64 {
 	return t.beganMs
 }
 
+// HasRows reports whether a subscription has rows. If not, its jobs without a tag are not counted.
+func (t *Table) HasRows(key Key) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.subs[key] != nil
+}
+
 // Count counts events. It calls needsName instead for each event whose task is to get a row; pass those to CountNamed.
 // needsName must not use the table, and returns false if the event is to count as "other".
 func (t *Table) Count(events []Event, nowMs int64, needsName func(i int) bool) {

@@ -46,7 +46,7 @@ func TaskNotes(x *client.TaskInfo, now time.Time, schedules []client.ScheduleInf
 	postponed := now.Sub(x.PostponedAt) < recentMinutes*time.Minute
 	add(x.Unknown && (x.Jobs.Ready+x.Jobs.Blocked+x.Jobs.Retrying > 0 || postponed),
 		"unknown", "bad", "No running worker knows this task", never, "")
-	add(!x.FailingSince.IsZero(), "failing", levelIf(FailsOften(x)), "Failing since", x.FailingSince,
+	add(!x.FailingSince.IsZero(), "failing", levelIf(failsOften(x)), "Failing since", x.FailingSince,
 		cmp.Or(x.Error, plaintext.Error("", x.End)))
 	add(postponed && !x.Unknown && x.Jobs.Retrying+x.Jobs.Ready+x.Jobs.Leased > 0, "postponed", "warn", "Postponed at", x.PostponedAt, x.Reason)
 	for i := range schedules {
@@ -86,18 +86,20 @@ func LevelOfRun(state string) string {
 	return "dim"
 }
 
-// RecentFailures returns how many attempts of a task have ended in the last ten minutes, and how many of them failed.
-func RecentFailures(x *client.TaskInfo) (failed, all int) {
-	for _, m := range x.Minutes[max(len(x.Minutes)-recentMinutes, 0):] {
+// recentFailures returns how many attempts of a task have failed in the last minutes, and how many have ended in all.
+func recentFailures(x *client.TaskInfo, minutes int) (failed, all int) {
+	for _, m := range x.Minutes[max(len(x.Minutes)-minutes, 0):] {
 		failed, all = failed+m.Failed, all+m.Failed+m.Done
 	}
 	return failed, all
 }
 
-// FailsOften reports whether a task is failing, and a tenth or more of its recent attempts have failed, or its only ones.
-func FailsOften(x *client.TaskInfo) bool {
-	failed, all := RecentFailures(x)
-	return !x.FailingSince.IsZero() && failed*10 >= all
+// failsOften reports whether a task is failing, and a tenth or more of its recent attempts have failed. It also looks at
+// the last minutes alone, so that earlier successes do not hide an outage that has just begun.
+func failsOften(x *client.TaskInfo) bool {
+	failed, all := recentFailures(x, recentMinutes)
+	failedNow, allNow := recentFailures(x, 2)
+	return !x.FailingSince.IsZero() && (failed*10 >= all || failedNow > 1 && failedNow*10 >= allNow)
 }
 
 // TroubledTasks returns the tasks that fail often, and those that no worker knows, of one group or of all. Those with the
@@ -113,13 +115,13 @@ func TroubledTasks(ctx context.Context, c *client.Client, group string) (failing
 		switch {
 		case x.Unknown && x.PostponedAt.After(x.FailedAt):
 			unknown = append(unknown, x)
-		case x.Name != "" && FailsOften(&x):
+		case x.Name != "" && failsOften(&x):
 			failing = append(failing, x)
 		}
 	}
 	slices.SortStableFunc(failing, func(a, b client.TaskInfo) int {
-		x, _ := RecentFailures(&a)
-		y, _ := RecentFailures(&b)
+		x, _ := recentFailures(&a, recentMinutes)
+		y, _ := recentFailures(&b, recentMinutes)
 		return y - x
 	})
 	return failing, unknown, nil
