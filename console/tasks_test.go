@@ -22,6 +22,9 @@ import (
 
 const longTask = "shop.fulfilment.warehouse.notifications.send_dispatch_confirmation"
 
+// hostileTask would run if a page took it for markup.
+const hostileTask = `<img/src="x"/onerror="document.title=1">`
+
 type orderArgs struct {
 	ID int `json:"order_id"`
 }
@@ -40,7 +43,7 @@ func (w *work) runShop() (order17 client.MessageID) {
 	charge, refund := add("shop.charge", refuse), add("shop.refund", refuse)
 	mail := add(longTask, func(context.Context) error { return nil })
 	render := add("shop.render", func(context.Context) error { <-ctx.Done(); return nil })
-	add(hostile, refuse)
+	add(hostileTask, refuse)
 	ended := make(chan error, 1)
 	go func() {
 		ended <- mux.Run(ctx, w.client, client.ConsumerOptions{Workers: 4, Logger: slog.New(slog.DiscardHandler)})
@@ -51,7 +54,7 @@ func (w *work) runShop() (order17 client.MessageID) {
 	job, err := charge.Send(ctx, producer, orderArgs{17}, task.UniqueKey("order-17"))
 	errs := []error{err}
 	for id, x := range map[int]*task.Task[orderArgs, task.None]{
-		170: charge, 18: refund, 19: mail, 20: render, 21: task.New[orderArgs]("shop.resize"), 22: task.New[orderArgs](hostile),
+		170: charge, 18: refund, 19: mail, 20: render, 21: task.New[orderArgs]("shop.resize"), 22: task.New[orderArgs](hostileTask),
 	} {
 		_, err := x.Send(ctx, producer, orderArgs{id})
 		errs = append(errs, err)
@@ -98,7 +101,7 @@ func TestQuestionsOfAnIncidentAreAnsweredWithinTwoClicks(t *testing.T) {
 	w := startWork(t)
 	order17 := w.runShop()
 	b := openTab(t, w.url)
-	b.showsRow("Failing tasks", "shop.charge since ", "connection refused", hostile)
+	b.showsRow("Failing tasks", "shop.charge since ", "connection refused", hostileTask)
 	for _, x := range []struct {
 		question     string
 		clicks, want []string
