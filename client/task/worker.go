@@ -33,6 +33,7 @@ const (
 // The advice in the log for a job that a worker cannot run.
 const (
 	hintUnknownTask = "programs that run different tasks need different topics"
+	hintSteps       = "deploy a version of the task that can continue the job, or cancel the job"
 	hintArguments   = "the sender's arguments do not fit the task; correct the sender, and cancel the job"
 )
 
@@ -56,13 +57,13 @@ func (w *worker) handle(ctx context.Context, d *client.Delivery) error {
 		return w.decline(d, fmt.Errorf("unknown task %q", d.Tag()), hintUnknownTask)
 	}
 	if d.HasSteps && !r.hasSteps {
-		return w.decline(d, r.wrap(attempt.ErrUndeclared))
+		return w.decline(d, r.wrap(attempt.ErrUndeclared), hintSteps)
 	}
 	return r.call(ctx, d, body, w)
 }
 
 func (w *worker) handleWithSteps(ctx context.Context, d *client.Delivery, h client.Handler) error {
-	err := attempt.Handle(ctx, d, h, func(why error) error { return w.decline(d, fmt.Errorf("task %q: %w", d.Tag(), why)) })
+	err := attempt.Handle(ctx, d, h, func(why error) error { return w.decline(d, fmt.Errorf("task %q: %w", d.Tag(), why), hintSteps) })
 	if !d.MayHaveSteps && w.shouldWarn(d.Tag()) {
 		w.log.Warn("postponed a job that needs steps", "topic", d.Topic, "task", d.Tag(), "id", d.ID, "error", err)
 	}
