@@ -380,3 +380,20 @@ def test_any_value_arrives_equal_or_an_error_names_its_field(carry, name, data):
             assert name in str(error).partition(": ")[2].removeprefix("cannot send the arguments")
         else:
             assert comparable(received) == comparable(value)
+
+
+@dataclass
+class Upload:
+    name: str
+    kind: str = dataclasses.field(init=False, default="")
+
+    def __post_init__(self):
+        self.kind = self.name.rpartition(".")[2]
+
+
+def test_a_field_that_the_constructor_computes_arrives_unless_it_was_changed():
+    upload = Upload("a.pdf")
+    assert as_argument(list[Upload], [upload]) == as_result(list[Upload], [upload]) == [upload]
+    upload.kind = "other"
+    with pytest.raises(ValueError, match=r"value\.kind would arrive with another value"):
+        as_argument(Upload, upload)

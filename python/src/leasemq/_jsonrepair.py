@@ -1,7 +1,8 @@
 """Rewrites JSON that pydantic would misread, guided by the core schema of the type that it is read as.
 
 pydantic writes a field under its serialization alias, but reads it only under its validation alias. It also reads every
-number with a fraction as a float, even for a Decimal.
+number with a fraction as a float, even for a Decimal. And it writes a dataclass's field with init=False, but refuses to
+read it.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ class _Field(NamedTuple):
     written_as: str
     read_as: list[str]
     schema: Schema
+    is_derived: bool  # the constructor computes it
 
 
 class JsonRepair:
@@ -39,13 +41,15 @@ class JsonRepair:
                 if inner["type"] in ("model-fields", "dataclass-args", "typed-dict") and id(inner) not in self._fields:
                     self._fields[id(inner)] = _fields_by_key(inner, part.get("config", {}))
         self._has_decimals = any(part["type"] == "decimal" for part in parts)
-        self._has_aliases = any(
-            field.written_as not in field.read_as for fields in self._fields.values() for field in fields.values()
+        self._has_unreadable_keys = any(
+            field.is_derived or field.written_as not in field.read_as
+            for fields in self._fields.values()
+            for field in fields.values()
         )
 
     def __call__(self, data: bytes) -> bytes:
         """Raises ValueError for a number that would be rounded."""
-        if not self._has_aliases and not (self._has_decimals and _MAYBE_INEXACT.search(data)):
+        if not self._has_unreadable_keys and not (self._has_decimals and _MAYBE_INEXACT.search(data)):
             return data
         try:
             value = json.loads(data.decode(), parse_float=_Number)
@@ -76,6 +80,8 @@ class JsonRepair:
         repaired = {}
         for key, value in members.items():
             fields = [model[key] for model in models if key in model]
+            if fields and not of_any_key and all(field.is_derived for field in fields):
+                continue
             if fields and not of_any_key and not any(key in field.read_as for field in fields):
                 key = next((name for name in fields[0].read_as[:1] if name not in members), key)
             repaired[key] = self._repair(value, [field.schema for field in fields] + of_any_key, f"{path}{key}.")
@@ -88,7 +94,9 @@ def _fields_by_key(schema: Schema, config: Mapping[str, Any]) -> dict[str, _Fiel
         alias = field.get("validation_alias", name) if config.get("validate_by_alias", True) else name
         paths = [[alias]] if isinstance(alias, str) else alias if isinstance(alias[0], list) else [alias]
         read_as = [path[0] for path in paths if len(path) == 1] + ([name] if config.get("validate_by_name") else [])
-        fields.append(_Field(field.get("serialization_alias", name), read_as, field["schema"]))
+        fields.append(
+            _Field(field.get("serialization_alias", name), read_as, field["schema"], field.get("init") is False)
+        )
     return {field.written_as: field for field in fields} | {key: field for field in fields for key in field.read_as}
 
 
