@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math"
 	"sync"
 	"time"
 
@@ -17,13 +16,6 @@ import (
 // ErrCannotRun is matched by the error that middleware sees if the Mux does not know a job's task, or cannot decode its
 // arguments or its saved steps.
 var ErrCannotRun = errors.New("this worker cannot run the job")
-
-// A job that a worker cannot run is postponed by one second per attempt so far, up to maxPostponement. Counting attempts
-// needs no clock, and is also right for a job that was delayed or has waited in a backlog.
-const (
-	maxPostponement      = 30 * time.Second
-	maxPostponedAttempts = 135 // these postponements add up to one hour
-)
 
 const (
 	warnEvery      = time.Minute
@@ -72,15 +64,14 @@ func (w *worker) handleWithSteps(ctx context.Context, d *client.Delivery, h clie
 
 // decline returns the error for a job that this worker cannot run, but that a newer worker perhaps can.
 func (w *worker) decline(d *client.Delivery, why error, hint string) error {
-	if d.Attempt > maxPostponedAttempts {
-		d.LimitRetries(math.MaxInt) // the task's own limit is for runs of its function
+	delay, ok := attempt.PostponeDeclined(d)
+	if !ok {
 		return &declined{why, []error{ErrCannotRun}}
 	}
 	if w.shouldWarn(d.Tag()) {
 		w.log.Warn("postponed a job that this worker cannot run", "topic", d.Topic, "id", d.ID, "error", why,
 			"hint", "this is normal during a deployment; otherwise, "+hint)
 	}
-	delay := min(time.Duration(d.Attempt)*time.Second, maxPostponement)
 	return &declined{why, []error{ErrCannotRun, client.ErrPostpone(delay)}}
 }
 

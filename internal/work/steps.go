@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"math"
 	"slices"
 	"sync"
 	"time"
@@ -50,20 +49,14 @@ func (r *runner) withSteps(h handler, declared stepTags) handler {
 	}
 }
 
-// A declined job is postponed by one second per attempt so far, as by the libraries for tasks.
-const (
-	maxPostponement      = 30 * time.Second
-	maxPostponedAttempts = 135 // these postponements add up to one hour
-)
-
 // decline returns the error for a job that this worker cannot run, but that a worker of another version perhaps can.
 func (r *runner) decline(l *lease, why error) error {
-	if l.Attempt > maxPostponedAttempts {
-		l.LimitRetries(math.MaxInt)
+	delay, ok := attempt.PostponeDeclined(l.Delivery)
+	if !ok {
 		return why
 	}
 	r.warnOfPostponement(l, why)
-	return &declined{why, min(time.Duration(l.Attempt)*time.Second, maxPostponement)}
+	return &declined{why, delay}
 }
 
 type declined struct {

@@ -20,8 +20,12 @@ func keyOf(d *client.Delivery, parts ...string) string {
 	if !ok {
 		identity = d.ID.String()
 	}
+	return hashKey(append([]string{identity, d.Group()}, parts...)...)
+}
+
+func hashKey(parts ...string) string {
 	h := sha256.New()
-	for _, part := range append([]string{identity, d.Group()}, parts...) {
+	for _, part := range parts {
 		fmt.Fprintf(h, "%d:%s", len(part), part)
 	}
 	b := h.Sum(nil)
