@@ -172,10 +172,10 @@ def report(options: argparse.Namespace, runs: dict[str, list[Run]]) -> None:
     print(f"\nleasemq runs {medians['leasemq'] / medians[best]:.1f} times as many jobs per second as {best}.")
 
 
-def parse_options(parser: argparse.ArgumentParser) -> argparse.Namespace:
-    """Adds the options that both benchmarks have, and parses the command line."""
+def parse_options(parser: argparse.ArgumentParser, redis_persistence: str = "everysec") -> argparse.Namespace:
+    """Adds the options that all benchmarks have, and parses the command line."""
     parser.add_argument("--processes", type=int, default=2, help="worker processes of each system")
-    parser.add_argument("--redis-persistence", choices=PERSISTENCE, default="everysec")
+    parser.add_argument("--redis-persistence", choices=PERSISTENCE, default=redis_persistence)
     options = parser.parse_args()
     if min(options.rounds, options.samples - 1, options.processes) < 1:
         parser.error("at least 1 round, 2 samples and 1 process are required")

@@ -8,6 +8,7 @@ RECORD = struct.Struct("<dd")
 QUEUE = os.environ.get("BENCH_QUEUE", "unused")
 CPU_SECONDS = float(os.environ.get("BENCH_CPU_MS", 0)) / 1000
 TIMEOUT_SECONDS = 60
+CONCURRENT_JOBS, STEPS_PER_JOB = 64, 10
 
 _file = os.open(os.environ.get("BENCH_RECORDS", os.devnull), os.O_WRONLY | os.O_APPEND)
 
