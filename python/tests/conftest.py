@@ -1,6 +1,7 @@
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 import textwrap
@@ -18,6 +19,9 @@ PATIENCE = 120
 
 long = pytest.mark.skipif(os.environ.get("LEASEMQ_LONG_TESTS") != "1", reason="needs LEASEMQ_LONG_TESTS=1")
 both_kinds = pytest.mark.parametrize(("kind", "wait"), [("def", ""), ("async def", "await ")])
+both_type_checkers = pytest.mark.parametrize(
+    "checker", [["mypy", "--strict"], ["pyright", "--pythonpath", sys.executable]], ids=["mypy", "pyright"]
+)
 
 
 def wait_for(condition, what):
@@ -31,6 +35,19 @@ def wait_for(condition, what):
 def code_blocks(page, language):
     parts = (ROOT / page).read_text().split(f"\n```{language}\n")[1:]
     return [part.partition("\n```")[0] + "\n" for part in parts]
+
+
+def check_types(tmp_path, checker, source):
+    """Checks that a type checker refuses exactly the lines that end with "# wrong"."""
+    if not shutil.which("node") and checker[0] == "pyright":
+        pytest.skip("pyright needs Node.js")
+    source = textwrap.dedent(source)
+    (tmp_path / "typed.py").write_text(source)
+    env = os.environ | {"PYRIGHT_PYTHON_IGNORE_WARNINGS": "1"}  # it would look for a newer version
+    command = [sys.executable, "-m", *checker, "typed.py"]
+    done = subprocess.run(command, cwd=tmp_path, env=env, capture_output=True, text=True, timeout=PATIENCE)
+    refused = {int(line) for line in re.findall(r"typed\.py:(\d+).* error:", done.stdout)}
+    assert refused == {i for i, line in enumerate(source.splitlines(), 1) if "# wrong" in line}, done
 
 
 def api_address(broker):

@@ -3,11 +3,14 @@
 import asyncio
 import os
 import time
+from contextlib import suppress
 
 from django.dispatch import receiver
 from django.tasks import signals, task
 
 import leasemq
+import leasemq.django
+from leasemq import step
 
 
 class Declined(Exception):
@@ -54,6 +57,20 @@ def throw(error):
 def block(path):
     while not os.path.exists(path):
         time.sleep(0.02)
+
+
+@leasemq.django.task(steps=True, takes_context=True)
+def parent(context, word):
+    echoed = step.call("child", leasemq.django.message(echo.using(queue_name="mail"), word, n=1))
+    with suppress(step.Suspended):
+        return [echoed, step.wait("go", int), context.attempt]
+    return "swallowed"
+
+
+@leasemq.django.task(steps=True)
+async def napper():
+    await step.asleep("nap", 0.05)
+    return await step.arun("key", step.key)
 
 
 def plain():

@@ -244,7 +244,7 @@ def child_key() -> str:
 def keys() -> list[str]:
     note(step.key())
     own = [step.key(), step.run("a", step.key), step.run("b", step.key)]
-    return own + list(step.gather("children", {n: child_key.message() for n in range(2)}).values())
+    return own + list(step.gather("children", {n: child_key.message() for n in (0, Path("a/b"))}).values())
 
 
 @app.task

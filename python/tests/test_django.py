@@ -318,3 +318,19 @@ def test_a_project_whose_views_import_its_tasks_is_told_of_mistakes(tmp_path, ap
     command = [sys.executable, "-m", "django", "check", "--settings", "settings"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=PATIENCE)
     assert (done.returncode, error in done.stderr) == (1, True), done.stderr
+
+
+def test_a_task_with_steps_finishes_once(site):
+    site.configure()
+    result, napping = tasks.parent.enqueue("hi"), tasks.napper.enqueue()
+    job = leasemq.django.job(tasks.parent, result.id)
+    site.start()
+    wait_for(lambda: job.status().progress == "go", "the suspension")
+    assert fresh(result).status == "READY"
+    with pytest.raises(leasemq.JobNotFound):
+        leasemq.django.job(tasks.echo, result.id).signal("go", 6)
+    job.signal("go", 7)
+    assert job.wait(PATIENCE) == fresh(result).return_value == [[["hi"], {"n": 1}], 7, 1]
+    *started, finished = site.signals(result)
+    assert (set(started), finished) == ({"RUNNING"}, "SUCCESSFUL")
+    assert len(leasemq.django.job(tasks.napper, napping.id).wait(PATIENCE)) == 36

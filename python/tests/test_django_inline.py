@@ -28,6 +28,7 @@ FILES = {
     "shop/jobs.py": """
         import asyncio, leasemq
         from asgiref.sync import sync_to_async
+        from django.db import transaction
         from .models import Row
 
         app, loops = leasemq.App(), []
@@ -53,6 +54,18 @@ FILES = {
         @app.task
         async def nested() -> int:
             return await sync_to_async(lambda: awaited.send().wait())()
+
+        def count() -> int:
+            return Row.objects.count()
+
+        @app.task(steps=True)
+        def in_transaction() -> None:
+            with transaction.atomic():
+                leasemq.step.run("count", count)
+
+        @app.task(steps=True)
+        async def counted() -> int:
+            return await leasemq.step.arun("count", transaction.atomic(count))
     """,
 }
 INLINE_TESTS = """
@@ -60,7 +73,7 @@ INLINE_TESTS = """
     from asgiref.sync import async_to_sync
     from django.test import TestCase
     from leasemq.testing import inline
-    from .jobs import app, awaited, loops, nested, plain
+    from .jobs import app, awaited, counted, in_transaction, loops, nested, plain
     from .models import Row
 
     class Tests(TestCase):
@@ -72,6 +85,12 @@ INLINE_TESTS = """
                 assert [task.send().wait() for task in (plain, awaited, awaited)] == [3] * 3
                 assert len(loops) == 3 and len(set(loops)) == 1
                 assert nested.send().wait() == async_to_sync(Row.objects.acount)() == 3
+
+        def test_steps(self):
+            with inline(app):
+                assert counted.send().wait() == 3
+                with self.assertRaisesRegex(leasemq.Error, "put the transaction inside the step"):
+                    in_transaction.send().wait()
 
         async def test_async_def(self):
             async with inline(app):
@@ -91,7 +110,7 @@ def manage(directory, env, files, *arguments):
 
 def test_all_kinds_of_jobs_see_the_transaction_of_all_kinds_of_tests(tmp_path):
     done = manage(tmp_path, None, {"shop/tests.py": INLINE_TESTS}, "test")
-    assert (done.returncode, "Ran 2 tests" in done.stderr) == (0, True), done.stderr
+    assert (done.returncode, "Ran 3 tests" in done.stderr) == (0, True), done.stderr
 
 
 def test_call_command_does_not_replace_its_caller(broker, tmp_path):

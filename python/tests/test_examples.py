@@ -149,3 +149,16 @@ def test_the_readme_example_from_a_git_url(broker, tmp_path):
     assert (done.returncode, len(stored(broker, "tasks"))) == (0, 1), done.stderr
     done = run_readme_example(broker, tmp_path, scripts, Path(broker.env["LEASEMQ_BINARY"]).parent)
     assert (done.returncode, done.stdout) == (0, "hello Ada\n"), done.stderr
+
+
+def test_the_agent(broker):
+    directory, env = ROOT / "examples/agent", broker.env | {"PYTHONDONTWRITEBYTECODE": "1"}
+    assert "3 passed" in run([sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider"], cwd=directory, env=env)
+    (caller,) = code_blocks("examples/agent/README.md", "python")
+    work = [sys.executable, "-m", "leasemq", "agent:app"]
+    run([*work, "--until-empty"], cwd=directory, env=env)  # a signal needs the group
+    with subprocess.Popen(work, cwd=directory, env=env) as worker:
+        try:
+            assert run([sys.executable, "-c", caller], cwd=directory, env=env) == caller.partition("# ")[2]
+        finally:
+            worker.terminate()

@@ -195,3 +195,24 @@ def test_one_trace_goes_from_http_through_python_to_go(tmp_path):
         }
         assert all(ours["attributes"][key] == value for key, value in wanted.items() if not key.startswith(differing))
         assert ours["kind"] == {4: "SpanKind.PRODUCER", 5: "SpanKind.CONSUMER"}[theirs["SpanKind"]]
+
+
+def test_one_trace_covers_a_job_with_steps_and_its_children_without_errors():
+    traced = Traced()
+
+    @traced.app.task
+    def child() -> None: ...
+
+    @traced.app.task(steps=True)
+    def parent() -> None:
+        leasemq.step.gather("children", {n: child.message() for n in range(2)})
+
+    with inline(traced.app):
+        parent.send().wait()
+    spans = traced.exporter.get_finished_spans()
+    assert {(span.context.trace_id, span.status.is_ok) for span in spans} == {(spans[0].context.trace_id, True)}
+    first_run, *children, _ = runs = traced.spans("process tasks")
+    assert [span.attributes["messaging.leasemq.outcome"] for span in runs] == ["suspended", "acked", "acked", "acked"]
+    _, of_children = traced.spans("send tasks")  # the resumption sends nothing
+    assert of_children.parent.span_id == first_run.context.span_id
+    assert {span.parent.span_id for span in children} == {of_children.context.span_id}

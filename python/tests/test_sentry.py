@@ -89,3 +89,16 @@ def test_timeouts_and_unknown_tasks_are_reported_once_with_log_capture(project, 
     assert len({event["contexts"]["trace"]["trace_id"] for event in events}) == len(events)
     logs = " ".join(event["contexts"]["leasemq"]["log"] for event in events)
     assert all(job_id in logs for job_id in ids[:4])
+
+
+def test_a_mistake_with_steps_is_reported_and_a_suspension_is_not(project, sender):
+    handler = """
+        @app.handler("t", group="g", steps=True)
+        def handle(job):
+            leasemq.step.sleep(job.text(), "1h")
+    """
+    project.write(SETUP.format(integrations="[]") + RECIPE + textwrap.dedent(handler))
+    asleep, _ = sender.send_batch("t", ["nap", ""])
+    (event,) = map(json.loads, project.drain())
+    assert "1 to 255 bytes" in event["exception"]["values"][-1]["value"]
+    assert sender.status(asleep).state == "suspended"

@@ -6,11 +6,8 @@ import inspect
 import json
 import os
 import pickle
-import re
-import shutil
 import subprocess
 import sys
-import textwrap
 from collections import deque
 from dataclasses import dataclass
 from datetime import date, datetime, timedelta, timezone
@@ -22,7 +19,7 @@ from uuid import UUID
 import outcomes_app
 import pydantic
 import pytest
-from conftest import PATIENCE, ROOT, api_address, wait_for
+from conftest import PATIENCE, ROOT, api_address, both_type_checkers, check_types, wait_for
 
 import leasemq
 from leasemq._sender import tracking
@@ -501,19 +498,9 @@ TYPED = """
 """
 
 
-@pytest.mark.parametrize(
-    "checker", [["mypy", "--strict"], ["pyright", "--pythonpath", sys.executable]], ids=["mypy", "pyright"]
-)
+@both_type_checkers
 def test_type_checkers_refuse_wrong_calls_and_know_results(tmp_path, checker):
-    if not shutil.which("node") and checker[0] == "pyright":
-        pytest.skip("pyright needs Node.js")
-    source = textwrap.dedent(TYPED)
-    (tmp_path / "typed.py").write_text(source)
-    env = os.environ | {"PYRIGHT_PYTHON_IGNORE_WARNINGS": "1"}  # it would look for a newer version
-    command = [sys.executable, "-m", *checker, "typed.py"]
-    done = subprocess.run(command, cwd=tmp_path, env=env, capture_output=True, text=True, timeout=PATIENCE)
-    refused = {int(line) for line in re.findall(r"typed\.py:(\d+).* error:", done.stdout)}
-    assert refused == {i for i, line in enumerate(source.splitlines(), 1) if "# wrong" in line}, done
+    check_types(tmp_path, checker, TYPED)
 
 
 def test_only_tasks_need_pydantic():

@@ -8,7 +8,7 @@ import pytest
 from conftest import ROOT
 
 from leasemq import Message, Sent
-from leasemq._sender import wire
+from leasemq._sender import jobwire, wire
 from leasemq._sender.scram import Scram
 from leasemq._sender.wire import ProtocolError, Status
 
@@ -126,3 +126,10 @@ def test_scram_example_of_rfc_7677():
     for bad in (challenge.replace(b"4096", b"1"), challenge + b"0000", challenge.replace(b"rOpr", b"xOpr"), b""):
         with pytest.raises(ProtocolError):
             scram.final_message(bad)
+
+
+def test_signal():
+    id = bytes.fromhex("05000000000000004000000000000000")
+    body = jobwire.signal_request(jobwire.JobRef(id, topic="tasks"), "", "approved", b"true")
+    assert wire.frame(wire.SIGNAL, 0, 7, body) == vector("SIGNAL request")
+    assert jobwire.parse_signal(answer("SIGNAL answer")[1]) == (jobwire.SIGNAL_STORED, id)

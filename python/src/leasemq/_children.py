@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import json
+import os
 from collections.abc import Iterable, Mapping
 from contextlib import ExitStack
 from typing import Any
@@ -66,6 +67,7 @@ def _kind(value: object) -> str:
 
 
 def _key_text(key: object) -> str:
+    key = os.fspath(key) if isinstance(key, os.PathLike) else key
     data = key.encode() if isinstance(key, str) else to_json(key).strip(b'"')
     if len(data) > MAX_NAME_BYTES:
         data = b"%b#%b" % (data[:190], hashlib.sha256(data).hexdigest().encode())

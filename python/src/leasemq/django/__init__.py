@@ -8,13 +8,14 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from ._backend import Backend
+    from ._steps import job, message, task
 
-__all__ = ["Backend"]
+__all__ = ["Backend", "job", "message", "task"]
 
 
 def __getattr__(name: str) -> object:
-    if name != "Backend":
+    if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from ._backend import Backend  # Django 5.2 has no django.tasks
+    from . import _steps  # Django 5.2 has no django.tasks
 
-    return Backend
+    return getattr(_steps, name)

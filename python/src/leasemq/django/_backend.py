@@ -97,21 +97,24 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         """Returns when the job is stored, or is in the outbox. Raises the errors of Sender.send, or of the database."""
         self.validate_task(task)
         result = _tasks.new_result(task, "", self.alias, args, kwargs, timezone.now())
-        level: Priority = "high" if task.priority > 0 else "low" if task.priority < 0 else "normal"
-        topic = self._topic_of(task.queue_name)
-        message = Message(
-            _tasks.encode(result),
-            tag=task.module_path,
-            delay=_tasks.aware(task.run_after) if task.run_after else 0,
-            properties={"leasemq-priority": level},  # even "normal" gives a new topic priorities
-            priority=level,
-        )
+        topic, message = self._topic_of(task.queue_name), self._message_of(result)
         if self._options.outbox is None:
             result = replace(result, id=self._options.app._send_one(topic, message).id)
         else:
             result = replace(result, id=self._add_to_outbox(self._options.outbox, topic, message))
         task_enqueued.send(type(self), task_result=result)
         return result
+
+    def _message_of(self, result: TaskResult) -> Message:
+        task = result.task
+        level: Priority = "high" if task.priority > 0 else "low" if task.priority < 0 else "normal"
+        return Message(
+            _tasks.encode(result),
+            tag=task.module_path,
+            delay=_tasks.aware(task.run_after) if task.run_after else 0,
+            properties={"leasemq-priority": level},  # even "normal" gives a new topic priorities
+            priority=level,
+        )
 
     def _add_to_outbox(self, database: str, topic: str, message: Message) -> str:
         app, connection = self._options.app, connections[database]

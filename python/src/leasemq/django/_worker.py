@@ -55,6 +55,7 @@ class _DjangoTask(Definition):
         self.function, self.name, self.topic = task.func, task.module_path, topic
         self.retries = backend._options.retries
         self.is_async = False  # Task.call gives a coroutine an event loop, and keeps its queries in the job's thread
+        self.has_steps = getattr(task.func, _tasks.HAS_STEPS, False)
         self.cron = None
 
     def bind(self, job: Job) -> Callable[[Job], object]:
@@ -79,7 +80,10 @@ class _DjangoTask(Definition):
         )
         try:
             task_started.send(sender, task_result=result)
-            value = normalize_json(self._call(result))
+            value = self._call(result)
+            if job._link.steps:
+                job._link.steps.check()  # the task may have swallowed a suspension
+            value = normalize_json(value)
             data = check_result_size(to_json(value))
         except BaseException as error:
             assert isinstance(job._link, Attempt)

@@ -1,0 +1,56 @@
+"""Django's tasks as parents and children of steps."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from django import tasks
+from django.utils import timezone
+
+from .._definition import Definition, check_switch
+from .._errors import Error
+from .._stepvalues import codec_of_type
+from .._task import TaskJob, TaskMessage, _fields_of
+from . import _tasks
+from ._backend import Backend
+
+
+def task(function: Callable[..., Any] | None = None, *, steps: bool = False, **options: Any) -> Any:
+    """Is django.tasks.task with one more option: with ``steps=True``, the function can use leasemq.step."""
+
+    def decorate(function: Callable[..., Any]) -> tasks.Task:
+        if check_switch("steps", steps):
+            setattr(function, _tasks.HAS_STEPS, True)
+        return tasks.task(function, **options)
+
+    return decorate if function is None else decorate(function)
+
+
+def message(task: tasks.Task, /, *args: Any, **kwargs: Any) -> TaskMessage[Any]:
+    """Returns a call of a Django task as a child for step.call, step.gather or step.send. Its result is plain JSON."""
+    sent = _SentTask(task)
+    sent.backend.validate_task(task)
+    plain = sent.backend._message_of(_tasks.new_result(task, "", sent.backend.alias, args, kwargs, timezone.now()))
+    return TaskMessage(**_fields_of(plain), _task=sent, _get_sender=lambda: sent.backend._options.app)
+
+
+def job(task: tasks.Task, result_id: str, /) -> TaskJob[Any]:
+    """Returns the job behind the id of a TaskResult, for example to send it a signal. It is like TaskSender.job."""
+    sent = _SentTask(task)
+    options = sent.backend._options
+    found: TaskJob[Any] = TaskJob(options.app, sent, "" if options.outbox else result_id)
+    found._is_confirmed, found._unique_key = False, result_id if options.outbox else ""
+    return found
+
+
+class _SentTask(Definition):
+    """What a sender needs to know of a Django task."""
+
+    def __init__(self, task: tasks.Task) -> None:
+        if not isinstance(task, tasks.Task):
+            raise TypeError(f"the first argument must be a Django task, not a {type(task).__name__}")
+        if not isinstance(backend := task.get_backend(), Backend):
+            raise Error(f"the task {task.module_path} does not use the backend leasemq.django.Backend")
+        self.backend, self.name, self.topic = backend, task.module_path, backend._topic_of(task.queue_name)
+        self.codec = codec_of_type(Any)

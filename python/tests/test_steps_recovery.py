@@ -1,0 +1,173 @@
+"""Steps through crashes, repairs and deployments, with real processes."""
+
+import subprocess
+import sys
+
+from conftest import PATIENCE, wait_for
+
+PRELUDE = """
+    from leasemq import step
+    app.configure_tasks(concurrency=4, back_off="none")
+    def once(name):
+        return not os.path.exists(name) and not open(name, "w").close()
+    def work(name: str) -> str:
+        note(name, step.key())
+        if name == "crash" and once("crashed"):
+            os._exit(3)
+        return name
+"""
+
+
+def send(sender, task="job"):
+    return sender.send("tasks", {}, tag=f"worker.{task}")
+
+
+def reach(sender, job, state):
+    wait_for(lambda: sender.status(job).state == state, state)
+
+
+def test_saved_steps_outlast_the_process_the_worker_and_the_broker(project, sender):
+    source = """
+    @app.task(steps=True)
+    def job() -> list[str]:
+        return [step.run("first", work, "first"), step.run("crash", work, "crash"), step.wait("go", str)]
+    """
+    project.write(PRELUDE + source)
+    job = send(sender)
+    first, crashed, repeated = project.drain()  # --until-empty does not wait for a suspended job
+    assert first.split()[1] != crashed.split()[1] == repeated.split()[1]
+    project.broker.restart()
+    assert (sender.status(job).state, sender.status(job).progress) == ("suspended", "go")
+    sender.signal(job, "go", "now")
+    project.start()
+    assert sender.wait(job, timeout=PATIENCE).json() == ["first", "crash", "now"]
+    assert len(project.notes()) == 3
+
+
+def test_no_child_is_sent_twice_if_the_worker_is_killed_while_it_sends(project, sender):
+    source = """
+    @app.task
+    def child(n: int) -> int:
+        note(n)
+        return n
+
+    @app.task(steps=True)
+    def job() -> int:
+        return sum(step.gather("all", {n: child.message(n) for n in range(1200)}).values())
+    """
+    killer = """
+    @app.task
+    def child(n: int) -> int:
+        os.kill(os.getppid(), 9)
+        time.sleep(1000)
+    """
+    project.write(PRELUDE + killer + source[source.index("@app.task(steps") :])
+    job = send(sender)
+    assert project.start().wait(PATIENCE) == -9
+    project.write(PRELUDE + source)
+    project.start()
+    assert sender.wait(job, timeout=PATIENCE).json() == sum(range(1200))
+    assert sorted(map(int, project.notes())) == list(range(1200))
+
+
+def test_one_retry_of_the_parent_resumes_a_failed_tree(project, sender):
+    source = """
+    @app.task(retries=0)
+    def leaf(n: int) -> int:
+        note("leaf", n)
+        return n // (not (n == 2 and once("failed")))
+
+    @app.task(steps=True)
+    def middle() -> int:
+        return sum(step.gather("leaves", {n: leaf.message(n) for n in (1, 2)}).values())
+
+    @app.task(steps=True)
+    def job() -> int:
+        return step.call("middle", middle.message())
+    """
+    project.write(PRELUDE + source)
+    job = send(sender)
+    project.start()
+    reach(sender, job, "dead")
+    assert "ZeroDivisionError" in sender.status(job).error
+    project.broker.run("dlq", "retry", "--group", "tasks", "--id", job.id)
+    assert sender.wait(job, timeout=PATIENCE).json() == 3
+    assert sorted(project.notes()) == ["leaf 1", "leaf 2", "leaf 2"]
+
+
+def test_a_job_waits_for_a_worker_whose_code_fits_its_steps(project, sender, capfd):
+    source = """
+    @app.task(steps=True, retries=0)
+    def job() -> str:
+        value = step.run("first", work, "first")
+        note("past the first step")
+        step.wait("go", int)
+        return value
+    """
+    project.write(PRELUDE + source)
+    job = send(sender)
+    before = project.drain()
+    sender.signal(job, "go", 1)
+    changes = {
+        "no longer fits its type": ("name: str) -> str", "name: str) -> int"),
+        "was saved as a run": ('step.run("first", work, "first")', 'step.sleep("first", 1)'),
+    }
+    for warning, change in changes.items():
+        project.write((PRELUDE + source).replace(*change))
+        worker = project.start()
+        wait_for(lambda warning=warning: warning in capfd.readouterr().err, warning)
+        worker.terminate()
+        worker.wait(PATIENCE)
+        assert project.notes() == before
+    project.write(PRELUDE + source)
+    project.start()
+    assert sender.wait(job, timeout=PATIENCE).json() == "first"
+
+
+def test_a_binary_without_steps_postpones_the_job_before_it_starts(project, sender):
+    project.write(PRELUDE + "    @app.task(steps=True, retries=0)\n    def job(): note('ran')")
+    job = send(sender)
+    child = ["env", "LEASEMQ_WORK_FEATURES=rules,retries,result", sys.executable, "-m", "leasemq", "worker:app"]
+    command = [project.broker.env["LEASEMQ_BINARY"], "work", "--persistent", "--", *child]
+    worker = subprocess.Popen(command, cwd=project.directory, env=project.broker.env, stderr=subprocess.PIPE, text=True)
+    project.workers.append(worker)
+    log = ""
+    while "too old for steps" not in log:
+        log += (line := worker.stderr.readline())
+        assert line, log
+    reach(sender, job, "retrying")
+    assert project.notes() == []
+
+
+def test_a_job_that_has_lost_its_lease_sends_no_child(project, sender):
+    source = """
+    @app.task
+    def child() -> None:
+        note("child")
+
+    @app.task(steps=True)
+    def job() -> None:
+        app.cancel(leasemq.current_job().id)
+        try:
+            step.send("child", child.message())
+        except BaseException as error:
+            note(isinstance(error, Exception))
+            raise
+    """
+    project.write(PRELUDE + source)
+    send(sender)
+    assert project.drain() == ["False"]
+
+
+def test_a_thread_without_the_context_of_its_job_runs_no_step(project, sender):
+    source = """
+    from concurrent.futures import ThreadPoolExecutor
+
+    @app.task(steps=True, retries=0)
+    def job() -> None:
+        ThreadPoolExecutor().submit(step.run, "a", work, "a").result()
+    """
+    project.write(PRELUDE + source)
+    job = send(sender)
+    assert project.drain() == []
+    assert "a thread needs contextvars.copy_context" in sender.status(job).error
