@@ -76,9 +76,10 @@ func (w *work) runShop() (order17 client.MessageID) {
 	testwait.Until(w.t, "all jobs were tried", func() bool {
 		schedules, err := w.client.Schedules(ctx, "tasks")
 		list, err2 := w.client.Tasks(ctx, client.TaskQuery{Group: "tasks"})
-		return err == nil && err2 == nil && schedules[0].LastRun == "dead" && schedules[0].Undeclared && len(list.Tasks) == 6 &&
+		leased, _ := w.client.CountLeases(ctx, "tasks", "")
+		return err == nil && err2 == nil && leased > 0 && schedules[0].LastRun == "dead" && schedules[0].Undeclared && len(list.Tasks) == 6 &&
 			!slices.ContainsFunc(list.Tasks, func(x client.TaskInfo) bool {
-				return x.Wait.Count == 0 || x.Name != "shop.render" && x.LastHour == client.TaskAttempts{} || x.Name == "shop.charge" && x.LastHour.Died < 2
+				return x.Name != "shop.render" && x.LastHour == client.TaskAttempts{} || x.Name == "shop.charge" && x.LastHour.Died < 2
 			})
 	})
 	return job.ID

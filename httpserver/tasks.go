@@ -17,7 +17,7 @@ var (
 	taskDied = desc("leasemq_task_dead_letters_total", "Jobs that became dead letters.", "group", "topic", "task")
 	taskRun  = desc("leasemq_task_run_seconds", "Time from the delivery of a job to its ack.", "group", "topic", "task")
 	taskWait = desc("leasemq_task_wait_seconds",
-		"Time from when a job was sent or due to its first delivery.", "group", "topic", "task")
+		"Time from when a job was sent or due to its first delivery. Large pops are sampled.", "group", "topic", "task")
 	taskLeased  = desc("leasemq_task_messages_leased", "Leased jobs.", "group", "topic", "task")
 	taskWorkers = desc("leasemq_task_workers", "Live sessions that have declared the task.", "group", "topic", "task")
 )

@@ -161,6 +161,7 @@ func (en *encoder) appendAnswer(dst []byte, w *Pop, read reader) ([]byte, error)
 	dst = protocol.BeginFrame(slices.Grow(dst, protocol.HeaderBytes+head), protocol.Header{
 		Opcode: w.Code, Flags: protocol.FlagAnswer, Status: w.Status, RequestID: w.ID,
 	})
+	sampled, stride := res.sample()
 	bodyAt, recordsAt := len(dst), len(dst)+head
 	dst = dst[:recordsAt]
 	for first := 0; first < len(rows); {
@@ -181,8 +182,9 @@ func (en *encoder) appendAnswer(dst []byte, w *Pop, read reader) ([]byte, error)
 			}
 			payload := payloadOf(row.flags, record)
 			w.noteLength(i, payload)
-			if tag := codec.Tag(payload); len(tag) > 0 && !w.pull.on {
-				en.noteStart(res, row, record, tag)
+			if i == sampled {
+				en.noteStart(w, row, record, payload)
+				sampled += stride
 			}
 			skip := 0
 			if row.flags&delay.QueueEntryFlag != 0 {
@@ -211,7 +213,7 @@ func (en *encoder) appendAnswer(dst []byte, w *Pop, read reader) ([]byte, error)
 		}
 	}
 	protocol.EndFrame(dst, at)
-	en.countStarts(w, nowMs)
+	en.countStarts(w, stride, nowMs)
 	return dst, nil
 }
 

@@ -48,8 +48,23 @@ func (ls *leases) notePostponement(sub uint32, x *codec.ChangeEntry, reason stri
 	}
 }
 
-// noteStart notes the delivery of a job whose verified record has a tag.
-func (en *encoder) noteStart(res *popResult, row *popRow, record, tag []byte) {
+// maxSampledStarts is how many jobs of one pop have their wait time measured. Measuring all jobs of a large pop would
+// add a twentieth to its CPU time, and they have usually waited about equally long.
+const maxSampledStarts = 4
+
+// sample selects the rows first, first+stride and so on, each of which stands for stride rows. first changes from one
+// pop to the next, so that a pattern in the order of tasks favors none of them.
+func (res *popResult) sample() (first, stride int) {
+	stride = max((len(res.rows)+maxSampledStarts-1)/maxSampledStarts, 1)
+	return int(res.token % uint64(stride)), stride
+}
+
+// noteStart notes the delivery of a job if its verified record has a tag.
+func (en *encoder) noteStart(w *Pop, row *popRow, record, payload []byte) {
+	tag, res := codec.Tag(payload), &w.result
+	if len(tag) == 0 || w.pull.on {
+		return
+	}
 	s := tasks.Start{Tag: tag, First: row.attempts <= 1 && !row.resumed}
 	if s.First {
 		s.VisibleMs = en.VisibleMs(record, row.flags)
@@ -58,10 +73,10 @@ func (en *encoder) noteStart(res *popResult, row *popRow, record, tag []byte) {
 }
 
 // countStarts counts the noted deliveries, unless the answer was encoded before.
-func (en *encoder) countStarts(w *Pop, nowMs int64) {
+func (en *encoder) countStarts(w *Pop, stride int, nowMs int64) {
 	if res := &w.result; len(res.starts) > 0 && w.repeats == 0 && res.counted != res.token {
 		res.counted = res.token
-		en.Tasks.Started(tasks.Key{Group: w.group, Topic: w.topic}, res.starts, nowMs, en.DelayNowMs())
+		en.Tasks.Started(tasks.Key{Group: w.group, Topic: w.topic}, res.starts, uint64(stride), nowMs, en.DelayNowMs())
 	}
 }
 

@@ -159,27 +159,16 @@ func (t *Table) CountNamed(e *Event, name []byte, nowMs int64) {
 	}
 }
 
-// Started gives the tasks of delivered jobs their rows, and counts how long the jobs have waited. visibleNowMs is the
-// current time on the clock of Start.VisibleMs.
-func (t *Table) Started(key Key, starts []Start, nowMs, visibleNowMs int64) {
+// Started gives the tasks of delivered jobs their rows, and counts how long the jobs have waited. Each start stands for
+// weight jobs. visibleNowMs is the current time on the clock of Start.VisibleMs.
+func (t *Table) Started(key Key, starts []Start, weight uint64, nowMs, visibleNowMs int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.sweep(nowMs)
-	sub := t.subs[key]
-	for len(starts) > 0 {
-		s, n := &starts[0], 1 // the jobs of one send are often delivered together
-		for n < len(starts) && starts[n].VisibleMs == s.VisibleMs && starts[n].First == s.First && string(starts[n].Tag) == string(s.Tag) {
-			n++
+	for _, s := range starts {
+		if r := t.rowFor(key, s.Tag, nowMs); r != nil && s.First {
+			r.countWait(visibleNowMs-s.VisibleMs, weight, nowMs)
 		}
-		r := sub.find(codec.TagHash(s.Tag))
-		if r == nil {
-			r = t.rowFor(key, s.Tag, nowMs)
-			sub = t.subs[key]
-		}
-		if r != nil && s.First {
-			r.countWait(visibleNowMs-s.VisibleMs, uint64(n), nowMs)
-		}
-		starts = starts[n:]
 	}
 }
 

@@ -71,7 +71,7 @@ func TestCountsAndTimesAgeButMetricsDoNot(t *testing.T) {
 func TestSendersCannotDisplaceDeclaredTasksOrAddMetrics(t *testing.T) {
 	table := NewTable()
 	for i := range 10_000 {
-		table.Started(Key{Group: uint32(i%100 + 1), Topic: 2}, []Start{{Tag: fmt.Append(nil, i), First: true}}, 0, 0)
+		table.Started(Key{Group: uint32(i%100 + 1), Topic: 2}, []Start{{Tag: fmt.Append(nil, i), First: true}}, 1, 0, 0)
 	}
 	declare(table, 1, 0, "a")
 	count(table, "a", Event{Outcome: Done}, 0)
