@@ -342,7 +342,7 @@ func TestFrozenRelay(t *testing.T) {
 		d.awaitWaiting()
 
 		var longest time.Duration
-		for ; time.Since(began) < time.Minute; time.Sleep(time.Second) {
+		for ; time.Since(began) < time.Minute || len(want) < 10; time.Sleep(time.Second) {
 			want = append(want, fmt.Sprint(len(want)))
 			d.add(d.db, "t", "k", want[len(want)-1])
 			committed := time.Now()
