@@ -73,12 +73,7 @@ type stepOp struct {
 }
 
 var stepOps = map[string]stepOp{
-	"begin": {inOrder: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, reply *stepReply) error {
-		value, saved, err := a.BeginRun(l.Name)
-		reply.Saved = saved
-		reply.Data, reply.DataBase64 = textOrBytes(value)
-		return err
-	}},
+	"begin": {inOrder: true, run: beginRun},
 	"save": {run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, reply *stepReply) error {
 		value := l.report.data()
 		if l.report.longData {
@@ -131,6 +126,13 @@ var stepOps = map[string]stepOp{
 	"decline": {inOrder: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, _ *stepReply) error {
 		return a.Decline(errors.New(l.report.Error))
 	}},
+}
+
+func beginRun(a *attempt.Attempt, l *stepLine, _ []attempt.Child, reply *stepReply) error {
+	value, saved, err := a.BeginRun(l.Name)
+	reply.Saved = saved
+	reply.Data, reply.DataBase64 = textOrBytes(value)
+	return err
 }
 
 func (l *stepLine) duration() time.Duration { return fromMs(l.DurationMs) }

@@ -84,10 +84,14 @@ type jobSteps struct {
 	// Only the goroutine that reads the lines uses these fields.
 	turn     chan struct{}              // closed when the next line may start
 	children map[uint64][]attempt.Child // of unfinished requests
+	begun    map[string]bool            // the names of begin lines that no save or abandon has followed
 }
 
 func newJobSteps(a *attempt.Attempt, d *client.Delivery) *jobSteps {
-	s := &jobSteps{attempt: a, delivery: d, turn: make(chan struct{}), children: map[uint64][]attempt.Child{}}
+	s := &jobSteps{
+		attempt: a, delivery: d, turn: make(chan struct{}), children: map[uint64][]attempt.Child{},
+		begun: map[string]bool{},
+	}
 	close(s.turn)
 	return s
 }
@@ -103,18 +107,25 @@ func (s *jobSteps) serve(line *stepLine, send func(*stepReply)) error {
 		s.children[line.Request] = children
 		return nil
 	}
+	lacksBegin := s.noteRun(line)
 	turn, next := s.turn, make(chan struct{})
 	if s.turn = next; !op.suspends {
 		s.storing.Add(1)
 	}
 	go func() {
-		if <-turn; op.inOrder {
+		<-turn
+		reply := line.newReply()
+		if lacksBegin { // a later line must not suspend the job before this step has begun
+			reply.setStop(beginRun(s.attempt, line, nil, reply))
+		}
+		if op.inOrder {
 			defer close(next)
 		} else {
 			close(next)
 		}
-		reply := line.newReply()
-		reply.setStop(op.run(s.attempt, line, children, reply))
+		if reply.Stopped == "" && !reply.Saved {
+			reply.setStop(op.run(s.attempt, line, children, reply))
+		}
 		if !op.suspends {
 			s.storing.Done()
 		}
@@ -127,6 +138,18 @@ func (s *jobSteps) serve(line *stepLine, send func(*stepReply)) error {
 		}
 	}()
 	return nil
+}
+
+// noteRun follows the lines of steps that run a function, and reports whether line saves one without a begin line.
+func (s *jobSteps) noteRun(line *stepLine) (lacksBegin bool) {
+	switch line.Op {
+	case "begin":
+		s.begun[line.Name] = true
+	case "save", "abandon":
+		lacksBegin = line.Op == "save" && !s.begun[line.Name]
+		delete(s.begun, line.Name)
+	}
+	return lacksBegin
 }
 
 // finish returns the job's outcome, given the one that the process has reported.

@@ -104,6 +104,14 @@ async def every_async_form() -> list[object]:
 
 
 @app.task(steps=True)
+async def saves_just_before_a_suspension() -> list[object]:
+    async def quick() -> int:
+        return note("quick")
+
+    return await asyncio.gather(step.arun("quick", quick), step.asleep("nap", SHORT))
+
+
+@app.task(steps=True)
 def in_threads() -> list[int]:
     together = threading.Barrier(3)
 

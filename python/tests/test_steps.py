@@ -72,6 +72,7 @@ def test_async_steps_work_and_a_suspension_waits_for_the_running_ones(world):
     assert asyncio.run(job.asignal("go", "now"))
     assert world.finish(job) == [1, 1, None, 4, 9, 16, "now"]
     assert (events(job.id)["slow"], events(job.id)["def"]) == (1, 1)
+    assert world.finish(tasks.saves_just_before_a_suspension.send()) == [1, None]
 
 
 def test_threads_run_steps_at_the_same_time(world):

@@ -7,6 +7,7 @@ process can make in time.
 from __future__ import annotations
 
 import hashlib
+import threading
 import uuid
 from collections.abc import Callable, Generator, Iterator, Mapping
 from concurrent.futures import Future
@@ -69,11 +70,20 @@ class Steps:
         self._next_is_new: bool = line.get("next_is_new", False)
         self._names: dict[str, object] = {}
         self._waiting: dict[None, str] = {}  # the step that may suspend the job; setdefault needs no lock
+        self._unannounced: set[str] = set()  # the running steps whose begin line was omitted
+        self._writing = threading.RLock()  # guards that set until the line that depends on it is written
         self._stop: tuple[type[BaseException], str] | None = None
 
     def is_new(self, name: str) -> bool:
         """Reports whether the step that begins is known to be unsaved, and to need nothing done before it."""
         return self._next_is_new and self._waiting.get(None, name) == name
+
+    def begin_if_new(self, name: str) -> bool:
+        """Begins a run step without a line, if is_new allows that. Most steps then cost one line instead of two."""
+        with self._writing:
+            if is_new := self.is_new(name):
+                self._unannounced.add(name)
+        return is_new
 
     def release(self) -> None:
         self._job = None
@@ -141,7 +151,17 @@ class Steps:
     def tell(self, op: str, **fields: object) -> None:
         """Writes a line that needs no reply."""
         if self._job is not None:
-            self._channel.request_step({"type": "step", "job": self._number, "op": op, **fields}, None, [])
+            self._write(op, fields, None, [])
+
+    def _write(self, op: str, fields: Line, on_reply: Callable[[Line], None] | None, parts: list[bytes]) -> None:
+        head = {"type": "step", "job": self._number}
+        with self._writing:
+            if op in ("save", "abandon"):
+                self._unannounced.discard(fields["name"])
+            else:  # the line may stop the attempt, after which only the steps that have begun can be saved
+                while self._unannounced:
+                    self._channel.request_step({**head, "op": "begin", "name": self._unannounced.pop()}, None, [])
+            self._channel.request_step({**head, "op": op, **fields}, on_reply, parts)
 
     def ask(self, op: str, parts: list[bytes] | None = None, **fields: object) -> Exchange[Line]:
         """Writes a line, and returns the reply. It has stopped the attempt if it has the field ``stopped``."""
@@ -158,7 +178,7 @@ class Steps:
                 self._stop = _STOPS.get(reply["stopped"], Error), reply["error"]
             future.set_result(reply)
 
-        self._channel.request_step({"type": "step", "job": self._number, "op": op, **fields}, accept, parts or [])
+        self._write(op, fields, accept, parts or [])
         reply: Line = yield future
         return reply
 

@@ -260,10 +260,7 @@ class _Run:
 
     def begin(self) -> Exchange[Any]:
         """Returns the saved value, or _UNSAVED."""
-        if not (steps := self._steps):
-            return _UNSAVED
-        if steps.is_new(self._name):
-            steps.tell("begin", name=self._name)
+        if not (steps := self._steps) or steps.begin_if_new(self._name):
             return _UNSAVED
         try:
             reply = yield from steps.request("begin", name=self._name)
