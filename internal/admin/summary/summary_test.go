@@ -51,7 +51,7 @@ func TestKinds(t *testing.T) {
 		{Kind: "expired", End: client.AttemptExpired}, {Kind: "k2", DiedAt: early},
 	}
 	kinds, looked, err := Kinds(letters(nil, all...), 2, nil)
-	if err != nil || looked != 5 || len(kinds) != 2 || *kinds[0] != (Kind{Kind: "k2", Count: 3, Newest: late, Error: "new"}) || kinds[1].Kind != "k1" {
+	if err != nil || looked != 5 || len(kinds) != 2 || *kinds[0] != (Kind{Kind: "k2", Count: 3, Oldest: early, Newest: late, Error: "new"}) || kinds[1].Kind != "k1" {
 		t.Errorf("%v of %d, %v", kinds, looked, err)
 	}
 	n := 0
