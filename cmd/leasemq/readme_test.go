@@ -96,7 +96,7 @@ func TestDocsDialTheDefaultPort(t *testing.T) {
 	dials := regexp.MustCompile(`"[a-z0-9.]+:(\d{2,5})"`)
 	for _, path := range []string{
 		"README.md", "client/doc.go", "client/example_test.go", "examples/worker/main.go",
-		"examples/producer/main.go", "examples/hello/main.go", "examples/chain/main.go",
+		"examples/producer/main.go", "examples/hello/main.go", "examples/checkout/main.go",
 	} {
 		found := 0
 		for _, match := range dials.FindAllStringSubmatch(read(t, "../../"+path), -1) {
