@@ -29,11 +29,15 @@ func (r *Relay) serve(ctx context.Context, topic string) {
 		r.turns <- struct{}{}
 		// Rows that were sent during an outage of the database are deleted first, however long that takes.
 		more, err := false, r.record(finishing, b)
-		if err == nil && ctx.Err() == nil && r.isActive() {
+		maySend := ctx.Err() == nil && r.isActive()
+		if err == nil && maySend {
 			more, err = r.send(finishing, b)
 			err = errors.Join(err, r.record(finishing, b))
 		}
 		<-r.turns
+		if err == nil && !maySend {
+			return // nothing was tried, so an earlier failure has not ended
+		}
 		if failures.note(err) && ctx.Err() == nil {
 			sleep(ctx, r.options.topicPause)
 		} else if !more {
@@ -81,7 +85,9 @@ func (r *Relay) send(ctx context.Context, b *batch) (more bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.options.batchTimeout)
 	defer cancel()
 	b.invalid = map[string][]row{}
-	defer func() { // large rows, long order keys and slow links need smaller batches, and an outage risks fewer rows
+	// The next batch has at most twice the rows that this one finishes. Large rows, many rows of one order key and slow
+	// links thus get smaller batches, and an outage leaves fewer rows in doubt.
+	defer func() {
 		finished := len(b.sent)
 		for _, rows := range b.invalid {
 			finished += len(rows)
@@ -131,7 +137,9 @@ func decode(topic string, r row) (*client.Message, error) {
 	if len(m.Body) > codec.MaxBody {
 		return nil, fmt.Errorf("the body has %d bytes, limit %d", len(m.Body), codec.MaxBody)
 	}
-	m.UniqueKey = cmp.Or(m.UniqueKey, r.token)
+	if m.UniqueKey = cmp.Or(m.UniqueKey, r.token); m.UniqueKey == "" {
+		return nil, errors.New("the token is empty; omit that column from the INSERT, or give each row a new UUID")
+	}
 	return m, nil
 }
 

@@ -150,7 +150,9 @@ func (r *Relay) keepClaim(ctx context.Context) {
 	standbyInterval := min(time.Second, r.options.Takeover/3)
 	state := ""
 	for pause := time.Duration(0); sleep(ctx, pause); {
-		if r.unanswered.Swap(false) && r.isActive() { // perhaps another relay can reach the broker
+		if r.unanswered.Swap(false) && r.isActive() {
+			state = "releasing the claim, in case another relay can reach the broker"
+			r.log.Info(state, "relay", r.owner)
 			r.releaseClaim(ctx)
 			pause = 3 * standbyInterval
 			continue

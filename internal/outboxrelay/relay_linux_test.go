@@ -37,6 +37,7 @@ func TestRelay(t *testing.T) {
 			"a refused row holds back its order key":         refusedRow,
 			"a row whose answer was lost is stored once":     lostAnswer,
 			"a row that reuses an id is not deleted":         reusedID,
+			"a row that cannot be deleted is not sent again": undeletableRow,
 			"a standby takes over when the claim ends":       takeover,
 			"a relay without a broker leaves the claim":      cutOffRelay,
 			"a topic that frees keys early gets a warning":   earlyKeys,
@@ -209,6 +210,22 @@ func reusedID(t *testing.T, s *shop) {
 	s.expectBodies("t", "first", "second")
 }
 
+// A rule, a trigger or a policy of row security can make a statement succeed without an effect.
+func undeletableRow(t *testing.T, s *shop) {
+	if s.server.Kind == testdb.MySQL {
+		t.Skip("MySQL cannot ignore a DELETE")
+	}
+	s.exec("CREATE RULE keep AS ON DELETE TO leasemq_outbox DO INSTEAD NOTHING")
+	s.add(s.db, "t", "", "once")
+	r := s.startRelay(quick, s.dial)
+	testwait.Until(t, "a log line about the topic", func() bool { return strings.Contains(r.logs.String(), "topic=t") })
+	s.exec("DROP RULE keep ON leasemq_outbox")
+	s.awaitWaiting()
+	if log := r.logs.String(); strings.Contains(log, "sent before") || !strings.Contains(log, "row security") {
+		t.Error("the relay has sent the row again, or has not reported the cause")
+	}
+}
+
 func databaseOutage(t *testing.T, s *shop) {
 	r := s.holdAnswer()
 	s.server.Kill()
@@ -251,8 +268,12 @@ func cutOffRelay(t *testing.T, s *shop) {
 	first := s.startRelay(Options{Takeover: time.Second, batchTimeout: 500 * time.Millisecond}, unreachable.dial)
 	first.awaitLog("this relay is active")
 	unreachable.network.Close()
-	s.startRelay(quick, s.dial)
 	s.add(s.db, "t", "", "passes")
+	testwait.Until(t, "a failure after a new claim", func() bool { return strings.Count(first.logs.String(), "must wait") > 1 })
+	if strings.Contains(first.logs.String(), "msg=recovered topic=t") {
+		t.Error("the relay has reported a recovery without a broker")
+	}
+	s.startRelay(quick, s.dial)
 	s.awaitWaiting()
 	s.expectBodies("t", "passes")
 }
@@ -265,7 +286,7 @@ func earlyKeys(t *testing.T, s *shop) {
 
 func staleStatistics(t *testing.T, s *shop) {
 	if s.server.Kind == testdb.MySQL {
-		return // its statements name their indexes
+		t.Skip("the statements for MySQL name their indexes")
 	}
 	table, err := Open(s.url)
 	must(t, err)

@@ -31,7 +31,7 @@ type dialect struct {
 	numbersParameters    bool   // placeholders are $1 and $2 instead of ?
 }
 
-// Table is the outbox of one database. Each of its statements commits by itself, so a relay that freezes holds no lock.
+// Table is the outbox of one database. Each of its statements commits by itself, so a relay that freezes locks no row.
 // It is safe for concurrent use.
 type Table struct {
 	db      *sql.DB
@@ -216,15 +216,28 @@ func (t *Table) list(ctx context.Context, topic string, limit int) (rows []row, 
 }
 
 func (t *Table) remove(ctx context.Context, rows []row) error {
-	where, args := t.where(nil, rows)
-	_, err := t.exec(ctx, t.dialect.remove+where, args...)
-	return err
+	return t.finish(ctx, rows, t.dialect.remove)
 }
 
 // markInvalid stores a reason in rows, which are not sent again until the user clears it.
 func (t *Table) markInvalid(ctx context.Context, rows []row, reason string) error {
-	where, args := t.where([]any{reason}, rows)
-	_, err := t.exec(ctx, t.dialect.update+" SET error = "+t.placeholder(1)+where, args...)
+	return t.finish(ctx, rows, t.dialect.update+" SET error = "+t.placeholder(1), reason)
+}
+
+// finish runs a statement that deletes or marks rows. It fails if any of them is still waiting afterwards, because the
+// relay would otherwise send that row again and again.
+func (t *Table) finish(ctx context.Context, rows []row, statement string, args ...any) error {
+	where, args := t.where(args, rows)
+	if affected, err := t.exec(ctx, statement+where, args...); err != nil || affected == int64(len(rows)) {
+		return err
+	}
+	// Usually another relay has finished the other rows.
+	where, args = t.where(nil, rows)
+	var waiting int
+	err := t.scanOne(ctx, "SELECT count(CASE WHEN error = '' THEN 1 END) FROM leasemq_outbox"+where, args, &waiting)
+	if err == nil && waiting > 0 {
+		err = fmt.Errorf("the database has left %d rows unchanged; check the table's row security, rules and triggers", waiting)
+	}
 	return err
 }
 

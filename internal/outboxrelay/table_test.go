@@ -50,6 +50,13 @@ func TestTheRelayDecodesWhatNewRowEncodes(t *testing.T) {
 	}
 }
 
+// An ORM may insert an empty text instead of the column's default. MySQL accepts that.
+func TestARowWithoutAnyUniqueKeyIsInvalid(t *testing.T) {
+	if m, err := decode("t", row{message: []byte(`{}`)}); err == nil {
+		t.Errorf("it is decoded as %#v, which the broker would store again at each send", m)
+	}
+}
+
 func TestThePriorityOfAMessageOverridesThatOfItsTask(t *testing.T) {
 	normal := []client.Property{{Name: "leasemq-priority", Value: "normal"}}
 	r, err := outbox.NewRow(&client.Message{Topic: "t", Priority: client.PriorityHigh, Properties: normal})
