@@ -112,7 +112,7 @@ func (s *Server) preparePostgres() {
 func (s *Server) prepareMySQL() {
 	common := []string{s.find("mysqld", "/usr/sbin"), "--no-defaults", "--datadir", s.path("data")}
 	if version, _ := exec.Command(common[0], "--version").Output(); strings.Contains(string(version), "MariaDB") {
-		s.t.Skipf("%s is MariaDB, not MySQL", common[0])
+		s.skip(common[0] + " is MariaDB, not MySQL")
 	}
 	if os.Geteuid() == 0 {
 		common = append(common, "--user=root")
@@ -198,9 +198,19 @@ func (s *Server) find(program, directory string) string {
 	}
 	paths, _ := filepath.Glob(filepath.Join(directory, program))
 	if len(paths) == 0 {
-		s.t.Skipf("%s is not installed; see .ci/databases", program)
+		s.skip(program + " is not installed; see .ci/databases")
 	}
 	return paths[len(paths)-1]
+}
+
+// skip skips the test. It also tells the terminal, if there is one, because "go test ./..." hides all output of a package
+// that passes.
+func (s *Server) skip(reason string) {
+	if terminal, err := os.OpenFile("/dev/tty", os.O_WRONLY, 0); err == nil {
+		fmt.Fprintf(terminal, "SKIPPED: %s, because %s\n", s.t.Name(), reason)
+		terminal.Close()
+	}
+	s.t.Skip(reason)
 }
 
 func (s *Server) start(command ...string) *exec.Cmd {
