@@ -33,11 +33,16 @@ func TestAnInvalidMessageIsRefusedBeforeTheInsert(t *testing.T) {
 }
 
 func TestApplicationsImportNoDatabaseDriver(t *testing.T) {
-	out, err := exec.Command("go", "list", "-deps", "../...", "../../broker/...").Output()
-	if err != nil || !strings.Contains(string(out), "client/outbox") {
+	const format = `{{if ne .Name "main"}}{{.ImportPath}} {{.Deps}}{{end}}`
+	out, err := exec.Command("go", "list", "-f", format, "../../...").Output()
+	driver := regexp.MustCompile(`\S*(jackc|go-sql-driver)\S*`)
+	if err != nil || !driver.Match(out) { // the relay imports them
 		t.Fatalf("%v\n%s", err, out)
 	}
-	if found := regexp.MustCompile(`.*(jackc|go-sql-driver).*`).Find(out); found != nil {
-		t.Errorf("they import %s", found)
+	for line := range strings.Lines(string(out)) {
+		name, imports, _ := strings.Cut(line, " ")
+		if found := driver.FindString(imports); found != "" && !strings.Contains(name, "/internal/") {
+			t.Errorf("%s imports %s", name, found)
+		}
 	}
 }
