@@ -120,10 +120,27 @@ func (l *Log) writeInPlace(position uint64, b []byte) error {
 	if err != nil {
 		return err
 	}
-	if _, err = f.WriteAt(b, l.geo.offset(position)); err == nil {
+	if err = writePagesFirst(f, b, l.geo.offset(position)); err == nil {
 		err = f.Sync()
 	}
 	return errors.Join(err, f.Close())
+}
+
+// writePagesFirst writes the whole pages of b with a call of their own. If a write begins or ends within a page, XFS
+// first reads all pages of that write, including a lost one that the write would replace.
+func writePagesFirst(f File, b []byte, offset int64) error {
+	size := int64(pageBytes)
+	head := min((size-offset%size)%size, int64(len(b)))
+	tail := head + (int64(len(b))-head)/size*size
+	for _, part := range [...][2]int64{{head, tail}, {0, head}, {tail, int64(len(b))}} {
+		if part[0] == part[1] {
+			continue
+		}
+		if _, err := f.WriteAt(b[part[0]:part[1]], offset+part[0]); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // headerOf returns the header that a segment's file should have.

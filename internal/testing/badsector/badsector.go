@@ -15,8 +15,8 @@ import (
 
 var pageBytes = int64(os.Getpagesize())
 
-// Pages is a set of lost pages. A read of such a page fails with EIO, and so does a write of a part of it. A write of
-// the whole page heals it. The zero value is empty, and all methods are safe for concurrent use.
+// Pages is a set of lost pages. A read of such a page fails with EIO. A write heals it only if the write consists of
+// whole pages, as on XFS, and fails otherwise. The zero value is empty, and all methods are safe for concurrent use.
 type Pages struct {
 	mu        sync.Mutex
 	lost      map[page]bool
@@ -62,7 +62,7 @@ func (p *Pages) touch(path string, offset int64, n int, write bool) error {
 		if x.path != path || to <= offset || end <= from {
 			continue
 		}
-		if !write || p.permanent || from < offset || end < to {
+		if !write || p.permanent || offset%pageBytes != 0 || end%pageBytes != 0 {
 			return &fs.PathError{Op: "access", Path: path, Err: syscall.EIO}
 		}
 		delete(p.lost, x)
