@@ -57,6 +57,27 @@ def test_the_page_on_tasks(tmp_path):
             worker.terminate()
 
 
+def test_the_page_on_steps(tmp_path):
+    orders, caller, test = code_blocks("docs/steps.md", "python")
+    (tmp_path / "orders.py").write_text(orders.replace('"2s"', '"1ms"'))
+    (tmp_path / "test_orders.py").write_text(test)
+    assert "1 passed" in run([sys.executable, "-m", "pytest", "-q"], cwd=tmp_path)
+    with (
+        Broker(flags=["--api", "127.0.0.1:0"], timeout=PATIENCE) as broker,
+        subprocess.Popen([sys.executable, "-m", "leasemq", "orders:app"], cwd=tmp_path, env=broker.env) as worker,
+        leasemq.Sender(broker.addr, timeout=PATIENCE) as sender,
+    ):
+        try:
+            assert run([sys.executable, "-c", caller], cwd=tmp_path, env=broker.env) == "payment 17\n"
+            for command in code_blocks("docs/steps.md", "sh")[0].splitlines():
+                job = sender.send("tasks", {"order": 1}, tag="orders.checkout")
+                command = command.replace("leasemq", '"$LEASEMQ_BINARY"').replace("127.0.0.1:7653", api_address(broker))
+                run(["sh", "-ec", command], env=broker.env | {"ID": job.id})
+                assert sender.wait(job, timeout=PATIENCE).json() == "payment 1"
+        finally:
+            worker.terminate()
+
+
 def test_the_task_that_was_ported_from_celery_runs_six_times():
     app, now, calls = leasemq.App(), datetime.now(timezone.utc), []
 
