@@ -32,7 +32,7 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 		for _, x := range r.Entries {
 			switch {
 			case x.Kind > codec.ChangeStalled:
-				version = 7
+				version = 11
 			case x.Kind > codec.ChangeFitted:
 				version = max(version, 6)
 			case x.Kind > codec.ChangeExtended:
@@ -83,12 +83,15 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 	case codec.TypeUser:
 		var r codec.User
 		decode(&r)
+		version = 4
 		for _, x := range r.Rights {
-			if x.Actions&protocol.MayCancel != 0 {
-				return 10
+			if x.Actions&protocol.MaySignal != 0 {
+				return 11
+			} else if x.Actions&protocol.MayCancel != 0 {
+				version = 10
 			}
 		}
-		return 4
+		return version
 	case codec.TypeSessionOwner:
 		return 4
 	case codec.TypeTopicRules:
@@ -117,6 +120,8 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 	case codec.TypeFormat, codec.TypeScheduleControl, codec.TypeTracedAttempts, codec.TypeTracedHistory, codec.TypeResult,
 		codec.TypeAnswered:
 		return 9
+	case codec.TypeTimedResult, codec.TypeResultCopy:
+		return 10
 	case codec.TypeTooLate:
 		var r codec.TooLate
 		decode(&r)

@@ -69,17 +69,20 @@ func TestMixedDirectory(t *testing.T) {
 		r.writeLateRetry(prefix + "late")
 		r.writeRetriedDeadLetter(prefix + "revived")
 		r.writeLateWithoutDelivery(prefix + "missed")
+		r.writeSteps(prefix + "steps")
 		if prefix == "new-" {
 			r.writeFairGroupAndReset()
 			r.writeAnswered("answered", 7)
 			r.writeResultCopy("moved")
 			r.dialled().addUser("root")
 			r.as("root").addUser("shop", "send,cancel topic:moved")
+			r.as("root").addUser("approver", "signal topic:new-steps")
 		}
 	})
 	wantAllRecordsOf(t, dir, 7)
 	wantAllRecordsOf(t, dir, 9)
 	wantAllRecordsOf(t, dir, 10)
+	wantAllRecordsOf(t, dir, 11)
 	wantChangedRecordsOfVersion10(t, dir)
 	wantRowsOfVersion9(t, dir)
 	if *newArchive != "" {

@@ -127,7 +127,7 @@ func formatIn(t testing.TB, path string) uint32 {
 var oldDirectories = map[uint32]string{1: "version1.tar.gz", 2: "version2.tar.gz"}
 
 // newestFormat is the format version of new segments and snapshots.
-const newestFormat = 10
+const newestFormat = 11
 
 // The log of an old directory goes on in a segment of the newest format version, which the releases of before refuse,
 // and its next snapshot has that version, too.

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"bytes"
 	"fmt"
 	"io/fs"
 	"log/slog"
@@ -119,12 +120,16 @@ var readFaults = []struct {
 	{"outage with ESTALE", func(x *readCase) { x.sick.set(func(_, _ uint64) error { return syscall.ESTALE }) }},
 	{"one place with ETIMEDOUT", func(x *readCase) { x.failRecord(syscall.ETIMEDOUT) }},
 	{"one place with EIO", func(x *readCase) { x.failRecord(syscall.EIO) }},
-	{"flipped bit in the body", func(x *readCase) { x.damage(secondJob, 0, 1) }},
-	{"zeroed header", func(x *readCase) {
-		x.harm("log/*.log", func(b []byte) { clear(b[x.position:][:codec.HeaderBytes]) })
-	}},
+	{"flipped bit in the body", func(x *readCase) { x.harmRecord(func(b []byte) { b[bytes.Index(b, []byte(secondJob))] ^= 1 }) }},
+	{"zeroed header", func(x *readCase) { x.harmRecord(func(b []byte) { clear(b[:codec.HeaderBytes]) }) }},
 	{"zeroed index entry", func(x *readCase) { x.zeroEntry(1) }},
 	{"index entry of another job", func(x *readCase) { x.otherEntry(1) }},
+}
+
+// harmRecord passes the segment from the record on to change.
+func (x *readCase) harmRecord(change func([]byte)) {
+	offset := x.position % sickSegmentBytes
+	x.harm(mmaplog.SegmentPath("", x.position-offset), func(b []byte) { change(b[offset:]) })
 }
 
 func (x *readCase) failRecord(err error) {
@@ -179,13 +184,16 @@ var messageReaders = []struct {
 		job, ok := x.e.node.ReadJob(state.MessageName{Topic: 1, Offset: 1})
 		return map[bool]string{true: "read", false: "absent"}[ok && job.Deadline.WithinMs != 0]
 	}},
+	{"list of steps", saveStep, func(_ *readCase, c *conn) string { return c.stepOutcome() }},
+	{"retention of steps", saveStep, func(x *readCase, c *conn) string {
+		x.expireLog()
+		if x.e.Log().First() <= x.position {
+			return "later"
+		}
+		return c.stepOutcome()
+	}},
 	{"retention", killJobs, func(x *readCase, c *conn) string {
-		x.cover()
-		x.clock.add(retention.DefaultAge + time.Hour)
-		x.ahead()
-		x.advance(time.Minute)
-		x.e.Clean()
-		x.commit()
+		x.expireLog()
 		switch {
 		case x.e.Log().First() == mmaplog.FirstPosition:
 			return "later"
@@ -194,6 +202,38 @@ var messageReaders = []struct {
 		}
 		return "lost"
 	}},
+}
+
+// expireLog lets retention try once to delete the old segments.
+func (x *readCase) expireLog() {
+	x.cover()
+	x.clock.add(retention.DefaultAge + time.Hour)
+	x.ahead()
+	x.advance(time.Minute)
+	x.e.Clean()
+	x.commit()
+}
+
+// saveStep gives the first job a step, and makes its record the place of the fault.
+func saveStep(x *readCase, c *conn) {
+	s := c.register("g", "a").Session
+	_, receipts := c.take(s, 3)
+	x.position = x.e.Log().Appended()
+	c.step(s, receipts[0], save("step", secondJob))
+	c.change(s, protocol.ChangeEntry{Receipt: receipts[0], Ordinal: 1, Cause: protocol.CauseReject})
+	c.ack(s, receipts[1:]...)
+	x.fill(c, "old", 2)
+}
+
+func (c *conn) stepOutcome() string {
+	var a protocol.ListStepsAnswer
+	outcome := c.outcome(protocol.OpListSteps, &protocol.ListStepsRequest{Group: "g", Topic: "jobs", MaxValueBytes: 100}, &a, func() bool {
+		return len(a.Rows) == 1 && string(a.Rows[0].Value) == secondJob
+	})
+	if len(a.Rows) == 1 && a.Rows[0].State == protocol.StepLost {
+		return "lost"
+	}
+	return outcome
 }
 
 func killJobs(_ *readCase, c *conn) {

@@ -18,6 +18,8 @@ import (
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/step"
+	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
@@ -204,6 +206,52 @@ func (u *upgrade) members() (members []memberLine) {
 	return members
 }
 
+// checkThatStepsWait upgrades the cluster while a worker has a job with steps.
+func (u *upgrade) checkThatStepsWait() {
+	t := u.t
+	var upgraded atomic.Bool
+	var postponements atomic.Int64
+	var mux task.Mux
+	stepped := task.NewWithResult[ledgerArgs, int]("stepped", task.WithSteps(), task.Retries(0))
+	task.HandleWithResult(&mux, stepped, func(ctx context.Context, a ledgerArgs) (int, error) {
+		if !upgraded.Load() {
+			t.Error("the task has started in a cluster that cannot store its steps")
+		}
+		return a.Parent, step.Sleep(ctx, "sleep", time.Millisecond)
+	})
+	c, err := client.Dial(t.Context(), u.nodes.addrs(), client.Options{DialFor: patience})
+	noError(t, err)
+	var working sync.WaitGroup
+	t.Cleanup(func() { working.Wait(); c.Close() })
+	working.Go(func() {
+		_ = mux.Run(t.Context(), c, client.ConsumerOptions{OnSettled: func(*client.Delivery, error) { postponements.Add(1) }})
+	})
+	job, err := stepped.Send(t.Context(), c.Producer(client.ProducerOptions{Create: true}), ledgerArgs{Parent: 7})
+	noError(t, err)
+	awaitDelivery := func() {
+		before := postponements.Load()
+		testwait.Until(t, "a delivery of the job", func() bool {
+			leasemq(t, nil, "retry", "now", "--group", "tasks", "--everything", "--addr", u.nodes.addrs())
+			return postponements.Load() > before
+		})
+	}
+	awaitDelivery()
+	u.restart("a", "", false)
+	u.restart("b", "", false)
+	for _, leader := range []string{"c", "a"} {
+		u.leadWith(leader)
+		awaitDelivery()
+	}
+	u.shutDown("c")
+	upgraded.Store(true)
+	u.start("c", "")
+	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	defer cancel()
+	if n, err := job.Wait(ctx); n != 7 || err != nil {
+		t.Errorf("the job has the result %d and the error %v", n, err)
+	}
+}
+
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	for _, from := range upgradableReleases {
@@ -223,6 +271,7 @@ func testRollingUpgrade(t *testing.T, from release) {
 		u.restart("a", "", false)
 		u.finish(from)
 	})
+	t.Run("a job with steps", func(t *testing.T) { startUpgrade(t, old).checkThatStepsWait() })
 	t.Run("with old followers", func(t *testing.T) {
 		u := startUpgrade(t, old)
 		u.restart("a", "", false)

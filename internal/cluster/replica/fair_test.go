@@ -32,8 +32,9 @@ type fairLoad struct {
 	stop     context.CancelFunc
 	working  sync.WaitGroup
 
-	open    map[client.MessageID]bool // confirmed jobs that were not delivered and acked yet
-	checked int                       // starts whose fairness was checked
+	open        map[client.MessageID]bool // confirmed jobs that were not delivered and acked yet
+	failedReads failedReads
+	checked     int // starts whose fairness was checked
 }
 
 func (c *cluster) startFairLoad() *fairLoad {
@@ -135,6 +136,9 @@ func (l *fairLoad) start(ctx context.Context, s *client.Session) (*client.Delive
 	after[d.OrderKey()]--
 	if err != nil || !maps.Equal(before, after) || d.Priority() != client.PriorityNormal || d.SessionLosses > 1 {
 		return d, err // a suspect goes first
+	}
+	if time.Now().Before(l.failedReads.until(l.c)) {
+		return d, nil
 	}
 	l.checked++
 	for _, tenant := range busyTenants {

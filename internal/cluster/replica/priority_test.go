@@ -25,9 +25,8 @@ type rankedLoad struct {
 	askedAt time.Time // when the pop that got the newest job was sent
 	high    int       // high jobs since the last other one
 	failed  int       // failed requests that may still take a high job unnoticed, because they can arrive late
-	logRead int       // how much of the cluster's log noteFailedReads has read
-	// readsFailUntil is the time until which high jobs may be waiting because a pop could not read them.
-	readsFailUntil time.Time
+
+	failedReads failedReads
 }
 
 func (c *cluster) startRankedLoad() *rankedLoad {
@@ -80,7 +79,7 @@ func (l *rankedLoad) check(d *client.Delivery, askedAt time.Time) {
 	if apart := time.Since(l.askedAt); apart < spacing {
 		l.c.t.Errorf("%v started at most %v after the previous job, at a rate of %d per second", d, apart, ratedStarts)
 	}
-	if l.noteFailedReads(); l.askedAt.Before(l.readsFailUntil) {
+	if l.askedAt.Before(l.failedReads.until(l.c)) {
 		l.high = 9
 	}
 	l.askedAt = askedAt
@@ -98,14 +97,22 @@ func (l *rankedLoad) check(d *client.Delivery, askedAt time.Time) {
 	}
 }
 
-// noteFailedReads looks for new reports of jobs that a pop has taken, but that the leader's disk could not read. One
-// report stands for the next 10 seconds, and such a job returns after 5 more.
-func (l *rankedLoad) noteFailedReads() {
-	text := l.c.logged()
-	if strings.Contains(text[l.logRead:], "a message cannot be read now") {
-		l.readsFailUntil = time.Now().Add(15 * time.Second)
+// failedReads follows the reports of jobs that a pop has had to pass, because the leader could not read them or their
+// index entries. Other jobs rightly overtake those.
+type failedReads struct {
+	logRead int
+	end     time.Time
+}
+
+// until returns when the latest reported job is back. One report stands for the next 10 seconds, and such a job returns
+// after 5 more.
+func (f *failedReads) until(c *cluster) time.Time {
+	text := c.logged()
+	if news := text[f.logRead:]; strings.Contains(news, "a message cannot be read now") || strings.Contains(news, "has lost an entry") {
+		f.end = time.Now().Add(15 * time.Second)
 	}
-	l.logRead = len(text)
+	f.logRead = len(text)
+	return f.end
 }
 
 func (l *rankedLoad) finish() {

@@ -80,6 +80,9 @@ func simulate(t *testing.T, seed uint64) *cluster {
 	if testsize.Long() || seed%4 == 1 {
 		finishes = append(finishes, c.startFairLoad().finish)
 	}
+	if testsize.Long() || seed%2 == 0 {
+		finishes = append(finishes, c.startStepLoad().finish)
+	}
 	for round := 0; round < 8 && !t.Failed(); round++ {
 		time.Sleep(c.rnd.upTo(1500 * time.Millisecond))
 		for _, x := range c.nodes {

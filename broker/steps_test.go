@@ -1,0 +1,354 @@
+package broker
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/retention"
+)
+
+// stepRig is a broker with the topic and the group t, and one session whose client knows steps.
+type stepRig struct {
+	*rig
+	c       *conn
+	session uint64
+}
+
+func newStepRig(t testing.TB, change func(*Options)) *stepRig {
+	r := &stepRig{rig: newRig(t, func(o *Options) {
+		if o.SegmentBytes = 64 << 10; change != nil {
+			change(o)
+		}
+	})}
+	r.connect()
+	r.c.createTopic("t", 1)
+	r.c.createGroup("t", protocol.GroupRules{
+		InvisibleMs: protocol.MaxInvisibleMs, SessionTimeoutMs: protocol.MaxSessionTimeoutMs, HeartbeatMs: 60_000, BackOff: protocol.BackOffNone,
+	})
+	r.session = r.c.register("t", "w").Session
+	return r
+}
+
+func (r *stepRig) connect() {
+	r.c = r.dial()
+	r.c.hello(protocol.FeatureSteps | protocol.FeatureReject)
+}
+
+// take pops all ready jobs.
+func (r *stepRig) take() []protocol.LeaseRow {
+	r.commit()
+	return r.c.pop(popRequest(r.session, "t", protocol.MaxPopMessages)).Rows
+}
+
+// takeOne pops the only ready job.
+func (r *stepRig) takeOne() []byte {
+	r.t.Helper()
+	rows := r.take()
+	if len(rows) != 1 {
+		r.t.Fatalf("%d jobs are ready, want 1", len(rows))
+	}
+	return rows[0].Receipt
+}
+
+func (c *conn) step(session uint64, receipt []byte, entries ...protocol.StepEntry) (a protocol.StepAnswer) {
+	c.ok(protocol.OpStep, 0, &protocol.StepRequest{Session: session, Receipt: receipt, Entries: entries}, &a)
+	return a
+}
+
+// end ends a lease that has had no change.
+func (r *stepRig) end(receipt []byte, cause protocol.Cause) {
+	r.t.Helper()
+	if got := r.c.change(r.session, protocol.ChangeEntry{Receipt: receipt, Ordinal: 1, Cause: cause, Reason: "no"})[0]; got.Status != protocol.OK {
+		r.t.Fatalf("%s: %+v", cause, got)
+	}
+}
+
+// list describes the steps of the job at an offset.
+func (r *stepRig) list(offset uint64) (rows []string) {
+	for from, more := uint32(0), true; more; {
+		var a protocol.ListStepsAnswer
+		r.c.ok(protocol.OpListSteps, 0, &protocol.ListStepsRequest{Group: "t", Topic: "t", Offset: offset, From: from, MaxValueBytes: 100}, &a)
+		for _, x := range a.Rows {
+			if !x.HasValue && x.State != protocol.StepClosed {
+				x.Value = nil
+			}
+			rows = append(rows, fmt.Sprintf("%s %s/%s %s %s", x.Kind, x.Name, x.Key, x.State, x.Value))
+		}
+		from, more = a.Next, a.Next != 0
+	}
+	return rows
+}
+
+func (r *stepRig) wantSteps(offset uint64, want ...string) {
+	r.t.Helper()
+	if got := r.list(offset); !slices.Equal(got, want) {
+		r.t.Fatalf("the job has the steps %q, want %q", got, want)
+	}
+}
+
+// fanOut returns the entries that send and await a child for each key.
+func fanOut(t testing.TB, topic string, keys ...string) []protocol.StepEntry {
+	entries := []protocol.StepEntry{{Op: protocol.BeginGather, Name: "g"}}
+	for _, key := range keys {
+		entries = append(entries, protocol.StepEntry{Op: protocol.AddChild, Name: "g", Key: key, Topic: topic, Data: encoded(t, key)})
+	}
+	return append(entries, protocol.StepEntry{Op: protocol.AwaitChildren, Name: "g"})
+}
+
+func save(name, value string) protocol.StepEntry {
+	return protocol.StepEntry{Op: protocol.SaveValue, Name: name, Data: []byte(value)}
+}
+
+// recordsFrom returns the positions of the log's records from a position on.
+func (r *rig) recordsFrom(position uint64) (positions []uint64) {
+	r.commit()
+	if err := r.e.Log().Scan(context.Background(), position, r.e.Log().Appended(), func(rec mmaplog.Record) error {
+		positions = append(positions, rec.Header.Position)
+		return nil
+	}); err != nil {
+		r.t.Fatal(err)
+	}
+	return positions
+}
+
+func TestACutAtAnyRecordOfAFanOutLosesAndDuplicatesNoChild(t *testing.T) {
+	t.Parallel()
+	keys := []string{"a", "b", "c"}
+	for cut, cuts := 0, 1; cut < cuts; cut++ {
+		r := newStepRig(t, func(o *Options) { o.Fsync = mmaplog.SyncNever })
+		r.c.sendBodies("t", "parent")
+		r.c.ok(protocol.OpSubscribe, 0, &protocol.SubscribeRequest{Group: "t", Topic: "t"}, nil)
+		before := r.e.Log().Appended() // the first cut also loses the grant
+		parent := r.takeOne()
+		r.c.step(r.session, parent, fanOut(t, "t", keys...)...)
+		records := r.recordsFrom(before)
+		r.e.Abort()
+		r.cut(records[cut])
+		cuts = len(records)
+		r.open()
+		r.connect()
+
+		r.c.sendBodies("t", "stranger") // it takes the offset of a child that was cut off
+		r.c.step(r.session, parent, fanOut(t, "t", keys...)...)
+		r.end(parent, protocol.CauseSuspended)
+		r.commit()
+		var bodies []string
+		children := r.c.pop(popRequest(r.session, "t", 10))
+		for i, row := range children.Rows {
+			bodies = append(bodies, r.c.bodyOf(&children, i))
+			r.c.finishWith(r.session, row.Receipt, "of "+bodies[i])
+		}
+		if slices.Sort(bodies); !slices.Equal(bodies, []string{"a", "b", "c", "stranger"}) {
+			t.Fatalf("after a cut at record %d, the jobs are %q", cut, bodies)
+		}
+		r.takeOne()
+		r.wantSteps(0, "gather g/ done ", "child g/a done of a", "child g/b done of b", "child g/c done of c")
+	}
+}
+
+func (r *stepRig) inspect(id [16]byte) (a protocol.WaitAnswer) {
+	r.c.ok(protocol.OpWait, 0, &protocol.WaitRequest{MessageID: id, Topic: "t"}, &a)
+	return a
+}
+
+// live lets days pass, in each of which retention deletes the log that the others have filled.
+func (r *stepRig) live(days int) {
+	for day := 0; day < days; day += 5 {
+		first := r.e.Log().First()
+		r.fill(r.dial(), "old", 3)
+		r.cover()
+		r.pass(5 * 24 * time.Hour)
+		r.calm()
+		if r.pass(time.Minute); r.e.Log().First() == first {
+			r.t.Fatalf("no log was deleted on day %d", day)
+		}
+	}
+}
+
+func TestStepsOutlastRetentionAndTheHoldOfTheirGroup(t *testing.T) {
+	t.Parallel()
+	r := newStepRig(t, nil)
+	id := r.c.sendBodies("t", "parent")[0].MessageID
+	parent := r.takeOne()
+	r.c.step(r.session, parent, save("first", "kept"), protocol.StepEntry{Op: protocol.StartSleep, Name: "month", Ms: 30 * 24 * 3600_000})
+	r.end(parent, protocol.CauseSuspended)
+	r.c.ok(protocol.OpUnregister, 0, &protocol.UnregisterRequest{Session: r.session}, nil)
+	r.live(25)
+	if job := r.inspect(id); job.State != protocol.JobSuspended || job.Progress != "month" {
+		t.Fatalf("after 25 days the job is %+v", job)
+	}
+	r.restart()
+	r.connect()
+	r.live(5)
+
+	r.session = r.c.register("t", "w").Session
+	parent = r.takeOne()
+	r.c.step(r.session, parent, fanOut(t, "t", "good", "bad")...)
+	r.end(parent, protocol.CauseSuspended)
+	children := r.take()
+	r.c.finishWith(r.session, children[0].Receipt, "result")
+	r.end(children[1].Receipt, protocol.CauseReject)
+	r.end(r.takeOne(), protocol.CauseReject)
+	r.live(20)
+
+	r.session = r.c.register("t", "w2").Session
+	dead := r.c.dead(protocol.ListDeadRequest{Group: "t"})[0]
+	r.c.ok(protocol.OpRetryDead, 0, &protocol.DeadRequest{Group: "t", Topic: "t", Entries: []protocol.DeadRef{{Token: dead.Token}}}, nil)
+	both := r.take()
+	r.c.finishWith(r.session, both[1].Receipt, "repaired")
+	r.wantSteps(0, "run first/ done kept", "sleep month/ done ", "gather g/ done ", "child g/good done result", "child g/bad done repaired")
+
+	r.c.ack(r.session, both[0].Receipt)
+	r.live(5)
+	written := r.e.node.Changes()
+	r.pass(time.Hour)
+	if steps := r.c.stat("steps"); steps != 0 || r.e.Log().Stats().Segments > 3 || r.e.node.Changes() != written {
+		t.Errorf("%d steps and %d segments remain, and %d records were added", steps, r.e.Log().Stats().Segments, r.e.node.Changes()-written)
+	}
+}
+
+func TestSegmentsFullOfLiveStepsAreNotCopiedInCircles(t *testing.T) {
+	t.Parallel()
+	r := newStepRig(t, nil)
+	r.c.sendBodies("t", "job")
+	job := r.takeOne()
+	for i := range 60 {
+		r.c.step(r.session, job, save(fmt.Sprint(i), strings.Repeat("v", 8000)))
+	}
+	r.end(job, protocol.CauseSuspended)
+	before := r.e.Log().Appended()
+	for range 4 {
+		r.cover()
+		r.pass(retention.DefaultAge + time.Hour)
+	}
+	if grown := r.e.Log().Appended() - before; grown > 64<<10 {
+		t.Errorf("retention has appended %d bytes", grown)
+	}
+}
+
+func TestADamagedStepIsReportedAsLostAlsoAfterItsSegmentIsDeleted(t *testing.T) {
+	t.Parallel()
+	r := newStepRig(t, nil)
+	r.c.sendBodies("t", "job")
+	job := r.takeOne()
+	r.c.step(r.session, job, save("a", "<damaged value>"), save("b", "good"))
+	r.end(job, protocol.CauseReject)
+	r.fill(r.c, "old", 3)
+	r.leaveOnDisk()
+	(&mendRig{rig: r.rig}).damage("<damaged value>", 0, 1)
+	r.connect()
+	r.wantSteps(0, "run / lost ", "run b/ done good")
+	r.live(5)
+	r.wantSteps(0, "run / lost ", "run b/ done good")
+}
+
+func TestClientsWithoutTheFeatureSeeNoSteps(t *testing.T) {
+	t.Parallel()
+	r := newStepRig(t, nil)
+	id := r.c.sendBodies("t", "job")[0].MessageID
+	job := r.takeOne()
+	r.c.step(r.session, job, protocol.StepEntry{Op: protocol.StartSleep, Name: "nap", Ms: 1000})
+	r.end(job, protocol.CauseSuspended)
+	r.c = r.dial()
+	r.c.hello(protocol.FeatureResults)
+	if state := r.inspect(id).State; state != protocol.JobRetrying {
+		t.Errorf("the job has the state %d", state)
+	}
+	r.advance(2 * time.Second)
+	if rows := r.take(); len(rows) != 1 || rows[0].Steps != 0 {
+		t.Errorf("the pop gets %+v", rows)
+	}
+}
+
+func TestRightsToChildrenAndSignals(t *testing.T) {
+	t.Parallel()
+	r := newStepRig(t, nil)
+	id := r.c.sendBodies("t", "job")[0].MessageID
+	r.c.createTopic("other", 1)
+	r.c.addUser("root")
+	root := r.as("root")
+	root.addUser("worker", "consume t", "send topic:other")
+	root.addUser("sender", "send,look topic:t")
+	root.addUser("approver", "signal topic:t")
+	root.addUser("stranger", "signal topic:other")
+
+	r.c = r.as("worker")
+	job := r.takeOne()
+	r.c.step(r.session, job, protocol.StepEntry{Op: protocol.SendChild, Name: "s", Topic: "other", Data: encoded(t, "")})
+	for _, topic := range []string{"t", "other"} { // the worker may not send to the first, nor wait in the second
+		if a := r.c.call(protocol.OpStep, 0, &protocol.StepRequest{Session: r.session, Receipt: job, Entries: fanOut(t, topic, "k")}); a.Status != protocol.NotAllowed {
+			t.Errorf("a child in %s is answered with %s", topic, a.Status)
+		}
+	}
+	signal := &protocol.SignalRequest{MessageID: id, Name: "ok"}
+	if a := r.as("sender").call(protocol.OpSignal, 0, signal); a.Status != protocol.NotAllowed {
+		t.Errorf("the signal of a sender is answered with %s", a.Status)
+	}
+	for user, want := range map[string]protocol.SignalOutcome{"stranger": protocol.SignalNotFound, "approver": protocol.SignalStored} {
+		var a protocol.SignalAnswer
+		if r.as(user).ok(protocol.OpSignal, 0, signal, &a); a.Outcome != want {
+			t.Errorf("the signal of %s has the outcome %d, want %d", user, a.Outcome, want)
+		}
+	}
+}
+
+func TestLimitsOfOneJob(t *testing.T) {
+	t.Parallel()
+	r := newStepRig(t, func(o *Options) { o.SegmentBytes, o.Verify = 4<<20, false })
+	r.c.sendBodies("t", "job")
+	job, full := r.takeOne(), false
+	for batch := range protocol.MaxJobSteps / protocol.MaxStepEntries {
+		if full {
+			t.Fatalf("the job is full after %d batches", batch)
+		}
+		entries := make([]protocol.StepEntry, protocol.MaxStepEntries)
+		for i := range entries {
+			entries[i] = save(fmt.Sprint(batch, "/", i), "")
+		}
+		full = r.c.step(r.session, job, entries...).Full
+	}
+	r.c.step(r.session, job, save("its function has run", ""))
+	a := r.c.call(protocol.OpStep, 0, &protocol.StepRequest{Session: r.session, Receipt: job, Entries: fanOut(t, "t")})
+	if n := len(r.list(0)); !full || a.Status != protocol.TooLarge || n != protocol.MaxJobSteps+1 {
+		t.Errorf("full: %t; a further step is answered with %s; %d steps are listed", full, a.Status, n)
+	}
+}
+
+// BenchmarkSleepingJobs reports the memory of a million sleeping jobs, and the CPU time of the ticks of one second.
+func BenchmarkSleepingJobs(b *testing.B) {
+	const jobs = 1 << 20
+	r := newStepRig(b, func(o *Options) { o.SegmentBytes, o.Verify = 256<<20, false })
+	heapBytes := func() float64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return float64(m.HeapAlloc)
+	}
+	before := heapBytes()
+	for range jobs / protocol.MaxPopMessages {
+		r.c.sendBodies("t", make([]string, protocol.MaxPopMessages)...)
+		var suspensions []protocol.ChangeEntry
+		var last uint64
+		for _, row := range r.take() {
+			sleep := protocol.StepEntry{Op: protocol.StartSleep, Name: "nap", Ms: 30 * 24 * 3600_000}
+			last = r.c.start(protocol.OpStep, 0, &protocol.StepRequest{Session: r.session, Receipt: row.Receipt, Entries: []protocol.StepEntry{sleep}})
+			suspensions = append(suspensions, protocol.ChangeEntry{Receipt: row.Receipt, Ordinal: 1, Cause: protocol.CauseSuspended})
+		}
+		r.c.wait(last)
+		r.c.change(r.session, suspensions...)
+		r.connect() // a connection of the rig keeps its answers
+	}
+	perJob := (heapBytes() - before) / jobs
+	for b.Loop() {
+		r.advance(time.Second)
+	}
+	b.ReportMetric(perJob, "bytes/job")
+	b.ReportMetric(float64(r.c.stat("messages_suspended")), "jobs")
+}
