@@ -32,7 +32,7 @@ missing. SIGTERM or SIGINT lets it finish its batches and hand over to another r
 
 With --health, /healthz succeeds while the relay runs, and /metrics needs no login and has:
 
-  leasemq_outbox_relay_active        1 if this relay is the active one
+  leasemq_outbox_relay_active        1 if this relay is the active one, and can read the table
   leasemq_outbox_rows_sent_total     rows that this relay has sent and deleted
   leasemq_outbox_rows_invalid        rows that have an error
   leasemq_outbox_oldest_row_seconds  the age of the first unsent row of each topic`

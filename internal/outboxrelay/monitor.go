@@ -28,7 +28,7 @@ func newMetrics(isActive func() bool) *metrics {
 	m := &metrics{registry: prometheus.NewRegistry()}
 	with := promauto.With(m.registry)
 	with.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "leasemq_outbox_relay_active", Help: "1 if this relay holds the claim on the outbox, otherwise 0.",
+		Name: "leasemq_outbox_relay_active", Help: "1 if this relay holds the claim and can read the outbox, otherwise 0.",
 	}, func() float64 {
 		if isActive() {
 			return 1

@@ -51,6 +51,7 @@ type Relay struct {
 
 	claimedUntil atomic.Pointer[time.Time] // by this process's clock; nil without a claim
 	unanswered   atomic.Bool               // the broker has not answered a batch
+	unreadable   atomic.Bool               // the last poll has failed
 	turns        chan struct{}             // has an element for each running batch; topics wait for it in order
 	served       sync.Map                  // the topics that have a goroutine
 	sentTo       sync.Map                  // the topics that have got a row, each with whether its rules were checked
@@ -65,7 +66,7 @@ func New(table *Table, o Options) *Relay {
 		table: table, options: o, log: o.Logger, owner: fmt.Sprintf("%.200s/%d/%.8s", host, os.Getpid(), rand.Text()),
 		turns: make(chan struct{}, maxConcurrentBatches),
 	}
-	r.metrics = newMetrics(r.isActive)
+	r.metrics = newMetrics(func() bool { return r.isActive() && !r.unreadable.Load() })
 	return r
 }
 
@@ -125,6 +126,7 @@ func (r *Relay) poll(ctx context.Context) {
 			continue
 		}
 		ages, err := r.table.topics(ctx)
+		r.unreadable.Store(err != nil)
 		if ctx.Err() == nil && failures.note(err) {
 			sleep(ctx, retryInterval)
 		}

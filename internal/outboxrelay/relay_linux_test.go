@@ -43,6 +43,7 @@ func TestRelay(t *testing.T) {
 			"a topic that frees keys early gets a warning":   earlyKeys,
 			"stale statistics cause no scan of a backlog":    staleStatistics,
 			"a wrong password or a missing table is refused": misconfiguration,
+			"a relay that cannot read reports no activity":   unreadableTable,
 		} {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
@@ -326,4 +327,17 @@ func misconfiguration(t *testing.T, s *shop) {
 			t.Errorf("the error is %q, want one of %q", said, want)
 		}
 	}
+}
+
+// Such a relay still renews its claim, and knows no row's age, so no other alert would fire.
+func unreadableTable(t *testing.T, s *shop) {
+	r := s.startRelay(quick, s.dial)
+	r.awaitMetric("leasemq_outbox_relay_active 1")
+	s.exec("ALTER TABLE leasemq_outbox RENAME TO away")
+	r.awaitLog("cannot read the outbox")
+	if !strings.Contains(r.metricsText(), "\nleasemq_outbox_relay_active 0") {
+		t.Error("the relay reports that it is active")
+	}
+	s.exec("ALTER TABLE away RENAME TO leasemq_outbox")
+	r.awaitMetric("leasemq_outbox_relay_active 1")
 }
