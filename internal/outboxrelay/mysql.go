@@ -33,7 +33,7 @@ var mySQL = dialect{
 	// The second assignment sees the result of the first. A row that stays as it was does not count as affected.
 	claim: `INSERT INTO leasemq_outbox_relay (id, owner, expires_at)
 		VALUES (1, ?, UTC_TIMESTAMP(6) + INTERVAL (? * 1e6) MICROSECOND) ON DUPLICATE KEY UPDATE
-		owner = IF(expires_at < UTC_TIMESTAMP(6), VALUES(owner), owner),
+		owner = IF(expires_at NOT BETWEEN UTC_TIMESTAMP(6) AND VALUES(expires_at) + INTERVAL 1 MINUTE, VALUES(owner), owner),
 		expires_at = IF(owner = VALUES(owner), VALUES(expires_at), expires_at)`,
 }
 

@@ -29,7 +29,7 @@ var postgres = dialect{
 	update: `UPDATE leasemq_outbox`,
 	claim: `INSERT INTO leasemq_outbox_relay AS r (id, owner, expires_at) VALUES (1, $1, now() + make_interval(secs => $2))
 		ON CONFLICT (id) DO UPDATE SET owner = excluded.owner, expires_at = excluded.expires_at
-		WHERE r.owner = excluded.owner OR r.expires_at < now()`,
+		WHERE r.owner = excluded.owner OR r.expires_at NOT BETWEEN now() AND excluded.expires_at + interval '1 minute'`,
 	numbersParameters: true,
 }
 

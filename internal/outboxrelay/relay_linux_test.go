@@ -44,6 +44,7 @@ func TestRelay(t *testing.T) {
 			"stale statistics cause no scan of a backlog":    staleStatistics,
 			"a wrong password or a missing table is refused": misconfiguration,
 			"a relay that cannot read reports no activity":   unreadableTable,
+			"a clock that was set back prolongs no claim":    clockSetBack,
 		} {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
@@ -244,7 +245,7 @@ func databaseOutage(t *testing.T, s *shop) {
 func takeover(t *testing.T, s *shop) {
 	first := s.startRelay(Options{Takeover: time.Hour}, s.dial)
 	first.awaitMetric("leasemq_outbox_relay_active 1")
-	second := s.startRelay(quick, s.dial)
+	second := s.startRelay(Options{Takeover: time.Hour}, s.dial)
 	second.awaitLog("standing by")
 	second.awaitMetric("leasemq_outbox_relay_active 0")
 	first.stop()
@@ -340,4 +341,11 @@ func unreadableTable(t *testing.T, s *shop) {
 	}
 	s.exec("ALTER TABLE away RENAME TO leasemq_outbox")
 	r.awaitMetric("leasemq_outbox_relay_active 1")
+}
+
+func clockSetBack(t *testing.T, s *shop) {
+	s.exec("INSERT INTO leasemq_outbox_relay VALUES (1, 'dead', CURRENT_TIMESTAMP + INTERVAL '1' DAY)")
+	s.add(s.db, "t", "", "passes")
+	s.startRelay(quick, s.dial)
+	s.awaitWaiting()
 }

@@ -131,6 +131,7 @@ func (t *Table) placeholder(n int) string {
 }
 
 // claim makes owner the active relay for a time, by the database's clock. It returns false if another relay is active.
+// It replaces a claim that would outlast the new one by over a minute, which happens when that clock is set back.
 func (t *Table) claim(ctx context.Context, owner string, d time.Duration) (bool, error) {
 	affected, err := t.exec(ctx, t.dialect.claim, owner, d.Seconds())
 	return affected > 0, err
