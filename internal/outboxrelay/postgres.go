@@ -1,6 +1,7 @@
 package outboxrelay
 
 import (
+	"context"
 	"database/sql/driver"
 	_ "embed"
 	"errors"
@@ -46,7 +47,20 @@ func connectPostgres(url string) (driver.Connector, error) {
 	if config.RuntimeParams["application_name"] == "" {
 		config.RuntimeParams["application_name"] = "leasemq outbox relay"
 	}
-	return stdlib.GetConnector(*config), nil
+	return stdlib.GetConnector(*config, stdlib.OptionAfterConnect(acceptAnyBytes)), nil
+}
+
+// acceptAnyBytes lets the relay read and mark a row that is not UTF-8. A database in SQL_ASCII can store such a row, and
+// would otherwise fail every query that returns it. That encoding converts nothing, so valid rows stay the same.
+func acceptAnyBytes(ctx context.Context, c *pgx.Conn) error {
+	if c.PgConn().ParameterStatus("server_encoding") != "SQL_ASCII" {
+		return nil
+	}
+	_, err := c.Exec(ctx, "SET client_encoding = 'SQL_ASCII'") // PgBouncer keeps this setting for each client
+	if err != nil {
+		c.Close(ctx)
+	}
+	return err
 }
 
 func postgresFailure(err error) failure {

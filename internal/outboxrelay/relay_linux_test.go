@@ -3,6 +3,7 @@ package outboxrelay
 import (
 	"context"
 	"crypto/rand"
+	"database/sql"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -45,6 +46,7 @@ func TestRelay(t *testing.T) {
 			"a wrong password or a missing table is refused": misconfiguration,
 			"a relay that cannot read reports no activity":   unreadableTable,
 			"a clock that was set back prolongs no claim":    clockSetBack,
+			"bytes that are not UTF-8 block nothing":         uncheckedEncoding,
 		} {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
@@ -348,4 +350,23 @@ func clockSetBack(t *testing.T, s *shop) {
 	s.add(s.db, "t", "", "passes")
 	s.startRelay(quick, s.dial)
 	s.awaitWaiting()
+}
+
+// A database in SQL_ASCII stores any bytes, and refuses to send those that the connection's encoding does not allow.
+func uncheckedEncoding(t *testing.T, s *shop) {
+	if s.server.Kind == testdb.MySQL {
+		t.Skip("MySQL's table has its own encoding")
+	}
+	s.exec("CREATE DATABASE unchecked TEMPLATE template0 ENCODING 'SQL_ASCII'")
+	s.url = s.url[:strings.LastIndex(s.url, "/")] + "/unchecked"
+	var err error
+	s.db, err = sql.Open(testdb.Source(s.url))
+	must(t, err)
+	t.Cleanup(func() { s.db.Close() })
+	s.exec(PostgresSchema)
+	s.exec(`INSERT INTO leasemq_outbox (topic, message) VALUES (E'caf\351', '{}'), ('t', E'{"body": "caf\351"}')`)
+	s.add(s.db, "t", "", "café")
+	s.startRelay(quick, s.dial).awaitMetric("leasemq_outbox_rows_invalid 2")
+	s.awaitWaiting()
+	s.expectBodies("t", "café")
 }
