@@ -49,7 +49,13 @@ func connectMySQL(text string) (driver.Connector, error) {
 	config.DBName, config.TLSConfig = strings.TrimPrefix(u.Path, "/"), "preferred"
 	config.InterpolateParams = true // saves two round trips per statement
 	config.Logger = &mysql.NopLogger{}
-	config.Params = map[string]string{"autocommit": "1", "transaction_isolation": "'READ-COMMITTED'"}
+	// The server must end a wait for a lock before the relay abandons it. It does not notice that the connection is
+	// closed, so the retries would use up the connections that the application needs.
+	lockWaitSeconds := fmt.Sprint(statementTimeout.Seconds() / 2)
+	config.Params = map[string]string{
+		"autocommit": "1", "transaction_isolation": "'READ-COMMITTED'",
+		"lock_wait_timeout": lockWaitSeconds, "innodb_lock_wait_timeout": lockWaitSeconds,
+	}
 	if config.DBName == "" {
 		return nil, errors.New("it names no database")
 	}

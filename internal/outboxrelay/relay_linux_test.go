@@ -47,6 +47,7 @@ func TestRelay(t *testing.T) {
 			"a relay that cannot read reports no activity":   unreadableTable,
 			"a clock that was set back prolongs no claim":    clockSetBack,
 			"bytes that are not UTF-8 block nothing":         uncheckedEncoding,
+			"a locked table leaves no connections waiting":   lockedTable,
 		} {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
@@ -369,4 +370,27 @@ func uncheckedEncoding(t *testing.T, s *shop) {
 	s.startRelay(quick, s.dial).awaitMetric("leasemq_outbox_rows_invalid 2")
 	s.awaitWaiting()
 	s.expectBodies("t", "café")
+}
+
+// MySQL lets the statement of a closed connection wait for its lock, so each retry would take another connection.
+func lockedTable(t *testing.T, s *shop) {
+	if s.server.Kind != testdb.MySQL {
+		t.Skip("pgx cancels a statement that it abandons")
+	}
+	s.add(s.db, "t", "", "")
+	table, err := Open(s.url)
+	must(t, err)
+	defer table.Close()
+	rows, _, err := table.firstRows(t.Context(), "t", 1)
+	must(t, err)
+	for _, lock := range []string{"SELECT id FROM leasemq_outbox FOR UPDATE", "LOCK TABLES leasemq_outbox READ"} {
+		tx := s.begin()
+		_, err := tx.Exec(lock)
+		must(t, err)
+		if err := table.remove(t.Context(), rows); !strings.Contains(fmt.Sprint(err), "Lock wait timeout") {
+			t.Errorf("after %s, the server has not ended the statement: %v", lock, err)
+		}
+		_, err = tx.Exec("UNLOCK TABLES")
+		must(t, errors.Join(err, tx.Rollback()))
+	}
 }
