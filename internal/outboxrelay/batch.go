@@ -18,6 +18,8 @@ import (
 const (
 	minBatchRows   = 16
 	maxReasonBytes = 255
+	// maxRoundsWhileBusy limits a batch while other topics may be waiting for a turn. Each round waits for the broker.
+	maxRoundsWhileBusy = 32
 )
 
 // serve sends the rows of a topic until none is left, the claim is lost or ctx ends.
@@ -48,10 +50,11 @@ func (r *Relay) serve(ctx context.Context, topic string) {
 
 // batch holds the outcomes of a topic's rows until they are recorded in the table.
 type batch struct {
-	topic   string
-	limit   int // of the rows in the next batch
-	sent    []row
-	invalid map[string][]row // by reason
+	topic    string
+	limit    int // of the rows in the next batch
+	sent     []row
+	repeated int              // how many of the sent rows the broker already had
+	invalid  map[string][]row // by reason
 }
 
 // job is a valid row.
@@ -84,7 +87,12 @@ func (r *Relay) send(ctx context.Context, b *batch) (more bool, err error) {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, r.options.batchTimeout)
 	defer cancel()
-	b.invalid = map[string][]row{}
+	b.invalid, b.repeated = map[string][]row{}, 0
+	defer func() {
+		if b.repeated > 0 {
+			r.log.Info("the broker has dropped rows that were sent before", "topic", b.topic, "rows", b.repeated)
+		}
+	}()
 	// The next batch has at most twice the rows that this one finishes. Large rows, many rows of one order key and slow
 	// links thus get smaller batches, and an outage leaves fewer rows in doubt.
 	defer func() {
@@ -111,6 +119,9 @@ func (r *Relay) send(ctx context.Context, b *batch) (more bool, err error) {
 	for i, round := range rounds(jobs) {
 		// After a freeze, ctx may not have noticed its deadline yet.
 		if age := time.Since(began); age > r.options.batchTimeout || i > 0 && age > r.options.batchTimeout/2 {
+			return true, nil
+		}
+		if i >= maxRoundsWhileBusy && len(r.turns) == cap(r.turns) {
 			return true, nil
 		}
 		if err := r.sendRound(ctx, b, round); err != nil {
@@ -167,14 +178,13 @@ func (r *Relay) sendRound(ctx context.Context, b *batch, round []job) (failure e
 		messages[i] = round[i].message
 	}
 	results, _ := r.producer.SendBatch(ctx, b.topic, messages)
-	duplicates := 0
 	for i, result := range results {
 		refusal, refused := errors.AsType[*client.StatusError](result.Err)
 		switch {
 		case result.Err == nil:
 			b.sent = append(b.sent, round[i].row)
 			if result.Duplicate && messages[i].UniqueKey == round[i].row.token {
-				duplicates++
+				b.repeated++
 			}
 		case refused && refusal.Op == protocol.OpSend && !errors.Is(result.Err, client.ErrOutcomeUnknown) &&
 			(refusal.Status == protocol.Invalid || refusal.Status == protocol.TooLarge):
@@ -185,9 +195,6 @@ func (r *Relay) sendRound(ctx context.Context, b *batch, round []job) (failure e
 				r.unanswered.Store(true)
 			}
 		}
-	}
-	if duplicates > 0 {
-		r.log.Info("the broker has dropped rows that were sent before", "topic", b.topic, "rows", duplicates)
 	}
 	return failure
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testdb"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 	"github.com/leasemq/leasemq/protocol"
@@ -48,6 +49,7 @@ func TestRelay(t *testing.T) {
 			"a clock that was set back prolongs no claim":    clockSetBack,
 			"bytes that are not UTF-8 block nothing":         uncheckedEncoding,
 			"a locked table leaves no connections waiting":   lockedTable,
+			"a long order key yields its turn":               longOrderKey,
 		} {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
@@ -392,5 +394,35 @@ func lockedTable(t *testing.T, s *shop) {
 		}
 		_, err = tx.Exec("UNLOCK TABLES")
 		must(t, errors.Join(err, tx.Rollback()))
+	}
+}
+
+func longOrderKey(t *testing.T, s *shop) {
+	const rows = 40
+	tx := s.begin()
+	for range rows {
+		s.add(tx, "t", "k", "")
+	}
+	must(t, tx.Commit())
+	table, err := Open(s.url)
+	must(t, err)
+	defer table.Close()
+	var logs logtest.Buffer
+	r := New(table, Options{Logger: slog.New(slog.NewTextHandler(&logs, nil)), batchTimeout: time.Hour})
+	r.producer = s.client.Producer(client.ProducerOptions{Create: true})
+	for range maxConcurrentBatches {
+		r.turns <- struct{}{}
+	}
+	b := &batch{topic: "t", limit: maxBatchRows}
+	if more, err := r.send(t.Context(), b); err != nil || !more || len(b.sent) == rows {
+		t.Errorf("without a free turn, a batch has sent %d rows; more: %v, error: %v", len(b.sent), more, err)
+	}
+	<-r.turns
+	b = &batch{topic: "t", limit: maxBatchRows}
+	if _, err := r.send(t.Context(), b); err != nil || len(b.sent) != rows {
+		t.Errorf("with a free turn, a batch has sent %d rows; error: %v", len(b.sent), err)
+	}
+	if n := strings.Count(logs.String(), "sent before"); n != 1 {
+		t.Errorf("a batch of repeated rows has logged %d lines about them, want 1", n)
 	}
 }
