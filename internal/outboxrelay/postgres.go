@@ -63,6 +63,11 @@ func acceptAnyBytes(ctx context.Context, c *pgx.Conn) error {
 	return err
 }
 
+func isSerializationFailure(err error) bool {
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && e.Code == "40001"
+}
+
 func postgresFailure(err error) failure {
 	e, ok := errors.AsType[*pgconn.PgError](err)
 	switch {

@@ -50,6 +50,7 @@ func TestRelay(t *testing.T) {
 			"bytes that are not UTF-8 block nothing":         uncheckedEncoding,
 			"a locked table leaves no connections waiting":   lockedTable,
 			"a long order key yields its turn":               longOrderKey,
+			"a serialization failure pauses no topic":        serializationFailure,
 		} {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
@@ -424,5 +425,25 @@ func longOrderKey(t *testing.T, s *shop) {
 	}
 	if n := strings.Count(logs.String(), "sent before"); n != 1 {
 		t.Errorf("a batch of repeated rows has logged %d lines about them, want 1", n)
+	}
+}
+
+func serializationFailure(t *testing.T, s *shop) {
+	if s.server.Kind == testdb.MySQL {
+		t.Skip("the relay sets the isolation level in MySQL")
+	}
+	s.exec("ALTER DATABASE " + s.column("SELECT current_database()")[0] + " SET default_transaction_isolation = serializable")
+	s.add(s.db, "t", "", "")
+	tx := s.begin()
+	_, err := tx.Exec("UPDATE leasemq_outbox SET error = ''")
+	must(t, err)
+	r := s.startRelay(quick, s.dial)
+	testwait.Until(t, "the DELETE", func() bool {
+		return len(s.column("SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'")) > 0
+	})
+	must(t, tx.Commit())
+	s.awaitWaiting()
+	if strings.Contains(r.logs.String(), "40001") {
+		t.Error("the relay has not repeated the statement at once")
 	}
 }

@@ -20,6 +20,7 @@ const (
 	smallBytes = maxBatchBytes / maxBatchRows
 
 	statementTimeout = 10 * time.Second
+	maxConflicts     = 10 // in a row, of one statement
 )
 
 // dialect has the SQL that differs between databases.
@@ -91,6 +92,17 @@ func explain(err error) error {
 	return err
 }
 
+// retryConflicts repeats a statement after a serialization failure, which is routine if the database's default isolation
+// level is SERIALIZABLE. The relay cannot lower that level, because PgBouncer would pass the setting on to other clients.
+func retryConflicts(statement func() error) (err error) {
+	for range maxConflicts {
+		if err = statement(); !isSerializationFailure(err) {
+			break
+		}
+	}
+	return err
+}
+
 // check tries each kind of statement on no rows. A relay that could read rows but not delete them would repeat jobs.
 func (t *Table) check(ctx context.Context) error {
 	for _, statement := range []string{
@@ -108,7 +120,11 @@ func (t *Table) check(ctx context.Context) error {
 func (t *Table) exec(ctx context.Context, statement string, args ...any) (affected int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
-	result, err := t.db.ExecContext(ctx, statement, args...)
+	var result sql.Result
+	err = retryConflicts(func() (err error) {
+		result, err = t.db.ExecContext(ctx, statement, args...)
+		return err
+	})
 	if err != nil {
 		return 0, explain(err)
 	}
@@ -119,7 +135,7 @@ func (t *Table) exec(ctx context.Context, statement string, args ...any) (affect
 func (t *Table) scanOne(ctx context.Context, query string, args []any, columns ...any) error {
 	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
-	return explain(t.db.QueryRowContext(ctx, query, args...).Scan(columns...))
+	return explain(retryConflicts(func() error { return t.db.QueryRowContext(ctx, query, args...).Scan(columns...) }))
 }
 
 // placeholder returns the placeholder of parameter n, counted from 1.
@@ -176,7 +192,11 @@ type row struct {
 // firstRows returns up to limit rows of a topic in the order of their ids, and whether there may be more. It starts from
 // the beginning each time, because a row with a lower id can commit later.
 func (t *Table) firstRows(ctx context.Context, topic string, limit int) (rows []row, more bool, err error) {
-	listed, err := t.list(ctx, topic, limit)
+	var listed []row
+	err = retryConflicts(func() (err error) {
+		listed, err = t.list(ctx, topic, limit)
+		return err
+	})
 	if err != nil {
 		return nil, false, explain(err)
 	}
