@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/retention"
@@ -296,6 +297,85 @@ func TestRightsToChildrenAndSignals(t *testing.T) {
 		if r.as(user).ok(protocol.OpSignal, 0, signal, &a); a.Outcome != want {
 			t.Errorf("the signal of %s has the outcome %d, want %d", user, a.Outcome, want)
 		}
+	}
+}
+
+func TestAResultThatItsReaderMayNotSeeIsHiddenAndStopsTheParent(t *testing.T) {
+	t.Parallel()
+	r := newStepRig(t, nil)
+	r.c.sendBodies("t", "parent")
+	r.c.createTopic("other", 1)
+	parent := r.takeOne()
+	r.c.step(r.session, parent, fanOut(t, "other", "k")...)
+	r.commit()
+	session := r.c.register("other", "w").Session
+	r.c.finishWith(session, r.c.pop(popRequest(session, "other", 1)).Rows[0].Receipt, "secret")
+	r.c.addUser("root")
+	root := r.as("root")
+	root.addUser("without-topic", "consume t", "look group:other")
+	root.addUser("without-group", "consume t", "look topic:other")
+	root.addUser("with-both", "consume t", "look other")
+
+	for user, want := range map[string]struct {
+		value  string
+		holder protocol.Status
+	}{"without-topic": {"", protocol.NotAllowed}, "without-group": {"", protocol.NotAllowed}, "with-both": {"secret", protocol.OK}} {
+		r.c = r.as(user)
+		r.wantSteps(0, "gather g/ done ", "child g/k done "+want.value)
+		if a := r.c.call(protocol.OpListSteps, 0, &protocol.ListStepsRequest{Group: "t", Topic: "t", Receipt: parent}); a.Status != want.holder {
+			t.Errorf("the holder %s is answered with %s, want %s", user, a.Status, want.holder)
+		}
+	}
+}
+
+func TestAChildWhoseResultAFullDiskRefusesIsReportedAsLost(t *testing.T) {
+	t.Parallel()
+	const segment = 1 << 20
+	disk := newSmallDisk(noReserve{mmaplog.OS}, 500*segment, 1000*segment)
+	r := newStepRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes = disk, 90, segment })
+	r.c.sendBodies("t", "parent")
+	parent := r.takeOne()
+	r.c.step(r.session, parent, fanOut(t, "t", "k")...)
+	r.end(parent, protocol.CauseSuspended)
+	child := r.takeOne()
+	disk.free.Store(segment) // enough for grants and acks, but not for results
+	r.e.Clean()
+
+	before := r.e.Log().Appended()
+	if got := r.c.finishWith(r.session, child, "paid"); got.Status != protocol.OK || got.Reason != protocol.ReasonResultLost {
+		t.Fatalf("the ack is answered with %+v", got)
+	}
+	if records := append(r.recordsFrom(before), r.e.Log().Appended()); records[1]-records[0] > node.SettleBytes {
+		t.Errorf("the ack has appended %d bytes", records[1]-records[0])
+	}
+	r.wantSteps(0, "gather g/ done ", "child g/k lost ")
+	disk.free.Store(500 * segment)
+	r.restart()
+	r.connect()
+	r.wantSteps(0, "gather g/ done ", "child g/k lost ")
+}
+
+func TestEarlySignalsCannotKeepTheirJobsFromStarting(t *testing.T) {
+	t.Parallel()
+	r := newStepRig(t, func(o *Options) { o.Limits.Steps = 4 })
+	r.c.ok(protocol.OpSubscribe, 0, &protocol.SubscribeRequest{Group: "t", Topic: "t"}, nil)
+	sent := r.c.sendBodies("t", "a", "b", "c")
+	r.commit()
+	signal := func(job int) protocol.Status {
+		return r.c.call(protocol.OpSignal, 0, &protocol.SignalRequest{MessageID: sent[job].MessageID, Name: "ok"}).Status
+	}
+	for job, want := range []protocol.Status{protocol.OK, protocol.OK, protocol.LimitExceeded} {
+		if got := signal(job); got != want {
+			t.Errorf("the signal for job %d is answered with %s, want %s", job, got, want)
+		}
+	}
+	rows := r.take()
+	if len(rows) != 3 || rows[2].Steps != protocol.JobMayHaveSteps {
+		t.Fatalf("the pop gets %+v, want three jobs that may have steps", rows)
+	}
+	r.c.step(r.session, rows[2].Receipt, save("started", ""))
+	if got := signal(2); got != protocol.OK {
+		t.Errorf("the signal for a job that has started is answered with %s", got)
 	}
 }
 

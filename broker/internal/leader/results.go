@@ -20,6 +20,9 @@ import (
 // resultRecordBytes is an upper bound of the size of a RESULT record, not counting the data of a stored result.
 const resultRecordBytes = codec.HeaderBytes + codec.MaxResultCopyFieldBytes + protocol.MaxFieldBytes + codec.Align
 
+// shortLossReason is short enough for a RESULT record to fit within node.SettleBytes, so a full disk need not refuse it.
+const shortLossReason = "no space"
+
 // readFinish checks the signatures of the receipts of a FINISH, without the lock.
 func (ls *leases) readFinish(o *Request, b []byte) error {
 	r, err := request.Decode[protocol.FinishRequest](&o.Request, b)
@@ -72,6 +75,10 @@ func (ls *leases) finish(settle *codec.Settle, r *lease.Receipt, lostGrant bool,
 	}
 	recorded := rec.Kind == codec.ResultStored || ls.admitResult(0) == nil
 	switch {
+	case !recorded && rec.Kind == codec.ResultLost && ls.steps.IsAwaited(r):
+		// After a plain ack, the parent would continue as if this child had returned nothing.
+		rec.Data = []byte(shortLossReason)
+		ls.appendResult(settle, r, lostGrant, &rec.Result)
 	case !recorded:
 		addSettle(settle, r, lostGrant)
 	case ls.Journal.Supports(journal.FormatResultCopies):

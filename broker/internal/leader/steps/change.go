@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
+	"github.com/leasemq/leasemq/access"
 	"github.com/leasemq/leasemq/broker/internal/leader/send"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
@@ -226,19 +227,24 @@ func (c *change) addChild(x *entry, rec *codec.Step) error {
 
 // checkRights returns the refusal of a child that the user may not send, or may not wait for.
 func (c *change) checkRights(x *entry) error {
-	needs := []request.Right{
-		{Action: protocol.MaySend, Of: protocol.NamesOfTopics, Name: x.Topic},
-		request.LookAtTopic(x.Topic), {Action: protocol.MayLook, Of: protocol.NamesOfGroups, Name: x.Topic},
+	err := checkRight(c.o.User, request.Right{Action: protocol.MaySend, Of: protocol.NamesOfTopics, Name: x.Topic})
+	if err != nil || x.kind == protocol.StepSend {
+		return err
 	}
-	if x.kind == protocol.StepSend {
-		needs = needs[:1]
+	return checkRightsToAwait(c.o.User, x.Topic)
+}
+
+// checkRightsToAwait returns a refusal unless the user may learn the outcomes of the children in a topic.
+func checkRightsToAwait(user *access.User, topic string) error {
+	group := request.Right{Action: protocol.MayLook, Of: protocol.NamesOfGroups, Name: topic}
+	return cmp.Or(checkRight(user, request.LookAtTopic(topic)), checkRight(user, group))
+}
+
+func checkRight(user *access.User, right request.Right) error {
+	if right.HeldBy(user) {
+		return nil
 	}
-	for _, right := range needs {
-		if !right.HeldBy(c.o.User) {
-			return request.Refusal(protocol.NotAllowed, 0, right.LackedBy(c.o.User))
-		}
-	}
-	return nil
+	return request.Refusal(protocol.NotAllowed, 0, right.LackedBy(user))
 }
 
 // maxAncestors bounds the search of blocksKey.

@@ -21,6 +21,7 @@ type page struct {
 	sources  []source // for each row of the answer
 	maxBytes int      // of one value
 	reader   history.Reader
+	denied   error // why the outcome of some child is hidden
 }
 
 // source says where the rest of a row is.
@@ -28,7 +29,7 @@ type source struct {
 	steptable.Records
 	endedMs int64
 	dead    history.Message // the child, if it is dead
-	hidden  bool            // the user may not look at the topic of the child
+	hidden  bool            // the user may not learn the outcome of the child
 }
 
 // List decides a LIST_STEPS.
@@ -57,6 +58,9 @@ func (ss *Steps) List(o *request.Request, r *protocol.ListStepsRequest) {
 		return true
 	})
 	ss.EntriesHandled += len(p.sources)
+	if len(r.Receipt) > 0 && o.Refused(p.denied) { // the job must not continue as if a child had returned nothing
+		return
+	}
 	o.Client.Defer(o, request.Job{Workers: &ss.Workers, Lane: sub.Group, Bytes: bytes, Answer: p.fill})
 }
 
@@ -95,7 +99,11 @@ func (p *page) add(s *steptable.Step, user *access.User, nowMs int64) {
 	from := source{Records: s.Records, endedMs: s.EndedMs}
 	if slot, ok := p.State.Topics.WithID(s.Child.Topic); ok {
 		row.Topic = p.State.Topics.Name(slot)
-		from.hidden = !request.LookAtTopic(row.Topic).HeldBy(user)
+	}
+	if s.Kind == protocol.StepChild && row.Topic != "" {
+		if err := checkRightsToAwait(user, row.Topic); err != nil {
+			from.hidden, p.denied = true, err
+		}
 	}
 	if s.State == protocol.StepFailed && s.Ending == protocol.EndingDead {
 		sub, _ := p.State.OwnSubscription(s.Child.Topic)

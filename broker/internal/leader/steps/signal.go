@@ -100,19 +100,22 @@ func (s *signal) store(job codec.JobPlace, id codec.MessageID) (protocol.SignalO
 	if wait.Kind == protocol.StepWait && wait.State == protocol.StepTimedOut {
 		return protocol.SignalTooLate, nil
 	}
-	if err := s.checkJobLimits(job); err != nil {
-		return 0, err
+	err := s.checkJobLimits(job)
+	switch {
+	case err != nil, wait.Awaited: // the signal that a job waits for lets it finish, which makes room
+	case s.table.Usage(job).Steps == 0:
+		err = s.checkRoomBeforeStart()
+	default:
+		err = s.checkRoom()
 	}
-	if !wait.Awaited { // the signal that a job waits for lets it finish, which makes room
-		if err := s.checkRoom(); err != nil {
-			return 0, err
-		}
+	if err != nil {
+		return 0, err
 	}
 	need := journal.Need{
 		Bytes: recordBytes + len(s.Name) + len(s.Value) + node.SmallRecordBytes, Disk: journal.ForMessages, Format: journal.FormatSteps,
 		What: "signals",
 	}
-	_, err := s.Tx.Write(need, func(tx *journal.Tx) {
+	_, err = s.Tx.Write(need, func(tx *journal.Tx) {
 		tx.Append(&codec.Step{
 			Op: codec.StepAdd, Kind: uint8(protocol.StepSignal), Job: job, ID: id, Hash: hash, AddedMs: nowMs,
 			Name: []byte(s.Name), Value: s.Value,

@@ -99,6 +99,23 @@ func (ss *Steps) checkRoom() error {
 	return why
 }
 
+// checkRoomBeforeStart returns the refusal of a signal for a job that has no steps yet. Such signals must never make the
+// broker crowded by themselves, because their jobs could then not start, and nothing would free the room.
+func (ss *Steps) checkRoomBeforeStart() error {
+	if ss.table.Len() < ss.Limits.Steps/2 {
+		return nil
+	}
+	why := node.AtLimit("half of all steps are in use; signals for jobs that have no steps yet are refused", "steps", ss.Limits.Steps)
+	ss.WarnLimit("steps", why)
+	return why
+}
+
+// IsAwaited reports whether the job of a receipt is a child whose parent waits for its outcome.
+func (ss *Steps) IsAwaited(r *lease.Receipt) bool {
+	_, ok := ss.table.ParentOf(codec.ChildPlace{Topic: r.Topic, Queue: r.Queue, Offset: r.Offset})
+	return ok
+}
+
 // SuspensionMs returns for how long a job that suspends now waits at most, or 0 if it can continue at once.
 func (ss *Steps) SuspensionMs(r *lease.Receipt) int64 {
 	return ss.table.SuspensionMs(jobOf(r), ss.DelayNowMs())
