@@ -188,12 +188,13 @@ def test_a_worker_runs_only_tasks_whatever_a_message_names(site, sender):
     (site.project.directory / "shop/script.py").write_text("open('notes', 'a').write('a module was imported\\n')")
     tags = ["django_tasks.plain", "os.abort", "shop.script.run", "django_tasks.echo.func", ""]
     sent = [sender.send("django-default", "{}", tag=tag) for tag in tags]
-    sent += [sender.send("django-default", body, tag="django_tasks.echo") for body in ("[", '{"args":"x"}', '{"x":1}')]
+    sent += [sender.send("django-default", body, tag="django_tasks.echo") for body in ('{"args":"x"}', '{"x":1}', "[")]
     good = sender.send("django-default", {"args": [1]}, tag="django_tasks.echo")
     site.start()
     wait_for(lambda: all((s := sender.status(job)).attempt and s.state != "leased" for job in sent), "postponements")
     assert sender.wait(good, timeout=PATIENCE).json() == fresh(good).return_value == [[1], {}]
-    assert not any(sender.status(job).ended for job in sent)
+    assert not any(sender.status(job).ended for job in sent[:-1])
+    assert sender.status(sent[-1]).state == "dead"  # no version of the task can read a body that is no JSON object
     assert {line.split()[0] for line in site.project.notes()} == {good.id}
     foreign = sender.send("other", "{}", tag="django_tasks.echo")
     for id in ("", "123", None, "00000001-0000000000000001", foreign.id, *(job.id for job in sent)):

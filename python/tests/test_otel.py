@@ -154,7 +154,7 @@ trace.get_tracer_provider().add_span_processor(SimpleSpanProcessor(exporter))
 
 @app.task(name="forward")
 def forward():
-    app.send("go", "x")
+    app.send("go", "x", tag="forward")
 
 @app.on_shutdown
 def export():

@@ -38,7 +38,7 @@ func run() error {
 	producer := otelleasemq.WrapProducer(c.Producer(client.ProducerOptions{Create: true}))
 	handle := func(ctx context.Context, _ *client.Delivery) error {
 		defer stop()
-		_, err := producer.Send(ctx, &client.Message{Topic: "end"})
+		_, err := producer.Send(ctx, &client.Message{Topic: "end", Tag: "forward"})
 		return err
 	}
 	consumer := c.Consumer("go", "go", client.ConsumerOptions{Create: true})
