@@ -180,6 +180,10 @@ var messageReaders = []struct {
 			return len(a.Rows) == 1 && a.Rows[0].Key == "order"
 		})
 	}},
+	{"name of a task", killJobs, func(_ *readCase, c *conn) string {
+		rows, _ := c.tasks()
+		return map[bool]string{true: "read", false: "absent"}[rows["charge"].Dead == 1]
+	}},
 	{"start deadline", nil, func(x *readCase, _ *conn) string {
 		job, ok := x.e.node.ReadJob(state.MessageName{Topic: 1, Offset: 1})
 		return map[bool]string{true: "read", false: "absent"}[ok && job.Deadline.WithinMs != 0]
@@ -294,7 +298,7 @@ func readerAnswers(t *testing.T, reader, fault int) string {
 	x, c := &readCase{mendRig: &mendRig{rig: r}, sick: disk}, r.dial()
 	c.createTopic("jobs", 1)
 	sent := c.send("jobs", codec.Message{OrderKey: "order", Body: []byte("first")}, codec.Message{
-		Key: "key", OrderKey: "order", UniqueKey: "unique", Body: []byte(secondJob),
+		Tag: "charge", Key: "key", OrderKey: "order", UniqueKey: "unique", Body: []byte(secondJob),
 		Properties: []codec.Property{{Name: codec.PropertyStartWithin, Value: "86400000"}},
 	}, codec.Message{Body: []byte("third")})
 	x.id, x.position = sent[1].MessageID, uint64(positionOf(sent[1]))

@@ -16,6 +16,7 @@ import (
 // tasks returns the rows of group g with a census, by their tag. The row "other" has the key "(other)".
 func (c *conn) tasks() (rows map[string]protocol.TaskRow, a protocol.ListTasksAnswer) {
 	c.r.t.Helper()
+	c.r.e.node.CountColdEvents()
 	c.ok(protocol.OpListTasks, 0, &protocol.ListTasksRequest{Group: "g", Census: true}, &a)
 	rows = map[string]protocol.TaskRow{}
 	for _, x := range a.Rows {
@@ -133,6 +134,38 @@ func TestJobsFromBeforeARestartCountForTheirTasks(t *testing.T) {
 	}
 	if a.BeganMs != began {
 		t.Errorf("counting began at %d, want %d", a.BeganMs, began)
+	}
+}
+
+func TestADamagedTagNamesNoTask(t *testing.T) {
+	m := newMendRig(t, nil)
+	c := m.greeted()
+	c.createTopic("jobs", 1)
+	c.send("jobs", codec.Message{Tag: "shop.charge"}, codec.Message{Tag: "shop.mail"})
+	c.createGroup("g", protocol.GroupRules{})
+	c.ok(protocol.OpSubscribe, 0, &protocol.SubscribeRequest{Group: "g", Topic: "jobs"}, nil)
+	m.leaveOnDisk()
+	m.damage("shop.charge", 0, 1)
+	if rows, _ := m.greeted().tasks(); len(rows) != 2 || rows["(other)"].Ready != 1 || rows["shop.mail"].Ready != 1 {
+		t.Errorf("%+v", rows)
+	}
+}
+
+func TestASuspendedJobIsCountedAsSuchUntilItWakes(t *testing.T) {
+	r := newRig(t, nil)
+	c := r.greeted()
+	c.createTopic("jobs", 1)
+	s := c.limited("g", protocol.GroupRules{})
+	c.send("jobs", tagged("checkout"))
+	receipt := c.pop(longLease(s, 1)).Rows[0].Receipt
+	c.step(s, receipt, protocol.StepEntry{Op: protocol.StartSleep, Name: "pause", Ms: 10_000})
+	c.change(s, protocol.ChangeEntry{Receipt: receipt, Ordinal: 1, Cause: protocol.CauseSuspended})
+	for _, want := range []struct{ suspended, ready uint32 }{{1, 0}, {0, 1}} {
+		rows, _ := c.tasks()
+		if x := rows["checkout"]; x.Suspended != want.suspended || x.Ready != want.ready || x.Retrying != 0 || x.Postponed+x.Failed != 0 {
+			t.Errorf("want %+v, got %+v", want, x)
+		}
+		r.beatFor(c, s, 11*time.Second)
 	}
 }
 

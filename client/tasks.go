@@ -114,7 +114,8 @@ type TaskAttempts struct{ Done, Failed, Expired, Lost, Postponed, Died uint64 }
 // TaskMinute counts the attempts that ended in one minute. Failed includes the expired and lost ones.
 type TaskMinute struct{ Done, Failed int }
 
-// TaskTimes describes Count measured durations, to within 3 %.
+// TaskTimes describes Count durations, to within 3 %. The wait times of large pops are sampled, so their Count is an
+// estimate.
 type TaskTimes struct {
 	Count    uint64
 	P50, P99 time.Duration

@@ -2,7 +2,6 @@ package node
 
 import (
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/leasemq/leasemq/background"
@@ -20,22 +19,15 @@ const maxColdEvents = 1 << 16
 // index, and the table knows the tag from the job's delivery. Otherwise a background loop reads them from the disk.
 type taskCounting struct {
 	// The journal lock guards these fields.
-	events []tasks.Event       // not yet passed to the table
-	jobs   []state.MessageName // of those events
-	cold   []coldEvent
+	events []tasks.Event // not yet passed to the table
+	cold   []tasks.Event // their Hash is 0 if it is not known yet
 
 	// These describe the subscription of the latest event, until FlushDone.
 	key        tasks.Key
 	queueSlots []uint32
 	hasRows    bool
 
-	loop    background.Loop
-	reading sync.Mutex // keeps the order of cold events; only TryLock is used, because reads can hang
-}
-
-type coldEvent struct {
-	tasks.Event // its Hash is 0 if that is not known yet
-	job         state.MessageName
+	loop background.Loop
 }
 
 // StartCountingTasks must be called when the node begins to lead. It needs no lock.
@@ -58,21 +50,21 @@ func (nd *Node) stopCountingTasks() {
 func (rd *Reader) CountDone(r *lease.Receipt, ranMs int64) {
 	key := tasks.Key{Group: r.Group, Topic: r.Topic}
 	if hash, cached, counts := rd.tagHashOf(key, r.Queue, r.Offset); counts {
-		rd.addEvent(&tasks.Event{Key: key, Hash: hash, Outcome: tasks.Done, RanMs: ranMs, ID: r.ID}, r.Queue, r.Offset, cached)
+		rd.addEvent(&tasks.Event{Key: key, Queue: r.Queue, Offset: r.Offset, Hash: hash, Outcome: tasks.Done, RanMs: ranMs, ID: r.ID}, cached)
 	}
 }
 
-// CountForTask counts the end of an attempt for the task of its job. It fills in the Key and the Hash of e.
+// CountForTask counts the end of an attempt for the task of its job. It fills in the job's place and Hash in e.
 func (rd *Reader) CountForTask(m *codec.Attempted, e tasks.Event) {
 	slot, ok := rd.State.Leases.SlotOf(m.Sub)
 	if !ok {
 		return
 	}
 	sub := rd.State.Leases.At(slot)
-	e.Key = tasks.Key{Group: sub.Group, Topic: sub.Topic}
+	e.Key, e.Queue, e.Offset = tasks.Key{Group: sub.Group, Topic: sub.Topic}, m.Queue, m.Offset
 	if hash, cached, counts := rd.tagHashOf(e.Key, m.Queue, m.Offset); counts {
 		e.Hash = hash
-		rd.addEvent(&e, m.Queue, m.Offset, cached)
+		rd.addEvent(&e, cached)
 	}
 	rd.FlushDone(rd.NowMs())
 }
@@ -97,11 +89,10 @@ func (rd *Reader) tagHashOf(key tasks.Key, q uint16, offset uint64) (hash uint64
 	return copied.TagHash, ok, true
 }
 
-func (rd *Reader) addEvent(e *tasks.Event, q uint16, offset uint64, hasHash bool) {
-	c, job := &rd.counting, state.MessageName{Topic: e.Topic, Queue: q, Offset: offset}
+func (rd *Reader) addEvent(e *tasks.Event, hasHash bool) {
 	if hasHash {
-		c.events, c.jobs = append(c.events, *e), append(c.jobs, job)
-	} else if !rd.addColdEvent(job, e) {
+		rd.counting.events = append(rd.counting.events, *e)
+	} else if !rd.addColdEvent(e) {
 		rd.Tasks.CountNamed(e, nil, rd.NowMs())
 	}
 }
@@ -110,72 +101,65 @@ func (rd *Reader) addEvent(e *tasks.Event, q uint16, offset uint64, hasHash bool
 func (rd *Reader) FlushDone(nowMs int64) {
 	c := &rd.counting
 	if c.key = (tasks.Key{}); len(c.events) > 0 {
-		rd.Tasks.Count(c.events, nowMs, func(i int) bool { return rd.addColdEvent(c.jobs[i], &c.events[i]) })
-		c.events, c.jobs = c.events[:0], c.jobs[:0]
+		rd.Tasks.Count(c.events, nowMs, rd.addColdEvent)
+		c.events = c.events[:0]
 	}
 }
 
-func (rd *Reader) addColdEvent(job state.MessageName, e *tasks.Event) (added bool) {
+func (rd *Reader) addColdEvent(e *tasks.Event) (added bool) {
 	c := &rd.counting
 	if len(c.cold) == maxColdEvents {
 		return false
 	}
-	if c.cold = append(c.cold, coldEvent{*e, job}); len(c.cold) == 1 {
+	if c.cold = append(c.cold, *e); len(c.cold) == 1 {
 		rd.Later(c.loop.Kick)
 	}
 	return true
 }
 
-// CountColdEvents counts the attempts whose task must be read from the disk, unless another goroutine is doing that. It
-// takes the lock.
+// CountColdEvents counts the attempts whose task must be read from the disk. The background loop calls it, or a test with
+// Options.Manual. It takes the lock.
 func (rd *Reader) CountColdEvents() {
-	c := &rd.counting
-	if !c.reading.TryLock() {
+	rd.Lock()
+	events := rd.counting.cold
+	rd.counting.cold = nil
+	rd.Unlock()
+	hashes := TagHashes{Reader: rd}
+	for i := 0; i < len(events) && rd.Ctx.Err() == nil; i++ {
+		rd.countColdEvent(events[i], &hashes)
+	}
+}
+
+func (rd *Reader) countColdEvent(e tasks.Event, hashes *TagHashes) {
+	job, known := state.MessageName{Topic: e.Topic, Queue: e.Queue, Offset: e.Offset}, e.Hash != 0
+	if !known {
+		e.Hash, known = hashes.Of(job)
+	}
+	if !known {
+		rd.Tasks.CountNamed(&e, nil, rd.NowMs())
 		return
 	}
-	take := func() (events []coldEvent) {
-		rd.Lock()
-		defer rd.Unlock()
-		if events, c.cold = c.cold, nil; len(events) == 0 {
-			c.reading.Unlock() // under the journal lock, so that the kick for the next event finds it free
-		}
-		return events
-	}
-	for events := take(); len(events) > 0; events = take() {
-		hashes := TagHashes{Reader: rd}
-		for i := 0; i < len(events) && rd.Ctx.Err() == nil; i++ {
-			rd.countColdEvent(&events[i], &hashes)
-		}
-	}
-}
-
-func (rd *Reader) countColdEvent(x *coldEvent, hashes *TagHashes) {
-	known := x.Hash != 0
-	if !known {
-		x.Hash, known = hashes.Of(x.job)
-	}
 	needsName := false
-	if known {
-		rd.Tasks.Count([]tasks.Event{x.Event}, rd.NowMs(), func(int) bool {
-			needsName = true
-			return true
-		})
-	}
+	rd.Tasks.Count([]tasks.Event{e}, rd.NowMs(), func(*tasks.Event) bool {
+		needsName = true
+		return true
+	})
 	if needsName {
-		rd.Tasks.CountNamed(&x.Event, rd.ReadTag(x.job), rd.NowMs())
-	} else if !known {
-		rd.Tasks.CountNamed(&x.Event, nil, rd.NowMs())
+		rd.Tasks.CountNamed(&e, rd.ReadTag(job), rd.NowMs())
 	}
 }
 
-// ReadTag reads the tag of a message from the log. It returns nil if the message is gone or cannot be read. Call it
-// without the lock.
+// ReadTag reads the tag of a message from the log. It returns nil if the message is gone, or if its tag is unreadable or
+// damaged. Call it without the lock.
 func (rd *Reader) ReadTag(m state.MessageName) []byte {
 	head, err := rd.Messages.Head(m, consumequeue.Entry{}, codec.HeaderBytes+codec.DelayedAssignedBytes+codec.MaxKeysBytes)
 	if err != nil {
 		return nil
 	}
-	return codec.Tag(head.Payload())
+	if tag := codec.Tag(head.Payload()); codec.TagHash(tag) == head.Entry.TagHash { // Head verifies no checksum
+		return tag
+	}
+	return nil
 }
 
 // TagHashes reads the hashes of tags from the queue index. It is fastest for ascending offsets. Use it without the lock.

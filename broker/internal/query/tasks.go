@@ -52,9 +52,6 @@ func (qs *Queries) listTasks(o *request.Request, r *protocol.ListTasksRequest) {
 
 func (l *taskList) answer() *protocol.ListTasksAnswer {
 	qs := l.qs
-	if l.r.Census {
-		qs.CountColdEvents()
-	}
 	nowMs, wallMs := qs.NowMs(), qs.Delay.ShownMs(qs.DelayNowMs())
 	a := &protocol.ListTasksAnswer{NowMs: uint64(wallMs), BeganMs: uint64(wallMs - (nowMs - qs.Tasks.BeganMs()))}
 	for _, key := range qs.Tasks.Keys(nowMs) {

@@ -62,18 +62,25 @@ func (t *Table) Declare(key Key, r *protocol.DeclareTasksRequest, digest [sha256
 }
 
 func (t *Table) newList(key listKey, r *protocol.DeclareTasksRequest, nowMs int64) *list {
-	if t.declared+len(r.Tasks) > MaxDeclared { // tasks that workers can run matter more than those of old deployments
-		t.removeRows(func(of Key, x *row) bool { return x.declared && x.workers == 0 && of != key.Key })
-	}
-	l := &list{key: key, partial: r.Partial, sessions: map[uint64]struct{}{}}
-	seen := make(map[uint64]bool, len(r.Tasks))
+	pending, added := make(map[uint64]bool, len(r.Tasks)), 0 // the tasks that are not yet in the list
 	for _, x := range r.Tasks {
 		hash := codec.TagHash(x.Tag)
-		row := t.subs[key.Key].find(hash)
-		if seen[hash] {
+		if row := t.subs[key.Key].find(hash); row == nil || !row.declared {
+			added++
+		}
+		pending[hash] = true
+	}
+	if t.declared+added > MaxDeclared { // tasks that workers can run matter more than those of old deployments
+		t.removeRows(func(of Key, x *row) bool { return x.declared && x.workers == 0 && (of != key.Key || !pending[x.hash]) })
+	}
+	l := &list{key: key, partial: r.Partial, sessions: map[uint64]struct{}{}}
+	for _, x := range r.Tasks {
+		hash := codec.TagHash(x.Tag)
+		if !pending[hash] {
 			continue
 		}
-		seen[hash] = true
+		delete(pending, hash)
+		row := t.subs[key.Key].find(hash)
 		if row == nil || !row.declared {
 			if t.declared == MaxDeclared {
 				l.partial = true

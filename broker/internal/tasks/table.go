@@ -47,6 +47,8 @@ const (
 type Event struct {
 	Key
 	Hash    uint64 // codec.TagHash of the job's tag
+	Offset  uint64 // of the job; only the caller uses Offset and Queue
+	Queue   uint16
 	Outcome Outcome
 	End     protocol.AttemptEnd // of a failure
 	Text    string              // the error of a failure, or the reason of a postponement
@@ -121,7 +123,7 @@ func (t *Table) HasRows(key Key) bool {
 
 // Count counts events. It calls needsName instead for each event whose task is to get a row; pass those to CountNamed.
 // needsName must not use the table, and returns false if the event is to count as "other".
-func (t *Table) Count(events []Event, nowMs int64, needsName func(i int) bool) {
+func (t *Table) Count(events []Event, nowMs int64, needsName func(*Event) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var sub *subscription
@@ -137,7 +139,7 @@ func (t *Table) Count(events []Event, nowMs int64, needsName func(i int) bool) {
 		switch {
 		case r != nil:
 			r.count(e, nowMs)
-		case e.Hash == 0 || t.hasRoom(sub) && needsName(i):
+		case e.Hash == 0 || t.hasRoom(sub) && needsName(e):
 		case sub != nil:
 			sub.other.count(e, nowMs)
 		}
@@ -235,10 +237,21 @@ func (t *Table) sweep(nowMs int64) {
 }
 
 // Forget removes the rows of a deleted group or topic. The other id is 0.
+//
+// It also withdraws their declarations. A session can outlive its topic and read a new one of the same name, whose tasks
+// would otherwise seem to have no worker.
 func (t *Table) Forget(group, topic uint32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.removeRows(func(key Key, _ *row) bool { return key.Group == group || key.Topic == topic })
+	deleted := func(key Key, _ *row) bool { return key.Group == group || key.Topic == topic }
+	t.removeRows(deleted)
+	for key, l := range t.lists {
+		if deleted(key.Key, nil) {
+			for session := range l.sessions {
+				t.withdraw(session, 0) // the time would only be noted in the removed rows
+			}
+		}
+	}
 }
 
 func (t *Table) removeRows(remove func(Key, *row) bool) {

@@ -106,12 +106,45 @@ func TestRowsExpireAnHourAfterTheirLastJobOrADayAfterTheirLastWorker(t *testing.
 	}
 }
 
+func numbered(prefix string, n int) (tags []string) {
+	for i := range n {
+		tags = append(tags, fmt.Sprint(prefix, i))
+	}
+	return tags
+}
+
+func TestTasksWithoutWorkersMakeRoomOnlyWhenItIsNeeded(t *testing.T) {
+	table := NewTable()
+	idle := protocol.DeclareTasksRequest{Session: 9, Tasks: []protocol.DeclaredTask{{Tag: "nightly"}}}
+	table.Declare(Key{Group: 7, Topic: 7}, &idle, Digest(idle), 0)
+	table.SessionEnded(9, 0)
+	old := append(numbered("old", MaxDeclared-2), "kept")
+	declare(table, 1, 0, old...)
+	count(table, "kept", Event{Outcome: Done}, 0)
+	table.SessionEnded(1, 0)
+
+	declare(table, 2, 0, old...)
+	if len(table.Keys(0)) != 2 {
+		t.Error("a restarted worker has displaced the task of another group, although it needs no new row")
+	}
+	table.SessionEnded(2, 0)
+	declare(table, 3, 0, append(numbered("renamed", 10), "kept")...)
+	if x, _ := reportOf(table, "kept", 0); !table.AllHaveDeclared(key.Group, 1) || x.Done != 1 {
+		t.Errorf("the group's former tasks must make room for its new ones: %d rows, and %+v", table.declared, x)
+	}
+}
+
+func TestADeclarationEndsWithItsTopic(t *testing.T) {
+	table := NewTable()
+	declare(table, 1, 0, "a")
+	if table.Forget(0, key.Topic); table.AllHaveDeclared(key.Group, 1) {
+		t.Error("the tasks of a new topic with the same name would count as ones that no worker knows")
+	}
+}
+
 func TestAWorkerWhoseTasksExceedTheLimitHasNotDeclaredAll(t *testing.T) {
 	table := NewTable()
-	var many []string
-	for i := range MaxDeclared {
-		many = append(many, fmt.Sprint(i))
-	}
+	many := numbered("task", MaxDeclared)
 	declare(table, 1, 0, many...)
 	declare(table, 2, 0, many...)
 	if !table.AllHaveDeclared(key.Group, 2) || len(table.lists) != 1 {
