@@ -21,10 +21,12 @@ type Backlog struct {
 
 	Ready   uint64 // ready for the next pop
 	Leased  uint64 // leased to consumers
-	Waiting uint64 // retrying, or ready again after an earlier lease; the latter also count as Ready
-	Open    uint64 // ready, blocked, leased or retrying; 0 when the group has caught up
+	Waiting uint64 // retrying, suspended, or ready again after an earlier lease; the latter also count as Ready
+	Open    uint64 // ready, blocked, leased, retrying or suspended; 0 when the group has caught up
 	Delayed uint64 // delayed messages of the topic
 	Dead    uint64 // dead letters, which the other fields do not count
+	// Suspended is the number of jobs that sleep, or wait for a signal or for their children.
+	Suspended uint64
 	// Oldest is how long the oldest ready message has been available, which measures the group's lag. It is 0 if no
 	// message is ready.
 	Oldest time.Duration
@@ -107,9 +109,14 @@ func (c *Client) Backlog(ctx context.Context, f BacklogFilter) ([]Backlog, error
 		for _, x := range page.Holdups {
 			holdups[int(x.Row)] = x
 		}
+		suspended := make(map[int]uint64, len(page.Suspended))
+		for _, x := range page.Suspended {
+			suspended[int(x.Row)] = x.Jobs
+		}
 		for i := range page.Rows {
 			row, x := backlogOf(&page.Rows[i]), holdups[i]
 			row.Suspects, row.Isolated, row.AtRate, row.AtMaxInFlight = uint64(x.Suspects), int(x.Isolated), x.AtRate, x.AtMaxInFlight
+			row.Suspended = suspended[i]
 			found[BacklogFilter{row.Topic, row.Group}] = row
 		}
 		if request.From = page.Next; page.Next == 0 {

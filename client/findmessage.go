@@ -35,6 +35,9 @@ const (
 	JobWaiting JobState = "waiting"
 	// JobRunning means that the message is leased.
 	JobRunning JobState = "running"
+	// JobSuspended means that the job sleeps, or waits for a signal or for its children. JobStatus.Left is the rest of that
+	// step's sleep or time-out, or 0 if it has none.
+	JobSuspended JobState = "suspended"
 	// JobSettled means that the message is done, or that the broker no longer knows how it ended. JobStatus.Ending
 	// tells these cases apart.
 	JobSettled JobState = "settled"
@@ -46,7 +49,7 @@ const (
 	JobDead JobState = "dead"
 )
 
-// Ending says how a group finished with a message. It is empty while the message is ready, blocked, leased or retrying.
+// Ending says how a group finished with a message. It is empty while the job is open.
 // Its values are the names that the manual and the tools use.
 type Ending string
 
@@ -70,7 +73,7 @@ const (
 // endingOf returns the ending of the group with index i of an answer, in which its state is state.
 func endingOf(endings []protocol.Ending, i int, state protocol.GroupState) Ending {
 	switch {
-	case state == protocol.GroupWaiting || state == protocol.GroupRunning:
+	case state == protocol.GroupWaiting || state == protocol.GroupRunning || state == protocol.GroupSuspended:
 		return ""
 	case state == protocol.GroupDead:
 		return EndingDead
@@ -213,6 +216,8 @@ func jobStateOf(s protocol.GroupState) JobState {
 		return JobWaiting
 	case protocol.GroupRunning:
 		return JobRunning
+	case protocol.GroupSuspended:
+		return JobSuspended
 	case protocol.GroupSettled:
 		return JobSettled
 	case protocol.GroupDropped:

@@ -32,7 +32,8 @@ type jobPages struct {
 // listedJob is a row of a page.
 type listedJob struct {
 	DeadLetter
-	left time.Duration // until the next attempt of a retrying job
+	left    time.Duration // until the next attempt of a retrying job
+	awaited protocol.AwaitedStep
 }
 
 func (c *Client) jobPages(op protocol.Opcode, group string, q DeadQuery) *jobPages {
@@ -98,7 +99,11 @@ func (p *jobPages) next(ctx context.Context) ([]listedJob, error) {
 				x.Message = new(StoredMessage)
 				x.Message.read(p.op, x.Topic, answer.Rows[i].Record)
 			}
-			page = append(page, listedJob{x, time.Duration(answer.Rows[i].LeftMs) * time.Millisecond})
+			job := listedJob{DeadLetter: x, left: time.Duration(answer.Rows[i].LeftMs) * time.Millisecond}
+			if i < len(answer.Awaited) {
+				job.awaited = answer.Awaited[i]
+			}
+			page = append(page, job)
 		}
 		if answer.Rows[i].MessageID == p.q.ID {
 			p.over = true

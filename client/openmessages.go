@@ -7,7 +7,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// OpenMessages lists the messages of a topic that are ready, blocked, leased or retrying in a group, sorted by queue and
+// OpenMessages lists the messages of a topic that are open in a group, sorted by queue and
 // offset. Unlike Peek, it includes those that retention has kept after deleting the older part of their queue. It pages
 // like DeadLetters, and returns the same errors.
 func (c *Client) OpenMessages(ctx context.Context, group, topic string) iter.Seq2[*StoredMessage, error] {

@@ -114,7 +114,7 @@ type CancelQuery struct {
 	AnswerWithin time.Duration
 }
 
-// CancelMessages cancels the ready, blocked, leased and retrying jobs of a group that match q. Running handlers are
+// CancelMessages cancels the open jobs of a group that match q, including suspended ones. Running handlers are
 // cancelled with ErrCancelled. The call leaves dead letters, delayed messages and messages that are sent after it has
 // begun. It proceeds page by page like RetryNow, so a job can start or finish before its turn comes. To prevent that,
 // pause the group first. To cancel the delayed messages too, list them with DelayedPages and pass them to Recall.

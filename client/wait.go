@@ -111,11 +111,11 @@ var jobHoldups = map[protocol.WaitHoldup]JobHoldup{
 // JobView is the state of a job at one moment. Its Ending is empty while the job is open.
 type JobView struct {
 	JobEnd
-	// State is "delayed", "ready", "blocked", "leased", "retrying", or the job's Ending.
+	// State is "delayed", "ready", "blocked", "leased", "retrying", "suspended", or the job's Ending.
 	State string
 	// Attempt is the number of deliveries so far. It is 0 if there was none, or if the broker does not know.
 	Attempt int
-	// Progress is the holder's latest note (Delivery.Progress).
+	// Progress is the holder's latest note (Delivery.Progress). For a suspended job, it is the name of the step that waits.
 	Progress string
 	// Output is what the broker has of the latest attempt's output.
 	Output []byte

@@ -139,6 +139,9 @@ var questions = map[string]answerer{
 	"result":   resultFile,
 	"blocked":  ofGroup(func(b *client.Backlog) uint64 { return b.ForKeys }, blocked),
 
+	"suspended":  ofGroup(func(b *client.Backlog) uint64 { return b.Suspended }, suspended),
+	"step-value": stepValue,
+
 	"schedules": schedules,
 	"tasks":     tasks,
 
@@ -164,7 +167,7 @@ var actions = map[string]answerer{
 	"cancel-open":  bulkCall(cancelOpen).act,
 
 	"pause": pause, "resume": resume, "reset": reset,
-	"send": send, "create-topic": createTopic, "create-group": createGroup,
+	"send": send, "signal": signal, "create-topic": createTopic, "create-group": createGroup,
 	"release": release, "extend": extend, "fence": fence, "cancel": cancel, "recall": recall, "reschedule": reschedule,
 	"create-schedule": createSchedule, "delete-schedule": deleteSchedule, "run-schedule": runSchedule,
 	"pause-schedule":  changeSchedule((*client.Client).PauseSchedule),
@@ -231,7 +234,7 @@ type badRequest struct{ error }
 func (c *Console) answer(ask answerer) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		limit := int64(maxBody)
-		if r.URL.Path == "/api/send" {
+		if r.URL.Path == "/api/send" || r.URL.Path == "/api/signal" {
 			limit = maxSendBody
 		}
 		r.Body = http.MaxBytesReader(w, r.Body, limit)
@@ -318,7 +321,7 @@ func refuse(w http.ResponseWriter, err error) {
 	case errors.Is(err, client.ErrNotLeased), errors.Is(err, client.ErrRenewLimit), errors.Is(err, client.ErrAlreadyDelivered), errors.Is(err, client.ErrNotPending),
 		errors.Is(err, client.ErrNotRetrying), errors.Is(err, client.ErrNotDead):
 		code = http.StatusConflict
-	case isNameTaken(err):
+	case isNameTaken(err), errors.Is(err, client.ErrSignalTooLate), errors.Is(err, client.ErrSignalTooEarly), errors.Is(err, client.ErrJobEnded):
 		code = http.StatusConflict
 	}
 	writeJSON(w, code, map[string]string{"error": text})

@@ -54,7 +54,7 @@ var (
 
 // requeued counts the jobs that were delivered before and are not leased. It is an upper bound of the retrying jobs
 // that a list shows, which include those whose back-off has passed.
-func requeued(b *client.Backlog) uint64 { return b.Waiting }
+func requeued(b *client.Backlog) uint64 { return b.Waiting - b.Suspended }
 
 // nextAt returns the time of a next attempt, or the zero time for a dead letter.
 func (of *failedJobs) nextAt(in time.Duration) time.Time {

@@ -13,16 +13,17 @@ import (
 )
 
 type readRow struct {
-	Topic   string  `json:"topic"`
-	Ready   count   `json:"ready"`
-	Held    count   `json:"held"`
-	Later   count   `json:"later"`
-	ForKeys count   `json:"for_keys"`
-	Delayed count   `json:"delayed"`
-	Failed  count   `json:"failed"`
-	OldestS float64 `json:"oldest_s"`
-	Sent    count   `json:"sent" filter:"no"` // the total ever sent
-	Done    count   `json:"done" filter:"no"` // the total that the group has finished
+	Topic     string  `json:"topic"`
+	Ready     count   `json:"ready"`
+	Held      count   `json:"held"`
+	Later     count   `json:"later"`
+	ForKeys   count   `json:"for_keys"`
+	Suspended count   `json:"suspended"`
+	Delayed   count   `json:"delayed"`
+	Failed    count   `json:"failed"`
+	OldestS   float64 `json:"oldest_s"`
+	Sent      count   `json:"sent" filter:"no"` // the total ever sent
+	Done      count   `json:"done" filter:"no"` // the total that the group has finished
 }
 
 type settingRow struct {
@@ -47,7 +48,7 @@ func group(ctx context.Context, broker *client.Client, q url.Values) (any, error
 	topics := make([]readRow, len(backlog))
 	for i := range backlog {
 		x := &backlog[i]
-		topics[i] = readRow{x.Topic, count(x.Ready), count(x.Leased), count(summary.Retrying(x)), count(x.ForKeys), count(x.Delayed), count(x.Dead), x.Oldest.Seconds(), count(x.Sent), count(x.Settled)}
+		topics[i] = readRow{x.Topic, count(x.Ready), count(x.Leased), count(summary.Retrying(x)), count(x.ForKeys), count(x.Suspended), count(x.Delayed), count(x.Dead), x.Oldest.Seconds(), count(x.Sent), count(x.Settled)}
 	}
 	read, err := choose(topics, q)
 	if err != nil {

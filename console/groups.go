@@ -21,6 +21,7 @@ type groupRow struct {
 	Held      count   `json:"held"`
 	Retrying  count   `json:"retrying"`
 	Blocked   count   `json:"blocked"`
+	Suspended count   `json:"suspended"`
 	Failed    count   `json:"failed"`
 	OldestS   float64 `json:"oldest_s"`
 	Paused    bool    `json:"paused"`
@@ -45,7 +46,7 @@ func (r *groupRow) setWork(x *client.Backlog, failed client.FailedAttempts) {
 		return
 	}
 	r.Ready, r.Held, r.Failed, r.Done = count(x.Ready), count(x.Leased), count(x.Dead), count(x.Settled)
-	r.Retrying, r.Blocked = count(summary.Retrying(x)), count(x.ForKeys)
+	r.Retrying, r.Blocked, r.Suspended = count(summary.Retrying(x)), count(x.ForKeys), count(x.Suspended)
 	r.OldestS, r.Paused, r.Assigned = x.Oldest.Seconds(), x.Paused, x.Assigned
 	r.Suspects, r.AtRate, r.Capped = count(x.Suspects)+count(x.Isolated), x.AtRate, x.AtMaxInFlight
 	r.FailedAttempts, r.FailedLastMinute = count(failed.Total), count(failed.LastMinute)
@@ -121,6 +122,7 @@ func groups(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 		metrics["leases"] += count(x.Leased)
 		metrics["retrying"] += count(summary.Retrying(x))
 		metrics["blocked"] += count(x.ForKeys)
+		metrics["suspended"] += count(x.Suspended)
 		metrics["dead_letters"] += count(x.Dead)
 		if !counted[x.Topic] { // each row of a topic has all its delayed messages
 			counted[x.Topic] = true

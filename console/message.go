@@ -48,6 +48,8 @@ type jobRow struct {
 	OutputStopped       bool `json:"output_stopped,omitempty"`        // the attempt has produced more than the broker keeps
 	FailuresBeforeRetry int  `json:"failures_before_retry,omitempty"` // in Attempts, but not in Failures
 	messagejson.LastRun
+
+	Steps *stepsAnswer `json:"steps,omitempty"`
 }
 
 // content is what a page shows of a body or a result.
@@ -72,6 +74,7 @@ type messageAnswer struct {
 	Tag          string            `json:"tag"`
 	OrderKey     string            `json:"order_key"`
 	UniqueKey    string            `json:"unique_key"`
+	Parent       string            `json:"parent"`
 	content                        // the body
 	Props        map[string]string `json:"properties"`
 	Groups       []jobRow          `json:"groups"`
@@ -125,7 +128,11 @@ func message(ctx context.Context, broker *client.Client, q url.Values) (any, err
 	}
 	stored := storedMessage(ctx, broker, m)
 	for _, g := range m.Groups {
-		a.Groups = append(a.Groups, jobRowOf(ctx, broker, m, &g, stored))
+		row := jobRowOf(ctx, broker, m, &g, stored)
+		if row.Steps, err = stepsOf(ctx, broker, m, &g, q); err != nil {
+			return nil, err
+		}
+		a.Groups = append(a.Groups, row)
 	}
 	if stored != nil {
 		a.read(stored)
@@ -227,6 +234,7 @@ func resultFile(ctx context.Context, broker *client.Client, q url.Values) (any, 
 // read copies the keys, the properties and the beginning of the body from stored.
 func (a *messageAnswer) read(stored *client.StoredMessage) {
 	a.Key, a.Tag, a.OrderKey, a.UniqueKey = stored.Key(), stored.Tag(), stored.OrderKey(), stored.UniqueKey()
+	a.Parent = summary.ParentOf(stored)
 	for _, p := range stored.Properties() {
 		a.Props[p.Name] = p.Value
 	}

@@ -173,9 +173,9 @@ func ready(ctx context.Context, broker *client.Client, group string, q url.Value
 	if err != nil {
 		return nil, err
 	}
-	n := map[string]count{}
+	n, suspended := map[string]count{}, map[string]count{}
 	for i := range backlog {
-		n[backlog[i].Topic] = count(backlog[i].Ready)
+		n[backlog[i].Topic], suspended[backlog[i].Topic] = count(backlog[i].Ready), count(backlog[i].Suspended)
 	}
 	topic, topics := choices(n, q.Get("topic"))
 	peeked, queues, waiting := peekedRows{}, 0, count(0)
@@ -211,7 +211,7 @@ func ready(ctx context.Context, broker *client.Client, group string, q url.Value
 	}
 	chosen, err := choose(rows, q)
 	return map[string]any{
-		"topic": topic, "topics": topics, "ready": n[topic], "later": waiting, "list": chosen, "keys": keys,
+		"topic": topic, "topics": topics, "ready": n[topic], "later": waiting - min(waiting, suspended[topic]), "list": chosen, "keys": keys,
 		"unreadable": peeked.unreadable,
 	}, err
 }

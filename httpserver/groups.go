@@ -36,6 +36,8 @@ var groupMetrics = []groupMetric{
 		func(f *broker.GroupFigures) float64 { return float64(f.Leased) }},
 	{"leasemq_group_messages_backing_off", "Retrying messages, which wait for their next attempt.",
 		func(f *broker.GroupFigures) float64 { return float64(f.BackingOff) }},
+	{"leasemq_group_messages_suspended", "Suspended jobs, which sleep, or wait for a signal or for their children.",
+		func(f *broker.GroupFigures) float64 { return float64(f.Suspended) }},
 	{"leasemq_group_messages_waiting_for_keys", "Blocked messages, which wait for their order key.",
 		func(f *broker.GroupFigures) float64 { return float64(f.ForKeys) }},
 	{"leasemq_group_keys_held",

@@ -18,8 +18,8 @@ type Backlog struct {
 	Group    string // empty if no group that the user may see reads the topic
 	Ready    uint64 // messages that a pop can get now
 	Leased   uint64
-	Waiting  uint64 // requeued messages: the retrying ones, and those in Ready that were delivered before
-	Open     uint64 // messages that are ready, blocked, leased or retrying, each counted once
+	Waiting  uint64 // requeued messages: the retrying and the suspended ones, and those in Ready that were delivered before
+	Open     uint64 // messages that are ready, blocked, leased, retrying or suspended, each counted once
 	Delayed  uint64 // delayed messages of the topic
 	Filtered bool   // the group has a tag filter, so Ready, Open and Delayed include messages that it will skip
 	// KeptLog is not 0 if these messages prevent retention from deleting log that is old enough. It is then the number
@@ -45,12 +45,20 @@ type Holdup struct {
 	AtMaxInFlight bool   // a queue with ready messages has as many leases as the group allows
 }
 
+// SuspendedCount is the number of suspended jobs of a row.
+type SuspendedCount struct {
+	Row  uint32 // index into ListBacklogAnswer.Rows
+	Jobs uint64
+}
+
 // ListBacklogAnswer is one page. An empty page need not be the last.
 type ListBacklogAnswer struct {
 	Next uint64 // From for the next page; 0 if this page is the last
 	Rows []Backlog
 	// Holdups has an entry for each row that is held up; only with FeatureHoldups.
 	Holdups []Holdup
+	// Suspended has an entry for each row with suspended jobs; only with FeatureSteps.
+	Suspended []SuspendedCount
 }
 
 func (m *ListBacklogRequest) Append(dst []byte) []byte {
@@ -100,12 +108,18 @@ func (m *ListBacklogAnswer) Append(dst []byte) []byte {
 		dst = appendShort(dst, x.Group)
 		dst = appendText(dst, x.KeptWhy)
 	}
-	if len(m.Holdups) > 0 {
+	if len(m.Holdups)+len(m.Suspended) > 0 {
 		dst = appendCount(dst, len(m.Holdups))
 	}
 	for _, x := range m.Holdups {
 		dst = appendU32(appendU32(appendU32(dst, x.Row), x.Suspects), x.Isolated)
 		dst = appendBool(appendBool(dst, x.AtRate), x.AtMaxInFlight)
+	}
+	if len(m.Suspended) > 0 {
+		dst = appendCount(dst, len(m.Suspended))
+	}
+	for _, x := range m.Suspended {
+		dst = appendU64(appendU32(dst, x.Row), x.Jobs)
 	}
 	return dst
 }
@@ -140,12 +154,22 @@ func (m *ListBacklogAnswer) Decode(b []byte) error {
 	if m.Holdups = m.Holdups[:0]; len(r.b) > 0 {
 		r.holdups(&m.Holdups)
 	}
+	if r.list, m.Suspended = "", m.Suspended[:0]; len(r.b) > 0 {
+		const list = "suspended"
+		if m.Suspended = resize(m.Suspended, r.count(list, 12, 0)); len(m.Suspended) == 0 {
+			r.fail(Invalid, list, 0, "is present but empty")
+		}
+		for i := range m.Suspended {
+			r.entry(list, i)
+			m.Suspended[i] = SuspendedCount{r.u32("row"), r.u64("jobs")}
+		}
+	}
 	return r.done()
 }
 
 func (r *reader) holdups(to *[]Holdup) {
 	const list = "holdups"
-	if *to = resize(*to, r.count(list, 14, 0)); len(*to) == 0 {
+	if *to = resize(*to, r.count(list, 14, 0)); len(*to) == 0 && len(r.b) == 0 {
 		r.fail(Invalid, list, 0, "is present but empty")
 	}
 	for i := range *to {

@@ -44,6 +44,9 @@ const (
 	GroupSkipped GroupState = 5
 	// GroupDead: it is a dead letter of the group.
 	GroupDead GroupState = 6
+	// GroupSuspended: it waits for one of its steps, whose sleep or time-out ends after MessageInGroup.LeftMs, unless that
+	// is 0. Without FeatureSteps, the state is GroupWaiting.
+	GroupSuspended GroupState = 7
 )
 
 // MessageInGroup describes a message in one group.

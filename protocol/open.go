@@ -6,13 +6,15 @@ var (
 	_ Body = (*ChangeOpenRequest)(nil)
 )
 
-// ListOpenRequest lists the open messages of a group: those that are ready, blocked, leased or retrying.
+// ListOpenRequest lists the open messages of a group: those that are ready, blocked, leased, retrying or suspended.
 type ListOpenRequest struct {
 	Page     ListDeadRequest // the group, the topic and the paging, as in LIST_DEAD
 	Retrying bool            // only messages that wait for their next attempt, even if their back-off has passed
 	Before   uint64          // only messages that were sent before this ListOpenAnswer.Position; 0: all
 	Tag      string          // only messages with this tag; empty: all
 	OrderKey string          // only messages with this order key; empty: all
+	// Suspended selects only suspended jobs, and asks for ListOpenAnswer.Awaited. It needs FeatureSteps.
+	Suspended bool
 }
 
 // OpenMessage is a row of LIST_OPEN. Its DiedMs is the end of the last attempt.
@@ -29,6 +31,15 @@ type ListOpenAnswer struct {
 	Next     DeadMark // where the next page begins, if there is one
 	Rows     []OpenMessage
 	Tags     []string // the tag of each row; only with FeatureListedTags
+	// Awaited has an entry for each row if the request has Suspended, and follows Tags. The row's DiedMs is then the time
+	// of the suspension, and its LeftMs the time until the step's sleep or time-out ends, or 0.
+	Awaited []AwaitedStep
+}
+
+// AwaitedStep is the step that a suspended job waits for.
+type AwaitedStep struct {
+	Kind StepKind
+	Name string // empty if it cannot be read, or if the user may not look at the topic
 }
 
 // OpenChange says what CHANGE_OPEN does.
@@ -53,7 +64,10 @@ type ChangeOpenRequest struct {
 
 func (m *ListOpenRequest) Append(dst []byte) []byte {
 	dst = appendU64(appendBool(m.Page.Append(dst), m.Retrying), m.Before)
-	return appendShort(appendShort(dst, m.Tag), m.OrderKey)
+	if dst = appendShort(appendShort(dst, m.Tag), m.OrderKey); m.Suspended {
+		dst = appendBool(dst, true)
+	}
+	return dst
 }
 
 func (m *ListOpenRequest) Decode(b []byte) error {
@@ -63,6 +77,11 @@ func (m *ListOpenRequest) Decode(b []byte) error {
 	m.Before = r.u64("before")
 	r.text("tag", MaxFieldBytes, &m.Tag)
 	r.text("order_key", MaxFieldBytes, &m.OrderKey)
+	if m.Suspended = false; len(r.b) > 0 {
+		if m.Suspended = r.bool("suspended"); !m.Suspended {
+			r.fail(Invalid, "suspended", 0, "is present but false")
+		}
+	}
 	return r.done()
 }
 
@@ -80,7 +99,13 @@ func (m *ListOpenAnswer) Append(dst []byte) []byte {
 	for i := range m.Rows {
 		dst = appendDeadLetter(appendU64(dst, m.Rows[i].LeftMs), &m.Rows[i].DeadLetter)
 	}
-	return appendRowTags(dst, m.Tags)
+	if dst = appendRowTags(dst, m.Tags); len(m.Tags) > 0 && len(m.Awaited) > 0 {
+		dst = appendCount(dst, len(m.Awaited))
+		for _, x := range m.Awaited {
+			dst = appendShort(append(dst, byte(x.Kind)), x.Name)
+		}
+	}
+	return dst
 }
 
 func (m *ListOpenAnswer) Decode(b []byte) error {
@@ -96,6 +121,17 @@ func (m *ListOpenAnswer) Decode(b []byte) error {
 		r.deadLetter(&m.Rows[i].DeadLetter)
 	}
 	r.rowTags(&m.Tags)
+	if r.list, m.Awaited = "", m.Awaited[:0]; len(r.b) > 0 {
+		const list = "awaited"
+		if m.Awaited = resize(m.Awaited, r.count(list, 2, 0)); len(m.Awaited) == 0 {
+			r.fail(Invalid, list, 0, "is present but empty")
+		}
+		for i := range m.Awaited {
+			r.entry(list, i)
+			m.Awaited[i].Kind = StepKind(r.u8("kind"))
+			r.text("name", MaxFieldBytes, &m.Awaited[i].Name)
+		}
+	}
 	return r.done()
 }
 

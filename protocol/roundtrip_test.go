@@ -111,6 +111,10 @@ func randomiseRecords(rng *rand.Rand, m any) {
 		if len(m.Endings) == 0 {
 			m.Counted = nil
 		}
+	case *ListOpenAnswer:
+		if len(m.Tags) == 0 {
+			m.Awaited = nil
+		}
 	case *LeaseRow:
 		m.Receipt = countingBytes(byte(rng.Uint32()), ReceiptBytes)
 		m.Steps &= JobHasSteps | JobMayHaveSteps

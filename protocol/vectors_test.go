@@ -117,6 +117,12 @@ func describe(b *strings.Builder, name string, v reflect.Value) {
 				field = ""
 			}
 			switch v.Interface().(type) {
+			case ListBacklogAnswer, ListOpenAnswer:
+				if (field == "suspended" || field == "awaited") && v.Field(i).IsZero() {
+					continue
+				}
+			}
+			switch v.Interface().(type) {
 			case ListDeadAnswer, ListOpenAnswer, ListLeasesAnswer, ListDelayedAnswer, ListSchedulesAnswer:
 				if (field == "tags" || field == "runs") && v.Field(i).Len() == 0 { // the list is optional here, unlike in a tag filter
 					continue
@@ -336,6 +342,10 @@ func vectors() []vector {
 			Rows:    []Backlog{{Topic: "orders", Group: "billing", Ready: 7, Leased: 1, Waiting: 7, Open: 8, Sent: 8}},
 			Holdups: []Holdup{{Suspects: 7, Isolated: 1, AtRate: true}},
 		}).of("HOLDUPS"),
+		answer("LIST_BACKLOG", OpListBacklog, &ListBacklogAnswer{
+			Rows:    []Backlog{{Topic: "tasks", Group: "tasks", Ready: 1, Waiting: 7, Open: 8, Sent: 8}},
+			Holdups: []Holdup{{AtRate: true}}, Suspended: []SuspendedCount{{Jobs: 7}},
+		}).of("HOLDUPS").of("STEPS"),
 		request("SHOW_TIMELINE", OpShowTimeline, &ShowTimelineRequest{SpanMs: 3_600_000, MaxPoints: 720, Groups: []string{"billing"}}),
 		answer("SHOW_TIMELINE", OpShowTimeline, &ShowTimelineAnswer{Points: []TimelinePoint{
 			{AgeMs: 1200, IntervalMs: 5000, Backlog: 4711, Retrying: 600, WaitMs: 93_000, Done: 250, Failed: 12},
@@ -393,6 +403,11 @@ func vectors() []vector {
 			Sub: 3, Rows: []OpenMessage{{DeadLetter: DeadLetter{Topic: "tasks", Offset: 41, MessageID: vectorMessageID()}}},
 			Tags: []string{"mail.welcome"},
 		}).of("LISTED_TAGS"),
+		request("LIST_OPEN", OpListOpen, &ListOpenRequest{Page: ListDeadRequest{Group: "tasks", Max: 100}, Suspended: true}).of("STEPS"),
+		answer("LIST_OPEN", OpListOpen, &ListOpenAnswer{
+			Sub: 3, Rows: []OpenMessage{{LeftMs: 60_000, DeadLetter: DeadLetter{Topic: "tasks", Offset: 41, MessageID: vectorMessageID()}}},
+			Tags: []string{"shop.checkout"}, Awaited: []AwaitedStep{{StepWait, "approved"}},
+		}).of("LISTED_TAGS").of("STEPS"),
 		request("CHANGE_OPEN", OpChangeOpen, &ChangeOpenRequest{Change: RetryNow, Sub: 3, Messages: DeadRequest{
 			Group: "billing", Topic: "orders", Entries: []DeadRef{{5, 41, 5<<32 | 17}},
 		}}),

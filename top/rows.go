@@ -106,6 +106,8 @@ func groupTable() *table[*Group] {
 			{title: "RETRYING", text: number(retrying), by: descending(retrying), dropOrder: 1,
 				style: styled(warning, func(g *Group) bool { return retrying(g) > 0 })},
 			{title: "BLOCKED", text: number(blocked), dropOrder: 1, blank: func(g *Group) bool { return g.ForKeys == 0 }},
+			{title: "SUSPENDED", text: number(func(g *Group) uint64 { return g.Suspended }), dropOrder: 1,
+				blank: func(g *Group) bool { return g.Suspended == 0 }},
 			{title: "DEAD", text: number(func(g *Group) uint64 { return g.Dead }), style: styled(bad, func(g *Group) bool { return g.Dead > 0 }), by: descending(func(g *Group) uint64 { return g.Dead })},
 			{title: "OLDEST", text: func(g *Group) string { return span(g.Oldest) }, style: styled(warning, func(g *Group) bool { return g.Oldest >= behind }), by: descending(oldest)},
 			{title: "IN/S", text: func(g *Group) string { return g.In.String() }, by: descending(func(g *Group) Rate { return g.In }), dropOrder: 4},

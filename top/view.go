@@ -176,6 +176,9 @@ func (g *Group) metrics() []metric {
 	if g.ForKeys > 0 {
 		list = append(list, metric{"blocked", fmt.Sprint(g.ForKeys), plain})
 	}
+	if g.Suspended > 0 {
+		list = append(list, metric{"suspended", fmt.Sprint(g.Suspended), plain})
+	}
 	if g.failures > 0 {
 		list = append(list, metric{"failed/s", g.Failed.String(), alarm(bad, g.Failed > 0)})
 	}

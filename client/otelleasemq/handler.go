@@ -13,6 +13,8 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/step"
+	"github.com/leasemq/leasemq/codec"
 )
 
 // WrapHandler returns a handler for Consumer.Run that calls h with a context that also has the span and the sender's
@@ -57,6 +59,8 @@ type processing struct {
 
 func (t *telemetry) beginOne(ctx context.Context, d *client.Delivery) (context.Context, *processing) {
 	var links []trace.Link
+	_, isChild := d.Property(codec.PropertyParent)
+	hasSteps := d.HasSteps || step.Declared(ctx)
 	if properties := Properties(d.Properties()); len(properties) > 0 {
 		around := trace.SpanFromContext(ctx)
 		ctx = t.propagator.Extract(trace.ContextWithSpanContext(ctx, trace.SpanContext{}), &properties)
@@ -64,14 +68,24 @@ func (t *telemetry) beginOne(ctx context.Context, d *client.Delivery) (context.C
 		if sender.IsValid() {
 			links = []trace.Link{{SpanContext: sender}}
 		}
-		if !t.senderAsParent || !sender.IsValid() {
+		if !t.senderAsParent && !hasSteps && !isChild || !sender.IsValid() {
 			ctx = trace.ContextWithSpan(ctx, around)
 		}
 	}
 	p := &processing{telemetry: t, messages: 1}
 	p.begin(ctx, d, links, withTask(d.Tag(), semconv.MessagingMessageID(d.ID.String()), partition(d.Queue),
 		attemptKey.Int(d.Attempt), failuresKey.Int(d.Failures))...)
+	if hasSteps {
+		p.ctx = step.BeforeSend(p.ctx, t.addContextToChild)
+	}
 	return p.ctx, p
+}
+
+// addContextToChild makes the span around a step the sender of its child.
+func (t *telemetry) addContextToChild(ctx context.Context, m *client.Message) {
+	var carried Properties
+	t.propagator.Inject(ctx, &carried)
+	*m = *withContext(m, carried, t.propagator.Fields())
 }
 
 func (t *telemetry) beginBatch(ctx context.Context, batch []*client.Delivery) (context.Context, *processing) {
@@ -98,7 +112,10 @@ func (p *processing) begin(ctx context.Context, d *client.Delivery, links []trac
 	t.consumed.AddSet(p.ctx, int64(p.messages), p.common.set)
 }
 
-var errGoexit = errors.New("the handler ended its goroutine")
+var (
+	errGoexit      = errors.New("the handler ended its goroutine")
+	errStepDropped = errors.New("the handler dropped the error of a step that had stopped the attempt")
+)
 
 // run calls the handler and ends the span. It records a panic, and passes it on to the Consumer.
 func (p *processing) run(handle func() error) (err error) {
@@ -130,6 +147,9 @@ func (p *processing) run(handle func() error) (err error) {
 // was rejected or was returned.
 func (p *processing) returned(err error) {
 	outcomes := client.OutcomesOf(p.ctx, err, p.messages)
+	if err == nil {
+		err = errStepDropped // only a step can give such a handler a bad outcome
+	}
 	p.setOutcome(outcomes[0])
 	bad, first := 0, 0
 	for i, o := range outcomes {

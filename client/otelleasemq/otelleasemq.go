@@ -21,11 +21,17 @@
 //	messaging.leasemq.task      the tag of the messages, which names their task; "send orders" has it too
 //	messaging.leasemq.attempt   the number of deliveries to the group, including this one
 //	messaging.leasemq.failures  the number of earlier attempts that failed
-//	messaging.leasemq.outcome   acked, duplicate, postponed, failed, rejected or returned
+//	messaging.leasemq.outcome   acked, duplicate, postponed, suspended, failed, rejected or returned
 //
 // The span has an error if the outcome is failed, rejected or returned. Its error.type is the reason why the handler
 // was cancelled (lease_lost, session_lost, stalled or shutdown), panic, or the kind of the error: a status of the
 // broker such as STORE_FULL, timeout, canceled, or the Go type.
+//
+// # Steps
+//
+// For a job with steps and for its children, the span of a handler is a child of the span that sent the message. If the
+// first job was sent with a trace context, one trace therefore covers its resumptions and all its children. Add WrapHandler
+// with task.Mux.Use, or inside step.Handler. Further out, it cannot tell that a job's first attempt has steps.
 //
 // # Metrics
 //

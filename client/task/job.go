@@ -145,6 +145,9 @@ func (j *Job[R]) withHoldup(ctx context.Context, timedOut error) error {
 	if errors.Is(err, client.ErrGroupNotFound) {
 		job, err = c.PollJob(ctx, j.Ref(), 0)
 	}
+	if job.State == string(client.JobSuspended) && job.Holdup == "" {
+		return fmt.Errorf("%w: the job is suspended in step %q", timedOut, job.Progress)
+	}
 	if err != nil || job.Holdup == "" {
 		return timedOut
 	}

@@ -20,9 +20,10 @@ const backlogHelp = `
   READY     messages that a consumer can pop now
   LEASED    messages that consumers hold
   RETRYING  messages that wait for their next attempt
-  OPEN      the sum of ready, leased, retrying and blocked messages
+  OPEN      the sum of ready, leased, retrying, blocked and suspended messages
   DELAYED   messages whose delivery time has not come
   BLOCKED   messages that wait for their order key, if there are any; see 'leasemq group keys'
+  SUSPENDED jobs that wait for one of their steps, if there are any; see 'leasemq group suspended'
   DEAD      dead letters, if there are any; see 'leasemq dlq'
   OLDEST    age of the oldest ready message, if a group is more than 10 s behind
 
@@ -32,15 +33,16 @@ by --topic or by its first pop.`
 
 // openWork is the backlog of a group, in one topic or summed over all topics that it reads.
 type openWork struct {
-	Ready    uint64  `json:"ready"`
-	Open     uint64  `json:"open"`
-	Delayed  uint64  `json:"delayed"`
-	Retrying uint64  `json:"retrying,omitempty"`
-	ForKeys  uint64  `json:"for_keys,omitempty"`  // blocked messages
-	HeldKeys uint64  `json:"held_keys,omitempty"` // order keys that have blocked messages
-	Dead     uint64  `json:"dead,omitempty"`
-	OldestS  float64 `json:"oldest_s,omitempty"` // how long the oldest ready message has been ready
-	Filtered bool    `json:"filtered,omitempty"` // Ready, Open and Delayed are upper bounds
+	Ready     uint64  `json:"ready"`
+	Open      uint64  `json:"open"`
+	Delayed   uint64  `json:"delayed"`
+	Retrying  uint64  `json:"retrying,omitempty"`
+	ForKeys   uint64  `json:"for_keys,omitempty"`  // blocked messages
+	HeldKeys  uint64  `json:"held_keys,omitempty"` // order keys that have blocked messages
+	Suspended uint64  `json:"suspended,omitempty"`
+	Dead      uint64  `json:"dead,omitempty"`
+	OldestS   float64 `json:"oldest_s,omitempty"` // how long the oldest ready message has been ready
+	Filtered  bool    `json:"filtered,omitempty"` // Ready, Open and Delayed are upper bounds
 }
 
 // ready and open format their counts for a table. The prefix "<=" marks an upper bound.
@@ -83,25 +85,28 @@ func (a *app) listBacklog(ctx context.Context, c *client.Client, f client.Backlo
 func workOf(x *client.Backlog) openWork {
 	return openWork{
 		Ready: x.Ready, Open: x.Open, Delayed: x.Delayed, Retrying: summary.Retrying(x), ForKeys: x.ForKeys,
-		HeldKeys: x.HeldKeys, Dead: x.Dead, OldestS: timetext.Seconds(x.Oldest), Filtered: x.Filtered,
+		HeldKeys: x.HeldKeys, Dead: x.Dead, OldestS: timetext.Seconds(x.Oldest), Filtered: x.Filtered, Suspended: x.Suspended,
 	}
 }
 
 // behindS is the age, in seconds, of the oldest ready message at which a group counts as behind.
 const behindS = 10
 
-// optionalColumns records which of the columns BLOCKED, DEAD and OLDEST a table needs. A column appears only if some
-// row has a notable value in it.
-type optionalColumns struct{ forKeys, dead, oldest bool }
+// optionalColumns records which of the columns BLOCKED, SUSPENDED, DEAD and OLDEST a table needs. A column appears only
+// if some row has a notable value in it.
+type optionalColumns struct{ forKeys, suspended, dead, oldest bool }
 
 func (l *optionalColumns) include(x *openWork) {
-	l.forKeys = l.forKeys || x.ForKeys > 0
+	l.forKeys, l.suspended = l.forKeys || x.ForKeys > 0, l.suspended || x.Suspended > 0
 	l.dead, l.oldest = l.dead || x.Dead > 0, l.oldest || x.OldestS >= behindS
 }
 
 func (l *optionalColumns) writeHeader(w io.Writer) {
 	if l.forKeys {
 		fmt.Fprint(w, "\tBLOCKED")
+	}
+	if l.suspended {
+		fmt.Fprint(w, "\tSUSPENDED")
 	}
 	if l.dead {
 		fmt.Fprint(w, "\tDEAD")
@@ -114,6 +119,9 @@ func (l *optionalColumns) writeHeader(w io.Writer) {
 func (l *optionalColumns) writeRow(w io.Writer, x *openWork) {
 	if l.forKeys {
 		fmt.Fprintf(w, "\t%d", x.ForKeys)
+	}
+	if l.suspended {
+		fmt.Fprintf(w, "\t%d", x.Suspended)
 	}
 	if l.dead {
 		fmt.Fprintf(w, "\t%d", x.Dead)
@@ -180,6 +188,7 @@ func (t *topicBacklog) text() string {
 		add(fmt.Sprint(g.Leased), "leased")
 		add(fmt.Sprint(g.Retrying), "retrying")
 		add(fmt.Sprint(g.ForKeys), "blocked")
+		add(fmt.Sprint(g.Suspended), "suspended")
 		add(fmt.Sprint(g.Dead), "dead")
 		if len(counts) == 0 && t.Delayed > 0 {
 			counts = []string{"nothing due yet"}

@@ -47,9 +47,9 @@ In an assigned group, the owner of the queue continues with the next message. A 
 owner has already prefetched may still run.
 
 With --tag or --order-key, the command cancels all matching jobs of one group that are ready,
-blocked, leased or retrying. It leaves dead letters, delayed messages, and messages that are sent
-later. It says how many delayed messages match, and how to recall them. At a terminal, it asks for
-confirmation. If it is interrupted, run it again.`,
+blocked, leased, retrying or suspended. It leaves dead letters, delayed messages, and messages that
+are sent later. It says how many delayed messages match, and how to recall them. At a terminal, it
+asks for confirmation. If it is interrupted, run it again.`,
 		Args: func(c *cobra.Command, args []string) error {
 			if c.Flags().Changed("tag") || c.Flags().Changed("order-key") {
 				return checkCancelMany(c, args, &f)

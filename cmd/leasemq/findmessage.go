@@ -18,8 +18,8 @@ import (
 )
 
 func (a *app) messageCommand() *cobra.Command {
-	c := &cobra.Command{Use: "message", Short: "Find, show, cancel or wait for a message", Args: onlyCommands, RunE: needsSubcommand}
-	c.AddCommand(a.messageShow(), a.messageCancel(), a.messageWait(), messageSearch(a))
+	c := &cobra.Command{Use: "message", Short: "Find, show, cancel, signal or wait for a message", Args: onlyCommands, RunE: needsSubcommand}
+	c.AddCommand(a.messageShow(), a.messageCancel(), a.messageSignal(), a.messageWait(), messageSearch(a))
 	return c
 }
 
@@ -62,6 +62,9 @@ func (a *app) messageShow() *cobra.Command {
 how the latest attempts ended, and the traceback of the last failure. For a finished job, the broker
 keeps these for up to 24 hours. A count that it does not know is "-", or null in JSON.
 
+For an open or dead job with steps, it lists the steps, their values and the first children of each
+step, and says what the job waits for. With -o json, it has all children and the whole values.
+
 A finished job is done, cancelled, dead, dropped or skipped. If the broker does not know which, the
 state is "ended". docs/reference/state-names.md explains the states.
 
@@ -74,7 +77,7 @@ message by its key, use 'leasemq peek --key'.
 and shows every message with that id.
 
   SINCE  time since the message entered this state
-  LEFT   time until the lease ends, or until the next attempt`,
+  LEFT   time until the lease ends, until the next attempt, or until a sleep or time-out ends`,
 		Args: func(c *cobra.Command, args []string) error {
 			byPlace := c.Flags().Changed("queue") && c.Flags().Changed("offset")
 			someOfPlace := c.Flags().Changed("queue") || c.Flags().Changed("offset")
@@ -121,7 +124,8 @@ func (a *app) showFound(ctx context.Context, c *client.Client, m *client.Message
 	if err != nil {
 		return err
 	}
-	return a.print(d.Status(), func(w io.Writer) {
+	steps := a.readSteps(ctx, c, m)
+	return a.print(withSteps(d.Status(), steps), func(w io.Writer) {
 		foundTable(w, m, d.Stored, d.HiddenGroups, func(g *client.JobStatus) string {
 			return summary.StateOf(ctx, c, m, g, d.Stored)
 		})
@@ -132,6 +136,7 @@ func (a *app) showFound(ctx context.Context, c *client.Client, m *client.Message
 			if job := &d.Views[i]; job.Holdup == client.HoldupPostponed || job.Holdup == client.HoldupBusy {
 				fmt.Fprintf(w, "\nIt does not start in %s, because %s\n", job.Group, escaped(job.HoldupText()))
 			}
+			showSteps(w, m, &m.Groups[i], &steps[i])
 			showLastRun(w, m.Groups[i].Group, &d.Views[i])
 			showResult(w, m.Groups[i].Group, &d.Views[i])
 			if h != nil && len(h.Attempts)+len(h.Checkpoint) > 0 {
@@ -163,6 +168,9 @@ func foundTable(
 	}
 	if stored != nil {
 		showKeys(w, stored)
+		if parent := summary.ParentOf(stored); parent != "" {
+			fmt.Fprintf(w, "parent\t%s\n", parent)
+		}
 		for _, p := range stored.Properties() {
 			fmt.Fprintf(w, "property\t%s=%s\n", escaped(p.Name), escaped(p.Value))
 		}

@@ -38,7 +38,7 @@ func (a *app) groupCommand() *cobra.Command {
 		a.groupChange("create", "created", "Create a group", (*client.Client).CreateGroup),
 		a.groupChange("update", "updated", "Change the given rules of a group and keep the others",
 			(*client.Client).UpdateGroup),
-		a.groupPause(), a.groupResume(), a.groupReset(), a.groupFilter(), a.groupKey(), a.groupKeys(), a.groupList(), a.groupShow(), a.groupOffsets(), a.groupAdvise(), a.groupDelete(),
+		a.groupPause(), a.groupResume(), a.groupReset(), a.groupFilter(), a.groupKey(), a.groupKeys(), a.groupSuspended(), a.groupList(), a.groupShow(), a.groupOffsets(), a.groupAdvise(), a.groupDelete(),
 	)
 	return c
 }
@@ -461,7 +461,11 @@ func (g *groupShown) text(w io.Writer) {
 		g.explainHoldups(w)
 		g.adviseOnKeys(w)
 	}
-	fmt.Fprintf(w, "\nTOPIC\tQUEUE\tNEXT\tEND\tLEASED\tRETRYING\tDONE\tSKIPPED\tDROPPED\tDEAD\n")
+	waiting := "RETRYING"
+	if slices.ContainsFunc(g.Topics, func(t topicWork) bool { return t.Suspended > 0 }) { // a queue has one count for both
+		waiting += "+SUSPENDED"
+	}
+	fmt.Fprintf(w, "\nTOPIC\tQUEUE\tNEXT\tEND\tLEASED\t%s\tDONE\tSKIPPED\tDROPPED\tDEAD\n", waiting)
 	for _, c := range g.Cursors {
 		dead := fmt.Sprint(c.Dead)
 		if c.deadUnknown {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
+	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/text/plaintext"
 )
 
@@ -55,28 +56,31 @@ file receives the bytes unchanged. With -o json, --follow prints one line for ea
 output, and the last line describes the job's end.
 
 A job is found by its unique key for as long as the topic remembers the key (--unique-for).`,
-		Args: func(_ *cobra.Command, args []string) (err error) {
-			switch byKey := job.UniqueKey != ""; {
-			case len(args) > 1 || byKey == (len(args) > 0) || byKey && job.Topic == "":
-				return usageError{errors.New("a job is found by its ID, or by --topic and --unique-key")}
-			case byKey:
-				return nil
-			}
-			if job.ID, err = client.ParseMessageID(args[0]); err == nil {
-				return nil
-			}
-			if delayed, delayedErr := client.ParseDelayedID(args[0]); delayedErr == nil {
-				job.Delayed = delayed
-				return nil
-			}
-			return usageError{err}
-		},
+		Args: func(_ *cobra.Command, args []string) error { return parseJob(args, &job) },
 		RunE: a.connects(func(ctx context.Context, c *client.Client, _ []string) error { return a.waitFor(ctx, c, job, &f) }),
 	}
 	c.Flags().StringVar(&job.Topic, "topic", "", "topic of the job; required with --unique-key")
 	c.Flags().StringVar(&job.UniqueKey, "unique-key", "", "unique key with which the message was sent")
 	f.add(c)
 	return c
+}
+
+// parseJob sets the id of a job from args, unless the flags have set its topic and its unique key.
+func parseJob(args []string, job *client.JobRef) (err error) {
+	switch byKey := job.UniqueKey != ""; {
+	case len(args) > 1 || byKey == (len(args) > 0) || byKey && job.Topic == "":
+		return usageError{errors.New("a job is found by its ID, or by --topic and --unique-key")}
+	case byKey:
+		return nil
+	}
+	if job.ID, err = client.ParseMessageID(args[0]); err == nil {
+		return nil
+	}
+	if delayed, delayedErr := client.ParseDelayedID(args[0]); delayedErr == nil {
+		job.Delayed = delayed
+		return nil
+	}
+	return usageError{err}
 }
 
 // checkWait returns an error if a message that is about to be sent to topic could not be waited for.
@@ -131,8 +135,11 @@ func (a *app) waitFor(ctx context.Context, c *client.Client, job client.JobRef, 
 func lastHoldup(ctx context.Context, c *client.Client, job client.JobRef) string {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 250*time.Millisecond)
 	defer cancel()
-	if view, err := c.PollJob(ctx, job, 0); err == nil && view.Holdup != "" {
+	switch view, _ := c.PollJob(ctx, job, 0); {
+	case view.Holdup != "":
 		return ", because " + escaped(view.HoldupText())
+	case summary.StepOf(&view) != "":
+		return fmt.Sprintf(", because it is suspended in step %q", view.Progress)
 	}
 	return ""
 }

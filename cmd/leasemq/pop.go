@@ -257,6 +257,9 @@ func (p *popping) noteEmpty(ctx context.Context, last *client.Batch) {
 		if n := rows[0].ForKeys; n > 0 {
 			delayed = fmt.Sprintf("; %d blocked by order keys: leasemq group keys %s", n, p.flags.group)
 		}
+		if n := rows[0].Suspended; n > 0 {
+			delayed += fmt.Sprintf("; %d suspended: leasemq group suspended %s", n, p.flags.group)
+		}
 		if n := rows[0].Delayed; n > 0 {
 			delayed += fmt.Sprintf("; %d delayed: leasemq delay list --topic %s", n, p.flags.topic)
 		}

@@ -120,6 +120,8 @@ var limitTexts = map[string][2]string{
 	"unsettled": {"Messages that were delivered and are not finished (`messages_unsettled`). " +
 		"Each takes 93 bytes of memory.",
 		"Pops return only redeliveries."},
+	"steps": {"Stored steps, awaited children and signals (`steps`).",
+		"New children and signals are refused. Above half of it, new jobs with steps are postponed."},
 	"parked": {"Blocked messages that were never delivered (`messages_for_keys`). " +
 		"Each takes 9 bytes of memory if they are adjacent.",
 		"Later messages also wait, until some blocked messages are delivered."},

@@ -23,6 +23,7 @@ matches one character.
   consume group:billing  consume as the group billing; a worker needs both consume rights
   look *                 view all topics, groups and messages, without changing anything
   cancel topic:orders    cancel single jobs of the topic orders
+  signal topic:orders    send signals to jobs of the topic orders that have steps
   manage topic:shop.*    create, change and delete these topics, and all of the above
   manage *               do everything, including managing users`
 

@@ -14,6 +14,7 @@ import { overview } from "./overview.js";
 import { ready } from "./ready.js";
 import { schedules } from "./schedules.js";
 import { search } from "./search.js";
+import { suspended } from "./steps.js";
 import { tasks } from "./tasks.js";
 import { topics } from "./topics.js";
 import { say } from "./ask.js";
@@ -45,6 +46,7 @@ const pages = {
   cluster: { make: cluster },
   ready: { make: ready },
   blocked: { make: blocked },
+  suspended: { make: suspended },
   group: { make: group },
   message: { make: message },
   search: { make: search },

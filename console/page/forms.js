@@ -64,8 +64,8 @@ export function formButton(title, describe) {
   });
 }
 
-// showForm stays open if the broker refuses the values, so that the user can correct them.
-function showForm(title, { path, submit, fields, more = [], values = {}, done }) {
+// showForm stays open if the broker refuses the values, so that the user can correct them. fixed has values without a field.
+export function showForm(title, { path, submit, fields, more = [], values = {}, fixed = {}, done }) {
   const problem = el("p", { class: "bad", role: "alert" }), main = el("button", { class: "main" }, submit);
   const inputs = (list) => el("div", { class: "fields" }, list.map((f) => input(f, values[f.name])));
   const form = el("form", { class: "wide" }, el("h2", { id: "question" }, title), inputs(fields),
@@ -76,7 +76,7 @@ function showForm(title, { path, submit, fields, more = [], values = {}, done })
     main.disabled = true;
     const given = Object.fromEntries([...form.querySelectorAll("[name]")].map((x) => [x.name, x.value]));
     try {
-      say(done(await act(path, given), given));
+      say(done(await act(path, { ...given, ...fixed }), given));
       dialog.close();
       renew();
     } catch (error) {

@@ -30,9 +30,11 @@ export async function group(query) {
     { title: "leased", field: "held", class: "number", cell: (t) => count(t.held, address("leases", { group: name, q: `topic:${t.topic}` })) },
     { title: "retrying", field: "later", class: "number", cell: (t) => count(t.later, address("retrying", { group: name, q: `topic:${t.topic}` }), "warn") },
     { title: "blocked", field: "for_keys", class: "number", cell: (t) => count(t.for_keys, address("blocked", { group: name })) },
+    g.summary.suspended !== "0" && { title: "suspended", field: "suspended", class: "number",
+      cell: (t) => count(t.suspended, address("suspended", { group: name, topic: t.topic })) },
     { title: "delayed", field: "delayed", class: "number", cell: (t) => count(t.delayed, address("delayed", { topic: t.topic })) },
     { title: "dead", field: "failed", class: "number", cell: (t) => count(t.failed, address("failed", { group: name, q: `topic:${t.topic}` }), "bad") },
-  ];
+  ].filter(Boolean);
   const settings = [
     { title: "setting", cell: (s) => s.name },
     { title: "value", cell: (s) => (s.default ? s.value : el("b", {}, s.value)) },
@@ -66,7 +68,7 @@ function topOf(g, query) {
     findingList(taskFindings(g.task_findings), groupFindings(g.findings.filter((x) => x.kind !== "paused"), false),
       g.paused && finding("warn", "Paused", `The group gets no jobs ${resumes}.`)),
     el("div", { class: "figures" },
-      stateFigures({ ready: s.ready, leases: s.held, retrying: s.retrying, blocked: s.blocked, dead_letters: s.failed }, s.group),
+      stateFigures({ ready: s.ready, leases: s.held, retrying: s.retrying, blocked: s.blocked, suspended: s.suspended, dead_letters: s.failed }, s.group),
       figure("consumers", number(s.consumers), address("consumers", { group: s.group }))),
     charts(g.charts, query), el("h2", {}, "Topics"),
   ];

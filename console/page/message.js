@@ -4,7 +4,8 @@ import { bodyOf, textOf } from "./body.js";
 import { delayedButtons } from "./delayed.js";
 import { deadButtons, retryNowButton } from "./failed.js";
 import { address } from "./place.js";
-import { ago, button, consumerName, due, el, note, number, plural, span, table, taskLink } from "./show.js";
+import { ago, button, consumerName, due, el, messageLink, note, number, plural, span, table, taskLink } from "./show.js";
+import { signalButton, stepsOf } from "./steps.js";
 
 // message is the story of one message.
 export async function message(query) {
@@ -13,9 +14,12 @@ export async function message(query) {
     ["topic", [el("a", { href: address("topics", { topic: m.topic }) }, m.topic), `, queue ${m.queue}, offset ${m.offset}`]],
     ["sent", ago(m.sent)], ["state", { delayed: "delayed", "taken back": "recalled or purged" }[m.state]], ["due", m.name && due(m.due)], ["key", m.key],
     ["task or tag", m.groups.length ? taskLink(m.groups[0].group, m.tag) : m.tag], ["order key", m.order_key], ["unique key", m.unique_key],
-    ["groups that you may not see", m.hidden_groups && String(m.hidden_groups)], ...Object.entries(m.properties),
+    ["parent", m.parent && messageLink(m.parent)], ["groups that you may not see", m.hidden_groups && String(m.hidden_groups)],
+    ...Object.entries(m.properties).filter(([name]) => !m.parent || name !== "leasemq-parent"),
   ].filter(([, value]) => value);
+  const filtered = m.groups.find((g) => g.steps && (g.steps.long || query.q) && !g.steps.error)?.steps;
   return {
+    filter: filtered && { fields: filtered.steps.fields, rows: [...filtered.steps.rows, ...filtered.children.rows] },
     title: ["Message ", el("code", {}, m.id)], actions: m.name ? delayedButtons(m.topic, m) : [],
     content: [el("dl", {}, facts.map(([name, value]) => [el("dt", {}, name), el("dd", {}, value)])),
       el("h2", {}, "Payload"), bodyOf(m, query, "payload", `api/body?id=${m.id}`),
@@ -35,14 +39,14 @@ function ofGroup(m, g, query) {
     if (!await confirmed(`Cancel the message for ${g.group}? The group will not receive it again.`, "Cancel it", true)) return;
     run(async () => ((await act("cancel", { id: m.id, group: g.group })).cancelled ? "cancelled" : "the job had already ended"));
   };
-  const buttons = g.state === "dead" ? deadButtons(g.group, { id: m.id }) : ["waiting", "running"].includes(g.state) ? button("Cancel", cancel, "danger") : [];
+  const buttons = g.state === "dead" ? deadButtons(g.group, { id: m.id }) : ["waiting", "running", "suspended"].includes(g.state) ? button("Cancel", cancel, "danger") : [];
   return [
     el("h2", {}, el("a", { href: address("group", { group: g.group }) }, g.group), `: ${g.state_name}`, g.consumer ? [" to ", consumerName(g.consumer), ` for ${span(g.since_s)}`] : ""),
-    el("div", { class: "bar" }, g.state_name === "retrying" ? retryNowButton(g.group, m.id) : "", buttons),
+    el("div", { class: "bar" }, g.state_name === "retrying" ? retryNowButton(g.group, m.id) : "", signalButton(m, g), buttons),
     endings[g.ending] ? el("p", { class: "dim" }, endings[g.ending]) : "",
     g.holdup ? el("p", { class: "warn" }, `The job does not start, because ${g.holdup}`) : "",
     g.progress ? el("p", {}, g.progress, el("span", { class: "dim" }, ` ${span(g.noted_s)} ago`)) : "",
-    lastRunOf(g), countsOf(g), outputOf(m, g), resultOf(m, g, query),
+    lastRunOf(g), countsOf(g), stepsOf(m, g), outputOf(m, g), resultOf(m, g, query),
     g.traceback ? [el("h3", {}, "Traceback of the last failure"), textOf(g.traceback, `${m.id} ${g.group} traceback`)] : "",
     g.attempts.length ? [el("h3", {}, "Attempts that did not succeed"), table([
       { title: "attempt", class: "number", cell: (a) => number(a.number) }, { title: "ended", cell: (a) => ago(a.ended) },

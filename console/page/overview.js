@@ -43,7 +43,8 @@ export function stateFigures(f, group) {
   const state = (name, n = 0, page, kind) => figure(name, number(n), address(page, { group }), +n > 0 && kind);
   return [
     state("ready", f.ready, "ready"), state("leased", f.leases, "leases"), state("retrying", f.retrying, "retrying", "warn"),
-    +f.blocked > 0 ? state("blocked", f.blocked, "blocked") : "", state("dead", f.dead_letters, "failed", "bad"),
+    +f.blocked > 0 ? state("blocked", f.blocked, "blocked") : "",
+    +f.suspended > 0 ? state("suspended", f.suspended, "suspended") : "", state("dead", f.dead_letters, "failed", "bad"),
     group ? "" : state("delayed", f.delay_pending, "delayed"),
   ];
 }
@@ -60,6 +61,7 @@ function columns(rows, rate) {
     state("leased", "held", "leases"),
     state("retrying", "retrying", "retrying", "warn"),
     rows.some((g) => g.blocked !== "0") && state("blocked", "blocked", "blocked"),
+    rows.some((g) => g.suspended !== "0") && state("suspended", "suspended", "suspended"),
     state("dead", "failed", "failed", "bad"),
     { title: "done/s", class: "number", cell: (g) => rate(`of ${g.group}`) },
     { title: "failed/s", class: "number", cell: (g) => (g.failed_last_minute === "0" ? el("span", { class: "dim" }, "0")

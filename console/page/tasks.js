@@ -22,7 +22,7 @@ const timeOf = (seconds) => (seconds < 0 ? el("span", { class: "dim" }, "-") : s
 
 // pageOf is the page that lists a task's jobs in a state.
 function pageOf(state, group, x) {
-  const page = { ready: "ready", blocked: "blocked", leased: "leases", retrying: "retrying", dead: "failed" }[state];
+  const page = { ready: "ready", blocked: "blocked", leased: "leases", retrying: "retrying", suspended: "suspended", dead: "failed" }[state];
   return page && address(page, { group, q: state === "blocked" ? "" : filterOf(x) });
 }
 

@@ -67,6 +67,9 @@ var clientErrors = []struct {
 	{client.ErrMessageNotFound, http.StatusNotFound, "message_not_found"},
 	{client.ErrHandleNotFound, http.StatusNotFound, "message_not_found"},
 	{messagejson.ErrNoGroup, http.StatusConflict, "no_group"},
+	{client.ErrSignalTooLate, http.StatusConflict, "too_late"},
+	{client.ErrJobEnded, http.StatusGone, "job_ended"},
+	{client.ErrSignalTooEarly, http.StatusServiceUnavailable, "too_early"},
 	{client.ErrTooLarge, http.StatusRequestEntityTooLarge, "too_large"},
 	{client.ErrThrottled, http.StatusTooManyRequests, "throttled"},
 	{client.ErrStoreFull, http.StatusServiceUnavailable, "disk_full"},
@@ -76,7 +79,7 @@ var clientErrors = []struct {
 // describe returns the response to a request that has failed with err.
 func (x *exchange) describe(err error) apiError {
 	e := x.classify(err)
-	if p := x.r.URL.Path; x.r.Method == http.MethodPost && !strings.HasSuffix(p, "/cancel") {
+	if p := x.r.URL.Path; x.r.Method == http.MethodPost && !strings.HasSuffix(p, "/cancel") && x.r.PathValue("signal") == "" {
 		if e.Stored = "no"; e.Code == errUnknown.Code {
 			e.Stored = "unknown"
 		}

@@ -364,6 +364,66 @@ paths:
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
 
+  /v1/topics/{topic}/messages/{id}/signals/{signal}:
+    post:
+      operationId: signalMessage
+      tags: [jobs]
+      summary: Send a signal to a job with steps
+      description: |
+        Stores the body for the job's wait with the same name, and resumes the job if it is waiting. The job may be open or
+        dead, and need not have reached its wait. The first signal with a name wins, so the request is safe to repeat. It
+        needs the right `signal` on the topic.
+      parameters:
+        - $ref: "#/components/parameters/Topic"
+        - $ref: "#/components/parameters/ID"
+        - $ref: "#/components/parameters/Signal"
+        - $ref: "#/components/parameters/SignalGroup"
+      requestBody: {$ref: "#/components/requestBodies/SignalValue"}
+      responses:
+        "201": {$ref: "#/components/responses/SignalStored"}
+        "200": {$ref: "#/components/responses/SignalDuplicate"}
+        "409": {$ref: "#/components/responses/SignalTooLate"}
+        "410": {$ref: "#/components/responses/JobEnded"}
+        "400": {$ref: "#/components/responses/Invalid"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/RequestTimeout"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "415": {$ref: "#/components/responses/UnsupportedEncoding"}
+        "429": {$ref: "#/components/responses/TooManyRequests"}
+        "500": {$ref: "#/components/responses/Unreadable"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "504": {$ref: "#/components/responses/OutcomeUnknown"}
+
+  /v1/topics/{topic}/keys/{unique_key}/signals/{signal}:
+    post:
+      operationId: signalMessageByKey
+      tags: [jobs]
+      summary: Like signalMessage, while the topic remembers the unique key
+      parameters:
+        - $ref: "#/components/parameters/Topic"
+        - $ref: "#/components/parameters/UniqueKey"
+        - $ref: "#/components/parameters/Signal"
+        - $ref: "#/components/parameters/SignalGroup"
+      requestBody: {$ref: "#/components/requestBodies/SignalValue"}
+      responses:
+        "201": {$ref: "#/components/responses/SignalStored"}
+        "200": {$ref: "#/components/responses/SignalDuplicate"}
+        "409": {$ref: "#/components/responses/SignalTooLate"}
+        "410": {$ref: "#/components/responses/JobEnded"}
+        "400": {$ref: "#/components/responses/Invalid"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/RequestTimeout"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "415": {$ref: "#/components/responses/UnsupportedEncoding"}
+        "429": {$ref: "#/components/responses/TooManyRequests"}
+        "500": {$ref: "#/components/responses/Unreadable"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "504": {$ref: "#/components/responses/OutcomeUnknown"}
+
   /v1/topics/{topic}/groups/{group_name}/messages/{id}:
     get:
       operationId: getMessageInGroup
@@ -487,6 +547,35 @@ paths:
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
 
+  /v1/topics/{topic}/groups/{group_name}/messages/{id}/signals/{signal}:
+    post:
+      operationId: signalMessageInGroup
+      tags: [jobs]
+      summary: Like signalMessage, in the group of the path
+      parameters:
+        - $ref: "#/components/parameters/Topic"
+        - $ref: "#/components/parameters/GroupInPath"
+        - $ref: "#/components/parameters/ID"
+        - $ref: "#/components/parameters/Signal"
+        - $ref: "#/components/parameters/SignalGroup"
+      requestBody: {$ref: "#/components/requestBodies/SignalValue"}
+      responses:
+        "201": {$ref: "#/components/responses/SignalStored"}
+        "200": {$ref: "#/components/responses/SignalDuplicate"}
+        "409": {$ref: "#/components/responses/SignalTooLate"}
+        "410": {$ref: "#/components/responses/JobEnded"}
+        "400": {$ref: "#/components/responses/Invalid"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/RequestTimeout"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "415": {$ref: "#/components/responses/UnsupportedEncoding"}
+        "429": {$ref: "#/components/responses/TooManyRequests"}
+        "500": {$ref: "#/components/responses/Unreadable"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "504": {$ref: "#/components/responses/OutcomeUnknown"}
+
   /healthz:
     get:
       operationId: checkHealth
@@ -576,6 +665,23 @@ components:
       required: true
       description: The `id` or the `delayed_id` of a message in this topic.
       schema: {type: string, pattern: "^[0-9a-fA-F-]+$"}
+    UniqueKey:
+      name: unique_key
+      in: path
+      required: true
+      description: The unique key of the message. For a task, it is the task's name, a colon and the key.
+      schema: {type: string, minLength: 1}
+    Signal:
+      name: signal
+      in: path
+      required: true
+      description: The name of the job's wait, with at most 255 bytes.
+      schema: {type: string, minLength: 1}
+    SignalGroup:
+      name: group
+      in: query
+      description: The job's group. It is required if several groups read the topic, and none has the topic's name.
+      schema: {$ref: "#/components/schemas/Name"}
     LastEventID:
       name: Last-Event-ID
       in: header
@@ -601,6 +707,13 @@ components:
       in: query
       description: The group in which to wait for the job. It is required if several groups read the topic, not counting assigned ones.
       schema: {$ref: "#/components/schemas/Name"}
+
+  requestBodies:
+    SignalValue:
+      description: Any JSON value of at most 256 KiB. An empty body is `null`.
+      content:
+        application/json:
+          schema: {nullable: true}
 
   headers:
     Location:
@@ -637,6 +750,26 @@ components:
       description: |
         The user lacks a right (`not_allowed`), the request comes from another origin (`cross_origin`), or the broker's
         setting `http-host` lacks the name in the Host header (`wrong_host`).
+      content:
+        application/json:
+          schema: {$ref: "#/components/schemas/Error"}
+    SignalStored:
+      description: The signal is stored.
+      content:
+        application/json:
+          schema: {$ref: "#/components/schemas/Signaled"}
+    SignalDuplicate:
+      description: The job already has a signal with this name, and keeps its value.
+      content:
+        application/json:
+          schema: {$ref: "#/components/schemas/Signaled"}
+    SignalTooLate:
+      description: The time-out of the job's wait has passed (`too_late`).
+      content:
+        application/json:
+          schema: {$ref: "#/components/schemas/Error"}
+    JobEnded:
+      description: The job has finished, with or without an earlier copy of the signal (`job_ended`).
       content:
         application/json:
           schema: {$ref: "#/components/schemas/Error"}
@@ -678,7 +811,8 @@ components:
       description: |
         The request had no effect. The broker is starting, has no leader or cannot read its disk now (`unavailable`), is
         stopping (`shutting_down`), has no space (`disk_full`), or is in a cluster with nodes that are too old
-        (`unsupported`).
+        (`unsupported`). A signal is also refused while its job is delayed, or its group does not read the topic yet
+        (`too_early`).
       headers:
         Retry-After: {$ref: "#/components/headers/RetryAfter"}
       content:
@@ -708,7 +842,7 @@ components:
       description: |
         `waiting` is ready, blocked or retrying, and `running` is leased. Use `ending` to learn whether a job has
         succeeded.
-      enum: [waiting, running, settled, dropped, skipped, dead]
+      enum: [waiting, running, suspended, settled, dropped, skipped, dead]
 
     Error:
       type: object
@@ -794,7 +928,8 @@ components:
         state:
           type: string
           description: The last known state. It is `unknown` if the wait of a send failed before it learned one.
-          enum: [delayed, ready, blocked, leased, retrying, unknown]
+          enum: [delayed, ready, blocked, leased, retrying, suspended, unknown]
+        step: {type: string, description: The step that a suspended job waits for.}
         message: {type: string, description: "Why the wait has failed, if it has."}
         holdup:
           type: string
@@ -846,6 +981,12 @@ components:
         ran_on: {type: string, description: "The consumer id of that attempt, if the broker knows."}
         output_incomplete: {type: boolean, description: The broker no longer had all of the output.}
 
+    Signaled:
+      type: object
+      required: [duplicate]
+      properties:
+        duplicate: {type: boolean}
+
     Cancellation:
       type: object
       required: [group, was, cancelled]
@@ -871,6 +1012,7 @@ components:
         born_at: {type: string, format: date-time}
         due: {type: string, format: date-time}
         delayed_id: {type: string}
+        parent: {type: string, description: The id of the job whose step has sent this one.}
         body: {type: string}
         body_base64: {type: string, format: byte}
         tag: {type: string}
@@ -904,7 +1046,10 @@ components:
         expiries: {type: integer, nullable: true}
         session_losses: {type: integer, nullable: true}
         since_s: {type: number, description: Seconds since the job entered this state.}
-        left_s: {type: number, description: "Seconds until the lease ends, or until the next attempt."}
+        left_s: {type: number, description: "Seconds until the lease ends, until the next attempt, or until a sleep or time-out ends."}
+        holdup: {type: string, description: "What keeps the job from starting, as in `OpenJob`."}
+        postpone_reason: {type: string, description: The reason that a worker gave for postponing the job.}
+        step: {type: string, description: The step that a suspended job waits for.}
         session: {type: string}
         consumer: {type: string}
         pause_ms: {type: integer, format: int64, description: "The rest of the group's pause, or -1 if it has no end."}

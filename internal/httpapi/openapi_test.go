@@ -105,6 +105,7 @@ func TestFileHasAllFields(t *testing.T) {
 		"Error": apiError{}, "Sent": sendAnswer{}, "BatchResults": batchAnswer{}, "BatchResult": lineResult{}, "OpenJob": openJob{},
 		"EndedJob": endedJob{}, "OutputEvent": outputEvent{}, "EndEvent": messagejson.End{}, "Message": messagejson.Status{},
 		"Job": messagejson.Job{}, "Attempt": messagejson.Attempt{}, "Cancellation": messagejson.Cancellation{},
+		"Signaled": signaled{},
 	} {
 		properties, fields := doc.Components.Schemas[name].Value.Properties, 0
 		for _, f := range reflect.VisibleFields(reflect.TypeOf(value)) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
+	"github.com/leasemq/leasemq/internal/admin/summary"
 )
 
 // lateTime is how long after the end of its wait a request still waits for the broker's answer.
@@ -19,6 +20,7 @@ type openJob struct {
 	State   string `json:"state"`
 	Message string `json:"message,omitempty"` // why the wait ended early
 	Holdup  string `json:"holdup,omitempty"`
+	Step    string `json:"step,omitempty"` // that a suspended job waits for
 }
 
 // endedJob is the body of the status 409. That is not a 5xx, because proxies and HTTP libraries repeat such requests.
@@ -112,7 +114,7 @@ func (x *exchange) writeJob(job *client.JobView) {
 	ended.LastRun = messagejson.LastRunOf(&job.JobEnd)
 	switch {
 	case job.Ending == "":
-		x.writeJSON(http.StatusAccepted, openJob{ID: job.ID.String(), State: job.State, Holdup: string(job.Holdup)})
+		x.writeJSON(http.StatusAccepted, openJob{ID: job.ID.String(), State: job.State, Holdup: string(job.Holdup), Step: summary.StepOf(job)})
 	case job.Ending != client.EndingDone:
 		ended.Message = "the job has no result, because its state is " + job.State
 		x.writeJSON(http.StatusConflict, ended)

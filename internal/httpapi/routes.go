@@ -40,6 +40,7 @@ const (
 var routes = slices.Concat([]route{
 	{http.MethodPost, "/v1/topics/{topic}/messages", sendParameters, (*exchange).send},
 	{http.MethodPost, "/v1/topics/{topic}/batches", []string{"create"}, (*exchange).sendBatch},
+	{http.MethodPost, "/v1/topics/{topic}/keys/{unique_key}/signals/{signal}", []string{"group"}, (*exchange).signal},
 }, routesBelow(messagePath), routesBelow(jobPath))
 
 func routesBelow(path string) []route {
@@ -48,6 +49,7 @@ func routesBelow(path string) []route {
 		{http.MethodGet, path + "/result", []string{"group", "wait"}, (*exchange).result},
 		{http.MethodGet, path + "/output", []string{"group"}, (*exchange).followOutput},
 		{http.MethodPost, path + "/cancel", []string{"group"}, (*exchange).cancel},
+		{http.MethodPost, path + "/signals/{signal}", []string{"group"}, (*exchange).signal},
 	}
 }
 

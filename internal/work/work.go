@@ -236,7 +236,7 @@ func (r *runner) readBacklogs() (empty bool, sent uint64, err error) {
 	r.mu.Unlock()
 	for _, s := range subscriptions {
 		rows, err := r.client.Backlog(r.stopping, client.BacklogFilter{Topic: s.Topic, Group: s.Group})
-		if err != nil || len(rows) == 0 || rows[0].Open > 0 { // there is no row before the group's first pop
+		if err != nil || len(rows) == 0 || rows[0].Open > rows[0].Suspended { // there is no row before the group's first pop
 			return false, 0, err
 		}
 		sent += rows[0].Sent

@@ -13,12 +13,12 @@ import (
 
 // cancellation is what a CANCEL needs after its message was found.
 type cancellation struct {
-	group       uint32 // 0: all groups
-	topic       string // empty: any topic
-	user        *access.User
-	login       request.Login
-	byGroup     bool // the user has the right to cancel in the group, and needs none for the topic
-	withEndings bool
+	group    uint32 // 0: all groups
+	topic    string // empty: any topic
+	user     *access.User
+	login    request.Login
+	byGroup  bool // the user has the right to cancel in the group, and needs none for the topic
+	features uint64
 }
 
 // cancel decides a CANCEL. A worker searches the log for the message and then calls cancelFound.
@@ -37,7 +37,7 @@ func (ad *admin) cancel(o *request.Request, r *protocol.CancelRequest) {
 	}
 	c := &cancellation{
 		group: group, topic: r.Topic, user: o.User, login: o.Client.Login(), byGroup: byGroup,
-		withEndings: o.Features&protocol.FeatureEndings != 0,
+		features: o.Features,
 	}
 	ad.FindMessageThen(o, r.Find(), &protocol.CancelAnswer{},
 		func(id codec.MessageID, found *node.FoundMessage) (protocol.Body, error) {
@@ -88,17 +88,17 @@ func (ad *admin) cancelFound(id codec.MessageID, found *node.FoundMessage, c *ca
 		if of := ad.State.Leases.At(slot).Group; c.group != 0 && of != c.group {
 			continue
 		}
-		was := ad.StateInGroup(slot, found, nowMs)
+		was := ad.StateInGroup(slot, found, nowMs, c.features)
 		x := protocol.CancelledIn{Group: was.Group, Was: was.State}
 		if !request.MaySee(c.user, protocol.NamesOfGroups, x.Group) {
 			x.Group = request.HiddenText
 		}
 		switch was.State {
-		case protocol.GroupWaiting, protocol.GroupRunning, protocol.GroupDead:
+		case protocol.GroupWaiting, protocol.GroupRunning, protocol.GroupSuspended, protocol.GroupDead:
 			x.Cancelled, open = true, append(open, slot)
 		}
 		a.Groups = append(a.Groups, x)
-		if c.withEndings {
+		if c.features&protocol.FeatureEndings != 0 {
 			a.Endings = append(a.Endings, ad.EndingInGroup(slot, found))
 		}
 	}

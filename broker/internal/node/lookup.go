@@ -33,8 +33,8 @@ func (rd *Reader) Subscriptions(o *request.Request, group, topic string) (g hear
 	return g, subs, true
 }
 
-// StateInGroup returns the state of a message in the subscription at slot.
-func (rd *Reader) StateInGroup(slot uint32, found *FoundMessage, nowMs int64) protocol.MessageInGroup {
+// StateInGroup returns the state of a message in the subscription at slot, for a client with the given features.
+func (rd *Reader) StateInGroup(slot uint32, found *FoundMessage, nowMs int64, features uint64) protocol.MessageInGroup {
 	l := rd.State.Leases.Look(slot, found.Queue, found.Offset)
 	x := protocol.MessageInGroup{
 		Group: rd.State.Sessions.GroupName(rd.State.Leases.At(slot).Group), Attempt: uint32(l.Attempts),
@@ -53,6 +53,10 @@ func (rd *Reader) StateInGroup(slot uint32, found *FoundMessage, nowMs int64) pr
 		x.ConsumerID, _ = rd.State.Sessions.Names(l.Holder)
 	case lease.Waiting:
 		x.State, x.LeftMs = protocol.GroupWaiting, uint64(max(l.AtMs-nowMs, 0))
+		if l.Suspended && features&protocol.FeatureSteps != 0 {
+			x.State = protocol.GroupSuspended
+			_, x.LeftMs = rd.AwaitedStep(codec.JobPlace{Sub: rd.State.Leases.At(slot).ID, Queue: found.Queue, Offset: found.Offset})
+		}
 	case lease.Passed:
 		x.State = protocol.GroupDropped
 	case lease.Dead:

@@ -58,3 +58,22 @@ func (rd *Reader) placeOfJobWithSteps(id codec.MessageID) (m state.MessageName, 
 	}
 	return state.MessageName{Topic: rd.State.Leases.At(slot).Topic, Queue: job.Queue, Offset: job.Offset}, true
 }
+
+// AwaitedStep returns the step that a job has last waited for, and the time until its sleep or time-out ends, or 0.
+func (rd *Reader) AwaitedStep(job codec.JobPlace) (step steptable.Step, leftMs uint64) {
+	nowMs := rd.DelayNowMs()
+	if at, ok := rd.State.Steps.Awaited(job); ok {
+		step, _ = rd.State.Steps.Find(job, at.Hash, nowMs)
+		step.Records = at
+	}
+	if step.DeadlineMs != 0 {
+		leftMs = uint64(max(step.DeadlineMs-nowMs, 1))
+	}
+	return step, leftMs
+}
+
+// StepName returns the name of a step, or "" if it cannot be read. It takes the lock.
+func (rd *Reader) StepName(at steptable.Records) string {
+	step, _ := rd.ReadStep(&history.Reader{Log: rd.node.Log}, at)
+	return string(step.Name)
+}

@@ -33,6 +33,7 @@ func (qs *Queries) listBacklog(o *request.Request, r *protocol.ListBacklogReques
 		return
 	}
 	page := backlogPage{qs: qs, user: o.User, left: BacklogSlice, withHoldups: o.Features&protocol.FeatureHoldups != 0}
+	page.withSuspended = o.Features&protocol.FeatureSteps != 0
 	for ; slot < end; slot, sub = slot+1, 0 {
 		if page.left <= 0 {
 			page.answer.Next = uint64(slot) << 32
@@ -105,7 +106,7 @@ type backlogPage struct {
 	answer protocol.ListBacklogAnswer
 	first  []node.WaitingMessage
 
-	withHoldups bool
+	withHoldups, withSuspended bool
 }
 
 // addTopic adds the rows of a topic for one group, or for all if group is 0, starting at the subscription id from. If
@@ -145,7 +146,7 @@ func (p *backlogPage) addSub(topicSlot, subSlot uint32) {
 		return
 	}
 	row := protocol.Backlog{
-		Topic: t.Name(topicSlot), Group: qs.State.Sessions.GroupName(sub.Group), Leased: sub.Leased, Waiting: sub.Waiting,
+		Topic: t.Name(topicSlot), Group: qs.State.Sessions.GroupName(sub.Group), Leased: sub.Leased, Waiting: sub.Waiting + sub.Suspended,
 		Delayed: qs.State.Delayed.OfTopic(sub.Topic), Filtered: len(qs.State.Leases.Filter(subSlot)) > 0,
 	}
 	var fresh, again, parked uint64 // never delivered, ready again, and blocked
@@ -167,7 +168,10 @@ func (p *backlogPage) addSub(topicSlot, subSlot uint32) {
 		})
 	}
 	row.Dead = uint64(qs.State.Leases.DeadOf(subSlot))
-	row.Ready, row.Open = fresh+again, fresh+parked+sub.Leased+sub.Waiting
+	row.Ready, row.Open = fresh+again, fresh+parked+sub.Leased+row.Waiting
+	if p.withSuspended && sub.Suspended > 0 {
+		p.answer.Suspended = append(p.answer.Suspended, protocol.SuspendedCount{Row: uint32(len(p.answer.Rows)), Jobs: sub.Suspended})
+	}
 	if g, ok := qs.State.Sessions.GroupByID(sub.Group); ok {
 		row.PausedMs, row.Assigned = qs.PauseLeft(&g.Rules.GroupRules), g.Rules.Assigned
 	}

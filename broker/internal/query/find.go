@@ -43,7 +43,7 @@ func (qs *Queries) describeFound(
 	}
 	nowMs := qs.NowMs()
 	for _, slot := range qs.State.Leases.SubsOf(found.Topic) {
-		if x := qs.StateInGroup(slot, found, nowMs); request.MaySee(user, protocol.NamesOfGroups, x.Group) {
+		if x := qs.StateInGroup(slot, found, nowMs, features); request.MaySee(user, protocol.NamesOfGroups, x.Group) {
 			if x.State == protocol.GroupRunning {
 				token := qs.State.Leases.Look(slot, found.Queue, found.Offset).Token
 				x.Progress, x.ProgressMs = qs.leader.Progress(x.Session, token, found.Queue, found.Offset, nowMs)

@@ -24,6 +24,7 @@ type GroupFigures struct {
 	Ready      uint64 // can be popped now; a tag filter may skip some
 	Leased     uint64
 	BackingOff uint64 // retrying messages
+	Suspended  uint64 // jobs that wait for one of their steps
 	ForKeys    uint64 // blocked messages
 	HeldKeys   uint64 // keys that have blocked messages
 	Unowned    uint64 // queues that no consumer has, in an assigned group
@@ -71,6 +72,7 @@ func (qs *Queries) AllGroups() GroupFigures {
 		sum.Ready += f.Ready
 		sum.Leased += f.Leased
 		sum.BackingOff += f.BackingOff
+		sum.Suspended += f.Suspended
 		sum.ForKeys += f.ForKeys
 		sum.HeldKeys += f.HeldKeys
 		sum.Dead += f.Dead
@@ -171,6 +173,7 @@ func (qs *Queries) subscriptionBacklog(slot uint32, keysLeft *int) (f GroupFigur
 	topicSlot := qs.State.Topics.SlotOf(sub.Topic)
 	f = GroupFigures{
 		Topic: qs.State.Topics.Name(topicSlot), Leased: sub.Leased, BackingOff: sub.Waiting, Dead: uint64(qs.State.Leases.DeadOf(slot)),
+		Suspended: sub.Suspended,
 	}
 	for q, queueSlot := range qs.State.Topics.QueuesOf(topicSlot) {
 		pos := qs.State.Leases.Position(slot, uint16(q))

@@ -57,7 +57,7 @@ func (qs *Queries) listGroups(o *request.Request) {
 		for _, slot := range qs.State.Leases.SubsOfGroup(id) {
 			sub := qs.State.Leases.At(slot)
 			x.Leased += sub.Leased
-			x.Waiting += sub.Waiting
+			x.Waiting += sub.Waiting + sub.Suspended
 		}
 		a.Groups = append(a.Groups, x)
 	}
@@ -130,7 +130,7 @@ func (qs *Queries) showGroup(o *request.Request, r *protocol.NameRequest) {
 			pos := qs.State.Leases.Position(slot, uint16(q))
 			a.Cursors = append(a.Cursors, protocol.CursorInfo{
 				Topic: qs.State.Topics.Name(topicSlot), Queue: uint16(q), Next: pos.Next,
-				End: qs.State.Topics.Queue(qSlot).Next, Leased: uint64(pos.Leased), Waiting: uint64(pos.Waiting),
+				End: qs.State.Topics.Queue(qSlot).Next, Leased: uint64(pos.Leased), Waiting: uint64(pos.Waiting + pos.Suspended),
 				Settled: pos.Settled, Skipped: pos.Skipped + pos.Start - pos.Kept, Dropped: pos.Dropped,
 			})
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
+	"github.com/leasemq/leasemq/internal/steps/steptable"
 	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
@@ -39,6 +40,10 @@ type openRow struct {
 	leftMs      uint64
 	postponedMs int64  // when its handler postponed it, by the delay clock; 0 if its last attempt ended otherwise
 	reason      string // of that postponement
+
+	// These fields are set if the request has Suspended.
+	suspendedMs int64 // by the delay clock
+	awaited     steptable.Step
 }
 
 // listOpen answers with a page of a group's open messages.
@@ -65,7 +70,9 @@ func (qs *Queries) listOpen(o *request.Request, r *protocol.ListOpenRequest) {
 // collect gathers the rows of the first subscription that has any, and sets where the next page begins.
 func (p *openPage) collect(subs []uint32) {
 	a := &p.answer
-	wanted := func(sub *lease.Sub) bool { return !p.r.Retrying || sub.Waiting > 0 }
+	wanted := func(sub *lease.Sub) bool {
+		return (!p.r.Retrying || sub.Waiting > 0) && (!p.r.Suspended || sub.Suspended > 0)
+	}
 	for sub, at := range p.qs.queuesFrom(subs, p.r.Page.From, wanted) {
 		if p.left--; p.left < 0 || len(p.rows) > 0 && sub.ID != a.Sub {
 			a.More, a.Next = true, at
@@ -85,22 +92,23 @@ func (p *openPage) collectQueue(sub *lease.Sub, at protocol.DeadMark) {
 	qs, q, nowMs := p.qs, at.Queue, p.qs.NowMs()
 	leases := qs.State.Leases
 	pos := leases.Position(sub.Slot, q)
-	if p.r.Retrying && pos.Waiting == 0 {
+	if p.r.Retrying && pos.Waiting == 0 || p.r.Suspended && pos.Suspended == 0 {
 		return
 	}
-	allMatch := p.r.Retrying && p.r.Tag == "" && p.r.OrderKey == "" // so there is no use in more rows than a page has
+	requeuedOnly := p.r.Retrying || p.r.Suspended
+	allMatch := requeuedOnly && p.r.Tag == "" && p.r.OrderKey == "" // so there is no use in more rows than a page has
 	add := func(offset uint64) bool {
 		if p.left--; p.left < 0 || allMatch && len(p.rows) == int(p.r.Page.Max) {
 			p.answer.More, p.answer.Next = true, protocol.DeadMark{Sub: sub.ID, Queue: q, Offset: offset}
 			return false
 		}
-		if l := leases.Look(sub.Slot, q, offset); l.AwaitsRetry(nowMs) || !p.r.Retrying && l.IsOpen() {
+		if l := leases.Look(sub.Slot, q, offset); l.IsOpen() && (!p.r.Retrying || l.AwaitsRetry(nowMs)) && (!p.r.Suspended || l.Suspended) {
 			p.addRow(sub, q, offset, &l, nowMs)
 		}
 		return true
 	}
 	leases.UnsettledBetween(sub.Slot, q, at.Offset, pos.Next, add)
-	if p.answer.More || p.r.Retrying && pos.Ahead == 0 {
+	if p.answer.More || requeuedOnly && pos.Ahead == 0 {
 		return
 	}
 	end := qs.State.Topics.Queue(qs.State.Topics.SlotOfQueue(sub.Topic, q)).Next
@@ -125,6 +133,10 @@ func (p *openPage) addRow(sub *lease.Sub, q uint16, offset uint64, l *lease.Look
 	}
 	if l.IsRetrying(nowMs) {
 		x.leftMs = uint64(l.AtMs - nowMs)
+	}
+	if p.r.Suspended {
+		x.suspendedMs = p.qs.DelayNowMs() - (nowMs - l.SinceMs)
+		x.awaited, x.leftMs = p.qs.AwaitedStep(codec.JobPlace{Sub: sub.ID, Queue: q, Offset: offset})
 	}
 	if print := p.r.Page.Print; print == 0 || print == d.Note.Print {
 		x.MessageRow = p.qs.RowOf(sub, q, d)
@@ -167,10 +179,21 @@ func (p *openPage) fill(reader *pageReader) error {
 			letter.End, letter.DiedMs = protocol.AttemptPostponed, uint64(p.qs.Delay.ShownMs(x.postponedMs))
 			letter.Error = cmp.Or(letter.Error, x.reason) // an error that is already set says that the topic is hidden
 		}
+		if r.Suspended {
+			letter.DiedMs, a.Awaited = uint64(p.qs.Delay.ShownMs(x.suspendedMs)), append(a.Awaited, p.awaitedBy(x, reader))
+		}
 		a.Rows = append(a.Rows, protocol.OpenMessage{DeadLetter: letter, LeftMs: x.leftMs})
 		a.Tags = reader.appendTag(a.Tags, &x.MessageRow)
 	}
 	return nil
+}
+
+func (p *openPage) awaitedBy(x *openRow, reader *pageReader) protocol.AwaitedStep {
+	step := protocol.AwaitedStep{Kind: x.awaited.Kind}
+	if x.awaited.Position != 0 && request.MaySee(reader.user, protocol.NamesOfTopics, x.Topic) {
+		step.Name = p.qs.StepName(x.awaited.Records)
+	}
+	return step
 }
 
 // skipRestOf makes the next page begin after a queue whose remaining messages are too new. Otherwise a list could never

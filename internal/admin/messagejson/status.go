@@ -23,6 +23,7 @@ type Status struct {
 	Due    *time.Time `json:"due,omitempty"`
 	// DelayedID is for delay recall and delay reschedule.
 	DelayedID string `json:"delayed_id,omitempty"`
+	Parent    string `json:"parent,omitempty"` // the id of the job whose step has sent this one
 	Content          // empty if the message cannot be read
 	// Unreadable says why the content is missing, if the broker's files are damaged.
 	Unreadable string `json:"unreadable,omitempty"`
@@ -47,6 +48,7 @@ type Job struct {
 	PauseMs       int64   `json:"pause_ms,omitempty"` // the group's pause
 	Holdup        string  `json:"holdup,omitempty"`   // what keeps the job from starting
 	Reason        string  `json:"postpone_reason,omitempty"`
+	Step          string  `json:"step,omitempty"` // the step that a suspended job waits for
 	Progress
 	LastRun
 
@@ -148,6 +150,7 @@ func (d *Details) Status() Status {
 	}
 	if d.Stored != nil {
 		s.SetAttributes(d.Stored)
+		s.Parent = summary.ParentOf(d.Stored)
 		if body, err := d.Stored.Body(); err == nil {
 			s.SetBody(body)
 		}
@@ -165,6 +168,9 @@ func jobOf(g *client.JobStatus, history *client.AttemptHistory, view *client.Job
 	}
 	if !g.CountsUnknown {
 		x.Attempt, x.Failures, x.Expiries, x.SessionLosses = &g.Attempt, &g.Failures, &g.Expiries, &g.SessionLosses
+	}
+	if g.State == client.JobSuspended {
+		x.Step = summary.StepOf(view)
 	}
 	if g.SessionID != 0 {
 		x.Session = fmt.Sprint(g.SessionID)

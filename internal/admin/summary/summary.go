@@ -28,6 +28,7 @@ func ByGroup(rows []client.Backlog) map[string]*client.Backlog {
 		sum.Ready += x.Ready
 		sum.Leased += x.Leased
 		sum.Waiting += x.Waiting
+		sum.Suspended += x.Suspended
 		sum.Open += x.Open
 		sum.Delayed += x.Delayed
 		sum.Dead += x.Dead
@@ -47,7 +48,9 @@ func ByGroup(rows []client.Backlog) map[string]*client.Backlog {
 }
 
 // Retrying returns how many messages wait for their next attempt after a failure, an expiry or a postponement.
-func Retrying(x *client.Backlog) uint64 { return x.Open - min(x.Open, x.Ready+x.Leased+x.ForKeys) }
+func Retrying(x *client.Backlog) uint64 {
+	return x.Open - min(x.Open, x.Ready+x.Leased+x.ForKeys+x.Suspended)
+}
 
 // Kind summarizes the dead letters or retrying jobs of one task whose errors have the same fingerprint.
 type Kind struct {

@@ -284,7 +284,7 @@ func (w *wait) mayLook(of protocol.NamesOf, name, requested string) error {
 // describe fills d with the state of a job in a subscription, and with its output, which may be nil.
 func (ws *Waits) describe(w *wait, d *draft, sub *lease.Sub, out *output, nowMs int64) {
 	l := ws.State.Leases.Look(sub.Slot, w.found.Queue, w.found.Offset)
-	d.Attempt, d.Ending = ws.StateInGroup(sub.Slot, &w.found, nowMs).Attempt, l.Ending
+	d.Attempt, d.Ending = ws.StateInGroup(sub.Slot, &w.found, nowMs, 0).Attempt, l.Ending
 	if d.result != nil && !l.Known && l.Ending == protocol.EndingDone &&
 		ws.State.Leases.KeepsTombstonesSince(sub.Slot, d.result.SinceMs) {
 		d.Attempt = 1 // StateInGroup cannot tell, because the message's tag and birth were not read

@@ -133,8 +133,7 @@ func (ws *Waits) complete(w *wait, d *draft) error {
 	if d.State == protocol.JobSuspended && !w.knowsSteps {
 		d.State = protocol.JobRetrying
 	} else if d.awaited.Position != 0 {
-		step, _ := ws.ReadStep(&history.Reader{Log: ws.Log}, d.awaited) // the state matters more than the name
-		d.Progress = string(step.Name)
+		d.Progress = ws.StepName(d.awaited)
 	}
 	if d.result == nil {
 		return nil

@@ -1,0 +1,63 @@
+package messagejson
+
+import (
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/calendar/timetext"
+)
+
+// Step is a step of a job, one of its children, or a signal.
+type Step struct {
+	Group   string    `json:"group,omitempty"` // omitted for a child
+	Name    string    `json:"name"`
+	Key     string    `json:"key,omitempty"`
+	Kind    string    `json:"kind"`
+	State   string    `json:"state"`
+	Awaited bool      `json:"awaited,omitempty"` // the job waits for it
+	AddedAt time.Time `json:"added_at,omitzero"`
+	// DurationS is how long a function or a done child has taken, or the length of a sleep or a time-out.
+	DurationS float64 `json:"duration_s,omitempty"`
+	LeftS     float64 `json:"left_s,omitempty"`
+
+	ID     string `json:"id,omitempty"` // these three describe a job that the step has sent
+	Topic  string `json:"topic,omitempty"`
+	Ending string `json:"ending,omitempty"`
+
+	Value       *string `json:"value,omitempty"`
+	ValueBase64 []byte  `json:"value_base64,omitempty"` // instead of Value, if that is not UTF-8
+	Error       string  `json:"error,omitempty"`        // why a child has failed, or why a step is lost
+	Children    []Step  `json:"children,omitempty"`
+}
+
+// Steps returns the JSON form of the steps of a job in a group.
+func Steps(group string, steps *summary.Steps) (list []Step) {
+	awaited := steps.Awaited()
+	for i := range steps.List {
+		s := &steps.List[i]
+		x := stepOf(&s.Step)
+		x.Group, x.Awaited = group, s == awaited
+		for k := range s.Children {
+			x.Children = append(x.Children, stepOf(&s.Children[k]))
+		}
+		list = append(list, x)
+	}
+	return list
+}
+
+func stepOf(s *client.Step) Step {
+	x := Step{
+		Name: s.Name, Key: s.Key, Kind: s.Kind.String(), State: s.State.String(), AddedAt: s.AddedAt.UTC(),
+		DurationS: timetext.Seconds(s.Duration), LeftS: timetext.Seconds(s.Left), Topic: s.Topic, Ending: string(s.Ending),
+	}
+	if s.ID != (client.MessageID{}) {
+		x.ID = s.ID.String()
+	}
+	if s.HasValue {
+		x.Value, x.ValueBase64 = textOrBinary(s.Value)
+	} else {
+		x.Error = string(s.Value)
+	}
+	return x
+}

@@ -1,0 +1,149 @@
+package summary
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// Step is a step of a job or a signal, with the children that it has sent.
+type Step struct {
+	client.Step
+	Children []client.Step // those that have failed first, then the open ones
+}
+
+// Steps are the steps of a job in one group, in the order in which they were stored.
+type Steps struct {
+	List []Step
+	Err  error // why they could not be read
+}
+
+// StepsOf reads the steps of a job, with values of at most maxValueBytes, or whole ones if that is 0. A job that has
+// finished has none, and the user sees none without the right to look at the group.
+func StepsOf(ctx context.Context, c *client.Client, m *client.MessageStatus, job *client.JobStatus, maxValueBytes int) (s Steps) {
+	if job.Ending != "" && job.Ending != client.EndingDead {
+		return s
+	}
+	stored, err := c.ListSteps(ctx, client.StepsOptions{
+		Group: job.Group, Topic: m.Topic, Queue: m.Queue, Offset: m.Offset, MaxValueBytes: maxValueBytes,
+	})
+	if !errors.Is(err, client.ErrUnsupported) && !errors.Is(err, client.ErrNotAllowed) {
+		s.Err = err
+	}
+	gathers := map[string]int{}
+	for _, x := range stored.Steps {
+		if i, ok := gathers[x.Name]; ok && x.Kind == protocol.StepChild {
+			s.List[i].Children = append(s.List[i].Children, x)
+			continue
+		}
+		if x.Kind == protocol.StepGather {
+			gathers[x.Name] = len(s.List)
+		}
+		s.List = append(s.List, Step{Step: x})
+	}
+	for _, i := range gathers {
+		slices.SortStableFunc(s.List[i].Children, func(a, b client.Step) int { return Urgency(&a) - Urgency(&b) })
+	}
+	return s
+}
+
+// Urgency orders children by their need for an operator: those that have failed come first, and the done ones last.
+func Urgency(child *client.Step) int {
+	switch child.State {
+	case protocol.StepDone:
+		return 2
+	case protocol.StepOpen:
+		return 1
+	}
+	return 0
+}
+
+// Awaited returns the step that the job waits for, or nil.
+func (s *Steps) Awaited() *Step {
+	if i := slices.IndexFunc(s.List, func(x Step) bool { return x.Awaited && x.State == protocol.StepOpen }); i >= 0 {
+		return &s.List[i]
+	}
+	return nil
+}
+
+// WaitsFor completes the sentence "The job waits for", for a step of a kind.
+func WaitsFor(kind client.StepKind, name string) string {
+	switch kind {
+	case protocol.StepSleep:
+		return fmt.Sprintf("the end of the sleep %q", name)
+	case protocol.StepWait:
+		return fmt.Sprintf("the signal %q", name)
+	}
+	return fmt.Sprintf("the children of %q", name)
+}
+
+// StepStateName returns the name that people see for the state of a step. A child has the name of its ending.
+func StepStateName(s *client.Step) string {
+	switch {
+	case s.Kind == protocol.StepSend:
+		return "sent"
+	case s.State == protocol.StepFailed && s.Ending != "":
+		return string(s.Ending)
+	case s.State == protocol.StepClosed: // the parent has gone on, so the failure is final
+		return cmp.Or(string(s.Ending), "failed") + ", handled"
+	}
+	return strings.ReplaceAll(s.State.String(), "_", " ")
+}
+
+// CountChildren returns a text such as "1 dead; 7 open; 92 done".
+func (s *Step) CountChildren() string {
+	var names []string
+	counts := map[string]int{}
+	for i := range s.Children {
+		name := StepStateName(&s.Children[i])
+		if counts[name]++; counts[name] == 1 {
+			names = append(names, name)
+		}
+	}
+	for i, name := range names {
+		names[i] = fmt.Sprint(counts[name], " ", name)
+	}
+	return strings.Join(names, "; ")
+}
+
+// ParentOf returns the id of the job whose step has sent m, or "". A sender can put any text into the property.
+func ParentOf(m *client.StoredMessage) string {
+	text, _ := m.Property(codec.PropertyParent)
+	if id, err := client.ParseMessageID(text); err == nil {
+		return id.String()
+	}
+	return ""
+}
+
+// StepOf returns the name of the step that a suspended job waits for, or "".
+func StepOf(job *client.JobView) string {
+	if job.State != string(client.JobSuspended) {
+		return ""
+	}
+	return job.Progress
+}
+
+// SignalValue returns the value of a signal that a person has written. It refuses anything but JSON, because the first
+// signal with a name wins, and so could not be corrected. An empty text is null.
+func SignalValue(text []byte) ([]byte, error) {
+	if len(text) == 0 {
+		return []byte("null"), nil
+	}
+	err := json.Unmarshal(text, new(json.RawMessage))
+	if err == nil && !utf8.Valid(text) {
+		err = errors.New("it is not UTF-8")
+	}
+	if err != nil {
+		return nil, fmt.Errorf(`the value of a signal must be JSON, such as true, "yes" or {"by": "ann"}: %w`, err)
+	}
+	return text, nil
+}

@@ -1,0 +1,52 @@
+package httpapi
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/step"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+func TestSignalsAnswerByTheStateOfTheJob(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		defer w.work(step.Handler(func(ctx context.Context, d *client.Delivery) error {
+			step.Wait[string](ctx, "late", time.Second)
+			by, err := step.Wait[string](ctx, "approved", 0)
+			if err != nil {
+				return err
+			}
+			return d.SetResult([]byte(by))
+		}))()
+		job := w.post(jobs+"/messages?unique_key=order:7", "").want(201).header.Get("Location")
+		w.do("GET "+job+"/result?wait=3s").want(202, `"state":"suspended"`, `"step":"approved"`)
+		w.do("GET "+job).want(200, `"state":"suspended"`, `"step":"approved"`)
+
+		w.post(job+"/signals/late", "1").want(409, "too_late")
+		w.post(job+"/signals/approved", "yes").want(400, "must be JSON")
+		w.post(job+"/signals/approved", strings.Repeat("1", protocol.MaxStepValueBytes+1)).want(413)
+		w.post(job+"/signals/other", "").want(201, `"duplicate":false`)
+		w.post(job+"/signals/other", "2").want(200, `"duplicate":true`)
+		w.post(jobs+"/keys/unknown/signals/approved", "1").want(404, "message_not_found")
+		w.post(jobs+"/keys/order:7/signals/approved", `"ann"`).want(201)
+		w.do("GET "+job+"/result?wait=3s").want(200, "ann")
+		w.post(job+"/signals/approved", "1").want(410, "job_ended")
+
+		delayed := w.post(jobs+"/messages?delay=1h", "").want(201).field("id")
+		w.post(jobs+"/messages/"+delayed+"/signals/approved", "1").want(503, "too_early")
+		w.post(jobs+"/groups/g/messages/"+delayed+"/signals/approved", "1").want(503, "too_early")
+	})
+}
+
+func TestASignalNeedsItsOwnRight(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		job := w.post(jobs+"/messages", "").want(201).header.Get("Location")
+		w.addUser("sender", "send topic:jobs")
+		w.addUser("approver", "signal topic:jobs")
+		w.post(job+"/signals/approved", "1", as("sender")).want(403)
+		w.post(job+"/signals/approved", "1", as("approver")).want(201)
+	})
+}
