@@ -51,6 +51,7 @@ func TestRelay(t *testing.T) {
 			"a locked table leaves no connections waiting":   lockedTable,
 			"a long order key yields its turn":               longOrderKey,
 			"a serialization failure pauses no topic":        serializationFailure,
+			"sql_safe_updates allows the release of a claim": safeUpdates,
 		} {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
@@ -445,5 +446,22 @@ func serializationFailure(t *testing.T, s *shop) {
 	s.awaitWaiting()
 	if strings.Contains(r.logs.String(), "40001") {
 		t.Error("the relay has not repeated the statement at once")
+	}
+}
+
+func safeUpdates(t *testing.T, s *shop) {
+	if s.server.Kind != testdb.MySQL {
+		t.Skip("only MySQL has the setting")
+	}
+	table, err := Open(s.url)
+	must(t, err)
+	defer table.Close()
+	table.db.SetMaxOpenConns(1)
+	_, err = table.exec(t.Context(), "SET sql_safe_updates = 1")
+	must(t, err)
+	_, err = table.claim(t.Context(), "relay", time.Hour)
+	must(t, errors.Join(err, table.release(t.Context(), "relay")))
+	if owners := s.column("SELECT owner FROM leasemq_outbox_relay"); len(owners) > 0 {
+		t.Errorf("%q still has the claim", owners)
 	}
 }

@@ -154,7 +154,7 @@ func (t *Table) claim(ctx context.Context, owner string, d time.Duration) (bool,
 }
 
 func (t *Table) release(ctx context.Context, owner string) error {
-	_, err := t.exec(ctx, "DELETE FROM leasemq_outbox_relay WHERE owner = "+t.placeholder(1), owner)
+	_, err := t.exec(ctx, "DELETE FROM leasemq_outbox_relay WHERE id = 1 AND owner = "+t.placeholder(1), owner)
 	return err
 }
 
