@@ -154,6 +154,27 @@ func TestACutAtAnyRecordOfAFanOutLosesAndDuplicatesNoChild(t *testing.T) {
 	}
 }
 
+func TestAChildDoesNotStartAfterItsTimeOutIfACrashCutsOffItsCancellation(t *testing.T) {
+	t.Parallel()
+	r := newStepRig(t, func(o *Options) { o.Fsync = mmaplog.SyncNever })
+	r.c.sendBodies("t", "parent")
+	parent, entries := r.takeOne(), fanOut(t, "t", "k")
+	entries[0].Ms = 1000
+	r.c.step(r.session, parent, entries...)
+	r.advance(2 * time.Second)
+	before := r.e.Log().Appended()
+	r.c.step(r.session, parent, entries...)
+	records := r.recordsFrom(before) // the time-out, and the cancellation
+	r.e.Abort()
+	r.cut(records[1])
+	r.open()
+	r.connect()
+	if rows := r.take(); len(rows) != 0 {
+		t.Errorf("the pop gets %d jobs", len(rows))
+	}
+	r.wantSteps(0, "gather g/ timed_out ", "child g/k timed_out ")
+}
+
 func (r *stepRig) inspect(id [16]byte) (a protocol.WaitAnswer) {
 	r.c.ok(protocol.OpWait, 0, &protocol.WaitRequest{MessageID: id, Topic: "t"}, &a)
 	return a

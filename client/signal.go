@@ -26,8 +26,8 @@ var (
 // job.Group may be empty if only one group reads the topic, or if one of them has the topic's name.
 //
 // Errors: ErrMessageNotFound, ErrSignalTooLate, ErrJobEnded, ErrSignalTooEarly; ErrTooLarge if the value or the job's
-// signals exceed their limit; ErrLimitExceeded if the broker has too many steps; ErrStoreFull;
-// ErrUnsupported if the broker is too old for steps.
+// signals exceed their limit; a *StatusError with protocol.LimitExceeded if the broker has too many steps;
+// ErrStoreFull; ErrUnsupported if the broker is too old for steps.
 func (c *Client) Signal(ctx context.Context, job JobRef, name string, value []byte) (duplicate bool, err error) {
 	r := &protocol.SignalRequest{
 		MessageID: cmp.Or(job.ID, job.Delayed.ID), Handle: job.Delayed.Handle, Topic: job.Topic, UniqueKey: []byte(job.UniqueKey),

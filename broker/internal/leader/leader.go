@@ -31,6 +31,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/heartbeat"
+	"github.com/leasemq/leasemq/internal/steps/steptable"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/retention"
@@ -134,7 +135,10 @@ func Lead(nd *node.Node, front Front) (*Leader, error) {
 	if err := nd.Start(ld.takeOver); err != nil {
 		return nil, err
 	}
-	nd.Hold(func(*journal.Tx) { ld.ticker.noteStart() })
+	nd.Hold(func(*journal.Tx) {
+		ld.steps.CancelAbandoned(steptable.AllTopics)
+		ld.ticker.noteStart()
+	})
 	nd.StartCountingTasks()
 	ld.PopWorkers.Start(popWorkers)
 	ld.waits.Start()

@@ -190,7 +190,7 @@ func (sb *subscriptions) subscribe(group, topicSlot uint32, filter, starts []uin
 	sb.Tx.Append(&rec)
 	sub, _ := sb.State.Leases.Find(group, rec.Topic)
 	sb.add(sub.Slot)
-	sb.steps.Subscribed(rec.Topic)
+	sb.steps.CancelAbandoned(rec.Topic)
 	return sub, nil
 }
 

@@ -45,13 +45,16 @@ func (t *Table) NoteEnded(p codec.JobPlace, topic uint32) {
 	}
 }
 
+// AllTopics selects the children of every topic. No topic has this id.
+const AllTopics = 0
+
 // NoteAbandoned calls OnChange for the children of a topic that must be cancelled.
 func (t *Table) NoteAbandoned(topic uint32) {
-	if t.abandoned == 0 || !t.HasChildrenIn(topic) {
+	if t.abandoned == 0 || topic != AllTopics && !t.HasChildrenIn(topic) {
 		return
 	}
 	for i, rows := uint32(1), t.children.Rows; i < rows.End(); i++ {
-		if c := rows.At(i); rows.Used(i) && c.state == childAbandoned && c.topic == topic {
+		if c := rows.At(i); rows.Used(i) && c.state == childAbandoned && (topic == AllTopics || c.topic == topic) {
 			t.noteChange(Entry{index: i, isChild: true})
 		}
 	}

@@ -70,8 +70,9 @@ func (ss *Steps) CheckChanged() (more bool) {
 	return len(ss.changed) > 0
 }
 
-// Subscribed cancels the children that were abandoned while no group read their topic, before a pop can get them.
-func (ss *Steps) Subscribed(topic uint32) {
+// CancelAbandoned cancels the abandoned children of a topic, or of steptable.AllTopics, before a pop can get them. They
+// remain if no group has read their topic, or if a crash has cut off their cancellation.
+func (ss *Steps) CancelAbandoned(topic uint32) {
 	ss.table.NoteAbandoned(topic)
 	for ss.CheckChanged() {
 	}
