@@ -14,6 +14,7 @@ import (
 	"github.com/leasemq/leasemq/internal/admin/jobsearch"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 func messageSearch(a *app) *cobra.Command {
@@ -39,6 +40,9 @@ standard error says what it has not read. The exit code is 1 if nothing was foun
 		},
 		PreRunE: func(c *cobra.Command, _ []string) error { return atLeastOne(c, "max", q.Max) },
 		RunE: a.connects(func(ctx context.Context, c *client.Client, args []string) error {
+			if id, err := parseMessageName(args[0]); err == nil && len(args) == 1 && isStored(ctx, a, c, id, q.Topic) {
+				return printMatch(ctx, a, c, client.DelayedID{ID: id})
+			}
 			q.Text, q.Keys = jobsearch.JoinTerms(args), []string{strings.Join(args, " ")}
 			return searchMessages(ctx, a, c, q)
 		}),
@@ -46,6 +50,14 @@ standard error says what it has not read. The exit code is 1 if nothing was foun
 	c.Flags().StringVar(&q.Topic, "topic", "", "search only this topic")
 	c.Flags().IntVar(&q.Max, "max", 20, "stop after this many matches")
 	return c
+}
+
+// isStored reports whether a message with the ID exists in a topic, or in any topic. If not, the ID may be part of a body.
+func isStored(ctx context.Context, a *app, c *client.Client, id client.MessageID, topic string) bool {
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	m, err := c.FindDelayed(ctx, client.DelayedID{ID: id})
+	return err == nil && (topic == "" || m.Topic == topic)
 }
 
 func searchMessages(ctx context.Context, a *app, c *client.Client, q jobsearch.Query) error {
@@ -97,6 +109,9 @@ func printMatch(ctx context.Context, a *app, c *client.Client, id client.Delayed
 	var states []string
 	for i := range m.Groups {
 		states = append(states, m.Groups[i].Group+": "+summary.StateOf(ctx, c, m, &m.Groups[i], d.Stored))
+	}
+	if len(states) == 0 && strings.HasPrefix(m.Topic, protocol.DeadLetterPrefix) {
+		states = []string{"copy of a dead letter"}
 	}
 	tag, body := "", []byte(nil)
 	if d.Stored != nil {

@@ -27,7 +27,7 @@ type Query struct {
 	// Report, unless it is nil, is called between requests and at the end, with the matches in the order of their
 	// discovery. Its error ends the search.
 	Report func(*Result) error
-	// AnswerWithin limits the wait for each page of a queue. With 0, only the context does.
+	// AnswerWithin limits the wait for each answer of the broker. With 0, only the context does.
 	AnswerWithin time.Duration
 }
 
@@ -78,6 +78,7 @@ type search struct {
 	terms     []term
 	candidate candidate
 	taskNames map[string][]string // by topic
+	silence   *time.Timer         // ends the search after AnswerWithin; nil without that limit
 }
 
 // queue is the part of a queue that a search has not read yet.
@@ -92,10 +93,19 @@ type queue struct {
 //
 // If ctx is cancelled, Search returns what it has found so far.
 //
-// Errors: client.ErrTopicNotFound if Query.Topic does not exist, and those of the client's calls.
+// Errors: client.ErrTopicNotFound if Query.Topic does not exist, context.DeadlineExceeded after Query.AnswerWithin, and
+// those of the client's calls.
 func Search(ctx context.Context, c *client.Client, q Query) (*Result, error) {
 	s := &search{Query: q, client: c, terms: parseTerms(q.Text)}
-	switch err := s.run(ctx); {
+	requests, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if q.AnswerWithin > 0 {
+		s.silence = time.AfterFunc(q.AnswerWithin, cancel)
+		defer s.silence.Stop()
+	}
+	switch err := s.run(requests); {
+	case err != nil && requests.Err() != nil && ctx.Err() == nil:
+		return nil, fmt.Errorf("the broker did not answer within %v: %w", q.AnswerWithin, context.DeadlineExceeded)
 	case err != nil && errors.Is(ctx.Err(), context.Canceled):
 		s.Result.Expired = true
 	case err != nil && !errors.Is(err, errStopped):
@@ -130,6 +140,7 @@ func (s *search) run(ctx context.Context) error {
 		s.Stored += t.Messages + delayed[t.Name]
 	}
 
+	s.restartTimer()
 	s.readTaskNames(ctx)
 
 	var queues []queue
@@ -143,7 +154,7 @@ func (s *search) run(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := s.readQueues(ctx, queues); err != nil {
+	if err := s.readQueues(ctx, slices.Clone(queues)); err != nil {
 		return err
 	}
 	for _, t := range topics {
@@ -152,6 +163,10 @@ func (s *search) run(ctx context.Context) error {
 				return err
 			}
 		}
+	}
+	// A delayed message that has become due meanwhile is in neither of the places that were read.
+	if err := s.readArrivals(ctx, slices.DeleteFunc(queues, func(q queue) bool { return delayed[q.topic] == 0 })); err != nil {
+		return err
 	}
 	for i := range backlog {
 		if b := &backlog[i]; trimmed[b.Topic] && b.Group != "" && !b.Assigned {
@@ -175,8 +190,23 @@ func (s *search) skipOrFail(err error) error {
 	return nil
 }
 
+// restartTimer gives the broker AnswerWithin for the next request.
+func (s *search) restartTimer() {
+	if s.silence != nil {
+		s.silence.Reset(s.AnswerWithin)
+	}
+}
+
+func (s *search) stopTimer() {
+	if s.silence != nil {
+		s.silence.Stop()
+	}
+}
+
 // checkStop returns errStopped if the search must not go on.
 func (s *search) checkStop() error {
+	s.stopTimer() // Report can wait for the reader of the output
+	defer s.restartTimer()
 	if s.Report != nil {
 		if err := s.Report(&s.Result); err != nil {
 			return err
@@ -241,6 +271,7 @@ func (s *search) uniqueKeysIn(topic string) (keys []string) {
 // openTopic looks up the unique keys that a topic remembers, which is fast, and returns the topic's queues.
 func (s *search) openTopic(ctx context.Context, t *client.TopicInfo) (queues []queue, err error) {
 	for _, key := range s.uniqueKeysIn(t.Name) {
+		s.restartTimer()
 		m, err := s.client.FindMessageByKey(ctx, t.Name, key)
 		if err == nil {
 			s.add(client.DelayedID{ID: m.ID, Handle: m.Delayed.Handle}, m.BornAt)
@@ -282,13 +313,28 @@ func (s *search) readQueues(ctx context.Context, queues []queue) error {
 	}
 }
 
+// readArrivals reads the messages that have joined the queues after their given ends.
+func (s *search) readArrivals(ctx context.Context, queues []queue) error {
+	for i := range queues {
+		if err := s.checkStop(); err != nil {
+			return err
+		}
+		q := &queues[i]
+		q.begin = q.end
+		if ends, err := s.client.Peek(ctx, q.topic, q.number, math.MaxUint64, 1); err == nil {
+			q.end = max(q.end, ends.End)
+			s.Stored += q.end - q.begin
+		} else if err = s.skipOrFail(err); err != nil {
+			return err
+		}
+	}
+	return s.readQueues(ctx, queues)
+}
+
 func (s *search) readLastPage(ctx context.Context, q *queue) error {
 	peek := func(ctx context.Context, offset uint64, size int) (*client.Peeked, error) {
-		if s.AnswerWithin > 0 {
-			var cancel context.CancelFunc
-			ctx, cancel = context.WithTimeout(ctx, s.AnswerWithin)
-			defer cancel()
-		}
+		s.restartTimer()
+		defer s.stopTimer() // comparing a page of large bodies takes time
 		return s.client.Peek(ctx, q.topic, q.number, offset, size)
 	}
 	from := q.end - min(q.end-q.begin, protocol.MaxPeekMessages)
@@ -309,6 +355,7 @@ func (s *search) readLastPage(ctx context.Context, q *queue) error {
 // readDelayed reads the delayed messages of a topic. Their list has only the key, so each other message is fetched.
 func (s *search) readDelayed(ctx context.Context, topic string) error {
 	for pages := s.client.DelayedPages(topic, time.Time{}); ; {
+		s.restartTimer()
 		page, err := pages.Next(ctx, protocol.MaxListDelayed)
 		if err != nil || len(page) == 0 {
 			return err
@@ -338,6 +385,7 @@ func (s *search) readDelayed(ctx context.Context, topic string) error {
 // readKept reads the dead letters and open jobs of a subscription. Retention keeps these when it deletes the older part
 // of a queue, and Peek does not return them afterwards.
 func (s *search) readKept(ctx context.Context, b *client.Backlog) error {
+	s.restartTimer()
 	check := func(m *client.StoredMessage) error {
 		if s.matches(m) {
 			s.add(client.DelayedID{ID: m.ID}, m.BornAt)

@@ -5,8 +5,10 @@ import (
 	"encoding/json"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode"
+	"unicode/utf16"
 	"unicode/utf8"
 
 	"github.com/leasemq/leasemq/client"
@@ -16,25 +18,33 @@ import (
 type term struct {
 	field string // empty for a plain word
 	value string
-	word  []byte // the whole term in lower case, as a body may contain it
-	// literal is the value in lower case if JSON encoders write it as it is, so that a body without it cannot match.
+	text  string // the whole term without its quotes; a key or a task can look like FIELD:VALUE
+	// word is text in lower case. unescaped is word with its JSON escapes decoded, for text that was copied from a body.
+	word, unescaped []byte
+	// literal is a word in lower case that every body with the field's value contains.
 	literal []byte
+	number  string // the value without trailing zeros in its fraction
 }
 
-var termPattern = regexp.MustCompile(`(?:([\pL_][\pL\pN_-]*)[:=])?(?:"((?:[^"\\]|\\.)*)"?|(\S+))`)
+// termPattern captures the field with its separator, the field, a quoted value, and a value without quotes.
+var termPattern = regexp.MustCompile(`(([\pL_][\pL\pN_.-]*)[:=]\s*)?(?:"((?:[^"\\]|\\.)*)"?|(\S+))`)
+
+var decimalPattern = regexp.MustCompile(`^-?\d+\.\d+$`)
 
 // parseTerms splits a search text at spaces outside of quotes.
 func parseTerms(text string) (terms []term) {
 	for _, m := range termPattern.FindAllStringSubmatch(text, -1) {
-		t := term{field: m[1], value: m[3], word: bytes.ToLower([]byte(m[0]))}
-		if m[3] == "" {
-			t.value = strings.NewReplacer(`\"`, `"`, `\\`, `\`).Replace(m[2])
+		t := term{field: m[2], value: m[4]}
+		if t.value == "" {
+			t.value = strings.NewReplacer(`\"`, `"`, `\\`, `\`).Replace(m[3])
 		}
-		if t.field == "" {
-			t.word = bytes.ToLower([]byte(t.value))
+		t.text, t.number, t.literal = m[1]+t.value, trimFraction(t.value), bytes.ToLower([]byte(t.value))
+		t.word = bytes.ToLower([]byte(t.text))
+		if strings.Contains(t.text, `\`) {
+			t.unescaped = bytes.ToLower(unescape([]byte(t.text)))
 		}
-		if !strings.ContainsFunc(t.value, func(r rune) bool { return r < ' ' || r > '~' || strings.ContainsRune(`"\/<>&'+`, r) }) {
-			t.literal = bytes.ToLower([]byte(t.value))
+		if decimalPattern.MatchString(t.value) {
+			t.literal, _, _ = bytes.Cut(t.literal, []byte("."))
 		}
 		if t.value != "" {
 			terms = append(terms, t)
@@ -43,14 +53,53 @@ func parseTerms(text string) (terms []term) {
 	return terms
 }
 
+// trimFraction removes the zeros at the end of a decimal number, because one encoder writes 10.0 where another writes 10.
+func trimFraction(number string) string {
+	if !decimalPattern.MatchString(number) {
+		return number
+	}
+	return strings.TrimSuffix(strings.TrimRight(number, "0"), ".")
+}
+
+// unescape decodes the escapes of JSON strings in a text. Encoders differ in which characters they escape.
+func unescape(text []byte) []byte {
+	decoded := make([]byte, 0, len(text))
+	for {
+		i := bytes.IndexByte(text, '\\')
+		if i < 0 || i == len(text)-1 {
+			return append(decoded, text...)
+		}
+		decoded, text = append(decoded, text[:i]...), text[i:]
+		r, size := '\\', 1
+		if short := strings.IndexByte(`"\/bfnrt`, text[1]); short >= 0 {
+			r, size = rune("\"\\/\b\f\n\r\t"[short]), 2
+		} else if unit, ok := codeUnitOf(text); ok {
+			r, size = unit, 6
+			if low, ok := codeUnitOf(text[6:]); ok && utf16.IsSurrogate(unit) {
+				r, size = utf16.DecodeRune(unit, low), 12
+			}
+		}
+		decoded, text = utf8.AppendRune(decoded, r), text[size:]
+	}
+}
+
+// codeUnitOf decodes an escape of the form \uXXXX at the start of text.
+func codeUnitOf(text []byte) (unit rune, ok bool) {
+	if len(text) < 6 || text[0] != '\\' || text[1] != 'u' {
+		return 0, false
+	}
+	n, err := strconv.ParseUint(string(text[2:6]), 16, 16)
+	return rune(n), err == nil
+}
+
 // JoinTerms returns the search text for the arguments of a command, from which a shell has removed the quotes.
 func JoinTerms(args []string) string {
 	terms := slices.Clone(args)
 	for i, arg := range terms {
 		if m := termPattern.FindStringSubmatch(arg); strings.ContainsFunc(arg, unicode.IsSpace) && !strings.Contains(arg, `"`) && m != nil {
 			field := ""
-			if m[1] != "" && strings.HasPrefix(arg, m[0]) {
-				field = arg[:len(m[1])+1]
+			if strings.HasPrefix(arg, m[0]) {
+				field = m[1]
 			}
 			terms[i] = field + `"` + strings.ReplaceAll(arg[len(field):], `\`, `\\`) + `"`
 		}
@@ -65,65 +114,73 @@ type candidate struct {
 	hasBody     bool
 }
 
+// lowerBody returns the body in lower case, with its escapes decoded if it starts like JSON.
 func (c *candidate) lowerBody() []byte {
-	if !c.hasBody {
-		c.hasBody = true
-		c.body, _ = c.Body() // a body that cannot be decompressed matches nothing
-		if c.lower = c.lower[:0]; utf8.Valid(c.body) && slices.ContainsFunc(c.body, func(b byte) bool { return b >= utf8.RuneSelf }) {
-			c.lower = append(c.lower, bytes.ToLower(c.body)...)
-		} else {
-			c.lower = append(c.lower, c.body...)
-			for i, b := range c.lower {
-				if b-'A' < 26 {
-					c.lower[i] = b + 'a' - 'A'
-				}
-			}
+	if c.hasBody {
+		return c.lower
+	}
+	c.hasBody = true
+	c.body, _ = c.Body() // a body that cannot be decompressed matches nothing
+	text := c.body
+	if bytes.IndexByte(text, '\\') >= 0 && strings.IndexByte(`{["`, bytes.TrimSpace(text)[0]) >= 0 {
+		text = unescape(text)
+	}
+	if c.lower = c.lower[:0]; utf8.Valid(text) && slices.ContainsFunc(text, func(b byte) bool { return b >= utf8.RuneSelf }) {
+		c.lower = append(c.lower, bytes.ToLower(text)...)
+		return c.lower
+	}
+	c.lower = append(c.lower, text...)
+	for i, b := range c.lower {
+		if b-'A' < 26 {
+			c.lower[i] = b + 'a' - 'A'
 		}
 	}
 	return c.lower
 }
 
 func (t *term) matches(c *candidate) bool {
-	switch t.field {
-	case "":
-		return hasKey(c.StoredMessage, t.value) || isTask(c.Tag(), t.value) || containsWord(c.lowerBody(), t.word)
-	case "task", "tag":
-		if isTask(c.Tag(), t.value) {
-			return true
-		}
-	case "key":
-		if hasKey(c.StoredMessage, t.value) {
-			return true
-		}
+	switch tag := c.Tag(); {
+	case hasKey(c.StoredMessage, t.text), isDottedSuffix(tag, t.text),
+		(t.field == "task" || t.field == "tag") && isDottedSuffix(tag, t.value),
+		t.field == "key" && hasKey(c.StoredMessage, t.value):
+		return true
 	}
 	lower := c.lowerBody()
-	if !containsWord(lower, t.literal) {
+	if containsWord(lower, t.word) || t.unescaped != nil && containsWord(lower, t.unescaped) { // a URL looks like a field
+		return true
+	}
+	if t.field == "" || !containsWord(lower, t.literal) {
 		return false
 	}
 	d := json.NewDecoder(bytes.NewReader(c.body))
 	d.UseNumber()
 	var decoded any
-	return containsWord(lower, t.word) || d.Decode(&decoded) == nil && t.isIn(decoded, false) // the first for URLs and such
+	return d.Decode(&decoded) == nil && t.isIn(decoded, "")
 }
 
-// isIn reports whether a JSON value has the term's field with the term's value, at any depth. ofField says that v is the
-// value of such a field, or an element of it.
-func (t *term) isIn(v any, ofField bool) bool {
+// isIn reports whether a JSON value has the term's field with the term's value, at any depth. path ends in the names of
+// the fields that contain v, separated by dots.
+func (t *term) isIn(v any, path string) bool {
 	switch v := v.(type) {
 	case map[string]any:
+		path = path[max(len(path)-len(t.field), 0):] // the rest cannot matter, and a body can be very deep
 		for name, inner := range v {
-			if t.isIn(inner, name == t.field) {
+			if t.isIn(inner, path+"."+name) {
 				return true
 			}
 		}
 		return false
 	case []any:
-		return slices.ContainsFunc(v, func(inner any) bool { return t.isIn(inner, ofField) })
-	case string:
-		return ofField && strings.EqualFold(v, t.value)
+		return slices.ContainsFunc(v, func(inner any) bool { return t.isIn(inner, path) })
+	}
+	if !isDottedSuffix(path, t.field) {
+		return false
+	}
+	if s, ok := v.(string); ok {
+		return strings.EqualFold(s, t.value)
 	}
 	text, _ := json.Marshal(v) // a number, a boolean or null
-	return ofField && string(text) == t.value
+	return trimFraction(string(text)) == t.number
 }
 
 // hasKey reports whether a message has a key, an order key or a unique key. The unique key of a task's job starts with the
@@ -134,9 +191,9 @@ func hasKey(m *client.StoredMessage, key string) bool {
 		strings.HasSuffix(unique, key) && unique == m.Tag()+":"+key
 }
 
-// isTask reports whether name is a tag, or the part of it after a dot.
-func isTask(tag, name string) bool {
-	rest, ok := strings.CutSuffix(tag, name)
+// isDottedSuffix reports whether name is all of path, or the part of it after a dot.
+func isDottedSuffix(path, name string) bool {
+	rest, ok := strings.CutSuffix(path, name)
 	return ok && (rest == "" || rest[len(rest)-1] == '.')
 }
 
@@ -155,8 +212,7 @@ func containsWord(text, word []byte) bool {
 		from += i
 		before, _ := utf8.DecodeLastRune(text[:from])
 		after, _ := utf8.DecodeRune(text[from+len(word):])
-		escaped := from >= 2 && text[from-2] == '\\' // as the n of \n in JSON
-		if (escaped || !joins(before, first)) && !joins(last, after) {
+		if !joins(before, first) && !joins(last, after) {
 			return true
 		}
 	}

@@ -28,6 +28,28 @@ func TestTermsMatchTasksKeysFieldsAndWholeWords(t *testing.T) {
 	}
 }
 
+func TestTermsMatchHoweverTheSenderHasEncodedTheBody(t *testing.T) {
+	d := clienttest.NewDelivery(t, &client.Message{
+		Topic: "tasks", Tag: "email:deliver", Key: "user:7",
+		Body: []byte(`{"name": "M\u00dcller \u0026 \u6771\u4eac \ud83d\ude00", "url": "https:\/\/example.com\/x", "note": "Hi\nice", ` +
+			`"file": "C:\\temp\\new", "total": 10.0, "price": 3.5, "customer": {"id": 42}, "log": "error: no route"}`),
+	})
+	for _, x := range []struct {
+		want bool
+		args []string
+	}{
+		{true, []string{"müller", "東京", "😀", "Müller & 東京", `M\u00dcller`, "https://example.com/x", "ice", `C:\temp\new`, `C:\\temp\\new`}},
+		{true, []string{"email:deliver", "user:7", "total:10", "price:3.50", "customer.id:42", "id: 42", "error: no route"}},
+		{false, []string{"nice", "u00dcller", "total:100", "total:1", "price:3.05", "order.id:42", "mer.id:42", "user:70", `x\`, `\u12`, `\ud83d`, "id: 4"}},
+	} {
+		for _, arg := range x.args {
+			if s := (&search{terms: parseTerms(JoinTerms([]string{arg}))}); s.matches(&d.StoredMessage) != x.want {
+				t.Errorf("%s: want %t", arg, x.want)
+			}
+		}
+	}
+}
+
 func TestArgumentsKeepTheirSpaces(t *testing.T) {
 	got := JoinTerms([]string{"Ada Lovelace", "name:Ada Lovelace", "task:charge", `note:"a b"`})
 	if want := `"Ada Lovelace" name:"Ada Lovelace" task:charge note:"a b"`; got != want {
