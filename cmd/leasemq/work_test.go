@@ -432,6 +432,17 @@ func TestWorkPersistentProcessThatMisbehavesIsReplaced(t *testing.T) {
 	}
 }
 
+func TestWorkPersistentCrashIsNotExplainedByAnEarlierJob(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t, "--max-failures", "1")
+	w.sendText("first")
+	p := w.start(`ready; next; say done; echo "ValueError: of the first job" >&2; next; echo "last words" >&2; exit 9`, "--persistent")
+	w.await("the first job", func() bool { return strings.Contains(p.stderr(), "of the first job") })
+	second := w.sendText("second")
+	w.await("the crash", func() bool { return w.backlog().Dead == 1 })
+	w.wantDead(second, client.AttemptFailed, "exit status 9: last words")
+}
+
 func TestWorkPersistentProcessThatNeverReads(t *testing.T) {
 	t.Parallel()
 	w := newWorkTest(t, "--max-failures", "1")

@@ -5,23 +5,37 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"unicode/utf8"
 )
 
 // tail keeps at least the last tailBytes of a stream, and at most twice as many.
-type tail struct{ kept []byte }
+type tail struct {
+	mu   sync.Mutex
+	kept []byte
+}
 
 // tailBytes is enough for an error message followed by a deep stack trace.
 const tailBytes = 64 << 10
 
 func (t *tail) add(b []byte) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	t.kept = append(t.kept, b[max(len(b)-tailBytes, 0):]...)
 	if len(t.kept) > 2*tailBytes {
 		t.kept = t.kept[:copy(t.kept, t.kept[len(t.kept)-tailBytes:])]
 	}
 }
 
+func (t *tail) reset() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.kept = t.kept[:0]
+}
+
 func (t *tail) text() string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	return string(bytes.TrimSpace(bytes.ToValidUTF8(t.kept, []byte("?"))))
 }
 

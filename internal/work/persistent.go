@@ -250,6 +250,9 @@ func (c *child) handle(ctx context.Context, l *lease) error {
 	fields.NextIsNew = l.steps != nil && l.steps.attempt.NextIsNew()
 	line := encodeLine(fields)
 	c.mu.Lock()
+	if c.worked && len(c.jobs) == 0 && !isClosed(c.exited) {
+		c.stderr.reset() // otherwise a silent crash would be explained with the error of an earlier job
+	}
 	j := &job{lease: l, offset: c.sentBytes, reports: make(chan *report, 4)}
 	c.jobs[number] = j
 	c.queue(line)
