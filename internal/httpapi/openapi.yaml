@@ -937,6 +937,7 @@ components:
             What keeps the job from starting: no group reads its topic, the named group does not, the group is paused,
             the group has no workers, a worker has postponed the job, or all handlers are busy.
           enum: [no_group, not_subscribed, paused, no_workers, postponed, busy]
+        reason: {type: string, description: "Why a worker has postponed the job, if it has given a reason."}
 
     EndedJob:
       type: object

@@ -20,7 +20,8 @@ type openJob struct {
 	State   string `json:"state"`
 	Message string `json:"message,omitempty"` // why the wait ended early
 	Holdup  string `json:"holdup,omitempty"`
-	Step    string `json:"step,omitempty"` // that a suspended job waits for
+	Step    string `json:"step,omitempty"`   // that a suspended job waits for
+	Reason  string `json:"reason,omitempty"` // of a postponement
 }
 
 // endedJob is the body of the status 409. That is not a 5xx, because proxies and HTTP libraries repeat such requests.
@@ -114,7 +115,9 @@ func (x *exchange) writeJob(job *client.JobView) {
 	ended.LastRun = messagejson.LastRunOf(&job.JobEnd)
 	switch {
 	case job.Ending == "":
-		x.writeJSON(http.StatusAccepted, openJob{ID: job.ID.String(), State: job.State, Holdup: string(job.Holdup), Step: summary.StepOf(job)})
+		x.writeJSON(http.StatusAccepted, openJob{
+			ID: job.ID.String(), State: job.State, Holdup: string(job.Holdup), Step: summary.StepOf(job), Reason: job.PostponeReason,
+		})
 	case job.Ending != client.EndingDone:
 		ended.Message = "the job has no result, because its state is " + job.State
 		x.writeJSON(http.StatusConflict, ended)

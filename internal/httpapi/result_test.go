@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"strings"
 	"sync"
@@ -63,6 +64,15 @@ func TestResults(t *testing.T) {
 		path := w.post(jobs+"/messages?wait=45s", "slow").want(202, `"state":"leased"`).after(45 * time.Second).header.Get("Location")
 		w.do("GET "+path+"/result").want(202, `"state":"leased"`).after(0)
 		w.do("GET "+path+"/result?wait=5m").want(200, "slow").after(15 * time.Second)
+	})
+}
+
+func TestOpenJobHasTheReasonOfItsPostponement(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		defer w.work(func(context.Context, *client.Delivery) error {
+			return fmt.Errorf("no such model yet: %w", client.ErrPostpone(time.Hour))
+		})()
+		w.post(jobs+"/messages?wait=5s", "x").want(202, `"holdup":"postponed","reason":"no such model yet`)
 	})
 }
 
