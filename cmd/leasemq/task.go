@@ -105,7 +105,7 @@ func taskList(a *app) *cobra.Command {
 		Short:   "List the jobs, failures and run times of each task",
 		Long: `Lists each task, which is the tag of a message. A line below a task says since when it fails, why its
 jobs do not start, or how its schedule last ran. Without --group, the command covers the groups that
-have recently run tasks.
+have recently run tasks, and those whose tasks wait for a worker or a resume.
 
   READY to DEAD      current jobs; ">=" marks a count that stopped at 100,000 jobs of the group
   DONE to POSTPONED  attempts of the last hour; FAILED includes expired leases, and an attempt is
@@ -116,7 +116,11 @@ have recently run tasks.
 The counts of attempts and the times start again after a restart or a change of leader.`,
 		Args: noArguments,
 		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
-			lines, began, err := readTasks(ctx, a, c, scope, topic)
+			waiting, err := readWaitingWork(ctx, a, c, scope, topic)
+			if err != nil {
+				return err
+			}
+			lines, began, err := readTasks(ctx, a, c, scope, topic, waiting.stoppedGroups())
 			if err != nil {
 				return err
 			}
@@ -125,6 +129,7 @@ The counts of attempts and the times start again after a restart or a change of 
 			if err := a.print(lines, func(w io.Writer) { printTasks(w, scope, lines) }); err != nil {
 				return err
 			}
+			waiting.note(a, lines)
 			if len(lines) == 0 {
 				a.note("no tasks of %s; a task is the tag of a message", scope.words())
 			} else if time.Since(began) < time.Hour {
@@ -139,9 +144,10 @@ The counts of attempts and the times start again after a restart or a change of 
 	return c
 }
 
-// readTasks returns the tasks of the groups in a scope, and when the broker began to count.
+// readTasks returns the tasks of the groups in a scope, and when the broker began to count. stopped lists the groups that
+// can have jobs of tasks although the broker has counted no attempt.
 func readTasks(
-	ctx context.Context, a *app, c *client.Client, scope groupScope, topic string,
+	ctx context.Context, a *app, c *client.Client, scope groupScope, topic string, stopped []string,
 ) (lines []taskLine, began time.Time, err error) {
 	groups := []string{string(scope)}
 	if scope.all() {
@@ -153,6 +159,11 @@ func readTasks(
 		for i := range all.Tasks {
 			groups = append(groups, all.Tasks[i].Group)
 		}
+		stopped = slices.DeleteFunc(stopped, func(group string) bool { return slices.Contains(groups, group) })
+		if len(stopped) > maxStoppedGroups {
+			a.note("%s with jobs that cannot start are not listed; choose a --group", counted(len(stopped)-maxStoppedGroups, "more group"))
+		}
+		groups = append(groups, stopped[:min(len(stopped), maxStoppedGroups)]...)
 		slices.Sort(groups)
 	}
 	schedules, err := c.Schedules(ctx, topic)
@@ -167,6 +178,9 @@ func readTasks(
 		} else if err != nil {
 			return nil, began, err
 		}
+		if scope.all() && slices.Contains(stopped, group) && !slices.ContainsFunc(list.Tasks, hasTag) {
+			continue
+		}
 		for i := range list.Tasks {
 			lines = append(lines, taskLineOf(&list.Tasks[i], list, schedules))
 		}
@@ -179,6 +193,8 @@ func readTasks(
 	}
 	return lines, began, nil
 }
+
+func hasTag(x client.TaskInfo) bool { return x.Name != "" }
 
 func printTasks(w io.Writer, scope groupScope, lines []taskLine) {
 	if len(lines) == 0 {

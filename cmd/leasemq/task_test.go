@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -60,11 +61,37 @@ func TestOneCommandAnswersEachQuestionAboutTasks(t *testing.T) {
 		want(` render `, "delay", "list", "--topic", "tasks")
 		want(`resize +unknown task "resize"`, "retry", "list")
 		want(`^\S+ .* tasks  charge  tasks: dead  {"order_id":17}\n$`, "message", "search", "order_id:17", "--topic", "tasks")
+		want(`%DLQ%tasks  charge  copy of a dead letter`, "message", "search", "order_id:17")
+		id, _, _ := strings.Cut(at(t, b, "", "message", "search", "order_id:18").stdout, " ")
+		want(`render  tasks: done  {"order_id":18}`, "message", "search", id)
 		want(`nightly .* dead\n`, "schedule", "list")
 
 		b.stop()
 		b.start()
 		time.Sleep(5 * time.Second)
 		want(`"task":"charge","workers":1,.*?"dead":1,"since":"[^"]+","done":0,"failed":0,`, "task", "list", "-o", "json")
+	})
+}
+
+func TestTaskListSaysWhyNoJobStarts(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		for _, topic := range []string{"tasks", "gpu"} {
+			at(t, b, "{}", "send", "--topic", topic, "--tag", "render")
+		}
+		at(t, b, "x", "send", "--topic", "plain")
+		at(t, b, "", "group", "create", "gpu", "--topic", "gpu")
+		at(t, b, "", "group", "create", "plain", "--topic", "plain")
+		at(t, b, "", "group", "pause", "gpu")
+
+		r := at(t, b, "", "task", "list")
+		if !regexp.MustCompile(`gpu +render +1 `).MatchString(r.stdout) || strings.Contains(r.stdout+r.stderr, "plain") {
+			t.Errorf("want only the task of gpu:\n%s%s", r.stdout, r.stderr)
+		}
+		for _, says := range []string{"gpu is held up by a pause", "gpu is held up by no consumers", "no group reads the topic tasks"} {
+			if !strings.Contains(r.stderr, says) {
+				t.Errorf("the notes lack %q:\n%s", says, r.stderr)
+			}
+		}
 	})
 }
