@@ -87,6 +87,9 @@ func (x *exchange) readBody(limit int64) ([]byte, error) {
 			return nil, invalid("the body cannot be read: %v", err)
 		}
 	}
+	if limit < 1<<20 {
+		return nil, tooLarge("the body is larger than %d KiB", limit>>10)
+	}
 	return nil, tooLarge("the body is larger than %d MiB", limit>>20)
 }
 

@@ -27,7 +27,7 @@ func TestSignalsAnswerByTheStateOfTheJob(t *testing.T) {
 
 		w.post(job+"/signals/late", "1").want(409, "too_late")
 		w.post(job+"/signals/approved", "yes").want(400, "must be JSON")
-		w.post(job+"/signals/approved", strings.Repeat("1", protocol.MaxStepValueBytes+1)).want(413)
+		w.post(job+"/signals/approved", strings.Repeat("1", protocol.MaxStepValueBytes+1)).want(413, "larger than 256 KiB")
 		w.post(job+"/signals/other", "").want(201, `"duplicate":false`)
 		w.post(job+"/signals/other", "2").want(200, `"duplicate":true`)
 		w.post(jobs+"/keys/unknown/signals/approved", "1").want(404, "message_not_found")
