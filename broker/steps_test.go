@@ -349,6 +349,25 @@ func TestAResultThatItsReaderMayNotSeeIsHiddenAndStopsTheParent(t *testing.T) {
 	}
 }
 
+func TestAPurgedChildIsReportedAsDropped(t *testing.T) {
+	t.Parallel()
+	r := newStepRig(t, nil)
+	r.c.createTopic("children", 1)
+	r.c.createGroup("children", protocol.GroupRules{})
+	r.c.pop(popRequest(r.c.register("children", "w").Session, "children", 1)) // binds the group to the topic
+	r.c.sendBodies("t", "parent")
+	parent := r.takeOne()
+	r.c.step(r.session, parent, fanOut(t, "children", "k")...)
+	r.end(parent, protocol.CauseSuspended)
+	r.c.ok(protocol.OpPurgeTopic, 0, &protocol.NameRequest{Name: "children"}, nil)
+
+	var a protocol.ListStepsAnswer
+	r.c.ok(protocol.OpListSteps, 0, &protocol.ListStepsRequest{Group: "t", Topic: "t", MaxValueBytes: 100}, &a)
+	if len(a.Rows) != 2 || a.Rows[1].Ending != protocol.EndingDropped {
+		t.Fatalf("the job has the steps %+v, want a gather and its dropped child", a.Rows)
+	}
+}
+
 func TestAChildWhoseResultAFullDiskRefusesIsReportedAsLost(t *testing.T) {
 	t.Parallel()
 	const segment = 1 << 20

@@ -27,10 +27,15 @@ func (st stepJobs) LookAtChild(p codec.ChildPlace) lease.Look {
 	if !ok {
 		return droppedLook
 	}
+	isDeleted := p.Offset < st.Topics.Queue(queueSlot).Begin
 	if sub, ok := st.OwnSubscription(p.Topic); ok {
-		return st.Leases.Look(sub.Slot, p.Queue, p.Offset)
+		l := st.Leases.Look(sub.Slot, p.Queue, p.Offset)
+		if isDeleted && !l.Known && l.Ending == protocol.EndingSkipped { // a purge starts the group after the deleted messages
+			return droppedLook
+		}
+		return l
 	}
-	if p.Offset < st.Topics.Queue(queueSlot).Begin {
+	if isDeleted {
 		return droppedLook
 	}
 	return lease.Look{Progress: lease.NotReached}
