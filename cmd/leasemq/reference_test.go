@@ -121,7 +121,8 @@ var limitTexts = map[string][2]string{
 		"Each takes 93 bytes of memory.",
 		"Pops return only redeliveries."},
 	"steps": {"Steps, children and signals of unfinished jobs (`steps`). A step takes about 65 bytes of memory, and a child twice that.",
-		"Above half of it, jobs with steps are postponed before they start, and signals for them are refused. At the limit, new children and signals are refused."},
+		"Above half of it, jobs with steps are postponed before they start, and signals for them are refused. " +
+			"At the limit, new children and signals are refused, except for one tree of jobs at a time, up to twice the limit."},
 	"parked": {"Blocked messages that were never delivered (`messages_for_keys`). " +
 		"Each takes 9 bytes of memory if they are adjacent.",
 		"Later messages also wait, until some blocked messages are delivered."},

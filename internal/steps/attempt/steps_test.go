@@ -295,7 +295,7 @@ func awaitElsewhere(r *rig, child client.Message, timeout time.Duration) (parent
 func TestAParentResumesHoweverItsChildEnds(t *testing.T) {
 	for want, end := range map[string]func(r *rig, child client.JobRef) error{
 		"failed cancelled": func(r *rig, child client.JobRef) error { _, err := r.c.CancelJob(r.ctx, child); return err },
-		"failed skipped":   func(r *rig, _ client.JobRef) error { return r.c.PurgeTopic(r.ctx, "other") },
+		"a purge":          func(r *rig, _ client.JobRef) error { return r.c.PurgeTopic(r.ctx, "other") },
 		"failed dropped":   func(r *rig, _ client.JobRef) error { return r.c.DeleteTopic(r.ctx, "other") },
 		"start deadline":   func(*rig, client.JobRef) error { time.Sleep(10 * time.Second); return nil },
 	} {
@@ -341,6 +341,50 @@ func TestAChildWithTheKeyThatItsAncestorBlocksIsRefused(t *testing.T) {
 		r.work("tasks")
 		r.wantEnd(r.send(keyed("parent")), client.EndingDead, "would wait forever")
 	})
+}
+
+func TestJobsThatAwaitEachOthersKeysDoNotDeadlock(t *testing.T) {
+	simulate(t, func(r *rig) {
+		keyed := func(tag, key, body string) *client.Message {
+			return &client.Message{Topic: "tasks", Tag: tag, OrderKey: key, Body: []byte(body)}
+		}
+		r.must(r.c.CreateGroup(r.ctx, "tasks", client.GroupRules{Ordered: true}))
+		r.task("leaf", func(*job) error { return nil })
+		for name, timeout := range map[string]time.Duration{"unlimited": 0, "limited": time.Minute} {
+			r.task(name, func(j *job) error {
+				if err := j.Sleep("until both have their keys", time.Second); err != nil {
+					return err
+				}
+				return j.answer(j.call("leaf", keyed("leaf", j.body(), ""), timeout))
+			})
+		}
+		r.work("tasks")
+		first, second := r.send(keyed("unlimited", "x", "y")), r.send(keyed("unlimited", "y", "x"))
+		r.wantEnd(first, client.EndingDead, "could deadlock")
+		r.wantEnd(second, client.EndingDead, "could deadlock")
+		r.wantEnd(r.send(keyed("limited", "a", "b")), client.EndingDone, "")
+	})
+}
+
+func TestStartedJobsFinishAlthoughTogetherTheyFillTheLimit(t *testing.T) {
+	simulate(t, func(r *rig) {
+		r.task("leaf", func(*job) error { return nil })
+		r.task("job", func(j *job) error {
+			for i := range 5 {
+				if err := j.Sleep(fmt.Sprint("nap ", i), time.Second); err != nil {
+					return err
+				}
+				if _, err := j.call(fmt.Sprint("leaf ", i), message("leaf", ""), 0); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+		r.work("tasks")
+		first, second := r.send(message("job", "a")), r.send(message("job", "b"))
+		r.wantEnd(first, client.EndingDone, "")
+		r.wantEnd(second, client.EndingDone, "")
+	}, func(o *broker.Options) { o.Limits.Steps = 20 })
 }
 
 func TestNewJobsWaitWhileStartedOnesUseHalfOfTheLimit(t *testing.T) {

@@ -200,6 +200,15 @@ func (t *Table) Usage(p codec.JobPlace) Usage {
 	return Usage{int(j.steps), int(j.children), int(j.signals), j.bytes, uint64(j.signalBytes)}
 }
 
+// IsOpen reports whether a job has steps or signals, and is neither finished nor dead.
+func (t *Table) IsOpen(p codec.JobPlace) bool {
+	if t.findJob(p) == 0 {
+		return false
+	}
+	l := t.world.LookAtJob(p)
+	return l.IsOpen()
+}
+
 // HasWaited reports whether a job has ever waited for one of its steps.
 func (t *Table) HasWaited(p codec.JobPlace) bool {
 	i := t.findJob(p)

@@ -205,15 +205,14 @@ func (c *change) checkJobLimits(x *entry) error {
 }
 
 func (c *change) addChild(x *entry, rec *codec.Step) error {
-	if err := cmp.Or(c.checkRights(x), c.checkRoom()); err != nil {
+	if err := cmp.Or(c.checkRights(x), c.checkRoom(c.job)); err != nil {
 		return err
 	}
 	if g, ok := c.State.Sessions.GroupNamed(x.Topic); ok && g.Rules.Assigned && x.kind == protocol.StepChild {
 		return invalid("the group %s has assigned queues: it does not ack single jobs, so step %q cannot await one", x.Topic, x.Name)
 	}
-	if x.kind == protocol.StepChild && c.blocksKey(x.Topic, x.message.Order) {
-		return invalid("a child of step %q would wait forever, because a job that awaits it blocks its order key in the "+
-			"ordered group %s: give the child another key or topic", x.Name, x.Topic)
+	if err := c.checkOrderKey(x); err != nil {
+		return err
 	}
 	if withinMs := codec.StartWithin(x.Data); withinMs != 0 {
 		rec.DeadlineMs = c.StampMs() + min(withinMs, protocol.MaxStepMs)
@@ -247,30 +246,25 @@ func checkRight(user *access.User, right request.Right) error {
 	return request.Refusal(protocol.NotAllowed, 0, right.LackedBy(user))
 }
 
-// maxAncestors bounds the search of blocksKey.
-const maxAncestors = 16
-
-// blocksKey reports whether the job, or a job that awaits it, blocks an order key in the group with a name.
-func (c *change) blocksKey(group string, key uint64) bool {
-	g, ok := c.State.Sessions.GroupNamed(group)
-	if !ok || !g.Rules.Ordered || key == 0 {
-		return false
+// checkOrderKey returns the refusal of an awaited child that could wait forever for its key in an ordered group. A job
+// that blocks one key while it waits for another can deadlock with a second such job, unless a time-out ends its wait.
+func (c *change) checkOrderKey(x *entry) error {
+	g, ok := c.State.Sessions.GroupNamed(x.Topic)
+	if !ok || !g.Rules.Ordered || x.kind != protocol.StepChild || x.message.Order == 0 {
+		return nil
 	}
-	leases, job := c.State.Leases, c.job
-	for range maxAncestors {
-		slot, ok := leases.SlotOf(job.Sub)
-		if !ok {
-			break
-		}
-		sub := leases.At(slot)
-		if sub.Group == g.ID && leases.OrderedKey(slot, job.Queue, job.Offset) == key {
-			return true
-		}
-		if job, ok = c.table.ParentOf(codec.ChildPlace{Topic: sub.Topic, Queue: job.Queue, Offset: job.Offset}); !ok {
-			break
+	gather, _ := c.table.Find(c.job, x.gatherHash, c.nowMs)
+	for slot, job := range c.ancestry(c.job) {
+		switch key := c.State.Leases.OrderedKey(slot, job.Queue, job.Offset); {
+		case key == x.message.Order && c.State.Leases.At(slot).Group == g.ID:
+			return invalid("a child of step %q would wait forever, because a job that awaits it blocks its order key in the "+
+				"ordered group %s: give the child another key or topic", x.Name, x.Topic)
+		case key != 0 && gather.DeadlineMs == 0:
+			return invalid("step %q could deadlock, because a job that blocks one order key would wait for another in the "+
+				"ordered group %s: give the step a timeout, or the child no order key", x.Name, x.Topic)
 		}
 	}
-	return false
+	return nil
 }
 
 // close makes the failure of the child s final. A dead child is cancelled first, so that no crash can leave a child that

@@ -106,7 +106,7 @@ func (s *signal) store(job codec.JobPlace, id codec.MessageID) (protocol.SignalO
 	case s.table.Usage(job).Steps == 0:
 		err = s.checkRoomBeforeStart()
 	default:
-		err = s.checkRoom()
+		err = s.checkRoom(job)
 	}
 	if err != nil {
 		return 0, err

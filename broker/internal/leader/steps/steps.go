@@ -7,6 +7,7 @@ package steps
 
 import (
 	"fmt"
+	"iter"
 
 	"github.com/leasemq/leasemq/broker/internal/leader/send"
 	"github.com/leasemq/leasemq/broker/internal/node"
@@ -38,6 +39,7 @@ type Steps struct {
 	changed []steptable.Entry // to be checked before the lock is released
 	work    steptable.Work
 	sweep   sweep
+	exempt  codec.JobPlace // the root of the tree of jobs that may exceed the limit on steps
 }
 
 // New returns the steps of a node.
@@ -89,9 +91,44 @@ func (ss *Steps) Flags(job codec.JobPlace, topic uint32) protocol.StepFlags {
 // isCrowded reports whether the remaining room for steps is left to the jobs that have started, and to their children.
 func (ss *Steps) isCrowded() bool { return ss.table.Len() > ss.Limits.Steps/2 }
 
-// checkRoom returns the refusal of a new child or signal if the broker has reached its limit on steps.
-func (ss *Steps) checkRoom() error {
-	if ss.table.Len() < ss.Limits.Steps {
+// maxAncestors bounds the work of ancestry.
+const maxAncestors = 64
+
+// ancestry yields a job, the job that awaits it, and so on, each with the slot of its subscription.
+func (ss *Steps) ancestry(first codec.JobPlace) iter.Seq2[uint32, codec.JobPlace] {
+	return func(yield func(uint32, codec.JobPlace) bool) {
+		leases, job := ss.State.Leases, first
+		for range maxAncestors {
+			slot, ok := leases.SlotOf(job.Sub)
+			if !ok || !yield(slot, job) {
+				return
+			}
+			if job, ok = ss.table.ParentOf(codec.ChildPlace{Topic: leases.At(slot).Topic, Queue: job.Queue, Offset: job.Offset}); !ok {
+				return
+			}
+		}
+	}
+}
+
+// claimExemption reports whether a job belongs to the one tree of jobs that may exceed the limit on steps. Without that
+// tree, all started jobs could wait for room that only they can free. A tree is exempt until its root is no longer open.
+func (ss *Steps) claimExemption(job codec.JobPlace) bool {
+	root := job
+	for _, root = range ss.ancestry(job) {
+		if root == ss.exempt {
+			return true
+		}
+	}
+	if ss.table.IsOpen(ss.exempt) {
+		return false
+	}
+	ss.exempt = root
+	return true
+}
+
+// checkRoom returns the refusal of a job's new child or signal if the broker has reached its limit on steps.
+func (ss *Steps) checkRoom(job codec.JobPlace) error {
+	if n := ss.table.Len(); n < ss.Limits.Steps || n < 2*ss.Limits.Steps && ss.claimExemption(job) {
 		return nil
 	}
 	why := node.AtLimit("steps of all jobs; new children and signals are refused", "steps", ss.Limits.Steps)
