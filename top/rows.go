@@ -126,7 +126,7 @@ func groupTable() *table[*Group] {
 			}, style: styled(warning, func(g *Group) bool { return g.Paused || g.Stalled > 0 || g.Consumers == 0 && g.Ready > 0 }), by: descending(func(g *Group) int { return g.Consumers }), dropOrder: 2},
 			{title: "TOPICS", text: func(g *Group) string { return strings.Join(g.Topics, " ") }, alignLeft: true, maxWidth: 40, dropOrder: 5},
 		},
-		sortBy: 6,
+		sortBy: 7,
 	}
 }
 
