@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"path"
 	"strings"
 
 	"github.com/leasemq/leasemq/client"
@@ -79,7 +80,9 @@ var clientErrors = []struct {
 // describe returns the response to a request that has failed with err.
 func (x *exchange) describe(err error) apiError {
 	e := x.classify(err)
-	if p := x.r.URL.Path; x.r.Method == http.MethodPost && !strings.HasSuffix(p, "/cancel") && x.r.PathValue("signal") == "" {
+	p := x.r.URL.EscapedPath() // a request can fail before it has a route
+	isSignal := strings.HasSuffix(path.Dir(p), "/signals") && path.Dir(p) != "/v1/topics/signals"
+	if x.r.Method == http.MethodPost && !strings.HasSuffix(p, "/cancel") && !isSignal {
 		if e.Stored = "no"; e.Code == errUnknown.Code {
 			e.Stored = "unknown"
 		}

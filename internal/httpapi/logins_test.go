@@ -21,10 +21,12 @@ func everyRoute(t *testing.T, path string) []string {
 	lines := []string{
 		"POST " + jobs + "/messages", "POST " + jobs + "/batches",
 		"GET " + path, "GET " + path + "/result", "GET " + path + "/output", "POST " + path + "/cancel",
+		"POST " + path + "/signals/ok",
 	}
 	for _, line := range lines[2:] {
 		lines = append(lines, strings.Replace(line, "/messages/", "/groups/g/messages/", 1))
 	}
+	lines = append(lines, "POST "+jobs+"/keys/k/signals/ok")
 	if len(lines) != len(routes) {
 		t.Fatal("a route is missing")
 	}
