@@ -433,6 +433,7 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpFindMessage:  {&protocol.FindMessageRequest{Topic: "orders", UniqueKey: []byte("k")}, "look topic:orders"},
 		protocol.OpWait:         {&protocol.WaitRequest{Topic: "orders", UniqueKey: []byte("k")}, "look topic:orders"},
 		protocol.OpCancel:       {&protocol.CancelRequest{Topic: "orders", UniqueKey: []byte("k")}, "cancel topic:orders"},
+		protocol.OpSignal:       {&protocol.SignalRequest{Topic: "orders", UniqueKey: []byte("k"), Name: "ok"}, "signal topic:orders"},
 		protocol.OpShowAttempts: {&protocol.ShowAttemptsRequest{Group: "billing", Topic: "orders"}, "look group:billing"},
 		protocol.OpListDead:     {&protocol.ListDeadRequest{Group: "billing", Max: 1}, "look group:billing"},
 		protocol.OpListOpen:     {&protocol.ListOpenRequest{Page: protocol.ListDeadRequest{Group: "billing", Max: 1}}, "look group:billing"},
@@ -484,6 +485,7 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpListFailures: true, protocol.OpListMembers: true, protocol.OpEndWait: true,
 		protocol.OpDeleteSchedule: true, // its right depends on the schedule: see TestRightsOfSchedules
 		protocol.OpChangeSchedule: true,
+		protocol.OpListSteps:      true, // it needs two rights: see TestAResultThatItsReaderMayNotSeeIsHiddenAndStopsTheParent
 		protocol.OpListTopics:     true, protocol.OpListTopicRules: true, protocol.OpListGroups: true, protocol.OpListStalled: true, protocol.OpListBacklog: true,
 	}
 	root.addUser("one")

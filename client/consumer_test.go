@@ -30,7 +30,7 @@ func TestConsumerOutcomes(t *testing.T) {
 		{name: "duplicate", h: func(context.Context, *Delivery) error { return fmt.Errorf("seen: %w", ErrDuplicate) }, acked: true, duplicate: true,
 			count: func(c ConsumerStats) uint64 { return c.Duplicates }},
 		{name: "postponed", h: func(context.Context, *Delivery) error { return fmt.Errorf("busy: %w", ErrPostpone(90*time.Second)) },
-			want: protocol.ChangeEntry{Cause: CausePostponed, InvisibleMs: 90_000}, count: func(c ConsumerStats) uint64 { return c.Postponed }},
+			want: protocol.ChangeEntry{Cause: CausePostponed, InvisibleMs: 90_000, Reason: "busy"}, count: func(c ConsumerStats) uint64 { return c.Postponed }},
 		{name: "postponed for too long", h: func(context.Context, *Delivery) error { return ErrPostpone(48 * time.Hour) },
 			want: protocol.ChangeEntry{Cause: CausePostponed, InvisibleMs: 6 * 60 * 60 * 1000}, count: func(c ConsumerStats) uint64 { return c.Postponed }},
 		{name: "postponed by less than can be", h: func(context.Context, *Delivery) error { return ErrPostpone(time.Nanosecond) },

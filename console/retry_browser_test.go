@@ -3,6 +3,7 @@ package console
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
 	"strings"
@@ -77,11 +78,16 @@ func TestOutageInTheBrowser(t *testing.T) {
 	b.press("#content", "Retry now")
 	b.shows("retried 1 message of mail")
 	b.open("retrying?group=mail")
-	b.shows("Retrying jobs: 28 messages of mail")
-	b.press("#content", "Retry now")
-	b.shows("Retry 28 messages now?")
-	b.press("dialog", "Retry now")
-	b.shows("retried 28 messages of mail")
+	left := 28
+	for range 2 { // each task has its own row
+		b.shows(fmt.Sprintf("Retrying jobs: %d messages of mail", left))
+		inRow := eval[int](b, `Number(document.querySelector("#content tbody td").textContent)`)
+		b.press("#content", "Retry now")
+		b.shows(fmt.Sprintf("Retry %d messages now?", inRow))
+		b.press("dialog", "Retry now")
+		b.shows(fmt.Sprintf("retried %d messages of mail", inRow))
+		left -= inRow
+	}
 	b.shows("there are no retrying jobs")
 	b.open("")
 	b.until(row + ` && !` + row + `.querySelector(".bad")`)

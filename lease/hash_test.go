@@ -177,7 +177,7 @@ func TestAuditFinds(t *testing.T) {
 		"a ready one on no list":             func(x *Table) { x.unlinkEntry(&cursorOf(x).ready, find(x, 0, 2)) },
 		"a ready one that does not know it":  func(x *Table) { x.entries.Mut(find(x, 0, 2)).ready = false },
 		"a settled one on no list":           func(x *Table) { x.subs.Mut(1).tombstones = list{} },
-		"a settled one that is not found":    func(x *Table) { x.tombstones.heads.set(0, 0) },
+		"a settled one that is not found":    func(x *Table) { x.tombstones.byKey = newRowMap[tombstone]().byKey },
 		"a settled one that lies elsewhere":  func(x *Table) { x.tombstones.rows.Mut(x.subs.At(1).tombstones.head).cursor++ },
 		"a settled one ahead of its cursor":  func(x *Table) { x.tombstones.rows.Mut(x.subs.At(1).tombstones.head).offset = 1 << 40 },
 		"a count of those that are kept":     func(x *Table) { x.tombstones.live++ },

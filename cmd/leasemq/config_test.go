@@ -141,7 +141,7 @@ leasemq: 23 mistakes in the configuration:
   FILE:7: log has no section: write 'log-level: ...' in the first column
   FILE:8: a key, a colon, a space and a value are needed, as in 'retention: 72h'
   FILE:10: invalid value "topics=20000" for limit: topics is a number from 1 to 10000
-  FILE:11: invalid value "sequencs=5" for limit: no limit has the name "sequencs"; there are topics, groups, schedules, queues, cursors, sessions, session-leases, unsettled, parked, delayed, dead-letters, unique-keys, producers, sequences, unread, output; did you mean sequences?
+  FILE:11: invalid value "sequencs=5" for limit: no limit has the name "sequencs"; there are topics, groups, schedules, queues, cursors, sessions, session-leases, unsettled, parked, delayed, dead-letters, steps, unique-keys, producers, sequences, unread, output; did you mean sequences?
   FILE:12: data is not a key of limit: begin it in the first column
   FILE:14: data is also set in line 13: remove one of them
   FILE:15: invalid value "maybe" for http-anywhere: true or false is needed

@@ -46,10 +46,10 @@ func TestManualTellsTheStoryOfAnOutage(t *testing.T) {
 			}
 		}
 
-		// Remarks go to standard error, so the order of lines is not compared. Waits depend on the machine's speed.
-		wait := regexp.MustCompile(`in \d\S*( to \S+)?`)
+		// Remarks go to standard error, so the order of lines is not compared. Times differ from those on the page.
+		times := regexp.MustCompile(`in \d\S*( to \S+)?|\d{4}-\d\d-\d\d \S+`)
 		lines := func(text string) []string {
-			return slices.Sorted(slices.Values(columns(wait.ReplaceAllString(text, "in ?"))))
+			return slices.Sorted(slices.Values(columns(times.ReplaceAllString(text, "TIME"))))
 		}
 		story := codeBlocks(read(t, "../../docs/failed-jobs.md"), "console")
 		if len(story) != 3 {

@@ -27,13 +27,13 @@ func TestEveryRequestIsAnActionOrNot(t *testing.T) {
 		protocol.OpListDelayed, protocol.OpListTopics, protocol.OpListTopicRules, protocol.OpListGroups, protocol.OpShowGroup, protocol.OpShowRules, protocol.OpListBacklog, protocol.OpStats,
 		protocol.OpListActions, protocol.OpMeasureGroup, protocol.OpShowDemand, protocol.OpListUsers, protocol.OpListKeys, protocol.OpShowTimeline, protocol.OpListTasks,
 		protocol.OpListHidden, protocol.OpListFailures, protocol.OpListMembers, protocol.OpPeekDelayed, protocol.OpFindDelayed,
-		protocol.OpListSchedules, protocol.OpWait,
+		protocol.OpListSchedules, protocol.OpWait, protocol.OpListSteps,
 		protocol.OpReadBackup, protocol.OpEndBackup, protocol.OpQueryOffset, protocol.OpListOpen,
 	}
 	// What a client does with its own messages, leases and sessions.
 	own := []protocol.Opcode{
 		protocol.OpSend, protocol.OpPop, protocol.OpAck, protocol.OpChangeInvisible, protocol.OpCheckpoint,
-		protocol.OpFail, protocol.OpFinish, protocol.OpOutput, protocol.OpEndWait,
+		protocol.OpFail, protocol.OpFinish, protocol.OpOutput, protocol.OpEndWait, protocol.OpStep,
 		protocol.OpRegister, protocol.OpHeartbeat, protocol.OpUnregister, protocol.OpProgress, protocol.OpReportStalled, protocol.OpDeclareTasks,
 		protocol.OpJoinTopic, protocol.OpGiveUpQueues, protocol.OpPull, protocol.OpCommitOffset,
 	}
