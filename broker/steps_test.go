@@ -419,6 +419,20 @@ func TestEarlySignalsCannotKeepTheirJobsFromStarting(t *testing.T) {
 	}
 }
 
+func TestTheSnapshotOfALargeFanOutFitsTheRoomThatIsReservedForIt(t *testing.T) {
+	t.Parallel()
+	r := newStepRig(t, nil)
+	r.c.sendBodies("t", "parent")
+	var keys []string
+	for i := range 300 {
+		keys = append(keys, fmt.Sprint(i))
+	}
+	r.c.step(r.session, r.takeOne(), fanOut(t, "t", keys...)...)
+	if err := r.e.Check(); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestLimitsOfOneJob(t *testing.T) {
 	t.Parallel()
 	r := newStepRig(t, func(o *Options) { o.SegmentBytes, o.Verify = 4<<20, false })

@@ -27,6 +27,7 @@ type Writer struct {
 
 	synced int64 // value of off at the last sync
 
+	finished  []byte // blocks that are not in the file yet
 	block     []byte // the block being filled, including its header
 	kind      codec.RowKind
 	blockRows uint32
@@ -75,7 +76,7 @@ func (w *Writer) Row(kind codec.RowKind, row []byte) error {
 	return nil
 }
 
-// writeBlock writes the current block to the file and starts a new one.
+// writeBlock finishes the current block and starts a new one. After the last block, the file has them all.
 func (w *Writer) writeBlock() error {
 	b := w.block
 	binary.LittleEndian.PutUint32(b[0:], uint32(len(b)-blockHead))
@@ -86,6 +87,11 @@ func (w *Writer) writeBlock() error {
 	binary.LittleEndian.PutUint32(b[4:], codec.Checksum(0, b))
 	w.block, w.blockRows = w.block[:blockHead], 0
 	w.blocks++
+	// Kinds of rows can alternate, which makes blocks too small for a system call each.
+	if w.finished = append(w.finished, b...); len(w.finished) < blockBytes && w.kind != 0 {
+		return nil
+	}
+	b, w.finished = w.finished, w.finished[:0]
 	return w.write(b)
 }
 

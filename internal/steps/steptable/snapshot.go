@@ -80,10 +80,11 @@ func (t *Table) RowBytes() int64 {
 	return int64(t.jobs.Rows.Len())*jobRowBytes + int64(t.steps.Rows.Len())*stepRowBytes + int64(t.children.Rows.Len())*childRowBytes
 }
 
+// The row of a job or of a child lies between rows of steps, so it begins a block, and so does the step after it.
 var (
-	jobRowBytes   = codec.RowBytes(&codec.StepJobRow{})
+	jobRowBytes   = codec.RowBytes(&codec.StepJobRow{}) + 2*codec.RowBlockBytes
 	stepRowBytes  = codec.RowBytes(&codec.StepRow{})
-	childRowBytes = codec.RowBytes(&codec.StepChildRow{})
+	childRowBytes = codec.RowBytes(&codec.StepChildRow{}) + 2*codec.RowBlockBytes
 )
 
 // Loader fills an empty table from the rows of a snapshot, in the order in which they were written.
