@@ -68,6 +68,7 @@ def test_the_page_on_steps(tmp_path):
         leasemq.Sender(broker.addr, timeout=PATIENCE) as sender,
     ):
         try:
+            sender.wait(sender.send("tasks", {"order": 1}, tag="orders.charge"), timeout=PATIENCE)  # the worker is up
             assert run([sys.executable, "-c", caller], cwd=tmp_path, env=broker.env) == "payment 17\n"
             for command in code_blocks("docs/steps.md", "sh")[0].splitlines():
                 job = sender.send("tasks", {"order": 1}, tag="orders.checkout")
