@@ -10,7 +10,7 @@ from datetime import datetime, timezone
 from pathlib import Path
 
 import pytest
-from conftest import PATIENCE, ROOT, api_address, code_blocks, stored
+from conftest import PATIENCE, ROOT, api_address, code_blocks, long, stored
 from packaging.version import Version
 
 import leasemq
@@ -153,6 +153,7 @@ def test_the_readme_example_from_the_wheel(broker, tmp_path):
     assert run([scripts / "python", "-c", find], env={"PATH": ""}) == f"{scripts / 'leasemq'}\n"
 
 
+@long
 def test_the_readme_example_from_a_git_url(broker, tmp_path):
     repository = tmp_path / "repository"
     shutil.copytree(ROOT / "python", repository / "python", ignore=shutil.ignore_patterns(".*", "__pycache__"))

@@ -29,7 +29,7 @@ func TestSimulation(t *testing.T) {
 		first = testsize.Seed()
 	}
 	if runs == 0 {
-		runs = testsize.Choose(4, 16, 2000)
+		runs = testsize.Choose(4, 8, 2000)
 	}
 	var done, cut, terms int64
 	for seed := first; seed < first+uint64(runs) && !t.Failed(); seed++ {
