@@ -86,7 +86,12 @@ LEAK_CHECK = """
         def count_jobs():
             return sum(type(x) is leasemq.Job and x.id != "" for x in gc.get_objects())
 
-        app.on_shutdown(lambda: note(len(made), count_jobs()))
+        @app.on_shutdown
+        def count():
+            deadline = time.monotonic() + 60  # the thread that has reported the last outcome may not have returned yet
+            while (made or count_jobs() > 1) and time.monotonic() < deadline:
+                time.sleep(0.01)
+            note(len(made), count_jobs())
 """
 
 
