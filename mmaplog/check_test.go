@@ -36,7 +36,7 @@ func TestCheckSegmentFindsDamageOnTheDisk(t *testing.T) {
 		}
 		return nil
 	})
-	if err := r.Rewrite(positions[3]); err != nil || writes == 0 {
+	if err := r.Rewrite(positions[3]); err != nil || writes < 1 || writes > 3 { // whole pages, and the parts before and after them
 		t.Errorf("a record that still reads correctly was written %d times: %v", writes, err)
 	}
 	if got := r.LastDamage(); got != positions[3] { // the disk may not keep the repair
