@@ -1,15 +1,9 @@
 package protocol
 
-var (
-	_ Body = (*BeginBackupRequest)(nil)
-	_ Body = (*BeginBackupAnswer)(nil)
-	_ Body = (*ReadBackupRequest)(nil)
-	_ Body = (*ReadBackupAnswer)(nil)
-	_ Body = (*EndBackupRequest)(nil)
-)
-
 // BeginBackupRequest starts a backup and fixes its contents. To continue an earlier backup, set the fields to those of
 // its BeginBackupAnswer. Otherwise leave them 0.
+//
+//wire:layout "BEGIN_BACKUP request" snake_case LastPosition LastCRC
 type BeginBackupRequest struct {
 	LastPosition uint64
 	LastCRC      uint32
@@ -17,6 +11,9 @@ type BeginBackupRequest struct {
 
 // BeginBackupAnswer describes the contents of a backup: the log from First up to Position, the snapshots, and the
 // receipt key.
+//
+//wire:layout "BEGIN_BACKUP answer" snake_case Backup First Position LastPosition LastCRC Epoch SegmentBytes AtMs
+//wire:layout Continues Snapshots
 type BeginBackupAnswer struct {
 	Backup       uint64 // id of the backup, for READ_BACKUP and END_BACKUP
 	First        uint64 // position at which the oldest segment file begins
@@ -31,6 +28,8 @@ type BeginBackupAnswer struct {
 }
 
 // SnapshotFile is the log position and the size of a snapshot.
+//
+//wire:layout Position Bytes
 type SnapshotFile struct {
 	Position uint64
 	Bytes    uint64
@@ -44,6 +43,8 @@ const (
 )
 
 // ReadBackupRequest reads part of a file of a backup. Segments must be read in order.
+//
+//wire:layout "READ_BACKUP request" Backup Of Position Offset Length
 type ReadBackupRequest struct {
 	Backup   uint64
 	Of       uint8
@@ -53,67 +54,16 @@ type ReadBackupRequest struct {
 }
 
 // ReadBackupAnswer contains all the requested bytes.
+//
+//wire:layout "READ_BACKUP answer" Data:long
 type ReadBackupAnswer struct{ Data []byte }
 
 // EndBackupRequest ends a backup. It is not an error if the backup has already ended.
+//
+//wire:layout "END_BACKUP request" Backup Complete
 type EndBackupRequest struct {
 	Backup   uint64
 	Complete bool // the client has stored the whole backup
-}
-
-func (m *BeginBackupRequest) Append(dst []byte) []byte {
-	return appendU32(appendU64(dst, m.LastPosition), m.LastCRC)
-}
-
-func (m *BeginBackupRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "BEGIN_BACKUP request"}
-	m.LastPosition = r.u64("last_position")
-	m.LastCRC = r.u32("last_crc")
-	return r.done()
-}
-
-func (m *BeginBackupAnswer) Append(dst []byte) []byte {
-	dst = appendU64(appendU64(appendU64(appendU64(dst, m.Backup), m.First), m.Position), m.LastPosition)
-	dst = appendU64(appendU64(appendU32(appendU32(dst, m.LastCRC), m.Epoch), m.SegmentBytes), m.AtMs)
-	dst = appendCount(appendBool(dst, m.Continues), len(m.Snapshots))
-	for _, s := range m.Snapshots {
-		dst = appendU64(appendU64(dst, s.Position), s.Bytes)
-	}
-	return dst
-}
-
-func (m *BeginBackupAnswer) Decode(b []byte) error {
-	r := reader{b: b, body: "BEGIN_BACKUP answer"}
-	m.Backup = r.u64("backup")
-	m.First = r.u64("first")
-	m.Position = r.u64("position")
-	m.LastPosition = r.u64("last_position")
-	m.LastCRC = r.u32("last_crc")
-	m.Epoch = r.u32("epoch")
-	m.SegmentBytes = r.u64("segment_bytes")
-	m.AtMs = r.u64("at_ms")
-	m.Continues = r.bool("continues")
-	m.Snapshots = resize(m.Snapshots, r.count("snapshots", 16, 0))
-	for i := range m.Snapshots {
-		r.entry("snapshots", i)
-		m.Snapshots[i] = SnapshotFile{r.u64("position"), r.u64("bytes")}
-	}
-	return r.done()
-}
-
-func (m *ReadBackupRequest) Append(dst []byte) []byte {
-	dst = appendU64(append(appendU64(dst, m.Backup), m.Of), m.Position)
-	return appendU32(appendU64(dst, m.Offset), m.Length)
-}
-
-func (m *ReadBackupRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "READ_BACKUP request"}
-	m.Backup = r.u64("backup")
-	m.Of = r.u8("of")
-	m.Position = r.u64("position")
-	m.Offset = r.u64("offset")
-	m.Length = r.u32("length")
-	return r.done()
 }
 
 // Validate checks bounds.
@@ -128,23 +78,4 @@ func (m *ReadBackupRequest) Validate() error {
 		return invalid(1<<62, "offset %d at position %d is beyond the end of any file", m.Offset, m.Position)
 	}
 	return nil
-}
-
-func (m *ReadBackupAnswer) Append(dst []byte) []byte { return appendLong(dst, m.Data) }
-
-func (m *ReadBackupAnswer) Decode(b []byte) error {
-	r := reader{b: b, body: "READ_BACKUP answer"}
-	m.Data = r.long("data")
-	return r.done()
-}
-
-func (m *EndBackupRequest) Append(dst []byte) []byte {
-	return appendBool(appendU64(dst, m.Backup), m.Complete)
-}
-
-func (m *EndBackupRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "END_BACKUP request"}
-	m.Backup = r.u64("backup")
-	m.Complete = r.bool("complete")
-	return r.done()
 }

@@ -1,78 +1,10 @@
 package protocol
 
 var (
-	_ Body = (*CreateTopicRequest)(nil)
-	_ Body = (*UpdateTopicRequest)(nil)
-	_ Body = (*NameRequest)(nil)
-	_ Body = (*ListTopicsAnswer)(nil)
 	_ Body = (*GroupRules)(nil)
 	_ Body = (*GroupRequest)(nil)
-	_ Body = (*ListGroupsAnswer)(nil)
 	_ Body = (*ShowGroupAnswer)(nil)
-	_ Body = (*StatsAnswer)(nil)
 )
-
-func (m *CreateTopicRequest) Append(dst []byte) []byte {
-	return appendShort(appendU32(appendU16(dst, m.Queues), m.UniqueKeyMs), m.Name)
-}
-
-func (m *CreateTopicRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "CREATE_TOPIC request"}
-	m.Queues = r.u16("queues")
-	m.UniqueKeyMs = r.u32("unique key ms")
-	r.text("name", MaxWireNameBytes, &m.Name)
-	return r.done()
-}
-
-func (m *UpdateTopicRequest) Append(dst []byte) []byte {
-	return appendShort(appendU32(appendU16(dst, m.Queues), m.UniqueKeyMs), m.Name)
-}
-
-func (m *UpdateTopicRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "UPDATE_TOPIC request"}
-	m.Queues = r.u16("queues")
-	m.UniqueKeyMs = r.u32("unique key ms")
-	r.text("name", MaxWireNameBytes, &m.Name)
-	return r.done()
-}
-
-func (m *NameRequest) Append(dst []byte) []byte { return appendShort(dst, m.Name) }
-
-func (m *NameRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "request by name"}
-	r.text("name", MaxWireNameBytes, &m.Name)
-	return r.done()
-}
-
-func (m *ListTopicsAnswer) Append(dst []byte) []byte {
-	dst = appendCount(dst, len(m.Topics))
-	for i := range m.Topics {
-		topic := &m.Topics[i]
-		dst = appendU32(dst, topic.ID)
-		dst = appendU16(dst, topic.Queues)
-		dst = appendU64(dst, topic.Messages)
-		dst = appendU64(dst, topic.Sent)
-		dst = appendU32(dst, topic.UniqueKeyMs)
-		dst = appendShort(dst, topic.Name)
-	}
-	return dst
-}
-
-func (m *ListTopicsAnswer) Decode(b []byte) error {
-	r := reader{b: b, body: "LIST_TOPICS answer"}
-	m.Topics = resize(m.Topics, r.count("topics", 27, 0))
-	for i := range m.Topics {
-		r.entry("topics", i)
-		topic := &m.Topics[i]
-		topic.ID = r.u32("id")
-		topic.Queues = r.u16("queues")
-		topic.Messages = r.u64("messages")
-		topic.Sent = r.u64("sent")
-		topic.UniqueKeyMs = r.u32("unique key ms")
-		r.text("name", MaxWireNameBytes, &topic.Name)
-	}
-	return r.done()
-}
 
 // GroupRulesBytes is the length of encoded group rules.
 const GroupRulesBytes = 52
@@ -128,34 +60,6 @@ func (m *GroupRequest) Decode(b []byte) error {
 	r.rules(&m.Rules)
 	r.text("name", MaxWireNameBytes, &m.Name)
 	r.ruleList(&m.Rules, laterRules(), true)
-	return r.done()
-}
-
-func (m *ListGroupsAnswer) Append(dst []byte) []byte {
-	dst = appendCount(dst, len(m.Groups))
-	for i := range m.Groups {
-		group := &m.Groups[i]
-		dst = appendU32(dst, group.ID)
-		dst = appendU32(dst, group.Sessions)
-		dst = appendU64(dst, group.Leased)
-		dst = appendU64(dst, group.Waiting)
-		dst = appendShort(dst, group.Name)
-	}
-	return dst
-}
-
-func (m *ListGroupsAnswer) Decode(b []byte) error {
-	r := reader{b: b, body: "LIST_GROUPS answer"}
-	m.Groups = resize(m.Groups, r.count("groups", 25, 0))
-	for i := range m.Groups {
-		r.entry("groups", i)
-		group := &m.Groups[i]
-		group.ID = r.u32("id")
-		group.Sessions = r.u32("sessions")
-		group.Leased = r.u64("leased")
-		group.Waiting = r.u64("waiting")
-		r.text("name", MaxWireNameBytes, &group.Name)
-	}
 	return r.done()
 }
 
@@ -227,25 +131,5 @@ func (m *ShowGroupAnswer) Decode(b []byte) error {
 		r.text("topic", MaxWireNameBytes, &cursor.Topic)
 	}
 	r.ruleList(&m.Rules, laterRules(), false)
-	return r.done()
-}
-
-func (m *StatsAnswer) Append(dst []byte) []byte {
-	dst = appendCount(dst, len(m.Stats))
-	for i := range m.Stats {
-		dst = appendU64(dst, m.Stats[i].Value)
-		dst = appendShort(dst, m.Stats[i].Name)
-	}
-	return dst
-}
-
-func (m *StatsAnswer) Decode(b []byte) error {
-	r := reader{b: b, body: "STATS answer"}
-	m.Stats = resize(m.Stats, r.count("stats", 9, 0))
-	for i := range m.Stats {
-		r.entry("stats", i)
-		m.Stats[i].Value = r.u64("value")
-		r.text("name", MaxFieldBytes, &m.Stats[i].Name)
-	}
 	return r.done()
 }

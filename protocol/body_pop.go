@@ -6,53 +6,9 @@ import (
 )
 
 var (
-	_ Body = (*PopRequest)(nil)
 	_ Body = (*PopAnswer)(nil)
-	_ Body = (*PeekRequest)(nil)
 	_ Body = (*PeekAnswer)(nil)
 )
-
-func (m *PopRequest) Append(dst []byte) []byte {
-	dst = appendU64(dst, m.Session)
-	dst = appendU64(dst, m.Sequence)
-	dst = appendU64(dst, m.StartTimeMs)
-	dst = appendU64(dst, m.GroupVersion)
-	dst = appendU32(dst, m.MaxBytes)
-	dst = appendU32(dst, m.InvisibleMs)
-	dst = appendU32(dst, m.AwaitMs)
-	dst = appendU16(dst, m.Max)
-	dst = append(dst, m.Slot)
-	dst = appendBool(dst, m.PreviousLost)
-	dst = append(dst, m.Start)
-	dst = appendShort(dst, m.Topic)
-	dst = appendCount(dst, len(m.FilterTags))
-	for _, tag := range m.FilterTags {
-		dst = appendShort(dst, tag)
-	}
-	return dst
-}
-
-func (m *PopRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "POP request"}
-	m.Session = r.u64("session")
-	m.Sequence = r.u64("sequence")
-	m.StartTimeMs = r.u64("start time ms")
-	m.GroupVersion = r.u64("group version")
-	m.MaxBytes = r.u32("max bytes")
-	m.InvisibleMs = r.u32("invisible ms")
-	m.AwaitMs = r.u32("await ms")
-	m.Max = r.u16("max")
-	m.Slot = r.u8("slot")
-	m.PreviousLost = r.bool("previous lost")
-	m.Start = r.u8("start")
-	r.text("topic", MaxWireNameBytes, &m.Topic)
-	m.FilterTags = resize(m.FilterTags, r.count("filter tags", 1, MaxFilterTags))
-	for i := range m.FilterTags {
-		r.entry("filter tags", i)
-		r.text("tag", MaxFieldBytes, &m.FilterTags[i])
-	}
-	return r.done()
-}
 
 // The layout of a POP answer, which is part of the wire format. The records come last, so that the broker can read them
 // from its log directly into the frame.
@@ -197,22 +153,6 @@ func (r *reader) checkRecordRange(field string, offset, length uint32, records i
 func (m *PopAnswer) Record(i int) []byte {
 	row := &m.Rows[i]
 	return m.Records[row.RecordOffset:][:row.RecordLength:row.RecordLength]
-}
-
-func (m *PeekRequest) Append(dst []byte) []byte {
-	dst = appendU64(dst, m.Offset)
-	dst = appendU16(dst, m.Queue)
-	dst = appendU16(dst, m.Max)
-	return appendShort(dst, m.Topic)
-}
-
-func (m *PeekRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "PEEK request"}
-	m.Offset = r.u64("offset")
-	m.Queue = r.u16("queue")
-	m.Max = r.u16("max")
-	r.text("topic", MaxWireNameBytes, &m.Topic)
-	return r.done()
 }
 
 // PeekAnswerHeadBytes returns the number of bytes before the records in a PEEK answer with that many rows.

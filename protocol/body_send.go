@@ -2,36 +2,7 @@ package protocol
 
 import "encoding/binary"
 
-var (
-	_ Body = (*SendRequest)(nil)
-	_ Body = (*SendAnswer)(nil)
-)
-
-func (m *SendRequest) Append(dst []byte) []byte {
-	dst = appendU32(dst, uint32(m.Queue))
-	dst = appendU64(dst, m.ProducerID)
-	dst = appendU64(dst, m.Sequence)
-	dst = appendShort(dst, m.Topic)
-	dst = appendCount(dst, len(m.Messages))
-	for _, message := range m.Messages {
-		dst = appendLong(dst, message)
-	}
-	return dst
-}
-
-func (m *SendRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "SEND request"}
-	m.Queue = int32(r.u32("queue"))
-	m.ProducerID = r.u64("producer id")
-	m.Sequence = r.u64("sequence")
-	r.text("topic", MaxWireNameBytes, &m.Topic)
-	m.Messages = resize(m.Messages, r.count("messages", 4, MaxSendEntries))
-	for i := range m.Messages {
-		r.entry("messages", i)
-		m.Messages[i] = r.long("message")
-	}
-	return r.done()
-}
+var _ Body = (*SendAnswer)(nil)
 
 // SendCount returns the number of messages that the body of a SEND declares, capped at MaxSendEntries. It lets the
 // broker size up a request before decoding it. Only Decode checks that the messages are really there.

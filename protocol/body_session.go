@@ -8,14 +8,7 @@ type Body interface {
 
 var (
 	_ Body = (*HelloRequest)(nil)
-	_ Body = (*HelloAnswer)(nil)
-	_ Body = (*RegisterRequest)(nil)
 	_ Body = (*RegisterAnswer)(nil)
-	_ Body = (*HeartbeatRequest)(nil)
-	_ Body = (*HeartbeatAnswer)(nil)
-	_ Body = (*UnregisterRequest)(nil)
-	_ Body = (*SessionEnded)(nil)
-	_ Body = (*ErrorBody)(nil)
 )
 
 // minReclaimedBytes is the length of an entry of RegisterAnswer.Reclaimed whose receipt is empty.
@@ -44,58 +37,6 @@ func (m *HelloRequest) Decode(b []byte) error {
 		if m.Connection = r.u64("connection"); m.Connection == 0 {
 			r.fail(Invalid, "connection", 0, "is there and zero")
 		}
-	}
-	return r.done()
-}
-
-func (m *HelloAnswer) Append(dst []byte) []byte {
-	dst = append(dst, m.Version)
-	dst = appendU64(dst, m.Features)
-	dst = appendU32(dst, m.Epoch)
-	dst = appendU32(dst, m.CreditBytes)
-	dst = appendU32(dst, m.MaxFrameBytes)
-	dst = appendU32(dst, m.MaxBodyBytes)
-	return appendShort(dst, m.BrokerID)
-}
-
-func (m *HelloAnswer) Decode(b []byte) error {
-	r := reader{b: b, body: "HELLO answer"}
-	m.Version = r.u8("version")
-	m.Features = r.u64("features")
-	m.Epoch = r.u32("epoch")
-	m.CreditBytes = r.u32("credit bytes")
-	m.MaxFrameBytes = r.u32("max frame bytes")
-	m.MaxBodyBytes = r.u32("max body bytes")
-	r.text("broker id", MaxFieldBytes, &m.BrokerID)
-	return r.done()
-}
-
-func (m *RegisterRequest) Append(dst []byte) []byte {
-	dst = append(dst, m.Nonce[:]...)
-	dst = appendU64(dst, m.Previous)
-	dst = appendU32(dst, m.ReclaimMs)
-	dst = appendShort(dst, m.Group)
-	dst = appendShort(dst, m.ConsumerID)
-	dst = appendText(dst, m.ClientInfo)
-	dst = appendCount(dst, len(m.Receipts))
-	for _, receipt := range m.Receipts {
-		dst = appendShort(dst, receipt)
-	}
-	return dst
-}
-
-func (m *RegisterRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "REGISTER request"}
-	copy(m.Nonce[:], r.take("nonce", NonceBytes))
-	m.Previous = r.u64("previous")
-	m.ReclaimMs = r.u32("reclaim ms")
-	r.text("group", MaxWireNameBytes, &m.Group)
-	r.text("consumer id", MaxFieldBytes, &m.ConsumerID)
-	r.text("client info", MaxFieldBytes, &m.ClientInfo)
-	m.Receipts = resize(m.Receipts, r.count("receipts", 1, MaxReclaimReceipts))
-	for i := range m.Receipts {
-		r.entry("receipts", i)
-		m.Receipts[i] = r.short("receipt")
 	}
 	return r.done()
 }
@@ -164,90 +105,5 @@ func (m *RegisterAnswer) Decode(b []byte) error {
 			r.fail(Invalid, "by key", 0, "is present but zero")
 		}
 	}
-	return r.done()
-}
-
-func (m *HeartbeatRequest) Append(dst []byte) []byte {
-	dst = appendU64(dst, m.Session)
-	dst = appendU64(dst, m.GroupVersion)
-	dst = appendU64(dst, m.Timestamp)
-	dst = appendU32(dst, m.Held)
-	dst = appendU32(dst, m.ProgressMs)
-	if m.CloseGraceMs != 0 {
-		dst = appendU32(dst, m.CloseGraceMs)
-	}
-	return dst
-}
-
-func (m *HeartbeatRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "HEARTBEAT request"}
-	m.Session = r.u64("session")
-	m.GroupVersion = r.u64("group version")
-	m.Timestamp = r.u64("timestamp")
-	m.Held = r.u32("held")
-	m.ProgressMs = r.u32("progress ms")
-	if m.CloseGraceMs = 0; len(r.b) > 0 {
-		if m.CloseGraceMs = r.u32("close grace ms"); m.CloseGraceMs == 0 {
-			r.fail(Invalid, "close grace ms", 0, "is present but zero")
-		}
-	}
-	return r.done()
-}
-
-func (m *HeartbeatAnswer) Append(dst []byte) []byte {
-	dst = appendU64(dst, m.GroupVersion)
-	dst = appendU64(dst, m.Timestamp)
-	dst = appendU32(dst, m.LeasesLost)
-	dst = appendBool(dst, m.Draining)
-	if m.StalledMs != 0 {
-		dst = appendU32(dst, m.StalledMs)
-	}
-	return dst
-}
-
-func (m *HeartbeatAnswer) Decode(b []byte) error {
-	r := reader{b: b, body: "HEARTBEAT answer"}
-	m.GroupVersion = r.u64("group version")
-	m.Timestamp = r.u64("timestamp")
-	m.LeasesLost = r.u32("leases lost")
-	m.Draining = r.bool("draining")
-	if m.StalledMs = 0; len(r.b) > 0 {
-		if m.StalledMs = r.u32("stalled ms"); m.StalledMs == 0 {
-			r.fail(Invalid, "stalled ms", 0, "is present but zero")
-		}
-	}
-	return r.done()
-}
-
-func (m *UnregisterRequest) Append(dst []byte) []byte { return appendU64(dst, m.Session) }
-
-func (m *UnregisterRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "UNREGISTER request"}
-	m.Session = r.u64("session")
-	return r.done()
-}
-
-func (m *SessionEnded) Append(dst []byte) []byte {
-	return append(appendU64(dst, m.Session), byte(m.Reason))
-}
-
-func (m *SessionEnded) Decode(b []byte) error {
-	r := reader{b: b, body: "SESSION_ENDED push"}
-	m.Session = r.u64("session")
-	m.Reason = Reason(r.u8("reason"))
-	return r.done()
-}
-
-func (m *ErrorBody) Append(dst []byte) []byte {
-	dst = append(dst, byte(m.Reason))
-	dst = appendU64(dst, m.Detail)
-	return appendMedium(dst, truncate(m.Message, 1<<16-1))
-}
-
-func (m *ErrorBody) Decode(b []byte) error {
-	r := reader{b: b, body: "error body"}
-	m.Reason = Reason(r.u8("reason"))
-	m.Detail = r.u64("detail")
-	r.set(r.medium("message", 1<<16-1), &m.Message)
 	return r.done()
 }

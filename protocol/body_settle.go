@@ -3,41 +3,14 @@ package protocol
 import "encoding/binary"
 
 var (
-	_ Body = (*AckRequest)(nil)
 	_ Body = (*AckAnswer)(nil)
 	_ Body = (*ChangeInvisibleRequest)(nil)
 	_ Body = (*ChangeInvisibleAnswer)(nil)
 )
 
-// The minimum lengths of entries, with an empty receipt. Decode accepts a receipt of any length, so that a truncated or
-// forged one fails only its own entry, with INVALID_RECEIPT, and not the whole batch.
-
-const (
-	minAckEntryBytes    = 2
-	minChangeEntryBytes = 13
-)
-
-func (m *AckRequest) Append(dst []byte) []byte {
-	dst = appendU64(dst, m.Session)
-	dst = appendCount(dst, len(m.Entries))
-	for i := range m.Entries {
-		dst = appendBool(dst, m.Entries[i].Duplicate)
-		dst = appendShort(dst, m.Entries[i].Receipt)
-	}
-	return dst
-}
-
-func (m *AckRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "ACK request"}
-	m.Session = r.u64("session")
-	m.Entries = resize(m.Entries, r.count("entries", minAckEntryBytes, MaxAckEntries))
-	for i := range m.Entries {
-		r.entry("entries", i)
-		m.Entries[i].Duplicate = r.bool("duplicate")
-		m.Entries[i].Receipt = r.short("receipt")
-	}
-	return r.done()
-}
+// minChangeEntryBytes is the length of an entry with an empty receipt. As in ACK, Decode accepts a receipt of any
+// length, so that a truncated or forged one fails only its own entry, with INVALID_RECEIPT, and not the whole batch.
+const minChangeEntryBytes = 13
 
 func (m *ChangeInvisibleRequest) Append(dst []byte) []byte {
 	dst = appendU64(dst, m.Session)

@@ -2,15 +2,6 @@ package protocol
 
 import "cmp"
 
-var (
-	_ Body = (*ListDeadRequest)(nil)
-	_ Body = (*ListDeadAnswer)(nil)
-	_ Body = (*DeadRequest)(nil)
-	_ Body = (*DeadAnswer)(nil)
-	_ Body = (*ShowAttemptsRequest)(nil)
-	_ Body = (*ShowAttemptsAnswer)(nil)
-)
-
 // AttemptEnd says how an attempt at a message ended.
 type AttemptEnd uint8
 
@@ -26,6 +17,8 @@ const (
 )
 
 // DeadMark is a position in the list of a group's dead letters or leases, for paging. The zero value is the beginning.
+//
+//wire:layout snake_case Sub:as=MarkSub Queue:as=MarkQueue Offset:as=MarkOffset
 type DeadMark struct {
 	Sub    uint32 // id of the group's subscription to one topic
 	Queue  uint16
@@ -33,6 +26,8 @@ type DeadMark struct {
 }
 
 // ListDeadRequest asks for a page of a group's dead letters, sorted by topic, queue and offset.
+//
+//wire:layout "LIST_DEAD request" Group:name Topic:name From Max Print Bodies
 type ListDeadRequest struct {
 	Group  string
 	Topic  string   // empty for all topics
@@ -43,6 +38,9 @@ type ListDeadRequest struct {
 }
 
 // DeadLetter is a message that its group has stopped delivering.
+//
+//wire:layout snake_case Queue Offset Token MessageID BornMs DiedMs Bytes Attempts Failures Expiries SessionLosses End
+//wire:layout Print Topic:name Key ConsumerID Error Record:long
 type DeadLetter struct {
 	Topic         string
 	Queue         uint16
@@ -65,6 +63,8 @@ type DeadLetter struct {
 }
 
 // ListDeadAnswer is a page of dead letters. A short page need not be the last.
+//
+//wire:layout "LIST_DEAD answer" Dead More Next Rows Tags:optional,as=Tag
 type ListDeadAnswer struct {
 	Dead uint64 // total number of the group's dead letters in the requested topics
 	Rows []DeadLetter
@@ -74,6 +74,8 @@ type ListDeadAnswer struct {
 }
 
 // DeadRef identifies a dead letter.
+//
+//wire:layout Queue Offset Token
 type DeadRef struct {
 	Queue  uint16
 	Offset uint64
@@ -81,6 +83,8 @@ type DeadRef struct {
 }
 
 // DeadRequest is the body of RETRY_DEAD, which makes dead letters ready again, and of DROP_DEAD, which removes them.
+//
+//wire:layout "RETRY_DEAD or DROP_DEAD request" Group:name Topic:name Entries:max=MaxDeadEntries
 type DeadRequest struct {
 	Group   string
 	Topic   string
@@ -88,11 +92,15 @@ type DeadRequest struct {
 }
 
 // DeadAnswer has the outcome of each entry: OK, NOT_DEAD, or STALE in the answer to CHANGE_OPEN.
+//
+//wire:layout "RETRY_DEAD or DROP_DEAD answer" Results:as=Status
 type DeadAnswer struct {
 	Results []Status
 }
 
 // ShowAttemptsRequest asks for a group's attempts at a message that is open or dead, or that finished recently.
+//
+//wire:layout "SHOW_ATTEMPTS request" Group:name Topic:name Queue Offset
 type ShowAttemptsRequest struct {
 	Group  string
 	Topic  string
@@ -101,6 +109,8 @@ type ShowAttemptsRequest struct {
 }
 
 // Attempt is one attempt at a message.
+//
+//wire:layout snake_case End Number RanMs EndedMs Session ConsumerID Error
 type Attempt struct {
 	End        AttemptEnd
 	Number     uint16 // 1 for the first attempt; restarts when a dead letter is retried
@@ -112,44 +122,14 @@ type Attempt struct {
 }
 
 // ShowAttemptsAnswer contains the checkpoint and at most MaxAttempts of the newest attempts.
+//
+//wire:layout "SHOW_ATTEMPTS answer" Checkpoint:medium,max=MaxCheckpointBytes Attempts
+//wire:layout Traceback:medium,max=MaxTracebackBytes,optional
 type ShowAttemptsAnswer struct {
 	Attempts   []Attempt // newest first
 	Checkpoint []byte
 	// Traceback is that of the newest attempt that failed or was rejected. It needs FeatureHistories.
 	Traceback string
-}
-
-func appendDeadMark(dst []byte, m *DeadMark) []byte {
-	return appendU64(appendU16(appendU32(dst, m.Sub), m.Queue), m.Offset)
-}
-
-func (r *reader) deadMark() (m DeadMark) {
-	m.Sub = r.u32("mark_sub")
-	m.Queue = r.u16("mark_queue")
-	m.Offset = r.u64("mark_offset")
-	return m
-}
-
-func (m *ListDeadRequest) Append(dst []byte) []byte {
-	dst = appendShort(appendShort(dst, m.Group), m.Topic)
-	dst = appendDeadMark(dst, &m.From)
-	dst = appendU64(appendU16(dst, m.Max), m.Print)
-	return appendBool(dst, m.Bodies)
-}
-
-func (m *ListDeadRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "LIST_DEAD request"}
-	m.read(&r)
-	return r.done()
-}
-
-func (m *ListDeadRequest) read(r *reader) {
-	r.text("group", MaxWireNameBytes, &m.Group)
-	r.text("topic", MaxWireNameBytes, &m.Topic)
-	m.From = r.deadMark()
-	m.Max = r.u16("max")
-	m.Print = r.u64("print")
-	m.Bodies = r.bool("bodies")
 }
 
 // Validate checks names and bounds.
@@ -160,187 +140,12 @@ func (m *ListDeadRequest) Validate() error {
 	return cmp.Or(checkOptionalName("topic", m.Topic), CheckExistingName("group", m.Group))
 }
 
-func (m *ListDeadAnswer) Append(dst []byte) []byte {
-	dst = appendBool(appendU64(dst, m.Dead), m.More)
-	dst = appendCount(appendDeadMark(dst, &m.Next), len(m.Rows))
-	for i := range m.Rows {
-		dst = appendDeadLetter(dst, &m.Rows[i])
-	}
-	return appendRowTags(dst, m.Tags)
-}
-
-func (m *ListDeadAnswer) Decode(b []byte) error {
-	r := reader{b: b, body: "LIST_DEAD answer"}
-	m.Dead = r.u64("dead")
-	m.More = r.bool("more")
-	m.Next = r.deadMark()
-	m.Rows = resize(m.Rows, r.count("rows", minDeadRowBytes, 0))
-	for i := range m.Rows {
-		r.entry("rows", i)
-		r.deadLetter(&m.Rows[i])
-	}
-	r.rowTags(&m.Tags)
-	return r.done()
-}
-
-func appendRowTags(dst []byte, tags []string) []byte {
-	if len(tags) > 0 {
-		dst = appendCount(dst, len(tags))
-	}
-	for _, tag := range tags {
-		dst = appendShort(dst, tag)
-	}
-	return dst
-}
-
-// rowTags reads the optional end of an answer that lists messages.
-func (r *reader) rowTags(to *[]string) {
-	const list = "tags"
-	if r.list, *to = "", (*to)[:0]; len(r.b) == 0 {
-		return
-	}
-	if *to = resize(*to, r.count(list, 1, 0)); len(*to) == 0 {
-		r.fail(Invalid, list, 0, "is present but empty")
-	}
-	for i := range *to {
-		r.entry(list, i)
-		r.text("tag", MaxFieldBytes, &(*to)[i])
-	}
-}
-
-func appendDeadLetter(dst []byte, x *DeadLetter) []byte {
-	dst = appendU64(appendU64(appendU16(dst, x.Queue), x.Offset), x.Token)
-	dst = append(dst, x.MessageID[:]...)
-	dst = appendU32(appendU64(appendU64(dst, x.BornMs), x.DiedMs), x.Bytes)
-	dst = append(appendU16(dst, x.Attempts), x.Failures, x.Expiries, x.SessionLosses, byte(x.End))
-	dst = appendShort(appendShort(appendU64(dst, x.Print), x.Topic), x.Key)
-	return appendLong(appendShort(appendShort(dst, x.ConsumerID), x.Error), x.Record)
-}
-
-func (r *reader) deadLetter(x *DeadLetter) {
-	x.Queue = r.u16("queue")
-	x.Offset = r.u64("offset")
-	x.Token = r.u64("token")
-	copy(x.MessageID[:], r.take("message_id", 16))
-	x.BornMs = r.u64("born_ms")
-	x.DiedMs = r.u64("died_ms")
-	x.Bytes = r.u32("bytes")
-	x.Attempts = r.u16("attempts")
-	x.Failures = r.u8("failures")
-	x.Expiries = r.u8("expiries")
-	x.SessionLosses = r.u8("session_losses")
-	x.End = AttemptEnd(r.u8("end"))
-	x.Print = r.u64("print")
-	r.text("topic", MaxWireNameBytes, &x.Topic)
-	r.text("key", MaxFieldBytes, &x.Key)
-	r.text("consumer_id", MaxFieldBytes, &x.ConsumerID)
-	r.text("error", MaxFieldBytes, &x.Error)
-	x.Record = r.long("record")
-}
-
-// minDeadRowBytes is the length of a row whose strings are all empty.
-const minDeadRowBytes = 76
-
-func (m *DeadRequest) Append(dst []byte) []byte {
-	dst = appendCount(appendShort(appendShort(dst, m.Group), m.Topic), len(m.Entries))
-	for i := range m.Entries {
-		dst = appendU64(appendU64(appendU16(dst, m.Entries[i].Queue), m.Entries[i].Offset), m.Entries[i].Token)
-	}
-	return dst
-}
-
-func (m *DeadRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "RETRY_DEAD or DROP_DEAD request"}
-	m.read(&r)
-	return r.done()
-}
-
-func (m *DeadRequest) read(r *reader) {
-	r.text("group", MaxWireNameBytes, &m.Group)
-	r.text("topic", MaxWireNameBytes, &m.Topic)
-	m.Entries = resize(m.Entries, r.count("entries", 18, MaxDeadEntries))
-	for i := range m.Entries {
-		r.entry("entries", i)
-		m.Entries[i] = DeadRef{r.u16("queue"), r.u64("offset"), r.u64("token")}
-	}
-}
-
 // Validate checks names and the number of entries.
 func (m *DeadRequest) Validate() error {
 	return cmp.Or(CheckExistingName("group", m.Group), CheckExistingName("topic", m.Topic), checkEntries(len(m.Entries), MaxDeadEntries))
 }
 
-func (m *DeadAnswer) Append(dst []byte) []byte {
-	dst = appendCount(dst, len(m.Results))
-	for _, s := range m.Results {
-		dst = appendU16(dst, uint16(s))
-	}
-	return dst
-}
-
-func (m *DeadAnswer) Decode(b []byte) error {
-	r := reader{b: b, body: "RETRY_DEAD or DROP_DEAD answer"}
-	m.Results = resize(m.Results, r.count("results", 2, 0))
-	for i := range m.Results {
-		r.entry("results", i)
-		m.Results[i] = Status(r.u16("status"))
-	}
-	return r.done()
-}
-
-func (m *ShowAttemptsRequest) Append(dst []byte) []byte {
-	return appendU64(appendU16(appendShort(appendShort(dst, m.Group), m.Topic), m.Queue), m.Offset)
-}
-
-func (m *ShowAttemptsRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "SHOW_ATTEMPTS request"}
-	r.text("group", MaxWireNameBytes, &m.Group)
-	r.text("topic", MaxWireNameBytes, &m.Topic)
-	m.Queue = r.u16("queue")
-	m.Offset = r.u64("offset")
-	return r.done()
-}
-
 // Validate checks names.
 func (m *ShowAttemptsRequest) Validate() error {
 	return cmp.Or(CheckExistingName("group", m.Group), CheckExistingName("topic", m.Topic))
-}
-
-func (m *ShowAttemptsAnswer) Append(dst []byte) []byte {
-	dst = appendCount(appendMedium(dst, m.Checkpoint), len(m.Attempts))
-	for i := range m.Attempts {
-		a := &m.Attempts[i]
-		dst = appendU16(append(dst, byte(a.End)), a.Number)
-		dst = appendU64(appendU64(appendU32(dst, a.RanMs), a.EndedMs), a.Session)
-		dst = appendShort(appendShort(dst, a.ConsumerID), a.Error)
-	}
-	if m.Traceback != "" {
-		dst = appendMedium(dst, m.Traceback)
-	}
-	return dst
-}
-
-func (m *ShowAttemptsAnswer) Decode(b []byte) error {
-	r := reader{b: b, body: "SHOW_ATTEMPTS answer"}
-	m.Checkpoint = r.medium("checkpoint", MaxCheckpointBytes)
-	m.Attempts = resize(m.Attempts, r.count("attempts", 25, 0))
-	for i := range m.Attempts {
-		r.entry("attempts", i)
-		a := &m.Attempts[i]
-		a.End = AttemptEnd(r.u8("end"))
-		a.Number = r.u16("number")
-		a.RanMs = r.u32("ran_ms")
-		a.EndedMs = r.u64("ended_ms")
-		a.Session = r.u64("session")
-		r.text("consumer_id", MaxFieldBytes, &a.ConsumerID)
-		r.text("error", MaxFieldBytes, &a.Error)
-	}
-	var traceback []byte
-	if r.list = ""; len(r.b) > 0 {
-		if traceback = r.medium("traceback", MaxTracebackBytes); len(traceback) == 0 {
-			r.fail(Invalid, "traceback", 0, "is present but empty")
-		}
-	}
-	r.set(traceback, &m.Traceback)
-	return r.done()
 }

@@ -13,19 +13,3 @@ const (
 	EndingSkipped   Ending = 5 // the group's filter or start position excludes it
 	EndingUnknown   Ending = 6 // the group has finished with it, and the broker does not know how
 )
-
-// appendEndings adds the optional list at the end of an answer. An empty list is left out.
-func appendEndings(dst []byte, list []Ending) []byte {
-	if len(list) == 0 {
-		return dst
-	}
-	dst = appendCount(dst, len(list))
-	for _, x := range list {
-		dst = append(dst, byte(x))
-	}
-	return dst
-}
-
-func (r *reader) endings(to *[]Ending) {
-	optionalList(r, to, "endings", 1, func(x *Ending) { *x = Ending(r.u8("ending")) })
-}

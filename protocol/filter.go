@@ -2,13 +2,9 @@ package protocol
 
 import "cmp"
 
-var (
-	_ Body = (*SetFilterRequest)(nil)
-	_ Body = (*SetFilterAnswer)(nil)
-	_ Body = (*FilterDiffers)(nil)
-)
-
 // SetFilterRequest replaces the tag filter with which a group reads a topic.
+//
+//wire:layout "SET_FILTER request" snake_case Group:name Topic:name Tags:max=MaxFilterTags,as=Tag DryRun
 type SetFilterRequest struct {
 	Group  string
 	Topic  string
@@ -17,6 +13,8 @@ type SetFilterRequest struct {
 }
 
 // SetFilterAnswer describes the effect of a change of the filter.
+//
+//wire:layout "SET_FILTER answer" Changed Skipped Waiting Has Shared
 type SetFilterAnswer struct {
 	Changed bool   // false if the group already has this filter
 	Skipped uint64 // messages that the group has skipped so far; they stay skipped
@@ -30,31 +28,11 @@ type SetFilterAnswer struct {
 // FilterDiffers is pushed when a pop has no filter, or more tags than the group's filter. The pop gets only the
 // messages that the group's filter accepts. The push needs FeatureFilterDiffers, and is sent once for each session and
 // topic.
+//
+//wire:layout "FILTER_DIFFERS push" Session Topic:name
 type FilterDiffers struct {
 	Session uint64
 	Topic   string
-}
-
-func (m *SetFilterRequest) Append(dst []byte) []byte {
-	dst = appendCount(appendShort(appendShort(dst, m.Group), m.Topic), len(m.Tags))
-	for _, tag := range m.Tags {
-		dst = appendShort(dst, tag)
-	}
-	return appendBool(dst, m.DryRun)
-}
-
-func (m *SetFilterRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "SET_FILTER request"}
-	r.text("group", MaxWireNameBytes, &m.Group)
-	r.text("topic", MaxWireNameBytes, &m.Topic)
-	m.Tags = resize(m.Tags, r.count("tags", 1, MaxFilterTags))
-	for i := range m.Tags {
-		r.entry("tags", i)
-		r.text("tag", MaxFieldBytes, &m.Tags[i])
-	}
-	r.list = ""
-	m.DryRun = r.bool("dry_run")
-	return r.done()
 }
 
 // Validate checks names and tags.
@@ -72,30 +50,4 @@ func checkFilterTags(tags []string) error {
 		}
 	}
 	return nil
-}
-
-func (m *SetFilterAnswer) Append(dst []byte) []byte {
-	dst = appendU64(appendU64(appendBool(dst, m.Changed), m.Skipped), m.Waiting)
-	return appendU16(append(dst, m.Has), m.Shared)
-}
-
-func (m *SetFilterAnswer) Decode(b []byte) error {
-	r := reader{b: b, body: "SET_FILTER answer"}
-	m.Changed = r.bool("changed")
-	m.Skipped = r.u64("skipped")
-	m.Waiting = r.u64("waiting")
-	m.Has = r.u8("has")
-	m.Shared = r.u16("shared")
-	return r.done()
-}
-
-func (m *FilterDiffers) Append(dst []byte) []byte {
-	return appendShort(appendU64(dst, m.Session), m.Topic)
-}
-
-func (m *FilterDiffers) Decode(b []byte) error {
-	r := reader{b: b, body: "FILTER_DIFFERS push"}
-	m.Session = r.u64("session")
-	r.text("topic", MaxWireNameBytes, &m.Topic)
-	return r.done()
 }

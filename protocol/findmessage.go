@@ -1,12 +1,9 @@
 package protocol
 
-var (
-	_ Body = (*FindMessageRequest)(nil)
-	_ Body = (*FindMessageAnswer)(nil)
-)
-
 // FindMessageRequest asks for the state of one message. It identifies the message by its id, or by its unique key while
 // the topic remembers that key.
+//
+//wire:layout "FIND_MESSAGE request" snake_case MessageID Handle Topic:name UniqueKey
 type FindMessageRequest struct {
 	MessageID [16]byte // all zero to search by UniqueKey
 	Handle    uint64   // with MessageID: the handle from SEND or RESCHEDULE of a delayed message; 0 if unknown
@@ -50,6 +47,9 @@ const (
 )
 
 // MessageInGroup describes a message in one group.
+//
+//wire:layout snake_case State Failures Expiries SessionLosses Attempt SinceMs LeftMs Session PausedMs Group:name
+//wire:layout ConsumerID:text ProgressMs Progress
 type MessageInGroup struct {
 	Group         string
 	State         GroupState
@@ -67,6 +67,9 @@ type MessageInGroup struct {
 }
 
 // FindMessageAnswer describes a message. If State is MessageUnknown, all other fields are zero.
+//
+//wire:layout "FIND_MESSAGE answer" snake_case State MessageID Queue Offset BornMs DueMs Handle Topic:name Groups
+//wire:layout Endings:optional,as=Ending Counted:optional,as=Known
 type FindMessageAnswer struct {
 	State     MessageState
 	MessageID [16]byte
@@ -83,23 +86,6 @@ type FindMessageAnswer struct {
 	Counted []bool
 }
 
-func (m *FindMessageRequest) Append(dst []byte) []byte {
-	return appendShort(appendShort(appendU64(append(dst, m.MessageID[:]...), m.Handle), m.Topic), m.UniqueKey)
-}
-
-func (m *FindMessageRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "FIND_MESSAGE request"}
-	m.read(&r)
-	return r.done()
-}
-
-func (m *FindMessageRequest) read(r *reader) {
-	copy(m.MessageID[:], r.take("message_id", 16))
-	m.Handle = r.u64("handle")
-	r.text("topic", MaxWireNameBytes, &m.Topic)
-	m.UniqueKey = r.short("unique_key")
-}
-
 // Validate checks that the request has either an id, or a topic and a unique key.
 func (m *FindMessageRequest) Validate() error {
 	byID, byKey := m.MessageID != [16]byte{}, len(m.UniqueKey) > 0
@@ -110,67 +96,4 @@ func (m *FindMessageRequest) Validate() error {
 		return CheckExistingName("topic", m.Topic)
 	}
 	return nil
-}
-
-func (m *FindMessageAnswer) Append(dst []byte) []byte {
-	dst = append(append(dst, byte(m.State)), m.MessageID[:]...)
-	dst = appendU64(appendU16(dst, m.Queue), m.Offset)
-	dst = appendU64(appendU64(appendU64(dst, m.BornMs), m.DueMs), m.Handle)
-	dst = appendCount(appendShort(dst, m.Topic), len(m.Groups))
-	for i := range m.Groups {
-		x := &m.Groups[i]
-		dst = append(dst, byte(x.State), x.Failures, x.Expiries, x.SessionLosses)
-		dst = appendU64(appendU32(dst, x.Attempt), x.SinceMs)
-		dst = appendU64(appendU64(appendU64(dst, x.LeftMs), x.Session), x.PausedMs)
-		dst = appendText(appendShort(dst, x.Group), x.ConsumerID)
-		dst = appendShort(appendU64(dst, x.ProgressMs), x.Progress)
-	}
-	if dst = appendEndings(dst, m.Endings); len(m.Endings) > 0 && len(m.Counted) > 0 {
-		dst = appendCount(dst, len(m.Counted))
-		for _, known := range m.Counted {
-			dst = appendBool(dst, known)
-		}
-	}
-	return dst
-}
-
-func (m *FindMessageAnswer) Decode(b []byte) error {
-	r := reader{b: b, body: "FIND_MESSAGE answer"}
-	m.State = MessageState(r.u8("state"))
-	copy(m.MessageID[:], r.take("message_id", 16))
-	m.Queue = r.u16("queue")
-	m.Offset = r.u64("offset")
-	m.BornMs = r.u64("born_ms")
-	m.DueMs = r.u64("due_ms")
-	m.Handle = r.u64("handle")
-	r.text("topic", MaxWireNameBytes, &m.Topic)
-	m.Groups = resize(m.Groups, r.count("groups", 51, 0))
-	for i := range m.Groups {
-		r.entry("groups", i)
-		x := &m.Groups[i]
-		x.State = GroupState(r.u8("state"))
-		x.Failures = r.u8("failures")
-		x.Expiries = r.u8("expiries")
-		x.SessionLosses = r.u8("session_losses")
-		x.Attempt = r.u32("attempt")
-		x.SinceMs = r.u64("since_ms")
-		x.LeftMs = r.u64("left_ms")
-		x.Session = r.u64("session")
-		x.PausedMs = r.u64("paused_ms")
-		r.text("group", MaxWireNameBytes, &x.Group)
-		r.text("consumer_id", MaxFieldBytes, &x.ConsumerID)
-		x.ProgressMs = r.u64("progress_ms")
-		r.text("progress", MaxFieldBytes, &x.Progress)
-	}
-	r.endings(&m.Endings)
-	if r.list, m.Counted = "", m.Counted[:0]; len(r.b) > 0 {
-		if m.Counted = resize(m.Counted, r.count("counted", 1, 0)); len(m.Counted) == 0 {
-			r.fail(Invalid, "counted", 0, "is present but empty")
-		}
-		for i := range m.Counted {
-			r.entry("counted", i)
-			m.Counted[i] = r.bool("known")
-		}
-	}
-	return r.done()
 }

@@ -1,11 +1,5 @@
 package protocol
 
-var (
-	_ Body = (*FinishRequest)(nil)
-	_ Body = (*OutputRequest)(nil)
-	_ Body = (*OutputAnswer)(nil)
-)
-
 // The limits of results, output and waiting.
 const (
 	MaxResultBytes = 256 << 10 // one result
@@ -27,12 +21,16 @@ const (
 
 // FinishRequest is an ACK whose entries can carry results. The answer is an AckAnswer. An entry with the status OK and
 // ReasonResultLost was acked, but the broker has discarded its result.
+//
+//wire:layout "FINISH request" Session Entries:max=MaxAckEntries
 type FinishRequest struct {
 	Session uint64
 	Entries []FinishEntry // 1 to MaxAckEntries
 }
 
 // FinishEntry acks one message.
+//
+//wire:layout snake_case Duplicate ResultKind OutputBytes Receipt Result:long
 type FinishEntry struct {
 	Duplicate  bool // as in AckEntry
 	ResultKind ResultKind
@@ -41,32 +39,6 @@ type FinishEntry struct {
 	OutputBytes uint32
 	Receipt     []byte
 	Result      []byte
-}
-
-func (m *FinishRequest) Append(dst []byte) []byte {
-	dst = appendCount(appendU64(dst, m.Session), len(m.Entries))
-	for i := range m.Entries {
-		x := &m.Entries[i]
-		dst = appendU32(append(appendBool(dst, x.Duplicate), byte(x.ResultKind)), x.OutputBytes)
-		dst = appendLong(appendShort(dst, x.Receipt), x.Result)
-	}
-	return dst
-}
-
-func (m *FinishRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "FINISH request"}
-	m.Session = r.u64("session")
-	m.Entries = resize(m.Entries, r.count("entries", 11, MaxAckEntries))
-	for i := range m.Entries {
-		r.entry("entries", i)
-		x := &m.Entries[i]
-		x.Duplicate = r.bool("duplicate")
-		x.ResultKind = ResultKind(r.u8("result_kind"))
-		x.OutputBytes = r.u32("output_bytes")
-		x.Receipt = r.short("receipt")
-		x.Result = r.long("result")
-	}
-	return r.done()
 }
 
 // Validate checks the size of the batch and the kinds of its results. It accepts a result above MaxResultBytes, which
@@ -95,6 +67,8 @@ func checkBatchData(entries, bytes int) error {
 }
 
 // OutputRequest adds to the output of running jobs. The broker keeps output in memory only.
+//
+//wire:layout "OUTPUT request" Session Entries:max=MaxAckEntries
 type OutputRequest struct {
 	Session uint64
 	Entries []OutputEntry // 1 to MaxAckEntries
@@ -102,6 +76,8 @@ type OutputRequest struct {
 
 // OutputEntry is a part of the output of one lease. The broker ignores the bytes that it already has, and a part that
 // would leave a gap.
+//
+//wire:layout Offset Receipt Data:long
 type OutputEntry struct {
 	Offset  uint32 // of the first byte of Data in the lease's output
 	Receipt []byte
@@ -109,40 +85,21 @@ type OutputEntry struct {
 }
 
 // OutputAnswer has one result for each entry of an OutputRequest.
+//
+//wire:layout "OUTPUT answer" Results:max=MaxAckEntries
 type OutputAnswer struct {
 	Results []OutputResult
 }
 
 // OutputResult is the outcome of an OutputEntry.
+//
+//wire:layout Status Reason Length
 type OutputResult struct {
 	Status Status
 	Reason Reason
 	// Length is how many bytes the broker has of the lease's output. The next entry must continue there. After a restart
 	// of the broker it is 0.
 	Length uint32
-}
-
-func (m *OutputRequest) Append(dst []byte) []byte {
-	dst = appendCount(appendU64(dst, m.Session), len(m.Entries))
-	for i := range m.Entries {
-		x := &m.Entries[i]
-		dst = appendLong(appendShort(appendU32(dst, x.Offset), x.Receipt), x.Data)
-	}
-	return dst
-}
-
-func (m *OutputRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "OUTPUT request"}
-	m.Session = r.u64("session")
-	m.Entries = resize(m.Entries, r.count("entries", 9, MaxAckEntries))
-	for i := range m.Entries {
-		r.entry("entries", i)
-		x := &m.Entries[i]
-		x.Offset = r.u32("offset")
-		x.Receipt = r.short("receipt")
-		x.Data = r.long("data")
-	}
-	return r.done()
 }
 
 // Validate checks the size of the batch.
@@ -152,22 +109,4 @@ func (m *OutputRequest) Validate() error {
 		total += len(m.Entries[i].Data)
 	}
 	return checkBatchData(len(m.Entries), total)
-}
-
-func (m *OutputAnswer) Append(dst []byte) []byte {
-	dst = appendCount(dst, len(m.Results))
-	for _, x := range m.Results {
-		dst = appendU32(append(appendU16(dst, uint16(x.Status)), byte(x.Reason)), x.Length)
-	}
-	return dst
-}
-
-func (m *OutputAnswer) Decode(b []byte) error {
-	r := reader{b: b, body: "OUTPUT answer"}
-	m.Results = resize(m.Results, r.count("results", 7, MaxAckEntries))
-	for i := range m.Results {
-		r.entry("results", i)
-		m.Results[i] = OutputResult{Status(r.u16("status")), Reason(r.u8("reason")), r.u32("length")}
-	}
-	return r.done()
 }

@@ -1,11 +1,5 @@
 package protocol
 
-var (
-	_ Body = (*SetKeyLimitRequest)(nil)
-	_ Body = (*ListKeysAnswer)(nil)
-	_ Body = (*GroupByKey)(nil)
-)
-
 // KeyUse says whether a group has ordering or limits by order key.
 type KeyUse uint8
 
@@ -17,6 +11,8 @@ const (
 
 // SetKeyLimitRequest sets the limits of one order key in a group, which override the group's limits. The answer has no
 // body.
+//
+//wire:layout "SET_KEY_LIMIT request" Delete Running PerSecond Group:name Key
 type SetKeyLimitRequest struct {
 	Delete    bool   // restore the group's limits; Running and PerSecond must be 0
 	Running   uint32 // maximum number of leased messages, or UnlimitedPerKey; 0 pauses the key
@@ -29,6 +25,8 @@ type SetKeyLimitRequest struct {
 const MaxKeyRate = 100_000
 
 // KeyRow is an order key that has its own limits or has blocked messages.
+//
+//wire:layout Running Waiting Own MostAtOnce PerSecond Key
 type KeyRow struct {
 	Running    uint32 // number of leased messages
 	Waiting    uint64 // number of blocked messages
@@ -40,6 +38,8 @@ type KeyRow struct {
 
 // ListKeysAnswer lists the keys of a group that have their own limits, and up to MaxListedKeys other keys with the most
 // blocked messages. Keys with more blocked messages come first, and the list is truncated to fit a frame.
+//
+//wire:layout "LIST_KEYS answer" Rows
 type ListKeysAnswer struct {
 	Rows []KeyRow
 }
@@ -49,31 +49,10 @@ const MaxListedKeys = 100
 
 // GroupByKey is pushed when a session pops and its group has gained ordering or limits by key since the session began.
 // The client should stop prefetching, because a prefetched message occupies its key. The push needs FeatureGroupByKey.
+//
+//wire:layout "GROUP_BY_KEY push" Session
 type GroupByKey struct {
 	Session uint64
-}
-
-func (m *GroupByKey) Append(dst []byte) []byte { return appendU64(dst, m.Session) }
-
-func (m *GroupByKey) Decode(b []byte) error {
-	r := reader{b: b, body: "GROUP_BY_KEY push"}
-	m.Session = r.u64("session")
-	return r.done()
-}
-
-func (m *SetKeyLimitRequest) Append(dst []byte) []byte {
-	dst = appendU32(appendU32(appendBool(dst, m.Delete), m.Running), m.PerSecond)
-	return appendShort(appendShort(dst, m.Group), m.Key)
-}
-
-func (m *SetKeyLimitRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "SET_KEY_LIMIT request"}
-	m.Delete = r.bool("delete")
-	m.Running = r.u32("running")
-	m.PerSecond = r.u32("per second")
-	r.text("group", MaxWireNameBytes, &m.Group)
-	r.text("key", MaxFieldBytes, &m.Key)
-	return r.done()
 }
 
 // Validate checks names and bounds.
@@ -89,30 +68,4 @@ func (m *SetKeyLimitRequest) Validate() error {
 		return invalid(MaxKeyRate, "%d a second, 1 to %d are legal", m.PerSecond, MaxKeyRate)
 	}
 	return CheckExistingName("group", m.Group)
-}
-
-func (m *ListKeysAnswer) Append(dst []byte) []byte {
-	dst = appendCount(dst, len(m.Rows))
-	for i := range m.Rows {
-		x := &m.Rows[i]
-		dst = appendBool(appendU64(appendU32(dst, x.Running), x.Waiting), x.Own)
-		dst = appendShort(appendU32(appendU32(dst, x.MostAtOnce), x.PerSecond), x.Key)
-	}
-	return dst
-}
-
-func (m *ListKeysAnswer) Decode(b []byte) error {
-	r := reader{b: b, body: "LIST_KEYS answer"}
-	m.Rows = resize(m.Rows, r.count("rows", 22, 0))
-	for i := range m.Rows {
-		r.entry("rows", i)
-		x := &m.Rows[i]
-		x.Running = r.u32("running")
-		x.Waiting = r.u64("waiting")
-		x.Own = r.bool("own")
-		x.MostAtOnce = r.u32("most at once")
-		x.PerSecond = r.u32("per second")
-		r.text("key", MaxFieldBytes, &x.Key)
-	}
-	return r.done()
 }

@@ -2,15 +2,9 @@ package protocol
 
 import "cmp"
 
-var (
-	_ Body = (*ListLeasesRequest)(nil)
-	_ Body = (*ListLeasesAnswer)(nil)
-	_ Body = (*ChangeLeaseRequest)(nil)
-	_ Body = (*ChangeLeaseAnswer)(nil)
-	_ Body = (*LeaseChanged)(nil)
-)
-
 // ListLeasesRequest asks for a page of a group's leases, sorted by topic, queue and offset.
+//
+//wire:layout "LIST_LEASES request" snake_case Group:name Topic:name ConsumerID HeldMs From Max Brief
 type ListLeasesRequest struct {
 	Group      string
 	Topic      string   // empty for all topics
@@ -22,6 +16,9 @@ type ListLeasesRequest struct {
 }
 
 // Lease is a message that a session holds.
+//
+//wire:layout snake_case Sub Queue Offset Token Session HeldMs LeftMs Renewals Attempt Failures Expiries SessionLosses
+//wire:layout End MessageID Topic:name Key ConsumerID ClientInfo Error ProgressMs Progress
 type Lease struct {
 	Sub           uint32 // id of the subscription; with Queue and Offset, it forms the DeadMark of the lease
 	Queue         uint16
@@ -47,6 +44,8 @@ type Lease struct {
 }
 
 // ListLeasesAnswer is a page of leases. A short page need not be the last.
+//
+//wire:layout "LIST_LEASES answer" Leases More Next Rows Suspects:placeholder,as=Row Tags:optional,as=Tag
 type ListLeasesAnswer struct {
 	Leases uint64 // total number of the group's leases in the requested topics
 	More   bool
@@ -59,6 +58,8 @@ type ListLeasesAnswer struct {
 
 // ChangeLeaseRequest lets an operator extend a lease, or end it at once so that other consumers can get the message.
 // The holder gets a LeaseChanged push. A holder changes its own leases with CHANGE_INVISIBLE.
+//
+//wire:layout "CHANGE_LEASE request" snake_case Group:name Topic:name Queue Offset Token ExtendMs Beyond
 type ChangeLeaseRequest struct {
 	Group    string
 	Topic    string
@@ -70,6 +71,8 @@ type ChangeLeaseRequest struct {
 }
 
 // ChangeLeaseAnswer describes the lease that was changed.
+//
+//wire:layout "CHANGE_LEASE answer" snake_case Token Session HeldMs LeftMs ConsumerID
 type ChangeLeaseAnswer struct {
 	Token      uint64
 	Session    uint64 // the holder
@@ -80,6 +83,8 @@ type ChangeLeaseAnswer struct {
 
 // LeaseChanged is pushed when an operator or the broker has changed a lease. It goes to the holder's connections that
 // have FeatureLeaseChanged.
+//
+//wire:layout "LEASE_CHANGED push" snake_case Session Token Queue Offset Ordinal ExtendMs LeftMs Topic:name
 type LeaseChanged struct {
 	Session  uint64
 	Token    uint64
@@ -91,24 +96,6 @@ type LeaseChanged struct {
 	Topic    string
 }
 
-func (m *ListLeasesRequest) Append(dst []byte) []byte {
-	dst = appendShort(appendShort(appendShort(dst, m.Group), m.Topic), m.ConsumerID)
-	dst = appendDeadMark(appendU64(dst, m.HeldMs), &m.From)
-	return appendBool(appendU16(dst, m.Max), m.Brief)
-}
-
-func (m *ListLeasesRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "LIST_LEASES request"}
-	r.text("group", MaxWireNameBytes, &m.Group)
-	r.text("topic", MaxWireNameBytes, &m.Topic)
-	r.text("consumer_id", MaxFieldBytes, &m.ConsumerID)
-	m.HeldMs = r.u64("held_ms")
-	m.From = r.deadMark()
-	m.Max = r.u16("max")
-	m.Brief = r.bool("brief")
-	return r.done()
-}
-
 // Validate checks names and bounds.
 func (m *ListLeasesRequest) Validate() error {
 	if m.Max == 0 || m.Max > MaxListLeases {
@@ -117,137 +104,10 @@ func (m *ListLeasesRequest) Validate() error {
 	return cmp.Or(checkOptionalName("topic", m.Topic), CheckExistingName("group", m.Group))
 }
 
-func (m *ListLeasesAnswer) Append(dst []byte) []byte {
-	dst = appendBool(appendU64(dst, m.Leases), m.More)
-	dst = appendCount(appendDeadMark(dst, &m.Next), len(m.Rows))
-	for i := range m.Rows {
-		x := &m.Rows[i]
-		dst = appendU64(appendU64(appendU16(appendU32(dst, x.Sub), x.Queue), x.Offset), x.Token)
-		dst = appendU64(appendU64(appendU64(dst, x.Session), x.HeldMs), x.LeftMs)
-		dst = append(appendU16(appendU16(dst, x.Renewals), x.Attempt), x.Failures, x.Expiries, x.SessionLosses, byte(x.End))
-		dst = appendShort(appendShort(append(dst, x.MessageID[:]...), x.Topic), x.Key)
-		dst = appendShort(appendShort(appendShort(dst, x.ConsumerID), x.ClientInfo), x.Error)
-		dst = appendShort(appendU64(dst, x.ProgressMs), x.Progress)
-	}
-	if len(m.Suspects) > 0 || len(m.Tags) > 0 {
-		dst = appendCount(dst, len(m.Suspects))
-		for _, row := range m.Suspects {
-			dst = appendU16(dst, row)
-		}
-	}
-	return appendRowTags(dst, m.Tags)
-}
-
-// minLeaseRowBytes is the length of a row whose strings are all empty.
-const minLeaseRowBytes = 84
-
-func (m *ListLeasesAnswer) Decode(b []byte) error {
-	r := reader{b: b, body: "LIST_LEASES answer"}
-	m.Leases = r.u64("leases")
-	m.More = r.bool("more")
-	m.Next = r.deadMark()
-	m.Rows = resize(m.Rows, r.count("rows", minLeaseRowBytes, 0))
-	for i := range m.Rows {
-		r.entry("rows", i)
-		x := &m.Rows[i]
-		x.Sub = r.u32("sub")
-		x.Queue = r.u16("queue")
-		x.Offset = r.u64("offset")
-		x.Token = r.u64("token")
-		x.Session = r.u64("session")
-		x.HeldMs = r.u64("held_ms")
-		x.LeftMs = r.u64("left_ms")
-		x.Renewals = r.u16("renewals")
-		x.Attempt = r.u16("attempt")
-		x.Failures = r.u8("failures")
-		x.Expiries = r.u8("expiries")
-		x.SessionLosses = r.u8("session_losses")
-		x.End = AttemptEnd(r.u8("end"))
-		copy(x.MessageID[:], r.take("message_id", 16))
-		r.text("topic", MaxWireNameBytes, &x.Topic)
-		r.text("key", MaxFieldBytes, &x.Key)
-		r.text("consumer_id", MaxFieldBytes, &x.ConsumerID)
-		r.text("client_info", MaxFieldBytes, &x.ClientInfo)
-		r.text("error", MaxFieldBytes, &x.Error)
-		x.ProgressMs = r.u64("progress_ms")
-		r.text("progress", MaxFieldBytes, &x.Progress)
-	}
-	r.suspects(&m.Suspects)
-	r.rowTags(&m.Tags)
-	return r.done()
-}
-
-// suspects reads the optional list of a LIST_LEASES answer. It may be empty only if tags follow.
-func (r *reader) suspects(to *[]uint16) {
-	r.list = ""
-	if *to = (*to)[:0]; len(r.b) == 0 {
-		return
-	}
-	const list = "suspects"
-	n := r.count(list, 2, 0)
-	if n == 0 && len(r.b) == 0 {
-		r.fail(Invalid, list, 0, "is present but empty")
-	}
-	*to = resize(*to, n)
-	for i := range *to {
-		r.entry(list, i)
-		(*to)[i] = r.u16("row")
-	}
-}
-
-func (m *ChangeLeaseRequest) Append(dst []byte) []byte {
-	dst = appendU16(appendShort(appendShort(dst, m.Group), m.Topic), m.Queue)
-	return appendBool(appendU32(appendU64(appendU64(dst, m.Offset), m.Token), m.ExtendMs), m.Beyond)
-}
-
-func (m *ChangeLeaseRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "CHANGE_LEASE request"}
-	r.text("group", MaxWireNameBytes, &m.Group)
-	r.text("topic", MaxWireNameBytes, &m.Topic)
-	m.Queue = r.u16("queue")
-	m.Offset = r.u64("offset")
-	m.Token = r.u64("token")
-	m.ExtendMs = r.u32("extend_ms")
-	m.Beyond = r.bool("beyond")
-	return r.done()
-}
-
 // Validate checks names and bounds.
 func (m *ChangeLeaseRequest) Validate() error {
 	if m.ExtendMs > MaxInvisibleMs {
 		return invalid(MaxInvisibleMs, "a lease is extended by %d ms, up to %d are legal", m.ExtendMs, MaxInvisibleMs)
 	}
 	return cmp.Or(CheckExistingName("group", m.Group), CheckExistingName("topic", m.Topic))
-}
-
-func (m *ChangeLeaseAnswer) Append(dst []byte) []byte {
-	return appendShort(appendU64(appendU64(appendU64(appendU64(dst, m.Token), m.Session), m.HeldMs), m.LeftMs), m.ConsumerID)
-}
-
-func (m *ChangeLeaseAnswer) Decode(b []byte) error {
-	r := reader{b: b, body: "CHANGE_LEASE answer"}
-	m.Token = r.u64("token")
-	m.Session = r.u64("session")
-	m.HeldMs = r.u64("held_ms")
-	m.LeftMs = r.u64("left_ms")
-	r.text("consumer_id", MaxFieldBytes, &m.ConsumerID)
-	return r.done()
-}
-
-func (m *LeaseChanged) Append(dst []byte) []byte {
-	dst = appendU16(appendU64(appendU64(dst, m.Session), m.Token), m.Queue)
-	return appendShort(appendU64(appendU32(appendU32(appendU64(dst, m.Offset), m.Ordinal), m.ExtendMs), m.LeftMs), m.Topic)
-}
-
-func (m *LeaseChanged) Decode(b []byte) error {
-	r := reader{b: b, body: "LEASE_CHANGED push"}
-	m.Session = r.u64("session")
-	m.Token = r.u64("token")
-	m.Queue = r.u16("queue")
-	m.Offset = r.u64("offset")
-	m.Ordinal = r.u32("ordinal")
-	m.ExtendMs = r.u32("extend_ms")
-	m.LeftMs = r.u64("left_ms")
-	r.text("topic", MaxWireNameBytes, &m.Topic)
-	return r.done()
 }

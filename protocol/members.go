@@ -2,11 +2,6 @@ package protocol
 
 import "fmt"
 
-var (
-	_ Body = (*ListMembersAnswer)(nil)
-	_ Body = (*ChangeClusterRequest)(nil)
-)
-
 // ClusterCloseGraceMs is the shortest close grace in a cluster. It outlasts the election of a new leader.
 const ClusterCloseGraceMs = 4000
 
@@ -31,6 +26,8 @@ func (r Role) String() string {
 }
 
 // Member is one node of a cluster.
+//
+//wire:layout Term Position LagBytes ContactMs LagMs SkewMs Role Voter DiskShort Diverged Name:text Addr:text
 type Member struct {
 	Name      string
 	Addr      string // address of its peer port
@@ -47,6 +44,8 @@ type Member struct {
 }
 
 // ListMembersAnswer lists the members of a cluster, sorted by name. A single broker lists none. The request is empty.
+//
+//wire:layout "LIST_MEMBERS answer" LeaderChanges CommitUs Members Details:optional
 type ListMembersAnswer struct {
 	LeaderChanges uint64 // that the leader's process has seen, including its own election
 	CommitUs      uint64 // mean time from proposing an entry to its commit, since the leader's process started
@@ -56,57 +55,13 @@ type ListMembersAnswer struct {
 }
 
 // MemberDetails is what a member has reported to the leader about itself.
+//
+//wire:layout Format Problem:text OtherSettings:text Version:text
 type MemberDetails struct {
 	Format        uint32 // the newest format version that it reads; 0 if it has not reported to this leader
 	Problem       string // a few words on why it cannot vote although it runs, or ""
 	OtherSettings string // the flags whose values differ from the leader's, separated by commas
 	Version       string // of its release; "" if it has not reported to this leader
-}
-
-func (m *ListMembersAnswer) Append(dst []byte) []byte {
-	dst = appendCount(appendU64(appendU64(dst, m.LeaderChanges), m.CommitUs), len(m.Members))
-	for i := range m.Members {
-		x := &m.Members[i]
-		dst = appendU64(appendU64(appendU64(appendU64(dst, x.Term), x.Position), x.LagBytes), x.ContactMs)
-		dst = append(appendU64(appendU64(dst, x.LagMs), uint64(x.SkewMs)), byte(x.Role))
-		dst = appendBool(appendBool(appendBool(dst, x.Voter), x.DiskShort), x.Diverged)
-		dst = appendText(appendText(dst, x.Name), x.Addr)
-	}
-	if len(m.Details) > 0 {
-		dst = appendCount(dst, len(m.Details))
-		for _, x := range m.Details {
-			dst = appendText(appendText(appendText(appendU32(dst, x.Format), x.Problem), x.OtherSettings), x.Version)
-		}
-	}
-	return dst
-}
-
-func (m *ListMembersAnswer) Decode(b []byte) error {
-	r := reader{b: b, body: "LIST_MEMBERS answer"}
-	m.LeaderChanges, m.CommitUs = r.u64("leader changes"), r.u64("commit us")
-	m.Members = resize(m.Members, r.count("members", 54, 0))
-	for i := range m.Members {
-		r.entry("members", i)
-		x := &m.Members[i]
-		x.Term, x.Position, x.LagBytes = r.u64("term"), r.u64("position"), r.u64("lag bytes")
-		x.ContactMs, x.LagMs, x.SkewMs = r.u64("contact ms"), r.u64("lag ms"), int64(r.u64("skew ms"))
-		x.Role, x.Voter = Role(r.u8("role")), r.bool("voter")
-		x.DiskShort, x.Diverged = r.bool("disk short"), r.bool("diverged")
-		r.text("name", MaxFieldBytes, &x.Name)
-		r.text("addr", MaxFieldBytes, &x.Addr)
-	}
-	r.memberDetails(&m.Details)
-	return r.done()
-}
-
-// memberDetails reads the optional list at the end of a LIST_MEMBERS answer.
-func (r *reader) memberDetails(to *[]MemberDetails) {
-	optionalList(r, to, "details", 7, func(x *MemberDetails) {
-		x.Format = r.u32("format")
-		r.text("problem", MaxFieldBytes, &x.Problem)
-		r.text("other settings", MaxFieldBytes, &x.OtherSettings)
-		r.text("version", MaxFieldBytes, &x.Version)
-	})
 }
 
 // ClusterChange is what CHANGE_CLUSTER asks for.
@@ -119,20 +74,11 @@ const (
 )
 
 // ChangeClusterRequest passes the lead to a member, or removes one. It has no answer body.
+//
+//wire:layout "CHANGE_CLUSTER request" Change Node:text
 type ChangeClusterRequest struct {
 	Change ClusterChange
 	Node   string // with TransferLead, "" means the follower that has the most of the log
-}
-
-func (m *ChangeClusterRequest) Append(dst []byte) []byte {
-	return appendText(append(dst, byte(m.Change)), m.Node)
-}
-
-func (m *ChangeClusterRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "CHANGE_CLUSTER request"}
-	m.Change = ClusterChange(r.u8("change"))
-	r.text("node", MaxFieldBytes, &m.Node)
-	return r.done()
 }
 
 // Validate returns a *RequestError if no broker can serve the request.

@@ -8,6 +8,11 @@ package protocol
 // Decode reuses the slices that m already has. Decoded byte slices point into b, and are valid only as long as b is.
 // Decode keeps a string field that already has the decoded value, so decoding similar requests into the same variable
 // allocates nothing. Durations are in milliseconds.
+//
+// A wire:layout directive lists the fields of a type in wire order. internal/bodygen explains the directives, and
+// generates the methods from them. The bodies without a directive are irregular, and their methods are written by hand.
+
+//go:generate go run ../internal/bodygen
 
 // HelloRequest is the first frame of every connection.
 type HelloRequest struct {
@@ -23,6 +28,8 @@ type HelloRequest struct {
 }
 
 // HelloAnswer reports the features and the limits of the connection.
+//
+//wire:layout "HELLO answer" Version Features Epoch CreditBytes MaxFrameBytes MaxBodyBytes BrokerID
 type HelloAnswer struct {
 	Version       uint8
 	Features      uint64 // the features that both sides have
@@ -34,6 +41,9 @@ type HelloAnswer struct {
 }
 
 // RegisterRequest opens a session. With FlagCreate, the broker creates the group if it is missing.
+//
+//wire:layout "REGISTER request" Nonce Previous ReclaimMs Group:name ConsumerID ClientInfo:text
+//wire:layout Receipts:max=MaxReclaimReceipts,as=Receipt
 type RegisterRequest struct {
 	Group      string
 	ConsumerID string // a later registration with the same id fences this session
@@ -82,6 +92,8 @@ type Reclaimed struct {
 }
 
 // HeartbeatRequest keeps a session alive.
+//
+//wire:layout "HEARTBEAT request" Session GroupVersion Timestamp Held ProgressMs CloseGraceMs:optional
 type HeartbeatRequest struct {
 	Session      uint64
 	GroupVersion uint64 // the newest version that the client has seen
@@ -95,6 +107,8 @@ type HeartbeatRequest struct {
 }
 
 // HeartbeatAnswer is the body of a heartbeat's answer with the status OK.
+//
+//wire:layout "HEARTBEAT answer" GroupVersion Timestamp LeasesLost Draining StalledMs:optional
 type HeartbeatAnswer struct {
 	GroupVersion uint64
 	LeasesLost   uint32 // leases of this session that have expired since it began or the broker started
@@ -106,12 +120,16 @@ type HeartbeatAnswer struct {
 }
 
 // UnregisterRequest ends a session and releases its leases.
+//
+//wire:layout "UNREGISTER request" Session
 type UnregisterRequest struct {
 	Session uint64
 }
 
 // SendRequest carries messages for one topic, each encoded by codec.Message.Append. With FlagCreate, the broker creates
 // the topic if it is missing.
+//
+//wire:layout "SEND request" Queue ProducerID Sequence Topic:name Messages:long,max=MaxSendEntries,as=Message
 type SendRequest struct {
 	Topic      string
 	Queue      int32  // AnyQueue routes by order key or key, and the rest of the batch to one queue in rotation
@@ -154,6 +172,9 @@ const (
 )
 
 // PopRequest leases messages to a session. With FlagCreate, the broker creates the topic if it is missing.
+//
+//wire:layout "POP request" Session Sequence StartTimeMs GroupVersion MaxBytes InvisibleMs AwaitMs Max Slot PreviousLost
+//wire:layout Start Topic:name FilterTags:max=MaxFilterTags,as=Tag
 type PopRequest struct {
 	Session      uint64
 	Topic        string
@@ -203,12 +224,16 @@ type PopAnswer struct {
 }
 
 // AckEntry acks one message.
+//
+//wire:layout Duplicate Receipt
 type AckEntry struct {
 	Receipt   []byte
 	Duplicate bool // the handler found that the work was already done; the broker counts these
 }
 
 // AckRequest acks messages, which makes them done.
+//
+//wire:layout "ACK request" Session Entries:max=MaxAckEntries
 type AckRequest struct {
 	Session uint64
 	Entries []AckEntry
@@ -271,18 +296,24 @@ type ChangeInvisibleAnswer struct {
 }
 
 // DelayRef identifies a delayed message by the handle and the id that SEND returned.
+//
+//wire:layout Handle MessageID
 type DelayRef struct {
 	Handle    uint64
 	MessageID [16]byte
 }
 
 // RecallRequest withdraws delayed messages that are not due yet.
+//
+//wire:layout "RECALL request" Topic:name Entries:max=MaxRecallEntries
 type RecallRequest struct {
 	Topic   string
 	Entries []DelayRef
 }
 
 // RescheduleEntry gives a delayed message a new due time.
+//
+//wire:layout Handle MessageID Calendar DeliverAt
 type RescheduleEntry struct {
 	Handle    uint64
 	MessageID [16]byte
@@ -291,6 +322,8 @@ type RescheduleEntry struct {
 }
 
 // RescheduleRequest changes the due times of delayed messages.
+//
+//wire:layout "RESCHEDULE request" Topic:name Entries:max=MaxRecallEntries
 type RescheduleRequest struct {
 	Topic   string
 	Entries []RescheduleEntry
@@ -299,6 +332,8 @@ type RescheduleRequest struct {
 // DelayResult is the outcome of one entry of RECALL or RESCHEDULE. With ALREADY_DELIVERED, the message became visible
 // in Queue at Offset, at the time AtMs. After a successful RESCHEDULE, Handle is the new handle and AtMs is the new due
 // time. AtMs is in ms since 1970.
+//
+//wire:layout Status Queue Offset AtMs Handle
 type DelayResult struct {
 	Status Status
 	Queue  uint16
@@ -308,11 +343,15 @@ type DelayResult struct {
 }
 
 // DelayAnswer has a result for each entry of RECALL or RESCHEDULE, in order.
+//
+//wire:layout "answer to RECALL or RESCHEDULE" Results:max=MaxRecallEntries
 type DelayAnswer struct {
 	Results []DelayResult
 }
 
 // ListDelayedRequest asks for a page of a topic's delayed messages, sorted by due time.
+//
+//wire:layout "LIST_DELAYED request" FromMs Max Topic:name Behind:optional
 type ListDelayedRequest struct {
 	Topic  string
 	FromMs uint64 // earliest due time, in ms since 1970
@@ -323,6 +362,8 @@ type ListDelayedRequest struct {
 }
 
 // DelayedRow is one delayed message.
+//
+//wire:layout Handle MessageID Calendar DueMs BornMs Queue Bytes Key
 type DelayedRow struct {
 	Handle    uint64
 	MessageID [16]byte
@@ -335,6 +376,8 @@ type DelayedRow struct {
 }
 
 // ListDelayedAnswer is a page of delayed messages, sorted by DueMs.
+//
+//wire:layout "LIST_DELAYED answer" Pending Rows:max=MaxListDelayed Next:placeholder Tags:optional,as=Tag
 type ListDelayedAnswer struct {
 	Pending uint64 // total number of delayed messages in the topic
 	Rows    []DelayedRow
@@ -344,6 +387,8 @@ type ListDelayedAnswer struct {
 }
 
 // PeekRequest reads messages without leasing them.
+//
+//wire:layout "PEEK request" Offset Queue Max Topic:name
 type PeekRequest struct {
 	Topic  string
 	Queue  uint16
@@ -364,6 +409,8 @@ type PeekAnswer struct {
 }
 
 // CreateTopicRequest creates a topic.
+//
+//wire:layout "CREATE_TOPIC request" Queues UniqueKeyMs Name:name
 type CreateTopicRequest struct {
 	Name        string
 	Queues      uint16
@@ -372,6 +419,8 @@ type CreateTopicRequest struct {
 
 // UpdateTopicRequest increases the number of a topic's queues, which can never decrease, or sets how long its unique
 // keys deduplicate sends. A field that is 0 keeps its current value.
+//
+//wire:layout "UPDATE_TOPIC request" Queues UniqueKeyMs Name:name
 type UpdateTopicRequest struct {
 	Name        string
 	Queues      uint16
@@ -380,11 +429,15 @@ type UpdateTopicRequest struct {
 
 // NameRequest is the body of requests that carry only a name, such as DELETE_TOPIC, PURGE_TOPIC, DELETE_GROUP and
 // SHOW_GROUP.
+//
+//wire:layout "request by name" Name:name
 type NameRequest struct {
 	Name string
 }
 
 // TopicInfo is one topic.
+//
+//wire:layout ID Queues Messages Sent UniqueKeyMs Name:name
 type TopicInfo struct {
 	Name        string
 	ID          uint32
@@ -395,6 +448,8 @@ type TopicInfo struct {
 }
 
 // ListTopicsAnswer lists topics, sorted by name.
+//
+//wire:layout "LIST_TOPICS answer" Topics
 type ListTopicsAnswer struct {
 	Topics []TopicInfo
 }
@@ -420,11 +475,15 @@ type GroupRequest struct {
 }
 
 // ListGroupsAnswer lists groups, sorted by name.
+//
+//wire:layout "LIST_GROUPS answer" Groups
 type ListGroupsAnswer struct {
 	Groups []GroupSummary
 }
 
 // GroupSummary is one group in a list.
+//
+//wire:layout ID Sessions Leased Waiting Name:name
 type GroupSummary struct {
 	Name     string
 	ID       uint32
@@ -469,17 +528,23 @@ type ShowGroupAnswer struct {
 }
 
 // Stat is one metric of the broker.
+//
+//wire:layout Value Name
 type Stat struct {
 	Name  string
 	Value uint64
 }
 
 // StatsAnswer lists the broker's metrics, sorted by name.
+//
+//wire:layout "STATS answer" Stats
 type StatsAnswer struct {
 	Stats []Stat
 }
 
 // ErrorBody is the body of every answer with a status other than OK and EMPTY, and of GOODBYE.
+//
+//wire:layout "error body" Reason Detail Message:medium,text
 type ErrorBody struct {
 	Message string // text for the user
 	Reason  Reason
@@ -487,6 +552,8 @@ type ErrorBody struct {
 }
 
 // SessionEnded is the body of the SESSION_ENDED push.
+//
+//wire:layout "SESSION_ENDED push" Session Reason
 type SessionEnded struct {
 	Session uint64
 	Reason  Reason

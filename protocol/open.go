@@ -1,12 +1,8 @@
 package protocol
 
-var (
-	_ Body = (*ListOpenRequest)(nil)
-	_ Body = (*ListOpenAnswer)(nil)
-	_ Body = (*ChangeOpenRequest)(nil)
-)
-
 // ListOpenRequest lists the open messages of a group: those that are ready, blocked, leased, retrying or suspended.
+//
+//wire:layout "LIST_OPEN request" snake_case Page Retrying Before Tag OrderKey Suspended:optional
 type ListOpenRequest struct {
 	Page     ListDeadRequest // the group, the topic and the paging, as in LIST_DEAD
 	Retrying bool            // only messages that wait for their next attempt, even if their back-off has passed
@@ -18,12 +14,16 @@ type ListOpenRequest struct {
 }
 
 // OpenMessage is a row of LIST_OPEN. Its DiedMs is the end of the last attempt.
+//
+//wire:layout snake_case LeftMs DeadLetter
 type OpenMessage struct {
 	DeadLetter
 	LeftMs uint64 // remaining back-off; 0 if the message has none
 }
 
 // ListOpenAnswer has a page of open messages, all of one subscription. A short or empty page need not be the last.
+//
+//wire:layout "LIST_OPEN answer" Position Sub More Next Rows Tags:optional,as=Tag Awaited:optional
 type ListOpenAnswer struct {
 	Position uint64 // the end of the log when the page was made
 	Sub      uint32 // id of the subscription that the rows belong to
@@ -37,6 +37,8 @@ type ListOpenAnswer struct {
 }
 
 // AwaitedStep is the step that a suspended job waits for.
+//
+//wire:layout Kind Name
 type AwaitedStep struct {
 	Kind StepKind
 	Name string // empty if it cannot be read, or if the user may not look at the topic
@@ -55,34 +57,13 @@ const (
 
 // ChangeOpenRequest changes messages that LIST_OPEN has listed. The answer is a DeadAnswer with OK or STALE for each
 // entry.
+//
+//wire:layout "CHANGE_OPEN request" Change Sub Messages
 type ChangeOpenRequest struct {
 	Change OpenChange
 	// Sub is ListOpenAnswer.Sub. It keeps the offsets from naming other messages after the topic was created again.
 	Sub      uint32
 	Messages DeadRequest
-}
-
-func (m *ListOpenRequest) Append(dst []byte) []byte {
-	dst = appendU64(appendBool(m.Page.Append(dst), m.Retrying), m.Before)
-	if dst = appendShort(appendShort(dst, m.Tag), m.OrderKey); m.Suspended {
-		dst = appendBool(dst, true)
-	}
-	return dst
-}
-
-func (m *ListOpenRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "LIST_OPEN request"}
-	m.Page.read(&r)
-	m.Retrying = r.bool("retrying")
-	m.Before = r.u64("before")
-	r.text("tag", MaxFieldBytes, &m.Tag)
-	r.text("order_key", MaxFieldBytes, &m.OrderKey)
-	if m.Suspended = false; len(r.b) > 0 {
-		if m.Suspended = r.bool("suspended"); !m.Suspended {
-			r.fail(Invalid, "suspended", 0, "is present but false")
-		}
-	}
-	return r.done()
 }
 
 // Validate checks names and bounds.
@@ -91,60 +72,6 @@ func (m *ListOpenRequest) Validate() error {
 		return invalid(MaxFieldBytes, "the tag or order key has %d bytes, but the limit is %d", n, MaxFieldBytes)
 	}
 	return m.Page.Validate()
-}
-
-func (m *ListOpenAnswer) Append(dst []byte) []byte {
-	dst = appendBool(appendU32(appendU64(dst, m.Position), m.Sub), m.More)
-	dst = appendCount(appendDeadMark(dst, &m.Next), len(m.Rows))
-	for i := range m.Rows {
-		dst = appendDeadLetter(appendU64(dst, m.Rows[i].LeftMs), &m.Rows[i].DeadLetter)
-	}
-	if dst = appendRowTags(dst, m.Tags); len(m.Tags) > 0 && len(m.Awaited) > 0 {
-		dst = appendCount(dst, len(m.Awaited))
-		for _, x := range m.Awaited {
-			dst = appendShort(append(dst, byte(x.Kind)), x.Name)
-		}
-	}
-	return dst
-}
-
-func (m *ListOpenAnswer) Decode(b []byte) error {
-	r := reader{b: b, body: "LIST_OPEN answer"}
-	m.Position = r.u64("position")
-	m.Sub = r.u32("sub")
-	m.More = r.bool("more")
-	m.Next = r.deadMark()
-	m.Rows = resize(m.Rows, r.count("rows", 8+minDeadRowBytes, 0))
-	for i := range m.Rows {
-		r.entry("rows", i)
-		m.Rows[i].LeftMs = r.u64("left_ms")
-		r.deadLetter(&m.Rows[i].DeadLetter)
-	}
-	r.rowTags(&m.Tags)
-	if r.list, m.Awaited = "", m.Awaited[:0]; len(r.b) > 0 {
-		const list = "awaited"
-		if m.Awaited = resize(m.Awaited, r.count(list, 2, 0)); len(m.Awaited) == 0 {
-			r.fail(Invalid, list, 0, "is present but empty")
-		}
-		for i := range m.Awaited {
-			r.entry(list, i)
-			m.Awaited[i].Kind = StepKind(r.u8("kind"))
-			r.text("name", MaxFieldBytes, &m.Awaited[i].Name)
-		}
-	}
-	return r.done()
-}
-
-func (m *ChangeOpenRequest) Append(dst []byte) []byte {
-	return m.Messages.Append(appendU32(append(dst, byte(m.Change)), m.Sub))
-}
-
-func (m *ChangeOpenRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "CHANGE_OPEN request"}
-	m.Change = OpenChange(r.u8("change"))
-	m.Sub = r.u32("sub")
-	m.Messages.read(&r)
-	return r.done()
 }
 
 // Validate checks the change, the names and the number of entries.

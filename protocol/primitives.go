@@ -154,23 +154,6 @@ func (r *reader) count(field string, minBytes, limit int) int {
 	return int(n)
 }
 
-// optionalList reads a list that ends a body, and is absent if it has no entries. It reuses the memory of *to.
-func optionalList[T any](r *reader, to *[]T, list string, minBytes int, read func(*T)) {
-	r.list = ""
-	if *to = (*to)[:0]; len(r.b) == 0 {
-		return
-	}
-	n := r.count(list, minBytes, 0)
-	if n == 0 {
-		r.fail(Invalid, list, 0, "is present but empty")
-	}
-	*to = resize(*to, n)
-	for i := range *to {
-		r.entry(list, i)
-		read(&(*to)[i])
-	}
-}
-
 // entry notes which list entry is being read, for error messages.
 func (r *reader) entry(list string, i int) { r.list, r.index = list, i }
 

@@ -2,11 +2,6 @@ package protocol
 
 import "cmp"
 
-var (
-	_ Body = (*ResetGroupRequest)(nil)
-	_ Body = (*ResetGroupAnswer)(nil)
-)
-
 // ResetTo selects the target of a reset, and with it the meaning of ResetGroupRequest.At.
 type ResetTo uint8
 
@@ -19,6 +14,9 @@ const (
 
 // ResetGroupRequest moves a group's cursors in queues of one topic. The leases, back-offs and counters of those queues'
 // messages are discarded. Dead letters are kept unless DropDead is set.
+//
+//wire:layout "RESET_GROUP request" snake_case Group:name Topic:name Queues:max=MaxQueuesPerTopic,as=Queue To At
+//wire:layout DropDead DryRun
 type ResetGroupRequest struct {
 	Group    string
 	Topic    string
@@ -30,6 +28,8 @@ type ResetGroupRequest struct {
 }
 
 // ResetQueue describes the effect of a reset on one queue. The counts include messages that a tag filter excludes.
+//
+//wire:layout Queue Before Next Again Passed Leased Dead
 type ResetQueue struct {
 	Queue  uint16
 	Before uint64 // the cursor's next offset before the reset
@@ -41,33 +41,10 @@ type ResetQueue struct {
 }
 
 // ResetGroupAnswer has a row for each requested queue.
+//
+//wire:layout "RESET_GROUP answer" Rows
 type ResetGroupAnswer struct {
 	Rows []ResetQueue
-}
-
-func (m *ResetGroupRequest) Append(dst []byte) []byte {
-	dst = appendCount(appendShort(appendShort(dst, m.Group), m.Topic), len(m.Queues))
-	for _, q := range m.Queues {
-		dst = appendU16(dst, q)
-	}
-	return appendBool(appendBool(appendU64(append(dst, byte(m.To)), m.At), m.DropDead), m.DryRun)
-}
-
-func (m *ResetGroupRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "RESET_GROUP request"}
-	r.text("group", MaxWireNameBytes, &m.Group)
-	r.text("topic", MaxWireNameBytes, &m.Topic)
-	m.Queues = resize(m.Queues, r.count("queues", 2, MaxQueuesPerTopic))
-	for i := range m.Queues {
-		r.entry("queues", i)
-		m.Queues[i] = r.u16("queue")
-	}
-	r.list = ""
-	m.To = ResetTo(r.u8("to"))
-	m.At = r.u64("at")
-	m.DropDead = r.bool("drop_dead")
-	m.DryRun = r.bool("dry_run")
-	return r.done()
 }
 
 // Validate checks the names and the target, and that Queues is ascending without duplicates.
@@ -86,31 +63,4 @@ func (m *ResetGroupRequest) Validate() error {
 		return invalid(MaxMomentMs, "%d is not a valid time in ms since 1970", m.At)
 	}
 	return cmp.Or(CheckExistingName("group", m.Group), CheckExistingName("topic", m.Topic))
-}
-
-func (m *ResetGroupAnswer) Append(dst []byte) []byte {
-	dst = appendCount(dst, len(m.Rows))
-	for i := range m.Rows {
-		x := &m.Rows[i]
-		dst = appendU64(appendU64(appendU16(dst, x.Queue), x.Before), x.Next)
-		dst = appendU64(appendU64(appendU64(appendU64(dst, x.Again), x.Passed), x.Leased), x.Dead)
-	}
-	return dst
-}
-
-func (m *ResetGroupAnswer) Decode(b []byte) error {
-	r := reader{b: b, body: "RESET_GROUP answer"}
-	m.Rows = resize(m.Rows, r.count("rows", 50, 0))
-	for i := range m.Rows {
-		r.entry("rows", i)
-		x := &m.Rows[i]
-		x.Queue = r.u16("queue")
-		x.Before = r.u64("before")
-		x.Next = r.u64("next")
-		x.Again = r.u64("again")
-		x.Passed = r.u64("passed")
-		x.Leased = r.u64("leased")
-		x.Dead = r.u64("dead")
-	}
-	return r.done()
 }

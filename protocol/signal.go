@@ -2,12 +2,9 @@ package protocol
 
 import "cmp"
 
-var (
-	_ Body = (*SignalRequest)(nil)
-	_ Body = (*SignalAnswer)(nil)
-)
-
 // SignalRequest stores a value for a job's wait of the same name. It identifies the job as a WaitRequest does.
+//
+//wire:layout "SIGNAL request" snake_case MessageID Handle Topic:name UniqueKey Group:name Tag Name Value:long
 type SignalRequest struct {
 	MessageID [16]byte // all zero to search by UniqueKey
 	Handle    uint64   // with MessageID: the handle of a delayed message; 0 if unknown
@@ -33,28 +30,12 @@ const (
 )
 
 // SignalAnswer is the answer to SIGNAL. With SignalNotFound, the other fields are zero.
+//
+//wire:layout "SIGNAL answer" snake_case Outcome MessageID Topic:name
 type SignalAnswer struct {
 	Outcome   SignalOutcome
 	MessageID [16]byte
 	Topic     string
-}
-
-func (m *SignalRequest) Append(dst []byte) []byte {
-	dst = appendShort(appendShort(appendU64(append(dst, m.MessageID[:]...), m.Handle), m.Topic), m.UniqueKey)
-	return appendLong(appendShort(appendShort(appendShort(dst, m.Group), m.Tag), m.Name), m.Value)
-}
-
-func (m *SignalRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "SIGNAL request"}
-	copy(m.MessageID[:], r.take("message_id", 16))
-	m.Handle = r.u64("handle")
-	r.text("topic", MaxWireNameBytes, &m.Topic)
-	m.UniqueKey = r.short("unique_key")
-	r.text("group", MaxWireNameBytes, &m.Group)
-	r.text("tag", MaxFieldBytes, &m.Tag)
-	r.text("name", MaxFieldBytes, &m.Name)
-	m.Value = r.long("value")
-	return r.done()
 }
 
 // Validate checks that the request names one job, and that its values are within their limits.
@@ -64,16 +45,4 @@ func (m *SignalRequest) Validate() error {
 	}
 	job := WaitRequest{MessageID: m.MessageID, Handle: m.Handle, Topic: m.Topic, UniqueKey: m.UniqueKey, Group: m.Group}
 	return cmp.Or(job.Validate(), CheckStepName(m.Name), checkStepValue(m.Name, m.Value))
-}
-
-func (m *SignalAnswer) Append(dst []byte) []byte {
-	return appendShort(append(append(dst, byte(m.Outcome)), m.MessageID[:]...), m.Topic)
-}
-
-func (m *SignalAnswer) Decode(b []byte) error {
-	r := reader{b: b, body: "SIGNAL answer"}
-	m.Outcome = SignalOutcome(r.u8("outcome"))
-	copy(m.MessageID[:], r.take("message_id", 16))
-	r.text("topic", MaxWireNameBytes, &m.Topic)
-	return r.done()
 }

@@ -5,11 +5,6 @@ import (
 	"unicode/utf8"
 )
 
-var (
-	_ Body = (*StepRequest)(nil)
-	_ Body = (*StepAnswer)(nil)
-)
-
 // The limits of steps.
 const (
 	MaxStepEntries    = 1000      // in one STEP, and rows in one answer to LIST_STEPS
@@ -89,6 +84,8 @@ const (
 
 // StepRequest changes the steps of a leased job. The broker decides the entries in order. If it refuses one, it refuses
 // the request, and the earlier entries stay in effect.
+//
+//wire:layout "STEP request" Session Entries:max=MaxStepEntries Receipt
 type StepRequest struct {
 	Session uint64
 	Entries []StepEntry // 1 to MaxStepEntries
@@ -96,6 +93,8 @@ type StepRequest struct {
 }
 
 // StepEntry is one operation on a step. StepOp says which fields it uses.
+//
+//wire:layout Op Ms Name Key Topic:name Data:long
 type StepEntry struct {
 	Op    StepOp
 	Ms    uint64
@@ -106,45 +105,20 @@ type StepEntry struct {
 }
 
 // StepAnswer has one result for each entry of a StepRequest.
+//
+//wire:layout "STEP answer" Full Results:max=MaxStepEntries
 type StepAnswer struct {
 	Full    bool // the job has reached MaxJobSteps or MaxJobStepBytes
 	Results []StepResult
 }
 
 // StepResult is the state of a step after an entry. LIST_STEPS returns its value.
+//
+//wire:layout snake_case State Added MessageID
 type StepResult struct {
 	State     StepState
 	Added     bool     // the entry has added the step; if not, its Data was ignored
 	MessageID [16]byte // of the child of a StepSend or StepChild
-}
-
-func (m *StepRequest) Append(dst []byte) []byte {
-	dst = appendCount(appendU64(dst, m.Session), len(m.Entries))
-	for i := range m.Entries {
-		x := &m.Entries[i]
-		dst = appendShort(appendShort(appendU64(append(dst, byte(x.Op)), x.Ms), x.Name), x.Key)
-		dst = appendLong(appendShort(dst, x.Topic), x.Data)
-	}
-	return appendShort(dst, m.Receipt)
-}
-
-func (m *StepRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "STEP request"}
-	m.Session = r.u64("session")
-	m.Entries = resize(m.Entries, r.count("entries", 16, MaxStepEntries))
-	for i := range m.Entries {
-		r.entry("entries", i)
-		x := &m.Entries[i]
-		x.Op = StepOp(r.u8("op"))
-		x.Ms = r.u64("ms")
-		r.text("name", MaxFieldBytes, &x.Name)
-		r.text("key", MaxFieldBytes, &x.Key)
-		r.text("topic", MaxWireNameBytes, &x.Topic)
-		x.Data = r.long("data")
-	}
-	r.list = ""
-	m.Receipt = r.short("receipt")
-	return r.done()
 }
 
 // Validate checks every entry, and the size of the batch.
@@ -198,28 +172,6 @@ func checkStepValue(name string, value []byte) error {
 	}
 	return &RequestError{Status: TooLarge, Detail: MaxStepValueBytes, Message: fmt.Sprintf(
 		"the value of %q has %d bytes, but the limit is %d: store it elsewhere and save its name", name, len(value), MaxStepValueBytes)}
-}
-
-func (m *StepAnswer) Append(dst []byte) []byte {
-	dst = appendCount(appendBool(dst, m.Full), len(m.Results))
-	for _, x := range m.Results {
-		dst = append(appendBool(append(dst, byte(x.State)), x.Added), x.MessageID[:]...)
-	}
-	return dst
-}
-
-func (m *StepAnswer) Decode(b []byte) error {
-	r := reader{b: b, body: "STEP answer"}
-	m.Full = r.bool("full")
-	m.Results = resize(m.Results, r.count("results", 18, MaxStepEntries))
-	for i := range m.Results {
-		r.entry("results", i)
-		x := &m.Results[i]
-		x.State = StepState(r.u8("state"))
-		x.Added = r.bool("added")
-		copy(x.MessageID[:], r.take("message_id", 16))
-	}
-	return r.done()
 }
 
 var (

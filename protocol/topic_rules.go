@@ -130,12 +130,16 @@ func TopicRuleNumbered(number uint8) *TopicRule {
 }
 
 // TopicRuleValue is the number and the value of a topic rule.
+//
+//wire:layout Number Value
 type TopicRuleValue struct {
 	Number uint8
 	Value  uint64 // 0 means no limit, or the default
 }
 
 // PutTopicRequest creates or changes a topic. Unlike CREATE_TOPIC and UPDATE_TOPIC, it can also set the topic's rules.
+//
+//wire:layout "PUT_TOPIC request" Create Queues UniqueKeyMs Name:name Rules
 type PutTopicRequest struct {
 	Create      bool // if set, the topic must not exist yet; otherwise it must exist
 	Queues      uint16
@@ -145,6 +149,8 @@ type PutTopicRequest struct {
 }
 
 // TopicRuleInfo is one rule that is set on a topic.
+//
+//wire:layout Topic Number Value
 type TopicRuleInfo struct {
 	Topic  uint32 // topic id
 	Number uint8
@@ -152,6 +158,8 @@ type TopicRuleInfo struct {
 }
 
 // TopicRemovals counts the messages that a topic's rules have removed since it was created.
+//
+//wire:layout Topic Removed Dropped
 type TopicRemovals struct {
 	Topic   uint32 // topic id
 	Removed uint64 // number of messages removed
@@ -160,37 +168,11 @@ type TopicRemovals struct {
 
 // ListTopicRulesAnswer lists the rules of topics and their removals, sorted by topic id. Topics with neither are
 // omitted.
+//
+//wire:layout "LIST_TOPIC_RULES answer" Rules Removals
 type ListTopicRulesAnswer struct {
 	Rules    []TopicRuleInfo
 	Removals []TopicRemovals
-}
-
-var (
-	_ Body = (*PutTopicRequest)(nil)
-	_ Body = (*ListTopicRulesAnswer)(nil)
-)
-
-func (m *PutTopicRequest) Append(dst []byte) []byte {
-	dst = appendU32(appendU16(appendBool(dst, m.Create), m.Queues), m.UniqueKeyMs)
-	dst = appendCount(appendShort(dst, m.Name), len(m.Rules))
-	for _, x := range m.Rules {
-		dst = appendU64(append(dst, x.Number), x.Value)
-	}
-	return dst
-}
-
-func (m *PutTopicRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "PUT_TOPIC request"}
-	m.Create = r.bool("create")
-	m.Queues = r.u16("queues")
-	m.UniqueKeyMs = r.u32("unique key ms")
-	r.text("name", MaxWireNameBytes, &m.Name)
-	m.Rules = resize(m.Rules, r.count("rules", 9, 0))
-	for i := range m.Rules {
-		r.entry("rules", i)
-		m.Rules[i] = TopicRuleValue{r.u8("number"), r.u64("value")}
-	}
-	return r.done()
 }
 
 // Validate checks the name and the values. The error for a value that is out of range names the nearest valid one.
@@ -258,32 +240,4 @@ func (r TopicRules) Values() (list []TopicRuleValue) {
 		}
 	}
 	return list
-}
-
-func (m *ListTopicRulesAnswer) Append(dst []byte) []byte {
-	dst = appendCount(dst, len(m.Rules))
-	for _, x := range m.Rules {
-		dst = appendU64(append(appendU32(dst, x.Topic), x.Number), x.Value)
-	}
-	dst = appendCount(dst, len(m.Removals))
-	for _, x := range m.Removals {
-		dst = appendU64(appendU64(appendU32(dst, x.Topic), x.Removed), x.Dropped)
-	}
-	return dst
-}
-
-func (m *ListTopicRulesAnswer) Decode(b []byte) error {
-	r := reader{b: b, body: "LIST_TOPIC_RULES answer"}
-	m.Rules = resize(m.Rules, r.count("rules", 13, 0))
-	for i := range m.Rules {
-		r.entry("rules", i)
-		m.Rules[i] = TopicRuleInfo{r.u32("topic"), r.u8("number"), r.u64("value")}
-	}
-	r.list = ""
-	m.Removals = resize(m.Removals, r.count("removals", 20, 0))
-	for i := range m.Removals {
-		r.entry("removals", i)
-		m.Removals[i] = TopicRemovals{r.u32("topic"), r.u64("removed"), r.u64("dropped")}
-	}
-	return r.done()
 }

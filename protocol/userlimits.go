@@ -34,6 +34,8 @@ var UserLimitTypes = []UserLimitType{
 }
 
 // UserLimit is the value of one limit. The value 0 means no limit.
+//
+//wire:layout Number Value
 type UserLimit struct {
 	Number uint8 // LimitRequests and so on
 	Value  uint64
@@ -100,11 +102,4 @@ func (x UserLimit) Validate() error {
 		return invalid(t.Most, "%s: %s to %s is legal, or 0 for no limit", x, least.ValueText(), most.ValueText())
 	}
 	return nil
-}
-
-func appendLimit(dst []byte, x *UserLimit) []byte { return appendU64(append(dst, x.Number), x.Value) }
-
-func (r *reader) limit(x *UserLimit) {
-	x.Number = r.u8("number")
-	x.Value = r.u64("value")
 }

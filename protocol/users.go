@@ -6,13 +6,6 @@ import (
 	"strings"
 )
 
-var (
-	_ Body = (*LoginRequest)(nil)
-	_ Body = (*LoginAnswer)(nil)
-	_ Body = (*PutUserRequest)(nil)
-	_ Body = (*ListUsersAnswer)(nil)
-)
-
 // MechanismScram is the LOGIN mechanism for a name and a password: SCRAM-SHA-256 (RFC 5802 and 7677) without channel
 // binding. The password is never sent.
 const MechanismScram = "SCRAM-SHA-256"
@@ -22,12 +15,16 @@ const MechanismScram = "SCRAM-SHA-256"
 const MechanismExternal = "EXTERNAL"
 
 // LoginRequest is the client's side of one step of a login. Data is the mechanism's message, without further encoding.
+//
+//wire:layout "LOGIN request" Mechanism Data:medium,max=MaxLoginBytes
 type LoginRequest struct {
 	Mechanism string
 	Data      []byte
 }
 
 // LoginAnswer is the broker's side of one step of a login. A failed login gets the status LOGIN_FAILED instead.
+//
+//wire:layout "LOGIN answer" Done Data:medium,max=MaxLoginBytes
 type LoginAnswer struct {
 	Done bool   // the login is complete; at the first step and without Data, the broker has no users
 	Data []byte // the mechanism's message
@@ -35,6 +32,8 @@ type LoginAnswer struct {
 
 // UserSecret holds the values with which the broker verifies a SCRAM-SHA-256 login. The password cannot be derived from
 // them.
+//
+//wire:layout Iterations Salt StoredKey ServerKey
 type UserSecret struct {
 	Iterations uint32 // PBKDF2 iterations, MinIterations to MaxIterations
 	Salt       []byte // MinSaltBytes or more
@@ -65,6 +64,8 @@ const (
 
 // UserRight allows actions on the topics and groups whose names match a pattern, in which * matches any sequence of
 // characters and ? matches one. A user who may manage all topics and groups also administers the users.
+//
+//wire:layout Actions Of Pattern
 type UserRight struct {
 	Actions uint8
 	Of      NamesOf
@@ -72,6 +73,9 @@ type UserRight struct {
 }
 
 // PutUserRequest creates a user, or changes some of a user's settings.
+//
+//wire:layout "PUT_USER request" Create SetSecret SetRights Secret Name Rights:max=MaxRights
+//wire:layout Limits:max=len(UserLimitTypes)
 type PutUserRequest struct {
 	Create    bool // if set, the user must not exist yet; otherwise it must exist
 	SetSecret bool // required with Create
@@ -83,90 +87,27 @@ type PutUserRequest struct {
 }
 
 // UserRow is one right of a user. A user without rights has one row with a zero Right.
+//
+//wire:layout Right Name
 type UserRow struct {
 	Right UserRight
 	Name  string
 }
 
 // UserLimitRow is one limit of a user.
+//
+//wire:layout Limit Name
 type UserLimitRow struct {
 	Limit UserLimit
 	Name  string
 }
 
 // ListUsersAnswer lists the rights and the limits of users, sorted by user name.
+//
+//wire:layout "LIST_USERS answer" Rows Limits
 type ListUsersAnswer struct {
 	Rows   []UserRow
 	Limits []UserLimitRow
-}
-
-func (m *LoginRequest) Append(dst []byte) []byte {
-	return appendMedium(appendShort(dst, m.Mechanism), m.Data)
-}
-
-func (m *LoginRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "LOGIN request"}
-	r.text("mechanism", MaxFieldBytes, &m.Mechanism)
-	m.Data = r.medium("data", MaxLoginBytes)
-	return r.done()
-}
-
-func (m *LoginAnswer) Append(dst []byte) []byte { return appendMedium(appendBool(dst, m.Done), m.Data) }
-
-func (m *LoginAnswer) Decode(b []byte) error {
-	r := reader{b: b, body: "LOGIN answer"}
-	m.Done = r.bool("done")
-	m.Data = r.medium("data", MaxLoginBytes)
-	return r.done()
-}
-
-func (m *PutUserRequest) Append(dst []byte) []byte {
-	dst = appendBool(appendBool(appendBool(dst, m.Create), m.SetSecret), m.SetRights)
-	dst = appendShort(appendU32(dst, m.Secret.Iterations), m.Secret.Salt)
-	dst = appendShort(appendShort(dst, m.Secret.StoredKey), m.Secret.ServerKey)
-	dst = appendCount(appendShort(dst, m.Name), len(m.Rights))
-	for i := range m.Rights {
-		dst = appendRight(dst, &m.Rights[i])
-	}
-	dst = appendCount(dst, len(m.Limits))
-	for i := range m.Limits {
-		dst = appendLimit(dst, &m.Limits[i])
-	}
-	return dst
-}
-
-func appendRight(dst []byte, x *UserRight) []byte {
-	return appendShort(append(dst, x.Actions, byte(x.Of)), x.Pattern)
-}
-
-func (m *PutUserRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "PUT_USER request"}
-	m.Create = r.bool("create")
-	m.SetSecret = r.bool("set secret")
-	m.SetRights = r.bool("set rights")
-	m.Secret.Iterations = r.u32("iterations")
-	m.Secret.Salt = r.short("salt")
-	m.Secret.StoredKey = r.short("stored key")
-	m.Secret.ServerKey = r.short("server key")
-	r.text("name", MaxFieldBytes, &m.Name)
-	m.Rights = resize(m.Rights, r.count("rights", 3, MaxRights))
-	for i := range m.Rights {
-		r.entry("rights", i)
-		r.right(&m.Rights[i])
-	}
-	r.list = ""
-	m.Limits = resize(m.Limits, r.count("limits", 9, len(UserLimitTypes)))
-	for i := range m.Limits {
-		r.entry("limits", i)
-		r.limit(&m.Limits[i])
-	}
-	return r.done()
-}
-
-func (r *reader) right(x *UserRight) {
-	x.Actions = r.u8("actions")
-	x.Of = NamesOf(r.u8("of"))
-	r.text("pattern", MaxFieldBytes, &x.Pattern)
 }
 
 // Validate checks the name and the values, and that Secret and Rights are present only if their Set flags are.
@@ -218,40 +159,6 @@ func CheckPattern(s string) error {
 		}
 	}
 	return nil
-}
-
-func (m *ListUsersAnswer) Append(dst []byte) []byte {
-	dst = appendCount(dst, len(m.Rows))
-	for i := range m.Rows {
-		x := &m.Rows[i]
-		dst = appendShort(appendRight(dst, &x.Right), x.Name)
-	}
-	dst = appendCount(dst, len(m.Limits))
-	for i := range m.Limits {
-		x := &m.Limits[i]
-		dst = appendShort(appendLimit(dst, &x.Limit), x.Name)
-	}
-	return dst
-}
-
-func (m *ListUsersAnswer) Decode(b []byte) error {
-	r := reader{b: b, body: "LIST_USERS answer"}
-	m.Rows = resize(m.Rows, r.count("rows", 4, 0))
-	for i := range m.Rows {
-		r.entry("rows", i)
-		x := &m.Rows[i]
-		r.right(&x.Right)
-		r.text("name", MaxFieldBytes, &x.Name)
-	}
-	r.list = ""
-	m.Limits = resize(m.Limits, r.count("limits", 10, 0))
-	for i := range m.Limits {
-		r.entry("limits", i)
-		x := &m.Limits[i]
-		r.limit(&x.Limit)
-		r.text("name", MaxFieldBytes, &x.Name)
-	}
-	return r.done()
 }
 
 // String omits the keys, because an attacker could use them to impersonate the broker or to guess passwords offline.

@@ -174,3 +174,29 @@ func checkQueues(n uint16) error {
 func (m *GroupRequest) Validate() error {
 	return cmp.Or(CheckName("group", m.Name), m.Rules.Validate())
 }
+
+func (m *RecallRequest) Validate() error {
+	return cmp.Or(CheckExistingName("topic", m.Topic), checkEntries(len(m.Entries), MaxRecallEntries))
+}
+
+func (m *RescheduleRequest) Validate() error {
+	return cmp.Or(CheckExistingName("topic", m.Topic), checkEntries(len(m.Entries), MaxRecallEntries))
+}
+
+// ValidateWith is like Validate for a connection whose HELLO agreed on the given features.
+func (m *ListDelayedRequest) ValidateWith(features uint64) error {
+	if m.Behind != 0 && features&FeatureListPages == 0 {
+		return invalid(0, "a further page on a connection without the feature LIST_PAGES")
+	}
+	return m.Validate()
+}
+
+func (m *ListDelayedRequest) Validate() error {
+	if err := CheckExistingName("topic", m.Topic); err != nil {
+		return err
+	}
+	if m.Max == 0 || m.Max > MaxListDelayed {
+		return invalid(MaxListDelayed, "a list of %d messages, 1 to %d are legal", m.Max, MaxListDelayed)
+	}
+	return nil
+}

@@ -2,14 +2,13 @@ package protocol
 
 import "cmp"
 
-var (
-	_ Body = (*WaitRequest)(nil)
-	_ Body = (*WaitAnswer)(nil)
-	_ Body = (*EndWaitRequest)(nil)
-)
+var _ Body = (*WaitAnswer)(nil)
 
 // WaitRequest waits until a job has ended in a group, or until it has more output. It identifies the job by its message
 // id, or by its topic and unique key.
+//
+//wire:layout "WAIT request" snake_case MessageID Handle Topic:name UniqueKey Group:name AwaitMs Follow Token Offset
+//wire:layout KnowsCut:optional
 type WaitRequest struct {
 	MessageID [16]byte // all zero to search by UniqueKey
 	Handle    uint64   // with MessageID: the handle of a delayed message; 0 if unknown
@@ -29,6 +28,8 @@ type WaitRequest struct {
 }
 
 // EndWaitRequest ends a WAIT of the same connection, which the broker then answers at once. It needs FeatureWaitDetails.
+//
+//wire:layout "END_WAIT request" snake_case RequestID
 type EndWaitRequest struct {
 	RequestID uint64 // of the WAIT; an unknown id is not an error
 }
@@ -98,35 +99,6 @@ func (m *WaitAnswer) hasDetails() bool {
 	return m.OutputCut || m.Holdup != WaitNoHoldup || m.EndedMs != 0 || m.RanMs != 0 || m.Consumer != ""
 }
 
-func (m *WaitRequest) Append(dst []byte) []byte {
-	dst = appendShort(appendShort(appendU64(append(dst, m.MessageID[:]...), m.Handle), m.Topic), m.UniqueKey)
-	dst = appendBool(appendU32(appendShort(dst, m.Group), m.AwaitMs), m.Follow)
-	dst = appendU32(appendU64(dst, m.Token), m.Offset)
-	if m.KnowsCut {
-		dst = appendBool(dst, true)
-	}
-	return dst
-}
-
-func (m *WaitRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "WAIT request"}
-	copy(m.MessageID[:], r.take("message_id", 16))
-	m.Handle = r.u64("handle")
-	r.text("topic", MaxWireNameBytes, &m.Topic)
-	m.UniqueKey = r.short("unique_key")
-	r.text("group", MaxWireNameBytes, &m.Group)
-	m.AwaitMs = r.u32("await_ms")
-	m.Follow = r.bool("follow")
-	m.Token = r.u64("token")
-	m.Offset = r.u32("offset")
-	if m.KnowsCut = false; len(r.b) > 0 {
-		if m.KnowsCut = r.bool("knows_cut"); !m.KnowsCut {
-			r.fail(Invalid, "knows_cut", 0, "is present but false")
-		}
-	}
-	return r.done()
-}
-
 // Validate checks that the request names one job, and that its values are within their limits.
 func (m *WaitRequest) Validate() error {
 	byID, byKey := m.MessageID != [16]byte{}, len(m.UniqueKey) > 0
@@ -185,13 +157,5 @@ func (m *WaitAnswer) Decode(b []byte) error {
 	if !m.hasDetails() {
 		r.fail(Invalid, "output_cut", 0, "and the fields after it are present but zero")
 	}
-	return r.done()
-}
-
-func (m *EndWaitRequest) Append(dst []byte) []byte { return appendU64(dst, m.RequestID) }
-
-func (m *EndWaitRequest) Decode(b []byte) error {
-	r := reader{b: b, body: "END_WAIT request"}
-	m.RequestID = r.u64("request_id")
 	return r.done()
 }
