@@ -112,6 +112,26 @@ async def saves_just_before_a_suspension() -> list[object]:
 
 
 @app.task(steps=True)
+async def begins_a_step_during_a_suspension() -> list[object]:
+    has_tried = asyncio.Event()
+
+    async def slow() -> int:
+        runs = note("slow")
+        await has_tried.wait()
+        await asyncio.sleep(SHORT)
+        return runs
+
+    async def late() -> int:
+        await asyncio.sleep(SHORT)
+        try:
+            return await step.arun("late", note, "late")
+        finally:
+            has_tried.set()
+
+    return await asyncio.gather(step.arun("slow", slow), step.asleep("nap", SHORT), late())
+
+
+@app.task(steps=True)
 def in_threads() -> list[int]:
     together = threading.Barrier(3)
 

@@ -75,6 +75,10 @@ def test_async_steps_work_and_a_suspension_waits_for_the_running_ones(world):
     assert world.finish(tasks.saves_just_before_a_suspension.send()) == [1, None]
 
 
+def test_a_step_that_begins_during_a_suspension_does_not_end_the_running_ones(world):
+    assert world.finish(tasks.begins_a_step_during_a_suspension.send()) == [1, None, 1]
+
+
 def test_threads_run_steps_at_the_same_time(world):
     assert world.finish(tasks.in_threads.send()) == [0, 1, 2]
 

@@ -43,6 +43,8 @@ type Attempt struct {
 	full       bool
 	stopped    error
 	finished   bool
+	// mustSuspend says that a step waits for the running functions, and will then suspend the job.
+	mustSuspend bool
 }
 
 // savedStep is a stored step, with the children that it awaits by their keys.
@@ -76,6 +78,11 @@ var ErrUndeclared = errors.New("the job has saved steps, but this worker's versi
 func (a *Attempt) Finish(err error) error {
 	a.entering.Lock()
 	defer a.entering.Unlock()
+	a.mu.Lock()
+	if a.mustSuspend {
+		_ = a.stopLocked(client.ErrSuspended)
+	}
+	a.mu.Unlock()
 	if err == nil || errors.Is(err, client.ErrDuplicate) {
 		_ = a.closeFailures() // an error stops the attempt
 	}
@@ -182,24 +189,24 @@ func (a *Attempt) leave() {
 	a.suspending = ""
 }
 
-// suspend stops the attempt, and waits until the functions that are running have been saved. The caller's error often
-// cancels them.
+// suspend stops the attempt. Unless Handle waits for the running functions, it first waits until they have been saved.
+// Other steps can begin meanwhile, because their error would end the job's code, and with it those functions.
 func (a *Attempt) suspend() error {
-	err := a.Stop(client.ErrSuspended)
-	if !a.waitsAtEnd {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.mustSuspend = true; !a.waitsAtEnd {
 		a.awaitRunning()
 	}
-	return err
+	return a.stopLocked(client.ErrSuspended)
 }
 
+// awaitRunning waits until no function is running. The caller holds a.mu.
 func (a *Attempt) awaitRunning() {
 	defer context.AfterFunc(a.ctx, func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		a.changed.Broadcast()
 	})()
-	a.mu.Lock()
-	defer a.mu.Unlock()
 	for a.running > 0 && !a.finished && a.ctx.Err() == nil {
 		a.changed.Wait()
 	}

@@ -29,7 +29,9 @@ func Handle(ctx context.Context, d *client.Delivery, h client.Handler, decline f
 	a.waitsAtEnd, err = true, errNotReturned
 	defer func() {
 		if a.isSuspended() {
+			a.mu.Lock()
 			a.awaitRunning()
+			a.mu.Unlock()
 		}
 		err = a.Finish(err)
 	}()

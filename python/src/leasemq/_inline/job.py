@@ -163,7 +163,7 @@ class InlineJob:
         self.attempt_over.set_result(None)
 
     def _apply_outcome(self, line: dict[str, Any]) -> None:
-        if self.steps.stop.get("stopped") == "suspended":
+        if self.steps.must_suspend:
             self.state = "suspended"
             self._suspensions += 1
         elif line["type"] == "postpone":

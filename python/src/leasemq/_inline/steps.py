@@ -15,6 +15,7 @@ from .._steps import PARENT, STEP_KEY, Line, key_of
 
 _MAX_STEPS = 10_000
 _KINDS = {"begin": "run", "sleep": "sleep", "wait": "wait", "send": "send", "gather": "gather"}
+_SUSPENDED: Line = {"stopped": "suspended", "error": "the job is suspended"}
 
 
 class Member(Protocol):
@@ -68,7 +69,11 @@ class InlineSteps:
         self.stop: Line = {}
         self._running: set[str] = set()
         self._failures: list[tuple[_Step, str]] = []
-        self._suspension: Callable[[], None] | None = None  # gives the reply that waits for the running functions
+        self._suspension: Callable[[Line], None] | None = None  # gives the reply that waits for the running functions
+
+    @property
+    def must_suspend(self) -> bool:
+        return self.stop["stopped"] == "suspended" if self.stop else self._suspension is not None
 
     @property
     def due_ms(self) -> int | None:
@@ -106,19 +111,19 @@ class InlineSteps:
                 self.parent.resume()
 
     def request(self, line: Line, on_reply: Callable[[Line], None] | None, parts: list[bytes]) -> None:
-        def answer() -> None:
+        def answer(reply: Line) -> None:
             if on_reply:
                 on_reply(reply | {"last_attempt": self._job.is_last_attempt()})
 
         with self._family.lock:
             reply = self._serve(line, [child for part in parts for child in json.loads(part)])
-            if reply.get("stopped") == "suspended" and line["op"] != "begin" and not self._suspension:
+            if reply is _SUSPENDED:
                 self._suspension = answer
             else:
-                answer()
+                answer(reply)
             if self._suspension and not self._running:
                 suspension, self._suspension = self._suspension, None
-                suspension()
+                suspension(self._stop(_SUSPENDED["stopped"], _SUSPENDED["error"]))
 
     def _serve(self, line: Line, children: list[Line]) -> Line:
         op, name = line["op"], line.get("name", "")
@@ -162,7 +167,7 @@ class InlineSteps:
         if not step.reply and not self._is_complete(name, step):
             if not self._is_due(step):
                 self.awaited = name
-                return self._stop("suspended", "the job is suspended")
+                return _SUSPENDED
             step.reply = {"timed_out": True}
             for key, child in step.children.items():
                 if child.state == "dead":
