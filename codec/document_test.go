@@ -113,6 +113,7 @@ var documented = []struct {
 	{name: "row 113, STEP_JOB", value: StepJobRow{}},
 	{name: "row 114, STEP", value: StepRow{}},
 	{name: "row 115, STEP_CHILD", value: StepChildRow{}},
+	{name: "row 29, FORMER_TOPIC", value: FormerTopicRow{}},
 }
 
 // words is a field's name as the document has it.

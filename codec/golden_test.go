@@ -311,6 +311,7 @@ func vectors() []vector {
 		stateVector("row STEP_CHILD", &StepChildRow{
 			Child: ChildPlace{1, 2, 3}, ID: NewMessageID(4, 5), GatherHash: 6, State: 4, Ending: 2, Result: 7, ResultBytes: 8, EndedMs: 9,
 		}),
+		stateVector("row FORMER_TOPIC", &FormerTopicRow{Group: 0x01020304, Name: []byte("orders")}),
 		stateVector("row RESULTS", &ResultsRow{Results: []KeptResult{
 			{NewMessageID(0x01020304, 0x1112131415161718), 0x2122, ResultLost, 0x3132333435363738, 0x4142434445464748, 0x5152535455565758},
 		}}),

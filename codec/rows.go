@@ -33,6 +33,7 @@ const (
 	RowSessionOwner RowKind = 20 // follows all sessions
 	RowTopicRules   RowKind = 21 // follows all topics; since format version 5
 	RowShortened    RowKind = 22 // leases of the preceding cursor that their holders shortened; since format version 5
+	RowFormerTopic  RowKind = 29 // follows the sessions; since format version 11
 
 	// Rows of the deduplication table, in the order in which they are written (rows_dedup.go).
 	RowProducer   RowKind = 32
@@ -180,6 +181,24 @@ func (r *GroupRow) Decode(b []byte) error {
 	r.ID, r.Version, r.IdleMs = f.u32(), f.u64(), f.i64()
 	r.Rules = f.rules()
 	r.Name = f.short()
+	return f.end()
+}
+
+// FormerTopicRow names a deleted topic that a group was bound to.
+type FormerTopicRow struct {
+	Group uint32
+	Name  []byte
+}
+
+// Append adds the row to dst.
+func (r *FormerTopicRow) Append(dst []byte) []byte {
+	return appendShort(le.AppendUint32(dst, r.Group), r.Name)
+}
+
+// Decode reads a row, and returns an error if it is malformed.
+func (r *FormerTopicRow) Decode(b []byte) error {
+	f := fields{b: b}
+	r.Group, r.Name = f.u32(), f.short()
 	return f.end()
 }
 

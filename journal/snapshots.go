@@ -132,14 +132,16 @@ func (j *Journal) ReplayFrom() uint64 {
 // SnapshotPath returns the path of the snapshot at a position.
 func (j *Journal) SnapshotPath(position uint64) string { return j.snaps.store.Path(position) }
 
+// optionalRowsSince has the first format version of each row that an older snapshot can do without.
+var optionalRowsSince = [256]uint32{
+	codec.RowShortened: 5, codec.RowEndings: 7, codec.RowJobDeadline: 9, codec.RowPastAttempts: 9, codec.RowRetried: 9,
+	codec.RowFormerTopic: 11,
+}
+
 // filterRows wraps emit to drop the optional rows that the given format version does not have.
 func filterRows(version uint32, emit state.Emit) state.Emit {
-	if version >= 9 {
-		return emit
-	}
 	return func(kind codec.RowKind, row []byte) error {
-		if kind == codec.RowJobDeadline || kind == codec.RowPastAttempts || kind == codec.RowRetried ||
-			kind == codec.RowEndings && version < 7 || kind == codec.RowShortened && version < 5 {
+		if version < optionalRowsSince[kind] {
 			return nil
 		}
 		return emit(kind, row)

@@ -10,6 +10,7 @@ import (
 	"github.com/leasemq/leasemq/dedup"
 	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/heartbeat"
+	"github.com/leasemq/leasemq/internal/metrics/demand"
 	"github.com/leasemq/leasemq/internal/steps/steptable"
 	"github.com/leasemq/leasemq/lease"
 )
@@ -30,6 +31,7 @@ type View struct {
 
 	schedules *Schedules
 	steps     *steptable.View
+	former    demand.FormerTopics
 }
 
 // Freeze returns a view of the state, which is valid until Thaw. It copies only page tables; a page is copied when the
@@ -42,7 +44,7 @@ func (st *State) Freeze() *View {
 	}
 	v.format.Version, v.clocks, v.users = st.Format(), st.Clocks, st.Users.Rules()
 	v.assigned = st.Assigned.Freeze()
-	v.schedules, v.steps = st.Schedules.Copy(), st.Steps.Freeze()
+	v.schedules, v.steps, v.former = st.Schedules.Copy(), st.Steps.Freeze(), st.FormerTopics.Copy()
 	return v
 }
 
@@ -87,6 +89,9 @@ func (v *View) Rows(emit Emit) error {
 		return err
 	}
 	if err := v.assigned.Rows(emit); err != nil {
+		return err
+	}
+	if err := v.former.Rows(emit); err != nil {
 		return err
 	}
 	if err := v.leases.Rows(v.sessions.SessionID, emit); err != nil {
@@ -194,6 +199,13 @@ func (l *Loader) loadRow(kind codec.RowKind, b []byte) error {
 			return err
 		}
 		return l.st.Sessions.LoadOwner(&r)
+	case codec.RowFormerTopic:
+		var r codec.FormerTopicRow
+		if err := r.Decode(b); err != nil {
+			return err
+		}
+		l.st.FormerTopics.Add(r.Group, string(r.Name))
+		return nil
 	case codec.RowShare, codec.RowMember:
 		return l.assigned.Row(kind, b)
 	case codec.RowStepJob, codec.RowStep, codec.RowStepChild:

@@ -53,7 +53,7 @@ type State struct {
 
 	Schedules Schedules
 
-	// FormerTopics only affects the demand of groups. Snapshots and Hash omit it.
+	// FormerTopics only affects the demand of groups. Hash omits it, because snapshots before format 11 lack it.
 	FormerTopics demand.FormerTopics
 
 	LeaseMs int64 // lease clock of the newest record; WallMs is its delay clock
@@ -75,7 +75,7 @@ type State struct {
 func New(segmentBytes uint64, onViolation func(string)) *State {
 	st := &State{
 		Sessions: heartbeat.New(), Leases: lease.New(), Stored: dedup.New(), Delayed: delay.NewTable(segmentBytes), Users: access.New(), Assigned: assign.New(),
-		records: map[codec.Type]codec.StateRecord{}, OnViolation: onViolation, FormerTopics: demand.FormerTopics{},
+		records: map[codec.Type]codec.StateRecord{}, OnViolation: onViolation,
 	}
 	st.Topics = newTopics(st.violate)
 	st.Steps = steptable.New(stepJobs{st}, st.violate)
@@ -343,7 +343,7 @@ func (st *State) isLiveMember(session uint64, group uint32) bool {
 func (st *State) applyGroup(h *codec.Header, r *codec.Group) {
 	if st.Sessions.Group(r, h.WallMs, st.Leases.NewestToken()) && r.Op == codec.OpDelete {
 		st.Leases.Drop(r.ID, 0)
-		delete(st.FormerTopics, r.ID)
+		st.FormerTopics.Forget(r.ID, func(string) bool { return true })
 		st.Leases.DropKeyRules(r.ID)
 	}
 }

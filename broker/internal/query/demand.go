@@ -87,7 +87,7 @@ func (qs *Queries) demandToRebind(g *heartbeat.Group) uint64 {
 		_, bound := st.Leases.Find(g.ID, st.Topics.At(slot).ID)
 		return !bound
 	}
-	if g.Live == 0 && slices.ContainsFunc(st.FormerTopics[g.ID], isUnbound) {
+	if g.Live == 0 && slices.ContainsFunc(st.FormerTopics.Of(g.ID), isUnbound) {
 		return demand.OfUnboundGroup
 	}
 	return 0
