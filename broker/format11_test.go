@@ -36,6 +36,19 @@ func (r *rig) writeSteps(name string) {
 	c.change(s, protocol.ChangeEntry{Receipt: parents[0], Ordinal: 1, Cause: protocol.CauseSuspended})
 }
 
+// writeFormerTopic leaves a group without workers, one of whose two topics was deleted and created again.
+func (r *rig) writeFormerTopic(name string) {
+	c := r.dial()
+	s := c.register(name, "w").Session
+	for _, topic := range []string{name + "-kept", name} {
+		c.createTopic(topic, 1)
+		c.pop(popRequest(s, topic, 1))
+	}
+	c.ok(protocol.OpUnregister, 0, &protocol.UnregisterRequest{Session: s}, nil)
+	c.ok(protocol.OpDeleteTopic, 0, &protocol.NameRequest{Name: name}, nil)
+	c.createTopic(name, 1)
+}
+
 func TestMixedDirectoryOfVersion11(t *testing.T) {
 	const archive = "version11.tar.gz"
 	dir := t.TempDir()

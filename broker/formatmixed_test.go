@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/inspect"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -70,6 +71,7 @@ func TestMixedDirectory(t *testing.T) {
 		r.writeRetriedDeadLetter(prefix + "revived")
 		r.writeLateWithoutDelivery(prefix + "missed")
 		r.writeSteps(prefix + "steps")
+		r.writeFormerTopic(prefix + "former")
 		if prefix == "new-" {
 			r.writeFairGroupAndReset()
 			r.writeAnswered("answered", 7)
@@ -196,7 +198,10 @@ func checkMixed(t *testing.T, archive string, version uint32) {
 		if newest := checkFormats(t, o.Dir); newest > version {
 			t.Errorf("%s has records of format version %d", archive, newest)
 		}
-		var err error
+		report, err := inspect.Verify(t.Context(), o.Dir)
+		if err != nil || !report.Good {
+			t.Errorf("the verification of %s gives %+v, %v", archive, report, err)
+		}
 		if want, err = os.ReadFile(filepath.Join(o.Dir, descriptionFile)); err != nil {
 			t.Fatal(err)
 		}

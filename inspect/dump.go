@@ -131,7 +131,7 @@ func (d *dump) prepare(dir string) (from uint64, err error) {
 			return errStopScan
 		}
 		if rec, err := d.state.decode(r.Header.Type, r.Payload); err == nil {
-			d.names.learn(&rec)
+			d.names.learn(rec)
 		}
 		return d.ctx.Err()
 	})
@@ -148,10 +148,10 @@ func (d *dump) learnSnapshot(dir string) (known bool, at uint64, err error) {
 	list, err := listSnapshots(store)
 	for _, position := range list {
 		n, ahead := newNames(), int64(0)
-		_, err := readSnapshot(store, position, anySegmentBytes, func(r *rowValue) {
-			n.learnRow(r)
-			if r.kind == codec.RowWallClock {
-				ahead = r.clocks.AheadMs
+		_, err := readSnapshot(store, position, anySegmentBytes, func(r row) {
+			n.learn(r)
+			if clocks, ok := r.(*codec.WallClock); ok {
+				ahead = clocks.AheadMs
 			}
 		})
 		switch {
@@ -177,8 +177,8 @@ func (d *dump) record(r mmaplog.Record) error {
 	}
 	rec, broken := d.state.decode(h.Type, r.Payload)
 	if broken == nil {
-		d.names.learn(&rec)
-		defer d.names.forget(&rec)
+		d.names.learn(rec)
+		defer d.names.forget(rec)
 	}
 	if !d.f.matchesHeader(h) {
 		return nil
@@ -188,7 +188,7 @@ func (d *dump) record(r mmaplog.Record) error {
 			return nil
 		}
 	}
-	l := d.line(&r, &rec, broken)
+	l := d.line(&r, rec, broken)
 	if !d.f.matchesLine(l, &d.touched, d.names) {
 		return nil
 	}

@@ -42,7 +42,7 @@ func TestRecordsMatchWhatTheyConcern(t *testing.T) {
 			d := describer{names: n}
 			r := mmaplog.Record{Header: codec.Header{Type: c.record.Type()}, Payload: c.record.Append(nil)}
 			rec, err := d.state.decode(r.Header.Type, r.Payload)
-			l := d.line(&r, &rec, err)
+			l := d.line(&r, rec, err)
 			if err != nil || l.Detail == "" {
 				t.Errorf("the record is not described: %v", err)
 			}

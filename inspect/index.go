@@ -490,13 +490,11 @@ func (x *indexCheck) reportFindings() error {
 	later.complete = false
 	later.read, later.placeOf = now.ReadRecord, x.placeOf
 	purged := map[uint32]bool{}
-	var state stateDecoder
+	var topic codec.Topic
 	if _, err := now.ReadRecord(x.tail.End); err == nil && x.tail.Damage == nil {
 		_, err := now.Scan(x.tail.End, func(r mmaplog.Record) error {
-			if r.Header.Type == codec.TypeTopic {
-				if rec, err := state.decode(r.Header.Type, r.Payload); err == nil && rec.topic.Op == codec.OpPurge {
-					purged[rec.topic.ID] = true
-				}
+			if r.Header.Type == codec.TypeTopic && topic.Decode(r.Payload) == nil && topic.Op == codec.OpPurge {
+				purged[topic.ID] = true
 			}
 			if r.Header.Type == codec.TypeTopic || r.Header.Type == codec.TypeTopicRules || r.Header.Type == codec.TypeRetain {
 				later.record(&r)

@@ -62,7 +62,7 @@ type queueOfSub struct {
 }
 
 // line describes a record. Until the next call, d.touched lists what the record concerns.
-func (d *describer) line(r *mmaplog.Record, rec *decoded, broken error) *Line {
+func (d *describer) line(r *mmaplog.Record, rec codec.StateRecord, broken error) *Line {
 	h := &r.Header
 	d.touched.reset()
 	l := &Line{
@@ -83,19 +83,27 @@ func (d *describer) line(r *mmaplog.Record, rec *decoded, broken error) *Line {
 		} else {
 			l.Detail = fmt.Sprintf("entry %d of term %d; committed up to entry %d", e.Index, h.Term, e.Commit)
 		}
-	case rec.fire != nil:
-		d.fire(l, rec.fire)
-	case rec.recall != nil:
-		d.recall(l, rec.recall)
-	case rec.grant != nil, rec.keep != nil, rec.settle != nil, rec.result != nil, rec.change != nil, rec.expire != nil, rec.unreadable != nil:
+	default:
+		d.record(l, rec)
+	}
+	return l
+}
+
+// record describes a state record, which may be nil.
+func (d *describer) record(l *Line, rec codec.StateRecord) {
+	switch r := rec.(type) {
+	case *codec.Fire:
+		d.fire(l, r)
+	case *codec.Recall:
+		d.recall(l, r)
+	case *codec.Grant, *codec.Keep, *codec.Settle, *codec.Result, *codec.Change, *codec.Expire, *codec.Unreadable:
 		d.leases(l, rec)
-	case rec.attempts != nil, rec.history != nil, rec.checkpoint != nil, rec.retry != nil, rec.tooLate != nil,
-		rec.discard != nil, rec.published != nil, rec.step != nil, rec.stepsEnd != nil:
+	case *codec.Attempts, *codec.History, *codec.Checkpoint, *codec.Retry, *codec.TooLate,
+		*codec.Discard, *codec.Published, *codec.Step, *codec.StepsEnd:
 		d.attempts(l, rec)
 	default:
 		d.others(l, rec)
 	}
-	return l
 }
 
 func (d *describer) message(l *Line, r *mmaplog.Record) {
@@ -231,21 +239,19 @@ func (d *describer) runs(t *detail, topic uint32, runs []codec.GrantRun) {
 	}
 }
 
-func (d *describer) leases(l *Line, rec *decoded) {
+func (d *describer) leases(l *Line, rec codec.StateRecord) {
 	var t detail
-	switch {
-	case rec.grant != nil:
-		r := rec.grant
+	switch r := rec.(type) {
+	case *codec.Grant:
 		topic := d.setSubscription(l, r.Sub)
 		d.session(l, r.Session)
 		fmt.Fprintf(&t, "sub %d, token %d-%d, until %d:", r.Sub, l.Epoch, r.Number, r.DeadlineMs)
 		d.runs(&t, topic, r.Runs)
-	case rec.keep != nil:
-		topic := d.setSubscription(l, rec.keep.Sub)
-		fmt.Fprintf(&t, "sub %d, not delivered yet:", rec.keep.Sub)
-		d.runs(&t, topic, rec.keep.Runs)
-	case rec.settle != nil:
-		r := rec.settle
+	case *codec.Keep:
+		topic := d.setSubscription(l, r.Sub)
+		fmt.Fprintf(&t, "sub %d, not delivered yet:", r.Sub)
+		d.runs(&t, topic, r.Runs)
+	case *codec.Settle:
 		topic := d.setSubscription(l, r.Sub)
 		d.session(l, r.Session)
 		fmt.Fprintf(&t, "sub %d:", r.Sub)
@@ -253,8 +259,7 @@ func (d *describer) leases(l *Line, rec *decoded) {
 			d.touched.run(topic, run.Queue, run.Offset, uint64(run.Count))
 			t.item("%s by %s", runText(run.Queue, run.Offset, uint64(run.Count)), token(run.Token))
 		}
-	case rec.result != nil:
-		r := rec.result
+	case *codec.Result:
 		d.touched.run(d.setSubscription(l, r.Sub), r.Queue, r.Offset, 1)
 		d.session(l, r.Session)
 		fmt.Fprintf(&t, "sub %d:", r.Sub)
@@ -266,8 +271,7 @@ func (d *describer) leases(l *Line, rec *decoded) {
 			t.item("result discarded: %q", r.Data)
 		}
 		t.item("output of %d bytes", r.OutputBytes)
-	case rec.change != nil:
-		r := rec.change
+	case *codec.Change:
 		topic := d.setSubscription(l, r.Sub)
 		d.session(l, r.Session)
 		fmt.Fprintf(&t, "sub %d:", r.Sub)
@@ -275,11 +279,10 @@ func (d *describer) leases(l *Line, rec *decoded) {
 			d.touched.run(topic, e.Queue, e.Offset, 1)
 			t.item("%d:%d by %s %s, at %d", e.Queue, e.Offset, token(e.Token), enumName(changeKinds, e.Kind), e.AtMs)
 		}
-	case rec.expire != nil:
-		fmt.Fprintf(&t, "%d leases:", len(rec.expire.Entries))
-		d.releases(l, &t, rec.expire.Entries)
-	case rec.unreadable != nil:
-		r := rec.unreadable
+	case *codec.Expire:
+		fmt.Fprintf(&t, "%d leases:", len(r.Entries))
+		d.releases(l, &t, r.Entries)
+	case *codec.Unreadable:
 		topic := d.setSubscription(l, r.Sub)
 		d.touched.run(topic, r.Queue, r.Offset, 1)
 		fmt.Fprintf(&t, "sub %d: %d:%d by %s", r.Sub, r.Queue, r.Offset, token(r.Token))
@@ -340,29 +343,26 @@ func (d *describer) topicRules(l *Line, t *detail, r *codec.TopicRules) {
 	}
 }
 
-func (d *describer) others(l *Line, rec *decoded) {
+func (d *describer) others(l *Line, rec codec.StateRecord) {
 	var t detail
-	switch {
-	case rec.topic != nil:
-		r := rec.topic
+	switch r := rec.(type) {
+	case *codec.Topic:
 		l.Topic = d.names.topic(r.ID)
 		d.touched.wholeTopic(r.ID)
 		fmt.Fprintf(&t, "%s topic %d", enumName(ops, r.Op), r.ID)
 		if r.Op == codec.OpCreate || r.Op == codec.OpUpdate {
 			fmt.Fprintf(&t, ", %d queues", r.Queues)
 		}
-	case rec.topicRules != nil:
-		d.topicRules(l, &t, rec.topicRules)
-	case rec.group != nil:
-		d.group(l, &t, rec.group.Op, rec.group.ID)
-	case rec.groupRules != nil:
-		d.group(l, &t, rec.groupRules.Op, rec.groupRules.ID)
-	case rec.subscribe != nil:
-		r := rec.subscribe
+	case *codec.TopicRules:
+		d.topicRules(l, &t, r)
+	case *codec.Group:
+		d.group(l, &t, r.Op, r.ID)
+	case *codec.GroupRules:
+		d.group(l, &t, r.Op, r.ID)
+	case *codec.Subscribe:
 		d.setSubscription(l, r.Sub)
 		fmt.Fprintf(&t, "sub %d, %d filter tags, starts at %v", r.Sub, len(r.Filter), r.Starts[:min(len(r.Starts), maxDetailItems)])
-	case rec.reset != nil:
-		r := rec.reset
+	case *codec.Reset:
 		d.setSubscription(l, r.Sub)
 		fmt.Fprintf(&t, "sub %d goes on, ", r.Sub)
 		if r.DropDead {
@@ -376,13 +376,12 @@ func (d *describer) others(l *Line, rec *decoded) {
 			delete(d.committed, queueOfSub{r.Sub, q.Queue})
 			t.item("%d at %d", q.Queue, q.Next)
 		}
-	case rec.join != nil, rec.assign != nil, rec.commit != nil:
+	case *codec.Join, *codec.Assign, *codec.Commit:
 		d.assigned(l, &t, rec)
-	case rec.filter != nil:
-		d.setSubscription(l, rec.filter.Sub)
-		fmt.Fprintf(&t, "sub %d, %d filter tags", rec.filter.Sub, len(rec.filter.Filter))
-	case rec.retain != nil:
-		r := rec.retain
+	case *codec.Filter:
+		d.setSubscription(l, r.Sub)
+		fmt.Fprintf(&t, "sub %d, %d filter tags", r.Sub, len(r.Filter))
+	case *codec.Retain:
 		if r.LogStart != 0 {
 			fmt.Fprintf(&t, "log start %d, ", r.LogStart)
 		}
@@ -393,40 +392,36 @@ func (d *describer) others(l *Line, rec *decoded) {
 			}
 			t.item("%s %d at %d", d.names.topic(q.Topic), q.Queue, q.Begin)
 		}
-	case rec.forget != nil:
-		fmt.Fprintf(&t, "the oldest numbers of producers are forgotten, up to %d", 16*rec.forget.Chunks)
-	case rec.answered != nil:
-		fmt.Fprintf(&t, "producer %d will not repeat sequences up to %d", rec.answered.Producer, rec.answered.Sequence)
-	case rec.wallClock != nil:
-		ahead := time.Duration(rec.wallClock.AheadMs) * time.Millisecond
+	case *codec.Forget:
+		fmt.Fprintf(&t, "the oldest numbers of producers are forgotten, up to %d", 16*r.Chunks)
+	case *codec.Answered:
+		fmt.Fprintf(&t, "producer %d will not repeat sequences up to %d", r.Producer, r.Sequence)
+	case *codec.WallClock:
+		ahead := time.Duration(r.AheadMs) * time.Millisecond
 		way := "ahead of"
 		if ahead < 0 {
 			way = "behind"
 		}
 		fmt.Fprintf(&t, "the wall clock is %v %s the delay clock", ahead.Abs(), way)
-	case rec.sessionStart != nil:
-		r := rec.sessionStart
+	case *codec.SessionStart:
 		l.Group = d.names.group(r.Group)
 		d.touched.groups = append(d.touched.groups, r.Group)
 		d.session(l, r.Session)
 		fmt.Fprintf(&t, "consumer %q, client %q", r.ConsumerID, r.ClientInfo)
-	case rec.schedule != nil:
-		d.schedule(l, &t, rec.schedule)
-	case rec.format != nil:
-		fmt.Fprintf(&t, "version %d", rec.format.Version)
-	case rec.control != nil:
-		describeControl(&t, rec.control)
-	case rec.tick != nil:
-		describeTick(&t, rec.tick)
-	case rec.user != nil: // the password verifier is not printed
-		r := rec.user
+	case *codec.Schedule:
+		d.schedule(l, &t, r)
+	case *codec.Format:
+		fmt.Fprintf(&t, "version %d", r.Version)
+	case *codec.ScheduleControl:
+		describeControl(&t, r)
+	case *codec.Tick:
+		describeTick(&t, r)
+	case *codec.User: // the password verifier is not printed
 		fmt.Fprintf(&t, "%s user %d %q, %d rights", enumName(ops, r.Op), r.ID, r.Name, len(r.Rights))
-	case rec.sessionOwner != nil:
-		r := rec.sessionOwner
+	case *codec.SessionOwner:
 		d.session(l, r.Session)
 		fmt.Fprintf(&t, "registered by user %d", r.User)
-	case rec.keyLimit != nil:
-		r := rec.keyLimit
+	case *codec.KeyLimit:
 		l.Group = d.names.group(r.Group)
 		d.touched.groups = append(d.touched.groups, r.Group)
 		limit := func(n uint32) string {
@@ -440,10 +435,9 @@ func (d *describer) others(l *Line, rec *decoded) {
 		} else {
 			fmt.Fprintf(&t, "key %q: %s at once, %s a second", r.Key, limit(r.Running), limit(r.PerSecond))
 		}
-	case rec.keyHolds != nil, rec.keyStart != nil, rec.leaseKeys != nil:
+	case *codec.KeyHolds, *codec.KeyStartRow, *codec.LeaseKeys:
 		d.orderKeys(l, &t, rec)
-	case rec.sessionEnd != nil:
-		r := rec.sessionEnd
+	case *codec.SessionEnd:
 		d.session(l, r.Session)
 		if g, ok := d.names.sessions[r.Session]; ok {
 			l.Group = d.names.group(g)

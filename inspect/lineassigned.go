@@ -1,12 +1,15 @@
 package inspect
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/leasemq/leasemq/codec"
+)
 
 // assigned describes the records of assigned groups.
-func (d *describer) assigned(l *Line, t *detail, rec *decoded) {
-	switch {
-	case rec.join != nil:
-		r := rec.join
+func (d *describer) assigned(l *Line, t *detail, rec codec.StateRecord) {
+	switch r := rec.(type) {
+	case *codec.Join:
 		l.Topic = d.names.topic(r.Topic)
 		d.touched.wholeTopic(r.Topic)
 		d.session(l, r.Session)
@@ -15,8 +18,7 @@ func (d *describer) assigned(l *Line, t *detail, rec *decoded) {
 			d.touched.groups = append(d.touched.groups, group)
 		}
 		t.WriteString("takes part in sharing the queues")
-	case rec.assign != nil:
-		r := rec.assign
+	case *codec.Assign:
 		l.Topic, l.Group = d.names.topic(r.Topic), d.names.group(r.Group)
 		d.touched.groups = append(d.touched.groups, r.Group)
 		t.WriteString("queue and session:")
@@ -29,8 +31,7 @@ func (d *describer) assigned(l *Line, t *detail, rec *decoded) {
 			d.touched.sessions = append(d.touched.sessions, q.Session)
 			t.item("%d=%d (claim %s)", q.Queue, q.Session, token(q.Claim))
 		}
-	case rec.commit != nil:
-		r := rec.commit
+	case *codec.Commit:
 		topic := d.setSubscription(l, r.Sub)
 		fmt.Fprintf(t, "sub %d commits, queue and offset:", r.Sub)
 		for _, q := range r.Queues {

@@ -17,11 +17,10 @@ var discardCauses = map[codec.DiscardCause]string{
 }
 
 // attempts describes the records about attempts, checkpoints, dead letters and cancellations.
-func (d *describer) attempts(l *Line, rec *decoded) {
+func (d *describer) attempts(l *Line, rec codec.StateRecord) {
 	var t detail
-	switch {
-	case rec.attempts != nil:
-		r := rec.attempts
+	switch r := rec.(type) {
+	case *codec.Attempts:
 		d.session(l, r.Session)
 		fmt.Fprintf(&t, "%s, error %q:", enumName(attemptEnds, r.End), r.Error)
 		entries := make([]codec.ReleaseEntry, len(r.Messages))
@@ -29,29 +28,26 @@ func (d *describer) attempts(l *Line, rec *decoded) {
 			entries[i] = codec.ReleaseEntry{Sub: m.Sub, Queue: m.Queue, Offset: m.Offset, Token: m.Token}
 		}
 		d.releases(l, &t, entries)
-	case rec.history != nil:
-		r := rec.history
+	case *codec.History:
 		d.messages(l, &t, r.Sub, fmt.Sprintf("%d attempts", len(r.Attempts)), codec.HeldMessage{Queue: r.Queue, Offset: r.Offset})
-	case rec.checkpoint != nil:
-		r := rec.checkpoint
+	case *codec.Checkpoint:
 		d.messages(l, &t, r.Sub, fmt.Sprintf("%d bytes", len(r.Data)), codec.HeldMessage{Queue: r.Queue, Offset: r.Offset})
-	case rec.step != nil:
-		r := rec.step
+	case *codec.Step:
 		what := fmt.Sprintf("%s %s %016x", enumName(stepOps, r.Op), protocol.StepKind(r.Kind), r.Hash)
 		if len(r.Name) > 0 {
 			what += fmt.Sprintf(" %q, %d bytes", r.Name, len(r.Value))
 		}
 		d.messages(l, &t, r.Job.Sub, what, codec.HeldMessage{Queue: r.Job.Queue, Offset: r.Job.Offset})
-	case rec.stepsEnd != nil:
-		fmt.Fprintf(&t, "%d jobs, %d children", len(rec.stepsEnd.Jobs), len(rec.stepsEnd.Children))
-	case rec.retry != nil:
-		d.messages(l, &t, rec.retry.Sub, "ready again", rec.retry.Messages...)
-	case rec.tooLate != nil:
-		d.messages(l, &t, rec.tooLate.Sub, "dead", rec.tooLate.Messages...)
-	case rec.discard != nil:
-		d.messages(l, &t, rec.discard.Sub, enumName(discardCauses, rec.discard.Cause), rec.discard.Messages...)
-	case rec.published != nil:
-		d.messages(l, &t, rec.published.Sub, "copied to the dead-letter topic", rec.published.Messages...)
+	case *codec.StepsEnd:
+		fmt.Fprintf(&t, "%d jobs, %d children", len(r.Jobs), len(r.Children))
+	case *codec.Retry:
+		d.messages(l, &t, r.Sub, "ready again", r.Messages...)
+	case *codec.TooLate:
+		d.messages(l, &t, r.Sub, "dead", r.Messages...)
+	case *codec.Discard:
+		d.messages(l, &t, r.Sub, enumName(discardCauses, r.Cause), r.Messages...)
+	case *codec.Published:
+		d.messages(l, &t, r.Sub, "copied to the dead-letter topic", r.Messages...)
 	}
 	l.Detail = t.text()
 }

@@ -31,41 +31,39 @@ func named(names map[uint32]string, id uint32) string {
 func (n *names) topic(id uint32) string { return named(n.topics, id) }
 func (n *names) group(id uint32) string { return named(n.groups, id) }
 
-// learn stores the names and owners that a record defines.
-func (n *names) learn(d *decoded) {
-	switch {
-	case d.topic != nil && len(d.topic.Name) > 0:
-		n.topics[d.topic.ID] = string(d.topic.Name)
-	case d.group != nil && len(d.group.Name) > 0:
-		n.groups[d.group.ID] = string(d.group.Name)
-	case d.groupRules != nil:
-		n.groups[d.groupRules.ID] = string(d.groupRules.Name)
-	case d.subscribe != nil:
-		n.subs[d.subscribe.Sub] = subscription{d.subscribe.Group, d.subscribe.Topic}
-	case d.sessionStart != nil:
-		n.sessions[d.sessionStart.Session] = d.sessionStart.Group
+// learn stores the names and owners that a record or a snapshot row defines.
+func (n *names) learn(r row) {
+	switch r := r.(type) {
+	case *codec.Topic:
+		if len(r.Name) > 0 {
+			n.topics[r.ID] = string(r.Name)
+		}
+	case *codec.TopicRow:
+		n.topics[r.ID] = string(r.Name)
+	case *codec.Group:
+		if len(r.Name) > 0 {
+			n.groups[r.ID] = string(r.Name)
+		}
+	case *codec.GroupRow:
+		n.groups[r.ID] = string(r.Name)
+	case *codec.GroupRules:
+		n.groups[r.ID] = string(r.Name)
+	case *codec.GroupRulesRow:
+		n.groups[r.ID] = string(r.Name)
+	case *codec.Subscribe:
+		n.subs[r.Sub] = subscription{r.Group, r.Topic}
+	case *codec.SubscriptionRow:
+		n.subs[r.Sub] = subscription{r.Group, r.Topic}
+	case *codec.SessionStart:
+		n.sessions[r.Session] = r.Group
+	case *codec.SessionRow:
+		n.sessions[r.ID] = r.Group
 	}
 }
 
 // forget drops a session when its SESSION_END is read, because no later record can refer to it.
-func (n *names) forget(d *decoded) {
-	if d.sessionEnd != nil {
-		delete(n.sessions, d.sessionEnd.Session)
-	}
-}
-
-// learnRow stores the names and owners that a snapshot row defines.
-func (n *names) learnRow(r *rowValue) {
-	switch r.kind {
-	case codec.RowTopic:
-		n.topics[r.topic.ID] = string(r.topic.Name)
-	case codec.RowGroup:
-		n.groups[r.group.ID] = string(r.group.Name)
-	case codec.RowGroupRules:
-		n.groups[r.groupRules.ID] = string(r.groupRules.Name)
-	case codec.RowSubscription:
-		n.subs[r.subscription.Sub] = subscription{r.subscription.Group, r.subscription.Topic}
-	case codec.RowSession:
-		n.sessions[r.session.ID] = r.session.Group
+func (n *names) forget(r codec.StateRecord) {
+	if end, ok := r.(*codec.SessionEnd); ok {
+		delete(n.sessions, end.Session)
 	}
 }

@@ -12,137 +12,65 @@ import (
 	"github.com/leasemq/leasemq/snapshot"
 )
 
-// rowValue holds one decoded snapshot row, and is reused for the next. Only the field that matches kind is valid.
-type rowValue struct {
-	kind         codec.RowKind
-	state        codec.StateRow
-	epoch        codec.EpochRow
-	topic        codec.TopicRow
-	copied       codec.CopyRow
-	group        codec.GroupRow
-	groupRules   codec.GroupRulesRow
-	session      codec.SessionRow
-	owner        codec.SessionOwner
-	users        codec.UsersRow
-	user         codec.User
-	schedule     codec.ScheduleRow
-	subscription codec.SubscriptionRow
-	cursor       codec.CursorRow
-	message      codec.MessageRow
-	memory       codec.MemoryRow
-	unseen       codec.UnseenRow
-	settled      codec.SettledRow
-	results      codec.ResultsRow
-	endings      codec.EndingsRow
-	notes        codec.NotesRow
-	past         codec.PastAttemptsRow
-	mark         codec.PopMarkRow
-	reset        codec.ResetRow
-	producer     codec.ProducerRow
-	sequences    codec.SequencesRow
-	key          codec.UniqueKeyRow
-	single       codec.SingleSendRow
-	uniqueJob    codec.UniqueJobRow
-	format       codec.Format
-	clocks       codec.WallClock
-	topicRules   codec.TopicRulesRow
-	keys         codec.KeysRow
-	keyStart     codec.KeyStartRow
-	keyLimit     codec.KeyLimit
-	keyHolds     codec.KeyHolds
-	share        codec.Assign
-	member       codec.MemberRow
-	raw          []byte // the undecoded row, for rows of delayed messages
-}
+// row is a decoded snapshot row or state record.
+type row interface{ Decode([]byte) error }
 
-func (r *rowValue) decode(kind codec.RowKind, b []byte) error {
-	r.kind = kind
-	switch kind {
-	case codec.RowState:
-		return r.state.Decode(b)
-	case codec.RowFormat:
-		return r.format.Decode(b)
-	case codec.RowWallClock:
-		return r.clocks.Decode(b)
-	case codec.RowEpoch:
-		return r.epoch.Decode(b)
-	case codec.RowTopic:
-		return r.topic.Decode(b)
-	case codec.RowTopicRules:
-		return r.topicRules.Decode(b)
-	case codec.RowScheduleControl:
-		return new(codec.ScheduleControl).Decode(b)
-	case codec.RowJobDeadline:
-		return new(codec.JobDeadlineRow).Decode(b)
-	case codec.RowSchedule:
-		return r.schedule.Decode(b)
-	case codec.RowUsers:
-		return r.users.Decode(b)
-	case codec.RowUser:
-		return r.user.Decode(b)
-	case codec.RowSessionOwner:
-		return r.owner.Decode(b)
-	case codec.RowCopy:
-		return r.copied.Decode(b)
-	case codec.RowGroup:
-		return r.group.Decode(b)
-	case codec.RowGroupRules:
-		return r.groupRules.Decode(b)
-	case codec.RowSession:
-		return r.session.Decode(b)
-	case codec.RowSubscription:
-		return r.subscription.Decode(b)
-	case codec.RowCursor:
-		return r.cursor.Decode(b)
-	case codec.RowReset:
-		return r.reset.Decode(b)
-	case codec.RowKeys:
-		return r.keys.Decode(b)
-	case codec.RowKeyStart:
-		return r.keyStart.Decode(b)
-	case codec.RowKeyHolds:
-		return r.keyHolds.Decode(b)
-	case codec.RowKeyLimit:
-		return r.keyLimit.Decode(b)
-	case codec.RowShare:
-		return r.share.Decode(b)
-	case codec.RowMember:
-		return r.member.Decode(b)
-	case codec.RowMessage:
-		return r.message.Decode(b)
-	case codec.RowMemory, codec.RowReady, codec.RowShortened:
-		return r.memory.Decode(b)
-	case codec.RowUnseen:
-		return r.unseen.Decode(b)
-	case codec.RowSettled:
-		return r.settled.Decode(b)
-	case codec.RowResults:
-		return r.results.Decode(b)
-	case codec.RowEndings:
-		return r.endings.Decode(b)
-	case codec.RowNotes:
-		return r.notes.Decode(b)
-	case codec.RowRetried:
-		return new(codec.RetriedRow).Decode(b)
-	case codec.RowPastAttempts:
-		return r.past.Decode(b)
-	case codec.RowPopMark:
-		return r.mark.Decode(b)
-	case codec.RowProducer:
-		return r.producer.Decode(b)
-	case codec.RowSequences:
-		return r.sequences.Decode(b)
-	case codec.RowUniqueKey:
-		return r.key.Decode(b)
-	case codec.RowSingleSend:
-		return r.single.Decode(b)
-	case codec.RowUniqueJob:
-		return r.uniqueJob.Decode(b)
-	case codec.RowDelay, codec.RowPending, codec.RowDelayedSegment, codec.RowLate, codec.RowFireMark, codec.RowDelayedTopic:
-		r.raw = b
-		return nil
+// newRows returns a reusable value for each kind of row.
+func newRows() map[codec.RowKind]row {
+	return map[codec.RowKind]row{
+		codec.RowState:           new(codec.StateRow),
+		codec.RowFormat:          new(codec.Format),
+		codec.RowWallClock:       new(codec.WallClock),
+		codec.RowEpoch:           new(codec.EpochRow),
+		codec.RowTopic:           new(codec.TopicRow),
+		codec.RowTopicRules:      new(codec.TopicRulesRow),
+		codec.RowScheduleControl: new(codec.ScheduleControl),
+		codec.RowJobDeadline:     new(codec.JobDeadlineRow),
+		codec.RowSchedule:        new(codec.ScheduleRow),
+		codec.RowUsers:           new(codec.UsersRow),
+		codec.RowUser:            new(codec.User),
+		codec.RowSessionOwner:    new(codec.SessionOwner),
+		codec.RowCopy:            new(codec.CopyRow),
+		codec.RowGroup:           new(codec.GroupRow),
+		codec.RowGroupRules:      new(codec.GroupRulesRow),
+		codec.RowSession:         new(codec.SessionRow),
+		codec.RowSubscription:    new(codec.SubscriptionRow),
+		codec.RowCursor:          new(codec.CursorRow),
+		codec.RowReset:           new(codec.ResetRow),
+		codec.RowKeys:            new(codec.KeysRow),
+		codec.RowKeyStart:        new(codec.KeyStartRow),
+		codec.RowKeyHolds:        new(codec.KeyHolds),
+		codec.RowKeyLimit:        new(codec.KeyLimit),
+		codec.RowShare:           new(codec.Assign),
+		codec.RowMember:          new(codec.MemberRow),
+		codec.RowMessage:         new(codec.MessageRow),
+		codec.RowMemory:          new(codec.MemoryRow),
+		codec.RowReady:           new(codec.MemoryRow),
+		codec.RowShortened:       new(codec.MemoryRow),
+		codec.RowUnseen:          new(codec.UnseenRow),
+		codec.RowSettled:         new(codec.SettledRow),
+		codec.RowResults:         new(codec.ResultsRow),
+		codec.RowEndings:         new(codec.EndingsRow),
+		codec.RowNotes:           new(codec.NotesRow),
+		codec.RowRetried:         new(codec.RetriedRow),
+		codec.RowPastAttempts:    new(codec.PastAttemptsRow),
+		codec.RowPopMark:         new(codec.PopMarkRow),
+		codec.RowProducer:        new(codec.ProducerRow),
+		codec.RowSequences:       new(codec.SequencesRow),
+		codec.RowUniqueKey:       new(codec.UniqueKeyRow),
+		codec.RowSingleSend:      new(codec.SingleSendRow),
+		codec.RowUniqueJob:       new(codec.UniqueJobRow),
+		codec.RowFormerTopic:     new(codec.FormerTopicRow),
+		codec.RowStepJob:         new(codec.StepJobRow),
+		codec.RowStep:            new(codec.StepRow),
+		codec.RowStepChild:       new(codec.StepChildRow),
+		codec.RowDelay:           new(codec.DelayRow),
+		codec.RowPending:         new(codec.PendingRow),
+		codec.RowDelayedSegment:  new(codec.DelayedSegmentRow),
+		codec.RowLate:            new(codec.LateRow),
+		codec.RowFireMark:        new(codec.FireMarkRow),
+		codec.RowDelayedTopic:    new(codec.DelayedTopicRow),
 	}
-	return errors.New("the kind is unknown")
 }
 
 // snapshotState holds the parts of a snapshot that Verify compares with the log.
@@ -159,18 +87,22 @@ type snapshotState struct {
 
 // readSnapshot reads a whole snapshot, verifies its checksums and decodes every row. If visit is not nil, it is called
 // for each row.
-func readSnapshot(store *snapshot.Store, position, segmentBytes uint64, visit func(*rowValue)) (s snapshotState, err error) {
+func readSnapshot(store *snapshot.Store, position, segmentBytes uint64, visit func(row)) (s snapshotState, err error) {
 	s = snapshotState{position: position, path: store.Path(position), delayed: delay.NewTable(segmentBytes)}
-	var r rowValue
+	rows := newRows()
 	s.head, err = store.Read(position, func(kind codec.RowKind, b []byte) error {
-		if err := r.decode(kind, b); err != nil {
+		r := rows[kind]
+		if r == nil {
+			return fmt.Errorf("row of kind %d: the kind is unknown", kind)
+		}
+		if err := r.Decode(b); err != nil {
 			return fmt.Errorf("row of kind %d: %w", kind, err)
 		}
-		if err := s.addRow(&r); err != nil {
+		if err := s.addRow(kind, r, b); err != nil {
 			return err
 		}
 		if visit != nil {
-			visit(&r)
+			visit(r)
 		}
 		return nil
 	})
@@ -183,27 +115,27 @@ func readSnapshot(store *snapshot.Store, position, segmentBytes uint64, visit fu
 	return s, err
 }
 
-func (s *snapshotState) addRow(r *rowValue) error {
-	if (r.kind == codec.RowState) != (s.rows == 0) {
+func (s *snapshotState) addRow(kind codec.RowKind, r row, raw []byte) error {
+	if (kind == codec.RowState) != (s.rows == 0) {
 		return errors.New("the STATE row must come first and appear only once")
 	}
 	s.rows++
-	switch r.kind {
-	case codec.RowState:
-		s.logStart = r.state.LogStart
-	case codec.RowEpoch:
-		s.newestEpoch = r.epoch
-	case codec.RowTopic:
-		for i, q := range r.topic.Queues {
+	switch r := r.(type) {
+	case *codec.StateRow:
+		s.logStart = r.LogStart
+	case *codec.EpochRow:
+		s.newestEpoch = *r
+	case *codec.TopicRow:
+		for i, q := range r.Queues {
 			if q.Begin > q.Next {
-				return fmt.Errorf("topic %d queue %d begins at %d and ends at %d", r.topic.ID, i, q.Begin, q.Next)
+				return fmt.Errorf("topic %d queue %d begins at %d and ends at %d", r.ID, i, q.Begin, q.Next)
 			}
 		}
-		row := r.topic
-		row.Name, row.Queues = slices.Clone(row.Name), slices.Clone(row.Queues)
-		s.topics = append(s.topics, row)
-	case codec.RowDelay, codec.RowPending, codec.RowDelayedSegment, codec.RowLate, codec.RowFireMark, codec.RowDelayedTopic:
-		return s.delayed.Load(r.kind, r.raw)
+		topic := *r
+		topic.Name, topic.Queues = slices.Clone(topic.Name), slices.Clone(topic.Queues)
+		s.topics = append(s.topics, topic)
+	case *codec.DelayRow, *codec.PendingRow, *codec.DelayedSegmentRow, *codec.LateRow, *codec.FireMarkRow, *codec.DelayedTopicRow:
+		return s.delayed.Load(kind, raw)
 	}
 	return nil
 }

@@ -55,206 +55,35 @@ func ParseType(name string) (codec.Type, error) {
 	return 0, fmt.Errorf("there is no record type %q", name)
 }
 
-// decoded points to one decoded state record, which is valid until the decoder's next call. The pointer for the
-// record's type is set; a GRANT_BY_KEY also sets grant. All are nil if the record is not a state record.
-type decoded struct {
-	topic        *codec.Topic
-	group        *codec.Group
-	groupRules   *codec.GroupRules
-	topicRules   *codec.TopicRules
-	retain       *codec.Retain
-	keep         *codec.Keep
-	reset        *codec.Reset
-	filter       *codec.Filter
-	subscribe    *codec.Subscribe
-	grant        *codec.Grant
-	settle       *codec.Settle
-	result       *codec.Result
-	change       *codec.Change
-	expire       *codec.Expire
-	unreadable   *codec.Unreadable
-	sessionStart *codec.SessionStart
-	sessionEnd   *codec.SessionEnd
-	fire         *codec.Fire
-	recall       *codec.Recall
-	wallClock    *codec.WallClock
-	forget       *codec.Forget
-	answered     *codec.Answered
-	attempts     *codec.Attempts
-	history      *codec.History
-	checkpoint   *codec.Checkpoint
-	retry        *codec.Retry
-	tooLate      *codec.Retry
-	step         *codec.Step
-	stepsEnd     *codec.StepsEnd
-	discard      *codec.Discard
-	published    *codec.Published
-	user         *codec.User
-	schedule     *codec.Schedule
-	control      *codec.ScheduleControl
-	tick         *codec.Tick
-	format       *codec.Format
-	sessionOwner *codec.SessionOwner
-	keyLimit     *codec.KeyLimit
-	keyHolds     *codec.KeyHolds
-	keyStart     *codec.KeyStartRow
-	leaseKeys    *codec.LeaseKeys
-	grantByKey   *codec.GrantByKey
-	join         *codec.Join
-	assign       *codec.Assign
-	commit       *codec.Commit
-}
-
 // stateDecoder decodes state records into values that it reuses.
-type stateDecoder struct {
-	topic        codec.Topic
-	group        codec.Group
-	groupRules   codec.GroupRules
-	topicRules   codec.TopicRules
-	retain       codec.Retain
-	keep         codec.Keep
-	reset        codec.Reset
-	filter       codec.Filter
-	subscribe    codec.Subscribe
-	grant        codec.Grant
-	settle       codec.Settle
-	result       codec.ResultCopy
-	step         codec.Step
-	stepsEnd     codec.StepsEnd
-	change       codec.Change
-	expire       codec.Expire
-	unreadable   codec.Unreadable
-	sessionStart codec.SessionStart
-	sessionEnd   codec.SessionEnd
-	fire         codec.Fire
-	recall       codec.Recall
-	wallClock    codec.WallClock
-	forget       codec.Forget
-	answered     codec.Answered
-	attempts     codec.TracedAttempts
-	history      codec.TracedHistory
-	checkpoint   codec.Checkpoint
-	retry        codec.Retry
-	discard      codec.Discard
-	published    codec.Published
-	user         codec.User
-	schedule     codec.Schedule
-	control      codec.ScheduleControl
-	tick         codec.Tick
-	format       codec.Format
-	sessionOwner codec.SessionOwner
-	keyLimit     codec.KeyLimit
-	keyHolds     codec.KeyHolds
-	keyStart     codec.KeyStartRow
-	leaseKeys    codec.LeaseKeys
-	grantByKey   codec.GrantByKey
-	join         codec.Join
-	assign       codec.Assign
-	commit       codec.Commit
-}
+type stateDecoder [256]codec.StateRecord
 
-// decode decodes the payload of a state record. For any other type, it returns the zero value and no error.
-func (s *stateDecoder) decode(t codec.Type, payload []byte) (decoded, error) {
-	switch t {
-	case codec.TypeTopic:
-		return decoded{topic: &s.topic}, s.topic.Decode(payload)
-	case codec.TypeGroup:
-		return decoded{group: &s.group}, s.group.Decode(payload)
-	case codec.TypeTopicRules:
-		return decoded{topicRules: &s.topicRules}, s.topicRules.Decode(payload)
-	case codec.TypeRetain:
-		return decoded{retain: &s.retain}, s.retain.Decode(payload)
-	case codec.TypeKeep:
-		return decoded{keep: &s.keep}, s.keep.Decode(payload)
-	case codec.TypeReset:
-		return decoded{reset: &s.reset}, s.reset.Decode(payload)
-	case codec.TypeFilter:
-		return decoded{filter: &s.filter}, s.filter.Decode(payload)
-	case codec.TypeGroupRules:
-		return decoded{groupRules: &s.groupRules}, s.groupRules.Decode(payload)
-	case codec.TypeSubscribe:
-		return decoded{subscribe: &s.subscribe}, s.subscribe.Decode(payload)
-	case codec.TypeGrant:
-		return decoded{grant: &s.grant}, s.grant.Decode(payload)
-	case codec.TypeSettle:
-		return decoded{settle: &s.settle}, s.settle.Decode(payload)
-	case codec.TypeResult:
-		return decoded{result: &s.result.Result}, s.result.Result.Decode(payload)
-	case codec.TypeTimedResult:
-		return decoded{result: &s.result.Result}, s.result.TimedResult.Decode(payload)
-	case codec.TypeResultCopy:
-		return decoded{result: &s.result.Result}, s.result.Decode(payload)
-	case codec.TypeStep:
-		return decoded{step: &s.step}, s.step.Decode(payload)
-	case codec.TypeStepsEnd:
-		return decoded{stepsEnd: &s.stepsEnd}, s.stepsEnd.Decode(payload)
-	case codec.TypeChange:
-		return decoded{change: &s.change}, s.change.Decode(payload)
-	case codec.TypeExpire, codec.TypeAbandon:
-		return decoded{expire: &s.expire}, s.expire.Decode(payload)
-	case codec.TypeUnreadable:
-		return decoded{unreadable: &s.unreadable}, s.unreadable.Decode(payload)
-	case codec.TypeSessionStart:
-		return decoded{sessionStart: &s.sessionStart}, s.sessionStart.Decode(payload)
-	case codec.TypeSessionEnd:
-		return decoded{sessionEnd: &s.sessionEnd}, s.sessionEnd.Decode(payload)
-	case codec.TypeFire:
-		return decoded{fire: &s.fire}, s.fire.Decode(payload)
-	case codec.TypeWallClock:
-		return decoded{wallClock: &s.wallClock}, s.wallClock.Decode(payload)
-	case codec.TypeForget:
-		return decoded{forget: &s.forget}, s.forget.Decode(payload)
-	case codec.TypeAnswered:
-		return decoded{answered: &s.answered}, s.answered.Decode(payload)
-	case codec.TypeAttempts:
-		return decoded{attempts: &s.attempts.Attempts}, s.attempts.Attempts.Decode(payload)
-	case codec.TypeTracedAttempts:
-		return decoded{attempts: &s.attempts.Attempts}, s.attempts.Decode(payload)
-	case codec.TypeHistory:
-		return decoded{history: &s.history.History}, s.history.History.Decode(payload)
-	case codec.TypeTracedHistory:
-		return decoded{history: &s.history.History}, s.history.Decode(payload)
-	case codec.TypeCheckpoint:
-		return decoded{checkpoint: &s.checkpoint}, s.checkpoint.Decode(payload)
-	case codec.TypeRetry, codec.TypeRetryNow:
-		return decoded{retry: &s.retry}, s.retry.Decode(payload)
-	case codec.TypeTooLate:
-		return decoded{tooLate: &s.retry}, s.retry.Decode(payload)
-	case codec.TypeDiscard:
-		return decoded{discard: &s.discard}, s.discard.Decode(payload)
-	case codec.TypePublished:
-		return decoded{published: &s.published}, s.published.Decode(payload)
-	case codec.TypeSchedule:
-		return decoded{schedule: &s.schedule}, s.schedule.Decode(payload)
-	case codec.TypeFormat:
-		return decoded{format: &s.format}, s.format.Decode(payload)
-	case codec.TypeScheduleControl:
-		return decoded{control: &s.control}, s.control.Decode(payload)
-	case codec.TypeTick:
-		return decoded{tick: &s.tick}, s.tick.Decode(payload)
-	case codec.TypeUser:
-		return decoded{user: &s.user}, s.user.Decode(payload)
-	case codec.TypeSessionOwner:
-		return decoded{sessionOwner: &s.sessionOwner}, s.sessionOwner.Decode(payload)
-	case codec.TypeKeyLimit:
-		return decoded{keyLimit: &s.keyLimit}, s.keyLimit.Decode(payload)
-	case codec.TypeKeyHolds:
-		return decoded{keyHolds: &s.keyHolds}, s.keyHolds.Decode(payload)
-	case codec.TypeKeyStart:
-		return decoded{keyStart: &s.keyStart}, s.keyStart.Decode(payload)
-	case codec.TypeLeaseKeys:
-		return decoded{leaseKeys: &s.leaseKeys}, s.leaseKeys.Decode(payload)
-	case codec.TypeGrantByKey:
-		err := s.grantByKey.Decode(payload)
-		return decoded{grant: &s.grantByKey.Grant, grantByKey: &s.grantByKey}, err
-	case codec.TypeJoin:
-		return decoded{join: &s.join}, s.join.Decode(payload)
-	case codec.TypeAssign:
-		return decoded{assign: &s.assign}, s.assign.Decode(payload)
-	case codec.TypeCommit:
-		return decoded{commit: &s.commit}, s.commit.Decode(payload)
-	case codec.TypeRecall:
-		return decoded{recall: &s.recall}, s.recall.Decode(payload)
+// decode decodes the payload of a state record, and returns nil for any other type. A record that extends another is
+// returned as that other record. The result is valid until the next call.
+func (s *stateDecoder) decode(t codec.Type, payload []byte) (codec.StateRecord, error) {
+	if s[t] == nil {
+		if s[t] = codec.NewStateRecord(t); s[t] == nil {
+			return nil, nil
+		}
 	}
-	return decoded{}, nil
+	if err := s[t].Decode(payload); err != nil {
+		return nil, err
+	}
+	switch r := s[t].(type) {
+	case *codec.GrantByKey:
+		return &r.Grant, nil
+	case *codec.TimedResult:
+		return &r.Result, nil
+	case *codec.ResultCopy:
+		return &r.Result, nil
+	case *codec.TracedAttempts:
+		return &r.Attempts, nil
+	case *codec.TracedHistory:
+		return &r.History, nil
+	case *codec.Abandon:
+		return (*codec.Expire)(r), nil
+	case *codec.RetryNow:
+		return (*codec.Retry)(r), nil
+	}
+	return s[t], nil
 }

@@ -97,23 +97,27 @@ func (t *tally) record(r *mmaplog.Record) {
 		return
 	}
 	rec, err := t.state.decode(h.Type, r.Payload)
-	switch {
-	case err != nil:
+	if err != nil {
 		t.find(h, "a %s record has a correct checksum but cannot be decoded: %v", TypeName(h.Type), err)
-	case rec.topic != nil:
-		t.checkTopic(h, rec.topic)
-	case rec.topicRules != nil:
-		t.checkTopicRules(h, rec.topicRules)
-	case rec.retain != nil:
-		t.checkRetain(h, rec.retain)
-	case rec.grant != nil:
-		t.checkGrant(h, rec.grant)
-	case rec.fire != nil:
-		t.checkFire(h, rec.fire)
-	case rec.recall != nil:
-		t.checkRecall(h, rec.recall)
-	case typeNames[h.Type] == "":
-		t.find(h, "a record has the unknown type %d", h.Type)
+		return
+	}
+	switch rec := rec.(type) {
+	case *codec.Topic:
+		t.checkTopic(h, rec)
+	case *codec.TopicRules:
+		t.checkTopicRules(h, rec)
+	case *codec.Retain:
+		t.checkRetain(h, rec)
+	case *codec.Grant:
+		t.checkGrant(h, rec)
+	case *codec.Fire:
+		t.checkFire(h, rec)
+	case *codec.Recall:
+		t.checkRecall(h, rec)
+	case nil:
+		if typeNames[h.Type] == "" {
+			t.find(h, "a record has the unknown type %d", h.Type)
+		}
 	}
 }
 
