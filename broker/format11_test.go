@@ -71,4 +71,10 @@ func TestMixedDirectoryOfVersion11(t *testing.T) {
 			t.Errorf("the parent in %s has the steps %q", name, got)
 		}
 	}
+	for _, group := range []string{"old-former", "new-former"} {
+		var a protocol.ShowDemandAnswer
+		if r.as("root").ok(protocol.OpShowDemand, 0, &protocol.NameRequest{Name: group}, &a); a.Handlers != 1 {
+			t.Errorf("the group %s has a demand of %d, want 1", group, a.Handlers)
+		}
+	}
 }
