@@ -266,7 +266,7 @@ var guarantees = map[string]func(*world){
 			w.wantState(id, "cancelled")
 		}
 	},
-	"a time-out names the error of a dead child": func(w *world) {
+	"a time-out cancels a dead child and names its error": func(w *world) {
 		stuck := task.New[args]("stuck", task.WithSteps())
 		task.Handle(w.mux, stuck, func(ctx context.Context, a args) error {
 			if a.N < 0 {
@@ -274,11 +274,21 @@ var guarantees = map[string]func(*world){
 			}
 			return errorOf(step.Wait[args](ctx, "never", 0))
 		})
+		var failed []step.FailedChild
 		job := w.start(func(ctx context.Context) (string, error) {
-			return "", errorOf(step.Gather(ctx, "all", stuck, map[int]args{1: {1}, 2: {-1}}, step.Timeout(nap)))
+			_, err := step.Gather(ctx, "all", stuck, map[int]args{1: {1}, 2: {-1}}, step.Timeout(nap))
+			if failure(err) != nil {
+				failed = failure(err).Children
+			}
+			return "", err
 		})
 		w.wantDead(job, "has timed out")
 		w.wantDead(job, "card declined")
+		w.settle()
+		if len(failed) != 2 || failed[1].Ending != client.EndingCancelled {
+			w.Fatalf("the failed children are %+v, want two cancelled ones", failed)
+		}
+		w.wantState(failed[1].ID, "cancelled")
 	},
 	"a child that sleeps twice ends within a longer time-out": func(w *world) {
 		sleeper := task.New[args]("sleeper", task.WithSteps())

@@ -221,13 +221,15 @@ func (s *Store) insert(key rowKey, value []byte) *row {
 }
 
 func (s *Store) cancelChildren(gather *row, state protocol.StepState) {
-	for _, c := range s.openChildren(gather) {
-		s.children.Cancel(c.ID)
-		c.State = state
+	for _, c := range gather.children {
+		if s.refresh(c); c.State == protocol.StepOpen || c.State == protocol.StepFailed {
+			s.children.Cancel(c.ID)
+			c.State, c.Value = state, nil
+		}
 	}
 }
 
-// CancelChildren cancels the open children of a job that has finished.
+// CancelChildren cancels the open and the dead children of a job that has finished.
 func (s *Store) CancelChildren() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
