@@ -40,6 +40,8 @@ func bodies() []Body {
 		&QueryOffsetRequest{}, &QueryOffsetAnswer{}, &QueuesChanged{}, &GroupByKey{}, &PrefetchRevoked{},
 		&ListActionsRequest{}, &ListActionsAnswer{},
 		&BeginBackupRequest{}, &BeginBackupAnswer{}, &ReadBackupRequest{}, &ReadBackupAnswer{}, &EndBackupRequest{},
+		&ProgressRequest{}, &PutTopicRequest{}, &ListTopicRulesAnswer{},
+		&LoginRequest{}, &LoginAnswer{}, &PutUserRequest{}, &ListUsersAnswer{},
 	}
 }
 
@@ -107,6 +109,8 @@ func randomiseRecords(rng *rand.Rand, m any) {
 		if m.Connection == 0 {
 			m.ClientID = 0
 		}
+	case *PutUserRequest:
+		m.Limits = m.Limits[:min(len(m.Limits), len(UserLimitTypes))]
 	case *FindMessageAnswer:
 		if len(m.Endings) == 0 {
 			m.Counted = nil
