@@ -759,7 +759,9 @@ components:
         application/json:
           schema: {$ref: "#/components/schemas/Signaled"}
     SignalDuplicate:
-      description: The job already has a signal with this name, and keeps its value.
+      description: |
+        The job already has a signal with this name, and keeps its value. That can be the signal of this very request,
+        which a node repeats after a change of leader.
       content:
         application/json:
           schema: {$ref: "#/components/schemas/Signaled"}

@@ -271,7 +271,8 @@ class Sender:
         """Stores a value for the job's step.wait with this name, and resumes the job if it is waiting.
 
         The job is named as for status, and need not have reached that step. The value becomes JSON of up to 256 KiB,
-        which needs the extra [tasks]. The first signal with a name wins, and a later one returns False.
+        which needs the extra [tasks]. The first signal with a name wins, and a later one returns False. The first one
+        can return False too, if its request was repeated on a new connection.
 
         Raises SignalTooLate, SignalTooEarly, JobEnded, and the errors of cancel.
         """
