@@ -169,7 +169,7 @@ func Open(o Options, replay func(Record) error) (*Log, error) {
 		return nil, err
 	}
 	l.recovery.Duration = time.Since(began)
-	l.recovery.log(o.Logger)
+	l.recovery.log(o.Logger, o.Replicated)
 	return l, nil
 }
 

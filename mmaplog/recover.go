@@ -44,9 +44,13 @@ type Recovery struct {
 	doubted bool // Options.OnDoubt was called
 }
 
-func (r *Recovery) log(logger *slog.Logger) {
+func (r *Recovery) log(logger *slog.Logger, replicated bool) {
+	var cleanStop any = r.CleanStop
+	if replicated {
+		cleanStop = "unknown" // a node of a cluster appends no CLEAN_STOP record
+	}
 	logger.Info("log recovered",
-		slog.Bool("fresh", r.Fresh), slog.Bool("cleanStop", r.CleanStop),
+		slog.Bool("fresh", r.Fresh), slog.Any("cleanStop", cleanStop),
 		slog.Uint64("first", r.First), slog.Uint64("from", r.From),
 		slog.Int64("records", r.Records), slog.Int64("bytes", r.Bytes), slog.Uint64("end", r.End),
 		slog.Uint64("lastEpoch", uint64(r.LastEpoch)), slog.Int64("bytesRewritten", r.BytesRewritten),

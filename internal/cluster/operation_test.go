@@ -153,6 +153,18 @@ func TestClosingTheEngineIsNoError(t *testing.T) {
 	}
 }
 
+// A node writes no CLEAN_STOP record, and replays nothing when it is elected.
+func TestANodeReportsNoCrashThatDidNotHappen(t *testing.T) {
+	lines := new(logtest.Buffer)
+	nodes := startClusterWith(t, func(o *Options) { o.Broker.Logger = slog.New(slog.NewTextHandler(lines, nil)) })
+	send(t, dial(t, nodes["a"], nodes["b"], nodes["c"]), 1)
+	for _, text := range []string{"msg=recovered", "cleanStop=false"} {
+		if strings.Contains(lines.String(), text) {
+			t.Errorf("the log has %s:\n%s", text, lines)
+		}
+	}
+}
+
 func TestAnEvenNumberOfNodesStarts(t *testing.T) {
 	members := map[string]string{}
 	for i := range 4 {

@@ -190,10 +190,15 @@ func (nd *Node) Start(first func()) error {
 	}
 	nd.Hold(func(*journal.Tx) {
 		args := []any{
-			"from", found.From, "records", found.Records, "bytes", found.Bytes, "clean_stop", found.CleanStop,
 			"epoch", nd.State.Epoch, "topics", nd.State.Topics.Count(), "sessions", nd.State.Sessions.Sessions(),
-			"unsettled", nd.State.Leases.Unsettled(), "took", found.Duration,
+			"unsettled", nd.State.Leases.Unsettled(),
 		}
+		if nd.follower != nil { // its recovery may be days old
+			nd.Later(func() { nd.Logger.Info("this node begins to lead", args...) })
+			return
+		}
+		args = append(args, "from", found.From, "records", found.Records, "bytes", found.Bytes,
+			"clean_stop", found.CleanStop, "took", found.Duration)
 		nd.Later(func() { nd.Logger.Info("recovered", args...) })
 	})
 	return nd.Err()

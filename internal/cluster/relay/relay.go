@@ -221,8 +221,8 @@ func (r *Relay) serve(c Conn, client netip.AddrPort, overTLS, relayed bool, acce
 		}
 	}
 	if r.ctx.Err() == nil {
-		r.log.Warn("closing a connection: no leader is reachable; a majority of the nodes must run and reach each other",
-			"peer", client, "waited", r.opts.Wait)
+		r.log.Warn("closing a connection: no leader is reachable; either the cluster has no majority, "+
+			"or this node is cut off or waits for its disk", "peer", client, "waited", r.opts.Wait)
 	}
 	c.Close()
 }

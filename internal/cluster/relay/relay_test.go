@@ -2,6 +2,7 @@ package relay
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -10,12 +11,15 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/leasemq/leasemq/internal/testing/logtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -32,7 +36,7 @@ func must[T any](v T, err error) T {
 func listen() net.Listener { return must(net.Listen("tcp", "127.0.0.1:0")) }
 
 func start(t *testing.T, o Options) *Relay {
-	o.Plain, o.TLS, o.Logger = listen(), listen(), slog.New(slog.DiscardHandler)
+	o.Plain, o.TLS, o.Logger = listen(), listen(), cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	if o.now == nil { // a loaded machine must not count as a freeze
 		o.now = func() time.Duration { return 0 }
 	}
@@ -197,7 +201,13 @@ func TestAConnectionWaitsForTheNextLeader(t *testing.T) {
 }
 
 func TestWithoutALeaderAConnectionIsClosed(t *testing.T) {
-	wantClosed(t, connect(t, start(t, Options{Wait: time.Millisecond}).opts.Plain))
+	lines := new(logtest.Buffer)
+	r := start(t, Options{Wait: time.Millisecond, Logger: slog.New(slog.NewTextHandler(lines, nil))})
+	wantClosed(t, connect(t, r.opts.Plain))
+	// A former leader has no route while it reopens its log, although the other nodes serve clients.
+	if !strings.Contains(lines.String(), "this node is cut off or waits for its disk") {
+		t.Errorf("the log blames only the other nodes:\n%s", lines)
+	}
 }
 
 func TestAConnectionIsNeverRelayedTwice(t *testing.T) {
