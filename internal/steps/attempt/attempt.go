@@ -235,5 +235,5 @@ func (a *Attempt) closeFailures() error {
 func (a *Attempt) NextIsNew() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.loaded && len(a.saved) == 0 && len(a.failures) == 0 && !a.full && a.stopped == nil
+	return a.loaded && len(a.saved) == 0 && len(a.failures) == 0 && !a.full && a.stopped == nil && !a.mustSuspend
 }

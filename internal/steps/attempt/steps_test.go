@@ -133,6 +133,25 @@ func TestASuspensionWaitsForRunningFunctions(t *testing.T) {
 	})
 }
 
+// A function that ran without BeginRun would not hold up the suspension, and its value would be lost.
+func TestNoStepMayOmitItsBeginningWhileASuspensionWaits(t *testing.T) {
+	simulate(t, func(r *rig) {
+		r.task("job", func(j *job) error {
+			if _, saved, _ := j.BeginRun("slow"); !saved {
+				time.AfterFunc(3*time.Second, func() {
+					if j.NextIsNew() {
+						r.Error("the next step may run without BeginRun")
+					}
+					j.Save("slow", nil, 0)
+				})
+			}
+			return j.Sleep("nap", time.Second)
+		})
+		r.work("tasks")
+		r.wantEnd(r.send(message("job", "")), client.EndingDone, "")
+	})
+}
+
 func TestAFormerHolderCannotChangeOrListSteps(t *testing.T) {
 	simulate(t, func(r *rig) {
 		r.send(message("job", ""))
