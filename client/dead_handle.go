@@ -297,7 +297,8 @@ func (r *bulkRun) send(ctx context.Context, letters []listedJob) (sent []listedJ
 		}
 		read = append(read, *x)
 		properties := slices.DeleteFunc(x.Message.Properties(), func(p Property) bool {
-			return p.Name == codec.PropertyStartWithin // a retry runs however late it is
+			// A retry runs however late it is. The copy is a new job, so its steps get new idempotency keys.
+			return p.Name == codec.PropertyStartWithin || p.Name == codec.PropertyStepKey
 		})
 		messages = append(messages, &Message{
 			Tag: x.Message.Tag(), Key: x.Message.Key(), OrderKey: x.Message.OrderKey(), Properties: properties, Body: body,

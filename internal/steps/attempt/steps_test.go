@@ -545,6 +545,31 @@ func TestAJobThatHasWaitedOutlastsItsStartDeadlineAndItsTopicsLimits(t *testing.
 	})
 }
 
+func TestTheCopyOfADeadChildHasNewKeys(t *testing.T) {
+	simulate(t, func(r *rig) {
+		keys := make(chan string, 2)
+		r.task("child", func(j *job) error {
+			if keys <- attempt.Key(j.d, "step"); r.count("run") == 1 {
+				return errors.New("declined")
+			}
+			return nil
+		})
+		r.task("job", func(j *job) error {
+			_, err := j.Send("child", message("child", ""))
+			return err
+		})
+		r.work("tasks")
+		r.send(message("job", ""))
+		original := <-keys
+		time.Sleep(time.Second)
+		_, err := r.c.RetryDead(r.ctx, "tasks", client.DeadQuery{}, client.DeadOptions{To: "tasks"})
+		r.must(err)
+		if <-keys == original {
+			r.Error("the copy has the keys of the dead job")
+		}
+	})
+}
+
 func TestKeysAreStableAndDistinct(t *testing.T) {
 	simulate(t, func(r *rig) {
 		keys := map[string]bool{}
