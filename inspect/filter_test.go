@@ -18,6 +18,7 @@ func TestRecordsMatchWhatTheyConcern(t *testing.T) {
 	ofTopic, ofGroup := &Filter{Topic: "orders"}, &Filter{Group: "billing"}
 	all := []*Filter{message(offset), ofTopic, ofGroup}
 	list := []codec.HeldMessage{{Queue: queue, Offset: offset}}
+	job := codec.JobPlace{Sub: sub, Queue: queue, Offset: offset}
 
 	for _, c := range []struct {
 		record  codec.StateRecord
@@ -31,6 +32,9 @@ func TestRecordsMatchWhatTheyConcern(t *testing.T) {
 		{&codec.TooLate{Sub: sub, Messages: list}, all},
 		{&codec.Discard{Sub: sub, Cause: codec.DiscardCancelled, Messages: list}, all},
 		{&codec.Published{Sub: sub, Messages: list}, all},
+		{&codec.Step{Op: codec.StepAdd, Job: job}, all},
+		{&codec.StepsEnd{Jobs: []codec.JobPlace{job}}, all},
+		{&codec.StepsEnd{Children: []codec.ChildPlace{{Topic: topic, Queue: queue, Offset: offset}}}, []*Filter{message(offset), ofTopic}},
 		{&codec.KeyLimit{Op: codec.OpUpdate, Group: group}, []*Filter{ofGroup}},
 		{&codec.Schedule{Op: codec.OpUpdate, Topic: topic}, []*Filter{ofTopic}},
 		{

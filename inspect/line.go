@@ -290,24 +290,28 @@ func (d *describer) leases(l *Line, rec codec.StateRecord) {
 	l.Detail = t.text()
 }
 
-// releases lists leases that have ended. They may belong to several subscriptions, so the line names a topic or a group
-// only if all of them share it.
+// releases lists leases that have ended.
 func (d *describer) releases(l *Line, t *detail, entries []codec.ReleaseEntry) {
 	for i, e := range entries {
-		var own Line
-		topic := d.setSubscription(&own, e.Sub)
-		d.touched.run(topic, e.Queue, e.Offset, 1)
+		d.addMessage(l, e.Sub, e.Queue, e.Offset, i == 0)
 		t.item("sub %d %d:%d by %s", e.Sub, e.Queue, e.Offset, token(e.Token))
-		if i == 0 {
-			l.Topic = own.Topic
-			l.Group = cmp.Or(l.Group, own.Group)
-		}
-		if own.Topic != l.Topic {
-			l.Topic = ""
-		}
-		if own.Group != l.Group {
-			l.Group = ""
-		}
+	}
+}
+
+// addMessage notes one message of a record whose messages may belong to several subscriptions. The line names a topic or
+// a group only if all of them share it.
+func (d *describer) addMessage(l *Line, sub uint32, queue uint16, offset uint64, isFirst bool) {
+	var own Line
+	d.touched.run(d.setSubscription(&own, sub), queue, offset, 1)
+	if isFirst {
+		l.Topic = own.Topic
+		l.Group = cmp.Or(l.Group, own.Group)
+	}
+	if own.Topic != l.Topic {
+		l.Topic = ""
+	}
+	if own.Group != l.Group {
+		l.Group = ""
 	}
 }
 

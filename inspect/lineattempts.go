@@ -39,7 +39,15 @@ func (d *describer) attempts(l *Line, rec codec.StateRecord) {
 		}
 		d.messages(l, &t, r.Job.Sub, what, codec.HeldMessage{Queue: r.Job.Queue, Offset: r.Job.Offset})
 	case *codec.StepsEnd:
-		fmt.Fprintf(&t, "%d jobs, %d children", len(r.Jobs), len(r.Children))
+		fmt.Fprintf(&t, "%d jobs, %d children:", len(r.Jobs), len(r.Children))
+		for i, job := range r.Jobs {
+			d.addMessage(l, job.Sub, job.Queue, job.Offset, i == 0)
+			t.item("sub %d %d:%d", job.Sub, job.Queue, job.Offset)
+		}
+		for _, child := range r.Children {
+			d.touched.run(child.Topic, child.Queue, child.Offset, 1)
+			t.item("child %s %d:%d", d.names.topic(child.Topic), child.Queue, child.Offset)
+		}
 	case *codec.Retry:
 		d.messages(l, &t, r.Sub, "ready again", r.Messages...)
 	case *codec.TooLate:
