@@ -1,6 +1,7 @@
 package access
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/leasemq/leasemq/codec"
@@ -53,6 +54,14 @@ func TestMay(t *testing.T) {
 		if x, err := protocol.ParseRight(text); err == nil {
 			t.Errorf("%q is read as %+v", text, x)
 		}
+	}
+}
+
+func TestTheErrorForAnUnknownActionListsAllActions(t *testing.T) {
+	_, err := protocol.ParseRight("signals *")
+	all, _, _ := strings.Cut(protocol.UserRight{Actions: 0xff}.String(), " ")
+	if want := strings.ReplaceAll(all, ",", ", "); err == nil || !strings.HasSuffix(err.Error(), want) {
+		t.Errorf("the error %q does not list %s", err, want)
 	}
 }
 

@@ -178,8 +178,8 @@ func (x UserRight) String() string {
 	return strings.Join(names, ",") + " " + [...]string{NamesOfAll: "", NamesOfTopics: "topic:", NamesOfGroups: "group:"}[min(x.Of, NamesOfGroups)] + x.Pattern
 }
 
-// ParseRight parses a right. It consists of comma-separated actions (send, consume, look, cancel, manage), a space,
-// and topic:PATTERN, group:PATTERN, or just PATTERN for both kinds.
+// ParseRight parses a right. It consists of comma-separated actions (send, consume, look, cancel, signal, manage), a
+// space, and topic:PATTERN, group:PATTERN, or just PATTERN for both kinds.
 func ParseRight(s string) (x UserRight, err error) {
 	actions, names, found := strings.Cut(strings.TrimSpace(s), " ")
 	if !found {
@@ -188,7 +188,7 @@ func ParseRight(s string) (x UserRight, err error) {
 	for word := range strings.SplitSeq(actions, ",") {
 		i := slices.Index(actionNames[:], word)
 		if i < 0 {
-			return x, fmt.Errorf("right %q: %q is none of send, consume, look, cancel, manage", s, word)
+			return x, fmt.Errorf("right %q: %q is none of %s", s, word, strings.Join(actionNames[:], ", "))
 		}
 		x.Actions |= 1 << i
 	}
