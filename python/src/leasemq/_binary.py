@@ -19,8 +19,8 @@ def find_binary() -> str:
             return os.path.abspath(found)
         raise BinaryNotFound(f"{VARIABLE} is {named!r}, which is not an executable file")
     directories = [
+        str(_scripts_beside_package()),
         sysconfig.get_path("scripts"),
-        str(Path(__file__).parent.parent / "bin"),  # pip install --target
         *os.get_exec_path(),
         sysconfig.get_path("scripts", sysconfig.get_preferred_scheme("user")),
     ]
@@ -30,3 +30,11 @@ def find_binary() -> str:
         "the leasemq binary is not installed. Install a wheel that deploy/build has made, which contains it; "
         f"or put it into PATH, for example with 'go install ./cmd/leasemq'; or set {VARIABLE} to its path"
     )
+
+
+def _scripts_beside_package() -> Path:
+    """Returns where pip has put the wheel's binary. With --user or --prefix, the interpreter has another directory."""
+    packages = Path(__file__).parent.parent
+    if packages.match("lib*/*/*-packages"):
+        return packages.parents[2] / "bin"
+    return packages / "bin"  # pip install --target
