@@ -5,6 +5,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.IOException;
 import java.net.URI;
+import java.net.URLDecoder;
 import java.net.URLEncoder;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
@@ -12,16 +13,22 @@ import java.net.http.HttpResponse;
 import java.time.Duration;
 import java.util.Base64;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.regex.Pattern;
 
 /**
  * A client for the broker's HTTP API (docs/http-api.md). Each call is repeated, at the next node, for up to a minute
  * after an outage or a broken connection. Threads can share a sender.
  */
 public final class Sender {
-    /** Names a job that was sent. */
-    public record JobRef(String topic, String id) {}
+    /**
+     * Names a job that was sent.
+     *
+     * @param group the group whose result to wait for. It may be null while only one group reads the topic.
+     */
+    public record JobRef(String topic, String id, String group) {}
 
     /** The API, or a proxy in front of it, has answered with an error. The status 409 means that a job has no result. */
     public static final class ApiException extends IOException {
@@ -42,6 +49,7 @@ public final class Sender {
     private static final long MAX_BACK_OFF_MS = 5_000;
     private static final String RESULT_WAIT = "30s";
     private static final Duration REQUEST_TIMEOUT = Duration.ofSeconds(45); // longer than RESULT_WAIT
+    private static final Pattern GROUP_IN_LOCATION = Pattern.compile("/topics/[^/]+/groups/([^/]+)/messages/");
     private static final ObjectMapper JSON = new ObjectMapper();
 
     private final HttpClient http = HttpClient.newBuilder()
@@ -69,9 +77,19 @@ public final class Sender {
      * exception the job may still be stored, so send it again only with the same key.
      */
     public JobRef send(String topic, String uniqueKey, byte[] body) throws IOException, InterruptedException {
-        String path = "/v1/topics/" + encode(topic) + "/messages?create=true&unique_key=" + encode(uniqueKey);
-        var response = call(path, HttpRequest.newBuilder().POST(HttpRequest.BodyPublishers.ofByteArray(body)));
-        return new JobRef(topic, JSON.readTree(response.body()).required("id").asText());
+        return send(topic, uniqueKey, body, Map.of());
+    }
+
+    /** Sends a job with further query parameters, such as tag, order_key, priority or delay. */
+    public JobRef send(String topic, String uniqueKey, byte[] body, Map<String, String> parameters)
+            throws IOException, InterruptedException {
+        var path = new StringBuilder("/v1/topics/" + encode(topic) + "/messages?create=true&unique_key=" + encode(uniqueKey));
+        parameters.forEach((name, value) -> path.append('&').append(encode(name)).append('=').append(encode(value)));
+        var response = call(path.toString(), HttpRequest.newBuilder().POST(HttpRequest.BodyPublishers.ofByteArray(body)));
+        // Location names the topic's only group, which a wait needs once another group reads the topic too.
+        var location = GROUP_IN_LOCATION.matcher(response.headers().firstValue("Location").orElse(""));
+        String group = location.find() ? URLDecoder.decode(location.group(1), UTF_8) : null;
+        return new JobRef(topic, JSON.readTree(response.body()).required("id").asText(), group);
     }
 
     /**
@@ -88,7 +106,7 @@ public final class Sender {
         }
     }
 
-    /** Cancels the job unless it has ended, and stops its handler. */
+    /** Cancels the job in every group where it has not ended, and stops its handler. */
     public void cancel(JobRef job) throws IOException, InterruptedException {
         call(pathOf(job) + "/cancel", HttpRequest.newBuilder().POST(HttpRequest.BodyPublishers.noBody()));
     }
@@ -122,7 +140,8 @@ public final class Sender {
     }
 
     private static String pathOf(JobRef job) {
-        return "/v1/topics/" + encode(job.topic()) + "/messages/" + encode(job.id());
+        String group = job.group() == null ? "" : "/groups/" + encode(job.group());
+        return "/v1/topics/" + encode(job.topic()) + group + "/messages/" + encode(job.id());
     }
 
     private static String encode(String text) {

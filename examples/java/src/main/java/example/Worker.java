@@ -3,6 +3,7 @@ package example;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import com.fasterxml.jackson.core.JsonFactory;
+import com.fasterxml.jackson.core.JsonProcessingException;
 import com.fasterxml.jackson.core.StreamReadConstraints;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
@@ -228,12 +229,16 @@ public final class Worker {
 
         private ObjectNode doneLine(Object result) {
             ObjectNode done = newLine("done");
+            if (result == null) {
+                return done;
+            }
             if (result instanceof byte[] bytes) {
                 return done.put("result_base64", bytes);
             }
             try {
-                return done.set("result", JSON.valueToTree(result));
-            } catch (IllegalArgumentException | StackOverflowError e) { // the work is done, so the job must not run again
+                // A tree would turn the BigDecimal 100.00 into 1E+2, and could fail later, when the line is written.
+                return done.put("result", result instanceof String text ? text : JSON.writeValueAsString(result));
+            } catch (JsonProcessingException | StackOverflowError e) { // the work is done, so the job must not run again
                 return done.put("result_error", cut("the result is not JSON: " + e.getMessage(), MAX_ERROR_CHARS));
             }
         }

@@ -2,9 +2,11 @@ package example;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import java.math.BigDecimal;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.locks.LockSupport;
+import java.util.stream.Stream;
 
 /** The worker of WorkerTest. The first word of a job's unique key selects what it does. It runs one job at a time. */
 public final class CasesWorker {
@@ -23,6 +25,8 @@ public final class CasesWorker {
             case "echo" -> job.body();
             case "describe" -> List.of(job.uniqueKey(), new String(job.body(), UTF_8).length(), job.token() > 0);
             case "notJson" -> new Object();
+            case "amounts" -> List.of(new BigDecimal("100.00"), new BigDecimal("19.90"));
+            case "deep" -> Stream.<Object>iterate(0, List::of).skip(1100).findFirst().orElseThrow();
             case "error" -> throw new AssertionError("attempt " + job.attempt() + " " + "x".repeat(3 << 20));
             case "wait" -> returnWhenInterrupted(job);
             default -> null;

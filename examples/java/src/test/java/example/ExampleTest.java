@@ -1,10 +1,13 @@
 package example;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.math.BigDecimal;
 import java.sql.DriverManager;
+import java.util.Map;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.condition.EnabledIfEnvironmentVariable;
 
@@ -34,8 +37,13 @@ final class ExampleTest extends WithBroker {
                 assertTrue(rows.next());
                 assertFalse(rows.next(), "the transaction that failed has left a job");
             }
+            Outbox.add(connection, "texts", Map.of("body", "some bytes".getBytes(UTF_8)));
+            Outbox.add(connection, "texts", Map.of("body", Map.of("total", new BigDecimal("100.00"))));
         }
         run("leasemq", "outbox", "relay");
-        work(Shout.class).awaitOutput("A \"QUOTED\" TEXT");
+        Program worker = work(Shout.class);
+        worker.awaitOutput("A \"QUOTED\" TEXT");
+        assertEquals("SOME BYTES", worker.awaitOutput("job \\S+: ([A-Z0-9= ]+)\n"));
+        assertEquals("100.00", worker.awaitOutput("\"TOTAL\":(.+)}"));
     }
 }

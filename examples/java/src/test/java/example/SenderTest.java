@@ -12,6 +12,7 @@ import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.attribute.PosixFilePermissions;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.CopyOnWriteArrayList;
 import org.junit.jupiter.api.Test;
 
@@ -41,6 +42,13 @@ final class SenderTest extends WithBroker {
         } finally {
             proxy.stop(0);
         }
+    }
+
+    @Test
+    void aSendPassesItsParameters() throws Exception {
+        String id = sender.send("texts", "key", BODY, Map.of("tag", "a&b c")).id();
+        String shown = run("leasemq", "message", "show", id, "-o", "json").awaitExit(0);
+        assertEquals("a&b c", new ObjectMapper().readTree(shown).path("tag").asText(), shown);
     }
 
     @Test

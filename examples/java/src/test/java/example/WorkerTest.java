@@ -28,7 +28,20 @@ final class WorkerTest extends WithBroker {
         String large = "€\r\n".repeat(200_000);
         assertEquals("[\"describe €&+\",600000,true]", result(send("describe €&+", large)));
         assertEquals("", result(send("nothing", "x")));
+        assertEquals("[100.00,19.90]", result(send("amounts", "x")));
+    }
+
+    @Test
+    void aResultThatCannotBeEncodedStillEndsTheJob() throws Exception {
         assertNoResult(send("notJson", "x"), "the result is not JSON");
+        assertNoResult(send("deep", "x"), "the result is not JSON");
+    }
+
+    @Test
+    void theResultIsFoundAfterASecondGroupHasBegunToReadTheTopic() throws Exception {
+        var job = send("echo", "hello");
+        run("leasemq", "group", "create", "audit", "--topic", "cases").awaitExit(0);
+        assertEquals("hello", result(job));
     }
 
     @Test
