@@ -31,6 +31,8 @@ export interface JobRef {
   id: string;
   /** Is needed only if several groups read the topic. */
   group?: string;
+  /** The path that the send has returned. It stays valid when a second group begins to read the topic. */
+  path?: string;
 }
 
 export type OutputEvent =
@@ -39,6 +41,8 @@ export type OutputEvent =
   | { type: "restart" }
   /** The job has ended. If `incomplete` is true, the broker no longer had all of the output. */
   | { type: "end"; incomplete: boolean };
+
+type Head = Pick<Response, "status" | "headers">;
 
 type ErrorBody = Partial<Record<"code" | "message" | "id" | "ending" | "error", string>>;
 
@@ -101,7 +105,8 @@ export class Sender {
     // fetch sends each character of a header as one byte, and other senders encode their keys in UTF-8.
     const headers = { "Idempotency-Key": Buffer.from(options.uniqueKey ?? randomUUID()).toString("latin1") };
     const answer = await this.#call(path, { method: "POST", headers, body });
-    return { topic, id: JSON.parse(answer.body.toString()).id };
+    const { id } = JSON.parse(answer.body.toString());
+    return { topic, id, path: answer.headers.get("Location")?.match(/v1\/topics\/.*/)?.[0] };
   }
 
   /** Yields the job's output as it arrives, until the job has ended. A broken stream resumes where it stopped. */
@@ -150,12 +155,12 @@ export class Sender {
   }
 
   /** Repeats a request until its whole answer has arrived. */
-  async #call(path: string, init: RequestInit): Promise<{ status: number; body: Buffer }> {
+  async #call(path: string, init: RequestInit): Promise<Head & { body: Buffer }> {
     const backOff = this.#newBackOff();
     for (;;) {
       try {
-        const { status, chunks } = await this.#open(path, init);
-        return { status, body: await buffer(chunks) };
+        const { chunks, ...head } = await this.#open(path, init);
+        return { ...head, body: await buffer(chunks) };
       } catch (error) {
         await backOff(error);
       }
@@ -163,7 +168,7 @@ export class Sender {
   }
 
   /** Makes one request. The caller must iterate over the chunks of the answer. */
-  async #open(path: string, init: RequestInit): Promise<{ status: number; chunks: AsyncIterable<Uint8Array> }> {
+  async #open(path: string, init: RequestInit): Promise<Head & { chunks: AsyncIterable<Uint8Array> }> {
     const { user, password = "" } = this.#options;
     const url = new URL(path, this.#urls[this.#node]);
     const abort = new AbortController();
@@ -197,7 +202,7 @@ export class Sender {
     }
 
     const response = await receive(fetch(request, { signal: abort.signal }));
-    if (response.ok) return { status: response.status, chunks: chunks() };
+    if (response.ok) return { status: response.status, headers: response.headers, chunks: chunks() };
     const text = await receive(response.text());
     const body: ErrorBody = response.headers.get("Content-Type")?.startsWith("application/json")
       ? JSON.parse(text)
@@ -223,9 +228,10 @@ export class Sender {
   }
 }
 
-function jobPath({ topic, id, group }: JobRef, route: string, parameters: Record<string, string> = {}): string {
+function jobPath({ topic, id, group, path }: JobRef, route: string, parameters: Record<string, string> = {}): string {
   const query = new URLSearchParams(group ? { ...parameters, group } : parameters);
-  return `v1/topics/${encodeURIComponent(topic)}/messages/${encodeURIComponent(id)}/${route}?${query}`;
+  const message = path ?? `v1/topics/${encodeURIComponent(topic)}/messages/${encodeURIComponent(id)}`;
+  return `${message}/${route}?${query}`;
 }
 
 /**

@@ -7,6 +7,7 @@ import { createServer, type IncomingMessage, request, type ServerResponse } from
 import type { AddressInfo } from "node:net";
 import { buffer } from "node:stream/consumers";
 import { after, before, describe, type TestContext, test } from "node:test";
+import { Sender } from "../src/leasemq-http.js";
 import { Broker } from "./harness.js";
 
 const SEND = [process.execPath, "dist/src/send.js"];
@@ -92,6 +93,21 @@ describe("with the Node.js worker", () => {
     assert.equal(await sender.exited, 1);
     assert.match(sender.stderr, /^404 .*\n$/);
   });
+});
+
+test("the result is found after a second group has begun to read the topic", async (t) => {
+  const broker = new Broker();
+  t.after(() => broker.stop());
+  await broker.start();
+  const leasemq = (command: string) => broker.run(["leasemq", ...command.split(" ")]).succeeds();
+  await leasemq("topic create texts");
+  await leasemq("group update shout --topic texts");
+
+  const sender = new Sender({ urls: [broker.url] });
+  const job = await sender.send("texts", "hello");
+  await leasemq("group create audit --topic texts");
+  await leasemq("work --topic texts --group shout --until-empty --result stdout -- cat");
+  assert.equal(String(await sender.result(job)), "hello");
 });
 
 test("the sender prints the output of a Python worker while its job runs", async (t) => {
