@@ -131,7 +131,7 @@ The counts of attempts and the times start again after a restart or a change of 
 			}
 			waiting.note(a, lines)
 			if len(lines) == 0 {
-				a.note("no tasks of %s; a task is the tag of a message", scope.words())
+				a.note("found no tasks in %s; a task is the tag of a message", cmp.Or(string(scope), "any group"))
 			} else if time.Since(began) < time.Hour {
 				a.note("attempts are counted since %s, when the broker started or became the leader", shownMoment(began))
 			}

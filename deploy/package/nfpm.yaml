@@ -6,10 +6,10 @@ section: net
 maintainer: The leasemq authors
 license: Apache-2.0
 description: |
-  message broker whose unit of consumption is a lease
-  Consumers pop messages under leases, and ack, extend or give them back. One
-  program is the broker and all commands to work with it; one durable log has
-  the messages.
+  message broker and job queue for work that must not be lost
+  A worker holds each job under a lease, which ends when the worker's heartbeats
+  stop. One program contains the broker and its command-line tools, and needs no
+  external database.
 depends: [passwd]
 overrides:
   rpm:
