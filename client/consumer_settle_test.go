@@ -41,6 +41,40 @@ func TestConsumerRefusedOutcome(t *testing.T) {
 	})
 }
 
+// A suspension is repeated if its answer is lost. By then the job may have resumed, or even finished.
+func TestASuspensionCountsIfTheJobHasResumedBeforeTheLeaseEnds(t *testing.T) {
+	const newer = 1 << 62
+	regranted := protocol.SettleResult{Status: protocol.Stale, Reason: protocol.ReasonRegranted, Token: newer}
+	for _, x := range []struct {
+		answer protocol.SettleResult
+		late   bool
+		want   error
+	}{
+		{answer: regranted},
+		{answer: protocol.SettleResult{Status: protocol.AlreadySettled, Reason: protocol.ReasonSettled, Token: newer}},
+		{answer: regranted, late: true, want: ErrStale},
+		{answer: protocol.SettleResult{Status: protocol.AlreadySettled, Reason: protocol.ReasonSettled}, want: ErrAlreadySettled},
+	} {
+		bubble(t, func(t *testing.T, b *fakeBroker) {
+			s := stageFor(t, b, ConsumerOptions{}).run(func(_ context.Context, d *Delivery) error {
+				if x.late {
+					d.session.mu.Lock()
+					defer d.session.mu.Unlock()
+					d.deadline = time.Now()
+				}
+				return ErrSuspended
+			})
+			s.give("job")
+			r, _ := s.changed(1)
+			s.p.settled(r, x.answer)
+			if err := s.toldOnce(); !errors.Is(err, x.want) {
+				t.Errorf("%+v: got %v", x, err)
+			}
+			ok(t, s.stop())
+		})
+	}
+}
+
 // One ACK is under way at a time; what finishes meanwhile goes with the next one.
 func TestConsumerAcksCoalesce(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {

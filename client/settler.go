@@ -209,6 +209,19 @@ func sendChanges(ctx context.Context, c *settlement) {
 	}
 	c.session.flushOutputs(ctx, c.leases) // readers get the last words of a failed attempt
 	c.note(c.session.ChangeInvisible(ctx, changes))
+	for i, d := range c.leases {
+		if c.outcomes[i].kind == OutcomeSuspended && hasResumed(d, c.errs[i]) {
+			c.errs[i] = nil
+		}
+	}
+}
+
+// hasResumed reports whether the suspension of d was refused because the job has got a newer lease, although
+// that of d had time left. That happens when the answer to a suspension is lost, and the job resumes before the
+// request is repeated.
+func hasResumed(d *Delivery, err error) bool {
+	e := refusalIn(err)
+	return e != nil && e.Token > d.Token && time.Now().Before(d.Deadline())
 }
 
 // note stores the results of the request, or err for every job if there are no results.
