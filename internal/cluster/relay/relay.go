@@ -220,7 +220,8 @@ func (r *Relay) serve(c Conn, client netip.AddrPort, overTLS, relayed bool, acce
 		case <-waiting.Done():
 		}
 	}
-	if r.ctx.Err() == nil {
+	// Until an election ends, the other nodes relay their clients to a former leader that has restarted quickly.
+	if misdirected := relayed && r.route.Load().dial != nil; r.ctx.Err() == nil && !misdirected {
 		r.log.Warn("closing a connection: no leader is reachable; either the cluster has no majority, "+
 			"or this node is cut off or waits for its disk", "peer", client, "waited", r.opts.Wait)
 	}

@@ -211,13 +211,18 @@ func TestWithoutALeaderAConnectionIsClosed(t *testing.T) {
 }
 
 func TestAConnectionIsNeverRelayedTwice(t *testing.T) {
-	first, second := start(t, Options{Wait: patience}), start(t, Options{Wait: 50 * time.Millisecond})
+	lines := new(logtest.Buffer)
+	first := start(t, Options{Wait: patience})
+	second := start(t, Options{Wait: 50 * time.Millisecond, Logger: slog.New(slog.NewTextHandler(lines, nil))})
 	first.SetRemote(to(second))
 	second.SetRemote(func(context.Context, netip.AddrPort, bool) (Conn, error) {
 		t.Error("the second node has dialed a third")
 		return nil, errors.New("no answer")
 	})
 	wantClosed(t, connect(t, first.opts.Plain))
+	if lines.String() != "" {
+		t.Errorf("the second node knows a leader, but has logged:\n%s", lines)
+	}
 }
 
 func TestTheConnectionLimit(t *testing.T) {
