@@ -1,9 +1,7 @@
 package main
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -178,33 +176,11 @@ func (a *app) print(v any, text func(w io.Writer)) error {
 
 // jsonTo writes v as one line of JSON.
 func jsonTo(w io.Writer, v any) error {
-	var line bytes.Buffer
-	e := json.NewEncoder(&line)
-	e.SetEscapeHTML(false)
-	if err := e.Encode(v); err != nil {
-		return err
+	line, err := plaintext.JSONLine(v)
+	if err == nil {
+		_, err = w.Write(line)
 	}
-	_, err := w.Write(escapeControls(line.Bytes()))
 	return err
-}
-
-// escapeControls escapes U+0080 to U+009F in a line of JSON. JSON allows these control characters, but some terminals
-// interpret them.
-func escapeControls(line []byte) []byte {
-	const lead = 0xc2 // the first byte of each of them in UTF-8
-	if bytes.IndexByte(line, lead) < 0 {
-		return line
-	}
-	escaped := make([]byte, 0, len(line)+16)
-	for i := 0; i < len(line); i++ {
-		if line[i] == lead && i+1 < len(line) && line[i+1] >= 0x80 && line[i+1] < 0xa0 {
-			i++
-			escaped = fmt.Appendf(escaped, `\u%04x`, line[i])
-		} else {
-			escaped = append(escaped, line[i])
-		}
-	}
-	return escaped
 }
 
 // note prints a line to standard error, with control characters escaped.

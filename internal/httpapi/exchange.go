@@ -1,9 +1,7 @@
 package httpapi
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -14,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/leasemq/leasemq/internal/text/plaintext"
 )
 
 const (
@@ -142,17 +142,11 @@ func (x *exchange) writeJSON(status int, value any) { x.write(status, jsonType, 
 
 // encode returns the JSON of one of the API's own types. It is one line, and ends with a newline.
 func encode(value any) []byte {
-	var b bytes.Buffer
-	e := json.NewEncoder(&b)
-	e.SetEscapeHTML(false)
-	if err := e.Encode(value); err != nil {
+	line, err := plaintext.JSONLine(value)
+	if err != nil {
 		panic(fmt.Sprintf("httpapi: cannot encode %T: %v", value, err))
 	}
-	// The encoder escapes every other character at which Python's str.splitlines, and so requests, would split an event.
-	if nextLine := []byte("\u0085"); bytes.Contains(b.Bytes(), nextLine) {
-		return bytes.ReplaceAll(b.Bytes(), nextLine, []byte(`\u0085`))
-	}
-	return b.Bytes()
+	return line
 }
 
 // fail responds with an error.

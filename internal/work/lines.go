@@ -1,11 +1,9 @@
 package work
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/base64"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
@@ -14,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/text/plaintext"
 )
 
 // This file has the JSON lines of docs/reference/work-protocol.md. They are a released interface: fields and types
@@ -123,11 +122,8 @@ func cancelLine(number uint64, cause error) *controlLine {
 }
 
 func encodeLine(v any) []byte {
-	var line bytes.Buffer
-	e := json.NewEncoder(&line)
-	e.SetEscapeHTML(false)
-	e.Encode(v) // the types of this file always encode
-	return line.Bytes()
+	line, _ := plaintext.JSONLine(v) // the types of this file always encode
+	return line
 }
 
 // report is a line from the child.

@@ -2,6 +2,7 @@ package work
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"os"
 	"reflect"
@@ -95,5 +96,18 @@ func TestOnlyResultsAndOutputMayMakeALineTooLong(t *testing.T) {
 		if reports, err := read(line); err == nil || len(reports) > 0 {
 			t.Errorf("%.30q was accepted", line)
 		}
+	}
+}
+
+func TestAJobIsOneLineForEveryReader(t *testing.T) {
+	const lineBreaks = "\n\v\f\r\x1c\x1d\x1e\u0085\u2028\u2029" // those of Java's Scanner and Python's str.splitlines
+	const body = "Å£\u0085" + lineBreaks + "end"                // Å ends like U+0085 in UTF-8, and £ begins like it
+	line := encodeLine(jobLine{Body: body})
+	if strings.ContainsAny(string(line[:len(line)-1]), lineBreaks) {
+		t.Errorf("%q has a line break", line)
+	}
+	var job struct{ Body string }
+	if err := json.Unmarshal(line, &job); err != nil || job.Body != body {
+		t.Errorf("got %q and the error %v, want %q", job.Body, err, body)
 	}
 }
