@@ -7,7 +7,7 @@ from typing import Any
 
 import psycopg
 from customers import Order
-from deployment import GO_WORKERS, NODES, PATIENCE_S, PYTHON_WORKERS, RELAYS, Deployment, Failure, request
+from deployment import GO_WORKERS, NODES, PYTHON_WORKERS, RELAYS, Deployment, Failure, request
 
 ACTIONS = ["confirm", "reserve", "charge", "ship"]
 
@@ -66,7 +66,14 @@ class Checks:
 
     def _check_result(self, order: Order, checkout: str, payment: str) -> None:
         addr = self._deployment.api[NODES[order.id % len(NODES)]]
-        status, body = request(addr, f"/v1/topics/tasks/messages/{checkout}/result?wait=1m", timeout_s=PATIENCE_S)
+        status, body = 0, ""
+
+        def has_ended() -> bool:
+            nonlocal status, body
+            status, body = request(addr, f"/v1/topics/tasks/messages/{checkout}/result?wait=5s")
+            return status not in (0, 202, 503)
+
+        self._deployment.wait_until(f"job {checkout} has ended", has_ended)
         taxed = [cents + cents // 5 for cents in order.prices]
         expected = {"order": order.id, "taxed": taxed, "payment": payment, "approver": order.approver}
         expect(f"the result of job {checkout}", json.loads(body) if status == 200 else (status, body), expected)

@@ -41,6 +41,9 @@ class Faults:
             self._node_faults = NODE_KILLS
         self.counts = Counter(dict.fromkeys(self._node_faults + CLIENT_KILLS, 0))
 
+    def find_missing(self) -> list[str]:
+        return [fault for fault, count in self.counts.items() if not count]
+
     def upgrade(self, node: str) -> None:
         report(f"upgrade of {node}; the leader is {self._find_leader()}")
         self._deployment.shut_down(node)

@@ -1,7 +1,7 @@
 """Runs a shop on three nodes through an upgrade and random faults, and checks that every order is handled once.
 
 Django views write orders through the outbox. A checkout with steps calls Go children, sleeps, and gets a signal over
-HTTP. The cluster starts on the last release, and is upgraded under load. Then nodes, relays and workers are killed, and
+HTTP. The cluster starts on version 0.5, and is upgraded under load. Then nodes, relays and workers are killed, and
 disks turn slow, with one faulty node at a time. The load continues until every kind of fault has occurred.
 
 .ci/application builds the programs and runs this script. It needs Linux.
@@ -22,6 +22,8 @@ from customers import Customers
 from deployment import GO_WORKERS, INITDB, NODES, PATIENCE_S, PYTHON_WORKERS, Deployment
 from faults import Faults, report
 
+OVERTIME_S = 600
+
 
 def run(deployment: Deployment, stack: ExitStack, seconds: int, seed: int) -> dict[str, int]:
     """Returns the counts for the summary, or raises Failure."""
@@ -40,17 +42,20 @@ def run(deployment: Deployment, stack: ExitStack, seconds: int, seed: int) -> di
         faults.upgrade(node)
         deployment.await_nodes()
     upgraded = time.monotonic()
+    checks.await_workers(GO_WORKERS)
 
-    while time.monotonic() < end or not all(faults.counts.values()):
-        checks.await_workers(PYTHON_WORKERS + GO_WORKERS)
+    while time.monotonic() < end + (OVERTIME_S if faults.find_missing() else 0):
         faults.run_round()
         deployment.await_nodes()
+        checks.await_workers(PYTHON_WORKERS + GO_WORKERS)
         customers.raise_failure()
         # A later fault could hide a hang, because it moves the lead or ends a session.
         overdue = [
             order for order in customers.orders if max(order.approve_at, upgraded) + PATIENCE_S < time.monotonic()
         ]
         expect("orders that hang", [order.id for order in checks.find_unshipped(overdue)], [])
+
+    expect("faults that have not occurred", faults.find_missing(), [])
 
     def all_are_shipped() -> bool:
         customers.raise_failure()
