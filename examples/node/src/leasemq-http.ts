@@ -22,7 +22,7 @@ export interface SenderOptions {
 export interface SendOptions {
   /** Sends with the same unique key store one job. The default is a random key, which covers this call's retries. */
   uniqueKey?: string;
-  /** Further query parameters, such as `order_key`, `priority`, `delay` or `create`. */
+  /** Further query parameters, such as `order_key`, `priority`, `delay` or `create`, but not `wait`. */
   parameters?: Record<string, string>;
 }
 
@@ -102,8 +102,7 @@ export class Sender {
   /** Stores one job. After an error the job may still be stored, so send it again only with the same unique key. */
   async send(topic: string, body: string | Uint8Array, options: SendOptions = {}): Promise<JobRef> {
     const path = `v1/topics/${encodeURIComponent(topic)}/messages?${new URLSearchParams(options.parameters)}`;
-    // fetch sends each character of a header as one byte, and other senders encode their keys in UTF-8.
-    const headers = { "Idempotency-Key": Buffer.from(options.uniqueKey ?? randomUUID()).toString("latin1") };
+    const headers = { "Idempotency-Key": keyHeader(options.uniqueKey ?? randomUUID()) };
     const answer = await this.#call(path, { method: "POST", headers, body });
     const { id } = JSON.parse(answer.body.toString());
     return { topic, id, path: answer.headers.get("Location")?.match(/v1\/topics\/.*/)?.[0] };
@@ -214,6 +213,7 @@ export class Sender {
   #newBackOff(): (error: unknown) => Promise<void> {
     let delayMs = FIRST_BACK_OFF_MS;
     let deadline: number | undefined;
+    let node = this.#node;
     return async (error) => {
       const isBusy = error instanceof ApiError && RETRY_STATUSES.includes(error.status);
       if (!isBusy && !(error instanceof ConnectionError)) throw error;
@@ -221,11 +221,19 @@ export class Sender {
       const waitMs = Math.max(delayMs * (0.5 + Math.random() / 2), isBusy ? error.retryAfterMs : 0);
       if (performance.now() + waitMs > deadline) throw error;
       this.#options.onRetry?.(error);
-      this.#node = (this.#node + 1) % this.#urls.length;
+      if (this.#node === node) this.#node = (node + 1) % this.#urls.length; // another call may have moved on already
       delayMs = Math.min(2 * delayMs, MAX_BACK_OFF_MS);
       await sleep(waitMs);
+      node = this.#node;
     };
   }
+}
+
+function keyHeader(key: string): string {
+  // A header loses the spaces and the quotes around its value, unless it is a quoted string.
+  const text = /^["\s]|\s$/.test(key) ? `"${key.replace(/["\\]/g, "\\$&")}"` : key;
+  // fetch sends each character of a header as one byte, and other senders encode their keys in UTF-8.
+  return Buffer.from(text).toString("latin1");
 }
 
 function jobPath({ topic, id, group, path }: JobRef, route: string, parameters: Record<string, string> = {}): string {

@@ -276,7 +276,7 @@ function errorFields(error: unknown): Record<string, unknown> {
   if (!(error instanceof Error)) return { error: inspect(error).slice(0, MAX_ERROR_BYTES) };
   return {
     error: String(error).slice(0, MAX_ERROR_BYTES),
-    traceback: inspect(error).slice(0, MAX_TRACEBACK_BYTES), // unlike the stack, this includes the error's cause
+    traceback: inspect(error).slice(-MAX_TRACEBACK_BYTES), // unlike the stack, this ends with the error's cause
     ...placeOf(error),
   };
 }

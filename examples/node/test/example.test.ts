@@ -88,6 +88,18 @@ describe("with the Node.js worker", () => {
     assert.equal(await sender.succeeds(), 'HI \nresult: {"words":1}\n');
   });
 
+  test("concurrent calls do not return to a node that is down", async (t) => {
+    let requests = 0;
+    const down = await listen(t, (_, outgoing) => {
+      requests++;
+      outgoing.destroy();
+    });
+    const sender = new Sender({ urls: [down, broker.url] });
+    const options = { parameters: { create: "true" } };
+    await Promise.all([sender.send("unread", "one", options), sender.send("unread", "two", options)]);
+    assert.equal(requests, 2);
+  });
+
   test("the sender does not repeat a request that the API has refused", async () => {
     const sender = broker.run([...SEND, "hi"], { LEASEMQ_API_URL: `${broker.url}/misspelled` });
     assert.equal(await sender.exited, 1);

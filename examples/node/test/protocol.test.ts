@@ -46,10 +46,12 @@ describe("the worker's protocol", () => {
   });
 
   test("sends with the same unique key are one job", async () => {
-    const options = { uniqueKey: "order €17", parameters: { tag: "describe" } };
-    const job = await sender.send("cases", "x", options);
-    assert.deepEqual(await sender.send("cases", "x", options), job);
-    assert.equal((await json(job)).uniqueKey, options.uniqueKey);
+    for (const uniqueKey of ["order €17", '"order €17"', " order \\17 "]) {
+      const options = { uniqueKey, parameters: { tag: "describe" } };
+      const job = await sender.send("cases", "x", options);
+      assert.deepEqual(await sender.send("cases", "x", options), job);
+      assert.equal((await json(job)).uniqueKey, uniqueKey);
+    }
   });
 
   test("a job is done without a result, and with one that cannot be encoded", async () => {

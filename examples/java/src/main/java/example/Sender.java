@@ -10,12 +10,16 @@ import java.net.URLEncoder;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
+import java.net.http.HttpTimeoutException;
 import java.time.Duration;
 import java.util.Base64;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 import java.util.regex.Pattern;
 
 /**
@@ -48,7 +52,6 @@ public final class Sender {
     private static final long FIRST_BACK_OFF_MS = 100;
     private static final long MAX_BACK_OFF_MS = 5_000;
     private static final String RESULT_WAIT = "30s";
-    private static final Duration REQUEST_TIMEOUT = Duration.ofSeconds(45); // longer than RESULT_WAIT
     private static final Pattern GROUP_IN_LOCATION = Pattern.compile("/topics/[^/]+/groups/([^/]+)/messages/");
     private static final ObjectMapper JSON = new ObjectMapper();
 
@@ -59,6 +62,7 @@ public final class Sender {
     private final List<String> urls;
     private final String authorization;
     private volatile int node; // the index of the URL that has answered last
+    Duration requestTimeout = Duration.ofSeconds(45); // longer than RESULT_WAIT; tests shorten it
 
     /**
      * Creates a sender without connecting.
@@ -112,7 +116,6 @@ public final class Sender {
     }
 
     private HttpResponse<byte[]> call(String path, HttpRequest.Builder request) throws IOException, InterruptedException {
-        request.timeout(REQUEST_TIMEOUT);
         if (authorization != null) {
             request.header("Authorization", authorization);
         }
@@ -121,7 +124,7 @@ public final class Sender {
         for (int index = node; ; index = (index + 1) % urls.size()) {
             URI uri = URI.create(urls.get(index) + path);
             try {
-                var response = http.send(request.uri(uri).build(), HttpResponse.BodyHandlers.ofByteArray());
+                var response = exchange(request.uri(uri).build());
                 if (response.statusCode() >= 300) {
                     throw new ApiException(response);
                 }
@@ -136,6 +139,20 @@ public final class Sender {
             }
             Thread.sleep(ThreadLocalRandom.current().nextLong(backOffMs / 2, backOffMs));
             backOffMs = Math.min(2 * backOffMs, MAX_BACK_OFF_MS);
+        }
+    }
+
+    /** Makes one request. The timeout of an HttpRequest would not cover the body of the answer. */
+    private HttpResponse<byte[]> exchange(HttpRequest request) throws IOException, InterruptedException {
+        var response = http.sendAsync(request, HttpResponse.BodyHandlers.ofByteArray());
+        try {
+            return response.get(requestTimeout.toMillis(), TimeUnit.MILLISECONDS);
+        } catch (ExecutionException e) {
+            throw e.getCause() instanceof IOException cause ? cause : new IOException(e.getCause());
+        } catch (TimeoutException e) {
+            throw new HttpTimeoutException("no complete answer within " + requestTimeout.toSeconds() + " s");
+        } finally {
+            response.cancel(true);
         }
     }
 

@@ -47,7 +47,7 @@ public final class Worker {
     }
 
     private static final int MAX_ERROR_CHARS = 255;
-    private static final int MAX_TRACEBACK_CHARS = 8192;
+    private static final int TRACEBACK_PART_CHARS = 4000;
 
     // A decompressed body can be longer than the strings that Jackson accepts by default.
     private static final ObjectMapper JSON = new ObjectMapper(JsonFactory.builder()
@@ -248,12 +248,18 @@ public final class Worker {
             e.printStackTrace(new PrintWriter(trace));
             return newLine(e instanceof Reject ? "reject" : "fail")
                     .put("error", cut(e.toString(), MAX_ERROR_CHARS))
-                    .put("traceback", cut(trace.toString(), MAX_TRACEBACK_CHARS));
+                    .put("traceback", cutMiddle(trace.toString()));
         }
 
         private ObjectNode newLine(String type) {
             return JSON.createObjectNode().put("type", type).put("job", number);
         }
+    }
+
+    /** Shortens a stack trace, which begins with the failed call and ends with the root cause. */
+    private static String cutMiddle(String trace) {
+        int tail = trace.length() - TRACEBACK_PART_CHARS;
+        return tail <= TRACEBACK_PART_CHARS ? trace : cut(trace, TRACEBACK_PART_CHARS) + "\n...\n" + trace.substring(tail);
     }
 
     private static String cut(String text, int maxChars) {

@@ -11,6 +11,7 @@ import java.net.InetSocketAddress;
 import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.attribute.PosixFilePermissions;
+import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CopyOnWriteArrayList;
@@ -49,6 +50,24 @@ final class SenderTest extends WithBroker {
         String id = sender.send("texts", "key", BODY, Map.of("tag", "a&b c")).id();
         String shown = run("leasemq", "message", "show", id, "-o", "json").awaitExit(0);
         assertEquals("a&b c", new ObjectMapper().readTree(shown).path("tag").asText(), shown);
+    }
+
+    @Test
+    void aSendMovesOnFromANodeThatFreezesDuringItsAnswer() throws Exception {
+        var frozen = HttpServer.create(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), 0);
+        frozen.createContext("/", exchange -> {
+            exchange.sendResponseHeaders(201, 100);
+            exchange.getResponseBody().write('{');
+            exchange.getResponseBody().flush();
+        });
+        frozen.start();
+        try {
+            var impatient = new Sender(List.of("http://localhost:" + frozen.getAddress().getPort(), url), null, null);
+            impatient.requestTimeout = Duration.ofSeconds(2);
+            assertEquals("texts", impatient.send("texts", "key", BODY).topic());
+        } finally {
+            frozen.stop(0);
+        }
     }
 
     @Test
