@@ -117,6 +117,10 @@ func TestGroupAsksForAWorkerWhenOneOfItsTopicsIsCreatedAgain(t *testing.T) {
 	d := newDemandRig(t, protocol.GroupRules{})
 	create := func() { d.c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "more", Queues: 1}, nil) }
 	remove := func() { d.c.ok(protocol.OpDeleteTopic, 0, &protocol.NameRequest{Name: "more"}, nil) }
+	send := func() {
+		d.c.send("more", make([]codec.Message, 10)...)
+		d.commit()
+	}
 	runWorker := func(work func(session uint64)) {
 		session := d.c.register("g", "b").Session
 		work(session)
@@ -134,15 +138,19 @@ func TestGroupAsksForAWorkerWhenOneOfItsTopicsIsCreatedAgain(t *testing.T) {
 	d.restart()
 	d.c = d.dial()
 	create()
-	d.c.send("more", make([]codec.Message, 10)...)
-	d.commit()
+	d.wantDemand("while the new topic is empty", 0)
+	send()
 	d.wantDemand("after the topic was created again", 1)
+	runWorker(func(uint64) { d.wantDemand("with a worker for another topic", 1) })
+	d.wantDemand("after that worker", 1)
 	runWorker(func(session uint64) { d.c.pop(popRequest(session, "more", 1)) })
 	d.wantDemand("after a pop", 10)
 
 	remove()
 	create()
-	d.wantDemand("after the topic was created a third time", 1)
+	send()
+	d.c.pop(popRequest(d.c.register("other", "c").Session, "more", 1))
+	d.wantDemand("after the topic was created a third time, and another group has read it", 1)
 	runWorker(func(uint64) {})
 	d.wantDemand("after a worker that no longer reads the topic", 0)
 }

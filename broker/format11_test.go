@@ -72,6 +72,8 @@ func TestMixedDirectoryOfVersion11(t *testing.T) {
 		}
 	}
 	for _, group := range []string{"old-former", "new-former"} {
+		r.as("root").sendBodies(group, "waits")
+		r.commit()
 		var a protocol.ShowDemandAnswer
 		if r.as("root").ok(protocol.OpShowDemand, 0, &protocol.NameRequest{Name: group}, &a); a.Handlers != 1 {
 			t.Errorf("the group %s has a demand of %d, want 1", group, a.Handlers)

@@ -10,7 +10,6 @@ import (
 	"github.com/leasemq/leasemq/dedup"
 	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/heartbeat"
-	"github.com/leasemq/leasemq/internal/metrics/demand"
 	"github.com/leasemq/leasemq/internal/steps/steptable"
 	"github.com/leasemq/leasemq/lease"
 )
@@ -31,7 +30,7 @@ type View struct {
 
 	schedules *Schedules
 	steps     *steptable.View
-	former    demand.FormerTopics
+	former    formerTopics
 }
 
 // Freeze returns a view of the state, which is valid until Thaw. It copies only page tables; a page is copied when the
@@ -44,7 +43,7 @@ func (st *State) Freeze() *View {
 	}
 	v.format.Version, v.clocks, v.users = st.Format(), st.Clocks, st.Users.Rules()
 	v.assigned = st.Assigned.Freeze()
-	v.schedules, v.steps, v.former = st.Schedules.Copy(), st.Steps.Freeze(), st.FormerTopics.Copy()
+	v.schedules, v.steps, v.former = st.Schedules.Copy(), st.Steps.Freeze(), st.former.copy()
 	return v
 }
 
@@ -91,7 +90,7 @@ func (v *View) Rows(emit Emit) error {
 	if err := v.assigned.Rows(emit); err != nil {
 		return err
 	}
-	if err := v.former.Rows(emit); err != nil {
+	if err := v.former.rows(emit); err != nil {
 		return err
 	}
 	if err := v.leases.Rows(v.sessions.SessionID, emit); err != nil {
@@ -204,7 +203,7 @@ func (l *Loader) loadRow(kind codec.RowKind, b []byte) error {
 		if err := r.Decode(b); err != nil {
 			return err
 		}
-		l.st.FormerTopics.Add(r.Group, string(r.Name))
+		l.st.former.add(r.Group, string(r.Name))
 		return nil
 	case codec.RowShare, codec.RowMember:
 		return l.assigned.Row(kind, b)

@@ -25,7 +25,6 @@ import (
 	"github.com/leasemq/leasemq/dedup"
 	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/heartbeat"
-	"github.com/leasemq/leasemq/internal/metrics/demand"
 	"github.com/leasemq/leasemq/internal/steps/steptable"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
@@ -53,8 +52,8 @@ type State struct {
 
 	Schedules Schedules
 
-	// FormerTopics only affects the demand of groups. Hash omits it, because snapshots before format 11 lack it.
-	FormerTopics demand.FormerTopics
+	// former only affects the demand of groups. Hash omits it, because snapshots before format 11 lack it.
+	former formerTopics
 
 	LeaseMs int64 // lease clock of the newest record; WallMs is its delay clock
 	WallMs  int64
@@ -247,11 +246,7 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 		st.Leases.Published(r)
 	case *codec.SessionStart:
 		st.Sessions.StartSession(r, h.LeaseMs)
-		// The new worker binds the topics that it still reads. The others must not ask for workers forever.
-		st.FormerTopics.Forget(r.Group, func(name string) bool {
-			_, exists := st.Topics.Named(name)
-			return exists
-		})
+		st.forgetReadTopics(r.Group)
 	case *codec.Join:
 		st.applyJoin(r)
 	case *codec.Assign:
@@ -314,7 +309,7 @@ func (st *State) applyTopic(h *codec.Header, r *codec.Topic) {
 		st.Delayed.DropTopic(r.ID)
 		st.Schedules.dropTopic(r.ID)
 		for _, sub := range st.Leases.SubsOf(r.ID) {
-			st.FormerTopics.Add(st.Leases.At(sub).Group, string(r.Name))
+			st.former.add(st.Leases.At(sub).Group, string(r.Name))
 		}
 		st.Leases.Drop(0, r.ID)
 		for _, n := range st.Assigned.OfTopic(r.ID) {
@@ -343,7 +338,7 @@ func (st *State) isLiveMember(session uint64, group uint32) bool {
 func (st *State) applyGroup(h *codec.Header, r *codec.Group) {
 	if st.Sessions.Group(r, h.WallMs, st.Leases.NewestToken()) && r.Op == codec.OpDelete {
 		st.Leases.Drop(r.ID, 0)
-		st.FormerTopics.Forget(r.ID, func(string) bool { return true })
+		st.former.forget(r.ID, func(string) bool { return true })
 		st.Leases.DropKeyRules(r.ID)
 	}
 }

@@ -76,18 +76,9 @@ func (qs *Queries) demandOf(g *heartbeat.Group) uint64 {
 	return max(sum.Handlers(), qs.demandToRebind(g))
 }
 
-// demandToRebind asks for a worker if a group has none, and one of its topics was deleted and created again.
+// demandToRebind asks for a worker that can bind a topic that was deleted and created again.
 func (qs *Queries) demandToRebind(g *heartbeat.Group) uint64 {
-	st := qs.State
-	isUnbound := func(name string) bool {
-		slot, exists := st.Topics.Named(name)
-		if !exists {
-			return false
-		}
-		_, bound := st.Leases.Find(g.ID, st.Topics.At(slot).ID)
-		return !bound
-	}
-	if g.Live == 0 && slices.ContainsFunc(st.FormerTopics.Of(g.ID), isUnbound) {
+	if qs.State.HasJobsInFormerTopic(g.ID) {
 		return demand.OfUnboundGroup
 	}
 	return 0
