@@ -181,6 +181,7 @@ def test_an_alias_stays_in_the_json():
         (list[float], [2**53 + 1], ".0: the int would arrive as float"),
         (list[float], [float("nan")], r"\.0\)"),
         (list[str], ["caf\udce9"], ".*surrogate"),
+        (dict[str, int], {"caf\udce9": 1}, ".*surrogate"),
         (datetime, NOW.replace(tzinfo=timezone(timedelta(seconds=3208))), ": .* offset with seconds"),
     ],
 )
@@ -271,7 +272,9 @@ class Color(enum.Enum):
 TEXT = st.text(st.characters(codec=None, exclude_categories=()), max_size=4) | st.sampled_from(
     ["done", "1", "red", "P1D"]
 )
-ZONES = st.none() | st.timedeltas(timedelta(hours=-23), timedelta(hours=23)).map(timezone) | st.just(timezone.utc)
+# Offsets are whole seconds, because Python ignores their microseconds when it compares times, but not in their hashes.
+OFFSETS = st.integers(-23 * 3600, 23 * 3600).map(lambda seconds: timedelta(seconds=seconds))
+ZONES = st.none() | OFFSETS.map(timezone) | st.just(timezone.utc)
 LEAVES = {
     None: st.none(),
     bool: st.booleans(),

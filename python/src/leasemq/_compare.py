@@ -160,6 +160,8 @@ def _refuse_other_named_tuple(path: Place, sent: object, received: object) -> No
 
 def _refuse_known_loss(path: Place, value: object) -> None:
     """Refuses what pydantic's own serializers lose. It would look like a loss that the application intends."""
+    if isinstance(value, str):  # pydantic replaces the surrogates in a key
+        refuse_unwritable(str(path), value)
     if isinstance(value, re.Pattern):
         raise ValueError(f"{path}: JSON does not keep the flags of a pattern; write them into it, as in (?i)")
     if isinstance(value, datetime | time) and (value.utcoffset() or timedelta()) % timedelta(minutes=1):
