@@ -45,6 +45,10 @@ OBSOLETE_TESTS = [
     "test_lender.py::test_the_thread_reads_the_rest_of_a_late_answer[30-status]",
     "test_lender.py::test_a_signal_handler_can_use_the_sender_of_a_borrower[status]",
     "test_lender.py::test_other_requests_do_not_queue_behind_a_borrowed_wait",
+    # A body that is not a JSON object is rejected instead of postponed.
+    "test_django.py::test_a_worker_runs_only_tasks_whatever_a_message_names",
+    # Spans name their task, which those of the release's Go package do not.
+    "test_otel.py::test_one_trace_goes_from_http_through_python_to_go",
 ]
 """The tests of the last release whose behavior was deleted or corrected."""
 

@@ -67,7 +67,10 @@ def test_a_resumption_replays_sleeps_and_small_values_without_a_line_for_each(pr
     project.write(PRELUDE + source)
     send(sender)
     project.start()
-    assert project.notes(7) == ["1", "2", "3", "2000", "4", "5", "list_saved begin begin wait save"]
+    *runs, ops = project.notes(7)
+    assert runs == ["1", "2", "3", "2000", "4", "5"]
+    # The large value needs a line. So does the first step, unless the list has arrived already.
+    assert ops in ("list_saved begin begin wait save", "list_saved begin wait save")
 
 
 def test_a_saved_step_does_not_run_again_after_its_replay_was_cancelled(project, sender):

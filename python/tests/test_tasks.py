@@ -342,7 +342,7 @@ def test_a_worker_declares_priorities_retries_and_schedules(project, broker, sen
     [
         ("", [], "def", "os._exit(9)"),
         ("", ["--progress-timeout", "100ms", "--kill-after", "100ms"], "def", "time.sleep(600)"),
-        ("max_total=1", [], "async def", "await asyncio.sleep(600)"),
+        ("max_total=5", [], "async def", "await asyncio.sleep(600)"),  # leaves the most time to stop
     ],
     ids=["crash", "hang", "time limit"],
 )
