@@ -69,7 +69,7 @@ func (f *formerTopics) set(group uint32, names []string) {
 }
 
 // copy returns a value that later changes of f do not affect.
-func (f *formerTopics) copy() formerTopics { return formerTopics{maps.Clone(f.byGroup), f.count} }
+func (f *formerTopics) copy() *formerTopics { return &formerTopics{maps.Clone(f.byGroup), f.count} }
 
 // rowBytes returns an upper bound on the size of the rows in a snapshot.
 func (f *formerTopics) rowBytes() int64 { return int64(f.count) * formerTopicRowBytes }

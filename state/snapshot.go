@@ -30,7 +30,7 @@ type View struct {
 
 	schedules *Schedules
 	steps     *steptable.View
-	former    formerTopics
+	former    *formerTopics
 }
 
 // Freeze returns a view of the state, which is valid until Thaw. It copies only page tables; a page is copied when the
