@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -785,13 +786,22 @@ func TestAMisplacedIndexEntryOfADelayedMessageIsFoundOut(t *testing.T) {
 	r.open()
 	c = r.dial()
 	s := c.register("g", "a").Session
-	c.pop(popRequest(s, "jobs", 10)) // finds it out, and has it mended
+	// The first pop finds the wrong entries. If their repair ends while it still reads, it also gets their messages.
+	var got []string
+	first := c.pop(popRequest(s, "jobs", 10))
+	for i := range first.Rows {
+		got = append(got, c.bodyOf(&first, i))
+	}
+	if len(got) > 0 {
+		c.ack(s, receipts(&first)...)
+	}
 	r.e.node.Mender.Wait()
 	r.advance(misplacedWaitMs * time.Millisecond)
 	r.commit()
-	got := c.bodies("jobs")
-	if res.Offset != 2 || len(got) < 2 {
-		t.Fatalf("got %q", got)
+	got = append(got, c.bodies("jobs")...)
+	slices.Sort(got)
+	if res.Offset != 2 || !slices.Equal(got, []string{"", "0", "1"}) {
+		t.Fatalf("the last message has the offset %d, and the pops got %q", res.Offset, got)
 	}
 	if c.stat("index_entries_mended") == 0 {
 		t.Fatal("nothing was mended")
