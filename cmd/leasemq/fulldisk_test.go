@@ -449,6 +449,8 @@ func TestDiskFilledByOthersBeforeTheFirstSnapshotIsDrained(t *testing.T) {
 		if err := c.CreateTopic(within(t), "t", 4); err != nil {
 			t.Fatal(err)
 		}
+		// Without a group, retention would delete the messages and take a snapshot if the sends are slow.
+		at(t, b, "", "group", "create", "g", "--topic", "t")
 		p := c.Producer(client.ProducerOptions{Compression: client.CompressNone})
 		sent := map[string]bool{}
 		for range batches {
