@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testing/testbubble"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/protocol"
 	"go.uber.org/goleak"
@@ -26,16 +27,7 @@ func TestMain(m *testing.M) {
 		return
 	}
 	testsize.CollectLessOften()
-	// The compressors make channels at their first use, which must not be in the bubble of one test.
-	for _, c := range []codec.Compression{codec.Zstd, codec.S2} {
-		x := codec.Message{Body: make([]byte, 1000)}
-		if err := x.Compress(c); err != nil {
-			panic(err)
-		}
-		if _, err := x.Decompress(); err != nil {
-			panic(err)
-		}
-	}
+	testbubble.Prepare()
 	// Libraries of the examples' broker keep some goroutines for the whole process.
 	goleak.VerifyTestMain(m, goleak.IgnoreCurrent())
 }

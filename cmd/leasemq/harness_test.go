@@ -22,6 +22,8 @@ import (
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/config/settings"
+	"github.com/leasemq/leasemq/internal/testing/testbubble"
+	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
 // asProgramEnv makes the test binary behave as leasemq itself, so that brokers are real processes.
@@ -37,11 +39,14 @@ func TestMain(m *testing.M) {
 	os.Setenv(asProgramEnv, "1")
 	os.Setenv(verifyEnv, "1")
 	os.Setenv(configEnv, os.DevNull) // this machine may have a configuration
-	prepareCompressors()
+	testbubble.Prepare()
 	debug.SetGCPercent(400)                        // commands make much garbage and keep little
 	slog.SetDefault(slog.New(slog.DiscardHandler)) // clients log there
-	// Most tests with processes wait more than they compute. A -parallel on the command line overrides this.
-	flag.Set("test.parallel", strconv.Itoa(max(runtime.GOMAXPROCS(0), 6)))
+	// Most tests with processes wait more than they compute. The race detector reverses that, and commands would miss
+	// their timeouts. A -parallel on the command line overrides this.
+	if !testsize.RaceDetector {
+		flag.Set("test.parallel", strconv.Itoa(max(runtime.GOMAXPROCS(0), 6)))
+	}
 	os.Exit(m.Run())
 }
 

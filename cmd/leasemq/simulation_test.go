@@ -16,7 +16,6 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
-	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
@@ -36,19 +35,6 @@ func simulate(t *testing.T, test func(t *testing.T)) {
 		networks.set(t, new(network))
 		test(t)
 	})
-}
-
-// prepareCompressors makes the compressors create their channels, which must not belong to one simulation.
-func prepareCompressors() {
-	for _, c := range []codec.Compression{codec.Zstd, codec.S2} {
-		m := codec.Message{Body: make([]byte, 1000)}
-		if err := m.Compress(c); err != nil {
-			panic(err)
-		}
-		if _, err := m.Decompress(); err != nil {
-			panic(err)
-		}
-	}
 }
 
 type dialFunc = func(ctx context.Context, addr string) (net.Conn, error)

@@ -23,10 +23,10 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/internal/system/unexported"
+	"github.com/leasemq/leasemq/internal/testing/testbubble"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -36,14 +36,7 @@ const jobs = "/v1/topics/jobs"
 var quiet = slog.New(slog.DiscardHandler)
 
 func TestMain(m *testing.M) {
-	// The compressor's channels must not belong to one simulation.
-	x := codec.Message{Body: make([]byte, 1000)}
-	if err := x.Compress(codec.Zstd); err != nil {
-		panic(err)
-	}
-	if _, err := x.Decompress(); err != nil {
-		panic(err)
-	}
+	testbubble.Prepare()
 	os.Exit(m.Run())
 }
 

@@ -16,7 +16,7 @@ import (
 func Long() bool { return os.Getenv("LEASEMQ_LONG_TESTS") == "1" && !Short() }
 
 // Short reports whether slow tests should do as little as possible.
-func Short() bool { return testing.Short() || raceDetector }
+func Short() bool { return testing.Short() || RaceDetector }
 
 // Choose returns one of three sizes.
 func Choose(short, sample, long int) int {
