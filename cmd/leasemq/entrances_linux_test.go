@@ -121,8 +121,13 @@ var discard = slog.New(slog.DiscardHandler)
 
 func loginAt(addr string, secured *tls.Config) func(string) string {
 	return func(secret string) string {
-		c, err := client.Dial(context.Background(), addr,
-			client.Options{Login: client.LoginAs("ada", secret), TLS: secured, Logger: discard, ConnectTimeout: patience})
+		options := client.Options{Login: client.LoginAs("ada", secret), TLS: secured, Logger: discard, ConnectTimeout: patience}
+		began := time.Now()
+		c, err := client.Dial(context.Background(), addr, options)
+		// The other guesses can make a node so slow that the client takes it for frozen, before the login begins.
+		for errors.Is(err, context.DeadlineExceeded) && time.Since(began) < patience {
+			c, err = client.Dial(context.Background(), addr, options)
+		}
 		refusal, refused := errors.AsType[*client.StatusError](err)
 		switch {
 		case err == nil:
