@@ -101,7 +101,7 @@ func (l *Log) chooseIO() error {
 	if err != nil {
 		return fmt.Errorf("mmaplog: io probe: %w", err)
 	}
-	l.o.Logger.Info("io mode chosen", slog.String("mode", string(p.Mode)), slog.String("results", p.String()))
+	l.o.Logger.Info("io mode chosen", slog.String("mode", string(p.Mode)), slog.String("figures", p.String()))
 	return set(p.Mode, p.String())
 }
 
