@@ -341,6 +341,13 @@ func TestPowerFailsAtEachStepOfCatchingUp(t *testing.T) {
 }
 
 func TestFailedReadAtAStartChangesNothing(t *testing.T) {
+	// The log repeats a read after a medium error, so only the other error reaches its callers.
+	for _, errno := range []syscall.Errno{syscall.EIO, syscall.ETIMEDOUT} {
+		t.Run(errno.Error(), func(t *testing.T) { failEachReadOfAStart(t, errno) })
+	}
+}
+
+func failEachReadOfAStart(t *testing.T, errno syscall.Errno) {
 	tell(t, func(c *cluster) { c.options.Retention.Age, c.options.Verify = time.Second, false }, func(t *testing.T, s *story) {
 		s.overfill()
 		s.send("confirmed")
@@ -349,6 +356,7 @@ func TestFailedReadAtAStartChangesNothing(t *testing.T) {
 		s.sendAlone(1, 100)
 		x.kill()
 		s.awaitSuccessor(x)
+		x.readError.Store(int64(errno))
 		before := x.disk.Clone()
 		var commit uint64
 		for read, reached := 0, true; reached; read++ {

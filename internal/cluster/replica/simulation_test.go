@@ -162,11 +162,14 @@ func (c *cluster) randomFault() {
 		x.freeze()
 	case 14:
 		c.net.loseLargeFrames()
-	case 15:
-		for read, reached := 0, true; reached && read < 100; {
+	case 15: // a random bisection fails a few early reads of a start, and arrives at its last ones
+		for low, high := 0, 2000; low+1 < high; {
 			x.kill()
-			read += 1 + c.rnd.intN(12)
-			reached = x.startWithFailedRead(read)
+			if read := low + 1 + c.rnd.intN(high-low-1); x.startWithFailedRead(read) {
+				low = read
+			} else {
+				high = read
+			}
 		}
 	case 16:
 		c.interruptReads(x)
