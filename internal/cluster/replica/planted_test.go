@@ -12,12 +12,17 @@ import (
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
+// lostCommit matches the checks that fail if the cluster loses a change that it has confirmed. The seed decides which
+// of them fails first.
+const lostCommit = "never handled|stored twice|came back|acked message|two holders|after token|" +
+	"is still taken although|is free although|one step has the children|had saved|the sender got the result"
+
 // TestSimulationFindsPlantedBugs checks the simulation itself: it builds it with one bug at a time.
 func TestSimulationFindsPlantedBugs(t *testing.T) {
 	for _, bug := range []struct{ name, file, good, bad, finding string }{{
 		"an answer before the commit", "../../../broker/internal/front/gate.go",
 		"return a.gate <= fr.Journal.Stable() &&", "return a.gate <= fr.Log.Synced() || a.gate <= fr.Journal.Stable() &&",
-		"never handled|stored twice|came back|acked message|two holders|after token",
+		lostCommit,
 	}, {
 		"a vote that is not flushed", "statefile.go",
 		"	if err := writeCopy(f, b, 0); err != nil {",
@@ -34,7 +39,7 @@ func TestSimulationFindsPlantedBugs(t *testing.T) {
 	}, {
 		"a node in doubt votes as usual", "loop.go",
 		"n.doubt != 0 && !n.passesDoubt(p, m)", "false",
-		"has committed Raft entry|never handled|stored twice|came back|acked message|two holders|after token",
+		"has committed Raft entry|" + lostCommit,
 	}, {
 		"a node that is behind gives up its ID", "replica.go",
 		"r.catchUp(ctx, behind)", "return r.startOver(behind)",
