@@ -74,7 +74,7 @@ type call struct {
 	proof      time.Time // a time known to precede the answer; POP only
 	awakeSince time.Time // see awake.since; POP only
 	status     protocol.Status
-	body       []byte // set if Opcode.AnswerAliasesFrame
+	body       []byte // set if Opcode.AnswerAliasesFrame and the caller decodes the answer
 	err        error
 
 	done chan struct{} // signals that the call has finished

@@ -373,7 +373,7 @@ func (c *conn) storeAnswer(x *call, h protocol.Header, body []byte) {
 	switch {
 	case !carriesAnswer(h.Status):
 		x.err = statusError(h, body)
-	case h.Opcode.AnswerAliasesFrame():
+	case h.Opcode.AnswerAliasesFrame() && x.answer == nil: // the caller decodes it
 		x.body, x.proof, x.awakeSince, x.arrivedAt = body, c.proof, c.link.awake.since(), time.Now()
 	case x.answer != nil && (!x.abandoned || x.orphan != nil):
 		if err := x.answer.Decode(body); err != nil {

@@ -505,6 +505,30 @@ func TestReclaim(t *testing.T) {
 	})
 }
 
+func TestAReclaimedReceiptSurvivesTheNextFrame(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		c, p := b.client(Options{})
+		wait := going(func() *Session {
+			s, err := c.Register(t.Context(), "g", RegisterOptions{Reclaim: [][]byte{[]byte("old")}})
+			ok(t, err)
+			return s
+		})
+		r := p.expect(protocol.OpRegister, nil)
+		answer := registered(78)
+		answer.Reclaimed = []protocol.Reclaimed{{Status: protocol.OK, Receipt: []byte("new")}}
+		first := answer.Append(protocol.BeginFrame(nil, protocol.Header{Opcode: r.Opcode, Flags: protocol.FlagAnswer, RequestID: r.RequestID}))
+		protocol.EndFrame(first, 0)
+		next := append(protocol.BeginFrame(nil, protocol.Header{Opcode: 0x8e, Flags: protocol.FlagPush}), make([]byte, 1000)...)
+		protocol.EndFrame(next, 0)
+
+		// To read the rest of an incomplete frame, the client moves it to the start of its buffer, where the answer was.
+		p.raw(append(first, next[:len(next)-1]...))
+		if got := wait().Reclaimed()[0].Receipt; string(got) != "new" {
+			t.Errorf("the receipt is %q, want %q", got, "new")
+		}
+	})
+}
+
 func TestReclaimRefusesHere(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{})

@@ -35,7 +35,7 @@ const (
 
 var opcodeTable = [256]opcodeRow{
 	OpHello:           {name: "HELLO", traits: unthrottled},
-	OpRegister:        {name: "REGISTER", traits: writes | repeatable},
+	OpRegister:        {name: "REGISTER", traits: writes | repeatable | aliasesFrame},
 	OpHeartbeat:       {name: "HEARTBEAT", traits: keepsAlive},
 	OpUnregister:      {name: "UNREGISTER", traits: writes | keepsAlive},
 	OpSend:            {name: "SEND", traits: writes},

@@ -1,9 +1,11 @@
 package protocol
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"path/filepath"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -73,6 +75,35 @@ func TestRowsOfOpcodesAreConsistent(t *testing.T) {
 		if op.OfSession() {
 			first := all[op.String()+" request"][0]
 			check(first.Name == "session" && first.Type == "u64", "the session is the first field of the body")
+		}
+	}
+}
+
+// A client reuses the memory of a frame unless its opcode says that the answer points into it.
+func TestOnlyMarkedAnswersPointIntoTheirFrames(t *testing.T) {
+	rng := newSeed(t)
+	for _, empty := range bodies() {
+		name := reflect.TypeOf(empty).Elem().Name()
+		if strings.HasSuffix(name, "Request") || name == "Schedule" { // only the broker decodes these on their own
+			continue
+		}
+		marked := slices.ContainsFunc(Opcodes(), func(op Opcode) bool {
+			return op.AnswerAliasesFrame() && strings.EqualFold(strings.ReplaceAll(op.String(), "_", "")+"Answer", name)
+		})
+		aliases := false
+		for range 50 {
+			sent, decoded := newBody(empty), newBody(empty)
+			randomise(rng, reflect.ValueOf(sent).Elem(), "")
+			frame := sent.Append(nil)
+			if err := decoded.Decode(frame); err != nil {
+				t.Fatalf("%s: %v", name, err)
+			}
+			before := decoded.Append(nil)
+			clear(frame)
+			aliases = aliases || !bytes.Equal(decoded.Append(nil), before)
+		}
+		if aliases && !marked {
+			t.Errorf("a decoded %s points into its frame, but its opcode lacks the trait aliasesFrame", name)
 		}
 	}
 }
