@@ -22,8 +22,7 @@ func TestBackupKeepsLog(t *testing.T) {
 	c := r.dial()
 	r.fill(c, "old", 4)
 	r.cover()
-	r.clock.mono += retention.DefaultAge + time.Hour
-	r.clock.wall = r.clock.wall.Add(retention.DefaultAge + time.Hour)
+	r.clock.add(retention.DefaultAge + time.Hour)
 	r.calm()
 	b := c.beginBackup()
 	read := func(position uint64) (protocol.Status, string) {

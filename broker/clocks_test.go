@@ -63,13 +63,13 @@ func TestAClockThatIsPutRightMovesNoDelay(t *testing.T) {
 				r.advance(time.Minute)
 				switch when {
 				case "while the broker runs":
-					r.clock.wall = r.clock.wall.Add(step)
+					r.clock.addWall(step)
 					r.advance(time.Second)
 					r.restart()
 				default:
 					r.commit()
 					r.e.Abort()
-					r.clock.wall = r.clock.wall.Add(step)
+					r.clock.addWall(step)
 					if when == "while the machine is down" {
 						m.boot[0]++
 					}
@@ -113,8 +113,7 @@ func TestTimeWithoutABroker(t *testing.T) {
 			} else {
 				r.commit()
 				r.e.Abort()
-				r.clock.mono += 3*time.Hour - time.Second
-				r.clock.wall = r.clock.wall.Add(3*time.Hour - time.Second)
+				r.clock.add(3*time.Hour - time.Second)
 				if how == "another boot" {
 					m.boot, m.slept = [16]byte{2}, -time.Hour
 				}
@@ -146,7 +145,7 @@ func TestPeopleSeeWallTime(t *testing.T) {
 			c := r.dial()
 			sent := c.send("jobs", codec.Message{Body: []byte("now")}, after(time.Hour, "later"), at(r.clock.wall.Add(24*time.Hour), "tomorrow"))
 			tomorrow := r.clock.wall.Add(24 * time.Hour)
-			r.clock.wall = r.clock.wall.Add(step)
+			r.clock.addWall(step)
 			born := r.clock.wall // by the right clock
 			r.advance(time.Second)
 			r.restart()
@@ -209,13 +208,13 @@ func TestALargeJumpIsFollowedByCalm(t *testing.T) {
 				m.sleep(days)
 				r.advance(time.Second)
 			case "set":
-				r.clock.wall = r.clock.wall.Add(days)
+				r.clock.addWall(days)
 				r.advance(time.Second)
 			default:
 				r.commit()
 				r.e.Abort()
 				m.boot[0]++
-				r.clock.wall = r.clock.wall.Add(days)
+				r.clock.addWall(days)
 				r.open()
 			}
 			r.pass(journal.CalmTime - 2*time.Minute)
@@ -242,10 +241,10 @@ func TestCalmOutlivesARestart(t *testing.T) {
 	r.commit()
 	r.e.Abort()
 	m.boot[0]++
-	r.clock.wall = r.clock.wall.Add(retention.DefaultAge + time.Hour)
+	r.clock.addWall(retention.DefaultAge + time.Hour)
 	r.open()
 	r.pass(time.Minute)
-	r.clock.wall = r.clock.wall.Add(-retention.DefaultAge - time.Hour)
+	r.clock.addWall(-retention.DefaultAge - time.Hour)
 	r.advance(time.Second)
 	r.restart()
 	r.pass(journal.CalmTime - 3*time.Minute)
@@ -282,8 +281,8 @@ func TestAMessageIsBornWhenItIsSent(t *testing.T) {
 	var want []int64
 	leaseMs := int64(-1)
 	for range 5 {
-		r.clock.mono += 49 * time.Millisecond // without a tick
-		r.clock.wall = r.clock.wall.Add(49 * time.Millisecond)
+		r.clock.addMono(49 * time.Millisecond) // without a tick
+		r.clock.addWall(49 * time.Millisecond)
 		want = append(want, r.clock.wall.UnixMilli())
 		c.sendBodies("jobs", "x")
 		c.send("jobs", after(time.Hour, "later"))

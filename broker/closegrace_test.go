@@ -138,7 +138,7 @@ func TestSessionOutlivesAConnection(t *testing.T) {
 		{"the broker stood still", func(r *rig, a, b *conn, s uint64, _ []byte) {
 			a.beat(s, testGrace)
 			a.close()
-			r.clock.mono += time.Hour
+			r.clock.addMono(time.Hour)
 			r.e.Tick()
 			r.loop.Wake()
 			b.beat(s, testGrace)

@@ -148,7 +148,7 @@ func TestClocksOfDelayedMessages(t *testing.T) {
 	r := newRig(t, nil)
 	c := r.dial()
 	c.send("jobs", after(10*time.Second, "duration"), at(r.clock.wall.Add(20*time.Second), "calendar"))
-	r.clock.wall = r.clock.wall.Add(-time.Hour)
+	r.clock.addWall(-time.Hour)
 	r.advance(9 * time.Second)
 	r.want(c.bodies("jobs"))
 	r.advance(time.Second)
@@ -156,7 +156,7 @@ func TestClocksOfDelayedMessages(t *testing.T) {
 	r.advance(time.Minute)
 	r.want(c.bodies("jobs"))
 	c.send("jobs", after(10*time.Second, "duration 2"))
-	r.clock.wall = r.clock.wall.Add(2 * time.Hour)
+	r.clock.addWall(2 * time.Hour)
 	r.advance(time.Millisecond)
 	r.want(c.bodies("jobs"), "calendar")
 	r.advance(10 * time.Second)
@@ -203,7 +203,7 @@ func TestDueInOrder(t *testing.T) {
 				want = append(want, fmt.Sprintf("%04d", i))
 			}
 			if restart {
-				r.clock.mono, r.clock.wall = r.clock.mono+time.Hour, r.clock.wall.Add(time.Hour)
+				r.clock.add(time.Hour)
 				r.restart()
 				c = r.dial()
 			}
@@ -365,7 +365,7 @@ func TestDelayedMessagesOutliveTheirIndex(t *testing.T) {
 	}
 	r.advance(2 * time.Second)
 	r.want(c.bodies("jobs"), "a")
-	r.clock.mono += 4 * time.Hour
+	r.clock.addMono(4 * time.Hour)
 	r.advance(time.Second)
 	r.want(c.bodies("jobs"), "b", "c", "d", "d")
 }
@@ -395,7 +395,7 @@ func TestAnIndexBuiltAnewIsBuiltAgainAfterAKill(t *testing.T) {
 			c = r.dial()
 			r.advance(2 * time.Second)
 			r.want(c.bodies("jobs"), "a")
-			r.clock.mono += 4 * time.Hour
+			r.clock.addMono(4 * time.Hour)
 			r.advance(time.Second)
 			r.want(c.bodies("jobs"), "b")
 		})
@@ -453,7 +453,7 @@ func TestAFullStoreKeepsDelayedMessagesPending(t *testing.T) {
 	c.send("jobs", after(time.Second, "a"))
 	disk.full.Store(true)
 	r.e.node.CheckDisk()
-	r.clock.mono += 2 * time.Second
+	r.clock.addMono(2 * time.Second)
 	r.e.FireDue()
 	if n := c.stat("delay_store_full"); n == 0 {
 		t.Fatal("a FIRE was appended to a full store")
@@ -656,7 +656,7 @@ func TestFarMessagesSurviveRetention(t *testing.T) {
 		t.Fatalf("reschedule of a message that was moved: %+v", res)
 	}
 	left := 301*time.Hour - r.clock.wall.Sub(born)
-	r.clock.mono, r.clock.wall = r.clock.mono+left, r.clock.wall.Add(left)
+	r.clock.add(left)
 	r.advance(time.Second)
 	s := c.register("g", "a").Session
 	r.commit()
@@ -688,7 +688,7 @@ func TestWhatBecameVisibleLateStaysAsLongAsOthers(t *testing.T) {
 	res := c.send("jobs", m)[0]
 	r.fill(c, "old", 2)
 	r.cover()
-	r.clock.mono, r.clock.wall = r.clock.mono+70*time.Hour, r.clock.wall.Add(70*time.Hour)
+	r.clock.add(70 * time.Hour)
 	r.advance(time.Second)
 	c.send("jobs", codec.Message{Key: "one", Body: []byte("now")})
 	r.fill(c, "old", 2)
@@ -828,7 +828,7 @@ func TestAnIndexThatKnowsMoreThanTheLog(t *testing.T) {
 	c.send("jobs", after(time.Hour, "kept"))
 	r.advance(20 * time.Second)
 	r.want(c.bodies("jobs"), "first")
-	r.clock.mono += time.Hour
+	r.clock.addMono(time.Hour)
 	r.advance(time.Second)
 	r.want(c.bodies("jobs"), "kept")
 }

@@ -108,7 +108,7 @@ func TestABrokerThatWaitsForItsPredecessor(t *testing.T) {
 
 	// then all of them are delivered.
 	c = r.dial()
-	r.clock.mono += 2 * time.Hour
+	r.clock.addMono(2 * time.Hour)
 	r.advance(time.Second)
 	r.want(c.bodies("jobs"), "before", "since")
 }
@@ -180,7 +180,7 @@ func TestAnIndexOfAnotherPastIsBuiltAnew(t *testing.T) {
 			// Given a message that was delivered and that the index has forgotten,
 			r.open()
 			c = r.dial()
-			r.clock.mono += time.Hour
+			r.clock.addMono(time.Hour)
 			r.advance(time.Second)
 			r.want(c.bodies("jobs"), "precious")
 			r.commit()
@@ -200,7 +200,7 @@ func TestAnIndexOfAnotherPastIsBuiltAnew(t *testing.T) {
 
 			// then it is delivered.
 			c = r.dial()
-			r.clock.mono += 3 * time.Hour
+			r.clock.addMono(3 * time.Hour)
 			r.advance(time.Second)
 			r.want(c.bodies("jobs"), "precious")
 		})
@@ -231,7 +231,7 @@ func TestDamageIsNotForgottenByAStop(t *testing.T) {
 	// when it is found out, others are delivered, and the broker stops in order,
 	r.open()
 	c = r.dial()
-	r.clock.mono += time.Hour + 100*time.Second
+	r.clock.addMono(time.Hour + 100*time.Second)
 	r.advance(time.Second)
 	r.commit()
 	r.advance(time.Second)
@@ -246,7 +246,7 @@ func TestDamageIsNotForgottenByAStop(t *testing.T) {
 	// then the next one delivers them all.
 	r.open()
 	c = r.dial()
-	r.clock.mono += 3 * time.Hour
+	r.clock.addMono(3 * time.Hour)
 	r.advance(time.Second)
 	got = append(got, c.bodies("jobs")...)
 	slices.Sort(got)

@@ -153,7 +153,7 @@ func TestSendersLeaveRoomForWhatIsDelayed(t *testing.T) {
 	if a := c.call(protocol.OpSend, 0, send); a.Status != protocol.StoreFull {
 		t.Fatalf("a send beside 1000 delayed messages: %s", a.Status)
 	}
-	r.clock.mono += time.Hour
+	r.clock.addMono(time.Hour)
 	r.advance(time.Second)
 	if n := c.stat("delay_pending"); n != 0 {
 		t.Fatalf("%d are not delivered", n)

@@ -26,12 +26,12 @@ func TestTokensGrowInEveryYear(t *testing.T) {
 		if err := os.CopyFS(backup, os.DirFS(r.o.Dir)); err != nil {
 			t.Fatal(err)
 		}
-		r.clock.wall = r.clock.wall.Add(time.Minute)
+		r.clock.addWall(time.Minute)
 		r.open()
 		second := token()
 		r.commit()
 		r.e.Abort()
-		r.clock.wall = r.clock.wall.Add(time.Minute)
+		r.clock.addWall(time.Minute)
 		r.o.Dir = backup
 		r.open()
 		third := token()

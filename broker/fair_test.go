@@ -351,7 +351,7 @@ func TestLookAheadIsBounded(t *testing.T) {
 	other := f.c.register("other", "a").Session
 	fair := f.c.start(protocol.OpPop, 0, popRequest(f.session, "jobs", 1))
 	f.c.pop(popRequest(other, "jobs", 1))
-	f.clock.mono += 100 * time.Millisecond
+	f.clock.addMono(100 * time.Millisecond)
 	if p := f.c.popped(f.c.wait(fair)); len(p.Rows) != 1 {
 		t.Errorf("the pop of the fair group got %d messages", len(p.Rows))
 	}

@@ -77,7 +77,7 @@ func recordInsideABody(t *testing.T, forge func(*codec.DelayedPlace)) {
 	}
 	r.restart()
 	c = r.dial()
-	r.clock.mono += time.Hour
+	r.clock.addMono(time.Hour)
 	r.advance(time.Second)
 	r.want(c.bodies("victim"), "precious")
 }

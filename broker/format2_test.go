@@ -67,7 +67,7 @@ func checkVersion2(t *testing.T, archive string) {
 	if take(); len(got) != 5 || got["in an hour"].Attempt != 1 {
 		t.Errorf("after an hour it gives %+v", got)
 	}
-	r.clock.wall = christmas.Add(12 * time.Hour)
+	r.clock.setWall(christmas.Add(12 * time.Hour))
 	r.beatFor(c, s, 5*time.Second)
 	if take(); len(got) != 6 || got["on the 25th"].Attempt != 1 {
 		t.Errorf("on the 25th it gives %+v", got)

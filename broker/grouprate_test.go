@@ -102,7 +102,7 @@ func TestTopicsShareGroupRate(t *testing.T) {
 		wait(topic)
 	}
 	for range 29 {
-		r.clock.mono += 102 * time.Millisecond
+		r.clock.addMono(102 * time.Millisecond)
 		starts["jobs"] += len(c.pop(popRequest(s, "jobs", 10)).Rows)
 		r.advance(time.Millisecond)
 		r.commit()

@@ -152,7 +152,7 @@ func TestRulesOnAFullDisk(t *testing.T) {
 	}
 	disk.room.Store(true)
 	r.restart()
-	r.clock.wall = r.clock.wall.Add(time.Second)
+	r.clock.addWall(time.Second)
 	r.dial().ok(protocol.OpUpdateGroup, 0, named, nil)
 	if rules := r.groupRules("plain"); rules.InvisibleMs != 1000 || r.groupRules("billing").Limits.Failures != 9 {
 		t.Errorf("%+v", rules)

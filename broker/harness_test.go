@@ -24,7 +24,7 @@ func TestMain(m *testing.M) {
 // long.
 const patience = time.Minute
 
-// testClock is a clock that tests move. A test may set its fields directly only while the engine's workers are idle.
+// testClock is a clock that tests move. Only its methods change it, because the log's flusher reads it at any time.
 type testClock struct {
 	mu   sync.Mutex
 	mono time.Duration
@@ -47,6 +47,20 @@ func (c *testClock) add(d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mono, c.wall = c.mono+d, c.wall.Add(d)
+}
+
+func (c *testClock) addMono(d time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mono += d
+}
+
+func (c *testClock) addWall(d time.Duration) { c.setWall(c.Wall().Add(d)) }
+
+func (c *testClock) setWall(wall time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.wall = wall
 }
 
 // rig is an engine with one event loop, driven by one goroutine: the test. Nothing happens by itself but

@@ -198,12 +198,12 @@ func TestALoopLooksAtSilentSessionsInSlices(t *testing.T) {
 	spared := last.register("g", "last").Session
 	last.backlog = true
 	for range 10_010 / 250 { // no loop runs: all are found silent in the same round
-		r.clock.mono += 250 * time.Millisecond
+		r.clock.addMono(250 * time.Millisecond)
 		r.e.Tick()
 	}
 	pauses := 0
 	for r.e.node.State.Sessions.Sessions() > 1 {
-		r.clock.mono += time.Millisecond
+		r.clock.addMono(time.Millisecond)
 		r.e.Tick()
 		for r.loop.Wake(); r.inspect(nil).Marking; r.loop.Wake() {
 			pauses++

@@ -361,7 +361,7 @@ func TestLateJobsUseNoRate(t *testing.T) {
 	r.commit()
 	r.advance(time.Second)
 	c.sendKeys("a", "a")
-	r.clock.mono += 100 * time.Millisecond // no tick is needed in between
+	r.clock.addMono(100 * time.Millisecond) // no tick is needed in between
 	got, _ := c.take(s, 10)
 	r.want(got, "a0")
 	r.advance(800 * time.Millisecond)

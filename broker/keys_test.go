@@ -433,11 +433,11 @@ func TestStartsInASecondOverARestart(t *testing.T) {
 	c, s := r.keyed(protocol.GroupRules{MaxKeyRate: 20})
 	r.advance(250 * time.Millisecond)
 	c.sendKeys("a")
-	r.clock.mono += 100 * time.Millisecond // without a tick
+	r.clock.addMono(100 * time.Millisecond) // without a tick
 	_, receipts := c.take(s, 1)
 	c.ack(s, receipts[0])
 	c.sendKeys("b")
-	r.clock.mono += 100 * time.Millisecond
+	r.clock.addMono(100 * time.Millisecond)
 	c.take(s, 1)
 	r.restart()
 	c = r.dial()

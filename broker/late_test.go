@@ -197,7 +197,7 @@ func TestMovingPendingMessagesComesToAnEnd(t *testing.T) {
 			if n := c.stat("delay_pending"); n != sent {
 				t.Fatalf("%d are pending of %d", n, sent)
 			}
-			r.clock.mono += time.Hour
+			r.clock.addMono(time.Hour)
 			r.advance(time.Second)
 			r.reviews(3)
 			if n := r.e.node.Log.Stats().Segments; n > 8 {

@@ -102,7 +102,7 @@ func TestDirectoryOfVersion1(t *testing.T) {
 	expect("at first", "late 0", "late 1", "order 1", "order 6", "order 7", "order 8", "order 9", "the long one")
 	r.beatFor(c, s, 20*time.Second) // the session of the former holder ends, and with it its leases
 	expect("when the former holder's session is over", "order 3", "order 5")
-	r.clock.wall = r.clock.wall.Add(12 * time.Hour)
+	r.clock.addWall(12 * time.Hour)
 	r.beatFor(c, s, 5*time.Second)
 	r.commit()
 	expect("on the 25th", "delayed")
@@ -291,7 +291,7 @@ func TestOldVersionsOnAFullDisk(t *testing.T) {
 				limits = protocol.GroupRules{MaxFailures: 1, MaxExpiries: 1, MaxSessionLosses: 1}
 			}
 			for i := range 2 {
-				r.clock.wall = r.clock.wall.Add(time.Hour)
+				r.clock.addWall(time.Hour)
 				r.advance(time.Second)
 				r.busy()
 				r.fail(fmt.Sprint("group", i), limits)
@@ -306,7 +306,7 @@ func TestOldVersionsOnAFullDisk(t *testing.T) {
 			}
 			disk.room.Store(true)
 			r.restart()
-			r.clock.wall = r.clock.wall.Add(time.Hour)
+			r.clock.addWall(time.Hour)
 			r.busy()
 			r.fail("group", limits)
 			for code, status := range r.move("group") {

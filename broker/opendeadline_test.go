@@ -206,7 +206,7 @@ func TestStartDeadlineCountsFromTheTick(t *testing.T) {
 		r.put(r.dial(), withDeadline(codec.Message{}, time.Hour))
 		tick := time.UnixMilli(int64(r.dial().schedules()[0].NextMs))
 		down := tick.Sub(r.clock.wall) + late
-		r.clock.mono, r.clock.wall = r.clock.mono+down, r.clock.wall.Add(down)
+		r.clock.add(down)
 		r.restart()
 		r.e.FireDue()
 		r.wantCounts(1, 0, 0)

@@ -82,7 +82,7 @@ func TestAPauseEndsByItself(t *testing.T) {
 	r.commit()
 	pop := popRequest(c.register("g", "a").Session, "jobs", 1)
 	pop.AwaitMs = 8000
-	r.clock.mono += 50*time.Minute - 5*time.Second // of the lease clock no more than a moment passes
+	r.clock.addMono(50*time.Minute - 5*time.Second) // of the lease clock no more than a moment passes
 	waiting := c.start(protocol.OpPop, 0, pop)
 	r.advance(4 * time.Second)
 	if _, answered := c.peekAnswer(waiting); answered {

@@ -39,7 +39,7 @@ func TestTheUniqueKeyOfARecalledMessageIsFree(t *testing.T) {
 	if res := c.send("jobs", keyed("333"))[0]; res.MessageID != second.MessageID {
 		t.Errorf("the key is free although its message is pending: %+v", res)
 	}
-	r.clock.mono += 2 * time.Hour
+	r.clock.addMono(2 * time.Hour)
 	r.advance(time.Second)
 	r.want(c.bodies("jobs"), "22")
 }
@@ -85,7 +85,7 @@ func TestWhatBecameOfAMessageIsToldWhateverFiredSince(t *testing.T) {
 		t.Errorf("a message was late by %d ms", ms)
 	}
 	// The wall clock is set back, something fires then, and the second comes again.
-	r.clock.wall = w
+	r.clock.setWall(w)
 	c.send("jobs", at(w.Add(500*time.Millisecond), "between"), at(w.Add(1500*time.Millisecond), "again"))
 	r.advance(2 * time.Second)
 	for i, res := range c.recall("jobs", refOf(sent[0]), refOf(sent[2])) {
@@ -174,7 +174,8 @@ func TestManyOfOneMoment(t *testing.T) {
 			t.Fatalf("message %d: %+v", 5*i, res)
 		}
 	}
-	r.clock.mono, r.clock.wall = r.clock.mono+time.Hour, when
+	r.clock.addMono(time.Hour)
+	r.clock.setWall(when)
 	r.advance(time.Second)
 	all(func(i int) protocol.Status {
 		if i%5 == 0 {

@@ -61,7 +61,7 @@ func TestAWrongIndexEntryDropsNothing(t *testing.T) {
 		}
 	}
 	r.cover()
-	r.clock.wall = r.clock.wall.Add(retention.DefaultAge + time.Hour)
+	r.clock.addWall(retention.DefaultAge + time.Hour)
 	r.commit()
 	r.e.Abort()
 	for _, path := range r.indexFiles() {

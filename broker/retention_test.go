@@ -48,8 +48,7 @@ func (r *rig) fill(c *conn, topic string, segments int) {
 // calm lets the time go by in which nothing is removed after a large jump of the clock. The lease clock does not
 // count that.
 func (r *rig) calm() {
-	r.clock.mono += journal.CalmTime
-	r.clock.wall = r.clock.wall.Add(journal.CalmTime)
+	r.clock.add(journal.CalmTime)
 }
 
 // pass lets time go by and has the cleaner look. Of more than a minute the broker sleeps through all but the last
@@ -57,8 +56,7 @@ func (r *rig) calm() {
 func (r *rig) pass(d time.Duration) {
 	r.t.Helper()
 	if slept := d - time.Minute; slept > 0 {
-		r.clock.mono += slept
-		r.clock.wall = r.clock.wall.Add(slept)
+		r.clock.add(slept)
 		d = time.Minute
 	}
 	r.ahead()
@@ -228,7 +226,7 @@ func TestAFewUnsettledMessagesAreCopiedForward(t *testing.T) {
 		}
 	}
 	r.cover()
-	r.clock.wall = r.clock.wall.Add(retention.DefaultAge + time.Hour) // the lease clock does not jump
+	r.clock.addWall(retention.DefaultAge + time.Hour) // the lease clock does not jump
 	r.restart()
 	r.calm()
 	c = r.dial()
@@ -270,7 +268,7 @@ func TestAFewUnsettledMessagesAreCopiedForward(t *testing.T) {
 		}
 	}
 	r.cover()
-	r.clock.wall = r.clock.wall.Add(retention.DefaultAge + time.Hour)
+	r.clock.addWall(retention.DefaultAge + time.Hour)
 	r.restart()
 	r.calm()
 	r.pass(time.Minute)
@@ -443,7 +441,7 @@ func TestAClockSetBackEndsNothing(t *testing.T) {
 	r.cover()
 	r.commit()
 	r.e.Abort()
-	r.clock.wall = r.clock.wall.Add(-time.Hour)
+	r.clock.addWall(-time.Hour)
 	r.open()
 	r.pass(time.Second)
 	if r.e.Log().First() != mmaplog.FirstPosition || r.e.node.Stats.Expired.Load() != 0 || r.e.node.Stats.SessionsEnded.Load() != 0 {

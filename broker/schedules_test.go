@@ -127,7 +127,7 @@ func (r *scheduleRig) wantLogged(text string) {
 
 // jump sets the wall clock forward or back.
 func (r *scheduleRig) jump(d time.Duration) {
-	r.clock.wall = r.clock.wall.Add(d)
+	r.clock.addWall(d)
 	r.e.FireDue()
 }
 
@@ -150,7 +150,7 @@ func TestScheduleSendsEachTickOnceAcrossRestarts(t *testing.T) {
 func TestScheduleSendsOnlyTheNewestMissedTick(t *testing.T) {
 	r := newScheduleRig(t, nil)
 	r.advance(time.Second)
-	r.clock.mono, r.clock.wall = r.clock.mono+time.Minute, r.clock.wall.Add(time.Minute)
+	r.clock.add(time.Minute)
 	r.restart()
 	r.advance(time.Second)
 	r.wantTicks(1, 61, 62)
@@ -218,7 +218,8 @@ func TestScheduleRunsOnceOnTheDaysWhenClocksChange(t *testing.T) {
 		"2027-10-30T23:00:00Z": {"2027-10-31T00:30:00Z"},
 	} {
 		r := newScheduleRig(t, nil)
-		r.clock.wall, _ = time.Parse(time.RFC3339, eve)
+		evening, _ := time.Parse(time.RFC3339, eve)
+		r.clock.setWall(evening)
 		r.s.EveryMs, r.s.Cron, r.s.Zone = 0, "30 2 * * *", "Europe/Berlin"
 		r.dial().putSchedule(r.s)
 		for i := range 30 {
@@ -271,7 +272,7 @@ func TestTicksContinueSoonAfterAFullBuffer(t *testing.T) {
 		s.Message = encoded(t, strings.Repeat("x", 4000))
 		c.putSchedule(s)
 	}
-	r.clock.wall = r.clock.wall.Add(time.Second)
+	r.clock.addWall(time.Second)
 	disk.hold.Lock()
 	pause := r.e.leader().SendTicks()
 	disk.hold.Unlock()
@@ -317,7 +318,7 @@ func TestSkipIfOpen(t *testing.T) {
 func TestPutScheduleAgain(t *testing.T) {
 	r := newScheduleRig(t, nil)
 	c := r.dial()
-	r.clock.wall = r.clock.wall.Add(time.Second) // a tick is due and not yet sent
+	r.clock.addWall(time.Second) // a tick is due and not yet sent
 	end := r.e.Log().Appended()
 	if a := c.putSchedule(r.s); a.Created || a.Changed || r.e.Log().Appended() != end {
 		t.Errorf("an identical put: %+v", a)
@@ -327,7 +328,7 @@ func TestPutScheduleAgain(t *testing.T) {
 		t.Errorf("a new message: %+v", a)
 	}
 	r.e.FireDue()
-	r.clock.wall = r.clock.wall.Add(10 * time.Second)
+	r.clock.addWall(10 * time.Second)
 	r.s.EveryMs = 5000
 	if a := c.putSchedule(r.s); int64(a.NextMs) != r.began.UnixMilli()+15_000 {
 		t.Errorf("new times do not count from now: %+v", a)

@@ -20,14 +20,14 @@ func TestTheLeaseClockGoesOnWhileSessionsEnd(t *testing.T) {
 	slow := false
 	other := r.e.NewLoop(func() { // is woken after each hold that has ended a session
 		if slow {
-			r.clock.mono += holdTime
+			r.clock.addMono(holdTime)
 		}
 	})
 	r.advance(time.Duration(protocol.GroupRules{}.WithDefaults().SessionTimeoutMs)*time.Millisecond - time.Second)
 	slow = true
 	most := int64(0)
 	for range 2000 {
-		r.clock.mono += time.Millisecond
+		r.clock.addMono(time.Millisecond)
 		r.e.Tick()
 		// when they are ended, then the lease clock is never behind by more than one hold.
 		most = max(most, r.e.node.Lease.Fine(r.clock.mono)-r.e.node.Lease.Now())

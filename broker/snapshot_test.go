@@ -211,7 +211,7 @@ func TestALogThatEndsBeforeASnapshotIsDamaged(t *testing.T) {
 	}
 	copyDir(t, old, filepath.Join(r.o.Dir, "log"))
 	// when it starts, then it refuses and changes nothing,
-	r.clock.wall = r.clock.wall.Add(time.Minute)
+	r.clock.addWall(time.Minute)
 	before := r.snapshotFiles()
 	_, err := Open(r.o)
 	damage, is := errors.AsType[*mmaplog.DamageError](err)
@@ -254,7 +254,7 @@ func TestASnapshotOfAnotherLogIsSetAside(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	r.clock.wall = r.clock.wall.Add(time.Minute)
+	r.clock.addWall(time.Minute)
 	r.open()
 	if got := r.e.Hash(); got[0] != want[0] || got[1] != want[1] {
 		t.Fatal("another state")

@@ -69,8 +69,7 @@ func TestResetToATimeAmongOverdueMessages(t *testing.T) {
 func (r *rig) withoutFiring(d time.Duration) {
 	const step = 250 * time.Millisecond
 	for range d / step {
-		r.clock.mono += step
-		r.clock.wall = r.clock.wall.Add(step)
+		r.clock.add(step)
 		r.e.Tick()
 	}
 }

@@ -252,7 +252,7 @@ func TestSpaceOfALimitedTopic(t *testing.T) {
 		}
 	}
 	r.cover()
-	r.clock.wall = r.clock.wall.Add(retention.DefaultAge + time.Hour)
+	r.clock.addWall(retention.DefaultAge + time.Hour)
 	r.restart()
 	r.calm()
 	r.pass(time.Minute)

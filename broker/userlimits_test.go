@@ -64,7 +64,7 @@ func TestRequestsOfUser(t *testing.T) {
 	}
 	r.loop = one
 	for _, wait := range []time.Duration{0, 100 * time.Millisecond, 20 * time.Millisecond, 19 * time.Millisecond, time.Millisecond, time.Second, time.Hour} {
-		r.clock.mono += wait
+		r.clock.addMono(wait)
 		want := int(min(wait, time.Second) * rate / time.Second)
 		if wait == time.Millisecond {
 			want = 1 // with those 19 before
@@ -94,14 +94,14 @@ func TestBytesOfUser(t *testing.T) {
 	if got, why := shop.refusal(protocol.OpSend, long); got != protocol.Throttled || time.Duration(why.Detail)*time.Millisecond != cost.Truncate(time.Millisecond)+time.Millisecond {
 		t.Errorf("the second one: %s, %s; the first one costs %v", got, why.Message, cost)
 	}
-	r.clock.mono += cost - time.Second/2
+	r.clock.addMono(cost - time.Second/2)
 	if got, _ := shop.refusal(protocol.OpListTopics, nil); got != protocol.OK {
 		t.Errorf("a short one in between: %s", got)
 	}
 	if got, _ := shop.refusal(protocol.OpSend, long); got != protocol.Throttled {
 		t.Errorf("another long one: %s", got)
 	}
-	r.clock.mono += time.Second
+	r.clock.addMono(time.Second)
 	shop.ok(protocol.OpSend, protocol.FlagResume, long, nil)
 }
 
@@ -144,11 +144,11 @@ func TestNeverThrottled(t *testing.T) {
 		t.Errorf("an ack: %s", res.Status)
 	}
 	shop.ok(protocol.OpUnregister, 0, &protocol.UnregisterRequest{Session: session}, nil)
-	r.clock.mono += time.Second
+	r.clock.addMono(time.Second)
 	if n, _ := shop.passes(protocol.OpListTopics, nil); n != 0 {
 		t.Errorf("%d requests passed that those before had used up", n)
 	}
-	r.clock.mono += time.Second
+	r.clock.addMono(time.Second)
 	if n, _ := shop.passes(protocol.OpListTopics, nil); n != 10 {
 		t.Errorf("%d requests passed two seconds later", n)
 	}
@@ -263,7 +263,7 @@ func TestSendsKeepTheirOrder(t *testing.T) {
 	request := &protocol.SendRequest{Topic: "jobs", Queue: protocol.AnyQueue, Messages: payloads(t, "x")}
 	shop.passes(protocol.OpSend, request)
 	old.passes(protocol.OpSend, request)
-	r.clock.mono += time.Second
+	r.clock.addMono(time.Second)
 	if got, _ := shop.refusal(protocol.OpSend, request); got != protocol.Throttled {
 		t.Errorf("a SEND that was under way: %s", got)
 	}
@@ -314,12 +314,12 @@ func TestThrottledIsTold(t *testing.T) {
 	refused := 0
 	for range 3 {
 		for range 130 { // of half a second
-			r.clock.mono += time.Second / 2
+			r.clock.addMono(time.Second / 2)
 			if got, _ := shop.refusal(protocol.OpListTopics, nil); got == protocol.Throttled {
 				refused++
 			}
 		}
-		r.clock.mono += 2 * throttleLogEvery
+		r.clock.addMono(2 * throttleLogEvery)
 	}
 	if n := strings.Count(log.String(), "has exceeded a limit"); n != 3 || !strings.Contains(log.String(), "user=shop limit=\"requests=1\"") {
 		t.Errorf("%d lines, want 3:\n%s", n, log.String())
