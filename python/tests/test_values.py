@@ -17,7 +17,7 @@ from uuid import UUID
 
 import pydantic
 import pytest
-from hypothesis import HealthCheck, given, note, seed, settings
+from hypothesis import HealthCheck, assume, given, note, seed, settings
 from hypothesis import strategies as st
 from packaging.version import Version
 from pydantic import AliasChoices, Field
@@ -329,6 +329,12 @@ def mapping_of(annotation, keys, kind):
     return Kind(annotation[keys.annotation, kind.annotation], st.dictionaries(keys.values, kind.values, max_size=2))
 
 
+def union_of(a, b):
+    # A set also fits an Iterable, which arrives as a list.
+    assume(not ("Iterable[" in f"{a} {b}" and "set[" in f"{a} {b}"))
+    return Kind(Union[a.annotation, b.annotation], a.values | b.values)  # noqa: UP007
+
+
 def kinds_around(leaves, inner):
     aliases = st.sampled_from(
         [{}, *({name: "myField"} for name in ("alias", "serialization_alias", "validation_alias"))]
@@ -339,7 +345,7 @@ def kinds_around(leaves, inner):
         st.builds(sequence_of, st.sampled_from([(set, set), (frozenset, frozenset)]), leaves),
         st.builds(mapping_of, st.sampled_from([dict, Mapping]), leaves, inner),
         st.builds(lambda a, b: Kind(tuple[a.annotation, b.annotation], st.tuples(a.values, b.values)), inner, inner),
-        st.builds(lambda a, b: Kind(Union[a.annotation, b.annotation], a.values | b.values), inner, inner),  # noqa: UP007
+        st.builds(union_of, inner, inner),
         st.builds(record_of, st.sampled_from(["dataclass", "typed dict", "model"]), inner, aliases),
     )
 
