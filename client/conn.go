@@ -45,6 +45,7 @@ type conn struct {
 	born         time.Time
 	openTime     time.Duration // how long openAt took
 	lastActivity atomic.Int64  // the peer's latest sign of life, in ns after born
+	handling     atomic.Bool   // the reader has read bytes, and does not wait for more yet
 
 	watchdog *time.Timer
 	probed   atomic.Int64    // when the latest probe was submitted, in ns after born
@@ -224,21 +225,32 @@ func (c *conn) checkAlive() {
 	}
 	c.checks[1].Store(c.checks[0].Load())
 	c.checks[0].Store(int64(time.Since(c.born)))
-	timeout := time.Duration(c.link.stallTimeout.Load())
-	silent := time.Since(c.born) - time.Duration(c.lastActivity.Load())
-	if silent >= timeout && c.link.stalled(time.Now().Add(-timeout)) {
+	if err := c.checkPeer(); err != nil {
 		c.discardUnsent()
-		c.fail(fmt.Errorf("leasemq: the broker has sent nothing for %v", silent.Round(time.Millisecond)))
+		c.fail(err)
 		return
 	}
-	if c.link.cluster.Load() {
-		if err := c.probe(silent); err != nil {
-			c.discardUnsent()
-			c.fail(err)
-			return
-		}
-	}
 	c.watchdog.Reset(c.link.watchEvery())
+}
+
+// checkPeer returns an error if the peer has been silent for too long. The peer is not to blame while bytes wait for the
+// reader, which happens if this process was suspended or is short of CPU time. Closing the connection then would start
+// the close grace of its sessions when the process is least able to reconnect.
+func (c *conn) checkPeer() (err error) {
+	if c.handling.Load() {
+		return nil
+	}
+	lastActivity := c.lastActivity.Load()
+	silent := time.Since(c.born) - time.Duration(lastActivity)
+	if timeout := time.Duration(c.link.stallTimeout.Load()); silent >= timeout && c.link.stalled(time.Now().Add(-timeout)) {
+		err = fmt.Errorf("leasemq: the broker has sent nothing for %v", silent.Round(time.Millisecond))
+	} else if c.link.cluster.Load() {
+		err = c.probe(silent)
+	}
+	if err != nil && (hasUnreadBytes(c.socket) || c.lastActivity.Load() != lastActivity) {
+		return nil
+	}
+	return err
 }
 
 // readSince returns a time before the broker sent whatever is being read now. The current time would be wrong, because
@@ -270,8 +282,10 @@ func (c *conn) markActivity() { c.lastActivity.Store(int64(time.Since(c.born))) 
 type reads struct{ c *conn }
 
 func (r reads) Read(b []byte) (int, error) {
+	r.c.handling.Store(false)
 	n, err := r.c.net.Read(b)
 	if n > 0 {
+		r.c.handling.Store(true)
 		r.c.markActivity()
 	}
 	return n, err

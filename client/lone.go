@@ -176,6 +176,7 @@ func (c *conn) exchange(ctx context.Context, x *call) {
 // runtime forgets that a socket became readable before that call.
 func (c *conn) writeAndAwait(x *call) (written bool) {
 	o := &c.loan
+	c.handling.Store(false)
 	if o.socket == nil {
 		return c.writeOwn(x)
 	}
