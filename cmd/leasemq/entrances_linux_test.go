@@ -33,6 +33,7 @@ import (
 	"github.com/leasemq/leasemq/internal/cluster/peer"
 	"github.com/leasemq/leasemq/internal/gateway"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
+	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -220,7 +221,10 @@ func greetPeer(t *testing.T, n *testNode) func(string) string {
 }
 
 func TestEveryEntranceLimitsGuessing(t *testing.T) {
-	t.Parallel()
+	// Under the race detector, deriving the keys of all guesses stops the clients of other tests for several seconds.
+	if !testsize.RaceDetector {
+		t.Parallel()
+	}
 	certs := devCertificates(t)
 	nodes := startCluster(t, certs, "tls-client-cert: optional", "metrics-token-file: "+writeSecret(t, rightSecret))
 	eventually(t, "ada is added", func() error { return addAda(t, nodes.leader(t, 0).plain) })
