@@ -95,9 +95,6 @@ def test_the_tests_of_the_last_release_pass_with_this_package(tmp_path, argument
             path.unlink()
         else:
             path.write_text(adapt_private_names(path.read_text()))
-    # Under a limit of one second, a cancelled job has 75 ms to stop. A busy machine needs more.
-    task_tests = tmp_path / "python/tests/test_tasks.py"
-    task_tests.write_text(task_tests.read_text().replace('("max_total=1", ', '("max_total=5", '))
     run_released_tests(tmp_path, *(f"--deselect=tests/{name}" for name in OBSOLETE_TESTS), *arguments)
 
 

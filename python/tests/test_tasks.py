@@ -358,6 +358,24 @@ def test_retries_also_limit_the_failures_that_are_not_exceptions(project, sender
     assert (sender.status(sent).state, sender.status(sent).attempt) == ("dead", 1)
 
 
+def test_the_first_failure_imports_nothing(project, sender):
+    """Python 3.15 loads modules for its first traceback, which can make the report of a time limit late."""
+    project.write("""
+        import sys
+        app.configure_tasks(back_off="none")
+        loaded = set()
+        @app.task
+        def once():
+            if not loaded:
+                loaded.update(sys.modules)
+                raise ValueError
+            note(str(sorted(sys.modules.keys() - loaded)))
+    """)
+    sender.send("tasks", {}, tag="worker.once")
+    project.drain()
+    assert project.notes() == ["[]"]
+
+
 def test_retries_do_not_limit_the_failures_of_a_job_that_no_worker_can_run(project, sender):
     project.write("""
         import leasemq._worker.call

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import site
+import sys
 import sysconfig
 import traceback
 from functools import cache
@@ -33,6 +34,13 @@ def describe(error: BaseException, whole: BaseException, handler: object) -> dic
     # A long message would otherwise push the frames out of the end that the broker keeps.
     text = "\n".join(line[:_MAX_LINE_CHARACTERS] for line in lines)
     return fields | {"traceback": text[-_MAX_TRACEBACK_CHARACTERS:]}
+
+
+def prepare() -> None:
+    """Loads what the first traceback needs. A job that reaches its time limit has only milliseconds to report it."""
+    _library_directories()
+    frame = sys._getframe()
+    traceback.format_exception(TimeoutError, TimeoutError(), as_traceback([frame]))
 
 
 def as_traceback(frames: list[FrameType]) -> TracebackType | None:

@@ -22,7 +22,7 @@ from .._app import Registry, Subscription
 from .._errors import Cancelled, Postpone
 from .._green import has_green_threads
 from .._job import running_job
-from . import djangohooks, process
+from . import djangohooks, errorplace, process
 from .call import Attempt, Call, Ending
 from .channel import Channel
 from .eventloop import EventLoop
@@ -65,6 +65,7 @@ def run(registry: Registry, select: Callable[[Registry], list[Subscription]], fe
         loop.run_hook(hook)
     subscriptions = select(registry)  # a hook may have added some
     check_green_threads(subscriptions)
+    errorplace.prepare()
     # A hook may also have patched threading, so no lock or thread exists before this line.
     process.is_serving = True
     _Worker(registry, subscriptions, loop, features).serve()
