@@ -49,7 +49,7 @@ type conn struct {
 
 	watchdog *time.Timer
 	probed   atomic.Int64    // when the latest probe was submitted, in ns after born
-	checks   [2]atomic.Int64 // the watchdog's latest and previous check, in ns after born
+	caughtUp [2]atomic.Int64 // the latest and previous check at which no bytes waited for the reader, in ns after born
 
 	wake chan struct{} // signals that there may be something to write
 	dead chan struct{} // closed by fail
@@ -223,8 +223,9 @@ func (c *conn) checkAlive() {
 		return
 	default:
 	}
-	c.checks[1].Store(c.checks[0].Load())
-	c.checks[0].Store(int64(time.Since(c.born)))
+	if now := time.Since(c.born); !hasUnreadBytes(c.socket) && !c.handling.Load() {
+		c.caughtUp[1].Store(c.caughtUp[0].Swap(int64(now)))
+	}
 	if err := c.checkPeer(); err != nil {
 		c.discardUnsent()
 		c.fail(err)
@@ -254,9 +255,9 @@ func (c *conn) checkPeer() (err error) {
 }
 
 // readSince returns a time before the broker sent whatever is being read now. The current time would be wrong, because
-// this process may have been suspended while the bytes sat in the socket. The watchdog has run at most once since the
-// process resumed, so its previous check is early enough.
-func (c *conn) readSince() time.Time { return c.born.Add(time.Duration(c.checks[1].Load())) }
+// this process may have been suspended or short of CPU time while the bytes waited. The latest check may have missed
+// bytes that were being passed to the reader, so the previous check counts.
+func (c *conn) readSince() time.Time { return c.born.Add(time.Duration(c.caughtUp[1].Load())) }
 
 // fail closes the connection with the cause err. Only the first cause is kept.
 func (c *conn) fail(err error) {
