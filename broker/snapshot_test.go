@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"math"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -306,6 +307,35 @@ func TestTheIndexIsBuiltAnewBehindASnapshot(t *testing.T) {
 			r.takeAll("jobs", 301)
 		})
 	}
+}
+
+// A start does not replay what the snapshot covers, so those entries must be durable before the next snapshot too.
+func TestARebuiltIndexSurvivesAPowerCut(t *testing.T) {
+	r := newRig(t, nil)
+	c := r.dial()
+	for i := range 300 {
+		c.sendBodies("jobs", fmt.Sprint(i))
+	}
+	r.take()
+	r.e.Abort()
+	if err := os.RemoveAll(filepath.Join(r.o.Dir, "queues")); err != nil {
+		t.Fatal(err)
+	}
+	disk := newIndexDisk()
+	r.o.IndexFile = disk.open
+	r.open()
+	if !r.e.node.Reindexed {
+		t.Fatal("the start did not rebuild the missing index")
+	}
+	r.e.Abort()
+	if lost := disk.crash(t, rand.New(rand.NewPCG(1, 1))); lost > 0 {
+		t.Errorf("the power cut lost %d files or sectors of the index", lost)
+	}
+	r.open()
+	if r.e.node.Reindexed {
+		t.Error("the start after the power cut rebuilt the index again")
+	}
+	r.takeAll("jobs", 300)
 }
 
 // takeAll pops and acks so many messages of a topic, each once.

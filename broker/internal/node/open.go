@@ -135,6 +135,11 @@ func (nd *Node) recoverState() (err error) {
 	}
 	nd.State.Delivered = nd.delivered
 	nd.Index.Start()
+	if nd.Reindexed { // the next start relies on the entries that the snapshot covers
+		if err := nd.Index.Sync(); err != nil {
+			nd.Logger.Warn("cannot flush the rebuilt index files: after a power cut, they may have to be rebuilt again", "error", err)
+		}
+	}
 	for _, slot := range nd.State.Topics.Sorted() {
 		nd.AddQueues(slot)
 		for _, q := range nd.State.Topics.QueuesOf(slot) {
