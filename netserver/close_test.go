@@ -123,7 +123,11 @@ func TestHalfCloseIsADisconnect(t *testing.T) {
 	if err := c.CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
-	testwait.Until(t, "the connection is closed", func() bool { return fx.fake.closes.Load() == 1 })
+	// The loop calls the handler before it counts the close, and lowers Connections last.
+	testwait.Until(t, "the connection is closed", func() bool { return fx.Stats().Connections == 0 })
+	if n := fx.fake.closes.Load(); n != 1 {
+		t.Errorf("the handler was called %d times", n)
+	}
 	if _, _, err := c.read(); err != io.EOF {
 		t.Errorf("the client read %v", err)
 	}
