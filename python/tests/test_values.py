@@ -2,9 +2,10 @@
 
 import dataclasses
 import enum
+import math
 import os
 import re
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Generator, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta, timezone
@@ -28,6 +29,7 @@ import leasemq
 from leasemq.testing import inline
 
 NOW = datetime(2026, 12, 27, 1, 30, tzinfo=timezone.utc)
+DEQUES = [(deque, deque)] if Version(pydantic.VERSION) >= Version("2.14") else []
 
 
 def returning(annotation, result):
@@ -97,6 +99,14 @@ class Tight(pydantic.BaseModel, val_json_bytes="base64"):
     data: bytes | str
 
 
+class Binary(pydantic.BaseModel):
+    data: int | bytes | frozenset[bytes] | dict[bytes, int]
+
+
+class Encoded(Binary, ser_json_bytes="base64", val_json_bytes="base64"):
+    pass
+
+
 Days = pydantic.RootModel[dict[str, str | date]]
 
 
@@ -147,8 +157,11 @@ class OtherRow(NamedTuple):
         (dict[str, Total | None], {"totalCents": Total(total_cents=1)}),
         (Row, Row(Total(total_cents=1), Decimal(1))),
         (Renamed, Renamed(n=3)),
+        (Binary, Binary(data=b"text")),
+        (Encoded, Encoded(data=b"\xfb\xff")),
         (Annotated[Cat | Dog, Field(discriminator="pet_type")], Dog()),
         (Iterable[int], [1, 2]),
+        (Iterable[Loose], [Loose(data=[1], more=[2])]),
         (Row, OtherRow(Total(), Decimal(1))),
         (dict[str, Iterable[date]], {"a": [NOW.date()]}),
     ],
@@ -175,6 +188,11 @@ def test_an_alias_stays_in_the_json():
         (tuple[Any, bytes | str], (1, "done"), ".1: the str would arrive as bytes"),
         (Days, Days({"a": date.min}), ".root.a"),
         (Tight | Loose, Tight(data="done"), ".data: the str would arrive as bytes"),
+        (Binary, Binary(data=b"\xfb\xff"), ".data: the bytes would arrive as their base64 text"),
+        (Binary, Binary(data=frozenset([b"\xfb\xff"])), ".data: the bytes would arrive as their base64 text"),
+        (Binary, Binary(data={b"\xfb\xff": 1}), ".data: the bytes would arrive as their base64 text"),
+        (dict[str | int, int], {"1": 1, 1: 2}, ": an entry would be lost"),
+        (dict[float, int], {float("nan"): 1, float("nan"): 2}, ": an entry would be lost"),
         (Iterable[str] | Mapping[str, int], {"a": 1}, ": the dict would arrive as list"),
         (Iterable[str] | str, "ab", ": the str would arrive as list"),
         (re.Pattern, re.compile("a", re.IGNORECASE), ": .* flags"),
@@ -229,6 +247,19 @@ def test_an_untyped_part_of_a_result_is_stored_as_json(annotation, around):
             as_argument(annotation, around(value))
 
 
+@both_ways
+def test_a_serializer_may_drop_entries_and_bytes_on_purpose(carry):
+    without_zeros = pydantic.PlainSerializer(lambda counts: {key: n for key, n in counts.items() if n})
+    assert carry(Annotated[dict[str, int], without_zeros], {"a": 1, "b": 0}) == {"a": 1}
+    assert carry(Annotated[bytes, pydantic.PlainSerializer(lambda data: data[:1])], b"\xfb\xff") == b"\xfb"
+
+
+def test_untyped_keys_with_the_same_text_are_refused_only_in_an_argument():
+    assert as_result(dict, {"1": 1, 1: 2}) == {"1": 2}
+    with pytest.raises(TypeError, match="value: an entry would be lost"):
+        as_argument(dict, {"1": 1, 1: 2})
+
+
 def test_a_result_without_an_annotation_is_stored_as_json():
     app = leasemq.App()
     task = app.task(lambda: {"at": NOW})
@@ -244,6 +275,36 @@ def test_the_items_of_an_iterable_are_checked():
     assert as_argument(Iterable[str] | None, {"a": 1}) == ["a"]
     assert next(as_argument(Generator[int, None, None], (n for n in (1, 2)))) == 1
     assert list(as_argument(Lazy, Lazy(numbers=[1, 2])).numbers) == [1, 2]
+
+
+class LazyModel(pydantic.BaseModel, frozen=True):
+    items: Iterable[str | date]
+
+
+@dataclass(frozen=True, slots=True)
+class LazyData:
+    items: Iterable[str | date]
+
+
+class LazyRow(NamedTuple):
+    items: Iterable[str | date]
+
+
+@both_ways
+@pytest.mark.parametrize(
+    ("annotation", "around", "items_of"),
+    [
+        (LazyModel, lambda items: LazyModel(items=items), lambda value: value.items),
+        (LazyData, lambda items: LazyData(iter(items)), lambda value: value.items),
+        (LazyRow, LazyRow, lambda value: value.items),
+        (OrderedDict[str, Iterable[str | date]], lambda items: OrderedDict(a=items), lambda value: value["a"]),
+        *[(kind[Iterable[str | date]], lambda items: deque([items]), deque.pop) for kind, _ in DEQUES],
+    ],
+)
+def test_the_items_of_a_nested_iterable_are_compared(carry, annotation, around, items_of):
+    assert list(items_of(carry(annotation, around(["a"])))) == ["a"]
+    with pytest.raises((TypeError, leasemq.NoResult), match=r"(value|result)\.\w+\.0: the date would arrive as str"):
+        carry(annotation, around([date.min]))
 
 
 @pytest.mark.parametrize("text", ["1.000000000000000001", "-12345678901234567.89", "1e400", "1e-400", "0.1"])
@@ -295,7 +356,6 @@ LEAVES = {
     PurePosixPath: TEXT.map(PurePosixPath),
     Literal[1, "a"]: st.sampled_from([1, "a"]),
 }
-DEQUES = [(deque, deque)] if Version(pydantic.VERSION) >= Version("2.14") else []
 
 
 class Kind(NamedTuple):
@@ -369,7 +429,9 @@ def comparable(value):
     if isinstance(value, pydantic.BaseModel) or dataclasses.is_dataclass(value):
         return type(value), comparable(value.my_field)
     if isinstance(value, dict):
-        return {key: comparable(item) for key, item in value.items()}
+        return {comparable(key): comparable(item) for key, item in value.items()}
+    if isinstance(value, float) and math.isnan(value):  # a key can be NaN, which equals nothing
+        return float, "nan"
     if isinstance(value, list | tuple | deque) or hasattr(value, "__next__"):
         return [comparable(item) for item in value]
     return value

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import base64
+import copy
+import dataclasses
 import typing
+from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from functools import cached_property, partial
 from types import NoneType, UnionType
@@ -15,6 +18,7 @@ from typing_extensions import NotRequired, TypedDict
 from ._compare import (
     SEQUENCES,
     Items,
+    field_names,
     find_changes,
     has_dict_for_model,
     is_about_type,
@@ -49,7 +53,7 @@ class Codec:
         fields = self._arguments
         checked = fields.check(arguments := fields.read_iterators(arguments))
         body = fields.write(fields.encode(arguments))
-        fields.compare(arguments, checked, fields.decode(body))
+        fields.compare(arguments, checked, fields.read_iterators(fields.decode(body)))
         return body
 
     def decode_arguments(self, body: bytes) -> dict[str, Any]:
@@ -79,7 +83,7 @@ class Codec:
         except Exception:  # the application's validators can raise anything
             return
         try:
-            fields.compare(given, checked, received)
+            fields.compare(given, checked, received := fields.read_iterators(received))
         except (TypeError, ValueError):
             fits = fields.fits_in_depth(given) and not has_dict_for_model(given, checked)
             if fits and not fields.are_equal(given, received):  # a serializer can undo a validator, as in Base64Bytes
@@ -119,11 +123,13 @@ class _Fields:
             raise TypeError(f"an annotation has no JSON form: {problem}") from None
         return adapter
 
-    def read_iterators(self, values: dict[str, Any], kind: type[list[Any]] = list) -> dict[str, Any]:
+    def read_iterators(
+        self, values: dict[str, Any], kind: type[list[Any]] = list, in_models: bool = True
+    ) -> dict[str, Any]:
         """Replaces iterators with lists. pydantic makes one of each Iterable, and validates it only when it is read."""
         if not self._has_iterables:
             return values
-        return {name: _read_iterators(name, value, kind) for name, value in values.items()}
+        return {name: _read_iterators(name, value, kind, in_models) for name, value in values.items()}
 
     def check(self, values: dict[str, Any]) -> dict[str, Any]:
         try:
@@ -171,7 +177,7 @@ class _Fields:
     def decode(self, data: bytes) -> dict[str, Any]:
         try:
             values = self._validate_json(self._repair(data), extra=self._unknown)
-            return self.read_iterators(values)
+            return self.read_iterators(values, in_models=False)  # a model stays as its class has built it
         except pydantic.ValidationError as error:
             raise ValueError(_describe(error)) from None
         except TypeError as error:
@@ -197,14 +203,38 @@ class _Fields:
             return False
 
 
-def _read_iterators(path: str, value: Any, kind: type[list[Any]]) -> Any:
-    if type(value) is dict:
-        return {key: _read_iterators(f"{path}.{key}", item, kind) for key, item in value.items()}
-    if not isinstance(value, Iterator) and type(value) not in (list, tuple):
+def _read_iterators(path: str, value: Any, kind: type[list[Any]], in_models: bool) -> Any:
+    """Returns a copy of the value that has a list of the given kind in place of each iterator."""
+
+    def read(key: object, item: object) -> Any:
+        return _read_iterators(f"{path}.{key}", item, kind, in_models)
+
+    if type(value) in (dict, OrderedDict, defaultdict):
+        value = value.copy()
+        value.update({key: read(key, item) for key, item in value.items()})
         return value
-    new = kind if isinstance(value, Iterator) else type(value)
+    if in_models and (isinstance(value, pydantic.BaseModel) or dataclasses.is_dataclass(type(value))):
+        value = copy.copy(value)
+        extra = getattr(value, "__pydantic_extra__", None) or {}
+        for name in field_names(value):
+            if name in extra:
+                extra[name] = read(name, extra[name])
+            elif (item := getattr(value, name, None)) is not (new_item := read(name, item)):
+                object.__setattr__(value, name, new_item)  # the class can be frozen
+        return value
+    new: Callable[[Iterable[Any]], Any]
+    if isinstance(value, Iterator):
+        new = kind
+    elif type(value) is deque:
+        new = partial(deque, maxlen=value.maxlen)
+    elif isinstance(value, tuple) and hasattr(value, "_make"):
+        new = value._make
+    elif type(value) in (list, tuple):
+        new = type(value)
+    else:
+        return value
     try:
-        return new(_read_iterators(f"{path}.{i}", item, kind) for i, item in enumerate(value))
+        return new(read(i, item) for i, item in enumerate(value))
     except pydantic.ValidationError as error:
         raise _error_of(error, path) from None
 

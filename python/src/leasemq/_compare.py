@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import base64
 import dataclasses
 import math
 import re
 from collections import deque
-from collections.abc import Iterator, Mapping, Sized
+from collections.abc import Container, Iterator, Mapping, Sized
 from datetime import datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -35,13 +36,6 @@ def find_changes(path: Place, sent: object, received: object) -> Iterator[Place]
     """
     if _is_plain_and_equal(sent, received) or (path.in_result and path.is_untyped()):
         return
-    if isinstance(received, Iterator):  # an Iterable in a model, which validates its items only when they are read
-        try:
-            received = list(received)
-        except pydantic.ValidationError as error:
-            raise TypeError(f"{path}: {error.errors()[0]['msg']}") from None
-        if isinstance(sent, Iterator):
-            return
     if isinstance(sent, Sized) and isinstance(received, Sized) and len(sent) != len(received):
         yield path
     if isinstance(sent, _SECRETS) and sent != received:
@@ -53,6 +47,8 @@ def find_changes(path: Place, sent: object, received: object) -> Iterator[Place]
                 yield from find_changes(path.key(), key, new_key)
             if not _is_plain_and_equal(value, new_value):
                 yield from find_changes(path.value(key), value, new_value)
+        if len(received) < len(sent):
+            _refuse_merged_keys(path, sent)
     elif isinstance(sent, SEQUENCES) and isinstance(received, SEQUENCES):
         for i, (value, new_value) in enumerate(zip(sent, received, strict=False)):
             if not _is_plain_and_equal(value, new_value):
@@ -64,13 +60,13 @@ def find_changes(path: Place, sent: object, received: object) -> Iterator[Place]
             raise TypeError(f"{path}: an element would arrive as another type; {_EXACT}")
         for value in sent - received:
             if not _is_compared_by_identity(value):
-                _refuse_known_loss(path, value)
+                _refuse_known_loss(path, value, received)
                 yield path
     elif type(sent) is not type(received):
         if sent != received and not (isinstance(sent, Decimal) and isinstance(received, float)):  # pydantic allows it
             raise _type_changes(path, sent, received)
     elif isinstance(sent, pydantic.BaseModel) or dataclasses.is_dataclass(sent):
-        for name in _field_names(sent):
+        for name in field_names(sent):
             value, new_value = getattr(sent, name, None), getattr(received, name, None)
             if _is_plain_and_equal(value, new_value):
                 continue
@@ -80,7 +76,7 @@ def find_changes(path: Place, sent: object, received: object) -> Iterator[Place]
                 if not (path.in_result and _has_wrong_type(sent, name)):
                     raise
     elif not _is_compared_by_identity(sent) and (sent != received) is True:  # an array compares its elements
-        _refuse_known_loss(path, sent)
+        _refuse_known_loss(path, sent, [received])
         yield path
 
 
@@ -158,10 +154,26 @@ def _refuse_other_named_tuple(path: Place, sent: object, received: object) -> No
         raise _type_changes(path, sent, received)
 
 
-def _refuse_known_loss(path: Place, value: object) -> None:
+def _refuse_merged_keys(path: Place, sent: Mapping[object, object]) -> None:
+    """Refuses a dict that has lost entries, if its keys can differ in Python and yet have the same text in JSON."""
+    if path.in_result and path.key().is_untyped():
+        return
+    if len(set(map(type, sent))) > 1 or any(isinstance(key, float) and math.isnan(key) for key in sent):
+        raise TypeError(f"{path}: an entry would be lost, because two keys have the same text in JSON")
+
+
+def _refuse_known_loss(path: Place, value: object, received: Container[object]) -> None:
     """Refuses what pydantic's own serializers lose. It would look like a loss that the application intends."""
     if isinstance(value, str):  # pydantic replaces the surrogates in a key
         refuse_unwritable(str(path), value)
+    # In a union within a model, pydantic writes bytes that are not UTF-8 in base64, but reads them as UTF-8.
+    if isinstance(value, bytes) and (
+        base64.b64encode(value) in received or base64.urlsafe_b64encode(value) in received
+    ):
+        raise ValueError(
+            f"{path}: the bytes would arrive as their base64 text;"
+            ' in a model, set both ser_json_bytes and val_json_bytes to "base64"'
+        )
     if isinstance(value, re.Pattern):
         raise ValueError(f"{path}: JSON does not keep the flags of a pattern; write them into it, as in (?i)")
     if isinstance(value, datetime | time) and (value.utcoffset() or timedelta()) % timedelta(minutes=1):
@@ -180,7 +192,8 @@ def _is_compared_by_identity(value: object) -> bool:
     return type(value).__eq__ is object.__eq__ and not isinstance(value, Enum)
 
 
-def _field_names(value: Any) -> list[str]:
+def field_names(value: Any) -> list[str]:
+    """Returns the names of the fields of a dataclass, or of those that a model sends."""
     if isinstance(value, pydantic.BaseModel):
         declared = [name for name, field in type(value).model_fields.items() if not field.exclude]
         return [*declared, *(value.model_extra or ())]
