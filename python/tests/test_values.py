@@ -2,6 +2,7 @@
 
 import dataclasses
 import enum
+import io
 import math
 import os
 import re
@@ -100,11 +101,16 @@ class Tight(pydantic.BaseModel, val_json_bytes="base64"):
 
 
 class Binary(pydantic.BaseModel):
-    data: int | bytes | frozenset[bytes] | dict[bytes, int]
+    data: int | bytes | frozenset[bytes | tuple[bytes]] | dict[bytes, int]
 
 
 class Encoded(Binary, ser_json_bytes="base64", val_json_bytes="base64"):
     pass
+
+
+class Mixed(enum.Enum):
+    NUMBER = 1
+    TEXT = "1"
 
 
 Days = pydantic.RootModel[dict[str, str | date]]
@@ -190,8 +196,10 @@ def test_an_alias_stays_in_the_json():
         (Tight | Loose, Tight(data="done"), ".data: the str would arrive as bytes"),
         (Binary, Binary(data=b"\xfb\xff"), ".data: the bytes would arrive as their base64 text"),
         (Binary, Binary(data=frozenset([b"\xfb\xff"])), ".data: the bytes would arrive as their base64 text"),
+        (Binary, Binary(data=frozenset([(b"\xfb\xff",)])), ".data: the bytes would arrive as their base64 text"),
         (Binary, Binary(data={b"\xfb\xff": 1}), ".data: the bytes would arrive as their base64 text"),
         (dict[str | int, int], {"1": 1, 1: 2}, ": an entry would be lost"),
+        (dict[Mixed, int], {Mixed.TEXT: 1, Mixed.NUMBER: 2}, ": an entry would be lost"),
         (dict[float, int], {float("nan"): 1, float("nan"): 2}, ": an entry would be lost"),
         (Iterable[str] | Mapping[str, int], {"a": 1}, ": the dict would arrive as list"),
         (Iterable[str] | str, "ab", ": the str would arrive as list"),
@@ -250,7 +258,7 @@ def test_an_untyped_part_of_a_result_is_stored_as_json(annotation, around):
 @both_ways
 def test_a_serializer_may_drop_entries_and_bytes_on_purpose(carry):
     without_zeros = pydantic.PlainSerializer(lambda counts: {key: n for key, n in counts.items() if n})
-    assert carry(Annotated[dict[str, int], without_zeros], {"a": 1, "b": 0}) == {"a": 1}
+    assert carry(Annotated[dict[str | int, int], without_zeros], {"a": 1, 2: 0}) == {"a": 1}
     assert carry(Annotated[bytes, pydantic.PlainSerializer(lambda data: data[:1])], b"\xfb\xff") == b"\xfb"
 
 
@@ -286,6 +294,9 @@ class LazyData:
     items: Iterable[str | date]
 
 
+LazyRoot = pydantic.RootModel[Iterable[str | date]]
+
+
 class LazyRow(NamedTuple):
     items: Iterable[str | date]
 
@@ -296,6 +307,7 @@ class LazyRow(NamedTuple):
     [
         (LazyModel, lambda items: LazyModel(items=items), lambda value: value.items),
         (LazyData, lambda items: LazyData(iter(items)), lambda value: value.items),
+        (LazyRoot, LazyRoot, lambda value: value.root),
         (LazyRow, LazyRow, lambda value: value.items),
         (OrderedDict[str, Iterable[str | date]], lambda items: OrderedDict(a=items), lambda value: value["a"]),
         *[(kind[Iterable[str | date]], lambda items: deque([items]), deque.pop) for kind, _ in DEQUES],
@@ -305,6 +317,18 @@ def test_the_items_of_a_nested_iterable_are_compared(carry, annotation, around, 
     assert list(items_of(carry(annotation, around(["a"])))) == ["a"]
     with pytest.raises((TypeError, leasemq.NoResult), match=r"(value|result)\.\w+\.0: the date would arrive as str"):
         carry(annotation, around([date.min]))
+
+
+@dataclass
+class Export:
+    names: Iterable[Annotated[str, pydantic.PlainSerializer(lambda _: "***")]]
+    log: Annotated[Any, Field(exclude=True)] = None
+
+
+def test_an_iterable_in_a_model_keeps_its_serializer_and_other_iterators_stay_unread():
+    log = io.StringIO("a line")
+    assert list(as_result(Export, Export(iter(["secret"]), log)).names) == ["***"]
+    assert log.tell() == 0
 
 
 @pytest.mark.parametrize("text", ["1.000000000000000001", "-12345678901234567.89", "1e400", "1e-400", "0.1"])

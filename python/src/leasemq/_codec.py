@@ -6,7 +6,7 @@ import base64
 import copy
 import dataclasses
 import typing
-from collections import OrderedDict, defaultdict, deque
+from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from functools import cached_property, partial
 from types import NoneType, UnionType
@@ -18,6 +18,7 @@ from typing_extensions import NotRequired, TypedDict
 from ._compare import (
     SEQUENCES,
     Items,
+    Replay,
     field_names,
     find_changes,
     has_dict_for_model,
@@ -129,7 +130,7 @@ class _Fields:
         """Replaces iterators with lists. pydantic makes one of each Iterable, and validates it only when it is read."""
         if not self._has_iterables:
             return values
-        return {name: _read_iterators(name, value, kind, in_models) for name, value in values.items()}
+        return {name: _read_iterators(self._places[name], value, kind, in_models) for name, value in values.items()}
 
     def check(self, values: dict[str, Any]) -> dict[str, Any]:
         try:
@@ -203,40 +204,47 @@ class _Fields:
             return False
 
 
-def _read_iterators(path: str, value: Any, kind: type[list[Any]], in_models: bool) -> Any:
-    """Returns a copy of the value that has a list of the given kind in place of each iterator."""
-
-    def read(key: object, item: object) -> Any:
-        return _read_iterators(f"{path}.{key}", item, kind, in_models)
-
-    if type(value) in (dict, OrderedDict, defaultdict):
-        value = value.copy()
-        value.update({key: read(key, item) for key, item in value.items()})
+def _read_iterators(path: Place, value: Any, kind: Callable[[Iterable[Any]], Any], in_models: bool) -> Any:
+    """Returns the value with ``kind`` in place of each iterator. A container is copied only if an item changes."""
+    # A field of a model can hold an iterator that is not annotated as an Iterable, such as a file.
+    is_iterator = isinstance(value, Iterator) and (kind is not Replay or path.is_iterable())
+    if not is_iterator and (isinstance(value, pydantic.BaseModel) or dataclasses.is_dataclass(type(value))):
+        if in_models:
+            _replay_fields(path, value)
         return value
-    if in_models and (isinstance(value, pydantic.BaseModel) or dataclasses.is_dataclass(type(value))):
-        value = copy.copy(value)
-        extra = getattr(value, "__pydantic_extra__", None) or {}
-        for name in field_names(value):
-            if name in extra:
-                extra[name] = read(name, extra[name])
-            elif (item := getattr(value, name, None)) is not (new_item := read(name, item)):
-                object.__setattr__(value, name, new_item)  # the class can be frozen
+    if isinstance(value, dict):
+        read = {key: _read_iterators(path.value(key), item, kind, in_models) for key, item in value.items()}
+        if changed := {key: item for key, item in read.items() if item is not value[key]}:
+            value = copy.copy(value)
+            value.update(changed)
         return value
-    new: Callable[[Iterable[Any]], Any]
-    if isinstance(value, Iterator):
-        new = kind
-    elif type(value) is deque:
-        new = partial(deque, maxlen=value.maxlen)
-    elif isinstance(value, tuple) and hasattr(value, "_make"):
-        new = value._make
-    elif type(value) in (list, tuple):
-        new = type(value)
-    else:
+    if not is_iterator and not isinstance(value, SEQUENCES):
         return value
     try:
-        return new(read(i, item) for i, item in enumerate(value))
+        items = [_read_iterators(path.item(i), item, kind, in_models) for i, item in enumerate(value)]
     except pydantic.ValidationError as error:
-        raise _error_of(error, path) from None
+        raise _error_of(error, str(path)) from None
+    if is_iterator:
+        return kind(items)
+    if all(new is old for new, old in zip(items, value, strict=True)):
+        return value
+    return deque(items, value.maxlen) if isinstance(value, deque) else getattr(value, "_make", type(value))(items)
+
+
+def _replay_fields(path: Place, model: Any) -> None:
+    """Replaces the iterators of a model or a dataclass, which encoding would exhaust, with ones that keep their items.
+
+    A list would not do, because pydantic applies the serializers of an Iterable's items only to an iterator.
+    """
+    for name in field_names(model):
+        place, value = path.attribute(type(model), name), getattr(model, name, None)
+        if place.is_untyped() or (read := _read_iterators(place, value, Replay, in_models=True)) is value:
+            continue
+        if isinstance(model, pydantic.BaseModel):  # the class can be frozen
+            extra = model.model_extra or {}
+            (extra if name in extra else vars(model))[name] = read
+        else:
+            object.__setattr__(model, name, read)
 
 
 def _is_optional(annotation: object) -> bool:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import dataclasses
 import math
 import re
 from collections import deque
-from collections.abc import Container, Iterator, Mapping, Sized
+from collections.abc import Container, Iterable, Iterator, Mapping, Sized
 from datetime import datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -15,6 +16,7 @@ from types import NoneType
 from typing import Any
 
 import pydantic
+import pydantic_core
 
 from ._schema import Place
 
@@ -28,6 +30,21 @@ class Items(list[object]):
     """What validation has read from a value that it took for an Iterable."""
 
 
+class Replay(Iterator[object]):
+    """An iterator that starts again after its end, so that its items can be encoded and then compared."""
+
+    def __init__(self, items: Iterable[object]) -> None:
+        self.items = list(items)
+        self._rest = iter(self.items)
+
+    def __next__(self) -> object:
+        try:
+            return next(self._rest)
+        except StopIteration:
+            self._rest = iter(self.items)
+            raise
+
+
 def find_changes(path: Place, sent: object, received: object) -> Iterator[Place]:
     """Yields the paths of the values that differ.
 
@@ -36,6 +53,7 @@ def find_changes(path: Place, sent: object, received: object) -> Iterator[Place]
     """
     if _is_plain_and_equal(sent, received) or (path.in_result and path.is_untyped()):
         return
+    sent, received = (value.items if isinstance(value, Replay) else value for value in (sent, received))
     if isinstance(sent, Sized) and isinstance(received, Sized) and len(sent) != len(received):
         yield path
     if isinstance(sent, _SECRETS) and sent != received:
@@ -58,10 +76,11 @@ def find_changes(path: Place, sent: object, received: object) -> Iterator[Place]
             return
         if set(map(type, sent - received)) != set(map(type, received - sent)):
             raise TypeError(f"{path}: an element would arrive as another type; {_EXACT}")
-        for value in sent - received:
-            if not _is_compared_by_identity(value):
-                _refuse_known_loss(path, value, received)
-                yield path
+        if lost := [value for value in sent - received if not _is_compared_by_identity(value)]:
+            arrived = set(_leaves(received))
+            for value in set(_leaves(lost)) - arrived:
+                _refuse_known_loss(path, value, arrived)
+            yield path
     elif type(sent) is not type(received):
         if sent != received and not (isinstance(sent, Decimal) and isinstance(received, float)):  # pydantic allows it
             raise _type_changes(path, sent, received)
@@ -155,11 +174,20 @@ def _refuse_other_named_tuple(path: Place, sent: object, received: object) -> No
 
 
 def _refuse_merged_keys(path: Place, sent: Mapping[object, object]) -> None:
-    """Refuses a dict that has lost entries, if its keys can differ in Python and yet have the same text in JSON."""
+    """Refuses keys that differ in Python, but have the same text in JSON. A model may write bytes in either form."""
     if path.in_result and path.key().is_untyped():
         return
-    if len(set(map(type, sent))) > 1 or any(isinstance(key, float) and math.isnan(key) for key in sent):
+    counts = [len(sent)]
+    for mode in ("base64", "utf8"):
+        with contextlib.suppress(TypeError, ValueError):  # such a key needs another mode, or a serializer of its own
+            counts.append(len(pydantic_core.to_jsonable_python(dict.fromkeys(sent), bytes_mode=mode)))
+    if min(counts) < len(sent):
         raise TypeError(f"{path}: an entry would be lost, because two keys have the same text in JSON")
+
+
+def _leaves(elements: Iterable[object]) -> Iterator[object]:
+    for element in elements:
+        yield from _leaves(element) if isinstance(element, tuple | frozenset) else [element]
 
 
 def _refuse_known_loss(path: Place, value: object, received: Container[object]) -> None:

@@ -67,6 +67,10 @@ class Place:
         """Reports whether the annotation promises no type here, as Any and object do."""
         return any(schema["type"] == "any" for schema in self._schemas())
 
+    def is_iterable(self) -> bool:
+        """Reports whether the annotation allows an Iterable here."""
+        return any(schema["type"] == "generator" for schema in self._schemas())
+
     def is_union(self) -> bool:
         """Reports whether the annotation has a choice of types here, apart from None."""
         return len(self._schemas()) > 1
