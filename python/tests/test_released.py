@@ -108,7 +108,9 @@ def test_a_released_package_works_with_this_binary(tmp_path, commit):
         refusal = 'with pytest.raises(leasemq.Refused, match="the topic has no priorities"):'
         create = 'broker.run("topic", "create", "plain")'
         sender_tests.write_text(sender_tests.read_text().replace(refusal, f"{create}\n    {refusal}"))
-    run_released_tests(tmp_path, "-n", "4")
+    # This test of the last release starts no binary, and depends on how its threads are scheduled.
+    unreliable = "tests/test_inbox.py::test_slow_calls_end_the_loan_although_jobs_keep_starting"
+    run_released_tests(tmp_path, "-n", "4", f"--deselect={unreliable}")
 
 
 @long
