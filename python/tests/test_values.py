@@ -203,6 +203,8 @@ def test_an_alias_stays_in_the_json():
         (dict[float, int], {float("nan"): 1, float("nan"): 2}, ": an entry would be lost"),
         (Iterable[str] | Mapping[str, int], {"a": 1}, ": the dict would arrive as list"),
         (Iterable[str] | str, "ab", ": the str would arrive as list"),
+        (Iterable[str] | list[UUID], [UUID(int=1)], ".0: the UUID would arrive as str"),
+        (dict[str, Iterable[str] | list[bytes]], {"a": [b""]}, ".a.0: the bytes would arrive as str"),
         (re.Pattern, re.compile("a", re.IGNORECASE), ": .* flags"),
         (list[float], [2**53 + 1], ".0: the int would arrive as float"),
         (list[float], [float("nan")], r"\.0\)"),
@@ -226,6 +228,7 @@ def test_an_error_names_the_field_that_would_change(carry, annotation, value, sa
         (Priced, Priced("0.1"), Priced(Decimal("0.1"))),
         (Report, Report(), Report(folder=PurePosixPath("/srv"))),
         (Cached, Cached(7), Cached()),
+        (Iterable[Paid] | int, [{"cents": 7}], [Paid(7)]),
         (pydantic.Base64Bytes, b"YQ==", b"YQ=="),
     ],
 )

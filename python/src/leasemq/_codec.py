@@ -13,6 +13,7 @@ from types import NoneType, UnionType
 from typing import Any, Literal
 
 import pydantic
+from pydantic_core import SchemaValidator
 from typing_extensions import NotRequired, TypedDict
 
 from ._compare import (
@@ -28,7 +29,7 @@ from ._compare import (
 )
 from ._jsonrepair import JsonRepair
 from ._message import to_json
-from ._schema import Place, Schemas
+from ._schema import Place, Schemas, with_lists_for_iterables
 
 _MAX_SHOWN_ERRORS = 3
 _CONFIG = pydantic.ConfigDict(ser_json_bytes="base64", val_json_bytes="base64", ser_json_inf_nan="constants")
@@ -137,7 +138,18 @@ class _Fields:
             checked = self._adapter.validate_python(values, strict=True, by_alias=False, by_name=True)
         except pydantic.ValidationError as error:
             raise _error_of(error) from None
-        return self.read_iterators(checked, Items)
+        try:
+            return self.read_iterators(checked, Items)
+        except (TypeError, ValueError) as error:
+            # In a union, pydantic chooses an Iterable without reading its items, although another member may fit them.
+            try:
+                return dict(self._with_lists.validate_python(values, strict=True, by_alias=False, by_name=True))
+            except pydantic.ValidationError:
+                raise error from None
+
+    @cached_property
+    def _with_lists(self) -> SchemaValidator:
+        return SchemaValidator(with_lists_for_iterables(self._adapter.core_schema))
 
     def fits_in_depth(self, values: dict[str, Any]) -> bool:
         """Unlike check, this also looks into dataclasses, whose constructors accept anything."""

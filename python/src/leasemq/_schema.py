@@ -127,6 +127,17 @@ def of_item(schemas: list[Schema], index: int) -> list[Schema]:
     return found
 
 
+def with_lists_for_iterables(schema: Any) -> Any:
+    """Returns a copy of a core schema that has a list in place of each Iterable."""
+    if isinstance(schema, list | tuple):
+        return type(schema)(map(with_lists_for_iterables, schema))
+    if not isinstance(schema, dict):
+        return schema
+    kept = _NOT_SCHEMAS if isinstance(schema.get("type"), str) else ()
+    copy = {key: value if key in kept else with_lists_for_iterables(value) for key, value in schema.items()}
+    return copy | {"type": "list"} if schema.get("type") == "generator" else copy
+
+
 def _of_key(schemas: list[Schema], key: Any) -> list[Schema]:
     typed = [s for s in schemas if s["type"] == "typed-dict"]
     found = _of_field(typed, key) + [s.get("values_schema", ANY) for s in schemas if "keys_schema" in s]
