@@ -3,6 +3,7 @@
 import dataclasses
 import enum
 import io
+import itertools
 import math
 import os
 import re
@@ -202,8 +203,11 @@ def test_an_alias_stays_in_the_json():
         (dict[Mixed, int], {Mixed.TEXT: 1, Mixed.NUMBER: 2}, ": an entry would be lost"),
         (dict[float, int], {float("nan"): 1, float("nan"): 2}, ": an entry would be lost"),
         (Iterable[str] | Mapping[str, int], {"a": 1}, ": the dict would arrive as list"),
+        (Iterable[str] | set[UUID], {UUID(int=1)}, ": the set would arrive as list"),
         (Iterable[str] | str, "ab", ": the str would arrive as list"),
         (Iterable[str] | list[UUID], [UUID(int=1)], ".0: the UUID would arrive as str"),
+        (Iterable[str] | Iterable[UUID], (UUID(int=1),), ".0: the UUID would arrive as str"),
+        (tuple[Iterable[str] | list[UUID], Iterable[int]], ([UUID(int=1)], (1,)), ".0.0: the UUID would arrive as str"),
         (dict[str, Iterable[str] | list[bytes]], {"a": [b""]}, ".a.0: the bytes would arrive as str"),
         (re.Pattern, re.compile("a", re.IGNORECASE), ": .* flags"),
         (list[float], [2**53 + 1], ".0: the int would arrive as float"),
@@ -332,6 +336,152 @@ def test_an_iterable_in_a_model_keeps_its_serializer_and_other_iterators_stay_un
     log = io.StringIO("a line")
     assert list(as_result(Export, Export(iter(["secret"]), log)).names) == ["***"]
     assert log.tell() == 0
+
+
+@both_ways
+def test_the_items_of_an_iterator_keep_their_serializer(carry):
+    masked = Iterable[Annotated[str, pydantic.PlainSerializer(lambda _: "***")]]
+    assert carry(masked, iter(["secret"])) == carry(masked | int, iter(["secret"])) == ["***"]
+
+
+@both_ways
+def test_a_list_for_an_iterable_is_written_without_the_serializer_of_its_items(carry):
+    """This is what pydantic does, and programs for 0.5 may rely on it."""
+    assert carry(Iterable[Annotated[float, pydantic.PlainSerializer(round)]], [1.25]) == [1.25]
+
+
+class Short(TypedDict):
+    a: int
+
+
+class Long(Short):
+    b: int
+
+
+@both_ways
+def test_a_key_that_only_a_later_member_of_a_union_has_is_not_dropped(carry):
+    with pytest.raises((ValueError, leasemq.NoResult), match=r"(value|result)\.0"):
+        carry(Iterable[Short] | list[Long], [{"a": 1, "b": 2}])
+
+
+@dataclass
+class Page:
+    numbers: Iterable[int]
+    headers: dict[str, str]
+
+    def __getattr__(self, name):
+        if name not in self.headers:
+            raise AttributeError(name)
+        return self.headers[name]
+
+
+@dataclass
+class Cursor:
+    numbers: Iterable[int]
+    closed: list[bool]
+
+    def __del__(self):
+        self.closed.append(True)
+
+
+@both_ways
+def test_a_dataclass_with_an_iterable_may_define_getattr_and_del(carry):
+    cursor = Cursor(iter([1]), [])
+    assert list(carry(Cursor, cursor).numbers) == [1]
+    assert cursor.closed == []
+    assert list(carry(Page, Page(iter([1]), {})).numbers) == [1]
+
+
+class Scores(pydantic.BaseModel):
+    points: Iterable[int]
+    weight: float = 1  # the int makes pydantic try the members of a union a second time
+
+
+@dataclass
+class Weights:
+    values: Iterable[float] | str
+
+
+@both_ways
+def test_an_iterable_within_a_union_loses_no_items(carry):
+    assert list(carry(Weights, Weights(iter([1, 2]))).values) == [1, 2]
+    assert list(carry(Scores | int, Scores(points=[1, 2], weight=1.0)).points) == [1, 2]
+    try:
+        assert list(carry(Scores | int, Scores(points=[1, 2])).points) == [1, 2]
+    except (TypeError, leasemq.NoResult) as error:
+        assert ".points: items would be lost" in str(error)
+
+
+@dataclass
+class Orders:
+    ids: Iterable[UUID]
+
+
+@pytest.mark.parametrize("kind", [iter, list])
+def test_a_result_whose_iterable_has_items_of_another_type_is_converted(kind):
+    assert list(as_result(Orders, Orders(kind([str(UUID(int=1))]))).ids) == [UUID(int=1)]
+
+
+@both_ways
+def test_the_iterable_of_a_dataclass_may_be_a_set(carry):
+    assert list(carry(Orders, Orders({UUID(int=1)})).ids) == [UUID(int=1)]
+
+
+class Table(pydantic.BaseModel):
+    rows: Iterable[dict[str, Any]]
+
+
+@both_ways
+def test_an_iterator_in_an_untyped_part_of_an_item_arrives_as_a_list(carry):
+    assert list(carry(Table, Table(rows=[{"tags": map(str, [1])}])).rows) == [{"tags": ["1"]}]
+
+
+def in_pairs(items):
+    """Reads until it gets an empty batch. The limit keeps the test finite if the iterator never ends."""
+    batches = iter(lambda: list(itertools.islice(items, 2)), [])
+    return list(itertools.islice(batches, 10))
+
+
+class Batched(pydantic.BaseModel):
+    numbers: Annotated[
+        Iterable[int],
+        pydantic.PlainSerializer(lambda items: [n for pair in in_pairs(items) for n in pair]),
+    ]
+
+
+@both_ways
+def test_an_iterable_in_a_model_ends_once_and_arrives_whole_wherever_it_occurs(carry):
+    model = Batched(numbers=[1, 2, 3])
+    for _ in range(2):
+        assert [list(each.numbers) for each in carry(list[Batched], [model, model])] == [[1, 2, 3], [1, 2, 3]]
+    assert in_pairs(model.numbers) == [[1, 2], [3]]
+
+
+@dataclass
+class Stream:
+    numbers: Annotated[list[int], pydantic.AfterValidator(iter), pydantic.PlainSerializer(list, when_used="json")]
+
+
+@both_ways
+def test_a_validator_may_make_an_iterator_of_a_list(carry):
+    assert list(carry(Stream, Stream([1, 2])).numbers) == [1, 2]
+
+
+@dataclass
+class Folder:
+    children: list["Folder"]
+    parent: Annotated["Folder | None", pydantic.PlainSerializer(lambda _: None)] = None
+
+    def __post_init__(self):
+        for child in self.children:
+            child.parent = self
+
+
+@both_ways
+@pytest.mark.parametrize(("annotation", "kind"), [(list[Folder], list), (Iterable[Folder], iter)])
+def test_a_reference_to_a_parent_may_be_dropped_and_restored(carry, annotation, kind):
+    [root] = carry(annotation, kind([Folder([Folder([])])]))
+    assert root.children[0].parent is root
 
 
 @pytest.mark.parametrize("text", ["1.000000000000000001", "-12345678901234567.89", "1e400", "1e-400", "0.1"])

@@ -3,35 +3,33 @@
 from __future__ import annotations
 
 import base64
-import copy
-import dataclasses
+import contextlib
 import typing
-from collections import deque
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterable, Mapping
 from functools import cached_property, partial
 from types import NoneType, UnionType
 from typing import Any, Literal
 
 import pydantic
-from pydantic_core import SchemaValidator
+from pydantic_core import SchemaSerializer, SchemaValidator, core_schema
 from typing_extensions import NotRequired, TypedDict
 
 from ._compare import (
     SEQUENCES,
     Items,
-    Replay,
-    field_names,
+    describe,
+    error_of,
     find_changes,
     has_dict_for_model,
     is_about_type,
     refuse_coercion,
     refuse_unwritable,
 )
+from ._iterators import Target, copy_of, read_iterators, validating_at_once, writing_items
 from ._jsonrepair import JsonRepair
 from ._message import to_json
-from ._schema import Place, Schemas, with_lists_for_iterables
+from ._schema import Place, Schemas, with_iterables_replaced
 
-_MAX_SHOWN_ERRORS = 3
 _CONFIG = pydantic.ConfigDict(ser_json_bytes="base64", val_json_bytes="base64", ser_json_inf_nan="constants")
 
 
@@ -55,7 +53,7 @@ class Codec:
         fields = self._arguments
         checked = fields.check(arguments := fields.read_iterators(arguments))
         body = fields.write(fields.encode(arguments))
-        fields.compare(arguments, checked, fields.read_iterators(fields.decode(body)))
+        fields.compare(arguments, checked, fields.read_iterators(fields.decode(body, Items)))
         return body
 
     def decode_arguments(self, body: bytes) -> dict[str, Any]:
@@ -81,7 +79,7 @@ class Codec:
     def _check_result(self, given: dict[str, Any], data: bytes) -> None:
         fields = self._result
         try:
-            checked, received = fields.check(given), fields.decode(data)
+            checked, received = fields.check(given), fields.decode(data, Items)
         except Exception:  # the application's validators can raise anything
             return
         try:
@@ -108,6 +106,12 @@ class _Fields:
         # Models ignore unknown fields by default. The override would also reach a model that is meant to keep them.
         self._unknown = None if any(_keeps_unknown_fields(part) for part in parts) else unknown
         self._has_iterables = any(part["type"] == "generator" for part in parts)
+        self._has_models = any(part["type"] in ("model", "dataclass") for part in parts)
+        self._serializer = self._adapter.serializer
+        if self._has_iterables:  # these changes do not reach into a model, whose class has its own schema
+            schema, config = self._adapter.core_schema, typing.cast(core_schema.CoreConfig, _CONFIG)
+            self._eager_validator = SchemaValidator(with_iterables_replaced(schema, validating_at_once), config)
+            self._serializer = SchemaSerializer(with_iterables_replaced(schema, writing_items), config)
         self._repair = JsonRepair(schemas)
         self._validate_json = self._adapter.validator.validate_json
 
@@ -126,53 +130,54 @@ class _Fields:
         return adapter
 
     def read_iterators(
-        self, values: dict[str, Any], kind: type[list[Any]] = list, in_models: bool = True
+        self, values: dict[str, Any], kind: type[list[Any]] = Items, target: Target | None = lambda model: model
     ) -> dict[str, Any]:
         """Replaces iterators with lists. pydantic makes one of each Iterable, and validates it only when it is read."""
         if not self._has_iterables:
             return values
-        return {name: _read_iterators(self._places[name], value, kind, in_models) for name, value in values.items()}
+        return {name: read_iterators(self._places[name], value, kind, target) for name, value in values.items()}
+
+    def _unread(self, values: dict[str, Any]) -> dict[str, Any]:
+        """Returns the values with new iterators in copies of their models. Each call of pydantic exhausts them."""
+        return self.read_iterators(values, target=copy_of) if self._has_models else values
+
+    def _validate(self, validator: Any, values: dict[str, Any]) -> dict[str, Any]:
+        unread = self._unread(values)
+        checked: dict[str, Any] = validator.validate_python(unread, strict=True, by_alias=False, by_name=True)
+        return checked
 
     def check(self, values: dict[str, Any]) -> dict[str, Any]:
+        if self._has_iterables:
+            with contextlib.suppress(pydantic.ValidationError):  # the adapter's error is easier to read
+                return self.read_iterators(self._validate(self._eager_validator, values))
         try:
-            checked = self._adapter.validate_python(values, strict=True, by_alias=False, by_name=True)
+            return self.read_iterators(self._validate(self._adapter, values))
         except pydantic.ValidationError as error:
-            raise _error_of(error) from None
-        try:
-            return self.read_iterators(checked, Items)
-        except (TypeError, ValueError) as error:
-            # In a union, pydantic chooses an Iterable without reading its items, although another member may fit them.
-            try:
-                return dict(self._with_lists.validate_python(values, strict=True, by_alias=False, by_name=True))
-            except pydantic.ValidationError:
-                raise error from None
-
-    @cached_property
-    def _with_lists(self) -> SchemaValidator:
-        return SchemaValidator(with_lists_for_iterables(self._adapter.core_schema))
+            raise error_of(error) from None
 
     def fits_in_depth(self, values: dict[str, Any]) -> bool:
         """Unlike check, this also looks into dataclasses, whose constructors accept anything."""
         try:
-            self._revalidating.validate_python(values, strict=True, by_alias=False, by_name=True)
+            self._validate(self._revalidating, values)
         except pydantic.ValidationError as error:
             return not any(map(is_about_type, error.errors()))
         return True
 
     @cached_property
-    def _revalidating(self) -> pydantic.TypeAdapter[Any]:
-        return self._new_adapter({"revalidate_instances": "always"})
+    def _revalidating(self) -> SchemaValidator:
+        schema = self._new_adapter({"revalidate_instances": "always"}).core_schema
+        return SchemaValidator(with_iterables_replaced(schema, validating_at_once))
 
     def encode(self, values: dict[str, Any]) -> dict[str, Any]:
         """Returns only values that JSON has."""
-        dump = partial(self._adapter.dump_python, by_alias=True, round_trip=True, warnings=False)
+        dump = partial(self._serializer.to_python, by_alias=True, round_trip=True, warnings=False)
         encoded: dict[str, Any] = {}
         for name, value in values.items():  # one at a time, because the errors of pydantic do not name the field
             try:
-                in_json = dump({name: value}, mode="json")
-                encoded |= _with_standard_base64(dump({name: value}, mode="python"), in_json)
+                in_json = dump(self._unread({name: value}), mode="json")
+                encoded |= _with_standard_base64(dump(self._unread({name: value}), mode="python"), in_json)
             except pydantic.ValidationError as error:  # of an Iterable in a model
-                raise _error_of(error, name) from None
+                raise error_of(error, name) from None
             except (TypeError, ValueError) as error:
                 raise ValueError(f"{error} (in {name})") from None
         return encoded
@@ -187,12 +192,12 @@ class _Fields:
                 refuse_unwritable(name, value)
         return data or to_json(encoded)
 
-    def decode(self, data: bytes) -> dict[str, Any]:
+    def decode(self, data: bytes, kind: type[list[Any]] = list) -> dict[str, Any]:
         try:
             values = self._validate_json(self._repair(data), extra=self._unknown)
-            return self.read_iterators(values, in_models=False)  # a model stays as its class has built it
+            return self.read_iterators(values, kind, target=None)  # a model stays as its class has built it
         except pydantic.ValidationError as error:
-            raise ValueError(_describe(error)) from None
+            raise ValueError(describe(error)) from None
         except TypeError as error:
             raise ValueError(str(error)) from None
 
@@ -214,49 +219,6 @@ class _Fields:
             return not any(any(find_changes(self._places[name], given[name], received[name])) for name in given)
         except (TypeError, ValueError):
             return False
-
-
-def _read_iterators(path: Place, value: Any, kind: Callable[[Iterable[Any]], Any], in_models: bool) -> Any:
-    """Returns the value with ``kind`` in place of each iterator. A container is copied only if an item changes."""
-    # A field of a model can hold an iterator that is not annotated as an Iterable, such as a file.
-    is_iterator = isinstance(value, Iterator) and (kind is not Replay or path.is_iterable())
-    if not is_iterator and (isinstance(value, pydantic.BaseModel) or dataclasses.is_dataclass(type(value))):
-        if in_models:
-            _replay_fields(path, value)
-        return value
-    if isinstance(value, dict):
-        read = {key: _read_iterators(path.value(key), item, kind, in_models) for key, item in value.items()}
-        if changed := {key: item for key, item in read.items() if item is not value[key]}:
-            value = copy.copy(value)
-            value.update(changed)
-        return value
-    if not is_iterator and not isinstance(value, SEQUENCES):
-        return value
-    try:
-        items = [_read_iterators(path.item(i), item, kind, in_models) for i, item in enumerate(value)]
-    except pydantic.ValidationError as error:
-        raise _error_of(error, str(path)) from None
-    if is_iterator:
-        return kind(items)
-    if all(new is old for new, old in zip(items, value, strict=True)):
-        return value
-    return deque(items, value.maxlen) if isinstance(value, deque) else getattr(value, "_make", type(value))(items)
-
-
-def _replay_fields(path: Place, model: Any) -> None:
-    """Replaces the iterators of a model or a dataclass, which encoding would exhaust, with ones that keep their items.
-
-    A list would not do, because pydantic applies the serializers of an Iterable's items only to an iterator.
-    """
-    for name in field_names(model):
-        place, value = path.attribute(type(model), name), getattr(model, name, None)
-        if place.is_untyped() or (read := _read_iterators(place, value, Replay, in_models=True)) is value:
-            continue
-        if isinstance(model, pydantic.BaseModel):  # the class can be frozen
-            extra = model.model_extra or {}
-            (extra if name in extra else vars(model))[name] = read
-        else:
-            object.__setattr__(model, name, read)
 
 
 def _is_optional(annotation: object) -> bool:
@@ -287,17 +249,3 @@ def _with_standard_base64(value: object, encoded: Any) -> Any:
     if isinstance(encoded, list) and isinstance(value, SEQUENCES) and len(value) == len(encoded):
         return list(map(_with_standard_base64, value, encoded))
     return encoded
-
-
-def _error_of(error: pydantic.ValidationError, *path: str) -> Exception:
-    return (TypeError if any(map(is_about_type, error.errors())) else ValueError)(_describe(error, *path))
-
-
-def _describe(error: pydantic.ValidationError, *path: str) -> str:
-    problems = []
-    for problem in error.errors()[:_MAX_SHOWN_ERRORS]:
-        place = ".".join(map(str, (*path, *problem["loc"])))
-        text = "unknown name" if problem["type"] == "extra_forbidden" else problem["msg"]
-        problems.append(f"{place}: {text}" if place else text)
-    text = "; ".join(problems)
-    return text if text.isprintable() else repr(text)  # the sender has chosen the names

@@ -8,7 +8,7 @@ import dataclasses
 import math
 import re
 from collections import deque
-from collections.abc import Container, Iterable, Iterator, Mapping, Sized
+from collections.abc import Container, Iterable, Iterator, Mapping, Set, Sized
 from datetime import datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -20,29 +20,26 @@ import pydantic_core
 
 from ._schema import Place
 
+PLAIN = frozenset((str, int, float, bool, NoneType))
 SEQUENCES = (list, tuple, deque)
 _EXACT = "its annotation must be exact and unambiguous"
-_PLAIN = frozenset((str, int, float, bool, NoneType))
+_MAX_SHOWN_ERRORS = 3
 _SECRETS = (pydantic.Secret, pydantic.SecretStr, pydantic.SecretBytes)
 
 
 class Items(list[object]):
-    """What validation has read from a value that it took for an Iterable."""
+    """The items of an iterator, or of a value that validation has taken for an Iterable."""
 
 
 class Replay(Iterator[object]):
-    """An iterator that starts again after its end, so that its items can be encoded and then compared."""
+    """An iterator that keeps its items, so that they can be encoded and then compared."""
 
     def __init__(self, items: Iterable[object]) -> None:
-        self.items = list(items)
+        self.items = Items(items)
         self._rest = iter(self.items)
 
     def __next__(self) -> object:
-        try:
-            return next(self._rest)
-        except StopIteration:
-            self._rest = iter(self.items)
-            raise
+        return next(self._rest)
 
 
 def find_changes(path: Place, sent: object, received: object) -> Iterator[Place]:
@@ -53,7 +50,13 @@ def find_changes(path: Place, sent: object, received: object) -> Iterator[Place]
     """
     if _is_plain_and_equal(sent, received) or (path.in_result and path.is_untyped()):
         return
-    sent, received = (value.items if isinstance(value, Replay) else value for value in (sent, received))
+    if type(received) is Replay:  # isinstance is slow for a subclass of an abstract class
+        received = received.items
+    if type(sent) is Replay:
+        sent = sent.items
+        # When pydantic tries the members of a union again, it continues to read the iterators of a model.
+        if isinstance(received, list) and len(received) < len(sent) and path.is_in_union():
+            raise TypeError(f"{path}: items would be lost; within a union, annotate them as a list")
     if isinstance(sent, Sized) and isinstance(received, Sized) and len(sent) != len(received):
         yield path
     if isinstance(sent, _SECRETS) and sent != received:
@@ -82,15 +85,19 @@ def find_changes(path: Place, sent: object, received: object) -> Iterator[Place]
                 _refuse_known_loss(path, value, arrived)
             yield path
     elif type(sent) is not type(received):
-        if sent != received and not (isinstance(sent, Decimal) and isinstance(received, float)):  # pydantic allows it
+        if isinstance(sent, SEQUENCES) and isinstance(received, Iterator):  # a validator has made the iterator
+            yield from find_changes(path, sent, list(received))
+        elif isinstance(sent, Set) and isinstance(received, Items) and not path.is_union():
+            yield from find_changes(path, list(sent), received)
+        elif sent != received and not (isinstance(sent, Decimal) and isinstance(received, float)):  # pydantic allows it
             raise _type_changes(path, sent, received)
     elif isinstance(sent, pydantic.BaseModel) or dataclasses.is_dataclass(sent):
-        for name in field_names(sent):
+        for name in () if path.is_within(sent) else field_names(sent):
             value, new_value = getattr(sent, name, None), getattr(received, name, None)
             if _is_plain_and_equal(value, new_value):
                 continue
             try:
-                yield from find_changes(path.attribute(type(sent), name), value, new_value)
+                yield from find_changes(path.attribute(sent, name), value, new_value)
             except TypeError:
                 if not (path.in_result and _has_wrong_type(sent, name)):
                     raise
@@ -110,7 +117,7 @@ def refuse_coercion(path: Place, given: object, checked: object) -> None:
                 refuse_coercion(path.value(key), value, new_value)
     elif isinstance(given, SEQUENCES) and isinstance(checked, SEQUENCES):
         for i, (value, new_value) in enumerate(zip(given, checked, strict=False)):
-            if type(value) is not type(new_value) or type(value) not in _PLAIN:
+            if type(value) is not type(new_value) or type(value) not in PLAIN:
                 refuse_coercion(path.item(i), value, new_value)
     elif isinstance(given, set | frozenset) and isinstance(checked, set | frozenset):
         for value in given - checked:
@@ -134,6 +141,22 @@ def has_dict_for_model(given: object, checked: object) -> bool:
 def is_about_type(problem: Mapping[str, Any]) -> bool:
     """Reports whether an entry of a ValidationError is about the type of a value, and not about a constraint."""
     return bool(problem["type"].endswith(("_type", "_instance_of")))
+
+
+def error_of(error: pydantic.ValidationError, *path: str) -> Exception:
+    """Returns a TypeError if a value has the wrong type, and otherwise a ValueError."""
+    return (TypeError if any(map(is_about_type, error.errors())) else ValueError)(describe(error, *path))
+
+
+def describe(error: pydantic.ValidationError, *path: str) -> str:
+    """Returns the first problems of a validation, with their paths."""
+    problems = []
+    for problem in error.errors()[:_MAX_SHOWN_ERRORS]:
+        place = ".".join(map(str, (*path, *problem["loc"])))
+        text = "unknown name" if problem["type"] == "extra_forbidden" else problem["msg"]
+        problems.append(f"{place}: {text}" if place else text)
+    text = "; ".join(problems)
+    return text if text.isprintable() else repr(text)  # the sender has chosen the names
 
 
 def refuse_unwritable(path: str, encoded: object) -> None:
@@ -209,11 +232,12 @@ def _refuse_known_loss(path: Place, value: object, received: Container[object]) 
 
 
 def _type_changes(path: Place, sent: object, received: object) -> TypeError:
-    return TypeError(f"{path}: the {type(sent).__name__} would arrive as {type(received).__name__}; {_EXACT}")
+    old, new = ("list" if isinstance(value, Items) else type(value).__name__ for value in (sent, received))
+    return TypeError(f"{path}: the {old} would arrive as {new}; {_EXACT}")
 
 
 def _is_plain_and_equal(sent: object, received: object) -> bool:
-    return type(sent) in _PLAIN and type(sent) is type(received) and sent == received
+    return type(sent) in PLAIN and type(sent) is type(received) and sent == received
 
 
 def _is_compared_by_identity(value: object) -> bool:

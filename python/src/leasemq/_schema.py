@@ -54,6 +54,8 @@ class Place:
     def __init__(self, path: str, schemas: Schemas, find: Callable[[], list[Schema]], in_result: bool) -> None:
         self._path, self._all, self._find, self.in_result = path, schemas, find, in_result
         self._found: list[Schema] | None = None
+        self._parent: Place | None = None
+        self._owner: object = None  # the model or dataclass, if this is the place of one of its fields
 
     @classmethod
     def of_field(cls, name: str, schemas: Schemas, in_result: bool) -> Place:
@@ -71,9 +73,21 @@ class Place:
         """Reports whether the annotation allows an Iterable here."""
         return any(schema["type"] == "generator" for schema in self._schemas())
 
+    def is_in_iterable(self) -> bool:
+        """Reports whether this place is an item of an Iterable, or a part of such an item."""
+        return self._parent is not None and (self._parent.is_iterable() or self._parent.is_in_iterable())
+
+    def is_within(self, model: object) -> bool:
+        """Reports whether the path to this place leads through the model, as it does for a reference to a parent."""
+        return self._owner is model or (self._parent is not None and self._parent.is_within(model))
+
     def is_union(self) -> bool:
         """Reports whether the annotation has a choice of types here, apart from None."""
         return len(self._schemas()) > 1
+
+    def is_in_union(self) -> bool:
+        """Reports whether the annotation has a choice of types here, or at a place around this one."""
+        return self.is_union() or (self._parent is not None and self._parent.is_in_union())
 
     def item(self, index: int) -> Place:
         return self._child(f"{self}.{index}", lambda: of_item(self._schemas(), index))
@@ -86,20 +100,23 @@ class Place:
     def value(self, key: object) -> Place:
         return self._child(f"{self}.{key}", lambda: _of_key(self._schemas(), key))
 
-    def attribute(self, owner: type, name: str) -> Place:
+    def attribute(self, model: object, name: str) -> Place:
         """Returns the place of a field of a model or a dataclass."""
 
         def find() -> list[Schema]:
+            owner = type(model)
             if getattr(owner, "__pydantic_root_model__", False):
                 return self._schemas()
             classes = [s for s in self._schemas() if s["type"] in ("model-fields", "dataclass-args")]
             own = [s for s in classes if owner.__name__ in (s.get("model_name"), s.get("dataclass_name"))] or classes
             return _of_field(own, name) or [s.get("extras_schema", ANY) for s in own]
 
-        return self._child(f"{self}.{name}", find)
+        return self._child(f"{self}.{name}", find, model)
 
-    def _child(self, path: str, find: Callable[[], list[Schema]]) -> Place:
-        return Place(path, self._all, find, self.in_result)
+    def _child(self, path: str, find: Callable[[], list[Schema]], owner: object = None) -> Place:
+        child = Place(path, self._all, find, self.in_result)
+        child._parent, child._owner = self, owner
+        return child
 
     def _schemas(self) -> list[Schema]:
         if self._found is None:
@@ -127,15 +144,15 @@ def of_item(schemas: list[Schema], index: int) -> list[Schema]:
     return found
 
 
-def with_lists_for_iterables(schema: Any) -> Any:
-    """Returns a copy of a core schema that has a list in place of each Iterable."""
+def with_iterables_replaced(schema: Any, replace: Callable[[dict[str, Any]], Schema]) -> Any:
+    """Returns a copy of a core schema in which ``replace`` has changed the schema of each Iterable."""
     if isinstance(schema, list | tuple):
-        return type(schema)(map(with_lists_for_iterables, schema))
+        return type(schema)(with_iterables_replaced(each, replace) for each in schema)
     if not isinstance(schema, dict):
         return schema
     kept = _NOT_SCHEMAS if isinstance(schema.get("type"), str) else ()
-    copy = {key: value if key in kept else with_lists_for_iterables(value) for key, value in schema.items()}
-    return copy | {"type": "list"} if schema.get("type") == "generator" else copy
+    copy = {key: value if key in kept else with_iterables_replaced(value, replace) for key, value in schema.items()}
+    return replace(copy) if schema.get("type") == "generator" else copy
 
 
 def _of_key(schemas: list[Schema], key: Any) -> list[Schema]:
