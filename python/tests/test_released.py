@@ -58,6 +58,9 @@ SAMPLE = ["test_inline.py", "test_hooks.py", "test_wire.py", "test_examples.py::
 def unpack_release(directory, commit):
     run(["git", "-C", ROOT, "archive", "--output", directory / "release.tar", commit])
     run(["tar", "-xf", "release.tar"], cwd=directory)
+    # The release's test_fork can crash the interpreter. It needs the same precaution as the current one.
+    sender_tests, fork = directory / "python/tests/test_sender.py", "child = {fork}()"
+    sender_tests.write_text(sender_tests.read_text().replace(fork, f"threading.stack_size(32 << 20)\n{fork}"))
 
 
 def run_released_tests(directory, *arguments):

@@ -354,6 +354,9 @@ sender.send("t", "before")
 (thread,) = set(threading.enumerate()) - {{threading.main_thread()}}
 while (frame := sys._current_frames().get(thread.ident)) and frame.f_code.co_name != "wait":
     time.sleep(0.001)
+# Since Python 3.13, the interpreter keeps pointers into the stack of a waiting thread, and a fork in C does not clear
+# them. A larger size keeps the child's thread from reusing that stack.
+threading.stack_size(32 << 20)
 child = {fork}()
 signal.alarm({PATIENCE})
 sender.send_batch("t", ["parent" if child else "child"] * 2)
