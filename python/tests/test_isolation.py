@@ -126,12 +126,13 @@ def test_a_batch_frees_its_variables_without_the_garbage_collector(project, send
         @app.batch_handler("t", group="g", size=2)
         def handle(jobs):
             large, outcomes = allocate(), []
-            for job in jobs:
+            # A raise after the first outcome would leave a reference cycle that only the handler can end.
+            for number in [job.json() for job in jobs]:
                 try:
-                    1 / job.json()
+                    1 / number
                 except ZeroDivisionError as error:
                     outcomes.append(error)
             return outcomes
     """)
-    sender.send_batch("t", [0, 0, "no JSON", 0])
+    sender.send_batch("t", [0, 0, "no JSON", 0, 0, "no JSON"])
     assert_nothing_is_kept(project)
