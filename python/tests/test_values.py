@@ -1,5 +1,6 @@
 """An argument or a result that fits its annotation arrives equal, or an error names its field."""
 
+import contextlib
 import dataclasses
 import enum
 import io
@@ -7,6 +8,7 @@ import itertools
 import math
 import os
 import re
+import sqlite3
 from collections import OrderedDict, deque
 from collections.abc import Generator, Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -360,7 +362,7 @@ class Long(Short):
 
 @both_ways
 def test_a_key_that_only_a_later_member_of_a_union_has_is_not_dropped(carry):
-    with pytest.raises((ValueError, leasemq.NoResult), match=r"(value|result)\.0"):
+    with pytest.raises((ValueError, leasemq.NoResult), match=r"value\.0\.b: unknown|result\.0 .* of the union"):
         carry(Iterable[Short] | list[Long], [{"a": 1, "b": 2}])
 
 
@@ -390,6 +392,48 @@ def test_a_dataclass_with_an_iterable_may_define_getattr_and_del(carry):
     assert list(carry(Cursor, cursor).numbers) == [1]
     assert cursor.closed == []
     assert list(carry(Page, Page(iter([1]), {})).numbers) == [1]
+
+
+@both_ways
+def test_an_object_that_cannot_be_copied_is_refused_if_its_iterable_occurs_twice(carry):
+    cursor = Cursor(iter([1]), [])
+    with pytest.raises((ValueError, leasemq.NoResult), match=r"(value|result)\.1: items would be lost"):
+        carry(list[Cursor], [cursor, cursor])
+    assert list(cursor.numbers) == [1]
+
+
+@both_ways
+def test_each_copy_of_a_model_arrives_with_the_items_of_its_iterable(carry):
+    model = Lazy(numbers=[1, 2])
+    copies = map(Lazy.model_copy, 3 * [model])
+    assert [list(each.numbers) for each in carry(Iterable[Lazy], copies)] == 3 * [[1, 2]]
+
+
+@both_ways
+def test_a_cursor_may_occur_again_with_other_rows(carry):
+    with contextlib.closing(sqlite3.connect(":memory:", check_same_thread=False)) as database:
+        cursor = database.cursor()
+        pages = map(cursor.execute, ["SELECT 1", "SELECT 2 WHERE 0", "SELECT 3"])
+        assert carry(Iterable[Iterable[tuple[int]]], pages) == [[(1,)], [], [(3,)]]
+
+
+@both_ways
+@pytest.mark.parametrize(
+    ("annotation", "item"),
+    [
+        (pydantic.Base64Bytes, b"abcd"),
+        (pydantic.Base64Bytes, b"\xfb\xff!"),
+        (pydantic.Base64Str, "not base64"),
+        (pydantic.Json[list[int]], [1]),
+    ],
+)
+def test_an_item_whose_serializer_undoes_its_validator_arrives_unchanged(carry, annotation, item):
+    assert carry(Iterable[annotation], iter([item])) == [item]
+
+
+@pytest.mark.parametrize("value", [b"abcd", b"\xfb\xff!"])
+def test_an_argument_whose_serializer_undoes_its_validator_arrives_unchanged(value):
+    assert as_argument(pydantic.Base64Bytes, value) == value
 
 
 class Scores(pydantic.BaseModel):

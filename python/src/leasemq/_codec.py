@@ -25,7 +25,7 @@ from ._compare import (
     refuse_coercion,
     refuse_unwritable,
 )
-from ._iterators import Target, copy_of, read_iterators, validating_at_once, writing_items
+from ._iterators import IteratorReader, Models, validating_at_once, writing_items
 from ._jsonrepair import JsonRepair
 from ._message import to_json
 from ._schema import Place, Schemas, with_iterables_replaced
@@ -51,9 +51,19 @@ class Codec:
     def encode_arguments(self, arguments: dict[str, Any]) -> bytes:
         """Refuses arguments that the worker would refuse, or would get with another meaning."""
         fields = self._arguments
-        checked = fields.check(arguments := fields.read_iterators(arguments))
-        body = fields.write(fields.encode(arguments))
-        fields.compare(arguments, checked, fields.read_iterators(fields.decode(body, Items)))
+        given = fields.read_iterators(arguments)
+        try:
+            checked = fields.check(given)
+            body = fields.write(fields.encode(given))
+            fields.compare(given, checked, fields.read_iterators(fields.decode(body, Items)))
+        except (TypeError, ValueError):
+            # The checks mislead if a serializer undoes a validator, as in Base64Bytes.
+            with contextlib.suppress(Exception):  # the application's serializers can raise anything for a wrong value
+                if fields.fits_outside_iterables(given):
+                    body = fields.write(fields.encode(given))
+                    if fields.are_equal(given, fields.read_iterators(fields.decode(body, Items))):
+                        return body
+            raise
         return body
 
     def decode_arguments(self, body: bytes) -> dict[str, Any]:
@@ -130,16 +140,17 @@ class _Fields:
         return adapter
 
     def read_iterators(
-        self, values: dict[str, Any], kind: type[list[Any]] = Items, target: Target | None = lambda model: model
+        self, values: dict[str, Any], kind: type[list[Any]] = Items, models: Models = "change"
     ) -> dict[str, Any]:
         """Replaces iterators with lists. pydantic makes one of each Iterable, and validates it only when it is read."""
         if not self._has_iterables:
             return values
-        return {name: read_iterators(self._places[name], value, kind, target) for name, value in values.items()}
+        reader = IteratorReader(models)
+        return {name: reader.read(self._places[name], value, kind) for name, value in values.items()}
 
     def _unread(self, values: dict[str, Any]) -> dict[str, Any]:
         """Returns the values with new iterators in copies of their models. Each call of pydantic exhausts them."""
-        return self.read_iterators(values, target=copy_of) if self._has_models else values
+        return self.read_iterators(values, models="copy") if self._has_models else values
 
     def _validate(self, validator: Any, values: dict[str, Any]) -> dict[str, Any]:
         unread = self._unread(values)
@@ -155,10 +166,17 @@ class _Fields:
         except pydantic.ValidationError as error:
             raise error_of(error) from None
 
+    def fits_outside_iterables(self, values: dict[str, Any]) -> bool:
+        """Unlike check, this ignores constraints and the items of an Iterable."""
+        return self._has_right_types(self._adapter, values)
+
     def fits_in_depth(self, values: dict[str, Any]) -> bool:
         """Unlike check, this also looks into dataclasses, whose constructors accept anything."""
+        return self._has_right_types(self._revalidating, values)
+
+    def _has_right_types(self, validator: Any, values: dict[str, Any]) -> bool:
         try:
-            self._validate(self._revalidating, values)
+            self._validate(validator, values)
         except pydantic.ValidationError as error:
             return not any(map(is_about_type, error.errors()))
         return True
@@ -195,7 +213,7 @@ class _Fields:
     def decode(self, data: bytes, kind: type[list[Any]] = list) -> dict[str, Any]:
         try:
             values = self._validate_json(self._repair(data), extra=self._unknown)
-            return self.read_iterators(values, kind, target=None)  # a model stays as its class has built it
+            return self.read_iterators(values, kind, models="skip")  # a model stays as its class has built it
         except pydantic.ValidationError as error:
             raise ValueError(describe(error)) from None
         except TypeError as error:
@@ -209,9 +227,10 @@ class _Fields:
             changed += find_changes(self._places[name], value, received.get(name))
         # A serializer may lose precision on purpose. Its output then stays the same in a second pass.
         if changed and self.encode(checked) != self.encode(received):
+            union = "the receiver may choose another member of the union, and " if changed[0].is_in_union() else ""
             raise ValueError(
-                f"{changed[0]} would arrive with another value; validators and __post_init__ run again at the receiver,"
-                " so they must not change their own output"
+                f"{changed[0]} would arrive with another value; {union}validators and __post_init__ run again at the"
+                " receiver, so they must not change their own output"
             )
 
     def are_equal(self, given: dict[str, Any], received: dict[str, Any]) -> bool:

@@ -6,81 +6,101 @@ import copy
 import dataclasses
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any
+from typing import Any, Literal
 
 import pydantic
-from pydantic_core import core_schema
+from pydantic_core import SchemaValidator, core_schema
 
 from ._compare import PLAIN, SEQUENCES, Items, Replay, error_of, field_names
 from ._schema import Place, Schema
 
-Target = Callable[[Any], Any]  # returns the object that receives the new iterators of a model
+_LAZY_ITEMS = type(SchemaValidator(core_schema.generator_schema()).validate_python(()))  # pydantic does not export it
+
+Models = Literal["skip", "change", "copy"]
 
 
-def read_iterators(path: Place, value: Any, kind: Callable[[Iterable[Any]], Any], target: Target | None) -> Any:
-    """Returns the value with ``kind`` in place of each iterator. A container is copied only if an item changes."""
-    # A field of a model can hold an iterator that is no part of an Iterable, such as a file.
-    is_iterator = isinstance(value, Iterator) and (
-        kind is not Replay or path.is_iterable() or (path.is_untyped() and path.is_in_iterable())
-    )
-    if not is_iterator and (isinstance(value, pydantic.BaseModel) or dataclasses.is_dataclass(type(value))):
-        return value if target is None or path.is_within(value) else _replay_fields(path, value, target)
-    if isinstance(value, dict):
-        read = {k: read_iterators(path.value(k), v, kind, target) for k, v in value.items() if type(v) not in PLAIN}
-        if changed := {key: item for key, item in read.items() if item is not value[key]}:
-            value = copy.copy(value)
-            value.update(changed)
-        return value
-    if not is_iterator and not isinstance(value, SEQUENCES):
-        return value
-    try:
-        unread = value.items if isinstance(value, Replay) else value
-        items = [
-            item if type(item) in PLAIN else read_iterators(path.item(i), item, kind, target)
-            for i, item in enumerate(unread)
-        ]
-    except pydantic.ValidationError as error:
-        raise error_of(error, str(path)) from None
-    if is_iterator:
-        return kind(items)
-    if all(new is old for new, old in zip(items, value, strict=True)):
-        return value
-    return deque(items, value.maxlen) if isinstance(value, deque) else getattr(value, "_make", type(value))(items)
+class IteratorReader:
+    """Reads the iterators of one value. ``models`` says what it does with a model or a dataclass that has some."""
 
+    def __init__(self, models: Models) -> None:
+        self._models = models
+        self._lazy_items: dict[int, tuple[object, list[Any]]] = {}  # by id; the iterator is kept so that it stays valid
+        self._uncopied: set[int] = set()
 
-def _replay_fields(path: Place, model: Any, target: Target) -> Any:
-    """Replaces the iterators of a model or a dataclass, which encoding would exhaust, with ones that keep their items.
+    def read(self, path: Place, value: Any, kind: Callable[[Iterable[Any]], Any]) -> Any:
+        """Returns the value with ``kind`` in place of each iterator. A container is copied only if an item changes."""
+        # A field of a model can hold an iterator that is no part of an Iterable, such as a file.
+        is_iterator = isinstance(value, Iterator) and (
+            kind is not Replay or path.is_iterable() or (path.is_untyped() and path.is_in_iterable())
+        )
+        if not is_iterator and (isinstance(value, pydantic.BaseModel) or dataclasses.is_dataclass(type(value))):
+            return value if self._models == "skip" or path.is_within(value) else self._replay_fields(path, value)
+        if isinstance(value, dict):
+            read = {k: self.read(path.value(k), v, kind) for k, v in value.items() if type(v) not in PLAIN}
+            if changed := {key: item for key, item in read.items() if item is not value[key]}:
+                value = copy.copy(value)
+                value.update(changed)
+            return value
+        if not is_iterator and not isinstance(value, SEQUENCES):
+            return value
+        items = self._read_items(path, value, kind)
+        if is_iterator:
+            return kind(items)
+        if all(new is old for new, old in zip(items, value, strict=True)):
+            return value
+        return deque(items, value.maxlen) if isinstance(value, deque) else getattr(value, "_make", type(value))(items)
 
-    A list would not do, because pydantic applies the serializers of an Iterable's items only to an iterator.
-    """
-    changed = {}
-    for name in field_names(model):
-        place, value = path.attribute(model, name), getattr(model, name, None)
-        if not place.is_untyped() and (read := read_iterators(place, value, Replay, target)) is not value:
-            changed[name] = read
-    if changed:
-        model = target(model)
-    for name, read in changed.items():
-        if isinstance(model, pydantic.BaseModel):  # the class can be frozen
-            extra = model.model_extra or {}
-            (extra if name in extra else vars(model))[name] = read
-        else:
-            object.__setattr__(model, name, read)
-    return model
+    def _read_items(self, path: Place, value: Any, kind: Callable[[Iterable[Any]], Any]) -> list[Any]:
+        """The copies of a model share the iterator that pydantic made for it, so each of them gets all its items.
 
+        An iterator of the application is read again wherever it occurs, because a cursor can have new rows by then.
+        """
+        _, unread = self._lazy_items.get(id(value), (None, value.items if isinstance(value, Replay) else value))
+        try:
+            items = [v if type(v) in PLAIN else self.read(path.item(i), v, kind) for i, v in enumerate(unread)]
+        except pydantic.ValidationError as error:
+            raise error_of(error, str(path)) from None
+        if type(value) is _LAZY_ITEMS:
+            self._lazy_items[id(value)] = value, items
+        return items
 
-def copy_of(model: Any) -> Any:
-    """Returns a shallow copy. For a dataclass, copy.copy would call the application's __getattr__ and __getstate__."""
-    if hasattr(type(model), "__del__"):  # a copy would release the resources of the original
+    def _replay_fields(self, path: Place, model: Any) -> Any:
+        """Replaces the iterators of a model, which encoding would exhaust, with ones that keep their items.
+
+        A list would not do, because pydantic applies the serializers of an Iterable's items only to an iterator.
+        """
+        changed = {}
+        for name in field_names(model):
+            place, value = path.attribute(model, name), getattr(model, name, None)
+            if not place.is_untyped() and (read := self.read(place, value, Replay)) is not value:
+                changed[name] = read
+        if changed and self._models == "copy":
+            model = self._copy(path, model)
+        for name, read in changed.items():
+            if isinstance(model, pydantic.BaseModel):  # the class can be frozen
+                extra = model.model_extra or {}
+                (extra if name in extra else vars(model))[name] = read
+            else:
+                object.__setattr__(model, name, read)
         return model
-    if isinstance(model, pydantic.BaseModel):
-        return copy.copy(model)
-    new = model.__class__.__new__(type(model))
-    for name in field_names(model):
-        object.__setattr__(new, name, getattr(model, name, None))
-    if type(model).__dictoffset__:
-        vars(new).update(vars(model))
-    return new
+
+    def _copy(self, path: Place, model: Any) -> Any:
+        """Returns a shallow copy. For a dataclass, copy.copy would call its own __getattr__ and __getstate__."""
+        if hasattr(type(model), "__del__"):  # a copy would release the resources of the original
+            if id(model) in self._uncopied:
+                raise ValueError(
+                    f"{path}: items would be lost, because the object occurs twice; annotate them as a list"
+                )
+            self._uncopied.add(id(model))
+            return model
+        if isinstance(model, pydantic.BaseModel):
+            return copy.copy(model)
+        new = model.__class__.__new__(type(model))
+        for name in field_names(model):
+            object.__setattr__(new, name, getattr(model, name, None))
+        if type(model).__dictoffset__:
+            vars(new).update(vars(model))
+        return new
 
 
 def validating_at_once(schema: dict[str, Any]) -> Schema:
