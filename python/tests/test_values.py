@@ -397,7 +397,7 @@ def test_a_dataclass_with_an_iterable_may_define_getattr_and_del(carry):
 @both_ways
 def test_an_object_that_cannot_be_copied_is_refused_if_its_iterable_occurs_twice(carry):
     cursor = Cursor(iter([1]), [])
-    with pytest.raises((ValueError, leasemq.NoResult), match=r"(value|result)\.1: items would be lost"):
+    with pytest.raises((ValueError, leasemq.NoResult), match=r"(value|result)\.1: .* may occur only once"):
         carry(list[Cursor], [cursor, cursor])
     assert list(cursor.numbers) == [1]
 
@@ -407,6 +407,13 @@ def test_each_copy_of_a_model_arrives_with_the_items_of_its_iterable(carry):
     model = Lazy(numbers=[1, 2])
     copies = map(Lazy.model_copy, 3 * [model])
     assert [list(each.numbers) for each in carry(Iterable[Lazy], copies)] == 3 * [[1, 2]]
+
+
+@both_ways
+def test_dataclasses_that_share_an_iterator_are_refused(carry):
+    orders = Orders(iter([UUID(int=1)]))
+    with pytest.raises((ValueError, leasemq.NoResult), match=r"(value|result)\.1\.ids: items would be lost"):
+        carry(list[Orders], [orders, dataclasses.replace(orders)])
 
 
 @both_ways
@@ -425,15 +432,34 @@ def test_a_cursor_may_occur_again_with_other_rows(carry):
         (pydantic.Base64Bytes, b"\xfb\xff!"),
         (pydantic.Base64Str, "not base64"),
         (pydantic.Json[list[int]], [1]),
+        (Annotated[int, pydantic.BeforeValidator(lambda text: int(text, 16)), pydantic.PlainSerializer(hex)], 255),
     ],
 )
 def test_an_item_whose_serializer_undoes_its_validator_arrives_unchanged(carry, annotation, item):
     assert carry(Iterable[annotation], iter([item])) == [item]
 
 
-@pytest.mark.parametrize("value", [b"abcd", b"\xfb\xff!"])
-def test_an_argument_whose_serializer_undoes_its_validator_arrives_unchanged(value):
-    assert as_argument(pydantic.Base64Bytes, value) == value
+class Backoff(pydantic.BaseModel):
+    seconds: int
+
+    @pydantic.model_validator(mode="after")
+    def double(self):
+        self.seconds = min(2 * self.seconds, 60)
+        return self
+
+
+def test_an_argument_that_a_validator_changes_in_place_is_refused():
+    with pytest.raises(ValueError, match="seconds would arrive with another value"):
+        as_argument(Backoff, Backoff(seconds=10))
+    with pytest.raises(ValueError, match="seconds would arrive with another value"):
+        as_argument(Iterable[Backoff], [Backoff(seconds=10)])
+
+
+def test_an_iterator_for_another_annotation_is_refused_unread():
+    letters = iter("ab")
+    with pytest.raises(ValueError, match="value: Input should be 'a' or 'b'"):
+        as_argument(Literal["a", "b"], letters)
+    assert list(letters) == ["a", "b"]
 
 
 class Scores(pydantic.BaseModel):

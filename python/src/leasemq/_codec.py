@@ -49,21 +49,27 @@ class Codec:
         self.has_optional_result = _is_optional(result)
 
     def encode_arguments(self, arguments: dict[str, Any]) -> bytes:
-        """Refuses arguments that the worker would refuse, or would get with another meaning."""
+        """Refuses arguments that the worker would refuse, or would get with another meaning.
+
+        The items of an Iterable need not pass validation if they arrive equal, as those of Base64Bytes do.
+        """
         fields = self._arguments
         given = fields.read_iterators(arguments)
+        unread = fields.check(given)
         try:
-            checked = fields.check(given)
-            body = fields.write(fields.encode(given))
-            fields.compare(given, checked, fields.read_iterators(fields.decode(body, Items)))
-        except (TypeError, ValueError):
-            # The checks mislead if a serializer undoes a validator, as in Base64Bytes.
-            with contextlib.suppress(Exception):  # the application's serializers can raise anything for a wrong value
-                if fields.fits_outside_iterables(given):
-                    body = fields.write(fields.encode(given))
-                    if fields.are_equal(given, fields.read_iterators(fields.decode(body, Items))):
-                        return body
+            checked = fields.read_iterators(unread)
+        except Exception:  # a validator has refused an item of an Iterable
+            with contextlib.suppress(Exception):  # the application's serializers can raise anything for a wrong item
+                body, received = fields.round_trip(given)
+                if fields.are_equal(given, received):
+                    return body
             raise
+        body, received = fields.round_trip(given)
+        try:
+            fields.compare(given, checked, received)
+        except (TypeError, ValueError):
+            if not (fields.has_iterables and fields.are_equal(given, received)):
+                raise
         return body
 
     def decode_arguments(self, body: bytes) -> dict[str, Any]:
@@ -89,7 +95,7 @@ class Codec:
     def _check_result(self, given: dict[str, Any], data: bytes) -> None:
         fields = self._result
         try:
-            checked, received = fields.check(given), fields.decode(data, Items)
+            checked, received = fields.read_iterators(fields.check(given)), fields.decode(data, Items)
         except Exception:  # the application's validators can raise anything
             return
         try:
@@ -115,10 +121,10 @@ class _Fields:
         self._places = {name: Place.of_field(name, schemas, is_result) for name in fields}
         # Models ignore unknown fields by default. The override would also reach a model that is meant to keep them.
         self._unknown = None if any(_keeps_unknown_fields(part) for part in parts) else unknown
-        self._has_iterables = any(part["type"] == "generator" for part in parts)
+        self.has_iterables = any(part["type"] == "generator" for part in parts)
         self._has_models = any(part["type"] in ("model", "dataclass") for part in parts)
         self._serializer = self._adapter.serializer
-        if self._has_iterables:  # these changes do not reach into a model, whose class has its own schema
+        if self.has_iterables:  # these changes do not reach into a model, whose class has its own schema
             schema, config = self._adapter.core_schema, typing.cast(core_schema.CoreConfig, _CONFIG)
             self._eager_validator = SchemaValidator(with_iterables_replaced(schema, validating_at_once), config)
             self._serializer = SchemaSerializer(with_iterables_replaced(schema, writing_items), config)
@@ -143,7 +149,7 @@ class _Fields:
         self, values: dict[str, Any], kind: type[list[Any]] = Items, models: Models = "change"
     ) -> dict[str, Any]:
         """Replaces iterators with lists. pydantic makes one of each Iterable, and validates it only when it is read."""
-        if not self._has_iterables:
+        if not self.has_iterables:
             return values
         reader = IteratorReader(models)
         return {name: reader.read(self._places[name], value, kind) for name, value in values.items()}
@@ -158,25 +164,19 @@ class _Fields:
         return checked
 
     def check(self, values: dict[str, Any]) -> dict[str, Any]:
-        if self._has_iterables:
-            with contextlib.suppress(pydantic.ValidationError):  # the adapter's error is easier to read
-                return self.read_iterators(self._validate(self._eager_validator, values))
+        """The error for an item of an Iterable comes later, when read_iterators reads the returned values."""
+        if self.has_iterables:
+            with contextlib.suppress(Exception):  # the adapter's error is easier to read
+                return self._validate(self._eager_validator, values)
         try:
-            return self.read_iterators(self._validate(self._adapter, values))
+            return self._validate(self._adapter, values)
         except pydantic.ValidationError as error:
             raise error_of(error) from None
 
-    def fits_outside_iterables(self, values: dict[str, Any]) -> bool:
-        """Unlike check, this ignores constraints and the items of an Iterable."""
-        return self._has_right_types(self._adapter, values)
-
     def fits_in_depth(self, values: dict[str, Any]) -> bool:
         """Unlike check, this also looks into dataclasses, whose constructors accept anything."""
-        return self._has_right_types(self._revalidating, values)
-
-    def _has_right_types(self, validator: Any, values: dict[str, Any]) -> bool:
         try:
-            self._validate(validator, values)
+            self._validate(self._revalidating, values)
         except pydantic.ValidationError as error:
             return not any(map(is_about_type, error.errors()))
         return True
@@ -218,6 +218,11 @@ class _Fields:
             raise ValueError(describe(error)) from None
         except TypeError as error:
             raise ValueError(str(error)) from None
+
+    def round_trip(self, values: dict[str, Any]) -> tuple[bytes, dict[str, Any]]:
+        """Returns the JSON of the values, and what its receiver gets."""
+        data = self.write(self.encode(values))
+        return data, self.read_iterators(self.decode(data, Items))
 
     def compare(self, given: dict[str, Any], checked: dict[str, Any], received: dict[str, Any]) -> None:
         """Raises TypeError or ValueError if the received values differ from those that check has accepted."""

@@ -222,7 +222,7 @@ def _refuse_known_loss(path: Place, value: object, received: Container[object]) 
         base64.b64encode(value) in received or base64.urlsafe_b64encode(value) in received
     ):
         raise ValueError(
-            f"{path}: the bytes would arrive as their base64 text;"
+            f"{path}: the bytes would arrive as their base64 text; annotate them as bytes, or,"
             ' in a model, set both ser_json_bytes and val_json_bytes to "base64"'
         )
     if isinstance(value, re.Pattern):

@@ -24,7 +24,7 @@ class IteratorReader:
 
     def __init__(self, models: Models) -> None:
         self._models = models
-        self._lazy_items: dict[int, tuple[object, list[Any]]] = {}  # by id; the iterator is kept so that it stays valid
+        self._seen: dict[int, tuple[object, list[Any]]] = {}  # holds each iterator, so that its id is not reused
         self._uncopied: set[int] = set()
 
     def read(self, path: Place, value: Any, kind: Callable[[Iterable[Any]], Any]) -> Any:
@@ -55,13 +55,18 @@ class IteratorReader:
 
         An iterator of the application is read again wherever it occurs, because a cursor can have new rows by then.
         """
-        _, unread = self._lazy_items.get(id(value), (None, value.items if isinstance(value, Replay) else value))
+        _, earlier = self._seen.get(id(value), (None, []))
+        unread = value.items if isinstance(value, Replay) else value
+        if earlier and type(value) is _LAZY_ITEMS:
+            unread = earlier
         try:
             items = [v if type(v) in PLAIN else self.read(path.item(i), v, kind) for i, v in enumerate(unread)]
         except pydantic.ValidationError as error:
             raise error_of(error, str(path)) from None
-        if type(value) is _LAZY_ITEMS:
-            self._lazy_items[id(value)] = value, items
+        if earlier and not items and kind is Replay:  # as after dataclasses.replace
+            raise ValueError(f"{path}: items would be lost, because the iterator occurs twice; use a list")
+        if items and isinstance(value, Iterator):
+            self._seen[id(value)] = value, items
         return items
 
     def _replay_fields(self, path: Place, model: Any) -> Any:
@@ -88,9 +93,7 @@ class IteratorReader:
         """Returns a shallow copy. For a dataclass, copy.copy would call its own __getattr__ and __getstate__."""
         if hasattr(type(model), "__del__"):  # a copy would release the resources of the original
             if id(model) in self._uncopied:
-                raise ValueError(
-                    f"{path}: items would be lost, because the object occurs twice; annotate them as a list"
-                )
+                raise ValueError(f"{path}: an object with __del__ and an iterator may occur only once; use a list")
             self._uncopied.add(id(model))
             return model
         if isinstance(model, pydantic.BaseModel):
