@@ -215,8 +215,8 @@ func TestFormerLeaderDeletesNoSegment(t *testing.T) {
 		s.first.closing.Store(int64(time.Minute))
 		s.net.isolate(s.first)
 		s.awaitSuccessor(s.first)
+		before := e.Log().Appended() // Adjust wakes the cleaner, which may append at once
 		e.Adjust(broker.Adjustable{Retention: broker.Retention{Age: time.Second}})
-		before := e.Log().Appended()
 		time.Sleep(30 * time.Second)
 		if log := e.Log(); log.Appended() == before || log.First() != mmaplog.FirstPosition {
 			t.Errorf("the log has grown by %d bytes, and begins at %d", log.Appended()-before, log.First())
