@@ -46,7 +46,7 @@ type world struct {
 	dir      string // the broker's data
 	api      *Server
 	front    *brokertest.Server
-	restart  func() // restarts the broker, which then has nothing cached
+	restart  func() // restarts the broker, which empties its caches
 	admin    *client.Client
 	listener *pipeListener
 	http     *http.Client
@@ -121,6 +121,7 @@ func simulate(t *testing.T, test func(*testing.T, *world), adjust ...func(*Optio
 			must(t, err)
 			stop()
 			start()
+			synctest.Wait() // the reads that follow a start must not race with a fault that the test injects next
 			w.down.Store(false)
 		}
 		start()
