@@ -174,6 +174,27 @@ func TestSegmentStaysUntilTwoSnapshotsCoverIt(t *testing.T) {
 	r.expect(review, retention.Removed)
 }
 
+// A new leader finds such a segment if its predecessor appended the RETAIN record, and has only its own snapshots.
+func TestRetiredSegmentAsksForTwoValidSnapshots(t *testing.T) {
+	r := newRig(t, retention.Policy{Age: age})
+	r.Write(func(tx *journal.Tx) {
+		tx.Append(&codec.Retain{LogStart: journaltest.SegmentBytes, Queues: []codec.QueueBegin{{Topic: topic, Begin: r.old}}})
+	})
+	expectUncovered := func(snapshots string) {
+		r.Advance(review)
+		if got, err := r.ret.Review(background.ByHand(), false); got != retention.Uncovered || err != nil {
+			t.Errorf("with %s, the outcome is %d (%v), want a request for a snapshot", snapshots, got, err)
+		}
+	}
+	older := r.Snapshot()
+	expectUncovered("one snapshot")
+	r.Snapshot()
+	r.Damage(r.Journal.SnapshotPath(older), 100)
+	expectUncovered("a damaged snapshot")
+	r.Snapshot()
+	r.expect(review, retention.Removed)
+}
+
 func TestSegmentOfADeletedTopicIsDeletedAtAnyAge(t *testing.T) {
 	r := newCoveredRig(t, retention.Policy{Age: age})
 	r.expect(0, retention.Stays)

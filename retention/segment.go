@@ -143,7 +143,8 @@ func (s *segment) retire() (deleted bool, err error) {
 			return false, err
 		}
 		r.Logger.Info("old log removed", "from", s.first, "to", s.end, "why", cmp.Or(why, "nothing in it can be read"), "queues", len(s.begins), "copied", s.copied, "dropped", s.dropped)
-	} else if !r.Journal.Covered(s.end) {
+	} else if position, ok := r.Journal.Pinned(); !ok || position < s.end {
+		s.uncovered = true // the earlier pass may have run on another leader, which had its own snapshots
 		return false, nil
 		// The earlier pass may have ended before its RETAIN records were durable.
 	} else if err := r.Journal.Await(r.Context, r.retainEnd); err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/mmaplog"
 )
 
 // fillUp lets another program take nearly all free space of a node's disk.
@@ -147,6 +148,22 @@ func TestFullFollowerFreesItself(t *testing.T) {
 			})
 		})
 	}
+}
+
+// No regular snapshot becomes due here, as on a full disk. The new leader must take the snapshots that the deletion needs.
+func TestNewLeaderDeletesTheSegmentsThatItsPredecessorRetired(t *testing.T) {
+	tell(t, func(c *cluster) { c.options.SnapshotBytes = 1 << 30 }, func(t *testing.T, s *story) {
+		s.sendBacklog()
+		must(t, s.PurgeTopic(s.ctx, topic))
+		e, _ := s.first.serving()
+		s.eventually("the leader deletes a segment", time.Minute, func() bool { return e.Log().First() > mmaplog.FirstPosition })
+		next := s.others(s.first)[0]
+		s.leadWith(next)
+		s.eventually("the new leader deletes a segment", time.Minute, func() bool {
+			e, _ := next.serving()
+			return e != nil && e.Log().First() > mmaplog.FirstPosition
+		})
+	})
 }
 
 // The follower gets both entries at once. It has not requested a flush of the first when the second needs its room.
