@@ -132,6 +132,7 @@ type Retention struct {
 	Options
 	log      *mmaplog.Log
 	messages *stored.Reader
+	began    uint64 // end of the log at New
 
 	vacated         atomic.Bool   // Vacate was called, and the oldest segment has not been examined since
 	vacatedAt       atomic.Uint64 // end of the log at the last call of Vacate
@@ -158,7 +159,7 @@ type Retention struct {
 
 // New returns a Retention for an open journal.
 func New(o Options) *Retention {
-	r := &Retention{Options: o, log: o.Journal.Log(), messages: o.Messages}
+	r := &Retention{Options: o, log: o.Journal.Log(), messages: o.Messages, began: o.Journal.Log().Appended()}
 	if r.messages == nil {
 		r.messages = stored.NewReader(stored.Options{
 			Journal: o.Journal, Index: o.Index, Mender: o.Mender, Hold: o.Hold, Logger: o.Logger, Clock: o.Clock,
@@ -214,6 +215,11 @@ func (r *Retention) Review(run background.Run, short bool) (Outcome, error) {
 	if nowMs >= r.nextIdleCheckMs {
 		r.nextIdleCheckMs = nowMs + ReviewEveryMs
 		r.WarnIdle()
+	}
+	// A purge before a restart or a change of leader leaves no trace here. Only a full disk justifies assuming one,
+	// because that may copy many messages.
+	if short && r.vacatedAt.CompareAndSwap(0, r.began) {
+		r.vacated.Store(true)
 	}
 	if nowMs < r.nextReviewMs && !r.Grown() && !r.vacated.Load() {
 		return Stays, nil

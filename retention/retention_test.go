@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"log/slog"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -169,12 +170,24 @@ func TestSegmentStaysUntilTwoSnapshotsCoverIt(t *testing.T) {
 	r.expect(review, retention.Uncovered)
 	r.Snapshot()
 	r.Damage(r.Journal.SnapshotPath(older), 100)
-	r.expect(review, retention.Stays)
+	r.expect(review, retention.Uncovered)
 	r.Snapshot()
 	r.expect(review, retention.Removed)
 }
 
-// A new leader finds such a segment if its predecessor appended the RETAIN record, and has only its own snapshots.
+func TestEmptySegmentAsksForASnapshotInPlaceOfAMissingOne(t *testing.T) {
+	r := newRig(t, retention.Policy{Age: age})
+	older := r.Snapshot()
+	r.Snapshot()
+	r.Must(os.Remove(r.Journal.SnapshotPath(older)))
+	r.Write(func(tx *journal.Tx) { tx.Append(&codec.Topic{Op: codec.OpDelete, ID: topic, Name: []byte("jobs")}) })
+	r.ret.Vacate()
+	r.expect(0, retention.Uncovered)
+	r.Snapshot()
+	r.expect(review, retention.Removed)
+}
+
+// A new leader can inherit a retired segment before it has two snapshots of its own.
 func TestRetiredSegmentAsksForTwoValidSnapshots(t *testing.T) {
 	r := newRig(t, retention.Policy{Age: age})
 	r.Write(func(tx *journal.Tx) {

@@ -135,7 +135,7 @@ func (s *segment) retire() (deleted bool, err error) {
 		if r.BeforeRemove != nil {
 			r.BeforeRemove()
 		}
-		if position, ok := r.Journal.Pinned(); !ok || position < s.end || !s.remove() {
+		if !s.verifySnapshots() || !s.remove() {
 			return false, nil
 		}
 		r.retainEnd = r.log.Appended()
@@ -143,16 +143,29 @@ func (s *segment) retire() (deleted bool, err error) {
 			return false, err
 		}
 		r.Logger.Info("old log removed", "from", s.first, "to", s.end, "why", cmp.Or(why, "nothing in it can be read"), "queues", len(s.begins), "copied", s.copied, "dropped", s.dropped)
-	} else if position, ok := r.Journal.Pinned(); !ok || position < s.end {
-		s.uncovered = true // the earlier pass may have run on another leader, which had its own snapshots
-		return false, nil
-		// The earlier pass may have ended before its RETAIN records were durable.
-	} else if err := r.Journal.Await(r.Context, r.retainEnd); err != nil {
-		return false, err
+	} else {
+		// The earlier pass may have run on another leader, which had its own snapshots.
+		if !s.verifySnapshots() {
+			return false, nil
+		}
+		// It may also have ended before its RETAIN records were durable.
+		if err := r.Journal.Await(r.Context, r.retainEnd); err != nil {
+			return false, err
+		}
 	}
 	n, _, err := r.log.RemoveBefore(s.end)
 	r.removed.Add(uint64(n))
 	return err == nil && n > 0, err
+}
+
+// verifySnapshots reports whether two valid snapshots cover the segment. If not, it sets s.uncovered to ask for a new
+// one, because no regular snapshot becomes due while a full disk keeps the log from growing.
+func (s *segment) verifySnapshots() bool {
+	if s.uncovered = !s.r.Journal.Covered(s.end); !s.uncovered {
+		position, ok := s.r.Journal.Pinned()
+		s.uncovered = !ok || position < s.end
+	}
+	return !s.uncovered
 }
 
 func (r *Retention) logStart() (position uint64) {

@@ -194,7 +194,7 @@ func TestLostIndexEntryIsReportedAndSharesNoResult(t *testing.T) {
 		const key, wait = "Idempotency-Key: k", "/messages?wait=5s"
 		job := w.send("alice asks", key)
 		w.post(jobs+wait, "alice asks", key).want(200, "done")
-		// A broker that starts loads the index block at the group's cursor, so the cursor must leave the job's block.
+		// At startup, the broker loads the index block at the group's cursor, so the job must be in another block.
 		w.post(jobs+"/batches", strings.Repeat("{}\n", 300)).want(200)
 		w.post(jobs+wait, "last").want(200, "done")
 		stop()

@@ -315,6 +315,7 @@ func (f *follower) snapshotAndRemove(ctx context.Context, logStart, end uint64) 
 	}
 	pinned, ok := f.Journal.Pinned()
 	if !ok {
+		f.CheckSnapshots() // replaces a snapshot that is missing or unreadable
 		return nil
 	}
 	_, _, err := f.Log.RemoveBefore(min(logStart, pinned))

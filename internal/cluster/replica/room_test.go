@@ -152,7 +152,7 @@ func TestFullFollowerFreesItself(t *testing.T) {
 
 // No regular snapshot becomes due here, as on a full disk. The new leader must take the snapshots that the deletion needs.
 func TestNewLeaderDeletesTheSegmentsThatItsPredecessorRetired(t *testing.T) {
-	tell(t, func(c *cluster) { c.options.SnapshotBytes = 1 << 30 }, func(t *testing.T, s *story) {
+	tell(t, rareSnapshots, func(t *testing.T, s *story) {
 		s.sendBacklog()
 		must(t, s.PurgeTopic(s.ctx, topic))
 		e, _ := s.first.serving()
@@ -163,6 +163,41 @@ func TestNewLeaderDeletesTheSegmentsThatItsPredecessorRetired(t *testing.T) {
 			e, _ := next.serving()
 			return e != nil && e.Log().First() > mmaplog.FirstPosition
 		})
+	})
+}
+
+// The message of another topic must be copied out of the oldest segment, which only a purge justifies.
+func TestPurgeFreesFullDisksAfterTheLeaderHasChanged(t *testing.T) {
+	tell(t, func(c *cluster) { withWatermark(0)(c); c.options.SnapshotBytes = 1 << 30 }, func(t *testing.T, s *story) {
+		must(t, s.CreateTopic(s.ctx, "other", 1))
+		_, err := s.producer.Send(s.ctx, &client.Message{Topic: "other"})
+		must(t, err)
+		s.sendBacklog()
+		must(t, s.PurgeTopic(s.ctx, topic))
+		s.leadWith(s.others(s.first)[0])
+		for _, x := range s.nodes {
+			x.fillUp()
+		}
+		time.Sleep(2 * time.Second) // the nodes measure their disks
+		s.awaitSendsAreAccepted()
+		if peeked, err := s.Peek(s.ctx, "other", 0, 0, 10); err != nil || len(peeked.Messages) != 1 {
+			t.Errorf("the other topic has %+v (%v), want its message", peeked, err)
+		}
+	})
+}
+
+func TestFollowerReplacesAMissingSnapshotToDeleteSegments(t *testing.T) {
+	tell(t, rareSnapshots, func(t *testing.T, s *story) {
+		s.sendBacklog()
+		x := s.others(s.first)[0]
+		older := x.takeSnapshot()
+		s.send("more")
+		time.Sleep(time.Second)
+		x.takeSnapshot()
+		must(t, x.disk.Remove(older))
+		e, _ := x.serving()
+		must(t, s.PurgeTopic(s.ctx, topic))
+		s.eventually("the follower deletes a segment", time.Minute, func() bool { return e.Log().First() > mmaplog.FirstPosition })
 	})
 }
 
