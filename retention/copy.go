@@ -72,8 +72,8 @@ func (s *segment) hasRoom(bytes, smallBytes int64) bool {
 	// the log would fill up before any space was freed.
 	free, full := s.r.Journal.DiskRoom()
 	retains := int64(len(s.begins)/retainBatch+2) * maxSmallBytes
-	if bytes > smallBytes {
-		free += s.r.DiskRoom()
+	if segment := s.r.log.Recovery().SegmentBytes; bytes > smallBytes && !full {
+		free += s.r.DiskRoom() / segment * segment
 	}
 	if (full || bytes > smallBytes) && free < bytes+retains {
 		s.held = "a disk that has no room for copies of the unfinished messages"

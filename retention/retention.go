@@ -132,7 +132,7 @@ type Retention struct {
 	Options
 	log      *mmaplog.Log
 	messages *stored.Reader
-	began    uint64 // end of the log at New
+	began    uint64 // end of the log when the Retention was created
 
 	vacated         atomic.Bool   // Vacate was called, and the oldest segment has not been examined since
 	vacatedAt       atomic.Uint64 // end of the log at the last call of Vacate
@@ -147,6 +147,7 @@ type Retention struct {
 	unfinished      unfinishedSize
 	unread          unreadSize
 	examined        uint64 // start of the last segment that was examined and had to stay
+	wasShort        bool   // the disk was nearly full at the last Review
 	nextReviewMs    int64  // lease clock of the next review of the oldest segment
 	held            string // see Held
 	nextIdleCheckMs int64  // lease clock of the next check for idle groups
@@ -216,11 +217,10 @@ func (r *Retention) Review(run background.Run, short bool) (Outcome, error) {
 		r.nextIdleCheckMs = nowMs + ReviewEveryMs
 		r.WarnIdle()
 	}
-	// A purge before a restart or a change of leader leaves no trace here. Only a full disk justifies assuming one,
-	// because that may copy many messages.
-	if short && r.vacatedAt.CompareAndSwap(0, r.began) {
+	if short && !r.wasShort { // more segments count as sparse now
 		r.vacated.Store(true)
 	}
+	r.wasShort = short
 	if nowMs < r.nextReviewMs && !r.Grown() && !r.vacated.Load() {
 		return Stays, nil
 	}
@@ -239,7 +239,10 @@ func (r *Retention) Review(run background.Run, short bool) (Outcome, error) {
 		r.nextReviewMs = 0 // review the next segment at once
 		return Removed, nil
 	}
-	if s.examined && !s.uncovered && !s.outcomes.keepSegment { // outcomes expire without a call of Vacate
+	switch {
+	case s.sparse || s.retrySoon: // the next review tries again
+		r.examined = 0
+	case s.examined && !s.uncovered && !s.outcomes.keepSegment: // outcomes expire without a call of Vacate
 		r.examined = s.first
 	}
 	r.nextReviewMs = nowMs + ReviewEveryMs

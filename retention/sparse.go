@@ -21,6 +21,9 @@ import (
 // in needed.go, one round through the whole log then copies no more than it frees, and the log is at most twice the
 // size of the remaining messages, plus a few segments. Each copy takes memory, so Options.MostKept limits their number.
 // The outcomes of finished jobs count like remaining messages (outcomes.go).
+//
+// Purges and deletions before a restart or a change of leader are not known here. If the disk is nearly full, a segment
+// from that time therefore also counts as sparse, but only if little of it remains.
 
 // visibleSize caches the result of visibleBytes.
 type visibleSize struct {
@@ -33,30 +36,33 @@ type visibleSize struct {
 // findBegins.
 func (s *segment) isSparse() (bool, error) {
 	r := s.r
-	limited, copies, left := false, 0, uint64(0)
+	copies, left := 0, uint64(0)
 	vacatedAt := r.vacatedAt.Load()
+	thinned, inherited := s.end <= vacatedAt, s.diskLow && s.end <= r.began
 	r.Hold(func(tx *journal.Tx) {
-		limited, copies = len(tx.State.Topics.Limited()) > 0, tx.State.Topics.Copies()
+		thinned, copies = thinned || len(tx.State.Topics.Limited()) > 0, tx.State.Topics.Copies()
 		_, left = tx.State.Delayed.InSegment(s.first)
-		if limited || s.end <= vacatedAt {
+		if thinned || inherited {
 			tx.State.Topics.CopiesBelow(s.end, func(m state.CopiedMessage) bool {
 				left += uint64(codec.Padded(int(m.Entry.Size)))
 				return true
 			})
 		}
 	})
-	if !limited && s.end > vacatedAt || !r.Journal.Supports(journal.FormatRules) {
+	if !thinned && !inherited || !r.Journal.Supports(journal.FormatRules) {
 		return false, nil
 	}
-	visible, err := r.visibleBytes()
-	if err != nil {
-		return false, err
-	}
 	limit := r.Journal.SegmentBytes() / CopyShare
-	if visible <= s.maxNeededBytes() {
-		limit = r.Journal.SegmentBytes()
-	} else if r.visible.at < vacatedAt { // the estimate predates the last Vacate, so try again later
-		r.vacated.Store(true)
+	if thinned {
+		visible, err := r.visibleBytes()
+		if err != nil {
+			return false, err
+		}
+		if visible <= s.maxNeededBytes() {
+			limit = r.Journal.SegmentBytes()
+		} else if r.visible.at < vacatedAt { // the estimate predates the last Vacate, so try again later
+			r.vacated.Store(true)
+		}
 	}
 	s.remaining = s.remaining[:0]
 	for _, q := range s.begins {
