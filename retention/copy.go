@@ -14,7 +14,7 @@ import (
 // copyNeeded copies the segment's messages that must outlive it, in rounds of about maxCopies. It returns false if the
 // segment must stay for now.
 func (s *segment) copyNeeded() (bool, error) {
-	for allowed := false; ; {
+	for allowed, allFit := false, false; ; {
 		if ok, err := s.gather(); !ok {
 			return false, err
 		}
@@ -34,12 +34,19 @@ func (s *segment) copyNeeded() (bool, error) {
 				continue
 			case s.force:
 				s.keepFirst(smallBytes)
+				bytes = min(bytes, smallBytes)
 			default:
 				s.holdForNeeded()
 				return false, nil
 			}
 		}
-		if !s.hasRoom(bytes, smallBytes) {
+		if s.more && !allFit {
+			var err error
+			if allFit, err = s.hasRoomForAllRounds(); !allFit {
+				return false, err
+			}
+		}
+		if !s.hasRoom(bytes) {
 			return false, nil
 		}
 		for i := range s.live {
@@ -60,26 +67,6 @@ func (s *segment) copyNeeded() (bool, error) {
 func (s *segment) holdForNeeded() {
 	s.held = fmt.Sprintf("unfinished and delayed messages of %d bytes, which are more than half of the log", s.r.neededBytes())
 	s.kept = &KeptLog{From: s.first, Why: s.held}
-}
-
-// hasRoom reports whether the disk has room for bytes of copies without using the space reserved for acks. Up to
-// smallBytes always fit, unless the log cannot allocate another segment.
-func (s *segment) hasRoom(bytes, smallBytes int64) bool {
-	if s.more { // more rounds follow, so assume a whole segment
-		bytes = s.r.log.Recovery().SegmentBytes
-	}
-	// If no new segment can be allocated, the copies and the RETAIN records must fit in the existing ones. Otherwise
-	// the log would fill up before any space was freed.
-	free, full := s.r.Journal.DiskRoom()
-	retains := int64(len(s.begins)/retainBatch+2) * maxSmallBytes
-	if segment := s.r.log.Recovery().SegmentBytes; bytes > smallBytes && !full {
-		free += s.r.DiskRoom() / segment * segment
-	}
-	if (full || bytes > smallBytes) && free < bytes+retains {
-		s.held = "a disk that has no room for copies of the unfinished messages"
-		return false
-	}
-	return true
 }
 
 // locateLive finds the records of the messages in s.live, and returns their total size. ok is false if the pass must

@@ -109,7 +109,7 @@ func (r *Retention) eachPastHistory(first, end uint64, before queueEnds, visit f
 // finished meanwhile. It returns false if the pass must end.
 func (s *segment) moveOutcomes() (ok bool, err error) {
 	r := s.r
-	if s.outcomes.bytes > 0 && !s.hasRoom(int64(s.outcomes.bytes), int64(r.Journal.SegmentBytes()/CopyShare)) {
+	if s.outcomes.bytes > 0 && !s.hasRoom(int64(s.outcomes.bytes)) {
 		s.held, s.outcomes.keepSegment = "a disk that has no room for copies of results", true
 		return false, nil
 	}

@@ -229,10 +229,14 @@ func (r *Retention) Review(run background.Run, short bool) (Outcome, error) {
 	s.examine = vacated || s.first != r.examined
 	s.diskLow = short
 	deleted, err := s.retire()
+	if s.early && s.held != "" && !s.retrySoon && !deleted && err == nil {
+		s, deleted, err = s.retireIfSparse()
+	}
 	if vacated && (!s.examined || s.uncovered) {
 		r.vacated.Store(true) // keep the request until the segment has been examined and is covered
 	}
 	if err != nil {
+		r.examined = 0
 		return Stays, err
 	}
 	if deleted {

@@ -2,7 +2,6 @@ package retention_test
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"log/slog"
 	"os"
@@ -19,7 +18,6 @@ import (
 	"github.com/leasemq/leasemq/heartbeat"
 	"github.com/leasemq/leasemq/internal/testing/journaltest"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
-	"github.com/leasemq/leasemq/internal/testing/testwait"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
@@ -42,9 +40,10 @@ type rig struct {
 
 	diskFull atomic.Bool
 
-	sent    []consumequeue.Entry
-	old     uint64 // how many messages the first segment holds
-	dropped uint64 // unacked messages that groups have lost
+	sent      []consumequeue.Entry
+	bodyBytes int    // the size of each body in sent
+	old       uint64 // how many messages the first segment holds
+	dropped   uint64 // unacked messages that groups have lost
 
 	group, sub uint32
 	session    uint64
@@ -63,23 +62,29 @@ func (d rigFS) OpenFile(name string, flag int, perm os.FileMode) (mmaplog.File, 
 	return d.FS.OpenFile(name, flag, perm)
 }
 
-func newRig(t *testing.T, policy retention.Policy) *rig {
-	r := &rig{Store: journaltest.New(t), t: t}
-	r.Options.Log.FS = rigFS{mmaplog.OS, &r.diskFull}
+// newEmptyRig returns a rig whose topic has no messages.
+func newEmptyRig(t *testing.T, policy retention.Policy, segmentBytes int64) *rig {
+	r := &rig{Store: journaltest.New(t), t: t, bodyBytes: bodyBytes}
+	r.Options.Log.FS, r.Options.Log.SegmentBytes = rigFS{mmaplog.OS, &r.diskFull}, segmentBytes
 	r.Restart()
 	r.CreateTopic(topic, "jobs")
-	for range 3 {
-		r.sent = append(r.sent, r.Send(topic, 40, bodyBytes)...)
-	}
-	r.old = uint64(slices.IndexFunc(r.sent, func(e consumequeue.Entry) bool {
-		return e.Position >= journaltest.SegmentBytes
-	}))
 	r.ret = retention.New(retention.Options{
 		Policy: policy, MostKept: 1000, Context: t.Context(), Journal: r.Journal, Clock: &r.Clock, Index: r.Index,
 		Mender: r.Mender, Delayed: r.Delayed, Logger: r.Logger, Hold: r.Hold,
 		Failed: func() bool { return false }, DiskRoom: func() int64 { return 1 << 30 },
 		Retained: func(_ []codec.QueueBegin, lost uint64) { r.dropped += lost },
 	})
+	return r
+}
+
+func newRig(t *testing.T, policy retention.Policy) *rig {
+	r := newEmptyRig(t, policy, journaltest.SegmentBytes)
+	for range 3 {
+		r.sent = append(r.sent, r.Send(topic, 40, bodyBytes)...)
+	}
+	r.old = uint64(slices.IndexFunc(r.sent, func(e consumequeue.Entry) bool {
+		return e.Position >= journaltest.SegmentBytes
+	}))
 	return r
 }
 
@@ -153,7 +158,7 @@ func (r *rig) expectCopies(from, end uint64) {
 		}
 		raw := make([]byte, entry.Size)
 		r.Must(r.Journal.Log().ReadAt(raw, entry.Position))
-		if entry.TagHash != r.sent[offset].TagHash || !bytes.HasSuffix(raw, bytes.Repeat([]byte{'x'}, bodyBytes)) {
+		if entry.TagHash != r.sent[offset].TagHash || !bytes.HasSuffix(raw, bytes.Repeat([]byte{'x'}, r.bodyBytes)) {
 			r.t.Errorf("offset %d: the copy differs from the message", offset)
 		}
 	}
@@ -236,65 +241,6 @@ func TestSegmentOfADeletedTopicIsDeletedAtAnyAge(t *testing.T) {
 	r.Write(func(tx *journal.Tx) { tx.Append(&codec.Topic{Op: codec.OpDelete, ID: topic, Name: []byte("jobs")}) })
 	r.ret.Vacate()
 	r.expect(0, retention.Removed)
-}
-
-// sendDeleted appends batches of 400 kB to another topic, and deletes that topic. It does not call Vacate.
-func (r *rig) sendDeleted(batches int) {
-	r.CreateTopic(topic+1, "other")
-	for range batches {
-		r.Send(topic+1, 40, bodyBytes)
-		r.Must(r.Journal.Log().Sync())
-	}
-	r.Write(func(tx *journal.Tx) {
-		tx.Append(&codec.Topic{Op: codec.OpDelete, ID: topic + 1, Name: []byte("other")})
-	})
-	r.Snapshot()
-	r.Snapshot()
-}
-
-func TestSparseSegmentIsCopiedOnlyWhenTheLogHasRoom(t *testing.T) {
-	r := newRig(t, retention.Policy{Age: age})
-	log := r.Journal.Log()
-	r.sendDeleted(16)
-	r.diskFull.Store(true)
-	testwait.Until(t, "the log has at most half a segment left", func() bool {
-		full := log.DiskFull()
-		if log.DiskFree() <= journaltest.SegmentBytes/2 {
-			return full
-		}
-		r.Send(topic, 10, bodyBytes)
-		r.Must(log.Sync())
-		return false
-	})
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // a pass that overfills the log waits for room
-	defer cancel()
-	r.ret.Context = ctx
-	r.ret.Vacate()
-	r.expect(0, retention.Stays)
-	if _, copied := r.ret.Counts(); copied > 0 || !strings.Contains(r.ret.Held(), "no room for copies") {
-		t.Fatalf("%d messages were copied, and the segment is held by %q", copied, r.ret.Held())
-	}
-
-	r.diskFull.Store(false)
-	testwait.Until(t, "the segment is deleted", func() bool {
-		r.Must(log.Sync())
-		r.Advance(review)
-		got, err := r.ret.Review(background.ByHand(), false)
-		r.Must(err)
-		return got == retention.Removed
-	})
-	r.expectCopies(0, r.old)
-}
-
-// A new leader cannot know about a purge. Copying a full segment would free nothing if there was none.
-func TestNewLeaderCopiesNoFullSegmentOnAFullDisk(t *testing.T) {
-	r := newRig(t, retention.Policy{Age: age})
-	r.sendDeleted(8)
-	r.ret = retention.New(r.ret.Options)
-	got, err := r.ret.Review(background.ByHand(), true)
-	if _, copied := r.ret.Counts(); got != retention.Stays || err != nil || copied > 0 {
-		t.Errorf("the outcome is %d (%v), and %d messages were copied", got, err, copied)
-	}
 }
 
 func TestLaggingGroupKeepsTheSegment(t *testing.T) {

@@ -23,13 +23,24 @@ import (
 // The outcomes of finished jobs count like remaining messages (outcomes.go).
 //
 // Purges and deletions before a restart or a change of leader are not known here. If the disk is nearly full, a segment
-// from that time therefore also counts as sparse, but only if little of it remains.
+// from that time therefore also counts as sparse, but only if few of its messages remain.
 
 // visibleSize caches the result of visibleBytes.
 type visibleSize struct {
 	bytes  int64
 	at     uint64 // end of the log at the estimate
 	nextMs int64  // lease clock at which the estimate expires
+}
+
+// retireIfSparse follows a pass that could not delete the segment early, and returns the second pass. A sparse segment
+// keeps its messages in their queues, so neither an unread topic nor a lagging group prevents its deletion.
+func (s *segment) retireIfSparse() (second *segment, deleted bool, err error) {
+	second = s.r.oldest(s.run)
+	second.examine, second.diskLow, second.notEarly = s.examine, s.diskLow, true
+	if deleted, err = second.retire(); !second.unwanted {
+		second.unwanted, second.held, second.kept = true, s.held, s.kept
+	}
+	return second, deleted, err
 }
 
 // isSparse reports whether the segment is sparse. If so, s.remaining holds its remaining messages. Call it after

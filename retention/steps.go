@@ -59,7 +59,7 @@ func (s *segment) moveSteps() (ok bool, err error) {
 			return false, nil
 		}
 	}
-	if !s.hasRoom(bytes, smallBytes) {
+	if !s.hasRoom(bytes) {
 		return false, nil
 	}
 	reader := history.Reader{Log: r.log, ReadAt: r.messages.ReadLog}

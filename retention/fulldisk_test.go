@@ -1,0 +1,214 @@
+package retention_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/background"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testing/journaltest"
+	"github.com/leasemq/leasemq/internal/testing/testwait"
+	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/retention"
+)
+
+// sendDeleted appends batches of 400 kB to another topic, and deletes that topic. It does not call Vacate.
+func (r *rig) sendDeleted(batches int) {
+	r.CreateTopic(topic+1, "other")
+	for range batches {
+		r.Send(topic+1, 40, bodyBytes)
+		r.Must(r.Journal.Log().Sync())
+	}
+	r.Write(func(tx *journal.Tx) {
+		tx.Append(&codec.Topic{Op: codec.OpDelete, ID: topic + 1, Name: []byte("other")})
+	})
+	r.Snapshot()
+	r.Snapshot()
+}
+
+func TestSparseSegmentIsCopiedOnlyWhenTheLogHasRoom(t *testing.T) {
+	r := newRig(t, retention.Policy{Age: age})
+	log := r.Journal.Log()
+	r.sendDeleted(16)
+	r.diskFull.Store(true)
+	testwait.Until(t, "the log has at most half a segment left", func() bool {
+		full := log.DiskFull()
+		if log.DiskFree() <= journaltest.SegmentBytes/2 {
+			return full
+		}
+		r.Send(topic, 10, bodyBytes)
+		r.Must(log.Sync())
+		return false
+	})
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // a pass that overfills the log waits for room
+	defer cancel()
+	r.ret.Context = ctx
+	r.ret.Vacate()
+	r.expect(0, retention.Stays)
+	if _, copied := r.ret.Counts(); copied > 0 || !strings.Contains(r.ret.Held(), "no room for copies") {
+		t.Fatalf("%d messages were copied, and the segment is held by %q", copied, r.ret.Held())
+	}
+
+	r.diskFull.Store(false)
+	testwait.Until(t, "the segment is deleted", func() bool {
+		r.Must(log.Sync())
+		r.Advance(review)
+		got, err := r.ret.Review(background.ByHand(), false)
+		r.Must(err)
+		return got == retention.Removed
+	})
+	r.expectCopies(0, r.old)
+}
+
+// A new leader cannot know about a purge. Copying a full segment would free nothing if there was none.
+func TestNewLeaderCopiesNoFullSegmentOnAFullDisk(t *testing.T) {
+	r := newRig(t, retention.Policy{Age: age})
+	r.sendDeleted(8)
+	r.ret = retention.New(r.ret.Options)
+	got, err := r.ret.Review(background.ByHand(), true)
+	if _, copied := r.ret.Counts(); got != retention.Stays || err != nil || copied > 0 {
+		t.Errorf("the outcome is %d (%v), and %d messages were copied", got, err, copied)
+	}
+}
+
+// fillDisk appends segments of another topic until the disk is full and the log has slightly less than freeBytes left.
+// It then deletes that topic, without calling Vacate.
+func (r *rig) fillDisk(segments int, freeBytes int64) {
+	log := r.Journal.Log()
+	r.CreateTopic(topic+1, "other")
+	for log.Stats().Segments < segments {
+		r.Send(topic+1, 40, bodyBytes)
+	}
+	r.diskFull.Store(true)
+	testwait.Until(r.t, "the disk is full", func() bool {
+		full := log.DiskFull()
+		if log.DiskFree() <= freeBytes {
+			return full
+		}
+		r.Send(topic+1, 10, bodyBytes)
+		return false
+	})
+	r.Write(func(tx *journal.Tx) {
+		tx.Append(&codec.Topic{Op: codec.OpDelete, ID: topic + 1, Name: []byte("other")})
+	})
+	r.Snapshot()
+	r.Snapshot()
+	ctx, cancel := context.WithTimeout(r.t.Context(), time.Minute) // a pass that overfills the log waits for room
+	r.t.Cleanup(cancel)
+	r.ret.Context = ctx
+}
+
+// expectOnFullDisk reviews the log while the disk is nearly full, and checks the outcome and the number of copies.
+func (r *rig) expectOnFullDisk(want retention.Outcome, wantCopied uint64) {
+	r.t.Helper()
+	r.Advance(review)
+	got, err := r.ret.Review(background.ByHand(), true)
+	r.Must(err)
+	if _, copied := r.ret.Counts(); got != want || copied != wantCopied {
+		r.t.Fatalf("the outcome is %d with %d copies, want %d with %d; the segment is held by %q",
+			got, copied, want, wantCopied, r.ret.Held())
+	}
+}
+
+// The messages take two rounds of copying. The smaller amount of free space suffices only for the first round.
+func TestManySmallMessagesAreCopiedOnAFullDiskIfAllFit(t *testing.T) {
+	const segmentBytes, messages = 4 << 20, 24_000
+	for _, expired := range []bool{false, true} {
+		for _, fit := range []bool{false, true} {
+			t.Run(fmt.Sprintf("expired=%t/fit=%t", expired, fit), func(t *testing.T) {
+				r := newEmptyRig(t, retention.Policy{Age: age}, segmentBytes)
+				r.ret.MostKept, r.bodyBytes = messages, 8
+				for len(r.sent) < messages {
+					r.sent = append(r.sent, r.Send(topic, 1000, r.bodyBytes)...)
+				}
+				if expired {
+					r.subscribe(0, protocol.GroupRules{})
+					r.lease(0, messages, 0)
+				}
+				bytes := messages * int64(codec.Padded(int(r.sent[0].Size)))
+				if fit {
+					r.fillDisk(6, bytes*11/10)
+				} else {
+					r.fillDisk(6, bytes*9/10)
+				}
+				if expired {
+					r.Advance(2 * age)
+				}
+				r.ret.Vacate()
+				if fit {
+					r.expectOnFullDisk(retention.Removed, messages)
+					r.expectCopies(0, messages)
+				} else {
+					r.expectOnFullDisk(retention.Stays, 0)
+					if held := r.ret.Held(); !strings.Contains(held, "no room for copies") {
+						t.Errorf("the segment is held by %q", held)
+					}
+				}
+			})
+		}
+	}
+}
+
+// The hard limit allows copies of only an eighth of the segment here, so the disk needs room only for those.
+func TestHardLimitNeedsRoomOnlyForTheMessagesThatItKeeps(t *testing.T) {
+	r := newRig(t, retention.Policy{HardBytes: journaltest.SegmentBytes})
+	r.subscribe(0, protocol.GroupRules{})
+	r.lease(0, r.old, 0)
+	r.fillDisk(3, journaltest.SegmentBytes/2)
+	kept := journaltest.SegmentBytes / retention.CopyShare / codec.Padded(int(r.sent[0].Size))
+	r.expectOnFullDisk(retention.Removed, uint64(kept))
+}
+
+// With a size limit, a full disk deletes segments early, but never the messages of a topic that no group has read.
+func TestUnreadTopicDoesNotKeepASparseSegmentOnAFullDisk(t *testing.T) {
+	for _, restarted := range []bool{false, true} {
+		t.Run(fmt.Sprintf("restarted=%t", restarted), func(t *testing.T) {
+			r := newEmptyRig(t, retention.Policy{Age: age, Bytes: 1 << 40}, journaltest.SegmentBytes)
+			r.sent = r.Send(topic, 1, bodyBytes)
+			r.sendDeleted(8)
+			r.expectOnFullDisk(retention.Stays, 0)
+			if held := r.ret.Held(); !strings.Contains(held, "which no group has read") {
+				t.Errorf("the segment is held by %q", held)
+			}
+			if restarted {
+				r.ret = retention.New(r.ret.Options)
+			} else {
+				r.ret.Vacate()
+			}
+			r.expectOnFullDisk(retention.Removed, 1)
+			r.expectCopies(0, 1)
+			if begin, _ := r.Range(topic); begin != 0 {
+				t.Errorf("the unread topic begins at offset %d, want 0", begin)
+			}
+		})
+	}
+}
+
+func TestSparseSegmentIsExaminedAgainAfterAnError(t *testing.T) {
+	r := newEmptyRig(t, retention.Policy{Age: age}, journaltest.SegmentBytes)
+	payload, err := (&codec.Message{Body: []byte("x")}).Append(nil)
+	r.Must(err)
+	r.Write(func(tx *journal.Tx) {
+		place := codec.DelayedPlace{Topic: topic}
+		place.DueMs, _ = r.Delayed.Due(place.Kind, age.Milliseconds())
+		m := journal.Message{Payload: payload, CRC: codec.Checksum(0, payload)}
+		r.Delayed.Append(tx, tx.State.Topics.SlotOf(topic), &place, &m, 0)
+	})
+	r.sendDeleted(8)
+	r.expect(0, retention.Stays)
+
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	r.ret.Context = ctx // the search for the delayed message fails
+	r.ret.Vacate()
+	if _, err := r.ret.Review(background.ByHand(), false); !errors.Is(err, context.Canceled) {
+		t.Fatalf("the review returned %v, want the error of the context", err)
+	}
+	r.ret.Context = t.Context()
+	r.expect(review, retention.Removed)
+}
