@@ -40,9 +40,9 @@ func (s *segment) copyNeeded() (bool, error) {
 				return false, nil
 			}
 		}
-		if s.more && !allFit {
+		if !allFit {
 			var err error
-			if allFit, err = s.hasRoomForAllRounds(); !allFit {
+			if allFit, err = s.hasRoomForPass(bytes); !allFit {
 				return false, err
 			}
 		}

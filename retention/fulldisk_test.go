@@ -1,6 +1,7 @@
 package retention_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -76,13 +77,27 @@ func TestNewLeaderCopiesNoFullSegmentOnAFullDisk(t *testing.T) {
 	}
 }
 
+// sendDelayed appends n delayed messages to the topic.
+func (r *rig) sendDelayed(n int, d time.Duration) {
+	payload, err := (&codec.Message{Body: bytes.Repeat([]byte{'x'}, r.bodyBytes)}).Append(nil)
+	r.Must(err)
+	r.Write(func(tx *journal.Tx) {
+		for range n {
+			place := codec.DelayedPlace{Topic: topic}
+			place.DueMs, _ = r.Delayed.Due(place.Kind, d.Milliseconds())
+			m := journal.Message{Payload: payload, CRC: codec.Checksum(0, payload)}
+			r.Delayed.Append(tx, tx.State.Topics.SlotOf(topic), &place, &m, 0)
+		}
+	})
+}
+
 // fillDisk appends segments of another topic until the disk is full and the log has slightly less than freeBytes left.
 // It then deletes that topic, without calling Vacate.
 func (r *rig) fillDisk(segments int, freeBytes int64) {
 	log := r.Journal.Log()
 	r.CreateTopic(topic+1, "other")
 	for log.Stats().Segments < segments {
-		r.Send(topic+1, 40, bodyBytes)
+		r.Send(topic+1, int(log.Recovery().SegmentBytes/10/bodyBytes), bodyBytes)
 	}
 	r.diskFull.Store(true)
 	testwait.Until(r.t, "the disk is full", func() bool {
@@ -130,11 +145,11 @@ func TestManySmallMessagesAreCopiedOnAFullDiskIfAllFit(t *testing.T) {
 					r.subscribe(0, protocol.GroupRules{})
 					r.lease(0, messages, 0)
 				}
-				bytes := messages * int64(codec.Padded(int(r.sent[0].Size)))
+				size := messages * int64(codec.Padded(int(r.sent[0].Size)))
 				if fit {
-					r.fillDisk(6, bytes*11/10)
+					r.fillDisk(6, size*11/10)
 				} else {
-					r.fillDisk(6, bytes*9/10)
+					r.fillDisk(6, size*9/10)
 				}
 				if expired {
 					r.Advance(2 * age)
@@ -148,6 +163,42 @@ func TestManySmallMessagesAreCopiedOnAFullDiskIfAllFit(t *testing.T) {
 					if held := r.ret.Held(); !strings.Contains(held, "no room for copies") {
 						t.Errorf("the segment is held by %q", held)
 					}
+				}
+			})
+		}
+	}
+}
+
+// The leased messages take 300 kB, and so does the other part. Copies of only one of them would free nothing.
+func TestNothingIsCopiedOnAFullDiskUnlessAllPartsFit(t *testing.T) {
+	const messages = 270
+	parts := map[string]func(*rig){
+		"delayed messages": func(r *rig) { r.sendDelayed(messages, 100*age) },
+		"checkpoints": func(r *rig) {
+			r.Write(func(tx *journal.Tx) {
+				token := uint64(tx.State.Epoch)<<32 | 1
+				for offset := range uint64(messages) {
+					tx.Append(&codec.Checkpoint{Sub: r.sub, Offset: offset, Token: token, Data: make([]byte, r.bodyBytes)})
+				}
+			})
+		},
+	}
+	for name, appendPart := range parts {
+		for _, freeBytes := range []int64{550_000, 800_000} {
+			t.Run(fmt.Sprintf("%s/%d", name, freeBytes), func(t *testing.T) {
+				r := newEmptyRig(t, retention.Policy{Age: age}, journaltest.SegmentBytes)
+				r.bodyBytes = 1000
+				r.Send(topic, messages, r.bodyBytes)
+				r.subscribe(0, protocol.GroupRules{})
+				r.lease(0, messages, 0)
+				appendPart(r)
+				r.fillDisk(6, freeBytes)
+				r.Advance(2 * age)
+				got, err := r.ret.Review(background.ByHand(), true)
+				r.Must(err)
+				fit := freeBytes > 600_000
+				if _, copied := r.ret.Counts(); (got == retention.Removed) != fit || (copied > 0) != fit {
+					t.Errorf("the outcome is %d with %d copies; the segment is held by %q", got, copied, r.ret.Held())
 				}
 			})
 		}
@@ -189,16 +240,23 @@ func TestUnreadTopicDoesNotKeepASparseSegmentOnAFullDisk(t *testing.T) {
 	}
 }
 
+// The delayed message follows a message of a later segment in its queue, so the begin of the queue does not move.
+func TestFullDiskDeletesNoDelayedMessageOfAnUnreadTopic(t *testing.T) {
+	r := newEmptyRig(t, retention.Policy{Age: age, Bytes: 1 << 40}, journaltest.SegmentBytes)
+	r.sendDelayed(1, time.Second)
+	r.sendDeleted(8)
+	r.Send(topic, 1, bodyBytes)
+	r.Advance(review)
+	r.Delayed.FireDue()
+	r.restart() // the rig's index learns of delayed messages only from the log
+	r.Snapshot()
+	r.Snapshot()
+	r.expectOnFullDisk(retention.Removed, 1)
+}
+
 func TestSparseSegmentIsExaminedAgainAfterAnError(t *testing.T) {
 	r := newEmptyRig(t, retention.Policy{Age: age}, journaltest.SegmentBytes)
-	payload, err := (&codec.Message{Body: []byte("x")}).Append(nil)
-	r.Must(err)
-	r.Write(func(tx *journal.Tx) {
-		place := codec.DelayedPlace{Topic: topic}
-		place.DueMs, _ = r.Delayed.Due(place.Kind, age.Milliseconds())
-		m := journal.Message{Payload: payload, CRC: codec.Checksum(0, payload)}
-		r.Delayed.Append(tx, tx.State.Topics.SlotOf(topic), &place, &m, 0)
-	})
+	r.sendDelayed(1, age)
 	r.sendDeleted(8)
 	r.expect(0, retention.Stays)
 

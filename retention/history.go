@@ -17,24 +17,47 @@ import (
 // maxHistoryBytes is the maximum size of a HISTORY record. A TRACED_HISTORY record adds its traceback.
 const maxHistoryBytes = codec.HeaderBytes + 64 + codec.MaxCheckpointBytes + codec.MaxAttempts*(64+2*255)
 
-// moveHistories rewrites every history that has a record in the segment. It returns false if the pass must end.
-func (s *segment) moveHistories() (bool, error) {
-	r := s.r
-	reader := history.Reader{Log: r.log}
+// eachHistory calls visit, without the lock, with each unfinished message whose history has a record in the segment,
+// until visit returns false.
+func (s *segment) eachHistory(visit func(*lease.NotedMessage) bool) (all bool) {
 	for from, more := uint32(0), true; more; {
 		var list []lease.NotedMessage
-		r.Hold(func(tx *journal.Tx) { list, from = tx.State.Leases.NotesBetween(s.first, s.end, from, measureBatch) })
+		s.r.Hold(func(tx *journal.Tx) { list, from = tx.State.Leases.NotesBetween(s.first, s.end, from, measureBatch) })
 		more = from != 0
 		slices.SortFunc(list, func(a, b lease.NotedMessage) int { // messages that share a record become adjacent
 			return int(int64(a.Newest) - int64(b.Newest))
 		})
 		for i := range list {
-			if ok, err := s.moveHistory(&reader, &list[i]); !ok {
-				return false, err
+			if !visit(&list[i]) {
+				return false
 			}
 		}
 	}
-	return true, nil
+	return true
+}
+
+// historyBytes estimates the room that moveHistories needs on a full disk, where it omits the tracebacks.
+func (s *segment) historyBytes() int64 {
+	var histories sample[lease.NotedMessage]
+	s.eachHistory(func(m *lease.NotedMessage) bool { histories.add(*m); return true })
+	if histories.count == 0 {
+		return 0
+	}
+	reader := history.Reader{Log: s.r.log}
+	return maxHistoryBytes + int64(histories.total(func(m *lease.NotedMessage) int {
+		record, _ := readHistory(&reader, m)
+		return codec.Padded(codec.HeaderBytes + len(record.History.Append(nil)))
+	}))
+}
+
+// moveHistories rewrites every history that has a record in the segment. It returns false if the pass must end.
+func (s *segment) moveHistories() (ok bool, err error) {
+	reader := history.Reader{Log: s.r.log}
+	ok = s.eachHistory(func(m *lease.NotedMessage) bool {
+		ok, err = s.moveHistory(&reader, m)
+		return ok
+	})
+	return ok, err
 }
 
 // moveHistory rewrites the history of one message. It returns false if the pass must end.

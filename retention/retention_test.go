@@ -65,7 +65,8 @@ func (d rigFS) OpenFile(name string, flag int, perm os.FileMode) (mmaplog.File, 
 // newEmptyRig returns a rig whose topic has no messages.
 func newEmptyRig(t *testing.T, policy retention.Policy, segmentBytes int64) *rig {
 	r := &rig{Store: journaltest.New(t), t: t, bodyBytes: bodyBytes}
-	r.Options.Log.FS, r.Options.Log.SegmentBytes = rigFS{mmaplog.OS, &r.diskFull}, segmentBytes
+	r.Options.Log.FS = rigFS{mmaplog.OS, &r.diskFull}
+	r.Options.Log.SegmentBytes, r.Options.Log.RingBytes = segmentBytes, int(segmentBytes)
 	r.Restart()
 	r.CreateTopic(topic, "jobs")
 	r.ret = retention.New(retention.Options{
@@ -94,6 +95,14 @@ func newCoveredRig(t *testing.T, policy retention.Policy) *rig {
 	r.Snapshot()
 	r.Snapshot()
 	return r
+}
+
+// restart opens the store again, with a new Retention.
+func (r *rig) restart() {
+	r.Restart()
+	o := r.ret.Options
+	o.Journal, o.Index, o.Mender, o.Delayed = r.Journal, r.Index, r.Mender, r.Delayed
+	r.ret = retention.New(o)
 }
 
 // subscribe creates a group with one session that reads the topic from an offset.
@@ -306,10 +315,7 @@ func TestIdleGroupKeepsTheSegmentUntilItWasWarned(t *testing.T) {
 
 func TestWrongIndexDoesNotDecideWhatIsDeleted(t *testing.T) {
 	r := newCoveredRig(t, retention.Policy{Age: age})
-	r.Restart() // only entries that were read from a file can be wrong
-	o := r.ret.Options
-	o.Journal, o.Index, o.Mender, o.Delayed = r.Journal, r.Index, r.Mender, r.Delayed
-	r.ret = retention.New(o)
+	r.restart() // only entries that were read from a file can be wrong
 	// The first message of the second segment appears to lie in the first.
 	r.Must(r.Index.Repair(topic, 0, r.old, r.sent[r.old-1:r.old]))
 	r.expect(2*age, retention.Stays)

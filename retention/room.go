@@ -16,7 +16,7 @@ import (
 func (s *segment) hasRoom(bytes int64) bool {
 	ok := s.fits(bytes)
 	if !ok {
-		s.held = "a disk that has no room for copies of the unfinished messages"
+		s.held = "a disk that has no room for copies of the messages and results that are still needed"
 	}
 	return ok
 }
@@ -36,14 +36,33 @@ func (s *segment) fits(bytes int64) bool {
 	return free >= bytes+int64(len(s.begins)/retainBatch+2)*maxSmallBytes
 }
 
-// hasRoomForAllRounds is hasRoom for all messages that copyNeeded has yet to copy. Copying only some of them would use
-// space without freeing any.
-func (s *segment) hasRoomForAllRounds() (bool, error) {
+// hasRoomForPass is hasRoom for all that the pass has yet to copy, because copying only a part would use space without
+// freeing any. Call it after the first gather, whose messages have a size of bytes.
+func (s *segment) hasRoomForPass(bytes int64) (ok bool, err error) {
 	if s.fits(s.r.log.Recovery().SegmentBytes) {
 		return true, nil
 	}
-	bytes, ok, err := s.measureRounds()
-	return ok && s.hasRoom(bytes), err
+	if s.more {
+		if bytes, ok, err = s.measureRounds(); !ok {
+			return false, err
+		}
+	}
+	ok = s.hasRoom(bytes + s.otherBytes())
+	s.retrySoon = s.retrySoon || !ok
+	return ok, nil
+}
+
+// otherBytes estimates the size of what the pass copies after copyNeeded.
+func (s *segment) otherBytes() int64 {
+	r := s.r
+	var pending uint64
+	r.Hold(func(tx *journal.Tx) { _, pending = tx.State.Delayed.InSegment(s.first) })
+	bytes := int64(pending) + s.historyBytes()
+	if s.force { // the steps may be dropped
+		return bytes
+	}
+	// s.outcomes includes the steps, but is not measured for an expired segment.
+	return bytes + max(int64(s.outcomes.bytes), r.stepBytes(s.first, s.end))
 }
 
 // measureRounds returns the total size of the messages that copyNeeded has yet to copy. It reads the index entries of

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/leasemq/leasemq/background"
 	"github.com/leasemq/leasemq/codec"
@@ -346,26 +347,37 @@ func (s *segment) write(tx *journal.Tx, bytes int, do func(*journal.Tx)) bool {
 // isRead reports whether every group that holds data has moved its cursors past the segment's messages. If not, it sets
 // s.held. It is always true above the hard limit.
 func (s *segment) isRead() bool {
-	return s.force || s.inBatches(func(tx *journal.Tx, queues []codec.QueueBegin, _ bool) bool {
+	return s.force || s.inBatches(func(tx *journal.Tx, queues []codec.QueueBegin, last bool) bool {
 		for i := range queues {
 			if !s.queueIsRead(tx, &queues[i]) {
 				return false
 			}
 		}
-		return true
+		return !last || !slices.ContainsFunc(s.lateRanges, func(r queueRange) bool { return s.awaitsFirstGroup(tx, r.Topic) })
 	})
+}
+
+// awaitsFirstGroup reports whether the messages of a topic prevent an early deletion, because its consumers may not have
+// started yet. If so, it sets s.held.
+func (s *segment) awaitsFirstGroup(tx *journal.Tx, topic uint32) bool {
+	if !s.early || len(tx.State.Leases.SubsOf(topic)) > 0 {
+		return false
+	}
+	slot, ok := tx.State.Topics.WithID(topic)
+	if ok {
+		s.held = fmt.Sprintf("topic %s, which no group has read", tx.State.Topics.Name(slot))
+	}
+	return ok
 }
 
 func (s *segment) queueIsRead(tx *journal.Tx, q *codec.QueueBegin) bool {
 	if _, ok := tx.State.Topics.QueueSlot(q.Topic, q.Queue); !ok {
 		return true
 	}
-	subs := tx.State.Leases.SubsOf(q.Topic)
-	if s.early && len(subs) == 0 { // its consumers may not have started yet
-		s.held = fmt.Sprintf("topic %s, which no group has read", tx.State.Topics.Name(tx.State.Topics.SlotOf(q.Topic)))
+	if s.awaitsFirstGroup(tx, q.Topic) {
 		return false
 	}
-	for _, slot := range subs {
+	for _, slot := range tx.State.Leases.SubsOf(q.Topic) {
 		if tx.State.Leases.Position(slot, q.Queue).Next < q.Begin && s.r.holdsData(tx, tx.State.Leases.At(slot).Group) {
 			s.heldBy(tx, slot, q.Queue)
 			return false
