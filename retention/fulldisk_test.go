@@ -91,6 +91,16 @@ func (r *rig) sendDelayed(n int, d time.Duration) {
 	})
 }
 
+// checkpoint saves a checkpoint for each of the first n messages, which must be leased. It uses the sizes in turn.
+func (r *rig) checkpoint(n int, sizes ...int) {
+	r.Write(func(tx *journal.Tx) {
+		token := uint64(tx.State.Epoch)<<32 | 1
+		for i := range n {
+			tx.Append(&codec.Checkpoint{Sub: r.sub, Offset: uint64(i), Token: token, Data: make([]byte, sizes[i%len(sizes)])})
+		}
+	})
+}
+
 // fillDisk appends segments of another topic until the disk is full and the log has slightly less than freeBytes left.
 // It then deletes that topic, without calling Vacate.
 func (r *rig) fillDisk(segments int, freeBytes int64) {
@@ -174,14 +184,7 @@ func TestNothingIsCopiedOnAFullDiskUnlessAllPartsFit(t *testing.T) {
 	const messages = 270
 	parts := map[string]func(*rig){
 		"delayed messages": func(r *rig) { r.sendDelayed(messages, 100*age) },
-		"checkpoints": func(r *rig) {
-			r.Write(func(tx *journal.Tx) {
-				token := uint64(tx.State.Epoch)<<32 | 1
-				for offset := range uint64(messages) {
-					tx.Append(&codec.Checkpoint{Sub: r.sub, Offset: offset, Token: token, Data: make([]byte, r.bodyBytes)})
-				}
-			})
-		},
+		"checkpoints":      func(r *rig) { r.checkpoint(messages, r.bodyBytes) },
 	}
 	for name, appendPart := range parts {
 		for _, freeBytes := range []int64{550_000, 800_000} {
@@ -203,6 +206,19 @@ func TestNothingIsCopiedOnAFullDiskUnlessAllPartsFit(t *testing.T) {
 			})
 		}
 	}
+}
+
+// Every second checkpoint is large. An estimate from evenly spaced samples would see only those.
+func TestHistoriesOfUnequalSizeAreCopiedOnAFullDiskIfTheyFit(t *testing.T) {
+	const messages = 700
+	r := newEmptyRig(t, retention.Policy{Age: age}, journaltest.SegmentBytes)
+	r.Send(topic, messages, 8)
+	r.subscribe(0, protocol.GroupRules{})
+	r.lease(0, messages, 0)
+	r.checkpoint(messages, 1000, 8)
+	r.fillDisk(6, 750_000)
+	r.Advance(2 * age)
+	r.expectOnFullDisk(retention.Removed, messages)
 }
 
 // The hard limit allows copies of only an eighth of the segment here, so the disk needs room only for those.

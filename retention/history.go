@@ -36,18 +36,19 @@ func (s *segment) eachHistory(visit func(*lease.NotedMessage) bool) (all bool) {
 	return true
 }
 
-// historyBytes estimates the room that moveHistories needs on a full disk, where it omits the tracebacks.
-func (s *segment) historyBytes() int64 {
-	var histories sample[lease.NotedMessage]
-	s.eachHistory(func(m *lease.NotedMessage) bool { histories.add(*m); return true })
-	if histories.count == 0 {
-		return 0
-	}
+// historyBytes returns the room that moveHistories needs on a full disk, where it omits the tracebacks. It reads every
+// history, because an estimate that is too high would keep the segment in every review.
+func (s *segment) historyBytes() (bytes int64) {
 	reader := history.Reader{Log: s.r.log}
-	return maxHistoryBytes + int64(histories.total(func(m *lease.NotedMessage) int {
+	s.eachHistory(func(m *lease.NotedMessage) bool {
 		record, _ := readHistory(&reader, m)
-		return codec.Padded(codec.HeaderBytes + len(record.History.Append(nil)))
-	}))
+		bytes += int64(codec.Padded(codec.HeaderBytes + len(record.History.Append(nil))))
+		return true
+	})
+	if bytes > 0 {
+		bytes += maxHistoryBytes // each write asks for this much
+	}
+	return bytes
 }
 
 // moveHistories rewrites every history that has a record in the segment. It returns false if the pass must end.

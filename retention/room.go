@@ -47,22 +47,22 @@ func (s *segment) hasRoomForPass(bytes int64) (ok bool, err error) {
 			return false, err
 		}
 	}
-	ok = s.hasRoom(bytes + s.otherBytes())
+	bytes += s.otherBytes()
+	ok = s.hasRoom(bytes) && s.hasRoom(bytes+s.historyBytes()) // the histories take longest to measure
 	s.retrySoon = s.retrySoon || !ok
 	return ok, nil
 }
 
-// otherBytes estimates the size of what the pass copies after copyNeeded.
+// otherBytes estimates the size of the delayed messages, steps and outcomes that the pass copies.
 func (s *segment) otherBytes() int64 {
 	r := s.r
 	var pending uint64
 	r.Hold(func(tx *journal.Tx) { _, pending = tx.State.Delayed.InSegment(s.first) })
-	bytes := int64(pending) + s.historyBytes()
 	if s.force { // the steps may be dropped
-		return bytes
+		return int64(pending)
 	}
 	// s.outcomes includes the steps, but is not measured for an expired segment.
-	return bytes + max(int64(s.outcomes.bytes), r.stepBytes(s.first, s.end))
+	return int64(pending) + max(int64(s.outcomes.bytes), r.stepBytes(s.first, s.end))
 }
 
 // measureRounds returns the total size of the messages that copyNeeded has yet to copy. It reads the index entries of
