@@ -40,6 +40,9 @@ type fakeBroker struct {
 	hello protocol.HelloAnswer
 	peers chan *peer
 
+	// greeting is a lock that keeps peers in the order of their greetings. A sync.Mutex would stop the bubble's clock.
+	greeting chan struct{}
+
 	cluster bool // it may answer with FeatureCluster
 
 	mu     sync.Mutex
@@ -59,7 +62,7 @@ type goodbye struct {
 
 func newFakeBroker(t *testing.T) *fakeBroker {
 	return &fakeBroker{
-		t: t, peers: make(chan *peer, 100),
+		t: t, peers: make(chan *peer, 100), greeting: make(chan struct{}, 1),
 		hello: protocol.HelloAnswer{Version: 1, BrokerID: "b", Epoch: 7, CreditBytes: 4 << 20,
 			MaxFrameBytes: protocol.MaxFrameBytes, MaxBodyBytes: protocol.MaxBodyBytes},
 	}
@@ -198,8 +201,10 @@ func (p *peer) serve(hello protocol.HelloAnswer, mute bool, bye *goodbye) {
 			p.conn.Close()
 			return
 		default:
+			p.b.greeting <- struct{}{}
 			p.answer(r, protocol.OK, &hello)
 			p.b.peers <- p
+			<-p.b.greeting
 		}
 	}
 }

@@ -231,6 +231,7 @@ func TestContextEndsRetries(t *testing.T) {
 		ctx, cancel = context.WithCancel(t.Context())
 		held := sending(producer, ctx, &Message{Topic: "t"})
 		next.refuse(next.expect(protocol.OpSend, nil), protocol.Draining, "stopping")
+		synctest.Wait() // until the client has handled the refusal, it still transmits new messages
 		never := sending(producer, ctx, &Message{Topic: "t"})
 		cancel()
 		for _, wait := range []func() (SendResult, error){held, never} {
