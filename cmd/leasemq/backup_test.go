@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -118,19 +119,17 @@ func TestBackupToAFullDisk(t *testing.T) {
 		if runtime.GOOS != "linux" || os.Geteuid() != 0 {
 			t.Skip("only root on Linux can mount a small file system")
 		}
-		disk := mounted(t, "-t", "tmpfs", "-o", "size=3m", "tmpfs")
-		dir, filler := filepath.Join(disk, "backup"), filepath.Join(disk, "filler")
-		if err := os.WriteFile(filler, make([]byte, 1<<20), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		disk := mounted(t, "-t", "tmpfs", "-o", "size=2m", "tmpfs")
+		dir := filepath.Join(disk, "backup")
 		b := newBroker(t, "--segment-size", "1MiB")
 		at(t, b, strings.Repeat(strings.Repeat("x", 1000)+"\n", 2000), "send", "--topic", "t")
 		r := leasemq(t, nil, "backup", dir, "--addr", b.Addr)
 		if r.code != exitError || !strings.Contains(r.stderr, "no space left on device") {
 			t.Fatalf("exit code %d: %s", r.code, r.stderr)
 		}
-		if err := os.Remove(filler); err != nil {
-			t.Fatal(err)
+		// Deleting a file would not free its space while a child of a parallel test has yet to call exec.
+		if out, err := exec.Command("mount", "-o", "remount,size=4m", disk).CombinedOutput(); err != nil {
+			t.Fatalf("mount: %v\n%s", err, out)
 		}
 		at(t, b, "", "backup", dir)
 		if r := leasemq(t, nil, "backup", "verify", dir); r.code != exitOK {

@@ -127,9 +127,13 @@ func mounted(t *testing.T, args ...string) string {
 		t.Skipf("not tested on %s: mount is not possible here: %v\n%s", args[1], err, out)
 	}
 	t.Cleanup(func() {
-		if out, err := exec.Command("umount", dir).CombinedOutput(); err != nil {
-			t.Errorf("umount: %v\n%s", err, out)
-		}
+		// A child of a parallel test holds this process's descriptors until it calls exec.
+		eventually(t, "the disk is unmounted", func() error {
+			if out, err := exec.Command("umount", dir).CombinedOutput(); err != nil {
+				return fmt.Errorf("umount: %w\n%s", err, out)
+			}
+			return nil
+		})
 	})
 	return dir
 }
