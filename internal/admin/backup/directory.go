@@ -216,15 +216,16 @@ func checkTarget(dir string) error {
 	return fmt.Errorf("%w, and has no backup: %s has %s", ErrNotEmpty, dir, names[0])
 }
 
-// namesIn lists a directory, except for the names that an unused directory may have: those that the file system or a
-// broker that failed to start creates.
+// namesIn lists a directory, except for the names that an unused directory may have: those that the file system creates,
+// or a broker or a first backup that failed to start.
 func namesIn(dir string) (names []string, err error) {
 	list, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, err
 	}
+	unused := []string{"lost+found", lockName, madefile.Name, madefile.Name + tmpMark, partName + tmpMark}
 	for _, x := range list {
-		if !slices.Contains([]string{"lost+found", lockName, madefile.Name, madefile.Name + tmpMark}, x.Name()) {
+		if !slices.Contains(unused, x.Name()) {
 			names = append(names, x.Name())
 		}
 	}
@@ -313,11 +314,6 @@ func (t *target) begin(ctx context.Context, s *source, known *Manifest, parts []
 	if err := t.clear(); err != nil {
 		return err
 	}
-	for _, dir := range []string{"log", "snapshots"} {
-		if err := os.MkdirAll(filepath.Join(t.dir, dir), 0o700); err != nil {
-			return err
-		}
-	}
 	first, _ := json.Marshal(s.manifest())
 	lines := append(first, '\n')
 	for _, x := range kept {
@@ -325,6 +321,12 @@ func (t *target) begin(ctx context.Context, s *source, known *Manifest, parts []
 	}
 	if err := durable.WriteFile(pathIn(t.dir, partName), lines); err != nil {
 		return err
+	}
+	// These come after backup.part, without which the next run would take them for unrelated files.
+	for _, dir := range []string{"log", "snapshots"} {
+		if err := durable.MkdirAll(filepath.Join(t.dir, dir)); err != nil {
+			return err
+		}
 	}
 	var err error
 	afterStep()

@@ -341,6 +341,28 @@ func TestRestoredLogNeverAppearsWithoutItsMarks(t *testing.T) {
 	}
 }
 
+func TestFirstBackupCanBeRepeatedAfterItFailedToMarkItsDirectory(t *testing.T) {
+	t.Parallel()
+	b, dir := start(t, t.TempDir()), t.TempDir()
+	tmp := filepath.Join(dir, partName+tmpMark)
+	if err := os.MkdirAll(filepath.Join(tmp, "obstacle"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := ToDirectory(within(t), b.Client, dir, Options{}); err == nil || errors.Is(err, ErrNotEmpty) {
+		t.Fatalf("the backup ended with %v, want a failure to write %s", err, partName)
+	}
+	// A power cut at that point leaves the temporary file.
+	if err := errors.Join(os.RemoveAll(tmp), os.WriteFile(tmp, []byte("{"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := ToDirectory(within(t), b.Client, dir, Options{}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Verify(within(t), dir, nil); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestBackupRefuses(t *testing.T) {
 	t.Parallel()
 	dir, _ := small(t)
