@@ -121,8 +121,13 @@ func (s *series) cutWithin(ctx context.Context, target, n int, args ...string) e
 	return s.cut("in-command")
 }
 
-// cutAtExit runs a command and cuts the power. The files on the target disk must be as the command left them.
+// cutAtExit runs a command and cuts the power. The files on the target disk must be as the command left them,
+// except for index files that the command has not written.
 func (s *series) cutAtExit(ctx context.Context, target int, args ...string) error {
+	initial, err := describeFiles(s.path(target))
+	if err != nil {
+		return err
+	}
 	if _, err := s.leasemq(ctx, args...); err != nil {
 		return err
 	}
@@ -137,6 +142,10 @@ func (s *series) cutAtExit(ctx context.Context, target int, args ...string) erro
 	names := maps.Clone(before)
 	maps.Copy(names, after)
 	for _, name := range slices.Sorted(maps.Keys(names)) {
+		// A leader that hands over at shutdown does not flush its index, which the next start repairs from the log.
+		if strings.HasSuffix(name, ".cq") && initial[name] == before[name] && initial[name] != "" {
+			continue
+		}
 		if before[name] != after[name] {
 			err = errors.Join(err, fmt.Errorf("%s was %s, and is %s", name, cmp.Or(before[name], "absent"), cmp.Or(after[name], "absent")))
 		}
