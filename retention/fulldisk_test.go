@@ -208,6 +208,55 @@ func TestNothingIsCopiedOnAFullDiskUnlessAllPartsFit(t *testing.T) {
 	}
 }
 
+// newHistoriesRig returns a full disk with room for copies of the messages, but not of their checkpoints.
+func newHistoriesRig(t *testing.T, messages int) *rig {
+	r := newEmptyRig(t, retention.Policy{Age: age}, journaltest.SegmentBytes)
+	r.Send(topic, messages, 8)
+	r.subscribe(0, protocol.GroupRules{})
+	r.lease(0, uint64(messages), 0)
+	r.checkpoint(messages, 800_000/messages)
+	r.fillDisk(6, 750_000)
+	r.Advance(2 * age)
+	return r
+}
+
+// reviewSlowly is a review in which every use of the journal lock takes as long as the pause between two reviews.
+func (r *rig) reviewSlowly() {
+	r.t.Helper()
+	r.ret.Hold = func(do func(*journal.Tx)) { r.Advance(review); r.Hold(do) }
+	r.expectOnFullDisk(retention.Stays, 0)
+	r.ret.Hold = r.Hold
+}
+
+func TestSlowMeasurementOfHistoriesIsRepeatedOnlyAfterAPause(t *testing.T) {
+	const messages = 200
+	r := newHistoriesRig(t, messages)
+	r.reviewSlowly()
+	r.checkpoint(messages, 8) // only a new measurement can notice that the large checkpoints are obsolete
+	r.expectOnFullDisk(retention.Stays, 0)
+	r.Advance(10 * review)
+	r.expectOnFullDisk(retention.Removed, messages)
+}
+
+func TestFreeSpaceEndsThePauseAfterASlowMeasurement(t *testing.T) {
+	const messages = 200
+	r := newHistoriesRig(t, messages)
+	r.reviewSlowly()
+	r.diskFull.Store(false)
+	testwait.Until(t, "the log has a new segment", func() bool { return !r.Journal.Log().DiskFull() })
+	r.expectOnFullDisk(retention.Removed, messages)
+}
+
+func TestShutdownInterruptsTheMeasurementOfHistories(t *testing.T) {
+	r := newHistoriesRig(t, 200)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	r.ret.Context = ctx
+	if _, err := r.ret.Review(background.ByHand(), true); !errors.Is(err, context.Canceled) {
+		t.Errorf("the review ended with %v, and the segment is held by %q", err, r.ret.Held())
+	}
+}
+
 // Every second checkpoint is large. An estimate from evenly spaced samples would see only those.
 func TestHistoriesOfUnequalSizeAreCopiedOnAFullDiskIfTheyFit(t *testing.T) {
 	const messages = 700

@@ -3,6 +3,7 @@ package retention
 import (
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/history"
@@ -36,19 +37,55 @@ func (s *segment) eachHistory(visit func(*lease.NotedMessage) bool) (all bool) {
 	return true
 }
 
+// historySize caches the result of historyBytes.
+type historySize struct {
+	bytes   int64
+	segment uint64        // start of the segment that was measured
+	expires time.Duration // on the monotonic clock
+}
+
+// historyPauseFactor is the lifetime of a historySize, as a multiple of the time that its measurement took.
+const historyPauseFactor = 10
+
+// hasRoomWithHistories is hasRoom for bytes plus the histories. Measuring them can take seconds, so a recent result that
+// does not fit is reused. One that fits is measured again, because the histories may have grown.
+func (s *segment) hasRoomWithHistories(bytes int64) (bool, error) {
+	last, began := &s.r.histories, s.r.Clock.Mono()
+	if last.segment == s.first && began < last.expires && !s.hasRoom(bytes+last.bytes) {
+		return false, nil
+	}
+	measured, err := s.historyBytes()
+	if err != nil {
+		return false, err
+	}
+	ended := s.r.Clock.Mono()
+	*last = historySize{bytes: measured, segment: s.first, expires: ended + historyPauseFactor*(ended-began)}
+	return s.hasRoom(bytes + measured), nil
+}
+
 // historyBytes returns the room that moveHistories needs on a full disk, where it omits the tracebacks. It reads every
 // history, because an estimate that is too high would keep the segment in every review.
-func (s *segment) historyBytes() (bytes int64) {
+func (s *segment) historyBytes() (bytes int64, err error) {
 	reader := history.Reader{Log: s.r.log}
 	s.eachHistory(func(m *lease.NotedMessage) bool {
-		record, _ := readHistory(&reader, m)
+		record, readErr := readHistory(&reader, m)
+		if mayBeReadLater(readErr) {
+			err = readErr
+			return false
+		}
 		bytes += int64(codec.Padded(codec.HeaderBytes + len(record.History.Append(nil))))
-		return true
+		err = s.r.Context.Err()
+		return err == nil
 	})
 	if bytes > 0 {
 		bytes += maxHistoryBytes // each write asks for this much
 	}
-	return bytes
+	return bytes, err
+}
+
+// mayBeReadLater reports whether an error of readHistory must end the pass, because the history is not known to be lost.
+func mayBeReadLater(err error) bool {
+	return errors.Is(err, mmaplog.ErrClosed) || errors.Is(err, mmaplog.ErrRestorePending)
 }
 
 // moveHistories rewrites every history that has a record in the segment. It returns false if the pass must end.
@@ -75,7 +112,7 @@ func (s *segment) moveHistory(reader *history.Reader, m *lease.NotedMessage) (bo
 func (s *segment) tryMoveHistory(reader *history.Reader, m *lease.NotedMessage) (moved, ok bool, err error) {
 	r := s.r
 	record, err := readHistory(reader, m)
-	if errors.Is(err, mmaplog.ErrClosed) || errors.Is(err, mmaplog.ErrRestorePending) {
+	if mayBeReadLater(err) {
 		return false, false, err
 	}
 	if err != nil {

@@ -146,6 +146,7 @@ type Retention struct {
 	visible         visibleSize
 	unfinished      unfinishedSize
 	unread          unreadSize
+	histories       historySize
 	examined        uint64 // start of the last segment that was examined and had to stay
 	wasShort        bool   // the disk was nearly full at the last Review
 	nextReviewMs    int64  // lease clock of the next review of the oldest segment

@@ -48,9 +48,11 @@ func (s *segment) hasRoomForPass(bytes int64) (ok bool, err error) {
 		}
 	}
 	bytes += s.otherBytes()
-	ok = s.hasRoom(bytes) && s.hasRoom(bytes+s.historyBytes()) // the histories take longest to measure
+	if ok = s.hasRoom(bytes); ok { // the histories take longest to measure
+		ok, err = s.hasRoomWithHistories(bytes)
+	}
 	s.retrySoon = s.retrySoon || !ok
-	return ok, nil
+	return ok, err
 }
 
 // otherBytes estimates the size of the delayed messages, steps and outcomes that the pass copies.
