@@ -332,7 +332,15 @@ func (s *series) checkClusterCommands(ctx context.Context) error {
 	if err := s.shutDown(ctx); err != nil {
 		return err
 	}
-	return s.cutAtExit(ctx, 0, "cluster", "force", "--data", s.dataDir(0), "--addr", all, "--yes")
+	if err := s.cutAtExit(ctx, 0, "cluster", "force", "--data", s.dataDir(0), "--addr", all, "--yes"); err != nil {
+		return err
+	}
+	// The start must repair the index files that cutAtExit has not compared.
+	s.nodeArgs = [][]string{s.nodeArgs[0][:slices.Index(s.nodeArgs[0], "--node")]}
+	if err := s.boot(ctx); err != nil {
+		return err
+	}
+	return cmp.Or(s.shutDown(ctx), s.verify(ctx))
 }
 
 func (s *series) showsEffect(ctx context.Context, r request) (output string, shown bool) {
