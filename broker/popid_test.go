@@ -2,6 +2,9 @@ package broker
 
 import (
 	"bytes"
+	"fmt"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -215,5 +218,72 @@ func TestPopNumbersEndWithTheSession(t *testing.T) {
 		if n := r.e.node.State.Leases.Marks(); n != 0 {
 			t.Errorf("%d pop slots are remembered of no session", n)
 		}
+	}
+}
+
+// The consumer never learns of a lease that the repetition omits, so its job would wait until the lease expires.
+func TestRepeatedPopStrandsNoLeaseWhoseIndexEntryIsLost(t *testing.T) {
+	for _, x := range []struct{ leased, lost int }{{1, 0}, {3, 0}, {3, 1}, {3, 2}} {
+		t.Run(fmt.Sprintf("%+v", x), func(t *testing.T) {
+			m := oneQueue(t, 300)
+			m.open()
+			c := m.dial()
+			c.ok(protocol.OpCreateGroup, 0, longLeases(protocol.GroupRules{}), nil)
+			session := c.register("g", "worker").Session
+			c.pop(numbered(session, 0, 1, false, x.leased))
+			m.down()
+			m.zeroEntry(x.lost)
+			m.open()
+
+			c = m.dial()
+			got := c.bodiesOf(c.pop(numbered(session, 0, 1, false, x.leased)))
+			m.quiet()
+			if held := len(c.leases(protocol.ListLeasesRequest{Group: "g", Max: 10})); held != len(got) {
+				t.Errorf("the repetition has delivered %d messages, but the session holds %d", len(got), held)
+			}
+			m.pass(6 * time.Second)
+			for sequence := uint64(2); sequence <= 3; sequence++ { // new and released messages take turns
+				got = append(got, c.bodiesOf(c.pop(numbered(session, 0, sequence, false, 1)))...)
+			}
+			for offset := range uint64(x.leased) {
+				if !slices.Contains(got, bodyAt("jobs", offset)) {
+					t.Errorf("offset %d was not delivered: got %q", offset, got)
+				}
+			}
+		})
+	}
+}
+
+func TestWaitingRepetitionGetsItsLeasesWhenOtherPopsAreEnded(t *testing.T) {
+	for name, endPops := range map[string]func(*worker){
+		"a new filter":                   func(w *worker) { w.setFilter(false, "a") },
+		"the release of a stalled lease": func(w *worker) { w.r.live(9*time.Second, w) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, nil)
+			c := r.dial()
+			rules := protocol.GroupRules{StalledMs: 60_000, OnStalled: protocol.OnStalledRelease}
+			c.ok(protocol.OpCreateGroup, 0, longLeases(rules), nil)
+			c.createTopic("jobs", 1)
+			c.sendBodies("jobs", "old", strings.Repeat("x", 100<<10))
+			w := r.worker("g", "worker")
+			w.take(1)
+			r.live(58*time.Second, w)
+
+			// The first answer counts as unread, so the repetition waits for room on the connection.
+			c.unsent, r.unread = popOutput, 32<<20
+			c.pop(numbered(w.session, 0, 1, false, 1))
+			repetition := c.start(protocol.OpPop, 0, numbered(w.session, 0, 1, false, 1))
+			r.commit()
+			if a, answered := c.peekAnswer(repetition); answered {
+				t.Fatalf("the repetition does not wait, but gets %s", a.Status)
+			}
+			endPops(w)
+			c.unsent, r.unread = 0, 0
+			r.advance(time.Second)
+			if p := c.popped(c.wait(repetition)); len(p.Rows) != 1 {
+				t.Errorf("the repetition has delivered %d messages, want 1", len(p.Rows))
+			}
+		})
 	}
 }

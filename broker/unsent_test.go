@@ -2,8 +2,11 @@ package broker
 
 import (
 	"log/slog"
+	"math"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -99,6 +102,52 @@ func TestARepeatedPopTakesOverAnUnsentAnswer(t *testing.T) {
 	}
 	x.wantFirstAttempt(x.consumer.popped(x.consumer.wait(repeated)))
 	x.wantExpiryAfterTwoSeconds()
+}
+
+// The repetition was answered with EMPTY, so the consumer will not ask for what the first pop gets afterwards.
+func TestAPopOfAClosedConnectionGetsNoOtherJobAfterItsRead(t *testing.T) {
+	x := newHangingRead(t, protocol.GroupRules{})
+	x.live(time.Second, x.consumer)
+	x.consumer.close()
+	c := x.dial()
+	c.ok(protocol.OpChangeLease, 0, &protocol.ChangeLeaseRequest{Group: "g", Topic: "jobs"}, nil)
+	x.want(c.bodiesOf(c.pop(x.pop)))
+	x.resume()
+	x.until("the read has ended", func() bool { return x.e.leader().PopWorkers.Pending() == 0 })
+	x.pop.Sequence++
+	x.want(c.bodiesOf(c.pop(x.pop)), "job")
+}
+
+func TestAnUnreadableJobLosesItsLeaseWhenTheLogHasRoomAgain(t *testing.T) {
+	r, disk := newSickRig(t, nil)
+	c := r.dial()
+	c.createTopic("jobs", 1)
+	position := uint64(positionOf(c.sendBodies("jobs", "job", "readable")[0]))
+	r.leaveOnDisk()
+	c = r.dial()
+	session := c.register("g", "a").Session
+
+	// The log's buffer is full from the first read of the job until the sixth.
+	var reads atomic.Int32
+	all := r.e.Log().RingBytes()
+	makeRoom := sync.OnceFunc(func() { r.e.node.Journal.Return(all) })
+	disk.set(func(from, _ uint64) error {
+		if from != position {
+			return nil
+		}
+		switch reads.Add(1) {
+		case 1:
+			r.e.node.Journal.Promise(all, math.MaxInt64)
+		case 6:
+			makeRoom()
+		}
+		return syscall.ENOMEM
+	})
+	r.want(c.bodiesOf(c.pop(popRequest(session, "jobs", 2))), "readable")
+	makeRoom()
+	disk.heal()
+	r.advance(6 * time.Second)
+	r.want(c.bodiesOf(c.pop(popRequest(session, "jobs", 1))), "job")
 }
 
 func TestASessionThatEndsCostsItsUnsentJobsNothing(t *testing.T) {

@@ -79,7 +79,8 @@ func (sb *subscriptions) setFilter(o *request.Request, r *protocol.SetFilterRequ
 	})):
 		return
 	}
-	waited := sb.waiting.withdraw(sub.Slot) // the clients pop again, which checks their tags against the new filter
+	// The clients pop again, which checks their tags against the new filter.
+	waited := sb.waiting.withdraw(withoutRepetitions(sb.waiting.ofSubscription(sub.Slot)))
 	sb.Tx.Append(&codec.Filter{Sub: sub.ID, Filter: filter})
 	sb.bySlot[sub.Slot].gate = sb.Log.Appended()
 	sb.shares.RevokeSubscription(sub.Slot)

@@ -1,9 +1,12 @@
 package leader
 
 import (
+	"slices"
+
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -109,7 +112,13 @@ func (ps *pops) openRepetition(w *Pop, r *protocol.PopRequest) error {
 	return nil
 }
 
-// repeat fills w.result with the leases of the original answer that the session still holds.
+// withoutRepetitions returns the pops of list that may be answered with EMPTY. A repetition may not, because its consumer
+// would never learn of its leases.
+func withoutRepetitions(list []*Pop) []*Pop {
+	return slices.DeleteFunc(slices.Clone(list), func(w *Pop) bool { return w.repeats != 0 })
+}
+
+// repeat fills w.result with all leases of the original answer that the session still holds.
 func (ps *pops) repeat(w *Pop, nowMs int64) popOutcome {
 	table := ps.State.Leases
 	g, _ := ps.State.Sessions.GroupByID(w.group)
@@ -123,8 +132,7 @@ func (ps *pops) repeat(w *Pop, nowMs int64) popOutcome {
 			cold = true
 			return
 		case !ps.IsValidEntry(entry):
-			ps.planner.indexHole(w, queue, offset)
-			return
+			entry = consumequeue.Entry{} // encodeFromDisk finds the message, or ends its lease
 		}
 		res.rows = append(res.rows, popRow{
 			offset: offset, position: entry.Position, size: entry.Size, flags: entry.Flags, queue: queue,

@@ -144,7 +144,7 @@ func (sb *subscriptions) drop(slot uint32, why error) {
 // pops, for waitingPops.answerWithdrawn.
 func (sb *subscriptions) dropForPurge(topicSlot uint32) (withdrawn []*Pop) {
 	for _, slot := range sb.ofTopic(topicSlot) {
-		withdrawn = append(withdrawn, sb.waiting.withdraw(slot)...)
+		withdrawn = append(withdrawn, sb.waiting.withdraw(sb.waiting.ofSubscription(slot))...)
 		sb.bySlot[slot] = subState{}
 	}
 	return withdrawn

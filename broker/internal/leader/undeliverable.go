@@ -121,9 +121,15 @@ func (en *encoder) skipUndeliverable(w *Pop, bad []undeliverableRow) (finished b
 	}
 	replaced := w.isReplaced()
 	for i := range bad {
-		if !replaced && bad[i].why != errWithdrawn {
-			// After a refusal the lease stays, and the message is retried when it expires.
-			en.TryWrite(journal.Need{Bytes: node.SmallRecordBytes}, func(*journal.Tx) { en.skipRow(w, &bad[i]) })
+		if replaced || bad[i].why == errWithdrawn {
+			continue
+		}
+		_, err := en.Tx.Write(journal.Need{Bytes: node.SmallRecordBytes}, func(*journal.Tx) { en.skipRow(w, &bad[i]) })
+		if err == journal.ErrBufferFull && !w.conn.Gone() && !en.Stopping.Load() && en.Ctx.Err() == nil {
+			// The other rows are tried again. An answer without them would leave leases that no consumer knows of.
+			bad = bad[:i]
+			en.Later(func() { time.Sleep(unreadablePause) })
+			break
 		}
 	}
 	w.result.drop(func(r *popRow) bool {
@@ -142,7 +148,8 @@ func (en *encoder) skipUndeliverable(w *Pop, bad []undeliverableRow) (finished b
 		w.conn.Answer(w)
 		return true
 	}
-	if replaced || en.pops.superseded(w) {
+	// If the connection is gone, a repetition may have been answered, and nothing would recover a new grant.
+	if replaced || en.pops.superseded(w) || w.conn.Gone() {
 		en.waiting.finish(w, supersededBy(0))
 		w.conn.Answer(w)
 		return true
@@ -265,7 +272,7 @@ func (ld *Leader) Abandon(w *Pop) {
 	})
 }
 
-// unreadablePause delays the answer to a PULL that has met a message that cannot be read now.
+// unreadablePause delays the next try of a POP or PULL that can neither deliver nor skip a message now.
 const unreadablePause = 100 * time.Millisecond
 
 // skipUnreadable removes lost and deleted messages from the answer to a PULL. The answer ends before a message that may

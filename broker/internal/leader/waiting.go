@@ -248,10 +248,9 @@ func (wp *waitingPops) ofSubscription(slot uint32) (list []*Pop) {
 	return list
 }
 
-// withdraw removes the waiting pops of a subscription, and gives them an empty outcome. The caller appends the record
-// that is the reason, and then passes the pops to answerWithdrawn.
-func (wp *waitingPops) withdraw(slot uint32) []*Pop {
-	list := wp.ofSubscription(slot)
+// withdraw removes waiting pops, gives them an empty outcome, and returns them. The caller appends the record that is
+// the reason, and then passes the pops to answerWithdrawn.
+func (wp *waitingPops) withdraw(list []*Pop) []*Pop {
 	for _, w := range list {
 		wp.remove(w)
 		wp.setEmpty(w)
