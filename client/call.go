@@ -60,6 +60,7 @@ type call struct {
 	abandoned    bool
 	lone         bool // it is small and awaited, and nothing was unanswered when it was sent
 	sent         bool // its bytes may have reached a broker
+	repeated     bool // it is repeatable, and was queued again because its connection was lost
 	prev, next   *call
 	turn         uint64    // its position in the order of submission
 	retryUntil   time.Time // set at the first transmission

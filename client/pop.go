@@ -80,11 +80,10 @@ func (p *popSlot) ended(r *protocol.PopRequest, status protocol.Status, err erro
 	if isRefusedUnread(status) {
 		return // the broker still expects the number of r
 	}
-	doubt := isInDoubt(status)
-	if p.lost && (doubt || status == protocol.Draining) {
+	if p.lost && status == protocol.Draining {
 		return // the next pop takes the number of r, because only that number releases the lost answer
 	}
-	p.sent(r, doubt || err != nil && status == protocol.OK)
+	p.sent(r, isInDoubt(status) || err != nil && status == protocol.OK)
 }
 
 // isInDoubt reports whether status comes from a failing broker, which may have stored a grant that it could not answer.
@@ -257,7 +256,9 @@ func (p *pendingPop) receive(ctx context.Context, slot *popSlot) (*Batch, error)
 		return nil, err
 	}
 	defer l.free(x)
-	if x.sent {
+	if err != nil && x.repeated { // the first copy may have leased messages, even if the second was refused
+		slot.sent(r, true)
+	} else if x.sent {
 		slot.ended(r, x.status, err)
 	}
 	if err != nil {

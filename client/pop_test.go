@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -258,7 +260,6 @@ func TestPopThatAFailingBrokerRefusedCountsAsLost(t *testing.T) {
 			answer   protocol.Status
 		}{
 			{1, false, protocol.StoreFailed},
-			{2, true, protocol.StoreFailed},
 			{2, true, protocol.Draining},
 			{2, true, protocol.Empty},
 			{3, false, protocol.Draining},
@@ -279,6 +280,52 @@ func TestPopThatAFailingBrokerRefusedCountsAsLost(t *testing.T) {
 			wait()
 		}
 	})
+}
+
+// Pop 2 both releases a lost answer and may have leased messages, which only pop 3 can release.
+func TestPopInDoubtAfterALostAnswerCountsAsLostToo(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		c, p := b.client(Options{})
+		pop := oneSlot(t, p.session(c))
+		var got []string
+		for _, answers := range [][]protocol.Status{
+			{protocol.StoreFailed}, {protocol.StoreFailed}, {protocol.Draining}, {protocol.LimitExceeded, protocol.Draining},
+		} {
+			wait := pop(t.Context())
+			for _, status := range answers {
+				var m protocol.PopRequest
+				p.refuse(p.expect(protocol.OpPop, &m), status, "")
+				got = append(got, fmt.Sprint(m.Sequence, m.PreviousLost))
+			}
+			wait()
+		}
+		if want := []string{"1 false", "2 true", "2 true", "2 true", "3 true"}; !slices.Equal(got, want) {
+			t.Errorf("the pops were %q, want %q", got, want)
+		}
+	})
+}
+
+// The refusal of a repetition does not say whether the first copy of the pop has leased messages.
+func TestPopWhoseRepetitionIsRefusedCountsAsLost(t *testing.T) {
+	for _, status := range []protocol.Status{protocol.Draining, protocol.LimitExceeded, protocol.NotAllowed} {
+		bubble(t, func(t *testing.T, b *fakeBroker) {
+			c, p := b.client(Options{})
+			pop := oneSlot(t, p.session(c))
+			wait := pop(t.Context())
+			p.expect(protocol.OpPop, nil)
+			p.close()
+			p = b.accept()
+			p.refuse(p.expect(protocol.OpPop, nil), status, "")
+			wait()
+
+			wait = pop(t.Context())
+			var m protocol.PopRequest
+			p.answer(p.expect(protocol.OpPop, &m), protocol.Empty, &protocol.PopAnswer{})
+			if ok(t, wait()); m.Sequence != 2 || !m.PreviousLost {
+				t.Errorf("after %s, the next pop is %+v, want one that releases the lost answer", status, m)
+			}
+		})
+	}
 }
 
 // Only number 2 releases the leases of pop 1. A new leader would accept number 3, and they would stay leased.

@@ -169,7 +169,7 @@ func (l *link) detach(c *conn, err error) {
 			l.deferCall(x)
 			continue
 		case x.op().Repeatable():
-			x.state = callQueued
+			x.state, x.repeated = callQueued, true
 			l.list(x).pushFront(x)
 			continue
 		}
