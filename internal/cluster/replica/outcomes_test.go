@@ -153,6 +153,19 @@ func (o *outcomes) finish() {
 		}
 	}
 	o.c.t.Errorf("%d handlers still hang, and %d jobs are open", hanging, open)
+	o.logOpenJobs()
+}
+
+// logOpenJobs shows where the open jobs are stuck, because the seed of a run may not repeat its failure. The upper half
+// of a token is the epoch of the leader that granted the lease.
+func (o *outcomes) logOpenJobs() {
+	t := o.c.t
+	rows, err := o.admin.Backlog(t.Context(), client.BacklogFilter{Topic: outcomesName})
+	t.Logf("backlog: %+v, error: %v", rows, err)
+	for x, err := range o.admin.Leases(t.Context(), outcomesName, client.LeaseQuery{}) {
+		must(t, err)
+		o.locked(func() { t.Logf("lease of epoch %d: %+v, handled: %v", x.Token>>32, x, o.returned[x.ID]) })
+	}
 }
 
 func TestEndingsSurviveAFailOver(t *testing.T) {
