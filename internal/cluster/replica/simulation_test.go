@@ -112,6 +112,7 @@ func simulate(t *testing.T, seed uint64) *cluster {
 		c.heal()
 		c.endNeedlessDoubts()
 	}
+	c.awaitLeader() // without a leader, the loads would wait forever, and the nodes' logs would never be printed
 	for _, finish := range finishes {
 		finish()
 	}
