@@ -60,23 +60,24 @@ func (v *recoverer) tailIsTorn() (bool, error) {
 		return false, err
 	}
 	bad := min(int(end-off), len(raw))
-	if len(raw) < codec.HeaderBytes || isOneBitFromRecord(raw) {
+	switch {
+	case len(raw) < codec.HeaderBytes:
 		return false, nil
-	}
-	if followed {
+	case !followed && isUnclosedRecord(raw, bad, v.r.End):
+		return true, nil
+	case isOneBitFromRecord(raw):
+		return false, nil
+	case followed:
 		return hasZeroSector(raw, bad, off), nil
 	}
-	return endsEarly(raw[:bad], v.r.End) || hasZeroSector(raw, min(max(bad, codec.EntryBytes), len(raw)), off), nil
+	return bad <= entryPrefixBytes || hasZeroSector(raw, min(max(bad, codec.EntryBytes), len(raw)), off), nil
 }
 
-// endsEarly reports whether the last bytes of a log are too few to have been an ENTRY record, or belong to one record
-// of another type. A node confirms nothing that no ENTRY record closes.
-func endsEarly(last []byte, position uint64) bool {
-	if len(last) <= entryPrefixBytes {
-		return true
-	}
-	h := codec.ParseHeader(last)
-	return h.Position == position && h.Type != codec.TypeEntry && len(last) <= int(h.Length)
+// isUnclosedRecord reports whether the first n bytes of raw, with which the log ends, belong to one record that is not an
+// ENTRY record. A node confirms nothing that no ENTRY record closes, so it does not matter why that record is bad.
+func isUnclosedRecord(raw []byte, n int, position uint64) bool {
+	h := codec.ParseHeader(raw)
+	return h.Position == position && h.Type != codec.TypeEntry && n <= int(h.Length) && !hasFlippedLayoutBit(raw)
 }
 
 // hasZeroSector reports whether one of the first n bytes of raw lies in a sector whose part of raw is all zeros. raw
@@ -92,15 +93,23 @@ func hasZeroSector(raw []byte, n int, off int64) bool {
 	return false
 }
 
-// isOneBitFromRecord reports whether flipping one bit makes raw begin with a good record. It tells a flipped bit from a
-// missing sector even in a record that has sectors of zeros.
-func isOneBitFromRecord(raw []byte) bool {
+// hasFlippedLayoutBit reports whether flipping one bit in the first layoutBytes makes raw begin with a good record.
+func hasFlippedLayoutBit(raw []byte) bool {
 	for bit := range 8 * layoutBytes {
 		raw[bit/8] ^= 1 << (bit % 8)
 		_, _, _, err := codec.ReadRecord(raw)
 		if raw[bit/8] ^= 1 << (bit % 8); err == nil {
 			return true
 		}
+	}
+	return false
+}
+
+// isOneBitFromRecord reports whether flipping one bit makes raw begin with a good record. It tells a flipped bit from a
+// missing sector even in a record that has sectors of zeros.
+func isOneBitFromRecord(raw []byte) bool {
+	if hasFlippedLayoutBit(raw) {
+		return true
 	}
 	h := codec.ParseHeader(raw)
 	stored, payloadAt := h.CRC, codec.HeaderBytes+h.Type.AssignedBytes()

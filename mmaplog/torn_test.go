@@ -111,6 +111,29 @@ func TestMissingSectorsRaiseNoDoubt(t *testing.T) {
 	}
 }
 
+// Many records end with a count or a flag, so an interrupted write often lacks only one bit.
+func TestUnclosedRecordThatLacksOneBitRaisesNoDoubt(t *testing.T) {
+	for _, textBytes := range []int{0, 56, sectorBytes - FirstPosition%sectorBytes - codec.HeaderBytes, 5000} {
+		f := writeLastFlush(t, append(bytes.Repeat([]byte("x"), textBytes), 1, 0, 0, 0, 0, 0, 0, 0))
+		lastBit := f.begin + codec.HeaderBytes + textBytes
+		if f.doubts(t, func(b []byte) { clear(b[lastBit:]) }) {
+			t.Errorf("a write that stopped at byte %d, before any ENTRY record, raises a doubt", lastBit)
+		}
+		if !f.doubts(t, func(b []byte) { b[lastBit] = 0 }) {
+			t.Errorf("the loss of a bit at byte %d counts as a torn write, although an ENTRY record follows", lastBit)
+		}
+	}
+}
+
+func TestLastEntryWithAFlippedTypeRaisesDoubt(t *testing.T) {
+	f := writeLastFlush(t, nil)
+	for bit := range 16 {
+		if !f.doubts(t, func(b []byte) { b[f.end-codec.EntryBytes+8+bit/8] ^= 1 << (bit % 8) }) {
+			t.Errorf("bit %d of the type counts as a torn write", bit)
+		}
+	}
+}
+
 // fillTwoSegments appends to a replicated log until it has ended its second segment, while the allocation of the third
 // one returns the result of allocate. It returns the position of that SEGMENT_END record.
 func fillTwoSegments(t *testing.T, disk *crashfs.FS[File, Mapping], mode IOMode, allocate func() error) (*Log, uint64) {
