@@ -12,7 +12,7 @@ import (
 // No promise covers the last flush before a crash. A bad record there is either part of a write that the crash
 // interrupted, or it was flushed and has been damaged since. A node of a cluster must know which, because it may have
 // confirmed the record to the leader. Segments start as zeros, so an interrupted write leaves zeros where bytes are
-// missing. Anything else is treated as possible damage.
+// missing. Anything else is treated as possible damage, unless the node cannot have confirmed the record.
 
 const (
 	sectorBytes = 512
@@ -63,6 +63,8 @@ func (v *recoverer) tailIsTorn() (bool, error) {
 	switch {
 	case len(raw) < codec.HeaderBytes:
 		return false, nil
+	case len(v.leftovers) == 1 && codec.ParseHeader(raw).Type == codec.TypeSegmentEnd:
+		return false, nil // the next file was lost: see Log.mayEnd
 	case !followed && isUnclosedRecord(raw, bad, v.r.End):
 		return true, nil
 	case isOneBitFromRecord(raw):

@@ -214,7 +214,7 @@ func TestShutdownOnAFullDiskRaisesNoDoubt(t *testing.T) {
 
 func TestMissingLastSegmentRaisesDoubt(t *testing.T) {
 	disk := crashfs.New[File, Mapping]()
-	l, _ := fillTwoSegments(t, disk, IOStaged, func() error { return nil })
+	l, segmentEnd := fillTwoSegments(t, disk, IOStaged, func() error { return nil })
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -222,8 +222,12 @@ func TestMissingLastSegmentRaisesDoubt(t *testing.T) {
 	if err := disk.Remove(SegmentPath("data", 2*minSegmentBytes)); err != nil {
 		t.Fatal(err)
 	}
-	if _, doubted := recoverReplicated(t, disk); !doubted {
+	if _, doubted := recoverReplicated(t, disk.Clone()); !doubted {
 		t.Error("the loss of a segment with records raises no doubt")
+	}
+	disk.Poke(SegmentPath("data", minSegmentBytes), func(b []byte) { b[segmentEnd-minSegmentBytes+24] ^= 1 })
+	if _, doubted := recoverReplicated(t, disk); !doubted {
+		t.Error("the loss of a segment after a damaged SEGMENT_END record raises no doubt")
 	}
 }
 
