@@ -71,8 +71,45 @@ func (v *recoverer) tailIsTorn() (bool, error) {
 		return false, nil
 	case followed:
 		return hasZeroSector(raw, bad, off), nil
+	case bad <= entryPrefixBytes || hasZeroSector(raw, min(max(bad, codec.EntryBytes), len(raw)), off):
+		return true, nil
 	}
-	return bad <= entryPrefixBytes || hasZeroSector(raw, min(max(bad, codec.EntryBytes), len(raw)), off), nil
+	return v.lacksOnlyMembers(raw[:bad])
+}
+
+// lacksOnlyMembers reports whether the last bytes of the log are an ENTRY record without the end of its last field,
+// codec.Entry.Members. That field may rightly be zero, but the earlier records tell its value.
+func (v *recoverer) lacksOnlyMembers(last []byte) (bool, error) {
+	record := make([]byte, codec.EntryBytes)
+	copy(record, last)
+	var e codec.Entry
+	if e.Decode(record[codec.HeaderBytes:]) != nil {
+		return false, nil
+	}
+	if e.Members = v.chain.last.Position; v.chain.last.Type != codec.TypeMembers {
+		previous, err := v.entryBefore(e.Begin)
+		if err != nil {
+			return false, err
+		}
+		e.Members = previous.Members
+	}
+	record = e.Append(record[:codec.HeaderBytes])
+	return bytes.HasPrefix(record, last) && isRecord(record), nil
+}
+
+// entryBefore decodes the bytes before a position as the payload of an ENTRY record. The position may come from a damaged
+// record, so the caller must check the result.
+func (v *recoverer) entryBefore(position uint64) (e codec.Entry, err error) {
+	index, off := v.l.geo.segment(position), v.l.geo.offset(position)
+	if index < v.first || position > v.r.End || off < codec.EntryBytes {
+		return e, nil
+	}
+	s, payload := v.scanOf(index, nil), make([]byte, codec.EntryBytes-codec.HeaderBytes)
+	if err := readFull(s.file, s.path, payload, off-int64(len(payload))); err != nil {
+		return e, err
+	}
+	_ = e.Decode(payload)
+	return e, nil
 }
 
 // isUnclosedRecord reports whether the first n bytes of raw, with which the log ends, belong to one record that is not an

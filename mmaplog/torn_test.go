@@ -31,6 +31,11 @@ func replicatedOptions(disk FS) Options {
 
 // writeLastFlush writes two entries, each with one record that has the payload.
 func writeLastFlush(t *testing.T, payload []byte) lastFlush {
+	return writeLastFlushOf(t, payload, codec.TypeClock, codec.TypeClock)
+}
+
+// writeLastFlushOf writes one entry for each type, with one record that has the type and the payload.
+func writeLastFlushOf(t *testing.T, payload []byte, types ...codec.Type) lastFlush {
 	f := lastFlush{disk: crashfs.New[File, Mapping]()}
 	l, err := Open(replicatedOptions(f.disk), ignoreRecord)
 	if err == nil {
@@ -41,9 +46,13 @@ func writeLastFlush(t *testing.T, payload []byte) lastFlush {
 	}
 	defer l.Abort()
 	f.begin = int(l.Appended())
-	for index := range uint64(2) {
-		e := (&codec.Entry{Index: 7 + index, Begin: l.Appended(), Commit: 6}).Append(nil)
-		l.Append(&codec.Header{Type: codec.TypeClock}, nil, payload, codec.Checksum(0, payload))
+	var members uint64
+	for i, recordType := range types {
+		if recordType == codec.TypeMembers {
+			members = l.Appended()
+		}
+		e := (&codec.Entry{Index: 7 + uint64(i), Begin: l.Appended(), Commit: 6, Members: members}).Append(nil)
+		l.Append(&codec.Header{Type: recordType}, nil, payload, codec.Checksum(0, payload))
 		l.Append(&codec.Header{Type: codec.TypeEntry, Term: 1}, nil, e, codec.Checksum(0, e))
 	}
 	f.end = int(l.Appended())
@@ -125,11 +134,28 @@ func TestUnclosedRecordThatLacksOneBitRaisesNoDoubt(t *testing.T) {
 	}
 }
 
-func TestLastEntryWithAFlippedTypeRaisesDoubt(t *testing.T) {
-	f := writeLastFlush(t, nil)
-	for bit := range 16 {
-		if !f.doubts(t, func(b []byte) { b[f.end-codec.EntryBytes+8+bit/8] ^= 1 << (bit % 8) }) {
-			t.Errorf("bit %d of the type counts as a torn write", bit)
+// The ENTRY records of this flush lie before, at and after the first change of members.
+func TestWriteThatStopsInsideASectorRaisesNoDoubt(t *testing.T) {
+	f := writeLastFlushOf(t, []byte("12345678"), codec.TypeClock, codec.TypeMembers, codec.TypeClock)
+	for at := f.begin; at < f.end; at += 4 {
+		if f.doubts(t, func(b []byte) { clear(b[at:]) }) {
+			t.Errorf("a write that stopped at byte %d raises a doubt", at)
+		}
+	}
+}
+
+func TestDamageToTheLastEntryRaisesDoubt(t *testing.T) {
+	for _, firstType := range []codec.Type{codec.TypeClock, codec.TypeMembers} {
+		f := writeLastFlushOf(t, nil, firstType, codec.TypeClock)
+		for at := f.end - codec.EntryBytes; at < f.end; at++ {
+			for _, mask := range []byte{0x01, 0x40, 0x30} {
+				if mask == 0x30 && at < f.end-codec.EntryBytes+layoutBytes {
+					continue // with two wrong bits in its type, a record cannot be recognized
+				}
+				if !f.doubts(t, func(b []byte) { b[at] ^= mask }) {
+					t.Errorf("after a record of type %d, the bits %#x of byte %d count as a torn write", firstType, mask, at)
+				}
+			}
 		}
 	}
 }

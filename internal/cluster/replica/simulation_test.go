@@ -110,7 +110,6 @@ func simulate(t *testing.T, seed uint64) *cluster {
 			c.healMajority(c.randomMinority()...)
 		}
 		c.heal()
-		c.endNeedlessDoubts()
 	}
 	c.awaitLeader() // without a leader, the loads would wait forever, and the nodes' logs would never be printed
 	for _, finish := range finishes {
@@ -331,24 +330,6 @@ func (c *cluster) excuse(up []*node) string {
 		}
 	}
 	return ""
-}
-
-// endNeedlessDoubts does what only `cluster force` could do for an operator: a node in doubt waits forever for a voter
-// that was emptied. The doubt is needless, because no bit is flipped during a replacement. It comes from a write that
-// stopped in the last bytes of an ENTRY record.
-func (c *cluster) endNeedlessDoubts() {
-	for _, x := range c.nodes {
-		for began := time.Now(); x.replica.current.Load() == nil && time.Since(began) < 100*time.Millisecond; {
-			time.Sleep(10 * time.Millisecond)
-		}
-		s := x.replica.dir.load()
-		if s.Doubt != 0 && slices.ContainsFunc(s.Members.Nodes, func(m member) bool { return c.named(m.Name).replica.Identity().ID != m.ID }) {
-			c.note("end the doubt of %s", x.name)
-			must(c.t, x.replica.dir.update(func(s *state) { s.Doubt = 0 }))
-			x.kill()
-			x.start()
-		}
-	}
 }
 
 // replaceMember gives a node an empty disk, with or without removing it first. The faults that follow fall into its
