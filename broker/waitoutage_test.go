@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"sync"
 	"testing"
 	"time"
 
@@ -139,4 +140,35 @@ func TestALongWaitOutlastsASecondOutageOfTheDisk(t *testing.T) {
 	c.createTopic("wakes-all-waits", 1)
 	r.advance(time.Second)
 	c.wantParked(request)
+}
+
+func TestAWaitFindsTheResultOfAJobThatEndsAndIsDeletedDuringItsSearch(t *testing.T) {
+	for name, topic := range map[string]string{"with a topic": "jobs", "without a topic": ""} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, func(o *Options) { o.SegmentBytes, o.Retention.Age = 64<<10, time.Second })
+			c, s, ids, held := r.leasedJobs(1)
+			r.fill(c, "old", 4)
+			r.review(c, s) // only a scan can find the job's copy
+
+			busy := make(chan struct{})
+			allowScan := sync.OnceFunc(func() { close(busy) })
+			defer allowScan()
+			r.e.node.ScanWorkers.Add(nil, func() { <-busy })
+			request := c.start(protocol.OpWait, 0, &protocol.WaitRequest{MessageID: ids[0], Topic: topic})
+			r.until("the wait needs a scan", func() bool { return r.e.node.ScanWorkers.Pending() == 2 })
+
+			copyEnd := r.e.Log().Appended()
+			r.fill(c, "old", 4)
+			c.finishWith(s, held[0], "the answer")
+			if r.review(c, s); r.e.Log().First() < copyEnd {
+				t.Fatal("the job's copy was not deleted")
+			}
+			allowScan()
+
+			var a protocol.WaitAnswer
+			if err := a.Decode(c.wait(request).body); err != nil || a.Ending != protocol.EndingDone || string(a.Result) != "the answer" {
+				t.Errorf("the wait gets %+v, want the job's result: %v", a, err)
+			}
+		})
+	}
 }

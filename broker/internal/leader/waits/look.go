@@ -44,7 +44,7 @@ func (ws *Waits) look(w *wait, d *draft) (step, error) {
 		return stepAnswer, nil
 	case ws.HasFailed.Load():
 		return stepAnswer, journal.ErrFailed
-	case w.located && w.found.State == protocol.MessageUnknown:
+	case w.topic == 0 && w.located: // the search has found neither a message nor a result
 		return stepAnswer, nil
 	case w.topic == 0:
 		w.delayMoves = ws.delayMoves
@@ -64,6 +64,11 @@ func (ws *Waits) look(w *wait, d *draft) (step, error) {
 		} else if out != nil {
 			w.locateDelivered(out.queue, out.offset)
 		}
+	}
+	// This check follows that for a result, because the job may have ended and been deleted during the search.
+	if w.located && w.found.State == protocol.MessageUnknown {
+		d.WaitAnswer = protocol.WaitAnswer{}
+		return stepAnswer, nil
 	}
 	if !w.located || sub != nil && !w.tagSought && ws.lacksTag(w, d, sub) {
 		w.delayMoves = ws.delayMoves

@@ -66,7 +66,10 @@ func (ws *Waits) searched(w *wait, l *node.Lookup) {
 			found.State = protocol.MessageUnknown
 		}
 		if w.tagSought = w.placeOnly; !w.placeOnly || found.State == protocol.MessageQueued {
-			w.found, w.topic, w.located, w.placeOnly = found, found.Topic, true, false
+			w.found, w.located, w.placeOnly = found, true, false
+		}
+		if found.State != protocol.MessageUnknown {
+			w.topic = found.Topic
 		}
 	}
 	ws.serve(w)
