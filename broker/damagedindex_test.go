@@ -225,3 +225,19 @@ func TestStartByTimeDoesNotGuessAtALostIndexEntry(t *testing.T) {
 		t.Errorf("after the repair and one pop, a reset moves the group from offset %d to %d", row.Before, row.Next)
 	}
 }
+
+func TestAJobWithAWrongIndexEntryIsFoundWhileItHasBothItsRecordAndACopy(t *testing.T) {
+	m := &mendRig{rig: newRig(t, func(o *Options) { o.SegmentBytes = 64 << 10 })}
+	_, _, ids, _ := m.leasedJobs(2)
+	m.take()
+	m.restart() // the index entries must be read from their file
+	c := m.dial()
+	var found protocol.WaitAnswer
+	m.e.leader().Retention.BeforeRemove = sync.OnceFunc(func() {
+		m.otherEntry(0)
+		found = c.inspectJob(ids[0])
+	})
+	if m.fillAndRetire(4); m.copied() < 2 || found.MessageID != ids[0] {
+		t.Errorf("%d messages were copied, and the job is %+v", m.copied(), found)
+	}
+}

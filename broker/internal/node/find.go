@@ -190,9 +190,11 @@ func (rd *Reader) confirm(m FoundMessage, id codec.MessageID, position uint64) (
 	} else if n != 1 {
 		return FoundMessage{}, err
 	} else if entry[0].Written() && entry[0].Position != position { // either the id is forged or the entry is wrong
-		if _, err := rd.Messages.Head(m.MessageName, entry[0], 0); !errors.Is(err, stored.ErrLater) {
+		switch head, err := rd.Messages.Head(m.MessageName, entry[0], 0); {
+		case err == nil && head.ID() == id: // a copy confirms the record
+		case !errors.Is(err, stored.ErrLater):
 			return FoundMessage{}, nil
-		} else if !stored.AwaitsRepair(err) {
+		case !stored.AwaitsRepair(err):
 			return FoundMessage{}, err
 		}
 	}
