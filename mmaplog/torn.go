@@ -65,6 +65,8 @@ func (v *recoverer) tailIsTorn() (bool, error) {
 		return false, nil
 	case len(v.leftovers) == 1 && codec.ParseHeader(raw).Type == codec.TypeSegmentEnd:
 		return false, nil // the next file was lost: see Log.mayEnd
+	case isEntryWithWrongLayout(raw):
+		return false, nil
 	case !followed && isUnclosedRecord(raw, bad, v.r.End):
 		return true, nil
 	case isOneBitFromRecord(raw):
@@ -110,6 +112,14 @@ func (v *recoverer) entryBefore(position uint64) (e codec.Entry, err error) {
 	}
 	_ = e.Decode(payload)
 	return e, nil
+}
+
+// isEntryWithWrongLayout reports whether raw begins with an ENTRY record of which only the type or the length is wrong.
+func isEntryWithWrongLayout(raw []byte) bool {
+	h, record := codec.ParseHeader(raw), bytes.Clone(raw[:min(len(raw), codec.EntryBytes)])
+	h.Type, h.Length = codec.TypeEntry, codec.EntryBytes
+	h.Put(record)
+	return isRecord(record) && !isRecord(raw)
 }
 
 // isUnclosedRecord reports whether the first n bytes of raw, with which the log ends, belong to one record that is not an

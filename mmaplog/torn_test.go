@@ -149,14 +149,19 @@ func TestDamageToTheLastEntryRaisesDoubt(t *testing.T) {
 		f := writeLastFlushOf(t, nil, firstType, codec.TypeClock)
 		for at := f.end - codec.EntryBytes; at < f.end; at++ {
 			for _, mask := range []byte{0x01, 0x40, 0x30} {
-				if mask == 0x30 && at < f.end-codec.EntryBytes+layoutBytes {
-					continue // with two wrong bits in its type, a record cannot be recognized
-				}
 				if !f.doubts(t, func(b []byte) { b[at] ^= mask }) {
 					t.Errorf("after a record of type %d, the bits %#x of byte %d count as a torn write", firstType, mask, at)
 				}
 			}
 		}
+	}
+}
+
+// The last field of this ENTRY record is zero and begins a sector, which therefore looks as if it had not been written.
+func TestDamagedTypeOfAnEntryThatEndsInASectorOfZerosRaisesDoubt(t *testing.T) {
+	f := writeLastFlushOf(t, make([]byte, sectorBytes+8-FirstPosition-codec.HeaderBytes-codec.EntryBytes), codec.TypeClock)
+	if !f.doubts(t, func(b []byte) { b[f.end-codec.EntryBytes+layoutBytes-1] ^= 0x30 }) {
+		t.Error("the damage counts as a torn write")
 	}
 }
 
