@@ -1,8 +1,10 @@
 package broker
 
 import (
+	"fmt"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
@@ -73,6 +75,178 @@ func TestLookupsDoNotTakeALostIndexEntryForAMissingMessage(t *testing.T) {
 	} {
 		if got, why := c.refusal(code, body); got != protocol.Unreadable || why.Reason != protocol.ReasonTemporary {
 			t.Errorf("%s gets %s with %+v, want UNREADABLE with TEMPORARY", code, got, why)
+		}
+	}
+}
+
+// askPausingAfterReads sends a request, and calls pause after each of its reads until pause returns false.
+func (c *conn) askPausingAfterReads(disk *heldFS, code protocol.Opcode, r, a protocol.Body, pause func() bool) protocol.Status {
+	paused, resume := make(chan struct{}, 1), make(chan struct{})
+	defer close(resume)
+	defer disk.afterRead.Store(nil)
+	afterRead := func() { paused <- struct{}{}; <-resume }
+	disk.afterRead.Store(&afterRead)
+	request := c.start(code, 0, r)
+	c.r.until("the request is answered", func() bool {
+		select {
+		case <-paused:
+			if pause() {
+				disk.afterRead.Store(&afterRead)
+			}
+			resume <- struct{}{}
+		default:
+		}
+		_, answered := c.peekAnswer(request)
+		return answered
+	})
+	got := c.wait(request)
+	if got.Status == protocol.OK && a.Decode(got.body) != nil {
+		c.r.t.Fatalf("the answer %q is invalid", got.body)
+	}
+	return got.Status
+}
+
+// farDelay is a delay that outlasts fillAndRetire.
+const farDelay = 1000 * time.Hour
+
+// askFunc sends a request and decodes its answer.
+type askFunc func(code protocol.Opcode, request, answer protocol.Body) protocol.Status
+
+// withRetentionAfterEachRead runs test once for each read of the request that it passes to ask, and has retention move
+// the job after that read. delays has the delay of the job's send, and then that of each reschedule.
+func withRetentionAfterEachRead(t *testing.T, delays []time.Duration, test func(*testing.T, protocol.SendResult, askFunc)) {
+	for read, moved := 1, true; moved; read++ {
+		moved = false
+		t.Run(fmt.Sprintf("delays %v, read %d", delays, read), func(t *testing.T) {
+			disk := &heldFS{FS: unsyncedFS{mmaplog.OS}}
+			r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes = disk, 64<<10 })
+			c, session := r.keyed(protocol.GroupRules{InvisibleMs: 3_600_000})
+			message := keyed("k", "x")
+			if delays[0] > 0 {
+				message = after(delays[0], "x")
+			}
+			sent := c.send("jobs", message)[0]
+			for _, delay := range delays[1:] {
+				sent.Handle = c.reschedule("jobs", refOf(sent), delay).Handle
+			}
+			c.send("other", after(1500*time.Millisecond, "its delivery is a second record to search"))
+			r.commit()
+			r.advance(1250 * time.Millisecond)
+			if r.advance(time.Second); delays[len(delays)-1] < farDelay {
+				c.take(session, 1)
+			}
+			r.fill(c, "old", 2)
+			r.restart() // the records must be read from their file
+
+			reads := 0
+			test(t, sent, func(code protocol.Opcode, request, answer protocol.Body) protocol.Status {
+				return r.dial().askPausingAfterReads(disk, code, request, answer, func() bool {
+					if reads++; reads == read {
+						r.fillAndRetire(4)
+						moved = true
+					}
+					return !moved
+				})
+			})
+			if reads == 0 {
+				t.Error("the request has read nothing")
+			}
+		})
+	}
+}
+
+func TestAWaitFindsItsJobWheneverRetentionMovesIt(t *testing.T) {
+	for _, delays := range [][]time.Duration{{0}, {farDelay}, {time.Second}, {time.Hour, farDelay}, {time.Hour, time.Second}} {
+		withRetentionAfterEachRead(t, delays, func(t *testing.T, sent protocol.SendResult, ask askFunc) {
+			var a protocol.WaitAnswer
+			status := ask(protocol.OpWait, &protocol.WaitRequest{MessageID: sent.MessageID, Topic: "jobs"}, &a)
+			if a.MessageID != sent.MessageID || a.State == protocol.JobEnded {
+				t.Errorf("the wait gets %s, %+v", status, a)
+			}
+		})
+	}
+}
+
+func TestARecallFindsItsMessageWheneverRetentionMovesIt(t *testing.T) {
+	for _, delays := range [][]time.Duration{{farDelay}, {time.Hour, farDelay}} {
+		withRetentionAfterEachRead(t, delays, func(t *testing.T, sent protocol.SendResult, ask askFunc) {
+			var a protocol.DelayAnswer
+			status := ask(protocol.OpRecall, &protocol.RecallRequest{Topic: "jobs", Entries: []protocol.DelayRef{refOf(sent)}}, &a)
+			if status != protocol.OK || a.Results[0].Status != protocol.OK {
+				t.Errorf("the recall gets %s, %+v", status, a)
+			}
+		})
+	}
+}
+
+func TestARecallNeverReportsADeliveredMessageAsRecalled(t *testing.T) {
+	withRetentionAfterEachRead(t, []time.Duration{time.Second}, func(t *testing.T, sent protocol.SendResult, ask askFunc) {
+		var a protocol.DelayAnswer
+		status := ask(protocol.OpRecall, &protocol.RecallRequest{Topic: "jobs", Entries: []protocol.DelayRef{refOf(sent)}}, &a)
+		if status != protocol.OK || a.Results[0].Status == protocol.OK || a.Results[0].Status == protocol.NotPending {
+			t.Errorf("the recall gets %s, %+v", status, a)
+		}
+	})
+}
+
+func TestAJobThatKeepsMovingDuringASearchIsNotReportedAsCancelled(t *testing.T) {
+	disk := &heldFS{FS: unsyncedFS{mmaplog.OS}}
+	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes, o.RingBytes = disk, 64<<10, 256<<10 })
+	c, delay := r.dial(), time.Hour
+	sent := c.send("jobs", after(delay, "x"))[0]
+	move := func() bool {
+		delay += time.Hour
+		sent.Handle = c.reschedule("jobs", refOf(sent), delay).Handle
+		r.fill(c, "old", 5) // the new record leaves the log's buffer
+		return true
+	}
+	move()
+	var a protocol.WaitAnswer
+	status := r.dial().askPausingAfterReads(disk, protocol.OpWait, &protocol.WaitRequest{MessageID: sent.MessageID}, &a, move)
+	if status != protocol.Unreadable {
+		t.Errorf("the wait gets %s, %+v, want UNREADABLE", status, a)
+	}
+	if a := c.inspectJob(sent.MessageID); a.State != protocol.JobDelayed {
+		t.Errorf("after its last move, the job is %+v", a)
+	}
+}
+
+func TestAWaitFollowsADelayedJobThatMovesAfterTheIndexWasRead(t *testing.T) {
+	disk := &heldFS{FS: unsyncedFS{mmaplog.OS}}
+	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes = disk, 64<<10 })
+	id := jobsOnDisk["delayed and copied"](r)
+	if err := r.e.Close(); err != nil { // this writes the index to a file
+		t.Fatal(err)
+	}
+	r.open()
+	end := r.e.Log().Appended()
+	var a protocol.WaitAnswer
+	status := r.dial().askPausingAfterReads(disk, protocol.OpWait, &protocol.WaitRequest{MessageID: id}, &a, func() bool {
+		r.fillAndRetire(4)
+		return false
+	})
+	if r.e.Log().First() < end {
+		t.Fatal("the job's record was not deleted")
+	}
+	if a.State != protocol.JobDelayed {
+		t.Errorf("the wait gets %s, %+v", status, a)
+	}
+}
+
+func TestARecallDoesNotTakeAnUnreadableIndexForAnEndedMessage(t *testing.T) {
+	disk := &blindFS{FS: unsyncedFS{mmaplog.OS}}
+	r := newRig(t, func(o *Options) { o.FS, o.Verify = disk, false })
+	c := r.dial()
+	sent := c.send("jobs", after(time.Hour, "x"))[0]
+	sent.Handle = c.reschedule("jobs", refOf(sent), farDelay).Handle
+	if err := r.e.Close(); err != nil {
+		t.Fatal(err)
+	}
+	r.open()
+	disk.blind.Store(true)
+	for range 2 { // the second recall meets an index that awaits its repair
+		if got := r.dial().recall("jobs", refOf(sent))[0].Status; got != protocol.Unreadable {
+			t.Errorf("the recall gets %s, want UNREADABLE", got)
 		}
 	}
 }

@@ -139,7 +139,7 @@ func delayError(op protocol.Opcode, topic string, r *protocol.DelayResult) error
 	case protocol.AlreadyDelivered:
 		return &DeliveredError{Topic: topic, Queue: int(r.Queue), Offset: r.Offset, At: time.UnixMilli(int64(r.AtMs))}
 	case protocol.Unreadable:
-		return &StatusError{Op: op, Status: r.Status, Message: "the broker cannot read the message, so it stays delayed; a retry may succeed"}
+		return &StatusError{Op: op, Status: r.Status, Message: "the broker cannot read the message, so it is unchanged; a retry may succeed"}
 	}
 	return &StatusError{Op: op, Status: r.Status}
 }

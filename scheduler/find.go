@@ -23,8 +23,9 @@ type finder struct {
 	topic   uint32
 	refs    []protocol.DelayRef
 	results []protocol.DelayResult
-	existed []bool // the message's original record was found, so the message has existed
-	unread  []bool // a pending record that may be the message's could not be read
+	existed []bool   // the message's original record was found, so the message has existed
+	unread  []bool   // a pending record that may be the message's could not be read
+	endedAt []uint64 // the message's records up to this position are no longer pending
 
 	// decide handles refs[i], whose record is at, and sets res. It returns false if that record is no longer pending,
 	// because the message has ended or moved.
@@ -35,7 +36,7 @@ type finder struct {
 func (s *Scheduler) find(ctx context.Context, topic uint32, refs []protocol.DelayRef,
 	decide func(i int, at *located, res *protocol.DelayResult) bool) []protocol.DelayResult {
 	f := finder{s: s, ctx: ctx, topic: topic, refs: refs, results: make([]protocol.DelayResult, len(refs)), existed: make([]bool, len(refs)), decide: decide}
-	f.unread = make([]bool, len(refs))
+	f.unread, f.endedAt = make([]bool, len(refs)), make([]uint64, len(refs))
 	f.run()
 	return f.results
 }
@@ -78,7 +79,10 @@ func (f *finder) tryOriginal(i int) (decided bool) {
 	case readable && at.place.Topic != f.topic:
 		res.Status = protocol.Invalid
 		return true
-	case !at.ok || at.place.Handle() != f.handle(i) || !s.isPending(at.place.Number):
+	case !at.ok || at.place.Handle() != f.handle(i):
+		return false
+	case !s.isPending(at.place.Number):
+		f.endedAt[i] = at.position
 		return false
 	}
 	known, complete := s.confirmInIndex(&at)
@@ -99,31 +103,44 @@ func (f *finder) searchSecond(open []int) {
 	for round := 0; moved && round < locateRounds; round++ {
 		open, moved = f.searchIndex(open)
 	}
+	if moved {
+		f.markUnread(open)
+	}
 	f.reportEnded(open)
 }
 
+// markUnread notes that the search may have missed a pending record of the refs in open.
+func (f *finder) markUnread(open []int) {
+	for _, i := range open {
+		f.unread[i] = true
+	}
+}
+
 // searchIndex decides those refs in open whose messages it finds in the index, and returns the others. moved is true if
-// a message was no longer pending when it was decided, so that another search may find its new record.
+// it finds that a record has ended, because the message may just have moved to one that only another search can find.
 func (f *finder) searchIndex(open []int) (left []int, moved bool) {
 	s, first := f.s, f.handle(open[0])
 	from := first.Second() * 1000
+	missing := s.Index.Missing() // a repair may end during the search
 	err := s.Index.Each(delay.Kind(first.Kind()), from, from+1000, func(x delay.Entry) bool {
 		k, _ := slices.BinarySearchFunc(open, x.Mark, func(i int, mark uint32) int { return cmp.Compare(f.handle(i).Mark(), mark) })
 		for k < len(open) && f.handle(open[k]).Mark() == x.Mark {
 			i := open[k]
 			at, err := s.recordAt(x.Position)
 			switch {
-			case err != nil && x.Position >= s.j.Log().First() && s.isPending(x.Number):
-				f.unread[i] = true
+			case !s.isPending(x.Number):
+				moved = moved || x.Position > f.endedAt[i]
+				f.endedAt[i] = max(f.endedAt[i], x.Position)
 				k++
 				continue
-			case !at.ok || at.place.ID != codec.MessageID(f.refs[i].MessageID) || !s.isPending(x.Number):
+			case !at.ok || at.place.ID != codec.MessageID(f.refs[i].MessageID):
+				f.unread[i] = f.unread[i] || err != nil && x.Position >= s.j.Log().First()
 				k++
 				continue
 			case at.place.Topic != f.topic:
 				f.results[i].Status = protocol.Invalid
 			case !f.decide(i, &at, &f.results[i]):
-				moved = true
+				moved, f.endedAt[i] = true, x.Position
 				k++
 				continue
 			}
@@ -133,6 +150,9 @@ func (f *finder) searchIndex(open []int) (left []int, moved bool) {
 	})
 	if err != nil {
 		s.o.Logger.Error("the index of delayed messages cannot be read", "error", err)
+	}
+	if cmp.Or(missing, err, s.Index.Missing()) != nil {
+		f.markUnread(open)
 	}
 	return open, moved && len(open) > 0
 }

@@ -28,9 +28,11 @@ func (f *finder) reportEnded(open []int) {
 	open, complete := f.searchFires(open)
 	for _, i := range open {
 		f.results[i].Status = protocol.HandleNotFound
+		// If retention has deleted the original record meanwhile, it may also have deleted the record of the delivery.
+		_, born := codec.MessageID(f.refs[i].MessageID).Birth()
 		if f.unread[i] {
 			f.results[i].Status = protocol.Unreadable
-		} else if f.existed[i] && complete {
+		} else if f.existed[i] && complete && born >= f.s.j.Log().First() {
 			f.results[i].Status = protocol.NotPending
 		}
 	}

@@ -29,6 +29,8 @@ type Whereabouts struct {
 // ErrSearchLimit reports that Search gave up after MostFires records. The message may have been delivered earlier.
 var ErrSearchLimit = errors.New("not found")
 
+var errKeepsMoving = errors.New("a delayed message has moved several times during the search")
+
 func searchLimit(fires int) error {
 	return fmt.Errorf("%w: it is not delayed any more, and not among the last %d deliveries of delayed messages; a message that was delayed is found by the name that send or reschedule gave it",
 		ErrSearchLimit, fires)
@@ -40,7 +42,7 @@ type Query struct {
 	Handle codec.DelayHandle // 0 if it is unknown
 
 	Found Whereabouts
-	Err   error // ErrSearchLimit, the error of the context, or a failed read
+	Err   error // ErrSearchLimit, the error of the context, or a temporary failure, such as a failed read
 
 	original located
 	endedAt  uint64 // the message's records up to this position are no longer pending
@@ -204,25 +206,30 @@ func (sc search) firedIn(second dueSecond, mostBytes int) bool {
 func (sc search) everywhere() {
 	var missing, err error
 	var unread uint64
-	for moved, round := true, 0; moved && round < locateRounds && len(sc.open) > 0; round++ {
-		moved, missing = false, nil
+	moved := true
+	for round := 0; moved && round < locateRounds && len(sc.open) > 0; round++ {
+		moved, missing = false, sc.s.Index.Missing() // a repair may end during the scan
 		for kind := range delay.Kind(delay.Kinds) {
 			missing = errors.Join(missing, sc.s.Index.Scan(kind, sc.amongPending(&moved)))
 		}
 		if len(sc.open) == 0 {
 			return
 		}
-		missing = errors.Join(missing, sc.s.Index.Missing())
+		missing = cmp.Or(missing, sc.s.Index.Missing())
 		oldest, newest := uint64(math.MaxUint64), uint64(0)
 		sc.eachOpen(func(_ *Query, born uint64) { oldest = min(oldest, born) })
 		sc.s.o.Hold(func(tx *journal.Tx) { newest = tx.State.Delayed.LastFire() })
 		unread, err = sc.amongFired(oldest, newest, sc.s.MostFires, math.MaxInt)
 	}
+	if moved {
+		missing = cmp.Or(missing, errKeepsMoving)
+	}
 	sc.eachOpen(func(q *Query, born uint64) {
 		if q.Err = cmp.Or(sc.ctx.Err(), missing, q.skipped); err != nil && unread >= born {
 			q.Err = err
 		}
-		if at := &q.original; at.ok && q.Err == nil {
+		// If retention has deleted the original record meanwhile, it may also have deleted the record of the delivery.
+		if at := &q.original; at.ok && q.Err == nil && at.position >= sc.s.j.Log().First() {
 			q.Found = Whereabouts{Status: protocol.NotPending, Place: at.place, Position: at.position, BornMs: at.bornMs}
 		}
 	})
@@ -257,14 +264,17 @@ func (sc search) amongPending(moved *bool) func(delay.Entry) bool {
 		if slices.ContainsFunc(queries, func(q *Query) bool { return q.endedAt < x.Position }) {
 			at := sc.candidateAt(x.Position, x.Mark)
 			for _, q := range queries {
-				if !at.ok || at.place.ID != q.ID {
+				if at.ok && at.place.ID == q.ID {
+					if w, pending := sc.s.ifPending(&at); pending {
+						sc.answer(w)
+						break
+					}
+				} else if x.Position >= sc.s.j.Log().First() { // a deleted record may have been the message's
 					continue
 				}
-				if w, pending := sc.s.ifPending(&at); pending {
-					sc.answer(w)
-					break
+				if q.endedAt < x.Position {
+					q.endedAt, *moved = x.Position, true
 				}
-				q.endedAt, *moved = max(q.endedAt, x.Position), true
 			}
 		}
 		return len(sc.open) > 0 && sc.ctx.Err() == nil
