@@ -137,7 +137,7 @@ func (l *fairLoad) start(ctx context.Context, s *client.Session) (*client.Delive
 	if err != nil || !maps.Equal(before, after) || d.Priority() != client.PriorityNormal || d.SessionLosses > 1 {
 		return d, err // a suspect goes first
 	}
-	if time.Now().Before(l.failedReads.until(l.c)) {
+	if l.failedReads.mayHaveHiddenJobs(ctx, l.c, l.client) {
 		return d, nil
 	}
 	l.checked++

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
+	"testing"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -19,6 +21,7 @@ const (
 // start too close together, or if a lower level overtakes the high one out of turn.
 type rankedLoad struct {
 	c       *cluster
+	client  *client.Client
 	stop    context.CancelFunc
 	working sync.WaitGroup
 
@@ -31,7 +34,8 @@ type rankedLoad struct {
 
 func (c *cluster) startRankedLoad() *rankedLoad {
 	ctx, stop := context.WithCancel(c.t.Context())
-	l, cl := &rankedLoad{c: c, stop: stop}, c.dial(c.connect)
+	cl := c.dial(c.connect)
+	l := &rankedLoad{c: c, client: cl, stop: stop}
 	c.t.Cleanup(l.finish)
 	must(c.t, cl.CreateTopicWith(ctx, rankedTopic, client.TopicOptions{Queues: 1, Priorities: true}))
 	must(c.t, cl.CreateGroupWith(ctx, ratedGroup, client.GroupOptions{MaxRate: ratedStarts, Invisible: time.Hour}))
@@ -66,7 +70,7 @@ func (l *rankedLoad) work(ctx context.Context, s *client.Session) {
 			return
 		}
 		for _, d := range batch.Deliveries {
-			l.check(d, askedAt)
+			l.check(ctx, d, askedAt)
 			if _, err := s.Ack(ctx, d); err != nil {
 				return
 			}
@@ -74,12 +78,12 @@ func (l *rankedLoad) work(ctx context.Context, s *client.Session) {
 	}
 }
 
-func (l *rankedLoad) check(d *client.Delivery, askedAt time.Time) {
+func (l *rankedLoad) check(ctx context.Context, d *client.Delivery, askedAt time.Time) {
 	const spacing = time.Second/ratedStarts - 10*time.Millisecond // a start may make up for a late timer
 	if apart := time.Since(l.askedAt); apart < spacing {
 		l.c.t.Errorf("%v started at most %v after the previous job, at a rate of %d per second", d, apart, ratedStarts)
 	}
-	if l.askedAt.Before(l.failedReads.until(l.c)) {
+	if l.failedReads.mayHaveHiddenJobs(ctx, l.c, l.client) {
 		l.high = 9
 	}
 	l.askedAt = askedAt
@@ -101,18 +105,31 @@ func (l *rankedLoad) check(d *client.Delivery, askedAt time.Time) {
 // index entries. Other jobs rightly overtake those.
 type failedReads struct {
 	logRead int
-	end     time.Time
+	endMs   uint64 // on the lease clock: when the latest reported job is back, or 0 once that time has passed
 }
 
-// until returns when the latest reported job is back. One report stands for the next 10 seconds, and such a job returns
-// after 5 more.
-func (f *failedReads) until(c *cluster) time.Time {
+// mayHaveHiddenJobs reports whether a reported job may have been absent since the previous call. One report stands for
+// the next 10 seconds, and such a job returns after 5 more on the lease clock, which stops during an outage.
+func (f *failedReads) mayHaveHiddenJobs(ctx context.Context, c *cluster, cl *client.Client) bool {
 	text := c.logged()
-	if news := text[f.logRead:]; strings.Contains(news, "a message cannot be read now") || strings.Contains(news, "has lost an entry") {
-		f.end = time.Now().Add(15 * time.Second)
+	news := text[f.logRead:]
+	reported := strings.Contains(news, "a message cannot be read now") || strings.Contains(news, "has lost an entry")
+	if !reported && f.endMs == 0 {
+		f.logRead = len(text)
+		return false
+	}
+	stats, err := cl.Stats(ctx)
+	if err != nil {
+		return true
 	}
 	f.logRead = len(text)
-	return f.end
+	nowMs := stats[slices.IndexFunc(stats, func(s client.Stat) bool { return s.Name == "lease_clock_ms" })].Value
+	if reported {
+		f.endMs = nowMs + 15_000
+	} else if nowMs >= f.endMs {
+		f.endMs = 0
+	}
+	return true
 }
 
 func (l *rankedLoad) finish() {
@@ -121,4 +138,40 @@ func (l *rankedLoad) finish() {
 	if l.askedAt.IsZero() && !l.c.t.Failed() {
 		l.c.t.Error("the group with a rate has started no job")
 	}
+}
+
+// The wait of an unreadable job runs on the lease clock, so low jobs still overtake it after a long outage.
+func TestPrioritiesResumeAfterFailedReadsAndAnOutage(t *testing.T) {
+	tell(t, nil, func(t *testing.T, s *story) {
+		time.Sleep(time.Second)
+		l := s.startRankedLoad()
+		for range 200 { // the ranked jobs must then be read from the disk
+			s.send(strings.Repeat("x", 2000))
+		}
+		time.Sleep(3 * time.Second)
+		for _, x := range s.nodes {
+			x.readError.Store(int64(syscall.ETIMEDOUT))
+			x.readsFail.Store(true)
+		}
+		time.Sleep(2 * time.Second)
+		for _, x := range s.nodes {
+			x.readsFail.Store(false)
+		}
+		_, err := s.producer.SendBatch(s.ctx, rankedTopic, slices.Repeat([]*client.Message{{Priority: client.PriorityLow}}, 20))
+		must(t, err)
+		time.Sleep(500 * time.Millisecond)
+		for _, x := range s.nodes {
+			x.kill()
+		}
+		time.Sleep(20 * time.Second)
+		s.heal()
+		time.Sleep(30 * time.Second)
+		l.finish()
+		if !strings.Contains(s.logged(), "a message cannot be read now") {
+			t.Error("no read has failed")
+		}
+		if l.failedReads.endMs != 0 {
+			t.Error("the load has not resumed its check of priorities")
+		}
+	})
 }
