@@ -15,7 +15,8 @@ import (
 // lostCommit matches the checks that fail if the cluster loses a change that it has confirmed. The seed decides which
 // of them fails first.
 const lostCommit = "never handled|stored twice|came back|acked message|two holders|after token|" +
-	"is still taken although|is free although|one step has the children|had saved|the sender got the result"
+	"is still taken although|is free although|one step has the children|had saved|the sender got the result|" +
+	"leasemq: message not found|not true that all parents have ended|has not run the jobs|had the tick|, and is now \""
 
 // TestSimulationFindsPlantedBugs checks the simulation itself: it builds it with one bug at a time.
 func TestSimulationFindsPlantedBugs(t *testing.T) {
