@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
 	"io/fs"
 	"log/slog"
@@ -203,7 +204,7 @@ func (m *mendRig) harm(pattern string, change func(b []byte)) {
 
 const indexOfFirstTopic = "queues/1/0/*.cq"
 
-// zeroEntry takes an entry of the first topic away. otherEntry replaces it by the next one, without a checksum.
+// zeroEntry takes an entry of the first topic away. otherEntry replaces it by the next one, with a valid checksum.
 func (m *mendRig) zeroEntry(offset int) {
 	m.harm(indexOfFirstTopic, func(b []byte) { clear(b[offset*32 : (offset+1)*32]) })
 }
@@ -211,7 +212,7 @@ func (m *mendRig) zeroEntry(offset int) {
 func (m *mendRig) otherEntry(offset int) {
 	m.harm(indexOfFirstTopic, func(b []byte) {
 		copy(b[offset*32:(offset+1)*32], b[(offset+1)*32:])
-		clear(b[indexsum.At(uint64(offset)):][:indexsum.Bytes])
+		binary.LittleEndian.PutUint32(b[indexsum.At(uint64(offset)):], indexsum.For(1, 0).Sum(uint64(offset), b[offset*32:][:32]))
 	})
 }
 

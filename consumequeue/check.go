@@ -37,12 +37,12 @@ func (x *Index) Check(disk mmaplog.FS, topic uint32, queue uint16) (damaged, unc
 		if err != nil {
 			return 0, 0, err
 		}
-		q.clearDamaged(from, entries, sums)
 		for offset := max(from, q.Begin()); offset < to; offset++ { // the sweeper may have deleted the file
-			if i := offset - from; isZero(entries[i*EntryBytes:][:EntryBytes]) {
-				damaged++
-			} else if isZero(sums[i*indexsum.Bytes:][:indexsum.Bytes]) {
+			entry, sum := entries[(offset-from)*EntryBytes:][:EntryBytes], sums[(offset-from)*indexsum.Bytes:][:indexsum.Bytes]
+			if isZero(sum) && !isZero(entry) {
 				unchecked++
+			} else if q.clearDamaged(offset, entry, sum); isZero(entry) {
+				damaged++
 			}
 		}
 		from = max(to, q.Begin())

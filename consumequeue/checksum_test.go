@@ -1,6 +1,7 @@
 package consumequeue
 
 import (
+	"errors"
 	"os"
 	"slices"
 	"testing"
@@ -87,16 +88,70 @@ func TestEntryWithItsChecksumFailsInAnotherPlace(t *testing.T) {
 	s.wantHoles(2, 5)
 }
 
-func TestFileWithoutChecksumsGetsThemForNewEntries(t *testing.T) {
-	s := newHarness(t, Options{})
-	s.writeFiles(queueA, 200)
+// clearSums removes the checksums of the entries [from, to) of queueA.
+func (s *harness) clearSums(t *testing.T, from, to uint64) {
+	overwrite(t, file(s.o.Dir, queueA, 0), indexsum.At(from), make([]byte, (to-from)*indexsum.Bytes))
+}
+
+func TestRecoveryAsksToRebuildEntriesWithoutChecksums(t *testing.T) {
+	for name, c := range map[string]struct{ from, to, missing uint64 }{
+		"an earlier release wrote all entries":  {0, 300, 0},
+		"an earlier release wrote the old ones": {0, 100, 0},
+		"a rebuild was interrupted":             {128, 300, 249},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := stored(t, Options{}, 300, queueA)
+			s.clearSums(t, c.from, c.to)
+			s.open()
+			err := s.recover(func(queueKey) uint64 { return 250 })
+			if incomplete, ok := errors.AsType[*IncompleteError](err); !ok || incomplete.Offset != c.missing {
+				t.Fatalf("got %v, want offset %d to be missing", err, c.missing)
+			}
+			s.x.Abort()
+			s.start(fromStart)
+			must(t, s.x.Close())
+			s.startWithoutReplay()
+			s.wantHoles()
+		})
+	}
+}
+
+func TestEntryWithoutAChecksumIsAHole(t *testing.T) {
+	s := stored(t, Options{}, 300, queueA)
+	s.clearSums(t, 100, 102)
 	s.startWithoutReplay()
+	s.wantHoles(100, 101)
+}
+
+func TestRebuildOnAFullDiskVerifiesEntriesWithoutChecksums(t *testing.T) {
+	disk := &faulty{}
+	o := Options{OpenFile: disk.open, DirtyBytes: 2 * BlockBytes, CacheBytes: 4 * BlockBytes}
+	s := stored(t, o, 20*BlockEntries, queueA)
+	path := file(s.o.Dir, queueA, 0)
+	must(t, os.Truncate(path, FileBytes))
+	flip(t, path, 7*EntryBytes+16, 0) // the log corrects this entry
+	disk.full.Store(true)
+	s.start(fromStart)
 	s.wantHoles()
-	s.append(queueA, 100)
-	must(t, s.x.Close())
-	flip(t, file(s.o.Dir, queueA, 0), 200*EntryBytes+16, 0)
-	s.startWithoutReplay()
-	s.wantHoles(200)
+	var one [1]Entry
+	if _, err := s.x.Read(queueA.topic, queueA.queue, 200, one[:]); err != nil || one[0] != entryOf(queueA, 200) {
+		t.Fatalf("a read within a block returns %+v, %v", one[0], err)
+	}
+	flip(t, path, 200*EntryBytes+16, 0)
+	s.wantHoles(offsets(BlockEntries, 2*BlockEntries)...)
+	disk.full.Store(false)
+	s.repair(queueA, BlockEntries, 2*BlockEntries)
+	s.wantHoles()
+}
+
+func TestCutOnAFullDiskStillVerifiesTheRemainingEntries(t *testing.T) {
+	disk := &faulty{}
+	s := stored(t, Options{OpenFile: disk.open}, 400, queueA)
+	flip(t, file(s.o.Dir, queueA, 0), 7*EntryBytes+16, 0)
+	s.ends[queueA] = 300
+	disk.full.Store(true)
+	s.start(func(queueKey) uint64 { return 200 })
+	s.wantHoles(offsets(0, BlockEntries)...)
 }
 
 func TestCutKeepsTheChecksumsOfTheRemainingEntries(t *testing.T) {

@@ -200,7 +200,7 @@ func (f *files) reconcileFile(q *Queue, key fileKey, p *probe, log *slog.Logger)
 	if pastEnd {
 		log.Info("truncated an index file that extends past the end of its queue",
 			"path", path, "bytes", end*EntryBytes)
-		return eraseFrom(p, end)
+		return f.eraseFrom(q, p, first+uint64(end))
 	}
 	if p.size == indexsum.FileBytes || p.size == FileBytes {
 		return nil
@@ -208,24 +208,26 @@ func (f *files) reconcileFile(q *Queue, key fileKey, p *probe, log *slog.Logger)
 	return os.Truncate(path, indexsum.FileBytes)
 }
 
-// eraseFrom zeroes the entries from index on in the file that p has open. It truncates the file, which needs no disk
-// space, and then writes back the checksums of the remaining entries. If a crash or a full disk prevents that, those
-// entries are like the ones of an earlier release.
-func eraseFrom(p *probe, index int64) error {
-	sums := make([]byte, index*indexsum.Bytes)
-	if err := p.readAt(sums, indexsum.At(0)); readfault.IsMedium(err) {
+// eraseFrom zeroes the entries of q from the offset end on in the file that p has open. It truncates the file, which
+// needs no disk space, and then writes back the checksums of the remaining entries. If a crash or a full disk prevents
+// that, the next recovery finds them missing.
+func (f *files) eraseFrom(q *Queue, p *probe, end uint64) error {
+	from := max(q.begin.Load(), end-end%FileEntries)
+	sums := make([]byte, (end-from)*indexsum.Bytes)
+	if err := p.readAt(sums, indexsum.At(from)); readfault.IsMedium(err) {
 		clear(sums)
 	} else if err != nil {
 		return err
 	}
-	if err := os.Truncate(p.path, index*EntryBytes); err != nil {
+	if err := os.Truncate(p.path, int64(end%FileEntries)*EntryBytes); err != nil {
 		return err
 	}
-	file, err := OpenFile(p.path, indexsum.FileBytes)
+	file, err := f.open(p.path, indexsum.FileBytes)
 	if err != nil {
 		return err
 	}
-	if _, err = file.WriteAt(sums, indexsum.At(0)); mmaplog.IsShortage(err) {
+	if _, err = file.WriteAt(sums, indexsum.At(from)); mmaplog.IsShortage(err) {
+		q.keepDigests(from, sums)
 		err = nil
 	}
 	return errors.Join(err, file.Close())

@@ -41,7 +41,7 @@ func TestStartNoticesDamage(t *testing.T) {
 		"truncated in the middle":               {0, truncate(300*EntryBytes+7, 300*EntryBytes+7), 300, false},
 		"truncated, and given its size again":   {0, truncate(3*BlockBytes, FileBytes), 3 * BlockEntries, false},
 		"the last file truncated in the middle": {1, truncate(2*BlockBytes, FileBytes), FileEntries + 2*BlockEntries, false},
-		"truncated behind the entries":          {1, truncate(5000*EntryBytes, 5000*EntryBytes), end, false},
+		"truncated behind the entries":          {1, truncate(5000*EntryBytes, 5000*EntryBytes), FileEntries, false},
 		"too long":                              {0, truncate(2*FileBytes, 2*FileBytes), end, false},
 		"a hole in the middle":                  {0, punch(10*BlockBytes, BlockBytes), 10 * BlockEntries, false},
 		"a hole at the start":                   {0, punch(0, BlockBytes), 0, false},

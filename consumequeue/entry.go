@@ -70,21 +70,3 @@ func decodeEntries(dst []Entry, src []byte) {
 		}
 	}
 }
-
-// appendSums appends to dst the checksums of the encoded entries of q that start at offset.
-func (q *Queue) appendSums(dst []byte, offset uint64, encoded []byte) []byte {
-	for ; len(encoded) > 0; encoded, offset = encoded[EntryBytes:], offset+1 {
-		dst = binary.LittleEndian.AppendUint32(dst, q.sums.Sum(offset, encoded[:EntryBytes]))
-	}
-	return dst
-}
-
-// clearDamaged zeroes those of the encoded entries of q, starting at offset, that do not match their checksums in sums.
-func (q *Queue) clearDamaged(offset uint64, encoded, sums []byte) {
-	for ; len(encoded) > 0; encoded, sums, offset = encoded[EntryBytes:], sums[indexsum.Bytes:], offset+1 {
-		entry := encoded[:EntryBytes]
-		if sum := binary.LittleEndian.Uint32(sums); sum != indexsum.None && sum != q.sums.Sum(offset, entry) {
-			clear(entry)
-		}
-	}
-}

@@ -27,7 +27,7 @@
 // back-off. Unwritten blocks stay in memory, so no entry is lost. [Index.DirtyFree] falls meanwhile, which makes the
 // broker hold back sends.
 //
-// Entries that do not match their checksums count as lost, and so do those in an unreadable part of a file. If a write
+// Entries without a matching checksum count as lost, and so do those in an unreadable part of a file. If a write
 // to an unreadable part fails, or the flush of any file fails, the file is recreated from its readable parts.
 //
 // [Index.FinishRecovery] detects lost entries as far as it can do so cheaply. The others are detected when they are

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/leasemq/leasemq/internal/storage/indexsum"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -81,9 +82,16 @@ func (p *probe) written(index int64) (bool, error) {
 	return e[0].Written(), nil
 }
 
+// hasSum reports whether the file has a checksum for the entry at the given index.
+func (p *probe) hasSum(index int64) (bool, error) {
+	sum := p.scratch[:indexsum.Bytes]
+	err := p.readAt(sum, indexsum.At(uint64(index)))
+	return err == nil && !isZero(sum), err
+}
+
 // firstMissing looks for a missing entry in the non-empty range [from, to) of indexes in the file. It finds entries
 // that are past the end of the file, in the first hole of the sparse file, or zero in the range's last block. It does
-// not read the other blocks.
+// not read the other blocks. An entry at either end of the range also counts as missing if it has no checksum.
 func (p *probe) firstMissing(from, to int64) (index int64, missing bool, err error) {
 	if end := p.size / EntryBytes; end < to {
 		return max(end, from), true, nil
@@ -100,6 +108,11 @@ func (p *probe) firstMissing(from, to int64) (index int64, missing bool, err err
 	}
 	for index := max(from, last); index < to; index++ {
 		if ok, err := p.written(index); err != nil || !ok {
+			return index, true, err
+		}
+	}
+	for _, index := range [...]int64{from, to - 1} {
+		if ok, err := p.hasSum(index); !ok {
 			return index, true, err
 		}
 	}

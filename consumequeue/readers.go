@@ -19,7 +19,7 @@ type readBuffer struct {
 
 var readBuffers = sync.Pool{New: func() any { return new(readBuffer) }}
 
-// read reads the entries of q from offset onward into dst. They must be in one file, and number at most BlockEntries.
+// read reads the entries of q from offset onward into dst. They must be in one block.
 // Missing, unreadable and damaged entries are returned as zeros.
 func (f *files) read(q *Queue, offset uint64, dst []Entry) error {
 	found, err := f.readFile(q, offset, dst)
@@ -50,7 +50,7 @@ func (f *files) readFile(q *Queue, offset uint64, dst []Entry) (found bool, err 
 			return false, err
 		}
 		if err = f.readOrZero(file, b, int64(offset%FileEntries)*EntryBytes); err == nil {
-			err = f.readOrZero(file, sums, indexsum.At(offset))
+			err = f.readSums(file, q, offset, sums)
 		}
 		if errors.Is(err, os.ErrClosed) {
 			continue // another goroutine closed the file after reader returned it

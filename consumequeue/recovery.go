@@ -20,8 +20,8 @@ type QueueEnd struct {
 	End   uint64
 }
 
-// IncompleteError reports that the files lack entries from before the replayed part of the log. The caller must rebuild
-// the index from the whole log.
+// IncompleteError reports that the files lack entries, or their checksums, from before the replayed part of the log. The
+// caller must rebuild the index from the whole log.
 type IncompleteError struct {
 	Topic    uint32
 	Queue    uint16
@@ -30,7 +30,7 @@ type IncompleteError struct {
 }
 
 func (e *IncompleteError) Error() string {
-	return fmt.Sprintf("consumequeue: topic %d queue %d has no entry for offset %d, and the replay of the log started at offset %d", e.Topic, e.Queue, e.Offset, e.Replayed)
+	return fmt.Sprintf("consumequeue: topic %d queue %d has no entry with a checksum for offset %d, and the replay of the log started at offset %d", e.Topic, e.Queue, e.Offset, e.Replayed)
 }
 
 // Recover records the entry of a replayed message. A queue may start at any offset, but later offsets must not leave a
@@ -108,11 +108,14 @@ func hasPendingWrite(b *Block) bool { return b != nil && b.pendingWrites > 0 }
 // restore stores replayed entries, even if the file seems to have them. After a failed flush, the kernel keeps pages
 // that never reached the disk and no longer counts them as dirty, so only a write makes the next flush store them.
 //
-// A full copy-on-write file system refuses even that write. Entries that read correctly must do then, and their
-// checksums reveal it if the disk has something else.
+// A full disk refuses that write if the file has no checksums yet, or if the file system copies on write. Entries that
+// read correctly must do then, and their digest reveals it if the disk has something else.
 func (f *files) restore(q *Queue, offset uint64, entries []Entry) error {
 	err := f.write(q, piece{offset, entries})
 	if mmaplog.IsShortage(err) {
+		encoded := make([]byte, len(entries)*EntryBytes)
+		encodeEntries(encoded, entries)
+		q.keepDigests(offset, q.appendSums(nil, offset, encoded))
 		old := make([]Entry, len(entries))
 		if _, readErr := f.readFile(q, offset, old); readErr == nil && slices.Equal(old, entries) {
 			f.markUnsynced(q, keyOf(q, offset))
@@ -127,8 +130,9 @@ func (f *files) restore(q *Queue, offset uint64, entries []Entry) error {
 //
 // It returns an *IncompleteError if it finds that an entry in [Begin, End) was neither replayed nor stored. It does not
 // read every entry. For each file, it checks the size, the holes that the file system reports, and the last block of
-// entries that were not replayed. (Those are missing if a lost file was recreated for later entries.) Entries that were
-// overwritten are detected only when they are read; see Options.OnHole.
+// entries that were not replayed. (Those are missing if a lost file was recreated for later entries.) The first and the
+// last entry that were not replayed must also have checksums, which release 0.4 does not write. Other damage is detected
+// only when the entries are read; see Options.OnHole.
 //
 // After an *IncompleteError, call Abort, open a new index, pass every message of the log to Recover, and call
 // FinishRecovery again. If entries are still missing then, the log no longer contains their messages.

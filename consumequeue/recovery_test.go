@@ -183,8 +183,11 @@ func TestPartialReplay(t *testing.T) {
 		damage func(s *harness, dir string)
 		ok     bool
 	}{
-		"all there":          {func(*harness, string) {}, true},
-		"tail lost":          {func(s *harness, dir string) { must(t, os.Truncate(file(dir, queueA, 1), 4000*EntryBytes)) }, true},
+		"all there": {func(*harness, string) {}, true},
+		"tail lost": {func(s *harness, dir string) {
+			overwrite(t, file(dir, queueA, 1), 4000*EntryBytes, make([]byte, 1000*EntryBytes))
+		}, true},
+		"checksums lost":     {func(s *harness, dir string) { must(t, os.Truncate(file(dir, queueA, 1), 4000*EntryBytes)) }, false},
 		"directory lost":     {func(s *harness, dir string) { must(t, os.RemoveAll(dir)) }, false},
 		"first file lost":    {func(s *harness, dir string) { must(t, os.Remove(file(dir, queueA, 0))) }, false},
 		"first file short":   {func(s *harness, dir string) { must(t, os.Truncate(file(dir, queueA, 0), 4096)) }, false},
@@ -308,6 +311,9 @@ func (s *harness) writeFiles(k queueKey, end uint64) {
 	for at := uint64(0); at < end; at += FileEntries {
 		content := make([]byte, FileBytes)
 		encodeEntries(content, entriesOf(k, at, min(at+FileEntries, end)))
+		q := Queue{sums: indexsum.For(k.topic, k.queue)}
+		content = q.appendSums(content, at, content[:min(FileEntries, end-at)*EntryBytes])
+		content = append(content, make([]byte, indexsum.FileBytes-len(content))...)
 		must(s.t, os.WriteFile(file(s.o.Dir, k, at/FileEntries), content, 0o644))
 	}
 }
@@ -403,7 +409,7 @@ func TestRebuildFromALogThatStartsTooLate(t *testing.T) {
 			}
 			return 0
 		})
-		want := "consumequeue: topic 1 queue 0 has no entry for offset 100, and the replay of the log started at offset 5000"
+		want := "consumequeue: topic 1 queue 0 has no entry with a checksum for offset 100, and the replay of the log started at offset 5000"
 		if err == nil || err.Error() != want {
 			t.Fatalf("%v, want: %s", err, want)
 		}

@@ -17,7 +17,7 @@
 //
 // # How a segment is deleted
 //
-//  1. A binary search of each queue's index finds the queue's messages in the segment (begins.go).
+//  1. A binary search of each queue's index finds the queue's messages in the segment (segment.go).
 //  2. Unfinished messages, which a group has received but not acked, are copied forward: COPY records repeat them at
 //     the end of the log (copy.go). They keep their offset, id and state (docs/decisions/006). needed.go limits how
 //     much is copied. Delayed messages (pending.go, late.go), attempt histories (history.go) and steps (steps.go) are

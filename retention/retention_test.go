@@ -21,7 +21,6 @@ import (
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/reindex"
 	"github.com/leasemq/leasemq/retention"
 	"github.com/leasemq/leasemq/state"
 )
@@ -322,69 +321,6 @@ func TestWrongIndexDoesNotDecideWhatIsDeleted(t *testing.T) {
 	r.expect(2*age, retention.Stays)
 	r.Mender.Wait()
 	r.expect(review, retention.Removed)
-}
-
-func TestWrongFirstIndexEntryDoesNotHideItsQueue(t *testing.T) {
-	for name, change := range map[string]func(*consumequeue.Entry){
-		"in the next segment":     func(e *consumequeue.Entry) { e.Position += journaltest.SegmentBytes },
-		"past the end of the log": func(e *consumequeue.Entry) { e.Position |= 1 << 50 },
-		"in the next segment, and marked as lost": func(e *consumequeue.Entry) {
-			e.Position, e.Size, e.Flags = e.Position+journaltest.SegmentBytes, journal.LeastMessageBytes, reindex.Lost
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			r := newCoveredRig(t, retention.Policy{Age: age})
-			r.restart()
-			wrong := r.sent[0]
-			change(&wrong)
-			r.Must(r.Index.Repair(topic, 0, 0, []consumequeue.Entry{wrong}))
-			r.expect(2*age, retention.Stays)
-			r.Mender.Wait()
-			r.expect(review, retention.Removed)
-		})
-	}
-}
-
-func TestWrongIndexEntryDoesNotHideTheOnlyMessageOfAQueue(t *testing.T) {
-	r := newEmptyRig(t, retention.Policy{Age: age}, journaltest.SegmentBytes)
-	wrong := r.Send(topic, 1, bodyBytes)[0]
-	r.CreateTopic(topic+1, "filler")
-	for range 3 {
-		r.Send(topic+1, 40, bodyBytes)
-	}
-	r.Snapshot()
-	r.Snapshot()
-	r.restart()
-	wrong.Position += journaltest.SegmentBytes
-	r.Must(r.Index.Repair(topic, 0, 0, []consumequeue.Entry{wrong}))
-	r.expect(2*age, retention.Stays)
-}
-
-func TestRetentionCopiesAMessageThatTheIndexWronglyMarksAsLost(t *testing.T) {
-	r := newCoveredRig(t, retention.Policy{Age: age})
-	r.subscribe(0, protocol.GroupRules{})
-	r.lease(0, r.old, r.old-1)
-	r.restart()
-	wrong := r.sent[r.old-1]
-	wrong.Flags |= reindex.Lost
-	r.Must(r.Index.Repair(topic, 0, r.old-1, []consumequeue.Entry{wrong}))
-	r.expect(2*age, retention.Removed)
-	if r.dropped != 0 {
-		t.Errorf("retention has dropped %d leased messages", r.dropped)
-	}
-}
-
-func TestSparseSegmentKeepsAMessageThatTheIndexWronglyMarksAsLost(t *testing.T) {
-	r := newEmptyRig(t, retention.Policy{Age: age}, journaltest.SegmentBytes)
-	r.sent = r.Send(topic, 3, bodyBytes)
-	r.sendDeleted(8)
-	r.restart()
-	wrong := r.sent[1]
-	wrong.Flags |= reindex.Lost
-	r.Must(r.Index.Repair(topic, 0, 1, []consumequeue.Entry{wrong}))
-	r.ret.Vacate()
-	r.expect(0, retention.Removed)
-	r.expectCopies(0, 3)
 }
 
 func (r *rig) limit(rules protocol.TopicRules) {

@@ -2,6 +2,7 @@ package retention
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -9,8 +10,11 @@ import (
 	"github.com/leasemq/leasemq/background"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/delay"
+	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/reindex"
 	"github.com/leasemq/leasemq/state"
 )
 
@@ -29,7 +33,6 @@ type segment struct {
 	sparse      bool                       // it is deleted because few of its messages are left (see sparse.go)
 	remaining   []queueRange               // the messages that are left in a sparse segment
 	begins      []codec.QueueBegin         // the new begin of each queue with messages in it
-	absent      []codec.QueueBegin         // the queues that begin after it, according to the index
 	live        []liveMessage              // the messages to copy in this round
 	inLive      map[state.MessageName]bool // the messages in live
 	more        bool                       // another round of copying must follow (see gather)
@@ -134,7 +137,7 @@ func (s *segment) retire() (deleted bool, err error) {
 		if r.BeforeRemove != nil {
 			r.BeforeRemove()
 		}
-		if !s.verifyAbsent() || !s.verifySnapshots() || !s.remove() {
+		if !s.verifySnapshots() || !s.remove() {
 			return false, nil
 		}
 		r.retainEnd = r.log.Appended()
@@ -234,6 +237,85 @@ func (s *segment) isAged() bool {
 		}
 	}
 	return false
+}
+
+// findBegins sets s.begins to the queues that have messages in the segment, each with its first offset after the
+// segment. It returns false if the index must be repaired first.
+func (s *segment) findBegins() (bool, error) {
+	r := s.r
+	var queues []codec.QueueBegin
+	r.Hold(func(tx *journal.Tx) {
+		t := tx.State.Topics
+		queues = make([]codec.QueueBegin, 0, t.QueueCount())
+		for _, slot := range t.Sorted() {
+			id := t.At(slot).ID
+			for i, q := range t.QueuesOf(slot) {
+				if x := t.Queue(q); x.Begin < x.Next {
+					queues = append(queues, codec.QueueBegin{Topic: id, Queue: uint16(i), Begin: x.Begin})
+				}
+			}
+		}
+	})
+	for _, q := range queues {
+		begin, err := r.Index.Search(q.Topic, q.Queue, s.end)
+		if _, hole := errors.AsType[*consumequeue.HoleError](err); hole {
+			r.Mender.Wrong(q.Topic, q.Queue)
+			s.held, s.retrySoon = "a queue index that is being repaired", true
+			return false, nil
+		}
+		if err != nil {
+			return false, err
+		}
+		if begin <= q.Begin {
+			continue
+		}
+		if !s.verifyBegin(q.Topic, q.Queue, begin) {
+			return false, nil
+		}
+		q.Begin = begin
+		s.begins = append(s.begins, q)
+	}
+	return true, nil
+}
+
+// verifyBegin checks against the log that the message before begin is the queue's last one in the segment, so that a
+// wrong index cannot cause a deletion. If the check fails, it requests a repair of the index and returns false.
+func (s *segment) verifyBegin(topic uint32, q uint16, begin uint64) bool {
+	r := s.r
+	for _, offset := range [...]uint64{begin - 1, begin} {
+		var entry [1]consumequeue.Entry
+		n, err := r.Index.Read(topic, q, offset, entry[:])
+		if removed, ok := errors.AsType[*consumequeue.RemovedError](err); ok && offset < removed.Begin || err == nil && n == 0 {
+			continue // the topic was purged or deleted, or the queue ends here
+		}
+		if err != nil || entry[0].Flags&reindex.Lost == 0 && (delay.PlaceOf(entry[0], r.Journal.SegmentBytes()) < s.end) != (offset < begin) {
+			entry[0] = consumequeue.Entry{} // treat it as missing
+		}
+		if !s.verifyEntry(state.MessageName{Topic: topic, Queue: q, Offset: offset}, entry[0]) {
+			return false
+		}
+	}
+	return true
+}
+
+// verifyEntry reports whether an index entry can be relied on: it matches the log, or its message is known to be deleted
+// or lost. Otherwise the segment must stay for now.
+func (s *segment) verifyEntry(m state.MessageName, entry consumequeue.Entry) bool {
+	r := s.r
+	if !entry.Written() {
+		if r.Mender.Lost(m.Topic, m.Queue, m.Offset) {
+			return true
+		}
+		r.Mender.Wrong(m.Topic, m.Queue)
+		s.held, s.retrySoon = "a queue index that is being repaired", true
+		return false
+	}
+	_, err := r.messages.Head(m, entry, 0)
+	if errors.Is(err, stored.ErrLater) {
+		s.holdForRead(err)
+		return false
+	}
+	return true
 }
 
 // inBatches calls do under the journal lock with each batch of s.begins, and once even if s.begins is empty. It stops

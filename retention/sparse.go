@@ -6,7 +6,6 @@ import (
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
-	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/reindex"
@@ -186,7 +185,7 @@ func (s *segment) isCopyNeeded(tx *journal.Tx, m state.CopiedMessage) bool {
 // isInSegment reports whether the record of an index entry is in the segment. If the entry is implausible, it requests
 // a repair of the index and returns false for known.
 func (s *segment) isInSegment(m state.MessageName, entry consumequeue.Entry) (is, known bool) {
-	if stored.IsLost(entry) {
+	if entry.Flags&reindex.Lost != 0 {
 		return false, true
 	}
 	if !reindex.Sound(s.r.log, entry) {

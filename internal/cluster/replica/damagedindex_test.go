@@ -8,6 +8,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/storage/indexsum"
 )
 
 // indexFiles returns the paths of a node's queue index, which lies on the real disk.
@@ -47,6 +48,13 @@ func (x *node) damageIndex() {
 }
 
 func TestFlippedTagHashOnTheNextLeaderSkipsNoJob(t *testing.T) {
+	t.Run("with checksums", func(t *testing.T) { flipTagHashOnTheNextLeader(t, indexsum.FileBytes, 1) })
+	t.Run("in a file of release 0.4", func(t *testing.T) { flipTagHashOnTheNextLeader(t, consumequeue.FileBytes, 0) })
+}
+
+// flipTagHashOnTheNextLeader damages an index file of the given size. repairs is the number of entries that must be
+// repaired after the start.
+func flipTagHashOnTheNextLeader(t *testing.T, fileBytes int64, repairs uint64) {
 	tell(t, nil, func(t *testing.T, s *story) {
 		const count = 1000
 		for range count / 100 {
@@ -61,6 +69,7 @@ func TestFlippedTagHashOnTheNextLeaderSkipsNoJob(t *testing.T) {
 		time.Sleep(2 * time.Second) // for the follower's snapshot
 		next := s.others(s.first)[0]
 		next.shutDown()
+		must(t, os.Truncate(next.indexFiles()[0], fileBytes))
 		next.flipInIndex(next.indexFiles()[0], 500*consumequeue.EntryBytes+16, 0)
 		next.start()
 		s.eventually("the node has caught up", time.Minute, s.isWhole)
@@ -73,7 +82,7 @@ func TestFlippedTagHashOnTheNextLeaderSkipsNoJob(t *testing.T) {
 				s.ack(session, batch.Deliveries)
 			}
 		}
-		if got != count || next.metric("index_entries_mended") != 1 {
+		if got != count || next.metric("index_entries_mended") != repairs {
 			t.Errorf("%d of %d jobs came, and %d entries were repaired", got, count, next.metric("index_entries_mended"))
 		}
 	})

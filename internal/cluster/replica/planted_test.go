@@ -48,7 +48,7 @@ func TestSimulationFindsPlantedBugs(t *testing.T) {
 	}, {
 		"the index is trusted without its checksums", "../../../consumequeue/readers.go",
 		"q.clearDamaged(offset, b, sums)", "",
-		"has state .*, but node a has|never handled|two holders",
+		"has state .*, but node a has|never handled|two holders|[1-9][0-9]* jobs are open",
 	}, {
 		"a failed read counts as damage", "replica.go",
 		`fmt.Errorf("read the last Raft entry: %w", err)`, `fmt.Errorf("%w: %w", err, errStartOver)`,

@@ -167,12 +167,12 @@ func TestSingleBrokerReportsDamageAndAddsMissingChecksums(t *testing.T) {
 		x.flipInIndex(path, 16, 0)
 		x.flip("damaged")
 		s.runAlone(x, func() {
-			if x.awaitScrub(); x.metric("scrub_damage") != 2 {
-				t.Errorf("the broker has found %d damaged places, want a record and an index entry", x.metric("scrub_damage"))
+			if got, err := os.ReadFile(path); err != nil || len(got) != indexsum.FileBytes || !bytes.Equal(got, want) {
+				t.Errorf("after the start, the index file differs from one that this release wrote (%v)", err)
+			}
+			if x.awaitScrub(); x.metric("scrub_damage") != 1 {
+				t.Errorf("the broker has found %d damaged places, want only the record", x.metric("scrub_damage"))
 			}
 		})
-		if got, err := os.ReadFile(path); err != nil || len(got) != indexsum.FileBytes || !bytes.Equal(got, want) {
-			t.Errorf("the index file differs from one that this release wrote (%v)", err)
-		}
 	})
 }

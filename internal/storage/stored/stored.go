@@ -135,7 +135,7 @@ func (r *Reader) read(
 		entry, err = r.indexEntry(name)
 	}
 	for {
-		if err == nil && IsLost(entry) {
+		if err == nil && entry.Flags&reindex.Lost != 0 {
 			err = errNotInLog
 		} else if err == nil && !reindex.Sound(r.o.Journal.Log(), entry) {
 			err = errWrongEntry
@@ -218,12 +218,6 @@ func (r *Reader) readAt(name state.MessageName, entry consumequeue.Entry, bytes 
 		_, _, _, err = codec.ReadRecord(raw)
 	}
 	return Message{Entry: entry, Header: h, Raw: raw}, err
-}
-
-// IsLost reports whether an index entry stands in for a damaged record. The flag alone does not prove that, because it
-// may be a flipped bit in an entry that has no checksum.
-func IsLost(entry consumequeue.Entry) bool {
-	return entry.Flags&reindex.Lost != 0 && entry.Size == journal.LeastMessageBytes
 }
 
 // IsRecordOf reports whether the record that begins with raw and has the header h is the one that the entry of a message

@@ -1,0 +1,68 @@
+package consumequeue
+
+import (
+	"encoding/binary"
+	"hash/crc32"
+	"os"
+
+	"github.com/leasemq/leasemq/internal/storage/indexsum"
+)
+
+// appendSums appends to dst the checksums of the encoded entries of q that start at offset.
+func (q *Queue) appendSums(dst []byte, offset uint64, encoded []byte) []byte {
+	for ; len(encoded) > 0; encoded, offset = encoded[EntryBytes:], offset+1 {
+		dst = binary.LittleEndian.AppendUint32(dst, q.sums.Sum(offset, encoded[:EntryBytes]))
+	}
+	return dst
+}
+
+// clearDamaged zeroes those of the encoded entries of q, starting at offset, that do not match their checksums in sums.
+// No entry matches indexsum.None.
+func (q *Queue) clearDamaged(offset uint64, encoded, sums []byte) {
+	for ; len(encoded) > 0; encoded, sums, offset = encoded[EntryBytes:], sums[indexsum.Bytes:], offset+1 {
+		if entry := encoded[:EntryBytes]; binary.LittleEndian.Uint32(sums) != q.sums.Sum(offset, entry) {
+			clear(entry)
+		}
+	}
+}
+
+// digest stands in for the checksums of the entries [from, to) of one block, if a full disk kept recovery from storing
+// them. Consumers need those entries to free space, and the checksums of a whole index may not fit into memory.
+type digest struct {
+	from, to uint64
+	crc      uint32 // of the checksums
+}
+
+// keepDigests remembers the checksums of the entries of q that start at offset. Only recovery may call it.
+func (q *Queue) keepDigests(offset uint64, sums []byte) {
+	if q.digests == nil {
+		q.digests = map[uint64][]digest{}
+	}
+	for len(sums) > 0 {
+		block, n := blockStart(offset), min(uint64(len(sums)/indexsum.Bytes), BlockEntries-offset%BlockEntries)
+		q.digests[block] = append(q.digests[block], digest{offset, offset + n, crc32.ChecksumIEEE(sums[:n*indexsum.Bytes])})
+		offset, sums = offset+n, sums[n*indexsum.Bytes:]
+	}
+}
+
+// readSums fills sums with the checksums of entries of one block, starting at offset. Where the entries in the file match
+// a digest, their computed checksums replace the stored ones.
+func (f *files) readSums(file *os.File, q *Queue, offset uint64, sums []byte) error {
+	if err := f.readOrZero(file, sums, indexsum.At(offset)); err != nil {
+		return err
+	}
+	for _, d := range q.digests[blockStart(offset)] {
+		from := max(d.from, offset)
+		if from >= min(d.to, offset+uint64(len(sums)/indexsum.Bytes)) {
+			continue
+		}
+		encoded := make([]byte, (d.to-d.from)*EntryBytes)
+		if err := f.readOrZero(file, encoded, int64(d.from%FileEntries)*EntryBytes); err != nil {
+			return err
+		}
+		if computed := q.appendSums(nil, d.from, encoded); crc32.ChecksumIEEE(computed) == d.crc {
+			copy(sums[(from-offset)*indexsum.Bytes:], computed[(from-d.from)*indexsum.Bytes:])
+		}
+	}
+	return nil
+}
