@@ -144,6 +144,21 @@ func TestRebuildOnAFullDiskVerifiesEntriesWithoutChecksums(t *testing.T) {
 	s.wantHoles()
 }
 
+// A rebuild changes the entries of messages that were copied forward. Snapshots, and thus retention, wait for Sync.
+func TestRebuildOnAFullDiskOverwritesEntriesThatDiffer(t *testing.T) {
+	disk := &faulty{}
+	s := stored(t, Options{OpenFile: disk.open, DirtyBytes: 2 * BlockBytes}, 5*BlockEntries, queueA)
+	path := file(s.o.Dir, queueA, 0)
+	must(t, os.Truncate(path, FileBytes))
+	for block := range int64(5) {
+		flip(t, path, block*BlockBytes, 0)
+	}
+	disk.noSums.Store(true)
+	s.start(fromStart)
+	must(t, s.x.Sync())
+	s.wantHoles()
+}
+
 func TestCutOnAFullDiskStillVerifiesTheRemainingEntries(t *testing.T) {
 	disk := &faulty{}
 	s := stored(t, Options{OpenFile: disk.open}, 400, queueA)

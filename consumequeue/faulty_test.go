@@ -12,6 +12,7 @@ import (
 // faulty is a file system that counts operations and can simulate a full disk.
 type faulty struct {
 	full    atomic.Bool // stores fail
+	noSums  atomic.Bool // only the stores of checksums fail
 	noOpen  atomic.Bool
 	noFlush atomic.Bool
 	opened  atomic.Int64
@@ -41,7 +42,7 @@ func (f *faulty) open(path string, size int64) (File, error) {
 }
 
 func (f *faultyFile) WriteAt(b []byte, off int64) (int, error) {
-	if f.f.full.Load() {
+	if f.f.full.Load() || f.f.noSums.Load() && off >= FileBytes {
 		return 0, syscall.ENOSPC
 	}
 	f.f.written.Add(int64(len(b)))

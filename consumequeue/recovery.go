@@ -116,6 +116,7 @@ func (f *files) restore(q *Queue, offset uint64, entries []Entry) error {
 		encoded := make([]byte, len(entries)*EntryBytes)
 		encodeEntries(encoded, entries)
 		q.keepDigests(offset, q.appendSums(nil, offset, encoded))
+		f.tryWithoutSums(q, offset, encoded)
 		old := make([]Entry, len(entries))
 		if _, readErr := f.readFile(q, offset, old); readErr == nil && slices.Equal(old, entries) {
 			f.markUnsynced(q, keyOf(q, offset))
@@ -123,6 +124,16 @@ func (f *files) restore(q *Queue, offset uint64, entries []Entry) error {
 		}
 	}
 	return err
+}
+
+// tryWithoutSums writes encoded entries alone, which on most file systems needs no space if they replace others. The
+// caller must read them back to learn whether that succeeded.
+func (f *files) tryWithoutSums(q *Queue, offset uint64, encoded []byte) {
+	f.storeMu.Lock()
+	defer f.storeMu.Unlock()
+	if o, err := f.openLocked(q, keyOf(q, offset)); err == nil {
+		_, _ = o.WriteAt(encoded, int64(offset%FileEntries)*EntryBytes)
+	}
 }
 
 // FinishRecovery completes recovery, given the range of every existing queue. It removes everything else from the

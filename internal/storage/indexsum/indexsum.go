@@ -12,7 +12,7 @@ import (
 const (
 	// Bytes is the size of one checksum.
 	Bytes = 4
-	// None is stored for an entry that has no checksum, because an earlier release wrote it.
+	// None is stored for an entry that has no checksum, because release 0.4 wrote it or the disk was full.
 	None = 0
 
 	entryBytes  = 32
