@@ -29,12 +29,15 @@ var errNoRecord = errors.New("no valid record at this position")
 
 // Scan reads the whole log to find its messages. After damage, it continues with the next valid record of the segment.
 // It fails at a read error that proves no damage. If a scan ends without an error, any record that it did not find is
-// therefore lost or deleted.
+// therefore lost or deleted, unless Pending was called.
 type Scan struct {
 	Log     *mmaplog.Log
 	To      uint64                           // where the scan ends: a committed record boundary
 	Each    func(mmaplog.Record) error       // called for each record; an error ends the scan
 	Damaged func(position uint64, why error) // called in order for each damaged range that could have held a message
+	// Pending, if set, is called for a damaged range that a node which does not answer may be able to restore. The scan
+	// then skips the range instead of failing, so the caller must not treat its records as lost.
+	Pending func(position uint64)
 
 	Next        uint64 // the position at which the next record should begin
 	Places      int    // how often Damaged has been called
@@ -100,6 +103,9 @@ func (s *Scan) scanDamagedSegment(ctx context.Context, why error) error {
 		if err != nil && good && !isInterruption(ctx, err) {
 			if failed := s.Log.Restore(s.Next); failed == nil {
 				r, err = s.read(end)
+			} else if s.Pending != nil && errors.Is(failed, mmaplog.ErrRestorePending) && !provesNothing(err) {
+				s.Pending(s.Next)
+				good = false
 			} else if !errors.Is(failed, mmaplog.ErrNoGoodCopy) {
 				return failed
 			}

@@ -27,7 +27,7 @@ import (
 	"github.com/leasemq/leasemq/state"
 )
 
-// Lost is the flag of an index entry that stands in for a message whose record and original entry are both damaged.
+// Lost is the flag of an index entry that stands in for a message whose record is damaged.
 const Lost = 1 << 0
 
 // lostEntry returns the index entry for a message whose record is damaged and whose original entry is lost. It points
@@ -63,9 +63,12 @@ func removedEntry(name state.QueueName, offset uint64) consumequeue.Entry {
 // Build passes every message in the log to index.Recover, and returns the number of messages whose records are damaged.
 // Those get an entry with the flag Lost, so that pops skip them. If messages are missing where the log shows no damage,
 // Build leaves a gap, which index.Recover or index.FinishRecovery reports as an error.
+//
+// Build does not wait for a node that may have a good copy of a record, because that node may be waiting for this one to
+// open. It leaves the entries empty, for the Mender to repair.
 func Build(ctx context.Context, j *journal.Journal, st *state.State, index *consumequeue.Index, logger *slog.Logger) (lost int, err error) {
 	queues := map[uint32]*queueProgress{} // by queue slot
-	damage := uint64(0)
+	var damage, pending uint64 // positions of the last damage, and of the last one that may still be restored
 	progressOf := func(slot uint32) *queueProgress {
 		q := queues[slot]
 		if q == nil {
@@ -86,6 +89,8 @@ func Build(ctx context.Context, j *journal.Journal, st *state.State, index *cons
 				entry = removedEntry(state.QueueName{Topic: topic, Queue: queue}, q.next)
 			case damage <= q.last:
 				return nil
+			case pending > q.last:
+				entry = consumequeue.Entry{}
 			default:
 				entry = lostEntry(damage)
 				lost++
@@ -104,6 +109,7 @@ func Build(ctx context.Context, j *journal.Journal, st *state.State, index *cons
 				"the affected messages cannot be delivered", "position", position, "why", why)
 		}
 	}
+	scan.Pending = func(position uint64) { damage, pending = position, position }
 	scan.Each = func(r mmaplog.Record) error {
 		return forEachEntry(&r, j.SegmentBytes(), func(name state.QueueName, offset uint64, entry consumequeue.Entry) error {
 			slot, ok := st.Topics.QueueSlot(name.Topic, name.Queue)

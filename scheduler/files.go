@@ -119,6 +119,8 @@ func (s *Scheduler) rebuild(ctx context.Context, makeRoom func(context.Context) 
 				"position", position, "why", why)
 		}
 	}
+	// The node with a good copy may be waiting for this one to open, so repairIndex adds the message later.
+	scan.Pending = func(uint64) { s.Index.Miss(mmaplog.ErrRestorePending) }
 	scan.Each = func(r mmaplog.Record) error {
 		if r.Header.Type == codec.TypeDelayed {
 			p := codec.ParseDelayedPlace(r.Assigned)

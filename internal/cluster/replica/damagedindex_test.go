@@ -3,6 +3,7 @@ package replica
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -44,6 +45,54 @@ func (x *node) damageIndex() {
 		if end > 0 {
 			x.flipInIndex(path, int64(end-1-x.c.rnd.intN(min(end, 20*consumequeue.EntryBytes))), x.c.rnd.intN(8))
 		}
+	}
+}
+
+// A node that is still opening serves no records, so no node may wait for another while it rebuilds an index.
+func TestNodesThatAllRebuildTheirIndexesRepairEachOther(t *testing.T) {
+	for _, index := range []string{"queues", "delay"} {
+		t.Run(index, func(t *testing.T) {
+			tell(t, nil, func(t *testing.T, s *story) {
+				var want []string
+				for _, x := range s.nodes {
+					ready, delayed := "ready job "+x.name, "delayed job "+x.name
+					s.send(ready)
+					_, err := s.producer.Send(s.ctx, &client.Message{Topic: topic, Body: []byte(delayed), Delay: time.Minute})
+					must(t, err)
+					want = append(want, ready, delayed)
+				}
+				s.fill(300)
+				time.Sleep(2 * time.Second) // for the followers' snapshots
+				for _, x := range s.nodes {
+					x.shutDown()
+					x.flip("ready job " + x.name)
+					x.flip("delayed job " + x.name)
+					if index == "queues" {
+						must(t, os.Truncate(x.indexFiles()[0], consumequeue.FileBytes))
+					} else {
+						must(t, x.disk.Remove(filepath.Join(x.dir, "delay", "manifest")))
+					}
+				}
+				for _, x := range s.nodes {
+					x.start()
+				}
+				s.eventually("all nodes have opened", time.Minute, s.isWhole)
+				time.Sleep(time.Minute)
+				session := s.register(s.dial(s.connect))
+				var got []string
+				for range want {
+					batch, err := session.Pop(s.ctx, client.PopOptions{Topic: topic, Max: 1, Await: 10 * time.Second})
+					must(t, err)
+					if len(batch.Deliveries) > 0 {
+						got = append(got, bodies(batch.Deliveries))
+						s.ack(session, batch.Deliveries)
+					}
+				}
+				if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+					t.Errorf("the group got %q, want %q", got, want)
+				}
+			})
+		})
 	}
 }
 
