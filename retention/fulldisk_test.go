@@ -16,6 +16,7 @@ import (
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/retention"
+	"github.com/leasemq/leasemq/state"
 )
 
 // sendDeleted appends batches of 400 kB to another topic, and deletes that topic. It does not call Vacate.
@@ -317,6 +318,31 @@ func TestFullDiskDeletesNoDelayedMessageOfAnUnreadTopic(t *testing.T) {
 	r.Snapshot()
 	r.Snapshot()
 	r.expectOnFullDisk(retention.Removed, 1)
+}
+
+// The group has finished the expired segment, except for a delayed message that follows its whole backlog.
+func TestFullDiskDoesNotWaitForTheBacklogBeforeADelayedMessage(t *testing.T) {
+	r := newEmptyRig(t, retention.Policy{Age: age}, journaltest.SegmentBytes)
+	r.sendDelayed(1, time.Second)
+	for range 12 {
+		r.sent = append(r.sent, r.Send(topic, 40, bodyBytes)...)
+		r.Must(r.Journal.Log().Sync())
+	}
+	r.Advance(review)
+	r.Delayed.FireDue()
+	r.restart() // the rig's index learns of delayed messages only from the log
+	r.subscribe(120, protocol.GroupRules{})
+	r.Snapshot()
+	r.Snapshot()
+	r.expect(2*age, retention.Stays)
+	got, err := r.ret.Review(background.ByHand(), true)
+	if got != retention.Removed || err != nil {
+		t.Fatalf("the outcome is %d (%v), and the segment is held by %q", got, err, r.ret.Held())
+	}
+	_, kept := r.Copied(state.MessageName{Topic: topic, Offset: uint64(len(r.sent))})
+	if begin, _ := r.Range(topic); !kept || begin > 120 || r.dropped > 0 {
+		t.Errorf("the queue begins at %d, %d messages were dropped, and the delayed one was copied: %t", begin, r.dropped, kept)
+	}
 }
 
 func TestSparseSegmentIsExaminedAgainAfterAnError(t *testing.T) {

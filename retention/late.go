@@ -22,7 +22,8 @@ import (
 // If the segment is deleted to free space, the late messages are removed and leave gaps. Their index entries point
 // below the start of the log, and pops skip them as dropped. Those that a group needs are copied like other unfinished
 // messages. That includes messages that its cursor has not reached, because they may have been visible only for a
-// moment.
+// moment. The same holds for an expired segment if the disk is nearly full and a group has not reached the last late
+// message, because the log may have no room to deliver the backlog before it.
 //
 // For an entry that points below the start of the log, readers look up the copy (EntryOf in broker/internal/node).
 
@@ -72,7 +73,7 @@ func (s *segment) findLateRanges(aged bool) error {
 		switch {
 		case r.keepAll:
 			begin = r.from
-		case !aged:
+		case !aged, s.diskLow && reached[i] < r.end:
 			var err error
 			if begin, err = s.firstKept(&r, reached[i]); err != nil {
 				return err
