@@ -55,7 +55,11 @@ func (m *Mender) compareWithLog(ctx context.Context, names []state.QueueName) (m
 			c.queues[name] = &queueComparison{name: name, next: begin, end: end}
 		}
 	}
-	// Every visible message is below the stable position.
+	// The scan must reach every visible message. Replayed messages are visible before a cluster has confirmed them, and
+	// all later ones only when they are stable.
+	if err := m.o.Journal.Await(ctx, m.o.Journal.Log().Recovery().End); err != nil {
+		return c.queues, err
+	}
 	scan := journal.Scan{Log: m.o.Journal.Log(), To: m.o.Journal.Stable(), Each: c.addRecord}
 	scan.Damaged = func(position uint64, why error) {
 		c.damage = position

@@ -1,13 +1,16 @@
 package reindex_test
 
 import (
+	"context"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/cluster/quorum"
 	"github.com/leasemq/leasemq/internal/testing/journaltest"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/reindex"
@@ -212,5 +215,39 @@ func TestOffsetsWhoseRecordsWereDeletedCountAsRemoved(t *testing.T) {
 	check()
 	if r.Lost != 0 || len(r.entries(mails)) != len(r.sent[mails]) {
 		t.Errorf("%d messages are lost, and %d have an entry", r.Lost, len(r.entries(mails)))
+	}
+}
+
+// lateQuorum is a cluster that confirms the log of a restarted node only when the node waits for that.
+type lateQuorum struct {
+	quorum.Quorum
+	stable atomic.Uint64
+}
+
+func (q *lateQuorum) Stable() uint64           { return q.stable.Load() }
+func (*lateQuorum) End() uint64                { return 0 }
+func (*lateQuorum) Flushed() uint64            { return 0 }
+func (*lateQuorum) Kick()                      {}
+func (*lateQuorum) WallAheadMs() (int64, bool) { return 0, false }
+
+func (q *lateQuorum) Await(_ context.Context, position uint64) error {
+	q.stable.Store(position)
+	return nil
+}
+
+func TestMenderDoesNotTakeUnconfirmedMessagesForRemovedOnes(t *testing.T) {
+	r := newRig(t)
+	r.Write(func(tx *journal.Tx) { tx.Append(&codec.Retain{LogStart: journaltest.SegmentBytes}) })
+	r.Snapshot()
+	_, _, err := r.Journal.Log().RemoveBefore(journaltest.SegmentBytes)
+	r.Must(err)
+	r.Close()
+	r.Options.Quorum = &lateQuorum{}
+	r.Must(r.Open())
+	last := len(r.sent[mails]) - 1
+	r.overwrite(mails, uint64(last), r.sent[mails][last-1])
+	r.repair(mails)
+	if got, want := r.entries(mails)[last], r.sent[mails][last]; got != want {
+		t.Errorf("the last entry is %+v, want %+v", got, want)
 	}
 }
