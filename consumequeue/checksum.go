@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"hash/crc32"
 	"os"
+	"slices"
 
 	"github.com/leasemq/leasemq/internal/storage/indexsum"
 )
@@ -26,23 +27,47 @@ func (q *Queue) clearDamaged(offset uint64, encoded, sums []byte) {
 	}
 }
 
-// digest stands in for the checksums of the entries [from, to) of one block, if a full disk kept recovery from storing
+// digest stands in for the checksums of the entries [from, to) of one block, if a full disk has no room for
 // them. Consumers need those entries to free space, and the checksums of a whole index may not fit into memory.
 type digest struct {
 	from, to uint64
 	crc      uint32 // of the checksums
 }
 
-// keepDigests remembers the checksums of the entries of q that start at offset. Only recovery may call it.
+// keepDigests remembers the checksums of the entries of q that start at offset. After Start, the caller must hold
+// files.replacing.
 func (q *Queue) keepDigests(offset uint64, sums []byte) {
 	if q.digests == nil {
 		q.digests = map[uint64][]digest{}
 	}
 	for len(sums) > 0 {
 		block, n := blockStart(offset), min(uint64(len(sums)/indexsum.Bytes), BlockEntries-offset%BlockEntries)
-		q.digests[block] = append(q.digests[block], digest{offset, offset + n, crc32.ChecksumIEEE(sums[:n*indexsum.Bytes])})
+		if d := (digest{offset, offset + n, crc32.ChecksumIEEE(sums[:n*indexsum.Bytes])}); !slices.Contains(q.digests[block], d) {
+			q.digests[block] = append(q.digests[block], d)
+		}
 		offset, sums = offset+n, sums[n*indexsum.Bytes:]
 	}
+}
+
+// replaceWithoutSums stores p with a digest, and reports whether the file now has its entries. Overwriting entries needs
+// no space, unless the file system copies on write. Entries that are already correct must do then.
+func (f *files) replaceWithoutSums(q *Queue, p piece) bool {
+	key, encoded := keyOf(q, p.from), make([]byte, len(p.entries)*EntryBytes)
+	encodeEntries(encoded, p.entries)
+	f.storeMu.Lock()
+	f.replacing.Lock()
+	q.keepDigests(p.from, q.appendSums(nil, p.from, encoded))
+	if o, err := f.openLocked(q, key); err == nil {
+		_, _ = o.WriteAt(encoded, int64(p.from%FileEntries)*EntryBytes) // the read below shows the result
+	}
+	f.replacing.Unlock()
+	f.storeMu.Unlock()
+	have := make([]Entry, len(p.entries))
+	if _, err := f.readFile(q, p.from, have); err != nil || !slices.Equal(have, p.entries) {
+		return false
+	}
+	f.markUnsynced(q, key)
+	return true
 }
 
 // readSums fills sums with the checksums of entries of one block, starting at offset. Where the entries in the file match

@@ -159,6 +159,17 @@ func TestRebuildOnAFullDiskOverwritesEntriesThatDiffer(t *testing.T) {
 	s.wantHoles()
 }
 
+func TestRepairNeedsNoSpaceForChecksums(t *testing.T) {
+	disk := &faulty{}
+	s := stored(t, Options{OpenFile: disk.open}, 300, queueA)
+	s.clearSums(t, 100, 102)
+	flip(t, file(s.o.Dir, queueA, 0), 100*EntryBytes, 0)
+	disk.noSums.Store(true)
+	s.startWithoutReplay()
+	s.repair(queueA, 100, 102)
+	s.wantHoles()
+}
+
 func TestCutOnAFullDiskStillVerifiesTheRemainingEntries(t *testing.T) {
 	disk := &faulty{}
 	s := stored(t, Options{OpenFile: disk.open}, 400, queueA)

@@ -114,8 +114,14 @@ type piece struct {
 // and have at most storeBytes. If that file is obsolete, write does nothing and succeeds.
 func (f *files) write(q *Queue, pieces ...piece) error { return f.store(q, false, pieces) }
 
-// replace overwrites entries that other goroutines may be reading.
-func (f *files) replace(q *Queue, p piece) error { return f.store(q, true, []piece{p}) }
+// replace overwrites entries of one block, which other goroutines may be reading.
+func (f *files) replace(q *Queue, p piece) error {
+	err := f.store(q, true, []piece{p})
+	if mmaplog.IsFull(err) && f.replaceWithoutSums(q, p) {
+		return nil
+	}
+	return err
+}
 
 // store writes pieces to their file. If the write fails and a part of the file is unreadable, store recreates the file
 // and tries once more.

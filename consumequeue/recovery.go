@@ -57,7 +57,7 @@ func (x *Index) Recover(topic uint32, queue uint16, offset uint64, e Entry) erro
 		if offset >= q.flushed || hasPendingWrite(x.table.get(q, blockStart(offset))) {
 			return nil
 		}
-		return x.files.restore(q, offset, []Entry{e})
+		return x.files.replace(q, piece{offset, []Entry{e}})
 	}
 	b := q.tail
 	if b == nil {
@@ -72,13 +72,15 @@ func (x *Index) Recover(topic uint32, queue uint16, offset uint64, e Entry) erro
 	return nil
 }
 
-// restoreTail stores the entries that were recovered into q's tail, and closes the tail.
+// restoreTail stores the entries that were recovered into q's tail, and closes the tail. It writes them even if the file
+// seems to have them. After a failed flush, the kernel keeps pages that never reached the disk and no longer counts them
+// as dirty, so only a write makes the next flush store them.
 func (x *Index) restoreTail(q *Queue) error {
 	b := q.tail
 	if b == nil {
 		return nil
 	}
-	if err := x.files.restore(q, q.flushed, b.Entries[q.flushed-b.First:b.To-b.First]); err != nil {
+	if err := x.files.replace(q, piece{q.flushed, b.Entries[q.flushed-b.First : b.To-b.First]}); err != nil {
 		if !mmaplog.IsShortage(err) || x.dirty.Load() >= int64(x.opt.DirtyBytes) {
 			return err
 		}
@@ -104,37 +106,6 @@ func (x *Index) restoreTail(q *Queue) error {
 
 // hasPendingWrite reports whether b has a handover that the writer has yet to store. b may be nil.
 func hasPendingWrite(b *Block) bool { return b != nil && b.pendingWrites > 0 }
-
-// restore stores replayed entries, even if the file seems to have them. After a failed flush, the kernel keeps pages
-// that never reached the disk and no longer counts them as dirty, so only a write makes the next flush store them.
-//
-// A full disk refuses that write if the file has no checksums yet, or if the file system copies on write. Entries that
-// read correctly must do then, and their digest reveals it if the disk has something else.
-func (f *files) restore(q *Queue, offset uint64, entries []Entry) error {
-	err := f.write(q, piece{offset, entries})
-	if mmaplog.IsShortage(err) {
-		encoded := make([]byte, len(entries)*EntryBytes)
-		encodeEntries(encoded, entries)
-		q.keepDigests(offset, q.appendSums(nil, offset, encoded))
-		f.tryWithoutSums(q, offset, encoded)
-		old := make([]Entry, len(entries))
-		if _, readErr := f.readFile(q, offset, old); readErr == nil && slices.Equal(old, entries) {
-			f.markUnsynced(q, keyOf(q, offset))
-			return nil
-		}
-	}
-	return err
-}
-
-// tryWithoutSums writes encoded entries alone, which on most file systems needs no space if they replace others. The
-// caller must read them back to learn whether that succeeded.
-func (f *files) tryWithoutSums(q *Queue, offset uint64, encoded []byte) {
-	f.storeMu.Lock()
-	defer f.storeMu.Unlock()
-	if o, err := f.openLocked(q, keyOf(q, offset)); err == nil {
-		_, _ = o.WriteAt(encoded, int64(offset%FileEntries)*EntryBytes)
-	}
-}
 
 // FinishRecovery completes recovery, given the range of every existing queue. It removes everything else from the
 // directory: entries at or past a queue's End, files below its Begin, and the files and directories of other queues.

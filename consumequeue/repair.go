@@ -32,6 +32,8 @@ func (x *Index) reportHoles(q *Queue, first uint64, entries []Entry) {
 // All entries must be below the queue's End. Repair skips those below Begin. It also skips those that have not been
 // handed over to the writer yet, because they exist only in memory and cannot have been lost.
 //
+// If the disk has no room for their checksums, the entries count as lost again after a restart.
+//
 // Repair waits for the writer and the disk. Any goroutine may call it after Start, but not under the journal lock.
 // After an error, some entries may have been stored, and it is safe to call it again. Repair reopens the file, and
 // creates it if it is missing; the other entries of such a file are reported as holes when they are read.
