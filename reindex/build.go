@@ -68,7 +68,7 @@ func removedEntry(name state.QueueName, offset uint64) consumequeue.Entry {
 // open. It leaves the entries empty, for the Mender to repair.
 func Build(ctx context.Context, j *journal.Journal, st *state.State, index *consumequeue.Index, logger *slog.Logger) (lost int, err error) {
 	queues := map[uint32]*queueProgress{} // by queue slot
-	var damage, pending uint64 // positions of the last damage, and of the last one that may still be restored
+	var damage, pending uint64            // positions of the last damage, and of the last that may be restored
 	progressOf := func(slot uint32) *queueProgress {
 		q := queues[slot]
 		if q == nil {
@@ -109,7 +109,12 @@ func Build(ctx context.Context, j *journal.Journal, st *state.State, index *cons
 				"the affected messages cannot be delivered", "position", position, "why", why)
 		}
 	}
-	scan.Pending = func(position uint64) { damage, pending = position, position }
+	scan.Pending = func(position uint64) {
+		if pending == 0 {
+			logger.Warn("a damaged record is left out of the queue index until another node restores it", "position", position)
+		}
+		damage, pending = position, position
+	}
 	scan.Each = func(r mmaplog.Record) error {
 		return forEachEntry(&r, j.SegmentBytes(), func(name state.QueueName, offset uint64, entry consumequeue.Entry) error {
 			slot, ok := st.Topics.QueueSlot(name.Topic, name.Queue)

@@ -36,13 +36,13 @@ func (s *Scheduler) filesStep(run background.Run) time.Duration {
 
 // repairIndex rebuilds the index from the log if a part of it is unreadable, at most once per filesRetry.
 func (s *Scheduler) repairIndex(run background.Run) {
-	if why := s.Index.Missing(); why != nil && s.o.Clock.Mono() >= s.nextRepair {
+	if why := s.Index.Missing(); why != nil && s.o.Clock.Mono() >= time.Duration(s.nextRepair.Load()) {
 		s.o.Logger.Error("the index of delayed messages is damaged: repairing it from the log", "error", why)
-		err := s.Index.Mend(func() error { return s.rebuild(run.Context(), s.MakeRoom) })
+		err := s.Index.Mend(func() error { return s.rebuild(run.Context(), s.MakeRoom, nil) })
 		if err != nil && run.Current() {
 			s.o.Logger.Error("cannot repair the index of delayed messages from the log; trying again", "error", err)
 		}
-		s.nextRepair = s.o.Clock.Mono() + filesRetry
+		s.nextRepair.Store(int64(s.o.Clock.Mono() + filesRetry))
 	}
 }
 
@@ -106,9 +106,10 @@ func (s *Scheduler) markPending(numbers []uint64, keep []bool) {
 }
 
 // rebuild scans the log and adds every pending message to the index. This may duplicate entries, which is harmless.
-func (s *Scheduler) rebuild(ctx context.Context, makeRoom func(context.Context) error) error {
+// skip is journal.Scan.Pending.
+func (s *Scheduler) rebuild(ctx context.Context, makeRoom func(context.Context) error, skip func(position uint64)) error {
 	l := s.j.Log()
-	scan := journal.Scan{Log: l, To: l.Appended()}
+	scan := journal.Scan{Log: l, To: l.Appended(), Pending: skip}
 	if err := l.SyncTo(ctx, scan.To); err != nil { // the scan cannot read records that are still in the buffer
 		return err
 	}
@@ -119,8 +120,6 @@ func (s *Scheduler) rebuild(ctx context.Context, makeRoom func(context.Context) 
 				"position", position, "why", why)
 		}
 	}
-	// The node with a good copy may be waiting for this one to open, so repairIndex adds the message later.
-	scan.Pending = func(uint64) { s.Index.Miss(mmaplog.ErrRestorePending) }
 	scan.Each = func(r mmaplog.Record) error {
 		if r.Header.Type == codec.TypeDelayed {
 			p := codec.ParseDelayedPlace(r.Assigned)

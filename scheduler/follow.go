@@ -18,7 +18,10 @@ const followPause = time.Second
 
 // StartFollowing starts the loops of a follower, which append nothing. Start replaces them.
 func (s *Scheduler) StartFollowing() {
-	s.filesLoop.Start(nil, s.storeStep)
+	s.filesLoop.Start(nil, func(run background.Run) time.Duration {
+		s.repairIndex(run)
+		return s.storeStep(run)
+	})
 	s.deliveryLoop.Start(nil, func(run background.Run) time.Duration {
 		pause := followPause
 		for kind := range delay.Kind(delay.Kinds) {

@@ -88,7 +88,7 @@ type Scheduler struct {
 	// noRoomAtStart is set if recovery could not write an index file for lack of resources. Replayed entries then stay
 	// in memory until the files loop can store them.
 	noRoomAtStart bool
-	nextRepair    time.Duration // earliest monotonic time of the next repair; used only by the files loop
+	nextRepair    atomic.Int64 // earliest monotonic time of the next repair, in nanoseconds
 
 	// mu guards fired and the entries taken from the index. A run of the delivery loop checks under mu that it is still
 	// current, so a stale run cannot change them.

@@ -96,6 +96,30 @@ func TestNodesThatAllRebuildTheirIndexesRepairEachOther(t *testing.T) {
 	}
 }
 
+func TestFollowerCompletesItsIndexOfDelayedMessages(t *testing.T) {
+	tell(t, nil, func(t *testing.T, s *story) {
+		_, err := s.producer.Send(s.ctx, &client.Message{Topic: topic, Body: []byte("precious"), Delay: time.Hour})
+		must(t, err)
+		s.fill(300)
+		time.Sleep(2 * time.Second) // for the followers' snapshots
+		for _, x := range s.nodes {
+			x.shutDown()
+		}
+		x := s.nodes[0]
+		x.flip("precious")
+		must(t, x.disk.Remove(filepath.Join(x.dir, "delay", "manifest")))
+		x.start()
+		s.eventually("the node has opened alone", time.Minute, func() bool { e, _ := x.serving(); return e != nil })
+		x.freeze()
+		for _, y := range s.others(x) {
+			y.start()
+		}
+		s.awaitLeader()
+		x.wake()
+		s.eventually("the follower has indexed the message", time.Minute, func() bool { return x.metric("delay_index_memory") > 0 })
+	})
+}
+
 func TestFlippedTagHashOnTheNextLeaderSkipsNoJob(t *testing.T) {
 	t.Run("with checksums", func(t *testing.T) { flipTagHashOnTheNextLeader(t, indexsum.FileBytes, 1) })
 	t.Run("in a file of release 0.4", func(t *testing.T) { flipTagHashOnTheNextLeader(t, consumequeue.FileBytes, 0) })
