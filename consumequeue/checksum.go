@@ -34,16 +34,15 @@ type digest struct {
 	crc      uint32 // of the checksums
 }
 
-// keepDigests remembers the checksums of the entries of q that start at offset. After Start, the caller must hold
-// files.replacing.
-func (q *Queue) keepDigests(offset uint64, sums []byte) {
-	if q.digests == nil {
-		q.digests = map[uint64][]digest{}
-	}
+// digestKey names a block by Queue.id and its first offset.
+type digestKey struct{ queue, first uint64 }
+
+// keepDigests remembers the checksums of the entries of q that start at offset. The caller must hold replacing.
+func (f *files) keepDigests(q *Queue, offset uint64, sums []byte) {
 	for len(sums) > 0 {
-		block, n := blockStart(offset), min(uint64(len(sums)/indexsum.Bytes), BlockEntries-offset%BlockEntries)
-		if d := (digest{offset, offset + n, crc32.ChecksumIEEE(sums[:n*indexsum.Bytes])}); !slices.Contains(q.digests[block], d) {
-			q.digests[block] = append(q.digests[block], d)
+		block, n := digestKey{q.id, blockStart(offset)}, min(uint64(len(sums)/indexsum.Bytes), BlockEntries-offset%BlockEntries)
+		if d := (digest{offset, offset + n, crc32.ChecksumIEEE(sums[:n*indexsum.Bytes])}); !slices.Contains(f.digests[block], d) {
+			f.digests[block] = append(f.digests[block], d)
 		}
 		offset, sums = offset+n, sums[n*indexsum.Bytes:]
 	}
@@ -56,7 +55,7 @@ func (f *files) replaceWithoutSums(q *Queue, p piece) bool {
 	encodeEntries(encoded, p.entries)
 	f.storeMu.Lock()
 	f.replacing.Lock()
-	q.keepDigests(p.from, q.appendSums(nil, p.from, encoded))
+	f.keepDigests(q, p.from, q.appendSums(nil, p.from, encoded))
 	if o, err := f.openLocked(q, key); err == nil {
 		_, _ = o.WriteAt(encoded, int64(p.from%FileEntries)*EntryBytes) // the read below shows the result
 	}
@@ -76,7 +75,7 @@ func (f *files) readSums(file *os.File, q *Queue, offset uint64, sums []byte) er
 	if err := f.readOrZero(file, sums, indexsum.At(offset)); err != nil {
 		return err
 	}
-	for _, d := range q.digests[blockStart(offset)] {
+	for _, d := range f.digests[digestKey{q.id, blockStart(offset)}] {
 		from := max(d.from, offset)
 		if from >= min(d.to, offset+uint64(len(sums)/indexsum.Bytes)) {
 			continue

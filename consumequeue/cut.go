@@ -227,7 +227,9 @@ func (f *files) eraseFrom(q *Queue, p *probe, end uint64) error {
 		return err
 	}
 	if _, err = file.WriteAt(sums, indexsum.At(from)); mmaplog.IsShortage(err) {
-		q.keepDigests(from, sums)
+		f.replacing.Lock()
+		f.keepDigests(q, from, sums)
+		f.replacing.Unlock()
 		err = nil
 	}
 	return errors.Join(err, file.Close())

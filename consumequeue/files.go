@@ -76,6 +76,7 @@ type files struct {
 	// replacing keeps readers from seeing a half-written entry. It is read-locked while entries are read from a file,
 	// and write-locked while entries that may have readers are overwritten. It is locked after storeMu.
 	replacing sync.RWMutex
+	digests   map[digestKey][]digest // guarded by replacing
 
 	readMu     sync.Mutex
 	readers    *lru[fileKey, *os.File]
@@ -100,6 +101,7 @@ func openFiles(o *Options) (*files, error) {
 		stores:       newLRU[fileKey, *openFile](max(o.MaxOpenFiles/2, 1)),
 		readers:      newLRU[fileKey, *os.File](max(o.MaxOpenFiles/2, 1)),
 		unsynced:     map[fileKey]*Queue{},
+		digests:      map[digestKey][]digest{},
 		unsyncedDirs: map[string]struct{}{},
 	}, nil
 }

@@ -35,8 +35,6 @@ type Queue struct {
 	sweepQueued bool   // the queue is in Index.toSweep; guarded by Index.mu
 	firstFile   uint64 // files with lower numbers have been deleted; owned by the sweeper after Start
 
-	digests map[uint64][]digest // by the first offset of their block; guarded by files.replacing
-
 	// Only recovery uses these fields.
 	inState       bool   // the queue was passed to FinishRecovery
 	recovered     bool   // at least one entry was passed to Recover
