@@ -23,6 +23,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/leasemq/leasemq/broker"
@@ -255,6 +256,8 @@ func (r *Replica) recover(ctx context.Context, cause error) error {
 	case errors.Is(cause, mmaplog.ErrRestorePending):
 		r.logger.Error("this node cannot open its log yet", "error", cause)
 		sleep(ctx, answerTime)
+	case !errors.Is(cause, broker.ErrStoreFailed) && (errors.Is(cause, syscall.EIO) || errors.Is(cause, syscall.EROFS)):
+		return fmt.Errorf("%w: %w", broker.ErrStoreFailed, cause) // the disk has failed while no engine was open to notice
 	default:
 		return cause
 	}
