@@ -206,6 +206,7 @@ func TestLeaseOfAPushConsumerIsRenewed(t *testing.T) {
 	t.Run("until the consumer dies", func(t *testing.T) {
 		inWorld(t, func(w *world, g *testGateway) {
 			a, b, _ := start(w, g, 0)
+			time.Sleep(time.Second) // a heartbeat is due now, and would count as a sign of life if it crossed the close
 			a.conn.Close()
 			w.wantBodies(b.receiveBy(pushRequest(10*time.Second)), "job")
 		})
