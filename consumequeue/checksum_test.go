@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/internal/storage/indexsum"
+	"github.com/leasemq/leasemq/mmaplog"
 )
 
 // stored returns a closed index whose queues have n entries each.
@@ -168,6 +169,20 @@ func TestRepairNeedsNoSpaceForChecksums(t *testing.T) {
 	s.startWithoutReplay()
 	s.repair(queueA, 100, 102)
 	s.wantHoles()
+}
+
+func TestRepairOnAFullDiskDoesNotWaitForOtherBlocks(t *testing.T) {
+	disk := &faulty{}
+	s := stored(t, Options{OpenFile: disk.open}, 300, queueA)
+	flip(t, file(s.o.Dir, queueA, 0), 100*EntryBytes, 0)
+	s.startWithoutReplay()
+	disk.noSums.Store(true)
+	s.append(queueA, BlockEntries)
+	s.repair(queueA, 100, 101)
+	s.wantHoles()
+	if err := s.x.Repair(queueA.topic, queueA.queue, 200, entriesOf(queueA, 200, 310)); !mmaplog.IsFull(err) {
+		t.Errorf("the repair of a block that the writer may be reading returned %v", err)
+	}
 }
 
 func TestCutOnAFullDiskStillVerifiesTheRemainingEntries(t *testing.T) {

@@ -3,6 +3,8 @@ package consumequeue
 import (
 	"fmt"
 	"slices"
+
+	"github.com/leasemq/leasemq/mmaplog"
 )
 
 // maxRepairsPerPoll limits the repairs that one Poll applies to blocks in memory. The rest wait for the next call.
@@ -57,11 +59,11 @@ func (x *Index) Repair(topic uint32, queue uint16, from uint64, entries []Entry)
 	}
 	// After this wait, the writer has stored every entry below flushed, and it never gets those entries again. Nothing
 	// else writes that range of the file then, and only the loader accesses it in a block without mu or the journal
-	// lock.
-	if err := x.awaitWriter(); err != nil {
+	// lock. On a full disk, other blocks may stay unstored until consumers have used these entries to free space.
+	entries = entries[:min(uint64(len(entries)), max(flushed, from)-from)]
+	if err := x.awaitWriter(); err != nil && (!mmaplog.IsFull(err) || x.isBeingWritten(q, from, from+uint64(len(entries)))) {
 		return err
 	}
-	entries = entries[:min(uint64(len(entries)), max(flushed, from)-from)]
 	resident := false
 	for i := 0; len(entries) > 0; i++ {
 		if i == 0 || from%FileEntries == 0 {
@@ -80,6 +82,18 @@ func (x *Index) Repair(topic uint32, queue uint16, from uint64, entries []Entry)
 		x.opt.OnLoad()
 	}
 	return nil
+}
+
+// isBeingWritten reports whether the writer may still read a block that holds any of the offsets [from, to) of q.
+func (x *Index) isBeingWritten(q *Queue, from, to uint64) bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	for first := blockStart(from); first < to; first += BlockEntries {
+		if hasPendingWrite(x.table.get(q, first)) {
+			return true
+		}
+	}
+	return false
 }
 
 // repairBlock stores a piece of one block in the file. If the block is in memory, it then queues the piece for Poll.

@@ -278,11 +278,11 @@ func TestRepairRefuses(t *testing.T) {
 	}
 	disk.noOpen.Store(false)
 	s.repair(queueA, FileEntries+700, FileEntries+701)
-	// Repair fails while the writer cannot store. Afterwards, it makes the writer retry and waits for it.
+	// Repair fails while the writer cannot store the block. Afterwards, it makes the writer retry and waits for it.
 	disk.full.Store(true)
 	s.append(queueKey{1, 1}, BlockEntries)
 	clock.await(t)
-	if err := s.x.Repair(1, 0, FileEntries+700, entriesOf(queueA, FileEntries+700, FileEntries+701)); !errors.Is(err, syscall.ENOSPC) {
+	if err := s.x.Repair(1, 1, 0, entriesOf(queueKey{1, 1}, 0, 1)); !errors.Is(err, syscall.ENOSPC) {
 		t.Errorf("on a full disk: %v", err)
 	}
 	disk.full.Store(false)
