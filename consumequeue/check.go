@@ -50,6 +50,18 @@ func (x *Index) Check(disk mmaplog.FS, topic uint32, queue uint16) (damaged, unc
 	return damaged, unchecked, nil
 }
 
+// ReadUnverified returns what the file holds for an offset, even if that has no valid checksum. It is meant for a rebuild,
+// which must verify the entry against the log. A missing or damaged file gives the zero entry, and any other failure to
+// read gives an error. It may block, and may be called before Start.
+func (x *Index) ReadUnverified(topic uint32, queue uint16, offset uint64) (Entry, error) {
+	var one [1]Entry
+	encoded, _, err := readStored(mmaplog.OS, fileKey{topic, queue, offset / FileEntries}.path(x.files.dir), offset, offset+1)
+	if err == nil {
+		decodeEntries(one[:], encoded)
+	}
+	return one[0], err
+}
+
 // readStored returns the encoded entries [from, to) of one file, and their checksums. What the file has lost is zero.
 func readStored(disk mmaplog.FS, path string, from, to uint64) (entries, sums []byte, err error) {
 	entries, sums = make([]byte, (to-from)*EntryBytes), make([]byte, (to-from)*indexsum.Bytes)

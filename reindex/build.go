@@ -18,6 +18,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
@@ -68,7 +69,8 @@ func removedEntry(name state.QueueName, offset uint64) consumequeue.Entry {
 // open. It leaves the entries empty, for the Mender to repair.
 func Build(ctx context.Context, j *journal.Journal, st *state.State, index *consumequeue.Index, logger *slog.Logger) (lost int, err error) {
 	queues := map[uint32]*queueProgress{} // by queue slot
-	var damage, pending uint64            // positions of the last damage, and of the last that may be restored
+	var damage []uint64                   // positions, in ascending order
+	var pending uint64                    // position of the last damage that may be restored
 	progressOf := func(slot uint32) *queueProgress {
 		q := queues[slot]
 		if q == nil {
@@ -78,22 +80,28 @@ func Build(ctx context.Context, j *journal.Journal, st *state.State, index *cons
 		return q
 	}
 	// fill adds entries for the offsets of q below to that the scan did not find: copied, removed and damaged ones.
-	fill := func(topic uint32, queue uint16, q *queueProgress, to uint64) error {
+	fill := func(topic uint32, queue uint16, q *queueProgress, to uint64) (err error) {
 		slot, _ := st.Topics.QueueSlot(topic, queue)
+		earlier, _ := slices.BinarySearch(damage, q.last+1)
+		inGap := damage[earlier:]
 		for ; q.next < to; q.next++ {
 			entry, copied := st.Topics.CopyAt(slot, q.next)
 			switch {
 			case copied:
 				entry = movedEntry(entry, q.place)
-			case damage == 0 && q.last == 0 && j.Log().First() > mmaplog.FirstPosition:
+			case len(damage) == 0 && q.last == 0 && j.Log().First() > mmaplog.FirstPosition:
 				entry = removedEntry(state.QueueName{Topic: topic, Queue: queue}, q.next)
-			case damage <= q.last:
+			case len(inGap) == 0:
 				return nil
-			case pending > q.last:
-				entry = consumequeue.Entry{}
 			default:
-				entry = lostEntry(damage)
-				lost++
+				name := state.MessageName{Topic: topic, Queue: queue, Offset: q.next}
+				if entry, inGap, err = salvage(j, index, name, inGap); err != nil {
+					return err
+				}
+				if !entry.Written() && pending <= q.last {
+					entry = lostEntry(inGap[0])
+					lost++
+				}
 			}
 			if err := index.Recover(topic, queue, q.next, entry); err != nil {
 				return err
@@ -103,7 +111,7 @@ func Build(ctx context.Context, j *journal.Journal, st *state.State, index *cons
 	}
 	scan := journal.Scan{Log: j.Log(), To: j.Log().Appended()}
 	scan.Damaged = func(position uint64, why error) {
-		damage = position
+		damage = append(damage, position)
 		if scan.Places <= journal.MostDamageLines {
 			logger.Error("found damage in the log while rebuilding the queue index: "+
 				"the affected messages cannot be delivered", "position", position, "why", why)
@@ -113,7 +121,7 @@ func Build(ctx context.Context, j *journal.Journal, st *state.State, index *cons
 		if pending == 0 {
 			logger.Warn("a damaged record is left out of the queue index until another node restores it", "position", position)
 		}
-		damage, pending = position, position
+		damage, pending = append(damage, position), position
 	}
 	scan.Each = func(r mmaplog.Record) error {
 		return forEachEntry(&r, j.SegmentBytes(), func(name state.QueueName, offset uint64, entry consumequeue.Entry) error {

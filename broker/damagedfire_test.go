@@ -1,0 +1,105 @@
+package broker
+
+import (
+	"encoding/binary"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/delay"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// newDamagedFireRig returns a stopped broker with five messages in one queue. The record of the message "damaged" and
+// the FIRE record of "a", "b" and "c" are damaged in the second segment. The third segment has unrelated damage.
+func newDamagedFireRig(t *testing.T) *mendRig {
+	m := newMendRig(t, nil)
+	c := m.dial()
+	c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "jobs", Queues: 1}, nil)
+	segmentBytes := m.e.node.Journal.SegmentBytes()
+	fillSegment := func() {
+		for end := m.e.node.Log.SegmentEnd(m.e.node.Log.Appended()); m.e.node.Log.Appended() < end; {
+			c.sendBodies("other", strings.Repeat("x", 100_000))
+		}
+	}
+	for _, body := range []string{"a", "b", "c"} {
+		message := after(time.Second, body)
+		message.Tag = "tag"
+		c.send("jobs", message)
+	}
+	fillSegment()
+	damaged := []uint64{m.e.node.Log.Appended()}
+	c.sendBodies("jobs", "damaged")
+	m.pass(time.Second)
+	m.advance(time.Millisecond)
+	fillSegment()
+	damaged = append(damaged, m.e.node.State.Delayed.LastFire(), m.e.node.Log.Appended())
+	c.sendBodies("other", "damaged")
+	c.sendBodies("jobs", "last")
+	m.down()
+	for _, position := range damaged {
+		segment := fmt.Sprintf("log/%020d.log", position/segmentBytes*segmentBytes)
+		m.harm(segment, func(b []byte) { b[position%segmentBytes+codec.HeaderBytes] ^= 1 })
+	}
+	return m
+}
+
+// Only the index knows the offsets that a damaged FIRE record has assigned.
+func TestRebuildKeepsDelayedMessagesWhoseFireRecordIsDamaged(t *testing.T) {
+	dropChecksums := func(m *mendRig) {
+		m.harm(indexOfFirstTopic, func(b []byte) { clear(b[consumequeue.FileBytes:]) })
+	}
+	changeEntryOfB := func(change func(entry []byte)) func(*mendRig) {
+		return func(m *mendRig) {
+			dropChecksums(m)
+			m.harm(indexOfFirstTopic, func(b []byte) { change(b[2*consumequeue.EntryBytes:]) })
+		}
+	}
+	all, withoutB := []string{"a", "b", "c", "last"}, []string{"a", "c", "last"}
+	for name, tc := range map[string]struct {
+		harm func(*mendRig)
+		want []string
+	}{
+		"the index has no checksums": {dropChecksums, all},
+		"another topic has lost its index": {func(m *mendRig) {
+			if err := os.RemoveAll(filepath.Join(m.o.Dir, "queues", "2")); err != nil {
+				m.t.Fatal(err)
+			}
+		}, all},
+		"an entry has a wrong position": {changeEntryOfB(func(e []byte) { e[0] ^= 8 }), withoutB},
+		"an entry has a wrong size":     {changeEntryOfB(func(e []byte) { binary.LittleEndian.PutUint32(e[8:], 1<<31) }), withoutB},
+		"an entry has a wrong distance": {changeEntryOfB(func(e []byte) { e[14] ^= 1 }), withoutB},
+		"an entry has a wrong tag":      {changeEntryOfB(func(e []byte) { e[16] ^= 1 }), all},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := newDamagedFireRig(t)
+			tc.harm(m)
+			m.open()
+			entries := make([]consumequeue.Entry, 5)
+			if _, err := m.e.node.Index.Read(1, 0, 0, entries); err != nil || !m.e.node.Reindexed {
+				t.Fatalf("the index was rebuilt: %t (%v)", m.e.node.Reindexed, err)
+			}
+			var segments []uint64
+			for _, entry := range entries {
+				if entry.Flags&delay.QueueEntryFlag != 0 && entry.TagHash != codec.TagHash([]byte("tag")) {
+					t.Errorf("the entry %+v has a wrong tag", entry)
+				}
+				segments = append(segments, delay.PlaceOf(entry, m.e.node.Journal.SegmentBytes())/m.e.node.Journal.SegmentBytes())
+			}
+			if !slices.IsSorted(segments) {
+				t.Errorf("the entries are out of order, in the segments %v", segments)
+			}
+			m.want(m.dial().bodies("jobs"), tc.want...)
+			m.quiet()
+			if got, want := m.e.node.Stats.Unreadable.Load(), len(entries)-len(tc.want); int(got) != want {
+				t.Errorf("%d messages were reported as unreadable, want %d", got, want)
+			}
+		})
+	}
+}
