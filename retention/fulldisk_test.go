@@ -322,10 +322,19 @@ func TestFullDiskDeletesNoDelayedMessageOfAnUnreadTopic(t *testing.T) {
 
 // The group has finished the expired segment, except for a delayed message that follows its whole backlog.
 func TestFullDiskDoesNotWaitForTheBacklogBeforeADelayedMessage(t *testing.T) {
+	t.Run("short backlog", func(t *testing.T) { freeSegmentBeforeBacklog(t, 0) })
+	t.Run("long backlog", func(t *testing.T) { freeSegmentBeforeBacklog(t, 70) })
+}
+
+func freeSegmentBeforeBacklog(t *testing.T, thousands int) {
 	r := newEmptyRig(t, retention.Policy{Age: age}, journaltest.SegmentBytes)
 	r.sendDelayed(1, time.Second)
 	for range 12 {
 		r.sent = append(r.sent, r.Send(topic, 40, bodyBytes)...)
+		r.Must(r.Journal.Log().Sync())
+	}
+	for range thousands {
+		r.sent = append(r.sent, r.Send(topic, 1000, 8)...)
 		r.Must(r.Journal.Log().Sync())
 	}
 	r.Advance(review)

@@ -34,7 +34,8 @@ type queueRange struct {
 	keepAll   bool // keep those messages even if no group needs them
 }
 
-// maxLateOffsets limits the offsets per queue that are checked for late messages that a group needs.
+// maxLateOffsets limits the offsets per queue that are checked for late messages that a group needs. Only a nearly full
+// disk justifies reading more of the index.
 const maxLateOffsets = 64 << 10
 
 // findLateRanges sets s.lateRanges to the ranges that contain late messages, and raises s.begins past the late messages
@@ -137,14 +138,14 @@ func (s *segment) gatherLateRanges() (bool, error) {
 			}
 			continue
 		}
-		offsets, ok := s.neededOffsets(&s.lateRanges[i])
+		offsets, scan, ok := s.neededOffsets(&s.lateRanges[i])
 		if !ok {
 			return false, nil
 		}
 		if ok, err := s.gatherOffsets(s.lateRanges[i].QueueName, offsets); !ok {
 			return false, err
 		}
-		if s.lateRanges[i].keepAll {
+		if scan || s.lateRanges[i].keepAll {
 			if ok, err := s.gatherRange(&s.lateRanges[i], false); !ok {
 				return false, err
 			}
@@ -154,8 +155,9 @@ func (s *segment) gatherLateRanges() (bool, error) {
 }
 
 // neededOffsets returns the sorted offsets in r that a group has not finished or not reached. If there are more than
-// maxLateOffsets, ok is false, unless the hard limit forces the deletion.
-func (s *segment) neededOffsets(r *queueRange) (offsets []uint64, ok bool) {
+// maxLateOffsets and the disk is nearly full, it sets scan instead, and the caller must search all of r. On another disk,
+// ok is false then, unless the hard limit forces the deletion.
+func (s *segment) neededOffsets(r *queueRange) (offsets []uint64, scan, ok bool) {
 	next := r.end
 	ok = s.ifCurrent(func(tx *journal.Tx) bool {
 		next = s.slowestCursor(tx, r)
@@ -172,12 +174,15 @@ func (s *segment) neededOffsets(r *queueRange) (offsets []uint64, ok bool) {
 		return true
 	})
 	if !ok {
-		return nil, false
+		return nil, false, false
 	}
 	if len(offsets) > maxLateOffsets || r.end-next > maxLateOffsets {
+		if s.diskLow {
+			return nil, true, true
+		}
 		if !s.force {
 			s.held = fmt.Sprintf("a group that is more than %d messages behind in a queue with delayed messages", maxLateOffsets)
-			return nil, false
+			return nil, false, false
 		}
 		next = max(next, r.end-min(r.end, maxLateOffsets)) // keep only the newest
 	}
@@ -185,7 +190,7 @@ func (s *segment) neededOffsets(r *queueRange) (offsets []uint64, ok bool) {
 		offsets = append(offsets, next)
 	}
 	slices.Sort(offsets)
-	return slices.Compact(offsets), true
+	return slices.Compact(offsets), false, true
 }
 
 // gatherOffsets adds those of the sorted offsets whose records are in the segment to s.live. It returns false if the
@@ -217,8 +222,8 @@ func (s *segment) gatherOffsets(q state.QueueName, offsets []uint64) (bool, erro
 	return s.addToLive(found), nil
 }
 
-// gatherRange adds the messages of r whose records are in the segment to s.live, whether or not a group needs them.
-// Unless all is set, it adds only messages that were delayed. It returns false if the pass must end.
+// gatherRange adds the messages of r whose records are in the segment to s.live. Unless all is set, it adds only
+// messages that were delayed, and that a group needs or r.keepAll keeps. It returns false if the pass must end.
 func (s *segment) gatherRange(r *queueRange, all bool) (bool, error) {
 	var found []liveMessage
 	var entries [consumequeue.BlockEntries]consumequeue.Entry
@@ -241,7 +246,7 @@ func (s *segment) gatherRange(r *queueRange, all bool) (bool, error) {
 				}
 			}
 			if keep {
-				found = append(found, liveMessage{MessageName: name, entry: entry, keepInQueue: true})
+				found = append(found, liveMessage{MessageName: name, entry: entry, keepInQueue: all || r.keepAll})
 			}
 			from++
 		}
