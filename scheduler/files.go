@@ -3,6 +3,7 @@ package scheduler
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/leasemq/leasemq/background"
@@ -36,14 +37,30 @@ func (s *Scheduler) filesStep(run background.Run) time.Duration {
 
 // repairIndex rebuilds the index from the log if a part of it is unreadable, at most once per filesRetry.
 func (s *Scheduler) repairIndex(run background.Run) {
-	if why := s.Index.Missing(); why != nil && s.o.Clock.Mono() >= time.Duration(s.nextRepair.Load()) {
+	why := s.Index.Missing()
+	if why == nil || s.o.Clock.Mono() < time.Duration(s.nextRepair.Load()) {
+		return
+	}
+	if skipped, ok := errors.AsType[*unrestoredError](why); !ok || slices.ContainsFunc(skipped.positions, s.finishRestore) {
 		s.o.Logger.Error("the index of delayed messages is damaged: repairing it from the log", "error", why)
-		err := s.Index.Mend(func() error { return s.rebuild(run.Context(), s.MakeRoom, nil) })
+		err := s.Index.Mend(func() error { return s.rebuild(run.Context(), s.MakeRoom) })
 		if err != nil && run.Current() {
 			s.o.Logger.Error("cannot repair the index of delayed messages from the log; trying again", "error", err)
 		}
-		s.nextRepair.Store(int64(s.o.Clock.Mono() + filesRetry))
 	}
+	s.nextRepair.Store(int64(s.o.Clock.Mono() + filesRetry))
+}
+
+// unrestoredError lists the damaged records that a rebuild has skipped, because an absent node may be able to restore them.
+type unrestoredError struct{ positions []uint64 }
+
+func (e *unrestoredError) Error() string { return e.Unwrap().Error() }
+func (*unrestoredError) Unwrap() error   { return mmaplog.ErrRestorePending }
+
+// finishRestore tries to restore a record, and reports whether it is now readable, lost or deleted.
+func (s *Scheduler) finishRestore(position uint64) bool {
+	err := s.j.Log().Restore(position)
+	return !errors.Is(err, mmaplog.ErrRestorePending) || errors.Is(err, mmaplog.ErrRemoved)
 }
 
 // storeStep writes and merges the index's files if that is due, and returns the pause until the next step.
@@ -106,10 +123,11 @@ func (s *Scheduler) markPending(numbers []uint64, keep []bool) {
 }
 
 // rebuild scans the log and adds every pending message to the index. This may duplicate entries, which is harmless.
-// skip is journal.Scan.Pending.
-func (s *Scheduler) rebuild(ctx context.Context, makeRoom func(context.Context) error, skip func(position uint64)) error {
+// It does not wait for a node that can restore a record, because that node may be waiting for this one to open.
+func (s *Scheduler) rebuild(ctx context.Context, makeRoom func(context.Context) error) error {
 	l := s.j.Log()
-	scan := journal.Scan{Log: l, To: l.Appended(), Pending: skip}
+	var skipped []uint64
+	scan := journal.Scan{Log: l, To: l.Appended(), Pending: func(position uint64) { skipped = append(skipped, position) }}
 	if err := l.SyncTo(ctx, scan.To); err != nil { // the scan cannot read records that are still in the buffer
 		return err
 	}
@@ -128,7 +146,11 @@ func (s *Scheduler) rebuild(ctx context.Context, makeRoom func(context.Context) 
 		}
 		return nil
 	}
-	return scan.Run(ctx)
+	err := scan.Run(ctx)
+	if err == nil && len(skipped) > 0 {
+		s.Index.Miss(&unrestoredError{skipped})
+	}
+	return err
 }
 
 // addPending adds the scanned record r to the index if its message is still pending.

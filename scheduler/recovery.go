@@ -78,8 +78,7 @@ func (s *Scheduler) FinishReplay(ctx context.Context, from uint64) error {
 			s.o.Logger.Warn("the index of delayed messages is missing or damaged: rebuilding it from the log", "found", why)
 		}
 		began := time.Now()
-		// A node that can restore a record may be waiting for this one to open, so repairIndex adds that record later.
-		err := s.rebuild(ctx, s.makeRoomAtStart, func(uint64) { s.Index.Miss(mmaplog.ErrRestorePending) })
+		err := s.rebuild(ctx, s.makeRoomAtStart)
 		s.o.Logger.Info("the index of delayed messages was rebuilt", "pending", pending, "took", time.Since(began))
 		return err
 	})

@@ -98,8 +98,10 @@ func TestNodesThatAllRebuildTheirIndexesRepairEachOther(t *testing.T) {
 
 func TestFollowerCompletesItsIndexOfDelayedMessages(t *testing.T) {
 	tell(t, nil, func(t *testing.T, s *story) {
-		_, err := s.producer.Send(s.ctx, &client.Message{Topic: topic, Body: []byte("precious"), Delay: time.Hour})
-		must(t, err)
+		for _, body := range []string{"before", "precious", "after"} {
+			_, err := s.producer.Send(s.ctx, &client.Message{Topic: topic, Body: []byte(body), Delay: time.Hour})
+			must(t, err)
+		}
 		s.fill(300)
 		time.Sleep(2 * time.Second) // for the followers' snapshots
 		for _, x := range s.nodes {
@@ -110,13 +112,17 @@ func TestFollowerCompletesItsIndexOfDelayedMessages(t *testing.T) {
 		must(t, x.disk.Remove(filepath.Join(x.dir, "delay", "manifest")))
 		x.start()
 		s.eventually("the node has opened alone", time.Minute, func() bool { e, _ := x.serving(); return e != nil })
+		time.Sleep(time.Minute)
+		if n := x.metric("delay_index_memory"); n != 2 {
+			t.Errorf("the index has %v entries for two readable messages", n)
+		}
 		x.freeze()
 		for _, y := range s.others(x) {
 			y.start()
 		}
 		s.awaitLeader()
 		x.wake()
-		s.eventually("the follower has indexed the message", time.Minute, func() bool { return x.metric("delay_index_memory") > 0 })
+		s.eventually("the follower has added all three messages", time.Minute, func() bool { return x.metric("delay_index_memory") == 2+3 })
 	})
 }
 
