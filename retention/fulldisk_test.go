@@ -354,6 +354,29 @@ func freeSegmentBeforeBacklog(t *testing.T, thousands int) {
 	}
 }
 
+// The disk has no room for copies of all delayed messages that the group has yet to receive.
+func TestHardLimitFreesAFullDiskBehindALongBacklog(t *testing.T) {
+	r := newEmptyRig(t, retention.Policy{Age: age, HardBytes: 8 << 20}, journaltest.SegmentBytes)
+	fireAfterBatches := func(batches, messages, bytes int, wait time.Duration) {
+		for range batches {
+			r.Send(topic, messages, bytes)
+			r.Must(r.Journal.Log().Sync())
+		}
+		r.Advance(wait)
+		r.Delayed.FireDue()
+		r.Snapshot()
+		r.restart()
+	}
+	r.sendDelayed(40, time.Second)
+	r.sendDelayed(40, time.Second)
+	r.sendDelayed(1, 3*review)
+	fireAfterBatches(4, 40, bodyBytes, review)
+	fireAfterBatches(70, 1000, 8, 4*review)
+	r.subscribe(0, protocol.GroupRules{})
+	r.fillDisk(16, 600_000)
+	r.expectOnFullDisk(retention.Removed, 1)
+}
+
 func TestSparseSegmentIsExaminedAgainAfterAnError(t *testing.T) {
 	r := newEmptyRig(t, retention.Policy{Age: age}, journaltest.SegmentBytes)
 	r.sendDelayed(1, age)

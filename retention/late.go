@@ -155,8 +155,8 @@ func (s *segment) gatherLateRanges() (bool, error) {
 }
 
 // neededOffsets returns the sorted offsets in r that a group has not finished or not reached. If there are more than
-// maxLateOffsets and the disk is nearly full, it sets scan instead, and the caller must search all of r. On another disk,
-// ok is false then, unless the hard limit forces the deletion.
+// maxLateOffsets, ok is false, with two exceptions. If the hard limit forces the deletion, it returns only a part of them.
+// Otherwise, if the disk is nearly full, it sets scan, and the caller must search all of r.
 func (s *segment) neededOffsets(r *queueRange) (offsets []uint64, scan, ok bool) {
 	next := r.end
 	ok = s.ifCurrent(func(tx *journal.Tx) bool {
@@ -177,7 +177,7 @@ func (s *segment) neededOffsets(r *queueRange) (offsets []uint64, scan, ok bool)
 		return nil, false, false
 	}
 	if len(offsets) > maxLateOffsets || r.end-next > maxLateOffsets {
-		if s.diskLow {
+		if s.diskLow && !s.force {
 			return nil, true, true
 		}
 		if !s.force {
