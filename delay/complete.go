@@ -3,6 +3,8 @@ package delay
 import (
 	"errors"
 	"slices"
+
+	"github.com/leasemq/leasemq/mmaplog"
 )
 
 // This file tracks whether the index is complete. A block that cannot be read, for any reason, is skipped so that the
@@ -33,10 +35,14 @@ func (x *Index) Missing() error {
 func (x *Index) Miss(why error) { x.gap.Store(&gap{why}) }
 
 // Mend repairs the index by calling addAll, which must add the entries of all pending messages again. If addAll
-// succeeds, the index is complete, unless another loss was found in the meantime.
+// succeeds, the index is complete, unless another loss was found in the meantime. On the same condition, an error
+// that matches mmaplog.ErrRestorePending becomes the result of Missing.
 func (x *Index) Mend(addAll func() error) error {
 	before := x.gap.Load()
 	if err := addAll(); err != nil {
+		if errors.Is(err, mmaplog.ErrRestorePending) {
+			x.gap.CompareAndSwap(before, &gap{err})
+		}
 		return err
 	}
 	x.gap.CompareAndSwap(before, nil)

@@ -167,6 +167,18 @@ func TestDamageWhileTheIndexIsMended(t *testing.T) {
 	}
 }
 
+func TestPendingRestoreDoesNotHideALossDuringTheRepair(t *testing.T) {
+	x := openIndex(t, Options{Dir: t.TempDir()})
+	defer x.Close()
+	loss := errors.New("a bad block")
+	if err := x.Mend(func() error { x.Miss(loss); return mmaplog.ErrRestorePending }); err == nil || x.Missing() != loss {
+		t.Errorf("the repair returned %v, and the index lacks entries because of %v", err, x.Missing())
+	}
+	if err := x.Mend(func() error { return mmaplog.ErrRestorePending }); err == nil || x.Missing() != err {
+		t.Errorf("the second repair returned %v, and the index lacks entries because of %v", err, x.Missing())
+	}
+}
+
 // TestFilesForgetOnlyWhatIsOverForGood checks that a manifest whose merged file omits a message is stored only after
 // the record that ended the message is durable. Otherwise a power loss could bring back a message that no file
 // contains.

@@ -35,7 +35,8 @@ func (s *Scheduler) filesStep(run background.Run) time.Duration {
 	return pause
 }
 
-// repairIndex rebuilds the index from the log if a part of it is unreadable, at most once per filesRetry.
+// repairIndex rebuilds the index from the log if a part of it is unreadable, at most once per filesRetry. If only
+// skipped records are missing, it does not scan again until the restore of one of them has ended.
 func (s *Scheduler) repairIndex(run background.Run) {
 	why := s.Index.Missing()
 	if why == nil || s.o.Clock.Mono() < time.Duration(s.nextRepair.Load()) {
@@ -123,7 +124,7 @@ func (s *Scheduler) markPending(numbers []uint64, keep []bool) {
 }
 
 // rebuild scans the log and adds every pending message to the index. This may duplicate entries, which is harmless.
-// It does not wait for a node that can restore a record, because that node may be waiting for this one to open.
+// It skips the records that only an absent node can restore, and lists them in an *unrestoredError.
 func (s *Scheduler) rebuild(ctx context.Context, makeRoom func(context.Context) error) error {
 	l := s.j.Log()
 	var skipped []uint64
@@ -148,7 +149,7 @@ func (s *Scheduler) rebuild(ctx context.Context, makeRoom func(context.Context) 
 	}
 	err := scan.Run(ctx)
 	if err == nil && len(skipped) > 0 {
-		s.Index.Miss(&unrestoredError{skipped})
+		return &unrestoredError{skipped}
 	}
 	return err
 }

@@ -68,7 +68,7 @@ func (s *Scheduler) FinishReplay(ctx context.Context, from uint64) error {
 	if why == nil {
 		return nil
 	}
-	return s.Index.Mend(func() error {
+	err := s.Index.Mend(func() error {
 		if from == 0 || pending == 0 {
 			return nil
 		}
@@ -82,4 +82,8 @@ func (s *Scheduler) FinishReplay(ctx context.Context, from uint64) error {
 		s.o.Logger.Info("the index of delayed messages was rebuilt", "pending", pending, "took", time.Since(began))
 		return err
 	})
+	if _, skipped := errors.AsType[*unrestoredError](err); skipped {
+		return nil // the other node may be waiting for this one to open, so repairIndex adds those records later
+	}
+	return err
 }
