@@ -57,7 +57,7 @@ func (x *Index) Repair(topic uint32, queue uint16, from uint64, entries []Entry)
 			return fmt.Errorf("consumequeue: repair: topic %d queue %d: the entry for offset %d is empty", topic, queue, from+uint64(i))
 		}
 	}
-	// After this wait, the writer has stored every entry below flushed, and it never gets those entries again. Nothing
+	// After this wait, the writer has stored the entries to be repaired, and never gets those entries again. Nothing
 	// else writes that range of the file then, and only the loader accesses it in a block without mu or the journal
 	// lock. On a full disk, other blocks may stay unstored until consumers have used these entries to free space.
 	entries = entries[:min(uint64(len(entries)), max(flushed, from)-from)]

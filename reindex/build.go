@@ -32,10 +32,16 @@ import (
 const Lost = 1 << 0
 
 // lostEntry returns the index entry for a message whose record is damaged and whose original entry is lost. It points
-// at the damage, so it is in order with its neighbors and in the right segment. A pop then grants the message, finds no
-// record there, and skips it as unreadable.
+// at the earliest damage that can have held the record, so that retention overlooks no entry after it. A pop then grants
+// the message, finds no record there, and skips it as unreadable.
 func lostEntry(damage uint64) consumequeue.Entry {
 	return consumequeue.Entry{Position: damage, Size: journal.LeastMessageBytes, Flags: Lost}
+}
+
+// positionsAfter returns those of the sorted positions that are greater than last.
+func positionsAfter(sorted []uint64, last uint64) []uint64 {
+	i, _ := slices.BinarySearch(sorted, last+1)
+	return sorted[i:]
 }
 
 // queueProgress tracks the rebuilding of one queue's index.
@@ -67,6 +73,8 @@ func removedEntry(name state.QueueName, offset uint64) consumequeue.Entry {
 //
 // Build does not wait for a node that may have a good copy of a record, because that node may be waiting for this one to
 // open. It leaves the entries empty, for the Mender to repair.
+//
+// In both cases, a delayed message keeps its entry from the index files if only its FIRE record is damaged.
 func Build(ctx context.Context, j *journal.Journal, st *state.State, index *consumequeue.Index, logger *slog.Logger) (lost int, err error) {
 	queues := map[uint32]*queueProgress{} // by queue slot
 	var damage []uint64                   // positions, in ascending order
@@ -82,8 +90,7 @@ func Build(ctx context.Context, j *journal.Journal, st *state.State, index *cons
 	// fill adds entries for the offsets of q below to that the scan did not find: copied, removed and damaged ones.
 	fill := func(topic uint32, queue uint16, q *queueProgress, to uint64) (err error) {
 		slot, _ := st.Topics.QueueSlot(topic, queue)
-		earlier, _ := slices.BinarySearch(damage, q.last+1)
-		inGap := damage[earlier:]
+		inGap := positionsAfter(damage, q.last)
 		for ; q.next < to; q.next++ {
 			entry, copied := st.Topics.CopyAt(slot, q.next)
 			switch {

@@ -24,7 +24,7 @@ const (
 type comparison struct {
 	o        *Options
 	queues   map[state.QueueName]*queueComparison
-	damage   uint64 // position of the last damage that the scan found, or 0
+	damage   []uint64 // positions of the damage that the scan has found, in ascending order
 	buffered int
 	writeAll bool // store the entries that do not differ too
 	have     [compareBatch]consumequeue.Entry
@@ -62,7 +62,7 @@ func (m *Mender) compareWithLog(ctx context.Context, names []state.QueueName) (m
 	}
 	scan := journal.Scan{Log: m.o.Journal.Log(), To: m.o.Journal.Stable(), Each: c.addRecord}
 	scan.Damaged = func(position uint64, why error) {
-		c.damage = position
+		c.damage = append(c.damage, position)
 		if scan.Places <= journal.MostDamageLines {
 			m.o.Logger.Error("found damage in the log while repairing the queue index: "+
 				"the affected messages cannot be delivered", "position", position, "why", why)
@@ -145,7 +145,7 @@ func (c *comparison) fillGap(q *queueComparison, to uint64) error {
 		entry, copied := c.o.Copied(state.MessageName{Topic: q.name.Topic, Queue: q.name.Queue, Offset: q.next})
 		if copied {
 			entry = movedEntry(entry, q.place)
-		} else if c.damage == 0 && q.last == 0 && c.o.Journal.Log().First() > mmaplog.FirstPosition {
+		} else if len(c.damage) == 0 && q.last == 0 && c.o.Journal.Log().First() > mmaplog.FirstPosition {
 			entry = removedEntry(q.name, q.next)
 		} else {
 			break
@@ -157,13 +157,14 @@ func (c *comparison) fillGap(q *queueComparison, to uint64) error {
 	if q.next == to {
 		return nil
 	}
-	if c.damage <= q.last {
+	inGap := positionsAfter(c.damage, q.last)
+	if len(inGap) == 0 {
 		return fmt.Errorf("broker: topic %d queue %d: the log has no messages at offsets %d to %d, and no damage where they should be",
 			q.name.Topic, q.name.Queue, q.next, to-1)
 	}
 	q.lost = append(q.lost, offsetRange{q.next, to})
 	for ; q.next < to; q.next++ {
-		if err := c.add(q, q.next, lostEntry(c.damage)); err != nil {
+		if err := c.add(q, q.next, lostEntry(inGap[0])); err != nil {
 			return err
 		}
 	}

@@ -171,6 +171,19 @@ func TestMenderReportsOnlyDamagedMessagesAsLost(t *testing.T) {
 	}
 }
 
+// Retention would overlook a kept entry that follows one of a later segment.
+func TestMenderPlacesALostEntryBeforeTheEntriesThatItKeeps(t *testing.T) {
+	r := newRig(t)
+	r.damage(mails, 18)
+	r.damage(mails, 19)
+	r.damage(jobs, 2000) // before the next mail
+	r.overwrite(mails, 18, consumequeue.Entry{Position: 1 << 40, Size: 200})
+	r.repair(mails)
+	if lost, kept := r.entries(mails)[18], r.entries(mails)[19]; lost.Flags&reindex.Lost == 0 || lost.Position > kept.Position {
+		t.Errorf("the entry %+v precedes %+v", lost, kept)
+	}
+}
+
 func TestSoundRejectsImpossibleEntries(t *testing.T) {
 	r := newRig(t)
 	log, good := r.Journal.Log(), r.sent[jobs][0]
