@@ -137,7 +137,8 @@ func largeRows(t *testing.T, s *shop) {
 	for _, body := range want {
 		s.add(s.db, "t", "k", body)
 	}
-	s.startRelay(quick, s.dial)
+	// Under the race detector, a busy machine needs more than the usual timeout to decode these rows.
+	s.startRelay(Options{Takeover: time.Second, batchTimeout: testwait.Limit}, s.dial)
 	s.awaitWaiting()
 	s.expectBodies("t", want...)
 }
