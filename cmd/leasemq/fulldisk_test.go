@@ -449,7 +449,7 @@ func TestDiskFilledByOthersBeforeTheFirstSnapshotIsDrained(t *testing.T) {
 		if err := c.CreateTopic(within(t), "t", 4); err != nil {
 			t.Fatal(err)
 		}
-		// Without a group, retention would delete the messages and take a snapshot if the sends are slow.
+		// Without a group, retention would delete the messages if the sends are slow.
 		at(t, b, "", "group", "create", "g", "--topic", "t")
 		p := c.Producer(client.ProducerOptions{Compression: client.CompressNone})
 		sent := map[string]bool{}
@@ -467,9 +467,18 @@ func TestDiskFilledByOthersBeforeTheFirstSnapshotIsDrained(t *testing.T) {
 		// The reserve follows the state once a second, and all of this may have been sent in one.
 		const keyBytes, beside = 52, 768 << 10 // of a snapshot; for acks and copies
 		eventually(t, "room for two snapshots was held", func() error {
+			// If the sends were slow, retention has asked for snapshots. The space of the oldest one is then reused.
+			var reused uint64
+			if paths, _ := filepath.Glob(filepath.Join(disk, "data", "snapshots", "*.snap")); len(paths) > 1 {
+				info, err := os.Stat(paths[0])
+				if err != nil {
+					return err
+				}
+				reused = uint64(info.Size())
+			}
 			stats, err := c.Stats(within(t))
 			for _, s := range stats {
-				if s.Name == "disk_reserve_bytes" && s.Value < 2*batches*perBatch*keyBytes+beside {
+				if s.Name == "disk_reserve_bytes" && s.Value+reused < 2*batches*perBatch*keyBytes+beside {
 					return fmt.Errorf("%d bytes are held", s.Value)
 				}
 			}
