@@ -155,6 +155,28 @@ func TestFullDisks(t *testing.T) {
 	})
 }
 
+// Only the node with the full disk answers the new leader at first.
+func TestNewLeaderDoesNotTakeOneFullDiskForAMajority(t *testing.T) {
+	tell(t, func(c *cluster) { c.options.Watermark = 90 }, func(t *testing.T, s *story) {
+		s.send("first")
+		time.Sleep(2 * time.Second)
+		store := s.first.replica.current.Load().store
+		s.first.fillUp()
+		s.eventually("the leader lacks space", time.Minute, store.DiskIsShort)
+		followers := s.others(s.first)
+		s.net.cutOneWay(followers[0], followers[1])
+		s.net.cutOneWay(followers[1], followers[0])
+		s.awaitSuccessor(s.first)
+		time.Sleep(2 * tickEvery)
+		s.send("second")
+
+		time.Sleep(electionTicks * tickEvery)
+		if _, err := s.producer.Send(s.ctx, &client.Message{Topic: topic}); !errors.Is(err, client.ErrStoreFull) {
+			t.Errorf("a send has the result %v, although the other node with room stays silent", err)
+		}
+	})
+}
+
 func TestResultsAreStoredUntilAMajorityHasNoRoomForThem(t *testing.T) {
 	tell(t, func(c *cluster) { c.options.Watermark = 10 }, func(t *testing.T, s *story) {
 		s.send("first")

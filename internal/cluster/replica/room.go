@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/leasemq/leasemq/internal/cluster/quorum"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -73,10 +74,13 @@ func (n *instance) reportFullDisk() {
 // roomBelow reports whether a reachable majority has disks below a level, and whether writes of that level must be
 // refused. Neither holds in a partition, which is not a lack of space.
 func (n *instance) roomBelow(level, own diskLevel) (hasRoom, refuse bool) {
+	// Followers exchange only reports, so a new leader may not have had an answer from a running node yet.
+	isNew := time.Since(n.lead.since) < electionTicks*tickEvery
+	counts := func(p *peerState) bool { return p.reachable() || isNew && p.reportsNow() }
 	voters, withRoom := n.countVoters(func(_ uint64, p *peerState) bool {
-		return p == nil && own < level || p != nil && p.reachable() && p.report.diskLevel() < level
+		return p == nil && own < level || p != nil && counts(p) && p.report.diskLevel() < level
 	})
-	_, reachable := n.countVoters(func(_ uint64, p *peerState) bool { return p == nil || p.reachable() })
+	_, reachable := n.countVoters(func(_ uint64, p *peerState) bool { return p == nil || counts(p) })
 	return withRoom > voters/2, withRoom <= voters/2 && reachable > withRoom
 }
 
