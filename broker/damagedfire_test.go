@@ -103,3 +103,62 @@ func TestRebuildKeepsDelayedMessagesWhoseFireRecordIsDamaged(t *testing.T) {
 		})
 	}
 }
+
+// Retention searches a queue by position, so an entry that sorts too early lets it remove messages before their time.
+func TestCopiedMessageKeepsItsPlaceIfItsFireRecordIsDamaged(t *testing.T) {
+	for _, tc := range []struct {
+		rebuild bool
+		wrong   uint64 // the offset whose index entry is damaged too
+	}{{false, 2}, {false, 3}, {true, 2}, {true, 3}} {
+		t.Run(fmt.Sprintf("%+v", tc), func(t *testing.T) {
+			m, fire := newCopiedFireRig(t)
+			m.harm(fmt.Sprintf("log/%020d.log", fire/lateSegment*lateSegment), func(b []byte) { b[fire%lateSegment+codec.HeaderBytes] ^= 1 })
+			if tc.rebuild {
+				m.harm(indexOfFirstTopic, func(b []byte) { clear(b[tc.wrong*consumequeue.EntryBytes:][:consumequeue.EntryBytes]) })
+			}
+			m.open()
+			if !tc.rebuild {
+				if err := m.e.node.Index.Repair(1, 0, tc.wrong, []consumequeue.Entry{{Position: 1 << 40, Size: 200}}); err != nil {
+					t.Fatal(err)
+				}
+				m.e.Tick()
+				m.e.node.Mender.Wrong(1, 0)
+				m.quiet()
+			}
+			entries := make([]consumequeue.Entry, 5)
+			if _, err := m.e.node.Index.Read(1, 0, 0, entries); err != nil || m.e.node.Reindexed != tc.rebuild {
+				t.Fatalf("the index was rebuilt: %t (%v)", m.e.node.Reindexed, err)
+			}
+			for offset, entry := range entries {
+				if got, want := delay.PlaceOf(entry, lateSegment)/lateSegment, fire/lateSegment; got != want {
+					t.Errorf("offset %d sorts into segment %d, want %d", offset, got, want)
+				}
+			}
+			m.want(m.dial().bodies("jobs"), "copied1", "intact", "copied2", "plain", "last")
+		})
+	}
+}
+
+// newCopiedFireRig returns a stopped broker, and the position of the FIRE record of the first three messages of its queue.
+// Retention has copied the first and the third, and has deleted their segment.
+func newCopiedFireRig(t *testing.T) (m *mendRig, fire uint64) {
+	m = &mendRig{rig: newRig(t, func(o *Options) { o.SegmentBytes = lateSegment })}
+	c := m.dial()
+	c.createTopic("jobs", 1)
+	c.send("jobs", after(41*time.Hour, "copied1"), after(41*time.Hour+2*time.Millisecond, "copied2"))
+	m.fill(c, "other", 1)
+	m.rig.pass(40 * time.Hour)
+	c = m.dial()
+	c.send("jobs", after(time.Hour+time.Millisecond, "intact"))
+	m.fill(c, "other", 2)
+	m.rig.pass(2 * time.Hour)
+	fire = m.e.node.State.Delayed.LastFire()
+	m.dial().sendBodies("jobs", "plain", "last")
+	m.cover()
+	m.rig.pass(40 * time.Hour)
+	if m.copied() != 2 || m.e.Log().First()/lateSegment != 1 {
+		t.Fatalf("retention has copied %d messages, and the log begins at %d", m.copied(), m.e.Log().First())
+	}
+	m.down()
+	return m, fire
+}

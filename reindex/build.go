@@ -48,12 +48,12 @@ func positionsAfter(sorted []uint64, last uint64) []uint64 {
 type queueProgress struct {
 	next  uint64 // next offset to add
 	last  uint64 // position of the record that assigned the last replayed offset, or 0
-	place uint64 // delay.PlaceOf of the last replayed entry
+	place uint64 // position by which the last replayed or kept entry sorts
 }
 
 // movedEntry returns the index entry for a message that retention has copied forward, and whose original record is
-// deleted. The entry takes place, the position of the preceding entry, so that it stays in order and points into the
-// deleted part of the log.
+// deleted. The entry takes place, the position of the preceding entry, so that it stays in order. Readers do not find
+// the message there, and use the copy.
 func movedEntry(copied consumequeue.Entry, place uint64) consumequeue.Entry {
 	copied.Position = max(place, mmaplog.FirstPosition)
 	return copied
@@ -88,27 +88,27 @@ func Build(ctx context.Context, j *journal.Journal, st *state.State, index *cons
 		return q
 	}
 	// fill adds entries for the offsets of q below to that the scan did not find: copied, removed and damaged ones.
-	fill := func(topic uint32, queue uint16, q *queueProgress, to uint64) (err error) {
+	fill := func(topic uint32, queue uint16, q *queueProgress, to uint64) error {
 		slot, _ := st.Topics.QueueSlot(topic, queue)
 		inGap := positionsAfter(damage, q.last)
 		for ; q.next < to; q.next++ {
 			entry, copied := st.Topics.CopyAt(slot, q.next)
+			old, err := salvage(j, index, state.MessageName{Topic: topic, Queue: queue, Offset: q.next}, entry, inGap)
 			switch {
+			case err != nil:
+				return err
+			case old.Written():
+				inGap = damageFrom(j, inGap, old)
+				entry, q.place = old, inGap[0]
 			case copied:
 				entry = movedEntry(entry, q.place)
 			case len(damage) == 0 && q.last == 0 && j.Log().First() > mmaplog.FirstPosition:
 				entry = removedEntry(state.QueueName{Topic: topic, Queue: queue}, q.next)
 			case len(inGap) == 0:
 				return nil
-			default:
-				name := state.MessageName{Topic: topic, Queue: queue, Offset: q.next}
-				if entry, inGap, err = salvage(j, index, name, inGap); err != nil {
-					return err
-				}
-				if !entry.Written() && pending <= q.last {
-					entry = lostEntry(inGap[0])
-					lost++
-				}
+			case pending <= q.last:
+				entry = lostEntry(inGap[0])
+				lost++
 			}
 			if err := index.Recover(topic, queue, q.next, entry); err != nil {
 				return err

@@ -8,6 +8,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
+	"github.com/leasemq/leasemq/internal/storage/readfault"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/state"
@@ -36,7 +37,7 @@ type queueComparison struct {
 	end       uint64 // offsets below end were stable when the scan began
 	next      uint64 // next offset that the scan expects
 	last      uint64 // position of the record that assigned the last scanned offset, or 0
-	place     uint64 // delay.PlaceOf of the last scanned entry
+	place     uint64 // position by which the last scanned or kept entry sorts
 	from      uint64 // offset of entries[0]
 	entries   []consumequeue.Entry
 	rewritten int // number of entries that were rewritten
@@ -141,32 +142,39 @@ func (c *comparison) fillGap(q *queueComparison, to uint64) error {
 		return errors.New("broker: the topic was deleted while its index was being repaired")
 	}
 	q.next = max(q.next, min(begin, to))
+	inGap, lostFrom := positionsAfter(c.damage, q.last), to
 	for ; q.next < to; q.next++ {
-		entry, copied := c.o.Copied(state.MessageName{Topic: q.name.Topic, Queue: q.name.Queue, Offset: q.next})
-		if copied {
+		name := state.MessageName{Topic: q.name.Topic, Queue: q.name.Queue, Offset: q.next}
+		entry, copied := c.o.Copied(name)
+		switch {
+		case copied:
 			entry = movedEntry(entry, q.place)
-		} else if len(c.damage) == 0 && q.last == 0 && c.o.Journal.Log().First() > mmaplog.FirstPosition {
+		case len(c.damage) == 0 && q.last == 0 && c.o.Journal.Log().First() > mmaplog.FirstPosition:
 			entry = removedEntry(q.name, q.next)
-		} else {
-			break
+		case len(inGap) == 0:
+			return fmt.Errorf("broker: topic %d queue %d: the log has no messages at offsets %d to %d, and no damage where they should be",
+				q.name.Topic, q.name.Queue, q.next, to-1)
+		default:
+			entry, lostFrom = lostEntry(inGap[0]), min(lostFrom, q.next)
+		}
+		var old [1]consumequeue.Entry
+		if len(inGap) > 0 {
+			if _, err := c.o.Index.Read(name.Topic, name.Queue, name.Offset, old[:]); readfault.IsFailure(err) {
+				return err
+			}
+		}
+		if Sound(c.o.Journal.Log(), old[0]) && old[0].Flags&Lost == 0 && (!copied || state.WasDelayed(old[0], name)) {
+			entry = old[0] // keep a plausible entry, which may be the original
+			if rest := damageFrom(c.o.Journal, inGap, entry); len(rest) > 0 {
+				inGap, q.place = rest, rest[0]
+			}
 		}
 		if err := c.add(q, q.next, entry); err != nil {
 			return err
 		}
 	}
-	if q.next == to {
-		return nil
-	}
-	inGap := positionsAfter(c.damage, q.last)
-	if len(inGap) == 0 {
-		return fmt.Errorf("broker: topic %d queue %d: the log has no messages at offsets %d to %d, and no damage where they should be",
-			q.name.Topic, q.name.Queue, q.next, to-1)
-	}
-	q.lost = append(q.lost, offsetRange{q.next, to})
-	for ; q.next < to; q.next++ {
-		if err := c.add(q, q.next, lostEntry(inGap[0])); err != nil {
-			return err
-		}
+	if lostFrom < to {
+		q.lost = append(q.lost, offsetRange{lostFrom, to})
 	}
 	return nil
 }
@@ -225,9 +233,6 @@ func (c *comparison) flush(q *queueComparison) error {
 	clear(have[n:]) // unreadable entries will differ, and be rewritten
 	first, end, differ := 0, 0, 0
 	for i := range entries {
-		if entries[i].Flags&Lost != 0 && Sound(c.o.Journal.Log(), have[i]) {
-			entries[i] = have[i] // keep a plausible entry, which may be the original
-		}
 		if first := c.o.Journal.Log().First(); entries[i].Flags == 0 && entries[i].Position < first && have[i].Written() && have[i].Position < first {
 			if moved := entries[i]; moved == (consumequeue.Entry{Position: moved.Position, Size: have[i].Size, Flags: have[i].Flags, TagHash: have[i].TagHash, OrderHash: have[i].OrderHash}) {
 				entries[i] = have[i] // the message was copied forward, and both point into deleted segments

@@ -184,6 +184,22 @@ func TestMenderPlacesALostEntryBeforeTheEntriesThatItKeeps(t *testing.T) {
 	}
 }
 
+// Retention would remove a kept entry together with a following one that points into an earlier segment.
+func TestMenderPlacesALostEntryAfterTheEntriesThatItKeeps(t *testing.T) {
+	r := newRig(t)
+	r.damage(jobs, 1100) // the first record after mail 19
+	for offset := 20; offset < 40; offset++ {
+		r.damage(mails, offset)
+	}
+	r.overwrite(mails, 39, consumequeue.Entry{Position: 1 << 40, Size: 200})
+	r.repair(mails)
+	r.expectWrong(mails, 39)
+	kept, lost := r.entries(mails)[38], r.entries(mails)[39]
+	if lost.Flags&reindex.Lost == 0 || !r.Journal.Log().SameSegment(kept.Position, lost.Position) {
+		t.Errorf("the entry %+v follows %+v", lost, kept)
+	}
+}
+
 func TestSoundRejectsImpossibleEntries(t *testing.T) {
 	r := newRig(t)
 	log, good := r.Journal.Log(), r.sent[jobs][0]
