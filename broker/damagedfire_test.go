@@ -106,51 +106,77 @@ func TestRebuildKeepsDelayedMessagesWhoseFireRecordIsDamaged(t *testing.T) {
 
 // Retention searches a queue by position, so an entry that sorts too early lets it remove messages before their time.
 func TestCopiedMessageKeepsItsPlaceIfItsFireRecordIsDamaged(t *testing.T) {
-	for _, tc := range []struct {
-		rebuild bool
-		wrong   uint64 // the offset whose index entry is damaged too
-	}{{false, 2}, {false, 3}, {true, 2}, {true, 3}} {
-		t.Run(fmt.Sprintf("%+v", tc), func(t *testing.T) {
-			m, fire := newCopiedFireRig(t)
-			m.harm(fmt.Sprintf("log/%020d.log", fire/lateSegment*lateSegment), func(b []byte) { b[fire%lateSegment+codec.HeaderBytes] ^= 1 })
-			if tc.rebuild {
-				m.harm(indexOfFirstTopic, func(b []byte) { clear(b[tc.wrong*consumequeue.EntryBytes:][:consumequeue.EntryBytes]) })
-			}
-			m.open()
-			if !tc.rebuild {
-				if err := m.e.node.Index.Repair(1, 0, tc.wrong, []consumequeue.Entry{{Position: 1 << 40, Size: 200}}); err != nil {
-					t.Fatal(err)
+	for _, rebuild := range []bool{false, true} {
+		for _, wrong := range [][]uint64{{3}, {0}, {1}, {2}, {0, 1}, {0, 2}, {1, 2}, {0, 1, 2}} {
+			t.Run(fmt.Sprintf("rebuild %t, wrong entries %v", rebuild, wrong), func(t *testing.T) {
+				m, fire := newCopiedFireRig(t)
+				for offset, entry := range m.openWithWrongEntries(wrong, rebuild) {
+					if offset == 0 && wrong[0] == 0 {
+						continue // nothing shows that its FIRE record was not deleted with an earlier segment
+					}
+					if got, want := delay.PlaceOf(entry, lateSegment)/lateSegment, fire/lateSegment; got != want {
+						t.Errorf("offset %d sorts into segment %d, want %d", offset, got, want)
+					}
 				}
-				m.e.Tick()
-				m.e.node.Mender.Wrong(1, 0)
-				m.quiet()
-			}
-			entries := make([]consumequeue.Entry, 5)
-			if _, err := m.e.node.Index.Read(1, 0, 0, entries); err != nil || m.e.node.Reindexed != tc.rebuild {
-				t.Fatalf("the index was rebuilt: %t (%v)", m.e.node.Reindexed, err)
-			}
-			for offset, entry := range entries {
-				if got, want := delay.PlaceOf(entry, lateSegment)/lateSegment, fire/lateSegment; got != want {
-					t.Errorf("offset %d sorts into segment %d, want %d", offset, got, want)
+				want := []string{"copied1", "intact", "copied2", "plain", "last"}
+				if slices.Contains(wrong, 1) {
+					want = slices.Delete(want, 1, 2)
 				}
-			}
-			m.want(m.dial().bodies("jobs"), "copied1", "intact", "copied2", "plain", "last")
-		})
+				m.want(strings.Fields(strings.Join(m.dial().bodies("jobs"), " ")), want...)
+
+				m.fill(m.dial(), "other", 2)
+				m.cover()
+				m.rig.pass(80 * time.Hour)
+				if first := m.e.Log().First(); first < fire {
+					t.Errorf("retention has stopped at position %d, before the damage at %d", first, fire)
+				}
+			})
+		}
 	}
 }
 
-// newCopiedFireRig returns a stopped broker, and the position of the FIRE record of the first three messages of its queue.
-// Retention has copied the first and the third, and has deleted their segment.
+// openWithWrongEntries opens the broker, and returns the first five entries of its first queue after those at the offsets
+// in wrong were damaged. The index is rebuilt at startup if rebuild is set, and is otherwise repaired while the broker runs.
+func (m *mendRig) openWithWrongEntries(wrong []uint64, rebuild bool) []consumequeue.Entry {
+	if rebuild {
+		for _, offset := range wrong {
+			m.harm(indexOfFirstTopic, func(b []byte) { clear(b[offset*consumequeue.EntryBytes:][:consumequeue.EntryBytes]) })
+		}
+	}
+	m.open()
+	if !rebuild {
+		for _, offset := range wrong {
+			if err := m.e.node.Index.Repair(1, 0, offset, []consumequeue.Entry{{Position: 1 << 40, Size: 200}}); err != nil {
+				m.t.Fatal(err)
+			}
+		}
+		m.e.Tick()
+		m.e.node.Mender.Wrong(1, 0)
+		m.quiet()
+	}
+	entries := make([]consumequeue.Entry, 5)
+	if _, err := m.e.node.Index.Read(1, 0, 0, entries); err != nil || m.e.node.Reindexed != rebuild {
+		m.t.Fatalf("the index was rebuilt: %t (%v)", m.e.node.Reindexed, err)
+	}
+	return entries
+}
+
+// newCopiedFireRig returns a stopped broker, and the position of the damaged FIRE record of the first three messages of
+// its queue. Retention has copied the first and the third, and has deleted their segment. The third is larger than what
+// follows the FIRE record in its segment.
 func newCopiedFireRig(t *testing.T) (m *mendRig, fire uint64) {
 	m = &mendRig{rig: newRig(t, func(o *Options) { o.SegmentBytes = lateSegment })}
 	c := m.dial()
 	c.createTopic("jobs", 1)
-	c.send("jobs", after(41*time.Hour, "copied1"), after(41*time.Hour+2*time.Millisecond, "copied2"))
+	c.send("jobs", after(41*time.Hour, "copied1"), after(41*time.Hour+2*time.Millisecond, "copied2"+strings.Repeat(" ", 20_000)))
 	m.fill(c, "other", 1)
 	m.rig.pass(40 * time.Hour)
 	c = m.dial()
 	c.send("jobs", after(time.Hour+time.Millisecond, "intact"))
 	m.fill(c, "other", 2)
+	for lateSegment-m.e.Log().Appended()%lateSegment > 15_000 {
+		c.sendBodies("other", strings.Repeat("x", 8000))
+	}
 	m.rig.pass(2 * time.Hour)
 	fire = m.e.node.State.Delayed.LastFire()
 	m.dial().sendBodies("jobs", "plain", "last")
@@ -160,5 +186,6 @@ func newCopiedFireRig(t *testing.T) (m *mendRig, fire uint64) {
 		t.Fatalf("retention has copied %d messages, and the log begins at %d", m.copied(), m.e.Log().First())
 	}
 	m.down()
+	m.harm(fmt.Sprintf("log/%020d.log", fire/lateSegment*lateSegment), func(b []byte) { b[fire%lateSegment+codec.HeaderBytes] ^= 1 })
 	return m, fire
 }

@@ -48,14 +48,14 @@ func positionsAfter(sorted []uint64, last uint64) []uint64 {
 type queueProgress struct {
 	next  uint64 // next offset to add
 	last  uint64 // position of the record that assigned the last replayed offset, or 0
-	place uint64 // position by which the last replayed or kept entry sorts
+	place uint64 // a position in the segment into which the last entry sorts
 }
 
 // movedEntry returns the index entry for a message that retention has copied forward, and whose original record is
-// deleted. The entry takes place, the position of the preceding entry, so that it stays in order. Readers do not find
-// the message there, and use the copy.
-func movedEntry(copied consumequeue.Entry, place uint64) consumequeue.Entry {
-	copied.Position = max(place, mmaplog.FirstPosition)
+// deleted. To stay in order, the entry points into the segment of place, the position of the preceding entry. It points at
+// the first record there, where a message of any size fits. Readers do not find the message, and use the copy.
+func movedEntry(copied consumequeue.Entry, place, segmentBytes uint64) consumequeue.Entry {
+	copied.Position = place - place%segmentBytes + mmaplog.FirstPosition
 	return copied
 }
 
@@ -101,13 +101,13 @@ func Build(ctx context.Context, j *journal.Journal, st *state.State, index *cons
 				inGap = damageFrom(j, inGap, old)
 				entry, q.place = old, inGap[0]
 			case copied:
-				entry = movedEntry(entry, q.place)
+				entry = movedEntry(entry, q.place, j.SegmentBytes())
 			case len(damage) == 0 && q.last == 0 && j.Log().First() > mmaplog.FirstPosition:
 				entry = removedEntry(state.QueueName{Topic: topic, Queue: queue}, q.next)
 			case len(inGap) == 0:
 				return nil
 			case pending <= q.last:
-				entry = lostEntry(inGap[0])
+				entry, q.place = lostEntry(inGap[0]), inGap[0]
 				lost++
 			}
 			if err := index.Recover(topic, queue, q.next, entry); err != nil {

@@ -37,7 +37,7 @@ type queueComparison struct {
 	end       uint64 // offsets below end were stable when the scan began
 	next      uint64 // next offset that the scan expects
 	last      uint64 // position of the record that assigned the last scanned offset, or 0
-	place     uint64 // position by which the last scanned or kept entry sorts
+	place     uint64 // a position in the segment into which the last entry sorts
 	from      uint64 // offset of entries[0]
 	entries   []consumequeue.Entry
 	rewritten int // number of entries that were rewritten
@@ -148,7 +148,7 @@ func (c *comparison) fillGap(q *queueComparison, to uint64) error {
 		entry, copied := c.o.Copied(name)
 		switch {
 		case copied:
-			entry = movedEntry(entry, q.place)
+			entry = movedEntry(entry, q.place, c.o.Journal.SegmentBytes())
 		case len(c.damage) == 0 && q.last == 0 && c.o.Journal.Log().First() > mmaplog.FirstPosition:
 			entry = removedEntry(q.name, q.next)
 		case len(inGap) == 0:
@@ -165,9 +165,9 @@ func (c *comparison) fillGap(q *queueComparison, to uint64) error {
 		}
 		if Sound(c.o.Journal.Log(), old[0]) && old[0].Flags&Lost == 0 && (!copied || state.WasDelayed(old[0], name)) {
 			entry = old[0] // keep a plausible entry, which may be the original
-			if rest := damageFrom(c.o.Journal, inGap, entry); len(rest) > 0 {
-				inGap, q.place = rest, rest[0]
-			}
+		}
+		if rest := damageFrom(c.o.Journal, inGap, entry); len(rest) > 0 {
+			inGap, q.place = rest, rest[0]
 		}
 		if err := c.add(q, q.next, entry); err != nil {
 			return err

@@ -42,11 +42,11 @@ func salvage(j *journal.Journal, index *consumequeue.Index, m state.MessageName,
 	return old, nil
 }
 
-// damageFrom returns the sorted positions of damage from the segment in which the offset of a kept entry was assigned, or
-// nil if that segment has none. Later entries must not sort into an earlier segment, or retention removes the kept one early.
-func damageFrom(j *journal.Journal, damage []uint64, kept consumequeue.Entry) []uint64 {
-	place := delay.PlaceOf(kept, j.SegmentBytes())
-	if kept.Flags&delay.QueueEntryFlag == 0 { // the damage may begin before the message's own record
+// damageFrom returns the sorted positions of damage from the segment in which the offset of an entry was assigned, or
+// nil if that segment has none. Later entries must not sort into an earlier segment, or retention removes this one early.
+func damageFrom(j *journal.Journal, damage []uint64, entry consumequeue.Entry) []uint64 {
+	place := delay.PlaceOf(entry, j.SegmentBytes())
+	if entry.Flags&delay.QueueEntryFlag == 0 { // the damage may begin before the message's own record
 		place -= place % j.SegmentBytes()
 	}
 	i, _ := slices.BinarySearch(damage, place)
