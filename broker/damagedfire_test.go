@@ -189,3 +189,43 @@ func newCopiedFireRig(t *testing.T) (m *mendRig, fire uint64) {
 	m.harm(fmt.Sprintf("log/%020d.log", fire/lateSegment*lateSegment), func(b []byte) { b[fire%lateSegment+codec.HeaderBytes] ^= 1 })
 	return m, fire
 }
+
+// The lost entry before the copied message points into the last segment, which holds fewer bytes than that message.
+func TestRebuildDeliversACopiedMessageDespiteDamageAtTheEndOfTheLog(t *testing.T) {
+	m := &mendRig{rig: newRig(t, func(o *Options) { o.SegmentBytes = lateSegment })}
+	stopAndDamage := func(position uint64) {
+		m.cover()
+		m.down()
+		m.harm(fmt.Sprintf("log/%020d.log", position/lateSegment*lateSegment), func(b []byte) {
+			b[position%lateSegment+codec.HeaderBytes+codec.MessageAssignedBytes] ^= 1
+		})
+	}
+	c := m.dial()
+	c.createTopic("jobs", 1)
+	position := m.e.Log().Appended()
+	c.sendBodies("jobs", "damaged", "copied"+strings.Repeat(" ", 6000))
+	m.fill(c, "deleted", 3)
+	stopAndDamage(position)
+	m.open()
+	m.dial().ok(protocol.OpDeleteTopic, 0, &protocol.NameRequest{Name: "deleted"}, nil)
+	m.cover()
+	m.rig.pass(time.Minute)
+	m.rig.pass(time.Minute)
+	if m.copied() != 1 {
+		t.Fatalf("retention has copied %d messages, want 1", m.copied())
+	}
+
+	c = m.dial()
+	for end := m.e.Log().SegmentEnd(m.e.Log().Appended()); m.e.Log().Appended() < end; {
+		c.sendBodies("other", strings.Repeat("x", 500))
+	}
+	position = m.e.Log().Appended()
+	c.sendBodies("other", "damaged")
+	c.sendBodies("jobs", "last")
+	stopAndDamage(position)
+	if err := os.RemoveAll(filepath.Join(m.o.Dir, "queues")); err != nil {
+		t.Fatal(err)
+	}
+	m.open()
+	m.want(strings.Fields(strings.Join(m.dial().bodies("jobs"), " ")), "copied", "last")
+}

@@ -52,10 +52,10 @@ type queueProgress struct {
 }
 
 // movedEntry returns the index entry for a message that retention has copied forward, and whose original record is
-// deleted. To stay in order, the entry points into the segment of place, the position of the preceding entry. It points at
-// the first record there, where a message of any size fits. Readers do not find the message, and use the copy.
+// deleted. Readers use the copy. To stay in order, the entry points into the segment of place, which is that of the preceding
+// entry. To be Sound at any size, it points at the first record of a segment, and never past the copy.
 func movedEntry(copied consumequeue.Entry, place, segmentBytes uint64) consumequeue.Entry {
-	copied.Position = place - place%segmentBytes + mmaplog.FirstPosition
+	copied.Position = min(place, copied.Position)/segmentBytes*segmentBytes + mmaplog.FirstPosition
 	return copied
 }
 
