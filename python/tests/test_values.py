@@ -201,6 +201,7 @@ def test_an_alias_stays_in_the_json():
         (Binary, Binary(data=frozenset([b"\xfb\xff"])), ".data: the bytes would arrive as their base64 text"),
         (Binary, Binary(data=frozenset([(b"\xfb\xff",)])), ".data: the bytes would arrive as their base64 text"),
         (Binary, Binary(data={b"\xfb\xff": 1}), ".data: the bytes would arrive as their base64 text"),
+        (dict[float, int] | dict[Decimal, int], {Decimal("0.33"): 1}, ": the Decimal would arrive as float"),
         (dict[str | int, int], {"1": 1, 1: 2}, ": an entry would be lost"),
         (dict[Mixed, int], {Mixed.TEXT: 1, Mixed.NUMBER: 2}, ": an entry would be lost"),
         (dict[float, int], {float("nan"): 1, float("nan"): 2}, ": an entry would be lost"),

@@ -89,8 +89,8 @@ def find_changes(path: Place, sent: object, received: object) -> Iterator[Place]
             yield from find_changes(path, sent, list(received))
         elif isinstance(sent, Set) and isinstance(received, Items) and not path.is_union():
             yield from find_changes(path, list(sent), received)
-        elif sent != received and not (isinstance(sent, Decimal) and isinstance(received, float)):  # pydantic allows it
-            raise _type_changes(path, sent, received)
+        elif sent != received and (path.has("decimal") or not (isinstance(sent, Decimal) and type(received) is float)):
+            raise _type_changes(path, sent, received)  # except where pydantic accepts a Decimal for a float
     elif isinstance(sent, pydantic.BaseModel) or dataclasses.is_dataclass(sent):
         for name in () if path.is_within(sent) else field_names(sent):
             value, new_value = getattr(sent, name, None), getattr(received, name, None)

@@ -31,7 +31,7 @@ class IteratorReader:
         """Returns the value with ``kind`` in place of each iterator. A container is copied only if an item changes."""
         # A field of a model can hold an iterator that is no part of an Iterable, such as a file.
         is_iterator = isinstance(value, Iterator) and (
-            kind is not Replay or path.is_iterable() or (path.is_untyped() and path.is_in_iterable())
+            kind is not Replay or path.has("generator") or (path.is_untyped() and path.is_in_iterable())
         )
         if not is_iterator and (isinstance(value, pydantic.BaseModel) or dataclasses.is_dataclass(type(value))):
             return value if self._models == "skip" or path.is_within(value) else self._replay_fields(path, value)

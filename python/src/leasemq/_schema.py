@@ -69,13 +69,13 @@ class Place:
         """Reports whether the annotation promises no type here, as Any and object do."""
         return any(schema["type"] == "any" for schema in self._schemas())
 
-    def is_iterable(self) -> bool:
-        """Reports whether the annotation allows an Iterable here."""
-        return any(schema["type"] == "generator" for schema in self._schemas())
+    def has(self, schema_type: str) -> bool:
+        """Reports whether the annotation allows a type of core schema here. That of an Iterable is "generator"."""
+        return any(schema["type"] == schema_type for schema in self._schemas())
 
     def is_in_iterable(self) -> bool:
         """Reports whether this place is an item of an Iterable, or a part of such an item."""
-        return self._parent is not None and (self._parent.is_iterable() or self._parent.is_in_iterable())
+        return self._parent is not None and (self._parent.has("generator") or self._parent.is_in_iterable())
 
     def is_within(self, model: object) -> bool:
         """Reports whether the path to this place leads through the model, as it does for a reference to a parent."""
