@@ -30,6 +30,7 @@ from pydantic.alias_generators import to_camel
 from typing_extensions import TypedDict
 
 import leasemq
+from leasemq import step
 from leasemq.testing import inline
 
 NOW = datetime(2026, 12, 27, 1, 30, tzinfo=timezone.utc)
@@ -202,6 +203,7 @@ def test_an_alias_stays_in_the_json():
         (Binary, Binary(data=frozenset([(b"\xfb\xff",)])), ".data: the bytes would arrive as their base64 text"),
         (Binary, Binary(data={b"\xfb\xff": 1}), ".data: the bytes would arrive as their base64 text"),
         (dict[float, int] | dict[Decimal, int], {Decimal("0.33"): 1}, ": the Decimal would arrive as float"),
+        (Iterable[float] | Iterable[Decimal], [Decimal("0.33")], ".0 would arrive with another value"),
         (dict[str | int, int], {"1": 1, 1: 2}, ": an entry would be lost"),
         (dict[Mixed, int], {Mixed.TEXT: 1, Mixed.NUMBER: 2}, ": an entry would be lost"),
         (dict[float, int], {float("nan"): 1, float("nan"): 2}, ": an entry would be lost"),
@@ -270,6 +272,60 @@ def test_a_serializer_may_drop_entries_and_bytes_on_purpose(carry):
     without_zeros = pydantic.PlainSerializer(lambda counts: {key: n for key, n in counts.items() if n})
     assert carry(Annotated[dict[str | int, int], without_zeros], {"a": 1, 2: 0}) == {"a": 1}
     assert carry(Annotated[bytes, pydantic.PlainSerializer(lambda data: data[:1])], b"\xfb\xff") == b"\xfb"
+
+
+class Ratio(float):
+    pass
+
+
+@both_ways
+@pytest.mark.parametrize(
+    "annotation",
+    [
+        Annotated[Decimal | float, pydantic.PlainSerializer(float)],
+        Annotated[Decimal, pydantic.AfterValidator(float)],
+        Annotated[float, pydantic.AfterValidator(Ratio)],
+    ],
+)
+def test_a_decimal_may_become_a_float_on_purpose(carry, annotation):
+    share = dataclasses.make_dataclass("Share", [("ratio", annotation)])
+    assert carry(share, share(Decimal("0.33"))).ratio == 0.33
+
+
+@pytest.mark.parametrize("default", [None, Paid(0)])
+def test_each_task_keeps_the_order_of_its_own_union(default):
+    app, received = leasemq.App(), []
+
+    @app.task(name="pay")
+    def pay(event: Paid | Refunded | None = default):
+        received.append(event)
+
+    @app.task(name="refund")
+    def refund(event: Refunded | Paid | None = default):
+        received.append(event)
+
+    with inline(app):
+        for name in ("pay", "refund"):
+            app.wait(app.send("tasks", '{"event": {"cents": 7}}', tag=name).id)
+    assert received == [Paid(7), Refunded(7)]
+
+
+def test_each_step_keeps_the_order_of_its_own_union():
+    app, received = leasemq.App(), []
+
+    def pay() -> Paid | Refunded:
+        return Paid(7)
+
+    def refund() -> Refunded | Paid:
+        return Refunded(7)
+
+    @app.task(name="order", steps=True)
+    def order():
+        received.extend([step.run("pay", pay), step.run("refund", refund)])
+
+    with inline(app):
+        order.send().wait()
+    assert received == [Paid(7), Refunded(7)]
 
 
 def test_untyped_keys_with_the_same_text_are_refused_only_in_an_argument():

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import sys
 import typing
 from collections.abc import Callable, Generator, Iterable, Mapping
-from functools import cached_property, partial
+from functools import cached_property, partial, wraps
 from types import NoneType, UnionType
 from typing import Any, Literal
 
@@ -39,8 +40,12 @@ class Codec:
     def __init__(self, function: Callable[..., object], required: Iterable[str], optional: Iterable[str]) -> None:
         """Raises NameError if an annotation is not defined yet, and TypeError if its type has no JSON form."""
         hints = typing.get_type_hints(function, include_extras=True)
+        if sys.version_info < (3, 11) and hasattr(function, "__code__"):  # a default of None can reorder a union there
+            written = typing.get_type_hints(wraps(function)(lambda: None), include_extras=True)
+            hints |= {name: hint for name, hint in written.items() if hint == hints[name]}
         parameters = {name: hints.get(name, Any) for name in required}
-        parameters |= {name: NotRequired[hints.get(name, Any)] for name in optional}
+        # The cache of typing ignores the order of a union, but pydantic does not. A new object bypasses that cache.
+        parameters |= {name: NotRequired[typing.Annotated[hints.get(name, Any), object()]] for name in optional}
         result = hints.get("return", Any)
         self._arguments = _Fields(parameters, is_result=False)
         self._result = _Fields({"result": Any if result is typing.NoReturn else result}, is_result=True)
@@ -115,7 +120,7 @@ class _Fields:
     def __init__(self, fields: dict[str, Any], is_result: bool) -> None:
         unknown: Literal["forbid", "ignore"] = "ignore" if is_result else "forbid"
         self._fields = fields
-        self._adapter = self._new_adapter({"extra": unknown})
+        self._adapter = self._new_adapter(_CONFIG | {"extra": unknown})
         schemas = Schemas(self._adapter.core_schema)
         parts = schemas.parts
         self._places = {name: Place.of_field(name, schemas, is_result) for name in fields}
@@ -136,9 +141,7 @@ class _Fields:
         new_class: Any = TypedDict
         new_type: Any = typing.NewType
         try:
-            adapter = pydantic.TypeAdapter(
-                new_type("Fields", new_class("Fields", self._fields)), config=_CONFIG | config
-            )
+            adapter = pydantic.TypeAdapter(new_type("Fields", new_class("Fields", self._fields)), config=config)
             adapter.rebuild(raise_errors=True)
         except pydantic.PydanticUserError as error:
             problem = error.message.partition(". Set `arbitrary_types_allowed")[0]
@@ -183,7 +186,7 @@ class _Fields:
 
     @cached_property
     def _revalidating(self) -> SchemaValidator:
-        schema = self._new_adapter({"revalidate_instances": "always"}).core_schema
+        schema = self._new_adapter(_CONFIG | {"revalidate_instances": "always"}).core_schema
         return SchemaValidator(with_iterables_replaced(schema, validating_at_once))
 
     def encode(self, values: dict[str, Any]) -> dict[str, Any]:

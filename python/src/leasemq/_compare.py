@@ -65,7 +65,9 @@ def find_changes(path: Place, sent: object, received: object) -> Iterator[Place]
     if isinstance(sent, Mapping) and isinstance(received, Mapping):
         for (key, value), (new_key, new_value) in zip(sent.items(), received.items(), strict=False):
             if not _is_plain_and_equal(key, new_key):
-                yield from find_changes(path.key(), key, new_key)
+                yield from (changes := list(find_changes(path.key(), key, new_key)))
+                if changes and isinstance(key, Decimal) and isinstance(new_key, float):  # their JSON is the same
+                    raise _type_changes(path.key(), key, new_key)
             if not _is_plain_and_equal(value, new_value):
                 yield from find_changes(path.value(key), value, new_value)
         if len(received) < len(sent):
@@ -89,8 +91,10 @@ def find_changes(path: Place, sent: object, received: object) -> Iterator[Place]
             yield from find_changes(path, sent, list(received))
         elif isinstance(sent, Set) and isinstance(received, Items) and not path.is_union():
             yield from find_changes(path, list(sent), received)
-        elif sent != received and (path.has("decimal") or not (isinstance(sent, Decimal) and type(received) is float)):
-            raise _type_changes(path, sent, received)  # except where pydantic accepts a Decimal for a float
+        elif sent != received and not (isinstance(sent, Decimal) and isinstance(received, float)):  # pydantic allows it
+            raise _type_changes(path, sent, received)
+        elif sent != received and path.is_union() and path.has("decimal"):  # a serializer may have made the float
+            yield path
     elif isinstance(sent, pydantic.BaseModel) or dataclasses.is_dataclass(sent):
         for name in () if path.is_within(sent) else field_names(sent):
             value, new_value = getattr(sent, name, None), getattr(received, name, None)
@@ -187,12 +191,7 @@ def _has_wrong_type(model: object, name: str) -> bool:
 
 def _refuse_other_named_tuple(path: Place, sent: object, received: object) -> None:
     """Named tuples of different types can be equal, so the other checks would miss the wrong member of a union."""
-    if (
-        type(sent) is not type(received)
-        and hasattr(sent, "_fields")
-        and hasattr(received, "_fields")
-        and path.is_union()
-    ):
+    if type(sent) is not type(received) and all(hasattr(v, "_fields") for v in (sent, received)) and path.is_union():
         raise _type_changes(path, sent, received)
 
 

@@ -26,11 +26,11 @@ def codec_of_type(annotation: object) -> Codec:
         hash(annotation)
     except TypeError:
         return _new_codec.__wrapped__(annotation)
-    return _new_codec(annotation)
+    return _new_codec(annotation, repr(annotation))  # A | B equals B | A, but can decode the same JSON differently
 
 
 @functools.lru_cache(maxsize=1024)
-def _new_codec(annotation: object) -> Codec:
+def _new_codec(annotation: object, _cache_key: str = "") -> Codec:
     try:
         from ._codec import Codec
     except ImportError as error:
@@ -47,10 +47,8 @@ def codec_of_function(function: Callable[..., object]) -> Codec:
     while isinstance(function, functools.partial):
         function = function.func
     identity = getattr(function, "__func__", function)  # each access to a method makes a new object
-    try:
+    with suppress(KeyError, TypeError):
         return _of_function[identity]
-    except (KeyError, TypeError):
-        pass
     codec = codec_of_type(function if isinstance(function, type) else _return_type(function))
     with suppress(TypeError):  # it cannot be hashed or weakly referenced
         _of_function[identity] = codec
