@@ -8,94 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/state"
 )
-
-// assigned makes the group g, which has its queues assigned, and a topic.
-func (r *rig) assigned(queues int, rules protocol.GroupRules) *conn {
-	r.t.Helper()
-	c := r.dial()
-	c.hello(protocol.Features)
-	rules.Assigned = true
-	c.ok(protocol.OpCreateGroup, 0, &protocol.GroupRequest{Name: "g", Rules: rules}, nil)
-	c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "jobs", Queues: uint16(queues)}, nil)
-	return c
-}
-
-func (c *conn) join(session uint64) (a protocol.JoinTopicAnswer) {
-	c.r.t.Helper()
-	c.ok(protocol.OpJoinTopic, 0, &protocol.JoinTopicRequest{Session: session, Topic: "jobs"}, &a)
-	return a
-}
-
-// queuesOf are the queues of a share, those that stay before those that are to move.
-func queuesOf(a protocol.JoinTopicAnswer) (stay, move []uint16) {
-	for _, q := range a.Own {
-		if q.MoveMs == 0 {
-			stay = append(stay, q.Queue)
-		} else {
-			move = append(move, q.Queue)
-		}
-	}
-	return stay, move
-}
-
-func (c *conn) wantShare(what string, session uint64, stay, move []uint16) protocol.JoinTopicAnswer {
-	c.r.t.Helper()
-	a := c.join(session)
-	if gotStay, gotMove := queuesOf(a); !slices.Equal(gotStay, stay) || !slices.Equal(gotMove, move) {
-		c.r.t.Errorf("%s: the session has %v and gives up %v, want %v and %v", what, gotStay, gotMove, stay, move)
-	}
-	return a
-}
-
-// sendTo sends bodies to one queue.
-func (c *conn) sendTo(queue uint16, bodies ...string) {
-	c.r.t.Helper()
-	req := protocol.SendRequest{Topic: "jobs", Queue: int32(queue)}
-	for _, b := range bodies {
-		req.Messages = append(req.Messages, encoded(c.r.t, b))
-	}
-	c.ok(protocol.OpSend, 0, &req, nil)
-	c.r.commit()
-}
-
-func pullOf(session uint64, q protocol.OwnedQueue) *protocol.PullRequest {
-	return &protocol.PullRequest{Session: session, Topic: "jobs", Queue: q.Queue, Claim: q.Claim, Offset: q.Offset, Max: 100}
-}
-
-// pulled decodes an answer to PULL, and its bodies.
-func (c *conn) pulled(a answer) (p protocol.PullAnswer, bodies []string) {
-	c.r.t.Helper()
-	if a.Status != protocol.OK && a.Status != protocol.Empty {
-		c.r.t.Fatalf("pull: %s", a.Status)
-	}
-	if err := p.Decode(a.body); err != nil {
-		c.r.t.Fatal(err)
-	}
-	for i := range p.Rows {
-		_, _, payload, err := codec.ReadRecord(p.Record(i))
-		var m codec.View
-		if err == nil {
-			err = m.Parse(payload)
-		}
-		if err != nil {
-			c.r.t.Fatal(err)
-		}
-		bodies = append(bodies, string(m.Body))
-	}
-	return p, bodies
-}
-
-func (c *conn) commitTo(session uint64, queues ...protocol.QueueOffset) []protocol.CommitResult {
-	c.r.t.Helper()
-	var a protocol.CommitOffsetAnswer
-	c.ok(protocol.OpCommitOffset, 0, &protocol.CommitOffsetRequest{Session: session, Topic: "jobs", Queues: queues}, &a)
-	return a.Results
-}
 
 func TestQueuesAreSharedOut(t *testing.T) {
 	r := newRig(t, nil)

@@ -3,10 +3,6 @@ package broker
 import (
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
-	"slices"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -16,73 +12,6 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
-
-// after is a message that is delayed.
-func after(d time.Duration, body string) codec.Message {
-	return codec.Message{Body: []byte(body), Delayed: true, DeliverAt: uint64(d.Milliseconds())}
-}
-
-// at is a message that becomes visible at a calendar time.
-func at(when time.Time, body string) codec.Message {
-	return codec.Message{Body: []byte(body), Delayed: true, Calendar: true, DeliverAt: uint64(when.UnixMilli())}
-}
-
-// bodies pops and acks what there is, with a session of its own.
-func (c *conn) bodies(topic string) (list []string) {
-	c.r.t.Helper()
-	session := c.register("g", "reader").Session
-	for {
-		c.r.commit()
-		p := c.pop(popRequest(session, topic, 100))
-		if len(p.Rows) == 0 {
-			return list
-		}
-		for i := range p.Rows {
-			list = append(list, c.bodyOf(&p, i))
-		}
-		c.ack(session, receipts(&p)...)
-	}
-}
-
-func (r *rig) want(got []string, want ...string) {
-	r.t.Helper()
-	if fmt.Sprint(got) != fmt.Sprint(want) {
-		r.t.Fatalf("got %v, want %v", got, want)
-	}
-}
-
-func refOf(res protocol.SendResult) protocol.DelayRef {
-	return protocol.DelayRef{Handle: res.Handle, MessageID: res.MessageID}
-}
-
-func (c *conn) recall(topic string, refs ...protocol.DelayRef) []protocol.DelayResult {
-	c.r.t.Helper()
-	var a protocol.DelayAnswer
-	c.ok(protocol.OpRecall, 0, &protocol.RecallRequest{Topic: topic, Entries: refs}, &a)
-	return a.Results
-}
-
-func (c *conn) reschedule(topic string, ref protocol.DelayRef, d time.Duration) protocol.DelayResult {
-	c.r.t.Helper()
-	var a protocol.DelayAnswer
-	c.ok(protocol.OpReschedule, 0, &protocol.RescheduleRequest{Topic: topic, Entries: []protocol.RescheduleEntry{
-		{Handle: ref.Handle, MessageID: ref.MessageID, DeliverAt: uint64(d.Milliseconds())},
-	}}, &a)
-	return a.Results[0]
-}
-
-func (c *conn) stat(name string) uint64 {
-	c.r.t.Helper()
-	var a protocol.StatsAnswer
-	c.ok(protocol.OpStats, 0, nil, &a)
-	for _, s := range a.Stats {
-		if s.Name == name {
-			return s.Value
-		}
-	}
-	c.r.t.Fatalf("there is no figure %s", name)
-	return 0
-}
 
 // TestADelayedMessageBecomesVisibleWhenItIsDue: not a millisecond earlier, with its id, its time of birth and everything that its sender gave; and
 // once.
@@ -213,88 +142,6 @@ func TestDueInOrder(t *testing.T) {
 	}
 }
 
-// TestRecall: what is pending is taken back, once; whoever comes too late is told when and where it became visible.
-func TestRecall(t *testing.T) {
-	r := newRig(t, nil)
-	c := r.dial()
-	sent := c.send("jobs", after(time.Second, "a"), after(2*time.Second, "b"), after(3*time.Second, "c"))
-	c.send("other", after(time.Hour, "x"))
-	if res := c.recall("jobs", refOf(sent[1]))[0]; res.Status != protocol.OK {
-		t.Fatalf("%+v", res)
-	}
-	r.advance(2500 * time.Millisecond)
-	r.want(c.bodies("jobs"), "a")
-	unknown := refOf(sent[2])
-	unknown.MessageID[9]++
-	wrong := refOf(sent[2])
-	wrong.Handle++
-	results := c.recall("jobs", refOf(sent[0]), refOf(sent[1]), unknown, wrong)
-	want := []protocol.Status{protocol.AlreadyDelivered, protocol.NotPending, protocol.HandleNotFound, protocol.NotPending}
-	for i, res := range results {
-		if res.Status != want[i] {
-			t.Errorf("entry %d: %+v, want %s", i, res, want[i])
-		}
-	}
-	if res := results[0]; res.Queue != sent[0].Queue || res.Offset != 0 || time.UnixMilli(int64(res.AtMs)).Sub(r.clock.wall) < -1500*time.Millisecond {
-		t.Errorf("delivered: %+v", res)
-	}
-	if res := c.recall("other", refOf(sent[2]))[0]; res.Status != protocol.Invalid {
-		t.Errorf("of another topic: %+v", res)
-	}
-	if status, _ := c.refused(protocol.OpRecall, 0, &protocol.RecallRequest{Topic: "none", Entries: []protocol.DelayRef{refOf(sent[2])}}); status != protocol.TopicNotFound {
-		t.Errorf("of no topic: %s", status)
-	}
-	// After a restart all of it is still so.
-	r.restart()
-	c = r.dial()
-	for i, res := range c.recall("jobs", refOf(sent[0]), refOf(sent[1])) {
-		if res.Status != want[i] {
-			t.Errorf("after a restart: entry %d: %+v, want %s", i, res, want[i])
-		}
-	}
-	r.advance(time.Second)
-	r.want(c.bodies("jobs"), "c")
-	if n := c.stat("delay_pending"); n != 1 {
-		t.Errorf("%d are pending", n)
-	}
-}
-
-// TestReschedule: the message keeps its id and its place; the old handle is void.
-func TestReschedule(t *testing.T) {
-	r := newRig(t, nil)
-	c := r.dial()
-	sent := c.send("jobs", after(time.Second, "a"), after(time.Hour, "b"))
-	moved := c.reschedule("jobs", refOf(sent[0]), time.Minute)
-	if moved.Status != protocol.OK || moved.Handle == sent[0].Handle || moved.Queue != sent[0].Queue {
-		t.Fatalf("%+v", moved)
-	}
-	soon := c.reschedule("jobs", refOf(sent[1]), 0)
-	r.advance(250 * time.Millisecond)
-	r.want(c.bodies("jobs"), "b")
-	r.advance(30 * time.Second)
-	r.want(c.bodies("jobs"))
-	if res := c.recall("jobs", refOf(sent[0]))[0]; res.Status != protocol.NotPending {
-		t.Errorf("the old handle: %+v", res)
-	}
-	r.restart()
-	c = r.dial()
-	again := protocol.DelayRef{Handle: moved.Handle, MessageID: sent[0].MessageID}
-	later := c.reschedule("jobs", again, time.Minute)
-	if later.Status != protocol.OK {
-		t.Fatalf("%+v", later)
-	}
-	if res := c.reschedule("jobs", protocol.DelayRef{Handle: later.Handle, MessageID: sent[0].MessageID}, 400*24*time.Hour); res.Status != protocol.Invalid {
-		t.Errorf("too far ahead: %+v", res)
-	}
-	r.advance(59 * time.Second)
-	r.want(c.bodies("jobs"))
-	r.advance(time.Second)
-	r.want(c.bodies("jobs"), "a")
-	if res := c.recall("jobs", protocol.DelayRef{Handle: soon.Handle, MessageID: sent[1].MessageID})[0]; res.Status != protocol.AlreadyDelivered {
-		t.Errorf("delivered under its new handle: %+v", res)
-	}
-}
-
 // TestARepeatedDelayedSendGetsItsHandle: by number and by unique key, before and after it was delivered.
 func TestARepeatedDelayedSendGetsItsHandle(t *testing.T) {
 	r := newRig(t, nil)
@@ -344,92 +191,6 @@ func TestTopicsThatGoTakeTheirDelayedMessagesAlong(t *testing.T) {
 	if res := c.recall("deleted", refOf(deleted[0]))[0]; res.Status != protocol.Invalid {
 		t.Errorf("of a deleted topic: %+v", res)
 	}
-}
-
-// TestDelayedMessagesOutliveTheirIndex: the directory of the index is lost, before and after snapshots; everything pending is delivered.
-func TestDelayedMessagesOutliveTheirIndex(t *testing.T) {
-	r := newRig(t, nil)
-	c := r.dial()
-	c.send("jobs", after(time.Second, "a"), after(time.Hour, "b"), after(2*time.Hour, "c"))
-	for range 2 {
-		r.commit()
-		r.e.Abort()
-		if err := os.RemoveAll(filepath.Join(r.o.Dir, "delay")); err != nil {
-			t.Fatal(err)
-		}
-		r.open()
-		r.commit()
-		r.take()
-		c = r.dial()
-		c.send("jobs", after(3*time.Hour, "d"))
-	}
-	r.advance(2 * time.Second)
-	r.want(c.bodies("jobs"), "a")
-	r.clock.addMono(4 * time.Hour)
-	r.advance(time.Second)
-	r.want(c.bodies("jobs"), "b", "c", "d", "d")
-}
-
-// TestAnIndexBuiltAnewIsBuiltAgainAfterAKill: the index is lost or damaged, and the broker is killed, twice, before the one that was built anew is on the disk.
-func TestAnIndexBuiltAnewIsBuiltAgainAfterAKill(t *testing.T) {
-	for what, harm := range map[string]func(dir string) error{
-		"lost":    os.RemoveAll,
-		"damaged": func(dir string) error { return os.WriteFile(filepath.Join(dir, "manifest"), []byte("nonsense"), 0o600) },
-	} {
-		t.Run(what, func(t *testing.T) {
-			r := newRig(t, nil)
-			c := r.dial()
-			c.send("jobs", after(time.Second, "a"), after(time.Hour, "b"))
-			r.commit()
-			r.take()
-			r.e.Abort()
-			if err := harm(filepath.Join(r.o.Dir, "delay")); err != nil {
-				t.Fatal(err)
-			}
-			for range 2 {
-				r.open()
-				r.e.Abort()
-			}
-			r.open()
-			r.commit()
-			c = r.dial()
-			r.advance(2 * time.Second)
-			r.want(c.bodies("jobs"), "a")
-			r.clock.addMono(4 * time.Hour)
-			r.advance(time.Second)
-			r.want(c.bodies("jobs"), "b")
-		})
-	}
-}
-
-// TestQueueIndexOfDelayedMessagesIsRebuilt: the files of the queue index are lost; offsets, order and bodies are as they were.
-func TestQueueIndexOfDelayedMessagesIsRebuilt(t *testing.T) {
-	r := newRig(t, nil)
-	c := r.dial()
-	var want []string
-	for i := range 50 {
-		m := after(time.Duration(50-i)*time.Second, fmt.Sprint("later ", 49-i))
-		m.Key = "one"
-		c.send("jobs", m)
-	}
-	for i := range 50 {
-		r.advance(time.Second)
-		m := codec.Message{Key: "one", Body: fmt.Append(nil, "now ", i)}
-		want = append(want, fmt.Sprint("later ", i), fmt.Sprint("now ", i))
-		c.send("jobs", m)
-		if i == 20 {
-			r.commit()
-			r.take()
-		}
-	}
-	r.commit()
-	r.e.Abort()
-	if err := os.RemoveAll(filepath.Join(r.o.Dir, "queues")); err != nil {
-		t.Fatal(err)
-	}
-	r.open()
-	c = r.dial()
-	r.want(c.bodies("jobs"), want...)
 }
 
 // fillableFS reports a large disk that is empty, or full.
@@ -626,236 +387,6 @@ func TestWhatWentWithItsTopicIsEndedSoon(t *testing.T) {
 	}
 }
 
-// TestFarMessagesSurviveRetention: their segment goes, they are moved; they can be recalled and rescheduled by the handle that SEND gave, and are delivered
-// with the id and the time of birth that they had.
-func TestFarMessagesSurviveRetention(t *testing.T) {
-	r := newRig(t, func(o *Options) { o.SegmentBytes = 256 << 10 })
-	c := r.dial()
-	born := r.clock.wall
-	sent := c.send("jobs", after(300*time.Hour, "a"), after(300*time.Hour, "b"), after(300*time.Hour, "c"), after(301*time.Hour, "d"))
-	gone := c.send("gone", after(300*time.Hour, "x"))
-	c.ok(protocol.OpPurgeTopic, 0, &protocol.NameRequest{Name: "gone"}, nil)
-	for range 3 {
-		r.fillAndRetire(2)
-		if first, _ := r.e.node.State.Delayed.InSegment(0); first != 0 {
-			t.Fatalf("%d are pending in a segment that is gone", first)
-		}
-	}
-	r.restart()
-	c = r.dial()
-	if res := c.recall("jobs", refOf(sent[1]))[0]; res.Status != protocol.OK {
-		t.Fatalf("recall of a message that was moved: %+v", res)
-	}
-	if res := c.recall("jobs", refOf(sent[1]))[0]; res.Status == protocol.OK {
-		t.Fatalf("recalled twice: %+v", res)
-	}
-	if res := c.recall("gone", refOf(gone[0]))[0]; res.Status == protocol.OK {
-		t.Fatalf("recalled after its topic was emptied: %+v", res)
-	}
-	if res := c.reschedule("jobs", refOf(sent[2]), 290*time.Hour); res.Status != protocol.OK {
-		t.Fatalf("reschedule of a message that was moved: %+v", res)
-	}
-	left := 301*time.Hour - r.clock.wall.Sub(born)
-	r.clock.add(left)
-	r.advance(time.Second)
-	s := c.register("g", "a").Session
-	r.commit()
-	p := c.pop(popRequest(s, "jobs", 10))
-	if len(p.Rows) != 2 {
-		t.Fatalf("%d messages", len(p.Rows))
-	}
-	for i := range p.Rows {
-		h, assigned, _, err := codec.ReadRecord(p.Record(i))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if place := codec.ParseMessagePlace(assigned); place.ID != sent[3*i].MessageID && place.ID != sent[3-3*i].MessageID || h.Born() != born.UnixMilli() {
-			t.Fatalf("%+v, born %d, sent at %d", place, h.Born(), born.UnixMilli())
-		}
-	}
-	if res := c.recall("jobs", refOf(sent[0]))[0]; res.Status != protocol.AlreadyDelivered {
-		t.Errorf("too late: %+v", res)
-	}
-}
-
-// TestWhatBecameVisibleLateStaysAsLongAsOthers: a segment goes when it is old, and a message from it that became
-// visible later stays until it is as old as messages have to be.
-func TestWhatBecameVisibleLateStaysAsLongAsOthers(t *testing.T) {
-	r := newRig(t, func(o *Options) { o.SegmentBytes = 256 << 10 })
-	c := r.dial()
-	m := after(70*time.Hour, "late")
-	m.Key = "one"
-	res := c.send("jobs", m)[0]
-	r.fill(c, "old", 2)
-	r.cover()
-	r.clock.add(70 * time.Hour)
-	r.advance(time.Second)
-	c.send("jobs", codec.Message{Key: "one", Body: []byte("now")})
-	r.fill(c, "old", 2)
-	r.cover()
-	r.pass(3 * time.Hour) // the segment is 73 h old
-	first := r.e.Log().First()
-	if first == mmaplog.FirstPosition {
-		t.Fatal("the segment stays for one message")
-	}
-	r.restart()
-	c = r.dial()
-	if got := c.bodies("jobs"); len(got) != 2 || got[0] != "late" {
-		t.Fatalf("got %v", got)
-	}
-	r.cover()
-	r.pass(70 * time.Hour)
-	if r.e.Log().First() == first {
-		t.Fatal("the segment with the copy stays")
-	}
-	if slot, _ := r.e.node.State.Topics.QueueSlot(1, res.Queue); r.e.node.State.Topics.Queue(slot).Begin == 0 {
-		t.Fatal("the queue begins with a message that is gone")
-	}
-	r.restart()
-}
-
-// TestUnsettledLateMessagesAreCopied: a delivered message that somebody still holds when its segment goes is copied like any other.
-func TestUnsettledLateMessagesAreCopied(t *testing.T) {
-	r := newRig(t, func(o *Options) { o.SegmentBytes = 256 << 10 })
-	c := r.dial()
-	c.ok(protocol.OpCreateGroup, 0, &protocol.GroupRequest{Name: "g", Rules: protocol.GroupRules{HoldMs: protocol.HoldForever, BackOff: protocol.BackOffNone}}, nil)
-	c.send("jobs", after(time.Second, "held"))
-	r.fill(c, "old", 2)
-	r.advance(2 * time.Second)
-	r.commit()
-	s := c.register("g", "a").Session
-	p := c.pop(popRequest(s, "jobs", 1))
-	id := codec.ParseMessagePlace(p.Record(0)[codec.HeaderBytes:]).ID
-	head := codec.ParseHeader(p.Record(0))
-	born := head.Born()
-	r.cover()
-	r.pass(80 * time.Hour)
-	if r.e.Log().First() == mmaplog.FirstPosition {
-		t.Fatal("nothing was removed")
-	}
-	r.restart()
-	c = r.dial()
-	r.advance(time.Minute)
-	r.commit()
-	s = c.register("g", "b").Session
-	p = c.pop(popRequest(s, "jobs", 1))
-	if len(p.Rows) != 1 || c.bodyOf(&p, 0) != "held" {
-		t.Fatalf("%d messages", len(p.Rows))
-	}
-	if h := codec.ParseHeader(p.Record(0)); codec.ParseMessagePlace(p.Record(0)[codec.HeaderBytes:]).ID != id || h.Born() != born {
-		t.Fatalf("%+v", h)
-	}
-}
-
-// TestAMisplacedIndexEntryOfADelayedMessageIsFoundOut: a DELAYED record does not know its offset, the entry says whether it is in its place.
-func TestAMisplacedIndexEntryOfADelayedMessageIsFoundOut(t *testing.T) {
-	r := newRig(t, func(o *Options) { o.IO = mmaplog.IOStaged })
-	c := r.dial()
-	for i := range 2 {
-		m := after(time.Second, fmt.Sprint(i))
-		m.Key = "one"
-		c.send("jobs", m)
-	}
-	r.advance(time.Second)
-	r.commit()
-	res := c.send("jobs", codec.Message{Key: "one"})[0]
-	if err := r.e.Close(); err != nil {
-		t.Fatal(err)
-	}
-	files, err := filepath.Glob(filepath.Join(r.o.Dir, "queues", "*", "*", "*"))
-	if err != nil || len(files) == 0 {
-		files, _ = filepath.Glob(filepath.Join(r.o.Dir, "queues", "*", "*"))
-	}
-	swapped := 0
-	for _, f := range files {
-		b, err := os.ReadFile(f)
-		if err != nil || len(b) < 96 || strings.Count(string(b[:96]), "\x00") == 96 {
-			continue
-		}
-		first := string(b[:32])
-		copy(b[:32], b[32:64])
-		copy(b[32:64], first)
-		if err := os.WriteFile(f, b, 0o644); err != nil {
-			t.Fatal(err)
-		}
-		swapped++
-	}
-	if swapped != 1 {
-		t.Fatalf("%d files of %v have entries", swapped, files)
-	}
-	r.open()
-	c = r.dial()
-	s := c.register("g", "a").Session
-	// The first pop finds the wrong entries. If their repair ends while it still reads, it also gets their messages.
-	var got []string
-	first := c.pop(popRequest(s, "jobs", 10))
-	for i := range first.Rows {
-		got = append(got, c.bodyOf(&first, i))
-	}
-	if len(got) > 0 {
-		c.ack(s, receipts(&first)...)
-	}
-	r.e.node.Mender.Wait()
-	r.advance(misplacedWaitMs * time.Millisecond)
-	r.commit()
-	got = append(got, c.bodies("jobs")...)
-	slices.Sort(got)
-	if res.Offset != 2 || !slices.Equal(got, []string{"", "0", "1"}) {
-		t.Fatalf("the last message has the offset %d, and the pops got %q", res.Offset, got)
-	}
-	if c.stat("index_entries_mended") == 0 {
-		t.Fatal("nothing was mended")
-	}
-}
-
-// TestAnIndexThatKnowsMoreThanTheLog: a power cut takes a record of which a file of the index knows already. The message that comes next is another one, and
-// is not taken for it.
-func TestAnIndexThatKnowsMoreThanTheLog(t *testing.T) {
-	r := newRig(t, nil)
-	c := r.dial()
-	c.sendBodies("jobs", "first")
-	r.commit()
-	end := r.e.Log().Appended()
-	c.send("jobs", after(10*time.Second, "lost"))
-	r.commit()
-	if err := r.e.node.Delays.Index.Sync(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	r.e.Abort()
-	r.cut(end)
-	r.open()
-	c = r.dial()
-	c.send("jobs", after(time.Hour, "kept"))
-	r.advance(20 * time.Second)
-	r.want(c.bodies("jobs"), "first")
-	r.clock.addMono(time.Hour)
-	r.advance(time.Second)
-	r.want(c.bodies("jobs"), "kept")
-}
-
-// TestAFireThatAPowerCutTookIsMadeAgain: the index forgets a message when its FIRE is durable, not before, whatever of its own files is.
-func TestAFireThatAPowerCutTookIsMadeAgain(t *testing.T) {
-	r := newRig(t, func(o *Options) { o.Fsync, o.FsyncInterval = mmaplog.SyncInterval, time.Hour })
-	c := r.dial()
-	c.send("jobs", after(10*time.Second, "a"))
-	r.commit()
-	r.take()
-	end := r.e.Log().Appended()
-	r.advance(11 * time.Second)
-	r.want(c.bodies("jobs"), "a")
-	c.send("jobs", after(time.Hour, "b")) // so that what is in memory is written anew
-	r.advance(time.Second)                // the loop has looked at what is durable since
-	if err := r.e.node.Delays.Index.Sync(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	r.e.Abort()
-	r.cut(end)
-	r.open()
-	c = r.dial()
-	r.advance(time.Second)
-	r.want(c.bodies("jobs"), "a")
-}
-
 // TestARepeatedPopGivesDeliveredMessagesBack: the answer of a POP was lost; the same POP again gives the same messages, those that were delayed included.
 func TestARepeatedPopGivesDeliveredMessagesBack(t *testing.T) {
 	r := newRig(t, nil)
@@ -875,4 +406,77 @@ func TestARepeatedPopGivesDeliveredMessagesBack(t *testing.T) {
 	if n := r.e.node.Stats.IndexHoles.Load(); n != 0 {
 		t.Errorf("%d holes of the index", n)
 	}
+}
+
+// TestAListHasEachMessageOnce: a kill leaves entries in the index that the replay of the log adds again.
+func TestAListHasEachMessageOnce(t *testing.T) {
+	r := newRig(t, nil)
+	c := r.dial()
+	c.send("jobs", after(time.Hour, "a"))
+	r.commit()
+	r.take()
+	c.send("jobs", after(time.Hour, "b"), after(time.Hour, "c"))
+	r.commit()
+	if err := r.e.node.Delays.Index.Sync(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	r.restart()
+	c = r.dial()
+	var a protocol.ListDelayedAnswer
+	c.ok(protocol.OpListDelayed, 0, &protocol.ListDelayedRequest{Topic: "jobs", Max: 100}, &a)
+	if a.Pending != 3 || len(a.Rows) != 3 {
+		t.Errorf("%d are pending, %d are listed", a.Pending, len(a.Rows))
+	}
+}
+
+// TestManyOfOneMoment: of a thousand messages that are due at one moment some are recalled, moved ones among them. What became of each is told in one request.
+func TestManyOfOneMoment(t *testing.T) {
+	r := newRig(t, nil)
+	c := r.dial()
+	when := r.clock.wall.Add(time.Hour)
+	var messages []codec.Message
+	for range 1000 {
+		messages = append(messages, at(when, "x"))
+	}
+	var refs []protocol.DelayRef
+	for i, res := range c.send("jobs", messages...) {
+		refs = append(refs, refOf(res))
+		if i%10 == 0 { // to the same moment: the handle stays, the place does not
+			var a protocol.DelayAnswer
+			c.ok(protocol.OpReschedule, 0, &protocol.RescheduleRequest{Topic: "jobs", Entries: []protocol.RescheduleEntry{
+				{Handle: res.Handle, MessageID: res.MessageID, Calendar: true, DeliverAt: uint64(when.UnixMilli())},
+			}}, &a)
+			if a.Results[0].Status != protocol.OK || a.Results[0].Handle != res.Handle {
+				t.Fatalf("%+v", a.Results[0])
+			}
+		}
+	}
+	all := func(want func(i int) protocol.Status) {
+		t.Helper()
+		for i, res := range c.recall("jobs", refs...) {
+			if res.Status != want(i) {
+				t.Fatalf("message %d: %+v, want %s", i, res, want(i))
+			}
+		}
+	}
+	var odd []protocol.DelayRef
+	for i := range refs {
+		if i%5 == 0 {
+			odd = append(odd, refs[i])
+		}
+	}
+	for i, res := range c.recall("jobs", odd...) {
+		if res.Status != protocol.OK {
+			t.Fatalf("message %d: %+v", 5*i, res)
+		}
+	}
+	r.clock.addMono(time.Hour)
+	r.clock.setWall(when)
+	r.advance(time.Second)
+	all(func(i int) protocol.Status {
+		if i%5 == 0 {
+			return protocol.NotPending
+		}
+		return protocol.AlreadyDelivered
+	})
 }

@@ -1,10 +1,14 @@
 package broker
 
 import (
+	"reflect"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/cluster/quorum"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
+	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -143,5 +147,153 @@ func TestPopBesideManyThatWait(t *testing.T) {
 	}
 	if a := c.call(protocol.OpPop, 0, popRequest(s.Session, "full", 1)); a.Status != protocol.Empty {
 		t.Errorf("one that does not wait: %s", a.Status)
+	}
+}
+
+// A field that is missing on either side, or that forNode does not copy, would be ignored silently.
+func TestOptionsReachTheNode(t *testing.T) {
+	checkCopiesEveryField(t, Options.forNode)
+	checkCopiesEveryField(t, Adjustable.forNode)
+}
+
+// checkCopiesEveryField sets each field of From alone, and expects the field of that name, and no other, in To.
+func checkCopiesEveryField[From, To any](t *testing.T, convert func(From) To) {
+	from, to := reflect.TypeFor[From](), reflect.TypeFor[To]()
+	if from.NumField() != to.NumField() {
+		t.Errorf("%v has %d fields, but %v has %d", from, from.NumField(), to, to.NumField())
+	}
+	for i := range from.NumField() {
+		var in From
+		setNonzero(t, reflect.ValueOf(&in).Elem().Field(i))
+		name, out := from.Field(i).Name, reflect.ValueOf(convert(in))
+		var set []string
+		for j := range to.NumField() {
+			if !out.Field(j).IsZero() {
+				set = append(set, to.Field(j).Name)
+			}
+		}
+		if len(set) != 1 || set[0] != name {
+			t.Errorf("%v.%s sets the fields %v of %v", from, name, set, to)
+		}
+	}
+}
+
+func setNonzero(t *testing.T, v reflect.Value) {
+	switch v.Kind() {
+	case reflect.Bool:
+		v.SetBool(true)
+	case reflect.String:
+		v.SetString("x")
+	case reflect.Pointer:
+		v.Set(reflect.New(v.Type().Elem()))
+	case reflect.Func:
+		v.Set(reflect.MakeFunc(v.Type(), nil))
+	case reflect.Struct:
+		setNonzero(t, v.Field(0))
+	case reflect.Interface:
+		for _, x := range []any{&testClock{}, mmaplog.OS, struct{ quorum.Quorum }{}} {
+			if reflect.TypeOf(x).Implements(v.Type()) {
+				v.Set(reflect.ValueOf(x))
+				return
+			}
+		}
+		t.Fatalf("the test has no value of type %v", v.Type())
+	default:
+		v.Set(reflect.ValueOf(1).Convert(v.Type()))
+	}
+}
+
+// TestLimitsChangeWhileTheBrokerRuns: a pop that a limit held back is served when the limit is raised, and a lower one
+// refuses what is new and takes nothing away.
+func TestLimitsChangeWhileTheBrokerRuns(t *testing.T) {
+	r, _ := limitedRig(t, Limits{Unsettled: 4})
+	c := r.dial()
+	c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "jobs", Queues: 1}, nil)
+	for range 8 {
+		c.sendBodies("jobs", "x")
+	}
+	r.commit()
+	s := c.register("g", "worker").Session
+	for c.call(protocol.OpPop, 0, popRequest(s, "jobs", 1)).Status == protocol.OK {
+	}
+	wait := popRequest(s, "jobs", 1)
+	wait.AwaitMs = 300_000
+	parked := c.start(protocol.OpPop, 0, wait)
+	if a, served := c.peekAnswer(parked); served {
+		t.Fatalf("the pop does not wait: %s", a.Status)
+	}
+	r.e.Adjust(Adjustable{Limits: Limits{Unsettled: 8, Topics: 1}})
+	r.commit()
+	if a, served := c.peekAnswer(parked); !served || a.Status != protocol.OK {
+		t.Errorf("with a higher limit the pop is served: %t, %s", served, a.Status)
+	}
+	if got := r.e.Limits(); got.Unsettled != 8 || got.Topics != 1 || got.Groups != 10_000 {
+		t.Errorf("in force are %+v", got)
+	}
+	if a := c.call(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "more", Queues: 1}); a.Status != protocol.LimitExceeded {
+		t.Errorf("a topic above the lower limit: %s", a.Status)
+	}
+	c.sendBodies("jobs", "what is there stays")
+}
+
+func TestRetentionChangesWhileTheBrokerRuns(t *testing.T) {
+	r := newRig(t, func(o *Options) { o.SegmentBytes = 64 << 10 })
+	r.fill(r.dial(), "old", 4)
+	r.cover()
+	r.pass(time.Hour)
+	if r.e.Log().First() != mmaplog.FirstPosition {
+		t.Fatal("it was removed within the retention time")
+	}
+	r.e.Adjust(Adjustable{Retention: Retention{Age: time.Minute}})
+	r.pass(time.Second) // less than until it would be looked at again
+	if r.e.Log().First() == mmaplog.FirstPosition {
+		t.Error("a shorter retention time removes nothing")
+	}
+}
+
+func TestWatermarkChangesWhileTheBrokerRuns(t *testing.T) {
+	const segment = 1 << 20
+	disk := newSmallDisk(noReserve{mmaplog.OS}, 200*segment, 1000*segment)
+	r := newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes = disk, 90, segment })
+	c := r.dial()
+	send := &protocol.SendRequest{Topic: "jobs", Queue: protocol.AnyQueue, Messages: [][]byte{encoded(t, "x")}}
+	for _, x := range []struct {
+		watermark int
+		want      protocol.Status
+	}{{90, protocol.OK}, {70, protocol.StoreFull}, {0, protocol.OK}} {
+		r.e.Adjust(Adjustable{Watermark: x.watermark})
+		r.e.Clean()
+		if a := c.call(protocol.OpSend, protocol.FlagCreate, send); a.Status != x.want {
+			t.Errorf("a disk that is 80 %% full, watermark %d: %s, want %s", x.watermark, a.Status, x.want)
+		}
+	}
+}
+
+// TestAdjustUnderLoad is for the race detector.
+func TestAdjustUnderLoad(t *testing.T) {
+	disk := newSmallDisk(noReserve{mmaplog.OS}, 900<<30, 1000<<30) // the machine's may be full
+	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes, o.Manual, o.Clock = disk, 64<<10, false, nil })
+	c := r.dial()
+	var changes sync.WaitGroup
+	changes.Go(func() {
+		for i := range 200 {
+			r.e.Adjust(Adjustable{
+				Limits: Limits{Unsettled: 1000 + i, Sequences: 10_000 + i}, Watermark: 80 + i%10, SnapshotBytes: int64(64<<10 + i),
+				Retention: Retention{Age: time.Duration(i+1) * time.Millisecond, Bytes: int64(i)},
+			})
+		}
+	})
+	s := c.register("g", "worker").Session
+	for range 200 {
+		c.sendBodies("jobs", "x")
+		p := c.pop(popRequest(s, "jobs", 10))
+		if len(p.Rows) > 0 {
+			c.ack(s, receipts(&p)...)
+		}
+		c.call(protocol.OpStats, 0, nil)
+	}
+	changes.Wait()
+	if got := r.e.Limits().Unsettled; got != 1199 {
+		t.Errorf("the last limit is not in force: %d", got)
 	}
 }

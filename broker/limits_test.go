@@ -2,7 +2,6 @@ package broker
 
 import (
 	"fmt"
-	"log/slog"
 	"strings"
 	"testing"
 	"time"
@@ -11,38 +10,6 @@ import (
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/protocol"
 )
-
-// limitedRig is a broker with limits, and what it logs.
-func limitedRig(t *testing.T, l Limits) (*rig, *logtest.Buffer) {
-	lines := new(logtest.Buffer)
-	return newRig(t, func(o *Options) {
-		o.Limits, o.Logger = l, slog.New(slog.NewTextHandler(lines, nil))
-	}), lines
-}
-
-// refusedSend sends messages on a connection that knows REFUSAL.
-func (c *conn) refusedSend(topic string, messages ...codec.Message) protocol.SendAnswer {
-	c.r.t.Helper()
-	c.ok(protocol.OpHello, 0, &protocol.HelloRequest{MinVersion: 1, MaxVersion: 1, Features: protocol.Features}, nil)
-	req := protocol.SendRequest{Topic: topic, Queue: protocol.AnyQueue}
-	for i := range messages {
-		b, err := messages[i].Append(nil)
-		if err != nil {
-			c.r.t.Fatal(err)
-		}
-		req.Messages = append(req.Messages, b)
-	}
-	var a protocol.SendAnswer
-	c.ok(protocol.OpSend, protocol.FlagCreate, &req, &a)
-	return a
-}
-
-func (c *conn) wantStored(what, topic string, m codec.Message) {
-	c.r.t.Helper()
-	if res := c.send(topic, m); res[0].Status != protocol.OK {
-		c.r.t.Errorf("%s: %s", what, res[0].Status)
-	}
-}
 
 // wantSaid looks for words in the text of a refusal and in the log.
 func wantSaid(t *testing.T, lines *logtest.Buffer, refusal string, words ...string) {
@@ -277,5 +244,34 @@ func TestCancelledRetryMakesRoomInItsQueue(t *testing.T) {
 	c.ok(protocol.OpCancel, 0, &protocol.CancelRequest{MessageID: sent[0].MessageID}, nil)
 	if got := c.pop(popRequest(session, "jobs", 2)); len(got.Rows) != 1 {
 		t.Errorf("the pop after the cancellation got %d messages, want 1", len(got.Rows))
+	}
+}
+
+func TestTheCapOnEverythingUnsettledHoldsAndLets(t *testing.T) {
+	// Given a broker that keeps at most six unsettled messages, of which another group has as many as it can get,
+	r := newRig(t, func(o *Options) { o.Limits.Unsettled = 6 })
+	c := r.dial()
+	a, b := c.register("a", "x"), c.register("b", "x")
+	c.sendBodies("jobs", "1", "2", "3")
+	p := c.pop(popRequest(a.Session, "jobs", 3))
+	if len(p.Rows) != 3 {
+		t.Fatalf("%d rows", len(p.Rows))
+	}
+	// and this one half of the rest,
+	if p := c.pop(popRequest(b.Session, "jobs", 3)); len(p.Rows) != 2 {
+		t.Fatalf("%d rows of what is left", len(p.Rows))
+	}
+	// when a pop waits,
+	req := popRequest(b.Session, "jobs", 3)
+	req.AwaitMs = 60_000
+	id := c.start(protocol.OpPop, 0, req)
+	r.commit()
+	if _, ok := c.peekAnswer(id); ok {
+		t.Fatal("answered over the cap")
+	}
+	// then settling elsewhere lets it go on.
+	c.ack(a.Session, receipts(&p)[:2]...)
+	if q := c.popped(c.wait(id)); len(q.Rows) != 1 {
+		t.Fatalf("%d rows", len(q.Rows))
 	}
 }

@@ -2,7 +2,6 @@ package broker
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"runtime"
 	"slices"
@@ -59,11 +58,6 @@ func (r *stepRig) takeOne() []byte {
 	return rows[0].Receipt
 }
 
-func (c *conn) step(session uint64, receipt []byte, entries ...protocol.StepEntry) (a protocol.StepAnswer) {
-	c.ok(protocol.OpStep, 0, &protocol.StepRequest{Session: session, Receipt: receipt, Entries: entries}, &a)
-	return a
-}
-
 // end ends a lease that has had no change.
 func (r *stepRig) end(receipt []byte, cause protocol.Cause) {
 	r.t.Helper()
@@ -93,31 +87,6 @@ func (r *stepRig) wantSteps(offset uint64, want ...string) {
 	if got := r.list(offset); !slices.Equal(got, want) {
 		r.t.Fatalf("the job has the steps %q, want %q", got, want)
 	}
-}
-
-// fanOut returns the entries that send and await a child for each key.
-func fanOut(t testing.TB, topic string, keys ...string) []protocol.StepEntry {
-	entries := []protocol.StepEntry{{Op: protocol.BeginGather, Name: "g"}}
-	for _, key := range keys {
-		entries = append(entries, protocol.StepEntry{Op: protocol.AddChild, Name: "g", Key: key, Topic: topic, Data: encoded(t, key)})
-	}
-	return append(entries, protocol.StepEntry{Op: protocol.AwaitChildren, Name: "g"})
-}
-
-func save(name, value string) protocol.StepEntry {
-	return protocol.StepEntry{Op: protocol.SaveValue, Name: name, Data: []byte(value)}
-}
-
-// recordsFrom returns the positions of the log's records from a position on.
-func (r *rig) recordsFrom(position uint64) (positions []uint64) {
-	r.commit()
-	if err := r.e.Log().Scan(context.Background(), position, r.e.Log().Appended(), func(rec mmaplog.Record) error {
-		positions = append(positions, rec.Header.Position)
-		return nil
-	}); err != nil {
-		r.t.Fatal(err)
-	}
-	return positions
 }
 
 func TestACutAtAnyRecordOfAFanOutLosesAndDuplicatesNoChild(t *testing.T) {
