@@ -23,7 +23,7 @@ type ledger struct {
 	newest   map[string]uint64 // token, by group and body
 	voids    []*topicVoid
 	passed   uint64 // messages that were passed as unreadable
-	endings         // crashdead_test.go
+	endings         // crash_deadletter_test.go
 }
 
 // told is something that was asked for, and may have been answered, in an epoch, when the log ended at end: its

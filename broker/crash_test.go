@@ -25,7 +25,7 @@ import (
 )
 
 // The disk of these tests (package crashfs) keeps apart what was synced and what was not. A broker lives on it, its clients keep
-// a ledger of what they were told (crashledger_test.go), and the disk stops at some operation. Then either the process
+// a ledger of what they were told (crash_ledger_test.go), and the disk stops at some operation. Then either the process
 // dies, and the next one finds all that was written; or the power fails, and of what was not synced any set of sectors and any
 // prefix of the directory changes is left. Whatever was told is there afterwards, what was settled does not come back, and
 // nothing is there that was never sent:
@@ -387,7 +387,7 @@ func TestAStartThatDied(t *testing.T) {
 // TestNthFailure runs a short history with a fault of the disk in the nth operation, for every n, or for a sample,
 // until none is left. The broker goes on, or fails and answers nothing any more but STORE_FAILED, or does not even
 // start. Then the process dies, or the power fails - after a failed flush the disk does not have what reads well -
-// and on a sound disk everything that was told is there (crashmodel_test.go).
+// and on a sound disk everything that was told is there.
 func TestNthFailure(t *testing.T) {
 	seed := cmp.Or(*seedFlag, testsize.Seed())
 	faults := []error{syscall.EIO, syscall.ENOSPC, &crashfs.ShortWrite{Err: syscall.EIO}}

@@ -9,7 +9,7 @@ import (
 )
 
 // This file models suspects. Which session is reserved for a suspect is left to the broker, and the model does not know the
-// connection of a pop. suspects_test.go covers both.
+// connection of a pop. session_suspects_test.go covers both.
 
 func (e *modelEntry) isSuspect() bool { return e.counts.losses >= 2 && e.workerLost && !e.cancelled }
 

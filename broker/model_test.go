@@ -21,7 +21,7 @@ import (
 //	new       it has no entry, because the log has no grant of it
 //	leased    one session holds it until endMs
 //	requeued  its lease has ended; it is ready again when a tick has reached endMs
-//	dead      it is not delivered until it is retried or dropped (model_dead_test.go)
+//	dead      it is not delivered until it is retried or dropped (model_deadletter_test.go)
 //	finished  it was acked, cancelled or removed
 //
 // The model leaves out the deletion of topics and groups, consumers that stall entirely, damaged messages, full disks,
