@@ -1,6 +1,8 @@
 package main
 
 import (
+	"bytes"
+	"compress/gzip"
 	"errors"
 	"os"
 	"os/exec"
@@ -173,4 +175,17 @@ func TestStreamInPlaceOfADirectory(t *testing.T) {
 	fails(t, exitUsage, "| leasemq restore -", "restore", file, "--data", t.TempDir())
 	fails(t, exitUsage, "| leasemq restore -", "backup", "verify", file)
 	fails(t, exitUsage, "| leasemq restore -", "backup", "verify", "-")
+}
+
+func TestRestoreNamesCompression(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		var packed bytes.Buffer
+		w := gzip.NewWriter(&packed)
+		w.Write([]byte(at(t, oneQueue(t), "", "backup", "-").stdout))
+		w.Close()
+		r := leasemq(t, &packed, "restore", "-", "--data", filepath.Join(t.TempDir(), "data"))
+		if r.code != exitError || !strings.Contains(r.stderr, "compressed with gzip") {
+			t.Errorf("%+v", r)
+		}
+	})
 }

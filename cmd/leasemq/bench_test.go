@@ -484,129 +484,6 @@ func TestBenchDisk(t *testing.T) {
 	checkRate(t, measure(t, 300*time.Millisecond, "bench disk --dir "+t.TempDir()), 0)
 }
 
-func TestDemo(t *testing.T) {
-	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes some seconds")
-	}
-	r := leasemq(t, nil, "demo", "--act", "crash", "--duration", "2s", "--io", "staged", "-o", "json")
-	if r.code != exitOK {
-		t.Fatalf("exit code %d: %s", r.code, r.stderr)
-	}
-	report := object(t, r.stdout)
-	for _, key := range []string{"lost", "redelivered_acked", "same_token_twice", "refused_delivered", "damaged"} {
-		if report[key] != 0.0 {
-			t.Errorf("%s is %v", key, report[key])
-		}
-	}
-	for _, key := range []string{"acknowledged", "delivered", "acked", "msgs_per_s", "p50_us", "p99_us", "outage_s"} {
-		if v, _ := report[key].(float64); v <= 0 {
-			t.Errorf("%s is %v", key, report[key])
-		}
-	}
-	if !strings.Contains(r.stderr, "kill -9") {
-		t.Errorf("no word of the kill: %s", r.stderr)
-	}
-}
-
-func TestDemoWorkers(t *testing.T) {
-	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes some seconds")
-	}
-	// The exit code also tells of times, which on a busy machine are the machine's.
-	r := leasemq(t, nil, "demo", "--act", "workers", "--io", "staged", "-o", "json")
-	if r.code != exitOK && !strings.Contains(r.stderr, errGuaranteeViolated.Error()) {
-		t.Fatalf("exit code %d: %s\n%s", r.code, r.stderr, r.stdout)
-	}
-	report := object(t, r.stdout)
-	for _, key := range []string{"lost", "settled_twice", "frozen_late_acks_taken"} {
-		if report[key] != 0.0 {
-			t.Errorf("%s is %v", key, report[key])
-		}
-	}
-	for _, key := range []string{"frozen_cancelled", "frozen_refused"} {
-		if report[key] == 0.0 {
-			t.Errorf("%s is %v", key, report[key])
-		}
-	}
-	// Whether the jobs survive the cut depends on how fast the worker reconnects. The client's tests of the close grace
-	// check that on a simulated clock.
-	for _, key := range []string{"cut", "killed", "frozen", "left"} {
-		if jobs := report[key].(map[string]any)["jobs"]; jobs.(float64) < 1 {
-			t.Errorf("%s in the middle of %v jobs", key, jobs)
-		}
-	}
-}
-
-// The table of the workers says in words what the exit code says.
-func TestWorkersTableMarksWhatMustNotBe(t *testing.T) {
-	t.Parallel()
-	good := bench.HandoverReport{
-		Cut:    bench.Kept{Jobs: 1, Settled: 1},
-		Killed: bench.Handed{Jobs: 1, LastMs: 10, BoundMs: 10}, Frozen: bench.Handed{Jobs: 1, LastMs: 10, BoundMs: 10},
-		Left: bench.Handed{Jobs: 1, LastMs: 10, BoundMs: 10}, Cancelled: 1, Refused: 1,
-	}
-	for name, change := range map[string]func(*bench.HandoverReport){
-		"":                func(*bench.HandoverReport) {},
-		"cut: a job lost": func(r *bench.HandoverReport) { r.Cut.Settled = 0 },
-		"killed: no jobs": func(r *bench.HandoverReport) { r.Killed.Jobs = 0 },
-		"frozen: no jobs": func(r *bench.HandoverReport) { r.Frozen.Jobs = 0 },
-		"left: no jobs":   func(r *bench.HandoverReport) { r.Left.Jobs = 0 },
-		"not cancelled":   func(r *bench.HandoverReport) { r.Cancelled = 0 },
-		"not refused":     func(r *bench.HandoverReport) { r.Refused = 0 },
-		"late ack taken":  func(r *bench.HandoverReport) { r.LateTaken = 1 },
-		"lost":            func(r *bench.HandoverReport) { r.Lost = 1 },
-		"twice":           func(r *bench.HandoverReport) { r.Twice = 1 },
-	} {
-		report := good
-		change(&report)
-		var b strings.Builder
-		workersTable(&b, &report)
-		want := 0
-		if name != "" {
-			want = 1
-		}
-		if n := strings.Count(b.String(), "MUST NOT BE"); n != want || report.Broken() != (want == 1) {
-			t.Errorf("%s: %d figures are marked, broken %t, in\n%s", name, n, report.Broken(), b.String())
-		}
-	}
-}
-
-func TestTheDemoReportsLongTimesWithoutFailing(t *testing.T) {
-	t.Parallel()
-	late := bench.Handed{Jobs: 1, LastMs: 664, BoundMs: 100}
-	workers := bench.HandoverReport{
-		Cut: bench.Kept{Jobs: 1, Settled: 1}, Killed: late, Frozen: late, Left: late, Cancelled: 1, Refused: 1,
-	}
-	var cluster bench.FailOverReport
-	cluster.OutageMaxMs, cluster.Jobs.Interrupted, cluster.Ticks.Stalled = 9000, 2, 1
-	var b strings.Builder
-	workersTable(&b, &workers)
-	failOverTable(&b, &cluster)
-	if workers.Broken() || failOverBroken(&cluster) || strings.Contains(b.String(), "MUST") || strings.Count(b.String(), markSlow) != 4 {
-		t.Errorf("the workers fail: %t, the cluster fails: %t, in\n%s", workers.Broken(), failOverBroken(&cluster), &b)
-	}
-	if cluster.OutageMaxMs = 900; !failOverBroken(&cluster) {
-		t.Error("the demo accepts jobs that a quick fail-over has interrupted")
-	}
-}
-
-// The table says in words what the exit code says.
-func TestDemoTableMarksWhatMustBeZero(t *testing.T) {
-	t.Parallel()
-	var b strings.Builder
-	report := brokenReport()
-	crashTable(&b, &report)
-	if n := strings.Count(b.String(), "MUST BE ZERO"); n != 2 {
-		t.Errorf("%d figures are marked in\n%s", n, b.String())
-	}
-}
-
-func brokenReport() bench.CrashReport {
-	return bench.CrashReport{Verdict: bench.Verdict{Acknowledged: 10, Delivered: 9, Acked: 9, Lost: 1, AfterAck: 1}}
-}
-
 // The client that works is measured while the others connect, which can take longer than the run.
 func TestBenchUnread(t *testing.T) {
 	t.Parallel()
@@ -629,4 +506,20 @@ func killAbove(t *testing.T, b *bench.Child, figure string, value uint64) {
 		}
 		b.Kill()
 	}()
+}
+
+// Each connection of a workload logs in: those of clients, those that fill topics, and those without a client.
+func TestBenchWithUsersAndTLS(t *testing.T) {
+	t.Parallel()
+	testsize.NeedTime(t)
+	b := brokerOfUser(t, "bill")
+	setenv(t, passwordEnv, "s3cret")
+	for _, workload := range []string{
+		"send --leases 100 --rate 100 --duration 100ms",
+		"consume --messages 100",
+		"deaths --workers 10 --session-timeout 5m --close-grace 100ms",
+		"unread --silent 2 --duration 100ms",
+	} {
+		at(t, b, "", strings.Fields("bench "+workload+" --user bill")...)
+	}
 }

@@ -7,22 +7,6 @@ import (
 	"testing"
 )
 
-func TestAddrTakesAList(t *testing.T) {
-	t.Parallel()
-	b := startBroker(t, t.TempDir(), "")
-	list := reservedAddr(t) + "," + b.Addr
-	if r := leasemq(t, nil, "cluster", "list", "--addr", list, "-o", "json"); r.code != 0 || r.stdout != "[]\n" {
-		t.Errorf("exit code %d, %s%s", r.code, r.stdout, r.stderr)
-	}
-	setenv(t, addrEnv, list)
-	if r := leasemq(t, nil, "cluster", "list"); r.code != 0 || !strings.Contains(r.stderr, "is a single broker") {
-		t.Errorf("exit code %d, %s%s", r.code, r.stdout, r.stderr)
-	}
-	fails(t, exitError, "no node at", "stats", "--addr", reservedAddr(t)+","+reservedAddr(t), "--timeout", "300ms")
-	fails(t, exitUsage, "an address like", "stats", "--addr", b.Addr+",")
-	fails(t, exitUsage, "an address like", "broker", "--addr", list, "--data", t.TempDir())
-}
-
 func writeSecret(t *testing.T, secret string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "secret")

@@ -3,12 +3,21 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/internal/admin/madefile"
+	"github.com/leasemq/leasemq/internal/config/secretfile"
 	"github.com/leasemq/leasemq/internal/config/settings"
 )
 
@@ -108,4 +117,152 @@ func (a *app) configExampleCommand() *cobra.Command {
 			return err
 		}),
 	}
+}
+
+// checkStart records the further mistakes that a starting broker would find: unusable certificate, token and secret
+// files, and a port without TLS that other machines can reach. It returns the warnings about those files.
+func (s *brokerSettings) checkStart(ctx context.Context) (warnings []string) {
+	for _, x := range []struct{ setting, file string }{
+		{"tls-cert", s.tls.cert}, {"tls-key", s.tls.key}, {"tls-client-ca", s.tls.clientCA}, {"metrics-token-file", s.metricsToken},
+		{"cluster-secret-file", s.cluster.secretFile}, {"cluster-extra-secret-file", s.cluster.extraSecretFile},
+	} {
+		if user, group, hidden := hiddenFrom(s.data, x.file); hidden {
+			s.Refuse(x.setting, fmt.Errorf(
+				"%s cannot be read by the user %s, who owns the data directory and runs the broker: chgrp %s %[1]s; "+
+					"chmod 0640 %[1]s",
+				x.file, user, group))
+			return nil // root can read the file, so the checks below would pass
+		}
+	}
+	certificates, err := s.openCertificates(slog.New(slog.DiscardHandler))
+	if certificates != nil {
+		err = certificates.CheckTime()
+	}
+	if err != nil {
+		s.Refuse("tls-cert", err)
+	}
+	if s.metricsToken != "" {
+		if token, _, err := secretfile.Read(s.metricsToken); err != nil {
+			s.Refuse("metrics-token-file", err)
+		} else if secretfile.IsShort(token) {
+			warnings = append(warnings, fmt.Sprintf(
+				"the metrics token in %s is short enough to be guessed: replace it with a random one of at least %d characters",
+				s.metricsToken, secretfile.MinLength))
+		}
+	}
+	if s.cluster.secretFile != "" {
+		if _, err := readSecret(s.cluster.secretFile); err != nil {
+			s.Refuse("cluster-secret-file", err)
+		}
+	}
+	if _, err := readExtraSecret(s.cluster.extraSecretFile); err != nil {
+		s.Refuse("cluster-extra-secret-file", err)
+	}
+	// Skip this check without access to the data directory, because it may be a legacy one.
+	if _, err := os.Stat(filepath.Join(s.data, madefile.Name)); err == nil || errors.Is(err, fs.ErrNotExist) {
+		if err := s.checkReach(ctx, s.hasLegacyAccess(), slog.New(slog.DiscardHandler)); err != nil {
+			s.Refuse("listen", err)
+		}
+	}
+	return warnings
+}
+
+// allowedValues describes the values of those settings for which the unit says too little.
+var allowedValues = map[string]string{
+	"node":                "up to 63 letters, digits, '.', '_' and '-'",
+	"cluster":             "a list of NAME=HOST:PORT",
+	"segment-size":        "64KiB to 4GiB, in steps of 64KiB",
+	"retention-hard-size": "64KiB or more",
+	"limit":               "see [Limits](#limits)",
+}
+
+// allowedByUnit describes the values of a setting by its unit.
+var allowedByUnit = map[string]string{
+	"duration": "0 or more, as 90s, 2h30m or 7d", "SIZE": "0 or more, as 64MiB or 20GB", "PERCENT": "0 to 100", "DIR": "a directory", "FILE": "a file",
+	"int": "a whole number", "float64": "a number", "string": "a text", "strings": "a list",
+}
+
+// allowedValuesOf describes the values that a setting accepts.
+func allowedValuesOf(f *pflag.Flag) string {
+	unit := settings.UnitOf(f)
+	return cmp.Or(allowedValues[f.Name], allowedByUnit[unit], strings.ReplaceAll(unit, "|", ", "))
+}
+
+// samples are example values for settings whose default cannot serve as one.
+var samples = map[string]string{
+	"tls-listen": "127.0.0.1:7651", "tls-cert": "/etc/leasemq/broker.crt", "tls-key": "/etc/leasemq/broker.key", "tls-client-ca": "/etc/leasemq/ca.crt",
+	"node": "a", "cluster": "[a=10.0.0.1:7660, b=10.0.0.2:7660, c=10.0.0.3:7660]",
+	"cluster-listen": "0.0.0.0:7660", "cluster-extra-secret-file": "/etc/leasemq/cluster-extra-secret",
+	"cluster-secret-file": "/etc/leasemq/cluster-secret",
+	"data":                "/var/lib/leasemq", "retention-size": "100GB", "retention-hard-size": "200GB", "http": "127.0.0.1:7652",
+	"api": "127.0.0.1:7653", "profile": "127.0.0.1:7654", "trusted-proxy": "127.0.0.1", "api-client-cert": "required",
+}
+
+// sampleOf returns an example value for a setting: its entry in samples, else its default, else a value of its unit.
+func sampleOf(f *pflag.Flag) string {
+	byUnit := map[string]string{"duration": "1h", "SIZE": "1GB", "HOST:PORT": "127.0.0.1:7654", "FILE": "/etc/leasemq/" + f.Name, "true|false": "false"}
+	return cmp.Or(samples[f.Name], settings.DefaultValueOf(f), byUnit[settings.UnitOf(f)], `""`)
+}
+
+// eachSetting visits the settings of a broker in the order of their flags.
+func eachSetting(visit func(*pflag.Flag)) {
+	table := pflag.NewFlagSet("settings", pflag.ContinueOnError)
+	table.SortFlags = false
+	new(brokerFlags).define(table)
+	table.VisitAll(func(f *pflag.Flag) {
+		if !f.Hidden {
+			visit(f)
+		}
+	})
+}
+
+const exampleHead = `# Settings of 'leasemq broker'. The broker reads ` + defaultConfigFile + `, or the file given by --config
+# or LEASEMQ_CONFIG. Flags, and variables such as LEASEMQ_LOG_LEVEL, override the file. To change a setting, remove
+# the # in front of it. 'leasemq config check' finds mistakes, and 'leasemq config show' prints the effective settings.
+# Settings marked "SIGHUP" change when the running broker receives that signal. The others change at the next start.
+`
+
+// exampleConfig returns a configuration file that has every setting, commented out.
+func exampleConfig() string {
+	var b strings.Builder
+	b.WriteString(exampleHead)
+	eachSetting(func(f *pflag.Flag) {
+		b.WriteByte('\n')
+		about := settings.PurposeOf(f) + ". Possible: " + allowedValuesOf(f)
+		if f.Name == "limit" {
+			about = "limits on the broker's resources; see docs/reference/limits.md"
+		} else if usual := settings.DefaultOf(f); usual != "" {
+			about += ". Default: " + usual
+		}
+		if isLive(f.Name) {
+			about += ". SIGHUP"
+		}
+		writeComment(&b, about)
+		if f.Name != "limit" {
+			fmt.Fprintf(&b, "#%s: %s\n", f.Name, sampleOf(f))
+			return
+		}
+		fmt.Fprintf(&b, "%s:\n", f.Name)
+		for _, name := range broker.LimitNames() {
+			_, usual, _ := broker.LimitBounds(name)
+			if name == "unread" { // its default depends on the machine
+				usual = 512 << 20
+			}
+			fmt.Fprintf(&b, "#  %s: %s\n", name, countText(usual))
+		}
+	})
+	return b.String()
+}
+
+// writeComment writes text as a YAML comment, wrapped at 118 bytes.
+func writeComment(b *strings.Builder, text string) {
+	line := "#"
+	for _, word := range strings.Fields(text) {
+		if len(line)+len(word) >= 118 {
+			b.WriteString(line + "\n")
+			line = "#"
+		}
+		line += " " + word
+	}
+	b.WriteString(line + "\n")
 }

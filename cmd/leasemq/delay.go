@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strconv"
+	"regexp"
 	"strings"
 	"time"
 
@@ -16,91 +16,6 @@ import (
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
 	"github.com/leasemq/leasemq/protocol"
 )
-
-// delayFlags are the flags that set a message's due time, its deadline for starting, and the length of its lease.
-type delayFlags struct {
-	delay       time.Duration
-	at          time.Time
-	level       int
-	startWithin time.Duration
-	invisible   time.Duration
-}
-
-const atHelp = "`TIME` at which to deliver: " + momentHelp
-
-// longPast is how far in the past --at must be to cause a warning. A script may have read the clock a moment ago.
-const longPast = time.Minute
-
-func (f *delayFlags) add(c *cobra.Command) {
-	flags := c.Flags()
-	f.addDelay(c, "delay before the messages become ready")
-	f.addAt(c)
-	flags.Func("delay-level", "delay as a `LEVEL` from 1 to 18, for 1s 5s 10s 30s 1m 2m ... 10m 20m 30m 1h 2h",
-		func(s string) (err error) {
-			if f.level, err = strconv.Atoi(s); err != nil || f.level < 1 || f.level > client.DelayLevels {
-				err = fmt.Errorf("1 to %d are legal", client.DelayLevels)
-			}
-			return err
-		})
-	durationVar(flags, &f.startWithin, "start-within", 0,
-		"`TIME` within which a job must start; otherwise it becomes a dead letter of that group")
-	durationVar(flags, &f.invisible, "invisible", 0,
-		"lease `TIME` of these messages, up to each group's maximum; use the job's duration plus a margin (default: "+
-			"the group's)")
-	c.MarkFlagsMutuallyExclusive("delay", "at", "delay-level")
-}
-
-var errTooFar = errors.New("that is more than 365 days ahead")
-
-func (f *delayFlags) addDelay(c *cobra.Command, usage string) {
-	c.Flags().Var((*delayTime)(&f.delay), "delay", usage)
-	c.Flags().Lookup("delay").DefValue = ""
-}
-
-// delayTime is a flag that takes a delay of at most client.MaxDelay.
-type delayTime duration
-
-func (d *delayTime) Type() string   { return (*duration)(d).Type() }
-func (d *delayTime) String() string { return (*duration)(d).String() }
-
-func (d *delayTime) Set(s string) error {
-	err := (*duration)(d).Set(s)
-	if err == nil && time.Duration(*d) > client.MaxDelay {
-		err = errTooFar
-	}
-	return err
-}
-
-// addAt adds --at. It rejects an empty value, such as an unset variable in a script, which would make the messages
-// ready at once.
-func (f *delayFlags) addAt(c *cobra.Command) {
-	c.Flags().Func("at", atHelp, func(s string) (err error) {
-		now := time.Now()
-		if f.at, err = parseMoment(s, now); err != nil {
-			return err
-		}
-		if f.at.Sub(now) > client.MaxDelay {
-			return errTooFar
-		}
-		understood := f.at.In(now.Location()).Format(time.RFC3339)
-		if now.Sub(f.at) > longPast {
-			fmt.Fprintf(c.ErrOrStderr(), "leasemq: --at %s is %s, which is past: the message is ready at once\n",
-				s, understood)
-		} else if !strings.Contains(s, "-") && strings.Contains(s, ":") { // a time of day without a date
-			fmt.Fprintf(c.ErrOrStderr(), "leasemq: --at %s is %s\n", s, understood)
-		}
-		return nil
-	})
-}
-
-// applyTo sets the timing of m from the flags. A delay, start deadline or lease length that m already has overrides them.
-func (f *delayFlags) applyTo(m *client.Message) {
-	if m.Delay == 0 && m.DelayLevel == 0 && m.DeliverAt.IsZero() { // the input sets no delay
-		m.Delay, m.DelayLevel, m.DeliverAt = f.delay, f.level, f.at
-	}
-	m.StartWithin = cmp.Or(m.StartWithin, f.startWithin)
-	m.Invisible = cmp.Or(m.Invisible, f.invisible)
-}
 
 func (a *app) delayCommand() *cobra.Command {
 	c := &cobra.Command{
@@ -333,4 +248,152 @@ func (a *app) delayReschedule() *cobra.Command {
 	c.MarkFlagsMutuallyExclusive("delay", "at")
 	c.MarkFlagsOneRequired("delay", "at")
 	return c
+}
+
+// delayedMatch selects delayed messages by tag and order key. The zero value selects all.
+type delayedMatch struct{ tag, orderKey string }
+
+func (m *delayedMatch) addFlags(c *cobra.Command) {
+	c.Flags().StringVar(&m.tag, "tag", "", "select the messages with this tag")
+	c.Flags().StringVar(&m.orderKey, "order-key", "", "select the messages with this order key")
+}
+
+// checkNotEmpty returns an error if one of the named flags has an empty value. An unset shell variable must not widen a
+// selection.
+func checkNotEmpty(c *cobra.Command, names ...string) error {
+	for _, name := range names {
+		if flag := c.Flags().Lookup(name); flag.Changed && flag.Value.String() == "" {
+			return usageError{fmt.Errorf("--%s needs a value", name)}
+		}
+	}
+	return nil
+}
+
+func (m delayedMatch) pages(c *client.Client, topic string, from time.Time) *client.DelayedPages {
+	pages := c.DelayedPages(topic, from)
+	pages.Tag, pages.OrderKey = m.tag, m.orderKey
+	return pages
+}
+
+// flags returns the flags that select the same messages, quoted for a shell.
+func (m delayedMatch) flags() (text string) {
+	if m.tag != "" {
+		text += " --tag " + shellWord(m.tag)
+	}
+	if m.orderKey != "" {
+		text += " --order-key " + shellWord(m.orderKey)
+	}
+	return text
+}
+
+var plainWordPattern = regexp.MustCompile(`^[\w.:/@+-]+$`)
+
+func shellWord(s string) string {
+	if plainWordPattern.MatchString(s) {
+		return s
+	}
+	return "'" + strings.ReplaceAll(escaped(s), "'", `'\''`) + "'"
+}
+
+// eachDelayedPage calls visit for each page of the matching messages of a topic. --timeout applies to each page.
+func (a *app) eachDelayedPage(
+	ctx context.Context, c *client.Client, topic string, m delayedMatch, visit func(context.Context, []client.DelayedInfo) error,
+) error {
+	pages := m.pages(c, topic, time.Time{})
+	for {
+		within, cancel := context.WithTimeout(ctx, a.timeout)
+		list, err := pages.Next(within, protocol.MaxListDelayed)
+		if len(list) > 0 {
+			err = visit(within, list)
+		}
+		if cancel(); err != nil || len(list) == 0 {
+			return err
+		}
+	}
+}
+
+func (a *app) countDelayed(ctx context.Context, c *client.Client, topic string, m delayedMatch) (n uint64, err error) {
+	err = a.eachDelayedPage(ctx, c, topic, m, func(_ context.Context, list []client.DelayedInfo) error {
+		n += uint64(len(list))
+		return nil
+	})
+	return n, err
+}
+
+// noteDelayed says which matching messages of a group's topics are still delayed, and how to recall them.
+func (a *app) noteDelayed(ctx context.Context, c *client.Client, f client.BacklogFilter, m delayedMatch) {
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	rows, err := c.Backlog(ctx, f)
+	if err != nil {
+		a.note("delayed messages are not cancelled: see leasemq delay recall --help")
+	}
+	for _, row := range rows {
+		if row.Delayed == 0 {
+			continue
+		}
+		recall := "leasemq delay recall --topic " + shellWord(row.Topic)
+		switch n, err := a.countDelayed(ctx, c, row.Topic, m); {
+		case errors.Is(err, client.ErrUnsupported):
+			a.note("%s has %s, which are not cancelled; to recall one, run: %s ID",
+				row.Topic, counted(row.Delayed, "delayed message"), recall)
+		case err != nil:
+			a.note("%s has %s, which are not cancelled; to recall those that match for all groups, run: %s%s",
+				row.Topic, counted(row.Delayed, "delayed message"), recall, m.flags())
+		case n > 0:
+			a.note("not cancelled: %s of %s; to recall for all groups, run: %s%s",
+				counted(n, "matching delayed message"), row.Topic, recall, m.flags())
+		}
+	}
+}
+
+var delayedMessages = &jobState{noun: "delayed message"}
+
+// recallMatching recalls all delayed messages of a topic that match.
+func (a *app) recallMatching(ctx context.Context, c *client.Client, m delayedMatch, f *handleFlags) (err error) {
+	var result handledLine
+	if result.Matched, err = a.countDelayed(ctx, c, f.topic, m); err != nil {
+		return err
+	}
+	matching := delayedMessages.matching(result.Matched, f.topic)
+	if f.options.DryRun || result.Matched == 0 {
+		return a.print(result, func(w io.Writer) { fmt.Fprintln(w, matching) })
+	}
+	if a.note("%s", matching); !f.yes && isTerminal(a.stdin) && isTerminal(a.stderr) {
+		if err := a.confirm(ctx, "No group will get them. Recall them"); err != nil {
+			return err
+		}
+	}
+	err = a.eachDelayedPage(ctx, c, f.topic, m, func(ctx context.Context, list []client.DelayedInfo) error {
+		return recallPage(ctx, c, f.topic, list, &result)
+	})
+	if result.Matched = max(result.Matched, result.Done); err == nil {
+		result.Gone = result.Matched - result.Done
+	} else {
+		a.note("run the same command again to process the rest")
+	}
+	return errors.Join(err, a.print(result, func(w io.Writer) {
+		fmt.Fprintf(w, "recalled %d of %s of %s", result.Done, counted(result.Matched, delayedMessages.noun), f.topic)
+		if result.Gone > 0 {
+			fmt.Fprintf(w, "; %d were no longer delayed", result.Gone)
+		}
+		fmt.Fprintln(w)
+	}))
+}
+
+// recallPage recalls the listed messages, and counts those that were still delayed.
+func recallPage(ctx context.Context, c *client.Client, topic string, list []client.DelayedInfo, result *handledLine) error {
+	ids := make([]client.DelayedID, len(list))
+	for i := range list {
+		ids[i] = list[i].ID
+	}
+	errs, failure := c.Recall(ctx, topic, ids...)
+	for _, err := range errs {
+		if err == nil {
+			result.Done++
+		} else if !errors.Is(err, client.ErrAlreadyDelivered) && !errors.Is(err, client.ErrNotPending) {
+			failure = err
+		}
+	}
+	return failure
 }

@@ -191,3 +191,79 @@ func crashTable(w io.Writer, r *bench.CrashReport) {
 	row("end to end p50", "%.1f ms", r.P50/1000)
 	row("end to end p99", "%.1f ms", r.P99/1000)
 }
+
+func (a *app) runClusterAct(ctx context.Context) error {
+	return a.play(func(dir string, say func(string)) (show func() error, err error) {
+		program, err := os.Executable()
+		if err != nil {
+			return nil, err
+		}
+		report, err := bench.FailOver(ctx, bench.FailOverOptions{
+			RoundsOptions: bench.RoundsOptions{Program: program, Dir: dir, Rounds: 1, Seed: 1, Producers: 2, Consumers: 2, Say: say},
+			Traffic:       3 * time.Second,
+		})
+		return func() error {
+			return a.showAct(report, failOverBroken(&report), func(w io.Writer) { failOverTable(w, &report) })
+		}, err
+	})
+}
+
+func failOverIsSlow(r *bench.FailOverReport) bool {
+	return r.OutageMaxMs >= float64(bench.FailOverBound.Milliseconds())
+}
+
+// failOverBroken reports whether the act has failed. A worker must stop its jobs in a long outage, so interrupted jobs
+// count only if the fail-over was quick.
+func failOverBroken(r *bench.FailOverReport) bool {
+	return r.Broken() || r.Jobs.Interrupted > 0 && !failOverIsSlow(r)
+}
+
+func failOverTable(w io.Writer, r *bench.FailOverReport) {
+	check := func(name string, value any, good bool) {
+		mark := "ok"
+		if !good {
+			mark = "MUST NOT BE"
+		}
+		fmt.Fprintf(w, "%s\t%v\t%s\n", name, value, mark)
+	}
+	lost := r.Workers.Lost + r.Keepers.Lost + uint64(r.Jobs.Lost)
+	twice := r.Workers.AfterAck + r.Keepers.AfterAck + uint64(r.Jobs.AckedTwice)
+	fmt.Fprintf(w, "\nconfirmed sends\t%d\n", r.Workers.Acknowledged)
+	outage := fmt.Sprintf("%.0f ms", r.OutageMaxMs)
+	if failOverIsSlow(r) {
+		fmt.Fprintf(w, "first answer after the kill\t%s\t%s\n", outage, markSlow)
+	} else {
+		check("first answer after the kill", outage, true)
+	}
+	check("running jobs that went on", fmt.Sprintf("%d of %d", r.Jobs.RanThrough, r.Jobs.RanThrough+r.Jobs.Interrupted),
+		r.Jobs.Interrupted == 0 || failOverIsSlow(r))
+	check("lost", lost, lost == 0)
+	check("acked twice", twice, twice == 0)
+	check("jobs with two holders", r.Jobs.TwoHolders, r.Jobs.TwoHolders == 0)
+	if r.Broken() {
+		check("all checks of leases, dead letters and logs", "see -o json", false)
+	}
+}
+
+// demoWorkerCommand returns the hidden command that the demo and tests run as a worker process.
+func (a *app) demoWorkerCommand() *cobra.Command {
+	var o bench.WorkerOptions
+	c := &cobra.Command{
+		Use:    "demo-worker",
+		Short:  "A worker of the demo: takes jobs, tells in lines of JSON what becomes of them",
+		Hidden: true,
+		Args:   noArguments,
+		RunE: a.does(func(ctx context.Context, _ []string) error {
+			o.Addr = string(a.addr)
+			return bench.RunWorker(ctx, o, a.stdout)
+		}),
+	}
+	c.Flags().StringVar(&o.Group, "group", "workers", "")
+	c.Flags().StringVar(&o.Topic, "topic", "jobs", "")
+	c.Flags().StringVar(&o.ConsumerID, "consumer", "", "consumer id; none: random")
+	c.Flags().IntVar(&o.Workers, "workers", 1, "jobs at once")
+	c.Flags().DurationVar(&o.Lease, "lease", 0, "invisible time; 0: the group's default")
+	c.Flags().DurationVar(&o.FinishJobs, "finish", 0, "how long jobs may go on once the worker is told to stop; negative: not at all")
+	c.Flags().DurationVar(&o.CloseGrace, "close-grace", 0, "after which time the session ends with its connection; 0: it does not")
+	return c
+}

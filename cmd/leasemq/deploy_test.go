@@ -2,11 +2,16 @@ package main
 
 import (
 	"bytes"
-	"encoding/binary"
+	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net"
+	"net/http"
+	"net/url"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -17,73 +22,7 @@ import (
 	"time"
 
 	"github.com/goccy/go-yaml"
-
-	project "github.com/leasemq/leasemq"
 )
-
-func TestVersionSaysWhatItReadsAndWrites(t *testing.T) {
-	simulate(t, func(t *testing.T) {
-		v := object(t, leasemq(t, nil, "version", "-o", "json").stdout)
-		for _, name := range []string{"version", "protocol", "go", "platform"} {
-			if v[name] == nil {
-				t.Errorf("there is no %s in %v", name, v)
-			}
-		}
-		if v["version"] != project.Version() {
-			t.Errorf("the version is %v, want %s", v["version"], project.Version())
-		}
-		if format, _ := v["cluster_format"].(map[string]any); format["reads_from"] != 8.0 || format["writes"] != 11.0 {
-			t.Errorf("the format of a cluster is %v", format)
-		}
-		b := newBroker(t)
-		at(t, b, "x", "send", "--topic", "t")
-		b.stop()
-		for name, pattern := range map[string]string{"log_format": "log/*.log", "snapshot_format": "snapshots/*.snap"} {
-			files, _ := filepath.Glob(filepath.Join(b.Dir, pattern))
-			if len(files) == 0 {
-				t.Fatalf("there is no %s", pattern)
-			}
-			head := make([]byte, 12)
-			f, err := os.Open(files[0])
-			if err != nil {
-				t.Fatal(err)
-			}
-			_, err = io.ReadFull(f, head)
-			f.Close()
-			if err != nil {
-				t.Fatal(err)
-			}
-			format, _ := v[name].(map[string]any)
-			if written := float64(binary.LittleEndian.Uint32(head[8:])); format["writes"] != written || format["reads_from"] != 1.0 {
-				t.Errorf("%s has version %v; said is %v", files[0], written, v[name])
-			}
-		}
-	})
-}
-
-func TestHealth(t *testing.T) {
-	t.Parallel()
-	if r := leasemq(t, nil, "health"); r.code != exitUsage || !strings.Contains(r.stderr, "needs the setting 'http'") {
-		t.Errorf("without a port: exit code %d, %s", r.code, r.stderr)
-	}
-	b := startBroker(t, t.TempDir(), "", "--http", "127.0.0.1:0")
-	found := metricsAt.FindStringSubmatch(b.LastLines())
-	if found == nil {
-		t.Fatalf("the log does not say where the metrics are:\n%s", b.LastLines())
-	}
-	setenv(t, "LEASEMQ_HTTP", strings.TrimPrefix(found[1], "http://"))
-	for _, args := range [][]string{{"health"}, {"health", "--ready"}} {
-		if r := leasemq(t, nil, args...); r.code != exitOK || r.stdout != "ready\n" {
-			t.Errorf("%v: exit code %d, %s%s", args, r.code, r.stdout, r.stderr)
-		}
-	}
-	if err := b.Kill(); err != nil {
-		t.Fatal(err)
-	}
-	if r := leasemq(t, nil, "health"); r.code != exitError || r.stdout != "" {
-		t.Errorf("without a broker: exit code %d, %s%s", r.code, r.stdout, r.stderr)
-	}
-}
 
 // TestSystemdIsTold: a unit of type notify is active when clients can connect.
 func TestSystemdIsTold(t *testing.T) {
@@ -116,24 +55,6 @@ func TestSystemdIsTold(t *testing.T) {
 	}
 	if got := said(); got != "STOPPING=1" {
 		t.Errorf("at the end: %q", got)
-	}
-}
-
-func TestManualPages(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	if r := leasemq(t, nil, "man", dir); r.code != exitOK {
-		t.Fatal(r.stderr)
-	}
-	page, err := os.ReadFile(filepath.Join(dir, "leasemq.1"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !strings.Contains(string(page), "\n  2  the command line is wrong") {
-		t.Errorf("the table of exit codes has lost its lines:\n%s", page)
-	}
-	if _, err := os.Stat(filepath.Join(dir, "leasemq-topic-create.1")); err != nil {
-		t.Error(err)
 	}
 }
 
@@ -196,33 +117,6 @@ func TestKubernetesSettings(t *testing.T) {
 	}
 	if r := leasemq(t, nil, "config", "check"); r.code != exitOK || r.stderr != "" {
 		t.Errorf("exit code %d, %s", r.code, r.stderr)
-	}
-}
-
-// A cluster IP refuses connections while no pod is ready, and clients take a refusal as proof that the broker is down.
-func TestKubernetesServiceIsHeadless(t *testing.T) {
-	t.Parallel()
-	services := 0
-	for document := range strings.SplitSeq(read(t, "../../deploy/kubernetes.yaml"), "\n---\n") {
-		var object struct {
-			Kind string
-			Spec struct {
-				ClusterIP string `yaml:"clusterIP"`
-				NotReady  bool   `yaml:"publishNotReadyAddresses"`
-			}
-		}
-		if err := yaml.Unmarshal([]byte(document), &object); err != nil {
-			t.Fatal(err)
-		}
-		if object.Kind != "Service" {
-			continue
-		}
-		if services++; object.Spec.ClusterIP != "None" || !object.Spec.NotReady {
-			t.Errorf("a Service has %+v", object.Spec)
-		}
-	}
-	if services == 0 {
-		t.Error("there is no Service")
 	}
 }
 
@@ -291,5 +185,174 @@ func TestSystemdRestartsACrashButNotAConfigurationError(t *testing.T) {
 	c.Wait()
 	if code := c.ProcessState.ExitCode(); slices.Contains(final, strconv.Itoa(code)) {
 		t.Errorf("a crash gives exit code %d, after which the unit is not restarted", code)
+	}
+}
+
+// kubernetesSpec has the fields of a StatefulSet, a Service and a PodDisruptionBudget that a cluster depends on.
+type kubernetesSpec struct {
+	Replicas       int
+	ServiceName    string                `yaml:"serviceName"`
+	Policy         string                `yaml:"podManagementPolicy"`
+	ClusterIP      string                `yaml:"clusterIP"`
+	NotReady       bool                  `yaml:"publishNotReadyAddresses"`
+	MaxUnavailable int                   `yaml:"maxUnavailable"`
+	UpdateStrategy struct{ Type string } `yaml:"updateStrategy"`
+	Template       struct {
+		Spec struct {
+			Containers []struct {
+				Env []struct{ Name, Value string }
+			}
+		}
+	}
+}
+
+func TestKubernetesCluster(t *testing.T) {
+	t.Parallel()
+	specs := map[string]kubernetesSpec{}
+	for document := range strings.SplitSeq(read(t, "../../deploy/kubernetes-cluster.yaml"), "\n---\n") {
+		var object struct {
+			Kind     string
+			Metadata struct{ Name string }
+			Spec     kubernetesSpec
+		}
+		if err := yaml.Unmarshal([]byte(document), &object); err != nil {
+			t.Fatal(err)
+		}
+		specs[object.Kind+" "+object.Metadata.Name] = object.Spec
+	}
+	set := specs["StatefulSet leasemq"]
+	if peers := specs["Service "+set.ServiceName]; set.Policy != "Parallel" || peers.ClusterIP != "None" || !peers.NotReady {
+		t.Fatalf("the nodes cannot find each other before they are ready: policy %q, Service %+v", set.Policy, peers)
+	}
+	if n := specs["PodDisruptionBudget leasemq"].MaxUnavailable; n != (set.Replicas-1)/2 {
+		t.Errorf("%d of %d nodes may be disrupted", n, set.Replicas)
+	}
+	// With the policy Parallel, a RollingUpdate deletes a pod while another one is down, whatever the budget says.
+	if set.UpdateStrategy.Type != "OnDelete" {
+		t.Errorf("the update strategy is %q, which can stop a majority", set.UpdateStrategy.Type)
+	}
+	env := map[string]string{}
+	for _, v := range set.Template.Spec.Containers[0].Env {
+		env[v.Name] = strings.ReplaceAll(v.Value, "$(NAMESPACE)", "shop")
+		setenv(t, v.Name, env[v.Name])
+	}
+	addrs, err := (&clusterFlags{members: []string{env["LEASEMQ_CLUSTER"]}}).peerAddrs()
+	if err != nil || len(addrs) != set.Replicas {
+		t.Fatalf("%d replicas have the addresses %v: %v", set.Replicas, addrs, err)
+	}
+	for i := range set.Replicas {
+		pod := fmt.Sprintf("leasemq-%d", i)
+		if want := pod + "." + set.ServiceName + ".shop.svc.cluster.local:7660"; addrs[pod] != want {
+			t.Errorf("node %s has the address %q, want %q", pod, addrs[pod], want)
+		}
+	}
+	// Loopback addresses keep the check from looking these names up.
+	setenv(t, "LEASEMQ_CLUSTER", "leasemq-0=127.0.0.1:1,leasemq-1=127.0.0.1:2,leasemq-2=127.0.0.1:3")
+	setenv(t, "LEASEMQ_NODE", "leasemq-0")
+	setenv(t, "LEASEMQ_CLUSTER_SECRET_FILE", writeSecret(t, "0123456789abcdef"))
+	if r := leasemq(t, nil, "config", "check"); r.code != exitOK || r.stderr != "" {
+		t.Errorf("exit code %d, %s", r.code, r.stderr)
+	}
+}
+
+// TestPrometheusScrapes runs Prometheus with the file of deploy/, with only names of machines and files replaced.
+func TestPrometheusScrapes(t *testing.T) {
+	t.Parallel()
+	program, err := exec.LookPath("prometheus")
+	if err != nil {
+		t.Skip("there is no Prometheus")
+	}
+	dir := devCertificates(t)
+	if err := os.WriteFile(dir+"/token", []byte("t0ken\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	b := startBroker(t, t.TempDir(), "", "--http", "127.0.0.1:0", "--http-tls", "--tls-cert", dir+"/broker.crt", "--tls-key", dir+"/broker.key", "--metrics-token-file", dir+"/token")
+	at(t, b, "x\n", "send", "--topic", "t")
+	at(t, b, "", "pop", "--topic", "t", "--group", "g", "--until-empty")
+	found := metricsAt.FindStringSubmatch(b.LastLines())
+	if found == nil {
+		t.Fatalf("the log does not say where the metrics are:\n%s", b.LastLines())
+	}
+	config := read(t, "../../deploy/prometheus/prometheus.yml")
+	for from, to := range map[string]string{
+		`"desk-1:7652"`: `"` + strings.TrimPrefix(found[1], "https://") + `"`, "/etc/prometheus/leasemq-ca.crt": dir + "/ca.crt", "/etc/prometheus/leasemq-token": dir + "/token",
+		"scrape_interval: 15s": "scrape_interval: 1s\n  scrape_timeout: 1s",
+	} {
+		if !strings.Contains(config, from) {
+			t.Errorf("the file does not have %s", from)
+		}
+		config = strings.ReplaceAll(config, from, to)
+	}
+	work := t.TempDir()
+	for name, text := range map[string]string{"prometheus.yml": config, "alerts.yml": read(t, "../../deploy/prometheus/alerts.yml")} {
+		if err := os.WriteFile(filepath.Join(work, name), []byte(text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	addr := reservedAddr(t)
+	ctx, stop := context.WithCancel(t.Context())
+	c := exec.CommandContext(ctx, program, "--config.file="+work+"/prometheus.yml", "--storage.tsdb.path="+work+"/data", "--web.listen-address="+addr)
+	out, err := os.Create(work + "/log")
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Stdout, c.Stderr = out, out
+	if err := c.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer func() {
+		stop()
+		_ = c.Wait() // it was killed
+	}()
+	for _, query := range []string{`leasemq_messages_sent_total{job="leasemq"}==1`, `leasemq_group_messages_settled_total{job="leasemq-groups",group="g"}==1`} {
+		eventually(t, query, func() error {
+			if len(askPrometheus(t, addr, query)) != 1 {
+				return fmt.Errorf("it finds nothing\n%s", read(t, work+"/log"))
+			}
+			return nil
+		})
+	}
+}
+
+// askPrometheus returns what an expression finds. Prometheus may just be starting: then it is nothing.
+func askPrometheus(t *testing.T, addr, query string) (rows []any) {
+	t.Helper()
+	r, err := http.Get("http://" + addr + "/api/v1/query?query=" + url.QueryEscape(query))
+	if err != nil {
+		return nil
+	}
+	defer r.Body.Close()
+	if r.StatusCode != http.StatusOK {
+		return nil
+	}
+	var answer struct{ Data struct{ Result []any } }
+	if err := json.NewDecoder(r.Body).Decode(&answer); err != nil {
+		t.Fatal(err)
+	}
+	return answer.Data.Result
+}
+
+// TestAlertsNameCommands: each alert has a command that shows more, and that exists.
+func TestAlertsNameCommands(t *testing.T) {
+	t.Parallel()
+	text := regexp.MustCompile(`\{\{.*?\}\}`).ReplaceAllString(read(t, "../../deploy/prometheus/alerts.yml"), "x")
+	alerts := strings.Split(text, "- alert: ")[1:]
+	if len(alerts) < 10 {
+		t.Fatalf("%d alerts", len(alerts))
+	}
+	for _, alert := range alerts {
+		name, _, _ := strings.Cut(alert, "\n")
+		_, line, found := strings.Cut(alert, "command: leasemq ")
+		line, _, _ = strings.Cut(line, "\n")
+		command, rest, err := (&app{}).rootCommand().Find(strings.Fields(line))
+		if err == nil {
+			err = command.ParseFlags(rest)
+		}
+		if err == nil {
+			err = command.ValidateArgs(command.Flags().Args())
+		}
+		if !found || err != nil || command.RunE == nil {
+			t.Errorf("%s: leasemq %s: %v", name, line, err)
+		}
 	}
 }

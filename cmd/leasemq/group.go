@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,9 +10,12 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/calendar/timetext"
+	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/top"
 )
 
@@ -247,227 +251,126 @@ receives all stored messages again.
 	return c
 }
 
-type sessionRow struct {
-	Session    string `json:"session"` // a string, because it may not fit a float64
-	ConsumerID string `json:"consumer_id"`
-	ClientInfo string `json:"client_info"`
-	Leases     uint32 `json:"leases"`
-	SilentMs   uint32 `json:"silent_ms"`
-	StalledMs  int64  `json:"stalled_ms,omitempty"`
+// bindFlags are the flags with which group create and group update bind a group to topics.
+type bindFlags struct {
+	topics, tags []string
 }
 
-type cursorRow struct {
-	Topic   string `json:"topic"`
-	Queue   uint16 `json:"queue"`
-	Next    uint64 `json:"next"`
-	End     uint64 `json:"end"`
-	Leased  uint64 `json:"leased"`
-	Waiting uint64 `json:"waiting"`
-	Settled uint64 `json:"settled"`
-	Skipped uint64 `json:"skipped"`
-	Dropped uint64 `json:"dropped"` // deleted by retention before they were done
-	Dead    uint64 `json:"dead,omitempty"`
-
-	deadUnknown bool // Dead is 0 because it cannot be derived
+func newBindFlags(flags *pflag.FlagSet) *bindFlags {
+	f := new(bindFlags)
+	flags.StringSliceVar(&f.topics, "topic", nil,
+		"bind the group to this topic now, so that its messages are kept before the first pop; can be repeated")
+	flags.StringSliceVar(&f.tags, "tag", nil, "with --topic: deliver only messages with one of these tags")
+	return f
 }
 
-// cursorOf converts a cursor to a row. The number of dead letters is derived: it is the messages before Next that are
-// in no other state.
-func cursorOf(c *client.CursorInfo) cursorRow {
-	other := uint64(c.Leased) + uint64(c.Waiting) + c.Settled + c.Skipped + c.Dropped
-	return cursorRow{c.Topic, c.Queue, c.Next, c.End, uint64(c.Leased), uint64(c.Waiting), c.Settled, c.Skipped, c.Dropped, c.Next - min(other, c.Next), false}
-}
-
-// correctDead corrects the cursors of a topic if the numbers that cursorOf has derived also include messages that wait
-// for their keys.
-func (g *groupShown) correctDead(x *client.Backlog) {
-	var derived uint64
-	for _, c := range g.Cursors {
-		if c.Topic == x.Topic {
-			derived += c.Dead
+// check returns a usage error for flags that no broker would accept.
+func (f *bindFlags) check(flags *pflag.FlagSet, group string) error {
+	switch {
+	case len(f.topics) == 0 && flags.Changed("topic"):
+		return usageError{errors.New("--topic is empty")}
+	case len(f.topics) == 0 && flags.Changed("tag"):
+		return usageError{errors.New("--tag needs --topic: a tag filter applies to a topic")}
+	}
+	if err := checkTags(f.tags); err != nil {
+		return usageError{err}
+	}
+	for _, topic := range f.topics {
+		if err := (&protocol.SubscribeRequest{Group: group, Topic: topic, Tags: f.tags}).Validate(); err != nil {
+			return usageError{err}
 		}
 	}
-	for i := range g.Cursors {
-		if c := &g.Cursors[i]; c.Topic == x.Topic && derived > x.Dead {
-			c.Dead, c.deadUnknown = 0, c.Dead > 0 && x.Dead > 0
+	return nil
+}
+
+// checkTopicsExist runs before the group is changed, so that a mistyped topic leaves nothing half done.
+func (f *bindFlags) checkTopicsExist(ctx context.Context, c *client.Client) error {
+	for _, topic := range f.topics {
+		if _, err := c.Backlog(ctx, client.BacklogFilter{Topic: topic}); err != nil {
+			return err
 		}
 	}
+	return nil
 }
 
-type groupShown struct {
-	Name            string       `json:"name"`
-	ID              uint32       `json:"id"`
-	Version         uint64       `json:"version"`
-	IdleMs          uint64       `json:"idle_ms"` // time since the group last had a session
-	Rules           *rulesShown  `json:"rules"`
-	Sessions        []sessionRow `json:"sessions"`
-	Topics          []topicWork  `json:"topics,omitempty"` // the backlog per topic
-	Demand          *uint64      `json:"demand,omitempty"` // nil if an older broker has none
-	Cursors         []cursorRow  `json:"cursors"`
-	Dead            uint64       `json:"dead_letters"`
-	SessionsLeftOff uint32       `json:"sessions_left_off,omitempty"`
-	CursorsLeftOff  uint32       `json:"cursors_left_off,omitempty"`
-	HeldUpBy        []string     `json:"held_up_by,omitempty"`
-
-	holdups []summary.Holdup
+// bind binds the group to the topics of the flags.
+func (a *app) bind(ctx context.Context, c *client.Client, group string, f *bindFlags) error {
+	for _, topic := range slices.Compact(slices.Sorted(slices.Values(f.topics))) {
+		created, err := c.Subscribe(ctx, group, topic, client.SubscribeOptions{Tags: f.tags})
+		switch {
+		case err != nil:
+			return fmt.Errorf("group %s exists, but binding it to topic %s failed: %w", group, topic, err)
+		case created:
+			a.note("bound group %s to topic %s", group, topic)
+		default:
+			a.note("group %s is already bound to topic %s", group, topic)
+		}
+	}
+	return nil
 }
 
-func (a *app) groupShow() *cobra.Command {
-	return &cobra.Command{
-		Use:   "show NAME",
-		Short: "Show the rules, consumers, backlog and positions of a group",
-		Long: "Shows a group's rules and consumers, its backlog per topic, and its position " +
-			"per queue.\nIt also names what holds the backlog up, such as a pause, suspects or a limit.\n" + backlogHelp +
-			"\n\nIn the table of queues, REQUEUED counts the open messages that were delivered before and are not\n" +
-			"leased now, whether they are retrying, suspended, blocked or ready again.",
-		Args: oneName("group"),
-		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
-			info, err := showEnforced(ctx, c, args[0])
-			if err != nil {
-				return err
+// suspendedLine is a suspended job as JSON.
+type suspendedLine struct {
+	ID          string    `json:"id"`
+	Topic       string    `json:"topic"`
+	Tag         string    `json:"tag,omitempty"`
+	SuspendedAt time.Time `json:"suspended_at"`
+	Step        string    `json:"step"`
+	Kind        string    `json:"kind"`
+	LeftS       float64   `json:"left_s,omitempty"`
+}
+
+func (a *app) groupSuspended() *cobra.Command {
+	var q client.SuspendedQuery
+	var step string
+	var most int
+	c := &cobra.Command{
+		Use:   "suspended GROUP",
+		Short: "List the jobs that sleep, or wait for a signal or for their children",
+		Long: `Lists the suspended jobs of a group, and the step that each of them waits for. 'leasemq message show'
+lists all steps of a job, and 'leasemq message signal' sends a signal.
+
+  LEFT  time until the sleep or the time-out ends`,
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) != 1 || most < 0 {
+				return usageError{errors.New("give the name of one group, and a --max of 0 or more")}
 			}
-			backlog, _, err := a.listBacklog(ctx, c, client.BacklogFilter{Group: args[0]})
-			if err != nil {
-				return err
+			return nil
+		},
+		RunE: a.connects(func(ctx context.Context, c *client.Client, args []string) error {
+			var jobs []*client.SuspendedJob
+			lines := []suspendedLine{}
+			q.AnswerWithin = a.timeout
+			for x, err := range c.SuspendedJobs(ctx, args[0], q) {
+				if err != nil {
+					return err
+				}
+				if step != "" && x.Step != step {
+					continue
+				}
+				if most > 0 && len(jobs) == most {
+					defer a.note("there are more than %d; --max 0 lists all", most)
+					break
+				}
+				jobs = append(jobs, x)
+				lines = append(lines, suspendedLine{x.ID.String(), x.Topic, x.Tag, x.SuspendedAt.UTC(), x.Step, x.Kind.String(), timetext.Seconds(x.Left)})
 			}
-			stalled, err := stalledOf(ctx, c, args[0])
-			if err != nil {
-				return err
-			}
-			g := shown(info, stalled)
-			g.holdups = summary.Holdups(summary.ByGroup(backlog)[info.Name], len(info.Sessions))
-			g.HeldUpBy = summary.Causes(g.holdups)
-			if g.Demand, err = demandOf(ctx, c, info, backlog); err != nil {
-				return err
-			}
-			if g.Dead, err = c.CountDead(ctx, args[0], ""); err != nil && !errors.Is(err, client.ErrUnsupported) { // an older broker
-				return err
-			}
-			for i := range backlog {
-				x := &backlog[i]
-				g.correctDead(x)
-				g.Topics = append(g.Topics, topicWork{Topic: x.Topic, Leased: x.Leased, Waiting: x.Waiting, openWork: workOf(x), KeptLog: x.KeptLog, KeptWhy: x.KeptWhy})
-			}
-			return a.print(g, func(w io.Writer) { g.text(w) })
+			return a.print(lines, func(w io.Writer) {
+				if len(jobs) == 0 {
+					a.note("%s has no such suspended jobs", args[0])
+					return
+				}
+				fmt.Fprintln(w, "ID\tSUSPENDED\tTOPIC\tTAG\tLEFT\tWAITS FOR")
+				for _, x := range jobs {
+					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", x.ID, shownMoment(x.SuspendedAt), x.Topic, cmp.Or(escaped(x.Tag), "-"),
+						shownTime(x.Left), summary.WaitsFor(x.Kind, x.Step))
+				}
+			})
 		}),
 	}
-}
-
-// showEnforced is ShowGroup with the rules that the group enforces. ShowGroup itself reports default limits on attempts
-// even for a group that has none. An older broker cannot tell the difference, so its answer is returned unchanged.
-func showEnforced(ctx context.Context, c *client.Client, group string) (*client.GroupInfo, error) {
-	info, err := c.ShowGroup(ctx, group)
-	if err != nil {
-		return nil, err
-	}
-	switch rules, err := c.GroupRules(ctx, group); {
-	case err == nil:
-		info.Rules = rules
-	case !errors.Is(err, client.ErrUnsupported):
-		return nil, err
-	}
-	return info, nil
-}
-
-// stalledOf returns how long each stalled consumer of a group has been stalled, by session ID.
-func stalledOf(ctx context.Context, c *client.Client, group string) (map[uint64]time.Duration, error) {
-	counts, err := c.StalledConsumers(ctx)
-	if err != nil || counts[group] == 0 {
-		return nil, err
-	}
-	stalled := map[uint64]time.Duration{}
-	for s, err := range c.Sessions(ctx, group) {
-		if err != nil {
-			return nil, err
-		}
-		if s.Stalled > 0 {
-			stalled[s.ID] = s.Stalled
-		}
-	}
-	return stalled, nil
-}
-
-func shown(info *client.GroupInfo, stalled map[uint64]time.Duration) *groupShown {
-	g := &groupShown{
-		Name: info.Name, ID: info.ID, Version: info.Version, IdleMs: info.IdleMs, Rules: (*rulesShown)(&info.Rules),
-		Sessions: make([]sessionRow, 0, len(info.Sessions)), Cursors: make([]cursorRow, 0, len(info.Cursors)),
-		SessionsLeftOff: info.SessionsLeftOff, CursorsLeftOff: info.CursorsLeftOff,
-	}
-	for _, s := range info.Sessions {
-		g.Sessions = append(g.Sessions, sessionRow{fmt.Sprint(s.Session), s.ConsumerID, s.ClientInfo, s.Leases, s.SilentMs, stalled[s.Session].Milliseconds()})
-	}
-	for i := range info.Cursors {
-		g.Cursors = append(g.Cursors, cursorOf(&info.Cursors[i]))
-	}
-	return g
-}
-
-func (g *groupShown) text(w io.Writer) {
-	fmt.Fprintf(w, "group %s\n", g.Name)
-	g.Rules.text(w)
-	fmt.Fprintf(w, "idle, without a session\t%s\n", spelled(g.IdleMs))
-	if g.Demand != nil {
-		fmt.Fprintf(w, "demand, in handlers\t%d\n", *g.Demand)
-	}
-	if g.Rules.Assigned {
-		fmt.Fprintf(w, "queue owners\tsee leasemq group offsets %s\n", g.Name)
-	}
-	if g.Dead > 0 {
-		fmt.Fprintf(w, "dead letters\t%d, see leasemq dlq list --group %s\n", g.Dead, g.Name)
-	}
-	sessions := newTable("SESSION", "CONSUMER", "CLIENT", "LEASES", "SILENT", "STALLED?")
-	for _, s := range g.Sessions {
-		sessions.add(s.Session, escaped(s.ConsumerID), escaped(s.ClientInfo), s.Leases, time.Duration(s.SilentMs)*time.Millisecond,
-			optional{shownTime(time.Duration(s.StalledMs) * time.Millisecond), s.StalledMs > 0})
-	}
-	fmt.Fprintln(w)
-	sessions.write(w)
-	leftOff(w, g.SessionsLeftOff)
-	if len(g.Topics) > 0 {
-		showTopics(w, g.Topics)
-		g.explainHoldups(w)
-		g.adviseOnKeys(w)
-	}
-	fmt.Fprintln(w, "\nTOPIC\tQUEUE\tNEXT\tEND\tLEASED\tREQUEUED\tDONE\tSKIPPED\tDROPPED\tDEAD")
-	for _, c := range g.Cursors {
-		dead := fmt.Sprint(c.Dead)
-		if c.deadUnknown {
-			dead = "?"
-		}
-		fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t%s\n",
-			c.Topic, c.Queue, c.Next, c.End, c.Leased, c.Waiting, c.Settled, c.Skipped, c.Dropped, dead)
-	}
-	leftOff(w, g.CursorsLeftOff)
-}
-
-// explainHoldups prints why the backlog of the group does not start.
-func (g *groupShown) explainHoldups(w io.Writer) {
-	if len(g.holdups) > 0 {
-		fmt.Fprintln(w)
-	}
-	for _, h := range g.holdups {
-		fmt.Fprintf(w, "Held up by %s: %s\n", h.Name, h.Text)
-	}
-}
-
-// manyForOneKey is the number of messages blocked on a single order key that suggests a mistake.
-const manyForOneKey = 100
-
-// adviseOnKeys prints a hint if a topic has no ready messages and many that are blocked on one order key. More workers
-// do not help in that case.
-func (g *groupShown) adviseOnKeys(w io.Writer) {
-	for i := range g.Topics {
-		if x := &g.Topics[i]; x.HeldKeys == 1 && x.ForKeys >= manyForOneKey && x.Ready == 0 {
-			fmt.Fprintf(w,
-				"\nAll %d blocked messages of %s have one order key, so more workers do not help: see leasemq "+
-					"group keys %s.\n",
-				x.ForKeys, x.Topic, g.Name)
-		}
-	}
-}
-
-func leftOff(w io.Writer, n uint32) {
-	if n > 0 {
-		fmt.Fprintf(w, "... and %d more\n", n)
-	}
+	c.Flags().StringVar(&q.Topic, "topic", "", "list only jobs of this topic")
+	c.Flags().StringVar(&q.Tag, "tag", "", "list only jobs with this tag, such as the name of a task")
+	c.Flags().StringVar(&step, "step", "", "list only jobs that wait in the step with this name")
+	c.Flags().IntVar(&most, "max", 1000, "list at most this many jobs; 0 lists all")
+	return c
 }

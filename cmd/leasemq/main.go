@@ -1,21 +1,30 @@
 // Command leasemq runs a broker, and lets operators and scripts use and administer it from a shell.
 //
-// This package holds the flags, the help and the output of each command, mostly in one file per command. The work
-// itself is done by the package for the command's subject.
+// This package holds the flags, the help and the output of each command. The work itself is done by the package for
+// the command's subject. A file's name begins with its command, or with "cli" if several commands share its code.
 package main
 
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
 	"os"
 	"os/signal"
 	"strings"
+	"sync"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"golang.org/x/term"
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/config/settings"
 	"github.com/leasemq/leasemq/netserver"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -136,4 +145,96 @@ func exitCode(err error) int {
 		return exitStoreFailed
 	}
 	return exitError
+}
+
+// app is what all commands share: the global flags, and what a command takes from its process.
+type app struct {
+	noteMu sync.Mutex // send writes notes from two goroutines
+
+	addr    addrList
+	output  choice
+	timeout time.Duration
+	secure  secureFlags
+	flags   *pflag.FlagSet // the flags of the running command
+
+	user                 string         // the value of --user
+	typedPassword        string         // the password typed at the terminal
+	warnedOfPasswordFile bool           // the warning about a readable password file was printed
+	terminal             *term.Terminal // reads passwords; nil until the first prompt
+
+	stdin          io.Reader
+	stdout, stderr io.Writer
+	env            settings.Environment
+	dialer         func(ctx context.Context, addr string) (net.Conn, error) // connects to brokers; nil means TCP
+
+	// notifyContext is signal.NotifyContext, unless the command shares its process with others.
+	notifyContext func(context.Context, ...os.Signal) (context.Context, context.CancelFunc)
+
+	endLog func() // flushes the broker's log to standard error; nil for other commands
+
+	clientLog *slog.Logger // receives the log of connections; nil discards it
+
+	onLoginRefused func(error) // see client.Options
+
+	command string // the running command, such as "leasemq lease release"
+
+	began bool // the command's action has started; any earlier error is a usage error
+}
+
+func (a *app) rootCommand() *cobra.Command {
+	root := &cobra.Command{
+		Use:   "leasemq",
+		Short: "A message broker whose unit of consumption is a lease",
+		Long: "leasemq is a message broker. Consumers pop messages under leases, and then ack, extend or " +
+			"release them.\n\n" +
+			valuesHelp + "\n\n" + exitHelp,
+		Version:       version(),
+		Args:          onlyCommands,
+		SilenceErrors: true,
+		SilenceUsage:  true,
+		RunE:          needsSubcommand,
+	}
+	root.SetFlagErrorFunc(flagError)
+	root.PersistentPreRunE = func(c *cobra.Command, _ []string) (err error) {
+		a.command = c.CommandPath()
+		if a.addr, err = a.brokerAddr(c.Flags()); err != nil {
+			return err
+		}
+		if c.Flags().Changed("addr") && worksOnFiles(c) {
+			a.note("leasemq: --addr is not used: '%s' works on files", c.CommandPath())
+		}
+		a.flags = c.Flags()
+		if err := refuseSecure(c); err != nil {
+			return err
+		}
+		return checkFlags(c)
+	}
+	root.SetOut(a.stdout)
+	root.SetErr(a.stderr)
+	root.SetVersionTemplate(versionNow().String() + "\n")
+	a.output = oneOf("text", "json")
+	flags := root.PersistentFlags()
+	a.addr = defaultAddr
+	flags.Var(&a.addr, "addr", "address of the broker, or of a cluster's nodes separated by commas; overrides "+addrEnv)
+	flags.StringVar(&a.user, "user", "", "user `NAME` to log in as, if the broker has users; overrides "+userEnv)
+	a.secure.define(flags)
+	flags.VarP(&a.output, "output", "o", "output format")
+	durationVar(flags, &a.timeout, "timeout", 10*time.Second, "how long to wait for a connection and for each answer")
+	root.AddCommand(
+		a.brokerCommand(), a.configCommand(), a.topicCommand(), a.groupCommand(), a.sendCommand(), a.popCommand(), a.peekCommand(), a.messageCommand(), a.delayCommand(), retryCommand(a), a.dlqCommand(), a.leaseCommand(), a.sessionCommand(), a.userCommand(), a.actionsCommand(),
+		a.certCommand(), a.statsCommand(), a.topCommand(), a.backupCommand(), a.restoreCommand(), a.logCommand(), a.benchCommand(), a.demoCommand(), a.demoWorkerCommand(), a.versionCommand(),
+		a.applyCommand(), a.exportCommand(), scheduleCommand(a), taskCommand(a),
+		a.healthCommand(), a.manCommand(), a.workCommand(), a.workGuardCommand(), a.clusterCommand(),
+		a.outboxCommand(),
+	)
+	strictDefaults(root)
+	return root
+}
+
+// needsSubcommand is the action of a command that only has subcommands. It prints the help and returns a usage error.
+func needsSubcommand(c *cobra.Command, _ []string) error {
+	if err := c.Help(); err != nil {
+		return err
+	}
+	return usageError{fmt.Errorf("'%s' needs a command", c.CommandPath())}
 }

@@ -1,72 +1,158 @@
 package main
 
 import (
-	"bytes"
-	"context"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"strings"
 	"testing"
+	"testing/synctest"
 
-	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/client"
 )
 
-// conversing runs a command against b at a terminal. Each answer is typed when its question is there: question, answer,
-// question, answer ... What the terminal shows is in stderr.
-func conversing(t *testing.T, b *bench.Child, dialogue []string, args ...string) (r result) {
-	t.Helper()
-	person, program := openTerminal(t)
-	var stdout bytes.Buffer
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	go func() {
-		defer program.WriteString("the end\n")
-		r.code = run(ctx, t, append(args, "--addr", b.Addr), program, &stdout, program)
-	}()
-	shown, from, buf := "", 0, make([]byte, 4096)
-	for !strings.Contains(shown, "the end") {
-		n, err := person.Read(buf)
+// brokerWithAdmin starts a broker whose first user is ada, and acts as her.
+func brokerWithAdmin(t *testing.T) *simulatedBroker {
+	b := newBroker(t)
+	at(t, b, "s3cret", "user", "add", "ada", "--password-file", "-")
+	actAs(t, "ada", "s3cret")
+	return b
+}
+
+func TestHiddenGroupsAreMentioned(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := brokerWithAdmin(t)
+		at(t, b, "pw", "user", "add", "owner", "--password-file", "-", "--allow", "manage topic:rem")
+		at(t, b, "now\n", "send", "--topic", "rem", "--unique-key", "k")
+		at(t, b, "", "pop", "--topic", "rem", "--group", "mailer")
+		actAs(t, "owner", "pw")
+		const mention = "1 group that you may not see"
+		if out := at(t, b, "", "message", "show", "--topic", "rem", "--unique-key", "k").stdout; !strings.Contains(out, mention) {
+			t.Errorf("message show:\n%s", out)
+		}
+		at(t, b, "", "topic", "purge", "rem")
+		at(t, b, "1\n2\n3\n", "send", "--topic", "rem", "--delay", "1h")
+		if out := at(t, b, "", "topic", "list").stdout; !strings.Contains(out, mention) || strings.Contains(out, "mailer") {
+			t.Errorf("topic list:\n%s", out)
+		}
+		r := atTerminal(t, b, "n\n", "topic", "delete", "rem")
+		if r.code == exitOK || !strings.Contains(r.stderr, " 3 ") || !strings.Contains(r.stderr, mention) {
+			t.Errorf("topic delete: exit code %d, %s", r.code, r.stderr)
+		}
+		shown := object(t, at(t, b, "", "topic", "show", "rem", "-o", "json").stdout)
+		if shown["delayed"] != 3.0 || shown["hidden_groups"] != 1.0 {
+			t.Errorf("topic show: %v", shown)
+		}
+	})
+}
+
+func TestDeadLetterOfAHiddenTopicNamesTheMissingRight(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := brokerWithAdmin(t)
+		at(t, b, "pw", "user", "add", "u", "--password-file", "-", "--allow", "consume topic:a", "--allow", "consume group:both")
+		at(t, b, "pw", "user", "add", "manager", "--password-file", "-",
+			"--allow", "manage topic:a", "--allow", "manage group:both")
+		at(t, b, "", "topic", "create", "a")
+		at(t, b, "secret\n", "send", "--topic", "b")
+		at(t, b, "", "group", "create", "both")
+		ctx := within(t)
+		session, err := dial(t, b).Register(ctx, "both", client.RegisterOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		shown += string(buf[:n])
-		if len(dialogue) > 0 && strings.Contains(shown[from:], dialogue[0]) {
-			if _, err := person.WriteString(dialogue[1] + "\n"); err != nil {
-				t.Fatal(err)
-			}
-			from, dialogue = len(shown), dialogue[2:]
+		batch, err := session.Pop(ctx, client.PopOptions{Topic: "b"})
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	if len(dialogue) > 0 {
-		t.Errorf("%v: %q was not asked", args, dialogue[0])
-	}
-	r.stdout, r.stderr = stdout.String(), shown
-	return r
+		id := batch.Deliveries[0].ID.String()
+		if err := session.Reject(ctx, batch.Deliveries[0], "secret"); err != nil {
+			t.Fatal(err)
+		}
+		actAs(t, "u", "pw")
+		fails(t, exitError, `"look topic:b"`, "dlq", "show", "--group", "both", id, "--addr", b.Addr)
+		if out := at(t, b, "", "dlq", "list", "--group", "both", "--all").stdout; !strings.Contains(out, id) || strings.Contains(out, "secret") {
+			t.Errorf("dlq list:\n%s", out)
+		}
+		actAs(t, "manager", "pw")
+		fails(t, exitError, `"look topic:b"`, "dlq", "retry", "--group", "both", "--everything", "--to", "a", "--addr", b.Addr)
+	})
 }
 
-// TestPasswordsAtTheTerminal are asked for, and not shown. The first user needs a yes.
-func TestPasswordsAtTheTerminal(t *testing.T) {
+func TestWaitingPopEndsWhenItsLoginIsRefused(t *testing.T) {
 	t.Parallel()
-	b := startBroker(t, t.TempDir(), "")
-	add := []string{"user", "add", "ada"}
-	const sure, first, again = "add user ada? [y/N]", "New password of ada: ", "The same again: "
-	for _, x := range []struct {
-		dialogue []string
-		args     []string
-		code     int
-		says     string
+	for says, x := range map[string]struct {
+		user   string
+		change []string
 	}{
-		{[]string{sure, "n"}, add, exitError, "nothing was done"},
-		{[]string{sure, "y", first, "s3cret-1", again, "s3cret-2"}, add, exitError, "the two passwords differ"},
-		{[]string{sure, "y", first, "\x03"}, add, exitError, "nothing was done"},
-		{[]string{sure, "y", first, "s3cret-1", again, "s3cret-1"}, add, exitOK, "every client has to log in"},
-		{nil, []string{"user", "list"}, exitError, "--user NAME"},
-		{[]string{"Password of ada: ", "s3cret-2"}, []string{"user", "list", "--user", "ada"}, exitError, "the password is wrong"},
-		{[]string{"Password of ada: ", "s3cret-1"}, []string{"user", "list", "--user", "ada"}, exitOK, ""},
-		{[]string{"Password of ada: ", "s3cret-1", first, "s3cret-3", again, "s3cret-3"}, []string{"user", "passwd", "--user", "ada"}, exitOK, ""},
-		{[]string{"Password of ada: ", "s3cret-3"}, []string{"topic", "list", "--user", "ada"}, exitOK, ""},
+		"does not let w in": {"w", []string{"user", "passwd", "w", "--password-file", "-"}},
+		"has users":         {"", []string{"user", "add", "ada", "--yes", "--password-file", "-"}},
 	} {
-		r := conversing(t, b, x.dialogue, x.args...)
-		if r.code != x.code || !strings.Contains(r.stderr, x.says) || strings.Contains(r.stderr, "s3cret") {
-			t.Errorf("%v, %q: exit code %d, %s%s", x.args, x.dialogue, r.code, r.stdout, r.stderr)
+		t.Run(says, func(t *testing.T) {
+			simulate(t, func(t *testing.T) {
+				b := newBroker(t)
+				commandLine(t, b, "topic create t")
+				commandLine(t, b, "group create g")
+				if x.user != "" {
+					at(t, b, "s3cret", "user", "add", "ada", "--yes", "--password-file", "-")
+					actAs(t, "ada", "s3cret")
+					at(t, b, "old", "user", "add", x.user, "--password-file", "-", "--allow", "consume *")
+					actAs(t, x.user, "old")
+				}
+				ended := make(chan result, 1)
+				go func() {
+					ended <- leasemq(t, nil, "pop", "--topic", "t", "--group", "g", "--await", "1h", "--timeout", "1h",
+						"--addr", b.Addr)
+				}()
+				synctest.Wait()
+				actAs(t, "ada", "s3cret")
+				awaitStat(t, dial(t, b), "pops_parked", 1)
+				at(t, b, "new", x.change...)
+				if r := <-ended; r.code != exitError || !strings.Contains(r.stderr, says) {
+					t.Errorf("%+v, want exit code %d and %q", r, exitError, says)
+				}
+			})
+		})
+	}
+}
+
+func TestPasswordsOfAnyScript(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := brokerWithAdmin(t)
+		for user, password := range map[string]string{"emoji": "key🔑key", "hebrew": "סיסמה123", "mixed": "abcשלום"} {
+			actAs(t, "ada", "s3cret")
+			at(t, b, password, "user", "add", user, "--password-file", "-")
+			actAs(t, user, password)
+			at(t, b, "", "topic", "list")
+		}
+		actAs(t, "emoji", "key🔒key")
+		fails(t, exitError, "the password is wrong", "topic", "list", "--addr", b.Addr)
+		actAs(t, "emoji", "key\xffkey")
+		fails(t, exitError, "the password is not valid UTF-8", "topic", "list", "--addr", b.Addr)
+	})
+}
+
+func TestConsoleBehindAReverseProxy(t *testing.T) {
+	t.Parallel()
+	b := startBroker(t, t.TempDir(), "", "--http", "127.0.0.1:0", "--http-host", "mq.example.com")
+	at(t, b, "", "group", "create", "g")
+	target, err := url.Parse(metricsAt.FindStringSubmatch(b.LastLines())[1])
+	if err != nil {
+		t.Fatal(err)
+	}
+	proxy := httputil.NewSingleHostReverseProxy(target) // it passes Host on
+	for host, want := range map[string]int{
+		"mq.example.com": http.StatusOK, "MQ.example.com:8443": http.StatusOK, "localhost": http.StatusOK,
+		"example.com": http.StatusForbidden, "mq.example.com.example.org": http.StatusForbidden,
+	} {
+		r := httptest.NewRequest(http.MethodPost, "https://"+host+"/api/pause?group=g", nil)
+		r.Header.Set("Origin", "https://"+host)
+		r.Header.Set("X-Leasemq-Console", "1")
+		answer := httptest.NewRecorder()
+		if proxy.ServeHTTP(answer, r); answer.Code != want {
+			t.Errorf("%s: %d %s", host, answer.Code, answer.Body)
 		}
 	}
+	fails(t, exitUsage, "not a host name", "broker", "--data", t.TempDir(), "--listen", "127.0.0.1:0",
+		"--http", "127.0.0.1:0", "--http-host", "https://mq.example.com/")
 }

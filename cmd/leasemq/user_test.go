@@ -112,3 +112,18 @@ func TestRefusedBeforeThereAreUsers(t *testing.T) {
 		t.Error(text)
 	}
 }
+
+func TestUserUpdateListsTheRightsThatItRemoves(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "correct horse battery\n", "user", "add", "ada", "--password-file", "-")
+		setenv(t, userEnv, "ada")
+		setenv(t, passwordEnv, "correct horse battery")
+		at(t, b, "staple staple staple\n", "user", "add", "shop", "--password-file", "-",
+			"--allow", "send topic:orders", "--allow", "send topic:mails")
+		note := at(t, b, "", "user", "update", "shop", "--allow", "send topic:mails").stderr
+		if !strings.Contains(note, `removed "send topic:orders"`) || strings.Contains(note, "mails") {
+			t.Errorf("note: %q", note)
+		}
+	})
+}

@@ -5,15 +5,22 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
+	"net"
+	"net/http"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/logline"
+	"github.com/leasemq/leasemq/internal/system/webport"
+	"github.com/leasemq/leasemq/internal/text/nearest"
 	"github.com/leasemq/leasemq/internal/work"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -209,4 +216,98 @@ func (a *app) workGuardCommand() *cobra.Command {
 		PersistentPreRun: func(*cobra.Command, []string) {}, // a wrong address in the environment must not end it
 		Run:              func(*cobra.Command, []string) { work.RunGuard(a.stdin) },
 	}
+}
+
+// workRulesParser returns the parser for the group rules that a persistent process states. It applies defaultProfile
+// unless the process names a profile.
+func workRulesParser(defaultProfile string) work.ParseRules {
+	return func(values map[string]string) (stated, all client.GroupRules, err error) {
+		flags := pflag.NewFlagSet("rules", pflag.ContinueOnError)
+		rules, heartbeats, profile := newRuleFlags(flags), newHeartbeatsFlag(flags), newProfileFlag(flags)
+		if err := profile.Set(defaultProfile); err != nil {
+			return stated, all, err
+		}
+		var names []string
+		flags.VisitAll(func(f *pflag.Flag) {
+			if f.Name != "assigned" && f.Name != "pause" { // with these, the worker would get no jobs
+				names = append(names, f.Name)
+			}
+		})
+		for _, name := range slices.Sorted(maps.Keys(values)) {
+			if !slices.Contains(names, name) {
+				err := fmt.Errorf("%.40q is not a rule that a worker can state", name)
+				if near, ok := nearest.Of(name, names); ok {
+					err = fmt.Errorf("%w; did you mean %s?", err, near)
+				}
+				return stated, all, err
+			}
+			if err := flags.Lookup(name).Value.Set(values[name]); err != nil {
+				return stated, all, fmt.Errorf("invalid value %.40q for the rule %s: %w", values[name], name, err)
+			}
+			// The broker would read this 0 as "use the default".
+			if f, ok := flags.Lookup(name).Value.(*ruleFlag); ok && f.value == 0 && f.rule.Default != 0 {
+				return stated, all, fmt.Errorf("the rule %s cannot be 0", name)
+			}
+		}
+		stated = heartbeats.complete(rules.rules())
+		all = profile.complete(stated)
+		return stated, all, all.Validate()
+	}
+}
+
+const (
+	maxProbeConnections = 64
+	probeTimeout        = 10 * time.Second
+	outageRedialEvery   = time.Second
+)
+
+func checkHealthAddr(addr string) error {
+	if _, _, err := net.SplitHostPort(addr); addr != "" && err != nil {
+		return fmt.Errorf("--health %s: the address must be HOST:PORT or :PORT", addr)
+	}
+	return nil
+}
+
+// serveHealth serves the port of the flag --health until stop is called. paths names the handler's paths for the log.
+func (a *app) serveHealth(addr string, handler http.Handler, paths string) (stop func() error, err error) {
+	listener, err := net.Listen("tcp", addr)
+	if err != nil {
+		return nil, fmt.Errorf("--health %s: %w", addr, err)
+	}
+	connections := webport.Limit(listener, webport.Limits{Total: maxProbeConnections}, a.clientLog)
+	server := &http.Server{
+		Handler: handler, ErrorLog: webport.ErrorLog(a.clientLog), ConnState: connections.Track,
+		ReadTimeout: probeTimeout, WriteTimeout: probeTimeout, MaxHeaderBytes: 16 << 10,
+	}
+	go server.Serve(connections)
+	a.clientLog.Info("serving "+paths, "address", listener.Addr().String())
+	return server.Close, nil
+}
+
+// dialThroughOutage connects to the broker, however long it is unreachable. It returns an error that waiting cannot fix,
+// such as a refused login, or the error of ctx.
+func (a *app) dialThroughOutage(ctx context.Context) (*client.Client, error) {
+	for {
+		c, err := a.dial(ctx)
+		if err == nil || ctx.Err() == nil && !isOutage(err) {
+			return c, err
+		}
+		if ctx.Err() == nil {
+			a.clientLog.Warn("waiting for the broker", "error", err)
+		}
+		select {
+		case <-time.After(outageRedialEvery):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// isOutage reports whether a failed connection may succeed later with the same settings.
+func isOutage(err error) bool {
+	if _, insecure := errors.AsType[*client.TLSError](err); insecure {
+		return false
+	}
+	_, network := errors.AsType[*net.OpError](err)
+	return network || mayBeStarting(err) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
 }

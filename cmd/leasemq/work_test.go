@@ -356,143 +356,6 @@ func TestWorkNeverPassesPartOfABody(t *testing.T) {
 	}
 }
 
-func TestWorkPersistentOutcomes(t *testing.T) {
-	t.Parallel()
-	w := newWorkTest(t, "--max-failures", "1", "--heartbeat", "100ms")
-	sent := map[string]client.SendResult{}
-	for _, body := range []string{"done", "duplicate", "fail", "reject", "postpone", "checkpoint", "progress"} {
-		sent[body] = w.sendText(body)
-	}
-	w.start(`echo $LEASEMQ_WORK_INDEX >>starts; echo "not JSON"; ready; while next; do case $line in
-		*'"checkpoint_base64":"/wA="'*) say done;;
-		*'"body":"checkpoint"'*) say checkpoint ',"data_base64":"/wA="'; next; echo "$line" >saved; say postpone;;
-		*'"body":"progress"'*) say progress ',"note":"page 7"'; until [ -e go ]; do sleep 0.02; done; say done;;
-		*) type=${line##*:\"}; say "${type%\"\}}" ',"error":"why","delay_ms":3600000';;
-		esac; done`, "--persistent")
-	w.await("the progress note", func() bool {
-		return strings.Contains(at(t, w.broker, "", "lease", "list", "--group", "g").stdout, "page 7")
-	})
-	w.writeFile("go", "", 0o644)
-	w.await("all outcomes", func() bool { b := w.backlog(); return b.Dead == 2 && b.Open == 1 && b.Waiting == 1 })
-	w.wantDead(sent["fail"], client.AttemptFailed, "why")
-	w.wantDead(sent["reject"], client.AttemptRejected, "why")
-	w.wantFile("saved", `{"type":"saved","job":6}`+"\n")
-	w.wantFile("starts", "0\n")
-}
-
-func TestWorkPersistentStartFailuresChargeNoMessage(t *testing.T) {
-	t.Parallel()
-	for name, script := range map[string]string{
-		"before ready": "",
-		"after ready":  "ready; sleep 0.2;",
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			w := newWorkTest(t, "--max-failures", "1")
-			w.sendText("x")
-			began := time.Now()
-			p := w.start("echo >>starts;"+script+"echo 'no such model' >&2; exit 7", "--persistent")
-			p.wantExit(exitError)
-			if !strings.Contains(p.stderr(), "failed to start 5 times in a row; the last time: exit status 7: no such model") {
-				t.Error("the error does not say why")
-			}
-			if took := time.Since(began); took < 3750*time.Millisecond {
-				t.Errorf("five starts within %v have not backed off", took)
-			}
-			w.wantFile("starts", "\n\n\n\n\n")
-			w.drain("echo $LEASEMQ_JOB_FAILURES >failures")
-			w.wantFile("failures", "0\n")
-		})
-	}
-}
-
-func TestWorkPersistentProcessThatMisbehavesIsReplaced(t *testing.T) {
-	t.Parallel()
-	for says, misdeed := range map[string]string{
-		`"{oops"`:                    `echo '{oops' >&4`,
-		`the type "ack" is unknown`:  `say ack`,
-		"there is no job 9":          `job=9; say done`,
-		"already ready":              `ready`,
-		"longer than 2097152 bytes":  `cat /dev/zero >&4`,
-		"closed descriptor 4":        `exec 4>&-`,
-		"signal: killed: last words": `echo last words >&2; sleep 600 & kill -9 $$`,
-	} {
-		t.Run(says, func(t *testing.T) {
-			t.Parallel()
-			w := newWorkTest(t, "--max-failures", "1")
-			bad := w.sendText("bad")
-			w.sendText("good")
-			w.drain(`ready; while next; do case $line in *'"bad"'*) `+misdeed+`; sleep 600;; *) say done;; esac; done`,
-				"--persistent", "--kill-after", "1s")
-			w.wantDead(bad, client.AttemptFailed, says)
-			if b := w.backlog(); b.Dead != 1 {
-				t.Errorf("backlog: %+v", b)
-			}
-		})
-	}
-}
-
-func TestWorkPersistentCrashIsNotExplainedByAnEarlierJob(t *testing.T) {
-	t.Parallel()
-	w := newWorkTest(t, "--max-failures", "1")
-	w.sendText("first")
-	p := w.start(`ready; next; say done; echo "ValueError: of the first job" >&2; next; echo "last words" >&2; exit 9`, "--persistent")
-	w.await("the first job", func() bool { return strings.Contains(p.stderr(), "of the first job") })
-	second := w.sendText("second")
-	w.await("the crash", func() bool { return w.backlog().Dead == 1 })
-	w.wantDead(second, client.AttemptFailed, "exit status 9: last words")
-}
-
-func TestWorkPersistentProcessThatNeverReads(t *testing.T) {
-	t.Parallel()
-	w := newWorkTest(t, "--max-failures", "1")
-	sent := w.send(client.Message{Body: largestBody()})
-	w.drain("ready; sleep 600", "--persistent", "--progress-timeout", "200ms", "--kill-after", "200ms")
-	w.wantDead(sent, client.AttemptFailed, "no progress")
-}
-
-func TestWorkPersistentProcessThatNeverReadsItsReplies(t *testing.T) {
-	t.Parallel()
-	w := newWorkTest(t)
-	w.sendText("x")
-	p := w.start(`ready; next; say done; yes '{"type":"checkpoint","job":1}' | head -n 300000 >&4`, "--persistent")
-	w.await("the restart", func() bool { return strings.Contains(p.stderr(), "will be restarted") })
-	if !strings.Contains(p.stderr(), "has not read the replies") {
-		t.Error("the replies were queued without a limit")
-	}
-}
-
-func TestWorkPersistentBystanderIsNotCharged(t *testing.T) {
-	t.Parallel()
-	w := newWorkTest(t, "--max-failures", "1")
-	cancelled := w.sendText("cancelled")
-	w.sendText("bystander")
-	p := w.start(`ready ',"concurrency":2'; if [ -e both ]; then next; echo "$line" >again; say done; next; fi
-		next; next; echo >both; sleep 600`, "--persistent", "--kill-after", "200ms", "--until-empty")
-	w.awaitLines("both", 1)
-	at(t, w.broker, "", "message", "cancel", cancelled.ID.String())
-	p.wantExit(exitOK)
-	if again := object(t, w.file("again")); again["body"] != "bystander" || again["failures"] != 0.0 {
-		t.Errorf("the second process got %v", again)
-	}
-}
-
-func TestWorkPersistentSubscriptions(t *testing.T) {
-	t.Parallel()
-	w := newWorkTest(t)
-	w.sendText("first")
-	// The job of topic t sends one to topic u, which --until-empty must wait for.
-	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
-	script := persistentPrelude + `ready ',"subscriptions":[{"topic":"u","group":"h"},{"topic":"t","group":"g"}]'
-		while next; do echo "$line" | cut -d, -f4,5 >>seen
-		case $line in *first*) "$0" send --topic u second;; esac; say done; done`
-	w.startArgs("work", "--persistent", "--until-empty", "sh", "-c", script, self).wantExit(exitOK)
-	w.wantFile("seen", `"topic":"t","group":"g"`+"\n"+`"topic":"u","group":"h"`+"\n")
-}
-
 // The examples in the manual run as they are written.
 func TestWorkExamplesInTheManual(t *testing.T) {
 	t.Parallel()
@@ -514,5 +377,92 @@ func TestWorkExamplesInTheManual(t *testing.T) {
 		if output := w.file("output"); !strings.Contains(output, want) {
 			t.Errorf("the example of %s printed %q, want %q", page, output, want)
 		}
+	}
+}
+
+func TestWorkFailsAnAttemptAtTheTimeoutOfItsTag(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t, "--max-failures", "1")
+	stops := w.send(client.Message{Tag: "slow", Body: []byte("stops")})
+	hangs := w.send(client.Message{Tag: "slow", Body: []byte("hangs")})
+	stuck := w.send(client.Message{Tag: "slow", Body: []byte("stuck")})
+	w.drain(`ready ',"subscriptions":[{"timeouts_ms":{"slow":50}}]'
+		while next; do case $line in
+			*stuck*) say stack ',"file":"a.sh","line":7,"traceback":"in sleep"'; exec sleep 1000;;
+			*hangs*) exec sleep 1000;;
+			*) next; echo "$line" >cancel; say fail ',"error":"stopped"';;
+		esac; done`, "--persistent", "--kill-after", "1s")
+	w.wantFile("cancel", `{"type":"cancel","job":1,"cause":"timeout","error":"the attempt exceeded its timeout of 50ms","timed_out":true}`+"\n")
+	w.wantDead(stops, client.AttemptFailed, "stopped")
+	w.wantDead(hangs, client.AttemptFailed, "the attempt exceeded its timeout of 50ms")
+	w.wantDead(stuck, client.AttemptFailed, "the attempt exceeded its timeout of 50ms [at a.sh:7]")
+}
+
+func TestWorkTellsAJobThatItsAttemptIsTheLast(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t, "--max-failures", "3")
+	w.sendText("x")
+	w.drain(`echo "${LEASEMQ_JOB_LAST_ATTEMPT-no}" >>per-message; exit 1`)
+	w.wantFile("per-message", "no\nno\ntrue\n")
+
+	w.send(client.Message{Tag: "twice"})
+	p := w.drain(`ready ',"subscriptions":[{"retries":{"twice":1}}]'
+		while next; do case $line in *'"last_attempt":true'*) echo true;; *) echo no;; esac >>persistent; say fail; done`, "--persistent")
+	w.wantFile("persistent", "no\ntrue\n")
+	if log := p.stderr(); !strings.Contains(log, "no retries left") || strings.Contains(log, "rejected") {
+		t.Error("the log should say that the job has used up its retries")
+	}
+}
+
+func TestWorkSaysWhatItsShutdownWaitsFor(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t)
+	w.sendText("x")
+	p := w.start(`echo >started; until [ -e go ]; do sleep 0.02; done`, "--finish-within", "1h")
+	w.awaitLines("started", 1)
+	p.cmd.Process.Signal(os.Interrupt)
+	w.await("the log", func() bool {
+		return strings.Contains(p.stderr(), `jobs=1 at_most=1h0m0s hint="to stop now, press Ctrl-C again`)
+	})
+	w.writeFile("go", "", 0o600)
+	p.wantExit(exitOK)
+}
+
+// The script ignores the cancel line and SIGTERM, as a hung Python thread does.
+func TestWorkNeverStartsAJobThatItIsStillRunning(t *testing.T) {
+	t.Parallel()
+	const hang = `trap '' TERM; echo $$ >>starts; until [ -e free ]; do sleep 0.05; done;`
+	for name, mode := range map[string]struct {
+		script string
+		flags  []string
+	}{
+		"one process per message": {hang, []string{"--workers=2"}},
+		"two persistent processes": {
+			"ready; while next; do case $line in *'\"type\":\"job\"'*) " + hang + " say done;; esac; done",
+			[]string{"--workers=2", "--persistent"},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorkTest(t)
+			sent := w.sendText("x")
+			p := w.start(mode.script, append(mode.flags, "--kill-after", "5m")...)
+			w.awaitLines("starts", 1)
+			at(t, w.broker, "", "lease", "release", "--group", "g", sent.ID.String())
+			starts := func() int { return strings.Count(w.file("starts"), "\n") }
+			w.await("the next delivery", func() bool {
+				for l, err := range w.client.Leases(within(t), "g", client.LeaseQuery{}) {
+					if err == nil && strings.Contains(l.Progress, "earlier attempt") {
+						return true
+					}
+				}
+				return starts() > 1 || strings.Contains(p.stderr(), "it is not started")
+			})
+			if n := starts(); n != 1 {
+				t.Errorf("the job runs %d times at once", n)
+			}
+			w.writeFile("free", "", 0o600)
+			w.await("the second attempt", func() bool { return w.backlog().Settled == 1 })
+		})
 	}
 }

@@ -1,0 +1,191 @@
+package main
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// The first Go example of the README is from the program that is compiled.
+func TestReadmeExampleIsTheProgram(t *testing.T) {
+	t.Parallel()
+	program := read(t, "../../examples/worker/main.go")
+	blocks := codeBlocks(read(t, "../../README.md"), "go")
+	if len(blocks) == 0 || !strings.HasSuffix(program, blocks[0]) || !strings.HasPrefix(blocks[0], "func main() {\n") {
+		t.Error("README.md and examples/worker/main.go differ")
+	}
+}
+
+// Every leasemq command in the README exists and knows its flags.
+func TestReadmeCommandsExist(t *testing.T) {
+	t.Parallel()
+	commands := 0
+	for _, block := range codeBlocks(read(t, "../../README.md"), "sh") {
+		for _, line := range strings.Split(block, "\n") {
+			line, _, _ = strings.Cut(line, "#")
+			before, line, found := strings.Cut(line, "leasemq ")
+			if !found || strings.HasPrefix(before, "python") { // python/tests runs those
+				continue
+			}
+			commands++
+			command, rest, err := (&app{}).rootCommand().Find(strings.Fields(line))
+			if err == nil {
+				err = command.ParseFlags(rest)
+			}
+			if err == nil {
+				err = command.ValidateArgs(command.Flags().Args())
+			}
+			if err != nil {
+				t.Errorf("leasemq %s: %v", line, err)
+			}
+		}
+	}
+	if commands < 5 {
+		t.Errorf("only %d commands were found in the README", commands)
+	}
+}
+
+// Whoever copies from the docs dials the port at which a broker listens.
+func TestDocsDialTheDefaultPort(t *testing.T) {
+	t.Parallel()
+	dials := regexp.MustCompile(`"[a-z0-9.]+:(\d{2,5})"`)
+	for _, path := range []string{
+		"README.md", "client/doc.go", "client/example_test.go", "examples/worker/main.go",
+		"examples/producer/main.go", "examples/hello/main.go", "examples/checkout/main.go",
+	} {
+		found := 0
+		for _, match := range dials.FindAllStringSubmatch(read(t, "../../"+path), -1) {
+			if found++; match[1] != defaultPort {
+				t.Errorf("%s has %s, the port is %s", path, match[0], defaultPort)
+			}
+		}
+		if found == 0 {
+			t.Errorf("%s has no address", path)
+		}
+	}
+}
+
+// userGuide lists the pages that teach application developers, with text that their shell examples must print.
+var userGuide = map[string]string{
+	"README.md":           "hello\n",
+	"docs/concepts.md":    "two coffees\ntwo coffees\n",
+	"docs/workers.md":     "",
+	"docs/sending.md":     "cake",
+	"docs/failed-jobs.md": "\ntwo coffees\n",
+	"docs/ordering.md":    "running reserve\nrunning charge\n",
+	"docs/results.md":     "hello",
+	"docs/migrating.md":   "billing",
+}
+
+var (
+	// setupLine matches the commands of the README that build, test or start something, and those that python/tests runs.
+	setupLine = regexp.MustCompile(`(?m)^(go |python|leasemq broker ).*$`)
+	// idOrTime matches the ids and times in a command's output.
+	idOrTime = regexp.MustCompile(`[0-9a-f]{16}|\d{4}-\d\d-\d\d \d\d:\d\d:\d\d`)
+)
+
+// The shell examples of each page run from top to bottom, and print what the page's text blocks show.
+func TestUserGuideShellExamplesRun(t *testing.T) {
+	t.Parallel()
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	normalize := func(text string) string {
+		return strings.Join(strings.Fields(idOrTime.ReplaceAllString(text, "?")), " ")
+	}
+	for path, want := range userGuide {
+		t.Run(filepath.Base(path), func(t *testing.T) {
+			t.Parallel()
+			page, dir := read(t, "../../"+path), t.TempDir()
+			script := setupLine.ReplaceAllString(strings.Join(codeBlocks(page, "sh"), ""), "")
+			if !strings.Contains(script, "leasemq ") {
+				t.Fatal("the page has no example")
+			}
+			if err := os.Symlink(self, filepath.Join(dir, "leasemq")); err != nil {
+				t.Fatal(err)
+			}
+			b := startBroker(t, t.TempDir(), "")
+			var stderr strings.Builder
+			shell := exec.CommandContext(within(t), "sh", "-exc", "PATH=$PWD:$PATH\n"+script)
+			shell.Dir, shell.Env, shell.Stderr = dir, append(os.Environ(), addrEnv+"="+b.Addr), &stderr
+			out, err := shell.Output()
+			if err != nil || !strings.Contains(string(out), want) {
+				t.Fatalf("%v; want %q in the output:\n%s\nstandard error:\n%s", err, want, out, &stderr)
+			}
+			for _, shown := range codeBlocks(page, "text") {
+				if !strings.Contains(normalize(string(out)), normalize(shown)) {
+					t.Errorf("the page shows:\n%s\nbut the examples print:\n%s", shown, out)
+				}
+			}
+		})
+	}
+}
+
+// Each Go example is an excerpt of code that a test runs.
+func TestUserGuideGoExamplesAreTested(t *testing.T) {
+	t.Parallel()
+	unindent := func(code string) string { return "\n" + strings.ReplaceAll(code, "\t", "") }
+	var tested string
+	for _, file := range []string{"manual/manual_test.go", "worker/main.go", "producer/main.go"} {
+		tested += unindent(read(t, "../../examples/"+file))
+	}
+	examples := 0
+	for path := range userGuide {
+		for _, block := range codeBlocks(read(t, "../../"+path), "go") {
+			if examples++; !strings.Contains(tested, unindent(block)) {
+				t.Errorf("%s has an example that is not in examples/manual:\n%s", path, block)
+			}
+		}
+	}
+	if examples < 10 {
+		t.Errorf("only %d examples were found", examples)
+	}
+}
+
+// The README's worker receives the message of the README's producer, and shuts down gracefully.
+func TestReadmeProgramsRun(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t)
+	build := exec.Command("go", "build", "-buildvcs=false", "-o", w.dir, "../../examples/producer", "../../examples/worker")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	w.startCommand(exec.Command("./producer")).wantExit(exitOK)
+	worker := w.startCommand(exec.Command("./worker"))
+	w.await("the worker logs the job", func() bool { return strings.Contains(worker.stderr(), "attempt 1: two coffees") })
+	if err := worker.cmd.Process.Signal(os.Interrupt); err != nil {
+		t.Fatal(err)
+	}
+	worker.wantExit(exitOK)
+}
+
+// The commands at the top of docs/architecture.md print the records that the page announces.
+func TestArchitectureExampleShowsTheRecords(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		var dump string
+		for line := range strings.Lines(codeBlocks(read(t, "../../docs/architecture.md"), "sh")[0]) {
+			dump = at(t, b, "", strings.Fields(strings.ReplaceAll(line, "leasemq-data", b.Dir))[1:]...).stdout
+		}
+		if !regexp.MustCompile(`(?s) MESSAGE .* GRANT .* SETTLE `).MatchString(dump) {
+			t.Errorf("the dump lacks MESSAGE, GRANT and SETTLE:\n%s", dump)
+		}
+	})
+}
+
+func TestFsyncHelpGivesTheLossUnderLoad(t *testing.T) {
+	t.Parallel()
+	const loss = "about the last 100 ms, or 200 ms under heavy load"
+	for name, text := range map[string]string{
+		"broker --help":   leasemq(t, nil, "broker", "--help").stdout,
+		"docs/storage.md": read(t, "../../docs/storage.md"),
+	} {
+		if !strings.Contains(strings.Join(strings.Fields(text), " "), loss) {
+			t.Errorf("%s does not say %q", name, loss)
+		}
+	}
+}

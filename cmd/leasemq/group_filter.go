@@ -1,0 +1,344 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+// filterLine is the result of changing a group's tag filter.
+type filterLine struct {
+	Group   string   `json:"group"`
+	Topic   string   `json:"topic"`
+	Tags    []string `json:"tags"`
+	DryRun  bool     `json:"dry_run"`
+	Changed bool     `json:"changed"`
+	Skipped uint64   `json:"skipped"`
+	Waiting uint64   `json:"waiting"`
+	// Excluded is set if the filter changes to some tags.
+	Excluded *excludedJobs `json:"excluded,omitempty"`
+}
+
+func (a *app) groupFilter() *cobra.Command {
+	var topic string
+	var all, show, yes bool
+	var o client.FilterOptions
+	c := &cobra.Command{
+		Use: "filter NAME --topic T [--tag TAG ... | --all]", Short: "Show or change a group's tag filter for a topic",
+		Args: oneName("group"),
+		Long: `Shows or changes the tag filter with which a group reads a topic.
+
+A consumer keeps working if it asks for all tags of the filter, or for no tags. To change the filter
+without an outage, start the consumers with both the old and the new tags, change the filter, and
+then remove the old tags from the consumers.
+
+Leased jobs finish as usual. Other messages that do not match the new filter are skipped, including
+retrying ones. Messages that were skipped earlier stay skipped; use 'leasemq group reset' to deliver
+them. The command lists the jobs that it skips. If there are any, it first asks at a terminal. --yes
+skips the question, and scripts are never asked. A filter therefore cannot pause a task. Give such a
+task its own topic, and pause its group.
+
+Without --tag and --all, the command shows the filter. The broker stores only hashes of the tags, so
+the command looks for their names in the action log and in the topic's oldest and newest messages.
+It reports how many tags it could not name.`,
+		PreRunE: func(c *cobra.Command, _ []string) error {
+			show = !c.Flags().Changed("tag") && !c.Flags().Changed("all")
+			if !show && all == (len(o.Tags) > 0) {
+				return usageError{errors.New("use either --tag, which can be repeated, or --all for every message")}
+			}
+			if err := checkTags(o.Tags); err != nil {
+				return usageError{fmt.Errorf("%w, or --all for every message", err)}
+			}
+			return nil
+		},
+		RunE: func(command *cobra.Command, args []string) error {
+			if show {
+				return a.asks(func(ctx context.Context, c *client.Client, args []string) error {
+					return a.showFilter(ctx, c, args[0], topic)
+				})(command, args)
+			}
+			return a.connects(func(ctx context.Context, c *client.Client, args []string) error {
+				return a.changeFilter(ctx, c, args[0], topic, o, yes)
+			})(command, args)
+		},
+	}
+	flags := c.Flags()
+	flags.StringVar(&topic, "topic", "", "topic that the group reads")
+	flags.StringSliceVar(&o.Tags, "tag", nil, "deliver only messages with one of these tags")
+	flags.BoolVar(&all, "all", false, "remove the filter and deliver every message")
+	flags.BoolVar(&o.DryRun, "dry-run", false, "print the effect without changing anything")
+	flags.BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
+	c.MarkFlagRequired("topic")
+	return c
+}
+
+func (a *app) changeFilter(ctx context.Context, c *client.Client, group, topic string, o client.FilterOptions, yes bool) error {
+	set := func(dryRun bool) (*client.FilterChange, error) {
+		ctx, cancel := context.WithTimeout(ctx, a.timeout)
+		defer cancel()
+		return c.SetFilter(ctx, group, topic, client.FilterOptions{Tags: o.Tags, DryRun: dryRun})
+	}
+	var excluded *excludedJobs
+	if len(o.Tags) > 0 {
+		x, err := set(true)
+		if err != nil && !errors.Is(err, client.ErrNotAllowed) { // a user may manage a group without looking at it
+			return err
+		}
+		if err != nil || x.Changed {
+			excluded = a.countExcluded(ctx, c, group, topic, o.Tags)
+		}
+	}
+	if excluded != nil && excluded.String() != "" && !o.DryRun && !yes && isTerminal(a.stdin) && isTerminal(a.stderr) {
+		if err := a.confirm(ctx, fmt.Sprintf("%s would skip %s. Change the filter", group, excluded)); err != nil {
+			return err
+		}
+	}
+	x, err := set(o.DryRun)
+	if err != nil {
+		return err
+	}
+	line := filterLine{group, topic, append([]string{}, o.Tags...), o.DryRun, x.Changed, x.Skipped, x.Waiting, excluded}
+	return a.print(line, func(w io.Writer) { line.text(w) })
+}
+
+// checkTags rejects a tag that looks like a list or a pattern. Filters match tags literally, so the group would skip
+// the intended messages.
+func checkTags(tags []string) error {
+	for _, tag := range tags {
+		if tag != strings.TrimSpace(tag) || strings.ContainsAny(tag, "*|") {
+			return fmt.Errorf(
+				"--tag: %q matches only messages with exactly that tag. Write tags with commas and no spaces, as in "+
+					"--tag paid,refund",
+				tag)
+		}
+	}
+	return nil
+}
+
+func (l *filterLine) text(w io.Writer) {
+	what := "every message of " + l.Topic
+	if len(l.Tags) > 0 {
+		what = fmt.Sprintf("messages of %s with the tag %s", l.Topic, escaped(strings.Join(l.Tags, " or ")))
+	}
+	switch {
+	case !l.Changed:
+		fmt.Fprintf(w, "%s gets %s, as before\n", l.Group, what)
+		return
+	case l.DryRun:
+		fmt.Fprintf(w, "%s would get %s; nothing was done: --dry-run\n", l.Group, what)
+	default:
+		fmt.Fprintf(w, "%s gets %s\n", l.Group, what)
+	}
+	if l.Skipped > 0 {
+		fmt.Fprintf(w, "skipped messages stay skipped: %s\n", counted(l.Skipped, "message"))
+	}
+	switch {
+	case l.Excluded == nil || l.Excluded.String() == "":
+	case l.DryRun:
+		fmt.Fprintf(w, "it would skip %s\n", l.Excluded)
+	default:
+		fmt.Fprintf(w, "it skips %s\n", l.Excluded)
+	}
+}
+
+// These constants limit the search for the jobs that a new filter excludes, and the list of their tags.
+const (
+	maxInspectedJobs = 100_000
+	maxShownTags     = 10
+)
+
+// excludedJobs counts the jobs of a group that a new filter excludes.
+type excludedJobs struct {
+	Open    map[string]uint64 `json:"open"`    // by tag
+	Delayed uint64            `json:"delayed"` // including those that the current filter excludes too
+	Partial bool              `json:"partial"` // not all jobs were inspected
+}
+
+// countExcluded counts for at most countPatience. A failure only makes the result partial.
+func (a *app) countExcluded(ctx context.Context, c *client.Client, group, topic string, tags []string) *excludedJobs {
+	ctx, cancel := context.WithTimeout(ctx, countPatience)
+	defer cancel()
+	x, inspected := &excludedJobs{Open: map[string]uint64{}}, 0
+	for m, err := range c.OpenMessages(ctx, group, topic) {
+		if inspected++; err != nil || inspected > maxInspectedJobs {
+			x.Partial = true
+			return x
+		}
+		if !slices.Contains(tags, m.Tag()) {
+			x.Open[m.Tag()]++
+		}
+	}
+	_, delayed, err := c.ListDelayed(ctx, topic, time.Time{}, 1)
+	for _, tag := range slices.Compact(slices.Sorted(slices.Values(tags))) {
+		if delayed > 0 {
+			matching, failure := a.countDelayed(ctx, c, topic, delayedMatch{tag: tag})
+			delayed, err = delayed-min(matching, delayed), errors.Join(err, failure)
+		}
+	}
+	if x.Partial = err != nil; !x.Partial {
+		x.Delayed = delayed
+	}
+	return x
+}
+
+// String lists the jobs. It is empty if there are none.
+func (x *excludedJobs) String() string {
+	tags := slices.SortedFunc(maps.Keys(x.Open), func(a, b string) int {
+		return cmp.Or(cmp.Compare(x.Open[b], x.Open[a]), cmp.Compare(a, b))
+	})
+	var parts []string
+	var others uint64
+	for i, tag := range tags {
+		switch {
+		case i >= maxShownTags:
+			others += x.Open[tag]
+		case tag == "":
+			parts = append(parts, counted(x.Open[tag], "job")+" without a tag")
+		default:
+			parts = append(parts, fmt.Sprintf("%s with the tag %q", counted(x.Open[tag], "job"), tag))
+		}
+	}
+	if others > 0 {
+		parts = append(parts, counted(others, "job")+" with other tags")
+	}
+	if x.Delayed > 0 {
+		parts = append(parts, counted(x.Delayed, "delayed job"))
+	}
+	if x.Partial {
+		parts = append(parts, "any jobs with other tags among those that could not be counted")
+	}
+	return strings.Join(parts, ", ")
+}
+
+// These constants limit the search for the names of a filter's tags.
+const (
+	tagActions  = 1000
+	tagQueues   = 32
+	tagMessages = 256 // at each end of a queue
+)
+
+// shownFilter is a group's tag filter for a topic, with the tag names found so far.
+type shownFilter struct {
+	Group   string   `json:"group"`
+	Topic   string   `json:"topic"`
+	All     bool     `json:"all"` // there is no filter
+	Tags    []string `json:"tags"`
+	Unnamed int      `json:"unnamed"` // the number of tags whose names were not found
+
+	tried map[string]bool
+}
+
+func (a *app) showFilter(ctx context.Context, c *client.Client, group, topic string) error {
+	f, err := findFilter(ctx, c, group, topic)
+	if err != nil {
+		return err
+	}
+	return a.print(f, f.text)
+}
+
+// findFilter returns the filter of a group on a topic, with the names of as many tags as can be found.
+func findFilter(ctx context.Context, c *client.Client, group, topic string) (*shownFilter, error) {
+	f := &shownFilter{Group: group, Topic: topic, Tags: []string{}, tried: map[string]bool{"": true}}
+	if err := f.try(ctx, c, nil); err != nil {
+		return nil, err
+	}
+	for _, search := range []func(context.Context, *client.Client) error{f.searchActions, f.searchMessages} {
+		if f.Unnamed == 0 {
+			break
+		}
+		if err := search(ctx, c); err != nil && !errors.Is(err, client.ErrNotAllowed) {
+			return nil, err
+		}
+	}
+	slices.Sort(f.Tags)
+	return f, nil
+}
+
+// try asks the broker which of the candidate tags are in the filter, adds them to f.Tags, and updates f.All and
+// f.Unnamed.
+func (f *shownFilter) try(ctx context.Context, c *client.Client, tags []string) error {
+	var untried []string
+	for _, tag := range tags {
+		if !f.tried[tag] {
+			f.tried[tag] = true
+			untried = append(untried, tag)
+		}
+	}
+	matched, all, err := c.MatchFilter(ctx, f.Group, f.Topic, untried...)
+	if err != nil {
+		return err
+	}
+	f.Tags = append(f.Tags, matched...)
+	f.All, f.Unnamed = all == 0, max(all-len(f.Tags), 0)
+	return nil
+}
+
+func (f *shownFilter) searchActions(ctx context.Context, c *client.Client) error {
+	var tags []string
+	for x, err := range c.Actions(ctx, client.ActionFilter{Group: f.Group, Topic: f.Topic, Max: tagActions}) {
+		if err != nil {
+			return err
+		}
+		if list, ok := strings.CutPrefix(x.Details, "--tag "); ok && x.Error == "" {
+			tags = append(tags, strings.Split(list, ",")...)
+		}
+	}
+	return f.try(ctx, c, tags)
+}
+
+func (f *shownFilter) searchMessages(ctx context.Context, c *client.Client) error {
+	topics, err := c.ListTopics(ctx)
+	if err != nil {
+		return err
+	}
+	for _, t := range topics {
+		for queue := 0; t.Name == f.Topic && queue < min(int(t.Queues), tagQueues) && f.Unnamed > 0; queue++ {
+			end, err := f.searchQueue(ctx, c, queue, 0)
+			if err == nil && end > tagMessages && f.Unnamed > 0 {
+				_, err = f.searchQueue(ctx, c, queue, end-tagMessages)
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (f *shownFilter) searchQueue(ctx context.Context, c *client.Client, queue int, offset uint64) (end uint64, err error) {
+	seen, err := c.Peek(ctx, f.Topic, queue, offset, tagMessages)
+	if err != nil {
+		return 0, err
+	}
+	var tags []string
+	for _, m := range seen.Messages {
+		tags = append(tags, m.Tag())
+	}
+	return seen.End, f.try(ctx, c, tags)
+}
+
+func (f *shownFilter) text(w io.Writer) {
+	if f.All {
+		fmt.Fprintf(w, "%s gets every message of %s\n", f.Group, f.Topic)
+		return
+	}
+	var tags []string
+	for _, tag := range f.Tags {
+		tags = append(tags, strconv.Quote(tag))
+	}
+	if f.Unnamed > 0 {
+		tags = append(tags, counted(f.Unnamed, "tag")+" of unknown name (see --help)")
+	}
+	fmt.Fprintf(w, "%s gets messages of %s with these tags: %s\n", f.Group, f.Topic, strings.Join(tags, ", "))
+}

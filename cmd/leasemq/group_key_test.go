@@ -1,0 +1,113 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+// A group whose messages all have one key works, one message at a time, and group show says why it is slow.
+func TestOneKeyForAll(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "", "group", "create", "g", "--ordered")
+		at(t, b, strings.Repeat("x\n", 150), "send", "--topic", "jobs", "--order-key", "all")
+		at(t, b, "", "group", "key", "g", "all", "--pause")
+		at(t, b, "", "pop", "--topic", "jobs", "--group", "g")
+		if r := at(t, b, "", "group", "show", "g"); !strings.Contains(r.stdout, "All 150 blocked messages of jobs have one order key") {
+			t.Errorf("%s", r.stdout)
+		}
+		if keys := at(t, b, "", "group", "keys", "g").stdout; !strings.Contains(keys, "paused") || !strings.Contains(keys, "150") {
+			t.Errorf("%s", keys)
+		}
+		at(t, b, "", "group", "key", "g", "all", "--clear")
+		if r := leasemq(t, nil, "group", "key", "g", strings.Repeat("x", 256), "--pause", "--addr", b.Addr); r.code != exitUsage || !strings.Contains(r.stderr, "limit 255") {
+			t.Errorf("a key of 256 bytes: exit code %d, %s", r.code, r.stderr)
+		}
+		if r := at(t, b, "", "pop", "--topic", "jobs", "--group", "g", "--max", "150"); r.stdout != strings.Repeat("x\n", 150) {
+			t.Errorf("%d lines: %s", strings.Count(r.stdout, "\n"), r.stderr)
+		}
+	})
+}
+
+func TestKeysTellOfDeadLettersThatHoldThem(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "", "group", "create", "billing", "--ordered", "--on-dead", "hold", "--max-failures", "1")
+		at(t, b, numbers(3), "send", "--topic", "orders", "--order-key", "ada")
+		failAll(t, b, "orders", func(string) string { return "no address" })
+		_, command, ok := strings.Cut(at(t, b, "", "group", "keys", "billing").stderr, "dropped: leasemq ")
+		if !ok {
+			t.Fatal("nothing says why the key waits")
+		}
+		if list := at(t, b, "", strings.Fields(command)...).stdout; !strings.Contains(list, "no address") {
+			t.Errorf("%s: %s", command, list)
+		}
+		at(t, b, "", "group", "update", "billing", "--on-dead", "free")
+		if r := at(t, b, "", "group", "keys", "billing"); strings.Contains(r.stderr, "dead letters") {
+			t.Errorf("they hold nothing: %s", r.stderr)
+		}
+	})
+}
+
+func TestFairGroupFromTheCommandLine(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		run := func(input string, args ...string) string {
+			t.Helper()
+			r := leasemq(t, strings.NewReader(input), append(args, "--addr", b.Addr)...)
+			if r.code != exitOK {
+				t.Fatalf("%v: %+v", args, r)
+			}
+			return strings.Join(strings.Fields(r.stdout), " ")
+		}
+		want := func(got, part string) {
+			t.Helper()
+			if !strings.Contains(got, part) {
+				t.Errorf("%q does not contain %q", got, part)
+			}
+		}
+		applied(t, b, "topics:\n  t: {queues: 1}\ngroups:\n  g: {fair: true, topics: [t]}\n")
+		want(run("", "export"), "fair: true")
+		run(strings.Repeat("big\n", 200), "send", "--topic", "t", "--order-key", "big")
+		run("small", "send", "--topic", "t", "--order-key", "small")
+		run("none\nnone", "send", "--topic", "t")
+		want(run("", "pop", "--topic", "t", "--group", "g", "--max", "3"), "big small none")
+		want(run("", "group", "keys", "g"), "KEY LEASED BACKLOG MAX LEASED MAX RATE LIMIT OF big 0 199 - - the group (no key) 0 1")
+		want(run("", "group", "list", "-o", "json"), `"ready":200`)
+		want(run("", "group", "show", "g"), "DROPPED DEAD t 0 203 203 0 0 3 0 0 0")
+
+		for _, other := range []string{"ordered", "assigned"} {
+			r := leasemq(t, nil, "group", "create", "x", "--fair", "--"+other, "--addr", b.Addr)
+			want(r.stderr, "cannot be both fair and "+other)
+		}
+		run("", "group", "update", "g", "--fair=false")
+		want(run("", "group", "show", "g", "-o", "json"), `"fair":false`)
+	})
+}
+
+func TestGroupKeyKeepsTheLimitThatItDoesNotName(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "", "group", "create", "g", "--max-per-key", "1", "--max-key-rate", "50")
+		for _, step := range []struct{ flags, limits, note string }{
+			{"--rate 1000", "1 1000", "keeps the group's limit as its own --running 1"},
+			{"--running 20", "20 1000", ""},
+			{"--rate 5", "20 5", ""},
+			{"--pause", "0 5", "--running 20 ends the pause"},
+			{"--rate 7", "1 7", "ended the pause"},
+			{"--running -1", "-1 7", ""},
+			{"--clear", "", ""},
+			{"--running 3", "3 50", "its own --rate 50"},
+		} {
+			r := at(t, b, "", append([]string{"group", "key", "g", "a"}, strings.Fields(step.flags)...)...)
+			limits := ""
+			for _, k := range list(t, at(t, b, "", "group", "keys", "g", "-o", "json").stdout) {
+				limits = fmt.Sprint(k["max_running"], " ", k["max_rate"])
+			}
+			if limits != step.limits || !strings.Contains(r.stderr, step.note) || step.note == "" && r.stderr != "" {
+				t.Errorf("%s: limits %q, want %q; note %q, want %q", step.flags, limits, step.limits, r.stderr, step.note)
+			}
+		}
+	})
+}

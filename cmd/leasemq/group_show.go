@@ -1,0 +1,270 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/admin/summary"
+)
+
+type sessionRow struct {
+	Session    string `json:"session"` // a string, because it may not fit a float64
+	ConsumerID string `json:"consumer_id"`
+	ClientInfo string `json:"client_info"`
+	Leases     uint32 `json:"leases"`
+	SilentMs   uint32 `json:"silent_ms"`
+	StalledMs  int64  `json:"stalled_ms,omitempty"`
+}
+
+type cursorRow struct {
+	Topic   string `json:"topic"`
+	Queue   uint16 `json:"queue"`
+	Next    uint64 `json:"next"`
+	End     uint64 `json:"end"`
+	Leased  uint64 `json:"leased"`
+	Waiting uint64 `json:"waiting"`
+	Settled uint64 `json:"settled"`
+	Skipped uint64 `json:"skipped"`
+	Dropped uint64 `json:"dropped"` // deleted by retention before they were done
+	Dead    uint64 `json:"dead,omitempty"`
+
+	deadUnknown bool // Dead is 0 because it cannot be derived
+}
+
+// cursorOf converts a cursor to a row. The number of dead letters is derived: it is the messages before Next that are
+// in no other state.
+func cursorOf(c *client.CursorInfo) cursorRow {
+	other := uint64(c.Leased) + uint64(c.Waiting) + c.Settled + c.Skipped + c.Dropped
+	return cursorRow{c.Topic, c.Queue, c.Next, c.End, uint64(c.Leased), uint64(c.Waiting), c.Settled, c.Skipped, c.Dropped, c.Next - min(other, c.Next), false}
+}
+
+// correctDead corrects the cursors of a topic if the numbers that cursorOf has derived also include messages that wait
+// for their keys.
+func (g *groupShown) correctDead(x *client.Backlog) {
+	var derived uint64
+	for _, c := range g.Cursors {
+		if c.Topic == x.Topic {
+			derived += c.Dead
+		}
+	}
+	for i := range g.Cursors {
+		if c := &g.Cursors[i]; c.Topic == x.Topic && derived > x.Dead {
+			c.Dead, c.deadUnknown = 0, c.Dead > 0 && x.Dead > 0
+		}
+	}
+}
+
+type groupShown struct {
+	Name            string       `json:"name"`
+	ID              uint32       `json:"id"`
+	Version         uint64       `json:"version"`
+	IdleMs          uint64       `json:"idle_ms"` // time since the group last had a session
+	Rules           *rulesShown  `json:"rules"`
+	Sessions        []sessionRow `json:"sessions"`
+	Topics          []topicWork  `json:"topics,omitempty"` // the backlog per topic
+	Demand          *uint64      `json:"demand,omitempty"` // nil if an older broker has none
+	Cursors         []cursorRow  `json:"cursors"`
+	Dead            uint64       `json:"dead_letters"`
+	SessionsLeftOff uint32       `json:"sessions_left_off,omitempty"`
+	CursorsLeftOff  uint32       `json:"cursors_left_off,omitempty"`
+	HeldUpBy        []string     `json:"held_up_by,omitempty"`
+
+	holdups []summary.Holdup
+}
+
+func (a *app) groupShow() *cobra.Command {
+	return &cobra.Command{
+		Use:   "show NAME",
+		Short: "Show the rules, consumers, backlog and positions of a group",
+		Long: "Shows a group's rules and consumers, its backlog per topic, and its position " +
+			"per queue.\nIt also names what holds the backlog up, such as a pause, suspects or a limit.\n" + backlogHelp +
+			"\n\nIn the table of queues, REQUEUED counts the open messages that were delivered before and are not\n" +
+			"leased now, whether they are retrying, suspended, blocked or ready again.",
+		Args: oneName("group"),
+		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
+			info, err := showEnforced(ctx, c, args[0])
+			if err != nil {
+				return err
+			}
+			backlog, _, err := a.listBacklog(ctx, c, client.BacklogFilter{Group: args[0]})
+			if err != nil {
+				return err
+			}
+			stalled, err := stalledOf(ctx, c, args[0])
+			if err != nil {
+				return err
+			}
+			g := shown(info, stalled)
+			g.holdups = summary.Holdups(summary.ByGroup(backlog)[info.Name], len(info.Sessions))
+			g.HeldUpBy = summary.Causes(g.holdups)
+			if g.Demand, err = demandOf(ctx, c, info, backlog); err != nil {
+				return err
+			}
+			if g.Dead, err = c.CountDead(ctx, args[0], ""); err != nil && !errors.Is(err, client.ErrUnsupported) { // an older broker
+				return err
+			}
+			for i := range backlog {
+				x := &backlog[i]
+				g.correctDead(x)
+				g.Topics = append(g.Topics, topicWork{Topic: x.Topic, Leased: x.Leased, Waiting: x.Waiting, openWork: workOf(x), KeptLog: x.KeptLog, KeptWhy: x.KeptWhy})
+			}
+			return a.print(g, func(w io.Writer) { g.text(w) })
+		}),
+	}
+}
+
+// showEnforced is ShowGroup with the rules that the group enforces. ShowGroup itself reports default limits on attempts
+// even for a group that has none. An older broker cannot tell the difference, so its answer is returned unchanged.
+func showEnforced(ctx context.Context, c *client.Client, group string) (*client.GroupInfo, error) {
+	info, err := c.ShowGroup(ctx, group)
+	if err != nil {
+		return nil, err
+	}
+	switch rules, err := c.GroupRules(ctx, group); {
+	case err == nil:
+		info.Rules = rules
+	case !errors.Is(err, client.ErrUnsupported):
+		return nil, err
+	}
+	return info, nil
+}
+
+// stalledOf returns how long each stalled consumer of a group has been stalled, by session ID.
+func stalledOf(ctx context.Context, c *client.Client, group string) (map[uint64]time.Duration, error) {
+	counts, err := c.StalledConsumers(ctx)
+	if err != nil || counts[group] == 0 {
+		return nil, err
+	}
+	stalled := map[uint64]time.Duration{}
+	for s, err := range c.Sessions(ctx, group) {
+		if err != nil {
+			return nil, err
+		}
+		if s.Stalled > 0 {
+			stalled[s.ID] = s.Stalled
+		}
+	}
+	return stalled, nil
+}
+
+func shown(info *client.GroupInfo, stalled map[uint64]time.Duration) *groupShown {
+	g := &groupShown{
+		Name: info.Name, ID: info.ID, Version: info.Version, IdleMs: info.IdleMs, Rules: (*rulesShown)(&info.Rules),
+		Sessions: make([]sessionRow, 0, len(info.Sessions)), Cursors: make([]cursorRow, 0, len(info.Cursors)),
+		SessionsLeftOff: info.SessionsLeftOff, CursorsLeftOff: info.CursorsLeftOff,
+	}
+	for _, s := range info.Sessions {
+		g.Sessions = append(g.Sessions, sessionRow{fmt.Sprint(s.Session), s.ConsumerID, s.ClientInfo, s.Leases, s.SilentMs, stalled[s.Session].Milliseconds()})
+	}
+	for i := range info.Cursors {
+		g.Cursors = append(g.Cursors, cursorOf(&info.Cursors[i]))
+	}
+	return g
+}
+
+func (g *groupShown) text(w io.Writer) {
+	fmt.Fprintf(w, "group %s\n", g.Name)
+	g.Rules.text(w)
+	fmt.Fprintf(w, "idle, without a session\t%s\n", spelled(g.IdleMs))
+	if g.Demand != nil {
+		fmt.Fprintf(w, "demand, in handlers\t%d\n", *g.Demand)
+	}
+	if g.Rules.Assigned {
+		fmt.Fprintf(w, "queue owners\tsee leasemq group offsets %s\n", g.Name)
+	}
+	if g.Dead > 0 {
+		fmt.Fprintf(w, "dead letters\t%d, see leasemq dlq list --group %s\n", g.Dead, g.Name)
+	}
+	sessions := newTable("SESSION", "CONSUMER", "CLIENT", "LEASES", "SILENT", "STALLED?")
+	for _, s := range g.Sessions {
+		sessions.add(s.Session, escaped(s.ConsumerID), escaped(s.ClientInfo), s.Leases, time.Duration(s.SilentMs)*time.Millisecond,
+			optional{shownTime(time.Duration(s.StalledMs) * time.Millisecond), s.StalledMs > 0})
+	}
+	fmt.Fprintln(w)
+	sessions.write(w)
+	leftOff(w, g.SessionsLeftOff)
+	if len(g.Topics) > 0 {
+		showTopics(w, g.Topics)
+		g.explainHoldups(w)
+		g.adviseOnKeys(w)
+	}
+	fmt.Fprintln(w, "\nTOPIC\tQUEUE\tNEXT\tEND\tLEASED\tREQUEUED\tDONE\tSKIPPED\tDROPPED\tDEAD")
+	for _, c := range g.Cursors {
+		dead := fmt.Sprint(c.Dead)
+		if c.deadUnknown {
+			dead = "?"
+		}
+		fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t%s\n",
+			c.Topic, c.Queue, c.Next, c.End, c.Leased, c.Waiting, c.Settled, c.Skipped, c.Dropped, dead)
+	}
+	leftOff(w, g.CursorsLeftOff)
+}
+
+// explainHoldups prints why the backlog of the group does not start.
+func (g *groupShown) explainHoldups(w io.Writer) {
+	if len(g.holdups) > 0 {
+		fmt.Fprintln(w)
+	}
+	for _, h := range g.holdups {
+		fmt.Fprintf(w, "Held up by %s: %s\n", h.Name, h.Text)
+	}
+}
+
+// manyForOneKey is the number of messages blocked on a single order key that suggests a mistake.
+const manyForOneKey = 100
+
+// adviseOnKeys prints a hint if a topic has no ready messages and many that are blocked on one order key. More workers
+// do not help in that case.
+func (g *groupShown) adviseOnKeys(w io.Writer) {
+	for i := range g.Topics {
+		if x := &g.Topics[i]; x.HeldKeys == 1 && x.ForKeys >= manyForOneKey && x.Ready == 0 {
+			fmt.Fprintf(w,
+				"\nAll %d blocked messages of %s have one order key, so more workers do not help: see leasemq "+
+					"group keys %s.\n",
+				x.ForKeys, x.Topic, g.Name)
+		}
+	}
+}
+
+func leftOff(w io.Writer, n uint32) {
+	if n > 0 {
+		fmt.Fprintf(w, "... and %d more\n", n)
+	}
+}
+
+// demandOf returns the value of a group's metric leasemq_group_demand, or nil if the broker has none.
+func demandOf(ctx context.Context, c *client.Client, info *client.GroupInfo, backlog []client.Backlog) (*uint64, error) {
+	handlers, err := c.GroupDemand(ctx, info.Name)
+	if errors.Is(err, client.ErrUnsupported) {
+		return demandOfVersion04(info, summary.ByGroup(backlog)[info.Name]), nil
+	}
+	return &handlers, err
+}
+
+// demandOfVersion04 returns the demand that the metric of an older broker reports. sum is nil if the group reads no topic.
+func demandOfVersion04(info *client.GroupInfo, sum *client.Backlog) *uint64 {
+	switch rules := &info.Rules; {
+	case sum == nil:
+		return nil
+	case sum.Paused:
+		return &sum.Leased
+	case rules.Assigned:
+		lagging := uint64(0)
+		for _, c := range info.Cursors {
+			if c.Next < c.End {
+				lagging++
+			}
+		}
+		return &lagging
+	case rules.MaxRate != 0:
+		perSecond := uint64(rules.MaxRate) * 1000 / uint64(max(rules.RatePerMs, 1))
+		return new(sum.Leased + min(sum.Ready, max(perSecond, 1)))
+	}
+	return new(sum.Leased + sum.Ready)
+}
