@@ -2,168 +2,29 @@ package client
 
 import (
 	"context"
+	"iter"
 	"math"
 	"time"
 
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// TopicOptions are the settings of a topic.
-type TopicOptions struct {
-	// Queues is the number of queues. It can grow but never shrink. Messages are delivered in order only within a
-	// queue, and messages with the same Message.Key or OrderKey share a queue. More queues let a group lease more
-	// messages at once (GroupOptions.MaxInFlight), but do not make a single consumer faster.
-	Queues int
-	// UniqueKeyFor is how long the topic remembers a Message.UniqueKey, in whole milliseconds and at most 30 days. A
-	// change applies to messages that are sent afterwards.
-	UniqueKeyFor time.Duration
-	// MaxAge and MaxBytes limit the topic. The broker deletes messages that are older than MaxAge, and the oldest
-	// messages beyond MaxBytes of log, even if a group has not finished them. MaxAge is at least 1 s, in whole
-	// milliseconds, and MaxBytes is at least 64 KiB. Zero means no limit, or no change in UpdateTopicWith. A negative
-	// value removes the limit.
-	MaxAge   time.Duration
-	MaxBytes int64
-	// UniqueUntil lets the start or the end of a job free its unique key. Empty means UniqueUntilWindow, or no change
-	// in UpdateTopicWith. With the other values, the default of UniqueKeyFor is a day.
-	UniqueUntil UniqueUntil
-	// Priorities makes the topic deliver messages by Message.Priority. Each of the three levels gets Queues queues, at
-	// most 341. Afterwards the number of queues cannot change, priorities cannot be turned off, and assigned groups
-	// cannot read the topic. False means no change in UpdateTopicWith.
-	Priorities bool
-}
-
 // If the connection is lost before the answer, a create, update, purge or delete fails with ErrOutcomeUnknown. The list
 // calls, which are retried automatically, show whether it took effect.
 
-// CreateTopic creates a topic with the given number of queues. Use one queue if all messages must be delivered in the
-// order in which they were sent. If the name is taken, the error has the status TOPIC_EXISTS.
-func (c *Client) CreateTopic(ctx context.Context, name string, queues int) error {
-	return c.CreateTopicWith(ctx, name, TopicOptions{Queues: queues})
-}
-
-// CreateTopicWith is like CreateTopic, but takes all settings. A zero UniqueKeyFor means 10 min, unless UniqueUntil
-// changes that default. If o has settings that the broker is too old for, the error is ErrUnsupported.
-func (c *Client) CreateTopicWith(ctx context.Context, name string, o TopicOptions) error {
-	queues, uniqueKeyMs, err := o.wire(protocol.OpCreateTopic, 1)
-	if err != nil {
-		return err
+// admin performs a plain request. illegal is the result of validating it; if that is not nil, nothing is sent.
+func (c *Client) admin(ctx context.Context, op protocol.Opcode, illegal error, request, answer protocol.Body) error {
+	if illegal != nil {
+		return refused(op, illegal)
 	}
-	if rules := o.rules(); len(rules) > 0 {
-		return c.putTopic(ctx, &protocol.PutTopicRequest{Create: true, Name: name, Queues: queues, UniqueKeyMs: uniqueKeyMs, Rules: rules}, &o)
-	}
-	request := protocol.CreateTopicRequest{Name: name, Queues: queues, UniqueKeyMs: uniqueKeyMs}
-	return c.admin(ctx, protocol.OpCreateTopic, request.Validate(), &request, nil)
+	return c.link.roundTrip(ctx, op, 0, request, answer)
 }
 
-// UpdateTopic sets the number of queues of a topic. The number cannot shrink.
-func (c *Client) UpdateTopic(ctx context.Context, name string, queues int) error {
-	if queues == 0 {
-		return invalidQueues(protocol.OpUpdateTopic, queues)
-	}
-	return c.UpdateTopicWith(ctx, name, TopicOptions{Queues: queues})
-}
-
-// UpdateTopicWith changes the settings of a topic. Zero fields are left unchanged, and at least one field must be set.
-// If o sets limits that the broker is too old for, the error is ErrUnsupported.
-func (c *Client) UpdateTopicWith(ctx context.Context, name string, o TopicOptions) error {
-	queues, uniqueKeyMs, err := o.wire(protocol.OpUpdateTopic, 0)
-	if err != nil {
-		return err
-	}
-	if rules := o.rules(); len(rules) > 0 {
-		return c.putTopic(ctx, &protocol.PutTopicRequest{Name: name, Queues: queues, UniqueKeyMs: uniqueKeyMs, Rules: rules}, &o)
-	}
-	request := protocol.UpdateTopicRequest{Name: name, Queues: queues, UniqueKeyMs: uniqueKeyMs}
-	return c.admin(ctx, protocol.OpUpdateTopic, request.Validate(), &request, nil)
-}
-
-// PurgeTopic deletes all current messages of a topic and ends their leases. Running handlers are cancelled with
-// ErrCancelled. The offsets of the queues continue from where they were.
-func (c *Client) PurgeTopic(ctx context.Context, name string) error {
-	return c.admin(ctx, protocol.OpPurgeTopic, protocol.CheckExistingName("topic", name), &protocol.NameRequest{Name: name}, nil)
-}
-
-// DeleteTopic deletes a topic and its messages.
-func (c *Client) DeleteTopic(ctx context.Context, name string) error {
-	return c.admin(ctx, protocol.OpDeleteTopic, protocol.CheckExistingName("topic", name), &protocol.NameRequest{Name: name}, nil)
-}
-
-// ListTopics returns all topics, sorted by name.
-func (c *Client) ListTopics(ctx context.Context) ([]TopicInfo, error) {
-	var answer protocol.ListTopicsAnswer
-	if err := c.admin(ctx, protocol.OpListTopics, nil, nil, &answer); err != nil {
-		return nil, err
-	}
-	return answer.Topics, nil
-}
-
-// CreateGroup creates a group. Zero fields of rules get their defaults. CreateGroupWith does the same with durations
-// instead of milliseconds.
-func (c *Client) CreateGroup(ctx context.Context, name string, rules GroupRules) error {
-	request := protocol.GroupRequest{Name: name, Rules: rules}
-	return c.admin(ctx, protocol.OpCreateGroup, c.validateRules(&request), &request, nil)
-}
-
-// UpdateGroup changes the rules of a group. Zero fields of rules are left unchanged. UpdateGroupWith does the same with
-// durations instead of milliseconds.
-func (c *Client) UpdateGroup(ctx context.Context, name string, rules GroupRules) error {
-	request := protocol.GroupRequest{Name: name, Rules: rules}
-	return c.admin(ctx, protocol.OpUpdateGroup, c.validateRules(&request), &request, nil)
-}
-
-// validateRules returns an error if the rules of a request are invalid, or if the broker is too old for one of them.
-func (c *Client) validateRules(r *protocol.GroupRequest) error {
-	err := r.Validate()
-	if err == nil && r.Rules != r.Rules.Known(0) && !c.link.limits.Load().ruleList {
-		err = &protocol.RequestError{Status: protocol.Unsupported,
-			Message: "the broker is too old for one of these rules"}
-	}
-	return err
-}
-
-// PauseGroup stops deliveries to a group for the given time, or until ResumeGroup if length is 0. Consumers finish
-// their leased messages, and their pops wait. The pause survives a broker restart, and replaces any earlier pause.
+// Stat is one metric in the result of Client.Stats. It has these fields:
 //
-// Errors: ErrGroupNotFound; ErrUnsupported if the broker is too old for this call.
-func (c *Client) PauseGroup(ctx context.Context, name string, length time.Duration) error {
-	ms := protocol.PauseForever
-	switch {
-	case length < 0 || length%time.Millisecond != 0:
-		return invalid(protocol.OpUpdateGroup, "invalid pause %v: must be whole milliseconds", length)
-	case length > 0:
-		ms = uint64(length.Milliseconds())
-	}
-	return c.UpdateGroup(ctx, name, GroupRules{PauseMs: ms})
-}
-
-// ResumeGroup ends the pause of a group. It does nothing if the group is not paused.
-func (c *Client) ResumeGroup(ctx context.Context, name string) error {
-	return c.UpdateGroup(ctx, name, GroupRules{PauseMs: protocol.EndPause})
-}
-
-// DeleteGroup deletes a group, its sessions and its positions.
-func (c *Client) DeleteGroup(ctx context.Context, name string) error {
-	return c.admin(ctx, protocol.OpDeleteGroup, protocol.CheckName("group", name), &protocol.NameRequest{Name: name}, nil)
-}
-
-// ListGroups returns all groups, sorted by name.
-func (c *Client) ListGroups(ctx context.Context) ([]GroupSummary, error) {
-	var answer protocol.ListGroupsAnswer
-	if err := c.admin(ctx, protocol.OpListGroups, nil, nil, &answer); err != nil {
-		return nil, err
-	}
-	return answer.Groups, nil
-}
-
-// ShowGroup returns a group's rules, sessions and positions.
-func (c *Client) ShowGroup(ctx context.Context, name string) (*GroupInfo, error) {
-	answer := new(protocol.ShowGroupAnswer)
-	err := c.admin(ctx, protocol.OpShowGroup, protocol.CheckName("group", name), &protocol.NameRequest{Name: name}, answer)
-	if err != nil {
-		return nil, err
-	}
-	return answer, nil
-}
+//	Name  string  includes the unit, as in log_bytes
+//	Value uint64
+type Stat = protocol.Stat
 
 // Stats returns the broker's metrics, sorted by name.
 func (c *Client) Stats(ctx context.Context) ([]Stat, error) {
@@ -174,28 +35,144 @@ func (c *Client) Stats(ctx context.Context) ([]Stat, error) {
 	return answer.Stats, nil
 }
 
-// admin performs a plain request. illegal is the result of validating it; if that is not nil, nothing is sent.
-func (c *Client) admin(ctx context.Context, op protocol.Opcode, illegal error, request, answer protocol.Body) error {
-	if illegal != nil {
-		return refused(op, illegal)
+// PrepareStop stops all deliveries for the time d, at most 49 days, so that consumers can finish their leased messages
+// before the broker is stopped. Pops get no messages meanwhile, but all other requests work. Deliveries resume when d
+// has passed, when the broker restarts, or when PrepareStop is called with 0.
+//
+// Errors: ErrUnsupported if the broker is too old for this call.
+func (c *Client) PrepareStop(ctx context.Context, d time.Duration) error {
+	ms := d.Milliseconds()
+	if ms < 0 || ms > math.MaxUint32 || ms == 0 && d > 0 {
+		return invalid(protocol.OpPrepareStop, "invalid time %v: must be 1 ms to 49 days", d)
 	}
-	return c.link.roundTrip(ctx, op, 0, request, answer)
+	return c.admin(ctx, protocol.OpPrepareStop, nil, &protocol.PrepareStopRequest{ForMs: uint32(ms)}, nil)
 }
 
-// wire validates o, which must have at least fewest queues, and returns the fields for a request.
-func (o *TopicOptions) wire(op protocol.Opcode, fewest int) (queues uint16, uniqueKeyMs uint32, err error) {
-	if o.Queues < fewest || o.Queues > protocol.MaxQueuesPerTopic {
-		return 0, 0, invalidQueues(op, o.Queues)
-	}
-	if d := o.UniqueKeyFor; d < 0 || d%time.Millisecond != 0 || d.Milliseconds() > math.MaxUint32 {
-		return 0, 0, invalid(op, "invalid unique-key time %v: must be whole milliseconds, at most 30 days", d)
-	}
-	if _, ok := o.UniqueUntil.rule(); !ok && o.UniqueUntil != "" {
-		return 0, 0, invalid(op, "invalid unique-until %q: must be window, started or ended", o.UniqueUntil)
-	}
-	return uint16(o.Queues), uint32(o.UniqueKeyFor.Milliseconds()), nil
+// Backup is a consistent view of a running broker's data. The command "leasemq backup" copies it to files.
+type Backup struct {
+	protocol.BeginBackupAnswer
+	client *Client
 }
 
-func invalidQueues(op protocol.Opcode, n int) error {
-	return invalid(op, "invalid number of queues %d: must be 1 to %d", n, protocol.MaxQueuesPerTopic)
+// BeginBackup starts a backup that contains everything that the broker has confirmed so far. The broker keeps the
+// required log until End or GiveUp, or until a minute passes without a Read.
+//
+// For an incremental backup, fill older from the BeginBackupAnswer of the earlier backup. Continues then reports
+// whether the broker's log continues that backup. Otherwise, pass the zero value.
+//
+// Errors: ErrUnsupported if the broker is too old for this call.
+func (c *Client) BeginBackup(ctx context.Context, older protocol.BeginBackupRequest) (*Backup, error) {
+	b := &Backup{client: c}
+	if err := c.admin(ctx, protocol.OpBeginBackup, nil, &older, &b.BeginBackupAnswer); err != nil {
+		return nil, err
+	}
+	return b, nil
+}
+
+// Read reads part of a file, as described by protocol.ReadBackupRequest. It fills in r.Backup.
+func (b *Backup) Read(ctx context.Context, r protocol.ReadBackupRequest) ([]byte, error) {
+	r.Backup = b.Backup
+	if err := r.Validate(); err != nil {
+		return nil, refused(protocol.OpReadBackup, err)
+	}
+	var a protocol.ReadBackupAnswer
+	if err := b.client.link.roundTripAliased(ctx, protocol.OpReadBackup, &r, &a); err != nil {
+		return nil, err
+	}
+	return a.Data, nil
+}
+
+// End tells the broker that the backup is complete. The broker records that in its action log.
+func (b *Backup) End(ctx context.Context) error {
+	return b.client.admin(ctx, protocol.OpEndBackup, nil, &protocol.EndBackupRequest{Backup: b.Backup, Complete: true}, nil)
+}
+
+// GiveUp tells the broker that the backup is incomplete and will not be read further.
+func (b *Backup) GiveUp(ctx context.Context) error {
+	return b.client.admin(ctx, protocol.OpEndBackup, nil, &protocol.EndBackupRequest{Backup: b.Backup}, nil)
+}
+
+// ActionFilter selects actions for Client.Actions. The zero value selects all.
+type ActionFilter struct {
+	Group  string
+	Topic  string
+	Within time.Duration // maximum age of an action; 0 means any age
+	Max    int           // maximum number of actions; 0 means no limit
+	// Damaged, if not nil, is called with the number of entries that the broker could not read and skipped, for example
+	// after a crash.
+	Damaged func(entries int)
+
+	// AnswerWithin limits the wait for each answer of the broker, as in DeadQuery.
+	AnswerWithin time.Duration
+}
+
+// Action is an entry of the broker's action log: an administrative change to topics, groups, sessions, leases or
+// messages. Similar requests in quick succession on one connection count as one action.
+type Action struct {
+	Time       time.Time     // when the last request was answered, by the broker's clock
+	For        time.Duration // time from the first to the last request; 0 for a single request
+	Requests   int
+	Name       string          // the equivalent leasemq command, such as "lease release"
+	Status     protocol.Status // OK if the action succeeded
+	Error      string          // why it was refused
+	Topic      string
+	Group      string
+	SessionID  uint64 // 0 if no session was involved
+	ConsumerID string // the session's consumer, or the message's holder
+	Messages   uint64 // number of messages that changed or lost their holder
+	Names      string // ids or queue/offset of the first messages, separated by spaces
+	Details    string // the other arguments, written as command-line flags
+	ClientInfo string // the caller's Options.ClientInfo
+	Address    string // the caller's network address
+	User       string // the caller's user name; empty if the broker had no users
+}
+
+// Actions lists the broker's action log, newest first. The iteration stops at the first error.
+//
+// Errors: ErrUnsupported if the broker is too old for this call.
+func (c *Client) Actions(ctx context.Context, f ActionFilter) iter.Seq2[*Action, error] {
+	return func(yield func(*Action, error) bool) {
+		request := protocol.ListActionsRequest{Group: f.Group, Topic: f.Topic, Max: protocol.MaxListActions}
+		if f.Within > 0 {
+			request.WithinMs = uint64(max(f.Within.Milliseconds(), 1))
+		}
+		// Request full pages even if few actions are wanted. The broker logs a series of similar requests up to a
+		// minute late, and sorts actions only within a page.
+		for left := f.Max; ; {
+			a, err := c.askActions(ctx, &request, f.AnswerWithin)
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			if a.Damaged > 0 && f.Damaged != nil {
+				f.Damaged(int(a.Damaged))
+			}
+			for i := range a.Rows {
+				if !yield(actionOf(&a.Rows[i]), nil) {
+					return
+				}
+				if left--; left == 0 {
+					return
+				}
+			}
+			if request.From = a.Next; a.Next == 0 {
+				return
+			}
+		}
+	}
+}
+
+func (c *Client) askActions(ctx context.Context, request *protocol.ListActionsRequest, within time.Duration) (*protocol.ListActionsAnswer, error) {
+	ctx, cancel := answerWithin(ctx, within)
+	defer cancel()
+	answer := new(protocol.ListActionsAnswer)
+	return answer, c.admin(ctx, protocol.OpListActions, request.Validate(), request, answer)
+}
+
+func actionOf(x *protocol.LoggedAction) *Action {
+	return &Action{
+		Time: time.UnixMilli(int64(x.AtMs)), For: time.Duration(x.ForMs) * time.Millisecond, Requests: int(x.Requests),
+		Name: x.Action, Status: x.Status, Error: x.Error, Topic: x.Topic, Group: x.Group, SessionID: x.Session, ConsumerID: x.ConsumerID,
+		Messages: x.Messages, Names: x.Names, Details: x.Details, ClientInfo: x.ClientInfo, Address: x.Address, User: x.User,
+	}
 }

@@ -1,14 +1,25 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
+	"net"
+	"net/url"
+	"os"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/config/certificate"
+	"github.com/leasemq/leasemq/internal/system/logline"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -25,6 +36,80 @@ type Client struct {
 
 	noGrace  sync.Once // see closeGraceUnknown
 	noReject sync.Once // see supportedCause
+}
+
+const (
+	defaultConnectTimeout = 10 * time.Second
+	defaultStallTimeout   = 30 * time.Second
+	minConnectTimeout     = time.Second
+	minBackOff            = 50 * time.Millisecond
+	maxBackOff            = 5 * time.Second
+)
+
+// Options configure Dial. The zero value suits most programs.
+type Options struct {
+	// ClientInfo describes the client to operators. The broker keeps the first 255 bytes. Default: the program name,
+	// host name, process id and version of this package.
+	ClientInfo string
+
+	// TLS, if not nil, turns on TLS, which the broker serves on its --tls-listen port. A zero tls.Config trusts the
+	// system's certificate authorities. Set RootCAs to trust others, Certificates to present a client certificate, and
+	// ServerName if the broker's certificate has a name other than the dialed host. Certificate problems give a
+	// *TLSError. TLSFromEnv builds a value from the environment.
+	TLS *tls.Config
+
+	// Login supplies the user and password for a broker that has users. Use LoginAs, LoginFromFile or your own
+	// function. The password itself is never sent. Default: the environment variables LEASEMQ_USER and LEASEMQ_PASSWORD
+	// or LEASEMQ_PASSWORD_FILE. If none of these is set and TLS has a client certificate, the certificate's common name
+	// is the user.
+	Login Login
+
+	// OnLoginRefused, if not nil, is called each time a log-in is refused after Dial has returned, for example after a
+	// password reset. The client keeps trying, and calls wait until their contexts end. The function must not block or
+	// call Client.Close. The error matches ErrLoginFailed or ErrLoginRequired.
+	OnLoginRefused func(err error)
+
+	// Dialer opens the underlying connection, for example through a proxy. TLS runs on top of it. Default: TCP. Through
+	// a proxy, a refused connection does not prove that the broker is down; see OutageRule.
+	Dialer func(ctx context.Context, addr string) (net.Conn, error)
+
+	// ConnectTimeout limits one connection attempt, including the handshake. Default: 10 s. A live session shortens it
+	// to half the session timeout, but not below 1 s. During a CloseGrace, it is a third of the grace period, or three
+	// times as long as the last connection took.
+	ConnectTimeout time.Duration
+
+	// DialFor is how long Dial keeps trying while no broker answers, which helps when both start at the same time. With
+	// zero, Dial tries once. With a negative value, it tries until its context ends. An error that a retry cannot fix
+	// ends Dial at once.
+	DialFor time.Duration
+
+	// StallTimeout is how long a request other than a pop may stay unanswered on a connection without any traffic,
+	// before the client reconnects. A wait for a job gets 20 s more. A live session shortens the timeout to 4/3 of its
+	// heartbeat interval. Default: 30 s.
+	StallTimeout time.Duration
+
+	// Logger receives lost and restored connections, failed attempts and retries. Lines that repeat quickly are counted
+	// instead of written. Default: slog.Default(). To log nothing, use slog.New(slog.DiscardHandler).
+	Logger *slog.Logger
+}
+
+func (o Options) withDefaults() Options {
+	if o.ClientInfo == "" {
+		o.ClientInfo = processInfo()
+	}
+	if o.Login == nil {
+		o.Login = loginFromEnv()
+	}
+	if o.ConnectTimeout <= 0 {
+		o.ConnectTimeout = defaultConnectTimeout
+	}
+	if o.StallTimeout <= 0 {
+		o.StallTimeout = defaultStallTimeout
+	}
+	if o.Logger == nil {
+		o.Logger = slog.Default()
+	}
+	return o
 }
 
 // Dial connects to the broker at addr, which is "host:port" or "leasemq://user:password@host:port". It tries once
@@ -200,4 +285,99 @@ func (c *Client) updateTimeouts() {
 	if time.Duration(c.link.stallTimeout.Load()) != stallTimeout {
 		c.link.setStallTimeout(stallTimeout)
 	}
+}
+
+// logFlushTimeout is how long Client.Close and Consumer.Run wait for their log lines to be written.
+const logFlushTimeout = time.Second
+
+// withoutWaiting wraps l in a logger that never blocks. Heartbeats, renewals and reconnects must not wait for a slow
+// log destination.
+func withoutWaiting(l *slog.Logger) (*slog.Logger, *logline.Handler) {
+	lines := logline.NewHandler(l.Handler())
+	return slog.New(lines), lines
+}
+
+// TLSFromEnv returns a value for Options.TLS from the environment variables that the leasemq command reads:
+//
+//	LEASEMQ_TLS          true connects with TLS; LEASEMQ_CA and LEASEMQ_CERT imply it
+//	LEASEMQ_CA           PEM file with the authorities to trust; default: those of the machine
+//	LEASEMQ_CERT         PEM file with the client's certificate
+//	LEASEMQ_CERT_KEY     PEM file with its private key; default: LEASEMQ_CERT has it
+//	LEASEMQ_SERVER_NAME  the name in the broker's certificate; default: the host that is dialed
+//
+// It returns nil and no error if the variables do not ask for TLS. It returns an error if a value is invalid or a file
+// cannot be used. The files are read once, by this call. Dial does not read these variables by itself.
+func TLSFromEnv() (*tls.Config, error) {
+	ca, cert, key := os.Getenv("LEASEMQ_CA"), os.Getenv("LEASEMQ_CERT"), os.Getenv("LEASEMQ_CERT_KEY")
+	on := false
+	if text := os.Getenv("LEASEMQ_TLS"); text != "" {
+		var err error
+		if on, err = strconv.ParseBool(text); err != nil {
+			return nil, fmt.Errorf("leasemq: LEASEMQ_TLS is %q; it must be true or false", text)
+		}
+	}
+	if cert == "" && key != "" {
+		return nil, errors.New("leasemq: LEASEMQ_CERT_KEY is set, but LEASEMQ_CERT is not")
+	}
+	if !on && ca == "" && cert == "" {
+		return nil, nil
+	}
+	config, err := certificate.Client(ca, cert, key)
+	if err != nil {
+		return nil, fmt.Errorf("leasemq: TLS settings of the environment: %w", err)
+	}
+	config.ServerName = os.Getenv("LEASEMQ_SERVER_NAME")
+	return config, nil
+}
+
+const (
+	urlScheme   = "leasemq"
+	defaultPort = "7650"
+)
+
+// splitAddress parses HOST:PORT or leasemq://USER:PASSWORD@HOST:PORT. In both, more hosts may follow after commas.
+// A single address that is not a URL is returned as it is. Errors never quote a URL, since it may hold a password.
+func splitAddress(addr string) (hostPorts []string, login Login, err error) {
+	_, hosts, isURL := strings.Cut(addr, "://")
+	if !isURL {
+		hostPorts, err = splitList(addr)
+		return hostPorts, nil, err
+	}
+	hosts = hosts[strings.LastIndex(hosts, "@")+1:]
+	for host := range strings.SplitSeq(hosts, ",") {
+		u, err := url.Parse(strings.TrimSuffix(addr, hosts) + host)
+		if err != nil || u.Scheme != urlScheme || u.Hostname() == "" ||
+			strings.Trim(u.Path, "/")+u.RawQuery+u.Fragment != "" {
+			return nil, nil, &net.AddrError{
+				Err: "the URL must look like leasemq://user:password@host:7650, with a percent-encoded password " +
+					"(%40 for @)",
+				Addr: urlScheme + "://",
+			}
+		}
+		if u.User != nil {
+			password, _ := u.User.Password()
+			login = LoginAs(u.User.Username(), password)
+		}
+		hostPorts = append(hostPorts, net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), defaultPort)))
+	}
+	return hostPorts, login, nil
+}
+
+// splitList splits addresses at commas. It checks them now, or a typing error would stay hidden until a fail-over.
+func splitList(list string) ([]string, error) {
+	addrs := strings.Split(list, ",")
+	if len(addrs) == 1 {
+		return addrs, nil
+	}
+	for i := range addrs {
+		addrs[i] = strings.TrimSpace(addrs[i])
+		_, port, err := net.SplitHostPort(addrs[i])
+		if err == nil {
+			if n, _ := net.LookupPort("tcp", port); n != 0 {
+				continue
+			}
+		}
+		return nil, &net.AddrError{Err: "each address of a list needs a port, as in a:7650,b:7650", Addr: addrs[i]}
+	}
+	return addrs, nil
 }

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/internal/system/logline"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 // consumerRun is the state of one call of Run or RunBatch. It has these goroutines:
@@ -195,41 +194,6 @@ func (r *consumerRun) register(ctx context.Context, before *Session, wait *backO
 		}
 	}
 	return s, err
-}
-
-// register retries Client.Register until it succeeds. If the group is missing and ConsumerOptions.Create is set, it
-// creates the group with the given options. All attempts use one nonce, so the broker treats them as one registration.
-// It returns nil, nil if ctx ends.
-func (k *Consumer) register(ctx context.Context, o *RegisterOptions, group GroupOptions, wait *backOff, logRetry func(string, error)) (*Session, error) {
-	for {
-		s, err := k.client.Register(ctx, k.group, *o)
-		if k.opts.Create && errors.Is(err, ErrGroupNotFound) {
-			if err = k.makeGroup(ctx, group); err == nil {
-				continue
-			}
-		}
-		switch {
-		case err == nil:
-			return s, nil
-		case ctx.Err() != nil:
-			return nil, nil
-		case endsRun(err):
-			return nil, err
-		}
-		logRetry("cannot register", err)
-		if !pause(ctx, wait.next()) {
-			return nil, nil
-		}
-	}
-}
-
-// makeGroup creates the group. It is not an error if another client has just created it.
-func (k *Consumer) makeGroup(ctx context.Context, o GroupOptions) error {
-	err := k.client.CreateGroupWith(ctx, k.group, o)
-	if e, ok := errors.AsType[*StatusError](err); ok && e.Status == protocol.GroupExists {
-		return nil
-	}
-	return err
 }
 
 // pause sleeps for d. It returns false if ctx ends first.

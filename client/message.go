@@ -1,8 +1,6 @@
 package client
 
 import (
-	"encoding/binary"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -133,20 +131,6 @@ func startWithin(d time.Duration) Property {
 	return Property{Name: codec.PropertyStartWithin, Value: strconv.FormatInt(ceilMs(d), 10)}
 }
 
-// SendResult describes where a message was stored.
-type SendResult struct {
-	ID     MessageID
-	Queue  int
-	Offset uint64 // 0 for a delayed message, which gets its offset when it is due
-	Handle uint64 // nonzero for a delayed message; see Delayed
-	Err    error  // why the message was not stored, or may not have been
-
-	// Duplicate reports that the message was not stored because the topic already knew its UniqueKey. Err is nil, and
-	// the other fields describe the earlier message. A send that the producer repeats by itself is no duplicate. A
-	// broker that is too old to report duplicates leaves the field false.
-	Duplicate bool `json:",omitempty"`
-}
-
 // queue validates m.Queue and returns it as the queue field of a SEND.
 func (m *Message) queue() (int32, error) {
 	switch {
@@ -158,135 +142,88 @@ func (m *Message) queue() (int32, error) {
 	return int32(*m.Queue), nil
 }
 
-// stored converts m to its stored form in x, and compresses the body if it is large enough.
-func (p *Producer) stored(x *codec.Message, m *Message) error {
-	*x = codec.Message{
-		Tag: m.Tag, Key: m.Key, OrderKey: m.OrderKey, UniqueKey: m.UniqueKey,
-		Properties: m.Properties, Body: m.Body,
-		ProducerID: p.id, // putNumbers sets the sequence number when the request is submitted
-	}
-	if m.StartWithin != 0 || m.Invisible != 0 || m.Priority != PriorityNormal {
-		if err := p.checkOwn(m); err != nil {
-			return err
-		}
-		x.Properties = m.allProperties()
-	}
-	if m.Delay != 0 || m.DelayLevel != 0 || !m.DeliverAt.IsZero() {
-		if err := setDeliverAt(x, m); err != nil {
-			return err
-		}
-	}
-	if p.compression != codec.None && len(x.Body) > p.compressAbove {
-		if err := x.Compress(p.compression); err != nil {
-			return refused(protocol.OpSend, err)
-		}
-	}
-	if limit := p.link.limits.Load().body; len(x.Body) > limit {
-		return &StatusError{Op: protocol.OpSend, Status: protocol.TooLarge, Detail: uint64(limit),
-			Message: fmt.Sprintf("body of %d bytes as stored, limit %d", len(x.Body), limit)}
-	}
-	return nil
+// Priority is the level of a message in a topic with TopicOptions.Priorities. Its text form is "high", "normal" or
+// "low". The numeric values have no order.
+type Priority = protocol.Priority
+
+// The priorities of a message. The zero value is PriorityNormal.
+const (
+	PriorityHigh   = protocol.PriorityHigh
+	PriorityNormal = protocol.PriorityNormal
+	PriorityLow    = protocol.PriorityLow
+)
+
+// allProperties returns the properties that are sent for m. The broker reads its own properties only at the front and
+// in their order. Properties may contain some too, if they were copied from a received message; a field overrides them.
+func (m *Message) allProperties() []Property {
+	all := append(m.ownProperties(), m.Properties...)
+	slices.SortStableFunc(all, func(a, b Property) int { return codec.PropertyRank(a.Name) - codec.PropertyRank(b.Name) })
+	return slices.CompactFunc(all, func(a, b Property) bool {
+		return a.Name == b.Name && codec.PropertyRank(a.Name) < codec.PropertyRank("")
+	})
 }
 
-// checkOwn validates StartWithin, Invisible and Priority. It warns once if the broker is too old for StartWithin or
-// Invisible.
-func (p *Producer) checkOwn(m *Message) error {
-	limits := p.link.limits.Load()
+// UniqueUntil says until when a topic drops messages that repeat a Message.UniqueKey. TopicOptions.UniqueKeyFor is the
+// upper bound in every case, and counts from the send.
+//
+// If several groups read the topic, the key is free as soon as one of them has started or ended the job. If no group
+// reads it, the key is taken while the topic stores the job.
+type UniqueUntil string
+
+const (
+	// UniqueUntilWindow keeps the key taken for all of UniqueKeyFor, whatever happens to the job. It is the default,
+	// and the right choice if keys protect against repeated sends, as in an outbox.
+	UniqueUntilWindow UniqueUntil = "window"
+	// UniqueUntilStarted frees the key when the job is first delivered, so a job that is sent during the run runs too.
+	UniqueUntilStarted UniqueUntil = "started"
+	// UniqueUntilEnded frees the key when the job is done, cancelled or dead.
+	UniqueUntilEnded UniqueUntil = "ended"
+)
+
+// rule returns u as a request has it. It returns false if u is none of the constants.
+func (u UniqueUntil) rule() (protocol.TopicRuleValue, bool) {
+	value, err := protocol.TopicRuleNumbered(protocol.TopicRuleUniqueUntil).ParseWord(string(u))
+	return protocol.TopicRuleValue{Number: protocol.TopicRuleUniqueUntil, Value: value}, err == nil
+}
+
+// MaxDelay is the longest delay of a message.
+const MaxDelay = protocol.MaxDelayMs * time.Millisecond
+
+// delayLevels holds the delays of Message.DelayLevel, starting with level 1.
+var delayLevels = [...]time.Duration{
+	time.Second, 5 * time.Second, 10 * time.Second, 30 * time.Second,
+	time.Minute, 2 * time.Minute, 3 * time.Minute, 4 * time.Minute, 5 * time.Minute, 6 * time.Minute, 7 * time.Minute, 8 * time.Minute,
+	9 * time.Minute, 10 * time.Minute, 20 * time.Minute, 30 * time.Minute, time.Hour, 2 * time.Hour,
+}
+
+// DelayLevels is the highest value of Message.DelayLevel.
+const DelayLevels = len(delayLevels)
+
+// deliverAt validates the delay fields of m and encodes them: at is a delay in ms, or a Unix time in ms if calendar is
+// true. It checks a delay against MaxDelay, but leaves checking a calendar time to the broker.
+func (m *Message) deliverAt(op protocol.Opcode) (at uint64, calendar bool, err error) {
+	delay := m.Delay
 	switch {
-	case m.StartWithin < 0:
-		return invalid(protocol.OpSend, "StartWithin %v is negative", m.StartWithin)
-	case m.Invisible < 0:
-		return invalid(protocol.OpSend, "Invisible %v is negative", m.Invisible)
+	case m.DelayLevel < 0 || m.DelayLevel > DelayLevels:
+		return 0, false, invalid(op, "invalid delay level %d: must be 1 to %d", m.DelayLevel, DelayLevels)
+	case m.DelayLevel > 0 && (delay != 0 || !m.DeliverAt.IsZero()), delay != 0 && !m.DeliverAt.IsZero():
+		return 0, false, invalid(op, "set only one of a delay, a delay level and a delivery time")
+	case m.DelayLevel > 0:
+		delay = delayLevels[m.DelayLevel-1]
 	}
-	if m.StartWithin > 0 && !limits.reject { // StartWithin came in the same release as CauseReject
-		p.startWithinWarning.Do(func() {
-			p.link.opts.Logger.Warn("the broker is too old for StartWithin: the deadline is ignored", "broker",
-				p.link.addr)
-		})
+	switch {
+	case delay < 0:
+		return 0, false, invalid(op, "the delay %v is negative", delay)
+	case delay > MaxDelay:
+		return 0, false, invalid(op, "a delay of %v, limit %v", delay, MaxDelay)
+	case m.DeliverAt.IsZero():
+		return uint64(ceilMs(delay)), false, nil
+	case m.DeliverAt.Before(time.Unix(0, 0)):
+		return 0, false, invalid(op, "delivery at %v, before 1970", m.DeliverAt)
 	}
-	if m.Invisible > 0 && !limits.ownLengths {
-		p.invisibleWarning.Do(func() {
-			p.link.opts.Logger.Warn("the broker is too old for Message.Invisible: leases are as long as the group's", "broker", p.link.addr)
-		})
-	}
-	return p.checkPriority(m.Priority)
-}
-
-func setDeliverAt(x *codec.Message, m *Message) (err error) {
-	x.DeliverAt, x.Calendar, err = m.deliverAt(protocol.OpSend)
-	x.Delayed = err == nil
-	return err
-}
-
-func ceilMs(d time.Duration) int64 {
-	ms := d.Milliseconds()
-	if d%time.Millisecond > 0 {
+	ms := m.DeliverAt.UnixMilli()
+	if m.DeliverAt.After(time.UnixMilli(ms)) {
 		ms++
 	}
-	return ms
-}
-
-// entryBytes estimates the size of m in a SEND frame. The estimate may be too low.
-func entryBytes(m *Message) int {
-	return 48 + len(m.Tag) + len(m.Key) + len(m.OrderKey) + len(m.UniqueKey) + len(m.Body) + propertyBytes(m.Properties)
-}
-
-// A SEND body is built in place: first its head, then each message with a length prefix. Finally the count in the head
-// is filled in.
-
-// appendSendHead appends the head of a SEND body, and returns the offset of its message count.
-func appendSendHead(dst []byte, topic string, queue int32) (b []byte, countAt int) {
-	head := protocol.SendRequest{Topic: topic, Queue: queue}
-	dst = head.Append(dst)
-	return dst, len(dst) - countBytes
-}
-
-// appendSendEntry appends one message. On an error, dst is unchanged.
-func appendSendEntry(dst []byte, x *codec.Message) ([]byte, error) {
-	at := len(dst)
-	b, err := x.Append(append(dst, 0, 0, 0, 0))
-	if err != nil {
-		return dst[:at], refused(protocol.OpSend, err)
-	}
-	binary.LittleEndian.PutUint32(b[at:], uint32(len(b)-at-4))
-	return b, nil
-}
-
-// countBytes is the size of the message count, which directly precedes the entries.
-const countBytes = 4
-
-func putSendCount(b []byte, countAt, n int) { binary.LittleEndian.PutUint32(b[countAt:], uint32(n)) }
-
-// sendTarget returns the size at which a SEND frame with several messages is full.
-func (l *limits) sendTarget() int { return min(l.frame, max(4<<10, min(l.credit/4, 1<<20))) }
-
-// fitsLog reports whether a SEND frame of several messages is certain to fit into one log segment. A broker with small
-// segments announces a low limit for bodies, and reserves the largest record header for each message.
-func (l *limits) fitsLog(frameBytes, messages int) bool {
-	const perMessage = codec.HeaderBytes + codec.DelayedAssignedBytes + codec.Align
-	return frameBytes+messages*perMessage <= max(l.body/2, 16<<10)
-}
-
-var errResults = errors.New("leasemq: invalid answer from the broker: wrong number of results")
-
-// set fills r from result i of the broker's answer.
-func (r *SendResult) set(answer *protocol.SendAnswer, i int) {
-	from := &answer.Results[i]
-	*r = SendResult{ID: from.MessageID, Queue: int(from.Queue), Offset: from.Offset, Handle: from.Handle}
-	if len(answer.Duplicates) > 0 {
-		_, r.Duplicate = slices.BinarySearch(answer.Duplicates, uint32(i))
-	}
-	if from.Status != protocol.OK {
-		err := &StatusError{Op: protocol.OpSend, Status: from.Status}
-		switch from.Status {
-		case protocol.Invalid:
-			err.Message = "the broker refused the message, probably because it is due in more than 365 days"
-			if cause := protocol.SendCause(from.Offset).String(); cause != "" {
-				err.Message, r.Offset = cause, 0
-			}
-		case protocol.LimitExceeded:
-			err.Message = answer.Refusal
-		}
-		r.Err = err
-	}
+	return uint64(ms), true, nil
 }

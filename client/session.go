@@ -3,11 +3,15 @@ package client
 import (
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
 	"fmt"
+	"os"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/leasemq/leasemq"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -217,6 +221,22 @@ func newSession(c *Client, request *protocol.RegisterRequest, answer *protocol.R
 	return s
 }
 
+// shareSession derives the nonce of a shared session from its name. The broker answers a registration that repeats the
+// nonce of a live session with that session. The nonce is no secret: the broker checks the session's user.
+func shareSession(r *protocol.RegisterRequest, o *RegisterOptions) error {
+	switch {
+	case !o.Shared:
+		return nil
+	case o.ConsumerID == "" && o.After == nil:
+		return invalid(protocol.OpRegister, "a shared session needs a ConsumerID")
+	case o.CloseGrace != 0:
+		return invalid(protocol.OpRegister, "a shared session cannot have a CloseGrace, because it outlives connections")
+	}
+	sum := sha256.Sum256([]byte("shared session\x00" + r.Group + "\x00" + r.ConsumerID))
+	copy(r.Nonce[:], sum[:])
+	return nil
+}
+
 func milliseconds(ms uint32) time.Duration { return time.Duration(ms) * time.Millisecond }
 
 // ID returns the broker's id for the session.
@@ -336,6 +356,10 @@ func (s *Session) Close(ctx context.Context) error {
 	return err
 }
 
+// Detach stops the heartbeats of the session without unregistering it. Later calls fail with ErrClosed. The session
+// keeps its leases until its timeout, or for longer if another process has joined it (RegisterOptions.Shared).
+func (s *Session) Detach() { s.end(ErrClosed) }
+
 // unregister ends an unused session without waiting for the answer. over, if not nil, is called when the request has
 // succeeded or failed.
 func (c *Client) unregister(session uint64, over func()) {
@@ -384,4 +408,27 @@ func (s *Session) endIfLost(err error) {
 	if sessionOver(err) {
 		s.end(err)
 	}
+}
+
+// processInfo describes this process, so that an operator can find a stuck worker. It is the default ClientInfo.
+var processInfo = sync.OnceValue(func() string {
+	program := "unknown program"
+	if len(os.Args) > 0 {
+		program = filepath.Base(os.Args[0])
+	}
+	return fmt.Sprintf("%s at %s, process %d, leasemq-go %s", program, hostName(), os.Getpid(), leasemq.Version())
+})
+
+var hostName = sync.OnceValue(func() string {
+	host, err := os.Hostname()
+	if err != nil {
+		return "unknown host"
+	}
+	return host
+})
+
+// newConsumerID returns a unique id that names the host and the process. The id is all that the history of a job keeps
+// of a consumer. The random part has 60 bits, because containers can share both host name and process id.
+func newConsumerID() string {
+	return fmt.Sprintf("%.64s:%d:%.12s", hostName(), os.Getpid(), rand.Text())
 }

@@ -4,10 +4,15 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/leasemq/leasemq"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -601,4 +606,18 @@ func TestCloseOfTheClientUnregisters(t *testing.T) {
 		wantErr(t, s.wait(), ErrClosed)
 		s.quiet(leaves)
 	})
+}
+
+// The console parses this form.
+func TestGeneratedConsumerIDNamesHostAndProcess(t *testing.T) {
+	form := regexp.MustCompile(fmt.Sprintf(`^.+:%d:[A-Z2-7]{12}$`, os.Getpid()))
+	if a, b := newConsumerID(), newConsumerID(); a == b || !form.MatchString(a) {
+		t.Errorf("got %q and %q", a, b)
+	}
+}
+
+func TestProcessInfoNamesTheVersion(t *testing.T) {
+	if want := ", leasemq-go " + leasemq.Version(); !strings.HasSuffix(processInfo(), want) {
+		t.Errorf("%q does not end with %q", processInfo(), want)
+	}
 }

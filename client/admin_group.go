@@ -1,0 +1,332 @@
+package client
+
+import (
+	"context"
+	"reflect"
+	"strings"
+	"time"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// GroupOptions are the rules of a group. A zero field means the default, or no change in UpdateGroupWith. Durations
+// must be whole milliseconds.
+type GroupOptions struct {
+	// Profile supplies values for the fields that are zero. Use "jobs" for work that takes seconds to hours, or
+	// "events" for large numbers of short jobs. docs/reference/group-rules.md lists their rules. Default: none.
+	Profile string
+
+	// Invisible is the length of a lease, unless the consumer or the message sets one. Default: 30 s.
+	Invisible time.Duration
+	// MaxInvisible is the maximum length of a lease or of one renewal. Default and maximum: 6 h.
+	MaxInvisible time.Duration
+	// MaxRenewals is the maximum number of renewals per attempt. A negative value or UnlimitedRenewals means no limit.
+	// Default: 3.
+	MaxRenewals int
+	// MaxTotal is the maximum duration of an attempt, including renewals. A negative value removes the limit. Default:
+	// no limit.
+	MaxTotal time.Duration
+
+	// Heartbeat is the time between a consumer's heartbeats. SessionTimeout is the time without a heartbeat after which
+	// the broker releases the consumer's leases. Default: 3 s and 10 s. The broker logs a warning if the timeout is
+	// shorter than three intervals, because a late heartbeat could then end a healthy session.
+	Heartbeat, SessionTimeout time.Duration
+	// Heartbeats selects a preset for Heartbeat and SessionTimeout, if they are zero: "realtime" (1 s and 3 s),
+	// "standard" (3 s and 10 s) or "tolerant" (5 s and 30 s). It overrides Profile.
+	Heartbeats string
+
+	// BackOff selects how the wait before a retry grows from BackOffMin (default: 1 s) to BackOffMax (default: 5 min).
+	// The default is BackOffExponential; to select it in UpdateGroupWith, use BackOffExponentialAgain.
+	BackOff                BackOff
+	BackOffMin, BackOffMax time.Duration
+
+	// MaxFailures, MaxExpiries and MaxSessionLosses are the numbers of failed attempts, expired leases and lost
+	// sessions that make a message a dead letter, from 1 to 254. A negative value removes the limit. Default: no limit.
+	MaxFailures, MaxExpiries, MaxSessionLosses int
+	// DeadFor is how long the group keeps a dead letter. A negative value means forever. Default: 30 days.
+	DeadFor time.Duration
+
+	// MaxInFlight is the maximum number of the group's leases per queue. Default and maximum: 10,000.
+	MaxInFlight int
+	// Hold is how long the group's unfinished messages are protected from retention after its last session has ended. A
+	// negative value means forever. Default: 7 days.
+	Hold time.Duration
+	// From is where the group starts in a topic that it has not read before. Latest means the time of this call, and
+	// AtOffset is not allowed. Default: Earliest.
+	From Position
+	// Ordered runs messages with the same order key one at a time, in order. Unordered turns that off in an update. If
+	// OnDead is OnDeadHold, a dead letter blocks its key until it is retried or dropped.
+	Ordered, Unordered bool
+	OnDead             OnDead
+	// Fair starts the next message of the order key that has the fewest leased messages, so that the backlog of one
+	// key does not delay the others. Unfair turns that off in an update. A fair group cannot be ordered or assigned.
+	Fair, Unfair bool
+	// MaxPerKey is the maximum number of leased messages per order key, and MaxKeyRate is the maximum number that start
+	// per key in one second. A negative value removes the limit. Default: no limit. Client.SetKeyLimit overrides both
+	// for a single key.
+	MaxPerKey, MaxKeyRate int
+	// MaxRate is the maximum number of messages that the group starts per RatePer, across all its consumers and topics.
+	// Starts are evenly spaced, and retries count. A negative value removes the limit and resets RatePer. Default: no
+	// limit. RatePer is from 1 s (the default) to 30 days.
+	MaxRate int
+	RatePer time.Duration
+	// Assigned assigns each queue to one consumer, which reads it in order and commits offsets; see
+	// Consumer.RunAssigned. Unassigned turns that off in an update. The mode can change only while the group has no
+	// consumer. Move is how long a consumer has to hand over a queue. Default: 30 s.
+	Assigned, Unassigned bool
+	Move                 time.Duration
+	// Stalled is the time without a finished message or reported progress after which a handler, and thereby its
+	// consumer, is stalled. A negative value means never. Default: 10 min. With OnStalledRelease, the broker also
+	// releases the leases of stalled handlers.
+	Stalled   time.Duration
+	OnStalled OnStalled
+	// Pause stops deliveries for this long from now, or until ResumeGroup if it is negative. See Client.PauseGroup.
+	Pause time.Duration
+}
+
+// CreateGroupWith creates a group. If the name is taken, the error has the status GROUP_EXISTS.
+func (c *Client) CreateGroupWith(ctx context.Context, name string, o GroupOptions) error {
+	rules, err := o.rules(protocol.OpCreateGroup)
+	if err != nil {
+		return err
+	}
+	return c.CreateGroup(ctx, name, rules)
+}
+
+// UpdateGroupWith changes the rules of a group. Existing sessions keep their heartbeat interval and timeout.
+func (c *Client) UpdateGroupWith(ctx context.Context, name string, o GroupOptions) error {
+	rules, err := o.rules(protocol.OpUpdateGroup)
+	if err != nil {
+		return err
+	}
+	return c.UpdateGroup(ctx, name, rules)
+}
+
+// rules converts o to GroupRules. Each option sets the rule with the same field name, ignoring the suffix Ms. The
+// request's Validate checks the values later.
+func (o *GroupOptions) rules(op protocol.Opcode) (r GroupRules, err error) {
+	options, fields := reflect.ValueOf(o).Elem(), reflect.TypeFor[GroupRules]()
+	for i := range protocol.Rules { // in the order of the fields
+		x := &protocol.Rules[i]
+		option := options.FieldByName(strings.TrimSuffix(fields.Field(i).Name, "Ms"))
+		if !option.IsValid() {
+			continue
+		}
+		var value int64
+		switch v := option.Interface().(type) {
+		case time.Duration:
+			if value = v.Milliseconds(); v < 0 {
+				value = -1
+			} else if v%time.Millisecond != 0 {
+				return r, invalid(op, "invalid %s %v: must be whole milliseconds", x.Name, v)
+			}
+		case int:
+			if value = int64(v); v == UnlimitedRenewals && x.Unlimited != 0 && x.Unlimited <= uint64(v) {
+				value = -1
+			}
+		case BackOff:
+			value = int64(v)
+		case Position:
+			from, err := v.from(op)
+			if err != nil {
+				return r, err
+			}
+			x.Set(&r, from)
+			continue
+		case OnDead:
+			value = int64(v)
+		case OnStalled:
+			value = int64(v)
+		case bool:
+			if v {
+				value = 1
+			}
+		}
+		wire := uint64(value)
+		if value < 0 {
+			wire = max(x.Unlimited, x.Zero) // no limit
+		}
+		if value < 0 && wire == 0 || value > 0 && wire == x.Unlimited || !x.Set(&r, wire) {
+			return r, invalid(op, "%s %v is out of range", x.Name, option)
+		}
+	}
+	if o.Heartbeats != "" {
+		p, err := protocol.HeartbeatsNamed(o.Heartbeats)
+		if err != nil {
+			return r, refused(op, err)
+		}
+		r = p.Complete(r)
+	}
+	if o.Profile != "" {
+		p, err := protocol.ProfileNamed(o.Profile)
+		if err != nil {
+			return r, refused(op, err)
+		}
+		r = p.Complete(r)
+	}
+	return r, nil
+}
+
+// CreateGroup creates a group. Zero fields of rules get their defaults. CreateGroupWith does the same with durations
+// instead of milliseconds.
+func (c *Client) CreateGroup(ctx context.Context, name string, rules GroupRules) error {
+	request := protocol.GroupRequest{Name: name, Rules: rules}
+	return c.admin(ctx, protocol.OpCreateGroup, c.validateRules(&request), &request, nil)
+}
+
+// UpdateGroup changes the rules of a group. Zero fields of rules are left unchanged. UpdateGroupWith does the same with
+// durations instead of milliseconds.
+func (c *Client) UpdateGroup(ctx context.Context, name string, rules GroupRules) error {
+	request := protocol.GroupRequest{Name: name, Rules: rules}
+	return c.admin(ctx, protocol.OpUpdateGroup, c.validateRules(&request), &request, nil)
+}
+
+// validateRules returns an error if the rules of a request are invalid, or if the broker is too old for one of them.
+func (c *Client) validateRules(r *protocol.GroupRequest) error {
+	err := r.Validate()
+	if err == nil && r.Rules != r.Rules.Known(0) && !c.link.limits.Load().ruleList {
+		err = &protocol.RequestError{Status: protocol.Unsupported,
+			Message: "the broker is too old for one of these rules"}
+	}
+	return err
+}
+
+// PauseGroup stops deliveries to a group for the given time, or until ResumeGroup if length is 0. Consumers finish
+// their leased messages, and their pops wait. The pause survives a broker restart, and replaces any earlier pause.
+//
+// Errors: ErrGroupNotFound; ErrUnsupported if the broker is too old for this call.
+func (c *Client) PauseGroup(ctx context.Context, name string, length time.Duration) error {
+	ms := protocol.PauseForever
+	switch {
+	case length < 0 || length%time.Millisecond != 0:
+		return invalid(protocol.OpUpdateGroup, "invalid pause %v: must be whole milliseconds", length)
+	case length > 0:
+		ms = uint64(length.Milliseconds())
+	}
+	return c.UpdateGroup(ctx, name, GroupRules{PauseMs: ms})
+}
+
+// ResumeGroup ends the pause of a group. It does nothing if the group is not paused.
+func (c *Client) ResumeGroup(ctx context.Context, name string) error {
+	return c.UpdateGroup(ctx, name, GroupRules{PauseMs: protocol.EndPause})
+}
+
+// DeleteGroup deletes a group, its sessions and its positions.
+func (c *Client) DeleteGroup(ctx context.Context, name string) error {
+	return c.admin(ctx, protocol.OpDeleteGroup, protocol.CheckName("group", name), &protocol.NameRequest{Name: name}, nil)
+}
+
+// KeyLimit limits the messages of one order key in a group. Either field can be NoKeyLimit.
+type KeyLimit struct {
+	Running   int // maximum number of leased messages; 0 pauses the key
+	PerSecond int // maximum number of starts per second, from 1 to 100,000
+}
+
+// NoKeyLimit means no limit in a field of KeyLimit.
+const NoKeyLimit = -1
+
+// Key describes an order key that has its own limits or has blocked messages. In a fair group, Waiting also counts
+// the key's ready messages.
+type Key struct {
+	Key     string // empty for the messages without an order key in a fair group
+	Running uint32 // leased messages
+	Waiting uint64 // blocked messages, including one that is about to be delivered
+	Limit   KeyLimit
+	Own     bool // whether the limit is the key's own rather than the group's
+}
+
+// SetKeyLimit sets limits for one order key, which override GroupOptions.MaxPerKey and MaxKeyRate. They apply at once,
+// but do not stop running handlers. KeyLimit{Running: 0, PerSecond: NoKeyLimit} pauses the key.
+//
+// Errors: ErrGroupNotFound; ErrInvalid; ErrUnsupported if the broker is too old for this call.
+func (c *Client) SetKeyLimit(ctx context.Context, group, key string, limit KeyLimit) error {
+	if limit.Running < NoKeyLimit || limit.Running >= int(protocol.UnlimitedPerKey) || limit.PerSecond < NoKeyLimit || limit.PerSecond > protocol.MaxKeyRate {
+		return invalid(protocol.OpSetKeyLimit,
+			"the limits of %d leased messages and %d per second are out of range", limit.Running, limit.PerSecond)
+	}
+	// The conversion turns NoKeyLimit into UnlimitedPerKey.
+	r := &protocol.SetKeyLimitRequest{Running: uint32(limit.Running), PerSecond: uint32(limit.PerSecond), Group: group, Key: key}
+	return c.admin(ctx, protocol.OpSetKeyLimit, r.Validate(), r, nil)
+}
+
+// ClearKeyLimit removes a key's own limits, so that the group's limits apply again.
+//
+// Errors: ErrGroupNotFound; ErrUnsupported if the broker is too old for this call.
+func (c *Client) ClearKeyLimit(ctx context.Context, group, key string) error {
+	r := &protocol.SetKeyLimitRequest{Delete: true, Group: group, Key: key}
+	return c.admin(ctx, protocol.OpSetKeyLimit, r.Validate(), r, nil)
+}
+
+// Keys returns a group's order keys that have their own limits, and the 100 other keys with the most blocked messages.
+// Keys with more blocked messages come first. The list is cut off at 8 MiB.
+//
+// Errors: ErrGroupNotFound; ErrUnsupported if the broker is too old for this call.
+func (c *Client) Keys(ctx context.Context, group string) ([]Key, error) {
+	var a protocol.ListKeysAnswer
+	if err := c.admin(ctx, protocol.OpListKeys, protocol.CheckExistingName("group", group), &protocol.NameRequest{Name: group}, &a); err != nil {
+		return nil, err
+	}
+	list := make([]Key, 0, len(a.Rows))
+	for i := range a.Rows {
+		x := &a.Rows[i]
+		list = append(list, Key{Key: x.Key, Running: x.Running, Waiting: x.Waiting, Own: x.Own, Limit: KeyLimit{keyLimit(x.MostAtOnce), keyLimit(x.PerSecond)}})
+	}
+	return list, nil
+}
+
+func keyLimit(n uint32) int {
+	if n == protocol.UnlimitedPerKey {
+		return NoKeyLimit
+	}
+	return int(n)
+}
+
+// groupByKey handles the push GROUP_BY_KEY: a session's group now orders or limits messages by key.
+func (c *Client) groupByKey(m protocol.GroupByKey) {
+	c.mu.Lock()
+	s := c.sessions[m.Session]
+	c.mu.Unlock()
+	if s != nil {
+		s.byKey.Store(true)
+	}
+}
+
+// These calls are for programs that treat all rules alike, by the tables protocol.Rules and protocol.TopicRuleTable.
+
+// GroupRules returns the rules that a group enforces, in a form that CreateGroup accepts. If MaxFailures, MaxExpiries
+// or MaxSessionLosses was never set, it is 255 (no limit) here, whereas ShowGroup reports its default.
+//
+// Errors: ErrGroupNotFound; ErrUnsupported if the broker is too old for this call.
+func (c *Client) GroupRules(ctx context.Context, name string) (GroupRules, error) {
+	var answer protocol.GroupRequest
+	request := &protocol.NameRequest{Name: name}
+	if err := c.admin(ctx, protocol.OpShowRules, protocol.CheckName("group", name), request, &answer); err != nil {
+		return GroupRules{}, err
+	}
+	return answer.Rules, nil
+}
+
+// TopicRules returns the limits and other rules of topics by TopicInfo.ID. Topics without rules are left out.
+//
+// Errors: ErrUnsupported if the broker is too old for this call.
+func (c *Client) TopicRules(ctx context.Context) (map[uint32]protocol.TopicRules, error) {
+	var answer protocol.ListTopicRulesAnswer
+	if err := c.admin(ctx, protocol.OpListTopicRules, nil, nil, &answer); err != nil {
+		return nil, err
+	}
+	rules := map[uint32]protocol.TopicRules{}
+	for _, x := range answer.Rules {
+		rules[x.Topic] = rules[x.Topic].With([]protocol.TopicRuleValue{{Number: x.Number, Value: x.Value}})
+	}
+	return rules, nil
+}
+
+// SetTopicRules sets limits of a topic and leaves its other settings as they are. The values must be sorted by number;
+// a value of 0 removes a limit.
+//
+// Errors: ErrTopicNotFound; ErrInvalid; ErrOutcomeUnknown if the answer was lost, in which case the call can be
+// repeated; ErrUnsupported if the broker is too old for this call or for one of the rules.
+func (c *Client) SetTopicRules(ctx context.Context, name string, values ...protocol.TopicRuleValue) error {
+	request := &protocol.PutTopicRequest{Name: name, Rules: values}
+	return c.admin(ctx, protocol.OpPutTopic, request.Validate(), request, nil)
+}

@@ -1,0 +1,257 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// ErrScheduleNotFound means that no schedule has the given name.
+var ErrScheduleNotFound = errors.New("leasemq: schedule not found")
+
+// Schedule makes the broker send a message at each tick of a cron expression or an interval. A tick sends one message,
+// even across crashes and changes of leader. After downtime, only the newest missed tick is sent.
+type Schedule struct {
+	// Name identifies the schedule among those of all topics. The rules for topic names apply.
+	Name string
+
+	// Cron has five fields (minute, hour, day of month, month, day of week), or is a shorthand such as "@daily". Set
+	// either Cron or Every.
+	Cron string
+	// Zone is the time zone of Cron, such as "Europe/Berlin". The default is UTC.
+	Zone string
+	// Every is an interval in whole seconds, from 1 s to 365 days. It counts from 1970, so an interval of one hour
+	// ticks on the hour.
+	Every time.Duration
+
+	// SkipIfOpen skips a tick while the previous message is leased, or is ready, blocked or retrying and can still meet
+	// its start deadline. If several groups read the topic, the tick is skipped only if that is so in all of them.
+	SkipIfOpen bool
+
+	// Message is sent to Message.Topic at each tick. It can have at most 4 KiB including its keys and properties, and
+	// cannot have a UniqueKey, a Queue or a delay. A high or low Priority needs a topic with priorities. StartWithin
+	// counts from the tick.
+	Message Message
+}
+
+// PutScheduleOptions are the options of Client.PutSchedule.
+type PutScheduleOptions struct {
+	// Create creates a missing topic with the default number of queues, and with priorities if the message has one.
+	Create bool
+}
+
+// PutScheduleResult reports what Client.PutSchedule did.
+type PutScheduleResult struct {
+	Created bool
+	Changed bool      // false if an identical schedule existed
+	Next    time.Time // the next tick; zero if the schedule is paused
+}
+
+// ScheduleInfo is a schedule and what it has done since it was created.
+type ScheduleInfo struct {
+	Schedule
+	Next time.Time // the next tick; zero if the schedule is paused, or for the reason in Problem
+	Last time.Time // the newest tick that sent a message to the current topic; zero if there is none
+
+	Sent    uint64 // ticks that sent a message
+	Skipped uint64 // ticks that SkipIfOpen skipped
+	Missed  uint64 // ticks that were not sent because a later one was already due
+
+	// Problem explains why the schedule is not sending on time. It is empty if nothing is wrong.
+	Problem string
+	// Paused is true between PauseSchedule and ResumeSchedule.
+	Paused bool
+
+	// LastRun is the state of the job of Last, as in JobView.State. If several groups read the topic, it is the worst of
+	// their states. It is empty if there is no such job or no group, or if the broker is too old to tell.
+	LastRun string
+	// Undeclared reports that the schedule seems to be left over from a task that no longer has one: the topic's workers
+	// declare their tasks, but not this schedule.
+	Undeclared bool
+}
+
+// PutSchedule creates a schedule, or replaces the one with the same name. Putting an identical schedule changes
+// nothing, so a program can call PutSchedule at every start. New times count from now, and a paused schedule stays
+// paused. The user needs the right to manage the topic. Deleting the topic deletes the schedule.
+//
+// Errors: ErrInvalid, with the reason; ErrTooLarge; ErrTopicNotFound; a StatusError with LIMIT_EXCEEDED if the broker
+// has too many schedules; ErrOutcomeUnknown if the answer was lost, in which case the call can be repeated;
+// ErrUnsupported if the broker is too old for this call.
+func (c *Client) PutSchedule(ctx context.Context, s Schedule, o PutScheduleOptions) (PutScheduleResult, error) {
+	r, err := s.request()
+	if err != nil {
+		return PutScheduleResult{}, err
+	}
+	var flags protocol.Flags
+	if o.Create {
+		flags = protocol.FlagCreate
+	}
+	var a protocol.PutScheduleAnswer
+	if err := c.link.roundTrip(ctx, protocol.OpPutSchedule, flags, r, &a); err != nil {
+		return PutScheduleResult{}, err
+	}
+	return PutScheduleResult{a.Created, a.Changed, tickTime(a.NextMs)}, nil
+}
+
+// Validate checks what needs no broker: the names, the interval and the size of the message, but not Cron and Zone.
+// The error matches ErrInvalid or ErrTooLarge.
+func (s *Schedule) Validate() error {
+	_, err := s.request()
+	return err
+}
+
+func (s *Schedule) request() (*protocol.Schedule, error) {
+	const op = protocol.OpPutSchedule
+	m := &s.Message
+	switch {
+	case s.Every != 0 && s.Every < time.Second:
+		return nil, invalid(op, "the interval of %v is below the minimum of 1 second", s.Every)
+	case m.Queue != nil:
+		return nil, invalid(op, "the message of a schedule cannot name a queue; give it a key instead")
+	case m.Delay != 0 || m.DelayLevel != 0 || !m.DeliverAt.IsZero():
+		return nil, invalid(op, "the message of a schedule cannot have a delay")
+	case m.StartWithin < 0 || m.Invisible < 0:
+		return nil, invalid(op, "StartWithin and Invisible cannot be negative")
+	}
+	x := codec.Message{
+		Tag: m.Tag, Key: m.Key, OrderKey: m.OrderKey, UniqueKey: m.UniqueKey,
+		Properties: m.allProperties(), Body: m.Body,
+	}
+	r := &protocol.Schedule{
+		EveryMs: uint64(ceilMs(s.Every)), SkipIfOpen: s.SkipIfOpen, Name: s.Name, Topic: m.Topic, Cron: s.Cron,
+		Zone: s.Zone,
+	}
+	var err error
+	if r.Message, err = x.Append(nil); err == nil {
+		err = r.Validate()
+	}
+	if err != nil {
+		return nil, refused(op, err)
+	}
+	return r, nil
+}
+
+// DeleteSchedule deletes a schedule. The messages that it has sent remain. The user needs the right to manage its
+// topic.
+//
+// Errors: ErrScheduleNotFound; ErrOutcomeUnknown if the answer was lost; ErrUnsupported if the broker is too old for
+// this call.
+func (c *Client) DeleteSchedule(ctx context.Context, name string) error {
+	r := protocol.NameRequest{Name: name}
+	return c.admin(ctx, protocol.OpDeleteSchedule, protocol.CheckName("schedule", name), &r, nil)
+}
+
+// PauseSchedule stops the ticks of a schedule until ResumeSchedule. The pause survives PutSchedule. The user needs the
+// right to manage the schedule's topic. The result is false if the schedule was already paused.
+//
+// Errors: ErrScheduleNotFound; ErrOutcomeUnknown if the answer was lost, in which case the call can be repeated;
+// ErrUnsupported if the broker, or a node of its cluster, is too old for this call.
+func (c *Client) PauseSchedule(ctx context.Context, name string) (changed bool, err error) {
+	a, err := c.changeSchedule(ctx, protocol.PauseSchedule, name)
+	return a.Changed, err
+}
+
+// ResumeSchedule ends a pause. Ticks that fell into the pause are not sent. The result is false if the schedule was not
+// paused. Rights and errors are those of PauseSchedule.
+func (c *Client) ResumeSchedule(ctx context.Context, name string) (changed bool, err error) {
+	a, err := c.changeSchedule(ctx, protocol.ResumeSchedule, name)
+	return a.Changed, err
+}
+
+// ResetSchedule lets a schedule continue from now after the broker's clock was ahead by mistake. Ticks that were sent
+// too early are sent again when their time comes. The result is false if the schedule was not ahead of the clock. Rights
+// and errors are those of PauseSchedule.
+func (c *Client) ResetSchedule(ctx context.Context, name string) (changed bool, err error) {
+	a, err := c.changeSchedule(ctx, protocol.ResetSchedule, name)
+	return a.Changed, err
+}
+
+// RunSchedule sends the message of a schedule now, even if the schedule is paused or its previous job is open. The
+// message's Tick is the current time. The schedule's ticks and counts do not change, and SkipIfOpen ignores the job.
+// The user needs the right to manage the schedule's topic.
+//
+// Errors: ErrScheduleNotFound; ErrOutcomeUnknown if the answer was lost, in which case the message may have been sent;
+// ErrUnsupported if the broker is too old for this call.
+func (c *Client) RunSchedule(ctx context.Context, name string) (MessageID, error) {
+	a, err := c.changeSchedule(ctx, protocol.RunSchedule, name)
+	return a.MessageID, err
+}
+
+func (c *Client) changeSchedule(
+	ctx context.Context, change protocol.ScheduleChange, name string,
+) (a protocol.ChangeScheduleAnswer, err error) {
+	r := protocol.ChangeScheduleRequest{Change: change, Name: name}
+	err = c.admin(ctx, protocol.OpChangeSchedule, r.Validate(), &r, &a)
+	return a, err
+}
+
+// Schedules returns the schedules of a topic, or of all topics that the user may look at if topic is empty. They are
+// sorted by name.
+//
+// Errors: ErrTopicNotFound; ErrUnsupported if the broker is too old for this call.
+func (c *Client) Schedules(ctx context.Context, topic string) (list []ScheduleInfo, err error) {
+	r := protocol.ListSchedulesRequest{Topic: topic}
+	if err := r.Validate(); err != nil {
+		return nil, refused(protocol.OpListSchedules, err)
+	}
+	for {
+		var a protocol.ListSchedulesAnswer
+		if err := c.link.roundTripAliased(ctx, protocol.OpListSchedules, &r, &a); err != nil {
+			return nil, err
+		}
+		for i, x := range a.Rows {
+			m, err := scheduledMessage(x.Topic, x.Message)
+			if err != nil {
+				return nil, refused(protocol.OpListSchedules, err)
+			}
+			run := entryAt(a.Runs, i)
+			list = append(list, ScheduleInfo{
+				Schedule{x.Name, x.Cron, x.Zone, time.Duration(x.EveryMs) * time.Millisecond, x.SkipIfOpen, m},
+				tickTime(x.NextMs), tickTime(x.LastMs), x.Sent, x.Skipped, x.Missed, x.Problem, x.IsPaused(),
+				jobViewOf(&protocol.WaitAnswer{State: run.State, Ending: run.Ending}).State, run.Undeclared,
+			})
+			r.After = x.Name
+		}
+		if !a.More || len(a.Rows) == 0 {
+			return list, nil
+		}
+	}
+}
+
+// scheduledMessage decodes the message of a schedule.
+func scheduledMessage(topic string, payload []byte) (Message, error) {
+	var v codec.View
+	if err := v.Parse(payload); err != nil {
+		return Message{}, err
+	}
+	x := v.Message()
+	body, err := x.Decompress()
+	m := Message{
+		Topic: topic, Tag: x.Tag, Key: x.Key, OrderKey: x.OrderKey, Body: bytes.Clone(body),
+		StartWithin: time.Duration(codec.StartWithin(payload)) * time.Millisecond,
+		Invisible:   time.Duration(codec.Invisible(payload)) * time.Millisecond,
+	}
+	if name, ok := codec.Priority(payload); ok {
+		err = errors.Join(err, m.Priority.UnmarshalText(name))
+	}
+	own := m.ownProperties()
+	for _, p := range x.Properties {
+		if len(own) > 0 && p.Name == own[0].Name {
+			own = own[1:]
+		} else {
+			m.Properties = append(m.Properties, p)
+		}
+	}
+	return m, err
+}
+
+func tickTime(ms uint64) time.Time {
+	if ms == 0 {
+		return time.Time{}
+	}
+	return time.UnixMilli(int64(ms)).UTC()
+}

@@ -1,0 +1,131 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// messageCancelled handles the push CANCELLED: a message that a session holds was cancelled.
+func (c *Client) messageCancelled(m protocol.Cancelled) {
+	c.mu.Lock()
+	s := c.sessions[m.Session]
+	c.mu.Unlock()
+	if s == nil {
+		return
+	}
+	if run := s.run.Load(); run != nil {
+		go run.revoke(&revocation{m, ErrCancelled})
+	}
+	for _, q := range s.queueRuns() {
+		if q.own.Claim == m.Token && q.own.Queue == int(m.Queue) && q.own.Topic == m.Topic {
+			q.skip(m.Offset)
+		}
+	}
+}
+
+// leaseChanged handles the push LEASE_CHANGED: an operator or the broker has released or extended a session's lease.
+func (c *Client) leaseChanged(m protocol.LeaseChanged) {
+	at := time.Now()
+	c.mu.Lock()
+	s := c.sessions[m.Session]
+	c.mu.Unlock()
+	if s == nil {
+		return
+	}
+	run := s.run.Load()
+	switch {
+	case run == nil:
+	case m.ExtendMs == 0:
+		run.pendingRevocations.Add(1) // blocks pops until the release has been processed
+		go func() {
+			run.revoke(&revocation{protocol.Cancelled{Session: m.Session, Token: m.Token, Queue: m.Queue, Offset: m.Offset, Topic: m.Topic}, ErrReleased})
+			run.pendingRevocations.Add(-1)
+			run.signalRoom()
+		}()
+	default:
+		go run.extended(&m, at)
+	}
+}
+
+// revocation describes a lease that was cancelled or released by an operator or the broker. why becomes the cause of
+// the handler's cancellation.
+type revocation struct {
+	protocol.Cancelled
+	why error
+}
+
+// maxEarly is how many revocations a run remembers for messages whose pop answer it has not processed yet.
+const maxEarly = 64
+
+// revoke stops the work on a revoked lease. If the run has no such job yet, it remembers the revocation for addJobs.
+func (r *consumerRun) revoke(m *revocation) {
+	var due dueList
+	r.mu.Lock()
+	if j := r.jobOf(&m.Cancelled); j == nil {
+		r.earlyRevocations = append(r.earlyRevocations, *m)
+		r.earlyRevocations = r.earlyRevocations[max(len(r.earlyRevocations)-maxEarly, 0):]
+	} else if !j.completed && j.lost == nil {
+		j.lost = m.why
+		if j.state == jobRunning && errors.Is(m.why, ErrReleased) && !j.work.revoked {
+			j.work.revoked = true
+			r.numRevokedHandlers++
+		}
+		if j.state != jobRunning && j.state != jobFinished && errors.Is(m.why, ErrReleased) {
+			r.prefetchReleased = true
+		}
+		if j.state != jobFinished {
+			r.keeper.drop(&j.alarm)
+			r.leaseOver(j, m.why, &due)
+		}
+		j.lease.forget()
+	}
+	r.mu.Unlock()
+	due.run(r)
+}
+
+// jobOf returns the job with the lease that m identifies, or nil. The caller holds r.mu.
+func (r *consumerRun) jobOf(m *protocol.Cancelled) *job {
+	for j := range r.jobs.all {
+		if d := j.lease; d.Token == m.Token && d.Offset == m.Offset && d.Queue == int(m.Queue) && d.Topic == m.Topic {
+			return j
+		}
+	}
+	return nil
+}
+
+// wasCancelled reports whether the message of j was cancelled with Client.CancelMessage.
+func (j *job) wasCancelled() bool { return errors.Is(j.lost, ErrCancelled) }
+
+// freeKey tells the broker that no handler runs on j any more, if its lease was revoked in a group with key rules. The
+// broker holds the key until then, or until the lease would have ended. It refuses the call even if it frees the key.
+// The caller holds consumerRun.mu.
+func (j *job) freeKey() {
+	d, cancelled := j.lease, j.wasCancelled()
+	s := d.session
+	if j.lost == nil || !s.byKey.Load() || s.Err() != nil {
+		return
+	}
+	receipt := d.Receipt
+	send := func() (err error) {
+		ctx, cancel := context.WithTimeout(s.ctx, answerTimeout)
+		defer cancel()
+		if cancelled {
+			_, err = s.AckReceipts(ctx, []AckEntry{{Receipt: receipt}})
+			return err
+		}
+		// An ack would mark the message as done if its lease has merely expired.
+		s.mu.Lock()
+		ordinal := d.ordinal + 1
+		s.mu.Unlock()
+		_, err = s.ChangeInvisible(ctx, []Change{{Receipt: receipt, Ordinal: ordinal, Cause: CausePostponed}})
+		return err
+	}
+	go func() {
+		var wait backOff
+		for shouldRetrySettle(send(), d.Deadline()) && pause(s.ctx, wait.next()) {
+		}
+	}()
+}

@@ -1,0 +1,271 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/leasemq/leasemq/internal/text/nearest"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// register retries Client.Register until it succeeds. If the group is missing and ConsumerOptions.Create is set, it
+// creates the group with the given options. All attempts use one nonce, so the broker treats them as one registration.
+// It returns nil, nil if ctx ends.
+func (k *Consumer) register(ctx context.Context, o *RegisterOptions, group GroupOptions, wait *backOff, logRetry func(string, error)) (*Session, error) {
+	for {
+		s, err := k.client.Register(ctx, k.group, *o)
+		if k.opts.Create && errors.Is(err, ErrGroupNotFound) {
+			if err = k.makeGroup(ctx, group); err == nil {
+				continue
+			}
+		}
+		switch {
+		case err == nil:
+			return s, nil
+		case ctx.Err() != nil:
+			return nil, nil
+		case endsRun(err):
+			return nil, err
+		}
+		logRetry("cannot register", err)
+		if !pause(ctx, wait.next()) {
+			return nil, nil
+		}
+	}
+}
+
+// makeGroup creates the group. It is not an error if another client has just created it.
+func (k *Consumer) makeGroup(ctx context.Context, o GroupOptions) error {
+	err := k.client.CreateGroupWith(ctx, k.group, o)
+	if e, ok := errors.AsType[*StatusError](err); ok && e.Status == protocol.GroupExists {
+		return nil
+	}
+	return err
+}
+
+// DeclaredTask is a task that a consumer can run; see ConsumerOptions.Tasks.
+type DeclaredTask struct {
+	Name      string // the tag of the task's messages
+	Scheduled bool   // the consumer's program puts a schedule with this name
+}
+
+// declareTasks sends the consumer's tasks to the broker until the session ends. The broker keeps them in memory, so they
+// are sent again after a restart or a change of leader. They only inform operators, so a refusal is not an error.
+func (k *Consumer) declareTasks(s *Session) {
+	r := protocol.DeclareTasksRequest{Session: s.id, Topic: k.topic}
+	for _, x := range k.opts.Tasks {
+		if len(r.Tasks) == protocol.MaxDeclaredTasks || x.Name == "" || len(x.Name) > protocol.MaxFieldBytes {
+			r.Partial = true
+		} else {
+			r.Tasks = append(r.Tasks, protocol.DeclaredTask{Tag: x.Name, Scheduled: x.Scheduled})
+		}
+	}
+	// The broker keeps one copy of equal lists.
+	slices.SortFunc(r.Tasks, func(a, b protocol.DeclaredTask) int { return strings.Compare(a.Tag, b.Tag) })
+	for wait := (backOff{}); s.ctx.Err() == nil; {
+		var err error
+		if k.client.link.limits.Load().tasks {
+			err = k.client.admin(s.ctx, protocol.OpDeclareTasks, r.Validate(), &r, nil)
+		}
+		// The first pop may have yet to create the topic.
+		if errors.Is(err, ErrTopicNotFound) || errors.Is(err, ErrDraining) {
+			pause(s.ctx, wait.next())
+			continue
+		}
+		select {
+		case <-s.redeclare:
+		case <-s.ctx.Done():
+		}
+	}
+}
+
+// topicLookupTimeout limits the requests that only serve to log or hint at a missing topic or group.
+const topicLookupTimeout = time.Second
+
+// askForTopic checks before the first pop whether the topic exists, and logs if that pop is going to create it.
+// Otherwise a consumer with a mistyped topic name would wait forever without any message.
+func (k *Consumer) askForTopic(ctx context.Context, log *slog.Logger, notes *sync.WaitGroup) {
+	if !k.opts.Create {
+		return
+	}
+	soon, cancel := context.WithTimeout(ctx, topicLookupTimeout)
+	defer cancel()
+	if errors.Is(k.lookForTopic(soon), ErrTopicNotFound) {
+		notes.Go(func() { k.reportNewTopic(ctx, log) })
+	}
+}
+
+// lookForTopic returns nil if the topic exists.
+func (k *Consumer) lookForTopic(ctx context.Context) error {
+	_, err := k.client.Peek(ctx, k.topic, 0, math.MaxUint64, 1) // an offset beyond every message
+	return err
+}
+
+// newTopicQueues is the number of queues that the broker gives a topic which is created on first use.
+const newTopicQueues = 8
+
+// createTopicWithPriorities creates a missing topic before the first pop would create it without priorities. If the
+// user or the broker cannot do that, it leaves the topic to the pop, which also reports the errors that end the run.
+func (r *consumerRun) createTopicWithPriorities(ctx context.Context) {
+	var wait backOff
+	for r.k.lookForTopic(ctx) != nil {
+		err := r.k.client.CreateTopicWith(ctx, r.k.topic, TopicOptions{Queues: newTopicQueues, Priorities: true})
+		e, refused := errors.AsType[*StatusError](err)
+		final := []protocol.Status{protocol.TopicExists, protocol.NotAllowed, protocol.Unsupported, protocol.Invalid}
+		if err == nil || ctx.Err() != nil || endsRun(err) || refused && slices.Contains(final, e.Status) {
+			return
+		}
+		r.logRetry("cannot create the topic", err)
+		pause(ctx, wait.next())
+	}
+}
+
+// reportNewTopic logs that the first pop will create the topic, with a hint if an existing topic has a similar name.
+func (k *Consumer) reportNewTopic(ctx context.Context, log *slog.Logger) {
+	const what = "asking the broker to create the topic, which did not exist"
+	if hint := k.topicHint(ctx); hint != "" {
+		log.Warn(what, "hint", hint)
+	} else {
+		log.Info(what)
+	}
+}
+
+// withHint adds advice to the error that ends a run: a similar topic or group name, or how to fix the group's mode.
+func (k *Consumer) withHint(ctx context.Context, err error) error {
+	e, ok := err.(*StatusError)
+	if ok && e.Status == protocol.GroupModeConflict {
+		return k.withGroupMode(e)
+	}
+	if !ok || e.Status != protocol.TopicNotFound && e.Status != protocol.GroupNotFound {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, topicLookupTimeout)
+	defer cancel()
+	hint := ""
+	if e.Status == protocol.TopicNotFound {
+		hint = k.topicHint(ctx)
+	} else {
+		hint = k.groupHint(ctx)
+	}
+	if hint == "" {
+		return err
+	}
+	hinted := *e
+	hinted.Message += "; " + hint
+	return &hinted
+}
+
+// withGroupMode explains how to fix a GROUP_MODE_CONFLICT, which means that Run or RunAssigned does not match the
+// group.
+func (k *Consumer) withGroupMode(e *StatusError) error {
+	hinted := *e
+	if e.Op == protocol.OpPop {
+		hinted.Message = fmt.Sprintf("the queues of the group are assigned to its consumers: use RunAssigned, or \"leasemq group update %s --assigned=false\" while it has no consumer", k.group)
+	} else {
+		hinted.Message = fmt.Sprintf("the group does not assign queues: use Run, or \"leasemq group update %s "+
+			"--assigned\" while it has no consumer", k.group)
+	}
+	return &hinted
+}
+
+// topicHint suggests an existing topic that the user may have meant, or returns an empty string.
+func (k *Consumer) topicHint(ctx context.Context) string {
+	topics, _ := k.client.ListTopics(ctx) // on an error there is just no hint
+	names := make([]string, len(topics))
+	for i := range topics {
+		names[i] = topics[i].Name
+	}
+	return nameHint("topic", k.topic, k.group, names)
+}
+
+// groupHint is like topicHint, for the group.
+func (k *Consumer) groupHint(ctx context.Context) string {
+	groups, _ := k.client.ListGroups(ctx)
+	names := make([]string, len(groups))
+	for i := range groups {
+		names[i] = groups[i].Name
+	}
+	return nameHint("group", k.group, k.topic, names)
+}
+
+// nameHint suggests the entry of names that is similar to name. Failing that, it points out if other is in names, which
+// suggests that the group and topic arguments are swapped.
+func nameHint(kind, name, other string, names []string) string {
+	if near, ok := nearest.Of(name, names); ok {
+		return fmt.Sprintf("did you mean %s?", near)
+	}
+	if other != name && slices.Contains(names, other) {
+		return fmt.Sprintf("%s is a %s: are group and topic swapped?", other, kind)
+	}
+	return ""
+}
+
+// Order by key needs both an ordered group and messages with an order key. With only one of them, messages run out of
+// order without any error, so Run logs one warning for each of the two mistakes.
+
+// onlyNewGroups ends a hint. It names no option, because "leasemq work" and Python workers log these hints too.
+const onlyNewGroups = "; a consumer's own settings apply only to a group that it creates"
+
+// orderChecks records which mistakes a run has looked into. Only the goroutine of Run uses it.
+type orderChecks struct{ group, key bool }
+
+// checkOrder looks for messages whose keys do not give them the order that their sender probably expects.
+func (r *consumerRun) checkOrder(ctx context.Context, s *Session, deliveries []*Delivery) {
+	byKey := s.byKey.Load()
+	for _, d := range deliveries {
+		switch {
+		case d.hasOrderKey && !byKey:
+			r.checkGroupIsOrdered(ctx)
+		case !d.hasOrderKey && byKey && d.hasKey && !r.orderChecks.key:
+			r.orderChecks.key = true
+			r.warnIf(ctx, func(rules *GroupRules) bool { return rules.Ordered },
+				"a message has a Key but no OrderKey, so the ordered group does not keep it in order",
+				"send it with an order key: Message.OrderKey in Go, order_key in Python, or leasemq send --order-key")
+		}
+	}
+}
+
+// checkGroupIsOrdered warns if the group has no order. A group that is fair or limits its keys is a mistake only for a
+// consumer that has asked for order. A consumer that has asked for fairness is warned about that rule instead.
+func (r *consumerRun) checkGroupIsOrdered(ctx context.Context) {
+	// The copies of dead letters have order keys only because their originals had.
+	if r.orderChecks.group || !r.opts.Ordered && !r.opts.Fair && strings.HasPrefix(r.k.topic, protocol.DeadLetterPrefix) {
+		return
+	}
+	r.orderChecks.group = true
+	if r.opts.Fair {
+		r.warnIf(ctx, func(rules *GroupRules) bool { return !rules.Fair },
+			"the group is not fair, so the backlog of one OrderKey can delay the others",
+			"run leasemq group update "+r.k.group+" --fair"+onlyNewGroups)
+		return
+	}
+	unordered := func(rules *GroupRules) bool {
+		return !rules.Ordered && (r.opts.Ordered || !rules.Fair && rules.MaxPerKey == 0 && rules.MaxKeyRate == 0)
+	}
+	r.warnIf(ctx, unordered, "the group is not ordered, so messages with the same OrderKey can run out of order",
+		"run leasemq group update "+r.k.group+" --ordered"+onlyNewGroups)
+}
+
+// warnIf logs a warning if the rules of the group confirm a mistake. It asks the broker in the background, because the
+// rules may have changed since the session last heard of them.
+func (r *consumerRun) warnIf(ctx context.Context, mistaken func(*GroupRules) bool, what, hint string) {
+	r.logWriters.Go(func() {
+		ctx, stop := outlast(ctx, outcomeGrace) // a short run is warned, too
+		defer stop()
+		ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+		defer cancel()
+		switch g, err := r.k.client.ShowGroup(ctx, r.k.group); {
+		case err == nil && mistaken(&g.Rules):
+			r.log.Warn(what, "hint", hint)
+		case err != nil:
+			r.log.Debug("cannot check whether the group is ordered", "error", err)
+		}
+	})
+}

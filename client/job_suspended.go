@@ -1,0 +1,111 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"iter"
+	"slices"
+	"time"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// SuspendedJob is a job that sleeps, or waits for a signal or for its children.
+type SuspendedJob struct {
+	ID          MessageID
+	Topic       string
+	Queue       int
+	Offset      uint64
+	Key, Tag    string
+	BornAt      time.Time // when it was sent
+	SuspendedAt time.Time
+
+	// Step is the name of the step that waits. It is empty if the user may not look at the topic.
+	Step string
+	Kind StepKind      // protocol.StepSleep, StepWait or StepGather
+	Left time.Duration // of the step's sleep or time-out; 0 if it has none
+}
+
+// SuspendedQuery selects the suspended jobs of a group that match all nonzero fields.
+type SuspendedQuery struct {
+	Topic, Tag string
+	// AnswerWithin is as in DeadQuery.
+	AnswerWithin time.Duration
+}
+
+// SuspendedJobs lists the suspended jobs of a group, sorted by topic, queue and offset. It pages like DeadLetters, and
+// returns the same errors. A broker that is too old for steps has none.
+func (c *Client) SuspendedJobs(ctx context.Context, group string, q SuspendedQuery) iter.Seq2[*SuspendedJob, error] {
+	return func(yield func(*SuspendedJob, error) bool) {
+		// An older broker would refuse the request as malformed. Its backlog has no suspended jobs.
+		within, cancel := answerWithin(ctx, q.AnswerWithin)
+		rows, err := c.Backlog(within, BacklogFilter{Group: group, Topic: q.Topic})
+		if cancel(); err != nil {
+			yield(nil, err)
+			return
+		}
+		p := c.jobPages(protocol.OpListOpen, group, DeadQuery{Topic: q.Topic, Tag: q.Tag, AnswerWithin: q.AnswerWithin})
+		p.request.Suspended, p.over = true, !slices.ContainsFunc(rows, func(b Backlog) bool { return b.Suspended > 0 })
+		for x, err := range p.all(ctx) {
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			job := &SuspendedJob{
+				ID: x.ID, Topic: x.Topic, Queue: x.Queue, Offset: x.Offset, Key: x.Key, Tag: x.Tag, BornAt: x.BornAt,
+				SuspendedAt: x.DiedAt, Step: x.awaited.Name, Kind: x.awaited.Kind, Left: x.left,
+			}
+			if !yield(job, nil) {
+				return
+			}
+		}
+	}
+}
+
+// The errors of Client.Signal.
+var (
+	// ErrSignalTooLate means that the job has stopped waiting for the signal, because its time-out had passed.
+	ErrSignalTooLate = errors.New("leasemq: the job's wait for this signal has timed out")
+	// ErrJobEnded means that the job has finished. It does not say whether an earlier copy of the signal had arrived.
+	ErrJobEnded = errors.New("leasemq: the job has ended")
+	// ErrSignalTooEarly means that the job is delayed, or that its group does not read the topic yet. Try again later.
+	ErrSignalTooEarly = errors.New("leasemq: the job cannot take signals yet: it is delayed, or its group does not read the topic")
+)
+
+// Signal stores a value of at most 256 KiB for the job's wait with the same name, and resumes the job if it is waiting.
+// The job may be ready, leased, retrying, suspended or dead, and need not have reached its wait. A signal is as durable as
+// an ack. The first one with a name wins; duplicate reports that the job already had one, or that the client had to
+// repeat the request. The user needs the right to signal on the topic.
+//
+// job.Group may be empty if only one group reads the topic, or if one of them has the topic's name.
+//
+// Errors: ErrMessageNotFound, ErrSignalTooLate, ErrJobEnded, ErrSignalTooEarly; ErrTooLarge if the value or the job's
+// signals exceed their limit; a *StatusError with protocol.LimitExceeded if the broker has too many steps;
+// ErrStoreFull; ErrUnsupported if the broker is too old for steps.
+func (c *Client) Signal(ctx context.Context, job JobRef, name string, value []byte) (duplicate bool, err error) {
+	r := &protocol.SignalRequest{
+		MessageID: cmp.Or(job.ID, job.Delayed.ID), Handle: job.Delayed.Handle, Topic: job.Topic, UniqueKey: []byte(job.UniqueKey),
+		Group: job.Group, Tag: job.Tag, Name: name, Value: value,
+	}
+	var a protocol.SignalAnswer
+	if err := c.admin(ctx, protocol.OpSignal, r.Validate(), r, &a); err != nil {
+		return false, err
+	}
+	switch a.Outcome {
+	case protocol.SignalStored, protocol.SignalDuplicate:
+		return a.Outcome == protocol.SignalDuplicate, nil
+	case protocol.SignalTooLate:
+		return false, ErrSignalTooLate
+	case protocol.SignalEnded:
+		return false, ErrJobEnded
+	case protocol.SignalLater:
+		return false, ErrSignalTooEarly
+	}
+	return false, ErrMessageNotFound
+}
+
+// Signal calls Client.Signal, so that code that sends a job and signals it needs only a producer.
+func (p *Producer) Signal(ctx context.Context, job JobRef, name string, value []byte) (duplicate bool, err error) {
+	return p.client.Signal(ctx, job, name, value)
+}

@@ -1,0 +1,240 @@
+package client
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// limits holds the limits and features that the broker announced in its answer to HELLO.
+type limits struct {
+	credit int // the most unanswered request bytes, including headers
+	frame  int // the largest frame, including its header
+	body   int // the largest message body, as stored
+
+	// sessionCredit means that session requests have a second credit of the same size (protocol.FeatureSessionCredit).
+	sessionCredit bool
+	// closeGrace means that the broker supports CloseGrace (protocol.FeatureCloseGrace).
+	closeGrace bool
+	unseen     bool // the broker supports CauseUnseen
+	ruleList   bool // the broker supports additional group rules (protocol.FeatureRuleList)
+	reject     bool // the broker supports CauseReject
+	progress   bool // the broker supports PROGRESS
+	tracebacks bool // the broker supports FAIL
+	ownLengths bool // the broker supports Message.Invisible
+	priorities bool // the broker supports Message.Priority
+	answered   bool // the broker can forget answered sequence numbers
+
+	results       bool // the broker supports WAIT, FINISH and OUTPUT
+	storesResults bool // its log can hold results
+	tasks         bool // the broker supports DECLARE_TASKS
+	waitDetails   bool // the broker supports END_WAIT and WaitRequest.KnowsCut
+}
+
+// supportedCause returns x, or the closest substitute if the broker is too old for x.
+func (c *Client) supportedCause(x Cause) Cause {
+	switch l := c.link.limits.Load(); {
+	case x == CauseUnseen && !l.unseen:
+		return CausePostponed
+	case x == CauseReject && !l.reject:
+		c.noReject.Do(func() {
+			c.link.log.Warn("the broker is too old for dead letters: a rejection counts as a failure and is "+
+				"retried", "broker", c.link.addr)
+		})
+		return CauseFailed
+	}
+	return x
+}
+
+// maxUrgentReserve is the most credit that is reserved for urgent calls.
+const maxUrgentReserve = 16 << 10
+
+// ordinary returns the credit for calls that are not urgent. The rest ensures that a heartbeat can be sent however many
+// sends are unanswered.
+func (l *limits) ordinary() int { return l.credit - min(l.credit/16, maxUrgentReserve) }
+
+// pops returns the part of the session credit that pops may use. The rest ensures that acks can be sent however many
+// pops are waiting.
+func (l *limits) pops() int { return l.credit / 4 * 3 }
+
+// maxWriteBytes is the approximate maximum size of one write.
+const maxWriteBytes = 256 << 10
+
+// take moves the calls that may be sent now from the lists to pending, and appends their frames to frames. Each frame
+// gets a reference for the writer, because its call may finish before the write does. If only is set, take takes no
+// other call, and takes that one only if nothing is unanswered.
+func (l *link) take(to *conn, frames []*frame, only *call) []*frame {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.conn != to || to.unwritable.Load() {
+		return frames
+	}
+	lim := l.limits.Load()
+	var now time.Time
+	for bytes := 0; bytes < maxWriteBytes; {
+		c := l.next(lim)
+		if c == nil || only != nil && (c != only || len(l.pending) > 0) {
+			break
+		}
+		n := len(c.frame.b)
+		l.list(c).remove(c)
+		if now.IsZero() {
+			now = time.Now()
+		}
+		l.lastID++
+		c.header.RequestID, c.header.BodyLen = l.lastID, uint32(n-protocol.HeaderBytes)
+		h := c.header
+		h.Flags = l.requestFlags(c)
+		h.Put(c.frame.b)
+		if c.op() == protocol.OpSend {
+			c.putAnswered(lim)
+		}
+		if !c.sent {
+			c.retryUntil = now.Add(c.retryFor)
+		}
+		c.state, c.sent, c.sentAt = callInFlight, true, now
+		c.lone = c.awaited && n <= smallFrameBytes && len(l.pending) == 0
+		l.pending[l.lastID] = c
+		*l.used(lim, c.op()) += n
+		bytes += n
+		c.frame.retain()
+		frames = append(frames, c.frame)
+	}
+	to.open = len(l.pending)
+	return frames
+}
+
+// next returns the call to send next, or nil if no queued call fits the credit. The caller holds mu.
+func (l *link) next(lim *limits) *call {
+	fits := func(c *call, used, credit int) bool { return c != nil && (used == 0 || used+len(c.frame.b) <= credit) }
+	urgent, reply, pop, other := l.urgent.first, l.replies.first, l.pops.first, l.ordinary.first
+	if l.throttled != nil {
+		if pop = nil; other != nil && other.op() != protocol.OpHello { // a probe must still be sent
+			other = nil
+		}
+	}
+	ordinary := lim.credit
+	if l.reducedCredit > 0 {
+		ordinary = min(ordinary, l.reducedCredit)
+	}
+	if lim.sessionCredit { // session calls and other calls do not block each other
+		switch {
+		case fits(urgent, l.sessionUnanswered, lim.credit):
+			return urgent
+		case fits(reply, l.sessionUnanswered, lim.ordinary()):
+			return reply
+		case fits(pop, l.sessionUnanswered, lim.pops()):
+			return pop
+		case fits(other, l.unanswered, ordinary):
+			return other
+		}
+		return nil
+	}
+	c, credit := urgent, lim.credit
+	if c == nil {
+		c, credit = other, lim.ordinary()
+		if c == nil || pop != nil && pop.turn < c.turn {
+			c = pop
+		}
+		c = cmp.Or(reply, c)
+	}
+	if !fits(c, l.unanswered, credit) {
+		return nil
+	}
+	return c
+}
+
+// used returns the counter of unanswered bytes to which calls of op are charged.
+func (l *link) used(lim *limits, op protocol.Opcode) *int {
+	if lim.sessionCredit && op.UsesSessionCredit() {
+		return &l.sessionUnanswered
+	}
+	return &l.unanswered
+}
+
+// The broker answers a request that exceeds a user's limit with THROTTLED, and does not perform it. The link waits for
+// the time in the answer, and then sends the same request again. Meanwhile it sends only urgent calls, which are never
+// throttled, because all others would get the same answer.
+//
+// After throttling one SEND, the broker throttles every SEND on the connection until one has FlagResume. The link sets
+// that flag on the first SEND after the wait, once all earlier ones have been answered. SENDs thus keep their order.
+
+// creditAfterThrottle is how many request bytes may be unanswered right after a wait. The limit grows with each answer.
+// This slow start avoids sending a large backlog repeatedly, only to have it throttled again.
+const creditAfterThrottle = 64 << 10
+
+// throttleLogGap is how long there must have been no throttling before it is logged again.
+const throttleLogGap = time.Minute
+
+// deferThrottled defers x and returns true if the broker answered it with THROTTLED.
+func (l *link) deferThrottled(x *call) bool {
+	refusal, ok := x.err.(*StatusError)
+	if !ok || x.status != protocol.Throttled {
+		return false
+	}
+	l.mu.Lock()
+	if x.abandoned || x.ownerGone || l.closed {
+		l.mu.Unlock()
+		return false
+	}
+	if x.err = nil; !x.doubt {
+		x.lastErr, x.sent = refusal, false // so RetryFor does not run during the wait
+	}
+	l.deferCall(x)
+	shouldLog := time.Since(l.throttledUntil) > throttleLogGap
+	wait := time.Duration(min(max(refusal.Detail, minThrottleMs), maxThrottleMs)) * time.Millisecond
+	if until := time.Now().Add(wait); l.throttled == nil || until.After(l.throttledUntil) {
+		l.throttledUntil = until
+		time.AfterFunc(wait, l.resumeAfterThrottle)
+	}
+	l.throttled, l.reducedCredit = refusal, creditAfterThrottle
+	l.isThrottled.Store(true)
+	l.mu.Unlock()
+	if shouldLog {
+		l.log.Warn("calls are delayed because the user is above a limit", "broker", l.addr, "error", refusal)
+	}
+	return true
+}
+
+// The bounds on the wait that the broker requests.
+const (
+	minThrottleMs = 10
+	maxThrottleMs = 24 * 60 * 60 * 1000
+)
+
+// resumeAfterThrottle sends the deferred calls, if the wait is over and no SEND is unanswered.
+func (l *link) resumeAfterThrottle() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.throttled == nil || l.conn == nil || time.Now().Before(l.throttledUntil) {
+		return // without a connection, attach ends the throttling
+	}
+	for _, x := range l.pending {
+		if x.op() == protocol.OpSend {
+			return
+		}
+	}
+	l.resumes = true
+	l.endThrottle()
+	if !l.holding { // otherwise they still wait for a new connection or a login
+		l.requeueDeferred()
+	}
+	l.conn.wakeWriter()
+}
+
+// endThrottle allows all calls to be sent again. The caller holds mu.
+func (l *link) endThrottle() {
+	l.throttled = nil
+	l.isThrottled.Store(false)
+}
+
+// requestFlags returns the flags for sending c. It adds FlagResume to the first SEND after throttling. The caller holds
+// mu.
+func (l *link) requestFlags(c *call) protocol.Flags {
+	if l.resumes && c.op() == protocol.OpSend {
+		l.resumes = false
+		return c.header.Flags | protocol.FlagResume
+	}
+	return c.header.Flags
+}

@@ -1,0 +1,313 @@
+package client
+
+import (
+	"bufio"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// defaultDialer returns the default of Options.Dialer.
+func defaultDialer(addrs []string) func(context.Context, string) (net.Conn, error) {
+	if len(addrs) == 1 {
+		return new(tcpDialer).dial
+	}
+	return func(ctx context.Context, addr string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "tcp", addr)
+	}
+}
+
+// tcpDialer connects to a single broker.
+//
+// A host name such as localhost can have several addresses, of which the broker listens on only one. net.Dialer returns
+// the error of the first address, but a refusal proves that the broker is down only if it comes from the broker's own
+// address. If the error is from another address, tcpDialer therefore also tries the address that last worked.
+type tcpDialer struct {
+	net     net.Dialer
+	reached atomic.Pointer[string]
+}
+
+func (d *tcpDialer) dial(ctx context.Context, addr string) (net.Conn, error) {
+	if err := checkAddr(ctx, addr); err != nil {
+		return nil, err
+	}
+	c, err := d.net.DialContext(ctx, "tcp", addr)
+	if err == nil {
+		remote := c.RemoteAddr().String()
+		d.reached.Store(&remote)
+		return c, nil
+	}
+	reached := d.reached.Load()
+	var at *net.OpError
+	if reached == nil || !errors.As(err, &at) || at.Addr == nil || at.Addr.String() == *reached {
+		return nil, err
+	}
+	probe, err := d.net.DialContext(ctx, "tcp", *reached)
+	if err == nil { // the name now resolves to other addresses
+		probe.Close()
+		err = fmt.Errorf("%s is unreachable, but the broker still answers at its earlier address %s", addr, *reached)
+	}
+	return nil, err
+}
+
+// checkAddr returns an error for a malformed address, so that the client does not retry it.
+func checkAddr(ctx context.Context, addr string) error {
+	_, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		return err
+	}
+	if n, err := net.DefaultResolver.LookupPort(ctx, "tcp", port); n == 0 && ctx.Err() == nil {
+		return &net.AddrError{Err: "unknown port", Addr: addr}
+	} else if err != nil {
+		return err
+	}
+	return nil
+}
+
+// maxDialWait is the longest wait between two attempts of Dial.
+const maxDialWait = time.Second
+
+// firstConn opens the link's first connection. It retries for Options.DialFor.
+func (l *link) firstConn(ctx context.Context) (*conn, error) {
+	began := time.Now()
+	var wait backOff
+	for {
+		c, err := l.connect(ctx)
+		if err == nil || !shouldRetryDial(err) {
+			return c, err
+		}
+		d := wait.within(maxDialWait)
+		if most := l.opts.DialFor; most >= 0 && time.Since(began)+d > most {
+			return nil, err
+		}
+		if !pause(ctx, d) {
+			return nil, fmt.Errorf("%w: %w", ctx.Err(), err)
+		}
+	}
+}
+
+// shouldRetryDial reports whether an attempt to connect that failed with err may succeed later.
+func shouldRetryDial(err error) bool {
+	var address *net.AddrError
+	var refused *StatusError
+	var insecure *TLSError
+	switch {
+	case errors.As(err, &address), errors.As(err, &insecure): // for example, a missing port
+		return false
+	case errors.Is(err, errNotLeader):
+		return false
+	case errors.As(err, &refused):
+		return goingDown(err) || refused.Status == protocol.LimitExceeded || refused.Status == protocol.Internal
+	}
+	return true
+}
+
+// openAt connects to addr and exchanges HELLO. If the broker refuses, the error wraps a *StatusError.
+func (l *link) openAt(ctx context.Context, addr string) (*conn, error) {
+	began := time.Now()
+	nc, err := l.opts.Dialer(ctx, addr)
+	if err != nil {
+		return nil, fmt.Errorf("leasemq: connect to %s: %w", addr, err)
+	}
+	c, err := l.openOver(ctx, nc, addr)
+	if err == nil {
+		c.openTime = time.Since(began)
+	}
+	return c, err
+}
+
+// openOver is the part of openAt that follows the dial. It closes nc if it fails.
+func (l *link) openOver(ctx context.Context, nc net.Conn, addr string) (_ *conn, err error) {
+	raw := nc
+	if l.opts.TLS != nil {
+		if nc, err = l.secure(ctx, nc, addr); err != nil {
+			return nil, fmt.Errorf("leasemq: connect to %s: %w", addr, err)
+		}
+	}
+	c := &conn{
+		link: l, addr: addr, net: nc, socket: raw, born: time.Now(),
+		wake: make(chan struct{}, 1), dead: make(chan struct{}),
+		small: make([]byte, 0, writeBufferBytes),
+	}
+	c.initLoan()
+	c.in = bufio.NewReaderSize(reads{c}, readBufferBytes)
+	c.watchdog = time.AfterFunc(time.Hour, c.checkAlive)
+	c.watchdog.Stop()
+	release := context.AfterFunc(ctx, func() { nc.SetDeadline(time.Unix(1, 0)) })
+	err = c.greet(l.helloRequest())
+	if !release() && err == nil {
+		err = ctx.Err()
+	}
+	if err != nil {
+		nc.Close()
+		err = explainTLSError(err) // with TLS 1.3 a client learns only here that its certificate is refused
+		if ctx.Err() != nil {
+			err = fmt.Errorf("%w: %w", ctx.Err(), err)
+		}
+		return nil, fmt.Errorf("leasemq: HELLO to %s: %w", addr, err)
+	}
+	return c, nil
+}
+
+func (l *link) helloRequest() *protocol.HelloRequest {
+	return &protocol.HelloRequest{
+		MinVersion: protocol.Version, MaxVersion: protocol.Version,
+		Features: protocol.Features, ClientInfo: l.opts.ClientInfo,
+	}
+}
+
+// greet exchanges HELLO.
+func (c *conn) greet(request *protocol.HelloRequest) error {
+	const id = 1<<64 - 1 // an id that no call uses
+	hello := protocol.BeginFrame(nil, protocol.Header{Opcode: protocol.OpHello, RequestID: id})
+	hello = request.Append(hello)
+	protocol.EndFrame(hello, 0)
+	if _, err := c.net.Write(hello); err != nil {
+		return err
+	}
+	for {
+		h, body, err := c.next()
+		switch {
+		case err != nil:
+			return err
+		case h.Flags&protocol.FlagPush != 0:
+			continue
+		case h.Opcode != protocol.OpHello || h.RequestID != id:
+			return fmt.Errorf("the first answer is to %s, request %d", h.Opcode, h.RequestID)
+		case h.Status != protocol.OK:
+			return statusError(h, body)
+		}
+		var answer protocol.HelloAnswer
+		if err := answer.Decode(body); err != nil {
+			return err
+		}
+		if answer.Version != protocol.Version {
+			return fmt.Errorf("the broker chose protocol version %d, but the client supports %d", answer.Version, protocol.Version)
+		}
+		c.epoch, c.hasUsers = answer.Epoch, answer.Features&protocol.FeatureLogin != 0
+		c.numbered = answer.Features&protocol.FeatureSupersede != 0
+		if answer.Features&protocol.FeatureCluster != 0 {
+			c.link.cluster.Store(true)
+			c.relayed = answer.Features&protocol.FeatureRelayed != 0
+			c.direct = !c.relayed
+		}
+		c.limits = limits{
+			credit: int(answer.CreditBytes),
+			frame:  lowered(answer.MaxFrameBytes, protocol.MaxFrameBytes),
+			body:   lowered(answer.MaxBodyBytes, protocol.MaxBodyBytes),
+
+			sessionCredit: answer.Features&protocol.FeatureSessionCredit != 0,
+			closeGrace:    answer.Features&protocol.FeatureCloseGrace != 0,
+			unseen:        answer.Features&protocol.FeatureUnseen != 0,
+			ruleList:      answer.Features&protocol.FeatureRuleList != 0,
+			reject:        answer.Features&protocol.FeatureReject != 0,
+			progress:      answer.Features&protocol.FeatureProgress != 0,
+			tracebacks:    answer.Features&protocol.FeatureHistories != 0,
+			ownLengths:    answer.Features&protocol.FeatureOwnLengths != 0,
+			priorities:    answer.Features&protocol.FeaturePriorities != 0,
+			results:       answer.Features&protocol.FeatureResults != 0,
+			answered:      answer.Features&protocol.FeatureAnswered != 0,
+			tasks:         answer.Features&protocol.FeatureTasks != 0,
+			waitDetails:   answer.Features&protocol.FeatureWaitDetails != 0,
+			storesResults: answer.Features&protocol.FeatureStoresResults != 0,
+		}
+		return nil
+	}
+}
+
+// lowered returns the limit that the broker announced, or the protocol's limit if that is lower or none was announced.
+func lowered(announced uint32, limit int) int {
+	if announced == 0 || int64(announced) > int64(limit) {
+		return limit
+	}
+	return int(announced)
+}
+
+// TLSError explains why a TLS connection failed, and how to fix that. Dial does not retry after such an error. It wraps
+// the error of crypto/tls or crypto/x509.
+type TLSError struct {
+	Advice string
+	Err    error
+}
+
+func (e *TLSError) Error() string { return e.Advice + ": " + e.Err.Error() }
+
+// Unwrap returns the error of crypto/tls or crypto/x509.
+func (e *TLSError) Unwrap() error { return e.Err }
+
+// secure performs the TLS handshake on nc. It closes nc after an error.
+func (l *link) secure(ctx context.Context, nc net.Conn, addr string) (net.Conn, error) {
+	config := l.opts.TLS.Clone()
+	config.DynamicRecordSizingDisabled = true // large frames are usual
+	if config.ServerName == "" {
+		host, _, _ := net.SplitHostPort(addr)
+		config.ServerName, _, _ = strings.Cut(host, "%")
+		if host == "" { // as in ":7650"
+			config.ServerName = "localhost"
+		}
+	}
+	if len(config.Certificates) > 0 && config.GetClientCertificate == nil {
+		config.GetClientCertificate = func(wanted *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			// If no certificate fits, send the first one. crypto/tls would send none, and the broker's error would then
+			// be misleading.
+			i := slices.IndexFunc(config.Certificates, func(c tls.Certificate) bool { return wanted.SupportsCertificate(&c) == nil })
+			return &config.Certificates[max(i, 0)], nil
+		}
+	}
+	c := tls.Client(nc, config)
+	if err := c.HandshakeContext(ctx); err != nil {
+		nc.Close()
+		return nil, explainTLSError(err)
+	}
+	return c, nil
+}
+
+// explainTLSError wraps a TLS error that a retry cannot fix in a *TLSError with advice. It returns other errors
+// unchanged.
+func explainTLSError(err error) error {
+	var header tls.RecordHeaderError
+	var name x509.HostnameError
+	var authority x509.UnknownAuthorityError
+	var invalid x509.CertificateInvalidError
+	var certificate *tls.CertificateVerificationError
+	var remote *net.OpError
+	switch {
+	case errors.As(err, &header):
+		return &TLSError{"the port does not use TLS: connect without TLS, or to the broker's TLS port " +
+			"(--tls-listen)", err}
+	case errors.As(err, &name):
+		return &TLSError{"the broker's certificate is for other names: connect to one of them, or set the server " +
+			"name (ServerName, --server-name)", err}
+	case errors.As(err, &authority):
+		return &TLSError{"the broker's certificate is signed by an untrusted authority: supply the authority's " +
+			"certificate (RootCAs, --ca)", err}
+	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
+		return &TLSError{"the broker's certificate is not valid at this time: it has to be renewed, or a clock is wrong", err}
+	case errors.As(err, &certificate):
+		return &TLSError{"the broker's certificate is not accepted", err}
+	case errors.As(err, &remote) && remote.Op == "remote error":
+		return &TLSError{adviceOnAlert(remote.Err.Error()), err}
+	}
+	return err
+}
+
+// adviceOnAlert explains why the broker has ended the handshake.
+func adviceOnAlert(alert string) string {
+	switch {
+	case strings.Contains(alert, "certificate required"):
+		return "the broker requires a client certificate: supply one with its key (Certificates, --cert and --cert-key)"
+	case strings.Contains(alert, "certificate"):
+		return "the broker does not accept the client's certificate: it must be valid and signed by an authority " +
+			"that the broker trusts (--tls-client-ca)"
+	}
+	return fmt.Sprintf("the broker refuses the handshake (%s); its log has the reason", strings.TrimPrefix(alert, "tls: "))
+}

@@ -1,0 +1,277 @@
+package client
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// A cluster elects a new leader in about a second, and every node passes connections on to the leader. The client's
+// part in a fail-over is to notice the loss and to reach a working node, both within 3 s. A frozen node neither refuses
+// nor closes connections, so the client probes a silent connection, and does not wait for one address before it tries
+// the next.
+
+const (
+	// nextAddressAfter is the head start of each attempt to connect, as in RFC 8305.
+	nextAddressAfter = 250 * time.Millisecond
+	// probeAfter is how long a cluster may be silent while requests are open, before the client sends a probe.
+	probeAfter = time.Second
+	// probeTimeout is how long it may stay silent after that.
+	probeTimeout = 1250 * time.Millisecond
+	// failoverTime is how long after the loss of a connection the client retries without backing off further.
+	failoverTime = 10 * time.Second
+
+	clusterCloseGrace = protocol.ClusterCloseGraceMs * time.Millisecond
+)
+
+// failsOver reports whether another broker may take over from the one that the link has lost. If so, nothing proves
+// that leases have stopped running.
+func (l *link) failsOver() bool { return len(l.addrs) > 1 || l.cluster.Load() }
+
+// open returns a greeted connection to the leader, or else to the first address that answers. It fails when every address
+// has failed.
+func (l *link) open(ctx context.Context) (*conn, error) {
+	attempt, cancel := context.WithTimeout(ctx, l.connectTimeout())
+	defer cancel()
+	if !l.failsOver() {
+		return l.openAt(attempt, l.addrs[0])
+	}
+	addrs := slices.Concat(l.addrs[l.firstAddr:], l.addrs[:l.firstAddr])
+	if len(addrs) == 1 { // it may be a load balancer, which picks another node for the second attempt
+		addrs = append(addrs, addrs[0])
+	}
+	c, err := l.race(attempt, addrs, nextAddressAfter, l.openAt)
+	if err != nil {
+		return nil, err
+	}
+	if c.relayed {
+		c = l.preferLeader(ctx, c, addrs)
+	}
+	// After a loss, this address is the least promising one.
+	l.firstAddr = (slices.Index(l.addrs, c.addr) + 1) % len(l.addrs)
+	return c, nil
+}
+
+// race starts an attempt for one address after the other, without ending the earlier ones. While an attempt hangs, the
+// addresses that have failed are tried again, because their nodes may have elected a leader meanwhile.
+func (l *link) race(ctx context.Context, addrs []string, headStart time.Duration,
+	open func(ctx context.Context, addr string) (*conn, error),
+) (*conn, error) {
+	type result struct {
+		index int
+		conn  *conn
+		err   error
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	results := make(chan result, len(addrs))
+	var attempts sync.WaitGroup
+	defer func() {
+		cancel()
+		attempts.Wait()
+		close(results)
+		for r := range results {
+			if r.conn != nil {
+				r.conn.close()
+			}
+		}
+	}()
+	running, errs := make([]bool, len(addrs)), make([]error, len(addrs))
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for turn := 0; slices.Contains(errs, nil); {
+		select {
+		case r := <-results:
+			if r.err == nil {
+				return r.conn, nil
+			}
+			if running[r.index] = false; errs[r.index] == nil || ctx.Err() == nil {
+				errs[r.index] = r.err
+			}
+			if turn < len(addrs) {
+				timer.Reset(0)
+			}
+		case <-timer.C:
+			timer.Reset(headStart)
+			for range addrs {
+				i := turn % len(addrs)
+				if turn++; running[i] || errs[i] != nil && !shouldRetryDial(errs[i]) {
+					continue
+				}
+				running[i] = true
+				attempts.Go(func() {
+					c, err := open(ctx, addrs[i])
+					results <- result{i, c, err}
+				})
+				break
+			}
+		}
+	}
+	// A broker's own refusal, such as a missing log-in, says more than the addresses that did not answer.
+	if i := slices.IndexFunc(errs, brokerRefused); i >= 0 {
+		return nil, errs[i]
+	}
+	return nil, addressErrors(errs[:min(len(errs), len(l.addrs))])
+}
+
+// brokerRefused reports whether a broker has answered an attempt to connect, and would refuse another one too.
+func brokerRefused(err error) bool {
+	_, insecure := errors.AsType[*TLSError](err)
+	return insecure || saidGoodbye(err) && !shouldRetryDial(err)
+}
+
+// addressErrors holds the error of each address. Unlike errors.Join, it prints them on one line.
+type addressErrors []error
+
+func (e addressErrors) Unwrap() []error { return e }
+
+func (e addressErrors) Error() string {
+	texts := make([]string, len(e))
+	for i, err := range e {
+		texts[i] = err.Error()
+	}
+	return strings.Join(texts, "; ")
+}
+
+// probe is the watchdog's part for a cluster. It returns an error if the leader seems frozen or cut off. The probe is a
+// HELLO, which a leader answers without waiting for its disk or its followers.
+func (c *conn) probe(silent time.Duration) error {
+	l, now := c.link, time.Since(c.born)
+	if sent := time.Duration(c.probed.Load()); time.Duration(c.lastActivity.Load()) < sent {
+		if now-sent < probeTimeout {
+			return nil
+		}
+		return fmt.Errorf("leasemq: the node at %s has not answered for %v", c.addr, silent.Round(time.Millisecond))
+	}
+	if silent >= probeAfter && l.hasPending() {
+		c.probed.Store(int64(now))
+		x := l.newCall(protocol.OpHello, 0, 1<<minFrameClass)
+		x.frame.b, x.first = l.helloRequest().Append(x.frame.b), true
+		l.submitDetached(x, nil)
+	}
+	return nil
+}
+
+func (l *link) hasPending() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.pending) > 0
+}
+
+// A relayed connection costs the nodes much more CPU time than a direct one, so the client prefers the leader's address.
+// It looks for the leader only while it connects, before it has logged in or sent a call. That suffices because a change
+// of leader closes all connections. A working connection is never replaced, so no call or session notices the choice.
+
+const (
+	// leaderSearchTime is how long the search for the leader may delay a connection. It is short, because it prolongs
+	// each fail-over of a client that cannot reach the leader.
+	leaderSearchTime = 500 * time.Millisecond
+	// A leader is slow while all clients reconnect to it. A node that has accepted the connection therefore gets
+	// slowLeaderFactor times as long as the relayed connection took, up to maxLeaderSearchTime.
+	slowLeaderFactor    = 8
+	maxLeaderSearchTime = 2 * time.Second
+	// nextCandidateAfter is the head start of each address in that search.
+	nextCandidateAfter = 50 * time.Millisecond
+)
+
+// errNotLeader rules an address out for the rest of one search.
+var errNotLeader = errors.New("the leader does not answer at this address")
+
+// preferLeader tries each of the other addresses once. If the leader answers at one of them, it closes the relayed
+// connection and returns the direct one. Otherwise it returns the relayed connection.
+func (l *link) preferLeader(ctx context.Context, relayed *conn, addrs []string) *conn {
+	limit := min(max(leaderSearchTime, slowLeaderFactor*relayed.openTime), maxLeaderSearchTime, l.connectTimeout()/2)
+	if deadline, ok := ctx.Deadline(); ok { // the login needs time too
+		limit = min(limit, time.Until(deadline)/2)
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	dialBy := time.Now().Add(leaderSearchTime)
+	others := slices.DeleteFunc(slices.Clone(addrs), func(addr string) bool { return addr == relayed.addr })
+	direct, err := l.race(ctx, others, nextCandidateAfter, func(ctx context.Context, addr string) (*conn, error) {
+		dialing, cancel := context.WithDeadline(ctx, dialBy)
+		defer cancel()
+		nc, err := l.opts.Dialer(dialing, addr)
+		if err != nil {
+			return nil, errNotLeader
+		}
+		c, err := l.openOver(ctx, nc, addr)
+		if err != nil {
+			return nil, errNotLeader
+		}
+		// The epoch tells this leader from that of another cluster, and from a former one that still answers HELLO.
+		if !c.direct || c.epoch != relayed.epoch {
+			c.close()
+			return nil, errNotLeader
+		}
+		return c, nil
+	})
+	if err != nil {
+		return relayed
+	}
+	relayed.close()
+	return direct
+}
+
+// A request on a connection that the client has given up may still be on its way, in the network or in a frozen node.
+// It must not take effect after the requests that the client sends next.
+
+// newClientID returns a value that is not zero. It must be unpredictable, because it can close the client's connection.
+func newClientID() uint64 {
+	var b [8]byte
+	rand.Read(b[:])
+	return binary.LittleEndian.Uint64(b[:]) | 1
+}
+
+// supersede sends the second HELLO, whose answer confirms that nothing from the client's older connections can take
+// effect any more. The first HELLO cannot do this: an older broker would refuse its additional fields, and an attempt
+// that loses the race between addresses must not supersede the winner. After an error the connection is closed.
+func (c *conn) supersede(ctx context.Context) error {
+	l := c.link
+	timeout := l.connectTimeout()
+	if l.cluster.Load() { // the node may have frozen since its first answer
+		timeout = min(timeout, probeAfter+probeTimeout)
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	l.connections++
+	request := l.helloRequest()
+	request.ClientID, request.Connection = l.id, l.connections
+	release := context.AfterFunc(ctx, func() { c.net.SetDeadline(time.Unix(1, 0)) })
+	err := c.greet(request)
+	if !release() {
+		err = ctx.Err()
+	}
+	if err != nil {
+		c.net.Close()
+		return fmt.Errorf("leasemq: HELLO to %s: %w", c.addr, err)
+	}
+	return nil
+}
+
+// discardUnsent makes closing the connection drop what the broker has not received. The operating system would
+// otherwise go on transmitting it, even after the process has ended.
+func (c *conn) discardUnsent() {
+	if socket, ok := c.socket.(interface{ SetLinger(int) error }); ok {
+		_ = socket.SetLinger(0) // it fails only if the socket is already closed
+	}
+}
+
+// hasAbandonedChange reports whether a request whose caller got ErrOutcomeUnknown is still unanswered.
+func (l *link) hasAbandonedChange() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, c := range l.pending {
+		if c.abandoned && c.op().Writes() && !c.op().Repeatable() {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,231 @@
+package client
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"fmt"
+	"sync"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// windowMessages is how many sequence numbers of a producer the broker remembers. It answers an older number with
+// SEQ_TOO_OLD, whether or not that message was stored.
+const windowMessages = 65_536
+
+// window assigns sequence numbers to a producer's messages, starting at 1. A retried message keeps its number, by which
+// the broker recognizes it. The window therefore assigns no number that would push an unanswered one out of the
+// broker's memory.
+//
+// Numbers are assigned when a request is submitted, not when its messages are accepted. They thus increase in the order
+// of sending, and a lane that is still gathering does not hold back the window for the others.
+//
+// A call that has left the window is never sent again, whether it was answered or given up. Each request therefore
+// tells the broker that it can forget the numbers below the oldest call (protocol.FeatureAnswered).
+//
+// Invariants:
+//
+//  1. The list from oldest to newest contains the calls that are numbered and unfinished, sorted by their first number.
+//  2. The range from the first number of the oldest call to last, plus the reserved numbers, spans at most
+//     windowMessages.
+//
+// mu is the producer's async.mu, because SendAsync reserves room in both at once.
+type window struct {
+	mu             *sync.Mutex
+	last           uint64 // the highest number assigned
+	reserved       int    // numbers reserved for messages that are not submitted yet
+	oldest, newest *call
+	waiters        line
+}
+
+// newProducerID returns a random id. It is never 0, which means that there is no producer id.
+func newProducerID() uint64 {
+	var b [8]byte
+	for {
+		rand.Read(b[:])
+		if id := binary.LittleEndian.Uint64(b[:]); id != 0 {
+			return id
+		}
+	}
+}
+
+func (w *window) fits(n int) bool {
+	used := w.reserved
+	if w.oldest != nil {
+		used += int(w.last - w.oldest.number + 1)
+	}
+	return used+n <= windowMessages
+}
+
+// reserve waits until n numbers are available and reserves them. It releases mu while it waits.
+func (w *window) reserve(ctx context.Context, n int) error {
+	if len(w.waiters) == 0 && w.fits(n) {
+		w.reserved += n
+		return nil
+	}
+	if w.waiters.wait(ctx, w.mu, n) {
+		return nil
+	}
+	w.admit() // later waiters may need fewer numbers
+	return fmt.Errorf("leasemq: SEND: one of the last %d messages of this producer is unanswered: %w", windowMessages, ctx.Err())
+}
+
+// unreserve returns n reserved numbers that were not assigned.
+func (w *window) unreserve(n int) {
+	w.reserved -= n
+	w.admit()
+}
+
+// enter assigns n reserved numbers to the messages of c, and adds c to the window.
+func (w *window) enter(c *call, n int) {
+	w.reserved -= n
+	c.number = w.last + 1
+	w.last += uint64(n)
+	c.older = w.newest
+	if w.newest == nil {
+		w.oldest = c
+	} else {
+		w.newest.newer = c
+	}
+	w.newest = c
+	c.answeredUpTo = w.oldest.number - 1
+}
+
+// leave removes a finished call from the window. It does nothing if c is not in the window.
+func (w *window) leave(c *call) {
+	if c.number == 0 {
+		return
+	}
+	if c.older == nil {
+		w.oldest = c.newer
+	} else {
+		c.older.newer = c.newer
+	}
+	if c.newer == nil {
+		w.newest = c.older
+	} else {
+		c.newer.older = c.older
+	}
+	c.number, c.older, c.newer = 0, nil, nil
+	w.admit()
+}
+
+func (w *window) admit() {
+	for n, ok := w.waiters.next(); ok && w.fits(n); n, ok = w.waiters.next() {
+		w.reserved += n
+		w.waiters.letIn()
+	}
+}
+
+// number waits for room in the window, and numbers the n messages of c, whose entries begin at the offset entriesAt.
+func (p *Producer) number(ctx context.Context, c *call, entriesAt, n int) error {
+	if p.id == 0 {
+		return nil
+	}
+	w := &p.window
+	w.mu.Lock()
+	if err := w.reserve(ctx, n); err != nil {
+		w.mu.Unlock()
+		return err
+	}
+	w.enter(c, n)
+	first := c.number
+	w.mu.Unlock()
+	putNumbers(c.frame.b[entriesAt:], p.id, first)
+	return nil
+}
+
+// leave takes the lock and removes a synchronous call from the window.
+func (p *Producer) leave(c *call) {
+	if c.number == 0 {
+		return
+	}
+	p.window.mu.Lock()
+	p.window.leave(c)
+	p.window.mu.Unlock()
+}
+
+// These constants locate the producer id and the sequence number in an encoded codec.Message.
+const (
+	messageFlagsAt     = 1
+	messageDelayedFlag = 1
+	producerAt         = 16 // after the lengths; the sequence number follows it
+	deliverAtBytes     = 8  // precedes the producer id in a delayed message
+)
+
+// putNumbers writes consecutive sequence numbers, starting at first, into the encoded entries of a SEND. It also writes
+// the id of their producer, because another producer may have encoded the entries.
+func putNumbers(entries []byte, producer, first uint64) {
+	for at := 0; at < len(entries); first++ {
+		n := int(binary.LittleEndian.Uint32(entries[at:]))
+		message := entries[at+4 : at+4+n]
+		place := producerAt
+		if message[messageFlagsAt]&messageDelayedFlag != 0 {
+			place += deliverAtBytes
+		}
+		binary.LittleEndian.PutUint64(message[place:], producer)
+		binary.LittleEndian.PutUint64(message[place+8:], first)
+		at += 4 + n
+	}
+}
+
+// answeredAt is the offset of protocol.SendRequest.Sequence in a frame, after the queue and the producer id.
+const answeredAt = protocol.HeaderBytes + 4 + 8
+
+// putAnswered writes answeredUpTo into the frame of the SEND c, or 0 if the connection lacks the feature.
+func (c *call) putAnswered(lim *limits) {
+	if len(c.frame.b) < answeredAt+8 {
+		return // the broker will refuse the request
+	}
+	var upTo uint64
+	if lim.answered {
+		upTo = c.answeredUpTo
+	}
+	binary.LittleEndian.PutUint64(c.frame.b[answeredAt:], upTo)
+}
+
+// line is a FIFO queue of callers that wait for room in a limited resource. The resource's lock guards it, and the
+// resource admits waiters when room becomes free.
+type line []*lineWaiter
+
+type lineWaiter struct {
+	size int
+	room chan struct{} // closed when the waiter has been given its room
+}
+
+// wait joins the end of the line and waits for size units of room, with mu released. It returns false if ctx ends
+// first.
+func (l *line) wait(ctx context.Context, mu *sync.Mutex, size int) bool {
+	w := &lineWaiter{size: size, room: make(chan struct{})}
+	*l = append(*l, w)
+	mu.Unlock()
+	select {
+	case <-w.room:
+		mu.Lock()
+		return true
+	case <-ctx.Done():
+	}
+	mu.Lock()
+	for i, other := range *l {
+		if other == w {
+			*l = append((*l)[:i], (*l)[i+1:]...)
+			return false
+		}
+	}
+	return true // the waiter was admitted just as ctx ended
+}
+
+// next returns how much room the first waiter needs.
+func (l line) next() (size int, ok bool) {
+	if len(l) == 0 {
+		return 0, false
+	}
+	return l[0].size, true
+}
+
+// letIn wakes and removes the first waiter. The caller has reserved its room.
+func (l *line) letIn() {
+	close((*l)[0].room)
+	*l = (*l)[1:]
+}

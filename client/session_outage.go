@@ -1,0 +1,212 @@
+package client
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// OutageRule selects what happens to running handlers while the broker is unreachable.
+//
+// A broker that is down cannot deliver a message to another worker. After it restarts, each session gets a full
+// timeout, and each lease keeps its remaining time. Handlers can therefore continue while the broker is known to be
+// down, which means that connections are refused or that the broker has announced its shutdown. Silence proves nothing:
+// the network may be partitioned, and the broker then ends the session after its timeout and redelivers the messages.
+//
+// A cluster is never known to be down, because another node may take over. With a cluster, or with several addresses,
+// ContinueWhileDown therefore means StopInOutage.
+type OutageRule uint8
+
+const (
+	// ContinueWhileDown keeps handlers running while the broker is known to be down. If the broker is silent, it
+	// cancels them before the session times out. Use StopInOutage instead if a proxy, load balancer or firewall can
+	// refuse connections while the broker is up.
+	ContinueWhileDown OutageRule = iota
+	// StopInOutage cancels handlers before the session times out, whatever caused the outage.
+	StopInOutage
+	// ContinueInOutage keeps handlers running even while the broker is silent, until it reports that another worker has
+	// the message. Use it for jobs that are expensive to restart and safe to run twice concurrently.
+	ContinueInOutage
+)
+
+// The link's supervisor detects an outage between two connections, and informs the sessions through link.onOutage. It
+// passes a time at which the broker was down or shutting down, and the downtime since its previous call.
+//
+// That time always precedes the evidence for the outage. The current time would be wrong, because this process may have
+// been suspended after the evidence arrived, and the broker may be up again.
+
+// noteFailedAttempt checks whether the error of a connection attempt that started at began proves that the broker is
+// down. Only the supervisor calls it.
+func (l *link) noteFailedAttempt(began time.Time, err error) {
+	switch {
+	case l.failsOver():
+	case connectionRefused(err):
+		if l.downAt.IsZero() && l.minSessionTimeout.Load() > 0 {
+			l.log.Warn("the broker is down: sessions and leases are frozen until it is back", "broker", l.addr)
+		}
+		// The time between consecutive refusals counts as downtime. A longer gap does not count: this process was
+		// suspended, and the broker may have run meanwhile.
+		downtime := began.Sub(l.downAt)
+		if l.downAt.IsZero() || downtime > l.maxReconnectWait()+time.Second {
+			l.downAt, downtime = time.Now(), 0
+		} else if downtime = max(downtime, 0); downtime > 0 {
+			l.downAt = began
+		}
+		l.onOutage(began, downtime)
+	case goingDown(err):
+		l.onOutage(began, 0) // its lease clock may still be running
+	default:
+		l.downAt = time.Time{}
+	}
+}
+
+// goingDown reports whether err says that the broker is shutting down or has failed.
+func goingDown(err error) bool {
+	var e *StatusError
+	return errors.As(err, &e) && (e.Status == protocol.Draining || e.Status == protocol.StoreFailed)
+}
+
+// saidGoodbye reports whether the broker closed the connection deliberately, with a status.
+func saidGoodbye(err error) bool {
+	var e *StatusError
+	return errors.As(err, &e)
+}
+
+// brokerDown informs the sessions that the broker was down at the given time, and adds downtime to their leases.
+func (c *Client) brokerDown(at time.Time, downtime time.Duration) {
+	if c.link.failsOver() {
+		return
+	}
+	for _, s := range c.live() {
+		s.brokerDown(at, downtime)
+	}
+}
+
+// brokerDown restarts the session's timeout from a time at which the broker was down, and adds downtime to its leases.
+// It does nothing with StopInOutage, or if the session may already have ended by then.
+func (s *Session) brokerDown(at time.Time, downtime time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.outage == StopInOutage || !at.Before(s.aliveUntil()) {
+		return
+	}
+	if at.After(s.aliveAt) {
+		s.aliveAt = at
+	}
+	if at.After(s.disconnectedAt) {
+		s.disconnectedAt = time.Time{} // a restarted broker does not know of the lost connection
+	}
+	s.downtimeNs.Add(int64(downtime))
+}
+
+// downtime returns how long the broker has been known to be down since the session began. Leases do not run during that
+// time, so their deadlines move by the same amount.
+func (s *Session) downtime() time.Duration { return time.Duration(s.downtimeNs.Load()) }
+
+// The broker ends a session with a close grace soon after its connection closes, unless the client reconnects. Each
+// heartbeat carries the grace period and binds the session to its connection. The client therefore sends a heartbeat
+// right after it registers, and as the first request on each new connection.
+//
+// The client counts the grace period from when it notices the lost connection, and stops work after three quarters of
+// it. It cannot detect a disconnect that only the broker has noticed. In that case, only the fencing token protects the
+// handlers' writes.
+
+// checkCloseGrace returns an error for a grace period that the broker would refuse.
+func checkCloseGrace(grace time.Duration) error {
+	const least, most = protocol.MinCloseGraceMs * time.Millisecond, protocol.MaxCloseGraceMs * time.Millisecond
+	if grace != 0 && (grace < least || grace > most) {
+		return invalid(protocol.OpRegister, "invalid CloseGrace %v: must be 0, or %v to %v", grace, least, most)
+	}
+	return nil
+}
+
+// connectionLost informs the sessions that the connection broke at the given time, without a GOODBYE from the broker.
+func (c *Client) connectionLost(at time.Time) {
+	for _, s := range c.live() {
+		s.connectionLost(at)
+	}
+}
+
+func (s *Session) connectionLost(at time.Time) {
+	if s.grace == 0 {
+		return
+	}
+	s.mu.Lock()
+	if s.disconnectedAt.IsZero() {
+		s.disconnectedAt = at
+	}
+	s.mu.Unlock()
+	select {
+	case s.disconnected <- struct{}{}:
+	default:
+	}
+}
+
+// greeted is called for a new connection before any call is sent on it. It queues a heartbeat for each session with a
+// close grace, ahead of all other calls, and makes all sessions check their assigned queues again.
+func (c *Client) greeted() {
+	unknown := false
+	for _, s := range c.live() {
+		s.signalQueuesChanged() // a push may have been missed
+		if s.grace == 0 {
+			continue
+		}
+		if !c.link.limits.Load().closeGrace {
+			unknown = true
+			continue
+		}
+		s.sendFirstHeartbeat()
+	}
+	if unknown {
+		c.closeGraceUnknown()
+	}
+}
+
+// closeGraceUnknown warns once that the broker does not support CloseGrace.
+func (c *Client) closeGraceUnknown() {
+	c.noGrace.Do(func() {
+		c.link.opts.Logger.Warn("the broker is too old for CloseGrace: a dead worker's leases end only at the "+
+			"session timeout",
+			"broker", c.link.addr)
+	})
+}
+
+// sendFirstHeartbeat queues a heartbeat ahead of all other calls, and does not wait for its answer.
+func (s *Session) sendFirstHeartbeat() {
+	if s.firstBeatPending.Swap(true) {
+		return // the previous one is still queued or unanswered
+	}
+	s.mu.Lock()
+	x := s.newHeartbeat()
+	s.mu.Unlock()
+	x.first = true
+	x.notify = func(x *call) {
+		s.firstBeatPending.Store(false)
+		s.heartbeatOver(x, x.err)
+	}
+	if s.client.link.submit(x) != nil {
+		s.client.link.free(x)
+	}
+}
+
+// graceDeadline returns when work must stop because the connection was lost. It returns the zero time if the connection
+// is up or the session has no close grace. The caller holds mu.
+func (s *Session) graceDeadline() time.Time {
+	if s.disconnectedAt.IsZero() {
+		return time.Time{}
+	}
+	return s.disconnectedAt.Add(s.grace / 4 * 3)
+}
+
+// silence returns an error that explains why AliveUntil has passed.
+func (s *Session) silence() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if until := s.graceDeadline(); !until.IsZero() && until.Equal(s.aliveUntil()) {
+		return fmt.Errorf("the connection was lost, and no heartbeat was answered in time for the CloseGrace of %v",
+			s.grace)
+	}
+	return fmt.Errorf("no heartbeat was answered in time for the session timeout of %v", s.timeout)
+}
