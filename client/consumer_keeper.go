@@ -315,7 +315,7 @@ func (k *keeper) workDue(w *work, now time.Time, due *dueList) {
 	}
 }
 
-// This file decides what a run does while the broker does not answer. See OutageRule.
+// The code below decides what a run does while the broker does not answer. See OutageRule.
 
 // sessionDue checks whether the session's AliveUntil has passed. If so, the broker may have ended the session and
 // redelivered its messages, so the handlers are cancelled, unless OnOutage is ContinueInOutage.

@@ -17,13 +17,13 @@ import (
 
 // consumerRun is the state of one call of Run or RunBatch. It has these goroutines:
 //
-//	Run's caller     registers, pops and shuts down (fetcher.go, consumer_stop.go)
-//	workers          call the handler (worker.go)
-//	keeper           watches deadlines, and never waits for the network (keeper.go)
-//	renewals         one for each renewal request in flight (renewal.go)
-//	acks, releases   two settlers, each with one request in flight at a time (settler.go)
-//	notifier         calls OnSettled (notifier.go)
-//	reporter         writes log lines about messages, and runs only while it has work (report.go)
+//	Run's caller     registers, pops and shuts down (consumer_fetch.go, consumer_stop.go)
+//	workers          call the handler (consumer_worker.go)
+//	keeper           watches deadlines, and never waits for the network (consumer_keeper.go)
+//	renewals         one for each renewal request in flight (consumer_renew.go)
+//	acks, releases   two settlers, each with one request in flight at a time (consumer_settle.go)
+//	notifier         calls OnSettled (consumer_report.go)
+//	reporter         writes log lines about messages, and runs only while it has work (consumer_report.go)
 //
 // When the session is lost, the handlers are cancelled and the prefetched messages are dropped. Run then registers
 // again and reclaims the leases of its remaining jobs, so that a job whose handler succeeded meanwhile is acked instead
@@ -35,12 +35,12 @@ import (
 //     buffered (in buffer), running (passed to a handler) or finished (it has an outcome). OnSettled is called once for
 //     each job that a handler received.
 //  2. A finished job is in exactly one place: in a settler's queue, in a settler's request, waiting for its renewal in
-//     flight to end, waiting for the next session, or waiting for its alarm (running.go).
+//     flight to end, waiting for the next session, or waiting for its alarm (consumer_jobs.go).
 //  3. The keeper's heap and the settlers' queues contain only leases of the current session.
 //  4. Once stopping is set, no handler starts and no new session is registered.
 //  5. numBusyWorkers is the number of running handler calls, excluding those abandoned as hung.
-//  6. A job may be recycled when its ack is confirmed (jobs.go). Code that keeps a job while mu is not held must set
-//     queued, settling or renewing, or run between two sessions.
+//  6. A job may be recycled when its ack is confirmed (consumer_jobs.go). Code that keeps a job while mu is not held
+//     must set queued, settling or renewing, or run between two sessions.
 //  7. No handler starts for a message whose earlier handler has not returned.
 //
 // mu guards the fields below it, and the fields of job and work that say so. Session.mu may be taken while mu is held.

@@ -172,7 +172,7 @@ func (r *consumerRun) drain() {
 	r.cancelSettles()
 }
 
-// This file supports consumers whose handlers run jobs in a child process, which can crash or need to be replaced.
+// The code below supports consumers whose handlers run jobs in a child process, which can crash or need to be replaced.
 
 // ErrCrashed is returned by a handler whose child process has died while it ran several jobs. End the context of Run
 // first. The lease is neither renewed nor released, and Run ends its session as a lost one. The broker therefore treats

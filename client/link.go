@@ -16,10 +16,10 @@ import (
 
 // link carries calls to the broker over a series of connections. It owns each call from submit until the call ends.
 //
-// A submitted call is queued, and blocks only its own caller. The connection's writer (conn.go) sends queued calls
-// within the credit that HELLO granted (credit.go), and combines the calls of several callers in one write. The reader
-// matches answers by request id, in any order. When the connection is lost, the link's supervisor reconnects in the
-// background (reconnect.go), and unanswered calls are retried or failed (retry.go).
+// A submitted call is queued, and blocks only its own caller. The connection's writer (link_conn.go) sends queued calls
+// within the credit that HELLO granted (link_credit.go), and combines the calls of several callers in one write.
+// The reader matches answers by request id, in any order. When the connection is lost, the link's supervisor
+// reconnects in the background (link_reconnect.go), and unanswered calls are retried or failed (link_retry.go).
 //
 // A call whose context ends returns at once, but counts against the credit until its answer arrives. The effects of
 // such a late answer are undone: popped messages are released, and a new session is unregistered. An abandoned WAIT is
@@ -58,14 +58,14 @@ type link struct {
 	onQueuesChanged   func(protocol.QueuesChanged)
 	onRestart         func(epoch uint32) // called after reconnecting to a broker with a new epoch; must not block
 
-	onOutage         func(at time.Time, downtime time.Duration) // the broker was down; must not block; see outage.go
-	onConnectionLost func(at time.Time)                         // must not block; see closegrace.go
+	onOutage         func(at time.Time, downtime time.Duration) // the broker was down; must not block; see session_outage.go
+	onConnectionLost func(at time.Time)                         // must not block; see session_outage.go
 	onConnected      func()                                     // before the first call on a connection; must not block
 
-	lookups chan struct{} // a semaphore for the lookups in flight; see lookups.go
+	lookups chan struct{} // a semaphore for the lookups in flight; see doInTurn
 
 	login  authenticator
-	logins sync.WaitGroup // logins on established connections; see loginagain.go
+	logins sync.WaitGroup // logins on established connections; see link_login.go
 
 	log   *slog.Logger // never blocks; close flushes it
 	lines *logline.Handler
@@ -78,7 +78,7 @@ type link struct {
 
 	firstAddr int // index of the address that is tried first
 
-	id          uint64 // see supersede.go
+	id          uint64 // see link_failover.go
 	connections uint64 // the number of the newest connection
 
 	ctx               context.Context // cancelled by close
@@ -103,7 +103,7 @@ type link struct {
 	replies           callList // FINISH and OUTPUT, which are too large to be urgent, but must not wait behind sends
 	pops              callList // calls that wait at the broker
 	ordinary          callList // all other calls
-	deferred          callList // calls that wait for a new connection, a login or the end of throttling; see retry.go
+	deferred          callList // calls that wait for a new connection, a login or the end of throttling; see link_retry.go
 	holding           bool     // retryable calls are deferred at once, until there is a new connection or login
 	loggingIn         bool     // a login is running on conn
 	turns             uint64   // the latest value of call.turn
@@ -114,7 +114,7 @@ type link struct {
 	sessionUnanswered int
 	lastID            uint64
 
-	// See throttled.go.
+	// See link_credit.go.
 	throttled      *StatusError // the broker's refusal while only urgent calls are sent; otherwise nil
 	isThrottled    atomic.Bool  // throttled != nil, for reading without mu
 	throttledUntil time.Time

@@ -41,7 +41,7 @@ type call struct {
 	maxOffline time.Duration
 	// first puts the call at the front of its list.
 	first bool
-	// awaited means that the owner calls wait directly after submit, so it can borrow the connection (lone.go).
+	// awaited means that the owner calls wait directly after submit, so it can borrow the connection (link_lone.go).
 	awaited bool
 	// borrowed is the connection that submit has borrowed for wait.
 	borrowed *conn

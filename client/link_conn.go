@@ -29,7 +29,7 @@ const (
 )
 
 // conn is one connection to a broker, after HELLO. The supervisor's goroutine reads from it, and a second goroutine
-// writes. A lone caller may borrow both roles (lone.go).
+// writes. A lone caller may borrow both roles (link_lone.go).
 type conn struct {
 	link         *link
 	addr         string

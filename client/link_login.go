@@ -288,7 +288,7 @@ func scramMessage(text string) *protocol.LoginRequest {
 // does not perform them. A client with credentials logs in on its existing connection, which preserves its sessions and
 // waiting pops, and sends those calls again.
 //
-// The refused calls are deferred (retry.go) until the login has succeeded and all earlier SENDs have been answered.
+// The refused calls are deferred (link_retry.go) until the login has succeeded and all earlier SENDs have been answered.
 // Otherwise a refused SEND could be retried after a later SEND of its lane was stored.
 
 // deferForLogin defers x and returns true if x was refused with LOGIN_REQUIRED. It starts a login if none is running.
