@@ -23,6 +23,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
+	"github.com/leasemq/leasemq/journal"
 )
 
 // release is a released commit, and the format that its clusters write.
@@ -31,8 +32,8 @@ type release struct {
 	format uint32
 }
 
-// upgradableReleases are the oldest and the newest release from which a cluster upgrades one node at a time.
-var upgradableReleases = []release{{"486eae6", 8}, {"6c7f89e4", 10}}
+// upgradableReleases are the oldest and the two newest releases from which a cluster upgrades one node at a time.
+var upgradableReleases = []release{{"486eae6", 8}, {"6c7f89e4", 10}, {"ed7e2e7a", 11}}
 
 // buildRelease returns the path of a release's binary.
 func buildRelease(t *testing.T, commit string) string {
@@ -271,7 +272,9 @@ func testRollingUpgrade(t *testing.T, from release) {
 		u.restart("a", "", false)
 		u.finish(from)
 	})
-	t.Run("a job with steps", func(t *testing.T) { startUpgrade(t, old).checkThatStepsWait() })
+	if from.format < journal.FormatSteps {
+		t.Run("a job with steps", func(t *testing.T) { startUpgrade(t, old).checkThatStepsWait() })
+	}
 	t.Run("with old followers", func(t *testing.T) {
 		u := startUpgrade(t, old)
 		u.restart("a", "", false)
