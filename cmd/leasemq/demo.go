@@ -7,6 +7,7 @@ import (
 	"io"
 	"math"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -41,18 +42,8 @@ long time is marked "slow" but is no failure.`,
 		Args: noArguments,
 		RunE: a.does(a.whileRead(func(ctx context.Context, _ []string) error {
 			brokerArgs := []string{"--fsync", fsync.value, "--io", io.value}
-			var err error
-			plays := func(name string) bool { return err == nil && (act.value == "all" || act.value == name) }
-			if plays("crash") {
-				err = a.runCrashAct(ctx, traffic, brokerArgs)
-			}
-			if plays("workers") {
-				err = a.runWorkersAct(ctx, brokerArgs)
-			}
-			if plays("cluster") {
-				err = a.runClusterAct(ctx)
-			}
-			return err
+			acts := demoActs(traffic, brokerArgs)
+			return a.runDemo(ctx, slices.DeleteFunc(acts, func(x demoAct) bool { return act.value != "all" && act.value != x.name }))
 		})),
 	}
 	c.Flags().Var(&fsync, "fsync", "flush policy of the broker; a cluster always flushes")
@@ -69,52 +60,99 @@ var errGuaranteeViolated = errors.New("the broker violated a guarantee: see the 
 // markSlow marks a time that is longer than expected. It does not make the demo fail.
 const markSlow = "slow"
 
-// play runs an act in a temporary directory and then shows its report. The act narrates through say, which never
-// blocks, so that a slow reader cannot distort the measurements.
-func (a *app) play(act func(dir string, say func(string)) (show func() error, err error)) (err error) {
+// demoAct is one part of the demo.
+type demoAct struct {
+	name  string // the value of --act
+	title string
+	claim string // what the act is about to prove
+	// run keeps its files in dir. It narrates through say, which never blocks, so that a slow reader cannot distort the
+	// measurements.
+	run func(ctx context.Context, dir string, say func(string)) (actResult, error)
+}
+
+// actResult is what an act has measured.
+type actResult struct {
+	report  any // printed with -o json
+	table   func(io.Writer)
+	broken  bool // a guarantee was violated
+	summary string
+}
+
+func demoActs(traffic time.Duration, brokerArgs []string) []demoAct {
+	return []demoAct{{
+		name: "crash", title: "The broker crashes",
+		claim: "A broker that is killed under load must deliver every confirmed message after its restart.",
+		run: func(ctx context.Context, dir string, say func(string)) (actResult, error) {
+			return runCrashAct(ctx, bench.ChildOptions{Dir: dir, Args: brokerArgs}, traffic, say)
+		},
+	}, {
+		name: "workers", title: "Workers die and freeze",
+		claim: "Heartbeats must move a dead worker's jobs to others within seconds, although leases last hours.",
+		run: func(ctx context.Context, dir string, say func(string)) (actResult, error) {
+			return runWorkersAct(ctx, bench.ChildOptions{Dir: dir, Args: brokerArgs}, say)
+		},
+	}, {
+		name: "cluster", title: "A cluster loses its leader",
+		claim: "When the leader of three nodes is killed, another node must take over without losing a message.",
+		run:   runClusterAct,
+	}}
+}
+
+const afterDemo = `Next, run your own broker:
+  leasemq broker --data leasemq-data
+In the source tree, 'go run ./cmd/leasemq' works in place of 'leasemq'.`
+
+// runDemo plays acts, and summarizes them if all succeed.
+func (a *app) runDemo(ctx context.Context, acts []demoAct) error {
+	narration := a.stdout
+	if a.json() {
+		narration = a.stderr
+	}
+	var summary strings.Builder
+	for i, act := range acts {
+		fmt.Fprintf(narration, "== Act %d of %d: %s ==\n%s\n\n", i+1, len(acts), act.title, act.claim)
+		result, err := act.play(ctx, narration)
+		if err != nil {
+			return err
+		}
+		if err := a.print(result.report, result.table); err != nil {
+			return err
+		}
+		if result.broken {
+			return errGuaranteeViolated
+		}
+		fmt.Fprintln(narration)
+		fmt.Fprintf(&summary, "%d. %s\n", i+1, result.summary)
+	}
+	_, err := fmt.Fprintf(narration, "== Summary: every guarantee held ==\n%s\n%s\n", &summary, afterDemo)
+	return err
+}
+
+// play runs the act in a temporary directory.
+func (act demoAct) play(ctx context.Context, narration io.Writer) (result actResult, err error) {
 	dir, err := os.MkdirTemp("", "leasemq-demo-")
 	if err != nil {
-		return err
+		return result, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	to := a.stdout
-	if a.json() {
-		to = a.stderr
-	}
-	said := logline.NewWriter(to, func(out io.Writer, lines int) error {
+	said := logline.NewWriter(narration, func(out io.Writer, lines int) error {
 		_, err := fmt.Fprintf(out, "%d lines are missing here\n", lines)
 		return err
 	})
-	show, err := act(dir, func(line string) { fmt.Fprintln(said, line) })
-	said.Rest(math.MaxInt64) // finish the narration before the report
-	if err != nil {
-		return err
-	}
-	return show()
+	defer said.Rest(math.MaxInt64) // finish the narration before the report
+	return act.run(ctx, dir, func(line string) { fmt.Fprintln(said, line) })
 }
 
-func (a *app) runCrashAct(ctx context.Context, traffic time.Duration, brokerArgs []string) error {
-	return a.play(func(dir string, say func(string)) (show func() error, err error) {
-		report, err := bench.Crash(ctx, bench.CrashOptions{
-			Broker: bench.ChildOptions{Dir: dir, Args: brokerArgs},
-			Queues: 4, Producers: 4, Consumers: 4, Batch: 32, Size: 256,
-			Before: traffic / 2, After: traffic / 2, Say: say,
-		})
-		return func() error {
-			return a.showAct(report, report.Broken(), func(w io.Writer) { crashTable(w, &report) })
-		}, err
+func runCrashAct(ctx context.Context, broker bench.ChildOptions, traffic time.Duration, say func(string)) (actResult, error) {
+	r, err := bench.Crash(ctx, bench.CrashOptions{
+		Broker: broker, Queues: 4, Producers: 4, Consumers: 4, Batch: 32, Size: 256,
+		Before: traffic / 2, After: traffic / 2, Say: say,
 	})
-}
-
-// showAct prints a report, and returns errGuaranteeViolated if broken is set.
-func (a *app) showAct(report any, broken bool, table func(io.Writer)) error {
-	if err := a.print(report, table); err != nil {
-		return err
-	}
-	if broken {
-		return errGuaranteeViolated
-	}
-	return nil
+	return actResult{
+		report: r, table: func(w io.Writer) { crashTable(w, &r) }, broken: r.Broken(),
+		summary: fmt.Sprintf("The killed broker was back after %.2f s, and lost %d of %d confirmed messages.",
+			r.OutageS, r.Lost, r.Acknowledged),
+	}, err
 }
 
 // The demo uses short session times so that it finishes quickly; see the realtime preset.
@@ -125,16 +163,15 @@ const (
 	demoLease      = 6 * time.Hour
 )
 
-func (a *app) runWorkersAct(ctx context.Context, brokerArgs []string) error {
-	return a.play(func(dir string, say func(string)) (show func() error, err error) {
-		report, err := bench.Handover(ctx, bench.HandoverOptions{
-			Broker: bench.ChildOptions{Dir: dir, Args: brokerArgs},
-			Lease:  demoLease, Heartbeat: demoHeartbeat, Timeout: demoTimeout, CloseGrace: demoCloseGrace, Say: say,
-		})
-		return func() error {
-			return a.showAct(report, report.Broken(), func(w io.Writer) { workersTable(w, &report) })
-		}, err
+func runWorkersAct(ctx context.Context, broker bench.ChildOptions, say func(string)) (actResult, error) {
+	r, err := bench.Handover(ctx, bench.HandoverOptions{
+		Broker: broker, Lease: demoLease, Heartbeat: demoHeartbeat, Timeout: demoTimeout, CloseGrace: demoCloseGrace, Say: say,
 	})
+	return actResult{
+		report: r, table: func(w io.Writer) { workersTable(w, &r) }, broken: r.Broken(),
+		summary: fmt.Sprintf("Jobs under %.0f-hour leases left a killed worker after %.1f s, and a frozen one after %.1f s.",
+			demoLease.Hours(), r.Killed.LastMs/1000, r.Frozen.LastMs/1000),
+	}, err
 }
 
 func workersTable(w io.Writer, r *bench.HandoverReport) {
@@ -192,20 +229,20 @@ func crashTable(w io.Writer, r *bench.CrashReport) {
 	row("end to end p99", "%.1f ms", r.P99/1000)
 }
 
-func (a *app) runClusterAct(ctx context.Context) error {
-	return a.play(func(dir string, say func(string)) (show func() error, err error) {
-		program, err := os.Executable()
-		if err != nil {
-			return nil, err
-		}
-		report, err := bench.FailOver(ctx, bench.FailOverOptions{
-			RoundsOptions: bench.RoundsOptions{Program: program, Dir: dir, Rounds: 1, Seed: 1, Producers: 2, Consumers: 2, Say: say},
-			Traffic:       3 * time.Second,
-		})
-		return func() error {
-			return a.showAct(report, failOverBroken(&report), func(w io.Writer) { failOverTable(w, &report) })
-		}, err
+func runClusterAct(ctx context.Context, dir string, say func(string)) (actResult, error) {
+	program, err := os.Executable()
+	if err != nil {
+		return actResult{}, err
+	}
+	r, err := bench.FailOver(ctx, bench.FailOverOptions{
+		RoundsOptions: bench.RoundsOptions{Program: program, Dir: dir, Rounds: 1, Seed: 1, Producers: 2, Consumers: 2, Say: say},
+		Traffic:       3 * time.Second,
 	})
+	return actResult{
+		report: r, table: func(w io.Writer) { failOverTable(w, &r) }, broken: failOverBroken(&r),
+		summary: fmt.Sprintf("A new leader answered after %.1f s, and the cluster lost %d of %d confirmed messages.",
+			r.OutageMaxMs/1000, r.Workers.Lost, r.Workers.Acknowledged),
+	}, err
 }
 
 func failOverIsSlow(r *bench.FailOverReport) bool {

@@ -2,8 +2,10 @@ package main
 
 import (
 	"bufio"
+	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -36,6 +38,28 @@ func TestDemo(t *testing.T) {
 	}
 	if !strings.Contains(r.stderr, "kill -9") {
 		t.Errorf("no word of the kill: %s", r.stderr)
+	}
+	wantAll(t, r.stderr, "Act 1 of 1: The broker crashes", fmt.Sprintf("lost 0 of %.0f confirmed", report["acknowledged"]), afterDemo)
+}
+
+func TestDemoIntroducesEachActAndSummarizesOnlyASuccess(t *testing.T) {
+	t.Parallel()
+	act := func(name string, broken bool) demoAct {
+		return demoAct{title: name, claim: "claim", run: func(_ context.Context, _ string, say func(string)) (actResult, error) {
+			say("narration")
+			return actResult{table: func(w io.Writer) { fmt.Fprintln(w, "table") }, broken: broken, summary: name + " held"}, nil
+		}}
+	}
+	const played = "== Act 1 of 2: A ==\nclaim\n\nnarration\ntable\n\n== Act 2 of 2: B ==\nclaim\n\nnarration\ntable\n"
+	for wantErr, want := range map[error]string{
+		nil:                  played + "\n== Summary: every guarantee held ==\n1. A held\n2. B held\n\n" + afterDemo + "\n",
+		errGuaranteeViolated: played,
+	} {
+		var out strings.Builder
+		err := (&app{stdout: &out}).runDemo(t.Context(), []demoAct{act("A", false), act("B", wantErr != nil)})
+		if !errors.Is(err, wantErr) || out.String() != want {
+			t.Errorf("got %v and\n%s\nwant %v and\n%s", err, &out, wantErr, want)
+		}
 	}
 }
 
@@ -156,10 +180,12 @@ func TestDemoWithoutAReader(t *testing.T) {
 	if err := demo.Start(); err != nil {
 		t.Fatal(err)
 	}
-	first, err := bufio.NewReader(out).ReadString('\n')
 	var broker int
-	if _, scanErr := fmt.Sscanf(first, "broker runs as process %d", &broker); err != nil || scanErr != nil {
-		t.Fatalf("%v, %v in %q", err, scanErr, first)
+	for lines := bufio.NewScanner(out); broker == 0; {
+		if !lines.Scan() {
+			t.Fatalf("the demo has not named its broker: %v", lines.Err())
+		}
+		fmt.Sscanf(lines.Text(), "broker runs as process %d", &broker)
 	}
 	out.Close()
 	demo.Wait()
