@@ -22,8 +22,6 @@ const (
 	consumeStall = 30 * time.Second
 	// idlePop is how long a pop waits once a taker has found all of its several topics empty.
 	idlePop = 5 * time.Millisecond
-	// cleanUpTimeout bounds the clean-up after a run, because the broker may be gone.
-	cleanUpTimeout = 5 * time.Second
 )
 
 // consumeWorkload implements "leasemq bench consume".
@@ -208,19 +206,6 @@ func takeEach(ctx context.Context, s *client.Session, o client.PopOptions, visit
 		}
 		batch.Release()
 	}
-}
-
-// cleanUpGroup closes the sessions and deletes the group. It ignores errors, and does nothing if the broker is gone.
-func cleanUpGroup(ctx context.Context, c *client.Client, group string, sessions []*client.Session) {
-	if _, gone := errors.AsType[*brokerGone](context.Cause(ctx)); gone {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanUpTimeout)
-	defer cancel()
-	for _, s := range sessions {
-		s.Close(ctx)
-	}
-	c.DeleteGroup(ctx, group)
 }
 
 // run pops and acks until most messages are acked, the time until has come, or ctx ends. A zero until means no time

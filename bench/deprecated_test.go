@@ -18,6 +18,7 @@ func dialContext(t *testing.T) (ctx context.Context, addr string) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	go func() {
 		conn, err := listener.Accept()
+		listener.Close() // so that later connections fail at once
 		if cancel(errDialed); err == nil {
 			conn.Close()
 		}

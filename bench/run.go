@@ -103,12 +103,16 @@ func Execute(ctx context.Context, w Workload, f *Flags, setup Setup) (report *Re
 	}
 	run.Addr, run.firstAddr = run.Target.Addr, run.Target.Addr
 	watched, unwatch := run.watchBroker(ctx)
+	temporary := run.Group // a workload could replace it with the name of a real group
 	err = run.do(watched, w)
 	if err != nil && ctx.Err() == nil && watched.Err() != nil {
 		err = context.Cause(watched)
 	}
 	unwatch()
 	run.finish()
+	if run.child == nil && !w.About().Alone {
+		cleanUp(watched, func(ctx context.Context) { run.removeTemporary(ctx, temporary) })
+	}
 	run.report.judge(setup.Goals)
 	switch {
 	case run.child == nil:

@@ -1,0 +1,86 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// cleanUpTimeout bounds the clean-up after a run, because the broker may be gone.
+const cleanUpTimeout = 5 * time.Second
+
+// cleanUpGroup closes the sessions and deletes the group. It ignores errors, and does nothing if the broker is gone.
+func cleanUpGroup(ctx context.Context, c *client.Client, group string, sessions []*client.Session) {
+	cleanUp(ctx, func(ctx context.Context) {
+		for _, s := range sessions {
+			s.Close(ctx)
+		}
+		c.DeleteGroup(ctx, group)
+	})
+}
+
+// cleanUp calls remove with a time limit, even if ctx has ended, unless the broker is gone.
+func cleanUp(ctx context.Context, remove func(context.Context)) {
+	if _, gone := errors.AsType[*brokerGone](context.Cause(ctx)); gone {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanUpTimeout)
+	defer cancel()
+	remove(ctx)
+}
+
+// removeTemporary deletes the groups and topics whose names have a prefix. A workload cannot always do that itself,
+// because the broker refuses to delete a group with live sessions.
+func (run *Run) removeTemporary(ctx context.Context, prefix string) {
+	clients, err := run.dialAll(ctx, "leasemq bench, cleaning up", 1)
+	if err != nil {
+		return
+	}
+	defer closeAll(clients)
+	c := clients[0]
+	groups, _ := c.ListGroups(ctx) // a user without the rights keeps the groups and topics
+	for _, g := range groups {
+		if !strings.HasPrefix(g.Name, prefix) {
+			continue
+		}
+		if err := errors.Join(run.endSessions(ctx, c, g.Name), c.DeleteGroup(ctx, g.Name)); err != nil {
+			run.Note("the group %s may remain in the broker: %v", g.Name, err)
+		}
+	}
+	topics, _ := c.ListTopics(ctx)
+	for _, t := range topics {
+		if strings.HasPrefix(t.Name, prefix) {
+			c.DeleteTopic(ctx, t.Name)
+		}
+	}
+}
+
+// endSessions unregisters the sessions of a group. Fencing them would flood the broker's action log.
+func (run *Run) endSessions(ctx context.Context, c *client.Client, group string) error {
+	var requests []protocol.UnregisterRequest
+	for s, err := range c.Sessions(ctx, group) {
+		if err != nil {
+			return err
+		}
+		requests = append(requests, protocol.UnregisterRequest{Session: s.ID})
+	}
+	conn, err := run.target().dialFrameConn(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.conn.Close()
+	conn.refused = new(atomic.Uint64) // sessions may time out meanwhile
+	for batch := range slices.Chunk(requests, rawShare) {
+		err := conn.askAll(protocol.OpUnregister, len(batch), func(i int, dst []byte) []byte { return batch[i].Append(dst) }, nil)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
