@@ -40,6 +40,7 @@ func (a *app) benchCommand() *cobra.Command {
 		Use: "bench", Short: "Measure how fast a broker sends and consumes", Args: onlyCommands, RunE: needsSubcommand,
 		Long: `Generates load for the broker at --addr, or for a temporary broker with --embedded. The report is a
 table, JSON (-o json), or an HTML page with plots (--html). docs/benchmarks.md explains the method.
+Messages that are sent to the broker at --addr stay there. The command says how to remove them.
 
 A report has one row, called a lane, for each operation that it measures. A goal names a lane and
 one of rate, mb_per_s, p50, p90, p99, p99.9, max, messages and errors, as in 'send.p99<=1ms'. A goal
@@ -97,7 +98,11 @@ func (a *app) benchWorkload(w bench.Workload) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			before, err := a.readBenchData(ctx, first, &flags.Settings)
 			first.Close()
+			if err == nil { // a user who may not list topics can still run a benchmark
+				defer a.noteBenchData(ctx, c, secured, &flags.Settings, before)
+			}
 		}
 		report, err := bench.Execute(ctx, w, flags, setup)
 		return a.printBenchReport(report, &o, err)
