@@ -46,7 +46,7 @@ func onlyCommands(c *cobra.Command, args []string) error {
 	typed, meant := args[0], ""
 	var names []string
 	for _, sub := range c.Commands() {
-		if sub.IsAvailableCommand() {
+		if sub.IsAvailableCommand() || sub.IsAdditionalHelpTopicCommand() {
 			names = append(append(names, sub.Name()), sub.Aliases...)
 		}
 	}

@@ -91,7 +91,7 @@ func TestReferenceCommands(t *testing.T) {
 		index += markdownRow(fmt.Sprintf("[`%s`](#%s)", path, strings.ReplaceAll(path, " ", "-")), c.Short)
 		sections += fmt.Sprintf("\n## %s\n\n```text\n%s\n```\n", path, strings.TrimSpace(help))
 		for _, sub := range c.Commands() {
-			if sub.IsAvailableCommand() {
+			if sub.IsAvailableCommand() || sub.IsAdditionalHelpTopicCommand() {
 				visit(sub)
 			}
 		}

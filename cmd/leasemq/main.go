@@ -38,24 +38,6 @@ const (
 	exitOutcomeUnknown = 4
 )
 
-const valuesHelp = `Values:
-  durations  500ms, 90s, 5min, 2h30m, 7d
-  sizes      1048576, 64KB, 256MiB, 1.5G; 1 KB is 1,024 bytes
-  times      2026-12-24T18:00:00Z, 2026-12-24 18:00, 2026-12-24 or 18:00. Times are local unless a
-             zone follows, such as UTC, +01:00 or Europe/Berlin. Relative times are now, 2h ago and
-             in 2h. A bare 18:00 or 2h means the future for a delay, and the past elsewhere, as in
-             group reset. A number is Unix time: in seconds, in milliseconds from 100000000000 on,
-             and in microseconds from 1000 times that.`
-
-const exitHelp = `Exit codes:
-  0  done
-  1  an error; standard error says which
-  2  the command line is wrong, the configuration is wrong, or the broker refuses a value
-  3  the store failed. A broker exits with 3 when its memory may differ from its disk: check the
-     disk, then restart the broker. Other commands exit with 3 when the broker reports this.
-  4  outcome unknown: the connection was lost before the answer came, so the request may or may not
-     have taken effect. For example, a message may or may not have been stored.`
-
 func main() {
 	signalled, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	ctx, cancel := context.WithCancelCause(context.Background())
@@ -183,11 +165,9 @@ type app struct {
 
 func (a *app) rootCommand() *cobra.Command {
 	root := &cobra.Command{
-		Use:   "leasemq",
-		Short: "A message broker whose unit of consumption is a lease",
-		Long: "leasemq is a message broker. Consumers pop messages under leases, and then ack, extend or " +
-			"release them.\n\n" +
-			valuesHelp + "\n\n" + exitHelp,
+		Use:           "leasemq",
+		Short:         "A message broker whose unit of consumption is a lease",
+		Long:          rootHelp,
 		Version:       version(),
 		Args:          onlyCommands,
 		SilenceErrors: true,
@@ -220,13 +200,17 @@ func (a *app) rootCommand() *cobra.Command {
 	a.secure.define(flags)
 	flags.VarP(&a.output, "output", "o", "output format")
 	durationVar(flags, &a.timeout, "timeout", 10*time.Second, "how long to wait for a connection and for each answer")
-	root.AddCommand(
-		a.brokerCommand(), a.configCommand(), a.topicCommand(), a.groupCommand(), a.sendCommand(), a.popCommand(), a.peekCommand(), a.messageCommand(), a.delayCommand(), retryCommand(a), a.dlqCommand(), a.leaseCommand(), a.sessionCommand(), a.userCommand(), a.actionsCommand(),
-		a.certCommand(), a.statsCommand(), a.topCommand(), a.backupCommand(), a.restoreCommand(), a.logCommand(), a.benchCommand(), a.demoCommand(), a.demoWorkerCommand(), a.versionCommand(),
-		a.applyCommand(), a.exportCommand(), scheduleCommand(a), taskCommand(a),
-		a.healthCommand(), a.manCommand(), a.workCommand(), a.workGuardCommand(), a.clusterCommand(),
-		a.outboxCommand(),
-	)
+	addSection(root, "Get started", a.brokerCommand(), a.demoCommand(), a.benchCommand())
+	addSection(root, "Send and consume", a.sendCommand(), a.popCommand(), a.peekCommand(), a.workCommand(), a.outboxCommand())
+	addSection(root, "Set up topics, groups and schedules",
+		a.topicCommand(), a.groupCommand(), scheduleCommand(a), a.applyCommand(), a.exportCommand())
+	addSection(root, "Manage jobs and workers",
+		a.messageCommand(), a.delayCommand(), retryCommand(a), a.dlqCommand(), a.leaseCommand(), a.sessionCommand())
+	addSection(root, "Monitor", a.topCommand(), a.statsCommand(), taskCommand(a), a.healthCommand(), a.actionsCommand())
+	addSection(root, "Operate brokers",
+		a.configCommand(), a.clusterCommand(), a.userCommand(), a.certCommand(), a.backupCommand(), a.restoreCommand(), a.logCommand())
+	root.AddCommand(a.versionCommand(), a.manCommand(), a.demoWorkerCommand(), a.workGuardCommand())
+	addHelpTopics(root)
 	strictDefaults(root)
 	return root
 }

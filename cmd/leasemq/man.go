@@ -36,6 +36,9 @@ func forManual(c *cobra.Command) {
 	}
 	for _, sub := range c.Commands() {
 		forManual(sub)
+		if sub.IsAdditionalHelpTopicCommand() { // cobra writes no page for it
+			c.Long += "\n\n" + sub.Long
+		}
 	}
 }
 
