@@ -108,7 +108,7 @@ func (r *reader) next(n int) ([]byte, error) {
 		return nil, r.damaged(fmt.Sprintf("the file is truncated to %d bytes", r.size))
 	}
 	if cap(r.buf) < n {
-		r.buf = make([]byte, n, max(n, blockBytes+blockHead))
+		r.buf = make([]byte, n, max(n, int(min(r.size, blockBytes+blockHead))))
 	}
 	b := r.buf[:n]
 	if k, err := r.file.ReadAt(b, r.off); k < n {

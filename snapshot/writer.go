@@ -48,7 +48,7 @@ func (s *Store) Create(h Head) (*Writer, error) {
 		return nil, fmt.Errorf("snapshot: %w", err)
 	}
 	w.file = f
-	w.block = make([]byte, blockHead, blockBytes+codec.MaxRowBytes+2)
+	w.block = make([]byte, blockHead)
 	var head [headBytes]byte
 	h.put(head[:])
 	if err := w.write(head[:]); err != nil {
