@@ -78,8 +78,9 @@ type Leader struct {
 
 	workLeft atomic.Bool // Serve has left work for a later call
 
-	holds uint64 // how often the lock was held
-	rnd   *rand.Rand
+	holds           uint64 // how often the lock was held
+	comparedChanges uint64 // Tx.Changes when verify last compared the state with a replay
+	rnd             *rand.Rand
 }
 
 // Front is how the leader reaches clients other than the sender of a request. It is called under the journal lock.

@@ -13,7 +13,8 @@ const fullCheckEvery = 200
 
 // verify panics if an invariant is broken. With Options.Verify it runs at the end of every hold of the lock, and checks
 // that log positions are in order and that no pop waits beside a message that it could have. A full check also
-// recomputes all counters and links, and compares the state with a shadow that has replayed the records.
+// recomputes all counters and links. Unless only time has passed since the last one, it compares the state with a
+// shadow that has replayed the records.
 func (ld *Leader) verify() {
 	appended, written, synced, committed := ld.Log.Appended(), ld.Log.Written(), ld.Log.Synced(), ld.Journal.Stable()
 	if written > appended || committed > appended || synced > ld.Log.Appended() ||
@@ -30,7 +31,11 @@ func (ld *Leader) verify() {
 		}
 	}
 	if ld.holds%fullCheckEvery == 0 {
-		if err := errors.Join(ld.Tx.Check(), ld.CheckWaitingPops()); err != nil {
+		check := ld.State.Audit
+		if ld.Tx.Changes != ld.comparedChanges {
+			check, ld.comparedChanges = ld.Tx.Check, ld.Tx.Changes
+		}
+		if err := errors.Join(check(), ld.CheckWaitingPops()); err != nil {
 			panic("broker: " + err.Error())
 		}
 	}
