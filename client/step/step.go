@@ -1,7 +1,6 @@
 package step
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -143,7 +142,7 @@ func encodeExactly[T any](value T) ([]byte, error) {
 	if err := taskjson.Decode(text, &decoded); err != nil {
 		return nil, err
 	}
-	if again, err := taskjson.Encode(&decoded, "value"); err != nil || !bytes.Equal(again, text) {
+	if again, err := taskjson.Encode(&decoded, "value"); err != nil || !taskjson.Equal(text, again) {
 		return nil, fmt.Errorf("it would decode changed: use a concrete type that encoding/json can restore, not %v", reflect.TypeFor[T]())
 	}
 	return text, nil

@@ -371,7 +371,7 @@ var mistakes = map[string]func(context.Context){
 	"no exported fields":   returning(&struct{ secret int }{1}),
 	"would decode changed": returning[any](struct{ B, A int }{}),
 	"cannot unmarshal":     returning(struct{ E error }{errors.ErrUnsupported}),
-	"is not UTF-8":         returning("\xff"),
+	"would be lost":        returning(map[string]int{"\xfe": 1, "\xff": 2}),
 	"cannot have a delay":  func(ctx context.Context) { step.Send(ctx, "a", child, args{}, task.Delay(time.Hour)) },
 	"1 to 255 bytes":       func(ctx context.Context) { step.Sleep(ctx, "", nap) },
 }
@@ -395,6 +395,17 @@ func TestGuaranteesHoldInMemoryAndOnABroker(t *testing.T) {
 			w.wantCount("later", 0)
 		})
 	}
+}
+
+func TestBytesThatAreNotUTF8AreSavedAsReplacementCharacters(t *testing.T) {
+	inMemory(t, func(w *world) {
+		w.wantResult(w.start(func(ctx context.Context) (string, error) {
+			saved, err := step.Run(ctx, "read", func(context.Context) (map[string]string, error) {
+				return map[string]string{"\x80": "caf\xe9", "é": "valid"}, nil // the replacement reorders the keys
+			})
+			return saved["\ufffd"], err
+		}), "caf\ufffd")
+	})
 }
 
 func TestARetryOfTheParentRetriesOnlyItsDeadChildren(t *testing.T) {

@@ -50,20 +50,33 @@ func TestDurationHasTheFormsOfPydantic(t *testing.T) {
 	}
 }
 
-func TestTextThatIsNotUTF8IsAnErrorThatNamesItsField(t *testing.T) {
-	type files struct {
-		Names  []string
-		Hidden string `json:"-"`
-	}
-	cut := task.NewWithResult[files, files]("cut")
+func TestBytesThatAreNotUTF8ArriveAsReplacementCharacters(t *testing.T) {
+	type file struct{ Name string }
+	extend := task.NewWithResult[file, string]("extend")
 	var mux task.Mux
-	task.HandleWithResult(&mux, cut, func(_ context.Context, a files) (files, error) { return files{Names: []string{a.Names[0][:1]}}, nil })
+	task.HandleWithResult(&mux, extend, func(_ context.Context, f file) (string, error) { return f.Name + ".\xff", nil })
+	got, err := send(t, tasktest.New(t, &mux), extend, file{"caf\xe9"}).Wait(t.Context())
+	if want := "caf\ufffd.\ufffd"; got != want || err != nil {
+		t.Errorf("got %q, %v, want %q", got, err, want)
+	}
+}
+
+func TestKeysThatWouldMergeAreAnErrorThatNamesTheirMap(t *testing.T) {
+	type files struct {
+		Sizes  []map[string]int
+		Hidden map[string]int `json:"-"`
+	}
+	merging, distinct := map[string]int{"caf\xe8": 1, "caf\xe9": 2}, map[string]int{"\xff": 1, "\xff\xff": 2}
+	lossy := files{Sizes: []map[string]int{distinct, merging}}
+	list := task.NewWithResult[files, files]("list")
+	var mux task.Mux
+	task.HandleWithResult(&mux, list, func(context.Context, files) (files, error) { return lossy, nil })
 	q := tasktest.New(t, &mux)
-	if _, err := cut.Send(t.Context(), q, files{Names: []string{"a", "caf\xe9"}}); !strings.Contains(fmt.Sprint(err), "arguments.Names[1]") {
+	if _, err := list.Send(t.Context(), q, lossy); !strings.Contains(fmt.Sprint(err), "arguments.Sizes[1] would be lost") {
 		t.Errorf("an argument: %v", err)
 	}
-	_, err := send(t, q, cut, files{Names: []string{"\ufffd"}, Hidden: "\xff"}).Wait(t.Context())
-	if !strings.Contains(fmt.Sprint(err), "result.Names[0]") {
+	_, err := send(t, q, list, files{Sizes: []map[string]int{distinct}, Hidden: merging}).Wait(t.Context())
+	if !strings.Contains(fmt.Sprint(err), "result.Sizes[1] would be lost") {
 		t.Errorf("a result: %v", err)
 	}
 }

@@ -131,8 +131,8 @@ var (
 // language would refuse null for a list. Errors call the value what.
 func Encode(pointer any, what string) ([]byte, error) {
 	text, err := marshal(pointer)
-	if err == nil && (bytes.Contains(text, []byte(`\ufffd`)) || bytes.Contains(text, []byte("\ufffd"))) {
-		err = checkText(reflect.ValueOf(pointer), what, 0)
+	if err == nil && hasReplacement(text) {
+		err = checkKeys(reflect.ValueOf(pointer), what, 0)
 	}
 	if err != nil || !bytes.Contains(text, []byte("null")) {
 		return text, err

@@ -1,12 +1,12 @@
 package taskjson
 
 import (
+	"bytes"
 	"encoding"
 	"encoding/json"
 	"fmt"
 	"iter"
 	"reflect"
-	"unicode/utf8"
 )
 
 // This file finds what encoding/json would encode without an error, but could not decode to an equal value.
@@ -36,36 +36,52 @@ func UndecodableField(t reflect.Type, path string, seen map[reflect.Type]bool) (
 	return "", nil
 }
 
-// checkText returns an error if v has a string that is not UTF-8. encoding/json would replace its bytes with U+FFFD.
-func checkText(v reflect.Value, path string, depth int) error {
+// Equal reports whether two outputs of Encode are the same. Replacing bytes that are not UTF-8 changes how a string is
+// escaped and where a key is sorted, so such texts are compared by their values.
+func Equal(a, b []byte) bool {
+	if same := bytes.Equal(a, b); same || !hasReplacement(a) {
+		return same
+	}
+	var x, y any
+	return Decode(a, &x) == nil && Decode(b, &y) == nil && reflect.DeepEqual(x, y)
+}
+
+func hasReplacement(text []byte) bool {
+	return bytes.Contains(text, []byte(`\ufffd`)) || bytes.Contains(text, []byte("\ufffd"))
+}
+
+// checkKeys returns an error if a map in v would lose an entry. encoding/json replaces each byte that is not UTF-8 with
+// U+FFFD, which can make two keys equal.
+func checkKeys(v reflect.Value, path string, depth int) error {
 	if depth++; depth > maxDepth || !v.IsValid() || encodesItself(v.Type()) {
 		return nil
 	}
 	switch v.Kind() {
-	case reflect.String:
-		if !utf8.ValidString(v.String()) {
-			return fmt.Errorf("%s is not UTF-8, so it would arrive changed; use []byte, or strings.ToValidUTF8", path)
-		}
 	case reflect.Pointer, reflect.Interface:
-		return checkText(v.Elem(), path, depth)
+		return checkKeys(v.Elem(), path, depth)
 	case reflect.Struct:
 		for f := range encodedFields(v.Type()) {
-			if err := checkText(v.FieldByIndex(f.Index), path+"."+f.Name, depth); err != nil {
+			if err := checkKeys(v.FieldByIndex(f.Index), path+"."+f.Name, depth); err != nil {
 				return err
 			}
 		}
 	case reflect.Slice, reflect.Array:
 		for i := 0; i < v.Len() && v.Type().Elem().Kind() != reflect.Uint8; i++ {
-			if err := checkText(v.Index(i), fmt.Sprintf("%s[%d]", path, i), depth); err != nil {
+			if err := checkKeys(v.Index(i), fmt.Sprintf("%s[%d]", path, i), depth); err != nil {
 				return err
 			}
 		}
 	case reflect.Map:
+		written := map[string]bool{}
 		for key, value := range v.Seq2() {
-			if err := checkText(key, "a key of "+path, depth); err != nil {
-				return err
+			if key.Kind() == reflect.String {
+				text := string([]rune(key.String()))
+				if written[text] {
+					return fmt.Errorf("an entry of %s would be lost, because two keys differ only in bytes that are not UTF-8", path)
+				}
+				written[text] = true
 			}
-			if err := checkText(value, fmt.Sprintf("%s[%#v]", path, key), depth); err != nil {
+			if err := checkKeys(value, fmt.Sprintf("%s[%#v]", path, key), depth); err != nil {
 				return err
 			}
 		}
