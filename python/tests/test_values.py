@@ -1,4 +1,4 @@
-"""An argument or a result that fits its annotation arrives equal, or an error names its field."""
+"""An argument or a result that fits its annotation keeps its meaning, or an error names its field."""
 
 import contextlib
 import dataclasses
@@ -31,9 +31,11 @@ from typing_extensions import TypedDict
 
 import leasemq
 from leasemq import step
+from leasemq._schema import Schemas
 from leasemq.testing import inline
 
 NOW = datetime(2026, 12, 27, 1, 30, tzinfo=timezone.utc)
+SECRET = pydantic.SecretStr("hunter2")
 DEQUES = [(deque, deque)] if Version(pydantic.VERSION) >= Version("2.14") else []
 
 
@@ -59,6 +61,22 @@ def as_result(annotation, value):
     app, task = returning(annotation, lambda _: value)
     with inline(app):
         return task.send().wait()
+
+
+def as_step_value(annotation, value):
+    def function():
+        return value
+
+    function.__annotations__ = {"return": annotation}
+    app, saved = leasemq.App(), []
+    task = app.task(name="task", steps=True)(lambda: saved.append(step.run("a", function)))
+    with inline(app):
+        task.send().wait()
+    return saved[0]
+
+
+def as_item(annotation, value):
+    return as_argument(Iterable[annotation], iter([value]))[0]
 
 
 def from_json(annotation, text):
@@ -148,6 +166,27 @@ class Priced:
     price: Decimal
 
 
+class User(pydantic.BaseModel):
+    name: str = "Ada"
+
+
+class Admin(User):
+    level: int = 1
+
+
+class Login(User):
+    password: pydantic.SecretStr = SECRET
+
+
+class Nested(pydantic.BaseModel):
+    count: int = Field(0, validation_alias=pydantic.AliasPath("outer", "count"))
+
+
+@dataclass
+class Contact:
+    email: Annotated[str, pydantic.AfterValidator(str.lower)]
+
+
 class Row(NamedTuple):
     total: Total
     price: Decimal
@@ -194,37 +233,103 @@ def test_an_alias_stays_in_the_json():
         (bytes | str, "done", ": the str would arrive as bytes"),
         (Paid | Refunded, Refunded(7), ": the Refunded would arrive as Paid"),
         (Row | OtherRow, OtherRow(Total(), Decimal(1)), ": the OtherRow would arrive as Row"),
-        (dict[str, str | datetime], {"at": NOW}, ".at: the datetime would arrive as str"),
         (tuple[Any, bytes | str], (1, "done"), ".1: the str would arrive as bytes"),
-        (Days, Days({"a": date.min}), ".root.a"),
         (Tight | Loose, Tight(data="done"), ".data: the str would arrive as bytes"),
         (Binary, Binary(data=b"\xfb\xff"), ".data: the bytes would arrive as their base64 text"),
         (Binary, Binary(data=frozenset([b"\xfb\xff"])), ".data: the bytes would arrive as their base64 text"),
-        (Binary, Binary(data=frozenset([(b"\xfb\xff",)])), ".data: the bytes would arrive as their base64 text"),
+        (Binary, Binary(data=frozenset([(b"\xfb\xff",)])), ".data.0: the bytes would arrive as their base64 text"),
         (Binary, Binary(data={b"\xfb\xff": 1}), ".data: the bytes would arrive as their base64 text"),
-        (dict[float, int] | dict[Decimal, int], {Decimal("0.33"): 1}, ": the Decimal would arrive as float"),
-        (Iterable[float] | Iterable[Decimal], [Decimal("0.33")], ".0 would arrive with another value"),
         (dict[str | int, int], {"1": 1, 1: 2}, ": an entry would be lost"),
         (dict[Mixed, int], {Mixed.TEXT: 1, Mixed.NUMBER: 2}, ": an entry would be lost"),
         (dict[float, int], {float("nan"): 1, float("nan"): 2}, ": an entry would be lost"),
         (Iterable[str] | Mapping[str, int], {"a": 1}, ": the dict would arrive as list"),
-        (Iterable[str] | set[UUID], {UUID(int=1)}, ": the set would arrive as list"),
         (Iterable[str] | str, "ab", ": the str would arrive as list"),
-        (Iterable[str] | list[UUID], [UUID(int=1)], ".0: the UUID would arrive as str"),
-        (Iterable[str] | Iterable[UUID], (UUID(int=1),), ".0: the UUID would arrive as str"),
-        (tuple[Iterable[str] | list[UUID], Iterable[int]], ([UUID(int=1)], (1,)), ".0.0: the UUID would arrive as str"),
-        (dict[str, Iterable[str] | list[bytes]], {"a": [b""]}, ".a.0: the bytes would arrive as str"),
+        (dict[str, Iterable[str] | list[bytes]], {"a": [b"a"]}, ".a.0: the bytes would arrive as str"),
+        (dict[str, int], dict.fromkeys(["caf\udce8", "caf\udce9"], 1), ": an entry would be lost"),
+        (set[str | Decimal], {"1", Decimal(1)}, ".* would arrive"),
+        (datetime | str, "2026", ": the str would arrive as datetime"),
+        (bytes | Decimal, Decimal(1234), ": the Decimal would arrive as bytes"),
+        (Annotated[int | str, Field(union_mode="left_to_right")], "007", ": the str would arrive as int"),
+        (Admin | User, User(), ": the User would arrive as Admin"),
+        (Nested, Nested(outer={"count": 3}), ".count"),
+        (set[pydantic.SecretStr], {SECRET}, ": a secret would arrive masked"),
+        (frozenset[tuple[int, pydantic.SecretStr]], frozenset([(1, SECRET)]), ".1: a secret would arrive masked"),
+        (Iterable[str | pydantic.SecretStr], [SECRET], ".0: a secret would arrive masked"),
         (re.Pattern, re.compile("a", re.IGNORECASE), ": .* flags"),
-        (list[float], [2**53 + 1], ".0: the int would arrive as float"),
         (list[float], [float("nan")], r"\.0\)"),
         (list[str], ["caf\udce9"], ".*surrogate"),
-        (dict[str, int], {"caf\udce9": 1}, ".*surrogate"),
-        (datetime, NOW.replace(tzinfo=timezone(timedelta(seconds=3208))), ": .* offset with seconds"),
     ],
 )
 def test_an_error_names_the_field_that_would_change(carry, annotation, value, says):
     with pytest.raises((TypeError, ValueError, leasemq.NoResult), match=f"(value|result){says}"):
         carry(annotation, value)
+
+
+HARMLESS_CHANGES = [
+    (User, Admin(name="Bo"), User(name="Bo")),
+    (list[User | int], [Login()], [User()]),
+    (dict[str, str | Decimal], {"currency": "EUR", "total": Decimal("3.50")}, {"currency": "EUR", "total": "3.50"}),
+    (Days, Days({"a": date.min}), Days({"a": "0001-01-01"})),
+    (set[str | date], {date.min}, {"0001-01-01"}),
+    (dict[str | int, int], {1: 2}, {"1": 2}),
+    (Contact, Contact("Ada@example.com"), Contact("ada@example.com")),
+]
+
+
+@pytest.mark.parametrize("carry", [as_result, as_step_value, as_item])
+@pytest.mark.parametrize(("annotation", "value", "received"), HARMLESS_CHANGES)
+def test_a_harmless_change_is_delivered(carry, annotation, value, received):
+    assert carry(annotation, value) == received
+
+
+@pytest.mark.parametrize(("annotation", "value"), [case[:2] for case in HARMLESS_CHANGES])
+def test_an_argument_must_also_keep_its_type(annotation, value):
+    with pytest.raises((TypeError, ValueError), match="would arrive"):
+        as_argument(annotation, value)
+
+
+@pytest.mark.parametrize("carry", [as_argument, as_result, as_step_value])
+@pytest.mark.parametrize(
+    ("annotation", "value", "received"),
+    [
+        (list[float], [2**53 + 1], [2.0**53]),
+        (Iterable[int], ["1"], [1]),
+        (Iterable[Paid], [{"cents": 7}], [Paid(7)]),
+        (Iterable[Any], [date.min], ["0001-01-01"]),
+        (Iterable[float] | Iterable[Decimal], [Decimal("0.33")], [0.33]),
+        (Iterable[str] | set[date], {date.min}, ["0001-01-01"]),
+        (time, time(tzinfo=timezone(timedelta(seconds=61))), time(tzinfo=timezone(timedelta(seconds=60)))),
+    ],
+)
+def test_pydantic_converts_what_keeps_its_meaning(carry, annotation, value, received):
+    assert carry(annotation, value) == received
+
+
+@pytest.mark.parametrize(("annotation", "value"), [(Paid, Refunded(7)), (bytes, "done"), (Any, b"a"), (Any, SECRET)])
+def test_an_item_of_another_type_must_keep_its_meaning(annotation, value):
+    with pytest.raises(TypeError, match=r"value\.0: .* would arrive"):
+        as_item(annotation, value)
+
+
+def test_the_fields_of_a_subclass_are_checked():
+    hidden = pydantic.create_model("Hidden", __base__=User, name=(pydantic.SecretStr, SECRET))
+    with pytest.raises(leasemq.NoResult, match=r"result\.name: a secret would arrive masked"):
+        as_result(User, hidden())
+
+
+def test_a_worker_does_not_decode_a_result_that_cannot_change():
+    built = []
+
+    class Line(pydantic.BaseModel):
+        id: int | str = 1
+        at: datetime | None = NOW
+        prices: dict[str, Decimal] = {}
+        probe: None = Field(default_factory=lambda: built.append("line"), exclude=True)
+
+    app, task = returning(Sequence[Line], lambda _: [Line(probe=None)])
+    with inline(app):
+        task.send().wait()
+    assert built == ["line"]  # by the waiter
 
 
 @pytest.mark.parametrize(
@@ -254,7 +359,6 @@ def test_a_result_that_does_not_fit_is_stored_for_its_waiter_to_convert(annotati
         (Mapping[str, list[object]], lambda value: {"at": [value]}),
         (tuple[int, Any], lambda value: (1, value)),
         (set[Any], lambda value: {value}),
-        (Iterable[Any], lambda value: [value]),
         (Entry, lambda value: {"data": value}),
         (Loose, lambda value: Loose(data={"at": value}, more=value)),
         (pydantic.RootModel[list], lambda value: pydantic.RootModel[list]([value])),
@@ -342,7 +446,7 @@ def test_a_result_without_an_annotation_is_stored_as_json():
 
 
 def test_the_items_of_an_iterable_are_checked():
-    for annotation, value in [(Iterable[int], ["a"]), (Iterable[int], iter("1")), (Lazy, Lazy(numbers=["a"]))]:
+    for annotation, value in [(Iterable[int], ["a"]), (Iterable[int], iter("a")), (Lazy, Lazy(numbers=["a"]))]:
         with pytest.raises((TypeError, ValueError), match=r"cannot send the arguments: value"):
             as_argument(annotation, value)
     assert as_argument(Iterable[int], (n for n in (1, 2))) == [1, 2]
@@ -352,19 +456,19 @@ def test_the_items_of_an_iterable_are_checked():
 
 
 class LazyModel(pydantic.BaseModel, frozen=True):
-    items: Iterable[str | date]
+    items: Iterable[str | bytes]
 
 
 @dataclass(frozen=True, slots=True)
 class LazyData:
-    items: Iterable[str | date]
+    items: Iterable[str | bytes]
 
 
-LazyRoot = pydantic.RootModel[Iterable[str | date]]
+LazyRoot = pydantic.RootModel[Iterable[str | bytes]]
 
 
 class LazyRow(NamedTuple):
-    items: Iterable[str | date]
+    items: Iterable[str | bytes]
 
 
 @both_ways
@@ -375,14 +479,14 @@ class LazyRow(NamedTuple):
         (LazyData, lambda items: LazyData(iter(items)), lambda value: value.items),
         (LazyRoot, LazyRoot, lambda value: value.root),
         (LazyRow, LazyRow, lambda value: value.items),
-        (OrderedDict[str, Iterable[str | date]], lambda items: OrderedDict(a=items), lambda value: value["a"]),
-        *[(kind[Iterable[str | date]], lambda items: deque([items]), deque.pop) for kind, _ in DEQUES],
+        (OrderedDict[str, Iterable[str | bytes]], lambda items: OrderedDict(a=items), lambda value: value["a"]),
+        *[(kind[Iterable[str | bytes]], lambda items: deque([items]), deque.pop) for kind, _ in DEQUES],
     ],
 )
 def test_the_items_of_a_nested_iterable_are_compared(carry, annotation, around, items_of):
     assert list(items_of(carry(annotation, around(["a"])))) == ["a"]
-    with pytest.raises((TypeError, leasemq.NoResult), match=r"(value|result)\.\w+\.0: the date would arrive as str"):
-        carry(annotation, around([date.min]))
+    with pytest.raises((TypeError, leasemq.NoResult), match=r"(value|result)\.\w+\.0: the bytes would arrive as str"):
+        carry(annotation, around([b"\xff"]))
 
 
 @dataclass
@@ -509,7 +613,7 @@ def test_an_argument_that_a_validator_changes_in_place_is_refused():
     with pytest.raises(ValueError, match="seconds would arrive with another value"):
         as_argument(Backoff, Backoff(seconds=10))
     with pytest.raises(ValueError, match="seconds would arrive with another value"):
-        as_argument(Iterable[Backoff], [Backoff(seconds=10)])
+        as_argument(Iterable[Backoff], [Backoff(seconds=1)])
 
 
 def test_an_iterator_for_another_annotation_is_refused_unread():
@@ -634,17 +738,15 @@ class Color(enum.Enum):
     DONE = "done"
 
 
-TEXT = st.text(st.characters(codec=None, exclude_categories=()), max_size=4) | st.sampled_from(
-    ["done", "1", "red", "P1D"]
-)
-# Offsets are whole seconds, because Python ignores their microseconds when it compares times, but not in their hashes.
-OFFSETS = st.integers(-23 * 3600, 23 * 3600).map(lambda seconds: timedelta(seconds=seconds))
+# These values avoid what pydantic rounds or replaces: surrogates, offsets with seconds, and large ints for a float.
+TEXT = st.text(max_size=4) | st.sampled_from(["done", "1", "red", "P1D"])
+OFFSETS = st.integers(-23 * 60, 23 * 60).map(lambda minutes: timedelta(minutes=minutes))
 ZONES = st.none() | OFFSETS.map(timezone) | st.just(timezone.utc)
 LEAVES = {
     None: st.none(),
     bool: st.booleans(),
     int: st.integers(),
-    float: st.floats() | st.integers(),
+    float: st.floats() | st.integers(-(2**53), 2**53),
     str: TEXT,
     bytes: st.binary(max_size=4),
     Decimal: st.decimals(allow_nan=False, allow_infinity=False),
@@ -741,20 +843,33 @@ def comparable(value):
     return value
 
 
+def count_leaves(data):
+    """Counts the scalars in what comparable has returned."""
+    if isinstance(data, tuple):
+        return count_leaves(data[1])
+    if isinstance(data, dict | list | set | frozenset):
+        return sum(map(count_leaves, data.values() if isinstance(data, dict) else data))
+    return int(data is not None)  # None can be the default of a field
+
+
 @pytest.mark.parametrize(("carry", "name"), [(as_argument, "value"), (as_result, "result")])
 @seed(SEED)
 @settings(max_examples=EXAMPLES, deadline=None, database=None, suppress_health_check=list(HealthCheck))
 @given(st.data())
-def test_any_value_arrives_equal_or_an_error_names_its_field(carry, name, data):
+def test_any_value_arrives_whole_or_an_error_names_its_field(carry, name, data):
     note(f"LEASEMQ_TEST_SEED={SEED}")
     kind = data.draw(KINDS[name])
+    types = {part["type"] for part in Schemas(pydantic.TypeAdapter(kind.annotation).core_schema).parts}
     for value in data.draw(st.lists(kind.values, min_size=1, max_size=3)):
         try:
             received = carry(kind.annotation, value)
         except (TypeError, ValueError, leasemq.NoResult) as error:
             assert name in str(error).partition(": ")[2].removeprefix("cannot send the arguments")
         else:
-            assert comparable(received) == comparable(value)
+            if types & {"union", "any"} and (name == "result" or types & {"generator", "set", "frozenset"}):
+                assert count_leaves(comparable(received)) == count_leaves(comparable(value))
+            else:
+                assert comparable(received) == comparable(value)
 
 
 @dataclass

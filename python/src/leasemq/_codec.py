@@ -7,29 +7,19 @@ import contextlib
 import sys
 import typing
 from collections.abc import Callable, Generator, Iterable, Mapping
-from functools import cached_property, partial, wraps
+from functools import partial, wraps
 from types import NoneType, UnionType
 from typing import Any, Literal
 
 import pydantic
-from pydantic_core import SchemaSerializer, SchemaValidator, core_schema
+from pydantic_core import SchemaSerializer, core_schema
 from typing_extensions import NotRequired, TypedDict
 
-from ._compare import (
-    SEQUENCES,
-    Items,
-    describe,
-    error_of,
-    find_changes,
-    has_dict_for_model,
-    is_about_type,
-    refuse_coercion,
-    refuse_unwritable,
-)
-from ._iterators import IteratorReader, Models, validating_at_once, writing_items
+from ._compare import SEQUENCES, Items, describe, error_of, find_changes, refuse_unwritable
+from ._iterators import IteratorReader, Models, with_item_writers
 from ._jsonrepair import JsonRepair
 from ._message import to_json
-from ._schema import Place, Schemas, with_iterables_replaced
+from ._schema import Place, Schemas
 
 _CONFIG = pydantic.ConfigDict(ser_json_bytes="base64", val_json_bytes="base64", ser_json_inf_nan="constants")
 
@@ -49,32 +39,16 @@ class Codec:
         result = hints.get("return", Any)
         self._arguments = _Fields(parameters, is_result=False)
         self._result = _Fields({"result": Any if result is typing.NoReturn else result}, is_result=True)
-        self._checks_result = result not in (int, str, bool, NoneType, Any, object)  # these cannot arrive wrong
         self._generators = [name for name in parameters if _is_generator(hints.get(name))]
         self.has_optional_result = _is_optional(result)
 
     def encode_arguments(self, arguments: dict[str, Any]) -> bytes:
-        """Refuses arguments that the worker would refuse, or would get with another meaning.
-
-        The items of an Iterable need not pass validation if they arrive equal, as those of Base64Bytes do.
-        """
+        """Refuses arguments that the worker would refuse, or would get with another type or meaning."""
         fields = self._arguments
         given = fields.read_iterators(arguments)
-        unread = fields.check(given)
-        try:
-            checked = fields.read_iterators(unread)
-        except Exception:  # a validator has refused an item of an Iterable
-            with contextlib.suppress(Exception):  # the application's serializers can raise anything for a wrong item
-                body, received = fields.round_trip(given)
-                if fields.are_equal(given, received):
-                    return body
-            raise
+        checked = fields.check(given)
         body, received = fields.round_trip(given)
-        try:
-            fields.compare(given, checked, received)
-        except (TypeError, ValueError):
-            if not (fields.has_iterables and fields.are_equal(given, received)):
-                raise
+        fields.compare(given, checked, received)
         return body
 
     def decode_arguments(self, body: bytes) -> dict[str, Any]:
@@ -93,22 +67,14 @@ class Codec:
         fields = self._result
         given = fields.read_iterators({"result": result})
         data = fields.write(fields.encode(given))
-        if self._checks_result:
-            self._check_result(given, data)
+        if fields.can_change(data):
+            try:
+                checked, received = fields.check(given), fields.read_iterators(fields.decode(data, Items))
+            except Exception:  # the application's validators can raise anything
+                pass
+            else:
+                fields.compare(given, checked, received)
         return data.removeprefix(b'{"result":').removesuffix(b"}")
-
-    def _check_result(self, given: dict[str, Any], data: bytes) -> None:
-        fields = self._result
-        try:
-            checked, received = fields.read_iterators(fields.check(given)), fields.decode(data, Items)
-        except Exception:  # the application's validators can raise anything
-            return
-        try:
-            fields.compare(given, checked, received := fields.read_iterators(received))
-        except (TypeError, ValueError):
-            fits = fields.fits_in_depth(given) and not has_dict_for_model(given, checked)
-            if fits and not fields.are_equal(given, received):  # a serializer can undo a validator, as in Base64Bytes
-                raise
 
     def decode_result(self, data: bytes) -> Any:
         return self._result.decode(b'{"result":%b}' % data)["result"]
@@ -119,40 +85,32 @@ class _Fields:
 
     def __init__(self, fields: dict[str, Any], is_result: bool) -> None:
         unknown: Literal["forbid", "ignore"] = "ignore" if is_result else "forbid"
-        self._fields = fields
-        self._adapter = self._new_adapter(_CONFIG | {"extra": unknown})
+        self._is_result = is_result
+        self._adapter = _new_adapter(fields, _CONFIG | {"extra": unknown})
         schemas = Schemas(self._adapter.core_schema)
         parts = schemas.parts
         self._places = {name: Place.of_field(name, schemas, is_result) for name in fields}
         # Models ignore unknown fields by default. The override would also reach a model that is meant to keep them.
         self._unknown = None if any(_keeps_unknown_fields(part) for part in parts) else unknown
-        self.has_iterables = any(part["type"] == "generator" for part in parts)
+        self._has_iterables = any(part["type"] == "generator" for part in parts)
         self._has_models = any(part["type"] in ("model", "dataclass") for part in parts)
         self._serializer = self._adapter.serializer
-        if self.has_iterables:  # these changes do not reach into a model, whose class has its own schema
-            schema, config = self._adapter.core_schema, typing.cast(core_schema.CoreConfig, _CONFIG)
-            self._eager_validator = SchemaValidator(with_iterables_replaced(schema, validating_at_once), config)
-            self._serializer = SchemaSerializer(with_iterables_replaced(schema, writing_items), config)
+        if self._has_iterables:  # this change does not reach into a model, whose class has its own schema
+            config = typing.cast(core_schema.CoreConfig, _CONFIG)
+            self._serializer = SchemaSerializer(with_item_writers(schemas.root), config)
         self._repair = JsonRepair(schemas)
+        self._allows_changes = schemas.allow_changes() or self._repair.has_unreadable_keys
         self._validate_json = self._adapter.validator.validate_json
 
-    def _new_adapter(self, config: pydantic.ConfigDict) -> pydantic.TypeAdapter[Any]:
-        # The configuration of a TypedDict does not reach the serializer, and TypeAdapter accepts none for a bare one.
-        new_class: Any = TypedDict
-        new_type: Any = typing.NewType
-        try:
-            adapter = pydantic.TypeAdapter(new_type("Fields", new_class("Fields", self._fields)), config=config)
-            adapter.rebuild(raise_errors=True)
-        except pydantic.PydanticUserError as error:
-            problem = error.message.partition(". Set `arbitrary_types_allowed")[0]
-            raise TypeError(f"an annotation has no JSON form: {problem}") from None
-        return adapter
+    def can_change(self, data: bytes) -> bool:
+        """Reports whether this JSON can arrive with another meaning. Masked secrets and replaced text leave marks."""
+        return self._allows_changes or b"**********" in data or "\ufffd".encode() in data
 
     def read_iterators(
         self, values: dict[str, Any], kind: type[list[Any]] = Items, models: Models = "change"
     ) -> dict[str, Any]:
         """Replaces iterators with lists. pydantic makes one of each Iterable, and validates it only when it is read."""
-        if not self.has_iterables:
+        if not self._has_iterables:
             return values
         reader = IteratorReader(models)
         return {name: reader.read(self._places[name], value, kind) for name, value in values.items()}
@@ -161,33 +119,17 @@ class _Fields:
         """Returns the values with new iterators in copies of their models. Each call of pydantic exhausts them."""
         return self.read_iterators(values, models="copy") if self._has_models else values
 
-    def _validate(self, validator: Any, values: dict[str, Any]) -> dict[str, Any]:
-        unread = self._unread(values)
-        checked: dict[str, Any] = validator.validate_python(unread, strict=True, by_alias=False, by_name=True)
-        return checked
-
     def check(self, values: dict[str, Any]) -> dict[str, Any]:
-        """The error for an item of an Iterable comes later, when read_iterators reads the returned values."""
-        if self.has_iterables:
-            with contextlib.suppress(Exception):  # the adapter's error is easier to read
-                return self._validate(self._eager_validator, values)
+        """Returns the validated values. It omits those with an Iterable whose items the receiver has to convert."""
         try:
-            return self._validate(self._adapter, values)
+            checked = self._adapter.validate_python(self._unread(values), strict=True, by_alias=False, by_name=True)
         except pydantic.ValidationError as error:
             raise error_of(error) from None
-
-    def fits_in_depth(self, values: dict[str, Any]) -> bool:
-        """Unlike check, this also looks into dataclasses, whose constructors accept anything."""
-        try:
-            self._validate(self._revalidating, values)
-        except pydantic.ValidationError as error:
-            return not any(map(is_about_type, error.errors()))
-        return True
-
-    @cached_property
-    def _revalidating(self) -> SchemaValidator:
-        schema = self._new_adapter(_CONFIG | {"revalidate_instances": "always"}).core_schema
-        return SchemaValidator(with_iterables_replaced(schema, validating_at_once))
+        fitting: dict[str, Any] = {}
+        for name, value in checked.items():
+            with contextlib.suppress(Exception):  # the application's validators can raise anything
+                fitting |= self.read_iterators({name: value})
+        return fitting
 
     def encode(self, values: dict[str, Any]) -> dict[str, Any]:
         """Returns only values that JSON has."""
@@ -228,24 +170,48 @@ class _Fields:
         return data, self.read_iterators(self.decode(data, Items))
 
     def compare(self, given: dict[str, Any], checked: dict[str, Any], received: dict[str, Any]) -> None:
-        """Raises TypeError or ValueError if the received values differ from those that check has accepted."""
-        changed: list[Place] = []
-        for name, value in checked.items():
-            refuse_coercion(self._places[name], given.get(name), value)
-            changed += find_changes(self._places[name], value, received.get(name))
-        # A serializer may lose precision on purpose. Its output then stays the same in a second pass.
-        if changed and self.encode(checked) != self.encode(received):
-            union = "the receiver may choose another member of the union, and " if changed[0].is_in_union() else ""
-            raise ValueError(
-                f"{changed[0]} would arrive with another value; {union}validators and __post_init__ run again at the"
-                " receiver, so they must not change their own output"
-            )
+        """Raises TypeError or ValueError if a value has changed on its way. ``checked`` is what check has returned."""
+        for name, value in given.items():
+            if name in checked and (error := self._refusal(name, checked[name], received)):
+                # A serializer can undo a validator, as in Base64Bytes, so the value may arrive as it was given.
+                must_be_validated = not (self._is_result or self._has_iterables)
+                if must_be_validated or self._refusal(name, value, received):
+                    raise error
+            # The first validation, here or at the receiver, can choose the wrong member of a union too.
+            for change in find_changes(self._places[name], value, checked.get(name, received.get(name))):
+                if change.error and not (name in checked and change.path.is_in_validator()):
+                    raise change.error
 
-    def are_equal(self, given: dict[str, Any], received: dict[str, Any]) -> bool:
-        try:
-            return not any(any(find_changes(self._places[name], given[name], received[name])) for name in given)
-        except (TypeError, ValueError):
-            return False
+    def _refusal(self, name: str, sent: object, received: dict[str, Any]) -> Exception | None:
+        changes = list(find_changes(self._places[name], sent, received.get(name), exact=not self._is_result))
+        if errors := [change.error for change in changes if change.error]:
+            return errors[0]
+        # A serializer may lose precision on purpose. Its output then stays the same in a second pass.
+        if not changes or self.encode({name: sent}) == self.encode({name: received.get(name)}):
+            return None
+        # The same holds for a validator that normalizes a value, but also for a field that falls back to its default.
+        may_be_normalized = all(change.may_be_normalized for change in changes) and not self._repair.has_unreadable_keys
+        if may_be_normalized and self.encode(received) == self.encode(self.round_trip(received)[1]):
+            return None
+        path = changes[0].path
+        union = "the receiver may choose another member of the union, and " if path.is_in_union() else ""
+        return ValueError(
+            f"{path} would arrive with another value; {union}validators and __post_init__ run again at the"
+            " receiver, so they must not change their own output"
+        )
+
+
+def _new_adapter(fields: dict[str, Any], config: pydantic.ConfigDict) -> pydantic.TypeAdapter[Any]:
+    # The configuration of a TypedDict does not reach the serializer, and TypeAdapter accepts none for a bare one.
+    new_class: Any = TypedDict
+    new_type: Any = typing.NewType
+    try:
+        adapter = pydantic.TypeAdapter(new_type("Fields", new_class("Fields", fields)), config=config)
+        adapter.rebuild(raise_errors=True)
+    except pydantic.PydanticUserError as error:
+        problem = error.message.partition(". Set `arbitrary_types_allowed")[0]
+        raise TypeError(f"an annotation has no JSON form: {problem}") from None
+    return adapter
 
 
 def _is_optional(annotation: object) -> bool:

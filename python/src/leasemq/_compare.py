@@ -5,15 +5,19 @@ from __future__ import annotations
 import base64
 import contextlib
 import dataclasses
+import itertools
 import math
 import re
 from collections import deque
-from collections.abc import Container, Iterable, Iterator, Mapping, Set, Sized
-from datetime import datetime, time, timedelta
+from collections.abc import Iterable, Iterator, Mapping, Set
+from datetime import date, timedelta
 from decimal import Decimal
 from enum import Enum
+from functools import partial
+from numbers import Number
 from types import NoneType
-from typing import Any
+from typing import Any, NamedTuple
+from uuid import UUID
 
 import pydantic
 import pydantic_core
@@ -22,9 +26,12 @@ from ._schema import Place
 
 PLAIN = frozenset((str, int, float, bool, NoneType))
 SEQUENCES = (list, tuple, deque)
+_COLLECTIONS = (*SEQUENCES, Set)
 _EXACT = "its annotation must be exact and unambiguous"
 _MAX_SHOWN_ERRORS = 3
+_SCALARS = (str, bytes, Number, date, timedelta, Enum, UUID)
 _SECRETS = (pydantic.Secret, pydantic.SecretStr, pydantic.SecretBytes)
+_json = partial(pydantic_core.to_json, bytes_mode="base64", serialize_unknown=True)
 
 
 class Items(list[object]):
@@ -42,13 +49,20 @@ class Replay(Iterator[object]):
         return next(self._rest)
 
 
-def find_changes(path: Place, sent: object, received: object) -> Iterator[Place]:
-    """Yields the paths of the values that differ.
+class Change(NamedTuple):
+    """A difference. Without an error, it may be the intended work of a serializer or a validator."""
 
-    Raises TypeError if JSON loses a type, as for a datetime without an annotation. A tuple may become a list.
-    The work of a result is done, so the parts of a result for which no type was promised may change.
+    path: Place
+    error: Exception | None = None
+    may_be_normalized: bool = False
+
+
+def find_changes(path: Place, sent: Any, received: Any, exact: bool = False) -> Iterator[Change]:
+    """Yields the differences that can change the meaning of a value.
+
+    With ``exact``, a harmless change of type is an error too, except within a set or an Iterable.
     """
-    if _is_plain_and_equal(sent, received) or (path.in_result and path.is_untyped()):
+    if sent is received or (path.in_result and path.is_untyped()):
         return
     if type(received) is Replay:  # isinstance is slow for a subclass of an abstract class
         received = received.items
@@ -56,100 +70,175 @@ def find_changes(path: Place, sent: object, received: object) -> Iterator[Place]
         sent = sent.items
         # When pydantic tries the members of a union again, it continues to read the iterators of a model.
         if isinstance(received, list) and len(received) < len(sent) and path.is_in_union():
-            raise TypeError(f"{path}: items would be lost; within a union, annotate them as a list")
-    if isinstance(sent, Sized) and isinstance(received, Sized) and len(sent) != len(received):
-        yield path
-    if isinstance(sent, _SECRETS) and sent != received:
-        raise TypeError(f"{path}: a secret would arrive masked; let the task look it up")
-    _refuse_other_named_tuple(path, sent, received)
-    if isinstance(sent, Mapping) and isinstance(received, Mapping):
-        for (key, value), (new_key, new_value) in zip(sent.items(), received.items(), strict=False):
-            if not _is_plain_and_equal(key, new_key):
-                yield from (changes := list(find_changes(path.key(), key, new_key)))
-                if changes and isinstance(key, Decimal) and isinstance(new_key, float):  # their JSON is the same
-                    raise _type_changes(path.key(), key, new_key)
-            if not _is_plain_and_equal(value, new_value):
-                yield from find_changes(path.value(key), value, new_value)
-        if len(received) < len(sent):
-            _refuse_merged_keys(path, sent)
-    elif isinstance(sent, SEQUENCES) and isinstance(received, SEQUENCES):
+            yield Change(path, TypeError(f"{path}: items would be lost; within a union, annotate them as a list"))
+    if isinstance(sent, SEQUENCES) and isinstance(received, Iterator):  # a validator has made the iterator
+        received = list(itertools.islice(received, len(sent) + 1))
+    if isinstance(received, Items) and (isinstance(sent, Items | Set) or path.is_union()):
+        exact = False
+    if error := _loss_of(path, sent, received):
+        yield Change(path, error)
+    elif type(sent) is not type(received) and (
+        _is_mistaken(path, sent, received) or (exact and not _is_interchangeable(path, sent, received))
+    ):
+        old, new = ("list" if isinstance(value, Items) else type(value).__name__ for value in (sent, received))
+        yield Change(path, TypeError(f"{path}: the {old} would arrive as {new}; {_EXACT}"))
+    elif _is_record(sent) or _is_record(received):
+        yield from _compare_fields(path, sent, received, exact)
+    elif isinstance(sent, Mapping) and isinstance(received, Mapping):
+        yield from _compare_entries(path, sent, received, exact)
+    elif isinstance(sent, _COLLECTIONS) and isinstance(received, _COLLECTIONS):
+        yield from _compare_items(path, sent, received, exact)
+    elif type(sent) is type(received) and _differs(sent, received):
+        if exact and isinstance(sent, _SCALARS):
+            yield Change(path)
+        elif not path.has_serializer():
+            yield Change(path, may_be_normalized=True)
+
+
+def _compare_fields(path: Place, sent: Any, received: Any, exact: bool) -> Iterator[Change]:
+    """Compares the fields that both values have. One of the values can be a dict, or have a base class."""
+    record = received if _is_record(received) else sent
+    old, new = _fields(sent), _fields(received)
+    if old.keys() - new.keys() and (type(sent) is type(received) or (isinstance(sent, dict) and path.has("dict"))):
+        yield Change(path)
+    for name in () if path.is_within(record) else old:
+        if name in new and not _is_plain_and_equal(old[name], new[name]):
+            yield from find_changes(path.attribute(record, name), old[name], new[name], exact)
+
+
+def _compare_entries(path: Place, sent: Any, received: Any, exact: bool) -> Iterator[Change]:
+    if len(received) < len(sent):
+        if _has_merged_keys(sent) and not (path.in_result and path.key().is_untyped()):
+            yield Change(path, TypeError(f"{path}: an entry would be lost; two keys have the same text in JSON"))
+        # pydantic chooses an Iterable from a union without reading its items, so it can choose a smaller TypedDict.
+        is_unread_choice = path.has("typed-dict") and path.is_union() and path.is_in_iterable()
+        if is_unread_choice and any(key not in received and not path.value(key).is_untyped() for key in sent):
+            yield Change(path, ValueError(f"{path} would lose a key by arriving as another member of the union"))
+    if len(received) != len(sent):
+        yield Change(path, may_be_normalized=not exact and path.is_in_validator() and not path.is_union())
+    for key, new_key in _pair_keys(sent, received):
+        if key is not new_key:
+            yield from find_changes(path.key(), key, new_key, exact)
+        if not _is_plain_and_equal(value := sent[key], received[new_key]):
+            yield from find_changes(path.value(key), value, received[new_key], exact)
+
+
+def _compare_items(path: Place, sent: Any, received: Any, exact: bool) -> Iterator[Change]:
+    if len(received) != len(sent):
+        is_filtered = path.is_in_validator() or (isinstance(received, Set) and not isinstance(sent, Set))
+        yield Change(path, may_be_normalized=not exact and is_filtered and not path.is_union())
+    if not isinstance(received, Set):
         for i, (value, new_value) in enumerate(zip(sent, received, strict=False)):
             if not _is_plain_and_equal(value, new_value):
-                yield from find_changes(path.item(i), value, new_value)
-    elif isinstance(sent, set | frozenset) and isinstance(received, set | frozenset):
-        if path.in_result and path.item(0).is_untyped():
-            return
-        if set(map(type, sent - received)) != set(map(type, received - sent)):
-            raise TypeError(f"{path}: an element would arrive as another type; {_EXACT}")
-        if lost := [value for value in sent - received if not _is_compared_by_identity(value)]:
-            arrived = set(_leaves(received))
-            for value in set(_leaves(lost)) - arrived:
-                _refuse_known_loss(path, value, arrived)
-            yield path
-    elif type(sent) is not type(received):
-        if isinstance(sent, SEQUENCES) and isinstance(received, Iterator):  # a validator has made the iterator
-            yield from find_changes(path, sent, list(received))
-        elif isinstance(sent, Set) and isinstance(received, Items) and not path.is_union():
-            yield from find_changes(path, list(sent), received)
-        elif sent != received and not (isinstance(sent, Decimal) and isinstance(received, float)):  # pydantic allows it
-            raise _type_changes(path, sent, received)
-        elif sent != received and path.is_union() and path.has("decimal"):  # a serializer may have made the float
-            yield path
-    elif isinstance(sent, pydantic.BaseModel) or dataclasses.is_dataclass(sent):
-        for name in () if path.is_within(sent) else field_names(sent):
-            value, new_value = getattr(sent, name, None), getattr(received, name, None)
-            if _is_plain_and_equal(value, new_value):
-                continue
-            try:
-                yield from find_changes(path.attribute(sent, name), value, new_value)
-            except TypeError:
-                if not (path.in_result and _has_wrong_type(sent, name)):
-                    raise
-    elif not _is_compared_by_identity(sent) and (sent != received) is True:  # an array compares its elements
-        _refuse_known_loss(path, sent, [received])
-        yield path
+                yield from find_changes(path.item(i), value, new_value, exact)
+    elif sent != received:
+        if exact and set(map(type, sent)) != set(map(type, received)):
+            yield Change(path, TypeError(f"{path}: an element would arrive as another type; {_EXACT}"))
+        old, new = ({_json(element): element for element in elements} for elements in (sent, received))
+        for text, new_text in _pair_keys(old, new):
+            yield from find_changes(path.item(None), old[text], new[new_text])
 
 
-def refuse_coercion(path: Place, given: object, checked: object) -> None:
-    """Raises TypeError if validation itself has changed a value, as it does to a large int for a float."""
-    _refuse_other_named_tuple(path, given, checked)
-    if isinstance(given, Mapping) and isinstance(checked, Mapping):
-        for (key, value), (new_key, new_value) in zip(given.items(), checked.items(), strict=False):
-            if not _is_plain_and_equal(key, new_key):
-                refuse_coercion(path.key(), key, new_key)
-            if not _is_plain_and_equal(value, new_value := checked.get(key, new_value)):
-                refuse_coercion(path.value(key), value, new_value)
-    elif isinstance(given, SEQUENCES) and isinstance(checked, SEQUENCES):
-        for i, (value, new_value) in enumerate(zip(given, checked, strict=False)):
-            if type(value) is not type(new_value) or type(value) not in PLAIN:
-                refuse_coercion(path.item(i), value, new_value)
-    elif isinstance(given, set | frozenset) and isinstance(checked, set | frozenset):
-        for value in given - checked:
-            if isinstance(value, int) and float(value) in checked:
-                refuse_coercion(path, value, float(value))
-    elif isinstance(given, int) and isinstance(checked, float) and given != checked == float(given):
-        raise _type_changes(path, given, checked)
-    elif isinstance(given, Mapping | str | bytes) and isinstance(checked, Items) and path.is_union():
-        raise _type_changes(path, given, [])
+def _pair_keys(sent: Mapping[Any, object], received: Mapping[Any, object]) -> list[tuple[Any, Any]]:
+    """Pairs each key with itself, and the keys that have changed by their order."""
+    lost, new = [key for key in sent if key not in received], [key for key in received if key not in sent]
+    return [*zip(lost, new, strict=False), *((key, key) for key in sent if key in received)]
 
 
-def has_dict_for_model(given: object, checked: object) -> bool:
-    """Reports whether validation has made a model of a dict, which pydantic does even in strict mode."""
-    if isinstance(given, Mapping) and isinstance(checked, Mapping):
-        return any(has_dict_for_model(value, checked.get(key)) for key, value in given.items())
-    if isinstance(given, SEQUENCES) and isinstance(checked, SEQUENCES):
-        return any(map(has_dict_for_model, given, checked))
-    return isinstance(checked, pydantic.BaseModel) and not isinstance(given, pydantic.BaseModel)
+def _loss_of(path: Place, sent: object, received: object) -> Exception | None:
+    """Returns an error for what pydantic's own serializers lose, which would look like the application's intent."""
+    if isinstance(sent, _SECRETS) and received not in (sent, sent.get_secret_value()):
+        return TypeError(f"{path}: a secret would arrive masked; let the task look it up")
+    # In a union within a model, pydantic writes bytes that are not UTF-8 in base64, but reads them as UTF-8.
+    if isinstance(sent, bytes) and sent != received in (base64.b64encode(sent), base64.urlsafe_b64encode(sent)):
+        return ValueError(
+            f"{path}: the bytes would arrive as their base64 text; annotate them as bytes, or,"
+            ' in a model, set both ser_json_bytes and val_json_bytes to "base64"'
+        )
+    if isinstance(sent, re.Pattern) and isinstance(received, re.Pattern) and sent.flags != received.flags:
+        return ValueError(f"{path}: JSON does not keep the flags of a pattern; write them into it, as in (?i)")
+    return None
 
 
-def is_about_type(problem: Mapping[str, Any]) -> bool:
-    """Reports whether an entry of a ValidationError is about the type of a value, and not about a constraint."""
-    return bool(problem["type"].endswith(("_type", "_instance_of")))
+def _is_mistaken(path: Place, sent: Any, received: Any) -> bool:
+    """Reports whether a value arrives as a type that means something else. A result that does not fit is converted."""
+    is_ambiguous = path.is_union() and path.has_type_of(sent)
+    if isinstance(sent, type(received)) or (path.in_result and not is_ambiguous):
+        return False
+    if _is_named(sent) and _is_named(received):
+        if sent == received:  # as named tuples of different types can be
+            return is_ambiguous and isinstance(sent, tuple)
+        return is_ambiguous or (_is_record(sent) and not _is_built_from(received, sent))
+    if isinstance(received, bytes):
+        return bool(sent != received)
+    if isinstance(sent, bytes) and isinstance(received, str):
+        return sent != received.encode()
+    if isinstance(received, date | timedelta):  # pydantic reads a number, or a time of day, as seconds
+        return is_ambiguous and re.fullmatch(r"[-+]?[\d.:]+", str(sent)) is not None
+    if isinstance(received, Number):
+        return is_ambiguous and isinstance(sent, str) and sent != str(received)
+    return is_ambiguous and isinstance(received, Items) and isinstance(sent, Mapping | str | bytes)
+
+
+def _is_built_from(model: object, source: object) -> bool:
+    """Reports whether pydantic accepts the source for this model, as it accepts a Page for a Page[User]."""
+    generic = getattr(model, "__pydantic_generic_metadata__", {}).get("origin")
+    return isinstance(source, generic or ()) or bool(getattr(model, "model_config", {}).get("from_attributes"))
+
+
+def _is_interchangeable(path: Place, sent: object, received: object) -> bool:
+    if isinstance(sent, Decimal) and isinstance(received, float) and sent != received:  # pydantic allows it for a float
+        return path.has_serializer() or not (path.is_union() and path.has("decimal"))
+    kinds = (SEQUENCES, Mapping, Set)
+    return any(isinstance(sent, kind) and isinstance(received, kind) for kind in kinds) or sent == received
+
+
+def _has_merged_keys(sent: Mapping[object, object]) -> bool:
+    """Reports whether different keys have the same text in JSON. A model may write bytes in either form."""
+    keys = [key.encode(errors="surrogatepass").decode(errors="replace") if type(key) is str else key for key in sent]
+    for mode in ("base64", "utf8"):
+        with contextlib.suppress(TypeError, ValueError):  # such a key needs another mode, or a serializer of its own
+            if len(pydantic_core.to_jsonable_python(dict.fromkeys(keys), bytes_mode=mode)) < len(sent):
+                return True
+    return False
+
+
+def _is_plain_and_equal(sent: object, received: object) -> bool:
+    return type(sent) in PLAIN and type(sent) is type(received) and sent == received
+
+
+def _differs(sent: object, received: object) -> bool:
+    has_equality = type(sent).__eq__ is not object.__eq__ or isinstance(sent, Enum)
+    return has_equality and (sent != received) is True  # an array compares its elements
+
+
+def _is_record(value: object) -> bool:
+    return isinstance(value, pydantic.BaseModel) or dataclasses.is_dataclass(type(value))
+
+
+def _is_named(value: object) -> bool:
+    """Reports whether the class of a value is a part of its meaning."""
+    return _is_record(value) or isinstance(value, Enum) or hasattr(value, "_fields")
+
+
+def _fields(value: Any) -> Mapping[str, object]:
+    if _is_record(value):
+        return {name: getattr(value, name, None) for name in field_names(value)}
+    return value if isinstance(value, Mapping) else {"root": value}  # it may be the content of a RootModel
+
+
+def field_names(value: Any) -> list[str]:
+    """Returns the names of the fields of a dataclass, or of those that a model sends."""
+    if isinstance(value, pydantic.BaseModel):
+        declared = [name for name, field in type(value).model_fields.items() if not field.exclude]
+        return [*declared, *(value.model_extra or ())]
+    return [field.name for field in dataclasses.fields(value)]
 
 
 def error_of(error: pydantic.ValidationError, *path: str) -> Exception:
     """Returns a TypeError if a value has the wrong type, and otherwise a ValueError."""
-    return (TypeError if any(map(is_about_type, error.errors())) else ValueError)(describe(error, *path))
+    is_about_type = any(problem["type"].endswith(("_type", "_instance_of")) for problem in error.errors())
+    return (TypeError if is_about_type else ValueError)(describe(error, *path))
 
 
 def describe(error: pydantic.ValidationError, *path: str) -> str:
@@ -176,76 +265,3 @@ def refuse_unwritable(path: str, encoded: object) -> None:
         raise ValueError(f"Out of range float values are not JSON compliant (in {path})")
     elif isinstance(encoded, str) and any("\ud800" <= character <= "\udfff" for character in encoded):
         raise ValueError(f"{path}: the str has a surrogate, so it is not Unicode text; use bytes")
-
-
-def _has_wrong_type(model: object, name: str) -> bool:
-    """Reports whether a field does not fit its annotation. pydantic validates neither defaults nor assignments."""
-    if not isinstance(model, pydantic.BaseModel) or isinstance(model, pydantic.RootModel):
-        return False
-    try:
-        model.model_validate(dict(model), strict=True, by_alias=False, by_name=True)
-    except pydantic.ValidationError as error:
-        return any(problem["loc"][:1] == (name,) and is_about_type(problem) for problem in error.errors())
-    return False
-
-
-def _refuse_other_named_tuple(path: Place, sent: object, received: object) -> None:
-    """Named tuples of different types can be equal, so the other checks would miss the wrong member of a union."""
-    if type(sent) is not type(received) and all(hasattr(v, "_fields") for v in (sent, received)) and path.is_union():
-        raise _type_changes(path, sent, received)
-
-
-def _refuse_merged_keys(path: Place, sent: Mapping[object, object]) -> None:
-    """Refuses keys that differ in Python, but have the same text in JSON. A model may write bytes in either form."""
-    if path.in_result and path.key().is_untyped():
-        return
-    counts = [len(sent)]
-    for mode in ("base64", "utf8"):
-        with contextlib.suppress(TypeError, ValueError):  # such a key needs another mode, or a serializer of its own
-            counts.append(len(pydantic_core.to_jsonable_python(dict.fromkeys(sent), bytes_mode=mode)))
-    if min(counts) < len(sent):
-        raise TypeError(f"{path}: an entry would be lost, because two keys have the same text in JSON")
-
-
-def _leaves(elements: Iterable[object]) -> Iterator[object]:
-    for element in elements:
-        yield from _leaves(element) if isinstance(element, tuple | frozenset) else [element]
-
-
-def _refuse_known_loss(path: Place, value: object, received: Container[object]) -> None:
-    """Refuses what pydantic's own serializers lose. It would look like a loss that the application intends."""
-    if isinstance(value, str):  # pydantic replaces the surrogates in a key
-        refuse_unwritable(str(path), value)
-    # In a union within a model, pydantic writes bytes that are not UTF-8 in base64, but reads them as UTF-8.
-    if isinstance(value, bytes) and (
-        base64.b64encode(value) in received or base64.urlsafe_b64encode(value) in received
-    ):
-        raise ValueError(
-            f"{path}: the bytes would arrive as their base64 text; annotate them as bytes, or,"
-            ' in a model, set both ser_json_bytes and val_json_bytes to "base64"'
-        )
-    if isinstance(value, re.Pattern):
-        raise ValueError(f"{path}: JSON does not keep the flags of a pattern; write them into it, as in (?i)")
-    if isinstance(value, datetime | time) and (value.utcoffset() or timedelta()) % timedelta(minutes=1):
-        raise ValueError(f"{path}: JSON cannot express a UTC offset with seconds; convert the time to UTC")
-
-
-def _type_changes(path: Place, sent: object, received: object) -> TypeError:
-    old, new = ("list" if isinstance(value, Items) else type(value).__name__ for value in (sent, received))
-    return TypeError(f"{path}: the {old} would arrive as {new}; {_EXACT}")
-
-
-def _is_plain_and_equal(sent: object, received: object) -> bool:
-    return type(sent) in PLAIN and type(sent) is type(received) and sent == received
-
-
-def _is_compared_by_identity(value: object) -> bool:
-    return type(value).__eq__ is object.__eq__ and not isinstance(value, Enum)
-
-
-def field_names(value: Any) -> list[str]:
-    """Returns the names of the fields of a dataclass, or of those that a model sends."""
-    if isinstance(value, pydantic.BaseModel):
-        declared = [name for name, field in type(value).model_fields.items() if not field.exclude]
-        return [*declared, *(value.model_extra or ())]
-    return [field.name for field in dataclasses.fields(value)]

@@ -12,7 +12,7 @@ import pydantic
 from pydantic_core import SchemaValidator, core_schema
 
 from ._compare import PLAIN, SEQUENCES, Items, Replay, error_of, field_names
-from ._schema import Place, Schema
+from ._schema import NOT_SCHEMAS, Place, Schema
 
 _LAZY_ITEMS = type(SchemaValidator(core_schema.generator_schema()).validate_python(()))  # pydantic does not export it
 
@@ -106,14 +106,18 @@ class IteratorReader:
         return new
 
 
-def validating_at_once(schema: dict[str, Any]) -> Schema:
-    """Changes the schema of an Iterable so that a union does not choose it without reading its items."""
-    items: Any = {key: value for key, value in schema.items() if key != "ref"} | {"type": "list"}
-    read = core_schema.no_info_before_validator_function(lambda v: list(v) if isinstance(v, Iterable) else v, items)
-    return core_schema.no_info_after_validator_function(Items, read, ref=schema.get("ref"))
+def with_item_writers(schema: Any) -> Any:
+    """Returns a copy of a core schema in which _writing_items has changed the schema of each Iterable."""
+    if isinstance(schema, list | tuple):
+        return type(schema)(map(with_item_writers, schema))
+    if not isinstance(schema, dict):
+        return schema
+    kept = NOT_SCHEMAS if isinstance(schema.get("type"), str) else ()
+    new = {key: value if key in kept else with_item_writers(value) for key, value in schema.items()}
+    return _writing_items(new) if schema.get("type") == "generator" else new
 
 
-def writing_items(schema: dict[str, Any]) -> Schema:
+def _writing_items(schema: dict[str, Any]) -> Schema:
     """Changes the schema of an Iterable so that what was read from an iterator is serialized as one."""
 
     def write(value: Any, handler: Callable[[Any], Any]) -> Any:

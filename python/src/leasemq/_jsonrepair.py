@@ -41,7 +41,7 @@ class JsonRepair:
                 if inner["type"] in ("model-fields", "dataclass-args", "typed-dict") and id(inner) not in self._fields:
                     self._fields[id(inner)] = _fields_by_key(inner, part.get("config", {}))
         self._has_decimals = any(part["type"] == "decimal" for part in parts)
-        self._has_unreadable_keys = any(
+        self.has_unreadable_keys = any(
             field.is_derived or field.written_as not in field.read_as
             for fields in self._fields.values()
             for field in fields.values()
@@ -49,7 +49,7 @@ class JsonRepair:
 
     def __call__(self, data: bytes) -> bytes:
         """Raises ValueError for a number that would be rounded."""
-        if not self._has_unreadable_keys and not (self._has_decimals and _MAYBE_INEXACT.search(data)):
+        if not self.has_unreadable_keys and not (self._has_decimals and _MAYBE_INEXACT.search(data)):
             return data
         try:
             value = json.loads(data.decode(), parse_float=_Number)

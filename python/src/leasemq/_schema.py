@@ -8,7 +8,9 @@ from typing import Any, TypeAlias
 Schema: TypeAlias = Mapping[str, Any]
 
 ANY: Schema = {"type": "any"}
-_NOT_SCHEMAS = ("metadata", "default", "serialization", "expected", "members")  # these hold the application's values
+NOT_SCHEMAS = ("metadata", "default", "serialization", "expected", "members")  # these hold the application's values
+_JSON_SCALARS = {"str", "int", "float", "bool", "none"}
+_DISTINCT_IN_JSON = {"str", "int", "bool", "uuid", "date"}
 
 
 class Schemas:
@@ -19,15 +21,28 @@ class Schemas:
         self.parts = list(_parts_of(root))
         self._by_ref = {part["ref"]: part for part in self.parts if "ref" in part}
 
-    def alternatives(self, schemas: Iterable[Schema]) -> list[Schema]:
-        """Returns the schemas that can read a value, without the unions, validators and classes around them."""
-        seen: set[int] = set()
+    def allow_changes(self) -> bool:
+        """Reports whether a value of this type can arrive with another meaning."""
+        return any(map(self._allows_changes, _parts_of(self.root, (*NOT_SCHEMAS, "python_schema"))))
+
+    def _allows_changes(self, part: Schema) -> bool:
+        kind, config = part["type"], part.get("config", {})
+        if kind == "union" or callable(part.get("discriminator")):
+            return "mode" in part or any(each["type"] not in _JSON_SCALARS for each in self.alternatives([part]))
+        if keys := part.get("items_schema" if kind in ("set", "frozenset") else "keys_schema"):
+            return keys["type"] not in _DISTINCT_IN_JSON and (kind, keys["type"]) != ("dict", "any")
+        runs_code = kind.startswith("function") or part.get("post_init") or part.get("custom_init")
+        return bool(runs_code) or kind == "generator" or config.get("ser_json_bytes") != config.get("val_json_bytes")
+
+    def alternatives(self, schemas: Iterable[Schema], seen: dict[int, Schema] | None = None) -> list[Schema]:
+        """Returns the schemas that can read a value. ``seen`` also gets the unions, validators and classes around."""
+        seen = {} if seen is None else seen
         return [each for schema in schemas for each in self._unwrap(schema, seen)]
 
-    def _unwrap(self, schema: Schema, seen: set[int]) -> Iterator[Schema]:
+    def _unwrap(self, schema: Schema, seen: dict[int, Schema]) -> Iterator[Schema]:
         if id(schema) in seen:
             return
-        seen.add(id(schema))
+        seen[id(schema)] = schema
         if "schema_ref" in schema:
             inner = [self._by_ref.get(schema["schema_ref"], ANY)]
         elif choices := schema.get("choices"):
@@ -73,6 +88,19 @@ class Place:
         """Reports whether the annotation allows a type of core schema here. That of an Iterable is "generator"."""
         return any(schema["type"] == schema_type for schema in self._schemas())
 
+    def has_type_of(self, value: object) -> bool:
+        """Reports whether the annotation names the class of the value here, or a base of it."""
+        named = [layer.get("cls") or layer.get("function") or layer["type"] for layer in self._layers()]
+        return any(base in named or base.__name__.lower() in named for base in type(value).__mro__)
+
+    def has_serializer(self) -> bool:
+        return any("serialization" in layer for layer in self._layers())
+
+    def is_in_validator(self) -> bool:
+        """Reports whether a function validates this place, or a place around it."""
+        is_here = any(layer["type"].startswith("function") for layer in self._layers())
+        return is_here or (self._parent is not None and self._parent.is_in_validator())
+
     def is_in_iterable(self) -> bool:
         """Reports whether this place is an item of an Iterable, or a part of such an item."""
         return self._parent is not None and (self._parent.has("generator") or self._parent.is_in_iterable())
@@ -89,8 +117,10 @@ class Place:
         """Reports whether the annotation has a choice of types here, or at a place around this one."""
         return self.is_union() or (self._parent is not None and self._parent.is_in_union())
 
-    def item(self, index: int) -> Place:
-        return self._child(f"{self}.{index}", lambda: of_item(self._schemas(), index))
+    def item(self, index: int | None) -> Place:
+        """An element of a set has no index."""
+        path = self._path if index is None else f"{self}.{index}"
+        return self._child(path, lambda: of_item(self._schemas(), index or 0))
 
     def key(self) -> Place:
         return self._child(
@@ -118,6 +148,11 @@ class Place:
         child._parent, child._owner = self, owner
         return child
 
+    def _layers(self) -> Iterable[Schema]:
+        layers: dict[int, Schema] = {}
+        self._all.alternatives(self._find(), layers)
+        return layers.values()
+
     def _schemas(self) -> list[Schema]:
         if self._found is None:
             self._found = self._all.alternatives(self._find())
@@ -144,17 +179,6 @@ def of_item(schemas: list[Schema], index: int) -> list[Schema]:
     return found
 
 
-def with_iterables_replaced(schema: Any, replace: Callable[[dict[str, Any]], Schema]) -> Any:
-    """Returns a copy of a core schema in which ``replace`` has changed the schema of each Iterable."""
-    if isinstance(schema, list | tuple):
-        return type(schema)(with_iterables_replaced(each, replace) for each in schema)
-    if not isinstance(schema, dict):
-        return schema
-    kept = _NOT_SCHEMAS if isinstance(schema.get("type"), str) else ()
-    copy = {key: value if key in kept else with_iterables_replaced(value, replace) for key, value in schema.items()}
-    return replace(copy) if schema.get("type") == "generator" else copy
-
-
 def _of_key(schemas: list[Schema], key: Any) -> list[Schema]:
     typed = [s for s in schemas if s["type"] == "typed-dict"]
     found = _of_field(typed, key) + [s.get("values_schema", ANY) for s in schemas if "keys_schema" in s]
@@ -167,14 +191,14 @@ def _of_field(schemas: list[Schema], name: str) -> list[Schema]:
     return [ANY if field.get("serialization_exclude") else field["schema"] for field in fields]
 
 
-def _parts_of(schema: object) -> Iterator[Schema]:
+def _parts_of(schema: object, skipped: tuple[str, ...] = NOT_SCHEMAS) -> Iterator[Schema]:
     if isinstance(schema, dict):
         is_schema = isinstance(schema.get("type"), str)  # otherwise it holds fields or choices by name
         if is_schema:
             yield schema
         for key, value in schema.items():
-            if not is_schema or key not in _NOT_SCHEMAS:
-                yield from _parts_of(value)
+            if not is_schema or key not in skipped:
+                yield from _parts_of(value, skipped)
     elif isinstance(schema, list | tuple):
         for value in schema:
-            yield from _parts_of(value)
+            yield from _parts_of(value, skipped)
