@@ -13,8 +13,9 @@ from test_examples import run
 import leasemq
 from leasemq.testing import Broker
 
-LAST_RELEASE = "6c7f89e4"
+RELEASE_0_5, LAST_RELEASE = "6c7f89e4", "ed7e2e7a"
 
+# The private names that the tests of 0.5 use.
 MOVED_MODULES = {
     "_call": "_worker.call",
     "_channel": "_worker.channel",
@@ -36,7 +37,7 @@ RENAMED = {
     r"\._pipeline\b": "._request_queue",
     r"\b_history\.read\b": "_history.read_history",
 }
-OBSOLETE_TESTS = [
+OBSOLETE_IN_0_5 = [
     # Handler threads do not borrow the input, and waits do not borrow their connection.
     "test_inbox.py",
     "test_lender.py::test_a_lone_call_needs_no_other_thread[status]",
@@ -50,7 +51,17 @@ OBSOLETE_TESTS = [
     # Spans name their task, which those of the release's Go package do not.
     "test_otel.py::test_one_trace_goes_from_http_through_python_to_go",
 ]
-"""The tests of the last release whose behavior was deleted or corrected."""
+OBSOLETE_IN_LAST_RELEASE = [
+    # Some of their cases expect an error for a harmless change. The current test_values.py has the other cases.
+    "test_values.py::test_an_error_names_the_field_that_would_change",
+    "test_values.py::test_an_untyped_part_of_a_result_is_stored_as_json[Iterable",
+    "test_values.py::test_the_items_of_an_iterable_are_checked",
+    "test_values.py::test_the_items_of_a_nested_iterable_are_compared",
+    "test_values.py::test_an_argument_that_a_validator_changes_in_place_is_refused",
+    "test_values.py::test_any_value_arrives_equal_or_an_error_names_its_field",
+]
+OBSOLETE_TESTS = {RELEASE_0_5: OBSOLETE_IN_0_5, LAST_RELEASE: OBSOLETE_IN_LAST_RELEASE}
+"""The tests of each release whose behavior was deleted or corrected."""
 
 SAMPLE = ["test_inline.py", "test_hooks.py", "test_wire.py", "test_examples.py::test_the_page_on_tasks"]
 
@@ -58,9 +69,11 @@ SAMPLE = ["test_inline.py", "test_hooks.py", "test_wire.py", "test_examples.py::
 def unpack_release(directory, commit):
     run(["git", "-C", ROOT, "archive", "--output", directory / "release.tar", commit])
     run(["tar", "-xf", "release.tar"], cwd=directory)
-    # The release's test_fork can crash the interpreter. It needs the same precaution as the current one.
-    sender_tests, fork = directory / "python/tests/test_sender.py", "child = {fork}()"
-    sender_tests.write_text(sender_tests.read_text().replace(fork, f"threading.stack_size(32 << 20)\n{fork}"))
+    (directory / "python/tests/test_released.py").unlink(missing_ok=True)  # it needs the history of the repository
+    if commit != LAST_RELEASE:
+        # The release's test_fork can crash the interpreter. It needs the same precaution as the current one.
+        sender_tests, fork = directory / "python/tests/test_sender.py", "child = {fork}()"
+        sender_tests.write_text(sender_tests.read_text().replace(fork, f"threading.stack_size(32 << 20)\n{fork}"))
 
 
 def run_released_tests(directory, *arguments):
@@ -89,20 +102,21 @@ def adapt_private_names(source):
 
 
 @pytest.mark.parametrize("arguments", [SAMPLE, pytest.param(["-n", "4"], marks=long)], ids=["sample", "all"])
-def test_the_tests_of_the_last_release_pass_with_this_package(tmp_path, arguments):
-    unpack_release(tmp_path, LAST_RELEASE)
+@pytest.mark.parametrize("commit", OBSOLETE_TESTS)
+def test_the_tests_of_a_release_pass_with_this_package(tmp_path, commit, arguments):
+    unpack_release(tmp_path, commit)
     shutil.rmtree(tmp_path / "python/src")
     shutil.copytree(ROOT / "python/src", tmp_path / "python/src")
     for path in tmp_path.glob("python/tests/*.py"):
-        if path.name in OBSOLETE_TESTS:
+        if path.name in OBSOLETE_TESTS[commit]:
             path.unlink()
-        else:
+        elif commit == RELEASE_0_5:
             path.write_text(adapt_private_names(path.read_text()))
-    run_released_tests(tmp_path, *(f"--deselect=tests/{name}" for name in OBSOLETE_TESTS), *arguments)
+    run_released_tests(tmp_path, *(f"--deselect=tests/{name}" for name in OBSOLETE_TESTS[commit]), *arguments)
 
 
 @long
-@pytest.mark.parametrize("commit", ["486eae6", LAST_RELEASE])
+@pytest.mark.parametrize("commit", ["486eae6", RELEASE_0_5, LAST_RELEASE])
 def test_a_released_package_works_with_this_binary(tmp_path, commit):
     unpack_release(tmp_path, commit)
     if commit == "486eae6":
@@ -111,7 +125,7 @@ def test_a_released_package_works_with_this_binary(tmp_path, commit):
         refusal = 'with pytest.raises(leasemq.Refused, match="the topic has no priorities"):'
         create = 'broker.run("topic", "create", "plain")'
         sender_tests.write_text(sender_tests.read_text().replace(refusal, f"{create}\n    {refusal}"))
-    # This test of the last release starts no binary, and depends on how its threads are scheduled.
+    # This test of 0.5 starts no binary, and depends on how its threads are scheduled.
     unreliable = "tests/test_inbox.py::test_slow_calls_end_the_loan_although_jobs_keep_starting"
     run_released_tests(tmp_path, "-n", "4", f"--deselect={unreliable}")
 
