@@ -87,7 +87,7 @@ func TestDeletedSegmentIsFreedInSteps(t *testing.T) {
 			t.Fatalf("the segment still has its name: %v", err)
 		}
 		if !isUnshared(r.shrinker.files[0].file) {
-			t.Skip("this file system grants no leases")
+			t.Skip("this file system does not reveal who uses a file")
 		}
 		for left := int64(shrunkSegmentBytes); left >= 0; left -= shrinkStepBytes {
 			expectOccupied(t, r, fs, left)
@@ -174,5 +174,41 @@ func TestDeletedSegmentStaysWholeForItsOtherUsers(t *testing.T) {
 				expectOccupied(t, r, fs, 0)
 			})
 		})
+	}
+}
+
+func TestMappedFileOnOverlayfsIsShared(t *testing.T) {
+	dir := t.TempDir()
+	layers := "lowerdir=" + t.TempDir() + ",upperdir=" + t.TempDir() + ",workdir=" + t.TempDir()
+	if err := syscall.Mount("overlay", dir, "overlay", 0, layers); err != nil {
+		t.Skipf("overlayfs cannot be mounted here: %v", err)
+	}
+	defer syscall.Unmount(dir, syscall.MNT_DETACH)
+
+	path := filepath.Join(dir, "segment")
+	reader, err := os.Create(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := reader.Truncate(shrinkStepBytes); err != nil {
+		t.Fatal(err)
+	}
+	mapping, err := mapFile(reader)
+	reader.Close()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer mapping.Unmap()
+
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	if err := os.Remove(path); err != nil {
+		t.Fatal(err)
+	}
+	if isUnshared(f) {
+		t.Fatal("the file would be shrunk under its mapping")
 	}
 }

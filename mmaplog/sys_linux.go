@@ -120,10 +120,10 @@ func sleepBriefly(d time.Duration) {
 }
 
 // isUnshared reports whether f has no name, and is the only open descriptor or mapping of its file in any process. The
-// kernel grants a write lease only to such a descriptor.
+// kernel grants a write lease only to such a descriptor. Where a lease proves less, isUnshared returns false.
 func isUnshared(f *os.File) bool {
 	var s unix.Stat_t
-	if unix.Fstat(int(f.Fd()), &s) != nil || s.Nlink != 0 {
+	if !leaseRevealsMappings(f) || unix.Fstat(int(f.Fd()), &s) != nil || s.Nlink != 0 {
 		return false
 	}
 	if _, err := unix.FcntlInt(f.Fd(), unix.F_SETLEASE, unix.F_WRLCK); err != nil {
@@ -131,4 +131,19 @@ func isUnshared(f *os.File) bool {
 	}
 	_, err := unix.FcntlInt(f.Fd(), unix.F_SETLEASE, unix.F_UNLCK)
 	return err == nil
+}
+
+// leaseRevealsMappings reports whether the file system of f is known to refuse a write lease on a mapped file. A stacked
+// one, such as overlayfs, grants it, because the mapping belongs to the file below. A network file system does not know
+// the mappings of other machines.
+func leaseRevealsMappings(f *os.File) bool {
+	var s unix.Statfs_t
+	if unix.Fstatfs(int(f.Fd()), &s) != nil {
+		return false
+	}
+	switch uint32(s.Type) {
+	case unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, unix.TMPFS_MAGIC:
+		return true
+	}
+	return false
 }
