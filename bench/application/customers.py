@@ -80,7 +80,7 @@ class Customers:
             status, answer = request(self._deployment.api[NODES[attempt % len(NODES)]], path, order.approver)
             if status in (200, 201, 410):  # the job's result shows whether this approval has arrived
                 return
-            # The status 404 comes from an old node, or while the job is still in the outbox.
+            # The status 404 comes while the job is still in the outbox.
             if status not in (0, 404, 429, 503, 504):
                 raise Failure(f"the approval of order {order.id} was answered with {status}: {answer}")
             wait_s = 2

@@ -1,7 +1,7 @@
 """Runs a shop on three nodes through an upgrade and random faults, and checks that every order is handled once.
 
 Django views write orders through the outbox. A checkout with steps calls Go children, sleeps, and gets a signal over
-HTTP. The cluster starts on version 0.5, and is upgraded under load. Then nodes, relays and workers are killed, and
+HTTP. The cluster starts on version 0.6, and is upgraded under load. Then nodes, relays and workers are killed, and
 disks turn slow, with one faulty node at a time. The load continues until every kind of fault has occurred.
 
 .ci/application builds the programs and runs this script. It needs Linux.
@@ -36,13 +36,13 @@ def run(deployment: Deployment, stack: ExitStack, seconds: int, seed: int) -> di
 
     for node in rng.sample(NODES, len(NODES)):
         time.sleep(seconds / 25)
-        checks.await_workers(PYTHON_WORKERS)
-        expect("checkouts that have started before the last node's upgrade", checks.count_effects("reserve"), 0)
+        checks.await_workers(PYTHON_WORKERS + GO_WORKERS)
+        started = checks.count_effects("reserve")
         early = sum(not order.sold_out for order in customers.orders)
         faults.upgrade(node)
         deployment.await_nodes()
     upgraded = time.monotonic()
-    checks.await_workers(GO_WORKERS)
+    expect("checkouts have started before the last node's upgrade", started > 0, True)
 
     while time.monotonic() < end + (OVERTIME_S if faults.find_missing() else 0):
         faults.run_round()

@@ -29,7 +29,7 @@ def act(action: str, order: int) -> None:
 
 @app.task(retries=5)
 def confirm(order: int) -> None:
-    """Has no steps, so it also runs while the cluster has the old format."""
+    """Stands for the tasks without steps."""
     act("confirm", order)
 
 
