@@ -48,7 +48,7 @@ func TestANearlyFullDiskRefusesInOrder(t *testing.T) {
 	var why protocol.ErrorBody
 	if err := why.Decode(a.body); err != nil || why.Detail != 50*segment-0 ||
 		!strings.Contains(why.Message, "the broker's disk has 50 MiB free and needs 50 MiB more to stay below its --watermark of 90%.") ||
-		!strings.Contains(why.Message, "--retention-size") { // what is settled already gives no room before that
+		!strings.Contains(why.Message, "Other programs have filled 94% of the disk.") {
 		t.Fatalf("%+v %v", why, err)
 	}
 	is("a pop above the watermark", c.call(protocol.OpPop, 0, popRequest(s.Session, "jobs", 1)), protocol.OK)

@@ -42,7 +42,8 @@ type Options struct {
 	SnapshotBytes int64
 	// Retention says how long the log is kept.
 	Retention Retention
-	// Watermark is the disk usage, in percent, above which sends are refused. 0 turns the check off.
+	// Watermark is the disk usage, in percent, above which sends are refused, or [AutoWatermark]. 0 turns the check
+	// off.
 	Watermark int
 	// LockWait is how long Open waits for another broker to unlock the directory. A killed broker keeps the lock until
 	// the operating system has freed its memory.
@@ -86,6 +87,10 @@ type Options struct {
 	IndexRead func(f *os.File, b []byte, off int64) (int, error)
 }
 
+// AutoWatermark is the value of [Options.Watermark] that suits a shared disk too. Sends are refused when the free space
+// falls below a margin: a ninth of the broker's data, but at least 1 GiB, and at most a tenth of the disk.
+const AutoWatermark = node.AutoWatermark
+
 func (o Options) forNode() node.Options {
 	return node.Options{
 		Dir:               o.Dir,
@@ -125,7 +130,7 @@ func (o Options) forNode() node.Options {
 type Adjustable struct {
 	Limits        Limits    // bounds on what the engine holds
 	Retention     Retention // how long the log is kept
-	Watermark     int       // the disk usage, in percent, above which sends are refused; 0 turns the check off
+	Watermark     int       // a disk usage in percent, or AutoWatermark; 0 turns the check off
 	SnapshotBytes int64     // how much log is written between two snapshots; the default is 256 MiB
 }
 

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -36,7 +37,7 @@ type brokerFlags struct {
 
 	retention                         time.Duration
 	retentionSize, hardSize, snapshot byteSize
-	watermark                         percentage
+	watermark                         watermarkFlag
 	limits                            limitFlag
 }
 
@@ -74,10 +75,10 @@ func (f *brokerFlags) define(flags *pflag.FlagSet) {
 	flags.Var(&f.snapshot, "snapshot-every",
 		"amount of log between two snapshots, which bounds what a restart replays; it grows up to fourfold while "+
 			"the state is large (default 256MiB)")
-	f.watermark = 90
+	f.watermark = broker.AutoWatermark
 	flags.Var(&f.watermark, "watermark",
-		"disk usage in percent above which sends are refused; 0 accepts sends until only the reserve for acks and "+
-			"snapshots is left")
+		"disk usage in percent above which sends are refused. auto keeps a ninth of the broker's data free, but at "+
+			"least 1 GiB and at most a tenth of the disk. 0 keeps only the reserve for acks and snapshots")
 	flags.Var(&f.limits, "limit",
 		"set a limit, such as sequences=64M; can be repeated. docs/reference/limits.md and 'leasemq stats' "+
 			"list the limits")
@@ -162,5 +163,30 @@ func (f *limitFlag) Set(s string) error {
 			return fmt.Errorf("%w%s", err, suggestionText(near))
 		}
 	}
+	return nil
+}
+
+// watermarkFlag takes "auto", or a number from 0 to 100 with or without "%".
+type watermarkFlag int
+
+func (w *watermarkFlag) Type() string { return "PERCENT" }
+
+func (w *watermarkFlag) String() string {
+	if *w == broker.AutoWatermark {
+		return "auto"
+	}
+	return strconv.Itoa(int(*w))
+}
+
+func (w *watermarkFlag) Set(s string) error {
+	if s = strings.TrimSpace(s); strings.EqualFold(s, "auto") {
+		*w = broker.AutoWatermark
+		return nil
+	}
+	n, err := strconv.Atoi(strings.TrimSpace(strings.TrimSuffix(s, "%")))
+	if err != nil || n < 0 || n > 100 {
+		return errors.New("a percentage from 0 to 100, or auto, is needed")
+	}
+	*w = watermarkFlag(n)
 	return nil
 }

@@ -536,3 +536,14 @@ func TestADiskThatIsTooSmallForTheLog(t *testing.T) {
 	}
 	at(t, startBroker(t, b.Dir, "", "--segment-size", strings.Fields(size)[0]), "", "send", "--topic", "jobs", "x")
 }
+
+func TestDefaultWatermarkAcceptsSendsOnADiskThatOthersHaveNearlyFilled(t *testing.T) {
+	t.Parallel()
+	const imageMiB = 20 << 10 // the image is sparse
+	disk := smallDisk(t, diskKind{"ext4", imageMiB, []string{"mkfs.ext4", "-q", "-F", "-m", "0", "-N", "4096", "-O", "^has_journal"}})
+	_, total := space(t, disk)
+	if err := os.Truncate(filepath.Join(disk, "others"), total/100*92); err != nil {
+		t.Fatal(err)
+	}
+	at(t, startBroker(t, filepath.Join(disk, "data"), ""), "", "send", "--topic", "jobs", "x")
+}

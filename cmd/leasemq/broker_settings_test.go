@@ -139,7 +139,7 @@ leasemq: 23 mistakes in the configuration:
   FILE:1: unknown key "listne"; did you mean listen?
   FILE:2: invalid value "72" for retention: a duration like 500ms, 90s, 5min, 2h30m or 7d is needed
   FILE:3: invalid value "50" for retention-size: the unit is missing: write 50GB or 50MB, for example
-  FILE:4: invalid value "105%" for watermark: a percentage, from 0 to 100, is needed
+  FILE:4: invalid value "105%" for watermark: a percentage from 0 to 100, or auto, is needed
   FILE:5: topics is a key of the section limit: write it below the line 'limit:', indented
   FILE:7: log has no section: write 'log-level: ...' in the first column
   FILE:8: a key, a colon, a space and a value are needed, as in 'retention: 72h'

@@ -52,21 +52,6 @@ func (w *word) Set(s string) error {
 	return nil
 }
 
-// percentage is a flag that takes a number from 0 to 100, with or without "%".
-type percentage int
-
-func (p *percentage) String() string { return strconv.Itoa(int(*p)) }
-func (p *percentage) Type() string   { return "PERCENT" }
-
-func (p *percentage) Set(s string) error {
-	n, err := strconv.Atoi(strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(s), "%")))
-	if err != nil || n < 0 || n > 100 {
-		return errors.New("a percentage, from 0 to 100, is needed")
-	}
-	*p = percentage(n)
-	return nil
-}
-
 // durationVar adds a duration flag that also accepts forms such as 5min and 7d, and rejects negative values.
 func durationVar(flags *pflag.FlagSet, p *time.Duration, name string, value time.Duration, usage string) {
 	*p = value

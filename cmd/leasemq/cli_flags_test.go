@@ -8,6 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/leasemq/leasemq/broker"
 )
 
 func TestParseDuration(t *testing.T) {
@@ -126,14 +128,14 @@ func TestParseMoment(t *testing.T) {
 
 func TestPercentage(t *testing.T) {
 	t.Parallel()
-	for typed, want := range map[string]percentage{"90": 90, "90%": 90, " 5 % ": 5, "0": 0, "100%": 100} {
-		var p percentage
+	for typed, want := range map[string]watermarkFlag{"90": 90, "90%": 90, " 5 % ": 5, "0": 0, "100%": 100, "auto": broker.AutoWatermark} {
+		var p watermarkFlag
 		if err := p.Set(typed); err != nil || p != want {
 			t.Errorf("%q is %d, %v; want %d", typed, p, err, want)
 		}
 	}
 	for _, typed := range []string{"", "%", "101", "-1%", "0.9", "90%%"} {
-		if err := new(percentage).Set(typed); err == nil {
+		if err := new(watermarkFlag).Set(typed); err == nil {
 			t.Errorf("%q is taken", typed)
 		}
 	}

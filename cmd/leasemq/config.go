@@ -178,7 +178,7 @@ var allowedValues = map[string]string{
 
 // allowedByUnit describes the values of a setting by its unit.
 var allowedByUnit = map[string]string{
-	"duration": "0 or more, as 90s, 2h30m or 7d", "SIZE": "0 or more, as 64MiB or 20GB", "PERCENT": "0 to 100", "DIR": "a directory", "FILE": "a file",
+	"duration": "0 or more, as 90s, 2h30m or 7d", "SIZE": "0 or more, as 64MiB or 20GB", "PERCENT": "auto, or 0 to 100", "DIR": "a directory", "FILE": "a file",
 	"int": "a whole number", "float64": "a number", "string": "a text", "strings": "a list",
 }
 

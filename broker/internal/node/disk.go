@@ -34,6 +34,7 @@ import (
 // diskSpace is the latest measurement of the file system that holds the data directory.
 type diskSpace struct {
 	free, total atomic.Int64 // in bytes; total is 0 if unknown
+	foreign     atomic.Int64 // the bytes that are neither free nor the broker's, at the last CheckDisk
 	looking     sync.Mutex   // keeps an older measurement from overwriting a newer one
 	short       atomic.Bool  // the disk lacks some of its reserve
 	unknown     atomic.Bool  // the free space could not be read
@@ -82,11 +83,11 @@ func (nd *Node) checkDiskFor(need journal.Need) error {
 	if lack <= 0 {
 		return nil
 	}
-	purpose := ""
-	if need.Disk == journal.ForMessages && free+lack == nd.freeAtWatermark() {
-		purpose = fmt.Sprintf(" to stay below its --watermark of %d%%", nd.watermark.Load())
+	purpose, atWatermark := "", need.Disk == journal.ForMessages && free+lack == nd.freeAtWatermark()
+	if atWatermark {
+		purpose = nd.watermarkPurpose()
 	}
-	advice := cmp.Or(nd.segmentAdvice(), nd.freeSpaceAdvice())
+	advice := cmp.Or(nd.segmentAdvice(), nd.localSpaceAdvice(lack, atWatermark))
 	return &protocol.RequestError{Status: protocol.StoreFull, Detail: uint64(lack), Message: fmt.Sprintf(
 		"no disk space for %s: the broker's disk has %d MiB free and needs %d MiB more%s. %s",
 		need.What, free>>20, (lack+1<<20-1)>>20, purpose, advice)}
@@ -156,8 +157,8 @@ const allocationSlackBytes = 16 << 10
 // keepReserve grows the log's reserve if the disk has room, and shrinks it if much less is needed. Writes that run out
 // of space draw on it (see mmaplog.Log.Reserve). It takes the lock.
 func (nd *Node) keepReserve() {
-	total, free, held := nd.disk.total.Load(), nd.disk.free.Load(), nd.Log.Reserved()
-	if total == 0 || nd.watermark.Load() <= 0 {
+	free, held := nd.disk.free.Load(), nd.Log.Reserved()
+	if !nd.checksDisk() {
 		return
 	}
 	hold, need := func() (int64, int64) {
@@ -194,8 +195,8 @@ func (nd *Node) reserveLack(class journal.DiskClass) int64 { return max(-nd.rese
 
 // reserveLeft returns how many more bytes can be used before a class of writes is refused, or 0 if that is unknown.
 func (nd *Node) reserveLeft(class journal.DiskClass) int64 {
-	total, free := nd.disk.total.Load(), nd.disk.free.Load()
-	if total == 0 || nd.watermark.Load() <= 0 {
+	free := nd.disk.free.Load()
+	if !nd.checksDisk() {
 		return 0
 	}
 	room := free + nd.Log.Reserved()
@@ -207,11 +208,6 @@ func (nd *Node) reserveLeft(class journal.DiskClass) int64 {
 		return left
 	}
 	return min(left, free-nd.freeAtWatermark())
-}
-
-// freeAtWatermark returns the free bytes of the disk when its usage equals the watermark.
-func (nd *Node) freeAtWatermark() int64 {
-	return nd.disk.total.Load() / 100 * (100 - nd.watermark.Load())
 }
 
 // segmentAdvice returns advice for the operator if even an empty disk would be too small for the segment size. The disk
@@ -271,6 +267,7 @@ func (nd *Node) CheckDisk() (healed bool) {
 	lack := func() int64 {
 		nd.Lock()
 		defer nd.Unlock()
+		nd.disk.foreign.Store(max(nd.disk.total.Load()-nd.disk.free.Load()-nd.storedBytes(), 0))
 		return nd.reserveLack(journal.ForMessages)
 	}()
 	nd.disk.short.Store(lack > 0)
@@ -280,7 +277,7 @@ func (nd *Node) CheckDisk() (healed bool) {
 		if advice := nd.segmentAdvice(); advice != "" {
 			what = "sends are refused: " + advice
 		}
-		nd.Logger.Error(what, "free", nd.disk.free.Load(), "more needed", lack)
+		nd.Logger.Error(what, "free", nd.disk.free.Load(), "more needed", lack, "used by other programs", nd.disk.foreign.Load())
 	case lack == 0 && short:
 		nd.Logger.Info("the disk has room again: sends are served", "free", nd.disk.free.Load())
 		nd.front.IndexLoaded() // retries all waiting pops

@@ -121,7 +121,7 @@ func (f *follower) HasRoomForResults() bool {
 
 // SpareBytes implements quorum.Store.
 func (f *follower) SpareBytes() int64 {
-	if f.disk.total.Load() == 0 || f.watermark.Load() <= 0 {
+	if !f.checksDisk() {
 		return math.MaxInt64
 	}
 	f.Lock()
@@ -135,7 +135,7 @@ func (f *follower) LogIsTooLong() bool {
 	if p.Bytes <= 0 && p.HardBytes <= 0 {
 		return false
 	}
-	bytes := int64(f.Log.Stats().Segments) * int64(f.Journal.SegmentBytes())
+	bytes := f.logBytes()
 	return p.Bytes > 0 && bytes > p.Bytes || p.HardBytes > 0 && bytes > p.HardBytes
 }
 
