@@ -377,6 +377,7 @@ func TestBenchDeaths(t *testing.T) {
 // Many sessions are kept alive over few connections, alone and beside pops that wait and messages that are sent.
 func TestBenchHeartbeat(t *testing.T) {
 	t.Parallel()
+	testsize.NeedPrograms(t, "sh")
 	args := "bench heartbeat --embedded --io staged --sessions 3001 --connections 90 --interval 2s --pops 3001 --rate 1 --dir "
 	r := measure(t, 8*time.Second, args+t.TempDir()) // longer than the session timeout
 	report := object(t, r.stdout)

@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
 // The first Go example of the README is from the program that is compiled.
@@ -90,6 +92,7 @@ var (
 // The shell examples of each page run from top to bottom, and print what the page's text blocks show.
 func TestUserGuideShellExamplesRun(t *testing.T) {
 	t.Parallel()
+	testsize.NeedPrograms(t, "sh")
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

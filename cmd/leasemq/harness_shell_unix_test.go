@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
 // typist runs commands one after the other, as a person does who types them. leasemq is this program.
@@ -22,6 +24,7 @@ type typist struct {
 
 func startTypist(t *testing.T, dir string, env ...string) *typist {
 	t.Helper()
+	testsize.NeedPrograms(t, "sh")
 	program, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

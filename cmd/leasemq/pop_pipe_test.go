@@ -27,6 +27,7 @@ func numbered(lines int) string {
 // shell runs a line in which "$0" is leasemq and $1 the address of b.
 func shell(t *testing.T, b *bench.Child, line string) (stdout, stderr string) {
 	t.Helper()
+	testsize.NeedPrograms(t, "sh")
 	program, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

@@ -12,14 +12,8 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
-
-func needProgram(t *testing.T, name string) {
-	t.Helper()
-	if _, err := exec.LookPath(name); err != nil {
-		t.Skip("needs " + name)
-	}
-}
 
 // writeNpmPackage makes "npm start" run a Node.js program, with its output in the file "output".
 func (w *workTest) writeNpmPackage(program string) {
@@ -31,7 +25,7 @@ func (w *workTest) writeNpmPackage(program string) {
 
 func TestWorkPersistentUnderNpm(t *testing.T) {
 	t.Parallel()
-	needProgram(t, "npm")
+	testsize.NeedPrograms(t, "npm")
 	w := newWorkTest(t, "--max-failures", "1")
 	long := strings.Repeat("b", 1<<20)
 	w.sendText("a@example.com")
@@ -49,7 +43,7 @@ func TestWorkPersistentUnderNpm(t *testing.T) {
 
 func TestWorkPerMessageUnderNpm(t *testing.T) {
 	t.Parallel()
-	needProgram(t, "npm")
+	testsize.NeedPrograms(t, "npm")
 	w := newWorkTest(t, "--max-failures", "2")
 	sent := w.sendText("x")
 	w.writeNpmPackage(`
@@ -70,7 +64,7 @@ func TestWorkPerMessageUnderNpm(t *testing.T) {
 
 func TestWorkStoresTheMessageOfANodeError(t *testing.T) {
 	t.Parallel()
-	needProgram(t, "node")
+	testsize.NeedPrograms(t, "node")
 	w := newWorkTest(t, "--max-failures", "1")
 	sent := w.sendText("x")
 	w.drain("exec node " + w.writeFile("throw.js", `throw Error("smtp refused")`, 0o644))
@@ -113,7 +107,7 @@ func TestWorkSocketIsPrivateAndIsRemoved(t *testing.T) {
 // The first process exits when its job has arrived, without reading it. The second one reads it and crashes.
 func TestWorkSocketChargesOnlyAJobThatWasRead(t *testing.T) {
 	t.Parallel()
-	needProgram(t, "python3")
+	testsize.NeedPrograms(t, "python3")
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux reports unread data")
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
 func TestWorkPersistentOutcomes(t *testing.T) {
@@ -238,7 +239,7 @@ func TestWorkMaxMemory(t *testing.T) {
 // Five processes share 40 MiB. The third job makes each of them write to its copy.
 func TestWorkMaxMemoryCountsSharedPagesOnce(t *testing.T) {
 	t.Parallel()
-	needProgram(t, "python3")
+	testsize.NeedPrograms(t, "python3")
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux reports shared pages")
 	}

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
 func TestWorkExitCodes(t *testing.T) {
@@ -138,7 +139,7 @@ func TestWorkDoesNotChargeForACommandThatCannotStart(t *testing.T) {
 
 func TestWorkKeepsOnlyTheEndOfAFlood(t *testing.T) {
 	t.Parallel()
-	needProgram(t, "ps")
+	testsize.NeedPrograms(t, "ps")
 	w := newWorkTest(t, "--max-failures", "1")
 	sent := w.sendText("x")
 	p := w.start(`ps -o rss= -p $PPID >rss; dd if=/dev/zero bs=1048576 count=100 >&2 2>/dev/null; ps -o rss= -p $PPID >>rss

@@ -11,10 +11,13 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
 // A worker can be killed after it has started a child, and before it has told the guard.
 func TestGuardKillsAGroupThatWasNeverAdded(t *testing.T) {
+	testsize.NeedPrograms(t, "sh", "cat")
 	start := func(guardPid int) (io.Writer, *bufio.Reader) {
 		cmd := exec.Command("sh", "-c", "exec 3<&0; cat <&3 & wait")
 		cmd.Env = append(os.Environ(), guardEnv(guardPid))
@@ -51,6 +54,7 @@ func TestGuardKillsAGroupThatWasNeverAdded(t *testing.T) {
 // recordingGuard starts and closes a guard that runs a shell command, and returns what the command has printed.
 func recordingGuard(t *testing.T, command string) string {
 	t.Helper()
+	testsize.NeedPrograms(t, "sh")
 	file := filepath.Join(t.TempDir(), "output")
 	g, err := startGuard([]string{"sh", "-c", command + ` >"$0"`, file}, slog.New(slog.DiscardHandler))
 	if err != nil {
@@ -74,6 +78,7 @@ func TestGuardDoesNotInheritTheMarkOfAnOuterGuard(t *testing.T) {
 }
 
 func TestProcessThatLeftItsGroupSurvivesGracefulShutdown(t *testing.T) {
+	testsize.NeedPrograms(t, "cat")
 	cmd := exec.Command("cat")
 	cmd.Env = append(os.Environ(), guardEnv(os.Getpid()))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

@@ -9,9 +9,12 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
 func TestChildThatDiesJustBeforeTheShutdownIsNotBlamed(t *testing.T) {
+	testsize.NeedPrograms(t, "sh")
 	// The tests of the guard ignore SIGTERM, and a child would inherit that.
 	handled := make(chan os.Signal, 1)
 	signal.Notify(handled, syscall.SIGTERM)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"os/exec"
 	"runtime/debug"
 	"strconv"
 	"testing"
@@ -42,6 +43,16 @@ func NeedTime(t testing.TB) {
 	t.Helper()
 	if Short() {
 		t.Skip("it takes long, and others do the same work")
+	}
+}
+
+// NeedPrograms skips a test unless all of the programs are in PATH.
+func NeedPrograms(t testing.TB, names ...string) {
+	t.Helper()
+	for _, name := range names {
+		if _, err := exec.LookPath(name); err != nil {
+			t.Skipf("this test needs the program %s: %v", name, err)
+		}
 	}
 }
 
