@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/state"
@@ -440,7 +441,7 @@ func TestACrashWithinAReset(t *testing.T) {
 		t.Fatalf("the reset has written %d records", len(cuts)-1)
 	}
 	for _, cut := range cuts {
-		r.o.Dir = t.TempDir()
+		r.o.Dir = testdir.New(t)
 		if err := os.CopyFS(r.o.Dir, os.DirFS(whole)); err != nil {
 			t.Fatal(err)
 		}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/retention"
 )
@@ -118,7 +119,7 @@ func TestTokensGrowInEveryYear(t *testing.T) {
 		first := token()
 		r.commit()
 		r.e.Abort()
-		backup := t.TempDir()
+		backup := testdir.New(t)
 		if err := os.CopyFS(backup, os.DirFS(r.o.Dir)); err != nil {
 			t.Fatal(err)
 		}

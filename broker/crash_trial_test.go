@@ -10,6 +10,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker/internal/leader"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/mmaplog/crashfs"
 	"github.com/leasemq/leasemq/protocol"
@@ -57,7 +58,7 @@ func newTrial(t testing.TB, seed uint64, io mmaplog.IOMode, fsync mmaplog.Policy
 	}
 	x.rig = &rig{t: t, clock: &testClock{wall: time.Unix(1_790_000_000, 0)}}
 	x.o = Options{
-		Dir: t.TempDir(), IO: io, Fsync: fsync, FsyncInterval: time.Millisecond, SegmentBytes: 64 << 10, RingBytes: 256 << 10,
+		Dir: testdir.New(t), IO: io, Fsync: fsync, FsyncInterval: time.Millisecond, SegmentBytes: 64 << 10, RingBytes: 256 << 10,
 		SnapshotBytes: 96 << 10, Clock: x.clock, Manual: true, Verify: true, Seed: seed, FS: x.disk,
 		IndexFile: x.queues.open,
 		Retention: Retention{Age: 20 * time.Second},

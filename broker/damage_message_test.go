@@ -327,7 +327,7 @@ func TestDamagedMessageIsPassed(t *testing.T) {
 
 func TestOneUnreadableMessageCostsNoOther(t *testing.T) {
 	// Given ten messages in the file, one of which the disk does not give back, and two leases at a time,
-	disk := &faultFS{FS: mmaplog.OS}
+	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
 	r := newRig(t, func(o *Options) { o.FS = disk })
 	c := r.dial()
 	s := c.register("g", "a")
@@ -355,7 +355,7 @@ func TestOneUnreadableMessageCostsNoOther(t *testing.T) {
 
 // Messages are read together with what lies between them. What cannot be read there is no matter of theirs.
 func TestAnUnreadableMessageOfAnotherTopic(t *testing.T) {
-	disk := &faultFS{FS: mmaplog.OS}
+	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
 	r := newRig(t, func(o *Options) { o.FS = disk })
 	c := r.assigned(1, protocol.GroupRules{})
 	c.sendTo(0, "a")
@@ -373,7 +373,7 @@ func TestAnUnreadableMessageOfAnotherTopic(t *testing.T) {
 
 func TestAPopOfNothingButDamageWaitsOn(t *testing.T) {
 	// Given a queue whose only message cannot be read,
-	disk := &faultFS{FS: mmaplog.OS}
+	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
 	r := newRig(t, func(o *Options) { o.FS = disk })
 	c := r.dial()
 	s := c.register("g", "a")

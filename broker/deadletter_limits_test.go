@@ -186,7 +186,7 @@ func TestDeadLettersAreDroppedOnAFullDisk(t *testing.T) {
 	testsize.NeedTime(t)
 	// Given many dead letters, and then no room for another segment,
 	const letters = 10000
-	disk := &faultFS{FS: mmaplog.OS}
+	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
 	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes = disk, 1<<20 })
 	c := r.dial()
 	session := c.limited("g", protocol.GroupRules{MaxFailures: 1})

@@ -309,7 +309,7 @@ func TestDamageIsNotForgottenByAStop(t *testing.T) {
 // TestAnUnreadableIndexIsMendedFromTheLog: the disk does not give back a file of the index. What is due otherwise comes in time, what the file had is read from the log, and
 // the broker's own log is not flooded.
 func TestAnUnreadableIndexIsMendedFromTheLog(t *testing.T) {
-	disk, now := &blindFS{FS: mmaplog.OS}, &sharedClock{}
+	disk, now := &blindFS{FS: unsyncedFS{mmaplog.OS}}, &sharedClock{}
 	var lines logtest.Buffer
 	r := newRig(t, func(o *Options) {
 		o.FS, o.Clock, o.Verify = disk, now, false

@@ -136,7 +136,7 @@ func TestALogThatIsGoneIsMissed(t *testing.T) {
 
 func TestFailedFlushVoidsEverything(t *testing.T) {
 	// Given a broker under `always`, with a pop that waits,
-	disk := &faultFS{FS: mmaplog.OS}
+	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
 	r := newRig(t, func(o *Options) { o.FS, o.Fsync = disk, mmaplog.SyncAlways })
 	c := r.dial()
 	s := c.register("g", "a")
@@ -177,7 +177,7 @@ func TestFailedFlushVoidsEverything(t *testing.T) {
 
 func TestNoOKLeavesAboveItsGateWhenTheStoreFails(t *testing.T) {
 	// Given a send that has been appended and cannot be flushed yet,
-	disk := &faultFS{FS: mmaplog.OS}
+	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
 	r := newRig(t, func(o *Options) { o.FS, o.Fsync = disk, mmaplog.SyncAlways })
 	c := r.dial()
 	c.sendBodies("jobs", "x")

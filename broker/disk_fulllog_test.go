@@ -113,7 +113,7 @@ func TestShorteningDoesNotUseUpAFullDisk(t *testing.T) {
 }
 
 func TestTrimsDoNotUseUpAFullDisk(t *testing.T) {
-	disk := &faultFS{FS: mmaplog.OS}
+	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
 	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes, o.Verify = disk, 64<<10, false })
 	c, s := r.keyed(protocol.GroupRules{InvisibleMs: 3_600_000})
 	c.sendBodies("jobs", "x")
@@ -145,7 +145,7 @@ func TestTrimsDoNotUseUpAFullDisk(t *testing.T) {
 
 // Pulls are refused like pops, and then commits.
 func TestCommitsDoNotUseUpAFullDisk(t *testing.T) {
-	disk := &faultFS{FS: mmaplog.OS}
+	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
 	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes, o.Verify = disk, 256<<10, false })
 	c := r.assigned(1, protocol.GroupRules{})
 	s, other := c.register("g", "a").Session, c.register("h", "a").Session

@@ -342,7 +342,7 @@ func (f *evictedFile) Evict(off, n int64) {
 // TestMemoryOfTheLogIsGivenBackOnceItWasRead: what a group has still to be given stays in memory; what it had, or nobody waits for, goes.
 func TestMemoryOfTheLogIsGivenBackOnceItWasRead(t *testing.T) {
 	disk := &evictions{FS: mmaplog.OS}
-	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes = disk, 4<<20 })
+	r := newRig(t, func(o *Options) { o.Dir, o.FS, o.SegmentBytes = t.TempDir(), disk, 4<<20 })
 	r.e.leader().Evict()
 	c := r.dial()
 	body := strings.Repeat("x", 400<<10)

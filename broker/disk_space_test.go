@@ -24,7 +24,7 @@ func (d *smallDisk) Space(string) (free, total int64, err error) {
 // acks, releases and session ends never; and everything goes on by itself when there is room.
 func TestANearlyFullDiskRefusesInOrder(t *testing.T) {
 	const segment = 1 << 20
-	r, disk := onHalfFullDisk(t, noReserve{mmaplog.OS}, segment)
+	r, disk := onHalfFullDisk(t, noReserve{unsyncedFS{mmaplog.OS}}, segment)
 	c := r.dial()
 	s := c.register("g", "a")
 	c.sendBodies("jobs", "1", "2", "3", "4")
@@ -91,7 +91,7 @@ func TestANearlyFullDiskRefusesInOrder(t *testing.T) {
 // would ever make room.
 func TestSendersLeaveRoomForWhatIsDelayed(t *testing.T) {
 	const segment = 64 << 10
-	disk := newSmallDisk(noReserve{mmaplog.OS}, 100*segment, 1000*segment)
+	disk := newSmallDisk(noReserve{unsyncedFS{mmaplog.OS}}, 100*segment, 1000*segment)
 	r := newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes = disk, 100, segment })
 	c := r.dial()
 	c.sendBodies("jobs", "now")
@@ -117,7 +117,7 @@ func TestSendersLeaveRoomForWhatIsDelayed(t *testing.T) {
 // TestAParkedPopIsServedWhenTheDiskHasRoom: nothing else need happen for it.
 func TestAParkedPopIsServedWhenTheDiskHasRoom(t *testing.T) {
 	const segment = 1 << 20
-	r, disk := onHalfFullDisk(t, noReserve{mmaplog.OS}, segment)
+	r, disk := onHalfFullDisk(t, noReserve{unsyncedFS{mmaplog.OS}}, segment)
 	c := r.dial()
 	s := c.register("g", "a")
 	c.sendBodies("other", "makes the topic's group known")
@@ -144,7 +144,7 @@ func TestAParkedPopIsServedWhenTheDiskHasRoom(t *testing.T) {
 // room it is held again.
 func TestWhatIsHeldServesConsumersOnAFullDisk(t *testing.T) {
 	const segment = 1 << 20
-	full := &fullUntilGiven{FS: mmaplog.OS}
+	full := &fullUntilGiven{FS: unsyncedFS{mmaplog.OS}}
 	r, disk := onHalfFullDisk(t, full, segment)
 	c := r.dial()
 	c.sendBodies("jobs", "1", "2", "3", "4")
@@ -247,7 +247,7 @@ func TestNextSegmentLeavesRoomForSnapshots(t *testing.T) {
 // for the two snapshots without which no log can go, and for them only, when there are older ones.
 func TestRoomForSnapshotsIsHeld(t *testing.T) {
 	const segment = 1 << 20
-	r, _ := onHalfFullDisk(t, mmaplog.OS, segment)
+	r, _ := onHalfFullDisk(t, unsyncedFS{mmaplog.OS}, segment)
 	c := r.dial()
 	for i := range 40 {
 		messages := make([]codec.Message, 1000)
@@ -280,7 +280,7 @@ func TestSettledLogGoesFromAFullDisk(t *testing.T) {
 		goes  bool
 	}{{"a size is given", 1000 * segment, true}, {"the time is all that is given", 0, false}} {
 		t.Run(x.name, func(t *testing.T) {
-			disk := newSmallDisk(mmaplog.OS, 500*segment, 1000*segment)
+			disk := newSmallDisk(unsyncedFS{mmaplog.OS}, 500*segment, 1000*segment)
 			r := newRig(t, func(o *Options) {
 				o.FS, o.Watermark, o.SegmentBytes, o.Retention.Bytes = disk, 90, segment, x.bytes
 			})
@@ -315,7 +315,7 @@ func TestSettledLogGoesFromAFullDisk(t *testing.T) {
 
 func TestFullDiskRefusesInOrder(t *testing.T) {
 	// Given a broker whose disk has no room for another segment,
-	disk := &faultFS{FS: mmaplog.OS}
+	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
 	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes = disk, 256<<10 })
 	c := r.dial()
 	s := c.register("g", "a")
@@ -402,7 +402,7 @@ const smallSegment = 1 << 20
 
 func sendersDoNotStopConsumers(t *testing.T, rest int64) {
 	// Given a disk with room for some segments and a rest, and a group that has yet to consume,
-	disk := &smallFS{FS: mmaplog.OS}
+	disk := &smallFS{FS: unsyncedFS{mmaplog.OS}}
 	disk.free.Store(8*smallSegment + rest)
 	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes, o.Watermark = disk, smallSegment, 99 })
 	c := r.dial()
@@ -448,7 +448,7 @@ func fillWithSessions(t *testing.T, c *conn) (last answer) {
 
 // TestAnOrderlyStopDoesNotWaitForAFullDisk: records wait in the ring for a segment that cannot be had.
 func TestAnOrderlyStopDoesNotWaitForAFullDisk(t *testing.T) {
-	disk := &faultFS{FS: mmaplog.OS}
+	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
 	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes = disk, 64<<10 })
 	c := r.dial()
 	r.ahead()

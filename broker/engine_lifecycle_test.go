@@ -91,7 +91,7 @@ func TestABrokerThatWaitsForItsPredecessor(t *testing.T) {
 	// when another broker waits for the directory, and the first one stops,
 	waits := make(chan struct{})
 	o, old := r.o, r.e
-	o.LockWait, o.FS = time.Minute, &lockFS{FS: mmaplog.OS, refused: sync.OnceFunc(func() { close(waits) })}
+	o.LockWait, o.FS = time.Minute, &lockFS{FS: unsyncedFS{mmaplog.OS}, refused: sync.OnceFunc(func() { close(waits) })}
 	r.o = o
 	stopped := make(chan error)
 	go func() {
@@ -136,7 +136,7 @@ func TestABrokerThatIsRefusedChangesNothing(t *testing.T) {
 // TestTheDirectoryIsGivenBackLast: when the lock is free everything is written.
 func TestTheDirectoryIsGivenBackLast(t *testing.T) {
 	var left map[string]string
-	watched := &lockFS{FS: mmaplog.OS, noSnapshots: true}
+	watched := &lockFS{FS: unsyncedFS{mmaplog.OS}, noSnapshots: true}
 	r := newRig(t, func(o *Options) { o.FS = watched })
 	watched.leaving = func() { left = files(t, r.o.Dir) }
 	c := r.dial()

@@ -142,7 +142,7 @@ func TestTracebackOfADeadLetterOutlivesTheLog(t *testing.T) {
 
 func TestNearlyFullDiskStoresAFailureWithoutItsTraceback(t *testing.T) {
 	const segment = 1 << 20
-	r, disk := onHalfFullDisk(t, noReserve{mmaplog.OS}, segment)
+	r, disk := onHalfFullDisk(t, noReserve{unsyncedFS{mmaplog.OS}}, segment)
 	c := r.dialWithFeatures()
 	sent := c.sendBodies("jobs", "x")[0]
 	session := c.limited("g", protocol.GroupRules{})
@@ -202,7 +202,7 @@ func TestLimitsOfTracebacksAgree(t *testing.T) {
 // TestAttemptsAreToldWhenTheyAreStored: what a worker reads of a message may be newer than the request. The answer
 // waits until that is on the disk, too.
 func TestAttemptsAreToldWhenTheyAreStored(t *testing.T) {
-	disk := &faultFS{FS: mmaplog.OS}
+	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
 	r := newRig(t, func(o *Options) { o.FS, o.Fsync = disk, mmaplog.SyncAlways })
 	c := r.dial()
 	sent := c.sendBodies("jobs", "x")[0]

@@ -156,7 +156,7 @@ func TestAResultOutlivesItsMessageUntilItsOwnSegmentGoes(t *testing.T) {
 
 func TestAFullDiskCostsTheResultButNotTheAck(t *testing.T) {
 	const segment = 1 << 20
-	r, disk := onHalfFullDisk(t, noReserve{mmaplog.OS}, segment)
+	r, disk := onHalfFullDisk(t, noReserve{unsyncedFS{mmaplog.OS}}, segment)
 	c, s, ids, held := r.leasedJobs(2)
 	disk.free.Store(50 * segment) // above the watermark
 	r.e.Clean()
@@ -351,7 +351,7 @@ type resultModel struct {
 }
 
 func newResultModel(t *testing.T, seed uint64, policy Retention) *resultModel {
-	m := &resultModel{random: rand.New(rand.NewPCG(seed, 0)), policy: policy, disk: &faultFS{FS: mmaplog.OS}}
+	m := &resultModel{random: rand.New(rand.NewPCG(seed, 0)), policy: policy, disk: &faultFS{FS: unsyncedFS{mmaplog.OS}}}
 	m.rig = newRig(t, func(o *Options) { o.FS, o.SegmentBytes, o.Retention, o.Verify = m.disk, resultSegment, policy, false })
 	m.c, _ = m.keyed(protocol.GroupRules{InvisibleMs: 3_600_000})
 	m.c.createTopic("other", 1)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"flag"
 	"fmt"
-	"io/fs"
 	"maps"
 	"math/rand/v2"
 	"os"
@@ -18,7 +17,6 @@ import (
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/journal"
-	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -157,23 +155,6 @@ type savePoint struct {
 	model *model
 }
 
-// quickFS is the machine's file system without flushes. The test simulates a power loss by cutting the log.
-type quickFS struct{ mmaplog.FS }
-
-type quickFile struct{ mmaplog.File }
-
-func (f quickFS) OpenFile(name string, flag int, perm fs.FileMode) (mmaplog.File, error) {
-	file, err := f.FS.OpenFile(name, flag, perm)
-	if err != nil {
-		return nil, err
-	}
-	return quickFile{file}, nil
-}
-
-func (quickFS) SyncDir(string) error { return nil }
-func (quickFile) Sync() error        { return nil }
-func (quickFile) Datasync() error    { return nil }
-
 func newLockstep(t *testing.T, seed uint64) *lockstep {
 	d := &lockstep{seed: seed, rnd: rand.New(rand.NewPCG(seed, 3)), m: newModel(), coverage: map[string]int{}}
 	d.resultRnd = rand.New(rand.NewPCG(seed, 4))
@@ -189,7 +170,7 @@ func newLockstep(t *testing.T, seed uint64) *lockstep {
 		return ok && d.e.node.State.Leases.KnowsKey(slot, r.at.queue, r.at.offset)
 	}
 	d.rig = newRig(t, func(o *Options) {
-		o.SegmentBytes, o.RingBytes, o.Seed, o.FS = 64<<10, 512<<10, seed, quickFS{mmaplog.OS}
+		o.SegmentBytes, o.RingBytes, o.Seed = 64<<10, 512<<10, seed
 		o.Verify = d.rnd.IntN(8) == 0
 		o.Limits.MaxBodyBytes, o.Limits.LeasesPerSession, o.Limits.UniqueKeys = 1000, d.m.leasesPerSession, d.m.uniqueKeys
 	})

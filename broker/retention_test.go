@@ -182,7 +182,7 @@ func (f *fullForSnapshots) OpenFile(name string, flag int, mode os.FileMode) (mm
 // Given old log that two snapshots stand for, and a newer snapshot that is due and finds no room, the old log goes all the same: it is
 // what makes room.
 func TestOldLogGoesThoughASnapshotFails(t *testing.T) {
-	disk := &fullForSnapshots{FS: mmaplog.OS}
+	disk := &fullForSnapshots{FS: unsyncedFS{mmaplog.OS}}
 	r := newRig(t, func(o *Options) { o.SegmentBytes, o.SnapshotBytes, o.FS = 64<<10, 32<<10, disk })
 	c := r.dial()
 	r.fill(c, "old", 4)

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"io"
 	"io/fs"
 	"log/slog"
 	"path/filepath"
@@ -40,6 +41,15 @@ type unsyncedFile struct{ mmaplog.File }
 
 func (unsyncedFile) Sync() error     { return nil }
 func (unsyncedFile) Datasync() error { return nil }
+
+// ReadNoWait reads as if the file were in the page cache, whichever file system holds it.
+func (f unsyncedFile) ReadNoWait(b []byte, off int64) (int, error) {
+	n, err := f.ReadAt(b, off)
+	if err == io.EOF {
+		err = nil
+	}
+	return n, err
+}
 
 // countdown is how many operations go well before one fails; 0: all do.
 type countdown struct{ atomic.Int64 }
@@ -266,7 +276,7 @@ func onHalfFullDisk(t *testing.T, files mmaplog.FS, segmentBytes int64) (*rig, *
 
 // onFullDisk has a session hold so many messages, and sends to "other" until that is refused.
 func onFullDisk(t *testing.T, held, size int) (r *rig, c *conn, s uint64, receipts [][]byte) {
-	disk := &faultFS{FS: mmaplog.OS}
+	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
 	r = newRig(t, func(o *Options) { o.FS, o.SegmentBytes, o.Verify = disk, 256<<10, false })
 	c, s = r.keyed(protocol.GroupRules{InvisibleMs: 3_600_000})
 	for range held {

@@ -108,7 +108,7 @@ func (f *noSegments) OpenFile(name string, flag int, perm fs.FileMode) (mmaplog.
 // oldLogOnAFullDisk is a broker on a log of an old format version, without room for another segment. It is the first
 // release's: each version has all that the one before had.
 func oldLogOnAFullDisk(t *testing.T, version uint32) (*rig, *noSegments) {
-	disk := &noSegments{FS: mmaplog.OS}
+	disk := &noSegments{FS: unsyncedFS{mmaplog.OS}}
 	return newRig(t, func(o *Options) {
 		unpack(t, "version1.tar.gz", o.Dir)
 		o.FS = disk

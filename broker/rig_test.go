@@ -16,6 +16,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/leader"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
@@ -85,7 +86,7 @@ type rig struct {
 func newRig(t testing.TB, change func(*Options)) *rig {
 	r := &rig{t: t, clock: &testClock{wall: time.Unix(1_790_000_000, 0)}}
 	r.o = Options{
-		Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 1 << 20, RingBytes: 4 << 20,
+		Dir: testdir.New(t), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 1 << 20, RingBytes: 4 << 20,
 		Clock: r.clock, Manual: true, Verify: true, Seed: 1, FS: unsyncedFS{mmaplog.OS},
 	}
 	if change != nil {

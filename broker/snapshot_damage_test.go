@@ -257,7 +257,7 @@ func (f *unreadable) OpenFile(name string, flag int, perm os.FileMode) (mmaplog.
 // TestASnapshotThatCannotBeReadIsPassedOver, whichever of the two it is, and stays where it is.
 func TestASnapshotThatCannotBeReadIsPassedOver(t *testing.T) {
 	for i, which := range []string{"the older", "the newest"} {
-		disk := &unreadable{FS: mmaplog.OS}
+		disk := &unreadable{FS: unsyncedFS{mmaplog.OS}}
 		r := newRig(t, func(o *Options) { o.FS = disk })
 		c := r.dial()
 		c.sendBodies("jobs", "1")

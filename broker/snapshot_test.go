@@ -124,7 +124,7 @@ func TestARebuiltIndexSurvivesAPowerCut(t *testing.T) {
 
 // TestNoPauseWhileASnapshotIsWritten: what happens while the file is being written is not in it, and is not held up by it.
 func TestTrafficGoesOnWhileASnapshotIsWritten(t *testing.T) {
-	disk := &slowSnapshots{FS: mmaplog.OS, at: make(chan struct{}), goOn: make(chan struct{})}
+	disk := &slowSnapshots{FS: unsyncedFS{mmaplog.OS}, at: make(chan struct{}), goOn: make(chan struct{})}
 	r := newRig(t, func(o *Options) { o.FS = disk })
 	c, session, receipt := r.busy()
 	// Given a snapshot whose file is stuck in its first write,
@@ -188,7 +188,7 @@ func (f *slowFile) WriteAt(b []byte, off int64) (int, error) {
 
 func TestASnapshotThatFailsLeavesTheOnesBefore(t *testing.T) {
 	for n := 1; ; n++ {
-		disk := &failingSnapshots{FS: mmaplog.OS}
+		disk := &failingSnapshots{FS: unsyncedFS{mmaplog.OS}}
 		r := newRig(t, func(o *Options) { o.FS = disk })
 		r.busy()
 		first := r.take()

@@ -364,7 +364,7 @@ func TestAPurgedChildIsReportedAsDropped(t *testing.T) {
 func TestAChildWhoseResultAFullDiskRefusesIsReportedAsLost(t *testing.T) {
 	t.Parallel()
 	const segment = 1 << 20
-	disk := newSmallDisk(noReserve{mmaplog.OS}, 500*segment, 1000*segment)
+	disk := newSmallDisk(noReserve{unsyncedFS{mmaplog.OS}}, 500*segment, 1000*segment)
 	r := newStepRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes = disk, 90, segment })
 	r.c.sendBodies("t", "parent")
 	parent := r.takeOne()

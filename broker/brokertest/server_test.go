@@ -9,6 +9,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 	"go.uber.org/goleak"
@@ -19,7 +20,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func serve(t *testing.T, f func(t *testing.T, s *Server, c *client.Client)) {
 	synctest.Test(t, func(t *testing.T) {
 		e, err := broker.Open(broker.Options{
-			Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 1 << 20, RingBytes: 1 << 20, Verify: true,
+			Dir: testdir.New(t), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 1 << 20, RingBytes: 1 << 20, Verify: true,
 			Clock: NewClock(),
 		})
 		if err != nil {

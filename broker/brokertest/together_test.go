@@ -13,6 +13,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -33,7 +34,7 @@ type handled struct{ group, key string }
 func TestBackgroundWorkBesideTraffic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e, err := broker.Open(broker.Options{
-			Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 128 << 10, SnapshotBytes: 256 << 10,
+			Dir: testdir.New(t), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 128 << 10, SnapshotBytes: 256 << 10,
 			Clock:     NewClock(),
 			RingBytes: 1 << 20, Retention: broker.Retention{Age: 5 * time.Second}, Logger: slog.New(slog.DiscardHandler),
 		})

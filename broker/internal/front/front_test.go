@@ -9,6 +9,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/leader"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
@@ -16,7 +17,7 @@ import (
 
 // openLoop returns an event loop of a node that leads and has no ticker.
 func openLoop(t testing.TB) *Loop {
-	nd := node.New(node.Options{Dir: t.TempDir(), Fsync: mmaplog.SyncNever, SegmentBytes: 1 << 20, RingBytes: 4 << 20, Manual: true})
+	nd := node.New(node.Options{Dir: testdir.New(t), Fsync: mmaplog.SyncNever, SegmentBytes: 1 << 20, RingBytes: 4 << 20, Manual: true})
 	fr := New(nd)
 	if err := nd.Open(fr); err != nil {
 		t.Fatal(err)

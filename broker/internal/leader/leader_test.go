@@ -10,6 +10,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/admin/actionlog"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
@@ -28,7 +29,7 @@ func newRig(t *testing.T) *rig {
 	r := &rig{t: t, room: protocol.MaxPopBytes}
 	r.conn = Conn{Receiver: client{r: r}, Features: protocol.Features}
 	nd := node.New(node.Options{
-		Dir: t.TempDir(), Fsync: mmaplog.SyncNever, SegmentBytes: 1 << 20, RingBytes: 4 << 20, Manual: true, Verify: true,
+		Dir: testdir.New(t), Fsync: mmaplog.SyncNever, SegmentBytes: 1 << 20, RingBytes: 4 << 20, Manual: true, Verify: true,
 	})
 	if err := nd.Open(quietFront{}); err != nil {
 		t.Fatal(err)

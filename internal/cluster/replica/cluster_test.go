@@ -25,12 +25,19 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/internal/testing/badsector"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
+	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/mmaplog/crashfs"
 )
 
 // These tests run whole clusters and real clients in one testing/synctest bubble, so all sleeps are in fake time. Logs,
 // snapshots and Raft state lie on disks that can lose power.
+
+func TestMain(m *testing.M) {
+	testsize.CollectLessOften()
+	m.Run()
+}
 
 type disk = crashfs.FS[mmaplog.File, mmaplog.Mapping]
 
@@ -128,7 +135,7 @@ func newCluster(t *testing.T, seed uint64, n int, change func(*cluster)) *cluste
 
 // add adds a machine with an empty disk. The nodes list it from their next start.
 func (c *cluster) add() *node {
-	x := &node{c: c, name: string(rune('a' + len(c.nodes))), dir: c.t.TempDir(), disk: newDisk()}
+	x := &node{c: c, name: string(rune('a' + len(c.nodes))), dir: testdir.New(c.t), disk: newDisk()}
 	x.flush.Store(int64(5 * time.Millisecond))
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -326,7 +333,7 @@ func (x *node) checkID() {
 func (x *node) wipe() {
 	x.kill()
 	x.c.note("wipe %s", x.name)
-	x.disk, x.dir, x.id = newDisk(), x.c.t.TempDir(), 0
+	x.disk, x.dir, x.id = newDisk(), testdir.New(x.c.t), 0
 }
 
 // wait waits for the end of the node's process.
