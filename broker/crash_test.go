@@ -396,7 +396,7 @@ func TestNthFailure(t *testing.T) {
 		for i, mode := range trialModes {
 			next := func(n int) int { return n + 1 }
 			if !testsize.Long() {
-				next = sampleSteps(seed+uint64(i), testsize.Choose(45, 15, 15))
+				next = sampleSteps(seed+uint64(i), testsize.Choose(45, 30, 15))
 			} else if i%3 > 0 { // every operation where stores and policies are unlike, else some
 				next = nextPrime
 			}

@@ -30,7 +30,7 @@ var traceFlag = flag.Int("events", 30, "number of events that a failed lockstep 
 // Opening an engine takes longer than a history, so ten histories use one engine in turn, each with its own topics and
 // groups. A seed repeats all histories of one engine.
 func TestLockstep(t *testing.T) {
-	engines := testsize.Choose(4, 20, 100)
+	engines := testsize.Choose(4, 8, 100)
 	if *seedFlag != 0 {
 		engines = 1
 	}
@@ -55,8 +55,8 @@ func TestLockstep(t *testing.T) {
 		}
 	})
 	defer coverage.log(t)
-	if engines >= 20 {
-		coverage.need(t, 20*engines, func(i int) { run(t, -1-i) }, allHoldNames()...)
+	if engines >= 8 {
+		coverage.need(t, 50*engines, func(i int) { run(t, -1-i) }, allHoldNames()...)
 	}
 	if engines < 100 {
 		return

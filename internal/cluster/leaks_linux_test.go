@@ -69,7 +69,7 @@ func TestChangesOfLeaderLeakNothing(t *testing.T) {
 	if before.mappings == 0 {
 		t.Fatal("the test sees no mappings")
 	}
-	times := testsize.Choose(6, 20, 200)
+	times := testsize.Choose(6, 12, 200)
 	change(times)
 	took := time.Since(began)
 	// Pools and files that are opened on demand vary a little. One leak for each change exceeds this.

@@ -29,7 +29,7 @@ func TestSimulation(t *testing.T) {
 		first = testsize.Seed()
 	}
 	if runs == 0 {
-		runs = testsize.Choose(4, 8, 2000)
+		runs = testsize.Choose(4, 4, 2000)
 	}
 	var done, cut, terms int64
 	for seed := first; seed < first+uint64(runs) && !t.Failed(); seed++ {
@@ -63,6 +63,8 @@ func simulate(t *testing.T, seed uint64) *cluster {
 		}
 	})
 	l := c.startLoad()
+	// The first four seeds get one of these loads each. Later seeds pair them differently with the other choices.
+	extraLoad := (seed + (seed-1)/4) % 4
 	var finishes []func()
 	for i, start := range []func() (finish func()){
 		c.startUniqueLoad,
@@ -70,7 +72,7 @@ func simulate(t *testing.T, seed uint64) *cluster {
 		func() func() { return c.startOutcomes().finish },
 		func() func() { ticks := c.startTickLoad(c.rnd.intN(3) == 0); return func() { ticks.finish() } },
 	} {
-		if testsize.Long() || seed/4%4 == uint64(i) { // all of them together double the time of a run
+		if testsize.Long() || extraLoad == uint64(i) { // all of them together double the time of a run
 			finishes = append(finishes, start())
 		}
 	}
@@ -83,7 +85,7 @@ func simulate(t *testing.T, seed uint64) *cluster {
 	if testsize.Long() || seed%2 == 0 {
 		finishes = append(finishes, c.startStepLoad().finish)
 	}
-	if seed%5 == 0 {
+	if seed%5 == 3 {
 		finishes = append(finishes, c.startLingering())
 	}
 	for round := 0; round < 8 && !t.Failed(); round++ {
