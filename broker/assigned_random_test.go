@@ -23,6 +23,7 @@ import (
 //     second, counted from the start of the broker; when nothing happens, nobody has two queues more than another.
 //   - Who beats in time keeps his session. Versions, claims and committed offsets only grow.
 func TestAssignedHistories(t *testing.T) {
+	t.Parallel()
 	seed := cmp.Or(*seedFlag, testsize.Seed())
 	for i := range testsize.Choose(1, 6, 15) {
 		h := &sharedHistory{rnd: rand.New(rand.NewPCG(seed+uint64(i), 7)), seed: seed + uint64(i), claims: map[uint16]uint64{}, committed: map[uint16]uint64{}, orphaned: map[uint16]orphan{}}
@@ -309,6 +310,7 @@ func (h *sharedHistory) check() {
 // The owner of assigned queues reads and commits while messages become visible late, others are cancelled, old log is
 // removed, and the broker is killed. It gets every message.
 func TestAssignedQueuesSkipNothing(t *testing.T) {
+	t.Parallel()
 	seed := cmp.Or(*seedFlag, testsize.Seed())
 	for i := range testsize.Choose(1, 2, 8) {
 		h := &queueOwner{seed: seed + uint64(i), rnd: rand.New(rand.NewPCG(seed+uint64(i), 9)), seen: map[string]bool{}, next: map[uint16]uint64{}}

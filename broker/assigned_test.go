@@ -259,6 +259,7 @@ func TestPullsOfManyQueuesWait(t *testing.T) {
 // A log may go on without its newest messages: a power loss took them, or they are not in a backup. Others get their
 // offsets, so nobody goes on behind them.
 func TestOwnersBeginAnewWhereMessagesMayBeLost(t *testing.T) {
+	t.Parallel()
 	for how, lose := range map[string]func(*rig, *machineClock){
 		"the machine went down": func(_ *rig, m *machineClock) { m.boot[0]++ },
 		"a backup was restored": func(r *rig, _ *machineClock) {

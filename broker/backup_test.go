@@ -107,6 +107,7 @@ func TestBackupIsDoneWhenComplete(t *testing.T) {
 // TestTokensGrowInEveryYear: a backup that is restored hands out greater tokens than the broker did since, also when
 // seconds since 1970 need more than 31 bits; and no clock, however wrong, keeps a broker from starting.
 func TestTokensGrowInEveryYear(t *testing.T) {
+	t.Parallel()
 	for _, year := range []int{1970, 2026, 2032, 2033, 2038, 2039, 2099, 2600} {
 		r := newRig(t, func(o *Options) { o.Clock.(*testClock).wall = time.Date(year, 5, 18, 3, 33, 0, 0, time.UTC) })
 		token := func() uint64 {

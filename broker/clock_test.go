@@ -21,6 +21,7 @@ var clockSteps = map[string]time.Duration{"forward": 2 * time.Hour, "back": -2 *
 // TestAClockThatIsPutRightMovesNoDelay: whether the broker sees it or not, and is started again or not, an hour is an
 // hour, and a unique key holds for it.
 func TestAClockThatIsPutRightMovesNoDelay(t *testing.T) {
+	t.Parallel()
 	testsize.NeedTime(t)
 	for name, step := range clockSteps {
 		for _, when := range []string{"while the broker runs", "while it is down", "while the machine is down"} {
@@ -166,6 +167,7 @@ func TestPeopleSeeWallTime(t *testing.T) {
 // TestALargeJumpIsFollowedByCalm: it is logged with its size, and what is old by it stays for ten minutes. A clock that
 // is set makes nothing old.
 func TestALargeJumpIsFollowedByCalm(t *testing.T) {
+	t.Parallel()
 	for _, how := range []string{"start", "sleep", "set"} {
 		t.Run(how, func(t *testing.T) {
 			var lines logtest.Buffer

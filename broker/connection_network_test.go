@@ -80,6 +80,7 @@ func (s *served) dial(ctx context.Context) *client.Client {
 // TestManyAtOnce has several producers and consumers on several connections and two event loops work at
 // the same time: every message that was acknowledged is settled exactly once.
 func TestManyAtOnce(t *testing.T) {
+	t.Parallel()
 	s := serve(t, 2, nil)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -319,6 +320,7 @@ func sessions(ctx context.Context, t *testing.T, c *client.Client) int {
 
 // TestWaysToCloseAConnection: whichever way a client's connection ends, its session does, long before its timeout.
 func TestWaysToCloseAConnection(t *testing.T) {
+	t.Parallel()
 	s := serve(t, 2, nil)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -366,6 +368,7 @@ func (c *pausable) Read(b []byte) (int, error) {
 // TestAReaderThatPauses: a client whose pops could be answered with 64 MiB, and which reads nothing for a while, is
 // granted what its connection takes, and the rest when it reads on.
 func TestAReaderThatPauses(t *testing.T) {
+	t.Parallel()
 	const pops, size = 64, 1 << 20
 	s := serve(t, 2, func(o *broker.Options) { o.SegmentBytes = 64 << 20 })
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -426,6 +429,7 @@ func TestAReaderThatPauses(t *testing.T) {
 // TestWhatIsCutIsNotLost: clients that read nothing are cut when together they hold too much. When they read on every
 // message is handled, and nobody is told of it twice.
 func TestWhatIsCutIsNotLost(t *testing.T) {
+	t.Parallel()
 	const clients, each, size = 24, 4, 1 << 20
 	s := serve(t, 1, func(o *broker.Options) { o.SegmentBytes = 64 << 20 })
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -519,6 +523,7 @@ func TestWhatIsCutIsNotLost(t *testing.T) {
 
 // The broker's answers are short while much is unread; what Client.Peek returns is not.
 func TestPeekIsWholeWhileMuchIsUnread(t *testing.T) {
+	t.Parallel()
 	s := serve(t, 1, func(o *broker.Options) { o.SegmentBytes = 64 << 20 })
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

@@ -12,6 +12,7 @@ import (
 )
 
 func TestWaitingPopsAreBoundedByCount(t *testing.T) {
+	t.Parallel()
 	testsize.NeedTime(t)
 	// Given sessions of one connection that wait with as many pops as they may, each for up to 1 MiB,
 	r := newRig(t, nil)
@@ -42,6 +43,7 @@ func TestWaitingPopsAreBoundedByCount(t *testing.T) {
 
 // TestPopsAreGrantedWhatCanBeSent: however many pops wait, messages are leased as the client reads its answers.
 func TestPopsAreGrantedWhatCanBeSent(t *testing.T) {
+	t.Parallel()
 	const pops, size = 40, 600 << 10
 	r := newRig(t, func(o *Options) { o.SegmentBytes, o.RingBytes = 64<<20, 64<<20 })
 	stuck, sender := r.dial(), r.dial()
@@ -113,6 +115,7 @@ func TestPopsAreGrantedWhatCanBeSent(t *testing.T) {
 // TestOutputThatLeavesAtOnceNeedsNoTick: while the system takes everything, waiting pops are served one wake-up after
 // the other.
 func TestOutputThatLeavesAtOnceNeedsNoTick(t *testing.T) {
+	t.Parallel()
 	const pops = 24
 	r := newRig(t, func(o *Options) { o.SegmentBytes, o.RingBytes = 64<<20, 64<<20 })
 	c, sender := r.dial(), r.dial()

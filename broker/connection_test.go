@@ -249,6 +249,7 @@ func waitingCrowd(r *rig) (crowd []*conn, sessions []uint64) {
 func isUnanswered(c *conn) bool { return len(c.out) == 0 }
 
 func TestOthersPassACrowdOfLargeAnswers(t *testing.T) {
+	t.Parallel()
 	for name, size := range map[string]int{"a small answer": 100, "a large one to a client that reads": 1 << 20} {
 		t.Run(name, func(t *testing.T) {
 			r := largeRig(t)

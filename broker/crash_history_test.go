@@ -21,6 +21,7 @@ import (
 // each, and holds what a recovery makes of the log against what the live engine had at that record.
 // What was acknowledged below the record must be there, what was settled must not come back.
 func TestHistories(t *testing.T) {
+	t.Parallel()
 	for _, io := range []mmaplog.IOMode{mmaplog.IOStaged, mmaplog.IOMapped} {
 		t.Run(string(io), func(t *testing.T) {
 			seed := *seedFlag

@@ -81,6 +81,7 @@ func (m *metTrials) log(t *testing.T) {
 
 // TestCrashesAnywhere runs random histories on a disk that stops somewhere in each life of the broker.
 func TestCrashesAnywhere(t *testing.T) {
+	t.Parallel()
 	trials := testsize.Choose(3, 4, 14)
 	if *seedFlag != 0 {
 		trials = 1
@@ -124,6 +125,7 @@ func TestCrashesAnywhere(t *testing.T) {
 // TestCrashesEverywhere runs one short history as often as the disk has operations in it, and stops it at each of
 // them, or at a sample.
 func TestCrashesEverywhere(t *testing.T) {
+	t.Parallel()
 	seed := cmp.Or(*seedFlag, testsize.Seed())
 	var met metTrials
 	t.Run("modes", func(t *testing.T) {
@@ -329,6 +331,7 @@ func (t *trial) cuts() func(epoch uint32) uint64 {
 // TestAStartThatDied: wherever the disk stops during a start, the next one serves, also within the same second, and when the record of the epoch
 // is the first of a new segment.
 func TestAStartThatDied(t *testing.T) {
+	t.Parallel()
 	for _, mode := range trialModes {
 		t.Run(fmt.Sprint(mode.io, " ", mode.fsync), func(t *testing.T) {
 			// Given a log whose last segment has room for its own end, and for nothing else,
@@ -389,6 +392,7 @@ func TestAStartThatDied(t *testing.T) {
 // start. Then the process dies, or the power fails - after a failed flush the disk does not have what reads well -
 // and on a sound disk everything that was told is there.
 func TestNthFailure(t *testing.T) {
+	t.Parallel()
 	seed := cmp.Or(*seedFlag, testsize.Seed())
 	faults := []error{syscall.EIO, syscall.ENOSPC, &crashfs.ShortWrite{Err: syscall.EIO}}
 	var met metTrials

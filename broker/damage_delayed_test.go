@@ -52,6 +52,7 @@ func newDamagedFireRig(t *testing.T) *mendRig {
 
 // Only the index knows the offsets that a damaged FIRE record has assigned.
 func TestRebuildKeepsDelayedMessagesWhoseFireRecordIsDamaged(t *testing.T) {
+	t.Parallel()
 	dropChecksums := func(m *mendRig) {
 		m.harm(indexOfFirstTopic, func(b []byte) { clear(b[consumequeue.FileBytes:]) })
 	}
@@ -106,6 +107,7 @@ func TestRebuildKeepsDelayedMessagesWhoseFireRecordIsDamaged(t *testing.T) {
 
 // Retention searches a queue by position, so an entry that sorts too early lets it remove messages before their time.
 func TestCopiedMessageKeepsItsPlaceIfItsFireRecordIsDamaged(t *testing.T) {
+	t.Parallel()
 	for _, rebuild := range []bool{false, true} {
 		for _, wrong := range [][]uint64{{3}, {0}, {1}, {2}, {0, 1}, {0, 2}, {1, 2}, {0, 1, 2}} {
 			t.Run(fmt.Sprintf("rebuild %t, wrong entries %v", rebuild, wrong), func(t *testing.T) {
@@ -192,6 +194,7 @@ func newCopiedFireRig(t *testing.T) (m *mendRig, fire uint64) {
 
 // The lost entry before the copied message points into the last segment, which holds fewer bytes than that message.
 func TestRebuildDeliversACopiedMessageDespiteDamageAtTheEndOfTheLog(t *testing.T) {
+	t.Parallel()
 	m := &mendRig{rig: newRig(t, func(o *Options) { o.SegmentBytes = lateSegment })}
 	stopAndDamage := func(position uint64) {
 		m.cover()

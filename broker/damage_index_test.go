@@ -123,6 +123,7 @@ func TestLeaseWhoseIndexEntryIsLostHoldsItsKey(t *testing.T) {
 }
 
 func TestLeaseThatIsRevokedBeforeItsKeyIsReadHoldsThatKey(t *testing.T) {
+	t.Parallel()
 	for _, name := range []string{"lease release", "reset to earliest", "session fence"} {
 		t.Run(name, func(t *testing.T) {
 			var indexHold sync.RWMutex
@@ -296,6 +297,7 @@ func TestAWrongIndexEntryDropsNothing(t *testing.T) {
 // TestTheIndexIsNotTrustedWithWhatIsRemoved: an entry that is wrong where the search for a queue's beginning comes by
 // costs no message.
 func TestTheIndexIsNotTrustedWithWhatIsRemoved(t *testing.T) {
+	t.Parallel()
 	messages := map[bool]uint64{}
 	for _, wrong := range []bool{false, true} {
 		r := newRig(t, func(o *Options) { o.SegmentBytes = 64 << 10; o.Retention.Bytes = 40 * 64 << 10 })

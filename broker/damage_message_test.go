@@ -23,6 +23,7 @@ import (
 const remoteIO = syscall.Errno(121)
 
 func TestAnOutageWithAnyErrorSkipsNoJob(t *testing.T) {
+	t.Parallel()
 	for _, errno := range []syscall.Errno{
 		syscall.EIO, syscall.ETIMEDOUT, syscall.ESTALE, syscall.ENOTCONN, remoteIO, syscall.ENOMEM, syscall.EBADMSG,
 	} {
@@ -355,6 +356,7 @@ func TestOneUnreadableMessageCostsNoOther(t *testing.T) {
 
 // Messages are read together with what lies between them. What cannot be read there is no matter of theirs.
 func TestAnUnreadableMessageOfAnotherTopic(t *testing.T) {
+	t.Parallel()
 	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
 	r := newRig(t, func(o *Options) { o.FS = disk })
 	c := r.assigned(1, protocol.GroupRules{})

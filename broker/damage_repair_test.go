@@ -17,6 +17,7 @@ import (
 )
 
 func TestASecondWrongEntryWithinAMinute(t *testing.T) {
+	t.Parallel()
 	for _, kind := range []string{"of another message", "zeroed"} {
 		t.Run(kind, func(t *testing.T) {
 			// Given a queue one entry of which was wrong and was mended,
@@ -96,6 +97,7 @@ func TestALongMendPassesNothingAndHoldsUpNoPeek(t *testing.T) {
 }
 
 func TestMendingBehindADamagedRecord(t *testing.T) {
+	t.Parallel()
 	for _, what := range []string{"an entry", "the files"} {
 		for name, length := range map[string]int{"body": 1, "whole record": 170} {
 			t.Run(what+" lost, "+name+" damaged", func(t *testing.T) {
@@ -123,6 +125,7 @@ func TestMendingBehindADamagedRecord(t *testing.T) {
 }
 
 func TestDamagedMessagesArePassedWhateverTheIndexHas(t *testing.T) {
+	t.Parallel()
 	for _, what := range []string{"right", "another's", "zeroed", "all zeroed"} {
 		for _, tags := range [][]string{nil, {"a"}} {
 			t.Run(fmt.Sprintf("%s, filter %v", what, tags), func(t *testing.T) {
@@ -189,6 +192,7 @@ func TestOneQueuesTroubleIsNoOthers(t *testing.T) {
 }
 
 func TestAFailedMendIsTriedAgain(t *testing.T) {
+	t.Parallel()
 	// Given a queue of which the state has more messages than the log, without damage: nothing can be concluded,
 	m := oneQueue(t, 300)
 	m.open()
@@ -255,6 +259,7 @@ func TestAScanOfTheLogPassesOverWhatIsRemoved(t *testing.T) {
 
 // TestNoGoodMessageIsEverPassed: entries go wrong in every way, at any time, also while the index is mended.
 func TestNoGoodMessageIsEverPassed(t *testing.T) {
+	t.Parallel()
 	seed := testsize.Seed()
 	for round := range uint64(3) {
 		t.Run(fmt.Sprint(seed+round), func(t *testing.T) {

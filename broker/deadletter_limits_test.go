@@ -121,6 +121,7 @@ func TestDroppedDeadLettersKeepNoLog(t *testing.T) {
 // TestRetriedDeadLettersWaitForTheirGroup: a group that was away for so long that it holds no data holds what is
 // retried until its consumers are back, as if they had just gone.
 func TestRetriedDeadLettersWaitForTheirGroup(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, func(o *Options) { o.SegmentBytes, o.Retention.Age = 64<<10, time.Second })
 	c := r.dial()
 	c.sendBodies("jobs", "first")
@@ -183,6 +184,7 @@ func TestDamagedAttemptsAreToldOnce(t *testing.T) {
 
 // TestDeadLettersAreDroppedOnAFullDisk: all of them, however many there are; and the broker answers meanwhile.
 func TestDeadLettersAreDroppedOnAFullDisk(t *testing.T) {
+	t.Parallel()
 	testsize.NeedTime(t)
 	// Given many dead letters, and then no room for another segment,
 	const letters = 10000

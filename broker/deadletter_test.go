@@ -312,6 +312,7 @@ func TestTopicOfDeadLetters(t *testing.T) {
 
 // TestCopiesOfDeadLettersLeaveUniqueKeysToOthers: each copy has one, and waits while its topic has its share of them.
 func TestCopiesOfDeadLettersLeaveUniqueKeysToOthers(t *testing.T) {
+	t.Parallel()
 	const limit, letters = 8, 8
 	r := newRig(t, func(o *Options) { o.Limits.UniqueKeys = limit })
 	c := r.dial()

@@ -319,6 +319,7 @@ func TestALoopThatWasStuckDeliversNothingTwice(t *testing.T) {
 // TestRandomStopsAndStartsOfTheDelayLoop: messages are sent, due, recalled; deliveries are held up and let go, the loop is stopped and started; all at
 // random, thousands of times. Each message is delivered or recalled, once, and one loop is left.
 func TestRandomStopsAndStartsOfTheDelayLoop(t *testing.T) {
+	t.Parallel()
 	rounds := testsize.Choose(3, 10, 20)
 	seed := testsize.Seed()
 	t.Logf("seed %d", seed)

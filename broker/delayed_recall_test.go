@@ -199,6 +199,7 @@ func TestAFullStoreRefusesRecalls(t *testing.T) {
 // TestARecordInsideABodyIsNoMessage: a sender of one topic puts a DELAYED record with the number of another topic's message into a body, and names it in
 // RECALL and RESCHEDULE. The other message stays as it is; and so does the broker, whatever else the record says.
 func TestARecordInsideABodyIsNoMessage(t *testing.T) {
+	t.Parallel()
 	for what, forge := range map[string]func(*codec.DelayedPlace){
 		"as it could be":          func(*codec.DelayedPlace) {},
 		"of a kind that is none":  func(p *codec.DelayedPlace) { p.Kind = 3 },

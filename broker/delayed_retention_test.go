@@ -241,6 +241,7 @@ func TestALateMessageIsKeptForWhoeverNeedsIt(t *testing.T) {
 // TestMovingPendingMessagesComesToAnEnd: delayed messages are much of what the hard limit allows, or more. Then moving them makes the log no shorter,
 // however often it is done.
 func TestMovingPendingMessagesComesToAnEnd(t *testing.T) {
+	t.Parallel()
 	for _, segments := range []uint64{3, 5, 6, 7, 10} {
 		t.Run(fmt.Sprint(segments), func(t *testing.T) {
 			r := newRig(t, func(o *Options) { o.SegmentBytes, o.Retention = lateSegment, Retention{HardBytes: 8 * lateSegment} })
@@ -268,6 +269,7 @@ func TestMovingPendingMessagesComesToAnEnd(t *testing.T) {
 
 // TestMovingUnderASmallLimitComesToAnEnd: the limit is less than the segments that there are at least beside what is pending.
 func TestMovingUnderASmallLimitComesToAnEnd(t *testing.T) {
+	t.Parallel()
 	step := testsize.Choose(3, 3, 1) // of the cases one in so many is tried
 	n := testsize.Rand(t).IntN(step)
 	for _, limit := range []int64{2, 4} {
@@ -294,6 +296,7 @@ func TestMovingUnderASmallLimitComesToAnEnd(t *testing.T) {
 
 // TestAHardLimitBelowWhatIsPendingBoundsTheLog: it cannot be kept then, and the log is as long as without it, not longer.
 func TestAHardLimitBelowWhatIsPendingBoundsTheLog(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, func(o *Options) { o.SegmentBytes, o.Retention = lateSegment, Retention{HardBytes: 4 * lateSegment} })
 	c := r.dial()
 	for r.e.node.State.Delayed.Bytes() < 6*lateSegment {
@@ -345,6 +348,7 @@ func TestADelayedMessageThatCannotBeMovedIsGone(t *testing.T) {
 // TestNothingIsLostToMakeRoom: random histories of delayed messages and others in a log that is always over its size, which a group reads with pauses, leases that
 // it gives back, and restarts. Each message comes to it, and none again after its ack.
 func TestNothingIsLostToMakeRoom(t *testing.T) {
+	t.Parallel()
 	trials := testsize.Choose(2, 3, 6)
 	seed := cmp.Or(*seedFlag, testsize.Seed())
 	for i := range trials {
@@ -414,6 +418,7 @@ func TestNothingIsLostToMakeRoom(t *testing.T) {
 // without delays, but for what is delayed. A delayed message stays for the retention after it became visible, like
 // any other.
 func TestDelayedMessagesDoNotKeepTheLog(t *testing.T) {
+	t.Parallel()
 	const age = time.Minute
 	seed := cmp.Or(*seedFlag, testsize.Seed())
 	t.Log("seed", seed)

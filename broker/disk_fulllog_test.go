@@ -87,6 +87,7 @@ func TestSendThatNearlyFillsASegmentIsStored(t *testing.T) {
 }
 
 func TestClocksDoNotUseUpAFullDisk(t *testing.T) {
+	t.Parallel()
 	r, c, s, held := onFullDisk(t, 1, 1)
 	for i := 0; i < 600 && r.e.Log().DiskFree() > 0; i++ {
 		c.ok(protocol.OpHeartbeat, 0, &protocol.HeartbeatRequest{Session: s}, nil)
@@ -103,6 +104,7 @@ func TestCopiesForLimitsDoNotUseUpAFullDisk(t *testing.T) {
 }
 
 func TestShorteningDoesNotUseUpAFullDisk(t *testing.T) {
+	t.Parallel()
 	_, c, s, held := onFullDisk(t, 1, 1)
 	for i := uint32(1); i < 2000; i++ {
 		if c.change(s, protocol.ChangeEntry{Receipt: held[0], Ordinal: i, InvisibleMs: 60_000})[0].Status != protocol.OK {
@@ -178,6 +180,7 @@ func TestCommitsDoNotUseUpAFullDisk(t *testing.T) {
 }
 
 func TestChangesOfTopicsDoNotUseUpAFullDisk(t *testing.T) {
+	t.Parallel()
 	for name, change := range map[string]func(c *conn, i uint64) protocol.Status{
 		"limits": func(c *conn, i uint64) protocol.Status {
 			rules := []protocol.TopicRuleValue{{Number: 1, Value: 3_600_000 + i}}

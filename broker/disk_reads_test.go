@@ -341,6 +341,7 @@ func (f *evictedFile) Evict(off, n int64) {
 
 // TestMemoryOfTheLogIsGivenBackOnceItWasRead: what a group has still to be given stays in memory; what it had, or nobody waits for, goes.
 func TestMemoryOfTheLogIsGivenBackOnceItWasRead(t *testing.T) {
+	t.Parallel()
 	disk := &evictions{FS: mmaplog.OS}
 	r := newRig(t, func(o *Options) { o.Dir, o.FS, o.SegmentBytes = t.TempDir(), disk, 4<<20 })
 	r.e.leader().Evict()

@@ -246,6 +246,7 @@ func TestNextSegmentLeavesRoomForSnapshots(t *testing.T) {
 // TestRoomForSnapshotsIsHeld: a state that no snapshot stands for yet is large. What is held for a full disk has room
 // for the two snapshots without which no log can go, and for them only, when there are older ones.
 func TestRoomForSnapshotsIsHeld(t *testing.T) {
+	t.Parallel()
 	const segment = 1 << 20
 	r, _ := onHalfFullDisk(t, unsyncedFS{mmaplog.OS}, segment)
 	c := r.dial()
@@ -273,6 +274,7 @@ func TestRoomForSnapshotsIsHeld(t *testing.T) {
 // TestSettledLogGoesFromAFullDisk: below the size that the log may have, if a size was given. What no group has read
 // stays.
 func TestSettledLogGoesFromAFullDisk(t *testing.T) {
+	t.Parallel()
 	const segment = 64 << 10
 	for _, x := range []struct {
 		name  string
@@ -393,6 +395,7 @@ func (f *smallFile) Allocate(off, n int64) error {
 }
 
 func TestSendersAloneDoNotStopConsumers(t *testing.T) {
+	t.Parallel()
 	for _, rest := range []int64{smallSegment / 16, smallSegment / 2} {
 		t.Run(fmt.Sprint(rest), func(t *testing.T) { sendersDoNotStopConsumers(t, rest) })
 	}

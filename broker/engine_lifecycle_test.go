@@ -293,6 +293,7 @@ func TestNothingExpiresWhileStopping(t *testing.T) {
 
 // A deferred Close may follow an explicit Abort or Close.
 func TestCloseOfAStoppedEngine(t *testing.T) {
+	t.Parallel()
 	for name, stop := range map[string]func(*Engine){"Abort": (*Engine).Abort, "Close": func(e *Engine) { e.Close() }} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t, nil)

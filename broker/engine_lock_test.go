@@ -37,6 +37,7 @@ func TestSessionsThatLeaveCountByWhatTheyHeld(t *testing.T) {
 
 // TestPopsBehindASearchGoOnInSlices, in their order, and the newest of a slot takes the place of the one before.
 func TestPopsBehindASearchGoOnInSlices(t *testing.T) {
+	t.Parallel()
 	const sessions = 3 * node.EntriesPerHold
 	r := newRig(t, unverified)
 	// Given one worker, which is busy, and a loop that notes how many answers a hold has brought,
@@ -163,6 +164,7 @@ func TestPopsOfFullSessionsAreOutOfTheWay(t *testing.T) {
 
 // TestALoopLooksAtSilentSessionsInSlices, and at the last of them, too.
 func TestALoopLooksAtSilentSessionsInSlices(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, unverified)
 	c := r.dial()
 	for i := range 3 * markSlice {

@@ -131,6 +131,7 @@ func TestSilentSessionLosesItsLeases(t *testing.T) {
 
 // However many pops of a connection wait: one that can be served is.
 func TestPopBesideManyThatWait(t *testing.T) {
+	t.Parallel()
 	testsize.NeedTime(t)
 	r := newRig(t, nil)
 	c := r.dial()

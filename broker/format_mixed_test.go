@@ -29,6 +29,7 @@ var newArchive = flag.String("new-archive", "", "store the directory of TestMixe
 
 // TestMixedDirectory writes a mixed directory in the current format, and checks that it has the newest record types.
 func TestMixedDirectory(t *testing.T) {
+	t.Parallel()
 	dir := putMixed(t, func(r *rig, prefix string) {
 		r.writeRecordsOfVersion7(prefix)
 		r.writeResults(prefix + "results")

@@ -17,6 +17,7 @@ var oldDirectories = map[uint32]string{1: "version1.tar.gz", 2: "version2.tar.gz
 // The log of an old directory goes on in a segment of the newest format version, which the releases of before refuse,
 // and its next snapshot has that version, too.
 func TestOldVersionsGoOnInTheNewest(t *testing.T) {
+	t.Parallel()
 	for old, archive := range oldDirectories {
 		r := newRig(t, func(o *Options) { unpack(t, archive, o.Dir) })
 		c := r.dial()
@@ -52,6 +53,7 @@ func TestOldVersionsGoOnInTheNewest(t *testing.T) {
 // no record, and no snapshot of a higher version than the log's. Only snapshots of version 1 are not written any more.
 // When there is room it goes on in the newest version.
 func TestOldVersionsOnAFullDisk(t *testing.T) {
+	t.Parallel()
 	for old := uint32(1); old <= 2; old++ {
 		t.Run(fmt.Sprint("version ", old), func(t *testing.T) {
 			r, disk := oldLogOnAFullDisk(t, old)

@@ -69,6 +69,7 @@ func TestDirectoryOfVersion1(t *testing.T) {
 // was leased, and 3 had been given back unseen, before the snapshot and behind it, like a late one. The clock was put
 // right by two hours after the sends. version2a is from before there were GROUP_RULES records.
 func TestDirectoryOfVersion2(t *testing.T) {
+	t.Parallel()
 	for _, archive := range []string{"version2.tar.gz", "version2a.tar.gz"} {
 		t.Run(archive, func(t *testing.T) { checkVersion2(t, archive) })
 	}
@@ -259,6 +260,7 @@ func TestDirectoryOfVersion6(t *testing.T) {
 func TestMixedDirectoryOfVersion6(t *testing.T) { checkMixed(t, "version6-mixed.tar.gz", 6) }
 
 func TestDirectoryOfVersion7(t *testing.T) {
+	t.Parallel()
 	const archive = "version7.tar.gz"
 	dir := t.TempDir()
 	unpack(t, archive, dir)
@@ -308,6 +310,7 @@ func wantRowsOfVersion9(t *testing.T, dir string) {
 }
 
 func TestMixedDirectoryOfVersion9(t *testing.T) {
+	t.Parallel()
 	const archive = "version9.tar.gz"
 	dir := t.TempDir()
 	unpack(t, archive, dir)
@@ -370,6 +373,7 @@ func wantChangedRecordsOfVersion10(t *testing.T, dir string) {
 }
 
 func TestMixedDirectoryOfVersion10(t *testing.T) {
+	t.Parallel()
 	const archive = "version10.tar.gz"
 	dir := t.TempDir()
 	unpack(t, archive, dir)
@@ -382,6 +386,7 @@ func TestMixedDirectoryOfVersion10(t *testing.T) {
 }
 
 func TestMixedDirectoryOfVersion11(t *testing.T) {
+	t.Parallel()
 	const archive = "version11.tar.gz"
 	dir := t.TempDir()
 	unpack(t, archive, dir)

@@ -344,6 +344,7 @@ func TestFairGroupStaysWithinTheLimitOnBlockedMessages(t *testing.T) {
 
 // While the look-ahead is unfinished, other groups are served, and a pop chooses among the known keys after 100 ms.
 func TestLookAheadIsBounded(t *testing.T) {
+	t.Parallel()
 	f := newFairRig(t, protocol.GroupRules{}, large)
 	const backlog = 100_000
 	f.sendKey("big", backlog)

@@ -253,6 +253,7 @@ func TestResetToATimeBeforeOverdueMessages(t *testing.T) {
 
 // Overdue messages with a delay become visible before those with a date, whichever were due first.
 func TestResetToATimeAmongOverdueMessages(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, func(o *Options) { o.SegmentBytes = 64 << 10 })
 	c, s := r.keyed(protocol.GroupRules{})
 	c.take(s, 1)

@@ -179,6 +179,7 @@ func TestAPausedGroupGetsNothing(t *testing.T) {
 // TestAPauseEndsByItself, by time that passes while no broker runs, too; and restarts and changes of other rules
 // leave it alone.
 func TestAPauseEndsByItself(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, nil)
 	c := r.dial()
 	c.register("g", "a")

@@ -14,6 +14,7 @@ import (
 // A group begins where its rule says with every topic that it reads for the first time, however much later that is. What
 // a pop names goes before it.
 func TestWhereAGroupBegins(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, nil)
 	c := r.greeted()
 	c.createTopic("jobs", 1)
@@ -170,6 +171,7 @@ func TestSearchAmongDelayedMessages(t *testing.T) {
 }
 
 func TestBoundGroupKeepsItsMessagesAfterBeingIdle(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, func(o *Options) { o.SegmentBytes, o.Retention.Age = 64<<10, time.Second })
 	c := r.greeted()
 	c.createTopic("jobs", 1)

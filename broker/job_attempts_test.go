@@ -12,6 +12,7 @@ import (
 )
 
 func TestFinishedJobsKeepTheirHistory(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, nil)
 	c := r.dialWithFeatures()
 	session := c.limited("g", protocol.GroupRules{})

@@ -97,6 +97,7 @@ func TestRetryThatWouldBeLateFreesItsKeyAtOnce(t *testing.T) {
 }
 
 func TestWhichRetryingJobsDieEarly(t *testing.T) {
+	t.Parallel()
 	fail := func(c *conn, s uint64) { c.failOnce(s, "jobs", "no route") }
 	change := func(c *conn, s uint64, cause protocol.Cause, by time.Duration) {
 		_, receipts := c.take(s, 1)

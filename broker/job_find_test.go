@@ -402,6 +402,7 @@ func withRetentionAfterEachRead(t *testing.T, delays []time.Duration, test func(
 }
 
 func TestAWaitFindsItsJobWheneverRetentionMovesIt(t *testing.T) {
+	t.Parallel()
 	for _, delays := range [][]time.Duration{{0}, {farDelay}, {time.Second}, {time.Hour, farDelay}, {time.Hour, time.Second}} {
 		withRetentionAfterEachRead(t, delays, func(t *testing.T, sent protocol.SendResult, ask askFunc) {
 			var a protocol.WaitAnswer
@@ -414,6 +415,7 @@ func TestAWaitFindsItsJobWheneverRetentionMovesIt(t *testing.T) {
 }
 
 func TestARecallFindsItsMessageWheneverRetentionMovesIt(t *testing.T) {
+	t.Parallel()
 	for _, delays := range [][]time.Duration{{farDelay}, {time.Hour, farDelay}} {
 		withRetentionAfterEachRead(t, delays, func(t *testing.T, sent protocol.SendResult, ask askFunc) {
 			var a protocol.DelayAnswer
@@ -426,6 +428,7 @@ func TestARecallFindsItsMessageWheneverRetentionMovesIt(t *testing.T) {
 }
 
 func TestARecallNeverReportsADeliveredMessageAsRecalled(t *testing.T) {
+	t.Parallel()
 	withRetentionAfterEachRead(t, []time.Duration{time.Second}, func(t *testing.T, sent protocol.SendResult, ask askFunc) {
 		var a protocol.DelayAnswer
 		status := ask(protocol.OpRecall, &protocol.RecallRequest{Topic: "jobs", Entries: []protocol.DelayRef{refOf(sent)}}, &a)

@@ -52,6 +52,7 @@ func TestRetryNowEndsTheWaitAndKeepsTheCounters(t *testing.T) {
 }
 
 func TestJobIsListedUntilItsNextAttemptStarts(t *testing.T) {
+	t.Parallel()
 	end := func(cause protocol.Cause, ms uint32) func(*conn, uint64, []byte) {
 		return func(c *conn, s uint64, receipt []byte) {
 			c.change(s, protocol.ChangeEntry{Receipt: receipt, Ordinal: 1, Cause: cause, InvisibleMs: ms})
@@ -153,6 +154,7 @@ func TestPostponedJobIsNotListedWithAnEarlierError(t *testing.T) {
 
 // The jobs of one order key are in every state, and retention has copied them. Other keys and later messages stay.
 func TestCancelOpenReachesEveryState(t *testing.T) {
+	t.Parallel()
 	for _, copied := range []bool{false, true} {
 		r, rules := newRig(t, shortLog), slowRetries
 		rules.MaxPerKey = 1
@@ -241,6 +243,7 @@ func TestJobsCancelledAheadOfTheGroupCountAgainstTheLimit(t *testing.T) {
 
 // Each page takes one hold of the lock, so the number of pages shows how much one hold inspects.
 func TestListOpenInspectsABoundedNumberOfMessagesPerPage(t *testing.T) {
+	t.Parallel()
 	const batch, perPage = 4000, 4096
 	n := testsize.Choose(3, 3, 250) * batch
 	r := newRig(t, func(o *Options) { o.Verify = false })
@@ -285,6 +288,7 @@ func TestListOpenInspectsABoundedNumberOfMessagesPerPage(t *testing.T) {
 }
 
 func TestListOpenPagesLargeBodies(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, func(o *Options) { o.SegmentBytes, o.RingBytes = 16<<20, 32<<20 })
 	c, s := r.keyed(slowRetries)
 	for range 2 {

@@ -137,6 +137,7 @@ func TestWaitReportsAJobAsBlockedOnlyIfItsKeyHoldsItBack(t *testing.T) {
 }
 
 func TestAResultOutlivesItsMessageUntilItsOwnSegmentGoes(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, func(o *Options) { o.SegmentBytes, o.Retention.Age = 64<<10, time.Second })
 	c, s, ids, held := r.leasedJobs(1)
 	fill := func() {
@@ -175,6 +176,7 @@ func TestAFullDiskCostsTheResultButNotTheAck(t *testing.T) {
 }
 
 func TestResultsDoNotUseUpAFullDisk(t *testing.T) {
+	t.Parallel()
 	_, c, s, held := onFullDisk(t, 250, 1)
 	for _, receipt := range held {
 		if got := c.finishWith(s, receipt, strings.Repeat("x", 10_000)); got.Status != protocol.OK {
@@ -213,6 +215,7 @@ func TestWaitNeedsTheRightToLookAtTopicAndGroup(t *testing.T) {
 }
 
 func TestWaitsAreBoundedAndEndWithTheirTimeOrConnection(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, func(o *Options) { o.Verify = false })
 	c, _, ids, _ := r.leasedJobs(1)
 	web := r.dial()
@@ -299,6 +302,7 @@ func TestOutputHasNoGapsAndStaysWithinItsLimits(t *testing.T) {
 // TestResultsStayAsLongAsPromised combines results with retention, limits, purges, resets, restarts and a full disk.
 // After each step it compares every job of the topic "jobs" with a model of what a waiter must get.
 func TestResultsStayAsLongAsPromised(t *testing.T) {
+	t.Parallel()
 	policies := []Retention{{}, {Age: 5 * time.Minute}, {Bytes: 6 * resultSegment}, {HardBytes: 10 * resultSegment}}
 	first := testsize.Seed()
 	for i := range uint64(testsize.Choose(1, 4, 100)) {

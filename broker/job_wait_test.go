@@ -94,6 +94,7 @@ func TestAJobThatDiedBeforeItsFirstDeliveryCanBeRetried(t *testing.T) {
 }
 
 func TestThePurgeOfAnotherTopicKeepsResults(t *testing.T) {
+	t.Parallel()
 	const segment = 1 << 20
 	r := newRig(t, func(o *Options) { o.SegmentBytes = segment })
 	c, s, ids, held := r.leasedJobs(12)
@@ -349,6 +350,7 @@ func duringOutage(t *testing.T, test func(t *testing.T, c *conn, id [16]byte, di
 }
 
 func TestLookupsDoNotTakeAFailedReadForAMissingMessage(t *testing.T) {
+	t.Parallel()
 	duringOutage(t, func(t *testing.T, c *conn, id [16]byte, _ *heldFS) {
 		for code, body := range map[protocol.Opcode]protocol.Body{
 			protocol.OpFindMessage: &protocol.FindMessageRequest{MessageID: id},
@@ -362,6 +364,7 @@ func TestLookupsDoNotTakeAFailedReadForAMissingMessage(t *testing.T) {
 }
 
 func TestAWaitOutlastsAShortOutageOfTheDisk(t *testing.T) {
+	t.Parallel()
 	duringOutage(t, func(t *testing.T, c *conn, id [16]byte, disk *heldFS) {
 		request := c.startWaitDuringOutage(&protocol.WaitRequest{MessageID: id, AwaitMs: 100}, 6)
 		disk.logFails.Store(false)
@@ -371,6 +374,7 @@ func TestAWaitOutlastsAShortOutageOfTheDisk(t *testing.T) {
 }
 
 func TestAWaitReportsALongOutageOfTheDisk(t *testing.T) {
+	t.Parallel()
 	duringOutage(t, func(t *testing.T, c *conn, id [16]byte, _ *heldFS) {
 		request := c.startWaitDuringOutage(&protocol.WaitRequest{MessageID: id, AwaitMs: 100}, 9)
 		c.r.advance(time.Second)
@@ -419,6 +423,7 @@ func TestALongWaitOutlastsASecondOutageOfTheDisk(t *testing.T) {
 }
 
 func TestAWaitFindsTheResultOfAJobThatEndsAndIsDeletedDuringItsSearch(t *testing.T) {
+	t.Parallel()
 	for name, topic := range map[string]string{"with a topic": "jobs", "without a topic": ""} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t, func(o *Options) { o.SegmentBytes, o.Retention.Age = 64<<10, time.Second })

@@ -76,6 +76,7 @@ var revocations = map[string]struct {
 }
 
 func TestRevokedLeaseHoldsKeyUntilHolderAnswers(t *testing.T) {
+	t.Parallel()
 	for name, x := range revocations {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t, nil)
@@ -258,6 +259,7 @@ func (r *rig) restoreTo(end uint64) *conn {
 }
 
 func TestLeaseThatComesBackAfterRestoreHoldsKey(t *testing.T) {
+	t.Parallel()
 	// Each returns the session and the receipt that hold the message afterwards.
 	for name, comeBack := range map[string]func(c *conn, s uint64, receipt []byte) (uint64, []byte){
 		"renewal": func(c *conn, s uint64, receipt []byte) (uint64, []byte) {

@@ -46,6 +46,7 @@ func TestOrderOfAKey(t *testing.T) {
 // A key that is paused or at its limit takes no room from others, however many of its messages come first. Its own limit
 // counts at once, and over restarts.
 func TestLimitsOfSingleKeys(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, nil)
 	c, s := r.keyed(protocol.GroupRules{MaxPerKey: 2})
 	limit := func(key string, running uint32) {
@@ -273,6 +274,7 @@ func TestReadyAndForKeys(t *testing.T) {
 // With a limit by key every worker has a message for as long as there are enough that may run, however different the
 // keys are in length.
 func TestALimitKeepsWorkersBusy(t *testing.T) {
+	t.Parallel()
 	const workers, keys, messages, limit = 64, 1000, 12_000, 5
 	seed := testsize.Seed()
 	t.Log("seed", seed)

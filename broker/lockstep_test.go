@@ -30,6 +30,7 @@ var traceFlag = flag.Int("events", 30, "number of events that a failed lockstep 
 // Opening an engine takes longer than a history, so ten histories use one engine in turn, each with its own topics and
 // groups. A seed repeats all histories of one engine.
 func TestLockstep(t *testing.T) {
+	t.Parallel()
 	engines := testsize.Choose(4, 8, 100)
 	if *seedFlag != 0 {
 		engines = 1

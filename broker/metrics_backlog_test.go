@@ -79,6 +79,7 @@ func TestBacklog(t *testing.T) {
 // TestBacklogIsWhatIsDelivered: after random requests and time Ready is what pops get at that moment, and Open and
 // Delayed together what they get in the end.
 func TestBacklogIsWhatIsDelivered(t *testing.T) {
+	t.Parallel()
 	seed := *seedFlag
 	if seed == 0 {
 		seed = testsize.Seed()

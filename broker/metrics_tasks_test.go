@@ -267,6 +267,7 @@ func TestAUserLearnsNothingAboutTheTasksOfAHiddenTopic(t *testing.T) {
 }
 
 func TestACensusStopsAtItsLimitAndSaysSo(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, func(o *Options) { o.Verify = false })
 	c := r.greeted()
 	c.createTopic("jobs", 2)

@@ -106,6 +106,7 @@ func TestOrderKeyAcrossLevels(t *testing.T) {
 
 // Jobs of other keys must not use up the turns that the lower levels of a limited key are owed.
 func TestLimitedKeyDoesNotStarveItsLowerLevels(t *testing.T) {
+	t.Parallel()
 	for name, x := range map[string]struct {
 		rules protocol.GroupRules
 		every int // starts of the key a between two jobs of another key
@@ -365,6 +366,7 @@ func TestPrioritiesExcludeAssignedGroups(t *testing.T) {
 
 // A crash can keep the rule and lose the record that adds the queues.
 func TestRepeatedRequestCompletesPriorities(t *testing.T) {
+	t.Parallel()
 	for _, create := range []bool{false, true} {
 		r := newRig(t, nil)
 		r.keyed(protocol.GroupRules{})

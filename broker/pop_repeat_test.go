@@ -214,6 +214,7 @@ func TestPopNumbersEndWithTheSession(t *testing.T) {
 
 // The consumer never learns of a lease that the repetition omits, so its job would wait until the lease expires.
 func TestRepeatedPopStrandsNoLeaseWhoseIndexEntryIsLost(t *testing.T) {
+	t.Parallel()
 	for _, x := range []struct{ leased, lost int }{{1, 0}, {3, 0}, {3, 1}, {3, 2}} {
 		t.Run(fmt.Sprintf("%+v", x), func(t *testing.T) {
 			m := oneQueue(t, 300)

@@ -76,6 +76,7 @@ func (w *postponer) begun(name string, from, within time.Duration) (n int) {
 // TestReturningMessagesStarveNoNewOnes: 400 messages that always come back keep one worker busy. New ones are begun all
 // the same, whether it takes one message at a time or many.
 func TestReturningMessagesStarveNoNewOnes(t *testing.T) {
+	t.Parallel()
 	for _, max := range []int{1, 32} {
 		t.Run(fmt.Sprint(max), func(t *testing.T) {
 			r := newRig(t, nil)

@@ -16,6 +16,7 @@ import (
 
 // Going back takes nothing from a group that it has still to do, be it held, failed, parked or unread.
 func TestResetOverCopiedMessages(t *testing.T) {
+	t.Parallel()
 	all := []string{"held", "failed", "parked", "unread"}
 	for name, x := range map[string]struct {
 		request protocol.ResetGroupRequest
@@ -152,6 +153,7 @@ func TestAckOfAKeptCopyIsRepeated(t *testing.T) {
 }
 
 func TestResetThatDropsACopiedDeadLetter(t *testing.T) {
+	t.Parallel()
 	for name, segments := range map[string]int{"in place": 0, "copied": 4} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t, shortLog)
@@ -192,6 +194,7 @@ func TestResetOfParkedCopiesLeavesRoomForOthers(t *testing.T) {
 }
 
 func TestListTopicsCountsCopiedMessages(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, shortLog)
 	c, s := r.keyed(protocol.GroupRules{})
 	wantStored := func(when string, want uint64) {
@@ -245,6 +248,7 @@ func TestPeekOfOneMessageFindsAKeptCopy(t *testing.T) {
 
 // TestDroppedCopiesAreCounted: a copy that the hard limit takes, of a queue that has nothing else in the segment.
 func TestDroppedCopiesAreCounted(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, func(o *Options) {
 		o.SegmentBytes = 64 << 10
 		o.Retention.HardBytes = 3 * 64 << 10

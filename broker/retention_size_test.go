@@ -9,6 +9,7 @@ import (
 // The clock stands still in these tests, so the senders are infinitely fast.
 
 func TestSizeLimitsHoldAtAnySpeed(t *testing.T) {
+	t.Parallel()
 	const segment, limit, written = 64 << 10, 8, 64
 	for name, policy := range map[string]Retention{"size": {Bytes: limit * segment}, "hard size": {HardBytes: limit * segment}} {
 		t.Run(name, func(t *testing.T) {

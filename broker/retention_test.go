@@ -55,6 +55,7 @@ func TestOldLogGoes(t *testing.T) {
 }
 
 func TestWhatAGroupNeedsStays(t *testing.T) {
+	t.Parallel()
 	// Given a group that has not come to a message,
 	r := newRig(t, func(o *Options) { o.SegmentBytes = 64 << 10 })
 	c := r.dial()
@@ -144,6 +145,7 @@ func TestAClockSetBackEndsNothing(t *testing.T) {
 
 // TestASegmentMissingInTheMiddleIsNamed, and one that the state needs at the beginning.
 func TestASegmentMissingIsNamed(t *testing.T) {
+	t.Parallel()
 	for _, which := range []int{0, 1} {
 		r := newRig(t, func(o *Options) { o.SegmentBytes = 64 << 10 })
 		r.fillAndRetire(6)

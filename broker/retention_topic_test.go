@@ -134,6 +134,7 @@ func TestTopicAgeOfDelayed(t *testing.T) {
 // TestSpaceOfALimitedTopic: the space of a topic that is most of the log comes free, and nothing is lost of the other
 // topics in it: neither what their groups have still to read, nor what these have settled, nor what nobody has read.
 func TestSpaceOfALimitedTopic(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, func(o *Options) { o.SegmentBytes = 64 << 10 })
 	c := r.dial()
 	for _, topic := range []string{"big", "read", "unread", "nobody"} {
@@ -259,6 +260,7 @@ func TestTopicAgeOfAMovedDelayedMessage(t *testing.T) {
 
 // All topics share the log. A few young messages of one do not keep the space of another that is gone, and stay.
 func TestSpaceComesBackBetweenOtherTopics(t *testing.T) {
+	t.Parallel()
 	for _, code := range []protocol.Opcode{protocol.OpDeleteTopic, protocol.OpPurgeTopic} {
 		t.Run(code.String(), func(t *testing.T) {
 			r := newRig(t, func(o *Options) { o.SegmentBytes = 64 << 10 })

@@ -19,6 +19,7 @@ import (
 // TestAFewUnreadMessagesKeepLittleLog: what a group that is away was not given does not keep the log of all others,
 // if it is little. The group gets all of it.
 func TestAFewUnreadMessagesKeepLittleLog(t *testing.T) {
+	t.Parallel()
 	const segment, batch = 64 << 10, 25 // messages of 2 kB
 	for _, x := range []struct {
 		name  string
@@ -98,6 +99,7 @@ func TestAFewUnreadMessagesKeepLittleLog(t *testing.T) {
 
 // TestTooManyUnreadMessagesKeepTheLog: the memory for those that are copied has a bound. Who keeps the log is told.
 func TestTooManyUnreadMessagesKeepTheLog(t *testing.T) {
+	t.Parallel()
 	const most = 50
 	r := newRig(t, func(o *Options) {
 		o.SegmentBytes, o.Retention.Age, o.Limits.Unsettled = 64<<10, time.Second, 8*most
@@ -131,6 +133,7 @@ func TestTooManyUnreadMessagesKeepTheLog(t *testing.T) {
 // An assigned group that stands still with a large backlog keeps all log. Where that comes to the hard limit the group
 // loses messages, but no other one does.
 func TestTheHardLimitCostsOnlyTheAssignedGroup(t *testing.T) {
+	t.Parallel()
 	const segment = 64 << 10
 	r := newRig(t, func(o *Options) {
 		o.SegmentBytes, o.Retention.Age, o.Retention.HardBytes = segment, time.Second, 12*segment
@@ -215,6 +218,7 @@ func TestAGroupIsAssignedWhileItsMessagesAreKept(t *testing.T) {
 }
 
 func TestAFewUnreadMessagesOfAnAssignedGroupKeepLittleLog(t *testing.T) {
+	t.Parallel()
 	for name, x := range map[string]struct {
 		tags      []string
 		loseIndex bool

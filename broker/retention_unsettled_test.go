@@ -16,6 +16,7 @@ import (
 // TestAFewUnsettledMessagesAreCopiedForward: one message that is unsettled for days does not keep a segment. It keeps its
 // identity, its receipt, its state and its place.
 func TestAFewUnsettledMessagesAreCopiedForward(t *testing.T) {
+	t.Parallel()
 	testsize.NeedTime(t)
 	r := newRig(t, func(o *Options) { o.SegmentBytes = 64 << 10 })
 	c := r.dial()
@@ -102,6 +103,7 @@ func TestAFewUnsettledMessagesAreCopiedForward(t *testing.T) {
 
 // TestAFewUnsettledMessagesKeepLittleLog: jobs that fail and wait for hours do not keep the log of all others.
 func TestAFewUnsettledMessagesKeepLittleLog(t *testing.T) {
+	t.Parallel()
 	testsize.NeedTime(t)
 	const segment = 64 << 10
 	r := newRig(t, func(o *Options) { o.SegmentBytes, o.Retention.Age = segment, time.Second })
@@ -169,6 +171,7 @@ func TestAFewUnsettledMessagesKeepLittleLog(t *testing.T) {
 
 // TestWhoKeepsOldLogIsTold: LIST_BACKLOG says for which group and topic old log stays, and why.
 func TestWhoKeepsOldLogIsTold(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, func(o *Options) { o.SegmentBytes, o.Retention.Age = 64<<10, time.Second })
 	c := r.dial()
 	s := c.register("g", "a").Session
@@ -206,6 +209,7 @@ func TestWhoKeepsOldLogIsTold(t *testing.T) {
 // TestAGroupThatComesBackKeepsItsStraggler: a group stopped holding data, and has a session again when the segment with the copy of its
 // message is about to go.
 func TestAGroupThatComesBackKeepsItsStraggler(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, func(o *Options) {
 		o.SegmentBytes = 64 << 10
 		o.Retention.Bytes = 4 * 64 << 10
@@ -264,6 +268,7 @@ func TestAGroupThatComesBackKeepsItsStraggler(t *testing.T) {
 // What limits of topics and of the log do with parked messages and dead letters.
 
 func TestParkedMessagesAreNotCopiedForEver(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, func(o *Options) { o.SegmentBytes, o.Retention.Bytes = 64<<10, 6*64<<10 })
 	c, s := r.keyed(protocol.GroupRules{})
 	c.pauseKey("a", true)
@@ -275,6 +280,7 @@ func TestParkedMessagesAreNotCopiedForEver(t *testing.T) {
 }
 
 func TestDeadLettersOfALimitedTopicAreNotCopiedForEver(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, func(o *Options) { o.SegmentBytes = 64 << 10 })
 	c, s := r.keyed(protocol.GroupRules{})
 	for range 200 {

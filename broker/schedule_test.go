@@ -106,6 +106,7 @@ func TestScheduleSendsOnlyTheNewestMissedTick(t *testing.T) {
 }
 
 func TestPowerLossBetweenTickAndMessage(t *testing.T) {
+	t.Parallel()
 	for _, earlier := range []int64{0, 1} {
 		t.Run(fmt.Sprint(earlier, " earlier ticks"), func(t *testing.T) {
 			r := newScheduleRig(t, nil)
@@ -386,6 +387,7 @@ func TestBadSchedulesAreRefused(t *testing.T) {
 }
 
 func TestTenThousandSchedules(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, func(o *Options) { o.Verify, o.SegmentBytes, o.RingBytes = false, 16<<20, 16<<20 })
 	c := r.dial()
 	var last uint64

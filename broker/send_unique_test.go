@@ -372,6 +372,7 @@ func (u *uniqueRig) delivers(id codec.MessageID) (found bool) {
 }
 
 func TestUniqueKeyIsTakenOnlyIfAPopWouldDeliverItsJob(t *testing.T) {
+	t.Parallel()
 	const within = 2 * time.Second
 	job, delayed := withDeadline(codec.Message{}, within), withDeadline(after(3*time.Second, ""), within)
 	wait := func(d time.Duration) func(*uniqueRig, uint64) { return func(u *uniqueRig, _ uint64) { u.advance(d) } }
@@ -474,6 +475,7 @@ func (r *scheduleRig) put(c *conn, m codec.Message) {
 }
 
 func TestTickIsNotSkippedForAJobThatCannotStart(t *testing.T) {
+	t.Parallel()
 	for _, x := range []struct {
 		name          string
 		first, second codec.Message // the schedule's message at its first and its second tick
@@ -518,6 +520,7 @@ func TestTickIsNotSkippedForAJobThatItsGroupFiltersOut(t *testing.T) {
 }
 
 func TestStartDeadlineCountsFromTheTick(t *testing.T) {
+	t.Parallel()
 	for late, want := range map[time.Duration]int{time.Hour: 1, time.Hour + time.Millisecond: 0, 10 * time.Hour: 0} {
 		r := newScheduleRig(t, nil)
 		r.s.EveryMs = 24 * 3_600_000

@@ -45,6 +45,7 @@ func TestSessionEndsWithItsConnection(t *testing.T) {
 
 // TestSessionOutlivesAConnection: what is no end of the session's connection, and what is a way back.
 func TestSessionOutlivesAConnection(t *testing.T) {
+	t.Parallel()
 	for _, x := range []struct {
 		name string
 		// do has two connections and a session that was registered over the first and has a message.
@@ -187,6 +188,7 @@ func TestCloseGraceNeedsItsFeature(t *testing.T) {
 // TestManySessionsEndWithTheirConnections: also when thousands end at once, over one connection or over one each, they
 // are ended within a moment, and those that live on others are not held up.
 func TestManySessionsEndWithTheirConnections(t *testing.T) {
+	t.Parallel()
 	n := testsize.Choose(5_000, 5_000, 20_000)
 	for _, perConn := range []int{n, 1} {
 		t.Run(fmt.Sprint(perConn), func(t *testing.T) {
@@ -391,6 +393,7 @@ func TestAConsumerWithoutHeartbeats(t *testing.T) {
 // TestQueuesDoNotGoFromOneDeadMemberToTheNext: they are shared out after all that were found silent together have
 // ended, not after each hold of the section.
 func TestQueuesDoNotGoFromOneDeadMemberToTheNext(t *testing.T) {
+	t.Parallel()
 	const queues, members = 4, 10_000
 	r := newRig(t, unverified)
 	c := r.assigned(queues, protocol.GroupRules{})

@@ -33,6 +33,7 @@ func (r *rig) runWithPoison(crash func(*rig, *conn)) (done []string) {
 }
 
 func TestOnlyTheJobThatKillsItsWorkerBecomesADeadLetter(t *testing.T) {
+	t.Parallel()
 	timeout := func(r *rig, _ *conn) { r.advance(22 * time.Second) }
 	for _, x := range []struct {
 		name        string

@@ -20,6 +20,7 @@ import (
 )
 
 func TestADamagedSnapshotIsPassedOverForTheOneBefore(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, nil)
 	r.busy()
 	first := r.take()
@@ -164,6 +165,7 @@ func TestASnapshotOfAnotherLogIsSetAside(t *testing.T) {
 // TestRowsThatContradictEachOther: whatever bit of a row is wrong, or whichever row is missing, loading refuses it, or what
 // is loaded is sound.
 func TestRowsThatContradictEachOther(t *testing.T) {
+	t.Parallel()
 	testsize.NeedTime(t)
 	r := newRig(t, func(o *Options) { o.Verify = false })
 	c, _, _ := r.busy()
@@ -256,6 +258,7 @@ func (f *unreadable) OpenFile(name string, flag int, perm os.FileMode) (mmaplog.
 
 // TestASnapshotThatCannotBeReadIsPassedOver, whichever of the two it is, and stays where it is.
 func TestASnapshotThatCannotBeReadIsPassedOver(t *testing.T) {
+	t.Parallel()
 	for i, which := range []string{"the older", "the newest"} {
 		disk := &unreadable{FS: unsyncedFS{mmaplog.OS}}
 		r := newRig(t, func(o *Options) { o.FS = disk })

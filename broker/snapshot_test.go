@@ -60,6 +60,7 @@ func TestAnOrderlyStopLeavesNothingToReplay(t *testing.T) {
 
 // TestTheIndexIsBuiltAnewBehindASnapshot: whatever happens to the index files, a start mends them from the log.
 func TestTheIndexIsBuiltAnewBehindASnapshot(t *testing.T) {
+	t.Parallel()
 	for what, harm := range map[string]func(path string) error{
 		"removed":        os.Remove,
 		"truncated":      func(p string) error { return os.Truncate(p, 4096) },
@@ -187,6 +188,7 @@ func (f *slowFile) WriteAt(b []byte, off int64) (int, error) {
 }
 
 func TestASnapshotThatFailsLeavesTheOnesBefore(t *testing.T) {
+	t.Parallel()
 	for n := 1; ; n++ {
 		disk := &failingSnapshots{FS: unsyncedFS{mmaplog.OS}}
 		r := newRig(t, func(o *Options) { o.FS = disk })

@@ -11,6 +11,7 @@ import (
 )
 
 func TestUserChangesApplyToWaitingPops(t *testing.T) {
+	t.Parallel()
 	for name, x := range map[string]struct {
 		change func(root *conn)
 		want   protocol.Status
@@ -36,6 +37,7 @@ func TestUserChangesApplyToWaitingPops(t *testing.T) {
 }
 
 func TestUserChangesApplyToWaitingPulls(t *testing.T) {
+	t.Parallel()
 	for name, x := range map[string]struct {
 		change func(root *conn)
 		want   protocol.Status
@@ -252,6 +254,7 @@ func TestRequestsWithoutALoginStayOutOfTheActionLog(t *testing.T) {
 
 // TestOwnPassword: everybody may change his own, and nothing else of himself.
 func TestOwnPassword(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, nil)
 	r.dialled().addUser("root")
 	r.as("root").addUser("shop")

@@ -363,6 +363,7 @@ func TestListsHaveTagsOnlyWithTheFeatureAndTheRight(t *testing.T) {
 
 // TestActionsOfUsers: the log says who was logged in, and what was done to users, without their secrets.
 func TestActionsOfUsers(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, nil)
 	c := r.dialled()
 	c.addUser("root")

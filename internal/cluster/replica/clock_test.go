@@ -100,6 +100,7 @@ func TestOneClockThatIsSetChangesNoDueTime(t *testing.T) {
 
 // The step of a clock that is corrected at boot looks like downtime to its own node.
 func TestClockThatIsCorrectedAtBootMovesNoTime(t *testing.T) {
+	t.Parallel()
 	const behind = -48 * time.Hour
 	for name, oldOthers := range map[string]bool{"in one version": false, "beside older versions": true} {
 		t.Run(name, func(t *testing.T) {

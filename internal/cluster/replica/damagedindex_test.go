@@ -50,6 +50,7 @@ func (x *node) damageIndex() {
 
 // A node that is still opening serves no records, so no node may wait for another while it rebuilds an index.
 func TestNodesThatAllRebuildTheirIndexesRepairEachOther(t *testing.T) {
+	t.Parallel()
 	for _, index := range []string{"queues", "delay"} {
 		t.Run(index, func(t *testing.T) {
 			tell(t, nil, func(t *testing.T, s *story) {
@@ -97,6 +98,7 @@ func TestNodesThatAllRebuildTheirIndexesRepairEachOther(t *testing.T) {
 }
 
 func TestFollowerCompletesItsIndexOfDelayedMessages(t *testing.T) {
+	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
 		for _, body := range []string{"before", "precious", "after"} {
 			_, err := s.producer.Send(s.ctx, &client.Message{Topic: topic, Body: []byte(body), Delay: time.Hour})
@@ -127,6 +129,7 @@ func TestFollowerCompletesItsIndexOfDelayedMessages(t *testing.T) {
 }
 
 func TestFlippedTagHashOnTheNextLeaderSkipsNoJob(t *testing.T) {
+	t.Parallel()
 	t.Run("with checksums", func(t *testing.T) { flipTagHashOnTheNextLeader(t, indexsum.FileBytes, 1) })
 	t.Run("in a file of release 0.4", func(t *testing.T) { flipTagHashOnTheNextLeader(t, consumequeue.FileBytes, 0) })
 }

@@ -43,6 +43,7 @@ func bodies(deliveries []*client.Delivery) (all string) {
 }
 
 func TestDamagedMessageIsRestoredAndDelivered(t *testing.T) {
+	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
 		s.send("precious")
 		s.fill(600)
@@ -55,6 +56,7 @@ func TestDamagedMessageIsRestoredAndDelivered(t *testing.T) {
 }
 
 func TestDamagedMessageWaitsForTheNodeThatHasIt(t *testing.T) {
+	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
 		s.send("precious")
 		s.fill(600)
@@ -90,6 +92,7 @@ func TestMessageThatIsDamagedEverywhereIsSkipped(t *testing.T) {
 }
 
 func TestLeaderRestoresWhatItSendsToAFollower(t *testing.T) {
+	t.Parallel()
 	for name, empty := range map[string]bool{"that is behind": false, "that joins": true} {
 		t.Run(name, func(t *testing.T) {
 			tell(t, nil, func(t *testing.T, s *story) {
@@ -110,6 +113,7 @@ func TestLeaderRestoresWhatItSendsToAFollower(t *testing.T) {
 }
 
 func TestStalledDiskHoldsUpNobody(t *testing.T) {
+	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
 		follower := s.others(s.first)[0]
 		follower.stalled.Store(true)
@@ -239,6 +243,7 @@ func TestAcksSucceedWhenTheFollowersCannotAllocateASegment(t *testing.T) {
 }
 
 func TestJobWaitsForTheNodeThatHasItsCheckpoint(t *testing.T) {
+	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
 		s.releaseWithCheckpoint("precious")
 		s.fill(600)
@@ -262,6 +267,7 @@ func TestJobWaitsForTheNodeThatHasItsCheckpoint(t *testing.T) {
 }
 
 func TestPeerThatLacksDescriptorsReportsNoDamage(t *testing.T) {
+	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
 		s.send("precious")
 		s.fill(600)

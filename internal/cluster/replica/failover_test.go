@@ -28,6 +28,7 @@ func (s *story) failOvers(check func()) {
 }
 
 func TestUsersSurviveAFailOver(t *testing.T) {
+	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
 		logIn := func(user, password string) (*client.Client, error) {
 			return client.Dial(s.ctx, "cluster", client.Options{
@@ -209,6 +210,7 @@ func TestActionLogClaimsNoSuccessBeforeTheCommit(t *testing.T) {
 
 // Its cleaner goes on while it closes its connections, which can take seconds.
 func TestFormerLeaderDeletesNoSegment(t *testing.T) {
+	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
 		s.fill(600)
 		e, _ := s.first.serving()

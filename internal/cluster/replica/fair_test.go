@@ -180,6 +180,7 @@ func (l *fairLoad) finish() {
 }
 
 func TestFairnessHoldsThroughFailOvers(t *testing.T) {
+	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
 		l := s.startFairLoad()
 		rounds := testsize.Choose(6, 12, 50)

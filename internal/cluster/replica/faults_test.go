@@ -205,6 +205,7 @@ func TestGrantThatWaitsForItsCommitTellsTheTimeThatIsLeft(t *testing.T) {
 }
 
 func TestFrozenLeaderEndsNoSession(t *testing.T) {
+	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
 		s.send("one")
 		var avoid sync.Map
@@ -259,6 +260,7 @@ func TestLoneLeaderPublishesNoSnapshot(t *testing.T) {
 }
 
 func TestPowerFailsAtEachStepOfACut(t *testing.T) {
+	t.Parallel()
 	for step, reached := 1, true; reached && !t.Failed(); step++ {
 		tell(t, nil, func(t *testing.T, s *story) {
 			s.send("before")
@@ -290,6 +292,7 @@ func TestPowerFailsAtEachStepOfACut(t *testing.T) {
 }
 
 func TestPowerFailsEverywhere(t *testing.T) {
+	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
 		var want []string
 		for i := range 10 {
@@ -377,6 +380,7 @@ func TestRepeatedPopGetsTheSameLeases(t *testing.T) {
 // The leader is frozen and woken again and again, the lead moves quickly back and forth, and nodes restart, while a
 // message falls due every 10 ms. The wall clocks are hours apart.
 func TestDelayedMessagesComeOnceAndNeverEarly(t *testing.T) {
+	t.Parallel()
 	const count, delay = 2000, 5 * time.Second
 	skew := func(c *cluster) {
 		c.options.Verify = false
@@ -442,6 +446,7 @@ func TestDelayedMessagesComeOnceAndNeverEarly(t *testing.T) {
 }
 
 func TestFollowersStayBoundedUnderRetention(t *testing.T) {
+	t.Parallel()
 	short := func(c *cluster) { c.options.Retention.Age, c.options.Verify = time.Second, false }
 	tell(t, short, func(t *testing.T, s *story) {
 		session := s.register(s.Client)

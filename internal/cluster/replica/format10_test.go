@@ -57,6 +57,7 @@ func (s *story) wantVersion10(prefix string) {
 }
 
 func TestDirectoriesOfVersion10(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := openArchive(t, version10, func(x *node) { x.wantKinds(codec.TypeTimedResult) })
 		for _, prefix := range []string{"old-", "new-"} {

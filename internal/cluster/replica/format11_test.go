@@ -35,6 +35,7 @@ func (s *story) writeVersion11(prefix string) {
 }
 
 func TestDirectoriesOfVersion11(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := openArchive(t, version11, func(x *node) { x.wantKinds(codec.TypeStep) })
 		for _, prefix := range []string{"old-", "new-"} {

@@ -213,6 +213,7 @@ func (x *node) wantKinds(result codec.Type) {
 }
 
 func TestDirectoriesOfVersion9(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := openArchive(t, version9, (*node).wantKindsOfVersion9)
 		s.wantVersion9("old-")

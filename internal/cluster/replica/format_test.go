@@ -60,6 +60,7 @@ func openArchive(t *testing.T, path string, inspect func(*node)) *story {
 }
 
 func TestDirectoriesOfVersion8(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) { openArchive(t, version8, func(*node) {}) })
 }
 

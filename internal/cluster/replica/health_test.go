@@ -132,6 +132,7 @@ func (c *cluster) sickenLeader(kind int) {
 }
 
 func TestSickLeaderGivesWay(t *testing.T) {
+	t.Parallel()
 	for kind, sickness := range sicknesses {
 		t.Run(sickness.name, func(t *testing.T) {
 			tell(t, nil, func(t *testing.T, s *story) {
@@ -146,6 +147,7 @@ func TestSickLeaderGivesWay(t *testing.T) {
 }
 
 func TestLeadDoesNotCircleAmongSickNodes(t *testing.T) {
+	t.Parallel()
 	for _, sickness := range sicknesses {
 		t.Run(sickness.name, func(t *testing.T) {
 			tell(t, nil, func(t *testing.T, s *story) {
@@ -167,6 +169,7 @@ func TestLeadDoesNotCircleAmongSickNodes(t *testing.T) {
 
 // A follower serves no pops, so it cannot tell that its index is as unreadable as the leader's.
 func TestLeadDoesNotCircleAmongNodesThatCannotReadTheirIndex(t *testing.T) {
+	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
 		s.forgetIndexes()
 		before := s.terms.Load()
@@ -191,6 +194,7 @@ func TestLeadDoesNotCircleAmongNodesThatCannotReadTheirIndex(t *testing.T) {
 }
 
 func TestLeaderThatCannotReadItsIndexGivesWay(t *testing.T) {
+	t.Parallel()
 	for name, fault := range map[string]func(*node) *atomic.Bool{
 		"reads hang": func(x *node) *atomic.Bool { return &x.indexHangs },
 		"reads fail": func(x *node) *atomic.Bool { return &x.indexFails },
@@ -238,6 +242,7 @@ func (s *story) work(group string, workers int) (attempts chan int, stop func())
 }
 
 func TestSickReadsCostNoJob(t *testing.T) {
+	t.Parallel()
 	hang := func(x *node) *atomic.Bool { return &x.readsHang }
 	fail := func(x *node) *atomic.Bool { return &x.readsFail }
 	wantAttempt := func(s *story, got, want int) {
@@ -263,6 +268,7 @@ func TestSickReadsCostNoJob(t *testing.T) {
 }
 
 func TestManySlowReadsExpireNoLease(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := &story{ctx: t.Context(), cluster: newCluster(t, 1, 0, nil)}
 		x := s.add()
@@ -317,6 +323,7 @@ func (s *story) runJobAfter(fault func(*node) *atomic.Bool, hasCheckpoint bool) 
 }
 
 func TestWaitOutlastsALeaderWhoseReadsFail(t *testing.T) {
+	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
 		s.send("job")
 		session := s.register(s.Client)

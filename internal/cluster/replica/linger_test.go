@@ -34,6 +34,7 @@ func (c *cluster) startLingering() (finish func()) {
 }
 
 func TestEntriesAreKeptApartOnlyWhileManyConnectionsSend(t *testing.T) {
+	t.Parallel()
 	// sendEvenly has the senders take turns at one message per 500 µs, and returns the average time between two entries.
 	sendEvenly := func(s *story, senders int) time.Duration {
 		const pause, messages = 500 * time.Microsecond, 400

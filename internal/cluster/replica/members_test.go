@@ -55,6 +55,7 @@ func (s *story) leadWith(x *node) {
 }
 
 func TestEmptiedNodeDoesNotVoteUntilItHasTheData(t *testing.T) {
+	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
 		behind, emptied := s.others(s.first)[0], s.others(s.first)[1]
 		behind.kill()
@@ -76,6 +77,7 @@ func TestEmptiedNodeDoesNotVoteUntilItHasTheData(t *testing.T) {
 }
 
 func TestDamagedNodeGetsANewCopy(t *testing.T) {
+	t.Parallel()
 	forgetsVotes := map[string]bool{"an old copy": true, "no Raft state": true}
 	for name, damage := range map[string]func(x *node, old *disk){
 		"an old copy": func(x *node, old *disk) { x.disk, x.told = old, state{} },
@@ -118,6 +120,7 @@ func TestDamagedNodeGetsANewCopy(t *testing.T) {
 }
 
 func TestDamagedNodeKeepsItsDataWhileThereIsNoLeader(t *testing.T) {
+	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
 		damaged, down := s.others(s.first)[0], s.others(s.first)[1]
 		s.send("confirmed")
@@ -136,6 +139,7 @@ func TestDamagedNodeKeepsItsDataWhileThereIsNoLeader(t *testing.T) {
 }
 
 func TestNodeKnowsTheLeaderWhileItCopies(t *testing.T) {
+	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
 		s.fill(1000)
 		x := s.others(s.first)[0]
@@ -154,6 +158,7 @@ func TestNodeKnowsTheLeaderWhileItCopies(t *testing.T) {
 }
 
 func TestCopyIsContinuedAfterPowerFailures(t *testing.T) {
+	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
 		s.send("confirmed")
 		s.fill(1500)
@@ -181,6 +186,7 @@ func TestCopyIsContinuedAfterPowerFailures(t *testing.T) {
 }
 
 func TestSingleBrokerBecomesAClusterAndGrowsToFive(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := &story{ctx: t.Context()}
 		var held []*client.Delivery
@@ -293,6 +299,7 @@ func TestSurvivorOfALostMajorityFoundsANewCluster(t *testing.T) {
 }
 
 func TestDifferentStatesAreReported(t *testing.T) {
+	t.Parallel()
 	tell(t, func(c *cluster) { c.options.Verify = false }, func(t *testing.T, s *story) {
 		diverged := func() (names string) {
 			for _, m := range s.first.replica.Status().Members {
@@ -337,6 +344,7 @@ func TestLateNoteOfAFormerLeaderMakesNoNodeStartOver(t *testing.T) {
 // A node answers a message of an earlier term with an acknowledgement of index 0 in its own term. That answer can reach
 // a sender that has been elected again.
 func TestAnswerToAMessageOfAnEarlierTermMakesNoNodeStartOver(t *testing.T) {
+	t.Parallel()
 	short := func(c *cluster) { c.options.Retention.Age, c.options.Verify = time.Second, false }
 	tell(t, short, func(t *testing.T, s *story) {
 		x, next := s.others(s.first)[0], s.others(s.first)[1]
@@ -427,6 +435,7 @@ func (s *story) overfill() {
 }
 
 func TestLearnerThatReturnsLateKeepsItsNewCopy(t *testing.T) {
+	t.Parallel()
 	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Verify = 256<<10, false }
 	tell(t, small, func(t *testing.T, s *story) {
 		x := s.abandonCopy()
@@ -437,6 +446,7 @@ func TestLearnerThatReturnsLateKeepsItsNewCopy(t *testing.T) {
 }
 
 func TestLogIsNotKeptForeverForASecondAbandonedCopy(t *testing.T) {
+	t.Parallel()
 	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Verify = 256<<10, false }
 	tell(t, small, func(t *testing.T, s *story) {
 		s.interruptCopy(s.abandonCopy())

@@ -76,6 +76,7 @@ func (s *story) timeHandOver(invisible time.Duration) time.Duration {
 
 // Each case comes close to a guard against a sick node, on all nodes alike.
 func TestGuardsDoNoHarmUnderOverload(t *testing.T) {
+	t.Parallel()
 	// The manual promises 4 s for a session timeout of 3 s, and a lease's length plus 1 s.
 	const promised, sessionTimeout, shortLease = 4 * time.Second, 3 * time.Second, 2 * time.Second
 	for name, c := range map[string]struct {

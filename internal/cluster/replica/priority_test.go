@@ -142,6 +142,7 @@ func (l *rankedLoad) finish() {
 
 // The wait of an unreadable job runs on the lease clock, so low jobs still overtake it after a long outage.
 func TestPrioritiesResumeAfterFailedReadsAndAnOutage(t *testing.T) {
+	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
 		time.Sleep(time.Second)
 		l := s.startRankedLoad()

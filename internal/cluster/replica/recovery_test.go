@@ -72,6 +72,7 @@ func (s *story) sendMany(count int) (bodies []string) {
 }
 
 func TestAbsentNodeNeverFillsTheDisk(t *testing.T) {
+	t.Parallel()
 	for name, limitBytes := range map[string]int64{"with a size limit": 256 << 10, "without one": 0} {
 		small := func(c *cluster) {
 			c.options.Retention.Age, c.options.Retention.Bytes = time.Second, limitBytes
@@ -112,6 +113,7 @@ func TestPartitionIsNoLackOfSpace(t *testing.T) {
 }
 
 func TestFlippedBitCostsNoConfirmedMessage(t *testing.T) {
+	t.Parallel()
 	for name, stop := range map[string]func(*story, *node){
 		"after a kill":       func(_ *story, x *node) { x.kill() },
 		"after a power loss": func(s *story, x *node) { s.losePower(x) },
@@ -196,6 +198,7 @@ func TestAnyMajorityRecoversFromTornWrites(t *testing.T) {
 }
 
 func TestNodeThatIsOnlyBehindKeepsItsVote(t *testing.T) {
+	t.Parallel()
 	for name, leaderDies := range map[string]bool{"with a leader": false, "and restores the majority": true} {
 		small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Verify = 256<<10, false }
 		t.Run(name, func(t *testing.T) {
@@ -249,6 +252,7 @@ func TestInterruptedCopyKeepsNoIncompleteSegment(t *testing.T) {
 
 // A node can be elected right after its copy, and must then not deliver delayed messages early.
 func TestCopyTellsTheClustersTime(t *testing.T) {
+	t.Parallel()
 	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Verify = 256<<10, false }
 	tell(t, small, func(t *testing.T, s *story) {
 		x := s.others(s.first)[0]
@@ -271,6 +275,7 @@ func TestCopyTellsTheClustersTime(t *testing.T) {
 
 // The last entry of a log names a commit index that may precede the record that allowed the last deletion.
 func TestCopyFromARestartedNodeHasTheLogThatItsStateNeeds(t *testing.T) {
+	t.Parallel()
 	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Verify = 256<<10, false }
 	tell(t, small, func(t *testing.T, s *story) {
 		behind, other := s.others(s.first)[0], s.others(s.first)[1]
@@ -296,6 +301,7 @@ func TestCopyFromARestartedNodeHasTheLogThatItsStateNeeds(t *testing.T) {
 }
 
 func TestPowerFailsAtEachStepOfCatchingUp(t *testing.T) {
+	t.Parallel()
 	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Verify = 256<<10, false }
 	tell(t, small, func(t *testing.T, s *story) {
 		x := s.others(s.first)[0]
@@ -341,6 +347,7 @@ func TestPowerFailsAtEachStepOfCatchingUp(t *testing.T) {
 }
 
 func TestFailedReadAtAStartChangesNothing(t *testing.T) {
+	t.Parallel()
 	// The log repeats a read after a medium error, so only the other error reaches its callers.
 	for _, errno := range []syscall.Errno{syscall.EIO, syscall.ETIMEDOUT} {
 		t.Run(errno.Error(), func(t *testing.T) { failEachReadOfAStart(t, errno) })
@@ -380,6 +387,7 @@ func failEachReadOfAStart(t *testing.T, errno syscall.Errno) {
 }
 
 func TestLogThatAppearsLateCostsNoMajority(t *testing.T) {
+	t.Parallel()
 	// The third node runs an old release, for which a damaged node would have to give up its ID.
 	tell(t, func(c *cluster) { c.net.pretendOld(c.nodes[2]) }, func(t *testing.T, s *story) {
 		s.send("confirmed")
@@ -433,6 +441,7 @@ func TestNodeWhoseCommittedEntryTheClusterHasLostExits(t *testing.T) {
 }
 
 func TestSlowDisksElectALeaderThatStays(t *testing.T) {
+	t.Parallel()
 	for _, flush := range []time.Duration{600 * time.Millisecond, time.Second} {
 		slow := func(c *cluster) {
 			for _, x := range c.nodes {

@@ -116,6 +116,7 @@ func TestNodeInDoubtThatWaitsForAnEmptiedOneNamesBoth(t *testing.T) {
 }
 
 func TestReplacementOfOneNodeRaisesNoAlarm(t *testing.T) {
+	t.Parallel()
 	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Verify = 256<<10, false }
 	tell(t, small, func(t *testing.T, s *story) {
 		_, err := s.producer.Send(s.ctx, &client.Message{Topic: topic, Delay: time.Hour})
@@ -187,6 +188,7 @@ func (x *node) snapshotVersions() (versions []uint32) {
 }
 
 func TestFormatRisesWhenAllMembersReadIt(t *testing.T) {
+	t.Parallel()
 	tell(t, func(c *cluster) { c.net.pretendOld(c.nodes[1], c.nodes[2]) }, func(t *testing.T, s *story) {
 		a, b, c := s.nodes[0], s.nodes[1], s.nodes[2]
 		s.wantEqualNodes()
@@ -251,6 +253,7 @@ func TestFormatWaitsForAnOldNodeThatJoinsAgain(t *testing.T) {
 }
 
 func TestOldFollowerStartsOverOnlyWhileTheOthersAreAMajority(t *testing.T) {
+	t.Parallel()
 	old := func(c *cluster) {
 		c.options.Retention.HardBytes, c.options.Verify = 256<<10, false
 		c.net.pretendOld(c.nodes[1], c.nodes[2])

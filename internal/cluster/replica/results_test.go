@@ -199,6 +199,7 @@ func (l *resultLoad) finish() {
 
 // Every second fault is a kill, and the others hand over the lead or cut the leader off.
 func TestResultsAndOutputSurviveFailOvers(t *testing.T) {
+	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
 		l := s.startResultLoad()
 		faults := testsize.Choose(4, 10, 100)

@@ -72,6 +72,7 @@ func (s *story) awaitSendsAreAccepted() {
 }
 
 func TestClusterDrainsWhenItsFollowersAreFull(t *testing.T) {
+	t.Parallel()
 	tell(t, withWatermark(1<<30), func(t *testing.T, s *story) {
 		count := s.sendBacklog()
 		for _, x := range s.others(s.first) {
@@ -83,6 +84,7 @@ func TestClusterDrainsWhenItsFollowersAreFull(t *testing.T) {
 }
 
 func TestAcksAndPurgeSucceedWhenGrantsHaveFilledTheFollowers(t *testing.T) {
+	t.Parallel()
 	tell(t, withWatermark(0), func(t *testing.T, s *story) {
 		s.sendBacklog()
 		session := s.register(s.Client)
@@ -132,6 +134,7 @@ func TestSendsDoNotOutrunFollowersThatBecomeFull(t *testing.T) {
 }
 
 func TestFullFollowerFreesItself(t *testing.T) {
+	t.Parallel()
 	for name, retentionBytes := range map[string]int64{"after its backlog was acked": 1 << 30, "after a purge": 0} {
 		t.Run(name, func(t *testing.T) {
 			tell(t, withWatermark(retentionBytes), func(t *testing.T, s *story) {
@@ -152,6 +155,7 @@ func TestFullFollowerFreesItself(t *testing.T) {
 
 // No regular snapshot becomes due here, as on a full disk. The new leader must take the snapshots that the deletion needs.
 func TestNewLeaderDeletesTheSegmentsThatItsPredecessorRetired(t *testing.T) {
+	t.Parallel()
 	tell(t, rareSnapshots, func(t *testing.T, s *story) {
 		s.sendBacklog()
 		must(t, s.PurgeTopic(s.ctx, topic))
@@ -168,6 +172,7 @@ func TestNewLeaderDeletesTheSegmentsThatItsPredecessorRetired(t *testing.T) {
 
 // The message of another topic must be copied out of the oldest segment, which only a purge justifies.
 func TestPurgeFreesFullDisksAfterTheLeaderHasChanged(t *testing.T) {
+	t.Parallel()
 	tell(t, func(c *cluster) { withWatermark(0)(c); c.options.SnapshotBytes = 1 << 30 }, func(t *testing.T, s *story) {
 		must(t, s.CreateTopic(s.ctx, "other", 1))
 		_, err := s.producer.Send(s.ctx, &client.Message{Topic: "other"})
@@ -213,6 +218,7 @@ func TestFollowerCatchesUpWithEntriesThatTogetherExceedItsBuffer(t *testing.T) {
 }
 
 func TestLargePopsDrainWhatSinglePopsCannot(t *testing.T) {
+	t.Parallel()
 	for name, retentionBytes := range map[string]int64{"with a retention size": 1 << 30, "without one": 0} {
 		t.Run(name, func(t *testing.T) {
 			tell(t, func(c *cluster) {

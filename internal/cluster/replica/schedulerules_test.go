@@ -9,6 +9,7 @@ import (
 )
 
 func TestNewScheduleFeaturesWaitForAllMembers(t *testing.T) {
+	t.Parallel()
 	tell(t, func(c *cluster) { c.net.pretendOld(c.nodes[1], c.nodes[2]) }, func(t *testing.T, s *story) {
 		s.leadWith(s.nodes[0])
 		ctx, admin := t.Context(), s.dial(s.connect)

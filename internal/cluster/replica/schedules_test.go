@@ -130,6 +130,7 @@ func (l *tickLoad) finish() client.ScheduleInfo {
 }
 
 func TestScheduleSurvivesFailOvers(t *testing.T) {
+	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
 		l := s.startTickLoad(false)
 		const faults = 4

@@ -32,6 +32,7 @@ func (x *node) takeDamagedSnapshot() {
 }
 
 func TestCopyAvoidsADamagedSnapshotAndItsSourceReplacesIt(t *testing.T) {
+	t.Parallel()
 	tell(t, rareSnapshots, func(t *testing.T, s *story) {
 		s.send("kept")
 		s.fill(300)
@@ -71,6 +72,7 @@ func (s *story) runAlone(x *node, do func()) {
 }
 
 func TestBrokerWithADamagedOldMessageBecomesACluster(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := &story{ctx: t.Context()}
 		newCluster(t, 1, 3, func(c *cluster) {
@@ -101,6 +103,7 @@ func (x *node) awaitScrub() {
 }
 
 func TestFollowersRepairWhatNothingReads(t *testing.T) {
+	t.Parallel()
 	tell(t, rareSnapshots, func(t *testing.T, s *story) {
 		s.send("precious")
 		s.fill(300)
@@ -123,6 +126,7 @@ func TestFollowersRepairWhatNothingReads(t *testing.T) {
 }
 
 func TestCheckRepairsAHeaderAndContinuesAfterLastingDamage(t *testing.T) {
+	t.Parallel()
 	tell(t, rareSnapshots, func(t *testing.T, s *story) {
 		s.send("lost everywhere")
 		s.send("precious")
@@ -147,6 +151,7 @@ func TestCheckRepairsAHeaderAndContinuesAfterLastingDamage(t *testing.T) {
 }
 
 func TestSingleBrokerReportsDamageAndAddsMissingChecksums(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := &story{ctx: t.Context()}
 		s.cluster = newCluster(t, 1, 0, nil)

@@ -58,6 +58,7 @@ func (x *node) wantValidLog() {
 }
 
 func TestLeaderRepairsUnreadableSectors(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		job   string
 		pages int
@@ -77,6 +78,7 @@ func TestLeaderRepairsUnreadableSectors(t *testing.T) {
 }
 
 func TestSectorIsRepairedQuicklyWhileANodeIsDown(t *testing.T) {
+	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
 		s.sendJobs(100)
 		s.others(s.first)[0].kill()
@@ -89,6 +91,7 @@ func TestSectorIsRepairedQuicklyWhileANodeIsDown(t *testing.T) {
 }
 
 func TestCopyThatCannotBeWrittenServesItsJob(t *testing.T) {
+	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
 		s.sendJobs(100)
 		s.first.loseSector("job-050", 1)
@@ -101,6 +104,7 @@ func TestCopyThatCannotBeWrittenServesItsJob(t *testing.T) {
 }
 
 func TestBackgroundCheckRepairsAnUnreadableSector(t *testing.T) {
+	t.Parallel()
 	tell(t, rareSnapshots, func(t *testing.T, s *story) {
 		s.sendJobs(100)
 		x := s.others(s.first)[0]
@@ -114,6 +118,7 @@ func TestBackgroundCheckRepairsAnUnreadableSector(t *testing.T) {
 }
 
 func TestLeaderRepairsASectorThatAFollowerNeeds(t *testing.T) {
+	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
 		x := s.others(s.first)[0]
 		x.kill()
@@ -143,6 +148,7 @@ func TestNodeThatCannotReadASectorAtItsStartGetsACopy(t *testing.T) {
 }
 
 func TestRepairOfTheRecordBeforeASnapshotCausesANewSnapshot(t *testing.T) {
+	t.Parallel()
 	tell(t, rareSnapshots, func(t *testing.T, s *story) {
 		s.sendJobs(10)
 		x := s.others(s.first)[0]
@@ -161,6 +167,7 @@ func TestRepairOfTheRecordBeforeASnapshotCausesANewSnapshot(t *testing.T) {
 }
 
 func TestDeletedSegmentIsReportedAndWrittenAgain(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		position func(*mmaplog.Log) uint64
 		isOpen   bool
@@ -201,6 +208,7 @@ func TestDeletedSegmentIsReportedAndWrittenAgain(t *testing.T) {
 }
 
 func TestNodeThatStartsWithoutItsOldestSegmentGetsACopy(t *testing.T) {
+	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
 		s.sendJobs(20)
 		x := s.others(s.first)[0]
@@ -246,6 +254,7 @@ func TestBackupFailsWhileTheWholeDiskCannotBeRead(t *testing.T) {
 }
 
 func TestBrokerWithAnUnreadableSectorBecomesACluster(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := &story{ctx: t.Context()}
 		newCluster(t, 1, 3, func(c *cluster) {

@@ -14,6 +14,7 @@ import (
 )
 
 func TestADeadWorkersJobReturnsWhileAnotherGroupWaitsForTheDisk(t *testing.T) {
+	t.Parallel()
 	for name, fault := range map[string]func(*node) *atomic.Bool{
 		"slow reads":    func(x *node) *atomic.Bool { return &x.readsAreSlow },
 		"hanging reads": func(x *node) *atomic.Bool { return &x.readsHang },

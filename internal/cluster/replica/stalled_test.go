@@ -14,6 +14,7 @@ import (
 
 // A consumer gets a job only when its lease is committed, so the job cannot make progress before then.
 func TestLeaseThatWaitsForItsCommitIsNotReleasedAsStalled(t *testing.T) {
+	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
 		must(t, s.CreateGroupWith(s.ctx, "watched", client.GroupOptions{
 			Invisible: time.Hour, Heartbeat: time.Second, SessionTimeout: 6 * time.Second,
@@ -57,6 +58,7 @@ func TestLeaseThatWaitsForItsCommitIsNotReleasedAsStalled(t *testing.T) {
 }
 
 func TestStalledCommitExpiresNothing(t *testing.T) {
+	t.Parallel()
 	for name, stalled := range map[string]func(*story) []*node{
 		"followers": func(s *story) []*node { return s.others(s.first) },
 		"all nodes": func(s *story) []*node { return s.nodes },

@@ -16,6 +16,7 @@ func (s *story) wantServedBy(x *node, body string) {
 }
 
 func TestLeadPassesToTheHealthyFollower(t *testing.T) {
+	t.Parallel()
 	for name, end := range map[string]func(s *story, healthy *node){
 		"at a shutdown": func(s *story, _ *node) { s.first.shutDown() },
 		"on request":    func(s *story, _ *node) { s.first.handOver() },

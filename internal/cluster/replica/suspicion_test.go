@@ -48,6 +48,7 @@ func TestBriefFailureOfReadsMovesNoLead(t *testing.T) {
 }
 
 func TestNodeThatWorksAgainSoonReplacesItsSuccessor(t *testing.T) {
+	t.Parallel()
 	for name, sicken := range map[string]func(*story, *node) (cure func()){
 		"after failed reads": func(s *story, x *node) func() {
 			session := s.register(s.Client)
@@ -83,6 +84,7 @@ func TestNodeThatWorksAgainSoonReplacesItsSuccessor(t *testing.T) {
 
 // No retry can find this fault, so the nodes must learn from their relapses.
 func TestLeadComesToRestIfEachNodeFailsOnlyAsTheLeader(t *testing.T) {
+	t.Parallel()
 	tell(t, func(c *cluster) { c.options.Verify = false }, func(t *testing.T, s *story) {
 		s.forgetIndexes()
 		changesIn := func(length time.Duration) int64 {
