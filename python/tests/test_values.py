@@ -187,6 +187,15 @@ class Contact:
     email: Annotated[str, pydantic.AfterValidator(str.lower)]
 
 
+@dataclass
+class Subscriber(Contact):
+    visits: int = dataclasses.field(default=0, init=False)
+
+
+class Account(pydantic.BaseModel, str_to_lower=True):
+    user_name: str = Field("Ada", serialization_alias="userName")
+
+
 class Row(NamedTuple):
     total: Total
     price: Decimal
@@ -247,6 +256,8 @@ def test_an_alias_stays_in_the_json():
         (dict[str, Iterable[str] | list[bytes]], {"a": [b"a"]}, ".a.0: the bytes would arrive as str"),
         (dict[str, int], dict.fromkeys(["caf\udce8", "caf\udce9"], 1), ": an entry would be lost"),
         (set[str | Decimal], {"1", Decimal(1)}, ".* would arrive"),
+        (set[float], {2**53, 2**53 + 1}, ": an entry would be lost"),
+        (dict[float, int], {2**53: 1, 2**53 + 1: 2}, ": an entry would be lost"),
         (datetime | str, "2026", ": the str would arrive as datetime"),
         (bytes | Decimal, Decimal(1234), ": the Decimal would arrive as bytes"),
         (Annotated[int | str, Field(union_mode="left_to_right")], "007", ": the str would arrive as int"),
@@ -273,6 +284,8 @@ HARMLESS_CHANGES = [
     (set[str | date], {date.min}, {"0001-01-01"}),
     (dict[str | int, int], {1: 2}, {"1": 2}),
     (Contact, Contact("Ada@example.com"), Contact("ada@example.com")),
+    (Subscriber, Subscriber("Ada@example.com"), Subscriber("ada@example.com")),
+    (Account, Account(), Account(user_name="ada")),
 ]
 
 
@@ -293,6 +306,7 @@ def test_an_argument_must_also_keep_its_type(annotation, value):
     ("annotation", "value", "received"),
     [
         (list[float], [2**53 + 1], [2.0**53]),
+        (set[pydantic.Base64Bytes], {b"abcd"}, {b"abcd"}),
         (Iterable[int], ["1"], [1]),
         (Iterable[Paid], [{"cents": 7}], [Paid(7)]),
         (Iterable[Any], [date.min], ["0001-01-01"]),
@@ -311,6 +325,30 @@ def test_an_item_of_another_type_must_keep_its_meaning(annotation, value):
         as_item(annotation, value)
 
 
+@pytest.mark.parametrize(
+    ("annotation", "value", "received"),
+    [
+        (set[UUID], {UUID(int=1), str(UUID(int=1))}, {UUID(int=1)}),
+        (set[Annotated[str, pydantic.AfterValidator(str.lower)]], {"A", "a"}, {"a"}),
+        (TypedDict("Sum", {"cents": int}) | Entry, {"cents": 1, "undeclared": 2}, {"cents": 1}),
+    ],
+)
+def test_a_field_of_a_result_may_drop_duplicates_and_undeclared_keys(annotation, value, received):
+    holder = dataclasses.make_dataclass("Holder", [("field", annotation), ("total", str | Decimal, "0")])
+    assert as_result(holder, holder(value)) == holder(received)
+
+
+def test_a_field_of_a_dataclass_must_not_fall_back_to_its_default():
+    @dataclass
+    class Visitor:
+        visits: Annotated[int, Field(validation_alias=pydantic.AliasPath("outer", "visits"))] = 0
+
+    for value in (Subscriber("ada@example.com"), Visitor()):
+        value.visits = 3
+        with pytest.raises(leasemq.NoResult, match=r"result\.visits would arrive with another value"):
+            as_result(type(value), value)
+
+
 def test_the_fields_of_a_subclass_are_checked():
     hidden = pydantic.create_model("Hidden", __base__=User, name=(pydantic.SecretStr, SECRET))
     with pytest.raises(leasemq.NoResult, match=r"result\.name: a secret would arrive masked"):
@@ -324,6 +362,7 @@ def test_a_worker_does_not_decode_a_result_that_cannot_change():
         id: int | str = 1
         at: datetime | None = NOW
         prices: dict[str, Decimal] = {}
+        link: pydantic.HttpUrl | None = None
         probe: None = Field(default_factory=lambda: built.append("line"), exclude=True)
 
     app, task = returning(Sequence[Line], lambda _: [Line(probe=None)])

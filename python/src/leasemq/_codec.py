@@ -92,8 +92,10 @@ class _Fields:
         self._places = {name: Place.of_field(name, schemas, is_result) for name in fields}
         # Models ignore unknown fields by default. The override would also reach a model that is meant to keep them.
         self._unknown = None if any(_keeps_unknown_fields(part) for part in parts) else unknown
-        self._has_iterables = any(part["type"] == "generator" for part in parts)
-        self._has_models = any(part["type"] in ("model", "dataclass") for part in parts)
+        kinds = {part["type"] for part in parts}
+        self._has_iterables = "generator" in kinds
+        self._has_models = bool(kinds & {"model", "dataclass"})
+        self._may_arrive_as_given = is_result or bool(kinds & {"generator", "set", "frozenset"})
         self._serializer = self._adapter.serializer
         if self._has_iterables:  # this change does not reach into a model, whose class has its own schema
             config = typing.cast(core_schema.CoreConfig, _CONFIG)
@@ -172,11 +174,10 @@ class _Fields:
     def compare(self, given: dict[str, Any], checked: dict[str, Any], received: dict[str, Any]) -> None:
         """Raises TypeError or ValueError if a value has changed on its way. ``checked`` is what check has returned."""
         for name, value in given.items():
-            if name in checked and (error := self._refusal(name, checked[name], received)):
-                # A serializer can undo a validator, as in Base64Bytes, so the value may arrive as it was given.
-                must_be_validated = not (self._is_result or self._has_iterables)
-                if must_be_validated or self._refusal(name, value, received):
-                    raise error
+            error = self._refusal(name, checked[name], received) if name in checked else None
+            # A serializer can undo a validator, as in Base64Bytes, so the value may arrive as it was given.
+            if error and (not self._may_arrive_as_given or self._refusal(name, value, received)):
+                raise error
             # The first validation, here or at the receiver, can choose the wrong member of a union too.
             for change in find_changes(self._places[name], value, checked.get(name, received.get(name))):
                 if change.error and not (name in checked and change.path.is_in_validator()):
@@ -189,8 +190,8 @@ class _Fields:
         # A serializer may lose precision on purpose. Its output then stays the same in a second pass.
         if not changes or self.encode({name: sent}) == self.encode({name: received.get(name)}):
             return None
-        # The same holds for a validator that normalizes a value, but also for a field that falls back to its default.
-        may_be_normalized = all(change.may_be_normalized for change in changes) and not self._repair.has_unreadable_keys
+        # The same holds for a validator that normalizes a value.
+        may_be_normalized = all(change.may_be_normalized for change in changes)
         if may_be_normalized and self.encode(received) == self.encode(self.round_trip(received)[1]):
             return None
         path = changes[0].path

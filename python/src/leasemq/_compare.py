@@ -103,19 +103,27 @@ def _compare_fields(path: Place, sent: Any, received: Any, exact: bool) -> Itera
         yield Change(path)
     for name in () if path.is_within(record) else old:
         if name in new and not _is_plain_and_equal(old[name], new[name]):
-            yield from find_changes(path.attribute(record, name), old[name], new[name], exact)
+            for change in find_changes(path.attribute(record, name), old[name], new[name], exact):
+                yield Change(change.path, change.error) if _may_be_unread(path, record, name) else change
+
+
+def _may_be_unread(path: Place, record: Any, name: str) -> bool:
+    """Reports whether a field may have its default, or a computed value, instead of the value that was sent."""
+    if isinstance(record, pydantic.BaseModel):
+        return name not in record.model_fields_set
+    return not record.__dataclass_fields__[name].init or path.has_one_way_alias(name)
 
 
 def _compare_entries(path: Place, sent: Any, received: Any, exact: bool) -> Iterator[Change]:
-    if len(received) < len(sent):
-        if _has_merged_keys(sent) and not (path.in_result and path.key().is_untyped()):
+    if len(received) != len(sent):
+        if len(received) < len(sent) and _has_merged_keys(sent) and not (path.in_result and path.key().is_untyped()):
             yield Change(path, TypeError(f"{path}: an entry would be lost; two keys have the same text in JSON"))
         # pydantic chooses an Iterable from a union without reading its items, so it can choose a smaller TypedDict.
-        is_unread_choice = path.has("typed-dict") and path.is_union() and path.is_in_iterable()
-        if is_unread_choice and any(key not in received and not path.value(key).is_untyped() for key in sent):
+        loses_typed_key = any(key not in received and not path.value(key).is_untyped() for key in sent)
+        if loses_typed_key and path.has("typed-dict") and path.is_union() and path.is_in_iterable():
             yield Change(path, ValueError(f"{path} would lose a key by arriving as another member of the union"))
-    if len(received) != len(sent):
-        yield Change(path, may_be_normalized=not exact and path.is_in_validator() and not path.is_union())
+        is_filtered = not (loses_typed_key or path.has("dict")) if path.is_union() else path.is_in_validator()
+        yield Change(path, may_be_normalized=not exact and is_filtered)
     for key, new_key in _pair_keys(sent, received):
         if key is not new_key:
             yield from find_changes(path.key(), key, new_key, exact)
@@ -125,7 +133,7 @@ def _compare_entries(path: Place, sent: Any, received: Any, exact: bool) -> Iter
 
 def _compare_items(path: Place, sent: Any, received: Any, exact: bool) -> Iterator[Change]:
     if len(received) != len(sent):
-        is_filtered = path.is_in_validator() or (isinstance(received, Set) and not isinstance(sent, Set))
+        is_filtered = path.is_in_validator() or (isinstance(received, Set) and _may_merge(path.item(None), sent))
         yield Change(path, may_be_normalized=not exact and is_filtered and not path.is_union())
     if not isinstance(received, Set):
         for i, (value, new_value) in enumerate(zip(sent, received, strict=False)):
@@ -139,13 +147,19 @@ def _compare_items(path: Place, sent: Any, received: Any, exact: bool) -> Iterat
             yield from find_changes(path.item(None), old[text], new[new_text])
 
 
+def _may_merge(element: Place, sent: Iterable[object]) -> bool:
+    """Reports whether items that become equal in a set are duplicates, as a UUID and its text are in a set[UUID]."""
+    has_one_type = not (element.is_union() or element.is_untyped())
+    return not isinstance(sent, Set) or (has_one_type and all(isinstance(item, _SCALARS) for item in sent))
+
+
 def _pair_keys(sent: Mapping[Any, object], received: Mapping[Any, object]) -> list[tuple[Any, Any]]:
     """Pairs each key with itself, and the keys that have changed by their order."""
     lost, new = [key for key in sent if key not in received], [key for key in received if key not in sent]
     return [*zip(lost, new, strict=False), *((key, key) for key in sent if key in received)]
 
 
-def _loss_of(path: Place, sent: object, received: object) -> Exception | None:
+def _loss_of(path: Place, sent: object, received: Any) -> Exception | None:
     """Returns an error for what pydantic's own serializers lose, which would look like the application's intent."""
     if isinstance(sent, _SECRETS) and received not in (sent, sent.get_secret_value()):
         return TypeError(f"{path}: a secret would arrive masked; let the task look it up")
@@ -157,6 +171,10 @@ def _loss_of(path: Place, sent: object, received: object) -> Exception | None:
         )
     if isinstance(sent, re.Pattern) and isinstance(received, re.Pattern) and sent.flags != received.flags:
         return ValueError(f"{path}: JSON does not keep the flags of a pattern; write them into it, as in (?i)")
+    if isinstance(sent, set | frozenset | dict) and type(received) is type(sent) and len(received) < len(sent):
+        key = path.key() if isinstance(sent, dict) else path.item(None)
+        if key.has("float") and any(type(n) is int and abs(n) > 2**53 and n not in received for n in sent):
+            return TypeError(f"{path}: an entry would be lost; two numbers round to the same float")
     return None
 
 

@@ -31,7 +31,9 @@ class Schemas:
             return "mode" in part or any(each["type"] not in _JSON_SCALARS for each in self.alternatives([part]))
         if keys := part.get("items_schema" if kind in ("set", "frozenset") else "keys_schema"):
             return keys["type"] not in _DISTINCT_IN_JSON and (kind, keys["type"]) != ("dict", "any")
-        runs_code = kind.startswith("function") or part.get("post_init") or part.get("custom_init")
+        if kind.startswith("function"):  # pydantic's own validators of URLs and email addresses only normalize
+            return getattr(part["function"]["function"], "__module__", None) != "pydantic.networks"
+        runs_code = part.get("post_init") or part.get("custom_init")
         return bool(runs_code) or kind == "generator" or config.get("ser_json_bytes") != config.get("val_json_bytes")
 
     def alternatives(self, schemas: Iterable[Schema], seen: dict[int, Schema] | None = None) -> list[Schema]:
@@ -92,6 +94,11 @@ class Place:
         """Reports whether the annotation names the class of the value here, or a base of it."""
         named = [layer.get("cls") or layer.get("function") or layer["type"] for layer in self._layers()]
         return any(base in named or base.__name__.lower() in named for base in type(value).__mro__)
+
+    def has_one_way_alias(self, name: str) -> bool:
+        """Reports whether a field of the dataclass at this place is written and read under different names."""
+        fields = [fields_of(s).get(name, {}) for s in self._schemas() if s["type"] == "dataclass-args"]
+        return any(field.get("validation_alias") != field.get("serialization_alias") for field in fields)
 
     def has_serializer(self) -> bool:
         return any("serialization" in layer for layer in self._layers())
