@@ -424,13 +424,13 @@ func (r *consumerRun) ruleOf(j *job) string {
 	case r.opts.NoRenewals:
 		return fmt.Sprintf("leases of %v are not renewed (ConsumerOptions.NoRenewals)", t.length.Round(time.Millisecond))
 	case t.renewalsLeft == 0 && j.granted.renewals > 0:
-		return fmt.Sprintf("the group allows %d renewals (max renewals)", j.granted.renewals)
+		return fmt.Sprintf("the group allows %d renewals (--max-renewals)", j.granted.renewals)
 	}
 	total := j.granted.total()
 	if r.opts.Invisible == 0 || j.granted.budget > 0 { // the length in the pop's answer is slightly too short
 		total = r.leaseLength(j) + j.granted.budget
 	}
-	return fmt.Sprintf("the group allows %v in all (max total)", total.Round(10*time.Millisecond))
+	return fmt.Sprintf("the group allows %v in all (--max-total)", total.Round(10*time.Millisecond))
 }
 
 // raisePrefetch undoes the reductions of limitReached. It raises the prefetch by one for each message of w that waited

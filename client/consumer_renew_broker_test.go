@@ -26,11 +26,11 @@ func TestJobThatOutlivesItsLease(t *testing.T) {
 		rule        string
 	}{
 		{"max total", client.GroupRules{InvisibleMs: 500, MaxTotalMs: 1000}, client.ConsumerOptions{}, 800 * time.Millisecond, 9 * time.Second, 3, 5,
-			"the group allows 1s in all (max total)"},
+			"the group allows 1s in all (--max-total)"},
 		{"max total, as long as a lease", client.GroupRules{InvisibleMs: 3000, MaxTotalMs: 3000}, client.ConsumerOptions{}, 2400 * time.Millisecond, 15 * time.Second, 3, 4,
-			"the group allows 3s in all (max total)"},
+			"the group allows 3s in all (--max-total)"},
 		{"max renewals", client.GroupRules{InvisibleMs: 1000, MaxInvisibleMs: 60_000}, client.ConsumerOptions{}, 80 * time.Second, 2 * time.Minute, 2, 2,
-			"the group allows 3 renewals (max renewals)"},
+			"the group allows 3 renewals (--max-renewals)"},
 		{"no renewals", client.GroupRules{}, client.ConsumerOptions{NoRenewals: true}, 25 * time.Second, 2 * time.Minute, 4, 4,
 			"leases of 30s are not renewed (ConsumerOptions.NoRenewals)"},
 	} {
@@ -128,7 +128,7 @@ func TestDeafHandlerThatOutlivesItsLease(t *testing.T) {
 		})
 		time.Sleep(4 * time.Second)
 		r.stop(t)
-		for _, want := range []string{"is still running", "the group allows 1s in all (max total)"} {
+		for _, want := range []string{"is still running", "the group allows 1s in all (--max-total)"} {
 			if !strings.Contains(log.String(), want) {
 				t.Errorf("no line says %q:\n%s", want, &log)
 			}

@@ -35,7 +35,7 @@ func TestConsumerRenewals(t *testing.T) {
 		if got := time.Since(at); got != 6*time.Hour-cancelMargin {
 			t.Errorf("cancelled after %v", got)
 		}
-		if got := s.given(); got.Cause != CauseFailed || !strings.Contains(got.Reason, "the group allows 4 renewals (max renewals)") {
+		if got := s.given(); got.Cause != CauseFailed || !strings.Contains(got.Reason, "the group allows 4 renewals (--max-renewals)") {
 			t.Errorf("got %+v", got)
 		}
 		if got := s.stats(); got.Renewals != 4 || got.LeasesLost != 0 || got.Cancelled != 1 || got.Failed != 1 {
@@ -59,7 +59,7 @@ func TestConsumerRenewalsAreCapped(t *testing.T) {
 		if got := time.Since(at); got != 109*time.Second-cancelMargin {
 			t.Errorf("cancelled after %v", got)
 		}
-		if got := s.given(); got.Cause != CauseFailed || !strings.Contains(got.Reason, "the group allows 2m0s in all (max total)") {
+		if got := s.given(); got.Cause != CauseFailed || !strings.Contains(got.Reason, "the group allows 2m0s in all (--max-total)") {
 			t.Errorf("got %+v", got)
 		}
 		s.quiet(changes)

@@ -1,6 +1,15 @@
 // Package client is the Go client of leasemq, a message broker and job queue. A consumer holds each message under a
 // lease. If the consumer dies or does not ack the message in time, another consumer gets it.
 //
+// Most programs need only six types:
+//
+//   - A [Client] is the connection to a broker.
+//   - A [Producer] sends a [Message] to a topic.
+//   - A [Session] pops messages. Each arrives as a [Delivery], whose lease the session extends and acks.
+//   - A [Consumer] does the work of a session for you, and calls a function for each Delivery.
+//
+// Most other types are the options and results of single calls, which the sections below list by purpose.
+//
 // # Connect
 //
 // The command "leasemq broker" starts a broker at 127.0.0.1:7650. One [Client] is enough for a process. It reconnects
@@ -22,6 +31,29 @@
 //
 // A nil error means that the broker has stored the message. [Producer.SendBatch] and [Producer.SendAsync] are many
 // times faster than a loop over Send. A [Message] can also have a delay, and a unique key that prevents duplicates.
+//
+// # Pop, extend and ack
+//
+// A [Session] is a consumer's registration in a group. The client sends its heartbeats. If they stop, the broker ends
+// all leases of the session. Heartbeats do not extend a lease, which also ends after its invisible time. Without the
+// error checks, a session works like this:
+//
+//	s, err := c.Register(ctx, "billing", client.RegisterOptions{Create: true})
+//	defer s.Close(ctx)
+//	batch, err := s.Pop(ctx, client.PopOptions{Topic: "orders", Invisible: 10 * time.Second, Await: time.Second})
+//	for _, d := range batch.Deliveries {
+//		err = s.Extend(ctx, d, time.Minute) // the work needs more than 10 s
+//		_, err = s.Ack(ctx, d)              // the work is done
+//	}
+//
+// [Session.Extend] renews one lease, and [Session.ChangeInvisible] extends, shortens or ends many in one call.
+// [Session.Release], [Session.Fail] and [Session.Reject] end a lease without an ack. Once another consumer has the
+// message, these calls and [Session.Ack] fail with [ErrStale].
+//
+// By default, a group allows three renewals per attempt, and a fourth fails with [ErrRenewLimit] (RENEW_LIMIT). For
+// longer jobs, ask for more time in each renewal, set GroupOptions.MaxRenewals, or remove the limit:
+//
+//	leasemq group update billing --max-renewals -1
 //
 // # Work
 //
@@ -45,14 +77,12 @@
 //	ErrReject("reason")       the message is dead, and stays so until an operator retries it
 //	another error, or panic   the attempt has failed, and the message is retried after a growing wait
 //
-// With the profile "jobs", a message is also dead after 25 failures, which take about 18 hours. A group without a
-// profile or a limit retries forever.
+// With the profile "jobs", a lease can be renewed for 24 hours, and a message is also dead after 25 failures, which take
+// about 18 hours. A group without a profile or a limit retries forever.
 //
 // A message can be delivered twice, for example if a worker dies just before its ack. Its ID is the same in every
 // attempt, so store the ID with the result and check for it first. Delivery.Token is higher in each attempt, which lets
 // a database refuse the writes of a worker that has lost its lease.
-//
-// Programs that schedule their own work can call Pop and Ack on a [Session] instead.
 //
 // The package task builds on handlers, and runs typed functions as jobs. The package clienttest tests a handler without a
 // broker.
@@ -68,12 +98,28 @@
 // messages with the same Message.OrderKey run one at a time, in order. [Consumer.RunAssigned] assigns each queue of the
 // topic to one consumer, which handles the queue in order.
 //
-// # Inspect and administer
+// # Find and change jobs
 //
-// [Client.Backlog] counts each group's ready, leased and dead messages, for dashboards and autoscaling.
-// [Client.FindMessage] reports the state of one message. [Client.DeadLetters] lists dead messages, and
-// [Client.RetryDead] retries them. [Client.CreateTopicWith], [Client.CreateGroupWith] and related methods do what the
-// commands "leasemq topic" and "leasemq group" do.
+//   - One job: [Client.FindMessage] returns its [MessageStatus], and [Client.ShowAttempts] its [AttemptHistory].
+//     [Client.CancelMessage] cancels it.
+//   - Stored messages: [Client.Peek] reads them without a lease.
+//   - Delayed: [Client.ListDelayed] lists them. [Client.Reschedule] and [Client.Recall] take a [DelayedID].
+//   - Leased: [Client.Leases] lists each [Lease], and [Client.ReleaseLease] ends one.
+//   - Suspended: [Client.SuspendedJobs] lists them, [Client.ListSteps] shows each [Step], and [Client.Signal] sends a signal.
+//   - Retrying: [Client.RetryingJobs] lists them, and [Client.RetryNow] ends their wait.
+//   - Dead: [Client.DeadLetters] lists each [DeadLetter] that matches a [DeadQuery], and [Client.RetryDead] retries them.
+//
+// # Monitor and administer
+//
+//   - Load: [Client.Backlog] counts each group's ready, leased and dead messages, for dashboards and autoscaling.
+//     [Client.MeasureGroup], [Client.Tasks], [Client.Timeline] and [Client.Stats] give more detail.
+//   - Topics: [Client.CreateTopicWith] takes [TopicOptions], and [Client.ListTopics] returns each [TopicInfo].
+//   - Groups: [Client.CreateGroupWith] takes [GroupOptions], and [Client.ShowGroup] returns a [GroupInfo].
+//     [Client.Sessions] lists the consumers.
+//   - What a group reads: [Client.Subscribe], [Client.SetFilter], and [Client.ResetGroup] to a [Position].
+//   - Recurring messages: [Client.PutSchedule] stores a [Schedule].
+//   - Users: [Client.AddUser], [Client.SetRights] and [Client.SetLimits]. [Client.Actions] lists who changed what.
+//   - Clusters and backups: [Client.Cluster], [Client.TransferLead] and [Client.BeginBackup].
 //
 // # Errors
 //
@@ -90,5 +136,6 @@
 //
 // All types are safe for concurrent use, unless their documentation says otherwise.
 //
-// The manual starts with docs/concepts.md and docs/workers.md, and examples/worker is a complete program.
+// The manual starts with docs/concepts.md and docs/workers.md. The folders examples/hello (a Session) and
+// examples/worker (a Consumer) hold complete programs.
 package client

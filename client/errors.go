@@ -36,7 +36,7 @@ var (
 	ErrInvalidReceipt  = errors.New("leasemq: invalid receipt")
 	ErrStale           = errors.New("leasemq: stale receipt")
 	ErrAlreadySettled  = errors.New("leasemq: already settled")
-	ErrRenewLimit      = errors.New("leasemq: no renewals left")
+	ErrRenewLimit      = errors.New("leasemq: no renewals left") // --max-renewals or --max-total; see Session.Extend
 	ErrStoreFull       = errors.New("leasemq: store full")
 	ErrStoreFailed     = errors.New("leasemq: store failed")
 	ErrDraining        = errors.New("leasemq: broker draining")

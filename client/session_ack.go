@@ -189,9 +189,9 @@ func limitOf(r *protocol.SettleResult) string {
 	case r.Status == protocol.Invalid && r.BudgetMs > 0:
 		return fmt.Sprintf("the group's longest invisible time is %v", milliseconds(r.BudgetMs))
 	case r.Status == protocol.RenewLimit && r.RenewalsLeft == 0:
-		return "the group allows no more renewals of this lease"
+		return `the group allows no more renewals of this lease; "leasemq group update GROUP --max-renewals -1" removes the limit`
 	case r.Status == protocol.RenewLimit:
-		return fmt.Sprintf("the group lets this lease be extended by %v more", milliseconds(r.BudgetMs))
+		return fmt.Sprintf(`the group lets this lease be extended by %v more; "leasemq group update GROUP --max-total 0" removes the limit for new leases`, milliseconds(r.BudgetMs))
 	}
 	return ""
 }

@@ -84,7 +84,8 @@ type changeRun struct {
 }
 
 // ChangeInvisible extends, shortens or releases leases. It returns one result per change, in order, and the first error
-// among them. An invalid change gets ErrInvalid as its result, and does not affect the others.
+// among them. An invalid change gets ErrInvalid as its result, and does not affect the others. An extension is a
+// renewal, and has the limits that [Session.Extend] describes.
 //
 // The client retries the call after a lost connection. Calls for the same delivery run one at a time. If the outcome is
 // unknown, it is safe to call again, with the same change or a different one.
@@ -366,6 +367,11 @@ func outcomeOpen(err error) bool {
 
 // Extend makes the lease of d last for at least the given time from now. It never shortens a lease; ChangeInvisible
 // can. As an exception, a time of 0 releases the message.
+//
+// By default, a group allows three renewals per attempt. A fourth fails with [ErrRenewLimit], and the lease keeps its
+// deadline. "leasemq group update GROUP --max-renewals -1" removes that limit, which is GroupOptions.MaxRenewals in Go.
+// A renewal beyond the group's --max-total fails in the same way. [Delivery.RenewalsLeft] and [Delivery.Budget] report
+// what remains.
 func (s *Session) Extend(ctx context.Context, d *Delivery, invisible time.Duration) error {
 	return s.changeOne(ctx, Change{Delivery: d, Cause: CauseRenew, Invisible: invisible, extends: invisible > 0})
 }

@@ -370,8 +370,8 @@ func TestRefusalsNameTheLimit(t *testing.T) {
 			want   string
 		}{
 			{protocol.SettleResult{Status: protocol.Invalid, BudgetMs: 3_600_000}, ErrInvalid, "the group's longest invisible time is 1h0m0s"},
-			{protocol.SettleResult{Status: protocol.RenewLimit}, ErrRenewLimit, "the group allows no more renewals of this lease"},
-			{protocol.SettleResult{Status: protocol.RenewLimit, RenewalsLeft: 2, BudgetMs: 5000}, ErrRenewLimit, "the group lets this lease be extended by 5s more"},
+			{protocol.SettleResult{Status: protocol.RenewLimit}, ErrRenewLimit, `the group allows no more renewals of this lease; "leasemq group update GROUP --max-renewals -1" removes the limit`},
+			{protocol.SettleResult{Status: protocol.RenewLimit, RenewalsLeft: 2, BudgetMs: 5000}, ErrRenewLimit, `the group lets this lease be extended by 5s more; "leasemq group update GROUP --max-total 0" removes the limit for new leases`},
 		} {
 			d := p.popped(s, messageRecord(t, 0, codec.Message{})).Deliveries[0]
 			wait := going(func() error { return s.Extend(t.Context(), d, 3*time.Hour) })
