@@ -8,16 +8,17 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
 // The first Go example of the README is from the program that is compiled.
 func TestReadmeExampleIsTheProgram(t *testing.T) {
 	t.Parallel()
-	program := read(t, "../../examples/worker/main.go")
+	program := read(t, "../../examples/hello/main.go")
 	blocks := codeBlocks(read(t, "../../README.md"), "go")
-	if len(blocks) == 0 || !strings.HasSuffix(program, blocks[0]) || !strings.HasPrefix(blocks[0], "func main() {\n") {
-		t.Error("README.md and examples/worker/main.go differ")
+	if len(blocks) == 0 || !strings.Contains(strings.ReplaceAll(program, "\n\t", "\n"), "defer cancel()\n"+blocks[0]+"}\n") {
+		t.Error("README.md and examples/hello/main.go differ")
 	}
 }
 
@@ -83,8 +84,8 @@ var userGuide = map[string]string{
 }
 
 var (
-	// setupLine matches the commands of the README that build, test or start something, and those that python/tests runs.
-	setupLine = regexp.MustCompile(`(?m)^(go |python|leasemq broker ).*$`)
+	// setupLine matches the commands of the README that build, test or start something, and those that other tests run.
+	setupLine = regexp.MustCompile(`(?m)^(go |python|leasemq broker |leasemq bench ).*$`)
 	// idOrTime matches the ids and times in a command's output.
 	idOrTime = regexp.MustCompile(`[0-9a-f]{16}|\d{4}-\d\d-\d\d \d\d:\d\d:\d\d`)
 )
@@ -119,6 +120,9 @@ func TestUserGuideShellExamplesRun(t *testing.T) {
 			if err != nil || !strings.Contains(string(out), want) {
 				t.Fatalf("%v; want %q in the output:\n%s\nstandard error:\n%s", err, want, out, &stderr)
 			}
+			if path == "README.md" {
+				return // TestReadmeProgramsRun and TestReadmeBenchmarkPrintsItsTable check its text blocks
+			}
 			for _, shown := range codeBlocks(page, "text") {
 				if !strings.Contains(normalize(string(out)), normalize(shown)) {
 					t.Errorf("the page shows:\n%s\nbut the examples print:\n%s", shown, out)
@@ -133,7 +137,7 @@ func TestUserGuideGoExamplesAreTested(t *testing.T) {
 	t.Parallel()
 	unindent := func(code string) string { return "\n" + strings.ReplaceAll(code, "\t", "") }
 	var tested string
-	for _, file := range []string{"manual/manual_test.go", "worker/main.go", "producer/main.go"} {
+	for _, file := range []string{"manual/manual_test.go", "hello/main.go", "worker/main.go", "producer/main.go"} {
 		tested += unindent(read(t, "../../examples/"+file))
 	}
 	examples := 0
@@ -149,13 +153,48 @@ func TestUserGuideGoExamplesAreTested(t *testing.T) {
 	}
 }
 
-// The README's worker receives the message of the README's producer, and shuts down gracefully.
+// The README's benchmark prints the columns and rows that the README shows.
+func TestReadmeBenchmarkPrintsItsTable(t *testing.T) {
+	t.Parallel()
+	withoutNumbers := func(text string) string {
+		return regexp.MustCompile(` \d\S*`).ReplaceAllString(strings.Join(strings.Fields(text), " "), " ?")
+	}
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	text := section(t, read(t, "../../README.md"), "## Run a benchmark")
+	args := append(strings.Fields(codeBlocks(text, "sh")[0])[1:], "--rate", "2000", "--messages", "1000", "--dir", t.TempDir())
+	bench := exec.CommandContext(within(t), self, args...)
+	bench.Stderr = t.Output()
+	out, err := bench.Output()
+	if shown := codeBlocks(text, "text")[0]; err != nil || !strings.HasPrefix(withoutNumbers(string(out)), withoutNumbers(shown)) {
+		t.Errorf("%v; the README shows:\n%s\nbut the benchmark prints:\n%s", err, shown, out)
+	}
+}
+
+// The README's first program prints what the README shows, and leaves no message open. Its worker receives the message
+// of its producer, and shuts down gracefully.
 func TestReadmeProgramsRun(t *testing.T) {
 	t.Parallel()
 	w := newWorkTest(t)
-	build := exec.Command("go", "build", "-buildvcs=false", "-o", w.dir, "../../examples/producer", "../../examples/worker")
+	build := exec.Command("go", "build", "-buildvcs=false", "-o", w.dir, "../../examples/hello", "../../examples/producer", "../../examples/worker")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
+	}
+	shown := codeBlocks(section(t, read(t, "../../README.md"), "## Use it from Go"), "text")[0]
+	for range 2 { // the second run finds the topic and the group
+		var out strings.Builder
+		hello := exec.Command("./hello")
+		hello.Stdout = &out
+		w.startCommand(hello).wantExit(exitOK)
+		if out.String() != shown {
+			t.Errorf("the README shows:\n%s\nbut hello prints:\n%s", shown, &out)
+		}
+	}
+	backlog, err := w.client.Backlog(within(t), client.BacklogFilter{Topic: "orders", Group: "billing"})
+	if err != nil || len(backlog) != 1 || backlog[0].Open != 0 {
+		t.Fatalf("the backlog after hello is %+v, %v; want no open message", backlog, err)
 	}
 	w.startCommand(exec.Command("./producer")).wantExit(exitOK)
 	worker := w.startCommand(exec.Command("./worker"))

@@ -1,55 +1,49 @@
-// Command hello sends a message, takes it under a lease and acks it. It needs a broker: leasemq broker.
+// Command hello sends a message, pops it, extends its lease and acks it. It needs a broker: leasemq broker.
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log"
+	"os"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
 )
 
 func main() {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	if err := hello(ctx, "127.0.0.1:7650"); err != nil {
-		log.Fatal(err)
+	c, err := client.Dial(ctx, cmp.Or(os.Getenv("LEASEMQ_ADDR"), "127.0.0.1:7650"), client.Options{})
+	check(err)
+	defer c.Close()
+
+	producer := c.Producer(client.ProducerOptions{Create: true})
+	_, err = producer.Send(ctx, &client.Message{Topic: "orders", Body: []byte("two coffees")})
+	check(err) // without an error, the message is on disk
+
+	session, err := c.Register(ctx, "billing", client.RegisterOptions{Create: true}) // starts the heartbeats
+	check(err)
+	defer session.Close(ctx)
+	batch, err := session.Pop(ctx, client.PopOptions{Topic: "orders", Invisible: 10 * time.Second, Await: time.Second})
+	check(err)
+	for _, d := range batch.Deliveries { // for 10 seconds, no other consumer in "billing" gets d
+		body, err := d.Body()
+		check(err)
+		fmt.Printf("popped %q\n", body)
+
+		check(session.Extend(ctx, d, time.Minute)) // changes the invisible time
+		fmt.Printf("extended the lease, %d renewals left\n", d.RenewalsLeft())
+
+		_, err = session.Ack(ctx, d)
+		check(err) // client.ErrStale if another consumer has the message by now
+		fmt.Println("acked")
 	}
 }
 
-func hello(ctx context.Context, broker string) error {
-	c, err := client.Dial(ctx, broker, client.Options{})
+func check(err error) {
 	if err != nil {
-		return err
+		log.Fatal(err)
 	}
-	defer c.Close()
-
-	p := c.Producer(client.ProducerOptions{Create: true})
-	sent, err := p.Send(ctx, &client.Message{Topic: "orders", Key: "4711", Body: []byte("two coffees")})
-	if err != nil {
-		return err // client.ErrOutcomeUnknown: it may be stored or not
-	}
-	fmt.Println("stored as", sent.ID) // on disk, with the broker's default policy
-
-	s, err := c.Register(ctx, "billing", client.RegisterOptions{Create: true})
-	if err != nil {
-		return err
-	}
-	defer s.Close(ctx) // releases the unacked messages at once
-	batch, err := s.Pop(ctx, client.PopOptions{Topic: "orders", Max: 16, Await: 5 * time.Second})
-	if err != nil {
-		return err
-	}
-	for _, d := range batch.Deliveries {
-		body, err := d.Body()
-		if err != nil {
-			return err
-		}
-		fmt.Printf("attempt %d, fencing token %d: %s\n", d.Attempt, d.Token, body)
-		if _, err := s.Ack(ctx, d); err != nil {
-			return err // client.ErrStale: the lease has ended and another worker has the message
-		}
-	}
-	return nil
 }
