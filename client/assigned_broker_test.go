@@ -359,7 +359,7 @@ func TestAssignedQueueGoesOnBehindARemovedMessage(t *testing.T) {
 func TestAssignedInTrouble(t *testing.T) {
 	for run := range uint64(testsize.Choose(1, 1, 2)) {
 		inHouse(t, func(t *testing.T, h *house) {
-			n := testsize.Choose(600, 3000, 3000)
+			n := testsize.Choose(600, 1000, 3000)
 			seed := testsize.Seed() + run
 			chaos := &ledger{t: t, seed: seed, rnd: rand.New(rand.NewPCG(seed, 1))}
 			l := newQueueLedger(t)

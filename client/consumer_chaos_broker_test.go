@@ -83,7 +83,7 @@ func (l *ledger) onSettled(d *client.Delivery, err error) {
 
 // trouble breaks connections, and drops and delays frames of ops, for a few minutes. It then repairs everything.
 func (l *ledger) trouble(s *brokertest.Server, lines []*line, ops ...protocol.Opcode) {
-	minutes := time.Duration(testsize.Choose(6, 30, 30))
+	minutes := time.Duration(testsize.Choose(6, 10, 30))
 	for end := time.Now().Add(minutes * time.Minute); time.Now().Before(end); {
 		time.Sleep(time.Duration(l.chance(20_000)) * time.Millisecond)
 		way, op, to := lines[l.chance(len(lines))], ops[l.chance(len(ops))], brokertest.Direction(l.chance(2))

@@ -17,10 +17,10 @@ var compressions = [...]Compression{Zstd, S2}
 // repetitive is n bytes of text that compresses well.
 func repetitive(n int) []byte {
 	var b []byte
-	for i := 0; len(b) < n; i++ {
-		b = fmt.Appendf(b, "order %d was paid; ", i%100)
+	for i := range 100 {
+		b = fmt.Appendf(b, "order %d was paid; ", i)
 	}
-	return b[:n]
+	return bytes.Repeat(b, n/len(b)+1)[:n]
 }
 
 func noise(r *rand.Rand, n int) []byte {

@@ -3,6 +3,7 @@ package codec
 import (
 	"bytes"
 	"errors"
+	"math/bits"
 	"math/rand/v2"
 	"strings"
 	"testing"
@@ -20,7 +21,7 @@ func view(c Compression, raw int, body []byte) *View {
 func TestReadableBodiesPass(t *testing.T) {
 	seed := testsize.Seed()
 	r := rand.New(rand.NewPCG(seed, 0))
-	for range 40 {
+	for range testsize.Choose(5, 12, 40) {
 		body := append(repetitive(r.IntN(300_000)), noise(r, r.IntN(300_000))...)
 		body = append(body, make([]byte, r.IntN(300_000))...) // blocks of one byte repeated
 		var packed []byte
@@ -66,8 +67,12 @@ func TestReadableBodiesPass(t *testing.T) {
 func TestWindowsOverTheLimit(t *testing.T) {
 	body := repetitive(100_000)
 	for window, readable := range map[int]bool{MaxWindow: true, 2 * MaxWindow: false, zstd.MaxWindowSize: false} {
+		// An encoder would allocate twice the window, so the test writes the window into the frame's header.
+		const windowDescriptorAt = 5
+		frame := stream(t, body, zstd.WithWindowSize(zstd.MinWindowSize))
+		frame[windowDescriptorAt] = byte(bits.TrailingZeros(uint(window/zstd.MinWindowSize)) << 3)
 		for _, before := range [][]byte{nil, stream(t, body)} { // the first frame, and a later one
-			m := Message{Compression: Zstd, RawBytes: 100_000, Body: append(before, stream(t, body, zstd.WithWindowSize(window))...)}
+			m := Message{Compression: Zstd, RawBytes: 100_000, Body: append(before, frame...)}
 			if before != nil {
 				m.RawBytes *= 2
 			}

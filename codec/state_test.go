@@ -8,6 +8,8 @@ import (
 	"math/rand/v2"
 	"reflect"
 	"testing"
+
+	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
 // stateRecord is what every record of state can do.
@@ -97,7 +99,7 @@ func TestStateRoundTrip(t *testing.T) {
 	for _, kind := range stateRecords() {
 		t.Run(typeName(kind), func(t *testing.T) {
 			reused := like(kind)
-			for range 200 {
+			for range testsize.Choose(20, 40, 200) {
 				want := like(kind)
 				randomState(r, want)
 				b := want.Append([]byte("before"))

@@ -582,7 +582,7 @@ func (w *twins) compare() {
 // from a snapshot, which is taken at any time and written while the original changes.
 func TestHistories(t *testing.T) {
 	r := newRand(t)
-	rounds := testsize.Choose(8, 16, 40)
+	rounds := testsize.Choose(8, 8, 40)
 	var seen [12]int
 	for round := range rounds {
 		w := &twins{t: t, r: r, table: New(), model: newModel(r.IntN(8)), nowMs: r.Int64N(1e12)}

@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -75,7 +76,7 @@ func TestIndexAgreesWithItsModel(t *testing.T) {
 	r := rand.New(rand.NewPCG(seed, 1))
 	over := map[uint64]bool{}
 	var m *indexModel
-	o := Options{Dir: t.TempDir(), MemoryEntries: 200, MaxRuns: 4}
+	o := Options{Dir: testdir.New(t), MemoryEntries: 200, MaxRuns: 4}
 	o.Pending = func(numbers []uint64, keep []bool) {
 		for i, n := range numbers {
 			keep[i] = !over[n]
@@ -91,7 +92,7 @@ func TestIndexAgreesWithItsModel(t *testing.T) {
 		s := x.Stats()
 		written, merged = written+s.Written, merged+s.Merged
 	}
-	for step := range 6000 {
+	for step := range testsize.Choose(2000, 2000, 6000) {
 		kind := Kind(r.IntN(Kinds))
 		switch r.IntN(20) {
 		case 0, 1, 2, 3, 4, 5, 6, 7:
@@ -371,7 +372,7 @@ func TestNothingIsLostWhenTheDiskFails(t *testing.T) {
 	for _, why := range []error{syscall.ENOSPC, syscall.EIO} {
 		for n := int64(1); ; n++ {
 			disk := &brokenDisk{FS: mmaplog.OS, err: why}
-			o := Options{Dir: t.TempDir(), MemoryEntries: 100, MaxRuns: 2, FS: disk}
+			o := Options{Dir: testdir.New(t), MemoryEntries: 100, MaxRuns: 2, FS: disk}
 			x := openIndex(t, o)
 			r := rand.New(rand.NewPCG(1, uint64(n)))
 			m := newIndexModel()
@@ -422,7 +423,7 @@ func TestNothingIsLostWhenTheDiskFails(t *testing.T) {
 func TestAKillAtAnyOperationLosesNothing(t *testing.T) {
 	for n := int64(1); ; n++ {
 		disk := &brokenDisk{FS: mmaplog.OS, err: syscall.EIO}
-		o := Options{Dir: t.TempDir(), MemoryEntries: 100, MaxRuns: 2, FS: disk}
+		o := Options{Dir: testdir.New(t), MemoryEntries: 100, MaxRuns: 2, FS: disk}
 		x := openIndex(t, o)
 		r := rand.New(rand.NewPCG(2, uint64(n)))
 		m := newIndexModel()
@@ -456,7 +457,7 @@ func TestAKillAtAnyOperationLosesNothing(t *testing.T) {
 // TestDamageIsFoundOut changes or truncates a file at any byte. The index must never return a wrong entry: either it
 // reports that it is incomplete, or the byte was unused.
 func TestDamageIsFoundOut(t *testing.T) {
-	dir := t.TempDir()
+	dir := testdir.New(t)
 	x := openIndex(t, Options{Dir: dir})
 	m := newIndexModel()
 	r := rand.New(rand.NewPCG(3, 3))
@@ -544,7 +545,7 @@ func TestDamageIsFoundOut(t *testing.T) {
 // and that a second Work returns at once.
 func TestAStuckWriteHoldsNobodyUp(t *testing.T) {
 	disk := &brokenDisk{FS: mmaplog.OS, in: make(chan struct{})}
-	x := openIndex(t, Options{Dir: t.TempDir(), MemoryEntries: 100, FS: disk})
+	x := openIndex(t, Options{Dir: testdir.New(t), MemoryEntries: 100, FS: disk})
 	m := newIndexModel()
 	r := rand.New(rand.NewPCG(4, 4))
 	add := func() {
@@ -591,7 +592,7 @@ func TestAStuckWriteHoldsNobodyUp(t *testing.T) {
 // taken.
 func TestManyAtOnce(t *testing.T) {
 	const adders, each = 4, 5000
-	x := openIndex(t, Options{Dir: t.TempDir(), MemoryEntries: 500, MaxRuns: 3})
+	x := openIndex(t, Options{Dir: testdir.New(t), MemoryEntries: 500, MaxRuns: 3})
 	var adding, others sync.WaitGroup
 	stop := make(chan struct{})
 	for a := range adders {

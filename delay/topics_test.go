@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -44,7 +45,7 @@ func TestAPageOfAListCostsWhatIsOnIt(t *testing.T) {
 	const entries = 400_000
 	every := map[uint32]int{1: 200, 2: 20_000} // one in this many entries belongs to the topic; the rest to topic 3
 	d := &countingDisk{FS: mmaplog.OS}
-	x := openIndex(t, Options{Dir: t.TempDir(), MemoryEntries: 5000, MaxRuns: 4, FS: d})
+	x := openIndex(t, Options{Dir: testdir.New(t), MemoryEntries: 5000, MaxRuns: 4, FS: d})
 	defer x.Close()
 	r := rand.New(rand.NewPCG(5, 5))
 	for i, due := range r.Perm(entries) {
@@ -102,7 +103,7 @@ func TestAPageOfAListCostsWhatIsOnIt(t *testing.T) {
 // entries that were no longer pending.
 func TestTopicsOfALargeFile(t *testing.T) {
 	const entries, topics = 200_000, 5000
-	x := openIndex(t, Options{Dir: t.TempDir(), MemoryEntries: 20_000, MaxRuns: 1, Pending: func(numbers []uint64, keep []bool) {
+	x := openIndex(t, Options{Dir: testdir.New(t), MemoryEntries: 20_000, MaxRuns: 1, Pending: func(numbers []uint64, keep []bool) {
 		for i, n := range numbers {
 			keep[i] = n%10 != 0
 		}
@@ -151,7 +152,7 @@ func TestTopicsOfALargeFile(t *testing.T) {
 // TestAFileWithoutAListOfTopics checks that a file of format version 1 can be read, and that listing a topic includes
 // its entries.
 func TestAFileWithoutAListOfTopics(t *testing.T) {
-	dir := t.TempDir()
+	dir := testdir.New(t)
 	x := openIndex(t, Options{Dir: dir})
 	for i := range uint64(1000) {
 		x.Add(0, Entry{Due: int64(i), Number: i + 1, Topic: uint32(i % 3)})

@@ -390,8 +390,12 @@ func request(op protocol.Opcode, id uint64, body []byte) []byte {
 // pattern returns a body of n bytes that differs in every byte from that of another id.
 func pattern(id uint64, n int) []byte {
 	b := make([]byte, n)
-	for i := range b {
+	const period = 256
+	for i := range min(n, period) {
 		b[i] = byte(uint64(i)*31 + id*17)
+	}
+	for filled := period; filled < n; filled *= 2 {
+		copy(b[filled:], b[:filled])
 	}
 	if n >= 8 {
 		binary.LittleEndian.PutUint64(b, id)

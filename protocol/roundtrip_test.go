@@ -173,7 +173,7 @@ func TestRoundTrips(t *testing.T) {
 	rng := newSeed(t)
 	for _, empty := range bodies() {
 		used := newBody(empty)
-		for range 200 {
+		for range testsize.Choose(20, 60, 200) {
 			want := newBody(empty)
 			randomise(rng, reflect.ValueOf(want).Elem(), "")
 			if rules, ok := want.(*GroupRules); ok { // alone it has no list of later rules

@@ -1,6 +1,10 @@
 package slab
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/leasemq/leasemq/internal/testing/testsize"
+)
 
 // TestAViewStaysAsItWas checks that a view keeps the contents at the freeze, whatever happens to the slab, and that the
 // slab shows the changes.
@@ -49,7 +53,7 @@ func TestAViewStaysAsItWas(t *testing.T) {
 			t.Fatalf("round %d: %d values, %d counted, want %d", round, n, s.Len(), len(model))
 		}
 	}
-	for round := range 40 {
+	for round := range testsize.Choose(5, 10, 40) {
 		change(r.IntN(8000))
 		was := map[uint32]value{}
 		for i, v := range model {

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -30,7 +31,7 @@ type row struct {
 
 func newStore(t testing.TB) *Store {
 	t.Helper()
-	s := NewStore(mmaplog.OS, filepath.Join(t.TempDir(), "snapshots"))
+	s := NewStore(mmaplog.OS, filepath.Join(testdir.New(t), "snapshots"))
 	if err := s.Open(); err != nil {
 		t.Fatal(err)
 	}
@@ -74,7 +75,8 @@ func TestWhatIsWrittenIsRead(t *testing.T) {
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	s := newStore(t)
-	for round := range 30 {
+	rounds := testsize.Choose(4, 8, 30)
+	for round := range rounds {
 		head := Head{
 			Version:  1 + rnd.Uint32N(formatVersion),
 			Position: uint64(64 + 8*round), LastPosition: rnd.Uint64(), LastCRC: rnd.Uint32(), Epoch: rnd.Uint32(),
@@ -99,7 +101,7 @@ func TestWhatIsWrittenIsRead(t *testing.T) {
 		}
 	}
 	list, err := s.List()
-	if err != nil || len(list) != 30 || !slices.IsSortedFunc(list, func(a, b uint64) int { return int(b) - int(a) }) {
+	if err != nil || len(list) != rounds || !slices.IsSortedFunc(list, func(a, b uint64) int { return int(b) - int(a) }) {
 		t.Fatalf("%v %v", list, err)
 	}
 }
