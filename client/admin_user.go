@@ -7,6 +7,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/leasemq/leasemq/internal/config/passwordcost"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/xdg-go/scram"
 )
@@ -96,10 +97,7 @@ func (c *Client) DeleteUser(ctx context.Context, name string) error {
 	return c.admin(ctx, protocol.OpDeleteUser, nil, &protocol.NameRequest{Name: name}, nil)
 }
 
-const (
-	secretIterations = 100_000
-	secretSaltBytes  = 16
-)
+const secretSaltBytes = 16
 
 // newSecret derives the salted SCRAM keys with which the broker verifies a password.
 func newSecret(password string) (s protocol.UserSecret, err error) {
@@ -112,11 +110,11 @@ func newSecret(password string) (s protocol.UserSecret, err error) {
 	}
 	s.Salt = make([]byte, secretSaltBytes)
 	rand.Read(s.Salt)
-	keys, err := c.GetStoredCredentialsWithError(scram.KeyFactors{Salt: string(s.Salt), Iters: secretIterations})
+	keys, err := c.GetStoredCredentialsWithError(scram.KeyFactors{Salt: string(s.Salt), Iters: passwordcost.Iterations})
 	if err != nil {
 		return s, err
 	}
-	s.Iterations, s.StoredKey, s.ServerKey = secretIterations, keys.StoredKey, keys.ServerKey
+	s.Iterations, s.StoredKey, s.ServerKey = uint32(passwordcost.Iterations), keys.StoredKey, keys.ServerKey
 	return s, nil
 }
 

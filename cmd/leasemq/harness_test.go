@@ -23,6 +23,7 @@ import (
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/config/settings"
+	_ "github.com/leasemq/leasemq/internal/testing/fastlogin"
 	"github.com/leasemq/leasemq/internal/testing/testbubble"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/internal/testing/testwait"

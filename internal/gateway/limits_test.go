@@ -12,6 +12,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
+	_ "github.com/leasemq/leasemq/internal/testing/fastlogin"
 )
 
 const testPassword = "a long password"

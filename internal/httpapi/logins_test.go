@@ -13,6 +13,7 @@ import (
 
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/internal/system/webport"
+	_ "github.com/leasemq/leasemq/internal/testing/fastlogin"
 )
 
 // everyRoute returns a request line for each route. The body "{}" suits all of them.

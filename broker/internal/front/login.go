@@ -7,13 +7,11 @@ import (
 	"github.com/leasemq/leasemq/access"
 	"github.com/leasemq/leasemq/broker/internal/leader"
 	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/internal/config/passwordcost"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/xdg-go/scram"
 )
-
-// usualIterations is the iteration count that is reported for an unknown user name.
-const usualIterations = 100_000
 
 // loginTimeout is the longest time between the two steps of a SCRAM exchange.
 const loginTimeout = 10 * time.Second
@@ -200,5 +198,5 @@ func (fr *Front) credentials(name string, u *access.User) scram.StoredCredential
 		}
 	}
 	made := fr.Key.Derive("log-in of " + name)
-	return scram.StoredCredentials{KeyFactors: scram.KeyFactors{Salt: string(made[:16]), Iters: usualIterations}, StoredKey: made, ServerKey: made}
+	return scram.StoredCredentials{KeyFactors: scram.KeyFactors{Salt: string(made[:16]), Iters: passwordcost.Iterations}, StoredKey: made, ServerKey: made}
 }
