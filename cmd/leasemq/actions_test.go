@@ -15,6 +15,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
 
 func listedActions(t *testing.T, b *bench.Child, args ...string) (list []actionLine, said string) {
@@ -31,7 +32,7 @@ func listedActions(t *testing.T, b *bench.Child, args ...string) (list []actionL
 func TestWhoDidWhat(t *testing.T) {
 	t.Parallel()
 	setenv(t, "SUDO_USER", "ada")
-	b := startBroker(t, t.TempDir(), "")
+	b := startBroker(t, testdir.New(t), "")
 	if r := at(t, b, "", "actions"); r.stdout != "" || r.stderr != "no actions\n" {
 		t.Errorf("nothing was done: %s%s", r.stdout, r.stderr)
 	}
@@ -189,7 +190,7 @@ func TestActionsOnAFullDisk(t *testing.T) {
 // there.
 func TestTableOfActions(t *testing.T) {
 	t.Parallel()
-	b := startBroker(t, t.TempDir(), "")
+	b := startBroker(t, testdir.New(t), "")
 	c, err := client.Dial(within(t), b.Addr, client.Options{ClientInfo: "cleaner"})
 	if err != nil {
 		t.Fatal(err)

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 )
 
@@ -42,7 +43,7 @@ func TestBenchSaysWhatItLeavesAndHowToRemoveIt(t *testing.T) {
 	} {
 		t.Run(strings.Fields(workload)[0], func(t *testing.T) {
 			t.Parallel()
-			b := startBroker(t, t.TempDir(), "")
+			b := startBroker(t, testdir.New(t), "")
 			r := commandLine(t, b, "bench "+workload+" --embedded=false -o json")
 			object(t, r.stdout)
 			wantAll(t, r.stderr, want)
@@ -53,7 +54,7 @@ func TestBenchSaysWhatItLeavesAndHowToRemoveIt(t *testing.T) {
 
 func TestBenchWarnsThatRemovalDeletesEarlierMessages(t *testing.T) {
 	t.Parallel()
-	b := startBroker(t, t.TempDir(), "")
+	b := startBroker(t, testdir.New(t), "")
 	commandLine(t, b, "send --topic orders ready")
 	commandLine(t, b, "send --topic orders --delay 1h delayed")
 	commandLine(t, b, "send --topic orders-new untouched")
@@ -66,7 +67,7 @@ func TestBenchWarnsThatRemovalDeletesEarlierMessages(t *testing.T) {
 
 func TestInterruptedBenchSaysWhatItLeaves(t *testing.T) {
 	t.Parallel()
-	b := startBroker(t, t.TempDir(), "")
+	b := startBroker(t, testdir.New(t), "")
 	ctx, interrupt := context.WithCancel(within(t))
 	defer interrupt()
 	said := make(chan string, 1)

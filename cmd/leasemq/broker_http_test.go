@@ -19,6 +19,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 )
@@ -49,7 +50,7 @@ func tryHTTP(url string) (code int, body string, err error) {
 // another one has; a long log takes as long.
 func TestHTTPPort(t *testing.T) {
 	t.Parallel()
-	b := startBroker(t, t.TempDir(), "", "--http", "127.0.0.1:0")
+	b := startBroker(t, testdir.New(t), "", "--http", "127.0.0.1:0")
 	found := metricsAt.FindStringSubmatch(b.LastLines())
 	if found == nil {
 		t.Fatalf("the log does not say where the metrics are:\n%s", b.LastLines())
@@ -103,7 +104,7 @@ func TestHTTPPort(t *testing.T) {
 // TestNoConsoleForOtherMachines: nobody logs in to the console.
 func TestNoConsoleForOtherMachines(t *testing.T) {
 	t.Parallel()
-	b := startBroker(t, t.TempDir(), "", "--http", "127.0.0.1:0", "--http-anywhere")
+	b := startBroker(t, testdir.New(t), "", "--http", "127.0.0.1:0", "--http-anywhere")
 	found := metricsAt.FindStringSubmatch(b.LastLines())
 	if found == nil {
 		t.Fatalf("the log does not say where the metrics are:\n%s", b.LastLines())
@@ -164,7 +165,7 @@ func TestHTTPS(t *testing.T) {
 	if err := os.WriteFile(token, []byte("t0ken\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	b := startBroker(t, t.TempDir(), "", "--http", "127.0.0.1:0", "--http-tls", "--tls-cert", dir+"/broker.crt", "--tls-key", dir+"/broker.key", "--metrics-token-file", token)
+	b := startBroker(t, testdir.New(t), "", "--http", "127.0.0.1:0", "--http-tls", "--tls-cert", dir+"/broker.crt", "--tls-key", dir+"/broker.key", "--metrics-token-file", token)
 	found := metricsAt.FindStringSubmatch(b.LastLines())
 	if found == nil || !strings.HasPrefix(found[1], "https://") {
 		t.Fatalf("the log does not say where the metrics are:\n%s", b.LastLines())
@@ -245,7 +246,7 @@ func post(c *http.Client, url, body string) (code int, text string, err error) {
 func TestAPIOverTLSUntilShutdown(t *testing.T) {
 	t.Parallel()
 	dir := devCertificates(t)
-	b := startBroker(t, t.TempDir(), "", "--api", "127.0.0.1:0", "--api-tls", "--tls-cert", dir+"/broker.crt", "--tls-key", dir+"/broker.key")
+	b := startBroker(t, testdir.New(t), "", "--api", "127.0.0.1:0", "--api-tls", "--tls-cert", dir+"/broker.crt", "--tls-key", dir+"/broker.key")
 	url, _ := apiOf(t, b)
 	caller, send := trusting(t, dir+"/ca.crt"), url+"/v1/topics/jobs/messages?create=true"
 	if code, text, err := post(caller, strings.Replace(send, "https", "http", 1), "x"); code != http.StatusBadRequest {
@@ -289,7 +290,7 @@ func TestAPISettingsRefused(t *testing.T) {
 func TestHealthWhileThousandsWait(t *testing.T) {
 	testsize.NeedLong(t, "it opens 5,000 connections")
 	const waiters = 5000
-	b := startBroker(t, t.TempDir(), "", "--api", "127.0.0.1:0", "--http", "127.0.0.1:0")
+	b := startBroker(t, testdir.New(t), "", "--api", "127.0.0.1:0", "--http", "127.0.0.1:0")
 	url, limit := apiOf(t, b)
 	if limit <= waiters {
 		t.Skipf("the limit on open files allows only %d connections", limit)
@@ -336,7 +337,7 @@ func TestAPIRequiresAClientCertificateOnlyIfToldTo(t *testing.T) {
 	without, with := trusting(t, dir+"/ca.crt"), trusting(t, dir+"/ca.crt")
 	with.Transport.(*http.Transport).TLSClientConfig.Certificates = []tls.Certificate{pair}
 	for _, setting := range []string{"--api-client-cert required", "--api-client-cert none --tls-listen 127.0.0.1:0", "--tls-listen 127.0.0.1:0"} {
-		b := startBroker(t, t.TempDir(), "", append(strings.Fields(setting), "--api", "127.0.0.1:0", "--api-tls",
+		b := startBroker(t, testdir.New(t), "", append(strings.Fields(setting), "--api", "127.0.0.1:0", "--api-tls",
 			"--tls-cert", dir+"/broker.crt", "--tls-key", dir+"/broker.key", "--tls-client-ca", dir+"/ca.crt")...)
 		url, _ := apiOf(t, b)
 		url += "/v1/topics/jobs/messages?create=true"

@@ -37,6 +37,7 @@ import (
 	"github.com/leasemq/leasemq/internal/cluster/peer"
 	"github.com/leasemq/leasemq/internal/gateway"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 	"github.com/leasemq/leasemq/protocol"
@@ -348,7 +349,7 @@ func TestShortSecretsWorkWithAWarning(t *testing.T) {
 		if r := leasemq(t, nil, "config", "check", config); r.code != exitOK || strings.Contains(r.stderr, warning) != isShort {
 			t.Errorf("config check with the token %q: %+v", secret, r)
 		}
-		b := startBroker(t, t.TempDir(), "", "--http", web, "--metrics-token-file", tokenFile)
+		b := startBroker(t, testdir.New(t), "", "--http", web, "--metrics-token-file", tokenFile)
 		if got := scrapeAt(web + "/metrics")(secret); got != accepted || strings.Contains(b.LastLines(), warning) != isShort {
 			t.Errorf("the token %q is %s, and the log has:\n%s", secret, got, b.LastLines())
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
 
 // awaitLine reads a log until a line has all of words.
@@ -163,7 +164,7 @@ func TestReloadUnderLoad(t *testing.T) {
 func TestBrokersOfToolsHaveNoSettingsOfTheMachine(t *testing.T) {
 	t.Setenv("LEASEMQ_RETENTION", "a mistake")
 	t.Setenv(configEnv, writeConfig(t, "another: mistake\n"))
-	b := startBroker(t, t.TempDir(), "")
+	b := startBroker(t, testdir.New(t), "")
 	if log := b.LastLines(); strings.Contains(log, "configuration read") {
 		t.Errorf("the broker has read a configuration:\n%s", log)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
@@ -129,7 +130,7 @@ func TestBrokerStoppedForSomeSessionTimeouts(t *testing.T) {
 		t.Skip("stops a broker for seconds")
 	}
 	// Given workers in the middle of jobs, under leases shorter than the stop that will come,
-	b := startBroker(t, t.TempDir(), "")
+	b := startBroker(t, testdir.New(t), "")
 	c := dial(t, b)
 	const lease = 8 * time.Second
 	workersGroup(t, c, client.GroupRules{InvisibleMs: uint32(lease.Milliseconds()), MaxInvisibleMs: uint32(lease.Milliseconds())})
@@ -214,7 +215,7 @@ func TestFrozenWorkers(t *testing.T) {
 			}
 			n := min(x.workers, testsize.Choose(6, 12, 50))
 			// Given workers in the middle of two jobs each, under leases of an hour,
-			b := startBroker(t, t.TempDir(), "")
+			b := startBroker(t, testdir.New(t), "")
 			c := dial(t, b)
 			workersGroup(t, c, client.GroupRules{})
 			frozen := startWorkers(t, b, "frozen", n, bench.WorkerOptions{Workers: 2, Lease: time.Hour})

@@ -15,6 +15,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/madefile"
 	"github.com/leasemq/leasemq/internal/config/settings"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
 
 func writeConfig(t *testing.T, text string) (path string) {
@@ -238,7 +239,7 @@ func TestOfflineCommandsTakeTheDataDirectoryFromTheConfiguration(t *testing.T) {
 
 func TestTLSFromEnvAgreesWithTheCommand(t *testing.T) {
 	dir := devCertificates(t)
-	b := startBroker(t, t.TempDir(), "", "--tls-listen", "127.0.0.1:0", "--tls-cert", dir+"/broker.crt",
+	b := startBroker(t, testdir.New(t), "", "--tls-listen", "127.0.0.1:0", "--tls-cert", dir+"/broker.crt",
 		"--tls-key", dir+"/broker.key", "--tls-client-ca", dir+"/ca.crt")
 	_, addr, _ := strings.Cut(b.LastLines(), "with TLS, on ")
 	addr, _, _ = strings.Cut(addr, `"`)

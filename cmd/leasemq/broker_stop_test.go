@@ -17,6 +17,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 	"github.com/leasemq/leasemq/protocol"
@@ -77,7 +78,7 @@ func unreadClient(t *testing.T, b *bench.Child) {
 // Given clients that do all they can to keep it, when a broker gets SIGTERM, then it shuts down gracefully.
 func TestStopDoesNotWaitForClients(t *testing.T) {
 	t.Parallel()
-	b := startBroker(t, t.TempDir(), "")
+	b := startBroker(t, testdir.New(t), "")
 	silent, err := net.Dial("tcp", b.Addr) // says no HELLO
 	if err != nil {
 		t.Fatal(err)
@@ -117,7 +118,7 @@ func TestStopDoesNotWaitForClients(t *testing.T) {
 // Given a broker that waits for a client, when it gets a second signal, then it ends at once.
 func TestSecondSignalEndsTheBroker(t *testing.T) {
 	t.Parallel()
-	b := startBroker(t, t.TempDir(), "")
+	b := startBroker(t, testdir.New(t), "")
 	unreadClient(t, b)
 	for range 2 {
 		if err := b.Signal(syscall.SIGTERM); err != nil {
@@ -172,7 +173,7 @@ func (g *settledOnce) count() int {
 func TestOrderlyRestartsFailNothing(t *testing.T) {
 	t.Parallel()
 	restarts := testsize.Choose(2, 4, 6)
-	b := startBroker(t, t.TempDir(), "")
+	b := startBroker(t, testdir.New(t), "")
 	at(t, b, "", "topic", "create", "work", "--queues", "4")
 	at(t, b, "", "group", "create", "assigned", "--assigned")
 	at(t, b, "", "group", "create", "grace", "--session-timeout", "5s", "--heartbeat", "500ms")
@@ -293,7 +294,7 @@ func TestOrderlyRestartsFailNothing(t *testing.T) {
 // A pop that waits for a message waits on while the broker is restarted.
 func TestPopWaitsOverARestart(t *testing.T) {
 	t.Parallel()
-	b := startBroker(t, t.TempDir(), "")
+	b := startBroker(t, testdir.New(t), "")
 	at(t, b, "", "topic", "create", "t")
 	at(t, b, "", "group", "create", "g")
 	ended := make(chan result, 1)

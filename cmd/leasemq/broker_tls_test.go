@@ -13,6 +13,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/internal/config/certificate"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
 
 // devCertificates makes what `leasemq cert dev` makes, and returns where.
@@ -29,7 +30,7 @@ func devCertificates(t *testing.T) string {
 func securedBroker(t *testing.T, dir string, args ...string) *bench.Child {
 	t.Helper()
 	args = append([]string{"--tls-listen", "127.0.0.1:0", "--tls-cert", dir + "/broker.crt", "--tls-key", dir + "/broker.key"}, args...)
-	return startBroker(t, t.TempDir(), "none", args...)
+	return startBroker(t, testdir.New(t), "none", args...)
 }
 
 // What `cert dev` prints works, and so do the variables of the environment; and a client that is not let in is told

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -139,7 +140,7 @@ func TestBrokerThatDoesNotAnswer(t *testing.T) {
 
 func TestAddrTakesAList(t *testing.T) {
 	t.Parallel()
-	b := startBroker(t, t.TempDir(), "")
+	b := startBroker(t, testdir.New(t), "")
 	list := reservedAddr(t) + "," + b.Addr
 	if r := leasemq(t, nil, "cluster", "list", "--addr", list, "-o", "json"); r.code != 0 || r.stdout != "[]\n" {
 		t.Errorf("exit code %d, %s%s", r.code, r.stdout, r.stderr)

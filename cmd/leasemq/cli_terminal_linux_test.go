@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
 
 // openTerminal returns both ends of a new terminal: where a person types and reads, and what a program has.
@@ -201,7 +202,7 @@ func conversing(t *testing.T, b *bench.Child, dialogue []string, args ...string)
 // TestPasswordsAtTheTerminal are asked for, and not shown. The first user needs a yes.
 func TestPasswordsAtTheTerminal(t *testing.T) {
 	t.Parallel()
-	b := startBroker(t, t.TempDir(), "")
+	b := startBroker(t, testdir.New(t), "")
 	add := []string{"user", "add", "ada"}
 	const sure, first, again = "add user ada? [y/N]", "New password of ada: ", "The same again: "
 	for _, x := range []struct {
@@ -248,7 +249,7 @@ func onScreen(t *testing.T, args ...string) string {
 func TestEscapeCodesDoNotReachTheTerminal(t *testing.T) {
 	t.Parallel()
 	const codes, shown = "\x1b[2J\a\r\u009b", `\x1b[2J\a\r\u009b`
-	b := startBroker(t, t.TempDir(), "")
+	b := startBroker(t, testdir.New(t), "")
 	commandLine(t, b, "topic create t --queues 1")
 	line, _ := json.Marshal(map[string]any{
 		"body": codes, "key": codes, "tag": codes, "order_key": codes, "properties": map[string]string{codes: codes},

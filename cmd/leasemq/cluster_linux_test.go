@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/internal/cluster/quorum"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -154,7 +155,7 @@ func TestForceFoundsANewClusterFromOneSurvivor(t *testing.T) {
 
 	// Any answer stops the command: a greeting, a demand to log in, or a port that needs TLS.
 	certs, secured := devCertificates(t), reservedAddr(t)
-	other := startBroker(t, t.TempDir(), "", "--tls-listen", secured,
+	other := startBroker(t, testdir.New(t), "", "--tls-listen", secured,
 		"--tls-cert", certs+"/broker.crt", "--tls-key", certs+"/broker.key")
 	refuses := func(addr string, more ...string) {
 		t.Helper()

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
 
 func writeSecret(t *testing.T, secret string) string {
@@ -86,7 +88,7 @@ func TestClusterSettingsAreChecked(t *testing.T) {
 
 func TestClusterCommandsRefuseBadInput(t *testing.T) {
 	t.Parallel()
-	b := startBroker(t, t.TempDir(), "")
+	b := startBroker(t, testdir.New(t), "")
 	setenv(t, addrEnv, b.Addr)
 	fails(t, exitError, "is a single broker", "cluster", "transfer")
 	fails(t, exitError, "is a single broker", "cluster", "remove", "a")

@@ -22,6 +22,8 @@ import (
 	"time"
 
 	"github.com/goccy/go-yaml"
+
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
 
 // TestSystemdIsTold: a unit of type notify is active when clients can connect.
@@ -46,7 +48,7 @@ func TestSystemdIsTold(t *testing.T) {
 		return string(b[:n])
 	}
 	t.Setenv("NOTIFY_SOCKET", filepath.Join(dir, "s"))
-	b := startBroker(t, t.TempDir(), "")
+	b := startBroker(t, testdir.New(t), "")
 	if got := said(); got != "READY=1" {
 		t.Errorf("after the start: %q", got)
 	}
@@ -266,7 +268,7 @@ func TestPrometheusScrapes(t *testing.T) {
 	if err := os.WriteFile(dir+"/token", []byte("t0ken\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	b := startBroker(t, t.TempDir(), "", "--http", "127.0.0.1:0", "--http-tls", "--tls-cert", dir+"/broker.crt", "--tls-key", dir+"/broker.key", "--metrics-token-file", dir+"/token")
+	b := startBroker(t, testdir.New(t), "", "--http", "127.0.0.1:0", "--http-tls", "--tls-cert", dir+"/broker.crt", "--tls-key", dir+"/broker.key", "--metrics-token-file", dir+"/token")
 	at(t, b, "x\n", "send", "--topic", "t")
 	at(t, b, "", "pop", "--topic", "t", "--group", "g", "--until-empty")
 	found := metricsAt.FindStringSubmatch(b.LastLines())

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
@@ -112,7 +113,7 @@ func TestUserGuideShellExamplesRun(t *testing.T) {
 			if err := os.Symlink(self, filepath.Join(dir, "leasemq")); err != nil {
 				t.Fatal(err)
 			}
-			b := startBroker(t, t.TempDir(), "")
+			b := startBroker(t, testdir.New(t), "")
 			var stderr strings.Builder
 			shell := exec.CommandContext(within(t), "sh", "-exc", "PATH=$PWD:$PATH\n"+script)
 			shell.Dir, shell.Env, shell.Stderr = dir, append(os.Environ(), addrEnv+"="+b.Addr), &stderr

@@ -15,6 +15,7 @@ import (
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 )
 
@@ -55,7 +56,7 @@ func TestOperatorPagesUseRealCommands(t *testing.T) {
 
 func TestInstallPageExamplesRun(t *testing.T) {
 	t.Parallel()
-	b := startBroker(t, t.TempDir(), "")
+	b := startBroker(t, testdir.New(t), "")
 	at(t, b, "", "group", "create", "billing")
 	sh := startTypist(t, t.TempDir(), addrEnv+"="+b.Addr)
 	sh.runAll(examplesIn(t, "install.md", "## Configure the broker")[0])
@@ -71,7 +72,7 @@ func TestInstallPageExamplesRun(t *testing.T) {
 
 func TestStoragePageRestoresABackup(t *testing.T) {
 	t.Parallel()
-	b := startBroker(t, t.TempDir(), "", "--segment-size", "1MiB")
+	b := startBroker(t, testdir.New(t), "", "--segment-size", "1MiB")
 	at(t, b, "", "send", "--topic", "orders", "hello")
 	dir := t.TempDir()
 	sh := startTypist(t, dir, addrEnv+"="+b.Addr)
@@ -87,7 +88,7 @@ func TestStoragePageRestoresABackup(t *testing.T) {
 
 func TestMonitoringPageExamplesRun(t *testing.T) {
 	t.Parallel()
-	b := startBroker(t, t.TempDir(), "")
+	b := startBroker(t, testdir.New(t), "")
 	at(t, b, "", "send", "--topic", "orders", "hello")
 	at(t, b, "", "group", "create", "billing", "--topic", "orders")
 	at(t, b, "", "pop", "--topic", "orders", "--group", "billing", "--until-empty") // "group advise" needs an ack
@@ -118,7 +119,7 @@ func TestSecurityPageTurnsOnTLS(t *testing.T) {
 	makeCerts, brokerFlags, _ := strings.Cut(examples[0], "leasemq broker ")
 	sh.runAll(makeCerts)
 	brokerFlags = strings.NewReplacer(documentedAddr, "127.0.0.1:0", "leasemq-cert", certs).Replace(brokerFlags)
-	b := startBroker(t, t.TempDir(), "none", strings.Fields(brokerFlags)...)
+	b := startBroker(t, testdir.New(t), "none", strings.Fields(brokerFlags)...)
 	sh.runAll(strings.ReplaceAll(examples[1], documentedAddr, b.Addr))
 
 	t.Setenv("LEASEMQ_CA", filepath.Join(certs, "ca.crt"))

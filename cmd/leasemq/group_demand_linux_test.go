@@ -16,6 +16,7 @@ import (
 	"github.com/goccy/go-yaml"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
 
 // seriesAt returns the value of a series in the answer to an HTTP request, or -1 if the answer does not have it.
@@ -174,7 +175,7 @@ func readKEDAExample(t *testing.T) (x kedaExample) {
 func TestWorkersScaleByDemand(t *testing.T) {
 	t.Parallel()
 	example := readKEDAExample(t)
-	w := &workTest{T: t, broker: startBroker(t, t.TempDir(), "", "--http", "127.0.0.1:0"), dir: t.TempDir()}
+	w := &workTest{T: t, broker: startBroker(t, testdir.New(t), "", "--http", "127.0.0.1:0"), dir: t.TempDir()}
 	for _, args := range example.setup {
 		at(t, w.broker, "", args...)
 	}

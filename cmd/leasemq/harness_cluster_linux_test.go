@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
 
 // testNode is a node of a cluster in a process of its own.
@@ -48,7 +49,7 @@ func startCluster(t *testing.T, certs string, settings ...string) testCluster {
 	members := fmt.Sprintf("[a=%s, b=%s, c=%s]", reservedAddr(t), reservedAddr(t), reservedAddr(t))
 	nodes := testCluster{}
 	for _, name := range []string{"a", "b", "c"} {
-		n := &testNode{dir: t.TempDir(), plain: reservedAddr(t), secured: reservedAddr(t), web: reservedAddr(t), api: reservedAddr(t)}
+		n := &testNode{dir: testdir.New(t), plain: reservedAddr(t), secured: reservedAddr(t), web: reservedAddr(t), api: reservedAddr(t)}
 		n.config = writeConfig(t, fmt.Sprintf("node: %s\ncluster: %s\ncluster-secret-file: %s\nhttp: %s\ntls-listen: %s\n"+
 			"tls-cert: %[6]s/broker.crt\ntls-key: %[6]s/broker.key\ntls-client-ca: %[6]s/ca.crt\napi: %s\n",
 			name, members, secret, n.web, n.secured, certs, n.api)+strings.Join(settings, "\n"))

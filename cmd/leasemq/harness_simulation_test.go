@@ -17,6 +17,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
@@ -121,7 +122,7 @@ func newBroker(t *testing.T, args ...string) *simulatedBroker {
 	var f brokerFlags
 	flags := pflag.NewFlagSet("broker", pflag.ContinueOnError)
 	f.define(flags)
-	args = slices.Concat(quickStartFlags, []string{"--data", t.TempDir(), "--fsync", "never"}, args)
+	args = slices.Concat(quickStartFlags, []string{"--data", testdir.New(t), "--fsync", "never"}, args)
 	if err := flags.Parse(args); err != nil {
 		t.Fatal(err)
 	}

@@ -48,7 +48,7 @@ func TestMain(m *testing.M) {
 	// Most tests with processes wait more than they compute. The race detector reverses that, and commands would miss
 	// their timeouts. A -parallel on the command line overrides this.
 	if !testsize.RaceDetector {
-		flag.Set("test.parallel", strconv.Itoa(max(runtime.GOMAXPROCS(0), 6)))
+		flag.Set("test.parallel", strconv.Itoa(max(runtime.GOMAXPROCS(0), 12)))
 	}
 	os.Exit(m.Run())
 }

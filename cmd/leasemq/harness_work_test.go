@@ -16,6 +16,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 	"github.com/leasemq/leasemq/protocol"
@@ -32,7 +33,7 @@ type workTest struct {
 // newWorkTest creates the group with leases and sessions that outlast any test. The flags add to its rules.
 func newWorkTest(t *testing.T, groupFlags ...string) *workTest {
 	testsize.NeedPrograms(t, "sh")
-	w := &workTest{T: t, broker: startBroker(t, t.TempDir(), ""), dir: t.TempDir()}
+	w := &workTest{T: t, broker: startBroker(t, testdir.New(t), ""), dir: t.TempDir()}
 	w.client = dial(t, w.broker)
 	at(t, w.broker, "", "topic", "create", "t", "--queues", "1")
 	create := []string{"group", "create", "g", "--profile", "jobs", "--back-off", "none"}

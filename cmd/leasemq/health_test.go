@@ -3,6 +3,8 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
 
 func TestHealth(t *testing.T) {
@@ -10,7 +12,7 @@ func TestHealth(t *testing.T) {
 	if r := leasemq(t, nil, "health"); r.code != exitUsage || !strings.Contains(r.stderr, "needs the setting 'http'") {
 		t.Errorf("without a port: exit code %d, %s", r.code, r.stderr)
 	}
-	b := startBroker(t, t.TempDir(), "", "--http", "127.0.0.1:0")
+	b := startBroker(t, testdir.New(t), "", "--http", "127.0.0.1:0")
 	found := metricsAt.FindStringSubmatch(b.LastLines())
 	if found == nil {
 		t.Fatalf("the log does not say where the metrics are:\n%s", b.LastLines())

@@ -13,6 +13,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/jobsearch"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
 
 func TestMessageShow(t *testing.T) {
@@ -263,7 +264,7 @@ func TestMessageIDsDifferBetweenBrokers(t *testing.T) {
 func TestMessagesAreFoundByTheirRocketMQID(t *testing.T) {
 	const shared, single, unknown = "01AABBCCDDEEFF00010B3F000100000001", "01AABBCCDDEEFF00010B3F000100000002",
 		"01AABBCCDDEEFF00010B3F000100000003"
-	b := startBroker(t, t.TempDir(), "")
+	b := startBroker(t, testdir.New(t), "")
 	send := func(key string, flags ...string) string {
 		args := append([]string{"send", "--topic", "jobs", "--unique-key", key, "x"}, flags...)
 		return strings.TrimSpace(at(t, b, "", args...).stdout)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testdb"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 )
 
@@ -48,7 +49,7 @@ func TestOutboxRelaySendsTheRowOfTheManual(t *testing.T) {
 	testwait.Until(t, "the port", func() bool { return strings.Contains(log.String(), "serving") })
 	awaitMetric(`leasemq_outbox_oldest_row_seconds{topic="tasks"}`)
 
-	b := startBroker(t, t.TempDir(), addr)
+	b := startBroker(t, testdir.New(t), addr)
 	awaitMetric("leasemq_outbox_rows_sent_total 1")
 	if out := commandLine(t, b, "pop --topic tasks --group g").stdout; !strings.Contains(out, `{"order":7}`) {
 		t.Errorf("the job is %q", out)

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 )
@@ -52,7 +53,7 @@ func TestReaderOfAPipeThatStopsEarly(t *testing.T) {
 		line string
 		uses int
 	}{{"head -3", 3}, {"sed 20q", 20}, {"true", 0}, {"{ read -r a; read -r b; echo x; echo x; }", 2}, {"{ sleep 0.1; head -1; }", 1}} {
-		b := startBroker(t, t.TempDir(), "")
+		b := startBroker(t, testdir.New(t), "")
 		at(t, b, "", "topic", "create", "t", "--queues", "1")
 		at(t, b, "", "group", "create", "g")
 		at(t, b, numbered(1000), "send", "--topic", "t")
@@ -73,7 +74,7 @@ func TestReaderOfAPipeThatStopsEarly(t *testing.T) {
 // Where many messages are written at a time some may come twice, and none is lost.
 func TestReaderOfAPipeThatStopsLate(t *testing.T) {
 	t.Parallel()
-	b := startBroker(t, t.TempDir(), "", "--fsync", "interval")
+	b := startBroker(t, testdir.New(t), "", "--fsync", "interval")
 	// On a busy machine every reader looks slow, and gets one message for each turn on a CPU.
 	uses := testsize.Choose(3, 3, 20) * stepShare
 	all := uses + uses/2
@@ -108,7 +109,7 @@ func TestSlowReaderOfAPipe(t *testing.T) {
 	if !hasUnread {
 		t.Skip("this system does not tell how much of a pipe was read")
 	}
-	b := startBroker(t, t.TempDir(), "")
+	b := startBroker(t, testdir.New(t), "")
 	at(t, b, "", "topic", "create", "t", "--queues", "1")
 	at(t, b, "a\nb\nc\n", "send", "--topic", "t")
 	from, to, err := os.Pipe()
@@ -142,7 +143,7 @@ func TestSlowReaderOfAPipe(t *testing.T) {
 // A signal ends the command when the reader has what was written; that does not come again.
 func TestInterruptedPopIntoAPipe(t *testing.T) {
 	t.Parallel()
-	b := startBroker(t, t.TempDir(), "", "--fsync", "interval")
+	b := startBroker(t, testdir.New(t), "", "--fsync", "interval")
 	at(t, b, "", "topic", "create", "t", "--queues", "1")
 	at(t, b, numbered(5000), "send", "--topic", "t")
 	for n := range 10 {

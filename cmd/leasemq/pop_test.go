@@ -15,6 +15,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -38,7 +39,7 @@ func awkwardText(lines int) string {
 func TestTextComesBackInOrderAfterKill(t *testing.T) {
 	t.Parallel()
 	text := awkwardText(20_000)
-	b := startBroker(t, t.TempDir(), "")
+	b := startBroker(t, testdir.New(t), "")
 	at(t, b, "", "topic", "create", "lines", "--queues", "1")
 	sent := at(t, b, text, "send", "--topic", "lines")
 	if want := fmt.Sprintf("sent %d messages", strings.Count(text, "\n")+1); !strings.HasPrefix(sent.stderr, want) {
@@ -80,7 +81,7 @@ func TestPopOfNothingSaysWhy(t *testing.T) {
 func TestTextComesBackAsAMultisetFromEightQueues(t *testing.T) {
 	t.Parallel()
 	text := awkwardText(20_000)
-	b := startBroker(t, t.TempDir(), "", "--fsync", "interval")
+	b := startBroker(t, testdir.New(t), "", "--fsync", "interval")
 	at(t, b, text, "send", "--topic", "lines") // which makes the topic
 	b = restart(t, b)
 	got := at(t, b, "", "pop", "--topic", "lines", "--group", "g", "--until-empty")
@@ -249,7 +250,7 @@ func TestUntilEmptyPrintsMessagesThatExpiredBehindASlowReader(t *testing.T) {
 	if !hasUnread {
 		t.Skip("this system does not tell how much of a pipe was read")
 	}
-	b := startBroker(t, t.TempDir(), "")
+	b := startBroker(t, testdir.New(t), "")
 	at(t, b, "", "topic", "create", "t", "--queues", "1")
 	at(t, b, numbered(3), "send", "--topic", "t")
 	from, to, err := os.Pipe()

@@ -69,9 +69,9 @@ func TestManualTellsTheStoryOfAnOutage(t *testing.T) {
 }
 
 // startWithRetrying starts a broker where billing has 20 retrying jobs. Two of them have an error with escape codes.
-func startWithRetrying(t *testing.T) *simulatedBroker {
+func startWithRetrying(t *testing.T, backOff string) *simulatedBroker {
 	b := newBroker(t)
-	at(t, b, "", "group", "create", "billing", "--back-off", "fixed", "--back-off-min", "1h")
+	at(t, b, "", "group", "create", "billing", "--back-off", "fixed", "--back-off-min", backOff)
 	at(t, b, "", "topic", "create", "orders", "--queues", "1") // so that lists are in the order of the numbers
 	at(t, b, numbers(20), "send", "--topic", "orders", "--key", "k\x1b[2J")
 	failAll(t, b, "orders", func(body string) string {
@@ -85,7 +85,7 @@ func startWithRetrying(t *testing.T) *simulatedBroker {
 
 func TestRetryCommands(t *testing.T) {
 	simulate(t, func(t *testing.T) {
-		b := startWithRetrying(t)
+		b := startWithRetrying(t, "1h")
 		retry := func(args string) result {
 			t.Helper()
 			return at(t, b, "", append(strings.Fields("retry "+args), "--group", "billing")...)
@@ -142,10 +142,10 @@ func TestRetryCommands(t *testing.T) {
 
 func TestRetryCommandsCoverJobsWhoseBackOffHasPassed(t *testing.T) {
 	simulate(t, func(t *testing.T) {
-		b := startWithRetrying(t)
+		b := startWithRetrying(t, "1m")
 		run := func(args string) string { return at(t, b, "", strings.Fields(args)...).stdout }
 		run("group pause billing")
-		time.Sleep(61 * time.Minute)
+		time.Sleep(2 * time.Minute)
 		if got := run("retry list --group billing"); !strings.Contains(got, " 18     2026-06-15 12:00:00  now ") {
 			t.Errorf("retry list:\n%s", got)
 		}

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
 
 // screen is a terminal in which a command runs.
@@ -109,7 +110,7 @@ func (s *screen) wantEnd(code int) {
 // TestTopLeavesTheTerminalAsItWas, whatever ends it.
 func TestTopLeavesTheTerminalAsItWas(t *testing.T) {
 	t.Parallel()
-	b := startBroker(t, t.TempDir(), "")
+	b := startBroker(t, testdir.New(t), "")
 	at(t, b, "", "topic", "create", "orders")
 	at(t, b, "", "pop", "--topic", "orders", "--group", "billing")
 	at(t, b, "", "pop", "--topic", "orders", "--group", "mail")

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
 
 // brokerWithAdmin starts a broker whose first user is ada, and acts as her.
@@ -134,7 +135,7 @@ func TestPasswordsOfAnyScript(t *testing.T) {
 
 func TestConsoleBehindAReverseProxy(t *testing.T) {
 	t.Parallel()
-	b := startBroker(t, t.TempDir(), "", "--http", "127.0.0.1:0", "--http-host", "mq.example.com")
+	b := startBroker(t, testdir.New(t), "", "--http", "127.0.0.1:0", "--http-host", "mq.example.com")
 	at(t, b, "", "group", "create", "g")
 	target, err := url.Parse(metricsAt.FindStringSubmatch(b.LastLines())[1])
 	if err != nil {
