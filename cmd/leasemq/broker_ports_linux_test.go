@@ -19,6 +19,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 	"unsafe"
@@ -226,6 +227,11 @@ func greetPeer(t *testing.T, n *testNode) func(string) string {
 }
 
 func TestEveryEntranceLimitsGuessing(t *testing.T) {
+	var files syscall.Rlimit
+	noError(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files))
+	if files.Max < 8192 {
+		t.Skipf("with %d open files, a broker closes connections before all guesses have arrived", files.Max)
+	}
 	// Under the race detector, deriving the keys of all guesses stops the clients of other tests for several seconds.
 	if !testsize.RaceDetector {
 		t.Parallel()
