@@ -31,6 +31,7 @@ var browser struct {
 }
 
 func TestMain(m *testing.M) {
+	testsize.CollectLessOften()
 	code := m.Run()
 	if browser.stop != nil {
 		browser.stop()

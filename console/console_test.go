@@ -20,6 +20,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/netserver"
@@ -104,7 +105,7 @@ func (s *served) stop() {
 
 func startWork(t *testing.T) *work {
 	t.Helper()
-	dir := t.TempDir()
+	dir := testdir.New(t)
 	s := serve(t, dir, "")
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	c, err := s.dial(ctx, Asker{Who: "test"}, client.LoginAs("ada", "s3cret"))

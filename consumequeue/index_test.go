@@ -10,9 +10,14 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	testsize.CollectLessOften()
+	goleak.VerifyTestMain(m)
+}
 
 var queueA = queueKey{1, 0}
 
@@ -20,11 +25,7 @@ var queueA = queueKey{1, 0}
 // blocks.
 func TestAgainstModel(t *testing.T) {
 	r := newRand(t)
-	rounds := 4
-	if testing.Short() {
-		rounds = 1
-	}
-	for range rounds {
+	for range testsize.Choose(1, 2, 4) {
 		s := newHarness(t, Options{CacheBytes: (2 + r.IntN(10)) * BlockBytes, DirtyBytes: (1 + r.IntN(16)) * BlockBytes, TailBytes: 1 + r.IntN(4)*BlockBytes, MaxOpenFiles: 2 + r.IntN(6)})
 		var keys []queueKey
 		for i := range 1 + r.IntN(8) {

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
@@ -32,7 +33,7 @@ type harness struct {
 func newHarness(t testing.TB, o Options) *harness {
 	s := &harness{t: t, o: o, woken: make(chan struct{}, 1), ends: map[queueKey]uint64{}, begins: map[queueKey]uint64{}, holes: map[queueKey][]uint64{}, patience: time.NewTimer(time.Hour)}
 	if s.o.Dir == "" {
-		s.o.Dir = t.TempDir()
+		s.o.Dir = testdir.New(t)
 	}
 	if s.o.TailBytes == 0 {
 		s.o.TailBytes = 1 // each idle tail goes to the writer

@@ -140,7 +140,7 @@ func checkFiles(t *testing.T, s *harness) {
 					t.Fatalf("%s: entry %d is %+v", path, i, e)
 				}
 			}
-			if len(bytes.TrimLeft(content[n*EntryBytes:FileBytes], "\x00")) > 0 {
+			if rest := content[n*EntryBytes : FileBytes]; bytes.Count(rest, []byte{0}) != len(rest) {
 				t.Fatalf("%s: something stands behind entry %d", path, n)
 			}
 		}

@@ -17,8 +17,15 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/inspect"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
+	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
 )
+
+func TestMain(m *testing.M) {
+	testsize.CollectLessOften()
+	m.Run()
+}
 
 const segmentBytes = 64 << 10
 
@@ -59,7 +66,7 @@ type rig struct {
 func newRig(t testing.TB, change func(*broker.Options)) *rig {
 	r := &rig{t: t, clock: &testClock{}}
 	r.o = broker.Options{
-		Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncAlways, SegmentBytes: segmentBytes, RingBytes: 1 << 20,
+		Dir: testdir.New(t), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncAlways, SegmentBytes: segmentBytes, RingBytes: 1 << 20,
 		Clock: r.clock, Manual: true, Verify: true, Seed: 1, Retention: broker.Retention{Age: -1},
 	}
 	if change != nil {

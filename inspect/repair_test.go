@@ -451,11 +451,7 @@ func TestGarbage(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	rounds := 150
-	if testing.Short() {
-		rounds = 30
-	}
-	for range rounds {
+	for range testsize.Choose(30, 50, 150) {
 		path := files[rng.IntN(len(files))]
 		b := slices.Clone(whole[path])
 		for range 1 + rng.IntN(5) {

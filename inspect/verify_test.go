@@ -14,6 +14,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/inspect"
 	"github.com/leasemq/leasemq/internal/storage/indexsum"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
 
 func TestACleanDirectoryHasNoFindings(t *testing.T) {
@@ -383,7 +384,7 @@ func TestAnIndexIsRebuilt(t *testing.T) {
 	path, at := r.entry(1, *l.Queue, *l.Offset)
 	overwrite(t, path, at, putUint64(l.Position+8))
 	r.finds("points nowhere")
-	if err := os.Rename(r.path("queues"), filepath.Join(t.TempDir(), "queues")); err != nil {
+	if err := os.Rename(r.path("queues"), filepath.Join(testdir.New(t), "queues")); err != nil {
 		t.Fatal(err)
 	}
 	if notes := r.clean("without an index").Notes; !strings.Contains(fmt.Sprint(notes), "there is no queue index") {

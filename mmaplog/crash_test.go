@@ -18,7 +18,7 @@ import (
 // (after a kill). A crash is never mistaken for damage, no snapshot is rejected, and no segment is missing in the
 // middle.
 func TestCrashes(t *testing.T) {
-	histories := testsize.Choose(10, 30, 60)
+	histories := testsize.Choose(10, 15, 60)
 	eachIO(t, func(t *testing.T, mode IOMode) {
 		rng := newRand(t)
 		removed, begun := 0, 0

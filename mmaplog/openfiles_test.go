@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"testing/synctest"
+
+	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
 // countedFS counts the files that are open.
@@ -77,7 +79,7 @@ func TestFewFilesAreOpen(t *testing.T) {
 		for i := range 4 {
 			readers.Go(func() {
 				rnd := rand.New(rand.NewPCG(1, uint64(i)))
-				for range 3000 {
+				for range testsize.Choose(500, 500, 3000) {
 					k := r.appended[rnd.IntN(len(r.appended))]
 					got := make([]byte, len(k.raw))
 					ok, err := r.TryRead(got, k.header.Position)

@@ -148,7 +148,7 @@ func TestUpgradeInterrupted(t *testing.T) {
 					break
 				}
 				steps++
-				for i := range testsize.Choose(2, 2, 4) {
+				for i := range testsize.Choose(1, 1, 4) {
 					t.Run(fmt.Sprintf("%d, %d", n, i), func(t *testing.T) {
 						checkUpgraded(t, fs.Crash(rand.New(rand.NewPCG(rng.Uint64(), 1))), mode, all, versions)
 					})

@@ -18,12 +18,18 @@ import (
 	"github.com/leasemq/leasemq/heartbeat"
 	"github.com/leasemq/leasemq/internal/testing/journaltest"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
+	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/retention"
 	"github.com/leasemq/leasemq/state"
 )
+
+func TestMain(m *testing.M) {
+	testsize.CollectLessOften()
+	m.Run()
+}
 
 const (
 	topic     = 1

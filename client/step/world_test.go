@@ -17,6 +17,7 @@ import (
 	"github.com/leasemq/leasemq/client/step"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/client/task/tasktest"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -72,7 +73,7 @@ func onBroker(t *testing.T, test func(*world), options ...func(*broker.Options))
 	synctest.Test(t, func(t *testing.T) {
 		w, discard := newWorld(t), slog.New(slog.DiscardHandler)
 		o := broker.Options{
-			Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 4 << 20, RingBytes: 4 << 20,
+			Dir: testdir.New(t), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 4 << 20, RingBytes: 4 << 20,
 			Clock: brokertest.NewClock(), Logger: discard,
 		}
 		for _, change := range options {

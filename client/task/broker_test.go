@@ -13,6 +13,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -29,7 +30,7 @@ func withBroker(t *testing.T, f func(*testing.T, *testBroker)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		e, err := broker.Open(broker.Options{
-			Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 4 << 20, RingBytes: 4 << 20,
+			Dir: testdir.New(t), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 4 << 20, RingBytes: 4 << 20,
 			Clock: brokertest.NewClock(),
 		})
 		check(t, err)

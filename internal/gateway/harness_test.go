@@ -29,6 +29,7 @@ import (
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -55,7 +56,7 @@ type world struct {
 func inWorld(t *testing.T, test func(w *world, g *testGateway)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{T: t, dir: t.TempDir()}
+		w := &world{T: t, dir: testdir.New(t)}
 		w.startBroker()
 		t.Cleanup(w.stopBroker)
 		w.admin = w.dialAs(nil)

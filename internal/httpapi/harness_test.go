@@ -27,6 +27,8 @@ import (
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/internal/system/unexported"
 	"github.com/leasemq/leasemq/internal/testing/testbubble"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
+	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -36,6 +38,7 @@ const jobs = "/v1/topics/jobs"
 var quiet = slog.New(slog.DiscardHandler)
 
 func TestMain(m *testing.M) {
+	testsize.CollectLessOften()
 	testbubble.Prepare()
 	os.Exit(m.Run())
 }
@@ -89,7 +92,7 @@ func (f worldFile) ReadAt(b []byte, off int64) (int, error) {
 func simulate(t *testing.T, test func(*testing.T, *world), adjust ...func(*Options)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, dir: t.TempDir(), listener: newPipeListener()}
+		w := &world{t: t, dir: testdir.New(t), listener: newPipeListener()}
 		options := broker.Options{
 			Dir: w.dir, IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, Clock: brokertest.NewClock(), Logger: quiet,
 			SegmentBytes: 8 << 20, RingBytes: 16 << 20, FS: worldFS{mmaplog.OS, w},

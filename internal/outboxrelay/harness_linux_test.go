@@ -18,6 +18,7 @@ import (
 	"github.com/leasemq/leasemq/client/outbox"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testdb"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -58,7 +59,7 @@ func newShop(t testing.TB, server *testdb.Server) *shop {
 
 // embedBroker gives the shop a broker in this process.
 func (s *shop) embedBroker() *shop {
-	engine, err := broker.Open(broker.Options{Dir: s.t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, Limits: s.limits})
+	engine, err := broker.Open(broker.Options{Dir: testdir.New(s.t), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, Limits: s.limits})
 	must(s.t, err)
 	s.network = brokertest.New(engine)
 	s.t.Cleanup(func() {

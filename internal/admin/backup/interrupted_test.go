@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
@@ -13,7 +14,7 @@ import (
 // restores as the old backup or as the new one, and the next backup into it is whole.
 func TestInterruptedAtEveryStep(t *testing.T) {
 	testsize.NeedTime(t)
-	r := start(t, t.TempDir())
+	r := start(t, testdir.New(t))
 	if err := r.CreateTopic(within(t), "t", 1); err != nil {
 		t.Fatal(err)
 	}
@@ -25,7 +26,7 @@ func TestInterruptedAtEveryStep(t *testing.T) {
 	}
 	const old, all = 100, 250
 	r.send(names(0, old)...)
-	dir := t.TempDir()
+	dir := testdir.New(t)
 	if _, err := ToDirectory(within(t), r.Client, dir, Options{}); err != nil {
 		t.Fatal(err)
 	}
@@ -44,7 +45,7 @@ func TestInterruptedAtEveryStep(t *testing.T) {
 	seen := map[int]int{}
 	restored := func(from string) int {
 		t.Helper()
-		data := t.TempDir()
+		data := testdir.New(t)
 		if _, err := FromDirectory(within(t), from, data, nil); err != nil {
 			t.Fatal(err)
 		}

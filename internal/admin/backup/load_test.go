@@ -10,6 +10,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/inspect"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
 
 // ledger has what a broker was asked for and has promised.
@@ -30,7 +31,7 @@ func (l *ledger) note(set map[string]bool, name string) {
 // again, while others send, ack, and old log is deleted.
 func TestBackupUnderLoad(t *testing.T) {
 	t.Parallel()
-	r, ctx := startWith(t, t.TempDir(), broker.Retention{Bytes: 256 << 10}), within(t)
+	r, ctx := startWith(t, testdir.New(t), broker.Retention{Bytes: 256 << 10}), within(t)
 	if err := r.CreateTopic(ctx, "t", 3); err != nil {
 		t.Fatal(err)
 	}
@@ -108,7 +109,7 @@ func TestBackupUnderLoad(t *testing.T) {
 		}
 	})
 
-	dir := t.TempDir()
+	dir := testdir.New(t)
 	for round := range 3 { // the same directory: the later ones copy what is new
 		for first := r.engine.Log().First(); r.engine.Log().First() < first+200<<10; time.Sleep(time.Millisecond) {
 			if t.Failed() || ctx.Err() != nil {
@@ -132,7 +133,7 @@ func TestBackupUnderLoad(t *testing.T) {
 		if found, err := inspect.VerifyBackup(within(t), dir, report.Names()); err != nil || len(found.Findings) > 0 {
 			t.Fatalf("%v, %v", found, err)
 		}
-		data := t.TempDir()
+		data := testdir.New(t)
 		if _, err := FromDirectory(within(t), dir, data, nil); err != nil {
 			t.Fatal(err)
 		}

@@ -12,8 +12,15 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
+	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
 )
+
+func TestMain(m *testing.M) {
+	testsize.CollectLessOften()
+	m.Run()
+}
 
 // running is a broker in this process, and a client of it.
 type running struct {
@@ -129,7 +136,7 @@ func (r *running) drain(group string) map[string]*client.Delivery {
 // copyTree copies a directory as it is, as a kill would leave it.
 func copyTree(t *testing.T, from string) string {
 	t.Helper()
-	to := filepath.Join(t.TempDir(), "copy")
+	to := filepath.Join(testdir.New(t), "copy")
 	if err := os.CopyFS(to, os.DirFS(from)); err != nil {
 		t.Fatal(err)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/steps/attempt"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -48,7 +49,7 @@ func simulate(t *testing.T, test func(*rig), options ...func(*broker.Options)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := &rig{T: t, ctx: t.Context(), tasks: map[string]func(*job) error{}, calls: map[string]int{}, options: broker.Options{
-			Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, Clock: brokertest.NewClock(), Verify: true,
+			Dir: testdir.New(t), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, Clock: brokertest.NewClock(), Verify: true,
 			SegmentBytes: 1 << 20, Logger: slog.New(slog.DiscardHandler),
 		}}
 		for _, o := range options {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/reindex"
@@ -52,13 +53,13 @@ func New(t testing.TB) *Store {
 	s := &Store{t: t, Logger: slog.New(slog.DiscardHandler)}
 	s.Options = journal.Options{
 		Log: mmaplog.Options{
-			Dir: t.TempDir(), IO: mmaplog.IOStaged, SegmentBytes: SegmentBytes, RingBytes: SegmentBytes,
+			Dir: testdir.New(t), IO: mmaplog.IOStaged, SegmentBytes: SegmentBytes, RingBytes: SegmentBytes,
 			FS: mmaplog.OS, Logger: s.Logger,
 		},
 		Clock: &s.Clock, Verify: true, RequireWrite: true,
 		Found: func(found *mmaplog.Found, from mmaplog.From) (err error) {
 			s.Delayed, err = scheduler.Open(scheduler.Options{
-				Dir: t.TempDir(), MaxRuns: 8, FS: mmaplog.OS, Logger: s.Logger, Clock: &s.Clock, Journal: s.Journal,
+				Dir: testdir.New(t), MaxRuns: 8, FS: mmaplog.OS, Logger: s.Logger, Clock: &s.Clock, Journal: s.Journal,
 				Hold: s.Hold, Failed: func() bool { return false }, OnRoom: func() {},
 			}, found, from)
 			return err
@@ -92,7 +93,7 @@ func (s *Store) Must(err error) {
 
 // Open opens the journal without starting it, and builds a new queue index from the log.
 func (s *Store) Open() (err error) {
-	ctx, indexDir := s.t.Context(), s.t.TempDir()
+	ctx, indexDir := s.t.Context(), testdir.New(s.t)
 	s.Journal, s.Replayed = journal.New(s.Options), 0
 	if err := s.Journal.Open(); err != nil {
 		s.Journal.Abort()

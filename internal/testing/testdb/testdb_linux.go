@@ -94,6 +94,9 @@ func (s *Server) preparePostgres() {
 	s.must(s.start(initdb, "-D", "data", "-U", "shop", "--auth=scram-sha-256", "--pwfile", s.write("password", Password),
 		"--no-sync", "--no-locale", "--encoding=UTF8").Wait())
 	s.command = []string{filepath.Join(filepath.Dir(initdb), "postgres"), "-D", "data", "-h", "127.0.0.1", "-p", s.port, "-k", ""}
+	if _, isBenchmark := s.t.(*testing.B); !isBenchmark {
+		s.command = append(s.command, "-c", "fsync=off") // tests kill the server, but not the machine
+	}
 	if s.Kind != PgBouncer {
 		return
 	}
