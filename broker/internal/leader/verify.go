@@ -61,6 +61,7 @@ func (ld *Leader) CheckWaitingPops() error {
 		if ld.subs.bySlot[slot].paused {
 			continue
 		}
+		searched := false // the result is the same for all pops of a subscription
 		for w := ld.waiting.bySub[slot].waiters[inLine].head; w != nil; w = w.next {
 			room, _ := ld.State.Leases.StartRoom(w.group, ld.Lease.Now())
 			if room == 0 || w.conn.full || ld.State.Leases.RunsAlone(w.sessSlot) || ld.planner.isReserved(w.session) {
@@ -76,6 +77,10 @@ func (ld *Leader) CheckWaitingPops() error {
 				}
 				continue
 			}
+			if searched {
+				continue
+			}
+			searched = true
 			for q := range ld.State.Leases.Queues(uint32(slot)) {
 				if ld.deliverable(w, uint16(q)) {
 					return fmt.Errorf("session %d waits beside messages of queue %d that it could have", w.session, q)
