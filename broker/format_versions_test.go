@@ -10,6 +10,7 @@ import (
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/heartbeat"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/snapshot"
@@ -262,7 +263,7 @@ func TestMixedDirectoryOfVersion6(t *testing.T) { checkMixed(t, "version6-mixed.
 func TestDirectoryOfVersion7(t *testing.T) {
 	t.Parallel()
 	const archive = "version7.tar.gz"
-	dir := t.TempDir()
+	dir := testdir.New(t)
 	unpack(t, archive, dir)
 	wantAllRecordsOf(t, dir, 7)
 	checkMixed(t, archive, 7)
@@ -312,7 +313,7 @@ func wantRowsOfVersion9(t *testing.T, dir string) {
 func TestMixedDirectoryOfVersion9(t *testing.T) {
 	t.Parallel()
 	const archive = "version9.tar.gz"
-	dir := t.TempDir()
+	dir := testdir.New(t)
 	unpack(t, archive, dir)
 	wantAllRecordsOf(t, dir, 9)
 	wantRowsOfVersion9(t, dir)
@@ -375,7 +376,7 @@ func wantChangedRecordsOfVersion10(t *testing.T, dir string) {
 func TestMixedDirectoryOfVersion10(t *testing.T) {
 	t.Parallel()
 	const archive = "version10.tar.gz"
-	dir := t.TempDir()
+	dir := testdir.New(t)
 	unpack(t, archive, dir)
 	wantAllRecordsOf(t, dir, 10)
 	wantChangedRecordsOfVersion10(t, dir)
@@ -388,7 +389,7 @@ func TestMixedDirectoryOfVersion10(t *testing.T) {
 func TestMixedDirectoryOfVersion11(t *testing.T) {
 	t.Parallel()
 	const archive = "version11.tar.gz"
-	dir := t.TempDir()
+	dir := testdir.New(t)
 	unpack(t, archive, dir)
 	wantAllRecordsOf(t, dir, 11)
 	checkMixed(t, archive, 11)

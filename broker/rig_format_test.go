@@ -48,8 +48,8 @@ func unpack(t *testing.T, archive, dir string) {
 		if h.FileInfo().IsDir() {
 			err = os.MkdirAll(path, 0o755)
 		} else {
-			var b []byte
-			if b, err = io.ReadAll(files); err == nil {
+			b := make([]byte, h.Size)
+			if _, err = io.ReadFull(files, b); err == nil {
 				err = os.WriteFile(path, b, h.FileInfo().Mode())
 			}
 		}

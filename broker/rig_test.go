@@ -86,11 +86,14 @@ type rig struct {
 func newRig(t testing.TB, change func(*Options)) *rig {
 	r := &rig{t: t, clock: &testClock{wall: time.Unix(1_790_000_000, 0)}}
 	r.o = Options{
-		Dir: testdir.New(t), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 1 << 20, RingBytes: 4 << 20,
+		Dir: testdir.New(t), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 1 << 20,
 		Clock: r.clock, Manual: true, Verify: true, Seed: 1, FS: unsyncedFS{mmaplog.OS},
 	}
 	if change != nil {
 		change(&r.o)
+	}
+	if r.o.RingBytes == 0 { // every start touches the ring's memory, so a large ring slows all tests down
+		r.o.RingBytes = int(min(max(r.o.SegmentBytes, 1<<20), 4<<20))
 	}
 	r.open()
 	t.Cleanup(func() {
