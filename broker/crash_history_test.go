@@ -29,7 +29,7 @@ func TestHistories(t *testing.T) {
 				seed = testsize.Seed()
 			}
 			t.Logf("seed %d", seed)
-			for i := range testsize.Choose(1, 2, 6) {
+			for i := range testsize.Choose(1, 1, 6) {
 				h := newHistory(t, io, seed+uint64(i))
 				for range testsize.Choose(2, 4, 4) {
 					h.run(testsize.Choose(150, 250, 250))

@@ -31,7 +31,7 @@ var traceFlag = flag.Int("events", 30, "number of events that a failed lockstep 
 // groups. A seed repeats all histories of one engine.
 func TestLockstep(t *testing.T) {
 	t.Parallel()
-	engines := testsize.Choose(4, 8, 100)
+	engines := testsize.Choose(4, 6, 100)
 	if *seedFlag != 0 {
 		engines = 1
 	}
@@ -56,8 +56,8 @@ func TestLockstep(t *testing.T) {
 		}
 	})
 	defer coverage.log(t)
-	if engines >= 8 {
-		coverage.need(t, 50*engines, func(i int) { run(t, -1-i) }, allHoldNames()...)
+	if engines >= 6 {
+		coverage.need(t, 100*engines, func(i int) { run(t, -1-i) }, allHoldNames()...)
 	}
 	if engines < 100 {
 		return

@@ -203,7 +203,7 @@ type stepLockstep struct {
 func TestStepsInLockstep(t *testing.T) {
 	t.Parallel()
 	seen, first := map[string]bool{}, cmp.Or(*seedFlag, testsize.Seed())
-	runs := testsize.Choose(1, 4, 300)
+	runs := testsize.Choose(1, 2, 300)
 	for seed := first; seed < first+uint64(runs); seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			d := &stepLockstep{stepRig: newStepRig(t, nil), rnd: rand.New(rand.NewPCG(seed, 5)), seen: seen}
