@@ -109,6 +109,7 @@ func TestBackupIsDoneWhenComplete(t *testing.T) {
 func TestTokensGrowInEveryYear(t *testing.T) {
 	t.Parallel()
 	for _, year := range []int{1970, 2026, 2032, 2033, 2038, 2039, 2099, 2600} {
+		backup := testdir.New(t) // before the rig, so that it is removed after the engine has closed
 		r := newRig(t, func(o *Options) { o.Clock.(*testClock).wall = time.Date(year, 5, 18, 3, 33, 0, 0, time.UTC) })
 		token := func() uint64 {
 			c := r.dial()
@@ -120,7 +121,6 @@ func TestTokensGrowInEveryYear(t *testing.T) {
 		first := token()
 		r.commit()
 		r.e.Abort()
-		backup := testdir.New(t)
 		if err := os.CopyFS(backup, os.DirFS(r.o.Dir)); err != nil {
 			t.Fatal(err)
 		}
