@@ -55,8 +55,11 @@ func (run *Run) removeTemporary(ctx context.Context, prefix string) {
 	}
 	topics, _ := c.ListTopics(ctx)
 	for _, t := range topics {
-		if strings.HasPrefix(t.Name, prefix) {
-			c.DeleteTopic(ctx, t.Name)
+		if !strings.HasPrefix(t.Name, prefix) {
+			continue
+		}
+		if err := c.DeleteTopic(ctx, t.Name); err != nil {
+			run.Note("the topic %s may remain in the broker: %v", t.Name, err)
 		}
 	}
 }

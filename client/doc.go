@@ -38,7 +38,7 @@
 // all leases of the session. Heartbeats do not extend a lease, which also ends after its invisible time. Without the
 // error checks, a session works like this:
 //
-//	s, err := c.Register(ctx, "billing", client.RegisterOptions{Create: true})
+//	s, err := c.Register(ctx, "audit", client.RegisterOptions{Create: true})
 //	defer s.Close(ctx)
 //	batch, err := s.Pop(ctx, client.PopOptions{Topic: "orders", Invisible: 10 * time.Second, Await: time.Second})
 //	for _, d := range batch.Deliveries {
@@ -53,7 +53,7 @@
 // By default, a group allows three renewals per attempt, and a fourth fails with [ErrRenewLimit] (RENEW_LIMIT). For
 // longer jobs, ask for more time in each renewal, set GroupOptions.MaxRenewals, or remove the limit:
 //
-//	leasemq group update billing --max-renewals -1
+//	leasemq group update audit --max-renewals -1
 //
 // # Work
 //

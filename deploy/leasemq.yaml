@@ -85,9 +85,9 @@
 # large. Possible: 0 or more, as 64MiB or 20GB. Default: 256MiB. SIGHUP
 #snapshot-every: 256MiB
 
-# disk usage in percent above which sends are refused. auto keeps a ninth of the broker's data free, but at least 1
-# GiB and at most a tenth of the disk. 0 keeps only the reserve for acks and snapshots. Possible: auto, or 0 to 100.
-# Default: auto. SIGHUP
+# disk usage in percent above which sends are refused. auto keeps free space equal to a ninth of the broker's data,
+# but at least 1 GiB and at most a tenth of the disk. 0 keeps only the reserve for acks and snapshots. Possible: auto,
+# or 0 to 100. Default: auto. SIGHUP
 #watermark: auto
 
 # limits on the broker's resources; see docs/reference/limits.md. SIGHUP

@@ -96,7 +96,7 @@ func (a *app) noteBenchData(ctx context.Context, command *cobra.Command, secured
 	if before.logBytes > 0 && after.logBytes > before.logBytes {
 		written = ", whose log grew by " + shownBytes(int64(after.logBytes-before.logBytes))
 	}
-	a.note("\nThis run left %s in the broker%s. To free the space, run:", counted(added, "message"), written)
+	a.note("\nThis run left %s in the broker%s. To clean up, run:", counted(added, "message"), written)
 	for _, removal := range removals {
 		a.note("  %s", removal)
 	}

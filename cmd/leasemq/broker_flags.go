@@ -77,8 +77,8 @@ func (f *brokerFlags) define(flags *pflag.FlagSet) {
 			"the state is large (default 256MiB)")
 	f.watermark = broker.AutoWatermark
 	flags.Var(&f.watermark, "watermark",
-		"disk usage in percent above which sends are refused. auto keeps a ninth of the broker's data free, but at "+
-			"least 1 GiB and at most a tenth of the disk. 0 keeps only the reserve for acks and snapshots")
+		"disk usage in percent above which sends are refused. auto keeps free space equal to a ninth of the broker's "+
+			"data, but at least 1 GiB and at most a tenth of the disk. 0 keeps only the reserve for acks and snapshots")
 	flags.Var(&f.limits, "limit",
 		"set a limit, such as sequences=64M; can be repeated. docs/reference/limits.md and 'leasemq stats' "+
 			"list the limits")

@@ -193,7 +193,7 @@ func TestReadmeProgramsRun(t *testing.T) {
 			t.Errorf("the README shows:\n%s\nbut hello prints:\n%s", shown, &out)
 		}
 	}
-	backlog, err := w.client.Backlog(within(t), client.BacklogFilter{Topic: "orders", Group: "billing"})
+	backlog, err := w.client.Backlog(within(t), client.BacklogFilter{Topic: "drinks", Group: "baristas"})
 	if err != nil || len(backlog) != 1 || backlog[0].Open != 0 {
 		t.Fatalf("the backlog after hello is %+v, %v; want no open message", backlog, err)
 	}

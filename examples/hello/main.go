@@ -20,26 +20,28 @@ func main() {
 	defer c.Close()
 
 	producer := c.Producer(client.ProducerOptions{Create: true})
-	_, err = producer.Send(ctx, &client.Message{Topic: "orders", Body: []byte("two coffees")})
+	_, err = producer.Send(ctx, &client.Message{Topic: "drinks", Body: []byte("two coffees")})
 	check(err) // without an error, the message is on disk
 
-	session, err := c.Register(ctx, "billing", client.RegisterOptions{Create: true}) // starts the heartbeats
+	session, err := c.Register(ctx, "baristas", client.RegisterOptions{Create: true}) // starts the heartbeats
 	check(err)
 	defer session.Close(ctx)
-	batch, err := session.Pop(ctx, client.PopOptions{Topic: "orders", Invisible: 10 * time.Second, Await: time.Second})
+	batch, err := session.Pop(ctx, client.PopOptions{Topic: "drinks", Invisible: 10 * time.Second, Await: time.Second})
 	check(err)
-	for _, d := range batch.Deliveries { // for 10 seconds, no other consumer in "billing" gets d
-		body, err := d.Body()
-		check(err)
-		fmt.Printf("popped %q\n", body)
-
-		check(session.Extend(ctx, d, time.Minute)) // changes the invisible time
-		fmt.Printf("extended the lease, %d renewals left\n", d.RenewalsLeft())
-
-		_, err = session.Ack(ctx, d)
-		check(err) // client.ErrStale if another consumer has the message by now
-		fmt.Println("acked")
+	if len(batch.Deliveries) == 0 {
+		log.Fatal("another consumer has the message")
 	}
+	d := batch.Deliveries[0] // for 10 seconds, no other consumer in the group gets d
+	body, err := d.Body()
+	check(err)
+	fmt.Printf("popped %q\n", body)
+
+	check(session.Extend(ctx, d, time.Minute)) // changes the invisible time
+	fmt.Printf("extended the lease, %d renewals left\n", d.RenewalsLeft())
+
+	_, err = session.Ack(ctx, d)
+	check(err) // client.ErrStale if another consumer has the message by now
+	fmt.Println("acked")
 }
 
 func check(err error) {
