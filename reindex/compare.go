@@ -3,11 +3,9 @@ package reindex
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
-	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/internal/storage/readfault"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -25,7 +23,7 @@ const (
 type comparison struct {
 	o        *Options
 	queues   map[state.QueueName]*queueComparison
-	damage   []uint64 // positions of the damage that the scan has found, in ascending order
+	gaps     gapFiller
 	buffered int
 	writeAll bool // store the entries that do not differ too
 	have     [compareBatch]consumequeue.Entry
@@ -33,11 +31,8 @@ type comparison struct {
 
 // queueComparison is the progress of a comparison in one queue.
 type queueComparison struct {
-	name      state.QueueName
+	queueProgress
 	end       uint64 // offsets below end were stable when the scan began
-	next      uint64 // next offset that the scan expects
-	last      uint64 // position of the record that assigned the last scanned offset, or 0
-	place     uint64 // a position in the segment into which the last entry sorts
 	from      uint64 // offset of entries[0]
 	entries   []consumequeue.Entry
 	rewritten int // number of entries that were rewritten
@@ -51,9 +46,10 @@ type queueComparison struct {
 // queues. The error of a single queue is in its queueComparison.
 func (m *Mender) compareWithLog(ctx context.Context, names []state.QueueName) (map[state.QueueName]*queueComparison, error) {
 	c := &comparison{o: &m.o, queues: map[state.QueueName]*queueComparison{}}
+	c.gaps = gapFiller{journal: m.o.Journal, copyOf: m.o.Copied, oldEntry: c.readEntry}
 	for _, name := range names {
 		if begin, end, ok := m.o.Visible(name); ok {
-			c.queues[name] = &queueComparison{name: name, next: begin, end: end}
+			c.queues[name] = &queueComparison{queueProgress: queueProgress{name: name, next: begin}, end: end}
 		}
 	}
 	// The scan must reach every visible message. Replayed messages are visible before a cluster has confirmed them, and
@@ -63,7 +59,7 @@ func (m *Mender) compareWithLog(ctx context.Context, names []state.QueueName) (m
 	}
 	scan := journal.Scan{Log: m.o.Journal.Log(), To: m.o.Journal.Stable(), Each: c.addRecord}
 	scan.Damaged = func(position uint64, why error) {
-		c.damage = append(c.damage, position)
+		c.gaps.damage = append(c.gaps.damage, position)
 		if scan.Places <= journal.MostDamageLines {
 			m.o.Logger.Error("found damage in the log while repairing the queue index: "+
 				"the affected messages cannot be delivered", "position", position, "why", why)
@@ -129,54 +125,38 @@ func (c *comparison) addMessage(q *queueComparison, offset uint64, entry consume
 	if err := c.add(q, offset, entry); err != nil {
 		return err
 	}
-	q.next, q.last, q.place = offset+1, at, delay.PlaceOf(entry, c.o.Journal.SegmentBytes())
+	q.noteFound(offset, entry, at, c.o.Journal.SegmentBytes())
 	return nil
 }
 
-// fillGap handles the offsets from q.next up to to, which the scan did not find. It skips those that retention has
-// deleted, and adds entries for those that were copied forward or removed. The rest must be explained by damage, and
-// are marked as lost. Otherwise fillGap returns an error.
+// fillGap adds entries for the offsets from q.next up to to, which the scan did not find. It skips those that are no
+// longer in the queue.
 func (c *comparison) fillGap(q *queueComparison, to uint64) error {
 	begin, ok := c.beginOf(q.name)
 	if !ok {
 		return errors.New("broker: the topic was deleted while its index was being repaired")
 	}
 	q.next = max(q.next, min(begin, to))
-	inGap, lostFrom := positionsAfter(c.damage, q.last), to
-	for ; q.next < to; q.next++ {
-		name := state.MessageName{Topic: q.name.Topic, Queue: q.name.Queue, Offset: q.next}
-		entry, copied := c.o.Copied(name)
-		switch {
-		case copied:
-			entry = movedEntry(entry, q.place, c.o.Journal.SegmentBytes())
-		case len(c.damage) == 0 && q.last == 0 && c.o.Journal.Log().First() > mmaplog.FirstPosition:
-			entry = removedEntry(q.name, q.next)
-		case len(inGap) == 0:
-			return fmt.Errorf("broker: topic %d queue %d: the log has no messages at offsets %d to %d, and no damage where they should be",
-				q.name.Topic, q.name.Queue, q.next, to-1)
-		default:
-			entry, lostFrom = lostEntry(inGap[0]), min(lostFrom, q.next)
+	lostFrom := to
+	err := c.gaps.fill(&q.queueProgress, to, func(offset uint64, entry consumequeue.Entry, damaged bool) error {
+		if damaged {
+			lostFrom = min(lostFrom, offset)
 		}
-		var old [1]consumequeue.Entry
-		if len(inGap) > 0 {
-			if _, err := c.o.Index.Read(name.Topic, name.Queue, name.Offset, old[:]); readfault.IsFailure(err) {
-				return err
-			}
-		}
-		if Sound(c.o.Journal.Log(), old[0]) && old[0].Flags&Lost == 0 && (!copied || state.WasDelayed(old[0], name)) {
-			entry = old[0] // keep a plausible entry, which may be the original
-		}
-		if rest := damageFrom(c.o.Journal, inGap, entry); len(rest) > 0 {
-			inGap, q.place = rest, rest[0]
-		}
-		if err := c.add(q, q.next, entry); err != nil {
-			return err
-		}
-	}
+		return c.add(q, offset, entry)
+	})
 	if lostFrom < to {
 		q.lost = append(q.lost, offsetRange{lostFrom, to})
 	}
-	return nil
+	return err
+}
+
+// readEntry returns the entry that the index has for m, or the zero entry if it is missing or damaged.
+func (c *comparison) readEntry(m state.MessageName) (consumequeue.Entry, error) {
+	var one [1]consumequeue.Entry
+	if _, err := c.o.Index.Read(m.Topic, m.Queue, m.Offset, one[:]); readfault.IsFailure(err) {
+		return consumequeue.Entry{}, err
+	}
+	return one[0], nil
 }
 
 // finish handles the offsets of q after the last one that the scan found, and compares the remaining entries.

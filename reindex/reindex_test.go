@@ -200,6 +200,26 @@ func TestMenderPlacesALostEntryAfterTheEntriesThatItKeeps(t *testing.T) {
 	}
 }
 
+func TestMenderAndBuildReplaceAPlausibleEntryThatIsOutOfOrder(t *testing.T) {
+	for name, c := range map[string]struct{ damaged, pointsAt int }{
+		"in a later segment":    {damaged: 7, pointsAt: 39},
+		"in an earlier segment": {damaged: 38, pointsAt: 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t)
+			r.damage(mails, c.damaged)
+			r.overwrite(mails, uint64(c.damaged), r.sent[mails][c.pointsAt])
+			want := consumequeue.Entry{Position: r.sent[mails][c.damaged].Position, Size: journal.LeastMessageBytes, Flags: reindex.Lost}
+			r.repair(mails)
+			repaired := r.entries(mails)[c.damaged]
+			r.Restart()
+			if built := r.entries(mails)[c.damaged]; repaired != want || built != want {
+				t.Errorf("the repair gives %+v and the rebuild %+v, want %+v", repaired, built, want)
+			}
+		})
+	}
+}
+
 func TestSoundRejectsImpossibleEntries(t *testing.T) {
 	r := newRig(t)
 	log, good := r.Journal.Log(), r.sent[jobs][0]

@@ -16,7 +16,7 @@ import (
 func (m *Mender) Rewrite(names []state.QueueName, scan func(each func(mmaplog.Record)) error) (wrong int, err error) {
 	c := &comparison{o: &m.o, queues: map[state.QueueName]*queueComparison{}, writeAll: true}
 	for _, name := range names {
-		c.queues[name] = &queueComparison{name: name}
+		c.queues[name] = &queueComparison{queueProgress: queueProgress{name: name}}
 	}
 	err = scan(func(r mmaplog.Record) {
 		if len(names) == 0 {
