@@ -151,7 +151,7 @@ type Limits struct {
 	Sessions         int // 200,000
 	LeasesPerSession int // 4,096, which bounds the record that ends a session
 	UnsettledQueue   int // leased or retrying messages per queue and group; the default is Unsettled
-	Unsettled        int // 32 M in all groups; one queue may have as many as are still free
+	Unsettled        int // 32 M in all groups; one queue may have as many as are still free; if 0, the memory also limits retries
 	Parked           int // 64 M blocked messages in all groups; later messages wait until some are delivered
 	Delayed          int // 256 M delayed messages in all topics; one topic may have as many as are still free
 	UniqueKeys       int // 32 M in all topics; one topic may have as many as are still free

@@ -47,6 +47,10 @@ type Backlog struct {
 	AtRate        bool   // the group has used up GroupOptions.MaxRate
 	AtMaxInFlight bool   // a queue with ready messages has GroupOptions.MaxInFlight leases
 
+	// AtMemoryLimit reports that messages wait for their first delivery, because the group's retrying messages fill their
+	// share of the broker's memory.
+	AtMemoryLimit bool
+
 	// Assigned reports whether each queue belongs to one consumer. Client.GroupOffsets returns the owners.
 	Assigned bool
 
@@ -116,7 +120,7 @@ func (c *Client) Backlog(ctx context.Context, f BacklogFilter) ([]Backlog, error
 		for i := range page.Rows {
 			row, x := backlogOf(&page.Rows[i]), holdups[i]
 			row.Suspects, row.Isolated, row.AtRate, row.AtMaxInFlight = uint64(x.Suspects), int(x.Isolated), x.AtRate, x.AtMaxInFlight
-			row.Suspended = suspended[i]
+			row.Suspended, row.AtMemoryLimit = suspended[i], slices.Contains(page.MemoryHolds, uint32(i))
 			found[BacklogFilter{row.Topic, row.Group}] = row
 		}
 		if request.From = page.Next; page.Next == 0 {

@@ -100,12 +100,15 @@ const (
 	HoldupPostponed JobHoldup = "postponed"
 	// HoldupBusy means that the job is ready, but that all handlers of the group have other jobs.
 	HoldupBusy JobHoldup = "busy"
+	// HoldupMemory means that the job waits for its first delivery, because the group's retrying jobs fill their share of
+	// the broker's memory.
+	HoldupMemory JobHoldup = "memory"
 )
 
 var jobHoldups = map[protocol.WaitHoldup]JobHoldup{
 	protocol.WaitNoGroup: HoldupNoGroup, protocol.WaitNotSubscribed: HoldupNotSubscribed,
 	protocol.WaitPaused: HoldupPaused, protocol.WaitNoWorkers: HoldupNoWorkers,
-	protocol.WaitPostponed: HoldupPostponed, protocol.WaitBusy: HoldupBusy,
+	protocol.WaitPostponed: HoldupPostponed, protocol.WaitBusy: HoldupBusy, protocol.WaitMemory: HoldupMemory,
 }
 
 // JobView is the state of a job at one moment. Its Ending is empty while the job is open.
@@ -144,6 +147,8 @@ func (v *JobView) HoldupText() string {
 		return strings.TrimSuffix("a worker has postponed the job: "+v.PostponeReason, ": ")
 	case HoldupBusy:
 		return "all handlers of the group " + v.Group + " are busy"
+	case HoldupMemory:
+		return "the retrying jobs of the group " + v.Group + " fill their share of the broker's memory"
 	}
 	return ""
 }

@@ -31,6 +31,7 @@ type groupRow struct {
 	Suspects count `json:"suspects"` // ready suspects, and those that run alone
 	AtRate   bool  `json:"rate"`     // ready jobs wait for the group's rate
 	Capped   bool  `json:"capped"`   // ready jobs wait for the limit on the leases of a queue
+	Memory   bool  `json:"memory"`   // new jobs wait until retrying jobs free memory
 
 	FailedAttempts   count    `json:"failed_attempts" filter:"no"` // since the broker started
 	FailedLastMinute count    `json:"failed_last_minute" filter:"no"`
@@ -49,6 +50,7 @@ func (r *groupRow) setWork(x *client.Backlog, failed client.FailedAttempts) {
 	r.Retrying, r.Blocked, r.Suspended = count(summary.Retrying(x)), count(x.ForKeys), count(x.Suspended)
 	r.OldestS, r.Paused, r.Assigned = x.Oldest.Seconds(), x.Paused, x.Assigned
 	r.Suspects, r.AtRate, r.Capped = count(x.Suspects)+count(x.Isolated), x.AtRate, x.AtMaxInFlight
+	r.Memory = x.AtMemoryLimit
 	r.FailedAttempts, r.FailedLastMinute = count(failed.Total), count(failed.LastMinute)
 }
 

@@ -133,6 +133,11 @@ var statMetrics = []statMetric{
 	{stat: "results_stored", metric: "leasemq_results_stored_total", help: "Results that were stored with an ack."},
 	{stat: "results_discarded", metric: "leasemq_results_discarded_total",
 		help: "Jobs that were acked, but whose result could not be stored."},
+	{stat: "state_memory_bytes", metric: "leasemq_state_memory_bytes", help: "Estimated memory of the state of jobs, keys and producers."},
+	{stat: "state_memory_budget_bytes", metric: "leasemq_state_memory_budget_bytes",
+		help: "Memory that the state should not exceed, or 0 if the size of the memory is unknown."},
+	{stat: "pops_held_for_memory", metric: "leasemq_pops_held_for_memory_total",
+		help: "Times that a pop got no new jobs because its group's retrying jobs fill their share of the memory."},
 	{stat: "output_bytes", metric: "leasemq_output_bytes", help: "Memory that holds the live output of jobs."},
 	{stat: "output_refused", metric: "leasemq_output_refused_total", help: "Times that a job's output was refused at a limit."},
 

@@ -59,7 +59,7 @@ type SuspendedCount struct {
 
 // ListBacklogAnswer is one page. An empty page need not be the last.
 //
-//wire:layout "LIST_BACKLOG answer" Next Rows Holdups:placeholder Suspended:optional
+//wire:layout "LIST_BACKLOG answer" Next Rows Holdups:placeholder Suspended:placeholder MemoryHolds:optional
 type ListBacklogAnswer struct {
 	Next uint64 // From for the next page; 0 if this page is the last
 	Rows []Backlog
@@ -67,6 +67,9 @@ type ListBacklogAnswer struct {
 	Holdups []Holdup
 	// Suspended has an entry for each row with suspended jobs; only with FeatureSteps.
 	Suspended []SuspendedCount
+	// MemoryHolds has the index of each row that gets no first deliveries, because its retrying jobs fill their share of
+	// the broker's memory; only with FeatureMemoryHold.
+	MemoryHolds []uint32
 }
 
 func (m *ListBacklogRequest) Validate() error {

@@ -1076,7 +1076,7 @@ func (m *ListBacklogAnswer) Append(dst []byte) []byte {
 		dst = appendShort(dst, x.Group)
 		dst = appendText(dst, x.KeptWhy)
 	}
-	if len(m.Holdups) == 0 && len(m.Suspended) == 0 {
+	if len(m.Holdups) == 0 && len(m.Suspended) == 0 && len(m.MemoryHolds) == 0 {
 		return dst
 	}
 	dst = appendCount(dst, len(m.Holdups))
@@ -1088,7 +1088,7 @@ func (m *ListBacklogAnswer) Append(dst []byte) []byte {
 		dst = appendBool(dst, x.AtRate)
 		dst = appendBool(dst, x.AtMaxInFlight)
 	}
-	if len(m.Suspended) == 0 {
+	if len(m.Suspended) == 0 && len(m.MemoryHolds) == 0 {
 		return dst
 	}
 	dst = appendCount(dst, len(m.Suspended))
@@ -1096,6 +1096,13 @@ func (m *ListBacklogAnswer) Append(dst []byte) []byte {
 		x := &m.Suspended[i]
 		dst = appendU32(dst, x.Row)
 		dst = appendU64(dst, x.Jobs)
+	}
+	if len(m.MemoryHolds) == 0 {
+		return dst
+	}
+	dst = appendCount(dst, len(m.MemoryHolds))
+	for i := range m.MemoryHolds {
+		dst = appendU32(dst, m.MemoryHolds[i])
 	}
 	return dst
 }
@@ -1156,8 +1163,21 @@ func (m *ListBacklogAnswer) Decode(b []byte) error {
 			x.Row = r.u32("row")
 			x.Jobs = r.u64("jobs")
 		}
-		if len(m.Suspended) == 0 {
+		r.list = ""
+		if len(m.Suspended) == 0 && len(r.b) == 0 {
 			r.fail(Invalid, "suspended", 0, "is present but empty")
+		}
+	}
+	if len(r.b) == 0 {
+		m.MemoryHolds = m.MemoryHolds[:0]
+	} else {
+		m.MemoryHolds = resize(m.MemoryHolds, r.count("memory holds", 4, 0))
+		for i := range m.MemoryHolds {
+			r.entry("memory holds", i)
+			m.MemoryHolds[i] = r.u32("memory holds")
+		}
+		if len(m.MemoryHolds) == 0 {
+			r.fail(Invalid, "memory holds", 0, "is present but empty")
 		}
 	}
 	return r.done()

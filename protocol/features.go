@@ -142,6 +142,10 @@ const (
 	// suspended jobs as such. Without it, they appear as retrying.
 	FeatureSteps uint64 = 1 << 54
 
+	// FeatureMemoryHold: the answer to LIST_BACKLOG may end with ListBacklogAnswer.MemoryHolds. With FeatureTasks, WAIT may
+	// report WaitMemory.
+	FeatureMemoryHold uint64 = 1 << 49
+
 	// Features is the set of all features that this version knows.
 	Features = FeatureDuplicates |
 		FeatureSuspects |
@@ -149,7 +153,7 @@ const (
 		FeatureHistories | FeatureListedTags |
 		FeatureStalledHandlers | FeatureEndings |
 		FeaturePriorities |
-		FeatureHoldups | FeatureFair | FeatureTasks |
+		FeatureHoldups | FeatureMemoryHold | FeatureFair | FeatureTasks |
 		FeatureSupersede | FeatureAnswered |
 		FeatureResults | FeatureStoresResults | FeatureWaitDetails |
 		FeatureCluster | FeatureRelayed |

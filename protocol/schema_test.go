@@ -76,6 +76,7 @@ var featureNames = map[uint64]string{
 	FeatureSuspects:        "SUSPECTS",
 	FeatureMemberDetails:   "MEMBER_DETAILS",
 	FeatureSupersede:       "SUPERSEDE",
+	FeatureMemoryHold:      "MEMORY_HOLD",
 	FeatureHoldups:         "HOLDUPS",
 	FeatureTasks:           "TASKS",
 	FeatureFair:            "FAIR",

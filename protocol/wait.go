@@ -61,6 +61,7 @@ const (
 	WaitNoWorkers     WaitHoldup = 4 // the group has no live session
 	WaitPostponed     WaitHoldup = 5 // a handler has postponed the job; only with FeatureTasks
 	WaitBusy          WaitHoldup = 6 // all handlers have other jobs; only with FeatureTasks
+	WaitMemory        WaitHoldup = 7 // the group's retrying jobs fill their share of the memory; only with FeatureMemoryHold
 )
 
 // WaitAnswer describes a job. If State is JobUnknown, all other fields are zero.

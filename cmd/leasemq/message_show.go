@@ -129,7 +129,7 @@ func (a *app) showFound(ctx context.Context, c *client.Client, m *client.Message
 			fmt.Fprintf(w, "\nThe content cannot be read: %s\n", escaped(d.Unreadable))
 		}
 		for i, h := range d.Histories {
-			if job := &d.Views[i]; job.Holdup == client.HoldupPostponed || job.Holdup == client.HoldupBusy {
+			if job := &d.Views[i]; job.Holdup == client.HoldupPostponed || job.Holdup == client.HoldupBusy || job.Holdup == client.HoldupMemory {
 				fmt.Fprintf(w, "\nIt does not start in %s, because %s\n", job.Group, escaped(job.HoldupText()))
 			}
 			showSteps(w, m, &m.Groups[i], &steps[i])

@@ -29,6 +29,10 @@ const kinds = {
     level: "warn", label: "Retrying", filter: "retrying:>9 failing:no", page: failuresOf,
     text: (g) => `${plural(g.retrying, "job")} in back-off`,
   },
+  memory: {
+    level: "warn", label: "Memory limit", filter: "memory:yes", page: failuresOf,
+    text: () => "new jobs wait, because retrying jobs fill their share of the broker's memory",
+  },
   stalled: {
     level: "warn", label: "Stalled", filter: "stalled:>0", page: (g) => address("consumers", { group: g.group }),
     text: (g) => `${plural(g.stalled, "consumer")} without progress`,

@@ -50,6 +50,21 @@ groups:
           summary: At the current rate, the disk will have no room for messages within a day.
           command: leasemq group list
           runbook: docs/storage.md#when-the-disk-is-full
+      - alert: LeasemqJobsHeldForMemory
+        expr: increase(leasemq_pops_held_for_memory_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} holds new jobs back, because the retrying jobs of a group fill their share of its memory."
+          command: leasemq top
+          runbook: docs/reference/storage-rules.md#the-memory-budget
+      - alert: LeasemqStateLarge
+        expr: leasemq_state_memory_bytes > (leasemq_state_memory_budget_bytes > 0)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The state of {{ $labels.instance }} exceeds its memory budget, so the broker may run out of memory."
+          command: leasemq stats
+          runbook: docs/reference/storage-rules.md#the-memory-budget
       - alert: LeasemqCertificateExpires
         expr: leasemq_tls_certificate_expiration_timestamp_seconds - time() < 7 * 86400
         for: 1h

@@ -118,6 +118,42 @@ tests:
               command: leasemq group list
               runbook: docs/storage.md#when-the-disk-is-full
 
+  - name: LeasemqJobsHeldForMemory
+    interval: 1m
+    input_series:
+      - {series: 'leasemq_pops_held_for_memory_total{instance="bad"}', values: 0 0 5x20}
+      - {series: 'leasemq_pops_held_for_memory_total{instance="ok"}', values: 5x22}
+    alert_rule_test:
+      - {alertname: LeasemqJobsHeldForMemory, eval_time: 15m, exp_alerts: []}
+      - alertname: LeasemqJobsHeldForMemory
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations:
+              summary: bad holds new jobs back, because the retrying jobs of a group fill their share of its memory.
+              command: leasemq top
+              runbook: docs/reference/storage-rules.md#the-memory-budget
+
+  - name: LeasemqStateLarge
+    interval: 1m
+    input_series:
+      - {series: 'leasemq_state_memory_bytes{instance="bad"}', values: 101x10}
+      - {series: 'leasemq_state_memory_budget_bytes{instance="bad"}', values: 100x10}
+      - {series: 'leasemq_state_memory_bytes{instance="ok"}', values: 99x10}
+      - {series: 'leasemq_state_memory_budget_bytes{instance="ok"}', values: 100x10}
+      - {series: 'leasemq_state_memory_bytes{instance="unknown"}', values: 99x10}
+      - {series: 'leasemq_state_memory_budget_bytes{instance="unknown"}', values: 0x10}
+    alert_rule_test:
+      - {alertname: LeasemqStateLarge, eval_time: 4m, exp_alerts: []}
+      - alertname: LeasemqStateLarge
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations:
+              summary: The state of bad exceeds its memory budget, so the broker may run out of memory.
+              command: leasemq stats
+              runbook: docs/reference/storage-rules.md#the-memory-budget
+
   - name: LeasemqCertificateExpires
     interval: 1m
     input_series:

@@ -937,8 +937,9 @@ components:
           type: string
           description: |
             What keeps the job from starting: no group reads its topic, the named group does not, the group is paused,
-            the group has no workers, a worker has postponed the job, or all handlers are busy.
-          enum: [no_group, not_subscribed, paused, no_workers, postponed, busy]
+            the group has no workers, a worker has postponed the job, all handlers are busy, or the group's retrying jobs
+            fill their share of the broker's memory.
+          enum: [no_group, not_subscribed, paused, no_workers, postponed, busy, memory]
         reason: {type: string, description: "Why a worker has postponed the job, if it has given a reason."}
 
     EndedJob:

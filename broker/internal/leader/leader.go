@@ -110,7 +110,7 @@ func Lead(nd *node.Node, front Front) (*Leader, error) {
 	ld := &Leader{Node: nd, front: front}
 	ld.rnd = rand.New(rand.NewPCG(cmp.Or(nd.Options.Seed, rand.Uint64()), 1))
 	ld.encoder, ld.leases, ld.admin = encoder{ld, nd.Log.TryRead}, leases{Leader: ld}, admin{ld}
-	ld.planner = planner{Leader: ld, recordSize: maxGrantSize}
+	ld.planner = planner{Leader: ld, heldForMemory: map[uint32]bool{}, recordSize: maxGrantSize}
 	ld.ticker = ticker{Leader: ld}
 	ld.subs = subscriptions{
 		Leader: ld, ruleGates: map[uint32]uint64{}, paused: map[uint32]bool{}, pauseEnds: protocol.PauseForever,

@@ -17,9 +17,10 @@ type planner struct {
 	bySub      []subPlanning // by subscription slot
 	reserved   []reservation // sessions that are kept free for suspects
 
-	unsettledLimitReached bool // the limit on all unsettled messages has held a pop back
-	resumeBelow           int  // such pops are retried when no more than this many are unsettled
-	blockedLimitReached   bool // the limit on blocked messages has held a pop back
+	unsettledLimitReached bool            // the limit on all unsettled messages has held a pop back
+	resumeBelow           int             // such pops are retried when no more than this many are unsettled
+	blockedLimitReached   bool            // the limit on blocked messages has held a pop back
+	heldForMemory         map[uint32]bool // slots of the subscriptions with a pop that the memory has held back
 
 	keyedHolds pick.Hold // see Inspection.KeyedHolds
 }
@@ -82,6 +83,9 @@ func (pl *planner) begin(slot uint32, maxJobs, maxBytes int, nowMs int64) *pick.
 	t.Keyed, t.Ordered, t.Fair = table.HasKeyRules(sub.Group), g.Rules.Ordered, g.Rules.Fair
 	t.MaxJobs, t.MaxBytes, t.MaxInFlight, t.Record = maxJobs, maxBytes, int(g.Rules.MaxInFlight), pl.recordSize
 	t.UnsettledPerQueue, t.UnsettledFree = pl.Limits.UnsettledQueue, pl.Limits.Unsettled-table.Unsettled()
+	if pl.HoldsForMemory(&sub) {
+		t.UnsettledFree = 0
+	}
 	t.BlockedFree = pl.Limits.Parked - table.Parked()
 	pl.picker.Begin(table, pl.topicOf(slot, topicSlot), t, &pl.bySub[slot].turns)
 	return &pl.picker
@@ -148,7 +152,7 @@ func (pl *planner) carryOut(w *Pop, p *pick.Picker) {
 		pl.keyedHolds |= p.Holds
 	}
 	if p.Holds&pick.UnsettledAll != 0 {
-		pl.noteUnsettledLimit()
+		pl.noteUnsettledLimit(w.sub)
 	}
 	for _, at := range p.Lost {
 		pl.indexHole(w, at.Queue, at.Offset)

@@ -10,8 +10,19 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// noteUnsettledLimit records that the broker-wide limit on unsettled messages has held a pop back.
-func (pl *planner) noteUnsettledLimit() {
+var errHeldForMemory = request.Refusal(protocol.LimitExceeded, 0,
+	"the group's retrying jobs fill their share of the broker's memory; new jobs wait until some of them are done")
+
+// noteUnsettledLimit records that the memory or the broker-wide limit on unsettled messages has held back a pop of the
+// subscription in a slot.
+func (pl *planner) noteUnsettledLimit(slot uint32) {
+	if sub := pl.State.Leases.At(slot); pl.HoldsForMemory(&sub) {
+		pl.Stats.PopsHeldForMemory.Add(1)
+		pl.heldForMemory[slot] = true
+		pl.WarnLimit("memory", errHeldForMemory, "topic", pl.State.Topics.Name(pl.State.Topics.SlotOf(sub.Topic)),
+			"group", pl.State.Sessions.GroupName(sub.Group), "retrying", sub.Waiting)
+		return
+	}
 	below := pl.State.Leases.Unsettled() - max(1, min(1024, pl.Limits.Unsettled/64))
 	if !pl.unsettledLimitReached || below > pl.resumeBelow {
 		pl.resumeBelow = below
@@ -35,6 +46,9 @@ func (pl *planner) limitRefusal(w *Pop) error {
 		pl.WarnLimit("parked", why, group)
 		return why
 	}
+	if sub := pl.State.Leases.At(w.sub); pl.HoldsForMemory(&sub) {
+		return errHeldForMemory
+	}
 	pos := pl.State.Leases.Position(w.sub, q)
 	what := fmt.Sprintf("queue %d has %d leased or retrying messages", q, pos.Leased+pos.Waiting)
 	why := node.AtLimit(what+", which is its share of the limit for all queues", "unsettled", pl.Limits.Unsettled)
@@ -56,6 +70,19 @@ func (pl *planner) retryHeldPops(nowMs int64) {
 	}
 	if pl.unsettledLimitReached && pl.State.Leases.Unsettled() <= pl.resumeBelow {
 		pl.retryAllPops()
+	}
+}
+
+// retryPopsHeldForMemory retries the pops whose subscriptions have memory again. Almost any record can free some, so the
+// ticker checks for that.
+func (pl *planner) retryPopsHeldForMemory() {
+	for slot := range pl.heldForMemory {
+		if pl.subs.bySlot[slot].id == 0 {
+			delete(pl.heldForMemory, slot)
+		} else if sub := pl.State.Leases.At(slot); !pl.HoldsForMemory(&sub) {
+			delete(pl.heldForMemory, slot)
+			pl.waiting.markDirty(slot)
+		}
 	}
 }
 

@@ -178,6 +178,7 @@ func (tk *ticker) runTimers(nowMs int64, first bool) (more bool) {
 		tk.Tx.NoteClocks()
 		tk.dead.DropExpired()
 		tk.planner.retryReservedPops()
+		tk.planner.retryPopsHeldForMemory()
 	}
 	more = tk.unsent.extendDue(nowMs) || tk.leases.expireLeases(nowMs)
 	more = tk.keys.Expire(nowMs) || more

@@ -135,7 +135,7 @@ func (ld *Leader) deliverable(w *Pop, q uint16) bool {
 	}
 	leases, nowMs := ld.State.Leases, ld.Lease.Now()
 	allowsNew := unsettled < min(ld.Limits.UnsettledQueue, ld.Limits.Unsettled-leases.Unsettled()) &&
-		!ld.planner.unsettledLimitReached
+		!ld.planner.unsettledLimitReached && !ld.planner.heldForMemory[w.sub]
 	if !found && pos.ByKey {
 		leases.EachOpen(w.sub, q, nowMs, func(k lease.OpenKey) bool {
 			leases.EachOfKey(k, !allowsNew, func(offset uint64, _ bool) bool {

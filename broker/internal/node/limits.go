@@ -156,6 +156,9 @@ const EntriesPerHold = 1000
 // LooksPerEntry is how many queues or topics can be inspected for the cost of one entry.
 const LooksPerEntry = 8
 
+// StepsAreCrowded reports whether the remaining room for steps is left to the jobs that have started, and to their children.
+func (rd *Reader) StepsAreCrowded() bool { return rd.State.Steps.Len() > rd.Limits.Steps/2 }
+
 // AtLimit returns the refusal of a request that exceeds the named limit. what describes the problem.
 func AtLimit(what, name string, most int) *protocol.RequestError {
 	return request.Refusal(protocol.LimitExceeded, uint64(most), fmt.Sprintf("%s (--limit %s=%d)", what, name, most))

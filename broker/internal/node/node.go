@@ -145,6 +145,9 @@ type Node struct {
 
 	limitWarnedMs map[string]int64 // by the name of a limit: lease clock of its last warning
 
+	stateBudgetBytes     int64 // see memory.go; 0 if the size of the memory is unknown
+	hasExplicitUnsettled bool  // the operator has set Limits.Unsettled, which overrides that budget
+
 	dispatch dispatchList
 	removals []pendingRemoval // in log order
 

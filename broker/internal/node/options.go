@@ -90,4 +90,5 @@ func (nd *Node) Adjust(a Adjustable) {
 		*limitTable[i].value(&nd.Limits) = *limitTable[i].value(&next)
 	}
 	nd.Limits.UnsettledQueue = next.UnsettledQueue
+	nd.hasExplicitUnsettled = a.Limits.Unsettled > 0
 }

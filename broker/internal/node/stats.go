@@ -42,6 +42,9 @@ func (rd *Reader) AddStorageStats(add func(name string, value uint64)) {
 	nd.Delays.Stats(nd.Tx, add)
 	add("actions_logged", nd.Actions.Written())
 	add("actions_lost", nd.Actions.Lost())
+	add("state_memory_bytes", uint64(nd.stateBytes()))
+	add("state_memory_budget_bytes", uint64(nd.stateBudgetBytes))
+	add("pops_held_for_memory", nd.Stats.PopsHeldForMemory.Load())
 	nd.limitStats(add)
 }
 

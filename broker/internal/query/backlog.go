@@ -34,6 +34,7 @@ func (qs *Queries) listBacklog(o *request.Request, r *protocol.ListBacklogReques
 	}
 	page := backlogPage{qs: qs, user: o.User, left: BacklogSlice, withHoldups: o.Features&protocol.FeatureHoldups != 0}
 	page.withSuspended = o.Features&protocol.FeatureSteps != 0
+	page.withMemoryHolds = o.Features&protocol.FeatureMemoryHold != 0
 	for ; slot < end; slot, sub = slot+1, 0 {
 		if page.left <= 0 {
 			page.answer.Next = uint64(slot) << 32
@@ -106,7 +107,7 @@ type backlogPage struct {
 	answer protocol.ListBacklogAnswer
 	first  []node.WaitingMessage
 
-	withHoldups, withSuspended bool
+	withHoldups, withSuspended, withMemoryHolds bool
 }
 
 // addTopic adds the rows of a topic for one group, or for all if group is 0, starting at the subscription id from. If
@@ -171,6 +172,9 @@ func (p *backlogPage) addSub(topicSlot, subSlot uint32) {
 	row.Ready, row.Open = fresh+again, fresh+parked+sub.Leased+row.Waiting
 	if p.withSuspended && sub.Suspended > 0 {
 		p.answer.Suspended = append(p.answer.Suspended, protocol.SuspendedCount{Row: uint32(len(p.answer.Rows)), Jobs: sub.Suspended})
+	}
+	if p.withMemoryHolds && fresh+parked > 0 && qs.HoldsForMemory(&sub) {
+		p.answer.MemoryHolds = append(p.answer.MemoryHolds, uint32(len(p.answer.Rows)))
 	}
 	if g, ok := qs.State.Sessions.GroupByID(sub.Group); ok {
 		row.PausedMs, row.Assigned = qs.PauseLeft(&g.Rules.GroupRules), g.Rules.Assigned

@@ -82,4 +82,5 @@ class JobStatus:
     consumer: str = field(default="", compare=False)
     """The consumer id of that attempt. Empty if the broker does not know."""
     holdup: str = field(default="", compare=False)
-    """What keeps the job from starting: "no_group", "not_subscribed", "paused", "no_workers", "postponed" or "busy"."""
+    """What keeps the job from starting: "no_group", "not_subscribed", "paused", "no_workers", "postponed", "busy" or
+    "memory"."""

@@ -40,7 +40,7 @@ func (ss *Steps) Sweep(nowMs int64) (more bool) {
 			return false
 		}
 		w.dueMs = nowMs + sweepEveryMs
-		if ss.isCrowded() {
+		if ss.StepsAreCrowded() {
 			const what = "more than half of all steps are in use; new jobs with steps are postponed"
 			ss.WarnLimit("steps", node.AtLimit(what, "steps", ss.Limits.Steps))
 		}

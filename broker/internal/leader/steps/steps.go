@@ -72,7 +72,7 @@ func (ss *Steps) CommonFlags(sub uint32) (flags protocol.StepFlags, forAll bool)
 	if !ss.Journal.Supports(journal.FormatSteps) {
 		return 0, true
 	}
-	return protocol.JobMayHaveSteps, ss.table.IsEmpty() || !ss.table.HasJobsIn(sub) && !ss.isCrowded()
+	return protocol.JobMayHaveSteps, ss.table.IsEmpty() || !ss.table.HasJobsIn(sub) && !ss.StepsAreCrowded()
 }
 
 // Flags returns the flags of the delivery of a job of a topic.
@@ -80,16 +80,13 @@ func (ss *Steps) Flags(job codec.JobPlace, topic uint32) protocol.StepFlags {
 	if ss.table.Usage(job).Steps > 0 {
 		return protocol.JobHasSteps | protocol.JobMayHaveSteps
 	}
-	if ss.isCrowded() {
+	if ss.StepsAreCrowded() {
 		if _, isChild := ss.table.ParentOf(codec.ChildPlace{Topic: topic, Queue: job.Queue, Offset: job.Offset}); !isChild {
 			return 0
 		}
 	}
 	return protocol.JobMayHaveSteps
 }
-
-// isCrowded reports whether the remaining room for steps is left to the jobs that have started, and to their children.
-func (ss *Steps) isCrowded() bool { return ss.table.Len() > ss.Limits.Steps/2 }
 
 // maxAncestors bounds the work of ancestry.
 const maxAncestors = 64

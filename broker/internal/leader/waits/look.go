@@ -152,7 +152,7 @@ func (ws *Waits) holdup(w *wait, sub *lease.Sub) protocol.WaitHoldup {
 	return protocol.WaitNoHoldup
 }
 
-// explainWorkers sets the holdup of a job that a handler has postponed, or for which no handler is free.
+// explainWorkers sets the holdup of a job that a handler has postponed, or for which no memory or no handler is free.
 func (ws *Waits) explainWorkers(w *wait, d *draft, sub *lease.Sub, nowMs int64) {
 	if d.State != protocol.JobReady && d.State != protocol.JobRetrying {
 		return
@@ -162,6 +162,10 @@ func (ws *Waits) explainWorkers(w *wait, d *draft, sub *lease.Sub, nowMs int64) 
 	switch l := leases.Look(sub.Slot, q, w.found.Offset); {
 	case d.State == protocol.JobRetrying && l.After == lease.CausePostponed:
 		d.Holdup, d.Error = protocol.WaitPostponed, ws.Reasons.Of(sub.ID, q, w.found.Offset, l.Token).Text
+	case d.State == protocol.JobReady && l.Token == 0 && ws.HoldsForMemory(sub):
+		if w.memoryHold {
+			d.Holdup = protocol.WaitMemory
+		}
 	case d.State == protocol.JobReady && sub.Leased > 0 && !leases.AtRate(sub.Group, nowMs) &&
 		leases.Position(sub.Slot, q).Leased < g.Rules.MaxInFlight: // no limit holds the job back, so no pop is waiting
 		d.Holdup = protocol.WaitBusy

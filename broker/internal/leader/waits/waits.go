@@ -60,6 +60,7 @@ type wait struct {
 	knowsSteps bool   // the client has protocol.FeatureSteps
 	details    bool   // the client has protocol.FeatureWaitDetails
 	tasks      bool   // the client also has protocol.FeatureTasks
+	memoryHold bool   // the client has protocol.FeatureMemoryHold
 
 	start startCheck
 
@@ -153,6 +154,7 @@ func (ws *Waits) Decide(o *request.Request, r *protocol.WaitRequest, client Clie
 	w := &wait{
 		Call: o.Call, client: client, login: client.Login(), conn: conn, args: r, id: r.MessageID,
 		deadlineMs: ws.NowMs() + int64(r.AwaitMs), details: o.Features&protocol.FeatureWaitDetails != 0,
+		memoryHold: o.Features&protocol.FeatureMemoryHold != 0,
 		knowsSteps: o.Features&protocol.FeatureSteps != 0,
 		tasks:      o.Features&protocol.FeatureWaitDetails != 0 && o.Features&protocol.FeatureTasks != 0,
 	}

@@ -32,6 +32,7 @@ _FEATURES = (
     | wire.FEATURE_HISTORIES
     | wire.FEATURE_STEPS
     | wire.FEATURE_TASKS
+    | wire.FEATURE_MEMORY_HOLD
 )
 
 # A frozen node neither refuses nor closes connections. These limits keep a fail-over below 3 s.

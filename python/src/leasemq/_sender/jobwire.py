@@ -26,7 +26,7 @@ _WAIT_DETAILS = struct.Struct("<?BQI")
 _CANCEL_HEAD = struct.Struct("<B16s10xQ")
 _OPEN_STATES: dict[int, JobState] = {1: "delayed", 2: "ready", 3: "blocked", 4: "leased", 5: "retrying", 7: "suspended"}
 _ENDINGS: dict[int, JobState] = {1: "done", 2: "cancelled", 3: "dead", 4: "dropped", 5: "skipped"}
-_HOLDUPS = {1: "no_group", 2: "not_subscribed", 3: "paused", 4: "no_workers", 5: "postponed", 6: "busy"}
+_HOLDUPS = {1: "no_group", 2: "not_subscribed", 3: "paused", 4: "no_workers", 5: "postponed", 6: "busy", 7: "memory"}
 _ENDED, _ENDING_CANCELLED = 6, 2
 
 

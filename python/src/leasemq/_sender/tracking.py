@@ -52,6 +52,7 @@ _HOLDUP_TEXTS = {
     "no_workers": ", and the group {job.group} has no workers",
     "postponed": ", because a worker has postponed it",
     "busy": ", and all handlers of the group {job.group} are busy",
+    "memory": ", and the retrying jobs of the group {job.group} fill their share of the broker's memory",
 }
 
 

@@ -1,0 +1,88 @@
+package node
+
+import (
+	"math"
+	"runtime/debug"
+
+	"github.com/leasemq/leasemq/broker/internal/stats"
+	"github.com/leasemq/leasemq/lease"
+)
+
+// A job takes no memory before its first delivery, so an outage would move a whole backlog from the disk into memory.
+// This file decides when a subscription has so many retrying jobs that it gets no first deliveries.
+//
+// The memory is estimated from the counts of the state. A measurement of the heap would never end a hold, because slabs
+// keep their pages for reuse. The estimate is also the same after a restart and on every node.
+
+const (
+	// retryingJobBytes is the memory of a job's entry, its timer and its note about failed attempts.
+	retryingJobBytes = 150
+	// minRetryingToHold is how many retrying jobs a subscription may always have, so that a few failures never stop it.
+	minRetryingToHold = 1000
+	// ownPerFree is how many bytes a subscription's retrying jobs may take for each byte that they leave to others.
+	ownPerFree = 4
+	// bufferBytes is about what a busy broker needs without any state. Most of it is the log's buffer.
+	bufferBytes = 96 << 20
+)
+
+// processMemoryBytes returns the smallest of GOMEMLIMIT and the memory of the container and the machine, or 0 if none is
+// known.
+func processMemoryBytes() int64 {
+	memory := int64(stats.MemoryBytes())
+	if limit := debug.SetMemoryLimit(-1); limit != math.MaxInt64 && (memory == 0 || limit < memory) {
+		return limit
+	}
+	return memory
+}
+
+// stateBudgetBytes returns how much of a process's memory the state should take. Half is left for garbage, and for the
+// pages that are copied during a snapshot.
+func stateBudgetBytes(memoryBytes int64) int64 {
+	return max((memoryBytes-bufferBytes)/2, memoryBytes/8)
+}
+
+// stateBytes estimates the memory of the parts of the state that grow with the load.
+func (rd *Reader) stateBytes() (sum int64) {
+	st, leases := rd.State, rd.State.Leases
+	for _, part := range [...]struct{ count, bytes int }{
+		{leases.Tracked() + leases.Suspended() + leases.Dead(), 93},
+		{leases.Notes(), 57},
+		{leases.Settled(), 2 * lease.SettledBytes}, // with its past attempts
+		{leases.Results(), 56},
+		{leases.Parked(), 9},
+		{leases.KeyQueues(), 144},
+		{st.Topics.Copies(), 200},
+		{st.Steps.Len() + st.Steps.NumJobs(), 65},
+		{st.Stored.Keys(), 80},
+		{st.Stored.Producers(), 61},
+		{st.Stored.Sequences(), 25},
+	} {
+		sum += int64(part.count) * int64(part.bytes)
+	}
+	return sum
+}
+
+// HoldsForMemory reports whether a subscription gets no first deliveries, because its retrying jobs have used up their
+// share of the memory. Leases do not count against that share, so a subscription whose jobs succeed is never held.
+func (rd *Reader) HoldsForMemory(sub *lease.Sub) bool {
+	return sub.Waiting >= minRetryingToHold && rd.lacksMemoryFor(sub)
+}
+
+func (rd *Reader) lacksMemoryFor(sub *lease.Sub) bool {
+	nd, leases := rd.node, rd.State.Leases
+	if nd.stateBudgetBytes == 0 || nd.hasExplicitUnsettled {
+		return false
+	}
+	if rd.StepsAreCrowded() { // the postponed jobs wait for children, which need a first delivery
+		return false
+	}
+	all := int64(leases.Unsettled()-leases.Leased()) * retryingJobBytes
+	return exceedsShare(int64(sub.Waiting)*retryingJobBytes, all, rd.stateBytes(), nd.stateBudgetBytes)
+}
+
+// exceedsShare compares the bytes of one subscription's retrying jobs, of all retrying jobs and of the whole state with the
+// budget. Retrying jobs may always take a quarter of it, because holding them back does not shrink the rest of the state.
+func exceedsShare(own, all, state, budget int64) bool {
+	free := max(budget-state, budget/4-all)
+	return own/ownPerFree >= free
+}

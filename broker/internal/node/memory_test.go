@@ -1,0 +1,32 @@
+package node
+
+import "testing"
+
+func TestRetryingJobsShareTheMemory(t *testing.T) {
+	const budget = 1000
+	for _, c := range []struct {
+		name              string
+		own, others, rest int64 // retrying jobs of this and of other subscriptions, and the rest of the state
+		held              bool
+	}{
+		{"alone, below four fifths", 790, 0, 0, false},
+		{"alone, at four fifths", 800, 0, 0, true},
+		{"beside one that is held", 150, 800, 0, false},
+		{"at four fifths of what that one has left", 160, 800, 0, true},
+		{"other state takes half", 400, 0, 500, true},
+		{"other state exceeds the budget", 190, 0, 2000, false},
+		{"at four fifths of the quarter that always remains", 200, 0, 2000, true},
+	} {
+		if held := exceedsShare(c.own, c.own+c.others, c.own+c.others+c.rest, budget); held != c.held {
+			t.Errorf("%s: held is %t", c.name, held)
+		}
+	}
+}
+
+func TestStateBudgetLeavesRoomForBuffersAndSnapshots(t *testing.T) {
+	for memoryMiB, wantMiB := range map[int64]int64{0: 0, 64: 8, 128: 16, 2048: 976} {
+		if got := stateBudgetBytes(memoryMiB << 20); got != wantMiB<<20 {
+			t.Errorf("%d MiB of memory give a budget of %d bytes, want %d MiB", memoryMiB, got, wantMiB)
+		}
+	}
+}
