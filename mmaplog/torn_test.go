@@ -84,7 +84,8 @@ func (f lastFlush) doubts(t *testing.T, change func(segment []byte)) bool {
 func TestFlippedBitInTheLastFlushRaisesDoubt(t *testing.T) {
 	for name, payload := range map[string][]byte{"text": bytes.Repeat([]byte("x"), 600), "zeros": make([]byte, 1200)} {
 		f := writeLastFlush(t, payload)
-		for bit := 8 * f.begin; bit < 8*f.end; bit += testsize.Choose(101, 37, 1) {
+		// The default step is less than 16 bits, so it meets the length, the checksum and the type of every record.
+		for bit := 8 * f.begin; bit < 8*f.end; bit += testsize.Choose(101, 13, 1) {
 			if !f.doubts(t, func(b []byte) { b[bit/8] ^= 1 << (bit % 8) }) {
 				t.Fatalf("with a body of %s, bit %d of byte %d counts as a torn write", name, bit%8, bit/8)
 			}
