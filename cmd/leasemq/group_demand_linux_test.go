@@ -17,6 +17,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
+	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
 // seriesAt returns the value of a series in the answer to an HTTP request, or -1 if the answer does not have it.
@@ -174,6 +175,7 @@ func readKEDAExample(t *testing.T) (x kedaExample) {
 // including busy ones, as Kubernetes does.
 func TestWorkersScaleByDemand(t *testing.T) {
 	t.Parallel()
+	testsize.NeedPrograms(t, "sh", "sleep")
 	example := readKEDAExample(t)
 	w := &workTest{T: t, broker: startBroker(t, testdir.New(t), "", "--http", "127.0.0.1:0"), dir: t.TempDir()}
 	for _, args := range example.setup {

@@ -146,7 +146,8 @@ func TestRetryCommandsCoverJobsWhoseBackOffHasPassed(t *testing.T) {
 		run := func(args string) string { return at(t, b, "", strings.Fields(args)...).stdout }
 		run("group pause billing")
 		time.Sleep(2 * time.Minute)
-		if got := run("retry list --group billing"); !strings.Contains(got, " 18     2026-06-15 12:00:00  now ") {
+		oldest := simulationStart.Local().Format(time.DateTime)
+		if got := run("retry list --group billing"); !strings.Contains(got, " 18     "+oldest+"  now ") {
 			t.Errorf("retry list:\n%s", got)
 		}
 		if got := list(t, run("group list -o json"))[0]; got["ready"] != 20.0 || got["retrying"] != nil {

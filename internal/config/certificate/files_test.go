@@ -92,7 +92,7 @@ func TestWhatIsWrongWithTheFiles(t *testing.T) {
 		{"a key with a passphrase", func(d *directory) {
 			out, err := exec.Command("openssl", "pkey", "-in", d.files.Key, "-aes256", "-passout", "pass:x", "-out", d.files.Key+".2").CombinedOutput()
 			if err != nil {
-				t.Skipf("openssl: %v\n%s", err, out)
+				d.t.Skipf("openssl: %v\n%s", err, out)
 			}
 			os.Rename(d.files.Key+".2", d.files.Key)
 		}, "needs a passphrase"},
