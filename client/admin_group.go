@@ -211,7 +211,7 @@ func (c *Client) ResumeGroup(ctx context.Context, name string) error {
 	return c.UpdateGroup(ctx, name, GroupRules{PauseMs: protocol.EndPause})
 }
 
-// DeleteGroup deletes a group, its sessions and its positions.
+// DeleteGroup deletes a group and its positions. The broker refuses while the group has live sessions.
 func (c *Client) DeleteGroup(ctx context.Context, name string) error {
 	return c.admin(ctx, protocol.OpDeleteGroup, protocol.CheckName("group", name), &protocol.NameRequest{Name: name}, nil)
 }
