@@ -134,6 +134,9 @@ func (r *rig) open() {
 func (r *rig) restart() {
 	r.t.Helper()
 	r.commit()
+	if err := r.e.Check(); err != nil {
+		r.t.Fatal(err)
+	}
 	r.e.Abort()
 	r.open()
 }
