@@ -18,7 +18,7 @@ from fractions import Fraction
 from ipaddress import IPv4Address
 from pathlib import PurePosixPath
 from typing import Annotated, Any, Literal, NamedTuple, Union
-from uuid import UUID
+from uuid import UUID, uuid4
 
 import pydantic
 import pytest
@@ -259,6 +259,8 @@ def test_an_alias_stays_in_the_json():
         (set[float], {2**53, 2**53 + 1}, ": an entry would be lost"),
         (dict[float, int], {2**53: 1, 2**53 + 1: 2}, ": an entry would be lost"),
         (datetime | str, "2026", ": the str would arrive as datetime"),
+        (PurePosixPath | str, "https://x/y", ": the str would arrive as PurePosixPath"),
+        (UUID | str, "0123456789abcdef" * 2, ": the str would arrive as UUID"),
         (bytes | Decimal, Decimal(1234), ": the Decimal would arrive as bytes"),
         (Annotated[int | str, Field(union_mode="left_to_right")], "007", ": the str would arrive as int"),
         (Admin | User, User(), ": the User would arrive as Admin"),
@@ -281,6 +283,8 @@ HARMLESS_CHANGES = [
     (list[User | int], [Login()], [User()]),
     (dict[str, str | Decimal], {"currency": "EUR", "total": Decimal("3.50")}, {"currency": "EUR", "total": "3.50"}),
     (Days, Days({"a": date.min}), Days({"a": "0001-01-01"})),
+    (PurePosixPath | str, "x/y", PurePosixPath("x/y")),
+    (datetime | str, NOW.isoformat(), NOW),
     (set[str | date], {date.min}, {"0001-01-01"}),
     (dict[str | int, int], {1: 2}, {"1": 2}),
     (Contact, Contact("Ada@example.com"), Contact("ada@example.com")),
@@ -363,6 +367,7 @@ def test_a_worker_does_not_decode_a_result_that_cannot_change():
         at: datetime | None = NOW
         prices: dict[str, Decimal] = {}
         link: pydantic.HttpUrl | None = None
+        content: bytes = b"abc"
         probe: None = Field(default_factory=lambda: built.append("line"), exclude=True)
 
     app, task = returning(Sequence[Line], lambda _: [Line(probe=None)])
@@ -380,6 +385,10 @@ def test_a_worker_does_not_decode_a_result_that_cannot_change():
         (Total, {"totalCents": 1}, Total(total_cents=1)),
         (Priced, Priced("0.1"), Priced(Decimal("0.1"))),
         (Report, Report(), Report(folder=PurePosixPath("/srv"))),
+        (Report, Report.model_construct(folder="/srv/"), Report(folder=PurePosixPath("/srv"))),
+        (Paid, Refunded(7), Paid(7)),
+        (User, {"name": "Bo", "password": SECRET, "salt": b"abc"}, User(name="Bo")),
+        (Encoded, {"data": "YWJj"}, Encoded(data=b"abc")),
         (Cached, Cached(7), Cached()),
         (Iterable[Paid] | int, [{"cents": 7}], [Paid(7)]),
         (pydantic.Base64Bytes, b"YQ==", b"YQ=="),
@@ -387,6 +396,57 @@ def test_a_worker_does_not_decode_a_result_that_cannot_change():
 )
 def test_a_result_that_does_not_fit_is_stored_for_its_waiter_to_convert(annotation, value, received):
     assert as_result(annotation, value) == received
+
+
+@pytest.mark.parametrize("carry", [as_result, as_step_value])
+@pytest.mark.parametrize(
+    ("annotation", "value", "says"),
+    [
+        (str, b"abc", "result: the bytes would arrive as str"),
+        (list[str], [bytearray(b"\xfb\xff")], "result.0: the bytearray would arrive as str"),
+        (dict[str, int], {b"abc": 1}, "a key of result: the bytes would arrive as str"),
+        (User, {"name": b"abc"}, "result.name: the bytes would arrive as str"),
+        (Binary, {"data": b"abc"}, "result.data: the bytes would arrive as their base64 text"),
+        (str, SECRET, "result: a secret would arrive masked"),
+        (dict[str, str], {"token": SECRET}, "result.token: a secret would arrive masked"),
+        (bytes, "abcd", "result: the str would arrive as bytes"),
+    ],
+)
+def test_a_result_that_does_not_fit_must_not_arrive_garbled(carry, annotation, value, says):
+    with pytest.raises(leasemq.Error, match=says):
+        carry(annotation, value)
+
+
+@dataclass
+class Stamped(Contact):
+    stamp: UUID | None = None
+    serial: int = dataclasses.field(init=False, default=0)
+    doubled: Annotated[int, pydantic.AfterValidator(lambda n: 2 * n)] = 0
+
+    def __post_init__(self):
+        self.stamp, self.serial = uuid4(), uuid4().int
+
+
+@pytest.mark.parametrize("carry", [as_result, as_step_value, as_item])
+@pytest.mark.parametrize("email", ["ada@example.com", "Ada@example.com"])
+def test_a_field_that_each_decoding_generates_arrives_with_a_new_value(carry, email):
+    sent = Stamped(email)
+    received = carry(Stamped, sent)
+    assert received.email == "ada@example.com"
+    assert received.stamp != sent.stamp
+
+
+def test_a_generated_field_hides_no_other_change():
+    with pytest.raises(leasemq.NoResult, match=r"result\.doubled would arrive with another value"):
+        as_result(Stamped, Stamped("ada@example.com", doubled=1))
+
+
+def test_a_default_factory_must_not_replace_a_field():
+    class Order(pydantic.BaseModel):
+        id: UUID = Field(default_factory=uuid4, validation_alias=pydantic.AliasPath("outer", "id"))
+
+    with pytest.raises(leasemq.NoResult, match=r"result\.id would arrive with another value"):
+        as_result(Order, Order())
 
 
 @pytest.mark.parametrize(

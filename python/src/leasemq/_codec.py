@@ -8,6 +8,7 @@ import sys
 import typing
 from collections.abc import Callable, Generator, Iterable, Mapping
 from functools import partial, wraps
+from itertools import repeat
 from types import NoneType, UnionType
 from typing import Any, Literal
 
@@ -15,7 +16,7 @@ import pydantic
 from pydantic_core import SchemaSerializer, core_schema
 from typing_extensions import NotRequired, TypedDict
 
-from ._compare import SEQUENCES, Items, describe, error_of, find_changes, refuse_unwritable
+from ._compare import MASK, PLAIN, SEQUENCES, Items, describe, error_of, find_changes, find_generated, refuse_unwritable
 from ._iterators import IteratorReader, Models, with_item_writers
 from ._jsonrepair import JsonRepair
 from ._message import to_json
@@ -48,7 +49,7 @@ class Codec:
         given = fields.read_iterators(arguments)
         checked = fields.check(given)
         body, received = fields.round_trip(given)
-        fields.compare(given, checked, received)
+        fields.compare(given, checked, received, body)
         return body
 
     def decode_arguments(self, body: bytes) -> dict[str, Any]:
@@ -59,21 +60,24 @@ class Codec:
         return arguments
 
     def encode_result(self, result: object) -> bytes:
-        """Refuses a result that fits its annotation, but that the waiter would get with another meaning.
+        """Refuses a result that would arrive garbled, or that fits its annotation but would change its meaning.
 
         The work is done, so any other result is stored. Its waiter converts it, or gets an error from decode_result.
         Any and object promise no type, so the parts of a result that they annotate are not checked.
         """
         fields = self._result
         given = fields.read_iterators({"result": result})
-        data = fields.write(fields.encode(given))
-        if fields.can_change(data):
-            try:
-                checked, received = fields.check(given), fields.read_iterators(fields.decode(data, Items))
-            except Exception:  # the application's validators can raise anything
-                pass
-            else:
-                fields.compare(given, checked, received)
+        in_base64: list[object] = []
+        data = fields.write(fields.encode(given, in_base64.append))
+        if in_base64 or fields.can_change(data):
+            checked = received = None
+            with contextlib.suppress(Exception):  # the application's validators can raise anything
+                received = fields.read_iterators(fields.decode(data, Items))
+                checked = fields.check(given)
+            if received is not None and checked is not None:
+                fields.compare(given, checked, received, data)
+            elif received is not None:
+                fields.refuse_garbled(given, received)
         return data.removeprefix(b'{"result":').removesuffix(b"}")
 
     def decode_result(self, data: bytes) -> Any:
@@ -101,12 +105,14 @@ class _Fields:
             config = typing.cast(core_schema.CoreConfig, _CONFIG)
             self._serializer = SchemaSerializer(with_item_writers(schemas.root), config)
         self._repair = JsonRepair(schemas)
-        self._allows_changes = schemas.allow_changes() or self._repair.has_unreadable_keys
+        self._allows_changes = (
+            schemas.allow_changes() or schemas.have_bytes_outside_models() or self._repair.has_unreadable_keys
+        )
         self._validate_json = self._adapter.validator.validate_json
 
     def can_change(self, data: bytes) -> bool:
         """Reports whether this JSON can arrive with another meaning. Masked secrets and replaced text leave marks."""
-        return self._allows_changes or b"**********" in data or "\ufffd".encode() in data
+        return self._allows_changes or MASK in data or "\ufffd".encode() in data
 
     def read_iterators(
         self, values: dict[str, Any], kind: type[list[Any]] = Items, models: Models = "change"
@@ -133,14 +139,14 @@ class _Fields:
                 fitting |= self.read_iterators({name: value})
         return fitting
 
-    def encode(self, values: dict[str, Any]) -> dict[str, Any]:
-        """Returns only values that JSON has."""
+    def encode(self, values: dict[str, Any], on_base64: Callable[[object], None] = lambda _: None) -> dict[str, Any]:
+        """Returns only values that JSON has. It calls ``on_base64`` with the parts that it has written in base64."""
         dump = partial(self._serializer.to_python, by_alias=True, round_trip=True, warnings=False)
         encoded: dict[str, Any] = {}
         for name, value in values.items():  # one at a time, because the errors of pydantic do not name the field
             try:
                 in_json = dump(self._unread({name: value}), mode="json")
-                encoded |= _with_standard_base64(dump(self._unread({name: value}), mode="python"), in_json)
+                encoded |= _with_standard_base64(dump(self._unread({name: value}), mode="python"), in_json, on_base64)
             except pydantic.ValidationError as error:  # of an Iterable in a model
                 raise error_of(error, name) from None
             except (TypeError, ValueError) as error:
@@ -171,20 +177,28 @@ class _Fields:
         data = self.write(self.encode(values))
         return data, self.read_iterators(self.decode(data, Items))
 
-    def compare(self, given: dict[str, Any], checked: dict[str, Any], received: dict[str, Any]) -> None:
+    def refuse_garbled(self, given: dict[str, Any], received: dict[str, Any]) -> None:
+        """Like compare, for values that do not fit their annotations, and that the receiver is meant to convert."""
+        for name, value in given.items():
+            for change in find_changes(self._places[name], value, received.get(name)):
+                if change.error and change.is_garbled:
+                    raise change.error
+
+    def compare(self, given: dict[str, Any], checked: dict[str, Any], received: dict[str, Any], data: bytes) -> None:
         """Raises TypeError or ValueError if a value has changed on its way. ``checked`` is what check has returned."""
         for name, value in given.items():
-            error = self._refusal(name, checked[name], received) if name in checked else None
+            error = self._refusal(name, checked[name], received, data) if name in checked else None
             # A serializer can undo a validator, as in Base64Bytes, so the value may arrive as it was given.
-            if error and (not self._may_arrive_as_given or self._refusal(name, value, received)):
+            if error and (not self._may_arrive_as_given or self._refusal(name, value, received, data)):
                 raise error
             # The first validation, here or at the receiver, can choose the wrong member of a union too.
             for change in find_changes(self._places[name], value, checked.get(name, received.get(name))):
                 if change.error and not (name in checked and change.path.is_in_validator()):
                     raise change.error
 
-    def _refusal(self, name: str, sent: object, received: dict[str, Any]) -> Exception | None:
-        changes = list(find_changes(self._places[name], sent, received.get(name), exact=not self._is_result))
+    def _refusal(self, name: str, sent: object, received: dict[str, Any], data: bytes) -> Exception | None:
+        place = self._places[name]
+        changes = list(find_changes(place, sent, received.get(name), exact=not self._is_result))
         if errors := [change.error for change in changes if change.error]:
             return errors[0]
         # A serializer may lose precision on purpose. Its output then stays the same in a second pass.
@@ -194,6 +208,15 @@ class _Fields:
         may_be_normalized = all(change.may_be_normalized for change in changes)
         if may_be_normalized and self.encode(received) == self.encode(self.round_trip(received)[1]):
             return None
+        # A part that differs between two decodings, such as the current time, is not carried by the JSON.
+        again = self.read_iterators(self.decode(data, Items))
+        if generated := find_generated(place, received.get(name), again.get(name)):
+            changes = [change for change in changes if str(change.path) not in generated]
+            if changes and all(change.may_be_normalized for change in changes):
+                second_pass = find_changes(place, received.get(name), self.round_trip(received)[1].get(name))
+                changes = [change for change in second_pass if str(change.path) not in generated]
+            if not changes:
+                return None
         path = changes[0].path
         union = "the receiver may choose another member of the union, and " if path.is_in_union() else ""
         return ValueError(
@@ -231,15 +254,21 @@ def _keeps_unknown_fields(schema: Mapping[str, Any]) -> bool:
     return bool(schema.get("config", {}).get("extra_fields_behavior") == "allow")
 
 
-def _with_standard_base64(value: object, encoded: Any) -> Any:
+def _with_standard_base64(value: object, encoded: Any, on_base64: Callable[[object], None]) -> Any:
     """Changes the alphabet of encoded bytes. pydantic writes the URL-safe one, which Go and most others cannot read."""
-    if isinstance(value, bytes) and encoded == base64.urlsafe_b64encode(value).decode():
-        return base64.b64encode(value).decode()
+    if type(value) in PLAIN:
+        return encoded
+    if isinstance(value, bytes | bytearray) and encoded == base64.urlsafe_b64encode(value).decode():
+        on_base64(value)
+        return base64.b64encode(value).decode() if isinstance(value, bytes) else encoded
     if isinstance(encoded, dict) and isinstance(value, dict) and len(value) == len(encoded):
-        return dict(zip(encoded, map(_with_standard_base64, value.values(), encoded.values()), strict=True))
+        if bytes in map(type, value):
+            on_base64(value.keys())
+        values = map(_with_standard_base64, value.values(), encoded.values(), repeat(on_base64))
+        return dict(zip(encoded, values, strict=True))
     if isinstance(encoded, list) and isinstance(value, set | frozenset):  # the two may differ in their order
         originals = {base64.urlsafe_b64encode(v).decode(): v for v in value if isinstance(v, bytes)}
-        return [_with_standard_base64(originals.get(e), e) if isinstance(e, str) else e for e in encoded]
+        return [_with_standard_base64(originals.get(e), e, on_base64) if isinstance(e, str) else e for e in encoded]
     if isinstance(encoded, list) and isinstance(value, SEQUENCES) and len(value) == len(encoded):
-        return list(map(_with_standard_base64, value, encoded))
+        return list(map(_with_standard_base64, value, encoded, repeat(on_base64)))
     return encoded

@@ -10,7 +10,7 @@ import math
 import re
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Set
-from datetime import date, timedelta
+from datetime import date, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import partial
@@ -26,6 +26,7 @@ from ._schema import Place
 
 PLAIN = frozenset((str, int, float, bool, NoneType))
 SEQUENCES = (list, tuple, deque)
+MASK = b"**********"
 _COLLECTIONS = (*SEQUENCES, Set)
 _EXACT = "its annotation must be exact and unambiguous"
 _MAX_SHOWN_ERRORS = 3
@@ -55,6 +56,7 @@ class Change(NamedTuple):
     path: Place
     error: Exception | None = None
     may_be_normalized: bool = False
+    is_garbled: bool = False
 
 
 def find_changes(path: Place, sent: Any, received: Any, exact: bool = False) -> Iterator[Change]:
@@ -75,13 +77,17 @@ def find_changes(path: Place, sent: Any, received: Any, exact: bool = False) -> 
         received = list(itertools.islice(received, len(sent) + 1))
     if isinstance(received, Items) and (isinstance(sent, Items | Set) or path.is_union()):
         exact = False
+    is_garbled = path.in_result and _is_garbled(path, sent, received)
     if error := _loss_of(path, sent, received):
-        yield Change(path, error)
+        yield Change(path, error, is_garbled=is_garbled)
     elif type(sent) is not type(received) and (
-        _is_mistaken(path, sent, received) or (exact and not _is_interchangeable(path, sent, received))
+        is_garbled
+        or _is_mistaken(path, sent, received)
+        or _is_rewritten(path, sent, received)
+        or (exact and not _is_interchangeable(path, sent, received))
     ):
         old, new = ("list" if isinstance(value, Items) else type(value).__name__ for value in (sent, received))
-        yield Change(path, TypeError(f"{path}: the {old} would arrive as {new}; {_EXACT}"))
+        yield Change(path, TypeError(f"{path}: the {old} would arrive as {new}; {_EXACT}"), is_garbled=is_garbled)
     elif _is_record(sent) or _is_record(received):
         yield from _compare_fields(path, sent, received, exact)
     elif isinstance(sent, Mapping) and isinstance(received, Mapping):
@@ -95,6 +101,17 @@ def find_changes(path: Place, sent: Any, received: Any, exact: bool = False) -> 
             yield Change(path, may_be_normalized=True)
 
 
+def find_generated(path: Place, first: object, second: object) -> set[str]:
+    """Returns the paths at which the application's code gave two decodings of the same JSON different values."""
+    return {
+        str(change.path)
+        for change in find_changes(path, first, second)
+        if path.in_result or change.path.is_in_iterable()
+        # Otherwise a default_factory has replaced a field that cannot be read back.
+        if change.may_be_normalized or any(hasattr(owner, "__post_init__") for owner in change.path.owners())
+    }
+
+
 def _compare_fields(path: Place, sent: Any, received: Any, exact: bool) -> Iterator[Change]:
     """Compares the fields that both values have. One of the values can be a dict, or have a base class."""
     record = received if _is_record(received) else sent
@@ -104,7 +121,7 @@ def _compare_fields(path: Place, sent: Any, received: Any, exact: bool) -> Itera
     for name in () if path.is_within(record) else old:
         if name in new and not _is_plain_and_equal(old[name], new[name]):
             for change in find_changes(path.attribute(record, name), old[name], new[name], exact):
-                yield Change(change.path, change.error) if _may_be_unread(path, record, name) else change
+                yield change._replace(may_be_normalized=False) if _may_be_unread(path, record, name) else change
 
 
 def _may_be_unread(path: Place, record: Any, name: str) -> bool:
@@ -176,6 +193,30 @@ def _loss_of(path: Place, sent: object, received: Any) -> Exception | None:
         if key.has("float") and any(type(n) is int and abs(n) > 2**53 and n not in received for n in sent):
             return TypeError(f"{path}: an entry would be lost; two numbers round to the same float")
     return None
+
+
+def _is_garbled(path: Place, sent: object, received: object) -> bool:
+    """Reports whether a secret arrives as asterisks, bytes arrive as base64, or a str is read as base64."""
+    if isinstance(sent, _SECRETS):
+        content = received.get_secret_value() if isinstance(received, _SECRETS) else received
+        return content == (MASK if isinstance(content, bytes) else MASK.decode())
+    if isinstance(sent, bytes | bytearray) and isinstance(received, str | bytes):
+        text = received.encode(errors="replace") if isinstance(received, str) else received
+        return sent != text in (base64.b64encode(sent), base64.urlsafe_b64encode(sent)) and not path.has_serializer()
+    if isinstance(sent, str) and isinstance(received, bytes) and sent.encode(errors="replace") != received:
+        # A validator or a model decodes a str only if the application has asked for that.
+        return not (path.is_in_validator() or any(isinstance(owner, pydantic.BaseModel) for owner in path.owners()))
+    return False
+
+
+def _is_rewritten(path: Place, sent: object, received: object) -> bool:
+    """Reports whether another member of a union takes a str or a URL and changes its text, as Path does with "//"."""
+    keeps_meaning = (str, date, time, timedelta, pydantic.AnyUrl, *_SECRETS)
+    has_own_rule = (bytes, Number, Items, Iterator, pydantic.RootModel)
+    if isinstance(received, keeps_meaning + has_own_rule):
+        return False
+    fits = path.has_str() if isinstance(sent, str) else isinstance(sent, pydantic.AnyUrl) and path.has("url")
+    return fits and path.is_union() and _json(sent) != _json(received)
 
 
 def _is_mistaken(path: Place, sent: Any, received: Any) -> bool:

@@ -25,6 +25,11 @@ class Schemas:
         """Reports whether a value of this type can arrive with another meaning."""
         return any(map(self._allows_changes, _parts_of(self.root, (*NOT_SCHEMAS, "python_schema"))))
 
+    def have_bytes_outside_models(self) -> bool:
+        """Reports whether the codec reads a str as base64 somewhere. A model follows its own configuration."""
+        in_models = {id(each) for part in self.parts if part["type"] == "model" for each in _parts_of(part)}
+        return any(part["type"] == "bytes" and id(part) not in in_models for part in self.parts)
+
     def _allows_changes(self, part: Schema) -> bool:
         kind, config = part["type"], part.get("config", {})
         if kind == "union" or callable(part.get("discriminator")):
@@ -95,6 +100,11 @@ class Place:
         named = [layer.get("cls") or layer.get("function") or layer["type"] for layer in self._layers()]
         return any(base in named or base.__name__.lower() in named for base in type(value).__mro__)
 
+    def has_str(self) -> bool:
+        """Reports whether the annotation names str here, and not only a type that is read from one, as Path is."""
+        sources = self._all.alternatives(s for s in self._all.parts if "lax_schema" in s or "json_schema" in s)
+        return any(s["type"] == "str" and id(s) not in map(id, sources) for s in self._schemas())
+
     def has_one_way_alias(self, name: str) -> bool:
         """Reports whether a field of the dataclass at this place is written and read under different names."""
         fields = [fields_of(s).get(name, {}) for s in self._schemas() if s["type"] == "dataclass-args"]
@@ -115,6 +125,11 @@ class Place:
     def is_within(self, model: object) -> bool:
         """Reports whether the path to this place leads through the model, as it does for a reference to a parent."""
         return self._owner is model or (self._parent is not None and self._parent.is_within(model))
+
+    def owners(self) -> list[object]:
+        """Returns the models and dataclasses that the path to this place leads through."""
+        outer = [] if self._parent is None else self._parent.owners()
+        return outer if self._owner is None else [*outer, self._owner]
 
     def is_union(self) -> bool:
         """Reports whether the annotation has a choice of types here, apart from None."""
