@@ -23,10 +23,10 @@ func TestWatermarkRefusesWithAdviceThatHelps(t *testing.T) {
 	}{
 		{"a laptop", AutoWatermark, 0, 39 * gib, 500 * gib, ""},
 		{"a laptop with an explicit watermark", 90, 0, 39 * gib, 500 * gib, "Other programs have filled 92% " + others},
-		{"a full laptop", AutoWatermark, 0, gib - mib, 500 * gib, "Other programs have filled 99% " + others},
-		{"a full laptop on which retention can help", AutoWatermark, 4, gib - mib, 500 * gib, "99% of the disk. " + own},
+		{"a full laptop", AutoWatermark, 0, gib - 2*mib, 500 * gib, "Other programs have filled 99% " + others},
+		{"a full laptop on which retention can help", AutoWatermark, 4, gib - 2*mib, 500 * gib, "99% of the disk. " + own},
 		{"a small disk with room", AutoWatermark, 0, 101 * mib, 1000 * mib, ""},
-		{"a disk that the broker has filled", AutoWatermark, 4, mib / 2, 8 * mib, " more. " + own},
+		{"a disk that the broker has filled", AutoWatermark, 4, 0, 8 * mib, " more. " + own},
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			disk := newSmallDisk(mmaplog.OS, x.total, x.total)

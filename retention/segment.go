@@ -11,6 +11,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
+	"github.com/leasemq/leasemq/internal/storage/budget"
 	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -49,6 +50,8 @@ type segment struct {
 	kept        *KeptLog                   // set if groups prevent the deletion
 	retrySoon   bool                       // the obstacle is temporary, so try again soon
 	uncovered   bool                       // it can be deleted only after newer snapshots
+	terms       budget.Terms               // what the budget of a full disk allows (see room.go)
+	declined    bool                       // its copies are too large
 	copied      int
 	dropped     uint64
 }
