@@ -66,7 +66,7 @@ func TestAgeLimitKeepsAMessageWhoseIndexEntryIsLost(t *testing.T) {
 }
 
 func TestSizeLimitDoesNotTakeALostIndexEntryForTheOldest(t *testing.T) {
-	m := newMendRig(t, nil)
+	m := newMendRig(t, func(o *Options) { o.RingBytes = 4 << 20 })
 	c := m.dial()
 	c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "jobs", Queues: 2}, nil)
 	for _, queue := range []int32{1, 0} { // queue 0 has the newest messages
