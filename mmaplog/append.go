@@ -225,7 +225,7 @@ func (l *Log) KickBeforeSync() {
 }
 
 func (l *Log) prepareForAppends() {
-	if l.ring.wantsFill(l.ring.reserved.Load(), ringAheadBytes) {
+	if l.ring.wantsFill(l.ring.reserved.Load(), l.ring.ahead) {
 		l.fillRing.raise()
 	}
 	if l.appended.Load() >= l.prepareAt.Load() {

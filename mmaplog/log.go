@@ -298,7 +298,7 @@ func (l *Log) startWriting() (upgrade bool, err error) {
 		}
 	}
 	l.started = true
-	l.ring.fill(0, ringAheadBytes)
+	l.ring.fill(0, l.ring.ahead)
 	l.run("writer", l.runWriter)
 	l.run("flusher", l.runFlusher)
 	if l.mode == IOMapped {

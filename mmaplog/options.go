@@ -84,7 +84,7 @@ const (
 	maxRingBytes   = 4 << 30
 	maxRingMargin  = 64 << 10
 	ringStepBytes  = 2 << 20 // the ring is populated in steps of one huge page
-	ringAheadBytes = 8 << 20 // how far ahead of its head the ring is populated during the first lap
+	ringAheadBytes = 8 << 20 // the limit of ring.ahead, which is an eighth of a smaller ring
 )
 
 func (o Options) withDefaults() (Options, error) {

@@ -2,6 +2,7 @@ package mmaplog
 
 import (
 	"fmt"
+	"os"
 	"sync/atomic"
 
 	mmap "github.com/edsrzf/mmap-go"
@@ -31,6 +32,7 @@ type ring struct {
 	mem    []byte
 	size   uint64
 	margin uint64
+	ahead  uint64 // how far ahead of its head the ring is populated during the first lap
 
 	_        [64]byte // the appender writes this cache line
 	reserved atomic.Uint64
@@ -52,6 +54,7 @@ func newRing(bytes int) (*ring, error) {
 		mem:    region[skip : skip+bytes : skip+bytes],
 		size:   uint64(bytes),
 		margin: uint64(min(maxRingMargin, bytes/16)),
+		ahead:  uint64(min(ringAheadBytes, max(bytes/8/os.Getpagesize(), 1)*os.Getpagesize())),
 	}
 	adviseHuge(r.mem)
 	return r, nil
@@ -113,7 +116,7 @@ func (r *ring) piece(at, n uint64) []byte {
 func (r *ring) fill(at, ahead uint64) {
 	for r.wantsFill(at, ahead) {
 		from := r.filled.Load()
-		step := min(ringStepBytes, r.size-from)
+		step := min(ringStepBytes, r.ahead, r.size-from)
 		_ = populate(r.mem[from : from+step]) // if memory is exhausted, the later store fails instead
 		r.filled.Store(from + step)
 	}

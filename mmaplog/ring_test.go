@@ -232,14 +232,14 @@ func TestRingFillsAsItIsUsed(t *testing.T) {
 	o.RingBytes, o.SegmentBytes, o.Policy = 32<<20, 4<<20, SyncNever
 	r, _ := open(t, o)
 	defer r.Abort()
-	if got := r.ring.filled.Load(); got > ringAheadBytes+ringStepBytes {
+	if got := r.ring.filled.Load(); got > r.ring.ahead+ringStepBytes {
 		t.Fatalf("%d bytes filled at the start", got)
 	}
 	for r.ring.filled.Load() < r.ring.size {
 		r.add(1 << 20)
 		r.Kick()
 		testwait.Until(t, "the ring to be filled ahead", func() bool {
-			return r.ring.filled.Load() >= min(r.ring.size, r.ring.reserved.Load()+ringAheadBytes-ringStepBytes)
+			return r.ring.filled.Load() >= min(r.ring.size, r.ring.reserved.Load()+r.ring.ahead-ringStepBytes)
 		})
 		if r.Appended() > 2*r.ring.size {
 			t.Fatal("the ring is never filled")

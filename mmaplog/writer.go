@@ -265,7 +265,7 @@ func (l *Log) runRingFiller() {
 	for l.ring.filled.Load() < l.ring.size {
 		select {
 		case <-l.fillRing:
-			l.ring.fill(l.ring.reserved.Load(), ringAheadBytes)
+			l.ring.fill(l.ring.reserved.Load(), l.ring.ahead)
 		case <-l.done:
 			return
 		}
