@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -169,7 +170,7 @@ func (run *crashRun) runFor(d time.Duration) error {
 		case <-end.C:
 			return run.first.get()
 		case <-run.sent.Done():
-			return errors.Join(run.first.get(), run.sent.Err())
+			return cmp.Or(run.first.get(), run.sent.Err())
 		case <-tick.C:
 			run.sayProgress()
 		}

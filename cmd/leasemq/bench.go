@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/bench/echo"
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/logline"
 )
 
@@ -105,9 +107,22 @@ func (a *app) benchWorkload(w bench.Workload) *cobra.Command {
 			}
 		}
 		report, err := bench.Execute(ctx, w, flags, setup)
+		if about.Alone || flags.Settings.Embedded {
+			err = adviseOnTemporaryDisk(err, cmp.Or(flags.Settings.Dir, os.TempDir()), "--dir")
+		}
 		return a.printBenchReport(report, &o, err)
 	}))
 	return c
+}
+
+// adviseOnTemporaryDisk extends the refusal of a temporary broker whose disk is full. The broker's own advice may name
+// settings, which the user cannot give to such a broker.
+func adviseOnTemporaryDisk(err error, dir, setting string) error {
+	if !errors.Is(err, client.ErrStoreFull) {
+		return err
+	}
+	return fmt.Errorf("%w\nThis broker is temporary, so you cannot configure it. Free some space in %s, or set %s to a "+
+		"directory on another disk", err, dir, setting)
 }
 
 // printBenchReport prints a report and checks its goals. err is the error of the run; a partial report is still printed

@@ -542,6 +542,13 @@ func TestDefaultWatermarkAcceptsSendsOnADiskThatOthersHaveNearlyFilled(t *testin
 	const imageMiB = 20 << 10 // the image is sparse
 	disk := smallDisk(t, diskKind{"ext4", imageMiB, []string{"mkfs.ext4", "-q", "-F", "-m", "0", "-N", "4096", "-O", "^has_journal"}})
 	_, total := space(t, disk)
+	if err := os.Truncate(filepath.Join(disk, "others"), total/100*97); err != nil {
+		t.Fatal(err)
+	}
+	r := leasemq(t, nil, "bench", "send", "--embedded", "--io", "staged", "--dir", disk)
+	if r.code == exitOK || !strings.Contains(r.stderr, "Other programs") || !strings.Contains(r.stderr, "Free some space in "+disk) {
+		t.Errorf("a benchmark with less than 1 GiB free: %+v", r)
+	}
 	if err := os.Truncate(filepath.Join(disk, "others"), total/100*92); err != nil {
 		t.Fatal(err)
 	}

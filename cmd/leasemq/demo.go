@@ -113,7 +113,7 @@ func (a *app) runDemo(ctx context.Context, acts []demoAct) error {
 		fmt.Fprintf(narration, "== Act %d of %d: %s ==\n%s\n\n", i+1, len(acts), act.title, act.claim)
 		result, err := act.play(ctx, narration)
 		if err != nil {
-			return err
+			return adviseOnTemporaryDisk(err, os.TempDir(), "TMPDIR")
 		}
 		if err := a.print(result.report, result.table); err != nil {
 			return err

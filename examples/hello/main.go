@@ -37,7 +37,7 @@ func main() {
 	fmt.Printf("popped %q\n", body)
 
 	check(session.Extend(ctx, d, time.Minute)) // changes the invisible time
-	fmt.Printf("extended the lease, %d renewals left\n", d.RenewalsLeft())
+	fmt.Println("extended the lease")
 
 	_, err = session.Ack(ctx, d)
 	check(err) // client.ErrStale if another consumer has the message by now
