@@ -25,11 +25,12 @@ func TestWatermarkRefusesWithAdviceThatHelps(t *testing.T) {
 		{"a laptop with an explicit watermark", 90, 0, 39 * gib, 500 * gib, "Other programs have filled 92% " + others},
 		{"a full laptop", AutoWatermark, 0, gib - 2*mib, 500 * gib, "Other programs have filled 99% " + others},
 		{"a full laptop on which retention can help", AutoWatermark, 4, gib - 2*mib, 500 * gib, "99% of the disk. " + own},
+		{"a laptop without room for a segment", AutoWatermark, 0, 0, 500 * gib, "of the disk. Free some space, or use another disk"},
 		{"a small disk with room", AutoWatermark, 0, 101 * mib, 1000 * mib, ""},
 		{"a disk that the broker has filled", AutoWatermark, 4, 0, 8 * mib, " more. " + own},
 	} {
 		t.Run(x.name, func(t *testing.T) {
-			disk := newSmallDisk(mmaplog.OS, x.total, x.total)
+			disk := newSmallDisk(noReserve{mmaplog.OS}, x.total, x.total)
 			r := newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes = disk, x.watermark, mib })
 			c := r.dial()
 			c.sendBodies("jobs", "first")

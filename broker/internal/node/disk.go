@@ -126,7 +126,8 @@ func (nd *Node) checkDiskFor(need journal.Need) error {
 	case budget.LogEnd:
 		free = d.Left
 	}
-	advice := cmp.Or(nd.segmentAdvice(), nd.localSpaceAdvice(lack, limit == budget.Watermark))
+	onlyWatermark := limit == budget.Watermark && d.Spare(journal.ForResults) >= 0
+	advice := cmp.Or(nd.segmentAdvice(), nd.localSpaceAdvice(lack, onlyWatermark))
 	return &protocol.RequestError{Status: protocol.StoreFull, Detail: uint64(lack), Message: fmt.Sprintf(
 		"no disk space for %s: the broker's disk has %d MiB free and needs %d MiB more%s. %s",
 		need.What, free>>20, (lack+1<<20-1)>>20, purpose, advice)}
@@ -140,8 +141,13 @@ func (nd *Node) freeSpaceAdvice() string {
 }
 
 func (nd *Node) majorityLacksSpace(need journal.Need, lackBytes int64) error {
-	return &protocol.RequestError{Status: protocol.StoreFull, Detail: uint64(lackBytes),
-		Message: "no disk space for " + need.What + " on a majority of the cluster's nodes. " + nd.freeSpaceAdvice()}
+	advice := nd.freeSpaceAdvice()
+	if nd.deletableBytes() <= 0 {
+		advice = "The log is nearly empty, so other programs have filled those disks, or the disks are too small. " +
+			"Free some space, or raise the nodes' --watermark"
+	}
+	return &protocol.RequestError{Status: protocol.StoreFull, Detail: uint64(lackBytes), Message: fmt.Sprintf(
+		"no disk space for %s on a majority of the cluster's nodes, which 'leasemq cluster list' shows. %s", need.What, advice)}
 }
 
 // AnyDiskIsShort is like DiskIsShort, but includes the followers, which delete only the segments that the leader deletes.
@@ -268,7 +274,7 @@ func (nd *Node) CheckDisk() (healed bool) {
 		if advice := nd.segmentAdvice(); advice != "" {
 			what = "sends are refused: " + advice
 		}
-		nd.Logger.Error(what, "free", nd.disk.free.Load(), "more needed", lack, "used by other programs", nd.disk.foreign.Load())
+		nd.Logger.Error(what, "free", nd.disk.free.Load(), "more needed", lack, "not available to the broker", nd.disk.foreign.Load())
 	case lack == 0 && short:
 		nd.Logger.Info("the disk has room again: sends are served", "free", nd.disk.free.Load())
 		nd.front.IndexLoaded() // retries all waiting pops

@@ -28,7 +28,7 @@ func (nd *Node) freeAtWatermark() int64 {
 	if percent := nd.watermark.Load(); percent != AutoWatermark {
 		return total / 100 * (100 - percent)
 	}
-	usable := total - nd.disk.foreign.Load()
+	usable := total - nd.disk.foreign.Load() // a tenth of this is a ninth of the data that fills the rest
 	return min(max(usable/10, minAutoMarginBytes), total/10)
 }
 
@@ -43,6 +43,9 @@ func (nd *Node) logBytes() int64 {
 	return int64(nd.Log.Stats().Segments) * nd.Log.Recovery().SegmentBytes
 }
 
+// deletableBytes returns the most that retention could free. The current and the next segment always stay.
+func (nd *Node) deletableBytes() int64 { return nd.logBytes() - 2*nd.Log.Recovery().SegmentBytes }
+
 // watermarkPurpose completes the sentence of a refusal that the watermark has caused.
 func (nd *Node) watermarkPurpose() string {
 	if percent := nd.watermark.Load(); percent != AutoWatermark {
@@ -51,17 +54,18 @@ func (nd *Node) watermarkPurpose() string {
 	return " to keep the margin of its --watermark"
 }
 
-// localSpaceAdvice tells the operator how to gain lackBytes on this node's disk.
-func (nd *Node) localSpaceAdvice(lackBytes int64, atWatermark bool) string {
+// localSpaceAdvice tells the operator how to gain lackBytes on this node's disk. onlyWatermark says that the write
+// would be allowed without a margin.
+func (nd *Node) localSpaceAdvice(lackBytes int64, onlyWatermark bool) string {
 	total, foreign := nd.disk.total.Load(), nd.disk.foreign.Load()
 	if foreign <= total/2 {
 		return nd.freeSpaceAdvice()
 	}
 	cause := fmt.Sprintf("Other programs have filled %d%% of the disk. ", int(100*float64(foreign)/float64(total)))
-	switch deletable := nd.logBytes() - 2*nd.Log.Recovery().SegmentBytes; { // the current and the next segment stay
-	case deletable >= lackBytes:
+	switch {
+	case nd.deletableBytes() >= lackBytes:
 		return cause + nd.freeSpaceAdvice()
-	case atWatermark:
+	case onlyWatermark:
 		return cause + "Free some space, use another disk, or start the broker with --watermark 0"
 	default:
 		return cause + "Free some space, or use another disk"

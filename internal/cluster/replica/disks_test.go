@@ -195,6 +195,8 @@ func TestResultsAreStoredUntilAMajorityHasNoRoomForThem(t *testing.T) {
 			time.Sleep(3 * time.Second)
 			if _, err := s.producer.Send(s.ctx, &client.Message{Topic: topic}); !errors.Is(err, client.ErrStoreFull) {
 				t.Fatalf("a send has the result %v", err)
+			} else if !strings.Contains(err.Error(), "other programs") {
+				t.Errorf("the log is nearly empty, but the refusal is: %v", err)
 			}
 			must(t, d.SetResult([]byte("the answer")))
 			s.ack(session, []*client.Delivery{d})
