@@ -73,7 +73,7 @@ func (rd *Reader) lacksMemoryFor(sub *lease.Sub) bool {
 	if nd.stateBudgetBytes == 0 || nd.hasExplicitUnsettled {
 		return false
 	}
-	if rd.StepsAreCrowded() { // the postponed jobs wait for children, which need a first delivery
+	if rd.StepsAreCrowded() || nd.DiskHoldsNewParents() { // the postponed jobs wait for children, which need a first delivery
 		return false
 	}
 	all := int64(leases.Unsettled()-leases.Leased()) * retryingJobBytes
