@@ -51,7 +51,7 @@ type segment struct {
 	retrySoon   bool                       // the obstacle is temporary, so try again soon
 	uncovered   bool                       // it can be deleted only after newer snapshots
 	terms       budget.Terms               // what the budget of a full disk allows (see room.go)
-	declined    bool                       // its copies are too large
+	declined    bool                       // only consumers can free it, because too much of it is needed
 	copied      int
 	dropped     uint64
 }
@@ -369,6 +369,7 @@ func (s *segment) awaitsFirstGroup(tx *journal.Tx, topic uint32) bool {
 	slot, ok := tx.State.Topics.WithID(topic)
 	if ok {
 		s.held = fmt.Sprintf("topic %s, which no group has read", tx.State.Topics.Name(slot))
+		s.declined = true
 	}
 	return ok
 }

@@ -41,6 +41,7 @@ func (s *segment) retireIfSparse() (second *segment, deleted bool, err error) {
 	}
 	if deleted, err = second.retire(); !second.unwanted {
 		second.unwanted, second.held, second.kept = true, s.held, s.kept
+		second.declined = second.declined || s.declined
 	}
 	return second, deleted, err
 }
