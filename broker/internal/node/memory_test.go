@@ -13,6 +13,7 @@ func TestRetryingJobsShareTheMemory(t *testing.T) {
 		{"alone, at four fifths", 800, 0, 0, true},
 		{"beside one that is held", 150, 800, 0, false},
 		{"at four fifths of what that one has left", 160, 800, 0, true},
+		{"a few failures beside one that is held, without free memory", 60, 800, 300, false},
 		{"other state takes half", 400, 0, 500, true},
 		{"other state exceeds the budget", 190, 0, 2000, false},
 		{"at four fifths of the quarter that always remains", 200, 0, 2000, true},
