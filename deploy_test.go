@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/goccy/go-yaml"
+
+	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
 // A cluster IP refuses connections while no pod is ready, and clients take a refusal as proof that the broker is down.
@@ -56,6 +58,7 @@ echo >>sleeps
 
 func TestKubernetesRestartDoesNotWaitForever(t *testing.T) {
 	t.Parallel()
+	testsize.NeedPrograms(t, "sh")
 	for _, c := range []struct {
 		ready, restarted string
 		code, evictions  int
