@@ -54,7 +54,8 @@ const (
 // Disk returns the input of the budget. It needs the lock.
 func (nd *Node) Disk() (d budget.Disk) {
 	nd.describeDisk(&d)
-	index := int64(nd.Delays.Index.Glance().Memory) * delayEntryBytes
+	// The index also holds the entries of fired messages, but only until their FIRE record is durable.
+	index := min(int64(nd.Delays.Index.Glance().Memory), int64(nd.State.Delayed.Len())) * delayEntryBytes
 	d.Snapshots, d.Delayed = nd.Tx.SnapshotRoom()+index, max(int64(nd.State.Delayed.Len())*fireBytes-index, 0)
 	return d
 }
