@@ -107,7 +107,11 @@ func TestSendersLeaveRoomForWhatIsDelayed(t *testing.T) {
 		t.Fatalf("a send beside 1000 delayed messages: %s", a.Status)
 	}
 	r.clock.addMono(time.Hour)
-	r.advance(time.Second)
+	for range 3 { // the FIRE records reach a new segment, and then wait at the floor until the next one is allocated
+		r.advance(time.Second)
+		r.commit()
+		r.ahead()
+	}
 	if n := c.stat("delay_pending"); n != 0 {
 		t.Fatalf("%d are not delivered", n)
 	}
