@@ -49,9 +49,13 @@ func TestLinkIsClosedIfOnlyItsLargePacketsAreLost(t *testing.T) {
 	raw, err := accepted.SyscallConn()
 	check(err)
 	check(raw.Control(func(fd uintptr) {
-		check(unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER,
-			&unix.SockFprog{Len: uint16(len(dropLarge)), Filter: &dropLarge[0]}))
+		err = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER,
+			&unix.SockFprog{Len: uint16(len(dropLarge)), Filter: &dropLarge[0]})
 	}))
+	if errors.Is(err, unix.EPERM) {
+		t.Skip("this user may not attach a packet filter to a TCP socket")
+	}
+	check(err)
 	_, err = dialed.Write(make([]byte, 2000))
 	check(err)
 	go func() {

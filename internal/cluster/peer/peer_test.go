@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -249,6 +250,10 @@ func TestSilenceEndsAHandshake(t *testing.T) {
 }
 
 func TestSilentConnectionsLockNoNodeOut(t *testing.T) {
+	var files syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err == nil && files.Cur < 3*maxHandshakes {
+		t.Skipf("%d open files are too few for both ends of %d connections", files.Cur, maxHandshakes)
+	}
 	p := newPair(t, nil)
 	oldest := p.raw(t)
 	for range maxHandshakes - 1 {
