@@ -133,9 +133,17 @@ func (r *rig) fillDisk(segments int, freeBytes int64) {
 // expectOnFullDisk reviews the log while the disk is nearly full, and checks the outcome and the number of copies.
 func (r *rig) expectOnFullDisk(want retention.Outcome, wantCopied uint64) {
 	r.t.Helper()
-	r.Advance(review)
-	got, err := r.ret.Review(background.ByHand(), true)
-	r.Must(err)
+	var got retention.Outcome
+	for range 3 { // a pass ends early if its copies fill the ring before the writer has emptied it
+		r.Advance(review)
+		r.Must(r.Journal.Await(r.t.Context(), r.Journal.Log().Appended()))
+		var err error
+		got, err = r.ret.Review(background.ByHand(), true)
+		r.Must(err)
+		if _, copied := r.ret.Counts(); got == want || copied == 0 {
+			break
+		}
+	}
 	if _, copied := r.ret.Counts(); got != want || copied != wantCopied {
 		r.t.Fatalf("the outcome is %d with %d copies, want %d with %d; the segment is held by %q",
 			got, copied, want, wantCopied, r.ret.Held())
