@@ -4,7 +4,6 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/leader/pick"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/consumequeue"
-	"github.com/leasemq/leasemq/internal/storage/budget"
 	"github.com/leasemq/leasemq/reindex"
 )
 
@@ -28,11 +27,8 @@ type planner struct {
 
 // subPlanning is what the plans of one subscription pass on to the next.
 type subPlanning struct {
-	turns     pick.Turns
-	sorting   sortProgress
-	waste     budget.Waste
-	postponed budget.Line
-	advanced  int64 // see noteChange
+	turns   pick.Turns
+	sorting sortProgress
 }
 
 func (pl *planner) subscriptionAdded(slot uint32) { resetSlot(&pl.bySub, slot, subPlanning{}) }
@@ -103,9 +99,7 @@ func (pl *planner) planAndGrant(w *Pop, most int, rated bool, nowMs int64) popOu
 	if pl.State.Leases.RunsAlone(w.sessSlot) {
 		return popSuspect
 	}
-	allowed := pl.jobsForDisk(w.sub, most, nowMs)
-	planned := max(allowed, 1) // a pop is refused only if there is a job for it
-	p := pl.begin(w.sub, planned, w.maxBytes, nowMs)
+	p := pl.begin(w.sub, most, w.maxBytes, nowMs)
 	suspectWaits := p.SuspectWaits()
 	alone := suspectWaits && pl.planSuspectOrReserve(w, p)
 	switch {
@@ -117,13 +111,13 @@ func (pl *planner) planAndGrant(w *Pop, most int, rated bool, nowMs int64) popOu
 		if outcome, mayChoose := pl.sortBacklog(w, nowMs); !mayChoose {
 			return outcome
 		}
-		pl.begin(w.sub, planned, w.maxBytes, nowMs).Pick()
+		pl.begin(w.sub, most, w.maxBytes, nowMs).Pick()
 	default:
 		pl.bySub[w.sub].sorting.unfinished = false
 	}
-	if err := pl.checkDiskForPlan(w, allowed, most); err != nil && !alone {
+	if err := pl.CheckRoomForPop(grantNeed, len(p.Rows), p.Bytes()); err != nil && !alone {
 		pl.waiting.finish(w, err)
-		return popRefused
+		return popTooSmall
 	}
 	if rated && len(p.Rows) > 0 {
 		p.HasKeys = true // GRANT_BY_KEY has the exact time of the starts, and its answer waits until it is stable
@@ -137,7 +131,6 @@ func (pl *planner) planAndGrant(w *Pop, most int, rated bool, nowMs int64) popOu
 	pl.carryOut(w, p)
 	switch {
 	case len(p.Rows) > 0:
-		pl.bySub[w.sub].waste.Delivered(int64(len(p.Rows)), nowMs)
 		if alone {
 			w.conn.suspectHolder = w.session
 		}

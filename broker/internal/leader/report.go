@@ -2,7 +2,6 @@ package leader
 
 import (
 	"github.com/leasemq/leasemq/assign"
-	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/retention"
 )
 
@@ -30,17 +29,8 @@ func (ld *Leader) MoveLeftMs(n assign.Name, queue uint16) uint32 {
 	return ld.shares.MoveLeftMs(n, queue)
 }
 
-// Kept returns the old log that a subscription keeps from being deleted, or nil. blocked is its number of messages that
-// wait for their key.
-func (ld *Leader) Kept(sub lease.Sub, blocked uint64) *retention.KeptLog {
-	if ld.planner.isTrickle(sub.Slot) {
-		return &retention.KeptLog{From: ld.Log.First(), Why: trickleReason}
-	}
-	if k := ld.Retention.Kept(); k != nil && k.For(sub, blocked) {
-		return k
-	}
-	return nil
-}
+// Kept reports which group prevents the deletion of old segments, or returns nil.
+func (ld *Leader) Kept() *retention.KeptLog { return ld.Retention.Kept() }
 
 // AddStats adds the metrics of waiting pops and of retention.
 func (ld *Leader) AddStats(add func(name string, value uint64)) {

@@ -114,7 +114,9 @@ func (f *follower) DiskIsShort() bool { return f.Node.DiskIsShort() || f.Log.Dis
 
 // HasRoomForResults implements quorum.Store.
 func (f *follower) HasRoomForResults() bool {
-	return f.lockedDisk().Spare(journal.ForResults) >= 0 && !f.Log.DiskFull()
+	f.Lock()
+	defer f.Unlock()
+	return f.reserveLack(journal.ForResults) == 0 && !f.Log.DiskFull()
 }
 
 // SpareBytes implements quorum.Store.
@@ -124,11 +126,8 @@ func (f *follower) SpareBytes() int64 {
 	}
 	f.Lock()
 	defer f.Unlock()
-	return f.spareFor(journal.ForMessages)
+	return max(f.reserveLeft(journal.ForMessages), 0)
 }
-
-// GrowthBytes implements quorum.Store.
-func (f *follower) GrowthBytes() int64 { return f.lockedDisk().Growth() }
 
 // LogIsTooLong implements quorum.Store. Like retention, it counts whole segment files.
 func (f *follower) LogIsTooLong() bool {

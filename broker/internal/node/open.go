@@ -191,7 +191,6 @@ func (nd *Node) Start(first func()) error {
 		}
 	}
 	nd.CheckDisk()
-	nd.keepWholeFloor()
 	if nd.follower == nil {
 		nd.startScrubber()
 	}

@@ -179,7 +179,7 @@ func (p *backlogPage) addSub(topicSlot, subSlot uint32) {
 	if g, ok := qs.State.Sessions.GroupByID(sub.Group); ok {
 		row.PausedMs, row.Assigned = qs.PauseLeft(&g.Rules.GroupRules), g.Rules.Assigned
 	}
-	if k := qs.leader.Kept(sub, parked); k != nil {
+	if k := qs.leader.Kept(); k != nil && k.For(sub, parked) {
 		row.KeptLog, row.KeptWhy = qs.Log.Appended()-k.From, k.Why
 	}
 	p.answer.Rows = append(p.answer.Rows, row)

@@ -8,7 +8,6 @@ import (
 	"github.com/leasemq/leasemq/assign"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
-	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/retention"
 	"github.com/leasemq/leasemq/state"
@@ -40,8 +39,8 @@ type Leader interface {
 	SessionWork(slot uint32) (acked uint64, sinceMs int64, stalled bool)
 	// MoveLeftMs returns how long the owner of an assigned queue may keep it; 0 means that it is not to move.
 	MoveLeftMs(n assign.Name, queue uint16) uint32
-	// Kept returns the old log that a subscription with so many blocked messages keeps from being deleted, or nil.
-	Kept(sub lease.Sub, blocked uint64) *retention.KeptLog
+	// Kept returns which group keeps old log from being deleted, or nil.
+	Kept() *retention.KeptLog
 	// AddStats adds the leader's metrics.
 	AddStats(add func(name string, value uint64))
 }
@@ -53,7 +52,7 @@ func (standby) Progress(uint64, uint64, uint16, uint64, int64) (string, uint64) 
 func (standby) EndIfLate(state.MessageName) []uint32                            { return nil }
 func (standby) SessionWork(uint32) (uint64, int64, bool)                        { return 0, 0, false }
 func (standby) MoveLeftMs(assign.Name, uint16) uint32                           { return 0 }
-func (standby) Kept(lease.Sub, uint64) *retention.KeptLog                       { return nil }
+func (standby) Kept() *retention.KeptLog                                        { return nil }
 func (standby) AddStats(func(string, uint64))                                   {}
 
 // New returns the queries of a node. frontStats and networkStats contribute to STATS.

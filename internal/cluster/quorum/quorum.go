@@ -99,8 +99,6 @@ type Store interface {
 	HasRoomForResults() bool
 	// SpareBytes returns how much more of the disk can be used before it is short.
 	SpareBytes() int64
-	// GrowthBytes returns the total size of the segments that the disk still has space for.
-	GrowthBytes() int64
 	// LogIsTooLong reports whether the log exceeds one of its size limits.
 	LogIsTooLong() bool
 	// Format returns the newest format version that the log may contain. It takes no lock.
@@ -118,9 +116,6 @@ type FollowerDisks struct {
 	End uint64
 	// Full says that End cannot move until a follower has freed some space.
 	Full bool
-	// Reach is what End can become when the followers use their free space, and delete the segments that the leader has
-	// deleted. It is 0 if no limit is known.
-	Reach uint64
 	// AnyShort says that the disk of some follower is too full for more messages.
 	AnyShort bool
 	// AnyDeleting says that a follower with a full disk has segments that the leader has deleted.
