@@ -86,7 +86,10 @@ func TestDeletedSegmentIsFreedInSteps(t *testing.T) {
 		if _, err := os.Stat(path); !isNotExist(err) {
 			t.Fatalf("the segment still has its name: %v", err)
 		}
-		if !isUnshared(r.shrinker.files[0].file) {
+		r.shrinker.mu.Lock()
+		unshared := isUnshared(r.shrinker.files[0].file)
+		r.shrinker.mu.Unlock()
+		if !unshared {
 			t.Skip("this file system does not reveal who uses a file")
 		}
 		for left := int64(shrunkSegmentBytes); left >= 0; left -= shrinkStepBytes {
