@@ -51,6 +51,9 @@ func (p *Picker) decide(q *queueUse, j *job) Hold {
 	}
 	// In an ordered group, a returned job cannot finish and make room before the earlier jobs of its key have run.
 	if j.neverDelivered() && !(p.Ordered && j.hasReturned && j.key != lease.NoKey) {
+		if p.ShortOfMemory && !(p.Ordered && q.pos.Ahead > 0) { // jobs ahead of the cursor cannot finish unless it moves
+			return UnsettledAll
+		}
 		if h := p.unsettledHold(q.unsettled); h != 0 {
 			return h
 		}
@@ -151,7 +154,8 @@ func (p *Picker) unsettledHold(unsettled int) Hold {
 // reachedBrokerLimits returns the limits on unsettled or blocked jobs that may hold a job of the subscription before the
 // plan has used any room.
 func (p *Picker) reachedBrokerLimits() (h Hold) {
-	if sub := p.table.At(p.Sub); p.unsettledHold(int(sub.Leased+sub.Waiting)) != 0 { // otherwise each queue has room too
+	sub := p.table.At(p.Sub)
+	if p.ShortOfMemory || p.unsettledHold(int(sub.Leased+sub.Waiting)) != 0 { // otherwise each queue has room too
 		h = Unsettled
 	}
 	if p.Keyed && p.BlockedFree <= 0 {

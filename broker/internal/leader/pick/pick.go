@@ -57,6 +57,7 @@ type Terms struct {
 	LevelQueues uint16 // queues per priority level, or 0 if the topic has no priorities
 
 	Keyed, Ordered, Fair bool // Keyed says that the group has any key rule
+	ShortOfMemory        bool // the subscription's retrying jobs leave no memory for first deliveries
 
 	MaxJobs           int // in the answer
 	MaxBytes          int // of the answer's records; the first job always fits

@@ -26,7 +26,7 @@ import (
 //
 //	rules [ordered] [hold-dead] [fair] [max-per-key=N] [max-key-rate=N] [max-in-flight=N]
 //	key KEY [running=N] [rate=N]        gives a key its own limits
-//	limits [unsettled=N] [per-queue=N] [blocked=N] [sortable=N] [runs=N] [skipped=N] [keys=N]
+//	limits [unsettled=N] [per-queue=N] [blocked=N] [sortable=N] [runs=N] [skipped=N] [keys=N] [short-of-memory]
 //	send [queue=N] [high|low] [size=BYTES] JOBS
 //	index ok|unloaded|lost|filtered|removed|removed-earlier JOBS
 //	pop [max=N] [bytes=N] [empty-session]
@@ -130,6 +130,7 @@ func (b *testBroker) run(c *command) {
 			record: RecordSize{c.number("runs", plenty), c.number("skipped", plenty), c.number("keys", plenty)},
 		}
 		b.limits.perQueue = c.number("per-queue", b.limits.unsettled)
+		b.limits.shortOfMemory = c.flag("short-of-memory")
 		b.markAllActive()
 	case "send":
 		level := protocol.PriorityNormal
