@@ -3,6 +3,8 @@ package broker
 import (
 	"fmt"
 	"io/fs"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -105,7 +107,11 @@ func TestSendersLeaveRoomForWhatIsDelayed(t *testing.T) {
 		t.Fatalf("a send beside 1000 delayed messages: %s", a.Status)
 	}
 	r.clock.addMono(time.Hour)
-	r.advance(time.Second)
+	for range 3 { // the FIRE records reach a new segment, and then wait at the floor until the next one is allocated
+		r.advance(time.Second)
+		r.commit()
+		r.ahead()
+	}
 	if n := c.stat("delay_pending"); n != 0 {
 		t.Fatalf("%d are not delivered", n)
 	}
@@ -149,8 +155,8 @@ func TestWhatIsHeldServesConsumersOnAFullDisk(t *testing.T) {
 	c := r.dial()
 	c.sendBodies("jobs", "1", "2", "3", "4")
 	held := r.e.node.Log.Reserved()
-	if held < r.e.node.ReserveNeed() {
-		t.Fatalf("%d bytes are held, %d are needed", held, r.e.node.ReserveNeed())
+	if held < segment+segment/4 {
+		t.Fatalf("%d bytes are held, %d are needed", held, segment+segment/4)
 	}
 	disk.free.Store(0)
 	full.now.Store(true)
@@ -205,10 +211,19 @@ func withFullLog(t *testing.T, segment int64, prepare func(*rig, *conn)) (*rig, 
 	return r, disk
 }
 
+// useSpareSegment shrinks the reserve as if the log had taken its spare segment.
+func (r *rig) useSpareSegment() {
+	log := r.e.Log()
+	if err := log.Reserve(log.Reserved() - log.Recovery().SegmentBytes); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
 // After the deletion of a segment, a full disk has a little less than a segment free, because other files have grown.
 func TestReserveMakesRoomForTheNextSegment(t *testing.T) {
 	const segment = 1 << 20
 	r, disk := withFullLog(t, segment, func(_ *rig, c *conn) { c.createTopic("jobs", 1) })
+	r.useSpareSegment()
 	held := r.e.node.Log.Reserved()
 
 	disk.free.Store(segment / 2)
@@ -235,6 +250,7 @@ func TestNextSegmentLeavesRoomForSnapshots(t *testing.T) {
 		}
 		r.e.Clean()
 	})
+	r.useSpareSegment()
 	held := r.e.node.Log.Reserved()
 
 	disk.free.Store(segment / 2)
@@ -258,7 +274,7 @@ func TestRoomForSnapshotsIsHeld(t *testing.T) {
 		c.send("jobs", messages...)
 	}
 	r.e.Clean()
-	held := r.e.node.Log.Reserved()
+	held := r.e.node.Log.Reserved() - segment // without the spare segment
 	one := r.take().Bytes
 	if one < segment || held < 2*one {
 		t.Fatalf("%d bytes are held, and a snapshot takes %d", held, one)
@@ -266,7 +282,7 @@ func TestRoomForSnapshotsIsHeld(t *testing.T) {
 	c.sendBodies("jobs", "more")
 	r.take()
 	r.e.Clean()
-	if held = r.e.node.Log.Reserved(); held < one || held >= 2*one+segment/2 {
+	if held = r.e.node.Log.Reserved() - segment; held < one || held >= 2*one+segment/2 {
 		t.Fatalf("%d bytes are held beside two snapshots of %d", held, one)
 	}
 }
@@ -382,6 +398,13 @@ func (f *smallFS) OpenFile(name string, flag int, perm fs.FileMode) (mmaplog.Fil
 		return nil, err
 	}
 	return &smallFile{file, f}, nil
+}
+
+func (f *smallFS) Remove(name string) error {
+	if info, err := os.Stat(name); err == nil && filepath.Base(filepath.Dir(name)) == "reserve" {
+		f.free.Add(info.Size())
+	}
+	return f.FS.Remove(name)
 }
 
 func (f *smallFS) Space(string) (free, total int64, err error) { return f.free.Load(), 16 << 20, nil }

@@ -50,6 +50,9 @@ type Backlog struct {
 	// AtMemoryLimit reports that messages wait for their first delivery, because the group's retrying messages fill their
 	// share of the broker's memory.
 	AtMemoryLimit bool
+	// AtDiskLimit reports that the group gets only one message every few seconds, because its attempts keep failing while
+	// the broker's disk is nearly full.
+	AtDiskLimit bool
 
 	// Assigned reports whether each queue belongs to one consumer. Client.GroupOffsets returns the owners.
 	Assigned bool
@@ -121,6 +124,7 @@ func (c *Client) Backlog(ctx context.Context, f BacklogFilter) ([]Backlog, error
 			row, x := backlogOf(&page.Rows[i]), holdups[i]
 			row.Suspects, row.Isolated, row.AtRate, row.AtMaxInFlight = uint64(x.Suspects), int(x.Isolated), x.AtRate, x.AtMaxInFlight
 			row.Suspended, row.AtMemoryLimit = suspended[i], slices.Contains(page.MemoryHolds, uint32(i))
+			row.AtDiskLimit = slices.Contains(page.DiskHolds, uint32(i))
 			found[BacklogFilter{row.Topic, row.Group}] = row
 		}
 		if request.From = page.Next; page.Next == 0 {

@@ -28,6 +28,7 @@ var problems = []struct {
 	{"retrying", func(r *groupRow) count {
 		return countIf(!r.Failing && r.FailingTasks == 0 && r.Retrying >= manyRetrying, r.Retrying)
 	}},
+	{"disk", func(r *groupRow) count { return countIf(r.Disk, r.Ready) }},
 	{"memory", func(r *groupRow) count { return countIf(r.Memory, r.Ready+r.Blocked) }},
 	{"stalled", func(r *groupRow) count { return count(r.Stalled) }},
 	{"unattended", func(r *groupRow) count { return countIf(r.Consumers == 0 && !r.Paused, r.Ready) }},

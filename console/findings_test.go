@@ -24,6 +24,7 @@ func TestFindingsNameWhatHoldsABacklogUp(t *testing.T) {
 		"suspects": {Ready: 5, Open: 6, Leased: 1, Isolated: 1},
 		"rate":     {Ready: 5, Open: 5, AtRate: true},
 		"capped":   {Ready: 5, Open: 7, Leased: 2, AtMaxInFlight: true},
+		"disk":     {Ready: 5, Open: 5, AtDiskLimit: true},
 		"memory":   {Ready: 5, Open: 5, AtMemoryLimit: true},
 		"blocked":  {ForKeys: 5, Open: 5},
 	} {

@@ -32,6 +32,7 @@ type groupRow struct {
 	AtRate   bool  `json:"rate"`     // ready jobs wait for the group's rate
 	Capped   bool  `json:"capped"`   // ready jobs wait for the limit on the leases of a queue
 	Memory   bool  `json:"memory"`   // new jobs wait until retrying jobs free memory
+	Disk     bool  `json:"disk"`     // a nearly full disk slows its failing attempts down
 
 	FailedAttempts   count    `json:"failed_attempts" filter:"no"` // since the broker started
 	FailedLastMinute count    `json:"failed_last_minute" filter:"no"`
@@ -50,7 +51,7 @@ func (r *groupRow) setWork(x *client.Backlog, failed client.FailedAttempts) {
 	r.Retrying, r.Blocked, r.Suspended = count(summary.Retrying(x)), count(x.ForKeys), count(x.Suspended)
 	r.OldestS, r.Paused, r.Assigned = x.Oldest.Seconds(), x.Paused, x.Assigned
 	r.Suspects, r.AtRate, r.Capped = count(x.Suspects)+count(x.Isolated), x.AtRate, x.AtMaxInFlight
-	r.Memory = x.AtMemoryLimit
+	r.Memory, r.Disk = x.AtMemoryLimit, x.AtDiskLimit
 	r.FailedAttempts, r.FailedLastMinute = count(failed.Total), count(failed.LastMinute)
 }
 

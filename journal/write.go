@@ -17,12 +17,17 @@ const (
 	ForSettling DiskClass = iota
 	// ForDrops is refused last. It is for records that finish messages that are not leased, and for committed offsets.
 	ForDrops
-	// ForState is refused second. It is for grants, renewals, sessions, topics, groups and users.
+	// ForState is refused when only the room for retention is left. It is for grants, renewals, steps, sessions,
+	// topics, groups and users.
 	ForState
 	// ForMessages is refused first. It is for records that store a message.
 	ForMessages
 	// ForResults is refused like ForMessages, except that it ignores the watermark. It is for the results of jobs.
 	ForResults
+	// ForChildren is refused shortly before ForState. It is for the messages that the steps of a job send.
+	ForChildren
+	// ForAwaitedResults is refused after ForState. It is for the results of children, whose loss would end their parents.
+	ForAwaitedResults
 )
 
 // The oldest format versions that can hold certain records. After an upgrade on a full disk the log stays in a segment

@@ -83,6 +83,7 @@ type Log struct {
 	syncNow      signal        // to the flusher: flush now
 	fillRing     signal        // to the ring filler
 	populateMore signal        // to the populator of mapped segments
+	spaceFreed   signal        // to the preallocator, which ends its back-off
 	prepare      signal        // to the preallocator
 
 	prepareAt atomic.Uint64 // the preallocator creates a segment when appended reaches this position
@@ -156,7 +157,7 @@ func Open(o Options, replay func(Record) error) (*Log, error) {
 		feeders:   map[uint64]feeder{},
 		wake:      newSignal(),
 		progress:  newSignal(), syncSoon: newSignal(), syncNow: newSignal(),
-		fillRing: newSignal(), populateMore: newSignal(), prepare: newSignal(),
+		fillRing: newSignal(), populateMore: newSignal(), prepare: newSignal(), spaceFreed: newSignal(),
 		done: make(chan struct{}), flushing: make(chan struct{}, 1),
 	}
 	l.lazyTimer = time.AfterFunc(time.Hour, l.flushLazy)

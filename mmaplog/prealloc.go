@@ -56,11 +56,13 @@ func (l *Log) runPreallocator() {
 			if l.full.Load() && !l.closing.Load() {
 				select { // every append now raises prepare, so wait out the back-off
 				case <-retry.C:
+				case <-l.spaceFreed:
 				case <-l.done:
 					return
 				}
 			}
 		case <-retry.C:
+		case <-l.spaceFreed:
 		case <-l.done:
 			return
 		}

@@ -34,6 +34,7 @@ func (l *Log) RemoveBefore(position uint64) (segments int, bytes int64, err erro
 		}
 		l.o.Logger.Debug("log segment removed", slog.Uint64("segment", l.geo.base(l.removing.index)))
 		l.removing = nil
+		l.spaceFreed.raise()
 		l.stats.segmentsRemoved.Add(1)
 		segments, bytes = segments+1, bytes+int64(l.geo.segmentBytes)
 	}

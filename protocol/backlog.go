@@ -59,7 +59,7 @@ type SuspendedCount struct {
 
 // ListBacklogAnswer is one page. An empty page need not be the last.
 //
-//wire:layout "LIST_BACKLOG answer" Next Rows Holdups:placeholder Suspended:placeholder MemoryHolds:optional
+//wire:layout "LIST_BACKLOG answer" Next Rows Holdups:placeholder Suspended:placeholder MemoryHolds:placeholder DiskHolds:optional
 type ListBacklogAnswer struct {
 	Next uint64 // From for the next page; 0 if this page is the last
 	Rows []Backlog
@@ -70,6 +70,9 @@ type ListBacklogAnswer struct {
 	// MemoryHolds has the index of each row that gets no first deliveries, because its retrying jobs fill their share of
 	// the broker's memory; only with FeatureMemoryHold.
 	MemoryHolds []uint32
+	// DiskHolds has the index of each row that gets only a trickle of jobs, because its attempts keep failing on a nearly
+	// full disk; only with FeatureDiskHold.
+	DiskHolds []uint32
 }
 
 func (m *ListBacklogRequest) Validate() error {

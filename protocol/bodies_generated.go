@@ -1076,7 +1076,7 @@ func (m *ListBacklogAnswer) Append(dst []byte) []byte {
 		dst = appendShort(dst, x.Group)
 		dst = appendText(dst, x.KeptWhy)
 	}
-	if len(m.Holdups) == 0 && len(m.Suspended) == 0 && len(m.MemoryHolds) == 0 {
+	if len(m.Holdups) == 0 && len(m.Suspended) == 0 && len(m.MemoryHolds) == 0 && len(m.DiskHolds) == 0 {
 		return dst
 	}
 	dst = appendCount(dst, len(m.Holdups))
@@ -1088,7 +1088,7 @@ func (m *ListBacklogAnswer) Append(dst []byte) []byte {
 		dst = appendBool(dst, x.AtRate)
 		dst = appendBool(dst, x.AtMaxInFlight)
 	}
-	if len(m.Suspended) == 0 && len(m.MemoryHolds) == 0 {
+	if len(m.Suspended) == 0 && len(m.MemoryHolds) == 0 && len(m.DiskHolds) == 0 {
 		return dst
 	}
 	dst = appendCount(dst, len(m.Suspended))
@@ -1097,12 +1097,19 @@ func (m *ListBacklogAnswer) Append(dst []byte) []byte {
 		dst = appendU32(dst, x.Row)
 		dst = appendU64(dst, x.Jobs)
 	}
-	if len(m.MemoryHolds) == 0 {
+	if len(m.MemoryHolds) == 0 && len(m.DiskHolds) == 0 {
 		return dst
 	}
 	dst = appendCount(dst, len(m.MemoryHolds))
 	for i := range m.MemoryHolds {
 		dst = appendU32(dst, m.MemoryHolds[i])
+	}
+	if len(m.DiskHolds) == 0 {
+		return dst
+	}
+	dst = appendCount(dst, len(m.DiskHolds))
+	for i := range m.DiskHolds {
+		dst = appendU32(dst, m.DiskHolds[i])
 	}
 	return dst
 }
@@ -1176,8 +1183,21 @@ func (m *ListBacklogAnswer) Decode(b []byte) error {
 			r.entry("memory holds", i)
 			m.MemoryHolds[i] = r.u32("memory holds")
 		}
-		if len(m.MemoryHolds) == 0 {
+		r.list = ""
+		if len(m.MemoryHolds) == 0 && len(r.b) == 0 {
 			r.fail(Invalid, "memory holds", 0, "is present but empty")
+		}
+	}
+	if len(r.b) == 0 {
+		m.DiskHolds = m.DiskHolds[:0]
+	} else {
+		m.DiskHolds = resize(m.DiskHolds, r.count("disk holds", 4, 0))
+		for i := range m.DiskHolds {
+			r.entry("disk holds", i)
+			m.DiskHolds[i] = r.u32("disk holds")
+		}
+		if len(m.DiskHolds) == 0 {
+			r.fail(Invalid, "disk holds", 0, "is present but empty")
 		}
 	}
 	return r.done()

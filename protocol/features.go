@@ -145,6 +145,8 @@ const (
 	// FeatureMemoryHold: the answer to LIST_BACKLOG may end with ListBacklogAnswer.MemoryHolds. With FeatureTasks, WAIT may
 	// report WaitMemory.
 	FeatureMemoryHold uint64 = 1 << 49
+	// FeatureDiskHold: the answer to LIST_BACKLOG may end with ListBacklogAnswer.DiskHolds. It requires FeatureMemoryHold.
+	FeatureDiskHold uint64 = 1 << 12
 
 	// Features is the set of all features that this version knows.
 	Features = FeatureDuplicates |
@@ -153,7 +155,7 @@ const (
 		FeatureHistories | FeatureListedTags |
 		FeatureStalledHandlers | FeatureEndings |
 		FeaturePriorities |
-		FeatureHoldups | FeatureMemoryHold | FeatureFair | FeatureTasks |
+		FeatureHoldups | FeatureMemoryHold | FeatureDiskHold | FeatureFair | FeatureTasks |
 		FeatureSupersede | FeatureAnswered |
 		FeatureResults | FeatureStoresResults | FeatureWaitDetails |
 		FeatureCluster | FeatureRelayed |

@@ -77,6 +77,7 @@ var featureNames = map[uint64]string{
 	FeatureMemberDetails:   "MEMBER_DETAILS",
 	FeatureSupersede:       "SUPERSEDE",
 	FeatureMemoryHold:      "MEMORY_HOLD",
+	FeatureDiskHold:        "DISK_HOLD",
 	FeatureHoldups:         "HOLDUPS",
 	FeatureTasks:           "TASKS",
 	FeatureFair:            "FAIR",

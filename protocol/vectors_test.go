@@ -118,7 +118,7 @@ func describe(b *strings.Builder, name string, v reflect.Value) {
 			}
 			switch v.Interface().(type) {
 			case ListBacklogAnswer, ListOpenAnswer:
-				if (field == "suspended" || field == "memory holds" || field == "awaited") && v.Field(i).IsZero() {
+				if (field == "suspended" || field == "memory holds" || field == "disk holds" || field == "awaited") && v.Field(i).IsZero() {
 					continue
 				}
 			}
@@ -354,6 +354,10 @@ func vectors() []vector {
 			Rows:    []Backlog{{Topic: "tasks", Group: "tasks", Ready: 1, Waiting: 90_000, Open: 90_001, Sent: 90_001}},
 			Holdups: []Holdup{{AtRate: true}}, Suspended: []SuspendedCount{{Jobs: 7}}, MemoryHolds: []uint32{0},
 		}).of("HOLDUPS").of("STEPS").of("MEMORY_HOLD"),
+		answer("LIST_BACKLOG", OpListBacklog, &ListBacklogAnswer{
+			Rows:    []Backlog{{Topic: "tasks", Group: "tasks", Ready: 1, Waiting: 90_000, Open: 90_001, Sent: 90_001}},
+			Holdups: []Holdup{{AtRate: true}}, Suspended: []SuspendedCount{{Jobs: 7}}, MemoryHolds: []uint32{0}, DiskHolds: []uint32{0},
+		}).of("HOLDUPS").of("STEPS").of("MEMORY_HOLD").of("DISK_HOLD"),
 		request("SHOW_TIMELINE", OpShowTimeline, &ShowTimelineRequest{SpanMs: 3_600_000, MaxPoints: 720, Groups: []string{"billing"}}),
 		answer("SHOW_TIMELINE", OpShowTimeline, &ShowTimelineAnswer{Points: []TimelinePoint{
 			{AgeMs: 1200, IntervalMs: 5000, Backlog: 4711, Retrying: 600, WaitMs: 93_000, Done: 250, Failed: 12},

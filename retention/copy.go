@@ -46,9 +46,6 @@ func (s *segment) copyNeeded() (bool, error) {
 				return false, err
 			}
 		}
-		if !s.hasRoom(bytes) {
-			return false, nil
-		}
 		for i := range s.live {
 			if ok, err := s.copyOne(&s.live[i]); !ok {
 				return false, err
@@ -144,7 +141,7 @@ func (s *segment) copyOne(m *liveMessage) (bool, error) {
 	}
 	crc := codec.Checksum(0, payload)
 	ok := s.ifCurrent(func(tx *journal.Tx) bool {
-		return !s.mustKeep(tx, m) || s.write(tx, len(raw)+maxSmallBytes, func(tx *journal.Tx) {
+		return !s.mustKeep(tx, m) || s.writeCopy(tx, len(raw)+maxSmallBytes, func(tx *journal.Tx) {
 			tx.AppendCopy(&place, h.Born(), payload, crc)
 			r.copied.Add(1)
 			s.copied++

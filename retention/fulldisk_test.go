@@ -67,15 +67,16 @@ func TestSparseSegmentIsCopiedOnlyWhenTheLogHasRoom(t *testing.T) {
 	r.expectCopies(0, r.old)
 }
 
-// A new leader cannot know about a purge. Copying a full segment would free nothing if there was none.
-func TestNewLeaderCopiesNoFullSegmentOnAFullDisk(t *testing.T) {
-	r := newRig(t, retention.Policy{Age: age})
-	r.sendDeleted(8)
-	r.ret = retention.New(r.ret.Options)
-	got, err := r.ret.Review(background.ByHand(), true)
-	if _, copied := r.ret.Counts(); got != retention.Stays || err != nil || copied > 0 {
-		t.Errorf("the outcome is %d (%v), and %d messages were copied", got, err, copied)
+// A new leader cannot know about a purge, but it sees that most of the log is garbage.
+func TestNewLeaderCopiesAFullSegmentOnlyToReachGarbage(t *testing.T) {
+	r := newCoveredRig(t, retention.Policy{Age: age, Bytes: 1 << 40})
+	r.expectOnFullDisk(retention.Stays, 0)
+	if held := r.ret.Held(); !strings.Contains(held, "which no group has read") {
+		t.Errorf("the segment is held by %q", held)
 	}
+	r.sendDeleted(16)
+	r.ret = retention.New(r.ret.Options)
+	r.expectOnFullDisk(retention.Removed, r.old)
 }
 
 // sendDelayed appends n delayed messages to the topic.
@@ -132,9 +133,17 @@ func (r *rig) fillDisk(segments int, freeBytes int64) {
 // expectOnFullDisk reviews the log while the disk is nearly full, and checks the outcome and the number of copies.
 func (r *rig) expectOnFullDisk(want retention.Outcome, wantCopied uint64) {
 	r.t.Helper()
-	r.Advance(review)
-	got, err := r.ret.Review(background.ByHand(), true)
-	r.Must(err)
+	var got retention.Outcome
+	for range 3 { // a pass ends early if its copies fill the ring before the writer has emptied it
+		r.Advance(review)
+		r.Must(r.Journal.Await(r.t.Context(), r.Journal.Log().Appended()))
+		var err error
+		got, err = r.ret.Review(background.ByHand(), true)
+		r.Must(err)
+		if _, copied := r.ret.Counts(); got == want || copied == 0 {
+			break
+		}
+	}
 	if _, copied := r.ret.Counts(); got != want || copied != wantCopied {
 		r.t.Fatalf("the outcome is %d with %d copies, want %d with %d; the segment is held by %q",
 			got, copied, want, wantCopied, r.ret.Held())
@@ -209,55 +218,6 @@ func TestNothingIsCopiedOnAFullDiskUnlessAllPartsFit(t *testing.T) {
 	}
 }
 
-// newHistoriesRig returns a full disk with room for copies of the messages, but not of their checkpoints.
-func newHistoriesRig(t *testing.T, messages int) *rig {
-	r := newEmptyRig(t, retention.Policy{Age: age}, journaltest.SegmentBytes)
-	r.Send(topic, messages, 8)
-	r.subscribe(0, protocol.GroupRules{})
-	r.lease(0, uint64(messages), 0)
-	r.checkpoint(messages, 800_000/messages)
-	r.fillDisk(6, 750_000)
-	r.Advance(2 * age)
-	return r
-}
-
-// reviewSlowly is a review in which every use of the journal lock takes as long as the pause between two reviews.
-func (r *rig) reviewSlowly() {
-	r.t.Helper()
-	r.ret.Hold = func(do func(*journal.Tx)) { r.Advance(review); r.Hold(do) }
-	r.expectOnFullDisk(retention.Stays, 0)
-	r.ret.Hold = r.Hold
-}
-
-func TestSlowMeasurementOfHistoriesIsRepeatedOnlyAfterAPause(t *testing.T) {
-	const messages = 200
-	r := newHistoriesRig(t, messages)
-	r.reviewSlowly()
-	r.checkpoint(messages, 8) // only a new measurement can notice that the large checkpoints are obsolete
-	r.expectOnFullDisk(retention.Stays, 0)
-	r.Advance(10 * review)
-	r.expectOnFullDisk(retention.Removed, messages)
-}
-
-func TestFreeSpaceEndsThePauseAfterASlowMeasurement(t *testing.T) {
-	const messages = 200
-	r := newHistoriesRig(t, messages)
-	r.reviewSlowly()
-	r.diskFull.Store(false)
-	testwait.Until(t, "the log has a new segment", func() bool { return !r.Journal.Log().DiskFull() })
-	r.expectOnFullDisk(retention.Removed, messages)
-}
-
-func TestShutdownInterruptsTheMeasurementOfHistories(t *testing.T) {
-	r := newHistoriesRig(t, 200)
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	r.ret.Context = ctx
-	if _, err := r.ret.Review(background.ByHand(), true); !errors.Is(err, context.Canceled) {
-		t.Errorf("the review ended with %v, and the segment is held by %q", err, r.ret.Held())
-	}
-}
-
 // Every second checkpoint is large. An estimate from evenly spaced samples would see only those.
 func TestHistoriesOfUnequalSizeAreCopiedOnAFullDiskIfTheyFit(t *testing.T) {
 	const messages = 700
@@ -288,10 +248,6 @@ func TestUnreadTopicDoesNotKeepASparseSegmentOnAFullDisk(t *testing.T) {
 			r := newEmptyRig(t, retention.Policy{Age: age, Bytes: 1 << 40}, journaltest.SegmentBytes)
 			r.sent = r.Send(topic, 1, bodyBytes)
 			r.sendDeleted(8)
-			r.expectOnFullDisk(retention.Stays, 0)
-			if held := r.ret.Held(); !strings.Contains(held, "which no group has read") {
-				t.Errorf("the segment is held by %q", held)
-			}
 			if restarted {
 				r.ret = retention.New(r.ret.Options)
 			} else {

@@ -3,7 +3,6 @@ package retention
 import (
 	"errors"
 	"slices"
-	"time"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/history"
@@ -18,12 +17,12 @@ import (
 // maxHistoryBytes is the maximum size of a HISTORY record. A TRACED_HISTORY record adds its traceback.
 const maxHistoryBytes = codec.HeaderBytes + 64 + codec.MaxCheckpointBytes + codec.MaxAttempts*(64+2*255)
 
-// eachHistory calls visit, without the lock, with each unfinished message whose history has a record in the segment,
-// until visit returns false.
-func (s *segment) eachHistory(visit func(*lease.NotedMessage) bool) (all bool) {
+// eachHistory calls visit, without the lock, with each unfinished message whose history has a record in the log range
+// [first, end), until visit returns false.
+func (r *Retention) eachHistory(first, end uint64, visit func(*lease.NotedMessage) bool) (all bool) {
 	for from, more := uint32(0), true; more; {
 		var list []lease.NotedMessage
-		s.r.Hold(func(tx *journal.Tx) { list, from = tx.State.Leases.NotesBetween(s.first, s.end, from, measureBatch) })
+		r.Hold(func(tx *journal.Tx) { list, from = tx.State.Leases.NotesBetween(first, end, from, measureBatch) })
 		more = from != 0
 		slices.SortFunc(list, func(a, b lease.NotedMessage) int { // messages that share a record become adjacent
 			return int(int64(a.Newest) - int64(b.Newest))
@@ -37,53 +36,18 @@ func (s *segment) eachHistory(visit func(*lease.NotedMessage) bool) (all bool) {
 	return true
 }
 
-// historySize caches the result of historyBytes.
-type historySize struct {
-	bytes   int64
-	segment uint64        // start of the segment that was measured
-	expires time.Duration // on the monotonic clock
+// historyBytes estimates the size of copies of those histories, without the tracebacks that a full disk omits.
+func (r *Retention) historyBytes(first, end uint64) int64 {
+	var histories sample[lease.NotedMessage]
+	r.eachHistory(first, end, func(m *lease.NotedMessage) bool { histories.add(*m); return true })
+	reader := history.Reader{Log: r.log}
+	return int64(histories.total(func(m *lease.NotedMessage) int {
+		record, _ := readHistory(&reader, m) // an unreadable part is not copied
+		return codec.Padded(codec.HeaderBytes + len(record.History.Append(nil)))
+	}))
 }
 
-// historyPauseFactor is the lifetime of a historySize, as a multiple of the time that its measurement took.
-const historyPauseFactor = 10
-
-// hasRoomWithHistories is hasRoom for bytes plus the histories. Measuring them can take seconds, so a recent result that
-// does not fit is reused. One that fits is measured again, because the histories may have grown.
-func (s *segment) hasRoomWithHistories(bytes int64) (bool, error) {
-	last, began := &s.r.histories, s.r.Clock.Mono()
-	if last.segment == s.first && began < last.expires && !s.hasRoom(bytes+last.bytes) {
-		return false, nil
-	}
-	measured, err := s.historyBytes()
-	if err != nil {
-		return false, err
-	}
-	ended := s.r.Clock.Mono()
-	*last = historySize{bytes: measured, segment: s.first, expires: ended + historyPauseFactor*(ended-began)}
-	return s.hasRoom(bytes + measured), nil
-}
-
-// historyBytes returns the room that moveHistories needs on a full disk, where it omits the tracebacks. It reads every
-// history, because an estimate that is too high would keep the segment in every review.
-func (s *segment) historyBytes() (bytes int64, err error) {
-	reader := history.Reader{Log: s.r.log}
-	s.eachHistory(func(m *lease.NotedMessage) bool {
-		record, readErr := readHistory(&reader, m)
-		if mayBeReadLater(readErr) {
-			err = readErr
-			return false
-		}
-		bytes += int64(codec.Padded(codec.HeaderBytes + len(record.History.Append(nil))))
-		err = s.r.Context.Err()
-		return err == nil
-	})
-	if bytes > 0 {
-		bytes += maxHistoryBytes // each write asks for this much
-	}
-	return bytes, err
-}
-
-// mayBeReadLater reports whether an error of readHistory must end the pass, because the history is not known to be lost.
+// mayBeReadLater reports whether a failed read must end the pass, because the record is not known to be lost.
 func mayBeReadLater(err error) bool {
 	return errors.Is(err, mmaplog.ErrClosed) || errors.Is(err, mmaplog.ErrRestorePending)
 }
@@ -91,7 +55,7 @@ func mayBeReadLater(err error) bool {
 // moveHistories rewrites every history that has a record in the segment. It returns false if the pass must end.
 func (s *segment) moveHistories() (ok bool, err error) {
 	reader := history.Reader{Log: s.r.log}
-	ok = s.eachHistory(func(m *lease.NotedMessage) bool {
+	ok = s.r.eachHistory(s.first, s.end, func(m *lease.NotedMessage) bool {
 		ok, err = s.moveHistory(&reader, m)
 		return ok
 	})
@@ -122,13 +86,8 @@ func (s *segment) tryMoveHistory(reader *history.Reader, m *lease.NotedMessage) 
 	if len(record.Attempts) == 0 && len(record.Checkpoint) == 0 {
 		return true, true, nil // nothing readable is left to move
 	}
-	free, full := r.Journal.DiskRoom()
-	if full && free < maxHistoryBytes+maxSmallBytes {
-		s.held = "a disk that has no room to copy the attempt history of messages"
-		return false, false, nil
-	}
 	var copied codec.StateRecord = record // only a log that already has a traceback gets another
-	if len(record.Traceback) == 0 || full {
+	if _, full := r.Journal.DiskRoom(); len(record.Traceback) == 0 || full {
 		copied, record.Traceback = &record.History, nil
 	}
 	ok = s.ifCurrent(func(tx *journal.Tx) bool {
@@ -142,7 +101,7 @@ func (s *segment) tryMoveHistory(reader *history.Reader, m *lease.NotedMessage) 
 			moved = now == lease.Note{} // the table has forgotten the message
 			return true
 		}
-		moved = s.write(tx, maxHistoryBytes+len(record.Traceback), func(tx *journal.Tx) { tx.Append(copied) })
+		moved = s.writeCopy(tx, maxHistoryBytes+len(record.Traceback), func(tx *journal.Tx) { tx.Append(copied) })
 		return moved
 	})
 	return moved, ok, nil

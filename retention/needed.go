@@ -12,7 +12,8 @@ import (
 
 // This file decides whether copying is worthwhile. It is, as long as the needed messages make up at most half of the
 // log. One round through the whole log then copies no more bytes than it frees, however the needed messages are
-// distributed. The log is therefore at most twice the size of the needed messages, plus a few segments.
+// distributed. The log is therefore at most twice the size of the needed messages, plus a few segments. On a full
+// disk, the budget allows more (room.go).
 //
 // Measuring the unfinished messages means reading their index entries. It is done only when a segment has more of them
 // than CopyShare allows, and is repeated only after their number or the log has changed by an eighth.
@@ -32,7 +33,17 @@ func (s *segment) worthCopying() (bool, error) {
 	if err := s.measureIfStale(); err != nil {
 		return false, err
 	}
-	return s.r.neededBytes() <= s.maxNeededBytes(), nil
+	needed := s.r.neededBytes()
+	worth := s.terms.Pays || needed <= s.maxNeededBytes()
+	if !worth && needed < s.terms.MaxNeeded {
+		unread, err := s.r.unreadBytes()
+		if err != nil {
+			return false, err
+		}
+		worth = needed+unread < s.terms.MaxNeeded
+	}
+	s.declined = s.declined || !worth
+	return worth, nil
 }
 
 // maxNeededBytes returns the largest total size of needed messages for which copying is worthwhile.

@@ -1,14 +1,13 @@
 package retention
 
 import (
-	"errors"
+	"math/rand/v2"
 	"slices"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/history"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/lease"
-	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/state"
 )
 
@@ -44,7 +43,7 @@ func (s *segment) mayMoveOutcomes(otherBytes, limit uint64) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		fits = visible <= s.maxNeededBytes()
+		fits = visible <= s.maxNeededBytes() || visible < s.terms.MaxNeeded
 	}
 	s.outcomes.keepSegment = !fits || s.outcomes.results > 0 && !r.Journal.Supports(journal.FormatResultCopies)
 	return !s.outcomes.keepSegment, nil
@@ -109,10 +108,6 @@ func (r *Retention) eachPastHistory(first, end uint64, before queueEnds, visit f
 // finished meanwhile. It returns false if the pass must end.
 func (s *segment) moveOutcomes() (ok bool, err error) {
 	r := s.r
-	if s.outcomes.bytes > 0 && !s.hasRoom(int64(s.outcomes.bytes)) {
-		s.held, s.outcomes.keepSegment = "a disk that has no room for copies of results", true
-		return false, nil
-	}
 	reader := history.Reader{Log: r.log}
 	ok = r.eachResult(s.first, s.end, func(position uint64) bool {
 		ok, err = s.moveResult(&reader, position)
@@ -128,7 +123,7 @@ func (s *segment) moveOutcomes() (ok bool, err error) {
 // moveResult copies the result at a log position forward. It returns false if the pass must end.
 func (s *segment) moveResult(reader *history.Reader, position uint64) (bool, error) {
 	record, err := reader.Result(position)
-	if errors.Is(err, mmaplog.ErrClosed) || errors.Is(err, mmaplog.ErrRestorePending) {
+	if mayBeReadLater(err) {
 		return false, err
 	}
 	if err != nil {
@@ -137,31 +132,26 @@ func (s *segment) moveResult(reader *history.Reader, position uint64) (bool, err
 	}
 	bytes := codec.Padded(codec.HeaderBytes + codec.MaxResultCopyFieldBytes + len(record.Data))
 	return s.ifCurrent(func(tx *journal.Tx) bool {
-		return s.r.mayDrop(tx, bytes+2*maxSmallBytes) && s.write(tx, bytes+maxSmallBytes, func(tx *journal.Tx) { tx.Append(&record) })
+		return s.r.mayDrop(tx, bytes+2*maxSmallBytes) && s.writeCopy(tx, bytes+maxSmallBytes, func(tx *journal.Tx) { tx.Append(&record) })
 	}), nil
 }
 
 // sampleSize is the most items that a sample holds.
 const sampleSize = 512
 
-// sample keeps evenly spaced items of a sequence of unknown length.
+// sample keeps random items of a sequence of unknown length. Equal sequences give equal samples.
 type sample[T any] struct {
-	count int // the length of the sequence
-	shift int // every 2^shift-th item is kept
-	items []T
+	count  int // the length of the sequence
+	random rand.PCG
+	items  []T
 }
 
 func (s *sample[T]) add(x T) {
-	if s.count++; (s.count-1)%(1<<s.shift) != 0 {
-		return
+	if s.count++; s.count <= sampleSize {
+		s.items = append(s.items, x)
+	} else if i := s.random.Uint64() % uint64(s.count); i < sampleSize {
+		s.items[i] = x
 	}
-	if len(s.items) == sampleSize {
-		for i := range sampleSize / 2 {
-			s.items[i] = s.items[2*i]
-		}
-		s.items, s.shift = s.items[:sampleSize/2], s.shift+1
-	}
-	s.items = append(s.items, x)
 }
 
 // total estimates the sum of the sizes of the whole sequence.

@@ -59,8 +59,7 @@ func (s *segment) movePending() (bool, error) {
 	return s.dropDamagedPending()
 }
 
-// mayMove reports whether the segment's pending messages may be moved: the disk has room for them, and they are either
-// small or worth copying.
+// mayMove reports whether the segment's pending messages may be moved, because they are small or worth copying.
 func (s *segment) mayMove() (bool, error) {
 	r := s.r
 	var n, bytes uint64
@@ -71,10 +70,6 @@ func (s *segment) mayMove() (bool, error) {
 				n, bytes, r.neededBytes())
 			return false, err
 		}
-	}
-	if free, full := r.Journal.DiskRoom(); full && free < int64(bytes)+maxSmallBytes {
-		s.held = "a disk that has no room to move the delayed messages"
-		return false, nil
 	}
 	return true, nil
 }
@@ -92,7 +87,7 @@ func (s *segment) moveOne(rec *mmaplog.Record) error {
 		if !tx.State.Delayed.Pending(place.Number) {
 			return true
 		}
-		return s.write(tx, int(rec.Header.Length)+maxSmallBytes, func(tx *journal.Tx) {
+		return s.writeCopy(tx, int(rec.Header.Length)+maxSmallBytes, func(tx *journal.Tx) {
 			if !tx.State.Delayed.Kept(place.Topic, rec.Header.Position) {
 				x := scheduler.EntryOf(&place, &rec.Header, order)
 				r.Delayed.Drop(tx, delay.Kind(place.Kind), &x)

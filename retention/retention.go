@@ -48,6 +48,7 @@ import (
 	"github.com/leasemq/leasemq/background"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/storage/budget"
 	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -89,7 +90,7 @@ const (
 	reviewSoonMs  = 1000
 )
 
-// Options configure a Retention. All fields except Policy, Messages, MayAppend and BeforeRemove must be set.
+// Options configure a Retention. All fields except Policy, Messages, Budget, MayAppend and BeforeRemove must be set.
 type Options struct {
 	Policy Policy
 	// MostKept limits the total number of copies, each of which takes memory. Messages that no group has received are
@@ -105,6 +106,8 @@ type Options struct {
 	Logger  *slog.Logger
 	// Messages is the broker's reader of messages. If it is nil, retention makes its own.
 	Messages *stored.Reader
+	// Budget keeps room for copies on a full disk. If it is nil, retention uses only the room that it finds.
+	Budget budget.Keeper
 
 	// The broker provides the following functions.
 
@@ -132,7 +135,6 @@ type Retention struct {
 	Options
 	log      *mmaplog.Log
 	messages *stored.Reader
-	began    uint64 // end of the log when the Retention was created
 
 	vacated         atomic.Bool   // Vacate was called, and the oldest segment has not been examined since
 	vacatedAt       atomic.Uint64 // end of the log at the last call of Vacate
@@ -146,7 +148,7 @@ type Retention struct {
 	visible         visibleSize
 	unfinished      unfinishedSize
 	unread          unreadSize
-	histories       historySize
+	passes          budget.Passes
 	examined        uint64 // start of the last segment that was examined and had to stay
 	wasShort        bool   // the disk was nearly full at the last Review
 	nextReviewMs    int64  // lease clock of the next review of the oldest segment
@@ -161,7 +163,7 @@ type Retention struct {
 
 // New returns a Retention for an open journal.
 func New(o Options) *Retention {
-	r := &Retention{Options: o, log: o.Journal.Log(), messages: o.Messages, began: o.Journal.Log().Appended()}
+	r := &Retention{Options: o, log: o.Journal.Log(), messages: o.Messages}
 	if r.messages == nil {
 		r.messages = stored.NewReader(stored.Options{
 			Journal: o.Journal, Index: o.Index, Mender: o.Mender, Hold: o.Hold, Logger: o.Logger, Clock: o.Clock,
@@ -218,8 +220,8 @@ func (r *Retention) Review(run background.Run, short bool) (Outcome, error) {
 		r.nextIdleCheckMs = nowMs + ReviewEveryMs
 		r.WarnIdle()
 	}
-	if short && !r.wasShort { // more segments count as sparse now
-		r.vacated.Store(true)
+	if short && !r.wasShort {
+		r.nextReviewMs = 0
 	}
 	r.wasShort = short
 	if nowMs < r.nextReviewMs && !r.Grown() && !r.vacated.Load() {
@@ -227,8 +229,9 @@ func (r *Retention) Review(run background.Run, short bool) (Outcome, error) {
 	}
 	s := r.oldest(run)
 	vacated := r.vacated.Swap(false)
-	s.examine = vacated || s.first != r.examined
+	s.examine = vacated || short || s.first != r.examined
 	s.diskLow = short
+	s.consultBudget()
 	deleted, err := s.retire()
 	if s.early && s.held != "" && !s.retrySoon && !deleted && err == nil {
 		s, deleted, err = s.retireIfSparse()
@@ -244,6 +247,7 @@ func (r *Retention) Review(run background.Run, short bool) (Outcome, error) {
 		r.nextReviewMs = 0 // review the next segment at once
 		return Removed, nil
 	}
+	s.keepFloor(s.terms.FloorAfter(s.declined || s.kept != nil))
 	switch {
 	case s.sparse || s.retrySoon: // the next review tries again
 		r.examined = 0

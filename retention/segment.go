@@ -11,6 +11,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
+	"github.com/leasemq/leasemq/internal/storage/budget"
 	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -49,6 +50,8 @@ type segment struct {
 	kept        *KeptLog                   // set if groups prevent the deletion
 	retrySoon   bool                       // the obstacle is temporary, so try again soon
 	uncovered   bool                       // it can be deleted only after newer snapshots
+	terms       budget.Terms               // what the budget of a full disk allows (see room.go)
+	declined    bool                       // only consumers can free it, because too much of it is needed
 	copied      int
 	dropped     uint64
 }
@@ -366,6 +369,7 @@ func (s *segment) awaitsFirstGroup(tx *journal.Tx, topic uint32) bool {
 	slot, ok := tx.State.Topics.WithID(topic)
 	if ok {
 		s.held = fmt.Sprintf("topic %s, which no group has read", tx.State.Topics.Name(slot))
+		s.declined = true
 	}
 	return ok
 }

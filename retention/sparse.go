@@ -2,10 +2,10 @@ package retention
 
 import (
 	"errors"
-	"slices"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/storage/budget"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/reindex"
@@ -22,8 +22,7 @@ import (
 // size of the remaining messages, plus a few segments. Each copy takes memory, so Options.MostKept limits their number.
 // The outcomes of finished jobs count like remaining messages (outcomes.go).
 //
-// Purges and deletions before a restart or a change of leader are not known here. If the disk is nearly full, a segment
-// from that time therefore also counts as sparse, but only if few of its messages remain.
+// If the disk is nearly full, every segment is judged in this way, so a restart or a change of leader forgets no purge.
 
 // visibleSize caches the result of visibleBytes.
 type visibleSize struct {
@@ -37,8 +36,12 @@ type visibleSize struct {
 func (s *segment) retireIfSparse() (second *segment, deleted bool, err error) {
 	second = s.r.oldest(s.run)
 	second.examine, second.diskLow, second.notEarly = s.examine, s.diskLow, true
+	if second.terms = s.terms; s.kept != nil { // a backlog frees its segments soonest if it stays in order
+		second.terms.MaxNeeded = 0
+	}
 	if deleted, err = second.retire(); !second.unwanted {
 		second.unwanted, second.held, second.kept = true, s.held, s.kept
+		second.declined = second.declined || s.declined
 	}
 	return second, deleted, err
 }
@@ -49,31 +52,32 @@ func (s *segment) isSparse() (bool, error) {
 	r := s.r
 	copies, left := 0, uint64(0)
 	vacatedAt := r.vacatedAt.Load()
-	thinned, inherited := s.end <= vacatedAt, s.diskLow && s.end <= r.began
+	thinned, stateBytes := s.end <= vacatedAt, int64(0)
 	r.Hold(func(tx *journal.Tx) {
 		thinned, copies = thinned || len(tx.State.Topics.Limited()) > 0, tx.State.Topics.Copies()
 		_, left = tx.State.Delayed.InSegment(s.first)
-		if thinned || inherited {
+		if !thinned { // copies of small messages can take more space in the snapshots than they free
+			stateBytes = uncopiedMessages(tx) * budget.CopyStateBytes
+		}
+		if thinned || s.diskLow {
 			tx.State.Topics.CopiesBelow(s.end, func(m state.CopiedMessage) bool {
 				left += uint64(codec.Padded(int(m.Entry.Size)))
 				return true
 			})
 		}
 	})
-	if !thinned && !inherited || !r.Journal.Supports(journal.FormatRules) {
+	if !thinned && !s.diskLow || !r.Journal.Supports(journal.FormatRules) {
 		return false, nil
 	}
+	visible, err := r.visibleBytes()
+	if err != nil {
+		return false, err
+	}
 	limit := r.Journal.SegmentBytes() / CopyShare
-	if thinned {
-		visible, err := r.visibleBytes()
-		if err != nil {
-			return false, err
-		}
-		if visible <= s.maxNeededBytes() {
-			limit = r.Journal.SegmentBytes()
-		} else if r.visible.at < vacatedAt { // the estimate predates the last Vacate, so try again later
-			r.vacated.Store(true)
-		}
+	if visible+stateBytes <= s.maxNeededBytes() || visible < s.terms.MaxNeeded {
+		limit = r.Journal.SegmentBytes()
+	} else if r.visible.at < vacatedAt { // the estimate predates the last Vacate, so try again later
+		r.vacated.Store(true)
 	}
 	s.remaining = s.remaining[:0]
 	for _, q := range s.begins {
@@ -114,39 +118,19 @@ func (r *Retention) visibleBytes() (int64, error) {
 	if nowMs < x.nextMs && r.log.Appended()-x.at < r.Journal.SegmentBytes() {
 		return x.bytes, nil
 	}
-	var queues []topicQueue
-	var topics []uint32
+	var queues []queueRange
 	var bytes int64
-	r.Hold(func(tx *journal.Tx) { topics, bytes = tx.State.Topics.Sorted(), int64(tx.State.Delayed.Bytes()) })
-	for slots := range slices.Chunk(topics, retainBatch) {
-		r.Hold(func(tx *journal.Tx) {
-			for _, slot := range slots {
-				if !tx.State.Topics.Used(slot) {
-					continue
-				}
-				for i, q := range tx.State.Topics.QueuesOf(slot) {
-					if y := tx.State.Topics.Queue(q); y.Begin < y.Next {
-						queues = append(queues, topicQueue{QueueName: state.QueueName{Topic: tx.State.Topics.At(slot).ID, Queue: uint16(i)}, begin: y.Begin, next: y.Next})
-					}
-				}
-			}
+	r.Hold(func(tx *journal.Tx) { bytes = int64(tx.State.Delayed.Bytes()) })
+	r.eachQueue(func(_ *journal.Tx, q queueRange) { queues = append(queues, q) })
+	for _, q := range queues {
+		sum, err := estimateBytes(q.from, q.end, func(from, end uint64) (int64, error) {
+			bytes, _, err := r.bytesOf(q.QueueName, from, end)
+			return int64(bytes), err
 		})
-	}
-	for i := range queues {
-		q := &queues[i]
-		span, looked, sum := q.next-q.begin, uint64(0), uint64(0)
-		for k := range uint64(samplesPerQueue) {
-			from, end := q.begin+span*k/samplesPerQueue, q.begin+span*(k+1)/samplesPerQueue
-			if end = min(end, from+consumequeue.BlockEntries); from == end {
-				continue
-			}
-			sampleBytes, n, err := r.bytesOf(q.QueueName, from, end)
-			if err != nil {
-				return 0, err
-			}
-			sum, looked = sum+sampleBytes, looked+n
+		if err != nil {
+			return 0, err
 		}
-		bytes += int64(float64(sum) * float64(span) / float64(max(looked, 1)))
+		bytes += sum
 	}
 	all := r.measureOutcomes(r.log.First(), r.log.Appended(), nil)
 	bytes += r.neededCopyBytes() + int64(all.bytes)

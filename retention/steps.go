@@ -59,9 +59,6 @@ func (s *segment) moveSteps() (ok bool, err error) {
 			return false, nil
 		}
 	}
-	if !s.hasRoom(bytes) {
-		return false, nil
-	}
 	reader := history.Reader{Log: r.log, ReadAt: r.messages.ReadLog}
 	return r.eachStep(s.first, s.end, func(list []steptable.Records) bool {
 		for ok = true; ok && len(list) > 0; {
@@ -90,7 +87,7 @@ func (s *segment) moveSomeSteps(reader *history.Reader, list []steptable.Records
 		}
 	}
 	return list, s.ifCurrent(func(tx *journal.Tx) bool {
-		return s.write(tx, bytes+maxSmallBytes, func(tx *journal.Tx) {
+		return s.writeCopy(tx, bytes+maxSmallBytes, func(tx *journal.Tx) {
 			for i := range copies {
 				if now, ok := tx.State.Steps.RecordsOf(copies[i].Job, copies[i].Hash); ok && now.Position == copies[i].From {
 					tx.Append(&copies[i])

@@ -1,6 +1,7 @@
 package retention
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 
@@ -170,7 +171,7 @@ func (s *segment) isFew(runs []unreadRun) (bool, error) {
 	}
 	size := r.Journal.SegmentBytes()
 	grown := r.log.Appended() - x.at
-	if x.first == s.first && span <= x.span && span > x.span-x.span/8 && grown <= uint64(r.log.Stats().Segments)*size/8 {
+	if !s.terms.Pays && x.first == s.first && span <= x.span && span > x.span-x.span/8 && grown <= uint64(r.log.Stats().Segments)*size/8 {
 		return x.few, nil
 	}
 	*x = unreadSize{first: s.first, span: span, at: r.log.Appended()}
@@ -185,7 +186,7 @@ func (s *segment) isFew(runs []unreadRun) (bool, error) {
 	if err != nil || copies > r.MostKept {
 		return false, err
 	}
-	if x.few = bytes <= int64(size)/CopyShare; x.few {
+	if x.few = s.terms.Pays || bytes <= int64(size)/CopyShare; x.few {
 		return true, nil
 	}
 	total, err := r.unreadBytes()
@@ -195,7 +196,7 @@ func (s *segment) isFew(runs []unreadRun) (bool, error) {
 	if err := s.measureIfStale(); err != nil {
 		return false, err
 	}
-	x.few = 2*(r.neededBytes()+total) <= s.maxNeededBytes()
+	x.few = 2*(r.neededBytes()+total) <= max(s.maxNeededBytes(), s.terms.MaxNeeded)
 	return x.few, nil
 }
 
@@ -228,9 +229,24 @@ func (r *Retention) sizeOf(runs []unreadRun, limit int) (n int, bytes int64, err
 // samplesPerQueue is the number of places at which a queue is sampled to estimate its size.
 const samplesPerQueue = 8
 
-// unreadBytes estimates the total size of the messages in the whole log that a group that holds data has not received.
-func (r *Retention) unreadBytes() (bytes int64, err error) {
-	var runs []unreadRun
+// estimateBytes estimates the size of the offsets [from, end) of a queue. measure returns that of at most one block.
+func estimateBytes(from, end uint64, measure func(from, end uint64) (int64, error)) (int64, error) {
+	span, looked, sum := end-from, uint64(0), int64(0)
+	for i := range uint64(samplesPerQueue) {
+		at := from + span*i/samplesPerQueue
+		if to := min(at+consumequeue.BlockEntries, from+span*(i+1)/samplesPerQueue); at < to {
+			bytes, err := measure(at, to)
+			if err != nil {
+				return 0, err
+			}
+			sum, looked = sum+bytes, looked+to-at
+		}
+	}
+	return int64(float64(sum) * float64(span) / float64(max(looked, 1))), nil
+}
+
+// eachQueue calls visit under the journal lock with the offsets of every queue, for a batch of topics at a time.
+func (r *Retention) eachQueue(visit func(*journal.Tx, queueRange)) {
 	var topics []uint32
 	r.Hold(func(tx *journal.Tx) { topics = tx.State.Topics.Sorted() })
 	for slots := range slices.Chunk(topics, retainBatch) {
@@ -240,39 +256,30 @@ func (r *Retention) unreadBytes() (bytes int64, err error) {
 					continue
 				}
 				for i, q := range tx.State.Topics.QueuesOf(slot) {
-					name := state.QueueName{Topic: tx.State.Topics.At(slot).ID, Queue: uint16(i)}
-					runs = r.appendUnread(tx, runs, name, tx.State.Topics.Queue(q).Next)
+					name, x := state.QueueName{Topic: tx.State.Topics.At(slot).ID, Queue: uint16(i)}, tx.State.Topics.Queue(q)
+					visit(tx, queueRange{QueueName: name, from: x.Begin, end: x.Next})
 				}
 			}
 		})
 	}
+}
+
+// unreadBytes estimates the total size of the messages in the whole log that a group that holds data has not received.
+func (r *Retention) unreadBytes() (bytes int64, err error) {
+	var runs []unreadRun
+	r.eachQueue(func(tx *journal.Tx, q queueRange) { runs = r.appendUnread(tx, runs, q.QueueName, q.end) })
 	err = forEachQueue(runs, func(ofQueue []unreadRun) error {
-		from := ofQueue[0].from
-		for i := range ofQueue {
-			from = min(from, ofQueue[i].from)
-		}
-		span := ofQueue[0].end - from
-		var looked uint64
-		var sum int64
-		for i := range uint64(samplesPerQueue) {
+		slowest := slices.MinFunc(ofQueue, func(a, b unreadRun) int { return cmp.Compare(a.from, b.from) })
+		sum, err := estimateBytes(slowest.from, slowest.end, func(from, end uint64) (int64, error) {
 			part := slices.Clone(ofQueue)
-			at := from + span*i/samplesPerQueue
-			end := min(at+consumequeue.BlockEntries, from+span*(i+1)/samplesPerQueue)
-			for k := range part {
-				part[k].from, part[k].end = max(part[k].from, at), end
+			for i := range part {
+				part[i].from, part[i].end = max(part[i].from, from), end
 			}
-			part = slices.DeleteFunc(part, func(u unreadRun) bool { return u.from >= u.end })
-			if looked += end - at; len(part) == 0 {
-				continue
-			}
-			_, b, err := r.sizeOf(part, keepBatch)
-			if err != nil {
-				return err
-			}
-			sum += b
-		}
-		bytes += int64(float64(sum) * float64(span) / float64(max(looked, 1)))
-		return nil
+			_, bytes, err := r.sizeOf(part, keepBatch)
+			return bytes, err
+		})
+		bytes += sum
+		return err
 	})
 	return bytes, err
 }

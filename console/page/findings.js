@@ -29,6 +29,10 @@ const kinds = {
     level: "warn", label: "Retrying", filter: "retrying:>9 failing:no", page: failuresOf,
     text: (g) => `${plural(g.retrying, "job")} in back-off`,
   },
+  disk: {
+    level: "warn", label: "Full disk", filter: "disk:yes", page: failuresOf,
+    text: () => "gets one job every few seconds until an attempt succeeds, because the disk is nearly full",
+  },
   memory: {
     level: "warn", label: "Memory limit", filter: "memory:yes", page: failuresOf,
     text: () => "new jobs wait, because retrying jobs fill their share of the broker's memory",

@@ -135,6 +135,9 @@ func (ls *leases) change(o *Request) {
 			if cause == protocol.CauseSuspended {
 				invisibleMs = ls.steps.SuspensionMs(&t.receipt)
 			}
+			if cause == protocol.CausePostponed && invisibleMs > 0 {
+				invisibleMs = ls.planner.postponementMs(rec.Sub, nowMs, invisibleMs, int64(g.Rules.MaxInvisibleMs))
+			}
 			if cause == protocol.CauseUnseen && !ls.Journal.Supports(journal.FormatUnseen) {
 				cause = protocol.CauseRenew // a renewal by 0 ms releases the lease
 			}
@@ -161,6 +164,7 @@ func (ls *leases) change(o *Request) {
 					ls.keepCheckpoint(&t.receipt, x.Checkpoint)
 				}
 				rec.Entries = append(rec.Entries, c.Entry)
+				ls.planner.noteChange(rec.Sub, &c.Entry)
 				failure := deadletter.Attempt{Error: x.Reason, Print: t.print}
 				if tracebacks != nil {
 					failure.Traceback = tracebacks[i]

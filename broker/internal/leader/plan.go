@@ -4,6 +4,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/leader/pick"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/storage/budget"
 	"github.com/leasemq/leasemq/reindex"
 )
 
@@ -27,8 +28,11 @@ type planner struct {
 
 // subPlanning is what the plans of one subscription pass on to the next.
 type subPlanning struct {
-	turns   pick.Turns
-	sorting sortProgress
+	turns     pick.Turns
+	sorting   sortProgress
+	waste     budget.Waste
+	postponed budget.Line
+	advanced  int64 // see noteChange
 }
 
 func (pl *planner) subscriptionAdded(slot uint32) { resetSlot(&pl.bySub, slot, subPlanning{}) }
@@ -83,10 +87,7 @@ func (pl *planner) begin(slot uint32, maxJobs, maxBytes int, nowMs int64) *pick.
 	t.Keyed, t.Ordered, t.Fair = table.HasKeyRules(sub.Group), g.Rules.Ordered, g.Rules.Fair
 	t.MaxJobs, t.MaxBytes, t.MaxInFlight, t.Record = maxJobs, maxBytes, int(g.Rules.MaxInFlight), pl.recordSize
 	t.UnsettledPerQueue, t.UnsettledFree = pl.Limits.UnsettledQueue, pl.Limits.Unsettled-table.Unsettled()
-	if pl.HoldsForMemory(&sub) {
-		t.UnsettledFree = 0
-	}
-	t.BlockedFree = pl.Limits.Parked - table.Parked()
+	t.BlockedFree, t.ShortOfMemory = pl.Limits.Parked-table.Parked(), pl.HoldsForMemory(&sub)
 	pl.picker.Begin(table, pl.topicOf(slot, topicSlot), t, &pl.bySub[slot].turns)
 	return &pl.picker
 }
@@ -99,7 +100,9 @@ func (pl *planner) planAndGrant(w *Pop, most int, rated bool, nowMs int64) popOu
 	if pl.State.Leases.RunsAlone(w.sessSlot) {
 		return popSuspect
 	}
-	p := pl.begin(w.sub, most, w.maxBytes, nowMs)
+	allowed := pl.jobsForDisk(w.sub, most, nowMs)
+	planned := max(allowed, 1) // a pop is refused only if there is a job for it
+	p := pl.begin(w.sub, planned, w.maxBytes, nowMs)
 	suspectWaits := p.SuspectWaits()
 	alone := suspectWaits && pl.planSuspectOrReserve(w, p)
 	switch {
@@ -111,13 +114,13 @@ func (pl *planner) planAndGrant(w *Pop, most int, rated bool, nowMs int64) popOu
 		if outcome, mayChoose := pl.sortBacklog(w, nowMs); !mayChoose {
 			return outcome
 		}
-		pl.begin(w.sub, most, w.maxBytes, nowMs).Pick()
+		pl.begin(w.sub, planned, w.maxBytes, nowMs).Pick()
 	default:
 		pl.bySub[w.sub].sorting.unfinished = false
 	}
-	if err := pl.CheckRoomForPop(grantNeed, len(p.Rows), p.Bytes()); err != nil && !alone {
+	if err := pl.checkDiskForPlan(w, allowed, most); err != nil && !alone {
 		pl.waiting.finish(w, err)
-		return popTooSmall
+		return popRefused
 	}
 	if rated && len(p.Rows) > 0 {
 		p.HasKeys = true // GRANT_BY_KEY has the exact time of the starts, and its answer waits until it is stable
@@ -131,6 +134,7 @@ func (pl *planner) planAndGrant(w *Pop, most int, rated bool, nowMs int64) popOu
 	pl.carryOut(w, p)
 	switch {
 	case len(p.Rows) > 0:
+		pl.bySub[w.sub].waste.Delivered(int64(len(p.Rows)), nowMs)
 		if alone {
 			w.conn.suspectHolder = w.session
 		}

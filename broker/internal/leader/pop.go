@@ -97,7 +97,7 @@ const (
 	popNoRoom      // the log's buffer is full
 	popHeldBack    // the connection has too much unsent output; ResumePops retries the pop
 	popSuspect     // a suspect keeps this pop from getting messages, but not other pops: see suspects.go
-	popTooSmall    // the disk has room only for larger pops; the pop has its refusal, and must be answered
+	popRefused     // the disk's room is kept for other pops; the pop has its refusal, and must be answered
 	popLineUp      // a new pop must take its turn among the waiting ones: see rate.go
 )
 
@@ -122,7 +122,7 @@ func (ps *pops) beginPop(w *Pop) (done bool) {
 	}
 	for round := range 64 { // each round skips at most skipSlice offsets
 		switch ps.offer(w, nowMs) {
-		case popGranted, popTooSmall:
+		case popGranted, popRefused:
 			return true
 		case popMore:
 			if !ps.planner.lastPlanHadKeys() || round < blockRounds {

@@ -58,7 +58,7 @@ func (ls *leases) finish(settle *codec.Settle, r *lease.Receipt, lostGrant bool,
 	rec := codec.TimedResult{Result: resultOf(r, lostGrant)}
 	rec.Kind, rec.OutputBytes, rec.Data = codec.ResultKind(x.ResultKind), x.OutputBytes, x.Result
 	if rec.Kind == codec.ResultStored {
-		if why := ls.whyNotStored(x.Result); why != "" {
+		if why := ls.whyNotStored(r, x.Result); why != "" {
 			rec.Kind, rec.Data, discarded = codec.ResultLost, []byte(why), true
 		}
 	}
@@ -73,7 +73,7 @@ func (ls *leases) finish(settle *codec.Settle, r *lease.Receipt, lostGrant bool,
 		}
 		rec.Data = []byte(whyLost)
 	}
-	recorded := rec.Kind == codec.ResultStored || ls.admitResult(0) == nil
+	recorded := rec.Kind == codec.ResultStored || ls.admitResult(r, 0) == nil
 	switch {
 	case !recorded && rec.Kind == codec.ResultLost && ls.steps.IsAwaited(r):
 		// After a plain ack, the parent would continue as if this child had returned nothing.
@@ -100,7 +100,7 @@ func (ls *leases) finish(settle *codec.Settle, r *lease.Receipt, lostGrant bool,
 func (ls *leases) settleWithoutResult(settle *codec.Settle, r *lease.Receipt, lostGrant bool) {
 	if table := ls.State.Leases; table.Results() > 0 {
 		if slot, ok := table.SlotOf(r.Sub); ok && table.ResetToken(slot, r.Queue) != 0 {
-			if _, stale := table.ResultOf(slot, r.ID, ls.NowMs()); stale && ls.admitResult(0) == nil {
+			if _, stale := table.ResultOf(slot, r.ID, ls.NowMs()); stale && ls.admitResult(r, 0) == nil {
 				rec := resultOf(r, lostGrant)
 				ls.appendResult(settle, r, lostGrant, &rec)
 				return
@@ -125,20 +125,24 @@ func (ls *leases) appendResult(settle *codec.Settle, r *lease.Receipt, lostGrant
 	ls.waiting.leaseEnded(r.Sub, r.Queue, r.Session)
 }
 
-// admitResult returns the refusal of a record with dataBytes of a result, or nil. Even a record without data is refused
-// before grants are, so that results never use up the space that consumers need to drain a full disk.
-func (ls *leases) admitResult(dataBytes int) error {
-	return ls.Tx.Admit(journal.Need{
-		Bytes: resultRecordBytes + dataBytes, Disk: journal.ForResults, Format: journal.FormatResults, What: "results",
-	})
+// admitResult returns the refusal of a record with dataBytes of the result of r, or nil. Unless a parent waits for it,
+// even a record without data is refused before grants are, so that consumers keep the space to drain a full disk.
+func (ls *leases) admitResult(r *lease.Receipt, dataBytes int) error {
+	need := journal.Need{Bytes: resultRecordBytes + dataBytes, Disk: journal.ForResults, Format: journal.FormatResults, What: "results"}
+	err := ls.Tx.Admit(need)
+	if err != nil && ls.steps.IsAwaited(r) {
+		need.Disk = journal.ForAwaitedResults
+		return ls.Tx.Admit(need)
+	}
+	return err
 }
 
 // whyNotStored returns why the log cannot take a result, or "" if it can.
-func (ls *leases) whyNotStored(result []byte) string {
+func (ls *leases) whyNotStored(r *lease.Receipt, result []byte) string {
 	if most := min(protocol.MaxResultBytes, ls.Limits.MaxBodyBytes); len(result) > most {
 		return fmt.Sprintf("the result has %d bytes, but the limit is %d", len(result), most)
 	}
-	err := ls.admitResult(len(result))
+	err := ls.admitResult(r, len(result))
 	if err == nil {
 		return ""
 	}

@@ -159,7 +159,7 @@ func (en *encoder) skipUndeliverable(w *Pop, bad []undeliverableRow) (finished b
 	case outcome == popGranted:
 		en.unsent.add(w, cmp.Or(read, &popRead{ended: true}))
 		return false
-	case outcome == popTooSmall:
+	case outcome == popRefused:
 		w.conn.Answer(w)
 	case outcome == popGone:
 		en.setGone(w)

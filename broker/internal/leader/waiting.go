@@ -306,7 +306,7 @@ func (wp *waitingPops) serve(limit int) (more bool) {
 				limit -= w.serveWeight()
 				wp.remove(w)
 				w.conn.Answer(w)
-			case popTooSmall:
+			case popRefused:
 				limit--
 				wp.remove(w)
 				w.conn.Answer(w)
@@ -385,7 +385,7 @@ func (wp *waitingPops) expire(nowMs int64, limit int) (more bool) {
 			return
 		case outcome == popNoRoom:
 			wp.finish(w, wp.Tx.Admit(grantNeed))
-		case outcome != popGranted && outcome != popTooSmall:
+		case outcome != popGranted && outcome != popRefused:
 			wp.setEmpty(w)
 		}
 		wp.remove(w)

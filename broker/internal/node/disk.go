@@ -3,42 +3,31 @@ package node
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"sync"
 	"sync/atomic"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/storage/budget"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/retention"
 )
 
-// As the disk fills up, writes are refused with STORE_FULL in the order of journal.DiskClass. Acks, releases and ends
-// of sessions are never refused, because they allow old segments to be deleted. There are three checks:
-//
-// Free space is compared with the watermark every second. Only sends are refused.
-//
-// Free space is compared with the reserve every second and for each new segment. Sends are refused at least a segment
-// earlier than grants and renewals. The space that the log holds in reserve/ counts as free here, so that consumers can
-// drain a disk that other programs have filled (docs/decisions/010).
-//
-// If the next segment cannot be allocated, each class of writes must leave a part of the current one free (keptShare).
-// While the allocation is pending, a send that would use that part waits for the outcome (SegmentReady). Small pops must
-// leave more than large ones (CheckRoomForPop).
-//
-// In a cluster, a write needs room on the leader and on enough followers for a majority, so all three checks also cover
-// their disks (quorum.Quorum).
+// This file measures the disk, and carries out the decisions of package budget. The disk is measured every second and for
+// each new segment. In a cluster, a write needs room on the leader and on enough followers for a majority.
 
 // diskSpace is the latest measurement of the file system that holds the data directory.
 type diskSpace struct {
-	free, total atomic.Int64 // in bytes; total is 0 if unknown
-	foreign     atomic.Int64 // the bytes that are neither free nor the broker's, at the last CheckDisk
-	looking     sync.Mutex   // keeps an older measurement from overwriting a newer one
-	short       atomic.Bool  // the disk lacks some of its reserve
-	unknown     atomic.Bool  // the free space could not be read
-	unheld      atomic.Bool  // the log could not hold what keepReserve asked for
+	free, total atomic.Int64                // in bytes; total is 0 if unknown
+	foreign     atomic.Int64                // the bytes that are neither free nor the broker's, at the last CheckDisk
+	looking     sync.Mutex                  // keeps an older measurement from overwriting a newer one
+	releasing   sync.Mutex                  // keeps two goroutines from freeing space for the same segment
+	short       atomic.Bool                 // the disk lacks some of its reserve
+	unknown     atomic.Bool                 // the free space could not be read
+	unheld      atomic.Bool                 // the log could not hold what keepReserve asked for
+	floor       atomic.Int64                // see KeepFloor
+	checked     atomic.Pointer[budget.Disk] // at the last CheckDisk, for callers that cannot take the lock
 	backlog     backlogCount
 }
 
@@ -54,9 +43,60 @@ func (d *diskSpace) refresh(l *mmaplog.Log) error {
 	return nil
 }
 
-// keptShare gives the fraction 1/n of a segment that each class of writes must leave free when the next segment cannot
-// be allocated.
-var keptShare = [...]int64{journal.ForMessages: 4, journal.ForResults: 4, journal.ForState: 8, journal.ForDrops: 64}
+const (
+	// fireBytes is the disk space that a delayed message takes when it becomes due: an entry in a FIRE record and one in
+	// the queue index.
+	fireBytes = codec.FireEntryBytes + consumequeue.EntryBytes
+	// delayEntryBytes is the size of an entry in the index of delayed messages.
+	delayEntryBytes = 56
+)
+
+// Disk returns the input of the budget. It needs the lock.
+func (nd *Node) Disk() (d budget.Disk) {
+	nd.describeDisk(&d)
+	// The index also holds the entries of fired messages, but only until their FIRE record is durable.
+	index := min(int64(nd.Delays.Index.Glance().Memory), int64(nd.State.Delayed.Len())) * delayEntryBytes
+	d.Snapshots, d.Delayed = nd.Tx.SnapshotRoom()+index, max(int64(nd.State.Delayed.Len())*fireBytes-index, 0)
+	return d
+}
+
+// describeDisk sets all fields of d except those that take long to compute, which are Snapshots and Delayed.
+func (nd *Node) describeDisk(d *budget.Disk) {
+	end, leases, perAck := nd.Log.Appended(), nd.State.Leases, int64(SettleBytes/2)
+	d.Segment, d.Measured, d.CopiesOnWrite = int64(nd.Journal.SegmentBytes()), nd.checksDisk(), nd.Log.Traits().CopiesOnWrite
+	d.Free, d.Reserved, d.Margin = nd.disk.free.Load(), nd.Log.Reserved(), nd.freeAtWatermark()
+	d.LogUsed, d.Floor, d.FollowersRoom = int64(end-nd.Log.First()), nd.disk.floor.Load(), budget.Unlimited
+	d.Left, d.Full = nd.Journal.DiskRoom()
+	d.OwnLeft = d.Left
+	if q := nd.Options.Quorum; q != nil {
+		d.OwnLeft = nd.Log.DiskFree()
+		perAck += codec.EntryBytes // an ack may be committed alone
+		if reach := q.Followers().Reach; reach != 0 {
+			d.FollowersRoom = int64(reach - min(end, reach))
+		}
+	}
+	d.Acks, d.Drops = int64(leases.Unsettled()+leases.Suspended())*perAck, int64(leases.Dead())*codec.HeldMessageBytes
+}
+
+// lockedDisk is Disk for a caller without the lock.
+func (nd *Node) lockedDisk() *budget.Disk {
+	nd.Lock()
+	defer nd.Unlock()
+	return new(nd.Disk())
+}
+
+// KeepFloor sets the room that clients must leave to retention. It needs no lock.
+func (nd *Node) KeepFloor(bytes int64) { nd.disk.floor.Store(bytes) }
+
+// keepWholeFloor protects the floor until retention has examined the oldest segment. It takes the lock.
+func (nd *Node) keepWholeFloor() {
+	if d := nd.lockedDisk(); !d.HasLostFloor(d.Segment) {
+		nd.KeepFloor(d.Segment)
+	} else {
+		nd.Logger.Warn("the disk is too full to keep room for deleting old segments: free some space if pops are refused",
+			"free", d.Free, "segment", d.Segment)
+	}
+}
 
 // checkDiskFor returns the refusal of a write for which the disk has no room, or nil. Only the journal calls it.
 func (nd *Node) checkDiskFor(need journal.Need) error {
@@ -64,30 +104,34 @@ func (nd *Node) checkDiskFor(need journal.Need) error {
 		(need.Disk == journal.ForMessages && q.MajorityIsFull() || need.Disk == journal.ForResults && q.MajorityRefusesResults()) {
 		return nd.majorityLacksSpace(need, 0)
 	}
-	free, lack := nd.disk.free.Load(), int64(0)
-	if need.Disk != journal.ForDrops {
-		lack = nd.reserveLack(need.Disk)
+	var d budget.Disk
+	if last := nd.disk.checked.Load(); last != nil && need.Disk < journal.ForMessages { // keeps small pops fast
+		nd.describeDisk(&d)
+		d.Snapshots = last.Snapshots
+	} else {
+		d = nd.Disk()
 	}
-	switch left, full := nd.Journal.DiskRoom(); {
-	case lack > 0 && !nd.disk.short.Load():
-		nd.Later(nd.leader.Load().DiskChanged) // take the reserve before other programs use the space
-	case lack == 0 && full:
-		keep := nd.Log.Recovery().SegmentBytes/keptShare[need.Disk] + nd.owed()
-		if need.Disk == journal.ForDrops { // drops may use the space that is kept for dropping dead letters
-			keep -= int64(nd.State.Leases.Dead()) * codec.HeldMessageBytes
-		}
-		if free, lack = left, keep+int64(need.Bytes)+1-left; lack > 0 && !nd.Log.DiskFull() {
-			return nd.majorityLacksSpace(need, lack)
-		}
-	}
-	if lack <= 0 {
+	lack, limit := d.Lack(need.Disk, int64(need.Bytes))
+	if limit == budget.None {
 		return nil
 	}
-	purpose, atWatermark := "", need.Disk == journal.ForMessages && free+lack == nd.freeAtWatermark()
-	if atWatermark {
-		purpose = nd.watermarkPurpose()
+	if limit == budget.LogEnd && !nd.Log.DiskFull() || limit == budget.Floor && d.FollowersRoom < d.OwnLeft+d.Growth() {
+		return nd.majorityLacksSpace(need, lack)
 	}
-	advice := cmp.Or(nd.segmentAdvice(), nd.localSpaceAdvice(lack, atWatermark && nd.reserveLack(journal.ForResults) == 0))
+	if limit != budget.LogEnd && !nd.disk.short.Load() {
+		nd.Later(nd.leader.Load().DiskChanged) // take the reserve before other programs use the space
+	}
+	free, purpose := d.Free, ""
+	switch limit {
+	case budget.Watermark:
+		purpose = nd.watermarkPurpose()
+	case budget.Floor:
+		purpose = " to keep room for deleting old segments"
+	case budget.LogEnd:
+		free = d.Left
+	}
+	onlyWatermark := limit == budget.Watermark && d.Spare(journal.ForResults) >= 0
+	advice := cmp.Or(nd.segmentAdvice(), nd.localSpaceAdvice(lack, onlyWatermark))
 	return &protocol.RequestError{Status: protocol.StoreFull, Detail: uint64(lack), Message: fmt.Sprintf(
 		"no disk space for %s: the broker's disk has %d MiB free and needs %d MiB more%s. %s",
 		need.What, free>>20, (lack+1<<20-1)>>20, purpose, advice)}
@@ -119,100 +163,47 @@ func (nd *Node) AnyDiskIsShort() bool {
 // DiskIsShort reports whether sends are refused because the disk lacks some of its reserve. It needs no lock.
 func (nd *Node) DiskIsShort() bool { return nd.disk.short.Load() }
 
-// owed estimates the log bytes needed to settle all unsettled messages and to drop all dead letters.
-func (nd *Node) owed() int64 {
-	perAck := int64(SettleBytes / 2)
-	if nd.Options.Quorum != nil {
-		perAck += codec.EntryBytes // an ack may be committed alone
-	}
-	return int64(nd.State.Leases.Unsettled()+nd.State.Leases.Suspended())*perAck + int64(nd.State.Leases.Dead())*codec.HeldMessageBytes
-}
-
-// fireBytes is the disk space that a delayed message takes when it becomes due: an entry in a FIRE record and one in
-// the queue index.
-const fireBytes = codec.FireEntryBytes + consumequeue.EntryBytes
-
-// ReserveNeed returns the free bytes below which grants are refused: enough to settle every message and to copy the
-// live messages of one segment. Snapshots are not counted, because refusing grants would only keep the disk full.
-func (nd *Node) ReserveNeed() int64 {
-	return nd.owed() + nd.Log.Recovery().SegmentBytes/retention.CopyShare
-}
-
-// reserveHold returns the bytes that the log should hold so that other programs cannot take them: ReserveNeed, room for
-// the snapshots that must precede the deletion of a segment, and a margin for consumers that start on a full disk.
-func (nd *Node) reserveHold() int64 {
-	segment := nd.Log.Recovery().SegmentBytes
-	hold := nd.ReserveNeed() + nd.Tx.SnapshotRoom() + segment/retention.CopyShare + nd.overwriteRoom()
-	step := max(segment/(2*retention.CopyShare), 64<<10) // rounding keeps the result from changing with each lease
-	return (hold + step - 1) / step * step
-}
-
-// overwriteRoom returns the bytes that a copy-on-write file system needs for the part of a segment in which sends are
-// refused, and 0 for any other.
-func (nd *Node) overwriteRoom() int64 {
-	if !nd.Log.Traits().CopiesOnWrite {
-		return 0
-	}
-	return nd.Log.Recovery().SegmentBytes / keptShare[journal.ForMessages]
-}
-
-// allocationSlackBytes covers the directory entry and the other metadata of a new segment.
-const allocationSlackBytes = 16 << 10
-
-// keepReserve grows the log's reserve if the disk has room, and shrinks it if much less is needed. Writes that run out
-// of space draw on it (see mmaplog.Log.Reserve). It takes the lock.
+// keepReserve gives the log's reserve the size that the budget asks for. Writes that run out of space draw on it (see
+// mmaplog.Log.Reserve). It takes the lock.
 func (nd *Node) keepReserve() {
-	free, held := nd.disk.free.Load(), nd.Log.Reserved()
-	if !nd.checksDisk() {
+	d := nd.lockedDisk()
+	nd.disk.checked.Store(d)
+	want := d.Reserve()
+	if nd.releaseForSegment() || want == d.Reserved {
 		return
 	}
-	hold, need := func() (int64, int64) {
-		nd.Lock()
-		defer nd.Unlock()
-		return nd.reserveHold(), nd.ReserveNeed() + nd.Tx.SnapshotRoom() + nd.overwriteRoom()
-	}()
-	// Deleting a segment frees exactly the space of the next one, so any growth of other files would stop all grants for
-	// good. The next segment therefore comes before the part of the reserve that grants and snapshots do not need.
-	next := nd.Log.Recovery().SegmentBytes + allocationSlackBytes
-	if spare := free + held - next; nd.Log.DiskFull() && need <= spare && spare < hold {
-		nd.Log.GiveReserve(next - free)
-		_ = nd.disk.refresh(nd.Log)
-		return
-	}
-	if held <= 2*hold && (held >= hold || free-(hold-held) < hold/4) { // leave some space to work with
-		return
-	}
-	err := nd.Log.Reserve(hold)
+	err := nd.Log.Reserve(want)
 	if failed := err != nil; failed != nd.disk.unheld.Swap(failed) && failed {
 		nd.Logger.Warn("cannot reserve enough space for a full disk",
-			"held", nd.Log.Reserved(), "wanted", hold, "error", err)
+			"held", nd.Log.Reserved(), "wanted", want, "error", err)
 	}
 	_ = nd.disk.refresh(nd.Log) // CheckDisk reports errors
 }
 
-// reserveLack returns how many bytes of free space a class of writes lacks. Grants and renewals need ReserveNeed. Sends
-// need reserveHold, one more segment and room to deliver all delayed messages, and must stay below the watermark.
-// Results need the same, but may exceed the watermark.
-//
-// Producers alone therefore never cause grants to be refused, which would keep a full disk full. They overshoot by at
-// most one segment, because the disk is measured whenever a segment is allocated.
-func (nd *Node) reserveLack(class journal.DiskClass) int64 { return max(-nd.reserveLeft(class), 0) }
+// releaseForSegment frees a part of the reserve if the log needs it for its next segment. It reports whether the log is
+// now about to take that space. It needs no lock.
+func (nd *Node) releaseForSegment() bool {
+	last := nd.disk.checked.Load()
+	if last == nil || !nd.Log.DiskFull() {
+		return false
+	}
+	nd.disk.releasing.Lock()
+	defer nd.disk.releasing.Unlock()
+	d := *last
+	d.Free, d.Reserved, d.OwnLeft = nd.disk.free.Load(), nd.Log.Reserved(), nd.Log.DiskFree()
+	bytes, ok := d.Release()
+	if nd.Log.GiveReserve(bytes) > 0 {
+		_ = nd.disk.refresh(nd.Log)
+	}
+	return ok
+}
 
-// reserveLeft returns how many more bytes can be used before a class of writes is refused, or 0 if that is unknown.
-func (nd *Node) reserveLeft(class journal.DiskClass) int64 {
-	free := nd.disk.free.Load()
-	if !nd.checksDisk() {
-		return 0
+// spareFor is budget.Disk.Spare, but returns 0 instead of a negative or unknown result. It needs the lock.
+func (nd *Node) spareFor(class journal.DiskClass) int64 {
+	if d := nd.Disk(); d.Measured {
+		return max(d.Spare(class), 0)
 	}
-	room := free + nd.Log.Reserved()
-	if class < journal.ForMessages {
-		return room - nd.ReserveNeed()
-	}
-	left := room - nd.reserveHold() - nd.Log.Recovery().SegmentBytes - int64(nd.State.Delayed.Len())*fireBytes
-	if class == journal.ForResults {
-		return left
-	}
-	return min(left, free-nd.freeAtWatermark())
+	return 0
 }
 
 // segmentAdvice returns advice for the operator if even an empty disk would be too small for the segment size. The disk
@@ -252,6 +243,7 @@ func (nd *Node) onAllocate() {
 func (nd *Node) onSegment() {
 	if nd.Log.DiskFull() {
 		_ = nd.disk.refresh(nd.Log)
+		nd.releaseForSegment()
 	}
 	if q := nd.Options.Quorum; q != nil {
 		q.RoomChanged()
@@ -273,7 +265,11 @@ func (nd *Node) CheckDisk() (healed bool) {
 		nd.Lock()
 		defer nd.Unlock()
 		nd.disk.foreign.Store(max(nd.disk.total.Load()-nd.disk.free.Load()-nd.storedBytes(), 0))
-		return nd.reserveLack(journal.ForMessages)
+		d := nd.Disk()
+		if short && d.OwnLeft < d.Segment-SmallRecordBytes { // the next segment is about to take the space of a deleted one
+			d.Free -= d.Segment
+		}
+		return max(-d.Spare(journal.ForMessages), 0)
 	}()
 	nd.disk.short.Store(lack > 0)
 	switch {
@@ -297,7 +293,7 @@ func (nd *Node) CheckDisk() (healed bool) {
 func (nd *Node) SegmentReady(bytes, othersBytes int64) bool {
 	// The log allocates only one segment ahead, so a send that waited for more space than that would wait forever.
 	segment := int64(nd.Journal.SegmentBytes())
-	keep := max(min(segment/keptShare[journal.ForMessages], segment-SmallRecordBytes-bytes), 0)
+	keep := max(min(budget.KeptFromSends(segment), segment-SmallRecordBytes-bytes), 0)
 	free, full := nd.Journal.DiskRoom()
 	return full || free > othersBytes+bytes+keep
 }
@@ -305,13 +301,11 @@ func (nd *Node) SegmentReady(bytes, othersBytes int64) bool {
 // CopyRoom returns how many bytes retention may use for copies of old messages without taking the space that acks and
 // snapshots need. It takes the lock.
 func (nd *Node) CopyRoom() int64 {
-	nd.Lock()
-	defer nd.Unlock()
 	if q := nd.Options.Quorum; q != nil && q.MajorityRefusesResults() {
 		return 0
 	}
 	if nd.disk.total.Load() == 0 {
-		return math.MaxInt64 / 2 // not known
+		return budget.Unlimited
 	}
-	return max(nd.disk.free.Load()+nd.Log.Reserved()-nd.ReserveNeed()-nd.Tx.SnapshotRoom(), 0)
+	return nd.lockedDisk().SpaceForLog()
 }

@@ -4,19 +4,16 @@ import (
 	"fmt"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/storage/budget"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// A pop and its ack write about the same amount of log for one job as for many. Single pops of small jobs therefore write
-// more than their jobs free, and would use up the last segment of a full disk, after which nothing could be popped. So
-// the smaller a pop is, the more of that segment it must leave to larger ones.
+// This file asks the budget which deliveries get the last room of a full disk.
 
 const (
 	// popAndAckBytes is about what a pop of one job and its ack append on a single broker.
 	popAndAckBytes = 250
-	// largePopJobs is the size from which a pop may use all the room that grants have.
-	largePopJobs = 64
 	// backlogLifetimeMs is how long a count of the backlog is reused.
 	backlogLifetimeMs = 1000
 )
@@ -27,31 +24,34 @@ type backlogCount struct{ jobs, expiresMs int64 }
 // CheckRoomForPop returns the refusal of a pop that would use the room of larger ones, or nil. bytes is the size of the
 // records of its jobs. It needs the lock.
 func (nd *Node) CheckRoomForPop(grant journal.Need, jobs, bytes int) error {
-	if jobs == 0 || jobs >= largePopJobs {
+	if _, full := nd.Journal.DiskRoom(); !full {
 		return nil
 	}
-	left, full := nd.Journal.DiskRoom()
-	if !full {
-		return nil
-	}
-	segment, cost := nd.Log.Recovery().SegmentBytes, int64(popAndAckBytes)
+	pop := budget.Pop{Jobs: int64(jobs), JobBytes: int64(bytes), LogBytes: popAndAckBytes, MaxBytes: int64(grant.Bytes), Backlog: nd.backlog()}
 	if nd.Options.Quorum != nil {
-		cost += 2 * codec.EntryBytes
+		pop.LogBytes += 2 * codec.EntryBytes
 	}
-	left -= segment/keptShare[grant.Disk] + nd.owed() + int64(grant.Bytes) // as in checkDiskFor
-	// Such pops write perSegment bytes to finish the jobs of one segment. A third of that lets pops of several times
-	// their size finish a segment, which can then be deleted.
-	perSegment := segment * cost / int64(max(bytes, 1))
-	lack := min(perSegment/3, segment*3/4) - left
-	if lack <= 0 || nd.backlog()/int64(jobs)*cost <= left {
+	d := nd.Disk()
+	lack := d.LackForPop(pop)
+	if lack == 0 {
 		return nil
 	}
-	advice := fmt.Sprintf("Pop %d or more jobs at once, for example with more workers in one consumer or a larger prefetch", largePopJobs)
+	advice := fmt.Sprintf("Pop %d or more jobs at once, for example with more workers in one consumer or a larger prefetch",
+		budget.LargePopJobs)
 	if nd.Policy.Load().Bytes <= 0 {
 		advice += ", and set the broker's --retention-size so that finished messages are deleted"
 	}
 	return &protocol.RequestError{Status: protocol.StoreFull, Detail: uint64(lack),
 		Message: "no disk space for pops of so few jobs: the rest is kept for larger pops, which can drain the backlog. " + advice}
+}
+
+// DiskHoldsNewParents reports whether jobs that have no steps yet must wait for those that have begun. It needs the lock.
+func (nd *Node) DiskHoldsNewParents() bool {
+	if !nd.AnyDiskIsShort() {
+		return false
+	}
+	d := nd.Disk()
+	return d.HoldsNewParents(int64(nd.State.Leases.Suspended()))
 }
 
 // backlog returns about how many deliveries all groups still need. It needs the lock.

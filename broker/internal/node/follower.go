@@ -114,9 +114,7 @@ func (f *follower) DiskIsShort() bool { return f.Node.DiskIsShort() || f.Log.Dis
 
 // HasRoomForResults implements quorum.Store.
 func (f *follower) HasRoomForResults() bool {
-	f.Lock()
-	defer f.Unlock()
-	return f.reserveLack(journal.ForResults) == 0 && !f.Log.DiskFull()
+	return f.lockedDisk().Spare(journal.ForResults) >= 0 && !f.Log.DiskFull()
 }
 
 // SpareBytes implements quorum.Store.
@@ -126,8 +124,11 @@ func (f *follower) SpareBytes() int64 {
 	}
 	f.Lock()
 	defer f.Unlock()
-	return max(f.reserveLeft(journal.ForMessages), 0)
+	return f.spareFor(journal.ForMessages)
 }
+
+// GrowthBytes implements quorum.Store.
+func (f *follower) GrowthBytes() int64 { return f.lockedDisk().Growth() }
 
 // LogIsTooLong implements quorum.Store. Like retention, it counts whole segment files.
 func (f *follower) LogIsTooLong() bool {
@@ -154,13 +155,19 @@ func (f *follower) RaiseFormat() (err error) {
 
 // AwaitRoom implements quorum.Store.
 func (f *follower) AwaitRoom(ctx context.Context, bytes int) error {
-	bytes = min(bytes, f.Log.RingBytes()/2)
 	began := f.Clock.Mono()
 	// A snapshot blocks the files of the delay index until the log is stable, which may need the entry that waits here.
 	needsCommit := func() bool { return f.Clock.Mono()-began > followerPause && f.Journal.Stable() < f.Log.Appended() }
-	return f.poll(ctx, func() bool {
-		return f.Log.RingFree() >= bytes && f.Index.DirtyFree() > 0 && (f.Delays.Room() || needsCommit())
+	var noSpace bool
+	err := f.poll(ctx, func() bool {
+		free := f.Log.RingFree()
+		noSpace = free < bytes && f.Log.DiskFull() && f.Log.DiskFree() < int64(bytes)
+		return noSpace || free >= min(bytes, f.Log.RingBytes()/2) && f.Index.DirtyFree() > 0 && (f.Delays.Room() || needsCommit())
 	})
+	if noSpace {
+		return errors.New("the disk is full")
+	}
+	return err
 }
 
 func (f *follower) poll(ctx context.Context, done func() bool) error {

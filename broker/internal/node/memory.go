@@ -17,6 +17,8 @@ import (
 const (
 	// retryingJobBytes is the memory of a job's entry, its timer and its note about failed attempts.
 	retryingJobBytes = 150
+	// copyBytes is the memory of a message that retention has copied.
+	copyBytes = 200
 	// minRetryingToHold is how many retrying jobs a subscription may always have, so that a few failures never stop it.
 	minRetryingToHold = 1000
 	// ownPerFree is how many bytes a subscription's retrying jobs may take for each byte that they leave to others.
@@ -41,6 +43,14 @@ func stateBudgetBytes(memoryBytes int64) int64 {
 	return max((memoryBytes-bufferBytes)/2, memoryBytes/8)
 }
 
+// MaxCopies returns how many copied messages fit into the memory of the state.
+func (nd *Node) MaxCopies() int {
+	if nd.stateBudgetBytes == 0 {
+		return math.MaxInt
+	}
+	return int(nd.stateBudgetBytes / copyBytes)
+}
+
 // stateBytes estimates the memory of the parts of the state that grow with the load.
 func (rd *Reader) stateBytes() (sum int64) {
 	st, leases := rd.State, rd.State.Leases
@@ -51,7 +61,7 @@ func (rd *Reader) stateBytes() (sum int64) {
 		{leases.Results(), 56},
 		{leases.Parked(), 9},
 		{leases.KeyQueues(), 144},
-		{st.Topics.Copies(), 200},
+		{st.Topics.Copies(), copyBytes},
 		{st.Steps.Len() + st.Steps.NumJobs(), 65},
 		{st.Stored.Keys(), 80},
 		{st.Stored.Producers(), 61},
@@ -73,7 +83,7 @@ func (rd *Reader) lacksMemoryFor(sub *lease.Sub) bool {
 	if nd.stateBudgetBytes == 0 || nd.hasExplicitUnsettled {
 		return false
 	}
-	if rd.StepsAreCrowded() { // the postponed jobs wait for children, which need a first delivery
+	if rd.StepsAreCrowded() || nd.DiskHoldsNewParents() { // the postponed jobs wait for children, which need a first delivery
 		return false
 	}
 	all := int64(leases.Unsettled()-leases.Leased()) * retryingJobBytes

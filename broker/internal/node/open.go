@@ -191,6 +191,7 @@ func (nd *Node) Start(first func()) error {
 		}
 	}
 	nd.CheckDisk()
+	nd.keepWholeFloor()
 	if nd.follower == nil {
 		nd.startScrubber()
 	}

@@ -27,7 +27,7 @@ func (rd *Reader) AddStorageStats(add func(name string, value uint64)) {
 	add("messages", nd.State.Topics.Messages())
 	add("messages_dropped", nd.Stats.Dropped.Load())
 	add("disk_free", uint64(max(nd.disk.free.Load(), 0)))
-	add("disk_left", uint64(max(nd.reserveLeft(journal.ForMessages), 0)))
+	add("disk_left", uint64(nd.spareFor(journal.ForMessages)))
 	add("disk_total", uint64(max(nd.disk.total.Load(), 0)))
 	add("disk_reserve_short", oneIf(nd.disk.short.Load()))
 	add("disk_reserve_bytes", uint64(nd.Log.Reserved()))

@@ -35,6 +35,7 @@ func (qs *Queries) listBacklog(o *request.Request, r *protocol.ListBacklogReques
 	page := backlogPage{qs: qs, user: o.User, left: BacklogSlice, withHoldups: o.Features&protocol.FeatureHoldups != 0}
 	page.withSuspended = o.Features&protocol.FeatureSteps != 0
 	page.withMemoryHolds = o.Features&protocol.FeatureMemoryHold != 0
+	page.withDiskHolds = o.Features&protocol.FeatureDiskHold != 0
 	for ; slot < end; slot, sub = slot+1, 0 {
 		if page.left <= 0 {
 			page.answer.Next = uint64(slot) << 32
@@ -107,7 +108,7 @@ type backlogPage struct {
 	answer protocol.ListBacklogAnswer
 	first  []node.WaitingMessage
 
-	withHoldups, withSuspended, withMemoryHolds bool
+	withHoldups, withSuspended, withMemoryHolds, withDiskHolds bool
 }
 
 // addTopic adds the rows of a topic for one group, or for all if group is 0, starting at the subscription id from. If
@@ -175,6 +176,9 @@ func (p *backlogPage) addSub(topicSlot, subSlot uint32) {
 	}
 	if p.withMemoryHolds && fresh+parked > 0 && qs.HoldsForMemory(&sub) {
 		p.answer.MemoryHolds = append(p.answer.MemoryHolds, uint32(len(p.answer.Rows)))
+	}
+	if p.withDiskHolds && row.Ready > 0 && qs.leader.GetsTrickle(subSlot) {
+		p.answer.DiskHolds = append(p.answer.DiskHolds, uint32(len(p.answer.Rows)))
 	}
 	if g, ok := qs.State.Sessions.GroupByID(sub.Group); ok {
 		row.PausedMs, row.Assigned = qs.PauseLeft(&g.Rules.GroupRules), g.Rules.Assigned

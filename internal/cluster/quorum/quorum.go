@@ -76,7 +76,8 @@ type Store interface {
 	// CloseEntry appends an ENTRY record on the leader, and returns its position. If members is not nil, a MEMBERS
 	// record with that payload precedes it, and e.Members is set.
 	CloseEntry(term uint64, e *codec.Entry, members []byte) (position uint64, err error)
-	// AwaitRoom waits until Follow can probably take so many bytes without waiting.
+	// AwaitRoom waits until Follow can probably take so many bytes without waiting. It returns an error instead of waiting
+	// for disk space, because the node must still receive the leader's reports to free its disk.
 	AwaitRoom(ctx context.Context, bytes int) error
 	// Follow appends and applies the records of mmaplog.Log.AppendRecords, whose checksums the caller has verified. It
 	// waits for room in the log's buffer. After an error the engine must be closed.
@@ -99,6 +100,8 @@ type Store interface {
 	HasRoomForResults() bool
 	// SpareBytes returns how much more of the disk can be used before it is short.
 	SpareBytes() int64
+	// GrowthBytes returns the total size of the segments that the disk still has space for.
+	GrowthBytes() int64
 	// LogIsTooLong reports whether the log exceeds one of its size limits.
 	LogIsTooLong() bool
 	// Format returns the newest format version that the log may contain. It takes no lock.
@@ -116,6 +119,9 @@ type FollowerDisks struct {
 	End uint64
 	// Full says that End cannot move until a follower has freed some space.
 	Full bool
+	// Reach is what End can become when the followers use their free space, and delete the segments that the leader has
+	// deleted. It is 0 if no limit is known.
+	Reach uint64
 	// AnyShort says that the disk of some follower is too full for more messages.
 	AnyShort bool
 	// AnyDeleting says that a follower with a full disk has segments that the leader has deleted.

@@ -179,7 +179,7 @@ func (r *Replica) Receive(from string, frame []byte) error {
 		return nil
 	}
 	if n.awaitRoom(len(frame)) != nil {
-		return nil
+		return nil // the sender will repeat it
 	}
 	done := make(chan struct{}, 1)
 	select {

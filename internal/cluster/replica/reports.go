@@ -112,6 +112,9 @@ func (r *Replica) sendReports(ctx context.Context) {
 			level := n.diskLevel()
 			own.DiskIsShort, own.RoomForResults, own.Check = level >= noSends, level == noSends, n.store.StateCheck()
 			own.SoonShort = n.store.SpareBytes() < 2*s.SegmentBytes
+			if own.DiskIsShort {
+				own.Log.Reach = own.Log.End + uint64(n.store.GrowthBytes())
+			}
 		}
 		r.health.describe(own)
 		own.ClockMs = r.estimateDelayClock(n, &s)

@@ -50,6 +50,9 @@ type logFiles struct {
 	End    uint64 `json:"end"`            // position at which the allocated files end
 	Full   bool   `json:"full,omitempty"` // the next file cannot be allocated
 	Stable uint64 `json:"stable"`
+	// Reach is the position up to which the disk has space for files. It is reported only while the disk is short, and
+	// never by versions up to 0.6.
+	Reach uint64 `json:"reach,omitempty"`
 }
 
 func (n *instance) logFiles() logFiles {
@@ -59,6 +62,14 @@ func (n *instance) logFiles() logFiles {
 
 // isStuckBelow reports whether the node has no room for the records below a position.
 func (f *logFiles) isStuckBelow(position uint64) bool { return f.Full && f.End < position }
+
+// reachFrom returns Reach after the node has deleted its files below a position, or noLimit.
+func (f *logFiles) reachFrom(first uint64) uint64 {
+	if f.Reach == 0 {
+		return noLimit
+	}
+	return f.Reach + first - min(f.First, first)
+}
 
 // RoomChanged implements quorum.Quorum.
 func (n *instance) RoomChanged() { n.r.reportSoon() }
@@ -88,7 +99,7 @@ func (n *instance) roomBelow(level, own diskLevel) (hasRoom, refuse bool) {
 // part in a commit, the previous limit stays.
 func (n *instance) watchFollowerDisks() {
 	own, before := n.logFiles(), *n.Followers()
-	disks := quorum.FollowerDisks{End: before.End, Full: before.Full}
+	disks := quorum.FollowerDisks{End: before.End, Full: before.Full, Reach: before.Reach}
 	var usable []logFiles
 	voters := 0
 	for _, x := range n.members.Nodes {
@@ -112,8 +123,12 @@ func (n *instance) watchFollowerDisks() {
 		}
 	}
 	if needed := voters / 2; needed == 0 {
-		disks.End, disks.Full = noLimit, false
+		disks.End, disks.Full, disks.Reach = noLimit, false, 0
 	} else if len(usable) >= needed {
+		slices.SortFunc(usable, func(a, b logFiles) int { return cmp.Compare(b.reachFrom(own.First), a.reachFrom(own.First)) })
+		if disks.Reach = usable[needed-1].reachFrom(own.First); disks.Reach == noLimit {
+			disks.Reach = 0
+		}
 		slices.SortFunc(usable, func(a, b logFiles) int { return cmp.Compare(b.End, a.End) })
 		disks.End = usable[needed-1].End
 		// End stays where it is if too few followers are beyond it, or may still get there.

@@ -153,6 +153,19 @@ func TestFullFollowerFreesItself(t *testing.T) {
 	}
 }
 
+// The leader's reports share a connection with the entries for which the follower has no room.
+func TestFullFollowerWithAFullBufferFreesItself(t *testing.T) {
+	t.Parallel()
+	tell(t, func(c *cluster) { withWatermark(0)(c); c.options.SegmentBytes = 512 << 10 }, func(t *testing.T, s *story) {
+		s.others(s.first)[0].fillUp()
+		for range 30 {
+			s.sendIfRoom(topic, 25)
+		}
+		must(t, s.PurgeTopic(s.ctx, topic))
+		s.wantEqualNodes()
+	})
+}
+
 // No regular snapshot becomes due here, as on a full disk. The new leader must take the snapshots that the deletion needs.
 func TestNewLeaderDeletesTheSegmentsThatItsPredecessorRetired(t *testing.T) {
 	t.Parallel()
@@ -259,7 +272,7 @@ func TestLargePopsDrainWhatSinglePopsCannot(t *testing.T) {
 						refusals = 0
 					}
 				}
-				if !errors.Is(refusal, client.ErrStoreFull) || !strings.Contains(refusal.Error(), "Pop 64 or more jobs") ||
+				if !errors.Is(refusal, client.ErrStoreFull) || retentionBytes > 0 && !strings.Contains(refusal.Error(), "Pop 64 or more jobs") ||
 					strings.Contains(refusal.Error(), "--retention-size") != (retentionBytes == 0) {
 					t.Errorf("with %d jobs left, single pops end with: %v", left, refusal)
 				}
@@ -270,6 +283,100 @@ func TestLargePopsDrainWhatSinglePopsCannot(t *testing.T) {
 				}
 				s.eventually("the backlog is drained", 2*time.Minute, func() bool { _ = pop(64); return left == 0 })
 				s.awaitSendsAreAccepted()
+			})
+		})
+	}
+}
+
+// withSmallDisks gives each node a disk of so many segments.
+func withSmallDisks(segments, retentionBytes int64) func(*cluster) {
+	const segmentBytes = 512 << 10
+	return func(c *cluster) {
+		withWatermark(retentionBytes)(c)
+		c.options.Verify, c.options.SegmentBytes, c.options.SnapshotBytes = false, segmentBytes, 8*segmentBytes
+		for _, x := range c.nodes {
+			x.disk.SetSpace(segments * segmentBytes)
+		}
+	}
+}
+
+// sendIfRoom sends n jobs of 4,000 bytes, and reports whether the disks had room for them.
+func (s *story) sendIfRoom(to string, n int) bool {
+	batch := make([]*client.Message, n)
+	for i := range batch {
+		batch[i] = &client.Message{Body: make([]byte, 4000)}
+	}
+	_, err := s.producer.SendBatch(s.ctx, to, batch)
+	if time.Sleep(20 * time.Millisecond); !errors.Is(err, client.ErrStoreFull) {
+		must(s.t, err)
+	}
+	return err == nil
+}
+
+// workUntilRefused passes jobs to handle until the pops of five seconds have been refused or have had only one job.
+func (s *story) workUntilRefused(handle func(*client.Session, []*client.Delivery)) {
+	session := s.register(s.Client)
+	for last := time.Now(); time.Since(last) < 5*time.Second; time.Sleep(100 * time.Millisecond) {
+		batch, err := session.Pop(s.ctx, client.PopOptions{Topic: topic, Max: 16})
+		if errors.Is(err, client.ErrStoreFull) {
+			continue
+		}
+		if must(s.t, err); len(batch.Deliveries) > 0 {
+			handle(session, batch.Deliveries)
+		}
+		if len(batch.Deliveries) > 1 {
+			last = time.Now()
+		}
+	}
+}
+
+func TestClusterWorksOffTheJobsWhoseFailuresFilledItsDisks(t *testing.T) {
+	t.Parallel()
+	tell(t, withSmallDisks(9, 4<<20), func(t *testing.T, s *story) {
+		count := 0
+		for count < 640 && s.sendIfRoom(topic, 10) {
+			count += 10
+		}
+		s.workUntilRefused(func(session *client.Session, jobs []*client.Delivery) {
+			changes := make([]client.Change, len(jobs))
+			for i, d := range jobs {
+				reason := d.ID.String() + strings.Repeat("e", 170)
+				changes[i] = client.Change{Delivery: d, Cause: client.CauseFailed, Invisible: time.Second / 2, Reason: reason}
+			}
+			_, err := session.ChangeInvisible(s.ctx, changes)
+			must(t, err)
+		})
+		s.drain(count)
+		s.awaitSendsAreAccepted()
+	})
+}
+
+func TestPurgeFreesTheDisksThatWorkersHaveFilled(t *testing.T) {
+	t.Parallel()
+	for name, largeLeader := range map[string]bool{"of all nodes": false, "of the followers": true} {
+		t.Run(name, func(t *testing.T) {
+			tell(t, withSmallDisks(16, 0), func(t *testing.T, s *story) {
+				if largeLeader {
+					s.first.disk.SetSpace(1 << 30)
+				}
+				must(t, s.CreateTopic(s.ctx, "other", 1))
+				for s.sendIfRoom(topic, 7) && s.sendIfRoom("other", 3) {
+				}
+				s.workUntilRefused(func(session *client.Session, jobs []*client.Delivery) {
+					for _, d := range jobs {
+						if err := d.SaveCheckpoint(s.ctx, make([]byte, 1000)); !errors.Is(err, client.ErrStoreFull) {
+							must(t, err)
+						}
+					}
+					s.ack(session, jobs)
+				})
+				must(t, s.PurgeTopic(s.ctx, topic))
+				s.leadWith(s.others(s.leader())[0])
+				s.awaitSendsAreAccepted()
+				s.drain(1)
+				if peeked, err := s.Peek(s.ctx, "other", 0, 0, 10); err != nil || len(peeked.Messages) != 10 || peeked.Messages[0].Offset != 0 {
+					t.Errorf("the other topic has lost its first messages: %v", err)
+				}
 			})
 		})
 	}

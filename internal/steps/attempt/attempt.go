@@ -63,7 +63,7 @@ const postponement = 5 * time.Second
 func Begin(ctx context.Context, d *client.Delivery, decline func(why error) error) (*Attempt, error) {
 	if !d.MayHaveSteps {
 		return nil, postponed(errors.New("the broker admits no new jobs with steps: it or a node of its cluster is older " +
-			"than version 0.6, or it has used half of --limit steps"))
+			"than version 0.6, its disk is nearly full, or it has used half of --limit steps"))
 	}
 	a := &Attempt{d: d, ctx: ctx, decline: decline, loaded: !d.HasSteps, used: map[string]bool{}, replayed: map[string]*savedStep{}}
 	a.changed.L = &a.mu

@@ -44,9 +44,10 @@ type Cleaner struct {
 // New returns a cleaner whose loop is not started. retained is retention.Options.Retained.
 func New(nd *node.Node, b *backups.Backups, retained func(queues []codec.QueueBegin, lost uint64)) *Cleaner {
 	return &Cleaner{Node: nd, backups: b, Retention: retention.New(retention.Options{
-		Policy: *nd.Policy.Load(), MostKept: min(maxKeptMessages, nd.Limits.Unsettled/8), Context: nd.Ctx,
+		Policy: *nd.Policy.Load(), MostKept: min(maxKeptMessages, nd.Limits.Unsettled/8, nd.MaxCopies()), Context: nd.Ctx,
 		Journal: nd.Journal, Clock: nd.Clock, Index: nd.Index, Mender: nd.Mender, Delayed: nd.Delays, Messages: nd.Messages,
 		Logger: nd.Logger, Hold: nd.Hold, Failed: nd.HasFailed.Load, Retained: retained, DiskRoom: nd.CopyRoom,
+		Budget: nd,
 	})}
 }
 
@@ -120,7 +121,12 @@ func (cl *Cleaner) retain(run background.Run) error {
 }
 
 // removeOld deletes segments for as long as the retention policy allows it.
-func (cl *Cleaner) removeOld(run background.Run) error {
+func (cl *Cleaner) removeOld(run background.Run) (err error) {
+	defer func() {
+		if err != nil { // retention cannot use the floor, and finished jobs may make the next snapshot fit
+			cl.KeepFloor(0)
+		}
+	}()
 	for run.Current() && cl.Ctx.Err() == nil {
 		outcome, err := cl.Retention.Review(run, cl.AnyDiskIsShort())
 		if err != nil {

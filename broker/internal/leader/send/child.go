@@ -31,7 +31,7 @@ func (sd *Sender) StoreChild(o *request.Request, topic string, m *Message, annou
 	if sd.Stopping.Load() {
 		return node.ErrStopping
 	}
-	if err := sd.Tx.Admit(journal.Need{Bytes: o.Reserved, Disk: journal.ForMessages, What: "messages"}); err != nil {
+	if err := sd.Tx.Admit(journal.Need{Bytes: o.Reserved, Disk: journal.ForChildren, What: "child jobs"}); err != nil {
 		return err
 	}
 	slot, ok := sd.State.Topics.Named(topic)

@@ -160,10 +160,10 @@ func (c *change) record(op codec.StepOp, x *entry) *codec.Step {
 	return &codec.Step{Op: op, Kind: uint8(x.kind), Job: c.job, ID: c.held.ID, Token: c.held.Token, Hash: x.hash, AddedMs: c.nowMs}
 }
 
-// admit returns the refusal of the record of x. Like a result, a step ignores the disk's watermark, so that started work
+// admit returns the refusal of the record of x. Steps are stored for as long as jobs are delivered, so that started work
 // can finish.
 func (c *change) admit(x *entry) error {
-	return c.Tx.Admit(journal.Need{Bytes: 2*recordBytes + len(x.Data), Disk: journal.ForResults, Format: journal.FormatSteps, What: "steps"})
+	return c.Tx.Admit(journal.Need{Bytes: 2*recordBytes + len(x.Data), Disk: journal.ForState, Format: journal.FormatSteps, What: "steps"})
 }
 
 func (c *change) mark(op codec.StepOp, x *entry) error {
@@ -214,7 +214,7 @@ func (c *change) checkJobLimits(x *entry) error {
 }
 
 func (c *change) addChild(x *entry, rec *codec.Step) error {
-	if err := cmp.Or(c.checkRights(x), c.checkRoom(c.job)); err != nil {
+	if err := cmp.Or(c.checkRights(x), c.checkRoom(c.job), c.checkDiskForParent(x)); err != nil {
 		return err
 	}
 	if g, ok := c.State.Sessions.GroupNamed(x.Topic); ok && g.Rules.Assigned && x.kind == protocol.StepChild {
@@ -234,6 +234,15 @@ func (c *change) addChild(x *entry, rec *codec.Step) error {
 		c.Tx.Append(rec)
 		c.Stats.StepsAdded.Add(1)
 	})
+}
+
+// checkDiskForParent returns the refusal of a job's first awaited child while new parents have to wait. A job that is
+// awaited itself belongs to work that has begun.
+func (c *change) checkDiskForParent(x *entry) error {
+	if x.kind != protocol.StepChild || !c.DiskHoldsNewParents() || c.table.Usage(c.job).Children > 0 || c.IsAwaited(c.held) {
+		return nil
+	}
+	return request.Refusal(protocol.StoreFull, 0, "the disk is nearly full, so new parents wait until the suspended jobs have finished")
 }
 
 // checkRights returns the refusal of a child that the user may not send, or may not wait for.

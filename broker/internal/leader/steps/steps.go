@@ -72,7 +72,7 @@ func (ss *Steps) CommonFlags(sub uint32) (flags protocol.StepFlags, forAll bool)
 	if !ss.Journal.Supports(journal.FormatSteps) {
 		return 0, true
 	}
-	return protocol.JobMayHaveSteps, ss.table.IsEmpty() || !ss.table.HasJobsIn(sub) && !ss.StepsAreCrowded()
+	return protocol.JobMayHaveSteps, ss.table.IsEmpty() || !ss.table.HasJobsIn(sub) && !ss.holdsNewJobs()
 }
 
 // Flags returns the flags of the delivery of a job of a topic.
@@ -80,13 +80,16 @@ func (ss *Steps) Flags(job codec.JobPlace, topic uint32) protocol.StepFlags {
 	if ss.table.Usage(job).Steps > 0 {
 		return protocol.JobHasSteps | protocol.JobMayHaveSteps
 	}
-	if ss.StepsAreCrowded() {
+	if ss.holdsNewJobs() {
 		if _, isChild := ss.table.ParentOf(codec.ChildPlace{Topic: topic, Queue: job.Queue, Offset: job.Offset}); !isChild {
 			return 0
 		}
 	}
 	return protocol.JobMayHaveSteps
 }
+
+// holdsNewJobs reports whether only the jobs that have steps already, and their children, may add steps.
+func (ss *Steps) holdsNewJobs() bool { return ss.StepsAreCrowded() || ss.DiskHoldsNewParents() }
 
 // maxAncestors bounds the work of ancestry.
 const maxAncestors = 64
