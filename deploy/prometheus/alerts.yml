@@ -141,11 +141,12 @@ groups:
           summary: More than half of the attempts of {{ $labels.group }} fail.
           command: leasemq top --group {{ $labels.group }}
           runbook: docs/monitoring.md#jobs-fail-or-run-twice
-      # One task can fail while its group looks healthy. The sums leave out the instance, so a new leader continues them.
+      # One task can fail while its group looks healthy. After a fail-over, the former leader's rates keep the alert
+      # firing until the new leader's do.
       - alert: LeasemqTaskFailing
         expr: |
-          sum by (group, task) (rate(leasemq_task_attempts_total{task!="",outcome=~"failed|expired|lost"}[15m]))
-          > sum by (group, task) (rate(leasemq_task_attempts_total{task!="",outcome="done"}[15m]))
+          sum without (topic, outcome) (rate(leasemq_task_attempts_total{task!="",outcome=~"failed|expired|lost"}[15m]))
+          > sum without (topic, outcome) (rate(leasemq_task_attempts_total{task!="",outcome="done"}[15m]))
         for: 10m
         labels: {severity: warning}
         annotations:

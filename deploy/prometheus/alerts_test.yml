@@ -928,6 +928,8 @@ tests:
       - {series: 'leasemq_task_attempts_total{instance="a",group="g",task="bad",outcome="failed"}', values: 0+2x30}
       - {series: 'leasemq_task_attempts_total{instance="a",group="g",task="bad",outcome="lost"}', values: 0+2x30}
       - {series: 'leasemq_task_attempts_total{instance="a",group="g",task="bad",outcome="done"}', values: 0+3x30}
+      - {series: 'leasemq_task_attempts_total{instance="healthy",group="g",task="bad",outcome="failed"}', values: 0x30}
+      - {series: 'leasemq_task_attempts_total{instance="healthy",group="g",task="bad",outcome="done"}', values: 0+100x30}
       - {series: 'leasemq_task_attempts_total{instance="a",group="g",task="ok",outcome="failed"}', values: 0+2x30}
       - {series: 'leasemq_task_attempts_total{instance="a",group="g",task="ok",outcome="postponed"}', values: 0+9x30}
       - {series: 'leasemq_task_attempts_total{instance="a",group="g",task="ok",outcome="done"}', values: 0+3x30}
@@ -936,7 +938,29 @@ tests:
       - alertname: LeasemqTaskFailing
         eval_time: 20m
         exp_alerts:
-          - exp_labels: {severity: warning, group: g, task: bad}
+          - exp_labels: {severity: warning, instance: a, group: g, task: bad}
+            exp_annotations:
+              summary: More than half of the attempts of the task bad in g fail.
+              command: leasemq task list --group g
+              runbook: docs/monitoring.md#jobs-fail-or-run-twice
+
+  - name: LeasemqTaskFailing keeps firing through a fail-over
+    interval: 1m
+    input_series:
+      - {series: 'leasemq_task_attempts_total{instance="a",group="g",task="bad",outcome="failed"}', values: 0+2x20 stale}
+      - {series: 'leasemq_task_attempts_total{instance="a",group="g",task="bad",outcome="done"}', values: 0x20 stale}
+      - {series: 'leasemq_task_attempts_total{instance="b",group="g",task="bad",outcome="failed"}', values: _x21 0+2x20}
+      - {series: 'leasemq_task_attempts_total{instance="b",group="g",task="bad",outcome="done"}', values: _x21 0x20}
+    alert_rule_test:
+      - alertname: LeasemqTaskFailing
+        eval_time: 32m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, group: g, task: bad}
+            exp_annotations:
+              summary: More than half of the attempts of the task bad in g fail.
+              command: leasemq task list --group g
+              runbook: docs/monitoring.md#jobs-fail-or-run-twice
+          - exp_labels: {severity: warning, instance: b, group: g, task: bad}
             exp_annotations:
               summary: More than half of the attempts of the task bad in g fail.
               command: leasemq task list --group g
