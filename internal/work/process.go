@@ -218,13 +218,29 @@ func (r *runner) endedByShutdown(p *process) bool {
 // exitText says how the child ended, followed by as much of its standard error as the broker stores.
 func (p *process) exitText() string {
 	text := p.cmd.ProcessState.String()
-	if cause := p.stderr.errorText(protocol.MaxFieldBytes - len(text) - len(": ")); cause != "" {
+	room := protocol.MaxFieldBytes - len(text) - len(": ")
+	cause := p.stderr.errorText(room)
+	if crash := p.pythonCrash(); crash != nil {
+		cause = firstBytes(crash.headline, room)
+	}
+	if cause != "" {
 		text += ": " + cause
 	}
 	return text
 }
 
+// pythonCrash returns what Python has printed about the crash that ended the child, or nil.
+func (p *process) pythonCrash() *pythonCrash {
+	if !p.diedOf(syscall.SIGSEGV, syscall.SIGBUS, syscall.SIGILL, syscall.SIGFPE, syscall.SIGABRT) {
+		return nil
+	}
+	return parsePythonCrash(p.stderr.text())
+}
+
 // withStderr adds the end of the child's standard error to the error of its job, as the traceback.
 func (p *process) withStderr(err error) error {
+	if crash := p.pythonCrash(); crash != nil {
+		return &client.TracedError{Err: err, File: crash.file, Line: crash.line, Traceback: lastLines(crash.traceback, client.MaxTracebackBytes)}
+	}
 	return &client.TracedError{Err: err, Traceback: p.stderr.end(client.MaxTracebackBytes)}
 }

@@ -22,7 +22,7 @@ def test_a_segmentation_fault_leaves_a_stack(project, sender, capfd):
     sender.send("t", "x")
     project.drain()
     assert re.search(r'worker\.py", line \d+ in decode_image', capfd.readouterr().err)
-    assert "segmentation fault" in project.dead().lower()
+    assert re.search(r'Fatal Python error: Segmentation fault \[at worker\.py:\d+\]"', project.dead())
 
 
 @pytest.mark.parametrize(
