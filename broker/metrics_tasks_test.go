@@ -289,3 +289,40 @@ func TestACensusStopsAtItsLimitAndSaysSo(t *testing.T) {
 		t.Errorf("%d rows with %d ready and %d leased jobs; incomplete parts: %b", len(rows), ready, leased, a.AtLeast)
 	}
 }
+
+func TestAttemptsAreTimedHoweverTheyEnd(t *testing.T) {
+	r := newRig(t, nil)
+	c := r.greeted()
+	c.createTopic("jobs", 1)
+	s := c.limited("g", protocol.GroupRules{})
+	c.send("jobs", tagged("done"), tagged("failed"), tagged("postponed"), tagged("suspended"), tagged("lost"), tagged("expired"))
+	p := c.pop(longLease(s, 5))
+	short := popRequest(s, "jobs", 1)
+	short.InvisibleMs = 7500
+	c.pop(short)
+	r.beatFor(c, s, 10*time.Second)
+	c.ack(s, p.Rows[0].Receipt)
+	c.step(s, p.Rows[3].Receipt, protocol.StepEntry{Op: protocol.StartSleep, Name: "pause", Ms: 10_000})
+	c.change(s, protocol.ChangeEntry{Receipt: p.Rows[1].Receipt, Ordinal: 1, Cause: protocol.CauseReject},
+		protocol.ChangeEntry{Receipt: p.Rows[2].Receipt, Ordinal: 1, Cause: protocol.CausePostponed, InvisibleMs: 60_000},
+		protocol.ChangeEntry{Receipt: p.Rows[3].Receipt, Ordinal: 1, Cause: protocol.CauseSuspended})
+	r.advance(5 * time.Minute)
+
+	_, a := r.greeted().tasks()
+	if len(a.Attempts) != 6 {
+		t.Fatalf("%+v", a)
+	}
+	for i, x := range a.Rows {
+		if all := a.Attempts[i]; all.Runs != 1 || all.P99Ms < 7500 || x.Tag != "lost" && all.P99Ms > 10_000 || x.Runs != x.Done {
+			t.Errorf("%s: the attempts are %+v, and %d count as acked", x.Tag, all, x.Runs)
+		}
+	}
+	if m := r.e.MeasureTasks(func(string) bool { return true })[0]; m.Run.Sum != 10_000 || m.Attempt.Sum < 6*7500 {
+		t.Errorf("the metrics have %d ms of acked attempts, and %d ms of all", m.Run.Sum, m.Attempt.Sum)
+	}
+	old := r.dial()
+	old.hello(protocol.Features &^ protocol.FeatureAttemptTimes)
+	if _, a := old.tasks(); len(a.Attempts) > 0 {
+		t.Error("a client without the feature gets a list that it cannot decode")
+	}
+}

@@ -381,9 +381,12 @@ type TaskInfo struct {
 	// Run is the time from a delivery to its ack, which includes up to 80 ms of prefetching. Wait is the time from being
 	// ready to the first delivery. Both cover the last 30 to 60 minutes.
 	Run, Wait TaskTimes
+	// Attempt is like Run, but also covers the attempts that failed, expired, or were lost, postponed or suspended. It
+	// equals Run if the broker is too old to time those.
+	Attempt TaskTimes
 
 	// FailingSince is zero unless the task is failing. That ends after a success and ten minutes without a failure. A lost
-	// session counts as a failure only if the job ran alone.
+	// session counts as a failure only if the job ran alone. Earlier, unrelated errors do not count for the time.
 	FailingSince time.Time
 	FailedAt     time.Time  // the newest failure; zero if there was none
 	End          AttemptEnd // how that attempt ended
@@ -432,7 +435,12 @@ func (c *Client) Tasks(ctx context.Context, q TaskQuery) (*TaskList, error) {
 	list.AtLeast.Ready, list.AtLeast.Leased = a.AtLeast&protocol.CensusReady != 0, a.AtLeast&protocol.CensusLeased != 0
 	list.AtLeast.Retrying, list.AtLeast.Dead = a.AtLeast&protocol.CensusRetrying != 0, a.AtLeast&protocol.CensusDead != 0
 	for i := range a.Rows {
-		list.Tasks = append(list.Tasks, taskInfoOf(&a.Rows[i]))
+		info := taskInfoOf(&a.Rows[i])
+		if info.Attempt = info.Run; i < len(a.Attempts) {
+			x := a.Attempts[i]
+			info.Attempt = TaskTimes{x.Runs, durationOf(x.P50Ms), durationOf(x.P99Ms)}
+		}
+		list.Tasks = append(list.Tasks, info)
 	}
 	for _, x := range a.Minutes {
 		if int(x.Row) < len(list.Tasks) && x.Age < protocol.MaxTaskMinutes {

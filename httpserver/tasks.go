@@ -18,6 +18,8 @@ var (
 	taskRun  = desc("leasemq_task_run_seconds", "Time from the delivery of a job to its ack.", "group", "topic", "task")
 	taskWait = desc("leasemq_task_wait_seconds",
 		"Time from when a job was sent or due to its first delivery. Large pops are sampled.", "group", "topic", "task")
+	taskAttempt = desc("leasemq_task_attempt_seconds",
+		"Time from the delivery of a job to the end of the attempt, whatever its outcome.", "group", "topic", "task")
 	taskLeased  = desc("leasemq_task_messages_leased", "Leased jobs.", "group", "topic", "task")
 	taskWorkers = desc("leasemq_task_workers", "Live sessions that have declared the task.", "group", "topic", "task")
 )
@@ -40,6 +42,7 @@ func (c tasksCollector) Collect(ch chan<- prometheus.Metric) {
 		}
 		ch <- counter(taskDied, x.Died, x.Group, x.Topic, x.Task)
 		ch <- histogram(taskRun, &x.Run, msPerSecond, x.Group, x.Topic, x.Task)
+		ch <- histogram(taskAttempt, &x.Attempt, msPerSecond, x.Group, x.Topic, x.Task)
 		ch <- histogram(taskWait, &x.Wait, msPerSecond, x.Group, x.Topic, x.Task)
 		ch <- gauge(taskLeased, float64(x.Leased), x.Group, x.Topic, x.Task)
 		if x.Task != "" {

@@ -2258,6 +2258,16 @@ func (m *ListTasksAnswer) Append(dst []byte) []byte {
 	for i := range m.Workers {
 		dst = appendText(dst, m.Workers[i])
 	}
+	if len(m.Attempts) == 0 {
+		return dst
+	}
+	dst = appendCount(dst, len(m.Attempts))
+	for i := range m.Attempts {
+		x := &m.Attempts[i]
+		dst = appendU64(dst, x.Runs)
+		dst = appendU64(dst, x.P50Ms)
+		dst = appendU64(dst, x.P99Ms)
+	}
 	return dst
 }
 
@@ -2327,6 +2337,22 @@ func (m *ListTasksAnswer) Decode(b []byte) error {
 	for i := range m.Workers {
 		r.entry("workers", i)
 		r.text("consumer id", MaxFieldBytes, &m.Workers[i])
+	}
+	r.list = ""
+	if len(r.b) == 0 {
+		m.Attempts = m.Attempts[:0]
+	} else {
+		m.Attempts = resize(m.Attempts, r.count("attempts", 24, MaxListTasks))
+		for i := range m.Attempts {
+			r.entry("attempts", i)
+			x := &m.Attempts[i]
+			x.Runs = r.u64("runs")
+			x.P50Ms = r.u64("p50 ms")
+			x.P99Ms = r.u64("p99 ms")
+		}
+		if len(m.Attempts) == 0 {
+			r.fail(Invalid, "attempts", 0, "is present but empty")
+		}
 	}
 	return r.done()
 }

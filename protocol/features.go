@@ -103,6 +103,9 @@ const (
 	// reason of a postponement, and WAIT may report WaitPostponed and WaitBusy.
 	FeatureTasks uint64 = 1 << 62
 
+	// FeatureAttemptTimes: the answer to LIST_TASKS ends with ListTasksAnswer.Attempts, if it has rows.
+	FeatureAttemptTimes uint64 = 1 << 33
+
 	// FeatureSuspects: the answer to LIST_LEASES may end with ListLeasesAnswer.Suspects.
 	FeatureSuspects uint64 = 1 << 34
 
@@ -159,7 +162,7 @@ const (
 		FeatureSupersede | FeatureAnswered |
 		FeatureResults | FeatureStoresResults | FeatureWaitDetails |
 		FeatureCluster | FeatureRelayed |
-		FeatureMemberDetails |
+		FeatureMemberDetails | FeatureAttemptTimes |
 		FeatureSessionCredit | FeatureInFlight | FeatureCloseGrace | FeatureUnseen | FeatureRefusal | FeatureListPages | FeatureRuleList | FeatureReject |
 		FeatureCancel | FeatureLeaseChanged | FeatureProgress | FeatureLogin | FeatureFilterDiffers | FeatureOwnLengths | FeatureResume | FeatureByKey | FeatureAssigned |
 		FeatureAnswersRevoked |

@@ -73,6 +73,7 @@ var featureNames = map[uint64]string{
 	FeatureSteps:           "STEPS",
 	FeatureWaitDetails:     "WAIT_DETAILS",
 	FeatureAnswered:        "ANSWERED",
+	FeatureAttemptTimes:    "ATTEMPT_TIMES",
 	FeatureSuspects:        "SUSPECTS",
 	FeatureMemberDetails:   "MEMBER_DETAILS",
 	FeatureSupersede:       "SUPERSEDE",

@@ -104,6 +104,11 @@ type TaskMinute struct {
 	Failed uint32 // failed, expired and lost attempts
 }
 
+// AttemptTimes describes how long the attempts of a row took in the last 30 to 60 minutes, however they ended.
+//
+//wire:layout Runs P50Ms P99Ms
+type AttemptTimes struct{ Runs, P50Ms, P99Ms uint64 }
+
 // TaskJob is a job that is done.
 //
 //wire:layout MessageID DoneMs RanMs
@@ -117,6 +122,7 @@ type TaskJob struct {
 //
 //wire:layout "LIST_TASKS answer" NowMs BeganMs AtLeast Omitted Rows:max=MaxListTasks
 //wire:layout Minutes:max=MaxListTasks*MaxTaskMinutes Jobs:max=MaxTaskJobs Workers:text,max=MaxTaskWorkers,as=ConsumerID
+//wire:layout Attempts:optional,max=MaxListTasks
 type ListTasksAnswer struct {
 	NowMs   uint64      // the broker's time, in ms since 1970
 	BeganMs uint64      // when the broker began to count, which is when it began to lead
@@ -128,6 +134,8 @@ type ListTasksAnswer struct {
 	// These lists are empty unless the request has a Tag.
 	Jobs    []TaskJob // newest first
 	Workers []string  // consumer ids
+
+	Attempts []AttemptTimes // one for each row; only with FeatureAttemptTimes
 }
 
 // Validate checks the names and their number. The error is a *RequestError.

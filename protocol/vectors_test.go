@@ -123,8 +123,8 @@ func describe(b *strings.Builder, name string, v reflect.Value) {
 				}
 			}
 			switch v.Interface().(type) {
-			case ListDeadAnswer, ListOpenAnswer, ListLeasesAnswer, ListDelayedAnswer, ListSchedulesAnswer:
-				if (field == "tags" || field == "runs") && v.Field(i).Len() == 0 { // the list is optional here, unlike in a tag filter
+			case ListDeadAnswer, ListOpenAnswer, ListLeasesAnswer, ListDelayedAnswer, ListSchedulesAnswer, ListTasksAnswer:
+				if (field == "tags" || field == "runs" || field == "attempts") && v.Field(i).Len() == 0 { // the list is optional here, unlike in a tag filter
 					continue
 				}
 			}
@@ -487,6 +487,9 @@ func vectors() []vector {
 			Minutes: []TaskMinute{{0, 0, 10, 300}, {0, 59, 8200, 12}},
 			Jobs:    []TaskJob{{vectorMessageID(), 1_798_335_598_000, 85}}, Workers: []string{"host-3:9921"},
 		}),
+		answer("LIST_TASKS", OpListTasks, &ListTasksAnswer{
+			Rows: []TaskRow{{Group: "tasks", Topic: "tasks", Tag: "shop.charge"}}, Attempts: []AttemptTimes{{47, 8000, 8100}},
+		}).of("ATTEMPT_TIMES"),
 		request("CHANGE_LEASE", OpChangeLease, &ChangeLeaseRequest{Group: "billing", Topic: "orders", Queue: 5, Offset: 41, Token: 5<<32 | 17, ExtendMs: 600_000, Beyond: true}),
 		answer("CHANGE_LEASE", OpChangeLease, &ChangeLeaseAnswer{Token: 5<<32 | 17, Session: session, HeldMs: 312_000, LeftMs: 648_000, ConsumerID: "host-3:9921"}),
 		request("LIST_SESSIONS", OpListSessions, &ListSessionsRequest{Group: "billing", From: session, Max: 100}),

@@ -50,9 +50,10 @@ type taskLine struct {
 	Postponed uint64    `json:"postponed"`
 	Died      uint64    `json:"died"`
 
-	Run   *taskTimes         `json:"run,omitempty"`
-	Wait  *taskTimes         `json:"wait,omitempty"`
-	Notes []summary.TaskNote `json:"notes,omitempty"`
+	Run     *taskTimes         `json:"run,omitempty"`     // of acked attempts
+	Attempt *taskTimes         `json:"attempt,omitempty"` // of all attempts
+	Wait    *taskTimes         `json:"wait,omitempty"`
+	Notes   []summary.TaskNote `json:"notes,omitempty"`
 
 	info *client.TaskInfo
 }
@@ -75,7 +76,7 @@ func taskLineOf(x *client.TaskInfo, list *client.TaskList, schedules []client.Sc
 		Ready: jobs.Ready, Blocked: jobs.Blocked, Leased: jobs.Leased, Retrying: jobs.Retrying, Suspended: jobs.Suspended, Dead: jobs.Dead,
 		Since: list.Now.Add(-min(list.Now.Sub(list.Began), time.Hour)).UTC(),
 		Done:  hour.Done, Failed: hour.Failed, Expired: hour.Expired, Lost: hour.Lost, Postponed: hour.Postponed, Died: hour.Died,
-		Run: times(x.Run), Wait: times(x.Wait), Notes: summary.TaskNotes(x, list.Now, schedules),
+		Run: times(x.Run), Attempt: times(x.Attempt), Wait: times(x.Wait), Notes: summary.TaskNotes(x, list.Now, schedules),
 	}
 	line.Task, line.TaskBase64 = messagejson.Text(x.Name)
 	at := &list.AtLeast
@@ -93,7 +94,7 @@ var taskOrders = map[string]func(*taskLine) int64{
 	"name":     func(*taskLine) int64 { return 0 },
 	"ready":    func(x *taskLine) int64 { return int64(x.Ready) },
 	"failed":   func(x *taskLine) int64 { return int64(x.Failed + x.Expired) },
-	"slow":     func(x *taskLine) int64 { return int64(x.info.Run.P99) },
+	"slow":     func(x *taskLine) int64 { return int64(x.info.Attempt.P99) },
 }
 
 func taskList(a *app) *cobra.Command {
@@ -111,7 +112,7 @@ have recently run tasks, and those whose tasks wait for a worker or a resume.
   READY to DEAD      current jobs; ">=" marks a count that stopped at 100,000 jobs of the group
   DONE to POSTPONED  attempts of the last hour; FAILED includes expired leases, and an attempt is
                      LOST if its worker dies
-  P50, P99           time from the delivery to the ack, with up to 80 ms of prefetching
+  P50, P99           time of all attempts, also failed ones, with up to 80 ms of prefetching
   WAIT               median time from being ready to the first delivery
 
 The counts of attempts and the times start again after a restart or a change of leader.`,
@@ -213,7 +214,7 @@ func printTasks(w io.Writer, scope groupScope, lines []taskLine) {
 			}
 			return fmt.Sprint(n)
 		}
-		run, wait := x.info.Run, x.info.Wait
+		run, wait := x.info.Attempt, x.info.Wait
 		t.add(optional{x.Group, scope.all()}, optional{x.Topic, x.Topic != x.Group}, escaped(summary.TaskName(x.info)),
 			jobs("ready", x.Ready), optional{jobs("blocked", x.Blocked), x.Blocked > 0}, jobs("leased", x.Leased),
 			jobs("retrying", x.Retrying), optional{jobs("suspended", x.Suspended), x.Suspended > 0}, jobs("dead", x.Dead),

@@ -95,3 +95,37 @@ func TestTaskListSaysWhyNoJobStarts(t *testing.T) {
 		}
 	})
 }
+
+func TestTaskListTimesAndDatesAnOutage(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		c := dial(t, b)
+		at(t, b, "1\n2\n3\n", "send", "--topic", "tasks", "--tag", "charge")
+		s, err := c.Register(t.Context(), "tasks", client.RegisterOptions{Create: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		failAfter := func(d time.Duration, reason string) time.Time {
+			batch, err := s.Pop(t.Context(), client.PopOptions{Topic: "tasks", Max: 1, Await: time.Second})
+			if err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(d)
+			if err := s.Reject(t.Context(), batch.Deliveries[0], reason); err != nil {
+				t.Fatal(err)
+			}
+			return time.Now()
+		}
+		failAfter(0, "no such card")
+		time.Sleep(2 * time.Minute)
+		began := failAfter(8*time.Second, "timed out")
+		failAfter(8*time.Second, "timed out")
+
+		if out := at(t, b, "", "task", "list").stdout; !strings.Contains(out, "Failing since "+shownMoment(began)) || !strings.Contains(out, " 8") {
+			t.Errorf("want attempts of 8s that fail since %v:\n%s", began, out)
+		}
+		if out := at(t, b, "", "task", "list", "-o", "json").stdout; !strings.Contains(out, `"attempt":{"p50_s":8`) || strings.Contains(out, `"run"`) {
+			t.Errorf("want the times of attempts, and none of acks: %s", out)
+		}
+	})
+}

@@ -200,13 +200,16 @@ func (ls *leases) change(o *Request) {
 	ls.flushChange(rec)
 }
 
-// changeEnds notes the end of an attempt if the change fails or rejects the message. failure holds its error.
+// changeEnds notes the end of an attempt if the change fails, rejects or suspends the job. failure holds its error.
 func (ls *leases) changeEnds(s *heartbeat.Session, sub uint32, x *codec.ChangeEntry, failure deadletter.Attempt) {
 	end := codec.AttemptFailed
 	switch x.Kind {
 	case codec.ChangeFailed:
 	case codec.ChangeRejected:
 		end = codec.AttemptRejected
+	case codec.ChangeSuspended:
+		ls.noteSuspension(sub, x)
+		return
 	default:
 		return
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// This file feeds the counts per task (package tasks) with declarations, deliveries and postponements.
+// This file feeds the counts per task (package tasks) with declarations, deliveries, postponements and suspensions.
 
 // declaration is a decoded DECLARE_TASKS.
 type declaration struct {
@@ -46,6 +46,11 @@ func (ls *leases) notePostponement(sub uint32, x *codec.ChangeEntry, reason stri
 	if reason != "" {
 		ls.Reasons.Add(sub, x.Queue, x.Offset, x.Token, tasks.Reason{Text: reason, Print: print})
 	}
+}
+
+// noteSuspension times the attempt, because a job with steps may do all its work before it waits.
+func (ls *leases) noteSuspension(sub uint32, x *codec.ChangeEntry) {
+	ls.CountForTask(&codec.Attempted{Sub: sub, Queue: x.Queue, Offset: x.Offset}, tasks.Event{Outcome: tasks.Suspended})
 }
 
 // maxSampledStarts is how many jobs of one pop have their wait time measured. Measuring all jobs of a large pop would

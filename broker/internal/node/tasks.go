@@ -54,7 +54,8 @@ func (rd *Reader) CountDone(r *lease.Receipt, ranMs int64) {
 	}
 }
 
-// CountForTask counts the end of an attempt for the task of its job. It fills in the job's place and Hash in e.
+// CountForTask counts the end of an attempt for the task of its job. Call it before the record that ends the lease is
+// applied. It fills in the job's place, Hash and RanMs in e.
 func (rd *Reader) CountForTask(m *codec.Attempted, e tasks.Event) {
 	slot, ok := rd.State.Leases.SlotOf(m.Sub)
 	if !ok {
@@ -63,7 +64,10 @@ func (rd *Reader) CountForTask(m *codec.Attempted, e tasks.Event) {
 	sub := rd.State.Leases.At(slot)
 	e.Key, e.Queue, e.Offset = tasks.Key{Group: sub.Group, Topic: sub.Topic}, m.Queue, m.Offset
 	if hash, cached, counts := rd.tagHashOf(e.Key, m.Queue, m.Offset); counts {
-		e.Hash = hash
+		e.Hash, e.RanMs = hash, -1
+		if l := rd.State.Leases.Look(slot, m.Queue, m.Offset); l.Progress == lease.Leased {
+			e.RanMs = int64(rd.HeldMs(l.Token, l.SinceMs, rd.NowMs()))
+		}
 		rd.addEvent(&e, cached)
 	}
 	rd.FlushDone(rd.NowMs())

@@ -21,6 +21,8 @@ type taskList struct {
 	user  *access.User
 	group uint32 // 0 for all groups
 	rows  []taskRow
+
+	withAttempts bool // the client has protocol.FeatureAttemptTimes
 }
 
 type taskRow struct {
@@ -46,7 +48,7 @@ func (qs *Queries) listTasks(o *request.Request, r *protocol.ListTasksRequest) {
 	if r.Census {
 		workers = &qs.CensusWorkers
 	}
-	l := &taskList{qs: qs, r: r, user: o.User, group: group}
+	l := &taskList{qs: qs, r: r, user: o.User, group: group, withAttempts: o.Features&protocol.FeatureAttemptTimes != 0}
 	o.Lookup(workers, func() (protocol.Body, error) { return l.answer(), nil })
 }
 
@@ -76,6 +78,9 @@ func (l *taskList) answer() *protocol.ListTasksAnswer {
 	}
 	for i := range l.rows {
 		a.Rows = append(a.Rows, l.rows[i].TaskRow)
+		if l.withAttempts {
+			a.Attempts = append(a.Attempts, l.rows[i].Attempts)
+		}
 		for _, minute := range l.rows[i].Minutes {
 			minute.Row = uint16(i)
 			a.Minutes = append(a.Minutes, minute)

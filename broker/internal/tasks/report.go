@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/broker/internal/stats"
+	"github.com/leasemq/leasemq/internal/metrics/histogram"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -12,6 +13,7 @@ import (
 type Report struct {
 	protocol.TaskRow // without the names of the group and the topic, and without a census
 	Hash             uint64
+	Attempts         protocol.AttemptTimes
 	Minutes          []protocol.TaskMinute
 	Jobs             []protocol.TaskJob // newest first
 }
@@ -61,18 +63,18 @@ func (r *row) report(nowMs, wallMs int64) Report {
 		return uint64(wallMs - max(nowMs-ms, 0))
 	}
 	x := Report{Hash: r.hash, TaskRow: protocol.TaskRow{
-		Tag: r.name, Workers: r.workers, FailedMs: wall(r.failedMs), PostponedMs: wall(r.postponedMs), DoneMs: wall(r.doneMs),
+		Tag: r.name, Workers: r.workers, FailedMs: wall(r.failures.newest.atMs), PostponedMs: wall(r.postponedMs), DoneMs: wall(r.doneMs),
 		End: r.end, Error: r.errorText, Reason: r.reason,
 	}}
 	if r.declared {
 		x.Flags = protocol.TaskDeclared
 	}
-	if r.isFailing(nowMs) {
-		x.FailingMs = wall(r.failingMs)
+	if r.failures.isFailing(moment{nowMs, r.numDone}) {
+		x.FailingMs = wall(r.failures.sinceMs)
 	}
 	for age := range min(r.minute+1, minutes) {
 		c := &r.counts[(r.minute-age)%minutes]
-		for outcome, sum := range [Outcomes]*uint64{&x.Done, &x.Failed, &x.Expired, &x.Lost, &x.Postponed, &x.Died} {
+		for outcome, sum := range [...]*uint64{&x.Done, &x.Failed, &x.Expired, &x.Lost, &x.Postponed, &x.Died} {
 			*sum += uint64(c[outcome])
 		}
 		if failed := c[Failed] + c[Expired] + c[Lost]; failed > 0 || c[Done] > 0 {
@@ -80,6 +82,7 @@ func (r *row) report(nowMs, wallMs int64) Report {
 		}
 	}
 	x.Runs, x.RunP50Ms, x.RunP99Ms = percentiles(&r.recent.run, &r.previous.run)
+	x.Attempts.Runs, x.Attempts.P50Ms, x.Attempts.P99Ms = percentiles(&r.recent.run, &r.previous.run, &r.recent.unacked, &r.previous.unacked)
 	x.Waits, x.WaitP50Ms, x.WaitP99Ms = percentiles(&r.recent.wait, &r.previous.wait)
 	for i := range min(r.numDone, uint64(len(r.done))) {
 		job := &r.done[(r.numDone-1-i)%uint64(len(r.done))]
@@ -95,7 +98,8 @@ type Totals struct {
 	Done, Failed, Expired, Lost, Postponed, Died uint64
 	// Run is the time from a delivery to its ack, and Wait the time from being ready to the first delivery, both in ms.
 	Run, Wait stats.Distribution
-	Workers   uint32 // live sessions that have declared the task
+	Attempt   stats.Distribution // like Run, for all attempts however they ended
+	Workers   uint32             // live sessions that have declared the task
 }
 
 // Totals returns the metrics of a subscription.
@@ -107,6 +111,7 @@ func (t *Table) Totals(key Key) (list []Totals) {
 			list = append(list, Totals{
 				Task: r.name, Done: c[Done], Failed: c[Failed], Expired: c[Expired], Lost: c[Lost], Postponed: c[Postponed], Died: c[Died],
 				Run: stats.DistributionOf("task_run_ms", &x.run), Wait: stats.DistributionOf("task_wait_ms", &x.wait), Workers: r.workers,
+				Attempt: stats.DistributionOf("task_attempt_ms", histogram.Merge(&x.run, &x.unacked)),
 			})
 		}
 		t.mu.Unlock()

@@ -1,9 +1,6 @@
 package tasks
 
 import (
-	"cmp"
-	"slices"
-
 	"github.com/leasemq/leasemq/broker/internal/stats"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/metrics/histogram"
@@ -13,15 +10,15 @@ import (
 const (
 	minuteMs = 60_000
 	minutes  = protocol.MaxTaskMinutes
-	// recoveryMs is how long a task must go without a failure, after a success, before it no longer counts as failing.
-	recoveryMs = 10 * minuteMs
 )
 
-// times holds how long jobs have run, and how long they have waited for their first attempt.
-type times struct{ run, wait histogram.Histogram }
+// times holds how long attempts have run until their ack or until another end, and how long jobs have waited for their
+// first attempt.
+type times struct{ run, unacked, wait histogram.Histogram }
 
 func newTimes() times {
-	return times{histogram.Histogram{Scale: stats.WorkMs}, histogram.Histogram{Scale: stats.WorkMs}}
+	empty := histogram.Histogram{Scale: stats.WorkMs}
+	return times{empty, empty, empty}
 }
 
 // totals holds the metrics, which must never decrease.
@@ -56,15 +53,16 @@ type row struct {
 	done    [protocol.MaxTaskJobs]doneJob // a ring
 	numDone uint64
 
-	failingMs, failedMs, postponedMs, doneMs int64
-	end                                      protocol.AttemptEnd
-	errorText, reason                        string
+	failures            failures
+	postponedMs, doneMs int64
+	end                 protocol.AttemptEnd
+	errorText, reason   string
 }
 
 func (r *row) init(hash uint64, name string, totals *totals, nowMs int64) {
 	r.hash, r.name, r.totals, r.usedMs, r.minute = hash, name, totals, nowMs, nowMs/minuteMs
 	r.current, r.recent, r.previous = &r.counts[r.minute%minutes], newTimes(), newTimes()
-	r.failingMs, r.failedMs, r.postponedMs, r.doneMs = -1, -1, -1, -1
+	r.failures.newest.atMs, r.postponedMs, r.doneMs = -1, -1, -1
 }
 
 // advance discards the counts that have become too old.
@@ -90,6 +88,10 @@ func (r *row) count(e *Event, nowMs int64) {
 	r.usedMs = nowMs
 	r.current[e.Outcome]++
 	r.totals.counts[e.Outcome]++
+	if e.Outcome != Done && e.Outcome != Died && e.RanMs >= 0 {
+		r.recent.unacked.Add(e.RanMs)
+		r.totals.unacked.Add(e.RanMs)
+	}
 	switch {
 	case e.Outcome == Done:
 		r.recent.run.Add(e.RanMs)
@@ -99,14 +101,12 @@ func (r *row) count(e *Event, nowMs int64) {
 		r.doneMs = nowMs
 	case e.Outcome == Postponed && e.Text != "":
 		r.postponedMs, r.reason = nowMs, e.Text
-	case e.Outcome == Postponed, e.Outcome == Died:
+	case e.Outcome == Postponed, e.Outcome == Suspended, e.Outcome == Died:
 	case e.Outcome == Lost && e.Text == "":
 		// A crash loses all leases of its session. Only the loss of a job that ran alone has an error, and blames its task.
 	default:
-		if !r.isFailing(nowMs) {
-			r.failingMs = nowMs
-		}
-		r.failedMs, r.end, r.errorText = nowMs, e.End, e.Text
+		r.failures.add(e.Print, moment{nowMs, r.numDone})
+		r.end, r.errorText = e.End, e.Text
 	}
 }
 
@@ -117,20 +117,15 @@ func (r *row) countWait(ms int64, n uint64, nowMs int64) {
 	r.totals.wait.AddN(ms, n)
 }
 
-func (r *row) isFailing(nowMs int64) bool {
-	return r.failedMs >= 0 && (r.doneMs < r.failedMs || nowMs-r.failedMs < recoveryMs)
-}
-
-// percentiles returns the number of values in two histograms together, and their median and 99th percentile.
-func percentiles(a, b *histogram.Histogram) (n, p50, p99 uint64) {
-	classes := append(a.Classes(), b.Classes()...)
-	slices.SortFunc(classes, func(x, y histogram.Class) int { return cmp.Compare(x.Most, y.Most) })
-	n = a.Count + b.Count
+// percentiles returns the number of values in some histograms together, and their median and 99th percentile.
+func percentiles(parts ...*histogram.Histogram) (n, p50, p99 uint64) {
+	all := histogram.Merge(parts...)
+	n, classes := all.Count, all.Classes()
 	at := func(percent uint64) uint64 {
 		seen := uint64(0)
 		for _, x := range classes {
 			if seen += x.Count; seen*100 >= n*percent {
-				return uint64(min(x.Most, max(a.Max, b.Max)))
+				return uint64(min(x.Most, all.Max))
 			}
 		}
 		return 0

@@ -17,7 +17,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Limits of the number of rows. A row takes 3 KB, and up to 35 KB if its times vary widely.
+// Limits of the number of rows. A row takes 4 KB, and up to 50 KB if its times vary widely.
 const (
 	MaxDeclared      = protocol.MaxDeclaredTasks
 	MaxUndeclared    = 1000
@@ -40,7 +40,8 @@ const (
 	Lost
 	Postponed
 	Died
-	Outcomes // the number of outcomes
+	Suspended // only its time is reported
+	Outcomes  // the number of outcomes
 )
 
 // Event is the end of an attempt.
@@ -52,7 +53,8 @@ type Event struct {
 	Outcome Outcome
 	End     protocol.AttemptEnd // of a failure
 	Text    string              // the error of a failure, or the reason of a postponement
-	RanMs   int64               // with Done
+	Print   uint64              // the fingerprint of a failure's Text
+	RanMs   int64               // the time since the delivery; negative if it is unknown
 	ID      codec.MessageID     // with Done
 }
 

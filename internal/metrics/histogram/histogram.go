@@ -86,6 +86,20 @@ func (h *Histogram) AddN(v int64, n uint64) {
 	h.Max = max(h.Max, v)
 }
 
+// Merge returns a histogram with the values of one or more histograms, which must have the same scale.
+func Merge(list ...*Histogram) *Histogram {
+	all := &Histogram{Scale: list[0].Scale}
+	var sum, most int64
+	for _, h := range list {
+		for _, x := range h.Classes() {
+			all.AddN(x.Most, x.Count)
+		}
+		sum, most = sum+h.Sum, max(most, h.Max)
+	}
+	all.Sum, all.Max = sum, most // AddN has seen only the ends of the classes
+	return all
+}
+
 // Class is the number of values that are at most Most, and larger than the values of the preceding class.
 type Class struct {
 	Most  int64

@@ -150,7 +150,9 @@ func (dl *Letters) countFailure(x *Attempt) {
 	byOperator := x.End == codec.AttemptTaken && x.Error == "" // the release of a stalled consumer has an error
 	if slot, ok := dl.State.Leases.SlotOf(x.Message.Sub); ok && x.End != codec.AttemptTooLate && !byOperator {
 		dl.Measures.Of(dl.State.Leases.At(slot).Group).Failed.Add(dl.Lease.Now())
-		dl.CountForTask(&x.Message, tasks.Failure(protocol.AttemptEnd(x.End), x.Error))
+		failure := tasks.Failure(protocol.AttemptEnd(x.End), x.Error)
+		failure.Print = x.Print
+		dl.CountForTask(&x.Message, failure)
 	}
 }
 
