@@ -64,6 +64,8 @@ type DeadQuery struct {
 	Untagged bool
 	// Words is a list of words, separated by spaces. Each must be a substring of the error text or of the tag, ignoring case.
 	Words string
+	// Filter decides about the dead letters that match the other fields. It implies Messages.
+	Filter JobFilter
 
 	// Messages also returns the message of each dead letter, which requires the right to look at its topic. Without
 	// that right, a query for one Topic fails with ErrNotAllowed, and a query for all topics skips that topic.
@@ -72,6 +74,13 @@ type DeadQuery struct {
 	// AnswerWithin limits the wait for each answer of the broker, including reconnects. If it passes, the call fails
 	// with context.DeadlineExceeded. With zero, only the context limits the wait.
 	AnswerWithin time.Duration
+}
+
+// JobFilter selects jobs by their content. It is an interface, so that queries can be compared.
+type JobFilter interface {
+	// Selects reports whether a job with this message and last error matches. It is not called for a damaged message, and
+	// may be called more than once for a job.
+	Selects(m *StoredMessage, lastError string) bool
 }
 
 // DeadLetters lists a group's dead letters, sorted by topic, queue and offset. It fetches them page by page, so a long

@@ -159,11 +159,13 @@ func (p *jobPages) next(ctx context.Context) ([]listedJob, error) {
 		if hasTags {
 			x.Tag = answer.Tags[i]
 		}
-		if p.fits(&x) {
-			if p.q.Messages {
-				x.Message = new(StoredMessage)
-				x.Message.read(p.op, x.Topic, answer.Rows[i].Record)
-			}
+		fits := p.fits(&x)
+		if fits && p.request.Page.Bodies {
+			x.Message = new(StoredMessage)
+			x.Message.read(p.op, x.Topic, answer.Rows[i].Record)
+			fits = p.q.Filter == nil || x.Message.Err() == nil && p.q.Filter.Selects(x.Message, x.Error)
+		}
+		if fits {
 			job := listedJob{DeadLetter: x, left: time.Duration(answer.Rows[i].LeftMs) * time.Millisecond}
 			if i < len(answer.Awaited) {
 				job.awaited = answer.Awaited[i]
@@ -209,7 +211,7 @@ func (p *jobPages) ask(ctx context.Context) (*protocol.ListOpenAnswer, error) {
 	}
 	ctx, cancel := p.q.within(ctx)
 	defer cancel()
-	p.request.Page.Bodies = p.q.Messages
+	p.request.Page.Bodies = p.q.Messages || p.q.Filter != nil
 	answer := new(protocol.ListOpenAnswer)
 	if p.op == protocol.OpListOpen {
 		return answer, p.c.link.roundTripAliased(ctx, p.op, &p.request, answer)

@@ -50,9 +50,10 @@ type RetryQuery struct {
 	FailedBefore time.Time
 	Key          string
 	ID           MessageID
-	Tag          string // this field and the next two are as in DeadQuery
+	Tag          string // this field and the next three are as in DeadQuery
 	Untagged     bool
 	Words        string
+	Filter       JobFilter
 
 	// Messages and AnswerWithin are as in DeadQuery.
 	Messages     bool
@@ -106,7 +107,7 @@ func (c *Client) CancelRetrying(ctx context.Context, group string, q RetryQuery,
 
 func (c *Client) retryingPages(group string, q RetryQuery) *jobPages {
 	p := c.jobPages(protocol.OpListOpen, group, DeadQuery{
-		Topic: q.Topic, Error: q.Error, Kind: q.Kind, DiedAfter: q.FailedAfter, DiedBefore: q.FailedBefore,
+		Topic: q.Topic, Error: q.Error, Kind: q.Kind, DiedAfter: q.FailedAfter, DiedBefore: q.FailedBefore, Filter: q.Filter,
 		Key: q.Key, Tag: q.Tag, Untagged: q.Untagged, Words: q.Words, ID: q.ID, Messages: q.Messages, AnswerWithin: q.AnswerWithin,
 	})
 	p.request.Retrying = true

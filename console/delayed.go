@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/admin/jobsearch"
 	"github.com/leasemq/leasemq/internal/calendar/timetext"
 )
 
@@ -35,6 +36,7 @@ type delayedQuery struct {
 	key, tag    string
 	word        string // part of the key or of the tag
 	id          string
+	search      func(client.DelayedID) bool // nil unless the filter is read as a search
 }
 
 func readDelayedQuery(text string, now time.Time) (d delayedQuery, err error) {
@@ -76,7 +78,13 @@ func readMoment(parse func(string, time.Time) (time.Time, error), text string, n
 
 // delayed returns a page of a topic's delayed messages, earliest due time first.
 func delayed(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
-	query, err := readDelayedQuery(q.Get("q"), time.Now())
+	text := q.Get("q")
+	terms, rest := jobsearch.NewFilter(text, delayedFields)
+	searches := terms != nil && q.Get("by") == bySearch
+	if searches {
+		text = rest
+	}
+	query, err := readDelayedQuery(text, time.Now())
 	if err != nil {
 		return nil, err
 	}
@@ -97,6 +105,13 @@ func delayed(ctx context.Context, broker *client.Client, q url.Values) (any, err
 	if topic == "" {
 		return map[string]any{"topic": ""}, nil
 	}
+	chosen := list[delayedRow]{Fields: delayedFields}
+	if searches {
+		chosen.By, query.search = bySearch, func(id client.DelayedID) bool {
+			m, err := broker.PeekDelayed(ctx, topic, id)
+			return err == nil && m.Err() == nil && terms.Selects(m, m.Key())
+		}
+	}
 	pages := broker.DelayedPages(topic, query.from)
 	if q.Get("behind") != "" {
 		mark, err := readDelayedMark(q.Get("behind"))
@@ -109,11 +124,14 @@ func delayed(ctx context.Context, broker *client.Client, q url.Values) (any, err
 	if err != nil {
 		return nil, err
 	}
+	if len(rows) == 0 && whole && terms != nil && q.Get("by") == "" && q.Get("behind") == "" {
+		return delayed(ctx, broker, url.Values{"topic": {topic}, "q": {text}, "by": {bySearch}})
+	}
 	next := ""
 	if mark, more := pages.Mark(); more && !over {
 		next = fmt.Sprintf("%d-%d", mark.Due.UnixMilli(), mark.Behind)
 	}
-	chosen := list[delayedRow]{rows, len(rows), delayedFields}
+	chosen.Rows, chosen.Found = rows, len(rows)
 	return map[string]any{"topic": topic, "choices": topics, "pending": count(pages.Pending), "next": next, "whole": whole, "list": chosen}, nil
 }
 
@@ -131,7 +149,7 @@ func nextDelayed(ctx context.Context, pages *client.DelayedPages, query *delayed
 				return rows, true, true, nil
 			}
 			if strings.Contains(m.Key, query.key) && (query.tag == "" || m.Tag == query.tag) &&
-				(strings.Contains(m.Key, query.word) || strings.Contains(m.Tag, query.word)) {
+				(strings.Contains(m.Key, query.word) || strings.Contains(m.Tag, query.word)) && (query.search == nil || query.search(m.ID)) {
 				rows = append(rows, delayedRow{m.ID.ID.String(), m.ID.String(), m.Due.UTC(), m.Tag, m.Key, m.Queue, m.BornAt.UTC(), m.Bytes})
 			}
 		}

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
+	"maps"
 	"net/url"
 	"slices"
 	"strings"
@@ -12,6 +14,7 @@ import (
 	"unicode"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/admin/jobsearch"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/calendar/timetext"
 )
@@ -64,8 +67,50 @@ func (of *failedJobs) nextAt(in time.Duration) time.Time {
 	return time.Now().Add(in).UTC()
 }
 
-// query converts a request's filter to a query. Lists and actions share it, so an action affects exactly the jobs that
-// the list shows.
+// selection returns the query for a request, with its filter read as jobfilter.go describes. Lists and actions share it,
+// so an action affects exactly the jobs that the list shows.
+func (of *failedJobs) selection(ctx context.Context, broker *client.Client, group string, q url.Values) (client.DeadQuery, error) {
+	query, err := of.query(q)
+	terms, rest := jobsearch.NewFilter(q.Get("q"), of.fields)
+	if terms == nil || q.Get("by") == byRow {
+		return query, err
+	}
+	if q.Get("by") != bySearch {
+		ofAllErrors, wrong := of.query(url.Values{"q": q["q"]})
+		if wrong != nil {
+			return query, wrong
+		}
+		for _, failure := range of.list(broker, ctx, group, ofAllErrors) {
+			if errors.Is(failure, client.ErrTopicNotFound) { // the user is still typing
+				failure = nil
+			}
+			return query, cmp.Or(err, failure)
+		}
+	}
+	q = maps.Clone(q)
+	q.Set("q", rest)
+	query, err = of.query(q)
+	query.Filter = terms
+	return query, err
+}
+
+// jobs lists the jobs that match a query. A search ends after lookTime, even if it has found nothing.
+func (of *failedJobs) jobs(ctx context.Context, broker *client.Client, group string, query client.DeadQuery) iter.Seq2[*summary.Job, error] {
+	if query.Filter == nil {
+		return of.list(broker, ctx, group, query)
+	}
+	return func(yield func(*summary.Job, error) bool) {
+		within, cancel := context.WithTimeout(ctx, lookTime)
+		defer cancel()
+		for x, err := range of.list(broker, within, group, query) {
+			if err != nil && within.Err() != nil && ctx.Err() == nil || !yield(x, err) {
+				return
+			}
+		}
+	}
+}
+
+// query converts a request's filter to a query about what the rows show.
 func (of *failedJobs) query(q url.Values) (d client.DeadQuery, err error) {
 	d.Kind, d.Untagged = client.ErrorKind(q.Get("kind")), q.Get("untagged") != ""
 	var words, phrases []string // a word matches the error or the task, and a phrase only the error
@@ -124,7 +169,7 @@ func (of *failedJobs) query(q url.Values) (d client.DeadQuery, err error) {
 func (of *failedJobs) kinds(
 	ctx context.Context, broker *client.Client, group string, q url.Values,
 ) (map[string]any, error) {
-	query, err := of.query(q)
+	query, err := of.selection(ctx, broker, group, q)
 	if err != nil {
 		return nil, err
 	}
@@ -134,7 +179,7 @@ func (of *failedJobs) kinds(
 	}
 	sum := cmp.Or(summary.ByGroup(backlog)[group], &client.Backlog{})
 	began := time.Now()
-	found, looked, err := summary.Kinds(of.list(broker, ctx, group, query), maxKinds,
+	found, looked, err := summary.Kinds(of.jobs(ctx, broker, group, query), maxKinds,
 		func() bool { return time.Since(began) > lookTime })
 	if err != nil && !errors.Is(err, client.ErrTopicNotFound) {
 		return nil, err
@@ -149,6 +194,9 @@ func (of *failedJobs) kinds(
 	kinds, err := choose(rows, url.Values{"sort": q["sort"], "down": q["down"]})
 	kinds.Fields = of.fields
 	total, whole := of.total(sum), time.Since(began) <= lookTime
+	if query.Filter != nil {
+		kinds.By, kinds.Partial = bySearch, !whole
+	}
 	if whole && query == (client.DeadQuery{}) {
 		total = looked
 	}
@@ -176,12 +224,12 @@ type letterRow struct {
 func (of *failedJobs) each(
 	ctx context.Context, broker *client.Client, group string, q url.Values,
 ) (map[string]any, error) {
-	query, err := of.query(q)
+	query, err := of.selection(ctx, broker, group, q)
 	if err != nil {
 		return nil, err
 	}
 	rows, more, began := []letterRow{}, false, time.Now()
-	for x, err := range of.list(broker, ctx, group, query) {
+	for x, err := range of.jobs(ctx, broker, group, query) {
 		if errors.Is(err, client.ErrTopicNotFound) {
 			break
 		}
@@ -198,6 +246,9 @@ func (of *failedJobs) each(
 	}
 	chosen, err := choose(rows, url.Values{"sort": q["sort"], "down": q["down"]})
 	chosen.Fields = of.fields
+	if query.Filter != nil {
+		chosen.By, chosen.Partial = bySearch, time.Since(began) > lookTime
+	}
 	return map[string]any{"list": chosen, "more": more}, err
 }
 
@@ -207,7 +258,11 @@ type bulkCall func(context.Context, *client.Client, url.Values, client.BulkOptio
 // selected returns the call that applies change to the jobs that a request selects.
 func (of *failedJobs) selected(change summary.Change) bulkCall {
 	return func(ctx context.Context, broker *client.Client, q url.Values, o client.BulkOptions) (client.BulkResult, error) {
-		query, err := of.query(q)
+		// A script that drops the jobs with some error must not turn to payloads when none of those jobs is left.
+		if terms, _ := jobsearch.NewFilter(q.Get("q"), of.fields); q.Get("by") == "" && terms != nil && !terms.NamesArgument() {
+			q.Set("by", byRow)
+		}
+		query, err := of.selection(ctx, broker, q.Get("group"), q)
 		if err != nil {
 			return client.BulkResult{}, err
 		}

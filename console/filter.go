@@ -182,6 +182,9 @@ type list[T any] struct {
 	Rows   []T      `json:"rows"`
 	Found  int      `json:"found"`  // the total number of matching rows
 	Fields []string `json:"fields"` // the fields that a filter can use
+	// By is bySearch if the filter was read as a search. Partial says that this search ran out of time.
+	By      string `json:"by,omitempty"`
+	Partial bool   `json:"partial,omitempty"`
 }
 
 // pageRows is the maximum number of rows that a list shows. More would be slow to render and too many to read.

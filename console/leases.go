@@ -33,6 +33,17 @@ type leaseRow struct {
 	Offset   count   `json:"offset"`
 }
 
+func leaseRowOf(x *client.Lease) leaseRow {
+	return leaseRow{
+		x.ID.String(), x.Topic, x.Tag, x.Key, x.ConsumerID, x.ClientInfo, count(x.SessionID), count(x.Token), x.Held.Seconds(), x.Left.Seconds(),
+		x.Renewals, x.Attempt, x.LastError, x.Progress, x.ProgressAge.Seconds(), x.Queue, count(x.Offset),
+	}
+}
+
+func (r leaseRow) locate() (string, int, count, string) {
+	return r.Topic, r.Queue, r.Offset, r.Consumer + "\n" + r.Error + "\n" + r.Progress
+}
+
 // leases lists the leases of a group, oldest first.
 func leases(ctx context.Context, broker *client.Client, group string, q url.Values) (map[string]any, error) {
 	f, err := readFilter(q.Get("q"), reflect.TypeFor[leaseRow]())
@@ -57,7 +68,29 @@ func leases(ctx context.Context, broker *client.Client, group string, q url.Valu
 	}
 	chosen, err := choose(rows, url.Values{"sort": q["sort"], "down": q["down"]})
 	chosen.Found = found
+	if found == 0 && total > 0 && whole && q.Get("by") != byRow {
+		chosen, err = searchLeases(ctx, broker, group, q)
+	}
 	return map[string]any{"total": count(total), "whole": whole, "list": chosen}, err
+}
+
+// maxSearchedLeases is for how many leases a filter reads the messages.
+const maxSearchedLeases = 5000
+
+func searchLeases(ctx context.Context, broker *client.Client, group string, q url.Values) (list[leaseRow], error) {
+	var rows []leaseRow
+	for x, err := range broker.Leases(ctx, group, client.LeaseQuery{}) {
+		if err != nil {
+			return list[leaseRow]{}, err
+		}
+		if rows = append(rows, leaseRowOf(x)); len(rows) > maxSearchedLeases {
+			break
+		}
+	}
+	slices.SortStableFunc(rows, func(a, b leaseRow) int { return cmp.Compare(b.HeldS, a.HeldS) })
+	chosen, err := searchJobs(ctx, broker, rows, q)
+	chosen.Partial = chosen.Partial || chosen.By == bySearch && len(rows) > maxSearchedLeases
+	return chosen, err
 }
 
 // longestHeld returns the pageRows oldest leases that match f, and the total number of matches. It stops early, with
@@ -75,10 +108,7 @@ func longestHeld(all iter.Seq2[*client.Lease, error], f *filter, enough func() b
 		if err != nil {
 			return nil, 0, false, err
 		}
-		row := leaseRow{
-			x.ID.String(), x.Topic, x.Tag, x.Key, x.ConsumerID, x.ClientInfo, count(x.SessionID), count(x.Token), x.Held.Seconds(), x.Left.Seconds(),
-			x.Renewals, x.Attempt, x.LastError, x.Progress, x.ProgressAge.Seconds(), x.Queue, count(x.Offset),
-		}
+		row := leaseRowOf(x)
 		if f.fits(reflect.ValueOf(&row).Elem()) {
 			if found, rows = found+1, append(rows, row); len(rows) >= 4*pageRows {
 				cut()

@@ -189,11 +189,10 @@ func storedMessage(ctx context.Context, broker *client.Client, m *client.Message
 	if m.State != client.MessageQueued {
 		return nil
 	}
-	found, err := broker.Peek(ctx, m.Topic, m.Queue, m.Offset, 1)
-	if err != nil || len(found.Messages) != 1 || found.Messages[0].ID != m.ID || found.Messages[0].Err() != nil {
-		return nil
+	if found := peekAt(ctx, broker, m.Topic, m.Queue, m.Offset); found != nil && found.ID == m.ID {
+		return found
 	}
-	return found.Messages[0]
+	return nil
 }
 
 // download is a result that is sent as a file instead of JSON.

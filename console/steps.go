@@ -137,6 +137,12 @@ type suspendedRow struct {
 	WaitsFor string    `json:"waits_for" filter:"no"`
 	Since    time.Time `json:"since"`
 	LeftS    float64   `json:"left_s"`
+	Queue    int       `json:"queue" filter:"no"`
+	Offset   count     `json:"offset" filter:"no"`
+}
+
+func (r suspendedRow) locate() (string, int, count, string) {
+	return r.Topic, r.Queue, r.Offset, r.Step
 }
 
 // maxSuspendedRows is how many suspended jobs a page reads, because it is refreshed.
@@ -155,9 +161,10 @@ func suspended(ctx context.Context, broker *client.Client, group string, q url.V
 		}
 		rows = append(rows, suspendedRow{
 			x.ID.String(), x.Topic, x.Tag, x.Step, x.Kind.String(), summary.WaitsFor(x.Kind, x.Step), x.SuspendedAt.UTC(), x.Left.Seconds(),
+			x.Queue, count(x.Offset),
 		})
 	}
 	slices.SortStableFunc(rows, func(a, b suspendedRow) int { return a.Since.Compare(b.Since) })
-	chosen, err := choose(rows, q)
+	chosen, err := chooseJobs(ctx, broker, rows, q)
 	return map[string]any{"list": chosen, "read": len(rows), "partial": partial}, err
 }

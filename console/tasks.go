@@ -3,6 +3,7 @@ package console
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/url"
 	"slices"
 	"time"
@@ -15,6 +16,7 @@ type taskRow struct {
 	Task  string `json:"task" filter:"part"` // as the page shows it
 	Tag   string `json:"tag" filter:"no"`    // empty for the jobs without a tag, and for the other tasks
 	Topic string `json:"topic"`
+	Group string `json:"group"`
 
 	Ready     count `json:"ready"`
 	Blocked   count `json:"blocked"`
@@ -22,6 +24,8 @@ type taskRow struct {
 	Retrying  count `json:"retrying"`
 	Suspended count `json:"suspended"`
 	Dead      count `json:"dead"`
+	// AtLeast says which of these counts may be too low.
+	AtLeast map[string]bool `json:"at_least" filter:"no"`
 
 	Done      count `json:"done"`
 	Failures  count `json:"failures"` // failed and expired attempts
@@ -29,8 +33,10 @@ type taskRow struct {
 	Postponed count `json:"postponed"`
 
 	// These are -1 if nothing was measured.
-	MedianS  float64 `json:"median_s"`
-	SlowS    float64 `json:"slow_s"` // the 99th percentile
+	MedianS  float64 `json:"median_s"`  // of acked attempts
+	SlowS    float64 `json:"slow_s"`    // the 99th percentile
+	TypicalS float64 `json:"typical_s"` // like MedianS and SlowS, for all attempts
+	SlowestS float64 `json:"slowest_s"`
 	WaitS    float64 `json:"wait_s"`
 	SlowWait float64 `json:"slow_wait_s" filter:"no"`
 
@@ -43,7 +49,7 @@ type taskRow struct {
 	FailedByMinute []int `json:"failed_by_minute" filter:"no"`
 }
 
-func taskRowOf(x *client.TaskInfo, now time.Time, schedules []client.ScheduleInfo) taskRow {
+func taskRowOf(x *client.TaskInfo, of *client.TaskList, schedules []client.ScheduleInfo) taskRow {
 	seconds := func(of *client.TaskTimes, d time.Duration) float64 {
 		if of.Count == 0 {
 			return -1
@@ -51,14 +57,15 @@ func taskRowOf(x *client.TaskInfo, now time.Time, schedules []client.ScheduleInf
 		return d.Seconds()
 	}
 	r := taskRow{
-		Task: summary.TaskName(x), Tag: x.Name, Topic: x.Topic, Workers: x.Workers,
+		Task: summary.TaskName(x), Tag: x.Name, Topic: x.Topic, Group: x.Group, Workers: x.Workers, AtLeast: atLeastOf(of),
 		Ready: count(x.Jobs.Ready), Blocked: count(x.Jobs.Blocked), Leased: count(x.Jobs.Leased),
 		Retrying: count(x.Jobs.Retrying), Suspended: count(x.Jobs.Suspended), Dead: count(x.Jobs.Dead),
 		Done: count(x.LastHour.Done), Failures: count(x.LastHour.Failed + x.LastHour.Expired),
 		Lost: count(x.LastHour.Lost), Postponed: count(x.LastHour.Postponed),
 		MedianS: seconds(&x.Run, x.Run.P50), SlowS: seconds(&x.Run, x.Run.P99),
+		TypicalS: seconds(&x.Attempt, x.Attempt.P50), SlowestS: seconds(&x.Attempt, x.Attempt.P99),
 		WaitS: seconds(&x.Wait, x.Wait.P50), SlowWait: seconds(&x.Wait, x.Wait.P99),
-		Notes: append([]summary.TaskNote{}, summary.TaskNotes(x, now, schedules)...),
+		Notes: append([]summary.TaskNote{}, summary.TaskNotes(x, of.Now, schedules)...),
 	}
 	if !x.FailingSince.IsZero() {
 		r.Error = x.Error
@@ -76,13 +83,31 @@ type doneRow struct {
 	RanS  float64   `json:"ran_s"`
 }
 
-// tasks lists the tasks of a group, those with problems first. With the parameter "task", it describes that task.
-func tasks(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
-	group, groups, err := chooseTaskGroup(ctx, broker, q.Get("group"))
-	if group == "" || err != nil {
-		return map[string]any{"group": ""}, err
+func atLeastOf(list *client.TaskList) map[string]bool {
+	at := list.AtLeast
+	return map[string]bool{
+		"ready": at.Ready, "blocked": at.Retrying, "leased": at.Leased, "retrying": at.Retrying, "suspended": at.Retrying, "dead": at.Dead,
 	}
-	found, err := broker.Tasks(ctx, client.TaskQuery{Group: group, Topic: q.Get("topic"), Task: q.Get("task"), CountJobs: true})
+}
+
+// tasks lists the tasks of one group or of all, those with problems first. With the parameter "task", it describes that task.
+func tasks(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+	groups, err := readTaskGroups(ctx, broker)
+	if err != nil {
+		return nil, err
+	}
+	query := client.TaskQuery{Group: q.Get("group"), Topic: q.Get("topic"), Task: q.Get("task"), CountJobs: true}
+	if query.Group == "" && query.Task != "" {
+		query.Group = groups.withTask(query.Task)
+	}
+	var lists []*client.TaskList
+	found := groups.recent
+	if query.Group == "" {
+		lists, err = groups.countAll(ctx, broker, query)
+	} else {
+		found, err = broker.Tasks(ctx, query)
+		lists = append(lists, found)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -90,67 +115,106 @@ func tasks(ctx context.Context, broker *client.Client, q url.Values) (any, error
 	if err != nil {
 		return nil, err
 	}
-	rows := make([]taskRow, len(found.Tasks))
-	for i := range found.Tasks {
-		rows[i] = taskRowOf(&found.Tasks[i], found.Now, schedules)
+	var rows []taskRow
+	shown := map[string]bool{query.Group: true}
+	for _, list := range lists {
+		for i := range list.Tasks {
+			rows, shown[list.Tasks[i].Group] = append(rows, taskRowOf(&list.Tasks[i], list, schedules)), true
+		}
 	}
 	slices.SortStableFunc(rows, func(a, b taskRow) int {
 		return cmp.Or(summary.Severity(b.Notes)-summary.Severity(a.Notes), cmp.Compare(countIf(a.Tag == "", 1), countIf(b.Tag == "", 1)))
 	})
 	chosen, err := choose(rows, q)
-	if err != nil {
-		return nil, err
-	}
 	done := []doneRow{}
 	for _, x := range found.Done {
 		done = append(done, doneRow{x.ID.String(), rows[0].Topic, x.DoneAt.UTC(), x.Ran.Seconds()})
 	}
-	findings, err := holdupsOf(ctx, broker, group)
-	at := found.AtLeast
+	_, offered := choices(groups.numTasks, query.Group)
 	return map[string]any{
-		"group": group, "choices": groups, "list": chosen, "findings": findings,
-		"began": found.Began.UTC(), "counted_s": found.Now.Sub(found.Began).Seconds(),
-		"at_least": map[string]bool{
-			"ready": at.Ready, "blocked": at.Retrying, "leased": at.Leased, "retrying": at.Retrying, "suspended": at.Retrying, "dead": at.Dead,
-		},
+		"group": query.Group, "choices": offered, "list": chosen, "findings": groups.holdups(shown), "uncounted": groups.uncounted,
+		"began": found.Began.UTC(), "counted_s": found.Now.Sub(found.Began).Seconds(), "at_least": atLeastOf(found),
 		"done": done, "workers": append([]string{}, found.Workers...),
 	}, err
 }
 
-// chooseTaskGroup is like choices, for the groups and their numbers of tasks.
-func chooseTaskGroup(ctx context.Context, broker *client.Client, wanted string) (group string, groups []choice, err error) {
-	summaries, err := broker.ListGroups(ctx)
-	if err != nil {
-		return "", nil, err
-	}
-	all, err := broker.Tasks(ctx, client.TaskQuery{})
-	if err != nil {
-		return "", nil, err
-	}
-	n := make(map[string]count, len(summaries))
-	for _, g := range summaries {
-		n[g.Name] = 0
-	}
-	for i := range all.Tasks {
-		n[all.Tasks[i].Group] += countIf(all.Tasks[i].Name != "", 1)
-	}
-	if _, exists := n[summary.DefaultTaskGroup]; exists && len(all.Tasks) == 0 { // as after a restart
-		wanted = cmp.Or(wanted, summary.DefaultTaskGroup)
-	}
-	group, groups = choices(n, wanted)
-	return group, groups, nil
+// taskGroups is what the broker knows about the tasks of all groups without counting their jobs.
+type taskGroups struct {
+	recent    *client.TaskList // the tasks with recent attempts or workers
+	numTasks  map[string]count // of those, for every group
+	rows      []groupRow
+	uncounted int // the groups whose jobs countAll had no time for
 }
 
-// holdupsOf returns the findings about a group that concern all its tasks.
-func holdupsOf(ctx context.Context, broker *client.Client, group string) ([]finding, error) {
-	info, err := broker.ShowGroup(ctx, group)
+func readTaskGroups(ctx context.Context, broker *client.Client) (*taskGroups, error) {
+	summaries, err := broker.ListGroups(ctx)
 	if err != nil {
 		return nil, err
 	}
-	backlog, err := broker.Backlog(ctx, client.BacklogFilter{Group: group})
-	row := groupRow{Group: group, Consumers: len(info.Sessions)}
-	row.setWork(summary.ByGroup(backlog)[group], client.FailedAttempts{})
-	return slices.DeleteFunc(findingsOf([]groupRow{row}), func(f finding) bool { return f.Kind == "retrying" }), err
+	backlog, err := broker.Backlog(ctx, client.BacklogFilter{})
+	if err != nil {
+		return nil, err
+	}
+	g, work := &taskGroups{numTasks: map[string]count{}}, summary.ByGroup(backlog)
+	for _, x := range summaries {
+		row := groupRow{Group: x.Name, Consumers: int(x.Sessions)}
+		row.setWork(work[x.Name], client.FailedAttempts{})
+		g.rows, g.numTasks[x.Name] = append(g.rows, row), 0
+	}
+	if g.recent, err = broker.Tasks(ctx, client.TaskQuery{}); err != nil {
+		return nil, err
+	}
+	for _, x := range g.recent.Tasks {
+		g.numTasks[x.Group] += countIf(x.Name != "", 1)
+	}
+	return g, nil
+}
+
+// withTask returns a group that runs a task.
+func (g *taskGroups) withTask(name string) string {
+	if i := slices.IndexFunc(g.recent.Tasks, func(x client.TaskInfo) bool { return x.Name == name }); i >= 0 {
+		return g.recent.Tasks[i].Group
+	}
+	return summary.DefaultTaskGroup
+}
+
+// censusTime is how long the page of all tasks may have the broker count jobs.
+const censusTime = 2 * time.Second
+
+// countAll returns the tasks of each group that has any. After censusTime, it returns the recent tasks of the remaining
+// groups without their jobs.
+func (g *taskGroups) countAll(ctx context.Context, broker *client.Client, query client.TaskQuery) (lists []*client.TaskList, err error) {
+	var active, idle []string // an idle group can have jobs of tasks whose workers have not started
+	for i := range g.rows {
+		if r := &g.rows[i]; g.numTasks[r.Group] > 0 {
+			active = append(active, r.Group)
+		} else if r.backlog()+r.Held+r.Failed+r.Suspended > 0 {
+			idle = append(idle, r.Group)
+		}
+	}
+	left := slices.Concat(active, idle)
+	for began := time.Now(); len(left) > 0 && time.Since(began) < censusTime; left = left[1:] {
+		query.Group = left[0]
+		switch list, err := broker.Tasks(ctx, query); {
+		case errors.Is(err, client.ErrGroupNotFound), errors.Is(err, client.ErrGroupMode), errors.Is(err, client.ErrNotAllowed):
+		case err != nil:
+			return nil, err
+		case slices.ContainsFunc(list.Tasks, func(x client.TaskInfo) bool { return x.Name != "" }):
+			lists = append(lists, list)
+		}
+	}
+	rest := *g.recent
+	rest.Tasks = slices.DeleteFunc(slices.Clone(rest.Tasks), func(x client.TaskInfo) bool {
+		return !slices.Contains(left, x.Group) || query.Topic != "" && x.Topic != query.Topic
+	})
+	g.uncounted = len(left)
+	return append(lists, &rest), nil
+}
+
+// holdups returns the findings that concern all tasks of the shown groups.
+func (g *taskGroups) holdups(shown map[string]bool) []finding {
+	rows := slices.DeleteFunc(slices.Clone(g.rows), func(r groupRow) bool { return !shown[r.Group] })
+	return slices.DeleteFunc(findingsOf(rows), func(f finding) bool { return f.Kind == "retrying" })
 }
 
 // taskFinding names the tasks that fail often, or that no worker knows.

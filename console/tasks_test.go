@@ -208,3 +208,21 @@ func TestTasksWithOneErrorHaveTheirOwnRowsAndButtons(t *testing.T) {
 		t.Errorf("%q are left", got)
 	}
 }
+
+func TestThePageOfTasksShowsAllGroupsAndTimesFailedAttempts(t *testing.T) {
+	w := startWork(t)
+	w.failTasks("shop", []string{"mail", "charge"}, true)
+	w.failTasks("images", []string{"resize"}, true)
+	w.act("create-topic", url.Values{"name": {"gpu"}}, http.StatusOK, nil) // no worker has ever run its task
+	w.act("create-group", url.Values{"name": {"gpu"}, "topic": {"gpu"}}, http.StatusOK, nil)
+	w.act("send", url.Values{"topic": {"gpu"}, "tag": {"render"}}, http.StatusOK, nil)
+	if all, one := w.rows("tasks", nil), w.rows("tasks", url.Values{"group": {"images"}}); len(all) != 4 || len(one) != 1 || one[0]["slow_s"] != -1.0 {
+		t.Fatalf("all groups have %v, and one has %v", all, one)
+	}
+	b := openTab(t, w.url)
+	b.show("tasks")
+	b.showsRow("No consumers", "gpu")
+	b.until(`document.querySelector('tr.failing td[data-title="run p99"]').textContent.endsWith("s")`)
+	b.click("resize")
+	b.shows("runs in the group images")
+}

@@ -96,6 +96,8 @@ type storedRow struct {
 	Priority string `json:"priority"`
 }
 
+func (r storedRow) locate() (string, int, count, string) { return r.Topic, r.Queue, r.Offset, r.Key }
+
 // rank orders messages from the high to the low priority.
 func (r *storedRow) rank() int { return slices.Index([]string{"high", "normal", "low"}, r.Priority) }
 
@@ -131,7 +133,7 @@ func stored(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 		return nil, err
 	}
 	slices.SortStableFunc(rows, func(a, b storedRow) int { return b.Sent.Compare(a.Sent) })
-	chosen, err := choose(rows, q)
+	chosen, err := chooseJobs(ctx, broker, rows, q)
 	return map[string]any{
 		"list": chosen, "queues": queues, "looked": min(queues, maxLookedQueues), "searched": searched, "unreadable": peeked.unreadable,
 	}, err
@@ -209,7 +211,7 @@ func ready(ctx context.Context, broker *client.Client, group string, q url.Value
 	if err != nil {
 		return nil, err
 	}
-	chosen, err := choose(rows, q)
+	chosen, err := chooseJobs(ctx, broker, rows, q)
 	return map[string]any{
 		"topic": topic, "topics": topics, "ready": n[topic], "later": waiting - min(waiting, suspended[topic]), "list": chosen, "keys": keys,
 		"unreadable": peeked.unreadable,

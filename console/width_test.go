@@ -22,3 +22,14 @@ func TestLeasesFitASmallLaptop(t *testing.T) {
 		}
 	}
 }
+
+func TestTheHeaderHasOneLineOnALaptop(t *testing.T) {
+	b := openTab(t, startWork(t).url)
+	for _, width := range []int64{1366, 1440, 1536, 1680} {
+		call(b, emulation.SetDeviceMetricsOverride, emulation.SetDeviceMetricsOverrideParams{Width: width, Height: 300, DeviceScaleFactor: 1})
+		const withUser = `logout.hidden = false, logout.textContent = "log out administrator", `
+		if height := eval[float64](b, withUser+`document.querySelector("header").offsetHeight`); height > 60 {
+			t.Errorf("at a width of %d the header is %.0f pixels high", width, height)
+		}
+	}
+}

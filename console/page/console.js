@@ -6,7 +6,7 @@ import { cluster } from "./cluster.js";
 import { consumers } from "./consumers.js";
 import { delayed } from "./delayed.js";
 import { failed, retrying } from "./failed.js";
-import { suggest } from "./filter.js";
+import { searchNote, suggest } from "./filter.js";
 import { group } from "./group.js";
 import { leases } from "./leases.js";
 import { message } from "./message.js";
@@ -119,7 +119,7 @@ function put({ title, actions: beside = [], top = [], filter: by, choice = [], b
   if (by) suggest(by);
   if (!part("choice").contains(focused)) part("choice").replaceChildren(...nodes(choice)); // somebody has it open
   part("buttons").replaceChildren(...nodes(buttons));
-  part("content").replaceChildren(...nodes(content));
+  part("content").replaceChildren(...nodes([searchNote(by), content]));
   document.title = `${part("title").textContent} - leasemq`;
   if (left) main.querySelector(".scroll")?.scrollTo(left, 0);
   for (const [name, y] of tops) if (y) main.querySelector(`pre[data-name="${CSS.escape(name)}"]`)?.scrollTo(0, y);

@@ -27,7 +27,7 @@ export async function delayed(query) {
       whole ? "" : note("The search stopped early because there are so many messages. It continues on the next page."),
       el("p", { class: "bar" },
         query.behind ? el("a", { href: address("delayed", { topic, q: query.q }) }, "← first page") : "",
-        next ? el("a", { href: address("delayed", { topic, q: query.q, behind: next }) }, "next page →") : ""),
+        next ? el("a", { href: address("delayed", { topic, q: query.q, behind: next, by: list.by }) }, "next page →") : ""),
     ],
   };
 }

@@ -39,12 +39,15 @@ export const retrying = (query) => (query.kind || query.each ? each : kinds)(ret
 
 // errorsOfTask is the table of errors for the page of a task, or "" if there are none. answer is that for the page.
 export function errorsOfTask(page, { group, list }, q) {
-  const columns = kindColumns(page === "failed" ? deadLetters : retryingJobs, group, [], q);
+  const columns = kindColumns(page === "failed" ? deadLetters : retryingJobs, group, [], filterOf(list, q));
   return list.rows.length ? table(columns.map((c) => ({ ...c, field: undefined })), list.rows) : "";
 }
 
-function kindColumns(of, group, rows, q) {
-  const selection = (k) => ({ kind: k.kind, tag: k.tag, untagged: k.tag || k.any_tag ? "" : "1", q });
+// filterOf fixes how the filter q is read, so that an action selects jobs as the list has done.
+const filterOf = (list, q) => (q ? { q, by: list.by ?? "row" } : {});
+
+function kindColumns(of, group, rows, filter) {
+  const selection = (k) => ({ kind: k.kind, tag: k.tag, untagged: k.tag || k.any_tag ? "" : "1", ...filter });
   const jobsOf = (k) => address(of.page, { group, ...selection(k) });
   return [
     { title: "messages", field: "count", class: "number", cell: (k) => count(k.count, jobsOf(k)) },
@@ -60,7 +63,7 @@ function kindColumns(of, group, rows, q) {
 async function kinds(of, query) {
   const { group, choices, total, paused, looked, whole, list } = await ask(of.page, query);
   if (!group) return noGroup(of.title);
-  const columns = kindColumns(of, group, list.rows, query.q);
+  const columns = kindColumns(of, group, list.rows, filterOf(list, query.q));
   return {
     title: `${of.title}: ${messages(total)} of ${group}`,
     top: [
@@ -70,7 +73,7 @@ async function kinds(of, query) {
       paused ? el("p", { class: "warn" }, `${group} is paused. Retried jobs start when it is resumed.`) : "",
     ],
     filter: list, choice: chooser("group", choices, group),
-    buttons: query.q && list.rows.length ? buttons(of, group, { q: query.q }, " all") : [],
+    buttons: query.q && list.rows.length ? buttons(of, group, filterOf(list, query.q), " all") : [],
     content: [table(columns, list.rows, query.q ? "no message matches" : `there are no ${of.noun}`), more(list)],
   };
 }
@@ -100,7 +103,7 @@ async function each(of, query) {
   return {
     title: query.each ? `${of.title} of ${group}` : first ? first.error || first.end : `No ${of.noun} with this error are left`,
     top: el("p", {}, el("a", { href: address(of.page, { group, q: query.q }) }, `← all errors of ${group}`)),
-    filter: list, buttons: first ? buttons(of, group, { kind: query.kind, tag: query.tag, untagged: query.untagged, q: query.q, all: 1 }, " all") : [],
+    filter: list, buttons: first ? buttons(of, group, { kind: query.kind, tag: query.tag, untagged: query.untagged, ...filterOf(list, query.q), all: 1 }, " all") : [],
     content: [table(columns, list.rows, "nothing"), others ? note(`There are more. ${all} include them.`) : ""],
   };
 }

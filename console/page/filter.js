@@ -2,7 +2,7 @@
 // does the choosing.
 
 import { change, place, where } from "./place.js";
-import { el } from "./show.js";
+import { el, note } from "./show.js";
 
 const input = document.getElementById("filter");
 const list = document.getElementById("suggested");
@@ -16,6 +16,12 @@ let known = { fields: [], rows: [] }, waits;
 export function suggest(by) {
   known = { ...by, fields: [...new Set(by.fields.map((name) => stateNames[name] ?? name))] };
   offer();
+}
+
+// searchNote says that the filter of a list was read as a search.
+export function searchNote(shown) {
+  if (shown?.partial) return el("p", { class: "warn" }, "The filter has searched only a part of these jobs, because there are so many.");
+  return shown?.by === "search" && shown.rows.length ? note("The filter also searched the payloads, keys and tasks, because no row matched it.") : "";
 }
 
 function offer() {
@@ -34,5 +40,5 @@ function offer() {
 input.addEventListener("input", () => {
   offer();
   clearTimeout(waits);
-  waits = setTimeout(() => { if (input.value !== (place()[1].q ?? "")) change({ q: input.value, behind: "" }); }, 300);
+  waits = setTimeout(() => { if (input.value !== (place()[1].q ?? "")) change({ q: input.value, behind: "", by: "" }); }, 300);
 });

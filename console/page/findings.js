@@ -83,7 +83,7 @@ export function taskFindings(findings = []) {
     const failing = kind === "failing";
     const lines = tasks.map((t) => el("span", { class: "line" }, taskLink(t.group, t.task, t.topic === t.group ? "" : t.topic),
       failing ? [" since ", clockTime(t.since), `: ${t.error}`] : ": no running worker knows this task"));
-    const rest = found > tasks.length ? el("a", { href: address("tasks", { group: tasks[0].group }) }, `${number(found - tasks.length)} more`) : "";
+    const rest = found > tasks.length ? el("a", { href: address("tasks") }, `${number(found - tasks.length)} more`) : "";
     return finding(failing ? "bad" : "warn", failing ? "Failing tasks" : "Unknown tasks", lines, rest);
   });
 }

@@ -12,7 +12,7 @@ function post(path, query) {
 // showUser says who is logged in; null: nobody.
 export function showUser(name) {
   out.hidden = !name;
-  out.textContent = `log out ${name ?? ""}`;
+  out.title = out.textContent = `log out ${name ?? ""}`;
 }
 
 // askLogin shows the form, unless it is there.

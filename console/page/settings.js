@@ -28,7 +28,7 @@ function help() {
   const rows = [
     ["s", "find a job"], ["/", "filter"], ["r", "refresh"], ["t", "light or dark"], ["?", "this list"],
     ["word", "the row contains the word"], ["field:value", "the field has that value"], ['field:"two words"', "a value with spaces"],
-    ["leased:>5m", "leased for more than 5 minutes; < means less"],
+    ["leased:>5m", "leased for more than 5 minutes; < means less"], ["order_id:17", "the job has that argument, as in the search"],
   ];
   dialog.replaceChildren(el("h2", { id: "question" }, "Keys and filters"),
     el("dl", {}, rows.map(([key, what]) => [el("dt", {}, el("code", {}, key)), el("dd", {}, what)])),

@@ -16,9 +16,10 @@ import (
 
 // term is one condition of a search text.
 type term struct {
-	field string // empty for a plain word
-	value string
-	text  string // the whole term without its quotes; a key or a task can look like FIELD:VALUE
+	field  string // empty for a plain word
+	value  string
+	source string // the term as it was written
+	text   string // the whole term without its quotes; a key or a task can look like FIELD:VALUE
 	// word is text in lower case. unescaped is word with its JSON escapes decoded, for text that was copied from a body.
 	word, unescaped []byte
 	// literal is a word in lower case that every body with the field's value contains.
@@ -34,7 +35,7 @@ var decimalPattern = regexp.MustCompile(`^-?\d+\.\d+$`)
 // parseTerms splits a search text at spaces outside of quotes.
 func parseTerms(text string) (terms []term) {
 	for _, m := range termPattern.FindAllStringSubmatch(text, -1) {
-		t := term{field: m[2], value: m[4]}
+		t := term{field: m[2], value: m[4], source: m[0]}
 		if t.value == "" {
 			t.value = strings.NewReplacer(`\"`, `"`, `\\`, `\`).Replace(m[3])
 		}

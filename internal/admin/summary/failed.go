@@ -58,7 +58,7 @@ func ofRetrying(
 
 func retryQuery(q client.DeadQuery) client.RetryQuery {
 	return client.RetryQuery{
-		Topic: q.Topic, Error: q.Error, Kind: q.Kind, FailedAfter: q.DiedAfter, FailedBefore: q.DiedBefore,
+		Topic: q.Topic, Error: q.Error, Kind: q.Kind, FailedAfter: q.DiedAfter, FailedBefore: q.DiedBefore, Filter: q.Filter,
 		Key: q.Key, Tag: q.Tag, Untagged: q.Untagged, Words: q.Words, ID: q.ID, Messages: q.Messages, AnswerWithin: q.AnswerWithin,
 	}
 }
