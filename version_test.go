@@ -23,7 +23,14 @@ func TestReferenceListsThisVersionWithItsFormat(t *testing.T) {
 		t.Fatal(err)
 	}
 	minor := regexp.MustCompile(`^\d+\.\d+`).FindString(Version())
-	if row := fmt.Sprintf("\n| %s | %d | %[2]d |", minor, codec.NewestFormat); !strings.Contains(string(page), row) {
-		t.Errorf("the table of formats has no row that begins with %q", row[1:])
+	rows := regexp.MustCompile(`(?m)^\| (\d+\.\d+|unreleased) \| \d+ \|.*`).FindAllString(string(page), 2)
+	if len(rows) < 2 || !strings.Contains(rows[0], fmt.Sprintf("| %d | %[1]d |", codec.NewestFormat)) {
+		t.Fatalf("the table of formats does not begin with format %d: %q", codec.NewestFormat, rows)
+	}
+	if strings.HasPrefix(rows[0], "| unreleased ") {
+		rows = rows[1:]
+	}
+	if !strings.HasPrefix(rows[0], "| "+minor+" ") {
+		t.Errorf("the newest release in the table of formats is not %s: %q", minor, rows[0])
 	}
 }

@@ -105,7 +105,9 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 		return 5
 	case codec.TypeReset:
 		var r codec.Reset
-		if decode(&r); r.KeepCancelled {
+		if decode(&r); r.KeepSuspended {
+			return 12
+		} else if r.KeepCancelled {
 			return 9
 		}
 		return 5
@@ -122,6 +124,15 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 		return 9
 	case codec.TypeTimedResult, codec.TypeResultCopy:
 		return 10
+	case codec.TypeStep:
+		var r codec.Step
+		decode(&r)
+		if r.Op > codec.StepCopy || r.Op == codec.StepClose && r.FromResult != 0 || len(r.Key) > 0 && r.Kind != uint8(protocol.StepChild) {
+			return 12
+		}
+		return 11
+	case codec.TypeStepsEnd:
+		return 11
 	case codec.TypeTooLate:
 		var r codec.TooLate
 		decode(&r)
@@ -169,6 +180,8 @@ func rowVersion(kind codec.RowKind) uint32 {
 	case kind == codec.RowFormat, kind == codec.RowScheduleControl, kind == codec.RowJobDeadline, kind == codec.RowPastAttempts,
 		kind == codec.RowResults, kind == codec.RowRetried:
 		return 9
+	case kind >= codec.RowStepJob && kind <= codec.RowStepChild, kind == codec.RowFormerTopic:
+		return 11
 	}
 	return newestFormat
 }

@@ -39,6 +39,7 @@ func TestMixedDirectory(t *testing.T) {
 		r.writeRetriedDeadLetter(prefix + "revived")
 		r.writeLateWithoutDelivery(prefix + "missed")
 		r.writeSteps(prefix + "steps")
+		r.writeStepRecovery(prefix + "recovery")
 		r.writeFormerTopic(prefix + "former")
 		if prefix == "new-" {
 			r.writeFairGroupAndReset()

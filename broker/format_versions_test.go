@@ -404,7 +404,7 @@ func TestMixedDirectoryOfVersion11(t *testing.T) {
 		for _, x := range a.Rows {
 			got = append(got, fmt.Sprintf("%s %s %s", x.Kind, x.State, x.Value))
 		}
-		const want = "signal done yes,run done kept,wait done ,sleep done ,send done ,gather open ,child done result,child closed why,child open "
+		const want = "signal done yes,run done kept,wait done yes,sleep done ,send done ,gather open ,child done result,child closed why,child open "
 		if strings.Join(got, ",") != want {
 			t.Errorf("the parent in %s has the steps %q", name, got)
 		}

@@ -79,7 +79,7 @@ func formatIn(t testing.TB, path string) uint32 {
 }
 
 // newestFormat is the format version of new segments and snapshots.
-const newestFormat = 11
+const newestFormat = 12
 
 // snapshotFormat takes a snapshot and says which format version it has.
 func (r *rig) snapshotFormat() uint32 {
@@ -345,6 +345,42 @@ func (r *rig) writeSteps(name string) {
 	c.change(s, protocol.ChangeEntry{Receipt: children[1], Ordinal: 1, Cause: protocol.CauseReject})
 	c.step(s, parents[0], protocol.StepEntry{Op: protocol.CloseChild, Name: "g", Key: "closed", Data: []byte("why")})
 	c.change(s, protocol.ChangeEntry{Receipt: parents[0], Ordinal: 1, Cause: protocol.CauseSuspended})
+}
+
+// writeStepRecovery leaves a suspended job that was repaired in every way and has outlasted a reset, and a finished job.
+func (r *rig) writeStepRecovery(name string) {
+	c := r.dial()
+	c.createTopic(name, 1)
+	id, s := c.sendBodies(name, "repaired")[0].MessageID, c.register(name, "w").Session
+	run := func(entries ...protocol.StepEntry) []byte {
+		r.commit()
+		receipt := c.pop(popRequest(s, name, 1)).Rows[0].Receipt
+		c.step(s, receipt, entries...)
+		return receipt
+	}
+	end := func(cause protocol.Cause, receipt []byte) {
+		c.change(s, protocol.ChangeEntry{Receipt: receipt, Ordinal: 1, Cause: cause})
+	}
+	signal := func(key string) {
+		c.ok(protocol.OpSignal, 0, &protocol.SignalRequest{MessageID: id, Name: "chat", Key: key, Value: []byte(key)}, nil)
+	}
+	resume := func(from string) {
+		c.ok(protocol.OpResumeJob, 0, &protocol.ResumeJobRequest{Group: name, Topic: name, MessageID: id, FromStep: from}, nil)
+	}
+	signal("bad")
+	end(protocol.CauseReject, run(
+		protocol.StepEntry{Op: protocol.SaveFailure, Name: "charge", Data: []byte("declined")},
+		protocol.StepEntry{Op: protocol.AwaitSignalKeepOpen, Name: "turn", Key: "chat"}, save("forgotten", ""),
+		protocol.StepEntry{Op: protocol.MarkUncaught, Name: "turn"}, protocol.StepEntry{Op: protocol.RestoreFailures, Name: "charge", Ms: 1}))
+	signal("good")
+	resume("forgotten")
+	end(protocol.CauseSuspended, run(protocol.StepEntry{Op: protocol.StartSleep, Name: "nap", Ms: protocol.MaxStepMs}))
+	resume("")
+	end(protocol.CauseSuspended, run(
+		protocol.StepEntry{Op: protocol.NoteFailure, Name: "mail", Data: []byte("down")}, protocol.StepEntry{Op: protocol.AwaitSignal, Name: "end"}))
+	c.ok(protocol.OpResetGroup, 0, &protocol.ResetGroupRequest{Group: name, Topic: name, To: protocol.ResetToOffset, At: 1}, nil)
+	c.sendBodies(name, "finished")
+	c.ack(s, run(save("only", "value")))
 }
 
 // writeFormerTopic leaves a group without workers, one of whose two topics was deleted and created again.

@@ -31,12 +31,48 @@ type stepJob struct {
 }
 
 type modelStep struct {
-	kind           protocol.StepKind
-	name, key      string
-	value          string
-	ms, deadlineMs int64
-	final          protocol.StepState // 0 while a state can still change
-	child          *stepJob
+	kind               protocol.StepKind
+	name, key          string
+	value              string
+	ms, deadlineMs     int64
+	final              protocol.StepState // 0 while a state can still change
+	child              *stepJob
+	signal             *modelStep // that a wait has read
+	keepOpen, uncaught bool
+}
+
+func (j *stepJob) remove(isRemoved func(*modelStep) bool) {
+	if j.steps = slices.DeleteFunc(slices.Clone(j.steps), isRemoved); !slices.Contains(j.steps, j.awaited) {
+		j.awaited = nil
+	}
+}
+
+func (j *stepJob) clearUncaught() {
+	for _, s := range j.steps {
+		s.uncaught = false
+	}
+}
+
+// newestWait returns the last wait for the signals with a name, or an empty step.
+func (j *stepJob) newestWait(name string) *modelStep {
+	for _, s := range slices.Backward(j.steps) {
+		if s.kind == protocol.StepWait && cmp.Or(s.key, s.name) == name {
+			return s
+		}
+	}
+	return new(modelStep)
+}
+
+// readSignals gives each open wait the oldest unread signal of its name.
+func (j *stepJob) readSignals() {
+	for _, wait := range j.steps {
+		for _, s := range j.steps {
+			if wait.kind == protocol.StepWait && wait.final == 0 && wait.signal == nil && s.kind == protocol.StepSignal &&
+				s.name == cmp.Or(wait.key, wait.name) && !slices.ContainsFunc(j.steps, func(w *modelStep) bool { return w.signal == s }) {
+				wait.signal = s
+			}
+		}
+	}
 }
 
 func (j *stepJob) find(name, key string, kinds ...protocol.StepKind) *modelStep {
@@ -67,7 +103,7 @@ func (m *stepModel) stateOf(j *stepJob, s *modelStep) protocol.StepState {
 	case s.final != 0:
 		return s.final
 	case s.kind == protocol.StepSleep && !m.isOverdue(s), s.kind == protocol.StepChild && s.child.isOpen(),
-		s.kind == protocol.StepWait && j.find(s.name, "", protocol.StepSignal) == nil:
+		s.kind == protocol.StepWait && s.signal == nil:
 		return protocol.StepOpen
 	case s.kind == protocol.StepChild:
 		return protocol.StepFailed
@@ -106,10 +142,20 @@ func (m *stepModel) ack(j *stepJob, result string) {
 func (m *stepModel) retry(j *stepJob) {
 	j.state = "ready"
 	for _, s := range j.steps {
-		if s.kind == protocol.StepGather && s.deadlineMs != 0 {
+		switch {
+		case s.kind == protocol.StepRun && (s.uncaught || s.final == protocol.StepFailed):
+			j.remove(func(x *modelStep) bool { return x == s })
+		case s.uncaught && s.final == protocol.StepTimedOut && s.kind == protocol.StepWait:
+			s.final, s.deadlineMs = 0, m.nowMs+s.ms
+		case s.uncaught && s.final == protocol.StepTimedOut:
+			s.final, s.deadlineMs = 0, 0
+			j.remove(func(c *modelStep) bool { return c.kind == protocol.StepChild && c.final != protocol.StepDone })
+		case s.kind == protocol.StepGather && s.deadlineMs != 0:
 			s.deadlineMs = m.nowMs + s.ms
 		}
 	}
+	j.clearUncaught()
+	j.readSignals()
 	for _, s := range j.pending("") {
 		if s.child.state == "dead" {
 			m.retry(s.child)
@@ -117,8 +163,50 @@ func (m *stepModel) retry(j *stepJob) {
 	}
 }
 
-// resume makes the suspended jobs ready that have nothing to wait for.
+// rewind forgets the steps of a job from first on. A job has only one gather.
+func (m *stepModel) rewind(j *stepJob, first *modelStep) {
+	later := j.steps[slices.Index(j.steps, first):]
+	forgetsChildren := slices.Contains(later, j.find("g", "", protocol.StepGather))
+	for _, c := range j.pending("") {
+		if forgetsChildren {
+			m.finish(c.child)
+		}
+	}
+	j.remove(func(s *modelStep) bool {
+		switch s.kind {
+		case protocol.StepChild:
+			return forgetsChildren
+		case protocol.StepSignal:
+			return slices.ContainsFunc(later, func(w *modelStep) bool { return w.signal == s })
+		}
+		return s.kind != protocol.StepRewind && slices.Contains(later, s)
+	})
+	j.steps = append(j.steps, &modelStep{kind: protocol.StepRewind, name: first.name})
+}
+
+// timeOut ends the overdue waits of a job, and the overdue gathers of an open one.
+func (m *stepModel) timeOut(j *stepJob) {
+	for _, s := range j.steps {
+		if !m.isOverdue(s) || m.stateOf(j, s) != protocol.StepOpen || s.kind == protocol.StepGather && !j.isOpen() {
+			continue
+		}
+		s.final = protocol.StepTimedOut
+		for _, c := range j.pending(s.name) {
+			if c.final = protocol.StepTimedOut; c.child.state == "dead" {
+				c.final, c.value = protocol.StepClosed, "no"
+			}
+			m.finish(c.child)
+		}
+	}
+}
+
+// resume saves time-outs, and makes the suspended jobs ready that have nothing to wait for.
 func (m *stepModel) resume() {
+	for _, j := range m.jobs {
+		if j.isOpen() {
+			m.timeOut(j)
+		}
+	}
 	for _, j := range m.jobs {
 		if s := j.awaited; j.state == "suspended" && (s == nil || m.isOverdue(s) || m.stateOf(j, s) != protocol.StepOpen) {
 			j.state = "ready"
@@ -130,6 +218,7 @@ var modelKinds = map[protocol.StepOp]protocol.StepKind{
 	protocol.SaveValue: protocol.StepRun, protocol.StartSleep: protocol.StepSleep, protocol.AwaitSignal: protocol.StepWait,
 	protocol.SendChild: protocol.StepSend, protocol.BeginGather: protocol.StepGather, protocol.AddChild: protocol.StepChild,
 	protocol.AwaitChildren: protocol.StepGather, protocol.CloseChild: protocol.StepChild,
+	protocol.SaveFailure: protocol.StepRun, protocol.NoteFailure: protocol.StepRun, protocol.AwaitSignalKeepOpen: protocol.StepWait,
 }
 
 // change returns the state of a step after an entry of STEP, or 0 if the entry is invalid.
@@ -137,17 +226,24 @@ func (m *stepModel) change(j *stepJob, x protocol.StepEntry) protocol.StepState 
 	kind := modelKinds[x.Op]
 	s, gather := j.find(x.Name, x.Key, kind), j.find(x.Name, "", protocol.StepGather)
 	switch {
-	case s != nil:
+	case s != nil && s.final != protocol.StepFailed:
 	case x.Op == protocol.AwaitChildren, x.Op == protocol.CloseChild, x.Op == protocol.AddChild && gather == nil:
 		return 0
 	case x.Op == protocol.AddChild && gather.final != 0:
 		return protocol.StepTimedOut
 	default:
-		s = &modelStep{kind: kind, name: x.Name, key: x.Key, ms: int64(x.Ms)}
+		if j.remove(func(note *modelStep) bool { return note == s }); x.Op != protocol.NoteFailure {
+			j.clearUncaught()
+		}
+		if x.Op == protocol.AddChild && gather.ms != 0 && gather.deadlineMs == 0 {
+			gather.deadlineMs = m.nowMs + gather.ms
+		}
+		s = &modelStep{kind: kind, name: x.Name, key: x.Key, ms: int64(x.Ms), keepOpen: x.Op == protocol.AwaitSignalKeepOpen}
 		j.steps = append(j.steps, s)
 		switch kind {
 		case protocol.StepRun:
 			s.value = string(x.Data)
+			s.final = map[protocol.StepOp]protocol.StepState{protocol.SaveFailure: protocol.StepClosed, protocol.NoteFailure: protocol.StepFailed}[x.Op]
 		case protocol.StepSend, protocol.StepChild:
 			s.child = &stepJob{state: "ready"}
 			m.jobs = append(m.jobs, s.child)
@@ -160,33 +256,33 @@ func (m *stepModel) change(j *stepJob, x protocol.StepEntry) protocol.StepState 
 			}
 		}
 	}
-	awaits := x.Op == protocol.StartSleep || x.Op == protocol.AwaitSignal || x.Op == protocol.AwaitChildren
+	j.readSignals()
+	awaits := kind == protocol.StepSleep || kind == protocol.StepWait || x.Op == protocol.AwaitChildren
 	switch state := m.stateOf(j, s); {
 	case x.Op == protocol.CloseChild && state == protocol.StepFailed:
 		s.final, s.value = protocol.StepClosed, string(x.Data)
 		m.finish(s.child)
-	case awaits && state == protocol.StepOpen && m.isOverdue(s):
-		s.final = protocol.StepTimedOut
-		for _, c := range j.pending(s.name) {
-			c.final = protocol.StepTimedOut
-			m.finish(c.child)
-		}
 	case awaits && state == protocol.StepOpen:
 		j.awaited = s
 	}
 	return m.stateOf(j, s)
 }
 
-func (m *stepModel) signal(j *stepJob, name, value string) protocol.SignalOutcome {
-	switch wait := j.find(name, "", protocol.StepWait); {
+func (m *stepModel) signal(j *stepJob, name, key, value string) protocol.SignalOutcome {
+	m.timeOut(j)
+	switch wait, same := j.newestWait(name), j.find(name, key, protocol.StepSignal); {
 	case j.state == "finished":
 		return protocol.SignalEnded
-	case j.find(name, "", protocol.StepSignal) != nil:
+	case j.state == "dead" && wait.uncaught && wait.signal != nil && (same == nil || same == wait.signal):
+		j.remove(func(s *modelStep) bool { return s == wait.signal })
+		wait.signal, wait.uncaught = nil, false
+	case same != nil:
 		return protocol.SignalDuplicate
-	case wait != nil && wait.final != 0:
+	case wait.final != 0 && !wait.keepOpen:
 		return protocol.SignalTooLate
 	}
-	j.steps = append(j.steps, &modelStep{kind: protocol.StepSignal, name: name, value: value})
+	j.steps = append(j.steps, &modelStep{kind: protocol.StepSignal, name: name, key: key, value: value})
+	j.readSignals()
 	return protocol.SignalStored
 }
 
@@ -206,7 +302,7 @@ func TestStepsInLockstep(t *testing.T) {
 	runs := testsize.Choose(1, 2, 300)
 	for seed := first; seed < first+uint64(runs); seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			d := &stepLockstep{stepRig: newStepRig(t, nil), rnd: rand.New(rand.NewPCG(seed, 5)), seen: seen}
+			d := &stepLockstep{stepRig: newRecoveryRig(t, nil), rnd: rand.New(rand.NewPCG(seed, 5)), seen: seen}
 			d.take() // subscribes
 			for range 400 {
 				d.m.nowMs = d.clock.Wall().UnixMilli()
@@ -223,7 +319,9 @@ func TestStepsInLockstep(t *testing.T) {
 			}
 		})
 	}
-	for _, want := range []string{"child closed", "child timed_out", "child done", "gather failed", "wait timed_out", "wait done", "sleep done"} {
+	for _, want := range []string{
+		"child closed", "child timed_out", "child done", "gather failed", "wait timed_out", "wait done", "sleep done", "run closed", "rewind done",
+	} {
 		if !seen[want] && runs >= 100 {
 			t.Errorf("no history had a step %q", want)
 		}
@@ -260,16 +358,14 @@ func (d *stepLockstep) act() {
 	case n < 77:
 		if j := d.pick("signal", unfinished...); j != nil {
 			r, a := protocol.SignalRequest{MessageID: j.id, Name: one(d.rnd, "wait0", "wait1", "run0"), Value: fmt.Append(nil, n)}, protocol.SignalAnswer{}
-			if d.c.ok(protocol.OpSignal, 0, &r, &a); a.Outcome != d.m.signal(j, r.Name, string(r.Value)) {
+			r.Key = one(d.rnd, "", "", "a", "b")
+			if d.c.ok(protocol.OpSignal, 0, &r, &a); a.Outcome != d.m.signal(j, r.Name, r.Key, string(r.Value)) {
 				d.fail("the signal %s has the outcome %d", r.Name, a.Outcome)
 			}
 		}
 	case n < 85:
 		if j := d.pick("retry", "dead"); j != nil {
-			offset := uint64(slices.Index(d.m.jobs, j))
-			ref := protocol.DeadRef{Offset: offset, Token: d.look(offset).Token}
-			d.c.ok(protocol.OpRetryDead, 0, &protocol.DeadRequest{Group: "t", Topic: "t", Entries: []protocol.DeadRef{ref}}, nil)
-			d.m.retry(j)
+			d.retry(j)
 		}
 	case n < 88:
 		if j := d.pick("cancel", unfinished...); j != nil {
@@ -277,6 +373,37 @@ func (d *stepLockstep) act() {
 		}
 	default:
 		d.disturb(n)
+	}
+}
+
+// namedSteps returns the steps that a worker or an operator can name.
+func (j *stepJob) namedSteps() []*modelStep {
+	return slices.DeleteFunc(slices.Clone(j.steps), func(s *modelStep) bool { return s.kind >= protocol.StepChild })
+}
+
+func (d *stepLockstep) retry(j *stepJob) {
+	offset := uint64(slices.Index(d.m.jobs, j))
+	if steps := j.namedSteps(); len(steps) > 0 && d.rnd.IntN(3) == 0 {
+		first := one(d.rnd, steps...)
+		d.trace = append(d.trace, "  from "+first.name)
+		d.c.ok(protocol.OpResumeJob, 0, &protocol.ResumeJobRequest{Group: "t", Topic: "t", Offset: offset, MessageID: j.id, FromStep: first.name}, nil)
+		d.m.rewind(j, first)
+	} else {
+		ref := protocol.DeadRef{Offset: offset, Token: d.look(offset).Token}
+		d.c.ok(protocol.OpRetryDead, 0, &protocol.DeadRequest{Group: "t", Topic: "t", Entries: []protocol.DeadRef{ref}}, nil)
+	}
+	d.m.retry(j)
+}
+
+// markUncaught asks for marks on random steps, of which only those get one that can have killed the job.
+func (d *stepLockstep) markUncaught(j *stepJob) {
+	for _, s := range j.namedSteps() {
+		if d.rnd.IntN(3) > 0 {
+			d.trace = append(d.trace, "  uncaught "+s.name)
+			d.c.step(d.session, j.receipt, protocol.StepEntry{Op: protocol.MarkUncaught, Name: s.name})
+			s.uncaught = s.final == protocol.StepClosed ||
+				d.m.stateOf(j, s) != protocol.StepOpen && (s.kind == protocol.StepGather || s == j.newestWait(cmp.Or(s.key, s.name)))
+		}
 	}
 }
 
@@ -323,7 +450,11 @@ func (d *stepLockstep) pop() {
 func (d *stepLockstep) handle(j *stepJob) {
 	n, ms := fmt.Sprint(d.rnd.IntN(2)), one[uint64](d.rnd, 0, 1500, 4500)
 	key, child := one(d.rnd, "a", "b", "c"), encoded(d.t, "child")
-	switch choice := d.rnd.IntN(16); choice {
+	switch choice := d.rnd.IntN(20); choice {
+	case 16:
+		d.change(j, protocol.StepEntry{Op: one(d.rnd, protocol.SaveFailure, protocol.NoteFailure), Name: "run" + n})
+	case 17, 18:
+		d.change(j, protocol.StepEntry{Op: one(d.rnd, protocol.AwaitSignal, protocol.AwaitSignalKeepOpen), Name: "turn " + key, Key: "wait0", Ms: ms})
 	case 0:
 		d.change(j, save("run"+n, key), protocol.StepEntry{Op: protocol.SendChild, Name: "send" + n, Topic: "t", Data: child})
 	case 1:
@@ -343,6 +474,7 @@ func (d *stepLockstep) handle(j *stepJob) {
 		d.c.finishWith(d.session, j.receipt, key)
 		d.m.ack(j, key)
 	default:
+		d.markUncaught(j)
 		d.end(j.receipt, protocol.CauseReject)
 		j.state = "dead"
 	}
@@ -395,7 +527,7 @@ func (d *stepLockstep) compare() {
 		var want []string
 		for _, s := range j.steps {
 			d.seen[fmt.Sprint(s.kind, " ", d.m.stateOf(j, s))] = true
-			want = append(want, fmt.Sprintf("%s %s/%s %s %s", s.kind, s.name, s.key, d.m.stateOf(j, s), s.value))
+			want = append(want, fmt.Sprintf("%s %s/%s %s %s", s.kind, s.name, s.key, d.m.stateOf(j, s), cmp.Or(s.signal, s).value))
 		}
 		if got := d.list(uint64(offset)); !slices.Equal(got, want) {
 			d.fail("job %d has the steps\n%q, want\n%q", offset, got, want)

@@ -18,8 +18,9 @@ import (
 // stepRig is a broker with the topic and the group t, and one session whose client knows steps.
 type stepRig struct {
 	*rig
-	c       *conn
-	session uint64
+	c        *conn
+	session  uint64
+	features uint64 // in addition to those of a worker of version 0.6
 }
 
 func newStepRig(t testing.TB, change func(*Options)) *stepRig {
@@ -39,7 +40,7 @@ func newStepRig(t testing.TB, change func(*Options)) *stepRig {
 
 func (r *stepRig) connect() {
 	r.c = r.dial()
-	r.c.hello(protocol.FeatureSteps | protocol.FeatureReject)
+	r.c.hello(protocol.FeatureSteps | protocol.FeatureReject | r.features)
 }
 
 // take pops all ready jobs.
@@ -131,9 +132,8 @@ func TestAChildDoesNotStartAfterItsTimeOutIfACrashCutsOffItsCancellation(t *test
 	parent, entries := r.takeOne(), fanOut(t, "t", "k")
 	entries[0].Ms = 1000
 	r.c.step(r.session, parent, entries...)
-	r.advance(2 * time.Second)
 	before := r.e.Log().Appended()
-	r.c.step(r.session, parent, entries...)
+	r.advance(time.Second)
 	records := r.recordsFrom(before) // the time-out, and the cancellation
 	r.e.Abort()
 	r.cut(records[1])

@@ -108,6 +108,7 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpChangeOpen: {&protocol.ChangeOpenRequest{Change: protocol.RetryNow, Messages: protocol.DeadRequest{
 			Group: "billing", Topic: "orders", Entries: make([]protocol.DeadRef, 1),
 		}}, "manage group:billing"},
+		protocol.OpResumeJob:     {&protocol.ResumeJobRequest{Group: "billing", Topic: "orders"}, "manage group:billing"},
 		protocol.OpRetryDead:     {&protocol.DeadRequest{Group: "billing", Topic: "orders", Entries: make([]protocol.DeadRef, 1)}, "manage group:billing"},
 		protocol.OpDropDead:      {&protocol.DeadRequest{Group: "billing", Topic: "orders", Entries: make([]protocol.DeadRef, 1)}, "manage group:billing"},
 		protocol.OpListLeases:    {&protocol.ListLeasesRequest{Group: "billing", Max: 1}, "look group:billing"},

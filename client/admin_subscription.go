@@ -193,6 +193,10 @@ type ResetQueue struct {
 	Passed uint64 // unfinished messages that the group skips
 	Leased uint64 // leases that the reset ends
 	Dead   uint64 // dead letters that the reset drops
+
+	// SuspendedKept and SuspendedEnded count the open jobs before Next that are or have been suspended. Only a reset to the
+	// latest position ends them, and they are then part of Passed.
+	SuspendedKept, SuspendedEnded uint64
 }
 
 // ResetGroup moves a group to another position. Consumers can keep running. Handlers whose leases end are cancelled
@@ -235,8 +239,12 @@ func (c *Client) ResetGroup(ctx context.Context, group string, to Position, o Re
 		if err := c.admin(ctx, protocol.OpResetGroup, r.Validate(), &r, &a); err != nil {
 			return list, err
 		}
-		for _, x := range a.Rows {
-			list = append(list, ResetQueue{topic, int(x.Queue), x.Before, x.Next, x.Again, x.Passed, x.Leased, x.Dead})
+		for i, x := range a.Rows {
+			var s protocol.ResetSuspended
+			if i < len(a.Suspended) {
+				s = a.Suspended[i]
+			}
+			list = append(list, ResetQueue{topic, int(x.Queue), x.Before, x.Next, x.Again, x.Passed, x.Leased, x.Dead, s.Kept, s.Ended})
 		}
 	}
 	return list, err

@@ -42,6 +42,9 @@ type Delivery struct {
 	// HasSteps says that an earlier attempt has saved steps, so code without steps must not run the job. MayHaveSteps says
 	// that the broker admits steps for it. Package step checks both.
 	HasSteps, MayHaveSteps bool
+	// HasStepRecovery says that the broker can store failures of steps and waits for repeated signals. NeedsStepRecovery
+	// says that the job has such steps, or was retried from a step, so code that does not know them must not run it.
+	HasStepRecovery, NeedsStepRecovery bool
 
 	session *Session
 	run     *consumerRun          // set by Consumer.Run before the handler gets the message

@@ -84,7 +84,7 @@ func encodeOffline(m *Message) ([]byte, error) {
 	if _, err := m.queue(); err != nil {
 		return nil, err
 	}
-	p := &Producer{link: offlineLink(), compression: codec.Zstd, compressAbove: codec.MaxBody}
+	p := &Producer{link: offlineLink(), compression: codec.Zstd, compressAbove: codec.MaxBody, encodesChildren: true}
 	var x codec.Message
 	if err := p.stored(&x, m); err != nil {
 		return nil, err
@@ -104,6 +104,7 @@ func offlineLink() *link {
 
 func deliverOffline(payload []byte, group string, earlier []Attempt, steps any) *Delivery {
 	d := &Delivery{offline: &offlineLease{group: group, earlier: earlier, steps: steps.(offlineSteps)}, MayHaveSteps: true}
+	d.HasStepRecovery = true
 	var v codec.View
 	d.err = v.Parse(payload)
 	d.contents = contentsOf(payload, &v)
@@ -162,7 +163,7 @@ func offlineDeadline() time.Time {
 
 // changeStepsOffline refuses what a client with the default limits would refuse.
 func (d *Delivery) changeStepsOffline(changes []StepChange) (results []protocol.StepResult, full bool, err error) {
-	if _, err = (&Client{link: offlineLink()}).stepEntries(changes); err != nil {
+	if _, err = (&Client{link: offlineLink()}).stepEntries(d, changes); err != nil {
 		return nil, false, err
 	}
 	if d.offline == nil {

@@ -24,18 +24,25 @@ type (
 // ends without counting as an attempt, and the job is delivered again when the step can continue.
 var ErrSuspended = errors.New("leasemq: the job is suspended")
 
-// Step is a stored step of a job, one of its awaited children, or a signal. A lost step may have no name.
+// Step is a stored step of a job, one of its awaited children, or a signal. A lost or expired step may have no name.
 type Step struct {
-	Kind    StepKind
-	State   StepState
-	Name    string
-	Key     string // tells an awaited child from its siblings
-	Awaited bool   // it is the latest step that the job has waited for
+	Kind  StepKind
+	State StepState
+	Name  string
+	// Key tells an awaited child from its siblings, and a signal from others of its name. For a failed function, it is the
+	// name of the error's type. For a wait, see SignalName.
+	Key     string
+	Awaited bool // it is the latest step that the job has waited for
 	AddedAt time.Time
+	EndedAt time.Time // zero while the step is open, and if the time is unknown
 	// Duration is how long a function has run, the length of a sleep, or a time-out. For a child that is done, it is the
 	// time until its ack.
 	Duration time.Duration
 	Left     time.Duration // of the sleep or the time-out of an open step; 0 if there is none
+
+	Uncaught bool // the job has not handled this step's failure, time-out or mistyped signal
+	KeepOpen bool // the job accepts the signal of this wait after its time-out too
+	Unread   bool // no wait has taken this signal
 
 	// These fields describe a child. Topic is empty if it was deleted.
 	ID     MessageID
@@ -44,17 +51,22 @@ type Step struct {
 	Offset uint64
 	Ending Ending
 
-	// HasValue says that Value is a saved value, a signal, or the result of a child. For a child that has failed and for a
-	// lost step, Value is the reason as text.
+	// HasValue says that Value is a saved value, the result of a child, a signal, or the signal that a wait has read. For a
+	// failure and for a lost step, Value is the reason as text.
 	HasValue   bool
 	Value      []byte
 	ValueBytes int // the length of the whole value, if Value was cut
 }
 
+// SignalName returns the name of the signal that a wait takes.
+func (s *Step) SignalName() string { return cmp.Or(s.Key, s.Name) }
+
 // JobSteps are the steps of a job, in the order in which they were stored.
 type JobSteps struct {
-	Steps []Step
-	Full  bool // the job has reached its limit of steps or of saved bytes
+	Steps    []Step
+	Full     bool // the job has reached its limit of steps or of saved bytes
+	Finished bool // the job has finished, and Steps are as they were then
+	Rewinds  int  // how many of Steps record a retry from a step
 }
 
 // StepsOptions select the steps for Client.ListSteps.
@@ -62,26 +74,38 @@ type StepsOptions struct {
 	Group, Topic string
 	Queue        int
 	Offset       uint64
-	Name         string // only the step with this name, its children and its signal; empty: all
+	Name         string // only the step with this name, its children and the signals of that name; empty: all
 	// MaxValueBytes cuts each value to that length. With 0, values are whole.
 	MaxValueBytes int
+	// Forgotten selects instead what Client.RetryFromStep would forget for the step Name.
+	Forgotten bool
+	// Job, if set, replaces Group, Topic, Queue and Offset, as in Client.StepsOfJob.
+	Job JobRef
 }
 
-// ListSteps returns the steps of an open or dead job. A job that has finished has none. The user needs the right to look
-// at the group and the topic.
+// ListSteps returns the steps of a job. They stay for up to 24 hours after it has finished. The user needs the right to
+// look at the group and the topic.
 //
 // Errors: ErrGroupNotFound, ErrTopicNotFound; ErrUnsupported if the broker is too old for steps.
 func (c *Client) ListSteps(ctx context.Context, o StepsOptions) (JobSteps, error) {
+	if o.Job != (JobRef{}) {
+		m, group, err := c.findJobWithSteps(ctx, protocol.OpListSteps, o.Job)
+		if err != nil || group == "" {
+			return JobSteps{}, err
+		}
+		o.Group, o.Topic, o.Queue, o.Offset = group, m.Topic, m.Queue, m.Offset
+	}
 	if o.Queue < 0 || o.Queue >= protocol.MaxQueuesPerTopic || o.MaxValueBytes < 0 {
 		return JobSteps{}, invalid(protocol.OpListSteps, "invalid queue %d or value size %d", o.Queue, o.MaxValueBytes)
 	}
 	return c.listSteps(ctx, &protocol.ListStepsRequest{
-		Group: o.Group, Topic: o.Topic, Queue: uint16(o.Queue), Offset: o.Offset, Name: o.Name,
+		Group: o.Group, Topic: o.Topic, Queue: uint16(o.Queue), Offset: o.Offset, Name: o.Name, Forgotten: o.Forgotten,
 		MaxValueBytes: uint32(min(cmp.Or(o.MaxValueBytes, protocol.MaxStepValueBytes), protocol.MaxStepValueBytes)),
 	})
 }
 
-// ListSteps is Client.ListSteps for the holder of a job. name is as in StepsOptions.
+// ListSteps is Client.ListSteps for the holder of a job. name is as in StepsOptions. The list omits failures
+// that are not final, and signals that no wait has read.
 //
 // Errors: those of SaveCheckpoint; ErrTooLarge if the results of its children have filled the job far beyond its limit.
 func (d *Delivery) ListSteps(ctx context.Context, name string) (JobSteps, error) {
@@ -105,19 +129,55 @@ func (c *Client) listSteps(ctx context.Context, r *protocol.ListStepsRequest) (l
 	for {
 		var a protocol.ListStepsAnswer
 		if err := c.link.roundTripAliased(ctx, protocol.OpListSteps, r, &a); err != nil {
+			if r.Forgotten {
+				err = c.tooOldForStepRecovery(protocol.OpListSteps, "retries from a step", err)
+			}
 			return JobSteps{}, err
 		}
 		if len(r.Receipt) > 0 && a.Bytes > 2*protocol.MaxJobStepBytes { // a worker keeps all values in memory
 			return JobSteps{}, &StatusError{Op: protocol.OpListSteps, Status: protocol.TooLarge, Message: protocol.JobIsFull}
 		}
-		list.Full, list.Steps = a.Full, slices.Grow(list.Steps, len(a.Rows))
-		for i := range a.Rows {
-			list.Steps = append(list.Steps, stepOf(&a.Rows[i]))
-		}
-		if a.Next <= r.From {
+		if list.addPage(&a); a.Next <= r.From {
+			if len(a.Details) == 0 {
+				list.pairSignalsByName()
+			}
 			return list, nil
 		}
 		r.From = a.Next
+	}
+}
+
+func (list *JobSteps) addPage(a *protocol.ListStepsAnswer) {
+	list.Full, list.Finished, list.Steps = a.Full, a.Finished, slices.Grow(list.Steps, len(a.Rows))
+	for i := range a.Rows {
+		s := stepOf(&a.Rows[i])
+		if i < len(a.Details) {
+			x := &a.Details[i]
+			if s.Uncaught, s.KeepOpen, s.Unread = x.Uncaught, x.KeepOpen, x.Unread; x.EndedMs != 0 {
+				s.EndedAt = time.UnixMilli(int64(x.EndedMs))
+			}
+		}
+		if s.Kind == protocol.StepRewind {
+			list.Rewinds++
+		}
+		list.Steps = append(list.Steps, s)
+	}
+}
+
+// pairSignalsByName gives the waits the values of their signals, which a broker without protocol.FeatureStepRecovery
+// lists separately.
+func (list *JobSteps) pairSignalsByName() {
+	signals := map[string]*Step{}
+	for i := range list.Steps {
+		if s := &list.Steps[i]; s.Kind == protocol.StepSignal {
+			signals[s.Name] = s
+		}
+	}
+	for i := range list.Steps {
+		s := &list.Steps[i]
+		if x := signals[s.Name]; x != nil && s.Kind == protocol.StepWait && s.State == protocol.StepDone && !s.HasValue {
+			s.HasValue, s.Value, s.ValueBytes = x.HasValue, x.Value, x.ValueBytes
+		}
 	}
 }
 
@@ -141,6 +201,9 @@ type StepChange struct {
 	Duration  time.Duration // rounded up to milliseconds
 	Value     []byte
 	Child     *Message // without a delay, a unique key or a queue
+	// InheritPriority gives Child the job's priority instead of the normal one, unless it has an order key or its topic has
+	// no priorities.
+	InheritPriority bool
 }
 
 // ChangeSteps changes the steps of the job, and returns their states. full is as in JobSteps. The changes are applied in
@@ -148,6 +211,7 @@ type StepChange struct {
 // child's topic is created if the user may do that.
 //
 // A new step counts as progress, and resets the job's failures for LimitRetries and IsLastAttempt.
+// protocol.RestoreFailures makes Delivery.Failures count again.
 //
 // Errors: those of SaveCheckpoint and of Producer.Send.
 func (d *Delivery) ChangeSteps(ctx context.Context, changes []StepChange) (results []protocol.StepResult, full bool, err error) {
@@ -159,7 +223,7 @@ func (d *Delivery) ChangeSteps(ctx context.Context, changes []StepChange) (resul
 		return nil, false, err
 	}
 	s := held.session
-	entries, err := s.client.stepEntries(changes)
+	entries, err := s.client.stepEntries(d, changes)
 	for len(entries) > 0 && err == nil {
 		n := 1
 		for room := protocol.MaxBatchDataBytes - len(entries[0].Data); n < min(len(entries), protocol.MaxStepEntries); n++ {
@@ -189,8 +253,10 @@ func (d *Delivery) ChangeSteps(ctx context.Context, changes []StepChange) (resul
 // noteSteps follows the broker in resetting the job's failures. It cannot rely on protocol.StepResult.Added, because
 // that is false if the request had to be repeated.
 func (d *Delivery) noteSteps(changes []StepChange) {
-	if slices.ContainsFunc(changes, func(x StepChange) bool { return x.Op <= protocol.AddChild }) {
-		d.hasNewStep.Store(true)
+	for _, x := range changes {
+		if x.Op.AddsStep() || x.Op == protocol.RestoreFailures {
+			d.hasNewStep.Store(x.Op.AddsStep())
+		}
 	}
 }
 
@@ -203,7 +269,7 @@ func (d *Delivery) heldForSteps(op protocol.Opcode) (*Delivery, error) {
 	return held, held.session.Err()
 }
 
-func (c *Client) stepEntries(changes []StepChange) ([]protocol.StepEntry, error) {
+func (c *Client) stepEntries(d *Delivery, changes []StepChange) ([]protocol.StepEntry, error) {
 	entries := make([]protocol.StepEntry, len(changes))
 	var encoder *Producer
 	for i, x := range changes {
@@ -212,15 +278,20 @@ func (c *Client) stepEntries(changes []StepChange) ([]protocol.StepEntry, error)
 		if x.Duration%time.Millisecond > 0 {
 			e.Ms++
 		}
+		if x.Op == protocol.RestoreFailures {
+			e.Ms = uint64(d.Failures)
+		}
 		if x.Child != nil {
 			if encoder == nil {
-				encoder = &Producer{link: c.link, compression: codec.Zstd, compressAbove: defaultCompressAbove}
+				encoder = &Producer{link: c.link, compression: codec.Zstd, compressAbove: defaultCompressAbove, encodesChildren: true}
 			}
 			var err error
 			if e.Data, err = encoder.encodeChild(x.Child); err != nil {
 				return nil, err
 			}
-			e.Topic = x.Child.Topic
+			if e.Topic, e.Ms = x.Child.Topic, 0; x.InheritPriority {
+				e.Ms = uint64(d.Priority())
+			}
 		}
 		if err := e.Validate(); err != nil {
 			return nil, refused(protocol.OpStep, err)

@@ -99,6 +99,7 @@ type listedJob struct {
 	DeadLetter
 	left    time.Duration // until the next attempt of a retrying job
 	awaited protocol.AwaitedStep
+	signal  string
 }
 
 func (c *Client) jobPages(op protocol.Opcode, group string, q DeadQuery) *jobPages {
@@ -169,6 +170,9 @@ func (p *jobPages) next(ctx context.Context) ([]listedJob, error) {
 			job := listedJob{DeadLetter: x, left: time.Duration(answer.Rows[i].LeftMs) * time.Millisecond}
 			if i < len(answer.Awaited) {
 				job.awaited = answer.Awaited[i]
+			}
+			if i < len(answer.Signals) {
+				job.signal = answer.Signals[i]
 			}
 			page = append(page, job)
 		}

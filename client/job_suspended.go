@@ -22,9 +22,10 @@ type SuspendedJob struct {
 	SuspendedAt time.Time
 
 	// Step is the name of the step that waits. It is empty if the user may not look at the topic.
-	Step string
-	Kind StepKind      // protocol.StepSleep, StepWait or StepGather
-	Left time.Duration // of the step's sleep or time-out; 0 if it has none
+	Step   string
+	Kind   StepKind      // protocol.StepSleep, StepWait or StepGather
+	Left   time.Duration // of the step's sleep or time-out; 0 if it has none
+	Signal string        // the name of the signal that a wait takes; otherwise empty
 }
 
 // SuspendedQuery selects the suspended jobs of a group that match all nonzero fields.
@@ -56,6 +57,9 @@ func (c *Client) SuspendedJobs(ctx context.Context, group string, q SuspendedQue
 				ID: x.ID, Topic: x.Topic, Queue: x.Queue, Offset: x.Offset, Key: x.Key, Tag: x.Tag, BornAt: x.BornAt,
 				SuspendedAt: x.DiedAt, Step: x.awaited.Name, Kind: x.awaited.Kind, Left: x.left,
 			}
+			if job.Kind == protocol.StepWait {
+				job.Signal = cmp.Or(x.signal, job.Step)
+			}
 			if !yield(job, nil) {
 				return
 			}
@@ -73,10 +77,11 @@ var (
 	ErrSignalTooEarly = errors.New("leasemq: the job cannot take signals yet: it is delayed, or its group does not read the topic")
 )
 
-// Signal stores a value of at most 256 KiB for the job's wait with the same name, and resumes the job if it is waiting.
+// Signal stores a value of at most 256 KiB for the job's wait for that name, and resumes the job if it is waiting.
 // The job may be ready, leased, retrying, suspended or dead, and need not have reached its wait. A signal is as durable as
 // an ack. The first one with a name wins; duplicate reports that the job already had one, or that the client had to
-// repeat the request. The user needs the right to signal on the topic.
+// repeat the request. Only a job that has died of a mistyped signal takes the next one instead. The user
+// needs the right to signal on the topic.
 //
 // job.Group may be empty if only one group reads the topic, or if one of them has the topic's name.
 //
@@ -84,12 +89,23 @@ var (
 // signals exceed their limit; a *StatusError with protocol.LimitExceeded if the broker has too many steps;
 // ErrStoreFull; ErrUnsupported if the broker is too old for steps.
 func (c *Client) Signal(ctx context.Context, job JobRef, name string, value []byte) (duplicate bool, err error) {
+	return c.SignalWithKey(ctx, job, name, "", value)
+}
+
+// SignalWithKey is like Signal, but the job keeps one signal for each name and key, and its waits read them in the order
+// of their arrival. A key has at most 255 bytes. A job can have 1,000 signals.
+//
+// Errors: those of Signal; ErrUnsupported if the broker, or a node of its cluster, is too old for keys.
+func (c *Client) SignalWithKey(ctx context.Context, job JobRef, name, key string, value []byte) (duplicate bool, err error) {
 	r := &protocol.SignalRequest{
 		MessageID: cmp.Or(job.ID, job.Delayed.ID), Handle: job.Delayed.Handle, Topic: job.Topic, UniqueKey: []byte(job.UniqueKey),
-		Group: job.Group, Tag: job.Tag, Name: name, Value: value,
+		Group: job.Group, Tag: job.Tag, Name: name, Value: value, Key: key,
 	}
 	var a protocol.SignalAnswer
 	if err := c.admin(ctx, protocol.OpSignal, r.Validate(), r, &a); err != nil {
+		if key != "" {
+			err = c.tooOldForStepRecovery(protocol.OpSignal, "signals with keys", err)
+		}
 		return false, err
 	}
 	switch a.Outcome {
@@ -108,4 +124,9 @@ func (c *Client) Signal(ctx context.Context, job JobRef, name string, value []by
 // Signal calls Client.Signal, so that code that sends a job and signals it needs only a producer.
 func (p *Producer) Signal(ctx context.Context, job JobRef, name string, value []byte) (duplicate bool, err error) {
 	return p.client.Signal(ctx, job, name, value)
+}
+
+// SignalWithKey calls Client.SignalWithKey.
+func (p *Producer) SignalWithKey(ctx context.Context, job JobRef, name, key string, value []byte) (duplicate bool, err error) {
+	return p.client.SignalWithKey(ctx, job, name, key, value)
 }

@@ -29,6 +29,7 @@ type limits struct {
 	results       bool // the broker supports WAIT, FINISH and OUTPUT
 	storesResults bool // its log can hold results
 	tasks         bool // the broker supports DECLARE_TASKS
+	stepRecovery  bool // the broker has protocol.FeatureStepRecovery
 	waitDetails   bool // the broker supports END_WAIT and WaitRequest.KnowsCut
 }
 

@@ -217,6 +217,7 @@ func (c *conn) greet(request *protocol.HelloRequest) error {
 			results:       answer.Features&protocol.FeatureResults != 0,
 			answered:      answer.Features&protocol.FeatureAnswered != 0,
 			tasks:         answer.Features&protocol.FeatureTasks != 0,
+			stepRecovery:  answer.Features&protocol.FeatureStepRecovery != 0,
 			waitDetails:   answer.Features&protocol.FeatureWaitDetails != 0,
 			storesResults: answer.Features&protocol.FeatureStoresResults != 0,
 		}

@@ -77,6 +77,7 @@ type Producer struct {
 	flags             protocol.Flags
 	compression       codec.Compression
 	compressAbove     int
+	encodesChildren   bool // its messages keep the properties that identify a child job
 
 	startWithinWarning sync.Once // these two limit the warnings of checkOwn
 	invisibleWarning   sync.Once

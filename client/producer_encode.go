@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
@@ -175,6 +176,9 @@ func (p *Producer) stored(x *codec.Message, m *Message) error {
 		}
 		x.Properties = m.allProperties()
 	}
+	if len(x.Properties) > 0 && !p.encodesChildren {
+		x.Properties = withoutChildIdentity(x.Properties)
+	}
 	if m.Delay != 0 || m.DelayLevel != 0 || !m.DeliverAt.IsZero() {
 		if err := setDeliverAt(x, m); err != nil {
 			return err
@@ -190,6 +194,17 @@ func (p *Producer) stored(x *codec.Message, m *Message) error {
 			Message: fmt.Sprintf("body of %d bytes as stored, limit %d", len(x.Body), limit)}
 	}
 	return nil
+}
+
+// withoutChildIdentity removes the properties that identify a child job. A child that passes its own properties on would
+// otherwise give its idempotency keys to every job that it sends.
+func withoutChildIdentity(properties []Property) []Property {
+	if !slices.ContainsFunc(properties, func(p Property) bool { return p.Name == codec.PropertyStepKey }) {
+		return properties
+	}
+	return slices.DeleteFunc(slices.Clone(properties), func(p Property) bool {
+		return p.Name == codec.PropertyStepKey || p.Name == codec.PropertyParent
+	})
 }
 
 // checkOwn validates StartWithin, Invisible and Priority. It warns once if the broker is too old for StartWithin or

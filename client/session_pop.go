@@ -377,6 +377,7 @@ func newBatch(s *Session, topic string, body []byte, times popTimes) (*Batch, er
 		d.Receipt, d.Checkpoint = row.Receipt, row.Checkpoint
 		d.Failures, d.Expiries, d.SessionLosses = int(row.Failures), int(row.Expiries), int(row.SessionLosses)
 		d.HasSteps, d.MayHaveSteps = row.Steps&protocol.JobHasSteps != 0, row.Steps&protocol.JobMayHaveSteps != 0
+		d.HasStepRecovery, d.NeedsStepRecovery = row.Steps&protocol.JobHasStepRecovery != 0, row.Steps&protocol.JobNeedsStepRecovery != 0
 		d.renewalsLeft, d.budget = renewals(row.RenewalsLeft), budget(row.BudgetMs)
 		remaining := milliseconds(row.RemainingMs)
 		d.deadline, d.lease = times.leaseStart(remaining).Add(remaining-s.downtime()), remaining

@@ -80,6 +80,7 @@ func (r *Reclaimed) Delivery(former *Delivery) *Delivery {
 		Attempt: r.Attempt, Token: r.Token, Receipt: r.Receipt,
 		Failures: former.Failures, Expiries: former.Expiries, SessionLosses: former.SessionLosses,
 		Checkpoint: former.Checkpoint, HasSteps: former.HasSteps, MayHaveSteps: former.MayHaveSteps,
+		HasStepRecovery: former.HasStepRecovery, NeedsStepRecovery: former.NeedsStepRecovery,
 		session: r.session, deadline: r.deadline.Add(-r.session.downtime()), lease: r.lease, renewalsLeft: r.renewalsLeft, budget: r.budget,
 	}
 	d.ID, d.Topic, d.Queue, d.Offset, d.BornAt = former.ID, former.Topic, former.Queue, former.Offset, former.BornAt

@@ -28,7 +28,7 @@ var documented = []struct {
 	{name: "USER, type 39; row 19, USER", value: User{}},
 	{name: "TOPIC_RULES, type 40", value: TopicRules{}},
 	{name: "RESET, type 41", lines: []string{
-		"u32 sub", "u8 flags: 1 drop dead, 2 keep cancelled", "list queues: u16 queue, u64 next",
+		"u32 sub", "u8 flags: 1 drop dead, 2 keep cancelled, 4 keep suspended", "list queues: u16 queue, u64 next",
 	}},
 	{name: "FILTER, type 42", value: Filter{}},
 	{name: "KEY_LIMIT, type 43; row 26, KEY_LIMIT", value: KeyLimit{}},
@@ -71,6 +71,7 @@ var documented = []struct {
 	{name: "RESULT_COPY, type 112", value: ResultCopy{}},
 	{name: "STEP, type 113", value: Step{}},
 	{name: "STEPS_END, type 114", value: StepsEnd{}},
+	{name: "STEPS_EXPIRE, type 115", value: StepsExpire{}},
 	{name: "row 1, STATE", value: StateRow{}},
 	{name: "row 2, EPOCH", value: EpochRow{}},
 	{name: "row 3, TOPIC", value: TopicRow{}},
@@ -113,6 +114,9 @@ var documented = []struct {
 	{name: "row 113, STEP_JOB", value: StepJobRow{}},
 	{name: "row 114, STEP", value: StepRow{}},
 	{name: "row 115, STEP_CHILD", value: StepChildRow{}},
+	{name: "row 116, FLAGGED_STEP", value: FlaggedStepRow{}},
+	{name: "row 117, FINISHED_JOB", value: FinishedJobRow{}},
+	{name: "row 118, FINISHED_STEP", value: FinishedStepRow{}},
 	{name: "row 29, FORMER_TOPIC", value: FormerTopicRow{}},
 }
 

@@ -306,6 +306,14 @@ func vectors() []vector {
 			Name: []byte("check"), Key: []byte("a"), Value: Blob("42"),
 		}),
 		stateVector("STEPS_END", &StepsEnd{Jobs: []JobPlace{{1, 2, 3}}, Children: []ChildPlace{{4, 5, 6}}}),
+		stateVector("STEPS_EXPIRE", &StepsExpire{UntilMs: 1}),
+		stateVector("RESET that keeps suspended jobs", &Reset{Sub: 1, Queues: []NewStart{{2, 3}}, KeepSuspended: true}),
+		stateVector("row FLAGGED_STEP", &FlaggedStepRow{StepRow: StepRow{Kind: 3, Hash: 2, Position: 3}, Flags: 4, SignalHash: 6}),
+		stateVector("row FINISHED_JOB", &FinishedJobRow{Job: JobPlace{1, 2, 3}, EndedMs: 4}),
+		stateVector("row FINISHED_STEP", &FinishedStepRow{
+			Kind: 6, State: 2, Ending: 1, Flags: 4, Bytes: 5, NameHash: 6, Position: 7, Result: 8, EndedMs: 9,
+			Child: ChildPlace{10, 11, 12}, ChildID: NewMessageID(13, 14),
+		}),
 		stateVector("row STEP_JOB", &StepJobRow{Job: JobPlace{1, 2, 3}, ID: NewMessageID(4, 5)}),
 		stateVector("row STEP", &StepRow{Kind: 3, Awaited: true, TimedOut: true, Hash: 2, Position: 3, ValueBytes: 4, Ms: 5, DeadlineMs: 6}),
 		stateVector("row STEP_CHILD", &StepChildRow{

@@ -20,7 +20,7 @@ func sealed(h *Header, assigned, payload []byte) []byte {
 // recordTypes is every type of the format.
 var recordTypes = [...]Type{
 	TypeEpoch, TypeSegmentEnd, TypeCleanStop, TypeClock, TypeMessage, TypeCopy, TypeTopic, TypeGroup, TypeSubscribe,
-	TypeTracedAttempts, TypeTracedHistory, TypeResult, TypeTimedResult, TypeResultCopy, TypeStep, TypeStepsEnd,
+	TypeTracedAttempts, TypeTracedHistory, TypeResult, TypeTimedResult, TypeResultCopy, TypeStep, TypeStepsEnd, TypeStepsExpire,
 	TypeGrant, TypeSettle, TypeChange, TypeExpire, TypeUnreadable, TypeSessionStart, TypeSessionEnd, TypeDelayed, TypeFire, TypeRecall, TypeRetain, TypeWallClock, TypeForget, TypeGroupRules, TypeTopicRules, TypeAttempts, TypeHistory, TypeCheckpoint, TypeRetry, TypeRetryNow, TypeDiscard, TypePublished, TypeKeep,
 	TypeAbandon, TypeAnswered, TypeTooLate,
 }

@@ -26,13 +26,15 @@ type Reset struct {
 	Queues   []NewStart
 	// KeepCancelled keeps the cancelled messages at or above the new starts cancelled. It needs format version 9.
 	KeepCancelled bool
+	// KeepSuspended keeps the open jobs below the new starts that have waited for a step. It needs format version 12.
+	KeepSuspended bool
 }
 
 // NewStartBytes is the encoded size of a NewStart.
 const NewStartBytes = 10
 
 func (r *Reset) Append(dst []byte) []byte {
-	dst = append(le.AppendUint32(dst, r.Sub), boolByte(r.DropDead)|boolByte(r.KeepCancelled)<<1)
+	dst = append(le.AppendUint32(dst, r.Sub), boolByte(r.DropDead)|boolByte(r.KeepCancelled)<<1|boolByte(r.KeepSuspended)<<2)
 	dst = le.AppendUint32(dst, uint32(len(r.Queues)))
 	for _, q := range r.Queues {
 		dst = le.AppendUint64(le.AppendUint16(dst, q.Queue), q.Next)
@@ -43,12 +45,12 @@ func (r *Reset) Append(dst []byte) []byte {
 func (r *Reset) Decode(b []byte) error {
 	f := fields{b: b}
 	sub, flags := f.u32(), f.u8()
-	r.Sub, r.DropDead, r.KeepCancelled = sub, flags&1 != 0, flags&2 != 0
+	r.Sub, r.DropDead, r.KeepCancelled, r.KeepSuspended = sub, flags&1 != 0, flags&2 != 0, flags&4 != 0
 	r.Queues = r.Queues[:0]
 	for n := f.count(NewStartBytes); n > 0; n-- {
 		r.Queues = append(r.Queues, NewStart{f.u16(), f.u64()})
 	}
-	f.bad = f.bad || flags > 3
+	f.bad = f.bad || flags > 7
 	return f.end()
 }
 

@@ -87,6 +87,8 @@ func NewStateRecord(t Type) StateRecord {
 		return new(Step)
 	case TypeStepsEnd:
 		return new(StepsEnd)
+	case TypeStepsExpire:
+		return new(StepsExpire)
 	case TypeChange:
 		return new(Change)
 	case TypeExpire:

@@ -13,6 +13,16 @@ const (
 	RowStepChild RowKind = 115 // belongs to the preceding step; those before the first job have no parent
 )
 
+// TypeStepsExpire forgets the steps of the oldest finished jobs. It needs format version 12.
+const TypeStepsExpire Type = 115
+
+// These rows need format version 12.
+const (
+	RowFlaggedStep  RowKind = 116 // takes the place of a RowStep that cannot describe its step
+	RowFinishedJob  RowKind = 117 // oldest first
+	RowFinishedStep RowKind = 118 // belongs to the preceding finished job
+)
+
 // The properties that a worker gives to the children of a job. The broker does not interpret them.
 const (
 	PropertyParent  = "leasemq-parent"   // the id of the job that has sent the child
@@ -28,11 +38,28 @@ const (
 	StepAdd     StepOp = 1
 	StepAwait   StepOp = 2 // makes a step the one that the job awaits
 	StepTimeOut StepOp = 3 // ends a wait, or the wait for all children or for one, without success
-	StepClose   StepOp = 4 // makes the failure of a child final; Value is the reason
+	// StepClose makes the failure of a child final. Value is the reason. Since format version 12, FromResult can instead
+	// be the position of the child's last attempt.
+	StepClose StepOp = 4
 	// StepCopy repeats a step whose segment is about to be deleted. It replaces the record at From. If FromResult is not
 	// 0, it also replaces that record, which holds the result or the reason of a child.
 	StepCopy StepOp = 5
 )
+
+// These operations need format version 12. The first five add a step, as StepAdd does.
+const (
+	StepFail            StepOp = 6  // adds the final failure of a function
+	StepNote            StepOp = 7  // adds a failure that is not final, which the next step with its Hash replaces
+	StepKeepOpen        StepOp = 8  // adds a wait whose signal is also accepted after its time-out
+	StepReplace         StepOp = 9  // adds a signal, and removes the one that an uncaught wait for its name has read
+	StepRewind          StepOp = 10 // removes the steps from GatherHash on, and adds a step that records this
+	StepUncaught        StepOp = 11 // marks a step whose failure the job has not handled
+	StepWake            StepOp = 12 // ends a sleep at AddedMs
+	StepRestoreFailures StepOp = 13 // raises the count of failures of the lease with Token to Ms, and changes no step
+)
+
+// AddsStep reports whether a record with this operation adds a step.
+func (op StepOp) AddsStep() bool { return op == StepAdd || op >= StepFail && op <= StepRewind }
 
 // JobPlace identifies a message of a subscription.
 type JobPlace struct {
@@ -74,7 +101,9 @@ type Step struct {
 	// DeadlineMs is when a sleep ends, a time-out passes, or a child misses its start deadline; 0 for never.
 	DeadlineMs int64
 
-	GatherHash uint64 // the Hash of the step that awaits the child
+	// GatherHash is the Hash of the step that awaits the child. For a wait or a signal with a Key, which needs format
+	// version 12, it is the hash of the signal's name.
+	GatherHash uint64
 	Child      ChildPlace
 	Ending     uint8      // with StepClose: a protocol.Ending
 	ResultKind ResultKind // with FromResult: what Value is
@@ -188,7 +217,30 @@ func (r *StepRow) Append(dst []byte) []byte {
 // Decode reads a row. It returns ErrFields if the row is malformed.
 func (r *StepRow) Decode(b []byte) error {
 	f := fields{b: b}
-	*r = StepRow{f.u8(), f.bool(), f.bool(), f.u64(), f.u64(), f.u32(), f.i64(), f.i64()}
+	*r = f.stepRow()
+	return f.end()
+}
+
+func (f *fields) stepRow() StepRow {
+	return StepRow{f.u8(), f.bool(), f.bool(), f.u64(), f.u64(), f.u32(), f.i64(), f.i64()}
+}
+
+// FlaggedStepRow is a step that has flags, or a wait or a signal that has a key.
+type FlaggedStepRow struct {
+	StepRow
+	Flags      uint8  // the reference of the file formats lists the values
+	SignalHash uint64 // Step.GatherHash of a wait or a signal
+}
+
+// Append appends the row to dst.
+func (r *FlaggedStepRow) Append(dst []byte) []byte {
+	return le.AppendUint64(append(r.StepRow.Append(dst), r.Flags), r.SignalHash)
+}
+
+// Decode reads a row. It returns ErrFields if the row is malformed.
+func (r *FlaggedStepRow) Decode(b []byte) error {
+	f := fields{b: b}
+	*r = FlaggedStepRow{f.stepRow(), f.u8(), f.u64()}
 	return f.end()
 }
 
@@ -216,5 +268,74 @@ func (r *StepChildRow) Decode(b []byte) error {
 	r.Child = f.childPlace()
 	copy(r.ID[:], f.take(len(r.ID)))
 	r.GatherHash, r.State, r.Ending, r.Result, r.ResultBytes, r.EndedMs = f.u64(), f.u8(), f.u8(), f.u64(), f.u32(), f.i64()
+	return f.end()
+}
+
+// StepsExpire is the payload of a STEPS_EXPIRE record.
+type StepsExpire struct {
+	UntilMs int64 // the jobs that finished at or before this time on the delay clock
+}
+
+// Type returns TypeStepsExpire.
+func (*StepsExpire) Type() Type { return TypeStepsExpire }
+
+// Append appends the payload to dst.
+func (r *StepsExpire) Append(dst []byte) []byte { return le.AppendUint64(dst, uint64(r.UntilMs)) }
+
+// Decode reads a payload. It returns ErrFields if the payload is malformed.
+func (r *StepsExpire) Decode(b []byte) error {
+	f := fields{b: b}
+	r.UntilMs = f.i64()
+	return f.end()
+}
+
+// FinishedJobRow is a finished job whose steps can still be listed.
+type FinishedJobRow struct {
+	Job     JobPlace
+	EndedMs int64
+}
+
+// Append appends the row to dst.
+func (r *FinishedJobRow) Append(dst []byte) []byte {
+	return le.AppendUint64(r.Job.append(dst), uint64(r.EndedMs))
+}
+
+// Decode reads a row. It returns ErrFields if the row is malformed.
+func (r *FinishedJobRow) Decode(b []byte) error {
+	f := fields{b: b}
+	*r = FinishedJobRow{f.jobPlace(), f.i64()}
+	return f.end()
+}
+
+// FinishedStepRow is a step as it was when its job finished.
+type FinishedStepRow struct {
+	Kind     uint8
+	State    uint8 // a protocol.StepState
+	Ending   uint8
+	Flags    uint8
+	Bytes    uint32 // an estimate of the size of both records
+	NameHash uint64 // of its name, without its key
+	Position uint64 // of its STEP record
+	Result   uint64 // the position of the outcome of its child, or of the signal that it has read, or 0
+	EndedMs  int64
+	Child    ChildPlace
+	ChildID  MessageID
+}
+
+// Append appends the row to dst.
+func (r *FinishedStepRow) Append(dst []byte) []byte {
+	dst = le.AppendUint32(append(dst, r.Kind, r.State, r.Ending, r.Flags), r.Bytes)
+	for _, v := range [...]uint64{r.NameHash, r.Position, r.Result, uint64(r.EndedMs)} {
+		dst = le.AppendUint64(dst, v)
+	}
+	return append(r.Child.append(dst), r.ChildID[:]...)
+}
+
+// Decode reads a row. It returns ErrFields if the row is malformed.
+func (r *FinishedStepRow) Decode(b []byte) error {
+	f := fields{b: b}
+	r.Kind, r.State, r.Ending, r.Flags, r.Bytes = f.u8(), f.u8(), f.u8(), f.u8(), f.u32()
+	r.NameHash, r.Position, r.Result, r.EndedMs, r.Child = f.u64(), f.u64(), f.u64(), f.i64(), f.childPlace()
+	copy(r.ChildID[:], f.take(len(r.ChildID)))
 	return f.end()
 }

@@ -1,6 +1,10 @@
 package history
 
-import "github.com/leasemq/leasemq/codec"
+import (
+	"slices"
+
+	"github.com/leasemq/leasemq/codec"
+)
 
 // Step reads a step, and returns it as a copy of its records. position is that of its STEP record. result is that of
 // the record with the result or the reason of its child, or 0. If only that second record is lost, Step still returns
@@ -31,13 +35,18 @@ func (r *Reader) readStep(position uint64, step *codec.Step) error {
 	return step.Decode(payload)
 }
 
-// readOutcome sets the value of step from the record that has acked or closed its child, or from a copy of that record.
+// readOutcome sets the value of step from the record that has acked or closed its child, from a copy of that record, or
+// from that of the child's last attempt.
 func (r *Reader) readOutcome(position uint64, step *codec.Step) error {
 	h, payload, err := r.readWithValue(position)
 	if err != nil {
 		return err
 	}
-	if h.Type == codec.TypeStep {
+	switch h.Type {
+	case codec.TypeAttempts, codec.TypeTracedAttempts, codec.TypeHistory, codec.TypeTracedHistory:
+		step.Value, err = r.lastError(position)
+		return err
+	case codec.TypeStep:
 		var outcome codec.Step
 		err = outcome.Decode(payload)
 		step.ResultKind, step.Value = outcome.ResultKind, outcome.Value
@@ -47,4 +56,17 @@ func (r *Reader) readOutcome(position uint64, step *codec.Step) error {
 	err = decodeResult(&h, payload, &ack)
 	step.ResultKind, step.Value = ack.Kind, ack.Data
 	return err
+}
+
+// lastError returns the error of the newest attempt in the record at position.
+func (r *Reader) lastError(position uint64) ([]byte, error) {
+	switch err := r.read(position); {
+	case err != nil:
+		return nil, err
+	case !r.hasHistory():
+		return slices.Clone(r.attempts.Error), nil
+	case len(r.history.Attempts) > 0:
+		return slices.Clone(r.history.Attempts[0].Error), nil
+	}
+	return nil, nil
 }

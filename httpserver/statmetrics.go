@@ -130,6 +130,8 @@ var statMetrics = []statMetric{
 	{stat: "suspensions", metric: "leasemq_suspensions_total", help: "Times that a job was suspended to wait for one of its steps."},
 	{stat: "steps_added", metric: "leasemq_steps_added_total", help: "Steps and children that jobs have stored."},
 	{stat: "signals", metric: "leasemq_signals_total", help: "Signals that were stored for jobs."},
+	{stat: "signals_unread", metric: "leasemq_signals_unread_total", help: "Signals that their job had not read when it finished."},
+	{stat: "steps_finished", metric: "leasemq_steps_finished", help: "Steps of finished jobs that can still be listed."},
 	{stat: "results_stored", metric: "leasemq_results_stored_total", help: "Results that were stored with an ack."},
 	{stat: "results_discarded", metric: "leasemq_results_discarded_total",
 		help: "Jobs that were acked, but whose result could not be stored."},

@@ -99,7 +99,7 @@ func (d *describer) record(l *Line, rec codec.StateRecord) {
 	case *codec.Grant, *codec.Keep, *codec.Settle, *codec.Result, *codec.Change, *codec.Expire, *codec.Unreadable:
 		d.leases(l, rec)
 	case *codec.Attempts, *codec.History, *codec.Checkpoint, *codec.Retry, *codec.TooLate,
-		*codec.Discard, *codec.Published, *codec.Step, *codec.StepsEnd:
+		*codec.Discard, *codec.Published, *codec.Step, *codec.StepsEnd, *codec.StepsExpire:
 		d.attempts(l, rec)
 	default:
 		d.others(l, rec)
@@ -374,6 +374,9 @@ func (d *describer) others(l *Line, rec codec.StateRecord) {
 		}
 		if r.KeepCancelled {
 			t.WriteString("keeping its cancellations, ")
+		}
+		if r.KeepSuspended {
+			t.WriteString("keeping its suspended jobs, ")
 		}
 		t.WriteString("queue and offset:")
 		for _, q := range r.Queues {

@@ -48,6 +48,8 @@ func (d *describer) attempts(l *Line, rec codec.StateRecord) {
 			d.touched.run(child.Topic, child.Queue, child.Offset, 1)
 			t.item("child %s %d:%d", d.names.topic(child.Topic), child.Queue, child.Offset)
 		}
+	case *codec.StepsExpire:
+		fmt.Fprintf(&t, "jobs that finished until %d ms", r.UntilMs)
 	case *codec.Retry:
 		d.messages(l, &t, r.Sub, "ready again", r.Messages...)
 	case *codec.TooLate:
@@ -62,6 +64,8 @@ func (d *describer) attempts(l *Line, rec codec.StateRecord) {
 
 var stepOps = map[codec.StepOp]string{
 	codec.StepAdd: "add", codec.StepAwait: "await", codec.StepTimeOut: "time out", codec.StepClose: "close", codec.StepCopy: "copy",
+	codec.StepFail: "fail", codec.StepNote: "note the failure of", codec.StepKeepOpen: "add and keep open", codec.StepReplace: "replace",
+	codec.StepRewind: "add", codec.StepUncaught: "mark as uncaught", codec.StepWake: "wake", codec.StepRestoreFailures: "restore the failures of",
 }
 
 // messages lists the messages of one subscription that a record concerns. what summarizes the record.

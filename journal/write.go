@@ -54,6 +54,10 @@ const (
 // FormatSteps is the oldest format version that can hold steps, suspensions, and users with the right to signal.
 const FormatSteps = 11
 
+// FormatStepRecovery is the oldest format version that can hold failures of steps, repeated signals, retries from a step,
+// and resets that keep suspended jobs.
+const FormatStepRecovery = 12
+
 // The oldest format versions that can hold certain values of older records.
 const (
 	FormatSaltedIDs     = 9 // message ids with random digits

@@ -43,6 +43,75 @@ func (t *Table) OutlastsHold(slot uint32, queue uint16, offset uint64) bool {
 	return e != nil && (e.state == dead || t.hasWaited(e))
 }
 
+// eachWaitedBelow calls visit with the open jobs below an offset that have waited for one of their steps. Such a job
+// counts as suspended for a reset, even if it happens to be running between two of its waits.
+func (t *Table) eachWaitedBelow(slot uint32, queue uint16, end uint64, visit func(i uint32)) {
+	t.index.walk(&t.cursors.At(t.queues[slot][queue]).entries, func(offset uint64, i uint32) bool {
+		if e := t.entries.At(i); offset < end && (e.state == requeued || e.state == leased) && !e.cancelled() && t.hasWaited(e) {
+			visit(i)
+		}
+		return offset < end
+	})
+}
+
+// WaitedBelow returns the number of jobs below an offset that codec.Reset.KeepSuspended keeps.
+func (t *Table) WaitedBelow(slot uint32, queue uint16, end uint64) (n uint64) {
+	t.eachWaitedBelow(slot, queue, end, func(uint32) { n++ })
+	return n
+}
+
+// keptJob is a copy of what the table knows about a job, which a reset gives to the job's new cursor.
+type keptJob struct {
+	entry entry
+	note  note
+	key   uint64 // hash of its key in a keyed group, or 0
+	queue uint16
+}
+
+func (t *Table) jobsToKeep(slot uint32, starts []codec.NewStart) (jobs []keptJob) {
+	for _, q := range starts {
+		t.eachWaitedBelow(slot, q.Queue, q.Next, func(i uint32) {
+			j := keptJob{entry: *t.entries.At(i), queue: q.Queue}
+			if j.entry.hasNote {
+				j.note = *t.notes.rows.At(t.notes.find(j.entry.cursor, j.entry.offset))
+			}
+			if l := t.keyQueueOf(i); l != 0 {
+				j.key = t.keys.rows.At(t.keyQueues.At(l).key).hash
+			}
+			jobs = append(jobs, j)
+		})
+	}
+	return jobs
+}
+
+// restoreJob adds a job to the new cursor of its queue. A job that was leased becomes ready.
+func (t *Table) restoreJob(slot uint32, j *keptJob, stampMs int64) {
+	ci, i := t.queues[slot][j.queue], t.entries.Alloc()
+	c, e := t.cursors.Mut(ci), t.entries.Mut(i)
+	*e = j.entry
+	e.cursor, e.holder, e.next, e.prev, e.ready = ci, 0, 0, 0, false
+	if e.state == leased {
+		e.state, e.ending, e.atMs, e.sinceMs = requeued, endedSuspended, stampMs, stampMs
+	}
+	t.index.set(ci, &c.entries, e.offset, i)
+	c.keptByReset++
+	c.requeued++
+	t.subs.Mut(slot).requeued++
+	if e.hasNote {
+		j.note.cursor = ci
+		t.notes.add(j.note)
+	}
+	if j.entry.state == leased || j.entry.ready {
+		t.makeReady(i)
+	} else {
+		t.wheel.Schedule(i, e.atMs)
+		t.countSuspended(i, 1)
+	}
+	if j.key != 0 {
+		t.joinKey(i, j.key)
+	}
+}
+
 // StepAdded applies the part of a STEP record that concerns the lease with a token. The counts of the job's failures,
 // expiries and session losses start again from zero. If a crash has lost the grant, the job gets an entry instead.
 func (t *Table) StepAdded(job codec.JobPlace, token uint64) {
@@ -58,6 +127,15 @@ func (t *Table) StepAdded(job codec.JobPlace, token uint64) {
 	if e := t.entries.At(i); e.state == leased && e.failures|e.expiries|e.losses != 0 {
 		e = t.entries.Mut(i)
 		e.failures, e.expiries, e.losses = 0, 0, 0
+	}
+}
+
+// RestoreFailures raises the count of failures of a job that is leased with a token, which undoes StepAdded.
+func (t *Table) RestoreFailures(job codec.JobPlace, token uint64, failures uint8) {
+	_, i := t.messageOf(job.Sub, &codec.HeldMessage{Queue: job.Queue, Offset: job.Offset, Token: token})
+	if i != 0 && t.entries.At(i).state == leased {
+		e := t.entries.Mut(i)
+		e.failures = max(e.failures, failures)
 	}
 }
 

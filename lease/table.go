@@ -98,7 +98,7 @@ type cursor struct {
 
 	// The latest reset sets these two fields (reset.go).
 	voidToken   uint64 // receipts with this token or an older one are invalid
-	keptByReset uint64 // dead letters and copied messages below start that the reset kept
+	keptByReset uint64 // dead letters, suspended jobs and copied messages below start that the reset kept
 }
 
 // epochSpan describes one epoch. Every start of the broker begins a new epoch.

@@ -1808,6 +1808,13 @@ func (m *ListOpenAnswer) Append(dst []byte) []byte {
 		dst = append(dst, uint8(x.Kind))
 		dst = appendShort(dst, x.Name)
 	}
+	if len(m.Signals) == 0 {
+		return dst
+	}
+	dst = appendCount(dst, len(m.Signals))
+	for i := range m.Signals {
+		dst = appendShort(dst, m.Signals[i])
+	}
 	return dst
 }
 
@@ -1868,8 +1875,21 @@ func (m *ListOpenAnswer) Decode(b []byte) error {
 			x.Kind = StepKind(r.u8("kind"))
 			r.text("name", MaxFieldBytes, &x.Name)
 		}
+		r.list = ""
 		if len(m.Awaited) == 0 {
 			r.fail(Invalid, "awaited", 0, "is present but empty")
+		}
+	}
+	if len(r.b) == 0 {
+		m.Signals = m.Signals[:0]
+	} else {
+		m.Signals = resize(m.Signals, r.count("signals", 1, 0))
+		for i := range m.Signals {
+			r.entry("signals", i)
+			r.text("signal", MaxFieldBytes, &m.Signals[i])
+		}
+		if len(m.Signals) == 0 {
+			r.fail(Invalid, "signals", 0, "is present but empty")
 		}
 	}
 	return r.done()
@@ -2139,6 +2159,21 @@ func (m *ListStepsAnswer) Append(dst []byte) []byte {
 		dst = appendU32(dst, x.ValueBytes)
 		dst = appendLong(dst, x.Value)
 	}
+	if len(m.Details) == 0 {
+		return dst
+	}
+	dst = appendCount(dst, len(m.Details))
+	for i := range m.Details {
+		x := &m.Details[i]
+		dst = appendU64(dst, x.EndedMs)
+		dst = appendBool(dst, x.Uncaught)
+		dst = appendBool(dst, x.KeepOpen)
+		dst = appendBool(dst, x.Unread)
+	}
+	if !m.Finished {
+		return dst
+	}
+	dst = appendBool(dst, m.Finished)
 	return dst
 }
 
@@ -2169,6 +2204,32 @@ func (m *ListStepsAnswer) Decode(b []byte) error {
 		x.ValueBytes = r.u32("value_bytes")
 		x.Value = r.long("value")
 	}
+	r.list = ""
+	if len(r.b) == 0 {
+		m.Details = m.Details[:0]
+	} else {
+		m.Details = resize(m.Details, r.count("details", 11, MaxStepEntries))
+		for i := range m.Details {
+			r.entry("details", i)
+			x := &m.Details[i]
+			x.EndedMs = r.u64("ended ms")
+			x.Uncaught = r.bool("uncaught")
+			x.KeepOpen = r.bool("keep open")
+			x.Unread = r.bool("unread")
+		}
+		r.list = ""
+		if len(m.Details) == 0 {
+			r.fail(Invalid, "details", 0, "is present but empty")
+		}
+	}
+	if len(r.b) == 0 {
+		m.Finished = false
+	} else {
+		m.Finished = r.bool("finished")
+		if !m.Finished {
+			r.fail(Invalid, "finished", 0, "is present but false")
+		}
+	}
 	return r.done()
 }
 
@@ -2182,6 +2243,10 @@ func (m *ListStepsRequest) Append(dst []byte) []byte {
 	dst = appendU32(dst, m.MaxValueBytes)
 	dst = appendShort(dst, m.Name)
 	dst = appendShort(dst, m.Receipt)
+	if !m.Forgotten {
+		return dst
+	}
+	dst = appendBool(dst, m.Forgotten)
 	return dst
 }
 
@@ -2196,6 +2261,14 @@ func (m *ListStepsRequest) Decode(b []byte) error {
 	m.MaxValueBytes = r.u32("max_value_bytes")
 	r.text("name", MaxFieldBytes, &m.Name)
 	m.Receipt = r.short("receipt")
+	if len(r.b) == 0 {
+		m.Forgotten = false
+	} else {
+		m.Forgotten = r.bool("forgotten")
+		if !m.Forgotten {
+			r.fail(Invalid, "forgotten", 0, "is present but false")
+		}
+	}
 	return r.done()
 }
 
@@ -3235,6 +3308,15 @@ func (m *ResetGroupAnswer) Append(dst []byte) []byte {
 		dst = appendU64(dst, x.Leased)
 		dst = appendU64(dst, x.Dead)
 	}
+	if len(m.Suspended) == 0 {
+		return dst
+	}
+	dst = appendCount(dst, len(m.Suspended))
+	for i := range m.Suspended {
+		x := &m.Suspended[i]
+		dst = appendU64(dst, x.Kept)
+		dst = appendU64(dst, x.Ended)
+	}
 	return dst
 }
 
@@ -3252,6 +3334,21 @@ func (m *ResetGroupAnswer) Decode(b []byte) error {
 		x.Passed = r.u64("passed")
 		x.Leased = r.u64("leased")
 		x.Dead = r.u64("dead")
+	}
+	r.list = ""
+	if len(r.b) == 0 {
+		m.Suspended = m.Suspended[:0]
+	} else {
+		m.Suspended = resize(m.Suspended, r.count("suspended", 16, 0))
+		for i := range m.Suspended {
+			r.entry("suspended", i)
+			x := &m.Suspended[i]
+			x.Kept = r.u64("kept")
+			x.Ended = r.u64("ended")
+		}
+		if len(m.Suspended) == 0 {
+			r.fail(Invalid, "suspended", 0, "is present but empty")
+		}
 	}
 	return r.done()
 }
@@ -3286,6 +3383,42 @@ func (m *ResetGroupRequest) Decode(b []byte) error {
 	m.At = r.u64("at")
 	m.DropDead = r.bool("drop_dead")
 	m.DryRun = r.bool("dry_run")
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
+func (m *ResumeJobAnswer) Append(dst []byte) []byte {
+	dst = appendBool(dst, m.Resumed)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *ResumeJobAnswer) Decode(b []byte) error {
+	r := reader{b: b, body: "RESUME_JOB answer"}
+	m.Resumed = r.bool("resumed")
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
+func (m *ResumeJobRequest) Append(dst []byte) []byte {
+	dst = appendShort(dst, m.Group)
+	dst = appendShort(dst, m.Topic)
+	dst = appendU16(dst, m.Queue)
+	dst = appendU64(dst, m.Offset)
+	dst = append(dst, m.MessageID[:]...)
+	dst = appendShort(dst, m.FromStep)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *ResumeJobRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "RESUME_JOB request"}
+	r.text("group", MaxWireNameBytes, &m.Group)
+	r.text("topic", MaxWireNameBytes, &m.Topic)
+	m.Queue = r.u16("queue")
+	m.Offset = r.u64("offset")
+	copy(m.MessageID[:], r.take("message id", 16))
+	r.text("from step", MaxFieldBytes, &m.FromStep)
 	return r.done()
 }
 
@@ -3594,6 +3727,10 @@ func (m *SignalRequest) Append(dst []byte) []byte {
 	dst = appendShort(dst, m.Tag)
 	dst = appendShort(dst, m.Name)
 	dst = appendLong(dst, m.Value)
+	if len(m.Key) == 0 {
+		return dst
+	}
+	dst = appendShort(dst, m.Key)
 	return dst
 }
 
@@ -3608,6 +3745,14 @@ func (m *SignalRequest) Decode(b []byte) error {
 	r.text("tag", MaxFieldBytes, &m.Tag)
 	r.text("name", MaxFieldBytes, &m.Name)
 	m.Value = r.long("value")
+	if len(r.b) == 0 {
+		m.Key = ""
+	} else {
+		r.text("key", MaxFieldBytes, &m.Key)
+		if len(m.Key) == 0 {
+			r.fail(Invalid, "key", 0, "is present but empty")
+		}
+	}
 	return r.done()
 }
 

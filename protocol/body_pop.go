@@ -127,7 +127,7 @@ func (m *PopAnswer) Decode(b []byte) error {
 		row.BudgetMs = binary.LittleEndian.Uint32(b[24:])
 		row.RenewalsLeft = binary.LittleEndian.Uint16(b[28:])
 		row.Failures, row.Expiries, row.SessionLosses = b[32], b[33], b[34]
-		if row.Steps = StepFlags(b[35]); row.Steps&^(JobHasSteps|JobMayHaveSteps) != 0 {
+		if row.Steps = StepFlags(b[35]); row.Steps&^knownStepFlags != 0 {
 			r.fail(Invalid, "step flags", 0, "have an unknown bit")
 		}
 		row.Receipt = b[36:LeaseRowBytes:LeaseRowBytes]

@@ -145,6 +145,10 @@ const (
 	// suspended jobs as such. Without it, they appear as retrying.
 	FeatureSteps uint64 = 1 << 54
 
+	// FeatureStepRecovery: the broker supports RESUME_JOB, SignalRequest.Key, and the operations of STEP from SaveFailure
+	// on. It lists the steps of finished jobs, and sets ListStepsAnswer.Details and ResetGroupAnswer.Suspended.
+	FeatureStepRecovery uint64 = 1 << 55
+
 	// FeatureMemoryHold: the answer to LIST_BACKLOG may end with ListBacklogAnswer.MemoryHolds. With FeatureTasks, WAIT may
 	// report WaitMemory.
 	FeatureMemoryHold uint64 = 1 << 49
@@ -154,7 +158,7 @@ const (
 	// Features is the set of all features that this version knows.
 	Features = FeatureDuplicates |
 		FeatureSuspects |
-		FeatureSteps |
+		FeatureSteps | FeatureStepRecovery |
 		FeatureHistories | FeatureListedTags |
 		FeatureStalledHandlers | FeatureEndings |
 		FeaturePriorities |

@@ -110,7 +110,7 @@ func TestDecodeRefuses(t *testing.T) {
 		{"too many receipts", &RegisterRequest{}, (&RegisterRequest{Receipts: make([][]byte, MaxReclaimReceipts+1)}).Append(nil), TooLarge, "receipts", MaxReclaimReceipts},
 		{"a long name", &PopRequest{}, (&PopRequest{Topic: strings.Repeat("n", MaxWireNameBytes+1)}).Append(nil), TooLarge, "topic", uint64(MaxWireNameBytes)},
 		{"a long checkpoint", &ChangeInvisibleRequest{}, change(ChangeEntry{Checkpoint: make([]byte, MaxCheckpointBytes+1)}), TooLarge, "entries[1] checkpoint", MaxCheckpointBytes},
-		{"an unknown step flag", &PopAnswer{}, set(row, popHeadBytes+35, 4), Invalid, "rows[0] step flags", 0},
+		{"an unknown step flag", &PopAnswer{}, set(row, popHeadBytes+35, 16), Invalid, "rows[0] step flags", 0},
 		{"a record outside", &PopAnswer{}, set(row, popHeadBytes+4, 1), Invalid, "rows[0] record", 0},
 		{"a record outside", &PeekAnswer{}, (&PeekAnswer{Rows: []RecordRange{{1, 4}}, Records: []byte("abcd")}).Append(nil), Invalid, "rows[0] record", 0},
 		{"a record so far away that the sum wraps", &PeekAnswer{}, (&PeekAnswer{Rows: []RecordRange{{0xffffffff, 2}}, Records: []byte("abcd")}).Append(nil), Invalid, "rows[0] record", 0},

@@ -5,6 +5,7 @@ import "cmp"
 // ListStepsRequest asks for a page of the steps of a job, in the order in which they were stored.
 //
 //wire:layout "LIST_STEPS request" snake_case Group:name Topic:name Queue Offset From MaxValueBytes Name Receipt
+//wire:layout Forgotten:optional
 type ListStepsRequest struct {
 	Group  string
 	Topic  string
@@ -13,19 +14,35 @@ type ListStepsRequest struct {
 	From   uint32 // ListStepsAnswer.Next of the previous page; 0 for the first
 	// MaxValueBytes cuts each value to that length. MaxStepValueBytes returns all values whole.
 	MaxValueBytes uint32
-	Name          string // only the step with this name, its children and its signal; empty: all
+	Name          string // only the step with this name, its children and the signals of that name; empty: all
 	// Receipt, if not empty, has the request refused unless it is that of the job's current lease.
 	Receipt []byte
+	// Forgotten selects instead what a retry from the step Name would forget. It needs FeatureStepRecovery.
+	Forgotten bool
 }
 
-// ListStepsAnswer is a page of steps. A job that has finished, or never had steps, has none.
+// ListStepsAnswer is a page of steps. A job that has finished has none, except with FeatureStepRecovery.
 //
-//wire:layout "LIST_STEPS answer" Full Bytes Next Rows:max=MaxStepEntries
+//wire:layout "LIST_STEPS answer" Full Bytes Next Rows:max=MaxStepEntries Details:max=MaxStepEntries,optional
+//wire:layout Finished:optional
 type ListStepsAnswer struct {
 	Full  bool   // as in StepAnswer
 	Bytes uint64 // what counts for MaxJobStepBytes
 	Next  uint32 // where the next page begins; 0 after the last
 	Rows  []StepRow
+
+	Details  []StepDetail // one for each row; only with FeatureStepRecovery
+	Finished bool         // the job has finished; only after Details
+}
+
+// StepDetail completes a StepRow.
+//
+//wire:layout EndedMs Uncaught KeepOpen Unread
+type StepDetail struct {
+	EndedMs  uint64 // when the step ended, in ms since 1970; 0 if it is open, or if the time is unknown
+	Uncaught bool   // the step has the mark of MarkUncaught
+	KeepOpen bool   // the wait was added by AwaitSignalKeepOpen
+	Unread   bool   // no wait has taken the signal
 }
 
 // StepRow describes one step. If its record is damaged, it has the state StepLost and no name.
@@ -37,7 +54,7 @@ type StepRow struct {
 	State   StepState
 	Awaited bool // it is the latest step that the job has waited for
 	Name    string
-	Key     string // of a StepChild
+	Key     string // StepEntry.Key or SignalRequest.Key
 	AddedMs uint64 // when it was stored, in ms since 1970
 	// Ms is the StepEntry.Ms that added the step. For a child that is done, it is the time until its ack.
 	Ms     uint64
@@ -50,8 +67,8 @@ type StepRow struct {
 	Offset    uint64
 	Ending    Ending // of a StepChild that is neither open nor timed out
 
-	// HasValue says that Value is the value of a StepRun or StepSignal, or the result of a child. For a child that has
-	// failed and for a lost step, Value is the reason as text.
+	// HasValue says that Value is the value of a StepRun or StepSignal, or the result of a child. With
+	// FeatureStepRecovery, a StepWait has the value of its signal. For a failure and for a lost step, Value is the reason as text.
 	HasValue   bool
 	ValueBytes uint32 // the length of the whole value
 	Value      []byte
@@ -59,7 +76,7 @@ type StepRow struct {
 
 // Validate checks the names.
 func (m *ListStepsRequest) Validate() error {
-	if m.Name != "" {
+	if m.Name != "" || m.Forgotten {
 		if err := CheckStepName(m.Name); err != nil {
 			return err
 		}

@@ -41,6 +41,7 @@ const (
 	OpStep            Opcode = 0x75
 	OpListSteps       Opcode = 0x76
 	OpSignal          Opcode = 0x77
+	OpResumeJob       Opcode = 0x7a
 
 	OpCreateTopic    Opcode = 0x20
 	OpUpdateTopic    Opcode = 0x21

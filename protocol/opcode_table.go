@@ -117,6 +117,7 @@ var opcodeTable = [256]opcodeRow{
 	OpStep:      {name: "STEP", traits: writes | ofSession | repeatable | unthrottled},
 	OpListSteps: {name: "LIST_STEPS", traits: repeatable | lookup | dataAnswer | aliasesFrame},
 	OpSignal:    {name: "SIGNAL", traits: writes | repeatable | lookup, action: "message signal"},
+	OpResumeJob: {name: "RESUME_JOB", traits: writes, action: "message wake"},
 
 	OpPutSchedule:    {name: "PUT_SCHEDULE", traits: writes, action: "schedule put"},
 	OpDeleteSchedule: {name: "DELETE_SCHEDULE", traits: writes, action: "schedule delete"},

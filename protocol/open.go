@@ -24,6 +24,7 @@ type OpenMessage struct {
 // ListOpenAnswer has a page of open messages, all of one subscription. A short or empty page need not be the last.
 //
 //wire:layout "LIST_OPEN answer" Position Sub More Next Rows Tags:optional,as=Tag Awaited:optional
+//wire:layout Signals:optional,as=Signal
 type ListOpenAnswer struct {
 	Position uint64 // the end of the log when the page was made
 	Sub      uint32 // id of the subscription that the rows belong to
@@ -34,6 +35,8 @@ type ListOpenAnswer struct {
 	// Awaited has an entry for each row if the request has Suspended, and follows Tags. The row's DiedMs is then the time
 	// of the suspension, and its LeftMs the time until the step's sleep or time-out ends, or 0.
 	Awaited []AwaitedStep
+	// Signals has the StepRow.Key of each step in Awaited, and follows that list; only with FeatureStepRecovery.
+	Signals []string
 }
 
 // AwaitedStep is the step that a suspended job waits for.

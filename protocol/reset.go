@@ -13,7 +13,7 @@ const (
 )
 
 // ResetGroupRequest moves a group's cursors in queues of one topic. The leases, back-offs and counters of those queues'
-// messages are discarded. Dead letters are kept unless DropDead is set.
+// messages are discarded. Dead letters are kept unless DropDead is set, and suspended jobs unless To is ResetToLatest.
 //
 //wire:layout "RESET_GROUP request" snake_case Group:name Topic:name Queues:max=MaxQueuesPerTopic,as=Queue To At
 //wire:layout DropDead DryRun
@@ -42,9 +42,19 @@ type ResetQueue struct {
 
 // ResetGroupAnswer has a row for each requested queue.
 //
-//wire:layout "RESET_GROUP answer" Rows
+//wire:layout "RESET_GROUP answer" Rows Suspended:optional
 type ResetGroupAnswer struct {
 	Rows []ResetQueue
+	// Suspended has an entry for each row if any count is not zero; only with FeatureStepRecovery.
+	Suspended []ResetSuspended
+}
+
+// ResetSuspended counts the open jobs before the new position that are or have been suspended.
+//
+//wire:layout Kept Ended
+type ResetSuspended struct {
+	Kept  uint64
+	Ended uint64 // part of ResetQueue.Passed
 }
 
 // Validate checks the names and the target, and that Queues is ascending without duplicates.

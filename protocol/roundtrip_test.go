@@ -25,6 +25,7 @@ func bodies() []Body {
 		&ShowTimelineRequest{}, &ShowTimelineAnswer{},
 		&CheckpointRequest{}, &ListDeadRequest{}, &ListDeadAnswer{}, &DeadRequest{}, &DeadAnswer{}, &ShowAttemptsRequest{}, &ShowAttemptsAnswer{},
 		&StepRequest{}, &StepAnswer{}, &ListStepsRequest{}, &ListStepsAnswer{}, &SignalRequest{}, &SignalAnswer{},
+		&ResumeJobRequest{}, &ResumeJobAnswer{},
 		&WaitRequest{}, &WaitAnswer{}, &EndWaitRequest{}, &FinishRequest{}, &OutputRequest{}, &OutputAnswer{},
 		&ListOpenRequest{}, &ListOpenAnswer{}, &ChangeOpenRequest{},
 		&CancelRequest{}, &CancelAnswer{}, &Cancelled{},
@@ -119,9 +120,14 @@ func randomiseRecords(rng *rand.Rand, m any) {
 		if len(m.Tags) == 0 {
 			m.Awaited = nil
 		}
+		if len(m.Awaited) == 0 {
+			m.Signals = nil
+		}
+	case *ListStepsAnswer:
+		m.Finished = m.Finished && len(m.Details) > 0
 	case *LeaseRow:
 		m.Receipt = countingBytes(byte(rng.Uint32()), ReceiptBytes)
-		m.Steps &= JobHasSteps | JobMayHaveSteps
+		m.Steps &= knownStepFlags
 	case *PopAnswer:
 		for i := range m.Rows {
 			m.Rows[i].RecordOffset, m.Rows[i].RecordLength = place(m.Records)

@@ -71,6 +71,7 @@ var featureNames = map[uint64]string{
 	FeatureResults:         "RESULTS",
 	FeatureStoresResults:   "STORES_RESULTS",
 	FeatureSteps:           "STEPS",
+	FeatureStepRecovery:    "STEP_RECOVERY",
 	FeatureWaitDetails:     "WAIT_DETAILS",
 	FeatureAnswered:        "ANSWERED",
 	FeatureAttemptTimes:    "ATTEMPT_TIMES",

@@ -2,9 +2,10 @@ package protocol
 
 import "cmp"
 
-// SignalRequest stores a value for a job's wait of the same name. It identifies the job as a WaitRequest does.
+// SignalRequest stores a value for a job's next wait for that name. It identifies the job as a WaitRequest does.
 //
 //wire:layout "SIGNAL request" snake_case MessageID Handle Topic:name UniqueKey Group:name Tag Name Value:long
+//wire:layout Key:optional
 type SignalRequest struct {
 	MessageID [16]byte // all zero to search by UniqueKey
 	Handle    uint64   // with MessageID: the handle of a delayed message; 0 if unknown
@@ -15,6 +16,7 @@ type SignalRequest struct {
 	Tag   string // if not empty, a message with another tag is not found
 	Name  string
 	Value []byte // at most MaxStepValueBytes
+	Key   string // tells signals of one name apart; needs FeatureStepRecovery
 }
 
 // SignalOutcome says what became of a signal.
@@ -23,8 +25,8 @@ type SignalOutcome uint8
 const (
 	SignalNotFound  SignalOutcome = 0 // there is no such job
 	SignalStored    SignalOutcome = 1
-	SignalDuplicate SignalOutcome = 2 // the job already has a signal with this name, which it keeps
-	SignalTooLate   SignalOutcome = 3 // the job has saved the time-out of its wait
+	SignalDuplicate SignalOutcome = 2 // the job already has a signal with this name and key, which it keeps
+	SignalTooLate   SignalOutcome = 3 // the job's latest wait for this name has timed out
 	SignalEnded     SignalOutcome = 4 // the job has finished, with or without an earlier copy of the signal
 	SignalLater     SignalOutcome = 5 // the job is delayed, or its group does not read the topic yet
 )
@@ -42,6 +44,9 @@ type SignalAnswer struct {
 func (m *SignalRequest) Validate() error {
 	if len(m.Tag) > MaxFieldBytes {
 		return invalid(MaxFieldBytes, "the tag has %d bytes, but the limit is %d", len(m.Tag), MaxFieldBytes)
+	}
+	if len(m.Key) > MaxFieldBytes {
+		return invalid(MaxFieldBytes, "the key of the signal has %d bytes, but the limit is %d", len(m.Key), MaxFieldBytes)
 	}
 	job := WaitRequest{MessageID: m.MessageID, Handle: m.Handle, Topic: m.Topic, UniqueKey: m.UniqueKey, Group: m.Group}
 	return cmp.Or(job.Validate(), CheckStepName(m.Name), checkStepValue(m.Name, m.Value))

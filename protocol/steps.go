@@ -30,31 +30,41 @@ const (
 	// JobMayHaveSteps says that the broker admits steps for the job. Without it, a worker must postpone a job that needs
 	// steps, because the cluster is being upgraded or the broker is near its limit on steps.
 	JobMayHaveSteps StepFlags = 1 << 1
+	// JobHasStepRecovery says that the connection has FeatureStepRecovery, and that the log's format can hold its steps.
+	JobHasStepRecovery StepFlags = 1 << 2
+	// JobNeedsStepRecovery says that the job has steps which a worker without FeatureStepRecovery would misread. Such a
+	// worker gets neither this flag nor JobMayHaveSteps.
+	JobNeedsStepRecovery StepFlags = 1 << 3
+
+	knownStepFlags = JobHasSteps | JobMayHaveSteps | JobHasStepRecovery | JobNeedsStepRecovery
 )
 
 // StepKind says what a stored step is.
 type StepKind uint8
 
 const (
-	StepRun    StepKind = 1 // the saved value of a function
+	StepRun    StepKind = 1 // the value or the failure of a function
 	StepSleep  StepKind = 2 // a pause
-	StepWait   StepKind = 3 // a wait for the signal of the same name
+	StepWait   StepKind = 3 // a wait for the signal that its key names, or else for that of its own name
 	StepSend   StepKind = 4 // a child that is not awaited
 	StepGather StepKind = 5 // a wait for children
 	StepChild  StepKind = 6 // one child of the StepGather of the same name; its key tells it from the others
 	StepSignal StepKind = 7 // a value from outside the job; its name is independent of the names of the other kinds
+	StepRewind StepKind = 8 // an operator has retried the job from the step with this name
 )
 
 // StepState is the state of a stored step.
 type StepState uint8
 
 const (
-	StepOpen     StepState = 1 // it waits for its time, its signal or its children; a child has not ended
-	StepDone     StepState = 2
-	StepFailed   StepState = 3 // the child has ended without an ack, or some child of the step has; a retry can reopen it
-	StepClosed   StepState = 4 // like StepFailed, but the parent has made the failure final
-	StepTimedOut StepState = 5 // the time-out of the wait, or of the child's step, was saved first
-	StepLost     StepState = 6 // its record is damaged, or the result of the child was discarded
+	StepOpen      StepState = 1 // it waits for its time, its signal or its children; a child has not ended
+	StepDone      StepState = 2
+	StepFailed    StepState = 3 // the function, the child or some child of the step has failed; a retry can reopen it
+	StepClosed    StepState = 4 // like StepFailed, but the job has made the failure final
+	StepTimedOut  StepState = 5 // the time-out of the wait, or of the child's step, was saved first
+	StepLost      StepState = 6 // its record is damaged, or the result of the child was discarded
+	StepExpired   StepState = 7 // the job has finished, and retention has deleted the step's record
+	StepCancelled StepState = 8 // the step was still open when the job finished
 )
 
 // StepOp says what an entry of STEP does. Every operation is safe to repeat, because an existing step wins.
@@ -66,13 +76,15 @@ const (
 	// StartSleep adds a StepSleep of Ms milliseconds, and makes it the step that the job awaits.
 	StartSleep StepOp = 2
 	// AwaitSignal adds a StepWait with a time-out of Ms milliseconds, or none if Ms is 0, and makes it the step that the
-	// job awaits. If the time-out has passed and there is no signal, it saves the time-out.
+	// job awaits. If the time-out has passed and there is no signal, it saves the time-out. The wait takes the oldest unread
+	// signal with the name Key, or with its own name if Key is empty. A Key needs JobHasStepRecovery.
 	AwaitSignal StepOp = 3
-	// SendChild adds a StepSend, and stores the encoded message Data in Topic.
+	// SendChild adds a StepSend, and stores the encoded message Data in Topic. With FeatureStepRecovery, Ms is a Priority
+	// that replaces the normal one, unless the message has an order key or the topic has no priorities.
 	SendChild StepOp = 4
 	// BeginGather adds a StepGather with a time-out of Ms milliseconds, or none if Ms is 0.
 	BeginGather StepOp = 5
-	// AddChild adds the StepChild Key to the StepGather Name, and stores the encoded message Data in Topic.
+	// AddChild adds the StepChild Key to the StepGather Name, and stores its message as SendChild does.
 	AddChild StepOp = 6
 	// AwaitChildren makes a StepGather the step that the job awaits. If the time-out has passed and a child is open, it
 	// saves the time-out, and the broker cancels the remaining children.
@@ -81,6 +93,38 @@ const (
 	// It does nothing if the child is open or done.
 	CloseChild StepOp = 8
 )
+
+// These operations need JobHasStepRecovery.
+const (
+	// SaveFailure adds a StepRun in the state StepClosed. Data is the text of its error, Key the name of the error's type,
+	// and Ms how long its function has run.
+	SaveFailure StepOp = 9
+	// NoteFailure is like SaveFailure, but only tells operators about a failure that is not final. The step has the state
+	// StepFailed, and the job's holder does not see it. A later step with its name, or a retry of the dead job, removes it.
+	NoteFailure StepOp = 10
+	// AwaitSignalKeepOpen is like AwaitSignal, but the job accepts the signal after the time-out too, for a later wait.
+	AwaitSignalKeepOpen StepOp = 11
+	// MarkUncaught says that the job has not handled the failure, the time-out or the mistyped signal of a stored step. A
+	// retry of the dead job then undoes the failure or the time-out, and a signal for the dead job replaces the mistyped
+	// one. A new step or a retry removes the mark.
+	MarkUncaught StepOp = 12
+	// RestoreFailures raises the job's count of failures to Ms, so that steps which were added after the failure of the step
+	// Name do not give that step new retries.
+	RestoreFailures StepOp = 13
+)
+
+// AddsStep reports whether the operation can add a step that counts as progress of the job.
+func (op StepOp) AddsStep() bool {
+	return op <= AddChild || op == SaveFailure || op == AwaitSignalKeepOpen
+}
+
+func (op StepOp) takesKey() bool {
+	switch op {
+	case AwaitSignal, AddChild, CloseChild, SaveFailure, NoteFailure, AwaitSignalKeepOpen:
+		return true
+	}
+	return false
+}
 
 // StepRequest changes the steps of a leased job. The broker decides the entries in order. If it refuses one, it refuses
 // the request, and the earlier entries stay in effect.
@@ -142,12 +186,14 @@ func (m *StepEntry) Validate() error {
 		return err
 	}
 	switch {
-	case m.Op < SaveValue || m.Op > CloseChild:
-		return invalid(uint64(CloseChild), "step %q has the unknown operation %d", m.Name, m.Op)
+	case m.Op < SaveValue || m.Op > RestoreFailures:
+		return invalid(uint64(RestoreFailures), "step %q has the unknown operation %d", m.Name, m.Op)
 	case len(m.Key) > MaxFieldBytes:
 		return invalid(MaxFieldBytes, "a key of step %q has %d bytes, but the limit is %d", m.Name, len(m.Key), MaxFieldBytes)
-	case m.Key != "" && m.Op != AddChild && m.Op != CloseChild:
-		return invalid(0, "step %q has a key, but only an awaited child can have one", m.Name)
+	case m.Key != "" && !m.Op.takesKey():
+		return invalid(0, "step %q has a key, but the operation %d takes none", m.Name, m.Op)
+	case (m.Op == AwaitSignal || m.Op == AwaitSignalKeepOpen) && !utf8.ValidString(m.Key):
+		return CheckStepName(m.Key)
 	case m.Ms > MaxStepMs:
 		return invalid(MaxStepMs, "the time of step %q is more than 100 years", m.Name)
 	case m.Op == SendChild || m.Op == AddChild:
@@ -175,8 +221,8 @@ func checkStepValue(name string, value []byte) error {
 }
 
 var (
-	stepKindNames  = [...]string{"unknown", "run", "sleep", "wait", "send", "gather", "child", "signal"}
-	stepStateNames = [...]string{"unknown", "open", "done", "failed", "closed", "timed_out", "lost"}
+	stepKindNames  = [...]string{"unknown", "run", "sleep", "wait", "send", "gather", "child", "signal", "rewind"}
+	stepStateNames = [...]string{"unknown", "open", "done", "failed", "closed", "timed_out", "lost", "expired", "cancelled"}
 )
 
 // String returns the name of the kind in lower case, such as "sleep".

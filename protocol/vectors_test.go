@@ -9,6 +9,7 @@ import (
 	"hash/crc32"
 	"os"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"unicode"
@@ -117,8 +118,8 @@ func describe(b *strings.Builder, name string, v reflect.Value) {
 				field = ""
 			}
 			switch v.Interface().(type) {
-			case ListBacklogAnswer, ListOpenAnswer:
-				if (field == "suspended" || field == "memory holds" || field == "disk holds" || field == "awaited") && v.Field(i).IsZero() {
+			case ListBacklogAnswer, ListOpenAnswer, ResetGroupAnswer:
+				if slices.Contains([]string{"suspended", "memory holds", "disk holds", "awaited", "signals"}, field) && v.Field(i).IsZero() {
 					continue
 				}
 			}
@@ -551,6 +552,15 @@ func vectors() []vector {
 		}}),
 		request("SIGNAL", OpSignal, &SignalRequest{MessageID: [16]byte{5, 8: 64}, Topic: "tasks", Name: "approved", Value: []byte("true")}),
 		answer("SIGNAL", OpSignal, &SignalAnswer{Outcome: SignalStored, MessageID: [16]byte{5, 8: 64}, Topic: "tasks"}),
+		request("SIGNAL", OpSignal, &SignalRequest{MessageID: [16]byte{5, 8: 64}, Name: "chat", Value: []byte("1"), Key: "m1"}).of("STEP_RECOVERY"),
+		answer("LIST_STEPS", OpListSteps, &ListStepsAnswer{
+			Rows:    []StepRow{{Kind: StepWait, State: StepTimedOut, Name: "turn", Key: "chat", AddedMs: 1000, Ms: 500}},
+			Details: []StepDetail{{EndedMs: 1500, KeepOpen: true}}, Finished: true,
+		}).of("STEP_RECOVERY").of("a finished job"),
+		request("RESUME_JOB", OpResumeJob, &ResumeJobRequest{
+			Group: "tasks", Topic: "tasks", Queue: 3, Offset: 17, MessageID: [16]byte{5, 8: 64}, FromStep: "reserve",
+		}),
+		answer("RESUME_JOB", OpResumeJob, &ResumeJobAnswer{Resumed: true}),
 		request("END_WAIT", OpEndWait, &EndWaitRequest{RequestID: 6}),
 		answer("END_WAIT", OpEndWait, nil),
 		request("FINISH", OpFinish, &FinishRequest{Session: session, Entries: []FinishEntry{

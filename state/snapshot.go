@@ -207,7 +207,7 @@ func (l *Loader) loadRow(kind codec.RowKind, b []byte) error {
 		return nil
 	case codec.RowShare, codec.RowMember:
 		return l.assigned.Row(kind, b)
-	case codec.RowStepJob, codec.RowStep, codec.RowStepChild:
+	case codec.RowStepJob, codec.RowStep, codec.RowStepChild, codec.RowFlaggedStep, codec.RowFinishedJob, codec.RowFinishedStep:
 		return l.steps.Row(kind, b)
 	case codec.RowUsers, codec.RowUser:
 		return l.st.Users.Load(kind, b)

@@ -228,7 +228,9 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 	case *codec.Step:
 		st.applyStep(h, r)
 	case *codec.StepsEnd:
-		st.Steps.End(r)
+		st.Steps.End(r, h.WallMs)
+	case *codec.StepsExpire:
+		st.Steps.Expire(r)
 	case *codec.RetryNow:
 		st.Leases.RetryNow(r)
 	case *codec.TooLate:

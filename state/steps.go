@@ -75,7 +75,11 @@ func (st *State) stepsIn(id uint32) (hasJobs bool, childTopic uint32) {
 }
 
 func (st *State) applyStep(h *codec.Header, r *codec.Step) {
-	if r.Op == codec.StepAdd && r.Token != 0 {
+	if r.Op == codec.StepRestoreFailures {
+		st.Leases.RestoreFailures(r.Job, r.Token, uint8(r.Ms))
+		return
+	}
+	if r.Op.AddsStep() && r.Token != 0 {
 		st.Leases.StepAdded(r.Job, r.Token)
 	}
 	st.Steps.Step(r, h.Position)
@@ -94,7 +98,7 @@ func (st *State) ackSteps(sub uint32, runs []codec.SettleRun, result steptable.R
 				st.Steps.ChildAcked(codec.ChildPlace{Topic: childTopic, Queue: run.Queue, Offset: offset}, result)
 			}
 			if hasJobs {
-				st.Steps.Finished(codec.JobPlace{Sub: sub, Queue: run.Queue, Offset: offset})
+				st.Steps.Finished(codec.JobPlace{Sub: sub, Queue: run.Queue, Offset: offset}, result.AckedMs)
 			}
 		}
 	}

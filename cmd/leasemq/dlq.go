@@ -155,7 +155,12 @@ var (
 its attempt counters restart at zero.
 
 With --to, the command instead sends a copy of each message to a topic and drops the dead letter.
-Every group that reads that topic receives the copy.`,
+Every group that reads that topic receives the copy.
+
+A job with steps continues after its saved steps. With --id and --from-step, it first forgets that
+step, all later ones and the signals that they have read, and their unfinished children are
+cancelled. The forgotten steps run again with new idempotency keys, so a charge can happen twice.
+The command lists them, and asks for confirmation at a terminal.`,
 	}
 	dropDead = jobAction{
 		of: deadJobs, verb: "drop", done: "dropped", call: (*client.Client).DropDead,
@@ -175,6 +180,7 @@ type handleFlags struct {
 	deadFlags
 	everything bool
 	yes        bool
+	fromStep   string
 	options    client.DeadOptions
 }
 
@@ -187,6 +193,8 @@ func (a *app) dlqHandle(action jobAction) *cobra.Command {
 			switch err := f.check(c); {
 			case err != nil:
 				return err
+			case c.Flags().Changed("from-step"):
+				return f.checkFromStep(c)
 			case !f.narrowed && !f.everything:
 				return usageError{fmt.Errorf("that would select all %ss of the group: "+
 					"add a filter such as --error TEXT, or use --everything", action.of.noun)}
@@ -195,7 +203,12 @@ func (a *app) dlqHandle(action jobAction) *cobra.Command {
 			}
 			return f.checkRate(c)
 		},
-		RunE: a.connects(func(ctx context.Context, c *client.Client, _ []string) error { return a.handleDead(ctx, c, action, &f) }),
+		RunE: a.connects(func(ctx context.Context, c *client.Client, _ []string) error {
+			if f.fromStep != "" {
+				return a.retryFromStep(ctx, c, &f)
+			}
+			return a.handleDead(ctx, c, action, &f)
+		}),
 	}
 	flags := c.Flags()
 	flags.StringVar(&f.group, "group", "", "group that has the "+action.of.noun+"s")
@@ -206,6 +219,8 @@ func (a *app) dlqHandle(action jobAction) *cobra.Command {
 	if action.verb == "retry" {
 		flags.StringVar(&f.options.To, "to", "", "send copies to this `TOPIC`, which must exist")
 		c.RegisterFlagCompletionFunc("to", a.completeNames(topicNames))
+		flags.StringVar(&f.fromStep, "from-step", "", "forget the step with this `NAME` and all later ones; needs --id")
+		flags.BoolVarP(&f.yes, "yes", "y", false, "do not ask for confirmation of --from-step")
 	}
 	return c
 }

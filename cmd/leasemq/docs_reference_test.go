@@ -130,7 +130,7 @@ var limitTexts = map[string][2]string{
 	"unsettled": {"Messages that were delivered and are not finished (`messages_unsettled`). " +
 		"Each takes 93 bytes of memory.",
 		"Pops return only redeliveries."},
-	"steps": {"Steps, children and signals of unfinished jobs (`steps`). A step takes about 65 bytes of memory, and a child twice that.",
+	"steps": {"Steps, children and signals of unfinished jobs (`steps`). A step takes about 75 bytes of memory, and a child twice that.",
 		"Above half of it, jobs with steps are postponed before they start, and signals for them are refused. " +
 			"At the limit, new children and signals are refused, except for one tree of jobs at a time, up to twice the limit."},
 	"parked": {"Blocked messages that were never delivered (`messages_for_keys`). " +

@@ -318,6 +318,7 @@ type suspendedLine struct {
 	Step        string    `json:"step"`
 	Kind        string    `json:"kind"`
 	LeftS       float64   `json:"left_s,omitempty"`
+	Signal      string    `json:"signal,omitempty"`
 }
 
 func (a *app) groupSuspended() *cobra.Command {
@@ -353,7 +354,9 @@ lists all steps of a job, and 'leasemq message signal' sends a signal.
 					break
 				}
 				jobs = append(jobs, x)
-				lines = append(lines, suspendedLine{x.ID.String(), x.Topic, x.Tag, x.SuspendedAt.UTC(), x.Step, x.Kind.String(), timetext.Seconds(x.Left)})
+				lines = append(lines, suspendedLine{
+					x.ID.String(), x.Topic, x.Tag, x.SuspendedAt.UTC(), x.Step, x.Kind.String(), timetext.Seconds(x.Left), x.Signal,
+				})
 			}
 			return a.print(lines, func(w io.Writer) {
 				if len(jobs) == 0 {
@@ -363,7 +366,7 @@ lists all steps of a job, and 'leasemq message signal' sends a signal.
 				fmt.Fprintln(w, "ID\tSUSPENDED\tTOPIC\tTAG\tLEFT\tWAITS FOR")
 				for _, x := range jobs {
 					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", x.ID, shownMoment(x.SuspendedAt), x.Topic, cmp.Or(escaped(x.Tag), "-"),
-						shownTime(x.Left), summary.WaitsFor(x.Kind, x.Step))
+						shownTime(x.Left), summary.WaitsFor(x.Kind, cmp.Or(x.Signal, x.Step)))
 				}
 			})
 		}),

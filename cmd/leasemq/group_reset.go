@@ -74,7 +74,7 @@ func (a *app) groupReset() *cobra.Command {
 You can reset a group while its consumers run. Their leases are revoked, their late acks are
 refused, and they continue at the new position. In an assigned group, the queue owners continue
 there, and commits from before the reset are refused. Dead letters stay dead and are not delivered
-again.
+again. Suspended jobs are kept too, except by --to latest, which ends them.
 
 --dry-run prints how many messages would be delivered again and how many would be skipped. At a
 terminal, the command prints the same and asks for confirmation. --yes skips the question, and
@@ -114,6 +114,9 @@ type resetLine struct {
 	Leased uint64       `json:"leased"`          // leases that are revoked
 	Dead   uint64       `json:"dead"`            // dead letters that are dropped
 	Queues []resetQueue `json:"queues"`
+
+	SuspendedKept  uint64 `json:"suspended_kept"`
+	SuspendedEnded uint64 `json:"suspended_ended"` // part of Passed
 }
 
 type resetQueue struct {
@@ -125,6 +128,9 @@ type resetQueue struct {
 	Passed uint64 `json:"passed"`
 	Leased uint64 `json:"leased"`
 	Dead   uint64 `json:"dead"`
+
+	SuspendedKept  uint64 `json:"suspended_kept"`
+	SuspendedEnded uint64 `json:"suspended_ended"`
 }
 
 func resetLineOf(group string, f *resetFlags, list []client.ResetQueue) *resetLine {
@@ -135,6 +141,8 @@ func resetLineOf(group string, f *resetFlags, list []client.ResetQueue) *resetLi
 		r.Passed += x.Passed
 		r.Leased += x.Leased
 		r.Dead += x.Dead
+		r.SuspendedKept += x.SuspendedKept
+		r.SuspendedEnded += x.SuspendedEnded
 		r.Queues = append(r.Queues, resetQueue(x))
 	}
 	return r
@@ -144,6 +152,12 @@ func resetLineOf(group string, f *resetFlags, list []client.ResetQueue) *resetLi
 func (r *resetLine) words() string {
 	text := fmt.Sprintf("%s to %s: %s again, %s skipped",
 		r.Group, r.To, countedAs(r.Again, "message comes", "messages come"), countedAs(r.Passed, "is", "are"))
+	if r.SuspendedEnded > 0 {
+		text += fmt.Sprintf(" (which ends %s)", counted(r.SuspendedEnded, "suspended job"))
+	}
+	if r.SuspendedKept > 0 {
+		text += fmt.Sprintf(", %s kept", countedAs(r.SuspendedKept, "suspended job is", "suspended jobs are"))
+	}
 	if r.Leased > 0 {
 		text += fmt.Sprintf(", %s taken from consumers", countedAs(r.Leased, "is", "are"))
 	}

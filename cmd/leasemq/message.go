@@ -16,7 +16,7 @@ import (
 
 func (a *app) messageCommand() *cobra.Command {
 	c := &cobra.Command{Use: "message", Short: "Find, show, cancel, signal or wait for a message", Args: onlyCommands, RunE: needsSubcommand}
-	c.AddCommand(a.messageShow(), a.messageCancel(), a.messageSignal(), a.messageWait(), messageSearch(a))
+	c.AddCommand(a.messageShow(), a.messageCancel(), a.messageSignal(), a.messageWake(), a.messageWait(), messageSearch(a))
 	return c
 }
 
@@ -146,21 +146,26 @@ func (a *app) showCancelled(jobs []client.CancelledJob, err error) error {
 
 func (a *app) messageSignal() *cobra.Command {
 	var job client.JobRef
-	var name string
+	var name, key string
 	var value []byte
 	c := &cobra.Command{
 		Use:   "signal {ID | --topic T --unique-key K} NAME [JSON]",
 		Short: "Send a signal to a job with steps",
-		Long: `Stores a value for the job's wait with the name NAME, and resumes the job if it is waiting. The job
+		Long: `Stores a value for the job's wait for the name NAME, and resumes the job if it is waiting. The job
 may be open or dead, and need not have reached its wait. The value is JSON of at most 256 KiB, and
 null by default. The user needs the right signal on the topic.
 
-The first signal with a name wins, so the command is safe to repeat. It fails if the job has ended,
-if the time-out of its wait has passed, or if the job is still delayed.
+The first signal with a name and a --key wins, so the command is safe to repeat. To send several
+signals of one name, give each its own key. If the job has died of a mistyped signal, the new one
+replaces it, and you can then retry the job. The command fails if the job has ended, if the time-out
+of its wait has passed, or if the job is still delayed.
 
 A job is found by its unique key for as long as the topic remembers the key (--unique-for). For a
 task, the key begins with the task's name and a colon.`,
-		Args: func(_ *cobra.Command, args []string) (err error) {
+		Args: func(c *cobra.Command, args []string) (err error) {
+			if c.Flags().Changed("key") && key == "" {
+				return usageError{errors.New("--key needs a value")}
+			}
 			ids := 1
 			if job.UniqueKey != "" {
 				ids = 0
@@ -177,7 +182,7 @@ task, the key begins with the task's name and a colon.`,
 			return parseJob(args[:ids], &job)
 		},
 		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
-			duplicate, err := c.Signal(ctx, job, name, value)
+			duplicate, err := c.SignalWithKey(ctx, job, name, key, value)
 			if err != nil {
 				return err
 			}
@@ -190,8 +195,37 @@ task, the key begins with the task's name and a colon.`,
 			})
 		}),
 	}
+	addStepJobFlags(c, &job)
+	c.Flags().StringVar(&key, "key", "", "`KEY` that tells this signal from others of its name")
+	return c
+}
+
+// addStepJobFlags adds the flags that identify a job with steps.
+func addStepJobFlags(c *cobra.Command, job *client.JobRef) {
 	c.Flags().StringVar(&job.Topic, "topic", "", "topic of the job; required with --unique-key")
 	c.Flags().StringVar(&job.UniqueKey, "unique-key", "", "unique key with which the message was sent")
 	c.Flags().StringVar(&job.Group, "group", "", "group of the job (default: the group with the topic's name, or the only one)")
+}
+
+func (a *app) messageWake() *cobra.Command {
+	var job client.JobRef
+	c := &cobra.Command{
+		Use:   "wake {ID | --topic T --unique-key K}",
+		Short: "End the sleep of a job with steps",
+		Long: `Ends the sleep of a suspended job, which then continues with its next step. The command fails if the
+job is not sleeping. It does not end a wait for a signal or for children. The user needs the rights
+to look at the job and to manage its group.`,
+		Args: func(_ *cobra.Command, args []string) error { return parseJob(args, &job) },
+		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
+			switch woken, err := c.Wake(ctx, job); {
+			case err != nil:
+				return err
+			case !woken:
+				return errors.New("the job is not sleeping: 'leasemq message show' prints its state")
+			}
+			return a.print(map[string]bool{"woken": true}, func(w io.Writer) { fmt.Fprintln(w, "woke the job") })
+		}),
+	}
+	addStepJobFlags(c, &job)
 	return c
 }

@@ -313,15 +313,19 @@ const (
 	shownStepValue = 100
 )
 
+// stepValueBytes returns the client.StepsOptions.MaxValueBytes that the output needs.
+func (a *app) stepValueBytes() int {
+	if a.json() {
+		return 0
+	}
+	return shownStepValue
+}
+
 // readSteps returns the steps of a message for each of its groups.
 func (a *app) readSteps(ctx context.Context, c *client.Client, m *client.MessageStatus) []summary.Steps {
-	maxValueBytes := shownStepValue
-	if a.json() {
-		maxValueBytes = 0
-	}
 	steps := make([]summary.Steps, len(m.Groups))
 	for i := range m.Groups {
-		steps[i] = summary.StepsOf(ctx, c, m, &m.Groups[i], maxValueBytes)
+		steps[i] = summary.StepsOf(ctx, c, m, &m.Groups[i], a.stepValueBytes())
 	}
 	return steps
 }
@@ -350,9 +354,25 @@ func showSteps(w io.Writer, m *client.MessageStatus, job *client.JobStatus, step
 	if len(steps.List) == 0 {
 		return
 	}
-	fmt.Fprintf(w, "\nsteps of %s\nNAME\tKIND\tSTATE\tADDED\tDURATION\tLEFT\tJOB\tVALUE\n", job.Group)
-	for i := range steps.List {
-		s := &steps.List[i]
+	fmt.Fprintf(w, "\nsteps of %s\n", job.Group)
+	showStepTable(w, steps.List)
+	if s := steps.Awaited(); s != nil && job.State == client.JobSuspended {
+		fmt.Fprintf(w, "\nThe job waits for %s.\n", summary.WaitsFor(s.Kind, s.SignalName()))
+		switch {
+		case s.Kind == protocol.StepSleep:
+			fmt.Fprintf(w, "To end it now, run: leasemq message wake --group %s %s\n", job.Group, m.ID)
+		case s.Kind == protocol.StepWait && s.Key != "":
+			fmt.Fprintf(w, "To send it, run: leasemq message signal --group %s --key KEY %s NAME JSON\n", job.Group, m.ID)
+		case s.Kind == protocol.StepWait:
+			fmt.Fprintf(w, "To send it, run: leasemq message signal --group %s %s NAME JSON\n", job.Group, m.ID)
+		}
+	}
+}
+
+func showStepTable(w io.Writer, list []summary.Step) {
+	fmt.Fprintln(w, "NAME\tKIND\tSTATE\tADDED\tDURATION\tLEFT\tJOB\tVALUE")
+	for i := range list {
+		s := &list[i]
 		showStep(w, s.Name, &s.Step, s.CountChildren())
 		for k := range s.Children[:min(len(s.Children), shownChildren)] {
 			showStep(w, "  "+cmp.Or(s.Children[k].Key, s.Name), &s.Children[k], "")
@@ -361,15 +381,12 @@ func showSteps(w io.Writer, m *client.MessageStatus, job *client.JobStatus, step
 			fmt.Fprintf(w, "  ...\t\t\t\t\t\t\t%d more; -o json has all\n", more)
 		}
 	}
-	if s := steps.Awaited(); s != nil && job.State == client.JobSuspended {
-		fmt.Fprintf(w, "\nThe job waits for %s.\n", summary.WaitsFor(s.Kind, s.Name))
-		if s.Kind == protocol.StepWait {
-			fmt.Fprintf(w, "To send it, run: leasemq message signal --group %s %s NAME JSON\n", job.Group, m.ID)
-		}
-	}
 }
 
 func showStep(w io.Writer, name string, s *client.Step, value string) {
+	if s.Kind == protocol.StepSignal && s.Key != "" {
+		name += " (" + s.Key + ")"
+	}
 	id := "-"
 	if s.ID != (client.MessageID{}) {
 		id = s.ID.String()
@@ -380,5 +397,5 @@ func showStep(w io.Writer, name string, s *client.Step, value string) {
 		}
 	}
 	fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", cmp.Or(escaped(name), "?"), s.Kind, summary.StepStateName(s),
-		shownMoment(s.AddedAt), shownTime(s.Duration), shownTime(s.Left), id, cmp.Or(value, "-"))
+		shownMoment(s.AddedAt), shownTime(summary.StepTook(s)), shownTime(s.Left), id, cmp.Or(value, "-"))
 }

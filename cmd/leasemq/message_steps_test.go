@@ -84,7 +84,7 @@ func (s *stepJobs) says(code int, line string, texts ...string) string {
 func TestAnOperatorSeesWhatAJobWaitsForAndSignalsIt(t *testing.T) {
 	withStepJobs(t, func(t *testing.T, s *stepJobs) {
 		id := startStepJob(s, approvalTask, 0, task.UniqueKey("k"))
-		s.says(0, "message show "+id, "tasks suspended 0 0", `draft\x1b[2J run done`, "... (302 bytes)", "approved wait open", "1h0m0s 59m58s",
+		s.says(0, "message show "+id, "tasks suspended 0 0", `draft\x1b[2J run done`, "... (302 bytes)", "approved wait open", "- 59m58s",
 			`The job waits for the signal "approved".`)
 		s.says(0, "message show -o json "+id, `"state":"suspended"`, `"step":"approved"`, `"awaited":true`, strings.Repeat("x", 300))
 		s.says(0, "group suspended tasks", id, `tasks approval 59m58s the signal "approved"`)

@@ -22,7 +22,7 @@ func everyRoute(t *testing.T, path string) []string {
 	lines := []string{
 		"POST " + jobs + "/messages", "POST " + jobs + "/batches",
 		"GET " + path, "GET " + path + "/result", "GET " + path + "/output", "POST " + path + "/cancel",
-		"POST " + path + "/signals/ok",
+		"POST " + path + "/signals/ok", "GET " + path + "/steps",
 	}
 	for _, line := range lines[2:] {
 		lines = append(lines, strings.Replace(line, "/messages/", "/groups/g/messages/", 1))

@@ -364,20 +364,49 @@ paths:
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
 
+  /v1/topics/{topic}/messages/{id}/steps:
+    get:
+      operationId: listSteps
+      tags: [jobs]
+      summary: List the steps of a job
+      description: |
+        Returns the steps and the signals of a job, in the order in which they were stored. They stay for up to 24 hours
+        after the job has finished. If the values exceed 4 MiB in total, each is cut to 256 bytes. The request needs the
+        right `look` on the topic and on the group.
+      parameters:
+        - $ref: "#/components/parameters/Topic"
+        - $ref: "#/components/parameters/ID"
+        - $ref: "#/components/parameters/SignalGroup"
+      responses:
+        "200":
+          description: The steps.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/StepList"}
+        "400": {$ref: "#/components/responses/Invalid"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "429": {$ref: "#/components/responses/TooManyRequests"}
+        "500": {$ref: "#/components/responses/Unreadable"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+
   /v1/topics/{topic}/messages/{id}/signals/{signal}:
     post:
       operationId: signalMessage
       tags: [jobs]
       summary: Send a signal to a job with steps
       description: |
-        Stores the body for the job's wait with the same name, and resumes the job if it is waiting. The job may be open or
-        dead, and need not have reached its wait. The first signal with a name wins, so the request is safe to repeat. It
+        Stores the body for the job's wait for that name, and resumes the job if it is waiting. The job may be open or
+        dead, and need not have reached its wait. The first signal with a name and a key wins, so the request is safe to
+        repeat. If the job has died of a mistyped signal, the new one replaces it. The request
         needs the right `signal` on the topic.
       parameters:
         - $ref: "#/components/parameters/Topic"
         - $ref: "#/components/parameters/ID"
         - $ref: "#/components/parameters/Signal"
         - $ref: "#/components/parameters/SignalGroup"
+        - $ref: "#/components/parameters/SignalKey"
       requestBody: {$ref: "#/components/requestBodies/SignalValue"}
       responses:
         "201": {$ref: "#/components/responses/SignalStored"}
@@ -406,6 +435,7 @@ paths:
         - $ref: "#/components/parameters/UniqueKey"
         - $ref: "#/components/parameters/Signal"
         - $ref: "#/components/parameters/SignalGroup"
+        - $ref: "#/components/parameters/SignalKey"
       requestBody: {$ref: "#/components/requestBodies/SignalValue"}
       responses:
         "201": {$ref: "#/components/responses/SignalStored"}
@@ -547,6 +577,30 @@ paths:
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
 
+  /v1/topics/{topic}/groups/{group_name}/messages/{id}/steps:
+    get:
+      operationId: listStepsInGroup
+      tags: [jobs]
+      summary: Like listSteps, in the group of the path
+      parameters:
+        - $ref: "#/components/parameters/Topic"
+        - $ref: "#/components/parameters/GroupInPath"
+        - $ref: "#/components/parameters/ID"
+        - $ref: "#/components/parameters/SignalGroup"
+      responses:
+        "200":
+          description: The steps.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/StepList"}
+        "400": {$ref: "#/components/responses/Invalid"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "429": {$ref: "#/components/responses/TooManyRequests"}
+        "500": {$ref: "#/components/responses/Unreadable"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+
   /v1/topics/{topic}/groups/{group_name}/messages/{id}/signals/{signal}:
     post:
       operationId: signalMessageInGroup
@@ -558,6 +612,7 @@ paths:
         - $ref: "#/components/parameters/ID"
         - $ref: "#/components/parameters/Signal"
         - $ref: "#/components/parameters/SignalGroup"
+        - $ref: "#/components/parameters/SignalKey"
       requestBody: {$ref: "#/components/requestBodies/SignalValue"}
       responses:
         "201": {$ref: "#/components/responses/SignalStored"}
@@ -682,6 +737,11 @@ components:
       in: query
       description: The job's group. It is required if several groups read the topic, and none has the topic's name.
       schema: {$ref: "#/components/schemas/Name"}
+    SignalKey:
+      name: key
+      in: query
+      description: Tells this signal from others of its name, which the job reads in the order of their arrival. At most 255 bytes.
+      schema: {type: string, maxLength: 255}
     LastEventID:
       name: Last-Event-ID
       in: header
@@ -760,7 +820,7 @@ components:
           schema: {$ref: "#/components/schemas/Signaled"}
     SignalDuplicate:
       description: |
-        The job already has a signal with this name, and keeps its value. That can be the signal of this very request,
+        The job already has a signal with this name and key, and keeps its value. That can be the signal of this very request,
         which a node repeats after a change of leader.
       content:
         application/json:
@@ -984,6 +1044,47 @@ components:
         ran_s: {type: number, description: "The duration of its last attempt in seconds, if the broker knows."}
         ran_on: {type: string, description: "The consumer id of that attempt, if the broker knows."}
         output_incomplete: {type: boolean, description: The broker no longer had all of the output.}
+
+    StepList:
+      type: object
+      required: [steps]
+      properties:
+        steps:
+          type: array
+          items: {$ref: "#/components/schemas/Step"}
+
+    Step:
+      type: object
+      required: [name, kind, state]
+      properties:
+        name: {type: string, description: May be empty if the step is lost or expired.}
+        key: {type: string, description: Of a child or a signal.}
+        kind: {type: string, description: "`run`, `sleep`, `wait`, `send`, `gather`, `child`, `signal`, or `rewind` for a retry from a step."}
+        state:
+          type: string
+          description: |
+            `open`, `done`, `failed`, `closed` for a final failure, `timed_out` or `lost`. In a finished job, a step can also be
+            `cancelled`, or `expired` if retention has deleted its record.
+        awaited: {type: boolean, description: The job waits for this step.}
+        added_at: {type: string, format: date-time}
+        ended_at: {type: string, format: date-time}
+        duration_s: {type: number, description: "How long a function or a done child has taken, or the length of a sleep or a time-out."}
+        left_s: {type: number, description: The rest of the sleep or the time-out of an open step.}
+        signal: {type: string, description: The name of the signal that a wait takes.}
+        keep_open: {type: boolean, description: The time-out of this wait does not make signals too late.}
+        unread: {type: boolean, description: No wait has taken this signal.}
+        uncaught: {type: boolean, description: The job has not handled the failure of this step.}
+        id: {type: string, description: Of the job that the step has sent.}
+        topic: {type: string, description: Of the job that the step has sent.}
+        ending: {$ref: "#/components/schemas/Ending"}
+        value: {type: string}
+        value_base64: {type: string, description: "Instead of `value`, if that is not UTF-8."}
+        value_bytes: {type: integer, description: "The length of the whole value, if it was cut."}
+        error: {type: string}
+        error_type: {type: string}
+        children:
+          type: array
+          items: {$ref: "#/components/schemas/Step"}
 
     Signaled:
       type: object

@@ -40,7 +40,7 @@ const (
 var routes = slices.Concat([]route{
 	{http.MethodPost, "/v1/topics/{topic}/messages", sendParameters, (*exchange).send},
 	{http.MethodPost, "/v1/topics/{topic}/batches", []string{"create"}, (*exchange).sendBatch},
-	{http.MethodPost, "/v1/topics/{topic}/keys/{unique_key}/signals/{signal}", []string{"group"}, (*exchange).signal},
+	{http.MethodPost, "/v1/topics/{topic}/keys/{unique_key}/signals/{signal}", []string{"group", "key"}, (*exchange).signal},
 }, routesBelow(messagePath), routesBelow(jobPath))
 
 func routesBelow(path string) []route {
@@ -49,7 +49,8 @@ func routesBelow(path string) []route {
 		{http.MethodGet, path + "/result", []string{"group", "wait"}, (*exchange).result},
 		{http.MethodGet, path + "/output", []string{"group"}, (*exchange).followOutput},
 		{http.MethodPost, path + "/cancel", []string{"group"}, (*exchange).cancel},
-		{http.MethodPost, path + "/signals/{signal}", []string{"group"}, (*exchange).signal},
+		{http.MethodPost, path + "/signals/{signal}", []string{"group", "key"}, (*exchange).signal},
+		{http.MethodGet, path + "/steps", []string{"group"}, (*exchange).listSteps},
 	}
 }
 

@@ -158,7 +158,14 @@ func describeAction(x *actionlog.Entry, code protocol.Opcode, asked any) {
 		}
 	case *protocol.SignalRequest:
 		describeAction(x, code, &protocol.CancelRequest{Group: r.Group, Topic: r.Topic, MessageID: r.MessageID, UniqueKey: r.UniqueKey})
-		x.Details = r.Name
+		if x.Details = r.Name; r.Key != "" {
+			x.Details += " --key " + r.Key
+		}
+	case *protocol.ResumeJobRequest:
+		x.Group, x.Topic, x.Names = r.Group, r.Topic, codec.MessageID(r.MessageID).String()
+		if r.FromStep != "" {
+			x.Action, x.Details = "dlq retry", "--from-step "+r.FromStep
+		}
 	case *protocol.DeadRequest:
 		x.Group, x.Topic = r.Group, r.Topic
 		x.Names = firstNames(r.Entries, func(d *protocol.DeadRef) string { return fmt.Sprintf("%d/%d", d.Queue, d.Offset) })
@@ -247,6 +254,11 @@ func noteOutcome(x *actionlog.Entry, code protocol.Opcode, body []byte) {
 		var a protocol.SignalAnswer
 		if a.Decode(body) == nil && a.Outcome == protocol.SignalStored {
 			x.Topic, x.Names, x.Messages = a.Topic, codec.MessageID(a.MessageID).String(), 1
+		}
+	case protocol.OpResumeJob:
+		var a protocol.ResumeJobAnswer
+		if a.Decode(body) == nil && a.Resumed {
+			x.Messages = 1
 		}
 	case protocol.OpRetryDead, protocol.OpDropDead, protocol.OpChangeOpen:
 		var a protocol.DeadAnswer

@@ -153,6 +153,7 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 			}
 			return request.Right{} // the list omits the groups that the user may not look at
 		},
+		protocol.OpResumeJob:    named(manage, group, func(r *protocol.ResumeJobRequest) string { return r.Group }),
 		protocol.OpRetryDead:    manageDead,
 		protocol.OpDropDead:     manageDead,
 		protocol.OpListOpen:     named(look, group, func(r *protocol.ListOpenRequest) string { return r.Page.Group }),

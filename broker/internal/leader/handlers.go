@@ -117,6 +117,7 @@ func (ld *Leader) addHandlers() {
 		protocol.OpFenceSession:  plain(atMost(maxSessionEndBytes), alone(request.Handle(ss.fenceSession))),
 		protocol.OpChangeLease:   plain(small, request.Handle(ls.changeLease)),
 		protocol.OpRetryDead:     plain(deadletter.LogBytes, removing(request.Handle(dl.Retry))),
+		protocol.OpResumeJob:     plain(atMost(steps.ResumeLogBytes), removing(request.Handle(ld.steps.Resume))),
 		protocol.OpDropDead:      plain(deadletter.LogBytes, removing(request.Handle(dl.Drop))),
 		protocol.OpChangeOpen:    plain(deadletter.LogBytes, alone(request.Handle(ad.changeOpen))),
 

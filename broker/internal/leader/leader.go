@@ -126,7 +126,9 @@ func Lead(nd *node.Node, front Front) (*Leader, error) {
 	ld.copier = deadletter.NewCopier(nd, ld.sender, ld.admin.makeDeadTopic)
 	ld.late = deadletter.NewLateRetries(ld.dead, ld.waiting.retryingMessageDied)
 	ld.waits = waits.New(nd, ld.Progress, ld.late.EndIfLate)
-	ld.steps = steps.New(nd, steps.Leader{Sender: ld.sender, Cancel: ld.admin.cancelIn, EndMissed: ld.late.EndMissed})
+	ld.steps = steps.New(nd, steps.Leader{
+		Sender: ld.sender, Cancel: ld.admin.cancelIn, EndMissed: ld.late.EndMissed, Retry: ld.dead.AppendRetry,
+	})
 	ld.sender.OnDelayedMoved = ld.waits.DelayedMoved
 	ld.schedules = schedules.New(nd, ld.sender, ld.admin.topicForMessages)
 	ld.shares = assigned.New(nd, sharesLeader{front, ld})

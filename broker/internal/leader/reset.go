@@ -31,6 +31,7 @@ func (ad *admin) resetGroup(o *request.Request, r *protocol.ResetGroupRequest) {
 		return
 	}
 	sub, _ := ad.State.Leases.Find(b.group, b.topic)
+	features := o.Features
 	o.Lookup(&ad.FindWorkers, func() (protocol.Body, error) {
 		var starts []uint64
 		if r.To == protocol.ResetToTime {
@@ -60,13 +61,13 @@ func (ad *admin) resetGroup(o *request.Request, r *protocol.ResetGroupRequest) {
 		if !r.DryRun {
 			ad.copier.Flush(func() []uint32 { return ad.State.Leases.SubsOf(b.topic) })
 		}
-		return ad.moveGroup(r, sub.ID, starts)
+		return ad.moveGroup(r, sub.ID, starts, features)
 	})
 }
 
 // moveGroup decides a reset and, unless it is a dry run, appends it. starts are the offsets of the requested time. It
 // takes the lock.
-func (ad *admin) moveGroup(r *protocol.ResetGroupRequest, subID uint32, starts []uint64) (protocol.Body, error) {
+func (ad *admin) moveGroup(r *protocol.ResetGroupRequest, subID uint32, starts []uint64, features uint64) (protocol.Body, error) {
 	if err := ad.Ctx.Err(); err != nil { // the search was cut short
 		return nil, err
 	}
@@ -103,13 +104,41 @@ func (ad *admin) moveGroup(r *protocol.ResetGroupRequest, subID uint32, starts [
 		return nil, node.AtLimit("the reset would leave too many unacked messages", "unsettled",
 			ad.Limits.Unsettled)
 	}
+	if counts := ad.keepSuspended(slot, r.To, &rec, a.Rows); features&protocol.FeatureStepRecovery != 0 {
+		a.Suspended = counts
+	}
 	need, err := ad.keepCancelled(slot, &rec, a.Rows)
 	if err != nil || r.DryRun {
 		return a, err
 	}
+	if rec.KeepSuspended {
+		need.Format, need.What = journal.FormatStepRecovery, "a reset that keeps suspended jobs"
+	}
 	_, err = ad.Tx.Write(need, func(*journal.Tx) { ad.reset(slot, r.Topic, &rec) })
 	ad.serveWaitingPops()
 	return a, err
+}
+
+// keepSuspended decides whether a reset keeps the suspended jobs before its new position. If so, it updates rec and the
+// counts in rows. It returns the number of those jobs for each row, or nil if there are none.
+func (ad *admin) keepSuspended(slot uint32, to protocol.ResetTo, rec *codec.Reset, rows []protocol.ResetQueue) (counts []protocol.ResetSuspended) {
+	if !ad.State.Steps.HasJobsIn(rec.Sub) {
+		return nil
+	}
+	for i, q := range rec.Queues {
+		n := ad.State.Leases.WaitedBelow(slot, q.Queue, q.Next)
+		if n > 0 && counts == nil {
+			counts = make([]protocol.ResetSuspended, len(rows))
+		}
+		switch {
+		case n == 0:
+		case to == protocol.ResetToLatest:
+			counts[i].Ended = n
+		default:
+			counts[i].Kept, rows[i].Passed, rec.KeepSuspended = n, rows[i].Passed-n, true
+		}
+	}
+	return counts
 }
 
 // keepCancelled decides whether a reset keeps the cancellations from its new position on. If so, it updates rec and the

@@ -10,7 +10,7 @@ import (
 
 // readStep reads a STEP, without the lock.
 func (ls *leases) readStep(o *Request, b []byte) error {
-	r, err := ls.steps.Read(b)
+	r, err := ls.steps.Read(b, o.Features)
 	if err != nil {
 		return err
 	}
@@ -51,10 +51,12 @@ func (ps *pops) flagSteps(w *Pop) {
 		return
 	}
 	flags, forAll := ps.steps.CommonFlags(w.subID)
+	flags = ps.steps.FlagsForClient(flags, w.conn.Features)
 	for i := range w.result.rows {
 		row := &w.result.rows[i]
 		if row.steps = flags; !forAll {
-			row.steps = ps.steps.Flags(codec.JobPlace{Sub: w.subID, Queue: row.queue, Offset: row.offset}, w.topic)
+			job := codec.JobPlace{Sub: w.subID, Queue: row.queue, Offset: row.offset}
+			row.steps = ps.steps.FlagsForClient(ps.steps.Flags(job, w.topic), w.conn.Features)
 		}
 	}
 }

@@ -62,7 +62,7 @@ func (rd *Reader) stateBytes() (sum int64) {
 		{leases.Parked(), 9},
 		{leases.KeyQueues(), 144},
 		{st.Topics.Copies(), copyBytes},
-		{st.Steps.Len() + st.Steps.NumJobs(), 65},
+		{st.Steps.Len() + st.Steps.NumJobs(), 75},
 		{st.Stored.Keys(), 80},
 		{st.Stored.Producers(), 61},
 		{st.Stored.Sequences(), 25},
@@ -70,6 +70,15 @@ func (rd *Reader) stateBytes() (sum int64) {
 		sum += int64(part.count) * int64(part.bytes)
 	}
 	return sum
+}
+
+// FinishedStepsBudgetBytes returns how much memory the steps of finished jobs may take. They are only for people to read,
+// so they get a part of what the rest of the state leaves free.
+func (rd *Reader) FinishedStepsBudgetBytes() int64 {
+	if rd.node.stateBudgetBytes == 0 {
+		return math.MaxInt64
+	}
+	return (rd.node.stateBudgetBytes - rd.stateBytes()) / 4
 }
 
 // HoldsForMemory reports whether a subscription gets no first deliveries, because its retrying jobs have used up their

@@ -72,8 +72,8 @@ func (rd *Reader) AwaitedStep(job codec.JobPlace) (step steptable.Step, leftMs u
 	return step, leftMs
 }
 
-// StepName returns the name of a step, or "" if it cannot be read. It takes the lock.
-func (rd *Reader) StepName(at steptable.Records) string {
+// StepName returns the name and the key of a step, which are empty if it cannot be read. It takes the lock.
+func (rd *Reader) StepName(at steptable.Records) (name, key string) {
 	step, _ := rd.ReadStep(&history.Reader{Log: rd.node.Log}, at)
-	return string(step.Name)
+	return string(step.Name), string(step.Key)
 }

@@ -71,6 +71,7 @@ type pageReader struct {
 	withoutBody func(*node.MessageRow) (protocol.DeadLetter, bool, error)
 	user        *access.User
 	withTags    bool // the client has FeatureListedTags
+	withSignals bool // the client has FeatureStepRecovery
 	maxRows     int
 	bytes       int // of the records that were read
 }
@@ -79,6 +80,7 @@ func (qs *Queries) pageReader(o *request.Request, r *protocol.ListDeadRequest) *
 	return &pageReader{
 		describe: qs.Describer(r.Bodies), withoutBody: qs.Describer(false),
 		user: o.User, withTags: o.Features&protocol.FeatureListedTags != 0, maxRows: int(r.Max),
+		withSignals: o.Features&protocol.FeatureStepRecovery != 0,
 	}
 }
 

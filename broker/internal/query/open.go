@@ -180,7 +180,8 @@ func (p *openPage) fill(reader *pageReader) error {
 			letter.Error = cmp.Or(letter.Error, x.reason) // an error that is already set says that the topic is hidden
 		}
 		if r.Suspended {
-			letter.DiedMs, a.Awaited = uint64(p.qs.Delay.ShownMs(x.suspendedMs)), append(a.Awaited, p.awaitedBy(x, reader))
+			letter.DiedMs = uint64(p.qs.Delay.ShownMs(x.suspendedMs))
+			p.addAwaited(x, reader)
 		}
 		a.Rows = append(a.Rows, protocol.OpenMessage{DeadLetter: letter, LeftMs: x.leftMs})
 		a.Tags = reader.appendTag(a.Tags, &x.MessageRow)
@@ -188,12 +189,14 @@ func (p *openPage) fill(reader *pageReader) error {
 	return nil
 }
 
-func (p *openPage) awaitedBy(x *openRow, reader *pageReader) protocol.AwaitedStep {
-	step := protocol.AwaitedStep{Kind: x.awaited.Kind}
+func (p *openPage) addAwaited(x *openRow, reader *pageReader) {
+	step, signal := protocol.AwaitedStep{Kind: x.awaited.Kind}, ""
 	if x.awaited.Position != 0 && request.MaySee(reader.user, protocol.NamesOfTopics, x.Topic) {
-		step.Name = p.qs.StepName(x.awaited.Records)
+		step.Name, signal = p.qs.StepName(x.awaited.Records)
 	}
-	return step
+	if p.answer.Awaited = append(p.answer.Awaited, step); reader.withSignals {
+		p.answer.Signals = append(p.answer.Signals, signal)
+	}
 }
 
 // skipRestOf makes the next page begin after a queue whose remaining messages are too new. Otherwise a list could never

@@ -119,6 +119,8 @@ func (qs *Queries) stateStats() []protocol.Stat {
 	add("steps", uint64(qs.State.Steps.Len()))
 	add("steps_added", s.StepsAdded.Load())
 	add("signals", s.Signals.Load())
+	add("signals_unread", s.SignalsUnread.Load())
+	add("steps_finished", uint64(qs.State.Steps.NumFinishedSteps()))
 	add("results_kept", uint64(qs.State.Leases.Results()))
 	add("results_stored", s.ResultsStored.Load())
 	add("results_discarded", s.ResultsDiscarded.Load())

@@ -23,7 +23,7 @@ type Counters struct {
 	ExpiredAlive                                                      atomic.Uint64 // expired leases of live sessions
 	AckedLate, Failures, RenewalsRefused, RenewalsUsedUp              atomic.Uint64
 	Pulled, Committed, CommitsRefused                                 atomic.Uint64 // CommitsRefused counts entries
-	StepsAdded, Signals, Suspensions                                  atomic.Uint64
+	StepsAdded, Signals, SignalsUnread, Suspensions                   atomic.Uint64
 	ResultsStored, ResultsDiscarded, OutputRefused                    atomic.Uint64
 	SnapshotUs, FrozenUsMax                                           atomic.Int64
 	Stalled                                                           atomic.Uint64

@@ -6,6 +6,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/calendar/timetext"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // Step is a step of a job, one of its children, or a signal.
@@ -17,9 +18,15 @@ type Step struct {
 	State   string    `json:"state"`
 	Awaited bool      `json:"awaited,omitempty"` // the job waits for it
 	AddedAt time.Time `json:"added_at,omitzero"`
+	EndedAt time.Time `json:"ended_at,omitzero"`
 	// DurationS is how long a function or a done child has taken, or the length of a sleep or a time-out.
 	DurationS float64 `json:"duration_s,omitempty"`
 	LeftS     float64 `json:"left_s,omitempty"`
+
+	Signal   string `json:"signal,omitempty"` // the name of the signal that a wait takes
+	KeepOpen bool   `json:"keep_open,omitempty"`
+	Unread   bool   `json:"unread,omitempty"`
+	Uncaught bool   `json:"uncaught,omitempty"`
 
 	ID     string `json:"id,omitempty"` // these three describe a job that the step has sent
 	Topic  string `json:"topic,omitempty"`
@@ -27,7 +34,9 @@ type Step struct {
 
 	Value       *string `json:"value,omitempty"`
 	ValueBase64 []byte  `json:"value_base64,omitempty"` // instead of Value, if that is not UTF-8
-	Error       string  `json:"error,omitempty"`        // why a child has failed, or why a step is lost
+	ValueBytes  int     `json:"value_bytes,omitempty"`  // the length of the whole value, if it was cut
+	Error       string  `json:"error,omitempty"`        // why a function or a child has failed, or why a step is lost
+	ErrorType   string  `json:"error_type,omitempty"`
 	Children    []Step  `json:"children,omitempty"`
 }
 
@@ -50,9 +59,19 @@ func stepOf(s *client.Step) Step {
 	x := Step{
 		Name: s.Name, Key: s.Key, Kind: s.Kind.String(), State: s.State.String(), AddedAt: s.AddedAt.UTC(),
 		DurationS: timetext.Seconds(s.Duration), LeftS: timetext.Seconds(s.Left), Topic: s.Topic, Ending: string(s.Ending),
+		EndedAt: s.EndedAt.UTC(), KeepOpen: s.KeepOpen, Unread: s.Unread, Uncaught: s.Uncaught,
+	}
+	switch s.Kind {
+	case protocol.StepWait:
+		x.Key, x.Signal = "", s.SignalName()
+	case protocol.StepRun:
+		x.Key, x.ErrorType = "", s.Key
 	}
 	if s.ID != (client.MessageID{}) {
 		x.ID = s.ID.String()
+	}
+	if len(s.Value) < s.ValueBytes {
+		x.ValueBytes = s.ValueBytes
 	}
 	if s.HasValue {
 		x.Value, x.ValueBase64 = textOrBinary(s.Value)

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/leasemq/leasemq/client"
@@ -23,45 +24,49 @@ type Step struct {
 
 // Steps are the steps of a job in one group, in the order in which they were stored.
 type Steps struct {
-	List []Step
-	Err  error // why they could not be read
+	List     []Step
+	Finished bool  // the job has finished
+	Err      error // why they could not be read
 }
 
-// StepsOf reads the steps of a job, with values of at most maxValueBytes, or whole ones if that is 0. A job that has
-// finished has none, and the user sees none without the right to look at the group.
+// StepsOf reads the steps of a job, with values of at most maxValueBytes, or whole ones if that is 0. The user sees
+// none without the right to look at the group.
 func StepsOf(ctx context.Context, c *client.Client, m *client.MessageStatus, job *client.JobStatus, maxValueBytes int) (s Steps) {
-	if job.Ending != "" && job.Ending != client.EndingDead {
-		return s
-	}
 	stored, err := c.ListSteps(ctx, client.StepsOptions{
 		Group: job.Group, Topic: m.Topic, Queue: m.Queue, Offset: m.Offset, MaxValueBytes: maxValueBytes,
 	})
 	if !errors.Is(err, client.ErrUnsupported) && !errors.Is(err, client.ErrNotAllowed) {
 		s.Err = err
 	}
+	s.List, s.Finished = NestSteps(stored.Steps), stored.Finished
+	return s
+}
+
+// NestSteps moves the children among stored steps into their gathers.
+func NestSteps(stored []client.Step) (list []Step) {
 	gathers := map[string]int{}
-	for _, x := range stored.Steps {
+	for _, x := range stored {
 		if i, ok := gathers[x.Name]; ok && x.Kind == protocol.StepChild {
-			s.List[i].Children = append(s.List[i].Children, x)
+			list[i].Children = append(list[i].Children, x)
 			continue
 		}
 		if x.Kind == protocol.StepGather {
-			gathers[x.Name] = len(s.List)
+			gathers[x.Name] = len(list)
 		}
-		s.List = append(s.List, Step{Step: x})
+		list = append(list, Step{Step: x})
 	}
 	for _, i := range gathers {
-		slices.SortStableFunc(s.List[i].Children, func(a, b client.Step) int { return Urgency(&a) - Urgency(&b) })
+		slices.SortStableFunc(list[i].Children, func(a, b client.Step) int { return Urgency(&a) - Urgency(&b) })
 	}
-	return s
+	return list
 }
 
 // Urgency orders children by their need for an operator: those that have failed come first, and the done ones last.
 func Urgency(child *client.Step) int {
 	switch child.State {
-	case protocol.StepDone:
+	case protocol.StepDone, protocol.StepExpired:
 		return 2
-	case protocol.StepOpen:
+	case protocol.StepOpen, protocol.StepCancelled:
 		return 1
 	}
 	return 0
@@ -75,7 +80,7 @@ func (s *Steps) Awaited() *Step {
 	return nil
 }
 
-// WaitsFor completes the sentence "The job waits for", for a step of a kind.
+// WaitsFor completes the sentence "The job waits for", for a step of a kind. For a wait, name is that of its signal.
 func WaitsFor(kind client.StepKind, name string) string {
 	switch kind {
 	case protocol.StepSleep:
@@ -89,8 +94,17 @@ func WaitsFor(kind client.StepKind, name string) string {
 // StepStateName returns the name that people see for the state of a step. A child has the name of its ending.
 func StepStateName(s *client.Step) string {
 	switch {
+	case s.State == protocol.StepLost, s.State == protocol.StepExpired:
 	case s.Kind == protocol.StepSend:
 		return "sent"
+	case s.Kind == protocol.StepRewind:
+		return "retried from here"
+	case s.Unread:
+		return "unread"
+	case s.Uncaught && s.Kind == protocol.StepWait && s.State == protocol.StepDone:
+		return "mistyped signal"
+	case s.Uncaught && s.State != protocol.StepTimedOut:
+		return "failed"
 	case s.State == protocol.StepFailed && s.Ending != "":
 		return string(s.Ending)
 	case s.State == protocol.StepClosed: // the parent has gone on, so the failure is final
@@ -98,6 +112,20 @@ func StepStateName(s *client.Step) string {
 	}
 	return strings.ReplaceAll(s.State.String(), "_", " ")
 }
+
+// StepTook returns how long a step has taken, or 0 if it is open or the time is unknown.
+func StepTook(s *client.Step) time.Duration {
+	switch {
+	case s.Kind == protocol.StepRun, s.Kind == protocol.StepChild && s.State == protocol.StepDone:
+		return s.Duration
+	case s.AddedAt.IsZero() || s.EndedAt.IsZero():
+		return 0
+	}
+	return max(s.EndedAt.Sub(s.AddedAt), 0)
+}
+
+// RewindWarning tells an operator the risk of a retry from a step.
+const RewindWarning = "Forgotten steps run again with new idempotency keys, so their effects, such as a charge, can happen twice."
 
 // CountChildren returns a text such as "1 dead; 7 open; 92 done".
 func (s *Step) CountChildren() string {
@@ -132,8 +160,8 @@ func StepOf(job *client.JobView) string {
 	return job.Progress
 }
 
-// SignalValue returns the value of a signal that a person has written. It refuses anything but JSON, because the first
-// signal with a name wins, and so could not be corrected. An empty text is null.
+// SignalValue returns the value of a signal that a person has written. It refuses anything but JSON, because that
+// would kill the job. An empty text is null.
 func SignalValue(text []byte) ([]byte, error) {
 	if len(text) == 0 {
 		return []byte("null"), nil

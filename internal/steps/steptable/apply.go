@@ -1,6 +1,8 @@
 package steptable
 
 import (
+	"cmp"
+
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
@@ -12,7 +14,7 @@ import (
 func (t *Table) Step(r *codec.Step, position uint64) {
 	i := t.findStep(r.Job, r.Hash)
 	switch {
-	case r.Op == codec.StepAdd && i == 0:
+	case r.Op.AddsStep() && (i == 0 || t.steps.Rows.At(i).has(flagNoted) || r.Op == codec.StepReplace):
 		t.add(r, position)
 	case r.Op == codec.StepCopy:
 		t.move(i, r, position)
@@ -21,13 +23,15 @@ func (t *Table) Step(r *codec.Step, position uint64) {
 	}
 }
 
+var flagsOfOp = [codec.StepRewind + 1]stepFlags{codec.StepFail: flagFailed, codec.StepNote: flagNoted, codec.StepKeepOpen: flagKeepOpen}
+
 func (t *Table) add(r *codec.Step, position uint64) {
 	kind, gather := protocol.StepKind(r.Kind), uint32(0)
 	if kind == protocol.StepChild {
 		gather = t.findStep(r.Job, r.GatherHash)
 	}
 	if !isValidStep(kind, r.Hash) || hasChild(kind) && (t.unsent != 0 || t.findChild(r.Child) != 0) ||
-		kind == protocol.StepChild && !t.isOpenGather(gather) {
+		kind == protocol.StepChild && !t.isOpenGather(gather) || !t.removeReplaced(r) {
 		t.violate("step %x of kind %d does not fit offset %d of subscription %d", r.Hash, kind, r.Job.Offset, r.Job.Sub)
 		return
 	}
@@ -35,21 +39,48 @@ func (t *Table) add(r *codec.Step, position uint64) {
 	if j == 0 {
 		j = t.addJob(r.Job, r.ID)
 	}
-	i := t.addStep(step{
+	s := step{
 		job: j, hash: r.Hash, kind: kind, position: position, valueBytes: uint32(len(r.Value)), ms: r.Ms, deadlineMs: r.DeadlineMs,
-	})
+		flags: flagsOfOp[r.Op],
+	}
+	if kind == protocol.StepWait || kind == protocol.StepSignal {
+		s.signalHash = r.GatherHash
+	}
+	if kind != protocol.StepSignal && r.Op != codec.StepNote && r.Op != codec.StepRewind {
+		t.clearUncaught(j)
+	}
+	i := t.addStep(s)
 	c := child{topic: r.Child.Topic, queue: r.Child.Queue, offset: r.Child.Offset, step: i, gather: gather}
 	switch kind {
 	case protocol.StepSleep, protocol.StepWait:
 		t.jobs.Rows.Mut(j).awaited = i
+		t.watchDeadline(i)
 	case protocol.StepSignal:
 		t.noteChange(Entry{index: j})
 	case protocol.StepChild:
+		g := t.steps.Rows.Mut(gather)
+		if g.ms != 0 && g.deadlineMs == 0 { // a retry has reopened it
+			g.deadlineMs = r.AddedMs + g.ms
+		}
+		t.watchDeadline(gather)
 		c.state = childAwaited
 		fallthrough
 	case protocol.StepSend:
 		t.addChild(c)
 	}
+}
+
+// removeReplaced removes the steps whose place the new step of r takes. It reports whether r fits.
+func (t *Table) removeReplaced(r *codec.Step) bool {
+	switch i := t.findStep(r.Job, r.Hash); {
+	case r.Op == codec.StepRewind:
+		return t.rewind(t.findStep(r.Job, r.GatherHash))
+	case r.Op == codec.StepReplace:
+		return t.removeMistyped(r, i)
+	case i != 0:
+		t.removeStep(i)
+	}
+	return true
 }
 
 func hasChild(kind protocol.StepKind) bool {
@@ -61,7 +92,7 @@ func canBeAwaited(kind protocol.StepKind) bool {
 }
 
 func isValidStep(kind protocol.StepKind, hash uint64) bool {
-	return kind >= protocol.StepRun && kind <= protocol.StepSignal && (kind == protocol.StepSignal) == (hash&signalBit != 0)
+	return kind >= protocol.StepRun && kind <= protocol.StepRewind && (kind == protocol.StepSignal) == (hash&signalBit != 0)
 }
 
 func (t *Table) isOpenGather(i uint32) bool {
@@ -74,21 +105,29 @@ func (t *Table) change(i uint32, r *codec.Step, position uint64) bool {
 	switch {
 	case r.Op == codec.StepAwait && canBeAwaited(s.kind):
 		t.jobs.Rows.Mut(s.job).awaited = i
-	case r.Op == codec.StepTimeOut && s.kind == protocol.StepWait:
+	case r.Op == codec.StepTimeOut && s.kind == protocol.StepWait && s.link == 0:
 		s.timedOut = true
+		t.noteChange(Entry{index: s.job})
 	case r.Op == codec.StepTimeOut && s.kind == protocol.StepGather:
 		s.timedOut = true
-		for c := s.child; c != 0; c = t.children.Rows.At(c).sibling {
+		t.noteChange(Entry{index: s.job})
+		for c := s.link; c != 0; c = t.children.Rows.At(c).sibling {
 			if t.children.Rows.At(c).isPending() {
 				t.abandon(c)
 			}
 		}
-	case r.Op == codec.StepTimeOut && s.kind == protocol.StepChild && t.children.Rows.At(s.child).isPending():
-		t.abandon(s.child)
+	case r.Op == codec.StepTimeOut && s.kind == protocol.StepChild && t.children.Rows.At(s.link).isPending():
+		t.abandon(s.link)
 		t.noteChange(Entry{index: s.job})
-	case r.Op == codec.StepClose && s.kind == protocol.StepChild && t.children.Rows.At(s.child).isPending():
-		t.endChild(s.child, childClosed, position, len(r.Value), r.AddedMs)
-		t.children.Rows.Mut(s.child).ending = protocol.Ending(r.Ending)
+	case r.Op == codec.StepClose && s.kind == protocol.StepChild && t.children.Rows.At(s.link).isPending():
+		t.endChild(s.link, childClosed, cmp.Or(r.FromResult, position), len(r.Value), r.AddedMs)
+		t.children.Rows.Mut(s.link).ending = protocol.Ending(r.Ending)
+	case r.Op == codec.StepUncaught:
+		s.flags |= flagUncaught
+		t.jobs.Rows.Mut(s.job).hasUncaught = true
+	case r.Op == codec.StepWake && s.kind == protocol.StepSleep:
+		s.deadlineMs = r.AddedMs
+		t.noteChange(Entry{index: s.job})
 	default:
 		return false
 	}
@@ -101,8 +140,8 @@ func (t *Table) move(i uint32, r *codec.Step, position uint64) {
 		return
 	}
 	s := t.steps.Rows.Mut(i)
-	if s.position = position; s.kind == protocol.StepChild && r.FromResult != 0 && t.children.Rows.At(s.child).result == r.FromResult {
-		t.children.Rows.Mut(s.child).result = position
+	if s.position = position; s.kind == protocol.StepChild && r.FromResult != 0 && t.children.Rows.At(s.link).result == r.FromResult {
+		t.children.Rows.Mut(s.link).result = position
 	}
 }
 
@@ -125,33 +164,16 @@ func (t *Table) childSent(p *codec.MessagePlace) {
 
 // RemoveUnsent applies an EPOCH record. It removes the newest step if a crash has cut off the message of its child.
 func (t *Table) RemoveUnsent() {
-	if t.unsent == 0 {
-		return
+	if t.unsent != 0 {
+		t.removeStep(t.children.Rows.At(t.unsent).step)
 	}
-	c := *t.children.Rows.At(t.unsent)
-	if c.gather != 0 {
-		g := t.steps.Rows.Mut(c.gather)
-		g.child, g.openChild = c.sibling, 0
-	}
-	t.removeChild(t.unsent)
-	ji := t.steps.Rows.At(c.step).job
-	t.removeStep(c.step)
-	j, before := t.jobs.Rows.Mut(ji), uint32(0)
-	for i := j.first; i != c.step; i = t.steps.Rows.At(i).next {
-		before = i
-	}
-	if j.last = before; before != 0 {
-		t.steps.Rows.Mut(before).next = 0
-		return
-	}
-	j.first = 0
-	t.removeJob(ji)
 }
 
-// Finished applies the ack of a job, which removes its steps.
-func (t *Table) Finished(p codec.JobPlace) {
+// Finished applies the ack of a job, which removes its steps. Only ListFinished shows them afterwards.
+func (t *Table) Finished(p codec.JobPlace, nowMs int64) {
 	if i := t.findJob(p); i != 0 {
-		t.removeJob(i)
+		t.keepFinished(i, nowMs)
+		t.removeSteps(i, func(uint32) bool { return true })
 	}
 }
 
@@ -173,42 +195,16 @@ func (t *Table) ChildAcked(p codec.ChildPlace, r Result) {
 }
 
 func (t *Table) endChild(i uint32, state childState, result uint64, resultBytes int, nowMs int64) {
+	t.setState(i, state)
 	c := t.children.Rows.Mut(i)
-	c.state, c.result, c.resultBytes, c.endedMs = state, result, uint32(resultBytes), nowMs
+	c.result, c.resultBytes, c.endedMs = result, uint32(resultBytes), nowMs
 	t.countResult(c, 1)
 }
 
-// Retried applies the retry of a dead job. It marks the job's dead children whose failure is not final, and restarts the
-// time-outs of its gathers. Even a gather without an unfinished child needs that, because a child may have been refused.
-func (t *Table) Retried(p codec.JobPlace, nowMs int64) {
-	j := t.findJob(p)
-	if j == 0 {
-		return
-	}
-	for i := t.jobs.Rows.At(j).first; i != 0; i = t.steps.Rows.At(i).next {
-		switch s := t.steps.Rows.At(i); {
-		case t.isOpenGather(i) && s.deadlineMs != 0:
-			t.steps.Rows.Mut(i).deadlineMs = nowMs + s.ms
-		case s.kind == protocol.StepChild:
-			if c := t.children.Rows.At(s.child); c.isPending() && t.world.LookAtChild(c.place()).Progress == lease.Dead {
-				t.children.Rows.Mut(s.child).state = childMarked
-				t.noteChange(Entry{index: s.child, isChild: true})
-			}
-		}
-	}
-}
-
-// ChildRetried applies the retry of a dead message in the group that has its topic's name.
-func (t *Table) ChildRetried(p codec.ChildPlace) {
-	if i := t.findChild(p); i != 0 && t.children.Rows.At(i).state == childMarked {
-		t.children.Rows.Mut(i).state = childAwaited
-	}
-}
-
 // End applies a STEPS_END record.
-func (t *Table) End(r *codec.StepsEnd) {
+func (t *Table) End(r *codec.StepsEnd, nowMs int64) {
 	for _, p := range r.Jobs {
-		t.Finished(p)
+		t.Finished(p, nowMs)
 	}
 	for _, p := range r.Children {
 		if i := t.findChild(p); i != 0 && t.children.Rows.At(i).step == 0 {
@@ -217,9 +213,16 @@ func (t *Table) End(r *codec.StepsEnd) {
 	}
 }
 
+// watchDeadline has the job of step i checked now and at the step's time-out, if it has one.
+func (t *Table) watchDeadline(i uint32) {
+	if s := t.steps.Rows.At(i); s.canTimeOut() {
+		t.noteDeadline(s)
+		t.noteChange(Entry{index: s.job})
+	}
+}
+
 func (t *Table) abandon(i uint32) {
-	t.children.Rows.Mut(i).state = childAbandoned
-	t.abandoned++
+	t.setState(i, childAbandoned)
 	t.noteChange(Entry{index: i, isChild: true})
 }
 

@@ -18,16 +18,30 @@ type Entry struct {
 
 // Work is what checks have found. If an entry was checked twice, its work appears twice.
 type Work struct {
-	Resume []codec.JobPlace   // suspended jobs whose step can continue
-	Retry  []codec.ChildPlace // dead children whose parent was retried
-	Cancel []codec.ChildPlace // open or dead children that nothing awaits any more
-	Late   []codec.ChildPlace // children that have missed their start deadline
-	End    codec.StepsEnd
+	Resume  []codec.JobPlace   // suspended jobs whose step can continue
+	Overdue []codec.JobPlace   // open jobs that have TimeOuts
+	Timers  []Timer            // open jobs that may become overdue
+	Retry   []codec.ChildPlace // dead children whose parent was retried
+	Cancel  []codec.ChildPlace // open or dead children that nothing awaits any more
+	Late    []codec.ChildPlace // children that have missed their start deadline
+	End     codec.StepsEnd
 }
+
+// Timer says when the job with a number should be checked again.
+type Timer struct {
+	Job   uint32 // see JobEntry
+	DueMs int64
+}
+
+// JobEntry returns the entry of the job of a Timer.
+func JobEntry(job uint32) Entry { return Entry{index: job} }
 
 // Reset empties w and keeps its memory.
 func (w *Work) Reset() {
-	*w = Work{w.Resume[:0], w.Retry[:0], w.Cancel[:0], w.Late[:0], codec.StepsEnd{Jobs: w.End.Jobs[:0], Children: w.End.Children[:0]}}
+	*w = Work{
+		w.Resume[:0], w.Overdue[:0], w.Timers[:0], w.Retry[:0], w.Cancel[:0], w.Late[:0],
+		codec.StepsEnd{Jobs: w.End.Jobs[:0], Children: w.End.Children[:0]},
+	}
 }
 
 // NoteEnded calls OnChange for the entries that depend on a message whose lease or life has just ended. topic is the
@@ -66,16 +80,81 @@ func (t *Table) Check(e Entry, nowMs int64, w *Work) (cost int) {
 	case e.isChild && t.children.Rows.Used(e.index):
 		t.checkChild(t.children.Rows.At(e.index), nowMs, w)
 	case !e.isChild && t.jobs.Rows.Used(e.index):
-		j := t.jobs.Rows.At(e.index)
-		switch l := t.world.LookAtJob(j.place()); {
-		case !l.IsOpen() && l.Progress != lease.Dead:
-			w.End.Jobs = append(w.End.Jobs, j.place())
-			cost = int(j.steps) + int(j.children) + int(j.signals)
-		case l.Suspended && t.canContinue(j, nowMs):
-			w.Resume = append(w.Resume, j.place())
-		}
+		cost = t.checkJob(e.index, nowMs, w)
 	}
 	return cost + 1
+}
+
+func hasFinished(l lease.Look) bool { return !l.IsOpen() && l.Progress != lease.Dead }
+
+func (t *Table) checkJob(ji uint32, nowMs int64, w *Work) (cost int) {
+	j := t.jobs.Rows.At(ji)
+	l := t.world.LookAtJob(j.place())
+	switch {
+	case hasFinished(l):
+		w.End.Jobs = append(w.End.Jobs, j.place())
+		return j.numRows()
+	case l.Progress == lease.Dead:
+	case hasPassed(j.dueMs, nowMs):
+		cost = j.numRows()
+		t.updateDue(ji, nowMs)
+		j = t.jobs.Rows.At(ji)
+	}
+	if l.IsOpen() && hasPassed(j.dueMs, nowMs) {
+		w.Overdue = append(w.Overdue, j.place())
+	} else if l.IsOpen() && j.dueMs != 0 {
+		w.Timers = append(w.Timers, Timer{ji, j.dueMs})
+	}
+	if l.Suspended && t.canContinue(j, nowMs) {
+		w.Resume = append(w.Resume, j.place())
+	}
+	return cost
+}
+
+// canTimeOut reports whether s is a wait or a gather whose time-out still matters.
+func (s *step) canTimeOut() bool {
+	return s.deadlineMs != 0 && !s.timedOut && (s.kind == protocol.StepGather || s.isUnpaired())
+}
+
+func (t *Table) isOverdue(i uint32, nowMs int64) bool {
+	s := t.steps.Rows.At(i)
+	return s.canTimeOut() && hasPassed(s.deadlineMs, nowMs) && (s.kind == protocol.StepWait || t.hasOpenChild(i))
+}
+
+// updateDue derives the dueMs of job ji again, without the steps that have ended in time.
+func (t *Table) updateDue(ji uint32, nowMs int64) {
+	t.jobs.Rows.Mut(ji).dueMs = 0
+	for i, s := range t.stepsOf(ji) {
+		if !hasPassed(s.deadlineMs, nowMs) || t.isOverdue(i, nowMs) {
+			t.noteDeadline(s)
+		}
+	}
+}
+
+// TimeOuts returns the records that end the overdue waits and gathers of a job. A dead job's gathers do not time out,
+// because its retry restarts them. A time-out cancels dead children, which forgets their errors, so a StepClose for each
+// of them comes first. The caller must cancel that child, and give the record the reason.
+func (t *Table) TimeOuts(p codec.JobPlace, nowMs int64) (records []codec.Step) {
+	ji := t.findJob(p)
+	if ji == 0 || !hasPassed(t.jobs.Rows.At(ji).dueMs, nowMs) {
+		return nil
+	}
+	for i, s := range t.stepsOf(ji) {
+		if !t.isOverdue(i, nowMs) || s.kind == protocol.StepGather && !t.IsOpen(p) {
+			continue
+		}
+		for ci := s.link; ci != 0; ci = t.children.Rows.At(ci).sibling { // an open wait has no link
+			c := t.children.Rows.At(ci)
+			if state, ending := t.stateOfChild(c); state == protocol.StepFailed && ending == protocol.EndingDead {
+				records = append(records, codec.Step{
+					Op: codec.StepClose, Kind: uint8(protocol.StepChild), Job: p, Hash: t.steps.Rows.At(c.step).hash, AddedMs: nowMs,
+					Child: c.place(), Ending: uint8(protocol.EndingCancelled),
+				})
+			}
+		}
+		records = append(records, codec.Step{Op: codec.StepTimeOut, Kind: uint8(s.kind), Job: p, Hash: s.hash, AddedMs: nowMs})
+	}
+	return records
 }
 
 func (t *Table) checkChild(c *child, nowMs int64, w *Work) {
@@ -141,7 +220,7 @@ func (t *Table) canContinue(j *job, nowMs int64) bool {
 	case s.timedOut || hasPassed(s.deadlineMs, nowMs):
 		return true
 	case s.kind == protocol.StepWait:
-		return t.hasSignal(s)
+		return s.link != 0
 	case s.kind == protocol.StepGather:
 		return !t.hasOpenChild(j.awaited) || t.misroutedTopic(j.awaited) != 0
 	}
@@ -149,8 +228,6 @@ func (t *Table) canContinue(j *job, nowMs int64) bool {
 }
 
 func hasPassed(deadlineMs, nowMs int64) bool { return deadlineMs != 0 && deadlineMs <= nowMs }
-
-func (t *Table) hasSignal(wait *step) bool { return t.steps.Find(wait.job, wait.hash|signalBit) != 0 }
 
 // misroutedTopic returns the topic of the child that hasOpenChild has just found for gather i, if only other groups than
 // the child's read it, and otherwise 0. Their acks do not count, so the parent could wait forever.
@@ -165,7 +242,7 @@ func (t *Table) misroutedTopic(i uint32) uint32 {
 // many children do not each look at all the others.
 func (t *Table) hasOpenChild(i uint32) bool {
 	g := *t.steps.Rows.At(i)
-	for _, part := range [...][2]uint32{{g.openChild, 0}, {g.child, g.openChild}} {
+	for _, part := range [...][2]uint32{{g.openChild, 0}, {g.link, g.openChild}} {
 		for c := part[0]; c != part[1]; c = t.children.Rows.At(c).sibling {
 			if state, _ := t.stateOfChild(t.children.Rows.At(c)); state == protocol.StepOpen {
 				if c != g.openChild {

@@ -11,15 +11,19 @@ type Step struct {
 	Kind       protocol.StepKind
 	State      protocol.StepState
 	Awaited    bool
+	Ms         int64 // as in its record
 	DeadlineMs int64
+	EndedMs    int64 // 0 if it is open, or if only the log knows the time
 	Records
-	MisroutedTopic uint32 // of a child that keeps a gather open, if only other groups than the child's read it
+	Signal         Records // of the signal that a wait has read
+	MisroutedTopic uint32  // of a child that keeps a gather open, if only other groups than the child's read it
+
+	Uncaught, KeepOpen, Unread bool // as in protocol.StepDetail
 
 	// These fields are set for a step with a child.
 	Child   codec.ChildPlace
 	ChildID codec.MessageID
 	Ending  protocol.Ending // unless the child is open or has timed out
-	EndedMs int64           // if it is done or closed
 }
 
 // Records says where the log has a step.
@@ -53,59 +57,94 @@ func (t *Table) Awaited(p codec.JobPlace) (r Records, ok bool) {
 	return t.records(t.jobs.Rows.At(t.findJob(p)).awaited), true
 }
 
-// List calls visit with the steps of a job in the order in which they were added, until visit returns false. It skips
-// the first from steps, and returns that number for the step that visit has refused, or 0. If name is not empty, it visits
-// only the step with that name, its children and its signal.
-func (t *Table) List(p codec.JobPlace, name string, from uint32, nowMs int64, visit func(*Step) bool) (next uint32) {
-	j := t.findJob(p)
-	if j == 0 {
-		return 0
+// Query selects steps of a job.
+type Query struct {
+	Name      string // only the step with this name, its children and the signals of that name; empty: all
+	Forgotten bool   // instead, what a rewind to the step Name removes
+	From      uint32 // how many of all steps to skip
+}
+
+// List calls visit with the selected steps of a job in the order in which they were added, until visit returns false. It
+// returns the Query.From of the step that visit has refused, or 0.
+func (t *Table) List(p codec.JobPlace, q Query, nowMs int64, visit func(*Step) bool) (next uint32) {
+	name, n := NameHash(q.Name), uint32(0)
+	isSelected := func(i uint32) bool { return q.Name == "" || t.nameOf(t.steps.Rows.At(i)) == name }
+	if q.Forgotten {
+		forgotten := t.forgottenFrom(t.findStep(p, name))
+		isSelected = func(i uint32) bool { return forgotten[i] }
 	}
-	hash := Hash(protocol.StepRun, name, "")
-	named := t.steps.Find(j, hash)
-	for i, n := t.jobs.Rows.At(j).first, uint32(0); i != 0; i, n = t.steps.Rows.At(i).next, n+1 {
-		s := t.steps.Rows.At(i)
-		if n < from || name != "" && s.hash&^signalBit != hash &&
-			(s.kind != protocol.StepChild || t.children.Rows.At(s.child).gather != named) {
-			continue
+	for i := range t.stepsOf(t.findJob(p)) {
+		if n >= q.From && isSelected(i) {
+			if x := t.describe(i, nowMs); !visit(&x) {
+				return n
+			}
 		}
-		if x := t.describe(i, nowMs); !visit(&x) {
-			return n
-		}
+		n++
 	}
 	return 0
+}
+
+// nameOf returns the NameHash of s.
+func (t *Table) nameOf(s *step) uint64 {
+	switch s.kind {
+	case protocol.StepChild:
+		return t.steps.Rows.At(t.children.Rows.At(s.link).gather).hash
+	case protocol.StepSignal:
+		return s.signalName()
+	}
+	return s.hash
 }
 
 func (t *Table) describe(i uint32, nowMs int64) Step {
 	s := *t.steps.Rows.At(i)
 	x := Step{
-		Kind: s.kind, State: protocol.StepDone, Awaited: t.jobs.Rows.At(s.job).awaited == i, DeadlineMs: s.deadlineMs,
+		Kind: s.kind, State: protocol.StepDone, Awaited: t.jobs.Rows.At(s.job).awaited == i, Ms: s.ms, DeadlineMs: s.deadlineMs,
 		Records: t.records(i),
 	}
-	switch {
+	switch x.setFlags(s.flags); {
+	case s.has(flagFailed):
+		x.State = protocol.StepClosed
+	case s.has(flagNoted):
+		x.State = protocol.StepFailed
 	case s.timedOut:
-		x.State = protocol.StepTimedOut
-	case s.kind == protocol.StepSleep && !hasPassed(s.deadlineMs, nowMs), s.kind == protocol.StepWait && !t.hasSignal(&s):
+		x.State, x.EndedMs = protocol.StepTimedOut, s.deadlineMs
+	case s.kind == protocol.StepSleep && !hasPassed(s.deadlineMs, nowMs), s.kind == protocol.StepWait && s.link == 0:
 		x.State = protocol.StepOpen
+	case s.kind == protocol.StepSleep:
+		x.EndedMs = s.deadlineMs
+	case s.kind == protocol.StepWait:
+		x.Signal = t.records(s.link)
+	case s.kind == protocol.StepSignal:
+		x.Unread = s.link == 0
 	case s.kind == protocol.StepGather:
-		if x.State = t.stateOfGather(i); x.State == protocol.StepOpen {
+		if x.State, x.EndedMs = t.stateOfGather(i); x.State == protocol.StepOpen {
 			x.MisroutedTopic = t.misroutedTopic(i)
 		}
 	case hasChild(s.kind):
-		c := t.children.Rows.At(s.child)
+		c := t.children.Rows.At(s.link)
 		x.Child, x.ChildID, x.EndedMs, x.DeadlineMs = c.place(), codec.NewMessageID(c.epoch, c.serial), c.endedMs, 0
 		if s.kind == protocol.StepChild {
 			x.State, x.Ending = t.stateOfChild(c)
+		}
+		if x.State == protocol.StepTimedOut {
+			x.EndedMs = t.steps.Rows.At(c.gather).deadlineMs
 		}
 	}
 	return x
 }
 
+func (s *Step) setFlags(flags stepFlags) {
+	s.Uncaught, s.KeepOpen, s.Unread = flags&flagUncaught != 0, flags&flagKeepOpen != 0, flags&flagUnread != 0
+}
+
+// IsNote reports whether the step only tells operators about a failure that is not final.
+func (s *Step) IsNote() bool { return s.Kind == protocol.StepRun && s.State == protocol.StepFailed }
+
 func (t *Table) records(i uint32) Records {
 	s := t.steps.Rows.At(i)
 	r := Records{Job: t.jobs.Rows.At(s.job).place(), Hash: s.hash, Position: s.position, Bytes: stepRecordBytes + int(s.valueBytes)}
 	if s.kind == protocol.StepChild {
-		c := t.children.Rows.At(s.child)
+		c := t.children.Rows.At(s.link)
 		r.Result, r.Bytes = c.result, r.Bytes+int(c.resultBytes)
 	}
 	return r
@@ -128,27 +167,28 @@ func (t *Table) Between(first, end uint64, from uint32, limit int) (list []Recor
 		if limit--; limit < 0 {
 			return list, i
 		}
-		if s := rows.At(i); rows.Used(i) && (within(s.position) || s.kind == protocol.StepChild && within(t.children.Rows.At(s.child).result)) {
+		if s := rows.At(i); rows.Used(i) && (within(s.position) || s.kind == protocol.StepChild && within(t.children.Rows.At(s.link).result)) {
 			list = append(list, t.records(i))
 		}
 	}
 	return list, 0
 }
 
-func (t *Table) stateOfGather(i uint32) protocol.StepState {
+func (t *Table) stateOfGather(i uint32) (state protocol.StepState, endedMs int64) {
 	if t.hasOpenChild(i) {
-		return protocol.StepOpen
+		return protocol.StepOpen, 0
 	}
-	state := protocol.StepDone
-	for c := t.steps.Rows.At(i).child; c != 0; c = t.children.Rows.At(c).sibling {
-		switch x := t.children.Rows.At(c); {
+	state = protocol.StepDone
+	for c := t.steps.Rows.At(i).link; c != 0; c = t.children.Rows.At(c).sibling {
+		x := t.children.Rows.At(c)
+		switch endedMs = max(endedMs, x.endedMs); {
 		case x.isPending():
-			return protocol.StepFailed
+			return protocol.StepFailed, 0
 		case x.state != childDone:
 			state = protocol.StepClosed
 		}
 	}
-	return state
+	return state, endedMs
 }
 
 func (t *Table) stateOfChild(c *child) (protocol.StepState, protocol.Ending) {

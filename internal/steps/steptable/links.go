@@ -20,17 +20,43 @@ func (t *Table) addJob(p codec.JobPlace, id codec.MessageID) uint32 {
 	return i
 }
 
-// removeJob removes job ji and its steps. The children that must still be cancelled stay, without a parent.
+// removeSteps removes the steps of job ji that isRemoved selects, and the job itself if none remain. The selection must
+// include the children of a gather, and the signal that a wait has read. The children that must still be cancelled stay,
+// without a parent.
+func (t *Table) removeSteps(ji uint32, isRemoved func(i uint32) bool) {
+	j, first, last := t.jobs.Rows.Mut(ji), uint32(0), uint32(0)
+	for i, s := range t.stepsOf(ji) {
+		if isRemoved(i) {
+			if hasChild(s.kind) {
+				t.releaseChild(s.link)
+			}
+			if j.awaited == i {
+				j.awaited = 0
+			}
+			t.countStep(s, -1)
+			t.steps.Remove(i)
+			continue
+		}
+		t.appendStep(&first, &last, i)
+		switch s := t.steps.Rows.Mut(i); s.kind {
+		case protocol.StepGather:
+			s.link, s.openChild = 0, 0
+		case protocol.StepChild:
+			t.joinGather(s.link)
+		}
+	}
+	if j.first, j.last = first, last; first == 0 {
+		t.removeJob(ji)
+	}
+}
+
+func (t *Table) removeStep(i uint32) {
+	t.removeSteps(t.steps.Rows.At(i).job, func(other uint32) bool { return other == i })
+}
+
+// removeJob removes job ji, which has no steps.
 func (t *Table) removeJob(ji uint32) {
 	j := *t.jobs.Rows.At(ji)
-	for i := j.first; i != 0; {
-		s := *t.steps.Rows.At(i)
-		if hasChild(s.kind) {
-			t.releaseChild(s.child)
-		}
-		t.removeStep(i)
-		i = s.next
-	}
 	if i := t.ids.Find(j.epoch, j.serial); i != 0 && t.ids.Rows.At(i).job == ji {
 		t.ids.Remove(i)
 	}
@@ -40,6 +66,9 @@ func (t *Table) removeJob(ji uint32) {
 
 func (t *Table) releaseChild(i uint32) {
 	switch c := t.children.Rows.At(i); {
+	case i == t.unsent:
+		t.removeChild(i)
+		return
 	case c.isPending():
 		t.abandon(i)
 	case c.state == childAbandoned:
@@ -55,20 +84,29 @@ func (t *Table) releaseChild(i uint32) {
 // addStep adds s to the end of its job's list.
 func (t *Table) addStep(s step) uint32 {
 	i, j := t.steps.Add(s), t.jobs.Rows.Mut(s.job)
-	if j.last == 0 {
-		j.first = i
-	} else {
-		t.steps.Rows.Mut(j.last).next = i
-	}
-	j.last = i
+	t.appendStep(&j.first, &j.last, i)
+	j.hasUncaught = j.hasUncaught || s.has(flagUncaught)
 	t.countStep(&s, 1)
+	t.noteDeadline(&s)
+	t.pair(i)
 	return i
 }
 
-// removeStep removes step i, but leaves the list of its job to the caller.
-func (t *Table) removeStep(i uint32) {
-	t.countStep(t.steps.Rows.At(i), -1)
-	t.steps.Remove(i)
+// appendStep makes step i the last one of a list.
+func (t *Table) appendStep(first, last *uint32, i uint32) {
+	if *last == 0 {
+		*first = i
+	} else {
+		t.steps.Rows.Mut(*last).next = i
+	}
+	*last, t.steps.Rows.Mut(i).next = i, 0
+}
+
+// noteDeadline makes checks of the job of s look for overdue steps once the time-out of s has passed.
+func (t *Table) noteDeadline(s *step) {
+	if dueMs := t.jobs.Rows.At(s.job).dueMs; s.canTimeOut() && (dueMs == 0 || s.deadlineMs < dueMs) {
+		t.jobs.Rows.Mut(s.job).dueMs = s.deadlineMs
+	}
 }
 
 func (t *Table) countStep(s *step, n int) {
@@ -83,26 +121,48 @@ func (t *Table) countStep(s *step, n int) {
 		j.steps += uint16(n)
 		j.bytes += uint64(bytes)
 	}
+	if s.needsRecovery() {
+		j.recovery += uint16(n)
+	}
 	t.logBytes += int64(n*stepRecordBytes + bytes)
 }
 
 func (t *Table) addChild(c child) {
 	i := t.children.Add(c)
 	if c.step != 0 {
-		t.steps.Rows.Mut(c.step).child = i
+		t.steps.Rows.Mut(c.step).link = i
 	}
 	if c.gather != 0 {
-		g := t.steps.Rows.Mut(c.gather)
-		t.children.Rows.Mut(i).sibling, g.child = g.child, i
+		t.joinGather(i)
 	}
 	if c.serial == 0 {
 		t.unsent = i
 	}
-	if c.state == childAbandoned {
-		t.abandoned++
-	}
+	t.countState(&c, 1)
 	t.childrenOfTopic[c.topic]++
 	t.countResult(&c, 1)
+}
+
+// joinGather makes child i the newest child of its gather.
+func (t *Table) joinGather(i uint32) {
+	c := t.children.Rows.Mut(i)
+	g := t.steps.Rows.Mut(c.gather)
+	c.sibling, g.link = g.link, i
+}
+
+func (t *Table) setState(i uint32, state childState) {
+	c := t.children.Rows.Mut(i)
+	t.countState(c, -1)
+	c.state = state
+	t.countState(c, 1)
+}
+
+func (t *Table) countState(c *child, n int) {
+	if c.isPending() {
+		t.pending += n
+	} else if c.state == childAbandoned {
+		t.abandoned += n
+	}
 }
 
 func (t *Table) removeChild(i uint32) {
@@ -110,9 +170,7 @@ func (t *Table) removeChild(i uint32) {
 	if t.unsent == i {
 		t.unsent = 0
 	}
-	if c.state == childAbandoned {
-		t.abandoned--
-	}
+	t.countState(c, -1)
 	decrement(t.childrenOfTopic, c.topic)
 	t.countResult(c, -1)
 	t.children.Remove(i)

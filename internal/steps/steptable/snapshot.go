@@ -15,11 +15,12 @@ type View struct {
 	jobs     *slab.Slab[job]
 	steps    *slab.Slab[step]
 	children *slab.Slab[child]
+	finished []*finishedJob
 }
 
 // Freeze returns a view of the table, which is valid until Thaw.
 func (t *Table) Freeze() *View {
-	return &View{t.jobs.Rows.Freeze(), t.steps.Rows.Freeze(), t.children.Rows.Freeze()}
+	return &View{t.jobs.Rows.Freeze(), t.steps.Rows.Freeze(), t.children.Rows.Freeze(), t.finished.freeze()}
 }
 
 // Thaw releases the view that Freeze returned.
@@ -27,10 +28,11 @@ func (t *Table) Thaw() {
 	t.jobs.Rows.Thaw()
 	t.steps.Rows.Thaw()
 	t.children.Rows.Thaw()
+	t.finished.thaw()
 }
 
-// Rows calls emit with the children that have no parent, and then with each job and its steps. It returns the first
-// error from emit.
+// Rows calls emit with the children that have no parent, then with each job and its steps, and then with the finished
+// jobs. It returns the first error from emit.
 func (v *View) Rows(emit func(kind codec.RowKind, row []byte) error) (err error) {
 	var b []byte
 	write := func(kind codec.RowKind, row interface{ Append([]byte) []byte }) {
@@ -48,16 +50,27 @@ func (v *View) Rows(emit func(kind codec.RowKind, row []byte) error) (err error)
 			continue
 		}
 		j := v.jobs.At(ji)
-		write(codec.RowStepJob, &codec.StepJobRow{Job: j.place(), ID: codec.NewMessageID(j.epoch, j.serial)})
+		write(codec.RowStepJob, &codec.StepJobRow{Job: j.place(), ID: j.id()})
 		for i := j.first; i != 0; i = v.steps.At(i).next {
 			s := v.steps.At(i)
-			write(codec.RowStep, &codec.StepRow{
+			row := codec.StepRow{
 				Kind: uint8(s.kind), Awaited: j.awaited == i, TimedOut: s.timedOut, Hash: s.hash, Position: s.position,
 				ValueBytes: s.valueBytes, Ms: s.ms, DeadlineMs: s.deadlineMs,
-			})
-			if hasChild(s.kind) {
-				write(codec.RowStepChild, v.childRow(s.child))
 			}
+			if s.flags == 0 && s.signalHash == 0 {
+				write(codec.RowStep, &row)
+			} else {
+				write(codec.RowFlaggedStep, &codec.FlaggedStepRow{StepRow: row, Flags: uint8(s.flags), SignalHash: s.signalHash})
+			}
+			if hasChild(s.kind) {
+				write(codec.RowStepChild, v.childRow(s.link))
+			}
+		}
+	}
+	for _, j := range v.finished {
+		write(codec.RowFinishedJob, &j.FinishedJobRow)
+		for i := range j.steps {
+			write(codec.RowFinishedStep, &j.steps[i])
 		}
 	}
 	return err
@@ -77,14 +90,18 @@ func (v *View) childRow(i uint32) *codec.StepChildRow {
 
 // RowBytes returns an upper bound of the size of the table's snapshot rows. It takes constant time.
 func (t *Table) RowBytes() int64 {
-	return int64(t.jobs.Rows.Len())*jobRowBytes + int64(t.steps.Rows.Len())*stepRowBytes + int64(t.children.Rows.Len())*childRowBytes
+	return int64(t.jobs.Rows.Len())*jobRowBytes + int64(t.steps.Rows.Len())*stepRowBytes + int64(t.children.Rows.Len())*childRowBytes +
+		int64(len(t.finished.queue))*finishedJobRowBytes + int64(t.finished.steps)*finishedStepRowBytes
 }
 
-// The row of a job or of a child lies between rows of steps, so it begins a block, and so does the step after it.
+// A row begins a block if the previous row is of another kind.
 var (
-	jobRowBytes   = codec.RowBytes(&codec.StepJobRow{}) + 2*codec.RowBlockBytes
-	stepRowBytes  = codec.RowBytes(&codec.StepRow{})
-	childRowBytes = codec.RowBytes(&codec.StepChildRow{}) + 2*codec.RowBlockBytes
+	jobRowBytes   = codec.RowBytes(&codec.StepJobRow{}) + codec.RowBlockBytes
+	stepRowBytes  = codec.RowBytes(&codec.FlaggedStepRow{}) + codec.RowBlockBytes
+	childRowBytes = codec.RowBytes(&codec.StepChildRow{}) + codec.RowBlockBytes
+
+	finishedJobRowBytes  = codec.RowBytes(&codec.FinishedJobRow{}) + 2*codec.RowBlockBytes
+	finishedStepRowBytes = codec.RowBytes(&codec.FinishedStepRow{})
 )
 
 // Loader fills an empty table from the rows of a snapshot, in the order in which they were written.
@@ -105,8 +122,18 @@ func (l *Loader) Row(kind codec.RowKind, b []byte) error {
 	if err := l.Finish(); err != nil {
 		return err
 	}
-	if kind == codec.RowStep {
-		return l.step(b)
+	switch kind {
+	case codec.RowStep, codec.RowFlaggedStep:
+		return l.step(kind, b)
+	case codec.RowFinishedJob:
+		j := new(finishedJob)
+		if err := j.Decode(b); err != nil {
+			return err
+		}
+		l.t.finished.add(j)
+		return nil
+	case codec.RowFinishedStep:
+		return l.finishedStep(b)
 	}
 	var r codec.StepJobRow
 	if err := r.Decode(b); err != nil {
@@ -119,9 +146,27 @@ func (l *Loader) Row(kind codec.RowKind, b []byte) error {
 	return nil
 }
 
-func (l *Loader) step(b []byte) error {
-	var r codec.StepRow
+func (l *Loader) finishedStep(b []byte) error {
+	var r codec.FinishedStepRow
 	if err := r.Decode(b); err != nil {
+		return err
+	}
+	f := &l.t.finished
+	if len(f.queue) == 0 {
+		return fmt.Errorf("the finished step at position %d has no job", r.Position)
+	}
+	j := f.queue[len(f.queue)-1]
+	j.steps, f.steps = append(j.steps, r), f.steps+1
+	return nil
+}
+
+func (l *Loader) step(rowKind codec.RowKind, b []byte) error {
+	var r codec.FlaggedStepRow
+	decode := r.Decode
+	if rowKind == codec.RowStep {
+		decode = r.StepRow.Decode
+	}
+	if err := decode(b); err != nil {
 		return err
 	}
 	kind := protocol.StepKind(r.Kind)
@@ -130,7 +175,7 @@ func (l *Loader) step(b []byte) error {
 	}
 	i := l.t.addStep(step{
 		job: l.job, hash: r.Hash, kind: kind, timedOut: r.TimedOut, position: r.Position, valueBytes: r.ValueBytes, ms: r.Ms,
-		deadlineMs: r.DeadlineMs,
+		deadlineMs: r.DeadlineMs, flags: stepFlags(r.Flags), signalHash: r.SignalHash,
 	})
 	if r.Awaited {
 		l.t.jobs.Rows.Mut(l.job).awaited = i
@@ -193,7 +238,8 @@ func (t *Table) StateHash() (sum uint64) {
 	return sum
 }
 
-func (t *Table) view() *View { return &View{t.jobs.Rows, t.steps.Rows, t.children.Rows} }
+// view omits the finished jobs.
+func (t *Table) view() *View { return &View{t.jobs.Rows, t.steps.Rows, t.children.Rows, nil} }
 
 // Audit rebuilds the table from its rows, and returns an error if its links or counters differ from the rebuilt ones.
 func (t *Table) Audit() error {
@@ -203,7 +249,8 @@ func (t *Table) Audit() error {
 		return err
 	}
 	totals := func(t *Table) string {
-		return fmt.Sprint(t.NumJobs(), t.Len(), t.children.Rows.Len(), t.abandoned, t.logBytes, t.unsent != 0, t.jobsOfSub, t.childrenOfTopic)
+		return fmt.Sprint(t.NumJobs(), t.Len(), t.children.Rows.Len(), t.abandoned, t.pending, t.logBytes,
+			t.unsent != 0, t.jobsOfSub, t.childrenOfTopic)
 	}
 	if have, want := totals(t), totals(rebuilt); have != want {
 		return fmt.Errorf("the counters are %s, but the rows give %s", have, want)
@@ -211,6 +258,14 @@ func (t *Table) Audit() error {
 	for i := uint32(1); i < rebuilt.jobs.Rows.End(); i++ {
 		if p := rebuilt.jobs.Rows.At(i).place(); t.Usage(p) != rebuilt.Usage(p) {
 			return fmt.Errorf("the job %v counts %+v, but has %+v", p, t.Usage(p), rebuilt.Usage(p))
+		}
+	}
+	for i := uint32(1); i < rebuilt.steps.Rows.End(); i++ {
+		if s := rebuilt.steps.Rows.At(i); s.kind == protocol.StepWait {
+			want := rebuilt.describe(i, 0)
+			if have, _ := t.Find(want.Job, s.hash, 0); have.Signal != want.Signal {
+				return fmt.Errorf("the wait at position %d has the signal %+v, but the rows give %+v", s.position, have.Signal, want.Signal)
+			}
 		}
 	}
 	return nil

@@ -7,7 +7,9 @@
 //
 // These invariants hold:
 //
-//   - A step stays until its job has finished. Only a child whose message a crash has cut off is removed earlier.
+//   - A step stays until its job has finished. The exceptions are a child whose message a crash has cut off, a failure
+//     that is not final, and the repairs of a dead job (repair.go).
+//   - The waits for a name that have not timed out read its signals in order: the first wait has the first signal, and so on.
 //   - An awaited child without an outcome outlives its parent, until it has been cancelled.
 //   - A step whose record is gone stays too, and is reported as lost. It never looks absent.
 //
@@ -18,6 +20,7 @@ package steptable
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"iter"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/system/rowmap"
@@ -30,6 +33,7 @@ type job struct {
 	offset      uint64
 	serial      uint64 // with epoch, the id of the message
 	bytes       uint64 // of its values and its children's results
+	dueMs       int64  // no open wait or gather has an earlier deadline; 0 if none has one; derived
 	sub, epoch  uint32
 	first, last uint32 // its steps, in the order in which they were added
 	awaited     uint32 // the latest step that it has waited for, or 0
@@ -38,20 +42,42 @@ type job struct {
 	children    uint16
 	signals     uint16
 	queue       uint16
+	recovery    uint16 // steps that need protocol.FeatureStepRecovery
+	hasUncaught bool   // some step may have that flag
 }
 
 // step is one step or signal of a job.
 type step struct {
 	hash       uint64
+	signalHash uint64 // of the name of the signal, if a wait or a signal has a key
 	position   uint64 // of its STEP record
 	ms         int64
 	deadlineMs int64
 	valueBytes uint32
 	job, next  uint32
-	child      uint32 // its child; for a gather, the newest of its children
+	link       uint32 // its child, a gather's newest child, or the step with which a wait or a signal is paired
 	openChild  uint32 // for a gather, the child that was last found open; derived
 	kind       protocol.StepKind
 	timedOut   bool
+	flags      stepFlags
+}
+
+// stepFlags qualify a step. The numbers are part of the format of snapshots.
+type stepFlags uint8
+
+const (
+	flagFailed   stepFlags = 1 << 0 // the function's failure is final
+	flagNoted    stepFlags = 1 << 1 // the function has failed, but may run again
+	flagKeepOpen stepFlags = 1 << 2 // the wait's time-out does not make signals too late
+	flagUncaught stepFlags = 1 << 3 // the job has not handled the step's failure
+	flagUnread   stepFlags = 1 << 4 // no wait has taken the signal; only in a finished job
+)
+
+func (s *step) has(flags stepFlags) bool { return s.flags&flags != 0 }
+
+// needsRecovery reports whether a worker without protocol.FeatureStepRecovery would misread s.
+func (s *step) needsRecovery() bool {
+	return s.has(flagFailed|flagKeepOpen) || s.kind == protocol.StepRewind || s.kind == protocol.StepWait && s.signalHash != 0
 }
 
 // childState is what records have said about a child. The numbers are part of the format of snapshots.
@@ -95,6 +121,10 @@ func (s *step) MapKey() (uint32, uint64)  { return s.job, s.hash }
 func (c *child) MapKey() (uint32, uint64) { return c.topic, placeKey(c.queue, c.offset) }
 func (x *jobID) MapKey() (uint32, uint64) { return x.epoch, x.serial }
 
+func (j *job) numRows() int { return int(j.steps) + int(j.children) + int(j.signals) }
+
+func (j *job) id() codec.MessageID { return codec.NewMessageID(j.epoch, j.serial) }
+
 func (j *job) place() codec.JobPlace {
 	return codec.JobPlace{Sub: j.sub, Queue: j.queue, Offset: j.offset}
 }
@@ -122,6 +152,7 @@ type Table struct {
 	jobs     rowmap.Map[job, *job]
 	steps    rowmap.Map[step, *step]
 	children rowmap.Map[child, *child]
+	finished finishedJobs
 
 	// The following fields are derived.
 	ids             rowmap.Map[jobID, *jobID] // one job for each message
@@ -129,10 +160,13 @@ type Table struct {
 	childrenOfTopic map[uint32]int
 	unsent          uint32 // the child whose MESSAGE record must come next
 	abandoned       int
+	pending         int
 	logBytes        int64
 
 	// OnChange, if not nil, is called while a record is applied, with each entry that Check should look at afterwards.
 	OnChange func(Entry)
+	// OnUnread, if not nil, is called when a job finishes with signals that no wait has taken.
+	OnUnread func(id codec.MessageID, signals int)
 
 	world   Jobs
 	violate func(format string, args ...any)
@@ -146,11 +180,14 @@ func New(world Jobs, violate func(format string, args ...any)) *Table {
 	}
 }
 
-// Hash returns what identifies a step within its job. key is used only for an awaited child.
+// Hash returns what identifies a step within its job. key is used only for an awaited child, a signal and a rewind.
 func Hash(kind protocol.StepKind, name, key string) uint64 {
 	b := append(append(make([]byte, 0, 2+2*protocol.MaxFieldBytes), byte(len(name))), name...)
-	if kind == protocol.StepChild {
+	switch {
+	case kind == protocol.StepChild:
 		b = append(append(b, 1), key...)
+	case kind == protocol.StepRewind, kind == protocol.StepSignal && key != "":
+		b = append(append(b, byte(kind)), key...)
 	}
 	sum := sha256.Sum256(b) // keys come from users' data, so a collision must be hard to construct
 	hash := binary.LittleEndian.Uint64(sum[:]) &^ signalBit
@@ -160,10 +197,13 @@ func Hash(kind protocol.StepKind, name, key string) uint64 {
 	return hash
 }
 
-// signalBit is the only difference between the hashes of a wait and of its signal.
+// NameHash returns the Hash of the step with a name, whatever its kind.
+func NameHash(name string) uint64 { return Hash(protocol.StepRun, name, "") }
+
+// signalBit is the only difference between the hashes of a step and of the signal with the same name and no key.
 const signalBit = 1
 
-// IsEmpty reports whether the table has neither jobs nor children.
+// IsEmpty reports whether the table has neither unfinished jobs nor children.
 func (t *Table) IsEmpty() bool { return t.jobs.Rows.Len() == 0 && t.children.Rows.Len() == 0 }
 
 // Len returns the number of steps of all jobs, including children and signals.
@@ -171,6 +211,9 @@ func (t *Table) Len() int { return t.steps.Rows.Len() }
 
 // NumJobs returns the number of jobs that have steps or signals.
 func (t *Table) NumJobs() int { return t.jobs.Rows.Len() }
+
+// PendingChildren returns the number of awaited children that have no outcome yet.
+func (t *Table) PendingChildren() int { return t.pending }
 
 // LogBytes estimates the size of the records that retention must keep for all steps.
 func (t *Table) LogBytes() int64 { return t.logBytes }
@@ -185,6 +228,7 @@ func (t *Table) HasChildrenIn(topic uint32) bool { return t.childrenOfTopic[topi
 type Usage struct {
 	Steps, Children, Signals int
 	Bytes, SignalBytes       uint64
+	NeedsRecovery            bool // only a worker with protocol.FeatureStepRecovery can run the job
 }
 
 // IsFull reports whether the job has reached a limit that allows it no further step.
@@ -199,7 +243,7 @@ func (t *Table) Usage(p codec.JobPlace) Usage {
 		return Usage{}
 	}
 	j := t.jobs.Rows.At(i)
-	return Usage{int(j.steps), int(j.children), int(j.signals), j.bytes, uint64(j.signalBytes)}
+	return Usage{int(j.steps), int(j.children), int(j.signals), j.bytes, uint64(j.signalBytes), j.recovery > 0}
 }
 
 // IsOpen reports whether a job has steps or signals, and is neither finished nor dead.
@@ -243,6 +287,31 @@ func (t *Table) PlaceOf(id codec.MessageID) (p codec.JobPlace, ok bool) {
 		return p, false
 	}
 	return t.jobs.Rows.At(t.ids.Rows.At(i).job).place(), true
+}
+
+// IDOf returns the id of a job that has steps or signals, and otherwise the zero id.
+func (t *Table) IDOf(p codec.JobPlace) codec.MessageID {
+	if i := t.findJob(p); i != 0 {
+		return t.jobs.Rows.At(i).id()
+	}
+	return codec.MessageID{}
+}
+
+// stepsOf yields the steps of job ji, which may be 0, in order. The loop may change or remove the current step.
+func (t *Table) stepsOf(ji uint32) iter.Seq2[uint32, *step] {
+	return func(yield func(uint32, *step) bool) {
+		if ji == 0 {
+			return
+		}
+		for i := t.jobs.Rows.At(ji).first; i != 0; {
+			s := t.steps.Rows.At(i)
+			next := s.next
+			if !yield(i, s) {
+				return
+			}
+			i = next
+		}
+	}
 }
 
 func (t *Table) findJob(p codec.JobPlace) uint32 {

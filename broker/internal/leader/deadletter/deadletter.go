@@ -36,10 +36,13 @@ func (dl *Letters) Retry(o *request.Request, r *protocol.DeadRequest) {
 	})) {
 		return
 	}
-	sub, list, ok := dl.selectDead(o, r)
-	if !ok || len(list) == 0 {
-		return
+	if sub, list, ok := dl.selectDead(o, r); ok && len(list) > 0 {
+		dl.AppendRetry(&sub, list)
 	}
+}
+
+// AppendRetry appends the retry of distinct dead letters. The caller has checked that the log admits it.
+func (dl *Letters) AppendRetry(sub *lease.Sub, list []codec.HeldMessage) {
 	dl.Tx.Append(&codec.Retry{Sub: sub.ID, Messages: list})
 	dl.Stats.DeadRetried.Add(uint64(len(list)))
 	for i := range list {

@@ -105,6 +105,8 @@ func (b encodedBody) Decode([]byte) error      { return errors.ErrUnsupported }
 func (d *Copier) subscriptionsNamedBy(o *request.Request) []uint32 {
 	var group, topic string
 	switch r := o.Args.(type) {
+	case *protocol.ResumeJobRequest:
+		group, topic = r.Group, r.Topic
 	case *protocol.DeadRequest:
 		group, topic = r.Group, r.Topic
 	case *protocol.NameRequest:

@@ -2,6 +2,7 @@ package send
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
@@ -10,10 +11,16 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// ReadChild checks the encoded message of a child job. It needs no lock.
-func (sd *Sender) ReadChild(payload []byte) (Message, error) {
+// Child is the message of a child job.
+type Child struct {
+	Message
+	inherited *Message // the same with its parent's priority, for a topic that has priorities; may be nil
+}
+
+// ReadChild checks the encoded message of a child job, which may inherit the priority ofParent. It needs no lock.
+func (sd *Sender) ReadChild(payload []byte, ofParent protocol.Priority) (Child, error) {
 	var v codec.View
-	m := sd.read(payload, &v)
+	m := Child{Message: sd.read(payload, &v)}
 	switch {
 	case m.status == protocol.TooLarge:
 		return m, request.Refusal(m.status, uint64(sd.Limits.MaxBodyBytes), "the message of a child is too large")
@@ -21,13 +28,33 @@ func (sd *Sender) ReadChild(payload []byte) (Message, error) {
 		return m, request.Refusal(m.status, 0, "the message of a child is malformed")
 	case v.Delayed || m.Sending.Keyed || m.Sending.Producer != 0:
 		return m, request.Refusal(protocol.Invalid, 0, "a child cannot have a delay, a unique key or a sequence number")
+	case ofParent != protocol.PriorityNormal && m.priority == protocol.PriorityNormal && len(v.OrderKey) == 0:
+		m.inherited = sd.withPriority(&v, ofParent)
 	}
 	return m, nil
 }
 
+// withPriority returns the message v with a priority, or nil if its properties have no room for one.
+func (sd *Sender) withPriority(v *codec.View, p protocol.Priority) *Message {
+	x := v.Message()
+	x.Properties = slices.DeleteFunc(x.Properties, func(p codec.Property) bool { return p.Name == codec.PropertyPriority })
+	at := 0
+	for at < len(x.Properties) && codec.PropertyRank(x.Properties[at].Name) < codec.PropertyRank(codec.PropertyPriority) {
+		at++
+	}
+	x.Properties = slices.Insert(x.Properties, at, codec.Property{Name: codec.PropertyPriority, Value: p.String()})
+	payload, err := x.Append(nil)
+	if err != nil {
+		return nil
+	}
+	m := sd.read(payload, new(codec.View))
+	return &m
+}
+
 // StoreChild appends the message of a child job to a topic, and creates the topic if the request allows that. It calls
 // announce with the message's place directly before it appends the message.
-func (sd *Sender) StoreChild(o *request.Request, topic string, m *Message, announce func(codec.ChildPlace)) error {
+func (sd *Sender) StoreChild(o *request.Request, topic string, child *Child, announce func(codec.ChildPlace)) error {
+	m := &child.Message
 	if sd.Stopping.Load() {
 		return node.ErrStopping
 	}
@@ -49,6 +76,9 @@ func (sd *Sender) StoreChild(o *request.Request, topic string, m *Message, annou
 		}
 	}
 	x := sd.State.Topics.At(slot)
+	if child.inherited != nil && x.LevelQueues() > 0 {
+		m = child.inherited
+	}
 	if m.priorityRefusal(x.LevelQueues(), protocol.AnyQueue) != 0 {
 		return request.Refusal(protocol.Invalid, 0, "the priority of a child is unknown, or the topic "+topic+" has no priorities")
 	}

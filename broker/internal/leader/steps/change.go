@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"math"
 
 	"github.com/leasemq/leasemq/access"
 	"github.com/leasemq/leasemq/broker/internal/leader/send"
@@ -26,7 +27,7 @@ type entry struct {
 	*protocol.StepEntry
 	kind             protocol.StepKind
 	hash, gatherHash uint64
-	message          send.Message
+	message          send.Child
 }
 
 // kindOfOp has the kind of the step that each operation concerns.
@@ -34,10 +35,17 @@ var kindOfOp = [...]protocol.StepKind{
 	protocol.SaveValue: protocol.StepRun, protocol.StartSleep: protocol.StepSleep, protocol.AwaitSignal: protocol.StepWait,
 	protocol.SendChild: protocol.StepSend, protocol.BeginGather: protocol.StepGather, protocol.AddChild: protocol.StepChild,
 	protocol.AwaitChildren: protocol.StepGather, protocol.CloseChild: protocol.StepChild,
+	protocol.SaveFailure: protocol.StepRun, protocol.NoteFailure: protocol.StepRun, protocol.AwaitSignalKeepOpen: protocol.StepWait,
+	protocol.RestoreFailures: protocol.StepRun,
 }
 
-// Read decodes and checks a STEP. It needs no lock.
-func (ss *Steps) Read(body []byte) (*Request, error) {
+// addingOps has the record of each operation that does not add its step with codec.StepAdd.
+var addingOps = [len(kindOfOp)]codec.StepOp{
+	protocol.SaveFailure: codec.StepFail, protocol.NoteFailure: codec.StepNote, protocol.AwaitSignalKeepOpen: codec.StepKeepOpen,
+}
+
+// Read decodes and checks a STEP from a client with the given features. It needs no lock.
+func (ss *Steps) Read(body []byte, features uint64) (*Request, error) {
 	r := &Request{}
 	if err := r.Decode(body); err != nil {
 		return nil, err
@@ -51,12 +59,17 @@ func (ss *Steps) Read(body []byte) (*Request, error) {
 		x.StepEntry = &r.Entries[i]
 		x.kind = kindOfOp[x.Op]
 		x.hash = steptable.Hash(x.kind, x.Name, x.Key)
-		if x.kind == protocol.StepChild {
-			x.gatherHash = steptable.Hash(protocol.StepGather, x.Name, "")
+		switch {
+		case x.kind == protocol.StepChild:
+			x.gatherHash = steptable.NameHash(x.Name)
+		case x.kind == protocol.StepWait && x.Key == x.Name:
+			x.Key = ""
+		case x.kind == protocol.StepWait && x.Key != "":
+			x.gatherHash = steptable.NameHash(x.Key)
 		}
 		var err error
 		if x.sendsChild() {
-			x.message, err = ss.leader.Sender.ReadChild(x.Data)
+			x.message, err = ss.leader.Sender.ReadChild(x.Data, x.inheritedPriority(features))
 		} else {
 			err = ss.checkValue(x.Name, x.Data)
 		}
@@ -68,6 +81,25 @@ func (ss *Steps) Read(body []byte) (*Request, error) {
 }
 
 func (x *entry) sendsChild() bool { return x.Op == protocol.SendChild || x.Op == protocol.AddChild }
+
+func (x *entry) awaits() bool {
+	return x.kind == protocol.StepSleep || x.kind == protocol.StepWait || x.Op == protocol.AwaitChildren
+}
+
+func (x *entry) inheritedPriority(features uint64) protocol.Priority {
+	if !hasRecovery(features) || x.Ms >= protocol.PriorityLevels {
+		return protocol.PriorityNormal
+	}
+	return protocol.Priority(x.Ms)
+}
+
+// format returns the oldest format version that can hold the record of x.
+func (x *entry) format() uint32 {
+	if x.Op >= protocol.SaveFailure || x.kind == protocol.StepWait && x.Key != "" {
+		return journal.FormatStepRecovery
+	}
+	return journal.FormatSteps
+}
 
 // LogBytes returns the most that Change appends for a request body, apart from new topics.
 func LogBytes(body []byte) int {
@@ -110,7 +142,16 @@ type change struct {
 
 func (c *change) decide(x *entry) (result protocol.StepResult, err error) {
 	s, exists := c.table.Find(c.job, x.hash, c.nowMs)
-	switch {
+	switch exists = exists && !s.IsNote(); {
+	case x.Op == protocol.RestoreFailures:
+		return protocol.StepResult{State: protocol.StepDone}, c.restoreFailures(x)
+	case x.Op == protocol.MarkUncaught:
+		if c.table.CanBeUncaught(c.job, x.hash) {
+			err = c.mark(codec.StepUncaught, x)
+		}
+		return protocol.StepResult{State: cmp.Or(s.State, protocol.StepFailed)}, err
+	case x.Op == protocol.NoteFailure && (exists || c.table.Usage(c.job).IsFull()):
+		return protocol.StepResult{State: cmp.Or(s.State, protocol.StepFailed)}, nil
 	case exists && s.Kind != x.kind:
 		return result, invalid("step %q is stored as a %s, and cannot become a %s", x.Name, s.Kind, x.kind)
 	case !exists && (x.Op == protocol.AwaitChildren || x.Op == protocol.CloseChild):
@@ -133,9 +174,9 @@ func (c *change) decide(x *entry) (result protocol.StepResult, err error) {
 	switch {
 	case x.Op == protocol.CloseChild && s.State == protocol.StepFailed:
 		s.State, err = protocol.StepClosed, c.close(x, &s)
-	case x.Op != protocol.StartSleep && x.Op != protocol.AwaitSignal && x.Op != protocol.AwaitChildren:
+	case !x.awaits():
 	case s.IsOverdue(c.nowMs):
-		s.State, err = protocol.StepTimedOut, c.mark(codec.StepTimeOut, x)
+		s.State, err = protocol.StepTimedOut, c.timeOut(c.job, c.nowMs)
 	case s.MisroutedTopic != 0:
 		err = misrouted(c.State.Topics.Name(c.State.Topics.SlotOf(s.MisroutedTopic)))
 	case s.State == protocol.StepOpen && !s.Awaited:
@@ -163,7 +204,7 @@ func (c *change) record(op codec.StepOp, x *entry) *codec.Step {
 // admit returns the refusal of the record of x. Steps are stored for as long as jobs are delivered, so that started work
 // can finish.
 func (c *change) admit(x *entry) error {
-	return c.Tx.Admit(journal.Need{Bytes: 2*recordBytes + len(x.Data), Disk: journal.ForState, Format: journal.FormatSteps, What: "steps"})
+	return c.Tx.Admit(journal.Need{Bytes: 2*recordBytes + len(x.Data), Disk: journal.ForState, Format: x.format(), What: "steps"})
 }
 
 func (c *change) mark(op codec.StepOp, x *entry) error {
@@ -174,11 +215,24 @@ func (c *change) mark(op codec.StepOp, x *entry) error {
 	return err
 }
 
+func (c *change) restoreFailures(x *entry) error {
+	err := c.admit(x)
+	if err == nil {
+		rec := c.record(codec.StepRestoreFailures, x)
+		rec.Ms = int64(min(x.Ms, math.MaxUint8))
+		c.Tx.Append(rec)
+	}
+	return err
+}
+
 func (c *change) add(x *entry) error {
 	if err := cmp.Or(c.admit(x), c.checkJobLimits(x)); err != nil {
 		return err
 	}
-	rec := c.record(codec.StepAdd, x)
+	rec := c.record(cmp.Or(addingOps[x.Op], codec.StepAdd), x)
+	if x.Op == protocol.NoteFailure { // it is no progress of the lease
+		rec.Token = 0
+	}
 	rec.Name, rec.Key, rec.GatherHash = []byte(x.Name), []byte(x.Key), x.gatherHash
 	switch {
 	case x.sendsChild():
@@ -280,7 +334,7 @@ func (c *change) checkOrderKey(x *entry) error {
 		case key == x.message.Order && c.State.Leases.At(slot).Group == g.ID:
 			return invalid("a child of step %q would wait forever, because a job that awaits it blocks its order key in the "+
 				"ordered group %s: give the child another key or topic", x.Name, x.Topic)
-		case key != 0 && gather.DeadlineMs == 0:
+		case key != 0 && gather.Ms == 0:
 			return invalid("step %q could deadlock, because a job that blocks one order key would wait for another in the "+
 				"ordered group %s: give the step a timeout, or the child no order key", x.Name, x.Topic)
 		}

@@ -1,6 +1,7 @@
 package steps
 
 import (
+	"cmp"
 	"errors"
 
 	"github.com/leasemq/leasemq/access"
@@ -11,6 +12,7 @@ import (
 	"github.com/leasemq/leasemq/history"
 	"github.com/leasemq/leasemq/internal/steps/steptable"
 	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -22,11 +24,16 @@ type page struct {
 	maxBytes int      // of one value
 	reader   history.Reader
 	denied   error // why the outcome of some child is hidden
+
+	forHolder   bool
+	hasRecovery bool // the client has protocol.FeatureStepRecovery
+	finished    bool
 }
 
 // source says where the rest of a row is.
 type source struct {
 	steptable.Records
+	signal  steptable.Records // that a wait has read
 	endedMs int64
 	dead    history.Message // the child, if it is dead
 	hidden  bool            // the user may not learn the outcome of the child
@@ -45,20 +52,30 @@ func (ss *Steps) List(o *request.Request, r *protocol.ListStepsRequest) {
 	usage := ss.table.Usage(job)
 	p := &page{
 		Steps: ss, answer: protocol.ListStepsAnswer{Full: usage.IsFull(), Bytes: usage.Bytes},
-		maxBytes: int(min(r.MaxValueBytes, protocol.MaxStepValueBytes)),
-		reader:   history.Reader{Log: ss.Log, ReadAt: ss.Messages.ReadLog},
+		maxBytes:  int(min(r.MaxValueBytes, protocol.MaxStepValueBytes)),
+		reader:    history.Reader{Log: ss.Log, ReadAt: ss.Messages.ReadLog},
+		forHolder: len(r.Receipt) > 0, hasRecovery: hasRecovery(o.Features),
 	}
 	nowMs, bytes := ss.DelayNowMs(), 0
-	p.answer.Next = ss.table.List(job, r.Name, r.From, nowMs, func(s *steptable.Step) bool {
-		if n := len(p.sources); n == protocol.MaxStepEntries || n > 0 && bytes+s.Bytes > protocol.MaxPopBytes {
+	visit := func(s *steptable.Step) bool {
+		size := s.Bytes + s.Signal.Bytes // the whole records are read, even if the value is cut
+		if n := len(p.sources); n == protocol.MaxStepEntries || n > 0 && bytes+size > protocol.MaxPopBytes {
 			return false
 		}
-		bytes += s.Bytes // the whole record is read, even if its value is cut
-		p.add(s, o.User, nowMs)
+		if !p.omits(s) {
+			bytes += size
+			p.add(s, o.User, nowMs)
+		}
 		return true
-	})
+	}
+	q := steptable.Query{Name: r.Name, Forgotten: r.Forgotten, From: r.From}
+	if p.finished = p.hasRecovery && !p.forHolder && ss.table.HasFinished(job); p.finished {
+		p.answer.Next = ss.table.ListFinished(job, q, visit)
+	} else {
+		p.answer.Next = ss.table.List(job, q, nowMs, visit)
+	}
 	ss.EntriesHandled += len(p.sources)
-	if len(r.Receipt) > 0 && o.Refused(p.denied) { // the job must not continue as if a child had returned nothing
+	if p.forHolder && o.Refused(p.denied) { // the job must not continue as if a child had returned nothing
 		return
 	}
 	o.Client.Defer(o, request.Job{Workers: &ss.Workers, Lane: sub.Group, Bytes: bytes, Answer: p.fill})
@@ -88,6 +105,11 @@ func RefuseLease(o *request.Request, status protocol.Status, reason protocol.Rea
 	o.Why.Reason = reason
 }
 
+// omits reports whether the page leaves a step out. The holder of a job gets only what its code has seen.
+func (p *page) omits(s *steptable.Step) bool {
+	return p.forHolder && (s.IsNote() || s.Unread)
+}
+
 func (p *page) add(s *steptable.Step, user *access.User, nowMs int64) {
 	row := protocol.StepRow{
 		Kind: s.Kind, State: s.State, Awaited: s.Awaited, MessageID: s.ChildID, Queue: s.Child.Queue, Offset: s.Child.Offset,
@@ -97,6 +119,11 @@ func (p *page) add(s *steptable.Step, user *access.User, nowMs int64) {
 		row.LeftMs = uint64(max(s.DeadlineMs-nowMs, 1))
 	}
 	from := source{Records: s.Records, endedMs: s.EndedMs}
+	if p.hasRecovery {
+		from.signal = s.Signal
+		p.answer.Details = append(p.answer.Details, protocol.StepDetail{Uncaught: s.Uncaught, KeepOpen: s.KeepOpen, Unread: s.Unread})
+		p.answer.Finished = p.finished
+	}
 	if slot, ok := p.State.Topics.WithID(s.Child.Topic); ok {
 		row.Topic = p.State.Topics.Name(slot)
 	}
@@ -116,25 +143,56 @@ func (p *page) add(s *steptable.Step, user *access.User, nowMs int64) {
 func (p *page) fill() (protocol.Body, error) {
 	for i := range p.sources {
 		row, from := &p.answer.Rows[i], &p.sources[i]
-		rec, err := p.ReadStep(&p.reader, from.Records)
-		if _, temporary := errors.AsType[*protocol.TemporaryError](err); temporary {
+		if err := p.fillRow(row, from); err != nil {
 			return nil, err
 		}
-		row.Name, row.Key, row.Ms, row.Value = string(rec.Name), string(rec.Key), uint64(rec.Ms), rec.Value
-		if rec.AddedMs != 0 {
-			row.AddedMs = uint64(p.Delay.ShownMs(rec.AddedMs))
-		}
-		switch {
-		case err != nil:
-			row.State, row.Value = protocol.StepLost, []byte("its record is damaged, or was deleted by the log's hard limit")
-		case row.Kind == protocol.StepChild:
-			p.fillChild(row, from, &rec)
-		default:
-			row.HasValue = row.Kind == protocol.StepRun || row.Kind == protocol.StepSignal
-		}
 		row.ValueBytes, row.Value = uint32(len(row.Value)), row.Value[:min(len(row.Value), p.maxBytes)]
+		if p.hasRecovery && from.endedMs != 0 {
+			p.answer.Details[i].EndedMs = uint64(p.Delay.ShownMs(from.endedMs))
+		}
 	}
 	return &p.answer, nil
+}
+
+// fillRow completes a row and from.endedMs. It returns an error only if the step may be readable later.
+func (p *page) fillRow(row *protocol.StepRow, from *source) error {
+	rec, err := p.read(from.Records)
+	row.Name, row.Key, row.Ms, row.Value = string(rec.Name), string(rec.Key), uint64(rec.Ms), rec.Value
+	if rec.AddedMs != 0 {
+		row.AddedMs = uint64(p.Delay.ShownMs(rec.AddedMs))
+	}
+	if err == nil && from.signal.Position != 0 {
+		var signal codec.Step
+		signal, err = p.read(from.signal)
+		row.HasValue, row.Value, from.endedMs = err == nil, signal.Value, max(signal.AddedMs, rec.AddedMs)
+	}
+	switch _, temporary := errors.AsType[*protocol.TemporaryError](err); {
+	case temporary:
+		return err
+	case row.Kind == protocol.StepChild && (err == nil || row.State == protocol.StepClosed && row.Name != ""):
+		p.fillChild(row, from, &rec) // a failure matters more than its reason
+	case p.finished && errors.Is(err, mmaplog.ErrRemoved):
+		row.State, row.Value = protocol.StepExpired, nil
+	case err != nil:
+		row.State, row.Value = protocol.StepLost, []byte("its record is damaged, or was deleted by the log's hard limit")
+	case row.Kind == protocol.StepRun, row.Kind == protocol.StepSignal:
+		row.HasValue, from.endedMs = row.State == protocol.StepDone, rec.AddedMs
+	case row.State == protocol.StepDone:
+		from.endedMs = cmp.Or(from.endedMs, rec.AddedMs)
+	}
+	return nil
+}
+
+// read is like node.Reader.ReadStep. Retention does not move the steps of a finished job, and their loss is no failure.
+func (p *page) read(at steptable.Records) (codec.Step, error) {
+	if !p.finished {
+		return p.ReadStep(&p.reader, at)
+	}
+	rec, err := p.reader.Step(at.Position, at.Result)
+	if errors.Is(err, mmaplog.ErrRestorePending) || errors.Is(err, mmaplog.ErrClosed) {
+		err = node.UnreadableNow(err)
+	}
+	return rec, err
 }
 
 func (p *page) fillChild(row *protocol.StepRow, from *source, rec *codec.Step) {
@@ -153,7 +211,9 @@ func (p *page) fillChild(row *protocol.StepRow, from *source, rec *codec.Step) {
 		if from.dead.Sub != 0 {
 			h, _ = p.HistoryOf(from.dead) // the failure matters more than its reason
 		}
-		row.Value = []byte(waits.ReasonOf(row.Ending, h.Attempts))
+		if row.Value = []byte(waits.ReasonOf(row.Ending, h.Attempts)); len(h.Attempts) > 0 {
+			from.endedMs = h.Attempts[0].EndedMs
+		}
 	}
 	if row.Ending == protocol.EndingDone {
 		row.Ms = uint64(max(from.endedMs-rec.AddedMs, 0))

@@ -20,6 +20,8 @@ const (
 	sweepPerMs = 50
 	// sweepEveryMs is the least time between the beginnings of two sweeps.
 	sweepEveryMs = 1000
+	// timerHorizonMs is how near a time-out must be to get a timer. A sweep of the largest table takes less time.
+	timerHorizonMs = 30 * 60 * 1000
 )
 
 // sweep is the progress of the check of all entries.
@@ -28,11 +30,34 @@ type sweep struct {
 	budget int   // entries that may be checked now
 	lastMs int64 // when budget was last raised
 	dueMs  int64 // when the next sweep may begin
+	tidyMs int64 // when finished jobs are next looked at
 }
 
-// Sweep continues the check of all entries at nowMs on the lease clock. It reports whether it should be called again
-// at once.
+// Sweep checks the jobs whose time-outs have passed at nowMs on the lease clock, and continues the check of all entries. It
+// reports whether it should be called again at once.
 func (ss *Steps) Sweep(nowMs int64) (more bool) {
+	more = ss.timers.Advance(nowMs, node.EntriesPerHold, func(job uint32) { ss.changed = append(ss.changed, steptable.JobEntry(job)) })
+	more = ss.CheckChanged() || more
+	if nowMs >= ss.sweep.tidyMs {
+		ss.sweep.tidyMs = nowMs + sweepEveryMs
+		ss.warnOfUnread()
+		ss.expireFinished()
+	}
+	return ss.continueSweep(nowMs) || more
+}
+
+// expireFinished forgets the steps of the finished jobs that are too old, or for which there is no memory.
+func (ss *Steps) expireFinished() {
+	if ss.table.NumFinishedSteps() == 0 {
+		return
+	}
+	if rec := ss.table.Expired(ss.DelayNowMs(), ss.State.Topics.LogStart(), ss.FinishedStepsBudgetBytes()); rec != nil {
+		need := journal.Need{Bytes: node.SmallRecordBytes, Disk: journal.ForDrops, Format: journal.FormatStepRecovery, Extra: true}
+		ss.TryWrite(need, func(tx *journal.Tx) { tx.Append(rec) })
+	}
+}
+
+func (ss *Steps) continueSweep(nowMs int64) (more bool) {
 	w := &ss.sweep
 	w.budget, w.lastMs = min(w.budget+int(min(nowMs-w.lastMs, sweepEveryMs))*sweepPerMs, sweepPerMs*sweepEveryMs/2), nowMs
 	if w.next == (steptable.Entry{}) {
@@ -86,10 +111,7 @@ func (ss *Steps) carryOut() {
 		ss.write(journal.ForState, len(messages), func() { ss.Tx.Append(&codec.RetryNow{Sub: sub.ID, Messages: messages}) })
 	}
 	for sub, messages := range ss.bySubscription(ss.placesInGroups(w.Retry)) {
-		ss.write(journal.ForState, len(messages), func() {
-			ss.Tx.Append(&codec.Retry{Sub: sub.ID, Messages: messages})
-			ss.Stats.DeadRetried.Add(uint64(len(messages)))
-		})
+		ss.write(journal.ForState, len(messages), func() { ss.leader.Retry(sub, messages) })
 	}
 	for sub, messages := range ss.bySubscription(ss.placesInGroups(w.Cancel)) {
 		ss.write(journal.ForDrops, len(messages), func() { ss.cancel(sub, messages) })
@@ -102,9 +124,48 @@ func (ss *Steps) carryOut() {
 			ss.write(journal.ForState, 0, func() { ss.Tx.Append(rec) })
 		}
 	}
+	ss.watchDeadlines(w)
 	if n := len(w.End.Jobs) + len(w.End.Children); n > 0 {
 		ss.write(journal.ForDrops, n, func() { ss.Tx.Append(&w.End) })
 	}
+}
+
+// watchDeadlines saves the time-outs that have passed, and sets timers for the next ones.
+func (ss *Steps) watchDeadlines(w *steptable.Work) {
+	if len(w.Overdue)+len(w.Timers) == 0 {
+		return
+	}
+	leaseMs, nowMs := ss.NowMs(), ss.DelayNowMs()
+	for _, job := range w.Overdue {
+		_ = ss.timeOut(job, nowMs) // the next sweep tries again
+	}
+	for _, x := range w.Timers {
+		if leftMs := x.DueMs - nowMs; leftMs < timerHorizonMs {
+			ss.timers.Schedule(x.Job, leaseMs+leftMs)
+		}
+	}
+}
+
+// timeOut saves the time-outs of a job that have passed.
+func (ss *Steps) timeOut(job codec.JobPlace, nowMs int64) error {
+	need := journal.Need{Bytes: 2 * recordBytes, Disk: journal.ForState, Format: journal.FormatSteps, Extra: true, What: "steps"}
+	for _, rec := range ss.table.TimeOuts(job, nowMs) {
+		if rec.Op == codec.StepClose && !ss.Journal.Supports(journal.FormatStepRecovery) {
+			continue
+		}
+		_, err := ss.Tx.Write(need, func(tx *journal.Tx) {
+			if c := rec.Child; rec.Op == codec.StepClose {
+				sub, _ := ss.State.OwnSubscription(c.Topic)
+				rec.FromResult = ss.State.Leases.NoteAt(sub.Slot, c.Queue, c.Offset).Newest
+				ss.cancel(&sub, []codec.HeldMessage{{Queue: c.Queue, Offset: c.Offset}})
+			}
+			tx.Append(&rec)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // write calls do, which appends a record about n messages, unless the log refuses it.

@@ -9,7 +9,6 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/steps/steptable"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
@@ -92,17 +91,17 @@ func (s *signal) subscription(topicID uint32, topic string) (sub lease.Sub, ok b
 
 // store adds the signal to an open or dead job, unless an earlier signal or the time-out has won.
 func (s *signal) store(job codec.JobPlace, id codec.MessageID) (protocol.SignalOutcome, error) {
-	nowMs, hash := s.DelayNowMs(), steptable.Hash(protocol.StepSignal, s.Name, "")
-	if _, exists := s.table.Find(job, hash, nowMs); exists {
-		return protocol.SignalDuplicate, nil
+	nowMs := s.DelayNowMs()
+	if err := s.timeOut(job, nowMs); err != nil {
+		return 0, err
 	}
-	wait, _ := s.table.Find(job, steptable.Hash(protocol.StepWait, s.Name, ""), nowMs)
-	if wait.Kind == protocol.StepWait && wait.State == protocol.StepTimedOut {
-		return protocol.SignalTooLate, nil
+	d := s.table.DecideSignal(job, s.Name, s.Key, nowMs)
+	if d.Outcome != protocol.SignalStored {
+		return d.Outcome, nil
 	}
-	err := s.checkJobLimits(job)
+	err := s.checkJobLimits(job, d.Record.Op == codec.StepReplace)
 	switch {
-	case err != nil, wait.Awaited: // the signal that a job waits for lets it finish, which makes room
+	case err != nil, d.IsAwaited: // the signal that a job waits for lets it finish, which makes room
 	case s.table.Usage(job).Steps == 0:
 		err = s.checkRoomBeforeStart()
 	default:
@@ -112,25 +111,46 @@ func (s *signal) store(job codec.JobPlace, id codec.MessageID) (protocol.SignalO
 		return 0, err
 	}
 	need := journal.Need{
-		Bytes: recordBytes + len(s.Name) + len(s.Value) + node.SmallRecordBytes, Disk: journal.ForMessages, Format: journal.FormatSteps,
-		What: "signals",
+		Bytes: recordBytes + len(s.Name) + len(s.Key) + len(s.Value) + node.SmallRecordBytes, Disk: journal.ForMessages,
+		Format: journal.FormatSteps, What: "signals",
 	}
+	if s.Key != "" {
+		need.Format, need.What = journal.FormatStepRecovery, "signals with keys"
+	}
+	d.Record.ID, d.Record.Value = id, s.Value
 	_, err = s.Tx.Write(need, func(tx *journal.Tx) {
-		tx.Append(&codec.Step{
-			Op: codec.StepAdd, Kind: uint8(protocol.StepSignal), Job: job, ID: id, Hash: hash, AddedMs: nowMs,
-			Name: []byte(s.Name), Value: s.Value,
-		})
+		tx.Append(&d.Record)
 		s.Stats.Signals.Add(1)
 	})
 	s.watchEndings()
 	return protocol.SignalStored, err
 }
 
-func (s *signal) checkJobLimits(job codec.JobPlace) error {
+func (s *signal) checkJobLimits(job codec.JobPlace, replaces bool) error {
 	const mostSignals, mostBytes = protocol.MaxJobSteps / 10, protocol.MaxJobStepBytes / 10
-	if u := s.table.Usage(job); u.Signals >= mostSignals || u.SignalBytes+uint64(len(s.Value)) > mostBytes {
+	if u := s.table.Usage(job); u.Signals >= mostSignals && !replaces || u.SignalBytes+uint64(len(s.Value)) > mostBytes {
 		return request.Refusal(protocol.TooLarge, mostSignals, fmt.Sprintf(
 			"the job has %d signals of %d bytes, and the limits are %d signals and %d bytes", u.Signals, u.SignalBytes, mostSignals, mostBytes))
 	}
 	return nil
+}
+
+// unreadSignals sums up the jobs that have finished with unread signals since the last warning.
+type unreadSignals struct {
+	jobs, signals int
+	last          codec.MessageID
+}
+
+func (ss *Steps) noteUnread(id codec.MessageID, signals int) {
+	ss.Stats.SignalsUnread.Add(uint64(signals))
+	ss.unread = unreadSignals{ss.unread.jobs + 1, ss.unread.signals + signals, id}
+}
+
+func (ss *Steps) warnOfUnread() {
+	if u := ss.unread; u.jobs > 0 {
+		ss.unread = unreadSignals{}
+		ss.Later(func() {
+			ss.Logger.Warn("jobs have finished with unread signals", "jobs", u.jobs, "signals", u.signals, "lastJob", u.last.String())
+		})
+	}
 }

@@ -1,6 +1,6 @@
-// Package steps serves the requests about the steps of jobs: STEP (change.go), LIST_STEPS (list.go) and SIGNAL
-// (signal.go). It also appends the records that resume suspended jobs, and that retry and cancel their children
-// (progress.go). Package steptable holds the state and finds that work.
+// Package steps serves the requests about the steps of jobs: STEP (change.go), LIST_STEPS (list.go), SIGNAL (signal.go)
+// and RESUME_JOB (resume.go). It also appends the records that resume suspended jobs, save their time-outs, and retry and
+// cancel their children (progress.go). Package steptable holds the state and finds that work.
 //
 // A method needs the journal lock unless its comment says otherwise.
 package steps
@@ -17,6 +17,7 @@ import (
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/timingwheel"
 )
 
 // Leader is what steps need from the other subjects of the leader.
@@ -26,6 +27,8 @@ type Leader struct {
 	Cancel func(sub uint32, messages []codec.HeldMessage, topic string)
 	// EndMissed makes a job that has missed its start deadline a dead letter.
 	EndMissed func(job codec.JobPlace, ended []codec.Attempt) bool
+	// Retry retries distinct dead letters.
+	Retry func(sub *lease.Sub, messages []codec.HeldMessage)
 }
 
 // Steps is the leader's subject of steps.
@@ -39,6 +42,8 @@ type Steps struct {
 	changed []steptable.Entry // to be checked before the lock is released
 	work    steptable.Work
 	sweep   sweep
+	timers  *timingwheel.Wheel // of steptable.Timer.Job, on the lease clock
+	unread  unreadSignals
 	exempt  codec.JobPlace // the root of the tree of jobs that may exceed the limit on steps
 }
 
@@ -49,6 +54,7 @@ func New(nd *node.Node, leader Leader) *Steps { return &Steps{Node: nd, leader: 
 func (ss *Steps) TakeOver() {
 	ss.table = ss.State.Steps
 	ss.table.OnChange = func(e steptable.Entry) { ss.changed = append(ss.changed, e) }
+	ss.table.OnUnread, ss.timers = ss.noteUnread, timingwheel.New(ss.NowMs())
 	ss.watchEndings()
 }
 
@@ -77,7 +83,9 @@ func (ss *Steps) CommonFlags(sub uint32) (flags protocol.StepFlags, forAll bool)
 
 // Flags returns the flags of the delivery of a job of a topic.
 func (ss *Steps) Flags(job codec.JobPlace, topic uint32) protocol.StepFlags {
-	if ss.table.Usage(job).Steps > 0 {
+	if u := ss.table.Usage(job); u.NeedsRecovery {
+		return protocol.JobHasSteps | protocol.JobMayHaveSteps | protocol.JobNeedsStepRecovery
+	} else if u.Steps > 0 {
 		return protocol.JobHasSteps | protocol.JobMayHaveSteps
 	}
 	if ss.holdsNewJobs() {
@@ -90,6 +98,20 @@ func (ss *Steps) Flags(job codec.JobPlace, topic uint32) protocol.StepFlags {
 
 // holdsNewJobs reports whether only the jobs that have steps already, and their children, may add steps.
 func (ss *Steps) holdsNewJobs() bool { return ss.StepsAreCrowded() || ss.DiskHoldsNewParents() }
+
+// FlagsForClient adapts the flags of a delivery to the features of its client. A worker that would misread the job's steps
+// is told to postpone it.
+func (ss *Steps) FlagsForClient(flags protocol.StepFlags, features uint64) protocol.StepFlags {
+	switch {
+	case hasRecovery(features) && ss.Journal.Supports(journal.FormatStepRecovery):
+		return flags | protocol.JobHasStepRecovery
+	case flags&protocol.JobNeedsStepRecovery != 0:
+		return protocol.JobHasSteps
+	}
+	return flags
+}
+
+func hasRecovery(features uint64) bool { return features&protocol.FeatureStepRecovery != 0 }
 
 // maxAncestors bounds the work of ancestry.
 const maxAncestors = 64

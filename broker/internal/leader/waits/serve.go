@@ -136,7 +136,7 @@ func (ws *Waits) complete(w *wait, d *draft) error {
 	if d.State == protocol.JobSuspended && !w.knowsSteps {
 		d.State = protocol.JobRetrying
 	} else if d.awaited.Position != 0 {
-		d.Progress = ws.StepName(d.awaited)
+		d.Progress, _ = ws.StepName(d.awaited)
 	}
 	if d.result == nil {
 		return nil

@@ -1,0 +1,97 @@
+package steptable
+
+import (
+	"cmp"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// This file pairs waits with signals. The pairs follow from the order of the steps, so snapshots do not store them.
+
+// signalName returns the NameHash of a signal, or of the signal that a wait takes.
+func (s *step) signalName() uint64 { return cmp.Or(s.signalHash, s.hash&^signalBit) }
+
+// isUnpaired reports whether s is an open wait or an unread signal.
+func (s *step) isUnpaired() bool {
+	return (s.kind == protocol.StepWait || s.kind == protocol.StepSignal) && s.link == 0 && !s.timedOut
+}
+
+// pair gives an open wait the oldest unread signal of its name, or an unread signal the oldest open wait.
+func (t *Table) pair(i uint32) {
+	s := t.steps.Rows.At(i)
+	if !s.isUnpaired() || t.jobs.Rows.At(s.job).signals == 0 {
+		return
+	}
+	for k, other := range t.stepsOf(s.job) {
+		if other.kind != s.kind && other.isUnpaired() && other.signalName() == s.signalName() {
+			t.steps.Rows.Mut(i).link = k
+			t.steps.Rows.Mut(k).link = i
+			return
+		}
+	}
+}
+
+// newestWait returns the last wait of job ji for the signals with a NameHash, or 0.
+func (t *Table) newestWait(ji uint32, name uint64) (wait uint32) {
+	for i, s := range t.stepsOf(ji) {
+		if s.kind == protocol.StepWait && s.signalName() == name {
+			wait = i
+		}
+	}
+	return wait
+}
+
+// SignalDecision says what becomes of a signal.
+type SignalDecision struct {
+	Outcome   protocol.SignalOutcome
+	Record    codec.Step // stores the signal, once it has the job's id and the value
+	IsAwaited bool       // the signal lets the job continue
+}
+
+// DecideSignal decides a signal for an open or dead job. The caller must first have applied the job's TimeOuts.
+func (t *Table) DecideSignal(p codec.JobPlace, name, key string, nowMs int64) SignalDecision {
+	d := SignalDecision{Outcome: protocol.SignalStored, Record: codec.Step{
+		Op: codec.StepAdd, Kind: uint8(protocol.StepSignal), Job: p, Hash: Hash(protocol.StepSignal, name, key), AddedMs: nowMs,
+		Name: []byte(name), Key: []byte(key),
+	}}
+	if key != "" {
+		d.Record.GatherHash = NameHash(name)
+	}
+	var wait step
+	if i := t.newestWait(t.findJob(p), NameHash(name)); i != 0 {
+		wait = *t.steps.Rows.At(i)
+	}
+	switch same := t.findStep(p, d.Record.Hash); {
+	case wait.canReplaceSignal(same) && t.world.LookAtJob(p).Progress == lease.Dead: // a running job may have read it after all
+		d.Record.Op, d.IsAwaited = codec.StepReplace, true
+	case same != 0:
+		d.Outcome = protocol.SignalDuplicate
+	case wait.timedOut && !wait.has(flagKeepOpen):
+		d.Outcome = protocol.SignalTooLate
+	default:
+		d.IsAwaited = wait.isUnpaired()
+	}
+	return d
+}
+
+// canReplaceSignal reports whether the wait s has read a mistyped signal whose place a new one can take. same is the stored
+// signal with the name and the key of the new one, or 0.
+func (s *step) canReplaceSignal(same uint32) bool {
+	return s.has(flagUncaught) && s.link != 0 && (same == 0 || same == s.link)
+}
+
+// removeMistyped removes the signal that r replaces, and reports whether there is one. Its wait takes the oldest unread
+// signal, so that the new one overtakes no other.
+func (t *Table) removeMistyped(r *codec.Step, same uint32) bool {
+	i := t.newestWait(t.findJob(r.Job), cmp.Or(r.GatherHash, r.Hash&^signalBit))
+	if i == 0 || !t.steps.Rows.At(i).canReplaceSignal(same) {
+		return false
+	}
+	t.removeStep(t.steps.Rows.At(i).link)
+	wait := t.steps.Rows.Mut(i)
+	wait.link, wait.flags = 0, wait.flags&^flagUncaught
+	t.pair(i)
+	return true
+}
