@@ -325,6 +325,18 @@ func TestPressureOfParentsLetsTheirChildrenRun(t *testing.T) {
 	}
 }
 
+func TestPressureMakesNoJobWaitForSleepingOnes(t *testing.T) {
+	t.Parallel()
+	p := newPressureRig(t, 10*pressureSegment, 8*pressureSegment)
+	p.addTopic("other")
+	p.send("other", 1000, pressureJob{sleeps: true})
+	p.within(10, "sleeping jobs", func() { p.workOneSecond("other") }, func() bool { return p.attempts == 1000 })
+	for p.send("t", 1, pressureJob{body: 40_000, value: 10}) {
+	}
+	p.tick()
+	p.wantDrained("t")
+}
+
 func TestPressureOfPoisonJobsLetsLaterJobsRun(t *testing.T) {
 	t.Parallel()
 	const poisonJobs = 300

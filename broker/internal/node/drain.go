@@ -51,7 +51,7 @@ func (nd *Node) DiskHoldsNewParents() bool {
 		return false
 	}
 	d := nd.Disk()
-	return d.HoldsNewParents(int64(nd.State.Leases.Suspended()))
+	return d.HoldsNewParents(int64(min(nd.State.Leases.Suspended(), nd.State.Steps.PendingChildren())))
 }
 
 // backlog returns about how many deliveries all groups still need. It needs the lock.

@@ -34,8 +34,9 @@ func (d *Disk) LackForPop(p Pop) int64 {
 // attemptBytes is about what an attempt adds to the log and the snapshots.
 const attemptBytes = 640
 
-// HoldsNewParents reports whether the remaining room is kept for the suspended jobs and their children. A few jobs may
-// always begin, because nothing else would free space.
+// HoldsNewParents reports whether the remaining room is kept for so many suspended parents and their children. Jobs
+// that only sleep or wait must not be counted, because they may take days. A few jobs may always begin, because nothing
+// else would free space.
 func (d *Disk) HoldsNewParents(suspended int64) bool {
 	const roomPerParent = 512 << 10
 	return suspended > d.Segment/roomPerParent && d.Spare(journal.ForResults) < 0 &&
