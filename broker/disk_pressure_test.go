@@ -337,6 +337,19 @@ func TestPressureMakesNoJobWaitForSleepingOnes(t *testing.T) {
 	p.wantDrained("t")
 }
 
+func TestPressureKeepsFinishedStepsOutOfTheSnapshots(t *testing.T) {
+	t.Parallel()
+	p := newPressureRig(t, 10*pressureSegment, 0)
+	p.send("t", 1, pressureJob{value: 10})
+	p.wantDrained("t")
+	if n := p.e.node.State.Steps.NumFinishedSteps(); n != 1 {
+		t.Fatalf("%d finished steps are kept on an empty disk", n)
+	}
+	for p.send("t", 1, pressureJob{body: 40_000}) {
+	}
+	p.within(10, "the end of the steps", p.tick, func() bool { return p.e.node.State.Steps.NumFinishedSteps() == 0 })
+}
+
 func TestPressureOfPoisonJobsLetsLaterJobsRun(t *testing.T) {
 	t.Parallel()
 	const poisonJobs = 300

@@ -73,8 +73,12 @@ func (rd *Reader) stateBytes() (sum int64) {
 }
 
 // FinishedStepsBudgetBytes returns how much memory the steps of finished jobs may take. They are only for people to read,
-// so they get a part of what the rest of the state leaves free.
+// so they get a part of what the rest of the state leaves free. On a nearly full disk they get none, because each finished
+// job would enlarge the snapshots.
 func (rd *Reader) FinishedStepsBudgetBytes() int64 {
+	if rd.node.AnyDiskIsShort() {
+		return 0
+	}
 	if rd.node.stateBudgetBytes == 0 {
 		return math.MaxInt64
 	}
