@@ -61,6 +61,7 @@ type consumerRun struct {
 	stopKeeper    context.CancelFunc
 	room          chan struct{} // signals that there may be room to pop more messages
 	workersDone   chan struct{} // closed when the last worker has exited
+	shuttingDown  atomic.Bool   // FinishWithin has begun; a drain does not set it
 
 	keeper       keeper
 	renewals     sync.WaitGroup

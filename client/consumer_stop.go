@@ -17,6 +17,7 @@ const (
 
 // stop shuts the run down and returns Run's result. err is the error that ended the run, or nil if its context did.
 func (r *consumerRun) stop(err error) error {
+	r.shuttingDown.Store(true)
 	if s := r.k.session.Load(); s != nil && s.Err() != nil {
 		r.lose(s)
 	}

@@ -197,11 +197,21 @@ func (d *Delivery) noLongerHeld() {
 // The group's limit comes from Client.GroupRules, and is cached for a minute, or for a second if the message has failed
 // before. A call can therefore wait for the broker, for at most a second. If the user lacks the right to look at the
 // group, only LimitRetries counts. The same holds in RunAssigned.
-func (d *Delivery) IsLastAttempt() bool {
+func (d *Delivery) IsLastAttempt() bool { return d.noRetriesLeft() || d.reachesGroupLimit() }
+
+// IsLastAttemptWith reports what IsLastAttempt would report after LimitRetries(retries).
+func (d *Delivery) IsLastAttemptWith(retries int) bool {
+	return d.failures() >= retries || d.reachesGroupLimit()
+}
+
+// IsShuttingDown reports whether the Consumer that runs the handler has begun its graceful shutdown, so that the handler has
+// at most ConsumerOptions.FinishWithin left. It is always false in RunAssigned.
+func (d *Delivery) IsShuttingDown() bool { return d.run != nil && d.run.shuttingDown.Load() }
+
+// reachesGroupLimit reports whether a failure of this attempt reaches the group's limit on failures.
+func (d *Delivery) reachesGroupLimit() bool {
 	var limit int
 	switch {
-	case d.noRetriesLeft():
-		return true
 	case d.offline != nil:
 		limit = d.offline.maxFailures
 	case d.session == nil, d.turn != nil:

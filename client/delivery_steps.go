@@ -245,7 +245,9 @@ func (d *Delivery) ChangeSteps(ctx context.Context, changes []StepChange) (resul
 		}
 		return nil, false, err
 	}
-	d.noteActive()
+	if d.run != nil {
+		d.run.noteOutput(d) // it restarts ProgressTimeout, and keeps the handler's note
+	}
 	d.noteSteps(changes)
 	return results, full, nil
 }

@@ -1,36 +1,21 @@
 package step
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"reflect"
 	"slices"
-	"time"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/internal/taskjson"
+	"github.com/leasemq/leasemq/client/internal/testhook"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/internal/steps/attempt"
 	"github.com/leasemq/leasemq/protocol"
 )
-
-// Option configures Call and Gather.
-type Option func(*settings)
-
-type settings struct {
-	timeout time.Duration
-	send    []task.SendOption
-}
-
-// Timeout limits the wait for children to d from when the step first began, as in Wait. The children that have not ended
-// by then are cancelled.
-func Timeout(d time.Duration) Option { return func(s *settings) { s.timeout = passedIfNegative(d) } }
-
-// With applies options such as task.Priority to the children. A child cannot have a delay or a unique key.
-func With(options ...task.SendOption) Option {
-	return func(s *settings) { s.send = append(s.send, options...) }
-}
 
 type beforeSendKey struct{}
 
@@ -43,16 +28,17 @@ func BeforeSend(ctx context.Context, f func(context.Context, *client.Message)) c
 	return context.WithValue(ctx, beforeSendKey{}, append(slices.Clip(outer), f))
 }
 
-func childMessage[A, R any](ctx context.Context, t *task.Task[A, R], args A, options []task.SendOption) (*client.Message, error) {
+func newChild[A, R any](ctx context.Context, key string, t *task.Task[A, R], args A, options []task.SendOption) (attempt.Child, error) {
 	m, err := t.Message(args, options...)
 	if err != nil {
-		return nil, err
+		return attempt.Child{}, err
 	}
 	hooks, _ := ctx.Value(beforeSendKey{}).([]beforeSend)
 	for _, f := range hooks {
 		f(ctx, m)
 	}
-	return m, nil
+	inherits := m.Priority == client.PriorityNormal && !testhook.StatesPriority(t, options)
+	return attempt.Child{Key: key, Message: m, InheritsPriority: inherits}, nil
 }
 
 // Send sends a job exactly once, and returns its id without waiting for it. The job goes on when its sender ends. It cannot
@@ -62,17 +48,17 @@ func Send[A, R any](ctx context.Context, name string, t *task.Task[A, R], args A
 	if err != nil {
 		return client.MessageID{}, err
 	}
-	m, err := childMessage(ctx, t, args, options)
+	child, err := newChild(ctx, "", t, args, options)
 	if err != nil {
 		return client.MessageID{}, a.Reject("step %q: %v", name, err)
 	}
-	return a.Send(name, m)
+	return a.Send(name, child)
 }
 
 // Call sends a child job exactly once, suspends this job until the child has ended, and returns its result. The child is
 // cancelled if this job finishes first.
 //
-// Errors: a *FailedError if the child has ended without an ack, or if the Timeout has passed.
+// Errors: a *FailedError if the child has ended without an ack or without its result, or if the Timeout has passed.
 func Call[A, R any](ctx context.Context, name string, t *task.Task[A, R], args A, options ...Option) (R, error) {
 	results, err := Gather(ctx, name, t, map[string]A{"": args}, options...)
 	return results[""], err
@@ -97,32 +83,83 @@ func keyText[K ChildKey](key K) string {
 //
 // With a *FailedError, Gather also returns the results of the children that are done.
 func Gather[K ChildKey, A, R any](ctx context.Context, name string, t *task.Task[A, R], args map[K]A, options ...Option) (map[K]R, error) {
+	results, children := make(map[K]R, len(args)), make([]Child, 0, len(args))
+	for _, key := range slices.Sorted(maps.Keys(args)) {
+		children = append(children, childOf(func(result R) { results[key] = result }, keyText(key), t, args[key], nil))
+	}
+	err := All(ctx, name, children, options...)
+	if _, failed := err.(*FailedError); err != nil && !failed {
+		return nil, err
+	}
+	return results, err
+}
+
+// Child is one job of All. Into returns it.
+type Child struct {
+	build   func(context.Context, []task.SendOption) (attempt.Child, error)
+	deliver func(*attempt.Attempt, *client.Step) error
+}
+
+// Into returns a child whose result All stores in *result, unless that pointer is nil. The key is as in Gather. The options
+// override those of With.
+func Into[A, R any](result *R, key string, t *task.Task[A, R], args A, options ...task.SendOption) Child {
+	return childOf(func(r R) { *cmp.Or(result, new(R)) = r }, key, t, args, options)
+}
+
+func childOf[A, R any](store func(R), key string, t *task.Task[A, R], args A, own []task.SendOption) Child {
+	return Child{
+		build: func(ctx context.Context, common []task.SendOption) (attempt.Child, error) {
+			return newChild(ctx, key, t, args, slices.Concat(common, own))
+		},
+		deliver: func(a *attempt.Attempt, ended *client.Step) error {
+			result, err := resultOf[R](a, ended)
+			if err == nil {
+				store(result)
+			}
+			return err
+		},
+	}
+}
+
+// All is like Gather for children of different tasks:
+//
+//	err := step.All(ctx, "book", []step.Child{
+//		step.Into(&seat, "flight", BookFlight, trip),
+//		step.Into(&room, "hotel", BookHotel, trip),
+//	})
+//
+// With a *FailedError, All has stored the results of the children that are done.
+func All(ctx context.Context, name string, children []Child, options ...Option) error {
 	a, err := begin(ctx, name)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	var s settings
-	for _, o := range options {
-		o(&s)
+	s := settingsOf(options)
+	if s.retries != nil || s.keepOpen {
+		return a.Reject("step %q cannot have Retries or KeepOpen: a child has the retries of its task", name)
 	}
-	keys := slices.Sorted(maps.Keys(args))
-	children := make([]attempt.Child, len(keys))
-	for i, key := range keys {
-		children[i].Key = keyText(key)
-		if children[i].Message, err = childMessage(ctx, t, args[key], s.send); err != nil {
-			return nil, a.Reject("step %q: %v", name, err)
+	built := make([]attempt.Child, len(children))
+	for i, c := range children {
+		if c.build == nil {
+			return a.Reject("child %d of step %q does not come from step.Into", i, name)
+		}
+		if built[i], err = c.build(ctx, s.send); err != nil {
+			return a.Reject("step %q: %v", name, err)
 		}
 	}
-	ended, timedOut, err := a.Gather(name, children, s.timeout)
+	ended, timedOut, err := a.Gather(name, built, s.timeout)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	results, failed := make(map[K]R, len(keys)), &FailedError{Step: name, TimedOut: timedOut}
+	failed := &FailedError{Step: name, TimedOut: timedOut}
 	for i, c := range ended {
 		switch c.State {
 		case protocol.StepDone:
-			if results[keys[i]], err = resultOf[R](&c); err != nil {
-				return nil, a.Decline(fmt.Errorf("cannot decode the result of child %s of step %q: %w", c.ID, name, err))
+			if err := children[i].deliver(a, &c); errors.Is(err, task.ErrNoResult) { // no deployment can supply it
+				a.Misfit(name, false)
+				failed.Children = append(failed.Children, FailedChild{c.Key, c.ID, client.EndingDone, noResultReason})
+			} else if err != nil {
+				return a.Decline(fmt.Errorf("cannot decode the result of child %s of step %q: %w", c.ID, name, err))
 			}
 		case protocol.StepTimedOut:
 			failed.Children = append(failed.Children, FailedChild{c.Key, c.ID, client.EndingCancelled, string(c.Value)})
@@ -131,19 +168,23 @@ func Gather[K ChildKey, A, R any](ctx context.Context, name string, t *task.Task
 		}
 	}
 	if len(failed.Children) > 0 {
-		return results, failed
+		return a.Raise(name, failed)
 	}
-	return results, nil
+	return nil
 }
 
+const noResultReason = "it has no result, for example because it was acked as a duplicate"
+
 // resultOf follows task.Job.Wait.
-func resultOf[R any](child *client.Step) (result R, err error) {
+func resultOf[R any](a *attempt.Attempt, child *client.Step) (result R, err error) {
 	switch {
 	case isNone[R](), !child.HasValue && reflect.TypeFor[R]().Kind() == reflect.Interface:
 	case !child.HasValue:
 		err = task.ErrNoResult
 	default:
-		err = taskjson.Decode(child.Value, &result)
+		if err = taskjson.Decode(child.Value, &result); err == nil {
+			warnOfUnknownField[R](a, child.Name, child.Value)
+		}
 	}
 	return result, err
 }

@@ -13,15 +13,16 @@
 //		return step.Call(ctx, "charge", Charge, ChargeArgs{Hold: hold.ID})
 //	}
 //
-// A task needs the option task.WithSteps, and a plain handler needs [Handler]. Outside a job, [Run] and [Do] call their
-// function, and the other steps return an error. The package tasktest runs steps without a broker.
+// A task needs the option task.WithSteps, and a plain handler needs [Handler]. Outside a job, [Run], [Do] and [Try] call
+// their function, and the other steps return an error. The package tasktest runs steps without a broker.
 //
 // # Suspension
 //
-// [Sleep], [Wait], [Call] and [Gather] suspend the job by returning [ErrSuspended], which frees its worker. The function
-// later starts again from its first line, and each step that is saved under its name returns its value at once.
+// [Sleep], [Wait], [Receive], [Call], [Gather] and [All] suspend the job by returning [ErrSuspended], which frees its worker.
+// The function later starts again from its first line, and each step that is saved under its name returns its value at once.
 //
 //   - Return the errors of steps that you do not expect. Compensate only after a [*FailedError], never after any error.
+//     Use [Try] or task.StepRetries for a function whose failure the job handles.
 //   - Code outside steps runs again at every resumption and retry, including deferred calls. Put effects, clocks, random
 //     numbers and reads of changing data into steps.
 //   - The function of a step can run twice, because a worker can die before the save. Give providers [Key].
@@ -30,11 +31,17 @@
 //     and changed arguments are ignored.
 //   - Every resumption reads all saved values, so save references to large ones.
 //
+// # Goroutines
+//
+// Steps that run functions or await children may be concurrent. When one suspends the job, all goroutines pause at their
+// next step, so they must not depend on each other. Only Gather and All guarantee that children run in parallel. An attempt
+// ends only when its running functions have returned.
+//
 // # Mistakes
 //
 // These mistakes reject the job, because a retry would repeat them: a name that is used twice, a step within the function
-// of another, two steps that wait at the same time, and a value that exceeds 256 KiB or does not survive its encoding. So
-// does exceeding 10,000 steps, 10,000 awaited children or 64 MiB of values. Calls of Run may be concurrent.
+// of another, a sleep or a wait for a signal that overlaps another waiting step, and a value that exceeds 256 KiB or does
+// not survive its encoding. So does exceeding 10,000 steps, 10,000 awaited children or 64 MiB of values.
 //
 // A suspension or a mistake decides the outcome of the attempt even if the function or middleware drops the error, and all
 // later steps return it without running. If a saved value no longer fits its type, the job is postponed for another

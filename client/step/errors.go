@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/steps/attempt"
 )
 
 var (
@@ -16,27 +17,34 @@ var (
 	ErrTimeout = errors.New("the step has timed out")
 )
 
-// FailedError says that children of a step have failed, that its time-out has passed, or that its signal has the wrong
-// type.
+// FailedError says that the last try of a function or children of a step have failed, that the step's time-out has passed,
+// or that its signal has the wrong type.
 //
-// A job that returns the error, or wraps it with %w, is dead without a retry. "leasemq dlq retry" of that job then also
-// retries its dead children. A job that instead begins another step or succeeds has handled the failure, which becomes
-// final: its dead children are cancelled, so that nobody can retry a charge that was compensated. A time-out is always
-// final.
+// A job that returns the error, or wraps it with %w, is dead without a retry. "leasemq dlq retry" of that job then repeats
+// the step: it tries the function again, retries the dead children, or restarts the time-out. A job that instead begins
+// another step or succeeds has handled the failure, which becomes final. Its dead children are cancelled, so that nobody can
+// retry a charge that was compensated.
 type FailedError struct {
 	Step     string
 	TimedOut bool
-	Children []FailedChild // in the order of their keys
+	Children []FailedChild // in the order of their keys, or in All as they were given
+	// Reason is the first 1,024 bytes of the error of Try's function, and ErrorType the name of its type, as %T prints it.
+	Reason, ErrorType string
 
 	badSignal error
 }
 
-// FailedChild is a child that has ended without an ack, or that was cancelled at a time-out. It may have had effects.
+func failedRun(name string, e *attempt.RunError) *FailedError {
+	return &FailedError{Step: name, TimedOut: e.Type == attempt.TimeoutType, Reason: e.Text, ErrorType: e.Type}
+}
+
+// FailedChild is a child that has ended without an ack or without its result, or that was cancelled at a time-out. It may
+// have had effects.
 type FailedChild struct {
-	Key    string // in Gather; an integer is in decimal
+	Key    string // in Gather and All; an integer is in decimal
 	ID     client.MessageID
 	Ending client.Ending // such as client.EndingDead or client.EndingCancelled
-	Reason string        // the start of the last error of a dead child; after a time-out, only in the attempt that meets it
+	Reason string        // the start of the last error of a dead child
 }
 
 // Error names the step and one failed child.
@@ -49,6 +57,9 @@ func (e *FailedError) Error() string {
 		text.WriteString("has timed out")
 	default:
 		text.WriteString("has failed")
+	}
+	if e.Reason != "" {
+		text.WriteString(": " + e.Reason)
 	}
 	if len(e.Children) == 0 {
 		return text.String()

@@ -1,9 +1,12 @@
 package step
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
+	"log/slog"
 	"reflect"
 	"runtime"
 	"time"
@@ -13,18 +16,20 @@ import (
 	"github.com/leasemq/leasemq/client/internal/testhook"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/internal/steps/attempt"
+	"github.com/leasemq/leasemq/internal/work/declare"
 )
 
 // declineFor is how long a plain handler postpones a job whose saved steps do not fit its code.
 const declineFor = 30 * time.Second
 
 // Handler declares that h uses steps, as task.WithSteps does for a task. Put it outside all wrappers of h. It needs a
-// client.Consumer, whose group must not have assigned queues. Batch handlers have no steps.
+// client.Consumer, whose group must not have assigned queues. Batch handlers have no steps. Warnings go to slog.Default.
 func Handler(h client.Handler) client.Handler {
+	var warnings attempt.Warnings
 	return func(ctx context.Context, d *client.Delivery) error {
 		return attempt.Handle(ctx, d, h, func(why error) error {
 			return fmt.Errorf("%w: %w: %w", task.ErrCannotRun, why, client.ErrPostpone(declineFor))
-		})
+		}, attempt.Options{OnWarning: warnings.For(slog.Default(), d)})
 	}
 }
 
@@ -89,13 +94,39 @@ func isInsideFunction() bool {
 // Run returns the value that is saved under name. If there is none, it calls f and saves its value, as durably as an ack.
 // Run always returns the value as it is decoded from JSON, also the first time. It never suspends the job.
 //
-// If f fails, nothing is saved, and Run returns its error. The name may then be used again.
+// If f fails, nothing is saved, and Run returns its error. The name may then be used again. Use Try if the job handles that
+// error. In a task with task.StepRetries, Run is Try.
 func Run[T any](ctx context.Context, name string, f func(context.Context) (T, error)) (T, error) {
-	var zero T
+	return run(ctx, name, f, nil)
+}
+
+// Try is like Run, but also saves the last failure of f, so that the job can safely compensate for it. It takes the options
+// Retries and Timeout. Without Retries, the limit is task.StepRetries, or else that of the job.
+//
+// While f has retries left, its error ends the attempt as a suspension does, and the job starts again after its back-off or
+// client.RetryAfter. A panic fails the job's attempt as usual. A value that f returns after its time-out is still saved.
+//
+// Errors: a *FailedError after the last try or a client.ErrReject, which is the same in every replay.
+func Try[T any](ctx context.Context, name string, f func(context.Context) (T, error), options ...Option) (T, error) {
+	return run(ctx, name, f, new(settingsOf(options)))
+}
+
+// run is Run if tries is nil, and otherwise Try.
+func run[T any](ctx context.Context, name string, f func(context.Context) (T, error), tries *settings) (T, error) {
+	var value, zero T
 	if len(deliveries(ctx)) == 0 {
-		return f(ctx)
+		value, err := f(ctx)
+		if tries != nil && attempt.IsFailure(err) {
+			return zero, failedRun(name, new(describe(err)))
+		}
+		return value, err
 	}
 	a, err := begin(ctx, name)
+	if err == nil && (tries != nil || a.StepRetries != nil) {
+		tries = cmp.Or(tries, new(settings))
+		tries.retries = cmp.Or(tries.retries, a.StepRetries)
+		err = checkTries(a, name, tries)
+	}
 	if err != nil {
 		return zero, err
 	}
@@ -104,32 +135,74 @@ func Run[T any](ctx context.Context, name string, f func(context.Context) (T, er
 	}
 	text, saved, err := a.BeginRun(name)
 	if err == nil && !saved {
-		text, err = runAndSave(ctx, a, name, f)
+		text, err = runAndSave(ctx, a, name, f, tries)
+	}
+	if failed, ok := err.(*attempt.RunError); ok {
+		return zero, a.Raise(name, failedRun(name, failed))
 	}
 	if err != nil {
 		return zero, err
 	}
-	var value T
 	if err := taskjson.Decode(text, &value); err != nil {
 		return zero, a.Decline(fmt.Errorf("cannot decode the saved value of step %q: %w", name, err))
+	}
+	if saved {
+		warnOfUnknownField[T](a, name, text)
 	}
 	return value, nil
 }
 
-func runAndSave[T any](ctx context.Context, a *attempt.Attempt, name string, f func(context.Context) (T, error)) (text []byte, err error) {
-	defer a.AbandonRun(name) // also after a panic; it has no effect after Save
+func checkTries(a *attempt.Attempt, name string, tries *settings) error {
+	switch n := tries.retries; {
+	case tries.keepOpen:
+		return a.Reject("step %q cannot have KeepOpen, which is an option of Receive", name)
+	case n != nil && (*n < 0 || *n > declare.MaxRetries):
+		return a.Reject("step %q has %d retries, but must have 0 to %d", name, *n, declare.MaxRetries)
+	}
+	return a.RequireRecovery(name)
+}
+
+func runAndSave[T any](ctx context.Context, a *attempt.Attempt, name string, f func(context.Context) (T, error), tries *settings) (text []byte, err error) {
+	defer a.AbandonRun(name) // also after a panic; it has no effect after Save or Fail
 	ctx, release := a.RunContext(context.WithValue(ctx, runningKey{}, name))
 	defer release()
+	limited := ctx
+	if tries != nil && tries.timeout > 0 {
+		limited, release = context.WithTimeout(ctx, tries.timeout)
+		defer release()
+	}
 	var value T
 	began := time.Now()
-	if callFunction(func() { value, err = f(ctx) }); err != nil {
+	callFunction(func() { value, err = f(limited) })
+	ran := time.Since(began)
+	if attempt.IsFailure(err) {
+		try := attempt.FailedTry{RunError: describe(err), Err: err, Ran: ran}
+		if tries != nil && ctx.Err() == nil { // an interruption from outside is not a try
+			try.SavesFailure, try.Retries = true, tries.retries
+			if limited.Err() != nil && !errors.As(err, new(client.ErrReject)) {
+				try.RunError = attempt.TimeoutError(tries.timeout)
+			}
+		}
+		err = cmp.Or(a.Fail(name, try), err)
+	}
+	if err != nil {
 		return nil, err
 	}
-	ran := time.Since(began)
 	if text, err = encodeExactly(value); err != nil {
 		return nil, a.Reject("cannot save the value of step %q: %v", name, err)
 	}
 	return a.Save(name, text, ran)
+}
+
+func describe(err error) attempt.RunError {
+	return attempt.RunError{Type: fmt.Sprintf("%T", err), Text: fmt.Sprint(err)}
+}
+
+func warnOfUnknownField[T any](a *attempt.Attempt, name string, text []byte) {
+	if err := taskjson.UnknownField[T](text); err != nil {
+		a.Warn("a saved value has a field that its type does not know", "step", name, "error", err,
+			"hint", "if the field was renamed, its value is lost: keep the old name in its json tag")
+	}
 }
 
 // encodeExactly refuses a value whose JSON would decode to something else.
@@ -156,11 +229,15 @@ func Do(ctx context.Context, name string, f func(context.Context) error) error {
 
 // Key returns an idempotency key for a provider, as a UUID. With the context that the function of Run or Do has received,
 // it identifies that step of the job. With the job's own context, it identifies the job, which need not declare steps. It
-// is the same in every attempt, and also for a child that its parent sends again after a restore.
+// is the same in every attempt, and also for a child that its parent sends again after a restore. The keys of steps
+// and children change when an operator retries the job from a step.
 //
 // Outside a job and in a batch handler, Key returns a random key.
 func Key(ctx context.Context) string {
 	name, _ := ctx.Value(runningKey{}).(string)
+	if a := attempt.FromContext(ctx); a != nil && name != "" {
+		return a.Key(name)
+	}
 	if list := deliveries(ctx); len(list) == 1 {
 		return attempt.Key(list[0], name)
 	}
@@ -182,30 +259,35 @@ func Sleep(ctx context.Context, name string, d time.Duration) error {
 //
 // Errors: a *FailedError if the signal is not a T, or if the time-out has passed. The latter matches ErrTimeout.
 func Wait[T any](ctx context.Context, name string, timeout time.Duration) (T, error) {
+	return Receive[T](ctx, name, name, Timeout(timeout))
+}
+
+// Receive is like Wait, but returns the oldest unread signal with the name signal. Several steps can thus read the signals
+// of task.Job.SignalWithKey in order. It takes the options Timeout and KeepOpen.
+//
+// After a time-out without KeepOpen, the broker refuses signals with that name until another step waits for one.
+func Receive[T any](ctx context.Context, name, signal string, options ...Option) (T, error) {
 	var value, zero T
 	a, err := begin(ctx, name)
 	if err != nil {
 		return zero, err
 	}
-	switch text, timedOut, err := a.Wait(name, passedIfNegative(timeout)); {
+	s := settingsOf(options)
+	if s.retries != nil {
+		return zero, a.Reject("step %q cannot have Retries, which is an option of Try", name)
+	}
+	switch text, timedOut, err := a.Wait(name, attempt.Signal{Name: signal, Timeout: s.timeout, KeepOpen: s.keepOpen}); {
 	case err != nil || isNone[T]() && !timedOut:
 		return zero, err
 	case timedOut:
-		return zero, &FailedError{Step: name, TimedOut: true}
+		return zero, a.Raise(name, &FailedError{Step: name, TimedOut: true})
 	default:
 		if err := taskjson.Decode(text, &value); err != nil {
-			return zero, &FailedError{Step: name, badSignal: err}
+			a.Misfit(name, true)
+			return zero, a.Raise(name, &FailedError{Step: name, badSignal: err})
 		}
 		return value, nil
 	}
-}
-
-// passedIfNegative keeps the result of time.Until for a past deadline from meaning that there is no time-out.
-func passedIfNegative(timeout time.Duration) time.Duration {
-	if timeout < 0 {
-		return time.Millisecond
-	}
-	return timeout
 }
 
 func isNone[T any]() bool { return reflect.TypeFor[T]() == reflect.TypeFor[task.None]() }

@@ -373,6 +373,9 @@ var mistakes = map[string]func(context.Context){
 	"cannot unmarshal":     returning(struct{ E error }{errors.ErrUnsupported}),
 	"would be lost":        returning(map[string]int{"\xfe": 1, "\xff": 2}),
 	"cannot have a delay":  func(ctx context.Context) { step.Send(ctx, "a", child, args{}, task.Delay(time.Hour)) },
+	"must have 0 to 253":   func(ctx context.Context) { step.Try[int](ctx, "a", nil, step.Retries(-1)) },
+	"retries of its task":  func(ctx context.Context) { step.Call(ctx, "a", child, args{}, step.Retries(1)) },
+	"come from step.Into":  func(ctx context.Context) { step.All(ctx, "a", make([]step.Child, 1)) },
 	"1 to 255 bytes":       func(ctx context.Context) { step.Sleep(ctx, "", nap) },
 }
 
@@ -382,6 +385,9 @@ func TestGuaranteesHoldInMemoryAndOnABroker(t *testing.T) {
 		t.Run("broker/"+name, func(t *testing.T) { onBroker(t, test) })
 	}
 	for name, test := range guarantees {
+		both(name, test)
+	}
+	for name, test := range recoveries {
 		both(name, test)
 	}
 	for reason, mistake := range mistakes {

@@ -103,7 +103,7 @@ func (w *world) deploy(mux *task.Mux) {
 	ctx, cancel := context.WithCancel(w.ctx)
 	var running sync.WaitGroup
 	running.Go(func() {
-		if err := mux.Run(ctx, w.client, client.ConsumerOptions{Workers: 1}); err != nil {
+		if err := mux.Run(ctx, w.client, client.ConsumerOptions{Workers: 1, ProgressTimeout: 5 * time.Second}); err != nil {
 			w.Error(err)
 		}
 	})

@@ -105,25 +105,64 @@ type Signaler interface {
 	Signal(ctx context.Context, job client.JobRef, name string, value []byte) (duplicate bool, err error)
 }
 
-// Signal stores value as JSON for the job's step.Wait with the same name. The job need not have reached that step. The
-// first signal with a name wins, and a later one returns nil without an effect.
+// Signal stores value as JSON for the job's step.Wait or step.Receive with the same name. The job need not have reached that
+// step. The first signal with a name wins, and a later one returns nil without an effect.
 //
 // Errors: errors.ErrUnsupported if the job's Sender is not a Signaler; those of client.Client.Signal.
 func (j *Job[R]) Signal(ctx context.Context, name string, value any) error {
-	s, ok := j.sender.(Signaler)
-	if !ok {
-		return j.task.wrap(fmt.Errorf("%T cannot send signals, because it is not a task.Signaler: %w", j.sender, errors.ErrUnsupported))
-	}
+	return j.SignalWithKey(ctx, name, "", value)
+}
+
+// SignalWithKey is like Signal, but the job keeps one signal for each name and key. step.Receive returns them in the order of
+// their arrival. A key has at most 255 bytes.
+//
+// Errors: errors.ErrUnsupported if the job's Sender lacks the method SignalWithKey of a *client.Producer; those of that method.
+func (j *Job[R]) SignalWithKey(ctx context.Context, name, key string, value any) error {
+	plain, isSignaler := j.sender.(Signaler)
+	keyed, hasKeys := j.sender.(interface {
+		SignalWithKey(ctx context.Context, job client.JobRef, name, key string, value []byte) (bool, error)
+	})
 	text, err := taskjson.Encode(&value, "value")
-	if err == nil {
-		ref := j.Ref()
-		ref.Group = j.topic
-		_, err = s.Signal(ctx, ref, name, text)
+	switch {
+	case !isSignaler:
+		err = fmt.Errorf("%T cannot send signals, because it is not a task.Signaler: %w", j.sender, errors.ErrUnsupported)
+	case err != nil:
+	case key == "":
+		_, err = plain.Signal(ctx, j.refInGroup(), name, text)
+	case hasKeys:
+		_, err = keyed.SignalWithKey(ctx, j.refInGroup(), name, key, text)
+	default:
+		err = fmt.Errorf("%T has no method SignalWithKey: %w", j.sender, errors.ErrUnsupported)
 	}
 	if err != nil {
 		return j.task.wrap(fmt.Errorf("signal %q: %w", name, err))
 	}
 	return nil
+}
+
+// Steps returns the steps, children and signals of the job in the order in which they were stored, with their values as
+// JSON. They stay readable for up to 24 hours after the job has finished.
+//
+// Errors: errors.ErrUnsupported if the job's Sender lacks the method StepsOfJob of a *client.Producer; those of that method.
+func (j *Job[R]) Steps(ctx context.Context) ([]client.Step, error) {
+	s, ok := j.sender.(interface {
+		StepsOfJob(context.Context, client.JobRef) (client.JobSteps, error)
+	})
+	if !ok {
+		return nil, j.task.wrap(fmt.Errorf("%T has no method StepsOfJob: %w", j.sender, errors.ErrUnsupported))
+	}
+	list, err := s.StepsOfJob(ctx, j.refInGroup())
+	if err != nil {
+		return nil, j.task.wrap(err)
+	}
+	return list.Steps, nil
+}
+
+// refInGroup identifies the job in the group that has its topic's name.
+func (j *Job[R]) refInGroup() client.JobRef {
+	ref := j.Ref()
+	ref.Group = j.topic
+	return ref
 }
 
 // holdupWithin limits the request with which a wait that has timed out asks why its job has not run.

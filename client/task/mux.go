@@ -119,7 +119,7 @@ func (mux *Mux) handler(log *slog.Logger) client.Handler {
 			d.LimitRetries(*r.retries)
 		}
 		if r != nil && r.hasSteps { // outside the middleware, which must not be able to change a suspension
-			return w.handleWithSteps(ctx, d, h)
+			return w.handleWithSteps(ctx, d, h, r.stepRetries)
 		}
 		return h(ctx, d)
 	}

@@ -3,9 +3,11 @@ package task
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/internal/testhook"
 	"github.com/leasemq/leasemq/internal/work/declare"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -17,6 +19,7 @@ const DefaultTopic = "tasks"
 type declaration struct {
 	name, topic string
 	retries     *int
+	stepRetries *int
 	timeout     time.Duration
 	schedule    *client.Schedule // only its times are set
 	skipIfOpen  *bool
@@ -71,6 +74,12 @@ func UniqueFor(d time.Duration) Option { return option(func(t *declaration) { t.
 // because a worker without it postpones the jobs that have steps.
 func WithSteps() Option { return option(func(t *declaration) { t.hasSteps = true }) }
 
+// StepRetries makes every step.Run and step.Do of the task a step.Try with n retries, so their last failures are saved. It
+// implies WithSteps. Retries then limits only the failures outside the functions of steps, and panics.
+func StepRetries(n int) Option {
+	return option(func(t *declaration) { t.hasSteps, t.stepRetries = true, &n })
+}
+
 // SendOption changes the message of a job. A program can write its own, for the other fields of a client.Message.
 type SendOption func(*client.Message)
 
@@ -99,6 +108,21 @@ func OrderKey(key string) SendOption { return func(m *client.Message) { m.OrderK
 // StartWithin makes the job dead if an attempt cannot start within d from when the job is first ready.
 func StartWithin(d time.Duration) SendOption { return func(m *client.Message) { m.StartWithin = d } }
 
+func init() {
+	testhook.StatesPriority = func(task, options any) bool {
+		return task.(interface{ statesPriority([]SendOption) bool }).statesPriority(options.([]SendOption))
+	}
+}
+
+func (t *declaration) statesPriority(options []SendOption) bool {
+	const unstated = protocol.PriorityLevels
+	m := &client.Message{Topic: t.topic, Tag: t.name, Priority: unstated}
+	for _, o := range slices.Concat(t.defaults, options) {
+		o(m)
+	}
+	return m.Priority != unstated
+}
+
 func (t *declaration) checkOptions() error {
 	if err := protocol.CheckName("topic", t.topic); err != nil {
 		return err
@@ -106,6 +130,8 @@ func (t *declaration) checkOptions() error {
 	switch {
 	case t.retries != nil && (*t.retries < 0 || *t.retries > declare.MaxRetries):
 		return fmt.Errorf("the number of retries is %d, but must be 0 to %d", *t.retries, declare.MaxRetries)
+	case t.stepRetries != nil && (*t.stepRetries < 0 || *t.stepRetries > declare.MaxRetries):
+		return fmt.Errorf("StepRetries is %d, but must be 0 to %d", *t.stepRetries, declare.MaxRetries)
 	case t.timeout < 0:
 		return errors.New("the timeout is negative")
 	case t.uniqueFor < 0 || t.uniqueFor > declare.MaxUniqueFor || t.uniqueFor%time.Millisecond != 0:

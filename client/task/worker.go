@@ -34,6 +34,8 @@ type worker struct {
 	routes map[string]*route
 	log    *slog.Logger
 
+	stepWarnings attempt.Warnings
+
 	mu          sync.Mutex
 	warned      map[string]bool // the names that were logged since warnedSince
 	warnedSince time.Time
@@ -54,8 +56,9 @@ func (w *worker) handle(ctx context.Context, d *client.Delivery) error {
 	return r.call(ctx, d, body, w)
 }
 
-func (w *worker) handleWithSteps(ctx context.Context, d *client.Delivery, h client.Handler) error {
-	err := attempt.Handle(ctx, d, h, func(why error) error { return w.decline(d, fmt.Errorf("task %q: %w", d.Tag(), why), hintSteps) })
+func (w *worker) handleWithSteps(ctx context.Context, d *client.Delivery, h client.Handler, stepRetries *int) error {
+	decline := func(why error) error { return w.decline(d, fmt.Errorf("task %q: %w", d.Tag(), why), hintSteps) }
+	err := attempt.Handle(ctx, d, h, decline, attempt.Options{OnWarning: w.stepWarnings.For(w.log, d), StepRetries: stepRetries})
 	if !d.MayHaveSteps && w.shouldWarn(d.Tag()) {
 		w.log.Warn("postponed a job that needs steps", "topic", d.Topic, "task", d.Tag(), "id", d.ID, "error", err)
 	}

@@ -61,7 +61,7 @@ def refund_if_approved(order: str) -> str:
     return step.run(f"refund {order}", refund, order)
 
 
-@app.task(steps=True, retries=5)
+@app.task(step_retries=5)
 def answer(question: str) -> str:
     transcript = [question]  # a resumed job builds it again from the saved values
     for turn in range(MAX_TURNS):

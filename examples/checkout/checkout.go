@@ -26,7 +26,7 @@ type receipt struct {
 }
 
 var (
-	checkoutTask = task.NewWithResult[order, receipt]("shop.checkout", task.WithSteps(), task.Retries(5))
+	checkoutTask = task.NewWithResult[order, receipt]("shop.checkout", task.StepRetries(5))
 	chargeTask   = task.NewWithResult[order, receipt]("shop.charge", task.Retries(3))
 )
 

@@ -29,6 +29,7 @@ type jobLine struct {
 	Failures         int               `json:"failures"`
 	LastAttempt      bool              `json:"last_attempt,omitempty"`
 	NextIsNew        bool              `json:"next_is_new,omitempty"`
+	StepRecovery     bool              `json:"step_recovery,omitempty"`
 	Token            uint64            `json:"token,string"`
 	Queue            int               `json:"queue"`
 	Tick             time.Time         `json:"tick,omitzero"`
@@ -148,6 +149,7 @@ type report struct {
 	Line           anyText          `json:"line"`
 	Traceback      anyText          `json:"traceback"`
 	Steps          stepTags         `json:"steps"`
+	StepRecovery   anyText          `json:"step_recovery"`
 
 	longResult, longData bool      // the value was skipped, because it made the line too long
 	step                 *stepLine // the other fields of a step line

@@ -209,7 +209,7 @@ func (c *child) serveStep(j *job, line *stepLine) error {
 		return j.lease.steps.serve(line, func(reply *stepReply) { c.send(reply) })
 	case line.Request != 0 && !line.More:
 		reply := line.newReply()
-		reply.setStop(errors.New("the job already has an outcome"))
+		reply.setError(errors.New("the job already has an outcome"))
 		c.send(reply)
 	}
 	return nil
@@ -248,6 +248,7 @@ func (c *child) handle(ctx context.Context, l *lease) error {
 	defer c.leases.add(l)()
 	fields := newJobLine(number, d, body)
 	fields.NextIsNew = l.steps != nil && l.steps.attempt.NextIsNew()
+	fields.StepRecovery = l.steps != nil && d.HasStepRecovery
 	line := encodeLine(fields)
 	c.mu.Lock()
 	if c.worked && len(c.jobs) == 0 && !isClosed(c.exited) {

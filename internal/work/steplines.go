@@ -1,10 +1,12 @@
 package work
 
 import (
+	"cmp"
 	"errors"
 	"maps"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -21,6 +23,17 @@ type stepLine struct {
 	DurationMs float64     `json:"duration_ms"`
 	Children   []childLine `json:"children"`
 	More       bool        `json:"more"`
+
+	// These fields belong to the feature step_recovery.
+	Signal       string   `json:"signal"`
+	KeepOpen     bool     `json:"keep_open"`
+	SavesFailure bool     `json:"saves_failure"`
+	Retries      *int     `json:"retries"`
+	TimeoutMs    float64  `json:"timeout_ms"`
+	ErrorType    string   `json:"error_type"`
+	Rejected     bool     `json:"rejected"`
+	Kind         string   `json:"kind"`
+	Failed       []string `json:"failed"`
 
 	report *report // has the fields that other types of lines have too
 }
@@ -48,6 +61,9 @@ type stepReply struct {
 	NextIsNew   bool                  `json:"next_is_new,omitempty"`
 	LastAttempt bool                  `json:"last_attempt,omitempty"`
 	Saved       bool                  `json:"saved,omitempty"`
+	Failed      bool                  `json:"failed,omitempty"`
+	ErrorType   string                `json:"error_type,omitempty"`
+	Rewinds     int                   `json:"rewinds,omitempty"`
 	TimedOut    bool                  `json:"timed_out,omitempty"`
 	ID          string                `json:"id,omitempty"`
 	ChildKeys   []string              `json:"child_keys,omitempty"`
@@ -59,6 +75,7 @@ type stepReply struct {
 
 type listedStep struct {
 	Kind       string `json:"kind"`
+	ID         string `json:"id,omitempty"`
 	Data       string `json:"data,omitempty"`
 	DataBase64 []byte `json:"data_base64,omitempty"`
 }
@@ -98,11 +115,25 @@ var stepOps = map[string]stepOp{
 		a.AbandonRun(l.Name)
 		return nil
 	}},
+	"fail": {inOrder: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, _ *stepReply) error {
+		return a.Fail(l.Name, l.failedTry())
+	}},
+	"misfit": {inOrder: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, _ *stepReply) error {
+		a.Misfit(l.Name, l.Kind == "wait")
+		return nil
+	}},
+	"proceed": {inOrder: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, _ *stepReply) error {
+		return a.Proceed(l.Name, l.Failed)
+	}},
+	"escape": {inOrder: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, _ *stepReply) error {
+		a.Escape(l.Name)
+		return nil
+	}},
 	"sleep": {suspends: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, _ *stepReply) error {
 		return a.Sleep(l.Name, l.duration())
 	}},
 	"wait": {suspends: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, reply *stepReply) error {
-		value, timedOut, err := a.Wait(l.Name, l.duration())
+		value, timedOut, err := a.Wait(l.Name, attempt.Signal{Name: l.Signal, Timeout: l.duration(), KeepOpen: l.KeepOpen})
 		reply.TimedOut = timedOut
 		reply.Data, reply.DataBase64 = textOrBytes(value)
 		return err
@@ -112,7 +143,7 @@ var stepOps = map[string]stepOp{
 		reply.Steps = make(map[string]listedStep, len(list))
 		for _, s := range list {
 			text, data := textOrBytes(s.Value)
-			reply.Steps[s.Name] = listedStep{s.Kind.String(), text, data}
+			reply.Steps[s.Name] = listedStep{s.Kind.String(), idText(s.ID), text, data}
 		}
 		return err
 	}},
@@ -124,7 +155,7 @@ var stepOps = map[string]stepOp{
 		if len(children) != 1 {
 			return a.Reject("step %q must send one child, not %d", l.Name, len(children))
 		}
-		id, err := a.Send(l.Name, children[0].Message)
+		id, err := a.Send(l.Name, children[0])
 		reply.ID = idText(id)
 		return err
 	}},
@@ -145,10 +176,33 @@ var stepOps = map[string]stepOp{
 }
 
 func beginRun(a *attempt.Attempt, l *stepLine, _ []attempt.Child, reply *stepReply) error {
-	value, saved, err := a.BeginRun(l.Name)
+	begin := a.BeginRun
+	if l.Op != "begin" || l.Request == 0 { // the process has not waited for permission
+		begin = a.AnnounceRun
+	}
+	if l.SavesFailure {
+		if err := a.RequireRecovery(l.Name); err != nil {
+			return err
+		}
+	}
+	value, saved, err := begin(l.Name)
 	reply.Saved = saved
 	reply.Data, reply.DataBase64 = textOrBytes(value)
 	return err
+}
+
+func (l *stepLine) failedTry() attempt.FailedTry {
+	text := strings.Trim(l.ErrorType+": "+l.report.Error, ": ")
+	err := errors.New(text)
+	if l.Rejected {
+		err = client.ErrReject(text)
+	} else if delay := l.report.delay(); delay > 0 {
+		err = client.RetryAfter(err, delay)
+	}
+	return attempt.FailedTry{
+		RunError: attempt.RunError{Type: l.ErrorType, Text: l.report.Error}, Err: err, Ran: l.duration(),
+		SavesFailure: l.SavesFailure, Retries: l.Retries,
+	}
 }
 
 func (l *stepLine) duration() time.Duration { return fromMs(l.DurationMs) }
@@ -178,7 +232,8 @@ func (l *stepLine) children() []attempt.Child {
 		slices.SortStableFunc(m.Properties, func(a, b client.Property) int {
 			return codec.PropertyRank(a.Name) - codec.PropertyRank(b.Name)
 		})
-		children[i] = attempt.Child{Key: c.ChildKey, Message: m}
+		inherits := c.Priority == "" && cmp.Or(properties[codec.PropertyPriority], "normal") == "normal"
+		children[i] = attempt.Child{Key: c.ChildKey, Message: m, InheritsPriority: inherits}
 	}
 	return children
 }
@@ -187,13 +242,19 @@ func (l *stepLine) newReply() *stepReply {
 	return &stepReply{Type: "step", Job: l.report.Job, Request: l.Request}
 }
 
-// setStop describes the error that has stopped the attempt, if there is one.
-func (r *stepReply) setStop(err error) {
+// setError describes the final failure of a function or the error that has stopped the attempt, if there is one.
+func (r *stepReply) setError(err error) {
+	if failed, ok := err.(*attempt.RunError); ok {
+		r.Failed, r.ErrorType, r.Error = true, failed.Type, failed.Text
+		return
+	}
 	switch {
 	case err == nil:
 		return
 	case errors.Is(err, client.ErrSuspended):
 		r.Stopped = "suspended"
+	case errors.Is(err, attempt.ErrRetrying):
+		r.Stopped = "retrying"
 	case errors.As(err, new(client.ErrPostpone)):
 		r.Stopped = "postponed"
 	case errors.As(err, new(client.ErrReject)):

@@ -16,8 +16,9 @@ import (
 
 // stepTags says which jobs of a subscription have steps: true for all, or a list of tags.
 type stepTags struct {
-	all  bool
-	tags []string
+	all         bool
+	tags        []string
+	hasRecovery bool // the ready line has step_recovery
 }
 
 // UnmarshalJSON ignores any other value, for the reason given at anyText.
@@ -39,12 +40,19 @@ func (r *runner) withSteps(h handler, declared stepTags) handler {
 			}
 			return h(ctx, l)
 		}
+		if l.NeedsStepRecovery && !declared.hasRecovery {
+			return r.decline(l, errors.New("the job has steps that this worker's library is too old for"))
+		}
 		a, err := attempt.Begin(ctx, l.Delivery, func(why error) error { return r.decline(l, why) })
 		if err != nil {
 			r.warnOfPostponement(l, err)
 			return err
 		}
+		a.Options = attempt.Options{OnWarning: r.stepWarnings.For(r.Logger, l.Delivery), ReportsFailures: declared.hasRecovery}
+		ctx, cancel := context.WithCancelCause(ctx)
+		defer cancel(nil)
 		l.steps = newJobSteps(a, l.Delivery)
+		l.steps.timers.ctx, l.steps.timers.cancel = ctx, cancel
 		return l.steps.finish(h(ctx, l))
 	}
 }
@@ -77,6 +85,7 @@ func (r *runner) warnOfPostponement(l *lease, why error) {
 type jobSteps struct {
 	attempt  *attempt.Attempt
 	delivery *client.Delivery
+	timers   stepTimers
 
 	storing  sync.WaitGroup // the lines that the job's outcome must not overtake
 	replying sync.Mutex     // keeps an older value of NextIsNew from following a newer one
@@ -84,7 +93,7 @@ type jobSteps struct {
 	// Only the goroutine that reads the lines uses these fields.
 	turn     chan struct{}              // closed when the next line may start
 	children map[uint64][]attempt.Child // of unfinished requests
-	begun    map[string]bool            // the names of begin lines that no save or abandon has followed
+	begun    map[string]bool            // the names of begin lines that no save, fail or abandon has followed
 }
 
 func newJobSteps(a *attempt.Attempt, d *client.Delivery) *jobSteps {
@@ -115,22 +124,33 @@ func (s *jobSteps) serve(line *stepLine, send func(*stepReply)) error {
 	go func() {
 		<-turn
 		reply := line.newReply()
+		var err error
 		if lacksBegin { // a later line must not suspend the job before this step has begun
-			reply.setStop(beginRun(s.attempt, line, nil, reply))
+			err = beginRun(s.attempt, line, nil, reply)
 		}
-		if op.inOrder {
-			defer close(next)
-		} else {
+		if s.timers.end(line); !op.inOrder {
 			close(next)
 		}
-		if reply.Stopped == "" && !reply.Saved {
-			reply.setStop(op.run(s.attempt, line, children, reply))
+		if err == nil && !reply.Saved {
+			err = op.run(s.attempt, line, children, reply)
+		}
+		if line.Op == "begin" && err == nil && !reply.Saved {
+			s.timers.begin(line)
 		}
 		if !op.suspends {
 			s.storing.Done()
 		}
+		if err == attempt.ErrPausing { // it waits for later lines
+			if op.inOrder {
+				close(next)
+			}
+			err = s.attempt.AwaitPause()
+		} else if op.inOrder {
+			defer close(next)
+		}
 		if line.Request != 0 {
-			reply.LastAttempt = s.delivery.IsLastAttempt()
+			reply.setError(err)
+			reply.LastAttempt, reply.Rewinds = s.delivery.IsLastAttempt(), s.attempt.Rewinds()
 			s.replying.Lock()
 			defer s.replying.Unlock()
 			reply.NextIsNew = s.attempt.NextIsNew()
@@ -140,13 +160,13 @@ func (s *jobSteps) serve(line *stepLine, send func(*stepReply)) error {
 	return nil
 }
 
-// noteRun follows the lines of steps that run a function, and reports whether line saves one without a begin line.
+// noteRun follows the lines of steps that run a function, and reports whether line ends one without a begin line.
 func (s *jobSteps) noteRun(line *stepLine) (lacksBegin bool) {
 	switch line.Op {
 	case "begin":
 		s.begun[line.Name] = true
-	case "save", "abandon":
-		lacksBegin = line.Op == "save" && !s.begun[line.Name]
+	case "save", "fail", "abandon":
+		lacksBegin = line.Op != "abandon" && !s.begun[line.Name]
 		delete(s.begun, line.Name)
 	}
 	return lacksBegin
@@ -155,7 +175,7 @@ func (s *jobSteps) noteRun(line *stepLine) (lacksBegin bool) {
 // finish returns the job's outcome, given the one that the process has reported.
 func (s *jobSteps) finish(reported error) error {
 	s.storing.Wait()
-	outcome := s.attempt.Finish(reported)
+	outcome := s.attempt.Finish(s.timers.finish(s.attempt, reported))
 	if traced, ok := errors.AsType[*client.TracedError](reported); ok && !errors.Is(outcome, traced) {
 		return &client.TracedError{Err: outcome, File: traced.File, Line: traced.Line, Traceback: traced.Traceback}
 	}

@@ -66,7 +66,7 @@ func (r *runner) supervise(index int) {
 func (r *runner) runPersistent(index int) lifetime {
 	p, err := r.start([]string{
 		workEnvPrefix + "PROTOCOL=1",
-		workEnvPrefix + "FEATURES=rules,retire,result,output,fail_delay,priorities,schedules,retries,tasks,timeouts,last_attempt,stack,steps",
+		workEnvPrefix + "FEATURES=rules,retire,result,output,fail_delay,priorities,schedules,retries,tasks,timeouts,last_attempt,stack,steps,step_recovery",
 		workEnvPrefix + "INDEX=" + strconv.Itoa(index),
 	}, nil)
 	if err != nil {
@@ -150,7 +150,7 @@ func (r *runner) subscriptionsOf(ready *report) ([]subscription, error) {
 		if s.Rules == nil {
 			s.Rules = ready.Rules
 		}
-		s.Steps = stepTags{s.Steps.all || ready.Steps.all, slices.Concat(s.Steps.tags, ready.Steps.tags)}
+		s.Steps = stepTags{s.Steps.all || ready.Steps.all, slices.Concat(s.Steps.tags, ready.Steps.tags), string(ready.StepRecovery) == "true"}
 		if s.Topic == "" || s.Group == "" {
 			return nil, errors.New("it names no topic and group, so --topic and --group are required")
 		}

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/steps/attempt"
 )
 
 // Options configure Run.
@@ -100,6 +101,7 @@ type runner struct {
 	socketWarning sync.Once
 
 	postponementMinute atomic.Int64 // of the latest warning about a job with steps
+	stepWarnings       attempt.Warnings
 
 	mu            sync.Mutex
 	err           error          // the first error that ended the run

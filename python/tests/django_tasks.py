@@ -73,5 +73,13 @@ async def napper():
     return await step.arun("key", step.key)
 
 
+@leasemq.django.task(step_retries=0)
+async def declined_beside_a_paid_step():
+    async def decline():
+        raise Declined("no")
+
+    await asyncio.gather(step.arun("paid", asyncio.sleep, 0.2), step.arun("charge", decline))
+
+
 def plain():
     note("a plain function has run")

@@ -4,12 +4,13 @@ import asyncio
 import contextvars
 import os
 import threading
+import time
 import uuid
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from datetime import datetime, timezone
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
 import leasemq
@@ -220,7 +221,7 @@ def times_out_with_a_dead_child() -> None:
     try:
         step.gather("both", {"open": unserved.message(), "dead": square.message(-1)}, timeout=2)
     except step.Timeout as timeout:
-        assert timeout.id == timeout.failures["open"].id  # as in later attempts, which do not know the error
+        assert timeout.id == timeout.failures["open"].id
         raise
 
 
@@ -297,6 +298,130 @@ def sends_options() -> list[str]:
     return step.call("child", child_options.options(**options).message())
 
 
+def fails(name: str, times: int) -> str:
+    if note(name) <= times:
+        raise ValueError(f"{name} has failed")
+    return name
+
+
+@app.task(steps=True, retries=2)
+def releases_on_last_attempt(logs: bool) -> None:
+    is_last = current_job().is_last_attempt
+    try:
+        step.run("charge", fails, "charge", 3)
+    except Exception:
+        if is_last:
+            step.run("release", note, "release")
+        elif logs:
+            step.run(f"log {current_job().attempt}", note, "log")
+        raise
+    step.run("ship", note, "ship")
+
+
+@app.task(retries=0, step_retries=1)
+def saves_a_failure() -> None:
+    try:
+        step.options(retries=2).run("charge", fails, "charge", 3)
+    except Exception as failed:
+        note(f"{type(failed).__name__} {failed.step} {failed.error_type} {failed.error}")
+        step.run("release", fails, "release", 1)
+        step.sleep("nap", SHORT)
+        raise
+    step.run("ship", note, "ship")
+
+
+@app.task(steps=True, retries=0)
+async def function_times_out(kind: str) -> str:
+    def blocking() -> None:
+        while True:
+            current_job().progress()
+            time.sleep(0.01)
+
+    async def awaiting() -> None:
+        await asyncio.Event().wait()
+
+    note("start")
+    try:
+        await step.options(retries=1, timeout=SHORT).arun("slow", blocking if kind == "def" else awaiting)
+    except step.Timeout as timeout:
+        return timeout.step
+    return ""
+
+
+@app.task(steps=True, retries=2)
+async def fails_beside_a_paid_step(saves_failure: bool) -> list[object]:
+    async def paid() -> int:
+        runs = note("paid")
+        await asyncio.sleep(SHORT)
+        return runs
+
+    run = step.options(retries=2).arun if saves_failure else step.arun
+    return await asyncio.gather(run("flaky", fails, "flaky", 2), step.arun("paid", paid))
+
+
+@app.task(steps=True)
+async def calls_in_branches() -> list[int]:
+    async def branch(n: int) -> int:
+        return await step.acall(f"call {n}", square.message(n * await step.arun(f"run {n}", note, f"run {n}")))
+
+    return await asyncio.gather(*map(branch, range(4)))
+
+
+@app.task(steps=True)
+async def awaits_approvers() -> None:
+    await asyncio.gather(*(step.acall(f"call {n}", approve.message(None)) for n in range(5)))
+
+
+@app.task(steps=True)
+def uses_short_forms() -> list[str]:
+    due = step.run("due", lambda: datetime.now(timezone.utc) + timedelta(seconds=SHORT))
+    values = step.run("now", time.time), step.run("id", uuid.uuid4), step.run("mix", lambda: {"a": (b"\xff", {1}, "x")})
+    note(repr(values))
+    step.sleep("nap", due - datetime.now(timezone.utc))
+    step.sleep("past", timedelta(days=-1))
+    return [type(values[0]).__name__, type(values[1]).__name__, repr(values[2])]
+
+
+@app.task
+def duplicate() -> str:
+    raise leasemq.Duplicate
+
+
+@app.task(steps=True)
+def calls_a_duplicate() -> str:
+    return step.call("child", duplicate.message())
+
+
+@app.task
+def forwards_properties() -> list[str]:
+    return [child_key.options(properties=current_job().properties).send().id for _ in range(2)]
+
+
+@app.task(steps=True)
+def calls_a_forwarder() -> list[str]:
+    return step.call("child", forwards_properties.message())
+
+
+def own_priority() -> str:
+    return current_job().properties["leasemq-priority"]
+
+
+unstated, stated = app.task(own_priority), app.task(name="stated", priority="normal")(own_priority)
+
+
+@app.task(steps=True, priority="high")
+def passes_its_priority_on() -> list[str]:
+    children = unstated, stated, unstated.options(priority="normal"), unstated.options(order_key="k")
+    return list(step.gather("all", {n: child.message() for n, child in enumerate(children)}).values())
+
+
+@app.task(steps=True)
+def keeps_a_wait_open() -> str:
+    step.wait("ask", str, signal="approved", timeout=0, keep_open=True)
+    step.wait("go", bool)
+    return step.wait("ask again", str, signal="approved")
+
+
 @app.handler("plain", group="g", steps=True, result=True)
 def handler(job):
     return step.run("a", note, "a") + step.wait("n", int)
@@ -334,7 +459,7 @@ async def coroutine() -> None:
 MISTAKES = {
     "used twice": lambda: [step.run("a", note, "a") for _ in range(2)],
     "is inside step 'outer'": lambda: step.run("outer", nested),
-    "has no return annotation": lambda: step.run("a", lambda: note("ran")),
+    "has no return annotation": lambda: step.run("a", lambda: Approval("ann")),
     "must be the name": lambda: step.run(nested, nested),
     "1 to 255 bytes": lambda: step.sleep("", 1),
     "store it elsewhere": lambda: step.run("a", large),

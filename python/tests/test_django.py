@@ -335,3 +335,10 @@ def test_a_task_with_steps_finishes_once(site):
     *started, finished = site.signals(result)
     assert (set(started), finished) == ({"RUNNING"}, "SUCCESSFUL")
     assert len(leasemq.django.job(tasks.napper, napping.id).wait(PATIENCE)) == 36
+
+    result = tasks.declined_beside_a_paid_step.enqueue()
+    job = leasemq.django.job(tasks.declined_beside_a_paid_step, result.id)
+    with pytest.raises(leasemq.NotDone, match="step 'charge' has failed: Declined: no"):
+        job.wait(PATIENCE)
+    assert {step.name: step.state for step in job.steps()} == {"paid": "done", "charge": "failed"}
+    assert site.signals(result) == ["RUNNING", "FAILED Failed"]

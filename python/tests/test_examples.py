@@ -10,7 +10,7 @@ from datetime import datetime, timezone
 from pathlib import Path
 
 import pytest
-from conftest import PATIENCE, ROOT, api_address, code_blocks, long, stored
+from conftest import PATIENCE, ROOT, api_address, code_blocks, long, stored, wait_for
 from packaging.version import Version
 
 import leasemq
@@ -68,7 +68,8 @@ def test_the_page_on_steps(tmp_path):
         leasemq.Sender(broker.addr, timeout=PATIENCE) as sender,
     ):
         try:
-            sender.wait(sender.send("tasks", {"order": 1}, tag="orders.charge"), timeout=PATIENCE)  # the worker is up
+            first = sender.send("tasks", {"order": 1}, tag="orders.checkout")
+            wait_for(lambda: sender.status(first).state == "suspended", "the worker")
             assert run([sys.executable, "-c", caller], cwd=tmp_path, env=broker.env) == "payment 17\n"
             for command in code_blocks("docs/steps.md", "sh")[0].splitlines():
                 job = sender.send("tasks", {"order": 1}, tag="orders.checkout")

@@ -59,6 +59,12 @@ OBSOLETE_IN_LAST_RELEASE = [
     "test_values.py::test_the_items_of_a_nested_iterable_are_compared",
     "test_values.py::test_an_argument_that_a_validator_changes_in_place_is_refused",
     "test_values.py::test_any_value_arrives_equal_or_an_error_names_its_field",
+    # The function of a step needs no return annotation.
+    "test_steps_api.py::test_outside_a_job_run_calls_its_function_and_the_other_steps_raise",
+    "test_steps.py::test_a_mistake_rejects_the_job_even_if_it_is_swallowed[inline-has no return annotation]",
+    "test_steps.py::test_a_mistake_rejects_the_job_even_if_it_is_swallowed[broker-has no return annotation]",
+    # A step after the timeout of a wait writes one more line.
+    "test_steps_recovery.py::test_a_resumption_replays_sleeps_and_small_values_without_a_line_for_each",
 ]
 OBSOLETE_TESTS = {RELEASE_0_5: OBSOLETE_IN_0_5, LAST_RELEASE: OBSOLETE_IN_LAST_RELEASE}
 """The tests of each release whose behavior was deleted or corrected."""

@@ -221,6 +221,79 @@ def test_a_signal_of_another_type_fails_the_step(world):
     assert "the signal does not fit its type" in world.death(job).error
 
 
+@pytest.mark.filterwarnings("ignore:.*not saved")
+@pytest.mark.parametrize("logs", [False, True])
+def test_steps_after_an_unsaved_failure_give_it_no_new_retries(world, logs):
+    job = tasks.releases_on_last_attempt.send(logs)
+    assert '"charge" failed and "release" followed: resume the job with dlq retry --from-step' in world.death(job).error
+    assert [events(job.id)[name] for name in ("charge", "release", "ship")] == [3, 1, 0]
+
+
+def test_only_the_last_try_raises_and_every_replay_raises_the_same(world):
+    job = tasks.saves_a_failure.send()
+    assert "--from-step" in world.death(job).error
+    seen = events(job.id)
+    assert [seen[name] for name in ("charge", "release", "ship")] == [3, 2, 0]
+    assert seen["Failed charge ValueError charge has failed"] == 3
+    assert job.steps()[:2] == [
+        leasemq.JobStep("charge", "run", "failed", error="ValueError: charge has failed"),
+        leasemq.JobStep("release", "run", "done", value="release"),
+    ]
+
+
+@pytest.mark.parametrize("kind", ["def", "async def"])
+def test_a_timeout_limits_each_try(world, kind):
+    job = tasks.function_times_out.send(kind)
+    assert world.finish(job) == "slow"
+    assert events(job.id)["start"] == (3 if kind == "def" else 2)  # a def stops its job after the last try too
+
+
+@pytest.mark.parametrize("saves_failure", [False, True])
+def test_a_failing_step_does_not_repeat_its_sibling(world, saves_failure):
+    job = tasks.fails_beside_a_paid_step.send(saves_failure)
+    assert world.finish(job) == ["flaky", 1]
+    assert events(job.id)["paid"] == 1
+
+
+def test_branches_call_children_at_the_same_time(world):
+    assert world.finish(tasks.calls_in_branches.send()) == [0, 1, 4, 9]
+    job = tasks.awaits_approvers.send()
+    if world.queue:
+        world.queue.drain()
+    wait_for(lambda: job.status().state == "suspended", "the suspension")
+    assert [step.kind for step in job.steps()].count("child") == 5
+    job.cancel()
+
+
+def test_values_without_annotations_keep_their_types_and_a_sleep_can_be_negative(world):
+    job = tasks.uses_short_forms.send()
+    assert world.finish(job) == ["float", "UUID", repr({"a": (b"\xff", {1}, "x")})]
+    assert len([event for event in events(job.id) if "UUID(" in event]) == 1
+
+
+def test_a_child_without_its_result_fails_the_step(world):
+    assert "it raised Duplicate" in world.death(tasks.calls_a_duplicate.send()).error
+
+
+def test_jobs_with_the_properties_of_a_child_have_their_own_keys(world):
+    ids = world.finish(tasks.calls_a_forwarder.send())
+    assert len({world.finish(tasks.child_key.job(id)) for id in ids}) == 2
+
+
+def test_a_child_inherits_a_priority_unless_it_states_one_or_has_an_order_key(world):
+    assert world.finish(tasks.passes_its_priority_on.send()) == ["high", "normal", "normal", "normal"]
+
+
+def test_a_wait_that_stays_open_accepts_signals_after_its_timeout(world):
+    job = tasks.keeps_a_wait_open.send()
+    world.reach(job, "suspended", "go")
+    for name in "bob", "ann":
+        job.signal("approved", name, key=name)
+    job.signal("go", True)
+    assert job.wait(PATIENCE) == "bob"
+    assert [(step.key, step.value) for step in job.steps() if step.state == "unread"] == [("ann", "ann")]
+
+
 def test_a_handler_has_steps(world):
     sent = app.send("plain", "")
     if world.queue:

@@ -1,6 +1,7 @@
 """Steps outside a job, their types, and what only testing.inline does."""
 
 import asyncio
+import contextlib
 import functools
 import uuid
 from dataclasses import dataclass
@@ -42,8 +43,9 @@ def test_outside_a_job_run_calls_its_function_and_the_other_steps_raise():
     assert direct(False) == asyncio.run(step.arun("total", Till(250).total)) == Decimal("2.5")
     with pytest.raises(leasemq.Error, match=r"step 'nap' needs a job.*testing\.inline"):
         direct(True)
-    with pytest.raises(TypeError, match="uuid4 has no return annotation"):
-        step.run("id", uuid.uuid4)
+    assert isinstance(step.run("id", uuid.uuid4), uuid.UUID)
+    with pytest.raises(step.Failed, match="ZeroDivisionError"):
+        step.options(retries=1).run("divide", divmod, 1, 0)
     with pytest.raises(TypeError, match="a batch handler cannot have steps"):
         app.batch_handler("t", group="g", size=2, steps=True)
 
@@ -128,6 +130,30 @@ def test_an_async_test_runs_steps_and_a_signal_drains_an_eager_queue():
     assert asyncio.run(test()) == ("done", 7)
 
 
+def test_inline_warns_once_of_an_unsaved_failure_and_of_a_renamed_field():
+    app = leasemq.App()
+
+    @dataclass
+    class Renamed:
+        amount: int = 0
+
+    kinds = [Renamed, Till]
+
+    @app.task(steps=True)
+    def job() -> None:
+        with contextlib.suppress(ZeroDivisionError):
+            step.run("divide", divmod, 1, 0)
+        step.run("till", kinds.pop(), 500)
+        step.sleep("nap", "1d")
+
+    with inline(app) as queue, pytest.warns(RuntimeWarning) as caught:
+        job.send()
+        queue.drain(delayed=True)
+    unsaved, renamed = (str(warning.message) for warning in caught if warning.category is RuntimeWarning)
+    assert "'till' follows 'divide'; use step.options" in unsaved
+    assert "step 'till' has the field 'cents'" in renamed
+
+
 TYPED = """
     from typing_extensions import assert_type
     import leasemq
@@ -160,6 +186,9 @@ TYPED = """
         assert_type(await step.await_signal("a", int, timeout=3), int | None)
         assert_type(step.send("a", charge.message(order)), str)
         assert_type(checkout.job("id").signal("a", 1), bool)
+        assert_type(step.options(retries=3).run("a", reserve, order), list[str])
+        assert_type(await step.options(timeout="1m").arun("a", fetch, "url"), bytes)
+        step.options(retries=3).run("a", reserve, "7")  # wrong
         step.wait("a", int | str)
         step.run("a", reserve, "7")  # wrong
         await step.arun("a", fetch)  # wrong

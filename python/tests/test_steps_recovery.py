@@ -5,6 +5,8 @@ import sys
 
 from conftest import PATIENCE, wait_for
 
+from leasemq._steps import key_of
+
 PRELUDE = """
     from leasemq import step
     app.configure_tasks(concurrency=4, back_off="none")
@@ -44,11 +46,15 @@ def test_saved_steps_outlast_the_process_the_worker_and_the_broker(project, send
     assert len(project.notes()) == 3
 
 
-def test_a_resumption_replays_sleeps_and_small_values_without_a_line_for_each(project, sender):
+def test_a_resumption_replays_sleeps_calls_and_small_values_without_a_line_for_each(project, sender):
     source = """
     from leasemq._worker.channel import Channel
     ops, request_step = [], Channel.request_step
     Channel.request_step = lambda self, line, *rest: (ops.append(line["op"]), request_step(self, line, *rest))
+
+    @app.task
+    def child() -> int:
+        return 7
 
     def text(length: int) -> str:
         note(length)
@@ -60,6 +66,7 @@ def test_a_resumption_replays_sleeps_and_small_values_without_a_line_for_each(pr
         for length in 1, 2, 3, 2000, 4:
             assert len(step.run(f"run {length}", text, length)) == length
             step.sleep(f"nap {length}", 0)
+            assert step.call(f"call {length}", child.message()) == 7
         if step.wait("go", str, timeout=0.2) is None:
             step.run("new", text, 5)
             note(*ops)
@@ -70,7 +77,7 @@ def test_a_resumption_replays_sleeps_and_small_values_without_a_line_for_each(pr
     *runs, ops = project.notes(7)
     assert runs == ["1", "2", "3", "2000", "4", "5"]
     # The large value needs a line. So does the first step, unless the list has arrived already.
-    assert ops in ("list_saved begin begin wait save", "list_saved begin wait save")
+    assert ops in ("list_saved begin begin wait proceed save", "list_saved begin wait proceed save")
 
 
 def test_a_saved_step_does_not_run_again_after_its_replay_was_cancelled(project, sender):
@@ -146,6 +153,108 @@ def test_one_retry_of_the_parent_resumes_a_failed_tree(project, sender):
     project.broker.run("dlq", "retry", "--group", "tasks", "--id", job.id)
     assert sender.wait(job, timeout=PATIENCE).json() == 3
     assert sorted(project.notes()) == ["leaf 1", "leaf 2", "leaf 2"]
+
+
+def retry(project, job, *flags):
+    project.broker.run("dlq", "retry", "--group", "tasks", "--id", job.id, *flags)
+
+
+def test_the_error_of_a_dead_job_names_a_remedy_that_repeats_no_earlier_step(project, sender):
+    source = """
+    @app.task(steps=True, retries=0)
+    def child(name: str) -> None:
+        work(name)
+        if name == "slow" and not os.path.exists("quick"):
+            step.sleep("nap", "1d")
+        assert name != "dead" or not once("child failed")
+
+    @app.task(step_retries=0)
+    async def job() -> str:
+        await step.arun("first", work, "first")
+        by = await step.await_signal("approved", str)
+        await step.arun("divide", lambda: 1 / (not once("divided")))
+        await asyncio.gather(*(step.acall(name, child.message(name)) for name in ("dead", "healthy")))
+        await step.acall("slow", child.message("slow"), timeout=2)
+        return by
+    """
+    project.write(PRELUDE + source)
+    job = send(sender)
+    project.start()
+    reach(sender, job, "suspended")
+    sender.signal(job, "approved", None)
+    for reason in "send the signal again", "ZeroDivisionError", "AssertionError", "not done in time":
+        reach(sender, job, "dead")
+        error = sender.status(job).error
+        assert reason in error and "dlq retry" in error and "--from-step" not in error
+        sender.signal(job, "approved", "ann")
+        if reason == "not done in time":
+            (project.directory / "quick").touch()
+        retry(project, job)
+    assert sender.wait(job, timeout=PATIENCE).json() == "ann"
+    notes = project.notes()
+    assert sorted(note.split()[0] for note in notes) == ["dead", "dead", "first", "healthy", "slow", "slow"]
+    assert len(set(notes)) == 4  # a child that runs again has the same key
+
+
+def test_a_handled_failure_needs_a_retry_from_a_step_which_changes_the_keys(project, sender):
+    source = """
+    @app.task(step_retries=0)
+    def job() -> None:
+        step.run("first", work, "first")
+        step.run("reserve", work, "reserve")
+        try:
+            step.run("charge", lambda: 1 / (not once("charged")))
+        except step.Failed:
+            step.run("release", work, "release")
+            raise
+    """
+    project.write(PRELUDE + source)
+    job = send(sender)
+    project.start()
+    for flags in [], [], ["--from-step", "reserve"]:
+        reach(sender, job, "dead")
+        assert "--from-step" in sender.status(job).error
+        retry(project, job, *flags)
+    sender.wait(job, timeout=PATIENCE)
+    assert [note.split()[0] for note in project.notes()] == ["first", "reserve", "release", "reserve"]
+    assert project.notes()[3].split()[1] == key_of(job.id, {}, "tasks", "reserve", "rewinds", "1")
+
+
+def test_a_function_that_hangs_is_ended_and_its_timeout_is_saved(project, sender):
+    source = """
+    @app.task(steps=True, retries=0)
+    def job() -> str:
+        note(leasemq.current_job().failures)
+        try:
+            return step.options(retries=1, timeout=0.2).run("hang", time.sleep, 1000)
+        except step.Timeout as timeout:
+            return timeout.step
+    """
+    project.write(PRELUDE + source)
+    job = send(sender)
+    project.start("--kill-after", "100ms")
+    assert sender.wait(job, timeout=PATIENCE).json() == "hang"
+    assert project.notes() == ["0", "1", "0"]
+
+
+def test_a_graceful_shutdown_releases_a_job_between_two_steps(project, sender):
+    source = """
+    @app.task(steps=True, retries=0)
+    def job() -> None:
+        for n in range(5000):
+            if step.run(f"step {n}", lambda: note(n) or time.sleep(0.05) or os.path.exists("last")):
+                break
+    """
+    project.write(PRELUDE + source)
+    job = send(sender)
+    worker = project.start("--finish-within", "1h")
+    project.notes(2)
+    worker.terminate()
+    assert worker.wait(PATIENCE) == 0
+    (project.directory / "last").touch()
+    notes = project.drain()
+    assert notes == [str(n) for n in range(len(notes))]
+    assert sender.status(job).state == "done"
 
 
 def test_a_job_waits_for_a_worker_whose_code_fits_its_steps(project, sender, capfd):

@@ -4,6 +4,7 @@ package memsteps
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -40,12 +41,13 @@ type Children interface {
 // Store holds the steps of one job. It is safe for concurrent use.
 type Store struct {
 	Clock    *Clock
+	Priority client.Priority // the job's, which its children can inherit
 	children Children
 
 	mu                     sync.Mutex
 	rows                   []*row
 	byKey                  map[rowKey]*row
-	awaited                *row // in the latest attempt
+	awaited                *row // in the latest attempt; of several, the first to time out
 	steps, childRows, size int
 }
 
@@ -95,7 +97,7 @@ func (s *Store) List(name string) (list client.JobSteps) {
 	return list
 }
 
-// refresh updates the state of an open step. Only the job itself saves a time-out.
+// refresh updates the state of an open step. It saves no time-out.
 func (s *Store) refresh(r *row) {
 	if r.State != protocol.StepOpen {
 		return
@@ -106,8 +108,8 @@ func (s *Store) refresh(r *row) {
 			r.State = protocol.StepDone
 		}
 	case protocol.StepWait:
-		if s.byKey[rowKey{protocol.StepSignal, r.Name, ""}] != nil {
-			r.State = protocol.StepDone
+		if i := slices.IndexFunc(s.rows, func(x *row) bool { return x.Unread && x.Name == r.SignalName() }); i >= 0 {
+			r.State, r.Value, r.HasValue, s.rows[i].Unread = protocol.StepDone, s.rows[i].Value, true, false
 		}
 	case protocol.StepGather:
 		if len(s.openChildren(r)) == 0 {
@@ -144,6 +146,7 @@ var kindOfOp = [...]protocol.StepKind{
 	protocol.SaveValue: protocol.StepRun, protocol.StartSleep: protocol.StepSleep, protocol.AwaitSignal: protocol.StepWait,
 	protocol.SendChild: protocol.StepSend, protocol.BeginGather: protocol.StepGather, protocol.AddChild: protocol.StepChild,
 	protocol.AwaitChildren: protocol.StepGather, protocol.CloseChild: protocol.StepChild,
+	protocol.SaveFailure: protocol.StepRun, protocol.AwaitSignalKeepOpen: protocol.StepWait,
 }
 
 // Change implements client.Delivery.ChangeSteps for valid changes.
@@ -151,7 +154,14 @@ func (s *Store) Change(changes []client.StepChange) (results []protocol.StepResu
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, x := range changes {
-		key := rowKey{kindOfOp[x.Op], x.Name, x.Key}
+		if x.Op == protocol.NoteFailure || x.Op == protocol.MarkUncaught || x.Op == protocol.RestoreFailures {
+			results = append(results, protocol.StepResult{State: protocol.StepDone}) // a test has no operator
+			continue
+		}
+		key := rowKey{kind: kindOfOp[x.Op], name: x.Name}
+		if key.kind == protocol.StepChild {
+			key.key = x.Key
+		}
 		r, exists := s.byKey[key]
 		if !exists {
 			if r, err = s.add(key, x); err != nil {
@@ -159,12 +169,12 @@ func (s *Store) Change(changes []client.StepChange) (results []protocol.StepResu
 			}
 		}
 		switch x.Op {
-		case protocol.StartSleep, protocol.AwaitSignal, protocol.AwaitChildren:
+		case protocol.StartSleep, protocol.AwaitSignal, protocol.AwaitSignalKeepOpen, protocol.AwaitChildren:
 			if s.refresh(r); s.isOverdue(r) {
 				s.cancelChildren(r, protocol.StepTimedOut)
 				r.State = protocol.StepTimedOut
 			}
-			if r.State == protocol.StepOpen {
+			if r.State == protocol.StepOpen && (s.awaited == nil || cmp.Or(r.deadline, math.MaxInt64) < cmp.Or(s.awaited.deadline, math.MaxInt64)) {
 				s.awaited = r
 			}
 		case protocol.CloseChild:
@@ -181,20 +191,26 @@ func (s *Store) Change(changes []client.StepChange) (results []protocol.StepResu
 func (s *Store) add(key rowKey, x client.StepChange) (r *row, err error) {
 	gather := s.byKey[rowKey{protocol.StepGather, x.Name, ""}]
 	switch {
-	case x.Op > protocol.AddChild, x.Op == protocol.AddChild && gather == nil:
+	case !x.Op.AddsStep(), x.Op == protocol.AddChild && gather == nil:
 		return nil, fmt.Errorf("%w: the job has no such step %q", client.ErrInvalid, x.Name)
 	case x.Op == protocol.AddChild && s.childRows == protocol.MaxJobChildren:
 		return nil, fmt.Errorf("%w: the job has awaited %d children, which is the limit", client.ErrTooLarge, s.childRows)
 	}
 	var id client.MessageID
 	if x.Child != nil {
-		if id, err = s.children.Send(x.Child); err != nil {
+		child := *x.Child
+		if x.InheritPriority && child.OrderKey == "" {
+			child.Priority = s.Priority
+		}
+		if id, err = s.children.Send(&child); err != nil {
 			return nil, err
 		}
 	}
 	r = s.insert(key, x.Value)
-	r.ID, r.Duration = id, x.Duration
-	if x.Op != protocol.SaveValue && x.Op != protocol.SendChild {
+	r.ID, r.Key, r.Duration, r.KeepOpen = id, x.Key, x.Duration, x.Op == protocol.AwaitSignalKeepOpen
+	if x.Op == protocol.SaveFailure {
+		r.State, r.HasValue = protocol.StepClosed, false
+	} else if x.Op != protocol.SaveValue && x.Op != protocol.SendChild {
 		r.State, r.HasValue = protocol.StepOpen, false
 		if x.Duration > 0 {
 			r.deadline = s.Clock.time() + x.Duration
@@ -224,7 +240,7 @@ func (s *Store) cancelChildren(gather *row, state protocol.StepState) {
 	for _, c := range gather.children {
 		if s.refresh(c); c.State == protocol.StepOpen || c.State == protocol.StepFailed {
 			s.children.Cancel(c.ID)
-			c.State, c.Value = state, nil
+			c.State = state
 		}
 	}
 }
@@ -238,30 +254,43 @@ func (s *Store) CancelChildren() {
 	}
 }
 
-// Signal implements client.Client.Signal for a job that is open or dead.
-func (s *Store) Signal(name string, value []byte) (duplicate bool, err error) {
+// Signal implements client.Client.SignalWithKey for a job that is open or dead.
+func (s *Store) Signal(name, signalKey string, value []byte) (duplicate bool, err error) {
 	if err := protocol.CheckStepName(name); err != nil {
 		return false, fmt.Errorf("%w: %w", client.ErrInvalid, err)
+	}
+	if len(signalKey) > protocol.MaxFieldBytes {
+		return false, fmt.Errorf("%w: the signal's key has more than %d bytes", client.ErrInvalid, protocol.MaxFieldBytes)
 	}
 	if len(value) > protocol.MaxStepValueBytes {
 		return false, fmt.Errorf("%w: the signal has %d bytes, but the limit is %d", client.ErrTooLarge, len(value), protocol.MaxStepValueBytes)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	key := rowKey{protocol.StepSignal, name, ""}
+	key := rowKey{protocol.StepSignal, name, signalKey}
 	if s.byKey[key] != nil {
 		return true, nil
 	}
-	if wait := s.byKey[rowKey{protocol.StepWait, name, ""}]; wait != nil && wait.State == protocol.StepTimedOut {
+	wait := new(row)
+	for _, r := range s.rows {
+		if r.Kind == protocol.StepWait && r.SignalName() == name {
+			wait = r
+		}
+	}
+	if s.isOverdue(wait) {
+		wait.State = protocol.StepTimedOut
+	}
+	if wait.State == protocol.StepTimedOut && !wait.KeepOpen {
 		return false, client.ErrSignalTooLate
 	}
-	s.insert(key, value)
+	s.insert(key, value).Unread = true
+	s.refresh(wait)
 	return false, nil
 }
 
 // Waiting describes the step that has suspended a job.
 type Waiting struct {
-	Name     string // empty if no step of the latest attempt has waited
+	Name     string // of the step or its signal; empty if no step of the latest attempt has waited
 	IsOver   bool   // the job can resume
 	Deadline time.Duration
 	Children []client.MessageID // those that are open
@@ -273,9 +302,11 @@ func (s *Store) Waiting() Waiting {
 	defer s.mu.Unlock()
 	r := cmp.Or(s.awaited, new(row))
 	s.refresh(r)
-	w := Waiting{Name: r.Name, IsOver: r.State != protocol.StepOpen || s.isOverdue(r), Deadline: r.deadline}
-	for _, c := range s.openChildren(r) {
-		w.Children = append(w.Children, c.ID)
+	w := Waiting{Name: r.SignalName(), IsOver: r.State != protocol.StepOpen || s.isOverdue(r), Deadline: r.deadline}
+	for _, gather := range s.rows {
+		for _, c := range s.openChildren(gather) {
+			w.Children = append(w.Children, c.ID)
+		}
 	}
 	return w
 }

@@ -1,5 +1,6 @@
 // Package testhook gives clienttest and tasktest access to code in client and task that is not part of the public API.
-// Package outbox also uses Encode, to validate a message without a connection, and package step uses DeliveriesKey.
+// Package outbox also uses Encode, to validate a message without a connection, and package step uses DeliveriesKey
+// and StatesPriority.
 package testhook
 
 import "time"
@@ -19,6 +20,10 @@ var (
 // MaxFailures returns the limit on failures of the group that a *task.Mux creates for a topic, or 0 if the Mux has no
 // task of that topic. Package task sets it.
 var MaxFailures func(mux any, topic string) int
+
+// StatesPriority reports whether a *task.Task or a []task.SendOption sets a priority, even the normal one. Package task
+// sets it.
+var StatesPriority func(task, options any) bool
 
 // MaxFailuresKey is the key under which the context of Run may have the group's limit on failures, as an int.
 type MaxFailuresKey struct{}

@@ -13,6 +13,11 @@ import (
 // Signal stores a signal as client.Client.Signal does, without running the job. Tests usually call it through
 // task.Job.Signal.
 func (q *Queue) Signal(ctx context.Context, ref client.JobRef, name string, value []byte) (duplicate bool, err error) {
+	return q.SignalWithKey(ctx, ref, name, "", value)
+}
+
+// SignalWithKey is like Signal, for client.Client.SignalWithKey.
+func (q *Queue) SignalWithKey(ctx context.Context, ref client.JobRef, name, key string, value []byte) (duplicate bool, err error) {
 	e, err := q.find(ref)
 	if err = cmp.Or(ctx.Err(), err); err != nil {
 		return false, err
@@ -23,7 +28,19 @@ func (q *Queue) Signal(ctx context.Context, ref client.JobRef, name string, valu
 	case done, cancelled:
 		return false, client.ErrJobEnded
 	}
-	return e.steps.Signal(name, value)
+	return e.steps.Signal(name, key, value)
+}
+
+// StepsOfJob is like client.Client.StepsOfJob, but omits times, and failures that are not final. Tests usually call it
+// through task.Job.Steps.
+func (q *Queue) StepsOfJob(ctx context.Context, ref client.JobRef) (client.JobSteps, error) {
+	e, err := q.find(ref)
+	if err = cmp.Or(ctx.Err(), err); err != nil {
+		return client.JobSteps{}, err
+	}
+	list, state := e.steps.List(""), q.snapshot(e).State
+	list.Finished = state == done || state == cancelled
+	return list, nil
 }
 
 func (q *Queue) suspendedJobs() []*entry {
@@ -83,7 +100,7 @@ func (c children) entry(id client.MessageID) *entry {
 }
 
 func (c children) Send(m *client.Message) (client.MessageID, error) {
-	sent, err := c.q.Send(context.Background(), m)
+	sent, err := c.q.store(m)
 	return sent.ID, err
 }
 

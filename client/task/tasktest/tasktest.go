@@ -35,6 +35,8 @@ import (
 	"github.com/leasemq/leasemq/client/internal/memsteps"
 	"github.com/leasemq/leasemq/client/internal/testhook"
 	"github.com/leasemq/leasemq/client/task"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/steps/attempt"
 )
 
 // maxAttempts is how often Wait may run a job. It is above any limit on failures, so it ends only a job that is
@@ -45,7 +47,8 @@ const maxAttempts = 1000
 // and so is Wait. A task may call both.
 type Queue struct {
 	// AllowFailures lets jobs be retried after an ordinary error or a panic. By default these fail the test and make the
-	// job dead, so that a bug is not retried out of sight. client.RetryAfter and client.ErrReject are always allowed.
+	// job dead, so that a bug is not retried out of sight. client.RetryAfter, client.ErrReject and the errors of
+	// step.Try's function are always allowed.
 	AllowFailures bool
 
 	t       testing.TB
@@ -113,6 +116,16 @@ func (q *Queue) Send(ctx context.Context, m *client.Message) (client.SendResult,
 	if err := ctx.Err(); err != nil {
 		return client.SendResult{Err: err}, err
 	}
+	sent := *m
+	if slices.ContainsFunc(m.Properties, func(p client.Property) bool { return p.Name == codec.PropertyStepKey }) { // as a producer does
+		sent.Properties = slices.DeleteFunc(slices.Clone(m.Properties), func(p client.Property) bool {
+			return p.Name == codec.PropertyStepKey || p.Name == codec.PropertyParent
+		})
+	}
+	return q.store(&sent)
+}
+
+func (q *Queue) store(m *client.Message) (client.SendResult, error) {
 	stored, err := clienttest.NewJob(m)
 	if err != nil {
 		return client.SendResult{Err: err}, err
@@ -120,6 +133,7 @@ func (q *Queue) Send(ctx context.Context, m *client.Message) (client.SendResult,
 	stored.Group = stored.Topic
 	e := &entry{Job: Job{ID: stored.ID, Task: m.Tag, Body: slices.Clone(m.Body), State: ready}, stored: stored}
 	e.steps = memsteps.New(&q.clock, children{q})
+	e.steps.Priority = m.Priority
 	if m.Delay > 0 || m.DelayLevel > 0 || m.DeliverAt.After(time.Now()) {
 		e.State = delayed
 	}
@@ -333,7 +347,7 @@ func (q *Queue) stateAfter(e *entry, r *clienttest.Report) string {
 		return dead
 	case r.Outcome == client.OutcomePostponed:
 		return retrying
-	case !rejected && r.Delay == 0 && !q.AllowFailures:
+	case !rejected && r.Delay == 0 && !q.AllowFailures && !errors.Is(r.Err, attempt.ErrRetrying):
 		q.t.Errorf("tasktest: task %q failed with the arguments %.200s: %v\n%sIf the test expects this, set Queue.AllowFailures.",
 			e.Task, e.Body, r.Err, r.Traceback)
 		return dead

@@ -140,7 +140,7 @@ func (l *stepLoad) runParent(a *attempt.Attempt, d *client.Delivery) error {
 	if err != nil {
 		return err
 	}
-	signal, _, err := a.Wait("go", 0)
+	signal, _, err := a.Wait("go", attempt.Signal{})
 	if err != nil {
 		return err
 	}

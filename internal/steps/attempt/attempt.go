@@ -1,9 +1,11 @@
 // Package attempt holds the rules by which one attempt at a job uses its steps: which steps are replayed, when the job is
-// suspended, when the failure of a child becomes final, and which mistakes reject the job. Values are opaque bytes. The
+// suspended, when the failure of a step becomes final, and which mistakes reject the job. Values are opaque bytes. The
 // Go package step and "leasemq work" both build on it, so the rules are the same in every language.
 //
-// An attempt can be stopped: by a suspension, a mistake, or a request that has failed. The reason then decides the
+// An attempt can be stopped: by a pause, a mistake, or a request that has failed. The reason then decides the
 // outcome of the attempt, whatever the handler returns, and every later step returns it without doing anything.
+//
+// A pause is a suspension, the retry of a step, or a graceful shutdown. It lets the running functions finish and be saved.
 package attempt
 
 import (
@@ -19,32 +21,48 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
+// Options are the optional settings of an attempt.
+type Options struct {
+	// OnWarning logs a likely bug in the job's code. args are as for slog.
+	OnWarning func(message string, args ...any)
+	// StepRetries, if not nil, gives every function of the job tries of its own. The caller applies it.
+	StepRetries *int
+	// ReportsFailures says that the caller calls Proceed and Escape, so the mere beginning of a step handles no failure.
+	// Only another process knows which steps it has replayed by itself, and which began before it saw a failure.
+	ReportsFailures bool
+}
+
 // Attempt is one run of a handler that has declared steps. It is safe for concurrent use.
 type Attempt struct {
+	Options // set them before the first step
+
 	d       *client.Delivery
 	ctx     context.Context // the handler's
 	decline func(why error) error
-	// waitsAtEnd says that Handle waits for the running functions after a suspension, so the step does not.
+	// waitsAtEnd says that Handle waits for the running functions, so a step that pauses the attempt does not.
 	waitsAtEnd bool
 
 	// entering is held while a step begins, which may need requests. It is taken before mu.
 	entering sync.Mutex
 
-	mu         sync.Mutex
-	changed    sync.Cond // running or finished has changed, or ctx has ended
-	loaded     bool
-	saved      map[string]*savedStep // the stored steps that this attempt has not reached
-	replayed   map[string]*savedStep // those that BeginRun or ListSaved has returned
-	signals    map[string][]byte
-	used       map[string]bool // the names of this attempt; true while the function of that step runs
-	running    int
-	suspending string // the step that may suspend the job and has not returned
-	failures   []client.StepChange
-	full       bool
-	stopped    error
-	finished   bool
-	// mustSuspend says that a step waits for the running functions, and will then suspend the job.
-	mustSuspend bool
+	mu       sync.Mutex
+	changed  sync.Cond // running, waiting or finished has changed, or ctx has ended
+	loaded   bool
+	rewinds  int
+	saved    map[string]*savedStep // the stored steps that this attempt has not reached
+	replayed map[string]*savedStep // those that BeginRun or ListSaved has returned
+	used     map[string]bool       // the names of this attempt; true while the function of that step runs
+	running  int
+	// waiting has the steps that may suspend the job and have not returned. numSuspending of them have nothing left to store.
+	waiting       map[string]protocol.StepKind
+	numSuspending int
+	failures      failures
+	hasNewStep    bool // the broker has reset the job's failures
+	full          bool
+	pausing       error // stops the attempt when no step is busy
+	stopped       error
+	returned      bool // the job's code has returned
+	finished      bool
 }
 
 // savedStep is a stored step, with the children that it awaits by their keys.
@@ -65,7 +83,10 @@ func Begin(ctx context.Context, d *client.Delivery, decline func(why error) erro
 		return nil, postponed(errors.New("the broker admits no new jobs with steps: it or a node of its cluster is older " +
 			"than version 0.6, its disk is nearly full, or it has used half of --limit steps"))
 	}
-	a := &Attempt{d: d, ctx: ctx, decline: decline, loaded: !d.HasSteps, used: map[string]bool{}, replayed: map[string]*savedStep{}}
+	a := &Attempt{
+		d: d, ctx: ctx, decline: decline, loaded: !d.HasSteps,
+		used: map[string]bool{}, replayed: map[string]*savedStep{}, waiting: map[string]protocol.StepKind{},
+	}
 	a.changed.L = &a.mu
 	return a, nil
 }
@@ -73,27 +94,50 @@ func Begin(ctx context.Context, d *client.Delivery, decline func(why error) erro
 // ErrUndeclared is why a handler without steps must decline a job that has client.Delivery.HasSteps.
 var ErrUndeclared = errors.New("the job has saved steps, but this worker's version of its task declares none")
 
+// RequireRecovery postpones the job unless the broker can store the failures of steps, and waits for repeated signals.
+func (a *Attempt) RequireRecovery(name string) error {
+	if a.d.HasStepRecovery {
+		return nil
+	}
+	err := fmt.Errorf("step %q has options that need an upgrade of the broker, or of a node of its cluster", name)
+	a.Warn("postponed a job that needs steps", "error", err)
+	return a.Stop(postponed(err))
+}
+
+// Warn calls Options.OnWarning.
+func (a *Attempt) Warn(message string, args ...any) {
+	if a.OnWarning != nil {
+		a.OnWarning(message, args...)
+	}
+}
+
 // Finish returns the error that decides the outcome of the attempt, given the one that the job's code has returned. If
-// the code has succeeded, it has handled the failures of its children, which therefore become final.
+// the code has succeeded, it has handled the failures of its steps, which therefore become final.
 func (a *Attempt) Finish(err error) error {
 	a.entering.Lock()
 	defer a.entering.Unlock()
 	a.mu.Lock()
-	if a.mustSuspend {
-		_ = a.stopLocked(client.ErrSuspended)
+	if a.returned = true; a.pausing != nil {
+		_ = a.stopLocked(a.pausing)
 	}
 	a.mu.Unlock()
 	if err == nil || errors.Is(err, client.ErrDuplicate) {
-		_ = a.closeFailures() // an error stops the attempt
+		_ = a.handleFailures("", everyFailure) // an error stops the attempt
 	}
 	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.suspending != "" && err == nil { // an ack would cancel what that step waits for
-		err = a.stopLocked(mistake("the job returned while step %q was still in progress: wait for it", a.suspending))
+	for name := range a.waiting {
+		if err == nil { // an ack would cancel what that step waits for
+			err = a.stopLocked(mistake("the job returned while step %q was still in progress: wait for it", name))
+		}
 	}
 	a.finished = true
 	a.changed.Broadcast()
-	return cmp.Or(a.stopped, err)
+	stopped := a.stopped
+	a.mu.Unlock()
+	if err = cmp.Or(stopped, err); err == nil || !a.waitsAtEnd && !a.ReportsFailures { // it is unknown which failure has escaped
+		return err
+	}
+	return a.conclude(err, stopped != nil)
 }
 
 // Stop stops the attempt with an error for the handler, unless it is stopped already. It returns the first such error.
@@ -134,99 +178,125 @@ func (e *postponedError) Unwrap() []error { return []error{e.error, client.ErrPo
 
 var errFinished = errors.New("a step was called after its job had returned")
 
-// enter begins the step with a name, and returns what is stored of it, or nil. suspends says whether it may suspend the
-// job, in which case the caller must call leave.
-func (a *Attempt) enter(name string, kind protocol.StepKind, suspends bool) (*savedStep, error) {
-	a.entering.Lock()
-	defer a.entering.Unlock()
-	if err := a.claim(name, suspends); err != nil {
+// enter begins the step with a name, and returns what is stored of it, or nil. After a step that may suspend the job, the
+// caller must call leave in any case. despitePause admits a step that another process began before it learned of a pause.
+func (a *Attempt) enter(name string, kind protocol.StepKind, despitePause bool) (*savedStep, error) {
+	if err := a.claim(name, kind, despitePause); err != nil {
 		return nil, err
 	}
+	a.entering.Lock()
+	defer a.entering.Unlock()
 	if err := a.load(); err != nil {
 		return nil, err
 	}
 	a.mu.Lock()
 	s, full := cmp.Or(a.saved[name], a.replayed[name]), a.full
 	delete(a.saved, name)
+	hasHandled := len(a.failures.unhandled) > 0 && !a.ReportsFailures
 	a.mu.Unlock()
 	switch {
 	case s != nil && s.Kind != kind:
 		return nil, a.Decline(fmt.Errorf("step %q was saved as a %s, but is now a %s", name, s.Kind, kind))
 	case s == nil && full:
 		return nil, a.Reject("step %q: %s", name, protocol.JobIsFull)
+	case hasHandled:
+		if err := a.handleFailures(name, everyFailure); err != nil {
+			return nil, err
+		}
 	}
-	return s, a.closeFailures()
+	return s, a.checkNotLost(s)
 }
 
 // claim checks that a step may begin, and notes its name.
-func (a *Attempt) claim(name string, suspends bool) error {
+func (a *Attempt) claim(name string, kind protocol.StepKind, despitePause bool) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	_, used := a.used[name]
 	switch err := protocol.CheckStepName(name); {
-	case a.stopped != nil:
+	case a.stopped != nil && !(despitePause && a.stopped == a.pausing):
 		return a.stopped
-	case a.finished:
-		return errFinished
+	case a.returned:
+		return cmp.Or(a.stopped, errFinished)
 	case err != nil:
 		return a.stopLocked(mistake("%.40q: %v", name, err))
 	case used:
 		return a.stopLocked(mistake("the step name %q is used twice: give each step its own name, and number them in a loop", name))
-	case suspends && a.suspending != "":
-		return a.stopLocked(mistake("steps %q and %q wait at the same time: wait for one after the other, or gather the children in one step",
-			a.suspending, name))
 	}
-	if a.used[name] = false; suspends {
-		a.suspending = name
+	if kind != protocol.StepRun && kind != protocol.StepSend {
+		for other, otherKind := range a.waiting {
+			if kind != protocol.StepGather || otherKind != protocol.StepGather {
+				return a.stopLocked(mistake("steps %q and %q wait at the same time: to wait for the first of several events, "+
+					"let each send the same signal, and use the timeout of that one wait as the timer", other, name))
+			}
+		}
+		a.waiting[name] = kind
 	}
+	a.used[name] = false
+	a.failures.remove(name) // the code tries the step again
+	a.failures.noteBegun(name)
 	return nil
 }
 
 // leave ends a step that may suspend the job.
-func (a *Attempt) leave() {
+func (a *Attempt) leave(name string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.suspending = ""
+	delete(a.waiting, name)
+	a.changed.Broadcast()
 }
 
-// suspend stops the attempt. Unless Handle waits for the running functions, it first waits until they have been saved.
-// Other steps can begin meanwhile, because their error would end the job's code, and with it those functions.
+// ErrPausing is the error of BeginRun and Fail, outside Handle, if they pause the attempt. The caller must call AwaitPause.
+var ErrPausing = errors.New("the attempt pauses when its running functions have ended")
+
+// pause begins to stop the attempt. The caller holds a.mu.
+func (a *Attempt) pause(why error) error {
+	if a.stopped != nil {
+		return a.stopped
+	}
+	if a.pausing = cmp.Or(a.pausing, why); a.waitsAtEnd {
+		return a.stopLocked(why)
+	}
+	return ErrPausing
+}
+
+// AwaitPause waits until the running functions have been saved, and then stops the attempt. Other steps can begin
+// meanwhile, because their error would end the job's code, and with it those functions.
+func (a *Attempt) AwaitPause() error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.awaitIdle()
+	return a.stopLocked(a.pausing)
+}
+
+// suspend pauses the attempt for a step that must wait.
 func (a *Attempt) suspend() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.mustSuspend = true; !a.waitsAtEnd {
-		a.awaitRunning()
+	if err := a.pause(client.ErrSuspended); err != ErrPausing {
+		return err
 	}
-	return a.stopLocked(client.ErrSuspended)
+	a.numSuspending++
+	a.awaitIdle()
+	a.numSuspending--
+	return a.stopLocked(a.pausing)
 }
 
-// awaitRunning waits until no function is running. The caller holds a.mu.
-func (a *Attempt) awaitRunning() {
+// awaitIdle waits until no function is running, and no waiting step is being stored. The caller holds a.mu.
+func (a *Attempt) awaitIdle() {
+	isBusy := func() bool {
+		return (a.running > 0 || len(a.waiting) > a.numSuspending) && !a.finished && a.ctx.Err() == nil
+	}
+	if !isBusy() {
+		return
+	}
 	defer context.AfterFunc(a.ctx, func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		a.changed.Broadcast()
 	})()
-	for a.running > 0 && !a.finished && a.ctx.Err() == nil {
+	for isBusy() {
 		a.changed.Wait()
 	}
-}
-
-// closeFailures makes the failures of children final, because the job's code has gone on. If an operator has retried one
-// of them meanwhile, the job starts again instead. The caller holds a.entering.
-func (a *Attempt) closeFailures() error {
-	a.mu.Lock()
-	failures, stopped := a.failures, a.stopped
-	a.failures = nil
-	a.mu.Unlock()
-	if len(failures) == 0 || stopped != nil {
-		return stopped
-	}
-	results, err := a.change(failures...)
-	if slices.ContainsFunc(results, func(r protocol.StepResult) bool { return r.State != protocol.StepClosed }) {
-		return a.Stop(client.ErrSuspended)
-	}
-	return err
 }
 
 // NextIsNew reports whether BeginRun would now do nothing but note the name of its step. A caller for whom the call is
@@ -235,5 +305,6 @@ func (a *Attempt) closeFailures() error {
 func (a *Attempt) NextIsNew() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.loaded && len(a.saved) == 0 && len(a.failures) == 0 && !a.full && a.stopped == nil && !a.mustSuspend
+	return a.loaded && len(a.saved) == 0 && !a.full && a.stopped == nil && a.pausing == nil && !a.d.IsShuttingDown() &&
+		!slices.ContainsFunc(a.failures.unhandled, func(f *failure) bool { return f.changes != nil })
 }

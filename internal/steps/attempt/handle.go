@@ -19,40 +19,39 @@ var errNotReturned = errors.New("the handler has not returned")
 
 // Handle runs a Go handler between Begin and Finish.
 //
-// A step that suspends the job returns at once, and Handle waits for the running functions. Go cannot tell whether one of
+// A step that pauses the attempt returns at once, and Handle waits for the running functions. Go cannot tell whether one of
 // them has started the goroutine of that step and waits for it, so a step that waited for them could hang.
-func Handle(ctx context.Context, d *client.Delivery, h client.Handler, decline func(why error) error) (err error) {
+func Handle(ctx context.Context, d *client.Delivery, h client.Handler, decline func(why error) error, o Options) (err error) {
 	a, err := Begin(ctx, d, decline)
 	if err != nil {
 		return err
 	}
-	a.waitsAtEnd, err = true, errNotReturned
+	a.Options, a.waitsAtEnd, err = o, true, errNotReturned
 	defer func() {
-		if a.isSuspended() {
-			a.mu.Lock()
-			a.awaitRunning()
-			a.mu.Unlock()
-		}
+		a.mu.Lock()
+		a.returned = true
+		a.awaitIdle()
+		a.mu.Unlock()
 		err = a.Finish(err)
 	}()
 	return h(context.WithValue(ctx, contextKey{}, a), d)
 }
 
-func (a *Attempt) isSuspended() bool {
+func (a *Attempt) isPaused() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return errors.Is(a.stopped, client.ErrSuspended)
+	return a.pausing != nil
 }
 
 // Delivery returns the delivery that the attempt works on.
 func (a *Attempt) Delivery() *client.Delivery { return a.d }
 
 // RunContext returns the context for the function of a step. It ends with ctx, except that it ignores a cancellation after
-// a suspension, such as that of an errgroup. The function can then finish and be saved.
+// a pause, such as that of an errgroup. The function can then finish and be saved.
 func (a *Attempt) RunContext(ctx context.Context) (_ context.Context, release func()) {
 	run, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	follow := func() {
-		if errors.Is(ctx.Err(), context.Canceled) && !a.isSuspended() {
+		if errors.Is(ctx.Err(), context.Canceled) && !a.isPaused() {
 			cancel(context.Cause(ctx))
 		}
 	}

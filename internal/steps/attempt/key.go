@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"slices"
+	"strconv"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
@@ -14,6 +15,22 @@ import (
 // The key of a child derives from its parent's step instead of its own id, so it stays the same if a restore makes the
 // parent send the child again.
 func Key(d *client.Delivery, name string) string { return keyOf(d, name) }
+
+// Key is like the function Key for a step that has begun, but the key changes when an operator rewinds the job. A provider
+// would otherwise ignore a second reservation after the first was released.
+func (a *Attempt) Key(parts ...string) string {
+	if n := a.Rewinds(); n > 0 {
+		parts = append(parts, "rewinds", strconv.Itoa(n))
+	}
+	return keyOf(a.d, parts...)
+}
+
+// Rewinds returns how often the job was retried from a step. It is known once a step has begun.
+func (a *Attempt) Rewinds() int {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.rewinds
+}
 
 func keyOf(d *client.Delivery, parts ...string) string {
 	identity, ok := d.Property(codec.PropertyStepKey)
@@ -48,7 +65,7 @@ func (a *Attempt) childOf(m *client.Message, name, key string) *client.Message {
 	}
 	child.Properties = append(child.Properties,
 		client.Property{Name: codec.PropertyParent, Value: a.d.ID.String()},
-		client.Property{Name: codec.PropertyStepKey, Value: keyOf(a.d, name, key)})
+		client.Property{Name: codec.PropertyStepKey, Value: a.Key(name, key)})
 	return &child
 }
 

@@ -1,6 +1,7 @@
 package attempt
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -45,16 +46,16 @@ func (a *Attempt) load() error {
 	return err
 }
 
-// reload reads one step, which the broker has just reported, and its signal.
+// reload reads one step, which the broker has just reported.
 func (a *Attempt) reload(name string) (*savedStep, error) {
 	saved, err := a.list(name)
 	if err == nil && saved[name] == nil {
 		err = a.Stop(postponed(fmt.Errorf("the broker has lost step %q", name)))
 	}
-	return saved[name], err
+	return saved[name], cmp.Or(err, a.checkNotLost(saved[name]))
 }
 
-// list reads the steps with a name, or all steps, and notes the signals among them.
+// list reads the steps with a name, or all steps.
 func (a *Attempt) list(name string) (map[string]*savedStep, error) {
 	ctx, release := a.requestContext()
 	defer release()
@@ -64,17 +65,14 @@ func (a *Attempt) list(name string) (map[string]*savedStep, error) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.full = a.full || list.Full
+	a.full, a.rewinds = a.full || list.Full, max(a.rewinds, list.Rewinds)
 	saved := map[string]*savedStep{}
 	for i := range list.Steps {
 		switch s := &list.Steps[i]; {
-		case s.State == protocol.StepLost: // its work has happened, so it must neither run again nor count as failed
-			return nil, a.stopLocked(mistake("%s is lost: %s", describe(s), s.Value))
-		case s.Kind == protocol.StepSignal:
-			if a.signals == nil {
-				a.signals = map[string][]byte{}
-			}
-			a.signals[s.Name] = s.Value
+		case s.Kind == protocol.StepRewind:
+		case s.State == protocol.StepLost && s.Name == "":
+			return nil, a.stopLocked(lost("a saved step", s))
+		case s.Kind == protocol.StepSignal: // its wait has the value
 		case s.Kind != protocol.StepChild:
 			saved[s.Name] = &savedStep{Step: *s}
 		case saved[s.Name] != nil:
@@ -87,14 +85,34 @@ func (a *Attempt) list(name string) (map[string]*savedStep, error) {
 	return saved, nil
 }
 
-func describe(s *client.Step) string {
-	switch {
-	case s.Name == "":
-		return "a saved step"
-	case s.Kind == protocol.StepChild:
-		return fmt.Sprintf("the result of child %s of step %q", s.ID, s.Name)
+// checkNotLost rejects the job if the step s, which may be nil, has lost a value. Its work has happened, so it must neither
+// run again nor count as failed.
+func (a *Attempt) checkNotLost(s *savedStep) error {
+	if s == nil {
+		return nil
 	}
-	return fmt.Sprintf("the value of step %q", s.Name)
+	if s.State == protocol.StepLost {
+		return a.Stop(lost(fmt.Sprintf("the value of step %q", s.Name), &s.Step))
+	}
+	for _, c := range s.children {
+		if c.State == protocol.StepLost {
+			return a.Stop(lost(fmt.Sprintf("the result of child %s of step %q", c.ID, s.Name), c))
+		}
+	}
+	return nil
+}
+
+func lost(what string, s *client.Step) error {
+	return mistake("%s is lost: %s; %s", what, clip(string(s.Value), minReasonBytes), fromStepAdvice)
+}
+
+// tryChange applies changes that need client.Delivery.HasStepRecovery, and without which the job is still safe.
+func (a *Attempt) tryChange(changes []client.StepChange) {
+	if len(changes) > 0 && a.d.HasStepRecovery {
+		ctx, release := a.requestContext()
+		defer release()
+		_, _, _ = a.d.ChangeSteps(ctx, changes)
+	}
 }
 
 // change applies changes to steps. An error has stopped the attempt. The saving of a value is repeated for as long as
@@ -107,10 +125,10 @@ func (a *Attempt) change(changes ...client.StepChange) ([]protocol.StepResult, e
 		if err == nil {
 			a.mu.Lock()
 			defer a.mu.Unlock()
-			a.full = a.full || full
+			a.full, a.hasNewStep = a.full || full, a.hasNewStep || changes[0].Op.AddsStep()
 			return results, nil
 		}
-		if changes[0].Op == protocol.SaveValue && isTemporary(err) && a.ctx.Err() == nil {
+		if op := changes[0].Op; (op == protocol.SaveValue || op == protocol.SaveFailure) && isTemporary(err) && a.ctx.Err() == nil {
 			select {
 			case <-time.After(pause):
 			case <-a.ctx.Done():

@@ -13,80 +13,13 @@ import (
 
 // Unless a method says otherwise, its error has stopped the attempt, and the job's code should return it.
 
-// BeginRun begins a step that runs a function. If the step is saved, it returns the value. Otherwise the caller runs the
-// function, and must then call Save or AbandonRun.
-func (a *Attempt) BeginRun(name string) (value []byte, saved bool, err error) {
-	s, err := a.enter(name, protocol.StepRun, false)
-	if err != nil {
-		return nil, false, err
-	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if s != nil {
-		a.replayed[name] = s
-		return s.Value, true, nil
-	}
-	if a.stopped != nil { // a concurrent step has suspended the job, and does not wait for this one
-		return nil, false, a.stopped
-	}
-	a.used[name] = true
-	a.running++
-	return nil, false, nil
-}
-
-// Save saves the value of a function that has run for the given time. It returns the stored value, which differs only if
-// the step was saved before. After NextIsNew, the call of BeginRun may be omitted.
-func (a *Attempt) Save(name string, value []byte, ran time.Duration) ([]byte, error) {
-	a.mu.Lock()
-	isRunning, finished := a.used[name], a.finished
-	a.mu.Unlock()
-	if finished {
-		return nil, errFinished
-	}
-	if !isRunning {
-		if stored, saved, err := a.BeginRun(name); err != nil || saved {
-			return stored, err
-		}
-	}
-	defer a.endRun(name, true)
-	results, err := a.change(client.StepChange{Op: protocol.SaveValue, Name: name, Value: value, Duration: ran})
-	if err != nil || results[0].Added {
-		return value, err
-	}
-	s, err := a.reload(name)
-	if err != nil {
-		return nil, err
-	}
-	return s.Value, nil
-}
-
-// AbandonRun ends a step whose function has failed, or whose saved value the caller has stopped waiting for. Its name can
-// be used again.
-func (a *Attempt) AbandonRun(name string) { a.endRun(name, false) }
-
-func (a *Attempt) endRun(name string, keepName bool) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.replayed[name] != nil {
-		delete(a.used, name)
-	}
-	if !a.used[name] {
-		return
-	}
-	if a.used[name] = false; !keepName {
-		delete(a.used, name)
-	}
-	a.running--
-	a.changed.Broadcast()
-}
-
 // Sleep returns nil if the time d has passed since the step first began. Otherwise it suspends the job.
 func (a *Attempt) Sleep(name string, d time.Duration) error {
-	s, err := a.enter(name, protocol.StepSleep, true)
+	defer a.leave(name)
+	s, err := a.enter(name, protocol.StepSleep, false)
 	if err != nil {
 		return err
 	}
-	defer a.leave()
 	_, err = a.await(s, client.StepChange{Op: protocol.StartSleep, Name: name, Duration: d})
 	return err
 }
@@ -106,36 +39,46 @@ func (a *Attempt) await(s *savedStep, changes ...client.StepChange) (protocol.St
 	return 0, a.suspend()
 }
 
-// Wait returns the value of the signal with a name, or suspends the job until there is one. timeout counts from when the
-// step first began, and 0 means none.
-func (a *Attempt) Wait(name string, timeout time.Duration) (value []byte, timedOut bool, err error) {
-	s, err := a.enter(name, protocol.StepWait, true)
+// Signal describes what a step waits for.
+type Signal struct {
+	Name     string        // default: the name of the step
+	Timeout  time.Duration // from when the step first began; 0 means none
+	KeepOpen bool          // signals with the name are still accepted after the time-out
+}
+
+// Wait returns the value of the oldest unread signal with a name, or suspends the job until there is one.
+func (a *Attempt) Wait(name string, signal Signal) (value []byte, timedOut bool, err error) {
+	change := client.StepChange{Op: protocol.AwaitSignal, Name: name, Duration: signal.Timeout}
+	if signal.Name != name {
+		change.Key = signal.Name
+	}
+	if signal.KeepOpen {
+		change.Op = protocol.AwaitSignalKeepOpen
+	}
+	defer a.leave(name)
+	s, err := a.enter(name, protocol.StepWait, false)
+	if err == nil && (signal.KeepOpen || change.Key != "") {
+		err = a.RequireRecovery(name)
+	}
 	if err != nil {
 		return nil, false, err
 	}
-	defer a.leave()
-	state, err := a.await(s, client.StepChange{Op: protocol.AwaitSignal, Name: name, Duration: timeout})
-	if err != nil || state == protocol.StepTimedOut {
-		return nil, err == nil, err
-	}
-	value, ok := a.signal(name)
-	if !ok {
-		if _, err = a.reload(name); err == nil {
-			value, _ = a.signal(name)
+	switch state, err := a.await(s, change); {
+	case err != nil:
+		return nil, false, err
+	case state == protocol.StepTimedOut:
+		a.addFailure(&failure{step: name, kind: timedOutStep})
+		return nil, true, nil
+	case s == nil || !s.HasValue:
+		if s, err = a.reload(name); err != nil {
+			return nil, false, err
 		}
 	}
-	return value, false, err
-}
-
-func (a *Attempt) signal(name string) (value []byte, ok bool) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	value, ok = a.signals[name]
-	return value, ok
+	return s.Value, false, nil
 }
 
 // Send sends a child that the job does not await, unless the step has sent one before, and returns the child's id.
-func (a *Attempt) Send(name string, m *client.Message) (client.MessageID, error) {
+func (a *Attempt) Send(name string, child Child) (client.MessageID, error) {
 	s, err := a.enter(name, protocol.StepSend, false)
 	if err != nil {
 		return client.MessageID{}, err
@@ -143,7 +86,8 @@ func (a *Attempt) Send(name string, m *client.Message) (client.MessageID, error)
 	if s != nil {
 		return s.ID, nil
 	}
-	results, err := a.change(client.StepChange{Op: protocol.SendChild, Name: name, Child: a.childOf(m, name, "")})
+	child.Key = ""
+	results, err := a.change(a.sending(protocol.SendChild, name, child))
 	if err != nil {
 		return client.MessageID{}, err
 	}
@@ -153,8 +97,9 @@ func (a *Attempt) Send(name string, m *client.Message) (client.MessageID, error)
 // maxListedBytes is the size of the largest value that ListSaved returns.
 const maxListedBytes = 1024
 
-// ListSaved returns the sleeps that have ended and the functions' small values, so that the caller can replay those steps
-// by itself. It returns each step only once.
+// ListSaved returns steps that are done and have a small value, so that the caller can replay them by itself: runs and
+// sleeps, and with ReportsFailures also waits, sends, and the only child of a gather, if it has the empty key. It returns
+// each step only once.
 func (a *Attempt) ListSaved() (list []client.Step, err error) {
 	a.entering.Lock()
 	defer a.entering.Unlock()
@@ -164,8 +109,13 @@ func (a *Attempt) ListSaved() (list []client.Step, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for name, s := range a.saved {
-		if (s.Kind == protocol.StepRun || s.Kind == protocol.StepSleep) && s.State == protocol.StepDone && len(s.Value) <= maxListedBytes {
-			list, a.replayed[name] = append(list, s.Step), s
+		x := &s.Step
+		if only := s.children[""]; only != nil && len(s.children) == 1 && s.State == protocol.StepDone {
+			x = only
+		}
+		hasListedKind := x.Kind == protocol.StepRun || x.Kind == protocol.StepSleep || a.ReportsFailures && x.Kind != protocol.StepGather
+		if hasListedKind && x.State == protocol.StepDone && len(x.Value) <= maxListedBytes {
+			list, a.replayed[name] = append(list, *x), s
 			delete(a.saved, name)
 		}
 	}
@@ -182,7 +132,7 @@ func (a *Attempt) SentKeys(name string) ([]string, error) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	switch s := a.saved[name]; {
+	switch s := cmp.Or(a.saved[name], a.replayed[name]); {
 	case s == nil:
 		return nil, a.stopped
 	case s.Kind == protocol.StepSend:
@@ -192,23 +142,29 @@ func (a *Attempt) SentKeys(name string) ([]string, error) {
 	}
 }
 
-// Child is a job that a step sends and awaits.
+// Child is a job that a step sends.
 type Child struct {
 	Key     string // at most 255 bytes, and unique within the step
 	Message *client.Message
+	// InheritsPriority says that neither the child nor its task states a priority.
+	InheritsPriority bool
+}
+
+func (a *Attempt) sending(op protocol.StepOp, name string, c Child) client.StepChange {
+	return client.StepChange{Op: op, Name: name, Key: c.Key, Child: a.childOf(c.Message, name, c.Key), InheritPriority: c.InheritsPriority}
 }
 
 // Gather sends each child whose key the step has not sent before, and suspends the job until all children of the step
-// have ended. timeout is as for Wait. Gather returns the children in the order given, each with the state
+// have ended. timeout is as in Signal. Gather returns the children in the order given, each with the state
 // protocol.StepDone, StepFailed, StepClosed or, if timedOut is set, StepTimedOut.
 //
 // A failure becomes final when the job begins another step or succeeds.
 func (a *Attempt) Gather(name string, children []Child, timeout time.Duration) (ended []client.Step, timedOut bool, err error) {
-	s, err := a.enter(name, protocol.StepGather, true)
+	defer a.leave(name)
+	s, err := a.enter(name, protocol.StepGather, a.ReportsFailures)
 	if err != nil {
 		return nil, false, err
 	}
-	defer a.leave()
 	if len(children) == 0 {
 		return nil, false, nil
 	}
@@ -225,7 +181,7 @@ func (a *Attempt) Gather(name string, children []Child, timeout time.Duration) (
 			return nil, false, err
 		}
 	}
-	var failures []client.StepChange
+	f := &failure{step: name, kind: deadChildren}
 	ended = make([]client.Step, len(children))
 	for i, c := range children {
 		ended[i] = client.Step{Kind: protocol.StepChild, Name: name, Key: c.Key, State: protocol.StepTimedOut}
@@ -235,19 +191,29 @@ func (a *Attempt) Gather(name string, children []Child, timeout time.Duration) (
 		switch x := &ended[i]; x.State {
 		case protocol.StepOpen: // it was retried while the steps were read
 			return nil, false, a.suspend()
-		case protocol.StepTimedOut: // the time-out has cancelled a dead child, whose error the broker then forgets
+		case protocol.StepTimedOut: // a broker of version 0.6 forgets the error of a dead child at the time-out
 			if old := before[c.Key]; old != nil {
 				x.Value = old.Value
 			}
 		case protocol.StepFailed:
 			x.Value = bytes.ToValidUTF8(x.Value[:min(len(x.Value), protocol.MaxFieldBytes)], nil)
-			failures = append(failures, client.StepChange{Op: protocol.CloseChild, Name: name, Key: c.Key, Value: x.Value})
+			f.changes = append(f.changes, client.StepChange{Op: protocol.CloseChild, Name: name, Key: c.Key, Value: x.Value})
+			if x.Ending != client.EndingDead {
+				f.kind = goneChildren
+			}
+		case protocol.StepClosed:
+			if f.kind = goneChildren; s.State == protocol.StepTimedOut { // the time-out has cancelled a dead child
+				x.State = protocol.StepTimedOut
+			}
 		}
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.failures = append(a.failures, failures...)
-	return ended, s.State == protocol.StepTimedOut, nil
+	if timedOut = s.State == protocol.StepTimedOut; timedOut {
+		f.kind = timedOutStep
+	}
+	if slices.ContainsFunc(ended, func(x client.Step) bool { return x.State != protocol.StepDone }) {
+		a.addFailure(f)
+	}
+	return ended, timedOut, nil
 }
 
 // unsent returns the changes that add the step s, which may be nil, and the children that it lacks.
@@ -265,7 +231,7 @@ func (a *Attempt) unsent(name string, s *savedStep, children []Child, timeout ti
 			return nil, a.Reject("two children of step %q have the key %q: give each its own", name, c.Key)
 		}
 		if keys[c.Key] = true; s.children[c.Key] == nil && s.State != protocol.StepTimedOut {
-			changes = append(changes, client.StepChange{Op: protocol.AddChild, Name: name, Key: c.Key, Child: a.childOf(c.Message, name, c.Key)})
+			changes = append(changes, a.sending(protocol.AddChild, name, c))
 		}
 	}
 	return changes, nil

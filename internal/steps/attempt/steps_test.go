@@ -96,7 +96,7 @@ func TestMistakesRejectTheJobEvenIfItSwallowsThem(t *testing.T) {
 		"1 to 255 bytes":   func(j *job) { j.run("", "") },
 		"the limit is":     func(j *job) { j.run("a", strings.Repeat("x", protocol.MaxStepValueBytes+1)) },
 		"have the key":     func(j *job) { j.Gather("a", twins(), 0) },
-		"cannot have a de": func(j *job) { j.Send("a", &client.Message{Topic: "tasks", UniqueKey: "k"}) },
+		"cannot have a de": func(j *job) { j.Send("a", attempt.Child{Message: &client.Message{Topic: "tasks", UniqueKey: "k"}}) },
 		"two levels":       func(j *job) { j.Gather("a", make([]attempt.Child, protocol.MaxJobChildren+1), 0) },
 	} {
 		t.Run(want, func(t *testing.T) {
@@ -172,9 +172,9 @@ func TestAFormerHolderCannotChangeOrListSteps(t *testing.T) {
 func TestSignals(t *testing.T) {
 	simulate(t, func(r *rig) {
 		r.task("job", func(j *job) error {
-			early, _, _ := j.Wait("early", 0)
-			awaited, _, _ := j.Wait("awaited", time.Hour)
-			_, timedOut, _ := j.Wait("late", time.Second)
+			early, _, _ := j.Wait("early", attempt.Signal{})
+			awaited, _, _ := j.Wait("awaited", attempt.Signal{Timeout: time.Hour})
+			_, timedOut, _ := j.Wait("late", attempt.Signal{Timeout: time.Second})
 			ran, _ := j.run("run", "own")
 			return j.answer(fmt.Sprint(string(early), string(awaited), timedOut, ran), j.Sleep("nap", 5*time.Second))
 		})
@@ -387,7 +387,7 @@ func TestOfTwoStepsThatWaitAtTheSameTimeTheSecondRejectsTheJob(t *testing.T) {
 			r.server.Load().Drop(brokertest.ToClients, protocol.OpStep, 1) // keeps the first step in progress
 			go j.Sleep("nap", time.Second)
 			time.Sleep(time.Millisecond)
-			j.Wait("approved", 0)
+			j.Wait("approved", attempt.Signal{})
 			return nil
 		})
 		r.work("tasks")
@@ -401,7 +401,7 @@ func TestAfterARestoreTheMissingStepsRunAgainWithTheSameKeys(t *testing.T) {
 		r.task("child", func(j *job) error { return j.answer(attempt.Key(j.d, ""), nil) })
 		r.task("parent", func(j *job) error {
 			j.run("before", "")
-			if _, _, err := j.Wait("go", 0); err != nil {
+			if _, _, err := j.Wait("go", attempt.Signal{}); err != nil {
 				return err
 			}
 			j.run("after", "")
@@ -555,7 +555,7 @@ func TestTheCopyOfADeadChildHasNewKeys(t *testing.T) {
 			return nil
 		})
 		r.task("job", func(j *job) error {
-			_, err := j.Send("child", message("child", ""))
+			_, err := j.Send("child", attempt.Child{Message: message("child", "")})
 			return err
 		})
 		r.work("tasks")

@@ -30,7 +30,7 @@ from ._errors import (
 )
 from ._job import Job, current_job
 from ._message import JobState, Message, Priority, Sending, Sent
-from ._result import Chunk, JobStatus, Result
+from ._result import Chunk, JobStatus, JobStep, Result
 from ._sender.sender import Sender
 from ._task import AsyncTask, Task, TaskJob, TaskMessage, TaskSender
 from ._version import __version__
@@ -50,6 +50,7 @@ __all__ = [
     "JobNotFound",
     "JobState",
     "JobStatus",
+    "JobStep",
     "Message",
     "NoResult",
     "NotDone",

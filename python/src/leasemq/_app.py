@@ -13,7 +13,7 @@ from . import _rules
 from ._definition import DEFAULT_TOPIC, Definition, check_switch
 from ._errors import Error
 from ._job import Job
-from ._message import Duration, Priority, check_name, milliseconds
+from ._message import UNSTATED_PRIORITY, Duration, Priority, check_name, milliseconds
 from ._sender.sender import Sender
 from ._signature import check_function, check_signature
 from ._task import AsyncTask, RemoteTaskDecorator, Task, TaskDecorator, TaskSender
@@ -151,11 +151,12 @@ class _TaskDecorators:
         topic: str = DEFAULT_TOPIC,
         retries: int | None = None,
         timeout: Duration | None = None,
-        priority: Priority = "normal",
+        priority: Priority = UNSTATED_PRIORITY,
         cron: str | None = None,
         zone: str | None = None,
         skip_if_open: bool | None = None,
         steps: bool = False,
+        step_retries: int | None = None,
     ) -> TaskDecorator: ...
     def task(
         self,
@@ -166,11 +167,12 @@ class _TaskDecorators:
         topic: str = DEFAULT_TOPIC,
         retries: int | None = None,
         timeout: Duration | None = None,
-        priority: Priority = "normal",
+        priority: Priority = UNSTATED_PRIORITY,
         cron: str | None = None,
         zone: str | None = None,
         skip_if_open: bool | None = None,
         steps: bool = False,
+        step_retries: int | None = None,
     ) -> Any:
         """Makes a ``def`` or ``async def`` function a task, so that ``function.send(...)`` runs it in a worker.
 
@@ -187,11 +189,22 @@ class _TaskDecorators:
         gets Cancelled from its next call of Job.progress. If it still runs after --kill-after, its process is ended.
 
         With ``steps=True``, the function can use leasemq.step. Keep the option until the task's last job has ended.
+        ``step_retries`` implies it, and gives every step.run the effect of ``step.options(retries=step_retries)``.
         """
 
         def register(function: Callable[..., object]) -> Task[Any, Any] | AsyncTask[Any, Any]:
             task = Definition(
-                function, name, topic, priority, retries, cron, zone, skip_if_open, timeout=timeout, steps=steps
+                function,
+                name,
+                topic,
+                priority,
+                retries,
+                cron,
+                zone,
+                skip_if_open,
+                timeout=timeout,
+                steps=steps,
+                step_retries=step_retries,
             )
             self._add_task(task)
             return AsyncTask(self._get_sender, task) if task.is_async else Task(self._get_sender, task)
@@ -199,7 +212,7 @@ class _TaskDecorators:
         return register if function is None else register(function)
 
     def remote_task(
-        self, name: str, *, topic: str = DEFAULT_TOPIC, priority: Priority = "normal"
+        self, name: str, *, topic: str = DEFAULT_TOPIC, priority: Priority = UNSTATED_PRIORITY
     ) -> RemoteTaskDecorator:
         """Declares a task that another program runs, in any language. The function supplies only the types."""
         if not isinstance(name, str):

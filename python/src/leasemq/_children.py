@@ -11,10 +11,11 @@ from contextlib import ExitStack
 from typing import Any
 
 from ._errors import Reject
-from ._message import Message, Sent, milliseconds, to_bytes, to_json
+from ._message import UNSTATED_PRIORITY, Message, Sent, milliseconds, to_bytes, to_json
 from ._sender import wire
 from ._sender.sender import Sender
 from ._steps import MAX_NAME_BYTES, Exchange, Line, Steps
+from ._stepvalues import decode_saved
 from ._task import TaskMessage
 
 MAX_CHILDREN = 10_000
@@ -23,22 +24,25 @@ _PART_BYTES = 256 << 10  # with one more child of the largest size, a line stays
 
 
 class Failed(Reject):
-    """A child has ended without being done, or a signal does not fit its type. Unless it is caught, the job is dead.
+    """A function or a child has failed, or a signal does not fit its type. Uncaught, it rejects the job.
 
-    ``step`` is the step's name. ``id`` is that of the child, ``state`` is how it has ended, such as "dead" or
-    "cancelled", and ``error`` is the reason. If gather raises it, these describe one child that has failed,
-    ``failures`` has a Failed for each such key, and ``results`` has the results of the other children.
+    ``step`` is the step's name, and ``error`` is the reason. For a function, ``error_type`` is the name of its
+    exception's class. For a child, ``id`` is its id, and ``state`` is how it has ended, such as "dead" or "cancelled",
+    or "done" if it lacks its result. If gather raises it, these describe one child that has failed, ``failures`` has a
+    Failed for each such key, and ``results`` has the results of the other children.
     """
 
-    def __init__(self, text: str, step: str = "", id: str = "", state: str = "", error: str = "") -> None:
+    def __init__(
+        self, text: str, step: str = "", id: str = "", state: str = "", error: str = "", error_type: str = ""
+    ) -> None:
         super().__init__(text)
-        self.step, self.id, self.state, self.error = step, id, state, error
+        self.step, self.id, self.state, self.error, self.error_type = step, id, state, error, error_type
         self.failures: dict[Any, Failed] = {}
         self.results: dict[Any, Any] = {}
 
 
 class Timeout(Failed):
-    """The timeout of call or gather has passed. The unfinished children are cancelled, but may already have acted."""
+    """The timeout of a step has passed. Its function or its children are stopped, but may already have acted."""
 
 
 def by_key(steps: Steps, name: str, children: Iterable[tuple[object, object]]) -> dict[str, TaskMessage[Any]]:
@@ -79,7 +83,10 @@ def send(steps: Steps, op: str, name: str, children: Mapping[str, TaskMessage[An
     lines: dict[str, Line] = {key: {"child_key": key} for key in children}
     sent = set()
     if not steps.is_new(name):
-        sent = set((yield from steps.request("list_sent", name=name)).get("child_keys", ()))
+        listed = yield from steps.ask("list_sent", name=name)
+        if op != "gather" or listed.get("stopped") != "suspended":
+            steps.accept(listed)
+        sent = set(listed.get("child_keys", ()))
     batches: dict[tuple[Sender, str], list[str]] = {}
     for key, child in children.items():
         if key not in sent:
@@ -114,7 +121,7 @@ def _fields_of(steps: Steps, name: str, topic: str, message: Message) -> Line:
         "key": message.key,
         "order_key": message.order_key,
         "properties": dict(message.properties or {}),
-        "priority": message.priority != "normal" and message.priority,
+        "priority": message.priority is not UNSTATED_PRIORITY and message.priority,
         "start_within_ms": message.start_within and milliseconds("start_within", message.start_within),
     }
     return fields | {field: value for field, value in optional.items() if value}
@@ -141,12 +148,18 @@ def data_of(fields: Line) -> bytes:
 def outcome_of(steps: Steps, name: str, key: str, child: TaskMessage[Any], ended: Line) -> Any:
     """Returns the result of a child, or a Failed."""
     id, task = ended.get("id", ""), child._definition
+    what = f"step {name!r}: the child {key!r}" if key else f"step {name!r}: the job of {task}"
     if ended["state"] == "done":
         try:
-            return task.codec.decode_result(data_of(ended))
+            return decode_saved(task.codec, data_of(ended), steps, name)
         except Exception as error:  # the application's validators can raise anything
-            raise steps.decline(f"the result of the job {id} of step {name!r} does not fit {task}: {error}") from None
-    what = f"step {name!r}: the child {key!r}" if key else f"step {name!r}: the job of {task}"
+            if ended.get("data") or ended.get("data_base64"):
+                why = f"the result of the job {id} of step {name!r} does not fit {task}: {error}"
+                raise steps.decline(why) from None
+        steps.note_misfit(name, "gather")  # no deployment can supply the result
+        reason = "it has no result, because it raised Duplicate without one or returned None"
+        return Failed(f"{what} is done, but {reason}", name, id, "done", reason)
+    steps.note_failure(name)
     state, reason = ended.get("ending", "ended"), ended.get("error", "")
     why = f": {reason}" if reason else ""
     if ended["state"] == "timed_out":
@@ -160,7 +173,7 @@ def failure_of(outcomes: dict[Any, Any]) -> Failed | None:
     if not failures:
         return None
     first = min(failures.values(), key=lambda failure: not isinstance(failure, Timeout))
-    # Only one attempt knows the error of a child that has timed out, so it must not decide which child is first.
+    # A broker of version 0.6 forgets the error of a child that has timed out, so it must not decide which is first.
     named = min(failures.values(), key=lambda failure: (type(failure) is not type(first), not failure.error))
     text = str(named) + (f"; {len(failures)} of {len(outcomes)} children have failed" if len(failures) > 1 else "")
     whole = type(first)(text, first.step, first.id, first.state, first.error)

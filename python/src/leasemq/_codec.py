@@ -83,6 +83,10 @@ class Codec:
     def decode_result(self, data: bytes) -> Any:
         return self._result.decode(b'{"result":%b}' % data)["result"]
 
+    def unknown_field(self, data: bytes) -> str:
+        """Returns the path of a field that decode_result ignores, or ""."""
+        return self._result.unknown_field(b'{"result":%b}' % data) if b"{" in data else ""
+
 
 class _Fields:
     """A JSON object with typed fields. Other fields, at any depth, are ignored in a result, and otherwise refused."""
@@ -171,6 +175,15 @@ class _Fields:
             raise ValueError(describe(error)) from None
         except TypeError as error:
             raise ValueError(str(error)) from None
+
+    def unknown_field(self, data: bytes) -> str:
+        try:
+            self._validate_json(self._repair(data), extra="forbid" if self._unknown else None)
+        except pydantic.ValidationError as error:
+            for problem in error.errors():
+                if problem["type"] in ("extra_forbidden", "unexpected_keyword_argument"):
+                    return ".".join(map(str, problem["loc"][1:]))
+        return ""
 
     def round_trip(self, values: dict[str, Any]) -> tuple[bytes, dict[str, Any]]:
         """Returns the JSON of the values, and what its receiver gets."""

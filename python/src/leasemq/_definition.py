@@ -33,6 +33,7 @@ class Definition:
 
     timeout_ms: int | None = None
     has_steps = False
+    step_retries: int | None = None
 
     def __init__(
         self,
@@ -47,6 +48,7 @@ class Definition:
         remote: bool = False,
         timeout: Duration | None = None,
         steps: bool = False,
+        step_retries: int | None = None,
     ) -> None:
         if not inspect.isroutine(inspect.unwrap(function)):
             raise TypeError(f"a task must be a function, not {type(function).__name__}; pass options by keyword")
@@ -54,7 +56,8 @@ class Definition:
         self.name = _default_name(function) if name is None else name
         self.topic, self.priority, self.retries = topic, priority, retries
         self.cron, self.zone, self.skip_if_open, self.remote = cron, zone, skip_if_open, remote
-        self.has_steps = check_switch("steps", steps)
+        self.has_steps = check_switch("steps", steps) or step_retries is not None
+        self.step_retries = step_retries
         self.is_async = inspect.iscoroutinefunction(function)
         self._signature = signature_of(function)
         self._required = [p.name for p in self._signature.parameters.values() if p.default is p.empty]
@@ -94,6 +97,8 @@ class Definition:
         check_priority(self.priority)
         if self.retries is not None:
             check_retries(self.retries, f"{self}: ")
+        if self.step_retries is not None:
+            check_retries(self.step_retries, f"{self}: step_")
         if self.cron is None:
             if self.zone is not None:
                 raise ValueError(f"{self}: zone needs cron")

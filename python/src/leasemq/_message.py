@@ -10,13 +10,22 @@ from dataclasses import KW_ONLY, dataclass, field, fields, is_dataclass
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
-from typing import Literal, TypeAlias
+from typing import Literal, TypeAlias, cast
 from uuid import UUID
 
 Duration: TypeAlias = float | timedelta | str
 """Seconds, a timedelta, or a text with units, such as "10m" or "1h30m"."""
 
 Priority: TypeAlias = Literal["high", "normal", "low"]
+
+
+class _Unstated(str):
+    def __reduce__(self) -> tuple[type[str], tuple[str]]:
+        return str, (str(self),)
+
+
+UNSTATED_PRIORITY = cast(Priority, _Unstated("normal"))
+"""The default priority of a task. It equals "normal", but a child with this very object gets its parent's priority."""
 
 JobState: TypeAlias = Literal[
     "delayed",

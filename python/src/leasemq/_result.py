@@ -84,3 +84,24 @@ class JobStatus:
     holdup: str = field(default="", compare=False)
     """What keeps the job from starting: "no_group", "not_subscribed", "paused", "no_workers", "postponed", "busy" or
     "memory"."""
+
+
+@dataclass(frozen=True, slots=True)
+class JobStep:
+    """A stored step of a job, one of its awaited children, or a signal."""
+
+    name: str
+    kind: str
+    """One of "run", "sleep", "wait", "send", "gather", "child", "signal" or "rewind". A call is a gather."""
+    state: str
+    """One of "open", "done", "failed", "timed_out", "cancelled", "lost" or "expired". A signal can be "unread"."""
+    key: str = ""
+    """The key of a child or a signal. For a wait, the name of its signal, unless that is the step's name."""
+    value: Any = None
+    """The saved value, the signal or the child's result, as plain JSON."""
+    error: str = ""
+    child_id: str = ""
+    started_at: datetime | None = field(default=None, compare=False)
+    """In UTC. None if the broker does not know."""
+    ended_at: datetime | None = field(default=None, compare=False)
+    """In UTC. None while the step is open, or if the broker does not know."""

@@ -6,14 +6,19 @@ process can make in time.
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
+import queue
 import threading
 import uuid
-from collections.abc import Callable, Generator, Iterator, Mapping
+from collections import deque
+from collections.abc import Callable, Collection, Generator, Iterator, Mapping
+from concurrent.futures import Future
 from contextlib import contextmanager
 from functools import partial
 from typing import Any, Protocol, TypeAlias, TypeVar
 
+from ._busysteps import BusySteps
 from ._errors import Error, Reject
 
 _T = TypeVar("_T")
@@ -30,6 +35,9 @@ run.
 PARENT, STEP_KEY = "leasemq-parent", "leasemq-step-key"  # the properties of a child
 MAX_NAME_BYTES = 255
 MAX_VALUE_BYTES = 256 << 10
+TIMEOUT_TYPE = "timeout"  # the error_type of a function that has exceeded its timeout
+_AFTER_RETURN = "a step was called after its job had returned; wait for the threads and tasks that it starts"
+_MAX_KEPT_ERRORS = 32  # their tracebacks keep the variables of their functions
 
 
 class Stopped(BaseException):
@@ -47,14 +55,30 @@ class Suspended(Stopped):
     outcome = "suspended"
 
 
+class Retrying(Stopped):
+    """The function of a step has failed, and has a retry left."""
+
+    outcome = "failed"
+
+
 class Mistake(Reject):
     """The job's code has broken a rule of steps, which a retry would only repeat."""
 
 
-_STOPS: dict[str, type[BaseException]] = {"suspended": Suspended, "postponed": Stopped, "rejected": Mistake}
+_STOPS: dict[str, type[BaseException]] = {
+    "suspended": Suspended,
+    "postponed": Stopped,
+    "retrying": Retrying,
+    "rejected": Mistake,
+}
 
 
 class StepChannel(Protocol):
+    features: Collection[str]
+
+    def warn_once(self, task: str, problem: str, details: str) -> None:
+        """Reports a likely bug in a job's code, once for each task and problem."""
+
     def request_step(self, line: Line, on_reply: OnReply | None, parts: list[bytes]) -> None:
         """Writes a step line. Each of ``parts`` is a JSON array of children. Without on_reply, there is no reply."""
 
@@ -66,13 +90,24 @@ class _Job(Protocol):
 class Steps:
     """Any thread may use it."""
 
-    def __init__(self, channel: StepChannel, line: Line, job: _Job) -> None:
+    def __init__(self, channel: StepChannel, line: Line, job: _Job, retries: int | None) -> None:
         self._channel, self._number = channel, line["job"]
+        self.warn = partial(channel.warn_once, line.get("tag") or line["topic"])
+        self.retries = retries  # the task's step_retries
+        self.has_recovery = "step_recovery" in channel.features
+        self.broker_has_recovery: bool = line.get("step_recovery", False)
+        self.rewinds = 0
+        self.busy = BusySteps()
+        self.failed_tries: dict[str, BaseException] = {}  # the errors of the steps that may have a retry left
+        self._failed: set[str] = set()  # the steps whose failure the job's code has seen
+        self._unhandled: set[str] = set()  # those of them that no step has followed
+        # The exceptions of plain run steps, each with its step and with whether that was the last try.
+        self._unsaved_errors: deque[tuple[BaseException, str, bool]] = deque(maxlen=_MAX_KEPT_ERRORS)
         self._job: _Job | None = job  # None once the job has its outcome
         self._next_is_new: bool = line.get("next_is_new", False)
         self._names: dict[str, object] = {}
         self._abandoned: set[str] = set()  # such a step may be saved, if its replay was cancelled
-        self._waiting: dict[None, str] = {}  # the step that may suspend the job; setdefault needs no lock
+        self._waiting: dict[str, bool] = {}  # the steps that may suspend the job, and whether they await children
         self._unannounced: set[str] = set()  # the running steps whose begin line was omitted
         self._writing = threading.RLock()  # guards that set until the line that depends on it is written
         self._stop: tuple[type[BaseException], str] | None = None
@@ -80,7 +115,7 @@ class Steps:
         self._saved: dict[str, Line] | None = {} if self._next_is_new else None  # the reply to list_saved
 
     def replay(self, name: str, kind: str) -> Line | None:
-        """Returns the entry of a run or sleep step that has ended, if the step needs no line.
+        """Returns the entry of a step that is done, if the step needs no line.
 
         The first call asks for the entries. It does not wait for them, because concurrent steps could overtake it.
         """
@@ -98,7 +133,7 @@ class Steps:
         """Reports whether the step that begins is known to be unsaved, and to need nothing done before it."""
         if self._has_listed and (self._saved is None or name in self._saved):  # next_is_new ignores the listed steps
             return False
-        return self._next_is_new and name not in self._abandoned and self._waiting.get(None, name) == name
+        return self._next_is_new and name not in self._abandoned and len(self._waiting) <= (name in self._waiting)
 
     def begin_if_new(self, name: str) -> bool:
         """Begins a run step without a line, if is_new allows that. Most steps then cost one line instead of two."""
@@ -109,9 +144,13 @@ class Steps:
 
     def release(self) -> None:
         self._job = None
+        self.failed_tries.clear()
+        self._unsaved_errors.clear()
 
     def override(self, error: BaseException | None) -> BaseException | None:
         """Returns what decides the outcome, given what the function or its hooks have raised."""
+        if error and not self._stop and self._job and (origin := self._find_unsaved(error, set())):
+            self._job.is_last_attempt |= origin[1]  # the steps that were saved since do not give it new retries
         if not self._stop or type(error) is self._stop[0]:
             return error
         return self._stop[0](self._stop[1])
@@ -121,7 +160,11 @@ class Steps:
         if self._stop:
             raise self._stop[0](self._stop[1])
         if self._job is None:
-            raise Error("a step was called after its job had returned; wait for the threads and tasks that it starts")
+            raise Error(_AFTER_RETURN)
+
+    def require_recovery(self, name: str) -> None:
+        if not self.has_recovery:
+            raise self.decline(f"the leasemq binary is too old for the options of step {name!r}; upgrade it")
 
     def reject(self, text: str) -> BaseException:
         """Stops the attempt because of a mistake in the job's code, and returns the exception to raise."""
@@ -140,6 +183,8 @@ class Steps:
     def claim(self, name: str) -> None:
         """Begins the step with a name."""
         self.check()
+        if self.busy.is_closed:
+            raise Error(_AFTER_RETURN)
         try:
             check_step_name(name)
         except (TypeError, ValueError) as error:
@@ -149,27 +194,77 @@ class Steps:
                 f"the step name {name!r} is used twice: give each step its own name, and number them in a loop"
             )
 
-    def abandon(self, name: str) -> None:
-        """Ends a step whose function has failed, or whose beginning was interrupted. Its name can be used again."""
+    def proceed(self, name: str) -> Exchange[None]:
+        """Makes the failures final that the job's code has seen before it began this step."""
+        self._unhandled.discard(name)  # the code tries that step again
+        if self._unhandled and self.has_recovery:
+            yield from self.request("proceed", name=name, failed=(failed := list(self._unhandled)))
+            self._unhandled.difference_update(failed)
+
+    def note_failure(self, name: str) -> None:
+        """Is called just before the job's code learns that a step has failed or timed out."""
+        self._failed.add(name)
+        self._unhandled.add(name)
+
+    def note_misfit(self, name: str, kind: str) -> None:
+        """Like note_failure, for a signal of the wrong type or a child without a result."""
+        if self.has_recovery:
+            self.tell("misfit", name=name, kind=kind)
+        self.note_failure(name)
+
+    def fail_unsaved(self, name: str, error: BaseException, fields: Line) -> Exchange[None]:
+        """Ends a plain run step whose function has failed. Its name can be used again."""
+        self._unsaved_errors.append((error, name, bool(self._job and self._job.is_last_attempt)))
+        self.abandon(name, "fail", **fields)
+        yield None  # the tasks that were started together with this one do not follow its failure
+        self.note_failure(name)
+
+    def report_escape(self, error: BaseException | None) -> None:
+        """Names the step whose failure has ended the job's code with this error, if there is one."""
+        if error is None or self._stop or not self.has_recovery:
+            return
+        if isinstance(error, Reject) and (name := str(getattr(error, "step", ""))) in self._failed:
+            self.tell("escape", name=name)
+        elif origin := self._find_unsaved(error, set()):
+            self.tell("escape", name=origin[0])
+
+    def _find_unsaved(self, error: object, seen: set[int]) -> tuple[str, bool] | None:
+        """Returns the plain run step that has raised the error or its cause, and whether that was its last try."""
+        if not self._unsaved_errors or not isinstance(error, BaseException) or id(error) in seen:
+            return None
+        seen.add(id(error))
+        for raised, name, was_last in reversed(self._unsaved_errors.copy()):
+            if raised is error:
+                return name, was_last
+        members = getattr(error, "exceptions", ())
+        causes = (*(members if isinstance(members, tuple) else ()), error.__cause__, error.__context__)
+        return next(filter(None, (self._find_unsaved(cause, seen) for cause in causes)), None)
+
+    def abandon(self, name: str, op: str = "abandon", **fields: object) -> None:
+        """Ends a run step without saving anything. Its name can be used again."""
         self._abandoned.add(name)
-        self.tell("abandon", name=name)
+        self.tell(op, name=name, **fields)
         del self._names[name]
 
     @contextmanager
-    def waiting(self, name: str) -> Iterator[None]:
-        """Surrounds a step that may suspend the job."""
-        if (other := self._waiting.setdefault(None, name)) != name:
-            raise self.reject(
-                f"the steps {other!r} and {name!r} wait at the same time: wait for one after the other, or gather the"
-                " children in one step"
-            )
+    def waiting(self, name: str, for_children: bool = False) -> Iterator[None]:
+        """Surrounds a step that may suspend the job. Only steps that await children may overlap."""
+        with self._writing:
+            other = next(iter(self._waiting), None)
+            if other is not None and not (for_children and self._waiting[other]):
+                raise self.reject(
+                    f"the steps {other!r} and {name!r} wait at the same time: to wait for the first of several events,"
+                    " let each send the same signal, and use the timeout of that one wait as the timer"
+                )
+            self._waiting[name] = for_children
         try:
             yield
         except BaseException:
             self._next_is_new = False  # the reply may still be on its way
             raise
         finally:
-            self._waiting.clear()
+            with self._writing:
+                del self._waiting[name]
 
     def tell(self, op: str, **fields: object) -> None:
         """Writes a line that needs no reply."""
@@ -182,18 +277,22 @@ class Steps:
             if op in ("save", "abandon"):
                 self._unannounced.discard(fields["name"])
             else:  # the line may stop the attempt, after which only the steps that have begun can be saved
+                self._next_is_new &= op != "fail"
                 while self._unannounced:
                     self._channel.request_step({**head, "op": "begin", "name": self._unannounced.pop()}, None, [])
             self._channel.request_step({**head, "op": op, **fields}, on_reply, parts)
 
     def ask(self, op: str, parts: list[bytes] | None = None, **fields: object) -> Exchange[Line]:
         """Writes a line, and returns the reply. It has stopped the attempt if it has the field ``stopped``."""
-        if op != "save" or self._job is None:  # a function that has run is saved even in a stopped attempt
+        # A function that has run is reported even in a stopped attempt, and a step that has begun sends its children.
+        is_suspended = self.has_recovery and self._stop and self._stop[0] is Suspended
+        if self._job is None or not (op in ("save", "fail") or (is_suspended and op in ("list_sent", "gather"))):
             self.check()
         reply: Line = yield lambda deliver: self._write(op, fields, partial(self._receive, deliver), parts or [])
         return reply
 
     def _receive(self, deliver: OnReply, reply: Line) -> None:
+        self.rewinds = max(self.rewinds, reply.get("rewinds", 0))
         self._next_is_new = reply.get("next_is_new", False)
         if job := self._job:
             job.is_last_attempt = reply.get("last_attempt", False)
@@ -209,6 +308,54 @@ class Steps:
         if "stopped" in reply:
             self.check()
         return reply
+
+
+def _ask(write: Callable[[OnReply], None]) -> Line:
+    replies: queue.SimpleQueue[Line] = queue.SimpleQueue()  # far cheaper than a Future; gevent replaces this attribute
+    write(replies.put)
+    return replies.get()
+
+
+async def _aask(write: Callable[[OnReply], None]) -> Line:
+    reply: Future[Line] = Future()
+    reply.set_running_or_notify_cancel()  # cancelling a task that awaits it must not cancel it
+    write(reply.set_result)
+    return await asyncio.wrap_future(reply)
+
+
+def complete(exchange: Exchange[_T]) -> _T:
+    try:
+        write = next(exchange)
+        while True:
+            try:
+                reply = _ask(write) if write else None
+            except BaseException as error:
+                write = exchange.throw(error)
+            else:
+                write = exchange.send(reply)
+    except StopIteration as returned:
+        value: _T = returned.value
+        return value
+
+
+async def acomplete(exchange: Exchange[_T]) -> _T:
+    try:
+        write = next(exchange)
+        while True:
+            try:
+                reply = await (_aask(write) if write else asyncio.sleep(0))
+            except BaseException as error:
+                write = exchange.throw(error)
+            else:
+                write = exchange.send(reply)
+    except StopIteration as returned:
+        value: _T = returned.value
+        return value
+
+
+def timeout_fields(timeout_ms: int) -> Line:
+    """Returns the error of a function that has exceeded its timeout, for a fail line."""
+    return {"error_type": TIMEOUT_TYPE, "error": f"its function exceeded the timeout of {timeout_ms / 1000:g}s"}
 
 
 def key_of(id: str, properties: Mapping[str, str], group: str, *parts: str) -> str:

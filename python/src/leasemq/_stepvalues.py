@@ -12,12 +12,13 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 from ._signature import signature_of
-from ._steps import MAX_VALUE_BYTES
+from ._steps import MAX_VALUE_BYTES, Steps
+from ._untyped import UntypedCodec, without_shape
 
 if TYPE_CHECKING:
     from ._codec import Codec
 
-_of_function: weakref.WeakKeyDictionary[object, Codec] = weakref.WeakKeyDictionary()
+_of_function: weakref.WeakKeyDictionary[object, Codec | UntypedCodec] = weakref.WeakKeyDictionary()
 
 
 def codec_of_type(annotation: object) -> Codec:
@@ -42,14 +43,15 @@ def _new_codec(annotation: object, _cache_key: str = "") -> Codec:
     return Codec(function, (), ())
 
 
-def codec_of_function(function: Callable[..., object]) -> Codec:
-    """Returns the codec for what a function returns. Raises TypeError if its annotation is missing or unusable."""
+def codec_of_function(function: Callable[..., object]) -> Codec | UntypedCodec:
+    """Returns the codec for what a function returns. Raises TypeError if its annotation is unusable."""
     while isinstance(function, functools.partial):
         function = function.func
     identity = getattr(function, "__func__", function)  # each access to a method makes a new object
     with suppress(KeyError, TypeError):
         return _of_function[identity]
-    codec = codec_of_type(function if isinstance(function, type) else _return_type(function))
+    annotation = function if isinstance(function, type) else _return_type(function)
+    codec = UntypedCodec() if annotation is inspect.Signature.empty else codec_of_type(annotation)
     with suppress(TypeError):  # it cannot be hashed or weakly referenced
         _of_function[identity] = codec
     return codec
@@ -61,10 +63,7 @@ def _return_type(function: Callable[..., object]) -> object:
     with suppress(ValueError):  # many functions in C have no signature
         annotation = signature_of(function).return_annotation
     if annotation is inspect.Signature.empty:
-        raise TypeError(
-            f"{getattr(function, '__name__', 'the function')} has no return annotation, which is needed to decode its"
-            " saved value: add one, or call it from a def that has one"
-        )
+        return annotation
     inner = inspect.unwrap(function)
     names = getattr(inner if inspect.isroutine(inner) else type(inner).__call__, "__globals__", {})
     try:
@@ -74,7 +73,18 @@ def _return_type(function: Callable[..., object]) -> object:
         raise TypeError(f"the return annotation must exist at run time, but {error}") from None
 
 
-def encode(codec: Codec, value: object) -> bytes:
+def decode_saved(codec: Codec | UntypedCodec, data: bytes, steps: Steps, name: str) -> Any:
+    """Decodes the value of a step, which another version of the code may have saved."""
+    if isinstance(codec, UntypedCodec):
+        return codec.decode_result(data)
+    value = codec.decode_result(data := without_shape(data))
+    if field := codec.unknown_field(data):
+        details = f"step {name!r} has the field {field!r}. If it was renamed, its value is lost: keep the old name"
+        steps.warn("a saved value has a field that its type does not know", details)
+    return value
+
+
+def encode(codec: Codec | UntypedCodec, value: object) -> bytes:
     """Raises TypeError or ValueError."""
     data = codec.encode_result(value)
     if len(data) > MAX_VALUE_BYTES:

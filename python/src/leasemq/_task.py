@@ -15,8 +15,8 @@ from ._definition import Definition
 from ._errors import NoResult, OutputLost, Refused
 from ._job import Job, running_job
 from ._message import Duration, Message, Priority
-from ._result import Chunk, JobStatus, Result
-from ._sender import tracking
+from ._result import Chunk, JobStatus, JobStep, Result
+from ._sender import steplist, tracking
 from ._sender.sender import Sender
 
 _P = ParamSpec("_P")
@@ -136,18 +136,39 @@ class TaskJob(Generic[_R]):
         await self._aidentify(must_exist=True)
         return await self._sender.acancel(self.id)
 
-    def signal(self, name: str, value: object) -> bool:
-        """Stores a value for the job's step.wait with this name. Returns False if the job already has that signal."""
-        return self._sender._finish(self._signalling(name, value))
+    def steps(self) -> list[JobStep]:
+        """Returns the job's steps, children and signals in the order in which they were stored.
 
-    async def asignal(self, name: str, value: object) -> bool:
+        They stay readable for up to 24 hours after the job has finished. Raises NoResult where wait withholds a result.
+        """
+        self._identify()
+        return self._disclose(self._sender._finish(self._listing_steps()))
+
+    async def asteps(self) -> list[JobStep]:
+        """Like steps, without blocking the event loop."""
+        await self._aidentify()
+        return self._disclose(await self._sender._afinish(self._listing_steps()))
+
+    def _listing_steps(self) -> tracking.Steps[list[JobStep]]:
+        return steplist.read_steps(tracking.job_ref(self.id, self._task.topic, "", ""), self._sender._timeout)
+
+    def _disclose(self, steps: list[JobStep]) -> list[JobStep]:
+        if not self._is_confirmed:
+            raise NoResult(f"the steps of the job {self.id} are withheld: {tracking.UNCHECKED}")
+        return steps
+
+    def signal(self, name: str, value: object, *, key: str = "") -> bool:
+        """Stores a value for the job's step.wait. Returns False if the job has a signal with this name and key."""
+        return self._sender._finish(self._signalling(name, value, key))
+
+    async def asignal(self, name: str, value: object, *, key: str = "") -> bool:
         """Like signal, without blocking the event loop."""
-        return await self._sender._afinish(self._signalling(name, value))
+        return await self._sender._afinish(self._signalling(name, value, key))
 
-    def _signalling(self, name: str, value: object) -> tracking.Steps[bool]:
+    def _signalling(self, name: str, value: object, key: str) -> tracking.Steps[bool]:
         """The broker checks the task, so the user needs no right to look at the topic."""
         job = tracking.job_ref(self.id or None, self._task.topic, "" if self.id else self._unique_key, "")
-        return tracking.signal(job, name, value, self._sender._timeout, self._task.name)
+        return tracking.signal(job, name, value, self._sender._timeout, self._task.name, key)
 
     def _identify(self, end_by: float = math.inf, must_exist: bool = False) -> None:
         if not self._is_confirmed:

@@ -7,7 +7,8 @@ from datetime import datetime, timezone
 from typing import Any, NamedTuple
 
 from .._message import Message
-from .._sender import history, jobwire, wire
+from .._result import JobStep
+from .._sender import history, jobwire, steplist, wire
 from .._sender.jobwire import JobRef, WaitAnswer
 from .._sender.wire import short
 
@@ -60,10 +61,26 @@ def parse_cancel_request(body: bytes) -> JobRef:
     return _take_ref(reader)._replace(group=group)
 
 
-def parse_signal_request(body: bytes) -> tuple[JobRef, str, str, bytes]:
-    """Returns the job, the tag, the name and the value."""
+def parse_signal_request(body: bytes) -> tuple[JobRef, str, str, bytes, str]:
+    """Returns the job, the tag, the name, the value and the key."""
     reader = jobwire._Reader(body)
-    return _take_ref(reader)._replace(group=reader.text()), reader.text(), reader.text(), reader.take(reader.u32())
+    fields = _take_ref(reader)._replace(group=reader.text()), reader.text(), reader.text(), reader.take(reader.u32())
+    return *fields, reader.text() if reader.has_more() else ""
+
+
+def steps_answer(rows: list[JobStep]) -> bytes:
+    """The value of each row is bytes or None. The answer has no times."""
+    numbers = {name: number for names in (steplist.KINDS, steplist.STATES) for number, name in names.items()}
+    parts = [steplist.HEAD.pack(0, len(rows))]
+    for row in rows:
+        data = row.value or row.error.encode(errors="replace")
+        parts += (
+            bytes([numbers[row.kind], numbers.get(row.state, 0), 0]) + short(_fit(row.name)) + short(_fit(row.key)),
+            steplist.TIMES.pack(0, 0, jobwire.parse_id(row.child_id) if row.child_id else jobwire.NO_ID) + short(b""),
+            steplist.VALUE.pack(bool(row.value), len(data)) + data,
+        )
+    details = (steplist.DETAILS.pack(0, row.state == "unread") for row in rows)
+    return b"".join((*parts, struct.pack("<I", len(rows)), *details))
 
 
 def signal_answer(outcome: int, job: JobRef) -> bytes:
@@ -75,11 +92,13 @@ def id_at(offset: int) -> str:
 
 
 def parse_lookup_request(opcode: int, body: bytes) -> JobRef:
-    """Returns the job that a FIND_MESSAGE, PEEK or SHOW_ATTEMPTS asks about."""
+    """Returns the job that a FIND_MESSAGE, PEEK, SHOW_ATTEMPTS or LIST_STEPS asks about."""
     reader = jobwire._Reader(body)
     if opcode == wire.FIND_MESSAGE:
         return _take_ref(reader)
-    group, offset = ("", body[:8]) if opcode == wire.PEEK else (reader.text(), body[-8:])
+    group, offset = "", body[:8]
+    if opcode != wire.PEEK:
+        group, _topic, _queue, offset = reader.text(), reader.text(), reader.take(2), reader.take(8)
     return JobRef(jobwire.parse_id(id_at(int.from_bytes(offset, "little"))), group=group)
 
 

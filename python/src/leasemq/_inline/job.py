@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import base64
 import json
+import logging
+import warnings
 from collections.abc import Callable, Collection
 from concurrent.futures import Future
+from contextlib import suppress
 from datetime import datetime, timezone
 from typing import Any
 
@@ -25,7 +28,7 @@ _PROFILE_FAILURES = {"jobs": 25, "events": 16}
 class InlineJob:
     """One message in one group. ``subscription`` is None if the apps under test do not consume its topic."""
 
-    features: Collection[str] = ("output", "fail_delay", "steps")
+    features: Collection[str] = ("output", "fail_delay", "steps", "step_recovery")
 
     def __init__(
         self, id: str, topic: str, message: Message, subscription: Subscription | None, family: Family
@@ -40,7 +43,7 @@ class InlineJob:
         self.state: JobState = "delayed" if self.is_deferred else "ready"
         self.attempt: Attempt | None = None
         self.attempt_over: Future[None] = Future()
-        self.attempts = self._failures = self._suspensions = 0
+        self.attempts = self.failures = self._suspensions = 0
         self._error = self._progress = self.traceback = ""
         self._checkpoint = self._result = b""
         self._result_kind = 0
@@ -79,13 +82,18 @@ class InlineJob:
             self.state = "ready"
             self._family.add_ready(self)
 
-    def note_new_step(self) -> None:
-        self._failures = 0
+    def warn_once(self, task: str, problem: str, details: str) -> None:
+        if (task, problem) not in self._family.warned:
+            self._family.warned.add((task, problem))
+            logging.getLogger("leasemq").warning("%s: %s: %s", task, problem, details)
+            with suppress(RuntimeWarning):  # test runners hide the log, but a filter must not change the job's course
+                warnings.warn(f"{task}: {problem}: {details}", RuntimeWarning, stacklevel=1)
 
-    def is_last_attempt(self) -> bool:
+    def is_last_attempt(self, retries: int | None = None) -> bool:
         assert self.subscription
-        retries = self.subscription.retries.get(self.message.tag)
-        return self._failures + 1 == self._max_failures() or (retries is not None and self._failures >= retries)
+        if retries is None and self.steps.pause != "retrying":
+            retries = self.subscription.retries.get(self.message.tag)
+        return self.failures + 1 == self._max_failures() or (retries is not None and self.failures >= retries)
 
     def as_child(self) -> Line:
         """Returns the entry of this job, which has ended, in the reply to its parent's gather."""
@@ -108,8 +116,9 @@ class InlineJob:
         line |= {"job": 0, "id": self.id, "topic": self.topic, "group": self.group, "queue": 0, "token": self.attempts}
         line |= {
             "attempt": self.attempts - self._suspensions,
-            "failures": self._failures,
+            "failures": self.failures,
             "last_attempt": self.is_last_attempt(),
+            "step_recovery": True,
             "properties": {**(self.message.properties or {})},
         }
         line["body_base64"] = base64.b64encode(self.message.body)
@@ -163,18 +172,20 @@ class InlineJob:
         self.attempt_over.set_result(None)
 
     def _apply_outcome(self, line: dict[str, Any]) -> None:
-        if self.steps.must_suspend:
+        line = self.steps.conclude(line)
+        if self.steps.pause == "suspended":
             self.state = "suspended"
             self._suspensions += 1
         elif line["type"] == "postpone":
             self.state, self.is_deferred = "retrying", bool(self.steps.stop) or line["delay_ms"] > 0
         elif line["type"] in ("fail", "reject"):
-            self._failures += 1
+            self.failures += 1
             self.traceback = line.get("traceback", "")
-            self._error = line["error"] + (f" [at {line['file']}:{line['line']}]" if "file" in line else "")
             assert self.attempt
             rejected = line["type"] == "reject" or (self.attempt.is_last and not line.get("ignore_retries"))
-            self.state = "dead" if rejected or self._failures == self._max_failures() else "retrying"
+            self.state = "dead" if rejected or self.failures == self._max_failures() else "retrying"
+            self._error = line["error"] + (self.steps.runs.advice() if self.state == "dead" else "")
+            self._error += f" [at {line['file']}:{line['line']}]" if "file" in line else ""
         else:
             self.state = "done"
             if "result_error" in line:

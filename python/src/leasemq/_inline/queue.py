@@ -14,6 +14,7 @@ from collections import deque
 from collections.abc import Coroutine, Iterable
 from contextlib import ExitStack
 from contextvars import ContextVar
+from dataclasses import replace
 from typing import Any, TypeVar, overload
 
 from .._app import App, Registry
@@ -138,6 +139,7 @@ class _Store:
         self._registries = registries
         self.lock = threading.RLock()
         self.now_ms = 0
+        self.warned: set[tuple[str, str]] = set()
         self._jobs: dict[str, list[InlineJob]] = {}  # by id, with one job for each group
         self._unique_ids: dict[tuple[str, bytes], str] = {}  # by topic and unique key
         self._ready: deque[InlineJob] = deque()  # it may also hold jobs that cannot start
@@ -171,9 +173,11 @@ class _Store:
         self._ready += self._jobs[id]
         return Sent(id, 0, 0)
 
-    def add_child(self, topic: str, message: Message) -> InlineJob:
-        """A child counts in the group that has its topic's name."""
-        jobs = self._jobs[self._add(topic, brokerwire.parse_message(wire.encode_message(message))).id]
+    def add_child(self, topic: str, message: Message, lineage: dict[str, str]) -> InlineJob:
+        """A child counts in the group that has its topic's name. A send would drop the properties in lineage."""
+        message = brokerwire.parse_message(wire.encode_message(message))
+        message = replace(message, properties={**(message.properties or {}), **lineage})
+        jobs = self._jobs[self._add(topic, message).id]
         if not any(job.group in (topic, "") for job in jobs):
             jobs.append(InlineJob(jobs[0].id, topic, message, None, self))
         return next(job for job in jobs if job.group in (topic, ""))
@@ -252,23 +256,25 @@ class _Store:
             await self._advance(jobs[0], wait, blocking)
         return brokerwire.wait_answer(jobs[0].answer(wait) if jobs else _UNKNOWN_JOB)
 
-    def _signal(self, ref: JobRef, tag: str, name: str, value: bytes) -> bytes:
+    def _signal(self, ref: JobRef, tag: str, name: str, value: bytes, key: str) -> bytes:
         jobs = [job for job in self._find(ref) if tag in ("", job.message.tag)]
         if len(jobs) > 1 and not (jobs := [job for job in jobs if job.group == job.topic]):
             raise Refused("INVALID", "several groups read the job's topic; name one")
         if not jobs:
             return brokerwire.signal_answer(jobwire.SIGNAL_NOT_FOUND, JobRef())
         is_early = jobs[0].state == "delayed" or not jobs[0].subscription
-        outcome = jobwire.SIGNAL_LATER if is_early else jobs[0].steps.signal(name, value)
+        outcome = jobwire.SIGNAL_LATER if is_early else jobs[0].steps.signal(name, key, value)
         return brokerwire.signal_answer(outcome, jobs[0].answer().job)
 
     def _look_up(self, request: Request) -> bytes:
-        """Answers FIND_MESSAGE, PEEK and SHOW_ATTEMPTS. The offset of a message is the serial number in its id."""
+        """Answers the requests that only read. The offset of a message is the serial number in its id."""
         jobs = self._find(brokerwire.parse_lookup_request(request.opcode, request.body))
         if request.opcode == wire.FIND_MESSAGE:
             return brokerwire.find_answer(jobs[0].answer().job if jobs else JobRef())
         if request.opcode == wire.PEEK:
             return brokerwire.peek_answer(jobs[0].answer().job, jobs[0].message.tag)
+        if request.opcode == wire.LIST_STEPS:
+            return brokerwire.steps_answer(jobs[0].steps.rows())
         return brokerwire.attempts_answer(jobs[0].traceback)
 
     def _find(self, ref: JobRef) -> list[InlineJob]:

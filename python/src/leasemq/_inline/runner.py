@@ -200,6 +200,8 @@ def _timeout(attempt: Attempt) -> Iterator[None]:
 def _explain(attempt: Attempt, error: BaseException | None, blocking: bool) -> BaseException | None:
     """Returns the exception that tells the test best how an attempt has ended."""
     explained: BaseException
+    if attempt.timeout_text.startswith("step ") and error and attempt.is_stopped_by(error):
+        return None  # the job learns of the timeout of a step, and may handle it
     if attempt.timeout_text and (attempt.noticed if error is None else attempt.is_stopped_by(error)):
         explained = TimeoutError(f"{attempt.task}: {attempt.timeout_text}")
     elif attempt.steps and isinstance(mistake := attempt.steps.override(error), Mistake):

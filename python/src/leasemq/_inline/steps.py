@@ -4,18 +4,23 @@ from __future__ import annotations
 
 import base64
 import json
+import math
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from .._message import JobState, Message
+from .._result import JobStep
 from .._sender import jobwire
 from .._steps import PARENT, STEP_KEY, Line, key_of
+from .._worker.call import Attempt
+from .runs import Runs
 
 _MAX_STEPS = 10_000
 _KINDS = {"begin": "run", "sleep": "sleep", "wait": "wait", "send": "send", "gather": "gather"}
 _SUSPENDED: Line = {"stopped": "suspended", "error": "the job is suspended"}
+_RETRYING: Line = {"stopped": "retrying", "error": "a step has failed, and will be retried"}
 
 
 class Member(Protocol):
@@ -26,24 +31,27 @@ class Member(Protocol):
     message: Message
     state: JobState
     steps: InlineSteps
+    attempt: Attempt | None
+    failures: int
 
     @property
     def has_ended(self) -> bool: ...
     def as_child(self) -> Line: ...
     def withdraw(self) -> None: ...
     def resume(self) -> None: ...
-    def note_new_step(self) -> None: ...
-    def is_last_attempt(self) -> bool: ...
+    def warn_once(self, task: str, problem: str, details: str) -> None: ...
+    def is_last_attempt(self, retries: int | None = None) -> bool: ...
 
 
 class Family(Protocol):
     """What steps need of the store."""
 
     lock: threading.RLock
+    warned: set[tuple[str, str]]
     now_ms: int
     """The time of sleeps and timeouts, which only drain advances."""
 
-    def add_child(self, topic: str, message: Message) -> Member: ...
+    def add_child(self, topic: str, message: Message, lineage: dict[str, str]) -> Member: ...
     def add_ready(self, job: Any) -> None: ...
 
 
@@ -54,6 +62,8 @@ class _Step:
     reply: Line = field(default_factory=dict)
     children: dict[str, Member] = field(default_factory=dict)
     final: dict[str, Line] = field(default_factory=dict)  # the children that have timed out, or whose failure is final
+    signal: str = ""
+    keep_open: bool = False
 
 
 class InlineSteps:
@@ -61,19 +71,23 @@ class InlineSteps:
         self._job, self._family = job, family
         self.parent: Member | None = None  # if it awaits this job
         self._saved: dict[str, _Step] = {}
-        self._signals: dict[str, bytes] = {}
+        self._signals: dict[tuple[str, str], bytes] = {}  # by name and key
+        self._unread: list[tuple[str, str]] = []
+        self._order: list[str | tuple[str, str]] = []  # of the steps and signals
         self.awaited = ""  # the name of the latest step that has suspended the job
         self.begin_attempt()
 
     def begin_attempt(self) -> None:
         self.stop: Line = {}
-        self._running: set[str] = set()
-        self._failures: list[tuple[_Step, str]] = []
-        self._suspension: Callable[[Line], None] | None = None  # gives the reply that waits for the running functions
+        self.runs = Runs()
+        self._failures: dict[str, list[str]] = {}  # the keys of each step's failed children, until they are final
+        self._pause: Line = {}
+        self._paused: list[Callable[[Line], None]] = []  # they give the replies that wait for the running functions
 
     @property
-    def must_suspend(self) -> bool:
-        return self.stop["stopped"] == "suspended" if self.stop else self._suspension is not None
+    def pause(self) -> str:
+        """Why the attempt is stopped or is about to stop, or ""."""
+        return str((self.stop or self._pause).get("stopped", ""))
 
     @property
     def due_ms(self) -> int | None:
@@ -81,23 +95,72 @@ class InlineSteps:
         return self._saved[self.awaited].due_ms if self._job.state == "suspended" else None
 
     def awaited_children(self) -> list[Member]:
-        return list(self._saved[self.awaited].children.values())
+        return [child for step in self._saved.values() for child in step.children.values()]
 
     def can_continue(self) -> bool:
         step = self._saved[self.awaited]
-        return self._is_due(step) or self._is_complete(self.awaited, step)
+        return self._is_due(step) or self._is_complete(step)
 
-    def signal(self, name: str, value: bytes) -> int:
+    def signal(self, name: str, key: str, value: bytes) -> int:
         with self._family.lock:
             if self._job.state in ("done", "cancelled"):
                 return jobwire.SIGNAL_ENDED
-            if name in self._signals:
+            if (name, key) in self._signals:
                 return jobwire.SIGNAL_DUPLICATE
-            if (step := self._saved.get(name)) and step.kind == "wait" and step.reply:
+            wait = next((step for step in reversed(self._saved.values()) if step.signal == name), None)
+            if wait and "timed_out" in wait.reply and not wait.keep_open:
                 return jobwire.SIGNAL_TOO_LATE
-            self._signals[name] = value
+            self._signals[name, key] = value
+            self._unread.append((name, key))
+            self._order.append((name, key))
+            if wait:
+                self._read_signal(wait)
             self._job.resume()
             return jobwire.SIGNAL_STORED
+
+    def _read_signal(self, wait: _Step) -> None:
+        if not wait.reply and (oldest := next((signal for signal in self._unread if signal[0] == wait.signal), None)):
+            self._unread.remove(oldest)
+            wait.reply = {"data": self._signals[oldest].decode()}
+
+    def rows(self) -> list[JobStep]:
+        """Returns the rows for brokerwire.steps_answer."""
+        rows = []
+        with self._family.lock:
+            for entry in self._order:
+                if isinstance(entry, str):
+                    rows += self._rows_of(entry, self._saved[entry])
+                else:
+                    state = "unread" if entry in self._unread else "done"
+                    rows.append(JobStep(entry[0], "signal", state, entry[1], self._signals[entry]))
+        return rows
+
+    def _rows_of(self, name: str, step: _Step) -> list[JobStep]:
+        children, reply = [], step.reply
+        for key, child in step.children.items():
+            ended = step.final.get(key) or (child.as_child() if child.has_ended else {"state": "open"})
+            result = base64.b64decode(ended.get("data_base64", ""))
+            children.append(JobStep(name, "child", ended["state"], key, result, ended.get("error", ""), child.id))
+        if "timed_out" in reply:
+            state = "done" if step.kind == "sleep" else "timed_out"
+        elif not self._is_complete(step):
+            state = "cancelled" if self._job.state == "cancelled" else "open"
+        else:
+            state = "failed" if "failed" in reply or any(child.state != "done" for child in children) else "done"
+        key, value = reply.get("error_type", "" if step.signal == name else step.signal), reply.get("data", "").encode()
+        return [JobStep(name, step.kind, state, key, value, reply.get("error", ""), reply.get("id", "")), *children]
+
+    def conclude(self, outcome: Line) -> Line:
+        """Returns the outcome line that counts, given the one that the attempt has written."""
+        if outcome["type"] != "fail":
+            return outcome
+        if (overdue := self.runs.overdue) and not self.stop:
+            if overdue["name"] in self._saved or self._fail(overdue) is not _RETRYING:
+                self._job.failures = 0
+                return {"type": "postpone", "delay_ms": 0}
+            self._pause = _RETRYING
+        self._job.failures = self.runs.unsaved.get(self.runs.escaped, self._job.failures)
+        return outcome | {"ignore_retries": True} if self.pause == "retrying" else outcome
 
     def follow_state(self) -> None:
         """Does what the job's new state means for itself, its children and its parent."""
@@ -117,26 +180,35 @@ class InlineSteps:
 
         with self._family.lock:
             reply = self._serve(line, [child for part in parts for child in json.loads(part)])
-            if reply is _SUSPENDED:
-                self._suspension = answer
+            if reply is _SUSPENDED or reply is _RETRYING:
+                self._pause = _RETRYING if self._pause is _RETRYING else reply
+                self._paused.append(answer)
             else:
                 answer(reply)
-            if self._suspension and not self._running:
-                suspension, self._suspension = self._suspension, None
-                suspension(self._stop(_SUSPENDED["stopped"], _SUSPENDED["error"]))
+            while self._paused and not self.runs.running:
+                self._paused.pop(0)(self._stop(self._pause["stopped"], self._pause["error"]))
 
     def _serve(self, line: Line, children: list[Line]) -> Line:
         op, name = line["op"], line.get("name", "")
         step = self._saved.get(name)
-        if op in ("save", "abandon"):
-            self._running.discard(name)
+        if op in ("save", "fail", "abandon"):
+            self.runs.end(name)
         if self._job.state != "leased":
             return self._stop("postponed", "the job is no longer leased")
         if op == "save":
             self._add(name, _Step("run", reply={"saved": True, "data": line["data"]}))
             return {}
-        if op in ("abandon", "list_saved") or self.stop:  # a list would only save round trips
+        if op == "fail":
+            return self._fail(line)
+        if op == "escape":
+            self.runs.escaped = name
+        is_stopped = self.stop and not (self.pause == "suspended" and op in ("list_sent", "gather"))
+        if op in ("abandon", "escape", "misfit", "list_saved") or is_stopped:  # a list would only save round trips
             return self.stop
+        if op == "proceed":
+            for failed in line["failed"]:
+                self._handle_failure(failed, name)
+            return {}
         if op in ("reject", "decline"):
             return self._stop("rejected" if op == "reject" else "postponed", line["error"])
         if op == "list_sent":
@@ -145,17 +217,38 @@ class InlineSteps:
             return self._stop("postponed", f"step {name!r} was saved as a {step.kind}, but is now a {_KINDS[op]}")
         if not step and len(self._saved) >= _MAX_STEPS:
             return self._stop("rejected", f"step {name!r}: the job has reached its limit of 10,000 steps")
-        self._close_failures()
         if op == "begin":
-            self._running |= set() if step else {name}
+            if not step and self._job.attempt:
+                self.runs.begin(line, self._job.attempt)
             return step.reply if step else {}
         if op == "send":
             return (step or self._add(name, _Step(op, reply={"id": self._send(name, children[0]).id}))).reply
         if op == "gather" and not children:
             return {}
-        ms = line["duration_ms"]
-        step = step or self._add(name, _Step(op, self._family.now_ms + ms if ms or op == "sleep" else None))
+        if not step:
+            ms = line["duration_ms"]
+            step = self._add(name, _Step(op, self._family.now_ms + ms if ms or op == "sleep" else None))
+            if op == "wait":
+                step.signal, step.keep_open = line.get("signal") or name, line.get("keep_open", False)
+                self._read_signal(step)
+                if ms == 1:  # timeout=0 only looks for a signal, so the test need not let time pass
+                    step.due_ms = self._family.now_ms
         return self._await(name, step, children)
+
+    def _fail(self, line: Line) -> Line:
+        name = line["name"]
+        if not line.get("saves_failure"):
+            self.runs.unsaved[name] = self._job.failures
+            return {}
+        if not line.get("rejected") and not self._job.is_last_attempt(line["retries"]):
+            self.runs.unsaved[name], self.runs.escaped = self._job.failures, name
+            return _RETRYING
+        self.runs.unsaved.pop(name, None)
+        reply = {"saved": True, "failed": True, "error_type": line["error_type"], "error": line["error"]}
+        self._saved[name] = _Step("run", reply=reply)
+        self._order.append(name)
+        self.runs.unstored.add(name)
+        return reply
 
     def _await(self, name: str, step: _Step, children: list[Line]) -> Line:
         keys = [child["child_key"] for child in children]
@@ -163,43 +256,56 @@ class InlineSteps:
             if key not in step.children and not step.reply:
                 step.children[key] = child = self._send(name, fields)
                 child.steps.parent = self._job
-        errors: dict[str, Line] = {}  # of the dead children, which only the attempt that meets the timeout learns
-        if not step.reply and not self._is_complete(name, step):
+        if not step.reply and not self._is_complete(step):
             if not self._is_due(step):
-                self.awaited = name
+                # Of several steps, the job awaits the first to time out, because nothing else would notice that.
+                if self._pause is not _SUSPENDED or (step.due_ms or math.inf) < (
+                    self._saved[self.awaited].due_ms or math.inf
+                ):
+                    self.awaited = name
                 return _SUSPENDED
             step.reply = {"timed_out": True}
             for key, child in step.children.items():
-                if child.state == "dead":
-                    errors[key] = {"error": child.as_child()["error"]}
                 if child.state != "done":
-                    step.final[key] = {"id": child.id, "state": "timed_out"}
+                    error = child.as_child()["error"] if child.state == "dead" else ""
+                    step.final[key] = {"id": child.id, "state": "timed_out", "error": error}
                     child.withdraw()
         if step.kind != "gather":
-            return step.reply or {"data_base64": base64.b64encode(self._signals[name])}
+            return step.reply
         ended = {key: step.final.get(key) or child.as_child() for key, child in step.children.items()}
         if lost := next((child for child in ended.values() if child["state"] == "lost"), None):
             return self._stop("rejected", f"the result of child {lost['id']} of step {name!r} is lost")
-        self._failures += [(step, key) for key in keys if key in ended and ended[key]["state"] == "failed"]
-        return step.reply | {"children": [ended.get(key, {"state": "timed_out"}) | errors.get(key, {}) for key in keys]}
+        self._failures[name] = [key for key in keys if key in ended and ended[key]["state"] == "failed"]
+        return step.reply | {"children": [ended.get(key, {"state": "timed_out"}) for key in keys]}
 
     def _is_due(self, step: _Step) -> bool:
         return step.due_ms is not None and step.due_ms <= self._family.now_ms
 
-    def _is_complete(self, name: str, step: _Step) -> bool:
+    def _is_complete(self, step: _Step) -> bool:
         if step.kind == "gather":  # the last child usually ends last
             return all(child.has_ended for child in reversed(step.children.values()))
-        return step.kind == "wait" and name in self._signals
+        return bool(step.reply)
 
-    def _close_failures(self) -> None:
-        for step, key in self._failures:
+    def _handle_failure(self, name: str, follower: str) -> None:
+        self.runs.followers.setdefault(name, follower)
+        if name in self.runs.unstored:
+            self.runs.unstored.remove(name)
+            self._job.failures = 0
+        if name in self.runs.unsaved:
+            self._job.warn_once(
+                self._job.message.tag or self._job.group,
+                "a job has continued after the failure of a step that is not saved, so that step can run again",
+                f"{follower!r} follows {name!r}; use step.options(retries=N).run, or step_retries for the task",
+            )
+        for key in self._failures.pop(name, ()):
+            step = self._saved[name]
             step.final.setdefault(key, step.children[key].as_child())
             step.children[key].withdraw()
-        self._failures = []
 
     def _add(self, name: str, step: _Step) -> _Step:
         self._saved[name] = step
-        self._job.note_new_step()
+        self._order.append(name)
+        self._job.failures = 0
         return step
 
     def _stop(self, outcome: str, error: str) -> Line:
@@ -212,9 +318,10 @@ class InlineSteps:
         properties = fields.get("properties", {})
         if "traceparent" not in properties:
             properties |= {header: own[header] for header in ("traceparent", "tracestate") if header in own}
-        properties[PARENT] = job.id
-        properties[STEP_KEY] = key_of(job.id, own, job.group, name, fields["child_key"])
+        lineage = {PARENT: job.id, STEP_KEY: key_of(job.id, own, job.group, name, fields["child_key"])}
         options = {option: fields[option] for option in ("tag", "key", "order_key", "priority") if option in fields}
+        if "order_key" not in options and properties.get("leasemq-priority", "normal") == "normal":
+            options.setdefault("priority", job.message.priority)
         body, start_within = base64.b64decode(fields["body_base64"]), fields.get("start_within_ms", 0) / 1000
         message = Message(body, properties=properties, start_within=start_within, **options)
-        return self._family.add_child(fields["topic"], message)
+        return self._family.add_child(fields["topic"], message, lineage)

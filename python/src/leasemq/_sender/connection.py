@@ -31,6 +31,7 @@ _FEATURES = (
     | wire.FEATURE_WAIT_DETAILS
     | wire.FEATURE_HISTORIES
     | wire.FEATURE_STEPS
+    | wire.FEATURE_STEP_RECOVERY
     | wire.FEATURE_TASKS
     | wire.FEATURE_MEMORY_HOLD
 )

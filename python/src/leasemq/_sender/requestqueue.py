@@ -45,6 +45,7 @@ class Request:
     """The caller has chosen answer_by as the timeout of a wait."""
     tail: bytes = b""
     """The end of a WAIT's body that only a broker with FEATURE_WAIT_DETAILS gets."""
+    has_signal_key: bool = False
     id: int = 0
     """The request id of the latest attempt."""
     sent: bool = False
@@ -396,7 +397,9 @@ class _Exchange:
             return None
         elif error.status == Status.UNSUPPORTED and request.opcode == wire.WAIT:
             request.answer = Refused("UNSUPPORTED", "the broker is too old for status, wait and follow; upgrade it")
-        elif error.status == Status.UNSUPPORTED and request.opcode == wire.SIGNAL:
+        elif request.has_signal_key and not self.connection.limits.features & wire.FEATURE_STEP_RECOVERY:
+            request.answer = Refused("UNSUPPORTED", "the broker is too old for signals with keys; upgrade it")
+        elif error.status == Status.UNSUPPORTED and request.opcode == wire.SIGNAL and not request.has_signal_key:
             request.answer = Refused("UNSUPPORTED", "the broker or a node of its cluster is too old for signals")
         else:
             request.answer = error.refused()

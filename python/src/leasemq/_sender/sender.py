@@ -264,6 +264,7 @@ class Sender:
         name: str,
         value: object,
         *,
+        key: str = "",
         topic: str = "",
         unique_key: str = "",
         group: str = "",
@@ -271,13 +272,13 @@ class Sender:
         """Stores a value for the job's step.wait with this name, and resumes the job if it is waiting.
 
         The job is named as for status, and need not have reached that step. The value becomes JSON of up to 256 KiB,
-        which needs the extra [tasks]. The first signal with a name wins, and a later one returns False. The first one
-        can return False too, if its request was repeated on a new connection.
+        which needs the extra [tasks]. The first signal with a name and ``key`` wins, and a later one returns False.
+        The first one can return False too, if its request was repeated on a new connection.
 
         Raises SignalTooLate, SignalTooEarly, JobEnded, and the errors of cancel.
         """
         ref = tracking.job_ref(job, topic, unique_key, group)
-        return self._finish(tracking.signal(ref, name, value, self._timeout))
+        return self._finish(tracking.signal(ref, name, value, self._timeout, key=key))
 
     async def asignal(
         self,
@@ -285,13 +286,14 @@ class Sender:
         name: str,
         value: object,
         *,
+        key: str = "",
         topic: str = "",
         unique_key: str = "",
         group: str = "",
     ) -> bool:
         """Like signal, without blocking the event loop."""
         ref = tracking.job_ref(job, topic, unique_key, group)
-        return await self._afinish(tracking.signal(ref, name, value, self._timeout))
+        return await self._afinish(tracking.signal(ref, name, value, self._timeout, key=key))
 
     def close(self) -> None:
         """Waits for the sends that are under way, and closes the connections. A later call connects again.

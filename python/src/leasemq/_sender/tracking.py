@@ -189,11 +189,14 @@ def cancel(job: JobRef, patience: float) -> Steps[bool]:
     yield answer.place == jobwire.RECALLED or any(answer.cancelled)
 
 
-def signal(job: JobRef, name: str, value: object, patience: float, tag: str = "") -> Steps[bool]:
+def signal(job: JobRef, name: str, value: object, patience: float, tag: str = "", key: str = "") -> Steps[bool]:
     """Yields whether the signal is new. With a tag, the job of another task is not found."""
     check_step_name(name)
     body = jobwire.signal_request(job, tag, name, encode_signal(value))
-    outcome, id = jobwire.parse_signal((yield Request(wire.SIGNAL, body, time.monotonic() + patience)))
+    if encoded_key := wire.text_field("key", key, wire.MAX_FIELD_BYTES):
+        body += wire.short(encoded_key)
+    request = Request(wire.SIGNAL, body, time.monotonic() + patience, has_signal_key=bool(key))
+    outcome, id = jobwire.parse_signal((yield request))
     what = f"the job {format_id(id)}"
     if outcome == jobwire.SIGNAL_TOO_LATE:
         raise SignalTooLate(f"{what} no longer waits for the signal {name!r}, because its timeout has passed")

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from .._errors import Refused
 from .._message import Message, Sent, check_priority, milliseconds, to_bytes
+from .._steps import PARENT, STEP_KEY
 
 HELLO, SEND, RECALL, CANCEL, WAIT, LOGIN, GOODBYE = 1, 5, 13, 23, 29, 50, 143
 PEEK, FIND_MESSAGE, SHOW_ATTEMPTS, PEEK_DELAYED = 14, 17, 19, 114
@@ -21,6 +22,7 @@ FEATURE_ENDINGS, FEATURE_PRIORITIES, FEATURE_SUPERSEDE, FEATURE_ANSWERED = 1 << 
 FEATURE_RELAYED, FEATURE_HISTORIES, FEATURE_TASKS = 1 << 25, 1 << 52, 1 << 62
 FEATURE_MEMORY_HOLD = 1 << 49
 SIGNAL, FEATURE_STEPS = 119, 1 << 54
+LIST_STEPS, FEATURE_STEP_RECOVERY = 118, 1 << 55
 VERSION = 1
 
 MAX_FRAME_BYTES = 8 << 20
@@ -225,6 +227,8 @@ def _encode_properties(message: Message) -> bytes:
         properties = dict(message.properties or {})
     except (TypeError, ValueError):
         raise TypeError(f"properties must be a dict, not {type(message.properties).__name__}") from None
+    if properties.pop(STEP_KEY, None) is not None:  # a child has passed on its own, which must identify only one job
+        properties.pop(PARENT, None)
     if message.start_within and (within_ms := milliseconds("start_within", message.start_within)):
         properties["leasemq-start-within-ms"] = str(within_ms)
     if message.priority != "normal":

@@ -13,7 +13,7 @@ import threading
 import time
 import traceback
 import warnings
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
@@ -27,7 +27,7 @@ from .._errors import Cancelled, Duplicate, Postpone, Reject, Retry
 from .._green import current_greenlet
 from .._job import CopiedLink, Job, Link
 from .._message import to_bytes
-from .._steps import StepChannel, Steps, Stopped
+from .._steps import Retrying, StepChannel, Steps, Stopped
 from . import errorplace
 from .channel import decode_job
 from .errorgroups import choose, first_unexpected, reason_of, unlink_from_group
@@ -57,8 +57,6 @@ _warned: dict[int, set[str]] = {}  # the names of the postponed tasks that were 
 class Reporter(StepChannel, Protocol):
     """Where an attempt writes its lines: a Channel, or its stand-in in testing.inline."""
 
-    features: Collection[str]
-
     def write(self, line: dict[str, object]) -> None: ...
     def write_bytes(self, data: bytes) -> None: ...
     def write_output(self, number: int, data: bytes) -> None: ...
@@ -76,7 +74,7 @@ class Attempt(Link):
         self.task = subscription.tasks.get(self.job.tag)
         self.job.is_last_attempt |= self.is_last  # an older binary does not say so
         if self.task.has_steps if self.task else subscription.has_steps:
-            self.steps = Steps(channel, line, self.job)
+            self.steps = Steps(channel, line, self.job, self.task.step_retries if self.task else None)
         self.call: Call | None = None
         self.interrupt: Callable[[], object] | None = None  # cancels the job's asyncio task, from any thread
         self.timeout_text = ""  # set if the job has to stop because it is too slow, which counts as a failure
@@ -147,6 +145,9 @@ class Attempt(Link):
             self.emit(bytes(held))
         if self.steps:
             error = self.steps.override(error)
+            self.steps.report_escape(error)
+            if isinstance(error, Retrying):
+                error = next(reversed(self.steps.failed_tries.values()), error)
         if error is None and not self.noticed:
             stores = (result is not None or self.task.stores_none()) if self.task else self.subscription.stores_result
             field = self._result_field(result) if stores else b""
@@ -331,6 +332,8 @@ class Call:
             ending = Ending(error=choose(error))
         else:
             ending = wait(self, result) if result is not None and inspect.isawaitable(result) else Ending(result)
+        if steps := self.attempts[0].steps:
+            steps.busy.drain()
         return self._pass_to_hooks(ending)
 
     async def arun(self, hooks: Sequence[AroundHook], started: Awaitable[object] | None) -> Ending:
@@ -360,6 +363,8 @@ class Call:
             ending = Ending(result)
         except BaseException as error:
             ending = Ending(error=choose(error))
+        if steps := self.attempts[0].steps:
+            await steps.busy.adrain(self.interrupted)
         return self._pass_to_hooks(ending)
 
     def _pass_to_hooks(self, ending: Ending) -> object:

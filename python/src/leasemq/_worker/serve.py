@@ -164,6 +164,7 @@ class _Worker:
         catches = "retire" in self._channel.features and process.catch_shutdown_signals(retire)
         self._channel.write(
             {"type": "ready", "subscriptions": entries, "schedules": schedules, "catches_sigterm": catches}
+            | {"step_recovery": True}
         )
 
     def _read(self) -> None:

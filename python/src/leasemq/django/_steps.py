@@ -8,19 +8,25 @@ from typing import Any
 from django import tasks
 from django.utils import timezone
 
-from .._definition import Definition, check_switch
+from .._definition import Definition, check_retries, check_switch
 from .._errors import Error
+from .._message import UNSTATED_PRIORITY
 from .._stepvalues import codec_of_type
 from .._task import TaskJob, TaskMessage, _fields_of
 from . import _tasks
 from ._backend import Backend
 
 
-def task(function: Callable[..., Any] | None = None, *, steps: bool = False, **options: Any) -> Any:
-    """Is django.tasks.task with one more option: with ``steps=True``, the function can use leasemq.step."""
+def task(
+    function: Callable[..., Any] | None = None, *, steps: bool = False, step_retries: int | None = None, **options: Any
+) -> Any:
+    """Is django.tasks.task with the options ``steps`` and ``step_retries`` of App.task, for leasemq.step."""
 
     def decorate(function: Callable[..., Any]) -> tasks.Task:
-        if check_switch("steps", steps):
+        if step_retries is not None:
+            check_retries(step_retries, "step_")
+            setattr(function, _tasks.STEP_RETRIES, step_retries)
+        if check_switch("steps", steps) or step_retries is not None:
             setattr(function, _tasks.HAS_STEPS, True)
         return tasks.task(function, **options)
 
@@ -32,7 +38,8 @@ def message(task: tasks.Task, /, *args: Any, **kwargs: Any) -> TaskMessage[Any]:
     sent = _SentTask(task)
     sent.backend.validate_task(task)
     plain = sent.backend._message_of(_tasks.new_result(task, "", sent.backend.alias, args, kwargs, timezone.now()))
-    return TaskMessage(**_fields_of(plain), _task=sent, _get_sender=lambda: sent.backend._options.app)
+    fields: dict[str, Any] = _fields_of(plain) | ({} if task.priority else {"priority": UNSTATED_PRIORITY})
+    return TaskMessage(**fields, _task=sent, _get_sender=lambda: sent.backend._options.app)
 
 
 def job(task: tasks.Task, result_id: str, /) -> TaskJob[Any]:

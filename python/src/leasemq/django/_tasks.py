@@ -21,6 +21,7 @@ from .._message import to_json
 from ._modules import import_task_modules
 
 HAS_STEPS = "_leasemq_has_steps"  # an attribute of the function, because Task.using keeps only Django's fields
+STEP_RETRIES = "_leasemq_step_retries"
 _TIMES = ("enqueued_at", "started_at", "last_attempted_at", "finished_at")
 
 _known: dict[str, Task] = {}

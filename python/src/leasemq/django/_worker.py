@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import inspect
 import os
 import socket
 import traceback
 from collections.abc import Callable, Collection
 from functools import partial
 
+from asgiref.sync import async_to_sync
 from django.tasks import Task, TaskContext, TaskResult, TaskResultStatus, task_backends
 from django.tasks.base import TaskError
 from django.tasks.exceptions import InvalidTask
@@ -20,6 +22,7 @@ from .._definition import Definition
 from .._errors import Duplicate
 from .._job import Job
 from .._message import to_json
+from .._steps import Steps
 from .._worker.call import Attempt, check_result_size
 from .._worker.errorgroups import choose, first_unexpected, reason_of
 from .._worker.launch import UsageError
@@ -56,6 +59,7 @@ class _DjangoTask(Definition):
         self.retries = backend._options.retries
         self.is_async = False  # Task.call gives a coroutine an event loop, and keeps its queries in the job's thread
         self.has_steps = getattr(task.func, _tasks.HAS_STEPS, False)
+        self.step_retries = getattr(task.func, _tasks.STEP_RETRIES, None)
         self.cron = None
 
     def bind(self, job: Job) -> Callable[[Job], object]:
@@ -80,7 +84,7 @@ class _DjangoTask(Definition):
         )
         try:
             task_started.send(sender, task_result=result)
-            value = self._call(result)
+            value = self._call(result, job._link.steps)
             if job._link.steps:
                 job._link.steps.check()  # the task may have swallowed a suspension
             value = normalize_json(value)
@@ -99,9 +103,18 @@ class _DjangoTask(Definition):
             task_finished.send_robust(sender, task_result=result)  # a failing receiver must not repeat the task
         return data
 
-    def _call(self, result: TaskResult) -> object:
+    def _call(self, result: TaskResult, steps: Steps | None) -> object:
         context = [TaskContext(task_result=result)] if result.task.takes_context else []
+
+        async def call_and_drain(steps: Steps) -> object:
+            try:
+                return await result.task.acall(*context, *result.args, **result.kwargs)
+            finally:
+                await steps.busy.adrain(False)  # the end of the event loop would cancel them
+
         try:
+            if steps and inspect.iscoroutinefunction(self.function):
+                return async_to_sync(call_and_drain)(steps)
             return result.task.call(*context, *result.args, **result.kwargs)
         except Exception as error:
             if isinstance(chosen := choose(error), Duplicate):  # Django has no such state

@@ -1,0 +1,40 @@
+"""The functions of one attempt under testing.inline: which run, which have failed, and which has timed out."""
+
+from __future__ import annotations
+
+import threading
+
+from .._steps import Line, timeout_fields
+from .._worker.call import Attempt
+
+
+class Runs:
+    def __init__(self) -> None:
+        self.running: dict[str, threading.Timer | None] = {}
+        self.overdue: Line = {}  # the fail line for the function whose timeout has stopped the job
+        self.unsaved: dict[str, int] = {}  # the steps whose failure is not saved, with the job's failures at that time
+        self.unstored: set[str] = set()  # the final failures that reset the job's failures once they are handled
+        self.followers: dict[str, str] = {}  # by failed step
+        self.escaped = ""
+
+    def begin(self, line: Line, attempt: Attempt) -> None:
+        def time_out() -> None:
+            if line["name"] in self.running and not attempt.cause:
+                self.overdue = line | timeout_fields(line["timeout_ms"])
+                attempt.stop("timeout", f"step {line['name']!r}: {self.overdue['error']}")
+
+        timer = threading.Timer(line["timeout_ms"] / 1000, time_out) if line.get("timeout_ms") else None
+        self.running[line["name"]] = timer
+        if timer:
+            timer.daemon = True
+            timer.start()
+
+    def end(self, name: str) -> None:
+        if timer := self.running.pop(name, None):
+            timer.cancel()
+
+    def advice(self) -> str:
+        """Returns the end of a dead job's error if the job has handled the failure that has then escaped."""
+        if not (follower := self.followers.get(self.escaped)):
+            return ""
+        return f'; step "{self.escaped}" failed and "{follower}" followed: resume the job with dlq retry --from-step'

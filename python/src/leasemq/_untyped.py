@@ -1,0 +1,85 @@
+"""The JSON of a step's value whose function has no return annotation, such as a lambda or uuid.uuid4.
+
+A number, a bool or None is stored as it is. Any other value is stored with its shape, as in
+``{"$leasemq":"UUID","value":"..."}``, because its JSON alone does not tell a UUID from a str, or a tuple from a list.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Callable
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from types import NoneType
+from typing import Any
+from uuid import UUID
+
+from ._message import to_json
+
+_PREFIX = b'{"$leasemq":'
+_BARE = (NoneType, bool, int, float)
+_PLAIN = "json"  # the shape of a value that JSON keeps unchanged
+_COLLECTIONS = {kind.__name__: kind for kind in (list, tuple, set, frozenset)}
+_SCALARS: dict[type, tuple[Callable[[Any], object], Callable[[Any], object]]] = {
+    UUID: (str, UUID),
+    Decimal: (str, Decimal),
+    datetime: (datetime.isoformat, datetime.fromisoformat),
+    date: (date.isoformat, date.fromisoformat),
+    time: (time.isoformat, time.fromisoformat),
+    timedelta: (timedelta.total_seconds, lambda seconds: timedelta(seconds=seconds)),
+    bytes: (lambda data: base64.b64encode(data).decode(), base64.b64decode),
+}
+_READERS = {kind.__name__: read for kind, (_, read) in _SCALARS.items()}
+
+
+class UntypedCodec:
+    """It takes the place of a Codec, and raises TypeError or ValueError."""
+
+    def encode_result(self, result: object) -> bytes:
+        shape, value = _split(result)
+        return to_json(value if type(result) in _BARE else {"$leasemq": shape, "value": value})
+
+    def decode_result(self, data: bytes) -> Any:
+        stored = json.loads(data)
+        if _has_shape(stored):
+            return _join(stored["$leasemq"], stored["value"])
+        if type(stored) not in _BARE:
+            raise ValueError("it was saved by a function with a return annotation, which is needed to decode it")
+        return stored
+
+
+def without_shape(data: bytes) -> bytes:
+    """Returns the JSON of a saved value for a reader that knows its type, or needs none."""
+    if data.startswith(_PREFIX) and _has_shape(stored := json.loads(data)):
+        return to_json(stored["value"])
+    return data
+
+
+def _has_shape(stored: object) -> bool:
+    return isinstance(stored, dict) and list(stored) == ["$leasemq", "value"]
+
+
+def _split(value: Any) -> tuple[object, object]:
+    """Returns the shape of a value and its JSON form. It refuses subclasses, which would come back as their base."""
+    kind = type(value)
+    if kind is str or kind in _BARE:
+        return _PLAIN, value
+    if kind in _SCALARS:
+        return kind.__name__, _SCALARS[kind][0](value)
+    if kind in _COLLECTIONS.values() or (kind is dict and all(type(key) is str for key in value)):
+        parts = [_split(item) for item in (value.values() if kind is dict else value)]
+        shapes, items = [shape for shape, _ in parts], [item for _, item in parts]
+        is_plain = kind in (list, dict) and all(shape == _PLAIN for shape in shapes)
+        shape = _PLAIN if is_plain else [kind.__name__, *shapes]
+        return shape, dict(zip(value, items, strict=True)) if kind is dict else items
+    what = "dict whose keys are not str" if kind is dict else kind.__name__
+    raise TypeError(f"the function has no return annotation, which a {what} needs: call it from a def that has one")
+
+
+def _join(shape: Any, value: Any) -> Any:
+    if isinstance(shape, str):
+        return value if shape == _PLAIN else _READERS[shape](value)
+    if shape[0] == "dict":
+        return dict(zip(value, map(_join, shape[1:], value.values()), strict=True))
+    return _COLLECTIONS[shape[0]](map(_join, shape[1:], value))
