@@ -70,7 +70,8 @@ type Options struct {
 	OnLoginRefused func(err error)
 
 	// Dialer opens the underlying connection, for example through a proxy. TLS runs on top of it. Default: TCP. Through
-	// a proxy, a refused connection does not prove that the broker is down; see OutageRule.
+	// a proxy, a refused connection does not prove that the broker is down; see OutageRule. Dialer gets each address as
+	// it was given to Dial, so a host name counts as one address.
 	Dialer func(ctx context.Context, addr string) (net.Conn, error)
 
 	// ConnectTimeout limits one connection attempt, including the handshake. Default: 10 s. A live session shortens it
@@ -117,11 +118,23 @@ func (o Options) withDefaults() Options {
 //
 // For a cluster, list the addresses of its nodes: "a:7650,b:7650,c:7650", or "leasemq://user:password@a,b,c". The
 // client connects to the leader if it can reach it at one of these addresses, and otherwise to the first node that
-// answers. It chooses again whenever it reconnects, for example after a change of leader.
+// answers. It chooses again whenever it reconnects, for example after a change of leader. A host name stands for all of
+// its IP addresses, and is resolved again each time.
+//
+// If the addresses lead to different clusters, Dial takes the one with the most addresses. The client then stays
+// with that cluster until another one has replaced it, and logs the addresses of foreign brokers.
 //
 // Errors: ErrLoginRequired or ErrLoginFailed if the broker has users (see Options.Login); a *TLSError; a *StatusError
 // if the broker refuses the connection.
 func Dial(ctx context.Context, addr string, o Options) (*Client, error) {
+	if o.Dialer != nil {
+		return newClient(ctx, addr, nil, o)
+	}
+	o.Dialer = dialTCP
+	return newClient(ctx, addr, net.DefaultResolver.LookupIPAddr, o)
+}
+
+func newClient(ctx context.Context, addr string, lookupHost lookupFunc, o Options) (*Client, error) {
 	addrs, login, err := splitAddress(addr)
 	if err != nil {
 		return nil, err
@@ -129,12 +142,9 @@ func Dial(ctx context.Context, addr string, o Options) (*Client, error) {
 	if o.Login == nil {
 		o.Login = login
 	}
-	if o.Dialer == nil {
-		o.Dialer = defaultDialer(addrs)
-	}
 	c := &Client{sessions: make(map[uint64]*Session), timings: make(map[timing]int)}
 	c.heart.client = c
-	if _, err := newLink(ctx, addrs, o.withDefaults(), c); err != nil {
+	if _, err := newLink(ctx, addrs, lookupHost, o.withDefaults(), c); err != nil {
 		return nil, err
 	}
 	return c, nil

@@ -76,7 +76,8 @@ type link struct {
 	lostAt      time.Time     // when the latest connection was lost
 	connectTime time.Duration // how long the latest connection took to establish
 
-	firstAddr int // index of the address that is tried first
+	home       home       // see link_identity.go
+	lookupHost lookupFunc // nil if the user's own dialer resolves names
 
 	id          uint64 // see link_failover.go
 	connections uint64 // the number of the newest connection
@@ -89,7 +90,7 @@ type link struct {
 	stallTimeout      atomic.Int64 // in ns; see setStallTimeout
 	minSessionTimeout atomic.Int64 // the shortest timeout of a live session, in ns; 0 if there is no session
 	draining          atomic.Bool  // the broker has announced its shutdown on this connection
-	cluster           atomic.Bool  // a broker has answered with FeatureCluster; it is never reset
+	cluster           atomic.Bool  // the link has used a broker with FeatureCluster; it is never reset
 	loggedIn          atomic.Bool  // loggingIn is set, and the login has succeeded
 	awake             awake
 	calls             sync.Pool // of *call; one per link, because their channels must not leave a synctest bubble
@@ -123,9 +124,9 @@ type link struct {
 }
 
 // newLink connects to one of addrs, and sets owner.link. It passes the pushes and events that concern sessions to owner.
-func newLink(ctx context.Context, addrs []string, opts Options, owner *Client) (*link, error) {
+func newLink(ctx context.Context, addrs []string, lookupHost lookupFunc, opts Options, owner *Client) (*link, error) {
 	l := &link{
-		addr: strings.Join(addrs, ","), addrs: addrs,
+		addr: strings.Join(addrs, ","), addrs: addrs, lookupHost: lookupHost,
 		opts: opts, stopped: make(chan struct{}), pending: make(map[uint64]*call),
 		onPrefetchRevoked: owner.prefetchRevoked,
 		onSessionEnded:    owner.sessionEnded, onCancelled: owner.messageCancelled, onLeaseChanged: owner.leaseChanged, onFilterDiffers: owner.filterDiffers, onGroupByKey: owner.groupByKey, onQueuesChanged: owner.queuesChanged, onRestart: owner.brokerRestarted, onOutage: owner.brokerDown,
@@ -135,6 +136,7 @@ func newLink(ctx context.Context, addrs []string, opts Options, owner *Client) (
 	l.login.login = opts.Login
 	l.login.certificate = opts.TLS != nil && (len(opts.TLS.Certificates) > 0 || opts.TLS.GetClientCertificate != nil)
 	l.log, l.lines = withoutWaiting(opts.Logger)
+	l.home.log = l.log
 	l.calls.New = func() any { return &call{done: make(chan struct{}, 1)} }
 	l.stallTimeout.Store(int64(opts.StallTimeout))
 	l.ctx, l.cancel = context.WithCancel(context.Background())

@@ -32,7 +32,9 @@ const (
 // writes. A lone caller may borrow both roles (link_lone.go).
 type conn struct {
 	link         *link
-	addr         string
+	endpoint     endpoint
+	addr         string // the endpoint, for messages
+	identity     string // of the broker's cluster; empty if the broker states none
 	net          net.Conn
 	socket       net.Conn // the connection below TLS; the same as net without TLS
 	limits       limits

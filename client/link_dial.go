@@ -10,53 +10,17 @@ import (
 	"net"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// defaultDialer returns the default of Options.Dialer.
-func defaultDialer(addrs []string) func(context.Context, string) (net.Conn, error) {
-	if len(addrs) == 1 {
-		return new(tcpDialer).dial
-	}
-	return func(ctx context.Context, addr string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "tcp", addr)
-	}
-}
-
-// tcpDialer connects to a single broker.
-//
-// A host name such as localhost can have several addresses, of which the broker listens on only one. net.Dialer returns
-// the error of the first address, but a refusal proves that the broker is down only if it comes from the broker's own
-// address. If the error is from another address, tcpDialer therefore also tries the address that last worked.
-type tcpDialer struct {
-	net     net.Dialer
-	reached atomic.Pointer[string]
-}
-
-func (d *tcpDialer) dial(ctx context.Context, addr string) (net.Conn, error) {
+// dialTCP is the default of Options.Dialer.
+func dialTCP(ctx context.Context, addr string) (net.Conn, error) {
 	if err := checkAddr(ctx, addr); err != nil {
 		return nil, err
 	}
-	c, err := d.net.DialContext(ctx, "tcp", addr)
-	if err == nil {
-		remote := c.RemoteAddr().String()
-		d.reached.Store(&remote)
-		return c, nil
-	}
-	reached := d.reached.Load()
-	var at *net.OpError
-	if reached == nil || !errors.As(err, &at) || at.Addr == nil || at.Addr.String() == *reached {
-		return nil, err
-	}
-	probe, err := d.net.DialContext(ctx, "tcp", *reached)
-	if err == nil { // the name now resolves to other addresses
-		probe.Close()
-		err = fmt.Errorf("%s is unreachable, but the broker still answers at its earlier address %s", addr, *reached)
-	}
-	return nil, err
+	return new(net.Dialer).DialContext(ctx, "tcp", addr)
 }
 
 // checkAddr returns an error for a malformed address, so that the client does not retry it.
@@ -111,30 +75,16 @@ func shouldRetryDial(err error) bool {
 	return true
 }
 
-// openAt connects to addr and exchanges HELLO. If the broker refuses, the error wraps a *StatusError.
-func (l *link) openAt(ctx context.Context, addr string) (*conn, error) {
-	began := time.Now()
-	nc, err := l.opts.Dialer(ctx, addr)
-	if err != nil {
-		return nil, fmt.Errorf("leasemq: connect to %s: %w", addr, err)
-	}
-	c, err := l.openOver(ctx, nc, addr)
-	if err == nil {
-		c.openTime = time.Since(began)
-	}
-	return c, err
-}
-
-// openOver is the part of openAt that follows the dial. It closes nc if it fails.
-func (l *link) openOver(ctx context.Context, nc net.Conn, addr string) (_ *conn, err error) {
-	raw := nc
+// openOver exchanges HELLO on nc, and checks that the broker matches identity. It closes nc if it fails.
+func (l *link) openOver(ctx context.Context, nc net.Conn, e endpoint, identity string) (_ *conn, err error) {
+	raw, addr := nc, e.String()
 	if l.opts.TLS != nil {
-		if nc, err = l.secure(ctx, nc, addr); err != nil {
+		if nc, err = l.secure(ctx, nc, e.listed); err != nil {
 			return nil, fmt.Errorf("leasemq: connect to %s: %w", addr, err)
 		}
 	}
 	c := &conn{
-		link: l, addr: addr, net: nc, socket: raw, born: time.Now(),
+		link: l, endpoint: e, addr: addr, net: nc, socket: raw, born: time.Now(),
 		wake: make(chan struct{}, 1), dead: make(chan struct{}),
 		small: make([]byte, 0, writeBufferBytes),
 	}
@@ -154,6 +104,10 @@ func (l *link) openOver(ctx context.Context, nc net.Conn, addr string) (_ *conn,
 			err = fmt.Errorf("%w: %w", ctx.Err(), err)
 		}
 		return nil, fmt.Errorf("leasemq: HELLO to %s: %w", addr, err)
+	}
+	if err := l.home.check(c, identity); err != nil {
+		c.close()
+		return nil, err
 	}
 	return c, nil
 }
@@ -195,8 +149,10 @@ func (c *conn) greet(request *protocol.HelloRequest) error {
 		}
 		c.epoch, c.hasUsers = answer.Epoch, answer.Features&protocol.FeatureLogin != 0
 		c.numbered = answer.Features&protocol.FeatureSupersede != 0
+		if strings.HasPrefix(answer.BrokerID, identityPrefix) {
+			c.identity = answer.BrokerID
+		}
 		if answer.Features&protocol.FeatureCluster != 0 {
-			c.link.cluster.Store(true)
 			c.relayed = answer.Features&protocol.FeatureRelayed != 0
 			c.direct = !c.relayed
 		}

@@ -36,34 +36,44 @@ const (
 // that leases have stopped running.
 func (l *link) failsOver() bool { return len(l.addrs) > 1 || l.cluster.Load() }
 
-// open returns a greeted connection to the leader, or else to the first address that answers. It fails when every address
-// has failed.
+// open returns a greeted connection to the leader, or else to the first node that answers. It fails when every address
+// has failed or is foreign.
 func (l *link) open(ctx context.Context) (*conn, error) {
-	attempt, cancel := context.WithTimeout(ctx, l.connectTimeout())
-	defer cancel()
-	if !l.failsOver() {
-		return l.openAt(attempt, l.addrs[0])
+	c, s, err := l.find(ctx, l.home.identity)
+	if err != nil && l.home.mayLeave(s) {
+		c, s, err = l.find(ctx, "")
 	}
-	addrs := slices.Concat(l.addrs[l.firstAddr:], l.addrs[:l.firstAddr])
-	if len(addrs) == 1 { // it may be a load balancer, which picks another node for the second attempt
-		addrs = append(addrs, addrs[0])
-	}
-	c, err := l.race(attempt, addrs, nextAddressAfter, l.openAt)
 	if err != nil {
 		return nil, err
 	}
-	if c.relayed {
-		c = l.preferLeader(ctx, c, addrs)
+	if c.identity != "" && (c.identity != l.home.identity || l.home.provisional) && countNodes(s.endpoints) > 1 {
+		c = l.chooseCluster(ctx, c, s.endpoints)
 	}
-	// After a loss, this address is the least promising one.
-	l.firstAddr = (slices.Index(l.addrs, c.addr) + 1) % len(l.addrs)
+	if c.relayed {
+		c = l.preferLeader(ctx, c, s.inOrder())
+	}
+	if l.home.join(c); !l.home.single {
+		l.cluster.Store(true)
+	}
+	if _, _, isName := splitName(c.endpoint.dialed); isName && l.lookupHost != nil { // the dialer has resolved it
+		l.home.last.dialed = c.socket.RemoteAddr().String()
+	}
 	return c, nil
+}
+
+// find resolves the link's addresses, and searches them for a broker that matches identity.
+func (l *link) find(ctx context.Context, identity string) (*conn, *search, error) {
+	ctx, cancel := context.WithTimeout(ctx, l.connectTimeout())
+	defer cancel()
+	s := l.newSearch(resolve(ctx, l.addrs, l.lookupHost), identity)
+	c, err := s.run(ctx)
+	return c, s, err
 }
 
 // race starts an attempt for one address after the other, without ending the earlier ones. While an attempt hangs, the
 // addresses that have failed are tried again, because their nodes may have elected a leader meanwhile.
-func (l *link) race(ctx context.Context, addrs []string, headStart time.Duration,
-	open func(ctx context.Context, addr string) (*conn, error),
+func race(ctx context.Context, addrs []endpoint, headStart time.Duration,
+	open func(context.Context, endpoint) (*conn, error),
 ) (*conn, error) {
 	type result struct {
 		index int
@@ -102,7 +112,7 @@ func (l *link) race(ctx context.Context, addrs []string, headStart time.Duration
 			timer.Reset(headStart)
 			for range addrs {
 				i := turn % len(addrs)
-				if turn++; running[i] || errs[i] != nil && !shouldRetryDial(errs[i]) {
+				if turn++; running[i] || errs[i] != nil && !shouldRetryDial(errs[i]) || errors.Is(errs[i], errForeign) {
 					continue
 				}
 				running[i] = true
@@ -118,7 +128,7 @@ func (l *link) race(ctx context.Context, addrs []string, headStart time.Duration
 	if i := slices.IndexFunc(errs, brokerRefused); i >= 0 {
 		return nil, errs[i]
 	}
-	return nil, addressErrors(errs[:min(len(errs), len(l.addrs))])
+	return nil, addressErrors(slices.CompactFunc(errs, func(a, b error) bool { return a.Error() == b.Error() }))
 }
 
 // brokerRefused reports whether a broker has answered an attempt to connect, and would refuse another one too.
@@ -186,28 +196,24 @@ var errNotLeader = errors.New("the leader does not answer at this address")
 
 // preferLeader tries each of the other addresses once. If the leader answers at one of them, it closes the relayed
 // connection and returns the direct one. Otherwise it returns the relayed connection.
-func (l *link) preferLeader(ctx context.Context, relayed *conn, addrs []string) *conn {
-	limit := min(max(leaderSearchTime, slowLeaderFactor*relayed.openTime), maxLeaderSearchTime, l.connectTimeout()/2)
-	if deadline, ok := ctx.Deadline(); ok { // the login needs time too
-		limit = min(limit, time.Until(deadline)/2)
-	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
+func (l *link) preferLeader(ctx context.Context, relayed *conn, endpoints []endpoint) *conn {
+	limit := min(max(leaderSearchTime, slowLeaderFactor*relayed.openTime), maxLeaderSearchTime)
+	ctx, cancel := context.WithTimeout(ctx, l.searchLimit(ctx, limit))
 	defer cancel()
 	dialBy := time.Now().Add(leaderSearchTime)
-	others := slices.DeleteFunc(slices.Clone(addrs), func(addr string) bool { return addr == relayed.addr })
-	direct, err := l.race(ctx, others, nextCandidateAfter, func(ctx context.Context, addr string) (*conn, error) {
+	others := without(endpoints, relayed.endpoint)
+	direct, err := race(ctx, others, nextCandidateAfter, func(ctx context.Context, e endpoint) (*conn, error) {
 		dialing, cancel := context.WithDeadline(ctx, dialBy)
 		defer cancel()
-		nc, err := l.opts.Dialer(dialing, addr)
+		nc, err := l.opts.Dialer(dialing, e.dialed)
 		if err != nil {
 			return nil, errNotLeader
 		}
-		c, err := l.openOver(ctx, nc, addr)
+		c, err := l.openOver(ctx, nc, e, relayed.identity)
 		if err != nil {
 			return nil, errNotLeader
 		}
-		// The epoch tells this leader from that of another cluster, and from a former one that still answers HELLO.
-		if !c.direct || c.epoch != relayed.epoch {
+		if !relayed.isRelayedTo(c) {
 			c.close()
 			return nil, errNotLeader
 		}
@@ -218,6 +224,20 @@ func (l *link) preferLeader(ctx context.Context, relayed *conn, addrs []string) 
 	}
 	relayed.close()
 	return direct
+}
+
+// isRelayedTo reports whether c is relayed to the leader that other reaches directly. The epoch tells that leader from a
+// former one that still answers HELLO.
+func (c *conn) isRelayedTo(other *conn) bool {
+	return c.relayed && other.direct && other.identity == c.identity && other.epoch == c.epoch
+}
+
+// searchLimit shortens the time for finding a better connection, so that enough remains for the login.
+func (l *link) searchLimit(ctx context.Context, limit time.Duration) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		limit = min(limit, time.Until(deadline)/2)
+	}
+	return min(limit, l.connectTimeout()/2)
 }
 
 // A request on a connection that the client has given up may still be on its way, in the network or in a frozen node.

@@ -359,7 +359,7 @@ func TestPushBeforeDialReturnsIsHandled(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, o := &Client{}, Options{Dialer: b.dial}
 		c.heart.client = c
-		l, err := newLink(t.Context(), []string{"broker:1"}, o.withDefaults(), c)
+		l, err := newLink(t.Context(), []string{"broker:1"}, nil, o.withDefaults(), c)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -15,7 +15,7 @@ import (
 // down, which means that connections are refused or that the broker has announced its shutdown. Silence proves nothing:
 // the network may be partitioned, and the broker then ends the session after its timeout and redelivers the messages.
 //
-// A cluster is never known to be down, because another node may take over. With a cluster, or with several addresses,
+// A cluster is never known to be down, because another node may take over. With a cluster, or with a list of addresses,
 // ContinueWhileDown therefore means StopInOutage.
 type OutageRule uint8
 

@@ -314,30 +314,6 @@ func TestDialOfNoAddress(t *testing.T) {
 	}
 }
 
-// A name may stand for several addresses. That one of them refuses proves nothing of a broker that was at another.
-func TestRefusalOfAnotherAddress(t *testing.T) {
-	closed := func() string {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		ok(t, err)
-		defer l.Close()
-		return l.Addr().String()
-	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	ok(t, err)
-	defer l.Close()
-	var d tcpDialer
-	c, err := d.dial(t.Context(), l.Addr().String())
-	ok(t, err)
-	c.Close()
-	if _, err := d.dial(t.Context(), closed()); err == nil || connectionRefused(err) {
-		t.Errorf("the broker listens, and yet: %v", err)
-	}
-	l.Close()
-	if _, err := d.dial(t.Context(), closed()); !connectionRefused(err) {
-		t.Errorf("nobody listens, and yet: %v", err)
-	}
-}
-
 // A message that waits for a worker keeps its part of the lease while the broker is known to be down.
 func TestPrefetchWhileTheBrokerIsDown(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {

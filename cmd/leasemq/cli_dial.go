@@ -87,11 +87,39 @@ func mayBeStarting(err error) bool {
 
 // clientOptions returns the options for every client that a command creates.
 func (a *app) clientOptions(secured *tls.Config, info string) client.Options {
-	logger := cmp.Or(a.clientLog, slog.New(slog.DiscardHandler))
+	logger := cmp.Or(a.clientLog, slog.New(identityNotes{slog.DiscardHandler, a}))
 	return client.Options{
 		Login: a.loginOver(secured), OnLoginRefused: a.onLoginRefused, TLS: secured, ClientInfo: info, Logger: logger,
 		Dialer: a.dialer,
 	}
+}
+
+// withoutNotes silences a client whose notes would garble the terminal.
+func withoutNotes(o client.Options) client.Options {
+	o.Logger = slog.New(slog.DiscardHandler)
+	return o
+}
+
+// identityNotes is the client's log in a command that has none. It prints only the warnings about the choice of a
+// cluster, which are those that name an identity.
+type identityNotes struct {
+	slog.Handler
+	app *app
+}
+
+func (identityNotes) Enabled(_ context.Context, level slog.Level) bool {
+	return level == slog.LevelWarn
+}
+
+func (n identityNotes) Handle(_ context.Context, r slog.Record) error {
+	values := map[string]string{}
+	for attr := range r.Attrs {
+		values[attr.Key] = attr.Value.String()
+	}
+	if identity := values["identity"]; identity != "" {
+		n.app.note("leasemq: %s: %s at %s", r.Message, identity, values["broker"])
+	}
+	return nil
 }
 
 // noBroker turns the error of a failed connection into one that names the likely cause and the remedy.

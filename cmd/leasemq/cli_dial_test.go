@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net"
 	"os"
@@ -152,4 +153,28 @@ func TestAddrTakesAList(t *testing.T) {
 	fails(t, exitError, "no node at", "stats", "--addr", reservedAddr(t)+","+reservedAddr(t), "--timeout", "300ms")
 	fails(t, exitUsage, "an address like", "stats", "--addr", b.Addr+",")
 	fails(t, exitUsage, "an address like", "broker", "--addr", list, "--data", t.TempDir())
+}
+
+func TestACommandSkipsAForeignBrokerButNotARestoredOne(t *testing.T) {
+	t.Parallel()
+	own, foreign := startBroker(t, testdir.New(t), ""), startBroker(t, testdir.New(t), "")
+	backup, dir := t.TempDir(), testdir.New(t)
+	for _, args := range [][]string{
+		{"send", "--topic", "t", "precious", "--addr", own.Addr},
+		{"backup", backup, "--addr", own.Addr},
+		{"restore", backup, "--data", dir},
+	} {
+		if r := leasemq(t, nil, args...); r.code != exitOK {
+			t.Fatalf("%v: %+v", args, r)
+		}
+	}
+	restored := startBroker(t, dir, "")
+	eventually(t, "an answer from all three brokers in time", func() error {
+		r := leasemq(t, nil, "peek", "--topic", "t", "--addr", foreign.Addr+","+own.Addr+","+restored.Addr)
+		if !strings.Contains(r.stdout, "precious") || strings.Count(r.stderr, "another cluster") != 1 ||
+			!strings.Contains(r.stderr, foreign.Addr) {
+			return fmt.Errorf("got %+v", r)
+		}
+		return nil
+	})
 }

@@ -86,7 +86,7 @@ func (a *app) completeNames(list nameList) cobra.CompletionFunc {
 		if err != nil {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
-		conn, err := client.Dial(ctx, string(addr), a.clientOptions(secured, "leasemq completion"))
+		conn, err := client.Dial(ctx, string(addr), withoutNotes(a.clientOptions(secured, "leasemq completion")))
 		if err != nil {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}

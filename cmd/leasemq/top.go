@@ -87,7 +87,7 @@ func (a *app) reach(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c, err := client.Dial(ctx, string(a.addr), a.clientOptions(secured, a.clientInfo()))
+	c, err := client.Dial(ctx, string(a.addr), withoutNotes(a.clientOptions(secured, a.clientInfo())))
 	if err == nil {
 		err = c.Close()
 	}

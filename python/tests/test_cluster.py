@@ -10,7 +10,7 @@ from conftest import PATIENCE, stored
 from test_sender import read_frame, server
 
 import leasemq
-from leasemq._sender import connection, wire
+from leasemq._sender import connection, identity, wire
 
 
 def exchange(upstream, request):
@@ -33,7 +33,8 @@ def node(broker, before_answer=lambda client, upstream: None):
     return server(handle)
 
 
-def test_addresses_that_fail_are_skipped(broker):
+def test_addresses_that_fail_are_skipped(broker, monkeypatch):
+    monkeypatch.setattr(identity, "_ELECTION_SECONDS", 0)
     with socket.socket() as refuses, socket.create_server(("127.0.0.1", 0)) as hangs, server(lambda _: None) as closes:
         refuses.bind(("127.0.0.1", 0))
         addr = f":{refuses.getsockname()[1]}, :{hangs.getsockname()[1]},{closes},{broker.addr}"
@@ -55,6 +56,7 @@ def role(broker, seen, features=wire.FEATURE_CLUSTER, epoch=7):
                 if answer[3] == wire.HELLO:
                     requested, answered = struct.unpack_from("<Q", request, 26) + struct.unpack_from("<Q", answer, 25)
                     struct.pack_into("<QI", answer, 25, answered | features & requested, epoch)
+                    answer[50] = 0  # without an identity, the sender takes the first answer and looks for its leader
                 client.sendall(answer)
 
     return server(handle)
@@ -134,8 +136,8 @@ def test_the_search_waits_longer_in_a_slow_cluster(broker, monkeypatch, relayed_
     monkeypatch.setattr(connection, "time", clock)
     monkeypatch.setattr(connection, "_NEXT_ADDRESS_SECONDS", PATIENCE)
     monkeypatch.setattr(connection.Connection, "_prefer_leader", lambda *args: waits.append(args[-1]))
-    with role(broker, seen, FOLLOWER) as follower:
-        send_twice(f"{follower},{follower},{follower}")
+    with role(broker, seen, FOLLOWER) as follower, role(broker, seen) as b, role(broker, seen) as c:
+        send_twice(f"{follower},{b},{c}")
     assert waits == [pytest.approx(wait)]
 
 

@@ -295,7 +295,7 @@ func (l *Loop) hello(c *conn, h protocol.Header, call request.Call, b []byte) {
 			features &^= protocol.FeatureStoresResults
 		}
 		a := protocol.HelloAnswer{
-			Version: protocol.Version, Features: features, BrokerID: "leasemq", Epoch: l.front.Epoch(),
+			Version: protocol.Version, Features: features, BrokerID: l.front.Identity(), Epoch: l.front.Epoch(),
 			CreditBytes: uint32(l.front.Limits.CreditBytes), MaxFrameBytes: protocol.MaxFrameBytes,
 			MaxBodyBytes: uint32(l.front.Limits.MaxBodyBytes),
 		}

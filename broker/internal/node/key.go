@@ -3,6 +3,7 @@ package node
 import (
 	"bytes"
 	"crypto/rand"
+	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -51,6 +52,13 @@ func loadKey(dir string, logEmpty bool, q quorum.Quorum) ([]byte, error) {
 		return nil, fmt.Errorf("receipt key: %w", err)
 	}
 	return secret, nil
+}
+
+// Identity returns the name by which clients tell this broker's cluster from others. It is a one-way hash of the receipt
+// key, which all nodes and all backups of a cluster share. It needs no lock.
+func (nd *Node) Identity() string {
+	sum := sha256.Sum256(append([]byte("leasemq identity "), nd.secret...))
+	return fmt.Sprintf("leasemq-%x", sum[:8])
 }
 
 // KeyFileBytes returns the contents that KeyFile should have.

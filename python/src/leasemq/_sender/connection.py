@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import codecs
-import concurrent.futures
 import contextlib
 import os
 import secrets
@@ -13,9 +12,11 @@ import sys
 import time
 from collections.abc import Mapping
 
-from .. import _interrupts, _settings
+from .. import _settings
 from .._version import __version__
 from . import scram, wire
+from .endpoints import Endpoint, count_nodes, resolve
+from .identity import Home, Search
 from .wire import ProtocolError, Status, StatusError
 
 _FEATURES = (
@@ -70,17 +71,21 @@ TEMPORARY = (
 class Connection:
     """Its methods raise OSError if the connection fails, and StatusError if the broker refuses a request."""
 
-    def __init__(self) -> None:
+    def __init__(self, home: Home) -> None:
+        self._home = home
         self._socket: socket.socket | None = None
         self._unread = b""  # what a borrower has received and not handled
         self._request_id = 0
         self._client_id = secrets.randbits(64) or 1
-        self._turn = 0  # counts the connections, and selects the next address to try
+        self._connections = 0
+        self._endpoint: Endpoint | None = None  # of the latest connection
         self._patience = _NEXT_ADDRESS_SECONDS
         self._cluster = False  # remembered across connections
         self._probing = False
         self.limits = wire.Hello(0, wire.MAX_FRAME_BYTES, wire.MAX_BODY_BYTES, 0)
         self._epoch = 0
+        self._identity = ""
+        self._open_seconds = 0.0
 
     def open(self, settings: Mapping[str, str], timeout: float) -> None:
         """Connects to a broker, and logs in. Raises ValueError for settings that cannot work."""
@@ -88,7 +93,7 @@ class Connection:
         addresses = _settings.parse_addresses(settings.get(_settings.ADDR, ""))
         context = _settings.tls_context(settings)
         try:
-            self._greet_any(addresses, context, settings.get(_settings.SERVER_NAME), timeout)
+            self._greet_any(Search(resolve(addresses, timeout)), context, settings.get(_settings.SERVER_NAME), timeout)
             if self.limits.features & wire.FEATURE_LOGIN:
                 self._log_in(settings, timeout)
         except BaseException:
@@ -97,40 +102,66 @@ class Connection:
         self._probing = bool(self.limits.features & wire.FEATURE_CLUSTER)
         self._cluster |= self._probing
 
-    def _greet_any(
-        self, addresses: list[tuple[str, int]], context: ssl.SSLContext | None, name: str | None, timeout: float
-    ) -> None:
-        """Tries each address once, and begins after the one that was used last."""
-        errors: list[OSError | StatusError] = []
-        search_seconds = min(timeout / 2, _MAX_SEARCH_SECONDS)
-        if len(addresses) > 1 or self._cluster:
-            timeout = min(timeout / len(addresses), self._patience)
-        for _ in addresses:
-            address = addresses[self._turn % len(addresses)]
-            self._turn += 1
-            try:
-                began = time.monotonic()
-                self._greet(socket.create_connection(address, timeout), context, name or address[0], timeout)
-                if self.limits.features & wire.FEATURE_RELAYED and len(addresses) > 1:
-                    wait = max(_CANDIDATE_SECONDS, _SLOW_LEADER_FACTOR * (time.monotonic() - began))
-                    self._prefer_leader(addresses, context, name, min(wait, search_seconds / (len(addresses) - 1)))
-                self._supersede(timeout)
-                self._patience = _NEXT_ADDRESS_SECONDS
-                return
-            except (OSError, StatusError) as error:
-                self.close()
-                errors.append(error)
-        if any(isinstance(error, TimeoutError) for error in errors):
-            self._patience = 1.5 * timeout  # the network may just be slow
-        if len(addresses) == 1 and isinstance(errors[0], ConnectionRefusedError):
-            host, port = addresses[0]
-            listen = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-            raise ConnectionRefusedError(f"{errors[0]}. To start a broker there: leasemq broker --listen {listen}")
-        # A broker's own refusal says more than an address that did not answer.
-        raise next((error for error in errors if isinstance(error, StatusError | ssl.SSLError)), errors[-1])
+    def _greet_any(self, search: Search, context: ssl.SSLContext | None, name: str | None, timeout: float) -> None:
+        """Tries each endpoint at most once, and keeps a connection to the Sender's cluster."""
+        untried, patience = self._plan(search, timeout)
+        with contextlib.ExitStack() as unused:
+            answers: dict[Endpoint, Connection] = {}
+            while untried and not (answers and self._home.is_decided(search)):
+                endpoint, other = untried.pop(0), unused.enter_context(contextlib.closing(Connection(self._home)))
+                if other._try(endpoint, search, context, name, patience):
+                    answers[endpoint] = other
+            if any(isinstance(error, TimeoutError) for error in search.errors.values()):
+                self._patience = 1.5 * patience  # the network may just be slow
+            if not (chosen := self._home.choose(search, timeout)):
+                raise _explain(search)
+            chosen = next((e for e, other in answers.items() if answers[chosen]._is_relayed_to(other)), chosen)
+            self._take(answers[chosen], chosen)
+        self._home.single_broker = None if self.limits.features & wire.FEATURE_CLUSTER else chosen
+        if self.limits.features & wire.FEATURE_RELAYED and (candidates := [*untried, *search.errors]):
+            wait = max(_CANDIDATE_SECONDS, _SLOW_LEADER_FACTOR * answers[chosen]._open_seconds)
+            share = min(timeout / 2, _MAX_SEARCH_SECONDS) / (len(search.endpoints) - 1)
+            self._prefer_leader(candidates, context, name, min(wait, share))
+        self._patience = 1.5 * patience  # in case the next answer is too slow
+        self._supersede(patience)
+        self._patience = _NEXT_ADDRESS_SECONDS
+
+    def _plan(self, search: Search, timeout: float) -> tuple[list[Endpoint], float]:
+        """Returns the endpoints in the order in which to try them, and the seconds to wait for each."""
+        endpoints, single = search.endpoints, self._home.single_broker
+        if single in endpoints and search.has_one_name():
+            return sorted(endpoints, key=lambda endpoint: endpoint != single), timeout
+        if count_nodes(endpoints) > 1 or self._cluster:
+            timeout = min(timeout / len(endpoints), self._patience)
+        # The node that was lost is the least promising one, apart from names that cannot be resolved.
+        first = endpoints.index(self._endpoint) + 1 if self._endpoint in endpoints else 0
+        return sorted(endpoints[first:] + endpoints[:first], key=lambda endpoint: not endpoint.ip), timeout
+
+    def _try(
+        self, endpoint: Endpoint, search: Search, context: ssl.SSLContext | None, name: str | None, timeout: float
+    ) -> bool:
+        """Greets an endpoint, records the outcome in search, and reports whether a broker has answered."""
+        began = time.monotonic()
+        connect = endpoint.connect_within if search.identities else endpoint.connect
+        try:
+            self._greet(connect(timeout), context, name or endpoint.host, timeout)
+        except (OSError, StatusError, UnicodeError) as error:
+            search.errors[endpoint] = error
+            if self._socket:
+                search.unidentified.append(endpoint)
+            self.close()
+            return False
+        search.identities[endpoint], self._open_seconds = self._identity, time.monotonic() - began
+        return True
+
+    def _take(self, other: Connection, endpoint: Endpoint) -> None:
+        """Takes over the greeted socket of another connection."""
+        self.close()
+        self._socket, self._endpoint, self._probing = other.detach(), endpoint, False
+        self.limits, self._epoch, self._identity = other.limits, other._epoch, other._identity
+        self._request_id = max(self._request_id, other._request_id)
 
     def _greet(self, connected: socket.socket, context: ssl.SSLContext | None, name: str, timeout: float) -> None:
-        self._probing = False
         self._socket = connected
         self._socket.settimeout(timeout)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -138,30 +169,37 @@ class Connection:
             self._socket = context.wrap_socket(self._socket, server_hostname=name)
         answer = self.call(wire.HELLO, _hello_request(), timeout)
         self.limits, self._epoch = wire.parse_hello(answer), wire.parse_hello_epoch(answer)
+        self._identity = wire.parse_hello_identity(answer)
 
     def _prefer_leader(
-        self, addresses: list[tuple[str, int]], context: ssl.SSLContext | None, name: str | None, timeout: float
+        self, candidates: list[Endpoint], context: ssl.SSLContext | None, name: str | None, timeout: float
     ) -> None:
         """Replaces a relayed connection with a direct one, if the leader answers at one of the other addresses.
 
         One search for each connection suffices, because a change of leader closes all connections.
         """
-        for turn in range(self._turn, self._turn + len(addresses) - 1):
-            with contextlib.closing(Connection()) as other, contextlib.suppress(OSError, StatusError, UnicodeError):
-                address = addresses[turn % len(addresses)]
-                connected = _connect_within(address, min(timeout, _CANDIDATE_SECONDS))
-                other._greet(connected, context, name or address[0], timeout)
-                direct = other.limits.features & (wire.FEATURE_CLUSTER | wire.FEATURE_RELAYED) == wire.FEATURE_CLUSTER
-                # The epoch tells this leader from that of another cluster, and from a former one that still answers.
-                if direct and other._epoch == self._epoch:
-                    self.close()
-                    self._socket, self.limits, self._turn = other.detach(), other.limits, turn + 1
+        for endpoint in candidates:
+            other = Connection(self._home)
+            with contextlib.closing(other), contextlib.suppress(OSError, StatusError, UnicodeError):
+                connected = endpoint.connect_within(min(timeout, _CANDIDATE_SECONDS))
+                other._greet(connected, context, name or endpoint.host, timeout)
+                self._home.report(endpoint, other._identity)
+                if self._is_relayed_to(other):
+                    self._take(other, endpoint)
                     return
+
+    def _is_relayed_to(self, other: Connection) -> bool:
+        """Reports whether this connection is relayed to the leader that the other one reaches directly."""
+        relayed = bool(self.limits.features & wire.FEATURE_RELAYED)
+        direct = other.limits.features & (wire.FEATURE_CLUSTER | wire.FEATURE_RELAYED) == wire.FEATURE_CLUSTER
+        # The epoch tells that leader from a former one that still answers.
+        return relayed and direct and (other._identity, other._epoch) == (self._identity, self._epoch)
 
     def _supersede(self, timeout: float) -> None:
         if self.limits.features & wire.FEATURE_SUPERSEDE:
             # The broker closes the older connection, whose last request could otherwise be stored after newer ones.
-            hello = wire.superseding_hello_request(_hello_request(), self._client_id, self._turn)
+            self._connections += 1
+            hello = wire.superseding_hello_request(_hello_request(), self._client_id, self._connections)
             self.call(wire.HELLO, hello, timeout)
 
     def close(self) -> None:
@@ -293,28 +331,20 @@ class Connection:
         exchange.verify(proof)
 
 
-def _connect_within(address: tuple[str, int], timeout: float) -> socket.socket:
-    """Like socket.create_connection, but the timeout includes the name lookup, which only a thread can abandon."""
-    result: concurrent.futures.Future[socket.socket] = concurrent.futures.Future()
-
-    def connect() -> None:
-        try:
-            result.set_result(socket.create_connection(address, timeout))
-        except Exception as error:
-            result.set_exception(error)
-
-    def discard(_: object) -> None:
-        if not result.exception():
-            result.result().close()
-
-    if not sys.is_finalizing():
-        with contextlib.suppress(RuntimeError):  # no thread can start
-            _interrupts.start_thread(_interrupts.SENDER_THREAD, connect)
-            concurrent.futures.wait([result], timeout)
-    if result.done():
-        return result.result()
-    result.add_done_callback(discard)
-    raise TimeoutError("timed out")
+def _explain(search: Search) -> Exception:
+    """Returns the most telling error of a search in which no endpoint has answered."""
+    # A name may have addresses on which its broker does not listen.
+    telling = search.unidentified if search.unidentified and search.has_one_name() else list(search.errors)
+    errors = [search.errors[endpoint] for endpoint in telling]
+    refused = next((error for error in errors if isinstance(error, ConnectionRefusedError)), None)
+    if refused and count_nodes(search.endpoints) == 1:
+        listen = search.endpoints[0].listed()
+        return ConnectionRefusedError(f"{refused}. To start a broker there: leasemq broker --listen {listen}")
+    # A broker's own refusal says more than an address that did not answer.
+    error = next((error for error in errors if isinstance(error, StatusError | ssl.SSLError)), errors[-1])
+    if is_permanent(error) and sum(map(is_permanent, errors)) <= search.count_silent():
+        return ConnectionError(str(error))  # it may come from a foreign server, while the cluster elects a leader
+    return error
 
 
 def is_permanent(error: Exception) -> bool:

@@ -26,6 +26,7 @@ from .._errors import Error, OutcomeUnknown, Refused, Unavailable, WaitTimeout
 from .._interrupts import WAITER_THREAD, start_thread
 from . import connection, wire
 from .connection import READ_BYTES, WOULD_BLOCK
+from .identity import Home
 from .wire import ProtocolError, Status, StatusError
 
 _MAX_LOOKUPS = 4
@@ -61,7 +62,7 @@ class Request:
 
 
 class RequestQueue:
-    def __init__(self, settings: Mapping[str, str], timeout: float) -> None:
+    def __init__(self, settings: Mapping[str, str], timeout: float, home: Home) -> None:
         self._settings = settings
         self._timeout = timeout
         self._lock = threading.RLock()  # guards the next five fields
@@ -70,7 +71,7 @@ class RequestQueue:
         self._rung = False  # the thread knows of the arrived requests
         self._thread: tuple[threading.Thread, socket.socket] | None = None  # a byte on the socket wakes the thread
         self._closing = False
-        self._exchange = _Exchange(settings, timeout)
+        self._exchange = _Exchange(settings, timeout, home)
 
     def call(self, request: Request) -> bytes:
         """Returns the body of the answer. Raises Refused, or the error of _result if the deadline passes."""
@@ -186,10 +187,10 @@ class RequestQueue:
 class _Exchange:
     """The connection and its requests. Only the queue's thread changes it."""
 
-    def __init__(self, settings: Mapping[str, str], timeout: float) -> None:
+    def __init__(self, settings: Mapping[str, str], timeout: float, home: Home) -> None:
         self._settings = settings
         self._timeout = timeout
-        self.connection = connection.Connection()
+        self.connection = connection.Connection(home)
         self._socket: socket.socket | None = None  # of the connection, while it is open
         self._trouble = _NO_TROUBLE
 

@@ -18,6 +18,7 @@ from .._message import Duration, Message, Priority, Sending, Sent, check_name, s
 from .._result import Chunk, JobStatus, Result
 from .._signature import check_signature
 from . import tracking, wire
+from .identity import Home
 from .requestqueue import Request, RequestQueue
 from .sendqueue import Results, SendQueue
 
@@ -25,6 +26,7 @@ _Path: TypeAlias = str | os.PathLike[str]
 _Self = TypeVar("_Self", bound="Sender")
 _T = TypeVar("_T")
 _Carrier = TypeVar("_Carrier", bound="SendQueue | RequestQueue | StandIn")
+_Queue = TypeVar("_Queue", bound="SendQueue | RequestQueue")
 _SendHook = TypeVar("_SendHook", bound=Callable[[Sending], Iterator[object]])
 
 _MAX_TIMEOUT_SECONDS = 600  # the broker recognizes a repeated message for 15 minutes
@@ -47,7 +49,7 @@ class Sender:
     It connects at the first call, and again whenever the connection is lost. An argument that is None is taken from the
     variable LEASEMQ_ plus its name in capitals. ``ca`` or ``cert`` implies ``tls``. ``timeout`` is the number of
     seconds for which a send keeps trying without progress. For a cluster, ``addr`` lists the nodes, as in
-    ``["a", "b", "c"]`` or ``"a,b,c"``.
+    ``["a", "b", "c"]`` or ``"a,b,c"``. A host name stands for all of its IP addresses.
     """
 
     def __init__(
@@ -85,6 +87,7 @@ class Sender:
         # A lock here could be inherited while it is held.
         self._send_queues: dict[int, SendQueue] = {}
         self._request_queues: dict[int, RequestQueue] = {}
+        self._homes: dict[str, Home] = {}  # by address, which the environment can change
         self._stand_in: StandIn | None = None
         self._send_hooks: list[Callable[[Sending], AbstractContextManager[object]]] = []
         _senders.add(self)
@@ -367,7 +370,7 @@ class Sender:
         if not isinstance(shared, (SendQueue, RequestQueue)):
             yield shared
         elif sys.is_finalizing() or _interrupts.is_reentry(shared._lock) or is_beside_main_hub():
-            spare = type(shared)(shared._settings, self._timeout)
+            spare = self._new_queue(type(shared), shared._settings)
             try:
                 yield spare
             finally:
@@ -384,6 +387,11 @@ class Sender:
                 if _in_uwsgi_master():
                     self.close()
 
+    def _new_queue(
+        self, kind: Callable[[Mapping[str, str], float, Home], _Queue], settings: Mapping[str, str]
+    ) -> _Queue:
+        return kind(settings, self._timeout, self._homes.setdefault(settings.get(_settings.ADDR, ""), Home()))
+
     def _send_queue(self) -> SendQueue | StandIn:
         """Returns this process's queue. With its parent's producer id, its messages would count as duplicates."""
         if self._stand_in:
@@ -391,7 +399,7 @@ class Sender:
         pid = os.getpid()
         if send_queue := self._send_queues.get(pid):
             return send_queue
-        return self._send_queues.setdefault(pid, SendQueue(_settings.merge(self._given), self._timeout))
+        return self._send_queues.setdefault(pid, self._new_queue(SendQueue, _settings.merge(self._given)))
 
     def _run(self, steps: tracking.Steps[_T]) -> Iterator[_T]:
         """Makes the requests of steps, and yields what it has for the caller."""
@@ -444,7 +452,7 @@ class Sender:
         pid = os.getpid()
         if request_queue := self._request_queues.get(pid):
             return request_queue
-        return self._request_queues.setdefault(pid, RequestQueue(_settings.merge(self._given), self._timeout))
+        return self._request_queues.setdefault(pid, self._new_queue(RequestQueue, _settings.merge(self._given)))
 
     def _reconfigure(self, given: dict[str, str]) -> None:
         self._given = given

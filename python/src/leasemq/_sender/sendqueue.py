@@ -32,6 +32,7 @@ from .connection import (
     Connection,
     is_permanent,
 )
+from .identity import Home
 from .lender import MAX_REQUEST_BYTES, Lender, Loan
 from .wire import Encoded, ProtocolError, Status, StatusError
 
@@ -77,7 +78,7 @@ class _Call:
 
 
 class SendQueue:
-    def __init__(self, settings: Mapping[str, str], timeout: float) -> None:
+    def __init__(self, settings: Mapping[str, str], timeout: float, home: Home) -> None:
         self._settings = settings
         self._timeout = timeout
 
@@ -89,7 +90,7 @@ class SendQueue:
 
         # Only the thread changes the rest, or a caller that holds the lock and has a loan.
         self._calls: list[_Call] = []
-        self._connection = Connection()
+        self._connection = Connection(home)
         self._producer = secrets.randbits(64) or 1
         self._sequence = 0
         self._trouble = _NO_TROUBLE

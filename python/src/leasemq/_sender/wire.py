@@ -187,6 +187,13 @@ def parse_hello_epoch(body: bytes) -> int:
     return _unpack("<BQI", body)[2]
 
 
+def parse_hello_identity(body: bytes) -> str:
+    """Returns the identity of the broker's cluster, or "" if the broker states none."""
+    (length,) = _unpack("<25xB", body)
+    broker_id = body[26 : 26 + length].decode(errors="replace")
+    return broker_id if broker_id.startswith("leasemq-") else ""
+
+
 def login_request(mechanism: str, data: bytes) -> bytes:
     return short(mechanism.encode()) + struct.pack("<H", len(data)) + data
 

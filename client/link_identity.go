@@ -1,0 +1,168 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+)
+
+// An address can lead to a foreign broker, because it is mistyped or because another installation has taken it over.
+// Every broker therefore states the identity of its cluster in HELLO, and the client stays with one identity.
+//
+// Only a leader answers HELLO. A node without a leader accepts the connection and stays silent, so any address that
+// accepts a connection without stating an identity may belong to the client's cluster.
+//
+// python/src/leasemq/_sender/identity.py has the same rules.
+
+const (
+	// identityPrefix begins a broker id that is an identity. Older brokers state none, and match any.
+	identityPrefix = "leasemq-"
+	// electionTime is how long a new client waits for silent addresses that could change its choice.
+	electionTime = 3 * time.Second
+	// leaveAfter is how long a cluster must seem replaced before the client leaves it.
+	leaveAfter = 5 * time.Second
+	// leaveForMinorityAfter applies instead if fewer than half of the addresses are foreign. The cluster is then more
+	// likely to be stopped, for a restore for example.
+	leaveForMinorityAfter = 10 * time.Minute
+)
+
+// errForeign marks an address at which the broker of another cluster answers.
+var errForeign = errors.New("it belongs to another cluster")
+
+// home is what a link knows of its cluster. Concurrent attempts to connect may call check, but no other method.
+type home struct {
+	log           *slog.Logger
+	identity      string    // empty until a broker has stated one
+	provisional   bool      // fewer than half of the addresses have stated it, so a majority can still overrule it
+	last          endpoint  // of the latest connection
+	single        bool      // that connection was to a single broker
+	replacedSince time.Time // since when every search has found the cluster replaced, or zero
+	reported      sync.Map  // the foreign identity that was last logged for each endpoint
+}
+
+// check returns an error, and logs it once, if c states an identity other than want. The empty identity matches any.
+func (h *home) check(c *conn, want string) error {
+	if want == "" || c.identity == "" || c.identity == want {
+		h.reported.Delete(c.endpoint)
+		return nil
+	}
+	if before, _ := h.reported.Swap(c.endpoint, c.identity); before != c.identity {
+		h.log.Warn("ignoring a broker of another cluster", "broker", c.addr, "identity", c.identity, "expected", want)
+	}
+	return fmt.Errorf("leasemq: broker at %s: %w (%s instead of %s)", c.addr, errForeign, c.identity, want)
+}
+
+// join records that the link uses c.
+func (h *home) join(c *conn) {
+	h.last, h.single, h.replacedSince = c.endpoint, !c.direct && !c.relayed, time.Time{}
+	if c.identity == "" || c.identity == h.identity {
+		return
+	}
+	if h.identity != "" {
+		h.log.Warn("moving to another cluster", "broker", c.addr, "identity", c.identity, "previous", h.identity)
+	}
+	h.identity = c.identity
+}
+
+// mayLeave reports whether a search that has failed shows that another cluster has replaced the link's own.
+func (h *home) mayLeave(s *search) bool {
+	foreign, nodes := s.count(dialState.isForeign), countNodes(s.endpoints)
+	if foreign == 0 || nodes > 1 && s.count(dialState.isUnidentified) > 0 {
+		h.replacedSince = time.Time{}
+		return false
+	}
+	if h.replacedSince.IsZero() {
+		h.replacedSince = time.Now()
+	}
+	switch {
+	case h.single && (s.stateAt(h.last).isForeign() || nodes == 1 && !slices.Contains(s.endpoints, h.last)):
+		return true
+	case h.single || 2*foreign >= nodes:
+		return time.Since(h.replacedSince) >= leaveAfter
+	}
+	return time.Since(h.replacedSince) >= leaveForMinorityAfter
+}
+
+// chooseCluster asks the other endpoints for their identities, and returns a connection to the cluster that most of them
+// state. It closes all other connections, which may include first.
+func (l *link) chooseCluster(ctx context.Context, first *conn, endpoints []endpoint) *conn {
+	isNew, nodes, limit := first.identity != l.home.identity, countNodes(endpoints), electionTime
+	if !isNew { // running jobs wait for this connection
+		limit = leaderSearchTime
+	}
+	answers := l.poll(ctx, first, endpoints, limit)
+	slices.SortFunc(answers, func(a, b *conn) int {
+		return slices.Index(endpoints, a.endpoint) - slices.Index(endpoints, b.endpoint)
+	})
+	chosen, votes := mostStated(answers)
+	if isNew || chosen.identity == first.identity || 2*votes > nodes {
+		l.home.provisional = 2*votes < nodes
+	} else {
+		chosen = first
+	}
+	if i := slices.IndexFunc(answers, chosen.isRelayedTo); i >= 0 {
+		chosen = answers[i]
+	}
+	for _, c := range answers {
+		if c != chosen {
+			_ = l.home.check(c, chosen.identity) // for its log line
+			c.close()
+		}
+	}
+	if isNew && l.home.provisional {
+		l.log.Warn("too few addresses answer to confirm that this is the intended cluster",
+			"broker", chosen.addr, "identity", chosen.identity)
+	}
+	return chosen
+}
+
+// poll connects to all other endpoints at once, and returns first and the new connections. The less the missing answers
+// could change the result, the sooner it returns.
+func (l *link) poll(ctx context.Context, first *conn, endpoints []endpoint, limit time.Duration) []*conn {
+	ctx, cancel := context.WithTimeout(ctx, l.searchLimit(ctx, limit))
+	defer cancel()
+	s := l.newSearch(without(endpoints, first.endpoint), "")
+	results := make(chan *conn)
+	for _, e := range s.endpoints {
+		go func() {
+			c, _ := s.openAt(ctx, e)
+			results <- c
+		}()
+	}
+	ticker := time.NewTicker(nextCandidateAfter)
+	defer ticker.Stop()
+	answers, nodes := []*conn{first}, countNodes(endpoints)
+	for began, pending := time.Now(), len(s.endpoints); pending > 0; {
+		select {
+		case c := <-results:
+			if pending--; c != nil {
+				answers = append(answers, c)
+			}
+		case <-ticker.C:
+			_, votes := mostStated(answers)
+			mayBeElecting := 2*votes < nodes && votes <= s.count(dialState.isSilent)
+			if 2*votes > nodes || time.Since(began) >= leaderSearchTime && !mayBeElecting {
+				cancel()
+			}
+		}
+	}
+	return answers
+}
+
+// mostStated returns the first connection with the most frequent identity, and how many nodes have that identity.
+func mostStated(answers []*conn) (first *conn, votes int) {
+	stating := map[string][]endpoint{}
+	for _, c := range answers {
+		stating[c.identity] = append(stating[c.identity], c.endpoint)
+	}
+	for _, c := range answers {
+		if n := countNodes(stating[c.identity]); n > votes {
+			first, votes = c, n
+		}
+	}
+	return first, votes
+}

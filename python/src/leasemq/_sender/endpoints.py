@@ -1,0 +1,104 @@
+"""Turns the listed addresses into the places at which a broker may listen."""
+
+from __future__ import annotations
+
+import concurrent.futures
+import contextlib
+import ipaddress
+import socket
+import sys
+from collections import Counter
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import NamedTuple, TypeVar
+
+from .. import _interrupts
+
+_T = TypeVar("_T")
+_SLOW_LOOKUP_SECONDS = 0.25  # how long a lookup may hold up the other addresses of a list
+
+
+class Endpoint(NamedTuple):
+    """A host name has one endpoint for each of its IP addresses."""
+
+    host: str  # as it was listed; TLS verifies it
+    port: int
+    ip: str  # empty if the name is not resolved
+
+    def __str__(self) -> str:
+        return self.listed() if self.ip in ("", self.host) else f"{self.listed()} ({self.ip})"
+
+    def listed(self) -> str:
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+    def connect(self, timeout: float) -> socket.socket:
+        return socket.create_connection((self.ip or self.host, self.port), timeout)
+
+    def connect_within(self, timeout: float) -> socket.socket:
+        """Like connect, but the timeout includes the name lookup, which only a thread can abandon."""
+        if self.ip:
+            return self.connect(timeout)
+        result = _in_thread(partial(self.connect, timeout))
+        if concurrent.futures.wait([result], timeout).done:
+            return result.result()
+        result.add_done_callback(_discard)
+        raise TimeoutError("timed out")
+
+
+def resolve(addresses: list[tuple[str, int]], timeout: float) -> list[Endpoint]:
+    """Returns the distinct endpoints, in order. In a list, a name whose lookup fails or is slow stays unresolved."""
+    found = {(host, port): [Endpoint(host, port, host if _is_ip(host) else "")] for host, port in addresses}
+    names = [address for address, (endpoint,) in found.items() if not endpoint.ip]
+    if names and len(found) == 1:
+        return _look_up(*names[0])
+    lookups = {_in_thread(partial(_look_up, *address)): address for address in names}
+    if len(names) == len(found):
+        concurrent.futures.wait(lookups, timeout, concurrent.futures.FIRST_COMPLETED)
+    for lookup in concurrent.futures.wait(lookups, min(timeout / 2, _SLOW_LOOKUP_SECONDS)).done:
+        with contextlib.suppress(OSError, UnicodeError):  # connecting reports the error
+            found[lookups[lookup]] = lookup.result()
+    return [endpoint for endpoints in found.values() for endpoint in endpoints]
+
+
+def count_nodes(endpoints: Iterable[Endpoint]) -> int:
+    """Returns for how many nodes the endpoints stand. An IPv4 and an IPv6 address of one name count as one."""
+    counts = Counter((endpoint.listed(), ":" in endpoint.ip) for endpoint in endpoints)
+    return sum(max(counts[name, False], counts[name, True]) for name in {name for name, _ in counts})
+
+
+def _is_ip(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
+
+
+def _look_up(host: str, port: int) -> list[Endpoint]:
+    endpoints = []
+    for *_, address in socket.getaddrinfo(host, port, 0, socket.SOCK_STREAM):
+        zone = f"%{address[3]}" if len(address) == 4 and address[3] else ""
+        endpoints.append(Endpoint(host, port, f"{address[0]}{zone}"))
+    return list(dict.fromkeys(endpoints))
+
+
+def _in_thread(function: Callable[[], _T]) -> concurrent.futures.Future[_T]:
+    result: concurrent.futures.Future[_T] = concurrent.futures.Future()
+
+    def run() -> None:
+        try:
+            result.set_result(function())
+        except Exception as error:
+            result.set_exception(error)
+
+    if not sys.is_finalizing():
+        with contextlib.suppress(RuntimeError):
+            _interrupts.start_thread(_interrupts.SENDER_THREAD, run)
+            return result
+    result.set_exception(OSError("no thread can start"))
+    return result
+
+
+def _discard(result: concurrent.futures.Future[socket.socket]) -> None:
+    if not result.exception():
+        result.result().close()

@@ -1,0 +1,138 @@
+"""Keeps a Sender with its cluster when one of its addresses leads to a foreign broker.
+
+A broker states the identity of its cluster in HELLO. Older brokers state none, and match any. A node without a leader
+accepts connections and stays silent, so an address that does so may belong to the Sender's cluster.
+
+client/link_identity.go has the same rules.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from dataclasses import dataclass, field
+
+from .endpoints import Endpoint, count_nodes
+
+_ELECTION_SECONDS = 3.0  # how long a new Sender waits for silent addresses that could change its choice
+_LEAVE_AFTER_SECONDS = 5.0  # how long a cluster must seem replaced before the Sender leaves it
+_LEAVE_FOR_MINORITY_SECONDS = 600.0  # if few addresses are foreign, the cluster is more likely to be stopped
+
+_TOO_FEW = "too few addresses answer to confirm that %s belongs to the intended cluster"
+_log = logging.getLogger("leasemq")
+
+
+@dataclass
+class Search:
+    """What the endpoints did in one round of attempts to connect."""
+
+    endpoints: list[Endpoint]
+    identities: dict[Endpoint, str] = field(default_factory=dict)  # of those that have answered
+    errors: dict[Endpoint, Exception] = field(default_factory=dict)
+    unidentified: list[Endpoint] = field(default_factory=list)  # they have accepted the connection, and then failed
+
+    def most_stated(self) -> Endpoint:
+        """Returns the first endpoint with the most frequent identity."""
+        return max((endpoint for endpoint in self.endpoints if endpoint in self.identities), key=self.count_votes)
+
+    def count_votes(self, endpoint: Endpoint) -> int:
+        """Returns how many nodes have stated the identity of an endpoint."""
+        return count_nodes(e for e, identity in self.identities.items() if identity == self.identities[endpoint])
+
+    def is_majority(self, endpoint: Endpoint) -> bool:
+        return 2 * self.count_votes(endpoint) > count_nodes(self.endpoints)
+
+    def is_minority(self, endpoint: Endpoint) -> bool:
+        return 2 * self.count_votes(endpoint) < count_nodes(self.endpoints)
+
+    def count_silent(self) -> int:
+        return count_nodes(e for e in self.unidentified if isinstance(self.errors[e], TimeoutError))
+
+    def has_one_name(self) -> bool:
+        return len({endpoint.listed() for endpoint in self.endpoints}) == 1
+
+
+class Home:
+    """What all connections of a Sender know of their cluster. It has no lock, because a forked child inherits it."""
+
+    def __init__(self) -> None:
+        self.identity = ""  # empty until a broker has stated one
+        self._provisional = True  # until half of the addresses have stated the identity, a majority can overrule it
+        self.single_broker: Endpoint | None = None  # where the latest connection went, unless that was a cluster
+        self._waiting_since: float | None = None  # for silent addresses, or for a cluster that seems replaced
+        self._reported: dict[Endpoint, str] = {}
+
+    def is_decided(self, search: Search) -> bool:
+        """Reports whether the remaining endpoints cannot change the choice. At least one must have answered."""
+        if self._provisional:
+            return "" in search.identities.values() or search.is_majority(search.most_stated())
+        return bool(self._match(search))
+
+    def choose(self, search: Search, timeout: float) -> Endpoint | None:
+        """Returns the endpoint to use, or None if none has answered. Raises ConnectionError if it is too early."""
+        if not search.identities:
+            self._waiting_since = None
+            return None
+        chosen = search.most_stated()
+        if not (self._provisional and search.is_majority(chosen)):
+            if match := self._match(search):
+                chosen = match
+            elif not self.identity:
+                self._await_election(search, chosen, timeout)
+            elif not self._is_replaced(search):
+                self._report_all(search)
+                raise ConnectionError(f"the cluster does not answer, and {chosen} belongs to another cluster")
+        self._join(search, chosen)
+        self._report_all(search)
+        return chosen
+
+    def report(self, endpoint: Endpoint, identity: str) -> None:
+        """Logs an endpoint once if its identity is foreign."""
+        if not self.identity or identity in ("", self.identity):
+            self._reported.pop(endpoint, None)
+        elif self._reported.get(endpoint) != identity:
+            self._reported[endpoint] = identity
+            _log.warning("ignoring a broker of another cluster at %s: %s, not %s", endpoint, identity, self.identity)
+
+    def _report_all(self, search: Search) -> None:
+        for endpoint, identity in search.identities.items():
+            self.report(endpoint, identity)
+
+    def _match(self, search: Search) -> Endpoint | None:
+        return next((e for e, identity in search.identities.items() if identity in ("", self.identity)), None)
+
+    def _await_election(self, search: Search, chosen: Endpoint, timeout: float) -> None:
+        may_be_electing = search.is_minority(chosen) and search.count_votes(chosen) <= search.count_silent()
+        if may_be_electing and not self._has_waited(min(_ELECTION_SECONDS, timeout / 2)):
+            raise ConnectionError(_TOO_FEW % str(chosen))
+
+    def _join(self, search: Search, chosen: Endpoint) -> None:
+        self._waiting_since = None
+        if not (identity := search.identities[chosen]):
+            return
+        previous, self.identity = self.identity, identity
+        if identity == previous:
+            self._provisional &= search.is_minority(chosen)
+            return
+        self._provisional = search.is_minority(chosen)
+        if previous:
+            _log.warning("moving to another cluster at %s: %s instead of %s", chosen, identity, previous)
+        if self._provisional:
+            _log.warning(_TOO_FEW, chosen)
+
+    def _is_replaced(self, search: Search) -> bool:
+        single, nodes = self.single_broker, count_nodes(search.endpoints)
+        if nodes > 1 and search.unidentified:
+            self._waiting_since = None
+            return False
+        if single and (single in search.identities or (nodes == 1 and single not in search.endpoints)):
+            return True
+        if single or 2 * count_nodes(search.identities) >= nodes:
+            return self._has_waited(_LEAVE_AFTER_SECONDS)
+        return self._has_waited(_LEAVE_FOR_MINORITY_SECONDS)
+
+    def _has_waited(self, seconds: float) -> bool:
+        now = time.monotonic()
+        if (since := self._waiting_since) is None:
+            since = self._waiting_since = now
+        return now - since >= seconds
