@@ -3,6 +3,7 @@ package broker
 import (
 	"math"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -89,7 +90,7 @@ func TestBackupIsDoneWhenComplete(t *testing.T) {
 	r := newRig(t, nil)
 	c := r.dial()
 	for _, complete := range []bool{true, false} {
-		c.ok(protocol.OpEndBackup, 0, &protocol.EndBackupRequest{Backup: c.beginBackup().Backup, Complete: complete}, nil)
+		c.makeBackup(complete)
 	}
 	c.beginBackup() // whose client dies
 	r.pass(2 * backupIdle)
@@ -137,4 +138,21 @@ func TestTokensGrowInEveryYear(t *testing.T) {
 			t.Errorf("%d: tokens %x, %x, after the restore %x", year, first, second, third)
 		}
 	}
+}
+
+func (c *conn) makeBackup(complete bool) {
+	c.ok(protocol.OpEndBackup, 0, &protocol.EndBackupRequest{Backup: c.beginBackup().Backup, Complete: complete}, nil)
+}
+
+func TestTheTimeOfTheLastCompleteBackupSurvivesARestart(t *testing.T) {
+	r := newRig(t, nil)
+	r.dial().makeBackup(true)
+	want := protocol.Stat{Name: "backup_completed_at_ms", Value: wallMs(r.clock.Wall())}
+	r.pass(time.Minute)
+	r.dial().makeBackup(false)
+	r.again(func(when string) {
+		if !slices.Contains(r.e.Stats(), want) {
+			t.Errorf("%s: the stats lack %v", when, want)
+		}
+	})
 }

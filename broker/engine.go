@@ -147,6 +147,10 @@ func (e *Engine) Err() error { return e.node.Err() }
 // SendsRefused returns why the disk is too full for messages, or "" if it is not.
 func (e *Engine) SendsRefused() string { return e.node.SendsRefused() }
 
+// WritesStalled reports whether a write or a flush has been waiting for the disk for over 5 seconds. It is always false
+// in a cluster, whose nodes watch their own commits.
+func (e *Engine) WritesStalled() bool { return e.node.WritesStalled() }
+
 // Epoch returns the number of this start of the broker.
 func (e *Engine) Epoch() uint32 { return e.node.Epoch() }
 

@@ -35,6 +35,7 @@ func TestMixedDirectory(t *testing.T) {
 		r.writeResults(prefix + "results")
 		r.writeScheduleControl(prefix + "paused")
 		r.writeTracebacks(prefix)
+		r.dial().makeBackup(true)
 		r.writeLateRetry(prefix + "late")
 		r.writeRetriedDeadLetter(prefix + "revived")
 		r.writeLateWithoutDelivery(prefix + "missed")

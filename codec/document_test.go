@@ -61,6 +61,7 @@ var documented = []struct {
 	{name: "TICK, type 83", value: Tick{}},
 	{name: "SCHEDULE_CONTROL, type 85; row 68, SCHEDULE_CONTROL", value: ScheduleControl{}},
 	{name: "FORMAT, type 7; row 66, FORMAT", value: Format{}},
+	{name: "BACKUP, type 44; row 44, BACKUP", value: Backup{}},
 	{name: "KEY_HOLDS, type 86; row 86, KEY_HOLDS", value: KeyHolds{}},
 	{name: "KEY_START, type 87; row 25, KEY_START", value: KeyStartRow{}},
 	{name: "LEASE_KEYS, type 88", value: LeaseKeys{}},

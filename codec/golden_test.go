@@ -290,6 +290,7 @@ func vectors() []vector {
 			OpUpdate, 0x01020304, 0x1112131415161718, 0, true, []byte("nightly"), []byte("@daily"), []byte("UTC"), payload,
 		}),
 		stateVector("FORMAT", &Format{9}),
+		stateVector("BACKUP", &Backup{0x0102030405060708}),
 		stateVector("TICK", &Tick{TickState{0x0102030405060708, 2, 0x1112, 3, 4, 5, 6}, []byte("nightly")}),
 		stateVector("row SCHEDULE", &ScheduleRow{
 			Schedule{Op: OpUpdate, Topic: 1, SinceMs: 2, EveryMs: 0x0102030405060708, Name: []byte("poll"), Message: payload},

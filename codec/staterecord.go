@@ -49,6 +49,8 @@ func NewStateRecord(t Type) StateRecord {
 	switch t {
 	case TypeFormat:
 		return new(Format)
+	case TypeBackup:
+		return new(Backup)
 	case TypeTopic:
 		return new(Topic)
 	case TypeGroup:

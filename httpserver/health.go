@@ -38,6 +38,8 @@ func (s *Server) condition() condition {
 		return condition{state: failed, why: b.Err().Error()}
 	case b.Draining():
 		return condition{state: draining, why: "the broker is stopping"}
+	case writesStalled(b):
+		return condition{state: recovering, why: "the broker cannot flush its log"}
 	case b.Withholds() > 0:
 		return condition{draining, "no messages are given out, so that the broker can be stopped", true}
 	}
@@ -50,6 +52,11 @@ func (s *Server) condition() condition {
 		return condition{readOnly, why, true}
 	}
 	return condition{state: ready}
+}
+
+func writesStalled(b Broker) bool {
+	engine, ok := b.(interface{ WritesStalled() bool })
+	return ok && engine.WritesStalled()
 }
 
 // writeCondition responds with the state, and with its reason if the client may see that.

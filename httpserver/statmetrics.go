@@ -229,6 +229,8 @@ var statMetrics = []statMetric{
 	{stat: "scrub_damage", metric: "leasemq_scrub_damage_total",
 		help: "Damaged places that the background check has found, whether or not it could repair them."},
 
+	{stat: "backup_completed_at_ms", metric: "leasemq_backup_last_success_timestamp_seconds", per: msPerSecond,
+		help: "Unix time at which the last complete backup ended, or 0 if none is recorded."},
 	{stat: "snapshots_taken", metric: "leasemq_snapshots_taken_total", help: "Snapshots that were written."},
 	{stat: "snapshots_failed", metric: "leasemq_snapshots_failed_total", help: "Snapshots that failed."},
 	{stat: "snapshot_bytes", metric: "leasemq_snapshot_bytes", help: "Size of the newest snapshot."},

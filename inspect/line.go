@@ -417,6 +417,8 @@ func (d *describer) others(l *Line, rec codec.StateRecord) {
 		fmt.Fprintf(&t, "consumer %q, client %q", r.ConsumerID, r.ClientInfo)
 	case *codec.Schedule:
 		d.schedule(l, &t, r)
+	case *codec.Backup:
+		fmt.Fprintf(&t, "completed at %s", time.UnixMilli(int64(r.AtMs)).UTC().Format(time.RFC3339))
 	case *codec.Format:
 		fmt.Fprintf(&t, "version %d", r.Version)
 	case *codec.ScheduleControl:

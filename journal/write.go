@@ -67,6 +67,9 @@ const (
 	FormatTooLateUnleased = 10 // the deaths of messages that have never been delivered
 )
 
+// FormatBackups is the oldest format version that can hold the time of a backup.
+const FormatBackups = 12
+
 // Need describes what a write requires. The zero value needs only a journal that accepts writes.
 type Need struct {
 	// Bytes is an upper bound of what the write appends.

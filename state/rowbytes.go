@@ -7,7 +7,8 @@ import (
 
 // The maximum number of bytes that each item of the state takes in a snapshot.
 var (
-	countersBytes = codec.RowBytes(&codec.StateRow{}) + codec.RowBytes(&codec.WallClock{}) + codec.RowBytes(&codec.Format{})
+	countersBytes = codec.RowBytes(&codec.StateRow{}) + codec.RowBytes(&codec.WallClock{}) + codec.RowBytes(&codec.Format{}) +
+		codec.RowBytes(&codec.Backup{})
 	topicRowBytes = codec.RowBytes(&codec.TopicRow{Name: make([]byte, protocol.MaxWireNameBytes)}) +
 		codec.RowBytes(&codec.TopicRulesRow{Rules: make([]codec.Rule, len(protocol.TopicRuleTable)+1)})
 	queueBytes   = codec.RowBytes(&codec.TopicRow{Queues: make([]codec.QueueRange, 1)}) - codec.RowBytes(&codec.TopicRow{})

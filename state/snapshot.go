@@ -24,6 +24,7 @@ type View struct {
 	delayed  *delay.View
 	state    codec.StateRow
 	format   codec.Format
+	backup   codec.Backup
 	clocks   *codec.WallClock
 	users    *access.Rules
 	assigned *assign.View
@@ -42,7 +43,7 @@ func (st *State) Freeze() *View {
 		NextSub: v.leases.NextSub, LastSession: v.sessions.LastSession,
 	}
 	v.format.Version, v.clocks, v.users = st.Format(), st.Clocks, st.Users.Rules()
-	v.assigned = st.Assigned.Freeze()
+	v.assigned, v.backup = st.Assigned.Freeze(), st.Backup
 	v.schedules, v.steps, v.former = st.Schedules.Copy(), st.Steps.Freeze(), st.former.copy()
 	return v
 }
@@ -69,6 +70,11 @@ func (v *View) Rows(emit Emit) error {
 	}
 	if v.clocks != nil {
 		if err := emit(codec.RowWallClock, v.clocks.Append(nil)); err != nil {
+			return err
+		}
+	}
+	if v.backup.AtMs != 0 {
+		if err := emit(codec.RowBackup, v.backup.Append(nil)); err != nil {
 			return err
 		}
 	}
@@ -150,6 +156,8 @@ func (l *Loader) loadRow(kind codec.RowKind, b []byte) error {
 	case codec.RowWallClock:
 		l.st.Clocks = new(codec.WallClock)
 		return l.st.Clocks.Decode(b)
+	case codec.RowBackup:
+		return l.st.Backup.Decode(b)
 	case codec.RowTopic:
 		var r codec.TopicRow
 		if err := r.Decode(b); err != nil {

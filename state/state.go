@@ -59,6 +59,7 @@ type State struct {
 	WallMs  int64
 	Epoch   uint32
 	Clocks  *codec.WallClock // the newest WALL_CLOCK record, or nil
+	Backup  codec.Backup     // the newest BACKUP record, or zero
 
 	// Delivered, if not nil, is called for each run of delayed messages to which a FIRE record assigns offsets.
 	Delivered func(h *codec.Header, run *codec.FireRun, entries []codec.FireEntry) error
@@ -156,6 +157,8 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 	switch r := record.(type) {
 	case *codec.Format:
 		return st.setFormat(r)
+	case *codec.Backup:
+		st.Backup = *r
 	case *codec.Topic:
 		st.applyTopic(h, r)
 	case *codec.TopicRules:

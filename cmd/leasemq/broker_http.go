@@ -282,7 +282,12 @@ func startAPI(
 		MaxConnections: httpapi.ConnectionLimit(), Proxies: proxies, Awake: own.awake,
 		HasLeader: func() bool {
 			node := own.node.Load()
-			return own.connect.Load() != nil && (node == nil || node.CheckLeader() == nil)
+			if own.connect.Load() == nil {
+				return false
+			} else if node != nil {
+				return node.CheckLeader() == nil
+			}
+			return !own.ask((*broker.Engine).WritesStalled)
 		},
 		Upgraded: func() bool {
 			const formatOf04 = 9

@@ -130,6 +130,8 @@ func TestForceFoundsANewClusterFromOneSurvivor(t *testing.T) {
 	t.Parallel()
 	nodes := startCluster(t, devCertificates(t))
 	succeeds(t, "", "send", "--topic", "t", "precious", "--addr", nodes.addrs())
+	identity := identityAt(t, nodes.addrs())
+	succeeds(t, "", "backup", t.TempDir(), "--addr", nodes.addrs())
 	a := nodes["a"]
 	force := []string{"cluster", "force", "--data", a.dir, "--addr", nodes.addrs()}
 	fails(t, exitError, "the node is running", append(force, "--yes")...)
@@ -190,6 +192,14 @@ func TestForceFoundsANewClusterFromOneSurvivor(t *testing.T) {
 	}
 	nodes.leader(t, 0)
 	saysEventually(t, exitOK, "precious", "peek", "--topic", "t", "--addr", nodes.addrs())
+	succeeds(t, "", "cluster", "transfer", "--addr", nodes.addrs())
+	if now := identityAt(t, nodes.addrs()); now != identity {
+		t.Errorf("the identity has changed from %s to %s", identity, now)
+	}
+	stats := object(t, succeeds(t, "", "stats", "--addr", nodes.addrs(), "-o", "json").stdout)
+	if at, _ := stats["backup_completed_at_ms"].(float64); at == 0 {
+		t.Error("the new leader does not know the time of the backup")
+	}
 }
 
 func TestRemovingANodeThroughItself(t *testing.T) {
@@ -255,4 +265,13 @@ func TestTheSecretAndAnAddressChangeWhileTheMajorityRuns(t *testing.T) {
 	moved.configure(t, "cluster-secret-file", writeSecret(t, "short"))
 	moved.reload(t, "fewer than 16 characters")
 	succeeds(t, "", "stats", "--addr", moved.plain)
+}
+
+// identityAt returns the identity of a cluster, from the warning of a command that lists it behind a foreign broker.
+func identityAt(t *testing.T, addrs string) string {
+	t.Helper()
+	node, _, _ := strings.Cut(addrs, ",")
+	foreign := startBroker(t, testdir.New(t), "")
+	r := saysEventually(t, exitOK, "ignoring a broker of another cluster", "stats", "--addr", foreign.Addr+","+node)
+	return regexp.MustCompile(`leasemq-\w+`).FindString(r.stderr)
 }

@@ -328,6 +328,17 @@ groups:
           summary: The background check has found damaged data on {{ $labels.instance }}. Its disk may be failing, and its log says what was repaired.
           command: leasemq log verify
           runbook: docs/reference/recovery.md#the-background-check
+      # The threshold suits daily backups. A broker that has never been backed up reports 0.
+      - alert: LeasemqBackupsStopped
+        expr: |
+          time() - (leasemq_backup_last_success_timestamp_seconds != 0) > 26 * 3600
+            unless on (instance) leasemq_cluster_is_leader == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The last complete backup is more than 26 hours old. Check the job that makes the backups.
+          command: leasemq actions
+          runbook: docs/storage.md#back-up-and-restore
       - alert: LeasemqSnapshotsFail
         expr: increase(leasemq_snapshots_failed_total[1h]) > 0
         labels: {severity: warning}

@@ -966,6 +966,25 @@ tests:
               command: leasemq task list --group g
               runbook: docs/monitoring.md#jobs-fail-or-run-twice
 
+  # A test begins at the time 0, so -93000 is 25 hours and 50 minutes ago.
+  - name: LeasemqBackupsStopped
+    interval: 1m
+    input_series:
+      - {series: 'leasemq_backup_last_success_timestamp_seconds{instance="stopped"}', values: -93000x30}
+      - {series: 'leasemq_backup_last_success_timestamp_seconds{instance="resumed"}', values: -93000x20 1200x10}
+      - {series: 'leasemq_backup_last_success_timestamp_seconds{instance="follower"}', values: -93000x30}
+      - {series: 'leasemq_cluster_is_leader{instance="follower"}', values: 0x30}
+    alert_rule_test:
+      - {alertname: LeasemqBackupsStopped, eval_time: 20m, exp_alerts: []}
+      - alertname: LeasemqBackupsStopped
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: stopped}
+            exp_annotations:
+              summary: The last complete backup is more than 26 hours old. Check the job that makes the backups.
+              command: leasemq actions
+              runbook: docs/storage.md#back-up-and-restore
+
   - name: The alerts on the backlog leave out followers
     interval: 1m
     input_series:

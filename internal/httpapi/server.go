@@ -61,7 +61,8 @@ type Options struct {
 	// Connect opens a connection to the broker, or to the cluster's leader, on behalf of the caller at an address. The
 	// broker must require a user if that address belongs to another machine.
 	Connect func(ctx context.Context, caller string) (net.Conn, error)
-	// HasLeader returns false while the broker is starting, or its cluster has no leader. It must not block.
+	// HasLeader returns false while the broker is starting or cannot flush its log, or its cluster has no leader. It must
+	// not block.
 	HasLeader func() bool
 	// Awake is called for each request that changes something. It returns an error if the request may have waited through
 	// a freeze of this node, and otherwise a context that ends after the next freeze. It must not block.

@@ -126,7 +126,9 @@ type Node struct {
 	Reindexed   bool                      // Open has rebuilt the queue index
 
 	indexReads diskwatch.Watch
-	watching   sync.WaitGroup // see watchReads
+	watching   sync.WaitGroup // see watchReads and watchCommits
+
+	commitOverdue atomic.Bool
 
 	indexWasAbsent bool // as after a restore, or after a copy from another node
 	// TailMayBeLost says that the log may lack records that clients have seen: the machine crashed, a backup was

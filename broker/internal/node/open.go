@@ -69,6 +69,9 @@ func (nd *Node) Open(front Front) error {
 	nd.CensusWorkers.Start(1)
 	nd.ages.start()
 	nd.watching.Go(nd.watchReads)
+	if nd.Options.Quorum == nil {
+		nd.watching.Go(nd.watchCommits)
+	}
 	if nd.Options.ChangeCluster != nil {
 		nd.ClusterWorkers.Start(2) // the second one refuses a change while the first one waits
 	}
@@ -198,7 +201,7 @@ func (nd *Node) Start(first func()) error {
 	nd.Hold(func(*journal.Tx) {
 		args := []any{
 			"epoch", nd.State.Epoch, "topics", nd.State.Topics.Count(), "sessions", nd.State.Sessions.Sessions(),
-			"unsettled", nd.State.Leases.Unsettled(),
+			"unsettled", nd.State.Leases.Unsettled(), "identity", nd.Identity(),
 		}
 		if nd.follower != nil { // its recovery may be days old
 			nd.Later(func() { nd.Logger.Info("this node begins to lead", args...) })

@@ -40,6 +40,7 @@ func (rd *Reader) AddStorageStats(add func(name string, value uint64)) {
 	add("snapshot_us", uint64(nd.Stats.SnapshotUs.Load()))
 	add("snapshot_frozen_us_max", uint64(nd.Stats.FrozenUsMax.Load()))
 	nd.Delays.Stats(nd.Tx, add)
+	add("backup_completed_at_ms", nd.State.Backup.AtMs)
 	add("actions_logged", nd.Actions.Written())
 	add("actions_lost", nd.Actions.Lost())
 	add("state_memory_bytes", uint64(nd.stateBytes()))

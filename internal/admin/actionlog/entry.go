@@ -9,9 +9,14 @@
 package actionlog
 
 import (
+	"context"
+	"log/slog"
+	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"github.com/leasemq/leasemq/internal/system/logline"
 )
 
 // Entry is one line of the log. It describes an action, or a series of equal actions on one connection.
@@ -64,6 +69,30 @@ func (x *Entry) merge(y *Entry) {
 	if y.Names != "" && len(x.Names)+1+len(y.Names) <= longText {
 		x.Names = strings.TrimPrefix(x.Names+" "+y.Names, " ")
 	}
+}
+
+// logTo writes x as one line, with the names of its JSON fields. The line is never summarized, because repeated actions
+// are already merged.
+func (x *Entry) logTo(logger *slog.Logger) {
+	session := ""
+	if x.Session != 0 {
+		session = strconv.FormatUint(x.Session, 10) // too large for a number in JSON
+	}
+	logger.InfoContext(logline.Counted(context.Background()), "an administrative action",
+		"action", x.Action, "result", x.Result, unlessZero("topic", x.Topic), unlessZero("group", x.Group),
+		unlessZero("messages", x.Messages), unlessZero("names", x.Names), unlessZero("session", session),
+		unlessZero("consumer", x.Consumer), unlessZero("details", x.Details), unlessZero("error", x.Error),
+		unlessZero("user", x.User), "client", x.Client, "address", x.Address, "requests", x.Requests,
+		"at", x.Time, unlessZero("for_ms", x.ForMs))
+}
+
+// unlessZero returns an attribute that handlers omit if its value is zero.
+func unlessZero[T comparable](key string, value T) slog.Attr {
+	var zero T
+	if value == zero {
+		return slog.Attr{}
+	}
+	return slog.Any(key, value)
 }
 
 // truncate limits the length of all texts, and makes them valid UTF-8.

@@ -30,7 +30,7 @@ const (
 // Options configure a Log. Dir must be set.
 type Options struct {
 	Dir    string
-	Logger *slog.Logger
+	Logger *slog.Logger // gets a copy of each entry, even if the disk cannot take it
 	// Room reports whether the disk has space for the log. While it returns false, entries stay in memory. If it is
 	// nil, there is always space.
 	Room func() bool
@@ -165,7 +165,10 @@ func (l *Log) due(h *openEntry) time.Time {
 
 // step writes the entries that are due, or all of them, and returns the time until the next step.
 func (l *Log) step(all bool) time.Duration {
-	pause := l.queueDueEntries(all)
+	due, pause := l.queueDueEntries(all)
+	for _, x := range due {
+		x.logTo(l.o.Logger)
+	}
 	if len(l.queued) == 0 {
 		return pause
 	}
@@ -176,8 +179,8 @@ func (l *Log) step(all bool) time.Duration {
 }
 
 // queueDueEntries moves the open entries that are due, or all of them, to the queue. It also forgets idle sources. It
-// returns the time until it has more to do.
-func (l *Log) queueDueEntries(all bool) (pause time.Duration) {
+// returns those entries, and the time until it has more to do.
+func (l *Log) queueDueEntries(all bool) (ready []*openEntry, pause time.Duration) {
 	now := time.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -187,7 +190,6 @@ func (l *Log) queueDueEntries(all bool) (pause time.Duration) {
 			pause = d
 		}
 	}
-	var ready []*openEntry
 	for kind, h := range l.open {
 		if left := l.due(h).Sub(now); left > 0 && !all {
 			wait(left)
@@ -219,7 +221,7 @@ func (l *Log) queueDueEntries(all bool) (pause time.Duration) {
 	if over := len(l.queued) - maxQueued; over > 0 {
 		l.dropOldest(over)
 	}
-	return pause
+	return ready, pause
 }
 
 // dropOldest drops the n oldest queued entries. The caller holds l.mu.

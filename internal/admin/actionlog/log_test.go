@@ -14,6 +14,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/leasemq/leasemq/internal/system/logline"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 )
 
@@ -341,6 +342,25 @@ func TestNobodyWaitsForTheDisk(t *testing.T) {
 		time.Sleep(time.Second)
 		if l.Written() != 2 {
 			t.Errorf("%d entries are written", l.Written())
+		}
+	})
+}
+
+func TestEveryEntryIsLoggedOnceEvenOnAFullDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const entries = 20 // more than a Limiter lets through
+		var lines logtest.Buffer
+		logger := slog.New(logline.NewLimiter(slog.NewTextHandler(&lines, nil)))
+		l := open(t, Options{Logger: logger, Room: func() bool { return false }})
+		for conn := range uint64(entries) {
+			l.Note(release(conn, 41))
+		}
+		time.Sleep(time.Minute)
+		l.Close()
+		const want = `action="lease release" result=done topic=orders group=billing messages=1 names=0/41 ` +
+			`session=1152921504606846977 consumer=worker-2 client="leasemq by ada at desk-2" address=10.0.0.7:5 requests=1`
+		if strings.Count(lines.String(), want) != entries {
+			t.Errorf("the log has:\n%s", &lines)
 		}
 	})
 }

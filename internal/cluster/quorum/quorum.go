@@ -134,3 +134,6 @@ type StateCheck struct {
 	Position uint64 `json:"position"`
 	Hash     uint64 `json:"hash"`
 }
+
+// MaxReadyLag is how long a write may wait before a node, or a single broker, counts as not ready.
+const MaxReadyLag = 5 * time.Second

@@ -16,6 +16,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/snapshot"
 )
 
@@ -35,6 +36,7 @@ func TestWriteArchive(t *testing.T) {
 		s.send("done" + strings.Repeat(" ", 40<<10))
 		s.ack(session, s.pop(session))
 		s.addUsersOfVersion10()
+		s.recordBackup()
 		s.writeVersion9("old-")
 		s.writeVersion10("old-")
 		s.writeVersion11("old-")
@@ -47,6 +49,7 @@ func TestWriteArchive(t *testing.T) {
 		s.heal()
 		s.first = s.awaitLeader()
 		time.Sleep(5 * time.Second) // all nodes take a snapshot
+		s.recordBackup()
 		s.writeVersion9("new-")
 		s.writeVersion10("new-")
 		s.writeVersion11("new-")
@@ -56,6 +59,13 @@ func TestWriteArchive(t *testing.T) {
 		s.losePower(s.nodes...)
 		packCluster(s.cluster, filepath.Join("testdata", *newArchive))
 	})
+}
+
+// recordBackup has the leader write a BACKUP record.
+func (s *story) recordBackup() {
+	b, err := s.BeginBackup(s.ctx, protocol.BeginBackupRequest{})
+	must(s.t, err)
+	must(s.t, b.End(s.ctx))
 }
 
 // packCluster writes the disks of stopped nodes to a new archive. It never replaces one, because released archives must

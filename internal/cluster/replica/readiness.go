@@ -8,13 +8,15 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
+
+	"github.com/leasemq/leasemq/internal/cluster/quorum"
 )
 
 // A rolling restart stops the next node when this one is ready, so a node is ready only with proof that it does its part.
 
 const (
 	// maxReadyLag is how long an entry may wait before the node counts as not ready.
-	maxReadyLag = 5 * time.Second
+	maxReadyLag = quorum.MaxReadyLag
 	// A follower remembers the commit index of one append in sampleEvery, and at most maxSamples of them.
 	sampleEvery = 250 * time.Millisecond
 	maxSamples  = 64

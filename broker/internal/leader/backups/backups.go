@@ -9,6 +9,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/admin/actionlog"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/protocol"
@@ -149,8 +150,24 @@ func (bk *Backups) closeBackup(number uint64, why string) {
 	x.Time, x.Result = bk.Clock.Wall(), actionlog.Done
 	if why != backupComplete {
 		x.Result, x.Error = protocol.Incomplete.String(), why
+	} else {
+		bk.recordComplete(x.Time)
 	}
 	bk.Actions.Note(x)
+}
+
+// recordComplete stores the time of a complete backup, for the metrics. The backup is valid even if that fails.
+func (bk *Backups) recordComplete(at time.Time) {
+	need := journal.Need{
+		Bytes: node.SmallRecordBytes, Disk: journal.ForState, Format: journal.FormatBackups, What: "the time of a backup",
+	}
+	_, err := bk.Write(need, func(tx *journal.Tx) error {
+		tx.Append(&codec.Backup{AtMs: uint64(max(at.UnixMilli(), 0))})
+		return nil
+	})
+	if err != nil {
+		bk.Logger.Warn("a backup is complete, but the metrics will not show it", "error", err)
+	}
 }
 
 // EndIdle ends the backups that have had no request for backupIdle. It does nothing while the worker is busy.
