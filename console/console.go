@@ -141,6 +141,7 @@ var questions = map[string]answerer{
 
 	"suspended":  ofGroup(func(b *client.Backlog) uint64 { return b.Suspended }, suspended),
 	"step-value": stepValue,
+	"forgotten":  forgottenSteps,
 
 	"schedules": schedules,
 	"tasks":     tasks,
@@ -160,14 +161,15 @@ var questions = map[string]answerer{
 }
 
 var actions = map[string]answerer{
-	"retry":        deadJobs.selected((*client.Client).RetryDead).act,
+	"retry":        retryDead,
 	"drop":         deadJobs.selected((*client.Client).DropDead).act,
 	"retry-now":    retryingJobs.selected(summary.RetryNow).act,
 	"retry-cancel": retryingJobs.selected(summary.CancelRetrying).act,
 	"cancel-open":  bulkCall(cancelOpen).act,
 
 	"pause": pause, "resume": resume, "reset": reset,
-	"send": send, "signal": signal, "create-topic": createTopic, "create-group": createGroup,
+	"signal": ofJob(signal), "wake": ofJob(wake), "retry-from-step": ofJob(retryFromStep),
+	"send": send, "create-topic": createTopic, "create-group": createGroup,
 	"release": release, "extend": extend, "fence": fence, "cancel": cancel, "recall": recall, "reschedule": reschedule,
 	"create-schedule": createSchedule, "delete-schedule": deleteSchedule, "run-schedule": runSchedule,
 	"pause-schedule":  changeSchedule((*client.Client).PauseSchedule),
@@ -316,7 +318,7 @@ func refuse(w http.ResponseWriter, err error) {
 	case errors.As(err, &bad), errors.Is(err, client.ErrInvalid):
 		code = http.StatusBadRequest
 	case errors.Is(err, client.ErrGroupNotFound), errors.Is(err, client.ErrTopicNotFound), errors.Is(err, client.ErrMessageNotFound),
-		errors.Is(err, client.ErrScheduleNotFound):
+		errors.Is(err, client.ErrScheduleNotFound), errors.Is(err, client.ErrStepNotFound):
 		code = http.StatusNotFound
 	case errors.Is(err, client.ErrNotLeased), errors.Is(err, client.ErrRenewLimit), errors.Is(err, client.ErrAlreadyDelivered), errors.Is(err, client.ErrNotPending),
 		errors.Is(err, client.ErrNotRetrying), errors.Is(err, client.ErrNotDead):

@@ -299,9 +299,22 @@ func (call bulkCall) matching(ctx context.Context, broker *client.Client, q url.
 	return map[string]any{"matched": count(result.Matched), "more": more}, err
 }
 
-// act changes jobs for at most actTime. The answer says how many matched and how many are done, so that the page can
-// continue with the rest.
+// bulkAnswer says how many jobs matched and how many are done, so that the page can continue with the rest.
+type bulkAnswer struct {
+	Matched     count        `json:"matched"`
+	Done        count        `json:"done"`
+	Gone        count        `json:"gone"`
+	Began       time.Time    `json:"began"`
+	DeadParents []deadParent `json:"dead_parents,omitempty"`
+}
+
+// act is change as an answerer.
 func (call bulkCall) act(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+	return call.change(ctx, broker, q)
+}
+
+// change changes jobs for at most actTime.
+func (call bulkCall) change(ctx context.Context, broker *client.Client, q url.Values) (bulkAnswer, error) {
 	within, cancel := context.WithTimeout(ctx, actTime)
 	defer cancel()
 	began := time.Now().UTC()
@@ -314,7 +327,5 @@ func (call bulkCall) act(ctx context.Context, broker *client.Client, q url.Value
 				actTime)
 		}
 	}
-	return map[string]any{
-		"matched": count(result.Matched), "done": count(result.Done), "gone": count(result.Gone), "began": began,
-	}, err
+	return bulkAnswer{Matched: count(result.Matched), Done: count(result.Done), Gone: count(result.Gone), Began: began}, err
 }

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -52,6 +53,13 @@ type jobRow struct {
 	Steps *stepsAnswer `json:"steps,omitempty"`
 }
 
+func (r *jobRow) lastError() string {
+	if len(r.Attempts) == 0 {
+		return ""
+	}
+	return slices.MaxFunc(r.Attempts, func(a, b attemptRow) int { return a.Ended.Compare(b.Ended) }).Error
+}
+
 // content is what a page shows of a body or a result.
 type content struct {
 	Body  *string `json:"body"`          // nil if the body is unavailable or binary
@@ -75,6 +83,7 @@ type messageAnswer struct {
 	OrderKey     string            `json:"order_key"`
 	UniqueKey    string            `json:"unique_key"`
 	Parent       string            `json:"parent"`
+	DeadParent   *deadParent       `json:"dead_parent,omitempty"`
 	content                        // the body
 	Props        map[string]string `json:"properties"`
 	Groups       []jobRow          `json:"groups"`
@@ -129,13 +138,14 @@ func message(ctx context.Context, broker *client.Client, q url.Values) (any, err
 	stored := storedMessage(ctx, broker, m)
 	for _, g := range m.Groups {
 		row := jobRowOf(ctx, broker, m, &g, stored)
-		if row.Steps, err = stepsOf(ctx, broker, m, &g, q); err != nil {
+		if row.Steps, err = stepsOf(ctx, broker, m, &g, row.lastError(), q); err != nil {
 			return nil, err
 		}
 		a.Groups = append(a.Groups, row)
 	}
 	if stored != nil {
 		a.read(stored)
+		a.DeadParent = deadParentOf(ctx, broker, a.Parent, m.ID)
 	}
 	a.Actions, err = actionsOnMessage(ctx, broker, m)
 	return a, err

@@ -20,11 +20,15 @@ func reset(ctx context.Context, broker *client.Client, q url.Values) (any, error
 	if err != nil {
 		return nil, err
 	}
-	var again, passed, held uint64
+	var again, passed, held, kept, ended uint64
 	for _, x := range list {
 		again, passed, held = again+x.Again, passed+x.Passed, held+x.Leased
+		kept, ended = kept+x.SuspendedKept, ended+x.SuspendedEnded
 	}
-	return map[string]any{"to": to.String(), "again": count(again), "passed": count(passed), "held": count(held)}, nil
+	return map[string]any{
+		"to": to.String(), "again": count(again), "passed": count(passed), "held": count(held),
+		"suspended_kept": count(kept), "suspended_ended": count(ended),
+	}, nil
 }
 
 // readPosition parses "earliest", "latest", a time in UTC, or a duration that means that long ago.

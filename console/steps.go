@@ -1,9 +1,11 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -23,17 +25,27 @@ type stepRow struct {
 	Value     string    `json:"value" filter:"part"`
 	Bytes     int       `json:"bytes" filter:"no"` // of the whole value if Value is cut, and otherwise 0
 	Failed    bool      `json:"failed" filter:"no"`
+	Unhandled bool      `json:"unhandled" filter:"no"` // the job has not handled the failure
+	Open      bool      `json:"open" filter:"no"`
+	Unread    bool      `json:"unread" filter:"no"`
 	Added     time.Time `json:"added" filter:"no"`
-	DurationS float64   `json:"duration_s"`
+	DurationS float64   `json:"duration_s"` // as client.Step.Duration, so it is the time-out of a wait
 	LeftS     float64   `json:"left_s" filter:"no"`
+	Began     time.Time `json:"began,omitzero" filter:"no"`
+	TookS     float64   `json:"took_s"` // so far, if it is open; -1 if it is unknown
 }
 
 // stepsAnswer is what the page of a message shows of its steps in one group.
 type stepsAnswer struct {
 	Error    string        `json:"error"`     // why the steps cannot be read
 	WaitsFor string        `json:"waits_for"` // empty unless the job is suspended
-	Signal   string        `json:"signal"`    // the name of the signal that the job waits for
-	Steps    list[stepRow] `json:"steps"`     // the newest ones
+	Signal   string        `json:"signal"`    // the name of the signal that the job needs
+	NeedsKey bool          `json:"needs_key"` // that signal would be a duplicate without a key
+	Unread   int           `json:"unread"`    // signals
+	Sleeps   bool          `json:"sleeps"`
+	Failure  *stepRow      `json:"failure,omitempty"` // the step that a dead job has failed in
+	FromStep bool          `json:"from_step"`         // a plain retry would not repair Failure
+	Steps    list[stepRow] `json:"steps"`             // the newest ones
 	Children list[stepRow] `json:"children"`
 	Long     bool          `json:"long"` // the lists need a filter
 }
@@ -45,7 +57,7 @@ const (
 
 // stepsOf returns the steps of a job that match the filter in q, or nil if the job has none.
 func stepsOf(
-	ctx context.Context, broker *client.Client, m *client.MessageStatus, job *client.JobStatus, q url.Values,
+	ctx context.Context, broker *client.Client, m *client.MessageStatus, job *client.JobStatus, lastError string, q url.Values,
 ) (a *stepsAnswer, err error) {
 	stored := summary.StepsOf(ctx, broker, m, job, maxShownStepValue)
 	if stored.Err != nil {
@@ -55,15 +67,15 @@ func stepsOf(
 		return nil, nil
 	}
 	a = new(stepsAnswer)
-	if s := stored.Awaited(); s != nil && job.State == client.JobSuspended {
-		if a.WaitsFor = summary.WaitsFor(s.Kind, s.Name); s.Kind == protocol.StepWait {
-			a.Signal = s.Name
-		}
-	}
+	a.describeNeeds(&stored, job.State)
 	var steps, children []stepRow
 	var sent []client.Step
+	now := time.Now()
 	for _, s := range slices.Backward(stored.List) {
-		row := stepRowOf(&s.Step)
+		if s.EndedAt.IsZero() && len(s.Children) > 0 { // the broker stores no end while a dead child can be retried
+			s.EndedAt = slices.MaxFunc(s.Children, func(a, b client.Step) int { return a.EndedAt.Compare(b.EndedAt) }).EndedAt
+		}
+		row := stepRowOf(&s.Step, now)
 		if len(s.Children) > 0 {
 			row.Value, sent = s.CountChildren(), append(sent, s.Children...)
 		}
@@ -71,7 +83,10 @@ func stepsOf(
 	}
 	slices.SortStableFunc(sent, func(a, b client.Step) int { return summary.Urgency(&a) - summary.Urgency(&b) })
 	for i := range sent {
-		children = append(children, stepRowOf(&sent[i]))
+		children = append(children, stepRowOf(&sent[i], now))
+	}
+	if job.State == client.JobDead {
+		a.findFailure(steps, children, lastError)
 	}
 	a.Long, q = len(steps)+len(children) > fewSteps, url.Values{"q": q["q"]}
 	if a.Steps, err = choose(steps, q); err == nil {
@@ -81,10 +96,81 @@ func stepsOf(
 	return a, err
 }
 
-func stepRowOf(s *client.Step) stepRow {
+// describeNeeds notes what a job waits for, and the state of its signals.
+func (a *stepsAnswer) describeNeeds(stored *summary.Steps, state client.JobState) {
+	if s := stored.Awaited(); s != nil && state == client.JobSuspended {
+		if s.Kind == protocol.StepWait {
+			a.Signal = s.SignalName()
+		}
+		a.WaitsFor, a.Sleeps = summary.WaitsFor(s.Kind, cmp.Or(a.Signal, s.Name)), s.Kind == protocol.StepSleep
+	}
+	for _, s := range stored.List {
+		if s.Unread {
+			a.Unread++
+		}
+		if s.Kind == protocol.StepSignal && s.Name == a.Signal && state == client.JobSuspended {
+			a.NeedsKey = true
+		}
+		if s.Kind == protocol.StepWait && s.Uncaught && s.State == protocol.StepDone && state == client.JobDead {
+			a.Signal = s.SignalName() // it replaces the one that the job could not read
+		}
+	}
+}
+
+// findFailure finds the step that a dead job has failed in. steps are newest first. A failure that other steps have
+// followed may have been harmless, so it counts only if the job's error names it.
+func (a *stepsAnswer) findFailure(steps, children []stepRow, lastError string) {
+	i := slices.IndexFunc(steps, func(s stepRow) bool { return s.Unhandled && s.Kind != protocol.StepRun.String() })
+	if i < 0 {
+		i = slices.IndexFunc(steps, func(s stepRow) bool { return s.Failed && namesStep(lastError, s.Step) })
+	}
+	if i < 0 {
+		i = slices.IndexFunc(steps, func(s stepRow) bool { return s.Kind != protocol.StepSignal.String() })
+	}
+	if i < 0 || !steps[i].Failed {
+		return
+	}
+	a.Failure = &steps[i]
+	// The worker knows the remedy. But a child can be dropped later, and the error of a dead child has its own advice.
+	a.FromStep = strings.Contains(lastError, "--from-step")
+	for _, c := range children {
+		if c.Step == a.Failure.Step && c.Unhandled {
+			if a.FromStep = c.State != string(client.EndingDead); a.FromStep {
+				break
+			}
+		}
+	}
+}
+
+var namedStepPattern = regexp.MustCompile(`step (?:"([^"]+)"|'([^']+)')`)
+
+// namesStep reports whether an error names a step. Workers shorten long names.
+func namesStep(text, name string) bool {
+	const longNameBytes = 25
+	return slices.ContainsFunc(namedStepPattern.FindAllStringSubmatch(text, -1), func(m []string) bool {
+		named := m[1] + m[2]
+		return name == named || len(named) > longNameBytes && strings.HasPrefix(name, named)
+	})
+}
+
+var failedStates = []client.StepState{protocol.StepFailed, protocol.StepClosed, protocol.StepTimedOut, protocol.StepLost}
+
+func stepRowOf(s *client.Step, now time.Time) stepRow {
 	row := stepRow{
-		Step: s.Name, Key: s.Key, Kind: s.Kind.String(), State: summary.StepStateName(s), Failed: summary.Urgency(s) == 0,
-		Value: strings.ToValidUTF8(string(s.Value), "\uFFFD"), Added: s.AddedAt.UTC(), DurationS: s.Duration.Seconds(), LeftS: s.Left.Seconds(),
+		Step: s.Name, Key: s.Key, Kind: s.Kind.String(), State: summary.StepStateName(s),
+		Failed: s.Uncaught || slices.Contains(failedStates, s.State), Open: s.State == protocol.StepOpen, Unread: s.Unread,
+		Unhandled: s.Uncaught || s.State == protocol.StepFailed || s.State == protocol.StepLost,
+		Value:     strings.ToValidUTF8(string(s.Value), "\uFFFD"), Added: s.AddedAt.UTC(), DurationS: s.Duration.Seconds(), LeftS: s.Left.Seconds(),
+		Began: s.AddedAt.UTC(), TookS: -1,
+	}
+	switch {
+	case s.AddedAt.IsZero(): // its record is gone
+	case s.Kind == protocol.StepRun: // it is stored when it ends
+		row.Began, row.TookS = row.Began.Add(-s.Duration), s.Duration.Seconds()
+	case row.Open:
+		row.TookS = max(now.Sub(s.AddedAt), 0).Seconds()
+	case !s.EndedAt.IsZero():
+		row.TookS = summary.StepTook(s).Seconds()
 	}
 	if s.ID != (client.MessageID{}) {
 		row.ID = s.ID.String()
@@ -112,20 +198,7 @@ func stepValue(ctx context.Context, broker *client.Client, q url.Values) (any, e
 			return download{m.ID.String() + "-step", s.Value}, nil
 		}
 	}
-	return nil, fmt.Errorf("%w: the job has finished, or has no such step", client.ErrMessageNotFound)
-}
-
-func signal(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
-	id, err := client.ParseMessageID(q.Get("id"))
-	if err != nil {
-		return nil, badRequest{err}
-	}
-	value, err := summary.SignalValue([]byte(strings.TrimSpace(q.Get("value"))))
-	if err != nil {
-		return nil, badRequest{err}
-	}
-	duplicate, err := broker.Signal(ctx, client.JobRef{ID: id, Group: q.Get("group")}, q.Get("name"), value)
-	return map[string]bool{"duplicate": duplicate}, err
+	return nil, fmt.Errorf("%w: the job has no such step, or its steps have expired", client.ErrMessageNotFound)
 }
 
 type suspendedRow struct {
@@ -160,7 +233,7 @@ func suspended(ctx context.Context, broker *client.Client, group string, q url.V
 			break
 		}
 		rows = append(rows, suspendedRow{
-			x.ID.String(), x.Topic, x.Tag, x.Step, x.Kind.String(), summary.WaitsFor(x.Kind, x.Step), x.SuspendedAt.UTC(), x.Left.Seconds(),
+			x.ID.String(), x.Topic, x.Tag, x.Step, x.Kind.String(), summary.WaitsFor(x.Kind, cmp.Or(x.Signal, x.Step)), x.SuspendedAt.UTC(), x.Left.Seconds(),
 			x.Queue, count(x.Offset),
 		})
 	}

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"net/http"
@@ -84,11 +85,38 @@ func TestAPersonSignalsAJobAndFollowsItsChildren(t *testing.T) {
 	b.shows(hostile)
 	b.press("#content", "Send signal")
 	b.press("dialog", "Send")
+	b.shows("Enter a value.")
+	b.do(`document.getElementById("field-value").value = "null"`)
+	b.press("dialog", "Send")
 	b.shows("Stored the signal approved")
 	<-suspensions
 	b.do(`dispatchEvent(new Event("renew"))`)
 	b.shows("250 open")
 	b.shows("50 more")
-	b.do(`document.querySelector('td[data-title="message"] a').click()`)
+	b.do(`document.querySelector('.steps td.name a').click()`)
 	b.until(`document.querySelector('dd a[href$="` + id + `"]')`)
+}
+
+func TestOnlyTheFailureThatKilledAJobIsMarked(t *testing.T) {
+	done := stepRow{Step: "ship", Kind: "run"}
+	timedOut, saved := stepRow{Step: "ask", Kind: "wait", Failed: true}, stepRow{Step: "charge", Kind: "run", Failed: true}
+	noted := stepRow{Step: "log", Kind: "run", Failed: true, Unhandled: true}
+	call := stepRow{Step: "book", Kind: "gather", Failed: true, Unhandled: true}
+	children := []stepRow{{Step: "book", State: "dead", Unhandled: true}}
+	for name, x := range map[string]struct {
+		newestFirst     []stepRow
+		lastError, want string
+		fromStep        bool
+	}{
+		"a bug after harmless failures": {[]stepRow{done, timedOut, noted}, "KeyError: 'ask'", "", false},
+		"a compensated failure":         {[]stepRow{noted, done, saved}, `step "charge" failed: --from-step`, "charge", true},
+		"the last step":                 {[]stepRow{{Kind: "signal"}, noted, saved}, "no route", "log", false},
+		"a child with its own advice":   {[]stepRow{done, call}, "the child is dead: --from-step", "book", false},
+	} {
+		var a stepsAnswer
+		a.findFailure(x.newestFirst, children, x.lastError)
+		if got := cmp.Or(a.Failure, &stepRow{}).Step; got != x.want || a.FromStep != x.fromStep {
+			t.Errorf("%s: got %q and %t, want %q and %t", name, got, a.FromStep, x.want, x.fromStep)
+		}
+	}
 }

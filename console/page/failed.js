@@ -4,7 +4,7 @@ import { act, ask, asked, confirmed, run, say } from "./ask.js";
 import { chooser, noGroup } from "./choice.js";
 import { messageColumn } from "./payload.js";
 import { address } from "./place.js";
-import { ago, button, consumerName, count, due, el, messages, more, note, number, table, taskColumn } from "./show.js";
+import { ago, button, consumerName, count, due, el, messageLink, messages, more, note, number, table, taskColumn } from "./show.js";
 
 // An action has a button, a path, a word for the result, and a sentence that explains it before it is confirmed.
 const deadLetters = {
@@ -153,13 +153,24 @@ async function confirm(action, matching, given) {
 
 // apply repeats the request of an action until all jobs are done, because the broker works for some seconds at a time.
 async function apply({ path, done, danger }, given) {
+  const parents = new Map(); // the groups of dead parents, by their ids
   for (let sum = 0n, query = given; ;) {
     const result = await act(path, query);
     sum += BigInt(result.done);
+    for (const { id, group } of result.dead_parents ?? []) parents.set(id, group);
     if (result.done === "0" || BigInt(result.done) + BigInt(result.gone) >= BigInt(result.matched)) {
-      return `${done} ${messages(sum)} of ${given.group}`;
+      return [`${done} ${messages(sum)} of ${given.group}`, ...pointTo(parents)];
     }
     if (!danger) query = { began: result.began, ...query }; // a job that fails again has had its retry
     say(`${done} ${number(sum)} so far ...`);
   }
+}
+
+// pointTo names the dead parents of retried jobs.
+function pointTo(parents) {
+  if (!parents.size) return [];
+  const named = [...parents.keys()].slice(0, 3);
+  const lists = [...new Set(parents.values())].map((group) => [" ", el("a", { href: address("failed", { group }) }, group)]);
+  return [". ", el("span", { class: "warn" }, parents.size > 1 ? "Their parents are still dead, so retry them too:" : "The parent is still dead, so retry it too:",
+    named.map((id) => [" ", messageLink(id)]), parents.size > named.length ? [" and more among the dead letters of", lists] : "")];
 }

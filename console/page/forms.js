@@ -65,7 +65,8 @@ export function formButton(title, describe) {
 }
 
 // showForm stays open if the broker refuses the values, so that the user can correct them. fixed has values without a field.
-export function showForm(title, { path, submit, fields, more = [], values = {}, fixed = {}, done }) {
+// check returns what is wrong with the values, if anything.
+export function showForm(title, { path, submit, fields, more = [], values = {}, fixed = {}, check, done }) {
   const problem = el("p", { class: "bad", role: "alert" }), main = el("button", { class: "main" }, submit);
   const inputs = (list) => el("div", { class: "fields" }, list.map((f) => input(f, values[f.name])));
   const form = el("form", { class: "wide" }, el("h2", { id: "question" }, title), inputs(fields),
@@ -76,6 +77,8 @@ export function showForm(title, { path, submit, fields, more = [], values = {}, 
     main.disabled = true;
     const given = Object.fromEntries([...form.querySelectorAll("[name]")].map((x) => [x.name, x.value]));
     try {
+      const wrong = check?.(given);
+      if (wrong) throw new Error(wrong);
       say(done(await act(path, { ...given, ...fixed }), given));
       dialog.close();
       renew();

@@ -4,8 +4,9 @@ import { bodyOf, textOf } from "./body.js";
 import { delayedButtons } from "./delayed.js";
 import { deadButtons, retryNowButton } from "./failed.js";
 import { address } from "./place.js";
+import { signalButton, wakeButton } from "./resume.js";
 import { ago, button, consumerName, due, el, messageLink, note, number, plural, span, table, taskLink } from "./show.js";
-import { signalButton, stepsOf } from "./steps.js";
+import { stepsOf } from "./steps.js";
 
 // message is the story of one message.
 export async function message(query) {
@@ -14,7 +15,8 @@ export async function message(query) {
     ["topic", [el("a", { href: address("topics", { topic: m.topic }) }, m.topic), `, queue ${m.queue}, offset ${m.offset}`]],
     ["sent", ago(m.sent)], ["state", { delayed: "delayed", "taken back": "recalled or purged" }[m.state]], ["due", m.name && due(m.due)], ["key", m.key],
     ["task or tag", m.groups.length ? taskLink(m.groups[0].group, m.tag) : m.tag], ["order key", m.order_key], ["unique key", m.unique_key],
-    ["parent", m.parent && messageLink(m.parent)], ["groups that you may not see", m.hidden_groups && String(m.hidden_groups)],
+    ["parent", m.parent && [messageLink(m.parent), m.dead_parent ? el("span", { class: "warn" }, " is dead, and continues only if you retry it") : ""]],
+    ["groups that you may not see", m.hidden_groups && String(m.hidden_groups)],
     ...Object.entries(m.properties).filter(([name]) => !m.parent || name !== "leasemq-parent"),
   ].filter(([, value]) => value);
   const filtered = m.groups.find((g) => g.steps && (g.steps.long || query.q) && !g.steps.error)?.steps;
@@ -42,7 +44,7 @@ function ofGroup(m, g, query) {
   const buttons = g.state === "dead" ? deadButtons(g.group, { id: m.id }) : ["waiting", "running", "suspended"].includes(g.state) ? button("Cancel", cancel, "danger") : [];
   return [
     el("h2", {}, el("a", { href: address("group", { group: g.group }) }, g.group), `: ${g.state_name}`, g.consumer ? [" to ", consumerName(g.consumer), ` for ${span(g.since_s)}`] : ""),
-    el("div", { class: "bar" }, g.state_name === "retrying" ? retryNowButton(g.group, m.id) : "", signalButton(m, g), buttons),
+    el("div", { class: "bar" }, g.state_name === "retrying" ? retryNowButton(g.group, m.id) : "", wakeButton(m, g), signalButton(m, g), buttons),
     endings[g.ending] ? el("p", { class: "dim" }, endings[g.ending]) : "",
     g.holdup ? el("p", { class: "warn" }, `The job does not start, because ${g.holdup}`) : "",
     g.progress ? el("p", {}, g.progress, el("span", { class: "dim" }, ` ${span(g.noted_s)} ago`)) : "",

@@ -148,15 +148,16 @@ export function note(...text) {
   return el("p", { class: "dim" }, text);
 }
 
-// table shows rows. A column has a title, a cell (row to node or text), and may have a class and the field by which the
-// broker sorts. classOf gives the class of a row, and notesOf what to show below it.
+// table shows rows. A column has a title, a cell (row to node or text), and may have a class, a head to show
+// instead of the title, and the field by which the broker sorts.
+// classOf gives the class of a row, and notesOf what to show below it.
 export function table(columns, rows, empty = "nothing", classOf, notesOf) {
   if (rows.length === 0) return note(empty);
   const [, { sort, down }] = place();
   const head = columns.map((c) => {
     const sorted = c.field && c.field === sort;
     return el("th", { scope: "col", role: "columnheader", class: c.class, "aria-sort": sorted ? (down ? "descending" : "ascending") : undefined },
-      c.field ? button(c.title, () => change({ sort: c.field, down: (sorted ? !down : c.class === "number") ? "1" : "" })) : c.title || el("span", { class: "unseen" }, "actions"));
+      c.field ? button(c.title, () => change({ sort: c.field, down: (sorted ? !down : c.class === "number") ? "1" : "" })) : c.head || c.title || el("span", { class: "unseen" }, "actions"));
   });
   // Small screens show a row as a card, where each cell has its title. The roles say that it is still a table.
   const body = rows.map((row) => {

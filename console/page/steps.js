@@ -1,9 +1,13 @@
-// The steps of a job, the form for a signal, and the list of suspended jobs.
+// The steps of a job, and the list of suspended jobs.
 
 import { ask } from "./ask.js";
 import { chooser, noGroup } from "./choice.js";
-import { showForm } from "./forms.js";
-import { ago, button, bytes, el, messageLink, more, note, number, span, table, taskLink } from "./show.js";
+import { finding, findingList } from "./findings.js";
+import { payloadColumn } from "./payload.js";
+import { address } from "./place.js";
+import { retryFromButton } from "./resume.js";
+import { ago, bytes, el, messageLink, more, note, number, plural, span, table, taskLink } from "./show.js";
+import { timeColumn } from "./timeaxis.js";
 
 // suspended lists the jobs of a group that wait for one of their steps.
 export async function suspended(query) {
@@ -11,12 +15,13 @@ export async function suspended(query) {
   if (!group) return noGroup("Suspended");
   const columns = [
     { title: "message", cell: (j) => messageLink(j.id) },
-    { title: "topic", field: "topic", cell: (j) => j.topic },
+    list.rows.some((j) => j.topic !== group) && { title: "topic", field: "topic", cell: (j) => j.topic },
     { title: "task", field: "task", cell: (j) => taskLink(group, j.task) },
+    payloadColumn,
     { title: "waits for", field: "step", class: "text", cell: (j) => j.waits_for },
     { title: "since", field: "since", cell: (j) => ago(j.since) },
     { title: "time left", field: "left", class: "number", cell: (j) => length(j.left_s) },
-  ];
+  ].filter(Boolean);
   return {
     title: `Suspended jobs of ${group}${query.topic ? ` in ${query.topic}` : ""}`, filter: list, choice: chooser("group", choices, group),
     top: note("These jobs sleep, or wait for a signal or for their children. They need no worker meanwhile."),
@@ -29,39 +34,64 @@ function length(seconds) {
   return seconds ? span(seconds) : el("span", { class: "dim" }, "-");
 }
 
-// signalButton sends a signal to the job of message m in the group g, if that has steps.
-export function signalButton(m, g) {
-  if (!g.steps) return "";
-  return button("Send signal", () => showForm("Send signal", {
-    path: "signal", submit: "Send", fixed: { id: m.id, group: g.group }, values: { name: g.steps.signal },
-    fields: [
-      { name: "name", label: "name", required: true, hint: "the name of the job's wait" },
-      { name: "value", label: "value", lines: 5, default: "null", hint: "JSON; the first signal with a name wins, and cannot be changed" },
-    ],
-    done: ({ duplicate }, { name }) => (duplicate ? `The job already has the signal ${name}, and keeps its first value.` : `Stored the signal ${name}.`),
-  }), g.steps.signal ? "main" : undefined);
-}
+// maxNested is how many children of one step stand below it. More have their own table, so that they hide no later step.
+const maxNested = 12;
 
 // stepsOf shows the steps of the job of message m in the group g, and the children that they await.
 export function stepsOf(m, g) {
   if (!g.steps) return "";
-  const { error, waits_for: waitsFor, steps, children } = g.steps;
+  const { error, waits_for: waitsFor, failure, steps, children } = g.steps;
   if (error) return el("p", { class: "warn" }, `The steps cannot be read: ${error}`);
+  const rows = steps.rows.flatMap((s) => {
+    const own = s.kind === "gather" && children.found === children.rows.length ? children.rows.filter((c) => c.step === s.step) : [];
+    if (own.length === 1 && !own[0].key) s.call = true; // the broker stores a call as a gather
+    return own.length <= maxNested ? [s, ...own] : s;
+  });
+  const apart = children.rows.filter((c) => !rows.includes(c));
   const download = (s) => `api/step-value?${new URLSearchParams({ id: m.id, group: g.group, step: s.step, key: s.key, kind: s.kind })}`;
-  const name = { title: "step", cell: (s) => s.step || el("i", {}, "unknown") };
-  const state = { title: "state", cell: (s) => el("span", { class: s.failed ? "bad" : undefined }, s.state, s.left_s ? `, ${span(s.left_s)} left` : "") };
-  const added = { title: "added", cell: (s) => ago(s.added) };
-  const duration = { title: "duration", class: "number", cell: (s) => length(s.duration_s) };
-  const value = (s) => [s.value, s.bytes ? [" … ", el("a", { href: download(s), download: true }, `download ${bytes(s.bytes)}`)] : ""];
+  const value = (s) => [s.kind === "run" && s.key && !s.value.startsWith(s.key) ? `${s.key}: ` : "", s.value,
+    s.bytes ? [" … ", el("a", { href: download(s), download: true }, `download ${bytes(s.bytes)}`)] : ""];
+  const columnsFor = (shown) => [
+    { title: "step", class: "name", cell: (s) => nameOf(s, shown === rows) },
+    { title: "state", cell: (s) => [el("span", { class: levelOf(s) }, s.state), s.left_s ? el("div", { class: "dim" }, `${span(s.left_s)} left`) : ""] },
+    timeColumn(shown, (s) => `${s.kind} ${levelOf(s) ?? ""} ${s.open ? "open" : ""}`),
+    { title: "took", class: "number", cell: (s) => (s.took_s < 0 || isMoment(s) ? length(0) : span(s.took_s)) },
+    { title: "began", cell: (s) => ago(s.began) },
+    { title: "value or error", class: "text", cell: value },
+    g.state === "dead" && shown === rows && { title: "", class: "actions", cell: (s) => retryFromButton(m, g, s) },
+  ].filter(Boolean);
+  const isMarked = (s) => s.step === failure?.step && s.failed;
+  const tableOf = (shown) => el("div", { class: "steps" },
+    table(columnsFor(shown), shown, "no step matches", (s) => isMarked(s) && "failing"));
   return [
-    waitsFor ? el("p", {}, `The job waits for ${waitsFor}.`) : "",
+    waitsFor ? el("p", {}, `The job waits for ${waitsFor}.`) : "", findingList(failureOf(g), unreadOf(g)),
     el("h3", {}, "Steps"),
     steps.found > steps.rows.length ? note(`${number(steps.found - steps.rows.length)} earlier steps: use the filter`) : "",
-    table([name, { title: "kind", cell: (s) => s.kind }, state, added, duration,
-      { title: "value", class: "text", cell: (s) => (s.id ? messageLink(s.id) : value(s)) }], steps.rows, "no step matches"),
-    children.found ? [el("h3", {}, "Children"), table([
-      name, { title: "key", cell: (s) => s.key }, { title: "message", cell: (s) => (s.id ? messageLink(s.id) : "") }, state, added, duration,
-      { title: "result or error", class: "text", cell: value },
-    ], children.rows), more(children)] : "",
+    tableOf(rows), apart.length ? [el("h3", {}, "Children"), tableOf(apart), more(children)] : "",
   ];
+}
+
+const isMoment = (s) => ["signal", "send", "rewind"].includes(s.kind);
+const levelOf = (s) => (s.unhandled ? "bad" : s.failed || s.unread ? "warn" : undefined);
+
+function nameOf(s, nested) {
+  const linked = (text) => (s.id ? el("a", { href: address("message", { id: s.id }), title: s.id }, text) : text);
+  if (s.kind === "child") return nested ? el("span", { class: "nested" }, linked(s.key || "child")) : linked(s.key ? `${s.step}: ${s.key}` : s.step);
+  const kind = s.call ? "call" : (s.key && { wait: `wait for ${s.key}`, signal: `signal, key ${s.key}` }[s.kind]) || s.kind;
+  return [linked(s.step || el("i", {}, "unknown")), " ", el("small", { class: "dim" }, kind)];
+}
+
+// failureOf names the step that a dead job has failed in, and the remedy.
+function failureOf({ steps: { failure, signal, from_step: fromStep } }) {
+  if (!failure) return false;
+  let remedy = failure.unhandled ? "Retry continues at this step, and keeps the saved ones." : "Retry keeps this outcome, and all other saved steps.";
+  if (signal) remedy = "The job could not read its signal. Send the right one, which replaces it, and then retry the job.";
+  else if (fromStep) remedy = 'A plain retry does not repair this. Use "Retry from here" at this step, or at an earlier one whose work the job has undone.';
+  return finding("bad", "Failed step", el("span", {}, el("b", {}, failure.step || "unknown"), `. ${remedy}`));
+}
+
+function unreadOf({ ending, state, steps: { unread } }) {
+  const finished = ending && state !== "dead";
+  return unread > 0 && finding(finished ? "warn" : "dim", "Unread signals",
+    finished ? `The job has finished without reading ${plural(unread, "signal")}.` : `The job has ${plural(unread, "signal")} that no wait has read yet.`);
 }

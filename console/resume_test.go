@@ -1,0 +1,198 @@
+package console
+
+import (
+	"fmt"
+	"net/http"
+	"net/url"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// stepJob is a job whose steps a test stores, in place of a worker.
+type stepJob struct {
+	*work
+	session *client.Session
+	topic   string
+	held    *client.Delivery
+}
+
+// sendStepJob sends a job to the topic "orders", and leases it.
+func (w *work) sendStepJob() *stepJob {
+	w.t.Helper()
+	m := &client.Message{Topic: "orders", Tag: "checkout", Body: []byte(`{"order_id":77}`)}
+	if _, err := w.client.Producer(client.ProducerOptions{Create: true}).Send(w.t.Context(), m); err != nil {
+		w.t.Fatal(err)
+	}
+	return w.leaseJob("orders")
+}
+
+func (w *work) leaseJob(topic string) *stepJob {
+	w.t.Helper()
+	s, err := w.client.Register(w.t.Context(), topic, client.RegisterOptions{Create: true})
+	j := &stepJob{work: w, session: s, topic: topic}
+	j.check(err)
+	j.pop()
+	return j
+}
+
+func (j *stepJob) check(err error) {
+	j.t.Helper()
+	if err != nil {
+		j.t.Fatal(err)
+	}
+}
+
+func (j *stepJob) pop() {
+	j.t.Helper()
+	batch, err := j.session.Pop(j.t.Context(), client.PopOptions{Topic: j.topic, Max: 1, Await: patience, Invisible: time.Hour})
+	if j.check(err); len(batch.Deliveries) == 0 {
+		j.t.Fatal("the job is not ready")
+	}
+	j.held = batch.Deliveries[0]
+}
+
+func (j *stepJob) store(changes ...client.StepChange) {
+	j.t.Helper()
+	_, _, err := j.held.ChangeSteps(j.t.Context(), changes)
+	j.check(err)
+}
+
+func (j *stepJob) suspendIn(changes ...client.StepChange) {
+	j.t.Helper()
+	j.store(changes...)
+	_, err := j.session.ChangeInvisible(j.t.Context(), []client.Change{{Delivery: j.held, Cause: protocol.CauseSuspended}})
+	j.check(err)
+}
+
+func (j *stepJob) reject() { j.check(j.session.Reject(j.t.Context(), j.held, "no")) }
+
+func (j *stepJob) page() string { return "message?id=" + j.held.ID.String() }
+
+func savedRun(name string, took time.Duration) client.StepChange {
+	return client.StepChange{Op: protocol.SaveValue, Name: name, Value: []byte("1"), Duration: took}
+}
+
+func (b *tab) sendSignal(value string) {
+	b.t.Helper()
+	b.press("#content", "Send signal")
+	b.do(fmt.Sprintf(`document.getElementById("field-value").value = %q`, value))
+	b.press("dialog", "Send")
+	b.shows("Stored the signal")
+}
+
+func TestAFinishedJobShowsHowLongItsStepsReallyTook(t *testing.T) {
+	j := startWork(t).sendStepJob()
+	b := openTab(t, j.url)
+	j.suspendIn(savedRun("pack", 4*time.Hour), savedRun("label", time.Hour), client.StepChange{Op: protocol.StartSleep, Name: "nap", Duration: 72 * time.Hour})
+	b.show("suspended?q=order_id:77")
+	b.showsRow(`{"order_id":77}`, "nap")
+	b.show(j.page())
+	b.press("#content", "Wake")
+	b.press("dialog", "Wake it")
+	b.shows("Woke the job")
+	for _, turn := range []string{"turn 1", "turn 2"} {
+		j.pop()
+		j.suspendIn(client.StepChange{Op: protocol.AwaitSignal, Name: turn, Key: "chat", Duration: 72 * time.Hour})
+		b.show("suspended")
+		b.show(j.page())
+		b.shows(`waits for the signal "chat"`)
+		b.sendSignal(`"hello"`)
+	}
+	j.pop()
+	j.act("signal", url.Values{"id": {j.held.ID.String()}, "name": {"chat"}, "key": {"third"}, "value": {"3"}}, http.StatusOK, nil)
+	_, err := j.session.Ack(t.Context(), j.held)
+	j.check(err)
+
+	b.show("suspended")
+	b.show(j.page())
+	b.shows("finished without reading 1 signal")
+	b.showsRow("key third", "unread")
+	b.showsRow("turn 2", `"hello"`)
+	b.until(`!/days|Send signal|Retry from here/.test(content.innerText)`)
+	b.until(`(([pack, label]) => Math.abs(pack.offsetWidth - 4 * label.offsetWidth) < 6 && label.offsetLeft > 2 * label.offsetWidth)(document.querySelectorAll(".track i"))`)
+	if texts := eval[[]string](b, faint); len(texts) > 0 {
+		t.Errorf("too little contrast in %q", texts)
+	}
+}
+
+func TestAPersonReplacesASignalAndRetriesFromAStep(t *testing.T) {
+	j := startWork(t).sendStepJob()
+	b := openTab(t, j.url)
+	j.suspendIn(savedRun("check", 0), savedRun(hostile, 0), client.StepChange{Op: protocol.AwaitSignal, Name: "approved"})
+	j.act("signal", url.Values{"id": {j.held.ID.String()}, "name": {"approved"}}, http.StatusOK, nil)
+	j.pop()
+	j.store(client.StepChange{Op: protocol.MarkUncaught, Name: "approved"})
+	j.reject()
+	b.show(j.page())
+	b.showsRow("Failed step", "approved", "could not read its signal")
+	b.sendSignal(`"ann"`)
+	b.showsRow("wait", `"ann"`)
+	b.press("#content", "Retry")
+
+	j.pop()
+	j.store(client.StepChange{Op: protocol.NoteFailure, Name: "charge", Key: "Declined", Value: []byte("no funds")}, savedRun("release", 0))
+	j.check(j.session.Reject(t.Context(), j.held, `step "charge" failed and "release" followed: dlq retry --from-step`))
+	b.shows("retried 1 message")
+	b.show("suspended")
+	b.show(j.page())
+	b.showsRow("Failed step", "charge", "A plain retry does not repair")
+	b.until(`document.querySelector("tr.failing").textContent.includes("Declined: no funds")`)
+	b.press(".steps tr:nth-child(2)", "Retry from here")
+	b.shows("these steps: " + hostile + ", approved, charge, release.")
+	b.shows("must be sent again: approved.")
+	b.press("dialog", "Forget and retry")
+	b.showsRow("retried from here")
+	j.pop()
+	if left, err := j.held.ListSteps(t.Context(), ""); err != nil || len(left.Steps) != 2 || left.Steps[0].Name != "check" || left.Rewinds != 1 {
+		t.Errorf("the job has %+v, %v", left, err)
+	}
+}
+
+func TestARetryOfAChildPointsToItsDeadParent(t *testing.T) {
+	parent := startWork(t).sendStepJob()
+	b := openTab(t, parent.url)
+	id := parent.held.ID.String()
+	part := &client.Message{Topic: "parts", Properties: []client.Property{{Name: "leasemq-parent", Value: id}}}
+	parent.store(client.StepChange{Op: protocol.SendChild, Name: "mail", Child: &client.Message{Topic: "mails", Properties: part.Properties}})
+	parent.store(client.StepChange{Op: protocol.BeginGather, Name: "build"})
+	parent.suspendIn(client.StepChange{Op: protocol.AddChild, Name: "build", Child: part}, client.StepChange{Op: protocol.AwaitChildren, Name: "build"})
+	child := parent.leaseJob("parts")
+	child.reject()
+	parent.pop()
+	parent.reject()
+
+	parent.leaseJob("mails").reject()
+	var retried map[string]any
+	if parent.act("retry", url.Values{"group": {"mails"}, "all": {"1"}}, http.StatusOK, &retried); retried["dead_parents"] != nil {
+		t.Errorf("the parent does not await the mail, but the answer is %v", retried)
+	}
+	b.show(child.page())
+	b.shows(id + " is dead")
+	b.show("failed?group=parts")
+	b.press("tbody", "Retry")
+	b.press("dialog", "Retry")
+	b.shows("The parent is still dead, so retry it too: " + id)
+
+	child.pop()
+	child.reject()
+	child.act("drop", url.Values{"group": {"parts"}, "all": {"1"}}, http.StatusOK, nil)
+	b.show(parent.page())
+	b.showsRow("Failed step", "A plain retry does not repair")
+}
+
+func TestAResetCountsSuspendedJobsSeparately(t *testing.T) {
+	j := startWork(t).sendStepJob()
+	j.suspendIn(client.StepChange{Op: protocol.AwaitSignal, Name: "approved"})
+	b := openTab(t, j.url)
+	b.show("group?group=orders")
+	for to, want := range map[string]string{"latest": "without their remaining steps: 1.", "1ms": "keep waiting: 1."} {
+		b.press("#actions", "Reset position")
+		b.do(fmt.Sprintf(`document.querySelector("dialog input").value = %q`, to))
+		b.press("dialog", "Preview")
+		b.shows(want)
+		b.press("dialog", "Back")
+	}
+}
