@@ -290,7 +290,7 @@ func TestACensusStopsAtItsLimitAndSaysSo(t *testing.T) {
 	}
 }
 
-func TestAttemptsAreTimedHoweverTheyEnd(t *testing.T) {
+func TestAttemptsAreTimedUnlessTheyArePostponed(t *testing.T) {
 	r := newRig(t, nil)
 	c := r.greeted()
 	c.createTopic("jobs", 1)
@@ -313,11 +313,15 @@ func TestAttemptsAreTimedHoweverTheyEnd(t *testing.T) {
 		t.Fatalf("%+v", a)
 	}
 	for i, x := range a.Rows {
-		if all := a.Attempts[i]; all.Runs != 1 || all.P99Ms < 7500 || x.Tag != "lost" && all.P99Ms > 10_000 || x.Runs != x.Done {
+		if all := a.Attempts[i]; x.Tag == "postponed" {
+			if all.Runs != 0 {
+				t.Errorf("a postponement is timed: %+v", all)
+			}
+		} else if all.Runs != 1 || all.P99Ms < 7500 || x.Tag != "lost" && all.P99Ms > 10_000 || x.Runs != x.Done {
 			t.Errorf("%s: the attempts are %+v, and %d count as acked", x.Tag, all, x.Runs)
 		}
 	}
-	if m := r.e.MeasureTasks(func(string) bool { return true })[0]; m.Run.Sum != 10_000 || m.Attempt.Sum < 6*7500 {
+	if m := r.e.MeasureTasks(func(string) bool { return true })[0]; m.Run.Sum != 10_000 || m.Attempt.Sum < 5*7500 {
 		t.Errorf("the metrics have %d ms of acked attempts, and %d ms of all", m.Run.Sum, m.Attempt.Sum)
 	}
 	old := r.dial()

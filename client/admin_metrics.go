@@ -381,7 +381,7 @@ type TaskInfo struct {
 	// Run is the time from a delivery to its ack, which includes up to 80 ms of prefetching. Wait is the time from being
 	// ready to the first delivery. Both cover the last 30 to 60 minutes.
 	Run, Wait TaskTimes
-	// Attempt is like Run, but also covers the attempts that failed, expired, or were lost, postponed or suspended. It
+	// Attempt is like Run, but also covers the attempts that failed, expired, or were lost or suspended. It
 	// equals Run if the broker is too old to time those.
 	Attempt TaskTimes
 

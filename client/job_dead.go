@@ -76,7 +76,7 @@ type DeadQuery struct {
 	AnswerWithin time.Duration
 }
 
-// JobFilter selects jobs by their content. It is an interface, so that queries can be compared.
+// JobFilter selects jobs by their content. Implement it with a pointer type if you compare queries.
 type JobFilter interface {
 	// Selects reports whether a job with this message and last error matches. It is not called for a damaged message, and
 	// may be called more than once for a job.

@@ -259,9 +259,7 @@ type bulkCall func(context.Context, *client.Client, url.Values, client.BulkOptio
 func (of *failedJobs) selected(change summary.Change) bulkCall {
 	return func(ctx context.Context, broker *client.Client, q url.Values, o client.BulkOptions) (client.BulkResult, error) {
 		// A script that drops the jobs with some error must not turn to payloads when none of those jobs is left.
-		if terms, _ := jobsearch.NewFilter(q.Get("q"), of.fields); q.Get("by") == "" && terms != nil && !terms.NamesArgument() {
-			q.Set("by", byRow)
-		}
+		q.Set("by", cmp.Or(q.Get("by"), byRow))
 		query, err := of.selection(ctx, broker, q.Get("group"), q)
 		if err != nil {
 			return client.BulkResult{}, err

@@ -28,7 +28,10 @@ func TestFiltersUnderstandTheTermsOfTheSearch(t *testing.T) {
 		}
 	}
 	var dropped actAnswer
-	if w.act("drop", url.Values{"group": {"tasks"}, "q": {"order_id:170"}}, http.StatusOK, &dropped); dropped.Done != "1" {
+	if w.act("drop", url.Values{"group": {"tasks"}, "q": {"order_id:170"}}, http.StatusOK, &dropped); dropped.Done != "0" {
+		t.Errorf("%+v, although the request does not ask for a search", dropped)
+	}
+	if w.act("drop", url.Values{"group": {"tasks"}, "q": {"order_id:170"}, "by": {"search"}}, http.StatusOK, &dropped); dropped.Done != "1" {
 		t.Errorf("%+v, want one dropped job", dropped)
 	}
 	w.failTasks("busy", []string{"shop.mail", "shop.charge"}, false)
@@ -52,6 +55,8 @@ func TestDropAffectsOnlyTheJobsThatTheFilterShowed(t *testing.T) {
 	b.press("dialog", "Drop")
 	b.shows("dropped 0 messages")
 
+	b.shows("no message matches")
+	b.click("Search the payloads too")
 	b.shows("The filter also searched the payloads")
 	b.press("#buttons", "Drop all")
 	b.shows("Drop 1 message?")

@@ -184,15 +184,19 @@ const censusTime = 2 * time.Second
 // countAll returns the tasks of each group that has any. After censusTime, it returns the recent tasks of the remaining
 // groups without their jobs.
 func (g *taskGroups) countAll(ctx context.Context, broker *client.Client, query client.TaskQuery) (lists []*client.TaskList, err error) {
-	var active, idle []string // an idle group can have jobs of tasks whose workers have not started
-	for i := range g.rows {
-		if r := &g.rows[i]; g.numTasks[r.Group] > 0 {
-			active = append(active, r.Group)
-		} else if r.backlog()+r.Held+r.Failed+r.Suspended > 0 {
-			idle = append(idle, r.Group)
+	var left []string
+	var idle []groupRow // these may have jobs of tasks without recent attempts
+	for _, r := range g.rows {
+		if g.numTasks[r.Group] > 0 {
+			left = append(left, r.Group)
+		} else if r.Failed+r.Retrying+r.Suspended > 0 || r.backlog() > 0 && (r.Consumers == 0 || r.Paused) {
+			idle = append(idle, r)
 		}
 	}
-	left := slices.Concat(active, idle)
+	slices.SortStableFunc(idle, func(a, b groupRow) int { return cmp.Compare(a.backlog()+a.Failed, b.backlog()+b.Failed) })
+	for i := range idle {
+		left = append(left, idle[i].Group)
+	}
 	for began := time.Now(); len(left) > 0 && time.Since(began) < censusTime; left = left[1:] {
 		query.Group = left[0]
 		switch list, err := broker.Tasks(ctx, query); {

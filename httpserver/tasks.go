@@ -19,7 +19,7 @@ var (
 	taskWait = desc("leasemq_task_wait_seconds",
 		"Time from when a job was sent or due to its first delivery. Large pops are sampled.", "group", "topic", "task")
 	taskAttempt = desc("leasemq_task_attempt_seconds",
-		"Time from the delivery of a job to the end of the attempt, whatever its outcome.", "group", "topic", "task")
+		"Time from the delivery of a job to the end of the attempt, also a failed one. Postponements are left out.", "group", "topic", "task")
 	taskLeased  = desc("leasemq_task_messages_leased", "Leased jobs.", "group", "topic", "task")
 	taskWorkers = desc("leasemq_task_workers", "Live sessions that have declared the task.", "group", "topic", "task")
 )

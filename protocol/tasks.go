@@ -104,7 +104,7 @@ type TaskMinute struct {
 	Failed uint32 // failed, expired and lost attempts
 }
 
-// AttemptTimes describes how long the attempts of a row took in the last 30 to 60 minutes, however they ended.
+// AttemptTimes describes how long the attempts of a row took in the last 30 to 60 minutes, except postponed ones.
 //
 //wire:layout Runs P50Ms P99Ms
 type AttemptTimes struct{ Runs, P50Ms, P99Ms uint64 }

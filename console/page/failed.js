@@ -3,7 +3,7 @@
 import { act, ask, asked, confirmed, run, say } from "./ask.js";
 import { chooser, noGroup } from "./choice.js";
 import { messageColumn } from "./payload.js";
-import { address } from "./place.js";
+import { address, change, place } from "./place.js";
 import { ago, button, consumerName, count, due, el, messageLink, messages, more, note, number, table, taskColumn } from "./show.js";
 
 // An action has a button, a path, a word for the result, and a sentence that explains it before it is confirmed.
@@ -69,13 +69,18 @@ async function kinds(of, query) {
     top: [
       note(`${of.about} Errors that differ only in numbers, IDs and quoted text share a row, unless they come from different tasks or lines.`,
         whole ? "" : ` These are the first ${number(looked)}.`, " ",
-        el("a", { href: address(of.page, { group, each: 1, q: query.q }) }, "Show them one by one")),
+        el("a", { href: address(of.page, { group, each: 1, q: query.q, by: query.by }) }, "Show them one by one")),
       paused ? el("p", { class: "warn" }, `${group} is paused. Retried jobs start when it is resumed.`) : "",
     ],
     filter: list, choice: chooser("group", choices, group),
     buttons: query.q && list.rows.length ? buttons(of, group, filterOf(list, query.q), " all") : [],
-    content: [table(columns, list.rows, query.q ? "no message matches" : `there are no ${of.noun}`), more(list)],
+    content: [table(columns, list.rows, query.q ? "no message matches" : `there are no ${of.noun}`), more(list), searchLink(of, list, query)],
   };
+}
+
+function searchLink(of, list, query) {
+  const offered = query.q && !list.by && query.by !== "search";
+  return offered ? note(el("a", { href: address(of.page, { ...query, by: "search" }) }, "Search the payloads too")) : "";
 }
 
 // between shows two moments as a range, or as one if they read the same.
@@ -96,15 +101,15 @@ async function each(of, query) {
     of.waits && { title: "attempts", field: "attempts", class: "number", cell: (x) => number(x.attempts) },
     { title: of.ended, field: "died", cell: (x) => ago(x.died) },
     of.waits && { title: "next attempt", field: "next", cell: (x) => due(x.next) },
-    { title: "", class: "actions", cell: (x) => buttons(of, group, { id: x.id }) },
+    { title: "", class: "actions", cell: (x) => buttons(of, group, { id: x.id, by: filterOf(list, query.q).by }) },
   ].filter(Boolean);
   const [first] = list.rows;
   const all = of.actions.map((action) => label(action, " all")).join(" and ");
   return {
     title: query.each ? `${of.title} of ${group}` : first ? first.error || first.end : `No ${of.noun} with this error are left`,
-    top: el("p", {}, el("a", { href: address(of.page, { group, q: query.q }) }, `← all errors of ${group}`)),
+    top: el("p", {}, el("a", { href: address(of.page, { group, q: query.q, by: query.by }) }, `← all errors of ${group}`)),
     filter: list, buttons: first ? buttons(of, group, { kind: query.kind, tag: query.tag, untagged: query.untagged, ...filterOf(list, query.q), all: 1 }, " all") : [],
-    content: [table(columns, list.rows, "nothing"), others ? note(`There are more. ${all} include them.`) : ""],
+    content: [table(columns, list.rows, "nothing"), others ? note(`There are more. ${all} include them.`) : "", searchLink(of, list, query)],
   };
 }
 
@@ -145,6 +150,7 @@ async function confirm(action, matching, given) {
       const answer = label(action, action.verb === "Cancel" ? ` ${them}` : ""); // a bare Cancel would read as Back
       if (!(await confirmed(question, answer, action.danger))) return;
     }
+    if (place()[1].q && given.by) change({ by: given.by }); // the emptied list must not fill with other jobs
     run(() => apply(action, given));
   } catch (error) {
     say(error.message, true);

@@ -26,7 +26,7 @@ var (
 	pythonFramePattern  = regexp.MustCompile(`(?m)^  File "(.*)", line (\d+) in `)
 	// libraryPattern matches the directory of an installed module, and the names of code without a file.
 	libraryPattern  = regexp.MustCompile(`^(.*/((site|dist)-packages|lib(64)?/python3[\w.]*)/|<)`)
-	ownFramePattern = regexp.MustCompile(`/leasemq/(_|django/|\w+\.py$)`)
+	ownFramePattern = regexp.MustCompile(`/leasemq/(_|django/|(step|otel)\.py$)`)
 )
 
 // parsePythonCrash reads the last crash in a child's standard error, or returns nil. With very many threads, stderr may

@@ -24,6 +24,7 @@ func TestACrashOfPythonIsPlacedInTheApplication(t *testing.T) {
 		"among other threads":   {headline + others + stack(current, ctypes, "/srv/img.py", "/srv/app.py", own) + others, "img.py:2"},
 		"installed application": {headline + stack(current, packages+"PIL/Image.py", packages+"shop/img.py", own, "/venv/bin/leasemq"), "shop/img.py:2"},
 		"named thread":          {"50%" + headline + stack(current+" [handler]", "<string>", "/srv/img.py"), "img.py:2"},
+		"in a folder leasemq":   {headline + stack(current, ctypes, "/srv/leasemq/img.py", own), "img.py:2"},
 		"free threading":        {headline + stack("Stack", "/srv/img.py"), "img.py:1"},
 		"only a library":        {headline + stack(current, ctypes), "ctypes/__init__.py:1"},
 		"lost headline":         {others + stack(current, "/srv/img.py"), "img.py:1"},

@@ -98,7 +98,7 @@ type Totals struct {
 	Done, Failed, Expired, Lost, Postponed, Died uint64
 	// Run is the time from a delivery to its ack, and Wait the time from being ready to the first delivery, both in ms.
 	Run, Wait stats.Distribution
-	Attempt   stats.Distribution // like Run, for all attempts however they ended
+	Attempt   stats.Distribution // like Run, for all attempts except postponed ones
 	Workers   uint32             // live sessions that have declared the task
 }
 

@@ -88,7 +88,8 @@ func (r *row) count(e *Event, nowMs int64) {
 	r.usedMs = nowMs
 	r.current[e.Outcome]++
 	r.totals.counts[e.Outcome]++
-	if e.Outcome != Done && e.Outcome != Died && e.RanMs >= 0 {
+	// A job that waits for a deployment is postponed often and at once, which would make its task look fast.
+	if e.Outcome != Done && e.Outcome != Died && e.Outcome != Postponed && e.RanMs >= 0 {
 		r.recent.unacked.Add(e.RanMs)
 		r.totals.unacked.Add(e.RanMs)
 	}

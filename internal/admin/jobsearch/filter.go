@@ -33,11 +33,6 @@ func NewFilter(text string, fields []string) (f *Filter, rest string) {
 
 func isMessageField(name string) bool { return name == "task" || name == "tag" || name == "key" }
 
-// NamesArgument reports whether a term has the form FIELD:VALUE for a field of the body.
-func (f *Filter) NamesArgument() bool {
-	return slices.ContainsFunc(f.terms, func(t term) bool { return t.field != "" && !isMessageField(t.field) })
-}
-
 // Selects reports whether each term matches m as in a search, is its ID, or is a part of its tag or of shown, which is
 // the text that the list shows about the job.
 func (f *Filter) Selects(m *client.StoredMessage, shown string) bool {
