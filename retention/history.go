@@ -36,13 +36,13 @@ func (r *Retention) eachHistory(first, end uint64, visit func(*lease.NotedMessag
 	return true
 }
 
-// historyBytes estimates the size of copies of those histories, without the tracebacks that a full disk omits.
-func (r *Retention) historyBytes(first, end uint64) int64 {
+// historyBytes estimates the size of copies of those histories up to end, without the tracebacks that a full disk omits.
+func (s *segment) historyBytes(end uint64) int64 {
 	var histories sample[lease.NotedMessage]
-	r.eachHistory(first, end, func(m *lease.NotedMessage) bool { histories.add(*m); return true })
-	reader := history.Reader{Log: r.log}
+	s.r.eachHistory(s.first, end, func(m *lease.NotedMessage) bool { histories.add(*m); return true })
+	reader := history.Reader{Log: s.r.log}
 	return int64(histories.total(func(m *lease.NotedMessage) int {
-		record, _ := readHistory(&reader, m) // an unreadable part is not copied
+		record, _ := readHistory(&reader, m, s.maxAttempts) // an unreadable part is not copied
 		return codec.Padded(codec.HeaderBytes + len(record.History.Append(nil)))
 	}))
 }
@@ -75,7 +75,7 @@ func (s *segment) moveHistory(reader *history.Reader, m *lease.NotedMessage) (bo
 // is updated, so that the caller can try again. ok is false if the pass must end.
 func (s *segment) tryMoveHistory(reader *history.Reader, m *lease.NotedMessage) (moved, ok bool, err error) {
 	r := s.r
-	record, err := readHistory(reader, m)
+	record, err := readHistory(reader, m, s.maxAttempts)
 	if mayBeReadLater(err) {
 		return false, false, err
 	}
@@ -109,13 +109,13 @@ func (s *segment) tryMoveHistory(reader *history.Reader, m *lease.NotedMessage) 
 
 // readHistory reads the attempts, the traceback and the checkpoint of a message. With an error, it still returns the
 // readable part.
-func readHistory(reader *history.Reader, m *lease.NotedMessage) (*codec.TracedHistory, error) {
+func readHistory(reader *history.Reader, m *lease.NotedMessage, maxAttempts int) (*codec.TracedHistory, error) {
 	h := &codec.TracedHistory{
 		History: codec.History{Sub: m.Sub, Queue: m.Queue, Offset: m.Offset, Newest: m.Newest, CheckpointAt: m.Checkpoint},
 	}
 	var missing, noCheckpoint error
 	message := history.Message{Sub: m.Sub, Queue: m.Queue, Offset: m.Offset}
-	h.Attempts, h.Traceback, missing = reader.Traced(message, m.Newest, codec.MaxAttempts)
+	h.Attempts, h.Traceback, missing = reader.Traced(message, m.Newest, maxAttempts)
 	h.Checkpoint, noCheckpoint = reader.Checkpoint(m.Checkpoint)
 	return h, errors.Join(missing, noCheckpoint)
 }

@@ -60,7 +60,7 @@ func (r *Retention) measureOutcomes(first, end uint64, before queueEnds) outcome
 		h, _ := r.log.ReadHeader(*position) // an unreadable record is not copied
 		return int(h.Length)
 	}) + histories.total(func(m *lease.NotedMessage) int {
-		record, _ := readHistory(&reader, m)
+		record, _ := readHistory(&reader, m, codec.MaxAttempts)
 		return codec.HeaderBytes + len(record.Append(nil))
 	})
 	return outcomes{results: results.count, bytes: bytes + uint64(r.stepBytes(first, end)), before: before}

@@ -23,7 +23,7 @@ func (s *segment) consultBudget() {
 	log := budget.Log{First: s.first, VacatedAt: r.vacatedAt.Load(), Short: s.diskLow, MaxCopies: int64(r.MostKept)}
 	r.Hold(func(tx *journal.Tx) { disk, log.Uncopied = r.Budget.Disk(), uncopiedMessages(tx) })
 	log.OldestBytes = r.oldest(s.run).estimateCopies
-	log.HistoryBytes = func() int64 { return r.historyBytes(s.first, r.log.Appended()) }
+	log.HistoryBytes = func() int64 { return s.historyBytes(r.log.Appended()) }
 	s.terms = r.passes.Begin(disk, log, r.Clock.Mono())
 }
 
@@ -92,6 +92,9 @@ func (s *segment) hasRoomForPass(bytes int64) (ok bool, err error) {
 			return false, err
 		}
 	}
+	if s.diskLow && s.historyBytes(s.end) > min(free-bytes, size)/2 { // they include attempts from later segments
+		s.maxAttempts = 1
+	}
 	return s.hasRoom(free, bytes+s.otherBytes()), nil
 }
 
@@ -100,7 +103,7 @@ func (s *segment) otherBytes() int64 {
 	r := s.r
 	var pending uint64
 	r.Hold(func(tx *journal.Tx) { _, pending = tx.State.Delayed.InSegment(s.first) })
-	bytes := int64(pending) + r.historyBytes(s.first, s.end)
+	bytes := int64(pending) + s.historyBytes(s.end)
 	if s.force { // the steps may be dropped
 		return bytes
 	}

@@ -52,6 +52,7 @@ type segment struct {
 	uncovered   bool                       // it can be deleted only after newer snapshots
 	terms       budget.Terms               // what the budget of a full disk allows (see room.go)
 	declined    bool                       // only consumers can free it, because too much of it is needed
+	maxAttempts int                        // how many attempts the copy of a history keeps
 	copied      int
 	dropped     uint64
 }
@@ -60,7 +61,7 @@ type segment struct {
 func (r *Retention) oldest(run background.Run) *segment {
 	return &segment{
 		r: r, run: run, first: r.log.First(), inLive: map[state.MessageName]bool{}, damaged: map[state.MessageName]bool{},
-		lateEnds: map[state.QueueName]uint64{}, checkedSubs: map[uint32]bool{},
+		lateEnds: map[state.QueueName]uint64{}, checkedSubs: map[uint32]bool{}, maxAttempts: codec.MaxAttempts,
 	}
 }
 
