@@ -75,7 +75,7 @@ func (n *instance) followerProblem(self member) string {
 		return ""
 	case self.Learner, f.caughtUpTerm != f.term, len(f.unconfirmed) > 0 && time.Since(f.unconfirmed[0].arrived) > maxReadyLag:
 		return "the node is catching up with the leader"
-	case time.Since(f.lastAppend) > maxReadyLag: // even an idle leader appends an entry every second
+	case time.Since(f.lastAppend) > maxReadyLag && !n.leaderSavesRoom(): // even an idle leader appends an entry every second
 		return "the leader's entries do not reach the node"
 	}
 	return ""

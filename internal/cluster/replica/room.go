@@ -141,6 +141,12 @@ func (n *instance) watchFollowerDisks() {
 	}
 }
 
+// leaderSavesRoom reports whether a full disk explains why this follower, which has all committed records, gets no entries.
+func (n *instance) leaderSavesRoom() bool {
+	own, p := n.logFiles(), n.peers[n.following.leader]
+	return p != nil && p.reportsNow() && p.report.Log != nil && (own.Full || p.report.Log.Full) && own.Stable >= p.report.Log.Stable
+}
+
 // copyIfStuck returns a behindError if this follower has no room for records that the others have committed, and the
 // leader's log would fit in the place of its own.
 func (n *instance) copyIfStuck() error {

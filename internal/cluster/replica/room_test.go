@@ -99,6 +99,11 @@ func TestAcksAndPurgeSucceedWhenGrantsHaveFilledTheFollowers(t *testing.T) {
 			s.ack(session, []*client.Delivery{d})
 		}
 		time.Sleep(3 * time.Minute) // records of the clock would fill the rest
+		for _, x := range s.nodes {
+			if problem := x.replica.Status().Problem; problem != "" {
+				t.Errorf("%s is not ready: %s", x.name, problem)
+			}
+		}
 		must(t, s.PurgeTopic(s.ctx, topic))
 		s.awaitSendsAreAccepted()
 		if s.leader() != s.first || s.terms.Load() != 1 {
