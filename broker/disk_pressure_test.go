@@ -45,6 +45,7 @@ type pressureRig struct {
 	open     map[string]int // confirmed jobs that are not done, by topic
 	popSize  int
 	failing  bool
+	fatal    bool // a failure makes its job dead
 	attempts int
 	refusal  string // of the last pop, or ""
 }
@@ -207,6 +208,9 @@ func (p *pressureRig) runSteps(topic string, row *pressureLease, job *pressureJo
 	switch {
 	case job.value > 0 && !job.suspended && !step(save("v", strings.Repeat("v", job.value))):
 		return postpone
+	case p.failing && p.fatal:
+		p.open[topic]--
+		return &protocol.ChangeEntry{Cause: protocol.CauseReject, Reason: strings.Repeat("e", 200)}
 	case p.failing || job.poison:
 		return &protocol.ChangeEntry{Cause: protocol.CauseFailed, Reason: strings.Repeat("e", 200)}
 	case job.suspended:
@@ -285,6 +289,18 @@ func (p *pressureRig) wantSendsToResume() {
 	p.within(60, "an accepted send", p.tick, func() bool { return p.send("t", 1, pressureJob{}) })
 }
 
+func (p *pressureRig) wantDiskHold() {
+	p.t.Helper()
+	var backlog protocol.ListBacklogAnswer
+	if p.c.ok(protocol.OpListBacklog, 0, &protocol.ListBacklogRequest{Group: "t"}, &backlog); len(backlog.DiskHolds) != 1 {
+		p.t.Errorf("the group's backlog has the disk holds %v", backlog.DiskHolds)
+	}
+	var demand protocol.ShowDemandAnswer
+	if p.c.ok(protocol.OpShowDemand, 0, &protocol.NameRequest{Name: "t"}, &demand); demand.Handlers != 2 {
+		p.t.Errorf("the group demands %d handlers, want one for each queue", demand.Handlers)
+	}
+}
+
 func (p *pressureRig) workUntilRefused() {
 	p.t.Helper()
 	p.within(100, "a refused pop", func() { p.workOneSecond("t") }, func() bool { return p.refusal != "" || p.open["t"] == 0 })
@@ -303,9 +319,9 @@ func TestPressureOfFailingJobsEndsWhenTheirHandlersWork(t *testing.T) {
 	if p.failFor(20); p.attempts == before || p.attempts > before+20 || !strings.Contains(p.refusal, "keep failing") {
 		t.Errorf("the failing group got %d jobs in 20 seconds, and the refusal %q", p.attempts-before, p.refusal)
 	}
-	var backlog protocol.ListBacklogAnswer
-	if p.c.ok(protocol.OpListBacklog, 0, &protocol.ListBacklogRequest{Group: "t"}, &backlog); len(backlog.DiskHolds) != 1 {
-		t.Errorf("the group's backlog has the disk holds %v", backlog.DiskHolds)
+	p.wantDiskHold()
+	if p.c.stat("pops_held_for_disk") == 0 {
+		t.Error("the refused pops were not counted")
 	}
 	clear(p.sessions)
 	p.wantDrained("t")
@@ -348,6 +364,29 @@ func TestPressureKeepsFinishedStepsOutOfTheSnapshots(t *testing.T) {
 	for p.send("t", 1, pressureJob{body: 40_000}) {
 	}
 	p.within(10, "the end of the steps", p.tick, func() bool { return p.e.node.State.Steps.NumFinishedSteps() == 0 })
+}
+
+func TestPressureOfDyingJobsLeavesRoomForTheOthers(t *testing.T) {
+	t.Parallel()
+	p := newPressureRig(t, 10*pressureSegment, 8*pressureSegment)
+	for p.send("t", 50, pressureJob{body: 1000}) {
+	}
+	sent := p.open["t"]
+	p.fatal = true
+	if p.failFor(30); p.open["t"] < sent/2 {
+		t.Errorf("only %d of %d jobs have survived", p.open["t"], sent)
+	}
+	p.wantDrained("t")
+	p.wantSendsToResume()
+}
+
+// All histories begin in the oldest segment, and together they fill several.
+func TestPressureOfLongHistoriesEndsWhileTheirJobsFail(t *testing.T) {
+	t.Parallel()
+	p := newPressureRig(t, 10*pressureSegment, 100*pressureSegment)
+	p.send("t", 700, pressureJob{poison: true})
+	p.within(100, "a deleted segment", func() { p.workOneSecond("t") }, func() bool { return p.e.Log().First() > pressureSegment })
+	p.wantSendsToResume()
 }
 
 func TestPressureOfPoisonJobsLetsLaterJobsRun(t *testing.T) {
@@ -413,6 +452,7 @@ func TestPressureEndsWithTheSettingThatTheRefusalNames(t *testing.T) {
 	if p.fillWithTwoTopics(); !strings.Contains(p.refusal, "--retention-size") {
 		t.Fatalf("the refusal is %q", p.refusal)
 	}
+	p.wantDiskHold()
 	p.o.Retention.Bytes = 100 * pressureSegment
 	p.reopen()
 	p.wantDrained("t")

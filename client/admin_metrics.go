@@ -50,8 +50,8 @@ type Backlog struct {
 	// AtMemoryLimit reports that messages wait for their first delivery, because the group's retrying messages fill their
 	// share of the broker's memory.
 	AtMemoryLimit bool
-	// AtDiskLimit reports that the group gets only one message every few seconds, because its attempts keep failing while
-	// the broker's disk is nearly full.
+	// AtDiskLimit reports that the group gets no messages because the broker's disk is full, or only one every few seconds
+	// because its attempts keep failing on a nearly full disk.
 	AtDiskLimit bool
 
 	// Assigned reports whether each queue belongs to one consumer. Client.GroupOffsets returns the owners.

@@ -32,7 +32,7 @@ type groupRow struct {
 	AtRate   bool  `json:"rate"`     // ready jobs wait for the group's rate
 	Capped   bool  `json:"capped"`   // ready jobs wait for the limit on the leases of a queue
 	Memory   bool  `json:"memory"`   // new jobs wait until retrying jobs free memory
-	Disk     bool  `json:"disk"`     // a nearly full disk slows its failing attempts down
+	Disk     bool  `json:"disk"`     // a nearly full disk slows it down or stops it
 
 	FailedAttempts   count    `json:"failed_attempts" filter:"no"` // since the broker started
 	FailedLastMinute count    `json:"failed_last_minute" filter:"no"`

@@ -138,6 +138,8 @@ var statMetrics = []statMetric{
 	{stat: "state_memory_bytes", metric: "leasemq_state_memory_bytes", help: "Estimated memory of the state of jobs, keys and producers."},
 	{stat: "state_memory_budget_bytes", metric: "leasemq_state_memory_budget_bytes",
 		help: "Memory that the state should not exceed, or 0 if the size of the memory is unknown."},
+	{stat: "pops_held_for_disk", metric: "leasemq_pops_held_for_disk_total",
+		help: "Pops that were refused because their group's attempts keep failing on a nearly full disk."},
 	{stat: "pops_held_for_memory", metric: "leasemq_pops_held_for_memory_total",
 		help: "Times that a pop got no new jobs because its group's retrying jobs fill their share of the memory."},
 	{stat: "output_bytes", metric: "leasemq_output_bytes", help: "Memory that holds the live output of jobs."},

@@ -31,7 +31,7 @@ const kinds = {
   },
   disk: {
     level: "warn", label: "Full disk", filter: "disk:yes", page: failuresOf,
-    text: () => "gets one job every few seconds until an attempt succeeds, because the disk is nearly full",
+    text: () => "jobs start slowly while attempts keep failing, and not at all when the log has no room",
   },
   memory: {
     level: "warn", label: "Memory limit", filter: "memory:yes", page: failuresOf,

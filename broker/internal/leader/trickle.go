@@ -23,7 +23,7 @@ func (pl *planner) jobsForDisk(slot uint32, most int, nowMs int64) int {
 	}
 	table := pl.State.Leases
 	sub, disk := table.At(slot), pl.Disk()
-	attempts := budget.Attempts{Leased: int64(sub.Leased), Succeeded: x.advanced + int64(sub.Dead)}
+	attempts := budget.Attempts{Leased: int64(sub.Leased), Succeeded: x.advanced}
 	for q := range table.Queues(slot) {
 		attempts.Succeeded += int64(table.Position(slot, uint16(q)).Settled)
 	}
@@ -57,6 +57,7 @@ func (pl *planner) checkDiskForPlan(w *Pop, allowed, most int) error {
 	switch jobs := len(pl.picker.Rows); {
 	case jobs > allowed:
 		why := request.Refusal(protocol.StoreFull, 0, trickleReason)
+		pl.Stats.PopsHeldForDisk.Add(1)
 		pl.WarnLimit("disk", why, slog.String("group", pl.State.Sessions.GroupName(w.group)))
 		return why
 	case allowed < most: // the consumer has not chosen so small a pop
@@ -66,7 +67,7 @@ func (pl *planner) checkDiskForPlan(w *Pop, allowed, most int) error {
 	}
 }
 
-// GetsTrickle reports whether the subscription in a slot gets only one job every few seconds.
-func (ld *Leader) GetsTrickle(slot uint32) bool {
-	return ld.planner.bySub[slot].waste.IsTrickle() && ld.AnyDiskIsShort()
+// IsHeldByDisk reports whether the subscription in a slot gets only a trickle of jobs, or none, for lack of disk space.
+func (ld *Leader) IsHeldByDisk(slot uint32) bool {
+	return ld.AnyDiskIsShort() && (ld.planner.bySub[slot].waste.IsTrickle() || ld.Tx.Admit(grantNeed) != nil)
 }

@@ -46,6 +46,7 @@ func (rd *Reader) AddStorageStats(add func(name string, value uint64)) {
 	add("state_memory_bytes", uint64(nd.stateBytes()))
 	add("state_memory_budget_bytes", uint64(nd.stateBudgetBytes))
 	add("pops_held_for_memory", nd.Stats.PopsHeldForMemory.Load())
+	add("pops_held_for_disk", nd.Stats.PopsHeldForDisk.Load())
 	nd.limitStats(add)
 }
 

@@ -177,7 +177,7 @@ func (p *backlogPage) addSub(topicSlot, subSlot uint32) {
 	if p.withMemoryHolds && fresh+parked > 0 && qs.HoldsForMemory(&sub) {
 		p.answer.MemoryHolds = append(p.answer.MemoryHolds, uint32(len(p.answer.Rows)))
 	}
-	if p.withDiskHolds && row.Ready > 0 && qs.leader.GetsTrickle(subSlot) {
+	if p.withDiskHolds && row.Ready > 0 && qs.leader.IsHeldByDisk(subSlot) {
 		p.answer.DiskHolds = append(p.answer.DiskHolds, uint32(len(p.answer.Rows)))
 	}
 	if g, ok := qs.State.Sessions.GroupByID(sub.Group); ok {

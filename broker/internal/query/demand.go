@@ -52,7 +52,7 @@ func (qs *Queries) demandOf(g *heartbeat.Group) uint64 {
 	count.planSample(subs, g.Rules.MaxInFlight)
 	for _, slot := range subs {
 		sub := st.Leases.At(slot)
-		onlyRedeliveries := qs.HoldsForMemory(&sub)
+		onlyRedeliveries, heldByDisk := qs.HoldsForMemory(&sub), qs.leader.IsHeldByDisk(slot)
 		for q, queueSlot := range st.Topics.QueuesOf(st.Topics.SlotOf(sub.Topic)) {
 			pos, end := st.Leases.Position(slot, uint16(q)), st.Topics.Queue(queueSlot).Next
 			if pos.Next < end {
@@ -61,6 +61,9 @@ func (qs *Queries) demandOf(g *heartbeat.Group) uint64 {
 			room := uint64(g.Rules.MaxInFlight - min(g.Rules.MaxInFlight, pos.Leased))
 			if onlyRedeliveries {
 				room = min(room, uint64(pos.Ready+pos.Returned))
+			}
+			if heldByDisk { // some workers must stay, because only a success ends the hold
+				room = min(room, 1)
 			}
 			starts := count.ofQueue(slot, uint16(q), queueSlot, &pos, room)
 			sum.Leased += uint64(pos.Leased)

@@ -41,8 +41,8 @@ type Leader interface {
 	MoveLeftMs(n assign.Name, queue uint16) uint32
 	// Kept returns which group keeps old log from being deleted, or nil.
 	Kept() *retention.KeptLog
-	// GetsTrickle reports whether a nearly full disk slows down the subscription in a slot.
-	GetsTrickle(slot uint32) bool
+	// IsHeldByDisk reports whether a nearly full disk slows down or stops the subscription in a slot.
+	IsHeldByDisk(slot uint32) bool
 	// AddStats adds the leader's metrics.
 	AddStats(add func(name string, value uint64))
 }
@@ -55,7 +55,7 @@ func (standby) EndIfLate(state.MessageName) []uint32                            
 func (standby) SessionWork(uint32) (uint64, int64, bool)                        { return 0, 0, false }
 func (standby) MoveLeftMs(assign.Name, uint16) uint32                           { return 0 }
 func (standby) Kept() *retention.KeptLog                                        { return nil }
-func (standby) GetsTrickle(uint32) bool                                         { return false }
+func (standby) IsHeldByDisk(uint32) bool                                        { return false }
 func (standby) AddStats(func(string, uint64))                                   {}
 
 // New returns the queries of a node. frontStats and networkStats contribute to STATS.

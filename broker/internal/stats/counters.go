@@ -12,7 +12,7 @@ import (
 type Counters struct {
 	Sent, Popped, Redelivered, Acked, LateAcks, StaleAcks, Duplicates atomic.Uint64
 	Renewals, Releases, StaleChanges, Expired, Unreadable             atomic.Uint64
-	PopsHeldForMemory                                                 atomic.Uint64
+	PopsHeldForMemory, PopsHeldForDisk                                atomic.Uint64
 	Heartbeats, SessionsEnded, IndexHoles, LeaseClockStoppedMs        atomic.Uint64
 	PopsRepeated, PopsGivenBack, Reclaimed                            atomic.Uint64
 	Dropped, Snapshots, SnapshotsFailed                               atomic.Uint64

@@ -28,7 +28,7 @@ func Holdups(x *client.Backlog, consumers int) (list []Holdup) {
 	add(x.Paused, "paused", "a pause", "no job starts until leasemq group resume "+x.Group)
 	add(consumers == 0, "no_consumers", "no consumers", "no worker is connected")
 	add(x.AtDiskLimit, "disk", "a full disk",
-		"its attempts keep failing on a nearly full disk; it gets one job every few seconds until one succeeds")
+		"jobs start slowly while attempts keep failing, and not at all when the log has no room")
 	add(x.AtMemoryLimit, "memory", "memory",
 		"its retrying jobs fill their share of the broker's memory; new jobs wait until some of them are done")
 	add(x.Suspects > 0 || x.Isolated > 0, "suspects", "suspects",
