@@ -195,6 +195,29 @@ func TestOnlyAResetToTheEndEndsSuspendedJobs(t *testing.T) {
 	}
 }
 
+func TestAReplayKeepsTheChildrenOfASuspendedJobAndIgnoresItsStartDeadline(t *testing.T) {
+	t.Parallel()
+	r := newRecoveryRig(t, nil)
+	resetTo := func(offset uint64) {
+		r.c.ok(protocol.OpResetGroup, 0, &protocol.ResetGroupRequest{Group: "t", Topic: "t", To: protocol.ResetToOffset, At: offset}, nil)
+	}
+	id := r.c.send("t", codec.Message{Properties: []codec.Property{{Name: codec.PropertyStartWithin, Value: "1000"}}})[0].MessageID
+	parent := r.takeOne()
+	r.c.step(r.session, parent, fanOut(t, "t", "k")...)
+	r.end(parent, protocol.CauseSuspended)
+	r.takeOne()
+	resetTo(2)
+	r.advance(2 * time.Second)
+	r.c.finishWith(r.session, r.takeOne(), "kept")
+	r.wantSteps(0, "gather g/ done ", "child g/k done kept")
+
+	resetTo(0)
+	r.inspect(id) // a wait ends a job that has missed its start deadline
+	if rows := r.take(); len(rows) != 2 {
+		t.Errorf("the replay delivers %d jobs, want the parent and its child", len(rows))
+	}
+}
+
 func TestAChildInheritsAPriorityWhereItCan(t *testing.T) {
 	t.Parallel()
 	r := newRecoveryRig(t, nil)

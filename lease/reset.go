@@ -14,7 +14,7 @@ import (
 //
 // Dead letters remain dead letters unless the reset drops them, and the new cursor passes them without delivering them.
 // The same holds for cancelled messages if the record says so. The record can also keep the open jobs below the new
-// offsets that have waited for a step (suspended.go).
+// offsets that have waited for a step, and the children that jobs await (suspended.go).
 //
 // Below the beginning of a queue, only retention's copies of unfinished messages remain. A reset to an offset in that
 // range starts the cursor at the beginning of the queue, and makes the copies at or above that offset ready. Moving

@@ -28,12 +28,13 @@ func (t *Table) countSuspended(i uint32, n int) {
 // Suspended returns the number of suspended jobs of all subscriptions.
 func (t *Table) Suspended() int { return t.suspended }
 
+func (t *Table) placeOf(cursor uint32, offset uint64) codec.JobPlace {
+	c := t.cursors.At(cursor)
+	return codec.JobPlace{Sub: t.subs.At(c.sub).id, Queue: c.queue, Offset: offset}
+}
+
 func (t *Table) hasWaited(e *entry) bool {
-	if t.HasWaited == nil || e.state == finished {
-		return false
-	}
-	c := t.cursors.At(e.cursor)
-	return t.HasWaited(codec.JobPlace{Sub: t.subs.At(c.sub).id, Queue: c.queue, Offset: e.offset})
+	return t.HasWaited != nil && e.state != finished && t.HasWaited(t.placeOf(e.cursor, e.offset))
 }
 
 // OutlastsHold reports whether a message must be kept even after its group has stopped holding data. That is so for a
@@ -43,21 +44,28 @@ func (t *Table) OutlastsHold(slot uint32, queue uint16, offset uint64) bool {
 	return e != nil && (e.state == dead || t.hasWaited(e))
 }
 
-// eachWaitedBelow calls visit with the open jobs below an offset that have waited for one of their steps. Such a job
-// counts as suspended for a reset, even if it happens to be running between two of its waits.
-func (t *Table) eachWaitedBelow(slot uint32, queue uint16, end uint64, visit func(i uint32)) {
+// eachKeptBelow calls visit with the delivered, open jobs below an offset that have waited for one of their steps, or that
+// a parent awaits. The former count as suspended for a reset, even if they happen to be running between two waits.
+func (t *Table) eachKeptBelow(slot uint32, queue uint16, end uint64, visit func(i uint32)) {
 	t.index.walk(&t.cursors.At(t.queues[slot][queue]).entries, func(offset uint64, i uint32) bool {
-		if e := t.entries.At(i); offset < end && (e.state == requeued || e.state == leased) && !e.cancelled() && t.hasWaited(e) {
+		e := t.entries.At(i)
+		isOpen := (e.state == requeued || e.state == leased) && !e.cancelled()
+		if offset < end && isOpen && (t.hasWaited(e) || t.IsAwaited != nil && t.IsAwaited(t.placeOf(e.cursor, offset))) {
 			visit(i)
 		}
 		return offset < end
 	})
 }
 
-// WaitedBelow returns the number of jobs below an offset that codec.Reset.KeepSuspended keeps.
-func (t *Table) WaitedBelow(slot uint32, queue uint16, end uint64) (n uint64) {
-	t.eachWaitedBelow(slot, queue, end, func(uint32) { n++ })
-	return n
+// KeptBelow returns how many jobs below an offset codec.Reset.KeepSuspended keeps, and how many of those are or have been
+// suspended.
+func (t *Table) KeptBelow(slot uint32, queue uint16, end uint64) (all, suspended uint64) {
+	t.eachKeptBelow(slot, queue, end, func(i uint32) {
+		if all++; t.hasWaited(t.entries.At(i)) {
+			suspended++
+		}
+	})
+	return all, suspended
 }
 
 // keptJob is a copy of what the table knows about a job, which a reset gives to the job's new cursor.
@@ -70,7 +78,7 @@ type keptJob struct {
 
 func (t *Table) jobsToKeep(slot uint32, starts []codec.NewStart) (jobs []keptJob) {
 	for _, q := range starts {
-		t.eachWaitedBelow(slot, q.Queue, q.Next, func(i uint32) {
+		t.eachKeptBelow(slot, q.Queue, q.Next, func(i uint32) {
 			j := keptJob{entry: *t.entries.At(i), queue: q.Queue}
 			if j.entry.hasNote {
 				j.note = *t.notes.rows.At(t.notes.find(j.entry.cursor, j.entry.offset))

@@ -74,6 +74,13 @@ func (st *State) stepsIn(id uint32) (hasJobs bool, childTopic uint32) {
 	return st.Steps.HasJobsIn(id), childTopic
 }
 
+// isAwaited reports whether a job is a child whose parent waits for its outcome.
+func (st *State) isAwaited(p codec.JobPlace) bool {
+	_, topic := st.stepsIn(p.Sub)
+	_, ok := st.Steps.ParentOf(codec.ChildPlace{Topic: topic, Queue: p.Queue, Offset: p.Offset})
+	return ok
+}
+
 func (st *State) applyStep(h *codec.Header, r *codec.Step) {
 	if r.Op == codec.StepRestoreFailures {
 		st.Leases.RestoreFailures(r.Job, r.Token, uint8(r.Ms))

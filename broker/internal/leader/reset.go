@@ -119,24 +119,23 @@ func (ad *admin) moveGroup(r *protocol.ResetGroupRequest, subID uint32, starts [
 	return a, err
 }
 
-// keepSuspended decides whether a reset keeps the suspended jobs before its new position. If so, it updates rec and the
-// counts in rows. It returns the number of those jobs for each row, or nil if there are none.
-func (ad *admin) keepSuspended(slot uint32, to protocol.ResetTo, rec *codec.Reset, rows []protocol.ResetQueue) (counts []protocol.ResetSuspended) {
-	if !ad.State.Steps.HasJobsIn(rec.Sub) {
+// keepSuspended decides whether a reset keeps the suspended jobs and the awaited children before its new position. If so,
+// it updates rec and the counts in rows. It returns the number of suspended jobs for each row, or nil if there are none.
+func (ad *admin) keepSuspended(slot uint32, to protocol.ResetTo, rec *codec.Reset, rows []protocol.ResetQueue) []protocol.ResetSuspended {
+	if ad.State.Steps.IsEmpty() {
 		return nil
 	}
+	counts, total := make([]protocol.ResetSuspended, len(rows)), uint64(0)
 	for i, q := range rec.Queues {
-		n := ad.State.Leases.WaitedBelow(slot, q.Queue, q.Next)
-		if n > 0 && counts == nil {
-			counts = make([]protocol.ResetSuspended, len(rows))
+		all, suspended := ad.State.Leases.KeptBelow(slot, q.Queue, q.Next)
+		if total += suspended; to == protocol.ResetToLatest {
+			counts[i].Ended = suspended
+		} else if all > 0 {
+			counts[i].Kept, rows[i].Passed, rec.KeepSuspended = suspended, rows[i].Passed-all, true
 		}
-		switch {
-		case n == 0:
-		case to == protocol.ResetToLatest:
-			counts[i].Ended = n
-		default:
-			counts[i].Kept, rows[i].Passed, rec.KeepSuspended = n, rows[i].Passed-n, true
-		}
+	}
+	if total == 0 {
+		return nil
 	}
 	return counts
 }
