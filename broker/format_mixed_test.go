@@ -55,6 +55,7 @@ func TestMixedDirectory(t *testing.T) {
 	wantAllRecordsOf(t, dir, 9)
 	wantAllRecordsOf(t, dir, 10)
 	wantAllRecordsOf(t, dir, 11)
+	wantAllRecordsOf(t, dir, 12)
 	wantChangedRecordsOfVersion10(t, dir)
 	wantRowsOfVersion9(t, dir)
 	if *newArchive != "" {

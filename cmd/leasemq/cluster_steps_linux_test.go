@@ -36,7 +36,7 @@ var (
 
 // ledgerLine is an observation of a worker.
 type ledgerLine struct {
-	Event string // "ran" within a step's function, "saved" after the step has returned, or "child"
+	Event string // "ran" within a step's function, "saved" after the step has returned, "child", or an event of orderWorker
 	Name  string // of the step or the child, with the number of its parent
 	Value string // a random text for a step, or the id of a child
 	Token uint64
@@ -71,6 +71,7 @@ func runLedgerWorker(path, addrs string) error {
 		return err
 	}
 	var mux task.Mux
+	orderWorker{path, record}.handle(&mux)
 	task.HandleWithResult(&mux, ledgerChild, func(ctx context.Context, a ledgerArgs) (int, error) {
 		record(ctx, "child", fmt.Sprint(a), task.Delivery(ctx).ID.String())
 		return a.Parent * a.Child, nil
@@ -109,12 +110,13 @@ func runLedgerWorker(path, addrs string) error {
 	return mux.Run(context.Background(), c, client.ConsumerOptions{Workers: 4, CloseGrace: 700 * time.Millisecond})
 }
 
-// Each round starts two parents, and kills a worker or the leader while they are at work.
+// Each round starts two parents and two orders, continues a chat, and kills a worker or the leader while they are at work.
 func TestStepsKeepALedgerThroughKills(t *testing.T) {
 	testsize.NeedLong(t, "it kills 100 processes")
 	const kills, parentsPerKill = 100, 2
 	random, nodes := testsize.Rand(t), startCluster(t, devCertificates(t))
 	succeeds(t, "", "group", "create", "tasks", "--if-not-exists", "--heartbeats", "realtime", "--addr", nodes.addrs())
+	succeeds(t, "", "group", "create", "orders", "--if-not-exists", "--heartbeats", "realtime", "--back-off", "none", "--addr", nodes.addrs())
 	path := filepath.Join(t.TempDir(), "ledger")
 	noError(t, os.WriteFile(path, nil, 0o600))
 	size := func() int64 {
@@ -136,6 +138,7 @@ func TestStepsKeepALedgerThroughKills(t *testing.T) {
 	noError(t, err)
 	defer c.Close()
 	producer := c.Producer(client.ProducerOptions{Create: true})
+	desk := newOrderDesk(t, c, producer, path)
 
 	var jobs []*task.Job[int]
 	signalled, leaders := 0, 0
@@ -151,6 +154,7 @@ func TestStepsKeepALedgerThroughKills(t *testing.T) {
 	}
 	for range kills {
 		leader, killAt := nodes.leader(t, 0), size()+1+random.Int64N(3000)
+		desk.startRound()
 		for range parentsPerKill {
 			job, err := ledgerParent.Send(t.Context(), producer, ledgerArgs{Parent: len(jobs)})
 			noError(t, err)
@@ -181,22 +185,33 @@ func TestStepsKeepALedgerThroughKills(t *testing.T) {
 	if want := len(jobs) * (1 + ledgerChildren); topic.Sent != uint64(want) {
 		t.Errorf("the topic has got %d messages, want %d", topic.Sent, want)
 	}
-	events := checkLedger(t, path, len(jobs))
+	desk.finish(ctx)
+	lines := readLedger(t, path)
+	desk.check(lines)
+	events := checkLedger(t, lines, len(jobs))
 	t.Logf("%d workers and %d leaders were killed, and the ledger has these lines: %v", kills-leaders, leaders, events)
 }
 
-// checkLedger returns the number of lines for each event.
-func checkLedger(t *testing.T, path string, parents int) map[string]int {
+func readLedger(t *testing.T, path string) (lines []ledgerLine) {
 	text, err := os.ReadFile(path)
 	noError(t, err)
-	events, first, lastRun := map[string]int{}, map[string]ledgerLine{}, map[string]uint64{}
 	for line := range strings.Lines(string(text)) {
 		var l ledgerLine
 		noError(t, json.Unmarshal([]byte(line), &l))
+		lines = append(lines, l)
+	}
+	return lines
+}
+
+// checkLedger checks the lines of the parents and their children. It returns the number of lines for each event.
+func checkLedger(t *testing.T, lines []ledgerLine, parents int) map[string]int {
+	events, first, lastRun := map[string]int{}, map[string]ledgerLine{}, map[string]uint64{}
+	for _, l := range lines {
 		events[l.Event]++
 		switch known, ok := first[l.Name]; {
 		case l.Event == "ran":
 			lastRun[l.Name] = max(lastRun[l.Name], l.Token)
+		case l.Event != "saved" && l.Event != "child":
 		case ok && l.Value != known.Value:
 			t.Errorf("%q has two values or ids: %+v and %+v", l.Name, known, l)
 		case !ok || l.Token < known.Token:

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -24,6 +25,7 @@ import (
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // release is a released commit, and the format that its clusters write.
@@ -253,6 +255,52 @@ func (u *upgrade) checkThatStepsWait() {
 	}
 }
 
+// checkThatStepsContinue takes a job through an old leader, a new leader with an old follower, and the new format.
+func (u *upgrade) checkThatStepsContinue() {
+	t := u.t
+	var mux task.Mux
+	stepped := task.NewWithResult[ledgerArgs, []int]("stepped", task.WithSteps(), task.Retries(0))
+	task.HandleWithResult(&mux, stepped, func(ctx context.Context, _ ledgerArgs) ([]int, error) {
+		first, _ := step.Wait[int](ctx, "old", 0)
+		second, _ := step.Wait[int](ctx, "mixed", 0)
+		step.Wait[int](ctx, "late", 200*time.Millisecond)
+		third, err := step.Receive[int](ctx, "turn", "new")
+		return []int{first, second, third}, err
+	})
+	c, err := client.Dial(t.Context(), u.nodes.addrs(), client.Options{DialFor: patience})
+	noError(t, err)
+	var working sync.WaitGroup
+	t.Cleanup(func() { working.Wait(); c.Close() })
+	working.Go(func() { _ = mux.Run(t.Context(), c, client.ConsumerOptions{}) })
+	job, err := stepped.Send(t.Context(), c.Producer(client.ProducerOptions{Create: true}), ledgerArgs{})
+	noError(t, err)
+	advance := func(signal string, value int, next string, state client.StepState) {
+		eventually(t, "a signal", func() error { return job.Signal(t.Context(), signal, value) })
+		testwait.Until(t, "the step "+next, func() bool {
+			list, _ := c.ListSteps(t.Context(), client.StepsOptions{Job: client.JobRef{ID: job.ID}, Name: next})
+			return len(list.Steps) > 0 && list.Steps[0].State == state
+		})
+		if err := job.SignalWithKey(t.Context(), "new", "k", 0); !errors.Is(err, client.ErrUnsupported) {
+			t.Errorf("in the %s cluster, a signal with a key gets %v", signal, err)
+		}
+	}
+	advance("old", 1, "mixed", protocol.StepOpen)
+	u.restart("a", "", false)
+	u.restart("b", "", false)
+	u.leadWith("a")
+	advance("mixed", 2, "late", protocol.StepTimedOut)
+	u.leadWith("c")
+	u.restart("b", u.old, false) // it must be able to read the snapshot of the new release
+	u.restart("b", "", false)
+	u.restart("c", "", false)
+	eventually(t, "a signal with a key", func() error { return job.SignalWithKey(t.Context(), "new", "k", 3) })
+	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	defer cancel()
+	if got, err := job.Wait(ctx); fmt.Sprint(got) != "[1 2 3]" || err != nil {
+		t.Errorf("the job has the result %v and the error %v", got, err)
+	}
+}
+
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	for _, from := range upgradableReleases {
@@ -274,6 +322,8 @@ func testRollingUpgrade(t *testing.T, from release) {
 	})
 	if from.format < journal.FormatSteps {
 		t.Run("a job with steps", func(t *testing.T) { startUpgrade(t, old).checkThatStepsWait() })
+	} else if from.format < journal.FormatStepRecovery {
+		t.Run("a suspended job", func(t *testing.T) { startUpgrade(t, old).checkThatStepsContinue() })
 	}
 	t.Run("with old followers", func(t *testing.T) {
 		u := startUpgrade(t, old)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,6 +13,8 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/step"
 	"github.com/leasemq/leasemq/client/task"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/admin/messagejson"
 )
 
 type stepArgs struct{ N int }
@@ -19,11 +22,12 @@ type stepArgs struct{ N int }
 var (
 	approvalTask = task.NewWithResult[stepArgs, string]("approval", task.WithSteps())
 	fanOutTask   = task.New[stepArgs]("fan-out", task.WithSteps())
+	sleeperTask  = task.New[stepArgs]("sleeper", task.WithSteps())
 	partTask     = task.NewWithResult[stepArgs, int]("part")
 )
 
 // withStepJobs runs a test beside a worker. Its approval waits for the signal "approved", and its fan-out has N children,
-// of which number 7 is rejected and number 8 is postponed.
+// of which number 7 is rejected and number 8 is postponed. Its sleeper is rejected when it wakes.
 func withStepJobs(t *testing.T, test func(t *testing.T, s *stepJobs)) {
 	simulate(t, func(t *testing.T) {
 		s := &stepJobs{t: t, b: newBroker(t)}
@@ -43,6 +47,12 @@ func withStepJobs(t *testing.T, test func(t *testing.T, s *stepJobs)) {
 		})
 		task.HandleWithResult(&mux, partTask, func(_ context.Context, a stepArgs) (int, error) {
 			return a.N * 100, map[int]error{7: client.ErrReject("card declined"), 8: client.ErrPostpone(time.Hour)}[a.N]
+		})
+		task.Handle(&mux, sleeperTask, func(ctx context.Context, _ stepArgs) error {
+			for _, name := range []string{"draft", "reserve"} {
+				step.Run(ctx, name, func(ctx context.Context) (string, error) { return step.Key(ctx), nil })
+			}
+			return cmp.Or(step.Sleep(ctx, "nap", 72*time.Hour), client.ErrReject("no"))
 		})
 		ctx, stop := context.WithCancel(t.Context())
 		stopped := make(chan error)
@@ -102,9 +112,65 @@ func TestAnOperatorSeesWhatAJobWaitsForAndSignalsIt(t *testing.T) {
 		s.says(2, "message signal "+id, "the name of the signal")
 		s.says(0, "message signal "+id+" other", `stored the signal "other"`)
 		s.says(0, "message signal "+id+" other 2", "keeps its first value")
+		s.says(0, "message signal --key k "+id+" other 3", "stored")
+		s.says(2, "message signal --key= "+id+" other 3", "--key needs a value")
 		s.says(0, `message signal --topic tasks --unique-key approval:k approved "ann" -o json`, `{"duplicate":false}`)
 		s.says(0, "message wait "+id, `"ann"`)
 		s.says(1, "message signal "+id+" approved 1", "the job has ended")
+		s.says(0, "message show "+id, "approved wait done", "other (k) signal unread")
+	})
+}
+
+func TestAnOperatorWakesAJobAndRetriesItFromAStep(t *testing.T) {
+	withStepJobs(t, func(t *testing.T, s *stepJobs) {
+		id := startStepJob(s, sleeperTask, 0)
+		retry := "dlq retry --group tasks --id " + id + " --from-step "
+		steps := func() []messagejson.Step {
+			var shown statusWithSteps
+			noError(t, json.Unmarshal([]byte(s.says(0, "message show -o json "+id)), &shown))
+			return shown.Steps
+		}
+		before := steps()
+		s.says(1, retry+"reserve", "the job is not dead")
+		s.says(0, "message wake "+id, "woke the job")
+		s.says(1, "message wait "+id, "is dead")
+		s.says(1, "message wake "+id, "not sleeping")
+		if out := s.says(0, "message show "+id, "nap sleep done"); strings.Contains(out, "72h") {
+			t.Errorf("the sleep has taken two seconds, but shows as\n%s", out)
+		}
+
+		s.says(2, "dlq retry --group tasks --everything --from-step reserve", "the --id of one job")
+		s.says(2, retry+"reserve --to other", "cannot be used with --to")
+		s.says(1, retry+"unknown", `no step "unknown"`)
+		s.says(0, retry+"reserve --dry-run", "VALUE\nreserve run done", "nap sleep done", "can happen twice", "nothing was done")
+		s.says(0, retry+"reserve -o json", `"done":1`, `"name":"nap"`)
+		s.says(1, "message wait --max-wait 2s "+id, `is suspended in step "nap"`)
+		if after := steps(); *after[0].Value != *before[0].Value || after[1].Kind != "rewind" || *after[2].Value == *before[1].Value {
+			t.Errorf("the steps were %+v, and are %+v", before, after)
+		}
+	})
+}
+
+func TestAResetToARecentTimeKeepsOlderSuspendedJobs(t *testing.T) {
+	withStepJobs(t, func(t *testing.T, s *stepJobs) {
+		id := startStepJob(s, approvalTask, 0)
+		recent := time.Now().Format(time.RFC3339)
+		startStepJob(s, partTask, 1)
+		s.says(0, "group reset tasks --to "+recent, "1 message comes again, 0 are skipped, 1 suspended job is kept")
+		s.says(0, "group reset tasks --to latest --dry-run", "(which ends 1 suspended job)")
+		s.says(0, "message signal "+id+` approved "ann"`, "stored")
+		s.says(0, "message wait "+id, `"ann"`)
+	})
+}
+
+func TestAJobThatIsSentWithAChildsPropertiesIsNoChild(t *testing.T) {
+	withStepJobs(t, func(t *testing.T, s *stepJobs) {
+		id := startStepJob(s, partTask, 1, func(m *client.Message) {
+			m.Properties = []client.Property{{Name: codec.PropertyStepKey, Value: "inherited"}, {Name: "tenant", Value: "acme"}}
+		})
+		if out := s.says(0, "message show "+id, "acme"); strings.Contains(out, "inherited") {
+			t.Errorf("the job has the key of its sender:\n%s", out)
+		}
 	})
 }
 

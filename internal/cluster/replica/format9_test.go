@@ -40,6 +40,7 @@ func TestWriteArchive(t *testing.T) {
 		s.writeVersion9("old-")
 		s.writeVersion10("old-")
 		s.writeVersion11("old-")
+		s.writeVersion12("old-")
 		for _, size := range []int{70, 1} { // the second batch declares that the first was answered
 			_, err := s.producer.SendBatch(s.ctx, "old-done", slices.Repeat([]*client.Message{{}}, size))
 			must(t, err)
@@ -53,6 +54,7 @@ func TestWriteArchive(t *testing.T) {
 		s.writeVersion9("new-")
 		s.writeVersion10("new-")
 		s.writeVersion11("new-")
+		s.writeVersion12("new-")
 		_, err := s.producer.Send(s.ctx, &client.Message{Topic: topic, Body: []byte("delayed"), Delay: time.Minute})
 		must(t, err)
 		s.sendAlone(1, 100)

@@ -1,0 +1,31 @@
+package replica
+
+import (
+	"cmp"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// writeVersion12 leaves two jobs with a saved failure and a repeated signal. The first was retried from a step, and the
+// second has finished.
+func (s *story) writeVersion12(prefix string) {
+	t, name := s.t, prefix+"recovery"
+	s.createJobs(name, client.TopicOptions{Queues: 1}, client.GroupOptions{}, &client.Message{}, &client.Message{})
+	session, err := s.Register(s.ctx, name, client.RegisterOptions{})
+	must(t, err)
+	batch, err := session.Pop(s.ctx, client.PopOptions{Topic: name, Max: 2})
+	must(t, err)
+	for _, d := range batch.Deliveries {
+		_, err = s.SignalWithKey(s.ctx, client.JobRef{ID: d.ID}, "chat", "1", []byte("hello"))
+		must(t, err)
+		_, _, err = d.ChangeSteps(s.ctx, []client.StepChange{
+			{Op: protocol.SaveFailure, Name: "charge", Value: []byte("declined")}, {Op: protocol.AwaitSignal, Name: "turn", Key: "chat"},
+			{Op: protocol.SaveValue, Name: "last"},
+		})
+		must(t, err)
+	}
+	s.ack(session, batch.Deliveries[1])
+	_, err = session.ChangeInvisible(s.ctx, []client.Change{{Delivery: batch.Deliveries[0], Cause: client.CauseReject}})
+	must(t, cmp.Or(err, s.RetryFromStep(s.ctx, client.JobRef{ID: batch.Deliveries[0].ID}, "last"), session.Close(s.ctx)))
+}
