@@ -39,17 +39,24 @@ type modelStep struct {
 	child              *stepJob
 	signal             *modelStep // that a wait has read
 	keepOpen, uncaught bool
+	corrected          bool // the signal of this wait has replaced a mistyped one
 }
 
 func (j *stepJob) remove(isRemoved func(*modelStep) bool) {
-	if j.steps = slices.DeleteFunc(slices.Clone(j.steps), isRemoved); !slices.Contains(j.steps, j.awaited) {
-		j.awaited = nil
+	var earlierWait *modelStep
+	for _, s := range j.steps {
+		if isRemoved(s) && s == j.awaited {
+			j.awaited = earlierWait
+		} else if !isRemoved(s) && (s.kind == protocol.StepSleep || s.kind == protocol.StepWait || s.kind == protocol.StepGather) {
+			earlierWait = s
+		}
 	}
+	j.steps = slices.DeleteFunc(slices.Clone(j.steps), isRemoved)
 }
 
 func (j *stepJob) clearUncaught() {
 	for _, s := range j.steps {
-		s.uncaught = false
+		s.uncaught, s.corrected = false, false
 	}
 }
 
@@ -143,10 +150,9 @@ func (m *stepModel) retry(j *stepJob) {
 	j.state = "ready"
 	for _, s := range j.steps {
 		switch {
-		case s.kind == protocol.StepRun && (s.uncaught || s.final == protocol.StepFailed):
+		case s.kind == protocol.StepRun && (s.uncaught || s.final == protocol.StepFailed),
+			s.uncaught && s.final == protocol.StepTimedOut && s.kind == protocol.StepWait:
 			j.remove(func(x *modelStep) bool { return x == s })
-		case s.uncaught && s.final == protocol.StepTimedOut && s.kind == protocol.StepWait:
-			s.final, s.deadlineMs = 0, m.nowMs+s.ms
 		case s.uncaught && s.final == protocol.StepTimedOut:
 			s.final, s.deadlineMs = 0, 0
 			j.remove(func(c *modelStep) bool { return c.kind == protocol.StepChild && c.final != protocol.StepDone })
@@ -226,7 +232,9 @@ func (m *stepModel) change(j *stepJob, x protocol.StepEntry) protocol.StepState 
 	kind := modelKinds[x.Op]
 	s, gather := j.find(x.Name, x.Key, kind), j.find(x.Name, "", protocol.StepGather)
 	switch {
-	case s != nil && s.final != protocol.StepFailed:
+	case s != nil && x.Op == protocol.BeginGather && s.ms != 0 && s.deadlineMs == 0:
+		s.ms = int64(x.Ms)
+	case s != nil && (s.final != protocol.StepFailed || x.Op == protocol.NoteFailure):
 	case x.Op == protocol.AwaitChildren, x.Op == protocol.CloseChild, x.Op == protocol.AddChild && gather == nil:
 		return 0
 	case x.Op == protocol.AddChild && gather.final != 0:
@@ -273,9 +281,14 @@ func (m *stepModel) signal(j *stepJob, name, key, value string) protocol.SignalO
 	switch wait, same := j.newestWait(name), j.find(name, key, protocol.StepSignal); {
 	case j.state == "finished":
 		return protocol.SignalEnded
-	case j.state == "dead" && wait.uncaught && wait.signal != nil && (same == nil || same == wait.signal):
+	case j.state == "dead" && (wait.uncaught || wait.corrected) && same != nil && same == wait.signal:
+		same.value, wait.uncaught, wait.corrected = value, false, true
+		return protocol.SignalStored
+	case j.state == "dead" && wait.uncaught && wait.signal != nil && same == nil:
 		j.remove(func(s *modelStep) bool { return s == wait.signal })
 		wait.signal, wait.uncaught = nil, false
+		j.readSignals()
+		wait.corrected = wait.signal == nil
 	case same != nil:
 		return protocol.SignalDuplicate
 	case wait.final != 0 && !wait.keepOpen:
@@ -397,11 +410,12 @@ func (d *stepLockstep) retry(j *stepJob) {
 
 // markUncaught asks for marks on random steps, of which only those get one that can have killed the job.
 func (d *stepLockstep) markUncaught(j *stepJob) {
-	for _, s := range j.namedSteps() {
+	steps := slices.DeleteFunc(j.namedSteps(), func(s *modelStep) bool { return s.final == protocol.StepFailed })
+	for i, s := range steps {
 		if d.rnd.IntN(3) > 0 {
 			d.trace = append(d.trace, "  uncaught "+s.name)
 			d.c.step(d.session, j.receipt, protocol.StepEntry{Op: protocol.MarkUncaught, Name: s.name})
-			s.uncaught = s.final == protocol.StepClosed ||
+			s.uncaught = s.final == protocol.StepClosed && i == len(steps)-1 ||
 				d.m.stateOf(j, s) != protocol.StepOpen && (s.kind == protocol.StepGather || s == j.newestWait(cmp.Or(s.key, s.name)))
 		}
 	}

@@ -178,6 +178,8 @@ func TestOnlyAResetToTheEndEndsSuspendedJobs(t *testing.T) {
 			}
 			return n
 		}
+		reset(protocol.ResetToEarliest, 0, protocol.ResetSuspended{Kept: 4})
+		r.restartFromSnapshot()
 		reset(protocol.ResetToOffset, 4, protocol.ResetSuspended{Kept: 4})
 		if got := r.c.ack(r.session, revoked)[0]; got.Status != protocol.Stale {
 			t.Errorf("the ack of the revoked lease gets %+v", got)
@@ -192,6 +194,41 @@ func TestOnlyAResetToTheEndEndsSuspendedJobs(t *testing.T) {
 		if got := r.signal(ended, "ok", "", ""); got != protocol.SignalEnded {
 			t.Errorf("the signal has the outcome %d", got)
 		}
+	}
+}
+
+func TestAReplayOfAnOrderedGroupPassesASuspendedJobAndKeepsItsKeyBlocked(t *testing.T) {
+	t.Parallel()
+	r := newRecoveryRig(t, nil)
+	r.c.ok(protocol.OpUpdateGroup, 0, &protocol.GroupRequest{Name: "t", Rules: protocol.GroupRules{Ordered: true}}, nil)
+	send := func(body string) [16]byte {
+		return r.c.send("t", codec.Message{OrderKey: body[:1], Body: []byte(body)})[0].MessageID
+	}
+	run := func() (bodies []string) {
+		for {
+			r.commit()
+			popped := r.c.pop(popRequest(r.session, "t", 1))
+			if len(popped.Rows) == 0 {
+				return bodies
+			}
+			bodies = append(bodies, r.c.bodyOf(&popped, 0))
+			r.c.ack(r.session, popped.Rows[0].Receipt)
+		}
+	}
+	send("a1")
+	run()
+	id, receipt := send("a2"), r.takeOne()
+	r.c.step(r.session, receipt, protocol.StepEntry{Op: protocol.AwaitSignal, Name: "ok"})
+	r.end(receipt, protocol.CauseSuspended)
+	send("a3")
+	send("b1")
+	r.c.ok(protocol.OpResetGroup, 0, &protocol.ResetGroupRequest{Group: "t", Topic: "t"}, nil)
+	r.advance(time.Second)
+	before := run()
+	r.restartFromSnapshot()
+	r.signal(id, "ok", "", "")
+	if got := fmt.Sprint(before, run()); got != "[b1] [a1 a2 a3]" {
+		t.Errorf("before and after the signal, the group runs %s", got)
 	}
 }
 

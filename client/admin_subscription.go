@@ -194,7 +194,7 @@ type ResetQueue struct {
 	Leased uint64 // leases that the reset ends
 	Dead   uint64 // dead letters that the reset drops
 
-	// SuspendedKept and SuspendedEnded count the open jobs before Next that are or have been suspended. Only a reset to the
+	// SuspendedKept and SuspendedEnded count the open jobs that are or have been suspended. Only a reset to the
 	// latest position ends them, and they are then part of Passed.
 	SuspendedKept, SuspendedEnded uint64
 }

@@ -80,8 +80,14 @@ func (c *Client) findJobWithSteps(ctx context.Context, op protocol.Opcode, job J
 		return nil, "", ErrMessageNotFound
 	case tag != tagMatches:
 		return nil, "", fmt.Errorf("%w: %s", ErrMessageNotFound, uncheckedReason)
-	case m.State != MessageQueued || len(m.Groups) == 0:
+	case m.State != MessageQueued:
 		return m, "", nil
+	case len(m.Groups) == 0: // no group reads the topic, or the user may not look at it
+		_, err = c.ListSteps(ctx, StepsOptions{Group: cmp.Or(job.Group, m.Topic), Topic: m.Topic, Queue: m.Queue, Offset: m.Offset})
+		if errors.Is(err, ErrGroupNotFound) || errors.Is(err, ErrTopicNotFound) {
+			err = nil
+		}
+		return m, "", err
 	case job.Group != "" || slices.ContainsFunc(m.Groups, func(g JobStatus) bool { return g.Group == m.Topic }):
 		return m, cmp.Or(job.Group, m.Topic), nil
 	case len(m.Groups) > 1:

@@ -26,7 +26,7 @@ type Reset struct {
 	Queues   []NewStart
 	// KeepCancelled keeps the cancelled messages at or above the new starts cancelled. It needs format version 9.
 	KeepCancelled bool
-	// KeepSuspended keeps the open jobs below the new starts that have waited for a step. It needs format version 12.
+	// KeepSuspended keeps the open jobs that have waited for a step, or that a parent awaits. It needs format version 12.
 	KeepSuspended bool
 }
 

@@ -55,8 +55,6 @@ func (t *Table) Look(slot uint32, queue uint16, offset uint64) (l Look) {
 		}
 		if m != nil {
 			t.countPastAttempts(m, &l)
-		} else if l.Progress != Settled && c.voidToken != 0 && t.HasWaited != nil { // a reset has removed its entry
-			l.HasWaited = t.HasWaited(t.placeOf(ci, offset))
 		}
 		return l
 	}

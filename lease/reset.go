@@ -13,8 +13,8 @@ import (
 // the latest token at the time of the reset. Such a receipt never gets the answer OK.
 //
 // Dead letters remain dead letters unless the reset drops them, and the new cursor passes them without delivering them.
-// The same holds for cancelled messages if the record says so. The record can also keep the open jobs below the new
-// offsets that have waited for a step, and the children that jobs await (suspended.go).
+// The same holds for cancelled messages if the record says so. The record can also keep the open jobs
+// that have waited for a step, and the children that jobs await (suspended.go).
 //
 // Below the beginning of a queue, only retention's copies of unfinished messages remain. A reset to an offset in that
 // range starts the cursor at the beginning of the queue, and makes the copies at or above that offset ready. Moving
@@ -62,6 +62,9 @@ func (t *Table) Reset(r *codec.Reset, stampMs int64, begin func(topic uint32, qu
 	for i, q := range starts {
 		ci := t.queues[slot][q.Queue]
 		for _, offset := range copies[i] {
+			if t.find(slot, q.Queue, offset) != nil { // it was kept
+				continue
+			}
 			c := t.cursors.Mut(ci)
 			c.keptByReset++
 			t.addUnseen(ci, c, offset, stampMs)

@@ -44,28 +44,39 @@ func (t *Table) OutlastsHold(slot uint32, queue uint16, offset uint64) bool {
 	return e != nil && (e.state == dead || t.hasWaited(e))
 }
 
-// eachKeptBelow calls visit with the delivered, open jobs below an offset that have waited for one of their steps, or that
-// a parent awaits. The former count as suspended for a reset, even if they happen to be running between two waits.
-func (t *Table) eachKeptBelow(slot uint32, queue uint16, end uint64, visit func(i uint32)) {
+// eachKept calls visit with the delivered, open jobs of a queue that have waited for one of their steps, or that a parent
+// awaits. The former count as suspended for a reset, even if they happen to be running between two waits.
+func (t *Table) eachKept(slot uint32, queue uint16, visit func(i uint32)) {
 	t.index.walk(&t.cursors.At(t.queues[slot][queue]).entries, func(offset uint64, i uint32) bool {
 		e := t.entries.At(i)
 		isOpen := (e.state == requeued || e.state == leased) && !e.cancelled()
-		if offset < end && isOpen && (t.hasWaited(e) || t.IsAwaited != nil && t.IsAwaited(t.placeOf(e.cursor, offset))) {
+		if isOpen && (t.hasWaited(e) || t.IsAwaited != nil && t.IsAwaited(t.placeOf(e.cursor, offset))) {
 			visit(i)
 		}
-		return offset < end
+		return true
 	})
 }
 
-// KeptBelow returns how many jobs below an offset codec.Reset.KeepSuspended keeps, and how many of those are or have been
-// suspended.
-func (t *Table) KeptBelow(slot uint32, queue uint16, end uint64) (all, suspended uint64) {
-	t.eachKeptBelow(slot, queue, end, func(i uint32) {
-		if all++; t.hasWaited(t.entries.At(i)) {
-			suspended++
+// KeptJobs counts the jobs of a queue that codec.Reset.KeepSuspended keeps.
+type KeptJobs struct {
+	Below          uint64 // all that a reset would otherwise skip
+	Suspended      uint64 // those that are or have been suspended
+	SuspendedBelow uint64
+}
+
+// CountKept returns the KeptJobs of a reset to the offset next.
+func (t *Table) CountKept(slot uint32, queue uint16, next uint64) (n KeptJobs) {
+	t.eachKept(slot, queue, func(i uint32) {
+		e, below := t.entries.At(i), uint64(0)
+		if e.offset < next {
+			below = 1
+		}
+		if n.Below += below; t.hasWaited(e) {
+			n.Suspended++
+			n.SuspendedBelow += below
 		}
 	})
-	return all, suspended
+	return n
 }
 
 // keptJob is a copy of what the table knows about a job, which a reset gives to the job's new cursor.
@@ -78,7 +89,7 @@ type keptJob struct {
 
 func (t *Table) jobsToKeep(slot uint32, starts []codec.NewStart) (jobs []keptJob) {
 	for _, q := range starts {
-		t.eachKeptBelow(slot, q.Queue, q.Next, func(i uint32) {
+		t.eachKept(slot, q.Queue, func(i uint32) {
 			j := keptJob{entry: *t.entries.At(i), queue: q.Queue}
 			if j.entry.hasNote {
 				j.note = *t.notes.rows.At(t.notes.find(j.entry.cursor, j.entry.offset))
@@ -102,7 +113,11 @@ func (t *Table) restoreJob(slot uint32, j *keptJob, stampMs int64) {
 		e.state, e.ending, e.atMs, e.sinceMs = requeued, endedSuspended, stampMs, stampMs
 	}
 	t.index.set(ci, &c.entries, e.offset, i)
-	c.keptByReset++
+	if e.offset < c.next {
+		c.keptByReset++
+	} else {
+		c.ahead++
+	}
 	c.requeued++
 	t.subs.Mut(slot).requeued++
 	if e.hasNote {

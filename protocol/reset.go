@@ -49,7 +49,7 @@ type ResetGroupAnswer struct {
 	Suspended []ResetSuspended
 }
 
-// ResetSuspended counts the open jobs before the new position that are or have been suspended.
+// ResetSuspended counts the open jobs that are or have been suspended.
 //
 //wire:layout Kept Ended
 type ResetSuspended struct {

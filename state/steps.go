@@ -41,6 +41,9 @@ func (st stepJobs) LookAtChild(p codec.ChildPlace) lease.Look {
 	return lease.Look{Progress: lease.NotReached}
 }
 
+// CanExpireSteps is false only in a cluster that has not agreed on format 12 yet.
+func (st stepJobs) CanExpireSteps() bool { return st.Format() == 0 || st.Format() >= 12 }
+
 // OwnSubscription returns the subscription of the group that has a topic's name. Only that one counts for a child job.
 func (st *State) OwnSubscription(topic uint32) (sub lease.Sub, ok bool) {
 	slot, ok := st.Topics.WithID(topic)

@@ -40,7 +40,7 @@ var (
 // repairedPath is the file with which the operator removes the cause of an order's failure.
 func repairedPath(ledger string, order int) string { return fmt.Sprint(ledger, "-repaired-", order) }
 
-// orderWorker records the events "reserve", "release", "ship", "pack" and "answer".
+// orderWorker records the events "reserve", "charge", "release", "ship", "pack", "answer" and "answered".
 type orderWorker struct {
 	ledger string
 	record func(ctx context.Context, event, name, value string)
@@ -89,7 +89,10 @@ func (w orderWorker) order(ctx context.Context, a ledgerArgs) error {
 			return nil
 		})
 	}
-	_, err = step.Try(ctx, "charge", func(ctx context.Context) (int, error) { return 0, w.charge(ctx, n) }, step.Timeout(50*time.Millisecond))
+	_, err = step.Try(ctx, "charge", func(ctx context.Context) (int, error) {
+		w.record(ctx, "charge", fmt.Sprint(n), reservation)
+		return 0, w.charge(ctx, n)
+	}, step.Timeout(50*time.Millisecond))
 	if _, failed := errors.AsType[*step.FailedError](err); failed && n%numTroubles != chargeIsUncaught {
 		return cmp.Or(use("release"), step.Sleep(ctx, "replay", 100*time.Millisecond), err)
 	}
@@ -114,14 +117,18 @@ func (w orderWorker) chat(ctx context.Context, _ ledgerArgs) (answers []int, err
 		if err != nil || n == chatEnd {
 			return answers, err
 		}
+		ran := false
 		n, err = step.Run(ctx, fmt.Sprint("answer ", turn), func(ctx context.Context) (int, error) {
 			w.record(ctx, "answer", fmt.Sprint(n), step.Key(ctx))
+			ran = true
 			return n, nil
 		})
 		if err != nil {
 			return nil, err
 		}
-		answers = append(answers, n)
+		if answers = append(answers, n); ran {
+			w.record(ctx, "answered", fmt.Sprint(n), "")
+		}
 	}
 }
 
@@ -219,6 +226,8 @@ func (d *orderDesk) check(lines []ledgerLine) {
 			keys[k] = append(keys[k], l.Value)
 		}
 	}
+	d.checkNoneAfter(lines, "charge", "release", func(l ledgerLine) string { return l.Value })
+	d.checkNoneAfter(lines, "answer", "answered", func(l ledgerLine) string { return l.Name })
 	of := func(event string, n int) []string { return keys[[2]string{event, fmt.Sprint(n)}] }
 	for n := range d.orders {
 		reserved, released, shipped := of("reserve", n), of("release", n), of("ship", n)
@@ -237,6 +246,19 @@ func (d *orderDesk) check(lines []ledgerLine) {
 	for _, n := range d.said {
 		if answers := of("answer", n); len(answers) != 1 {
 			d.t.Errorf("message %d was answered with the keys %v", n, answers)
+		}
+	}
+}
+
+// checkNoneAfter checks that no attempt has an event after an earlier attempt had the final one for the same subject.
+func (d *orderDesk) checkNoneAfter(lines []ledgerLine, event, final string, subject func(ledgerLine) string) {
+	ended := map[string]uint64{}
+	for _, l := range lines {
+		switch token, ok := ended[subject(l)]; {
+		case l.Event == final && !ok:
+			ended[subject(l)] = l.Token
+		case l.Event == event && ok && l.Token >= token:
+			d.t.Errorf("%+v follows the event %q", l, final)
 		}
 	}
 }

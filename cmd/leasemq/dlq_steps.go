@@ -41,13 +41,16 @@ func (a *app) retryFromStep(ctx context.Context, c *client.Client, f *handleFlag
 		return err
 	}
 	job := client.JobRef{ID: id, Group: f.group, Topic: f.topic}
-	forgotten, err := a.forgottenSteps(ctx, c, job, f.fromStep)
+	forgotten, unread, err := a.forgottenSteps(ctx, c, job, f.fromStep)
 	if err != nil {
 		return err
 	}
 	explain := func(w io.Writer) {
 		fmt.Fprintf(w, "A retry from %q forgets these steps:\n", f.fromStep)
-		showStepTable(w, forgotten)
+		if showStepTable(w, forgotten); len(unread) > 0 {
+			fmt.Fprintln(w, "\nThese unread signals stay, and the job's next waits will read them:")
+			showStepTable(w, unread)
+		}
 		fmt.Fprintf(w, "\n%s\n", summary.RewindWarning)
 	}
 	asks := !f.options.DryRun && !f.yes && isTerminal(a.stdin) && isTerminal(a.stderr)
@@ -77,24 +80,25 @@ func (a *app) retryFromStep(ctx context.Context, c *client.Client, f *handleFlag
 	})
 }
 
-// forgottenSteps returns what a retry of a dead job from a step would forget.
-func (a *app) forgottenSteps(ctx context.Context, c *client.Client, job client.JobRef, step string) ([]summary.Step, error) {
+// forgottenSteps returns what a retry of a dead job from a step would forget, and the unread signals, which stay.
+func (a *app) forgottenSteps(ctx context.Context, c *client.Client, job client.JobRef, step string) (forgotten, unread []summary.Step, err error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	m, err := c.FindMessage(ctx, job.ID)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	stored, err := c.ListSteps(ctx, client.StepsOptions{
 		Group: job.Group, Topic: m.Topic, Queue: m.Queue, Offset: m.Offset, Name: step, Forgotten: true, MaxValueBytes: a.stepValueBytes(),
 	})
 	switch {
 	case err != nil:
-		return nil, err
+		return nil, nil, err
 	case !slices.ContainsFunc(m.Groups, func(g client.JobStatus) bool { return g.Group == job.Group && g.State == client.JobDead }):
-		return nil, fmt.Errorf("the job is not dead in the group %s, and only a dead job can be retried from a step", job.Group)
+		return nil, nil, fmt.Errorf("the job is not dead in the group %s, and only a dead job can be retried from a step", job.Group)
 	case len(stored.Steps) == 0:
-		return nil, fmt.Errorf("the job has stored no step %q: 'leasemq message show %s' lists its steps", step, job.ID)
+		return nil, nil, fmt.Errorf("the job has stored no step %q: 'leasemq message show %s' lists its steps", step, job.ID)
 	}
-	return summary.NestSteps(stored.Steps), nil
+	all := summary.StepsOf(ctx, c, m, &client.JobStatus{Group: job.Group}, shownStepValue)
+	return summary.NestSteps(stored.Steps), slices.DeleteFunc(all.List, func(s summary.Step) bool { return !s.Unread }), all.Err
 }

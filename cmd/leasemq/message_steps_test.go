@@ -52,7 +52,7 @@ func withStepJobs(t *testing.T, test func(t *testing.T, s *stepJobs)) {
 			for _, name := range []string{"draft", "reserve"} {
 				step.Run(ctx, name, func(ctx context.Context) (string, error) { return step.Key(ctx), nil })
 			}
-			return cmp.Or(step.Sleep(ctx, "nap", 72*time.Hour), client.ErrReject("no"))
+			return cmp.Or[error](step.Sleep(ctx, "nap", 72*time.Hour), client.ErrReject("no"))
 		})
 		ctx, stop := context.WithCancel(t.Context())
 		stopped := make(chan error)
@@ -142,10 +142,12 @@ func TestAnOperatorWakesAJobAndRetriesItFromAStep(t *testing.T) {
 		s.says(2, "dlq retry --group tasks --everything --from-step reserve", "the --id of one job")
 		s.says(2, retry+"reserve --to other", "cannot be used with --to")
 		s.says(1, retry+"unknown", `no step "unknown"`)
+		s.says(0, "message signal "+id+" approved", "stored")
+		s.says(0, retry+"nap --dry-run", "unread signals stay", "approved signal unread")
 		s.says(0, retry+"reserve --dry-run", "VALUE\nreserve run done", "nap sleep done", "can happen twice", "nothing was done")
 		s.says(0, retry+"reserve -o json", `"done":1`, `"name":"nap"`)
 		s.says(1, "message wait --max-wait 2s "+id, `is suspended in step "nap"`)
-		if after := steps(); *after[0].Value != *before[0].Value || after[1].Kind != "rewind" || *after[2].Value == *before[1].Value {
+		if after := steps(); *after[0].Value != *before[0].Value || after[2].Kind != "rewind" || *after[3].Value == *before[1].Value {
 			t.Errorf("the steps were %+v, and are %+v", before, after)
 		}
 	})

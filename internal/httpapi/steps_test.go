@@ -55,6 +55,8 @@ func TestASignalNeedsItsOwnRight(t *testing.T) {
 		w.post(job+"/signals/approved", "1", as("sender")).want(403)
 		w.post(job+"/signals/approved", "1", as("approver")).want(201)
 		w.do("GET "+job+"/steps", as("approver")).want(403)
+		w.addUser("reader", "look topic:jobs")
+		w.do("GET "+job+"/steps", as("reader")).want(403, "group")
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -119,20 +120,21 @@ func (ad *admin) moveGroup(r *protocol.ResetGroupRequest, subID uint32, starts [
 	return a, err
 }
 
-// keepSuspended decides whether a reset keeps the suspended jobs and the awaited children before its new position. If so,
-// it updates rec and the counts in rows. It returns the number of suspended jobs for each row, or nil if there are none.
+// keepSuspended decides whether a reset keeps the suspended jobs and the awaited children. If so, it updates rec and the
+// counts in rows. It returns the number of suspended jobs for each row, or nil if there are none.
 func (ad *admin) keepSuspended(slot uint32, to protocol.ResetTo, rec *codec.Reset, rows []protocol.ResetQueue) []protocol.ResetSuspended {
 	if ad.State.Steps.IsEmpty() {
 		return nil
 	}
 	counts, total := make([]protocol.ResetSuspended, len(rows)), uint64(0)
+	keeps := to != protocol.ResetToLatest && ad.Journal.Supports(journal.FormatStepRecovery)
 	for i, q := range rec.Queues {
-		all, suspended := ad.State.Leases.KeptBelow(slot, q.Queue, q.Next)
-		if total += suspended; to == protocol.ResetToLatest {
-			counts[i].Ended = suspended
-		} else if all > 0 {
-			counts[i].Kept, rows[i].Passed, rec.KeepSuspended = suspended, rows[i].Passed-all, true
+		if n := ad.State.Leases.CountKept(slot, q.Queue, q.Next); !keeps {
+			counts[i].Ended = n.SuspendedBelow
+		} else if n != (lease.KeptJobs{}) {
+			counts[i].Kept, rows[i].Passed, rec.KeepSuspended = n.Suspended, rows[i].Passed-n.Below, true
 		}
+		total += counts[i].Kept + counts[i].Ended
 	}
 	if total == 0 {
 		return nil

@@ -25,7 +25,7 @@ func (s *story) writeVersion12(prefix string) {
 		})
 		must(t, err)
 	}
-	s.ack(session, batch.Deliveries[1])
+	s.ack(session, batch.Deliveries[1:])
 	_, err = session.ChangeInvisible(s.ctx, []client.Change{{Delivery: batch.Deliveries[0], Cause: client.CauseReject}})
 	must(t, cmp.Or(err, s.RetryFromStep(s.ctx, client.JobRef{ID: batch.Deliveries[0].ID}, "last"), session.Close(s.ctx)))
 }

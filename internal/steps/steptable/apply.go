@@ -14,7 +14,10 @@ import (
 func (t *Table) Step(r *codec.Step, position uint64) {
 	i := t.findStep(r.Job, r.Hash)
 	switch {
-	case r.Op.AddsStep() && (i == 0 || t.steps.Rows.At(i).has(flagNoted) || r.Op == codec.StepReplace):
+	case r.Op == codec.StepNote && i != 0 && t.steps.Rows.At(i).has(flagNoted):
+		t.overwrite(i, r, position)
+	case r.Op == codec.StepReplace && t.replaceSignal(i, r, position):
+	case r.Op.AddsStep() && r.Op != codec.StepReplace && (i == 0 || t.steps.Rows.At(i).has(flagNoted)):
 		t.add(r, position)
 	case r.Op == codec.StepCopy:
 		t.move(i, r, position)
@@ -59,7 +62,7 @@ func (t *Table) add(r *codec.Step, position uint64) {
 		t.noteChange(Entry{index: j})
 	case protocol.StepChild:
 		g := t.steps.Rows.Mut(gather)
-		if g.ms != 0 && g.deadlineMs == 0 { // a retry has reopened it
+		if g.isReopened() {
 			g.deadlineMs = r.AddedMs + g.ms
 		}
 		t.watchDeadline(gather)
@@ -70,13 +73,19 @@ func (t *Table) add(r *codec.Step, position uint64) {
 	}
 }
 
+// overwrite gives step i the value of r. The step keeps its place among the others.
+func (t *Table) overwrite(i uint32, r *codec.Step, position uint64) {
+	s := t.steps.Rows.Mut(i)
+	t.countStep(s, -1)
+	s.position, s.valueBytes, s.ms = position, uint32(len(r.Value)), r.Ms
+	t.countStep(s, 1)
+}
+
 // removeReplaced removes the steps whose place the new step of r takes. It reports whether r fits.
 func (t *Table) removeReplaced(r *codec.Step) bool {
 	switch i := t.findStep(r.Job, r.Hash); {
 	case r.Op == codec.StepRewind:
 		return t.rewind(t.findStep(r.Job, r.GatherHash))
-	case r.Op == codec.StepReplace:
-		return t.removeMistyped(r, i)
 	case i != 0:
 		t.removeStep(i)
 	}
@@ -122,6 +131,8 @@ func (t *Table) change(i uint32, r *codec.Step, position uint64) bool {
 	case r.Op == codec.StepClose && s.kind == protocol.StepChild && t.children.Rows.At(s.link).isPending():
 		t.endChild(s.link, childClosed, cmp.Or(r.FromResult, position), len(r.Value), r.AddedMs)
 		t.children.Rows.Mut(s.link).ending = protocol.Ending(r.Ending)
+	case r.Op == codec.StepAdd && s.isReopened(): // the code may have a new time-out
+		t.overwrite(i, r, position)
 	case r.Op == codec.StepUncaught:
 		s.flags |= flagUncaught
 		t.jobs.Rows.Mut(s.job).hasUncaught = true

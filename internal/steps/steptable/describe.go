@@ -11,6 +11,7 @@ type Step struct {
 	Kind       protocol.StepKind
 	State      protocol.StepState
 	Awaited    bool
+	Reopened   bool  // a retry has undone the time-out of this gather, which can be added again with another one
 	Ms         int64 // as in its record
 	DeadlineMs int64
 	EndedMs    int64 // 0 if it is open, or if only the log knows the time
@@ -99,7 +100,7 @@ func (t *Table) describe(i uint32, nowMs int64) Step {
 	s := *t.steps.Rows.At(i)
 	x := Step{
 		Kind: s.kind, State: protocol.StepDone, Awaited: t.jobs.Rows.At(s.job).awaited == i, Ms: s.ms, DeadlineMs: s.deadlineMs,
-		Records: t.records(i),
+		Records: t.records(i), Reopened: s.isReopened(),
 	}
 	switch x.setFlags(s.flags); {
 	case s.has(flagFailed):

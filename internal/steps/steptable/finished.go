@@ -83,7 +83,10 @@ func (t *Table) keepFinished(ji uint32, nowMs int64) {
 			Result: max(x.Result, x.Signal.Position), EndedMs: x.EndedMs, Child: x.Child, ChildID: x.ChildID,
 		})
 	}
-	if t.finished.add(kept); unread > 0 && t.OnUnread != nil {
+	if t.world.CanExpireSteps() {
+		t.finished.add(kept)
+	}
+	if unread > 0 && t.OnUnread != nil {
 		t.OnUnread(j.id(), unread)
 	}
 }

@@ -25,19 +25,22 @@ func (t *Table) addJob(p codec.JobPlace, id codec.MessageID) uint32 {
 // without a parent.
 func (t *Table) removeSteps(ji uint32, isRemoved func(i uint32) bool) {
 	j, first, last := t.jobs.Rows.Mut(ji), uint32(0), uint32(0)
+	earlierWait := uint32(0)
 	for i, s := range t.stepsOf(ji) {
 		if isRemoved(i) {
 			if hasChild(s.kind) {
 				t.releaseChild(s.link)
 			}
 			if j.awaited == i {
-				j.awaited = 0
+				j.awaited = earlierWait // the job has still waited
 			}
 			t.countStep(s, -1)
 			t.steps.Remove(i)
 			continue
 		}
-		t.appendStep(&first, &last, i)
+		if t.appendStep(&first, &last, i); canBeAwaited(s.kind) {
+			earlierWait = i
+		}
 		switch s := t.steps.Rows.Mut(i); s.kind {
 		case protocol.StepGather:
 			s.link, s.openChild = 0, 0
@@ -85,7 +88,7 @@ func (t *Table) releaseChild(i uint32) {
 func (t *Table) addStep(s step) uint32 {
 	i, j := t.steps.Add(s), t.jobs.Rows.Mut(s.job)
 	t.appendStep(&j.first, &j.last, i)
-	j.hasUncaught = j.hasUncaught || s.has(flagUncaught)
+	j.hasUncaught = j.hasUncaught || s.has(marks)
 	t.countStep(&s, 1)
 	t.noteDeadline(&s)
 	t.pair(i)

@@ -23,11 +23,8 @@ func (t *Table) Retried(p codec.JobPlace, nowMs int64) {
 	removed := map[uint32]bool{}
 	for i, s := range t.stepsOf(j) {
 		switch {
-		case s.has(flagNoted), s.has(flagUncaught) && s.has(flagFailed):
+		case s.has(flagNoted), s.has(flagUncaught) && (s.has(flagFailed) || s.timedOut && s.kind == protocol.StepWait):
 			removed[i] = true
-		case s.has(flagUncaught) && s.timedOut && s.kind == protocol.StepWait:
-			t.reopen(i, nowMs+s.ms)
-			t.pair(i)
 		case s.has(flagUncaught) && s.timedOut:
 			t.reopen(i, 0) // the time-out begins when the job sends its children again
 			for c := s.link; c != 0; c = t.children.Rows.At(c).sibling {
@@ -53,6 +50,11 @@ func (t *Table) reopen(i uint32, deadlineMs int64) {
 	t.noteDeadline(s)
 }
 
+// isReopened reports whether s is a gather whose time-out a retry has undone, and that has sent no child since.
+func (s *step) isReopened() bool {
+	return s.kind == protocol.StepGather && s.ms != 0 && s.deadlineMs == 0
+}
+
 // ChildRetried applies the retry of a dead message in the group that has its topic's name.
 func (t *Table) ChildRetried(p codec.ChildPlace) {
 	if i := t.findChild(p); i != 0 && t.children.Rows.At(i).isPending() {
@@ -72,9 +74,21 @@ func (t *Table) CanBeUncaught(p codec.JobPlace, hash uint64) bool {
 		return false
 	case s.kind == protocol.StepWait: // the repair of an earlier wait would change which signals the later ones have read
 		return !s.isUnpaired() && t.newestWait(s.job, s.signalName()) == i
+	case s.has(flagFailed): // a later step may have compensated for it, in an attempt that this one does not repeat
+		return !t.hasLaterStep(s)
 	default:
-		return s.has(flagFailed) || s.kind == protocol.StepGather && (s.timedOut || !t.hasOpenChild(i))
+		return s.kind == protocol.StepGather && (s.timedOut || !t.hasOpenChild(i))
 	}
+}
+
+// hasLaterStep reports whether the job's code has stored a step after s.
+func (t *Table) hasLaterStep(s *step) bool {
+	for s.next != 0 {
+		if s = t.steps.Rows.At(s.next); s.kind <= protocol.StepGather && !s.has(flagNoted) {
+			return true
+		}
+	}
+	return false
 }
 
 func (t *Table) clearUncaught(ji uint32) {
@@ -83,8 +97,8 @@ func (t *Table) clearUncaught(ji uint32) {
 	}
 	t.jobs.Rows.Mut(ji).hasUncaught = false
 	for i, s := range t.stepsOf(ji) {
-		if s.has(flagUncaught) {
-			t.steps.Rows.Mut(i).flags &^= flagUncaught
+		if s.has(marks) {
+			t.steps.Rows.Mut(i).flags &^= marks
 		}
 	}
 }

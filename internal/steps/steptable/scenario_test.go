@@ -125,6 +125,7 @@ func childAt(offset uint64) codec.ChildPlace { return codec.ChildPlace{Topic: 1,
 func (b *testBroker) LookAtJob(p codec.JobPlace) lease.Look     { return b.looks[p.Offset] }
 func (b *testBroker) LookAtChild(p codec.ChildPlace) lease.Look { return b.looks[p.Offset] }
 func (b *testBroker) OnlyOtherGroupsRead(uint32) bool           { return b.misrouted }
+func (b *testBroker) CanExpireSteps() bool                      { return true }
 
 func (b *testBroker) print(format string, args ...any) {
 	fmt.Fprintf(&b.output, "%s: %s\n", b.line, fmt.Sprintf(format, args...))
@@ -216,7 +217,7 @@ func (b *testBroker) run(c command) {
 }
 
 func (b *testBroker) gather(name string, keys []string, ms, startMs int64) {
-	if b.table.findStep(root, NameHash(name)) == 0 {
+	if s, exists := b.table.Find(root, NameHash(name), b.nowMs); !exists || s.Reopened && ms != 0 {
 		b.append(b.newStep(codec.StepAdd, protocol.StepGather, name, "", ms))
 	}
 	for _, key := range keys {

@@ -48,6 +48,7 @@ type SignalDecision struct {
 	Outcome   protocol.SignalOutcome
 	Record    codec.Step // stores the signal, once it has the job's id and the value
 	IsAwaited bool       // the signal lets the job continue
+	Displaces bool       // it removes a mistyped signal that has another key
 }
 
 // DecideSignal decides a signal for an open or dead job. The caller must first have applied the job's TimeOuts.
@@ -65,7 +66,7 @@ func (t *Table) DecideSignal(p codec.JobPlace, name, key string, nowMs int64) Si
 	}
 	switch same := t.findStep(p, d.Record.Hash); {
 	case wait.canReplaceSignal(same) && t.world.LookAtJob(p).Progress == lease.Dead: // a running job may have read it after all
-		d.Record.Op, d.IsAwaited = codec.StepReplace, true
+		d.Record.Op, d.IsAwaited, d.Displaces = codec.StepReplace, true, same == 0
 	case same != 0:
 		d.Outcome = protocol.SignalDuplicate
 	case wait.timedOut && !wait.has(flagKeepOpen):
@@ -79,19 +80,27 @@ func (t *Table) DecideSignal(p codec.JobPlace, name, key string, nowMs int64) Si
 // canReplaceSignal reports whether the wait s has read a mistyped signal whose place a new one can take. same is the stored
 // signal with the name and the key of the new one, or 0.
 func (s *step) canReplaceSignal(same uint32) bool {
-	return s.has(flagUncaught) && s.link != 0 && (same == 0 || same == s.link)
+	return s.link != 0 && (same == 0 && s.has(flagUncaught) || same == s.link && s.has(marks))
 }
 
-// removeMistyped removes the signal that r replaces, and reports whether there is one. Its wait takes the oldest unread
-// signal, so that the new one overtakes no other.
-func (t *Table) removeMistyped(r *codec.Step, same uint32) bool {
+// replaceSignal applies a StepReplace, and reports whether it fits. A signal with another key than the mistyped one
+// overtakes no unread signal.
+func (t *Table) replaceSignal(same uint32, r *codec.Step, position uint64) bool {
 	i := t.newestWait(t.findJob(r.Job), cmp.Or(r.GatherHash, r.Hash&^signalBit))
 	if i == 0 || !t.steps.Rows.At(i).canReplaceSignal(same) {
 		return false
 	}
-	t.removeStep(t.steps.Rows.At(i).link)
+	if same != 0 {
+		t.overwrite(same, r, position)
+	} else {
+		t.removeStep(t.steps.Rows.At(i).link)
+		t.steps.Rows.Mut(i).link = 0
+		t.pair(i)
+		t.add(r, position)
+	}
 	wait := t.steps.Rows.Mut(i)
-	wait.link, wait.flags = 0, wait.flags&^flagUncaught
-	t.pair(i)
+	if wait.flags &^= marks; wait.link == t.findStep(r.Job, r.Hash) {
+		wait.flags |= flagCorrected
+	}
 	return true
 }

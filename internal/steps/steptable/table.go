@@ -43,7 +43,7 @@ type job struct {
 	signals     uint16
 	queue       uint16
 	recovery    uint16 // steps that need protocol.FeatureStepRecovery
-	hasUncaught bool   // some step may have that flag
+	hasUncaught bool   // some step may have marks
 }
 
 // step is one step or signal of a job.
@@ -66,11 +66,14 @@ type step struct {
 type stepFlags uint8
 
 const (
-	flagFailed   stepFlags = 1 << 0 // the function's failure is final
-	flagNoted    stepFlags = 1 << 1 // the function has failed, but may run again
-	flagKeepOpen stepFlags = 1 << 2 // the wait's time-out does not make signals too late
-	flagUncaught stepFlags = 1 << 3 // the job has not handled the step's failure
-	flagUnread   stepFlags = 1 << 4 // no wait has taken the signal; only in a finished job
+	flagFailed    stepFlags = 1 << 0 // the function's failure is final
+	flagNoted     stepFlags = 1 << 1 // the function has failed, but may run again
+	flagKeepOpen  stepFlags = 1 << 2 // the wait's time-out does not make signals too late
+	flagUncaught  stepFlags = 1 << 3 // the job has not handled the step's failure
+	flagUnread    stepFlags = 1 << 4 // no wait has taken the signal; only in a finished job
+	flagCorrected stepFlags = 1 << 5 // the wait's signal has replaced a mistyped one, and can be corrected again
+
+	marks = flagUncaught | flagCorrected // a new step or a retry removes these
 )
 
 func (s *step) has(flags stepFlags) bool { return s.flags&flags != 0 }
@@ -145,6 +148,8 @@ type Jobs interface {
 	LookAtChild(codec.ChildPlace) lease.Look
 	// OnlyOtherGroupsRead reports whether groups read a topic, but not the one that has its name.
 	OnlyOtherGroupsRead(topic uint32) bool
+	// CanExpireSteps reports whether the log can hold STEPS_EXPIRE records. Until then, finished jobs keep no steps.
+	CanExpireSteps() bool
 }
 
 // Table holds the steps of all jobs. It is not safe for concurrent use.

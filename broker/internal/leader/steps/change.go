@@ -165,7 +165,7 @@ func (c *change) decide(x *entry) (result protocol.StepResult, err error) {
 			return protocol.StepResult{State: protocol.StepTimedOut}, nil
 		}
 		fallthrough
-	case !exists:
+	case !exists, x.Op == protocol.BeginGather && s.Reopened && s.Ms != int64(x.Ms):
 		if err := c.add(x); err != nil {
 			return result, err
 		}

@@ -120,7 +120,12 @@ func (s *signal) store(job codec.JobPlace, id codec.MessageID) (protocol.SignalO
 	d.Record.ID, d.Record.Value = id, s.Value
 	_, err = s.Tx.Write(need, func(tx *journal.Tx) {
 		tx.Append(&d.Record)
-		s.Stats.Signals.Add(1)
+		if s.Stats.Signals.Add(1); d.Displaces {
+			s.Stats.SignalsUnread.Add(1)
+			s.Later(func() {
+				s.Logger.Warn("a mistyped signal is discarded, because one with another key has replaced it", "job", id.String(), "signal", s.Name)
+			})
+		}
 	})
 	s.watchEndings()
 	return protocol.SignalStored, err
