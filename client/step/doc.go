@@ -35,7 +35,7 @@
 //
 // Steps that run functions or await children may be concurrent. When one suspends the job, all goroutines pause at their
 // next step, so they must not depend on each other. Only Gather and All guarantee that children run in parallel. An attempt
-// ends only when its running functions have returned.
+// that does not succeed ends only when its running functions have returned.
 //
 // # Mistakes
 //

@@ -156,6 +156,26 @@ var recoveries = map[string]func(*world){
 		w.wantCount("slow", 2)
 		w.wantCount("declined", 1)
 	},
+	"neither a postponement nor the caller's deadline starts a compensation": func(w *world) {
+		w.wantResult(w.start(func(ctx context.Context) (string, error) {
+			limited, cancel := context.WithTimeout(ctx, time.Second)
+			defer cancel()
+			paid, err := step.Try(limited, "charge", func(ctx context.Context) (string, error) {
+				switch w.count("charge") {
+				case 1:
+					return "", client.ErrPostpone(time.Second)
+				case 2:
+					<-ctx.Done()
+				}
+				return "paid", ctx.Err()
+			})
+			if err != nil {
+				w.run(ctx, "release")
+			}
+			return paid, err
+		}), "paid")
+		w.wantCount("release", 0)
+	},
 	"the retry of a step lets a sibling finish although its context is cancelled": func(w *world) {
 		w.wantResult(w.start(func(ctx context.Context) (string, error) {
 			ctx, cancel := context.WithCancel(ctx)
@@ -292,6 +312,54 @@ func TestOnlyARetryFromAStepUndoesAHandledFailureAndItChangesTheKeys(t *testing.
 		w.must(w.client.RetryFromStep(w.ctx, job.Ref(), "reserve"))
 		w.wantResult(job, "uses of the key: 1")
 		w.wantCount("first", 2)
+	})
+}
+
+func TestATimeOutStaysHandledIfAReplaySkipsItsCompensation(t *testing.T) {
+	onBroker(t, func(w *world) {
+		job := w.start(func(ctx context.Context) (string, error) {
+			_, err := step.Wait[string](ctx, "approved", nap)
+			if failure(err) != nil && w.count("compensation") == 1 {
+				w.run(ctx, "release")
+			}
+			return "", err
+		})
+		for range 3 {
+			w.wantDead(job, `"release" followed`)
+			w.retry(job)
+		}
+	})
+}
+
+func TestTheReplayOfAnotherBranchDoesNotHandleAFailure(t *testing.T) {
+	onBroker(t, func(w *world) {
+		job := w.start(func(ctx context.Context) (_ string, err error) {
+			if w.count("attempt") > 1 { // this branch is the slower one only at first
+				_, err = step.Call(ctx, "dead", child, args{-1})
+			}
+			return "", cmp.Or(err, errorOf(step.Call(ctx, "healthy", child, args{})))
+		})
+		w.wantDead(job, "card declined")
+		w.retry(job)
+		w.wantResult(job, "")
+	})
+}
+
+func TestAnErrorAdvisesARetryFromAStepOnlyWhereItsCauseNeedsOne(t *testing.T) {
+	onBroker(t, func(w *world) {
+		asker := task.New[args]("asker", task.WithSteps())
+		task.Handle(w.mux, asker, func(ctx context.Context, a args) error {
+			if step.Wait[string](ctx, "ask", nap); a.N > 0 {
+				step.Sleep(ctx, "go on", nap)
+			}
+			return client.ErrReject("unknown address")
+		})
+		w.wantDead(w.start(func(ctx context.Context) (string, error) {
+			if _, err := step.Call(ctx, "went on", asker, args{1}); failure(err) != nil && failure(err).Children[0].Reason != "unknown address" {
+				w.Errorf("an old time-out has changed the error: %v", err)
+			}
+			return "", errorOf(step.Call(ctx, "gave up", asker, args{}))
+		}), "unknown address; repair the child")
 	})
 }
 

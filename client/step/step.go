@@ -105,6 +105,7 @@ func Run[T any](ctx context.Context, name string, f func(context.Context) (T, er
 //
 // While f has retries left, its error ends the attempt as a suspension does, and the job starts again after its back-off or
 // client.RetryAfter. A panic fails the job's attempt as usual. A value that f returns after its time-out is still saved.
+// The deadline of ctx counts as a time-out. If the job's own code cancels ctx, the error of f is not saved, as in Run.
 //
 // Errors: a *FailedError after the last try or a client.ErrReject, which is the same in every replay.
 func Try[T any](ctx context.Context, name string, f func(context.Context) (T, error), options ...Option) (T, error) {
@@ -172,15 +173,18 @@ func runAndSave[T any](ctx context.Context, a *attempt.Attempt, name string, f f
 		defer release()
 	}
 	var value T
-	began := time.Now()
+	began, hadNoTime := time.Now(), ctx.Err() != nil
 	callFunction(func() { value, err = f(limited) })
 	ran := time.Since(began)
-	if attempt.IsFailure(err) {
-		try := attempt.FailedTry{RunError: describe(err), Err: err, Ran: ran}
-		if tries != nil && ctx.Err() == nil { // an interruption from outside is not a try
+	if tries != nil && ctx.Err() == context.Canceled && !a.IsInterrupted() {
+		tries = nil // the job's own code has cancelled the step, as an errgroup does
+	}
+	if attempt.IsFailure(err) || tries != nil && errors.As(err, new(client.ErrPostpone)) {
+		try := attempt.FailedTry{RunError: describe(err), Err: err, Ran: ran, HadNoTime: hadNoTime}
+		if tries != nil {
 			try.SavesFailure, try.Retries = true, tries.retries
-			if limited.Err() != nil && !errors.As(err, new(client.ErrReject)) {
-				try.RunError = attempt.TimeoutError(tries.timeout)
+			if deadline, _ := limited.Deadline(); limited.Err() == context.DeadlineExceeded && !errors.As(err, new(client.ErrReject)) {
+				try.RunError = attempt.TimeoutError(deadline.Sub(began).Round(time.Millisecond))
 			}
 		}
 		err = cmp.Or(a.Fail(name, try), err)

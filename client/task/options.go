@@ -3,6 +3,7 @@ package task
 import (
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"time"
 
@@ -94,7 +95,11 @@ func Delay(d time.Duration) SendOption {
 func At(t time.Time) SendOption { return func(m *client.Message) { m.Delay, m.DeliverAt = 0, t } }
 
 // Priority lets the job start before or after other jobs of its topic.
-func Priority(p client.Priority) SendOption { return func(m *client.Message) { m.Priority = p } }
+func Priority(p client.Priority) SendOption { return priorityOption(p).set }
+
+type priorityOption client.Priority
+
+func (p priorityOption) set(m *client.Message) { m.Priority = client.Priority(p) }
 
 // UniqueKey deduplicates the jobs of one task. While the topic remembers the key, by default for 10 minutes (see
 // UniqueFor), another Send with it returns the first job, with Job.Duplicate set. The message's key is the task's name,
@@ -114,13 +119,10 @@ func init() {
 	}
 }
 
+// statesPriority recognizes the option Priority by its code, because the normal priority leaves no trace in a message.
 func (t *declaration) statesPriority(options []SendOption) bool {
-	const unstated = protocol.PriorityLevels
-	m := &client.Message{Topic: t.topic, Tag: t.name, Priority: unstated}
-	for _, o := range slices.Concat(t.defaults, options) {
-		o(m)
-	}
-	return m.Priority != unstated
+	code := reflect.ValueOf(Priority(client.PriorityNormal)).Pointer()
+	return slices.ContainsFunc(slices.Concat(t.defaults, options), func(o SendOption) bool { return reflect.ValueOf(o).Pointer() == code })
 }
 
 func (t *declaration) checkOptions() error {

@@ -32,6 +32,7 @@ type stepLine struct {
 	TimeoutMs    float64  `json:"timeout_ms"`
 	ErrorType    string   `json:"error_type"`
 	Rejected     bool     `json:"rejected"`
+	Postponed    bool     `json:"postponed"`
 	Kind         string   `json:"kind"`
 	Failed       []string `json:"failed"`
 
@@ -196,6 +197,8 @@ func (l *stepLine) failedTry() attempt.FailedTry {
 	err := errors.New(text)
 	if l.Rejected {
 		err = client.ErrReject(text)
+	} else if l.Postponed {
+		err = client.ErrPostpone(l.report.delay())
 	} else if delay := l.report.delay(); delay > 0 {
 		err = client.RetryAfter(err, delay)
 	}
@@ -212,7 +215,8 @@ func fromMs(ms float64) time.Duration {
 	return time.Duration(min(max(math.Ceil(ms), 0), protocol.MaxStepMs+1)) * time.Millisecond
 }
 
-func (l *stepLine) children() []attempt.Child {
+// children needs mayInherit, because a library of version 0.6 omits a normal priority even if it was stated.
+func (l *stepLine) children(mayInherit bool) []attempt.Child {
 	children := make([]attempt.Child, len(l.Children))
 	for i, c := range l.Children {
 		m := &client.Message{
@@ -232,7 +236,7 @@ func (l *stepLine) children() []attempt.Child {
 		slices.SortStableFunc(m.Properties, func(a, b client.Property) int {
 			return codec.PropertyRank(a.Name) - codec.PropertyRank(b.Name)
 		})
-		inherits := c.Priority == "" && cmp.Or(properties[codec.PropertyPriority], "normal") == "normal"
+		inherits := mayInherit && c.Priority == "" && cmp.Or(properties[codec.PropertyPriority], "normal") == "normal"
 		children[i] = attempt.Child{Key: c.ChildKey, Message: m, InheritsPriority: inherits}
 	}
 	return children

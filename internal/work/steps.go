@@ -111,7 +111,7 @@ func (s *jobSteps) serve(line *stepLine, send func(*stepReply)) error {
 	if !ok {
 		return errors.New("the op of the step is unknown")
 	}
-	children := append(s.children[line.Request], line.children()...)
+	children := append(s.children[line.Request], line.children(s.attempt.ReportsFailures)...)
 	if delete(s.children, line.Request); line.More {
 		s.children[line.Request] = children
 		return nil

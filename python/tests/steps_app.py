@@ -306,11 +306,10 @@ def fails(name: str, times: int) -> str:
 
 @app.task(steps=True, retries=2)
 def releases_on_last_attempt(logs: bool) -> None:
-    is_last = current_job().is_last_attempt
     try:
         step.run("charge", fails, "charge", 3)
     except Exception:
-        if is_last:
+        if current_job().is_last_attempt:
             step.run("release", note, "release")
         elif logs:
             step.run(f"log {current_job().attempt}", note, "log")
@@ -328,6 +327,26 @@ def saves_a_failure() -> None:
         step.sleep("nap", SHORT)
         raise
     step.run("ship", note, "ship")
+
+
+@app.task(step_retries=0)
+def postpones_in_a_step() -> None:
+    def charge() -> None:
+        if note("charge") == 1:
+            raise leasemq.Postpone(0)
+
+    try:
+        step.run("charge", charge)
+    except Exception:
+        step.run("release", note, "release")
+        raise
+
+
+@app.task(steps=True)
+async def leaves_a_step_behind() -> bool:
+    endless = asyncio.ensure_future(step.arun("endless", asyncio.sleep, 3600))
+    await step.arun("quick", note, "quick")
+    return endless.done()
 
 
 @app.task(steps=True, retries=0)

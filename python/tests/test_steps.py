@@ -255,6 +255,15 @@ def test_a_failing_step_does_not_repeat_its_sibling(world, saves_failure):
     assert events(job.id)["paid"] == 1
 
 
+def test_a_postponement_is_no_failure_to_compensate(world):
+    world.finish(job := tasks.postpones_in_a_step.send())
+    assert (events(job.id)["charge"], events(job.id)["release"]) == (2, 0)
+
+
+def test_a_job_that_succeeds_does_not_wait_for_its_functions(world):
+    assert world.finish(tasks.leaves_a_step_behind.send()) is False
+
+
 def test_branches_call_children_at_the_same_time(world):
     assert world.finish(tasks.calls_in_branches.send()) == [0, 1, 4, 9]
     job = tasks.awaits_approvers.send()

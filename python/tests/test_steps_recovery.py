@@ -174,7 +174,7 @@ def test_the_error_of_a_dead_job_names_a_remedy_that_repeats_no_earlier_step(pro
         by = await step.await_signal("approved", str)
         await step.arun("divide", lambda: 1 / (not once("divided")))
         await asyncio.gather(*(step.acall(name, child.message(name)) for name in ("dead", "healthy")))
-        await step.acall("slow", child.message("slow"), timeout=2)
+        await asyncio.gather(*(step.acall(name, child.message("slow"), timeout=2) for name in "ab"))
         return by
     """
     project.write(PRELUDE + source)
@@ -192,8 +192,8 @@ def test_the_error_of_a_dead_job_names_a_remedy_that_repeats_no_earlier_step(pro
         retry(project, job)
     assert sender.wait(job, timeout=PATIENCE).json() == "ann"
     notes = project.notes()
-    assert sorted(note.split()[0] for note in notes) == ["dead", "dead", "first", "healthy", "slow", "slow"]
-    assert len(set(notes)) == 4  # a child that runs again has the same key
+    assert sorted(note.split()[0] for note in notes) == ["dead", "dead", "first", "healthy", *["slow"] * 4]
+    assert len(set(notes)) == 5  # a child that runs again has the same key
 
 
 def test_a_handled_failure_needs_a_retry_from_a_step_which_changes_the_keys(project, sender):
@@ -205,7 +205,8 @@ def test_a_handled_failure_needs_a_retry_from_a_step_which_changes_the_keys(proj
         try:
             step.run("charge", lambda: 1 / (not once("charged")))
         except step.Failed:
-            step.run("release", work, "release")
+            if once("released"):  # a replay that skips the compensation must not undo the failure
+                step.run("release", work, "release")
             raise
     """
     project.write(PRELUDE + source)

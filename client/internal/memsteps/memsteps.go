@@ -44,11 +44,11 @@ type Store struct {
 	Priority client.Priority // the job's, which its children can inherit
 	children Children
 
-	mu                     sync.Mutex
-	rows                   []*row
-	byKey                  map[rowKey]*row
-	awaited                *row // in the latest attempt; of several, the first to time out
-	steps, childRows, size int
+	mu                              sync.Mutex
+	rows                            []*row
+	byKey                           map[rowKey]*row
+	awaited                         *row // in the latest attempt; of several, the first to time out
+	steps, childRows, signals, size int
 }
 
 type rowKey struct {
@@ -283,6 +283,10 @@ func (s *Store) Signal(name, signalKey string, value []byte) (duplicate bool, er
 	if wait.State == protocol.StepTimedOut && !wait.KeepOpen {
 		return false, client.ErrSignalTooLate
 	}
+	if s.signals == protocol.MaxJobSteps/10 {
+		return false, fmt.Errorf("%w: the job has %d signals, which is the limit", client.ErrTooLarge, s.signals)
+	}
+	s.signals++
 	s.insert(key, value).Unread = true
 	s.refresh(wait)
 	return false, nil

@@ -122,7 +122,7 @@ func (a *Attempt) Finish(err error) error {
 	}
 	a.mu.Unlock()
 	if err == nil || errors.Is(err, client.ErrDuplicate) {
-		_ = a.handleFailures("", everyFailure) // an error stops the attempt
+		_ = a.handleFailures("", true) // an error stops the attempt
 	}
 	a.mu.Lock()
 	for name := range a.waiting {
@@ -192,7 +192,7 @@ func (a *Attempt) enter(name string, kind protocol.StepKind, despitePause bool) 
 	a.mu.Lock()
 	s, full := cmp.Or(a.saved[name], a.replayed[name]), a.full
 	delete(a.saved, name)
-	hasHandled := len(a.failures.unhandled) > 0 && !a.ReportsFailures
+	hasHandled := slices.ContainsFunc(a.failures.unhandled, func(f *failure) bool { return f.seen && (s == nil || f.kind == unsavedRun) })
 	a.mu.Unlock()
 	switch {
 	case s != nil && s.Kind != kind:
@@ -200,7 +200,7 @@ func (a *Attempt) enter(name string, kind protocol.StepKind, despitePause bool) 
 	case s == nil && full:
 		return nil, a.Reject("step %q: %s", name, protocol.JobIsFull)
 	case hasHandled:
-		if err := a.handleFailures(name, everyFailure); err != nil {
+		if err := a.handleFailures(name, s == nil); err != nil {
 			return nil, err
 		}
 	}
@@ -234,6 +234,9 @@ func (a *Attempt) claim(name string, kind protocol.StepKind, despitePause bool) 
 	a.used[name] = false
 	a.failures.remove(name) // the code tries the step again
 	a.failures.noteBegun(name)
+	for _, f := range a.failures.unhandled {
+		f.seen = f.seen || !a.ReportsFailures
+	}
 	return nil
 }
 

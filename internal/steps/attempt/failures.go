@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/protocol"
@@ -13,7 +14,7 @@ import (
 
 // This file follows what the job's code does with the failures of its steps.
 //
-// The code has handled a failure if it begins another step or succeeds. The failure then becomes final, so that every replay
+// The code has handled a failure if it begins a new step or succeeds. The failure then becomes final, so that every replay
 // takes the same branch. If the failure escapes instead, a retry of the dead job may repeat the step.
 
 type failureKind uint8
@@ -34,8 +35,10 @@ type failure struct {
 	changes []client.StepChange // to be stored when the failure is handled
 	err     error               // what a Go function has got from the step
 	escaped bool                // see Attempt.Escape
+	seen    bool                // the code has begun a step since, perhaps only to replay it in another branch
 	handled bool
-	nextAt  int // if handled: the index in failures.begun of the step that followed
+	nextAt  int              // if handled: the index in failures.begun of the step that followed
+	child   client.MessageID // a dead child that a mere retry cannot resume
 
 	// These fields describe the moment at which a function failed.
 	wasLastTry bool
@@ -46,7 +49,32 @@ type failure struct {
 type failures struct {
 	all       []*failure // oldest first, at most one per step
 	unhandled []*failure
-	begun     []string // the steps since the first failure
+	begun     []string     // the steps since the first failure
+	stored    []storedSpan // the steps of earlier attempts, in their order
+}
+
+type storedSpan struct {
+	name         string
+	added, ended time.Time
+}
+
+// followers returns the first steps that have followed a failure, in this attempt or an earlier one. A replay may skip a
+// compensation that has happened, so the stored steps count too.
+func (fs *failures) followers(f *failure) (names []string) {
+	if i := slices.IndexFunc(fs.stored, func(s storedSpan) bool { return s.name == f.step }); i >= 0 && f.kind != deadChildren {
+		for _, s := range fs.stored[i+1:] {
+			if f.kind == finalRun || !s.added.Before(fs.stored[i].ended) { // otherwise it is in another branch
+				names = append(names, s.name)
+			}
+			if len(names) > maxNamedSteps {
+				break
+			}
+		}
+	}
+	if names == nil && f.handled {
+		return fs.begun[f.nextAt:]
+	}
+	return names
 }
 
 func (fs *failures) add(f *failure) {
@@ -117,18 +145,24 @@ func (a *Attempt) Escape(name string) {
 func (a *Attempt) Proceed(next string, failed []string) error {
 	a.entering.Lock()
 	defer a.entering.Unlock()
-	return a.handleFailures(next, func(f *failure) bool { return slices.Contains(failed, f.step) })
+	a.mu.Lock()
+	for _, name := range failed {
+		a.failures.find(name).seen = true
+	}
+	isNew := a.saved[next] == nil && a.replayed[next] == nil
+	a.mu.Unlock()
+	return a.handleFailures(next, isNew)
 }
 
 // handleFailures makes failures final, because the job's code begins the step next, or has succeeded if that is empty. If an
 // operator has retried a child meanwhile, the job starts again instead. The caller holds a.entering.
-func (a *Attempt) handleFailures(next string, selects func(*failure) bool) error {
+func (a *Attempt) handleFailures(next string, isNew bool) error {
 	a.mu.Lock()
 	fs, stopped := &a.failures, a.stopped
 	var handled []failure
 	fs.noteBegun(next)
 	fs.unhandled = slices.DeleteFunc(fs.unhandled, func(f *failure) bool {
-		if f.handled = stopped == nil && selects(f); f.handled {
+		if f.handled = stopped == nil && (next == "" || f.seen && (isNew || f.kind == unsavedRun)); f.handled {
 			handled, f.changes, f.nextAt = append(handled, *f), nil, len(fs.begun)-1
 		}
 		return f.handled
@@ -141,8 +175,8 @@ func (a *Attempt) handleFailures(next string, selects func(*failure) bool) error
 			changes = append(changes, f.changes...)
 		} else if next != "" {
 			a.Warn("a job has continued after the failure of a step that is not saved, so that step can run again",
-				"failed_step", f.step, "next_step", next, "hint", "give the step retries of its own: "+
-					"step.options(retries=N).run or step_retries in Python, step.Try or task.StepRetries in Go")
+				"failed_step", f.step, "next_step", next, "hint", "give the step its own retries and timeout: "+
+					"step.options(...).run or step_retries in Python, step.Try or task.StepRetries in Go")
 			a.tryChange(f.changes)
 		}
 	}
@@ -156,8 +190,6 @@ func (a *Attempt) handleFailures(next string, selects func(*failure) bool) error
 	return err
 }
 
-func everyFailure(*failure) bool { return true }
-
 // causes reports whether the outcome of an attempt comes from the failure.
 func (f *failure) causes(outcome error, isStopped bool) bool {
 	if f.err != nil && errors.Is(outcome, f.err) {
@@ -169,83 +201,98 @@ func (f *failure) causes(outcome error, isStopped bool) bool {
 // conclude stores what the failures mean for later attempts, and returns the outcome with advice for the operator.
 func (a *Attempt) conclude(outcome error, isStopped bool) error {
 	isDead := !isStopped && isRejection(outcome)
-	var cause, latest failure
-	var changes, marks []client.StepChange
 	a.mu.Lock()
+	var cause failure
 	for _, f := range a.failures.all {
-		causes := f.causes(outcome, isStopped)
-		isUnstored := f.kind == finalRun && f.changes != nil
-		switch {
-		case isUnstored && isDead: // a retry of the job gives the step new tries
-			f.changes[0].Op = protocol.NoteFailure
-			fallthrough
-		case isUnstored, f.kind == unsavedRun && causes:
-			changes = append(changes, f.changes...)
-		case causes && isDead && !f.handled:
-			marks = append(marks, client.StepChange{Op: protocol.MarkUncaught, Name: f.step})
-		}
-		if f.escaped = causes || isUnstored && isDead; causes {
+		if f.escaped = f.causes(outcome, isStopped); f.escaped || !cause.escaped && !f.handled && f.kind != unsavedRun {
 			cause = *f
-		} else if f.kind != unsavedRun {
-			latest = *f
 		}
 	}
-	begun := a.failures.begun
+	followers := a.failures.followers(&cause)
+	changes := a.failures.lastChanges(isDead, isDead && cause.escaped && followers == nil)
 	a.mu.Unlock()
 
-	if cause.step == "" {
-		cause = latest
-	} else if cause.kind == unsavedRun && !isDead { // the steps that were saved since do not give it new retries
+	if cause.escaped && cause.kind == unsavedRun && !isDead { // the steps that were saved since do not give it new retries
 		if cause.wasLastTry {
 			a.d.LimitRetries(0)
 		} else if cause.isRepeated {
-			marks = append(marks, client.StepChange{Op: protocol.RestoreFailures, Name: cause.step})
+			changes = append(changes, client.StepChange{Op: protocol.RestoreFailures, Name: cause.step})
 		}
 	}
-	a.tryChange(append(changes, marks...)) // a new step would undo the marks
+	a.tryChange(changes)
 	switch {
 	case cause.step == "" || isStopped || !IsFailure(outcome) || !a.d.HasStepRecovery:
-	case isDead, (cause.escaped || !cause.handled) && a.d.IsLastAttempt():
-		return cause.advise(outcome, begun)
+	case !cause.escaped && followers != nil: // the job has long gone on, and a retry from that step would repeat its work
+	case isDead, a.d.IsLastAttempt():
+		return cause.advise(outcome, followers, isDead)
 	}
 	return outcome
 }
 
+// lastChanges returns what an attempt that has not succeeded must still store. If the job dies of a failure that isUncaught,
+// the failures of its other branches are uncaught too, so that one retry repeats them all.
+func (fs *failures) lastChanges(isDead, isUncaught bool) (changes []client.StepChange) {
+	for _, f := range fs.unhandled {
+		switch {
+		case f.isUnstored():
+			if changes = append(changes, f.changes[0]); isDead { // a retry of the job gives the step new tries
+				changes[len(changes)-1].Op = protocol.NoteFailure
+			}
+		case f.kind == unsavedRun && f.escaped:
+			changes = append(changes, f.changes...)
+		case f.kind != unsavedRun && isUncaught && fs.followers(f) == nil:
+			changes = append(changes, client.StepChange{Op: protocol.MarkUncaught, Name: f.step})
+		}
+	}
+	return changes
+}
+
+func (f *failure) isUnstored() bool { return f.kind == finalRun && f.changes != nil }
+
 const (
 	retryAdvice    = "resume the job with dlq retry"
 	fromStepAdvice = retryAdvice + " --from-step"
+	signalAdvice   = "send the signal again, and " + retryAdvice
+	childAdvice    = "repair the child "
 	// The broker keeps 255 bytes of an error, which include its place in the code.
 	maxAdvisedBytes, minReasonBytes = 225, 80
 	maxNameBytes, maxNamedSteps     = 30, 3
 )
 
 // advise adds the remedy to the error of a job that is dead after the failure.
-func (f *failure) advise(outcome error, begun []string) error {
+func (f *failure) advise(outcome error, followers []string, isRejected bool) error {
 	what := fmt.Sprintf("step %q failed", clip(f.step, maxNameBytes))
 	if f.kind == timedOutStep {
 		what = fmt.Sprintf("step %q timed out", clip(f.step, maxNameBytes))
 	}
-	var advice string
+	reason, advice := outcome.Error(), retryAdvice
 	switch {
-	case f.handled:
-		advice = fmt.Sprintf("%s and %s followed: %s", what, listSteps(begun[f.nextAt:]), fromStepAdvice)
+	case followers != nil:
+		advice = fmt.Sprintf("%s and %s followed: %s", what, listSteps(followers), fromStepAdvice)
 	case f.kind == unsavedRun:
 		return outcome
-	case f.kind == deadChildren: // the error of the child matters more, and may have advice of its own
-		if strings.Contains(outcome.Error(), retryAdvice) {
-			return outcome
-		}
-		return &advisedError{outcome, outcome.Error() + "; " + retryAdvice}
-	case !f.escaped:
+	case f.kind == deadChildren && f.child != client.MessageID{}:
+		reason, _, _ = strings.Cut(reason, "; ") // the child's own advice would be wrong for this job
+		advice = fmt.Sprintf("%s%s first, and then %s", childAdvice, f.child, retryAdvice)
+	case f.kind == deadChildren && strings.Contains(reason, retryAdvice):
+		return outcome
+	case f.kind == deadChildren, f.isUnstored() && isRejected:
+	case !f.escaped || !isRejected:
 		advice = what + ": " + fromStepAdvice
 	case f.kind == goneChildren:
 		advice = fromStepAdvice
 	case f.kind == misfitSignal:
-		advice = "send the signal again, and " + retryAdvice
-	default:
-		advice = retryAdvice
+		advice = signalAdvice
 	}
-	return &advisedError{outcome, clip(outcome.Error(), max(maxAdvisedBytes-len(advice), minReasonBytes)) + "; " + advice}
+	if f.escaped && advice != retryAdvice { // an operator would not guess this remedy
+		reason = clip(reason, max(maxAdvisedBytes-len(advice), minReasonBytes))
+	}
+	return &advisedError{outcome, reason + "; " + advice}
+}
+
+// needsRepair reports whether the error of a dead child advises more than a retry.
+func needsRepair(reason string) bool {
+	return strings.Contains(reason, fromStepAdvice) || strings.Contains(reason, signalAdvice) || strings.Contains(reason, childAdvice)
 }
 
 func listSteps(names []string) string {

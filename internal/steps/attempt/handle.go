@@ -30,7 +30,9 @@ func Handle(ctx context.Context, d *client.Delivery, h client.Handler, decline f
 	defer func() {
 		a.mu.Lock()
 		a.returned = true
-		a.awaitIdle()
+		if a.pausing != nil || err != nil && !errors.Is(err, client.ErrDuplicate) { // no attempt follows an ack
+			a.awaitIdle()
+		}
 		a.mu.Unlock()
 		err = a.Finish(err)
 	}()
@@ -42,6 +44,9 @@ func (a *Attempt) isPaused() bool {
 	defer a.mu.Unlock()
 	return a.pausing != nil
 }
+
+// IsInterrupted reports whether the handler's context has ended.
+func (a *Attempt) IsInterrupted() bool { return a.ctx.Err() != nil }
 
 // Delivery returns the delivery that the attempt works on.
 func (a *Attempt) Delivery() *client.Delivery { return a.d }

@@ -75,6 +75,9 @@ func (a *Attempt) list(name string) (map[string]*savedStep, error) {
 		case s.Kind == protocol.StepSignal: // its wait has the value
 		case s.Kind != protocol.StepChild:
 			saved[s.Name] = &savedStep{Step: *s}
+			if name == "" {
+				a.failures.stored = append(a.failures.stored, storedSpan{s.Name, s.AddedAt, s.EndedAt})
+			}
 		case saved[s.Name] != nil:
 			if saved[s.Name].children == nil {
 				saved[s.Name].children = map[string]*client.Step{}

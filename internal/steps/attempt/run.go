@@ -113,12 +113,13 @@ func (a *Attempt) Save(name string, value []byte, ran time.Duration) ([]byte, er
 // FailedTry is one call of a step's function that has failed.
 type FailedTry struct {
 	RunError
-	Err error // may ask for a delay or reject the job, as a handler's error does
+	Err error // may ask for a delay, or reject or postpone the job, as a handler's error does
 	Ran time.Duration
 	// SavesFailure says that the step has tries of its own, and that its last failure is saved. Retries then replaces the
 	// job's limit, unless it is nil.
 	SavesFailure bool
 	Retries      *int
+	HadNoTime    bool // its deadline had passed before it began, so it was not a try
 }
 
 // ErrRetrying is matched by the outcome of an attempt in which a step with SavesFailure has failed, and has a retry left.
@@ -139,6 +140,9 @@ func (a *Attempt) Fail(name string, try FailedTry) error {
 	defer a.mu.Unlock()
 	if a.endRun(name, try.SavesFailure); a.returned { // the job's code has chosen its outcome without this step
 		return cmp.Or(a.stopped, errFinished)
+	}
+	if try.SavesFailure && (try.HadNoTime || a.ctx.Err() != nil || !IsFailure(try.Err)) { // the code must not compensate for it
+		return a.pause(fmt.Errorf("step %q: %w", name, try.Err))
 	}
 	f.isRepeated = a.d.Failures > 0 && !a.hasNewStep
 	switch a.failures.add(f); {

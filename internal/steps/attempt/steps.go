@@ -200,6 +200,8 @@ func (a *Attempt) Gather(name string, children []Child, timeout time.Duration) (
 			f.changes = append(f.changes, client.StepChange{Op: protocol.CloseChild, Name: name, Key: c.Key, Value: x.Value})
 			if x.Ending != client.EndingDead {
 				f.kind = goneChildren
+			} else if needsRepair(string(x.Value)) {
+				f.child = x.ID
 			}
 		case protocol.StepClosed:
 			if f.kind = goneChildren; s.State == protocol.StepTimedOut { // the time-out has cancelled a dead child
@@ -222,9 +224,7 @@ func (a *Attempt) unsent(name string, s *savedStep, children []Child, timeout ti
 		return nil, a.Reject("step %q has %d children, but the limit is %d: let each child do more, or gather in two levels",
 			name, len(children), protocol.MaxJobChildren)
 	}
-	if s == nil {
-		s, changes = &savedStep{}, []client.StepChange{{Op: protocol.BeginGather, Name: name, Duration: timeout}}
-	}
+	s = cmp.Or(s, new(savedStep))
 	keys := make(map[string]bool, len(children))
 	for _, c := range children {
 		if keys[c.Key] {
@@ -233,6 +233,9 @@ func (a *Attempt) unsent(name string, s *savedStep, children []Child, timeout ti
 		if keys[c.Key] = true; s.children[c.Key] == nil && s.State != protocol.StepTimedOut {
 			changes = append(changes, a.sending(protocol.AddChild, name, c))
 		}
+	}
+	if len(changes) > 0 { // a step that a retry has reopened takes the time-out of the current code
+		changes = slices.Insert(changes, 0, client.StepChange{Op: protocol.BeginGather, Name: name, Duration: timeout})
 	}
 	return changes, nil
 }

@@ -19,7 +19,7 @@ from functools import partial
 from typing import Any, Protocol, TypeAlias, TypeVar
 
 from ._busysteps import BusySteps
-from ._errors import Error, Reject
+from ._errors import Duplicate, Error, Reject
 
 _T = TypeVar("_T")
 
@@ -149,11 +149,15 @@ class Steps:
 
     def override(self, error: BaseException | None) -> BaseException | None:
         """Returns what decides the outcome, given what the function or its hooks have raised."""
-        if error and not self._stop and self._job and (origin := self._find_unsaved(error, set())):
+        if error and not self._stop and self._job and (origin := self._find_origin(error, set())):
             self._job.is_last_attempt |= origin[1]  # the steps that were saved since do not give it new retries
         if not self._stop or type(error) is self._stop[0]:
             return error
         return self._stop[0](self._stop[1])
+
+    def will_run_again(self, error: BaseException | None) -> bool:
+        """Reports whether another attempt can follow a function that has ended like this."""
+        return bool(self._stop) or not (error is None or isinstance(error, Duplicate))
 
     def check(self) -> None:
         """Raises if the attempt is stopped or over."""
@@ -223,22 +227,22 @@ class Steps:
         """Names the step whose failure has ended the job's code with this error, if there is one."""
         if error is None or self._stop or not self.has_recovery:
             return
-        if isinstance(error, Reject) and (name := str(getattr(error, "step", ""))) in self._failed:
-            self.tell("escape", name=name)
-        elif origin := self._find_unsaved(error, set()):
+        if origin := self._find_origin(error, set()):
             self.tell("escape", name=origin[0])
 
-    def _find_unsaved(self, error: object, seen: set[int]) -> tuple[str, bool] | None:
-        """Returns the plain run step that has raised the error or its cause, and whether that was its last try."""
-        if not self._unsaved_errors or not isinstance(error, BaseException) or id(error) in seen:
+    def _find_origin(self, error: object, seen: set[int]) -> tuple[str, bool] | None:
+        """Returns the step that has raised the error or its cause, and whether that was the last try of a plain run."""
+        if not self._failed or not isinstance(error, BaseException) or id(error) in seen:
             return None
         seen.add(id(error))
+        if isinstance(error, Reject) and (name := str(getattr(error, "step", ""))) in self._failed:
+            return name, False
         for raised, name, was_last in reversed(self._unsaved_errors.copy()):
             if raised is error:
                 return name, was_last
         members = getattr(error, "exceptions", ())
         causes = (*(members if isinstance(members, tuple) else ()), error.__cause__, error.__context__)
-        return next(filter(None, (self._find_unsaved(cause, seen) for cause in causes)), None)
+        return next(filter(None, (self._find_origin(cause, seen) for cause in causes)), None)
 
     def abandon(self, name: str, op: str = "abandon", **fields: object) -> None:
         """Ends a run step without saving anything. Its name can be used again."""

@@ -14,6 +14,7 @@ from decimal import Decimal
 from types import NoneType
 from typing import Any
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 from ._message import to_json
 
@@ -65,6 +66,8 @@ def _split(value: Any) -> tuple[object, object]:
     kind = type(value)
     if kind is str or kind in _BARE:
         return _PLAIN, value
+    if kind is datetime and isinstance(value.tzinfo, ZoneInfo) and value.tzinfo.key:
+        return ["datetime", value.tzinfo.key], value.isoformat()
     if kind in _SCALARS:
         return kind.__name__, _SCALARS[kind][0](value)
     if kind in _COLLECTIONS.values() or (kind is dict and all(type(key) is str for key in value)):
@@ -80,6 +83,8 @@ def _split(value: Any) -> tuple[object, object]:
 def _join(shape: Any, value: Any) -> Any:
     if isinstance(shape, str):
         return value if shape == _PLAIN else _READERS[shape](value)
+    if shape[0] == "datetime":
+        return datetime.fromisoformat(value).astimezone(ZoneInfo(shape[1]))
     if shape[0] == "dict":
         return dict(zip(value, map(_join, shape[1:], value.values()), strict=True))
     return _COLLECTIONS[shape[0]](map(_join, shape[1:], value))

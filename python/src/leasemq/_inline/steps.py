@@ -10,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
+from .._errors import Refused
 from .._message import JobState, Message
 from .._result import JobStep
 from .._sender import jobwire
@@ -110,6 +111,8 @@ class InlineSteps:
             wait = next((step for step in reversed(self._saved.values()) if step.signal == name), None)
             if wait and "timed_out" in wait.reply and not wait.keep_open:
                 return jobwire.SIGNAL_TOO_LATE
+            if len(self._signals) == _MAX_STEPS // 10:
+                raise Refused("TOO_LARGE", "the job has 1,000 signals, which is the limit")
             self._signals[name, key] = value
             self._unread.append((name, key))
             self._order.append((name, key))
@@ -240,6 +243,8 @@ class InlineSteps:
         if not line.get("saves_failure"):
             self.runs.unsaved[name] = self._job.failures
             return {}
+        if line.get("postponed"):
+            return self._stop("postponed", f"step {name!r} has postponed the job")
         if not line.get("rejected") and not self._job.is_last_attempt(line["retries"]):
             self.runs.unsaved[name], self.runs.escaped = self._job.failures, name
             return _RETRYING
@@ -295,7 +300,7 @@ class InlineSteps:
             self._job.warn_once(
                 self._job.message.tag or self._job.group,
                 "a job has continued after the failure of a step that is not saved, so that step can run again",
-                f"{follower!r} follows {name!r}; use step.options(retries=N).run, or step_retries for the task",
+                f"{follower!r} follows {name!r}; use step.options(retries=..., timeout=...), or step_retries",
             )
         for key in self._failures.pop(name, ()):
             step = self._saved[name]

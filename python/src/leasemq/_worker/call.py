@@ -332,7 +332,7 @@ class Call:
             ending = Ending(error=choose(error))
         else:
             ending = wait(self, result) if result is not None and inspect.isawaitable(result) else Ending(result)
-        if steps := self.attempts[0].steps:
+        if (steps := self.attempts[0].steps) and steps.will_run_again(ending.error):
             steps.busy.drain()
         return self._pass_to_hooks(ending)
 
@@ -363,7 +363,7 @@ class Call:
             ending = Ending(result)
         except BaseException as error:
             ending = Ending(error=choose(error))
-        if steps := self.attempts[0].steps:
+        if (steps := self.attempts[0].steps) and steps.will_run_again(ending.error):
             await steps.busy.adrain(self.interrupted)
         return self._pass_to_hooks(ending)
 

@@ -167,16 +167,17 @@ class Run:
         if not steps or not self._job:
             if is_failure and self._tries:
                 self._raise_failed(fields)
-        elif not is_failure or self._job._link.cause or steps.busy.is_closed or not steps.has_recovery:
+        elif self._job._link.cause or steps.busy.is_closed or not steps.has_recovery:
             steps.abandon(self._name)
             if is_failure and self._tries:  # an interruption is not a try, and must not look like one
                 self._job._raise_if_cancelled()
-        elif not self._tries:
+        elif isinstance(chosen, asyncio.CancelledError) or (is_failure and not self._tries):
             yield from steps.fail_unsaved(self._name, error, fields)
+        elif not self._tries or not (is_failure or isinstance(chosen, Postpone)):
+            steps.abandon(self._name)
         else:
-            if isinstance(chosen, Retry):
-                fields["delay_ms"] = max(chosen.delay_ms, 1)
-            fields |= {"name": self._name, "saves_failure": True, "retries": self._tries.retries}
+            if isinstance(chosen, Retry | Postpone):
+                fields |= {"delay_ms": max(chosen.delay_ms, 1), "postponed": isinstance(chosen, Postpone)}
             steps.failed_tries[self._name] = chosen
             reply = yield from steps.request("fail", **fields)
             steps.failed_tries.pop(self._name, None)

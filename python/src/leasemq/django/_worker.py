@@ -109,8 +109,10 @@ class _DjangoTask(Definition):
         async def call_and_drain(steps: Steps) -> object:
             try:
                 return await result.task.acall(*context, *result.args, **result.kwargs)
-            finally:
-                await steps.busy.adrain(False)  # the end of the event loop would cancel them
+            except BaseException as error:
+                if steps.will_run_again(error):
+                    await steps.busy.adrain(False)  # the end of the event loop would cancel them
+                raise
 
         try:
             if steps and inspect.iscoroutinefunction(self.function):
