@@ -178,6 +178,7 @@ class Run:
         else:
             if isinstance(chosen, Retry | Postpone):
                 fields |= {"delay_ms": max(chosen.delay_ms, 1), "postponed": isinstance(chosen, Postpone)}
+            fields |= {"name": self._name, "saves_failure": True, "retries": self._tries.retries}
             steps.failed_tries[self._name] = chosen
             reply = yield from steps.request("fail", **fields)
             steps.failed_tries.pop(self._name, None)
