@@ -42,6 +42,7 @@ func TestMixedDirectory(t *testing.T) {
 		r.writeSteps(prefix + "steps")
 		r.writeStepRecovery(prefix + "recovery")
 		r.writeFormerTopic(prefix + "former")
+		r.writeKeyHolders(prefix + "holders")
 		if prefix == "new-" {
 			r.writeFairGroupAndReset()
 			r.writeAnswered("answered", 7)

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/dedup"
 	"github.com/leasemq/leasemq/internal/system/unexported"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -23,10 +24,11 @@ func (l lookups) KnowsUniqueKey(topic, key string) bool {
 	l.node.Lock()
 	defer l.node.Unlock()
 	slot, ok := l.node.State.Topics.Named(topic)
-	if ok {
-		_, _, ok = l.node.MessageOfKey(l.node.State.Topics.At(slot).ID, []byte(key))
+	if !ok {
+		return false
 	}
-	return ok
+	verdict, _ := l.node.State.Stored.CheckKey(l.node.State.Topics.At(slot).ID, dedup.Hash([]byte(key)), l.node.StampMs())
+	return verdict == dedup.Duplicate
 }
 
 func (l lookups) DefaultGroup(topic, user string) string {

@@ -396,6 +396,14 @@ func (r *rig) writeFormerTopic(name string) {
 	c.createTopic(name, 1)
 }
 
+// writeKeyHolders leaves a ready and a delayed job that outlive their unique keys.
+func (r *rig) writeKeyHolders(topic string) {
+	c, delayed := r.dial(), after(time.Hour, "delayed")
+	delayed.UniqueKey = "delayed"
+	c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: topic, Queues: 1, UniqueKeyMs: 1}, nil)
+	c.send(topic, keyed("ready", "ready"), delayed)
+}
+
 // writeAnswered leaves a producer whose first sequences are forgotten.
 func (r *rig) writeAnswered(topic string, producer uint64) {
 	c := r.dialWithFeatures()

@@ -23,6 +23,7 @@ type limits struct {
 	progress   bool // the broker supports PROGRESS
 	tracebacks bool // the broker supports FAIL
 	ownLengths bool // the broker supports Message.Invisible
+	keyOrder   bool // the broker supports AnyQueueInKeyOrder
 	priorities bool // the broker supports Message.Priority
 	answered   bool // the broker can forget answered sequence numbers
 

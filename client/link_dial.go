@@ -169,6 +169,7 @@ func (c *conn) greet(request *protocol.HelloRequest) error {
 			progress:      answer.Features&protocol.FeatureProgress != 0,
 			tracebacks:    answer.Features&protocol.FeatureHistories != 0,
 			ownLengths:    answer.Features&protocol.FeatureOwnLengths != 0,
+			keyOrder:      answer.Features&protocol.FeatureKeyOrder != 0,
 			priorities:    answer.Features&protocol.FeaturePriorities != 0,
 			results:       answer.Features&protocol.FeatureResults != 0,
 			answered:      answer.Features&protocol.FeatureAnswered != 0,

@@ -19,6 +19,8 @@ type sendBuilder struct {
 	topic  string
 	limits *limits
 	count  int // of the batch's messages
+	// With inKeyOrder, add returns errRequestFull instead of opening a second request, which could pass a refused one.
+	inKeyOrder bool
 
 	// The first request is not in the slice, so that most calls allocate nothing.
 	first sendPart
@@ -49,6 +51,9 @@ func (b *sendBuilder) add(ctx context.Context, i int, m *Message, all []*Message
 	if err != nil {
 		return err
 	}
+	if b.inKeyOrder {
+		queue = protocol.AnyQueueInKeyOrder
+	}
 	if err := b.p.stored(&b.x, m); err != nil {
 		return err
 	}
@@ -64,6 +69,10 @@ func (b *sendBuilder) add(ctx context.Context, i int, m *Message, all []*Message
 		return err
 	}
 	if b.entries > 0 && (len(f.b) > b.limits.sendTarget() || !b.limits.fitsLog(len(f.b), b.entries+1)) {
+		if b.inKeyOrder {
+			f.b = f.b[:at]
+			return errRequestFull
+		}
 		b.move(ctx, i, queue, at, all[i:])
 	}
 	b.entries++

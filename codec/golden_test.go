@@ -298,6 +298,7 @@ func vectors() []vector {
 		}),
 		stateVector("SCHEDULE_CONTROL", &ScheduleControl{true, 0x0102030405060708, 2, []byte("nightly")}),
 		stateVector("row JOB_DEADLINE", &JobDeadlineRow{0x01020304, [2]uint64{2, 3}, StartDeadline{4, 5, true}}),
+		stateVector("row KEY_HOLDER", &KeyHolderRow{0x01020304, [2]uint64{2, 3}, 4, StoredPlace{Queue: 5, Epoch: 6, Offset: 7, Position: 8}}),
 		stateVector("KEY_HOLDS", &KeyHolds{Holds: []KeyHold{{0x0102030405060708, 2, 0x1112, 3, 0x21222324, 4, 5}}}),
 		stateVector("LEASE_KEYS", &LeaseKeys{Messages: []LeaseKey{{0x01020304, 0x1112, 2, 0x2122232425262728}}}),
 		stateVector("row KEYS", &KeysRow{Messages: []KeyedMessage{{0x0102030405060708, 0x1112131415161718}}}),

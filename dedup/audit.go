@@ -70,6 +70,9 @@ func (t *Table) Audit() error {
 	if err := t.auditJobs(); err != nil {
 		return err
 	}
+	if err := t.auditKept(); err != nil {
+		return err
+	}
 	return t.auditKeys()
 }
 
@@ -163,7 +166,7 @@ func (t *Table) auditChunks(slot uint32) (chunks, sequences int, err error) {
 }
 
 func (t *Table) auditKeys() error {
-	live, listed, dropped := 0, 0, 0
+	live, listed, dropped := 0, t.kept.count, 0
 	for slot := t.firstDropped; slot != 0; slot = t.topics.At(slot).nextDropped {
 		if k := t.topics.At(slot); !k.dropped || k.count == 0 || dropped > t.topics.Len() {
 			return fmt.Errorf("topic %d is wrongly listed as dropped: flag %t, %d keys", k.id, k.dropped, k.count)
@@ -186,6 +189,9 @@ func (t *Table) auditKeys() error {
 		}
 		listed += int(k.count)
 		if k.dropped {
+			if k.count == 0 && k.kept > 0 { // only the sweep has to free it
+				dropped++
+			}
 			continue
 		}
 		live += int(k.count)

@@ -19,6 +19,15 @@ type Job struct {
 	Deadline codec.StartDeadline
 }
 
+// storedJob is a Job, or what FollowDelayed stores instead.
+type storedJob struct {
+	Job
+	// With onlyFollows, Job has only a Number. The message is at queue and offset, and the key keeps the place of the send.
+	onlyFollows bool
+	queue       uint16
+	offset      uint64
+}
+
 // isPlain reports whether the job has neither a tag nor a delay.
 func (j *Job) isPlain() bool { return j.TagHash == 0 && j.Number == 0 }
 
@@ -54,10 +63,15 @@ func (t *Table) JobOf(topic uint32, h KeyHash) Job {
 }
 
 // MoveDelayed updates the key of the delayed message with the given number to a new queue and offset. newNumber is the
-// message's new number, or 0 once it is ready. MoveDelayed does nothing unless ApplyJob has stored the old number.
+// message's new number, or 0 once it is ready. MoveDelayed does nothing unless ApplyJob or FollowDelayed has stored the
+// old number.
 func (t *Table) MoveDelayed(number, newNumber uint64, queue uint16, offset uint64) {
 	i := t.delayed[number]
 	if i == 0 {
+		return
+	}
+	if t.jobs.At(t.keys.At(i).job).onlyFollows {
+		t.follow(i, newNumber, queue, offset)
 		return
 	}
 	k := t.keys.Mut(i)
@@ -76,20 +90,22 @@ func (t *Table) MoveDeadline(number uint64, dueMs int64, calendar bool) {
 }
 
 func (t *Table) jobAt(i uint32) Job {
-	if slot := t.keys.At(i).job; slot != 0 {
-		return *t.jobs.At(slot)
+	if slot := t.keys.At(i).job; slot != 0 && !t.jobs.At(slot).onlyFollows {
+		return t.jobs.At(slot).Job
 	}
 	return Job{}
 }
 
-func (t *Table) setJob(i uint32, job Job) {
+func (t *Table) setJob(i uint32, job Job) { t.storeJob(i, storedJob{Job: job}) }
+
+func (t *Table) storeJob(i uint32, job storedJob) {
 	k := t.keys.Mut(i)
 	if k.job != 0 {
 		delete(t.delayed, t.jobs.At(k.job).Number)
 		t.jobs.Free(k.job)
 		k.job = 0
 	}
-	if job == (Job{}) {
+	if job == (storedJob{}) {
 		return
 	}
 	k.job = t.jobs.Alloc()
@@ -102,28 +118,28 @@ func (t *Table) setJob(i uint32, job Job) {
 // jobRows emits the rows of the jobs and then those of their deadlines, each in the order of the keys.
 func (v *View) jobRows(emit func(kind codec.RowKind, row []byte) error) error {
 	var buffer []byte
-	err := v.eachJob(func(topic uint32, h KeyHash, job *Job) error {
-		if job.isPlain() {
+	err := v.eachJob(func(topic uint32, k *key, job *storedJob) error {
+		if job.isPlain() || job.onlyFollows {
 			return nil
 		}
-		row := codec.UniqueJobRow{Topic: topic, Hash: h, TagHash: job.TagHash, Number: job.Number}
+		row := codec.UniqueJobRow{Topic: topic, Hash: k.hash, TagHash: job.TagHash, Number: job.Number}
 		buffer = row.Append(buffer[:0])
 		return emit(codec.RowUniqueJob, buffer)
 	})
 	if err != nil {
 		return err
 	}
-	return v.eachJob(func(topic uint32, h KeyHash, job *Job) error {
+	return v.eachJob(func(topic uint32, k *key, job *storedJob) error {
 		if job.Deadline.WithinMs == 0 {
 			return nil
 		}
-		row := codec.JobDeadlineRow{Topic: topic, Hash: h, StartDeadline: job.Deadline}
+		row := codec.JobDeadlineRow{Topic: topic, Hash: k.hash, StartDeadline: job.Deadline}
 		buffer = row.Append(buffer[:0])
 		return emit(codec.RowJobDeadline, buffer)
 	})
 }
 
-func (v *View) eachJob(visit func(topic uint32, h KeyHash, job *Job) error) error {
+func (v *View) eachJob(visit func(topic uint32, k *key, job *storedJob) error) error {
 	if v.jobs.Len() == 0 {
 		return nil
 	}
@@ -134,7 +150,7 @@ func (v *View) eachJob(visit func(topic uint32, h KeyHash, job *Job) error) erro
 			if k.job == 0 {
 				continue
 			}
-			if err := visit(topic.id, k.hash, v.jobs.At(k.job)); err != nil {
+			if err := visit(topic.id, k, v.jobs.At(k.job)); err != nil {
 				return err
 			}
 		}
@@ -179,7 +195,7 @@ func (t *Table) auditJobs() error {
 			continue
 		}
 		jobs++
-		if number := t.jobAt(i).Number; number != 0 {
+		if number := t.jobs.At(t.keys.At(i).job).Number; number != 0 {
 			if delayed++; t.delayed[number] != i {
 				return fmt.Errorf("the key of delayed message %d is not found", number)
 			}

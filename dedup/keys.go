@@ -7,6 +7,7 @@ import (
 	"github.com/dchest/siphash"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/slab"
 )
 
 // KeyHash identifies a unique key by its 128-bit hash.
@@ -23,8 +24,9 @@ func Hash(uniqueKey []byte) KeyHash {
 // to follow.
 type topicKeys struct {
 	id          uint32
-	list        list // its keys, oldest first
-	count       uint32
+	list        list   // its keys, oldest first
+	count       uint32 // of the keys in list
+	kept        uint32 // number of its keys in Table.kept
 	heapIndex   uint32 // index in Table.expiry, while it has keys and is not dropped; derived
 	dropped     bool
 	nextDropped uint32 // next topic in the list at Table.firstDropped
@@ -38,7 +40,7 @@ type key struct {
 	expiresMs int64  // first time stamp at which the key is free again
 	topic     uint32 // slot in Table.topics
 	epoch     uint32
-	links     // links in its topic's list
+	links     // links in its topic's list, or in Table.kept
 	queue     uint16
 	job       uint32 // slot in Table.jobs, or 0 for the zero Job
 }
@@ -48,6 +50,19 @@ var _ [64]byte = [unsafe.Sizeof(key{})]byte{}
 
 func (k *key) place() Place {
 	return Place{Queue: k.queue, Offset: k.offset, ID: codec.NewMessageID(k.epoch, k.position)}
+}
+
+func (k *key) isKept() bool { return k.expiresMs == keptMs }
+
+func (k *key) holder(jobs *slab.Slab[storedJob]) Holder {
+	m := Holder{Queue: k.queue, Offset: k.offset, ExpiresMs: k.expiresMs}
+	if k.job != 0 {
+		job := jobs.At(k.job)
+		if m.Number = job.Number; job.onlyFollows {
+			m.Queue, m.Offset = job.queue, job.offset
+		}
+	}
+	return m
 }
 
 // topicOf returns the slot of the topic with an id, or 0 if the table does not know it.
@@ -165,8 +180,8 @@ func (t *Table) addTopic(id uint32) uint32 {
 	return slot
 }
 
-// addKey adds k to the index under tag, and to the end of its topic's list.
-func (t *Table) addKey(tag uint32, k key) {
+// addKey adds k to the index under tag, and to the end of its topic's list. It returns the key's index.
+func (t *Table) addKey(tag uint32, k key) uint32 {
 	i := t.keys.Alloc()
 	*t.keys.Mut(i) = k
 	t.index.add(i, tag)
@@ -177,20 +192,30 @@ func (t *Table) addKey(tag uint32, k key) {
 	if topic.list.head == i {
 		t.heapAdd(k.topic)
 	}
+	return i
 }
 
-// removeKey removes key i from the index, its topic and the expiry heap, and frees it.
+// removeKey removes key i from the index and from its list, and frees it.
 func (t *Table) removeKey(i uint32) {
 	if t.keys.At(i).job != 0 {
 		t.setJob(i, Job{})
 	}
+	if t.keys.At(i).isKept() {
+		t.unlistKept(i)
+	} else {
+		t.unlistKey(i)
+	}
+	t.index.remove(i)
+	t.keys.Free(i)
+}
+
+// unlistKey removes key i from its topic's list, and updates the expiry heap.
+func (t *Table) unlistKey(i uint32) {
 	slot := t.keys.At(i).topic
 	topic := t.topics.Mut(slot)
 	first := topic.list.head == i
 	unlink(t.keys, &topic.list, i)
 	topic.count--
-	t.index.remove(i)
-	t.keys.Free(i)
 	if topic.dropped {
 		return
 	}
@@ -203,14 +228,17 @@ func (t *Table) removeKey(i uint32) {
 	}
 }
 
-// evictKeys frees up to evictPerRecord expired keys. It looks only at the oldest key of each topic, so an expired key
+// evictKeys evicts up to evictPerRecord expired keys. It looks only at the oldest key of each topic, so an expired key
 // that follows an unexpired one keeps its memory for now. CheckKey still treats it as free.
 func (t *Table) evictKeys(wallMs int64) {
+	if t.kept.isSweepDue(wallMs) {
+		t.sweepKept(wallMs)
+	}
 	for range evictPerRecord {
 		if len(t.expiry) == 0 || t.expiry[0].expiresMs > wallMs {
 			return
 		}
-		t.removeKey(t.topics.At(t.expiry[0].slot).list.head)
+		t.expireKey(t.topics.At(t.expiry[0].slot).list.head)
 	}
 }
 
@@ -224,13 +252,13 @@ func (t *Table) DropTopic(topic uint32) {
 	delete(t.byTopic, topic)
 	t.lastTopicSlot = 0
 	k := t.topics.Mut(slot)
-	if k.count == 0 {
-		t.topics.Free(slot)
+	if k.dropped = true; k.count == 0 {
+		t.freeIfDroppedAndEmpty(slot)
 		return
 	}
 	t.heapRemove(slot)
 	t.liveKeys -= int(k.count)
-	k.dropped, k.nextDropped = true, t.firstDropped
+	k.nextDropped = t.firstDropped
 	t.firstDropped = slot
 }
 
@@ -244,7 +272,13 @@ func (t *Table) freeDroppedKeys() {
 		k := t.topics.At(slot)
 		if t.removeKey(k.list.head); t.topics.At(slot).count == 0 {
 			t.firstDropped = t.topics.At(slot).nextDropped
-			t.topics.Free(slot)
+			t.freeIfDroppedAndEmpty(slot)
 		}
+	}
+}
+
+func (t *Table) freeIfDroppedAndEmpty(slot uint32) {
+	if k := t.topics.At(slot); k.dropped && k.count == 0 && k.kept == 0 {
+		t.topics.Free(slot)
 	}
 }

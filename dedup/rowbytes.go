@@ -12,7 +12,7 @@ var (
 	singleRowBytes    = max(codec.RowBytes(&codec.SingleSendRow{}), producerRowBytes)
 	sequencesRowBytes = codec.RowBytes(&codec.SequencesRow{})
 	sequenceBytes     = (codec.RowBytes(&codec.SequencesRow{Known: math.MaxUint16}) - sequencesRowBytes) / perChunk
-	keyRowBytes       = codec.RowBytes(&codec.UniqueKeyRow{})
+	keyRowBytes       = max(codec.RowBytes(&codec.UniqueKeyRow{}), codec.RowBytes(&codec.KeyHolderRow{}))
 	jobRowBytes       = codec.RowBytes(&codec.UniqueJobRow{}) + codec.RowBytes(&codec.JobDeadlineRow{})
 )
 

@@ -17,6 +17,7 @@ import (
 //   - The keys, topic by topic, oldest first.
 //   - The producers with a single message, oldest first.
 //   - The jobs of keys.
+//   - The holders of keys.
 //
 // Snapshots of format version 1 have no rows for single messages. They store such a message as a chunk.
 
@@ -27,10 +28,11 @@ type View struct {
 	topics    *slab.Slab[topicKeys]
 	keys      *slab.Slab[key]
 	singles   *slab.Slab[single]
-	jobs      *slab.Slab[Job]
+	jobs      *slab.Slab[storedJob]
 	queue     uint32 // first chunk of the eviction queue
 	idle      uint32 // first idle single
 	sent      uint32 // first single that holds a message
+	kept      uint32 // first kept key
 }
 
 // Freeze returns a view of the current state. The view is valid until Thaw, and only one can exist at a time.
@@ -38,6 +40,7 @@ func (t *Table) Freeze() *View {
 	return &View{
 		producers: t.producers.Freeze(), chunks: t.chunks.Freeze(), topics: t.topics.Freeze(), keys: t.keys.Freeze(),
 		singles: t.singles.Freeze(), jobs: t.jobs.Freeze(), queue: t.queue.head, idle: t.idle.head, sent: t.sent.head,
+		kept: t.kept.head,
 	}
 }
 
@@ -103,7 +106,10 @@ func (v *View) Rows(emit func(kind codec.RowKind, row []byte) error) error {
 			return err
 		}
 	}
-	return v.jobRows(emit)
+	if err := v.jobRows(emit); err != nil {
+		return err
+	}
+	return v.holderRows(emit)
 }
 
 // topicSlots returns the slots of the topics that have keys and are not dropped, sorted by topic id.
@@ -157,6 +163,8 @@ func (t *Table) Load(kind codec.RowKind, row []byte) error {
 		return t.loadJob(row)
 	case codec.RowJobDeadline:
 		return t.loadDeadline(row)
+	case codec.RowKeyHolder:
+		return t.loadHolder(row)
 	}
 	return fmt.Errorf("dedup: row of unknown kind %d", kind)
 }
@@ -238,19 +246,21 @@ func (t *Table) loadKey(row []byte) error {
 	if err := r.Decode(row); err != nil {
 		return fmt.Errorf("dedup: row of a unique key: %w", err)
 	}
-	slot := t.topicOf(r.Topic)
-	if slot == 0 {
-		slot = t.addTopic(r.Topic)
-	}
-	tag := t.index.tag(slot, r.Hash)
-	if t.findKey(slot, r.Hash, tag) != 0 {
+	if t.lookUpKey(r.Topic, r.Hash) != 0 {
 		return fmt.Errorf("dedup: key %016x%016x of topic %d appears twice", r.Hash[1], r.Hash[0], r.Topic)
 	}
-	t.addKey(tag, key{
-		hash: r.Hash, topic: slot, expiresMs: r.ExpiresMs,
-		queue: r.Place.Queue, offset: r.Place.Offset, epoch: r.Place.Epoch, position: r.Place.Position,
-	})
+	t.addLoadedKey(r.Topic, r.Hash, r.Place, max(r.ExpiresMs, keptMs+1))
 	return nil
+}
+
+func (t *Table) addLoadedKey(topic uint32, h KeyHash, at codec.StoredPlace, expiresMs int64) uint32 {
+	slot := t.topicOf(topic)
+	if slot == 0 {
+		slot = t.addTopic(topic)
+	}
+	return t.addKey(t.index.tag(slot, h), key{
+		hash: h, topic: slot, expiresMs: expiresMs, queue: at.Queue, offset: at.Offset, epoch: at.Epoch, position: at.Position,
+	})
 }
 
 // Loaded completes the loading of a snapshot. It returns an error if the row of a producer contradicts its chunks.

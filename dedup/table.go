@@ -31,13 +31,14 @@
 //
 // A message may carry a unique key (keys.go), which is identified by its topic and its SipHash-128. The key expires at
 // the time stamp of its record plus the topic's deduplication window. Before that, only FreeKey, ForgetKey and
-// DropTopic remove it.
+// DropTopic remove it. An expired key can be kept for searches (kept.go).
 //
 // # Costs and locking
 //
 // The work per record is bounded. A record adds at most two chunks, and evicts at most four items of each kind. After a
 // large jump in a producer's sequences, or after DropTopic, the obsolete items are invisible at once and are freed in
-// such steps. ForgetAnswered evicts at most one producer's window, which is about 4,096 chunks.
+// such steps. ForgetAnswered evicts at most one producer's window, which is about 4,096 chunks. A sweep checks at most
+// 128 kept keys.
 //
 // A chunk takes 392 bytes, which is 25 bytes per sequence if it is full. A key takes 80 bytes. A producer takes 61
 // bytes without chunks, and 110 bytes with chunks.
@@ -130,8 +131,9 @@ type Table struct {
 	// The following fields track unique keys.
 	topics   *slab.Slab[topicKeys]
 	keys     *slab.Slab[key]
-	jobs     *slab.Slab[Job]
-	liveKeys int // number of keys, excluding those of dropped topics
+	jobs     *slab.Slab[storedJob]
+	liveKeys int // number of keys, excluding kept ones and those of dropped topics
+	kept     keptKeys
 	// The following fields are derived.
 	delayed map[uint64]uint32 // slot in keys, by Job.Number
 	index   index
@@ -162,7 +164,7 @@ func New() *Table {
 		byID:        map[uint64]uint32{},
 		topics:      slab.New[topicKeys](),
 		keys:        slab.New[key](),
-		jobs:        slab.New[Job](),
+		jobs:        slab.New[storedJob](),
 		delayed:     map[uint64]uint32{},
 		index:       newIndex(2),
 		singleIndex: newIndex(1),

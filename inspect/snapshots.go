@@ -27,6 +27,7 @@ func newRows() map[codec.RowKind]row {
 		codec.RowTopicRules:      new(codec.TopicRulesRow),
 		codec.RowScheduleControl: new(codec.ScheduleControl),
 		codec.RowJobDeadline:     new(codec.JobDeadlineRow),
+		codec.RowKeyHolder:       new(codec.KeyHolderRow),
 		codec.RowSchedule:        new(codec.ScheduleRow),
 		codec.RowUsers:           new(codec.UsersRow),
 		codec.RowUser:            new(codec.User),

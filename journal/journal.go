@@ -49,6 +49,8 @@ type Options struct {
 	LockWait time.Duration
 	// Quorum is set on the node of a cluster, and is nil on a single broker.
 	Quorum quorum.Quorum
+	// MaxKeptKeys is passed to state.State.LimitKeptKeys, unless it is 0.
+	MaxKeptKeys int
 
 	// Found is called after the snapshot, if any, has been loaded, and before the rest of the log is replayed.
 	Found func(found *mmaplog.Found, from mmaplog.From) error
@@ -255,7 +257,13 @@ func (j *Journal) Abort() {
 // Close flushes the appended records and closes the log cleanly.
 func (j *Journal) Close() error { return j.log.Close() }
 
-func (j *Journal) newState() *state.State { return state.New(j.segmentBytes, j.misfit) }
+func (j *Journal) newState() *state.State {
+	st := state.New(j.segmentBytes, j.misfit)
+	if j.o.MaxKeptKeys != 0 {
+		st.LimitKeptKeys(j.o.MaxKeptKeys)
+	}
+	return st
+}
 
 // checkLogStart returns an error if the oldest segments that the state still needs are missing.
 func (j *Journal) checkLogStart() error {

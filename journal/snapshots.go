@@ -135,7 +135,7 @@ func (j *Journal) SnapshotPath(position uint64) string { return j.snaps.store.Pa
 // optionalRowsSince has the first format version of each row that an older snapshot can do without.
 var optionalRowsSince = [256]uint32{
 	codec.RowShortened: 5, codec.RowEndings: 7, codec.RowJobDeadline: 9, codec.RowPastAttempts: 9, codec.RowRetried: 9,
-	codec.RowFormerTopic: 11, codec.RowFinishedJob: 12, codec.RowFinishedStep: 12,
+	codec.RowFormerTopic: 11, codec.RowFinishedJob: 12, codec.RowFinishedStep: 12, codec.RowKeyHolder: 12,
 }
 
 // filterRows wraps emit to drop the optional rows that the given format version does not have.

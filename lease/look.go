@@ -80,3 +80,15 @@ func (t *Table) Look(slot uint32, queue uint16, offset uint64) (l Look) {
 	}
 	return l
 }
+
+// IsOpenOrDead reports whether the Progress of a message is neither Settled nor Passed. It is much faster than Look.
+// hasEntry is false for a message that still waits for its first delivery.
+func (t *Table) IsOpenOrDead(slot uint32, queue uint16, offset uint64) (yes, hasEntry bool) {
+	ci := t.queues[slot][queue]
+	c := t.cursors.At(ci)
+	if i := t.index.get(ci, &c.entries, offset); i != 0 {
+		e := t.entries.At(i)
+		return e.state != finished && !e.cancelled(), true
+	}
+	return offset >= c.next || c.keys != 0 && t.isBlocked(ci, offset), false
+}

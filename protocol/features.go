@@ -53,6 +53,9 @@ const (
 	// FeatureDuplicates: the answer to SEND may end with SendAnswer.Duplicates.
 	FeatureDuplicates uint64 = 1 << 38
 
+	// FeatureKeyOrder: the queue of a SEND may be AnyQueueInKeyOrder.
+	FeatureKeyOrder uint64 = 1 << 39
+
 	// FeatureResume: a SEND may have FlagResume. After the broker has answered one SEND with THROTTLED, it throttles
 	// every SEND on the connection until one has that flag. A later SEND therefore cannot overtake one that must be
 	// repeated.
@@ -170,6 +173,6 @@ const (
 		FeatureSessionCredit | FeatureInFlight | FeatureCloseGrace | FeatureUnseen | FeatureRefusal | FeatureListPages | FeatureRuleList | FeatureReject |
 		FeatureCancel | FeatureLeaseChanged | FeatureProgress | FeatureLogin | FeatureFilterDiffers | FeatureOwnLengths | FeatureResume | FeatureByKey | FeatureAssigned |
 		FeatureAnswersRevoked |
-		FeaturePrefetchRevoked |
+		FeaturePrefetchRevoked | FeatureKeyOrder |
 		FeatureStalled | FeatureGroupByKey
 )

@@ -143,6 +143,11 @@ type SendRequest struct {
 // AnyQueue in SendRequest.Queue leaves the choice to the broker.
 const AnyQueue int32 = -1
 
+// AnyQueueInKeyOrder in SendRequest.Queue is like AnyQueue. If the broker refuses a valid message, it also refuses the
+// request's later messages with the same order key. It needs FeatureKeyOrder. SendRequest.Validate
+// checks a request on a connection without features, and therefore refuses this value.
+const AnyQueueInKeyOrder int32 = -2
+
 // SendResult is the outcome of one message.
 type SendResult struct {
 	Status    Status

@@ -56,6 +56,7 @@ var featureNames = map[uint64]string{
 	FeatureRefusal: "REFUSAL", FeatureListPages: "LIST_PAGES", FeatureRuleList: "RULE_LIST", FeatureReject: "REJECT", FeatureCancel: "CANCEL", FeatureFilterDiffers: "FILTER_DIFFERS",
 	FeatureLeaseChanged:    "LEASE_CHANGED",
 	FeatureProgress:        "PROGRESS",
+	FeatureKeyOrder:        "KEY_ORDER",
 	FeatureDuplicates:      "DUPLICATES",
 	FeatureLogin:           "LOGIN",
 	FeaturePriorities:      "PRIORITIES",

@@ -119,10 +119,12 @@ func (s *Sending) deadlineFrom(ms int64, calendar bool) codec.StartDeadline {
 	return codec.StartDeadline{FromMs: ms, WithinMs: s.StartWithinMs, Calendar: calendar}
 }
 
-// noteJob stores what KeyTakenAt needs to know about the message that has just taken a unique key.
+// noteJob stores what KeyTakenAt and MessageOfKey need to know about the message that has just taken a unique key.
 func (st *State) noteJob(topicSlot uint32, key dedup.KeyHash, job dedup.Job) {
 	if x := st.Topics.At(topicSlot); x.Rules.UniqueUntil != protocol.UniqueUntilWindow && job != (dedup.Job{}) {
 		st.Stored.ApplyJob(x.ID, key, job)
+	} else if job.Number != 0 {
+		st.Stored.FollowDelayed(x.ID, key, job.Number)
 	}
 }
 

@@ -84,6 +84,7 @@ func New(segmentBytes uint64, onViolation func(string)) *State {
 	st.Leases.OnViolation = onViolation
 	st.Leases.LevelQueues = func(topic uint32) uint16 { return st.Topics.At(st.Topics.SlotOf(topic)).LevelQueues() }
 	st.Stored.OnViolation = onViolation
+	st.LimitKeptKeys(maxKeptKeys)
 	st.Delayed.OnViolation = onViolation
 	st.Users.OnViolation = onViolation
 	st.Assigned.OnViolation = onViolation

@@ -16,11 +16,11 @@ import (
 )
 
 // MessageOfKey returns the id of the message that has a unique key in a topic, and a hint for Locate. ok is false if the
-// topic does not remember the key.
+// key finds no message; see state.State.MessageOfKey.
 func (rd *Reader) MessageOfKey(topic uint32, key []byte) (id codec.MessageID, hint FoundMessage, ok bool) {
-	verdict, at := rd.State.Stored.CheckKey(topic, dedup.Hash(key), rd.StampMs())
+	at, ok := rd.State.MessageOfKey(topic, dedup.Hash(key), state.Now{DelayMs: rd.StampMs(), LeaseMs: rd.NowMs()})
 	switch {
-	case verdict != dedup.Duplicate:
+	case !ok:
 		return id, hint, false
 	case at.Queue&state.PlaceDelayed != 0:
 		hint.Handle = codec.DelayHandle(at.Offset)

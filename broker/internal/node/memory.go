@@ -25,6 +25,8 @@ const (
 	ownPerFree = 4
 	// bufferBytes is about what a busy broker needs without any state. Most of it is the log's buffer.
 	bufferBytes = 96 << 20
+	// uniqueKeyBytes is the memory of a unique key.
+	uniqueKeyBytes = 80
 )
 
 // processMemoryBytes returns the smallest of GOMEMLIMIT and the memory of the container and the machine, or 0 if none is
@@ -51,9 +53,13 @@ func (nd *Node) MaxCopies() int {
 	return int(nd.stateBudgetBytes / copyBytes)
 }
 
+// maxKeptKeys returns how many expired unique keys fit into an eighth of the state's budget.
+func maxKeptKeys(budgetBytes int64) int { return int(min(budgetBytes/8/uniqueKeyBytes, math.MaxInt32)) }
+
 // stateBytes estimates the memory of the parts of the state that grow with the load.
 func (rd *Reader) stateBytes() (sum int64) {
 	st, leases := rd.State, rd.State.Leases
+	keptKeys, _ := st.Stored.KeptKeys()
 	for _, part := range [...]struct{ count, bytes int }{
 		{leases.Tracked() + leases.Suspended() + leases.Dead(), 93},
 		{leases.Notes(), 57},
@@ -63,7 +69,7 @@ func (rd *Reader) stateBytes() (sum int64) {
 		{leases.KeyQueues(), 144},
 		{st.Topics.Copies(), copyBytes},
 		{st.Steps.Len() + st.Steps.NumJobs(), 75},
-		{st.Stored.Keys(), 80},
+		{st.Stored.Keys() + keptKeys, uniqueKeyBytes},
 		{st.Stored.Producers(), 61},
 		{st.Stored.Sequences(), 25},
 	} {

@@ -109,7 +109,7 @@ func (nd *Node) recoverState() (err error) {
 		},
 		Clock: nd.Clock, LockWait: o.LockWait, Quorum: o.Quorum, Found: nd.beforeReplay, Replayed: nd.replayed,
 		Sync: nd.syncIndexes, Misfit: nd.misfit, CheckDisk: nd.checkDiskFor, Failed: nd.HasFailed.Load,
-		Verify: o.Verify, RequireWrite: o.Verify, Observe: o.Observe,
+		Verify: o.Verify, RequireWrite: o.Verify, Observe: o.Observe, MaxKeptKeys: maxKeptKeys(nd.stateBudgetBytes),
 	})
 	nd.Tx, nd.Lease, nd.Delay = nd.Journal.Unshared(), &nd.Journal.Lease, &nd.Journal.Delay
 	if err = nd.Journal.Open(); err != nil {

@@ -115,3 +115,14 @@ func (sd *Sender) forgetSequences() {
 	const what = "remembered sequence numbers of producers; duplicates of the oldest sends are not detected"
 	sd.WarnLimit("sequences", node.AtLimit(what, "sequences", sd.Limits.Sequences))
 }
+
+// warnOfLostKeys warns if the unique keys of unfinished jobs were dropped since its last call.
+func (sd *Sender) warnOfLostKeys() {
+	if kept, lost := sd.State.Stored.KeptKeys(); lost != sd.lostKeys {
+		sd.lostKeys = lost
+		sd.WarnLimit("kept-keys", errKeysLost, "expired_keys", kept)
+	}
+}
+
+var errKeysLost = &protocol.RequestError{Status: protocol.LimitExceeded,
+	Message: "too many unfinished jobs are older than --unique-for, so some are found only by their id, not by their unique key"}

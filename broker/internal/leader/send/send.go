@@ -31,6 +31,7 @@ type Sender struct {
 	createTopic TopicSource
 	turns       []turn         // by topic slot
 	answered    codec.Answered // reused, so that a send allocates nothing
+	lostKeys    uint64         // see warnOfLostKeys
 }
 
 // TopicSource returns the topic with a name, and creates it if the request allows that. If priorities is set, a new
@@ -51,6 +52,8 @@ type Batch struct {
 	Messages   []Message
 	results    []protocol.SendResult
 	duplicates []uint32 // indexes in results of the messages whose unique key was already known
+
+	inKeyOrder bool // the request's queue was protocol.AnyQueueInKeyOrder
 }
 
 // Read checks the messages of a SEND and computes their checksums, without the lock.
@@ -58,6 +61,10 @@ func (sd *Sender) Read(o *request.Request, batch *Batch, b []byte) error {
 	r := &batch.request
 	if err := r.Decode(b); err != nil {
 		return err
+	}
+	batch.inKeyOrder = r.Queue == protocol.AnyQueueInKeyOrder && o.Features&protocol.FeatureKeyOrder != 0
+	if batch.inKeyOrder {
+		r.Queue = protocol.AnyQueue
 	}
 	if err := r.Validate(); err != nil {
 		return err
@@ -163,12 +170,21 @@ func (sd *Sender) Store(o *request.Request, batch *Batch) {
 	sd.BeginBatch()
 	sd.forgetAnswered(o, batch)
 	sd.forgetSequences()
+	sd.warnOfLostKeys()
+	var refusedKeys map[uint64]bool // by Message.Order
 	turn, turned := uint32(0), false
 	batch.results, batch.duplicates = batch.results[:0], batch.duplicates[:0]
 	for i := range batch.Messages {
+		if batch.inKeyOrder && i > 0 {
+			refusedKeys = batch.addIfRefused(refusedKeys, i-1)
+		}
 		m := &batch.Messages[i]
 		res := m.check(levelQueues, r.Queue)
 		if res.Status == protocol.OK && !sd.isDuplicate(slot, m, &res) {
+			if refusedKeys != nil && refusedKeys[m.Order] {
+				batch.results = append(batch.results, protocol.SendResult{Status: protocol.LimitExceeded})
+				continue
+			}
 			if x := sd.roomFor(slot, m.Sending.Producer, m.Sending.Keyed && !m.keyReused); x.limit != "" {
 				if o.Why.Message == "" {
 					o.Why.Message = sd.limitRefusal(slot, x).Message
@@ -198,6 +214,19 @@ func (sd *Sender) Store(o *request.Request, batch *Batch) {
 		batch.results = append(batch.results, res)
 	}
 	sd.Tx.Publish()
+}
+
+// addIfRefused adds the order key of message i to keys, which may be nil, if the message is valid but was not stored.
+func (batch *Batch) addIfRefused(keys map[uint64]bool, i int) map[uint64]bool {
+	status, key := batch.results[i].Status, batch.Messages[i].Order
+	if key == 0 || status == protocol.OK || status == protocol.Invalid || status == protocol.TooLarge {
+		return keys
+	}
+	if keys == nil {
+		keys = map[uint64]bool{}
+	}
+	keys[key] = true
+	return keys
 }
 
 // refuseAll reports whether a topic that is created on first use would refuse every message. If so, it sets the results.

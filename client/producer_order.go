@@ -1,0 +1,38 @@
+package client
+
+import (
+	"context"
+	"errors"
+
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+func init() { clienthook.SendInKeyOrder = (*Producer).sendInKeyOrder }
+
+var errRequestFull = errors.New("the message needs another request")
+
+// sendInKeyOrder implements clienthook.SendInKeyOrder.
+func (p *Producer) sendInKeyOrder(ctx context.Context, topic string, messages []*Message) []SendResult {
+	b := sendBuilder{p: p, topic: topic, count: len(messages), limits: p.link.limits.Load(), inKeyOrder: true}
+	if !b.limits.keyOrder {
+		return nil
+	}
+	var results []SendResult
+	for i, m := range messages[:min(len(messages), protocol.MaxSendEntries)] {
+		err := b.add(ctx, i, m, messages)
+		if err == errRequestFull {
+			break
+		}
+		results = append(results, SendResult{Err: err})
+	}
+	b.seal(ctx, len(results))
+	b.collectAll(ctx, results)
+	for _, r := range results {
+		// An older node has taken over, and has refused the request's queue.
+		if e, ok := errors.AsType[*StatusError](r.Err); ok && e.Status == protocol.Invalid && e.Detail == protocol.MaxQueuesPerTopic-1 {
+			return nil
+		}
+	}
+	return results
+}

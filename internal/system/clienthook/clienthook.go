@@ -1,0 +1,10 @@
+// Package clienthook gives the program leasemq access to operations of package client that are not part of its API.
+// Unlike package unexported, it adds no dependency to applications.
+package clienthook
+
+// SendInKeyOrder is a func(p *client.Producer, ctx context.Context, topic string, messages []*client.Message)
+// []client.SendResult. It sends as many of the first messages as fit into one request, and returns their results. No
+// message is stored unless the earlier valid ones with its order key are. The messages must not select a queue.
+//
+// It returns nil if the broker is too old to guarantee that order.
+var SendInKeyOrder any
