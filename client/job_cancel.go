@@ -53,6 +53,9 @@ func (c *Client) CancelMessageByKey(ctx context.Context, topic, uniqueKey, group
 // CancelJob is like CancelMessage, but names the job as Wait does. If job has both a topic and an id, a message of
 // another topic is ErrMessageNotFound; brokers before version 0.5 refuse that combination with ErrInvalid.
 func (c *Client) CancelJob(ctx context.Context, job JobRef) ([]CancelledJob, error) {
+	if job.OutboxKey != "" {
+		return byOutboxKey(ctx, job, lookToChangeFor, func(job JobRef) ([]CancelledJob, error) { return c.CancelJob(ctx, job) })
+	}
 	if err := c.checkTagToCancel(ctx, job); err != nil {
 		return nil, err
 	}

@@ -158,7 +158,7 @@ func (c *Client) FindDelayed(ctx context.Context, id DelayedID) (*MessageStatus,
 }
 
 // FindMessageByKey is like FindMessage, but finds the message by its topic and unique key. That works while the topic
-// remembers the key (TopicOptions.UniqueKeyFor).
+// remembers the key; see JobRef.UniqueKey.
 func (c *Client) FindMessageByKey(ctx context.Context, topic, uniqueKey string) (*MessageStatus, error) {
 	return c.findMessage(ctx, &protocol.FindMessageRequest{Topic: topic, UniqueKey: []byte(uniqueKey)})
 }

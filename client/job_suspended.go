@@ -97,6 +97,11 @@ func (c *Client) Signal(ctx context.Context, job JobRef, name string, value []by
 //
 // Errors: those of Signal; ErrUnsupported if the broker, or a node of its cluster, is too old for keys.
 func (c *Client) SignalWithKey(ctx context.Context, job JobRef, name, key string, value []byte) (duplicate bool, err error) {
+	if job.OutboxKey != "" {
+		return byOutboxKey(ctx, job, lookToChangeFor, func(job JobRef) (bool, error) {
+			return c.SignalWithKey(ctx, job, name, key, value)
+		})
+	}
 	r := &protocol.SignalRequest{
 		MessageID: cmp.Or(job.ID, job.Delayed.ID), Handle: job.Delayed.Handle, Topic: job.Topic, UniqueKey: []byte(job.UniqueKey),
 		Group: job.Group, Tag: job.Tag, Name: name, Value: value, Key: key,

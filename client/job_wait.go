@@ -16,16 +16,16 @@ import (
 // the broker's disk was full. The text of the error has the reason.
 var ErrResultLost = errors.New("leasemq: the job is done, but its result was discarded")
 
-// JobRef identifies a job: a message in one group. Set exactly one of ID, UniqueKey and Delayed.
+// JobRef identifies a job: a message in one group. Set one of ID, UniqueKey, OutboxKey and Delayed.
 type JobRef struct {
-	// Topic is required with UniqueKey. With an id, it saves the broker a search for the message of a result.
+	// Topic is required with a key. With an id, it saves the broker a search for the message of a result.
 	Topic string
 	// Group may be empty unless several groups read the topic.
 	Group string
 
 	ID MessageID
-	// UniqueKey finds the job while the topic remembers the key (TopicOptions.UniqueKeyFor). A wait that has found its
-	// job continues after that time.
+	// UniqueKey finds the job while the topic remembers the key (TopicOptions.UniqueKeyFor), and after that time while
+	// the job is delayed, open or dead. A later job with the same key takes the key over.
 	UniqueKey string
 	// Delayed is the id from SendResult.Delayed or Reschedule. It finds a delayed message faster than its message id.
 	Delayed DelayedID
@@ -36,6 +36,11 @@ type JobRef struct {
 	// A message that retention has deleted cannot be checked. The job's state is then reported, but its result counts
 	// as lost, and its output as incomplete. CancelJob also skips the check if the user may not look at Topic.
 	Tag string
+
+	// OutboxKey is like UniqueKey, for a job that an outbox may not have sent yet. Wait and Follow look for the job for up
+	// to 30 s, and Signal and CancelJob for up to 5 s. If that time or the context's deadline passes, as after a rollback,
+	// the error is ErrMessageNotFound. A UniqueKey may be set too, and is tried first.
+	OutboxKey string
 }
 
 // JobEnd says how a job has ended.
@@ -179,6 +184,10 @@ func (c *Client) Follow(ctx context.Context, job JobRef, onChunk func(Chunk) err
 // FollowFrom is like Follow, for a caller that already has the output up to from (see Chunk.Start). If another attempt
 // has started since then, the first chunk has Restarted set.
 func (c *Client) FollowFrom(ctx context.Context, job JobRef, from OutputPosition, onChunk func(Chunk) error) (JobEnd, error) {
+	job, err := c.resolveOutboxKey(ctx, job, lookToWaitFor)
+	if err != nil {
+		return JobEnd{}, err
+	}
 	r, tag, err := c.firstRequest(ctx, job, onChunk != nil)
 	if err != nil {
 		return JobEnd{}, err
@@ -328,6 +337,10 @@ var openStateNames = map[protocol.JobState]string{
 
 // firstRequest checks the job's tag, and returns a WAIT for the job that does not wait.
 func (c *Client) firstRequest(ctx context.Context, job JobRef, follow bool) (*protocol.WaitRequest, tagCheck, error) {
+	job, err := c.resolveOutboxKey(ctx, job, 0)
+	if err != nil {
+		return nil, 0, err
+	}
 	r := &protocol.WaitRequest{
 		MessageID: job.ID, Topic: job.Topic, UniqueKey: []byte(job.UniqueKey), Group: job.Group,
 	}
@@ -368,8 +381,8 @@ func (c *Client) askAboutJob(ctx context.Context, r *protocol.WaitRequest) (*pro
 		case a.State != protocol.JobUnknown:
 			return a, nil
 		case len(r.UniqueKey) > 0:
-			return nil, fmt.Errorf("%w: the topic %s does not remember the unique key %q; a job is found by its key only "+
-				"within the topic's unique key time, and later by its id", ErrMessageNotFound, r.Topic, r.UniqueKey)
+			return nil, fmt.Errorf("%w: the topic %s does not remember the unique key %q: its job has not been sent, "+
+				"or has finished and is now found only by its id", ErrMessageNotFound, r.Topic, r.UniqueKey)
 		case r.Topic != "":
 			return nil, fmt.Errorf("%w: the topic %s has no message %s", ErrMessageNotFound, r.Topic, MessageID(r.MessageID))
 		default:

@@ -4,6 +4,8 @@
 //	m, err := Ship.Message(ShipArgs{Order: 7}, task.OrderKey(item))
 //	...
 //	key, err := outbox.Postgres.Add(ctx, tx, m)
+//	...
+//	result, err := Ship.JobByKey(producer, key).Wait(ctx) // after the commit
 //
 // The job is sent at least once if the transaction commits, and never otherwise. To pass a trace context on, first store
 // it in the message with otelleasemq.Properties. This package imports no database driver. See docs/outbox.md.
@@ -32,7 +34,7 @@ type Dialect int
 // The databases that the relay supports.
 const (
 	Postgres Dialect = iota
-	MySQL
+	MySQL            // also MariaDB
 )
 
 // Tx is a transaction, such as a *sql.Tx. With a *sql.DB, the row is committed at once.
@@ -40,8 +42,8 @@ type Tx interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }
 
-// Add inserts m within tx, and returns the unique key that its job will have. It returns the errors of NewRow and of
-// the database.
+// Add inserts m within tx, and returns the unique key that its job will have. Pass that key to a task's JobByKey, or
+// as client.JobRef.OutboxKey. Add returns the errors of NewRow and of the database.
 func (d Dialect) Add(ctx context.Context, tx Tx, m *client.Message) (uniqueKey string, err error) {
 	row, err := NewRow(m)
 	if err != nil {

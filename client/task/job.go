@@ -29,6 +29,7 @@ type Job[R any] struct {
 	handle uint64 // nonzero if the message was delayed
 
 	uniqueKey  string // names the job instead of ID
+	outboxKey  string // the caller's key without the added prefix, if an outbox may have returned it
 	unverified bool   // the caller has supplied ID or uniqueKey, which may be that of another task's job
 }
 
@@ -52,7 +53,7 @@ func (e *JobError) Error() string {
 
 // Ref identifies the job for client.Client.Follow, PollJob, InspectJob and CancelJob.
 func (j *Job[R]) Ref() client.JobRef {
-	ref := client.JobRef{Topic: j.topic, ID: j.ID, UniqueKey: j.uniqueKey}
+	ref := client.JobRef{Topic: j.topic, ID: j.ID, UniqueKey: j.uniqueKey, OutboxKey: j.outboxKey}
 	if j.unverified {
 		ref.Tag = j.task.name
 	}
@@ -200,6 +201,7 @@ const groupCheckEvery = time.Second
 func (j *Job[R]) waitInGroup(ctx context.Context) (client.JobEnd, error) {
 	named := j.Ref()
 	named.Group = j.topic
+	named.OutboxKey = cmp.Or(j.outboxKey, j.uniqueKey) // a job with the caller's own key may be in an outbox too
 	for onlyOthers := false; ; {
 		end, err := j.sender.Wait(ctx, named)
 		if !errors.Is(err, client.ErrGroupNotFound) {

@@ -7,9 +7,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/client/task/tasktest"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // withBothSenders runs f with a broker and with a tasktest.Queue.
@@ -123,6 +125,69 @@ func TestWaiterGetsTheTracebackOfADeadJob(t *testing.T) {
 		_, err := send(t, s, crash, task.None{}).Wait(t.Context())
 		if dead, ok := errors.AsType[*task.JobError](err); !ok || !strings.Contains(dead.Traceback, "job_test.go") {
 			t.Errorf("got %#v", dead)
+		}
+	})
+}
+
+const token = "7c9e6679-7425-40de-944b-e07fc1f90ae7"
+
+// relayAfter sends a job of the task add with a unique key later, as the relay of an outbox does.
+func (b *testBroker) relayAfter(d time.Duration, uniqueKey string) {
+	m, err := add.Message(pair{1, 2})
+	check(b.t, err)
+	m.UniqueKey = uniqueKey
+	time.AfterFunc(d, func() { b.producer.Send(b.t.Context(), m) })
+}
+
+func TestTheKeyFromAnOutboxFindsItsJobFromTheCommitOn(t *testing.T) {
+	own, longest := add.Name()+":own", (add.Name() + ":" + strings.Repeat("k", 255))[:255]
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		b.startWorker(addingMux())
+		for given, sent := range map[string]string{token: token, own: own, longest: longest, "bare": add.Name() + ":bare"} {
+			b.relayAfter(20*time.Second, sent)
+			wantResult(t, add.JobByKey(b.producer, given), 3)
+		}
+		if _, err := task.New[pair]("other").JobByKey(b.producer, token).Wait(t.Context()); !errors.Is(err, client.ErrMessageNotFound) {
+			t.Errorf("another task gets %v", err)
+		}
+		send(t, b.producer, add, pair{2, 2}, task.UniqueKey(token))
+		wantResult(t, add.JobByKey(b.producer, token), 4)
+	})
+}
+
+func TestAJobInAnOutboxCanBeSignalledAndCancelled(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		b.startWorker(addingMux())()
+		b.relayAfter(time.Second, token)
+		check(t, add.JobByKey(b.producer, token).Signal(t.Context(), "approved", true))
+		b.relayAfter(time.Second, add.Name()+":own")
+		if jobs, err := b.client.CancelJob(t.Context(), add.JobByKey(b.producer, add.Name()+":own").Ref()); err != nil || !jobs[0].Cancelled {
+			t.Errorf("%+v, %v", jobs, err)
+		}
+	})
+}
+
+func TestAJobThatWasRolledBackIsNotFound(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		for timeout, want := range map[time.Duration]time.Duration{time.Second: time.Second, time.Hour: 30 * time.Second} {
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			defer cancel()
+			began := time.Now()
+			_, err := add.JobByKey(b.producer, token).Wait(ctx)
+			if took := time.Since(began).Round(time.Second); !errors.Is(err, client.ErrMessageNotFound) || took != want {
+				t.Errorf("with a time-out of %v, the wait ends after %v with %v", timeout, took, err)
+			}
+		}
+	})
+}
+
+func TestABrokerThatFallsSilentDoesNotLookLikeARollback(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		time.AfterFunc(time.Second, func() { b.server.Drop(brokertest.ToClients, protocol.OpSignal, 100) })
+		if err := add.JobByKey(b.producer, token).Signal(ctx, "approved", true); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got %v", err)
 		}
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"regexp"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -90,14 +91,23 @@ func (t *Task[A, R]) Job(s Sender, id client.MessageID) *Job[R] {
 	return &Job[R]{ID: id, sender: s, task: &t.declaration, topic: t.topic, unverified: true}
 }
 
-// JobByKey returns the job that is sent with UniqueKey(key), so a database row can name its job before the job is sent.
-// Job.Wait returns client.ErrMessageNotFound before that send, or client.ErrTopicNotFound if it will be the topic's first.
-// It also returns client.ErrMessageNotFound once the topic has forgotten the key; see UniqueFor.
+// JobByKey returns the job that is sent with UniqueKey(key), or for which an outbox has returned key. The job need not
+// have been sent yet: Job.Wait looks for it for up to 30 s, and then returns client.ErrMessageNotFound. The key finds
+// the job while it is delayed, open or dead, and at least until the key expires; see UniqueFor.
 func (t *Task[A, R]) JobByKey(s Sender, key string) *Job[R] {
-	key = t.qualify(key)
-	ambiguous := strings.Count(key, ":") > 1 // the name of the task could end at either colon
-	return &Job[R]{sender: s, task: &t.declaration, topic: t.topic, uniqueKey: key, unverified: ambiguous}
+	job := &Job[R]{sender: s, task: &t.declaration, topic: t.topic, uniqueKey: t.qualify(key)}
+	job.unverified = strings.Count(job.uniqueKey, ":") > 1 // the name of the task could end at either colon
+	if strings.HasPrefix(key, t.qualify("")) || outboxToken.MatchString(key) {
+		job.outboxKey, job.unverified = key, true
+		if len(job.uniqueKey) > protocol.MaxFieldBytes {
+			job.uniqueKey = key
+		}
+	}
+	return job
 }
+
+// outboxToken matches the key that an outbox gives to a message without one.
+var outboxToken = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 
 // qualify returns the unique key of a message. The keys of a topic are shared by all its tasks.
 func (t *declaration) qualify(key string) string { return t.name + ":" + key }

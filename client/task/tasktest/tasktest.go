@@ -268,6 +268,9 @@ func (q *Queue) find(ref client.JobRef) (*entry, error) {
 	if ref.UniqueKey != "" {
 		e = q.byKey[uniqueKey{ref.Topic, ref.UniqueKey}]
 	}
+	if e == nil && ref.OutboxKey != "" {
+		e = q.byKey[uniqueKey{ref.Topic, ref.OutboxKey}]
+	}
 	if e == nil || ref.Tag != "" && (ref.Tag != e.Task || ref.Topic != "" && ref.Topic != e.stored.Topic) {
 		return nil, fmt.Errorf("%w: there is no such job %s", client.ErrMessageNotFound, cmp.Or(ref.UniqueKey, ref.ID.String()))
 	}

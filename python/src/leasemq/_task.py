@@ -16,7 +16,8 @@ from ._errors import NoResult, OutputLost, Refused
 from ._job import Job, running_job
 from ._message import Duration, Message, Priority
 from ._result import Chunk, JobStatus, JobStep, Result
-from ._sender import steplist, tracking
+from ._sender import search, steplist, tracking, wire
+from ._sender.jobwire import JobRef
 from ._sender.sender import Sender
 
 _P = ParamSpec("_P")
@@ -79,7 +80,8 @@ class TaskJob(Generic[_R]):
     def __init__(self, sender: Sender, task: Definition, id: str, duplicate: bool = False) -> None:
         self._sender, self._task = sender, task
         self._is_confirmed = True  # the id is known to be that of a job of this task
-        self._unique_key = ""
+        self._unique_keys: list[str] = []  # the job has one of them
+        self._may_be_in_outbox = False  # an outbox may have returned the caller's key
         self.id = id
         """The message id. With it, another process gets this job from TaskSender.job.
 
@@ -97,12 +99,12 @@ class TaskJob(Generic[_R]):
         Raises WaitTimeout after ``timeout``, NotDone if the job is dead or cancelled, NoResult if the result was
         discarded or has expired, and ValueError if the result does not fit the task's return annotation.
         """
-        self._identify(end_by := tracking.deadline(timeout))
+        self._identify(search.WAIT_SECONDS, end_by := tracking.deadline(timeout))
         return self._decode(self._ask(functools.partial(tracking.wait, end_by=end_by)))
 
     async def await_result(self, timeout: Duration | None = None) -> _R:
         """Like wait, without blocking the event loop."""
-        await self._aidentify(end_by := tracking.deadline(timeout))
+        await self._aidentify(search.WAIT_SECONDS, end_by := tracking.deadline(timeout))
         return self._decode(await self._aask(functools.partial(tracking.wait, end_by=end_by)))
 
     def status(self) -> JobStatus:
@@ -117,23 +119,25 @@ class TaskJob(Generic[_R]):
 
     def follow(self, timeout: Duration | None = None) -> Iterator[Chunk]:
         """Yields the job's live output until the job is done."""
+        self._identify(search.WAIT_SECONDS, end_by := tracking.deadline(timeout))
         group = self._group_to_follow(self.status())
-        return self._sender.follow(self.id, group=group, timeout=timeout)
+        return self._sender.follow(self.id, group=group, timeout=tracking.seconds_until(end_by))
 
     async def afollow(self, timeout: Duration | None = None) -> AsyncIterator[Chunk]:
         """Like follow, for ``async for``."""
+        await self._aidentify(search.WAIT_SECONDS, end_by := tracking.deadline(timeout))
         group = self._group_to_follow(await self.astatus())
-        async for chunk in self._sender.afollow(self.id, group=group, timeout=timeout):
+        async for chunk in self._sender.afollow(self.id, group=group, timeout=tracking.seconds_until(end_by)):
             yield chunk
 
     def cancel(self) -> bool:
         """Cancels the job, and stops it if it is running. Returns False if it had ended in another way."""
-        self._identify(must_exist=True)
+        self._identify(self._seconds_to_change(), must_exist=True)
         return self._sender.cancel(self.id)
 
     async def acancel(self) -> bool:
         """Like cancel, without blocking the event loop."""
-        await self._aidentify(must_exist=True)
+        await self._aidentify(self._seconds_to_change(), must_exist=True)
         return await self._sender.acancel(self.id)
 
     def steps(self) -> list[JobStep]:
@@ -167,21 +171,31 @@ class TaskJob(Generic[_R]):
 
     def _signalling(self, name: str, value: object, key: str) -> tracking.Steps[bool]:
         """The broker checks the task, so the user needs no right to look at the topic."""
-        job = tracking.job_ref(self.id or None, self._task.topic, "" if self.id else self._unique_key, "")
-        return tracking.signal(job, name, value, self._sender._timeout, self._task.name, key)
+        return search.until_found(
+            self._refs(),
+            lambda job: tracking.signal(job, name, value, self._sender._timeout, self._task.name, key),
+            self._seconds_to_change(),
+        )
 
-    def _identify(self, end_by: float = math.inf, must_exist: bool = False) -> None:
+    def _refs(self) -> list[JobRef]:
+        """Returns the names that the job may have. A job that was found stays the same job."""
+        if self.id or not self._unique_keys:
+            return [tracking.job_ref(self.id, self._task.topic, "", "")]
+        return [tracking.job_ref(None, self._task.topic, key, "") for key in self._unique_keys]
+
+    def _seconds_to_change(self) -> float:
+        return search.CHANGE_SECONDS if self._may_be_in_outbox and not self.id else 0
+
+    def _identify(self, look_for: float = 0, end_by: float = math.inf, must_exist: bool = False) -> None:
         if not self._is_confirmed:
-            self.id, self._is_confirmed = self._sender._finish(self._identifying(end_by, must_exist))
+            self.id, self._is_confirmed = self._sender._finish(self._identifying(look_for, end_by, must_exist))
 
-    async def _aidentify(self, end_by: float = math.inf, must_exist: bool = False) -> None:
+    async def _aidentify(self, look_for: float = 0, end_by: float = math.inf, must_exist: bool = False) -> None:
         if not self._is_confirmed:
-            self.id, self._is_confirmed = await self._sender._afinish(self._identifying(end_by, must_exist))
+            self.id, self._is_confirmed = await self._sender._afinish(self._identifying(look_for, end_by, must_exist))
 
-    def _identifying(self, end_by: float, must_exist: bool) -> tracking.Steps[tuple[str, bool]]:
-        unique_key = "" if self.id else self._unique_key  # a job that was found stays the same job
-        job = tracking.job_ref(None if unique_key else self.id, self._task.topic, unique_key, "")
-        return tracking.identify(job, self._task.name, end_by, self._sender._timeout, must_exist)
+    def _identifying(self, look_for: float, end_by: float, must_exist: bool) -> tracking.Steps[tuple[str, bool]]:
+        return tracking.identify(self._refs(), self._task.name, end_by, self._sender._timeout, must_exist, look_for)
 
     def _group_to_follow(self, status: JobStatus) -> str:
         if not self._is_confirmed:
@@ -315,14 +329,21 @@ class TaskSender(Generic[_P, _R]):
         the job's message. Once retention has deleted it, wait raises NoResult instead of returning a result. Without
         the right to look at the topic, cancel skips the check.
 
-        A key finds its job from the send until the topic forgets the key; see ``unique_for`` in App.configure_tasks.
+        ``unique_key`` may also be the result of outbox.add. A wait looks for a job that has not been sent yet for up to
+        30 seconds. A key finds its job while that is delayed, open or dead, and at least until the key expires; see
+        ``unique_for`` in App.configure_tasks.
         """
         if (id is None) == (unique_key is None):
             raise TypeError("name the job either by its id or by unique_key")
         job: TaskJob[_R] = TaskJob(self._sender, self._task, "" if id is None else id)
-        job._is_confirmed, job._unique_key = False, "" if unique_key is None else self._qualify(unique_key)
+        job._is_confirmed = False
         if unique_key == "":
             raise ValueError("unique_key must not be empty")
+        if unique_key is not None:
+            job._unique_keys = [qualified := self._qualify(unique_key)]
+            if unique_key.startswith(f"{self.name}:") or search.is_token(unique_key):
+                fits = len(qualified.encode(errors="surrogateescape")) <= wire.MAX_FIELD_BYTES
+                job._unique_keys, job._may_be_in_outbox = [qualified, unique_key] if fits else [unique_key], True
         return job
 
     def _qualify(self, unique_key: str) -> str:

@@ -86,8 +86,8 @@ def not_found(job: JobRef) -> JobNotFound:
     if job.unique_key:
         key = job.unique_key.decode(errors="replace")
         return JobNotFound(
-            f"the topic {job.topic} does not remember the unique key {key!r}: it was never sent, or the topic has"
-            " forgotten it. The job's id still works then."
+            f"the topic {job.topic} does not remember the unique key {key!r}: its job has not been sent, or has"
+            " finished and is now found only by its id"
         )
     where = f" in the topic {job.topic}" if job.topic else ""
     return JobNotFound(f"there is no job {format_id(job.id)}{where}: it never existed, or retention has deleted it")

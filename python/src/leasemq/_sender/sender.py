@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 import os
 import sys
+import time
 import weakref
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
@@ -17,8 +19,9 @@ from .._green import is_beside_main_hub
 from .._message import Duration, Message, Priority, Sending, Sent, check_name, seconds
 from .._result import Chunk, JobStatus, Result
 from .._signature import check_signature
-from . import tracking, wire
+from . import search, tracking, wire
 from .identity import Home
+from .jobwire import JobRef
 from .requestqueue import Request, RequestQueue
 from .sendqueue import Results, SendQueue
 
@@ -169,8 +172,8 @@ class Sender:
     ) -> JobStatus:
         """Returns the state of a job, without waiting for it.
 
-        ``job`` is the result of send, or its id. Instead, ``topic`` and ``unique_key`` name a job for as long as the
-        topic remembers the key. ``group`` is required if several groups read the topic.
+        ``job`` is the result of send, or its id. Instead, ``topic`` and ``unique_key`` name a job until it has
+        finished and its key has expired. ``group`` is required if several groups read the topic.
 
         Raises JobNotFound, Refused or Unavailable.
         """
@@ -200,7 +203,7 @@ class Sender:
         of status. Giving up does not cancel the job.
         """
         ref = tracking.job_ref(job, topic, unique_key, group)
-        return self._finish(tracking.wait(ref, tracking.deadline(timeout), self._timeout))
+        return self._finish(self._watching(tracking.wait, ref, timeout))
 
     async def await_result(
         self,
@@ -213,7 +216,7 @@ class Sender:
     ) -> Result:
         """Like wait, without blocking the event loop. Cancelling the task does not cancel the job."""
         ref = tracking.job_ref(job, topic, unique_key, group)
-        return await self._afinish(tracking.wait(ref, tracking.deadline(timeout), self._timeout))
+        return await self._afinish(self._watching(tracking.wait, ref, timeout))
 
     def follow(
         self,
@@ -230,7 +233,7 @@ class Sender:
         the iteration ends with OutputLost if a part of the output is missing. Call wait afterwards for the result.
         """
         ref = tracking.job_ref(job, topic, unique_key, group)
-        return self._run(tracking.follow(ref, tracking.deadline(timeout), self._timeout))
+        return self._run(self._watching(tracking.follow, ref, timeout))
 
     def afollow(
         self,
@@ -243,7 +246,7 @@ class Sender:
     ) -> AsyncIterator[Chunk]:
         """Like follow, for ``async for``."""
         ref = tracking.job_ref(job, topic, unique_key, group)
-        return self._arun(tracking.follow(ref, tracking.deadline(timeout), self._timeout))
+        return self._arun(self._watching(tracking.follow, ref, timeout))
 
     def cancel(self, job: Sent | str | None = None, *, topic: str = "", unique_key: str = "", group: str = "") -> bool:
         """Cancels a job, and stops its handler if it is running. Returns False if the job had ended in another way.
@@ -252,14 +255,14 @@ class Sender:
         status, or OutcomeUnknown, after which the call can be repeated.
         """
         ref = tracking.job_ref(job, topic, unique_key, group)
-        return self._finish(tracking.cancel(ref, self._timeout))
+        return self._finish(self._changing(ref, lambda job: tracking.cancel(job, self._timeout)))
 
     async def acancel(
         self, job: Sent | str | None = None, *, topic: str = "", unique_key: str = "", group: str = ""
     ) -> bool:
         """Like cancel, without blocking the event loop."""
         ref = tracking.job_ref(job, topic, unique_key, group)
-        return await self._afinish(tracking.cancel(ref, self._timeout))
+        return await self._afinish(self._changing(ref, lambda job: tracking.cancel(job, self._timeout)))
 
     def signal(
         self,
@@ -281,7 +284,7 @@ class Sender:
         Raises SignalTooLate, SignalTooEarly, JobEnded, and the errors of cancel.
         """
         ref = tracking.job_ref(job, topic, unique_key, group)
-        return self._finish(tracking.signal(ref, name, value, self._timeout, key=key))
+        return self._finish(self._changing(ref, lambda job: tracking.signal(job, name, value, self._timeout, key=key)))
 
     async def asignal(
         self,
@@ -296,7 +299,9 @@ class Sender:
     ) -> bool:
         """Like signal, without blocking the event loop."""
         ref = tracking.job_ref(job, topic, unique_key, group)
-        return await self._afinish(tracking.signal(ref, name, value, self._timeout, key=key))
+        return await self._afinish(
+            self._changing(ref, lambda job: tracking.signal(job, name, value, self._timeout, key=key))
+        )
 
     def close(self) -> None:
         """Waits for the sends that are under way, and closes the connections. A later call connects again.
@@ -414,6 +419,8 @@ class Sender:
                     except Error as error:
                         step = steps.throw(error)
                         continue
+                elif isinstance(step, search.Pause):
+                    time.sleep(self._seconds_of(step))
                 else:
                     yield step
                 step = steps.send(answer)
@@ -432,11 +439,27 @@ class Sender:
                     except Error as error:
                         step = steps.throw(error)
                         continue
+                elif isinstance(step, search.Pause):
+                    await asyncio.sleep(self._seconds_of(step))
                 else:
                     yield step
                 step = steps.send(answer)
             except StopIteration:
                 return
+
+    def _seconds_of(self, pause: search.Pause) -> float:
+        if self._stand_in:
+            raise pause.instead
+        return pause.seconds
+
+    def _watching(
+        self, steps: Callable[[JobRef, float, float], tracking.Steps[_T]], ref: JobRef, timeout: Duration | None
+    ) -> tracking.Steps[_T]:
+        end_by = tracking.deadline(timeout)
+        return search.if_from_outbox(ref, lambda job: steps(job, end_by, self._timeout), search.WAIT_SECONDS, end_by)
+
+    def _changing(self, ref: JobRef, steps: Callable[[JobRef], tracking.Steps[_T]]) -> tracking.Steps[_T]:
+        return search.if_from_outbox(ref, steps, search.CHANGE_SECONDS)
 
     def _finish(self, steps: tracking.Steps[_T]) -> _T:
         (value,) = self._run(steps)

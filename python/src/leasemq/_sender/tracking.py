@@ -1,7 +1,7 @@
 """The steps of status, wait, follow, cancel and signal, which the blocking and the asynchronous methods share.
 
-Each function is a generator without I/O. It yields a Request to get the body of the answer, and anything else to pass
-it to the caller. The Error of a request is raised at its yield.
+Each function is a generator without I/O. It yields a Request to get the body of the answer, a Pause to sleep, and
+anything else to pass it to the caller. The Error of a request is raised at its yield.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 import codecs
 import math
 import time
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from contextlib import suppress
 from typing import TypeAlias, TypeVar
 
@@ -29,13 +29,13 @@ from .._message import Duration, Sent, check_name, seconds
 from .._result import Chunk, JobStatus, Result
 from .._steps import check_step_name
 from .._stepvalues import encode_signal
-from . import history, jobwire, wire
+from . import history, jobwire, search, wire
 from .jobwire import JobRef, WaitAnswer, format_id
 from .requestqueue import Request
 from .wire import Status
 
 _T = TypeVar("_T")
-Steps: TypeAlias = Generator[Request | _T, bytes, None]
+Steps: TypeAlias = Generator[Request | search.Pause | _T, bytes, None]
 
 # The broker answers a wait when its timeout ends. The caller gives up on that answer this much later.
 _ANSWER_GRACE_SECONDS = 1.0
@@ -81,14 +81,30 @@ def deadline(timeout: Duration | None) -> float:
     return time.monotonic() + length
 
 
-def identify(job: JobRef, tag: str, end_by: float, patience: float, must_exist: bool) -> Steps[tuple[str, bool]]:
-    """Yields the id of a task's job, and whether its task could be checked. Raises JobNotFound for another task's."""
-    answer_by = min(time.monotonic() + patience, end_by + _ANSWER_GRACE_SECONDS)
+def seconds_until(end_by: float) -> float | None:
+    """Reverses deadline."""
+    return None if end_by == math.inf else max(end_by - time.monotonic(), 0)
+
+
+def identify(
+    jobs: Sequence[JobRef], tag: str, end_by: float, patience: float, must_exist: bool, look_for: float
+) -> Steps[tuple[str, bool]]:
+    """Yields the id of the first of jobs that exists within ``look_for`` seconds, and whether its task was checked.
+
+    Raises JobNotFound, also for another task's job.
+    """
+
+    def answer_by() -> float:
+        return min(time.monotonic() + patience, end_by + _ANSWER_GRACE_SECONDS)
+
+    def find(job: JobRef) -> Generator[Request, bytes, tuple[JobRef, bytes]]:
+        id = (yield from history.find_id(job, answer_by())) if job.unique_key else job.id
+        return JobRef(id, topic=job.topic), job.unique_key
+
+    job, key = yield from search.until_found(jobs, find, look_for, end_by)
     # A key is the name of its task, a colon and the caller's key. With a second colon, the name could end at either.
-    key_names_task = job.unique_key.count(b":") == 1
-    if job.unique_key:
-        job = JobRef((yield from history.find_id(job, answer_by)), topic=job.topic)
-    matches = key_names_task or (yield from history.has_tag(job, tag, answer_by, must_exist))
+    key_names_task = key.count(b":") == 1 and key.startswith(f"{tag}:".encode())
+    matches = key_names_task or (yield from history.has_tag(job, tag, answer_by(), must_exist))
     if matches is False:
         raise JobNotFound(f"there is no job {format_id(job.id)} of the task {tag}")
     yield format_id(job.id), bool(matches)

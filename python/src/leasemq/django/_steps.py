@@ -47,7 +47,9 @@ def job(task: tasks.Task, result_id: str, /) -> TaskJob[Any]:
     sent = _SentTask(task)
     options = sent.backend._options
     found: TaskJob[Any] = TaskJob(options.app, sent, "" if options.outbox else result_id)
-    found._is_confirmed, found._unique_key = False, result_id if options.outbox else ""
+    found._is_confirmed = False
+    if options.outbox:
+        found._unique_keys, found._may_be_in_outbox = [result_id], True
     return found
 
 
