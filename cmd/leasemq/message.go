@@ -160,7 +160,7 @@ signals of one name, give each its own key. If the job has died of a mistyped si
 replaces it, and you can then retry the job. The command fails if the job has ended, if the time-out
 of its wait has passed, or if the job is still delayed.
 
-A job is found by its unique key for as long as the topic remembers the key (--unique-for). For a
+A job is found by its unique key until it has finished and --unique-for has passed. For a
 task, the key begins with the task's name and a colon.`,
 		Args: func(c *cobra.Command, args []string) (err error) {
 			if c.Flags().Changed("key") && key == "" {

@@ -66,7 +66,7 @@ state is "ended". docs/reference/state-names.md explains the states.
 
 ID is the message ID that 'leasemq send' and 'leasemq pop' print. A delayed message also has a
 delayed ID, which is faster to look up and changes when you reschedule the message. A lookup by
-unique key works for as long as the topic remembers the key (--unique-for). To find the ID of a
+unique key works until the job has finished and --unique-for has passed. To find the ID of a
 message by its key, use 'leasemq peek --key'.
 
 --unique-key also takes the message id of a RocketMQ client. The command then reads the whole topic,

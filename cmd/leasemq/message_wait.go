@@ -55,7 +55,7 @@ At a terminal, control characters other than newline and tab are escaped, as in 
 file receives the bytes unchanged. With -o json, --follow prints one line for each part of the
 output, and the last line describes the job's end.
 
-A job is found by its unique key for as long as the topic remembers the key (--unique-for).`,
+A job is found by its unique key until it has finished and --unique-for has passed.`,
 		Args: func(_ *cobra.Command, args []string) error { return parseJob(args, &job) },
 		RunE: a.connects(func(ctx context.Context, c *client.Client, _ []string) error { return a.waitFor(ctx, c, job, &f) }),
 	}

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -22,9 +24,11 @@ topics if its user may. See docs/outbox.md.
 The database's URL comes from --database-url-file or ` + databaseURLEnv + `, so that no process list shows it:
 
   postgres://USER:PASSWORD@HOST:PORT/DATABASE   with libpq's parameters, such as ?sslmode=verify-full
-  mysql://USER:PASSWORD@HOST:PORT/DATABASE      with ?tls=true, ?tls-ca=FILE or ?socket=PATH
+  mysql://USER:PASSWORD@HOST:PORT/DATABASE      with ?tls=true, ?tls-ca=FILE or ?socket=PATH; also for MariaDB
 
-MySQL's default, tls=preferred, encrypts if the server can, but does not verify the server.
+MySQL's default, tls=preferred, encrypts if the server can, but does not verify the server. The relay ignores a
+driver's name, as in postgresql+psycopg://, and the common parameters that only tune a driver or its pool. It
+refuses a parameter that asks for security that it cannot provide, such as gssencmode=require.
 
 Several relays may run. One is active, and the others stand by. The relay waits through outages of the database
 and of the broker. It exits with 1 if, at its start, either refuses the login, or a table or a privilege is
@@ -32,7 +36,7 @@ missing. SIGTERM or SIGINT lets it finish its batches and hand over to another r
 
 With --health, /healthz succeeds while the relay runs, and /metrics needs no login and has:
 
-  leasemq_outbox_relay_active        1 if this relay is the active one, and can read the table
+  leasemq_outbox_relay_active        1 if this relay is the active one, and can do its work
   leasemq_outbox_rows_sent_total     rows that this relay has sent and deleted
   leasemq_outbox_rows_invalid        rows that have an error
   leasemq_outbox_oldest_row_seconds  the age of the first unsent row of each topic`
@@ -49,14 +53,17 @@ func (a *app) outboxCommand() *cobra.Command {
 }
 
 func (a *app) outboxSchemaCommand() *cobra.Command {
-	database := oneOf("postgres", "mysql")
+	database := oneOf("postgres", "mysql", "mariadb")
 	c := &cobra.Command{
 		Use:     "schema",
 		Short:   "Print the SQL that creates the tables of the outbox",
 		Example: "  leasemq outbox schema --database postgres | psql shop",
 		Args:    noArguments,
 		RunE: a.does(func(context.Context, []string) error {
-			schema := map[string]string{"postgres": outboxrelay.PostgresSchema, "mysql": outboxrelay.MySQLSchema}[database.value]
+			schema := outboxrelay.MySQLSchema
+			if database.value == "postgres" {
+				schema = outboxrelay.PostgresSchema
+			}
 			if a.json() {
 				return jsonTo(a.stdout, map[string]string{"sql": schema})
 			}
@@ -91,6 +98,7 @@ func (a *app) outboxRelayCommand() *cobra.Command {
 			defer table.Close()
 			defer a.startClientLog().Rest(logFlushTimeout)
 			o.Logger = a.clientLog
+			o.EndsWhenRefused = filepath.Dir(urlFile) == a.env.Get("CREDENTIALS_DIRECTORY") // systemd copies the file at each start
 			relay := outboxrelay.New(table, o)
 			if health != "" {
 				stop, err := a.serveHealth(health, relay.Handler(), "/healthz and /metrics")
@@ -103,7 +111,7 @@ func (a *app) outboxRelayCommand() *cobra.Command {
 		}),
 	}
 	flags := c.Flags()
-	flags.StringVar(&urlFile, "database-url-file", "", "`FILE` whose first line is the database's URL; overrides "+databaseURLEnv)
+	flags.StringVar(&urlFile, "database-url-file", "", "`FILE` with the database's URL, read again for each connection; overrides "+databaseURLEnv)
 	flags.StringVar(&health, "health", "", "`HOST:PORT` where /healthz and /metrics are served (default: nowhere)")
 	durationVar(flags, &o.Takeover, "takeover-after", outboxrelay.DefaultTakeover,
 		"time until another relay replaces this one if it dies or freezes")
@@ -112,19 +120,26 @@ func (a *app) outboxRelayCommand() *cobra.Command {
 
 func (a *app) openOutbox(urlFile string) (*outboxrelay.Table, error) {
 	url := a.env.Get(databaseURLEnv)
+	var reload func() (string, error)
 	switch {
 	case strings.Contains(urlFile, "://"):
 		return nil, errors.New("--database-url-file takes the name of a file, not the URL itself")
 	case urlFile != "":
-		line, exposed, err := secretfile.Read(urlFile)
+		line, exposed, err := secretfile.ReadWith(urlFile, outboxrelay.ReadURL)
 		if err != nil {
 			return nil, fmt.Errorf("--database-url-file: %w", err)
 		}
 		if url = line; exposed {
 			a.note("leasemq: other users can read %s; protect it with chmod 600", urlFile)
 		}
+		if info, err := os.Stat(urlFile); err == nil && info.Mode().IsRegular() { // a pipe can be read only once
+			reload = func() (string, error) {
+				line, _, err := secretfile.ReadWith(urlFile, outboxrelay.ReadURL)
+				return line, err
+			}
+		}
 	case url == "":
 		return nil, errors.New("name the database with --database-url-file or " + databaseURLEnv)
 	}
-	return outboxrelay.Open(strings.TrimSpace(url))
+	return outboxrelay.Open(strings.TrimSpace(url), reload)
 }

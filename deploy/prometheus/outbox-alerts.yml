@@ -12,7 +12,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: No relay is active, so the rows of the outbox wait. The relays are down, or cannot reach the database or the broker.
+          summary: No relay can do its work, so the rows of the outbox wait. If a relay is running, its log says why.
           runbook: docs/outbox.md#run-the-relay
       - alert: LeasemqOutboxBehind
         expr: max by (job, topic) (leasemq_outbox_oldest_row_seconds) > 60

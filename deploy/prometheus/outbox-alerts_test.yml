@@ -16,7 +16,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: bad}
             exp_annotations: &absent
-              summary: No relay is active, so the rows of the outbox wait. The relays are down, or cannot reach the database or the broker.
+              summary: No relay can do its work, so the rows of the outbox wait. If a relay is running, its log says why.
               runbook: docs/outbox.md#run-the-relay
 
   - name: no relay has ever run

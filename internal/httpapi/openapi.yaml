@@ -429,7 +429,7 @@ paths:
     post:
       operationId: signalMessageByKey
       tags: [jobs]
-      summary: Like signalMessage, while the topic remembers the unique key
+      summary: Like signalMessage, but finds the job by its unique key
       parameters:
         - $ref: "#/components/parameters/Topic"
         - $ref: "#/components/parameters/UniqueKey"

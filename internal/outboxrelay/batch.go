@@ -5,12 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/calendar/timetext"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/text/messagefile"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -40,6 +43,8 @@ func (r *Relay) serve(ctx context.Context, topic string) {
 		if err == nil && !maySend {
 			return // nothing was tried, so an earlier failure has not ended
 		}
+		r.health.noteBatch(topic, b.advanced, err)
+		b.advanced = false
 		if failures.note(err) && ctx.Err() == nil {
 			sleep(ctx, r.options.topicPause)
 		} else if !more {
@@ -53,6 +58,7 @@ type batch struct {
 	topic    string
 	limit    int // of the rows in the next batch
 	sent     []row
+	advanced bool             // sent rows have been deleted
 	repeated int              // how many of the sent rows the broker already had
 	invalid  map[string][]row // by reason
 }
@@ -87,13 +93,13 @@ func (r *Relay) send(ctx context.Context, b *batch) (more bool, err error) {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, r.options.batchTimeout)
 	defer cancel()
-	b.invalid, b.repeated = map[string][]row{}, 0
+	b.repeated = 0
 	defer func() {
 		if b.repeated > 0 {
 			r.log.Info("the broker has dropped rows that were sent before", "topic", b.topic, "rows", b.repeated)
 		}
 	}()
-	// The next batch has at most twice the rows that this one finishes. Large rows, many rows of one order key and slow
+	// The next batch has at most twice the rows that this one finishes. Large rows and slow
 	// links thus get smaller batches, and an outage leaves fewer rows in doubt.
 	defer func() {
 		finished := len(b.sent)
@@ -103,20 +109,14 @@ func (r *Relay) send(ctx context.Context, b *batch) (more bool, err error) {
 		b.limit = min(max(2*finished, minBatchRows), maxBatchRows)
 	}()
 
-	rows, more, err := r.table.firstRows(ctx, b.topic, b.limit)
+	jobs, more, err := r.read(ctx, b)
 	if err != nil {
-		return false, fmt.Errorf("cannot read them: %w", err)
+		return false, err
 	}
-	var jobs []job
-	for _, row := range rows {
-		m, err := decode(b.topic, row)
-		if row.message = nil; err != nil {
-			b.reject(row, err)
-		} else {
-			jobs = append(jobs, job{row, m})
-		}
+	if token := sharedToken(jobs); token != "" {
+		r.log.Error("rows share a token, so they become one job; give each row a new UUID", "topic", b.topic, "token", token)
 	}
-	for i, round := range rounds(jobs) {
+	for i := 0; len(jobs) > 0; i++ {
 		// After a freeze, ctx may not have noticed its deadline yet.
 		if age := time.Since(began); age > r.options.batchTimeout || i > 0 && age > r.options.batchTimeout/2 {
 			return true, nil
@@ -124,11 +124,70 @@ func (r *Relay) send(ctx context.Context, b *batch) (more bool, err error) {
 		if i >= maxRoundsWhileBusy && len(r.turns) == cap(r.turns) {
 			return true, nil
 		}
-		if err := r.sendRound(ctx, b, round); err != nil {
+		if jobs, err = r.sendRound(ctx, b, jobs); err != nil {
 			return false, err
 		}
 	}
 	return more, nil
+}
+
+// read returns the valid ones among the first rows of a topic, and notes the others in b.
+func (r *Relay) read(ctx context.Context, b *batch) (jobs []job, more bool, err error) {
+	for isRepeat := false; ; isRepeat = true {
+		rows, more, err := r.table.firstRows(ctx, b.topic, b.limit)
+		if err != nil {
+			return nil, false, fmt.Errorf("cannot read them: %w", err)
+		}
+		var zero []row
+		jobs, zero = b.decodeAll(rows)
+		if len(zero) == 0 {
+			return jobs, more, nil
+		}
+		if isRepeat { // more such rows have arrived, which the next batch handles
+			return slices.DeleteFunc(jobs, func(j job) bool { return j.row.id > zero[0].id }), true, nil
+		}
+		switch err := r.table.replaceTokens(ctx, zero); {
+		case failureOf(err) == missingPrivilege: // the relay may update only the column error
+			for _, row := range zero {
+				b.reject(row, fmt.Errorf("the token is zero, and the relay cannot replace it: %w", err))
+			}
+			return jobs, more, nil
+		case err != nil:
+			return nil, false, fmt.Errorf("cannot replace tokens that are zero: %w", err)
+		}
+	}
+}
+
+// decodeAll notes the invalid rows in b, and returns the others. zero has those whose unique key would be the zero UUID,
+// which an ORM inserts for a field that was not set.
+func (b *batch) decodeAll(rows []row) (jobs []job, zero []row) {
+	b.invalid = map[string][]row{}
+	for _, row := range rows {
+		m, err := decode(b.topic, row)
+		switch row.message = nil; {
+		case err != nil:
+			b.reject(row, err)
+		case m.UniqueKey == row.token && strings.Trim(row.token, "0-\x00") == "":
+			zero = append(zero, row)
+		default:
+			jobs = append(jobs, job{row, m})
+		}
+	}
+	return jobs, zero
+}
+
+// sharedToken returns a token that is the unique key of several jobs, or "".
+func sharedToken(jobs []job) string {
+	seen := make(map[string]bool, len(jobs))
+	for _, j := range jobs {
+		if token := j.row.token; token == j.message.UniqueKey {
+			if seen[token] {
+				return token
+			}
+			seen[token] = true
+		}
+	}
+	return ""
 }
 
 func decode(topic string, r row) (*client.Message, error) {
@@ -154,36 +213,48 @@ func decode(topic string, r row) (*client.Message, error) {
 	return m, nil
 }
 
-// rounds divides jobs so that round n has the nth job of each order key. The broker can refuse one message of a request
-// and store the next, so two jobs of one key must not share a request.
-func rounds(jobs []job) (all [][]job) {
-	earlier := map[string]int{}
+// firstOfEachKey separates the jobs that follow no other job with their order key from the rest.
+func firstOfEachKey(jobs []job) (first, rest []job) {
+	seen := map[string]bool{}
 	for _, j := range jobs {
-		n := earlier[j.message.OrderKey]
-		if j.message.OrderKey != "" {
-			earlier[j.message.OrderKey]++
+		if key := j.message.OrderKey; seen[key] {
+			rest = append(rest, j)
+		} else {
+			first, seen[key] = append(first, j), key != ""
 		}
-		if n == len(all) {
-			all = append(all, nil)
-		}
-		all[n] = append(all[n], j)
 	}
-	return all
+	return first, rest
 }
 
-// sendRound returns an error if a job must be sent again.
-func (r *Relay) sendRound(ctx context.Context, b *batch, round []job) (failure error) {
-	messages := make([]*client.Message, len(round))
-	for i := range round {
-		messages[i] = round[i].message
+func messagesOf(jobs []job) []*client.Message {
+	messages := make([]*client.Message, len(jobs))
+	for i := range jobs {
+		messages[i] = jobs[i].message
 	}
-	results, _ := r.producer.SendBatch(ctx, b.topic, messages)
+	return messages
+}
+
+var sendInKeyOrder = clienthook.SendInKeyOrder.(func(*client.Producer, context.Context, string, []*client.Message) []client.SendResult)
+
+// sendRound sends as many jobs at once as the order of their keys allows, and returns the rest. It returns an error if a
+// job must be sent again.
+func (r *Relay) sendRound(ctx context.Context, b *batch, jobs []job) (rest []job, failure error) {
+	round, rest := firstOfEachKey(jobs)
+	var results []client.SendResult
+	if len(rest) > len(round)/4 { // otherwise SendBatch is faster, because it can have several requests in flight
+		results = sendInKeyOrder(r.producer, ctx, b.topic, messagesOf(jobs))
+	}
+	if results != nil {
+		round, rest = jobs[:len(results)], jobs[len(results):]
+	} else { // an older broker can refuse one message of a request, and store the next one with the same key
+		results, _ = r.producer.SendBatch(ctx, b.topic, messagesOf(round))
+	}
 	for i, result := range results {
 		refusal, refused := errors.AsType[*client.StatusError](result.Err)
 		switch {
 		case result.Err == nil:
 			b.sent = append(b.sent, round[i].row)
-			if result.Duplicate && messages[i].UniqueKey == round[i].row.token {
+			if result.Duplicate && round[i].message.UniqueKey == round[i].row.token {
 				b.repeated++
 			}
 		case refused && refusal.Op == protocol.OpSend && !errors.Is(result.Err, client.ErrOutcomeUnknown) &&
@@ -196,7 +267,7 @@ func (r *Relay) sendRound(ctx context.Context, b *batch, round []job) (failure e
 			}
 		}
 	}
-	return failure
+	return rest, failure
 }
 
 // record deletes the rows that were sent, and marks the invalid ones. After an error, it can be called again.
@@ -207,7 +278,7 @@ func (r *Relay) record(ctx context.Context, b *batch) error {
 		}
 		r.metrics.sent.Add(float64(len(b.sent)))
 		r.sentTo.LoadOrStore(b.topic, false)
-		b.sent = nil
+		b.sent, b.advanced = nil, true
 	}
 	for reason, rows := range b.invalid {
 		if err := r.table.markInvalid(ctx, rows, reason); err != nil {

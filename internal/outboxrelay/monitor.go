@@ -28,7 +28,7 @@ func newMetrics(isActive func() bool) *metrics {
 	m := &metrics{registry: prometheus.NewRegistry()}
 	with := promauto.With(m.registry)
 	with.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "leasemq_outbox_relay_active", Help: "1 if this relay holds the claim and can read the outbox, otherwise 0.",
+		Name: "leasemq_outbox_relay_active", Help: "1 if this relay holds the claim and can do its work, otherwise 0.",
 	}, func() float64 {
 		if isActive() {
 			return 1
@@ -53,15 +53,29 @@ func (r *Relay) Handler() http.Handler {
 	return mux
 }
 
-// measure keeps the metrics of the table current until ctx ends. It also runs while the relay stands by.
-func (r *Relay) measure(ctx context.Context) {
+// measure keeps the metrics of the table current until ctx ends. It also runs while the relay stands by. It
+// returns an error only for Options.EndsWhenRefused.
+func (r *Relay) measure(ctx context.Context) error {
 	failures := failureLog{log: r.log, message: "cannot measure the outbox"}
+	hidden := failureLog{log: r.log, message: "cannot see all rows of the outbox"}
+	admittedAt := time.Now()
 	var shown map[string]float64
 	for pause := time.Duration(0); sleep(ctx, pause); pause = min(monitorInterval, r.options.Takeover/3) {
 		ages, err := r.table.topics(ctx)
+		if failureOf(err) != misconfigured {
+			admittedAt = time.Now()
+		} else if r.options.EndsWhenRefused && time.Since(admittedAt) > 2*r.options.Takeover {
+			return fmt.Errorf("cannot use the database: %w", err)
+		}
 		var invalid int64
 		if err == nil {
 			invalid, err = r.table.countInvalid(ctx)
+		}
+		if err == nil {
+			if err = r.table.checkRowSecurity(ctx); err == nil || errors.Is(err, errHiddenRows) {
+				r.health.hidden.Store(hidden.note(err))
+				err = nil
+			}
 		}
 		if ctx.Err() != nil || failures.note(err) {
 			continue
@@ -79,6 +93,7 @@ func (r *Relay) measure(ctx context.Context) {
 		}
 		shown = ages
 	}
+	return nil
 }
 
 // watchTopicRules warns once of each topic that has got rows and frees unique keys early, until ctx ends.

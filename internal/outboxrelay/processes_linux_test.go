@@ -314,15 +314,14 @@ func TestFrozenRelay(t *testing.T) {
 		slow, began := d.begin(), time.Now()
 		d.add(slow, "t", "", "slow")
 
-		// One order key needs a request for each row, which makes the batch last.
 		var want []string
 		tx := d.begin()
-		for i := range 2000 {
+		for i := range 20_000 {
 			want = append(want, fmt.Sprint(i))
 			d.add(tx, "t", "k", want[i])
 		}
 		must(t, tx.Commit())
-		testwait.Until(t, "the first job", func() bool { return len(d.stored("t")) > 0 })
+		testwait.Until(t, "the first job", func() bool { return d.countSent() > 0 })
 		must(t, frozen.Process.Signal(syscall.SIGSTOP))
 		frozenAt, stored, left := time.Now(), len(d.stored("t")), len(d.column("SELECT id FROM leasemq_outbox"))
 		d.awaitLog("this relay is active", 2)

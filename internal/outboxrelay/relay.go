@@ -34,6 +34,9 @@ const (
 type Options struct {
 	Takeover time.Duration // how long the claim of a relay that has died or frozen lasts
 	Logger   *slog.Logger
+	// EndsWhenRefused makes Run return once the database has refused the login for twice the time Takeover. It is for a
+	// supervisor that passes a new password only at a start.
+	EndsWhenRefused bool
 
 	// Tests shorten these times.
 	batchTimeout time.Duration // from the read of a batch until its sends are abandoned
@@ -47,11 +50,11 @@ type Relay struct {
 	log      *slog.Logger
 	owner    string
 	metrics  *metrics
+	health   health
 	producer *client.Producer
 
 	claimedUntil atomic.Pointer[time.Time] // by this process's clock; nil without a claim
 	unanswered   atomic.Bool               // the broker has not answered a batch
-	unreadable   atomic.Bool               // the last poll has failed
 	turns        chan struct{}             // has an element for each running batch; topics wait for it in order
 	served       sync.Map                  // the topics that have a goroutine
 	sentTo       sync.Map                  // the topics that have got a row, each with whether its rules were checked
@@ -64,24 +67,31 @@ func New(table *Table, o Options) *Relay {
 	host, _ := os.Hostname()
 	r := &Relay{
 		table: table, options: o, log: o.Logger, owner: fmt.Sprintf("%.200s/%d/%.8s", host, os.Getpid(), rand.Text()),
-		turns: make(chan struct{}, maxConcurrentBatches),
+		turns: make(chan struct{}, maxConcurrentBatches), health: health{failing: map[string]bool{}},
 	}
-	r.metrics = newMetrics(func() bool { return r.isActive() && !r.unreadable.Load() })
+	r.metrics = newMetrics(func() bool { return r.isActive() && r.health.canWork() })
 	return r
 }
 
 // Run relays rows until ctx ends. It then finishes the running batches, releases its claim and returns nil. It waits
 // through outages of the database and of the broker. It returns an error only at its start: that of dial, or of a
-// database that refuses the login, or lacks a table or a privilege.
-func (r *Relay) Run(ctx context.Context, dial func(context.Context) (*client.Client, error)) error {
+// database that refuses the login, or lacks a table or a privilege. Options.EndsWhenRefused is the exception.
+func (r *Relay) Run(ctx context.Context, dial func(context.Context) (*client.Client, error)) (err error) {
 	if err := r.awaitDatabase(ctx); err != nil || ctx.Err() != nil {
 		return err
 	}
 	var background sync.WaitGroup
-	defer background.Wait()
-	running, stop := context.WithCancel(ctx)
+	var refused error
+	defer func() {
+		background.Wait()
+		err = cmp.Or(err, refused)
+	}()
+	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	background.Go(func() { r.measure(running) })
+	background.Go(func() {
+		refused = r.measure(ctx)
+		stop()
+	})
 
 	c, err := dial(ctx)
 	if err != nil {
@@ -92,7 +102,7 @@ func (r *Relay) Run(ctx context.Context, dial func(context.Context) (*client.Cli
 	}
 	defer c.Close()
 	r.producer = c.Producer(client.ProducerOptions{Create: true, RetryFor: r.options.batchTimeout})
-	background.Go(func() { r.watchTopicRules(running, c) })
+	background.Go(func() { r.watchTopicRules(ctx, c) })
 
 	claiming, release := context.WithCancel(context.WithoutCancel(ctx))
 	defer release()
@@ -126,7 +136,7 @@ func (r *Relay) poll(ctx context.Context) {
 			continue
 		}
 		ages, err := r.table.topics(ctx)
-		r.unreadable.Store(err != nil)
+		r.health.notePoll(ages, err)
 		if ctx.Err() == nil && failures.note(err) {
 			sleep(ctx, retryInterval)
 		}
@@ -151,12 +161,19 @@ func (r *Relay) keepClaim(ctx context.Context) {
 	failures := failureLog{log: r.log, message: "cannot renew the claim on the outbox"}
 	standbyInterval := min(time.Second, r.options.Takeover/3)
 	state := ""
+	var offeredAt time.Time
 	for pause := time.Duration(0); sleep(ctx, pause); {
 		if r.unanswered.Swap(false) && r.isActive() {
 			state = "releasing the claim, in case another relay can reach the broker"
 			r.log.Info(state, "relay", r.owner)
 			r.releaseClaim(ctx)
 			pause = 3 * standbyInterval
+			continue
+		}
+		if r.isActive() && !r.health.canWork() && time.Since(offeredAt) > 2*r.options.Takeover {
+			offeredAt = time.Now()
+			r.releaseClaim(ctx) // a standby may have the rights that this relay lacks
+			pause = 2 * standbyInterval
 			continue
 		}
 		until := time.Now().Add(r.options.Takeover)

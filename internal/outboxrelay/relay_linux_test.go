@@ -52,6 +52,14 @@ func TestRelay(t *testing.T) {
 			"a long order key yields its turn":               longOrderKey,
 			"a serialization failure pauses no topic":        serializationFailure,
 			"sql_safe_updates allows the release of a claim": safeUpdates,
+			"the rows of one order key share a request":      oneOrderKey,
+			"rows with a zero token become separate jobs":    zeroTokens,
+			"row security that hides rows is reported":       rowSecurity,
+			"a relay that cannot delete hands over":          revokedPrivilege,
+			"a new password needs no restart":                changedPassword,
+			"a silent first host is passed":                  silentHost,
+			"the server ends a slow query":                   slowQuery,
+			"the application's URL is accepted":              urlOfApplication,
 		} {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
@@ -130,9 +138,15 @@ func invalidRows(t *testing.T, s *shop) {
 	s.expectBodies("t", "valid", "repaired")
 }
 
+// noise returns bytes that cannot be compressed.
+func noise(n int) []byte {
+	b := make([]byte, n)
+	rand.Read(b)
+	return b
+}
+
 func largeRows(t *testing.T, s *shop) {
-	binary := make([]byte, codec.MaxBody)
-	rand.Read(binary)
+	binary := noise(codec.MaxBody)
 	want := []string{"first", string(binary), strings.Repeat("m", smallBytes), strings.Repeat("\x01", 1<<20), "last"}
 	for _, body := range want {
 		s.add(s.db, "t", "k", body)
@@ -167,6 +181,8 @@ func forbiddenTopic(t *testing.T, s *shop) {
 	r.awaitLog("NOT_ALLOWED")
 	r.awaitMetric(`leasemq_outbox_oldest_row_seconds{topic="closed"} `)
 	s.expectBodies("open", "passes")
+	s.add(s.db, "open", "", "shows that the relay works")
+	r.awaitMetric(working)
 
 	must(t, admin.SetRights(t.Context(), "relay", right("send topic:*")))
 	s.awaitWaiting()
@@ -182,11 +198,14 @@ func refusedRow(t *testing.T, s *shop) {
 	s.insert("t", `{"delay": "1h"}`)
 	s.insert("t", `{"order_key": "k", "delay": "1h"}`)
 	s.add(s.db, "t", "k", "second")
-	r := s.startRelay(quick, s.dial)
-	r.awaitLog("LIMIT_EXCEEDED")
-	r.stop()
+	s.add(s.db, "t", "k", string(noise(2<<20))) // it needs another request
+	for _, dial := range []func(context.Context) (*client.Client, error){s.dial, s.dialOlderBroker(false), s.dialOlderBroker(true)} {
+		r := s.startRelay(quick, dial)
+		r.awaitLog("LIMIT_EXCEEDED")
+		r.stop()
+	}
 	s.expectBodies("t")
-	if left := s.column("SELECT error FROM leasemq_outbox"); !slices.Equal(left, []string{"", ""}) {
+	if left := s.column("SELECT error FROM leasemq_outbox"); !slices.Equal(left, []string{"", "", ""}) {
 		t.Errorf("the rows that are left have the errors %q", left)
 	}
 }
@@ -222,7 +241,7 @@ func reusedID(t *testing.T, s *shop) {
 
 // A rule, a trigger or a policy of row security can make a statement succeed without an effect.
 func undeletableRow(t *testing.T, s *shop) {
-	if s.server.Kind == testdb.MySQL {
+	if s.server.SpeaksMySQL() {
 		t.Skip("MySQL cannot ignore a DELETE")
 	}
 	s.exec("CREATE RULE keep AS ON DELETE TO leasemq_outbox DO INSTEAD NOTHING")
@@ -283,6 +302,9 @@ func cutOffRelay(t *testing.T, s *shop) {
 	if strings.Contains(first.logs.String(), "msg=recovered topic=t") {
 		t.Error("the relay has reported a recovery without a broker")
 	}
+	if strings.Contains(first.metricsText(), "\n"+working) {
+		t.Error("a new claim makes the relay look healthy")
+	}
 	s.startRelay(quick, s.dial)
 	s.awaitWaiting()
 	s.expectBodies("t", "passes")
@@ -295,10 +317,10 @@ func earlyKeys(t *testing.T, s *shop) {
 }
 
 func staleStatistics(t *testing.T, s *shop) {
-	if s.server.Kind == testdb.MySQL {
+	if s.server.SpeaksMySQL() {
 		t.Skip("the statements for MySQL name their indexes")
 	}
-	table, err := Open(s.url)
+	table, err := Open(s.url, nil)
 	must(t, err)
 	defer table.Close()
 	s.exec("ALTER TABLE leasemq_outbox SET (autovacuum_enabled = false)")
@@ -326,7 +348,7 @@ func misconfiguration(t *testing.T, s *shop) {
 		s.url: {"create the tables with 'leasemq outbox schema'"},
 		strings.Replace(s.url, testdb.Password, "wrong-horse", 1): {"authentication failed", "Access denied"},
 	} {
-		table, err := Open(url)
+		table, err := Open(url, nil)
 		must(t, err)
 		defer table.Close()
 		ctx, cancel := context.WithTimeout(t.Context(), testwait.Limit)
@@ -360,7 +382,7 @@ func clockSetBack(t *testing.T, s *shop) {
 
 // A database in SQL_ASCII stores any bytes, and refuses to send those that the connection's encoding does not allow.
 func uncheckedEncoding(t *testing.T, s *shop) {
-	if s.server.Kind == testdb.MySQL {
+	if s.server.SpeaksMySQL() {
 		t.Skip("MySQL's table has its own encoding")
 	}
 	s.exec("CREATE DATABASE unchecked TEMPLATE template0 ENCODING 'SQL_ASCII'")
@@ -379,11 +401,11 @@ func uncheckedEncoding(t *testing.T, s *shop) {
 
 // MySQL lets the statement of a closed connection wait for its lock, so each retry would take another connection.
 func lockedTable(t *testing.T, s *shop) {
-	if s.server.Kind != testdb.MySQL {
+	if !s.server.SpeaksMySQL() {
 		t.Skip("pgx cancels a statement that it abandons")
 	}
 	s.add(s.db, "t", "", "")
-	table, err := Open(s.url)
+	table, err := Open(s.url, nil)
 	must(t, err)
 	defer table.Close()
 	rows, _, err := table.firstRows(t.Context(), "t", 1)
@@ -407,12 +429,15 @@ func longOrderKey(t *testing.T, s *shop) {
 		s.add(tx, "t", "k", "")
 	}
 	must(t, tx.Commit())
-	table, err := Open(s.url)
+	table, err := Open(s.url, nil)
 	must(t, err)
 	defer table.Close()
 	var logs logtest.Buffer
 	r := New(table, Options{Logger: slog.New(slog.NewTextHandler(&logs, nil)), batchTimeout: time.Hour})
-	r.producer = s.client.Producer(client.ProducerOptions{Create: true})
+	older, err := s.dialOlderBroker(false)(t.Context())
+	must(t, err)
+	defer older.Close()
+	r.producer = older.Producer(client.ProducerOptions{Create: true})
 	for range maxConcurrentBatches {
 		r.turns <- struct{}{}
 	}
@@ -431,7 +456,7 @@ func longOrderKey(t *testing.T, s *shop) {
 }
 
 func serializationFailure(t *testing.T, s *shop) {
-	if s.server.Kind == testdb.MySQL {
+	if s.server.SpeaksMySQL() {
 		t.Skip("the relay sets the isolation level in MySQL")
 	}
 	s.exec("ALTER DATABASE " + s.column("SELECT current_database()")[0] + " SET default_transaction_isolation = serializable")
@@ -451,10 +476,10 @@ func serializationFailure(t *testing.T, s *shop) {
 }
 
 func safeUpdates(t *testing.T, s *shop) {
-	if s.server.Kind != testdb.MySQL {
+	if !s.server.SpeaksMySQL() {
 		t.Skip("only MySQL has the setting")
 	}
-	table, err := Open(s.url)
+	table, err := Open(s.url, nil)
 	must(t, err)
 	defer table.Close()
 	table.db.SetMaxOpenConns(1)
@@ -465,4 +490,43 @@ func safeUpdates(t *testing.T, s *shop) {
 	if owners := s.column("SELECT owner FROM leasemq_outbox_relay"); len(owners) > 0 {
 		t.Errorf("%q still has the claim", owners)
 	}
+}
+
+func oneOrderKey(t *testing.T, s *shop) {
+	var want []string
+	tx := s.begin()
+	for i := range 100 {
+		want = append(want, fmt.Sprint(i))
+		s.add(tx, "t", "k", want[i])
+	}
+	must(t, tx.Commit())
+	s.network.Hold(brokertest.ToClients, protocol.OpSend)
+	defer s.network.Pass(brokertest.ToClients, protocol.OpSend)
+	s.startRelay(Options{batchTimeout: testwait.Limit}, s.dial)
+	testwait.Until(t, "all jobs before the first answer", func() bool { return len(s.stored("t")) == len(want) })
+	s.expectBodies("t", want...)
+}
+
+func zeroTokens(t *testing.T, s *shop) {
+	const insert = `INSERT INTO leasemq_outbox (token, topic, message)
+		VALUES ('00000000-0000-0000-0000-000000000000', 't', '{"order_key": "k", "body": "zero"}')`
+	for range 3 {
+		s.exec(insert)
+	}
+	s.add(s.db, "t", "k", "last")
+	s.network.Drop(brokertest.ToClients, protocol.OpSend, 1) // the second send must have the same keys
+	r := s.startRelay(Options{Takeover: time.Second, batchTimeout: time.Second}, s.dial)
+	s.awaitWaiting()
+	s.expectBodies("t", "zero", "zero", "zero", "last")
+	const constant = "('11111111-1111-1111-1111-111111111111', 't', '{}')"
+	s.exec("INSERT INTO leasemq_outbox (token, topic, message) VALUES " + constant + ", " + constant)
+	r.awaitLog("rows share a token")
+	r.stop()
+
+	role := s.useRole()
+	s.exec("REVOKE UPDATE ON leasemq_outbox FROM " + role)
+	s.exec("GRANT UPDATE (error) ON leasemq_outbox TO " + role)
+	s.exec(insert)
+	s.startRelay(quick, s.dial).awaitLog("the token is zero")
+	s.awaitWaiting()
 }

@@ -3,10 +3,8 @@ package outboxrelay
 import (
 	"context"
 	"database/sql"
-	"database/sql/driver"
 	"errors"
 	"fmt"
-	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -21,6 +19,8 @@ const (
 
 	statementTimeout = 10 * time.Second
 	maxConflicts     = 10 // in a row, of one statement
+
+	maxConnections = maxConcurrentBatches + 3 // with the poll, the claim and the metrics
 )
 
 // dialect has the SQL that differs between databases.
@@ -29,6 +29,7 @@ type dialect struct {
 	firstRows            string // takes smallBytes, a topic and the number of rows
 	read, remove, update string // the beginnings of statements about given rows
 	claim                string // takes an owner and seconds, and affects a row if the owner has the claim afterwards
+	newToken             string // an expression
 	numbersParameters    bool   // placeholders are $1 and $2 instead of ?
 }
 
@@ -40,32 +41,20 @@ type Table struct {
 }
 
 // Open returns the outbox at a postgres:// or mysql:// URL, without connecting. No error of this package contains the
-// URL's password.
-func Open(databaseURL string) (*Table, error) {
-	var connect func(string) (driver.Connector, error)
-	t := new(Table)
-	scheme, rest, _ := strings.Cut(databaseURL, "://")
-	switch scheme {
-	case "postgres", "postgresql":
-		t.dialect, connect = &postgres, connectPostgres
-	case "mysql":
-		t.dialect, connect = &mySQL, connectMySQL
-	default:
-		return nil, errors.New("the database's URL must begin with postgres:// or mysql://")
+// URL's password. If reload is not nil, each new connection calls it for the current URL.
+func Open(databaseURL string, reload func() (string, error)) (*Table, error) {
+	if reload == nil {
+		reload = func() (string, error) { return databaseURL, nil }
 	}
-	// A parser would take a part of such a password for the host or the database, which errors name.
-	login := rest[:max(strings.LastIndex(rest, "@"), 0)]
-	if _, err := url.PathUnescape(rest); err != nil || strings.ContainsAny(login, "@/?#") {
-		return nil, errors.New("in the database's URL, write @ / ? # % within a value as %40 %2F %3F %23 %25")
+	c := &connector{currentURL: reload}
+	c.workingURL.Store(&databaseURL)
+	var err error
+	if c.dialect, _, err = c.parse(databaseURL); err != nil {
+		return nil, err
 	}
-	connector, err := connect(databaseURL)
-	if err != nil {
-		return nil, fmt.Errorf("the database's URL is invalid: %w", err)
-	}
-	t.db = sql.OpenDB(connector)
-	const connections = maxConcurrentBatches + 3 // with the poll, the claim and the metrics
-	t.db.SetMaxOpenConns(connections)
-	t.db.SetMaxIdleConns(connections)
+	t := &Table{db: sql.OpenDB(c), dialect: c.dialect}
+	t.db.SetMaxOpenConns(maxConnections)
+	t.db.SetMaxIdleConns(maxConnections)
 	t.db.SetConnMaxLifetime(time.Minute) // after a fail-over, a connection may lead to a server that is read-only now
 	return t, nil
 }
@@ -80,6 +69,7 @@ const (
 	temporary failure = iota // or unknown
 	missingTable
 	misconfigured
+	missingPrivilege
 )
 
 func failureOf(err error) failure { return max(postgresFailure(err), mySQLFailure(err)) }
@@ -87,7 +77,7 @@ func failureOf(err error) failure { return max(postgresFailure(err), mySQLFailur
 // explain adds the remedy to an error of the database, if there is a common one.
 func explain(err error) error {
 	if failureOf(err) == missingTable {
-		return fmt.Errorf("%w; create the tables with 'leasemq outbox schema'", err)
+		return fmt.Errorf("%w; create the tables with 'leasemq outbox schema', or name their database and search_path", err)
 	}
 	return err
 }
@@ -117,8 +107,20 @@ func (t *Table) check(ctx context.Context) error {
 	return nil
 }
 
-func (t *Table) exec(ctx context.Context, statement string, args ...any) (affected int64, err error) {
+// limitStatement returns the context of one statement. If that times out, the server may have gone silent. The idle
+// connections are then closed, because each of them would cost another time-out.
+func (t *Table) limitStatement(ctx context.Context) (_ context.Context, end func()) {
 	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+	return ctx, func() {
+		if cancel(); errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			t.db.SetMaxIdleConns(0)
+			t.db.SetMaxIdleConns(maxConnections)
+		}
+	}
+}
+
+func (t *Table) exec(ctx context.Context, statement string, args ...any) (affected int64, err error) {
+	ctx, cancel := t.limitStatement(ctx)
 	defer cancel()
 	var result sql.Result
 	err = retryConflicts(func() (err error) {
@@ -133,7 +135,7 @@ func (t *Table) exec(ctx context.Context, statement string, args ...any) (affect
 
 // scanOne runs a query and stores the columns of its only row.
 func (t *Table) scanOne(ctx context.Context, query string, args []any, columns ...any) error {
-	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+	ctx, cancel := t.limitStatement(ctx)
 	defer cancel()
 	return explain(retryConflicts(func() error { return t.db.QueryRowContext(ctx, query, args...).Scan(columns...) }))
 }
@@ -245,7 +247,12 @@ func (t *Table) markInvalid(ctx context.Context, rows []row, reason string) erro
 	return t.finish(ctx, rows, t.dialect.update+" SET error = "+t.placeholder(1), reason)
 }
 
-// finish runs a statement that deletes or marks rows. It fails if any of them is still waiting afterwards, because the
+// replaceTokens gives each of rows a new token.
+func (t *Table) replaceTokens(ctx context.Context, rows []row) error {
+	return t.finish(ctx, rows, t.dialect.update+" SET token = "+t.dialect.newToken)
+}
+
+// finish runs a statement that deletes or changes rows. It fails if any of them still waits unchanged, because the
 // relay would otherwise send that row again and again.
 func (t *Table) finish(ctx context.Context, rows []row, statement string, args ...any) error {
 	where, args := t.where(args, rows)

@@ -18,6 +18,10 @@ func TestAnInvalidURLIsRefusedWithoutItsPassword(t *testing.T) {
 		"postgres://127.0.0.1/d?password=horse&sslmode=wrong", "postgres://127.0.0.1/d?password=horse%zz",
 		"mysql://u:horse@127.0.0.1", "mysql://u@127.0.0.1/d?password=horse", "mysql://u:horse@127.0.0.1/d?tls=wrong",
 		"mysql://u:horse@127.0.0.1/d?tls-ca=" + os.DevNull,
+		// Each of these asks for security that the relay would not provide.
+		"postgres://u:horse@127.0.0.1/d?gssencmode=require", "postgres://u:horse@127.0.0.1/d?sslcrl=revoked.pem",
+		"postgres://u:horse@127.0.0.1/d?ssl=require&sslmode=disable", "mysql://u:horse@127.0.0.1/d?tls=true;charset=utf8",
+		"mysql://u:horse@127.0.0.1/d?tls=false&tls=true", "mysql://u:horse@127.0.0.1/d?ssl_verify_cert=true",
 	}
 	for _, rest := range []string{
 		"u:12/horse@127.0.0.1/d", "u:a@horse@127.0.0.1/d", "u:1?horse@127.0.0.1/d", "u:#horse@127.0.0.1/d",
@@ -26,8 +30,16 @@ func TestAnInvalidURLIsRefusedWithoutItsPassword(t *testing.T) {
 		urls = append(urls, "postgres://"+rest, "mysql://"+rest)
 	}
 	for _, url := range urls {
-		if _, err := Open(url); err == nil || strings.Contains(err.Error(), "horse") {
+		if _, err := Open(url, nil); err == nil || strings.Contains(err.Error(), "horse") {
 			t.Errorf("%s: %v", url, err)
+		}
+	}
+}
+
+func TestTheURLIsReadAsEditorsSaveIt(t *testing.T) {
+	for _, content := range []string{"url", "\ufeffurl\r\n", "\xff\xfeu\x00r\x00l\x00\r\x00\n\x00", "\n# the shop\n \"url\" \nother"} {
+		if got, err := ReadURL(strings.NewReader(content)); got != "url" {
+			t.Errorf("%q is read as %q, %v", content, got, err)
 		}
 	}
 }

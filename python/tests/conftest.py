@@ -1,7 +1,9 @@
+import contextlib
 import json
 import os
 import re
 import shutil
+import socket
 import subprocess
 import sys
 import textwrap
@@ -71,6 +73,24 @@ def broker():
 def sender(broker):
     with leasemq.Sender(broker.addr, timeout=PATIENCE) as sender:
         yield sender
+
+
+@contextlib.contextmanager
+def three_nodes(directory):
+    """Runs a cluster, and yields its nodes by name."""
+    with contextlib.ExitStack() as stack:
+        ports = [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in "abc"]
+    (directory / "secret").touch(0o600)
+    (directory / "secret").write_text("a secret of the test")
+    peers = ",".join(f"{name}=127.0.0.1:{port}" for name, port in zip("abc", ports, strict=True))
+    flags = ["--cluster", peers, "--cluster-secret-file", str(directory / "secret")]
+    with contextlib.ExitStack() as stack:
+        yield {name: stack.enter_context(Broker(flags=[*flags, "--node", name], timeout=PATIENCE)) for name in "abc"}
+
+
+def leader_of(nodes):
+    (leader,) = (line.split()[0] for line in nodes["a"].run("cluster", "list").splitlines() if " leader " in line)
+    return nodes[leader]
 
 
 class Project:

@@ -1,5 +1,6 @@
 """The option outbox of the Django backend, in a project with ATOMIC_REQUESTS."""
 
+import contextlib
 import os
 import shutil
 import subprocess
@@ -8,8 +9,10 @@ import tempfile
 import textwrap
 
 import pytest
-from conftest import PATIENCE, long, wait_for
+from conftest import PATIENCE, Project, leader_of, long, three_nodes, wait_for
 from test_django_databases import SQLITE, postgres  # noqa: F401
+
+import leasemq
 
 pytest.importorskip("django.tasks", reason="Django 6.0 needs Python 3.12")
 
@@ -115,6 +118,7 @@ def on_postgres(postgres):  # noqa: F811
     import psycopg
 
     with psycopg.connect(host=postgres.directory, user="test", dbname="postgres", autocommit=True) as connection:
+        connection.execute("drop database if exists shop with (force)")
         connection.execute("create database shop")
     settings = {"ENGINE": "django.db.backends.postgresql", "HOST": postgres.directory, "USER": "test", "NAME": "shop"}
     return settings, f"postgres:///shop?host={postgres.directory}&user=test"
@@ -155,6 +159,52 @@ def test_a_view_succeeds_while_the_broker_is_down_and_its_task_runs_later(projec
     wait_for(lambda: "django-default" in broker.run("topic", "list"), "the relay")
     site.manage("leasemq_worker", "--until-empty")
     assert project.notes() == [order]
+
+
+CHECKOUT = """
+import leasemq.django
+from leasemq import step
+
+@leasemq.django.task(steps=True)
+def checkout():
+    return step.wait("approved", str, timeout="3d")
+"""
+
+
+@long
+def test_an_order_is_approved_after_its_key_has_expired_and_the_leader_has_changed(tmp_path, on_postgres):
+    database, url = on_postgres
+    with three_nodes(tmp_path) as nodes, contextlib.ExitStack() as stack:
+        addr, site = ",".join(node.addr for node in nodes.values()), Site(Project(nodes["a"], tmp_path), database)
+        (tmp_path / "shop/tasks.py").write_text(CHECKOUT)
+        (tmp_path / "urls.py").write_text("urlpatterns = []")
+        (tmp_path / "jobs.py").write_text(f"import leasemq\napp = leasemq.App({addr!r}, timeout={PATIENCE})")
+
+        def evaluate(expression):
+            program = f"from shop.tasks import *; from leasemq.django import job; print({expression})"
+            return site.manage("shell", "--verbosity=0", "--command", program)
+
+        site.manage("migrate")
+        nodes["a"].run("topic", "create", "django-default", "--priorities", "--unique-for", "1s")
+        env = nodes["a"].env | {"LEASEMQ_DATABASE_URL": url, "LEASEMQ_ADDR": addr}
+        for command in (
+            [env["LEASEMQ_BINARY"], "outbox", "relay"],
+            [sys.executable, "-m", "django", "leasemq_worker", "--settings=settings"],
+        ):
+            stack.callback(stack.enter_context(subprocess.Popen(command, cwd=tmp_path, env=env)).kill)
+        order = f"job(checkout, {evaluate('checkout.enqueue().id')!r})"
+        wait_for(lambda: evaluate("Row.objects.count()") == "0", "the relay")  # the shell imports the models
+        wait_for(lambda: evaluate(f"{order}.status().state") == "suspended", "the worker")
+        sender = stack.enter_context(leasemq.Sender(addr, timeout=PATIENCE))
+
+        def send_younger_key():
+            return sender.send("django-default", "", unique_key="younger", delay="1d")
+
+        send_younger_key()
+        wait_for(lambda: not send_younger_key().duplicate, "the expiry of the keys")
+        leader_of(nodes).kill()
+        assert evaluate(f"{order}.signal('approved', 'by Ada')") == "True"
+        assert evaluate(f"{order}.wait()") == "by Ada"
 
 
 @long

@@ -1,5 +1,6 @@
 """leasemq.outbox on SQLite, and the agreement of its rows and tables with the leasemq command."""
 
+import asyncio
 import json
 import sqlite3
 from contextlib import closing
@@ -7,10 +8,11 @@ from dataclasses import replace
 from datetime import datetime, timezone
 
 import pytest
-from conftest import stored
+from conftest import PATIENCE, stored
 
 import leasemq
 from leasemq import Message, outbox
+from leasemq._sender import search
 from leasemq.testing import inline
 
 app = leasemq.App()
@@ -73,7 +75,7 @@ def test_the_command_reads_a_row_as_a_direct_send(broker, sender):
     assert contents("rows") == direct
 
 
-@pytest.mark.parametrize("kind", ["postgres", "mysql"])
+@pytest.mark.parametrize("kind", ["postgres", "mysql", "mariadb"])
 def test_the_schema_is_that_of_the_command(broker, kind):
     assert ";\n\n".join(outbox.schema(kind)) + ";\n" == broker.run("outbox", "schema", "--database", kind)
 
@@ -132,3 +134,60 @@ def test_a_row_stays_while_the_broker_is_down(database, broker):
     with leasemq.Sender(broker.addr, timeout=0.1) as sender, pytest.raises(leasemq.Unavailable):
         outbox.relay(database.cursor(), sender)
     assert database.execute("SELECT error FROM leasemq_outbox").fetchall() == [("",)]
+
+
+@pytest.mark.parametrize("own_key", [None, "own", "a:b", "k" * 250], ids=["token", "own", "colon", "longest"])
+def test_a_task_finds_only_its_own_job_by_the_result_of_add(database, own_key):
+    other = leasemq.App().remote_task("other")(lambda: None)
+    with inline(app, other._sender):
+        key = outbox.add(database, ship.options(unique_key=own_key).message(7))
+        with pytest.raises(leasemq.JobNotFound):
+            ship.job(unique_key=key).wait()
+        outbox.relay(database.cursor(), app)
+        assert ship.job(unique_key=key).wait() == 7
+        with pytest.raises(leasemq.JobNotFound):
+            other.job(unique_key=key[:200]).wait()
+
+
+def test_a_call_looks_for_a_job_whose_row_has_not_been_sent(database, broker, sender, monkeypatch):
+    broker.run("topic", "create", "tasks")
+    broker.run("group", "create", "tasks", "--topic", "tasks")
+    with leasemq.App(broker.addr, timeout=PATIENCE) as caller:
+        remote = caller.remote_task("ship")(lambda: None)
+
+        def add(unique_key=None):
+            return outbox.add(database, remote.options(unique_key=unique_key).message())
+
+        def relay_instead_of_pausing(pause):
+            assert outbox.relay(database.cursor(), sender) == 1
+            return 0
+
+        monkeypatch.setattr(caller, "_seconds_of", relay_instead_of_pausing, raising=False)
+        assert remote.job(unique_key=add()).signal("approved", True)
+        assert asyncio.run(remote.job(unique_key=add("a")).acancel())
+        assert caller.cancel(topic="tasks", unique_key=add())
+        assert caller.cancel(topic="tasks", unique_key=outbox.add(database, Message("", unique_key="c"), topic="tasks"))
+        add("b")
+        with pytest.raises(leasemq.WaitTimeout):
+            remote.job(unique_key="b").wait(1)
+
+
+def test_a_job_that_was_rolled_back_is_not_found(database, broker, monkeypatch):
+    with leasemq.App(broker.addr, timeout=PATIENCE) as caller:
+        remote = caller.remote_task("ship")(lambda: None)
+        key = outbox.add(database, remote.message())
+        with pytest.raises(leasemq.JobNotFound):
+            remote.job(unique_key=key).wait(0.1)
+        monkeypatch.setattr(search, "WAIT_SECONDS", 0.1)
+        with pytest.raises(leasemq.JobNotFound):
+            caller.wait(topic="tasks", unique_key=key)
+
+
+def test_rows_with_a_zero_token_become_separate_jobs(database):
+    row = outbox.row(ship.message(1)) | {"token": "00000000-0000-0000-0000-000000000000"}
+    database.executemany(
+        "INSERT INTO leasemq_outbox (token, topic, message) VALUES (:token, :topic, :message)", [row] * 5
+    )
+    with inline(app) as queue:
+        outbox.relay(database.cursor(), app)
+        assert len(queue.sent(ship)) == 5

@@ -4,15 +4,13 @@ import asyncio
 import contextlib
 import json
 import signal
-import socket
 import subprocess
 import sys
 
 import pytest
-from conftest import PATIENCE, Project, both_kinds, long, wait_for
+from conftest import PATIENCE, Project, both_kinds, leader_of, long, three_nodes, wait_for
 
 import leasemq
-from leasemq.testing import Broker
 
 LIMIT = 256 << 10
 
@@ -142,14 +140,7 @@ def test_a_reader_gets_every_byte_once_through_a_restart_of_the_broker(project, 
 @long
 @pytest.mark.parametrize("failure", [signal.SIGKILL, signal.SIGSTOP, signal.SIGTERM])
 def test_a_reader_gets_every_byte_once_through_a_fail_over(tmp_path, failure):
-    with contextlib.ExitStack() as stack:
-        ports = [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in "abc"]
-    (tmp_path / "secret").touch(0o600)
-    (tmp_path / "secret").write_text("a secret of the test")
-    peers = ",".join(f"{name}=127.0.0.1:{port}" for name, port in zip("abc", ports, strict=True))
-    flags = ["--cluster", peers, "--cluster-secret-file", str(tmp_path / "secret")]
-    with contextlib.ExitStack() as stack:
-        nodes = {name: stack.enter_context(Broker(flags=[*flags, "--node", name], timeout=PATIENCE)) for name in "abc"}
+    with three_nodes(tmp_path) as nodes, contextlib.ExitStack() as stack:
         addr = ",".join(node.addr for node in nodes.values())
         sender = stack.enter_context(leasemq.Sender(addr, timeout=PATIENCE))
         sent = sender.send("t", "x")
@@ -159,8 +150,7 @@ def test_a_reader_gets_every_byte_once_through_a_fail_over(tmp_path, failure):
         stack.callback(stack.enter_context(project.start("--addr", addr)).kill)
         chunks = sender.follow(sent, timeout=PATIENCE)
         seen = read_until(chunks, "attempt 1: ")
-        (leader,) = (line.split()[0] for line in nodes["a"].run("cluster", "list").splitlines() if " leader " in line)
-        nodes[leader]._process.send_signal(failure)
+        leader_of(nodes)._process.send_signal(failure)
         assert read_until(sender.follow(sent, timeout=PATIENCE), "attempt 1: ")
         (tmp_path / "continue").touch()
         assert shown([*seen, *chunks]) == ("attempt 1: é end", 0)

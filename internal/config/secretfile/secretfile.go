@@ -25,7 +25,10 @@ var ErrEmpty = errors.New("it is empty")
 
 // Read returns the first line of a file. exposed reports that users other than the owner may read the file, which
 // deserves a warning. Errors name the file, but never include its content.
-func Read(path string) (secret string, exposed bool, err error) {
+func Read(path string) (secret string, exposed bool, err error) { return ReadWith(path, FirstLine) }
+
+// ReadWith is like Read, but lets parse find the secret in the file.
+func ReadWith(path string, parse func(io.Reader) (string, error)) (secret string, exposed bool, err error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return "", false, err
@@ -35,7 +38,7 @@ func Read(path string) (secret string, exposed bool, err error) {
 	if err != nil {
 		return "", false, err
 	}
-	if secret, err = FirstLine(f); err != nil {
+	if secret, err = parse(f); err != nil {
 		return "", false, fmt.Errorf("%s: %w", path, err)
 	}
 	return secret, info.Mode().IsRegular() && info.Mode().Perm()&0o077 != 0 && runtime.GOOS != "windows", nil

@@ -26,6 +26,7 @@ const (
 	Postgres  = "postgres"
 	PgBouncer = "pgbouncer"
 	MySQL     = "mysql"
+	MariaDB   = "mariadb"
 )
 
 // Password is that of the user "shop", who has all privileges.
@@ -35,7 +36,7 @@ const nobody = 65534
 
 // Each runs a subtest with a new server of each kind. Only long tests use other servers than PostgreSQL.
 func Each(t *testing.T, test func(*testing.T, *Server)) {
-	for _, kind := range []string{Postgres, PgBouncer, MySQL} {
+	for _, kind := range []string{Postgres, PgBouncer, MySQL, MariaDB} {
 		t.Run(kind, func(t *testing.T) {
 			if kind != Postgres {
 				testsize.NeedLong(t, "it starts another kind of server")
@@ -72,9 +73,12 @@ func Start(t testing.TB, kind string) *Server {
 		}
 		os.RemoveAll(s.dir)
 	})
-	if kind == MySQL {
+	switch kind {
+	case MySQL:
 		s.prepareMySQL()
-	} else {
+	case MariaDB:
+		s.prepareMariaDB()
+	default:
 		s.preparePostgres()
 	}
 	s.admin = s.open("")
@@ -85,6 +89,9 @@ func Start(t testing.TB, kind string) *Server {
 	s.Restart()
 	return s
 }
+
+// SpeaksMySQL reports whether the server is MySQL or MariaDB.
+func (s *Server) SpeaksMySQL() bool { return s.Kind == MySQL || s.Kind == MariaDB }
 
 func (s *Server) preparePostgres() {
 	initdb := s.find("initdb", "/usr/lib/postgresql/*/bin")
@@ -113,16 +120,31 @@ func (s *Server) preparePostgres() {
 }
 
 func (s *Server) prepareMySQL() {
-	common := []string{s.find("mysqld", "/usr/sbin"), "--no-defaults", "--datadir", s.path("data")}
-	if version, _ := exec.Command(common[0], "--version").Output(); strings.Contains(string(version), "MariaDB") {
-		s.skip(common[0] + " is MariaDB, not MySQL")
+	program := s.find("mysqld", "/usr/sbin")
+	if version, _ := exec.Command(program, "--version").Output(); strings.Contains(string(version), "MariaDB") {
+		s.skip(program + " is MariaDB, not MySQL")
 	}
+	s.must(s.start(s.withData(program, "--initialize-insecure")...).Wait())
+	s.command = append(s.serving(program), "--mysqlx=OFF")
+}
+
+func (s *Server) prepareMariaDB() {
+	program := s.find("mariadbd", "/usr/sbin")
+	s.must(s.start(s.withData(s.find("mariadb-install-db", "/usr/bin"), "--skip-test-db", "--force")...).Wait())
+	s.command = s.serving(program)
+}
+
+// withData returns a command of MySQL or MariaDB that uses the server's data directory.
+func (s *Server) withData(program string, args ...string) []string {
 	if os.Geteuid() == 0 {
-		common = append(common, "--user=root")
+		args = append(args, "--user=root")
 	}
-	s.must(s.start(slices.Concat(common, []string{"--initialize-insecure"})...).Wait())
+	return slices.Concat([]string{program, "--no-defaults", "--datadir=" + s.path("data")}, args)
+}
+
+func (s *Server) serving(program string) []string {
 	users := fmt.Sprintf("CREATE USER IF NOT EXISTS shop IDENTIFIED BY '%s';\nGRANT ALL ON *.* TO shop WITH GRANT OPTION;", Password)
-	s.command = append(common, "--bind-address=127.0.0.1", "--port", s.port, "--socket", s.path("socket"), "--mysqlx=OFF",
+	return s.withData(program, "--bind-address=127.0.0.1", "--port", s.port, "--socket", s.path("socket"),
 		"--init-file", s.write("users.sql", users))
 }
 
@@ -131,7 +153,7 @@ func (s *Server) Kill() {
 	if s.process == nil {
 		return
 	}
-	if s.Kind == MySQL {
+	if s.SpeaksMySQL() {
 		s.process.Process.Kill()
 	} else {
 		s.process.Process.Signal(syscall.SIGQUIT) // unlike SIGKILL, it also ends the server's children at once
@@ -171,7 +193,7 @@ func (s *Server) NewDatabase(t testing.TB, script string) (db *sql.DB, url strin
 }
 
 func (s *Server) url(database string) string {
-	if s.Kind == MySQL {
+	if s.SpeaksMySQL() {
 		return fmt.Sprintf("mysql://shop:%s@%s/%s", Password, s.addr, database)
 	}
 	if database == "" {
@@ -223,7 +245,7 @@ func (s *Server) start(command ...string) *exec.Cmd {
 	c := exec.Command(command[0], command[1:]...)
 	c.Dir, c.Stdout, c.Stderr = s.dir, log, log
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if s.Kind != MySQL && os.Geteuid() == 0 { // PostgreSQL and PgBouncer refuse to run as root
+	if !s.SpeaksMySQL() && os.Geteuid() == 0 { // PostgreSQL and PgBouncer refuse to run as root
 		c.SysProcAttr.Credential = &syscall.Credential{Uid: nobody, Gid: nobody}
 	}
 	s.must(c.Start())

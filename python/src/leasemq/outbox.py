@@ -4,7 +4,8 @@
 broker. The job is sent at least once if the transaction commits, and never otherwise.
 
 with connection.transaction(), connection.cursor() as cursor:
-    outbox.add(cursor, ship.message(order))
+    key = outbox.add(cursor, ship.message(order))
+ship.job(unique_key=key).wait()
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from typing import Any, Literal, Protocol, TypedDict
 from ._errors import Refused
 from ._message import Message, Sent, check_name, milliseconds, to_bytes
 from ._outbox_schema import SCRIPTS
-from ._sender import wire
+from ._sender import search, wire
 from ._sender.sender import Sender, _only
 from ._task import TaskMessage
 
@@ -70,7 +71,7 @@ def row(message: Message, *, topic: str | None = None, sender: Sender | None = N
         return columns
 
 
-def schema(database: Literal["postgres", "mysql", "sqlite"]) -> list[str]:
+def schema(database: Literal["postgres", "mysql", "mariadb", "sqlite"]) -> list[str]:
     """Returns the statements that create the tables unless they exist, for a migration or a test."""
     if database not in SCRIPTS:
         raise ValueError(f"the outbox supports {', '.join(SCRIPTS)}, not {database!r}")
@@ -91,6 +92,9 @@ def relay(cursor: _ReadingCursor, sender: Sender) -> int:
         if not (rows := cursor.fetchall()):
             return count
         id, token, topic, text = rows[0].values() if isinstance(rows[0], dict) else rows[0]
+        if not str(token).strip("0-"):  # an ORM has left the token at zero, and such rows must not share a unique key
+            token = str(uuid.uuid4())
+            _execute(cursor, "UPDATE leasemq_outbox SET token = %s WHERE id = %s", token, id)
         if error := _send_row(sender, str(token), topic, text):
             logging.getLogger("leasemq").error("the row %s is invalid, and stays in the outbox: %s", id, error)
             _execute(cursor, "UPDATE leasemq_outbox SET error = %s WHERE id = %s", error[:255], id)
@@ -136,6 +140,8 @@ def _preparing(message: Message, topic: str | None, sender: Sender | None) -> It
     with (sender or _WITHOUT_HOOKS)._within_hooks(topic, [message], is_batch=False) as sending:
         (message,), token = sending.messages, str(uuid.uuid4())
         yield Row(token=token, topic=topic, message=_encode(message)), message.unique_key or token
+        if message.unique_key:
+            search.added_keys.append(message.unique_key)
         sending.sent = [Sent("", 0, 0)]
 
 
