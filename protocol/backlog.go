@@ -70,8 +70,8 @@ type ListBacklogAnswer struct {
 	// MemoryHolds has the index of each row that gets no first deliveries, because its retrying jobs fill their share of
 	// the broker's memory; only with FeatureMemoryHold.
 	MemoryHolds []uint32
-	// DiskHolds has the index of each row that gets only a trickle of jobs, because its attempts keep failing on a nearly
-	// full disk; only with FeatureDiskHold.
+	// DiskHolds has the index of each row that gets few jobs or none, because the disk is nearly full;
+	// only with FeatureDiskHold.
 	DiskHolds []uint32
 }
 
