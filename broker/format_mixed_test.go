@@ -97,6 +97,7 @@ func putMixed(t *testing.T, more func(r *rig, prefix string)) string {
 		c.drainAll(s, "filler")
 	}
 	r.review(c, s)
+	r.writeStepRecovery("kept-recovery") // retention has ended the steps of the earlier finished job
 	r.commit()
 	r.take()
 

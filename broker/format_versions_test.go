@@ -292,6 +292,10 @@ func wantAllRecordsOf(t *testing.T, dir string, version uint32) {
 // wantRowsOfVersion9 fails if the newest snapshot of a data directory lacks a kind of row that format version 9 has
 // added. Only clusters have the row FORMAT.
 func wantRowsOfVersion9(t *testing.T, dir string) {
+	wantRows(t, dir, codec.RowScheduleControl, codec.RowJobDeadline, codec.RowPastAttempts, codec.RowResults, codec.RowRetried)
+}
+
+func wantRows(t *testing.T, dir string, kinds ...codec.RowKind) {
 	store := snapshot.NewStore(mmaplog.OS, filepath.Join(dir, "snapshots"))
 	positions, err := store.List()
 	if err != nil {
@@ -301,9 +305,7 @@ func wantRowsOfVersion9(t *testing.T, dir string) {
 	if _, err := store.Read(slices.Max(positions), func(kind codec.RowKind, _ []byte) error { found[kind] = true; return nil }); err != nil {
 		t.Fatal(err)
 	}
-	for _, kind := range []codec.RowKind{
-		codec.RowScheduleControl, codec.RowJobDeadline, codec.RowPastAttempts, codec.RowResults, codec.RowRetried,
-	} {
+	for _, kind := range kinds {
 		if !found[kind] {
 			t.Errorf("the snapshot has no row of kind %d", kind)
 		}
@@ -398,14 +400,8 @@ func TestMixedDirectoryOfVersion11(t *testing.T) {
 	}
 	r := newRig(t, func(o *Options) { o.Dir, o.SegmentBytes = dir, 0 })
 	for _, name := range []string{"old-steps", "new-steps"} {
-		var a protocol.ListStepsAnswer
-		r.as("root").ok(protocol.OpListSteps, 0, &protocol.ListStepsRequest{Group: name, Topic: name, MaxValueBytes: 100}, &a)
-		var got []string
-		for _, x := range a.Rows {
-			got = append(got, fmt.Sprintf("%s %s %s", x.Kind, x.State, x.Value))
-		}
 		const want = "signal done yes,run done kept,wait done yes,sleep done ,send done ,gather open ,child done result,child closed why,child open "
-		if strings.Join(got, ",") != want {
+		if got := r.as("root").describeSteps(name, 0); got != want {
 			t.Errorf("the parent in %s has the steps %q", name, got)
 		}
 	}
@@ -417,4 +413,36 @@ func TestMixedDirectoryOfVersion11(t *testing.T) {
 			t.Errorf("the group %s has a demand of %d, want 1", group, a.Handlers)
 		}
 	}
+}
+
+func TestMixedDirectoryOfVersion12(t *testing.T) {
+	t.Parallel()
+	const archive = "version12.tar.gz"
+	dir := testdir.New(t)
+	unpack(t, archive, dir)
+	wantAllRecordsOf(t, dir, 12)
+	wantRows(t, dir, codec.RowFlaggedStep, codec.RowFinishedJob, codec.RowFinishedStep, codec.RowKeyHolder, codec.RowBackup)
+	checkMixed(t, archive, 12)
+	c := newRig(t, func(o *Options) { mixedOptions(o); o.Dir = dir }).as("root")
+	const repaired = "run closed declined,wait done good,signal done good,rewind done ,sleep done ,run failed down,wait open "
+	for _, x := range []struct {
+		name   string
+		offset uint64
+		want   string
+	}{{"old-recovery", 0, repaired}, {"new-recovery", 0, repaired}, {"kept-recovery", 1, "run done value"}, {"new-recovery", 1, "run done value"}} {
+		if got := c.describeSteps(x.name, x.offset); got != x.want {
+			t.Errorf("job %d in %s has the steps %q", x.offset, x.name, got)
+		}
+	}
+}
+
+// describeSteps lists the steps of a job in the topic and the group with a name.
+func (c *conn) describeSteps(name string, offset uint64) string {
+	var a protocol.ListStepsAnswer
+	c.ok(protocol.OpListSteps, 0, &protocol.ListStepsRequest{Group: name, Topic: name, Offset: offset, MaxValueBytes: 100}, &a)
+	var rows []string
+	for _, x := range a.Rows {
+		rows = append(rows, fmt.Sprintf("%s %s %s", x.Kind, x.State, x.Value))
+	}
+	return strings.Join(rows, ",")
 }

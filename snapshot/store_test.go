@@ -216,7 +216,7 @@ func TestSettingAsideNeverOverwrites(t *testing.T) {
 var goldenFiles = [...]string{
 	1: "testdata/snapshot.hex", 2: "testdata/snapshot2.hex", 3: "testdata/snapshot3.hex", 4: "testdata/snapshot4.hex",
 	5: "testdata/snapshot5.hex", 6: "testdata/snapshot6.hex", 7: "testdata/snapshot7.hex", "", "testdata/snapshot9.hex",
-	10: "testdata/snapshot10.hex",
+	10: "testdata/snapshot10.hex", 12: "testdata/snapshot12.hex",
 }
 
 // TestGolden checks that files of every format version are still read, and are written byte for byte the same.
