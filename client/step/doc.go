@@ -37,6 +37,9 @@
 // next step, so they must not depend on each other. Only Gather and All guarantee that children run in parallel. An attempt
 // that does not succeed ends only when its running functions have returned.
 //
+// Wait for all goroutines before you compensate. A new step in any of them makes the failures of all final, so timing
+// decides whether a plain retry can resume the job. Gather and All do not have that problem.
+//
 // # Mistakes
 //
 // These mistakes reject the job, because a retry would repeat them: a name that is used twice, a step within the function

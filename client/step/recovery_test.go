@@ -98,7 +98,7 @@ var recoveries = map[string]func(*world){
 		task.Handle(w.mux, task.New[args]("duplicate"), func(context.Context, args) error { return client.ErrDuplicate })
 		w.wantDead(w.start(func(ctx context.Context) (string, error) {
 			return step.Call(ctx, "call", task.NewWithResult[args, string]("duplicate"), args{})
-		}), "acked as a duplicate; resume the job with dlq retry --from-step")
+		}), `acked as a duplicate; resume the job with dlq retry --from-step "call"`)
 	},
 	"a job with the properties of a child has its own key": func(w *world) {
 		forward, keys := task.New[args]("forward"), map[string]bool{}

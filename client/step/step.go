@@ -259,7 +259,8 @@ func Sleep(ctx context.Context, name string, d time.Duration) error {
 
 // Wait returns the signal with a name, and suspends the job until there is one; see task.Job.Signal. The signal may have
 // arrived before the step. timeout counts from when the step first began. With 0 there is none, and a negative one has
-// already passed. Wait[task.None] accepts any value.
+// already passed. Wait[task.None] accepts any value. As in encoding/json, the signal null is the zero value of any T, so
+// check the value of an approval.
 //
 // Errors: a *FailedError if the signal is not a T, or if the time-out has passed. The latter matches ErrTimeout.
 func Wait[T any](ctx context.Context, name string, timeout time.Duration) (T, error) {

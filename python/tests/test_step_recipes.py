@@ -73,6 +73,12 @@ def test_the_first_offer_wins(world, recipes):
     assert world.finish(recipes.buy.send(["a", "b"])) in ("a", "b")
 
 
+def test_a_compensation_follows_all_branches(world, recipes):
+    job = recipes.trip.send(["flight", "suite", "car"])
+    assert "sold out" in world.death(job).error
+    assert [step.name for step in job.steps()][3:] == ["undo booked flight", "undo booked car"]
+
+
 def test_a_parent_cleans_up_after_its_child_is_cancelled(world, recipes):
     job = recipes.rental.send("db1")
     world.reach(job, "suspended", "rent")

@@ -265,6 +265,10 @@ func (f *failure) advise(outcome error, followers []string, isRejected bool) err
 	if f.kind == timedOutStep {
 		what = fmt.Sprintf("step %q timed out", clip(f.step, maxNameBytes))
 	}
+	fromThisStep := fromStepAdvice
+	if len(f.step) <= maxNameBytes {
+		fromThisStep += " " + strconv.Quote(f.step)
+	}
 	reason, advice := outcome.Error(), retryAdvice
 	switch {
 	case followers != nil:
@@ -278,9 +282,9 @@ func (f *failure) advise(outcome error, followers []string, isRejected bool) err
 		return outcome
 	case f.kind == deadChildren, f.isUnstored() && isRejected:
 	case !f.escaped || !isRejected:
-		advice = what + ": " + fromStepAdvice
+		advice = what + ": " + fromThisStep
 	case f.kind == goneChildren:
-		advice = fromStepAdvice
+		advice = fromThisStep
 	case f.kind == misfitSignal:
 		advice = signalAdvice
 	}
