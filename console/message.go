@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 
@@ -57,7 +56,7 @@ func (r *jobRow) lastError() string {
 	if len(r.Attempts) == 0 {
 		return ""
 	}
-	return slices.MaxFunc(r.Attempts, func(a, b attemptRow) int { return a.Ended.Compare(b.Ended) }).Error
+	return r.Attempts[0].Error
 }
 
 // content is what a page shows of a body or a result.

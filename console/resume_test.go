@@ -138,7 +138,7 @@ func TestAPersonReplacesASignalAndRetriesFromAStep(t *testing.T) {
 	b.shows("retried 1 message")
 	b.show("suspended")
 	b.show(j.page())
-	b.showsRow("Failed step", "charge", "A plain retry does not repair")
+	b.showsRow("Failed step", "charge", "A plain retry runs this step again")
 	b.until(`document.querySelector("tr.failing").textContent.includes("Declined: no funds")`)
 	b.press(".steps tr:nth-child(2)", "Retry from here")
 	b.shows("these steps: " + hostile + ", approved, charge, release.")
@@ -162,7 +162,9 @@ func TestARetryOfAChildPointsToItsDeadParent(t *testing.T) {
 	child := parent.leaseJob("parts")
 	child.reject()
 	parent.pop()
-	parent.reject()
+	parent.check(parent.session.Reject(t.Context(), parent.held, "repair the child "+child.held.ID.String()+" first"))
+	b.show(parent.page())
+	b.showsRow("Failed step", "Repair the dead child")
 
 	parent.leaseJob("mails").reject()
 	var retried map[string]any

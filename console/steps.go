@@ -37,17 +37,18 @@ type stepRow struct {
 
 // stepsAnswer is what the page of a message shows of its steps in one group.
 type stepsAnswer struct {
-	Error    string        `json:"error"`     // why the steps cannot be read
-	WaitsFor string        `json:"waits_for"` // empty unless the job is suspended
-	Signal   string        `json:"signal"`    // the name of the signal that the job needs
-	NeedsKey bool          `json:"needs_key"` // that signal would be a duplicate without a key
-	Unread   int           `json:"unread"`    // signals
-	Sleeps   bool          `json:"sleeps"`
-	Failure  *stepRow      `json:"failure,omitempty"` // the step that a dead job has failed in
-	FromStep bool          `json:"from_step"`         // a plain retry would not repair Failure
-	Steps    list[stepRow] `json:"steps"`             // the newest ones
-	Children list[stepRow] `json:"children"`
-	Long     bool          `json:"long"` // the lists need a filter
+	Error      string        `json:"error"`     // why the steps cannot be read
+	WaitsFor   string        `json:"waits_for"` // empty unless the job is suspended
+	Signal     string        `json:"signal"`    // the name of the signal that the job needs
+	NeedsKey   bool          `json:"needs_key"` // that signal would be a duplicate without a key
+	Unread     int           `json:"unread"`    // signals
+	Sleeps     bool          `json:"sleeps"`
+	Failure    *stepRow      `json:"failure,omitempty"` // the step that a dead job has failed in
+	FromStep   bool          `json:"from_step"`         // a plain retry would not repair Failure
+	ChildFirst bool          `json:"child_first"`       // a plain retry would not repair a dead child of Failure
+	Steps      list[stepRow] `json:"steps"`             // the newest ones
+	Children   list[stepRow] `json:"children"`
+	Long       bool          `json:"long"` // the lists need a filter
 }
 
 const (
@@ -138,6 +139,7 @@ func (a *stepsAnswer) findFailure(steps, children []stepRow, lastError string) {
 			if a.FromStep = c.State != string(client.EndingDead); a.FromStep {
 				break
 			}
+			a.ChildFirst = strings.Contains(lastError, "repair the child ")
 		}
 	}
 }

@@ -145,7 +145,7 @@ async function confirm(action, matching, given) {
       const { matched, more: others } = given.id ? {} : await ask(matching, given);
       if (matched === "0" && !others) return say(`no message of ${given.group} matches`);
       const many = given.id ? "this message" : (others ? "more than " : "") + messages(matched);
-      const them = given.id ? "it" : "them";
+      const them = given.id || (matched === "1" && !others) ? "it" : "them";
       const question = `${action.verb} ${many}${action.when ?? ""}? ${action.effect(given.group, them)}`;
       const answer = label(action, action.verb === "Cancel" ? ` ${them}` : ""); // a bare Cancel would read as Back
       if (!(await confirmed(question, answer, action.danger))) return;

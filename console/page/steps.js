@@ -82,12 +82,19 @@ function nameOf(s, nested) {
 }
 
 // failureOf names the step that a dead job has failed in, and the remedy.
-function failureOf({ steps: { failure, signal, from_step: fromStep } }) {
-  if (!failure) return false;
-  let remedy = failure.unhandled ? "Retry continues at this step, and keeps the saved ones." : "Retry keeps this outcome, and all other saved steps.";
-  if (signal) remedy = "The job could not read its signal. Send the right one, which replaces it, and then retry the job.";
-  else if (fromStep) remedy = 'A plain retry does not repair this. Use "Retry from here" at this step, or at an earlier one whose work the job has undone.';
-  return finding("bad", "Failed step", el("span", {}, el("b", {}, failure.step || "unknown"), `. ${remedy}`));
+function failureOf({ steps }) {
+  return steps.failure && finding("bad", "Failed step", el("span", {}, el("b", {}, steps.failure.step || "unknown"), `. ${remedyOf(steps)}`));
+}
+
+function remedyOf({ failure, signal, from_step: fromStep, child_first: childFirst }) {
+  const rewind = 'Use "Retry from here" at the first step whose work the job has undone, or else at this one.';
+  if (signal) return "The job could not read its signal. Send the right one, which replaces it, and then retry the job.";
+  if (fromStep && failure.kind === "run" && failure.state === "failed") {
+    return `A plain retry runs this step again and continues, although the steps after it may have undone earlier work. ${rewind}`;
+  }
+  if (fromStep) return `A plain retry does not repair this. ${rewind}`;
+  if (childFirst) return 'Repair the dead child on its own page first, and then retry this job. "Retry from here" would repeat the whole child.';
+  return failure.unhandled ? "Retry continues at this step, and keeps the saved ones." : "Retry keeps this outcome, and all other saved steps.";
 }
 
 function unreadOf({ ending, state, steps: { unread } }) {

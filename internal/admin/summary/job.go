@@ -35,11 +35,19 @@ func FailuresBeforeRetry(job *client.JobStatus, history *client.AttemptHistory) 
 	if history == nil || job.CountsUnknown {
 		return 0
 	}
-	listed := 0
+	// A new step resets the failures too, but only a retry restarts the numbers of attempts.
+	next := job.Attempt + 1
+	if job.State == client.JobRunning || job.Ending == client.EndingDone { // history lacks the newest attempt
+		next = job.Attempt
+	}
+	listed, earlier, retried := 0, 0, false
 	for _, x := range history.Attempts {
+		retried, next = retried || x.Number >= next, x.Number
 		if x.End == client.AttemptFailed || x.End == client.AttemptRejected {
-			listed++
+			if listed++; retried {
+				earlier++
+			}
 		}
 	}
-	return max(listed-job.Failures, 0)
+	return min(earlier, max(listed-job.Failures, 0))
 }
