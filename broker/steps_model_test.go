@@ -438,6 +438,7 @@ func (d *stepLockstep) disturb(n int) {
 	case 98:
 		d.restart()
 		d.connect()
+		d.e.Tick() // a crash can set the lease clock back, so sweeps must end the sleeps, and fall on whole seconds
 		d.advance(time.Second)
 	case 99:
 		d.live(5)
