@@ -157,7 +157,8 @@ func TestDialWithUsers(t *testing.T) {
 func TestFirstUserWhileOthersWork(t *testing.T) {
 	t.Run("their own", func(t *testing.T) { userWhileOthersWork(t, "root", rootPassword, 0) })
 	// The users of programs can't be made before the first one, so these wait for theirs.
-	t.Run("theirs comes later", func(t *testing.T) { userWhileOthersWork(t, "shop", shopPassword, 5*time.Second) })
+	// The delays must not coincide with a login attempt, such as the one after 5 s.
+	t.Run("theirs comes later", func(t *testing.T) { userWhileOthersWork(t, "shop", shopPassword, 4*time.Second) })
 	t.Run("theirs comes after acks have timed out", func(t *testing.T) { userWhileOthersWork(t, "shop", shopPassword, 12*time.Second) })
 }
 
