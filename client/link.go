@@ -76,8 +76,8 @@ type link struct {
 	lostAt      time.Time     // when the latest connection was lost
 	connectTime time.Duration // how long the latest connection took to establish
 
-	home       home       // see link_identity.go
-	lookupHost lookupFunc // nil if the user's own dialer resolves names
+	home     home // see link_identity.go
+	resolver resolver
 
 	id          uint64 // see link_failover.go
 	connections uint64 // the number of the newest connection
@@ -126,7 +126,7 @@ type link struct {
 // newLink connects to one of addrs, and sets owner.link. It passes the pushes and events that concern sessions to owner.
 func newLink(ctx context.Context, addrs []string, lookupHost lookupFunc, opts Options, owner *Client) (*link, error) {
 	l := &link{
-		addr: strings.Join(addrs, ","), addrs: addrs, lookupHost: lookupHost,
+		addr: strings.Join(addrs, ","), addrs: addrs,
 		opts: opts, stopped: make(chan struct{}), pending: make(map[uint64]*call),
 		onPrefetchRevoked: owner.prefetchRevoked,
 		onSessionEnded:    owner.sessionEnded, onCancelled: owner.messageCancelled, onLeaseChanged: owner.leaseChanged, onFilterDiffers: owner.filterDiffers, onGroupByKey: owner.groupByKey, onQueuesChanged: owner.queuesChanged, onRestart: owner.brokerRestarted, onOutage: owner.brokerDown,
@@ -140,6 +140,7 @@ func newLink(ctx context.Context, addrs []string, lookupHost lookupFunc, opts Op
 	l.calls.New = func() any { return &call{done: make(chan struct{}, 1)} }
 	l.stallTimeout.Store(int64(opts.StallTimeout))
 	l.ctx, l.cancel = context.WithCancel(context.Background())
+	l.resolver = resolver{addrs: addrs, lookup: lookupHost, ctx: l.ctx}
 	c, err := l.firstConn(ctx)
 	if err != nil {
 		l.cancel()
@@ -488,6 +489,7 @@ func (l *link) close() {
 	}
 	<-l.stopped
 	l.logins.Wait()
+	l.resolver.running.Wait()
 	l.lines.Rest(logFlushTimeout)
 }
 

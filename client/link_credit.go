@@ -13,6 +13,8 @@ type limits struct {
 	frame  int // the largest frame, including its header
 	body   int // the largest message body, as stored
 
+	identity string // the connection's, for readers that hold no lock
+
 	// sessionCredit means that session requests have a second credit of the same size (protocol.FeatureSessionCredit).
 	sessionCredit bool
 	// closeGrace means that the broker supports CloseGrace (protocol.FeatureCloseGrace).

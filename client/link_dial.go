@@ -161,6 +161,7 @@ func (c *conn) greet(request *protocol.HelloRequest) error {
 			frame:  lowered(answer.MaxFrameBytes, protocol.MaxFrameBytes),
 			body:   lowered(answer.MaxBodyBytes, protocol.MaxBodyBytes),
 
+			identity:      c.identity,
 			sessionCredit: answer.Features&protocol.FeatureSessionCredit != 0,
 			closeGrace:    answer.Features&protocol.FeatureCloseGrace != 0,
 			unseen:        answer.Features&protocol.FeatureUnseen != 0,

@@ -46,7 +46,7 @@ func (l *link) open(ctx context.Context) (*conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if c.identity != "" && (c.identity != l.home.identity || l.home.provisional) && countNodes(s.endpoints) > 1 {
+	if c.identity != "" && c.identity != l.home.identity {
 		c = l.chooseCluster(ctx, c, s.endpoints)
 	}
 	if c.relayed {
@@ -55,7 +55,7 @@ func (l *link) open(ctx context.Context) (*conn, error) {
 	if l.home.join(c); !l.home.single {
 		l.cluster.Store(true)
 	}
-	if _, _, isName := splitName(c.endpoint.dialed); isName && l.lookupHost != nil { // the dialer has resolved it
+	if _, _, isName := splitName(c.endpoint.dialed); isName && l.resolver.lookup != nil { // the dialer has resolved it
 		l.home.last.dialed = c.socket.RemoteAddr().String()
 	}
 	return c, nil
@@ -65,7 +65,7 @@ func (l *link) open(ctx context.Context) (*conn, error) {
 func (l *link) find(ctx context.Context, identity string) (*conn, *search, error) {
 	ctx, cancel := context.WithTimeout(ctx, l.connectTimeout())
 	defer cancel()
-	s := l.newSearch(resolve(ctx, l.addrs, l.lookupHost), identity)
+	s := l.newSearch(l.resolver.resolve(ctx), identity)
 	c, err := s.run(ctx)
 	return c, s, err
 }

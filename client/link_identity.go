@@ -25,28 +25,34 @@ const (
 	electionTime = 3 * time.Second
 	// leaveAfter is how long a cluster must seem replaced before the client leaves it.
 	leaveAfter = 5 * time.Second
-	// leaveForMinorityAfter applies instead if fewer than half of the addresses are foreign. The cluster is then more
-	// likely to be stopped, for a restore for example.
+	// leaveForMinorityAfter applies instead if fewer than half of the addresses lead to the other cluster, or a name
+	// cannot be resolved. The cluster is then more likely to be stopped, for a restore for example.
 	leaveForMinorityAfter = 10 * time.Minute
+	// The pause between two checks of a doubtful choice doubles within these bounds.
+	minRecheck, maxRecheck = 2 * time.Second, 30 * time.Second
 )
 
 // errForeign marks an address at which the broker of another cluster answers.
 var errForeign = errors.New("it belongs to another cluster")
+
+// sameCluster compares two identities. The empty one matches any.
+func sameCluster(a, b string) bool { return a == "" || b == "" || a == b }
 
 // home is what a link knows of its cluster. Concurrent attempts to connect may call check, but no other method.
 type home struct {
 	log           *slog.Logger
 	identity      string    // empty until a broker has stated one
 	provisional   bool      // fewer than half of the addresses have stated it, so a majority can still overrule it
+	left          string    // the identity that the link has had to leave, and to which it returns if it can
 	last          endpoint  // of the latest connection
 	single        bool      // that connection was to a single broker
 	replacedSince time.Time // since when every search has found the cluster replaced, or zero
 	reported      sync.Map  // the foreign identity that was last logged for each endpoint
 }
 
-// check returns an error, and logs it once, if c states an identity other than want. The empty identity matches any.
+// check returns an error, and logs it once, if c states an identity other than want.
 func (h *home) check(c *conn, want string) error {
-	if want == "" || c.identity == "" || c.identity == want {
+	if sameCluster(c.identity, want) {
 		h.reported.Delete(c.endpoint)
 		return nil
 	}
@@ -59,18 +65,42 @@ func (h *home) check(c *conn, want string) error {
 // join records that the link uses c.
 func (h *home) join(c *conn) {
 	h.last, h.single, h.replacedSince = c.endpoint, !c.direct && !c.relayed, time.Time{}
+}
+
+// adopt makes the cluster of c the link's own.
+func (h *home) adopt(c *conn, provisional bool) {
 	if c.identity == "" || c.identity == h.identity {
 		return
 	}
 	if h.identity != "" {
 		h.log.Warn("moving to another cluster", "broker", c.addr, "identity", c.identity, "previous", h.identity)
 	}
-	h.identity = c.identity
+	if c.identity == h.left {
+		h.left, provisional = "", false
+	} else if !h.provisional {
+		h.left = h.identity
+	}
+	if h.identity, h.provisional = c.identity, provisional; provisional {
+		h.log.Warn("too few addresses answer to confirm that this is the intended cluster",
+			"broker", c.addr, "identity", c.identity)
+	}
+}
+
+// countLargestForeign returns the most nodes that one foreign cluster has had in a search.
+func (h *home) countLargestForeign(s *search) (nodes int) {
+	stating := map[any][]endpoint{}
+	for _, e := range s.endpoints {
+		if identity, _ := h.reported.Load(e); s.stateAt(e).isForeign() {
+			stating[identity] = append(stating[identity], e)
+			nodes = max(nodes, countNodes(stating[identity]))
+		}
+	}
+	return nodes
 }
 
 // mayLeave reports whether a search that has failed shows that another cluster has replaced the link's own.
 func (h *home) mayLeave(s *search) bool {
-	foreign, nodes := s.count(dialState.isForeign), countNodes(s.endpoints)
+	foreign, nodes := h.countLargestForeign(s), countNodes(s.endpoints)
 	if foreign == 0 || nodes > 1 && s.count(dialState.isUnidentified) > 0 {
 		h.replacedSince = time.Time{}
 		return false
@@ -79,6 +109,7 @@ func (h *home) mayLeave(s *search) bool {
 		h.replacedSince = time.Now()
 	}
 	switch {
+	case s.link.resolver.hasFailures():
 	case h.single && (s.stateAt(h.last).isForeign() || nodes == 1 && !slices.Contains(s.endpoints, h.last)):
 		return true
 	case h.single || 2*foreign >= nodes:
@@ -87,23 +118,17 @@ func (h *home) mayLeave(s *search) bool {
 	return time.Since(h.replacedSince) >= leaveForMinorityAfter
 }
 
-// chooseCluster asks the other endpoints for their identities, and returns a connection to the cluster that most of them
-// state. It closes all other connections, which may include first.
+// chooseCluster asks the other endpoints for their identities, adopts the cluster that most of them state, and returns a
+// connection to it. It closes all other connections, which may include first.
 func (l *link) chooseCluster(ctx context.Context, first *conn, endpoints []endpoint) *conn {
-	isNew, nodes, limit := first.identity != l.home.identity, countNodes(endpoints), electionTime
-	if !isNew { // running jobs wait for this connection
-		limit = leaderSearchTime
+	answers, nodes := []*conn{first}, countNodes(endpoints)
+	if nodes > 1 {
+		answers = l.poll(ctx, first, endpoints)
 	}
-	answers := l.poll(ctx, first, endpoints, limit)
 	slices.SortFunc(answers, func(a, b *conn) int {
 		return slices.Index(endpoints, a.endpoint) - slices.Index(endpoints, b.endpoint)
 	})
 	chosen, votes := mostStated(answers)
-	if isNew || chosen.identity == first.identity || 2*votes > nodes {
-		l.home.provisional = 2*votes < nodes
-	} else {
-		chosen = first
-	}
 	if i := slices.IndexFunc(answers, chosen.isRelayedTo); i >= 0 {
 		chosen = answers[i]
 	}
@@ -113,17 +138,52 @@ func (l *link) chooseCluster(ctx context.Context, first *conn, endpoints []endpo
 			c.close()
 		}
 	}
-	if isNew && l.home.provisional {
-		l.log.Warn("too few addresses answer to confirm that this is the intended cluster",
-			"broker", chosen.addr, "identity", chosen.identity)
-	}
+	l.home.adopt(chosen, 2*votes < nodes)
 	return chosen
+}
+
+// watchForHome checks the other addresses now and then while c may lead to the wrong cluster. It owns l.home until stop
+// has returned.
+func (l *link) watchForHome(c *conn) (stop func()) {
+	ctx, cancel := context.WithCancel(l.ctx)
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		for wait := minRecheck; (l.home.provisional || l.home.left != "") && pause(ctx, wait); wait = min(2*wait, maxRecheck) {
+			if l.reconsider(ctx, c) {
+				c.fail(errors.New("leasemq: the intended cluster answers at another address"))
+				return
+			}
+		}
+	})
+	return func() {
+		cancel()
+		watching.Wait()
+	}
+}
+
+// reconsider adopts the cluster that the link has left, or one that overrules a provisional choice, if either answers.
+func (l *link) reconsider(ctx context.Context, current *conn) (moved bool) {
+	h, endpoints := &l.home, l.resolver.resolve(ctx)
+	answers, nodes, before := l.poll(ctx, current, endpoints), countNodes(endpoints), h.identity
+	for _, c := range answers[1:] {
+		c.close()
+	}
+	most, votes := mostStated(answers)
+	switch i := slices.IndexFunc(answers, func(c *conn) bool { return c.identity == h.left }); {
+	case h.left != "" && i >= 0:
+		h.adopt(answers[i], false)
+	case most.identity == h.identity && 2*votes >= nodes:
+		h.provisional = false
+	case h.provisional && 2*votes > nodes:
+		h.adopt(most, false)
+	}
+	return h.identity != before
 }
 
 // poll connects to all other endpoints at once, and returns first and the new connections. The less the missing answers
 // could change the result, the sooner it returns.
-func (l *link) poll(ctx context.Context, first *conn, endpoints []endpoint, limit time.Duration) []*conn {
-	ctx, cancel := context.WithTimeout(ctx, l.searchLimit(ctx, limit))
+func (l *link) poll(ctx context.Context, first *conn, endpoints []endpoint) []*conn {
+	ctx, cancel := context.WithTimeout(ctx, l.searchLimit(ctx, electionTime))
 	defer cancel()
 	s := l.newSearch(without(endpoints, first.endpoint), "")
 	results := make(chan *conn)

@@ -190,8 +190,7 @@ func TestAMinorityIsChosenOnlyProvisionallyOrAfterALongOutage(t *testing.T) {
 		stopCluster()
 		c, log := f.connectLogging("a:1,b:1,x:1", nil)
 		f.failures.Clear()
-		f.onlyOpenPeer().close()
-		time.Sleep(time.Second)
+		time.Sleep(minRecheck + time.Second)
 		p := f.onlyOpenPeer()
 		if p.addr == "x:1" || !strings.Contains(log.String(), "too few addresses") {
 			t.Fatalf("connected to %s; the log has:\n%s", p.addr, log)
@@ -200,6 +199,10 @@ func TestAMinorityIsChosenOnlyProvisionallyOrAfterALongOutage(t *testing.T) {
 		p.close()
 		if before, after := f.addrAfter(c, leaveForMinorityAfter), f.addrAfter(c, time.Minute); before != "" || after != "x:1" {
 			t.Errorf("connected to %q, and then to %q", before, after)
+		}
+		f.failures.Delete("b:1")
+		if addr := f.addrAfter(c, 2*maxRecheck); addr != "b:1" {
+			t.Errorf("its cluster is back, and the client is at %q", addr)
 		}
 	})
 }
@@ -211,6 +214,37 @@ func TestBothAddressFamiliesOfANameCountAsOneNode(t *testing.T) {
 		f.connectLogging("mq:1", lookupOf(b, &[]string{nodeA, "[::1]:1"}))
 		if took := time.Since(began); took != 0 {
 			t.Errorf("took %v", took)
+		}
+	})
+}
+
+func TestTwoForeignBrokersDoNotAddUp(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		f := asCluster(b)
+		c, _ := f.connectLogging("a:1,b:1,c:1", nil)
+		b.set(func() {
+			b.helloAt = helloChanges{"a:1": asForeign, "b:1": func(a *protocol.HelloAnswer) { a.BrokerID = "leasemq-third" }}
+		})
+		f.fail("c:1", refuses)
+		f.onlyOpenPeer().close()
+		if addr := f.addrAfter(c, time.Minute); addr != "" {
+			t.Errorf("the client has moved to %s", addr)
+		}
+	})
+}
+
+func TestASessionOfAnotherClusterIsNotNamedAsThePreviousOne(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		c, _ := (&fakeCluster{fakeBroker: b}).connectLogging("a:1", nil)
+		p := b.accept()
+		s := p.session(c)
+		b.set(func() { asForeign(&b.hello) })
+		p.close()
+		time.Sleep(time.Second)
+		go c.Register(t.Context(), "g", RegisterOptions{After: s})
+		var r protocol.RegisterRequest
+		if b.onlyOpenPeer().expect(protocol.OpRegister, &r); r.Previous != 0 || r.ConsumerID != s.consumerID {
+			t.Errorf("got %+v", r)
 		}
 	})
 }

@@ -15,7 +15,9 @@ func (l *link) supervise(c *conn) {
 	var wait backOff
 	for c != nil {
 		began := time.Now()
+		stopWatching := l.watchForHome(c)
 		err := c.run()
+		stopWatching()
 		if time.Since(began) >= maxBackOff {
 			wait.reset()
 		}

@@ -26,42 +26,87 @@ func (e endpoint) String() string {
 // lookupFunc returns the IP addresses of a host name.
 type lookupFunc func(ctx context.Context, host string) ([]net.IPAddr, error)
 
-// resolve returns the distinct endpoints of addrs, in order. It leaves a name to the dialer if lookup is nil, fails, or
-// is much slower than for another address.
-func resolve(ctx context.Context, addrs []string, lookup lookupFunc) []endpoint {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	limitOthers := sync.OnceValue(func() *time.Timer { return time.AfterFunc(nextAddressAfter, cancel) })
-	found := make([][]endpoint, len(addrs))
-	var lookups sync.WaitGroup
-	for i, addr := range addrs {
-		found[i] = []endpoint{{addr, addr}}
-		host, port, isName := splitName(addr)
-		if lookup == nil || !isName {
-			limitOthers()
-			continue
-		}
-		lookups.Go(func() {
-			ips, err := lookup(ctx, host)
-			if err != nil || len(ips) == 0 {
-				return
-			}
-			limitOthers()
-			found[i] = nil
-			for _, ip := range ips {
-				found[i] = append(found[i], endpoint{addr, net.JoinHostPort(ip.String(), port)})
-			}
-		})
+// resolver turns a link's addresses into endpoints. In a list, one name must neither hold up the others nor lose its
+// nodes in an outage of DNS. A slow lookup therefore goes on in the background, and the name keeps its last endpoints.
+type resolver struct {
+	addrs   []string
+	lookup  lookupFunc      // nil if the user's own dialer resolves names
+	ctx     context.Context // ends the lookups
+	running sync.WaitGroup
+
+	known  sync.Map // the []endpoint of each name's latest successful lookup
+	failed sync.Map // the names whose latest lookup has failed
+}
+
+// resolve returns the distinct endpoints, in order. It leaves a name without known endpoints to the dialer.
+func (r *resolver) resolve(ctx context.Context) (distinct []endpoint) {
+	if len(r.addrs) == 1 {
+		r.known.Clear()
 	}
-	lookups.Wait()
-	limitOthers().Stop()
-	var distinct []endpoint
-	for _, e := range slices.Concat(found...) {
-		if !slices.Contains(distinct, e) {
-			distinct = append(distinct, e)
+	r.refresh(ctx)
+	for _, addr := range r.addrs {
+		found := []endpoint{{addr, addr}}
+		if known, ok := r.known.Load(addr); ok {
+			found = known.([]endpoint)
+		}
+		for _, e := range found {
+			if !slices.Contains(distinct, e) {
+				distinct = append(distinct, e)
+			}
 		}
 	}
 	return distinct
+}
+
+// refresh looks up all names. Once one address is usable, it waits only briefly for the others.
+func (r *resolver) refresh(ctx context.Context) {
+	usable := make(chan bool, len(r.addrs))
+	for _, addr := range r.addrs {
+		r.running.Go(func() { usable <- r.lookUp(addr) })
+	}
+	var tooSlow <-chan time.Time
+	for range r.addrs {
+		select {
+		case ok := <-usable:
+			if ok && tooSlow == nil {
+				tooSlow = time.After(nextAddressAfter)
+			}
+		case <-tooSlow:
+			return
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// lookUp stores the endpoints of addr if it has a name, and reports whether addr is usable.
+func (r *resolver) lookUp(addr string) bool {
+	host, port, isName := splitName(addr)
+	if r.lookup == nil || !isName {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(r.ctx, defaultConnectTimeout)
+	defer cancel()
+	ips, err := r.lookup(ctx, host)
+	if err != nil || len(ips) == 0 {
+		r.failed.Store(addr, true)
+		return false
+	}
+	var found []endpoint
+	for _, ip := range ips {
+		found = append(found, endpoint{addr, net.JoinHostPort(ip.String(), port)})
+	}
+	r.known.Store(addr, found)
+	r.failed.Delete(addr)
+	return true
+}
+
+// hasFailures reports whether the latest lookup of any name has failed.
+func (r *resolver) hasFailures() bool {
+	return slices.ContainsFunc(r.addrs, func(addr string) bool {
+		_, failed := r.failed.Load(addr)
+		return failed
+	})
 }
 
 // splitName splits addr, and reports whether its host is a name that needs a lookup.

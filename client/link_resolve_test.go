@@ -116,3 +116,20 @@ func TestOnlyItsOwnAddressProvesThatASingleBrokerIsDown(t *testing.T) {
 		})
 	}
 }
+
+func TestANameInAListKeepsTheResultOfASlowLookupWhileDNSFails(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		f, addrs := asCluster(b), []string{nodeB}
+		f.fail("mq:1", dropsPackets)
+		c, _ := f.connectLogging(nodeA+",mq:1", func(ctx context.Context, host string) ([]net.IPAddr, error) {
+			pause(ctx, time.Second)
+			return lookupOf(b, &addrs)(ctx, host)
+		})
+		time.Sleep(time.Minute)
+		b.set(func() { addrs, b.helloAt = nil, helloChanges{nodeA: asForeign} })
+		f.onlyOpenPeer().close()
+		if addr := f.addrAfter(c, time.Second); addr != nodeB {
+			t.Errorf("connected to %q", addr)
+		}
+	})
+}

@@ -123,6 +123,8 @@ type Session struct {
 	outputs        outputSender
 
 	failureLimit failureLimit // has a lock of its own
+
+	identity string // of the cluster that has the session; it never changes
 }
 
 // Register opens a session in group.
@@ -130,6 +132,9 @@ func (c *Client) Register(ctx context.Context, group string, o RegisterOptions) 
 	request := protocol.RegisterRequest{Group: group, ConsumerID: o.ConsumerID, ClientInfo: o.ClientInfo}
 	if o.After != nil {
 		request.Previous, request.ConsumerID = o.After.id, o.After.consumerID
+		if !sameCluster(o.After.identity, c.link.limits.Load().identity) {
+			request.Previous = 0 // this cluster would take the consumer's own earlier session for a successor
+		}
 	}
 	if request.ConsumerID == "" {
 		request.ConsumerID = newConsumerID()
@@ -205,6 +210,7 @@ func newSession(c *Client, request *protocol.RegisterRequest, answer *protocol.R
 		invisible:     milliseconds(answer.InvisibleMs),
 		maxInvisible:  milliseconds(answer.MaxInvisibleMs),
 		maxInFlight:   int(answer.MaxInFlight),
+		identity:      c.link.limits.Load().identity,
 		slots:         newPopSlots(c.link.limits.Load()),
 		lost:          make(chan struct{}),
 		answered:      make(chan struct{}, 1),

@@ -163,7 +163,7 @@ func checkAllListed(addrs string, voters []string) error {
 	listed := len(slices.Compact(slices.Sorted(strings.SplitSeq(addrs, ","))))
 	if needed := cmp.Or(len(voters), minMembers); listed < needed {
 		return usageError{fmt.Errorf("--addr names %d of the cluster's %d nodes, and a leader may run on another one: "+
-			"list the client address of each node, including the lost ones", listed, needed)}
+			"list the client address of each node separately, including the lost ones", listed, needed)}
 	}
 	return nil
 }

@@ -5,13 +5,14 @@ import socket
 import ssl
 import struct
 import threading
+import types
 
 import pytest
 from conftest import PATIENCE
 from test_sender import read_frame
 
 import leasemq
-from leasemq._sender import connection, identity, wire
+from leasemq._sender import connection, endpoints, identity, wire
 
 OWN, FOREIGN, UNSTATED = "leasemq-own", "leasemq-foreign", "leasemq"
 FROZEN, STOPPED = "frozen", "stopped"
@@ -163,3 +164,30 @@ def test_a_single_broker_with_both_address_families_gets_the_whole_timeout(netwo
     network.nodes, network.features = {"::1": STOPPED, A: OWN}, 0
     connect(identity.Home())
     assert network.timeouts == {PATIENCE}
+
+
+def test_a_connected_sender_returns_to_its_broker(network, monkeypatch):
+    clock = types.SimpleNamespace(monotonic=lambda: 0)
+    monkeypatch.setattr(connection, "time", clock)
+    monkeypatch.setattr(identity, "time", clock)
+    network.nodes, network.features = {A: OWN}, 0
+    with leasemq.Sender("mq", timeout=600) as sender:
+        sender.send("t", "x")
+        sender.close()
+        network.nodes = {A: FOREIGN}
+        sender.status(sender.send("t", "x"))
+        network.nodes, network.used = {A: FOREIGN, B: OWN}, []
+        clock.monotonic = lambda: 60
+        sender.status(sender.send("t", "x"))
+    assert set(network.used) == {B}
+
+
+def test_a_name_in_a_list_keeps_its_addresses_while_dns_fails(network, monkeypatch):
+    def fail(*_):
+        raise socket.gaierror
+
+    monkeypatch.setattr(endpoints, "_SLOW_LOOKUP_SECONDS", PATIENCE)
+    network.nodes, resolver, addresses = {A: OWN, B: OWN}, endpoints.Resolver(), [("mq", 1), (C, 1)]
+    resolver.resolve(addresses, PATIENCE)
+    monkeypatch.setattr(socket, "getaddrinfo", fail)
+    assert [endpoint.ip for endpoint in resolver.resolve(addresses, PATIENCE)] == [A, B, C]

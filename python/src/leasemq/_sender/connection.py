@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from .. import _settings
 from .._version import __version__
 from . import scram, wire
-from .endpoints import Endpoint, count_nodes, resolve
+from .endpoints import Endpoint, count_nodes
 from .identity import Home, Search
 from .wire import ProtocolError, Status, StatusError
 
@@ -86,6 +86,7 @@ class Connection:
         self._epoch = 0
         self._identity = ""
         self._open_seconds = 0.0
+        self._recheck_at: float | None = None
 
     def open(self, settings: Mapping[str, str], timeout: float) -> None:
         """Connects to a broker, and logs in. Raises ValueError for settings that cannot work."""
@@ -93,7 +94,8 @@ class Connection:
         addresses = _settings.parse_addresses(settings.get(_settings.ADDR, ""))
         context = _settings.tls_context(settings)
         try:
-            self._greet_any(Search(resolve(addresses, timeout)), context, settings.get(_settings.SERVER_NAME), timeout)
+            search = Search(self._home.resolver.resolve(addresses, timeout))
+            self._greet_any(search, context, settings.get(_settings.SERVER_NAME), timeout)
             if self.limits.features & wire.FEATURE_LOGIN:
                 self._log_in(settings, timeout)
         except BaseException:
@@ -101,6 +103,7 @@ class Connection:
             raise
         self._probing = bool(self.limits.features & wire.FEATURE_CLUSTER)
         self._cluster |= self._probing
+        self._recheck_at = self._home.next_recheck()
 
     def _greet_any(self, search: Search, context: ssl.SSLContext | None, name: str | None, timeout: float) -> None:
         """Tries each endpoint at most once, and keeps a connection to the Sender's cluster."""
@@ -212,9 +215,15 @@ class Connection:
         connected, self._socket, self._unread = self._socket, None, b""
         return connected
 
+    def is_outdated(self) -> bool:
+        """Reports whether the owner must connect again, because this may be the wrong cluster."""
+        if self._recheck_at is None:
+            return False
+        return self._identity not in ("", self._home.identity) or time.monotonic() >= self._recheck_at
+
     def is_usable(self) -> bool:
         """Reports whether the connection is open and silent. The broker pushes to a sender only before it closes."""
-        if not self._socket or self._unread:
+        if not self._socket or self._unread or self.is_outdated():
             return False
         self._socket.settimeout(0)
         try:

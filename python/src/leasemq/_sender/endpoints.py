@@ -45,19 +45,34 @@ class Endpoint(NamedTuple):
         raise TimeoutError("timed out")
 
 
-def resolve(addresses: list[tuple[str, int]], timeout: float) -> list[Endpoint]:
-    """Returns the distinct endpoints, in order. In a list, a name whose lookup fails or is slow stays unresolved."""
-    found = {(host, port): [Endpoint(host, port, host if _is_ip(host) else "")] for host, port in addresses}
-    names = [address for address, (endpoint,) in found.items() if not endpoint.ip]
-    if names and len(found) == 1:
-        return _look_up(*names[0])
-    lookups = {_in_thread(partial(_look_up, *address)): address for address in names}
-    if len(names) == len(found):
-        concurrent.futures.wait(lookups, timeout, concurrent.futures.FIRST_COMPLETED)
-    for lookup in concurrent.futures.wait(lookups, min(timeout / 2, _SLOW_LOOKUP_SECONDS)).done:
-        with contextlib.suppress(OSError, UnicodeError):  # connecting reports the error
-            found[lookups[lookup]] = lookup.result()
-    return [endpoint for endpoints in found.values() for endpoint in endpoints]
+class Resolver:
+    """In a list, one name must neither hold up the others nor lose its nodes in an outage of DNS.
+
+    A slow lookup therefore goes on in the background, and the name keeps its last endpoints.
+    """
+
+    def __init__(self) -> None:
+        self.failed: set[tuple[str, int]] = set()  # the names whose latest lookup has failed
+        self._known: dict[tuple[str, int], list[Endpoint]] = {}
+
+    def resolve(self, addresses: list[tuple[str, int]], timeout: float) -> list[Endpoint]:
+        """Returns the distinct endpoints, in order. In a list, a name without known endpoints stays unresolved."""
+        listed = {(host, port): Endpoint(host, port, host if _is_ip(host) else "") for host, port in addresses}
+        names = [address for address, endpoint in listed.items() if not endpoint.ip]
+        if names and len(listed) == 1:
+            return _look_up(*names[0])
+        lookups = [_in_thread(partial(self._refresh, address)) for address in names]
+        if len(names) == len(listed):
+            concurrent.futures.wait(lookups, timeout, concurrent.futures.FIRST_COMPLETED)
+        concurrent.futures.wait(lookups, min(timeout / 2, _SLOW_LOOKUP_SECONDS))
+        return [found for address, endpoint in listed.items() for found in self._known.get(address, [endpoint])]
+
+    def _refresh(self, address: tuple[str, int]) -> None:
+        try:
+            self._known[address] = _look_up(*address)
+            self.failed.discard(address)
+        except (OSError, UnicodeError):
+            self.failed.add(address)
 
 
 def count_nodes(endpoints: Iterable[Endpoint]) -> int:

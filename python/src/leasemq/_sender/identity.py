@@ -12,11 +12,12 @@ import logging
 import time
 from dataclasses import dataclass, field
 
-from .endpoints import Endpoint, count_nodes
+from .endpoints import Endpoint, Resolver, count_nodes
 
 _ELECTION_SECONDS = 3.0  # how long a new Sender waits for silent addresses that could change its choice
 _LEAVE_AFTER_SECONDS = 5.0  # how long a cluster must seem replaced before the Sender leaves it
 _LEAVE_FOR_MINORITY_SECONDS = 600.0  # if few addresses are foreign, the cluster is more likely to be stopped
+_MIN_RECHECK_SECONDS, _MAX_RECHECK_SECONDS = 2.0, 30.0  # between two checks of a doubtful choice
 
 _TOO_FEW = "too few addresses answer to confirm that %s belongs to the intended cluster"
 _log = logging.getLogger("leasemq")
@@ -58,12 +59,24 @@ class Home:
     def __init__(self) -> None:
         self.identity = ""  # empty until a broker has stated one
         self._provisional = True  # until half of the addresses have stated the identity, a majority can overrule it
+        self._left = ""  # the identity that the Sender has had to leave, and to which it returns if it can
+        self._adopted_at = 0.0
+        self.resolver = Resolver()
         self.single_broker: Endpoint | None = None  # where the latest connection went, unless that was a cluster
         self._waiting_since: float | None = None  # for silent addresses, or for a cluster that seems replaced
         self._reported: dict[Endpoint, str] = {}
 
+    def next_recheck(self) -> float | None:
+        """Returns the monotonic time at which a new connection must be replaced, because its cluster may be wrong."""
+        if not self.identity or not (self._provisional or self._left):
+            return None
+        now = time.monotonic()
+        return now + min(max(now - self._adopted_at, _MIN_RECHECK_SECONDS), _MAX_RECHECK_SECONDS)
+
     def is_decided(self, search: Search) -> bool:
         """Reports whether the remaining endpoints cannot change the choice. At least one must have answered."""
+        if self._left:
+            return self._left in search.identities.values() or self._has_majority(search)
         if self._provisional:
             return "" in search.identities.values() or search.is_majority(search.most_stated())
         return bool(self._match(search))
@@ -74,7 +87,9 @@ class Home:
             self._waiting_since = None
             return None
         chosen = search.most_stated()
-        if not (self._provisional and search.is_majority(chosen)):
+        if self._left and self._left in search.identities.values():
+            chosen = next(e for e, identity in search.identities.items() if identity == self._left)
+        elif not (self._provisional and search.is_majority(chosen)):
             if match := self._match(search):
                 chosen = match
             elif not self.identity:
@@ -101,6 +116,10 @@ class Home:
     def _match(self, search: Search) -> Endpoint | None:
         return next((e for e, identity in search.identities.items() if identity in ("", self.identity)), None)
 
+    def _has_majority(self, search: Search) -> bool:
+        match = self._match(search)
+        return match is not None and search.is_majority(match)
+
     def _await_election(self, search: Search, chosen: Endpoint, timeout: float) -> None:
         may_be_electing = search.is_minority(chosen) and search.count_votes(chosen) <= search.count_silent()
         if may_be_electing and not self._has_waited(min(_ELECTION_SECONDS, timeout / 2)):
@@ -114,7 +133,10 @@ class Home:
         if identity == previous:
             self._provisional &= search.is_minority(chosen)
             return
-        self._provisional = search.is_minority(chosen)
+        returns = identity == self._left
+        if returns or not self._provisional:
+            self._left = "" if returns else previous
+        self._provisional, self._adopted_at = not returns and search.is_minority(chosen), time.monotonic()
         if previous:
             _log.warning("moving to another cluster at %s: %s instead of %s", chosen, identity, previous)
         if self._provisional:
@@ -125,9 +147,11 @@ class Home:
         if nodes > 1 and search.unidentified:
             self._waiting_since = None
             return False
+        if self.resolver.failed:
+            return self._has_waited(_LEAVE_FOR_MINORITY_SECONDS)
         if single and (single in search.identities or (nodes == 1 and single not in search.endpoints)):
             return True
-        if single or 2 * count_nodes(search.identities) >= nodes:
+        if single or not search.is_minority(search.most_stated()):
             return self._has_waited(_LEAVE_AFTER_SECONDS)
         return self._has_waited(_LEAVE_FOR_MINORITY_SECONDS)
 

@@ -237,6 +237,8 @@ class _Exchange:
     def advance(self, selector: selectors.BaseSelector, bell: socket.socket | None, seconds: float = math.inf) -> None:
         """Sends what it can, and then waits for one event: an answer, a deadline or the bell."""
         try:
+            if self._socket and not self._in_flight_lookups and self.connection.is_outdated():
+                self._disconnect(selector)
             if time.monotonic() >= self._resume_at:
                 if not self._socket:
                     self._connect(selector)

@@ -113,7 +113,8 @@ class SendQueue:
         # Whether the broker supports a priority is for the thread to check.
         is_plain = len(call.messages) == 1 and message.entry_bytes() <= MAX_REQUEST_BYTES and not message.prioritized
         with self._lock:
-            if not (loan := self._lender.borrow(call) if is_plain else None):
+            may_borrow = is_plain and not self._connection.is_outdated()
+            if not (loan := self._lender.borrow(call) if may_borrow else None):
                 self._submit(call)
                 return None
             answered, request_id = self._answered_up_to(), self._connection.next_request_id()
