@@ -284,7 +284,7 @@ func (m *stepModel) signal(j *stepJob, name, key, value string) protocol.SignalO
 	case j.state == "dead" && (wait.uncaught || wait.corrected) && same != nil && same == wait.signal:
 		same.value, wait.uncaught, wait.corrected = value, false, true
 		return protocol.SignalStored
-	case j.state == "dead" && wait.uncaught && wait.signal != nil && same == nil:
+	case j.state == "dead" && wait.uncaught && wait.signal != nil && same == nil && key == "":
 		j.remove(func(s *modelStep) bool { return s == wait.signal })
 		wait.signal, wait.uncaught = nil, false
 		j.readSignals()

@@ -130,7 +130,7 @@ var statMetrics = []statMetric{
 	{stat: "suspensions", metric: "leasemq_suspensions_total", help: "Times that a job was suspended to wait for one of its steps."},
 	{stat: "steps_added", metric: "leasemq_steps_added_total", help: "Steps and children that jobs have stored."},
 	{stat: "signals", metric: "leasemq_signals_total", help: "Signals that were stored for jobs."},
-	{stat: "signals_unread", metric: "leasemq_signals_unread_total", help: "Signals that their job had not read when it finished, and mistyped ones that a signal with another key has replaced."},
+	{stat: "signals_unread", metric: "leasemq_signals_unread_total", help: "Signals that their job had not read when it finished, and mistyped ones that a signal without their key has replaced."},
 	{stat: "steps_finished", metric: "leasemq_steps_finished", help: "Steps of finished jobs that can still be listed."},
 	{stat: "results_stored", metric: "leasemq_results_stored_total", help: "Results that were stored with an ack."},
 	{stat: "results_discarded", metric: "leasemq_results_discarded_total",

@@ -399,7 +399,7 @@ paths:
       description: |
         Stores the body for the job's wait for that name, and resumes the job if it is waiting. The job may be open or
         dead, and need not have reached its wait. The first signal with a name and a key wins, so the request is safe to
-        repeat. If the job has died of a mistyped signal, the new one replaces it. The request
+        repeat. If the job has died of a mistyped signal, one with the same key or none replaces it. The request
         needs the right `signal` on the topic.
       parameters:
         - $ref: "#/components/parameters/Topic"

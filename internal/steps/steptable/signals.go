@@ -64,8 +64,11 @@ func (t *Table) DecideSignal(p codec.JobPlace, name, key string, nowMs int64) Si
 	if i := t.newestWait(t.findJob(p), NameHash(name)); i != 0 {
 		wait = *t.steps.Rows.At(i)
 	}
-	switch same := t.findStep(p, d.Record.Hash); {
-	case wait.canReplaceSignal(same) && t.world.LookAtJob(p).Progress == lease.Dead: // a running job may have read it after all
+	same := t.findStep(p, d.Record.Hash)
+	// A new key is another event, whose sender knows nothing of the mistake. A running job may have read the signal after all.
+	mayCorrect := (same != 0 || key == "") && t.world.LookAtJob(p).Progress == lease.Dead
+	switch {
+	case mayCorrect && wait.canReplaceSignal(same):
 		d.Record.Op, d.IsAwaited, d.Displaces = codec.StepReplace, true, same == 0
 	case same != 0:
 		d.Outcome = protocol.SignalDuplicate
