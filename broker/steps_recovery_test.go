@@ -95,6 +95,19 @@ func TestAnOldWorkerGetsOnlyTheStepsThatItCanRead(t *testing.T) {
 	}
 }
 
+func TestTheHolderSeesASignalThatPrecedesItsWait(t *testing.T) {
+	t.Parallel()
+	r := newRecoveryRig(t, nil)
+	id := r.c.sendBodies("t", "job")[0].MessageID
+	receipt := r.takeOne()
+	r.signal(id, "stop", "", "early")
+	var a protocol.ListStepsAnswer
+	r.c.ok(protocol.OpListSteps, 0, &protocol.ListStepsRequest{Group: "t", Topic: "t", MaxValueBytes: 9, Receipt: receipt}, &a)
+	if len(a.Rows) != 1 || string(a.Rows[0].Value) != "early" {
+		t.Errorf("the holder gets the steps %+v", a.Rows)
+	}
+}
+
 func TestOnlyASavedStepResetsTheFailuresOfItsJob(t *testing.T) {
 	t.Parallel()
 	r := newRecoveryRig(t, nil)

@@ -105,7 +105,7 @@ func (c *Client) ListSteps(ctx context.Context, o StepsOptions) (JobSteps, error
 }
 
 // ListSteps is Client.ListSteps for the holder of a job. name is as in StepsOptions. The list omits failures
-// that are not final, and signals that no wait has read.
+// that are not final, and may omit repeated signals that no wait has read.
 //
 // Errors: those of SaveCheckpoint; ErrTooLarge if the results of its children have filled the job far beyond its limit.
 func (d *Delivery) ListSteps(ctx context.Context, name string) (JobSteps, error) {

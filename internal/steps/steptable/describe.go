@@ -20,6 +20,7 @@ type Step struct {
 	MisroutedTopic uint32  // of a child that keeps a gather open, if only other groups than the child's read it
 
 	Uncaught, KeepOpen, Unread bool // as in protocol.StepDetail
+	Early                      bool // it is a signal without a key, and no step has its name yet
 
 	// These fields are set for a step with a child.
 	Child   codec.ChildPlace
@@ -117,6 +118,7 @@ func (t *Table) describe(i uint32, nowMs int64) Step {
 		x.Signal = t.records(s.link)
 	case s.kind == protocol.StepSignal:
 		x.Unread = s.link == 0
+		x.Early = s.signalName() == s.hash&^signalBit && t.findStep(x.Job, s.signalName()) == 0
 	case s.kind == protocol.StepGather:
 		if x.State, x.EndedMs = t.stateOfGather(i); x.State == protocol.StepOpen {
 			x.MisroutedTopic = t.misroutedTopic(i)

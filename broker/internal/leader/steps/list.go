@@ -105,9 +105,10 @@ func RefuseLease(o *request.Request, status protocol.Status, reason protocol.Rea
 	o.Why.Reason = reason
 }
 
-// omits reports whether the page leaves a step out. The holder of a job gets only what its code has seen.
+// omits reports whether the page leaves a step out. Workers of 0.6 pair waits and signals by name, so the holder of a job
+// gets no unread signal that it could take for the value of a wait.
 func (p *page) omits(s *steptable.Step) bool {
-	return p.forHolder && (s.IsNote() || s.Unread)
+	return p.forHolder && (s.IsNote() || s.Unread && !s.Early)
 }
 
 func (p *page) add(s *steptable.Step, user *access.User, nowMs int64) {
