@@ -88,7 +88,7 @@ func BenchmarkSendKeyed(b *testing.B) {
 	const batch, batchesPerSecond = 100, 50
 	for _, jobs := range []string{"finished", "backlog"} {
 		b.Run(jobs, func(b *testing.B) {
-			r := benchRig(b)
+			r := newRig(b, func(o *Options) { o.Verify, o.SegmentBytes, o.RingBytes = false, 64<<20, 16<<20 })
 			c := r.dial()
 			c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "jobs", Queues: 8, UniqueKeyMs: 20_000}, nil)
 			c.register("g", "worker")
@@ -113,6 +113,9 @@ func BenchmarkSendKeyed(b *testing.B) {
 				if r.advance(time.Second); jobs == "finished" {
 					c.reset(&protocol.ResetGroupRequest{Group: "g", Topic: "jobs", To: protocol.ResetToLatest})
 				}
+			}
+			if n := r.e.node.State.Stored.Keys(); n > 110_000 {
+				b.Errorf("%d keys have not been evicted", n)
 			}
 		})
 	}
