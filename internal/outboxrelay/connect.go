@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/url"
+	"regexp"
 	"strings"
 	"sync/atomic"
 
@@ -15,6 +16,8 @@ import (
 )
 
 const maxURLFileBytes = 64 << 10
+
+var wrappedParameters = regexp.MustCompile(`(?m)^\s*([?&]|(ssl|tls)[\w-]*=)`)
 
 // ReadURL returns the first line of a file that is neither empty nor a comment, without quotes. It accepts the byte
 // order marks of UTF-8 and UTF-16, which editors on Windows write.
@@ -27,6 +30,9 @@ func ReadURL(file io.Reader) (string, error) {
 		return "", fmt.Errorf("it has more than %d bytes, which is too long for a URL", maxURLFileBytes)
 	}
 	content, _, _ = transform.Bytes(unicode.BOMOverride(transform.Nop), content)
+	if wrappedParameters.Match(content) { // they may ask for security
+		return "", errors.New("the URL and its parameters must be on one line")
+	}
 	for line := range strings.Lines(string(content)) {
 		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
 			continue

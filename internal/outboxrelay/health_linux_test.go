@@ -148,6 +148,10 @@ func urlOfApplication(t *testing.T, s *shop) {
 	accepted := []string{
 		"postgresql+psycopg://" + rest + "?keepalives=1&keepalives_idle=30&gssencmode=disable",
 		"postgresql+asyncpg://" + rest + "?ssl=prefer&gssencmode=prefer", "postgresql://" + rest + "?schema=public&pgbouncer=true",
+		strings.Replace(s.url, "127.0.0.1", "localhost", 1) + "?hostaddr=127.0.0.1",
+	}
+	if s.server.Kind == testdb.Postgres { // PgBouncer refuses options
+		accepted = append(accepted, s.url+"?options=-c+search_path%3Dpublic")
 	}
 	insecure := s.url + "?ssl=require" // the server has no certificate that the system trusts
 	if s.server.SpeaksMySQL() {

@@ -50,7 +50,7 @@ func connectPostgres(text string, hosts *hostMemory) (driver.Connector, error) {
 		invalid.ConnString = "..." // pgx does not promise to find the password in it
 	}
 	if err == nil {
-		err = keepServerSettings(config.RuntimeParams)
+		err = cmp.Or(useHostAddr(config), keepServerSettings(config.RuntimeParams))
 	}
 	if err != nil {
 		return nil, err
@@ -59,16 +59,36 @@ func connectPostgres(text string, hosts *hostMemory) (driver.Connector, error) {
 	config.RuntimeParams["client_encoding"] = "UTF8"
 	config.RuntimeParams["application_name"] = cmp.Or(config.RuntimeParams["application_name"], "leasemq outbox relay")
 	config.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite // a standby is of no use to the relay
-	if slices.ContainsFunc(config.Fallbacks, func(f *pgconn.FallbackConfig) bool { return f.Host != config.Host || f.Port != config.Port }) {
+	if hasSeveralHosts(config) {
 		config.ConnectTimeout = cmp.Or(config.ConnectTimeout, hostTimeout)
 	}
 	return &postgresConnector{config, hosts}, nil
+}
+
+func hasSeveralHosts(config *pgx.ConnConfig) bool {
+	return slices.ContainsFunc(config.Fallbacks, func(f *pgconn.FallbackConfig) bool { return f.Host != config.Host || f.Port != config.Port })
+}
+
+// useHostAddr applies libpq's hostaddr, which replaces the look-up of the host's name. TLS still verifies that name.
+func useHostAddr(config *pgx.ConnConfig) error {
+	address := config.RuntimeParams["hostaddr"]
+	if delete(config.RuntimeParams, "hostaddr"); address == "" {
+		return nil
+	}
+	if network, _ := pgconn.NetworkAddress(config.Host, config.Port); network != "tcp" || hasSeveralHosts(config) || net.ParseIP(address) == nil {
+		return errors.New("hostaddr must be one IP address, and the URL must name one host")
+	}
+	config.LookupFunc = func(context.Context, string) ([]string, error) { return []string{address}, nil }
+	return nil
 }
 
 // keepServerSettings removes the parameters that belong to other clients. pgx sends all that it does not know to the server.
 func keepServerSettings(parameters map[string]string) error {
 	if schema := parameters["schema"]; schema != "" && schema != "public" { // Prisma's name
 		parameters["search_path"] = pgx.Identifier{schema}.Sanitize()
+	}
+	if options := parameters["options"]; strings.HasPrefix(options, "-c+") { // SQLAlchemy writes a space as +
+		parameters["options"] = strings.ReplaceAll(options, "+", " ")
 	}
 	for name, value := range parameters {
 		harmless, concernsSecurity := unsupportedSecurity[name]

@@ -42,6 +42,9 @@ func TestTheURLIsReadAsEditorsSaveIt(t *testing.T) {
 			t.Errorf("%q is read as %q, %v", content, got, err)
 		}
 	}
+	if _, err := ReadURL(strings.NewReader("url\n?sslmode=require")); err == nil {
+		t.Error("a parameter on the second line is ignored")
+	}
 }
 
 func TestTheRelayDecodesWhatNewRowEncodes(t *testing.T) {
