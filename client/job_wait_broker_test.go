@@ -165,21 +165,22 @@ func TestWaitReturnsTheResultOfAHandler(t *testing.T) {
 	withClient(t, func(t *testing.T, h *house, c *client.Client) {
 		job := sendJob(t, c, client.Message{Body: []byte("hello"), UniqueKey: "k"})
 		byID, byKey := follow(t, c, client.JobRef{ID: job.ID}), follow(t, c, client.JobRef{Topic: "jobs", UniqueKey: "k"})
-		time.Sleep(11 * time.Minute) // no group reads the topic yet, and the topic forgets the key
+		time.Sleep(11 * time.Minute) // no group reads the topic yet, and the key expires
 		sendJob(t, c, client.Message{})
-		follow(t, c, client.JobRef{Topic: "jobs", UniqueKey: "k"}).fails(t, client.ErrMessageNotFound, `does not remember the unique key "k"`)
+		late := follow(t, c, client.JobRef{Topic: "jobs", UniqueKey: "k"})
 
 		r := start(c, client.ConsumerOptions{}, func(_ context.Context, d *client.Delivery) error {
 			body, _ := d.Body()
 			return errors.Join(d.Emit(body), d.SetResult(bytes.ToUpper(body)))
 		})
 		defer r.stop(t)
-		for _, f := range []*follower{byID, byKey, follow(t, c, job)} {
+		for _, f := range []*follower{byID, byKey, late, follow(t, c, job)} {
 			f.returns(t, "HELLO")
 			if f.shows(t, "hello", 0); f.end.OutputIncomplete || f.end.Group != "group" || f.end.ID != job.ID {
 				t.Errorf("%+v", f.end)
 			}
 		}
+		follow(t, c, client.JobRef{Topic: "jobs", UniqueKey: "k"}).fails(t, client.ErrMessageNotFound, `does not remember the unique key "k"`)
 	})
 }
 
