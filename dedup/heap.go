@@ -23,8 +23,10 @@ func (t *Table) heapAdd(slot uint32) {
 func (t *Table) heapUpdate(slot uint32) {
 	k := t.topics.At(slot)
 	i := int(k.heapIndex)
-	t.expiry[i].expiresMs = t.keys.At(k.list.head).expiresMs
-	t.heapFix(i)
+	if expiresMs := t.keys.At(k.list.head).expiresMs; expiresMs != t.expiry[i].expiresMs {
+		t.expiry[i].expiresMs = expiresMs
+		t.heapFix(i)
+	}
 }
 
 // heapRemove removes the topic in slot from the expiry heap.

@@ -238,7 +238,28 @@ func (t *Table) evictKeys(wallMs int64) {
 		if len(t.expiry) == 0 || t.expiry[0].expiresMs > wallMs {
 			return
 		}
-		t.expireKey(t.topics.At(t.expiry[0].slot).list.head)
+		oldest := t.topics.At(t.expiry[0].slot).list.head
+		if t.evictions++; t.evictions%prefetchKeys == 0 {
+			t.prefetchChains(oldest)
+		}
+		t.expireKey(oldest)
+	}
+}
+
+const prefetchKeys = 16
+
+// prefetchChains reads the index for the keys from i on, which expire next. The CPU overlaps these cache misses, which
+// each eviction would otherwise wait for alone.
+func (t *Table) prefetchChains(i uint32) {
+	var tags, firsts [prefetchKeys]uint32
+	for n := 0; n < prefetchKeys && i != 0; n, i = n+1, t.keys.At(i).next {
+		tags[n] = t.index.link(i).tag
+	}
+	for n, tag := range tags {
+		firsts[n] = *t.index.bucket(tag)
+	}
+	for _, first := range firsts {
+		t.prefetched += t.index.link(first).next
 	}
 }
 

@@ -141,6 +141,8 @@ type Table struct {
 	byTopic map[uint32]uint32 // slot in topics, by topic id
 	// firstDropped heads the list of dropped topics whose keys have not been freed yet. No lookup finds those keys.
 	firstDropped  uint32
+	evictions     uint32
+	prefetched    uint32 // keeps the compiler from omitting the reads of prefetchChains
 	lastTopic     uint32 // topic id of the latest lookup
 	lastTopicSlot uint32 // slot of lastTopic, or 0 if the cache is empty
 
