@@ -73,12 +73,16 @@ func TestASingleBrokerIsNotReadyWhileItsFlushHangs(t *testing.T) {
 			}
 			wantAfter(time.Minute, s.ready, http.StatusOK)
 			disk.hangs.Store(true)
-			go send(t, c, "t", 1)
+			written := make(chan error, 1)
+			go func() { written <- c.CreateTopic(t.Context(), "t", 1) }()
 			wantAfter(4*time.Second, s.ready, http.StatusOK)
 			wantAfter(3*time.Second, s.ready, http.StatusServiceUnavailable)
 			wantAfter(0, s.health, http.StatusOK)
 			disk.hangs.Store(false)
 			wantAfter(time.Second, s.ready, http.StatusOK)
+			if err := <-written; err != nil {
+				t.Error(err)
+			}
 		})
 	}
 }
