@@ -1,7 +1,11 @@
 package gateway
 
 import (
+	"bytes"
 	"crypto/tls"
+	"encoding/base64"
+	"encoding/binary"
+	"hash/crc32"
 	"io"
 	"strings"
 	"testing"
@@ -13,6 +17,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/gateway/bridge"
+	"github.com/leasemq/leasemq/internal/gateway/grpcapi"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -47,7 +53,7 @@ func TestSizeLimits(t *testing.T) {
 			w.Errorf("a request of 8 MiB returned %v", err)
 		}
 
-		many := &wire.SendRequest{Messages: make([]*wire.Message, maxOtherBytes)}
+		many := &wire.SendRequest{Messages: make([]*wire.Message, grpcapi.MaxOtherBytes)}
 		if err := c.try("SendMessage", many, new(wire.SendReply)); !strings.Contains(err.Error(), "1024 messages") {
 			w.Errorf("a send of empty messages returned %v", err)
 		}
@@ -71,7 +77,7 @@ func TestInvalidMessageRefusesItsWholeRequest(t *testing.T) {
 			wire.Code_BAD_TAG:           func(m *wire.Message) { m.Header.Tag = &long },
 			wire.Code_BAD_MESSAGE_GROUP: func(m *wire.Message) { m.Header.MessageGroup = &long },
 			wire.Code_KIND_CONFLICT:     func(m *wire.Message) { m.Header.Kind = 5 },
-			wire.Code_BAD_PROPERTY:      func(m *wire.Message) { m.Properties = map[string]string{propertyGzip: ""} },
+			wire.Code_BAD_PROPERTY:      func(m *wire.Message) { m.Properties = map[string]string{"leasemq-rmq-gzip": ""} },
 			wire.Code_PROPERTIES_TOO_LARGE: func(m *wire.Message) {
 				m.Properties = map[string]string{"p": strings.Repeat(long, 64)}
 			},
@@ -133,15 +139,15 @@ func TestChangedHandleIsRefused(t *testing.T) {
 			handles = append(handles, string(text), m.Header.GetHandle()[:i])
 		}
 		// These have a correct checksum, so the broker must refuse them.
-		for i := range 2 {
-			h, err := parseHandle(m.Header.GetHandle())
-			w.check(err)
-			if i == 0 {
-				h.receipt[20] ^= 1
-			} else {
-				h.consumer = "b"
-			}
-			handles = append(handles, h.String())
+		b, err := base64.RawURLEncoding.DecodeString(m.Header.GetHandle())
+		w.check(err)
+		b = b[:len(b)-crc32.Size]
+		inReceipt, inConsumerID := 27, len(b)-1
+		for _, i := range []int{inReceipt, inConsumerID} {
+			forged := bytes.Clone(b)
+			forged[i] ^= 3
+			forged = binary.LittleEndian.AppendUint32(forged, crc32.ChecksumIEEE(forged))
+			handles = append(handles, base64.RawURLEncoding.EncodeToString(forged))
 		}
 		for _, text := range handles {
 			changed := proto.CloneOf(m)
@@ -185,7 +191,7 @@ func TestClientThatNeverReadsLosesItsMessages(t *testing.T) {
 		heir.sendBodies(body)
 		deaf.startPoll(receiveRequest(6*time.Hour, time.Minute))
 		time.Sleep(time.Second)
-		if got := heir.receive(time.Hour, callTimeout); len(got) != 1 || got[0].Header.GetAttempt() != 1 {
+		if got := heir.receive(time.Hour, bridge.CallTimeout); len(got) != 1 || got[0].Header.GetAttempt() != 1 {
 			w.Errorf("the other consumer received %d messages, want the first attempt of one", len(got))
 		}
 		g.wantLog("does not read")
@@ -202,7 +208,7 @@ func TestTelemetryStreamThatIsNeverReadIsClosed(t *testing.T) {
 			w.check(stream.SendMsg(settings))
 		}
 		g.client("other").sendBodies("not held up")
-		time.Sleep(2 * callTimeout)
+		time.Sleep(2 * bridge.CallTimeout)
 		var err error
 		for n := 0; err == nil && n < answers; n++ {
 			err = stream.RecvMsg(new(wire.Command))
@@ -273,17 +279,4 @@ func TestErrorsOfTheKeyFileNameTheLineAndNoSecret(t *testing.T) {
 			t.Errorf("ParseKeys(%q) returned %v, want %q", text, err, want)
 		}
 	}
-}
-
-func FuzzParseHandle(f *testing.F) {
-	f.Add(handle{push: true, ordinal: 7, receipt: []byte("receipt"), consumer: "a"}.String())
-	f.Fuzz(func(t *testing.T, text string) {
-		h, err := parseHandle(text)
-		if err != nil {
-			return
-		}
-		if again, err := parseHandle(h.String()); err != nil || again.String() != h.String() {
-			t.Errorf("%q does not survive being written and read: %v", text, err)
-		}
-	})
 }

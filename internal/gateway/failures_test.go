@@ -9,6 +9,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/gateway/grpcapi"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -173,7 +174,7 @@ func TestShutdownAnswersLongPolls(t *testing.T) {
 			stopped <- time.Since(began)
 		})
 		w.wantBodies(c.receive(time.Hour, time.Minute))
-		if took := <-stopped; took > 2*popWait {
+		if took := <-stopped; took > 2*grpcapi.PopWait {
 			w.Errorf("the shutdown ended after %v", took)
 		}
 		if code := g.get("/healthz").Code; code != http.StatusServiceUnavailable {

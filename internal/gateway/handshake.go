@@ -2,92 +2,96 @@ package gateway
 
 import (
 	"bytes"
-	"errors"
+	"context"
+	"crypto/tls"
 	"io"
 	"net"
-	"sync"
-
-	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/credentials/insecure"
-
-	"github.com/leasemq/leasemq/internal/system/loginlimit"
+	"time"
 )
 
 // The first byte of a connection tells its protocol.
 const (
-	firstOfTLS   = 0x16 // a handshake record
-	firstOfHTTP2 = 'P'  // of "PRI * HTTP/2.0"
-	firstOfV4    = 0x00 // the high byte of the length of a RocketMQ 4 frame
+	firstOfTLS     = 0x16 // a handshake record
+	firstOfHTTP2   = 'P'  // of "PRI * HTTP/2.0"
+	firstOfClassic = 0x00 // the high byte of the length of a frame
 )
 
-// handshaker serves TLS and plaintext on one port, because some clients default to TLS and others to plaintext.
-type handshaker struct {
-	credentials.TransportCredentials // of TLS
-	g                                *Gateway
-}
+const (
+	handshakeTimeout = 10 * time.Second
+	alpnHTTP2        = "h2"
+)
 
-func newHandshaker(g *Gateway) handshaker { return handshaker{credentials.NewTLS(g.opts.TLS), g} }
-
-func (h handshaker) Clone() credentials.TransportCredentials { return h }
-
-func (h handshaker) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	first := make([]byte, 1)
-	if _, err := io.ReadFull(raw, first); err != nil {
-		return nil, nil, err
+// dispatch passes a new connection to its protocol. TLS and plaintext share the port, because some clients default to
+// TLS and others to plaintext.
+func (g *Gateway) dispatch(raw net.Conn) {
+	raw.SetDeadline(time.Now().Add(handshakeTimeout))
+	stop := context.AfterFunc(g.Serving, func() { raw.Close() })
+	conn, first, err := peek(raw)
+	secure := first == firstOfTLS
+	if secure {
+		conn, first, err = g.startTLS(conn)
 	}
-	conn := newClientConn(raw, first)
-	from := conn.RemoteAddr().String()
-	var reason string
+	stop()
+	raw.SetDeadline(time.Time{})
 	switch {
-	case first[0] == firstOfTLS:
-		secured, info, err := h.TransportCredentials.ServerHandshake(conn)
-		if err == nil {
-			return secured, connInfo{info, conn}, nil
-		}
-		reason = "tls"
-		h.g.log.Warn("a TLS handshake failed", "from", from, "error", err)
-	case first[0] == firstOfHTTP2 && h.g.opts.Plaintext:
-		plain, info, err := insecure.NewCredentials().ServerHandshake(conn)
-		return plain, connInfo{info, conn}, err
-	case first[0] == firstOfHTTP2:
-		reason = "plaintext"
-		h.g.log.Warn("refused a client without TLS: enable TLS in the client, or set --allow-plaintext", "from", from)
-	case first[0] == firstOfV4:
-		reason = "rocketmq4"
-		h.g.log.Warn("refused a client that speaks the remoting protocol of RocketMQ 4: use a gRPC client of version 5",
-			"from", from)
+	case err != nil:
+		raw.Close()
+	case first == firstOfClassic:
+		g.refuse(raw, "rocketmq4", "refused a client that speaks the remoting protocol of RocketMQ 4")
+	case first != firstOfHTTP2:
+		g.refuse(raw, "protocol", "refused a connection that is not gRPC")
+	case !secure && !g.Options.Plaintext:
+		g.refuse(raw, "plaintext", "refused a client without TLS: enable TLS in the client, or set --allow-plaintext")
 	default:
-		reason = "protocol"
-		h.g.log.Warn("refused a connection that is not gRPC", "from", from)
+		g.grpc.Accept(conn)
 	}
-	h.g.metrics.refusedConnections.WithLabelValues(reason).Inc()
-	return nil, nil, errors.New("connection refused: " + reason)
 }
 
-// clientConn is the connection of a client.
-type clientConn struct {
+// startTLS returns the decrypted connection and its first byte.
+func (g *Gateway) startTLS(raw net.Conn) (net.Conn, byte, error) {
+	conn := tls.Server(raw, g.tls)
+	if err := conn.Handshake(); err != nil {
+		g.refuse(raw, "tls", "a TLS handshake failed", "error", err)
+		return nil, 0, err
+	}
+	if conn.ConnectionState().NegotiatedProtocol == alpnHTTP2 {
+		return conn, firstOfHTTP2, nil
+	}
+	return peek(conn)
+}
+
+func (g *Gateway) refuse(conn net.Conn, reason, line string, details ...any) {
+	g.Log.Warn(line, append([]any{"from", conn.RemoteAddr().String()}, details...)...)
+	g.Metrics.RefusedConnections.WithLabelValues(reason).Inc()
+	conn.Close()
+}
+
+// offerHTTP2 returns a copy of config that negotiates HTTP/2, as gRPC clients require.
+func offerHTTP2(config *tls.Config) *tls.Config {
+	if config == nil {
+		return nil
+	}
+	offering := config.Clone()
+	offering.NextProtos = []string{alpnHTTP2}
+	if config.GetConfigForClient != nil {
+		offering.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+			current, err := config.GetConfigForClient(hello)
+			return offerHTTP2(current), err
+		}
+	}
+	return offering
+}
+
+// peek returns the first byte of conn, and a connection that still begins with it.
+func peek(conn net.Conn) (net.Conn, byte, error) {
+	first := make([]byte, 1)
+	_, err := io.ReadFull(conn, first)
+	return &peekedConn{conn, io.MultiReader(bytes.NewReader(first), conn)}, first[0], err
+}
+
+type peekedConn struct {
 	net.Conn
-	r          io.Reader // begins with the bytes that the handshake has read ahead
-	closed     chan struct{}
-	markClosed func()
-	proven     loginlimit.Proven // by the name of the access key
+	r io.Reader
 }
 
-func newClientConn(raw net.Conn, readAhead []byte) *clientConn {
-	c := &clientConn{Conn: raw, r: io.MultiReader(bytes.NewReader(readAhead), raw), closed: make(chan struct{})}
-	c.markClosed = sync.OnceFunc(func() { close(c.closed) })
-	return c
-}
-
-func (c *clientConn) Read(b []byte) (int, error) { return c.r.Read(b) }
-
-func (c *clientConn) Close() error {
-	c.markClosed()
-	return c.Conn.Close()
-}
-
-// connInfo tells the handler of a call on which connection the call has arrived.
-type connInfo struct {
-	credentials.AuthInfo
-	conn *clientConn
-}
+func (c *peekedConn) Read(b []byte) (int, error) { return c.r.Read(b) }

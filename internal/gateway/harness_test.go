@@ -28,6 +28,8 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/gateway/bridge"
+	"github.com/leasemq/leasemq/internal/gateway/grpcapi"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -39,6 +41,8 @@ import (
 const (
 	testTopic = "orders"
 	testGroup = "billing"
+	// languageNode is what the Node.js client calls itself.
+	languageNode = "HTTP"
 	// requestTimeout is the default of the official clients.
 	requestTimeout = 3 * time.Second
 )
@@ -105,7 +109,7 @@ func (w *world) dialAs(login client.Login) *client.Client {
 
 // createGroup creates testGroup with the gateway's rules, as changed by edit.
 func (w *world) createGroup(edit func(*client.GroupOptions)) {
-	o := newGroup
+	o := bridge.NewGroup
 	edit(&o)
 	w.check(w.admin.CreateGroupWith(w.Context(), testGroup, o))
 }
@@ -263,7 +267,7 @@ func (c *testClient) context() context.Context {
 func (c *testClient) try(method string, request, answer any) error {
 	ctx, cancel := context.WithTimeout(c.context(), requestTimeout)
 	defer cancel()
-	return c.conn.Invoke(ctx, "/"+serviceName+"/"+method, request, answer)
+	return c.conn.Invoke(ctx, "/"+grpcapi.ServiceName+"/"+method, request, answer)
 }
 
 func (c *testClient) call(method string, request any) *wire.Status {
@@ -276,7 +280,7 @@ func (c *testClient) call(method string, request any) *wire.Status {
 func (c *testClient) open(ctx context.Context, method string) grpc.ClientStream {
 	c.w.Helper()
 	kind := &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}
-	stream, err := c.conn.NewStream(ctx, kind, "/"+serviceName+"/"+method)
+	stream, err := c.conn.NewStream(ctx, kind, "/"+grpcapi.ServiceName+"/"+method)
 	c.w.check(err)
 	return stream
 }

@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/leasemq/leasemq/internal/gateway/bridge"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
 )
 
@@ -49,7 +50,7 @@ func TestOpenTransactionIsCheckedAfterItsProducerAndGatewayHaveDied(t *testing.T
 	inWorld(t, func(w *world, g *testGateway) {
 		sender := g.client("sender")
 		half, delayed := sender.half("open"), sender.message("delayed")
-		delayed.Header.DeliverAt = timestamppb.New(time.Now().Add(transactionDelay - time.Minute))
+		delayed.Header.DeliverAt = timestamppb.New(time.Now().Add(bridge.TransactionDelay - time.Minute))
 		sender.send(half)
 		sender.send(delayed)
 		began := time.Now()

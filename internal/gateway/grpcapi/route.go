@@ -1,4 +1,4 @@
-package gateway
+package grpcapi
 
 import (
 	"cmp"
@@ -25,10 +25,10 @@ func (g *Gateway) assignment(_ context.Context, c caller, r *wire.AssignmentRequ
 	queues, err := queuesOf(r.Topic, r.Endpoints, c.language)
 	group, groupErr := groupName(r.Group)
 	if err := cmp.Or(groupErr, err); err != nil {
-		g.reportRefusal(c, r.Group, r.Topic, statusOf(err))
+		g.ReportRefusal(c.Upstream, c.id, r.Group.GetName(), r.Topic.GetName(), err)
 		return nil, err
 	}
-	if x := g.consumers.find(consumerKey{c.upstream, group, c.id}); x != nil {
+	if x := g.consumers.find(consumerKey{c.Upstream, group, c.id}); x != nil {
 		x.pushed.noteCall(c.via)
 	}
 	answer := &wire.AssignmentReply{Status: statusOK}

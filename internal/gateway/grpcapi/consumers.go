@@ -1,4 +1,4 @@
-package gateway
+package grpcapi
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/gateway/bridge"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
 )
 
@@ -31,13 +32,14 @@ const (
 var errTerminated = refuse(wire.Code_BAD_HANDLE, "the consumer has shut down, which released its messages")
 
 type consumerKey struct {
-	upstream  *upstream
+	upstream  *bridge.Upstream
 	group, id string
 }
 
 // consumer is what this gateway knows about one client in one group.
 type consumer struct {
 	consumerKey
+	g           *Gateway
 	registering *semaphore.Weighted
 	pushed      pushedReplies
 
@@ -56,6 +58,7 @@ type consumer struct {
 }
 
 type consumerTable struct {
+	g   *Gateway
 	mu  sync.Mutex
 	all map[consumerKey]*consumer
 }
@@ -65,11 +68,11 @@ type consumerTable struct {
 func (t *consumerTable) acquire(c caller, group, id string) *consumer {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	key := consumerKey{c.upstream, group, id}
+	key := consumerKey{c.Upstream, group, id}
 	x := t.all[key]
 	if x == nil {
 		x = &consumer{
-			consumerKey: key, registering: semaphore.NewWeighted(1), streams: map[*telemetryStream]bool{},
+			consumerKey: key, g: t.g, registering: semaphore.NewWeighted(1), streams: map[*telemetryStream]bool{},
 			info: "RocketMQ client",
 		}
 		t.all[key] = x
@@ -145,10 +148,10 @@ func (t *consumerTable) attach(ctx context.Context, x *consumer) (*client.Sessio
 	case s != nil && s.Err() == nil:
 		return s, nil
 	}
-	if _, err := x.upstream.rules(ctx, x.group); err != nil { // creates the group
+	if _, err := x.upstream.Rules(ctx, x.group); err != nil { // creates the group
 		return nil, err
 	}
-	s, err := x.upstream.conn.Load().Register(ctx, x.group,
+	s, err := x.upstream.Connected().Register(ctx, x.group,
 		client.RegisterOptions{ConsumerID: x.id, ClientInfo: info, Shared: true})
 	if err == nil {
 		t.update(func() { x.session = s })
@@ -199,15 +202,15 @@ func (g *Gateway) watchConsumers() {
 		default:
 			x.ending = true
 			detachedAt := x.detachedAt
-			g.background.Go(func() { g.endIfAbandoned(x, detachedAt) })
+			g.Background.Go(func() { g.endIfAbandoned(x, detachedAt) })
 		}
 	}
 }
 
 // gracePeriod is long enough for the client to reconnect, and for another gateway to send a heartbeat.
 func (x *consumer) gracePeriod() time.Duration {
-	if rules := x.upstream.lastRules(x.group); rules != nil {
-		return max(x.grace, milliseconds(rules.HeartbeatMs)+3*silenceMargin)
+	if rules := x.upstream.LastRules(x.group); rules != nil {
+		return max(x.grace, bridge.Milliseconds(rules.HeartbeatMs)+3*silenceMargin)
 	}
 	return x.grace
 }
@@ -221,13 +224,13 @@ func (g *Gateway) endIfAbandoned(x *consumer, detachedAt time.Time) {
 			delete(t.all, x.consumerKey)
 		}
 	})
-	conn := x.upstream.conn.Load()
+	conn := x.upstream.Connected()
 	if conn == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(g.serving, shortGrace)
+	ctx, cancel := context.WithTimeout(g.Serving, shortGrace)
 	defer cancel()
-	leases, abandoned := conn.silentSince(ctx, x.group, x.id, detachedAt.Add(silenceMargin))
+	leases, abandoned := silentSince(ctx, conn, x.group, x.id, detachedAt.Add(silenceMargin))
 	if !abandoned || x.registering.Acquire(ctx, 1) != nil {
 		return
 	}
@@ -237,14 +240,15 @@ func (g *Gateway) endIfAbandoned(x *consumer, detachedAt time.Time) {
 	}
 	s, err := conn.Register(ctx, x.group, client.RegisterOptions{ConsumerID: x.id, Shared: true})
 	if err == nil && s.Close(ctx) == nil {
-		g.metrics.endedSessions.Inc()
-		g.log.Warn("ended the session of a consumer that has disappeared",
+		g.Metrics.EndedSessions.Inc()
+		g.Log.Warn("ended the session of a consumer that has disappeared",
 			"group", x.group, "consumer", x.id, "released", leases)
 	}
 }
 
 // silentSince reports whether a consumer has a session that has been silent since a time, and how many leases it has.
-func (c *connection) silentSince(ctx context.Context, group, id string, since time.Time) (leases int, silent bool) {
+func silentSince(ctx context.Context, c *bridge.Connection, group, id string,
+	since time.Time) (leases int, silent bool) {
 	for status, err := range c.Sessions(ctx, group) {
 		if err != nil {
 			break
@@ -281,10 +285,10 @@ func (g *Gateway) attachAndRelease(x *consumer) {
 		return
 	}
 	x.attaching = true
-	g.background.Go(func() {
+	g.Background.Go(func() {
 		defer t.update(func() { x.attaching, x.users = false, x.users-1 })
 		for again := true; again; {
-			ctx, cancel := context.WithTimeout(g.serving, silenceLimit)
+			ctx, cancel := context.WithTimeout(g.Serving, silenceLimit)
 			t.attach(ctx, x)
 			timedOut := errors.Is(ctx.Err(), context.DeadlineExceeded)
 			cancel()

@@ -1,4 +1,4 @@
-package gateway
+package grpcapi
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/gateway/bridge"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
 )
 
@@ -86,7 +87,7 @@ func repeatsFailedReceives(language, version string) bool {
 // keepLeases looks after the leases of a written reply until they end, or until the gateway shuts down. It releases the
 // consumer's entry, which the receive has acquired.
 func (p *pushedReply) keepLeases() {
-	g := p.consumer.upstream.g
+	g := p.consumer.g
 	defer p.consumer.pushed.forget(p)
 	time.Sleep(extendDelay)
 	next, last := p.extend()
@@ -97,17 +98,17 @@ func (p *pushedReply) keepLeases() {
 		select {
 		case <-p.settled.Done():
 			return
-		case <-g.serving.Done():
+		case <-g.Serving.Done():
 			return
 		case <-p.lost.Done():
-			g.metrics.lostReplies.Inc()
-			g.log.Warn("released the messages of a reply that did not reach its consumer",
+			g.Metrics.LostReplies.Inc()
+			g.Log.Warn("released the messages of a reply that did not reach its consumer",
 				"group", p.consumer.group, "consumer", p.consumer.id, "released", p.leases.count())
 			p.leases.release()
 			return
 		case <-closed:
 			closed = nil
-			if p.arrived.Err() != nil || time.Since(p.writtenAt) > silentConnLimit || g.serving.Err() != nil {
+			if p.arrived.Err() != nil || time.Since(p.writtenAt) > silentConnLimit || g.Serving.Err() != nil {
 				continue
 			}
 			if !p.resolveDoubt() {
@@ -135,7 +136,7 @@ func (p *pushedReply) keepLeases() {
 // extend gives the leases the longest length that the group allows. It returns when to do that again, and whether this
 // was the last time. The leases of a client that may not report a lost reply are extended only once, so that they end.
 func (p *pushedReply) extend() (next time.Duration, last bool) {
-	length := milliseconds(p.consumer.upstream.lastRules(p.consumer.group).MaxInvisibleMs)
+	length := bridge.Milliseconds(p.consumer.upstream.LastRules(p.consumer.group).MaxInvisibleMs)
 	next, last = min(length/3, renewInterval), !p.repeats
 	// This is a little less than the rest, so that the broker does not refuse it.
 	if rest := p.maxTotal - p.maxTotal/100 - time.Since(p.leases.poppedAt); p.maxTotal > 0 && rest < length {
@@ -155,7 +156,7 @@ func (p *pushedReply) resolveDoubt() bool {
 	case <-p.lost.Done():
 	case <-time.After(length):
 		return false
-	case <-p.consumer.upstream.g.serving.Done():
+	case <-p.consumer.g.Serving.Done():
 		return false
 	}
 	return true

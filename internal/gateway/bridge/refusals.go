@@ -1,4 +1,4 @@
-package gateway
+package bridge
 
 import (
 	"fmt"
@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/leasemq/leasemq/internal/gateway/wire"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -27,31 +26,35 @@ type refusalLog struct {
 }
 
 type refusalKey struct {
-	subscription
-	code wire.Code
+	Subscription
+	code Code
 	text string
 }
 
-// reportRefusal counts the result of a consumer's request if it is a refusal, and logs each reason once. The caller is
-// zero if the client was not authenticated.
-func (g *Gateway) reportRefusal(c caller, group, topic *wire.Name, result *wire.Status) {
-	if result.Code < wire.Code_BAD_REQUEST || result.Code >= wire.Code_INTERNAL || result.Code == wire.Code_NO_MESSAGE {
+// ReportRefusal counts the error of a consumer's request if it is a refusal, and logs each reason once. u is nil if the
+// client was not authenticated.
+func (b *Bridge) ReportRefusal(u *Upstream, consumer, group, topic string, err error) {
+	if err == nil {
 		return
 	}
-	clip := func(n *wire.Name) string { return fmt.Sprintf("%.*s", protocol.MaxWireNameBytes, n.GetName()) }
-	sub := subscription{clip(group), clip(topic)}
-	key := refusalKey{sub, result.Code, result.Text}
-	if c.upstream == nil { // unknown clients must not fill the table
-		key.subscription = subscription{}
+	code := CodeOf(err)
+	if !code.IsRefusal() {
+		return
 	}
-	if result.Code == wire.Code_THROTTLED { // the text has numbers that change
+	clip := func(name string) string { return fmt.Sprintf("%.*s", protocol.MaxWireNameBytes, name) }
+	sub := Subscription{clip(group), clip(topic)}
+	key := refusalKey{sub, code, err.Error()}
+	if u == nil { // unknown clients must not fill the table
+		key.Subscription = Subscription{}
+	}
+	if code == Throttled { // the text has numbers that change
 		key.text = ""
 	}
-	label, first := g.refusals.add(key)
-	g.metrics.refusedReceives.WithLabelValues(label, strconv.Itoa(int(result.Code))).Inc()
+	label, first := b.refusals.add(key)
+	b.Metrics.refusedReceives.WithLabelValues(label, strconv.Itoa(int(code))).Inc()
 	if first {
-		g.log.Warn("refused a consumer", "group", sub.group, "topic", sub.topic, "consumer", c.id,
-			"code", int(result.Code), "reason", result.Text)
+		b.Log.Warn("refused a consumer", "group", sub.Group, "topic", sub.Topic, "consumer", consumer,
+			"code", int(code), "reason", err.Error())
 	}
 }
 
@@ -62,8 +65,8 @@ func (l *refusalLog) add(key refusalKey) (label string, first bool) {
 	if l.lastAt == nil {
 		l.lastAt, l.labeled = map[refusalKey]time.Time{}, map[string]bool{}
 	}
-	if l.labeled[key.group] || len(l.labeled) < maxRefusals {
-		l.labeled[key.group], label = true, key.group
+	if l.labeled[key.Group] || len(l.labeled) < maxRefusals {
+		l.labeled[key.Group], label = true, key.Group
 	}
 	if at, known := l.lastAt[key]; !known || time.Since(at) > refusalMemory {
 		maps.DeleteFunc(l.lastAt, func(_ refusalKey, at time.Time) bool { return time.Since(at) > refusalMemory })

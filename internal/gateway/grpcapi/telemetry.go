@@ -1,4 +1,4 @@
-package gateway
+package grpcapi
 
 import (
 	"cmp"
@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/gateway/bridge"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
@@ -39,6 +40,7 @@ const (
 // producers are also asked about open transactions. That it closes is the first sign of a client's death.
 type telemetryStream struct {
 	caller
+	g      *Gateway
 	ctx    context.Context
 	outbox chan *wire.Command
 	group  string // of a consumer that has sent its settings
@@ -49,7 +51,7 @@ func (g *Gateway) telemetry(_ any, stream grpc.ServerStream) error {
 	if err != nil {
 		return streamRefusal(err)
 	}
-	t := &telemetryStream{caller: c, ctx: stream.Context(), outbox: make(chan *wire.Command, outboxSize)}
+	t := &telemetryStream{caller: c, g: g, ctx: stream.Context(), outbox: make(chan *wire.Command, outboxSize)}
 	defer t.close()
 	// Only the handler's return interrupts a read or a write, so both have a goroutine.
 	inbox, failed := make(chan *wire.Settings), make(chan error, 2)
@@ -59,14 +61,14 @@ func (g *Gateway) telemetry(_ any, stream grpc.ServerStream) error {
 		select {
 		case settings := <-inbox:
 			if !t.stillAuthenticated() {
-				return streamRefusal(errBadKey)
+				return streamRefusal(bridge.ErrBadKey)
 			}
 			if err := t.answer(settings); err != nil {
 				return err
 			}
 		case err := <-failed:
 			return err
-		case <-g.serving.Done():
+		case <-g.Serving.Done():
 			return status.Error(codes.Unavailable, "the gateway is shutting down")
 		}
 	}
@@ -82,7 +84,7 @@ func streamRefusal(err error) error {
 // stillAuthenticated reports whether the stream's access key still exists and belongs to the same user.
 func (t *telemetryStream) stillAuthenticated() bool {
 	c, err := t.g.authenticate(t.ctx)
-	return err == nil && c.upstream == t.upstream
+	return err == nil && c.Upstream == t.Upstream
 }
 
 func (t *telemetryStream) read(stream grpc.ServerStream, inbox chan<- *wire.Settings) error {
@@ -132,7 +134,7 @@ func (t *telemetryStream) enqueue(ctx context.Context, command *wire.Command, ti
 func (t *telemetryStream) close() {
 	t.g.producers.remove(t)
 	t.g.consumers.update(func() {
-		if x := t.g.consumers.all[consumerKey{t.upstream, t.group, t.id}]; x != nil && x.streams[t] {
+		if x := t.g.consumers.all[consumerKey{t.Upstream, t.group, t.id}]; x != nil && x.streams[t] {
 			if delete(x.streams, t); len(x.streams) == 0 {
 				x.presentUntil = time.Time{}
 			}
@@ -161,7 +163,7 @@ func (t *telemetryStream) answer(theirs *wire.Settings) error {
 		return status.Error(codes.InvalidArgument, "the settings are neither a producer's nor a consumer's")
 	}
 	command := &wire.Command{Status: statusOK, Command: &wire.Command_Settings{Settings: ours}}
-	if !t.enqueue(t.g.serving, command, callTimeout) {
+	if !t.enqueue(t.g.Serving, command, bridge.CallTimeout) {
 		return errNotReading
 	}
 	return nil
@@ -177,12 +179,12 @@ func (t *telemetryStream) join(settings *wire.Settings_Consumer) *client.GroupRu
 		t.g.attachAndRelease(x)
 		ctx, cancel := context.WithTimeout(t.ctx, settingsTimeout)
 		defer cancel()
-		t.rules(ctx, group)
-		if rules := t.lastRules(group); rules != nil {
+		t.Rules(ctx, group)
+		if rules := t.LastRules(group); rules != nil {
 			return rules
 		}
 	}
-	return &client.GroupRules{MaxFailures: uint8(newGroup.MaxFailures), BackOff: newGroup.BackOff}
+	return &client.GroupRules{MaxFailures: uint8(bridge.NewGroup.MaxFailures), BackOff: bridge.NewGroup.BackOff}
 }
 
 // consumerRetries describes the group's back-off. The broker applies it, so it matters only to a push consumer that

@@ -1,4 +1,4 @@
-package gateway
+package grpcapi
 
 import (
 	"cmp"
@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"strconv"
 	"time"
 
 	"google.golang.org/grpc"
@@ -17,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/gateway/bridge"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -25,9 +25,9 @@ const (
 	// defaultWait is the long-polling time of a client that has named none.
 	defaultWait = 20 * time.Second
 	maxWait     = protocol.MaxAwaitMs * time.Millisecond
-	// popWait limits how long one pop waits. A waiting pop cannot be cancelled, and abandoning it could strand its
+	// PopWait limits how long one pop waits. A waiting pop cannot be cancelled, and abandoning it could strand its
 	// messages. So a long poll is a series of pops, which ends early if the client leaves or the gateway shuts down.
-	popWait = 2 * time.Second
+	PopWait = 2 * time.Second
 	// grpcDefaultLimit is the size of the largest message that a gRPC client accepts unless it sets another limit. The
 	// Node.js client sets none.
 	grpcDefaultLimit = 4 << 20
@@ -63,10 +63,11 @@ func (g *Gateway) receive(_ any, stream grpc.ServerStream) error {
 		return err
 	}
 	r := &receiver{g: g}
-	result := statusOf(r.take(stream.Context(), request))
-	g.metrics.observe("ReceiveMessage", result, began)
-	g.reportRefusal(r.caller, request.Group, request.Queue.GetTopic(), result)
-	err := errRepeated
+	err := r.take(stream.Context(), request)
+	result := statusOf(err)
+	g.Metrics.Observe("ReceiveMessage", int(result.Code), began)
+	g.ReportRefusal(r.caller.Upstream, r.caller.id, request.Group.GetName(), request.Queue.GetTopic().GetName(), err)
+	err = errRepeated
 	if !r.repeated() {
 		err = r.write(stream, result)
 	}
@@ -89,7 +90,7 @@ func (r *receiver) take(ctx context.Context, request *wire.ReceiveRequest) (err 
 	if err != nil {
 		return err
 	}
-	r.pop = client.PopOptions{Max: min(max(int(request.Max), 1), protocol.MaxPopMessages), Create: r.g.opts.Create}
+	r.pop = client.PopOptions{Max: min(max(int(request.Max), 1), protocol.MaxPopMessages), Create: r.g.Options.Create}
 	if r.pop.Topic, err = topicName(request.Queue.GetTopic()); err != nil {
 		return err
 	}
@@ -105,20 +106,20 @@ func (r *receiver) take(ctx context.Context, request *wire.ReceiveRequest) (err 
 		}
 	}
 	wait := r.waitOf(request)
-	limit := timeLeft(ctx, wait+callTimeout)
+	limit := timeLeft(ctx, wait+bridge.CallTimeout)
 	until := time.Now().Add(min(wait, limit-min(limit/4, time.Second)))
-	work, cancel := context.WithTimeout(r.g.running, limit)
+	work, cancel := context.WithTimeout(r.g.Running, limit)
 	defer cancel()
 
-	rules, err := c.rules(work, group)
+	rules, err := c.Rules(work, group)
 	if err != nil {
 		return err
 	}
 	if err := r.chooseLease(request, rules); err != nil {
 		return err
 	}
-	sub := subscription{group, r.pop.Topic}
-	if err := c.checkFilter(work, sub, r.pop.FilterTags); err != nil {
+	sub := bridge.Subscription{Group: group, Topic: r.pop.Topic}
+	if err := c.CheckFilter(work, sub, r.pop.FilterTags); err != nil {
 		return err
 	}
 	err = r.g.consumers.use(work, r.consumer, func(s *client.Session) error {
@@ -130,7 +131,7 @@ func (r *receiver) take(ctx context.Context, request *wire.ReceiveRequest) (err 
 			switch {
 			case err != nil || len(r.deliveries) > 0:
 				return err
-			case !more || ctx.Err() != nil || r.g.serving.Err() != nil || r.repeated():
+			case !more || ctx.Err() != nil || r.g.Serving.Err() != nil || r.repeated():
 				return errNoMessage
 			}
 		}
@@ -138,8 +139,8 @@ func (r *receiver) take(ctx context.Context, request *wire.ReceiveRequest) (err 
 	switch {
 	case errors.Is(err, errTerminated):
 		return errNoMessage
-	case brokerStatus(err) == protocol.FilterConflict:
-		return sub.refuseOmittedTags(r.pop.FilterTags)
+	case bridge.BrokerStatus(err) == protocol.FilterConflict:
+		return sub.RefuseOmittedTags(r.pop.FilterTags)
 	}
 	return err
 }
@@ -157,7 +158,7 @@ func (r *receiver) waitOf(request *wire.ReceiveRequest) time.Duration {
 func (r *receiver) popOnce(ctx context.Context, s *client.Session, rules *client.GroupRules,
 	until time.Time) (more bool, err error) {
 	began := time.Now()
-	r.pop.Await = min(max(until.Sub(began), 0), popWait)
+	r.pop.Await = min(max(until.Sub(began), 0), PopWait)
 	batch, err := s.Pop(ctx, r.pop)
 	if err != nil {
 		return false, err
@@ -174,14 +175,11 @@ func (r *receiver) popOnce(ctx context.Context, s *client.Session, rules *client
 		return true, nil
 	}
 	// A broker that is shutting down answers early, which must not start a busy loop.
-	return r.pop.Await == popWait && r.poppedAt.Sub(began) > popWait/2, nil
+	return r.pop.Await == PopWait && r.poppedAt.Sub(began) > PopWait/2, nil
 }
 
 func (r *receiver) chooseLease(request *wire.ReceiveRequest, rules *client.GroupRules) error {
-	longest := milliseconds(rules.MaxInvisibleMs)
-	if rules.MaxTotalMs > 0 {
-		longest = min(longest, milliseconds(rules.MaxTotalMs))
-	}
+	longest := bridge.LongestLease(rules)
 	if r.lease = request.Lease.AsDuration(); request.Push {
 		r.lease = longest // the end of the session ends it if the consumer dies
 	}
@@ -192,7 +190,7 @@ func (r *receiver) chooseLease(request *wire.ReceiveRequest, rules *client.Group
 	r.pop.Invisible = r.lease
 	if request.Push {
 		r.pop.Invisible = min(r.lease, shortLease)
-		r.pushed.maxTotal = milliseconds(rules.MaxTotalMs)
+		r.pushed.maxTotal = bridge.Milliseconds(rules.MaxTotalMs)
 	}
 	return nil
 }
@@ -202,17 +200,14 @@ func (r *receiver) accept(d *client.Delivery, rules *client.GroupRules) error {
 	if limit := maxAttempts(rules); d.Attempt > limit {
 		return fmt.Errorf("delivered %d times without an ack", limit)
 	}
-	m, err := toClient(&d.StoredMessage)
+	delivered, err := bridge.FromDelivery(d)
 	if err != nil {
 		return err
 	}
-	if m.Header.Kind == wire.Kind_TRANSACTIONAL && time.Since(d.BornAt) > transactionDelay-24*time.Hour {
-		return errors.New("the transaction was still open after a year")
-	}
+	m := toClient(delivered)
 	if m.Header.Kind == wire.Kind_FIFO && !rules.Ordered {
-		r.consumer.upstream.warnAboutOrder(r.consumer.group)
+		r.consumer.upstream.WarnAboutOrder(r.consumer.group)
 	}
-	m.Properties[propertyToken] = strconv.FormatUint(d.Token, 10)
 	m.Header.Handle = new(handle{r.pushed != nil, 1, d.Receipt, r.consumer.id}.String())
 	m.Header.Attempt, m.Header.Lease = new(int32(d.Attempt)), durationpb.New(r.lease)
 	r.deliveries, r.messages = append(r.deliveries, d), append(r.messages, m)
@@ -247,11 +242,11 @@ func (r *receiver) write(stream grpc.ServerStream, result *wire.Status) error {
 	select {
 	case err := <-written:
 		if err == nil {
-			r.g.metrics.delivered.Add(float64(len(r.messages)))
+			r.g.Metrics.Delivered.Add(float64(len(r.messages)))
 		}
 		return err
-	case <-time.After(callTimeout):
-		r.g.log.Warn("closed a receive stream that the client does not read", "released", len(r.messages))
+	case <-time.After(bridge.CallTimeout):
+		r.g.Log.Warn("closed a receive stream that the client does not read", "released", len(r.messages))
 		return errNotReading
 	}
 }
@@ -279,12 +274,19 @@ func (r *receiver) finish(written bool) {
 	}
 	if written {
 		r.consumer.pushed.noteWritten(r.pushed, leases)
-		r.g.background.Go(r.pushed.keepLeases)
+		r.g.Background.Go(r.pushed.keepLeases)
 		return
 	}
 	r.consumer.pushed.forget(r.pushed)
-	r.g.background.Go(func() {
+	r.g.Background.Go(func() {
 		defer r.g.consumers.release(r.consumer)
 		leases.release()
 	})
+}
+
+func parseFilter(f *wire.Filter) (tags []string, err error) {
+	if f.GetLanguage() == wire.Filter_SQL {
+		return nil, bridge.ErrSQLFilter
+	}
+	return bridge.ParseTags(f.GetExpression())
 }

@@ -1,4 +1,4 @@
-package gateway
+package grpcapi
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/gateway/bridge"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
@@ -56,7 +57,7 @@ func (g *Gateway) ack(ctx context.Context, c caller, r *wire.AckRequest) (reply,
 		answer.Entries = append(answer.Entries,
 			&wire.AckReply_Entry{Id: entry.Id, Handle: entry.Handle, Status: status})
 		if errs[i] == nil {
-			g.metrics.acked.Inc()
+			g.Metrics.Acked.Inc()
 			g.noteSettled(c, group, handles[i])
 		}
 	}
@@ -84,7 +85,7 @@ func (g *Gateway) change(ctx context.Context, c caller, r *wire.ChangeRequest) (
 	case h.push: // the group's back-off decides: the Node.js client asks for a thousandth of the announced delay
 		x = client.Change{Cause: client.CauseFailed, Reason: "the listener of a RocketMQ push consumer failed"}
 	}
-	if longest := milliseconds(uint32(protocol.MaxInvisibleMs)); x.Invisible < 0 || x.Invisible > longest {
+	if longest := bridge.Milliseconds(uint32(protocol.MaxInvisibleMs)); x.Invisible < 0 || x.Invisible > longest {
 		return nil, refuse(wire.Code_BAD_LEASE, "the invisible duration is %v; it must be 0 to %v",
 			x.Invisible, longest)
 	}
@@ -149,7 +150,7 @@ func (g *Gateway) noteSettled(c caller, group string, h handle) {
 	if !h.push {
 		return
 	}
-	if x := g.consumers.find(consumerKey{c.upstream, group, h.consumer}); x != nil {
+	if x := g.consumers.find(consumerKey{c.Upstream, group, h.consumer}); x != nil {
 		x.pushed.noteSettled(h.receipt)
 	}
 }

@@ -1,4 +1,4 @@
-package gateway
+package bridge
 
 import (
 	"fmt"
@@ -10,21 +10,20 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
-
-	"github.com/leasemq/leasemq/internal/gateway/wire"
 )
 
-type metrics struct {
+// Metrics are the metrics of a gateway.
+type Metrics struct {
 	registry           *prometheus.Registry
 	requests           *prometheus.CounterVec
 	durations          *prometheus.HistogramVec
-	refusedConnections *prometheus.CounterVec
+	RefusedConnections *prometheus.CounterVec
 	refusedReceives    *prometheus.CounterVec
 
-	sent, delivered, acked, lostReplies, endedSessions, transactionChecks prometheus.Counter
+	Sent, Delivered, Acked, LostReplies, EndedSessions, transactionChecks prometheus.Counter
 }
 
-func newMetrics(g *Gateway) *metrics {
+func newMetrics(b *Bridge) *Metrics {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector())
 	registry.MustRegister(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
@@ -32,12 +31,10 @@ func newMetrics(g *Gateway) *metrics {
 	counter := func(name, help string) prometheus.Counter {
 		return f.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
 	}
-	f.NewGaugeFunc(prometheus.GaugeOpts{Name: "sessions", Help: "Sessions that this gateway keeps alive."},
-		func() float64 { return float64(g.consumers.attached()) })
 	f.NewCounterFunc(prometheus.CounterOpts{
 		Name: "logins_limited_total", Help: "Calls that were refused because their address had tried too many wrong keys.",
-	}, func() float64 { return float64(g.guesses.Refusals()) })
-	return &metrics{
+	}, func() float64 { return float64(b.guesses.Refusals()) })
+	return &Metrics{
 		registry: registry,
 		requests: f.NewCounterVec(prometheus.CounterOpts{
 			Name: "requests_total", Help: "Calls of clients, by method and RocketMQ status code.",
@@ -46,32 +43,39 @@ func newMetrics(g *Gateway) *metrics {
 			Name: "request_duration_seconds", Help: "Duration of calls, including long polling.",
 			Buckets: prometheus.ExponentialBuckets(0.00025, 4, 10),
 		}, []string{"method"}),
-		refusedConnections: f.NewCounterVec(prometheus.CounterOpts{
+		RefusedConnections: f.NewCounterVec(prometheus.CounterOpts{
 			Name: "refused_connections_total", Help: "Connections that were refused, by reason.",
 		}, []string{"reason"}),
 		refusedReceives: f.NewCounterVec(prometheus.CounterOpts{
 			Name: "refused_receives_total", Help: "Refused requests for messages, by group and RocketMQ status code.",
 		}, []string{"group", "code"}),
-		lostReplies:       counter("lost_replies_total", "Replies with messages that a push consumer asked for again."),
-		sent:              counter("sent_messages_total", "Messages that the broker confirmed, including duplicates."),
-		delivered:         counter("delivered_messages_total", "Messages that were delivered to consumers."),
-		acked:             counter("acked_messages_total", "Acks that the broker accepted."),
-		endedSessions:     counter("ended_sessions_total", "Sessions that were ended because their client was gone."),
+		LostReplies:       counter("lost_replies_total", "Replies with messages that a push consumer asked for again."),
+		Sent:              counter("sent_messages_total", "Messages that the broker confirmed, including duplicates."),
+		Delivered:         counter("delivered_messages_total", "Messages that were delivered to consumers."),
+		Acked:             counter("acked_messages_total", "Acks that the broker accepted."),
+		EndedSessions:     counter("ended_sessions_total", "Sessions that were ended because their client was gone."),
 		transactionChecks: counter("transaction_checks_total", "Questions to producers about open transactions."),
 	}
 }
 
-func (m *metrics) observe(method string, status *wire.Status, began time.Time) {
-	m.requests.WithLabelValues(method, strconv.Itoa(int(status.GetCode()))).Inc()
+// CountSessions sets the source of the metric of sessions. It must be called once.
+func (m *Metrics) CountSessions(count func() int) {
+	o := prometheus.GaugeOpts{Name: "leasemq_gateway_sessions", Help: "Sessions that this gateway keeps alive."}
+	m.registry.MustRegister(prometheus.NewGaugeFunc(o, func() float64 { return float64(count()) }))
+}
+
+// Observe records a call that was answered with a status code of its protocol.
+func (m *Metrics) Observe(method string, code int, began time.Time) {
+	m.requests.WithLabelValues(method, strconv.Itoa(code)).Inc()
 	m.durations.WithLabelValues(method).Observe(time.Since(began).Seconds())
 }
 
 // Handler serves /metrics for Prometheus, and /healthz, which fails once Shutdown has begun.
-func (g *Gateway) Handler() http.Handler {
+func (b *Bridge) Handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", promhttp.HandlerFor(g.metrics.registry, promhttp.HandlerOpts{}))
+	mux.Handle("GET /metrics", promhttp.HandlerFor(b.Metrics.registry, promhttp.HandlerOpts{}))
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
-		if g.serving.Err() != nil {
+		if b.Serving.Err() != nil {
 			http.Error(w, "shutting down", http.StatusServiceUnavailable)
 			return
 		}

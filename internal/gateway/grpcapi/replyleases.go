@@ -1,4 +1,4 @@
-package gateway
+package grpcapi
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/gateway/bridge"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -69,14 +70,14 @@ func (l *replyLeases) change(x client.Change) {
 		changes = append(changes, x)
 	}
 	l.mu.Unlock()
-	g := l.consumer.upstream.g
+	g := l.consumer.g
 	for try := 1; len(changes) > 0; try++ {
-		if changes = l.try(g.running, changes); len(changes) == 0 || try == changeTries {
+		if changes = l.try(g.Running, changes); len(changes) == 0 || try == changeTries {
 			return
 		}
 		select {
 		case <-time.After(retryDelay):
-		case <-g.serving.Done():
+		case <-g.Serving.Done():
 			return
 		}
 	}
@@ -87,7 +88,7 @@ func (l *replyLeases) try(ctx context.Context, changes []client.Change) (again [
 	x := l.consumer
 	var results []client.SettleResult
 	// The caller has no id, because this is no sign of life of the client.
-	callErr := x.upstream.g.withSession(ctx, caller{upstream: x.upstream}, x.group, x.id,
+	callErr := x.g.withSession(ctx, caller{Upstream: x.upstream}, x.group, x.id,
 		func(s *client.Session) (err error) {
 			if results, err = s.ChangeInvisible(ctx, changes); results == nil {
 				return err
@@ -102,7 +103,7 @@ func (l *replyLeases) try(ctx context.Context, changes []client.Change) (again [
 			err = results[i].Err
 		}
 		switch _, open := l.ordinals[string(change.Receipt)]; {
-		case !open, brokerStatus(err) == protocol.RenewLimit:
+		case !open, bridge.BrokerStatus(err) == protocol.RenewLimit:
 		case err == nil:
 			l.ordinals[string(change.Receipt)]++
 		case codeOf(handleError(err)) == wire.Code_BAD_HANDLE: // the lease has ended

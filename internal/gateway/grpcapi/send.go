@@ -1,13 +1,13 @@
-package gateway
+package grpcapi
 
 import (
 	"context"
 	"errors"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/gateway/bridge"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -32,16 +32,16 @@ func (g *Gateway) send(ctx context.Context, c caller, r *wire.SendRequest) (repl
 			return nil, err
 		}
 	}
-	conn, err := c.connect(ctx)
+	conn, err := c.Connect(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if slices.ContainsFunc(r.Messages, func(m *wire.Message) bool { return m.Header.Kind == wire.Kind_TRANSACTIONAL }) {
-		if err := c.requireChecks(ctx, conn, topic); err != nil {
+		if err := c.RequireChecks(ctx, conn, topic); err != nil {
 			return nil, err
 		}
 	}
-	results, err := conn.producer.SendBatch(ctx, topic, messages)
+	results, err := conn.Producer.SendBatch(ctx, topic, messages)
 	if len(results) != len(messages) {
 		return nil, err
 	}
@@ -54,7 +54,7 @@ func (g *Gateway) send(ctx context.Context, c caller, r *wire.SendRequest) (repl
 		if result.Err != nil {
 			continue
 		}
-		g.metrics.sent.Inc()
+		g.Metrics.Sent.Inc()
 		switch id, _ := result.Delayed(); {
 		case h.Kind == wire.Kind_TRANSACTIONAL:
 			entry.Transaction = id.String()
@@ -68,18 +68,18 @@ func (g *Gateway) send(ctx context.Context, c caller, r *wire.SendRequest) (repl
 
 // resendWithoutPriority stores the messages that were refused because their topic has no priorities, and updates their
 // results. The gateway leaves it to the operator to turn priorities on, because that cannot be undone.
-func (u *upstream) resendWithoutPriority(ctx context.Context, conn *connection, topic string,
+func (c caller) resendWithoutPriority(ctx context.Context, conn *bridge.Connection, topic string,
 	messages []*client.Message, results []client.SendResult) {
 	for i, m := range messages {
-		if m.Priority == client.PriorityNormal || brokerStatus(results[i].Err) != protocol.Invalid {
+		if m.Priority == client.PriorityNormal || bridge.BrokerStatus(results[i].Err) != protocol.Invalid {
 			continue
 		}
 		m.Priority = client.PriorityNormal
-		if again, _ := conn.producer.SendBatch(ctx, topic, messages[i:i+1]); len(again) == 1 {
+		if again, _ := conn.Producer.SendBatch(ctx, topic, messages[i:i+1]); len(again) == 1 {
 			results[i] = again[0]
 		}
 		if results[i].Err == nil {
-			u.warnAboutPriorities(topic)
+			c.WarnAboutPriorities(topic)
 		}
 	}
 }
@@ -97,53 +97,13 @@ func (g *Gateway) recall(ctx context.Context, c caller, r *wire.RecallRequest) (
 	if id.Handle == 0 {
 		return nil, refuse(wire.Code_NO_MESSAGE, "the message was ready as soon as it was sent")
 	}
-	conn, err := c.connect(ctx)
+	conn, err := c.Connect(ctx)
 	if err != nil {
 		return nil, err
 	}
-	err = conn.resolve(ctx, topic, id, false)
-	if errors.Is(err, errReleased) || errors.Is(err, client.ErrHandleNotFound) {
+	err = conn.Resolve(ctx, topic, id, false)
+	if errors.Is(err, bridge.ErrReleased) || errors.Is(err, client.ErrHandleNotFound) {
 		return nil, refuse(wire.Code_NO_MESSAGE, "cannot recall the message: %v", err)
 	}
 	return &wire.RecallReply{Status: statusOK, Id: messageID}, err
-}
-
-var (
-	errReleased = errors.New("the message has already been released to consumers")
-	errRecalled = errors.New("the message has already been recalled or rolled back")
-)
-
-// resolve makes a delayed message ready now, or recalls it. Repeating a call succeeds. If the opposite has happened to
-// the message, the error is errReleased or errRecalled.
-func (c *connection) resolve(ctx context.Context, topic string, id client.DelayedID, release bool) error {
-	var err error
-	for range 3 {
-		if release {
-			_, err = c.Reschedule(ctx, topic, id, 0, time.Time{})
-		} else {
-			err = c.producer.Recall(ctx, topic, id)
-		}
-		if !errors.Is(err, client.ErrOutcomeUnknown) {
-			break
-		}
-	}
-	released := errors.Is(err, client.ErrAlreadyDelivered)
-	if errors.Is(err, client.ErrNotPending) { // recalled or rescheduled before
-		m, err := c.FindDelayed(ctx, id)
-		if errors.Is(err, client.ErrMessageNotFound) {
-			return client.ErrHandleNotFound
-		} else if err != nil {
-			return err
-		}
-		released = m.State != client.MessageTakenBack
-	} else if !released {
-		return err
-	}
-	switch {
-	case released == release:
-		return nil
-	case released:
-		return errReleased
-	}
-	return errRecalled
 }

@@ -1,4 +1,4 @@
-package gateway
+package bridge
 
 import (
 	"crypto/sha256"

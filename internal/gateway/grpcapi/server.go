@@ -1,4 +1,4 @@
-package gateway
+package grpcapi
 
 import (
 	"context"
@@ -6,23 +6,26 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/encoding/proto"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/leasemq/leasemq/internal/gateway/bridge"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 const (
-	serviceName = "apache.rocketmq.v2.MessagingService"
+	// ServiceName is the gRPC service that the clients call.
+	ServiceName = "apache.rocketmq.v2.MessagingService"
 
 	// maxRequestBytes leaves room for the largest body with its properties. gRPC refuses a longer request unread.
 	maxRequestBytes = protocol.MaxBodyBytes + 64<<10
-	// maxOtherBytes limits every request but a send.
-	maxOtherBytes = 512 << 10
+	// MaxOtherBytes limits every request but a send.
+	MaxOtherBytes = 512 << 10
 	// maxEntries limits the messages of one send, and the handles of one ack.
 	maxEntries = 1024
 	// maxStreams limits the concurrent calls of one connection.
@@ -30,15 +33,13 @@ const (
 	// streamWorkers goroutines serve calls and keep their stacks, which a new goroutine for each call would have to
 	// grow again. A call that finds all of them busy gets a new goroutine.
 	streamWorkers = 256
-	// callTimeout limits how long a call waits for the broker, and how long a reply waits for a client to read it.
-	callTimeout = 30 * time.Second
 	// A connection that has been silent for pingAfter gets a ping, and is closed after pingTimeout without an answer.
 	pingAfter, pingTimeout = 15 * time.Second, 15 * time.Second
 )
 
 func (g *Gateway) newServer() *grpc.Server {
 	s := grpc.NewServer(
-		grpc.Creds(newHandshaker(g)),
+		grpc.Creds(handshaker{insecure.NewCredentials()}),
 		grpc.InTapHandle(g.limitUnsigned),
 		grpc.ConnectionTimeout(10*time.Second),
 		grpc.MaxRecvMsgSize(maxRequestBytes),
@@ -56,7 +57,7 @@ func (g *Gateway) newServer() *grpc.Server {
 			keepalive.EnforcementPolicy{MinTime: 5 * time.Second, PermitWithoutStream: true}),
 	)
 	s.RegisterService(&grpc.ServiceDesc{
-		ServiceName: serviceName,
+		ServiceName: ServiceName,
 		Methods: []grpc.MethodDesc{
 			unary(g, "QueryRoute", g.route),
 			unary(g, "QueryAssignment", g.assignment),
@@ -81,11 +82,11 @@ func (g *Gateway) newServer() *grpc.Server {
 type boundedCodec struct{ encoding.CodecV2 }
 
 func (c boundedCodec) Unmarshal(data mem.BufferSlice, v any) error {
-	if data.Len() <= maxOtherBytes {
+	if data.Len() <= MaxOtherBytes {
 		return c.CodecV2.Unmarshal(data, v)
 	}
 	if _, send := v.(*wire.SendRequest); !send {
-		return fmt.Errorf("the request has %d bytes; the limit is %d", data.Len(), maxOtherBytes)
+		return fmt.Errorf("the request has %d bytes; the limit is %d", data.Len(), MaxOtherBytes)
 	}
 	b := data.Materialize()
 	for n, rest := 0, b; len(rest) > 0; n++ {
@@ -119,14 +120,14 @@ func unary[R any](g *Gateway, name string, handle func(context.Context, caller, 
 		}
 		var answer reply
 		if err == nil {
-			ctx, cancel := context.WithTimeout(ctx, timeLeft(ctx, callTimeout))
+			ctx, cancel := context.WithTimeout(ctx, timeLeft(ctx, bridge.CallTimeout))
 			defer cancel()
 			answer, err = handle(ctx, c, request)
 		}
 		if err != nil {
 			answer = errorReply(request, err)
 		}
-		g.metrics.observe(name, answer.GetStatus(), began)
+		g.Metrics.Observe(name, int(answer.GetStatus().GetCode()), began)
 		return answer, nil
 	}
 	return grpc.MethodDesc{MethodName: name, Handler: handler}

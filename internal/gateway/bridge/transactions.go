@@ -1,0 +1,202 @@
+package bridge
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// The message of an open transaction is a message that is delayed by TransactionDelay. A commit reschedules it to now,
+// and a rollback recalls it. To find open transactions, a gateway lists the delayed messages of the topics whose
+// producers are connected to it.
+
+const (
+	// TransactionDelay is the delay of the message of an open transaction.
+	TransactionDelay = client.MaxDelay
+	// checkWindow is for how long producers are asked about an open transaction.
+	checkWindow = 30 * 24 * time.Hour
+)
+
+// RequireChecks refuses a transaction of a user who may not list delayed messages. If its producer died, the
+// transaction would stay open and no producer would be asked to resolve it.
+func (u *Upstream) RequireChecks(ctx context.Context, conn *Connection, topic string) error {
+	if _, ok := u.checkable.Load(topic); ok {
+		return nil
+	}
+	_, _, err := conn.ListDelayed(ctx, topic, time.Now().Add(TransactionDelay), 1)
+	switch {
+	case err == nil:
+		u.checkable.Store(topic, true)
+	case errors.Is(err, client.ErrNotAllowed):
+		return Refuse(Forbidden, "transactions need the right to look at the topic: %v", err)
+	}
+	return nil // the send reports any other problem
+}
+
+// EndTransaction commits a transaction or rolls it back. The first decision stands.
+func (u *Upstream) EndTransaction(ctx context.Context, topic string, id client.DelayedID, commit bool) error {
+	conn, err := u.Connect(ctx)
+	if err != nil {
+		return err
+	}
+	err = conn.Resolve(ctx, topic, id, commit)
+	if errors.Is(err, ErrReleased) || errors.Is(err, errRecalled) || errors.Is(err, client.ErrHandleNotFound) {
+		return Refuse(BadTransaction, "cannot end the transaction: %v", err)
+	}
+	return err
+}
+
+var (
+	// ErrReleased means that it is too late to recall a message.
+	ErrReleased = errors.New("the message has already been released to consumers")
+	errRecalled = errors.New("the message has already been recalled or rolled back")
+)
+
+// Resolve makes a delayed message ready now, or recalls it. Repeating a call succeeds. If the opposite has happened to
+// the message, the error is ErrReleased or errRecalled.
+func (c *Connection) Resolve(ctx context.Context, topic string, id client.DelayedID, release bool) error {
+	var err error
+	for range 3 {
+		if release {
+			_, err = c.Reschedule(ctx, topic, id, 0, time.Time{})
+		} else {
+			err = c.Producer.Recall(ctx, topic, id)
+		}
+		if !errors.Is(err, client.ErrOutcomeUnknown) {
+			break
+		}
+	}
+	released := errors.Is(err, client.ErrAlreadyDelivered)
+	if errors.Is(err, client.ErrNotPending) { // recalled or rescheduled before
+		m, err := c.FindDelayed(ctx, id)
+		if errors.Is(err, client.ErrMessageNotFound) {
+			return client.ErrHandleNotFound
+		} else if err != nil {
+			return err
+		}
+		released = m.State != client.MessageTakenBack
+	} else if !released {
+		return err
+	}
+	switch {
+	case released == release:
+		return nil
+	case released:
+		return ErrReleased
+	}
+	return errRecalled
+}
+
+// Producer is a connected client that can be asked about open transactions.
+type Producer interface {
+	// Knows reports whether the producer may decide on the transaction of m, and whether it has sent m itself.
+	Knows(m *Message) (knows, sent bool)
+	// Ask sends the question. It returns false if the client does not read.
+	Ask(ctx context.Context, m *Message, id client.DelayedID) bool
+}
+
+// CheckTransactions asks the producers that list returns about their open transactions, until Shutdown begins.
+func (b *Bridge) CheckTransactions(list func() map[UserTopic][]Producer) {
+	k := &transactionChecker{b: b}
+	b.Every(b.Options.TransactionCheck/2, func() { k.checkAll(list()) })
+}
+
+// UserTopic is a topic as one user sees it.
+type UserTopic struct {
+	Upstream *Upstream
+	Name     string
+}
+
+// transactionChecker asks producers about open transactions. It belongs to one goroutine.
+type transactionChecker struct {
+	b *Bridge
+	// next is when each open transaction is due for its next check. Each round keeps only those that it has seen.
+	next, previous map[checkKey]time.Time
+}
+
+type checkKey struct {
+	upstream *Upstream
+	id       client.DelayedID
+}
+
+func (k *transactionChecker) checkAll(byTopic map[UserTopic][]Producer) {
+	k.previous, k.next = k.next, map[checkKey]time.Time{}
+	for topic, producers := range byTopic {
+		ctx, cancel := context.WithTimeout(k.b.Serving, CallTimeout)
+		err := k.checkTopic(ctx, topic, producers)
+		cancel()
+		switch {
+		case err == nil, errors.Is(err, client.ErrTopicNotFound), k.b.Serving.Err() != nil:
+		case errors.Is(err, client.ErrNotAllowed): // usually a producer that sends no transactions
+			topic.Upstream.checkable.Delete(topic.Name)
+		default:
+			k.b.Log.Warn("cannot check for open transactions",
+				"topic", topic.Name, "user", topic.Upstream.user, "error", err)
+		}
+	}
+}
+
+func (k *transactionChecker) checkTopic(ctx context.Context, topic UserTopic, producers []Producer) error {
+	conn, err := topic.Upstream.Connect(ctx)
+	if err != nil {
+		return err
+	}
+	interval := k.b.Options.TransactionCheck
+	pages := conn.DelayedPages(topic.Name, time.Now().Add(TransactionDelay-checkWindow))
+	for len(producers) > 0 {
+		page, err := pages.Next(ctx, protocol.MaxListDelayed)
+		if err != nil || len(page) == 0 {
+			return err
+		}
+		for _, pending := range page {
+			key, age := checkKey{topic.Upstream, pending.ID}, time.Since(pending.BornAt)
+			if pending.Calendar || age < interval || len(producers) == 0 { // the delays of clients are calendar times
+				continue
+			}
+			due, asked := k.previous[key]
+			if !time.Now().Before(due) {
+				if producers, err = k.ask(ctx, conn, topic.Name, pending.ID, producers, !asked); err != nil {
+					return err
+				}
+				due = time.Now().Add(max(interval, age/10))
+			}
+			k.next[key] = due
+		}
+	}
+	return nil
+}
+
+// ask sends one check to a producer: the first check goes to the sender if it is connected, and later ones to any. It
+// returns the producers without one that does not read.
+func (k *transactionChecker) ask(ctx context.Context, conn *Connection, topic string, id client.DelayedID,
+	producers []Producer, first bool) ([]Producer, error) {
+	stored, err := conn.PeekDelayed(ctx, topic, id)
+	if errors.Is(err, client.ErrNotPending) || BrokerStatus(err) == protocol.Unreadable {
+		return producers, nil
+	} else if err != nil {
+		return producers, err
+	}
+	m, err := FromBroker(stored)
+	if err != nil || !m.Transactional {
+		return producers, nil
+	}
+	chosen := -1
+	for _, i := range rand.Perm(len(producers)) {
+		if knows, sent := producers[i].Knows(m); knows && (chosen < 0 || sent && first) {
+			chosen = i
+		}
+	}
+	if chosen < 0 {
+		return producers, nil
+	}
+	if !producers[chosen].Ask(ctx, m, id) {
+		return slices.Delete(producers, chosen, chosen+1), nil
+	}
+	k.b.Metrics.transactionChecks.Inc()
+	return producers, nil
+}

@@ -1,0 +1,183 @@
+package bridge
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+const (
+	// rulesTTL is how long the gateway uses a group's rules and filters before it reads them again.
+	rulesTTL = 5 * time.Second
+	// groupSessionTimeout is the session timeout of groups that the gateway creates. It bounds how long all gateways
+	// may be down, or a client may take to reconnect, before the client loses its leases.
+	groupSessionTimeout = 30 * time.Second
+)
+
+// NewGroup has the rules of the groups that the gateway creates: RocketMQ's retries, and its unlimited renewals.
+var NewGroup = client.GroupOptions{
+	MaxRenewals: client.UnlimitedRenewals, SessionTimeout: groupSessionTimeout,
+	MaxFailures: 17, BackOff: protocol.BackOffLevels,
+}
+
+// Upstream is the gateway's access to the broker as one user.
+type Upstream struct {
+	b       *Bridge
+	user    string // empty without access keys
+	dialing *semaphore.Weighted
+	conn    atomic.Pointer[Connection]
+	groups  sync.Map // of *cachedRules, by group name
+
+	filters       sync.Map // of *matchedFilter, by subscription
+	unordered     sync.Map // the groups for which WarnAboutOrder has written its line
+	unprioritized sync.Map // the topics for which WarnAboutPriorities has written its line
+	checkable     sync.Map // the topics whose open transactions the user may list
+}
+
+// Connection reconnects by itself once it has been established.
+type Connection struct {
+	*client.Client
+	Producer *client.Producer
+}
+
+type cachedRules struct {
+	rules  client.GroupRules
+	readAt time.Time
+}
+
+// UpstreamOf returns the upstream of a user, whose name is empty without access keys.
+func (b *Bridge) UpstreamOf(user string) *Upstream {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	u := b.upstreams[user]
+	if u == nil {
+		u = &Upstream{b: b, user: user, dialing: semaphore.NewWeighted(1)}
+		b.upstreams[user] = u
+	}
+	return u
+}
+
+// Connected returns the user's connection, or nil if there has been none yet.
+func (u *Upstream) Connected() *Connection { return u.conn.Load() }
+
+// Connect returns the user's connection, and dials if there is none yet.
+func (u *Upstream) Connect(ctx context.Context) (*Connection, error) {
+	if c := u.conn.Load(); c != nil {
+		return c, nil
+	}
+	if err := u.dialing.Acquire(ctx, 1); err != nil {
+		return nil, fmt.Errorf("%w: %w", client.ErrNotConnected, err)
+	}
+	defer u.dialing.Release(1)
+	if c := u.conn.Load(); c != nil {
+		return c, nil
+	}
+	o := u.b.Options.Client
+	o.DialFor = -1 // wait for the broker, as calls do once there has been a connection
+	if u.user != "" {
+		o.Login = func(context.Context) (user, password string, err error) {
+			return u.user, u.b.keys.Load().passwords[u.user], nil
+		}
+	}
+	dialed, err := client.Dial(ctx, u.b.Options.Addr, o)
+	if err != nil {
+		u.b.Log.Warn("cannot connect to the broker", "user", u.user, "error", err)
+		return nil, fmt.Errorf("%w: %w", client.ErrNotConnected, err)
+	}
+	// RocketMQ does not compress either, and a limit on the bytes of a pop then also limits the reply.
+	options := client.ProducerOptions{Create: u.b.Options.Create, Compression: client.CompressNone}
+	c := &Connection{dialed, dialed.Producer(options)}
+	u.conn.Store(c)
+	return c, nil
+}
+
+// close ends the user's connection.
+func (u *Upstream) close() {
+	u.dialing.Acquire(context.Background(), 1) // a dial ends with its call
+	defer u.dialing.Release(1)
+	if c := u.conn.Load(); c != nil {
+		c.Close()
+	}
+}
+
+// Rules returns the rules of a group, and creates the group if it is missing and Options.Create is set.
+func (u *Upstream) Rules(ctx context.Context, group string) (*client.GroupRules, error) {
+	cached, known := u.groups.Load(group)
+	if known && time.Since(cached.(*cachedRules).readAt) < rulesTTL {
+		return &cached.(*cachedRules).rules, nil
+	}
+	c, err := u.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	rules, err := c.GroupRules(ctx, group)
+	if errors.Is(err, client.ErrGroupNotFound) && u.b.Options.Create {
+		// A failure shows in the second read: another gateway may have been faster, or the user may lack the right.
+		if c.CreateGroupWith(ctx, group, NewGroup) == nil {
+			u.b.Log.Info("created a group", "group", group)
+		}
+		rules, err = c.GroupRules(ctx, group)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if !known {
+		u.warnAboutRules(group, &rules)
+	}
+	u.groups.Store(group, &cachedRules{rules, time.Now()})
+	return &rules, nil
+}
+
+// LastRules returns the rules that were read last, or nil.
+func (u *Upstream) LastRules(group string) *client.GroupRules {
+	if cached, known := u.groups.Load(group); known {
+		return &cached.(*cachedRules).rules
+	}
+	return nil
+}
+
+func (u *Upstream) warnAboutRules(group string, r *client.GroupRules) {
+	if r.MaxRenewals != protocol.UnlimitedRenewals {
+		u.b.Log.Warn("the group limits renewals, which RocketMQ clients do not expect", "group", group,
+			"fix", "leasemq group update "+group+" --max-renewals -1")
+	}
+	if Milliseconds(r.SessionTimeoutMs) < groupSessionTimeout {
+		u.b.Log.Warn("the group's sessions may time out while a gateway restarts", "group", group,
+			"fix", "leasemq group update "+group+" --session-timeout 30s")
+	}
+}
+
+// WarnAboutOrder logs once that a group ignores the order of its messages.
+func (u *Upstream) WarnAboutOrder(group string) {
+	if _, warned := u.unordered.LoadOrStore(group, true); !warned {
+		u.b.Log.Warn("the group receives FIFO messages but does not keep their order", "group", group,
+			"fix", "leasemq group update "+group+" --ordered")
+	}
+}
+
+// WarnAboutPriorities logs once that a topic ignores the priorities of its messages.
+func (u *Upstream) WarnAboutPriorities(topic string) {
+	if _, warned := u.unprioritized.LoadOrStore(topic, true); !warned {
+		u.b.Log.Warn("the topic gets messages with priorities but ignores them", "topic", topic,
+			"fix", "leasemq topic update "+topic+" --priorities")
+	}
+}
+
+// LongestLease returns the longest lease that a pop may ask for.
+func LongestLease(rules *client.GroupRules) time.Duration {
+	if rules.MaxTotalMs > 0 {
+		return min(Milliseconds(rules.MaxInvisibleMs), Milliseconds(rules.MaxTotalMs))
+	}
+	return Milliseconds(rules.MaxInvisibleMs)
+}
+
+// Milliseconds converts a time in a group's rules.
+func Milliseconds[T uint32 | uint64](ms T) time.Duration { return time.Duration(ms) * time.Millisecond }

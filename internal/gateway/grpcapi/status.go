@@ -1,0 +1,52 @@
+package grpcapi
+
+import (
+	"strings"
+
+	"github.com/leasemq/leasemq/internal/gateway/bridge"
+	"github.com/leasemq/leasemq/internal/gateway/wire"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+var (
+	statusOK     = &wire.Status{Code: wire.Code_OK, Text: "OK"}
+	errNoMessage = refuse(wire.Code_NO_MESSAGE, "no message is ready")
+)
+
+func refuse(code wire.Code, format string, args ...any) error {
+	return bridge.Refuse(bridge.Code(code), format, args...)
+}
+
+func codeOf(err error) wire.Code { return wire.Code(bridge.CodeOf(err)) }
+
+// statusOf translates an error, or nil, into the status that a client gets.
+func statusOf(err error) *wire.Status {
+	if err == nil {
+		return statusOK
+	}
+	return &wire.Status{Code: codeOf(err), Text: validText(err.Error())}
+}
+
+// combine adds the status of an entry to the status of its reply, which is nil before the first entry.
+func combine(reply, entry *wire.Status) *wire.Status {
+	if reply == nil || reply.Code == entry.Code {
+		return entry
+	}
+	return &wire.Status{Code: wire.Code_MIXED, Text: "the entries have different results"}
+}
+
+// validText replaces invalid UTF-8, which would make a whole reply impossible to encode.
+func validText(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }
+
+func topicName(n *wire.Name) (string, error) { return checkName(n, "topic", wire.Code_BAD_TOPIC) }
+func groupName(n *wire.Name) (string, error) { return checkName(n, "group", wire.Code_BAD_GROUP) }
+
+func checkName(n *wire.Name, kind string, code wire.Code) (string, error) {
+	if n.GetNamespace() != "" {
+		return "", bridge.ErrNamespace
+	}
+	if err := protocol.CheckExistingName(kind, n.GetName()); err != nil {
+		return "", refuse(code, "%v", err)
+	}
+	return n.Name, nil
+}
