@@ -421,6 +421,31 @@ func TestPressureOfUnawaitedChildrenIsWorkedOff(t *testing.T) {
 	p.wantDrained("t")
 }
 
+// The large children of another topic have used all the room that children have, and only the parents can free a segment.
+func TestPressureLetsParentsSendSmallChildrenIntoTheLastRoom(t *testing.T) {
+	t.Parallel()
+	for name, parent := range map[string]pressureJob{
+		"awaited": {body: 40_000, child: 100}, "unawaited": {body: 40_000, sends: 100},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := newPressureRig(t, 10*pressureSegment, 8*pressureSegment)
+			p.addTopic("other")
+			p.addTopic("fan")
+			for range 100 {
+				p.send("t", 1, parent)
+			}
+			p.send("fan", 200, pressureJob{sends: 30_000})
+			for range 60 {
+				p.workOneSecond("fan")
+			}
+			if p.open["fan"] == 0 {
+				t.Fatal("the large children have not filled the disk")
+			}
+			p.wantDrained("t")
+		})
+	}
+}
+
 // fillWithTwoTopics sends 70% of the jobs to t and the rest to other, and works on t until pops are refused.
 func (p *pressureRig) fillWithTwoTopics() {
 	for p.send("t", 7, pressureJob{body: 4000, checkpoint: 1000}) && p.send("other", 3, pressureJob{body: 4000}) {

@@ -6,7 +6,8 @@
 //
 //  1. Messages stop at the watermark, and results soon after. Both leave the log at least two segments.
 //  2. Groups whose attempts keep failing get only a trickle of jobs ([Waste]), and new jobs with steps wait.
-//  3. Children stop shortly before the floor. Grants, renewals, checkpoints, steps and sessions stop at the floor.
+//  3. Children that outweigh their parents stop shortly before the floor. Grants, renewals, checkpoints, steps and
+//     sessions stop at the floor.
 //  4. The results that parents wait for stop when the log is nearly used up, and then drops do.
 //
 // Acks, releases and ends of sessions are never refused, and every other write leaves room for them.

@@ -52,14 +52,11 @@ func (sd *Sender) withPriority(v *codec.View, p protocol.Priority) *Message {
 }
 
 // StoreChild appends the message of a child job to a topic, and creates the topic if the request allows that. It calls
-// announce with the message's place directly before it appends the message.
+// announce with the message's place directly before it appends the message. The caller has checked the disk.
 func (sd *Sender) StoreChild(o *request.Request, topic string, child *Child, announce func(codec.ChildPlace)) error {
 	m := &child.Message
 	if sd.Stopping.Load() {
 		return node.ErrStopping
-	}
-	if err := sd.Tx.Admit(journal.Need{Bytes: o.Reserved, Disk: journal.ForChildren, What: "child jobs"}); err != nil {
-		return err
 	}
 	slot, ok := sd.State.Topics.Named(topic)
 	if !ok {

@@ -280,6 +280,9 @@ func (c *change) addChild(x *entry, rec *codec.Step) error {
 	if err := c.checkOrderKey(x); err != nil {
 		return err
 	}
+	if err := c.admitChild(x); err != nil {
+		return err
+	}
 	if withinMs := codec.StartWithin(x.Data); withinMs != 0 {
 		rec.DeadlineMs = c.StampMs() + min(withinMs, protocol.MaxStepMs)
 	}
@@ -288,6 +291,31 @@ func (c *change) addChild(x *entry, rec *codec.Step) error {
 		c.Tx.Append(rec)
 		c.Stats.StepsAdded.Add(1)
 	})
+}
+
+// admitChild returns the disk's refusal of a child. Children that are smaller than their parent may use the room of
+// steps, because the parent frees more than that when it finishes, and perhaps nothing else can free space.
+func (c *change) admitChild(x *entry) error {
+	need := journal.Need{Bytes: c.o.Reserved, Disk: journal.ForChildren, What: "child jobs"}
+	err := c.Tx.Admit(need)
+	if err == nil || !c.childrenAreSmall(x) {
+		return err
+	}
+	need.Disk = journal.ForState
+	return c.Tx.Admit(need)
+}
+
+// childrenAreSmall estimates whether x and its siblings together are smaller than the job's own message.
+func (c *change) childrenAreSmall(x *entry) bool {
+	usage := c.table.Usage(c.job)
+	siblings := usage.Children
+	if x.kind == protocol.StepSend { // such children count as steps
+		siblings = usage.Steps
+	}
+	slot, _ := c.State.Leases.SlotOf(c.job.Sub)
+	queues := c.State.Topics.QueuesOf(c.State.Topics.SlotOf(c.State.Leases.At(slot).Topic))
+	parent, ok := c.EntryOf(queues[c.job.Queue], c.job.Offset)
+	return ok && int64(siblings+1)*int64(len(x.Data)+recordBytes) <= int64(parent.Size)
 }
 
 // checkDiskForParent returns the refusal of a job's first awaited child while new parents have to wait. A job that is
