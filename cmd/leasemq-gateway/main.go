@@ -1,4 +1,4 @@
-// Command leasemq-gateway lets the official RocketMQ 5 clients use a leasemq broker. See docs/rocketmq-gateway.md.
+// Command leasemq-gateway lets the official RocketMQ clients use a leasemq broker. See docs/rocketmq-gateway.md.
 package main
 
 import (
@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -25,10 +26,11 @@ import (
 	"github.com/leasemq/leasemq/internal/config/certificate"
 	"github.com/leasemq/leasemq/internal/config/secretfile"
 	"github.com/leasemq/leasemq/internal/gateway"
+	"github.com/leasemq/leasemq/internal/gateway/classic"
 	"github.com/leasemq/leasemq/internal/system/logline"
 )
 
-const usage = `leasemq-gateway lets the official RocketMQ 5 clients use a leasemq broker.
+const usage = `leasemq-gateway lets RocketMQ's gRPC and classic clients use a leasemq broker.
 
 Usage:
   leasemq-gateway --listen HOST:8081 --addr BROKER [flags]
@@ -37,11 +39,8 @@ Flags:
 %s
 The connection to the broker reads LEASEMQ_TLS, LEASEMQ_CA, LEASEMQ_CERT, LEASEMQ_CERT_KEY and LEASEMQ_SERVER_NAME.
 Without --keys, it logs in with LEASEMQ_USER, and LEASEMQ_PASSWORD or LEASEMQ_PASSWORD_FILE.
-SIGHUP reloads the access keys and the certificate. SIGTERM shuts the gateway down; consumers keep their messages.
+SIGHUP reloads the access keys and the certificate. SIGTERM shuts the gateway down gracefully.
 `
-
-// shutdownTimeout is how long a shutdown waits for running calls.
-const shutdownTimeout = 10 * time.Second
 
 // ballastBytes is the size of an allocation that makes garbage collections rare. The live heap is only a few MiB, and
 // each collection shrinks the stacks of the goroutines that serve calls. The ballast is never touched, so it uses no
@@ -52,7 +51,9 @@ type config struct {
 	listen, addr, http, keys, cert, key string
 	plaintext, create, version          bool
 	listenAnywhere                      bool
-	transactionCheck                    time.Duration
+	advertise                           string
+	classicThreads                      int
+	transactionCheck, shutdownTimeout   time.Duration
 }
 
 func main() {
@@ -99,6 +100,8 @@ func parseFlags(args []string, stdout io.Writer) (*config, error) {
 	f.StringVar(&c.listen, "listen", "127.0.0.1:8081", "`HOST:PORT` on which to serve RocketMQ clients")
 	f.BoolVar(&c.listenAnywhere, "listen-anywhere", false,
 		"allow a --listen address that other machines can reach without access keys or TLS; for trusted networks only")
+	f.StringVar(&c.advertise, "advertise", "",
+		"`HOST:PORT` at which classic clients reach the gateway through NAT or a load balancer (default: its own address)")
 	f.StringVar(&c.addr, "addr", "",
 		"`HOST:PORT` of the broker, or several separated by commas (default: $LEASEMQ_ADDR, or 127.0.0.1:7650)")
 	f.StringVar(&c.http, "http", "", "`HOST:PORT` on which to serve /metrics and /healthz (default: none)")
@@ -110,6 +113,10 @@ func parseFlags(args []string, stdout io.Writer) (*config, error) {
 	f.BoolVar(&c.create, "create", true, "create topics and groups on first use")
 	f.DurationVar(&c.transactionCheck, "transaction-check", gateway.DefaultTransactionCheck,
 		"age at which a producer is first asked about an open transaction")
+	f.IntVar(&c.classicThreads, "classic-threads", classic.DefaultThreads,
+		"`NUMBER` of jobs that a classic Go consumer runs at once; Java consumers report their own")
+	f.DurationVar(&c.shutdownTimeout, "shutdown-timeout", 10*time.Second,
+		"how long a shutdown waits for running calls and for the jobs of classic consumers")
 	f.BoolVar(&c.version, "version", false, "print the version")
 	if err := f.Parse(args); err != nil {
 		return nil, err
@@ -122,8 +129,20 @@ func parseFlags(args []string, stdout io.Writer) (*config, error) {
 		return nil, errors.New("--tls-cert and --tls-key must be set together")
 	case c.transactionCheck < time.Second:
 		return nil, errors.New("--transaction-check must be at least 1s")
+	case c.classicThreads < 1:
+		return nil, errors.New("--classic-threads must be at least 1")
+	case c.shutdownTimeout < 0:
+		return nil, errors.New("--shutdown-timeout cannot be negative")
+	case c.advertise != "" && !isDialable(c.advertise):
+		return nil, fmt.Errorf("--advertise %q: expected one HOST:PORT that clients can connect to", c.advertise)
 	}
 	return c, c.checkListen()
+}
+
+func isDialable(addr string) bool {
+	host, port, _ := net.SplitHostPort(addr)
+	number, err := strconv.ParseUint(port, 10, 16)
+	return err == nil && number > 0 && host != "" && !strings.ContainsAny(host, ",;/ ") && !net.ParseIP(host).IsUnspecified()
 }
 
 // checkListen applies the broker's rule: other machines may reach only a protected port, unless a flag confirms it.
@@ -147,7 +166,7 @@ func (c *config) checkListen() error {
 func (c *config) options(log *slog.Logger) (o gateway.Options, store *certificate.Store, err error) {
 	o = gateway.Options{
 		Addr: c.addr, Plaintext: c.plaintext || c.cert == "", Create: c.create, TransactionCheck: c.transactionCheck,
-		Logger: log,
+		Advertise: c.advertise, ClassicThreads: c.classicThreads, Logger: log,
 	}
 	if o.Client.TLS, err = client.TLSFromEnv(); err != nil {
 		return o, nil, err
@@ -222,7 +241,7 @@ func (c *config) serve(ctx context.Context, o gateway.Options, certificates *cer
 	g, failed := gateway.New(o), make(chan error, 2)
 	web := &http.Server{Handler: g.Handler(), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute}
 	defer func() {
-		ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
+		ctx, cancel := context.WithTimeout(context.Background(), c.shutdownTimeout)
 		defer cancel()
 		g.Shutdown(ctx)
 		web.Close()

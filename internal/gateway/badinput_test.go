@@ -27,7 +27,7 @@ func TestOtherProtocolsAreRefusedAndLogged(t *testing.T) {
 	inWorld(t, func(w *world, _ *testGateway) {
 		g := w.startGateway(func(o *Options) { o.Plaintext, o.TLS = false, new(tls.Config) })
 		for first, line := range map[string]string{
-			"\x00\x00\x00\x10\x00\x00\x00\x0c{\"code\":105}": "RocketMQ 4",
+			"\x00\x00\x00\x10\x00\x00\x00\x0c{\"code\":105}": "without TLS",
 			"GET / HTTP/1.1\r\n\r\n":                         "not gRPC",
 			"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n":               "--allow-plaintext",
 			"\x16\x03\x01\x00\x04oops":                       "TLS handshake failed",

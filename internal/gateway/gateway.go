@@ -7,9 +7,11 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
+	"sync"
 	"time"
 
 	"github.com/leasemq/leasemq/internal/gateway/bridge"
+	"github.com/leasemq/leasemq/internal/gateway/classic"
 	"github.com/leasemq/leasemq/internal/gateway/grpcapi"
 )
 
@@ -31,15 +33,16 @@ func ParseKeys(text string) (*Keys, error) { return bridge.ParseKeys(text) }
 // Gateway is a server for RocketMQ clients. Its methods may be called concurrently.
 type Gateway struct {
 	*bridge.Bridge
-	tls  *tls.Config
-	grpc *grpcapi.Gateway
+	tls     *tls.Config
+	grpc    *grpcapi.Gateway
+	classic *classic.Gateway
 }
 
 // New returns a gateway, which must be stopped with Shutdown. The broker need not be reachable yet.
 func New(o Options) *Gateway {
 	b := bridge.New(o)
-	g := &Gateway{Bridge: b, tls: offerHTTP2(o.TLS), grpc: grpcapi.New(b)}
-	b.Metrics.CountSessions(g.grpc.Sessions)
+	g := &Gateway{Bridge: b, tls: offerHTTP2(o.TLS), grpc: grpcapi.New(b), classic: classic.New(b)}
+	b.Metrics.CountSessions(func() int { return g.grpc.Sessions() + g.classic.Sessions() })
 	return g
 }
 
@@ -64,5 +67,13 @@ func (g *Gateway) Serve(l net.Listener) error {
 	}
 }
 
-// Shutdown stops accepting clients, cuts long polls short, and waits for running calls until ctx ends.
-func (g *Gateway) Shutdown(ctx context.Context) { g.Bridge.Shutdown(ctx, g.grpc.Drain) }
+// Shutdown stops accepting clients, cuts long polls short, and waits until ctx ends for running calls and for the jobs
+// of classic consumers.
+func (g *Gateway) Shutdown(ctx context.Context) {
+	g.Bridge.Shutdown(ctx, func() {
+		var protocols sync.WaitGroup
+		protocols.Go(g.grpc.Drain)
+		protocols.Go(g.classic.Drain)
+		protocols.Wait()
+	})
+}

@@ -36,12 +36,12 @@ func (g *Gateway) dispatch(raw net.Conn) {
 	switch {
 	case err != nil:
 		raw.Close()
-	case first == firstOfClassic:
-		g.refuse(raw, "rocketmq4", "refused a client that speaks the remoting protocol of RocketMQ 4")
-	case first != firstOfHTTP2:
-		g.refuse(raw, "protocol", "refused a connection that is not gRPC")
+	case first != firstOfHTTP2 && first != firstOfClassic:
+		g.refuse(raw, "protocol", "refused a connection that is not gRPC or RocketMQ's classic protocol")
 	case !secure && !g.Options.Plaintext:
 		g.refuse(raw, "plaintext", "refused a client without TLS: enable TLS in the client, or set --allow-plaintext")
+	case first == firstOfClassic:
+		g.classic.Accept(conn, raw)
 	default:
 		g.grpc.Accept(conn)
 	}

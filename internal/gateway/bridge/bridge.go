@@ -39,6 +39,10 @@ type Options struct {
 	Create bool
 	// TransactionCheck is the age at which the gateway first asks a producer about an open transaction.
 	TransactionCheck time.Duration
+	// Advertise is the HOST:PORT that classic clients are told to use. Default: where their connection has arrived.
+	Advertise string
+	// ClassicThreads is the number of jobs that a classic consumer runs at once, if it does not report that itself.
+	ClassicThreads int
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger
 }

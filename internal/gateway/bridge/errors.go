@@ -112,3 +112,16 @@ func BrokerStatus(err error) protocol.Status {
 	}
 	return protocol.OK
 }
+
+// CheckTopic refuses an invalid name of a topic.
+func CheckTopic(name string) error { return checkName(name, "topic", BadTopic) }
+
+// CheckGroup refuses an invalid name of a group.
+func CheckGroup(name string) error { return checkName(name, "group", BadGroup) }
+
+func checkName(name, kind string, code Code) error {
+	if err := protocol.CheckExistingName(kind, name); err != nil {
+		return Refuse(code, "%v", err)
+	}
+	return nil
+}

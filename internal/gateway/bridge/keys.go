@@ -105,3 +105,9 @@ func (b *Bridge) LimitGuesses(from net.Addr, proven *loginlimit.Proven, name str
 	}
 	return nil
 }
+
+// RefuseKey logs a call without a valid signature, and returns ErrBadKey.
+func (b *Bridge) RefuseKey(from net.Addr) error {
+	b.Log.Warn("refused a call without a valid access key", "from", from.String())
+	return ErrBadKey
+}

@@ -24,6 +24,8 @@ const (
 	propertyGzip        = ownPrefix + "gzip"        // present if the sender compressed the body
 	propertyTransaction = ownPrefix + "transaction" // the client id of the sender
 	propertyPriority    = ownPrefix + "priority"    // the sender's number
+	propertyFlag        = ownPrefix + "flag"        // the application's number on a classic message
+	propertyProducers   = ownPrefix + "producers"   // the producer group of a classic transaction
 
 	// propertyDeadKey is where the broker keeps the unique key of a message in a dead-letter topic.
 	propertyDeadKey = "leasemq-dead-unique-key"
@@ -50,12 +52,21 @@ type Message struct {
 	BornAt            time.Time
 	BornHost          string
 	DeliverAt         time.Time
+	Delay             time.Duration // not returned by FromBroker
+	Flag              int32
 	Transactional     bool
-	// Sender is part of the unique key. It is stored only for a transaction.
+	ProducerGroup     string // of a classic transaction
+	// Sender is part of the unique key. It is stored only for a transaction without a ProducerGroup.
 	Sender string
 	// Stored is set by FromBroker.
 	Stored *client.StoredMessage
 }
+
+// QueueKeyPrefix and the number of the queue that a classic sender has chosen are the order key of its message.
+const QueueKeyPrefix = "rocketmq-queue-"
+
+// HasQueueKey reports whether the order key stands for a queue, and so does not show that the sender wants any order.
+func (m *Message) HasQueueKey() bool { return strings.HasPrefix(m.OrderKey, QueueKeyPrefix) }
 
 // ErrDeliveryTime refuses a message whose delivery time is out of range.
 var ErrDeliveryTime = Refuse(BadDeliveryTime, "the delivery time must be after 1970 and at most 365 days ahead")
@@ -65,7 +76,7 @@ func (m *Message) ToBroker() (*client.Message, error) {
 	if err := checkMessage(m); err != nil {
 		return nil, err
 	}
-	out := &client.Message{Tag: m.Tag, OrderKey: m.OrderKey, Body: m.Body}
+	out := &client.Message{Tag: m.Tag, OrderKey: m.OrderKey, Body: m.Body, Delay: m.Delay}
 	add := func(name, value string) {
 		out.Properties = append(out.Properties, client.Property{Name: name, Value: value})
 	}
@@ -97,7 +108,14 @@ func (m *Message) ToBroker() (*client.Message, error) {
 	}
 	if m.Transactional {
 		out.Delay = TransactionDelay
-		add(propertyTransaction, m.Sender)
+		if m.ProducerGroup != "" {
+			add(propertyProducers, m.ProducerGroup)
+		} else {
+			add(propertyTransaction, m.Sender)
+		}
+	}
+	if m.Flag != 0 {
+		add(propertyFlag, strconv.Itoa(int(m.Flag)))
 	}
 	if m.Priority != nil {
 		out.Priority = levelOf(*m.Priority)
@@ -141,10 +159,9 @@ func checkMessage(m *Message) error {
 	case len(m.OrderKey) > limit:
 		return Refuse(BadMessageGroup, "the message group has %d bytes; the limit is %d",
 			len(m.OrderKey), limit)
-	case m.DeliverAt.IsZero():
-		return nil
-	case m.Transactional:
+	case m.Transactional && (m.Delay > 0 || !m.DeliverAt.IsZero()):
 		return Refuse(KindConflict, "a transactional message cannot have a delivery time")
+	case m.DeliverAt.IsZero():
 	case m.DeliverAt.Unix() < 0 || time.Until(m.DeliverAt) > client.MaxDelay:
 		return ErrDeliveryTime
 	}
@@ -183,6 +200,11 @@ func FromBroker(stored *client.StoredMessage) (*Message, error) {
 			m.Gzip = true
 		case propertyTransaction:
 			m.Transactional, m.Sender = true, p.Value
+		case propertyProducers:
+			m.Transactional, m.ProducerGroup = true, p.Value
+		case propertyFlag:
+			flag, _ := strconv.ParseInt(p.Value, 10, 32)
+			m.Flag = int32(flag)
 		case propertyPriority:
 			priority, _ := strconv.ParseInt(p.Value, 10, 32)
 			m.Priority = new(int32(priority))

@@ -20,7 +20,7 @@ type Metrics struct {
 	RefusedConnections *prometheus.CounterVec
 	refusedReceives    *prometheus.CounterVec
 
-	Sent, Delivered, Acked, LostReplies, EndedSessions, transactionChecks prometheus.Counter
+	Sent, Delivered, Acked, LostReplies, endedSessions, transactionChecks prometheus.Counter
 }
 
 func newMetrics(b *Bridge) *Metrics {
@@ -53,7 +53,7 @@ func newMetrics(b *Bridge) *Metrics {
 		Sent:              counter("sent_messages_total", "Messages that the broker confirmed, including duplicates."),
 		Delivered:         counter("delivered_messages_total", "Messages that were delivered to consumers."),
 		Acked:             counter("acked_messages_total", "Acks that the broker accepted."),
-		EndedSessions:     counter("ended_sessions_total", "Sessions that were ended because their client was gone."),
+		endedSessions:     counter("ended_sessions_total", "Sessions that were ended because their client was gone."),
 		transactionChecks: counter("transaction_checks_total", "Questions to producers about open transactions."),
 	}
 }
@@ -82,4 +82,11 @@ func (b *Bridge) Handler() http.Handler {
 		fmt.Fprintln(w, "ok")
 	})
 	return mux
+}
+
+// ReportDisappeared logs and counts a session that the gateway has ended because its client was gone.
+func (b *Bridge) ReportDisappeared(group, consumer string, released int) {
+	b.Metrics.endedSessions.Inc()
+	b.Log.Warn("ended the session of a consumer that has disappeared",
+		"group", group, "consumer", consumer, "released", released)
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -36,6 +37,39 @@ func (u *Upstream) RequireChecks(ctx context.Context, conn *Connection, topic st
 		return Refuse(Forbidden, "transactions need the right to look at the topic: %v", err)
 	}
 	return nil // the send reports any other problem
+}
+
+// ParseTransaction returns the delayed message that the id of a transaction names.
+func ParseTransaction(text string) (client.DelayedID, error) {
+	id, err := client.ParseDelayedID(text)
+	if err != nil {
+		return id, Refuse(BadTransaction, "the transaction id was not issued by a leasemq gateway")
+	}
+	return id, nil
+}
+
+// WatchTransactions adds a topic to the result of TransactionTopics.
+func (u *Upstream) WatchTransactions(topic string) { u.watched.LoadOrStore(topic, true) }
+
+// TransactionTopics returns the topics in which the gateway has seen transactions, or all topics of the user.
+func (u *Upstream) TransactionTopics(all bool) (names []string) {
+	for name := range u.watched.Range {
+		names = append(names, name.(string))
+	}
+	if !all {
+		return names
+	}
+	ctx, cancel := context.WithTimeout(u.b.Serving, CallTimeout)
+	defer cancel()
+	if conn, err := u.Connect(ctx); err == nil {
+		topics, _ := conn.ListTopics(ctx) // the caller tries again later
+		for _, topic := range topics {
+			if !strings.HasPrefix(topic.Name, protocol.DeadLetterPrefix) {
+				names = append(names, topic.Name)
+			}
+		}
+	}
+	return names
 }
 
 // EndTransaction commits a transaction or rolls it back. The first decision stands.
@@ -131,7 +165,9 @@ func (k *transactionChecker) checkAll(byTopic map[UserTopic][]Producer) {
 		err := k.checkTopic(ctx, topic, producers)
 		cancel()
 		switch {
-		case err == nil, errors.Is(err, client.ErrTopicNotFound), k.b.Serving.Err() != nil:
+		case err == nil, k.b.Serving.Err() != nil:
+		case errors.Is(err, client.ErrTopicNotFound):
+			topic.Upstream.watched.Delete(topic.Name)
 		case errors.Is(err, client.ErrNotAllowed): // usually a producer that sends no transactions
 			topic.Upstream.checkable.Delete(topic.Name)
 		default:
@@ -154,8 +190,11 @@ func (k *transactionChecker) checkTopic(ctx context.Context, topic UserTopic, pr
 			return err
 		}
 		for _, pending := range page {
+			if !pending.Calendar {
+				topic.Upstream.WatchTransactions(topic.Name)
+			}
 			key, age := checkKey{topic.Upstream, pending.ID}, time.Since(pending.BornAt)
-			if pending.Calendar || age < interval || len(producers) == 0 { // the delays of clients are calendar times
+			if pending.Calendar || age < interval || len(producers) == 0 { // a transaction has no calendar time
 				continue
 			}
 			due, asked := k.previous[key]
@@ -195,7 +234,7 @@ func (k *transactionChecker) ask(ctx context.Context, conn *Connection, topic st
 		return producers, nil
 	}
 	if !producers[chosen].Ask(ctx, m, id) {
-		return slices.Delete(producers, chosen, chosen+1), nil
+		return slices.Delete(slices.Clone(producers), chosen, chosen+1), nil
 	}
 	k.b.Metrics.transactionChecks.Inc()
 	return producers, nil

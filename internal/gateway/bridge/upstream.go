@@ -40,6 +40,7 @@ type Upstream struct {
 	unordered     sync.Map // the groups for which WarnAboutOrder has written its line
 	unprioritized sync.Map // the topics for which WarnAboutPriorities has written its line
 	checkable     sync.Map // the topics whose open transactions the user may list
+	watched       sync.Map // the topics in which the gateway has seen transactions
 }
 
 // Connection reconnects by itself once it has been established.
@@ -110,6 +111,20 @@ func (u *Upstream) close() {
 
 // Rules returns the rules of a group, and creates the group if it is missing and Options.Create is set.
 func (u *Upstream) Rules(ctx context.Context, group string) (*client.GroupRules, error) {
+	return u.readRules(ctx, group, false)
+}
+
+// OrderedRules is Rules for a consumer that depends on the order. It creates an ordered group, and refuses any other.
+func (u *Upstream) OrderedRules(ctx context.Context, group string) (*client.GroupRules, error) {
+	rules, err := u.readRules(ctx, group, true)
+	if err == nil && !rules.Ordered {
+		return nil, Refuse(BadGroup, "the listener is orderly, but the group does not keep the order; "+
+			"run: leasemq group update %s --ordered", group)
+	}
+	return rules, err
+}
+
+func (u *Upstream) readRules(ctx context.Context, group string, createOrdered bool) (*client.GroupRules, error) {
 	cached, known := u.groups.Load(group)
 	if known && time.Since(cached.(*cachedRules).readAt) < rulesTTL {
 		return &cached.(*cachedRules).rules, nil
@@ -120,8 +135,10 @@ func (u *Upstream) Rules(ctx context.Context, group string) (*client.GroupRules,
 	}
 	rules, err := c.GroupRules(ctx, group)
 	if errors.Is(err, client.ErrGroupNotFound) && u.b.Options.Create {
+		options := NewGroup
+		options.Ordered = createOrdered
 		// A failure shows in the second read: another gateway may have been faster, or the user may lack the right.
-		if c.CreateGroupWith(ctx, group, NewGroup) == nil {
+		if c.CreateGroupWith(ctx, group, options) == nil {
 			u.b.Log.Info("created a group", "group", group)
 		}
 		rules, err = c.GroupRules(ctx, group)

@@ -84,8 +84,7 @@ func (g *Gateway) authenticate(ctx context.Context) (caller, error) {
 	if keys := g.Keys(); keys != nil {
 		var ok bool
 		if _, user, ok = verify(keys, header(ctx, "authorization"), header(ctx, "x-mq-date-time")); !ok {
-			g.Log.Warn("refused a call without a valid access key", "from", from.Addr.String())
-			return caller{}, bridge.ErrBadKey
+			return caller{}, g.RefuseKey(from.Addr)
 		}
 	}
 	id := header(ctx, "x-mq-client-id")

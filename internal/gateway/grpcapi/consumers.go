@@ -240,9 +240,7 @@ func (g *Gateway) endIfAbandoned(x *consumer, detachedAt time.Time) {
 	}
 	s, err := conn.Register(ctx, x.group, client.RegisterOptions{ConsumerID: x.id, Shared: true})
 	if err == nil && s.Close(ctx) == nil {
-		g.Metrics.EndedSessions.Inc()
-		g.Log.Warn("ended the session of a consumer that has disappeared",
-			"group", x.group, "consumer", x.id, "released", leases)
+		g.ReportDisappeared(x.group, x.id, leases)
 	}
 }
 

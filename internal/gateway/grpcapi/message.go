@@ -37,6 +37,9 @@ func toBroker(sent *wire.Message, sender string) (*client.Message, error) {
 
 // toClient translates a message that comes from the broker.
 func toClient(m *bridge.Message) *wire.Message {
+	if m.HasQueueKey() {
+		m.OrderKey = ""
+	}
 	h := &wire.Header{
 		Id: validText(m.ID), Kind: kindOf(m), Encoding: wire.Header_PLAIN, Priority: m.Priority,
 		Tag: optionalText(m.Tag), MessageGroup: optionalText(m.OrderKey), Trace: optionalText(m.Trace),

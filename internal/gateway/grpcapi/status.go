@@ -5,7 +5,6 @@ import (
 
 	"github.com/leasemq/leasemq/internal/gateway/bridge"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 var (
@@ -38,15 +37,15 @@ func combine(reply, entry *wire.Status) *wire.Status {
 // validText replaces invalid UTF-8, which would make a whole reply impossible to encode.
 func validText(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }
 
-func topicName(n *wire.Name) (string, error) { return checkName(n, "topic", wire.Code_BAD_TOPIC) }
-func groupName(n *wire.Name) (string, error) { return checkName(n, "group", wire.Code_BAD_GROUP) }
+func topicName(n *wire.Name) (string, error) { return checkName(n, bridge.CheckTopic) }
+func groupName(n *wire.Name) (string, error) { return checkName(n, bridge.CheckGroup) }
 
-func checkName(n *wire.Name, kind string, code wire.Code) (string, error) {
+func checkName(n *wire.Name, check func(string) error) (string, error) {
 	if n.GetNamespace() != "" {
 		return "", bridge.ErrNamespace
 	}
-	if err := protocol.CheckExistingName(kind, n.GetName()); err != nil {
-		return "", refuse(code, "%v", err)
+	if err := check(n.GetName()); err != nil {
+		return "", err
 	}
 	return n.Name, nil
 }

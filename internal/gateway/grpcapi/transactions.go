@@ -18,9 +18,9 @@ func (g *Gateway) endTransaction(ctx context.Context, c caller, r *wire.EndTrans
 	if err != nil {
 		return nil, err
 	}
-	id, err := client.ParseDelayedID(r.Transaction)
+	id, err := bridge.ParseTransaction(r.Transaction)
 	if err != nil {
-		return nil, refuse(wire.Code_BAD_TRANSACTION, "the transaction id was not issued by a leasemq gateway")
+		return nil, err
 	}
 	commit := r.Decision == wire.EndTransactionRequest_COMMIT
 	if !commit && r.Decision != wire.EndTransactionRequest_ROLL_BACK {
@@ -92,7 +92,7 @@ func (t *producerTable) byTopic() map[bridge.UserTopic][]bridge.Producer {
 }
 
 func (t *telemetryStream) Knows(m *bridge.Message) (knows, sent bool) {
-	return t.stillAuthenticated(), m.Sender == t.id
+	return m.ProducerGroup == "" && t.stillAuthenticated(), m.Sender == t.id
 }
 
 func (t *telemetryStream) Ask(ctx context.Context, m *bridge.Message, id client.DelayedID) bool {

@@ -1,0 +1,95 @@
+// Package classic serves RocketMQ's classic protocol, as both the name server and the broker.
+//
+// A classic consumer divides a topic's queues with its peers, and commits offsets. The gateway tells each consumer that
+// it is alone, and gives it private queues (queues.go), which it fills by pops (fetch.go). A commit acks the jobs below
+// the offset. The receipts stay in the gateway, so the jobs of a gateway that dies are delivered again.
+package classic
+
+import (
+	"hash/maphash"
+	"net"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/leasemq/leasemq/internal/gateway/bridge"
+)
+
+// DefaultThreads is the default of Options.ClassicThreads, and of the clients.
+const DefaultThreads = 20
+
+// Gateway is the part of a gateway that serves the classic protocol. Its methods may be called concurrently.
+type Gateway struct {
+	*bridge.Bridge
+	offsets  offsetClock
+	sends    sendLog
+	sessions atomic.Int32
+	unproven *semaphore.Weighted // the large bodies that are being read from clients that have shown no access key
+	open     sync.WaitGroup      // the connections
+
+	mu        sync.Mutex // comes before the locks of connections and consumers
+	conns     map[*conn]bool
+	consumers map[groupKey][]*consumer
+}
+
+// groupKey is a consumer group or a producer group as one user sees it.
+type groupKey struct {
+	upstream *bridge.Upstream
+	group    string
+}
+
+// New returns a gateway, which must be stopped with Drain.
+func New(b *bridge.Bridge) *Gateway {
+	g := &Gateway{
+		Bridge: b, unproven: semaphore.NewWeighted(maxUnprovenBodies),
+		conns: map[*conn]bool{}, consumers: map[groupKey][]*consumer{},
+	}
+	g.sends.seed, g.sends.unconfirmed = maphash.MakeSeed(), map[sendKey]*sendAttempt{}
+	b.Every(sendMemory/4, g.sends.forgetOld)
+	b.CheckTransactions((&producerLister{g: g}).byTopic)
+	return g
+}
+
+// Accept takes over a connection. socket is the connection beneath TLS.
+func (g *Gateway) Accept(stream, socket net.Conn) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.Serving.Err() != nil {
+		socket.Close()
+		return
+	}
+	c := newConn(g, stream, socket)
+	g.conns[c] = true
+	g.open.Go(func() {
+		c.serve()
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		delete(g.conns, c)
+	})
+}
+
+// Sessions returns the number of sessions that the gateway keeps alive.
+func (g *Gateway) Sessions() int { return int(g.sessions.Load()) }
+
+// Drain closes each connection once its jobs and sends have finished, during the shutdown of the bridge.
+func (g *Gateway) Drain() {
+	g.mu.Lock()
+	consumers := map[*conn][]*consumer{}
+	for _, group := range g.consumers {
+		for _, x := range group {
+			c := x.currentConn()
+			consumers[c] = append(consumers[c], x)
+		}
+	}
+	for c := range g.conns {
+		g.Background.Go(func() {
+			for _, x := range consumers[c] {
+				<-x.done
+			}
+			c.stopReading()
+		})
+	}
+	g.mu.Unlock()
+	g.open.Wait()
+}

@@ -1,0 +1,307 @@
+package classic
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/leasemq/leasemq/internal/gateway/bridge"
+	"github.com/leasemq/leasemq/internal/gateway/remoting"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+const (
+	// maxPerConn limits the consumer groups, the producer groups and the consumers of one connection.
+	maxPerConn = 4096
+	// describeTimeout is how long the gateway waits for a client to describe a consumer.
+	describeTimeout = 10 * time.Second
+	// resetTime is how long a Go client gets to drop its queues.
+	resetTime = time.Second
+	// innerProducer is a group that every Java client has. It sends no transactions.
+	innerProducer = "CLIENT_INNER_PRODUCER"
+)
+
+var errUndeclared = bridge.Refuse(bridge.Unavailable, "the gateway is waiting for the client's heartbeat")
+
+// peer is what a client has said about itself on one connection.
+type peer struct {
+	mu        sync.Mutex
+	id        string // empty before the first heartbeat
+	groups    map[string]declaration
+	producers map[groupKey]*bridge.Keys // with the keys that were in force at the group's last request
+	resetAt   time.Time                 // see resetGoClient
+	questions map[int32]chan *remoting.Frame
+	lastID    int32
+}
+
+// declaration has a client's settings for one consumer group.
+type declaration struct {
+	topics    map[string]subscription // replaced, never changed
+	refusal   error
+	orderly   bool
+	described bool // the gateway has asked for the remaining fields, which stay 0 unless the client names them
+	threads   int
+	perCall   int // the most messages that the listener takes at once
+}
+
+// subscription has the tags by which a client filters a topic. The client commits a message with any other tag without
+// running it. Java clients name the version of their subscription in each pull, and change it at each rebalance.
+type subscription struct {
+	tags              []string
+	refusal           error
+	version, previous int64 // both have these tags
+}
+
+func (s subscription) covers(version int64) bool {
+	return version == 0 || version == s.version || version == s.previous
+}
+
+// subscriptionData is a subscription as clients send it.
+type subscriptionData struct {
+	Topic, SubString, ExpressionType string
+	TagsSet                          []string
+	SubVersion                       json.Number
+	ClassFilterMode                  bool
+}
+
+func (data subscriptionData) parse() (s subscription) {
+	s.version, _ = data.SubVersion.Int64()
+	switch {
+	case data.ClassFilterMode || data.ExpressionType != "" && data.ExpressionType != "TAG":
+		s.refusal = bridge.ErrSQLFilter
+	case len(data.TagsSet) > 0: // the client's own reading of the expression
+		_, s.refusal = bridge.ParseTags(data.SubString)
+		s.tags = data.TagsSet
+	default:
+		s.tags, s.refusal = bridge.ParseTags(data.SubString)
+	}
+	slices.Sort(s.tags)
+	return s
+}
+
+func (d *declaration) set(consumeType, model string, subscriptions []subscriptionData) {
+	switch {
+	case consumeType == "CONSUME_ACTIVELY":
+		d.refusal = errPullConsumer
+	case model == "BROADCASTING":
+		d.refusal = errBroadcasting
+	default:
+		d.refusal = nil
+	}
+	if len(subscriptions) == 0 { // a short heartbeat of version 5
+		return
+	}
+	topics := map[string]subscription{}
+	for _, data := range subscriptions {
+		s := data.parse()
+		if old := d.topics[data.Topic]; slices.Equal(old.tags, s.tags) && old.refusal == nil {
+			if s.previous = old.version; s.version == old.version {
+				s.previous = old.previous
+			}
+		}
+		topics[data.Topic] = s
+	}
+	d.topics = topics
+}
+
+func (p *peer) init() {
+	p.groups, p.producers = map[string]declaration{}, map[groupKey]*bridge.Keys{}
+	p.questions = map[int32]chan *remoting.Frame{}
+}
+
+func (p *peer) update(f func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	f()
+}
+
+func (p *peer) declared(group string) (d declaration) {
+	p.update(func() { d = p.groups[group] })
+	return d
+}
+
+func (p *peer) declare(group string, edit func(*declaration)) error {
+	if err := bridge.CheckGroup(group); err != nil {
+		return err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	d, known := p.groups[group]
+	if !known && len(p.groups) == maxPerConn {
+		return bridge.Refuse(bridge.Throttled, "a client may have %d consumer groups", maxPerConn)
+	}
+	edit(&d)
+	p.groups[group] = d
+	return d.refusal
+}
+
+// name identifies the client to operators.
+func (c *conn) name() (name string) {
+	c.peer.update(func() { name = cmp.Or(c.peer.id, c.from) })
+	return bridge.ConsumerID(name)
+}
+
+// heartbeat succeeds without the broker. A refused consumer does not affect the client's other consumers.
+func (r *request) heartbeat() (refusal error) {
+	var beat struct {
+		ClientID        string
+		ProducerDataSet []struct{ GroupName string }
+		ConsumerDataSet []struct {
+			GroupName, ConsumeType, MessageModel string
+			SubscriptionDataSet                  []subscriptionData
+		}
+	}
+	if err := r.parseBody(&beat); err != nil {
+		return r.logRefusal(err)
+	}
+	p := &r.conn.peer
+	p.update(func() { p.id = beat.ClientID })
+	for _, data := range beat.ProducerDataSet {
+		r.noteProducer(data.GroupName)
+	}
+	for _, data := range beat.ConsumerDataSet {
+		set := func(d *declaration) { d.set(data.ConsumeType, data.MessageModel, data.SubscriptionDataSet) }
+		if err := p.declare(data.GroupName, set); err != nil {
+			refusal = r.refuseConsumer(data.GroupName, "", err)
+		}
+	}
+	if refusal != nil {
+		return refusal
+	}
+	return r.succeed(nil, nil)
+}
+
+func (r *request) noteProducer(group string) {
+	p, key := &r.conn.peer, groupKey{r.upstream, group}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	_, known := p.producers[key]
+	if known || len(p.producers) < maxPerConn && len(group) <= protocol.MaxFieldBytes && group != innerProducer {
+		p.producers[key] = r.keys
+	}
+}
+
+// unregister ends the consumers of a group, which releases their jobs. The client has sent its last commits before.
+func (r *request) unregister() error {
+	c, key := r.conn, groupKey{r.upstream, r.Fields.Get("consumerGroup")}
+	c.peer.update(func() {
+		delete(c.peer.groups, key.group)
+		delete(c.peer.producers, groupKey{r.upstream, r.Fields.Get("producerGroup")})
+	})
+	for _, x := range c.consumers {
+		if x.groupKey == key {
+			x.end()
+			delete(c.consumers, x.consumerKey)
+		}
+	}
+	return r.succeed(nil, nil)
+}
+
+// listConsumers names only the caller, so that it takes all queues. After an error, a Java client keeps its queues.
+func (r *request) listConsumers() error {
+	r.resetGoClient()
+	p := &r.conn.peer
+	p.mu.Lock()
+	id, resetting, refusal := p.id, time.Since(p.resetAt) < resetTime, p.groups[r.Fields.Get("consumerGroup")].refusal
+	p.mu.Unlock()
+	if id == "" || resetting || refusal != nil {
+		return cmp.Or(refusal, errUndeclared)
+	}
+	return r.succeed(nil, object{"consumerIdList": []string{id}})
+}
+
+// resetGoClient speeds up a Go consumer that has reconnected. It would wait 30 s for the pulls of its old connection,
+// and as long for its next heartbeat. If it gets no list of consumers, it drops its queues and sends a heartbeat.
+func (r *request) resetGoClient() {
+	if !r.FromGo {
+		return
+	}
+	p := &r.conn.peer
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.id != "" || !p.resetAt.IsZero() {
+		return
+	}
+	p.resetAt = time.Now()
+	fields := remoting.Fields{{"consumerGroup", r.Fields.Get("consumerGroup")}}
+	rebalance := func() { r.conn.write(&remoting.Frame{Code: remoting.Rebalance, OneWay: true, Fields: fields}) }
+	rebalance()
+	time.AfterFunc(resetTime, rebalance)
+}
+
+// lock grants every lock, because the queues are private. Only an orderly listener asks for one.
+func (r *request) lock() error {
+	var locks struct {
+		ConsumerGroup string
+		MqSet         json.RawMessage
+	}
+	if err := r.parseBody(&locks); err != nil {
+		return err
+	}
+	if err := r.conn.peer.declare(locks.ConsumerGroup, func(d *declaration) { d.orderly = true }); err != nil {
+		return err
+	}
+	return r.succeed(nil, object{"lockOKMQSet": locks.MqSet})
+}
+
+// describe asks a Java client for the settings of a consumer. Only this answer has the number of threads, and it spares
+// the wait for a heartbeat after a reconnect.
+func (c *conn) describe(ctx context.Context, group string) {
+	body := c.ask(ctx, remoting.DescribeConsumer,
+		remoting.Fields{{"consumerGroup", group}, {"clientId", c.name()}, {"jstackEnable", "false"}})
+	var settings map[string]string
+	var subscriptions []subscriptionData
+	ok := findMember(body, `"properties":{`, &settings) && findMember(body, `"subscriptionSet":[`, &subscriptions)
+	if ctx.Err() != nil {
+		return
+	}
+	c.peer.declare(group, func(d *declaration) {
+		if d.described = ok || d.topics != nil; !ok {
+			return
+		}
+		d.set(settings["PROP_CONSUME_TYPE"], settings["messageModel"], subscriptions)
+		d.orderly = settings["PROP_CONSUMEORDERLY"] == "true"
+		d.threads, _ = strconv.Atoi(settings["PROP_THREADPOOL_CORE_SIZE"])
+		d.perCall, _ = strconv.Atoi(settings["consumeMessageBatchMaxSize"])
+	})
+}
+
+// findMember decodes the value that begins with the last byte of start. The whole description of a consumer is not valid
+// JSON, because it has objects as keys.
+func findMember(body []byte, start string, v any) bool {
+	i := bytes.Index(body, []byte(start))
+	return i >= 0 && json.NewDecoder(bytes.NewReader(body[i+len(start)-1:])).Decode(v) == nil
+}
+
+// ask sends a request to the client, and returns the body of the response, or nil.
+func (c *conn) ask(ctx context.Context, code int, fields remoting.Fields) []byte {
+	p, question, response := &c.peer, &remoting.Frame{Code: code, Fields: fields}, make(chan *remoting.Frame, 1)
+	p.update(func() {
+		p.lastID++
+		question.ID, p.questions[p.lastID] = p.lastID, response
+	})
+	defer p.update(func() { delete(p.questions, question.ID) })
+	c.write(question)
+	select {
+	case f := <-response:
+		return f.Body
+	case <-time.After(describeTimeout):
+	case <-c.reading.Done():
+	case <-ctx.Done():
+	}
+	return nil
+}
+
+func (p *peer) noteResponse(f *remoting.Frame) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if response := p.questions[f.ID]; response != nil {
+		delete(p.questions, f.ID)
+		response <- f
+	}
+}

@@ -1,0 +1,214 @@
+package classic
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/gateway/bridge"
+	"github.com/leasemq/leasemq/internal/gateway/remoting"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// connectTimeout is below the clients' default timeout of 3 s, so that they learn why a send has failed.
+const connectTimeout = 2500 * time.Millisecond
+
+var shortSendFields = map[string]string{
+	"producerGroup": "a", "topic": "b", "queueId": "e", "sysFlag": "f", "bornTimestamp": "g", "flag": "h",
+	"properties": "i", "maxReconsumeTimes": "l", "batch": "m",
+}
+
+func (r *request) isSend() bool {
+	return r.Code == remoting.Send || r.Code == remoting.SendShort || r.Code == remoting.SendBatch
+}
+
+// sendField returns the name that a field has in this kind of send.
+func (r *request) sendField(name string) string {
+	if r.Code == remoting.Send {
+		return name
+	}
+	return shortSendFields[name]
+}
+
+func (r *request) sizeBytes() int64 {
+	size := len(r.Body) + len(r.Remark)
+	for _, field := range r.Fields {
+		size += len(field[0]) + len(field[1])
+	}
+	return int64(size)
+}
+
+// send queues a send, so that a slow broker does not hold up the commits on the same connection.
+func (r *request) send() error {
+	c, topic := r.conn, r.Fields.Get(r.sendField("topic"))
+	if group, ok := strings.CutPrefix(topic, retryPrefix); ok {
+		return r.sendToRetryTopic(group)
+	}
+	if topic == traceTopic { // discarded, because an error would fill the client's log
+		return r.succeed(sendResponse(0, make([]client.SendResult, 1)), nil)
+	}
+	if c.queuedBytes.Acquire(c.g.Running, r.sizeBytes()) != nil || c.waiting.Acquire(c.g.Running, 1) != nil {
+		return errShuttingDown
+	}
+	c.sends <- r
+	return nil
+}
+
+// forwardSends passes the sends of a connection to the broker in order, without waiting for their results.
+func (c *conn) forwardSends() {
+	for r := range c.sends {
+		size := r.sizeBytes()
+		if err := r.forward(); err != nil {
+			if errors.Is(err, errRequestReply) {
+				r.logRefusal(err)
+			}
+			r.fail(err)
+			c.waiting.Release(1)
+		}
+		c.queuedBytes.Release(size)
+	}
+}
+
+// forward stores the messages of a send, or none of them if one is invalid. Unless it fails, it sees to the response.
+func (r *request) forward() error {
+	g, topic := r.conn.g, r.Fields.Get(r.sendField("topic"))
+	queue := r.number(r.sendField("queueId"), -1, writeQueues-1)
+	if queue < 0 {
+		queue = rand.Int64N(writeQueues)
+	}
+	messages, err := r.parseSend()
+	if err := cmp.Or(bridge.CheckTopic(topic), err); err != nil {
+		return err
+	}
+	transactional := messages[0].Transactional
+	broker, err := r.connect(topic, transactional)
+	if err != nil {
+		return err
+	}
+	attempt := g.sends.begin(r, topic, queue, messages[0])
+	stored := make([]*client.Message, len(messages))
+	for i, m := range messages {
+		m.OrderKey, m.Sender = bridge.QueueKeyPrefix+decimal(attempt.queue), strconv.FormatUint(attempt.nonce+uint64(i), 16)
+		if m.ID == "" { // the Go client gives the messages of a batch no ids
+			m.ID = fmt.Sprintf("%016X%016X", attempt.nonce, i)
+		}
+		if stored[i], err = m.ToBroker(); err != nil {
+			g.sends.forget(attempt)
+			return err
+		}
+		stored[i].Topic = topic
+	}
+	r.Fields, r.Body = nil, nil
+	sendAll(g.Running, broker.Producer, stored, func(results []client.SendResult) {
+		defer r.conn.waiting.Release(1)
+		r.answerSend(attempt, topic, transactional, results)
+	})
+	return nil
+}
+
+func (r *request) parseSend() ([]*bridge.Message, error) {
+	systemFlag := r.number(r.sendField("sysFlag"), 0, math.MaxInt32)
+	flag := int32(r.number(r.sendField("flag"), math.MinInt32, math.MaxInt32))
+	bornAt := time.UnixMilli(r.number(r.sendField("bornTimestamp"), 0, math.MaxInt64))
+	body, err := remoting.Decompress(r.Body, systemFlag, protocol.MaxBodyBytes)
+	if err := cmp.Or(r.invalid, err); err != nil {
+		return nil, err
+	}
+	sent := []remoting.Sent{{Flag: flag, Properties: r.Fields.Get(r.sendField("properties")), Body: body}}
+	if r.Code == remoting.SendBatch || r.Fields.Get(r.sendField("batch")) == "true" {
+		if sent, err = remoting.ParseBatch(body); err != nil {
+			return nil, err
+		}
+	}
+	messages := make([]*bridge.Message, len(sent))
+	for i := range sent {
+		if messages[i], err = parseMessage(sent[i]); err != nil {
+			return nil, err
+		}
+		messages[i].BornAt, messages[i].BornHost = bornAt, r.conn.from
+	}
+	if systemFlag&remoting.Prepared != 0 {
+		m := messages[0]
+		m.Transactional, m.ProducerGroup = true, r.Fields.Get(r.sendField("producerGroup"))
+		if len(messages) > 1 || m.ProducerGroup == "" {
+			return nil, bridge.Refuse(bridge.BadTransaction, "a transaction must have one message and a producer group")
+		}
+		r.noteProducer(m.ProducerGroup)
+	}
+	return messages, nil
+}
+
+func (r *request) connect(topic string, transactional bool) (*bridge.Connection, error) {
+	if broker := r.upstream.Connected(); broker != nil && !transactional {
+		return broker, nil
+	}
+	ctx, cancel := context.WithDeadline(r.conn.g.Running, r.began.Add(connectTimeout))
+	defer cancel()
+	broker, err := r.upstream.Connect(ctx)
+	if err == nil && transactional {
+		err = r.upstream.RequireChecks(ctx, broker, topic)
+	}
+	return broker, err
+}
+
+// sendAll calls done once, when all messages have a result. The producer batches them with those of other clients.
+func sendAll(ctx context.Context, p *client.Producer, messages []*client.Message, done func([]client.SendResult)) {
+	results := make([]client.SendResult, len(messages))
+	var finished atomic.Int32
+	for i, m := range messages {
+		finish := func(result client.SendResult, err error) {
+			result.Err = err
+			if results[i] = result; int(finished.Add(1)) == len(results) {
+				done(results)
+			}
+		}
+		if err := p.SendAsync(ctx, m, finish); err != nil {
+			finish(client.SendResult{}, err)
+		}
+	}
+}
+
+func (r *request) answerSend(attempt *sendAttempt, topic string, transactional bool, results []client.SendResult) {
+	g := r.conn.g
+	var err error
+	for _, result := range results {
+		if err = cmp.Or(err, result.Err); result.Err == nil {
+			g.Metrics.Sent.Inc()
+		}
+	}
+	fields := sendResponse(attempt.queue, results)
+	if id, _ := results[0].Delayed(); transactional && err == nil {
+		r.upstream.WatchTransactions(topic)
+		fields = append(fields, [2]string{"transactionId", transactionID(topic, id)})
+	}
+	g.sends.finish(attempt, func(repeated bool) (confirmed bool) {
+		if repeated {
+			err = errRepeated
+		}
+		if err != nil {
+			r.fail(err)
+			return false
+		}
+		return r.respond(remoting.Frame{Fields: fields})
+	})
+}
+
+func sendResponse(queue int64, results []client.SendResult) remoting.Fields {
+	ids := make([]string, len(results))
+	for i, result := range results { // clients parse these ids as an address, a port and an offset
+		ids[i] = fmt.Sprintf("%032X", binary.LittleEndian.Uint64(result.ID[8:]))
+	}
+	return remoting.Fields{
+		{"msgId", strings.Join(ids, ",")}, {"queueId", decimal(queue)},
+		{"queueOffset", decimal(int64(results[0].Offset))}, {propertyTracing, "false"},
+	}
+}
