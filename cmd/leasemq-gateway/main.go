@@ -142,7 +142,8 @@ func parseFlags(args []string, stdout io.Writer) (*config, error) {
 func isDialable(addr string) bool {
 	host, port, _ := net.SplitHostPort(addr)
 	number, err := strconv.ParseUint(port, 10, 16)
-	return err == nil && number > 0 && host != "" && !strings.ContainsAny(host, ",;/ ") && !net.ParseIP(host).IsUnspecified()
+	return err == nil && number > 0 && host != "" &&
+		!strings.ContainsAny(host, ",;/ ") && !net.ParseIP(host).IsUnspecified()
 }
 
 // checkListen applies the broker's rule: other machines may reach only a protected port, unless a flag confirms it.

@@ -77,7 +77,8 @@ func (c *conn) serve() {
 	defer c.socket.Close()
 	defer context.AfterFunc(c.g.Running, func() { c.socket.Close() })()
 	context.AfterFunc(c.reading, func() { c.socket.SetReadDeadline(time.Now()) })
-	// If the gateway is killed, a reset makes old Java clients give up their pulls. They ignore a regular close for 30 s.
+	// If the gateway is killed, a reset makes old Java clients give up their pulls. They ignore a regular close for 30
+	// s.
 	if tcp, ok := c.socket.(*net.TCPConn); ok {
 		tcp.SetLinger(0)
 		defer tcp.SetLinger(-1)

@@ -220,7 +220,7 @@ func (x *consumer) settle() {
 	x.set.acks, x.set.changes = nil, nil
 	x.mu.Unlock()
 	s, ctx := x.session.Load(), x.g.Running
-	for len(acks) > 0 || len(changes) > 0 {
+	for {
 		var acked int
 		acks, acked = trySettling(acks, func(part []*client.Delivery) ([]client.SettleResult, error) {
 			return s.Ack(ctx, part...)
@@ -229,12 +229,10 @@ func (x *consumer) settle() {
 		changes, _ = trySettling(changes, func(part []client.Change) ([]client.SettleResult, error) {
 			return s.ChangeInvisible(ctx, part)
 		})
-		if len(acks)+len(changes) > 0 && (s.Err() != nil || !sleep(x.alive, retryPause)) {
+		if len(acks)+len(changes) == 0 || !sleep(x.alive, retryPause) {
 			return
 		}
-		if len(acks)+len(changes) > 0 {
-			x.watch()
-		}
+		x.watch()
 	}
 }
 

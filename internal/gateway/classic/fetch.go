@@ -68,8 +68,8 @@ func (x *consumer) explain(err error) {
 	}
 }
 
-// freeQueues returns the queues that can take a batch now. A consumer gets at most one batch for each of its threads, so
-// that it does not hoard long jobs. The caller holds the lock.
+// freeQueues returns the queues that can take a batch now. A consumer gets at most one batch for each of its threads,
+// so that it does not hoard long jobs. The caller holds the lock.
 func (x *consumer) freeQueues(threads int) (free []int) {
 	busy, _ := x.set.count()
 	for queue, p := range x.pulls {
@@ -169,11 +169,12 @@ func (x *consumer) prepare(ctx context.Context, c *conn, version int64) (p plan,
 	return plan{sub, threads, min(max(d.perCall, 1), maxBatch), rules.Ordered}, bridge.LongestLease(rules), nil
 }
 
-// deliver answers pulls with batches, and returns the jobs that are left. The client's tags and the access keys may have
-// changed during the pop. The caller holds the lock.
+// deliver answers pulls with batches, and returns the jobs that are left. The client's tags and the access keys may
+// have changed during the pop. The caller holds the lock.
 func (x *consumer) deliver(jobs []*client.Delivery, p plan, size int) (rest []*client.Delivery) {
 	sub, subscribed := x.conn.peer.declared(x.group).topics[x.topic]
-	if !subscribed || sub.refusal != nil || !slices.Equal(sub.tags, p.tags) || x.g.Serving.Err() != nil || x.alive.Err() != nil {
+	stopping := x.g.Serving.Err() != nil || x.alive.Err() != nil
+	if stopping || !subscribed || sub.refusal != nil || !slices.Equal(sub.tags, p.tags) {
 		return jobs
 	}
 	for _, queue := range x.freeQueues(p.threads) {

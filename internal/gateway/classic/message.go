@@ -26,6 +26,7 @@ const (
 	propertyDeliverAt     = "TIMER_DELIVER_MS"
 	propertyPrepared      = "TRAN_MSG"
 	propertyProducerGroup = "PGROUP"
+	propertyTransaction   = "__transactionId__"
 	propertyFirstCheck    = "CHECK_IMMUNITY_TIME_IN_SECONDS"
 	propertyReplyTo       = "REPLY_TO_CLIENT"
 	propertyTracing       = "TRACE_ON"
@@ -38,7 +39,7 @@ const (
 var systemProperties = []string{
 	propertyID, propertyTag, propertyKeys, propertyDelayLevel, propertyDelaySeconds, propertyDelayMs, propertyDeliverAt,
 	propertyPrepared, propertyProducerGroup, propertyTracing, propertyOffset,
-	"WAIT", "MIN_OFFSET", "MAX_OFFSET", "CONSUME_START_TIME", "RETRY_TOPIC", "__transactionId__",
+	"WAIT", "MIN_OFFSET", "MAX_OFFSET", "CONSUME_START_TIME", "RETRY_TOPIC", propertyTransaction,
 }
 
 func deleteSystemProperties(properties map[string]string) {

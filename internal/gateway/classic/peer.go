@@ -271,8 +271,8 @@ func (c *conn) describe(ctx context.Context, group string) {
 	})
 }
 
-// findMember decodes the value that begins with the last byte of start. The whole description of a consumer is not valid
-// JSON, because it has objects as keys.
+// findMember decodes the value that begins with the last byte of start. The whole description of a consumer is not
+// valid JSON, because it has objects as keys.
 func findMember(body []byte, start string, v any) bool {
 	i := bytes.Index(body, []byte(start))
 	return i >= 0 && json.NewDecoder(bytes.NewReader(body[i+len(start)-1:])).Decode(v) == nil

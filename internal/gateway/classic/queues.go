@@ -1,6 +1,7 @@
 package classic
 
 import (
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -20,11 +21,11 @@ const (
 	// sentBackMemory is the number of failed jobs for which a repeated report is recognized.
 	sentBackMemory = 1024
 
-	// A client reports its progress with its next pull. So the pull of a busy queue is answered empty, after a quarter of
-	// the time that the batch is likely to take, but within these limits.
+	// A client reports its progress with its next pull. So the pull of a busy queue is answered empty, after a quarter
+	// of the time that the batch is likely to take, but within these limits.
 	minPoll, maxPoll = 2 * time.Millisecond, time.Second
-	// A consumer gets as many jobs in advance as it has finished in the last one or two paceIntervals. Only batches that
-	// took less than quickBatch count.
+	// A consumer gets as many jobs in advance as it has finished in the last one or two paceIntervals. Only batches
+	// that took less than quickBatch count.
 	paceInterval = 100 * time.Millisecond
 	quickBatch   = 500 * time.Millisecond
 )
@@ -59,6 +60,7 @@ func (c *offsetClock) take() int64 {
 type queueSet struct {
 	queues   [readQueues]queue
 	highest  int64 // of the offsets that the client has named or got
+	skew     int64 // by which the offsets are ahead of the clock
 	sentBack []int64
 	pace     pace
 
@@ -129,7 +131,13 @@ func (s *queueSet) notePull(q *queue, offset, commit int64, now time.Time) (lost
 }
 
 // firstOffset returns where the next batch begins. The client may come from a gateway whose clock is ahead.
-func (s *queueSet) firstOffset(clock *offsetClock) int64 { return max(clock.take(), s.highest+1) }
+func (s *queueSet) firstOffset(clock *offsetClock) int64 {
+	first := clock.take()
+	if first+s.skew <= s.highest { // a random gap avoids the offsets that another gateway would choose
+		s.skew = s.highest + 1 - first + rand.Int64N(int64(time.Minute))
+	}
+	return first + s.skew
+}
 
 func (s *queueSet) fill(q *queue, first int64, jobs []*client.Delivery, now time.Time) {
 	q.batch, q.filledAt, q.disowned = &batch{first, jobs, now}, now, false

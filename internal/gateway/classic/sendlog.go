@@ -24,8 +24,8 @@ var errRepeated = bridge.Refuse(bridge.Unavailable, "a later send of the same me
 // sendLog recognizes the retries of sends.
 //
 // A message object keeps its id, so a retry looks like an application that sends the same object twice on purpose. Each
-// send therefore gets a new unique key, unless it takes the place of an equal send that was never confirmed. That one is
-// then not confirmed later either, so there are at least as many stored messages as confirmations.
+// send therefore gets a new unique key, unless it takes the place of an equal send that was never confirmed. That one
+// is then not confirmed later either, so there are at least as many stored messages as confirmations.
 type sendLog struct {
 	seed        maphash.Seed
 	mu          sync.Mutex

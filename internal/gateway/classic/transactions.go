@@ -54,17 +54,19 @@ func (p producer) Knows(m *bridge.Message) (knows, sent bool) {
 func (p producer) Ask(_ context.Context, m *bridge.Message, id client.DelayedID) bool {
 	out := toClient(m)
 	out.Properties[propertyPrepared], out.Properties[propertyProducerGroup] = "true", p.group
+	transaction := transactionID(out.Topic, id)
+	out.Properties[propertyTransaction] = transaction // the Go client loses the field of the header
 	body, err := out.Append(nil)
 	return err == nil && p.conn.hasRoom() && p.conn.write(&remoting.Frame{
 		Code: remoting.CheckTransaction, OneWay: true, Body: body, Fields: remoting.Fields{
-			{"transactionId", transactionID(out.Topic, id)}, {"msgId", m.ID}, {"topic", out.Topic}, {"bname", brokerName},
+			{"transactionId", transaction}, {"msgId", m.ID}, {"topic", out.Topic}, {"bname", brokerName},
 			{"commitLogOffset", "0"}, {"tranStateTableOffset", "0"},
 		},
 	})
 }
 
-// producerLister tells the transaction checker where to look. A classic producer does not name its topics. So the topics
-// that are known to have transactions are checked in every round, and all others from time to time.
+// producerLister tells the transaction checker where to look. A classic producer does not name its topics. So the
+// topics that are known to have transactions are checked in every round, and all others from time to time.
 type producerLister struct {
 	g      *Gateway
 	rounds map[*bridge.Upstream]int // for how long each user has had producers

@@ -1,7 +1,8 @@
 // Package grpcapi serves the gRPC protocol of the RocketMQ 5 clients.
 //
 // It stores nothing. A receipt handle (handle.go) carries all that is needed to ack a message, and a consumer's session
-// is shared by all gateways (consumers.go). Any gateway can therefore answer any call, and one can be killed at any time.
+// is shared by all gateways (consumers.go). Any gateway can therefore answer any call, and one can be killed at any
+// time.
 package grpcapi
 
 import (

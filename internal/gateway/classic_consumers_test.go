@@ -1,0 +1,202 @@
+package gateway
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/gateway/remoting"
+)
+
+func TestJobsOfAClassicConsumerThatLeavesMoveInTime(t *testing.T) {
+	for name, c := range map[string]struct {
+		leave func(*classicClient)
+		limit time.Duration
+	}{
+		"shut down": {func(c *classicClient) { c.call(remoting.Unregister, "", "consumerGroup", testGroup) }, time.Second},
+		"killed":    {func(c *classicClient) { c.conn.Close() }, 4500 * time.Millisecond},
+		"frozen":    {func(*classicClient) {}, 32 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(w *world, g *testGateway) {
+				q, _ := g.runningJob()
+				c.leave(q.c)
+				g.classicQueue().wantJob("first", c.limit)
+				g.wantAcked(0)
+				g.wantMetric("sessions 1")
+			})
+		})
+	}
+}
+
+func TestLongJobRunsOnceWhileConsumersJoinAndTheBrokerRestarts(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		w.createGroup(func(o *client.GroupOptions) { o.MaxInvisible = time.Minute })
+		q, job := g.runningJob()
+		g.classicClient().listen(func(classicJob) bool {
+			w.Error("the job runs twice")
+			return false
+		})
+		q.wantNothing(5 * time.Minute)
+		w.stopBroker()
+		q.finish(job)
+		q.wantNothing(time.Minute)
+		w.startBroker()
+		q.wantNothing(30 * time.Second)
+		g.wantAcked(1)
+	})
+}
+
+func TestConsumerHoldsOneLongJobForEachThread(t *testing.T) {
+	inWorld(t, func(w *world, _ *testGateway) {
+		g := w.startGateway(func(o *Options) { o.ClassicThreads = 3 })
+		g.classicClient().sendBodies(slices.Repeat([]string{"long"}, 10)...)
+		var java, golang atomic.Int32
+		hold := func(n *atomic.Int32) func(classicJob) bool {
+			return func(classicJob) bool { n.Add(1); return false }
+		}
+		g.classicClient().with(func(s *classicSettings) { s.threads = 2 }).listen(hold(&java))
+		g.classicClient().with(func(s *classicSettings) { s.fromGo = true }).listen(hold(&golang))
+		if time.Sleep(20 * time.Second); java.Load() != 2 || golang.Load() != 3 {
+			w.Errorf("the consumers hold %d and %d jobs, want 2 and 3", java.Load(), golang.Load())
+		}
+	})
+}
+
+func TestQuickJobsRunOnceBesideAStuckOne(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		const jobs = 600
+		c := g.classicClient().with(func(s *classicSettings) { s.threads = 2 })
+		c.sendBodies("stuck")
+		c.sendBodies(slices.Repeat([]string{"quick"}, jobs)...)
+		c.listen(func(job classicJob) bool { return job.body == "quick" })
+		time.Sleep(2 * time.Second)
+		g.wantAcked(jobs)
+		g.wantMetric(fmt.Sprint("delivered_messages_total ", jobs+1))
+	})
+}
+
+func TestBatchesGrowOnlyWhileJobsAreQuick(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		q := g.classicClient().with(func(s *classicSettings) { s.threads = 1 }).openQueue(0)
+		q.c.sendBodies(slices.Repeat([]string{"job"}, 100)...)
+		var sizes []int
+		for _, took := range []time.Duration{0, 0, 0, 0, 0, 0, time.Second, 0} {
+			jobs := q.pullFor(time.Second)
+			time.Sleep(took)
+			q.finish(jobs...)
+			sizes = append(sizes, len(jobs))
+		}
+		if want := []int{1, 2, 4, 8, 16, 32, 32, 1}; !slices.Equal(sizes, want) {
+			w.Errorf("the batches have %v jobs, want %v", sizes, want)
+		}
+	})
+}
+
+func TestOrderlyListenerGetsAnOrderedGroup(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		c := g.classicClient().with(func(s *classicSettings) { s.fromGo = true })
+		w.wantSuccess(c.heartbeat())
+		granted := c.call(remoting.Lock, `{"consumerGroup":"billing","mqSet":[{"queueId":1}]}`)
+		if string(granted.Body) != `{"lockOKMQSet":[{"queueId":1}]}` {
+			w.Fatalf("the response to a lock is %s", granted.Body)
+		}
+		c.sendBodies("first", "second")
+		a, b := c.openQueue(0), c.openQueue(1)
+		first := a.wantJob("first", time.Second)
+		w.wantSuccess(c.trySend("of another queue", "", "queueId", 7))
+		b.finish(b.wantJob("of another queue", time.Second))
+		b.wantNothing(time.Second)
+		w.wantSuccess(c.sendToRetryTopic(first)) // the listener gives up
+		b.wantJob("second", time.Second)
+		if n := w.deadLetters(); n != 1 {
+			w.Errorf("there are %d dead letters, want 1", n)
+		}
+	})
+}
+
+func TestUnsupportedConsumersAreRefusedWithTheReason(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		w.createGroup(func(*client.GroupOptions) {})
+		g.classicClient().sendBodies("first")
+		for reason, edit := range map[string]func(*classicSettings){
+			"leasemq group update billing --ordered": func(s *classicSettings) { s.orderly = true },
+			"pull consumers are not":                 func(s *classicSettings) { s.consumeType = "CONSUME_ACTIVELY" },
+			"broadcasting is not":                    func(s *classicSettings) { s.model = "BROADCASTING" },
+			"SQL filters are not":                    func(s *classicSettings) { s.language = "SQL92" },
+		} {
+			response := g.classicClient().with(edit).openQueue(0).tryPull(time.Second)
+			if response.Code == remoting.OK || !strings.Contains(response.Remark, reason) {
+				w.Errorf("got the response %d %q, want %q", response.Code, response.Remark, reason)
+			}
+			g.wantLog(reason)
+		}
+		withOwnOffsets := &classicQueue{c: g.classicClient()}
+		w.wantResponse(withOwnOffsets.tryPull(time.Second), remoting.Unsupported, "use a push consumer")
+	})
+}
+
+func TestReconnectedGoClientIsMadeToSendAHeartbeat(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		c := g.classicClient().with(func(s *classicSettings) { s.fromGo = true })
+		list := func() *remoting.Frame { return c.call(remoting.ListConsumers, "", "consumerGroup", testGroup) }
+		c.openQueue(0).commit()
+		w.wantResponse(c.await(c.requests, time.Second), remoting.Rebalance, "")
+		w.wantResponse(list(), remoting.Unavailable, "heartbeat")
+		w.wantSuccess(c.heartbeat())
+		w.wantResponse(c.await(c.requests, 2*time.Second), remoting.Rebalance, "")
+		if got := string(list().Body); got != `{"consumerIdList":["host@1"]}` {
+			w.Errorf("the list of consumers is %s", got)
+		}
+	})
+}
+
+func TestHeartbeatWithoutSubscriptionsKeepsThem(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		q := g.classicQueue()
+		q.c.with(func(s *classicSettings) { s.fromGo = true }) // which is never asked for a description
+		w.wantSuccess(q.c.call(remoting.Heartbeat,
+			`{"clientID":"host@1","withoutSub":true,"consumerDataSet":[{"groupName":"billing"}]}`))
+		q.c.sendBodies("first")
+		q.wantJob("first", time.Second)
+	})
+}
+
+func TestShutdownDeliversNothingNewAndWaitsForClassicJobs(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		q, job := g.runningJob()
+		free := q.c.openQueue(1).beginPull(15 * time.Second)
+		synctest.Wait()
+		var shutdown sync.WaitGroup
+		shutdown.Go(func() { g.Shutdown(w.Context()) })
+		synctest.Wait()
+		q.c.sendBodies("second")
+		q.wantNothing(10 * time.Second)
+		q.finish(job)
+		q.commit()
+		finishedAt := time.Now()
+		if shutdown.Wait(); time.Since(finishedAt) > time.Second {
+			w.Errorf("the shutdown ended %v after the last job", time.Since(finishedAt))
+		}
+		w.wantResponse(<-free, remoting.Unavailable, "shutting down")
+		g.wantAcked(1)
+		w.startGateway(nil).classicQueue().wantJob("second", time.Second)
+	})
+}
+
+func TestShutdownThatRunsOutOfTimeReleasesClassicJobs(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		g.runningJob()
+		ctx, cancel := context.WithTimeout(w.Context(), time.Second)
+		defer cancel()
+		g.Shutdown(ctx)
+		w.startGateway(nil).classicQueue().wantJob("first", time.Second)
+	})
+}

@@ -1,0 +1,171 @@
+package gateway
+
+import (
+	"compress/zlib"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"maps"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/leasemq/leasemq/internal/gateway/remoting"
+	"github.com/leasemq/leasemq/internal/gateway/wire"
+)
+
+func TestRouteNamesTheAdvertisedAddressAndAFixedNumberOfQueues(t *testing.T) {
+	inWorld(t, func(w *world, _ *testGateway) {
+		c := w.startGateway(func(o *Options) { o.Advertise = "gateway.example:9876" }).classicClient()
+		for topic, want := range map[string]string{
+			testTopic:        `"perm":6,"readQueueNums":32,"writeQueueNums":64`,
+			"%RETRY%billing": `"perm":6,"readQueueNums":1,`,
+			"TBW102":         `"perm":4,`,
+		} {
+			route := string(c.call(remoting.Route, "", "topic", topic).Body)
+			if !strings.Contains(route, want) || !strings.Contains(route, `{"0":"gateway.example:9876"}`) {
+				w.Errorf("the route of %s is %s, want %s", topic, route, want)
+			}
+		}
+	})
+}
+
+func TestClassicMessageReachesBothProtocolsDecompressed(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		q, body := g.classicQueue(), strings.Repeat("text", 2000)
+		var compressed strings.Builder
+		writer := zlib.NewWriter(&compressed)
+		io.WriteString(writer, body)
+		w.check(writer.Close())
+		w.wantSuccess(q.c.trySend(compressed.String(), "TAGS=paid,KEYS=k1 k2,city=北京",
+			"sysFlag", remoting.Compressed, "flag", -7))
+
+		job := q.wantJob(body, time.Second)
+		maps.DeleteFunc(job.properties, func(name, _ string) bool { return strings.HasPrefix(name, "leasemq-") })
+		want := map[string]string{"UNIQ_KEY": "ID1", "TAGS": "paid", "KEYS": "k1 k2", "city": "北京", "TRACE_ON": "false"}
+		if !maps.Equal(job.properties, want) || job.Flag != -7 {
+			w.Errorf("the classic consumer got the flag %d and %q", job.Flag, job.properties)
+		}
+		q.c.conn.Close()
+		m := g.consumer("a").receiveOne(time.Hour, body)
+		if h := m.Header; h.Id != "ID1" || h.GetTag() != "paid" || len(h.Keys) != 2 || h.Kind != wire.Kind_NORMAL {
+			w.Errorf("the gRPC consumer got %v", h)
+		}
+	})
+}
+
+func TestClassicDelays(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		q := g.classicQueue()
+		exact := fmt.Sprint("TIMER_DELIVER_MS=", time.Now().Add(5*time.Second).UnixMilli())
+		for _, delay := range []string{exact, "DELAY=2", "DELAY=0,TIMER_DELAY_SEC=5", "TIMER_DELAY_MS=5000"} {
+			w.wantSuccess(q.c.trySend(delay, delay))
+			q.wantNothing(4900 * time.Millisecond)
+			q.finish(q.wantJob(delay, 200*time.Millisecond))
+		}
+		w.wantResponse(q.c.trySend("x", "TIMER_DELAY_SEC=9223372036854775807"), remoting.Illegal, "365 days")
+		w.wantResponse(q.c.trySend("x", "DELAY=soon"), remoting.Illegal, "must be a number")
+	})
+}
+
+func (g *testGateway) wantStored(bodies ...string) {
+	g.w.Helper()
+	g.w.wantBodies(g.client("reader").receiveAll(receiveRequest(time.Hour, 10*time.Second)), bodies...)
+}
+
+func TestClassicBatchIsStoredInOrderOrNotAtAll(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		entry := func(body, properties string) string {
+			b := append(binary.BigEndian.AppendUint32(make([]byte, 16), uint32(len(body))), body...)
+			return string(binary.BigEndian.AppendUint16(b, uint16(len(properties)))) + encodeProperties(properties)
+		}
+		c, a := g.classicClient(), entry("a", "UNIQ_KEY=1")
+		w.wantSuccess(c.call(remoting.SendBatch, a+a+entry("b", ""), "b", testTopic))
+		w.wantResponse(c.call(remoting.SendBatch, a+entry("c", "leasemq-rmq-born=1"), "b", testTopic), remoting.Illegal, "reserved")
+		w.wantResponse(c.call(remoting.SendBatch, a+a[:20], "b", testTopic), remoting.Illegal, "whole messages")
+		g.wantStored("a", "a", "b")
+	})
+}
+
+func TestEachSendOfOneMessageObjectIsStored(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		c := g.classicClient()
+		c.sendBodies("same", "same")
+		w.stopBroker()
+		first, second := c.beginSend("same", ""), c.beginSend("same", "")
+		synctest.Wait()
+		w.startBroker()
+		w.wantSuccess(<-first)
+		w.wantSuccess(<-second)
+		g.wantStored("same", "same", "same", "same")
+	})
+}
+
+func TestRetriesOfAnUnconfirmedSendAreStoredOnce(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		c, closing := g.classicClient(), g.classicClient()
+		c.sendBodies("before")
+		w.stopBroker()
+		w.wantResponse(closing.trySend("once", "DELAY=2", "queueId", 1), noResponse, "")
+		closing.conn.Close()
+		second := c.beginSend("once", "DELAY=2", "queueId", 2)
+		time.Sleep(requestTimeout)
+		third := c.beginSend("once", "DELAY=2", "queueId", 3)
+		synctest.Wait()
+		w.startBroker()
+		w.wantResponse(<-second, remoting.Unavailable, "later send")
+		w.wantSuccess(<-third)
+		g.wantStored("before", "once")
+	})
+}
+
+func TestTracesAreTurnedOffAndDiscarded(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		response := w.wantSuccess(g.classicClient().trySend("trace", "", "topic", "RMQ_SYS_TRACE_TOPIC"))
+		topics, err := w.admin.ListTopics(w.Context())
+		if w.check(err); len(topics) > 0 || response.Fields.Get("TRACE_ON") != "false" {
+			w.Errorf("the topics are %v, and the response has %v", topics, response.Fields)
+		}
+	})
+}
+
+func (c *classicClient) prepare(body string) *remoting.Frame {
+	return c.w.wantSuccess(c.trySend(body, "TRAN_MSG=true,PGROUP=shop", "sysFlag", remoting.Prepared))
+}
+
+func (c *classicClient) decide(about *remoting.Frame, decision int) {
+	c.w.Helper()
+	c.w.wantSuccess(c.call(remoting.EndTransaction, "",
+		"transactionId", about.Fields.Get("transactionId"), "commitOrRollback", decision))
+}
+
+func TestOnlyTheProducerGroupIsAskedAboutAClassicTransaction(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		const undecided = 0
+		c := g.classicClient()
+		c.decide(c.prepare("committed"), remoting.Commit)
+		c.decide(c.prepare("rolled back"), remoting.RollBack)
+		c.decide(c.prepare("open"), undecided)
+		g.kill()
+
+		g = w.startGateway(nil)
+		member := func(group string) *classicClient {
+			c := g.classicClient()
+			w.wantSuccess(c.call(remoting.Heartbeat, `{"producerDataSet":[{"groupName":"`+group+`"}]}`))
+			return c
+		}
+		stranger := member("other")
+		_, grpcChecks := g.client("grpc").start(producerSettings())
+		if time.Sleep(3 * DefaultTransactionCheck); len(stranger.requests)+len(grpcChecks) > 0 {
+			w.Fatal("a producer outside the group was asked")
+		}
+		heir := member("shop")
+		check := w.wantResponse(heir.await(heir.requests, 2*DefaultTransactionCheck), remoting.CheckTransaction, "")
+		if m := decodeJobs(check.Body)[0]; m.body != "open" || m.properties["PGROUP"] != "shop" {
+			w.Fatalf("the producer was asked about %v", m)
+		}
+		heir.decide(check, remoting.Commit)
+		g.wantStored("committed", "open")
+	})
+}
