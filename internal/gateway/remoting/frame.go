@@ -122,7 +122,14 @@ func (f *Frame) flags() (flags int) {
 	return flags
 }
 
+// addField keeps the last value of a name. The Java client writes each field of a signed binary header twice.
 func (f *Frame) addField(name, value string) bool {
+	for i := range f.Fields {
+		if f.Fields[i][0] == name {
+			f.Fields[i][1] = value
+			return true
+		}
+	}
 	f.Fields = append(f.Fields, [2]string{name, value})
 	return len(f.Fields) <= maxFields
 }

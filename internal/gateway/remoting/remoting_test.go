@@ -44,6 +44,14 @@ func TestBothFormsOfHeaderAreDecoded(t *testing.T) {
 	}
 }
 
+func TestRepeatedFieldCountsOnce(t *testing.T) {
+	sent := Frame{Binary: true, Fields: Fields{{"b", "old"}, {"Signature", "s"}, {"a", "1"}, {"b", "2"}}}
+	got, _, err := ReadHeader(bytes.NewReader(sent.Append(nil)))
+	if err != nil || got.Fields.Get("b") != "2" || string(got.Fields.Signed()) != "12" {
+		t.Errorf("got %+v and %v", got, err)
+	}
+}
+
 func TestLengthsAreCheckedBeforeTheHeaderIsRead(t *testing.T) {
 	for _, prefix := range []string{
 		"\xff\xff\xff\xff\x00\x00\x00\x02", "\x00\xff\xff\xff\x00\xf0\x00\x00", "\x00\x00\x00\x05\x00\x00\x00\x02",
