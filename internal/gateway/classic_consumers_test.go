@@ -200,3 +200,16 @@ func TestShutdownThatRunsOutOfTimeReleasesClassicJobs(t *testing.T) {
 		w.startGateway(nil).classicQueue().wantJob("first", time.Second)
 	})
 }
+
+func TestCommitThatTheUnregistrationHasOvertakenStillAcks(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		q, job := g.runningJob()
+		response := q.c.begin(remoting.Unregister, "", "consumerGroup", testGroup)
+		w.wantResponse(q.c.await(response, 100*time.Millisecond), noResponse, "")
+		q.finish(job)
+		q.commit()
+		w.wantSuccess(q.c.await(response, 100*time.Millisecond))
+		g.wantAcked(1)
+		g.wantMetric("sessions 0")
+	})
+}

@@ -89,10 +89,11 @@ func TestCommitOfAClientWithTheSameIDAcksNothing(t *testing.T) {
 func TestCommitForAnEarlierGatewayAcksNothing(t *testing.T) {
 	inWorld(t, func(w *world, g *testGateway) {
 		q, old := g.runningJob()
+		q.wantNothing(time.Second) // the broker learns the close grace from the session's first heartbeat
 		g.kill()
 		g = w.startGateway(nil)
 		q.c = g.classicClient()
-		q.wantNothing(16 * time.Second) // the queue is still busy
+		q.wantNothing(6 * time.Second) // the queue is still busy
 		q.finish(old)
 		again := q.wantJob("first", time.Second)
 		q.commit()

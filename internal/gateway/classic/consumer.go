@@ -36,6 +36,8 @@ type consumer struct {
 	g      *Gateway
 	fromGo bool
 
+	fetching            context.Context // once it ends, the consumer only waits for its open jobs
+	stopFetching        context.CancelFunc
 	alive               context.Context
 	end                 context.CancelFunc
 	done                chan struct{} // closed when the session has ended too
@@ -105,6 +107,7 @@ func (c *conn) startConsumer(key consumerKey, fromGo bool) (*consumer, error) {
 		consumerKey: key, g: g, fromGo: fromGo, conn: c,
 		done: make(chan struct{}), mayFetch: make(signal, 1), maySettle: make(signal, 1),
 	}
+	x.fetching, x.stopFetching = context.WithCancel(g.Serving)
 	x.alive, x.end = context.WithCancel(g.Running)
 	c.consumers[key], g.consumers[key.groupKey] = x, append(g.consumers[key.groupKey], x)
 	x.mu.Lock()
@@ -164,6 +167,7 @@ func (x *consumer) abandon(released int) {
 func (x *consumer) run() {
 	defer close(x.done)
 	defer x.g.removeConsumer(x)
+	context.AfterFunc(x.alive, x.stopFetching)
 	var fetcher sync.WaitGroup
 	fetcher.Go(x.fetch)
 	ticker := time.NewTicker(watchInterval)
@@ -177,7 +181,7 @@ func (x *consumer) run() {
 		}
 		x.settle()
 		x.mu.Lock()
-		if _, batches := x.set.count(); batches == 0 && x.g.Serving.Err() != nil {
+		if _, batches := x.set.count(); batches == 0 && x.fetching.Err() != nil {
 			x.end()
 		}
 		x.mu.Unlock()

@@ -32,12 +32,10 @@ type plan struct {
 	ordered bool
 }
 
-// fetch fills the consumer's queues until the consumer ends or the gateway shuts down.
+// fetch fills the consumer's queues until stopFetching is called or the gateway shuts down.
 func (x *consumer) fetch() {
 	defer x.maySettle.raise()
-	ctx, cancel := context.WithCancel(x.alive)
-	defer cancel()
-	defer context.AfterFunc(x.g.Serving, cancel)()
+	ctx := x.fetching
 	for {
 		select {
 		case <-x.mayFetch:
@@ -173,7 +171,7 @@ func (x *consumer) prepare(ctx context.Context, c *conn, version int64) (p plan,
 // have changed during the pop. The caller holds the lock.
 func (x *consumer) deliver(jobs []*client.Delivery, p plan, size int) (rest []*client.Delivery) {
 	sub, subscribed := x.conn.peer.declared(x.group).topics[x.topic]
-	stopping := x.g.Serving.Err() != nil || x.alive.Err() != nil
+	stopping := x.fetching.Err() != nil || x.alive.Err() != nil
 	if stopping || !subscribed || sub.refusal != nil || !slices.Equal(sub.tags, p.tags) {
 		return jobs
 	}

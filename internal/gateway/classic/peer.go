@@ -22,6 +22,8 @@ const (
 	describeTimeout = 10 * time.Second
 	// resetTime is how long a Go client gets to drop its queues.
 	resetTime = time.Second
+	// lastCommitWait is how long a consumer that shuts down may still commit its open jobs.
+	lastCommitWait = time.Second
 	// innerProducer is a group that every Java client has. It sends no transactions.
 	innerProducer = "CLIENT_INNER_PRODUCER"
 )
@@ -186,20 +188,29 @@ func (r *request) noteProducer(group string) {
 	}
 }
 
-// unregister ends the consumers of a group, which releases their jobs. The client has sent its last commits before.
+// unregister ends the consumers of a group, which releases their jobs. The request can overtake the last commits of a
+// Java client, which closes its connection after the response. So the response waits for them.
 func (r *request) unregister() error {
 	c, key := r.conn, groupKey{r.upstream, r.Fields.Get("consumerGroup")}
 	c.peer.update(func() {
 		delete(c.peer.groups, key.group)
 		delete(c.peer.producers, groupKey{r.upstream, r.Fields.Get("producerGroup")})
 	})
+	var leaving []*consumer
 	for _, x := range c.consumers {
 		if x.groupKey == key {
-			x.end()
-			delete(c.consumers, x.consumerKey)
+			x.stopFetching()
+			leaving = append(leaving, x)
 		}
 	}
-	return r.succeed(nil, nil)
+	r.Fields, r.Body = nil, nil
+	return r.later(func() error {
+		for _, x := range leaving {
+			sleep(x.alive, lastCommitWait-time.Since(r.began))
+			x.end()
+		}
+		return r.succeed(nil, nil)
+	})
 }
 
 // listConsumers names only the caller, so that it takes all queues. After an error, a Java client keeps its queues.
