@@ -549,9 +549,9 @@ func workOffRandomLoad(t *testing.T, random *rand.Rand) {
 			checkpoint: sometimes(1000), value: sometimes(1000), child: sometimes(2000), result: sometimes(2000),
 			delay: time.Duration(sometimes(90)) * time.Second, body: 1000 << random.IntN(5),
 		}
-		if x := &kinds[i]; x.child > 0 { // the manual's limit: a parent writes at most half of its size
+		if x := &kinds[i]; x.child > 0 { // the manual's limit: a parent writes at most a quarter of its size
 			const recordBytes = 1500
-			x.body = max(x.body, 2*(recordBytes+x.checkpoint+x.value+x.child))
+			x.body = max(x.body, 4*(recordBytes+x.checkpoint+x.value+x.child))
 		}
 	}
 	p.popSize = 1 << random.IntN(7)
