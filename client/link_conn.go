@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -66,7 +65,7 @@ type conn struct {
 	scratch []byte    // for answers that are larger than the buffer
 	proof   time.Time // the latest send time among the answered requests
 
-	noYieldUntil time.Time // the writer's gather does not yield before this time
+	yields yieldBudget // only the writer uses it
 
 	// Guarded by writing, which is held from taking frames until they are written.
 	writing  sync.Mutex
@@ -317,36 +316,11 @@ func pushed[M any, B interface {
 	}
 }
 
-const (
-	// If a yield takes longer than slowYield, gather stops yielding for yieldPauseFactor times as long. A slow yield
-	// means that CPU-bound goroutines are runnable, and each request would have to wait behind them.
-	slowYield        = 2 * time.Millisecond
-	yieldPauseFactor = 100
-	// gatherFrom is the number of unanswered requests that suggests that many goroutines are making calls.
-	gatherFrom = 4
-)
-
-// gather yields to goroutines that are about to submit requests, so that one write can carry more of them.
-func (c *conn) gather() {
-	if c.open < gatherFrom {
-		return
-	}
-	began := time.Now()
-	if began.Before(c.noYieldUntil) {
-		return
-	}
-	runtime.Gosched()
-	if took := time.Since(began); took > slowYield {
-		c.noYieldUntil = began.Add(yieldPauseFactor * took)
-	}
-}
-
 // write is the writer goroutine. It sends queued calls until the connection ends.
 func (c *conn) write() {
 	for {
 		c.writing.Lock()
 		c.gather()
-		c.frames = c.link.take(c, c.frames[:0], nil)
 		some := len(c.frames) > 0
 		if some {
 			c.loan.recall()
