@@ -32,11 +32,16 @@ func (ours) durability(flushed bool) string {
 	return "every 100 ms"
 }
 
+// gatewaySuffix turns the path of the broker's program into that of the gateway.
+const gatewaySuffix = "-gateway"
+
 func build(root, program string) error {
-	c := exec.Command("go", "build", "-o", program, "./cmd/leasemq")
-	c.Dir = root
-	if out, err := c.CombinedOutput(); err != nil {
-		return fmt.Errorf("go build: %w\n%s", err, out)
+	for _, suffix := range []string{"", gatewaySuffix} {
+		c := exec.Command("go", "build", "-o", program+suffix, "./cmd/leasemq"+suffix)
+		c.Dir = root
+		if out, err := c.CombinedOutput(); err != nil {
+			return fmt.Errorf("go build: %w\n%s", err, out)
+		}
 	}
 	return nil
 }
@@ -55,12 +60,13 @@ func (o ours) start(ctx context.Context, dir string, flushed bool) (broker, erro
 	if err != nil {
 		return nil, err
 	}
-	return &oursRunning{child, child.Addr}, nil
+	return &oursRunning{child: child, addr: child.Addr, gatewayProgram: o.program + gatewaySuffix}, nil
 }
 
 type oursRunning struct {
-	child *bench.Child
-	addr  string
+	child          *bench.Child
+	addr           string
+	gatewayProgram string
 }
 
 func (r *oursRunning) pids() []int { return []int{r.child.PID()} }

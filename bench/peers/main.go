@@ -214,6 +214,9 @@ func compare(ctx context.Context, o *options, r *report, w workload, me peer, pe
 		peer peer
 		*result
 	}
+	if w.alone {
+		peers = nil
+	}
 	var theirs []entry
 	for _, p := range peers {
 		ways := p.ways(w)

@@ -320,15 +320,25 @@ func (t *rocketConsumer) drain(ctx context.Context, take func([]byte)) error {
 	return errors.Join(errs...)
 }
 
-func (t *rocketConsumer) takeAll(ctx context.Context, take func([]byte)) error {
+// receiveRequest encodes a ReceiveMessageRequest for up to n messages.
+func (t *rocketConsumer) receiveRequest(n int64) []byte {
 	queue := appendBytes(nil, 1, resource(t.topic))
 	request := appendBytes(appendBytes(appendBytes(nil, 1, resource(rocketGroup)), 2, queue), 3, everything())
-	request = appendBytes(appendInt(request, 4, rocketBatch), 5, appendInt(nil, 1, 300)) // invisible for 300 s
+	return appendBytes(appendInt(request, 4, n), 5, appendInt(nil, 1, 300)) // invisible for 300 s
+}
+
+// ack sends an AckMessageRequest with the encoded entries.
+func (t *rocketConsumer) ack(entries []byte) error {
+	request := appendBytes(appendBytes(nil, 1, resource(rocketGroup)), 2, resource(t.topic))
+	return rocketMust(t.ctx, t.c, "AckMessage", append(request, entries...))
+}
+
+func (t *rocketConsumer) takeAll(ctx context.Context, take func([]byte)) error {
+	request := t.receiveRequest(rocketBatch)
 	for ctx.Err() == nil {
 		acks, err := t.receive(request, take)
 		if len(acks) > 0 {
-			ack := appendBytes(appendBytes(nil, 1, resource(rocketGroup)), 2, resource(t.topic))
-			if failed := rocketMust(t.ctx, t.c, "AckMessage", append(ack, acks...)); failed != nil {
+			if failed := t.ack(acks); failed != nil {
 				return failed
 			}
 		}

@@ -83,6 +83,9 @@ func columns(w workload) []column {
 	switch {
 	case w.failsOver:
 		return []column{{"fail-over", " ms", func(f *metrics) float64 { return f.FailOver }, true, false}}
+	case w.gateway:
+		gateway := column{"gateway CPU a message", " us", func(f *metrics) float64 { return f.Gateway }, true, true}
+		return []column{taken, client, gateway, server}
 	case w.callers > 0 && w.takes:
 		return []column{taken, client, server}
 	case w.callers > 0:

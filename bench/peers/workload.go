@@ -25,6 +25,8 @@ type workload struct {
 	rate         int // messages per second, if the rate is fixed
 	flushed      bool
 	failsOver    bool // it needs a cluster
+	alone        bool // no peer runs it
+	gateway      bool // it needs leasemq-gateway
 	run          func(ctx context.Context, b *run) (metrics, error)
 }
 
@@ -39,8 +41,9 @@ type metrics struct {
 	FailOver float64 `json:"fail_over_ms,omitempty"`
 	Messages int64   `json:"messages"`
 	// CPU time per message, if it is measured.
-	Client float64 `json:"client_cpu_us,omitempty"`
-	Server float64 `json:"server_cpu_us,omitempty"`
+	Client  float64 `json:"client_cpu_us,omitempty"`
+	Server  float64 `json:"server_cpu_us,omitempty"`
+	Gateway float64 `json:"gateway_cpu_us,omitempty"`
 }
 
 const (
@@ -72,6 +75,10 @@ func workloads() []workload {
 		{id: "single-flushed", title: "64 goroutines that send one at a time, 1 KiB, one client, flushed before the answer", sends: true, callers: 64, size: 1024, flushed: true, run: sendSingly},
 		{id: "connections-flushed", title: "256 connections that send one at a time, 1,800 B, flushed before the answer",
 			sends: true, callers: 256, apart: true, size: 1800, flushed: true, run: sendSingly},
+		{id: "peak", title: "single sends, pops of 16 and single acks, 1,800 B, flushed before the answer",
+			sends: true, takes: true, callers: peakCallers, size: 1800, flushed: true, alone: true, run: peakThroughClient},
+		{id: "peak-gateway", title: "the load of peak through leasemq-gateway", gateway: true,
+			sends: true, takes: true, callers: peakCallers, size: 1800, flushed: true, alone: true, run: peakThroughGateway},
 		{id: "fail-over", title: "from kill -9 of the leader until the next confirmed send", sends: true, single: true, size: 1024, flushed: true, failsOver: true, run: failOver},
 		{id: "e2e", title: "send to handler at 20,000 messages/s, 1 KiB", sends: true, takes: true, size: 1024, rate: 20_000, run: endToEnd},
 		{id: "e2e-slow", title: "send to handler at 2,000 messages/s, 1 KiB", sends: true, takes: true, size: 1024, rate: 2000, run: endToEnd},
