@@ -210,6 +210,49 @@ func TestOnlyAResetToTheEndEndsSuspendedJobs(t *testing.T) {
 	}
 }
 
+func TestAResetKeepsTheAwaitedChildrenThatWereNeverDelivered(t *testing.T) {
+	t.Parallel()
+	for _, ordered := range []bool{false, true} {
+		for _, offsets := range [][]uint64{{5}, {3, 5}, {5, 1, 5}, {5, 1}} {
+			r := newRecoveryRig(t, nil)
+			r.c.ok(protocol.OpUpdateGroup, 0, &protocol.GroupRequest{Name: "t", Rules: protocol.GroupRules{Ordered: ordered}}, nil)
+			entries := fanOut(t, "t", "a", "b", "c")
+			for i := range 3 {
+				child := codec.Message{OrderKey: "k", Body: []byte(entries[i+1].Key)}
+				entries[i+1].Data, _ = child.Append(nil)
+			}
+			r.suspendNew(entries...)
+			r.c.sendBodies("t", "stranger")
+			if ordered { // the first child now blocks the others
+				for _, row := range r.take() {
+					r.end(row.Receipt, protocol.CauseFailed)
+				}
+			}
+			passed := uint64(0)
+			for _, at := range offsets {
+				var a protocol.ResetGroupAnswer
+				r.c.ok(protocol.OpResetGroup, 0, &protocol.ResetGroupRequest{Group: "t", Topic: "t", To: protocol.ResetToOffset, At: at}, &a)
+				passed = max(passed, a.Rows[0].Passed)
+				r.restartFromSnapshot()
+			}
+			var ran []string
+			for range 6 {
+				r.commit()
+				popped := r.c.pop(popRequest(r.session, "t", 10))
+				for i, row := range popped.Rows {
+					if body := r.c.bodyOf(&popped, i); body != "stranger" || offsets[len(offsets)-1] == 5 {
+						ran = append(ran, body)
+					}
+					r.c.ack(r.session, row.Receipt)
+				}
+			}
+			if passed != 1 || !slices.Equal(ran, []string{"a", "b", "c", "job"}) {
+				t.Errorf("ordered %v, resets to %v: %d jobs are skipped, and %q run", ordered, offsets, passed, ran)
+			}
+		}
+	}
+}
+
 func TestAReplayOfAnOrderedGroupPassesASuspendedJobAndKeepsItsKeyBlocked(t *testing.T) {
 	t.Parallel()
 	r := newRecoveryRig(t, nil)

@@ -37,12 +37,12 @@ func (t *Table) Reset(r *codec.Reset, stampMs int64, begin func(topic uint32, qu
 		}
 	}
 	t.moves++
-	starts, copies := slices.Clone(r.Queues), make([][]uint64, len(r.Queues))
+	starts, unseen := slices.Clone(r.Queues), make([][]uint64, len(r.Queues))
 	for i, q := range r.Queues {
 		starts[i].Next = max(q.Next, begin(t.subs.At(slot).topic, q.Queue))
 		t.UnsettledBetween(slot, q.Queue, q.Next, starts[i].Next, func(offset uint64) bool {
 			if e := t.find(slot, q.Queue, offset); e == nil || e.state != dead || r.DropDead {
-				copies[i] = append(copies[i], offset)
+				unseen[i] = append(unseen[i], offset)
 			}
 			return true
 		})
@@ -53,7 +53,7 @@ func (t *Table) Reset(r *codec.Reset, stampMs int64, begin func(topic uint32, qu
 	}
 	var kept []keptJob
 	if r.KeepSuspended {
-		kept = t.jobsToKeep(slot, r.Queues)
+		kept = t.jobsToKeep(slot, r.Queues, unseen)
 	}
 	t.restartQueues(slot, starts, r.DropDead)
 	for i := range kept {
@@ -61,7 +61,7 @@ func (t *Table) Reset(r *codec.Reset, stampMs int64, begin func(topic uint32, qu
 	}
 	for i, q := range starts {
 		ci := t.queues[slot][q.Queue]
-		for _, offset := range copies[i] {
+		for _, offset := range unseen[i] {
 			if t.find(slot, q.Queue, offset) != nil { // it was kept
 				continue
 			}

@@ -2,6 +2,7 @@ package lease
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/leasemq/leasemq/codec"
 )
@@ -44,39 +45,60 @@ func (t *Table) OutlastsHold(slot uint32, queue uint16, offset uint64) bool {
 	return e != nil && (e.state == dead || t.hasWaited(e))
 }
 
-// eachKept calls visit with the delivered, open jobs of a queue that have waited for one of their steps, or that a parent
-// awaits. The former count as suspended for a reset, even if they happen to be running between two waits.
-func (t *Table) eachKept(slot uint32, queue uint16, visit func(i uint32)) {
-	t.index.walk(&t.cursors.At(t.queues[slot][queue]).entries, func(offset uint64, i uint32) bool {
-		e := t.entries.At(i)
-		isOpen := (e.state == requeued || e.state == leased) && !e.cancelled()
-		if isOpen && (t.hasWaited(e) || t.IsAwaited != nil && t.IsAwaited(t.placeOf(e.cursor, offset))) {
-			visit(i)
+// eachKept calls visit with the open jobs that have waited for one of their steps, or that a parent awaits. The former
+// count as suspended for a reset, even if they happen to be running between two waits.
+//
+// q is an index of starts. i is the job's entry, or 0 for a child that was never delivered and would be skipped.
+func (t *Table) eachKept(slot uint32, starts []codec.NewStart, visit func(q int, offset uint64, i uint32)) {
+	awaited := map[uint16][]uint64{}
+	if t.AwaitedIn != nil {
+		for _, p := range t.AwaitedIn(t.subs.At(slot).id) {
+			awaited[p.Queue] = append(awaited[p.Queue], p.Offset)
 		}
-		return true
-	})
+	}
+	for q, start := range starts {
+		children := awaited[start.Queue]
+		slices.Sort(children)
+		t.index.walk(&t.cursors.At(t.queues[slot][start.Queue]).entries, func(offset uint64, i uint32) bool {
+			e := t.entries.At(i)
+			_, isAwaited := slices.BinarySearch(children, offset)
+			if (e.state == requeued || e.state == leased) && !e.cancelled() && (isAwaited || t.hasWaited(e)) {
+				visit(q, offset, i)
+			}
+			return true
+		})
+		for _, offset := range children {
+			if isOpen, hasEntry := t.IsOpenOrDead(slot, start.Queue, offset); isOpen && !hasEntry && offset < start.Next {
+				visit(q, offset, 0)
+			}
+		}
+	}
 }
 
 // KeptJobs counts the jobs of a queue that codec.Reset.KeepSuspended keeps.
 type KeptJobs struct {
 	Below          uint64 // all that a reset would otherwise skip
+	Undelivered    uint64 // those of them that need a new entry
 	Suspended      uint64 // those that are or have been suspended
 	SuspendedBelow uint64
 }
 
-// CountKept returns the KeptJobs of a reset to the offset next.
-func (t *Table) CountKept(slot uint32, queue uint16, next uint64) (n KeptJobs) {
-	t.eachKept(slot, queue, func(i uint32) {
-		e, below := t.entries.At(i), uint64(0)
-		if e.offset < next {
+// CountKept returns the KeptJobs for each queue of a reset.
+func (t *Table) CountKept(slot uint32, starts []codec.NewStart) []KeptJobs {
+	counts := make([]KeptJobs, len(starts))
+	t.eachKept(slot, starts, func(q int, offset uint64, i uint32) {
+		n, below := &counts[q], uint64(0)
+		if offset < starts[q].Next {
 			below = 1
 		}
-		if n.Below += below; t.hasWaited(e) {
+		if n.Below += below; i == 0 {
+			n.Undelivered++
+		} else if t.hasWaited(t.entries.At(i)) {
 			n.Suspended++
 			n.SuspendedBelow += below
 		}
 	})
-	return n
+	return counts
 }
 
 // keptJob is a copy of what the table knows about a job, which a reset gives to the job's new cursor.
@@ -87,19 +109,22 @@ type keptJob struct {
 	queue uint16
 }
 
-func (t *Table) jobsToKeep(slot uint32, starts []codec.NewStart) (jobs []keptJob) {
-	for _, q := range starts {
-		t.eachKept(slot, q.Queue, func(i uint32) {
-			j := keptJob{entry: *t.entries.At(i), queue: q.Queue}
-			if j.entry.hasNote {
-				j.note = *t.notes.rows.At(t.notes.find(j.entry.cursor, j.entry.offset))
-			}
-			if l := t.keyQueueOf(i); l != 0 {
-				j.key = t.keys.rows.At(t.keyQueues.At(l).key).hash
-			}
-			jobs = append(jobs, j)
-		})
-	}
+// jobsToKeep returns the kept jobs that have an entry. It adds the offsets of the others to unseen, by queue.
+func (t *Table) jobsToKeep(slot uint32, starts []codec.NewStart, unseen [][]uint64) (jobs []keptJob) {
+	t.eachKept(slot, starts, func(q int, offset uint64, i uint32) {
+		if i == 0 {
+			unseen[q] = append(unseen[q], offset)
+			return
+		}
+		j := keptJob{entry: *t.entries.At(i), queue: starts[q].Queue}
+		if j.entry.hasNote {
+			j.note = *t.notes.rows.At(t.notes.find(j.entry.cursor, j.entry.offset))
+		}
+		if l := t.keyQueueOf(i); l != 0 {
+			j.key = t.keys.rows.At(t.keyQueues.At(l).key).hash
+		}
+		jobs = append(jobs, j)
+	})
 	return jobs
 }
 

@@ -184,8 +184,8 @@ type Table struct {
 	// HasWaited, if not nil, reports whether a job has ever waited for one of its steps. Its answer must depend only on
 	// the records that were applied.
 	HasWaited func(codec.JobPlace) bool
-	// IsAwaited, if not nil, reports in the same way whether a job is a child whose parent waits for it.
-	IsAwaited func(codec.JobPlace) bool
+	// AwaitedIn, if not nil, lists in the same way the jobs of a subscription whose parents wait for them.
+	AwaitedIn func(sub uint32) []codec.ChildPlace
 	// OnDropped, if not nil, is called like OnChanged when the messages at the offsets [from, end) were deleted before
 	// their first delivery. The table does not remember that ending. Messages with an entry or a tombstone are exempt.
 	OnDropped func(sub uint32, queue uint16, from, end uint64)

@@ -77,11 +77,12 @@ func (st *State) stepsIn(id uint32) (hasJobs bool, childTopic uint32) {
 	return st.Steps.HasJobsIn(id), childTopic
 }
 
-// isAwaited reports whether a job is a child whose parent waits for its outcome.
-func (st *State) isAwaited(p codec.JobPlace) bool {
-	_, topic := st.stepsIn(p.Sub)
-	_, ok := st.Steps.ParentOf(codec.ChildPlace{Topic: topic, Queue: p.Queue, Offset: p.Offset})
-	return ok
+// awaitedIn implements lease.Table.AwaitedIn.
+func (st *State) awaitedIn(sub uint32) []codec.ChildPlace {
+	if _, topic := st.stepsIn(sub); topic != 0 {
+		return st.Steps.AwaitedIn(topic)
+	}
+	return nil
 }
 
 func (st *State) applyStep(h *codec.Header, r *codec.Step) {

@@ -101,11 +101,12 @@ func (ad *admin) moveGroup(r *protocol.ResetGroupRequest, subID uint32, starts [
 			Again: x.Again, Passed: x.Passed, Leased: x.Leased, Dead: x.Dead,
 		})
 	}
-	if more > 0 && more > (ad.Limits.Unsettled-ad.State.Leases.Unsettled())/2 {
+	counts, undelivered := ad.keepSuspended(slot, r.To, &rec, a.Rows)
+	if more += undelivered; more > 0 && more > (ad.Limits.Unsettled-ad.State.Leases.Unsettled())/2 {
 		return nil, node.AtLimit("the reset would leave too many unacked messages", "unsettled",
 			ad.Limits.Unsettled)
 	}
-	if counts := ad.keepSuspended(slot, r.To, &rec, a.Rows); features&protocol.FeatureStepRecovery != 0 {
+	if features&protocol.FeatureStepRecovery != 0 {
 		a.Suspended = counts
 	}
 	need, err := ad.keepCancelled(slot, &rec, a.Rows)
@@ -121,25 +122,29 @@ func (ad *admin) moveGroup(r *protocol.ResetGroupRequest, subID uint32, starts [
 }
 
 // keepSuspended decides whether a reset keeps the suspended jobs and the awaited children. If so, it updates rec and the
-// counts in rows. It returns the number of suspended jobs for each row, or nil if there are none.
-func (ad *admin) keepSuspended(slot uint32, to protocol.ResetTo, rec *codec.Reset, rows []protocol.ResetQueue) []protocol.ResetSuspended {
+// counts in rows. It returns the number of suspended jobs for each row, or nil if there are none, and the number of
+// kept children that were never delivered.
+func (ad *admin) keepSuspended(
+	slot uint32, to protocol.ResetTo, rec *codec.Reset, rows []protocol.ResetQueue,
+) (_ []protocol.ResetSuspended, undelivered int) {
 	if ad.State.Steps.IsEmpty() {
-		return nil
+		return nil, 0
 	}
 	counts, total := make([]protocol.ResetSuspended, len(rows)), uint64(0)
 	keeps := to != protocol.ResetToLatest && ad.Journal.Supports(journal.FormatStepRecovery)
-	for i, q := range rec.Queues {
-		if n := ad.State.Leases.CountKept(slot, q.Queue, q.Next); !keeps {
+	for i, n := range ad.State.Leases.CountKept(slot, rec.Queues) {
+		if !keeps {
 			counts[i].Ended = n.SuspendedBelow
 		} else if n != (lease.KeptJobs{}) {
 			counts[i].Kept, rows[i].Passed, rec.KeepSuspended = n.Suspended, rows[i].Passed-n.Below, true
+			undelivered += int(n.Undelivered)
 		}
 		total += counts[i].Kept + counts[i].Ended
 	}
 	if total == 0 {
-		return nil
+		return nil, undelivered
 	}
-	return counts
+	return counts, undelivered
 }
 
 // keepCancelled decides whether a reset keeps the cancellations from its new position on. If so, it updates rec and the

@@ -229,6 +229,17 @@ func (t *Table) HasJobsIn(sub uint32) bool { return t.jobsOfSub[sub] > 0 }
 // HasChildrenIn reports whether any message of a topic is a child.
 func (t *Table) HasChildrenIn(topic uint32) bool { return t.childrenOfTopic[topic] > 0 }
 
+// AwaitedIn returns the children in a topic whose parents wait for them, in no particular order.
+func (t *Table) AwaitedIn(topic uint32) (places []codec.ChildPlace) {
+	rows := t.children.Rows
+	for i := uint32(1); i < rows.End(); i++ {
+		if c := rows.At(i); rows.Used(i) && c.topic == topic && c.isPending() {
+			places = append(places, c.place())
+		}
+	}
+	return places
+}
+
 // Usage is how much a job has stored.
 type Usage struct {
 	Steps, Children, Signals int
