@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -199,14 +200,15 @@ func (d *Delivery) noLongerHeld() {
 // group, only LimitRetries counts. The same holds in RunAssigned.
 func (d *Delivery) IsLastAttempt() bool { return d.noRetriesLeft() || d.reachesGroupLimit() }
 
-// IsLastAttemptWith reports what IsLastAttempt would report after LimitRetries(retries).
-func (d *Delivery) IsLastAttemptWith(retries int) bool {
+func init() {
+	clienthook.IsLastAttemptWith, clienthook.IsShuttingDown = (*Delivery).isLastAttemptWith, (*Delivery).isShuttingDown
+}
+
+func (d *Delivery) isLastAttemptWith(retries int) bool {
 	return d.failures() >= retries || d.reachesGroupLimit()
 }
 
-// IsShuttingDown reports whether the Consumer that runs the handler has begun its graceful shutdown, so that the handler has
-// at most ConsumerOptions.FinishWithin left. It is always false in RunAssigned.
-func (d *Delivery) IsShuttingDown() bool { return d.run != nil && d.run.shuttingDown.Load() }
+func (d *Delivery) isShuttingDown() bool { return d.run != nil && d.run.shuttingDown.Load() }
 
 // reachesGroupLimit reports whether a failure of this attempt reaches the group's limit on failures.
 func (d *Delivery) reachesGroupLimit() bool {

@@ -133,7 +133,7 @@ func (a *stepsAnswer) findFailure(steps, children []stepRow, lastError string) {
 	}
 	a.Failure = &steps[i]
 	// The worker knows the remedy. But a child can be dropped later, and the error of a dead child has its own advice.
-	a.FromStep = strings.Contains(lastError, "--from-step")
+	a.FromStep = strings.Contains(lastError, "dlq retry --from-step")
 	for _, c := range children {
 		if c.Step == a.Failure.Step && c.Unhandled {
 			if a.FromStep = c.State != string(client.EndingDead); a.FromStep {

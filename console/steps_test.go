@@ -108,10 +108,11 @@ func TestOnlyTheFailureThatKilledAJobIsMarked(t *testing.T) {
 		lastError, want string
 		fromStep        bool
 	}{
-		"a bug after harmless failures": {[]stepRow{done, timedOut, noted}, "KeyError: 'ask'", "", false},
-		"a compensated failure":         {[]stepRow{noted, done, saved}, `step "charge" failed: --from-step`, "charge", true},
-		"the last step":                 {[]stepRow{{Kind: "signal"}, noted, saved}, "no route", "log", false},
-		"a child with its own advice":   {[]stepRow{done, call}, "the child is dead: --from-step", "book", false},
+		"a bug after harmless failures":   {[]stepRow{done, timedOut, noted}, "KeyError: 'ask'", "", false},
+		"a time-out that may be harmless": {[]stepRow{noted, done, saved}, `step "charge": add --from-step`, "charge", false},
+		"a compensated failure":           {[]stepRow{noted, done, saved}, `step "charge" failed: dlq retry --from-step`, "charge", true},
+		"the last step":                   {[]stepRow{{Kind: "signal"}, noted, saved}, "no route", "log", false},
+		"a child with its own advice":     {[]stepRow{done, call}, "the child is dead: dlq retry --from-step", "book", false},
 	} {
 		var a stepsAnswer
 		a.findFailure(x.newestFirst, children, x.lastError)

@@ -48,6 +48,7 @@ func Send[A, R any](ctx context.Context, name string, t *task.Task[A, R], args A
 	if err != nil {
 		return client.MessageID{}, err
 	}
+	defer a.End()
 	child, err := newChild(ctx, "", t, args, options)
 	if err != nil {
 		return client.MessageID{}, a.Reject("step %q: %v", name, err)
@@ -97,7 +98,7 @@ func Gather[K ChildKey, A, R any](ctx context.Context, name string, t *task.Task
 // Child is one job of All. Into returns it.
 type Child struct {
 	build   func(context.Context, []task.SendOption) (attempt.Child, error)
-	deliver func(*attempt.Attempt, *client.Step) error
+	deliver func(*attempt.Call, *client.Step) error
 }
 
 // Into returns a child whose result All stores in *result, unless that pointer is nil. The key is as in Gather. The options
@@ -111,7 +112,7 @@ func childOf[A, R any](store func(R), key string, t *task.Task[A, R], args A, ow
 		build: func(ctx context.Context, common []task.SendOption) (attempt.Child, error) {
 			return newChild(ctx, key, t, args, slices.Concat(common, own))
 		},
-		deliver: func(a *attempt.Attempt, ended *client.Step) error {
+		deliver: func(a *attempt.Call, ended *client.Step) error {
 			result, err := resultOf[R](a, ended)
 			if err == nil {
 				store(result)
@@ -134,6 +135,7 @@ func All(ctx context.Context, name string, children []Child, options ...Option) 
 	if err != nil {
 		return err
 	}
+	defer a.End()
 	s := settingsOf(options)
 	if s.retries != nil || s.keepOpen {
 		return a.Reject("step %q cannot have Retries or KeepOpen: a child has the retries of its task", name)
@@ -168,7 +170,7 @@ func All(ctx context.Context, name string, children []Child, options ...Option) 
 		}
 	}
 	if len(failed.Children) > 0 {
-		return a.Raise(name, failed)
+		return a.Raise(failed)
 	}
 	return nil
 }
@@ -176,7 +178,7 @@ func All(ctx context.Context, name string, children []Child, options ...Option) 
 const noResultReason = "it has no result, for example because it was acked as a duplicate"
 
 // resultOf follows task.Job.Wait.
-func resultOf[R any](a *attempt.Attempt, child *client.Step) (result R, err error) {
+func resultOf[R any](a *attempt.Call, child *client.Step) (result R, err error) {
 	switch {
 	case isNone[R](), !child.HasValue && reflect.TypeFor[R]().Kind() == reflect.Interface:
 	case !child.HasValue:

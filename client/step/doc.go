@@ -37,8 +37,15 @@
 // next step, so they must not depend on each other. Only Gather and All guarantee that children run in parallel. An attempt
 // that does not succeed ends only when its running functions have returned.
 //
-// Wait for all goroutines before you compensate. A new step in any of them makes the failures of all final, so timing
-// decides whether a plain retry can resume the job. Gather and All do not have that problem.
+// A step returns its [*FailedError] only when the other goroutines are between steps. Those whose context the job can
+// cancel start no new step until the job has reacted, also in a replay. So use errgroup.WithContext if a failure must
+// stop the other branches, and compensate with the job's own context. Goroutines with that context are independent:
+// they run to their end, so wait for them before you compensate.
+//
+// Keep slow work inside steps. The job counts as having reacted once it has been outside steps for 0.1 s. A replay
+// waits 3 s for a stored step that its code has not reached, and then assumes that a deployment has removed it.
+//
+// Run returns an error that is not saved at once. If that cancels other functions, they have a minute to finish.
 //
 // # Mistakes
 //

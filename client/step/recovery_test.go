@@ -349,8 +349,10 @@ func TestAnErrorAdvisesARetryFromAStepOnlyWhereItsCauseNeedsOne(t *testing.T) {
 	onBroker(t, func(w *world) {
 		asker := task.New[args]("asker", task.WithSteps())
 		task.Handle(w.mux, asker, func(ctx context.Context, a args) error {
-			if step.Wait[string](ctx, "ask", nap); a.N > 0 {
-				step.Sleep(ctx, "go on", nap)
+			_, err := step.Receive[string](ctx, "ask", "ask", step.Timeout(nap), step.KeepOpen())
+			if failure(err) != nil && a.N > 0 {
+				w.client.Signal(ctx, client.JobRef{ID: task.Delivery(ctx).ID}, "ask", []byte(`"ann"`))
+				step.Receive[string](ctx, "ask again", "ask")
 			}
 			return client.ErrReject("unknown address")
 		})
@@ -360,6 +362,33 @@ func TestAnErrorAdvisesARetryFromAStepOnlyWhereItsCauseNeedsOne(t *testing.T) {
 			}
 			return "", errorOf(step.Call(ctx, "gave up", asker, args{}))
 		}), "unknown address; repair the child")
+	})
+}
+
+func TestARejectionAfterAHandledTimeOutNamesTheWait(t *testing.T) {
+	onBroker(t, func(w *world) {
+		job := w.start(func(ctx context.Context) (string, error) {
+			step.Wait[string](ctx, "approved", nap)
+			w.run(ctx, "release")
+			return "", client.ErrReject("not approved")
+		})
+		for range 2 {
+			w.wantDead(job, `not approved; dlq retry keeps the timeout of step "approved": to wait again, add --from-step`)
+			w.retry(job)
+		}
+	})
+}
+
+func TestOnlyWaitTakesNullForAZeroValue(t *testing.T) {
+	inMemory(t, func(w *world) {
+		job := w.start(func(ctx context.Context) (string, error) {
+			return "", cmp.Or(errorOf(step.Wait[string](ctx, "ok", 0)), errorOf(step.Receive[*string](ctx, "pointer", "ok")),
+				errorOf(step.Receive[struct{}](ctx, "empty", "ok")), errorOf(step.Receive[string](ctx, "text", "ok")))
+		})
+		for key := range 4 {
+			w.must(job.SignalWithKey(w.ctx, "ok", fmt.Sprint(key), nil))
+		}
+		w.wantDead(job, `step "text" cannot decode its signal: null is not a string`)
 	})
 }
 

@@ -1,9 +1,11 @@
 package step
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/rand"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -48,8 +50,9 @@ func deliveries(ctx context.Context) []*client.Delivery {
 // runningKey is the key of the step's name in the context of its function.
 type runningKey struct{}
 
-// begin returns the attempt in which a step with a name may begin.
-func begin(ctx context.Context, name string) (*attempt.Attempt, error) {
+// begin waits until a step with a name may begin. Unless it returns an error, the caller must call End.
+func begin(ctx context.Context, name string) (*attempt.Call, error) {
+	caller := markedCaller()
 	switch a := attempt.FromContext(ctx); {
 	case a == nil && len(deliveries(ctx)) == 0:
 		return nil, fmt.Errorf("step %q needs the context of a job: in a test, run the task with package tasktest", name)
@@ -60,14 +63,14 @@ func begin(ctx context.Context, name string) (*attempt.Attempt, error) {
 			d.ForceOutcome(err)
 		}
 		return nil, err
-	case ctx.Value(runningKey{}) != nil || isInsideFunction():
+	case ctx.Value(runningKey{}) != nil || caller == callFunctionName:
 		return nil, a.Reject("step %q is inside the function of another step: call it before or after that step", name)
 	default:
-		return a, nil
+		return a.BeginCall(ctx, name, caller != handleName)
 	}
 }
 
-// callFunction marks the stack for isInsideFunction.
+// callFunction marks the stack for markedCaller.
 func callFunction(f func()) { f() }
 
 var (
@@ -75,9 +78,10 @@ var (
 	handleName       = runtime.FuncForPC(reflect.ValueOf(attempt.Handle).Pointer()).Name()
 )
 
-// isInsideFunction reports whether this goroutine is running the function of a step. The context does not show that if
-// the function uses the job's context instead of its own.
-func isInsideFunction() bool {
+// markedCaller returns callFunctionName if this goroutine is running the function of a step. The context does not show
+// that if the function uses the job's context instead of its own. Otherwise it returns handleName in the handler's
+// goroutine, and any other name in a branch.
+func markedCaller() string {
 	callers := make([]uintptr, 64)
 	n := runtime.Callers(0, callers)
 	for n == len(callers) {
@@ -86,7 +90,7 @@ func isInsideFunction() bool {
 	}
 	for frames := runtime.CallersFrames(callers[:n]); ; {
 		if f, more := frames.Next(); f.Function == callFunctionName || f.Function == handleName || !more {
-			return f.Function == callFunctionName
+			return f.Function
 		}
 	}
 }
@@ -123,13 +127,16 @@ func run[T any](ctx context.Context, name string, f func(context.Context) (T, er
 		return value, err
 	}
 	a, err := begin(ctx, name)
-	if err == nil && (tries != nil || a.StepRetries != nil) {
-		tries = cmp.Or(tries, new(settings))
-		tries.retries = cmp.Or(tries.retries, a.StepRetries)
-		err = checkTries(a, name, tries)
-	}
 	if err != nil {
 		return zero, err
+	}
+	defer a.End()
+	if tries != nil || a.StepRetries != nil {
+		tries = cmp.Or(tries, new(settings))
+		tries.retries = cmp.Or(tries.retries, a.StepRetries)
+		if err := checkTries(a, name, tries); err != nil {
+			return zero, err
+		}
 	}
 	if t := reflect.TypeFor[T](); taskjson.IsOpaque(t) {
 		return zero, a.Reject("step %q: %v has no exported fields, so its value would not be saved", name, t)
@@ -139,7 +146,7 @@ func run[T any](ctx context.Context, name string, f func(context.Context) (T, er
 		text, err = runAndSave(ctx, a, name, f, tries)
 	}
 	if failed, ok := err.(*attempt.RunError); ok {
-		return zero, a.Raise(name, failedRun(name, failed))
+		return zero, a.Raise(failedRun(name, failed))
 	}
 	if err != nil {
 		return zero, err
@@ -153,7 +160,7 @@ func run[T any](ctx context.Context, name string, f func(context.Context) (T, er
 	return value, nil
 }
 
-func checkTries(a *attempt.Attempt, name string, tries *settings) error {
+func checkTries(a *attempt.Call, name string, tries *settings) error {
 	switch n := tries.retries; {
 	case tries.keepOpen:
 		return a.Reject("step %q cannot have KeepOpen, which is an option of Receive", name)
@@ -163,7 +170,7 @@ func checkTries(a *attempt.Attempt, name string, tries *settings) error {
 	return a.RequireRecovery(name)
 }
 
-func runAndSave[T any](ctx context.Context, a *attempt.Attempt, name string, f func(context.Context) (T, error), tries *settings) (text []byte, err error) {
+func runAndSave[T any](ctx context.Context, a *attempt.Call, name string, f func(context.Context) (T, error), tries *settings) (text []byte, err error) {
 	defer a.AbandonRun(name) // also after a panic; it has no effect after Save or Fail
 	ctx, release := a.RunContext(context.WithValue(ctx, runningKey{}, name))
 	defer release()
@@ -202,7 +209,7 @@ func describe(err error) attempt.RunError {
 	return attempt.RunError{Type: fmt.Sprintf("%T", err), Text: fmt.Sprint(err)}
 }
 
-func warnOfUnknownField[T any](a *attempt.Attempt, name string, text []byte) {
+func warnOfUnknownField[T any](a *attempt.Call, name string, text []byte) {
 	if err := taskjson.UnknownField[T](text); err != nil {
 		a.Warn("a saved value has a field that its type does not know", "step", name, "error", err,
 			"hint", "if the field was renamed, its value is lost: keep the old name in its json tag")
@@ -254,29 +261,36 @@ func Sleep(ctx context.Context, name string, d time.Duration) error {
 	if err != nil {
 		return err
 	}
+	defer a.End()
 	return a.Sleep(name, d)
 }
 
 // Wait returns the signal with a name, and suspends the job until there is one; see task.Job.Signal. The signal may have
 // arrived before the step. timeout counts from when the step first began. With 0 there is none, and a negative one has
-// already passed. Wait[task.None] accepts any value. As in encoding/json, the signal null is the zero value of any T, so
-// check the value of an approval.
+// already passed. Wait[task.None] accepts any value. As in encoding/json, the signal null is the zero value of any T.
+// The worker warns of that, whereas Receive refuses it.
 //
 // Errors: a *FailedError if the signal is not a T, or if the time-out has passed. The latter matches ErrTimeout.
 func Wait[T any](ctx context.Context, name string, timeout time.Duration) (T, error) {
-	return Receive[T](ctx, name, name, Timeout(timeout))
+	return receive[T](ctx, name, name, []Option{Timeout(timeout)}, true)
 }
 
 // Receive is like Wait, but returns the oldest unread signal with the name signal. Several steps can thus read the signals
-// of task.Job.SignalWithKey in order. It takes the options Timeout and KeepOpen.
+// of task.Job.SignalWithKey in order. It takes the options Timeout and KeepOpen. The signal null has the wrong type,
+// unless T can be nil or has no content.
 //
 // After a time-out without KeepOpen, the broker refuses signals with that name until another step waits for one.
 func Receive[T any](ctx context.Context, name, signal string, options ...Option) (T, error) {
+	return receive[T](ctx, name, signal, options, false)
+}
+
+func receive[T any](ctx context.Context, name, signal string, options []Option, acceptsNull bool) (T, error) {
 	var value, zero T
 	a, err := begin(ctx, name)
 	if err != nil {
 		return zero, err
 	}
+	defer a.End()
 	s := settingsOf(options)
 	if s.retries != nil {
 		return zero, a.Reject("step %q cannot have Retries, which is an option of Try", name)
@@ -285,14 +299,32 @@ func Receive[T any](ctx context.Context, name, signal string, options ...Option)
 	case err != nil || isNone[T]() && !timedOut:
 		return zero, err
 	case timedOut:
-		return zero, a.Raise(name, &FailedError{Step: name, TimedOut: true})
+		return zero, a.Raise(&FailedError{Step: name, TimedOut: true})
 	default:
-		if err := taskjson.Decode(text, &value); err != nil {
+		err := taskjson.Decode(text, &value)
+		if err == nil && losesNull(text, value) {
+			if acceptsNull {
+				a.Warn("a wait has read the signal null as the zero value of its type", "step", name,
+					"hint", "step.Receive refuses such a signal")
+			} else {
+				err = fmt.Errorf("null is not a %T", value)
+			}
+		}
+		if err != nil {
 			a.Misfit(name, true)
-			return zero, a.Raise(name, &FailedError{Step: name, badSignal: err})
+			return zero, a.Raise(&FailedError{Step: name, badSignal: err})
 		}
 		return value, nil
 	}
+}
+
+// losesNull reports whether text is null, although the value that it was decoded to stands for something else.
+func losesNull[T any](text []byte, value T) bool {
+	if string(bytes.TrimSpace(text)) != "null" || reflect.TypeFor[T]().Size() == 0 {
+		return false
+	}
+	again, _ := json.Marshal(&value)
+	return string(again) != "null"
 }
 
 func isNone[T any]() bool { return reflect.TypeFor[T]() == reflect.TypeFor[task.None]() }

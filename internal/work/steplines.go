@@ -70,6 +70,8 @@ type stepReply struct {
 	ChildKeys   []string              `json:"child_keys,omitempty"`
 	Children    []endedChild          `json:"children,omitempty"`
 	Steps       map[string]listedStep `json:"steps,omitempty"`
+	Unlisted    []string              `json:"unlisted,omitempty"`
+	ReplayFirst []string              `json:"replay_first,omitempty"`
 	Data        string                `json:"data,omitempty"`
 	DataBase64  []byte                `json:"data_base64,omitempty"`
 }
@@ -141,6 +143,9 @@ var stepOps = map[string]stepOp{
 	}},
 	"list_saved": {inOrder: true, run: func(a *attempt.Attempt, _ *stepLine, _ []attempt.Child, reply *stepReply) error {
 		list, err := a.ListSaved()
+		if a.ReportsFailures {
+			reply.Unlisted, reply.ReplayFirst = a.Outline()
+		}
 		reply.Steps = make(map[string]listedStep, len(list))
 		for _, s := range list {
 			text, data := textOrBytes(s.Value)

@@ -134,9 +134,7 @@ func (s *jobSteps) serve(line *stepLine, send func(*stepReply)) error {
 		if err == nil && !reply.Saved {
 			err = op.run(s.attempt, line, children, reply)
 		}
-		if line.Op == "begin" && err == nil && !reply.Saved {
-			s.timers.begin(line)
-		}
+		isDelayed := line.Op == "begin" && err == nil && !reply.Saved && !s.timers.begin(line)
 		if !op.suspends {
 			s.storing.Done()
 		}
@@ -145,6 +143,9 @@ func (s *jobSteps) serve(line *stepLine, send func(*stepReply)) error {
 				close(next)
 			}
 			err = s.attempt.AwaitPause()
+		} else if isDelayed {
+			close(next)
+			err = s.timers.awaitOverdue(line)
 		} else if op.inOrder {
 			defer close(next)
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -13,47 +14,105 @@ import (
 
 // stepTimers keeps the time of the functions of one job that their process cannot interrupt. A function that exceeds its
 // time-out cancels the whole job, as the time-out of a task does. Its try counts when the job has stopped.
+//
+// The cancellation waits for the job's other functions, which would otherwise run again. No new one starts meanwhile.
 type stepTimers struct {
 	ctx    context.Context // the job's
 	cancel context.CancelCauseFunc
 
-	mu       sync.Mutex
-	running  map[string]*time.Timer
-	overdue  *stepLine // the begin line of the function that has cancelled the job
-	reported bool      // the process has sent save or fail for that function after all
+	mu        sync.Mutex
+	running   map[string]*time.Timer // nil for a function without a time-out
+	delayed   map[string]*stepLine   // the begin lines that wait for the late functions
+	late      []*stepLine            // the begin lines of the running functions that have exceeded their time-out
+	lateEnded chan struct{}          // closed when late becomes empty
+	overdue   *stepLine              // the begin line of the function that has cancelled the job
+	reported  bool                   // the process has sent save or fail for that function after all
 }
 
-// begin starts the timer of a begin line whose function will run.
-func (t *stepTimers) begin(line *stepLine) {
-	timeout := fromMs(line.TimeoutMs)
-	if timeout == 0 || !line.SavesFailure {
+// begin notes a begin line whose function will run. If it returns false, the caller must call awaitOverdue.
+func (t *stepTimers) begin(line *stepLine) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.running == nil {
+		t.running, t.delayed = map[string]*time.Timer{}, map[string]*stepLine{}
+	}
+	if line.Request != 0 && (len(t.late) > 0 || t.overdue != nil) {
+		t.delayed[line.Name] = line
+		return false
+	}
+	t.start(line)
+	return true
+}
+
+// start needs t.mu.
+func (t *stepTimers) start(line *stepLine) {
+	var timer *time.Timer
+	if timeout := fromMs(line.TimeoutMs); timeout > 0 && line.SavesFailure {
+		timer = time.AfterFunc(timeout, func() {
+			t.mu.Lock()
+			defer t.mu.Unlock()
+			if t.running[line.Name] != timer {
+				return
+			}
+			if t.late = append(t.late, line); len(t.late) == 1 {
+				t.lateEnded = make(chan struct{})
+			}
+			t.cancelIfAllAreLate()
+		})
+	}
+	t.running[line.Name] = timer
+}
+
+// cancelIfAllAreLate needs t.mu.
+func (t *stepTimers) cancelIfAllAreLate() {
+	if len(t.late) > 0 && len(t.late) == len(t.running) && t.ctx.Err() == nil {
+		t.overdue = t.late[0]
+		t.cancel(fmt.Errorf("%w of %v for step %q", errTimeout, fromMs(t.overdue.TimeoutMs), t.overdue.Name))
+	}
+}
+
+// awaitOverdue returns nil when the late functions have returned after all, and an error when the job is cancelled.
+func (t *stepTimers) awaitOverdue(line *stepLine) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for len(t.late) > 0 && t.ctx.Err() == nil {
+		ended := t.lateEnded
+		t.mu.Unlock()
+		select {
+		case <-ended:
+		case <-t.ctx.Done():
+		}
+		t.mu.Lock()
+	}
+	if t.ctx.Err() != nil {
+		return context.Cause(t.ctx)
+	}
+	if t.delayed[line.Name] == line { // otherwise the process has abandoned it
+		t.start(line)
+	}
+	return nil
+}
+
+// end notes that a function has ended, if the line says so.
+func (t *stepTimers) end(line *stepLine) {
+	hasResult := line.Op == "save" || line.Op == "fail"
+	if !hasResult && line.Op != "abandon" {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.running == nil {
-		t.running = map[string]*time.Timer{}
-	}
-	t.running[line.Name] = time.AfterFunc(timeout, func() {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		if t.running[line.Name] != nil && t.ctx.Err() == nil {
-			t.overdue = line
-			t.cancel(fmt.Errorf("%w of %v for step %q", errTimeout, timeout, line.Name))
-		}
-	})
-}
-
-// end stops the timer of a function if the line ends it.
-func (t *stepTimers) end(line *stepLine) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	hasResult := line.Op == "save" || line.Op == "fail"
-	if timer := t.running[line.Name]; timer != nil && (hasResult || line.Op == "abandon") {
+	if timer := t.running[line.Name]; timer != nil {
 		timer.Stop()
-		delete(t.running, line.Name)
 		t.reported = t.reported || hasResult && t.overdue != nil && t.overdue.Name == line.Name
 	}
+	delete(t.running, line.Name)
+	delete(t.delayed, line.Name)
+	if i := slices.IndexFunc(t.late, func(l *stepLine) bool { return l.Name == line.Name }); i >= 0 {
+		if t.late = slices.Delete(t.late, i, i+1); len(t.late) == 0 {
+			close(t.lateEnded)
+		}
+	}
+	t.cancelIfAllAreLate()
 }
 
 // finish returns the error for Attempt.Finish, given the outcome of the job's process. After the last try of an overdue
@@ -62,7 +121,9 @@ func (t *stepTimers) finish(a *attempt.Attempt, outcome error) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, timer := range t.running {
-		timer.Stop()
+		if timer != nil {
+			timer.Stop()
+		}
 	}
 	if t.overdue == nil || !attempt.IsFailure(outcome) || errors.As(outcome, new(client.ErrReject)) {
 		return outcome

@@ -157,12 +157,19 @@ def each_step_fails_once(last_fails: int) -> None:
         step.run(name, flaky, name, failures)
 
 
-@app.task(steps=True)
+@dataclass(frozen=True)
+class FrozenError(Exception):
+    pass
+
+
+@app.task(steps=True, retries=0)
 def tries_again_at_once() -> int:
     def flaky() -> int:
-        return 1 // (note("flaky") - 1)
+        if note("flaky") == 1:
+            raise FrozenError
+        return 1
 
-    with suppress(ZeroDivisionError):
+    with suppress(FrozenError):
         step.run("flaky", flaky)
     return step.run("flaky", flaky)
 
@@ -349,13 +356,14 @@ async def leaves_a_step_behind() -> bool:
     return endless.done()
 
 
+def blocking() -> None:
+    while True:
+        current_job().progress()
+        time.sleep(0.01)
+
+
 @app.task(steps=True, retries=0)
 async def function_times_out(kind: str) -> str:
-    def blocking() -> None:
-        while True:
-            current_job().progress()
-            time.sleep(0.01)
-
     async def awaiting() -> None:
         await asyncio.Event().wait()
 
@@ -376,6 +384,132 @@ async def fails_beside_a_paid_step(saves_failure: bool) -> list[object]:
 
     run = step.options(retries=2).arun if saves_failure else step.arun
     return await asyncio.gather(run("flaky", fails, "flaky", 2), step.arun("paid", paid))
+
+
+async def takes(seconds: float, event: str) -> None:
+    note(event)
+    await asyncio.sleep(seconds)
+
+
+async def in_task_group(*branches):
+    try:
+        async with asyncio.TaskGroup() as group:
+            for branch in branches:
+                group.create_task(branch)
+    except Exception as errors:
+        raise errors.exceptions[0] from None
+
+
+JOINS = {
+    "gather": asyncio.gather,
+    "nested": lambda *branches: asyncio.wait_for(asyncio.gather(*map(asyncio.gather, branches)), 60),
+    "TaskGroup": in_task_group,
+    "independent": lambda *branches: asyncio.gather(*branches, return_exceptions=True),
+}
+
+
+@app.task(step_retries=0)
+async def packs_beside_a_charge(join: str, releases_in_branch: bool) -> list[str]:
+    done, has_charged = [], asyncio.Event()
+
+    async def pack() -> None:
+        await has_charged.wait()
+        await takes(SHORT, "pack")
+
+    async def charge() -> None:
+        has_charged.set()
+        raise ValueError("declined")
+
+    async def fulfil() -> None:
+        await step.arun("pack", pack)
+        done.append("pack")
+        await step.arun("ship", note, "ship")
+        done.append("ship")
+
+    async def pay() -> None:
+        await asyncio.sleep(SHORT / 4)  # a replay reaches "ship" first
+        try:
+            await step.arun("charge", charge)
+        except step.Failed:
+            if releases_in_branch:
+                await step.arun("release", takes, SHORT, "release")
+            raise
+
+    try:
+        await JOINS[join](fulfil(), pay())
+    except step.Failed:
+        note(f"undo {done}")
+        if not releases_in_branch:
+            await step.arun("release", takes, SHORT, "release")
+    await step.asleep("nap", SHORT / 4)
+    return done
+
+
+@app.task(step_retries=0)
+async def handles_failures_as_they_come() -> int:
+    slots, shipped = asyncio.Semaphore(2), 0
+
+    async def order(n: int) -> int:
+        async with slots:
+            await step.arun(f"charge {n}", fails, f"charge {n}", n % 2)
+            return await step.arun(f"ship {n}", note, f"ship {n}")
+
+    for n, task in enumerate([asyncio.ensure_future(order(n)) for n in range(5)]):
+        try:
+            shipped += await task
+        except step.Failed:
+            await step.arun(f"log {n}", note, "log")
+    return shipped
+
+
+@app.task(step_retries=0)
+async def replays_a_slow_branch() -> list[int]:
+    done, has_begun = [], asyncio.Event()
+
+    async def pack() -> int:
+        has_begun.set()
+        return note("pack")
+
+    async def charge() -> None:
+        await has_begun.wait()
+        raise ValueError("declined")
+
+    async def fulfil() -> None:
+        await asyncio.sleep(SHORT / 10)  # a replay reaches "charge" first
+        done.append(await step.arun("pack", pack))
+
+    with suppress(step.Failed):
+        await asyncio.gather(fulfil(), step.arun("charge", charge))
+    to_undo = done.copy()
+    await step.asleep("nap", SHORT / 4)
+    return to_undo
+
+
+@app.task(step_retries=1)
+async def asks_beside_its_wait() -> None:
+    async def ask() -> None:
+        await asyncio.sleep(SHORT / 4)
+        fails("ask", 1)
+
+    await asyncio.gather(step.await_signal("approved", str), step.arun("ask", ask))
+
+
+@app.task(steps=True, retries=2)
+async def fails_in_a_task_group(paid_seconds: float, failures: int = 2) -> None:
+    await in_task_group(step.arun("paid", takes, paid_seconds, "paid"), step.arun("flaky", fails, "flaky", failures))
+
+
+@app.task(steps=True, retries=0)
+async def times_out_beside_paid_steps() -> str:
+    async def branch(n: int) -> None:
+        await step.arun(f"first {n}", takes, n * SHORT, "paid")
+        await step.arun(f"second {n}", takes, SHORT, f"second {n}")
+
+    try:
+        await asyncio.gather(branch(1), branch(2), step.options(timeout=SHORT / 4).arun("slow", blocking))
+    except step.Timeout as timeout:
+        return timeout.step
+    return ""
 
 
 @app.task(steps=True)

@@ -15,6 +15,8 @@ from steps_app import Approval, app, events
 import leasemq
 from leasemq.testing import Broker, inline
 
+needs_task_group = pytest.mark.skipif(sys.version_info < (3, 11), reason="asyncio.TaskGroup needs Python 3.11")
+
 
 class World:
     def __init__(self, queue):
@@ -253,6 +255,45 @@ def test_a_failing_step_does_not_repeat_its_sibling(world, saves_failure):
     job = tasks.fails_beside_a_paid_step.send(saves_failure)
     assert world.finish(job) == ["flaky", 1]
     assert events(job.id)["paid"] == 1
+
+
+class TestBranches:
+    """CI runs these tests on the newest Python too, because they depend on the internals of asyncio."""
+
+    @pytest.mark.parametrize("join", ["gather", "nested", pytest.param("TaskGroup", marks=needs_task_group)])
+    def test_a_sibling_does_not_ship_after_the_release_in_any_replay(self, world, join):
+        for job in [tasks.packs_beside_a_charge.send(join, in_branch) for in_branch in (False, True)]:
+            assert world.finish(job) == ["pack"]
+            assert [events(job.id)[name] for name in ("pack", "release", "ship", "undo []")] == [1, 1, 0, 0]
+
+    def test_branches_that_the_job_still_awaits_go_on_after_a_failure(self, world):
+        assert world.finish(tasks.packs_beside_a_charge.send("independent", False)) == ["pack", "ship"]
+        assert world.finish(tasks.handles_failures_as_they_come.send()) == 3
+
+    @needs_task_group
+    def test_an_unsaved_failure_in_a_task_group_does_not_repeat_its_sibling(self, world):
+        world.finish(job := tasks.fails_in_a_task_group.send(tasks.SHORT))
+        assert events(job.id)["paid"] == 1
+
+    @needs_task_group
+    def test_a_task_group_still_cancels_a_sibling_that_does_not_end(self, world, monkeypatch):
+        if not world.queue:
+            pytest.skip("a worker would wait for a minute")
+        monkeypatch.setattr("leasemq._worker.branches._SIBLING_PATIENCE_SECONDS", 0.01)
+        assert "flaky has failed" in world.death(tasks.fails_in_a_task_group.send(3600, failures=3)).error
+
+    def test_a_replayed_failure_waits_for_the_replay_of_its_sibling(self, world):
+        assert world.finish(tasks.replays_a_slow_branch.send()) == [1]
+
+    def test_an_open_wait_does_not_delay_the_retry_of_its_sibling(self, world):
+        world.reach(job := tasks.asks_beside_its_wait.send(), "suspended", "approved")
+        assert events(job.id)["ask"] == 2
+        job.cancel()
+
+    def test_the_timeout_of_a_def_does_not_repeat_its_siblings(self, world):
+        assert world.finish(job := tasks.times_out_beside_paid_steps.send()) == "slow"
+        assert events(job.id)["paid"] == 2
+        assert {"first 1", "first 2"} <= {step.name for step in job.steps() if step.state == "done"}
 
 
 def test_a_postponement_is_no_failure_to_compensate(world):

@@ -46,7 +46,7 @@ type Attempt struct {
 	entering sync.Mutex
 
 	mu       sync.Mutex
-	changed  sync.Cond // running, waiting or finished has changed, or ctx has ended
+	changed  sync.Cond // running, waiting, branches or finished has changed, or ctx has ended
 	loaded   bool
 	rewinds  int
 	saved    map[string]*savedStep // the stored steps that this attempt has not reached
@@ -57,6 +57,7 @@ type Attempt struct {
 	waiting       map[string]protocol.StepKind
 	numSuspending int
 	failures      failures
+	branches      branches
 	hasNewStep    bool // the broker has reset the job's failures
 	full          bool
 	pausing       error // stops the attempt when no step is busy
@@ -87,7 +88,7 @@ func Begin(ctx context.Context, d *client.Delivery, decline func(why error) erro
 		d: d, ctx: ctx, decline: decline, loaded: !d.HasSteps,
 		used: map[string]bool{}, replayed: map[string]*savedStep{}, waiting: map[string]protocol.StepKind{},
 	}
-	a.changed.L = &a.mu
+	a.changed.L, a.branches.calls, a.failures.answered = &a.mu, map[string]int{}, map[string]bool{}
 	return a, nil
 }
 
@@ -235,7 +236,7 @@ func (a *Attempt) claim(name string, kind protocol.StepKind, despitePause bool) 
 	a.failures.remove(name) // the code tries the step again
 	a.failures.noteBegun(name)
 	for _, f := range a.failures.unhandled {
-		f.seen = f.seen || !a.ReportsFailures
+		f.seen = f.seen || !a.ReportsFailures && !a.waitsAtEnd // otherwise Proceed or BeginCall knows better
 	}
 	return nil
 }
@@ -292,14 +293,16 @@ func (a *Attempt) awaitIdle() {
 	if !isBusy() {
 		return
 	}
-	defer context.AfterFunc(a.ctx, func() {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		a.changed.Broadcast()
-	})()
+	defer context.AfterFunc(a.ctx, a.wake)()
 	for isBusy() {
 		a.changed.Wait()
 	}
+}
+
+func (a *Attempt) wake() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.changed.Broadcast()
 }
 
 // NextIsNew reports whether BeginRun would now do nothing but note the name of its step. A caller for whom the call is
@@ -308,6 +311,6 @@ func (a *Attempt) awaitIdle() {
 func (a *Attempt) NextIsNew() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.loaded && len(a.saved) == 0 && !a.full && a.stopped == nil && a.pausing == nil && !a.d.IsShuttingDown() &&
+	return a.loaded && len(a.saved) == 0 && !a.full && a.stopped == nil && a.pausing == nil && !isShuttingDown(a.d) &&
 		!slices.ContainsFunc(a.failures.unhandled, func(f *failure) bool { return f.changes != nil })
 }

@@ -39,6 +39,9 @@ type failure struct {
 	handled bool
 	nextAt  int              // if handled: the index in failures.begun of the step that followed
 	child   client.MessageID // a dead child that a mere retry cannot resume
+	signal  string           // of a wait that has timed out
+
+	numEarlierCalls int // the steps that a Go function had called when it got err
 
 	// These fields describe the moment at which a function failed.
 	wasLastTry bool
@@ -51,6 +54,11 @@ type failures struct {
 	unhandled []*failure
 	begun     []string     // the steps since the first failure
 	stored    []storedSpan // the steps of earlier attempts, in their order
+	// replayFirst has the stored steps that may cancel a branch, or show that the code has reacted: every wait, because
+	// its signal may not fit, and all steps from the first failure on. It omits open steps, which would suspend the job
+	// before another branch has had its turn.
+	replayFirst []string
+	answered    map[string]bool // the signals whose latest wait has got one
 }
 
 type storedSpan struct {
@@ -58,12 +66,38 @@ type storedSpan struct {
 	added, ended time.Time
 }
 
+// noteStored takes in the steps of earlier attempts.
+func (fs *failures) noteStored(steps []client.Step) {
+	hasFailed := map[string]bool{} // a child has the name of its step
+	for i := range steps {
+		if s := &steps[i]; s.State != protocol.StepDone && s.State != protocol.StepOpen {
+			hasFailed[s.Name] = true
+		}
+	}
+	followsFailure := false
+	for i := range steps {
+		s := &steps[i]
+		if s.Kind == protocol.StepChild || s.Kind == protocol.StepSignal || s.Kind == protocol.StepRewind {
+			continue
+		}
+		fs.stored = append(fs.stored, storedSpan{s.Name, s.AddedAt, s.EndedAt})
+		followsFailure = followsFailure || hasFailed[s.Name]
+		if s.State != protocol.StepOpen && (followsFailure || s.Kind == protocol.StepWait) {
+			fs.replayFirst = append(fs.replayFirst, s.Name)
+		}
+	}
+}
+
 // followers returns the first steps that have followed a failure, in this attempt or an earlier one. A replay may skip a
-// compensation that has happened, so the stored steps count too.
-func (fs *failures) followers(f *failure) (names []string) {
+// compensation that has happened, so the stored steps count too. A step is in another branch if it was stored before
+// the failure, or if the code has called it without knowing of the failure. The caller holds a.mu.
+func (a *Attempt) followers(f *failure) (names []string) {
+	fs := &a.failures
 	if i := slices.IndexFunc(fs.stored, func(s storedSpan) bool { return s.name == f.step }); i >= 0 && f.kind != deadChildren {
 		for _, s := range fs.stored[i+1:] {
-			if f.kind == finalRun || !s.added.Before(fs.stored[i].ended) { // otherwise it is in another branch
+			call, wasCalled := a.branches.calls[s.name]
+			isParallel := s.added.Before(fs.stored[i].ended) || wasCalled && call < f.numEarlierCalls
+			if f.kind == finalRun || !isParallel { // the broker keeps a saved failure that any step follows
 				names = append(names, s.name)
 			}
 			if len(names) > maxNamedSteps {
@@ -123,14 +157,6 @@ func (a *Attempt) Misfit(name string, isSignal bool) {
 		f.kind = misfitSignal
 	}
 	a.failures.add(f)
-}
-
-// Raise returns err, which a Go function gets for the failure of a step. Finish looks for it in that function's error.
-func (a *Attempt) Raise(name string, err error) error {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.failures.find(name).err = err
-	return err
 }
 
 // Escape reports that the error with which the job's code has ended comes from the failure of a step.
@@ -208,8 +234,9 @@ func (a *Attempt) conclude(outcome error, isStopped bool) error {
 			cause = *f
 		}
 	}
-	followers := a.failures.followers(&cause)
-	changes := a.failures.lastChanges(isDead, isDead && cause.escaped && followers == nil)
+	followers := a.followers(&cause)
+	timeOut := a.failures.lastUnansweredWait()
+	changes := a.lastChanges(isDead, isDead && cause.escaped && followers == nil)
 	a.mu.Unlock()
 
 	if cause.escaped && cause.kind == unsavedRun && !isDead { // the steps that were saved since do not give it new retries
@@ -221,18 +248,31 @@ func (a *Attempt) conclude(outcome error, isStopped bool) error {
 	}
 	a.tryChange(changes)
 	switch {
-	case cause.step == "" || isStopped || !IsFailure(outcome) || !a.d.HasStepRecovery:
-	case !cause.escaped && followers != nil: // the job has long gone on, and a retry from that step would repeat its work
+	case isStopped || !IsFailure(outcome) || !a.d.HasStepRecovery:
+	case cause.step == "", !cause.escaped && followers != nil:
+		if isDead && timeOut != "" { // the job has gone on, so only the operator can tell whether that is the cause
+			return &advisedError{outcome, fmt.Sprintf(keptTimeOutAdvice, outcome, clip(timeOut, maxNameBytes))}
+		}
 	case isDead, a.d.IsLastAttempt():
 		return cause.advise(outcome, followers, isDead)
 	}
 	return outcome
 }
 
+// lastUnansweredWait returns the latest wait that has timed out, unless a later one has got that signal.
+func (fs *failures) lastUnansweredWait() string {
+	for _, f := range slices.Backward(fs.all) {
+		if f.signal != "" && !fs.answered[f.signal] {
+			return f.step
+		}
+	}
+	return ""
+}
+
 // lastChanges returns what an attempt that has not succeeded must still store. If the job dies of a failure that isUncaught,
-// the failures of its other branches are uncaught too, so that one retry repeats them all.
-func (fs *failures) lastChanges(isDead, isUncaught bool) (changes []client.StepChange) {
-	for _, f := range fs.unhandled {
+// the failures of its other branches are uncaught too, so that one retry repeats them all. The caller holds a.mu.
+func (a *Attempt) lastChanges(isDead, isUncaught bool) (changes []client.StepChange) {
+	for _, f := range a.failures.unhandled {
 		switch {
 		case f.isUnstored():
 			if changes = append(changes, f.changes[0]); isDead { // a retry of the job gives the step new tries
@@ -240,7 +280,7 @@ func (fs *failures) lastChanges(isDead, isUncaught bool) (changes []client.StepC
 			}
 		case f.kind == unsavedRun && f.escaped:
 			changes = append(changes, f.changes...)
-		case f.kind != unsavedRun && isUncaught && fs.followers(f) == nil:
+		case f.kind != unsavedRun && isUncaught && a.followers(f) == nil:
 			changes = append(changes, client.StepChange{Op: protocol.MarkUncaught, Name: f.step})
 		}
 	}
@@ -254,6 +294,9 @@ const (
 	fromStepAdvice = retryAdvice + " --from-step"
 	signalAdvice   = "send the signal again, and " + retryAdvice
 	childAdvice    = "repair the child "
+
+	keptTimeOutAdvice = "%v; dlq retry keeps the timeout of step %q: to wait again, add --from-step"
+
 	// The broker keeps 255 bytes of an error, which include its place in the code.
 	maxAdvisedBytes, minReasonBytes = 225, 80
 	maxNameBytes, maxNamedSteps     = 30, 3

@@ -41,7 +41,10 @@ func (a *Attempt) load() error {
 	if err == nil {
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		a.saved, a.loaded = saved, true
+		a.saved, a.loaded, a.branches.unreached = saved, true, map[string]bool{}
+		for _, name := range a.failures.replayFirst {
+			a.branches.unreached[name] = true
+		}
 	}
 	return err
 }
@@ -75,8 +78,8 @@ func (a *Attempt) list(name string) (map[string]*savedStep, error) {
 		case s.Kind == protocol.StepSignal: // its wait has the value
 		case s.Kind != protocol.StepChild:
 			saved[s.Name] = &savedStep{Step: *s}
-			if name == "" {
-				a.failures.stored = append(a.failures.stored, storedSpan{s.Name, s.AddedAt, s.EndedAt})
+			if s.Kind == protocol.StepWait {
+				a.failures.answered[s.SignalName()] = s.State == protocol.StepDone
 			}
 		case saved[s.Name] != nil:
 			if saved[s.Name].children == nil {
@@ -84,6 +87,9 @@ func (a *Attempt) list(name string) (map[string]*savedStep, error) {
 			}
 			saved[s.Name].children[s.Key] = s
 		}
+	}
+	if name == "" {
+		a.failures.noteStored(list.Steps)
 	}
 	return saved, nil
 }

@@ -2,16 +2,23 @@ package attempt
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"math"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 // This file has the steps that run a function.
+
+var (
+	isShuttingDown    = clienthook.IsShuttingDown.(func(*client.Delivery) bool)
+	isLastAttemptWith = clienthook.IsLastAttemptWith.(func(*client.Delivery, int) bool)
+)
 
 // RunError is the failure of a function as it is stored. As the error of a method, it is the final failure of a step, and
 // has not stopped the attempt.
@@ -61,7 +68,7 @@ func (a *Attempt) beginRun(name string, hasStarted bool) (value []byte, saved bo
 	case hasStarted:
 	case a.stopped != nil: // a concurrent step has paused the attempt, and does not wait for this one
 		return nil, false, a.stopped
-	case a.d.IsShuttingDown() && !a.failures.hasUnsaved(): // another worker would repeat the step that has failed
+	case isShuttingDown(a.d) && !a.failures.hasUnsaved(): // another worker would repeat the step that has failed
 		return nil, false, a.pause(&postponedError{client.ErrShutdown, 0})
 	}
 	a.used[name] = true
@@ -147,6 +154,9 @@ func (a *Attempt) Fail(name string, try FailedTry) error {
 	f.isRepeated = a.d.Failures > 0 && !a.hasNewStep
 	switch a.failures.add(f); {
 	case !try.SavesFailure:
+		if !errors.Is(try.Err, context.Canceled) {
+			a.branches.unsavedAt = time.Now()
+		}
 		return nil
 	case f.wasLastTry:
 		f.kind, f.err, f.changes[0].Op = finalRun, nil, protocol.SaveFailure
@@ -164,7 +174,7 @@ func (a *Attempt) isLastTry(retries *int) bool {
 	if retries == nil {
 		return a.d.IsLastAttempt()
 	}
-	return a.d.IsLastAttemptWith(*retries)
+	return isLastAttemptWith(a.d, *retries)
 }
 
 // AbandonRun ends a step whose function was interrupted, or whose saved value the caller has stopped waiting for. Its name

@@ -67,7 +67,12 @@ func (a *Attempt) Wait(name string, signal Signal) (value []byte, timedOut bool,
 	case err != nil:
 		return nil, false, err
 	case state == protocol.StepTimedOut:
-		a.addFailure(&failure{step: name, kind: timedOutStep})
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		f := &failure{step: name, kind: timedOutStep, signal: cmp.Or(signal.Name, name)}
+		if a.failures.add(f); s == nil {
+			delete(a.failures.answered, f.signal)
+		}
 		return nil, true, nil
 	case s == nil || !s.HasValue:
 		if s, err = a.reload(name); err != nil {
@@ -120,6 +125,14 @@ func (a *Attempt) ListSaved() (list []client.Step, err error) {
 		}
 	}
 	return list, a.stopped
+}
+
+// Outline tells a caller of ListSaved what it needs to order its own branches: the stored steps that the list has
+// omitted, and those that the job's code should reach before a parallel branch starts a new step.
+func (a *Attempt) Outline() (unlisted, replayFirst []string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.Sorted(maps.Keys(a.saved)), a.failures.replayFirst
 }
 
 // SentKeys returns the keys of the children that the step with a name has sent in earlier attempts, without beginning the

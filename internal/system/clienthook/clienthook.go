@@ -1,4 +1,4 @@
-// Package clienthook gives the program leasemq access to operations of package client that are not part of its API.
+// Package clienthook gives this module access to operations of package client that are not part of its API.
 // Unlike package unexported, it adds no dependency to applications.
 package clienthook
 
@@ -8,3 +8,11 @@ package clienthook
 //
 // It returns nil if the broker is too old to guarantee that order.
 var SendInKeyOrder any
+
+// IsLastAttemptWith is a func(d *client.Delivery, retries int) bool. It reports what d.IsLastAttempt would report after
+// d.LimitRetries(retries).
+var IsLastAttemptWith any
+
+// IsShuttingDown is a func(*client.Delivery) bool. It reports whether the Consumer that runs the handler has begun its
+// graceful shutdown. It is always false in RunAssigned.
+var IsShuttingDown any

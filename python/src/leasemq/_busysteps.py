@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import queue
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import AbstractContextManager, ExitStack, suppress
 from typing import Any
 
 
@@ -18,17 +18,19 @@ class BusySteps:
         self.is_closed = False
         """The job's function has ended before some of its steps, so no further step may begin."""
 
-    @contextmanager
-    def during(self, task: asyncio.Task[Any] | None) -> Iterator[None]:
+    def during(self, task: asyncio.Task[Any] | None) -> AbstractContextManager[object, None]:
+        """contextmanager would assign to the exception of a step's function, which fails if that is frozen."""
         key = object()
         self._tasks[key] = task
-        try:
-            yield
-        finally:
-            del self._tasks[key]
-            if self._on_end:
-                with suppress(RuntimeError):  # the waiter's event loop is closed
-                    self._on_end()
+        stack: ExitStack[None] = ExitStack()
+        stack.callback(self._end, key)
+        return stack
+
+    def _end(self, key: object) -> None:
+        del self._tasks[key]
+        if self._on_end:
+            with suppress(RuntimeError):  # the waiter's event loop is closed
+                self._on_end()
 
     def drain(self) -> None:
         """Waits for the steps in other threads. Those of an event loop may never continue."""

@@ -16,10 +16,13 @@ from collections.abc import Callable, Collection, Generator, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, Protocol, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypeVar
 
 from ._busysteps import BusySteps
 from ._errors import Duplicate, Error, Reject
+
+if TYPE_CHECKING:
+    from ._worker.branches import Branches
 
 _T = TypeVar("_T")
 
@@ -98,6 +101,11 @@ class Steps:
         self.broker_has_recovery: bool = line.get("step_recovery", False)
         self.rewinds = 0
         self.busy = BusySteps()
+        self.branches: dict[asyncio.AbstractEventLoop, Branches] = {}
+        self.unreached: set[str] = set()  # the stored steps to replay before a parallel branch starts a new one
+        self._unlisted: set[str] = set()  # the stored steps that need a line
+        self._unaware: set[str] = set()  # the delayed steps that the job's code has called before it saw a failure
+        self._timed: set[str] = set()  # the functions whose time leasemq work keeps
         self.failed_tries: dict[str, BaseException] = {}  # the errors of the steps that may have a retry left
         self._failed: set[str] = set()  # the steps whose failure the job's code has seen
         self._unhandled: set[str] = set()  # those of them that no step has followed
@@ -112,6 +120,7 @@ class Steps:
         self._writing = threading.RLock()  # guards that set until the line that depends on it is written
         self._stop: tuple[type[BaseException], str] | None = None
         self._has_listed = self._next_is_new
+        self._listing: Future[None] | None = None
         self._saved: dict[str, Line] | None = {} if self._next_is_new else None  # the reply to list_saved
 
     def replay(self, name: str, kind: str) -> Line | None:
@@ -119,15 +128,27 @@ class Steps:
 
         The first call asks for the entries. It does not wait for them, because concurrent steps could overtake it.
         """
-        with self._writing:
-            if not self._has_listed:
-                self._has_listed = True
-                self._write("list_saved", {}, self._keep_list, [])
+        self.list_saved()
         entry = self._saved.get(name) if self._saved else None
         return entry if entry and entry["kind"] == kind else None
 
-    def _keep_list(self, reply: Line) -> None:
+    def list_saved(self) -> Future[None] | None:
+        """Asks for the stored steps, once. Returns None if the job has none."""
+        with self._writing:
+            if not self._has_listed:
+                self._has_listed, self._listing = True, Future()
+                self._write("list_saved", {}, partial(self._keep_list, self._listing), [])
+        return self._listing
+
+    def _keep_list(self, listing: Future[None], reply: Line) -> None:
+        self._unlisted, self.unreached = set(reply.get("unlisted", ())), set(reply.get("replay_first", ()))
+        self.unreached.difference_update(self._names.copy())
         self._saved = reply.get("steps", {})
+        listing.set_result(None)
+
+    def is_stored(self, name: str) -> bool:
+        """Needs the answer to list_saved."""
+        return name in self._unlisted or name in (self._saved or ())
 
     def is_new(self, name: str) -> bool:
         """Reports whether the step that begins is known to be unsaved, and to need nothing done before it."""
@@ -138,12 +159,14 @@ class Steps:
     def begin_if_new(self, name: str) -> bool:
         """Begins a run step without a line, if is_new allows that. Most steps then cost one line instead of two."""
         with self._writing:
-            if is_new := self.is_new(name):
+            # A timeout or a retry waits only for the functions that leasemq work knows of.
+            if is_new := self.is_new(name) and not self._timed and not self.failed_tries:
                 self._unannounced.add(name)
         return is_new
 
     def release(self) -> None:
         self._job = None
+        self.branches.clear()
         self.failed_tries.clear()
         self._unsaved_errors.clear()
 
@@ -158,6 +181,10 @@ class Steps:
     def will_run_again(self, error: BaseException | None) -> bool:
         """Reports whether another attempt can follow a function that has ended like this."""
         return bool(self._stop) or not (error is None or isinstance(error, Duplicate))
+
+    @property
+    def is_stopped(self) -> bool:
+        return bool(self._stop)
 
     def check(self) -> None:
         """Raises if the attempt is stopped or over."""
@@ -197,11 +224,14 @@ class Steps:
             raise self.reject(
                 f"the step name {name!r} is used twice: give each step its own name, and number them in a loop"
             )
+        self.unreached.discard(name)
 
     def proceed(self, name: str) -> Exchange[None]:
         """Makes the failures final that the job's code has seen before it began this step."""
         self._unhandled.discard(name)  # the code tries that step again
-        if self._unhandled and self.has_recovery:
+        if name in self._unaware:
+            self._unaware.remove(name)
+        elif self._unhandled and self.has_recovery:
             yield from self.request("proceed", name=name, failed=(failed := list(self._unhandled)))
             self._unhandled.difference_update(failed)
 
@@ -209,6 +239,33 @@ class Steps:
         """Is called just before the job's code learns that a step has failed or timed out."""
         self._failed.add(name)
         self._unhandled.add(name)
+
+    def is_unhandled(self, name: str) -> bool:
+        return name in self._unhandled
+
+    @contextmanager
+    def hiding_failure(self, name: str) -> Iterator[None]:
+        """Surrounds a delay after note_failure. A step that begins meanwhile does not handle that failure."""
+        self._unhandled.discard(name)
+        try:
+            yield
+        finally:
+            self._unhandled.add(name)
+
+    @contextmanager
+    def delaying(self, name: str) -> Iterator[None]:
+        """Surrounds a delay before claim. The step does not handle a failure that is raised meanwhile."""
+        is_unaware = not self._unhandled
+        yield
+        if is_unaware:
+            self._unaware.add(name)
+
+    def comes_from_failure(self, error: BaseException | None) -> bool:
+        return self._find_origin(error, set()) is not None
+
+    def comes_from_saved_failure(self, error: BaseException | None) -> bool:
+        origin = self._find_origin(error, set())
+        return origin is not None and origin[0] in self._names and not self._stop  # other failures free their name
 
     def note_misfit(self, name: str, kind: str) -> None:
         """Like note_failure, for a signal of the wrong type or a child without a result."""
@@ -278,6 +335,10 @@ class Steps:
     def _write(self, op: str, fields: Line, on_reply: OnReply | None, parts: list[bytes]) -> None:
         head = {"type": "step", "job": self._number}
         with self._writing:
+            if fields.get("timeout_ms"):
+                self._timed.add(fields["name"])
+            elif op in ("save", "fail", "abandon"):
+                self._timed.discard(fields["name"])
             if op in ("save", "abandon"):
                 self._unannounced.discard(fields["name"])
             else:  # the line may stop the attempt, after which only the steps that have begun can be saved
@@ -293,6 +354,8 @@ class Steps:
         if self._job is None or not (op in ("save", "fail") or (is_suspended and op in ("list_sent", "gather"))):
             self.check()
         reply: Line = yield lambda deliver: self._write(op, fields, partial(self._receive, deliver), parts or [])
+        if "saved" in reply:
+            self._timed.discard(str(fields["name"]))
         return reply
 
     def _receive(self, deliver: OnReply, reply: Line) -> None:

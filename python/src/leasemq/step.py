@@ -25,6 +25,7 @@ from ._job import running_job
 from ._message import Duration, milliseconds, seconds
 from ._steps import Exchange, Line, Suspended, acomplete, check_step_name, complete, key_of
 from ._task import TaskMessage
+from ._worker.branches import in_branch
 from ._worker.steprun import Run, Tries, enter, running_step
 
 __all__ = [
@@ -75,7 +76,7 @@ async def arun(name: str, function: Callable[_P, Awaitable[_R]], /, *args: _P.ar
 async def arun(name: str, function: Callable[_P, _R], /, *args: _P.args, **kwargs: _P.kwargs) -> _R: ...
 async def arun(name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     """Like run, in an ``async def``. A ``def`` function runs in a thread. Several may be awaited at the same time."""
-    return await Run(name, function, "").acall(args, kwargs)
+    return await in_branch(name, lambda: Run(name, function, "").acall(args, kwargs))
 
 
 def options(*, retries: int | None = None, timeout: Duration | None = None) -> Options:
@@ -113,7 +114,7 @@ class Options:
     async def arun(self, name: str, function: Callable[_P, _R], /, *args: _P.args, **kwargs: _P.kwargs) -> _R: ...
     async def arun(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         """Like run, in an ``async def``."""
-        return await Run(name, function, "", self._tries).acall(args, kwargs)
+        return await in_branch(name, lambda: Run(name, function, "", self._tries).acall(args, kwargs))
 
 
 def sleep(name: str, duration: Duration | datetime, /) -> None:
@@ -123,7 +124,7 @@ def sleep(name: str, duration: Duration | datetime, /) -> None:
 
 async def asleep(name: str, duration: Duration | datetime, /) -> None:
     """Like sleep, in an ``async def``."""
-    await acomplete(_sleep(name, duration, ""))
+    await in_branch(name, lambda: acomplete(_sleep(name, duration, "")))
 
 
 @overload
@@ -166,7 +167,7 @@ async def await_signal(
     name: str, type: object, /, *, timeout: _Time | None = None, signal: str | None = None, keep_open: bool = False
 ) -> Any:
     """Like wait, in an ``async def``."""
-    return await acomplete(_wait(name, type, timeout, signal, keep_open, ""))
+    return await in_branch(name, lambda: acomplete(_wait(name, type, timeout, signal, keep_open, "")))
 
 
 def send(name: str, child: TaskMessage[Any], /) -> str:
@@ -176,7 +177,7 @@ def send(name: str, child: TaskMessage[Any], /) -> str:
 
 async def asend(name: str, child: TaskMessage[Any], /) -> str:
     """Like send, in an ``async def``."""
-    return await acomplete(_send(name, child, ""))
+    return await in_branch(name, lambda: acomplete(_send(name, child, "")))
 
 
 def call(name: str, child: TaskMessage[_R], /, *, timeout: _Time | None = None) -> _R:
@@ -190,7 +191,7 @@ def call(name: str, child: TaskMessage[_R], /, *, timeout: _Time | None = None) 
 
 async def acall(name: str, child: TaskMessage[_R], /, *, timeout: _Time | None = None) -> _R:
     """Like call, in an ``async def``."""
-    return await acomplete(_call(name, child, timeout, ""))
+    return await in_branch(name, lambda: acomplete(_call(name, child, timeout, "")))
 
 
 @overload
@@ -229,7 +230,7 @@ async def agather(
 ) -> dict[_K, _R | Failed]: ...
 async def agather(name: str, children: Any, /, *, timeout: _Time | None = None, return_failures: bool = False) -> Any:
     """Like gather, in an ``async def``."""
-    return await acomplete(_gather(name, children, timeout, return_failures, ""))
+    return await in_branch(name, lambda: acomplete(_gather(name, children, timeout, return_failures, "")))
 
 
 def key() -> str:

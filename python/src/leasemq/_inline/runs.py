@@ -11,6 +11,7 @@ from .._worker.call import Attempt
 class Runs:
     def __init__(self) -> None:
         self.running: dict[str, threading.Timer | None] = {}
+        self._late: dict[str, tuple[Line, Attempt]] = {}  # the begin lines of the functions that have timed out
         self.overdue: Line = {}  # the fail line for the function whose timeout has stopped the job
         self.unsaved: dict[str, int] = {}  # the steps whose failure is not saved, with the job's failures at that time
         self.unstored: set[str] = set()  # the final failures that reset the job's failures once they are handled
@@ -19,9 +20,8 @@ class Runs:
 
     def begin(self, line: Line, attempt: Attempt) -> None:
         def time_out() -> None:
-            if line["name"] in self.running and not attempt.cause:
-                self.overdue = line | timeout_fields(line["timeout_ms"])
-                attempt.stop("timeout", f"step {line['name']!r}: {self.overdue['error']}")
+            self._late[line["name"]] = line, attempt
+            self._stop_if_all_are_late()
 
         timer = threading.Timer(line["timeout_ms"] / 1000, time_out) if line.get("timeout_ms") else None
         self.running[line["name"]] = timer
@@ -32,6 +32,17 @@ class Runs:
     def end(self, name: str) -> None:
         if timer := self.running.pop(name, None):
             timer.cancel()
+        self._late.pop(name, None)
+        self._stop_if_all_are_late()
+
+    def _stop_if_all_are_late(self) -> None:
+        """Stopping the job earlier would repeat its other functions."""
+        late = self._late.copy()  # timers have their own threads
+        if late and (names := list(self.running)) and all(name in late for name in names):
+            line, attempt = late[names[0]]
+            if not attempt.cause:
+                self.overdue = line | timeout_fields(line["timeout_ms"])
+                attempt.stop("timeout", f"step {line['name']!r}: {self.overdue['error']}")
 
     def advice(self) -> str:
         """Returns the end of a dead job's error if the job has handled the failure that has then escaped."""

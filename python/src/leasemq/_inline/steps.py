@@ -206,8 +206,10 @@ class InlineSteps:
         if op == "escape":
             self.runs.escaped = name
         is_stopped = self.stop and not (self.pause == "suspended" and op in ("list_sent", "gather"))
-        if op in ("abandon", "escape", "misfit", "list_saved") or is_stopped:  # a list would only save round trips
+        if op in ("abandon", "escape", "misfit") or is_stopped:
             return self.stop
+        if op == "list_saved":  # values would only save round trips
+            return {"unlisted": list(self._saved), "replay_first": self._replay_first()}
         if op == "proceed":
             for failed in line["failed"]:
                 self._handle_failure(failed, name)
@@ -237,6 +239,15 @@ class InlineSteps:
                 if ms == 1:  # timeout=0 only looks for a signal, so the test need not let time pass
                     step.due_ms = self._family.now_ms
         return self._await(name, step, children)
+
+    def _replay_first(self) -> list[str]:
+        names, follows_failure = [], False
+        for name, step in self._saved.items():
+            is_overdue = step.kind != "sleep" and self._is_due(step) and not self._is_complete(step)
+            follows_failure |= is_overdue or self._rows_of(name, step)[0].state in ("failed", "timed_out")
+            if (follows_failure or step.kind == "wait") and (self._is_due(step) or self._is_complete(step)):
+                names.append(name)
+        return names
 
     def _fail(self, line: Line) -> Line:
         name = line["name"]

@@ -130,7 +130,7 @@ class Run:
         if not raised and self._tries and self._job and self._job._link.noticed:  # the function has given up
             self._job._raise_if_cancelled()
 
-    def _busy(self, task: asyncio.Task[Any] | None) -> AbstractContextManager[None]:
+    def _busy(self, task: asyncio.Task[Any] | None) -> AbstractContextManager[object, None]:
         return self._steps.busy.during(task) if self._steps else nullcontext()
 
     def _mistake(self, text: str) -> BaseException:
