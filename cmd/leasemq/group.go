@@ -8,6 +8,7 @@ import (
 	"io"
 	"slices"
 	"time"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -319,6 +320,32 @@ type suspendedLine struct {
 	Kind        string    `json:"kind"`
 	LeftS       float64   `json:"left_s,omitempty"`
 	Signal      string    `json:"signal,omitempty"`
+	Body        string    `json:"body,omitempty"`
+	BodyBase64  []byte    `json:"body_base64,omitempty"`
+
+	arguments string // for the table
+}
+
+// addBody adds the body of a job to its line, unless the message is gone, damaged or hidden from the user.
+func (a *app) addBody(ctx context.Context, c *client.Client, job *client.SuspendedJob, line *suspendedLine) error {
+	if job.Step == "" { // the user may not look at the topic
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	found, err := c.Peek(ctx, job.Topic, job.Queue, job.Offset, 1)
+	if err != nil || len(found.Messages) == 0 || found.Messages[0].Offset != job.Offset {
+		return ctx.Err()
+	}
+	switch body, _ := found.Messages[0].Body(); {
+	case !a.json():
+		line.arguments = beginningOf(body)
+	case utf8.Valid(body):
+		line.Body = string(body)
+	default:
+		line.BodyBase64 = body
+	}
+	return nil
 }
 
 func (a *app) groupSuspended() *cobra.Command {
@@ -331,7 +358,8 @@ func (a *app) groupSuspended() *cobra.Command {
 		Long: `Lists the suspended jobs of a group, and the step that each of them waits for. 'leasemq message show'
 lists all steps of a job, and 'leasemq message signal' sends a signal.
 
-  LEFT  time until the sleep or the time-out ends`,
+  LEFT       time until the sleep or the time-out ends
+  ARGUMENTS  the beginning of the job's body`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 || most < 0 {
 				return usageError{errors.New("give the name of one group, and a --max of 0 or more")}
@@ -353,20 +381,24 @@ lists all steps of a job, and 'leasemq message signal' sends a signal.
 					defer a.note("there are more than %d; --max 0 lists all", most)
 					break
 				}
-				jobs = append(jobs, x)
-				lines = append(lines, suspendedLine{
-					x.ID.String(), x.Topic, x.Tag, x.SuspendedAt.UTC(), x.Step, x.Kind.String(), timetext.Seconds(x.Left), x.Signal,
-				})
+				line := suspendedLine{
+					ID: x.ID.String(), Topic: x.Topic, Tag: x.Tag, SuspendedAt: x.SuspendedAt.UTC(), Step: x.Step,
+					Kind: x.Kind.String(), LeftS: timetext.Seconds(x.Left), Signal: x.Signal,
+				}
+				if err := a.addBody(ctx, c, x, &line); err != nil {
+					return err
+				}
+				jobs, lines = append(jobs, x), append(lines, line)
 			}
 			return a.print(lines, func(w io.Writer) {
 				if len(jobs) == 0 {
 					a.note("%s has no such suspended jobs", args[0])
 					return
 				}
-				fmt.Fprintln(w, "ID\tSUSPENDED\tTOPIC\tTAG\tLEFT\tWAITS FOR")
-				for _, x := range jobs {
-					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", x.ID, shownMoment(x.SuspendedAt), x.Topic, cmp.Or(escaped(x.Tag), "-"),
-						shownTime(x.Left), summary.WaitsFor(x.Kind, cmp.Or(x.Signal, x.Step)))
+				fmt.Fprintln(w, "ID\tSUSPENDED\tTOPIC\tTAG\tLEFT\tWAITS FOR\tARGUMENTS")
+				for i, x := range jobs {
+					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", x.ID, shownMoment(x.SuspendedAt), x.Topic, cmp.Or(escaped(x.Tag), "-"),
+						shownTime(x.Left), summary.WaitsFor(x.Kind, cmp.Or(x.Signal, x.Step)), cmp.Or(lines[i].arguments, "-"))
 				}
 			})
 		}),

@@ -97,8 +97,8 @@ func TestAnOperatorSeesWhatAJobWaitsForAndSignalsIt(t *testing.T) {
 		s.says(0, "message show "+id, "tasks suspended 0 0", `draft\x1b[2J run done`, "... (302 bytes)", "approved wait open", "- 59m58s",
 			`The job waits for the signal "approved".`)
 		s.says(0, "message show -o json "+id, `"state":"suspended"`, `"step":"approved"`, `"awaited":true`, strings.Repeat("x", 300))
-		s.says(0, "group suspended tasks", id, `tasks approval 59m58s the signal "approved"`)
-		s.says(0, "group suspended tasks -o json", `"step":"approved","kind":"wait"`)
+		s.says(0, "group suspended tasks", id, `tasks approval 59m58s the signal "approved" {"N":0}`)
+		s.says(0, "group suspended tasks -o json", `"step":"approved","kind":"wait"`, `"body":"{\"N\":0}"`)
 		s.says(0, "group suspended tasks --step other -o json", "[]")
 		s.says(1, "message wait --max-wait 2s "+id, `is suspended in step "approved"`)
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
