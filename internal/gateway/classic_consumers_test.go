@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"slices"
@@ -211,5 +212,24 @@ func TestCommitThatTheUnregistrationHasOvertakenStillAcks(t *testing.T) {
 		w.wantSuccess(q.c.await(response, 100*time.Millisecond))
 		g.wantAcked(1)
 		g.wantMetric("sessions 0")
+	})
+}
+
+func TestConsumerWhoseRequestsWaitBehindItsSendsKeepsItsJobs(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		q, job := g.runningJob()
+		w.stopBroker()
+		send := (&remoting.Frame{
+			Code: remoting.Send, OneWay: true, Fields: remoting.Fields{{"topic", "mail"}}, Body: []byte("x"),
+		}).Append(nil)
+		var flood sync.WaitGroup
+		flood.Go(func() { q.c.conn.Write(bytes.Repeat(send, 8200)) })
+		time.Sleep(40 * time.Second)
+		w.startBroker()
+		flood.Wait()
+		time.Sleep(10 * time.Second)
+		q.finish(job)
+		q.commit()
+		g.wantAcked(1)
 	})
 }

@@ -108,7 +108,7 @@ func TestOffsetsContinueAboveThoseOfAGatewayWithAFastClock(t *testing.T) {
 	inWorld(t, func(w *world, g *testGateway) {
 		q := g.classicQueue()
 		q.offset += int64(time.Hour)
-		q.committed = -1 // the client has also forgotten its commit
+		q.committed = q.offset
 		q.c.sendBodies("first")
 		q.wantJob("first", time.Second)
 		q.wantNothing(time.Second)
@@ -166,7 +166,7 @@ func TestJobThatWasSentBackIsRetriedAndNotAcked(t *testing.T) {
 			level int
 			delay time.Duration
 		}{{0, 10 * time.Second}, {2, 5 * time.Second}} {
-			w.wantSuccess(q.c.sendBack(job, retry.level, maxRetries))
+			w.wantSuccess(g.classicClient().sendBack(job, retry.level, maxRetries)) // as if to the job's store host
 			q.finish(job)
 			q.wantNothing(retry.delay - time.Second)
 			failed := job
@@ -211,5 +211,66 @@ func TestGatewayWithoutTheLeaseConfirmsNoSendBack(t *testing.T) {
 
 		ignoresStatus := other.classicClient().with(func(s *classicSettings) { s.fromGo = true })
 		w.wantResponse(ignoresStatus.sendBack(job, 0, 16), noResponse, "")
+	})
+}
+
+func TestEmptyBodyArrivesCompressed(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		g.client("a").sendBodies("")
+		job := g.classicQueue().pullFor(time.Second)[0]
+		if _, err := remoting.Decompress([]byte(job.body), int64(job.SystemFlag), 0); err != nil || job.body == "" {
+			w.Errorf("the body is %q: %v", job.body, err)
+		}
+	})
+}
+
+func TestOrderlyListenerMustDiscardAJobWithoutALease(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		q, _ := g.runningJob()
+		q.c = w.startGateway(nil).classicClient()
+		w.wantSuccess(q.c.call(remoting.Lock, `{"consumerGroup":"billing"}`))
+		w.wantResponse(q.tryPull(time.Second), remoting.OffsetMoved, "")
+	})
+}
+
+func TestLastPullOfADiscardedQueueReleasesNothing(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		q, job := g.runningJob()
+		discarded := *q
+		discarded.offset -= int64(time.Minute)
+		w.wantResponse(discarded.tryPull(time.Second), remoting.NoMessage, "")
+		q.finish(job)
+		q.commit()
+		g.wantAcked(1)
+	})
+}
+
+func TestOvertakenCommitDoesNotStopAQueue(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		q, job := g.runningJob()
+		earlier := *q
+		q.finish(job)
+		response := q.beginPull(15 * time.Second)
+		earlier.commit()
+		q.c.sendBodies("second")
+		w.wantSuccess(<-response)
+	})
+}
+
+func TestGoPullThatBeganWithFewerTagsGetsNoJob(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		c := g.classicClient().with(func(s *classicSettings) { s.fromGo, s.version, s.tags = true, 0, "A" })
+		w.wantSuccess(c.heartbeat())
+		q := c.openQueue(0)
+		q.wantNothing(15 * time.Second)
+		response := q.beginPull(20 * time.Second)
+		_, err := w.admin.SetFilter(w.Context(), testGroup, testTopic, client.FilterOptions{Tags: []string{"A", "B"}})
+		w.check(err)
+		w.wantSuccess(c.with(func(s *classicSettings) { s.tags = "A||B" }).heartbeat())
+		w.wantSuccess(c.trySend("first", "TAGS=B"))
+		if jobs := decodeJobs((<-response).Body); len(jobs) > 0 {
+			w.Fatal("the pull got a job that the client discards")
+		}
+		q.wantJob("first", 10*time.Second)
 	})
 }

@@ -11,22 +11,27 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/gateway/remoting"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
 )
 
 func TestRouteNamesTheAdvertisedAddressAndAFixedNumberOfQueues(t *testing.T) {
 	inWorld(t, func(w *world, _ *testGateway) {
-		c := w.startGateway(func(o *Options) { o.Advertise = "gateway.example:9876" }).classicClient()
+		c := w.startGateway(func(o *Options) { o.Advertise = "127.0.0.9:9876" }).classicClient()
 		for topic, want := range map[string]string{
 			testTopic:        `"perm":6,"readQueueNums":32,"writeQueueNums":64`,
 			"%RETRY%billing": `"perm":6,"readQueueNums":1,`,
 			"TBW102":         `"perm":4,`,
 		} {
 			route := string(c.call(remoting.Route, "", "topic", topic).Body)
-			if !strings.Contains(route, want) || !strings.Contains(route, `{"0":"gateway.example:9876"}`) {
+			if !strings.Contains(route, want) || !strings.Contains(route, `{"0":"127.0.0.9:9876"}`) {
 				w.Errorf("the route of %s is %s, want %s", topic, route, want)
 			}
+		}
+		c.sendBodies("first")
+		if host := c.openQueue(0).wantJob("first", time.Second).StoreHost; host != 0x7f000009<<32|9876 {
+			w.Errorf("clients would send the job back to %#x", host)
 		}
 	})
 }
@@ -167,5 +172,30 @@ func TestOnlyTheProducerGroupIsAskedAboutAClassicTransaction(t *testing.T) {
 		}
 		heir.decide(check, remoting.Commit)
 		g.wantStored("committed", "open")
+	})
+}
+
+func TestSendWithAnotherDelayIsNoRetry(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		c := g.classicClient()
+		c.sendBodies("before")
+		w.stopBroker()
+		w.wantResponse(c.trySend("job", "DELAY=18"), noResponse, "")
+		undelayed := c.beginSend("job", "")
+		synctest.Wait()
+		w.startBroker()
+		w.wantSuccess(<-undelayed)
+		g.wantStored("before", "job")
+	})
+}
+
+func TestQueuesOfDifferentTopicsDoNotBlockEachOther(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		w.createGroup(func(o *client.GroupOptions) { o.Ordered = true })
+		q, _ := g.runningJob()
+		w.wantSuccess(q.c.trySend("letter", "", "topic", "mail"))
+		request := receiveRequest(time.Hour, time.Second)
+		request.Queue.Topic = named("mail")
+		w.wantBodies(g.client("a").receiveBy(request), "letter")
 	})
 }

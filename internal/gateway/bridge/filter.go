@@ -30,15 +30,24 @@ func ParseTags(expression string) (tags []string, err error) {
 		if tag = strings.TrimSpace(tag); tag != "" && !slices.Contains(tags, tag) {
 			tags = append(tags, tag)
 		}
-		if len(tags) > protocol.MaxFilterTags || len(tag) > protocol.MaxFieldBytes {
-			return nil, Refuse(BadFilter, "a filter may have %d tags of up to %d bytes each",
-				protocol.MaxFilterTags, protocol.MaxFieldBytes)
+		if err := CheckTags(tags); err != nil {
+			return nil, err
 		}
 	}
 	if len(tags) == 0 {
 		return nil, Refuse(BadFilter, "the filter names no tag; * selects all messages")
 	}
 	return tags, nil
+}
+
+// CheckTags refuses tags that do not fit into a filter.
+func CheckTags(tags []string) error {
+	tooLong := func(tag string) bool { return len(tag) > protocol.MaxFieldBytes }
+	if len(tags) > protocol.MaxFilterTags || slices.ContainsFunc(tags, tooLong) {
+		return Refuse(BadFilter, "a filter may have %d tags of up to %d bytes each",
+			protocol.MaxFilterTags, protocol.MaxFieldBytes)
+	}
+	return nil
 }
 
 // Subscription is a group's use of a topic.

@@ -62,11 +62,16 @@ type Message struct {
 	Stored *client.StoredMessage
 }
 
-// QueueKeyPrefix and the number of the queue that a classic sender has chosen are the order key of its message.
-const QueueKeyPrefix = "rocketmq-queue-"
+const queueKeyPrefix = "rocketmq-queue-"
+
+// QueueKey returns the order key for the queue that a classic sender has chosen. It names the topic, because an order
+// key applies across the topics of a group.
+func QueueKey(topic string, queue int64) string {
+	return queueKeyPrefix + strconv.FormatInt(queue, 10) + "@" + topic
+}
 
 // HasQueueKey reports whether the order key stands for a queue, and so does not show that the sender wants any order.
-func (m *Message) HasQueueKey() bool { return strings.HasPrefix(m.OrderKey, QueueKeyPrefix) }
+func (m *Message) HasQueueKey() bool { return strings.HasPrefix(m.OrderKey, queueKeyPrefix) }
 
 // ErrDeliveryTime refuses a message whose delivery time is out of range.
 var ErrDeliveryTime = Refuse(BadDeliveryTime, "the delivery time must be after 1970 and at most 365 days ahead")

@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -37,7 +38,7 @@ const (
 )
 
 // conn is the connection of a client, which may have many producers and consumers. One goroutine reads the requests and
-// handles them in order, without waiting for the broker. A second one passes sends to the broker, and a third writes.
+// handles them in order. A second one passes sends to the broker, and a third writes.
 type conn struct {
 	g              *Gateway
 	stream, socket net.Conn
@@ -49,6 +50,8 @@ type conn struct {
 	waiting     *semaphore.Weighted // the requests that will be answered later, except the pulls of consumers
 	sends       chan *request
 	queuedBytes *semaphore.Weighted
+	// Until this time in Unix nanoseconds, the client may seem silent only because its requests wait behind its sends.
+	unreadUntil atomic.Int64
 
 	// These fields belong to the goroutine that reads.
 	proven    loginlimit.Proven
@@ -77,8 +80,8 @@ func (c *conn) serve() {
 	defer c.socket.Close()
 	defer context.AfterFunc(c.g.Running, func() { c.socket.Close() })()
 	context.AfterFunc(c.reading, func() { c.socket.SetReadDeadline(time.Now()) })
-	// If the gateway is killed, a reset makes old Java clients give up their pulls. They ignore a regular close for 30
-	// s.
+	// If the gateway is killed, a reset makes old Java clients give up their pulls. After a regular close, they wait
+	// for their timeout.
 	if tcp, ok := c.socket.(*net.TCPConn); ok {
 		tcp.SetLinger(0)
 		defer tcp.SetLinger(-1)
@@ -119,9 +122,12 @@ func (c *conn) readAll() error {
 		if f.Response || r.isSend() {
 			limit = maxSendBytes
 		}
-		if bodyBytes > limit {
+		if bodyBytes > limit || f.Response && !c.peer.awaits(f.ID) {
 			if _, err := in.Discard(bodyBytes); err != nil {
 				return err
+			}
+			if f.Response {
+				continue
 			}
 			r.fail(bridge.Refuse(bridge.BodyTooLarge, "the body has %d bytes; the limit is %d",
 				bodyBytes, min(limit, protocol.MaxBodyBytes)))

@@ -95,7 +95,7 @@ func (c *conn) startConsumer(key consumerKey, fromGo bool) (*consumer, error) {
 	}
 	maps.DeleteFunc(c.consumers, func(_ consumerKey, x *consumer) bool { return x.alive.Err() != nil })
 	if len(c.consumers) >= maxPerConn {
-		return nil, bridge.Refuse(bridge.Throttled, "a client may have %d subscriptions", maxPerConn)
+		return nil, errTooManySubscriptions
 	}
 	g := c.g
 	g.mu.Lock()
@@ -150,8 +150,7 @@ func (x *consumer) disconnect(c *conn) {
 		x.mu.Lock()
 		defer x.mu.Unlock()
 		if x.conn == c && x.alive.Err() == nil {
-			released, _ := x.set.releaseSilent(time.Now().Add(silenceLimit))
-			x.abandon(released)
+			x.abandon(x.set.releaseAll())
 		}
 	})
 }
@@ -206,8 +205,14 @@ func (x *consumer) watch() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	now := time.Now()
-	if released, alive := x.set.releaseSilent(now); !alive {
-		x.abandon(released)
+	if now.UnixNano() > x.conn.unreadUntil.Load() {
+		if released, alive := x.set.releaseSilent(now); !alive {
+			x.abandon(released)
+		}
+	}
+	for _, d := range x.set.newlyOverdue(now) {
+		x.g.Log.Warn("a classic consumer has neither committed nor failed a job for a long time",
+			"group", x.group, "topic", x.topic, "consumer", x.conn.name(), "message", d.ID, "age", overdueAge)
 	}
 	if s := x.session.Load(); s != nil && s.Err() != nil {
 		x.g.Log.Warn("a consumer has lost its session, so its running jobs are delivered again",

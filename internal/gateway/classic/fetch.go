@@ -43,15 +43,15 @@ func (x *consumer) fetch() {
 			return
 		}
 		if err := x.fetchOnce(ctx); err != nil && ctx.Err() == nil {
-			x.explain(err)
+			x.reportFetchError(err)
 			sleep(ctx, retryPause)
 			x.mayFetch.raise()
 		}
 	}
 }
 
-// explain passes a refusal on to the pulls of the free queues. After a failure of the broker, they just wait.
-func (x *consumer) explain(err error) {
+// reportFetchError passes a refusal on to the pulls of the free queues. After a failure of the broker, they just wait.
+func (x *consumer) reportFetchError(err error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.g.ReportRefusal(x.upstream, x.conn.name(), x.group, x.topic, err)
@@ -95,6 +95,7 @@ func (x *consumer) fetchOnce(ctx context.Context) error {
 	if idle {
 		return nil
 	}
+	c.awaitRoom()
 	ctx, cancel := context.WithTimeout(ctx, popWait+bridge.CallTimeout)
 	defer cancel()
 	p, lease, err := x.prepare(ctx, c, latest.version)
@@ -133,12 +134,12 @@ func (x *consumer) fetchOnce(ctx context.Context) error {
 // prepare checks that the client's settings suit the group, and begins the session.
 func (x *consumer) prepare(ctx context.Context, c *conn, version int64) (p plan, lease time.Duration, err error) {
 	d := c.peer.declared(x.group)
-	if !x.fromGo && (!d.described || !d.topics[x.topic].covers(version)) {
+	if !x.fromGo && (!d.described || !d.topics[x.topic].hasVersion(version)) {
 		c.describe(ctx, x.group)
 		d = c.peer.declared(x.group)
 	}
 	sub, subscribed := d.topics[x.topic]
-	if err := cmp.Or(d.refusal, sub.refusal); err != nil || !subscribed || !sub.covers(version) {
+	if err := cmp.Or(d.refusal, sub.refusal); err != nil || !subscribed || !sub.hasVersion(version) {
 		return p, 0, cmp.Or(err, errUndeclared)
 	}
 	readRules := x.upstream.Rules
@@ -177,9 +178,9 @@ func (x *consumer) deliver(jobs []*client.Delivery, p plan, size int) (rest []*c
 	}
 	for _, queue := range x.freeQueues(p.threads) {
 		switch waiting := x.pulls[queue]; {
-		case len(jobs) == 0:
-			return nil
-		case !sub.covers(waiting.version) || waiting.keys != x.g.Keys():
+		case len(jobs) == 0 || !x.conn.hasRoom(): // decompressed bodies can be far larger than the pop
+			return jobs
+		case !waiting.filtersBy(sub) || waiting.keys != x.g.Keys():
 			x.dismissPull(queue, nil)
 		default:
 			jobs = x.fillQueue(queue, jobs, p, size)
@@ -194,7 +195,7 @@ func (x *consumer) fillQueue(queue int, jobs []*client.Delivery, p plan, size in
 	var messages []byte
 	for ; len(jobs) > 0 && len(taken) < size; jobs = jobs[1:] {
 		d := jobs[0]
-		longer, err := appendJob(messages, d, p.tags, queue, first+int64(len(taken)))
+		longer, err := x.conn.appendJob(messages, d, p.tags, queue, first+int64(len(taken)))
 		if err != nil {
 			x.set.change(jobs[:1], client.Change{Cause: client.CauseReject, Reason: err.Error()})
 			continue

@@ -55,9 +55,11 @@ func FuzzOnlyFinishedJobsAreAcked(f *testing.F) {
 		restartGateway
 		kinds
 	)
-	seed := make([]byte, 20_000)
-	rand.NewChaCha8([32]byte{}).Read(seed)
-	f.Add(seed)
+	for i := range byte(50) {
+		events := make([]byte, 200)
+		rand.NewChaCha8([32]byte{i}).Read(events)
+		f.Add(events)
+	}
 	f.Fuzz(func(t *testing.T, events []byte) {
 		now, finished := time.Now(), map[*client.Delivery]bool{}
 		s, other := new(queueSet), new(queueSet)

@@ -22,11 +22,12 @@ const DefaultThreads = 20
 // Gateway is the part of a gateway that serves the classic protocol. Its methods may be called concurrently.
 type Gateway struct {
 	*bridge.Bridge
-	offsets  offsetClock
-	sends    sendLog
-	sessions atomic.Int32
-	unproven *semaphore.Weighted // the large bodies that are being read from clients that have shown no access key
-	open     sync.WaitGroup      // the connections
+	offsets    offsetClock
+	sends      sendLog
+	sessions   atomic.Int32
+	advertised atomic.Value        // Options.Advertise as a netip.AddrPort
+	unproven   *semaphore.Weighted // the large bodies that are being read from clients that have shown no access key
+	open       sync.WaitGroup      // the connections
 
 	mu        sync.Mutex // comes before the locks of connections and consumers
 	conns     map[*conn]bool
@@ -47,6 +48,10 @@ func New(b *bridge.Bridge) *Gateway {
 	}
 	g.sends.seed, g.sends.unconfirmed = maphash.MakeSeed(), map[sendKey]*sendAttempt{}
 	b.Every(sendMemory/4, g.sends.forgetOld)
+	if b.Options.Advertise != "" {
+		g.resolveAdvertised()
+		b.Every(resolveInterval, g.resolveAdvertised)
+	}
 	b.CheckTransactions((&producerLister{g: g}).byTopic)
 	return g
 }

@@ -120,7 +120,7 @@ func toClient(m *bridge.Message) *remoting.Delivered {
 
 // appendJob encodes a job for a consumer with tags. An error says why the job must become a dead letter: a client
 // silently skips a message that it cannot decode or did not ask for, and its next commit would ack it.
-func appendJob(b []byte, d *client.Delivery, tags []string, queue int, offset int64) ([]byte, error) {
+func (c *conn) appendJob(b []byte, d *client.Delivery, tags []string, queue int, offset int64) ([]byte, error) {
 	m, err := bridge.FromDelivery(d)
 	if err == nil && m.Gzip {
 		m.Body, err = remoting.Gunzip(m.Body)
@@ -133,5 +133,6 @@ func appendJob(b []byte, d *client.Delivery, tags []string, queue int, offset in
 	}
 	out := toClient(m)
 	out.Queue, out.Offset, out.Failures, out.Properties[propertyOffset] = queue, offset, d.Failures, decimal(offset)
+	out.StoreHost = c.storeHost()
 	return out.Append(b)
 }

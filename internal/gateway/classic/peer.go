@@ -20,8 +20,8 @@ const (
 	maxPerConn = 4096
 	// describeTimeout is how long the gateway waits for a client to describe a consumer.
 	describeTimeout = 10 * time.Second
-	// resetTime is how long a Go client gets to drop its queues.
-	resetTime = time.Second
+	// resetDuration is how long a Go client gets to drop its queues.
+	resetDuration = time.Second
 	// lastCommitWait is how long a consumer that shuts down may still commit its open jobs.
 	lastCommitWait = time.Second
 	// innerProducer is a group that every Java client has. It sends no transactions.
@@ -30,11 +30,14 @@ const (
 
 var errUndeclared = bridge.Refuse(bridge.Unavailable, "the gateway is waiting for the client's heartbeat")
 
+var errTooManySubscriptions = bridge.Refuse(bridge.Throttled, "a client may have %d subscriptions", maxPerConn)
+
 // peer is what a client has said about itself on one connection.
 type peer struct {
 	mu        sync.Mutex
 	id        string // empty before the first heartbeat
 	groups    map[string]declaration
+	topics    int                       // of all groups
 	producers map[groupKey]*bridge.Keys // with the keys that were in force at the group's last request
 	resetAt   time.Time                 // see resetGoClient
 	questions map[int32]chan *remoting.Frame
@@ -59,7 +62,7 @@ type subscription struct {
 	version, previous int64 // both have these tags
 }
 
-func (s subscription) covers(version int64) bool {
+func (s subscription) hasVersion(version int64) bool {
 	return version == 0 || version == s.version || version == s.previous
 }
 
@@ -77,8 +80,9 @@ func (data subscriptionData) parse() (s subscription) {
 	case data.ClassFilterMode || data.ExpressionType != "" && data.ExpressionType != "TAG":
 		s.refusal = bridge.ErrSQLFilter
 	case len(data.TagsSet) > 0: // the client's own reading of the expression
-		_, s.refusal = bridge.ParseTags(data.SubString)
-		s.tags = data.TagsSet
+		if s.refusal = bridge.CheckTags(data.TagsSet); s.refusal == nil {
+			s.tags = data.TagsSet
+		}
 	default:
 		s.tags, s.refusal = bridge.ParseTags(data.SubString)
 	}
@@ -100,6 +104,9 @@ func (d *declaration) set(consumeType, model string, subscriptions []subscriptio
 	}
 	topics := map[string]subscription{}
 	for _, data := range subscriptions {
+		if bridge.CheckTopic(data.Topic) != nil { // the retry topic, or one whose pulls are refused
+			continue
+		}
 		s := data.parse()
 		if old := d.topics[data.Topic]; slices.Equal(old.tags, s.tags) && old.refusal == nil {
 			if s.previous = old.version; s.version == old.version {
@@ -137,7 +144,11 @@ func (p *peer) declare(group string, edit func(*declaration)) error {
 	if !known && len(p.groups) == maxPerConn {
 		return bridge.Refuse(bridge.Throttled, "a client may have %d consumer groups", maxPerConn)
 	}
-	edit(&d)
+	others := p.topics - len(d.topics)
+	if edit(&d); others+len(d.topics) > maxPerConn {
+		return errTooManySubscriptions
+	}
+	p.topics = others + len(d.topics)
 	p.groups[group] = d
 	return d.refusal
 }
@@ -148,7 +159,7 @@ func (c *conn) name() (name string) {
 	return bridge.ConsumerID(name)
 }
 
-// heartbeat succeeds without the broker. A refused consumer does not affect the client's other consumers.
+// heartbeat does not need the broker. It fails with the reason if a consumer is refused, but still records the others.
 func (r *request) heartbeat() (refusal error) {
 	var beat struct {
 		ClientID        string
@@ -193,6 +204,7 @@ func (r *request) noteProducer(group string) {
 func (r *request) unregister() error {
 	c, key := r.conn, groupKey{r.upstream, r.Fields.Get("consumerGroup")}
 	c.peer.update(func() {
+		c.peer.topics -= len(c.peer.groups[key.group].topics)
 		delete(c.peer.groups, key.group)
 		delete(c.peer.producers, groupKey{r.upstream, r.Fields.Get("producerGroup")})
 	})
@@ -204,7 +216,7 @@ func (r *request) unregister() error {
 		}
 	}
 	r.Fields, r.Body = nil, nil
-	return r.later(func() error {
+	return r.inBackground(func() error {
 		for _, x := range leaving {
 			sleep(x.alive, lastCommitWait-time.Since(r.began))
 			x.end()
@@ -218,7 +230,7 @@ func (r *request) listConsumers() error {
 	r.resetGoClient()
 	p := &r.conn.peer
 	p.mu.Lock()
-	id, resetting, refusal := p.id, time.Since(p.resetAt) < resetTime, p.groups[r.Fields.Get("consumerGroup")].refusal
+	id, resetting, refusal := p.id, time.Since(p.resetAt) < resetDuration, p.groups[r.Fields.Get("consumerGroup")].refusal
 	p.mu.Unlock()
 	if id == "" || resetting || refusal != nil {
 		return cmp.Or(refusal, errUndeclared)
@@ -242,7 +254,7 @@ func (r *request) resetGoClient() {
 	fields := remoting.Fields{{"consumerGroup", r.Fields.Get("consumerGroup")}}
 	rebalance := func() { r.conn.write(&remoting.Frame{Code: remoting.Rebalance, OneWay: true, Fields: fields}) }
 	rebalance()
-	time.AfterFunc(resetTime, rebalance)
+	time.AfterFunc(resetDuration, rebalance)
 }
 
 // lock grants every lock, because the queues are private. Only an orderly listener asks for one.
@@ -306,6 +318,11 @@ func (c *conn) ask(ctx context.Context, code int, fields remoting.Fields) []byte
 	case <-ctx.Done():
 	}
 	return nil
+}
+
+func (p *peer) awaits(id int32) (asked bool) {
+	p.update(func() { asked = p.questions[id] != nil })
+	return asked
 }
 
 func (p *peer) noteResponse(f *remoting.Frame) {

@@ -3,6 +3,7 @@ package classic
 import (
 	"cmp"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -25,6 +26,16 @@ type pull struct {
 	offset, version int64
 	maxJobs         int
 	timer           *time.Timer
+	tags            []string // that the client had declared when the pull arrived
+	orderly         bool
+}
+
+// filtersBy reports whether the client applies the tags of sub to the response. It uses those that the pull began with.
+func (p *pull) filtersBy(sub subscription) bool {
+	if p.version == 0 {
+		return slices.Equal(p.tags, sub.tags)
+	}
+	return sub.hasVersion(p.version)
 }
 
 func (r *request) consumerKey() consumerKey {
@@ -55,9 +66,11 @@ func (r *request) commitOffset() error {
 
 func (r *request) pull() (err error) {
 	c, key := r.conn, r.consumerKey()
+	declared := c.peer.declared(key.group)
 	p := &pull{
 		request: r, queue: int(r.number("queueId", 0, readQueues-1)), offset: r.number("queueOffset", 0, maxOffset),
 		version: r.number("subVersion", 0, math.MaxInt64), maxJobs: int(r.number("maxMsgNums", 1, math.MaxInt32)),
+		tags: declared.topics[key.topic].tags, orderly: declared.orderly,
 	}
 	commit := r.number("commitOffset", -1, maxOffset)
 	wait := min(time.Duration(r.number("suspendTimeoutMillis", 0, math.MaxInt32))*time.Millisecond, maxPullWait)
@@ -66,9 +79,9 @@ func (r *request) pull() (err error) {
 	case r.invalid != nil:
 		return r.invalid
 	case commit == 0: // a push consumer commits the result of queryOffset, or -1 if it has forgotten that
-		return r.refuseConsumer(key.group, key.topic, cmp.Or(c.peer.declared(key.group).refusal, errOffsets))
+		return r.refuseConsumer(key.group, key.topic, cmp.Or(declared.refusal, errOffsets))
 	case strings.HasPrefix(key.topic, retryPrefix):
-		return r.later(func() error {
+		return r.inBackground(func() error {
 			if !sleep(c.reading, wait) {
 				return errShuttingDown
 			}
@@ -97,13 +110,18 @@ func (p *pull) answer(status int, next int64, messages []byte) {
 
 // addPull makes a pull wait for a batch. The caller holds the lock, as for the next three methods.
 func (x *consumer) addPull(p *pull, commit int64, wait time.Duration) {
-	x.dismissPull(p.queue, nil)
 	q := &x.set.queues[p.queue]
+	if q.isLeftover(p.offset, commit) {
+		p.answer(remoting.NoMessage, p.offset, nil)
+		return
+	}
+	x.dismissPull(p.queue, nil)
 	if x.set.notePull(q, p.offset, commit, p.began) {
 		x.g.Metrics.LostReplies.Inc()
 	}
 	switch {
-	case q.disowned:
+	// An orderly listener retries a job by itself, and could start it again after later jobs of its key have run.
+	case q.disowned, p.orderly && q.hasJobsWithoutLease():
 		*q = queue{heardAt: p.began}
 		p.answer(remoting.OffsetMoved, x.g.offsets.take(), nil)
 		x.mayFetch.raise()
@@ -203,7 +221,7 @@ func (r *request) failJob(group string, offset, level int64, limitField string) 
 		x.mu.Lock()
 		if x.set.sendBack(offset, decide) {
 			known = true
-		} else if x.conn == r.conn {
+		} else {
 			x.set.disown(offset)
 		}
 		x.unlock()

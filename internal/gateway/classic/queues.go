@@ -18,6 +18,8 @@ const (
 	maxOffset = 1 << 62
 	// silenceLimit is the time without a request after which a queue counts as abandoned. Clients commit every 5 s.
 	silenceLimit = 30 * time.Second
+	// overdueAge is the age at which an open batch is logged. It is the clients' default consumeTimeout.
+	overdueAge = 15 * time.Minute
 	// sentBackMemory is the number of failed jobs for which a repeated report is recognized.
 	sentBackMemory = 1024
 
@@ -81,12 +83,23 @@ type batch struct {
 	first     int64
 	jobs      []*client.Delivery // nil once acked or sent back
 	renewedAt time.Time
+	overdue   bool
 }
 
 func (b *batch) end() int64 { return b.first + int64(len(b.jobs)) }
 
 // busy reports whether the client has unfinished jobs in the queue, which may come from another gateway.
 func (q *queue) busy() bool { return q.batch != nil || q.commit < q.offset }
+
+func (q *queue) hasJobsWithoutLease() bool {
+	return q.batch == nil && 0 < q.commit && q.commit < q.offset
+}
+
+// isLeftover reports whether a pull belongs to a queue that the client has discarded and opened again. The Go client
+// can send one last pull with the old queue's offset and the new queue's commit.
+func (q *queue) isLeftover(offset, commit int64) bool {
+	return q.batch != nil && !q.knows(offset) && q.knows(commit)
+}
 
 // knows reports whether an offset belongs to this queue, which proves who the client is.
 func (q *queue) knows(offset int64) bool {
@@ -98,7 +111,8 @@ func (s *queueSet) noteCommit(q *queue, commit int64, now time.Time) {
 	if q.heardAt.IsZero() {
 		q.filledAt = now
 	}
-	q.commit, q.heardAt, s.highest = commit, now, max(s.highest, commit)
+	// A pull can overtake a periodic commit, and the other way round.
+	q.commit, q.heardAt, s.highest = max(q.commit, commit), now, max(s.highest, commit)
 	b := q.batch
 	if b == nil || commit <= b.first || commit > b.end() {
 		return
@@ -116,6 +130,9 @@ func (s *queueSet) noteCommit(q *queue, commit int64, now time.Time) {
 
 // notePull reports whether the pull shows that the response with the queue's batch was lost.
 func (s *queueSet) notePull(q *queue, offset, commit int64, now time.Time) (lost bool) {
+	if offset < q.offset { // the client has opened the queue again
+		q.commit = commit
+	}
 	s.noteCommit(q, commit, now)
 	switch b := q.batch; {
 	case b == nil:
@@ -140,7 +157,7 @@ func (s *queueSet) firstOffset(clock *offsetClock) int64 {
 }
 
 func (s *queueSet) fill(q *queue, first int64, jobs []*client.Delivery, now time.Time) {
-	q.batch, q.filledAt, q.disowned = &batch{first, jobs, now}, now, false
+	q.batch, q.filledAt, q.disowned = &batch{first: first, jobs: jobs, renewedAt: now}, now, false
 	s.highest = q.batch.end()
 }
 
@@ -193,6 +210,27 @@ func (s *queueSet) releaseSilent(now time.Time) (released int, alive bool) {
 		}
 	}
 	return len(s.changes) - before, alive
+}
+
+func (s *queueSet) releaseAll() (released int) {
+	before := len(s.changes)
+	for i := range s.queues {
+		s.release(&s.queues[i], client.CausePostponed)
+	}
+	return len(s.changes) - before
+}
+
+// newlyOverdue returns the first open job of each batch that has reached overdueAge since the last call.
+func (s *queueSet) newlyOverdue(now time.Time) (jobs []*client.Delivery) {
+	for _, q := range &s.queues {
+		if b := q.batch; b != nil && !b.overdue && now.Sub(q.filledAt) >= overdueAge {
+			b.overdue = true
+			if i := slices.IndexFunc(b.jobs, func(d *client.Delivery) bool { return d != nil }); i >= 0 {
+				jobs = append(jobs, b.jobs[i])
+			}
+		}
+	}
+	return jobs
 }
 
 // renew extends the leases of which a third has passed, as far as the group allows.

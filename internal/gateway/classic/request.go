@@ -23,6 +23,7 @@ var (
 	errShuttingDown = bridge.Refuse(bridge.Unavailable, "the gateway is shutting down")
 )
 
+// unsupported returns a refusal with the code that gRPC clients get for a missing feature.
 func unsupported(reason string) error { return bridge.Refuse(bridge.KindConflict, "%s", reason) }
 
 // method is a kind of request. Its handler returns an error, or sees to it that the request is answered.
@@ -76,10 +77,10 @@ func (r *request) handle() error {
 	// nothing about the broker.
 	if r.Code != remoting.Route {
 		if err := r.authenticate(); err != nil {
+			if group := r.Fields.Get("consumerGroup"); group != "" {
+				return r.refuseConsumer(group, r.Fields.Get("topic"), err)
+			}
 			return err
-		}
-		if r.Fields.Get("ns") != "" {
-			return bridge.ErrNamespace
 		}
 	}
 	if known {
@@ -105,6 +106,9 @@ func (r *request) authenticate() error {
 		c.signed = true
 	}
 	r.upstream = c.g.UpstreamOf(user)
+	if r.Fields.Get("ns") != "" {
+		return r.logRefusal(bridge.ErrNamespace)
+	}
 	return nil
 }
 
@@ -127,8 +131,8 @@ func (r *request) parseBody(v any) error {
 	return nil
 }
 
-// later runs the rest of a handler, which may block, in a goroutine.
-func (r *request) later(rest func() error) error {
+// inBackground runs the rest of a handler, which may block, in a goroutine.
+func (r *request) inBackground(rest func() error) error {
 	c := r.conn
 	if c.waiting.Acquire(c.reading, 1) != nil {
 		return errShuttingDown
@@ -146,7 +150,7 @@ func (r *request) later(rest func() error) error {
 func (r *request) respond(f remoting.Frame) bool {
 	r.conn.g.Metrics.Observe(cmp.Or(r.method, "ClassicOther"), f.Code, r.began)
 	f.Response, f.ID, f.Version, f.Binary = true, r.ID, r.Version, r.Binary
-	return r.OneWay || r.Response || r.conn.write(&f)
+	return r.OneWay || r.conn.write(&f)
 }
 
 // succeed answers with fields, and with body as JSON unless it is nil.

@@ -2,7 +2,10 @@ package classic
 
 import (
 	"cmp"
+	"net"
+	"net/netip"
 	"strings"
+	"time"
 )
 
 const (
@@ -13,7 +16,10 @@ const (
 	retryPrefix = "%RETRY%"
 	traceTopic  = "RMQ_SYS_TRACE_TOPIC"
 	// templateTopic lends its route to a topic whose own route a producer has failed to get, but with fewer queues.
+	// That would change the queues of keys, so it is read-only.
 	templateTopic = "TBW102"
+
+	resolveInterval = 30 * time.Second
 
 	mayWrite, mayRead = 2, 4
 )
@@ -38,4 +44,23 @@ func (r *request) route() error {
 		},
 		"filterServerTable": object{},
 	})
+}
+
+// storeHost returns the address of the route as an IP address, which is all that a message can carry.
+func (c *conn) storeHost() netip.AddrPort {
+	if c.g.Options.Advertise != "" {
+		host, _ := c.g.advertised.Load().(netip.AddrPort)
+		return host
+	}
+	local, _ := c.socket.LocalAddr().(*net.TCPAddr)
+	return local.AddrPort()
+}
+
+func (g *Gateway) resolveAdvertised() {
+	addr, err := net.ResolveTCPAddr("tcp", g.Options.Advertise)
+	if err != nil {
+		g.Log.Warn("cannot resolve --advertise, so classic Go consumers may be unable to give up on a job", "error", err)
+		return
+	}
+	g.advertised.Store(addr.AddrPort())
 }

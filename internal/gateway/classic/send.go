@@ -47,7 +47,8 @@ func (r *request) sizeBytes() int64 {
 	return int64(size)
 }
 
-// send queues a send, so that a slow broker does not hold up the commits on the same connection.
+// send queues a send, so that a slow broker does not hold up the commits on the same connection. If the queue is full,
+// it waits, because a refusal would lose one-way sends.
 func (r *request) send() error {
 	c, topic := r.conn, r.Fields.Get(r.sendField("topic"))
 	if group, ok := strings.CutPrefix(topic, retryPrefix); ok {
@@ -56,6 +57,13 @@ func (r *request) send() error {
 	if topic == traceTopic { // discarded, because an error would fill the client's log
 		return r.succeed(sendResponse(0, make([]client.SendResult, 1)), nil)
 	}
+	unreadUntil := c.unreadUntil.Swap(math.MaxInt64)
+	defer func() {
+		if time.Since(r.began) > watchInterval {
+			unreadUntil = time.Now().Add(silenceLimit).UnixNano()
+		}
+		c.unreadUntil.Store(unreadUntil)
+	}()
 	if c.queuedBytes.Acquire(c.g.Running, r.sizeBytes()) != nil || c.waiting.Acquire(c.g.Running, 1) != nil {
 		return errShuttingDown
 	}
@@ -97,7 +105,7 @@ func (r *request) forward() error {
 	attempt := g.sends.begin(r, topic, queue, messages[0])
 	stored := make([]*client.Message, len(messages))
 	for i, m := range messages {
-		m.OrderKey, m.Sender = bridge.QueueKeyPrefix+decimal(attempt.queue), strconv.FormatUint(attempt.nonce+uint64(i), 16)
+		m.OrderKey, m.Sender = bridge.QueueKey(topic, attempt.queue), strconv.FormatUint(attempt.nonce+uint64(i), 16)
 		if m.ID == "" { // the Go client gives the messages of a batch no ids
 			m.ID = fmt.Sprintf("%016X%016X", attempt.nonce, i)
 		}

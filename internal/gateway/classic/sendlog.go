@@ -5,6 +5,7 @@ import (
 	"hash/maphash"
 	"maps"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"time"
 
@@ -32,7 +33,7 @@ type sendLog struct {
 	unconfirmed map[sendKey]*sendAttempt
 }
 
-// sendKey is a hash. The unique key covers the whole message, so a collision cannot lose one.
+// sendKey is a hash. It covers all that a retry repeats.
 type sendKey uint64
 
 type sendAttempt struct {
@@ -53,12 +54,7 @@ func (l *sendLog) begin(r *request, topic string, queue int64, m *bridge.Message
 	if r.OneWay || m.Transactional || m.ID == "" {
 		return a
 	}
-	type identity struct {
-		upstream       *bridge.Upstream
-		topic, id, tag string
-		body           uint64
-	}
-	a.key = sendKey(maphash.Comparable(l.seed, identity{r.upstream, topic, m.ID, m.Tag, maphash.Bytes(l.seed, m.Body)}))
+	a.key = l.keyOf(r.upstream, topic, m)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	earlier := l.unconfirmed[a.key]
@@ -69,6 +65,20 @@ func (l *sendLog) begin(r *request, topic string, queue int64, m *bridge.Message
 		l.unconfirmed[a.key] = a
 	}
 	return a
+}
+
+func (l *sendLog) keyOf(u *bridge.Upstream, topic string, m *bridge.Message) sendKey {
+	var h maphash.Hash
+	h.SetSeed(l.seed)
+	maphash.WriteComparable(&h, u)
+	maphash.WriteComparable(&h, [...]string{topic, m.ID, m.Tag, strings.Join(m.Keys, " ")})
+	maphash.WriteComparable(&h, [...]int64{int64(m.Delay), m.DeliverAt.UnixMilli(), int64(m.Flag)})
+	h.Write(m.Body)
+	sum := h.Sum64()
+	for name, value := range m.Properties {
+		sum += maphash.Comparable(l.seed, [...]string{name, value})
+	}
+	return sendKey(sum)
 }
 
 // finish calls respond, which must not confirm a send that was repeated.

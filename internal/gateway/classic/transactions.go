@@ -29,7 +29,7 @@ func (r *request) endTransaction() error {
 		return r.succeed(nil, nil) // the producer does not know yet, and will be asked again
 	}
 	r.Body = nil
-	return r.later(func() error {
+	return r.inBackground(func() error {
 		ctx, cancel := context.WithTimeout(r.conn.g.Running, bridge.CallTimeout)
 		defer cancel()
 		if err := r.upstream.EndTransaction(ctx, topic, id, decision == remoting.Commit); err != nil {

@@ -31,7 +31,12 @@ const (
 	endOfName, endOfValue        = "\x01", "\x02"
 	messageMagic          uint32 = 0xdaa320a7
 	bornHostIsIPv6               = 1 << 4
+	storeHostIsIPv6              = 1 << 5
 )
+
+// emptyZlibStream stands in for an empty body. Java clients before 5.3.2 fail on a body without bytes, and then commit
+// the whole batch without running it.
+var emptyZlibStream = []byte{0x78, 0x9c, 0x03, 0, 0, 0, 0, 0x01}
 
 // Sent is a message in a send.
 type Sent struct {
@@ -133,40 +138,52 @@ type Delivered struct {
 	Failures         int
 	BornAt, StoredAt time.Time
 	BornHost         netip.AddrPort
+	StoreHost        netip.AddrPort // where clients report some failures, instead of the address in the route
 	Properties       map[string]string
 	Body             []byte
 }
 
 // Append appends the encoded message to b. It returns b and an error for a message that a client could not decode.
 func (m *Delivered) Append(b []byte) ([]byte, error) {
-	const fixedBytes = 103
+	const fixedBytes = 123 // at most
 	properties := AppendProperties(make([]byte, 0, 512), m.Properties)
 	size := fixedBytes + len(m.Topic) + len(properties) + len(m.Body)
 	if len(m.Topic) > math.MaxInt8 || len(properties) > math.MaxInt16 || size > maxMessageBytes {
 		return b, errors.New("the body, the properties or the topic's name are too long for a classic RocketMQ client")
 	}
-	host, systemFlag := cmp.Or(m.BornHost.Addr().Unmap(), netip.IPv4Unspecified()), 0
-	if host.Is6() {
-		systemFlag = bornHostIsIPv6
+	body, systemFlag := m.Body, 0
+	if len(body) == 0 {
+		body, systemFlag = emptyZlibStream, Compressed
+	}
+	if m.BornHost.Addr().Unmap().Is6() {
+		systemFlag |= bornHostIsIPv6
+	}
+	if m.StoreHost.Addr().Unmap().Is6() {
+		systemFlag |= storeHostIsIPv6
 	}
 	start := len(b)
 	b = appendNumber(slices.Grow(b, size), 4, 0) // the size
 	b = appendNumber(b, 4, messageMagic)
-	b = appendNumber(b, 4, crc32.ChecksumIEEE(m.Body)&math.MaxInt32)
+	b = appendNumber(b, 4, crc32.ChecksumIEEE(body)&math.MaxInt32)
 	b = appendNumber(b, 4, m.Queue)
 	b = appendNumber(b, 4, m.Flag)
 	b = appendNumber(b, 8, m.Offset)
 	b = appendNumber(b, 8, m.Offset)
 	b = appendNumber(b, 4, systemFlag)
 	b = appendNumber(b, 8, m.BornAt.UnixMilli())
-	b = appendNumber(append(b, host.AsSlice()...), 4, int(m.BornHost.Port()))
+	b = appendHost(b, m.BornHost)
 	b = appendNumber(b, 8, m.StoredAt.UnixMilli())
-	b = appendNumber(b, 8, 0) // the address of the store
+	b = appendHost(b, m.StoreHost)
 	b = appendNumber(b, 4, m.Failures)
 	b = appendNumber(b, 8, 0) // the offset of a prepared transaction
-	b = appendSized(b, 4, m.Body)
+	b = appendSized(b, 4, body)
 	b = appendSized(b, 1, m.Topic)
 	b = appendSized(b, 2, properties)
 	binary.BigEndian.PutUint32(b[start:], uint32(len(b)-start))
 	return b, nil
+}
+
+func appendHost(b []byte, host netip.AddrPort) []byte {
+	ip := cmp.Or(host.Addr().Unmap(), netip.IPv4Unspecified())
+	return appendNumber(append(b, ip.AsSlice()...), 4, int(host.Port()))
 }
