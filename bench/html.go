@@ -75,6 +75,9 @@ func (r *Report) HTML(w io.Writer) error {
 		UplotJS: template.JS(uplot.JS), PageJS: template.JS(pageJS),
 		UplotCSS: template.CSS(uplot.CSS), PageCSS: template.CSS(pageCSS), UplotLicense: uplot.License,
 	}
+	if percent, ok := r.extra[stolenKey]; ok {
+		p.Machine = append(p.Machine, shownPair{"CPU time stolen by the host", fmt.Sprintf("%.1f%%", percent)})
+	}
 	for _, name := range r.order {
 		p.Counts = append(p.Counts, shownPair{name, fmt.Sprint(r.Counters[name])})
 	}

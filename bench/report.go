@@ -29,6 +29,9 @@ type Report struct {
 	extra  map[string]any
 }
 
+// stolenKey is the extra result that holds the share of this machine's CPU time that its host withheld during the run.
+const stolenKey = "cpu_stolen_percent"
+
 // LaneReport is the result of one lane.
 type LaneReport struct {
 	Name string `json:"lane"`

@@ -37,7 +37,7 @@ func sampleReport() *Report {
 			{At: 2, Lanes: map[string]LanePoint{"send": {1000, 100, 1500, 2000}, "pop_ack": {900, 1, 2, 3}},
 				Broker: &BrokerPoint{Cores: 0.5, RSSAnon: 30e6, GCCycles: 1, GCPauseUs: 75, Appended: 6e6, Synced: 5e6}},
 		},
-		Counters: map[string]uint64{}, extra: map[string]any{"size": 1024, "fsync": "interval"},
+		Counters: map[string]uint64{}, extra: map[string]any{"size": 1024, "fsync": "interval", stolenKey: 12.5},
 	}
 	r.count("redelivered", 1)
 	r.count("lost", 0)
@@ -88,7 +88,7 @@ func TestReportAsText(t *testing.T) {
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	sampleReport().Text(w)
 	w.Flush()
-	for _, part := range []string{"send ", "pop_ack ", "12.3s", "the last flush took 400 ms more", "redelivered  1", "note: a note", "MISSED", "lost<=0", "ext4", "commit abc", "mixed --size=1024 --topic=</script>"} {
+	for _, part := range []string{"send ", "pop_ack ", "12.3s", "the last flush took 400 ms more", "redelivered  1", "note: a note", "MISSED", "lost<=0", "ext4", "commit abc", "stolen by the host: 12.5%", "mixed --size=1024 --topic=</script>"} {
 		if !strings.Contains(b.String(), part) {
 			t.Errorf("%q is missing in\n%s", part, b.String())
 		}
@@ -116,6 +116,9 @@ func TestReportAsPage(t *testing.T) {
 	}
 	if strings.Contains(text, "<script>alert") || strings.Contains(text, "<b>markup") || strings.Contains(text, "<CPU>") {
 		t.Error("text of the report is markup of the page")
+	}
+	if !strings.Contains(markup, "12.5%") {
+		t.Error("the page lacks the stolen CPU time")
 	}
 	if n := strings.Count(text, "</script>"); n != 3 {
 		t.Errorf("%d scripts end in the page", n)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/cpusteal"
 )
 
 const (
@@ -104,7 +105,11 @@ func Execute(ctx context.Context, w Workload, f *Flags, setup Setup) (report *Re
 	run.Addr, run.firstAddr = run.Target.Addr, run.Target.Addr
 	watched, unwatch := run.watchBroker(ctx)
 	temporary := run.Group // a workload could replace it with the name of a real group
+	cpuBefore := cpusteal.Now()
 	err = run.do(watched, w)
+	if percent, ok := cpusteal.Now().PercentSince(cpuBefore); ok {
+		run.Extra(stolenKey, percent)
+	}
 	if err != nil && ctx.Err() == nil && watched.Err() != nil {
 		err = context.Cause(watched)
 	}

@@ -73,6 +73,9 @@ func (r *Report) originText(w io.Writer) {
 	m := &r.Machine
 	fmt.Fprintf(w, "\n%s, %d cores, %.0f GiB; %s; %s; %s; leasemq %s, commit %s\n", cmp.Or(m.CPU, m.OS), m.Cores, float64(m.MemoryBytes)/(1<<30),
 		cmp.Or(m.Kernel, m.OS), cmp.Or(m.Filesystem, "unknown file system"), m.Go, m.Version, cmp.Or(m.Commit, "unknown"))
+	if percent, ok := r.extra[stolenKey]; ok {
+		fmt.Fprintf(w, "CPU time stolen by the host: %.1f%%\n", percent)
+	}
 	var flags strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(r.Flags)) {
 		if v := r.Flags[name]; v != "" {

@@ -127,6 +127,9 @@ func TestBenchSend(t *testing.T) {
 	if broker, _ := report["broker"].(map[string]any); runtime.GOOS == "linux" && (broker["rss_anon_max"] == 0.0 || broker["log_appended"] == 0.0) {
 		t.Errorf("of the broker is known: %v", broker)
 	}
+	if _, ok := report["cpu_stolen_percent"].(float64); ok != (runtime.GOOS == "linux") {
+		t.Errorf("the stolen CPU time is %v on %s", report["cpu_stolen_percent"], runtime.GOOS)
+	}
 	if series, _ := report["series"].([]any); len(series) == 0 {
 		t.Error("there is no series")
 	}
