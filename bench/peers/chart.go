@@ -55,7 +55,7 @@ type bar struct {
 
 // chartOfFiles returns an SVG chart of the reports that -o json wrote to paths. All must be of the same commit.
 func chartOfFiles(paths []string) ([]byte, error) {
-	var results []*result
+	var all report
 	var commit string
 	for _, path := range paths {
 		text, err := os.ReadFile(path)
@@ -69,9 +69,17 @@ func chartOfFiles(paths []string) ([]byte, error) {
 		if commit = cmp.Or(commit, r.Machine.Commit); commit != r.Machine.Commit {
 			return nil, fmt.Errorf("%s measures commit %s, but %s measures %s", path, r.Machine.Commit, paths[0], commit)
 		}
-		results = append(results, r.Results...)
+		all.Results, all.Leases = append(all.Results, r.Results...), append(all.Leases, r.Leases...)
 	}
-	return chart(results)
+	return all.chart()
+}
+
+// chart draws the comparison of leases if the report has one, and otherwise the rates.
+func (r *report) chart() ([]byte, error) {
+	if len(r.Leases) > 0 {
+		return leaseChart(r.Leases), nil
+	}
+	return rateChart(r.Results)
 }
 
 // barsOf returns one bar for each system that ran a workload. Of several ways to use a peer, the fastest counts.
@@ -91,14 +99,11 @@ func barsOf(results []*result, work string) []bar {
 	return bars
 }
 
-func chart(results []*result) ([]byte, error) {
-	var body bytes.Buffer
-	text := func(x, y int, class, s string) {
-		fmt.Fprintf(&body, "<text x=\"%d\" y=\"%d\" class=%q>%s</text>\n", x, y, class, html.EscapeString(s))
-	}
+func rateChart(results []*result) ([]byte, error) {
+	var d drawing
 	left := func(column int) int { return chartMargin + labelWidth + column*columnWidth }
 	for column, title := range chartColumns {
-		text(left(column), chartMargin+13, "title", title)
+		d.text(left(column), chartMargin+13, "title", title)
 	}
 	y := headerHeight
 	for _, row := range chartRows {
@@ -113,20 +118,14 @@ func chart(results []*result) ([]byte, error) {
 		if len(peers) == 0 {
 			continue
 		}
-		text(chartMargin, y, "title", row.title)
+		d.text(chartMargin, y, "title", row.title)
 		top := func(peer string) int { return y + 10 + slices.Index(peers, peer)*barStep }
 		for _, peer := range peers {
-			text(chartMargin, top(peer)+13, "label", peer)
+			d.text(chartMargin, top(peer)+13, "label", peer)
 		}
 		for column, bars := range columns {
 			for _, b := range bars {
-				class, width := "peer", max(int(b.rate/fastest*longestBar), 1)
-				if b.peer == (ours{}).name() {
-					class = "ours"
-				}
-				fmt.Fprintf(&body, "<rect x=\"%d\" y=\"%d\" width=\"%d\" height=\"%d\" class=%q/>\n",
-					left(column), top(b.peer), width, barHeight, class)
-				text(left(column)+width+6, top(b.peer)+13, "label", grouped(roundRate(b.rate)))
+				d.bar(left(column), top(b.peer), int(b.rate/fastest*longestBar), b.peer, grouped(roundRate(b.rate)))
 			}
 		}
 		y += len(peers)*barStep + 36
@@ -134,14 +133,35 @@ func chart(results []*result) ([]byte, error) {
 	if y == headerHeight {
 		return nil, errors.New("the reports contain none of the workloads that the chart shows")
 	}
-	text(chartMargin, y-4, "label",
-		"Median messages of 1 KiB per second. The two columns were measured one after the other.")
-	width, height := left(len(chartColumns)), y+chartMargin-6
+	d.text(chartMargin, y-4, "label", "Median messages of 1 KiB per second. Each workload has its own scale.")
+	return d.svg("Messages per second of leasemq and its peers", left(len(chartColumns)), y+chartMargin-6), nil
+}
+
+// drawing collects the elements of a chart.
+type drawing struct{ body bytes.Buffer }
+
+func (d *drawing) text(x, y int, class, s string) {
+	fmt.Fprintf(&d.body, "<text x=\"%d\" y=\"%d\" class=%q>%s</text>\n", x, y, class, html.EscapeString(s))
+}
+
+// bar draws a bar in the color of its system, followed by a label.
+func (d *drawing) bar(x, y, width int, peer, label string) {
+	class := "peer"
+	if peer == (ours{}).name() {
+		class = "ours"
+	}
+	width = max(width, 1)
+	fmt.Fprintf(&d.body, "<rect x=\"%d\" y=\"%d\" width=\"%d\" height=\"%d\" class=%q/>\n",
+		x, y, width, barHeight, class)
+	d.text(x+width+6, y+13, "label", label)
+}
+
+func (d *drawing) svg(title string, width, height int) []byte {
 	return fmt.Appendf(nil, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" viewBox="0 0 %[1]d %[2]d">
-<title>Messages per second of leasemq and its peers</title>
+<title>%s</title>
 %s<rect x="0.5" y="0.5" width="%d" height="%d" rx="6" class="page"/>
 %s</svg>
-`, width, height, chartStyle, width-1, height-1, &body), nil
+`, width, height, title, chartStyle, width-1, height-1, &d.body)
 }
 
 // roundRate rounds a positive rate to three significant digits.

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strconv"
 	"time"
+
+	"github.com/leasemq/leasemq/internal/system/cpusteal"
 )
 
 // With --gateway, the official Java client (JavaLoad.java) runs against leasemq-gateway and against RocketMQ in turn.
@@ -50,6 +52,7 @@ func compareGateway(ctx context.Context, o *options, root, dir string) error {
 			return r.(*rocketRunning), nil
 		},
 	}
+	before := cpusteal.Now()
 	var results [2][]javaResult
 	for round := range o.rounds {
 		for i, name := range []string{"leasemq", "RocketMQ"} {
@@ -61,6 +64,7 @@ func compareGateway(ctx context.Context, o *options, root, dir string) error {
 			results[i] = append(results[i], result)
 		}
 	}
+	fmt.Printf(stolenLine+"\n", stolenSince(before))
 	fmt.Printf("| median of %d rounds | leasemq | RocketMQ %s | ratio |\n|---|---|---|---|\n", o.rounds, rocketVersion)
 	for column, title := range javaColumns {
 		a, b := medianOfColumn(results[0], column), medianOfColumn(results[1], column)

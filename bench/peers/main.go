@@ -2,9 +2,8 @@
 //
 //	go run -C bench/peers . --quick
 //
-// Each run starts its server on a free loopback port with an empty directory, and stops it afterwards. A run of leasemq
-// precedes each run of a peer, so the ratios compare the medians of interleaved runs. README.md explains how each peer
-// is set up, and what cannot be compared.
+// Each round runs leasemq and then every peer, so the ratios compare the medians of interleaved runs. README.md explains
+// how each peer is set up, and what cannot be compared.
 package main
 
 import (
@@ -21,6 +20,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/leasemq/leasemq/internal/system/cpusteal"
 )
 
 type options struct {
@@ -39,17 +40,30 @@ type options struct {
 	cluster     bool
 	chart       string
 	gateway     bool
+	leases      bool
+	svg         string
 	program     string
 }
 
-func main() {
+// runAsChild runs a NATS server or a worker and exits, if this process was started for that purpose.
+func runAsChild() {
+	var err error
 	if port := os.Getenv(natsEnv); port != "" {
-		if err := serveNATS(port); err != nil {
-			fmt.Fprintln(os.Stderr, "peers: nats:", err)
-			os.Exit(1)
-		}
+		err = serveNATS(port)
+	} else if setup := os.Getenv(workerEnv); setup != "" {
+		err = runWorker(context.Background(), setup)
+	} else {
 		return
 	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "peers: child process:", err)
+		os.Exit(1)
+	}
+	os.Exit(0)
+}
+
+func main() {
+	runAsChild()
 	o := flags()
 	if o.chart != "" {
 		svg, err := chartOfFiles(strings.Split(o.chart, ","))
@@ -81,12 +95,14 @@ func flags() *options {
 	flag.DurationVar(&o.seconds, "seconds", 10*time.Second, "length of a run")
 	flag.DurationVar(&o.flushed, "flushed-seconds", 30*time.Second, "length of a run of which the answers wait for the disk")
 	flag.DurationVar(&o.sustained, "sustained-seconds", time.Minute, "length of a run of send-sustained")
-	flag.DurationVar(&o.warmUp, "warm-up", 2*time.Minute, "thrown-away work before each run of a server that gets faster as it runs: JVM, BEAM")
+	flag.DurationVar(&o.warmUp, "warm-up", 2*time.Minute, "thrown-away work for a server that gets faster as it runs: JVM, BEAM")
 	flag.IntVar(&o.laps, "laps", 10, "laps of a run that has laps")
 	flag.Int64Var(&o.lapMiB, "lap-mib", 200, "size of a lap in MiB; smaller ones are for trying things out")
 	flag.BoolVar(&o.install, "install", false, "on Debian, as root: install what is missing first, without starting it as a service")
 	flag.BoolVar(&o.tls, "tls", false, "connect with TLS; only NATS is measured beside leasemq then")
 	flag.BoolVar(&o.gateway, "gateway", false, "compare leasemq-gateway with RocketMQ, using the official Java client")
+	flag.BoolVar(&o.leases, "leases", false, "compare duplicate jobs, hand-over times and stale acks instead of rates")
+	flag.StringVar(&o.svg, "svg", "", "also draw the results as a chart in this file")
 	flag.BoolVar(&o.cluster, "cluster", false,
 		"measure three nodes, beside NATS with three replicas (--peers nats) and three single brokers (--peers single)")
 	flag.StringVar(&o.program, "program", "", "the leasemq binary to measure (default: one is built from this repository)")
@@ -111,6 +127,12 @@ func flags() *options {
 func measure(ctx context.Context, o *options) (err error) {
 	if o.cluster && o.tls {
 		return errors.New("--cluster cannot be combined with --tls")
+	}
+	if o.leases && (o.cluster || o.tls || o.gateway || o.work != "") {
+		return errors.New("--leases cannot be combined with --cluster, --tls, --gateway, --work or --quick")
+	}
+	if o.gateway && o.svg != "" {
+		return errors.New("--gateway has no chart for --svg")
 	}
 	dir, err := os.MkdirTemp(o.dir, "leasemq-peers-")
 	if err != nil {
@@ -147,16 +169,16 @@ func measure(ctx context.Context, o *options) (err error) {
 		Versions: map[string]string{me.name(): me.version()},
 	}
 	flag.Visit(func(f *flag.Flag) { r.Flags[f.Name] = f.Value.String() })
-	peers := available(ctx, o, r, others)
-	for _, w := range workloads() {
-		applies := o.cluster && w.flushed || !o.cluster && !w.failsOver // a cluster always flushes
-		asked := slices.Contains(strings.Split(o.work, ","), w.id)
-		if asked && !applies {
-			r.Skipped[w.id] = "--cluster runs fail-over and the flushed workloads, and fail-over needs --cluster"
-		}
-		if applies && (asked || o.work == "") {
-			compare(ctx, o, r, w, me, peers, dir)
-		}
+	if o.leases {
+		peers := append([]peer{me}, available(ctx, o, r, []peer{kafka{}, rocketMQ{}, natsPeer{}})...)
+		before := cpusteal.Now()
+		r.Leases, err = compareLeases(ctx, publishedScenario(), peers, dir)
+		r.Stolen = stolenSince(before)
+	} else {
+		err = compareRates(ctx, o, r, me, available(ctx, o, r, others), dir)
+	}
+	if err != nil {
+		return err
 	}
 	switch o.output { // print even after an interrupt, which may come after hours
 	case "json":
@@ -166,11 +188,54 @@ func measure(ctx context.Context, o *options) (err error) {
 	default:
 		r.text(os.Stdout, o.output == "markdown")
 	}
-	return errors.Join(err, ctx.Err())
+	if err = errors.Join(err, ctx.Err()); err != nil || o.svg == "" {
+		return err
+	}
+	svg, err := r.chart()
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(o.svg, svg, 0o644)
+}
+
+// stolenSince returns the percentage of CPU time that the host has withheld, or 0 if it is unknown.
+func stolenSince(before cpusteal.Sample) float64 {
+	percent, _ := cpusteal.Now().PercentSince(before)
+	return percent
+}
+
+// compareRates runs the requested workloads, and adds their results to r.
+func compareRates(ctx context.Context, o *options, r *report, me peer, peers []peer, dir string) error {
+	var works []workload
+	for _, w := range workloads() {
+		applies := o.cluster && w.flushed || !o.cluster && !w.failsOver // a cluster always flushes
+		asked := slices.Contains(strings.Split(o.work, ","), w.id)
+		if asked && !applies {
+			r.Skipped[w.id] = "--cluster runs fail-over and the flushed workloads, and fail-over needs --cluster"
+		}
+		if applies && (asked || o.work == "") {
+			works = append(works, w)
+		}
+	}
+	ofPeers := slices.DeleteFunc(slices.Clone(works), func(w workload) bool { return w.alone })
+	if i := slices.Index(peers, peer(kafka{})); i >= 0 && len(ofPeers) > 0 {
+		k, err := warmKafka(ctx, o, ofPeers, dir)
+		if err != nil {
+			return err
+		}
+		defer k.warm.kill()
+		peers[i] = k
+	}
+	before := cpusteal.Now()
+	for _, w := range works {
+		compare(ctx, o, r, w, me, peers, dir)
+	}
+	r.Stolen = stolenSince(before)
+	return nil
 }
 
 func everyPeer() []peer {
-	return []peer{natsPeer{}, redisPeer{}, beanstalkd{}, rabbitMQ{}, rocketMQ{}}
+	return []peer{natsPeer{}, redisPeer{}, kafka{}, beanstalkd{}, rabbitMQ{}, rocketMQ{}}
 }
 
 // available returns the requested peers that can run, and installs missing ones with --install. It records in the
@@ -205,8 +270,7 @@ func chosen(list, name string) bool {
 	})
 }
 
-// compare runs a workload with every peer in every round, and with leasemq before each peer. A cluster is slow to
-// start, so it runs only once per round.
+// compare runs a workload with leasemq and with every peer in each round.
 func compare(ctx context.Context, o *options, r *report, w workload, me peer, peers []peer, dir string) {
 	mine := &result{Work: w.id, Peer: me.name(), Durability: me.durability(w.flushed)}
 	r.Results = append(r.Results, mine)
@@ -230,18 +294,13 @@ func compare(ctx context.Context, o *options, r *report, w workload, me peer, pe
 		}
 	}
 	for range o.rounds {
-		if len(theirs) == 0 || o.cluster {
-			once(ctx, o, w, me, mine, dir)
-		}
+		once(ctx, o, w, me, mine, dir)
 		for _, e := range theirs {
 			if ctx.Err() != nil {
 				return
 			}
 			if e.Skipped != "" {
 				continue
-			}
-			if !o.cluster {
-				once(ctx, o, w, me, mine, dir)
 			}
 			once(ctx, o, w, e.peer, e.result, dir)
 		}
@@ -254,7 +313,9 @@ func once(ctx context.Context, o *options, w workload, p peer, r *result, dir st
 	if s, ok := p.(sideBySide); ok {
 		do = s.run
 	}
+	before := cpusteal.Now()
 	f, err := do(ctx, o, w, p, r.Way, dir)
+	f.Stolen = stolenSince(before)
 	switch {
 	case ctx.Err() != nil:
 		return
@@ -268,7 +329,7 @@ func once(ctx context.Context, o *options, w workload, p peer, r *result, dir st
 	for _, c := range columns(w) {
 		fmt.Fprintf(os.Stderr, " %s %s%s", c.title, c.text(c.metric(&f)), c.unit)
 	}
-	fmt.Fprintln(os.Stderr)
+	fmt.Fprintf(os.Stderr, " (%.0f%% stolen)\n", f.Stolen)
 }
 
 func runOne(ctx context.Context, o *options, w workload, p peer, way, dir string) (f metrics, err error) {
@@ -277,6 +338,10 @@ func runOne(ctx context.Context, o *options, w workload, p peer, way, dir string
 		return f, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(data), syncDir(dir)) }()
+	if k, ok := p.(kafka); ok {
+		k.tuning = kafkaTuningFor(w)
+		p = k
+	}
 	running, err := p.start(ctx, data, w.flushed)
 	if err != nil {
 		return f, err

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -66,6 +67,7 @@ func serveNATS(port string) error {
 const (
 	natsAsync   = "async publish"
 	natsFast    = "fast batch"
+	natsAtomic  = "atomic batch"
 	natsFetch   = "fetch"
 	natsConsume = "consume"
 )
@@ -95,12 +97,16 @@ func (natsPeer) ways(w workload) []string {
 		return []string{"Consume"}
 	case w.callers > 0:
 		return []string{"Publish"}
+	case w.takes && w.sends && w.flushed:
+		return []string{natsAsync + ", " + natsConsume, natsAtomic + ", " + natsConsume}
 	case w.takes && w.sends:
 		return []string{natsAsync + ", " + natsConsume}
 	case w.takes:
 		return []string{natsFetch, natsConsume}
 	case w.single:
 		return []string{"publish"}
+	case w.flushed: // a single server flushes each message separately, except in an atomic batch
+		return []string{natsAsync, natsFast, natsAtomic}
 	}
 	return []string{natsAsync, natsFast}
 }
@@ -131,7 +137,7 @@ func startNATS(ctx context.Context, dir string, flushed bool, routes string) (*n
 	if err != nil {
 		return nil, err
 	}
-	return &natsRunning{p, addr, 1}, nil
+	return &natsRunning{p, addr, 1, flushed}, nil
 }
 
 func natsConnect(addr string, options ...nats.Option) (*nats.Conn, error) {
@@ -145,6 +151,7 @@ type natsRunning struct {
 	*process
 	addr     string
 	replicas int
+	flushed  bool
 }
 
 func (r *natsRunning) dial() (*nats.Conn, jetstream.JetStream, error) {
@@ -164,7 +171,7 @@ func (r *natsRunning) prepare(ctx context.Context, queue string) error {
 	defer nc.Close()
 	stream, err := js.CreateStream(ctx, jetstream.StreamConfig{
 		Name: queue, Subjects: []string{queue}, Storage: jetstream.FileStorage, AllowBatchPublish: true,
-		Replicas: r.replicas,
+		AllowAtomicPublish: true, Replicas: r.replicas,
 	})
 	if err != nil {
 		return err
@@ -198,6 +205,7 @@ type natsProducer struct {
 	way   string
 	fast  jetstreamext.FastPublisher
 	async []jetstream.PubAckFuture
+	batch []*nats.Msg // the next atomic batch
 }
 
 func (r *natsRunning) producer(_ context.Context, queue, way string) (producer, error) {
@@ -205,10 +213,17 @@ func (r *natsRunning) producer(_ context.Context, queue, way string) (producer, 
 	if err != nil {
 		return nil, err
 	}
+	way, _, _ = strings.Cut(way, ", ")
+	if r.flushed && way != natsAsync && way != natsFast { // this also fills the queue for the consuming ways
+		way = natsAtomic
+	}
 	return &natsProducer{nc: nc, js: js, queue: queue, way: way}, nil
 }
 
 func (p *natsProducer) post(bodies [][]byte) error {
+	if p.way == natsAtomic {
+		return p.postAtomic(bodies)
+	}
 	for _, b := range bodies {
 		if p.way == natsFast {
 			if err := p.add(b); err != nil {
@@ -229,6 +244,17 @@ func (p *natsProducer) post(bodies [][]byte) error {
 		}
 	}
 	return p.reap(len(p.async) - postWindow)
+}
+
+// postAtomic sends a whole window as one batch, because each batch costs the server several flushes.
+func (p *natsProducer) postAtomic(bodies [][]byte) error {
+	for _, b := range bodies {
+		p.batch = append(p.batch, &nats.Msg{Subject: p.queue, Data: b})
+	}
+	if len(p.batch) < postWindow {
+		return nil
+	}
+	return p.flush()
 }
 
 // reap waits for the outcomes of the oldest n messages, if that is at least a batch.
@@ -260,6 +286,11 @@ func (p *natsProducer) add(b []byte) (err error) {
 }
 
 func (p *natsProducer) flush() error {
+	if len(p.batch) > 0 {
+		_, err := jetstreamext.PublishMsgBatch(context.Background(), p.js, p.batch)
+		p.batch = p.batch[:0]
+		return err
+	}
 	if p.fast != nil {
 		_, err := p.fast.Close(context.Background())
 		p.fast = nil

@@ -17,11 +17,10 @@ type ownClientBroker interface {
 	pids() []int
 }
 
-// ownClient is a broker's official client, used as in the first examples of its documentation, which is what a new user
-// writes. Its methods may be called from any goroutine.
+// ownClient is a broker's usual Go client with its default settings. Its methods may be called from any goroutine.
 type ownClient interface {
-	// work calls handle with each body and acks each message separately, until ctx ends. It runs the given number of
-	// handlers concurrently if the example allows that. It returns once all handled messages are acked.
+	// work calls handle with each body until ctx ends, and does not wait for each ack. It runs the given number of
+	// handlers concurrently if the client allows that. It returns once all handled messages are acked.
 	work(ctx context.Context, handlers int, handle func(body []byte)) error
 	// send sends one message and waits until it is confirmed.
 	send(ctx context.Context, body []byte) error

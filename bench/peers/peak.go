@@ -98,7 +98,7 @@ func peakThroughGateway(ctx context.Context, b *run) (_ metrics, err error) {
 		t := &rocketConsumer{c: c, topic: queueName}
 		t.ctx, t.end = context.WithCancel(rocketIdentity(ctx, id))
 		defer t.close()
-		if err := t.introduce(); err != nil {
+		if err := t.introduce(rocketGroup); err != nil {
 			return metrics{}, err
 		}
 		clients.consumers = append(clients.consumers, t.receiveAndAckSingly)

@@ -14,14 +14,8 @@ import (
 	"time"
 )
 
-// TestMain runs the test binary as a NATS server if it was started for that purpose.
 func TestMain(m *testing.M) {
-	if port := os.Getenv(natsEnv); port != "" {
-		if err := serveNATS(port); err != nil {
-			panic(err)
-		}
-		return
-	}
+	runAsChild()
 	os.Exit(m.Run())
 }
 
@@ -195,7 +189,7 @@ func TestRoundTrip(t *testing.T) {
 			}
 			done := map[string]bool{}
 			for _, w := range workloads() {
-				if w.id != "send" && w.id != "consume" && w.id != "both" {
+				if w.id != "send" && w.id != "send-flushed" && w.id != "consume" && w.id != "both" {
 					continue
 				}
 				for _, way := range p.ways(w) {

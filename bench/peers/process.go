@@ -96,6 +96,16 @@ func (p *process) stop() error {
 	return nil
 }
 
+// sleep waits for d, or returns the error of ctx if it ends first.
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
 // cpuTimeOf returns the CPU time that a process has used; see clock_getcpuclockid(3).
 func cpuTimeOf(pid int) (time.Duration, error) {
 	var t unix.Timespec

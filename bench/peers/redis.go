@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -179,31 +178,13 @@ func (r *redisRunning) ownClient(_ context.Context, queue string) (ownClient, er
 	return &redisOwnClient{redis.NewClient(&redis.Options{Addr: r.addr}), r.addr, queue}, nil
 }
 
-// work runs one consumer per handler. Each follows "Consumer groups" in the introduction to Redis Streams: it reads 10
-// messages and acks them one by one. A blocking read occupies its connection, so each consumer gets one. With fewer,
-// acks would wait behind reads for seconds once the stream is empty.
+// work runs one consumer per handler, which acks in batches as leasemq's worker does. A blocking read occupies its
+// connection, so each consumer gets one.
 func (c *redisOwnClient) work(ctx context.Context, handlers int, handle func([]byte)) error {
 	pool := redis.NewClient(&redis.Options{Addr: c.addr, PoolSize: handlers})
 	defer pool.Close()
 	return together(make([]struct{}, handlers), func(i int, _ struct{}) error {
-		for ctx.Err() == nil {
-			streams, err := pool.XReadGroup(context.Background(), &redis.XReadGroupArgs{
-				Group: redisWorkers, Consumer: fmt.Sprint("c", i), Streams: []string{c.queue, ">"}, Count: 10, Block: 2 * time.Second,
-			}).Result()
-			if err != nil && !errors.Is(err, redis.Nil) {
-				return err
-			}
-			for _, stream := range streams {
-				for _, m := range stream.Messages {
-					body, _ := m.Values["b"].(string)
-					handle([]byte(body))
-					if err := pool.XAck(context.Background(), c.queue, redisWorkers, m.ID).Err(); err != nil {
-						return err
-					}
-				}
-			}
-		}
-		return nil
+		return (&redisConsumer{pool, c.queue, fmt.Sprint("c", i)}).drain(ctx, handle)
 	})
 }
 

@@ -257,7 +257,7 @@ func (r *rocketRunning) consumer(_ context.Context, queue, _ string) (consumer, 
 	}
 	t := &rocketConsumer{c: c, topic: queue}
 	t.ctx, t.end = context.WithCancel(rocketIdentity(context.Background(), fmt.Sprintf("consumer%d", rocketClients.Add(1))))
-	if err := t.introduce(); err != nil {
+	if err := t.introduce(rocketGroup); err != nil {
 		t.close()
 		return nil, err
 	}
@@ -265,13 +265,13 @@ func (r *rocketRunning) consumer(_ context.Context, queue, _ string) (consumer, 
 }
 
 // introduce sends the consumer's settings, which the proxy requires before a receive, and starts its heartbeats.
-func (t *rocketConsumer) introduce() error {
+func (t *rocketConsumer) introduce(group string) error {
 	stream, err := t.c.NewStream(t.ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, rocketService+"Telemetry")
 	if err != nil {
 		return err
 	}
 	entry := appendBytes(appendBytes(nil, 1, resource(t.topic)), 2, everything())
-	subscription := appendBytes(appendBytes(nil, 1, resource(rocketGroup)), 2, entry)
+	subscription := appendBytes(appendBytes(nil, 1, resource(group)), 2, entry)
 	settings := appendInt(nil, 1, 3) // a simple consumer
 	settings = appendBytes(settings, 2, endpoint())
 	settings = appendBytes(settings, 4, appendInt(nil, 1, 20)) // the request timeout in seconds
@@ -285,7 +285,7 @@ func (t *rocketConsumer) introduce() error {
 	if err := stream.RecvMsg(&answer); err != nil {
 		return fmt.Errorf("RocketMQ: Telemetry: %w", err)
 	}
-	beat := appendInt(appendBytes(nil, 1, resource(rocketGroup)), 2, 3)
+	beat := appendInt(appendBytes(nil, 1, resource(group)), 2, 3)
 	if err := rocketMust(t.ctx, t.c, "Heartbeat", beat); err != nil {
 		return err
 	}

@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -32,25 +31,16 @@ func (rocketMQ) durability(flushed bool) string {
 	return "every 500 ms"
 }
 
-// missing looks for RocketMQ in Maven's local repository. Debian has no package of it, but the name server, the broker
-// and the proxy are on Maven Central as libraries with a main class each.
+var rocketLibraries = mavenLibraries{artifacts: []string{
+	"org.apache.rocketmq:rocketmq-proxy:" + rocketVersion, "org.apache.rocketmq:rocketmq-namesrv:" + rocketVersion,
+}}
+
 func (rocketMQ) missing() string {
-	for program, debian := range rocketPrograms {
-		if why := installed(program, debian); why != "" {
-			return why
-		}
-	}
 	if os.Geteuid() != 0 {
 		return "its proxy listens on all addresses, so it needs its own network namespace, which requires root"
 	}
-	if _, err := rocketClasspath(context.Background(), "--offline"); err != nil {
-		return "its libraries are not in Maven's local repository (--install gets them)"
-	}
-	return ""
+	return rocketLibraries.missing()
 }
-
-// rocketPrograms maps the programs that RocketMQ needs to their Debian packages.
-var rocketPrograms = map[string]string{"java": "default-jre-headless", "mvn": "maven"}
 
 func (rocketMQ) ways(w workload) []string {
 	if w.callers > 0 {
@@ -61,61 +51,7 @@ func (rocketMQ) ways(w workload) []string {
 
 func (rocketMQ) warms() bool { return true }
 
-func (rocketMQ) install(ctx context.Context) error {
-	var packages []string
-	for program, debian := range rocketPrograms {
-		if installed(program, debian) != "" {
-			packages = append(packages, debian)
-		}
-	}
-	if len(packages) > 0 {
-		if err := aptInstall(ctx, packages...); err != nil {
-			return err
-		}
-	}
-	_, err := rocketClasspath(ctx)
-	return err
-}
-
-const rocketPOM = `<project xmlns="http://maven.apache.org/POM/4.0.0">
-  <modelVersion>4.0.0</modelVersion>
-  <groupId>peers</groupId><artifactId>peers</artifactId><version>1</version><packaging>pom</packaging>
-  <dependencies>
-    <dependency><groupId>org.apache.rocketmq</groupId><artifactId>rocketmq-proxy</artifactId><version>` + rocketVersion + `</version></dependency>
-    <dependency><groupId>org.apache.rocketmq</groupId><artifactId>rocketmq-namesrv</artifactId><version>` + rocketVersion + `</version></dependency>
-  </dependencies>
-</project>
-`
-
-// foundClasspath caches Maven's answer, which takes seconds.
-var foundClasspath struct {
-	sync.Mutex
-	value string
-}
-
-func rocketClasspath(ctx context.Context, flags ...string) (string, error) {
-	foundClasspath.Lock()
-	defer foundClasspath.Unlock()
-	if foundClasspath.value != "" {
-		return foundClasspath.value, nil
-	}
-	dir, err := os.MkdirTemp("", "leasemq-peers-maven-")
-	if err != nil {
-		return "", err
-	}
-	defer os.RemoveAll(dir)
-	pom, out := filepath.Join(dir, "pom.xml"), filepath.Join(dir, "classpath")
-	if err := os.WriteFile(pom, []byte(rocketPOM), 0o600); err != nil {
-		return "", err
-	}
-	flags = append(flags, "--batch-mode", "--quiet", "--file", pom, "dependency:build-classpath", "-Dmdep.outputFile="+out)
-	if err := command(ctx, "mvn", flags...); err != nil {
-		return "", err
-	}
-	b, err := os.ReadFile(out)
-	foundClasspath.value = strings.TrimSpace(string(b))
-	return foundClasspath.value, err
-}
+func (rocketMQ) install(ctx context.Context) error { return rocketLibraries.install(ctx) }
 
 // RocketMQ's processes listen at these addresses, in their own network namespace.
 const (
@@ -158,7 +94,7 @@ var rocketJVM = []string{
 
 // start runs the name server, and then the broker and the proxy in one process ("local mode").
 func (rocketMQ) start(ctx context.Context, dir string, flushed bool) (_ broker, err error) {
-	classpath, err := rocketClasspath(ctx, "--offline")
+	classpath, err := rocketLibraries.classpath(ctx, "--offline")
 	if err != nil {
 		return nil, err
 	}

@@ -25,7 +25,10 @@ type report struct {
 	Flags    map[string]string `json:"flags"`
 	Versions map[string]string `json:"versions"`
 	Skipped  map[string]string `json:"skipped,omitempty"`
-	Results  []*result         `json:"results"`
+	Results  []*result         `json:"results,omitempty"`
+	Leases   []leaseResult     `json:"leases,omitempty"`
+	// Stolen is the share of all CPU time that the host withheld during the measurements.
+	Stolen float64 `json:"cpu_stolen_percent"`
 }
 
 func median(values []float64) float64 {
@@ -166,10 +169,13 @@ func grouped(v float64) string {
 	return s
 }
 
+const stolenLine = "CPU time stolen by the host: %.1f%%\n"
+
 // text prints the report as aligned columns, or as Markdown tables.
 func (r *report) text(w io.Writer, markdown bool) {
 	m := r.Machine
 	fmt.Fprintf(w, "%s, %d cores, %s of memory; %s; %s; %s; commit %s\n", m.CPU, m.Cores, m.Memory, m.Kernel, m.Filesystem, m.Go, m.Commit)
+	fmt.Fprintf(w, stolenLine, r.Stolen)
 	for _, name := range sortedKeys(r.Versions) {
 		fmt.Fprintf(w, "%s: %s\n", name, r.Versions[name])
 	}
@@ -179,6 +185,14 @@ func (r *report) text(w io.Writer, markdown bool) {
 	fmt.Fprintln(w)
 	for _, name := range sortedKeys(r.Skipped) {
 		fmt.Fprintf(w, "skipped: %s: %s\n", name, r.Skipped[name])
+	}
+	if len(r.Leases) > 0 {
+		fmt.Fprintf(w, "Healthy workers had their acks answered at most %.2f s late.\n\n", largestOverrunS(r.Leases))
+		if markdown {
+			writeMarkdown(w, leaseRows(r.Leases))
+		} else {
+			writeColumns(w, leaseRows(r.Leases))
+		}
 	}
 	me := ours{}.name()
 	if _, ok := r.Versions[oursCluster{}.name()]; ok {

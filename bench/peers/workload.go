@@ -40,6 +40,7 @@ type metrics struct {
 	Max      float64 `json:"max_us,omitempty"`
 	FailOver float64 `json:"fail_over_ms,omitempty"`
 	Messages int64   `json:"messages"`
+	Stolen   float64 `json:"cpu_stolen_percent"`
 	// CPU time per message, if it is measured.
 	Client  float64 `json:"client_cpu_us,omitempty"`
 	Server  float64 `json:"server_cpu_us,omitempty"`
@@ -344,25 +345,30 @@ func (b *run) take(ctx context.Context, n int64) (cost, error) {
 	return cost{took: took}, err
 }
 
-// takeWith runs drain until it has received n messages, and returns the time until the last one. Any other count is an
-// error.
+// takeWith runs drain until it has received n messages. Any other count is an error. It returns the time from the first
+// message to the last, which omits the time that a consumer needs to join its group.
 func (b *run) takeWith(ctx context.Context, n int64, drain func(ctx context.Context, take func([]byte)) error) (time.Duration, error) {
 	patience, cancel := context.WithTimeout(ctx, catchUpPatience)
 	defer cancel()
 	taking, enough := context.WithCancel(patience)
 	defer enough()
+	var first sync.Once
+	var joined time.Duration
 	var ended atomic.Int64
 	began := time.Now()
 	take, taken := counted(n, func() {
 		ended.Store(int64(time.Since(began)))
 		enough()
 	})
-	err := drain(taking, take)
+	err := drain(taking, func(body []byte) {
+		first.Do(func() { joined = time.Since(began) })
+		take(body)
+	})
 	b.taken.Add(taken.Load())
 	if err == nil && taken.Load() != n {
 		err = fmt.Errorf("%d messages were taken of %d that were sent", taken.Load(), n)
 	}
-	return time.Duration(ended.Load()), err
+	return time.Duration(ended.Load()) - joined, err
 }
 
 func both(ctx context.Context, b *run) (metrics, error) {

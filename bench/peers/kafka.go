@@ -1,0 +1,288 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+const kafkaVersion = "4.4.0"
+
+var kafkaLibraries = mavenLibraries{artifacts: []string{
+	"org.apache.kafka:kafka_2.13:" + kafkaVersion, "org.slf4j:slf4j-simple:1.7.36",
+}}
+
+// kafka is Apache Kafka with share groups.
+type kafka struct {
+	warm   *kafkaServer // the server that all runs share; if it is nil, each run starts its own
+	tuning kafkaTuning
+}
+
+func (kafka) name() string    { return "Kafka" }
+func (kafka) missing() string { return kafkaLibraries.missing() }
+func (kafka) version() string { return "Kafka " + kafkaVersion + ", " + firstLine("java", "-version") }
+func (k kafka) warms() bool   { return k.warm == nil }
+
+func (kafka) install(ctx context.Context) error { return kafkaLibraries.install(ctx) }
+
+func (kafka) ways(w workload) []string { return []string{kafkaTuningFor(w).String()} }
+
+// kafkaTuning holds the settings that must suit the workload. The zero value means one partition and no linger.
+type kafkaTuning struct {
+	partitions int32
+	linger     time.Duration
+}
+
+func (t kafkaTuning) String() string {
+	return fmt.Sprintf("partitions %d, linger %v", t.partitions, t.linger)
+}
+
+// kafkaTuningFor returns the fastest settings that were found. Kafka appends and flushes each batch separately, so it
+// needs large batches, or else partitions that it can flush in parallel.
+func kafkaTuningFor(w workload) kafkaTuning {
+	switch {
+	case w.apart:
+		return kafkaTuning{32, 0}
+	case w.single || w.rate > 0:
+		return kafkaTuning{1, 0}
+	case w.callers > 0 && w.sends:
+		return kafkaTuning{1, time.Millisecond}
+	}
+	return kafkaTuning{1, 10 * time.Millisecond} // the defaults of the broker and the client
+}
+
+func (kafka) durability(flushed bool) string {
+	if flushed {
+		return "before the answer"
+	}
+	return "left to the kernel"
+}
+
+// warmKafka starts a server for all runs, and repeats the workloads on it for o.warmUp, so that the JVM has compiled
+// the code of each. The caller stops the server.
+func warmKafka(ctx context.Context, o *options, works []workload, dir string) (kafka, error) {
+	server, err := startKafka(ctx, dir)
+	if err != nil {
+		return kafka{}, err
+	}
+	k, brief := kafka{warm: server}, *o
+	brief.seconds, brief.flushed, brief.sustained, brief.laps = 2*time.Second, 2*time.Second, 2*time.Second, 1
+	for i, more := 0, until(time.Now().Add(o.warmUp)); more() && ctx.Err() == nil; i++ {
+		once(ctx, &brief, works[i%len(works)], k, &result{Way: "warm-up"}, dir)
+	}
+	return k, nil
+}
+
+// kafkaProperties configures one process as broker and controller. The lowered minimums let a group choose its
+// timeouts. The short delays free the files of a deleted topic before the next run begins.
+const kafkaProperties = `process.roles=broker,controller
+node.id=1
+listeners=PLAINTEXT://%[1]s,CONTROLLER://%[2]s
+controller.quorum.voters=1@%[2]s
+controller.listener.names=CONTROLLER
+log.dirs=%[3]s
+auto.create.topics.enable=false
+offsets.topic.replication.factor=1
+offsets.topic.num.partitions=1
+share.coordinator.state.topic.replication.factor=1
+share.coordinator.state.topic.min.isr=1
+share.coordinator.state.topic.num.partitions=1
+group.share.assignment.interval.ms=0
+group.share.partition.max.record.locks=10000
+group.share.max.partition.max.record.locks=10000
+group.share.min.record.lock.duration.ms=1000
+group.share.min.session.timeout.ms=1000
+group.share.min.heartbeat.interval.ms=100
+socket.send.buffer.bytes=-1
+socket.receive.buffer.bytes=-1
+log.initial.task.delay.ms=100
+log.segment.delete.delay.ms=100
+`
+
+// kafkaJVM has the heap and the performance options of Kafka's start scripts.
+var kafkaJVM = []string{
+	"-server", "-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35",
+	"-XX:+ExplicitGCInvokesConcurrent", "-XX:MaxInlineLevel=15", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+}
+
+type kafkaServer struct {
+	*process
+	addr, logDir string
+}
+
+func startKafka(ctx context.Context, dir string) (*kafkaServer, error) {
+	classpath, err := kafkaLibraries.classpath(ctx, "--offline")
+	if err != nil {
+		return nil, err
+	}
+	addrs, err := freeAddrs(2)
+	if err != nil {
+		return nil, err
+	}
+	file, logDir := filepath.Join(dir, "kafka.properties"), filepath.Join(dir, "kafka")
+	if err := os.WriteFile(file, fmt.Appendf(nil, kafkaProperties, addrs[0], addrs[1], logDir), 0o600); err != nil {
+		return nil, err
+	}
+	classpathFile := filepath.Join(dir, "kafka.classpath") // keeps the printed command short
+	if err := os.WriteFile(classpathFile, fmt.Appendf(nil, "-cp %q", classpath), 0o600); err != nil {
+		return nil, err
+	}
+	err = command(ctx, "java", "-XX:TieredStopAtLevel=1", "@"+classpathFile,
+		"kafka.tools.StorageTool", "format", "--cluster-id", "bGVhc2VtcS1wZWVycy0wMQ", "--config", file)
+	if err != nil {
+		return nil, err
+	}
+	args := slices.Concat(kafkaJVM, []string{"@" + classpathFile, "kafka.Kafka", file})
+	p, err := launch(ctx, addrs[0], nil, "java", args...)
+	if err != nil {
+		return nil, err
+	}
+	return &kafkaServer{p, addrs[0], logDir}, nil
+}
+
+// kafkaRunning is one run on a server. Because runs can share a server, each has a topic and a group with a unique
+// name, which replaces the name of the queue.
+type kafkaRunning struct {
+	*kafkaServer
+	kafkaTuning
+	admin           *kgo.Client
+	topic           string
+	flushed, shared bool
+}
+
+func (k kafka) start(ctx context.Context, dir string, flushed bool) (_ broker, err error) {
+	r := &kafkaRunning{kafkaServer: k.warm, topic: rand.Text()[:8], flushed: flushed, shared: k.warm != nil}
+	r.kafkaTuning = kafkaTuning{max(k.tuning.partitions, 1), k.tuning.linger}
+	if !r.shared {
+		if r.kafkaServer, err = startKafka(ctx, dir); err != nil {
+			return nil, err
+		}
+	}
+	r.admin, err = kgo.NewClient(kgo.SeedBrokers(r.addr), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	if err != nil {
+		return nil, errors.Join(err, r.kill())
+	}
+	return r, nil
+}
+
+// stop ends the server. On a shared server, it deletes the topic instead, and waits until its files are gone.
+func (r *kafkaRunning) stop() error {
+	defer r.admin.Close()
+	if !r.shared {
+		return r.kill()
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), stopPatience)
+	defer cancel()
+	request := kmsg.NewPtrDeleteTopicsRequest()
+	request.Topics = []kmsg.DeleteTopicsRequestTopic{{Topic: &r.topic}}
+	if _, err := request.RequestWith(ctx, r.admin); err != nil {
+		return err
+	}
+	ofTopic := func(e os.DirEntry) bool { return strings.HasPrefix(e.Name(), r.topic) }
+	for {
+		if entries, err := os.ReadDir(r.logDir); err != nil || !slices.ContainsFunc(entries, ofTopic) {
+			return err
+		}
+		if err := sleep(ctx, 20*time.Millisecond); err != nil {
+			return fmt.Errorf("kafka: the files of topic %s were not deleted: %w", r.topic, err)
+		}
+	}
+}
+
+// prepare sets the flush policy, which also covers the log of acks, and creates the topic and the group. It passes one
+// message through each partition, because Kafka creates its internal topics and the group's state on first use.
+func (r *kafkaRunning) prepare(ctx context.Context, queue string) error {
+	flushAfter := int64(math.MaxInt64)
+	if r.flushed {
+		flushAfter = 1
+	}
+	err := errors.Join(
+		r.configure(ctx, kmsg.ConfigResourceTypeBroker, "", map[string]any{"log.flush.interval.messages": flushAfter}),
+		r.configure(ctx, kmsg.ConfigResourceTypeGroupConfig, r.topic, map[string]any{
+			"share.auto.offset.reset":     "earliest",
+			"share.heartbeat.interval.ms": 200, // a member learns its partitions from a heartbeat
+		}),
+		r.createTopic(ctx))
+	if err != nil {
+		return err
+	}
+	c, err := r.ownClient(ctx, queue)
+	if err != nil {
+		return err
+	}
+	defer c.close()
+	for partition := range r.partitions {
+		if err := r.admin.ProduceSync(ctx, &kgo.Record{Topic: r.topic, Partition: partition}).FirstErr(); err != nil {
+			return err
+		}
+	}
+	waiting, arrived := context.WithCancel(ctx)
+	defer arrived()
+	take, _ := counted(int64(r.partitions), arrived)
+	return errors.Join(c.work(waiting, 1, take), ctx.Err())
+}
+
+func (r *kafkaRunning) createTopic(ctx context.Context) error {
+	request := kmsg.NewPtrCreateTopicsRequest()
+	request.Topics = []kmsg.CreateTopicsRequestTopic{
+		{Topic: r.topic, NumPartitions: r.partitions, ReplicationFactor: 1},
+	}
+	answer, err := request.RequestWith(ctx, r.admin)
+	if err != nil {
+		return err
+	}
+	return kafkaError(answer.Topics[0].ErrorCode, answer.Topics[0].ErrorMessage)
+}
+
+func (r *kafkaRunning) configure(ctx context.Context, kind kmsg.ConfigResourceType, name string,
+	settings map[string]any) error {
+	resource := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kind, ResourceName: name}
+	for key, value := range settings {
+		resource.Configs = append(resource.Configs,
+			kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: key, Value: new(fmt.Sprint(value))})
+	}
+	request := kmsg.NewPtrIncrementalAlterConfigsRequest()
+	request.Resources = append(request.Resources, resource)
+	answer, err := request.RequestWith(ctx, r.admin)
+	if err != nil {
+		return err
+	}
+	return kafkaError(answer.Resources[0].ErrorCode, answer.Resources[0].ErrorMessage)
+}
+
+// left returns the group's lag.
+func (r *kafkaRunning) left(ctx context.Context, _ string) (n int64, ok bool, err error) {
+	request := kmsg.NewPtrDescribeShareGroupOffsetsRequest()
+	request.Groups = []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: r.topic}}
+	answer, err := request.RequestWith(ctx, r.admin)
+	if err != nil {
+		return 0, true, err
+	}
+	group := answer.Groups[0]
+	err = kafkaError(group.ErrorCode, group.ErrorMessage)
+	for _, topic := range group.Topics {
+		for _, p := range topic.Partitions {
+			n, err = n+p.Lag, errors.Join(err, kafkaError(p.ErrorCode, p.ErrorMessage))
+		}
+	}
+	return n, true, err
+}
+
+func kafkaError(code int16, message *string) error {
+	err := kerr.ErrorForCode(code)
+	if err != nil && message != nil {
+		return fmt.Errorf("%w (%s)", err, *message)
+	}
+	return err
+}
