@@ -233,3 +233,22 @@ func TestConsumerWhoseRequestsWaitBehindItsSendsKeepsItsJobs(t *testing.T) {
 		g.wantAcked(1)
 	})
 }
+
+func TestOnlyTheFirstHeartbeatOfAGroupStartsARebalance(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		c := g.classicClient()
+		for _, want := range []int{remoting.Rebalance, noResponse} {
+			w.wantSuccess(c.heartbeat())
+			w.wantResponse(c.await(c.requests, time.Second), want, "")
+		}
+	})
+}
+
+func TestGroupThatCutsRetriesShortIsLogged(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		w.createGroup(func(o *client.GroupOptions) { o.MaxFailures = 1 })
+		q, job := g.runningJob()
+		w.wantSuccess(q.c.sendBack(job, 0, 20))
+		g.wantLog("leasemq group update billing --max-failures 21")
+	})
+}

@@ -43,12 +43,14 @@ func TestClassicMessageReachesBothProtocolsDecompressed(t *testing.T) {
 		writer := zlib.NewWriter(&compressed)
 		io.WriteString(writer, body)
 		w.check(writer.Close())
-		w.wantSuccess(q.c.trySend(compressed.String(), "TAGS=paid,KEYS=k1 k2,city=北京",
+		w.wantSuccess(q.c.trySend(compressed.String(), "TAGS=paid,KEYS=k1 k2,DELAY=1,city=北京",
 			"sysFlag", remoting.Compressed, "flag", -7))
 
-		job := q.wantJob(body, time.Second)
+		job := q.wantJob(body, 2*time.Second)
 		maps.DeleteFunc(job.properties, func(name, _ string) bool { return strings.HasPrefix(name, "leasemq-") })
-		want := map[string]string{"UNIQ_KEY": "ID1", "TAGS": "paid", "KEYS": "k1 k2", "city": "北京", "TRACE_ON": "false"}
+		want := map[string]string{
+			"UNIQ_KEY": "ID1", "DELAY": "1", "TAGS": "paid", "KEYS": "k1 k2", "city": "北京", "TRACE_ON": "false",
+		}
 		if !maps.Equal(job.properties, want) || job.Flag != -7 {
 			w.Errorf("the classic consumer got the flag %d and %q", job.Flag, job.properties)
 		}
@@ -64,7 +66,8 @@ func TestClassicDelays(t *testing.T) {
 	inWorld(t, func(w *world, g *testGateway) {
 		q := g.classicQueue()
 		exact := fmt.Sprint("TIMER_DELIVER_MS=", time.Now().Add(5*time.Second).UnixMilli())
-		for _, delay := range []string{exact, "DELAY=2", "DELAY=0,TIMER_DELAY_SEC=5", "TIMER_DELAY_MS=5000"} {
+		hosted := fmt.Sprint("__STARTDELIVERTIME=", time.Now().Add(10*time.Second).UnixMilli())
+		for _, delay := range []string{exact, hosted, "DELAY=2", "DELAY=0,TIMER_DELAY_SEC=5", "TIMER_DELAY_MS=5000"} {
 			w.wantSuccess(q.c.trySend(delay, delay))
 			q.wantNothing(4900 * time.Millisecond)
 			q.finish(q.wantJob(delay, 200*time.Millisecond))
@@ -136,7 +139,7 @@ func TestTracesAreTurnedOffAndDiscarded(t *testing.T) {
 }
 
 func (c *classicClient) prepare(body string) *remoting.Frame {
-	return c.w.wantSuccess(c.trySend(body, "TRAN_MSG=true,PGROUP=shop", "sysFlag", remoting.Prepared))
+	return c.w.wantSuccess(c.trySend(body, "TRAN_MSG=true,PGROUP=shop"))
 }
 
 func (c *classicClient) decide(about *remoting.Frame, decision int) {
@@ -197,5 +200,18 @@ func TestQueuesOfDifferentTopicsDoNotBlockEachOther(t *testing.T) {
 		request := receiveRequest(time.Hour, time.Second)
 		request.Queue.Topic = named("mail")
 		w.wantBodies(g.client("a").receiveBy(request), "letter")
+	})
+}
+
+func TestForwardedMessageOfATransactionOpensNoNewOne(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		q := g.classicQueue()
+		q.c.decide(q.c.prepare("committed"), remoting.Commit)
+		job := q.wantJob("committed", time.Second)
+		if q.finish(job); job.properties["TRAN_MSG"] != "true" {
+			w.Errorf("the properties %q do not mark a transaction", job.properties)
+		}
+		w.wantSuccess(q.c.trySend("forwarded", string(remoting.AppendProperties(nil, job.properties))))
+		q.wantJob("forwarded", time.Second)
 	})
 }

@@ -24,6 +24,7 @@ const (
 	propertyDelaySeconds  = "TIMER_DELAY_SEC"
 	propertyDelayMs       = "TIMER_DELAY_MS"
 	propertyDeliverAt     = "TIMER_DELIVER_MS"
+	propertyStartAt       = "__STARTDELIVERTIME" // the name that hosted services use
 	propertyPrepared      = "TRAN_MSG"
 	propertyProducerGroup = "PGROUP"
 	propertyTransaction   = "__transactionId__"
@@ -37,7 +38,7 @@ const (
 
 // systemProperties control the clients or RocketMQ's broker. They are neither stored nor taken from a stored message.
 var systemProperties = []string{
-	propertyID, propertyTag, propertyKeys, propertyDelayLevel, propertyDelaySeconds, propertyDelayMs, propertyDeliverAt,
+	propertyID, propertyTag, propertyKeys, propertyDelaySeconds, propertyDelayMs,
 	propertyPrepared, propertyProducerGroup, propertyTracing, propertyOffset,
 	"WAIT", "MIN_OFFSET", "MAX_OFFSET", "CONSUME_START_TIME", "RETRY_TOPIC", propertyTransaction,
 }
@@ -68,6 +69,10 @@ func parseMessage(sent remoting.Sent) (*bridge.Message, error) {
 		ID: properties[propertyID], Tag: properties[propertyTag], Properties: properties, Body: sent.Body, Flag: sent.Flag,
 		Keys: strings.FieldsFunc(properties[propertyKeys], func(r rune) bool { return r == ' ' }),
 	}
+	// A consumer that forwards a committed message sends propertyPrepared too, but no producer group.
+	if properties[propertyPrepared] == "true" && properties[propertyProducerGroup] != "" {
+		m.Transactional, m.ProducerGroup = true, properties[propertyProducerGroup]
+	}
 	err = setDelay(m)
 	deleteSystemProperties(properties)
 	return m, err
@@ -75,7 +80,9 @@ func parseMessage(sent remoting.Sent) (*bridge.Message, error) {
 
 // setDelay applies the first of the properties that delay a message.
 func setDelay(m *bridge.Message) error {
-	for _, name := range []string{propertyDelayLevel, propertyDelaySeconds, propertyDelayMs, propertyDeliverAt} {
+	for _, name := range []string{
+		propertyDelayLevel, propertyDelaySeconds, propertyDelayMs, propertyDeliverAt, propertyStartAt,
+	} {
 		text, ok := m.Properties[name]
 		if !ok {
 			continue
@@ -92,7 +99,7 @@ func setDelay(m *bridge.Message) error {
 			m.Delay = time.Duration(n) * time.Second
 		case name == propertyDelayMs && n <= longestMs:
 			m.Delay = time.Duration(n) * time.Millisecond
-		case name == propertyDeliverAt:
+		case name == propertyDeliverAt || name == propertyStartAt:
 			m.DeliverAt = time.UnixMilli(n)
 		default:
 			return bridge.ErrDeliveryTime
@@ -110,6 +117,9 @@ func toClient(m *bridge.Message) *remoting.Delivered {
 	properties[propertyKeys], properties[propertyTracing] = strings.Join(m.Keys, " "), "false"
 	if m.OrderKey != "" && !m.HasQueueKey() {
 		properties[propertyOrderKey] = m.OrderKey
+	}
+	if m.Transactional { // makes the client fill in the transaction id
+		properties[propertyPrepared] = "true"
 	}
 	host, _ := netip.ParseAddrPort(m.BornHost)
 	return &remoting.Delivered{

@@ -178,9 +178,12 @@ func (r *request) heartbeat() (refusal error) {
 		r.noteProducer(data.GroupName)
 	}
 	for _, data := range beat.ConsumerDataSet {
+		isNew := p.declared(data.GroupName).topics == nil
 		set := func(d *declaration) { d.set(data.ConsumeType, data.MessageModel, data.SubscriptionDataSet) }
 		if err := p.declare(data.GroupName, set); err != nil {
 			refusal = r.refuseConsumer(data.GroupName, "", err)
+		} else if isNew && !r.FromGo { // a Java client can skip its first rebalance, and would start 20 s late
+			r.conn.requestRebalance(data.GroupName)
 		}
 	}
 	if refusal != nil {
@@ -251,10 +254,13 @@ func (r *request) resetGoClient() {
 		return
 	}
 	p.resetAt = time.Now()
-	fields := remoting.Fields{{"consumerGroup", r.Fields.Get("consumerGroup")}}
-	rebalance := func() { r.conn.write(&remoting.Frame{Code: remoting.Rebalance, OneWay: true, Fields: fields}) }
-	rebalance()
-	time.AfterFunc(resetDuration, rebalance)
+	group := r.Fields.Get("consumerGroup")
+	r.conn.requestRebalance(group)
+	time.AfterFunc(resetDuration, func() { r.conn.requestRebalance(group) })
+}
+
+func (c *conn) requestRebalance(group string) {
+	c.write(&remoting.Frame{Code: remoting.Rebalance, OneWay: true, Fields: remoting.Fields{{"consumerGroup", group}}})
 }
 
 // lock grants every lock, because the queues are private. Only an orderly listener asks for one.

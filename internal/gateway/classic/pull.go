@@ -2,6 +2,7 @@ package classic
 
 import (
 	"cmp"
+	"fmt"
 	"math"
 	"slices"
 	"strconv"
@@ -210,6 +211,11 @@ func (r *request) failJob(group string, offset, level int64, limitField string) 
 	decide := func(d *client.Delivery) client.Change {
 		if level < 0 || limited && int64(d.Failures) >= maxRetries {
 			return client.Change{Delivery: d, Cause: client.CauseReject, Reason: "a RocketMQ consumer gave up"}
+		}
+		rules := r.upstream.LastRules(group)
+		if limited && d.Failures+1 == int(rules.MaxFailures) && rules.MaxFailures != math.MaxUint8 {
+			r.conn.g.Log.Warn("the group allows fewer retries than the consumer's maxReconsumeTimes", "group", group,
+				"fix", fmt.Sprintf("leasemq group update %s --max-failures %d", group, min(maxRetries+1, math.MaxUint8-1)))
 		}
 		return client.Change{
 			Delivery: d, Cause: client.CauseFailed, Invisible: delayOfLevel(level),

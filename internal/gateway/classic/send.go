@@ -23,7 +23,7 @@ import (
 const connectTimeout = 2500 * time.Millisecond
 
 var shortSendFields = map[string]string{
-	"producerGroup": "a", "topic": "b", "queueId": "e", "sysFlag": "f", "bornTimestamp": "g", "flag": "h",
+	"topic": "b", "queueId": "e", "sysFlag": "f", "bornTimestamp": "g", "flag": "h",
 	"properties": "i", "maxReconsumeTimes": "l", "batch": "m",
 }
 
@@ -143,13 +143,11 @@ func (r *request) parseSend() ([]*bridge.Message, error) {
 			return nil, err
 		}
 		messages[i].BornAt, messages[i].BornHost = bornAt, r.conn.from
-	}
-	if systemFlag&remoting.Prepared != 0 {
-		m := messages[0]
-		m.Transactional, m.ProducerGroup = true, r.Fields.Get(r.sendField("producerGroup"))
-		if len(messages) > 1 || m.ProducerGroup == "" {
-			return nil, bridge.Refuse(bridge.BadTransaction, "a transaction must have one message and a producer group")
+		if messages[i].Transactional && len(sent) > 1 {
+			return nil, bridge.Refuse(bridge.BadTransaction, "a batch cannot contain a transaction")
 		}
+	}
+	if m := messages[0]; m.Transactional {
 		r.noteProducer(m.ProducerGroup)
 	}
 	return messages, nil

@@ -53,7 +53,7 @@ func (p producer) Knows(m *bridge.Message) (knows, sent bool) {
 
 func (p producer) Ask(_ context.Context, m *bridge.Message, id client.DelayedID) bool {
 	out := toClient(m)
-	out.Properties[propertyPrepared], out.Properties[propertyProducerGroup] = "true", p.group
+	out.Properties[propertyProducerGroup] = p.group
 	transaction := transactionID(out.Topic, id)
 	out.Properties[propertyTransaction] = transaction // the Go client loses the field of the header
 	body, err := out.Append(nil)

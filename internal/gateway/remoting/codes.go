@@ -47,7 +47,6 @@ const (
 // The values in the system flag of a send. Commit and RollBack are the decisions of EndTransaction.
 const (
 	Compressed = 1
-	Prepared   = 4
 	Commit     = 8
 	RollBack   = 12
 
