@@ -9,10 +9,13 @@ const (
 	// gatherFrom is the number of unanswered requests that suggests that many goroutines are making calls.
 	gatherFrom = 4
 	// Each request that is written after a yield pays for yieldPerRequest of yielding.
-	yieldPerRequest = 250 * time.Microsecond
-	// maxYieldCredit covers a few time slices of the operating system, and maxYieldDebt the first yields.
-	maxYieldCredit, maxYieldDebt = 30 * time.Millisecond, 2 * time.Millisecond
-	// A yield that exceeds the credit stops the yielding for yieldPauseFactor times its duration.
+	yieldPerRequest = 100 * time.Microsecond
+	// maxYieldCredit covers a few time slices in which the operating system runs other processes, but not two of
+	// the time slices that Go gives to CPU-bound goroutines.
+	maxYieldCredit = 15 * time.Millisecond
+	// A yield that exceeds the credit by more than maxYieldDebt stops the yielding for yieldPauseFactor times its
+	// duration.
+	maxYieldDebt     = 2 * time.Millisecond
 	yieldPauseFactor = 100
 )
 

@@ -12,15 +12,14 @@ func TestYieldsPauseOnlyIfTheyGatherTooLittle(t *testing.T) {
 		requests int
 	}
 	busyCallers := slices.Repeat([]yield{{100 * time.Microsecond, 20}}, 1000)
-	behindHandlers := yield{20 * time.Millisecond, 2}
 	for name, c := range map[string]struct {
 		yields    []yield
 		wantPause time.Duration
 	}{
-		"slow yields with many requests":   {slices.Repeat([]yield{{5 * time.Millisecond, 60}}, 1000), 0},
-		"one preemption among quick ones":  {slices.Concat(busyCallers, []yield{{10 * time.Millisecond, 0}}), 0},
-		"CPU-bound handlers":               {[]yield{behindHandlers}, 2 * time.Second},
-		"CPU-bound handlers after callers": {slices.Concat(busyCallers, []yield{behindHandlers, behindHandlers}), 2 * time.Second},
+		"slow yields with many requests":  {slices.Repeat([]yield{{5 * time.Millisecond, 60}}, 1000), 0},
+		"one preemption among quick ones": {slices.Concat(busyCallers, []yield{{10 * time.Millisecond, 0}}), 0},
+		"CPU-bound handlers":              {[]yield{{20 * time.Millisecond, 2}}, 2 * time.Second},
+		"CPU-bound handlers and callers":  {slices.Concat(busyCallers, []yield{{20 * time.Millisecond, 250}}), 2 * time.Second},
 	} {
 		var b yieldBudget
 		now := time.Unix(1, 0)
