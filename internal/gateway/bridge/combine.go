@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // Send is like client.Producer.SendBatch. Single messages of concurrent callers may share a request.
@@ -28,14 +30,19 @@ func (u *Upstream) Ack(ctx context.Context, s *client.Session, entries []client.
 	return u.acks.do(ctx, s, entries, ack, func(r *client.SettleResult) *error { return &r.Err })
 }
 
-// laneRequests is how many requests of a lane may be in flight. Only further calls wait, so a light load has no delay.
-const laneRequests = 2
+const (
+	// laneRequests is how many requests of a lane may be in flight before further calls wait to share the next one.
+	laneRequests = 2
+	// sharePatience is how long calls wait for that.
+	sharePatience = 100 * time.Millisecond
+)
 
 // combiner lets concurrent calls with the same key, which form a lane, share requests to the broker. RocketMQ clients
 // send and ack singly, and a request costs the gateway and the broker much more than one of its entries.
 //
-// A caller gets the result that it would get alone. It repeats an entry that was refused in a shared request, and a
-// shared request runs until its last caller has left. The zero value is ready for use.
+// Callers must not affect each other. So a shared request runs until its last caller has left, and a refused entry
+// is repeated alone. A shared request starts only after a prompt success: while the broker is unreachable, each
+// caller must learn the cause, and withdraw its entry when it leaves. The zero value is ready for use.
 type combiner[K comparable, Entry, Result any] struct {
 	mu    sync.Mutex
 	lanes map[K]*lane[Entry, Result] // only those with requests in flight
@@ -43,15 +50,17 @@ type combiner[K comparable, Entry, Result any] struct {
 
 type lane[Entry, Result any] struct {
 	request  func(context.Context, []Entry) []Result
+	errorOf  func(*Result) *error
 	inFlight int
-	next     *sharedRequest[Entry, Result] // starts when a request ends; may be nil
+	next     *sharedRequest[Entry, Result] // may be nil
 }
 
 type sharedRequest[Entry, Result any] struct {
-	calls   []*sharedCall[Entry, Result]
-	waiting int                // the callers that have not left since the start
-	cancel  context.CancelFunc // nil before the start
-	done    chan struct{}
+	calls    []*sharedCall[Entry, Result]
+	patience *time.Timer
+	waiting  int                // the callers that have not left since the start
+	cancel   context.CancelFunc // nil unless the request has started
+	done     chan struct{}      // closed when the request has ended, or will not start
 }
 
 type sharedCall[Entry, Result any] struct {
@@ -66,31 +75,39 @@ func (c *combiner[K, Entry, Result]) do(ctx context.Context, key K, entries []En
 		return request(ctx, entries)
 	}
 	call := &sharedCall[Entry, Result]{entry: entries[0]}
-	shared := c.join(key, call, request)
+	shared := c.join(key, call, lane[Entry, Result]{request: request, errorOf: errorOf})
 	if shared == nil {
-		defer c.startNext(key)
-		return request(ctx, entries)
+		results := request(ctx, entries)
+		c.startNext(key, results)
+		return results
 	}
 	select {
 	case <-shared.done:
-		if _, refused := errors.AsType[*client.StatusError](*errorOf(&call.result)); refused {
+		if shared.cancel == nil || maySucceedAlone(*errorOf(&call.result)) {
 			return request(ctx, entries)
 		}
 		return []Result{call.result}
 	case <-ctx.Done():
-		if started := c.leave(shared, call); !started {
-			return request(ctx, entries) // fails at once, and says whether the broker is unreachable
+		results, err := make([]Result, 1), ctx.Err()
+		if started := c.leave(shared, call); started {
+			err = fmt.Errorf("%w: %w", client.ErrOutcomeUnknown, err)
 		}
-		results := make([]Result, 1)
-		*errorOf(&results[0]) = fmt.Errorf("%w: %w", client.ErrOutcomeUnknown, ctx.Err())
+		*errorOf(&results[0]) = err
 		return results
 	}
 }
 
-// join adds a call to the next request of its lane. If it returns nil instead, the caller must make a request of its
-// own, and then call startNext.
+// maySucceedAlone reports whether err is a refusal that other entries of the request may have caused.
+func maySucceedAlone(err error) bool {
+	refusal, ok := errors.AsType[*client.StatusError](err)
+	return ok && !errors.Is(err, client.ErrOutcomeUnknown) && refusal.Status != protocol.Stale &&
+		refusal.Status != protocol.AlreadySettled && refusal.Status != protocol.InvalidReceipt
+}
+
+// join adds a call to the next request of its lane, which begins as empty if it is new. If join returns nil instead,
+// the caller must make a request of its own, and then call startNext.
 func (c *combiner[K, Entry, Result]) join(key K, call *sharedCall[Entry, Result],
-	request func(context.Context, []Entry) []Result) *sharedRequest[Entry, Result] {
+	empty lane[Entry, Result]) *sharedRequest[Entry, Result] {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.lanes == nil {
@@ -98,7 +115,7 @@ func (c *combiner[K, Entry, Result]) join(key K, call *sharedCall[Entry, Result]
 	}
 	l := c.lanes[key]
 	if l == nil {
-		l = &lane[Entry, Result]{request: request}
+		l = new(empty)
 		c.lanes[key] = l
 	}
 	if l.inFlight < laneRequests {
@@ -106,7 +123,15 @@ func (c *combiner[K, Entry, Result]) join(key K, call *sharedCall[Entry, Result]
 		return nil
 	}
 	if l.next == nil {
-		l.next = &sharedRequest[Entry, Result]{done: make(chan struct{})}
+		r := &sharedRequest[Entry, Result]{done: make(chan struct{})}
+		l.next, r.patience = r, time.AfterFunc(sharePatience, func() {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			if l.next == r {
+				l.next = nil
+				close(r.done)
+			}
+		})
 	}
 	l.next.calls = append(l.next.calls, call)
 	return l.next
@@ -127,30 +152,37 @@ func (c *combiner[K, Entry, Result]) leave(r *sharedRequest[Entry, Result], call
 	return true
 }
 
-// startNext gives the place of a request that has ended to the waiting calls of its lane.
-func (c *combiner[K, Entry, Result]) startNext(key K) {
+// startNext gives the place of a request that has ended with some results to the waiting calls of its lane.
+func (c *combiner[K, Entry, Result]) startNext(key K, results []Result) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	l := c.lanes[key]
-	r := l.next
-	if r == nil || len(r.calls) == 0 {
-		if l.inFlight--; l.inFlight == 0 {
-			delete(c.lanes, key)
+	if r := l.next; r != nil {
+		l.next = nil
+		r.patience.Stop()
+		if len(r.calls) > 0 && *l.errorOf(&results[0]) == nil {
+			ctx, cancel := context.WithCancel(context.Background())
+			r.cancel, r.waiting = cancel, len(r.calls)
+			go func() { c.startNext(key, r.run(ctx, l.request)) }()
+			return
 		}
-		return
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	l.next, r.cancel, r.waiting = nil, cancel, len(r.calls)
-	go func() {
-		defer cancel()
-		entries := make([]Entry, len(r.calls))
-		for i, call := range r.calls {
-			entries[i] = call.entry
-		}
-		for i, result := range l.request(ctx, entries) {
-			r.calls[i].result = result
-		}
-		c.startNext(key)
 		close(r.done)
-	}()
+	}
+	if l.inFlight--; l.inFlight == 0 {
+		delete(c.lanes, key)
+	}
+}
+
+func (r *sharedRequest[Entry, Result]) run(ctx context.Context, request func(context.Context, []Entry) []Result) []Result {
+	defer r.cancel()
+	defer close(r.done)
+	entries := make([]Entry, len(r.calls))
+	for i, call := range r.calls {
+		entries[i] = call.entry
+	}
+	results := request(ctx, entries)
+	for i, result := range results {
+		r.calls[i].result = result
+	}
+	return results
 }

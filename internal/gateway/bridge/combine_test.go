@@ -106,6 +106,22 @@ func TestAnEntryThatIsRefusedInASharedRequestIsRepeatedAlone(t *testing.T) {
 	})
 }
 
+func TestCallsShareNoRequestDuringAnOutage(t *testing.T) {
+	testCombiner(t, func(r *combinerRig) {
+		for _, firstFails := range []bool{false, true} {
+			x, y := r.call(r.t.Context(), "a", "own"), r.call(r.t.Context(), "a", "own")
+			if firstFails {
+				r.first[0].results <- []error{client.ErrNotConnected}
+			}
+			for range 2 {
+				r.wantRequest("own").results <- []error{client.ErrNotConnected}
+			}
+			r.wantResult(x, client.ErrNotConnected)
+			r.wantResult(y, client.ErrNotConnected)
+		}
+	})
+}
+
 func TestASharedRequestRunsUntilItsLastCallerHasLeft(t *testing.T) {
 	testCombiner(t, func(r *combinerRig) {
 		call := func(entry string) (leave func(want error)) {
