@@ -2,6 +2,7 @@
 
 import json
 import os
+import shlex
 import shutil
 import subprocess
 import sys
@@ -51,10 +52,33 @@ def test_the_page_on_tasks(tmp_path):
     ):
         try:
             assert run([sys.executable, "-c", caller], cwd=tmp_path, env=broker.env) == "7.00\n"
-            curl = code_blocks("docs/tasks.md", "sh")[0].replace("127.0.0.1:7653", api_address(broker))
+            curl = code_blocks("docs/tasks.md", "sh")[1].replace("127.0.0.1:7653", api_address(broker))
             assert run(["sh", "-ec", curl], env={"PATH": os.environ["PATH"]}) == '{"total":"3.50"}'
         finally:
             worker.terminate()
+
+
+@long
+def test_an_edit_restarts_the_worker_of_the_page_on_tasks(tmp_path):
+    shop = code_blocks("docs/tasks.md", "python")[0]
+    (tmp_path / "shop.py").write_text(shop)
+    watch = shlex.split(code_blocks("docs/tasks.md", "sh")[0])
+    path = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+    with (
+        Broker(timeout=PATIENCE) as broker,
+        subprocess.Popen(watch, cwd=tmp_path, env=broker.env | path) as watcher,
+        leasemq.Sender(broker.addr, timeout=PATIENCE) as sender,
+    ):
+
+        def total():
+            return sender.wait(sender.send("tasks", {"price": "3"}, tag="shop.bill"), timeout=PATIENCE).json()["total"]
+
+        try:
+            assert total() == "3"
+            (tmp_path / "shop.py").write_text(shop.replace("price * count", "2 * price * count"))
+            wait_for(lambda: total() == "6", "the edited task")
+        finally:
+            watcher.terminate()
 
 
 def test_the_page_on_steps(tmp_path):
