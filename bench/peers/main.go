@@ -42,6 +42,7 @@ type options struct {
 	gateway     bool
 	leases      bool
 	svg         string
+	classic     bool
 	program     string
 }
 
@@ -103,6 +104,7 @@ func flags() *options {
 	flag.BoolVar(&o.gateway, "gateway", false, "compare leasemq-gateway with RocketMQ, using the official Java client")
 	flag.BoolVar(&o.leases, "leases", false, "compare duplicate jobs, hand-over times and stale acks instead of rates")
 	flag.StringVar(&o.svg, "svg", "", "also draw the results as a chart in this file")
+	flag.BoolVar(&o.classic, "classic", false, "compare leasemq-gateway with RocketMQ, using the classic Java client")
 	flag.BoolVar(&o.cluster, "cluster", false,
 		"measure three nodes, beside NATS with three replicas (--peers nats) and three single brokers (--peers single)")
 	flag.StringVar(&o.program, "program", "", "the leasemq binary to measure (default: one is built from this repository)")
@@ -151,6 +153,9 @@ func measure(ctx context.Context, o *options) (err error) {
 	}
 	if o.gateway {
 		return compareGateway(ctx, o, root, dir)
+	}
+	if o.classic {
+		return compareClassic(ctx, o, root, dir)
 	}
 	single := ours{program: o.program}
 	if o.program == "" {
