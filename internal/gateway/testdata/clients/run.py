@@ -4,7 +4,8 @@ Usage: run.py DIR [LANGUAGE...], where DIR has the programs and the installed cl
 
 A program of checks gets the gateway's address, and exits with 0 if all checks pass. When it prints the line "restart",
 its gateway is killed and started again, and the program gets a line on its standard input. Its
-environment has FAULTY_ENDPOINT, the address of a FaultyProxy, and LONG=1 if it is to run the slow checks too.
+environment has FAULTY_ENDPOINT, the address of a FaultyProxy, and LONG=1 if it is to run the slow checks too. CLIENT is
+the name of its client, and GATEWAY_LOG the path of its gateway's log.
 """
 
 import contextlib
@@ -27,7 +28,9 @@ PASSWORD = "only for this test"
 PATIENCE_S = 600
 LONG = os.environ.get("LEASEMQ_LONG_TESTS", "")
 
-# Groups that are not named here are created by the gateway.
+GRPC_CLIENTS = {"java", "spring", "python", "node"}
+
+# The groups of each gRPC client. All other groups are created by the gateway.
 GROUPS = {
     "fifo": ["--ordered"],
     "push": ["--back-off", "fixed", "--back-off-min", "1s"],
@@ -71,21 +74,37 @@ def leasemq(*args: str | Path) -> None:
     subprocess.run([INSTALLED / "leasemq", *args], check=True, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
 
 
-def check_language(language: str, work: Path) -> bool:
+def create_groups_and_topics(language: str) -> None:
     for name, flags in GROUPS.items():
         # With this timeout, only the gateway can end a session in time.
         leasemq("group", "create", f"{language}-{name}", "--max-renewals", "-1", "--session-timeout", "5m", *flags)
     leasemq("topic", "create", f"{language}-priority", "--priorities", "--queues", "1")
+
+
+def check_language(language: str, work: Path) -> bool:
+    if language in GRPC_CLIENTS:
+        create_groups_and_topics(language)
     # Java uses TLS with the gateway's temporary certificate, Python verifies a real one, and Node.js uses plaintext.
-    flags: list[str | Path] = ["--keys", work / "keys", "--transaction-check", "5s"]
+    flags: list[str | Path] = ["--transaction-check", "5s"]
+    if language != "stream":
+        flags += ["--keys", work / "keys"]
     if language == "python":
         flags += ["--tls-cert", work / "broker.crt", "--tls-key", work / "broker.key", "--allow-plaintext"]
-    jvm = ["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", f"-Duser.home={work}"]
+    if language == "classic49":
+        flags += ["--tls-cert", work / "broker.crt", "--tls-key", work / "broker.key"]
+    java = ["java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", f"-Duser.home={work}/{language}"]
+    java += ["--add-opens=java.base/java.nio=ALL-UNNAMED", "-cp", f"{INSTALLED}/{language}/*"]  # 4.7.1 needs the access
     command = {
-        "java": ["java", *jvm, "-cp", f"{INSTALLED}/java/*", HERE / "Checks.java"],
-        "spring": ["java", *jvm, "-cp", f"{INSTALLED}/spring/*", HERE / "SpringChecks.java"],
+        "java": [*java, HERE / "Checks.java"],
+        "spring": [*java, HERE / "SpringChecks.java"],
         "python": [sys.executable, HERE / "checks.py"],
         "node": ["node", HERE / "checks.js"],
+        "classic47": [*java, HERE / "classic/Checks.java"],
+        "classic49": [*java, "-Dtls.enable=true", HERE / "classic/Checks.java"],
+        "classic53": [*java, "-Drocketmq.serialize.type=ROCKETMQ", HERE / "classic/Checks.java"],  # binary headers
+        "starter": [*java, HERE / "classic/StarterChecks.java"],
+        "stream": [*java, HERE / "classic/StreamChecks.java"],
+        "go": [INSTALLED / "go/checks", "-test.parallel=16"],
     }[language]
     env = os.environ | {
         "HOME": str(work),  # for the clients' logs
@@ -101,7 +120,7 @@ def check_language(language: str, work: Path) -> bool:
         stack.callback(gateway.kill)
         proxy = stack.enter_context(FaultyProxy(gateway.address))
         stack.callback(proxy.shutdown)
-        env["FAULTY_ENDPOINT"] = proxy.address
+        env.update(FAULTY_ENDPOINT=proxy.address, CLIENT=language, GATEWAY_LOG=str(gateway.log))
         checks = subprocess.Popen(
             [*command, gateway.address], env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         )

@@ -1,0 +1,19 @@
+<!-- The libraries of Checks.java and Service.java. .ci/gateway installs them, and chooses the version. -->
+<project xmlns="http://maven.apache.org/POM/4.0.0">
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>leasemq</groupId>
+  <artifactId>classic-checks</artifactId>
+  <version>1</version>
+  <dependencies>
+    <dependency>
+      <groupId>org.apache.rocketmq</groupId>
+      <artifactId>rocketmq-client</artifactId>
+      <version>${rocketmq}</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.rocketmq</groupId>
+      <artifactId>rocketmq-acl</artifactId>
+      <version>${rocketmq}</version>
+    </dependency>
+  </dependencies>
+</project>
