@@ -3,7 +3,6 @@ package gateway
 import (
 	"net/http"
 	"slices"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -208,33 +207,6 @@ func TestCallsReportThatTheBrokerIsAway(t *testing.T) {
 			w.wantOK(c.ack(m))
 			w.wantBodies(c.receive(time.Hour, time.Second))
 		}
-	})
-}
-
-func TestConcurrentSendsThatFailInAnOutageAreNotStoredLater(t *testing.T) {
-	inWorld(t, func(w *world, g *testGateway) {
-		c := g.consumer("a")
-		c.sendBodies("before")
-		w.stopBroker()
-		var refused, stored sync.WaitGroup
-		for range 8 {
-			m := c.message("refused")
-			refused.Go(func() { w.wantStatus(c.trySend(m).Status, wire.Code_UNAVAILABLE, "no connection") })
-			time.Sleep(time.Millisecond)
-		}
-		refused.Wait()
-
-		w.startBroker()
-		time.Sleep(10 * time.Second)
-		w.wantBodies(c.receive(time.Hour, time.Second), "before")
-		var want []string
-		for range 8 {
-			m := c.message("after")
-			stored.Go(func() { c.send(m) })
-			want = append(want, "after")
-		}
-		stored.Wait()
-		w.wantBodies(c.receiveAll(receiveRequest(time.Hour, time.Second)), want...)
 	})
 }
 

@@ -35,7 +35,6 @@ type Upstream struct {
 	dialing *semaphore.Weighted
 	conn    atomic.Pointer[Connection]
 	groups  sync.Map // of *cachedRules, by group name
-	acks    combiner[*client.Session, client.AckEntry, client.SettleResult]
 
 	filters       sync.Map // of *matchedFilter, by subscription
 	unordered     sync.Map // the groups for which WarnAboutOrder has written its line
@@ -48,7 +47,6 @@ type Upstream struct {
 type Connection struct {
 	*client.Client
 	Producer *client.Producer
-	sends    combiner[string, *client.Message, client.SendResult] // by topic
 }
 
 type cachedRules struct {
@@ -97,7 +95,7 @@ func (u *Upstream) Connect(ctx context.Context) (*Connection, error) {
 	}
 	// RocketMQ does not compress either, and a limit on the bytes of a pop then also limits the reply.
 	options := client.ProducerOptions{Create: u.b.Options.Create, Compression: client.CompressNone}
-	c := &Connection{Client: dialed, Producer: dialed.Producer(options)}
+	c := &Connection{dialed, dialed.Producer(options)}
 	u.conn.Store(c)
 	return c, nil
 }

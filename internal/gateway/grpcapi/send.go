@@ -41,7 +41,10 @@ func (g *Gateway) send(ctx context.Context, c caller, r *wire.SendRequest) (repl
 			return nil, err
 		}
 	}
-	results := conn.Send(ctx, topic, messages)
+	results, err := conn.Producer.SendBatch(ctx, topic, messages)
+	if len(results) != len(messages) {
+		return nil, err
+	}
 	c.resendWithoutPriority(ctx, conn, topic, messages, results)
 	answer := new(wire.SendReply)
 	for i, result := range results {

@@ -38,12 +38,9 @@ func (g *Gateway) ack(ctx context.Context, c caller, r *wire.AckRequest) (reply,
 			entries[j].Receipt = handles[i].receipt
 		}
 		var results []client.SettleResult
-		err := g.withSession(ctx, c, group, id, func(s *client.Session) error {
-			results = c.Ack(ctx, s, entries)
-			for _, result := range results {
-				if result.Err != nil && s.Err() != nil {
-					return result.Err
-				}
+		err := g.withSession(ctx, c, group, id, func(s *client.Session) (err error) {
+			if results, err = s.AckReceipts(ctx, entries); s.Err() != nil {
+				return err
 			}
 			return nil // each entry has its own result
 		})
