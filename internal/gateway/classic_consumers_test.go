@@ -139,7 +139,7 @@ func TestUnsupportedConsumersAreRefusedWithTheReason(t *testing.T) {
 			}
 			g.wantLog(reason)
 		}
-		withOwnOffsets := &classicQueue{c: g.classicClient()}
+		withOwnOffsets := &classicQueue{c: g.classicClient(), id: 63}
 		w.wantResponse(withOwnOffsets.tryPull(time.Second), remoting.Unsupported, "use a push consumer")
 	})
 }

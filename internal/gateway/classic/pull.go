@@ -77,10 +77,10 @@ func (r *request) pull() (err error) {
 	wait := min(time.Duration(r.number("suspendTimeoutMillis", 0, math.MaxInt32))*time.Millisecond, maxPullWait)
 	r.Fields, r.Body = nil, nil // the pull may wait for long
 	switch {
-	case r.invalid != nil:
-		return r.invalid
 	case commit == 0: // a push consumer commits the result of queryOffset, or -1 if it has forgotten that
 		return r.refuseConsumer(key.group, key.topic, cmp.Or(declared.refusal, errOffsets))
+	case r.invalid != nil:
+		return r.invalid
 	case strings.HasPrefix(key.topic, retryPrefix):
 		return r.inBackground(func() error {
 			if !sleep(c.reading, wait) {
