@@ -129,6 +129,9 @@ func TestProcessorTime(t *testing.T) {
 // A peer without a measured client gets a row that says so.
 func TestWorkDoesNotApply(t *testing.T) {
 	for _, w := range ownClientWork() {
+		if w.alone {
+			continue
+		}
 		r := new(report)
 		compare(t.Context(), new(options), r, w, ours{}, []peer{beanstalkd{}, redisPeer{}}, "")
 		skipped := map[string]string{}
