@@ -36,7 +36,18 @@ func (k kafka) warms() bool   { return k.warm == nil }
 
 func (kafka) install(ctx context.Context) error { return kafkaLibraries.install(ctx) }
 
-func (kafka) ways(w workload) []string { return []string{kafkaTuningFor(w).String()} }
+func (kafka) ways(w workload) (ways []string) {
+	for _, t := range kafkaTunings(w) {
+		ways = append(ways, t.String())
+	}
+	return ways
+}
+
+// tunedFor returns k with the settings that way names, or else with the workload's first ones.
+func (k kafka) tunedFor(w workload, way string) kafka {
+	k.tuning = kafkaTunings(w)[max(slices.Index(k.ways(w), way), 0)]
+	return k
+}
 
 // kafkaTuning holds the settings that must suit the workload. The zero value means one partition and no linger.
 type kafkaTuning struct {
@@ -48,18 +59,25 @@ func (t kafkaTuning) String() string {
 	return fmt.Sprintf("partitions %d, linger %v", t.partitions, t.linger)
 }
 
-// kafkaTuningFor returns the fastest settings that were found. Kafka appends and flushes each batch separately, so it
-// needs large batches, or else partitions that it can flush in parallel.
-func kafkaTuningFor(w workload) kafkaTuning {
+// kafkaTunings returns the settings that are worth measuring. Kafka appends and flushes each batch separately, so it
+// needs large batches, or else partitions that it can write in parallel.
+func kafkaTunings(w workload) []kafkaTuning {
+	defaults := kafkaTuning{1, 10 * time.Millisecond}
 	switch {
 	case w.apart:
-		return kafkaTuning{32, 0}
+		return []kafkaTuning{{32, 0}}
 	case w.single || w.rate > 0:
-		return kafkaTuning{1, 0}
-	case w.callers > 0 && w.sends:
-		return kafkaTuning{1, time.Millisecond}
+		return []kafkaTuning{{1, 0}}
+	case !w.sends:
+		return []kafkaTuning{defaults}
+	case w.callers > 0 && w.flushed:
+		return []kafkaTuning{{1, time.Millisecond}}
+	case w.flushed:
+		return []kafkaTuning{defaults}
+	case w.callers > 0:
+		return []kafkaTuning{{1, time.Millisecond}, {1, 0}}
 	}
-	return kafkaTuning{1, 10 * time.Millisecond} // the defaults of the broker and the client
+	return []kafkaTuning{defaults, {4, 0}}
 }
 
 func (kafka) durability(flushed bool) string {
@@ -69,8 +87,8 @@ func (kafka) durability(flushed bool) string {
 	return "left to the kernel"
 }
 
-// warmKafka starts a server for all runs, and repeats the workloads on it for o.warmUp, so that the JVM has compiled
-// the code of each. The caller stops the server.
+// warmKafka starts a server for all runs, and repeats the workloads on it for o.warmUp, but each at least once, so
+// that the JVM has compiled their code. The caller stops the server.
 func warmKafka(ctx context.Context, o *options, works []workload, dir string) (kafka, error) {
 	server, err := startKafka(ctx, dir)
 	if err != nil {
@@ -78,7 +96,7 @@ func warmKafka(ctx context.Context, o *options, works []workload, dir string) (k
 	}
 	k, brief := kafka{warm: server}, *o
 	brief.seconds, brief.flushed, brief.sustained, brief.laps = 2*time.Second, 2*time.Second, 2*time.Second, 1
-	for i, more := 0, until(time.Now().Add(o.warmUp)); more() && ctx.Err() == nil; i++ {
+	for i, more := 0, until(time.Now().Add(o.warmUp)); (i < len(works) || more()) && ctx.Err() == nil; i++ {
 		once(ctx, &brief, works[i%len(works)], k, &result{Way: "warm-up"}, dir)
 	}
 	return k, nil

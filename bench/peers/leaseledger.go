@@ -12,9 +12,13 @@ type leaseResult struct {
 	Peer  string `json:"peer"`
 	Lease string `json:"lease"`
 	Jobs  int    `json:"jobs"`
+	// SessionTimeoutS applies to the systems that have sessions.
+	SessionTimeoutS float64 `json:"session_timeout_s"`
 	// RanTwice counts the jobs that healthy workers started more than once, and ExtraRuns those further starts.
 	RanTwice  int `json:"ran_twice"`
 	ExtraRuns int `json:"extra_runs"`
+	// NeverAcked counts the jobs for which no ack of a healthy worker succeeded.
+	NeverAcked int `json:"never_acked"`
 	// The times from each fault until another worker started the job.
 	AfterKillS   []float64 `json:"after_kill_s"`
 	AfterFreezeS []float64 `json:"after_freeze_s"`
@@ -75,7 +79,7 @@ func (l *leaseLedger) result(workers int) (leaseResult, error) {
 		return r, errors.New("all workers were busy at once, which may have delayed a hand-over")
 	}
 	for _, job := range l.jobs {
-		healthyRuns := len(job.starts)
+		healthyRuns, acked := len(job.starts), false
 		if healthyRuns == 0 {
 			return r, fmt.Errorf("job %d was never delivered", job.ID)
 		}
@@ -87,12 +91,19 @@ func (l *leaseLedger) result(workers int) (leaseResult, error) {
 		}
 		for _, end := range job.ends {
 			if !job.interrupts(end.Worker) {
+				acked = acked || end.Refusal == ""
 				r.OverrunS = max(r.OverrunS, end.Overrun.Seconds())
 			}
 		}
 		if healthyRuns > 1 {
 			r.RanTwice++
 			r.ExtraRuns += healthyRuns - 1
+		}
+		if !acked {
+			if healthyRuns == 1 {
+				return r, fmt.Errorf("job %d was neither acked nor delivered again", job.ID)
+			}
+			r.NeverAcked++
 		}
 	}
 	return r, nil

@@ -72,8 +72,14 @@ type oursRunning struct {
 func (r *oursRunning) pids() []int { return []int{r.child.PID()} }
 func (r *oursRunning) stop() error { return r.child.Stop(stopPatience) }
 
+// dial returns a client that closes when ctx ends. Ctrl-C also stops the broker, for which calls would wait forever.
 func (r *oursRunning) dial(ctx context.Context) (*client.Client, error) {
-	return client.Dial(ctx, r.addr, client.Options{TLS: tlsSetup.client, ClientInfo: "peers", Logger: slog.New(slog.DiscardHandler)})
+	options := client.Options{TLS: tlsSetup.client, ClientInfo: "peers", Logger: slog.New(slog.DiscardHandler)}
+	c, err := client.Dial(ctx, r.addr, options)
+	if err == nil {
+		context.AfterFunc(ctx, func() { c.Close() })
+	}
+	return c, err
 }
 
 // oursQueues is the number of queues of a topic, the broker's default.

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"slices"
 	"syscall"
@@ -40,7 +41,8 @@ const (
 	frozenUntilDone  // the worker resumes when another worker has acked the job
 )
 
-// leaseJob is the body of a message.
+// leaseJob is the body of a message. A job with a fault must be shorter than every lease and session timeout, so that
+// a frozen worker resumes after its end.
 type leaseJob struct {
 	ID         int
 	RunTime    time.Duration
@@ -114,7 +116,7 @@ func compareLeases(ctx context.Context, s leaseScenario, peers []peer, dir strin
 			return nil, fmt.Errorf("%s: %w", p.name(), err)
 		}
 	}
-	fmt.Fprintf(os.Stderr, "peers: the jobs take %v\n", s.joinTime+s.length)
+	fmt.Fprintf(os.Stderr, "peers: the workers join for %v, and then run jobs for %v\n", s.joinTime, s.length)
 	if err := sleep(ctx, s.joinTime); err != nil {
 		return nil, err
 	}
@@ -127,6 +129,7 @@ func compareLeases(ctx context.Context, s leaseScenario, peers []peer, dir strin
 			if r.Peer, r.Lease = t.setup.Peer, t.setup.title(); err != nil {
 				return nil, fmt.Errorf("%s, lease of %s: %w", r.Peer, r.Lease, err)
 			}
+			r.SessionTimeoutS = t.setup.SessionTimeout.Seconds()
 			results = append(results, r)
 		}
 	}
@@ -258,10 +261,10 @@ func (t *leaseTrial) observe(ctx context.Context, length time.Duration) (err err
 func (t *leaseTrial) handle(e workerEvent, due chan<- *jobHistory) error {
 	interrupted := slices.ContainsFunc(t.ledger.jobs, func(j *jobHistory) bool { return j.interrupts(e.Worker) })
 	if e.Kind == workerExited {
-		if interrupted {
+		if interrupted && e.Failure == io.EOF.Error() { // it was killed
 			return nil
 		}
-		return fmt.Errorf("worker %d ended unexpectedly", e.Worker)
+		return fmt.Errorf("worker %d ended unexpectedly: %s", e.Worker, e.Failure)
 	}
 	job := t.ledger.record(e)
 	switch {

@@ -42,7 +42,8 @@ func scriptedLedger() *leaseLedger {
 func TestLedgerSeparatesDuplicatesFromHandOvers(t *testing.T) {
 	got, err := scriptedLedger().result(7)
 	want := leaseResult{
-		Jobs: 5, RanTwice: 1, ExtraRuns: 2, AfterKillS: []float64{1}, AfterFreezeS: []float64{10, 20},
+		Jobs: 5, RanTwice: 1, ExtraRuns: 2, NeverAcked: 1,
+		AfterKillS: []float64{1}, AfterFreezeS: []float64{10, 20},
 		AcksWhileRunning: []string{"stale"}, AcksAfterDone: []string{""}, OverrunS: 0.25,
 	}
 	if err != nil || !reflect.DeepEqual(got, want) {
@@ -54,6 +55,7 @@ func TestLedgerRefusesAnInvalidTrial(t *testing.T) {
 	for want, spoil := range map[string]func(*leaseLedger){
 		"all workers were busy":     func(l *leaseLedger) { l.mostUnavailable += 2 },
 		"job 0 was never delivered": func(l *leaseLedger) { l.jobs[0].starts = nil },
+		"job 0 was neither acked":   func(l *leaseLedger) { l.jobs[0].ends[0].Refusal = "stale" },
 		"job 2 did not move":        func(l *leaseLedger) { l.jobs[2].starts = l.jobs[2].starts[:1] },
 		"job 3 did not move":        func(l *leaseLedger) { l.jobs[3].faultAt = time.Unix(15, 0) },
 		"job 4 got no answer":       func(l *leaseLedger) { l.jobs[4].ends = l.jobs[4].ends[:1] },
@@ -89,7 +91,7 @@ func TestRenewalsPreventDuplicates(t *testing.T) {
 		t.Fatalf("got %+v, %v", results, err)
 	}
 	ranTwice := map[string]int{"4 s": 1, "4 s, renewed": 0}
-	staleAck := map[string]string{me.name(): "refused", natsPeer{}.name(): "no error"}
+	staleAck := map[string]string{me.name(): "refused", natsPeer{}.name(): "not refused"}
 	for _, r := range results {
 		if r.RanTwice != ranTwice[r.Lease] || len(r.AfterKillS) != 1 ||
 			verdict(r.AcksWhileRunning) != staleAck[r.Peer] || verdict(r.AcksAfterDone) != staleAck[r.Peer] {

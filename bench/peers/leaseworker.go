@@ -35,6 +35,7 @@ type workerEvent struct {
 	Kind        eventKind
 	Worker, Job int
 	At          time.Time
+	Failure     string // the reason for workerExited
 	// These fields belong to jobEnded.
 	Refusal string        // the reason if the ack was refused
 	Overrun time.Duration // from the planned end of the job to the answer to its ack
@@ -48,7 +49,7 @@ func runWorker(ctx context.Context, setupJSON string) error {
 	}
 	holder, err := leaseHolders[setup.Peer](ctx, setup)
 	if err != nil {
-		return fmt.Errorf("%s: %w", setup.Peer, err)
+		return err
 	}
 	events := json.NewEncoder(os.Stdout)
 	err = events.Encode(workerEvent{Kind: workerConnected})
@@ -123,9 +124,14 @@ func startWorker(ctx context.Context, setup workerSetup) (*workerProcess, error)
 		return nil, err
 	}
 	w := &workerProcess{cmd, input, json.NewDecoder(output)}
-	if err := w.output.Decode(new(workerEvent)); err != nil {
+	var first workerEvent
+	if err = w.output.Decode(&first); first.Kind == workerExited {
+		err = errors.New(first.Failure)
+	}
+	if err != nil {
 		cmd.Process.Kill()
-		return nil, fmt.Errorf("a worker did not connect: %w", errors.Join(err, cmd.Wait()))
+		cmd.Wait()
+		return nil, fmt.Errorf("a worker did not connect: %w", err)
 	}
 	return w, nil
 }
@@ -139,8 +145,8 @@ func (w *workerProcess) allowJob() error {
 // forwardEvents passes on the worker's events under the given id. The last one is workerExited.
 func (w *workerProcess) forwardEvents(ctx context.Context, id int, events chan<- workerEvent) {
 	for e := (workerEvent{}); e.Kind != workerExited; {
-		if w.output.Decode(&e) != nil {
-			e = workerEvent{Kind: workerExited}
+		if err := w.output.Decode(&e); err != nil {
+			e = workerEvent{Kind: workerExited, Failure: err.Error()}
 		}
 		e.Worker = id
 		select {

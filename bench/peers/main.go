@@ -52,7 +52,9 @@ func runAsChild() {
 	if port := os.Getenv(natsEnv); port != "" {
 		err = serveNATS(port)
 	} else if setup := os.Getenv(workerEnv); setup != "" {
-		err = runWorker(context.Background(), setup)
+		if failure := runWorker(context.Background(), setup); failure != nil {
+			err = json.NewEncoder(os.Stdout).Encode(workerEvent{Kind: workerExited, Failure: failure.Error()})
+		}
 	} else {
 		return
 	}
@@ -81,6 +83,9 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := measure(ctx, o); err != nil {
+		if ctx.Err() != nil {
+			err = errors.New("interrupted")
+		}
 		fmt.Fprintln(os.Stderr, "peers:", err)
 		os.Exit(1)
 	}
@@ -112,13 +117,17 @@ func flags() *options {
 	flag.StringVar(&o.output, "o", "text", "text, markdown or json")
 	flag.StringVar(&o.chart, "chart", "", "instead of measuring, print an SVG chart of these JSON reports: a.json,b.json")
 	flag.Parse()
+	var given []string
+	flag.Visit(func(f *flag.Flag) { given = append(given, f.Name) })
+	if err := o.check(given, flag.Args()); err != nil {
+		fmt.Fprintln(os.Stderr, "peers:", err)
+		os.Exit(2)
+	}
 	if o.quick {
-		given := map[string]bool{}
-		flag.Visit(func(f *flag.Flag) { given[f.Name] = true })
 		for name, value := range map[string]string{
 			"peers": "nats,redis", "work": "send,consume", "rounds": "2", "seconds": "3s", "laps": "3", "lap-mib": "100",
 		} {
-			if !given[name] {
+			if !slices.Contains(given, name) {
 				flag.Set(name, value)
 			}
 		}
@@ -126,16 +135,52 @@ func flags() *options {
 	return o
 }
 
-func measure(ctx context.Context, o *options) (err error) {
-	if o.cluster && o.tls {
+// check finds mistakes in the command line before a run of minutes or hours begins. given names the flags that it set.
+func (o *options) check(given, arguments []string) error {
+	switch {
+	case len(arguments) > 0:
+		return fmt.Errorf("unexpected argument %q; --help lists the flags", arguments[0])
+	case !slices.Contains([]string{"text", "markdown", "json"}, o.output):
+		return fmt.Errorf("-o must be text, markdown or json, not %q", o.output)
+	case o.cluster && o.tls:
 		return errors.New("--cluster cannot be combined with --tls")
+	case o.svg != "" && (o.gateway || o.classic):
+		return errors.New("--gateway and --classic have no chart for --svg")
 	}
-	if o.leases && (o.cluster || o.tls || o.gateway || o.work != "") {
-		return errors.New("--leases cannot be combined with --cluster, --tls, --gateway, --work or --quick")
+	if _, err := os.Stat(filepath.Dir(o.svg)); err != nil {
+		return fmt.Errorf("--svg: %w", err)
 	}
-	if o.gateway && o.svg != "" {
-		return errors.New("--gateway has no chart for --svg")
+	for _, name := range given {
+		if o.leases && !slices.Contains([]string{"leases", "peers", "install", "program", "dir", "o", "svg"}, name) {
+			return fmt.Errorf("--%s does not apply to --leases", name)
+		}
 	}
+	for name := range strings.SplitSeq(o.peers, ",") {
+		matches := func(p peer) bool { return chosen(name, p.name()) }
+		if name != "none" && !slices.ContainsFunc(o.candidates(ours{}), matches) {
+			return fmt.Errorf("--peers: this comparison has no peer %q", name)
+		}
+	}
+	for id := range strings.SplitSeq(o.work, ",") {
+		if id != "" && !slices.ContainsFunc(workloads(), func(w workload) bool { return w.id == id }) {
+			return fmt.Errorf("--work: there is no workload %q", id)
+		}
+	}
+	return nil
+}
+
+// candidates returns the peers of the selected comparison.
+func (o *options) candidates(single ours) []peer {
+	switch {
+	case o.leases:
+		return []peer{kafka{}, rocketMQ{}, natsPeer{}}
+	case o.cluster:
+		return []peer{natsCluster{flushes: true}, natsCluster{}, sideBySide{ours: single}}
+	}
+	return everyPeer()
+}
+
+func measure(ctx context.Context, o *options) (err error) {
 	dir, err := os.MkdirTemp(o.dir, "leasemq-peers-")
 	if err != nil {
 		return err
@@ -164,26 +209,24 @@ func measure(ctx context.Context, o *options) (err error) {
 			return err
 		}
 	}
-	me, others := peer(single), everyPeer()
+	me := peer(single)
 	if o.cluster {
 		me = oursCluster{single}
-		others = []peer{natsCluster{flushes: true}, natsCluster{}, sideBySide{ours: single}}
 	}
 	r := &report{
 		Machine: thisMachine(root, dir), Skipped: map[string]string{}, Flags: map[string]string{},
 		Versions: map[string]string{me.name(): me.version()},
 	}
 	flag.Visit(func(f *flag.Flag) { r.Flags[f.Name] = f.Value.String() })
+	peers := available(ctx, o, r, o.candidates(single))
 	if o.leases {
-		peers := append([]peer{me}, available(ctx, o, r, []peer{kafka{}, rocketMQ{}, natsPeer{}})...)
 		before := cpusteal.Now()
-		r.Leases, err = compareLeases(ctx, publishedScenario(), peers, dir)
+		if r.Leases, err = compareLeases(ctx, publishedScenario(), append([]peer{me}, peers...), dir); err != nil {
+			return err
+		}
 		r.Stolen = stolenSince(before)
 	} else {
-		err = compareRates(ctx, o, r, me, available(ctx, o, r, others), dir)
-	}
-	if err != nil {
-		return err
+		compareRates(ctx, o, r, me, peers, dir)
 	}
 	switch o.output { // print even after an interrupt, which may come after hours
 	case "json":
@@ -210,7 +253,7 @@ func stolenSince(before cpusteal.Sample) float64 {
 }
 
 // compareRates runs the requested workloads, and adds their results to r.
-func compareRates(ctx context.Context, o *options, r *report, me peer, peers []peer, dir string) error {
+func compareRates(ctx context.Context, o *options, r *report, me peer, peers []peer, dir string) {
 	var works []workload
 	for _, w := range workloads() {
 		applies := o.cluster && w.flushed || !o.cluster && !w.failsOver // a cluster always flushes
@@ -224,19 +267,19 @@ func compareRates(ctx context.Context, o *options, r *report, me peer, peers []p
 	}
 	ofPeers := slices.DeleteFunc(slices.Clone(works), func(w workload) bool { return w.alone })
 	if i := slices.Index(peers, peer(kafka{})); i >= 0 && len(ofPeers) > 0 {
-		k, err := warmKafka(ctx, o, ofPeers, dir)
-		if err != nil {
-			return err
+		if k, err := warmKafka(ctx, o, ofPeers, dir); err != nil {
+			r.Skipped[k.name()] = err.Error()
+			peers = slices.Delete(peers, i, i+1)
+		} else {
+			defer k.warm.kill()
+			peers[i] = k
 		}
-		defer k.warm.kill()
-		peers[i] = k
 	}
 	before := cpusteal.Now()
 	for _, w := range works {
 		compare(ctx, o, r, w, me, peers, dir)
 	}
 	r.Stolen = stolenSince(before)
-	return nil
 }
 
 func everyPeer() []peer {
@@ -344,9 +387,10 @@ func runOne(ctx context.Context, o *options, w workload, p peer, way, dir string
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(data), syncDir(dir)) }()
 	if k, ok := p.(kafka); ok {
-		k.tuning = kafkaTuningFor(w)
-		p = k
+		p = k.tunedFor(w, way)
 	}
+	ctx, endRun := context.WithCancel(ctx)
+	defer endRun()
 	running, err := p.start(ctx, data, w.flushed)
 	if err != nil {
 		return f, err

@@ -9,15 +9,15 @@ import (
 	"time"
 )
 
-// ownClientBroker is a broker that is also measured with its official Go client.
+// ownClientBroker is a broker that is also measured with its usual Go client.
 type ownClientBroker interface {
 	broker
-	// ownClient connects a client with its default settings.
+	// ownClient connects a client.
 	ownClient(ctx context.Context, queue string) (ownClient, error)
 	pids() []int
 }
 
-// ownClient is a broker's usual Go client with its default settings. Its methods may be called from any goroutine.
+// ownClient is a broker's usual Go client. Its methods may be called from any goroutine.
 type ownClient interface {
 	// work calls handle with each body until ctx ends, and does not wait for each ack. It runs the given number of
 	// handlers concurrently if the client allows that. It returns once all handled messages are acked.

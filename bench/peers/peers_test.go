@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -17,6 +18,30 @@ import (
 func TestMain(m *testing.M) {
 	runAsChild()
 	os.Exit(m.Run())
+}
+
+func TestMistakesAreRefusedBeforeARun(t *testing.T) {
+	for _, c := range []struct {
+		options
+		given, arguments []string
+		want             string // a part of the error; empty for a valid command line
+	}{
+		{options: options{leases: true, peers: "kafka,rocket", svg: "a.svg"}, given: []string{"leases", "peers", "svg"}},
+		{options: options{cluster: true, peers: "single,none", work: "fail-over"}},
+		{arguments: []string{"leases"}, want: `argument "leases"`},
+		{options: options{output: "jsno"}, want: "jsno"},
+		{options: options{peers: "nats,nast"}, want: "nast"},
+		{options: options{work: "send,sned"}, want: "sned"},
+		{options: options{svg: "no/such/a.svg"}, want: "no/such"},
+		{options: options{leases: true, peers: "redis"}, want: "redis"},
+		{options: options{leases: true}, given: []string{"rounds"}, want: "--rounds"},
+	} {
+		c.output = cmp.Or(c.output, "text")
+		err := c.check(c.given, c.arguments)
+		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%+v: got %v", c, err)
+		}
+	}
 }
 
 func TestMedian(t *testing.T) {

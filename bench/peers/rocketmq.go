@@ -73,6 +73,7 @@ func rocketFiles(dir, topic string, flushed bool) map[string]string {
 			"brokerClusterName=DefaultCluster", "brokerName=peers", "brokerId=0", "brokerIP1=127.0.0.1", "listenPort=10911",
 			"storePathRootDir=" + dir + "/store", "storePathCommitLog=" + dir + "/store/commitlog",
 			"flushDiskType=" + flush, "autoCreateSubscriptionGroup=true",
+			"enableRetryTopicV2=true",        // lets a redelivery wake a waiting receive
 			"waitTimeMillsInSendQueue=10000", // otherwise a send that waits for 200 ms is refused
 			"",
 		}, "\n"),

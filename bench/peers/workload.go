@@ -58,8 +58,8 @@ func workloads() []workload {
 		{id: "send-sustained", title: "send, 1 KiB, without a break", sends: true, size: 1024, run: sustained},
 		{id: "send-128", title: "send, 128 B, laps with a sync between them", sends: true, size: 128, run: laps},
 		{id: "send-flushed", title: "send, 1 KiB, flushed before the answer", sends: true, size: 1024, flushed: true, run: sustained},
-		{id: "consume", title: "take and ack, 1 KiB, batches of 64", takes: true, size: 1024, run: consume},
-		{id: "consume-flushed", title: "take and ack, 1 KiB, batches of 64, flushed before the answer", takes: true, size: 1024, flushed: true, run: consume},
+		{id: "consume", title: "take and ack, 1 KiB, in batches", takes: true, size: 1024, run: consume},
+		{id: "consume-flushed", title: "take and ack, 1 KiB, in batches, flushed before the answer", takes: true, size: 1024, flushed: true, run: consume},
 		{id: "both", title: "send and take and ack at the same time, 1 KiB", sends: true, takes: true, size: 1024, run: both},
 		{id: "both-flushed", title: "send and take and ack at the same time, 1 KiB, flushed before the answer", sends: true, takes: true, size: 1024, flushed: true, run: both},
 		{id: "sync", title: "one at a time, 1 KiB, one connection", sends: true, single: true, size: 1024, run: oneAtATime},
@@ -345,8 +345,8 @@ func (b *run) take(ctx context.Context, n int64) (cost, error) {
 	return cost{took: took}, err
 }
 
-// takeWith runs drain until it has received n messages. Any other count is an error. It returns the time from the first
-// message to the last, which omits the time that a consumer needs to join its group.
+// takeWith runs drain until it has received n messages. Any other count is an error. It returns the time until the last
+// one. Kafka's time starts at the first message, because its consumers need several heartbeats to join their group.
 func (b *run) takeWith(ctx context.Context, n int64, drain func(ctx context.Context, take func([]byte)) error) (time.Duration, error) {
 	patience, cancel := context.WithTimeout(ctx, catchUpPatience)
 	defer cancel()
@@ -367,6 +367,9 @@ func (b *run) takeWith(ctx context.Context, n int64, drain func(ctx context.Cont
 	b.taken.Add(taken.Load())
 	if err == nil && taken.Load() != n {
 		err = fmt.Errorf("%d messages were taken of %d that were sent", taken.Load(), n)
+	}
+	if _, ok := b.broker.(*kafkaRunning); !ok {
+		joined = 0
 	}
 	return time.Duration(ended.Load()) - joined, err
 }
