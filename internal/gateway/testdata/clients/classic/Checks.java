@@ -16,7 +16,7 @@ import org.apache.rocketmq.common.message.*;
 /** Checks the gateway with version 4 or 5 of the classic Java client. run.py starts this program. */
 @SuppressWarnings("deprecation")
 public class Checks {
-    static final long PATIENCE_S = 90;
+    static final long PATIENCE_S = 180;
     static final int TIMEOUT_MS = 30_000;
     static final AclClientRPCHook KEY = new AclClientRPCHook(new SessionCredentials("KEY", "SECRET"));
     static String address;
@@ -39,7 +39,8 @@ public class Checks {
             "sends", Checks::sends, "fields", Checks::fields, "shared", Checks::shared, "delay", Checks::delay,
             "orderly", Checks::orderly, "transaction", Checks::transaction, "retry", Checks::retry,
             "stuck", Checks::stuck, "traces", Checks::traces, "refusals", Checks::refusals));
-        checks.putAll(Map.of("orderlydead", Checks::orderlyDeadLetter, "shutdown", Checks::shutdown));
+        checks.putAll(Map.of(
+            "orderlydead", Checks::orderlyDeadLetter, "shutdown", Checks::shutdown, "timeout", Checks::timeout));
         List<Callable<Boolean>> tasks = new ArrayList<>();
         checks.forEach((name, check) -> tasks.add(() -> run(name, check)));
         boolean passed = true;
@@ -114,7 +115,8 @@ public class Checks {
         String got = leasemq("pop", "--topic", topic, "--group", topic + "-native");
         expect(got.contains(large), "the native consumer got another body");
         leasemq("send", "--topic", topic, "native");
-        inbox.expectOnly(List.of("native"));
+        leasemq("send", "--topic", topic, ""); // RocketMQ has no empty bodies, so clients do not expect one
+        inbox.expectOnly(List.of("native", ""));
     }
 
     static void delay(String topic) throws Exception {
@@ -204,6 +206,15 @@ public class Checks {
         expect(!isDone(topic), "the stuck message was acked");
         released.complete(true);
         inbox.expectOnly(List.of());
+    }
+
+    /** After one to two minutes, the client sends back a message whose listener hangs, and commits its offset. */
+    static void timeout(String topic) throws Exception {
+        Inbox inbox = new Inbox(topic, "*");
+        inbox.consumer.setConsumeTimeout(1);
+        inbox.listen(m -> m.getReconsumeTimes() > 0 || new CompletableFuture<Boolean>().join());
+        producer.send(message(topic, "hangs"));
+        inbox.expectOnly(List.of("hangs", "hangs"));
     }
 
     /** A consumer that shuts down acks the message that it finishes meanwhile. */

@@ -48,7 +48,8 @@ func TestEachKindOfSendArrivesOnce(t *testing.T) {
 	compressed := strings.Repeat("compressed", 1000)
 	r.send(r.message(compressed))
 	r.leasemq("send", "--topic", t.Name(), "native")
-	r.expectOnly("twice", "twice", "batch 1", "batch 2", "one-way", "async", compressed, "native")
+	r.leasemq("send", "--topic", t.Name(), "")
+	r.expectOnly("twice", "twice", "batch 1", "batch 2", "one-way", "async", compressed, "native", "")
 }
 
 func TestMessageWithSubscribedTagKeepsItsFields(t *testing.T) {
@@ -118,9 +119,33 @@ func TestFailingMessageBecomesADeadLetter(t *testing.T) {
 		previous = token
 	}
 	r.expectOnly()
-	if dead := r.leasemq("dlq", "list", "--all", "--group", t.Name()); !strings.Contains(dead, "1 dead letter") {
-		t.Errorf("the dead letters are %s", dead)
-	}
+	r.expectDeadLetter()
+}
+
+func TestOrderlyConsumerMovesOnAfterItsLastRetry(t *testing.T) {
+	r := newRig(t, producer.WithQueueSelector(producer.NewHashQueueSelector()))
+	r.listen("*", func(_ context.Context, m *primitive.MessageExt) consumer.ConsumeResult {
+		if string(m.Body) == "poison" {
+			return consumer.SuspendCurrentQueueAMoment
+		}
+		return consumer.ConsumeSuccess
+	}, consumer.WithConsumerOrder(true), consumer.WithMaxReconsumeTimes(1))
+	r.send(r.message("poison").WithShardingKey("customer"))
+	r.send(r.message("next").WithShardingKey("customer"))
+	r.expectOnly("poison", "poison", "poison", "next") // this client retries once more than its limit
+	r.expectDeadLetter()
+}
+
+func TestMessageOfAHangingListenerIsRetried(t *testing.T) {
+	r := newRig(t)
+	r.listen("*", func(_ context.Context, m *primitive.MessageExt) consumer.ConsumeResult {
+		if m.ReconsumeTimes == 0 {
+			<-t.Context().Done()
+		}
+		return consumer.ConsumeSuccess
+	}, consumer.WithConsumeTimeout(3*time.Second))
+	r.send(r.message("hangs"))
+	r.expectOnly("hangs", "hangs")
 }
 
 // decisions has the first decision about each body, and the answer to the gateway's check.
@@ -255,6 +280,13 @@ func (r *rig) expectOnly(want ...string) {
 	slices.Sort(got)
 	if slices.Sort(want); !slices.Equal(got, want) {
 		r.Errorf("got %.20q, want %.20q", got, want)
+	}
+}
+
+func (r *rig) expectDeadLetter() {
+	r.Helper()
+	if dead := r.leasemq("dlq", "list", "--all", "--group", r.Name()); !strings.Contains(dead, "1 dead letter") {
+		r.Errorf("the dead letters are %s", dead)
 	}
 }
 
