@@ -445,6 +445,23 @@ async def packs_beside_a_charge(join: str, releases_in_branch: bool) -> list[str
     return done
 
 
+@app.task(steps=True)
+async def awaits_a_branch_after_a_dead_child() -> bool:
+    has_failed = asyncio.Event()
+
+    async def report() -> bool:
+        await has_failed.wait()
+        await step.arun("report", note, "report")
+        return True
+
+    reporting = asyncio.create_task(report())
+    try:
+        await asyncio.gather(step.acall("square", square.message(-1)), reporting)
+    except step.Failed:
+        has_failed.set()
+    return await reporting
+
+
 @app.task(step_retries=0)
 async def handles_failures_as_they_come() -> int:
     slots, shipped = asyncio.Semaphore(2), 0

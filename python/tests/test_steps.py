@@ -270,6 +270,9 @@ class TestBranches:
         assert world.finish(tasks.packs_beside_a_charge.send("independent", False)) == ["pack", "ship"]
         assert world.finish(tasks.handles_failures_as_they_come.send()) == 3
 
+    def test_gather_cancels_no_branch_of_a_task_that_saves_no_failures(self, world):
+        assert world.finish(tasks.awaits_a_branch_after_a_dead_child.send())
+
     @needs_task_group
     def test_an_unsaved_failure_in_a_task_group_does_not_repeat_its_sibling(self, world):
         world.finish(job := tasks.fails_in_a_task_group.send(tasks.SHORT))

@@ -51,6 +51,8 @@ class Branches:
         self._starting: list[asyncio.Future[None]] = []  # the new steps that wait for the code's reaction
         self._abandoned: list[asyncio.Future[Any]] = []  # the branches to cancel when no step is in progress
         self._is_reacting = False
+        # Other jobs may rely on asyncio's rule that a gather cancels nothing.
+        self._saves_failures = steps.retries is not None
         self._next: asyncio.Handle | None = None  # what happens unless another step is called
 
     async def run(self, name: str, step: Callable[[], Awaitable[_T]]) -> _T:
@@ -73,6 +75,7 @@ class Branches:
             try:
                 value = await step()
             except Exception as error:
+                self._saves_failures |= isinstance(error, Failed) and bool(error.error_type)
                 await self._delay_failure(name, key, is_saved=isinstance(error, Failed))
                 raise
             await self._delay_failure(name, key, is_saved=True)  # some steps return their failure
@@ -116,7 +119,7 @@ class Branches:
 
     def _abandon(self, error: BaseException, branches: list[asyncio.Future[Any]]) -> None:
         """Makes a gather that has raised Failed cancel its branches, which would go on beside the compensation."""
-        if self._steps.comes_from_saved_failure(error):
+        if self._saves_failures and self._steps.comes_from_saved_failure(error):
             self._abandoned += branches
             self._is_reacting = True
             self._cancel_next()
