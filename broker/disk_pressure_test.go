@@ -421,7 +421,7 @@ func TestPressureOfUnawaitedChildrenIsWorkedOff(t *testing.T) {
 	p.wantDrained("t")
 }
 
-// The large children of another topic have used all the room that children have, and only the parents can free a segment.
+// Another topic's large children have used all the room for children, and only the parents can free a segment.
 func TestPressureLetsParentsSendSmallChildrenIntoTheLastRoom(t *testing.T) {
 	t.Parallel()
 	for name, parent := range map[string]pressureJob{
