@@ -9,16 +9,19 @@ import (
 	"testing"
 )
 
-var publishedReports = []string{"results/flushed.json", "results/background.json"}
+const publishedRates = "results/rates.json"
 
-func TestPublishedChartMatchesTheReports(t *testing.T) {
-	want, err := chartOfFiles(publishedReports)
-	if err != nil {
-		t.Fatal(err)
-	}
-	got, err := os.ReadFile("../../docs/benchmarks.svg")
-	if err != nil || !bytes.Equal(got, want) {
-		t.Errorf("docs/benchmarks.svg is out of date (%v); docs/benchmarks.md has the command that draws it", err)
+func TestPublishedChartsMatchTheReports(t *testing.T) {
+	for report, chart := range map[string]string{
+		publishedRates: "docs/benchmarks.svg", "results/leases.json": "docs/benchmarks-leases.svg",
+	} {
+		want, err := chartOfFiles([]string{report})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := os.ReadFile("../../" + chart); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("%s does not show %s (%v); write both with --svg and -o json", chart, report, err)
+		}
 	}
 }
 
@@ -40,7 +43,7 @@ func TestChartRefusesReportsOfDifferentCommits(t *testing.T) {
 	if err := os.WriteFile(other, []byte(`{"machine": {"commit": "abc1234"}}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := chartOfFiles([]string{publishedReports[0], other}); err == nil || !strings.Contains(err.Error(), "abc1234") {
+	if _, err := chartOfFiles([]string{publishedRates, other}); err == nil || !strings.Contains(err.Error(), "abc1234") {
 		t.Errorf("got %v, want an error that names the commit", err)
 	}
 }
