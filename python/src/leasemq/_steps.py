@@ -16,13 +16,10 @@ from collections.abc import Callable, Collection, Generator, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypeVar
+from typing import Any, Protocol, TypeAlias, TypeVar
 
 from ._busysteps import BusySteps
 from ._errors import Duplicate, Error, Reject
-
-if TYPE_CHECKING:
-    from ._worker.branches import Branches
 
 _T = TypeVar("_T")
 
@@ -101,7 +98,7 @@ class Steps:
         self.broker_has_recovery: bool = line.get("step_recovery", False)
         self.rewinds = 0
         self.busy = BusySteps()
-        self.branches: dict[asyncio.AbstractEventLoop, Branches] = {}
+        self.branches: dict[asyncio.AbstractEventLoop, Any] = {}  # of _worker.branches, which is a later layer
         self.unreached: set[str] = set()  # the stored steps to replay before a parallel branch starts a new one
         self._unlisted: set[str] = set()  # the stored steps that need a line
         self._unaware: set[str] = set()  # the delayed steps that the job's code has called before it saw a failure

@@ -34,7 +34,8 @@ def in_branch(name: str, step: Callable[[], Awaitable[_T]]) -> Awaitable[_T]:
     steps.check()
     if (loop := asyncio.get_running_loop()) not in steps.branches:
         steps.branches[loop] = Branches(steps, loop)
-    return steps.branches[loop].run(name, step)
+    branches: Branches = steps.branches[loop]
+    return branches.run(name, step)
 
 
 class Branches:
