@@ -27,8 +27,16 @@ class Checks:
         with psycopg.connect(self._deployment.database_url) as connection:
             return list(connection.execute(query, parameters))
 
-    def count_effects(self, action: str) -> int:
-        return int(self._select("SELECT count(*) FROM shop_effect WHERE action = %s", action)[0][0])
+    def count_outbox_rows(self) -> int:
+        return int(self._select("SELECT count(*) FROM leasemq_outbox")[0][0])
+
+    def awaits_approval(self, order: Order) -> bool:
+        """Reports whether the order's checkout has reached the step that waits for the customer."""
+        jobs = self._select("""SELECT job FROM shop_effect WHERE action = 'reserve' AND "order" = %s""", order.id)
+        if not jobs:
+            return False
+        suspended = self._deployment.ask("group", "suspended", "tasks", "--step=approved")
+        return jobs[0][0] in [job["id"] for job in suspended]
 
     def await_workers(self, workers: list[str]) -> None:
         """Waits until each worker has run another job, because the others would hide one that hangs."""
@@ -81,7 +89,7 @@ class Checks:
     def check_leftovers(self, orders: list[Order]) -> None:
         """Checks that every job is done, and that the topics have no job beyond those of the orders."""
         deployment, committed = self._deployment, [order for order in orders if not order.sold_out]
-        deployment.wait_until("the outbox is empty", lambda: not self._select("SELECT 1 FROM leasemq_outbox"))
+        deployment.wait_until("the outbox is empty", lambda: self.count_outbox_rows() == 0)
         deployment.wait_until("no job is open", lambda: not any(row["open"] for row in deployment.ask("group", "list")))
         sent = {"tasks": 2 * len(committed), "payments": sum(len(order.prices) + 1 for order in committed)}
         for name, count in sent.items():
@@ -96,4 +104,4 @@ class Checks:
         for name in [*PYTHON_WORKERS, *GO_WORKERS, *RELAYS, *NODES]:
             deployment.shut_down(name)
         for node in NODES:
-            deployment.run(deployment.programs / "leasemq", "log", "verify", f"--data={node}")
+            deployment.run("log", "verify", f"--data={node}")

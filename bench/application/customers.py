@@ -4,12 +4,16 @@ import itertools
 import random
 import threading
 import time
-from concurrent.futures import Future, ThreadPoolExecutor
+from collections.abc import Iterator
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from contextlib import contextmanager
 from dataclasses import dataclass
 
 from deployment import NODES, PATIENCE_S, Deployment, Failure, request
 
 ORDERS_PER_S = 4
+EARLY_ORDERS = 12
+"""The first orders are approved only after the upgrade, so that their checkouts stay suspended throughout it."""
 
 
 @dataclass
@@ -31,11 +35,21 @@ class Customers:
     def __init__(self, deployment: Deployment, rng: random.Random) -> None:
         self._deployment, self._rng = deployment, rng
         self.orders: list[Order] = []
-        self._requests: list[Future[None]] = []
+        self.upgraded = threading.Event()
+        self._placements: list[Future[None]] = []
+        self._approvals: list[Future[None]] = []
+        self._ordering = threading.Lock()
         self._placing, self._approving = ThreadPoolExecutor(8), ThreadPoolExecutor(32)
         self._stopped, self._closed = threading.Event(), threading.Event()
         self._arrivals = threading.Thread(target=self._arrive)
         self._arrivals.start()
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Drains the web server, as a load balancer does before a restart."""
+        with self._ordering:
+            wait(self._placements)
+            yield
 
     def stop_ordering(self) -> None:
         self._stopped.set()
@@ -44,12 +58,13 @@ class Customers:
 
     def close(self) -> None:
         self._closed.set()
+        self.upgraded.set()
         self.stop_ordering()
         self._approving.shutdown(cancel_futures=True)
 
     def raise_failure(self) -> None:
         """Raises the error of a request that has failed."""
-        for future in self._requests:
+        for future in self._placements + self._approvals:
             if future.done():
                 future.result()
 
@@ -61,7 +76,8 @@ class Customers:
             prices = [rng.randrange(100, 100_000) for _ in range(rng.randint(1, 3))]
             open_s = 2 if rng.random() < 0.1 else 0
             self.orders.append(Order(number, prices, rng.random() < 0.15, open_s, time.monotonic() + rng.uniform(0, 8)))
-            self._requests.append(self._placing.submit(self._place, self.orders[-1]))
+            with self._ordering:
+                self._placements.append(self._placing.submit(self._place, self.orders[-1]))
 
     def _place(self, order: Order) -> None:
         if self._closed.is_set():
@@ -70,9 +86,11 @@ class Customers:
         if status != (409 if order.sold_out else 201):
             raise Failure(f"the shop has answered order {order.id} with {status}: {key}")
         if not order.sold_out:
-            self._requests.append(self._approving.submit(self._approve, order, key))
+            self._approvals.append(self._approving.submit(self._approve, order, key))
 
     def _approve(self, order: Order, key: str) -> None:
+        if order.id <= EARLY_ORDERS:
+            self.upgraded.wait()
         path, wait_s = f"/v1/topics/tasks/keys/{key}/signals/approved", order.approve_at - time.monotonic()
         for attempt in itertools.count(order.id):
             if self._closed.wait(wait_s):

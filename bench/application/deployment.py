@@ -46,20 +46,29 @@ class Deployment:
     """Starts and stops the processes by name. Each has a log in the directory, and none outlives the stack."""
 
     def __init__(self, directory: Path, programs: Path, stack: ExitStack) -> None:
-        self.directory, self.programs, self._stack = directory, programs, stack
+        self.directory, self._programs, self._stack = directory, programs, stack
         self.running: dict[str, subprocess.Popen[bytes]] = {}
-        self.binaries = dict.fromkeys(NODES, programs / "leasemq-old")
+        self.upgraded: set[str] = set()  # the other processes start with the old version
         self.http = {name: self._reserve_address() for name in [*NODES, *RELAYS, "web"]}
         self.api, self._listen, self._peer = ({node: self._reserve_address() for node in NODES} for _ in range(3))
         self.database_url = f"postgres:///postgres?host={directory}/postgres&user=shop"
         self._env = {name: value for name, value in os.environ.items() if not name.startswith(("LEASEMQ_", "PG"))} | {
             "LEASEMQ_ADDR": ",".join(self._listen.values()),
-            "LEASEMQ_BINARY": str(programs / "leasemq"),
             "PGHOST": str(directory / "postgres"),
             "PGUSER": "shop",
             "PGDATABASE": "postgres",
             "DJANGO_SETTINGS_MODULE": "shop.settings",
-            "PYTHONPATH": str(Path(__file__).resolve().parent),
+        }
+
+    def _programs_of(self, name: str) -> Path:
+        return self._programs / ("new" if name in self.upgraded else "old")
+
+    def _env_of(self, name: str) -> dict[str, str]:
+        programs = self._programs_of(name)
+        return self._env | {
+            "WORKER": name,
+            "LEASEMQ_BINARY": str(programs / "leasemq"),
+            "PYTHONPATH": f"{Path(__file__).resolve().parent}:{programs / 'python'}",
         }
 
     def _reserve_address(self) -> str:
@@ -72,14 +81,14 @@ class Deployment:
     def start_all(self) -> None:
         self._start_database()
         self._stack.callback(self._kill_all)
-        self.run(sys.executable, "-m", "django", "migrate", "--run-syncdb")
+        self._run([sys.executable, "-m", "django", "migrate", "--run-syncdb"], self._env_of("web"))
         for name, text in [("secret", secrets.token_hex(32)), ("database-url", self.database_url)]:
             (self.directory / name).touch(0o600)
             (self.directory / name).write_text(text)
         for name in [*NODES, *RELAYS, *PYTHON_WORKERS, *GO_WORKERS, "web"]:
             self.start(name)
         self.await_nodes()
-        self.wait_until("the web server answers", lambda: request(self.http["web"], "/")[0] != 0)
+        self.await_web()
 
     def _start_database(self) -> None:
         home, user = self.directory / "postgres", "nobody" if os.geteuid() == 0 else None  # PostgreSQL refuses root
@@ -97,9 +106,10 @@ class Deployment:
         self._stack.callback(control, "stop", "--mode=immediate")
 
     def _command(self, name: str) -> list[str | Path]:
+        programs = self._programs_of(name)
         if name in NODES:
             return [
-                self.binaries[name],
+                programs / "leasemq",
                 "broker",
                 f"--node={name}",
                 f"--data={name}",
@@ -113,11 +123,11 @@ class Deployment:
             ]
         if name in RELAYS:
             flags = ["--database-url-file=database-url", f"--health={self.http[name]}"]
-            return [self.programs / "leasemq", "outbox", "relay", *flags]
+            return [programs / "leasemq", "outbox", "relay", *flags]
         if name in PYTHON_WORKERS:
             return [sys.executable, "-m", "django", "leasemq_worker", "--app=shop.tasks:app"]
         if name in GO_WORKERS:
-            return [self.programs / "payments"]
+            return [programs / "payments"]
         return [sys.executable, "-m", "django", "runserver", "--noreload", self.http[name]]
 
     def start(self, name: str) -> None:
@@ -125,7 +135,7 @@ class Deployment:
             self.running[name] = subprocess.Popen(
                 self._command(name),
                 cwd=self.directory,
-                env=self._env | {"WORKER": name},
+                env=self._env_of(name),
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -146,17 +156,19 @@ class Deployment:
             raise Failure(f"{name} has exited with {code} after SIGTERM")
         del self.running[name]
 
-    def run(self, *command: str | Path) -> str:
-        done = subprocess.run(
-            command, cwd=self.directory, env=self._env, capture_output=True, text=True, timeout=PATIENCE_S
-        )
+    def _run(self, command: list[str | Path], env: dict[str, str]) -> str:
+        done = subprocess.run(command, cwd=self.directory, env=env, capture_output=True, text=True, timeout=PATIENCE_S)
         if done.returncode:
             raise Failure(f"{' '.join(map(str, command))} has exited with {done.returncode}: {done.stderr}")
         return done.stdout
 
+    def run(self, *command: str) -> str:
+        """Runs a command of the new version of leasemq, and returns its output."""
+        return self._run([self._programs / "new" / "leasemq", *command], self._env)
+
     def ask(self, *command: str) -> Any:
         """Returns the JSON output of a command of leasemq."""
-        return json.loads(self.run(self.programs / "leasemq", *command, "--output=json", f"--timeout={PATIENCE_S}s"))
+        return json.loads(self.run(*command, "--output=json", f"--timeout={PATIENCE_S}s"))
 
     def wait_until(self, what: str, condition: Callable[[], object]) -> None:
         deadline = time.monotonic() + PATIENCE_S
@@ -172,6 +184,12 @@ class Deployment:
 
     def await_nodes(self) -> None:
         self.wait_until("all nodes are ready", lambda: all(request(self.http[n], "/readyz")[0] == 200 for n in NODES))
+
+    def await_web(self) -> None:
+        self.wait_until("the web server answers", lambda: request(self.http["web"], "/")[0] != 0)
+
+    def find_leader(self) -> str:
+        return self.find_by_metric(NODES, "leasemq_cluster_is_leader")
 
     def find_by_metric(self, names: list[str], metric: str) -> str:
         """Waits until the metric is 1 in one of these processes, and returns its name."""

@@ -1,4 +1,4 @@
-"""The upgrade, and the faults that follow it."""
+"""The faults that follow the upgrade."""
 
 import os
 import random
@@ -44,25 +44,16 @@ class Faults:
     def find_missing(self) -> list[str]:
         return [fault for fault, count in self.counts.items() if not count]
 
-    def upgrade(self, node: str) -> None:
-        report(f"upgrade of {node}; the leader is {self._find_leader()}")
-        self._deployment.shut_down(node)
-        self._deployment.binaries[node] = self._deployment.programs / "leasemq"
-        self._deployment.start(node)
-
     def run_round(self) -> None:
         """Makes one node faulty for some seconds, and meanwhile kills some relays and workers."""
         fault = min(self._rng.sample(self._node_faults, len(self._node_faults)), key=self.counts.__getitem__)
-        leader, position = self._find_leader(), self._rng.randrange(2)
+        leader, position = self._deployment.find_leader(), self._rng.randrange(2)
         node = leader if fault.endswith("leader") else [node for node in NODES if node != leader][position]
         with self._slow_disk(fault, node) if fault in SLOW_DISKS else self._killed(fault, node):
             for kill in self._rng.sample(CLIENT_KILLS, self._rng.randint(1, len(CLIENT_KILLS))):
                 time.sleep(self._rng.uniform(0, 3))
                 self._kill_client(kill)
             time.sleep(self._rng.uniform(4, 8) if fault in SLOW_DISKS else self._rng.uniform(0, 3))
-
-    def _find_leader(self) -> str:
-        return self._deployment.find_by_metric(NODES, "leasemq_cluster_is_leader")
 
     @contextmanager
     def _killed(self, fault: str, name: str) -> Iterator[None]:

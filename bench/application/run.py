@@ -1,7 +1,7 @@
 """Runs a shop on three nodes through an upgrade and random faults, and checks that every order is handled once.
 
 Django views write orders through the outbox. A checkout with steps calls Go children, sleeps, and gets a signal over
-HTTP. The cluster starts on version 0.6, and is upgraded under load. Then nodes, relays and workers are killed, and
+HTTP. Every process starts on version 0.6, and is upgraded under load. Then nodes, relays and workers are killed, and
 disks turn slow, with one faulty node at a time. The load continues until every kind of fault has occurred.
 
 .ci/application builds the programs and runs this script. It needs Linux.
@@ -19,8 +19,9 @@ from pathlib import Path
 
 from checks import Checks, expect
 from customers import Customers
-from deployment import GO_WORKERS, INITDB, NODES, PATIENCE_S, PYTHON_WORKERS, Deployment
+from deployment import GO_WORKERS, INITDB, PATIENCE_S, PYTHON_WORKERS, Deployment
 from faults import Faults, report
+from upgrade import upgrade
 
 OVERTIME_S = 600
 
@@ -34,15 +35,8 @@ def run(deployment: Deployment, stack: ExitStack, seconds: int, seed: int) -> di
     stack.callback(customers.close)
     end = time.monotonic() + seconds
 
-    for node in rng.sample(NODES, len(NODES)):
-        time.sleep(seconds / 25)
-        checks.await_workers(PYTHON_WORKERS + GO_WORKERS)
-        started = checks.count_effects("reserve")
-        early = sum(not order.sold_out for order in customers.orders)
-        faults.upgrade(node)
-        deployment.await_nodes()
+    taken_over = upgrade(deployment, customers, rng, pause_s=seconds / 50)
     upgraded = time.monotonic()
-    expect("checkouts have started before the last node's upgrade", started > 0, True)
 
     while time.monotonic() < end + (OVERTIME_S if faults.find_missing() else 0):
         faults.run_round()
@@ -67,12 +61,12 @@ def run(deployment: Deployment, stack: ExitStack, seconds: int, seed: int) -> di
     counts = checks.check_orders(customers.orders)
     checks.check_leftovers(customers.orders)
     checks.check_nodes()
-    return counts | {"orders before the last node's upgrade": early} | faults.counts
+    return counts | taken_over | faults.counts
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("programs", type=Path, help="the directory with leasemq, leasemq-old and payments")
+    parser.add_argument("programs", type=Path, help="the directory with the versions old and new")
     parser.add_argument("--seconds", type=int, default=900, help="the duration of the load (default: 900)")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 53), help="chooses the orders and faults")
     args = parser.parse_args()
