@@ -4,6 +4,7 @@ import subprocess
 import sys
 import textwrap
 
+import pytest
 from conftest import PATIENCE
 
 FILES = {
@@ -125,6 +126,43 @@ def test_call_command_does_not_replace_its_caller(broker, tmp_path):
     done = manage(tmp_path, broker.env, {"shop/tests.py": tests}, "test")
     assert done.returncode == 1
     assert done.stderr.count("CommandError: leasemq_worker cannot be run with call_command") == 1, done.stderr
+
+
+def start_through_a_command(broker, tmp_path, statement):
+    files = {
+        "shop/jobs.py": "import leasemq; app = leasemq.App(); app.handler('t', group='g')(lambda job: None)",
+        "shop/management/commands/start.py": f"""
+            import code, threading
+            from django.core.management import BaseCommand, call_command
+
+            def work():
+                call_command("leasemq_worker", "--until-empty", "--app", "shop.jobs:app")
+
+            class Command(BaseCommand):
+                def handle(self, **options):
+                    {statement}
+        """,
+    }
+    return manage(tmp_path, broker.env, files, "start")
+
+
+def test_another_command_starts_the_worker_with_call_command(broker, sender, tmp_path):
+    sent = sender.send("t", "x")
+    done = start_through_a_command(broker, tmp_path, "work()")
+    assert (done.returncode, sender.status(sent).state) == (0, "done"), done.stderr
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "thread = threading.Thread(target=work); thread.start(); thread.join()",
+        "lines = ['exit()', 'work()']; code.interact(readfunc=lambda prompt: lines.pop(), local=globals())",
+        "import pytest; work()",
+    ],
+    ids=["thread", "shell", "pytest"],
+)
+def test_call_command_refuses_a_process_that_has_other_work(broker, tmp_path, statement):
+    assert "cannot be run with call_command" in start_through_a_command(broker, tmp_path, statement).stderr
 
 
 def test_the_worker_starts_although_the_settings_change_the_directory(broker, sender, tmp_path):

@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import argparse
+import os
+import sys
+import threading
 from collections.abc import Sequence
 from typing import Any
 
+from django.core import mail
 from django.core.management.base import BaseCommand, CommandError, CommandParser
 
 from ...._app import App
@@ -14,9 +18,9 @@ from ...._worker import launch
 from ..._modules import import_task_modules
 
 _NO_CALL_COMMAND = (
-    "leasemq_worker cannot be run with call_command, because it replaces its process and starts the same command line"
-    " again for each worker process. Run manage.py leasemq_worker as a process of its own. In a test, use"
-    " leasemq.testing.inline or Django's ImmediateBackend."
+    "leasemq_worker cannot be run with call_command in a test, a thread or an interactive shell, because it replaces"
+    " its process and starts the same command line again for each worker process. Run manage.py leasemq_worker as a"
+    " process of its own. In a test, use leasemq.testing.inline or Django's ImmediateBackend."
 )
 
 
@@ -50,10 +54,19 @@ class Command(BaseCommand):  # type: ignore[misc]
             import_task_modules()
             return launch.import_app(app), []
 
+        replaceable = self._called_from_command_line or _is_launcher()
         try:
-            launch.run(load, app or backend, flags, refusal="" if self._called_from_command_line else _NO_CALL_COMMAND)
+            launch.run(load, app or backend, flags, refusal="" if replaceable else _NO_CALL_COMMAND)
         except (launch.UsageError, BinaryNotFound) as error:
             raise CommandError(error, returncode=2 if isinstance(error, launch.UsageError) else 1) from None
+
+
+def _is_launcher() -> bool:
+    """Reports whether the caller of call_command can be a script or a command whose purpose is to start the worker."""
+    in_django_test = hasattr(mail, "outbox")  # Django's test runner creates it
+    in_pytest = "pytest" in sys.modules and "PYTEST_CURRENT_TEST" in os.environ
+    interactive = hasattr(sys, "ps1")
+    return threading.current_thread() is threading.main_thread() and not (in_django_test or in_pytest or interactive)
 
 
 def _load_backend(alias: str, queues: list[str]) -> tuple[App, list[str]]:
