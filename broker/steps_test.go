@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/internal/system/cpusteal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/retention"
@@ -451,6 +452,7 @@ func TestLimitsOfOneJob(t *testing.T) {
 // BenchmarkSleepingJobs reports the memory of a million sleeping jobs, and the CPU time of the ticks of one second.
 func BenchmarkSleepingJobs(b *testing.B) {
 	const jobs = 1 << 20
+	defer cpusteal.Now().ReportTo(b)
 	r := newStepRig(b, func(o *Options) { o.SegmentBytes, o.Verify = 256<<20, false })
 	heapBytes := func() float64 {
 		var m runtime.MemStats

@@ -42,6 +42,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/internal/system/cpusteal"
 )
 
 // brokerPackage is the package that is built unless --binary is given.
@@ -221,12 +222,22 @@ func (a *app) rounds(ctx context.Context, o bench.RoundsOptions) error {
 	})
 }
 
+type restartReport struct {
+	bench.RestartReport
+	StolenPercent *float64 `json:"cpu_stolen_percent,omitempty"`
+}
+
 func (a *app) restart(ctx context.Context, o bench.RestartOptions) error {
 	return a.withBroker(ctx, func(program, dir string, say func(string)) error {
 		o.Program, o.Dir, o.Say = program, dir, say
-		report, err := bench.Restart(ctx, o)
+		before := cpusteal.Now()
+		result, err := bench.Restart(ctx, o)
 		if err != nil {
 			return err
+		}
+		report := restartReport{RestartReport: result}
+		if percent, ok := cpusteal.Now().PercentSince(before); ok {
+			report.StolenPercent = &percent
 		}
 		return a.print(report, func(w io.Writer) { restartTable(w, &report) })
 	})

@@ -82,7 +82,7 @@ func groupRows(t table, group string, v *bench.Verdict, again *bench.RegrantVerd
 	}
 }
 
-func restartTable(w io.Writer, r *bench.RestartReport) {
+func restartTable(w io.Writer, r *restartReport) {
 	t := table{w}
 	t.row("log", "%.2f GB in %d segments, filled at %.0f messages/s", float64(r.LogBytes)/1e9, r.Segments, r.FillPerS)
 	if r.Delayed > 0 {
@@ -98,6 +98,9 @@ func restartTable(w io.Writer, r *bench.RestartReport) {
 		for _, line := range s.Log {
 			t.row("", "%s", line)
 		}
+	}
+	if r.StolenPercent != nil {
+		t.row("CPU time", "%.1f%% stolen by the host", *r.StolenPercent)
 	}
 }
 

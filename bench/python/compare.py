@@ -26,6 +26,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from record import RECORD, TIMEOUT_SECONDS
+from stolen import reporting_stolen_time
 
 from leasemq.testing import Broker
 
@@ -92,6 +93,7 @@ def servers(options: argparse.Namespace) -> Iterator[Path]:
         tempfile.TemporaryDirectory(prefix="leasemq-bench-") as directory,
         redis(Path(directory), options.redis_persistence) as redis_url,
         Broker(flags=["--io", "auto", "--segment-size", "32MiB"]) as broker,  # the broker's defaults
+        reporting_stolen_time(),
     ):
         env = broker.env | {"BENCH_REDIS": redis_url}
         os.environ.clear()

@@ -12,6 +12,7 @@ import statistics
 import time
 
 from record import compute
+from stolen import reporting_stolen_time
 
 import leasemq
 from leasemq.testing import Broker
@@ -48,7 +49,7 @@ def main() -> None:
     os.environ["BENCH_CPU_MS"] = str(options.cpu_ms)
     kinds = [("handler", "plain", leasemq.Message(b"{}")), ("task", task.topic, task.message())]
     costs_us: dict[str, list[float]] = {"handler": [], "task": []}
-    with Broker(with_task) as broker:
+    with Broker(with_task) as broker, reporting_stolen_time():
         for _ in range(options.rounds):
             for kind, topic, message in kinds:
                 with_task.send_batch(topic, [message] * options.jobs)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/cpusteal"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/internal/system/unexported"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -87,6 +88,7 @@ func TestErrorSurvivesALargeUpload(t *testing.T) {
 // The callers run in the broker's process, and the data directory is in TMPDIR.
 func BenchmarkFlushedSends(b *testing.B) {
 	const connections, bodyBytes = 64, 128
+	defer cpusteal.Now().ReportTo(b)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(b, err)
 	addr, body := startOnNetwork(b, l), strings.Repeat("x", bodyBytes)

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/cpusteal"
 	"github.com/leasemq/leasemq/internal/testing/testdb"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 )
@@ -55,6 +56,7 @@ func (d *deployment) countSent() int {
 
 // measureDelay commits 100 rows per second, and measures the time from the start of each commit to its handler.
 func measureDelay(b *testing.B, d *deployment) {
+	defer cpusteal.Now().ReportTo(b)
 	d.startRelayProcess()
 	d.awaitLog("this relay is active", 1)
 	count := int(*loadTime / (10 * time.Millisecond))
@@ -80,6 +82,7 @@ func measureDelay(b *testing.B, d *deployment) {
 
 // measureInserts has eight writers commit single rows at full speed, first beside a relay and then alone.
 func measureInserts(b *testing.B, d *deployment) {
+	defer cpusteal.Now().ReportTo(b)
 	d.db.SetMaxIdleConns(8)
 	var inserted atomic.Int64
 	load := func(observe func()) (rate float64) {
@@ -113,6 +116,7 @@ func measureInserts(b *testing.B, d *deployment) {
 
 // measureBacklog drains a full table, and logs the rate and the relay's memory for each tenth of it.
 func measureBacklog(b *testing.B, d *deployment) {
+	defer cpusteal.Now().ReportTo(b)
 	d.exec("CREATE TABLE thousand (message text)")
 	tx := d.begin()
 	for i := range 1000 {

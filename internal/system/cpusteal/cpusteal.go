@@ -34,3 +34,10 @@ func (s Sample) PercentSince(earlier Sample) (percent float64, ok bool) {
 	}
 	return 100 * float64(s.stolen-earlier.stolen) / float64(s.total-earlier.total), true
 }
+
+// ReportTo adds the stolen share since the sample, if it is known, to the result of a testing.B.
+func (s Sample) ReportTo(b interface{ ReportMetric(float64, string) }) {
+	if percent, ok := Now().PercentSince(s); ok {
+		b.ReportMetric(percent, "%cpu-stolen")
+	}
+}
