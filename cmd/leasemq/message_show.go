@@ -58,8 +58,8 @@ func (a *app) messageShow() *cobra.Command {
 how the latest attempts ended, and the traceback of the last failure. For a finished job, the broker
 keeps these for up to 24 hours. A count that it does not know is "-", or null in JSON.
 
-For an open or dead job with steps, it lists the steps, their values and the first children of each
-step, and says what the job waits for. With -o json, it has all children and the whole values.
+For a job with steps, it lists the steps, their values and the first children of each step, and says
+what an open job waits for. With -o json, it has all children and the whole values.
 
 A finished job is done, cancelled, dead, dropped or skipped. If the broker does not know which, the
 state is "ended". docs/reference/state-names.md explains the states.
