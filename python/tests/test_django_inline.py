@@ -132,11 +132,15 @@ def start_through_a_command(broker, tmp_path, statement):
     files = {
         "shop/jobs.py": "import leasemq; app = leasemq.App(); app.handler('t', group='g')(lambda job: None)",
         "shop/management/commands/start.py": f"""
-            import code, threading
+            import subprocess, sys, threading, unittest
             from django.core.management import BaseCommand, call_command
 
             def work():
                 call_command("leasemq_worker", "--until-empty", "--app", "shop.jobs:app")
+
+            def pipe_to_python(*arguments):
+                script = f"import django; django.setup(); from {{__name__}} import work; work()"
+                subprocess.run([sys.executable, *arguments], input=script, text=True)
 
             class Command(BaseCommand):
                 def handle(self, **options):
@@ -156,13 +160,16 @@ def test_another_command_starts_the_worker_with_call_command(broker, sender, tmp
     "statement",
     [
         "thread = threading.Thread(target=work); thread.start(); thread.join()",
-        "lines = ['exit()', 'work()']; code.interact(readfunc=lambda prompt: lines.pop(), local=globals())",
-        "import pytest; work()",
+        "pipe_to_python()",
+        "pipe_to_python('manage.py', 'shell')",
+        "unittest.FunctionTestCase(work).debug()",
+        "import pytest; pytest.main([__file__, '-s', '--tb=short', '-o', 'python_functions=work'])",
     ],
-    ids=["thread", "shell", "pytest"],
+    ids=["thread", "stdin", "shell", "unittest", "pytest"],
 )
 def test_call_command_refuses_a_process_that_has_other_work(broker, tmp_path, statement):
-    assert "cannot be run with call_command" in start_through_a_command(broker, tmp_path, statement).stderr
+    done = start_through_a_command(broker, tmp_path, statement)
+    assert "cannot be run with call_command" in done.stdout + done.stderr
 
 
 def test_the_worker_starts_although_the_settings_change_the_directory(broker, sender, tmp_path):

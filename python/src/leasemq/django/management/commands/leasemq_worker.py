@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import argparse
-import os
 import sys
 import threading
+import traceback
 from collections.abc import Sequence
 from typing import Any
 
-from django.core import mail
 from django.core.management.base import BaseCommand, CommandError, CommandParser
 
 from ...._app import App
@@ -18,10 +17,11 @@ from ...._worker import launch
 from ..._modules import import_task_modules
 
 _NO_CALL_COMMAND = (
-    "leasemq_worker cannot be run with call_command in a test, a thread or an interactive shell, because it replaces"
-    " its process and starts the same command line again for each worker process. Run manage.py leasemq_worker as a"
-    " process of its own. In a test, use leasemq.testing.inline or Django's ImmediateBackend."
+    "leasemq_worker cannot be run with call_command in a test, a thread or a shell, because it replaces its process"
+    " and starts the same command line again for each worker process. Run manage.py leasemq_worker as a process of its"
+    " own. In a test, use leasemq.testing.inline or Django's ImmediateBackend."
 )
+_TEST_RUNNERS_AND_SHELLS = {"unittest.case", "_pytest.runner", "django.core.management.commands.shell"}
 
 
 class Command(BaseCommand):  # type: ignore[misc]
@@ -63,10 +63,12 @@ class Command(BaseCommand):  # type: ignore[misc]
 
 def _is_launcher() -> bool:
     """Reports whether the caller of call_command can be a script or a command whose purpose is to start the worker."""
-    in_django_test = hasattr(mail, "outbox")  # Django's test runner creates it
-    in_pytest = "pytest" in sys.modules and "PYTEST_CURRENT_TEST" in os.environ
-    interactive = hasattr(sys, "ps1")
-    return threading.current_thread() is threading.main_thread() and not (in_django_test or in_pytest or interactive)
+    if threading.current_thread() is not threading.main_thread():
+        return False
+    if sys.argv[0] in ("", "-"):  # the program comes from standard input, so a worker process cannot read it again
+        return False
+    callers = {frame.f_globals.get("__name__") for frame, _ in traceback.walk_stack(sys._getframe())}
+    return callers.isdisjoint(_TEST_RUNNERS_AND_SHELLS)
 
 
 def _load_backend(alias: str, queues: list[str]) -> tuple[App, list[str]]:
