@@ -17,10 +17,10 @@ import (
 
 const maxURLFileBytes = 64 << 10
 
-var wrappedParameters = regexp.MustCompile(`(?m)^\s*([?&]|(ssl|tls)[\w-]*=)`)
+var tlsParameter = regexp.MustCompile(`^(ssl|tls)[\w-]*=`)
 
-// ReadURL returns the first line of a file that is neither empty nor a comment, without quotes. It accepts the byte
-// order marks of UTF-8 and UTF-16, which editors on Windows write.
+// ReadURL returns the first line of a file that is neither empty nor a comment, without quotes. Later lines that begin
+// with ? or & continue it. It accepts the byte order marks of UTF-8 and UTF-16, which editors on Windows write.
 func ReadURL(file io.Reader) (string, error) {
 	content, err := io.ReadAll(io.LimitReader(file, maxURLFileBytes+1))
 	if err != nil {
@@ -30,19 +30,23 @@ func ReadURL(file io.Reader) (string, error) {
 		return "", fmt.Errorf("it has more than %d bytes, which is too long for a URL", maxURLFileBytes)
 	}
 	content, _, _ = transform.Bytes(unicode.BOMOverride(transform.Nop), content)
-	if wrappedParameters.Match(content) { // they may ask for security
-		return "", errors.New("the URL and its parameters must be on one line")
-	}
+	var text string
 	for line := range strings.Lines(string(content)) {
-		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
-			continue
+		switch line = strings.TrimSpace(line); {
+		case line == "" || line[0] == '#':
+		case text == "" || line[0] == '?' || line[0] == '&':
+			text += line
+		case tlsParameter.MatchString(line): // ignoring it could leave the connection unencrypted
+			return "", errors.New("a line that continues the URL must begin with ? or &")
 		}
-		if last := len(line) - 1; last > 0 && line[0] == line[last] && (line[0] == '"' || line[0] == '\'') {
-			line = line[1:last]
-		}
-		return line, nil
 	}
-	return "", errors.New("it has no URL")
+	if text == "" {
+		return "", errors.New("it has no URL")
+	}
+	if last := len(text) - 1; last > 0 && text[0] == text[last] && (text[0] == '"' || text[0] == '\'') {
+		text = text[1:last]
+	}
+	return text, nil
 }
 
 // connector opens the connections of a Table. It asks for the URL each time, so a new password needs no restart.

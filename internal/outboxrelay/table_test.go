@@ -42,8 +42,12 @@ func TestTheURLIsReadAsEditorsSaveIt(t *testing.T) {
 			t.Errorf("%q is read as %q, %v", content, got, err)
 		}
 	}
-	if _, err := ReadURL(strings.NewReader("url\n?sslmode=require")); err == nil {
-		t.Error("a parameter on the second line is ignored")
+	wrapped := "url\r\n  ?application_name=shop\n# for production\n  &sslmode=require\n"
+	if got, err := ReadURL(strings.NewReader(wrapped)); got != "url?application_name=shop&sslmode=require" {
+		t.Errorf("%q is read as %q, %v", wrapped, got, err)
+	}
+	if _, err := ReadURL(strings.NewReader("url\nsslmode=require")); err == nil {
+		t.Error("a line that asks for TLS is ignored")
 	}
 }
 
