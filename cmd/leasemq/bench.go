@@ -41,7 +41,9 @@ func (a *app) benchCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "bench", Short: "Measure how fast a broker sends and consumes", Args: onlyCommands, RunE: needsSubcommand,
 		Long: `Generates load for the broker at --addr, or for a temporary broker with --embedded. The report is a
-table, JSON (-o json), or an HTML page with plots (--html). docs/benchmarks.md explains the method.
+table, JSON (-o json), or an HTML page with plots (--html). The method is explained in
+docs/reference/benchmark-reports.md.
+
 Messages that are sent to the broker at --addr stay there. The command says how to remove them.
 
 A report has one row, called a lane, for each operation that it measures. A goal names a lane and
