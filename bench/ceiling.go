@@ -72,7 +72,7 @@ const (
 
 func (w *ceilingWorkload) Run(ctx context.Context, run *Run) error {
 	if w.rounds < 1 || w.chunk < 0 || w.chunk > 1<<30 || run.Duration == 0 || run.copyLoop == nil {
-		return &SettingError{errors.New("--rounds, --duration or --chunk is out of range")}
+		return &SettingError{errors.New("--rounds and --duration must be positive, and --chunk at most 1GiB")}
 	}
 	c := &ceiling{run: run, lanes: map[string][]*Lane{}}
 	chunk := int(w.chunk)

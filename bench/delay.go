@@ -182,10 +182,11 @@ func (d *delaying) due(n uint64) time.Time {
 	return d.base.Add(time.Duration(float64(n) * d.every)).Truncate(time.Millisecond)
 }
 
-// takeAll consumes the messages that become due within first of the first due time.
-func (d *delaying) takeAll(ctx context.Context, lane *Lane, first time.Duration) error {
+// takeAll consumes the messages that become due within first of the first due time. It fails if the run is interrupted,
+// because the remaining messages would count as lost.
+func (d *delaying) takeAll(runCtx context.Context, lane *Lane, first time.Duration) error {
 	lane.begin(d.base)
-	ctx, cancel := context.WithDeadline(ctx, d.base.Add(first))
+	ctx, cancel := context.WithDeadline(runCtx, d.base.Add(first))
 	defer cancel()
 	var working sync.WaitGroup
 	for _, c := range d.clients[:d.run.Consumers] {
@@ -205,7 +206,7 @@ func (d *delaying) takeAll(ctx context.Context, lane *Lane, first time.Duration)
 	}
 	working.Wait()
 	lane.End(time.Now())
-	return d.first.get()
+	return errors.Join(d.first.get(), runCtx.Err())
 }
 
 // take pops, counts and acks messages until ctx ends.

@@ -30,7 +30,7 @@ func (w *diskWorkload) Flags(f *Flags) {
 
 func (w *diskWorkload) Run(ctx context.Context, run *Run) error {
 	if w.chunk < 1 || w.chunk > 1<<30 || run.Size < 1 {
-		return &SettingError{errors.New("--size or --chunk is out of range")}
+		return &SettingError{errors.New("--size and --chunk must be positive, and --chunk at most 1GiB")}
 	}
 	chunk := noise(int(w.chunk), 2) // slow, so done before the clock starts
 	return onFile(run.Dir, func(f *os.File) error {

@@ -27,7 +27,7 @@ type GoalResult struct {
 	Bound    float64 `json:"bound"`
 	Measured float64 `json:"measured"` // in the unit of Bound: µs for a latency
 	Met      bool    `json:"met"`
-	Unknown  bool    `json:"unknown,omitempty"` // the report has no such metric, so the goal is missed
+	Unknown  bool    `json:"unknown,omitempty"` // the report has no value for the metric, so the goal is missed
 }
 
 // latencies are the metrics whose bound is a duration.
@@ -117,20 +117,31 @@ func (r *Report) results(g Goal) (results []GoalResult) {
 			if l.Name == g.Lane || g.Lane == "" && l.Main {
 				g := g
 				g.Lane = l.Name
-				figure := numbers[g.Metric]
-				if figure == nil {
-					figure = latencies[g.Metric]
-				}
-				results = append(results, g.evaluate(figure(&l.Rate)))
+				results = append(results, g.evaluateLane(&l.Rate))
 			}
 		}
 	} else if n, ok := r.Counters[g.Metric]; ok && g.Lane == "" {
 		results = append(results, g.evaluate(float64(n)))
 	}
 	if results == nil {
-		results = append(results, GoalResult{Goal: g.String(), Bound: g.Bound, Unknown: true})
+		results = append(results, g.unmeasured())
 	}
 	return results
+}
+
+// evaluateLane evaluates the goal for one lane. A lane without messages has no latency, so it misses a goal for one.
+func (g Goal) evaluateLane(lane *Rate) GoalResult {
+	if number := numbers[g.Metric]; number != nil {
+		return g.evaluate(number(lane))
+	}
+	if lane.Messages == 0 {
+		return g.unmeasured()
+	}
+	return g.evaluate(latencies[g.Metric](lane))
+}
+
+func (g Goal) unmeasured() GoalResult {
+	return GoalResult{Goal: g.String(), Bound: g.Bound, Unknown: true}
 }
 
 // evaluate compares a measured value with the goal's bound.
@@ -148,7 +159,7 @@ func (r *Report) Missed() error {
 	for _, g := range r.Goals {
 		switch {
 		case g.Unknown:
-			missed = append(missed, g.Goal+" (the report has no such metric)")
+			missed = append(missed, g.Goal+" (the report has no such metric, or no sample of it)")
 		case !g.Met:
 			missed = append(missed, fmt.Sprintf("%s (measured %s)", g.Goal, g.show()))
 		}

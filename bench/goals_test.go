@@ -48,9 +48,10 @@ func judged(t *testing.T, r *Report, texts ...string) *Report {
 func twoLanes() *Report {
 	return &Report{
 		Lanes: []LaneReport{
-			{Name: "send", Main: true, Rate: Rate{MessagesPerS: 1000, P99: 900}},
-			{Name: "pop_ack", Main: true, Rate: Rate{MessagesPerS: 500, P99: 1100}},
-			{Name: "pop", Rate: Rate{MessagesPerS: 1, P99: 1e9}},
+			{Name: "send", Main: true, Rate: Rate{Messages: 1, MessagesPerS: 1000, P99: 900}},
+			{Name: "pop_ack", Main: true, Rate: Rate{Messages: 1, MessagesPerS: 500, P99: 1100}},
+			{Name: "pop", Rate: Rate{Messages: 1, MessagesPerS: 1, P99: 1e9}},
+			{Name: "idle"},
 		},
 		Counters: map[string]uint64{"renewals": 3, "lost": 0},
 		always:   []Goal{{Metric: "lost", Most: true}},
@@ -65,6 +66,8 @@ func TestGoalsAreHeldAgainstTheReport(t *testing.T) {
 		{"p99<=1ms", "pop_ack.p99<=1ms"},
 		{"send.p99<=1ms", ""},
 		{"pop.p99<=1ms", "pop.p99<=1ms"},
+		{"idle.p99<=1ms", "idle.p99<=1ms"},
+		{"idle.errors<=0", ""},
 		{"renewals>=3", ""},
 		{"renewals>=4", "renewals>=4"},
 		{"nothing<=1", "nothing<=1"},

@@ -142,18 +142,21 @@ func (f *Flags) Share(names ...string) {
 // check returns a *SettingError for a setting that is out of range.
 func (s *Settings) check() error {
 	for _, x := range []struct {
-		name        string
-		value, most int
+		name               string
+		value, least, most int
 	}{
-		{"topics", s.Topics, 10_000}, {"queues", s.Queues, protocol.MaxQueuesPerTopic}, {"batch", s.Batch, protocol.MaxSendEntries},
-		{"producers", s.Producers, 10_000}, {"consumers", s.Consumers, 10_000}, {"window", s.Window, 10_000}, {"size", s.Size + 1, protocol.MaxBodyBytes + 1},
+		{"topics", s.Topics, 1, 10_000},
+		{"queues", s.Queues, 1, protocol.MaxQueuesPerTopic},
+		{"batch", s.Batch, 1, protocol.MaxSendEntries},
+		{"producers", s.Producers, 1, 10_000},
+		{"consumers", s.Consumers, 1, 10_000},
+		{"window", s.Window, 1, 10_000},
+		{"size", s.Size, 0, protocol.MaxBodyBytes},
+		{"leases", s.Leases, 0, 16_000_000},
 	} {
-		if x.value < 1 || x.value > x.most {
-			return &SettingError{fmt.Errorf("--%s is out of range", x.name)}
+		if x.value < x.least || x.value > x.most {
+			return &SettingError{fmt.Errorf("--%s is out of range: %d to %d", x.name, x.least, x.most)}
 		}
-	}
-	if s.Leases < 0 || s.Leases > 16_000_000 {
-		return &SettingError{errors.New("--leases is out of range")}
 	}
 	if s.Rate < 0 || s.Duration < 0 || s.WarmUp < 0 {
 		return &SettingError{errors.New("--rate, --duration or --warm-up is negative")}

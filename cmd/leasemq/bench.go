@@ -97,7 +97,10 @@ func (a *app) benchWorkload(w bench.Workload) *cobra.Command {
 		switch {
 		case about.Alone:
 			setup.Target.Addr = ""
-		case !flags.Settings.Embedded:
+		case flags.Settings.Embedded:
+			a.warnOfIgnoredFlags(c, "with --embedded", "addr")
+		default:
+			a.warnOfIgnoredFlags(c, "without --embedded", "fsync", "io", "retention", "retention-size")
 			first, err := a.dial(ctx) // waits for a broker that is still starting
 			if err != nil {
 				return err
@@ -112,9 +115,21 @@ func (a *app) benchWorkload(w bench.Workload) *cobra.Command {
 		if about.Alone || flags.Settings.Embedded {
 			err = adviseOnTemporaryDisk(err, cmp.Or(flags.Settings.Dir, os.TempDir()), "--dir")
 		}
+		if errors.Is(err, client.ErrTooLarge) && c.Flags().Lookup("batch") != nil {
+			err = fmt.Errorf("%w\nA batch is one request, so lower --batch or --size", err)
+		}
 		return a.printBenchReport(report, &o, err)
 	}))
 	return c
+}
+
+// warnOfIgnoredFlags keeps users from attributing a result to a broker or a setting that was not measured.
+func (a *app) warnOfIgnoredFlags(c *cobra.Command, when string, names ...string) {
+	for _, name := range names {
+		if c.Flags().Changed(name) {
+			a.note("leasemq: warning: --%s has no effect %s", name, when)
+		}
+	}
 }
 
 // adviseOnTemporaryDisk extends the refusal of a temporary broker whose disk is full. The broker's own advice may name

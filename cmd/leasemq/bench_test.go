@@ -14,6 +14,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
@@ -480,6 +481,21 @@ func TestBenchCeiling(t *testing.T) {
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
 		t.Errorf("left behind: %v, %v", left, err)
+	}
+}
+
+func TestBenchExplainsMistakes(t *testing.T) {
+	t.Parallel()
+	b := startBroker(t, testdir.New(t), "")
+	for mistake, want := range map[string]string{
+		"--fsync never":             "--fsync has no effect without --embedded",
+		"--embedded":                "--addr has no effect with --embedded",
+		"--producers 0":             "--producers is out of range: 1 to 10000",
+		"--size 1MiB --producers 1": "lower --batch or --size",
+		"5s":                        "--duration 5s",
+	} {
+		args := strings.Fields("bench send --messages 64 --window 1 --addr " + b.Addr + " " + mistake)
+		wantAll(t, leasemq(t, nil, args...).stderr, want)
 	}
 }
 

@@ -78,6 +78,9 @@ func noArguments(c *cobra.Command, args []string) error {
 	if c.Flags().Lookup(name) == nil || aboutGroup && !isRequired(c, "topic") {
 		name = "group"
 	}
+	if _, err := parseDuration(args[0]); err == nil && c.Flags().Lookup("duration") != nil {
+		name = "duration"
+	}
 	if f := c.Flags().Lookup(name); f != nil && !f.Changed {
 		hint = suggestionText("--" + name + " " + args[0])
 	}
