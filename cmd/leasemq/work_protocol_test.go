@@ -175,7 +175,7 @@ func TestWorkKeepsAJobWithStepsFromProcessesThatDeclareNone(t *testing.T) {
 			first.cmd.Process.Signal(os.Interrupt)
 			first.wantExit(exitOK)
 			p := start(w)
-			w.await("the warning", func() bool { return strings.Contains(p.stderr(), "its task declares none") })
+			w.await("the warning", func() bool { return strings.Contains(p.stderr(), "a version without steps") })
 			if w.backlog().Open != 1 {
 				t.Error("the job has ended")
 			}

@@ -93,7 +93,7 @@ func Begin(ctx context.Context, d *client.Delivery, decline func(why error) erro
 }
 
 // ErrUndeclared is why a handler without steps must decline a job that has client.Delivery.HasSteps.
-var ErrUndeclared = errors.New("the job has saved steps, but this worker's version of its task declares none")
+var ErrUndeclared = errors.New("the job has saved steps, but this worker lacks its task, or has a version without steps")
 
 // RequireRecovery postpones the job unless the broker can store the failures of steps, and waits for repeated signals.
 func (a *Attempt) RequireRecovery(name string) error {
