@@ -61,6 +61,7 @@ def test_the_page_on_tasks(tmp_path):
 @long
 def test_an_edit_restarts_the_worker_of_the_page_on_tasks(tmp_path):
     shop = code_blocks("docs/tasks.md", "python")[0]
+    shop += "\n@app.task(topic='slow')\ndef slow() -> None:\n    import time\n    time.sleep(3600)\n"
     (tmp_path / "shop.py").write_text(shop)
     watch = shlex.split(code_blocks("docs/tasks.md", "sh")[0])
     path = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
@@ -75,8 +76,11 @@ def test_an_edit_restarts_the_worker_of_the_page_on_tasks(tmp_path):
 
         try:
             assert total() == "3"
-            (tmp_path / "shop.py").write_text(shop.replace("price * count", "2 * price * count"))
-            wait_for(lambda: total() == "6", "the edited task")
+            slow = sender.send("slow", {}, tag="shop.slow")
+            for factor in range(2, 6):  # three kills would make the slow job dead
+                wait_for(lambda: sender.status(slow).state == "leased", "the slow job")
+                (tmp_path / "shop.py").write_text(shop.replace("price * count", f"{factor} * price * count"))
+                wait_for(lambda factor=factor: total() == str(3 * factor), "the edited task")
         finally:
             watcher.terminate()
 
