@@ -209,16 +209,29 @@ func TestConnectionsThatSayNothing(t *testing.T) {
 	}
 }
 
-func TestSilentConnectionsGiveWay(t *testing.T) {
-	l := listen(t)
-	_, visitor := startTLS(t, l, Options{})
-	for range mostConnections {
-		c, err := net.Dial("tcp", l.Addr().String())
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer c.Close()
+// crowdedListener first accepts silent connections. They are pipes, because both ends of that many sockets would exceed
+// the usual limit of 1,024 open files.
+type crowdedListener struct {
+	net.Listener
+	silent int
+}
+
+type loopbackPipe struct{ net.Conn }
+
+func (loopbackPipe) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv6loopback} }
+
+func (l *crowdedListener) Accept() (net.Conn, error) {
+	if l.silent == 0 {
+		return l.Listener.Accept()
 	}
+	l.silent--
+	c, _ := net.Pipe()
+	return loopbackPipe{c}, nil
+}
+
+func TestSilentConnectionsGiveWay(t *testing.T) {
+	l := &crowdedListener{Listener: listen(t), silent: mostConnections}
+	_, visitor := startTLS(t, l, Options{})
 	if r, text := ask(t, visitor, "https://"+l.Addr().String()+"/healthz", "", ""); r.StatusCode != http.StatusOK {
 		t.Errorf("got %d %s", r.StatusCode, text)
 	}
