@@ -221,6 +221,8 @@ def _is_rewritten(path: Place, sent: object, received: object) -> bool:
 
 def _is_mistaken(path: Place, sent: Any, received: Any) -> bool:
     """Reports whether a value arrives as a type that means something else. A result that does not fit is converted."""
+    if isinstance(received, Items) and (_is_record(sent) or not isinstance(sent, Iterable)):
+        return path.is_union()  # only the keys or the characters of its JSON arrive
     is_ambiguous = path.is_union() and path.has_type_of(sent)
     if isinstance(sent, type(received)) or (path.in_result and not is_ambiguous):
         return False
