@@ -111,7 +111,8 @@ class Connection:
         with contextlib.ExitStack() as unused:
             answers: dict[Endpoint, Connection] = {}
             while untried and not (answers and self._home.is_decided(search)):
-                endpoint, other = untried.pop(0), unused.enter_context(contextlib.closing(Connection(self._home)))
+                endpoint, other = untried.pop(0), Connection(self._home)
+                unused.callback(other.close)  # in Python 3.15, enter_context imports, which fails at the exit
                 if other._try(endpoint, search, context, name, patience):
                     answers[endpoint] = other
             if any(isinstance(error, TimeoutError) for error in search.errors.values()):
