@@ -65,6 +65,11 @@ OBSOLETE_IN_LAST_RELEASE = [
     "test_steps.py::test_a_mistake_rejects_the_job_even_if_it_is_swallowed[broker-has no return annotation]",
     # A step after the timeout of a wait writes one more line.
     "test_steps_recovery.py::test_a_resumption_replays_sleeps_and_small_values_without_a_line_for_each",
+    # A new sender first asks its addresses for their identity, with a private time-out that these tests extend.
+    "test_cluster.py::test_a_sender_that_cannot_reach_the_leader_stays_relayed",
+    "test_cluster.py::test_a_name_lookup_that_hangs_does_not_hold_up_the_search",
+    # An address that is listed three times counts once.
+    "test_cluster.py::test_the_search_waits_longer_in_a_slow_cluster",
 ]
 OBSOLETE_TESTS = {RELEASE_0_5: OBSOLETE_IN_0_5, LAST_RELEASE: OBSOLETE_IN_LAST_RELEASE}
 """The tests of each release whose behavior was deleted or corrected."""
@@ -133,7 +138,9 @@ def test_a_released_package_works_with_this_binary(tmp_path, commit):
         sender_tests.write_text(sender_tests.read_text().replace(refusal, f"{create}\n    {refusal}"))
     # This test of 0.5 starts no binary, and depends on how its threads are scheduled.
     unreliable = "tests/test_inbox.py::test_slow_calls_end_the_loan_although_jobs_keep_starting"
-    run_released_tests(tmp_path, "-n", "4", f"--deselect={unreliable}")
+    # This test of 0.6 compares two texts of the schema, and the command's text has a more exact collation.
+    outdated = "tests/test_outbox.py::test_the_schema_is_that_of_the_command[mysql]"
+    run_released_tests(tmp_path, "-n", "4", f"--deselect={unreliable}", f"--deselect={outdated}")
 
 
 @long
