@@ -99,13 +99,6 @@ func (c testCluster) leader(t *testing.T, unreachable int) (leader *testNode) {
 	return leader
 }
 
-func noError(t *testing.T, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
-
 // follower returns the name of a node that does not lead.
 func (c testCluster) follower(t *testing.T) string {
 	t.Helper()
