@@ -235,10 +235,31 @@ def test_an_alias_stays_in_the_json():
     assert from_json(Total, '{"total_cents": 5}') == Total(total_cents=5)
 
 
+class Switch(pydantic.BaseModel):
+    is_on: bool | None = Field(None, serialization_alias="isOn")
+
+
+@dataclass
+class Lamp:
+    switch: Switch
+
+
+@dataclass
+class Digits:
+    content: Iterable[Literal[0, 1]]
+
+
+@dataclass
+class Word:
+    content: str
+
+
 @both_ways
 @pytest.mark.parametrize(
     ("annotation", "value", "says"),
     [
+        (Lamp | dict[str, dict[str, None]], Lamp(Switch(is_on=False)), ".*switch.(is_on|isOn)"),
+        (Digits | Word, Word("ab"), ".content"),
         (bytes | str, "done", ": the str would arrive as bytes"),
         (Paid | Refunded, Refunded(7), ": the Refunded would arrive as Paid"),
         (Row | OtherRow, OtherRow(Total(), Decimal(1)), ": the OtherRow would arrive as Row"),

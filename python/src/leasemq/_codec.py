@@ -70,15 +70,27 @@ class Codec:
         in_base64: list[object] = []
         data = fields.write(fields.encode(given, in_base64.append))
         if in_base64 or fields.can_change(data):
-            checked = received = None
-            with contextlib.suppress(Exception):  # the application's validators can raise anything
-                received = fields.read_iterators(fields.decode(data, Items))
-                checked = fields.check(given)
-            if received is not None and checked is not None:
-                fields.compare(given, checked, received, data)
-            elif received is not None:
-                fields.refuse_garbled(given, received)
+            self._check_result(given, data)
         return data.removeprefix(b'{"result":').removesuffix(b"}")
+
+    def _check_result(self, given: dict[str, Any], data: bytes) -> None:
+        fields = self._result
+        checked = decoded = None
+        with contextlib.suppress(Exception):  # the application's validators can raise anything
+            decoded = fields.decode(data, Items)
+            checked = fields.check(given)
+        if decoded is None:
+            return
+        try:
+            received = fields.read_iterators(decoded)
+        except Exception:
+            if checked:  # the result fits, but its waiter would get a model whose Iterable cannot be read
+                raise
+            return
+        if checked is None:
+            fields.refuse_garbled(given, received)
+        else:
+            fields.compare(given, checked, received, data)
 
     def decode_result(self, data: bytes) -> Any:
         return self._result.decode(b'{"result":%b}' % data)["result"]

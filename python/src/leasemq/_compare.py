@@ -120,8 +120,13 @@ def _compare_fields(path: Place, sent: Any, received: Any, exact: bool) -> Itera
         yield Change(path)
     for name in () if path.is_within(record) else old:
         if name in new and not _is_plain_and_equal(old[name], new[name]):
-            for change in find_changes(path.attribute(record, name), old[name], new[name], exact):
+            field = path.attribute(record, name)
+            for change in find_changes(field, old[name], new[name], exact):
                 yield change._replace(may_be_normalized=False) if _may_be_unread(path, record, name) else change
+            # Another type is usually harmless, but not if a default, such as None, has replaced the value.
+            has_other_type = type(sent) is type(received) and type(old[name]) is not type(new[name])
+            if has_other_type and _may_be_unread(path, record, name) and not field.is_untyped():
+                yield Change(field)
 
 
 def _may_be_unread(path: Place, record: Any, name: str) -> bool:
