@@ -104,4 +104,4 @@ class Checks:
         for name in [*PYTHON_WORKERS, *GO_WORKERS, *RELAYS, *NODES]:
             deployment.shut_down(name)
         for node in NODES:
-            deployment.run("log", "verify", f"--data={node}")
+            deployment.run(deployment.programs / "leasemq", "log", "verify", f"--data={node}")

@@ -46,9 +46,9 @@ class Deployment:
     """Starts and stops the processes by name. Each has a log in the directory, and none outlives the stack."""
 
     def __init__(self, directory: Path, programs: Path, stack: ExitStack) -> None:
-        self.directory, self._programs, self._stack = directory, programs, stack
+        self.directory, self.programs, self._stack = directory, programs, stack
         self.running: dict[str, subprocess.Popen[bytes]] = {}
-        self.upgraded: set[str] = set()  # the other processes start with the old version
+        self.outdated: set[str] = set()  # these processes start with the old version
         self.http = {name: self._reserve_address() for name in [*NODES, *RELAYS, "web"]}
         self.api, self._listen, self._peer = ({node: self._reserve_address() for node in NODES} for _ in range(3))
         self.database_url = f"postgres:///postgres?host={directory}/postgres&user=shop"
@@ -61,7 +61,7 @@ class Deployment:
         }
 
     def _programs_of(self, name: str) -> Path:
-        return self._programs / ("new" if name in self.upgraded else "old")
+        return self.programs / "old" if name in self.outdated else self.programs
 
     def _env_of(self, name: str) -> dict[str, str]:
         programs = self._programs_of(name)
@@ -79,13 +79,15 @@ class Deployment:
         return f"127.0.0.1:{holder.getsockname()[1]}"
 
     def start_all(self) -> None:
+        names = [*NODES, *RELAYS, *PYTHON_WORKERS, *GO_WORKERS, "web"]
+        self.outdated.update(names)
         self._start_database()
         self._stack.callback(self._kill_all)
-        self._run([sys.executable, "-m", "django", "migrate", "--run-syncdb"], self._env_of("web"))
+        self.run(sys.executable, "-m", "django", "migrate", "--run-syncdb", env=self._env_of("web"))
         for name, text in [("secret", secrets.token_hex(32)), ("database-url", self.database_url)]:
             (self.directory / name).touch(0o600)
             (self.directory / name).write_text(text)
-        for name in [*NODES, *RELAYS, *PYTHON_WORKERS, *GO_WORKERS, "web"]:
+        for name in names:
             self.start(name)
         self.await_nodes()
         self.await_web()
@@ -156,19 +158,17 @@ class Deployment:
             raise Failure(f"{name} has exited with {code} after SIGTERM")
         del self.running[name]
 
-    def _run(self, command: list[str | Path], env: dict[str, str]) -> str:
-        done = subprocess.run(command, cwd=self.directory, env=env, capture_output=True, text=True, timeout=PATIENCE_S)
+    def run(self, *command: str | Path, env: dict[str, str] | None = None) -> str:
+        done = subprocess.run(
+            command, cwd=self.directory, env=env or self._env, capture_output=True, text=True, timeout=PATIENCE_S
+        )
         if done.returncode:
             raise Failure(f"{' '.join(map(str, command))} has exited with {done.returncode}: {done.stderr}")
         return done.stdout
 
-    def run(self, *command: str) -> str:
-        """Runs a command of the new version of leasemq, and returns its output."""
-        return self._run([self._programs / "new" / "leasemq", *command], self._env)
-
     def ask(self, *command: str) -> Any:
         """Returns the JSON output of a command of leasemq."""
-        return json.loads(self.run(*command, "--output=json", f"--timeout={PATIENCE_S}s"))
+        return json.loads(self.run(self.programs / "leasemq", *command, "--output=json", f"--timeout={PATIENCE_S}s"))
 
     def wait_until(self, what: str, condition: Callable[[], object]) -> None:
         deadline = time.monotonic() + PATIENCE_S

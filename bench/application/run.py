@@ -66,7 +66,7 @@ def run(deployment: Deployment, stack: ExitStack, seconds: int, seed: int) -> di
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("programs", type=Path, help="the directory with the versions old and new")
+    parser.add_argument("programs", type=Path, help="the directory with the programs; old/ has the old version")
     parser.add_argument("--seconds", type=int, default=900, help="the duration of the load (default: 900)")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 53), help="chooses the orders and faults")
     args = parser.parse_args()

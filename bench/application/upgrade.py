@@ -21,7 +21,7 @@ def down_for_upgrade(deployment: Deployment, *names: str) -> Iterator[None]:
     for name in names:
         deployment.shut_down(name)
     yield
-    deployment.upgraded.update(names)
+    deployment.outdated.difference_update(names)
     for name in names:
         deployment.start(name)
 
@@ -48,7 +48,7 @@ def upgrade(deployment: Deployment, customers: Customers, rng: random.Random, pa
     with customers.paused():
         report("upgrade of web")
         deployment.kill("web")  # Django's development server has no graceful shutdown
-        deployment.upgraded.add("web")
+        deployment.outdated.remove("web")
         deployment.start("web")
         deployment.await_web()
 

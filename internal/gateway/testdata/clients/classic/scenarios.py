@@ -43,7 +43,6 @@ class Services(Deployment):
 
     def __init__(self, directory: Path, programs: Path, stack: ExitStack, client: str) -> None:
         super().__init__(directory, programs, stack)
-        self.binaries = dict.fromkeys(NODES, programs / "leasemq")
         self.jobs: list[Job] = []
         self._classpath = f"{programs / client}/*:."
         self._gateways = {name: self._reserve_address() for name in GATEWAYS}
@@ -114,7 +113,7 @@ class Services(Deployment):
 
     def find_leader(self) -> str:
         self.await_nodes()
-        return self.find_by_metric(NODES, "leasemq_cluster_is_leader")
+        return super().find_leader()
 
     def check_ledger(self) -> None:
         """Waits until all jobs are acked. A listener must have finished each, and after its key's previous job."""
