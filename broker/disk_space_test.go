@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
@@ -235,6 +236,44 @@ func TestReserveMakesRoomForTheNextSegment(t *testing.T) {
 	if r.e.Clean(); r.e.node.Log.Reserved() > held-missing {
 		t.Errorf("%d of %d bytes are left, so the next segment does not fit", r.e.node.Log.Reserved(), held)
 	}
+}
+
+// Until the log takes the freed space, the program that has filled the disk can take it too. The clock of the bubble
+// stands still, so no back-off can end.
+func TestLogTakesTheFreedReserveAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPressureRig(t, 20*pressureSegment, 0)
+		p.tick()
+		log := p.e.Log()
+		leaveFree := func(bytes int64) {
+			free, total, _ := p.disk.Space("")
+			p.disk.SetSpace(total - free + bytes)
+		}
+		enterLastSegment := func() {
+			for last := log.AllocatedEnd() - pressureSegment; log.Appended() < last; p.commit() {
+				p.e.node.Hold(func(tx *journal.Tx) {
+					for range 100 {
+						tx.AppendClock()
+					}
+				})
+			}
+			synctest.Wait()
+		}
+
+		leaveFree(0)
+		if enterLastSegment(); log.DiskFull() {
+			t.Fatal("the log has not taken the spare segment")
+		}
+		leaveFree(0)
+		if enterLastSegment(); !log.DiskFull() {
+			t.Fatal("the log has grown without space")
+		}
+		leaveFree(pressureSegment - 1000)
+		p.e.Clean()
+		if synctest.Wait(); log.DiskFull() {
+			t.Error("the log has not taken the part of the reserve that its segment lacked")
+		}
+	})
 }
 
 // No segment can be deleted before two snapshots cover it, so a segment that took their room would never be freed.

@@ -69,6 +69,10 @@ func (l *Log) runPreallocator() {
 	}
 }
 
+// RetryAllocation makes the log retry a failed allocation of its next segment now, instead of after a back-off of up to
+// two seconds. It does not wait for the result. Any goroutine may call it.
+func (l *Log) RetryAllocation() { l.spaceFreed.raise() }
+
 // prepareSegment creates a segment file. It allocates, initializes and syncs the file under a temporary name, then
 // renames it and syncs the directory. A file with a segment's name is therefore always complete and durable. The call
 // may be retried if IsShortage is true of its error. After any other error, the state of the directory is unknown.

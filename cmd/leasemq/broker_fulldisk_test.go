@@ -92,6 +92,20 @@ func (f *filler) heal() {
 	f.t.Logf("sends went on after %v", time.Since(began).Round(time.Millisecond))
 }
 
+// registerOnFullDisk retries as a Consumer does. At the floor, the broker refuses new sessions until retention has
+// examined the oldest segment.
+func registerOnFullDisk(t *testing.T, c *client.Client) (s *client.Session) {
+	t.Helper()
+	eventually(t, "a consumer could register", func() (err error) {
+		s, err = c.Register(within(t), "g", client.RegisterOptions{})
+		if err != nil && !errors.Is(err, client.ErrStoreFull) {
+			t.Fatal(err)
+		}
+		return err
+	})
+	return s
+}
+
 // drain takes and settles everything that a group has to get. Pops may be refused for a while; acks may not.
 func drain(t *testing.T, s *client.Session, got map[string]bool) {
 	t.Helper()
@@ -334,11 +348,7 @@ func TestFullDiskIsDrained(t *testing.T) {
 			t.Fatal(err)
 		}
 		b = startOnSmallDisk(t, disk, b.Addr)
-		s, err := c.Register(within(t), "g", client.RegisterOptions{})
-		if err != nil {
-			t.Fatalf("a consumer cannot come: %v", err)
-		}
-		drain(t, s, got)
+		drain(t, registerOnFullDisk(t, c), got)
 		lives(t, b, c)
 		if n := missing(f.acknowledged, got); n > 0 {
 			t.Errorf("%d of %d messages are lost", n, len(f.acknowledged))
@@ -485,12 +495,8 @@ func TestDiskFilledByOthersBeforeTheFirstSnapshotIsDrained(t *testing.T) {
 			return err
 		})
 		fillWithBallast(t, b, filepath.Join(disk, "ballast"))
-		s, err := c.Register(within(t), "g", client.RegisterOptions{Create: true})
-		if err != nil {
-			t.Fatal(err)
-		}
 		got := map[string]bool{}
-		drain(t, s, got)
+		drain(t, registerOnFullDisk(t, c), got)
 		if n := missing(sent, got); n > 0 {
 			t.Errorf("%d of %d messages are lost", n, len(sent))
 		}

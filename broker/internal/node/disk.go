@@ -194,6 +194,7 @@ func (nd *Node) releaseForSegment() bool {
 	bytes, ok := d.Release()
 	if nd.Log.GiveReserve(bytes) > 0 {
 		_ = nd.disk.refresh(nd.Log)
+		nd.Log.RetryAllocation() // before another program takes the space
 	}
 	return ok
 }
