@@ -3,6 +3,7 @@ package broker
 import (
 	"fmt"
 	"math/rand/v2"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
@@ -89,7 +90,8 @@ func (p *pressureRig) tick() {
 	p.pass(time.Second)
 	p.until("the allocation of a segment", func() bool {
 		free, _, _ := p.disk.Space("")
-		return !p.e.Log().DiskFull() || free < pressureSegment
+		files, _ := p.disk.ReadDir(filepath.Join(p.o.Dir, "log"))
+		return len(files) == p.e.Log().Stats().Segments && (!p.e.Log().DiskFull() || free < pressureSegment)
 	})
 }
 

@@ -480,6 +480,7 @@ func sendersDoNotStopConsumers(t *testing.T, rest int64) {
 			t.Fatal("sends were never refused")
 		}
 	}
+	r.until("the next segment", func() bool { return r.e.Log().DiskFree() > smallSegment })
 	// and the cleaner looks,
 	r.e.Clean()
 	// then the group can still take and settle all of them.

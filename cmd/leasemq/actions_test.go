@@ -163,7 +163,8 @@ func TestActionsOnAFullDisk(t *testing.T) {
 	free, _ := space(t, disk)
 	allocateFile(t, others, free)
 	eventually(t, "the broker has seen that the disk is full", func() error {
-		if err := f.send(); !errors.Is(err, client.ErrStoreFull) {
+		// Larger messages could fill the segment, and a pause can be refused while the next one is being allocated.
+		if _, err := f.p.Send(within(t), &client.Message{Topic: "t", Body: []byte("x")}); !errors.Is(err, client.ErrStoreFull) {
 			return fmt.Errorf("a send ended with %v", err)
 		}
 		return nil

@@ -353,7 +353,7 @@ func TestFullDiskIsDrained(t *testing.T) {
 		if n := missing(f.acknowledged, got); n > 0 {
 			t.Errorf("%d of %d messages are lost", n, len(f.acknowledged))
 		}
-		if err := os.Remove(ballast); err != nil {
+		if err := os.RemoveAll(ballast); err != nil { // the disk may have had no room for its name
 			t.Fatal(err)
 		}
 		f.heal()

@@ -242,15 +242,20 @@ func (nd *Node) onAllocate() {
 
 // onSegment is called by the log, without the lock, when a new segment is ready or could not be allocated.
 func (nd *Node) onSegment() {
+	allocating := false
 	if nd.Log.DiskFull() {
 		_ = nd.disk.refresh(nd.Log)
-		nd.releaseForSegment()
+		allocating = nd.releaseForSegment()
 	}
 	if q := nd.Options.Quorum; q != nil {
 		q.RoomChanged()
 	}
 	nd.front.RoomFreed()
-	nd.leader.Load().DiskChanged() // the state has grown, so the reserve may have to grow
+	// The state has grown, so the reserve may have to grow. A measurement during an allocation would count the new segment
+	// neither as free space nor as room.
+	if !allocating {
+		nd.leader.Load().DiskChanged()
+	}
 }
 
 // CheckDisk measures the disk and adjusts the reserve. If a shortage has ended, it has waiting requests retried and
