@@ -224,8 +224,13 @@ func TestFullDiskHealsByConsuming(t *testing.T) {
 		}
 		b = killedAndStarted(t, disk, b)
 		settle(t, holder, held[5:], got) // the session and its leases are still there
-		if err := f.send(); !errors.Is(err, client.ErrStoreFull) {
-			t.Errorf("a send after the start ended with %v", err)
+
+		// If the kill has interrupted the allocation of a segment, its space is free until the log has tried again.
+		const segmentBytes = 4 << 20
+		before := len(f.acknowledged)
+		saysWhatIsMissing(t, f.fill())
+		if accepted := (len(f.acknowledged) - before) * fullBody; accepted >= segmentBytes {
+			t.Errorf("the full disk accepted %d bytes after the start", accepted)
 		}
 		drain(t, holder, got)
 		lives(t, b, c)
