@@ -217,7 +217,7 @@ func (x *indexCheck) checkQueue(id queueID, q *queueTally) error {
 		case f.size < indexsum.FileBytes && f.size != consumequeue.FileBytes: // release 0.4 stores no checksums
 			x.report.note(Finding{What: fmt.Sprintf("the index file has %d bytes instead of %d; the next start repairs it", f.size, indexsum.FileBytes), File: f.path, Offset: f.size})
 		}
-		if first+consumequeue.FileEntries > q.next {
+		if q.nextKnown && first+consumequeue.FileEntries > q.next {
 			if err := x.checkPastEnd(id, q, f); err != nil {
 				return err
 			}

@@ -485,6 +485,21 @@ func TestWhatStandsForTheBeginning(t *testing.T) {
 	r.finds("the log begins at position", "no usable snapshot")
 }
 
+// Verify also has no snapshot if a running broker has replaced both of them since Verify opened the log.
+func TestAQueueWithAnUnknownEndHasNoEntriesPastIt(t *testing.T) {
+	r := shortenedAfter(t, func(r *rig) {
+		r.send("old", "deleted with its segment")
+		r.send("orders", "kept", "done", "kept too")
+	})
+	r.kill()
+	if err := os.RemoveAll(r.path("snapshots")); err != nil {
+		t.Fatal(err)
+	}
+	if findings := r.verify().Findings; len(findings) != 1 {
+		t.Errorf("want only the finding about the snapshots, got %v", findings)
+	}
+}
+
 // Damage in a part of the log that recovery does not read does not stop Verify from checking the rest.
 func TestBehindDamageItGoesOnWithTheSnapshot(t *testing.T) {
 	r := newRig(t, nil)
