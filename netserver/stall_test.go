@@ -167,10 +167,10 @@ func TestBackloggedTellsOfUnparsedBytes(t *testing.T) {
 	}
 	c.expect(2, nil)
 	c.expect(3, nil)
-	fx.onLoop(func(l *loop) {
-		if l.peers[0].Backlogged() {
-			t.Error("backlogged though all was handled")
-		}
+	// With TLS, a read that is under way counts as input until it has found the socket empty.
+	testwait.Until(t, "the end of the backlog", func() (ended bool) {
+		fx.onLoop(func(l *loop) { ended = !l.peers[0].Backlogged() })
+		return ended
 	})
 
 	c.send(request(protocol.OpSend, 4, nil))
