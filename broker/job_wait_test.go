@@ -453,3 +453,40 @@ func TestAWaitFindsTheResultOfAJobThatEndsAndIsDeletedDuringItsSearch(t *testing
 		})
 	}
 }
+
+func TestARelayIsRuledOutUnlessItIsConnectedOrMayReturn(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, func(*Options) {})
+	wantRelay := func(want bool, when string) {
+		t.Helper()
+		var a protocol.ShowOutboxAnswer
+		c := r.greeted()
+		defer c.close()
+		c.ok(protocol.OpShowOutbox, 0, nil, &a)
+		if a.MayHaveRelay != want {
+			t.Errorf("%s, the answer is %+v", when, a)
+		}
+	}
+	r.dial().createTopic("t", 1)
+	wantRelay(false, "in a new installation")
+
+	relay := r.dial()
+	for range 2 { // as with the feature SUPERSEDE
+		relay.ok(protocol.OpHello, 0, &protocol.HelloRequest{
+			MinVersion: 1, MaxVersion: 1, ClientInfo: "leasemq outbox relay by shop at web-1, process 7",
+		}, nil)
+	}
+	r.clock.add(time.Hour)
+	wantRelay(true, "with an idle relay")
+	relay.close()
+	r.clock.add(9 * time.Minute)
+	wantRelay(true, "while the relay restarts")
+	r.clock.add(time.Minute)
+	wantRelay(false, "ten minutes after the relay's end")
+
+	r.restart()
+	r.clock.add(14 * time.Second)
+	wantRelay(true, "soon after the broker's restart")
+	r.clock.add(time.Second)
+	wantRelay(false, "after no relay has returned")
+}

@@ -3641,6 +3641,19 @@ func (m *ShowDemandAnswer) Decode(b []byte) error {
 }
 
 // Append appends the encoded body to dst.
+func (m *ShowOutboxAnswer) Append(dst []byte) []byte {
+	dst = appendBool(dst, m.MayHaveRelay)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *ShowOutboxAnswer) Decode(b []byte) error {
+	r := reader{b: b, body: "SHOW_OUTBOX answer"}
+	m.MayHaveRelay = r.bool("may_have_relay")
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
 func (m *ShowTimelineAnswer) Append(dst []byte) []byte {
 	dst = appendCount(dst, len(m.Points))
 	for i := range m.Points {

@@ -79,6 +79,7 @@ const (
 	OpPrepareStop    Opcode = 0x44
 	OpListMembers    Opcode = 0x45
 	OpChangeCluster  Opcode = 0x46
+	OpShowOutbox     Opcode = 0x47
 	OpSubscribe      Opcode = 0x60
 	OpListFailures   Opcode = 0x61
 	OpListOpen       Opcode = 0x62

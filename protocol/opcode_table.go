@@ -68,6 +68,7 @@ var opcodeTable = [256]opcodeRow{
 	OpProgress:        {name: "PROGRESS", traits: ofSession | unthrottled},
 	OpWait:            {name: "WAIT", traits: repeatable | waits | aliasesFrame},
 	OpEndWait:         {name: "END_WAIT", traits: urgent | unthrottled},
+	OpShowOutbox:      {name: "SHOW_OUTBOX", traits: repeatable},
 	OpFinish:          {name: "FINISH", traits: writes | ofSession | repeatable | unthrottled},
 	OpOutput:          {name: "OUTPUT", traits: ofSession | repeatable | unthrottled},
 	OpCreateTopic:     {name: "CREATE_TOPIC", traits: writes, action: "topic create"},

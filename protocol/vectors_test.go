@@ -563,6 +563,8 @@ func vectors() []vector {
 		answer("RESUME_JOB", OpResumeJob, &ResumeJobAnswer{Resumed: true}),
 		request("END_WAIT", OpEndWait, &EndWaitRequest{RequestID: 6}),
 		answer("END_WAIT", OpEndWait, nil),
+		request("SHOW_OUTBOX", OpShowOutbox, nil),
+		answer("SHOW_OUTBOX", OpShowOutbox, &ShowOutboxAnswer{MayHaveRelay: true}),
 		request("FINISH", OpFinish, &FinishRequest{Session: session, Entries: []FinishEntry{
 			{ResultKind: ResultStored, OutputBytes: 11, Receipt: receipt, Result: []byte("hello world")},
 		}}),

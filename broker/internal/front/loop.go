@@ -121,6 +121,7 @@ func (l *Loop) Close(p Peer) {
 	c.gone.Store(true)
 	delete(l.conns, c)
 	c.disconnected()
+	l.front.OutboxRelays.NoteClose(c.clientInfo, l.front.Clock.Mono())
 	l.untrackSessions(c)
 	l.noteGatedActions(c)
 	l.dropGated(c)
@@ -280,6 +281,7 @@ func (l *Loop) hello(c *conn, h protocol.Header, call request.Call, b []byte) {
 	default:
 		if !c.greeted {
 			c.greeted, c.pops.Features, c.clientInfo = true, r.Features&protocol.Features, r.ClientInfo
+			l.front.OutboxRelays.NoteHello(c.clientInfo)
 		}
 		features := c.pops.Features
 		if !users {

@@ -181,6 +181,9 @@ func (ld *Leader) takeOver() {
 	}
 	ld.State.Leases.OnReady, ld.State.Leases.OnStartRoom = ld.subs.markActive, ld.waiting.markDirty
 	ld.State.Leases.OnLeaseDropped, ld.State.Leases.OnBlocker = ld.keys.NoteDropped, ld.late.Note
+	if ld.State.Topics.Count() > 0 { // a new installation has had no relay
+		ld.OutboxRelays.ExpectReconnects(ld.Clock.Mono())
+	}
 	ld.waits.TakeOver()
 	ld.steps.TakeOver()
 	servePops := func() {

@@ -84,6 +84,8 @@ type Reader struct {
 	Messages *stored.Reader
 	Actions  *actionlog.Log
 
+	OutboxRelays OutboxRelays
+
 	Stats    stats.Counters
 	Measures *stats.Leases
 	Flushes  stats.Flushes

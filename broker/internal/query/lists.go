@@ -218,3 +218,8 @@ func (qs *Queries) listUsers(o *request.Request) {
 	}
 	o.Reply(&a)
 }
+
+// showOutbox answers SHOW_OUTBOX.
+func (qs *Queries) showOutbox(o *request.Request) {
+	o.Reply(&protocol.ShowOutboxAnswer{MayHaveRelay: qs.OutboxRelays.MayExist(qs.Clock.Mono())})
+}
