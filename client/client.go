@@ -36,6 +36,8 @@ type Client struct {
 
 	noGrace  sync.Once // see closeGraceUnknown
 	noReject sync.Once // see supportedCause
+
+	checkedProfiles sync.Map // the names of the groups that checkProfile has looked at
 }
 
 const (

@@ -33,7 +33,8 @@ type ConsumerOptions struct {
 	// it is not created again, and Run returns ErrTopicNotFound.
 	Create bool
 	// Profile selects the rules of a group that Create creates; see GroupOptions.Profile. An existing group keeps its
-	// rules, which Client.UpdateGroupWith and "leasemq group update" can change. Default: none.
+	// rules, which Client.UpdateGroupWith and "leasemq group update" can change. Run logs a warning if that group has
+	// only defaults for the rules of the profile. Default: none.
 	Profile string
 	// Ordered makes a group that Create creates an ordered group: messages with the same Message.OrderKey run one at a
 	// time, in the order in which they were sent. An existing group keeps its rules, and Run logs a warning if it is

@@ -144,6 +144,7 @@ func (r *consumerRun) serve(ctx context.Context) error {
 		}
 		if before == nil {
 			r.k.askForTopic(ctx, r.log, &r.logWriters)
+			r.checkProfile(ctx)
 			if r.opts.Create && r.opts.Priorities {
 				r.createTopicWithPriorities(ctx)
 			}

@@ -253,6 +253,33 @@ func (r *consumerRun) checkGroupIsOrdered(ctx context.Context) {
 		"run leasemq group update "+r.k.group+" --ordered"+onlyNewGroups)
 }
 
+// checkProfile warns if the consumer has a profile, but the group was created without one, as by a first pop. A client
+// checks each group once, because "leasemq work" starts a consumer for each of its processes.
+func (r *consumerRun) checkProfile(ctx context.Context) {
+	profile, err := protocol.ProfileNamed(r.opts.Profile)
+	if err != nil { // the consumer has no profile
+		return
+	}
+	if _, checked := r.k.client.checkedProfiles.LoadOrStore(r.k.group, true); checked {
+		return
+	}
+	r.warnIf(ctx, func(rules *GroupRules) bool { return !rules.Assigned && hasOnlyDefaults(rules, profile) },
+		"the group was created without the profile "+profile.Name+", so a job that keeps failing is retried forever",
+		"run leasemq group update "+r.k.group+" --profile "+profile.Name+onlyNewGroups)
+}
+
+// hasOnlyDefaults reports whether each rule that profile would set has its default value. Applying the profile then
+// overrides no choice of an operator.
+func hasOnlyDefaults(rules *GroupRules, profile *protocol.Profile) bool {
+	defaults := GroupRules{}.WithDefaults()
+	for i := range protocol.Rules {
+		if x := &protocol.Rules[i]; x.Get(&profile.Rules) != 0 && x.Get(rules) != x.Get(&defaults) {
+			return false
+		}
+	}
+	return true
+}
+
 // warnIf logs a warning if the rules of the group confirm a mistake. It asks the broker in the background, because the
 // rules may have changed since the session last heard of them.
 func (r *consumerRun) warnIf(ctx context.Context, mistaken func(*GroupRules) bool, what, hint string) {
@@ -265,7 +292,7 @@ func (r *consumerRun) warnIf(ctx context.Context, mistaken func(*GroupRules) boo
 		case err == nil && mistaken(&g.Rules):
 			r.log.Warn(what, "hint", hint)
 		case err != nil:
-			r.log.Debug("cannot check whether the group is ordered", "error", err)
+			r.log.Debug("cannot check the rules of the group", "error", err)
 		}
 	})
 }

@@ -251,3 +251,35 @@ func TestConsumerMakesItsGroupByProfile(t *testing.T) {
 		}
 	})
 }
+
+func TestConsumerWarnsOnceAboutAGroupWithoutItsProfile(t *testing.T) {
+	for name, x := range map[string]struct {
+		group    client.GroupOptions
+		profile  string
+		warnings int
+	}{
+		"default rules":              {profile: "jobs", warnings: 1},
+		"a rule outside the profile": {group: client.GroupOptions{Fair: true}, profile: "events", warnings: 1},
+		"a tuned rule":               {group: client.GroupOptions{MaxTotal: 6 * time.Hour}, profile: "jobs"},
+		"the same profile":           {group: client.GroupOptions{Profile: "jobs"}, profile: "jobs"},
+		"another profile":            {group: client.GroupOptions{Profile: "events"}, profile: "jobs"},
+		"a consumer without one":     {},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inHouse(t, func(t *testing.T, h *house) {
+				c, _ := h.process()
+				defer c.Close()
+				h.createJobs(c, x.group)
+				for range 2 {
+					o := client.ConsumerOptions{Create: true, Profile: x.profile}
+					stop := h.runConsumer(c, o, func(context.Context, *client.Delivery) error { return nil })
+					time.Sleep(time.Second)
+					stop()
+				}
+				if log := h.lines.String(); strings.Count(log, "leasemq group update g --profile "+x.profile) != x.warnings {
+					t.Errorf("want %d warnings, got:\n%s", x.warnings, log)
+				}
+			})
+		})
+	}
+}

@@ -100,6 +100,11 @@ func (s *stage) sort(p *peer) {
 			case protocol.OpListGroups:
 				p.answer(r, protocol.OK, &protocol.ListGroupsAnswer{})
 				continue
+			case protocol.OpShowGroup: // whether the group has the consumer's profile
+				if s.by[r.Opcode] == nil {
+					p.refuse(r, protocol.NotAllowed, "")
+					continue
+				}
 			}
 			s.by[r.Opcode] <- r
 		case <-p.gone:

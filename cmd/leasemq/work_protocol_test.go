@@ -282,6 +282,21 @@ func TestWorkStatedRules(t *testing.T) {
 	}
 }
 
+func TestWorkWarnsOnceAboutEachGroupWithoutItsProfile(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t)
+	for _, group := range []string{"plain", "stated"} {
+		at(t, w.broker, "", "group", "create", group)
+	}
+	p := w.drain(`ready ',"subscriptions":[{"group":"g"},{"group":"plain"},{"group":"stated","rules":{"profile":"events"}}]'; next`,
+		"--persistent", "--workers", "2")
+	for hint, want := range map[string]int{"g --profile": 0, "plain --profile jobs": 1, "stated --profile events": 1} {
+		if n := strings.Count(p.stderr(), "group update "+hint); n != want {
+			t.Errorf("the log has %q %d times, want %d", hint, n, want)
+		}
+	}
+}
+
 func TestWorkRefusesBadRules(t *testing.T) {
 	t.Parallel()
 	w := newWorkTest(t)

@@ -69,6 +69,9 @@ func (r *runner) createGroups(ctx context.Context, subscriptions []subscription)
 			declare.AllowRetries(&all, retries[group])
 		}
 		parsed[group] = rules{stated, all}
+		if profile, ok := flags["profile"]; ok {
+			r.profiles.Store(group, profile)
+		}
 	}
 	for group, rules := range parsed {
 		current, err := declare.Group(ctx, r.client, r.Logger, group, rules.all)

@@ -97,6 +97,7 @@ type runner struct {
 	stop     context.CancelFunc
 
 	ruleWarnings  sync.Map // the group rules that the log has warned about
+	profiles      sync.Map // by group, the name of the profile that a process has stated
 	declared      sync.Map // the schedules and subscriptions that this run has declared, as text
 	socketWarning sync.Once
 
@@ -182,6 +183,9 @@ func (r *runner) consume(ctx context.Context, s subscription, drain <-chan struc
 	o := r.Consumer
 	o.Workers, o.Priorities, o.Drain, o.Logger = s.Concurrency, s.Priorities, drain, r.Logger
 	o.Tasks = s.declared
+	if stated, ok := r.profiles.Load(s.Group); ok {
+		o.Profile = stated.(string)
+	}
 	// A cancelled handler returns after SIGKILL at the latest. The rest is a margin for the kernel.
 	o.StopWithin = 2*r.KillAfter + 10*time.Second
 	consumer := r.client.Consumer(s.Group, s.Topic, o)
