@@ -198,8 +198,10 @@ func (r *consumerRun) declineRepeat(i int, now, deadline time.Time) {
 	}
 	running.repeats++
 	r.keeper.set(&j.alarm, now.Add(min(pause, deadline.Sub(now)/2)))
-	r.reports.add(slog.LevelWarn, "a message was delivered again while its handler is still running: it is not started",
-		j.d, "", "")
+	if running.repeats == 1 {
+		r.reports.add(slog.LevelWarn, "a message was delivered again while its handler is still running: it is not started",
+			j.d, "", "")
+	}
 	r.signalRoom()
 }
 

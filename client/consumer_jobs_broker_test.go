@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -77,6 +78,9 @@ func TestConsumerNeverStartsAJobThatItIsStillRunning(t *testing.T) {
 				h.sendFrom(c, "jobs", 1, 10)
 				if time.Sleep(100 * time.Millisecond); hung.Load() != 1 || done.Load() != 10 {
 					t.Fatalf("%d handlers hang in the same job, and %d of 10 other jobs are done", hung.Load(), done.Load())
+				}
+				if n := strings.Count(h.lines.String(), "was delivered again"); n != 1 {
+					t.Errorf("the log reports the repeated delivery %d times", n)
 				}
 
 				other, _ := h.process()

@@ -15,6 +15,7 @@ import (
 	"github.com/leasemq/leasemq/client/clienttest"
 	"github.com/leasemq/leasemq/client/step"
 	"github.com/leasemq/leasemq/client/task"
+	"github.com/leasemq/leasemq/internal/testing/logtest"
 )
 
 // failing returns a function that counts an event, and fails the first n times.
@@ -288,6 +289,25 @@ func TestAWorkerWarnsOnceOfAnUnsavedFailureAndOfARenamedField(t *testing.T) {
 		}), "")
 	})
 	if got := log.String(); strings.Count(got, "step.Try") != 1 || strings.Count(got, "Cents") != 1 {
+		t.Errorf("the log is %s", got)
+	}
+}
+
+func blockWithoutContext(context.Context) (string, error) {
+	time.Sleep(5 * time.Second)
+	return "late", nil
+}
+
+func TestAStepThatIgnoresItsTimeoutIsLoggedWithItsStack(t *testing.T) {
+	var log logtest.Buffer
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
+	inMemory(t, func(w *world) {
+		w.wantResult(w.start(func(ctx context.Context) (string, error) {
+			return step.Try(ctx, "charge", blockWithoutContext, step.Timeout(time.Second))
+		}), "late")
+	})
+	if got := log.String(); !strings.Contains(got, "step=charge") || strings.Count(got, "blockWithoutContext") != 1 {
 		t.Errorf("the log is %s", got)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/internal/overrun"
 	"github.com/leasemq/leasemq/client/internal/taskjson"
 	"github.com/leasemq/leasemq/client/internal/testhook"
 	"github.com/leasemq/leasemq/client/task"
@@ -174,14 +175,19 @@ func runAndSave[T any](ctx context.Context, a *attempt.Call, name string, f func
 	defer a.AbandonRun(name) // also after a panic; it has no effect after Save or Fail
 	ctx, release := a.RunContext(context.WithValue(ctx, runningKey{}, name))
 	defer release()
-	limited := ctx
-	if tries != nil && tries.timeout > 0 {
-		limited, release = context.WithTimeout(ctx, tries.timeout)
-		defer release()
-	}
 	var value T
+	limited := ctx
+	call := func() { callFunction(func() { value, err = f(limited) }) }
 	began, hadNoTime := time.Now(), ctx.Err() != nil
-	callFunction(func() { value, err = f(limited) })
+	if tries != nil && tries.timeout > 0 {
+		limited, release = context.WithDeadline(ctx, began.Add(tries.timeout))
+		defer release()
+		overrun.Watch(tries.timeout, call, func(attrs ...any) {
+			a.Warn("a step is still running after its timeout", append([]any{"step", name}, attrs...)...)
+		})
+	} else {
+		call()
+	}
 	ran := time.Since(began)
 	if tries != nil && ctx.Err() == context.Canceled && !a.IsInterrupted() {
 		tries = nil // the job's own code has cancelled the step, as an errgroup does

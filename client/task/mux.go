@@ -59,12 +59,11 @@ func HandleWithResult[A, R any](mux *Mux, t *Task[A, R], f func(context.Context,
 			}
 			return w.decline(d, err, hintArguments)
 		}
-		if t.timeout > 0 {
-			var cancel context.CancelFunc
-			ctx, cancel = context.WithTimeout(ctx, t.timeout)
-			defer cancel()
-		}
-		result, err := f(context.WithValue(ctx, deliveryKey{}, d), args)
+		var result R
+		var err error
+		w.callWithTimeout(ctx, d, t.timeout, func(ctx context.Context) {
+			result, err = f(context.WithValue(ctx, deliveryKey{}, d), args)
+		})
 		if hasResult && (err == nil || errors.Is(err, client.ErrDuplicate)) {
 			w.storeResult(d, new(result))
 		}

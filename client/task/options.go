@@ -47,6 +47,9 @@ func Retries(n int) Option { return option(func(t *declaration) { t.retries = &n
 
 // Timeout cancels the function's context when an attempt has run for d. If the function then returns an error, the attempt
 // has failed. Without this option, only the group limits an attempt, by default to 24 hours.
+//
+// A function that ignores its context keeps running, and keeps its job. The worker logs its stack one second after the
+// timeout, for at most one job of the task per minute.
 func Timeout(d time.Duration) Option { return option(func(t *declaration) { t.timeout = d }) }
 
 // Cron has the broker send the task, with zero arguments, at each tick of a cron expression such as "30 2 * * *" or

@@ -308,3 +308,40 @@ func TestWaitSaysWhyThereIsNoResult(t *testing.T) {
 		}
 	})
 }
+
+func blockWithoutContext() { time.Sleep(time.Minute) }
+
+func TestTaskThatIgnoresItsTimeoutIsLoggedOnceWithItsStack(t *testing.T) {
+	limited := task.NewWithResult[pair, int]("limited", task.Timeout(2*time.Second))
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		var mux task.Mux
+		task.HandleWithResult(&mux, limited, func(ctx context.Context, p pair) (int, error) {
+			if p.A == 0 {
+				<-ctx.Done()
+			} else {
+				blockWithoutContext()
+			}
+			return task.Delivery(ctx).Attempt, nil
+		})
+		b.startWorker(&mux)
+		b.log.Take()
+		wantResult(t, send(t, b.producer, limited, pair{}), 1)
+		time.Sleep(5 * time.Second)
+		if log := b.log.Take(); log != "" {
+			t.Errorf("a task that obeyed its timeout was logged: %s", log)
+		}
+
+		job := send(t, b.producer, limited, pair{A: 1})
+		time.Sleep(4 * time.Second)
+		log := b.log.Take()
+		for _, want := range []string{"after its timeout", "task=limited", "timeout=2s", "--on-stalled", "blockWithoutContext"} {
+			if strings.Count(log, want) != 1 {
+				t.Errorf("want %q once in the log: %s", want, log)
+			}
+		}
+		wantResult(t, job, 1)
+		if log := b.log.Take(); log != "" {
+			t.Errorf("the log continues: %s", log)
+		}
+	})
+}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/internal/overrun"
 	"github.com/leasemq/leasemq/client/internal/taskjson"
 	"github.com/leasemq/leasemq/internal/steps/attempt"
 )
@@ -63,6 +64,22 @@ func (w *worker) handleWithSteps(ctx context.Context, d *client.Delivery, h clie
 		w.log.Warn("postponed a job that needs steps", "topic", d.Topic, "task", d.Tag(), "id", d.ID, "error", err)
 	}
 	return err
+}
+
+// callWithTimeout calls f with a context that ends after timeout, unless that is 0, and logs if f ignores the end.
+func (w *worker) callWithTimeout(ctx context.Context, d *client.Delivery, timeout time.Duration, f func(context.Context)) {
+	if timeout <= 0 {
+		f(ctx)
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	topic, name, id := d.Topic, d.Tag(), d.ID // d may be reused while the warning is written
+	overrun.Watch(timeout, func() { f(ctx) }, func(attrs ...any) {
+		if w.shouldWarn("timeout of " + name) {
+			w.log.With("topic", topic, "task", name, "id", id).Warn("a task is still running after its timeout", attrs...)
+		}
+	})
 }
 
 // decline returns the error for a job that this worker cannot run, but that a newer worker perhaps can.

@@ -18,9 +18,10 @@ type Warnings struct {
 
 // For returns the Options.OnWarning for a job.
 func (w *Warnings) For(log *slog.Logger, d *client.Delivery) func(message string, args ...any) {
+	topic, tag, id := d.Topic, d.Tag(), d.ID // d may be reused while a timer writes a warning
 	return func(message string, args ...any) {
-		if w.isFirst([3]string{d.Topic, d.Tag(), message}) {
-			log.With("topic", d.Topic, "task", d.Tag(), "id", d.ID).Warn(message, args...)
+		if w.isFirst([3]string{topic, tag, message}) {
+			log.With("topic", topic, "task", tag, "id", id).Warn(message, args...)
 		}
 	}
 }
