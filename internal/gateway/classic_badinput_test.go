@@ -96,3 +96,10 @@ func TestClassicClientsUseTLSWhereItIsRequired(t *testing.T) {
 		w.classicClientOn(tls.Client(g.dial(), &tls.Config{InsecureSkipVerify: true})).sendBodies("first")
 	})
 }
+
+func TestKeyFileMayBeginWithAByteOrderMark(t *testing.T) {
+	inWorld(t, func(w *world, _ *testGateway) {
+		g := w.startGatewayWithKey("\ufeffK")
+		g.classicClient().sign("K", "secret").sendBodies("first")
+	})
+}

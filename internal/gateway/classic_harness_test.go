@@ -35,6 +35,7 @@ type classicSettings struct {
 	fromGo, orderly    bool
 	key, secret        string
 	threads, version   int
+	release            int // of the client library
 	tags, language     string
 	consumeType, model string
 }
@@ -112,7 +113,7 @@ func (c *classicClient) begin(code int, body string, fields ...any) <-chan *remo
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.lastID++
-	f := &remoting.Frame{Code: code, ID: c.lastID, Body: []byte(body), FromGo: c.fromGo, Binary: c.fromGo}
+	f := &remoting.Frame{Code: code, ID: c.lastID, Body: []byte(body), FromGo: c.fromGo, Binary: c.fromGo, Version: c.release}
 	values := map[string]string{}
 	for field := range slices.Chunk(fields, 2) {
 		values[field[0].(string)] = fmt.Sprint(field[1])

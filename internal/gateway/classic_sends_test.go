@@ -215,3 +215,34 @@ func TestForwardedMessageOfATransactionOpensNoNewOne(t *testing.T) {
 		q.wantJob("forwarded", time.Second)
 	})
 }
+
+func TestSendersCommitOverridesTheRollbackOfAClassicCheck(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		c := g.classicClient()
+		slow := c.prepare("slow")
+		check := w.wantResponse(c.await(c.requests, 2*DefaultTransactionCheck), remoting.CheckTransaction, "")
+		w.wantSuccess(c.call(remoting.EndTransaction, "", "transactionId", check.Fields.Get("transactionId"),
+			"commitOrRollback", remoting.RollBack, "fromTransactionCheck", true))
+		w.wantResponse(c.await(c.requests, time.Minute), noResponse, "")
+		c.decide(slow, remoting.Commit)
+		g.wantStored("slow")
+	})
+}
+
+func TestOnlyClientsThatCanDecodeIPv6AddressesGetThem(t *testing.T) {
+	const release452, release460, bothHostsAreIPv6, systemFlagAt = 317, 333, 0x30, 36
+	inWorld(t, func(w *world, _ *testGateway) {
+		g := w.startGateway(func(o *Options) { o.Advertise = "[::1]:9876" })
+		sender := g.client("sender")
+		for release, want := range map[int]uint32{release452: 0, release460: bothHostsAreIPv6} {
+			m := sender.message("job")
+			m.Header.BornHost = "[::1]:4000"
+			sender.send(m)
+			q := g.classicClient().with(func(s *classicSettings) { s.release = release }).openQueue(0)
+			body := w.wantSuccess(q.tryPull(time.Second)).Body
+			if got := binary.BigEndian.Uint32(body[systemFlagAt:]); got != want {
+				w.Errorf("release %d got the system flag %#x, want %#x", release, got, want)
+			}
+		}
+	})
+}

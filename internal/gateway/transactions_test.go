@@ -80,3 +80,47 @@ func TestOpenTransactionIsCheckedAfterItsProducerAndGatewayHaveDied(t *testing.T
 		}
 	})
 }
+
+func (w *world) wantDelayed(want uint64) {
+	w.Helper()
+	_, got, err := w.admin.ListDelayed(w.Context(), testTopic, time.Time{}, 1)
+	if w.check(err); got != want {
+		w.Fatalf("there are %d delayed messages, want %d", got, want)
+	}
+}
+
+func TestRollbackOfACheckWaitsForTheSenderAndSurvivesTheGateway(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		c := g.client("sender")
+		_, checks := c.start(producerSettings())
+		transactions := map[string]string{}
+		for _, body := range []string{"slow", "failed", "abandoned"} {
+			transactions[body] = c.send(c.half(body)).Transaction
+		}
+		lookalike := c.message("delayed until the time that marks a rollback")
+		lookalike.Header.DeliverAt = timestamppb.New(time.Now().Add(bridge.TransactionDelay - 12*time.Hour))
+		c.send(lookalike)
+		for range transactions {
+			w.wantOK(c.end((<-checks).Transaction, rollBack))
+		}
+		g.kill()
+
+		g = w.startGateway(nil)
+		c = g.client("sender")
+		_, checks = c.start(producerSettings())
+		if time.Sleep(time.Minute); len(checks) > 0 {
+			w.Errorf("the producer was asked again: %v", <-checks)
+		}
+		w.wantOK(c.end(transactions["slow"], commit))
+		w.wantOK(c.end(transactions["failed"], rollBack))
+		g.wantStored("slow")
+		g.kill()
+
+		g = w.startGateway(nil) // no producer connects to this one
+		time.Sleep(13 * time.Minute)
+		w.wantDelayed(2)
+		time.Sleep(2 * time.Minute)
+		w.wantDelayed(1)
+		w.wantStatus(g.client("sender").end(transactions["abandoned"], commit), wire.Code_BAD_TRANSACTION, "rolled back")
+	})
+}

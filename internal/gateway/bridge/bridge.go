@@ -78,6 +78,7 @@ func New(o Options) *Bridge {
 	b.Running, b.stopRunning = context.WithCancel(context.Background())
 	b.Metrics = newMetrics(b)
 	b.connectEarly()
+	b.sweepRollbacks()
 	return b
 }
 

@@ -28,11 +28,14 @@ type Keys struct {
 
 type accessKey struct{ secret, user string }
 
+const byteOrderMark = "\ufeff"
+
 // ParseKeys reads lines of the form "ACCESS_KEY SECRET USER PASSWORD". The password is the rest of the line. Empty
 // lines and lines that begin with # are skipped. Errors name the line and never quote it.
 func ParseKeys(text string) (*Keys, error) {
 	k := &Keys{byName: map[string]accessKey{}, passwords: map[string]string{}}
 	for i, line := range strings.Split(text, "\n") {
+		line = strings.TrimPrefix(line, byteOrderMark) // in any line, because files get concatenated
 		fields := strings.Fields(line)
 		if len(fields) == 0 || fields[0][0] == '#' {
 			continue

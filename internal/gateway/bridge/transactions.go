@@ -72,11 +72,16 @@ func (u *Upstream) TransactionTopics(all bool) (names []string) {
 	return names
 }
 
-// EndTransaction commits a transaction or rolls it back. The first decision stands.
-func (u *Upstream) EndTransaction(ctx context.Context, topic string, id client.DelayedID, commit bool) error {
+// EndTransaction commits a transaction or rolls it back. The first decision stands, except that a commit overrides a
+// rollback that answers a check (see rollbacks.go).
+func (u *Upstream) EndTransaction(ctx context.Context, topic string, id client.DelayedID, commit, fromCheck bool) error {
 	conn, err := u.Connect(ctx)
 	if err != nil {
 		return err
+	}
+	if fromCheck && !commit {
+		u.WatchTransactions(topic)
+		return conn.deferRollback(ctx, topic, id)
 	}
 	err = conn.Resolve(ctx, topic, id, commit)
 	if errors.Is(err, ErrReleased) || errors.Is(err, errRecalled) || errors.Is(err, client.ErrHandleNotFound) {
@@ -112,6 +117,9 @@ func (c *Connection) Resolve(ctx context.Context, topic string, id client.Delaye
 			return client.ErrHandleNotFound
 		} else if err != nil {
 			return err
+		}
+		if m.State == client.MessageDelayed && m.Delayed != id && hasRollbackMark(m.BornAt, m.Due) {
+			return c.Resolve(ctx, topic, m.Delayed, release)
 		}
 		released = m.State != client.MessageTakenBack
 	} else if !released {
@@ -164,16 +172,20 @@ func (k *transactionChecker) checkAll(byTopic map[UserTopic][]Producer) {
 		ctx, cancel := context.WithTimeout(k.b.Serving, CallTimeout)
 		err := k.checkTopic(ctx, topic, producers)
 		cancel()
-		switch {
-		case err == nil, k.b.Serving.Err() != nil:
-		case errors.Is(err, client.ErrTopicNotFound):
-			topic.Upstream.watched.Delete(topic.Name)
-		case errors.Is(err, client.ErrNotAllowed): // usually a producer that sends no transactions
-			topic.Upstream.checkable.Delete(topic.Name)
-		default:
-			k.b.Log.Warn("cannot check for open transactions",
-				"topic", topic.Name, "user", topic.Upstream.user, "error", err)
-		}
+		topic.Upstream.noteCheckResult(topic.Name, err)
+	}
+}
+
+// noteCheckResult handles the result of a search for the transactions of a topic.
+func (u *Upstream) noteCheckResult(topic string, err error) {
+	switch {
+	case err == nil, u.b.Serving.Err() != nil:
+	case errors.Is(err, client.ErrTopicNotFound):
+		u.watched.Delete(topic)
+	case errors.Is(err, client.ErrNotAllowed): // usually a user who sends no transactions
+		u.checkable.Delete(topic)
+	default:
+		u.b.Log.Warn("cannot check for open transactions", "topic", topic, "user", u.user, "error", err)
 	}
 }
 
@@ -194,7 +206,7 @@ func (k *transactionChecker) checkTopic(ctx context.Context, topic UserTopic, pr
 				topic.Upstream.WatchTransactions(topic.Name)
 			}
 			key, age := checkKey{topic.Upstream, pending.ID}, time.Since(pending.BornAt)
-			if pending.Calendar || age < interval || len(producers) == 0 { // a transaction has no calendar time
+			if pending.Calendar || age < interval || len(producers) == 0 { // an open transaction has no calendar time
 				continue
 			}
 			due, asked := k.previous[key]
@@ -214,15 +226,9 @@ func (k *transactionChecker) checkTopic(ctx context.Context, topic UserTopic, pr
 // returns the producers without one that does not read.
 func (k *transactionChecker) ask(ctx context.Context, conn *Connection, topic string, id client.DelayedID,
 	producers []Producer, first bool) ([]Producer, error) {
-	stored, err := conn.PeekDelayed(ctx, topic, id)
-	if errors.Is(err, client.ErrNotPending) || BrokerStatus(err) == protocol.Unreadable {
-		return producers, nil
-	} else if err != nil {
+	m, err := conn.readTransaction(ctx, topic, id)
+	if m == nil {
 		return producers, err
-	}
-	m, err := FromBroker(stored)
-	if err != nil || !m.Transactional {
-		return producers, nil
 	}
 	chosen := -1
 	for _, i := range rand.Perm(len(producers)) {
@@ -238,4 +244,19 @@ func (k *transactionChecker) ask(ctx context.Context, conn *Connection, topic st
 	}
 	k.b.Metrics.transactionChecks.Inc()
 	return producers, nil
+}
+
+// readTransaction returns a delayed message, or nil if it is not the readable message of a pending transaction.
+func (c *Connection) readTransaction(ctx context.Context, topic string, id client.DelayedID) (*Message, error) {
+	stored, err := c.PeekDelayed(ctx, topic, id)
+	if errors.Is(err, client.ErrNotPending) || BrokerStatus(err) == protocol.Unreadable {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	m, err := FromBroker(stored)
+	if err != nil || !m.Transactional {
+		return nil, nil
+	}
+	return m, nil
 }

@@ -110,7 +110,7 @@ func setDelay(m *bridge.Message) error {
 }
 
 // toClient translates a message that comes from the broker.
-func toClient(m *bridge.Message) *remoting.Delivered {
+func (c *conn) toClient(m *bridge.Message) *remoting.Delivered {
 	properties := m.Properties
 	deleteSystemProperties(properties)
 	properties[propertyID], properties[propertyTag] = m.ID, m.Tag
@@ -123,9 +123,17 @@ func toClient(m *bridge.Message) *remoting.Delivered {
 	}
 	host, _ := netip.ParseAddrPort(m.BornHost)
 	return &remoting.Delivered{
-		Topic: m.Stored.Topic, Flag: m.Flag, BornAt: m.BornAt, StoredAt: m.Stored.BornAt, BornHost: host,
-		Properties: properties, Body: m.Body,
+		Topic: m.Stored.Topic, Flag: m.Flag, BornAt: m.BornAt, StoredAt: m.Stored.BornAt,
+		BornHost: c.readableHost(host), StoreHost: c.readableHost(c.storeHost()), Properties: properties, Body: m.Body,
 	}
+}
+
+// readableHost replaces an address that the client could not decode.
+func (c *conn) readableHost(host netip.AddrPort) netip.AddrPort {
+	if host.Addr().Unmap().Is6() && !c.readsIPv6.Load() {
+		return netip.AddrPortFrom(netip.IPv4Unspecified(), host.Port())
+	}
+	return host
 }
 
 // appendJob encodes a job for a consumer with tags. An error says why the job must become a dead letter: a client
@@ -141,8 +149,7 @@ func (c *conn) appendJob(b []byte, d *client.Delivery, tags []string, queue int,
 	if len(tags) > 0 && !(slices.Contains(tags, m.Tag) && remoting.CanCarry(m.Tag)) {
 		return b, fmt.Errorf("the RocketMQ consumer would discard a message with the tag %q", m.Tag)
 	}
-	out := toClient(m)
+	out := c.toClient(m)
 	out.Queue, out.Offset, out.Failures, out.Properties[propertyOffset] = queue, offset, d.Failures, decimal(offset)
-	out.StoreHost = c.storeHost()
 	return out.Append(b)
 }

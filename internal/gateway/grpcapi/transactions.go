@@ -2,6 +2,7 @@ package grpcapi
 
 import (
 	"context"
+	"strings"
 	"sync"
 	"time"
 
@@ -13,12 +14,16 @@ import (
 // maxProducerTopics limits the topics that the gateway remembers for one producer.
 const maxProducerTopics = 1024
 
+// checkSuffix ends the transaction id in a check. Clients repeat the id, so it identifies the answer to a check.
+const checkSuffix = "-check"
+
 func (g *Gateway) endTransaction(ctx context.Context, c caller, r *wire.EndTransactionRequest) (reply, error) {
 	topic, err := topicName(r.Topic)
 	if err != nil {
 		return nil, err
 	}
-	id, err := bridge.ParseTransaction(r.Transaction)
+	transaction, fromCheck := strings.CutSuffix(r.Transaction, checkSuffix)
+	id, err := bridge.ParseTransaction(transaction)
 	if err != nil {
 		return nil, err
 	}
@@ -26,7 +31,7 @@ func (g *Gateway) endTransaction(ctx context.Context, c caller, r *wire.EndTrans
 	if !commit && r.Decision != wire.EndTransactionRequest_ROLL_BACK {
 		return replyOK, nil // the producer does not know yet, and will be asked again
 	}
-	return replyOK, c.EndTransaction(ctx, topic, id, commit)
+	return replyOK, c.EndTransaction(ctx, topic, id, commit, fromCheck)
 }
 
 type producerKey struct {
@@ -96,6 +101,6 @@ func (t *telemetryStream) Knows(m *bridge.Message) (knows, sent bool) {
 }
 
 func (t *telemetryStream) Ask(ctx context.Context, m *bridge.Message, id client.DelayedID) bool {
-	check := &wire.Command_TransactionCheck{Message: toClient(m), Transaction: id.String()}
+	check := &wire.Command_TransactionCheck{Message: toClient(m), Transaction: id.String() + checkSuffix}
 	return t.enqueue(ctx, &wire.Command{Status: statusOK, Command: &wire.Command_Check{Check: check}}, time.Second)
 }

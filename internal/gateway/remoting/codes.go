@@ -55,3 +55,6 @@ const (
 	Zlib          = 3 << 8
 	algorithmMask = 7 << 8
 )
+
+// FirstIPv6Version is the Frame.Version of the Java client 4.6.0. Older ones drop a message with an IPv6 address.
+const FirstIPv6Version = 333

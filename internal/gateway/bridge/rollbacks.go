@@ -1,0 +1,92 @@
+package bridge
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// A checker that finds no row answers with a rollback, although the local transaction may still be running. Such a
+// rollback is therefore deferred, so that the sender can still commit. The gateway marks the message by rescheduling it
+// to a calendar time that lies markedDelay after its send. Every gateway sees that mark, also after a restart: it asks
+// no producer again, and recalls the message at rollbackAge.
+
+const (
+	rollbackAge = 15 * time.Minute
+	markedDelay = TransactionDelay - 12*time.Hour
+	// markTolerance allows for corrections of the broker's clock, which move the time of a send.
+	markTolerance = time.Hour
+
+	// Each sweep covers the topics in which this gateway has seen transactions, and one in fullSweepRounds all topics.
+	sweepInterval   = time.Minute
+	fullSweepRounds = 10
+)
+
+func hasRollbackMark(bornAt, due time.Time) bool {
+	return (due.Sub(bornAt) - markedDelay).Abs() < markTolerance
+}
+
+// deferRollback marks the message of an open transaction. It does nothing if the transaction is marked or has ended.
+func (c *Connection) deferRollback(ctx context.Context, topic string, id client.DelayedID) error {
+	stored, err := c.PeekDelayed(ctx, topic, id)
+	if err == nil {
+		_, err = c.Reschedule(ctx, topic, id, 0, stored.BornAt.Add(markedDelay))
+	}
+	if errors.Is(err, client.ErrNotPending) {
+		return nil
+	}
+	return err
+}
+
+// sweepRollbacks completes the deferred rollbacks until Shutdown begins. It needs no connected producer.
+func (b *Bridge) sweepRollbacks() {
+	round := 0
+	b.Every(sweepInterval, func() {
+		b.mu.Lock()
+		upstreams := slices.Collect(maps.Values(b.upstreams))
+		b.mu.Unlock()
+		for _, u := range upstreams {
+			for _, topic := range u.TransactionTopics(round%fullSweepRounds == 0) {
+				u.noteCheckResult(topic, u.completeRollbacks(topic))
+			}
+		}
+		round++
+	})
+}
+
+func (u *Upstream) completeRollbacks(topic string) error {
+	ctx, cancel := context.WithTimeout(u.b.Serving, CallTimeout)
+	defer cancel()
+	conn, err := u.Connect(ctx)
+	if err != nil {
+		return err
+	}
+	pages := conn.DelayedPages(topic, time.Now().Add(markedDelay-checkWindow-markTolerance))
+	for {
+		page, err := pages.Next(ctx, protocol.MaxListDelayed)
+		if err != nil || len(page) == 0 {
+			return err
+		}
+		for _, pending := range page {
+			if !pending.Calendar || !hasRollbackMark(pending.BornAt, pending.Due) {
+				continue
+			}
+			if time.Since(pending.BornAt) < rollbackAge {
+				u.WatchTransactions(topic)
+				continue
+			}
+			m, err := conn.readTransaction(ctx, topic, pending.ID)
+			if m != nil {
+				err = conn.Producer.Recall(ctx, topic, pending.ID)
+			}
+			if err != nil && !errors.Is(err, client.ErrNotPending) {
+				return err
+			}
+		}
+	}
+}
