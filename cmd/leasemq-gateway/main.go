@@ -26,6 +26,7 @@ import (
 	"github.com/leasemq/leasemq/internal/config/certificate"
 	"github.com/leasemq/leasemq/internal/config/secretfile"
 	"github.com/leasemq/leasemq/internal/gateway"
+	"github.com/leasemq/leasemq/internal/gateway/bridge"
 	"github.com/leasemq/leasemq/internal/gateway/classic"
 	"github.com/leasemq/leasemq/internal/system/logline"
 )
@@ -50,8 +51,10 @@ const ballastBytes = 64 << 20
 type config struct {
 	listen, addr, http, keys, cert, key string
 	plaintext, create, version          bool
-	listenAnywhere                      bool
+	listenAnywhere, widenFilters        bool
 	advertise                           string
+	totalOrder                          []string
+	delayLevels                         []time.Duration
 	classicThreads                      int
 	transactionCheck, shutdownTimeout   time.Duration
 }
@@ -111,6 +114,12 @@ func parseFlags(args []string, stdout io.Writer) (*config, error) {
 	f.StringVar(&c.key, "tls-key", "", "`FILE` with the certificate's private key")
 	f.BoolVar(&c.plaintext, "allow-plaintext", false, "accept clients without TLS although --tls-cert is set")
 	f.BoolVar(&c.create, "create", true, "create topics and groups on first use")
+	f.BoolVar(&c.widenFilters, "widen-filters", false,
+		"add a consumer's new tags to its group's filter once no consumer with the old tags remains")
+	f.StringSliceVar(&c.totalOrder, "total-order", nil,
+		"`TOPICS` whose messages all get one order key, like topics with one queue in RocketMQ; separated by commas")
+	levels := f.String("delay-levels", classic.DefaultDelayLevels,
+		"`DELAYS` of the classic clients' levels, as in RocketMQ's messageDelayLevel")
 	f.DurationVar(&c.transactionCheck, "transaction-check", gateway.DefaultTransactionCheck,
 		"age at which a producer is first asked about an open transaction")
 	f.IntVar(&c.classicThreads, "classic-threads", classic.DefaultThreads,
@@ -135,6 +144,15 @@ func parseFlags(args []string, stdout io.Writer) (*config, error) {
 		return nil, errors.New("--shutdown-timeout cannot be negative")
 	case c.advertise != "" && !isDialable(c.advertise):
 		return nil, fmt.Errorf("--advertise %q: expected one HOST:PORT that clients can connect to", c.advertise)
+	}
+	for _, topic := range c.totalOrder {
+		if err := bridge.CheckTopic(topic); err != nil {
+			return nil, fmt.Errorf("--total-order: %w", err)
+		}
+	}
+	var err error
+	if c.delayLevels, err = classic.ParseDelayLevels(*levels); err != nil {
+		return nil, fmt.Errorf("--delay-levels: %w", err)
 	}
 	return c, c.checkListen()
 }
@@ -168,6 +186,7 @@ func (c *config) options(log *slog.Logger) (o gateway.Options, store *certificat
 	o = gateway.Options{
 		Addr: c.addr, Plaintext: c.plaintext || c.cert == "", Create: c.create, TransactionCheck: c.transactionCheck,
 		Advertise: c.advertise, ClassicThreads: c.classicThreads, Logger: log,
+		DelayLevels: c.delayLevels, TotalOrderTopics: c.totalOrder, WidenFilters: c.widenFilters,
 	}
 	if o.Client.TLS, err = client.TLSFromEnv(); err != nil {
 		return o, nil, err

@@ -252,3 +252,104 @@ func TestGroupThatCutsRetriesShortIsLogged(t *testing.T) {
 		g.wantLog("leasemq group update billing --max-failures 21")
 	})
 }
+
+func TestConnectedProducersCanSendWhileAShutdownWaitsForJobs(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		g.runningJob()
+		classic, grpc, idleConsumer := g.classicClient(), g.client("shop"), g.classicQueue().c
+		classic.sendBodies("before")
+		grpc.sendBodies("before")
+		ctx, cancel := context.WithTimeout(w.Context(), 10*time.Second)
+		defer cancel()
+		var shutdown sync.WaitGroup
+		defer shutdown.Wait()
+		shutdown.Go(func() { g.Shutdown(ctx) })
+		time.Sleep(7 * time.Second)
+		classic.sendBodies("during")
+		grpc.sendBodies("during")
+		w.wantResponse(idleConsumer.heartbeat(), noResponse, "") // it is free to move to another gateway
+	})
+}
+
+func TestJobThatAnOrderlyListenerRetriesDoesNotBlockOtherKeys(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		const running, waitingForRetry = `"transactionMsgCount":1`, `"cachedMsgCount":1`
+		c := g.classicClient().with(func(s *classicSettings) { s.orderly, s.threads, s.firstQueue = true, 1, running })
+		c.sendBodies("failing", "of the same key")
+		c.openQueue(0).wantJob("failing", time.Second)
+		w.wantSuccess(c.trySend("of another key", "", "queueId", 7))
+		other := c.openQueue(1)
+		other.wantNothing(10 * time.Second)
+		c.with(func(s *classicSettings) { s.firstQueue = waitingForRetry })
+		other.finish(other.wantJob("of another key", 2*time.Second))
+		other.wantNothing(5 * time.Second)
+	})
+}
+
+func TestThreadsThatAConsumerAddsGetJobs(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		c := g.classicClient().with(func(s *classicSettings) { s.threads = 2 })
+		c.sendBodies(slices.Repeat([]string{"long"}, 30)...)
+		c.listen(func(classicJob) bool { return false })
+		time.Sleep(time.Second)
+		g.wantMetric("delivered_messages_total 2")
+		c.with(func(s *classicSettings) { s.threads = 20 })
+		time.Sleep(6 * time.Second)
+		g.wantMetric("delivered_messages_total 20")
+	})
+}
+
+func TestTopicWithTotalOrderDeliversOneJobAtATime(t *testing.T) {
+	inWorld(t, func(w *world, unaware *testGateway) {
+		orderly := func(s *classicSettings) { s.orderly = true }
+		g := w.startGateway(func(o *Options) { o.TotalOrderTopics = []string{testTopic} })
+		c := g.classicClient().with(orderly)
+		w.wantSuccess(c.trySend("first", "", "queueId", 5))
+		w.wantSuccess(c.trySend("second", "", "queueId", 6))
+		g.client("grpc").sendBodies("third")
+		q := c.openQueue(0)
+		first := q.wantJob("first", time.Second)
+		c.openQueue(1).wantNothing(time.Second)
+		q.finish(first)
+		q.finish(q.wantJob("second", time.Second))
+		q.wantJob("third", time.Second)
+
+		unaware.classicClient().with(orderly).openQueue(0).wantNothing(time.Second)
+		unaware.wantLog("--total-order orders")
+	})
+}
+
+func TestRetriesAndDeadLettersNameTheirOrigin(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		wantOrigin := func(job classicJob, topic, id string) {
+			w.Helper()
+			if job.properties["RETRY_TOPIC"] != topic || job.properties["ORIGIN_MESSAGE_ID"] != id {
+				w.Errorf("got the properties %q, want the origin %q and %q", job.properties, topic, id)
+			}
+		}
+		q, job := g.runningJob()
+		wantOrigin(job, "", "")
+		w.wantSuccess(q.c.sendBack(job, 1, 1))
+		q.finish(job)
+		job = q.wantJob("first", 3*time.Second)
+		wantOrigin(job, testTopic, "ID1")
+		w.wantSuccess(q.c.sendBack(job, 1, 1))
+		time.Sleep(5 * time.Second)
+		reader := g.classicClient().with(func(s *classicSettings) { s.group, s.topic = "repair", "%DLQ%billing" })
+		wantOrigin(reader.openQueue(0).wantJob("first", 5*time.Second), testTopic, "ID1")
+	})
+}
+
+func TestRetryWithADelayAboveTheLongestLeaseStillCountsAsAFailure(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		const twoHours = 18
+		w.createGroup(func(o *client.GroupOptions) { o.MaxInvisible = time.Minute })
+		q, job := g.runningJob()
+		w.wantSuccess(q.c.sendBack(job, twoHours, 16))
+		q.finish(job)
+		if job = q.wantJob("first", 2*time.Minute); job.Failures != 1 {
+			w.Errorf("the job has %d failures, want 1", job.Failures)
+		}
+		g.wantLog("the retry comes earlier")
+	})
+}

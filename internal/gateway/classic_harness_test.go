@@ -33,11 +33,13 @@ type classicClient struct {
 
 type classicSettings struct {
 	fromGo, orderly    bool
+	group, topic       string
 	key, secret        string
 	threads, version   int
 	release            int // of the client library
 	tags, language     string
 	consumeType, model string
+	firstQueue         string // the members that describe queue 0
 }
 
 func (g *testGateway) dial() net.Conn {
@@ -53,6 +55,7 @@ func (w *world) classicClientOn(conn net.Conn) *classicClient {
 		w: w, conn: conn, requests: make(chan *remoting.Frame, 100), closed: make(chan struct{}),
 		pending: map[int32]chan *remoting.Frame{},
 		classicSettings: classicSettings{
+			group: testGroup, topic: testTopic,
 			threads: 20, version: 1, tags: "*", language: "TAG", consumeType: "CONSUME_PASSIVELY", model: "CLUSTERING",
 		},
 	}
@@ -74,13 +77,14 @@ func (c *classicClient) settings() (s classicSettings) {
 
 func (s classicSettings) subscriptions() string {
 	return fmt.Sprintf(`[{"topic":%q,"subString":%q,"subVersion":%d,"expressionType":%q}]`,
-		testTopic, s.tags, s.version, s.language)
+		s.topic, s.tags, s.version, s.language)
 }
 
 func (s classicSettings) description() []byte {
-	return fmt.Appendf(nil, `{"mqTable":{{"queueId":0}:{}},"properties":{"PROP_CONSUMEORDERLY":"%t",`+
+	return fmt.Appendf(nil, `{"mqTable":{{"queueId":1,"topic":"orders"}:{},{"queueId":0,"topic":"orders"}:{%s}},`+
+		`"properties":{"PROP_CONSUMEORDERLY":"%t",`+
 		`"PROP_THREADPOOL_CORE_SIZE":"%d","PROP_CONSUME_TYPE":%q,"messageModel":%q},"subscriptionSet":%s}`,
-		s.orderly, s.threads, s.consumeType, s.model, s.subscriptions())
+		s.firstQueue, s.orderly, s.threads, s.consumeType, s.model, s.subscriptions())
 }
 
 func (c *classicClient) read() {
@@ -173,7 +177,7 @@ func (c *classicClient) heartbeat() *remoting.Frame {
 	s := c.settings()
 	return c.call(remoting.Heartbeat, fmt.Sprintf(`{"clientID":"host@1","consumerDataSet":[{"groupName":%q,`+
 		`"consumeType":%q,"messageModel":%q,"subscriptionDataSet":%s}]}`,
-		testGroup, s.consumeType, s.model, s.subscriptions()))
+		s.group, s.consumeType, s.model, s.subscriptions()))
 }
 
 // encodeProperties takes properties in the form "A=1,B=2".
@@ -258,7 +262,8 @@ func (g *testGateway) classicQueue() *classicQueue {
 }
 
 func (q *classicQueue) fields(more ...any) []any {
-	return append([]any{"consumerGroup", testGroup, "topic", testTopic, "queueId", q.id, "commitOffset", q.committed}, more...)
+	s := q.c.settings()
+	return append([]any{"consumerGroup", s.group, "topic", s.topic, "queueId", q.id, "commitOffset", q.committed}, more...)
 }
 
 func (q *classicQueue) beginPull(wait time.Duration) <-chan *remoting.Frame {

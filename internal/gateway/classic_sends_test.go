@@ -77,6 +77,19 @@ func TestClassicDelays(t *testing.T) {
 	})
 }
 
+func TestOwnDelayLevelsApplyAndAHigherLevelIsLogged(t *testing.T) {
+	inWorld(t, func(w *world, _ *testGateway) {
+		g := w.startGateway(func(o *Options) { o.DelayLevels = []time.Duration{3 * time.Second, 7 * time.Second} })
+		q := g.classicQueue()
+		for level, delay := range map[string]time.Duration{"1": 3 * time.Second, "19": 7 * time.Second} {
+			w.wantSuccess(q.c.trySend(level, "DELAY="+level))
+			q.wantNothing(delay - 100*time.Millisecond)
+			q.finish(q.wantJob(level, 200*time.Millisecond))
+		}
+		g.wantLog("delay_level=19 delay=7s")
+	})
+}
+
 func (g *testGateway) wantStored(bodies ...string) {
 	g.w.Helper()
 	g.w.wantBodies(g.client("reader").receiveAll(receiveRequest(time.Hour, 10*time.Second)), bodies...)
@@ -170,7 +183,8 @@ func TestOnlyTheProducerGroupIsAskedAboutAClassicTransaction(t *testing.T) {
 		}
 		heir := member("shop")
 		check := w.wantResponse(heir.await(heir.requests, 2*DefaultTransactionCheck), remoting.CheckTransaction, "")
-		if m := decodeJobs(check.Body)[0]; m.body != "open" || m.properties["PGROUP"] != "shop" {
+		m := decodeJobs(check.Body)[0]
+		if m.body != "open" || m.properties["PGROUP"] != "shop" || m.properties["TRANSACTION_CHECK_TIMES"] != "1" {
 			w.Fatalf("the producer was asked about %v", m)
 		}
 		heir.decide(check, remoting.Commit)

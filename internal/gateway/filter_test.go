@@ -1,12 +1,14 @@
 package gateway
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/gateway/remoting"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
 )
 
@@ -78,10 +80,98 @@ func TestRefusedConsumerIsLoggedOnceAndCounted(t *testing.T) {
 		g.wantLog(`group=billing topic=orders consumer=a code=40010 reason="a filter may have 16 tags`)
 		g.wantLog(`group=a%b topic=orders consumer=a code=40003`)
 		g.wantMetric(`refused_receives_total{code="40010",group="billing"} 6`)
+		g.wantMetric(`refused_consumers{code="40010",group="billing",topic="orders"} 1`)
+		if time.Sleep(time.Minute); strings.Contains(g.get("/metrics").Body.String(), "refused_consumers") {
+			w.Error("the consumer still counts as refused")
+		}
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		if n := strings.Count(g.lines.String(), "refused a consumer"); n != 3 {
 			w.Errorf("the log has %d refusals, want 3:\n%s", n, &g.lines)
 		}
+	})
+}
+
+func widening(o *Options) { o.WidenFilters = true }
+
+// wantRefusedFor expects that every receive with a filter is refused for some time, and the last one with a reason.
+func (c *testClient) wantRefusedFor(length time.Duration, expression, reason string) {
+	c.w.Helper()
+	var result *wire.Status
+	for range length / time.Second {
+		result, _ = c.tryReceive(filtered(expression))
+		c.w.wantStatus(result, wire.Code_BAD_FILTER, "")
+		time.Sleep(time.Second)
+	}
+	c.w.wantStatus(result, wire.Code_BAD_FILTER, reason)
+}
+
+func TestFilterIsWidenedOnceTheOldConsumerHasLeftAnotherGateway(t *testing.T) {
+	inWorld(t, func(w *world, other *testGateway) {
+		old := other.classicClient().with(func(s *classicSettings) { s.tags = "A" })
+		old.listen(func(classicJob) bool { return true })
+		other.classicClient().with(func(s *classicSettings) { s.topic = "mail" }).listen(nil)
+		time.Sleep(time.Second)
+		g := w.startGateway(widening)
+		c := g.consumer("new")
+		c.wantRefusedFor(45*time.Second, "A || B", "no consumer with the old tags remains")
+
+		old.conn.Close()
+		c.wantRefusedFor(10*time.Second, "*", "--all")
+		c.wantRefusedFor(10*time.Second, "B || C", "omits tags")
+		w.wantSuccess(g.classicClient().trySend("B", "TAGS=B"))
+		w.wantBodies(c.receiveAll(filtered("A || B")), "B")
+		g.wantLog(`undo="leasemq group filter billing --topic orders --tag A"`)
+		c.wantRefusedFor(10*time.Second, "A", "omits tags")
+
+		_, err := w.admin.SetFilter(w.Context(), testGroup, testTopic, client.FilterOptions{Tags: []string{"A"}})
+		w.check(err)
+		c.wantRefusedFor(10*time.Second, "A || B", "to widen the filter, run")
+	})
+}
+
+// bindWithTag binds testGroup to a new testTopic.
+func (w *world) bindWithTag(tag string) {
+	w.createGroup(func(*client.GroupOptions) {})
+	w.check(w.admin.CreateTopic(w.Context(), testTopic, 1))
+	_, err := w.admin.Subscribe(w.Context(), testGroup, testTopic, client.SubscribeOptions{Tags: []string{tag}})
+	w.check(err)
+}
+
+func TestFilterIsWidenedBesideASessionThatDoesNotReadTheTopic(t *testing.T) {
+	inWorld(t, func(w *world, other *testGateway) {
+		w.bindWithTag("A")
+		other.consumer("of another topic")
+		q := w.startGateway(widening).classicClient().with(func(s *classicSettings) { s.tags = "A || B" }).openQueue(0)
+		w.wantSuccess(q.c.trySend("B", "TAGS=B"))
+		began, response := time.Now(), q.tryPull(5*time.Second)
+		for response.Code == remoting.BadFilter && time.Since(began) < time.Minute {
+			response = q.tryPull(5 * time.Second)
+		}
+		if w.wantSuccess(response); time.Since(began) < 30*time.Second {
+			w.Errorf("the filter was widened after only %v", time.Since(began))
+		}
+	})
+}
+
+// startGatewayWithRights starts a gateway whose access key K has only these rights.
+func (w *world) startGatewayWithRights(edit func(*Options), text string) *testGateway {
+	w.startGatewayWithKey("ROOT")
+	w.admin = w.dialAs(func(context.Context) (string, string, error) { return "root", testPassword, nil })
+	right, err := client.ParseRight(text)
+	w.check(err)
+	w.check(w.admin.AddUser(w.Context(), "shop", testPassword, right))
+	return w.startGateway(func(o *Options) {
+		edit(o)
+		o.Keys, err = ParseKeys("K secret shop " + testPassword)
+		w.check(err)
+	})
+}
+
+func TestFilterIsNotWidenedForAUserWhoMayNotManageTheGroup(t *testing.T) {
+	inWorld(t, func(w *world, _ *testGateway) {
+		w.bindWithTag("A")
+		c := w.startGatewayWithRights(widening, "consume *").client("new").sign("K", "secret")
+		c.wantRefusedFor(10*time.Second, "A || B", "may not manage the group")
 	})
 }

@@ -21,6 +21,9 @@ const DefaultTransactionCheck = bridge.DefaultTransactionCheck
 // acceptPause is the wait after a temporary failure of a listener, such as a lack of file descriptors.
 const acceptPause = 100 * time.Millisecond
 
+// lastSendTime is the part of a shutdown that is reserved for confirming the last sends.
+const lastSendTime = 500 * time.Millisecond
+
 // Options configure a Gateway.
 type Options = bridge.Options
 
@@ -67,13 +70,29 @@ func (g *Gateway) Serve(l net.Listener) error {
 	}
 }
 
-// Shutdown stops accepting clients, cuts long polls short, and waits until ctx ends for running calls and for the jobs
-// of classic consumers.
+// Shutdown stops accepting clients, and waits until ctx ends for the jobs of classic consumers and for running calls.
+// While it waits for jobs, it serves the producers that are connected, because they may have no other gateway.
 func (g *Gateway) Shutdown(ctx context.Context) {
 	g.Bridge.Shutdown(ctx, func() {
+		classicSends, endClassicSends := endingEarlier(ctx, lastSendTime)
+		grpcCalls, endGRPCCalls := endingEarlier(ctx, lastSendTime+grpcapi.PopWait)
 		var protocols sync.WaitGroup
-		protocols.Go(g.grpc.Drain)
-		protocols.Go(g.classic.Drain)
+		protocols.Go(func() { g.classic.Drain(classicSends) })
+		protocols.Go(func() {
+			<-grpcCalls.Done()
+			g.grpc.Drain()
+		})
+		g.classic.AwaitJobs()
+		endClassicSends()
+		endGRPCCalls()
 		protocols.Wait()
 	})
+}
+
+// endingEarlier returns a context whose deadline is margin before that of ctx, if ctx has one.
+func endingEarlier(ctx context.Context, margin time.Duration) (context.Context, context.CancelFunc) {
+	if deadline, ok := ctx.Deadline(); ok {
+		return context.WithDeadline(ctx, deadline.Add(-margin))
+	}
+	return context.WithCancel(ctx)
 }

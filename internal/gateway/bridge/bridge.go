@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 )
@@ -43,6 +45,12 @@ type Options struct {
 	Advertise string
 	// ClassicThreads is the number of jobs that a classic consumer runs at once, if it does not report that itself.
 	ClassicThreads int
+	// DelayLevels has the delays of the classic protocol's levels, beginning with level 1. Default: RocketMQ's.
+	DelayLevels []time.Duration
+	// TotalOrderTopics are the topics whose messages all get the same order key.
+	TotalOrderTopics []string
+	// WidenFilters adds a consumer's new tags to its group's filter, once no consumer with the old tags remains.
+	WidenFilters bool
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger
 }
@@ -62,6 +70,7 @@ type Bridge struct {
 	keys     atomic.Pointer[Keys]
 	guesses  *loginlimit.Limit
 	refusals refusalLog
+	widening *semaphore.Weighted // held from reading a filter to replacing it
 
 	mu        sync.Mutex
 	upstreams map[string]*Upstream // by user
@@ -73,6 +82,7 @@ func New(o Options) *Bridge {
 	o.Client.Logger = o.Logger
 	o.TransactionCheck = cmp.Or(o.TransactionCheck, DefaultTransactionCheck)
 	b := &Bridge{Options: o, Log: o.Logger, guesses: loginlimit.New(o.Logger), upstreams: map[string]*Upstream{}}
+	b.widening = semaphore.NewWeighted(1)
 	b.keys.Store(o.Keys)
 	b.Serving, b.stopServing = context.WithCancel(context.Background())
 	b.Running, b.stopRunning = context.WithCancel(context.Background())

@@ -15,8 +15,8 @@ import (
 
 // A group has one filter per topic, and skips every message that does not match it. The broker would serve a consumer
 // that asks for more tags, but RocketMQ clients have no way to learn that they miss some. The gateway therefore refuses
-// every consumer whose tags differ from the filter. It never changes the filter itself: the broker cannot keep messages
-// with a new tag away from the consumers that do not ask for it.
+// every consumer whose tags differ from the filter. It changes the filter only as widen.go describes: the broker cannot
+// keep messages with a new tag away from the consumers that do not ask for it.
 
 // ErrSQLFilter refuses a consumer with an SQL filter.
 var ErrSQLFilter = Refuse(BadFilter, "SQL filters are not supported: the broker filters by tag only, as in A || B")
@@ -60,7 +60,7 @@ type matchedFilter struct {
 }
 
 // CheckFilter refuses a consumer whose tags differ from the group's filter. No tags stand for all messages.
-func (u *Upstream) CheckFilter(ctx context.Context, sub Subscription, tags []string) error {
+func (u *Upstream) CheckFilter(ctx context.Context, sub Subscription, consumer string, tags []string) error {
 	tags = slices.Sorted(slices.Values(tags))
 	if cached, ok := u.filters.Load(sub); ok {
 		if last := cached.(*matchedFilter); time.Since(last.at) < rulesTTL && slices.Equal(last.tags, tags) {
@@ -84,6 +84,9 @@ func (u *Upstream) CheckFilter(ctx context.Context, sub Subscription, tags []str
 		u.filters.Store(sub, &matchedFilter{tags, time.Now()})
 		return nil
 	case len(tags) == 0 || len(matched) == all && all > 0:
+		if u.b.Options.WidenFilters && len(tags) > 0 && !u.wasNarrowedFrom(sub, tags) {
+			return u.widenFilter(ctx, conn, sub, consumer, tags)
+		}
 		return Refuse(BadFilter, "the consumer asks for more tags than the group's filter has, and the group "+
 			"skips messages with the other tags; to widen the filter, run: %s", sub.filterCommand(tags))
 	}

@@ -66,8 +66,16 @@ const queueKeyPrefix = "rocketmq-queue-"
 
 // QueueKey returns the order key for the queue that a classic sender has chosen. It names the topic, because an order
 // key applies across the topics of a group.
-func QueueKey(topic string, queue int64) string {
+func (b *Bridge) QueueKey(topic string, queue int64) string {
+	if b.HasTotalOrder(topic) {
+		queue = 0
+	}
 	return queueKeyPrefix + strconv.FormatInt(queue, 10) + "@" + topic
+}
+
+// HasTotalOrder reports whether a topic counts as having one queue.
+func (b *Bridge) HasTotalOrder(topic string) bool {
+	return slices.Contains(b.Options.TotalOrderTopics, topic)
 }
 
 // HasQueueKey reports whether the order key stands for a queue, and so does not show that the sender wants any order.

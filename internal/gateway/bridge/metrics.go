@@ -25,7 +25,7 @@ type Metrics struct {
 
 func newMetrics(b *Bridge) *Metrics {
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(collectors.NewGoCollector())
+	registry.MustRegister(collectors.NewGoCollector(), &b.refusals)
 	registry.MustRegister(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	f := promauto.With(prometheus.WrapRegistererWithPrefix("leasemq_gateway_", registry))
 	counter := func(name, help string) prometheus.Counter {

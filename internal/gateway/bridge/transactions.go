@@ -138,8 +138,8 @@ func (c *Connection) Resolve(ctx context.Context, topic string, id client.Delaye
 type Producer interface {
 	// Knows reports whether the producer may decide on the transaction of m, and whether it has sent m itself.
 	Knows(m *Message) (knows, sent bool)
-	// Ask sends the question. It returns false if the client does not read.
-	Ask(ctx context.Context, m *Message, id client.DelayedID) bool
+	// Ask sends the question with this number, which counts from 1. It returns false if the client does not read.
+	Ask(ctx context.Context, m *Message, id client.DelayedID, number int) bool
 }
 
 // CheckTransactions asks the producers that list returns about their open transactions, until Shutdown begins.
@@ -157,8 +157,13 @@ type UserTopic struct {
 // transactionChecker asks producers about open transactions. It belongs to one goroutine.
 type transactionChecker struct {
 	b *Bridge
-	// next is when each open transaction is due for its next check. Each round keeps only those that it has seen.
-	next, previous map[checkKey]time.Time
+	// next has the state of each open transaction. Each round keeps only those that it has seen.
+	next, previous map[checkKey]checkState
+}
+
+type checkState struct {
+	due   time.Time // of the next check
+	asked int
 }
 
 type checkKey struct {
@@ -167,7 +172,7 @@ type checkKey struct {
 }
 
 func (k *transactionChecker) checkAll(byTopic map[UserTopic][]Producer) {
-	k.previous, k.next = k.next, map[checkKey]time.Time{}
+	k.previous, k.next = k.next, map[checkKey]checkState{}
 	for topic, producers := range byTopic {
 		ctx, cancel := context.WithTimeout(k.b.Serving, CallTimeout)
 		err := k.checkTopic(ctx, topic, producers)
@@ -209,14 +214,14 @@ func (k *transactionChecker) checkTopic(ctx context.Context, topic UserTopic, pr
 			if pending.Calendar || age < interval || len(producers) == 0 { // an open transaction has no calendar time
 				continue
 			}
-			due, asked := k.previous[key]
-			if !time.Now().Before(due) {
-				if producers, err = k.ask(ctx, conn, topic.Name, pending.ID, producers, !asked); err != nil {
+			state := k.previous[key]
+			if !time.Now().Before(state.due) {
+				if producers, err = k.ask(ctx, conn, topic.Name, pending.ID, producers, &state); err != nil {
 					return err
 				}
-				due = time.Now().Add(max(interval, age/10))
+				state.due = time.Now().Add(max(interval, age/10))
 			}
-			k.next[key] = due
+			k.next[key] = state
 		}
 	}
 	return nil
@@ -225,23 +230,24 @@ func (k *transactionChecker) checkTopic(ctx context.Context, topic UserTopic, pr
 // ask sends one check to a producer: the first check goes to the sender if it is connected, and later ones to any. It
 // returns the producers without one that does not read.
 func (k *transactionChecker) ask(ctx context.Context, conn *Connection, topic string, id client.DelayedID,
-	producers []Producer, first bool) ([]Producer, error) {
+	producers []Producer, state *checkState) ([]Producer, error) {
 	m, err := conn.readTransaction(ctx, topic, id)
 	if m == nil {
 		return producers, err
 	}
 	chosen := -1
 	for _, i := range rand.Perm(len(producers)) {
-		if knows, sent := producers[i].Knows(m); knows && (chosen < 0 || sent && first) {
+		if knows, sent := producers[i].Knows(m); knows && (chosen < 0 || sent && state.asked == 0) {
 			chosen = i
 		}
 	}
 	if chosen < 0 {
 		return producers, nil
 	}
-	if !producers[chosen].Ask(ctx, m, id) {
+	if !producers[chosen].Ask(ctx, m, id, state.asked+1) {
 		return slices.Delete(slices.Clone(producers), chosen, chosen+1), nil
 	}
+	state.asked++
 	k.b.Metrics.transactionChecks.Inc()
 	return producers, nil
 }

@@ -52,6 +52,7 @@ type conn struct {
 	queuedBytes *semaphore.Weighted
 	// Until this time in Unix nanoseconds, the client may seem silent only because its requests wait behind its sends.
 	unreadUntil atomic.Int64
+	hasSent     atomic.Bool
 	readsIPv6   atomic.Bool // the client can decode a message with an IPv6 address
 
 	// These fields belong to the goroutine that reads.

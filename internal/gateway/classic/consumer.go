@@ -169,6 +169,9 @@ func (x *consumer) run() {
 	context.AfterFunc(x.alive, x.stopFetching)
 	var fetcher sync.WaitGroup
 	fetcher.Go(x.fetch)
+	if !x.fromGo {
+		fetcher.Go(x.watchThreads)
+	}
 	ticker := time.NewTicker(watchInterval)
 	defer ticker.Stop()
 	for x.alive.Err() == nil {

@@ -150,12 +150,13 @@ func (x *consumer) prepare(ctx context.Context, c *conn, version int64) (p plan,
 	if err != nil {
 		return p, 0, err
 	}
-	if err := x.upstream.CheckFilter(ctx, bridge.Subscription{Group: x.group, Topic: x.topic}, sub.tags); err != nil {
+	err = x.upstream.CheckFilter(ctx, bridge.Subscription{Group: x.group, Topic: x.topic}, c.name(), sub.tags)
+	if err != nil {
 		return p, 0, err
 	}
 	if x.session.Load() == nil {
 		s, err := x.upstream.Connected().Register(ctx, x.group, client.RegisterOptions{
-			ConsumerID: fmt.Sprintf("%s/%08x", c.name(), rand.Uint32()), ClientInfo: "classic RocketMQ client",
+			ConsumerID: fmt.Sprintf("%s/%08x", c.name(), rand.Uint32()), ClientInfo: bridge.ClassicClientInfo(x.topic),
 			CloseGrace: closeGrace,
 		})
 		if err != nil {
@@ -163,6 +164,9 @@ func (x *consumer) prepare(ctx context.Context, c *conn, version int64) (p plan,
 		}
 		x.session.Store(s)
 		x.g.sessions.Add(1)
+		if d.orderly {
+			x.upstream.WarnAboutTotalOrder(x.topic)
+		}
 	}
 	threads := min(cmp.Or(max(d.threads, 0), x.g.Options.ClassicThreads, DefaultThreads), readQueues*maxBatch)
 	return plan{sub, threads, min(max(d.perCall, 1), maxBatch), rules.Ordered}, bridge.LongestLease(rules), nil

@@ -1,6 +1,7 @@
 package classic
 
 import (
+	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/gateway/bridge"
 	"github.com/leasemq/leasemq/internal/gateway/remoting"
 )
 
@@ -15,7 +17,10 @@ func FuzzParseMessage(f *testing.F) {
 	f.Add("UNIQ_KEY\x01A\x02DELAY\x0199\x02KEYS\x01a b")
 	f.Add("UNIQ_KEY\x01A\x02TIMER_DELAY_SEC\x0131536000\x02TIMER_DELIVER_MS\x011")
 	f.Fuzz(func(t *testing.T, properties string) {
-		m, err := parseMessage(remoting.Sent{Properties: properties})
+		g := &Gateway{
+			Bridge: &bridge.Bridge{Log: slog.New(slog.DiscardHandler)}, delayLevels: []time.Duration{time.Second},
+		}
+		m, err := g.parseMessage(remoting.Sent{Properties: properties})
 		if err != nil {
 			return
 		}

@@ -1,17 +1,17 @@
 package classic
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/gateway/bridge"
 	"github.com/leasemq/leasemq/internal/gateway/remoting"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // The classic protocol carries most fields of a message as properties.
@@ -31,6 +31,12 @@ const (
 	propertyFirstCheck    = "CHECK_IMMUNITY_TIME_IN_SECONDS"
 	propertyReplyTo       = "REPLY_TO_CLIENT"
 	propertyTracing       = "TRACE_ON"
+	propertyRetryTopic    = "RETRY_TOPIC"
+	propertyOriginID      = "ORIGIN_MESSAGE_ID"
+	propertyChecks        = "TRANSACTION_CHECK_TIMES"
+
+	// propertyDeadTopic is where the broker keeps the original topic of a dead letter.
+	propertyDeadTopic = "leasemq-dead-topic"
 
 	// propertyOffset identifies a job when the client sends a copy of it to the retry topic.
 	propertyOffset = "leasemq-rmq-offset"
@@ -40,24 +46,15 @@ const (
 var systemProperties = []string{
 	propertyID, propertyTag, propertyKeys, propertyDelaySeconds, propertyDelayMs,
 	propertyPrepared, propertyProducerGroup, propertyTracing, propertyOffset,
-	"WAIT", "MIN_OFFSET", "MAX_OFFSET", "CONSUME_START_TIME", "RETRY_TOPIC", propertyTransaction,
+	"WAIT", "MIN_OFFSET", "MAX_OFFSET", "CONSUME_START_TIME", propertyRetryTopic, propertyTransaction,
 }
 
 func deleteSystemProperties(properties map[string]string) {
 	maps.DeleteFunc(properties, func(name, _ string) bool { return slices.Contains(systemProperties, name) })
 }
 
-// levelSeconds has the delays of RocketMQ's levels, beginning with level 0.
-var levelSeconds = [client.DelayLevels + 1]time.Duration{
-	0, 1, 5, 10, 30, 60, 120, 180, 240, 300, 360, 420, 480, 540, 600, 1200, 1800, 3600, 7200,
-}
-
-func delayOfLevel(level int64) time.Duration {
-	return levelSeconds[min(max(level, 0), int64(client.DelayLevels))] * time.Second
-}
-
 // parseMessage translates the fields that each message of a send has for itself.
-func parseMessage(sent remoting.Sent) (*bridge.Message, error) {
+func (g *Gateway) parseMessage(sent remoting.Sent) (*bridge.Message, error) {
 	properties, err := remoting.ParseProperties(sent.Properties)
 	if err != nil {
 		return nil, err
@@ -73,40 +70,9 @@ func parseMessage(sent remoting.Sent) (*bridge.Message, error) {
 	if properties[propertyPrepared] == "true" && properties[propertyProducerGroup] != "" {
 		m.Transactional, m.ProducerGroup = true, properties[propertyProducerGroup]
 	}
-	err = setDelay(m)
+	err = g.setDelay(m)
 	deleteSystemProperties(properties)
 	return m, err
-}
-
-// setDelay applies the first of the properties that delay a message.
-func setDelay(m *bridge.Message) error {
-	for _, name := range []string{
-		propertyDelayLevel, propertyDelaySeconds, propertyDelayMs, propertyDeliverAt, propertyStartAt,
-	} {
-		text, ok := m.Properties[name]
-		if !ok {
-			continue
-		}
-		n, err := strconv.ParseInt(text, 10, 64)
-		switch longestMs := client.MaxDelay.Milliseconds(); {
-		case err != nil:
-			return bridge.Refuse(bridge.BadDeliveryTime, "the property %s is %.32q; it must be a number", name, text)
-		case n <= 0:
-			continue
-		case name == propertyDelayLevel:
-			m.Delay = delayOfLevel(n)
-		case name == propertyDelaySeconds && n <= longestMs/1000:
-			m.Delay = time.Duration(n) * time.Second
-		case name == propertyDelayMs && n <= longestMs:
-			m.Delay = time.Duration(n) * time.Millisecond
-		case name == propertyDeliverAt || name == propertyStartAt:
-			m.DeliverAt = time.UnixMilli(n)
-		default:
-			return bridge.ErrDeliveryTime
-		}
-		break
-	}
-	return nil
 }
 
 // toClient translates a message that comes from the broker.
@@ -121,11 +87,20 @@ func (c *conn) toClient(m *bridge.Message) *remoting.Delivered {
 	if m.Transactional { // makes the client fill in the transaction id
 		properties[propertyPrepared] = "true"
 	}
+	if strings.HasPrefix(m.Stored.Topic, protocol.DeadLetterPrefix) {
+		setOrigin(properties, properties[propertyDeadTopic])
+	}
 	host, _ := netip.ParseAddrPort(m.BornHost)
 	return &remoting.Delivered{
 		Topic: m.Stored.Topic, Flag: m.Flag, BornAt: m.BornAt, StoredAt: m.Stored.BornAt,
 		BornHost: c.readableHost(host), StoreHost: c.readableHost(c.storeHost()), Properties: properties, Body: m.Body,
 	}
+}
+
+// setOrigin adds the properties that RocketMQ gives a message at its first failure.
+func setOrigin(properties map[string]string, topic string) {
+	properties[propertyRetryTopic] = cmp.Or(properties[propertyRetryTopic], topic)
+	properties[propertyOriginID] = cmp.Or(properties[propertyOriginID], properties[propertyID])
 }
 
 // readableHost replaces an address that the client could not decode.
@@ -151,5 +126,8 @@ func (c *conn) appendJob(b []byte, d *client.Delivery, tags []string, queue int,
 	}
 	out := c.toClient(m)
 	out.Queue, out.Offset, out.Failures, out.Properties[propertyOffset] = queue, offset, d.Failures, decimal(offset)
+	if d.Failures > 0 {
+		setOrigin(out.Properties, out.Topic)
+	}
 	return out.Append(b)
 }

@@ -84,12 +84,15 @@ type batch struct {
 	jobs      []*client.Delivery // nil once acked or sent back
 	renewedAt time.Time
 	overdue   bool
+	retrying  bool // see localRetries
 }
 
 func (b *batch) end() int64 { return b.first + int64(len(b.jobs)) }
 
 // busy reports whether the client has unfinished jobs in the queue, which may come from another gateway.
 func (q *queue) busy() bool { return q.batch != nil || q.commit < q.offset }
+
+func (q *queue) needsThread() bool { return q.busy() && (q.batch == nil || !q.batch.retrying) }
 
 func (q *queue) hasJobsWithoutLease() bool {
 	return q.batch == nil && 0 < q.commit && q.commit < q.offset
@@ -245,10 +248,10 @@ func (s *queueSet) renew(lease time.Duration, now time.Time) {
 	}
 }
 
-// count returns the number of busy queues, and of those with a batch.
+// count returns the number of queues that need a thread, and of those with a batch.
 func (s *queueSet) count() (busy, batches int) {
 	for i := range s.queues {
-		if s.queues[i].busy() {
+		if s.queues[i].needsThread() {
 			busy++
 		}
 		if s.queues[i].batch != nil {

@@ -57,6 +57,7 @@ func (r *request) send() error {
 	if topic == traceTopic { // discarded, because an error would fill the client's log
 		return r.succeed(sendResponse(0, make([]client.SendResult, 1)), nil)
 	}
+	c.hasSent.Store(true)
 	unreadUntil := c.unreadUntil.Swap(math.MaxInt64)
 	defer func() {
 		if time.Since(r.began) > watchInterval {
@@ -105,7 +106,7 @@ func (r *request) forward() error {
 	attempt := g.sends.begin(r, topic, queue, messages[0])
 	stored := make([]*client.Message, len(messages))
 	for i, m := range messages {
-		m.OrderKey, m.Sender = bridge.QueueKey(topic, attempt.queue), strconv.FormatUint(attempt.nonce+uint64(i), 16)
+		m.OrderKey, m.Sender = g.QueueKey(topic, attempt.queue), strconv.FormatUint(attempt.nonce+uint64(i), 16)
 		if m.ID == "" { // the Go client gives the messages of a batch no ids
 			m.ID = fmt.Sprintf("%016X%016X", attempt.nonce, i)
 		}
@@ -139,7 +140,7 @@ func (r *request) parseSend() ([]*bridge.Message, error) {
 	}
 	messages := make([]*bridge.Message, len(sent))
 	for i := range sent {
-		if messages[i], err = parseMessage(sent[i]); err != nil {
+		if messages[i], err = r.conn.g.parseMessage(sent[i]); err != nil {
 			return nil, err
 		}
 		messages[i].BornAt, messages[i].BornHost = bornAt, r.conn.from

@@ -228,7 +228,7 @@ func (g *Gateway) endIfAbandoned(x *consumer, detachedAt time.Time) {
 	if conn == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(g.Serving, shortGrace)
+	ctx, cancel := context.WithTimeout(g.answering, shortGrace)
 	defer cancel()
 	leases, abandoned := silentSince(ctx, conn, x.group, x.id, detachedAt.Add(silenceMargin))
 	if !abandoned || x.registering.Acquire(ctx, 1) != nil {
@@ -286,7 +286,7 @@ func (g *Gateway) attachAndRelease(x *consumer) {
 	g.Background.Go(func() {
 		defer t.update(func() { x.attaching, x.users = false, x.users-1 })
 		for again := true; again; {
-			ctx, cancel := context.WithTimeout(g.Serving, silenceLimit)
+			ctx, cancel := context.WithTimeout(g.answering, silenceLimit)
 			t.attach(ctx, x)
 			timedOut := errors.Is(ctx.Err(), context.DeadlineExceeded)
 			cancel()

@@ -26,11 +26,15 @@ type Gateway struct {
 	unsigned  atomic.Int32 // running calls without a valid access key
 	consumers consumerTable
 	producers producerTable
+
+	answering     context.Context // ends when Drain begins
+	stopAnswering context.CancelFunc
 }
 
 // New returns a gateway, which must be stopped with Drain.
 func New(b *bridge.Bridge) *Gateway {
 	g := &Gateway{Bridge: b, accepted: &connQueue{conns: make(chan net.Conn), closed: b.Serving.Done()}}
+	g.answering, g.stopAnswering = context.WithCancel(b.Running)
 	g.consumers.g, g.consumers.all = g, map[consumerKey]*consumer{}
 	g.producers.all = map[producerKey]*producer{}
 	g.server = g.newServer()
@@ -55,6 +59,7 @@ func (g *Gateway) Sessions() int { return g.consumers.attached() }
 // Drain waits for the running calls during the shutdown of the bridge. It ends no session, so consumers keep their
 // messages when they reconnect to this gateway or to another one.
 func (g *Gateway) Drain() {
+	g.stopAnswering()
 	defer context.AfterFunc(g.Running, g.server.Stop)()
 	g.server.GracefulStop()
 }

@@ -98,7 +98,7 @@ func (p *pushedReply) keepLeases() {
 		select {
 		case <-p.settled.Done():
 			return
-		case <-g.Serving.Done():
+		case <-g.answering.Done():
 			return
 		case <-p.lost.Done():
 			g.Metrics.LostReplies.Inc()
@@ -108,7 +108,7 @@ func (p *pushedReply) keepLeases() {
 			return
 		case <-closed:
 			closed = nil
-			if p.arrived.Err() != nil || time.Since(p.writtenAt) > silentConnLimit || g.Serving.Err() != nil {
+			if p.arrived.Err() != nil || time.Since(p.writtenAt) > silentConnLimit || g.answering.Err() != nil {
 				continue
 			}
 			if !p.resolveDoubt() {
@@ -156,7 +156,7 @@ func (p *pushedReply) resolveDoubt() bool {
 	case <-p.lost.Done():
 	case <-time.After(length):
 		return false
-	case <-p.consumer.g.Serving.Done():
+	case <-p.consumer.g.answering.Done():
 		return false
 	}
 	return true

@@ -119,7 +119,7 @@ func (r *receiver) take(ctx context.Context, request *wire.ReceiveRequest) (err 
 		return err
 	}
 	sub := bridge.Subscription{Group: group, Topic: r.pop.Topic}
-	if err := c.CheckFilter(work, sub, r.pop.FilterTags); err != nil {
+	if err := c.CheckFilter(work, sub, c.id, r.pop.FilterTags); err != nil {
 		return err
 	}
 	err = r.g.consumers.use(work, r.consumer, func(s *client.Session) error {
@@ -131,7 +131,7 @@ func (r *receiver) take(ctx context.Context, request *wire.ReceiveRequest) (err 
 			switch {
 			case err != nil || len(r.deliveries) > 0:
 				return err
-			case !more || ctx.Err() != nil || r.g.Serving.Err() != nil || r.repeated():
+			case !more || ctx.Err() != nil || r.g.answering.Err() != nil || r.repeated():
 				return errNoMessage
 			}
 		}

@@ -77,7 +77,7 @@ func (l *replyLeases) change(x client.Change) {
 		}
 		select {
 		case <-time.After(retryDelay):
-		case <-g.Serving.Done():
+		case <-g.answering.Done():
 			return
 		}
 	}

@@ -31,6 +31,9 @@ func (g *Gateway) send(ctx context.Context, c caller, r *wire.SendRequest) (repl
 		if messages[i], err = toBroker(m, c.id); err != nil {
 			return nil, err
 		}
+		if messages[i].OrderKey == "" && g.HasTotalOrder(topic) {
+			messages[i].OrderKey = g.QueueKey(topic, 0)
+		}
 	}
 	conn, err := c.Connect(ctx)
 	if err != nil {

@@ -123,6 +123,8 @@ func unary[R any](g *Gateway, name string, handle func(context.Context, caller, 
 			ctx, cancel := context.WithTimeout(ctx, timeLeft(ctx, bridge.CallTimeout))
 			defer cancel()
 			answer, err = handle(ctx, c, request)
+		} else if _, push := any(request).(*wire.AssignmentRequest); push { // such a consumer may never receive
+			g.ReportRefusal(nil, c.id, "", "", err)
 		}
 		if err != nil {
 			answer = errorReply(request, err)

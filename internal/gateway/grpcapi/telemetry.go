@@ -68,7 +68,7 @@ func (g *Gateway) telemetry(_ any, stream grpc.ServerStream) error {
 			}
 		case err := <-failed:
 			return err
-		case <-g.Serving.Done():
+		case <-g.answering.Done():
 			return status.Error(codes.Unavailable, "the gateway is shutting down")
 		}
 	}
@@ -163,7 +163,7 @@ func (t *telemetryStream) answer(theirs *wire.Settings) error {
 		return status.Error(codes.InvalidArgument, "the settings are neither a producer's nor a consumer's")
 	}
 	command := &wire.Command{Status: statusOK, Command: &wire.Command_Settings{Settings: ours}}
-	if !t.enqueue(t.g.Serving, command, bridge.CallTimeout) {
+	if !t.enqueue(t.g.answering, command, bridge.CallTimeout) {
 		return errNotReading
 	}
 	return nil
