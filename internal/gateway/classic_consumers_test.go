@@ -130,7 +130,6 @@ func TestUnsupportedConsumersAreRefusedWithTheReason(t *testing.T) {
 		for reason, edit := range map[string]func(*classicSettings){
 			"leasemq group update billing --ordered": func(s *classicSettings) { s.orderly = true },
 			"pull consumers are not":                 func(s *classicSettings) { s.consumeType = "CONSUME_ACTIVELY" },
-			"broadcasting is not":                    func(s *classicSettings) { s.model = "BROADCASTING" },
 			"SQL filters are not":                    func(s *classicSettings) { s.language = "SQL92" },
 		} {
 			response := g.classicClient().with(edit).openQueue(0).tryPull(time.Second)

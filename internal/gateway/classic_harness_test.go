@@ -263,6 +263,9 @@ func (g *testGateway) classicQueue() *classicQueue {
 
 func (q *classicQueue) fields(more ...any) []any {
 	s := q.c.settings()
+	if strings.EqualFold(s.model, "BROADCASTING") {
+		q.committed = 0
+	}
 	return append([]any{"consumerGroup", s.group, "topic", s.topic, "queueId", q.id, "commitOffset", q.committed}, more...)
 }
 

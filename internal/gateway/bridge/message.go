@@ -238,14 +238,20 @@ func FromBroker(stored *client.StoredMessage) (*Message, error) {
 	return m, nil
 }
 
-// FromDelivery is FromBroker with the fencing token. An error says why the message must become a dead letter.
+// FromQueue is FromBroker for a message that is ready. An error says why no consumer may get it.
+func FromQueue(stored *client.StoredMessage) (*Message, error) {
+	m, err := FromBroker(stored)
+	if err == nil && m.Transactional && time.Since(stored.BornAt) > TransactionDelay-24*time.Hour {
+		return nil, errors.New("the transaction was still open after a year")
+	}
+	return m, err
+}
+
+// FromDelivery is FromQueue with the fencing token. After an error, the message must become a dead letter.
 func FromDelivery(d *client.Delivery) (*Message, error) {
-	m, err := FromBroker(&d.StoredMessage)
+	m, err := FromQueue(&d.StoredMessage)
 	if err != nil {
 		return nil, err
-	}
-	if m.Transactional && time.Since(d.BornAt) > TransactionDelay-24*time.Hour {
-		return nil, errors.New("the transaction was still open after a year")
 	}
 	m.Properties[propertyToken] = strconv.FormatUint(d.Token, 10)
 	return m, nil

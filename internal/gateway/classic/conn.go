@@ -44,6 +44,7 @@ type conn struct {
 	stream, socket net.Conn
 	from           string
 	peer           peer
+	broadcasts     broadcasts
 
 	reading     context.Context // ends when no more requests are read
 	stopReading context.CancelFunc
@@ -73,6 +74,7 @@ func newConn(g *Gateway, stream, socket net.Conn) *conn {
 		sends: make(chan *request, maxQueuedSends), queuedBytes: semaphore.NewWeighted(maxQueuedBytes),
 	}
 	c.peer.init()
+	c.broadcasts.peeks, c.broadcasts.starts = semaphore.NewWeighted(parallelPeeks), map[consumerKey]*broadcastStart{}
 	c.changed.L = &c.mu
 	c.reading, c.stopReading = context.WithCancel(g.Running)
 	return c

@@ -138,6 +138,9 @@ func (x *consumer) prepare(ctx context.Context, c *conn, version int64) (p plan,
 		c.describe(ctx, x.group)
 		d = c.peer.declared(x.group)
 	}
+	if d.broadcasts {
+		return p, 0, errUndeclared
+	}
 	sub, subscribed := d.topics[x.topic]
 	if err := cmp.Or(d.refusal, sub.refusal); err != nil || !subscribed || !sub.hasVersion(version) {
 		return p, 0, cmp.Or(err, errUndeclared)

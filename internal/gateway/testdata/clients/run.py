@@ -26,6 +26,7 @@ HERE = Path(__file__).resolve().parent
 INSTALLED = Path(sys.argv[1]).resolve()
 PASSWORD = "only for this test"
 PATIENCE_S = 600
+DELAY_LEVELS = "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h 6s"  # RocketMQ's, and a level 19
 LONG = os.environ.get("LEASEMQ_LONG_TESTS", "")
 
 GRPC_CLIENTS = {"java", "spring", "python", "node"}
@@ -86,6 +87,7 @@ def check_language(language: str, work: Path) -> bool:
         create_groups_and_topics(language)
     # Java uses TLS with the gateway's temporary certificate, Python verifies a real one, and Node.js uses plaintext.
     flags: list[str | Path] = ["--transaction-check", "5s"]
+    flags += ["--widen-filters", "--total-order", f"{language}-total", "--delay-levels", DELAY_LEVELS]
     if language != "stream":
         flags += ["--keys", work / "keys"]
     if language == "python":
@@ -150,9 +152,9 @@ def main() -> int:
         del os.environ[name]
     with tempfile.TemporaryDirectory() as directory:
         work = Path(directory)
-        for name, text in {"password": PASSWORD, "keys": f"KEY SECRET test {PASSWORD}"}.items():
+        for name, text in {"password": PASSWORD, "keys": f"\N{BYTE ORDER MARK}KEY SECRET test {PASSWORD}"}.items():
             (work / name).touch(0o600)
-            (work / name).write_text(text + "\n")
+            (work / name).write_text(text + "\n", encoding="utf-8")
         leasemq("cert", "dev", work)
         storage = ["--data", work / "data", "--segment-size", "16MiB", "--io", "staged", "--watermark", "0"]
         storage += ["--fsync", "never"]  # thousands of calls run one after the other, and the broker is never killed

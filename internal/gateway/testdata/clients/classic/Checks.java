@@ -40,7 +40,9 @@ public class Checks {
             "orderly", Checks::orderly, "transaction", Checks::transaction, "retry", Checks::retry,
             "stuck", Checks::stuck, "traces", Checks::traces, "refusals", Checks::refusals));
         checks.putAll(Map.of(
-            "orderlydead", Checks::orderlyDeadLetter, "shutdown", Checks::shutdown, "timeout", Checks::timeout));
+            "orderlydead", Checks::orderlyDeadLetter, "shutdown", Checks::shutdown, "timeout", Checks::timeout,
+            "broadcast", Checks::broadcast, "widen", Checks::widen, "total", Checks::totalOrder,
+            "onethread", Checks::oneThread, "threads", Checks::moreThreads, "slow", Checks::slowTransaction));
         List<Callable<Boolean>> tasks = new ArrayList<>();
         checks.forEach((name, check) -> tasks.add(() -> run(name, check)));
         boolean passed = true;
@@ -125,7 +127,7 @@ public class Checks {
         inbox.take();
         long dueMs = System.currentTimeMillis() + 5000;
         Message level = message(topic, "level"), exact = message(topic, "exact");
-        level.setDelayTimeLevel(2);
+        level.setDelayTimeLevel(19); // see run.py
         MessageAccessor.putProperty(exact, "TIMER_DELIVER_MS", Long.toString(dueMs)); // version 5's setDeliverTimeMs
         producer.send(level);
         producer.send(exact);
@@ -178,7 +180,12 @@ public class Checks {
         transactions.sendMessageInTransaction(message(topic, "commit"), COMMIT_MESSAGE);
         transactions.sendMessageInTransaction(message(topic, "late rollback"), UNKNOW);
         transactions.sendMessageInTransaction(message(topic, "late commit"), UNKNOW);
-        inbox.expectOnly(List.of("commit", "late commit"));
+        inbox.expectNext(List.of("commit", "late commit"));
+        await("the acks", () -> !leasemq("group", "show", topic, "-o", "json").matches("(?s).*\"open\": *[1-9].*"));
+        expect(leasemq("group", "show", topic, "-o", "json").matches("(?s).*\"delayed\": *1\\b.*"),
+            "only the rollback of the check may still be pending");
+        expectEqual(inbox.received.poll(), null);
+        inbox.consumer.shutdown();
     }
 
     static void retry(String topic) throws Exception {
@@ -200,7 +207,7 @@ public class Checks {
         Inbox inbox = new Inbox(topic, "*").listen(m -> !body(m).equals("stuck") || released.join());
         MessageQueue queue = producer.send(message(topic, "stuck")).getMessageQueue();
         inbox.take();
-        List<String> bodies = IntStream.range(0, 3000).mapToObj(Integer::toString).toList();
+        List<String> bodies = numbers(3000);
         producer.send(bodies.stream().map(body -> message(topic, body)).toList(), queue);
         inbox.expectNext(bodies);
         expect(!isDone(topic), "the stuck message was acked");
@@ -259,14 +266,84 @@ public class Checks {
         sql.consumer.subscribe(topic, MessageSelector.bySql("price > 5"));
         expectRefusal("sql", () -> sql.listen(m -> true));
         sql.consumer.shutdown();
+    }
 
-        // The client hides this refusal from the application. The package of the enum depends on the version.
-        Inbox broadcast = new Inbox(topic + "-all", topic, "*");
-        broadcast.consumer.setMessageModel(broadcast.consumer.getMessageModel().valueOf("BROADCASTING"));
-        broadcast.listen(m -> true);
-        expectInLog("broadcasting is not supported");
-        broadcast.consumer.shutdown();
-        expectEqual(broadcast.received.poll(), null);
+    /** Messages are sent as soon as the consumers have started, which is before they have opened their queues. */
+    static void broadcast(String topic) throws Exception {
+        producer.send(message(topic, "before the start"));
+        List<Inbox> inboxes = List.of(new Inbox(topic, "*"), new Inbox(topic + "-other", topic, "*"));
+        for (Inbox inbox : inboxes) { // the package of the enum depends on the version
+            inbox.consumer.setMessageModel(inbox.consumer.getMessageModel().valueOf("BROADCASTING"));
+            inbox.listen(m -> true);
+        }
+        List<String> bodies = numbers(100);
+        for (String body : bodies) producer.send(message(topic, body));
+        for (Inbox inbox : inboxes) {
+            inbox.expectNext(bodies);
+            inbox.consumer.shutdown();
+        }
+    }
+
+    static void widen(String topic) throws Exception {
+        Inbox old = new Inbox(topic, "A").listen(m -> true);
+        producer.send(new Message(topic, "A", "old".getBytes()));
+        old.expectOnly(List.of("old"));
+        await("the end of the session", () -> !leasemq("group", "show", topic).contains("RocketMQ client"));
+        for (String tag : List.of("A", "B")) producer.send(new Message(topic, tag, tag.getBytes()));
+        new Inbox(topic, "A || B").listen(m -> true).expectOnly(List.of("A", "B"));
+    }
+
+    static void totalOrder(String topic) throws Exception {
+        for (String body : numbers(100)) producer.send(message(topic, body));
+        Inbox inbox = new Inbox(topic, "*").listenInOrder(m -> true);
+        for (String body : numbers(100)) expectEqual(body(inbox.take()), body);
+        inbox.expectOnly(List.of());
+    }
+
+    /** Two jobs that always fail leave the only thread of an orderly listener to the other keys. */
+    static void oneThread(String topic) throws Exception {
+        Inbox inbox = new Inbox(topic, "*");
+        inbox.consumer.setConsumeThreadMin(1);
+        inbox.listenInOrder(m -> number(m) >= 2);
+        for (int key = 0; key < 5; key++) {
+            producer.send(message(topic, key), new SelectMessageQueueByHash(), key);
+            for (int tries = 0; number(inbox.take()) != key; tries++) expect(tries < 60, "blocked: " + key);
+        }
+        inbox.consumer.shutdown();
+    }
+
+    static void moreThreads(String topic) throws Exception {
+        CompletableFuture<Boolean> released = new CompletableFuture<>();
+        Inbox inbox = new Inbox(topic, "*");
+        inbox.consumer.setConsumeThreadMin(2);
+        inbox.consumer.setConsumeThreadMax(64);
+        inbox.listen(m -> released.join());
+        producer.send(message(topic, "first"));
+        inbox.take();
+        inbox.consumer.updateCorePoolSize(20);
+        for (String body : numbers(19)) producer.send(message(topic, body));
+        inbox.expectNext(numbers(19));
+        released.complete(true);
+        inbox.expectOnly(List.of());
+    }
+
+    /** The check comes while the local transaction is still running, and finds no row. */
+    static void slowTransaction(String topic) throws Exception {
+        Inbox inbox = new Inbox(topic, "*").listen(m -> true);
+        CompletableFuture<LocalTransactionState> decision = new CompletableFuture<>();
+        TransactionMQProducer transactions = new TransactionMQProducer(topic, KEY);
+        transactions.setTransactionListener(new TransactionListener() {
+            public LocalTransactionState executeLocalTransaction(Message m, Object unused) {
+                return decision.join();
+            }
+
+            public LocalTransactionState checkLocalTransaction(MessageExt m) {
+                decision.completeOnTimeout(COMMIT_MESSAGE, 8, TimeUnit.SECONDS);
+                return ROLLBACK_MESSAGE;
+            }
+        });
+        start(transactions).sendMessageInTransaction(message(topic, "slow"), null);
+        inbox.expectOnly(List.of("slow"));
     }
 
     static void restart(String topic) throws Exception {
@@ -345,6 +422,10 @@ public class Checks {
         return new Message(topic, body.toString().getBytes());
     }
 
+    static List<String> numbers(int count) {
+        return IntStream.range(0, count).mapToObj(Integer::toString).toList();
+    }
+
     static String body(Message m) {
         return new String(m.getBody());
     }
@@ -385,7 +466,11 @@ public class Checks {
     }
 
     static void expectDeadLetter(String group, String body) throws Exception {
-        new Inbox(group + "-reader", "%DLQ%" + group, "*").listen(m -> true).expectOnly(List.of(body));
+        Inbox reader = new Inbox(group + "-reader", "%DLQ%" + group, "*").listen(m -> true);
+        MessageExt dead = reader.take();
+        expectEqual(Arrays.asList(body(dead), dead.getProperty("RETRY_TOPIC"), dead.getProperty("ORIGIN_MESSAGE_ID")),
+            List.of(body, group, dead.getMsgId()));
+        reader.expectOnly(List.of());
     }
 
     static void expectInLog(String text) throws Exception {

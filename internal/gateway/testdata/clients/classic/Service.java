@@ -12,7 +12,8 @@ import org.apache.rocketmq.common.message.*;
  * The producer sends each line that appears in the file "jobs". All processes append to the file "events".
  */
 public class Service {
-    static final int SENDERS = 32;
+    static final int SENDERS = 32, IDLE_CONSUMERS = 100;
+    static final Job NO_JOB = new Job(0, "", 0, 0, 0, 0);
     static String name;
     static FileOutputStream events;
 
@@ -29,6 +30,12 @@ public class Service {
         events = new FileOutputStream("events", true);
         if (name.equals("producer")) {
             produce(args[0]);
+        } else if (name.startsWith("broadcast")) {
+            startBroadcasting(args[0], "broadcast");
+            log("started", NO_JOB);
+        } else if (name.equals("idle")) {
+            for (int i = 0; i < IDLE_CONSUMERS; i++) startBroadcasting(args[0], "idle-" + i);
+            log("started", NO_JOB);
         } else {
             for (String topic : List.of("concurrent", "orderly")) {
                 while (!startConsumer(args[0], topic)) sleep(500);
@@ -96,6 +103,20 @@ public class Service {
             consumer.shutdown();
             return false;
         }
+    }
+
+    @SuppressWarnings("static") // the package of the enum depends on the version
+    static void startBroadcasting(String nameServers, String topic) throws Exception {
+        var consumer = new DefaultMQPushConsumer(topic);
+        consumer.setInstanceName(topic);
+        consumer.setMessageModel(consumer.getMessageModel().valueOf("BROADCASTING"));
+        consumer.registerMessageListener((MessageListenerConcurrently) (messages, context) -> {
+            run(messages.get(0));
+            return ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
+        });
+        consumer.setNamesrvAddr(nameServers);
+        consumer.subscribe(topic, "*");
+        consumer.start();
     }
 
     static boolean run(MessageExt message) {

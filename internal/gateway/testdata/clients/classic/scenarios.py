@@ -4,6 +4,7 @@ Usage: scenarios.py DIR SCENARIO CLIENT, where DIR has the programs and the inst
 that of bench/application. After a failure, the directory with all logs is kept.
 """
 
+import json
 import os
 import random
 import secrets
@@ -13,7 +14,7 @@ import sys
 import tempfile
 import time
 from collections import defaultdict
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -22,6 +23,7 @@ from deployment import NODES, Deployment, Failure
 GATEWAYS = ["gateway-1", "gateway-2"]
 TOPICS = ["concurrent", "orderly"]  # each has a group of the same name, with that kind of listener
 KEYS = 100
+READ_QUEUES = 32
 
 
 class Job(NamedTuple):
@@ -56,10 +58,14 @@ class Services(Deployment):
         self._stack.callback(self._kill_all)
         for name in [*NODES, *GATEWAYS]:
             self.start(name)
-        self.run("javac", "-proc:none", "-cp", self._classpath, "-d", ".", Path(__file__).with_name("Service.java"))
+        self.compile("Service")
         self.await_nodes()
         self.start("producer")
         self.add_consumer("consumer-1")
+
+    def compile(self, program: str) -> None:
+        source = Path(__file__).with_name(f"{program}.java")
+        self.run("javac", "-proc:none", "-cp", self._classpath, "-d", ".", source)
 
     def _command(self, name: str) -> list[str | Path]:
         if name in NODES:
@@ -68,7 +74,8 @@ class Services(Deployment):
             return [self.programs / "leasemq-gateway", "--listen", self._gateways[name]]
         jvm = ["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", f"-Duser.home={self.directory / name}"]
         jvm.append("--add-opens=java.base/java.nio=ALL-UNNAMED")  # for version 4.7.1
-        return ["java", *jvm, "-cp", self._classpath, "Service", ";".join(self._gateways.values()), name]
+        program = "StarterService" if name == "broadcast-starter" else "Service"
+        return ["java", *jvm, "-cp", self._classpath, program, ";".join(self._gateways.values()), name]
 
     def add_consumer(self, name: str) -> None:
         """Starts a consumer, and sends jobs until both of its listeners have finished one."""
@@ -81,6 +88,16 @@ class Services(Deployment):
             return {self.jobs[n].topic for n in probes for e in finished.get(n, []) if e.process == name} == {*TOPICS}
 
         self.wait_until(f"{name} works", works)
+
+    def add_broadcasting(self, name: str) -> None:
+        """Starts a process with broadcasting consumers, and waits until their start methods have returned."""
+        before = len(self.events("started").get(0, []))
+        self.start(name)
+        self.await_events("started", range(1), times=before + 1)
+
+    def cpu_time_s(self, name: str) -> float:
+        user, system = Path(f"/proc/{self.running[name].pid}/stat").read_text().split()[13:15]
+        return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
 
     def send(self, jobs: list[Job]) -> range:
         """Passes jobs to the producer, and returns their numbers."""
@@ -220,7 +237,87 @@ def long_job(s: Services, rng: random.Random) -> None:
     s.check_each_ran_once()
 
 
-SCENARIOS = {"ledger": ledger, "frozen-leader": frozen_leader, "take-over": take_over, "long-job": long_job}
+def broadcast(s: Services, rng: random.Random) -> None:
+    """Sends 10,000 messages to three broadcasting consumers through 10 kills. It needs the client "starter"."""
+    s.kill("consumer-1")
+    s.compile("StarterService")
+    consumers = ["broadcast-1", "broadcast-2", "broadcast-starter"]
+    for name in consumers:
+        s.add_broadcasting(name)
+    first = len(s.jobs)
+
+    def have_saved_offsets() -> bool:
+        files = [file for name in consumers for file in (s.directory / name).rglob("offsets.json")]
+        with suppress(FileNotFoundError):  # a client is replacing its file
+            return sum(file.read_text().count("queueId") for file in files) == READ_QUEUES * len(consumers)
+        return False
+
+    def all_have_arrived() -> bool:
+        finished = s.events("finished")
+        return all({e.process for e in finished.get(n, [])} == {*consumers} for n in range(first, len(s.jobs)))
+
+    def send(count: int) -> range:
+        return s.send([Job("broadcast", rng.randrange(KEYS), rng.randrange(20)) for _ in range(count)])
+
+    for role in rng.sample([*consumers, *GATEWAYS, "leader"], counts=[1, 1, 1, 2, 2, 3], k=10):
+        victim = s.find_leader() if role == "leader" else role
+        s.await_events("began", send(500), share=0.05)
+        s.wait_until("the consumers have saved their offsets", have_saved_offsets)
+        print(time.strftime("%H:%M:%S"), f"killing {victim} after {len(s.jobs) - first} messages", flush=True)
+        s.kill(victim)
+        send(500)
+        time.sleep(rng.uniform(0, 2))
+        if victim in consumers:
+            s.add_broadcasting(victim)
+        else:
+            s.start(victim)
+    s.wait_until("each consumer has each message", all_have_arrived)
+    repeated = sum(len(events) - len(consumers) for n, events in s.events("finished").items() if n >= first)
+    print(f"each consumer has got all {len(s.jobs) - first} messages; {repeated} deliveries were repeated")
+
+
+def idle_broadcast(s: Services, rng: random.Random) -> None:
+    """Prints what 100 idle broadcasting consumers cost. Each has its own connection, and reads one of 1,000 topics."""
+    period_s = 45  # three rounds of pulls
+
+    def measure(situation: str) -> None:
+        before = {name: s.cpu_time_s(name) for name in [*NODES, *GATEWAYS]}
+        time.sleep(period_s)
+        shares = (f"{name} {(s.cpu_time_s(name) - used_s) / period_s:.1%}" for name, used_s in before.items())
+        print(f"share of a core {situation}: {', '.join(shares)}", flush=True)
+
+    s.kill("consumer-1")
+    s.kill("producer")
+    (s.directory / "topics.yaml").write_text(json.dumps({"topics": {f"idle-{i}": {} for i in range(1000)}}))
+    s.ask("apply", "topics.yaml")
+    measure("without consumers")
+    s.add_broadcasting("idle")
+    measure("with 100 consumers")
+    numbers = s.send([Job(f"idle-{i}") for i in range(100)])
+    s.start("producer")
+    s.await_events("finished", numbers)
+
+
+def one_key(s: Services, rng: random.Random) -> None:
+    """Prints how fast an orderly listener works off a backlog of empty jobs with one key."""
+    s.ask("group", "pause", "orderly")
+    numbers = s.send([Job("orderly")] * 1000)
+    s.await_events("sent", numbers)
+    s.ask("group", "resume", "orderly")
+    s.check_each_ran_once()
+    finished = s.events("finished")
+    print(f"{(len(numbers) - 1) / (finished[numbers[-1]][0].time_s - finished[numbers[0]][0].time_s):.0f} jobs/s")
+
+
+SCENARIOS = {
+    "ledger": ledger,
+    "frozen-leader": frozen_leader,
+    "take-over": take_over,
+    "long-job": long_job,
+    "broadcast": broadcast,
+    "idle-broadcast": idle_broadcast,
+    "one-key": one_key,
+}
 
 
 def main(programs: str, scenario: str, client: str) -> None:

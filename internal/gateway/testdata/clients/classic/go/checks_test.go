@@ -4,10 +4,10 @@ package checks
 
 import (
 	"context"
+	"encoding/json"
 	"flag"
 	"log"
 	"os/exec"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -176,7 +176,24 @@ func TestOnlyCommittedTransactionsArrive(t *testing.T) {
 		_, err := p.SendMessageInTransaction(t.Context(), r.message(body))
 		r.must(err)
 	}
+	r.delayed = 1 // the rollback of a check takes effect later
 	r.expectOnly("commit", "late commit")
+}
+
+func TestBroadcastingConsumerGetsNewMessagesWithoutAGroup(t *testing.T) {
+	r := newRig(t)
+	r.send(r.message("before the start").WithTag("paid"))
+	r.listen("paid", succeed, consumer.WithConsumerModel(consumer.BroadCasting))
+	for n := range 20 {
+		r.send(r.message("filtered").WithTag("other"))
+		r.send(r.message(strconv.Itoa(n)).WithTag("paid"))
+		if got := string(r.take().Body); got != strconv.Itoa(n) {
+			t.Fatalf("got %s, want %d", got, n)
+		}
+	}
+	if groups := r.leasemq("group", "list"); strings.Contains(groups, t.Name()) {
+		t.Errorf("the groups are %s", groups)
+	}
 }
 
 func TestWrongSecretIsRefused(t *testing.T) {
@@ -192,6 +209,7 @@ type rig struct {
 	*testing.T
 	producer rocketmq.Producer
 	received chan *primitive.MessageExt
+	delayed  int // the messages that expectOnly expects to remain
 }
 
 func producerOptions(name string) []producer.Option {
@@ -204,7 +222,7 @@ func producerOptions(name string) []producer.Option {
 func newRig(t *testing.T, options ...producer.Option) *rig {
 	t.Parallel()
 	p, err := rocketmq.NewProducer(append(producerOptions(t.Name()), options...)...)
-	r := &rig{t, p, make(chan *primitive.MessageExt, 100)}
+	r := &rig{T: t, producer: p, received: make(chan *primitive.MessageExt, 100)}
 	r.must(err)
 	r.must(p.Start())
 	t.Cleanup(func() { p.Shutdown() })
@@ -259,7 +277,11 @@ func (r *rig) take() *primitive.MessageExt {
 	}
 }
 
-var unfinished = regexp.MustCompile(`"(open|delayed)": *[1-9]`)
+func (r *rig) isDone() bool {
+	var group struct{ Topics []struct{ Open, Delayed int } }
+	r.must(json.Unmarshal([]byte(r.leasemq("group", "show", r.Name(), "-o", "json")), &group))
+	return group.Topics[0].Open == 0 && group.Topics[0].Delayed == r.delayed
+}
 
 // expectOnly expects these bodies in any order, and that the group is done after them.
 func (r *rig) expectOnly(want ...string) {
@@ -268,7 +290,7 @@ func (r *rig) expectOnly(want ...string) {
 	for range want {
 		got = append(got, string(r.take().Body))
 	}
-	for began := time.Now(); unfinished.MatchString(r.leasemq("group", "show", r.Name(), "-o", "json")); {
+	for began := time.Now(); !r.isDone(); {
 		if time.Since(began) > patience {
 			r.Fatal("the group has messages that were not acked")
 		}
