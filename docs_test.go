@@ -142,7 +142,10 @@ func TestLinksWorkInARelease(t *testing.T) {
 func TestNamedPagesExist(t *testing.T) {
 	const alerts = "deploy/prometheus/alerts.yml"
 	named := regexp.MustCompile(`\b(docs/[\w/-]+\.md)(?:#([\w-]+))?`)
-	for _, path := range []string{alerts, "deploy/prometheus/outbox-alerts.yml", "deploy/leasemq.yaml", "docs/reference/commands.md"} {
+	for _, path := range []string{
+		alerts, "deploy/prometheus/outbox-alerts.yml", "deploy/prometheus/gateway-alerts.yml",
+		"deploy/leasemq.yaml", "docs/reference/commands.md",
+	} {
 		for _, link := range named.FindAllStringSubmatch(read(t, path), -1) {
 			checkLink(t, path, link[1], link[2])
 		}

@@ -70,8 +70,9 @@ func TestDashboardIsWhole(t *testing.T) {
 }
 
 const (
-	alertTestsFile       = "../deploy/prometheus/alerts_test.yml"
-	outboxAlertTestsFile = "../deploy/prometheus/outbox-alerts_test.yml"
+	alertTestsFile        = "../deploy/prometheus/alerts_test.yml"
+	outboxAlertTestsFile  = "../deploy/prometheus/outbox-alerts_test.yml"
+	gatewayAlertTestsFile = "../deploy/prometheus/gateway-alerts_test.yml"
 )
 
 func TestAlertRulesPassTheirUnitTests(t *testing.T) {
@@ -79,7 +80,8 @@ func TestAlertRulesPassTheirUnitTests(t *testing.T) {
 	if err != nil {
 		t.Skip("there is no promtool")
 	}
-	if out, err := exec.Command(program, "test", "rules", alertTestsFile, outboxAlertTestsFile).CombinedOutput(); err != nil {
+	tests := exec.Command(program, "test", "rules", alertTestsFile, outboxAlertTestsFile, gatewayAlertTestsFile)
+	if out, err := tests.CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}
 }
