@@ -12,8 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/leasemq/leasemq/client"
 )
 
@@ -285,26 +283,32 @@ func linesWith(text string, words ...string) (lines []string) {
 	return lines
 }
 
-// dropCache evicts the files in dir from the page cache, and returns the method that it used. If it has the permission,
-// it drops the whole machine's cache.
+// dropCache evicts the files in dir, and no others, from the page cache. It returns the method that it used.
 func dropCache(dir string) (how string, err error) {
-	unix.Sync()
-	if err := os.WriteFile("/proc/sys/vm/drop_caches", []byte("3\n"), 0); err == nil {
-		return "cold (drop_caches)", nil
-	}
 	err = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() {
-			return err
+		if err == nil && d.Type().IsRegular() {
+			err = flushAndEvict(path)
 		}
-		f, err := os.Open(path)
-		if err != nil {
-			return err
+		if path != dir && errors.Is(err, fs.ErrNotExist) { // a running broker has removed the file
+			return nil
 		}
-		defer f.Close()
-		return evictFromCache(f)
+		return err
 	})
 	if err != nil {
 		return "", fmt.Errorf("bench: the cache cannot be dropped: %w", err)
 	}
 	return "cold (fadvise)", nil
+}
+
+// flushAndEvict flushes the file first, because the kernel does not evict dirty pages.
+func flushAndEvict(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if err := syncData(f); err != nil {
+		return err
+	}
+	return evictFromCache(f)
 }

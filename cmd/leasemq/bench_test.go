@@ -321,7 +321,7 @@ func TestBenchScenario(t *testing.T) {
 
 // The backlog is read while others send.
 func TestBenchCold(t *testing.T) {
-	testsize.NeedLong(t, "it flushes all disks and drops the machine's page cache, which stalls other tests")
+	testsize.NeedLong(t, "it sends at full speed, which stalls other tests")
 	args := "bench cold --io staged --size 256 --batch 16 --producers 2 --consumers 2 --backlog 4MiB --check --dir "
 	report := checkRate(t, measure(t, 200*time.Millisecond, args+t.TempDir()), 0)
 	checkHeartbeats(t, report)
