@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leasemq/leasemq/bench/internal/relay"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -61,10 +62,11 @@ func (r *LongReport) Broken() bool {
 // long is the state of one Long.
 type long struct {
 	*rounds
-	o      LongOptions
-	report *LongReport
-	relay  *relay
-	series metricSeries
+	o          LongOptions
+	report     *LongReport
+	relay      *relay.Relay
+	brokerAddr string
+	series     metricSeries
 
 	producers                        atomic.Uint64 // the number of producers created
 	cuts, died, visits, failures     atomic.Uint64
@@ -128,7 +130,8 @@ func prepareDeadTopic(ctx context.Context, c *client.Client) error {
 
 // connect opens the relay and connects n clients, two of every three through the relay.
 func (l *long) connect(ctx context.Context, addr string, n int) (clients []*client.Client, err error) {
-	if l.relay, err = openRelay(addr); err != nil {
+	l.brokerAddr = addr
+	if l.relay, err = relay.Open(addr); err != nil {
 		return nil, err
 	}
 	for i := range n {

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/leasemq/leasemq/bench/internal/relay"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -28,7 +29,7 @@ func (l *long) comeAndDie(ctx context.Context, random *rand.Rand) {
 }
 
 func (l *long) comeOnce(ctx context.Context, random *rand.Rand) error {
-	line, err := openRelay(l.relay.to)
+	line, err := relay.Open(l.brokerAddr)
 	if err != nil {
 		return err
 	}
@@ -66,7 +67,7 @@ func (l *long) comeOnce(ctx context.Context, random *rand.Rand) error {
 
 // makeAndDelete repeatedly creates a topic and a group, uses them, and deletes them while they still have messages.
 func (l *long) makeAndDelete(ctx context.Context, random *rand.Rand) {
-	c, err := dialAll(ctx, l.relay.to, "leasemq crash long", 1)
+	c, err := dialAll(ctx, l.brokerAddr, "leasemq crash long", 1)
 	if err != nil {
 		l.fail(err)
 		return

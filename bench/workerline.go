@@ -7,6 +7,8 @@ import (
 	"os/signal"
 	"sync"
 	"syscall"
+
+	"github.com/leasemq/leasemq/bench/internal/relay"
 )
 
 // cutSignal makes a worker process reset its connection, to simulate a network failure.
@@ -34,7 +36,7 @@ func (l *workerLine) cut() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if c, ok := l.newest.(*net.TCPConn); ok {
-		reset(c)
+		relay.Reset(c)
 	}
 }
 
