@@ -51,29 +51,40 @@ func (c *frameConn) askAll(op protocol.Opcode, n int, request func(i int, dst []
 	if err := c.sendAll(op, n, request); err != nil {
 		return err
 	}
-	for n > 0 {
-		h, err := c.read()
+	for range n {
+		h, err := c.readAnswer(op)
 		switch {
 		case err != nil:
-			return fmt.Errorf("bench: answer to %s: %w", op, err)
-		case h.Opcode == protocol.OpGoodbye:
-			return closedByBroker(h.Status)
-		case h.Flags&protocol.FlagPush != 0:
-			continue
+			return err
 		case h.RequestID < from || h.RequestID > c.id:
 			return fmt.Errorf("bench: %s, requests %d to %d, had an answer to %d", op, from, c.id, h.RequestID)
-		case h.Status != protocol.OK && c.refused != nil:
-			c.refused.Add(1)
-		case h.Status != protocol.OK:
-			return fmt.Errorf("bench: %w", &client.StatusError{Op: op, Status: h.Status})
-		case answer != nil:
+		case h.Status == protocol.OK && answer != nil:
 			if err := answer(int(h.RequestID-from), c.body); err != nil {
 				return fmt.Errorf("bench: answer to %s: %w", op, err)
 			}
 		}
-		n--
 	}
 	return nil
+}
+
+// readAnswer reads the next answer to a request of type op, and skips pushed frames. It may run beside sendAll.
+func (c *frameConn) readAnswer(op protocol.Opcode) (protocol.Header, error) {
+	for {
+		h, err := c.read()
+		switch {
+		case err != nil:
+			return h, fmt.Errorf("bench: answer to %s: %w", op, err)
+		case h.Opcode == protocol.OpGoodbye:
+			return h, closedByBroker(h.Status)
+		case h.Flags&protocol.FlagPush != 0:
+			continue
+		case h.Status != protocol.OK && c.refused != nil:
+			c.refused.Add(1)
+		case h.Status != protocol.OK:
+			return h, fmt.Errorf("bench: %w", &client.StatusError{Op: op, Status: h.Status})
+		}
+		return h, nil
+	}
 }
 
 // read reads a frame. It returns the header and stores the body in c.body.

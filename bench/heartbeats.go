@@ -1,9 +1,11 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -15,6 +17,8 @@ const (
 	heartbeatRate = 100
 	// heartbeatPatience is a generous timeout for one answer.
 	heartbeatPatience = 30 * time.Second
+	// maxHeartbeatsInFlight allows for a round trip of two seconds.
+	maxHeartbeatsInFlight = 2 * heartbeatRate
 )
 
 // besideHeartbeats begins the run and calls work. Meanwhile it measures the latency of heartbeats in the lane
@@ -47,30 +51,72 @@ func (run *Run) besideHeartbeats(ctx context.Context, c *client.Client, work fun
 	return errors.Join(err, <-beaten)
 }
 
-// beat sends heartbeats for a session until ctx ends. A latency counts from the actual send, so that late timers of the
-// generator are excluded. If the previous answer delayed the send, it counts from the scheduled time, so that stalls
-// are included.
+// beat measures heartbeats of a session until ctx ends. A heartbeat does not wait for the previous answer, because the
+// round trip to a distant broker is longer than the time between two heartbeats.
 func (h *frameConn) beat(ctx context.Context, session uint64, lane *Lane, record *Recorder) error {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	p := &heartbeatPipeline{frameConn: h, sent: make(chan struct{}, maxHeartbeatsInFlight)}
+	sendErr := make(chan error, 1)
+	go func() { sendErr <- p.send(ctx, session) }()
+	err := p.receive(lane, record)
+	if err != nil {
+		stop()
+		h.conn.Close()
+	}
+	if err = cmp.Or(err, <-sendErr); err != nil {
+		record.Fail(1)
+	}
+	return err
+}
+
+// heartbeatPipeline holds the heartbeats that one goroutine has sent, and whose answers another goroutine awaits.
+type heartbeatPipeline struct {
+	*frameConn
+	sent  chan struct{} // one element for each heartbeat; closed after the last one
+	began sync.Map      // by request ID, the time from which a latency counts
+}
+
+// send sends heartbeats until ctx ends. A latency counts from the actual send, so that late timers of the generator are
+// excluded. If the previous send was blocked, it counts from the scheduled time, so that stalls are included.
+func (p *heartbeatPipeline) send(ctx context.Context, session uint64) error {
+	defer close(p.sent)
 	request := protocol.HeartbeatRequest{Session: session}
 	encode := func(_ int, dst []byte) []byte { return request.Append(dst) }
 	pace := newPacer(time.Now(), time.Time{}, heartbeatRate, 0)
-	for {
+	for ctx.Err() == nil {
 		began, _ := pace.next(time.Now(), 1)
 		if wait := time.Until(began); wait > 0 {
 			if sleep(ctx, wait) != nil {
-				return nil
+				break
 			}
 			began = time.Now()
 		}
-		if ctx.Err() != nil {
-			return nil
-		}
-		if err := h.askAll(protocol.OpHeartbeat, 1, encode, nil); err != nil {
-			record.Fail(1)
+		p.began.Store(p.id+1, began)
+		if err := p.sendAll(protocol.OpHeartbeat, 1, encode); err != nil {
 			return err
 		}
-		now := time.Now()
+		select {
+		case p.sent <- struct{}{}:
+		case <-ctx.Done():
+		}
+	}
+	return nil
+}
+
+func (p *heartbeatPipeline) receive(lane *Lane, record *Recorder) error {
+	for range p.sent {
+		answer, err := p.readAnswer(protocol.OpHeartbeat)
+		if err != nil {
+			return err
+		}
+		stored, ok := p.began.LoadAndDelete(answer.RequestID)
+		if !ok {
+			return fmt.Errorf("bench: got an answer to %d, which is not an open heartbeat", answer.RequestID)
+		}
+		began, now := stored.(time.Time), time.Now()
 		record.Record(began, now.Sub(began), 1)
 		lane.End(now)
 	}
+	return nil
 }

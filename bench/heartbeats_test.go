@@ -2,6 +2,7 @@ package bench
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"io"
 	"net"
@@ -98,4 +99,34 @@ func TestHeartbeatsThatFail(t *testing.T) {
 			}
 		})
 	}
+}
+
+// distantConn delivers each write after a delay.
+type distantConn struct {
+	net.Conn
+	delay time.Duration
+}
+
+func (c distantConn) Write(b []byte) (int, error) {
+	b = bytes.Clone(b)
+	time.AfterFunc(c.delay, func() { c.Conn.Write(b) })
+	return len(b), nil
+}
+
+func TestHeartbeatsToADistantBrokerTakeOneRoundTrip(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := heartTo(t, func(_ int, h protocol.Header) []protocol.Header {
+			return []protocol.Header{{Opcode: h.Opcode, Flags: protocol.FlagAnswer, RequestID: h.RequestID}}
+		})
+		h.conn = distantConn{h.conn, 40 * time.Millisecond}
+		lane := newLane("heartbeat", 0)
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second-time.Millisecond)
+		defer cancel()
+		if err := h.beat(ctx, 1, lane, lane.Recorder()); err != nil {
+			t.Fatal(err)
+		}
+		if r := lane.rate(); r.Messages != 3*heartbeatRate || r.P50 < 39_900 || r.Max > 40_100 {
+			t.Errorf("%d heartbeats with a median of %v µs and a maximum of %v µs", r.Messages, r.P50, r.Max)
+		}
+	})
 }
