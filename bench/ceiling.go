@@ -9,6 +9,7 @@ import (
 	"math"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
@@ -47,6 +48,18 @@ func (w *ceilingWorkload) Flags(f *Flags) {
 	f.Share("dir", "fsync", "io", "topic", "topics", "queues", "size", "batch", "producers", "window", "duration", "warm-up")
 	f.IntVar(&w.rounds, "rounds", 3, "number of rounds; each part runs for --duration in each round")
 	f.BytesVar(&w.chunk, "chunk", "size of each write in the flush part (default: all data that can be in flight)")
+}
+
+func (*ceilingWorkload) summary(run *Run) (work, result string) {
+	work = "this machine's limits for the network and the disk, and then sends of " + run.messagesPhrase(run.Batch)
+	var shares []string
+	if share, ok := run.report.Counters["share_of_burst_percent"]; ok {
+		shares = append(shares, fmt.Sprintf("%d%% of the limit for a burst", share))
+	}
+	if share, ok := run.report.Counters["share_sustained_percent"]; ok {
+		shares = append(shares, fmt.Sprintf("%d%% of the limit for a sustained load", share))
+	}
+	return work, "sends reach " + cmp.Or(strings.Join(shares, ", and "), "an unknown share of the limits")
 }
 
 // CeilingPart holds the rates of one part of a send, or of a limit derived from the parts, over all rounds.
@@ -368,4 +381,5 @@ func ceilingText(w io.Writer, parts []CeilingPart) {
 	for _, p := range parts {
 		fmt.Fprintf(w, "%s\t%.0f\t%.0f .. %.0f\t%s\n", p.Part, p.Median, p.Min, p.Max, p.Shown())
 	}
+	fmt.Fprintln(w, "\necho is the network without a broker, copy the page cache, and flush the disk; see --help.")
 }

@@ -32,6 +32,12 @@ func (w *coldWorkload) Flags(f *Flags) {
 	f.BytesVar(&w.backlog, "backlog", "size of the backlog in the log")
 }
 
+func (w *coldWorkload) summary(run *Run) (work, result string) {
+	work = fmt.Sprintf("sends of %s while consumers read a backlog of %d MiB from disk", run.messagesPhrase(run.Batch), w.backlog>>20)
+	return work, fmt.Sprintf("%.0f messages/s, which is %d%% of the rate without those reads",
+		run.result("send").MessagesPerS, run.report.Counters["sends_kept_percent"])
+}
+
 func (w *coldWorkload) Run(ctx context.Context, run *Run) error {
 	messages := uint64(w.backlog) / uint64(codec.Padded(recordHeadBytes+run.Size))
 	if !run.Embedded || run.Duration == 0 || w.backlog < 0 || messages == 0 {
@@ -57,11 +63,9 @@ func (w *coldWorkload) Run(ctx context.Context, run *Run) error {
 	if err != nil {
 		return err
 	}
-	how, err := dropCache(run.dir)
-	if err != nil {
+	if _, err := dropCache(run.dir); err != nil {
 		return err
 	}
-	run.Note("%.1f GB of log were filled, then the cache was dropped: %s", float64(w.backlog)/1e9, how)
 	run.Topic += "-live"
 	var parts [3]*sending // alone, during the read, and alone again
 	for i, name := range []string{"alone", "send", "alone again"} {
@@ -79,7 +83,7 @@ func (w *coldWorkload) Run(ctx context.Context, run *Run) error {
 		run.Count("sends_kept_percent", uint64(100*rate(1)/alone))
 	}
 	if read := taking.settled.Load(); read >= messages {
-		run.Note("all of the backlog was read before the time was over: the rate of sends beside it is too good")
+		run.Note("the backlog ran out early, so the send rate beside it is too high; raise --backlog")
 	}
 	return nil
 }

@@ -45,6 +45,12 @@ func (*consumeWorkload) Flags(f *Flags) {
 	f.Share("batch", "consumers", "window", "compression", "duration", "messages", "warm-up", "leases")
 }
 
+func (*consumeWorkload) summary(run *Run) (work, result string) {
+	work = fmt.Sprintf("pops and acks of %s over %s at full speed",
+		run.messagesPhrase(min(run.Batch, protocol.MaxPopMessages)), plural(run.Consumers, "connection"))
+	return work, run.resultPhrase("pop_ack")
+}
+
 func (*consumeWorkload) Run(ctx context.Context, run *Run) error {
 	if run.Messages == 0 {
 		return &SettingError{errors.New("--messages is too small")}

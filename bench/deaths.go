@@ -63,6 +63,23 @@ func (w *deathsWorkload) Flags(f *Flags) {
 		"end each session this long after its connection closes (default: wait for the session timeout)")
 }
 
+func (w *deathsWorkload) summary(run *Run) (work, result string) {
+	fault, limit := "killed", "session timeout"
+	if w.frozen {
+		fault = "frozen"
+	}
+	if w.grace > 0 {
+		limit = "close grace"
+	}
+	work = fmt.Sprintf("the hand-over of %d-byte jobs from %s without a will, all %s at once", run.Size, plural(w.workers, "worker"), fault)
+	late, waitUs := run.result("hand_over"), microseconds(w.sessionLifetime())
+	if late.Messages == 0 {
+		return work, "no job reached another worker"
+	}
+	return work, fmt.Sprintf("other workers had the jobs after a median of %s and at most %s, which includes the %s of %v",
+		showUs(waitUs+late.P50), showUs(waitUs+late.Max), limit, w.sessionLifetime())
+}
+
 // check returns an error for invalid or conflicting flags.
 func (w *deathsWorkload) check(queues, batch int) error {
 	const leastGrace = protocol.MinCloseGraceMs * time.Millisecond

@@ -39,6 +39,13 @@ func (w *delayWorkload) Flags(f *Flags) {
 	f.DurationVar(&w.first, "first", 30*time.Second, "initial part of --spread in which deliveries are measured")
 }
 
+func (w *delayWorkload) summary(run *Run) (work, result string) {
+	work = fmt.Sprintf("delayed sends of %s, with due times spread over %v", run.messagesPhrase(run.Batch), w.spread)
+	late := run.result("delivery")
+	return work, fmt.Sprintf("%.0f messages/s were sent, and they arrived a median of %s after their due time, with a p99 of %s",
+		run.result("delayed").MessagesPerS, showUs(late.P50), showUs(late.P99))
+}
+
 // delaying is the state of one run of delayWorkload.
 type delaying struct {
 	run     *Run

@@ -28,6 +28,12 @@ func (w *diskWorkload) Flags(f *Flags) {
 	f.BytesVar(&w.chunk, "chunk", "size of each write")
 }
 
+func (w *diskWorkload) summary(run *Run) (work, result string) {
+	work = fmt.Sprintf("writes of %d bytes to a file, with a flush after each and without a broker", w.chunk)
+	r := run.result("write")
+	return work, fmt.Sprintf("%.1f MB/s, which equals %.0f messages/s of %d bytes", r.MBPerS, r.MessagesPerS, run.Size)
+}
+
 func (w *diskWorkload) Run(ctx context.Context, run *Run) error {
 	if w.chunk < 1 || w.chunk > 1<<30 || run.Size < 1 {
 		return &SettingError{errors.New("--size and --chunk must be positive, and --chunk at most 1GiB")}

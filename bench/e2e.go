@@ -2,6 +2,7 @@ package bench
 
 import (
 	"context"
+	"fmt"
 	"time"
 )
 
@@ -25,6 +26,11 @@ func (w *e2eWorkload) Flags(f *Flags) {
 	w.h.patience = 30 * time.Second
 	f.IntVar(&w.h.workers, "workers", 64, "number of concurrent handlers per consumer")
 	f.IntVar(&w.h.prefetch, "prefetch", 64, "number of messages that each consumer prefetches")
+}
+
+func (*e2eWorkload) summary(run *Run) (work, result string) {
+	work = fmt.Sprintf("the time from send to handler for %s %s", run.messagesPhrase(1), run.pacePhrase())
+	return work, run.resultPhrase("send_to_handler")
 }
 
 func (w *e2eWorkload) Run(ctx context.Context, run *Run) error { return run.load(ctx, w.h) }

@@ -54,6 +54,13 @@ func (w *heartbeatWorkload) Flags(f *Flags) {
 	f.DurationVar(&w.interval, "interval", 3*time.Second, "heartbeat interval; the session timeout is 10/3 of it")
 }
 
+func (w *heartbeatWorkload) summary(run *Run) (work, result string) {
+	work = fmt.Sprintf("heartbeats of %s every %v, first alone and then beside sends of %s %s",
+		plural(w.sessions, "session"), w.interval, run.messagesPhrase(run.Batch), run.pacePhrase())
+	return work, fmt.Sprintf("the heartbeats cost the broker %d%% of a core, and their p99 latency beside the sends was %s",
+		run.report.Counters["heartbeat_cpu_percent"], showUs(run.result("busy").P99))
+}
+
 // check returns an error for invalid or conflicting flags.
 func (w *heartbeatWorkload) check(run *Run) error {
 	switch {

@@ -24,11 +24,12 @@ var (
 )
 
 var page = template.Must(template.New("report").Funcs(template.FuncMap{
-	"us":    showUs,
-	"whole": func(f float64) string { return fmt.Sprintf("%.0f", f) },
-	"tenth": func(f float64) string { return fmt.Sprintf("%.1f", f) },
-	"words": func(s string) string { return strings.ReplaceAll(s, "_", " ") },
-	"mb":    func(n uint64) string { return fmt.Sprintf("%.0f MB", float64(n)/1e6) },
+	"us":      showUs,
+	"whole":   func(f float64) string { return fmt.Sprintf("%.0f", f) },
+	"tenth":   func(f float64) string { return fmt.Sprintf("%.1f", f) },
+	"words":   func(s string) string { return strings.ReplaceAll(s, "_", " ") },
+	"meaning": func(lane string) string { return laneMeanings[lane] },
+	"mb":      func(n uint64) string { return fmt.Sprintf("%.0f MB", float64(n)/1e6) },
 }).Parse(pageSource))
 
 // shownPair is a name and its value.
@@ -50,6 +51,7 @@ type plotted struct {
 // shownPage is the data for the page's template.
 type shownPage struct {
 	*Report
+	Opening []string
 	Counts  []shownPair
 	Machine []shownPair
 	Set     []shownPair // flags
@@ -66,7 +68,7 @@ type shownPage struct {
 func (r *Report) HTML(w io.Writer) error {
 	m := &r.Machine
 	p := shownPage{
-		Report: r,
+		Report: r, Opening: r.opening, Counts: r.shownCounters(),
 		Machine: []shownPair{
 			{"processor", m.CPU}, {"cores", fmt.Sprint(m.Cores)}, {"memory", fmt.Sprintf("%.1f GiB", float64(m.MemoryBytes)/(1<<30))},
 			{"system", m.OS}, {"kernel", m.Kernel}, {"file system", m.Filesystem}, {"Go", m.Go}, {"commit", cmp.Or(m.Commit, "unknown")}, {"leasemq", m.Version},
@@ -78,14 +80,11 @@ func (r *Report) HTML(w io.Writer) error {
 	if percent, ok := r.extra[stolenKey]; ok {
 		p.Machine = append(p.Machine, shownPair{"CPU time stolen by the host", fmt.Sprintf("%.1f%%", percent)})
 	}
-	for _, name := range r.order {
-		p.Counts = append(p.Counts, shownPair{name, fmt.Sprint(r.Counters[name])})
-	}
 	for _, name := range slices.Sorted(maps.Keys(r.Flags)) {
 		p.Set = append(p.Set, shownPair{name, r.Flags[name]})
 	}
 	for _, g := range r.Goals {
-		p.Held = append(p.Held, shownGoal{g.Goal, g.show(), g.Met})
+		p.Held = append(p.Held, shownGoal{g.label(), g.show(), g.Met})
 	}
 	p.Ceiling, _ = r.extra["ceiling"].([]CeilingPart)
 	for _, part := range p.Ceiling {

@@ -32,8 +32,8 @@ with a five-hour delay, and the others are acked. One in --delayed messages is s
 up to --delay.
 
 Once the log has stopped shrinking, the report shows its size, the size of the unfinished messages,
-and how many messages were copied forward. log_bytes_most is the peak size of the log during the
-second half of the run.
+and how many messages were copied forward. The peak size of the log is that of the second
+half of the run.
 
 The benchmark needs a short retention and small log files, so it requires --embedded.`,
 	}
@@ -51,6 +51,13 @@ func (w *keptWorkload) Flags(f *Flags) {
 	f.DurationVar(&w.still, "still", 12*time.Second,
 		"how long the log must keep its size before it is measured; retention runs every 10 s")
 	f.BytesVar(&w.segment, "segment-size", "size of the broker's log files")
+}
+
+func (*keptWorkload) summary(run *Run) (work, result string) {
+	work = fmt.Sprintf("the size of the log after sends of %s, some of which stay unfinished", run.messagesPhrase(run.Batch))
+	counters := run.report.Counters
+	return work, fmt.Sprintf("the log keeps %.1f MB for %.1f MB of unfinished messages",
+		float64(counters["log_bytes"])/1e6, float64(counters["unsettled_bytes"])/1e6)
 }
 
 // BrokerArgs returns the flags of the embedded broker.

@@ -49,9 +49,8 @@ type load struct {
 	sent  atomic.Uint64
 	first firstError
 
-	// These are indexed by message number.
-	seen []atomic.Uint32 // the consumer that handled it last, counted from 1; 0 for none
-	done []atomic.Bool   // acked
+	total  int // the number of messages to send
+	ledger loadLedger
 
 	settled, redelivered, duplicates, handovers, twice, corrupt atomic.Uint64
 
@@ -94,8 +93,8 @@ func (run *Run) load(ctx context.Context, h handling) error {
 	if err != nil {
 		return err
 	}
-	total := dueBy(run.Rate, run.WarmUp+run.Duration)
-	l.seen, l.done = make([]atomic.Uint32, total), make([]atomic.Bool, total)
+	l.total = dueBy(run.Rate, run.WarmUp+run.Duration)
+	l.ledger = newLoadLedger(l.total)
 	return l.run(ctx, producers, consumers)
 }
 
@@ -121,7 +120,7 @@ func (l *load) run(ctx context.Context, producers, consumers []*client.Client) e
 	sending.Wait()
 	l.sending.End(time.Now())
 	if working.Err() == nil {
-		allDue := l.began.Add(dueAt(uint64(len(l.seen)), l.Rate))
+		allDue := l.began.Add(dueAt(uint64(l.total), l.Rate))
 		l.sending.End(allDue)
 		l.toHandler.End(allDue)
 	}
@@ -156,7 +155,7 @@ func (l *load) send(ctx context.Context, producer int, p *client.Producer) {
 	if sleep(ctx, time.Until(l.began)) != nil {
 		return
 	}
-	for number, total := producer, len(l.seen); number < total && ctx.Err() == nil; {
+	for number, total := producer, l.total; number < total && ctx.Err() == nil; {
 		for due := dueBy(l.Rate, time.Since(l.began)+1); number < min(due, total); number += l.Producers {
 			at := dueAt(uint64(number), l.Rate)
 			seal(body, at, uint64(number))
@@ -181,7 +180,7 @@ func (l *load) sendAndWait(ctx context.Context, producer int, p *client.Producer
 	message := client.Message{Body: make([]byte, l.Size)}
 	copy(message.Body[loadHead:], l.filler)
 	record, topics := l.sending.Recorder(), l.topics()
-	for number := producer; number < len(l.seen); number += l.Producers {
+	for number := producer; number < l.total; number += l.Producers {
 		at := dueAt(uint64(number), l.Rate)
 		if sleep(ctx, time.Until(l.began.Add(at))) != nil {
 			return
@@ -235,7 +234,7 @@ func (l *load) open(body []byte) (due time.Duration, number uint64, ok bool) {
 		return 0, 0, false
 	}
 	number = binary.LittleEndian.Uint64(body[8:])
-	return time.Duration(binary.LittleEndian.Uint64(body)), number, number < uint64(len(l.seen))
+	return time.Duration(binary.LittleEndian.Uint64(body)), number, number < uint64(l.total)
 }
 
 // checkEnd ends the run once all messages are sent and all confirmed ones are acked.

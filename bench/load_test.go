@@ -3,14 +3,13 @@ package bench
 import (
 	"math/rand/v2"
 	"slices"
-	"sync/atomic"
 	"testing"
 	"time"
 )
 
 // A body's fields are read back. A body with a flipped bit, another length or from another run is rejected.
 func TestABodyProvesItself(t *testing.T) {
-	run := load{Run: &Run{Settings: Settings{Size: 64}}, seen: make([]atomic.Uint32, 10)}
+	run := load{Run: &Run{Settings: Settings{Size: 64}}, total: 10}
 	body := noise(64, 1)
 	seal(body, 3*time.Second, 7)
 	if due, number, ok := run.open(body); due != 3*time.Second || number != 7 || !ok {
@@ -74,5 +73,22 @@ func TestScenarios(t *testing.T) {
 	}
 	if _, ok := findScenario("nothing"); ok {
 		t.Error("found a scenario that does not exist")
+	}
+}
+
+func TestLoadLedgerFreesAckedMessagesAndStillFindsTheirDuplicates(t *testing.T) {
+	l := newLoadLedger(3 * loadBlockMessages)
+	for number := range uint64(loadBlockMessages + 1) {
+		if l.start(number, 7) != 0 || !l.ack(number) {
+			t.Fatalf("message %d counts as a duplicate", number)
+		}
+	}
+	if l.blocks[0].Load() != freedBlock || l.blocks[2].Load() != nil {
+		t.Error("the ledger has memory for messages that are acked or not sent yet")
+	}
+	for number, consumer := range map[uint64]uint32{0: unknownConsumer, loadBlockMessages: 7} {
+		if l.start(number, 8) != consumer || l.ack(number) {
+			t.Errorf("the duplicate of message %d was not found", number)
+		}
 	}
 }

@@ -102,7 +102,7 @@ func (t *loadTaker) note(d *client.Delivery, due time.Duration, number uint64, n
 	if d.Attempt > 1 {
 		t.load.redelivered.Add(1)
 	}
-	switch before := t.load.seen[number].Swap(t.number); before {
+	switch before := t.load.ledger.start(number, t.number); before {
 	case 0:
 		at := t.load.began.Add(due)
 		t.load.noteFirstDelivery(now.Sub(t.load.began))
@@ -136,7 +136,7 @@ func (t *loadTaker) settled(d *client.Delivery, err error) {
 	if !ok {
 		return
 	}
-	if t.load.done[number].Swap(true) {
+	if !t.load.ledger.ack(number) {
 		t.load.twice.Add(1)
 		return
 	}

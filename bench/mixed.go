@@ -52,6 +52,17 @@ func (w *mixedWorkload) Flags(f *Flags) {
 	f.Float64Var(&w.scale, "scale", 1, "factor for the durations in a scenario")
 }
 
+func (w *mixedWorkload) summary(run *Run) (work, result string) {
+	if w.scenario != noScenario {
+		work = fmt.Sprintf("the time from send to handler in the scenario %q, with simulated work on %s %s",
+			w.scenario, run.messagesPhrase(1), run.pacePhrase())
+		return work, run.resultPhrase("send_to_handler")
+	}
+	work = fmt.Sprintf("concurrent sends, pops and acks of %s %s", run.messagesPhrase(run.Batch), run.pacePhrase())
+	return work, fmt.Sprintf("%.0f messages/s were sent, and %.0f messages/s were acked",
+		run.result("send").MessagesPerS, run.result("pop_ack").MessagesPerS)
+}
+
 func (w *mixedWorkload) Run(ctx context.Context, run *Run) error {
 	if w.scale <= 0 || run.Duration == 0 {
 		return &SettingError{errors.New("--scale or --duration is too small")}

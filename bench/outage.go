@@ -40,10 +40,8 @@ attempts stays the same.
 Throughout the run, another group receives --rate messages per second from another topic. The rows
 before, during and after show its latency from a message's scheduled send until a consumer has it.
 
-  heap_mb      memory that the broker has in use
-  bytes_a_job  growth of that memory per job during the outage; any retrying message needs 93 bytes,
-               and the rest is its failure history
-  log_mb       growth of the log`,
+The report also shows the growth of the broker's heap and log. Any retrying job needs 93 bytes of
+memory, and the rest is its failure history.`,
 	}
 }
 
@@ -55,6 +53,13 @@ func (w *outageWorkload) Flags(f *Flags) {
 	f.DurationVar(&w.calm, "calm", 20*time.Second, "how long the other group runs alone before the outage")
 	f.BoolVar(&w.sameError, "same-error", false,
 		"fail all jobs with the same error text instead of one that names the job")
+}
+
+func (*outageWorkload) summary(run *Run) (work, result string) {
+	work = fmt.Sprintf("a healthy group that gets %d-byte messages %s, while %d jobs of another group keep failing",
+		run.Size, run.pacePhrase(), run.Messages)
+	return work, fmt.Sprintf("the healthy group's p99 latency was %s before the outage, %s during it and %s after it",
+		showUs(run.result("before").P99), showUs(run.result("during").P99), showUs(run.result("after").P99))
 }
 
 // outage is the state of one run of outageWorkload.

@@ -27,6 +27,9 @@ type Report struct {
 	order  []string // the names of the counters, in the order of their addition
 	always []Goal   // the workload's own goals, which are always checked
 	extra  map[string]any
+
+	opening   []string        // the sentences with which a report for people begins
+	defaulted map[string]bool // the flags that the command line did not set
 }
 
 // stolenKey is the extra result that holds the share of this machine's CPU time that its host withheld during the run.
@@ -50,7 +53,10 @@ func newReport(workload, version string, f *Flags) *Report {
 	r := &Report{
 		Workload: workload, Started: time.Now().UTC().Truncate(time.Millisecond), Machine: thisMachine(f.Settings.Dir, version),
 		Flags: f.All(), Lanes: []LaneReport{}, Counters: map[string]uint64{}, Goals: []GoalResult{}, Series: []Point{},
-		extra: map[string]any{},
+		extra: map[string]any{}, defaulted: map[string]bool{},
+	}
+	for name := range r.Flags {
+		r.defaulted[name] = !f.Changed(name)
 	}
 	s := &f.Settings
 	for key, v := range map[string]any{

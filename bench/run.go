@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"runtime/debug"
 	"strconv"
 	"sync"
 	"time"
@@ -20,9 +19,6 @@ import (
 const (
 	// childStop bounds the graceful shutdown of an embedded broker.
 	childStop = 30 * time.Second
-	// generatorGC is the GOGC of the load generator, which shares the machine with the broker. With the default, its
-	// few MiB of live memory would be collected many times per second.
-	generatorGC = 1000
 	// A run is sampled every second, or four times per second if it is shorter than shortRun or has no fixed duration.
 	shortRun = 10 * time.Second
 )
@@ -52,6 +48,8 @@ type Run struct {
 	from    time.Time // the start of the measured period
 	stop    context.CancelFunc
 	sampler sync.WaitGroup
+
+	othersCPUPercent float64 // the share of the CPU time that other programs used; the sampler sets it when it ends
 }
 
 // Setup is what a run needs besides its workload.
@@ -79,7 +77,7 @@ func Execute(ctx context.Context, w Workload, f *Flags, setup Setup) (report *Re
 	if err := run.check(); err != nil {
 		return nil, err
 	}
-	defer debug.SetGCPercent(debug.SetGCPercent(generatorGC))
+	defer relaxCollector()()
 	if run.Embedded {
 		dir, err := os.MkdirTemp(run.Dir, "leasemq-bench-")
 		if err != nil {
@@ -119,6 +117,7 @@ func Execute(ctx context.Context, w Workload, f *Flags, setup Setup) (report *Re
 		cleanUp(watched, func(ctx context.Context) { run.removeTemporary(ctx, temporary) })
 	}
 	run.report.judge(setup.Goals)
+	run.summarize(w, err)
 	switch {
 	case run.child == nil:
 	case err != nil:
@@ -197,7 +196,11 @@ func (run *Run) Begin(lead time.Duration) {
 	}
 	run.sampler.Go(func() {
 		defer m.close()
+		before, brokerBefore := sampleCPU(), m.before
 		m.watch(ctx, run)
+		if m.c == nil || brokerBefore.complete && m.last.complete {
+			run.othersCPUPercent = before.othersPercent(m.last.use.cpu - brokerBefore.use.cpu)
+		}
 	})
 }
 

@@ -43,6 +43,11 @@ func (w *sendWorkload) Flags(f *Flags) {
 	f.BoolVar(&w.keys, "unique-keys", false, "give each message its own unique key")
 }
 
+func (*sendWorkload) summary(run *Run) (work, result string) {
+	work = fmt.Sprintf("sends of %s over %s %s", run.messagesPhrase(run.Batch), plural(run.Producers, "connection"), run.pacePhrase())
+	return work, run.resultPhrase("send")
+}
+
 func (w *sendWorkload) Run(ctx context.Context, run *Run) error {
 	if run.Messages > 0 && !w.flags.Changed("duration") {
 		run.Duration = 0 // --messages alone sets no time limit

@@ -46,6 +46,12 @@ func (w *sustainedWorkload) Flags(f *Flags) {
 	f.BytesVar(&w.retentionBytes, "retention-size", "retention size of the embedded broker")
 }
 
+func (*sustainedWorkload) summary(run *Run) (work, result string) {
+	work = fmt.Sprintf("sends of %s over %s %s for %v, while consumers ack them",
+		run.messagesPhrase(1), plural(run.Producers, "connection"), run.pacePhrase(), run.Duration)
+	return work, run.resultPhrase("send")
+}
+
 // BrokerArgs returns the flags of the embedded broker.
 func (w *sustainedWorkload) BrokerArgs() []string {
 	return []string{"--retention", w.retention.String(), "--retention-size", fmt.Sprint(w.retentionBytes)}

@@ -29,19 +29,27 @@ func writeProgress(w io.Writer, lanes []*Lane, p *Point) {
 	fmt.Fprintln(w, line.String())
 }
 
-// Text writes the report as tables. Cells are separated by tabs, for a tabwriter.
+// Text writes the report as a summary and tables. Cells are separated by tabs, for a tabwriter.
 func (r *Report) Text(w io.Writer) {
+	for _, sentence := range r.opening {
+		fmt.Fprintln(w, wrap(sentence))
+	}
 	if len(r.Lanes) > 0 {
-		fmt.Fprintln(w, "lane\tmessages/s\tMB/s\tp50\tp90\tp99\tp99.9\tmax\tmessages\terrors")
+		fmt.Fprintln(w, "\nlane\tmessages/s\tMB/s\tp50\tp90\tp99\tp99.9\tmax\tmessages\terrors")
 		for _, l := range r.Lanes {
 			fmt.Fprintf(w, "%s\t%.0f\t%.1f\t%s\t%s\t%s\t%s\t%s\t%d\t%d\n", l.Name, l.MessagesPerS, l.MBPerS,
 				showUs(l.P50), showUs(l.P90), showUs(l.P99), showUs(l.P999), showUs(l.Max), l.Messages, l.Errors)
-			if l.Answered > 0 {
-				fmt.Fprintf(w, "  answered\t%.0f\t\t\t\t\t\t\tthe last flush took %.0f ms more\t\n", l.Answered, 1e3*l.FlushSeconds)
-			}
 		}
 	}
-	writeBlock(w, r.order, func(name string) { fmt.Fprintf(w, "%s\t%d\n", strings.ReplaceAll(name, "_", " "), r.Counters[name]) })
+	writeBlock(w, r.Lanes, func(l LaneReport) {
+		if meaning := laneMeanings[l.Name]; meaning != "" {
+			fmt.Fprintf(w, "%s:\t%s\n", l.Name, meaning)
+		}
+		if l.Answered > 0 {
+			fmt.Fprintf(w, "\t%.0f messages/s were answered, and the last flush took %.0f ms more\n", l.Answered, 1e3*l.FlushSeconds)
+		}
+	})
+	writeBlock(w, r.shownCounters(), func(c shownPair) { fmt.Fprintf(w, "%s\t%s\n", c.Name, c.Value) })
 	if parts, ok := r.extra["ceiling"].([]CeilingPart); ok {
 		ceilingText(w, parts)
 	}
@@ -49,9 +57,11 @@ func (r *Report) Text(w io.Writer) {
 		quartersText(w, quarters)
 	}
 	if b := r.Broker; b != nil {
-		fmt.Fprintln(w)
-		fmt.Fprintf(w, "broker\t%.2f cores, %.0f MB at most (%s)\n", b.Cores, float64(b.RSSAnonMax)/1e6, b.Source)
-		fmt.Fprintf(w, "its collections\t%d, pauses of %s in all, %s at most since its start\n", b.GCCycles, showUs(float64(b.GCPauseUs)), showUs(float64(b.GCPauseMax)))
+		fmt.Fprintf(w, "\nThe broker used %.2f cores", b.Cores)
+		if b.RSSAnonMax > 0 {
+			fmt.Fprintf(w, " and at most %.0f MB of memory", float64(b.RSSAnonMax)/1e6)
+		}
+		fmt.Fprintf(w, ". Garbage collection paused it for %s in all.\n", showUs(float64(b.GCPauseUs)))
 	}
 	writeBlock(w, r.Notes, func(note string) { fmt.Fprintf(w, "note: %s\n", note) })
 	if len(r.Goals) > 0 {
@@ -62,7 +72,7 @@ func (r *Report) Text(w io.Writer) {
 			if !g.Met {
 				verdict = "MISSED"
 			}
-			fmt.Fprintf(w, "%s\t%s\t%s\n", g.Goal, g.show(), verdict)
+			fmt.Fprintf(w, "%s\t%s\t%s\n", g.label(), g.show(), verdict)
 		}
 	}
 	r.originText(w)
@@ -78,11 +88,11 @@ func (r *Report) originText(w io.Writer) {
 	}
 	var flags strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(r.Flags)) {
-		if v := r.Flags[name]; v != "" {
+		if v := r.Flags[name]; v != "" && !r.defaulted[name] {
 			fmt.Fprintf(&flags, " --%s=%s", name, v)
 		}
 	}
-	fmt.Fprintf(w, "%s%s\n", r.Workload, flags.String())
+	fmt.Fprintf(w, "leasemq bench %s%s\n", r.Workload, flags.String())
 }
 
 // writeBlock writes an empty line and then calls line for each element. It writes nothing for an empty slice.

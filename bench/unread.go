@@ -53,6 +53,12 @@ func (w *unreadWorkload) Flags(f *Flags) {
 	f.BoolVar(&w.waiting, "waiting", false, "let these clients pop first, and fill the topic while their pops wait")
 }
 
+func (w *unreadWorkload) summary(run *Run) (work, result string) {
+	work = fmt.Sprintf("the latency of healthy clients beside %s whose answers of %d-byte messages stay unread",
+		plural(w.silent, "client"), run.Size)
+	return work, run.resultPhrase("send_to_pop")
+}
+
 func (w *unreadWorkload) Run(ctx context.Context, run *Run) error {
 	switch {
 	case w.silent < 0 || w.silent > 5000:

@@ -45,6 +45,15 @@ func (w *workWorkload) Flags(f *Flags) {
 	f.IntVar(&w.maxPerKey, "max-per-key", 0, "maximum number of leased messages per key; 0 is no limit")
 }
 
+func (w *workWorkload) summary(run *Run) (work, result string) {
+	handlers, batch := plural(w.workers, "empty handler"), w.batch
+	if w.assigned {
+		handlers, batch = "one empty handler per assigned queue", 1
+	}
+	work = fmt.Sprintf("%s with %s on a backlog of %s", plural(run.Consumers, "consumer"), handlers, run.messagesPhrase(batch))
+	return work, run.resultPhrase("handler_to_ack")
+}
+
 func (w *workWorkload) Run(ctx context.Context, run *Run) error {
 	if w.workers < 1 || w.prefetch < -1 || w.batch < 0 || w.keys < 0 || w.maxPerKey < 0 || run.Messages == 0 {
 		return &SettingError{errors.New("--workers, --prefetch, --batch, --keys, --max-per-key or --messages is too small")}

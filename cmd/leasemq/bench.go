@@ -40,28 +40,30 @@ func (o *benchOutput) register(flags *pflag.FlagSet) {
 func (a *app) benchCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "bench", Short: "Measure how fast a broker sends and consumes", Args: onlyCommands, RunE: needsSubcommand,
-		Long: `Generates load for the broker at --addr, or for a temporary broker with --embedded. The report is a
-table, JSON (-o json), or an HTML page with plots (--html). The method is explained in
-docs/reference/benchmark-reports.md.
+		Long: `Measures a broker. Start with one of these commands:
 
-Messages that are sent to the broker at --addr stay there. The command says how to remove them.
+  leasemq bench send --embedded      how many messages per second a broker stores
+  leasemq bench work --embedded      how many jobs per second a worker finishes
+  leasemq bench e2e --embedded       how long a message takes from its sender to a handler
 
-A report has one row, called a lane, for each operation that it measures. A goal names a lane and
-one of rate, mb_per_s, p50, p90, p99, p99.9, max, messages and errors, as in 'send.p99<=1ms'. A goal
-without a lane applies to every main lane. A goal can also name a counter:
+--embedded starts a temporary broker. Without it, the load goes to the broker at --addr, where the
+messages stay. The command then says how to remove them.
 
-  sent, settled       messages that were confirmed to the sender, and messages that are done
-  redelivered         deliveries other than the first of a message
-  duplicates_handled  handler calls for a message that another call had already started
-  hand_overs          those duplicates that ran in another consumer
-  renewals, leases_lost, sessions
-                      totals of all consumers
-  cut_off             messages that were unfinished when the run ended
-  lost, settled_twice, corrupt, send_errors, out_of_count
-                      failures, which must be 0`,
+The report is text, JSON (-o json), or an HTML page with plots (--html). For scripts, --goal sets a
+bound for a result, and --check turns a missed goal into exit code 1. The method and the goals are
+explained in docs/reference/benchmark-reports.md.`,
 	}
+	const otherSection = "Failures and limits"
+	sectionOf := map[string]string{
+		"send": "Sending", "sustained": "Sending", "consume": "Consuming", "work": "Consuming", "e2e": "Both", "mixed": "Both",
+	}
+	commands := map[string][]*cobra.Command{}
 	for _, w := range bench.Workloads() {
-		c.AddCommand(a.benchWorkload(w))
+		title := cmp.Or(sectionOf[w.About().Name], otherSection)
+		commands[title] = append(commands[title], a.benchWorkload(w))
+	}
+	for _, title := range []string{"Sending", "Consuming", "Both", otherSection} {
+		addSection(c, title, commands[title]...)
 	}
 	c.AddCommand(a.benchEcho())
 	return c

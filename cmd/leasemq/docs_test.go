@@ -122,7 +122,7 @@ func TestUserGuideShellExamplesRun(t *testing.T) {
 				t.Fatalf("%v; want %q in the output:\n%s\nstandard error:\n%s", err, want, out, &stderr)
 			}
 			if path == "README.md" {
-				return // TestReadmeProgramsRun and TestReadmeBenchmarkPrintsItsTable check its text blocks
+				return // TestReadmeProgramsRun and TestReadmeBenchmarkPrintsItsSummary check its text blocks
 			}
 			for _, shown := range codeBlocks(page, "text") {
 				if !strings.Contains(normalize(string(out)), normalize(shown)) {
@@ -154,7 +154,7 @@ func TestUserGuideGoExamplesAreTested(t *testing.T) {
 	}
 }
 
-// The README's benchmark prints the columns and rows that the README shows.
+// The README's benchmark begins with the sentences that the README shows.
 func TestReadmeBenchmarkPrintsItsTable(t *testing.T) {
 	t.Parallel()
 	withoutNumbers := func(text string) string {
@@ -165,7 +165,7 @@ func TestReadmeBenchmarkPrintsItsTable(t *testing.T) {
 		t.Fatal(err)
 	}
 	text := section(t, read(t, "../../README.md"), "## Run a benchmark")
-	args := append(strings.Fields(codeBlocks(text, "sh")[0])[1:], "--rate", "2000", "--messages", "1000", "--dir", t.TempDir())
+	args := append(strings.Fields(codeBlocks(text, "sh")[0])[1:], "--messages", "1000", "--dir", t.TempDir())
 	bench := exec.CommandContext(within(t), self, args...)
 	bench.Stderr = t.Output()
 	out, err := bench.Output()

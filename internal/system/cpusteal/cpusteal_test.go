@@ -3,6 +3,7 @@ package cpusteal
 import (
 	"runtime"
 	"testing"
+	"time"
 )
 
 func TestPercentIsTheStolenShareOfTheInterval(t *testing.T) {
@@ -28,5 +29,12 @@ func TestPercentIsTheStolenShareOfTheInterval(t *testing.T) {
 func TestOnlyLinuxHasCounters(t *testing.T) {
 	if now := Now(); (now != Sample{}) != (runtime.GOOS == "linux") {
 		t.Errorf("got %+v on %s", now, runtime.GOOS)
+	}
+}
+
+func TestOthersPercentOmitsOwnTimeAndInterrupts(t *testing.T) {
+	before, after := parse("cpu  100 0 100 700 0 0 0 0\n"), parse("cpu  200 0 150 730 0 10 10 0\n")
+	if percent, ok := after.OthersPercentSince(before, time.Second); percent != 25 || !ok {
+		t.Errorf("got %v, %v; want 25", percent, ok)
 	}
 }
