@@ -39,12 +39,13 @@ func (l *link) failsOver() bool { return len(l.addrs) > 1 || l.cluster.Load() }
 // open returns a greeted connection to the leader, or else to the first node that answers. It fails when every address
 // has failed or is foreign.
 func (l *link) open(ctx context.Context) (*conn, error) {
+	l.home.expireReturn()
 	c, s, err := l.find(ctx, l.home.identity)
 	if err != nil && l.home.mayLeave(s) {
 		c, s, err = l.find(ctx, "")
 	}
 	if err != nil {
-		return nil, err
+		return nil, l.home.explainWait(err)
 	}
 	if c.identity != "" && c.identity != l.home.identity {
 		c = l.chooseCluster(ctx, c, s.endpoints)

@@ -25,9 +25,12 @@ const (
 	electionTime = 3 * time.Second
 	// leaveAfter is how long a cluster must seem replaced before the client leaves it.
 	leaveAfter = 5 * time.Second
-	// leaveForMinorityAfter applies instead if fewer than half of the addresses lead to the other cluster, or a name
-	// cannot be resolved. The cluster is then more likely to be stopped, for a restore for example.
+	// leaveForMinorityAfter applies instead if fewer than half of the addresses lead to the other cluster, or DNS
+	// fails. The cluster is then more likely to be stopped, for a restore for example.
 	leaveForMinorityAfter = 10 * time.Minute
+	// returnWithin limits the return to a cluster that was left without that long wait. If such a cluster starts later,
+	// it has probably been retired, and has no workers.
+	returnWithin = 10 * time.Minute
 	// The pause between two checks of a doubtful choice doubles within these bounds.
 	minRecheck, maxRecheck = 2 * time.Second, 30 * time.Second
 )
@@ -44,9 +47,11 @@ type home struct {
 	identity      string    // empty until a broker has stated one
 	provisional   bool      // fewer than half of the addresses have stated it, so a majority can still overrule it
 	left          string    // the identity that the link has had to leave, and to which it returns if it can
+	returnUntil   time.Time // when the link forgets left; zero for never
 	last          endpoint  // of the latest connection
 	single        bool      // that connection was to a single broker
 	replacedSince time.Time // since when every search has found the cluster replaced, or zero
+	waitsLong     bool      // the latest search calls for leaveForMinorityAfter
 	reported      sync.Map  // the foreign identity that was last logged for each endpoint
 }
 
@@ -78,11 +83,21 @@ func (h *home) adopt(c *conn, provisional bool) {
 	if c.identity == h.left {
 		h.left, provisional = "", false
 	} else if !h.provisional {
-		h.left = h.identity
+		h.left, h.returnUntil = h.identity, time.Time{}
+		if !h.waitsLong {
+			h.returnUntil = time.Now().Add(returnWithin)
+		}
 	}
 	if h.identity, h.provisional = c.identity, provisional; provisional {
 		h.log.Warn("too few addresses answer to confirm that this is the intended cluster",
 			"broker", c.addr, "identity", c.identity)
+	}
+}
+
+// expireReturn makes a move final once the time for a return has passed.
+func (h *home) expireReturn() {
+	if h.left != "" && !h.returnUntil.IsZero() && time.Now().After(h.returnUntil) {
+		h.left, h.provisional = "", false
 	}
 }
 
@@ -100,6 +115,7 @@ func (h *home) countLargestForeign(s *search) (nodes int) {
 
 // mayLeave reports whether a search that has failed shows that another cluster has replaced the link's own.
 func (h *home) mayLeave(s *search) bool {
+	h.waitsLong = false
 	foreign, nodes := h.countLargestForeign(s), countNodes(s.endpoints)
 	if foreign == 0 || nodes > 1 && s.count(dialState.isUnidentified) > 0 {
 		h.replacedSince = time.Time{}
@@ -115,7 +131,17 @@ func (h *home) mayLeave(s *search) bool {
 	case h.single || 2*foreign >= nodes:
 		return time.Since(h.replacedSince) >= leaveAfter
 	}
+	h.waitsLong = true
 	return time.Since(h.replacedSince) >= leaveForMinorityAfter
+}
+
+// explainWait adds to the error of a search how to avoid the long wait, if mayLeave has called for it.
+func (h *home) explainWait(err error) error {
+	if !h.waitsLong {
+		return err
+	}
+	return fmt.Errorf("%w; the client waits %.0f minutes for its own cluster; to move at once, restart the program with "+
+		"only the addresses of the other cluster", err, leaveForMinorityAfter.Minutes())
 }
 
 // chooseCluster asks the other endpoints for their identities, adopts the cluster that most of them state, and returns a
@@ -168,6 +194,7 @@ func (l *link) reconsider(ctx context.Context, current *conn) (moved bool) {
 	for _, c := range answers[1:] {
 		c.close()
 	}
+	h.expireReturn()
 	most, votes := mostStated(answers)
 	switch i := slices.IndexFunc(answers, func(c *conn) bool { return c.identity == h.left }); {
 	case h.left != "" && i >= 0:

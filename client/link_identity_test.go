@@ -2,10 +2,12 @@ package client
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"maps"
 	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -200,11 +202,72 @@ func TestAMinorityIsChosenOnlyProvisionallyOrAfterALongOutage(t *testing.T) {
 		if before, after := f.addrAfter(c, leaveForMinorityAfter), f.addrAfter(c, time.Minute); before != "" || after != "x:1" {
 			t.Errorf("connected to %q, and then to %q", before, after)
 		}
+		f.addrAfter(c, time.Hour)
 		f.failures.Delete("b:1")
 		if addr := f.addrAfter(c, 2*maxRecheck); addr != "b:1" {
 			t.Errorf("its cluster is back, and the client is at %q", addr)
 		}
 	})
+}
+
+func TestANameThatDoesNotExistCountsAsAStoppedNode(t *testing.T) {
+	for name, test := range map[string]struct {
+		blue    []string
+		failure net.DNSError
+		moves   bool
+	}{
+		"the name has ended":           {[]string{nodeA}, net.DNSError{IsNotFound: true}, true},
+		"the name had most nodes":      {[]string{nodeA, nodeB}, net.DNSError{IsNotFound: true}, false},
+		"the name server has a defect": {[]string{nodeA}, net.DNSError{IsTemporary: true}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, b *fakeBroker) {
+				f := asCluster(b)
+				f.helloAt = helloChanges{nodeC: asForeign}
+				var stopped atomic.Bool
+				c, _ := f.connectLogging("mq:1,"+nodeC, func(ctx context.Context, host string) ([]net.IPAddr, error) {
+					if stopped.Load() {
+						return nil, &test.failure
+					}
+					return lookupOf(b, &test.blue)(ctx, host)
+				})
+				stopped.Store(true)
+				f.fail(nodeA, refuses)
+				f.fail(nodeB, refuses)
+				f.onlyOpenPeer().close()
+				if addr := f.addrAfter(c, leaveAfter+time.Second); (addr == nodeC) != test.moves {
+					t.Fatalf("the client is at %q", addr)
+				}
+				if test.moves {
+					return
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				defer cancel()
+				if _, err := c.ListTopics(ctx); !errors.Is(err, errForeign) || !strings.Contains(err.Error(), "to move at once") {
+					t.Errorf("got %v", err)
+				}
+			})
+		})
+	}
+}
+
+func TestAfterAShortWaitAClientReturnsOnlyWithinTenMinutes(t *testing.T) {
+	for stoppedFor, want := range map[time.Duration]string{9 * time.Minute: "blue:1", 10 * time.Minute: "green:1"} {
+		bubble(t, func(t *testing.T, b *fakeBroker) {
+			f := asCluster(b)
+			f.helloAt = helloChanges{"green:1": asForeign}
+			c, _ := f.connectLogging("blue:1,green:1", nil)
+			f.fail("blue:1", refuses)
+			f.onlyOpenPeer().close()
+			if addr := f.addrAfter(c, leaveAfter+time.Second+stoppedFor); addr != "green:1" {
+				t.Fatalf("the client is at %q", addr)
+			}
+			f.failures.Clear()
+			if addr := f.addrAfter(c, 2*maxRecheck); addr != want {
+				t.Errorf("blue is back after %v, and the client is at %q", stoppedFor, addr)
+			}
+		})
+	}
 }
 
 func TestBothAddressFamiliesOfANameCountAsOneNode(t *testing.T) {

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/netip"
 	"slices"
@@ -35,7 +36,7 @@ type resolver struct {
 	running sync.WaitGroup
 
 	known  sync.Map // the []endpoint of each name's latest successful lookup
-	failed sync.Map // the names whose latest lookup has failed
+	failed sync.Map // the names whose latest lookup has not shown whether they exist
 }
 
 // resolve returns the distinct endpoints, in order. It leaves a name without known endpoints to the dialer.
@@ -88,6 +89,10 @@ func (r *resolver) lookUp(addr string) bool {
 	ctx, cancel := context.WithTimeout(r.ctx, defaultConnectTimeout)
 	defer cancel()
 	ips, err := r.lookup(ctx, host)
+	if dns, ok := errors.AsType[*net.DNSError](err); ok && dns.IsNotFound { // many platforms end a name with its node
+		r.failed.Delete(addr)
+		return false
+	}
 	if err != nil || len(ips) == 0 {
 		r.failed.Store(addr, true)
 		return false
@@ -101,7 +106,7 @@ func (r *resolver) lookUp(addr string) bool {
 	return true
 }
 
-// hasFailures reports whether the latest lookup of any name has failed.
+// hasFailures reports whether the latest lookup of any name has failed. A name that does not exist is no failure.
 func (r *resolver) hasFailures() bool {
 	return slices.ContainsFunc(r.addrs, func(addr string) bool {
 		_, failed := r.failed.Load(addr)

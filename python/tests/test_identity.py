@@ -76,9 +76,9 @@ def network(broker, monkeypatch):
     return Network(broker, monkeypatch)
 
 
-def connect(home):
+def connect(home, addr="mq"):
     with contextlib.closing(connection.Connection(home)) as opened:
-        opened.open({"LEASEMQ_ADDR": "mq"}, PATIENCE)
+        opened.open({"LEASEMQ_ADDR": addr}, PATIENCE)
 
 
 @pytest.mark.parametrize("addr", ["mq", f"{A},{B},{C}"])
@@ -191,3 +191,43 @@ def test_a_name_in_a_list_keeps_its_addresses_while_dns_fails(network, monkeypat
     resolver.resolve(addresses, PATIENCE)
     monkeypatch.setattr(socket, "getaddrinfo", fail)
     assert [endpoint.ip for endpoint in resolver.resolve(addresses, PATIENCE)] == [A, B, C]
+
+
+@pytest.mark.parametrize(
+    ("blue", "code", "moves"),
+    [([A], socket.EAI_NONAME, True), ([A, B], socket.EAI_NONAME, False), ([A], socket.EAI_AGAIN, False)],
+    ids=["the name has ended", "the name had most nodes", "DNS fails"],
+)
+def test_a_name_that_does_not_exist_counts_as_a_stopped_node(network, monkeypatch, blue, code, moves):
+    def fail(*_):
+        raise socket.gaierror(code, "no address")
+
+    monkeypatch.setattr(endpoints, "_SLOW_LOOKUP_SECONDS", PATIENCE)
+    monkeypatch.setattr(socket, "getaddrinfo", lambda _, port, *__: [((ip, port),) for ip in blue])
+    network.nodes, home = {A: OWN, B: OWN, C: FOREIGN}, identity.Home()
+    connect(home, f"blue,{C}")
+    network.nodes |= {A: STOPPED, B: STOPPED}
+    monkeypatch.setattr(socket, "getaddrinfo", fail)
+    with contextlib.nullcontext() if moves else pytest.raises(ConnectionError, match="to move at once"):
+        connect(home, f"blue,{C}")
+    assert home.identity == (FOREIGN if moves else OWN)
+
+
+@pytest.mark.parametrize(
+    ("own", "back_after_seconds", "kept"),
+    [([A], 599, OWN), ([A], 601, FOREIGN), ([A, B], 86_400, OWN)],
+    ids=["soon after the short wait", "long after the short wait", "long after the long wait"],
+)
+def test_a_return_is_limited_only_after_the_short_wait(network, monkeypatch, own, back_after_seconds, kept):
+    clock = types.SimpleNamespace(monotonic=lambda: 0)
+    monkeypatch.setattr(identity, "time", clock)
+    monkeypatch.setattr(identity, "_LEAVE_FOR_MINORITY_SECONDS", 0)
+    home = identity.Home()
+    for state, expected in [(OWN, OWN), (STOPPED, FOREIGN)]:
+        network.nodes = dict.fromkeys(own, state) | {C: FOREIGN}
+        connect(home)
+        assert home.identity == expected
+    clock.monotonic = lambda: back_after_seconds
+    network.nodes[A] = OWN
+    connect(home)
+    assert (home.identity, home.next_recheck()) == (kept, None)

@@ -16,6 +16,7 @@ from .. import _interrupts
 
 _T = TypeVar("_T")
 _SLOW_LOOKUP_SECONDS = 0.25  # how long a lookup may hold up the other addresses of a list
+_NO_SUCH_NAME = (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME))
 
 
 class Endpoint(NamedTuple):
@@ -52,7 +53,7 @@ class Resolver:
     """
 
     def __init__(self) -> None:
-        self.failed: set[tuple[str, int]] = set()  # the names whose latest lookup has failed
+        self.failed: set[tuple[str, int]] = set()  # the names whose latest lookup has not shown whether they exist
         self._known: dict[tuple[str, int], list[Endpoint]] = {}
 
     def resolve(self, addresses: list[tuple[str, int]], timeout: float) -> list[Endpoint]:
@@ -71,8 +72,11 @@ class Resolver:
         try:
             self._known[address] = _look_up(*address)
             self.failed.discard(address)
-        except (OSError, UnicodeError):
-            self.failed.add(address)
+        except (OSError, UnicodeError) as error:
+            if isinstance(error, socket.gaierror) and error.errno in _NO_SUCH_NAME:
+                self.failed.discard(address)  # many platforms end a name with its node
+            else:
+                self.failed.add(address)
 
 
 def count_nodes(endpoints: Iterable[Endpoint]) -> int:

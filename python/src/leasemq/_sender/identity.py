@@ -9,6 +9,7 @@ client/link_identity.go has the same rules.
 from __future__ import annotations
 
 import logging
+import math
 import time
 from dataclasses import dataclass, field
 
@@ -17,9 +18,14 @@ from .endpoints import Endpoint, Resolver, count_nodes
 _ELECTION_SECONDS = 3.0  # how long a new Sender waits for silent addresses that could change its choice
 _LEAVE_AFTER_SECONDS = 5.0  # how long a cluster must seem replaced before the Sender leaves it
 _LEAVE_FOR_MINORITY_SECONDS = 600.0  # if few addresses are foreign, the cluster is more likely to be stopped
+_RETURN_WITHIN_SECONDS = 600.0  # a cluster that was left without that long wait, and starts later, is probably retired
 _MIN_RECHECK_SECONDS, _MAX_RECHECK_SECONDS = 2.0, 30.0  # between two checks of a doubtful choice
 
 _TOO_FEW = "too few addresses answer to confirm that %s belongs to the intended cluster"
+_LONG_WAIT = (
+    f"; the client waits {_LEAVE_FOR_MINORITY_SECONDS / 60:.0f} minutes for its own cluster; to move at once, restart"
+    " the program with only the addresses of the other cluster"
+)
 _log = logging.getLogger("leasemq")
 
 
@@ -60,6 +66,7 @@ class Home:
         self.identity = ""  # empty until a broker has stated one
         self._provisional = True  # until half of the addresses have stated the identity, a majority can overrule it
         self._left = ""  # the identity that the Sender has had to leave, and to which it returns if it can
+        self._return_until = math.inf  # when the Sender forgets that identity
         self._adopted_at = 0.0
         self.resolver = Resolver()
         self.single_broker: Endpoint | None = None  # where the latest connection went, unless that was a cluster
@@ -75,6 +82,7 @@ class Home:
 
     def is_decided(self, search: Search) -> bool:
         """Reports whether the remaining endpoints cannot change the choice. At least one must have answered."""
+        self._expire_return()
         if self._left:
             return self._left in search.identities.values() or self._has_majority(search)
         if self._provisional:
@@ -86,6 +94,7 @@ class Home:
         if not search.identities:
             self._waiting_since = None
             return None
+        self._expire_return()
         chosen = search.most_stated()
         if self._left and self._left in search.identities.values():
             chosen = next(e for e, identity in search.identities.items() if identity == self._left)
@@ -96,7 +105,8 @@ class Home:
                 self._await_election(search, chosen, timeout)
             elif not self._is_replaced(search):
                 self._report_all(search)
-                raise ConnectionError(f"the cluster does not answer, and {chosen} belongs to another cluster")
+                advice = _LONG_WAIT if self._waiting_since is not None and self._waits_long(search) else ""
+                raise ConnectionError(f"the cluster does not answer, and {chosen} belongs to another cluster{advice}")
         self._join(search, chosen)
         self._report_all(search)
         return chosen
@@ -136,24 +146,32 @@ class Home:
         returns = identity == self._left
         if returns or not self._provisional:
             self._left = "" if returns else previous
+            self._return_until = math.inf if self._waits_long(search) else time.monotonic() + _RETURN_WITHIN_SECONDS
         self._provisional, self._adopted_at = not returns and search.is_minority(chosen), time.monotonic()
         if previous:
             _log.warning("moving to another cluster at %s: %s instead of %s", chosen, identity, previous)
         if self._provisional:
             _log.warning(_TOO_FEW, chosen)
 
+    def _expire_return(self) -> None:
+        """Makes a move final once the time for a return has passed."""
+        if self._left and time.monotonic() > self._return_until:
+            self._left, self._provisional = "", False
+
+    def _waits_long(self, search: Search) -> bool:
+        """Reports whether the cluster is more likely to be stopped than replaced."""
+        return bool(self.resolver.failed) or (not self.single_broker and search.is_minority(search.most_stated()))
+
     def _is_replaced(self, search: Search) -> bool:
         single, nodes = self.single_broker, count_nodes(search.endpoints)
         if nodes > 1 and search.unidentified:
             self._waiting_since = None
             return False
-        if self.resolver.failed:
+        if self._waits_long(search):
             return self._has_waited(_LEAVE_FOR_MINORITY_SECONDS)
         if single and (single in search.identities or (nodes == 1 and single not in search.endpoints)):
             return True
-        if single or not search.is_minority(search.most_stated()):
-            return self._has_waited(_LEAVE_AFTER_SECONDS)
-        return self._has_waited(_LEAVE_FOR_MINORITY_SECONDS)
+        return self._has_waited(_LEAVE_AFTER_SECONDS)
 
     def _has_waited(self, seconds: float) -> bool:
         now = time.monotonic()
