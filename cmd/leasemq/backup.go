@@ -187,6 +187,7 @@ func refuseBackup(dir string) error {
 
 func (a *app) restoreCommand() *cobra.Command {
 	var data string
+	var newIdentity bool
 	c := &cobra.Command{
 		Use:   "restore FROM|-",
 		Short: "Create a data directory from a backup",
@@ -197,26 +198,36 @@ start on an unfinished restore.
 
 Stop the original broker before you start the restored one, or both will deliver the same jobs.
 Changes made after the backup are lost: messages sent since then are missing, and jobs done since
-then are delivered again.`,
+then are delivered again.
+
+For a copy that runs beside the original, such as a test system, pass --new-identity. Otherwise the
+original's clients cannot tell the two apart, and send to the copy if one of their addresses leads to
+it. The copy still has the original's jobs, schedules and users.`,
 		Example: `  leasemq restore /backup/leasemq --data /var/lib/leasemq
   leasemq restore /backup/leasemq --config /etc/leasemq/leasemq.yaml
+  leasemq restore /backup/leasemq --data test-data --new-identity
   zstd -dc leasemq.tar.zst | leasemq restore - --data /var/lib/leasemq`,
 		Args: onePath("a directory with a backup or - for standard input"),
-		RunE: a.does(func(ctx context.Context, args []string) error { return a.restore(ctx, args[0], data) }),
+		RunE: a.does(func(ctx context.Context, args []string) error { return a.restore(ctx, args[0], data, newIdentity) }),
 	}
 	c.Flags().StringVar(&data, "data", "", "`DIR` to restore into")
+	c.Flags().BoolVar(&newIdentity, "new-identity", false, "make clients treat the restored broker as another cluster")
 	a.dataFromConfig(c, &data)
 	c.MarkFlagsOneRequired("data", "config")
 	return c
 }
 
-func (a *app) restore(ctx context.Context, from, data string) error {
+func (a *app) restore(ctx context.Context, from, data string, newIdentity bool) error {
 	if data == "" {
 		return usageError{errors.New("--data needs a value")}
 	}
 	if from != "-" && isFile(from) {
 		return usageError{fmt.Errorf("%s is a file, and a stream is read from standard input: 'zstd -dc %[1]s | leasemq restore - --data %[2]s', "+
 			"or if it is not compressed 'leasemq restore - --data %[2]s < %[1]s'", from, data)}
+	}
+	var options []backup.RestoreOption
+	if newIdentity {
+		options = append(options, backup.NewIdentity)
 	}
 	began := time.Now()
 	var m *backup.Manifest
@@ -225,9 +236,9 @@ func (a *app) restore(ctx context.Context, from, data string) error {
 		if isTerminal(a.stdin) {
 			return usageError{errors.New("there is no stream on standard input: 'leasemq backup -' makes one")}
 		}
-		m, err = backup.FromStream(ctx, a.stdin, data, a.copyProgress("restored"))
+		m, err = backup.FromStream(ctx, a.stdin, data, a.copyProgress("restored"), options...)
 	} else {
-		m, err = backup.FromDirectory(ctx, from, data, a.copyProgress("restored"))
+		m, err = backup.FromDirectory(ctx, from, data, a.copyProgress("restored"), options...)
 	}
 	if errors.Is(err, backup.ErrNotEmpty) {
 		return usageError{err}

@@ -74,6 +74,28 @@ func TestWorkersAfterARestore(t *testing.T) {
 	}
 }
 
+func TestClientsTellARestoreWithANewIdentityFromItsOriginal(t *testing.T) {
+	t.Parallel()
+	original, dir := startBroker(t, t.TempDir(), "", "--segment-size", "1MiB"), t.TempDir()
+	at(t, original, "kept\n", "send", "--topic", "t")
+	at(t, original, "", "backup", dir)
+	stream := at(t, original, "", "backup", "-").stdout
+	for name, from := range map[string]string{"directory": dir, "stream": "-"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			data := t.TempDir()
+			succeeds(t, stream, "restore", from, "--data", data, "--new-identity")
+			copied := startBroker(t, data, "")
+			if out := at(t, copied, "", "pop", "--topic", "t", "--group", "g").stdout; !strings.Contains(out, "kept") {
+				t.Errorf("the copy delivers %q", out)
+			}
+			testwait.Until(t, "a note on the other cluster", func() bool { // a client does not wait long for a second address
+				return strings.Contains(succeeds(t, "", "topic", "list", "--addr", original.Addr+","+copied.Addr).stderr, "another cluster")
+			})
+		})
+	}
+}
+
 // TestBackupOfABrokerThatIsKilled ends with an error, and the next one goes on from there.
 func TestBackupOfABrokerThatIsKilled(t *testing.T) {
 	simulate(t, func(t *testing.T) {

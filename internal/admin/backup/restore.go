@@ -6,6 +6,8 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/rand"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -38,13 +40,20 @@ type restorer struct {
 	done       Progress
 }
 
+// RestoreOption makes the restored data directory differ from its backup.
+type RestoreOption uint8
+
+// NewIdentity replaces the receipt key. Clients then take the broker for another cluster, and their receipts are invalid
+// there.
+const NewIdentity RestoreOption = 1
+
 // FromDirectory restores the backup in from to the data directory data, which must be empty.
-func FromDirectory(ctx context.Context, from, data string, tell func(Progress)) (*Manifest, error) {
+func FromDirectory(ctx context.Context, from, data string, tell func(Progress), options ...RestoreOption) (*Manifest, error) {
 	m, err := openBackup(ctx, from)
 	if err != nil {
 		return nil, err
 	}
-	return restore(ctx, data, tell, func(r *restorer) (*Manifest, error) {
+	return restore(ctx, data, tell, options, func(r *restorer) (*Manifest, error) {
 		return readLatest(ctx, from, m, func(m *Manifest) error { return r.copyFiles(from, m) })
 	})
 }
@@ -81,12 +90,12 @@ func (r *restorer) copyFiles(from string, m *Manifest) error {
 }
 
 // FromStream restores a tar stream that ToStream wrote to the data directory data, which must be empty.
-func FromStream(ctx context.Context, from io.Reader, data string, tell func(Progress)) (*Manifest, error) {
+func FromStream(ctx context.Context, from io.Reader, data string, tell func(Progress), options ...RestoreOption) (*Manifest, error) {
 	stream := bufio.NewReader(from)
 	if err := checkUncompressed(stream); err != nil {
 		return nil, err
 	}
-	return restore(ctx, data, tell, func(r *restorer) (*Manifest, error) {
+	return restore(ctx, data, tell, options, func(r *restorer) (*Manifest, error) {
 		for in := tar.NewReader(stream); ; {
 			h, err := in.Next()
 			if err == io.EOF {
@@ -131,7 +140,9 @@ func checkUncompressed(stream *bufio.Reader) error {
 }
 
 // restore locks the data directory, calls fill to store the files, verifies them, and moves them into place.
-func restore(ctx context.Context, data string, tell func(Progress), fill func(*restorer) (*Manifest, error)) (*Manifest, error) {
+func restore(ctx context.Context, data string, tell func(Progress), options []RestoreOption,
+	fill func(*restorer) (*Manifest, error),
+) (*Manifest, error) {
 	if err := durable.MkdirAll(data); err != nil {
 		return nil, err
 	}
@@ -150,6 +161,9 @@ func restore(ctx context.Context, data string, tell func(Progress), fill func(*r
 	m, err := fill(r)
 	if err == nil {
 		err = r.check(m)
+	}
+	if err == nil && slices.Contains(options, NewIdentity) {
+		err = r.replaceKey()
 	}
 	if err != nil {
 		return nil, errors.Join(err, r.clear())
@@ -278,6 +292,14 @@ func (r *restorer) checkFile(want *File) error {
 		return fmt.Errorf("the backup is damaged: %s has %d bytes with checksum %08x, but should have %d with %08x", want.Name, got.Bytes, got.CRC, want.Bytes, want.CRC)
 	}
 	return nil
+}
+
+// replaceKey overwrites the stored receipt key with a random one.
+func (r *restorer) replaceKey() error {
+	key := make([]byte, keyBytes-crc32.Size)
+	rand.Read(key)
+	key = binary.LittleEndian.AppendUint32(key, crc32.Checksum(key, castagnoli))
+	return durable.WriteFile(pathIn(r.data, restoringName+"/"+keyName), key)
 }
 
 // padSegment writes the zeros after the end of the log, so that their disk space is allocated.
