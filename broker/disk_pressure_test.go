@@ -406,6 +406,45 @@ func TestPressureOfPoisonJobsLetsLaterJobsRun(t *testing.T) {
 	p.wantSendsToResume()
 }
 
+// retryAfterAnHour keeps the failed jobs of t from coming back during a test.
+func (p *pressureRig) retryAfterAnHour() {
+	const hourMs = 3_600_000
+	rules := protocol.GroupRules{BackOff: protocol.BackOffFixed, BackOffMinMs: hourMs, BackOffMaxMs: hourMs}
+	p.c.ok(protocol.OpUpdateGroup, 0, &protocol.GroupRequest{Name: "t", Rules: rules}, nil)
+}
+
+func TestPressureOfFirstFailuresLetsLaterJobsRun(t *testing.T) {
+	t.Parallel()
+	const poisonJobs = 1560
+	p := newPressureRig(t, 32*pressureSegment, 32*pressureSegment)
+	p.retryAfterAnHour()
+	for range poisonJobs / 10 {
+		p.send("t", 10, pressureJob{body: 9000, poison: true})
+	}
+	for p.send("t", 10, pressureJob{body: 9000}) {
+	}
+	p.tick()
+	p.within(30, "the healthy jobs", func() { p.workOneSecond("t") }, func() bool { return p.open["t"] == poisonJobs })
+	p.wantSendsToResume()
+}
+
+func TestPressureOfFirstFailuresLeavesRoomForOtherGroups(t *testing.T) {
+	t.Parallel()
+	p := newPressureRig(t, 10*pressureSegment, 8*pressureSegment)
+	p.retryAfterAnHour()
+	p.addTopic("other")
+	for p.send("t", 100, pressureJob{poison: true}) && p.send("other", 10, pressureJob{body: 4000}) {
+	}
+	p.tick()
+	p.popSize = 1
+	p.workUntilRefused()
+	if !strings.Contains(p.refusal, "keep failing") {
+		t.Fatalf("after %d attempts, the refusal is %q", p.attempts, p.refusal)
+	}
+	p.popSize = 8
+	p.wantDrained("other")
+}
+
 // Jobs that have begun may send beyond the watermark, and the workers of the other topic come only when the disk is full.
 func TestPressureOfUnawaitedChildrenIsWorkedOff(t *testing.T) {
 	t.Parallel()

@@ -219,6 +219,8 @@ func (ls *leases) changeEnds(s *heartbeat.Session, sub uint32, x *codec.ChangeEn
 	failure.Message = codec.Attempted{Sub: sub, Queue: x.Queue, Offset: x.Offset, Token: x.Token}
 	if x.AtMs == codec.DeadAtMs {
 		ls.dead.CountDead(s.Group, &failure.Message)
+	} else {
+		ls.planner.noteRetry(&failure.Message)
 	}
 	ls.dead.NoteAttemptEnd(failure)
 }

@@ -32,7 +32,9 @@ type subPlanning struct {
 	sorting   sortProgress
 	waste     budget.Waste
 	postponed budget.Line
-	advanced  int64 // see noteChange
+
+	advanced     int64 // see noteChange
+	firstRetried int64 // see noteRetry
 }
 
 func (pl *planner) subscriptionAdded(slot uint32) { resetSlot(&pl.bySub, slot, subPlanning{}) }

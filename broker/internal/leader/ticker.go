@@ -225,6 +225,8 @@ func (tk *ticker) endAttemptByTime(x *codec.ReleaseEntry, nowMs int64) (session 
 	}
 	if dead {
 		x.AtMs = codec.DeadAtMs
+	} else {
+		tk.planner.noteRetry(&over)
 	}
 	return s.ID, lost
 }

@@ -23,7 +23,7 @@ func (pl *planner) jobsForDisk(slot uint32, most int, nowMs int64) int {
 	}
 	table := pl.State.Leases
 	sub, disk := table.At(slot), pl.Disk()
-	attempts := budget.Attempts{Leased: int64(sub.Leased), Succeeded: x.advanced}
+	attempts := budget.Attempts{Leased: int64(sub.Leased), Succeeded: x.advanced, FirstRetried: x.firstRetried}
 	for q := range table.Queues(slot) {
 		attempts.Succeeded += int64(table.Position(slot, uint16(q)).Settled)
 	}
@@ -39,6 +39,14 @@ func (pl *planner) noteChange(subID uint32, x *codec.ChangeEntry) {
 	slot, ok := pl.State.Leases.SlotOf(subID)
 	if ok && (x.Kind == codec.ChangeSuspended || pl.State.Leases.Look(slot, x.Queue, x.Offset).Attempts == 1) {
 		pl.bySub[slot].advanced++
+	}
+}
+
+// noteRetry counts an attempt that the next record ends with a retry, if it is the first one of its job.
+func (pl *planner) noteRetry(m *codec.Attempted) {
+	slot, ok := pl.State.Leases.SlotOf(m.Sub)
+	if ok && pl.State.Leases.Look(slot, m.Queue, m.Offset).Attempts == 1 {
+		pl.bySub[slot].firstRetried++
 	}
 }
 

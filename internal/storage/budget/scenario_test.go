@@ -29,7 +29,7 @@ const mib = 1 << 20
 //	pass [first oldest histories] [messages=N] [second=N]   prints the terms of a pass of retention
 //	pop jobs=N job-bytes=N backlog=N               prints whether a pop of that size is allowed
 //	parents suspended=N                            prints whether new jobs with steps may begin
-//	work seconds=N succeed=0|1                     makes 100 pops of 10 jobs per second, and prints the deliveries
+//	work seconds=N succeed=0|1 first-retried=0|1   makes 100 pops of 10 jobs per second, and prints the deliveries
 func TestScenarios(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
@@ -53,11 +53,11 @@ func TestScenarios(t *testing.T) {
 }
 
 type scenario struct {
-	values    map[string]int64
-	passes    Passes
-	waste     Waste
-	succeeded int64
-	nowMs     int64
+	values   map[string]int64
+	passes   Passes
+	waste    Waste
+	attempts Attempts
+	nowMs    int64
 }
 
 func (s *scenario) size(name string) int64 { return s.values[name] * mib }
@@ -121,10 +121,11 @@ func refusedWrites(d *Disk) string {
 func (s *scenario) work(d *Disk) string {
 	var delivered int64
 	for end := s.nowMs + 1000*s.values["seconds"]; s.nowMs < end; s.nowMs += 10 {
-		if jobs := min(s.waste.Allowed(d, Attempts{Succeeded: s.succeeded}, s.nowMs), 10); jobs > 0 {
+		if jobs := min(s.waste.Allowed(d, s.attempts, s.nowMs), 10); jobs > 0 {
 			s.waste.Delivered(jobs, s.nowMs)
 			delivered += jobs
-			s.succeeded += jobs * s.values["succeed"]
+			s.attempts.Succeeded += jobs * s.values["succeed"]
+			s.attempts.FirstRetried += jobs * s.values["first-retried"]
 		}
 	}
 	return fmt.Sprintf("%d jobs; trickle: %t", delivered, s.waste.IsTrickle())

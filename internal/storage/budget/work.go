@@ -69,6 +69,7 @@ type Waste struct {
 	counting bool
 	last     Attempts // with the jobs that were delivered since in Leased
 	wasted   int64    // attempts that no success has paid for
+	excused  int64    // first attempts that ended in a retry, and did not count as wasted
 	trickled int64    // jobs of the current trickle
 	nextMs   int64    // when the trickle has another job
 }
@@ -77,14 +78,21 @@ type Waste struct {
 type Attempts struct {
 	Leased    int64 // attempts that are running
 	Succeeded int64 // attempts that have advanced their job, since any fixed moment
+	// FirstRetried counts the first attempts that have ended in a retry, since any fixed moment.
+	FirstRetried int64
 }
 
 // Allowed returns how many jobs the subscription may get now. Call Delivered for those that it gets.
 func (w *Waste) Allowed(d *Disk, now Attempts, nowMs int64) int64 {
-	limit := max(d.workRoom(d.Floor)/wasteShare/attemptBytes, minWasted)
+	roomAttempts := d.workRoom(d.Floor) / attemptBytes
+	limit := max(roomAttempts/wasteShare, minWasted)
 	if w.counting {
 		ended, succeeded := max(w.last.Leased-now.Leased, 0), max(now.Succeeded-w.last.Succeeded, 0)
-		w.wasted = max(min(w.wasted+ended, limit)-succeeded*attemptsPerSuccess, 0)
+		// Healthy jobs may be queued behind the failing ones, and each job has only one first attempt. Those attempts may
+		// therefore use as much room as they leave to others.
+		excused := max(min(now.FirstRetried-w.last.FirstRetried, ended, roomAttempts-w.excused), 0)
+		w.excused += excused
+		w.wasted = max(min(w.wasted+ended-excused, limit)-succeeded*attemptsPerSuccess, 0)
 		if succeeded > 0 {
 			w.trickled, w.nextMs = 0, 0
 		}
