@@ -54,7 +54,7 @@ func (c *Client) CancelMessageByKey(ctx context.Context, topic, uniqueKey, group
 // another topic is ErrMessageNotFound; brokers before version 0.5 refuse that combination with ErrInvalid.
 func (c *Client) CancelJob(ctx context.Context, job JobRef) ([]CancelledJob, error) {
 	if job.OutboxKey != "" {
-		return byOutboxKey(ctx, job, lookToChangeFor, func(job JobRef) ([]CancelledJob, error) { return c.CancelJob(ctx, job) })
+		return byOutboxKey(ctx, c, job, lookToChangeFor, func(job JobRef) ([]CancelledJob, error) { return c.CancelJob(ctx, job) })
 	}
 	if err := c.checkTagToCancel(ctx, job); err != nil {
 		return nil, err

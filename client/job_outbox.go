@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/leasemq/leasemq/client/internal/testhook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -20,8 +21,9 @@ const (
 // lastLookWithin is the time that the last request gets before the deadline of its context.
 const lastLookWithin = 200 * time.Millisecond
 
-// byOutboxKey calls try with each key that job may have, until try finds a job or lookFor has passed.
-func byOutboxKey[T any](ctx context.Context, job JobRef, lookFor time.Duration, try func(JobRef) (T, error)) (T, error) {
+// byOutboxKey calls try with each key that job may have, until try finds a job, lookFor has passed, or no outbox can
+// have the job.
+func byOutboxKey[T any](ctx context.Context, c *Client, job JobRef, lookFor time.Duration, try func(JobRef) (T, error)) (T, error) {
 	var none T
 	var missing error
 	began := time.Now()
@@ -39,12 +41,22 @@ func byOutboxKey[T any](ctx context.Context, job JobRef, lookFor time.Duration, 
 				return result, err
 			}
 		}
-		looked := time.Since(began)
-		if looked >= lookFor {
+		if time.Since(began) >= lookFor || job.OutboxOptional && c.rulesOutOutbox(ctx) {
 			return none, missing
 		}
+		looked := time.Since(began)
 		pause(ctx, min(20*time.Millisecond+looked/4, time.Second/2, lookFor-looked))
 	}
+}
+
+// rulesOutOutbox reports whether neither this process nor the broker knows of an outbox. An older broker cannot tell.
+func (c *Client) rulesOutOutbox(ctx context.Context) bool {
+	if testhook.UsesOutbox.Load() {
+		return false
+	}
+	var a protocol.ShowOutboxAnswer
+	err := c.link.roundTrip(ctx, protocol.OpShowOutbox, 0, nil, &a)
+	return err == nil && !a.MayHaveRelay
 }
 
 // candidates returns a reference without an OutboxKey for each key of job.
@@ -69,7 +81,7 @@ func (c *Client) resolveOutboxKey(ctx context.Context, job JobRef, lookFor time.
 	if job.OutboxKey == "" {
 		return job, nil
 	}
-	return byOutboxKey(ctx, job, lookFor, func(ref JobRef) (JobRef, error) {
+	return byOutboxKey(ctx, c, job, lookFor, func(ref JobRef) (JobRef, error) {
 		r := &protocol.WaitRequest{MessageID: ref.ID, Topic: ref.Topic, UniqueKey: []byte(ref.UniqueKey), Group: ref.Group}
 		if err := r.Validate(); err != nil {
 			return ref, refused(protocol.OpWait, err)

@@ -70,7 +70,7 @@ func (c *Client) resumeJob(ctx context.Context, job JobRef, fromStep string) (re
 // findJobWithSteps returns the message of a job and its group. group is empty if no group can have started the job.
 func (c *Client) findJobWithSteps(ctx context.Context, op protocol.Opcode, job JobRef) (m *MessageStatus, group string, err error) {
 	if job.OutboxKey != "" {
-		m, err = byOutboxKey(ctx, job, 0, func(job JobRef) (m *MessageStatus, err error) {
+		m, err = byOutboxKey(ctx, c, job, 0, func(job JobRef) (m *MessageStatus, err error) {
 			m, group, err = c.findJobWithSteps(ctx, op, job)
 			return m, err
 		})

@@ -98,7 +98,7 @@ func (c *Client) Signal(ctx context.Context, job JobRef, name string, value []by
 // Errors: those of Signal; ErrUnsupported if the broker, or a node of its cluster, is too old for keys.
 func (c *Client) SignalWithKey(ctx context.Context, job JobRef, name, key string, value []byte) (duplicate bool, err error) {
 	if job.OutboxKey != "" {
-		return byOutboxKey(ctx, job, lookToChangeFor, func(job JobRef) (bool, error) {
+		return byOutboxKey(ctx, c, job, lookToChangeFor, func(job JobRef) (bool, error) {
 			return c.SignalWithKey(ctx, job, name, key, value)
 		})
 	}

@@ -41,6 +41,9 @@ type JobRef struct {
 	// to 30 s, and Signal and CancelJob for up to 5 s. If that time or the context's deadline passes, as after a rollback,
 	// the error is ErrMessageNotFound. A UniqueKey may be set too, and is tried first.
 	OutboxKey string
+	// OutboxOptional says that the application may have no outbox. A missing OutboxKey is then reported at once if this
+	// process has made no outbox row, and the broker rules out a relay.
+	OutboxOptional bool
 }
 
 // JobEnd says how a job has ended.

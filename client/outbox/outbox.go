@@ -75,6 +75,7 @@ func NewRow(m *client.Message) (Row, error) {
 	if err := check(m); err != nil {
 		return Row{}, err
 	}
+	testhook.UsesOutbox.Store(true)
 	text, err := json.Marshal(toObject(m))
 	return Row{Token: newToken(), Topic: m.Topic, Message: string(text)}, err
 }

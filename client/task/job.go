@@ -54,6 +54,7 @@ func (e *JobError) Error() string {
 // Ref identifies the job for client.Client.Follow, PollJob, InspectJob and CancelJob.
 func (j *Job[R]) Ref() client.JobRef {
 	ref := client.JobRef{Topic: j.topic, ID: j.ID, UniqueKey: j.uniqueKey, OutboxKey: j.outboxKey}
+	ref.OutboxOptional = j.outboxKey != "" // the caller's own key can look like that of an outbox
 	if j.unverified {
 		ref.Tag = j.task.name
 	}
@@ -202,6 +203,7 @@ func (j *Job[R]) waitInGroup(ctx context.Context) (client.JobEnd, error) {
 	named := j.Ref()
 	named.Group = j.topic
 	named.OutboxKey = cmp.Or(j.outboxKey, j.uniqueKey) // a job with the caller's own key may be in an outbox too
+	named.OutboxOptional = named.OutboxKey != ""
 	for onlyOthers := false; ; {
 		end, err := j.sender.Wait(ctx, named)
 		if !errors.Is(err, client.ErrGroupNotFound) {

@@ -9,6 +9,8 @@ import (
 
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/internal/testhook"
+	"github.com/leasemq/leasemq/client/outbox"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/client/task/tasktest"
 	"github.com/leasemq/leasemq/protocol"
@@ -131,11 +133,19 @@ func TestWaiterGetsTheTracebackOfADeadJob(t *testing.T) {
 
 const token = "7c9e6679-7425-40de-944b-e07fc1f90ae7"
 
+// connectRelay makes the broker see the relay of an outbox.
+func (b *testBroker) connectRelay() {
+	c, err := client.Dial(b.t.Context(), "broker", client.Options{Dialer: b.server.Dial, ClientInfo: "leasemq outbox relay by shop"})
+	check(b.t, err)
+	b.t.Cleanup(func() { c.Close() })
+}
+
 // relayAfter sends a job of the task add with a unique key later, as the relay of an outbox does.
 func (b *testBroker) relayAfter(d time.Duration, uniqueKey string) {
 	m, err := add.Message(pair{1, 2})
 	check(b.t, err)
 	m.UniqueKey = uniqueKey
+	b.connectRelay()
 	time.AfterFunc(d, func() { b.producer.Send(b.t.Context(), m) })
 }
 
@@ -167,8 +177,54 @@ func TestAJobInAnOutboxCanBeSignalledAndCancelled(t *testing.T) {
 	})
 }
 
+// timeToMiss returns how many whole seconds a call takes to report that its job is missing.
+func timeToMiss[T any](t *testing.T, call func(context.Context) (T, error)) time.Duration {
+	t.Helper()
+	began := time.Now()
+	if _, err := call(t.Context()); !errors.Is(err, client.ErrMessageNotFound) {
+		t.Errorf("got %v", err)
+	}
+	return time.Since(began).Round(time.Second)
+}
+
+func TestWithoutAnOutboxAMissingKeyIsReportedAtOnce(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		for _, topic := range []string{"a missing topic", "an existing topic"} {
+			for _, key := range []string{"bare", token, add.Name() + ":own"} {
+				job := add.JobByKey(b.producer, key)
+				if took := timeToMiss(t, job.Wait); took != 0 {
+					t.Errorf("a wait for %s in %s takes %v", key, topic, took)
+				}
+			}
+			b.startWorker(addingMux())()
+		}
+		job := add.JobByKey(b.producer, token)
+		signal := timeToMiss(t, func(ctx context.Context) (any, error) { return nil, job.Signal(ctx, "approved", true) })
+		cancel := timeToMiss(t, func(ctx context.Context) (any, error) { return b.client.CancelJob(ctx, job.Ref()) })
+		if signal != 0 || cancel != 0 {
+			t.Errorf("a signal takes %v, and a cancellation %v", signal, cancel)
+		}
+	})
+}
+
+func TestAUserOfTheOutboxLooksForItsJobWithoutARelay(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		ref := client.JobRef{Topic: "tasks", OutboxKey: token}
+		if took := timeToMiss(t, func(ctx context.Context) (any, error) { return b.client.Wait(ctx, ref) }); took != 30*time.Second {
+			t.Errorf("a wait for an OutboxKey takes %v", took)
+		}
+		defer testhook.UsesOutbox.Store(false)
+		_, err := outbox.NewRow(&client.Message{Topic: "tasks"})
+		check(t, err)
+		if took := timeToMiss(t, add.JobByKey(b.producer, "bare").Wait); took != 30*time.Second {
+			t.Errorf("a wait in a process that has made a row takes %v", took)
+		}
+	})
+}
+
 func TestAJobThatWasRolledBackIsNotFound(t *testing.T) {
 	withBroker(t, func(t *testing.T, b *testBroker) {
+		b.connectRelay()
 		for timeout, want := range map[time.Duration]time.Duration{time.Second: time.Second, time.Hour: 30 * time.Second} {
 			ctx, cancel := context.WithTimeout(t.Context(), timeout)
 			defer cancel()
@@ -185,6 +241,7 @@ func TestABrokerThatFallsSilentDoesNotLookLikeARollback(t *testing.T) {
 	withBroker(t, func(t *testing.T, b *testBroker) {
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
+		b.connectRelay()
 		time.AfterFunc(time.Second, func() { b.server.Drop(brokertest.ToClients, protocol.OpSignal, 100) })
 		if err := add.JobByKey(b.producer, token).Signal(ctx, "approved", true); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("got %v", err)

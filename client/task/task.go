@@ -91,9 +91,9 @@ func (t *Task[A, R]) Job(s Sender, id client.MessageID) *Job[R] {
 	return &Job[R]{ID: id, sender: s, task: &t.declaration, topic: t.topic, unverified: true}
 }
 
-// JobByKey returns the job that is sent with UniqueKey(key), or for which an outbox has returned key. The job need not
-// have been sent yet: Job.Wait looks for it for up to 30 s, and then returns client.ErrMessageNotFound. The key finds
-// the job while it is delayed, open or dead, and at least until the key expires; see UniqueFor.
+// JobByKey returns the job that is sent with UniqueKey(key), or for which an outbox has returned key. Job.Wait returns
+// client.ErrMessageNotFound for a job that has not been sent. If an outbox may be in use, it first looks for up to 30 s.
+// The key finds the job while it is delayed, open or dead, and at least until the key expires; see UniqueFor.
 func (t *Task[A, R]) JobByKey(s Sender, key string) *Job[R] {
 	job := &Job[R]{sender: s, task: &t.declaration, topic: t.topic, uniqueKey: t.qualify(key)}
 	job.unverified = strings.Count(job.uniqueKey, ":") > 1 // the name of the task could end at either colon

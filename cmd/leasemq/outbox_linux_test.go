@@ -6,7 +6,9 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testdb"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
@@ -53,6 +55,14 @@ func TestOutboxRelaySendsTheRowOfTheManual(t *testing.T) {
 	awaitMetric("leasemq_outbox_rows_sent_total 1")
 	if out := commandLine(t, b, "pop --topic tasks --group g").stdout; !strings.Contains(out, `{"order":7}`) {
 		t.Errorf("the job is %q", out)
+	}
+	const lookFor = 400 * time.Millisecond
+	c, began := dial(t, b), time.Now()
+	looking, cancel := context.WithTimeout(ctx, lookFor)
+	defer cancel()
+	_, err := c.Wait(looking, client.JobRef{Topic: "tasks", OutboxKey: "unsent", OutboxOptional: true})
+	if time.Since(began) < lookFor/2 {
+		t.Errorf("the broker has not recognized the relay, so a wait has ended early: %v", err)
 	}
 	interrupt()
 	if code := <-exited; code != exitOK || strings.Contains(log.String(), testdb.Password) {

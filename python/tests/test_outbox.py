@@ -2,7 +2,9 @@
 
 import asyncio
 import json
+import socket
 import sqlite3
+import uuid
 from contextlib import closing
 from dataclasses import replace
 from datetime import datetime, timezone
@@ -12,7 +14,7 @@ from conftest import PATIENCE, stored
 
 import leasemq
 from leasemq import Message, outbox
-from leasemq._sender import search
+from leasemq._sender import search, wire
 from leasemq.testing import inline
 
 app = leasemq.App()
@@ -30,6 +32,11 @@ MESSAGES = [
     Message("null", delay=datetime(2020, 1, 1, 1, 1, 1, 5000, tzinfo=timezone.utc)),
     Message(b"", delay=0.001),
 ]
+
+
+@pytest.fixture(autouse=True)
+def new_process(monkeypatch):
+    monkeypatch.setattr(search, "uses_outbox", False)
 
 
 @pytest.fixture
@@ -170,6 +177,38 @@ def test_a_call_looks_for_a_job_whose_row_has_not_been_sent(database, broker, se
         add("b")
         with pytest.raises(leasemq.WaitTimeout):
             remote.job(unique_key="b").wait(1)
+
+
+class Paused(Exception):
+    """A call has begun to wait for a missing job."""
+
+
+@pytest.mark.parametrize("sign", ["none", "a row", "a relay", "an older broker"])
+def test_a_missing_key_is_reported_at_once_unless_an_outbox_may_be_in_use(broker, monkeypatch, sign):
+    def pause(_):
+        raise Paused
+
+    host, port = broker.addr.split(":")
+    with leasemq.App(broker.addr, timeout=PATIENCE) as caller, socket.create_connection((host, int(port))) as relay:
+        monkeypatch.setattr(caller, "_seconds_of", pause, raising=False)
+        if sign == "a row":
+            outbox.row(ship.message(1))
+        elif sign == "a relay":
+            relay.sendall(wire.frame(wire.HELLO, 0, 1, wire.hello_request(0, "leasemq outbox relay")))
+            relay.recv(1)
+        elif sign == "an older broker":
+            reserved_opcode = 9
+            monkeypatch.setattr(wire, "SHOW_OUTBOX", reserved_opcode)
+        remote, token = caller.remote_task("ship")(lambda: None), str(uuid.uuid4())
+        for call in (
+            remote.job(unique_key="own").wait,
+            remote.job(unique_key=token).cancel,
+            lambda: asyncio.run(remote.job(unique_key=token).await_result()),
+            lambda: remote.job(unique_key=token).signal("approved", True),
+            lambda: caller.wait(topic="tasks", unique_key=token),
+        ):
+            with pytest.raises(leasemq.JobNotFound if sign == "none" else Paused):
+                call()
 
 
 def test_a_job_that_was_rolled_back_is_not_found(database, broker, monkeypatch):

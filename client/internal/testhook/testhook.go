@@ -3,7 +3,13 @@
 // and StatesPriority.
 package testhook
 
-import "time"
+import (
+	"sync/atomic"
+	"time"
+)
+
+// UsesOutbox reports that package outbox has made a row in this process. Package client reads it.
+var UsesOutbox atomic.Bool
 
 // Package client sets these functions when it is initialized. Their types mention types of client, which imports this
 // package, so clienttest asserts them.

@@ -329,9 +329,9 @@ class TaskSender(Generic[_P, _R]):
         the job's message. Once retention has deleted it, wait raises NoResult instead of returning a result. Without
         the right to look at the topic, cancel skips the check.
 
-        ``unique_key`` may also be the result of outbox.add. A wait looks for a job that has not been sent yet for up to
-        30 seconds. A key finds its job while that is delayed, open or dead, and at least until the key expires; see
-        ``unique_for`` in App.configure_tasks.
+        ``unique_key`` may also be the result of outbox.add. If an outbox may be in use, a wait looks for a missing job
+        for up to 30 seconds. A key finds its job while that is delayed, open or dead, and at least until the key
+        expires; see ``unique_for`` in App.configure_tasks.
         """
         if (id is None) == (unique_key is None):
             raise TypeError("name the job either by its id or by unique_key")

@@ -84,6 +84,7 @@ def relay(cursor: _ReadingCursor, sender: Sender) -> int:
     It replaces ``leasemq outbox relay`` in tests and on SQLite. Within testing.inline, it sends to memory. It marks an
     invalid row with its error and continues. Any other error of Sender.send is raised, and leaves the row in place.
     """
+    search.uses_outbox = True
     count = 0
     while True:
         _execute(
@@ -140,6 +141,7 @@ def _preparing(message: Message, topic: str | None, sender: Sender | None) -> It
     with (sender or _WITHOUT_HOOKS)._within_hooks(topic, [message], is_batch=False) as sending:
         (message,), token = sending.messages, str(uuid.uuid4())
         yield Row(token=token, topic=topic, message=_encode(message)), message.unique_key or token
+        search.uses_outbox = True
         if message.unique_key:
             search.added_keys.append(message.unique_key)
         sending.sent = [Sent("", 0, 0)]

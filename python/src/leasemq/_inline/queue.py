@@ -237,6 +237,8 @@ class _Store:
         return await self._answer(request, blocking=False)
 
     async def _answer(self, request: Request, blocking: bool) -> bytes:
+        if request.opcode == wire.SHOW_OUTBOX:
+            return jobwire.NO_RELAY
         if request.opcode == wire.CANCEL:
             ref = brokerwire.parse_cancel_request(request.body)
             with self.lock:

@@ -14,6 +14,7 @@ from .wire import ProtocolError, Status, short
 MAX_AWAIT_MS = 20_000
 NO_ID = bytes(16)
 KNOWS_CUT = b"\1"  # the optional end of a WAIT request
+NO_RELAY = b"\0"  # an answer to SHOW_OUTBOX
 RESULT_STORED, RESULT_DISCARDED = 1, 2
 UNKNOWN, QUEUED, DELAYED, RECALLED = range(4)
 SIGNAL_NOT_FOUND, SIGNAL_STORED, SIGNAL_DUPLICATE, SIGNAL_TOO_LATE, SIGNAL_ENDED, SIGNAL_LATER = range(6)
@@ -68,6 +69,10 @@ class CancelAnswer(NamedTuple):
     """UNKNOWN, QUEUED, DELAYED or RECALLED."""
     cancelled: list[bool]
     """For each group, whether the job is cancelled there, by this request or an earlier one."""
+
+
+def is_id(text: str) -> bool:
+    return bool(_ID_TEXT.fullmatch(text))
 
 
 def parse_id(text: str) -> bytes:

@@ -9,8 +9,10 @@ from collections import deque
 from collections.abc import Callable, Generator, Sequence
 from typing import NamedTuple, TypeVar
 
-from .._errors import JobNotFound, Refused
-from .jobwire import JobRef, not_found
+from .._errors import Error, JobNotFound, Refused
+from . import wire
+from .jobwire import NO_RELAY, JobRef, not_found
+from .requestqueue import Request
 
 _Step = TypeVar("_Step")
 _T = TypeVar("_T")
@@ -20,6 +22,8 @@ WAIT_SECONDS = 30.0
 CHANGE_SECONDS = 5.0
 """The same for a signal or a cancellation, which usually serves a web request."""
 
+uses_outbox = False
+"""This process has made or relayed a row, or has a Django backend with an outbox."""
 added_keys: deque[str] = deque(maxlen=1000)
 """The latest keys other than tokens that this process has put into an outbox."""
 
@@ -43,8 +47,11 @@ def until_found(
     steps: Callable[[JobRef], Generator[_Step, bytes, _T]],
     seconds: float,
     end_by: float = math.inf,
-) -> Generator[_Step | Pause, bytes, _T]:
-    """Runs steps for each of jobs in turn, until one exists. Raises JobNotFound after ``seconds`` or at ``end_by``."""
+) -> Generator[_Step | Request | Pause, bytes, _T]:
+    """Runs steps for each of jobs in turn, until one exists.
+
+    Raises JobNotFound after ``seconds``, at ``end_by``, or as soon as no outbox can have the job.
+    """
     began = time.monotonic()
     end_by = min(end_by, began + seconds)
     while True:
@@ -57,14 +64,25 @@ def until_found(
                 if error.status != "TOPIC_NOT_FOUND" or not seconds:  # the relay creates the topic
                     raise
                 missing = not_found(job)
-        if (now := time.monotonic()) >= end_by:
+        if time.monotonic() >= end_by or (yield from _rules_out_outbox(end_by)):
             raise missing
-        yield Pause(min(0.02 + (now - began) / 4, 0.5, end_by - now), missing)
+        now = time.monotonic()
+        yield Pause(min(0.02 + (now - began) / 4, 0.5, max(end_by - now, 0)), missing)
+
+
+def _rules_out_outbox(answer_by: float) -> Generator[Request, bytes, bool]:
+    """Reports whether neither this process nor the broker knows of an outbox. An older broker cannot tell."""
+    if uses_outbox:
+        return False
+    try:
+        return (yield Request(wire.SHOW_OUTBOX, b"", answer_by)) == NO_RELAY
+    except Error:  # the next look reports an outage
+        return False
 
 
 def if_from_outbox(
     job: JobRef, steps: Callable[[JobRef], Generator[_Step, bytes, _T]], seconds: float, end_by: float = math.inf
-) -> Generator[_Step | Pause, bytes, _T]:
+) -> Generator[_Step | Request | Pause, bytes, _T]:
     """Is until_found for a job whose key looks like a token or is in added_keys. Otherwise it runs steps once."""
     key = job.unique_key.decode(errors="surrogateescape")
     return until_found([job], steps, seconds if key and (is_token(key) or key in added_keys.copy()) else 0, end_by)

@@ -12,6 +12,7 @@ from django.core.exceptions import ImproperlyConfigured
 
 from .._app import App
 from .._definition import check_retries
+from .._sender import search
 from .._sender.sender import Sender
 from .._worker import launch
 
@@ -46,6 +47,7 @@ class Options:
             check_retries(self.retries)
             if self.outbox is not None:
                 _check_outbox(self.outbox)
+                search.uses_outbox = True
             self.configure(App(), self.topic_prefix + "default")
             self.app = launch.import_app(values["app"]) if values["app"] else _shared_app(connection)
         except (TypeError, ValueError, launch.UsageError) as error:
