@@ -161,6 +161,30 @@ def test_a_view_succeeds_while_the_broker_is_down_and_its_task_runs_later(projec
     assert project.notes() == [order]
 
 
+SWITCH = """
+from django.core.management import call_command
+from django.test import override_settings
+from leasemq.django import job
+from shop.tasks import ship
+
+call_command("migrate", verbosity=0)
+without_outbox = override_settings(TASKS={"default": {"BACKEND": "leasemq.django.Backend"}})
+with without_outbox:
+    direct = ship.enqueue("direct").id
+relayed = ship.enqueue("relayed").id
+assert len(direct) != len(relayed)
+print(*(job(ship, id).status().state for id in (direct, relayed)))
+with without_outbox:
+    print(*(job(ship, id).status().state for id in (direct, relayed)))
+"""
+
+
+def test_a_result_id_finds_its_job_after_the_outbox_is_turned_on_or_off(project):
+    site = Site(project, SQLITE)
+    (project.directory / "jobs.py").write_text(f"import leasemq\napp = leasemq.App(timeout={PATIENCE})")
+    assert site.manage("shell", "--verbosity=0", "--command", SWITCH).split() == ["ready"] * 4
+
+
 CHECKOUT = """
 import leasemq.django
 from leasemq import step

@@ -11,6 +11,7 @@ from django.utils import timezone
 from .._definition import Definition, check_retries, check_switch
 from .._errors import Error
 from .._message import UNSTATED_PRIORITY
+from .._sender import jobwire, search
 from .._stepvalues import codec_of_type
 from .._task import TaskJob, TaskMessage, _fields_of
 from . import _tasks
@@ -46,9 +47,11 @@ def job(task: tasks.Task, result_id: str, /) -> TaskJob[Any]:
     """Returns the job behind the id of a TaskResult, for example to send it a signal. It is like TaskSender.job."""
     sent = _SentTask(task)
     options = sent.backend._options
-    found: TaskJob[Any] = TaskJob(options.app, sent, "" if options.outbox else result_id)
+    # The option may have changed since the task was enqueued, so the form of the id overrides it.
+    is_key = not jobwire.is_id(result_id) if options.outbox else search.is_token(result_id)
+    found: TaskJob[Any] = TaskJob(options.app, sent, "" if is_key else result_id)
     found._is_confirmed = False
-    if options.outbox:
+    if is_key:
         found._unique_keys, found._may_be_in_outbox = [result_id], True
     return found
 
