@@ -13,7 +13,7 @@ from test_examples import run
 import leasemq
 from leasemq.testing import Broker
 
-RELEASE_0_5, LAST_RELEASE = "6c7f89e4", "ed7e2e7a"
+RELEASE_0_5, RELEASE_0_6, LAST_RELEASE = "6c7f89e4", "ed7e2e7a", "ba6d8ed3"
 
 # The private names that the tests of 0.5 use.
 MOVED_MODULES = {
@@ -51,7 +51,7 @@ OBSOLETE_IN_0_5 = [
     # Spans name their task, which those of the release's Go package do not.
     "test_otel.py::test_one_trace_goes_from_http_through_python_to_go",
 ]
-OBSOLETE_IN_LAST_RELEASE = [
+OBSOLETE_IN_0_6 = [
     # Some of their cases expect an error for a harmless change. The current test_values.py has the other cases.
     "test_values.py::test_an_error_names_the_field_that_would_change",
     "test_values.py::test_an_untyped_part_of_a_result_is_stored_as_json[Iterable",
@@ -71,7 +71,8 @@ OBSOLETE_IN_LAST_RELEASE = [
     # An address that is listed three times counts once.
     "test_cluster.py::test_the_search_waits_longer_in_a_slow_cluster",
 ]
-OBSOLETE_TESTS = {RELEASE_0_5: OBSOLETE_IN_0_5, LAST_RELEASE: OBSOLETE_IN_LAST_RELEASE}
+OBSOLETE_IN_LAST_RELEASE = []
+OBSOLETE_TESTS = {RELEASE_0_5: OBSOLETE_IN_0_5, RELEASE_0_6: OBSOLETE_IN_0_6, LAST_RELEASE: OBSOLETE_IN_LAST_RELEASE}
 """The tests of each release whose behavior was deleted or corrected."""
 
 SAMPLE = ["test_inline.py", "test_hooks.py", "test_wire.py", "test_examples.py::test_the_page_on_tasks"]
@@ -81,7 +82,7 @@ def unpack_release(directory, commit):
     run(["git", "-C", ROOT, "archive", "--output", directory / "release.tar", commit])
     run(["tar", "-xf", "release.tar"], cwd=directory)
     (directory / "python/tests/test_released.py").unlink(missing_ok=True)  # it needs the history of the repository
-    if commit != LAST_RELEASE:
+    if commit in ("486eae6", RELEASE_0_5):
         # The release's test_fork can crash the interpreter. It needs the same precaution as the current one.
         sender_tests, fork = directory / "python/tests/test_sender.py", "child = {fork}()"
         sender_tests.write_text(sender_tests.read_text().replace(fork, f"threading.stack_size(32 << 20)\n{fork}"))
@@ -113,7 +114,7 @@ def adapt_private_names(source):
 
 
 @pytest.mark.parametrize("arguments", [SAMPLE, pytest.param(["-n", "4"], marks=long)], ids=["sample", "all"])
-@pytest.mark.parametrize("commit", OBSOLETE_TESTS)
+@pytest.mark.parametrize("commit", [RELEASE_0_5, pytest.param(RELEASE_0_6, marks=long), LAST_RELEASE])
 def test_the_tests_of_a_release_pass_with_this_package(tmp_path, commit, arguments):
     unpack_release(tmp_path, commit)
     shutil.rmtree(tmp_path / "python/src")
@@ -127,7 +128,7 @@ def test_the_tests_of_a_release_pass_with_this_package(tmp_path, commit, argumen
 
 
 @long
-@pytest.mark.parametrize("commit", ["486eae6", RELEASE_0_5, LAST_RELEASE])
+@pytest.mark.parametrize("commit", ["486eae6", RELEASE_0_5, RELEASE_0_6, LAST_RELEASE])
 def test_a_released_package_works_with_this_binary(tmp_path, commit):
     unpack_release(tmp_path, commit)
     if commit == "486eae6":
