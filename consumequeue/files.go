@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 
 	"github.com/leasemq/leasemq/internal/storage/indexsum"
+	"github.com/leasemq/leasemq/internal/system/filemap"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -50,13 +51,15 @@ func (f *storedFile) Made() bool   { return f.made }
 func (f *storedFile) Flush() error { return f.Sync() }
 
 // files reads and writes index files, and keeps the most recently used ones open. With thousands of queues, most writes
-// find their file closed. Opening must therefore be cheap, so files are not mapped or checked for existence first.
+// find their file closed. Opening must therefore be cheap, so files are not checked for existence first, and only those of
+// busy queues are mapped (see tailMapping).
 //
 // Its methods may block. Any goroutine may call them, but not under the journal lock.
 type files struct {
 	dir     string
 	open    func(path string, size int64) (File, error)
 	readAt  func(f *os.File, b []byte, off int64) (int, error)
+	mayMap  func() bool
 	log     *slog.Logger
 	missing atomic.Uint64 // Stats.MissingFiles
 	removed atomic.Uint64
@@ -86,6 +89,7 @@ type files struct {
 // openFile is a file that is open for writing. files.storeMu guards it.
 type openFile struct {
 	File
+	tail     tailMapping
 	flushing bool
 	evicted  bool // close the file when the running flush ends
 }
@@ -97,7 +101,7 @@ func openFiles(o *Options) (*files, error) {
 		return nil, fmt.Errorf("consumequeue: %w", err)
 	}
 	return &files{
-		dir: o.Dir, open: o.OpenFile, readAt: o.ReadAt, log: o.Logger,
+		dir: o.Dir, open: o.OpenFile, readAt: o.ReadAt, mayMap: o.MayMap, log: o.Logger,
 		stores:       newLRU[fileKey, *openFile](max(o.MaxOpenFiles/2, 1)),
 		readers:      newLRU[fileKey, *os.File](max(o.MaxOpenFiles/2, 1)),
 		unsynced:     map[fileKey]*Queue{},
@@ -133,7 +137,7 @@ func (f *files) store(q *Queue, replaces bool, pieces []piece) error {
 	if replaces {
 		f.replacing.Lock()
 	}
-	err := f.writeLocked(q, key, pieces)
+	err := f.writeLocked(q, key, replaces, pieces)
 	recreated := false
 	if err != nil && !mmaplog.IsShortage(err) {
 		if !replaces {
@@ -142,7 +146,7 @@ func (f *files) store(q *Queue, replaces bool, pieces []piece) error {
 		}
 		var recreateErr error
 		if recreated, recreateErr = f.recreateLocked(q, key, false); recreated && recreateErr == nil {
-			err = f.writeLocked(q, key, pieces)
+			err = f.writeLocked(q, key, replaces, pieces)
 		}
 	}
 	if replaces {
@@ -158,10 +162,10 @@ func (f *files) store(q *Queue, replaces bool, pieces []piece) error {
 	return nil
 }
 
-func (f *files) writeLocked(q *Queue, key fileKey, pieces []piece) error {
+func (f *files) writeLocked(q *Queue, key fileKey, replaces bool, pieces []piece) error {
 	o, err := f.openLocked(q, key)
 	if err == nil {
-		err = f.storeLocked(o, q, pieces)
+		err = f.storeLocked(o, q, replaces, pieces)
 	}
 	switch {
 	case err == errRemoved:
@@ -176,7 +180,7 @@ func (f *files) writeLocked(q *Queue, key fileKey, pieces []piece) error {
 
 // storeLocked writes contiguous pieces to o. Together they must fit into the buffer. The checksums go first, so that a
 // program that reads the file meanwhile finds no new entry without one. The caller must hold storeMu.
-func (f *files) storeLocked(o *openFile, q *Queue, pieces []piece) error {
+func (f *files) storeLocked(o *openFile, q *Queue, replaces bool, pieces []piece) error {
 	b, from := f.buffer[:0], pieces[0].from
 	for _, p := range pieces {
 		n := len(p.entries) * EntryBytes
@@ -184,6 +188,9 @@ func (f *files) storeLocked(o *openFile, q *Queue, pieces []piece) error {
 		b = b[:len(b)+n]
 	}
 	f.sums = q.appendSums(f.sums[:0], from, b)
+	if !replaces && o.tail.tryAppend(from, b, f.sums, f.mayMap) {
+		return nil
+	}
 	if _, err := o.WriteAt(f.sums, indexsum.At(from)); err != nil {
 		return err
 	}
@@ -218,6 +225,9 @@ func (f *files) openLocked(q *Queue, key fileKey) (*openFile, error) {
 		f.markDirsUnsynced(filepath.Dir(path), topicDir(f.dir, key.topic))
 	}
 	o := &openFile{File: file}
+	if stored, ok := file.(*storedFile); ok && f.mayMap != nil && filemap.SyncCoversStores {
+		o.tail.file = stored.File
+	}
 	if oldest, evicted := f.stores.put(key, o); evicted {
 		oldest.evict()
 	}
@@ -247,6 +257,7 @@ func (f *files) closeLocked(key fileKey) {
 // evict closes a file that has left the cache of open files, or defers that until the running flush ends. It does not
 // flush: the written data stays in the page cache.
 func (o *openFile) evict() {
+	o.tail.close() // at once, because the caller may be about to delete the file
 	if o.flushing {
 		o.evicted = true
 		return

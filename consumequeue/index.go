@@ -98,6 +98,11 @@ type Options struct {
 	// ReadAt reads entries and their checksums from a file after recovery. The default is os.File.ReadAt.
 	ReadAt func(f *os.File, b []byte, off int64) (int, error)
 
+	// MayMap reports whether the entries of busy queues may now be written through memory mappings, which allocate up to
+	// 72 KiB ahead in each file. It is called before each such write, and must not block or take the journal lock. Nothing
+	// is mapped if MayMap is nil, on systems other than Linux, or in files that do not come from the function OpenFile.
+	MayMap func() bool
+
 	Logger *slog.Logger // nil disables logging
 
 	// The remaining fields are for tests.

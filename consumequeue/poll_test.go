@@ -38,6 +38,9 @@ func newHarness(t testing.TB, o Options) *harness {
 	if s.o.TailBytes == 0 {
 		s.o.TailBytes = 1 // each idle tail goes to the writer
 	}
+	if s.o.MayMap == nil {
+		s.o.MayMap = func() bool { return true }
+	}
 	s.o.OnLoad = func() {
 		select {
 		case s.woken <- struct{}{}:

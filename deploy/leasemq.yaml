@@ -61,8 +61,8 @@
 # always
 #fsync: always
 
-# how the log is written: mapped uses mmap, staged uses pwrite, and auto picks the faster one at the first start.
-# Possible: auto, mapped, staged. Default: auto
+# how the log and the index are written: mapped uses mmap, staged uses pwrite, and auto picks mapped for a single
+# broker on ext4 or XFS. Possible: auto, mapped, staged. Default: auto
 #io: auto
 
 # size of each log file; an existing data directory keeps its size. Possible: 64KiB to 4GiB, in steps of 64KiB.

@@ -7,6 +7,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/leasemq/leasemq/internal/system/filemap"
 )
 
 // This file queries the file system about the blocks that a file already has.
@@ -111,6 +113,9 @@ func traitsOf(dir string) (t Traits) {
 	switch uint32(s.Type) {
 	case unix.BTRFS_SUPER_MAGIC, bcachefs, zfs:
 		t = Traits{CopiesOnWrite: true, StagedOnly: true}
+	case unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC:
+		// A store dirties a whole page, so larger pages would multiply the bytes of a small flush.
+		t.suitsMappings = filemap.CanPopulate() && pageBytes == 4<<10
 	}
 	d, err := os.Open(dir)
 	if err != nil {

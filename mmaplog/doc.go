@@ -8,7 +8,7 @@
 //	    | Kick
 //	writer goroutine                   ring -> segment: pwrite, or populate + store  written
 //	    | always: at once; interval: every 100 ms
-//	flusher goroutine                  fdatasync, or ranged msync                    synced
+//	flusher goroutine                  fdatasync                                     synced
 //	    | OnCommit
 //	the caller sends the answers that wait for a position <= Committed
 //
@@ -32,16 +32,15 @@
 //
 // # I/O modes
 //
-// Staged segments are written with pwrite, and mapped segments by storing into a memory mapping. Which is faster
-// depends on the cost of a page fault, so a probe measures both at the first start of a data directory (probe.go). The
-// modes differ only in the implementation of the feeder interface. The format, recovery and tests are the same.
+// Staged segments are written with pwrite. Mapped segments are written by storing into a memory mapping, except for bulk
+// writes. The modes differ only in the implementation of the feeder interface. The format, recovery and tests are the
+// same. docs/reference/storage-rules.md (Write mode) says which mode [IOAuto] selects.
 //
 // # Goroutines and locks
 //
 //	writer         copies records from the ring to segments                    writer.go
 //	flusher        flushes written bytes, unless the writer does so itself     flush.go
 //	preallocator   keeps one durable, empty segment ready                      prealloc.go
-//	populator      faults in pages of mapped segments ahead of the writer      writer.go
 //	ring filler    faults in the ring's pages during its first lap             writer.go
 //
 // The goroutines communicate through atomic positions, each with one owner, and through signals that make them check

@@ -10,7 +10,7 @@ package mmaplog
 func (l *Log) Evictable() uint64 {
 	synced := l.synced.Load()
 	if l.mode == IOMapped {
-		return l.geo.base(l.geo.segment(synced))
+		return l.geo.base(l.geo.segment(synced)) + uint64(windowStart(l.geo.offset(synced)))
 	}
 	return synced
 }

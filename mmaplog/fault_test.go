@@ -2,11 +2,11 @@ package mmaplog
 
 import (
 	"errors"
-	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
 
+	"github.com/leasemq/leasemq/internal/system/filemap"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 	"github.com/leasemq/leasemq/mmaplog/crashfs"
 )
@@ -188,21 +188,29 @@ func TestStartOnFullDisk(t *testing.T) {
 // A store that the medium refuses is an error of the writer, not the end of the process.
 func TestStoreFaultIsAnError(t *testing.T) {
 	ro := mapReadOnly(t)
-	if err := store(ro[100:200], make([]byte, 100)); err == nil {
+	if err := filemap.Store(ro[100:200], make([]byte, 100)); err == nil {
 		t.Fatal("no error")
 	}
-	if err := store(make([]byte, 8), make([]byte, 8)); err != nil {
+	if err := filemap.Store(make([]byte, 8), make([]byte, 8)); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func TestFailedDiskUnderAMappingIsCalledADiskFailure(t *testing.T) {
-	disk := newMemFS()
-	r, _ := open(t, smallOptions(disk, IOMapped))
-	failNth(disk, 0, syscall.EFAULT, "populate")
-	r.add(4000)
-	r.Kick()
-	if err := r.Sync(); err == nil || !strings.Contains(err.Error(), "the disk has failed") {
-		t.Errorf("the error is %v", err)
+func TestFailedStoreIsRepeatedWithASystemCall(t *testing.T) {
+	for _, writeErr := range []error{nil, syscall.EIO} {
+		disk := newMemFS()
+		r, _ := open(t, smallOptions(disk, IOMapped))
+		testwait.Until(t, "the second segment", func() bool { return r.prepared.Load() == 2 })
+		disk.SetFault(func(op, _ string) error { return map[string]error{"populate": syscall.EFAULT, "write": writeErr}[op] })
+		r.add(4000)
+		if err := r.Sync(); !errors.Is(err, writeErr) {
+			t.Fatalf("the error is %v, want %v", err, writeErr)
+		}
+		r.Abort()
+		if writeErr == nil {
+			again, k := open(t, smallOptions(disk, IOStaged))
+			sameRecords(t, k.own(), r.appended)
+			again.Abort()
+		}
 	}
 }

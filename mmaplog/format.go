@@ -14,7 +14,7 @@ import (
 // directory contains:
 //
 //	<Dir>/LOCK                       locked while a broker runs; holds its pid
-//	<Dir>/io                         the result of the I/O probe at the first start (JSON)
+//	<Dir>/io                         the I/O mode that a release up to 0.7 has saved (JSON)
 //	<Dir>/log/<base>.log             a segment; base is its first position, 20 digits
 //	<Dir>/log/<base>.log.tmp         a segment being created; removed at the next start
 //	<Dir>/log/<base>.log.aside-<n>   data that recovery or Repair moved out of the log; never read, never deleted

@@ -4,8 +4,12 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"os"
 	"syscall"
 )
+
+// pageBytes is the machine's page size.
+var pageBytes = int64(os.Getpagesize())
 
 // FS is the file system interface that the log uses. OS is the real one. Tests substitute one that fails at a chosen
 // operation or loses unsynced data.
@@ -48,7 +52,9 @@ type File interface {
 	Map() (Mapping, error)
 }
 
-// Mapping is a shared, writable mapping of a whole file. See the type mapping for its rules.
+// Mapping is a shared, writable mapping of a whole file. The log populates a range before it stores to it, and stores
+// only to allocated blocks. If the Mapping is also an io.WriterAt, the log stores with that method instead of Bytes. On
+// Linux, File.Datasync must make the stores durable. On other systems, Flush must also cover File.WriteAt.
 type Mapping interface {
 	Bytes() []byte
 	Populate(off, n int64) error
@@ -65,6 +71,8 @@ type Traits struct {
 	// StagedOnly means that segments must not be written through mappings, because a store can run out of space or
 	// block for a long time.
 	StagedOnly bool
+
+	suitsMappings bool // IOMapped is known to be about as fast as IOStaged
 }
 
 func findTraits(fs FS, dir string) Traits {
@@ -76,6 +84,20 @@ func findTraits(fs FS, dir string) Traits {
 
 // isNotExist reports whether err means that the file does not exist.
 func isNotExist(err error) bool { return errors.Is(err, fs.ErrNotExist) }
+
+// NoMapping reports whether err means that the file system does not support shared, writable mappings.
+func NoMapping(err error) bool {
+	call, ok := errors.AsType[*os.SyscallError](err)
+	if !ok || call.Syscall != "mmap" {
+		return false
+	}
+	for _, e := range []syscall.Errno{syscall.ENODEV, syscall.EINVAL, syscall.ENOTSUP, syscall.ENOSYS} {
+		if errors.Is(call, e) {
+			return true
+		}
+	}
+	return false
+}
 
 // IsFull reports whether an error means that the disk, or a quota, has no room.
 func IsFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }

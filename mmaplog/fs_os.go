@@ -13,6 +13,7 @@ import (
 
 	"github.com/leasemq/leasemq/internal/storage/readfault"
 	"github.com/leasemq/leasemq/internal/system/directio"
+	"github.com/leasemq/leasemq/internal/system/filemap"
 )
 
 // osFS is the operating system's file system.
@@ -151,7 +152,7 @@ func (o *osFile) Size() (int64, error) {
 }
 
 func (o *osFile) Map() (Mapping, error) {
-	m, err := mapFile(o.f)
+	m, err := filemap.Map(o.f)
 	if err != nil {
 		return nil, o.wrap("map", err)
 	}

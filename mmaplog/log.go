@@ -75,16 +75,15 @@ type Log struct {
 	lazyTimer *time.Timer
 	linger    linger
 
-	requested    atomic.Uint64 // the highest position for which a flush was requested
-	asleep       atomic.Bool   // the writer waits for wake
-	wake         signal        // to the writer, from Kick
-	progress     signal        // to the writer: a segment was prepared or could not be, or synced advanced
-	syncSoon     signal        // to the flusher: there are unsynced bytes
-	syncNow      signal        // to the flusher: flush now
-	fillRing     signal        // to the ring filler
-	populateMore signal        // to the populator of mapped segments
-	spaceFreed   signal        // to the preallocator, which ends its back-off
-	prepare      signal        // to the preallocator
+	requested  atomic.Uint64 // the highest position for which a flush was requested
+	asleep     atomic.Bool   // the writer waits for wake
+	wake       signal        // to the writer, from Kick
+	progress   signal        // to the writer: a segment was prepared or could not be, or synced advanced
+	syncSoon   signal        // to the flusher: there are unsynced bytes
+	syncNow    signal        // to the flusher: flush now
+	fillRing   signal        // to the ring filler
+	spaceFreed signal        // to the preallocator, which ends its back-off
+	prepare    signal        // to the preallocator
 
 	prepareAt atomic.Uint64 // the preallocator creates a segment when appended reaches this position
 	prepared  atomic.Uint64 // the number of the first segment that does not exist yet
@@ -157,7 +156,7 @@ func Open(o Options, replay func(Record) error) (*Log, error) {
 		feeders:   map[uint64]feeder{},
 		wake:      newSignal(),
 		progress:  newSignal(), syncSoon: newSignal(), syncNow: newSignal(),
-		fillRing: newSignal(), populateMore: newSignal(), prepare: newSignal(), spaceFreed: newSignal(),
+		fillRing: newSignal(), prepare: newSignal(), spaceFreed: newSignal(),
 		done: make(chan struct{}), flushing: make(chan struct{}, 1),
 	}
 	l.lazyTimer = time.AfterFunc(time.Hour, l.flushLazy)
@@ -301,9 +300,6 @@ func (l *Log) startWriting() (upgrade bool, err error) {
 	l.ring.fill(0, l.ring.ahead)
 	l.run("writer", l.runWriter)
 	l.run("flusher", l.runFlusher)
-	if l.mode == IOMapped {
-		l.run("populator", l.runPopulator)
-	}
 	l.run("preallocator", l.runPreallocator)
 	l.run("ring filler", l.runRingFiller)
 	return upgrade, nil

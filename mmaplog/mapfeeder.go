@@ -3,118 +3,103 @@ package mmaplog
 import (
 	"errors"
 	"fmt"
-	"runtime/debug"
-	"sync"
-	"sync/atomic"
-	"syscall"
+	"io"
+	"time"
+
+	"github.com/leasemq/leasemq/internal/system/filemap"
 )
 
-// mappedFeeder writes a segment by storing into a mapping, and flushes it with ranged msync.
-//
-// A store that takes a page fault stops the whole process at the next garbage collection, until the disk responds. A
-// system call blocks only its own goroutine. Pages are therefore populated (faulted in) by system calls, twice. The
-// populator goroutine runs PopulateAhead bytes ahead of the writer. It goes no further, because populating dirties a
-// page, and the kernel write-protects it again after writing it back. The writer then populates the pages again just
-// before it stores to them, which is cheap if they are still populated.
-//
-// The file's descriptor is closed once the file is mapped. The mapping keeps the file open.
-type mappedFeeder struct {
-	m            Mapping
-	path         string
-	size         int64
-	populatedEnd atomic.Int64 // the pages below this offset have been populated at least once
+const (
+	// bulkBytes is the size from which a write uses pwrite even in mapped mode. A mapping costs a fault for each page,
+	// whereas pwrite fills many pages at once.
+	bulkBytes = 32 << 10
+	// windowBytes is the step in which a mappedFeeder prepares and releases pages. It is the size of the largest folio,
+	// which is the kernel's unit of caching, so no folio lies in two windows.
+	windowBytes = 2 << 20
+)
 
-	mu     sync.Mutex // keeps close from unmapping during populateTo
-	closed bool
+// mappedFeeder writes a segment by storing into a mapping. It leaves bulk writes and flushes to a stagedFeeder of the
+// same file.
+//
+// A store dirties a whole folio, and the next flush writes all of it. The feeder therefore keeps the folios ahead of it as
+// small as a page: it writes zeros page by page, and evicts what readers have cached there.
+type mappedFeeder struct {
+	staged *stagedFeeder
+	m      Mapping
+	stats  *counters
+
+	evictedEnd  int64 // the windows below this offset were evicted before their first write
+	releasedEnd int64 // the windows below this offset are no longer resident
 }
 
 var _ feeder = (*mappedFeeder)(nil)
 
-func newMappedFeeder(f File, path string, size int64) (feeder, error) {
-	m, err := f.Map()
-	if closeErr := f.Close(); err == nil && closeErr != nil {
-		m.Unmap()
-		err = closeErr
-	}
+// newMappedFeeder takes ownership of staged.
+func newMappedFeeder(staged *stagedFeeder, stats *counters) (feeder, error) {
+	m, err := staged.file.Map()
 	if err != nil {
-		return nil, fmt.Errorf("mmaplog: map %s: %w", path, err)
+		staged.close()
+		return nil, fmt.Errorf("mmaplog: map %s: %w", staged.path, err)
 	}
-	return &mappedFeeder{m: m, path: path, size: size}, nil
+	return &mappedFeeder{staged: staged, m: m, stats: stats}, nil
 }
 
 func (s *mappedFeeder) write(b []byte, off int64) error {
-	if err := s.m.Populate(off, int64(len(b))); err != nil {
-		return s.populateError(off, err)
-	}
-	if end := off + int64(len(b)); s.populatedEnd.Load() < end {
-		s.populatedEnd.Store(end) // a race with populateTo costs only an extra system call
-	}
-	if err := store(s.m.Bytes()[off:off+int64(len(b))], b); err != nil {
-		return fmt.Errorf("mmaplog: store into %s at %d: %w", s.path, off, err)
-	}
-	return nil
-}
-
-// populateError describes a failure to populate the pages at an offset. The kernel reports every failure of the file
-// system as EFAULT, whose text is "bad address".
-func (s *mappedFeeder) populateError(off int64, err error) error {
-	if errors.Is(err, syscall.EFAULT) {
-		return fmt.Errorf("mmaplog: cannot write to %s at %d: the disk has failed or is full; see the kernel log (%w)",
-			s.path, off, err)
-	}
-	return fmt.Errorf("mmaplog: populate %s at %d: %w", s.path, off, err)
-}
-
-// store copies b to dst, which is part of a mapping. If the copy faults because of an I/O error, store returns an error
-// instead of crashing, and it is unknown how much was copied.
-func store(dst, b []byte) (err error) {
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
-	defer func() {
-		if r := recover(); r != nil {
-			fault, ok := r.(interface {
-				error
-				Addr() uintptr
-			})
-			if !ok {
-				panic(r)
-			}
-			err = fmt.Errorf("the page at offset %d of the copy could not be stored to (input/output error)",
-				fault.Addr()-address(dst))
+	end := off + int64(len(b))
+	s.evictAhead(off, end+zeroAheadBytes)
+	// A mapping reports a full disk and a failed one alike, so a failed store is repeated with pwrite, which tells them apart.
+	if len(b) >= bulkBytes || s.store(b, off) != nil {
+		if err := s.staged.writeAt(b, off); err != nil {
+			return err
 		}
-	}()
-	copy(dst, b)
-	return nil
+	}
+	s.releaseBelow(windowStart(end))
+	return s.staged.zeroAhead(len(b), end, pageBytes)
+}
+
+func (s *mappedFeeder) store(b []byte, off int64) error {
+	began, n := time.Now(), int64(len(b))
+	if err := s.m.Populate(off, n); err != nil {
+		return err
+	}
+	s.stats.populates.Add(1)
+	s.stats.populatedBytes.Add(n)
+	s.stats.populateNanos.Add(int64(time.Since(began)))
+	if w, ok := s.m.(io.WriterAt); ok {
+		_, err := w.WriteAt(b, off)
+		return err
+	}
+	return filemap.Store(s.m.Bytes()[off:off+n], b)
+}
+
+func windowStart(off int64) int64 { return off - off%windowBytes }
+
+// evictAhead evicts each window of a range from the page cache, once. The read-ahead of recovery, of a scan or of another
+// program may have left large folios there.
+func (s *mappedFeeder) evictAhead(from, to int64) {
+	from, to = max(windowStart(from), s.evictedEnd), min(windowStart(to)+windowBytes, s.staged.size)
+	if from < to {
+		s.staged.file.Evict(from, to-from)
+		s.evictedEnd = to
+	}
+}
+
+// releaseBelow keeps the resident memory independent of the segment size, and lets Log.Evict free the pages below off.
+func (s *mappedFeeder) releaseBelow(off int64) {
+	if m, ok := s.m.(*filemap.Mapping); ok && off > s.releasedEnd {
+		m.Release(s.releasedEnd, off-s.releasedEnd)
+		s.releasedEnd = off
+	}
 }
 
 func (s *mappedFeeder) sync(from, to int64) error {
+	if filemap.SyncCoversStores {
+		return s.staged.sync(from, to)
+	}
 	if err := s.m.Flush(from, to-from); err != nil {
-		return fmt.Errorf("mmaplog: flush %s, bytes %d to %d: %w", s.path, from, to, withoutPath(err))
+		return fmt.Errorf("mmaplog: flush %s, bytes %d to %d: %w", s.staged.path, from, to, withoutPath(err))
 	}
 	return nil
 }
 
-func (s *mappedFeeder) populateTo(off int64) (int64, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	from, to := s.populatedEnd.Load(), min(off, s.size)
-	if s.closed || from >= to {
-		return 0, nil
-	}
-	if err := s.m.Populate(from, to-from); err != nil {
-		return 0, s.populateError(from, err)
-	}
-	s.populatedEnd.Store(to)
-	return to - from, nil
-}
-
-func (s *mappedFeeder) populated() int64 { return s.populatedEnd.Load() }
-
-func (s *mappedFeeder) close() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.closed {
-		return nil
-	}
-	s.closed = true
-	return s.m.Unmap()
-}
+func (s *mappedFeeder) close() error { return errors.Join(s.m.Unmap(), s.staged.close()) }

@@ -10,9 +10,9 @@ import (
 type IOMode string
 
 const (
-	IOAuto   IOMode = "auto"   // the mode that the probe chose at the directory's first start
-	IOMapped IOMode = "mapped" // stores into a mapping, msync
-	IOStaged IOMode = "staged" // pwrite, fdatasync
+	IOAuto   IOMode = "auto"   // IOMapped for a log that is not replicated, on ext4 or XFS; see the package comment
+	IOMapped IOMode = "mapped" // stores into a mapping, and pwrite for bulk writes
+	IOStaged IOMode = "staged" // pwrite only
 )
 
 // Policy selects when the log is flushed, and thus which position counts as committed.
@@ -32,7 +32,7 @@ type Options struct {
 	Interval      time.Duration // the flush interval of SyncInterval; default 100 ms
 	SegmentBytes  int64         // a multiple of 64 KiB; default 32 MiB; an existing log keeps its own size
 	RingBytes     int           // the size of the ring buffer; default 64 MiB
-	PopulateAhead int           // how far ahead of the writer mapped pages are faulted in; default 8 MiB
+	PopulateAhead int           // has no effect, because pages are faulted in when they are written
 	OpenSegments  int           // how many segments stay open for reading; default 128
 	MaxUnsynced   int64         // the limit on written but unsynced bytes under SyncInterval; default 256 MiB
 
@@ -99,9 +99,6 @@ func (o Options) withDefaults() (Options, error) {
 	}
 	if o.RingBytes == 0 {
 		o.RingBytes = 64 << 20
-	}
-	if o.PopulateAhead == 0 {
-		o.PopulateAhead = 8 << 20
 	}
 	if o.OpenSegments == 0 {
 		o.OpenSegments = 128

@@ -137,7 +137,7 @@ func newSegmentFile(fs FS, tmp string, h segmentHeader) (File, error) {
 // adoptSegment adds a durable segment file to the log. It takes ownership of w, which must be open for writing, and
 // uses it for the segment's feeder.
 func (l *Log) adoptSegment(index uint64, path string, w File) error {
-	feeder, err := l.newFeeder(l.mode, w, path, int64(l.geo.segmentBytes))
+	feeder, err := l.newFeeder(w, path, int64(l.geo.segmentBytes))
 	if err != nil {
 		return err
 	}

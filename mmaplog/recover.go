@@ -39,7 +39,7 @@ type Recovery struct {
 
 	Duration time.Duration
 	IO       IOMode
-	IOWhy    string // the reason for IO, such as "forced" or the probe's measurements
+	IOWhy    string // the reason for IO, such as "forced"
 
 	doubted bool // Options.OnDoubt was called
 }
@@ -423,7 +423,7 @@ func (l *Log) openTail() error {
 			f.Close()
 			return fmt.Errorf("mmaplog: %s: %w", path, err)
 		}
-		feeder, err := l.newFeeder(l.mode, f, path, size)
+		feeder, err := l.newFeeder(f, path, size)
 		if err != nil {
 			return err
 		}

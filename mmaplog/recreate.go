@@ -100,7 +100,7 @@ func (l *Log) recreate(ctx context.Context, base uint64) error {
 	}
 	var next feeder
 	if err == nil && seg.index >= l.geo.segment(l.Synced()) {
-		next, err = l.newFeeder(l.mode, f, seg.path, size)
+		next, err = l.newFeeder(f, seg.path, size)
 	} else {
 		err = errors.Join(err, f.Close())
 	}

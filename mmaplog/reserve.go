@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 )
 
@@ -168,23 +167,10 @@ func (l *Log) GiveReserve(n int64) int64 { return l.reserve.free(n) }
 // piece of the reserve and tries again.
 func (l *Log) withReserve(write func() error) error {
 	for {
-		if err := write(); !l.lacksRoom(err) || l.reserve.free(1) == 0 {
+		if err := write(); !IsFull(err) || l.reserve.free(1) == 0 {
 			return err
 		}
 	}
-}
-
-// fullBytes is the free space below which a page fault error is attributed to a full disk.
-const fullBytes = 1 << 20
-
-// lacksRoom reports whether a write failed because the disk is full. For a mapping, the kernel reports only EFAULT, so
-// lacksRoom then checks the free space.
-func (l *Log) lacksRoom(err error) bool {
-	if !errors.Is(err, syscall.EFAULT) {
-		return IsFull(err)
-	}
-	free, _, spaceErr := l.o.FS.Space(l.dir)
-	return spaceErr == nil && free < fullBytes
 }
 
 // awaitRoom calls write, which writes to allocated blocks of a segment. On a copy-on-write file system such as btrfs,
@@ -195,7 +181,7 @@ func (l *Log) awaitRoom(write func() error) error {
 	waited := false
 	for pause := firstRetryPause; ; pause = min(2*pause, maxRetryPause) {
 		err := l.withReserve(write)
-		if !l.lacksRoom(err) || !l.ready.Load() || l.closing.Load() {
+		if !IsFull(err) || !l.ready.Load() || l.closing.Load() {
 			if waited && err == nil {
 				l.o.Logger.Info("the log can be written again")
 			}

@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 
 	mmap "github.com/edsrzf/mmap-go"
+
+	"github.com/leasemq/leasemq/internal/system/filemap"
 )
 
 // ring is the ring buffer that holds the newest bytes of the log. The appender copies records in at the head, the
@@ -117,7 +119,7 @@ func (r *ring) fill(at, ahead uint64) {
 	for r.wantsFill(at, ahead) {
 		from := r.filled.Load()
 		step := min(ringStepBytes, r.ahead, r.size-from)
-		_ = populate(r.mem[from : from+step]) // if memory is exhausted, the later store fails instead
+		_ = filemap.Populate(r.mem[from : from+step]) // if memory is exhausted, the later store fails instead
 		r.filled.Store(from + step)
 	}
 }

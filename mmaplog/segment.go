@@ -35,30 +35,26 @@ func (t *segmentTable) end() uint64 { return t.first + uint64(len(t.list)) }
 // A feeder writes and flushes one segment file. It has one implementation for each I/O mode, and the same tests run on
 // both.
 //
-//   - write stores bytes in the file, so that readers see them and they survive a crash of the process. It may block,
-//     but only in a system call.
+//   - write stores bytes in the file, so that readers see them and they survive a crash of the process. It may block.
 //   - sync makes the bytes in [from, to) durable. It may flush other bytes too.
 //   - After either has failed, nothing more may be written or synced.
 //
-// The writer calls write, and the populator calls populateTo. The flushing goroutine calls sync, concurrently with
-// write, and calls close once the writer has left the segment. populateTo may run concurrently with close.
+// The writer calls write. The flushing goroutine calls sync, concurrently with write, and calls close once the writer has
+// left the segment.
 type feeder interface {
 	write(b []byte, off int64) error
 	sync(from, to int64) error
-	// populateTo faults in the pages below off, ahead of the writer. It returns how many bytes it populated.
-	populateTo(off int64) (int64, error)
-	// populated returns the offset below which pages have been populated.
-	populated() int64
 	close() error
 }
 
 // newFeeder returns a feeder for an allocated segment file. It takes ownership of f.
-func (l *Log) newFeeder(mode IOMode, f File, path string, size int64) (feeder, error) {
-	if mode == IOMapped {
-		return newMappedFeeder(f, path, size)
-	}
+func (l *Log) newFeeder(f File, path string, size int64) (feeder, error) {
 	zeroesAhead := l.o.Policy == SyncAlways && !l.traits.CopiesOnWrite
-	return &stagedFeeder{file: f, path: path, size: size, zeroesAhead: zeroesAhead}, nil
+	staged := &stagedFeeder{file: f, path: path, size: size, zeroesAhead: zeroesAhead}
+	if l.mode == IOMapped {
+		return newMappedFeeder(staged, &l.stats)
+	}
+	return staged, nil
 }
 
 // withoutPath removes the file name from err. An open file reports the name under which it was opened, which for a new

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/leasemq/leasemq/internal/system/filemap"
 )
 
 // sizedFS is the real file system with a chosen amount of free space.
@@ -159,7 +161,7 @@ func TestDeletedSegmentStaysWholeForItsOtherUsers(t *testing.T) {
 			f, err := os.OpenFile(path, os.O_RDWR, 0)
 			must(t, err)
 			defer f.Close()
-			m, err := mapFile(f)
+			m, err := filemap.Map(f)
 			must(t, err)
 			return func() ([]byte, error) { defer m.Unmap(); return bytes.Clone(m.Bytes()), nil }
 		},
@@ -196,7 +198,7 @@ func TestMappedFileOnOverlayfsIsShared(t *testing.T) {
 	if err := reader.Truncate(shrinkStepBytes); err != nil {
 		t.Fatal(err)
 	}
-	mapping, err := mapFile(reader)
+	mapping, err := filemap.Map(reader)
 	reader.Close()
 	if err != nil {
 		t.Fatal(err)

@@ -29,25 +29,32 @@ const (
 var zeroes [zeroAheadBytes]byte
 
 func (s *stagedFeeder) write(b []byte, off int64) error {
-	if err := s.writeAt(b, off); err != nil || !s.zeroesAhead {
+	if err := s.writeAt(b, off); err != nil {
 		return err
 	}
-	return s.zeroAhead(len(b), off+int64(len(b)))
+	return s.zeroAhead(len(b), off+int64(len(b)), zeroAheadBytes)
 }
 
 // zeroAhead is called after a write of n bytes that ends at end. During a run of small writes, it writes zeros to the
 // blocks that follow. The first flush of an allocated block must also update the file system's metadata to mark the
 // block as used. That second disk request is a large part of a small write's latency, so zeroAhead lets one flush pay
-// it for many blocks.
-func (s *stagedFeeder) zeroAhead(n int, end int64) error {
+// it for many blocks. Each of its writes has at most pieceBytes.
+func (s *stagedFeeder) zeroAhead(n int, end, pieceBytes int64) error {
 	if s.smallWrites++; n > smallWriteBytes {
 		s.smallWrites = 0
 	}
-	if s.smallWrites < zeroAfterWrites || end <= s.zeroed || end == s.size {
+	if !s.zeroesAhead || s.smallWrites < zeroAfterWrites || end <= s.zeroed || end == s.size {
 		return nil
 	}
 	s.zeroed = min((end+zeroAheadBytes)/pageBytes*pageBytes, s.size)
-	return s.writeAt(zeroes[:s.zeroed-end], end)
+	for from := end; from < s.zeroed; {
+		to := min(from-from%pageBytes+pieceBytes, s.zeroed)
+		if err := s.writeAt(zeroes[:to-from], from); err != nil {
+			return err
+		}
+		from = to
+	}
+	return nil
 }
 
 func (s *stagedFeeder) writeAt(b []byte, off int64) error {
@@ -68,6 +75,4 @@ func (s *stagedFeeder) sync(from, to int64) error {
 	return nil
 }
 
-func (s *stagedFeeder) populateTo(int64) (int64, error) { return 0, nil }
-func (s *stagedFeeder) populated() int64                { return s.size }
-func (s *stagedFeeder) close() error                    { return s.file.Close() }
+func (s *stagedFeeder) close() error { return s.file.Close() }

@@ -14,8 +14,8 @@ type Stats struct {
 	FlushTime, FlushMax   time.Duration
 	BoundWaits            int64 // how often the writer waited because too much was unsynced
 	SegmentWaits          int64 // how often the writer waited for a new segment
-	Populates             int64 // the populator's calls for mapped segments
-	PopulatedBytes        int64
+	Populates             int64 // the writes through a mapping, each of which first populates its pages
+	PopulatedBytes        int64 // their part of WrittenBytes
 	PopulateTime          time.Duration
 	SegmentsMade          int64
 	SegmentsRemoved       int64

@@ -8,12 +8,14 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/leasemq/leasemq/internal/system/filemap"
 )
 
 // This file contains the Linux-specific system calls. sys_other.go has a slower but equally safe substitute for each.
 // For example, it allocates by writing zeros, and its non-blocking read always returns ErrWouldBlock.
 
-// retry repeats an interrupted system call. Timer signals often interrupt fallocate and madvise.
+// retry repeats an interrupted system call.
 func retry(call func() error) error {
 	for {
 		err := call()
@@ -26,8 +28,7 @@ func retry(call func() error) error {
 // allocate reserves disk blocks for [off, off+n), and grows the file to off+n. Unwritten bytes read as zeros. A full
 // XFS fails the call even if all blocks are already allocated, so allocate ignores the error in that case.
 func allocate(f *os.File, off, n int64) error {
-	err := retry(func() error { return unix.Fallocate(int(f.Fd()), 0, off, n) })
-	runtime.KeepAlive(f)
+	err := filemap.Allocate(f, off, n)
 	switch {
 	case errors.Is(err, unix.EOPNOTSUPP), errors.Is(err, unix.ENOSYS):
 		return allocateByWriting(f, off, n)
@@ -73,27 +74,8 @@ func evict(f *os.File, off, n int64) {
 	runtime.KeepAlive(f)
 }
 
-// populate faults in the pages of mem, which must be page-aligned. Stores to a page then take no fault until the kernel
-// has written it back. A full disk or a bad sector is an error here, whereas a store would raise a signal. Kernels
-// before 5.14 lack the call, so there populate does nothing and the store takes the fault.
-func populate(mem []byte) error {
-	err := retry(func() error { return unix.Madvise(mem, unix.MADV_POPULATE_WRITE) })
-	if errors.Is(err, unix.EINVAL) {
-		return nil
-	}
-	return err
-}
-
 // adviseHuge asks the kernel to back anonymous memory with huge pages.
 func adviseHuge(mem []byte) { _ = unix.Madvise(mem, unix.MADV_HUGEPAGE) }
-
-// flushHandle returns the descriptor that flushMapped needs. On Linux it needs none.
-func flushHandle(*os.File) (*os.File, error) { return nil, nil }
-
-// flushMapped makes mem, a page-aligned part of a mapped file, durable. On Linux, msync is a ranged fdatasync.
-func flushMapped(mem []byte, _ *os.File) error {
-	return retry(func() error { return unix.Msync(mem, unix.MS_SYNC) })
-}
 
 func address(b []byte) uintptr { return uintptr(unsafe.Pointer(unsafe.SliceData(b))) }
 

@@ -28,27 +28,7 @@ func evict(*os.File, int64, int64) {}
 
 func isUnshared(*os.File) bool { return false }
 
-// populate does nothing, so stores take the page faults.
-func populate([]byte) error { return nil }
-
 func adviseHuge([]byte) {}
-
-// flushHandle duplicates the descriptor of a mapped file, because msync alone does not reach the disk on these systems.
-func flushHandle(f *os.File) (*os.File, error) {
-	fd, err := unix.Dup(int(f.Fd()))
-	if err != nil {
-		return nil, os.NewSyscallError("dup", err)
-	}
-	return os.NewFile(uintptr(fd), f.Name()), nil
-}
-
-// flushMapped writes the pages to the file, and then syncs the file.
-func flushMapped(mem []byte, handle *os.File) error {
-	if err := unix.Msync(mem, unix.MS_SYNC); err != nil {
-		return err
-	}
-	return handle.Sync()
-}
 
 func address(b []byte) uintptr { return uintptr(unsafe.Pointer(unsafe.SliceData(b))) }
 

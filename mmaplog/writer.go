@@ -1,7 +1,5 @@
 package mmaplog
 
-import "time"
-
 // writeChunk is the maximum size of one write, and thus the step in which written advances and the ring is freed.
 // Writes of 128 KiB to 512 KiB were measured to be no faster.
 const writeChunk = 1 << 20
@@ -109,9 +107,6 @@ func (w *writer) step(target uint64) bool {
 		at, left, off = at+uint64(len(piece)), left-uint64(len(piece)), off+int64(len(piece))
 	}
 	w.pos, w.ringPos = w.pos+n, w.ringPos+n
-	if w.feeder.populated()-off < int64(l.o.PopulateAhead)/2 {
-		l.populateMore.raise()
-	}
 	l.stats.writes.Add(1)
 	l.stats.writtenBytes.Add(int64(n))
 	ended := l.geo.segment(target) > w.index && l.segmentEnd(w.index) == w.ringPos
@@ -268,40 +263,6 @@ func (l *Log) runRingFiller() {
 			l.ring.fill(l.ring.reserved.Load(), l.ring.ahead)
 		case <-l.done:
 			return
-		}
-	}
-}
-
-// runPopulator is the goroutine that populates the pages of mapped segments ahead of the writer, including those of the
-// next segment.
-func (l *Log) runPopulator() {
-	for {
-		select {
-		case <-l.populateMore:
-		case <-l.done:
-			return
-		}
-		pos := l.written.Load()
-		index, off := l.geo.segment(pos), l.geo.offset(pos)+int64(l.o.PopulateAhead)
-		for ; off > 0; index, off = index+1, off-int64(l.geo.segmentBytes) {
-			l.segMu.Lock()
-			f := l.feeders[index]
-			l.segMu.Unlock()
-			if f == nil {
-				break
-			}
-			began := time.Now()
-			n := int64(0)
-			err := l.awaitRoom(func() (err error) { n, err = f.populateTo(off); return err })
-			if err != nil {
-				l.fail(err)
-				return
-			}
-			if n > 0 {
-				l.stats.populates.Add(1)
-				l.stats.populateNanos.Add(int64(time.Since(began)))
-				l.stats.populatedBytes.Add(n)
-			}
 		}
 	}
 }

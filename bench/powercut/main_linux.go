@@ -28,6 +28,7 @@ type options struct {
 	seed                         uint64
 	binary, fsync                string
 	fileSystems, scenarios, aims []string
+	ioModes                      []string
 	verbose                      bool
 }
 
@@ -82,6 +83,7 @@ func command() *cobra.Command {
 	flags.StringVar(&o.binary, "binary", "", "`PATH` of the leasemq binary to test (default: build it from this module)")
 	flags.StringVar(&o.fsync, "fsync", "always", "flush policy of the brokers; any loss is a violation, even if the policy allows it")
 	flags.StringSliceVar(&o.fileSystems, "fs", fileSystems, "file systems to use")
+	flags.StringSliceVar(&o.ioModes, "io", ioModes, "I/O modes, of which each start of a broker picks one")
 	flags.StringSliceVar(&o.scenarios, "scenario", scenarios, "scenarios to run")
 	flags.StringSliceVar(&o.aims, "aim", aimNames(), "when to cut in the scenarios broker and cluster")
 	flags.BoolVarP(&o.verbose, "verbose", "v", false, "print each cut")
@@ -94,6 +96,7 @@ func (o *options) check() error {
 	}
 	return cmp.Or(
 		checkChoices("fs", o.fileSystems, fileSystems),
+		checkChoices("io", o.ioModes, ioModes),
 		checkChoices("scenario", o.scenarios, scenarios),
 		checkChoices("aim", o.aims, aimNames()),
 	)

@@ -25,6 +25,8 @@ const (
 
 var scenarios = []string{"broker", "cluster", "commands", "sectors"}
 
+var ioModes = []string{"mapped", "staged"}
+
 // series is a sequence of cuts on one set of file systems.
 type series struct {
 	*machine
@@ -212,7 +214,7 @@ func (s *series) configure(nodes int, flags ...string) error {
 
 // startNode starts a broker in a random I/O mode, and does not wait for it.
 func (s *series) startNode(i int) (*process, error) {
-	mode := []string{"mapped", "staged"}[s.random.IntN(2)]
+	mode := s.ioModes[s.random.IntN(len(s.ioModes))]
 	return s.start(s.log, nil, append(slices.Clip(s.nodeArgs[i]), "--io", mode)...)
 }
 

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/leasemq/leasemq/bench"
@@ -24,13 +25,20 @@ const (
 	maxDelay   = 500 * time.Millisecond
 	popAwait   = 100 * time.Millisecond
 	lease      = time.Second // short, because each cut abandons leases
+
+	smallBodyBytes = 400
+	largeBodyBytes = 20_000
+	// busySends is enough for the index files to be mapped, and for a snapshot to rely on them afterwards.
+	busySends = 3500
 )
 
 // traffic is the clients of one run of the brokers. They record in a ledger what the brokers confirm. They ignore
 // errors, because the ledger allows either outcome for a request that was not confirmed.
 type traffic struct {
 	ledger       *bench.Ledger
-	maxBodyBytes int
+	maxBodyBytes atomic.Int64
+	sends        atomic.Int64  // the confirmed sends
+	busy         chan struct{} // closed when sends reaches busySends
 	confirmed    chan struct{} // closed when the first send is confirmed
 	confirm      func()
 	cancel       context.CancelFunc
@@ -40,7 +48,8 @@ type traffic struct {
 // startTraffic starts the producers and, if consume is set, a consumer. The caller must call stop.
 func startTraffic(ctx context.Context, addr string, ledger *bench.Ledger, seed uint64, consume bool) *traffic {
 	// Small messages fill the index quickly. Large ones fill a segment before the next one has been created.
-	t := &traffic{ledger: ledger, maxBodyBytes: []int{400, 400, 20_000}[seed%3], confirmed: make(chan struct{})}
+	t := &traffic{ledger: ledger, confirmed: make(chan struct{}), busy: make(chan struct{})}
+	t.maxBodyBytes.Store([]int64{smallBodyBytes, smallBodyBytes, largeBodyBytes}[seed%3])
 	t.confirm = sync.OnceFunc(func() { close(t.confirmed) })
 	ctx, t.cancel = context.WithCancel(ctx)
 	t.running.Go(func() {
@@ -84,7 +93,7 @@ func (t *traffic) produce(ctx context.Context, p *client.Producer, random *rand.
 		messages := make([]*client.Message, 1+random.IntN(maxBatch))
 		first := t.ledger.Reserve(len(messages))
 		for i := range messages {
-			messages[i] = &client.Message{Body: body(first+uint64(i), 16+random.IntN(t.maxBodyBytes))}
+			messages[i] = &client.Message{Body: body(first+uint64(i), 16+random.IntN(int(t.maxBodyBytes.Load())))}
 			if random.IntN(delayOneOf) == 0 {
 				messages[i].Delay = time.Duration(random.Int64N(int64(maxDelay)))
 			}
@@ -94,6 +103,9 @@ func (t *traffic) produce(ctx context.Context, p *client.Producer, random *rand.
 			if results[i].Err == nil {
 				t.ledger.Acknowledged(first + uint64(i))
 				t.confirm()
+				if t.sends.Add(1) == busySends {
+					close(t.busy)
+				}
 			}
 		}
 		if err != nil {

@@ -22,8 +22,7 @@ import (
 )
 
 const (
-	// startPatience is how long a command waits for a starting broker to listen. The first start in a data directory is
-	// slow, because it probes the disk.
+	// startPatience is how long a command waits for a starting broker to listen.
 	startPatience = 5 * time.Second
 	redialEvery   = 100 * time.Millisecond
 )

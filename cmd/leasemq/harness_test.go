@@ -135,8 +135,8 @@ func startProgram(t *testing.T, program, dir, listen string, args ...string) *be
 	return b
 }
 
-// quickStartFlags save a broker the probe of the disk, and most of the writing of empty segments.
-var quickStartFlags = []string{"--io", "staged", "--segment-size", "8MiB"}
+// quickStartFlags save a broker most of the writing of empty segments.
+var quickStartFlags = []string{"--segment-size", "8MiB"}
 
 // tryBroker is startBroker with all options, for a broker that may refuse to start.
 func tryBroker(t *testing.T, o bench.ChildOptions) (*bench.Child, error) {

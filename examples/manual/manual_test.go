@@ -14,7 +14,6 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/netserver"
 )
 
@@ -23,7 +22,6 @@ func connect(t *testing.T) (ctx context.Context, stop func(), c *client.Client) 
 	quiet := slog.New(slog.DiscardHandler)
 	engine, err := broker.Open(broker.Options{
 		Dir: t.TempDir(), SegmentBytes: 4 << 20, Logger: quiet,
-		IO: mmaplog.IOStaged, // the default would first probe the disk
 	})
 	must(t, err)
 	server, err := netserver.Listen(netserver.Options{

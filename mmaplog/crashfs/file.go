@@ -242,6 +242,14 @@ func (m *mapping) Bytes() []byte {
 	return m.node.cur
 }
 
+// WriteAt stores b. Unlike a store to Bytes, it may run concurrently with a flush of the whole file.
+func (m *mapping) WriteAt(b []byte, off int64) (int, error) {
+	m.node.mu.Lock()
+	defer m.node.mu.Unlock()
+	m.node.dirty(off, off+int64(len(b)))
+	return copy(m.Bytes()[off:], b), nil
+}
+
 func (m *mapping) Populate(off, n int64) error { return m.disk.check("populate", m.node.name) }
 
 func (m *mapping) Flush(off, n int64) error {

@@ -261,11 +261,26 @@ func (nd *Node) indexDir() string { return filepath.Join(nd.Options.Dir, "queues
 func (nd *Node) openIndex() (err error) {
 	nd.Index, err = consumequeue.Open(consumequeue.Options{
 		Dir: nd.indexDir(), OnLoad: nd.front.IndexLoaded, Logger: nd.Logger, OnFail: nd.Fail,
-		OpenFile: nd.Options.IndexFile, ReadAt: nd.readIndex, MaxOpenFiles: openIndexFiles(FileLimit()),
+		OpenFile: nd.Options.IndexFile, ReadAt: nd.readIndex, MayMap: nd.mayMapIndex, MaxOpenFiles: openIndexFiles(FileLimit()),
 		Place:  func(x consumequeue.Entry) uint64 { return delay.PlaceOf(x, nd.Journal.SegmentBytes()) },
 		OnHole: func(topic uint32, q uint16, _ uint64) { nd.Mender.Wrong(topic, q) },
 	})
 	return err
+}
+
+// mappedIndexMarginBytes is the distance from the refusal of sends below which the index is not mapped. It exceeds what
+// all mapped index files together allocate ahead.
+const mappedIndexMarginBytes = 16 << 20
+
+// mayMapIndex is consumequeue.Options.MayMap. It needs no lock.
+func (nd *Node) mayMapIndex() bool {
+	last := nd.disk.checked.Load()
+	if last == nil || nd.Log.Recovery().IO != mmaplog.IOMapped {
+		return false
+	}
+	d := *last
+	d.Free = nd.disk.free.Load()
+	return min(d.Spare(journal.ForMessages), d.Free) > mappedIndexMarginBytes
 }
 
 // finishIndex makes the queue index match the log. If entries from before the replayed part are missing, it rebuilds

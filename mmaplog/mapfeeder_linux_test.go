@@ -1,0 +1,84 @@
+package mmaplog
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"strconv"
+	"testing"
+)
+
+// procNumber returns the number that a pattern captures in a file of /proc.
+func procNumber(t *testing.T, path, pattern string) int64 {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Skip(err)
+	}
+	match := regexp.MustCompile(pattern).FindSubmatch(text)
+	if match == nil {
+		t.Fatalf("%s does not match %s", path, pattern)
+	}
+	n, _ := strconv.ParseInt(string(match[1]), 10, 64)
+	return n
+}
+
+// mappedSegment returns the feeder of a new segment on the real disk, and its path.
+func mappedSegment(t *testing.T, size int64) (feeder, string) {
+	t.Helper()
+	dir := t.TempDir()
+	if !traitsOf(dir).suitsMappings {
+		t.Skip("the test needs ext4 or XFS, and Linux 5.14")
+	}
+	path := filepath.Join(dir, "mapped-segment")
+	file, err := newSegmentFile(OS, path, segmentHeader{formatVersion, size, 0})
+	if err != nil {
+		t.Fatal(err)
+	}
+	l := &Log{mode: IOMapped, o: Options{Policy: SyncAlways}}
+	f, err := l.newFeeder(file, path, size)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { f.close() })
+	return f, path
+}
+
+func TestSmallMappedWritesDirtyOnlyTheirPages(t *testing.T) {
+	const size, writeBytes, writes = 16 << 20, 1000, 40
+	f, path := mappedSegment(t, size)
+	if _, err := os.ReadFile(path); err != nil { // read-ahead leaves large folios
+		t.Fatal(err)
+	}
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	dirtied := func() int64 { return procNumber(t, "/proc/thread-self/io", `\nwrite_bytes: (\d+)`) }
+	before := dirtied()
+	for off := int64(size / 2); off < size/2+writes*writeBytes; off += writeBytes {
+		if err := f.write(make([]byte, writeBytes), off); err != nil {
+			t.Fatal(err)
+		}
+		if err := f.sync(off, off+writeBytes); err != nil {
+			t.Fatal(err)
+		}
+	}
+	// A write touches up to two pages, and may dirty as many of the file system's own.
+	if got, limit := dirtied()-before, zeroAheadBytes+writes*4*pageBytes; got > limit {
+		t.Errorf("%d flushed writes dirtied %d bytes, want at most %d", writes, got, limit)
+	}
+}
+
+func TestOnlyTheLastWindowOfAMappedSegmentIsResident(t *testing.T) {
+	const size = 4 * windowBytes
+	f, _ := mappedSegment(t, size)
+	b := make([]byte, bulkBytes/2)
+	for off := int64(0); off < size-windowBytes/2; off += int64(len(b)) {
+		if err := f.write(b, off); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := procNumber(t, "/proc/self/smaps", `(?s)/mapped-segment\n.*?Rss: +(\d+)`) << 10; got == 0 || got > windowBytes {
+		t.Errorf("%d bytes are resident, want 1 to %d", got, windowBytes)
+	}
+}
