@@ -91,8 +91,7 @@ func (r *consumerRun) stalledJobs(s *Session, limit time.Duration) []stalledJob 
 	// A handler that has lost its lease still occupies a worker. It comes last, because a report may be cut short.
 	var leased, lost []stalledJob
 	for w := r.pace.first; w != nil && now.Sub(w.began) >= limit; w = w.next {
-		at, note := w.progress()
-		idle := min(now.Sub(at), now.Sub(w.began)-time.Duration(w.activeAfter.Load()))
+		idle, note := w.idleTime(now)
 		if idle < limit {
 			continue
 		}
@@ -109,6 +108,31 @@ func (r *consumerRun) stalledJobs(s *Session, limit time.Duration) []stalledJob 
 		}
 	}
 	return append(leased, lost...)
+}
+
+// idleTime returns for how long the handler has made no progress, and its last note.
+func (w *work) idleTime(now time.Time) (idle time.Duration, note string) {
+	at, note := w.progress()
+	return min(now.Sub(at), now.Sub(w.began)-time.Duration(w.activeAfter.Load())), note
+}
+
+// stallsAt implements clienthook.StallsAt.
+func (d *Delivery) stallsAt(since time.Time) time.Time {
+	if d.run == nil { // in a test without a broker
+		return since.Add(time.Duration(protocol.GroupRules{}.WithLaterDefaults().StalledMs) * time.Millisecond)
+	}
+	s := d.held().session
+	s.mu.Lock()
+	after := s.stalls.after
+	s.mu.Unlock()
+	d.run.mu.Lock()
+	defer d.run.mu.Unlock()
+	w, now := d.runningWork(), time.Now()
+	if w == nil || after == 0 {
+		return time.Time{}
+	}
+	idle, _ := w.idleTime(now)
+	return now.Add(max(after, d.run.opts.ProgressTimeout) - min(idle, now.Sub(since)))
 }
 
 // stalledJobs is the same as consumerRun.stalledJobs, for the handlers of assigned queues.

@@ -198,10 +198,19 @@ func (d *Delivery) noLongerHeld() {
 // The group's limit comes from Client.GroupRules, and is cached for a minute, or for a second if the message has failed
 // before. A call can therefore wait for the broker, for at most a second. If the user lacks the right to look at the
 // group, only LimitRetries counts. The same holds in RunAssigned.
-func (d *Delivery) IsLastAttempt() bool { return d.noRetriesLeft() || d.reachesGroupLimit() }
+//
+// While only steps with their own retries are running, IsLastAttempt reports whether this is their last try. If their
+// limits differ, the highest counts.
+func (d *Delivery) IsLastAttempt() bool {
+	if retries, ok := d.stepRetries(); ok {
+		return d.isLastAttemptWith(retries)
+	}
+	return d.noRetriesLeft() || d.reachesGroupLimit()
+}
 
 func init() {
 	clienthook.IsLastAttemptWith, clienthook.IsShuttingDown = (*Delivery).isLastAttemptWith, (*Delivery).isShuttingDown
+	clienthook.FollowStepRetries, clienthook.StallsAt = (*Delivery).followStepRetries, (*Delivery).stallsAt
 }
 
 func (d *Delivery) isLastAttemptWith(retries int) bool {

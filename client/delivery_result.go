@@ -26,6 +26,8 @@ type reply struct {
 	output   []byte // only grows
 	produced int    // the length of output, plus the bytes that Emit has refused
 	forced   error  // see Delivery.ForceOutcome
+
+	stepRetries func() (n int, ok bool) // see clienthook.FollowStepRetries
 }
 
 // ensureReply returns the reply of d, and creates it if necessary.

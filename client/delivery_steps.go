@@ -341,3 +341,25 @@ func (d *Delivery) forcedOutcome() error {
 	defer r.mu.Unlock()
 	return r.forced
 }
+
+func (d *Delivery) followStepRetries(retries func() (n int, ok bool)) {
+	r := d.ensureReply()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.stepRetries = retries
+}
+
+// stepRetries returns the limit of the running steps, if it replaces that of the job.
+func (d *Delivery) stepRetries() (n int, ok bool) {
+	r := d.reply.Load()
+	if r == nil {
+		return 0, false
+	}
+	r.mu.Lock()
+	retries := r.stepRetries
+	r.mu.Unlock()
+	if retries == nil {
+		return 0, false
+	}
+	return retries()
+}

@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/step"
 	"github.com/leasemq/leasemq/client/task"
 )
@@ -70,25 +72,165 @@ func TestABranchGoesOnIfAnotherHandlesItsFailureOrADeploymentHasRemovedThatStep(
 	})
 }
 
-func TestAnUnsavedFailureInAnErrgroupCancelsOnlyASiblingThatDoesNotEnd(t *testing.T) {
-	inMemory(t, func(w *world) {
-		w.wantResult(w.start(func(ctx context.Context) (string, error) {
-			g, branch := errgroup.WithContext(ctx)
-			g.Go(func() error { return w.slow(branch, "paid", "paid") })
-			g.Go(func() error {
-				return step.Do(branch, "endless", func(ctx context.Context) error {
-					if w.count("endless") == 1 {
-						<-ctx.Done()
+func TestAFanOutFinishesIfEachPageFailsAtMostOnce(t *testing.T) {
+	for _, limit := range []task.Option{task.Retries(1), task.Retries(3), task.StepRetries(2)} {
+		inBothWorlds(t, func(w *world) {
+			w.wantResult(w.startTask(func(ctx context.Context) (string, error) {
+				g, branch := errgroup.WithContext(ctx)
+				g.SetLimit(4)
+				for page := 0; page < 40 && branch.Err() == nil; page++ {
+					name := fmt.Sprint("page ", page)
+					g.Go(func() error {
+						return step.Do(branch, name, func(context.Context) error {
+							if page%3 == 2 && w.count(name) == 1 {
+								time.Sleep(time.Millisecond)
+								return errors.New("unavailable")
+							}
+							time.Sleep(time.Second)
+							return nil
+						})
+					})
+				}
+				return "", g.Wait()
+			}, task.WithSteps(), limit), "")
+		})
+	}
+}
+
+// feedAndRead runs a step that feeds a channel for the given time, and then blocks because its reader has failed.
+func (w *world) feedAndRead(ctx context.Context, spawn func(func() error), working time.Duration) error {
+	items := make(chan int)
+	spawn(func() error {
+		return step.Do(ctx, "feed", func(ctx context.Context) error {
+			if w.count("feed") == 1 {
+				for began := time.Now(); time.Since(began) < working && ctx.Err() == nil; time.Sleep(time.Second) {
+					task.Delivery(ctx).Progress("")
+				}
+			}
+			select {
+			case items <- 1:
+				return nil
+			case <-ctx.Done():
+				w.count("feed is cancelled")
+				return ctx.Err()
+			}
+		})
+	})
+	time.Sleep(time.Millisecond)
+	return step.Do(ctx, "read", func(context.Context) error {
+		if w.count("read") == 1 {
+			return errors.New("bad item")
+		}
+		<-items
+		return nil
+	})
+}
+
+func (w *world) feedAndReadInErrgroup(ctx context.Context, working time.Duration) error {
+	g, branch := errgroup.WithContext(ctx)
+	g.Go(func() error { return w.feedAndRead(branch, g.Go, working) })
+	return g.Wait()
+}
+
+func TestAnUnsavedFailureInAnErrgroupCancelsItsSiblingAtOnce(t *testing.T) {
+	onBroker(t, func(w *world) {
+		job := w.start(func(ctx context.Context) (string, error) { return "", w.feedAndReadInErrgroup(ctx, 0) })
+		w.settle()
+		w.wantState(job.ID, "done")
+	})
+}
+
+func TestAnyOtherWaitForASiblingIsLoggedAndEndsWhenTheJobStalls(t *testing.T) {
+	const working, stalledAfter = 3 * time.Minute, 2 * time.Minute
+	for name, limit := range map[string]task.Option{"unsaved": task.WithSteps(), "retry": task.StepRetries(1), "saved": task.StepRetries(0)} {
+		t.Run(name, func(t *testing.T) {
+			onBroker(t, func(w *world) {
+				w.progressTimeout = 0
+				w.must(w.client.UpdateGroup(w.ctx, "tasks", client.GroupRules{StalledMs: uint64(stalledAfter.Milliseconds())}))
+				job := w.startTask(func(ctx context.Context) (string, error) {
+					if name == "unsaved" {
+						return "", w.feedAndRead(ctx, func(f func() error) { go f() }, working)
 					}
-					return ctx.Err()
+					if err := w.feedAndReadInErrgroup(ctx, working); failure(err) == nil {
+						return "", err
+					}
+					return "", nil
+				}, limit)
+				time.Sleep(time.Minute + 2*time.Second)
+				if !strings.Contains(w.log.String(), "has waited for parallel steps") {
+					w.Errorf("the log is %s", w.log.String())
+				}
+				time.Sleep(working + stalledAfter - time.Minute - nap)
+				w.wantCount("feed is cancelled", 0)
+				time.Sleep(2 * nap)
+				w.wantCount("feed is cancelled", 1)
+				w.wantResult(job, "")
+			})
+		})
+	}
+}
+
+func TestAnAnsweredWaitDelaysNoReplay(t *testing.T) {
+	onBroker(t, func(w *world) {
+		job := w.start(func(ctx context.Context) (string, error) {
+			g, branch := errgroup.WithContext(ctx)
+			g.Go(func() error { return errorOf(w.run(branch, "profile")) })
+			g.Go(func() error {
+				step.Run(branch, "optional", w.failing("optional", 9))
+				return nil
+			})
+			g.Wait()
+			return step.Wait[string](ctx, "turn", 0)
+		})
+		w.settle()
+		w.must(job.Signal(w.ctx, "turn", "bye"))
+		w.settle()
+		w.wantState(job.ID, "done")
+	})
+}
+
+func TestAFailureWaitsForTheReplayOfWhatItsCompensationMustUndo(t *testing.T) {
+	inBothWorlds(t, func(w *world) {
+		w.wantResult(w.startTask(func(ctx context.Context) (string, error) {
+			hotel := 0
+			g, branch := errgroup.WithContext(ctx)
+			g.Go(func() (err error) {
+				select {
+				case <-time.After(300 * time.Millisecond):
+					hotel, err = w.run(branch, "hotel")
+				case <-branch.Done():
+				}
+				return err
+			})
+			g.Go(func() error {
+				return step.Do(branch, "charge", func(context.Context) error {
+					if w.count("charge") == 1 { // the last try and its replay are faster than the other branch
+						time.Sleep(time.Second)
+					}
+					return errors.New("declined")
 				})
 			})
-			time.Sleep(time.Millisecond)
-			g.Go(func() error { return errorOf(step.Run(branch, "flaky", w.failing("flaky", 1))) })
-			return "", g.Wait()
-		}), "")
-		w.wantCount("paid", 1)
+			if err := g.Wait(); failure(err) == nil || hotel == 0 {
+				return "", err
+			}
+			return step.Run(ctx, "undo", w.failing("undo", 1))
+		}, task.StepRetries(1)), "undo")
 	})
+}
+
+func TestIsLastAttemptFollowsTheRetriesOfARunningStep(t *testing.T) {
+	for _, ofTask := range []int{0, 9} {
+		inBothWorlds(t, func(w *world) {
+			var areLast []bool
+			w.wantResult(w.startTask(func(ctx context.Context) (string, error) {
+				step.Do(ctx, "charge", func(ctx context.Context) error {
+					areLast = append(areLast, task.Delivery(ctx).IsLastAttempt())
+					return errors.New("declined")
+				})
+				return fmt.Sprint(areLast, task.Delivery(ctx).IsLastAttempt()), nil
+			}, task.Retries(ofTask), task.StepRetries(2)), fmt.Sprint("[false false true] ", ofTask == 0))
+		})
+	}
 }
 
 func TestAPlainRetryResumesATimeOutAmongParallelCallsUnlessABranchHasReactedToIt(t *testing.T) {

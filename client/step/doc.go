@@ -35,17 +35,12 @@
 //
 // Steps that run functions or await children may be concurrent. When one suspends the job, all goroutines pause at their
 // next step, so they must not depend on each other. Only Gather and All guarantee that children run in parallel. An attempt
-// that does not succeed ends only when its running functions have returned.
+// that does not succeed waits for its running functions. Unless the job is suspended, that wait ends after the group's
+// --stalled-after without progress.
 //
-// A step returns its [*FailedError] only when the other goroutines are between steps. Those whose context the job can
-// cancel start no new step until the job has reacted, also in a replay. So use errgroup.WithContext if a failure must
-// stop the other branches, and compensate with the job's own context. Goroutines with that context are independent:
-// they run to their end, so wait for them before you compensate.
-//
-// Keep slow work inside steps. The job counts as having reacted once it has been outside steps for 0.1 s. A replay
-// waits 3 s for a stored step that its code has not reached, and then assumes that a deployment has removed it.
-//
-// Run returns an error that is not saved at once. If that cancels other functions, they have a minute to finish.
+// Let all goroutines end, and then compensate: give them the job's own context, and wait for them with an errgroup.Group.
+// docs/steps.md has an example. docs/reference/step-branches.md describes what happens if a failure cancels goroutines,
+// as with errgroup.WithContext.
 //
 // # Mistakes
 //

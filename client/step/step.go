@@ -175,6 +175,9 @@ func runAndSave[T any](ctx context.Context, a *attempt.Call, name string, f func
 	defer a.AbandonRun(name) // also after a panic; it has no effect after Save or Fail
 	ctx, release := a.RunContext(context.WithValue(ctx, runningKey{}, name))
 	defer release()
+	if tries != nil && tries.retries != nil {
+		a.SetRetries(name, *tries.retries)
+	}
 	var value T
 	limited := ctx
 	call := func() { callFunction(func() { value, err = f(limited) }) }

@@ -17,6 +17,7 @@ import (
 	"github.com/leasemq/leasemq/client/step"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/client/task/tasktest"
+	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -30,9 +31,11 @@ type world struct {
 
 	queue *tasktest.Queue // nil on a broker
 
-	client     *client.Client
-	server     *brokertest.Server
-	stopWorker func()
+	client          *client.Client
+	server          *brokertest.Server
+	stopWorker      func()
+	progressTimeout time.Duration
+	log             logtest.Buffer // of the client
 
 	mu     sync.Mutex
 	events map[string]int
@@ -50,7 +53,7 @@ var (
 )
 
 func newWorld(t *testing.T) *world {
-	w := &world{T: t, ctx: t.Context(), mux: new(task.Mux), events: map[string]int{}}
+	w := &world{T: t, ctx: t.Context(), mux: new(task.Mux), events: map[string]int{}, progressTimeout: 5 * time.Second}
 	task.HandleWithResult(w.mux, child, func(_ context.Context, a args) (int, error) {
 		if w.count("child"); a.N < 0 && w.count(fmt.Sprint("child ", a.N)) == 1 {
 			return 0, client.ErrReject("card declined")
@@ -86,7 +89,7 @@ func onBroker(t *testing.T, test func(*world), options ...func(*broker.Options))
 			w.server.Close()
 			w.must(errors.Join(e.Err(), e.Close()))
 		})
-		w.client, err = client.Dial(w.ctx, "broker", client.Options{Dialer: w.server.Dial, Logger: discard})
+		w.client, err = client.Dial(w.ctx, "broker", client.Options{Dialer: w.server.Dial, Logger: slog.New(slog.NewTextHandler(&w.log, nil))})
 		w.must(err)
 		t.Cleanup(func() { w.client.Close() })
 		w.must(w.client.CreateGroup(w.ctx, "tasks", client.GroupRules{BackOffMinMs: 100, BackOffMaxMs: 100}))
@@ -103,7 +106,7 @@ func (w *world) deploy(mux *task.Mux) {
 	ctx, cancel := context.WithCancel(w.ctx)
 	var running sync.WaitGroup
 	running.Go(func() {
-		if err := mux.Run(ctx, w.client, client.ConsumerOptions{Workers: 1, ProgressTimeout: 5 * time.Second}); err != nil {
+		if err := mux.Run(ctx, w.client, client.ConsumerOptions{Workers: 1, ProgressTimeout: w.progressTimeout}); err != nil {
 			w.Error(err)
 		}
 	})

@@ -247,8 +247,10 @@ func (c *child) handle(ctx context.Context, l *lease) error {
 	}
 	defer c.leases.add(l)()
 	fields := newJobLine(number, d, body)
-	fields.NextIsNew = l.steps != nil && l.steps.attempt.NextIsNew()
-	fields.StepRecovery = l.steps != nil && d.HasStepRecovery
+	if l.steps != nil {
+		fields.NextIsNew, fields.StepRecovery = l.steps.attempt.NextIsNew(), d.HasStepRecovery
+		_, fields.AtGroupLimit = l.steps.attempt.Tries()
+	}
 	line := encodeLine(fields)
 	c.mu.Lock()
 	if c.worked && len(c.jobs) == 0 && !isClosed(c.exited) {

@@ -36,6 +36,8 @@ type stepLine struct {
 	Kind         string   `json:"kind"`
 	Failed       []string `json:"failed"`
 
+	Ordered bool `json:"ordered"` // belongs to the feature step_branches
+
 	report *report // has the fields that other types of lines have too
 }
 
@@ -74,6 +76,13 @@ type stepReply struct {
 	ReplayFirst []string              `json:"replay_first,omitempty"`
 	Data        string                `json:"data,omitempty"`
 	DataBase64  []byte                `json:"data_base64,omitempty"`
+
+	// These fields belong to the feature step_branches.
+	Failures        int      `json:"failures,omitempty"`
+	AtGroupLimit    bool     `json:"at_group_limit,omitempty"`
+	Order           []string `json:"order,omitempty"`
+	HasSavedFailure bool     `json:"has_saved_failure,omitempty"`
+	Stalled         bool     `json:"stalled,omitempty"`
 }
 
 type listedStep struct {
@@ -132,6 +141,10 @@ var stepOps = map[string]stepOp{
 		a.Escape(l.Name)
 		return nil
 	}},
+	"waiting": {run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, reply *stepReply) error {
+		reply.Stalled = a.ShouldStopWaiting(time.Now().Add(-l.duration()))
+		return nil
+	}},
 	"sleep": {suspends: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, _ *stepReply) error {
 		return a.Sleep(l.Name, l.duration())
 	}},
@@ -141,10 +154,13 @@ var stepOps = map[string]stepOp{
 		reply.Data, reply.DataBase64 = textOrBytes(value)
 		return err
 	}},
-	"list_saved": {inOrder: true, run: func(a *attempt.Attempt, _ *stepLine, _ []attempt.Child, reply *stepReply) error {
+	"list_saved": {inOrder: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, reply *stepReply) error {
 		list, err := a.ListSaved()
 		if a.ReportsFailures {
 			reply.Unlisted, reply.ReplayFirst = a.Outline()
+		}
+		if l.Ordered {
+			reply.Order, reply.HasSavedFailure = a.Order()
 		}
 		reply.Steps = make(map[string]listedStep, len(list))
 		for _, s := range list {

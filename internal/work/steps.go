@@ -52,7 +52,7 @@ func (r *runner) withSteps(h handler, declared stepTags) handler {
 		ctx, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)
 		l.steps = newJobSteps(a, l.Delivery)
-		l.steps.timers.ctx, l.steps.timers.cancel = ctx, cancel
+		l.steps.timers.ctx, l.steps.timers.cancel, l.steps.timers.shouldStopWaiting = ctx, cancel, a.ShouldStopWaiting
 		return l.steps.finish(h(ctx, l))
 	}
 }
@@ -152,6 +152,9 @@ func (s *jobSteps) serve(line *stepLine, send func(*stepReply)) error {
 		if line.Request != 0 {
 			reply.setError(err)
 			reply.LastAttempt, reply.Rewinds = s.delivery.IsLastAttempt(), s.attempt.Rewinds()
+			if s.attempt.ReportsFailures {
+				reply.Failures, reply.AtGroupLimit = s.attempt.Tries()
+			}
 			s.replying.Lock()
 			defer s.replying.Unlock()
 			reply.NextIsNew = s.attempt.NextIsNew()

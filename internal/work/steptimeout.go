@@ -17,8 +17,9 @@ import (
 //
 // The cancellation waits for the job's other functions, which would otherwise run again. No new one starts meanwhile.
 type stepTimers struct {
-	ctx    context.Context // the job's
-	cancel context.CancelCauseFunc
+	ctx               context.Context // the job's
+	cancel            context.CancelCauseFunc
+	shouldStopWaiting func(began time.Time) bool
 
 	mu        sync.Mutex
 	running   map[string]*time.Timer // nil for a function without a time-out
@@ -56,6 +57,7 @@ func (t *stepTimers) start(line *stepLine) {
 			}
 			if t.late = append(t.late, line); len(t.late) == 1 {
 				t.lateEnded = make(chan struct{})
+				go t.cancelIfOthersStall(t.lateEnded)
 			}
 			t.cancelIfAllAreLate()
 		})
@@ -65,7 +67,30 @@ func (t *stepTimers) start(line *stepLine) {
 
 // cancelIfAllAreLate needs t.mu.
 func (t *stepTimers) cancelIfAllAreLate() {
-	if len(t.late) > 0 && len(t.late) == len(t.running) && t.ctx.Err() == nil {
+	if len(t.late) == len(t.running) {
+		t.cancelIfAnyIsLate()
+	}
+}
+
+// cancelIfOthersStall limits the wait for the job's other functions, which may depend on a late one.
+func (t *stepTimers) cancelIfOthersStall(lateEnded <-chan struct{}) {
+	for began := time.Now(); !t.shouldStopWaiting(began); {
+		select {
+		case <-time.After(attempt.WaitCheckInterval):
+		case <-lateEnded:
+			return
+		case <-t.ctx.Done():
+			return
+		}
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.cancelIfAnyIsLate()
+}
+
+// cancelIfAnyIsLate needs t.mu.
+func (t *stepTimers) cancelIfAnyIsLate() {
+	if len(t.late) > 0 && t.ctx.Err() == nil {
 		t.overdue = t.late[0]
 		t.cancel(fmt.Errorf("%w of %v for step %q", errTimeout, fromMs(t.overdue.TimeoutMs), t.overdue.Name))
 	}

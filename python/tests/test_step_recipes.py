@@ -15,6 +15,7 @@ from leasemq.testing import Broker, inline
 @pytest.fixture(scope="module")
 def recipes(tmp_path_factory):
     source = "\n".join(code_blocks("docs/reference/step-recipes.md", "python"))
+    source += code_blocks("docs/steps.md", "python")[2]  # parallel branches
     for old, new in {'"1d"': '"1ms"', '"1m"': "0", "+ 100": "+ 3", ">= 120": ">= 4"}.items():
         source = source.replace(old, new)
     directory = tmp_path_factory.mktemp("recipes")

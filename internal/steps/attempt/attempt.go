@@ -41,29 +41,34 @@ type Attempt struct {
 	decline func(why error) error
 	// waitsAtEnd says that Handle waits for the running functions, so a step that pauses the attempt does not.
 	waitsAtEnd bool
+	// patience ends when the attempt has stopped waiting for its running functions.
+	patience    context.Context
+	endPatience context.CancelFunc
 
 	// entering is held while a step begins, which may need requests. It is taken before mu.
 	entering sync.Mutex
 
-	mu       sync.Mutex
-	changed  sync.Cond // running, waiting, branches or finished has changed, or ctx has ended
-	loaded   bool
-	rewinds  int
-	saved    map[string]*savedStep // the stored steps that this attempt has not reached
-	replayed map[string]*savedStep // those that BeginRun or ListSaved has returned
-	used     map[string]bool       // the names of this attempt; true while the function of that step runs
-	running  int
+	mu         sync.Mutex
+	changed    sync.Cond // running, waiting, branches or finished has changed, or ctx has ended
+	loaded     bool
+	rewinds    int
+	saved      map[string]*savedStep // the stored steps that this attempt has not reached
+	replayed   map[string]*savedStep // those that BeginRun or ListSaved has returned
+	used       map[string]bool       // the names of this attempt; true while the function of that step runs
+	running    int
+	ownRetries map[string]int // the limits of the running functions that have one, under Handle
 	// waiting has the steps that may suspend the job and have not returned. numSuspending of them have nothing left to store.
 	waiting       map[string]protocol.StepKind
 	numSuspending int
 	failures      failures
 	branches      branches
-	hasNewStep    bool // the broker has reset the job's failures
-	full          bool
-	pausing       error // stops the attempt when no step is busy
-	stopped       error
-	returned      bool // the job's code has returned
-	finished      bool
+	// firstNewCall is the lowest number in branches.calls of a step that has reset the job's failures, or noCall.
+	firstNewCall int
+	full         bool
+	pausing      error // stops the attempt when no step is busy
+	stopped      error
+	returned     bool // the job's code has returned
+	finished     bool
 }
 
 // savedStep is a stored step, with the children that it awaits by their keys.
@@ -85,10 +90,11 @@ func Begin(ctx context.Context, d *client.Delivery, decline func(why error) erro
 			"than version 0.6, its disk is nearly full, or it has used half of --limit steps"))
 	}
 	a := &Attempt{
-		d: d, ctx: ctx, decline: decline, loaded: !d.HasSteps,
+		d: d, ctx: ctx, decline: decline, loaded: !d.HasSteps, firstNewCall: noCall,
 		used: map[string]bool{}, replayed: map[string]*savedStep{}, waiting: map[string]protocol.StepKind{},
 	}
 	a.changed.L, a.branches.calls, a.failures.answered = &a.mu, map[string]int{}, map[string]bool{}
+	a.patience, a.endPatience = context.WithCancel(context.Background())
 	return a, nil
 }
 
@@ -233,6 +239,7 @@ func (a *Attempt) claim(name string, kind protocol.StepKind, despitePause bool) 
 		a.waiting[name] = kind
 	}
 	a.used[name] = false
+	a.branches.noteCall(name)
 	a.failures.remove(name) // the code tries the step again
 	a.failures.noteBegun(name)
 	for _, f := range a.failures.unhandled {
@@ -258,6 +265,9 @@ func (a *Attempt) pause(why error) error {
 		return a.stopped
 	}
 	if a.pausing = cmp.Or(a.pausing, why); a.waitsAtEnd {
+		if a.running > 0 {
+			go a.limitPause()
+		}
 		return a.stopLocked(why)
 	}
 	return ErrPausing
@@ -283,20 +293,6 @@ func (a *Attempt) suspend() error {
 	a.awaitIdle()
 	a.numSuspending--
 	return a.stopLocked(a.pausing)
-}
-
-// awaitIdle waits until no function is running, and no waiting step is being stored. The caller holds a.mu.
-func (a *Attempt) awaitIdle() {
-	isBusy := func() bool {
-		return (a.running > 0 || len(a.waiting) > a.numSuspending) && !a.finished && a.ctx.Err() == nil
-	}
-	if !isBusy() {
-		return
-	}
-	defer context.AfterFunc(a.ctx, a.wake)()
-	for isBusy() {
-		a.changed.Wait()
-	}
 }
 
 func (a *Attempt) wake() {

@@ -4,13 +4,15 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
+	"slices"
 	"time"
 )
 
 // This file orders the steps of a Go handler's goroutines around a failure. Python's _worker/branches.py does the same
 // for asyncio tasks.
 //
-// A failure reaches the job's code only when the other branches are between steps. A branch that the code can cancel,
+// A saved failure reaches the job's code only when the other branches are between steps. A branch that the code can cancel,
 // as in an errgroup, then starts no new step until the code has reacted. The same holds in a replay, where that branch
 // could otherwise overtake the failure, and run a step after its compensation.
 
@@ -23,25 +25,40 @@ const (
 	siblingPatience = time.Minute
 )
 
+// noCall is above every number in branches.calls.
+const noCall = math.MaxInt
+
 // branches is guarded by Attempt.mu.
 type branches struct {
 	exist     bool            // a step was called outside the handler's goroutine
 	calls     map[string]int  // for each step, how many others were called before it
 	unreached map[string]bool // the rest of failures.replayFirst
+	numPassed int             // the first steps of failures.order, for which no failure has to wait anymore
 
 	numBusy, numCancellable int       // the steps in progress, and those of them that the job's code can cancel
 	busyAt                  time.Time // when a step last ended
 	progressAt              time.Time // the same, but without replays that no failure has waited for
 
 	failed, starting barrier // for the steps that have failed, and for new ones
+	numReplaying     int     // the failures in awaitEarlierSteps
 	isReacting       bool    // the code has got a failure since starting last opened
 	raisedAt         time.Time
-	unsavedAt        time.Time // of the latest failure that is not saved
+}
+
+func (b *branches) noteCall(name string) {
+	if !b.wasCalled(name) {
+		b.calls[name] = len(b.calls)
+	}
+}
+
+func (b *branches) wasCalled(name string) bool {
+	_, ok := b.calls[name]
+	return ok
 }
 
 // mayCancel reports whether the code may be about to cancel branches because of a failure.
 func (b *branches) mayCancel() bool {
-	return b.failed.numWaiting > 0 || b.isReacting || len(b.unreached) > 0
+	return b.failed.numWaiting > 0 || b.numReplaying > 0 || b.isReacting || len(b.unreached) > 0
 }
 
 // barrier lets all of its waiting goroutines go on together.
@@ -50,6 +67,7 @@ type barrier struct{ numWaiting, openings int }
 // Call is one call of a step by a Go handler.
 type Call struct {
 	*Attempt
+	stepCtx                      context.Context
 	name                         string
 	isNew, isCancellable, isBusy bool
 }
@@ -57,11 +75,12 @@ type Call struct {
 // BeginCall waits until a step may begin. ctx is the step's context, and inBranch says that the goroutine is not the
 // handler's. Unless BeginCall returns an error, the caller must call End.
 func (a *Attempt) BeginCall(ctx context.Context, name string, inBranch bool) (*Call, error) {
-	c, b := &Call{Attempt: a, name: name, isCancellable: inBranch && ctx.Done() != a.ctx.Done()}, &a.branches
+	c, b := &Call{Attempt: a, stepCtx: ctx, name: name, isCancellable: inBranch && ctx.Done() != a.ctx.Done()}, &a.branches
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if _, ok := b.calls[name]; !ok {
-		b.calls[name] = len(b.calls)
+	b.noteCall(name)
+	if b.numReplaying > 0 {
+		a.changed.Broadcast()
 	}
 	for _, f := range a.failures.unhandled {
 		f.seen = f.seen || f.err != nil
@@ -97,7 +116,7 @@ func (c *Call) awaitReaction(ctx context.Context) error {
 			switch {
 			case !b.mayCancel():
 				return 0
-			case b.failed.numWaiting > 0:
+			case b.failed.numWaiting > 0, b.numReplaying > 0:
 				return siblingPatience
 			case b.numBusy > 0:
 				return siblingPatience - min(time.Since(began), time.Since(b.raisedAt))
@@ -128,13 +147,18 @@ func (c *Call) Raise(err error) error {
 	defer c.mu.Unlock()
 	b := &c.branches
 	if c.setBusy(false); b.exist {
+		if c.StepRetries != nil || c.failures.hasSavedRun || c.failures.find(c.name).kind == finalRun {
+			c.awaitEarlierSteps()
+		}
 		began := time.Now()
 		c.awaitBarrier(c.ctx, &b.failed, func() time.Duration {
 			switch left := siblingPatience - time.Since(began); {
+			case b.numBusy > 0 && c.shouldStopWaiting(began):
+				return 0
 			case b.numCancellable > 0:
-				return siblingPatience
+				return WaitCheckInterval
 			case b.numBusy > 0:
-				return left
+				return min(left, WaitCheckInterval)
 			default:
 				return min(left, reactionTime-time.Since(b.progressAt))
 			}
@@ -148,6 +172,42 @@ func (c *Call) Raise(err error) error {
 	b.raisedAt, b.busyAt = time.Now(), time.Now()
 	c.changed.Broadcast()
 	return err
+}
+
+// awaitEarlierSteps delays a failure until the other branches have reached the steps that were stored before it. Otherwise
+// the code would not know that it has to undo them. The caller holds c.mu.
+func (c *Call) awaitEarlierSteps() {
+	b, earlier := &c.branches, c.failures.order
+	if i := slices.Index(earlier, c.name); i >= 0 {
+		earlier = earlier[:i]
+	}
+	numPassed, passedAt := b.numPassed, time.Now()
+	b.numReplaying++
+	c.awaitBarrier(c.ctx, new(barrier), func() time.Duration {
+		for b.numPassed < len(earlier) && b.wasCalled(earlier[b.numPassed]) {
+			b.numPassed++
+		}
+		if b.numPassed >= len(earlier) {
+			return 0
+		}
+		if b.numPassed > numPassed {
+			numPassed, passedAt = b.numPassed, time.Now()
+		}
+		return replayPatience - time.Since(passedAt)
+	})
+	b.numReplaying--
+	b.numPassed = max(b.numPassed, len(earlier))
+}
+
+// Save is Attempt.Save for this step.
+func (c *Call) Save(name string, value []byte, ran time.Duration) ([]byte, error) {
+	stored, err := c.Attempt.Save(name, value, ran)
+	if err == nil && c.isCancellable && c.stepCtx.Err() == context.Canceled {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.firstNewCall = 0 // a cancelled branch is not reacting to a failure, however late its goroutine has started
+	}
+	return stored, err
 }
 
 // End notes that the step returns to the job's code.
@@ -193,19 +253,10 @@ func (a *Attempt) awaitBarrier(ctx context.Context, b *barrier, timeLeft func() 
 			a.changed.Broadcast()
 			return true
 		}
-		timer := time.AfterFunc(left, a.wake)
-		a.changed.Wait()
-		timer.Stop()
+		a.awaitChange(left)
 	}
 	return false
 }
 
 // isOver needs a.mu.
 func (a *Attempt) isOver() bool { return a.stopped != nil || a.returned }
-
-// hasJustFailed reports whether a cancellation at this moment is the reaction to a failure that is not saved.
-func (a *Attempt) hasJustFailed() bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return time.Since(a.branches.unsavedAt) < reactionTime
-}

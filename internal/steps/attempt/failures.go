@@ -41,11 +41,8 @@ type failure struct {
 	child   client.MessageID // a dead child that a mere retry cannot resume
 	signal  string           // of a wait that has timed out
 
-	numEarlierCalls int // the steps that a Go function had called when it got err
-
-	// These fields describe the moment at which a function failed.
-	wasLastTry bool
-	isRepeated bool // the job's earlier failures still counted
+	numEarlierCalls int  // the steps that the job's code had called when it saw the failure
+	wasLastTry      bool // at the moment at which the function failed
 }
 
 // failures holds the failures of one attempt.
@@ -54,10 +51,12 @@ type failures struct {
 	unhandled []*failure
 	begun     []string     // the steps since the first failure
 	stored    []storedSpan // the steps of earlier attempts, in their order
-	// replayFirst has the stored steps that may cancel a branch, or show that the code has reacted: every wait, because
-	// its signal may not fit, and all steps from the first failure on. It omits open steps, which would suspend the job
-	// before another branch has had its turn.
+	// replayFirst has the stored steps that may cancel a branch, or show that the code has reacted: those from the first
+	// failure on. It omits answered waits, and open steps, which would suspend the job before another branch has had its turn.
 	replayFirst []string
+	// order has the stored steps that are not open. Each failure follows the steps that were stored before it ended.
+	order       []string
+	hasSavedRun bool            // the failure of a function is stored
 	answered    map[string]bool // the signals whose latest wait has got one
 }
 
@@ -74,7 +73,7 @@ func (fs *failures) noteStored(steps []client.Step) {
 			hasFailed[s.Name] = true
 		}
 	}
-	followsFailure := false
+	followsFailure, placedAt := false, make(map[string]time.Time, len(steps))
 	for i := range steps {
 		s := &steps[i]
 		if s.Kind == protocol.StepChild || s.Kind == protocol.StepSignal || s.Kind == protocol.StepRewind {
@@ -82,9 +81,20 @@ func (fs *failures) noteStored(steps []client.Step) {
 		}
 		fs.stored = append(fs.stored, storedSpan{s.Name, s.AddedAt, s.EndedAt})
 		followsFailure = followsFailure || hasFailed[s.Name]
-		if s.State != protocol.StepOpen && (followsFailure || s.Kind == protocol.StepWait) {
+		if s.State == protocol.StepOpen {
+			continue
+		}
+		if followsFailure && (s.Kind != protocol.StepWait || hasFailed[s.Name]) {
 			fs.replayFirst = append(fs.replayFirst, s.Name)
 		}
+		fs.hasSavedRun = fs.hasSavedRun || s.Kind == protocol.StepRun && hasFailed[s.Name]
+		fs.order, placedAt[s.Name] = append(fs.order, s.Name), s.AddedAt
+		if hasFailed[s.Name] && s.EndedAt.After(s.AddedAt) {
+			placedAt[s.Name] = s.EndedAt
+		}
+	}
+	if followsFailure {
+		slices.SortStableFunc(fs.order, func(a, b string) int { return placedAt[a].Compare(placedAt[b]) })
 	}
 }
 
@@ -173,7 +183,8 @@ func (a *Attempt) Proceed(next string, failed []string) error {
 	defer a.entering.Unlock()
 	a.mu.Lock()
 	for _, name := range failed {
-		a.failures.find(name).seen = true
+		f := a.failures.find(name)
+		f.seen, f.numEarlierCalls = true, min(f.numEarlierCalls, len(a.branches.calls))
 	}
 	isNew := a.saved[next] == nil && a.replayed[next] == nil
 	a.mu.Unlock()
@@ -235,14 +246,17 @@ func (a *Attempt) conclude(outcome error, isStopped bool) error {
 		}
 	}
 	followers := a.followers(&cause)
+	hasAdvanced := a.firstNewCall < cause.numEarlierCalls
 	timeOut := a.failures.lastUnansweredWait()
 	changes := a.lastChanges(isDead, isDead && cause.escaped && followers == nil)
 	a.mu.Unlock()
 
-	if cause.escaped && cause.kind == unsavedRun && !isDead { // the steps that were saved since do not give it new retries
+	// The steps that react to a failure give it no new retries. An earlier or a parallel step does, because the job's
+	// failures may have been those of that step.
+	if cause.escaped && cause.kind == unsavedRun && !isDead && !hasAdvanced {
 		if cause.wasLastTry {
 			a.d.LimitRetries(0)
-		} else if cause.isRepeated {
+		} else if a.d.Failures > 0 {
 			changes = append(changes, client.StepChange{Op: protocol.RestoreFailures, Name: cause.step})
 		}
 	}

@@ -3,7 +3,6 @@ package attempt
 import (
 	"context"
 	"errors"
-	"time"
 
 	"github.com/leasemq/leasemq/client"
 )
@@ -53,8 +52,7 @@ func (a *Attempt) IsInterrupted() bool { return a.ctx.Err() != nil }
 func (a *Attempt) Delivery() *client.Delivery { return a.d }
 
 // RunContext returns the context for the function of a step. It ends with ctx, except that it ignores a cancellation after
-// a pause, such as that of an errgroup. The function can then finish and be saved. After the failure of a sibling
-// that is not saved, it has siblingPatience for that.
+// a pause, such as that of an errgroup. The function can then finish and be saved, unless it stalls.
 func (a *Attempt) RunContext(ctx context.Context) (_ context.Context, release func()) {
 	run, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	follow := func() {
@@ -63,16 +61,8 @@ func (a *Attempt) RunContext(ctx context.Context) (_ context.Context, release fu
 		}
 	}
 	follow()
-	ended := run.Done()
-	stopFollowing := context.AfterFunc(ctx, func() {
-		if a.hasJustFailed() {
-			select {
-			case <-ended:
-			case <-time.After(siblingPatience):
-			}
-		}
-		follow()
-	})
+	stopFollowing := context.AfterFunc(ctx, follow)
+	stopLimiting := context.AfterFunc(a.patience, func() { cancel(client.ErrStalled) })
 	stopWatching := context.AfterFunc(a.ctx, func() { cancel(context.Cause(a.ctx)) })
 	stopTimer := func() {}
 	if deadline, ok := ctx.Deadline(); ok {
@@ -80,6 +70,7 @@ func (a *Attempt) RunContext(ctx context.Context) (_ context.Context, release fu
 	}
 	return run, func() {
 		stopFollowing()
+		stopLimiting()
 		stopWatching()
 		stopTimer()
 		cancel(nil)

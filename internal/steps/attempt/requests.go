@@ -134,7 +134,10 @@ func (a *Attempt) change(changes ...client.StepChange) ([]protocol.StepResult, e
 		if err == nil {
 			a.mu.Lock()
 			defer a.mu.Unlock()
-			a.full, a.hasNewStep = a.full || full, a.hasNewStep || changes[0].Op.AddsStep()
+			a.full = a.full || full
+			if changes[0].Op.AddsStep() {
+				a.firstNewCall = min(a.firstNewCall, a.branches.calls[changes[0].Name])
+			}
 			return results, nil
 		}
 		if op := changes[0].Op; (op == protocol.SaveValue || op == protocol.SaveFailure) && isTemporary(err) && a.ctx.Err() == nil {

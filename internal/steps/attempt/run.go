@@ -2,7 +2,6 @@ package attempt
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"math"
@@ -18,6 +17,7 @@ import (
 var (
 	isShuttingDown    = clienthook.IsShuttingDown.(func(*client.Delivery) bool)
 	isLastAttemptWith = clienthook.IsLastAttemptWith.(func(*client.Delivery, int) bool)
+	followStepRetries = clienthook.FollowStepRetries.(func(*client.Delivery, func() (int, bool)))
 )
 
 // RunError is the failure of a function as it is stored. As the error of a method, it is the final failure of a step, and
@@ -151,12 +151,11 @@ func (a *Attempt) Fail(name string, try FailedTry) error {
 	if try.SavesFailure && (try.HadNoTime || a.ctx.Err() != nil || !IsFailure(try.Err)) { // the code must not compensate for it
 		return a.pause(fmt.Errorf("step %q: %w", name, try.Err))
 	}
-	f.isRepeated = a.d.Failures > 0 && !a.hasNewStep
+	if f.numEarlierCalls = len(a.branches.calls); a.ReportsFailures {
+		f.numEarlierCalls = noCall // until Proceed
+	}
 	switch a.failures.add(f); {
 	case !try.SavesFailure:
-		if !errors.Is(try.Err, context.Canceled) {
-			a.branches.unsavedAt = time.Now()
-		}
 		return nil
 	case f.wasLastTry:
 		f.kind, f.err, f.changes[0].Op = finalRun, nil, protocol.SaveFailure
@@ -175,6 +174,43 @@ func (a *Attempt) isLastTry(retries *int) bool {
 		return a.d.IsLastAttempt()
 	}
 	return isLastAttemptWith(a.d, *retries)
+}
+
+// Tries returns what decides whether a try of a step is its last: the job's failures that still count, and whether one
+// more reaches the group's limit.
+func (a *Attempt) Tries() (failures int, isAtGroupLimit bool) {
+	isAtGroupLimit = isLastAttemptWith(a.d, math.MaxInt)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.firstNewCall != noCall {
+		return 0, isAtGroupLimit
+	}
+	return a.d.Failures, isAtGroupLimit
+}
+
+// SetRetries makes client.Delivery.IsLastAttempt follow the limit of a running function.
+func (a *Attempt) SetRetries(name string, retries int) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.returned {
+		return
+	}
+	if a.ownRetries == nil {
+		a.ownRetries = map[string]int{}
+		followStepRetries(a.d, a.runningRetries)
+	}
+	a.ownRetries[name] = retries
+}
+
+// runningRetries returns the highest limit of the running functions, if each has one. A Delivery cannot tell which of
+// them is asking.
+func (a *Attempt) runningRetries() (highest int, ok bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, n := range a.ownRetries {
+		highest = max(highest, n)
+	}
+	return highest, a.running > 0 && len(a.ownRetries) == a.running && !a.returned
 }
 
 // AbandonRun ends a step whose function was interrupted, or whose saved value the caller has stopped waiting for. Its name
@@ -196,6 +232,7 @@ func (a *Attempt) endRun(name string, keepName bool) {
 	if a.used[name] = false; !keepName {
 		delete(a.used, name)
 	}
+	delete(a.ownRetries, name)
 	a.running--
 	a.changed.Broadcast()
 }

@@ -135,6 +135,14 @@ func (a *Attempt) Outline() (unlisted, replayFirst []string) {
 	return slices.Sorted(maps.Keys(a.saved)), a.failures.replayFirst
 }
 
+// Order returns the stored steps that are not open. A failure should reach the job's code only after the steps before it
+// have been replayed. hasSavedFailure reports whether one of them is a function that has failed.
+func (a *Attempt) Order() (names []string, hasSavedFailure bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.failures.order, a.failures.hasSavedRun
+}
+
 // SentKeys returns the keys of the children that the step with a name has sent in earlier attempts, without beginning the
 // step. The child of Send has the empty key. Send and Gather ignore the messages of these children.
 func (a *Attempt) SentKeys(name string) ([]string, error) {

@@ -16,3 +16,11 @@ var IsLastAttemptWith any
 // IsShuttingDown is a func(*client.Delivery) bool. It reports whether the Consumer that runs the handler has begun its
 // graceful shutdown. It is always false in RunAssigned.
 var IsShuttingDown any
+
+// FollowStepRetries is a func(d *client.Delivery, retries func() (n int, ok bool)). Whenever retries returns true,
+// d.IsLastAttempt uses n instead of the limit of d.LimitRetries.
+var FollowStepRetries any
+
+// StallsAt is a func(d *client.Delivery, since time.Time) time.Time. It returns when the handler will have made no
+// progress for the group's rule --stalled-after, counted from since at the earliest. The zero time means never.
+var StallsAt any
