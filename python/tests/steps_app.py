@@ -21,6 +21,8 @@ app.configure_tasks(concurrency=4, back_off="none")
 app.configure_tasks("single", concurrency=1)
 
 SHORT = 0.2
+READERS = {}
+"""An event for each job, which outlasts its attempts."""
 
 
 def events(id):
@@ -400,7 +402,17 @@ async def in_task_group(*branches):
         raise errors.exceptions[0] from None
 
 
+async def beside(branch, own):
+    task = asyncio.create_task(branch)
+    try:
+        await own
+        await task
+    finally:
+        task.cancel()
+
+
 JOINS = {
+    "create_task": beside,
     "gather": asyncio.gather,
     "nested": lambda *branches: asyncio.wait_for(asyncio.gather(*map(asyncio.gather, branches)), 60),
     "TaskGroup": in_task_group,
@@ -511,9 +523,103 @@ async def asks_beside_its_wait() -> None:
     await asyncio.gather(step.await_signal("approved", str), step.arun("ask", ask))
 
 
-@app.task(steps=True, retries=2)
-async def fails_in_a_task_group(paid_seconds: float, failures: int = 2) -> None:
-    await in_task_group(step.arun("paid", takes, paid_seconds, "paid"), step.arun("flaky", fails, "flaky", failures))
+@app.task(steps=True, retries=1)
+async def fails_in_a_task_group(kind: str) -> None:
+    has_begun = threading.Event()
+    is_read = READERS.setdefault(current_job().id, threading.Event())
+
+    def feed() -> None:
+        has_begun.set()
+        note(f"was read: {is_read.wait(20)}")
+
+    async def afeed() -> None:
+        await asyncio.to_thread(feed)
+
+    def read() -> None:
+        has_begun.wait(20)
+        fails("read", 1)
+        is_read.set()
+
+    await in_task_group(step.arun("feed", feed if kind == "def" else afeed), step.arun("read", read))
+
+
+@app.task(steps=True, retries=1)
+async def fetches_pages() -> list[int]:
+    """In each attempt, a new page fails before the previous one is saved."""
+    slots, has_ended = asyncio.Semaphore(2), asyncio.Event()
+
+    async def fetch(page: int) -> int:
+        if page:
+            fails(f"page {page}", 1)
+        if page < 4:
+            await has_ended.wait()
+        has_ended.set()
+        return page
+
+    async def branch(page: int) -> int:
+        await slots.acquire()
+        value = await step.arun(f"page {page}", fetch, page)
+        slots.release()
+        return value
+
+    try:
+        return await asyncio.gather(*map(branch, range(5)))
+    finally:
+        has_ended.set()
+
+
+@app.task(steps=True, retries=0)
+async def chats_after_an_ignored_failure() -> str:
+    beginning = step.arun("profile", note, "profile"), step.arun("optional", fails, "optional", 9)
+    await asyncio.wait_for(asyncio.gather(*beginning, return_exceptions=True), 20)
+    return await step.await_signal("turn", str)
+
+
+@app.task(step_retries=1)
+async def undoes_a_late_booking(join: str) -> str:
+    is_booked = asyncio.Event()
+
+    async def book() -> None:
+        await asyncio.sleep(SHORT)
+        await step.arun("hotel", str, "too long to be listed" * 100)
+        is_booked.set()
+
+    async def charge() -> None:
+        await is_booked.wait()
+        raise leasemq.Reject("declined")
+
+    with suppress(step.Failed):
+        await JOINS[join](book(), step.arun("charge", charge))
+    return await step.arun("undo", fails, "undo", 1) if is_booked.is_set() else "nothing to undo"
+
+
+@app.task(step_retries=0)
+async def gathers_a_shared_task(join: str) -> str:
+    is_loaded = asyncio.Event()
+    shared = asyncio.create_task(is_loaded.wait())  # as a cache does for the first job that needs it
+
+    async def ship() -> None:
+        await shared
+        await JOINS[join](step.arun("ship", note, "ship"))
+
+    shipping = asyncio.create_task(ship())
+    with suppress(step.Failed):
+        await asyncio.gather(shared, ship(), shipping, step.arun("charge", fails, "charge", 1))
+    await step.arun("release", note, "release")
+    is_loaded.set()
+    await asyncio.wait([shared, shipping])
+    return "cancelled" if shared.cancelled() else "loaded"
+
+
+@app.task(retries=0, step_retries=2)
+def notes_its_last_try() -> bool:
+    def charge() -> None:
+        note(f"try {note('charge')}: {current_job().is_last_attempt}")
+        raise ValueError("declined")
+
+    with suppress(step.Failed):
+        step.run("charge", charge)
+    return step.run("release", lambda: current_job().is_last_attempt)
 
 
 @app.task(steps=True, retries=0)

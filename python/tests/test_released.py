@@ -71,7 +71,14 @@ OBSOLETE_IN_0_6 = [
     # An address that is listed three times counts once.
     "test_cluster.py::test_the_search_waits_longer_in_a_slow_cluster",
 ]
-OBSOLETE_IN_LAST_RELEASE = []
+OBSOLETE_IN_LAST_RELEASE = [
+    # A garbled value that does not fit its annotation arrives with a warning.
+    "test_values.py::test_a_result_that_does_not_fit_must_not_arrive_garbled",
+    "test_values.py::test_the_fields_of_a_subclass_are_checked",
+    # After a failure that is not saved, a TaskGroup cancels the other steps at once.
+    "test_steps.py::TestBranches::test_an_unsaved_failure_in_a_task_group_does_not_repeat_its_sibling",
+    "test_steps.py::TestBranches::test_a_task_group_still_cancels_a_sibling_that_does_not_end",
+]
 OBSOLETE_TESTS = {RELEASE_0_5: OBSOLETE_IN_0_5, RELEASE_0_6: OBSOLETE_IN_0_6, LAST_RELEASE: OBSOLETE_IN_LAST_RELEASE}
 """The tests of each release whose behavior was deleted or corrected."""
 

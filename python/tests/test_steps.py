@@ -16,6 +16,7 @@ import leasemq
 from leasemq.testing import Broker, inline
 
 needs_task_group = pytest.mark.skipif(sys.version_info < (3, 11), reason="asyncio.TaskGroup needs Python 3.11")
+CANCELLING_JOINS = ["gather", "nested", pytest.param("TaskGroup", marks=needs_task_group)]
 
 
 class World:
@@ -260,7 +261,7 @@ def test_a_failing_step_does_not_repeat_its_sibling(world, saves_failure):
 class TestBranches:
     """CI runs these tests on the newest Python too, because they depend on the internals of asyncio."""
 
-    @pytest.mark.parametrize("join", ["gather", "nested", pytest.param("TaskGroup", marks=needs_task_group)])
+    @pytest.mark.parametrize("join", [*CANCELLING_JOINS, "create_task"])
     def test_a_sibling_does_not_ship_after_the_release_in_any_replay(self, world, join):
         for job in [tasks.packs_beside_a_charge.send(join, in_branch) for in_branch in (False, True)]:
             assert world.finish(job) == ["pack"]
@@ -274,16 +275,31 @@ class TestBranches:
         assert world.finish(tasks.awaits_a_branch_after_a_dead_child.send())
 
     @needs_task_group
-    def test_an_unsaved_failure_in_a_task_group_does_not_repeat_its_sibling(self, world):
-        world.finish(job := tasks.fails_in_a_task_group.send(tasks.SHORT))
-        assert events(job.id)["paid"] == 1
+    @pytest.mark.parametrize("kind", ["def", "async def"])
+    def test_an_unsaved_failure_in_a_task_group_cancels_its_sibling_at_once(self, world, kind):
+        world.finish(job := tasks.fails_in_a_task_group.send(kind))
+        assert not events(job.id)["was read: False"]
 
-    @needs_task_group
-    def test_a_task_group_still_cancels_a_sibling_that_does_not_end(self, world, monkeypatch):
+    def test_a_fan_out_finishes_if_each_page_fails_at_most_once(self, world):
+        assert world.finish(tasks.fetches_pages.send()) == [0, 1, 2, 3, 4]
+
+    @pytest.mark.filterwarnings("ignore:.*not saved")
+    def test_an_answered_wait_delays_no_replay(self, world, monkeypatch):
         if not world.queue:
-            pytest.skip("a worker would wait for a minute")
-        monkeypatch.setattr("leasemq._worker.branches._SIBLING_PATIENCE_SECONDS", 0.01)
-        assert "flaky has failed" in world.death(tasks.fails_in_a_task_group.send(3600, failures=3)).error
+            pytest.skip("the tests of Go cover leasemq work, with a fake clock")
+        monkeypatch.setattr("leasemq._worker.branches._REPLAY_PATIENCE_SECONDS", 3600)
+        world.reach(job := tasks.chats_after_an_ignored_failure.send(), "suspended", "turn")
+        job.signal("turn", "bye")
+        assert world.finish(job) == "bye"
+
+    @pytest.mark.parametrize("join", ["gather", "create_task"])
+    def test_a_failure_waits_for_the_replay_of_what_its_compensation_must_undo(self, world, join):
+        assert world.finish(tasks.undoes_a_late_booking.send(join)) == "undo"
+
+    @pytest.mark.parametrize("join", CANCELLING_JOINS)
+    def test_gather_spares_a_shared_task_but_its_waiters_start_no_step(self, world, join):
+        assert world.finish(job := tasks.gathers_a_shared_task.send(join)) == "loaded"
+        assert not events(job.id)["ship"]
 
     def test_a_replayed_failure_waits_for_the_replay_of_its_sibling(self, world):
         assert world.finish(tasks.replays_a_slow_branch.send()) == [1]
@@ -297,6 +313,11 @@ class TestBranches:
         assert world.finish(job := tasks.times_out_beside_paid_steps.send()) == "slow"
         assert events(job.id)["paid"] == 2
         assert {"first 1", "first 2"} <= {step.name for step in job.steps() if step.state == "done"}
+
+
+def test_is_last_attempt_follows_the_retries_of_a_running_step(world):
+    assert world.finish(job := tasks.notes_its_last_try.send()) is False
+    assert [event for event in events(job.id) if "try " in event] == ["try 1: False", "try 2: False", "try 3: True"]
 
 
 def test_a_postponement_is_no_failure_to_compensate(world):

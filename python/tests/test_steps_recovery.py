@@ -360,3 +360,82 @@ def test_a_thread_without_the_context_of_its_job_runs_no_step(project, sender):
     job = send(sender)
     assert project.drain() == []
     assert "a thread needs contextvars.copy_context" in sender.status(job).error
+
+
+def test_a_failure_waits_for_a_sibling_only_until_the_job_stalls(project, sender):
+    source = """
+    import contextlib, contextvars, threading
+    from leasemq import step
+    app.configure_tasks(concurrency=5, back_off="none", stalled_after="1s", heartbeat="500ms")
+
+    def is_first():
+        return leasemq.current_job().attempt == 1
+
+    async def feed() -> None:
+        if is_first():
+            await asyncio.Event().wait()
+
+    def read() -> None:
+        if is_first():
+            raise ValueError("bad item")
+
+    def read_slowly() -> None:
+        while is_first() and not leasemq.current_job().cancelled:
+            time.sleep(0.01)
+
+    async def pipe(run, read) -> None:
+        with contextlib.suppress(step.Failed):
+            await asyncio.gather(step.arun("feed", feed), run("read", read))
+
+    @app.task(steps=True)
+    async def unsaved() -> None:
+        await pipe(step.arun, read)
+
+    @app.task(step_retries=1)
+    async def retried() -> None:
+        await pipe(step.arun, read)
+
+    @app.task(step_retries=0)
+    async def saved() -> None:
+        await pipe(step.arun, read)
+
+    @app.task(steps=True)
+    async def late() -> None:
+        await pipe(step.options(timeout=0.1).arun, read_slowly)
+
+    @app.task(steps=True)
+    def in_thread() -> None:
+        meeting = threading.Barrier(2)
+        if is_first():
+            arguments = step.run, "feed", lambda: meeting.wait() + meeting.wait()
+            threading.Thread(target=contextvars.copy_context().run, args=arguments).start()
+            meeting.wait()
+        step.run("read", read)
+    """
+    project.write(source)
+    jobs = [send(sender, task) for task in ("unsaved", "retried", "saved", "late", "in_thread")]
+    project.start()
+    for job in jobs:
+        reach(sender, job, "done")
+
+
+def test_a_timeout_follows_the_clock_of_the_event_loop(project, sender):
+    source = """
+    asyncio.BaseEventLoop.time = lambda _: 10 * time.monotonic()  # its timers are early, as those of uvloop can be
+
+    @app.task(steps=True)
+    async def job() -> None:
+        try:
+            await step.options(retries=0, timeout=1).arun("slow", asyncio.sleep, 3600)
+        except step.Failed as failed:
+            note(type(failed).__name__)
+
+    @app.on_startup
+    async def keep_the_loop_awake():
+        def tick():
+            asyncio.get_running_loop().call_later(0.01, tick)
+        tick()
+    """
+    project.write(PRELUDE + source)
+    send(sender)
+    assert project.drain() == ["Timeout"]

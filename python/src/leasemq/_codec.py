@@ -49,7 +49,7 @@ class Codec:
         given = fields.read_iterators(arguments)
         checked = fields.check(given)
         body, received = fields.round_trip(given)
-        fields.compare(given, checked, received, body)
+        fields.compare(given, checked, received, body, [])
         return body
 
     def decode_arguments(self, body: bytes) -> dict[str, Any]:
@@ -59,21 +59,25 @@ class Codec:
                 arguments[name] = (item for item in arguments[name])
         return arguments
 
-    def encode_result(self, result: object) -> bytes:
-        """Refuses a result that would arrive garbled, or that fits its annotation but would change its meaning.
+    def encode_result(self, result: object, warn: Callable[[str, str], None] | None = None) -> bytes:
+        """Refuses a result that fits its annotation but would change its meaning.
 
         The work is done, so any other result is stored. Its waiter converts it, or gets an error from decode_result.
         Any and object promise no type, so the parts of a result that they annotate are not checked.
+        ``warn`` gets a problem and its details if the result is stored although a part of it is garbled or replaced.
         """
         fields = self._result
         given = fields.read_iterators({"result": result})
         in_base64: list[object] = []
         data = fields.write(fields.encode(given, in_base64.append))
+        warnings: list[str] = []
         if in_base64 or fields.can_change(data):
-            self._check_result(given, data)
+            self._check_result(given, data, warnings)
+        if warnings and warn:
+            warn("a value arrives changed", warnings[0])
         return data.removeprefix(b'{"result":').removesuffix(b"}")
 
-    def _check_result(self, given: dict[str, Any], data: bytes) -> None:
+    def _check_result(self, given: dict[str, Any], data: bytes, warnings: list[str]) -> None:
         fields = self._result
         checked = decoded = None
         with contextlib.suppress(Exception):  # the application's validators can raise anything
@@ -88,9 +92,9 @@ class Codec:
                 raise
             return
         if checked is None:
-            fields.refuse_garbled(given, received)
+            warnings += fields.find_garbled(given, received)
         else:
-            fields.compare(given, checked, received, data)
+            fields.compare(given, checked, received, data, warnings)
 
     def decode_result(self, data: bytes) -> Any:
         return self._result.decode(b'{"result":%b}' % data)["result"]
@@ -202,30 +206,41 @@ class _Fields:
         data = self.write(self.encode(values))
         return data, self.read_iterators(self.decode(data, Items))
 
-    def refuse_garbled(self, given: dict[str, Any], received: dict[str, Any]) -> None:
-        """Like compare, for values that do not fit their annotations, and that the receiver is meant to convert."""
+    def find_garbled(self, given: dict[str, Any], received: dict[str, Any]) -> Iterable[str]:
+        """Yields warnings for values that do not fit their annotations, and that the receiver is meant to convert."""
         for name, value in given.items():
             for change in find_changes(self._places[name], value, received.get(name)):
-                if change.error and change.is_garbled:
-                    raise change.error
+                if change.warning or change.is_garbled:
+                    yield change.warning or str(change.error)
 
-    def compare(self, given: dict[str, Any], checked: dict[str, Any], received: dict[str, Any], data: bytes) -> None:
-        """Raises TypeError or ValueError if a value has changed on its way. ``checked`` is what check has returned."""
+    def compare(
+        self, given: dict[str, Any], checked: dict[str, Any], received: dict[str, Any], data: bytes, warnings: list[str]
+    ) -> None:
+        """Raises TypeError or ValueError if a value has changed on its way, or only adds to ``warnings``.
+
+        ``checked`` is what check has returned.
+        """
         for name, value in given.items():
-            error = self._refusal(name, checked[name], received, data) if name in checked else None
+            error = self._refusal(name, checked[name], received, data, warnings) if name in checked else None
             # A serializer can undo a validator, as in Base64Bytes, so the value may arrive as it was given.
-            if error and (not self._may_arrive_as_given or self._refusal(name, value, received, data)):
+            if error and (not self._may_arrive_as_given or self._refusal(name, value, received, data, warnings)):
                 raise error
             # The first validation, here or at the receiver, can choose the wrong member of a union too.
             for change in find_changes(self._places[name], value, checked.get(name, received.get(name))):
+                if change.warning:
+                    warnings.append(change.warning)
                 if change.error and not (name in checked and change.path.is_in_validator()):
                     raise change.error
 
-    def _refusal(self, name: str, sent: object, received: dict[str, Any], data: bytes) -> Exception | None:
+    def _refusal(
+        self, name: str, sent: object, received: dict[str, Any], data: bytes, warnings: list[str]
+    ) -> Exception | None:
         place = self._places[name]
         changes = list(find_changes(place, sent, received.get(name), exact=not self._is_result))
         if errors := [change.error for change in changes if change.error]:
             return errors[0]
+        warnings += [change.warning for change in changes if change.warning]
+        changes = [change for change in changes if not change.warning]
         # A serializer may lose precision on purpose. Its output then stays the same in a second pass.
         if not changes or self.encode({name: sent}) == self.encode({name: received.get(name)}):
             return None

@@ -57,6 +57,8 @@ class Change(NamedTuple):
     error: Exception | None = None
     may_be_normalized: bool = False
     is_garbled: bool = False
+    warning: str = ""
+    """Describes a change with which a result is still delivered."""
 
 
 def find_changes(path: Place, sent: Any, received: Any, exact: bool = False) -> Iterator[Change]:
@@ -78,7 +80,10 @@ def find_changes(path: Place, sent: Any, received: Any, exact: bool = False) -> 
     if isinstance(received, Items) and (isinstance(sent, Items | Set) or path.is_union()):
         exact = False
     is_garbled = path.in_result and _is_garbled(path, sent, received)
-    if error := _loss_of(path, sent, received):
+    if is_garbled and not _fits(path, sent):
+        kind = type(sent).__name__
+        yield Change(path, warning=f"{path}: the {kind} value does not fit its type, and {_describe_garbling(sent)}")
+    elif error := _loss_of(path, sent, received):
         yield Change(path, error, is_garbled=is_garbled)
     elif type(sent) is not type(received) and (
         is_garbled
@@ -108,7 +113,9 @@ def find_generated(path: Place, first: object, second: object) -> set[str]:
         for change in find_changes(path, first, second)
         if path.in_result or change.path.is_in_iterable()
         # Otherwise a default_factory has replaced a field that cannot be read back.
-        if change.may_be_normalized or any(hasattr(owner, "__post_init__") for owner in change.path.owners())
+        if change.may_be_normalized
+        or change.warning
+        or any(hasattr(owner, "__post_init__") for owner in change.path.owners())
     }
 
 
@@ -121,12 +128,23 @@ def _compare_fields(path: Place, sent: Any, received: Any, exact: bool) -> Itera
     for name in () if path.is_within(record) else old:
         if name in new and not _is_plain_and_equal(old[name], new[name]):
             field = path.attribute(record, name)
+            if path.in_result and _is_made_by_factory(record, name):
+                if not field.is_untyped() and (old[name] != new[name]) is True:
+                    yield Change(field, warning=f"{field} gets a new value whenever it is read; remove init=False")
+                continue
             for change in find_changes(field, old[name], new[name], exact):
+                if change.is_garbled and isinstance(sent, dict):  # it does not fit, but is meant to be converted
+                    change = Change(change.path, warning=str(change.error))
                 yield change._replace(may_be_normalized=False) if _may_be_unread(path, record, name) else change
             # Another type is usually harmless, but not if a default, such as None, has replaced the value.
             has_other_type = type(sent) is type(received) and type(old[name]) is not type(new[name])
             if has_other_type and _may_be_unread(path, record, name) and not field.is_untyped():
                 yield Change(field)
+
+
+def _is_made_by_factory(record: object, name: str) -> bool:
+    field = getattr(record, "__dataclass_fields__", {}).get(name)
+    return field is not None and not field.init and field.default_factory is not dataclasses.MISSING
 
 
 def _may_be_unread(path: Place, record: Any, name: str) -> bool:
@@ -204,7 +222,7 @@ def _is_garbled(path: Place, sent: object, received: object) -> bool:
     """Reports whether a secret arrives as asterisks, bytes arrive as base64, or a str is read as base64."""
     if isinstance(sent, _SECRETS):
         content = received.get_secret_value() if isinstance(received, _SECRETS) else received
-        return content == (MASK if isinstance(content, bytes) else MASK.decode())
+        return content == MASK if isinstance(content, bytes) else str(content) == MASK.decode()
     if isinstance(sent, bytes | bytearray) and isinstance(received, str | bytes):
         text = received.encode(errors="replace") if isinstance(received, str) else received
         return sent != text in (base64.b64encode(sent), base64.urlsafe_b64encode(sent)) and not path.has_serializer()
@@ -212,6 +230,17 @@ def _is_garbled(path: Place, sent: object, received: object) -> bool:
         # A validator or a model decodes a str only if the application has asked for that.
         return not (path.is_in_validator() or any(isinstance(owner, pydantic.BaseModel) for owner in path.owners()))
     return False
+
+
+def _fits(path: Place, sent: object) -> bool:
+    """Reports whether the annotation allows the type of a garbled value. Dataclasses do not check their fields."""
+    return path.has_secret() if isinstance(sent, _SECRETS) else path.has_type_of(sent)
+
+
+def _describe_garbling(sent: object) -> str:
+    if isinstance(sent, _SECRETS):
+        return "arrives as asterisks"
+    return "is read as base64; encode it" if isinstance(sent, str) else "arrives as base64 text; decode it"
 
 
 def _is_rewritten(path: Place, sent: object, received: object) -> bool:

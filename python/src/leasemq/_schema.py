@@ -110,6 +110,11 @@ class Place:
         fields = [fields_of(s).get(name, {}) for s in self._schemas() if s["type"] == "dataclass-args"]
         return any(field.get("validation_alias") != field.get("serialization_alias") for field in fields)
 
+    def has_secret(self) -> bool:
+        """Reports whether the annotation names one of pydantic's secrets here, which only their serializer shows."""
+        serializers = (layer.get("serialization", {}).get("function") for layer in self._layers())
+        return any("secret" in getattr(serializer, "__name__", "") for serializer in serializers)
+
     def has_serializer(self) -> bool:
         return any("serialization" in layer for layer in self._layers())
 

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import itertools
+import math
 import queue
 import threading
 import uuid
@@ -96,7 +98,13 @@ class Steps:
         self.retries = retries  # the task's step_retries
         self.has_recovery = "step_recovery" in channel.features
         self.broker_has_recovery: bool = line.get("step_recovery", False)
+        self.has_branches = "step_branches" in channel.features
+        self._failures: int = line.get("failures", 0)  # those since the job's last new step
+        self._is_at_group_limit: bool = line.get("at_group_limit", False)
         self.rewinds = 0
+        self.root: asyncio.Task[Any] | None = None  # runs the job's own function
+        self.has_saved_failure = False  # an earlier attempt has stored the failure of a function
+        self.order: list[str] = []  # of the stored steps that are not open
         self.busy = BusySteps()
         self.branches: dict[asyncio.AbstractEventLoop, Any] = {}  # of _worker.branches, which is a later layer
         self.unreached: set[str] = set()  # the stored steps to replay before a parallel branch starts a new one
@@ -104,13 +112,15 @@ class Steps:
         self._unaware: set[str] = set()  # the delayed steps that the job's code has called before it saw a failure
         self._timed: set[str] = set()  # the functions whose time leasemq work keeps
         self.failed_tries: dict[str, BaseException] = {}  # the errors of the steps that may have a retry left
-        self._failed: set[str] = set()  # the steps whose failure the job's code has seen
+        self._moments = itertools.count()  # orders the beginnings of steps and their failures
+        self._first_saved_began = math.inf  # the earliest beginning of a step that this attempt has saved
+        self._failed: dict[str, int] = {}  # the steps whose failure the job's code has seen, and at which moment
         self._unhandled: set[str] = set()  # those of them that no step has followed
         # The exceptions of plain run steps, each with its step and with whether that was the last try.
         self._unsaved_errors: deque[tuple[BaseException, str, bool]] = deque(maxlen=_MAX_KEPT_ERRORS)
         self._job: _Job | None = job  # None once the job has its outcome
         self._next_is_new: bool = line.get("next_is_new", False)
-        self._names: dict[str, object] = {}
+        self._names: dict[str, int] = {}  # the moment at which each step began
         self._abandoned: set[str] = set()  # such a step may be saved, if its replay was cancelled
         self._waiting: dict[str, bool] = {}  # the steps that may suspend the job, and whether they await children
         self._unannounced: set[str] = set()  # the running steps whose begin line was omitted
@@ -129,23 +139,49 @@ class Steps:
         entry = self._saved.get(name) if self._saved else None
         return entry if entry and entry["kind"] == kind else None
 
-    def list_saved(self) -> Future[None] | None:
+    def list_saved(self, ordered: bool = False) -> Future[None] | None:
         """Asks for the stored steps, once. Returns None if the job has none."""
         with self._writing:
             if not self._has_listed:
                 self._has_listed, self._listing = True, Future()
-                self._write("list_saved", {}, partial(self._keep_list, self._listing), [])
+                self._write("list_saved", {"ordered": ordered}, partial(self._keep_list, self._listing), [])
         return self._listing
 
     def _keep_list(self, listing: Future[None], reply: Line) -> None:
         self._unlisted, self.unreached = set(reply.get("unlisted", ())), set(reply.get("replay_first", ()))
         self.unreached.difference_update(self._names.copy())
+        self.order, self.has_saved_failure = reply.get("order", []), reply.get("has_saved_failure", False)
         self._saved = reply.get("steps", {})
         listing.set_result(None)
 
     def is_stored(self, name: str) -> bool:
         """Needs the answer to list_saved."""
         return name in self._unlisted or name in (self._saved or ())
+
+    def has_begun(self, name: str) -> bool:
+        return name in self._names or name in self._abandoned
+
+    def is_last_try(self, retries: int) -> bool:
+        """Reports whether a step with its own retries has none left."""
+        return self._failures >= retries or self._is_at_group_limit
+
+    def note_saved(self, name: str) -> None:
+        with self._writing:
+            self._first_saved_began = min(self._first_saved_began, self._names[name])
+
+    def has_advanced_beside(self, failed: str) -> bool:
+        """Reports whether a step was saved that is no reaction to a failure. Only that gives it new retries."""
+        return self._first_saved_began < self._failed.get(failed, math.inf)
+
+    def report_wait(self, seconds: float, on_stall: Callable[[], object]) -> None:
+        """See ReportWait. ``leasemq work`` knows the job's progress and the group's rules."""
+
+        def on_reply(reply: Line) -> None:
+            if "stalled" in reply:
+                on_stall()
+
+        if self.has_branches and self._job is not None:
+            self._write("waiting", {"duration_ms": seconds * 1000}, on_reply, [])
 
     def is_new(self, name: str) -> bool:
         """Reports whether the step that begins is known to be unsaved, and to need nothing done before it."""
@@ -162,7 +198,7 @@ class Steps:
         return is_new
 
     def release(self) -> None:
-        self._job = None
+        self._job = self.root = None
         self.branches.clear()
         self.failed_tries.clear()
         self._unsaved_errors.clear()
@@ -170,7 +206,7 @@ class Steps:
     def override(self, error: BaseException | None) -> BaseException | None:
         """Returns what decides the outcome, given what the function or its hooks have raised."""
         if error and not self._stop and self._job and (origin := self._find_origin(error, set())):
-            self._job.is_last_attempt |= origin[1]  # the steps that were saved since do not give it new retries
+            self._job.is_last_attempt |= origin[1] and not self.has_advanced_beside(origin[0])
         if not self._stop or type(error) is self._stop[0]:
             return error
         return self._stop[0](self._stop[1])
@@ -217,7 +253,7 @@ class Steps:
             check_step_name(name)
         except (TypeError, ValueError) as error:
             raise self.reject(str(error)) from None
-        if self._names.setdefault(name, claim := object()) is not claim:
+        if self._names.setdefault(name, moment := next(self._moments)) != moment:
             raise self.reject(
                 f"the step name {name!r} is used twice: give each step its own name, and number them in a loop"
             )
@@ -234,7 +270,7 @@ class Steps:
 
     def note_failure(self, name: str) -> None:
         """Is called just before the job's code learns that a step has failed or timed out."""
-        self._failed.add(name)
+        self._failed[name] = next(self._moments)
         self._unhandled.add(name)
 
     def is_unhandled(self, name: str) -> bool:
@@ -358,6 +394,7 @@ class Steps:
     def _receive(self, deliver: OnReply, reply: Line) -> None:
         self.rewinds = max(self.rewinds, reply.get("rewinds", 0))
         self._next_is_new = reply.get("next_is_new", False)
+        self._failures, self._is_at_group_limit = reply.get("failures", 0), reply.get("at_group_limit", False)
         if job := self._job:
             job.is_last_attempt = reply.get("last_attempt", False)
         if "stopped" in reply and not self._stop:

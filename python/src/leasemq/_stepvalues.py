@@ -84,9 +84,9 @@ def decode_saved(codec: Codec | UntypedCodec, data: bytes, steps: Steps, name: s
     return value
 
 
-def encode(codec: Codec | UntypedCodec, value: object) -> bytes:
+def encode(codec: Codec | UntypedCodec, value: object, warn: Callable[[str, str], None] | None = None) -> bytes:
     """Raises TypeError or ValueError."""
-    data = codec.encode_result(value)
+    data = codec.encode_result(value, warn)
     if len(data) > MAX_VALUE_BYTES:
         raise ValueError(
             f"it has {len(data)} bytes, but the limit is {MAX_VALUE_BYTES}: store it elsewhere and use its name"

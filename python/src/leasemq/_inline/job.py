@@ -28,7 +28,7 @@ _PROFILE_FAILURES = {"jobs": 25, "events": 16}
 class InlineJob:
     """One message in one group. ``subscription`` is None if the apps under test do not consume its topic."""
 
-    features: Collection[str] = ("output", "fail_delay", "steps", "step_recovery")
+    features: Collection[str] = ("output", "fail_delay", "steps", "step_recovery", "step_branches")
 
     def __init__(
         self, id: str, topic: str, message: Message, subscription: Subscription | None, family: Family
@@ -93,7 +93,10 @@ class InlineJob:
         assert self.subscription
         if retries is None and self.steps.pause != "retrying":
             retries = self.subscription.retries.get(self.message.tag)
-        return self.failures + 1 == self._max_failures() or (retries is not None and self.failures >= retries)
+        return self.is_at_group_limit() or (retries is not None and self.failures >= retries)
+
+    def is_at_group_limit(self) -> bool:
+        return self.failures + 1 == self._max_failures()
 
     def as_child(self) -> Line:
         """Returns the entry of this job, which has ended, in the reply to its parent's gather."""
@@ -118,6 +121,7 @@ class InlineJob:
             "attempt": self.attempts - self._suspensions,
             "failures": self.failures,
             "last_attempt": self.is_last_attempt(),
+            "at_group_limit": self.is_at_group_limit(),
             "step_recovery": True,
             "properties": {**(self.message.properties or {})},
         }

@@ -19,6 +19,7 @@ from .._worker.call import Attempt
 from .runs import Runs
 
 _MAX_STEPS = 10_000
+_WARN_OF_WAIT_AFTER_MS = 60_000
 _KINDS = {"begin": "run", "sleep": "sleep", "wait": "wait", "send": "send", "gather": "gather"}
 _SUSPENDED: Line = {"stopped": "suspended", "error": "the job is suspended"}
 _RETRYING: Line = {"stopped": "retrying", "error": "a step has failed, and will be retried"}
@@ -42,6 +43,7 @@ class Member(Protocol):
     def resume(self) -> None: ...
     def warn_once(self, task: str, problem: str, details: str) -> None: ...
     def is_last_attempt(self, retries: int | None = None) -> bool: ...
+    def is_at_group_limit(self) -> bool: ...
 
 
 class Family(Protocol):
@@ -65,6 +67,7 @@ class _Step:
     final: dict[str, Line] = field(default_factory=dict)  # the children that have timed out, or whose failure is final
     signal: str = ""
     keep_open: bool = False
+    handled_after: int | None = None  # the number of the job's steps when it first handled the failure of this one
 
 
 class InlineSteps:
@@ -162,7 +165,9 @@ class InlineSteps:
                 self._job.failures = 0
                 return {"type": "postpone", "delay_ms": 0}
             self._pause = _RETRYING
-        self._job.failures = self.runs.unsaved.get(self.runs.escaped, self._job.failures)
+        steps = self._job.attempt.steps if self._job.attempt else None
+        if steps and not steps.has_advanced_beside(self.runs.escaped):
+            self._job.failures = self.runs.unsaved.get(self.runs.escaped, self._job.failures)
         return outcome | {"ignore_retries": True} if self.pause == "retrying" else outcome
 
     def follow_state(self) -> None:
@@ -179,7 +184,8 @@ class InlineSteps:
     def request(self, line: Line, on_reply: Callable[[Line], None] | None, parts: list[bytes]) -> None:
         def answer(reply: Line) -> None:
             if on_reply:
-                on_reply(reply | {"last_attempt": self._job.is_last_attempt()})
+                tries = {"failures": self._job.failures, "at_group_limit": self._job.is_at_group_limit()}
+                on_reply(reply | tries | {"last_attempt": self._job.is_last_attempt()})
 
         with self._family.lock:
             reply = self._serve(line, [child for part in parts for child in json.loads(part)])
@@ -203,13 +209,18 @@ class InlineSteps:
             return {}
         if op == "fail":
             return self._fail(line)
+        if op == "waiting":
+            if line["duration_ms"] >= _WARN_OF_WAIT_AFTER_MS:
+                problem = "a failure has waited for parallel steps for a minute"
+                self._job.warn_once(self._job.message.tag or self._job.group, problem, ", ".join(self.runs.running))
+            return {}
         if op == "escape":
             self.runs.escaped = name
         is_stopped = self.stop and not (self.pause == "suspended" and op in ("list_sent", "gather"))
         if op in ("abandon", "escape", "misfit") or is_stopped:
             return self.stop
         if op == "list_saved":  # values would only save round trips
-            return {"unlisted": list(self._saved), "replay_first": self._replay_first()}
+            return self._outline()
         if op == "proceed":
             for failed in line["failed"]:
                 self._handle_failure(failed, name)
@@ -240,14 +251,23 @@ class InlineSteps:
                     step.due_ms = self._family.now_ms
         return self._await(name, step, children)
 
-    def _replay_first(self) -> list[str]:
-        names, follows_failure = [], False
-        for name, step in self._saved.items():
+    def _outline(self) -> Line:
+        replay_first, follows_failure = [], False
+        places: dict[str, float] = {}
+        for i, (name, step) in enumerate(self._saved.items()):
             is_overdue = step.kind != "sleep" and self._is_due(step) and not self._is_complete(step)
-            follows_failure |= is_overdue or self._rows_of(name, step)[0].state in ("failed", "timed_out")
-            if (follows_failure or step.kind == "wait") and (self._is_due(step) or self._is_complete(step)):
-                names.append(name)
-        return names
+            has_failed = is_overdue or self._rows_of(name, step)[0].state in ("failed", "timed_out")
+            follows_failure |= has_failed
+            if self._is_due(step) or self._is_complete(step):
+                places[name] = (step.handled_after or math.inf) if has_failed else i + 0.5
+                if follows_failure and (step.kind != "wait" or has_failed):
+                    replay_first.append(name)
+        return {
+            "unlisted": list(self._saved),
+            "replay_first": replay_first,
+            "order": sorted(places, key=places.__getitem__),
+            "has_saved_failure": any("failed" in step.reply for step in self._saved.values()),
+        }
 
     def _fail(self, line: Line) -> Line:
         name = line["name"]
@@ -304,6 +324,8 @@ class InlineSteps:
 
     def _handle_failure(self, name: str, follower: str) -> None:
         self.runs.followers.setdefault(name, follower)
+        if failed := self._saved.get(name):
+            failed.handled_after = failed.handled_after or len(self._saved)
         if name in self.runs.unstored:
             self.runs.unstored.remove(name)
             self._job.failures = 0

@@ -1,7 +1,7 @@
 """Orders the steps of a job's asyncio tasks around a failure, as internal/steps/attempt/branches.go does in Go.
 
-A failure reaches the job's code only when the other branches are between steps, and they start no new step until the
-code has reacted. A cancellation therefore cuts no function short. The same holds in a replay, where a branch could
+A saved failure reaches the job's code only when the other branches are between steps, and they start no new step until
+the code has reacted. A cancellation therefore cuts no function short. The same holds in a replay, where a branch could
 otherwise overtake the failure, and run a step after its compensation.
 """
 
@@ -12,6 +12,7 @@ import sys
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
+from .._busysteps import StallWatch
 from .._children import Failed
 from .._job import running_job
 from .._steps import Steps
@@ -23,7 +24,7 @@ _T = TypeVar("_T")
 _TURNS = 16  # of the event loop, in which a branch gets from one step to the next, also through nested tasks
 _REACTION_SECONDS = 0.1
 _REPLAY_PATIENCE_SECONDS = 3  # for stored steps, which a deployment may have removed from the code
-_SIBLING_PATIENCE_SECONDS = 60  # after a failure that is not saved, because a sibling may run until it is cancelled
+_REPLAY_POLL_SECONDS = 0.005  # a thread can reach a stored step too
 
 
 def in_branch(name: str, step: Callable[[], Awaitable[_T]]) -> Awaitable[_T]:
@@ -45,20 +46,25 @@ class Branches:
         self._steps, self._loop = steps, loop
         self._tree = TaskTree(self._abandon)
         # None if the job has no stored steps
-        self._listed = asyncio.wrap_future(listing) if (listing := steps.list_saved()) else None
+        self._listed = asyncio.wrap_future(listing) if (listing := steps.list_saved(ordered=True)) else None
         self._busy: set[object] = set()  # the steps in progress
         self._failed: dict[str, asyncio.Future[None]] = {}  # the steps whose failure waits for those
         self._replaying: set[str] = set()  # the steps in progress that were in Steps.unreached
         self._starting: list[asyncio.Future[None]] = []  # the new steps that wait for the code's reaction
         self._abandoned: list[asyncio.Future[Any]] = []  # the branches to cancel when no step is in progress
+        self._num_passed = 0  # the first steps of Steps.order, for which no failure has to wait anymore
+        self._num_early_failures = 0  # they wait for such steps
         self._is_reacting = False
         # Other jobs may rely on asyncio's rule that a gather cancels nothing.
         self._saves_failures = steps.retries is not None
+        self._stall_watch: StallWatch | None = None
         self._next: asyncio.Handle | None = None  # what happens unless another step is called
 
     async def run(self, name: str, step: Callable[[], Awaitable[_T]]) -> _T:
         steps, key = self._steps, object()
         is_compensation = steps.comes_from_failure(sys.exc_info()[1])
+        is_cleanup = is_compensation or isinstance(sys.exc_info()[1], asyncio.CancelledError)
+        self._tree.note_step()
         if self._is_reacting and not self._busy:
             self._tree.report_errors()
         self._begin(key)
@@ -73,13 +79,15 @@ class Branches:
                 with steps.delaying(name):
                     await may_start
                 self._begin(key)
+            if not is_cleanup and self._tree.is_in_spared_branch():
+                raise asyncio.CancelledError
             try:
                 value = await step()
-            except Exception as error:
-                self._saves_failures |= isinstance(error, Failed) and bool(error.error_type)
-                await self._delay_failure(name, key, is_saved=isinstance(error, Failed))
+            except Failed as error:
+                self._saves_failures |= bool(error.error_type)
+                await self._delay_failure(name, key)
                 raise
-            await self._delay_failure(name, key, is_saved=True)  # some steps return their failure
+            await self._delay_failure(name, key)  # some steps return their failure
             return value
         finally:
             self._replaying.discard(name)
@@ -89,34 +97,62 @@ class Branches:
 
     def _may_cancel(self) -> bool:
         """Reports whether the code may be about to cancel branches because of a failure."""
-        return bool(self._failed or self._is_reacting or self._replaying or self._steps.unreached)
+        has_failure = self._failed or self._num_early_failures
+        return bool(has_failure or self._is_reacting or self._replaying or self._steps.unreached)
 
     def _must_wait(self, name: str) -> bool:
         if not self._may_cancel() or self._steps.is_stored(name):
             return False
-        return self._is_reacting or self._has_other_steps() or self._tree.explore()
+        if self._is_reacting or self._has_other_steps() or self._tree.explore():
+            return True
+        return self._may_compensate() and asyncio.current_task() is not self._steps.root
+
+    def _may_compensate(self) -> bool:
+        return self._saves_failures or self._steps.has_saved_failure
 
     def _has_other_steps(self) -> bool:
-        return len(self._busy) > 1 or bool(self._failed or self._starting)
+        return len(self._busy) > 1 or bool(self._failed or self._starting or self._num_early_failures)
 
-    async def _delay_failure(self, name: str, key: object, is_saved: bool) -> None:
+    async def _delay_failure(self, name: str, key: object) -> None:
         """If the step has failed, waits until the other branches are between steps."""
-        if not self._steps.is_unhandled(name) or not (self._has_other_steps() or self._tree.is_in_subtask()):
+        if not self._steps.is_unhandled(name):
             return
-        is_parallel = self._tree.explore() or self._has_other_steps()
-        if not (is_parallel if is_saved else self._tree.has_task_group):
+        order = self._steps.order if self._may_compensate() else []
+        num_earlier = order.index(name) if name in order else len(order)
+        is_early = not self._has_passed(num_earlier) and self._tree.has_other_tasks()
+        is_parallel = is_early or self._has_other_steps()
+        if is_parallel or self._tree.is_in_subtask():
+            is_parallel |= self._tree.explore()
+        if not is_parallel:
             return
-        self._failed[name] = may_raise = self._loop.create_future()
+        with self._steps.hiding_failure(name):
+            if is_early:
+                await self._await_earlier_steps(num_earlier, key)
+            self._failed[name] = may_raise = self._loop.create_future()
+            self._end(key)
+            await may_raise
+        self._steps.check()
+
+    def _has_passed(self, count: int) -> bool:
+        while self._num_passed < count and self._steps.has_begun(self._steps.order[self._num_passed]):
+            self._num_passed += 1
+        return self._num_passed >= count
+
+    async def _await_earlier_steps(self, count: int, key: object) -> None:
+        """Waits for the replay of what was stored before a failure, so that the code knows what it has to undo."""
+        self._num_early_failures += 1
         self._end(key)
-        limit = None if is_saved else self._loop.call_later(_SIBLING_PATIENCE_SECONDS, self._ignore_busy_steps)
         try:
-            with self._steps.hiding_failure(name):
-                await may_raise
+            num_passed, passed_at = self._num_passed, self._loop.time()
+            while not self._has_passed(count) and not self._steps.is_stopped:
+                if self._num_passed > num_passed:
+                    num_passed, passed_at = self._num_passed, self._loop.time()
+                elif self._loop.time() - passed_at >= _REPLAY_PATIENCE_SECONDS:
+                    self._num_passed = count
+                await asyncio.sleep(_REPLAY_POLL_SECONDS)
         finally:
-            if limit:
-                limit.cancel()
-        if is_saved:
-            self._steps.check()
+            self._num_early_failures -= 1
+            self._begin(key)
 
     def _abandon(self, error: BaseException, branches: list[asyncio.Future[Any]]) -> None:
         """Makes a gather that has raised Failed cancel its branches, which would go on beside the compensation."""
@@ -128,6 +164,7 @@ class Branches:
 
     def _begin(self, key: object) -> None:
         self._busy.add(key)
+        self._watch_for_stall()
         self._cancel_next()
 
     def _cancel_next(self) -> None:
@@ -141,9 +178,22 @@ class Branches:
 
     def _watch_for_rest(self) -> None:
         while self._abandoned and not self._busy:
-            self._abandoned.pop().cancel()
+            self._tree.cancel(self._abandoned.pop())
+        self._watch_for_stall()
         if not self._busy and not self._next and (self._failed or self._starting or self._is_reacting):
             self._after_turns(self._on_rest)
+
+    def _watch_for_stall(self) -> None:
+        is_waiting = self._busy and (self._failed or self._starting or self._abandoned)
+        if is_waiting and not self._stall_watch:
+            self._stall_watch = StallWatch(self._report_wait, self._ignore_busy_steps)
+        elif not is_waiting and self._stall_watch:
+            self._stall_watch.close()
+            self._stall_watch = None
+
+    def _report_wait(self, seconds: float, on_stall: Callable[[], object]) -> None:
+        if not all(waiter.done() for waiter in (*self._failed.values(), *self._starting, *self._abandoned)):
+            self._steps.report_wait(seconds, on_stall)
 
     def _ignore_busy_steps(self) -> None:
         self._busy.clear()
@@ -161,6 +211,8 @@ class Branches:
             are_all_waiting = self._tree.count_open_branches() == len(self._failed) + len(self._starting)
             delay = _REACTION_SECONDS if self._listed and not are_all_waiting else 0
             self._next = self._loop.call_later(delay, self._after_turns, self._raise_failures)
+        elif self._num_early_failures:
+            self._next = None
         elif self._steps.unreached and not self._steps.is_stopped:
             self._next = self._loop.call_later(_REPLAY_PATIENCE_SECONDS, self._after_turns, self._start_steps)
         else:

@@ -161,10 +161,14 @@ class Attempt(Link):
     def _result_field(self, result: object) -> bytes:
         """Returns the end of an outcome's JSON. The work is done, so a bad result must not fail the attempt."""
         try:
-            data = check_result_size(self.task.encode_result(result) if self.task else to_bytes("the result", result))
+            data = self.task.encode_result(result, self._warn) if self.task else to_bytes("the result", result)
+            check_result_size(data)
         except Exception as error:
             return b',"result_error":%b' % json.dumps(_shorten(error) or type(error).__name__).encode()
         return b',"result_base64":"%b"' % base64.b64encode(data)
+
+    def _warn(self, problem: str, details: str) -> None:
+        self._channel.warn_once(self.job.tag, problem, details)
 
     def _outcome(self, error: BaseException | None) -> dict[str, object]:
         if isinstance(error, Postpone):
@@ -333,7 +337,7 @@ class Call:
         else:
             ending = wait(self, result) if result is not None and inspect.isawaitable(result) else Ending(result)
         if (steps := self.attempts[0].steps) and steps.will_run_again(ending.error):
-            steps.busy.drain()
+            steps.busy.drain(steps.report_wait)
         return self._pass_to_hooks(ending)
 
     async def arun(self, hooks: Sequence[AroundHook], started: Awaitable[object] | None) -> Ending:
@@ -353,6 +357,8 @@ class Call:
                 with context:
                     return await self._await_within(hooks[1:], started)
             return None  # the hook has suppressed an exception
+        if steps := self.attempts[0].steps:
+            steps.root = asyncio.current_task()
         try:
             result = started or self._function(self._argument)
             assert inspect.isawaitable(result)
@@ -363,8 +369,8 @@ class Call:
             ending = Ending(result)
         except BaseException as error:
             ending = Ending(error=choose(error))
-        if (steps := self.attempts[0].steps) and steps.will_run_again(ending.error):
-            await steps.busy.adrain(self.interrupted)
+        if steps and steps.will_run_again(ending.error):
+            await steps.busy.adrain(steps.report_wait, self.interrupted)
         return self._pass_to_hooks(ending)
 
     def _pass_to_hooks(self, ending: Ending) -> object:

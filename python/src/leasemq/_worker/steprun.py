@@ -8,12 +8,13 @@ import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from contextvars import ContextVar
+from functools import partial
 from typing import Any, NamedTuple, NoReturn
 
 from .. import _children, _stepvalues
 from .._children import Failed, Timeout
 from .._errors import Duplicate, Error, Postpone, Reject, Retry
-from .._job import Job, Link, _in_event_loop, running_job
+from .._job import Job, Link, _in_event_loop, running_job, step_retries
 from .._steps import TIMEOUT_TYPE, Exchange, Line, Mistake, Steps, acomplete, complete, timeout_fields
 from . import djangohooks, process
 from .call import Attempt, _shorten
@@ -100,12 +101,8 @@ class Run:
         is_async = inspect.iscoroutinefunction(self._function)
         timeout_ms = self._timeout_ms if is_async else 0
 
-        def in_thread() -> object:
-            with self._busy(None):  # it goes on if its task is cancelled
-                return self._function(*args, **kwargs)
-
         async def in_task() -> object:
-            value = self._function(*args, **kwargs) if is_async else await djangohooks.to_thread(in_thread)
+            value = self._function(*args, **kwargs) if is_async else await self._call_in_thread(args, kwargs)
             while inspect.isawaitable(value):
                 value = await value
             return value
@@ -113,20 +110,44 @@ class Run:
         with self._busy(asyncio.current_task()):
             if (value := await acomplete(self._begin(0 if is_async else self._timeout_ms))) is not _UNSAVED:
                 return value
+            clock = asyncio.get_running_loop().time  # the timers of uvloop can be early by any other clock
+            began = clock()
             try:
                 with self:
                     value = await (asyncio.wait_for(in_task(), timeout_ms / 1000) if timeout_ms else in_task())
             except BaseException as error:
-                await acomplete(self._fail(error, timed_out=0 < timeout_ms <= self._ran_ms))
+                ran_ms = max(self._ran_ms, round((clock() - began) * 1000))
+                await acomplete(self._fail(error, timed_out=0 < timeout_ms <= ran_ms))
                 raise
             return await acomplete(self._save(value))
 
+    async def _call_in_thread(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> object:
+        """The thread goes on if its task is cancelled. The attempt waits for it, unless the job's code did that."""
+        end = self._steps.busy.begin(None) if self._steps else lambda: None
+        has_started = False
+
+        def call() -> object:
+            nonlocal has_started
+            has_started = True
+            try:
+                return self._function(*args, **kwargs)
+            finally:
+                end()
+
+        try:
+            return await djangohooks.to_thread(call)
+        finally:
+            if not (has_started and self._job and self._job._link.cause):
+                end()
+
     def __enter__(self) -> None:
+        self._retries_token = step_retries.set((self._job, self._tries.retries if self._tries else None))
         self._token, self._started = running_step.set((self._job, self._name)), time.monotonic()
 
     def __exit__(self, raised: type[BaseException] | None, *_: object) -> None:
         self._ran_ms = int((time.monotonic() - self._started) * 1000)
         running_step.reset(self._token)
+        step_retries.reset(self._retries_token)
         if not raised and self._tries and self._job and self._job._link.noticed:  # the function has given up
             self._job._raise_if_cancelled()
 
@@ -197,13 +218,17 @@ class Run:
         if not (steps := self._steps):
             return value
         try:
-            data = _stepvalues.encode(self._codec, value)
+            data = _stepvalues.encode(self._codec, value, partial(self._warn, steps))
             decoded = self._codec.decode_result(data)
         except Exception as error:  # the application's validators can raise anything
             steps.abandon(self._name)
             raise self._mistake(f"the function has run, but its value cannot be saved: {error}") from None
+        steps.note_saved(self._name)
         reply = yield from steps.request("save", name=self._name, data=data.decode(), duration_ms=self._ran_ms)
         return self._decode_saved(steps, reply) if "saved" in reply or "failed" in reply else decoded
+
+    def _warn(self, steps: Steps, problem: str, details: str) -> None:
+        steps.warn(problem, f"step {self._name!r}: {details}")
 
     def _decode_saved(self, steps: Steps, reply: Line) -> Any:
         if "failed" in reply:

@@ -23,7 +23,42 @@ class TaskTree:
         self._on_error = WeakMethod(on_error)  # a cycle would keep the job's saved values in memory
         self._branches: WeakSet[asyncio.Future[Any]] = WeakSet()
         self._gathers: WeakSet[asyncio.Future[Any]] = WeakSet()
-        self.has_task_group = False
+        self._with_steps: WeakSet[asyncio.Future[Any]] = WeakSet()
+        self._spared: WeakSet[asyncio.Future[Any]] = WeakSet()
+
+    def note_step(self) -> None:
+        if task := asyncio.current_task():
+            self._with_steps.add(task)
+
+    def cancel(self, branch: asyncio.Future[Any]) -> None:
+        """Spares a branch that is or awaits a task which other jobs may share; see is_in_spared_branch."""
+        if self._is_private(branch):
+            branch.cancel()
+        elif not branch.done():
+            self._spared.add(branch)
+
+    def _is_private(self, future: Any) -> bool:
+        if hasattr(future, "_children"):
+            return all(child.done() or self._is_private(child) for child in future._children)
+        is_made_by_gather = not getattr(future, "_log_destroy_pending", True)
+        if not is_made_by_gather and future not in self._with_steps:
+            return False
+        awaited = getattr(future, "_fut_waiter", None)  # a cancellation is passed on to it
+        return not (isinstance(awaited, asyncio.Task) or hasattr(awaited, "_children")) or self._is_private(awaited)
+
+    def is_in_spared_branch(self) -> bool:
+        """Reports whether a branch that cancel has spared is the current task, or awaits it."""
+        futures: list[Any] = [asyncio.current_task()] if self._spared else []
+        for future in futures:
+            if future in self._spared:
+                return True
+            for callback in self._callbacks_of(future):
+                futures += [waiter for waiter in _futures_of(callback) if waiter not in futures]
+        return False
+
+    def has_other_tasks(self) -> bool:
+        """Reports whether another task of the job is waiting for something."""
+        return any(any(self._callbacks_of(getattr(task, "_fut_waiter", None))) for task in asyncio.all_tasks())
 
     def is_in_subtask(self) -> bool:
         return any(self._callbacks_of(asyncio.current_task()))
@@ -33,7 +68,6 @@ class TaskTree:
         if asyncio.current_task() in self._branches:  # an earlier call has seen everything that awaits it
             return True
         self._branches.clear()
-        self.has_task_group = False
         futures: list[asyncio.Future[Any]] = list(asyncio.all_tasks())
         seen_callbacks = set()
         while futures:
@@ -41,7 +75,6 @@ class TaskTree:
                 owner = getattr(callback, "__qualname__", "").partition(".")[0]
                 if owner in ("gather", "TaskGroup", "_wait"):
                     self._branches.add(future)
-                self.has_task_group |= owner == "TaskGroup"
                 if owner == "gather" and callback not in seen_callbacks:
                     seen_callbacks.add(callback)
                     futures += self._watch_gather(callback)
@@ -64,13 +97,12 @@ class TaskTree:
 
     def _watch_gather(self, callback: Any) -> Iterator[asyncio.Future[Any]]:
         """Yields the future of the gather that has added a callback to its branches."""
-        for cell in getattr(callback, "__closure__", None) or ():
-            with suppress(ValueError):  # the cell is empty
-                if asyncio.isfuture(gather := cell.cell_contents) and hasattr(gather, "_children"):
-                    if not gather.done() and gather not in self._gathers:
-                        self._gathers.add(gather)
-                        gather.add_done_callback(self._report)
-                    yield gather
+        for gather in _futures_of(callback):
+            if hasattr(gather, "_children"):
+                if not gather.done() and gather not in self._gathers:
+                    self._gathers.add(gather)
+                    gather.add_done_callback(self._report)
+                yield gather
 
     def _report(self, gather: Any) -> None:
         if gather not in self._gathers:
@@ -78,3 +110,13 @@ class TaskTree:
         self._gathers.remove(gather)
         if not gather.cancelled() and (error := gather.exception()) and (on_error := self._on_error()):
             on_error(error, gather._children)
+
+
+def _futures_of(callback: Any) -> list[asyncio.Future[Any]]:
+    """Returns what a callback wakes: a task, the parent of a TaskGroup, or the future of a gather, wait or wait_for."""
+    owner = getattr(callback, "__self__", None)
+    candidates = [owner, getattr(owner, "_parent_task", None), *getattr(callback, "args", ())]
+    for cell in getattr(callback, "__closure__", None) or ():
+        with suppress(ValueError):  # the cell is empty
+            candidates.append(cell.cell_contents)
+    return [candidate for candidate in candidates if asyncio.isfuture(candidate)]

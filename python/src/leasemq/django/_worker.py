@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 import os
 import socket
@@ -69,7 +70,7 @@ class _DjangoTask(Definition):
     def stores_none(self) -> bool:
         return False
 
-    def encode_result(self, result: object) -> bytes:
+    def encode_result(self, result: object, warn: object = None) -> bytes:
         assert isinstance(result, bytes)
         return result
 
@@ -107,11 +108,12 @@ class _DjangoTask(Definition):
         context = [TaskContext(task_result=result)] if result.task.takes_context else []
 
         async def call_and_drain(steps: Steps) -> object:
+            steps.root = asyncio.current_task()
             try:
                 return await result.task.acall(*context, *result.args, **result.kwargs)
             except BaseException as error:
                 if steps.will_run_again(error):
-                    await steps.busy.adrain(False)  # the end of the event loop would cancel them
+                    await steps.busy.adrain(steps.report_wait, False)  # the end of the event loop would cancel them
                 raise
 
         try:
