@@ -43,7 +43,8 @@ func (a *app) groupCommand() *cobra.Command {
 		a.groupChange("create", "created", "Create a group", (*client.Client).CreateGroup),
 		a.groupChange("update", "updated", "Change the given rules of a group and keep the others",
 			(*client.Client).UpdateGroup),
-		a.groupPause(), a.groupResume(), a.groupReset(), a.groupFilter(), a.groupKey(), a.groupKeys(), a.groupSuspended(), a.groupList(), a.groupShow(), a.groupOffsets(), a.groupAdvise(), a.groupDelete(),
+		a.groupPause(), a.groupResume(), a.groupReset(), a.groupFilter(), a.groupUnsubscribe(),
+		a.groupKey(), a.groupKeys(), a.groupSuspended(), a.groupList(), a.groupShow(), a.groupOffsets(), a.groupAdvise(), a.groupDelete(),
 	)
 	return c
 }

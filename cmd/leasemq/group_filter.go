@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/admin/unsubscribed"
 )
 
 // filterLine is the result of changing a group's tag filter.
@@ -42,6 +43,9 @@ func (a *app) groupFilter() *cobra.Command {
 A consumer keeps working if it asks for all tags of the filter, or for no tags. To change the filter
 without an outage, start the consumers with both the old and the new tags, change the filter, and
 then remove the old tags from the consumers.
+
+RocketMQ consumers need the opposite order, because the gateway refuses them unless they ask for
+exactly the filter's tags. Change the filter first, and then deploy them. New messages wait meanwhile.
 
 Leased jobs finish as usual. Other messages that do not match the new filter are skipped, including
 retrying ones. Messages that were skipped earlier stay skipped; use 'leasemq group reset' to deliver
@@ -250,7 +254,7 @@ func (a *app) showFilter(ctx context.Context, c *client.Client, group, topic str
 // findFilter returns the filter of a group on a topic, with the names of as many tags as can be found.
 func findFilter(ctx context.Context, c *client.Client, group, topic string) (*shownFilter, error) {
 	f := &shownFilter{Group: group, Topic: topic, Tags: []string{}, tried: map[string]bool{"": true}}
-	if err := f.try(ctx, c, nil); err != nil {
+	if err := f.try(ctx, c, []string{unsubscribed.Tag}); err != nil {
 		return nil, err
 	}
 	for _, search := range []func(context.Context, *client.Client) error{f.searchActions, f.searchMessages} {
@@ -331,6 +335,10 @@ func (f *shownFilter) searchQueue(ctx context.Context, c *client.Client, queue i
 func (f *shownFilter) text(w io.Writer) {
 	if f.All {
 		fmt.Fprintf(w, "%s gets every message of %s\n", f.Group, f.Topic)
+		return
+	}
+	if f.Unnamed == 0 && slices.Equal(f.Tags, []string{unsubscribed.Tag}) {
+		fmt.Fprintln(w, unsubscribedNote(f.Group, f.Topic))
 		return
 	}
 	var tags []string

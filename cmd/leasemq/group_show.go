@@ -74,6 +74,7 @@ type groupShown struct {
 	SessionsLeftOff uint32       `json:"sessions_left_off,omitempty"`
 	CursorsLeftOff  uint32       `json:"cursors_left_off,omitempty"`
 	HeldUpBy        []string     `json:"held_up_by,omitempty"`
+	Unsubscribed    []string     `json:"unsubscribed,omitempty"` // topics
 
 	holdups []summary.Holdup
 }
@@ -113,6 +114,9 @@ func (a *app) groupShow() *cobra.Command {
 				x := &backlog[i]
 				g.correctDead(x)
 				g.Topics = append(g.Topics, topicWork{Topic: x.Topic, Leased: x.Leased, Waiting: x.Waiting, openWork: workOf(x), KeptLog: x.KeptLog, KeptWhy: x.KeptWhy})
+			}
+			if g.Unsubscribed, err = unsubscribedTopics(ctx, c, backlog); err != nil {
+				return err
 			}
 			return a.print(g, func(w io.Writer) { g.text(w) })
 		}),
@@ -193,6 +197,7 @@ func (g *groupShown) text(w io.Writer) {
 		showTopics(w, g.Topics)
 		g.explainHoldups(w)
 		g.adviseOnKeys(w)
+		g.explainSubscriptions(w)
 	}
 	fmt.Fprintln(w, "\nTOPIC\tQUEUE\tNEXT\tEND\tLEASED\tREQUEUED\tDONE\tSKIPPED\tDROPPED\tDEAD")
 	for _, c := range g.Cursors {

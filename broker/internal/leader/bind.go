@@ -102,7 +102,7 @@ func (sb *subscriptions) bindGroup(b *binding, filter, starts []uint64) (protoco
 	}
 	if sub, bound := sb.State.Leases.Find(b.group, b.topic); bound {
 		if !slices.Equal(sb.State.Leases.Filter(sub.Slot), filter) {
-			return nil, errOtherFilter
+			return nil, sb.filterConflict(sub.Slot)
 		}
 		return &protocol.SubscribeAnswer{}, nil
 	}

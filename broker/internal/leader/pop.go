@@ -196,7 +196,7 @@ func (ps *pops) openPop(o *Request, s *heartbeat.Session) error {
 			return err
 		}
 	} else if !ps.subs.fitsFilter(s.Slot, &sub, filterHashes(r.FilterTags)) {
-		return errOtherFilter
+		return ps.subs.filterConflict(sub.Slot)
 	}
 	w.sub, w.subID, w.topic = sub.Slot, sub.ID, topicID
 	ps.sessions.announceKeyRules(w.sessSlot, w.group)

@@ -23,7 +23,8 @@ type subscriptions struct {
 	bySession []sessionSubs     // by session slot
 	ruleGates map[uint32]uint64 // by group id: log position after the newest change of its rules
 	paused    map[uint32]bool   // by group id
-	pauseEnds uint64            // delay clock at which the first pause ends
+	skipping  unsubscribedPass
+	pauseEnds uint64 // delay clock at which the first pause ends
 	// drainUntilMs is the lease clock until which no group gets messages, or 0. It is written under the lock.
 	drainUntilMs atomic.Int64
 }
@@ -166,7 +167,7 @@ func (sb *subscriptions) open(sessSlot, group, topicSlot uint32, filter, starts 
 		return sb.subscribe(group, topicSlot, filter, sb.fitStarts(starts, topicSlot))
 	}
 	if !sb.fitsFilter(sessSlot, &sub, filter) {
-		return sub, errOtherFilter
+		return sub, sb.filterConflict(sub.Slot)
 	}
 	return sub, nil
 }

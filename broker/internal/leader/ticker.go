@@ -143,6 +143,7 @@ func (tk *ticker) tickOnce(run background.Run, first bool) (more bool, held time
 	tk.TryWrite(journal.Need{Bytes: expireSlice*32 + node.SmallRecordBytes}, func(*journal.Tx) {
 		more = tk.runTimers(nowMs, first)
 	})
+	more = tk.subs.skipUnsubscribed(nowMs) || more
 	return more, time.Since(began)
 }
 

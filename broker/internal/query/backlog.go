@@ -7,6 +7,7 @@ import (
 	"github.com/leasemq/leasemq/access"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/internal/admin/unsubscribed"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/state"
@@ -53,6 +54,19 @@ func (qs *Queries) listBacklog(o *request.Request, r *protocol.ListBacklogReques
 		qs.findOldest(&page)
 		return &page.answer, nil
 	})
+}
+
+// endFor returns where a queue ends for a subscription at pos. New messages are no backlog of a group that has
+// unsubscribed, although its cursor follows them only from time to time.
+func (qs *Queries) endFor(subSlot, queueSlot uint32, pos *lease.Position) uint64 {
+	if qs.isUnsubscribed(subSlot) {
+		return pos.Next + uint64(pos.Ahead)
+	}
+	return qs.State.Topics.Queue(queueSlot).Next
+}
+
+func (qs *Queries) isUnsubscribed(subSlot uint32) bool {
+	return unsubscribed.Is(qs.State.Leases.Filter(subSlot))
 }
 
 // firstWaiting calls give for each message of a queue that may be its oldest ready one. If the message has a copy, its
@@ -156,7 +170,8 @@ func (p *backlogPage) addSub(topicSlot, subSlot uint32) {
 	for q, queueSlot := range t.QueuesOf(topicSlot) {
 		pos := qs.State.Leases.Position(subSlot, uint16(q))
 		// The answer is sent when the log is stable up to here, and all of these messages are visible by then.
-		fresh += t.Queue(queueSlot).Next - pos.Next - uint64(pos.Ahead)
+		end := qs.endFor(subSlot, queueSlot, &pos)
+		fresh += end - pos.Next - uint64(pos.Ahead)
 		keysReady := qs.State.Leases.ReadyOfKeys(subSlot, uint16(q), &keysLeft)
 		again += uint64(pos.Ready) + keysReady
 		row.Settled += pos.Settled
@@ -164,7 +179,7 @@ func (p *backlogPage) addSub(topicSlot, subSlot uint32) {
 		row.ForKeys += uint64(pos.Parked+pos.Returned) - keysReady
 		row.HeldKeys += uint64(pos.HeldKeys)
 		row.Sent += t.Queue(queueSlot).Next
-		qs.firstWaiting(sub, uint16(q), &pos, t.Queue(queueSlot).Next, func(m *node.WaitingMessage, _ bool) {
+		qs.firstWaiting(sub, uint16(q), &pos, end, func(m *node.WaitingMessage, _ bool) {
 			m.Row = len(p.answer.Rows)
 			p.first = append(p.first, *m)
 		})

@@ -51,6 +51,9 @@ func (qs *Queries) demandOf(g *heartbeat.Group) uint64 {
 	count := startCount{qs: qs, group: g.ID, nowMs: nowMs, keysLeft: keysPerReport, skipsLeft: keysPerReport}
 	count.planSample(subs, g.Rules.MaxInFlight)
 	for _, slot := range subs {
+		if qs.isUnsubscribed(slot) {
+			continue
+		}
 		sub := st.Leases.At(slot)
 		onlyRedeliveries, heldByDisk := qs.HoldsForMemory(&sub), qs.leader.IsHeldByDisk(slot)
 		for q, queueSlot := range st.Topics.QueuesOf(st.Topics.SlotOf(sub.Topic)) {

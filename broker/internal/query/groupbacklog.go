@@ -177,21 +177,22 @@ func (qs *Queries) subscriptionBacklog(slot uint32, keysLeft *int) (f GroupFigur
 	}
 	for q, queueSlot := range qs.State.Topics.QueuesOf(topicSlot) {
 		pos := qs.State.Leases.Position(slot, uint16(q))
-		fresh := qs.State.Topics.Queue(queueSlot).Next - pos.Next - uint64(pos.Ahead)
+		end := qs.endFor(slot, queueSlot, &pos)
+		fresh := end - pos.Next - uint64(pos.Ahead)
 		keysReady := qs.State.Leases.ReadyOfKeys(slot, uint16(q), keysLeft)
 		f.Ready += fresh + uint64(pos.Ready) + keysReady
 		f.BackingOff -= uint64(pos.Ready + pos.Returned)
 		f.ForKeys += uint64(pos.Parked+pos.Returned) - keysReady
 		f.HeldKeys += uint64(pos.HeldKeys)
 		f.Settled += pos.Settled
-		qs.firstWaiting(sub, uint16(q), &pos, qs.State.Topics.Queue(queueSlot).Next, func(m *node.WaitingMessage, copied bool) {
+		qs.firstWaiting(sub, uint16(q), &pos, end, func(m *node.WaitingMessage, copied bool) {
 			if !copied {
 				m.Entry, _ = qs.IndexEntry(queueSlot, m.Offset)
 			}
 			oldest.add(m, copied)
 		})
 	}
-	if g, _ := qs.State.Sessions.GroupByID(sub.Group); g.Rules.Assigned {
+	if g, _ := qs.State.Sessions.GroupByID(sub.Group); g.Rules.Assigned && !qs.isUnsubscribed(slot) {
 		n := assign.Name{Group: sub.Group, Topic: sub.Topic}
 		share := qs.State.Assigned.Find(n)
 		for q, queueSlot := range qs.State.Topics.QueuesOf(topicSlot) {

@@ -1,0 +1,147 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/admin/unsubscribed"
+)
+
+// unsubscribeLine is the effect of unsubscribing a group from a topic.
+type unsubscribeLine struct {
+	Group   string `json:"group"`
+	Topic   string `json:"topic"`
+	DryRun  bool   `json:"dry_run"`
+	Dropped uint64 `json:"dropped"` // unfinished jobs; an upper bound if the group has a filter
+	Leased  uint64 `json:"leased"`  // part of Dropped
+	Delayed uint64 `json:"delayed"` // delayed messages of the topic
+
+	filtered bool
+}
+
+func (a *app) groupUnsubscribe() *cobra.Command {
+	var line unsubscribeLine
+	var yes bool
+	c := &cobra.Command{
+		Use: "unsubscribe NAME --topic T --yes", Short: "Stop a group from reading a topic, and drop its backlog there",
+		Args: oneName("group"),
+		Long: `Stops a group from reading a topic. Use it when the group's workers no longer read one of its topics,
+whose backlog would otherwise keep the log until the disk is full.
+
+The command drops the group's unfinished jobs in that topic, including leased and suspended ones. The
+group skips all later messages, and its consumers of the topic are refused. Its dead letters stay, and
+other groups are not affected. Without --yes, the command only says how many jobs it would drop.
+
+The topic stays in the group's list, with the reserved tag filter ` + unsubscribed.Tag + `, and does not
+count as unread. To subscribe again, run 'leasemq group filter NAME --topic T --all'. The group may then
+also get the messages of the last minute, and 'leasemq group reset' delivers earlier ones.
+
+A broker of version 0.7 or earlier treats the filter like any other. It keeps reporting a backlog, and
+does not refuse consumers that ask for all messages.`,
+		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
+			line.Group = args[0]
+			if err := line.count(ctx, c); err != nil {
+				return err
+			}
+			if !line.DryRun {
+				if !yes {
+					return usageError{fmt.Errorf("%s would drop %s; confirm that with --yes", line.Group, line.jobs())}
+				}
+				if err := unsubscribe(ctx, c, line.Group, line.Topic); err != nil {
+					return err
+				}
+			}
+			return a.print(line, line.text)
+		}),
+	}
+	flags := c.Flags()
+	flags.StringVar(&line.Topic, "topic", "", "topic that the group stops reading")
+	flags.BoolVar(&line.DryRun, "dry-run", false, "print the effect without changing anything")
+	flags.BoolVarP(&yes, "yes", "y", false, "confirm that the jobs are dropped")
+	c.MarkFlagRequired("topic")
+	return c
+}
+
+func (l *unsubscribeLine) count(ctx context.Context, c *client.Client) error {
+	if _, _, err := c.MatchFilter(ctx, l.Group, l.Topic); err != nil { // fails unless the group reads the topic
+		return err
+	}
+	rows, err := c.Backlog(ctx, client.BacklogFilter{Group: l.Group, Topic: l.Topic})
+	for _, x := range rows {
+		l.Dropped, l.Leased, l.Delayed, l.filtered = x.Open, x.Leased, x.Delayed, x.Filtered
+	}
+	return err
+}
+
+// unsubscribe sets the filter first. If the reset then fails, the broker makes up for it within a minute.
+func unsubscribe(ctx context.Context, c *client.Client, group, topic string) error {
+	if _, err := c.SetFilter(ctx, group, topic, client.FilterOptions{Tags: []string{unsubscribed.Tag}}); err != nil {
+		return err
+	}
+	if _, err := c.ResetGroup(ctx, group, client.Latest(), client.ResetOptions{Topic: topic}); err != nil {
+		return fmt.Errorf("%s has unsubscribed from %s, but has not dropped its jobs yet: %w", group, topic, err)
+	}
+	return nil
+}
+
+func (l *unsubscribeLine) jobs() string {
+	text := counted(l.Dropped, "unfinished job")
+	if l.filtered && l.Dropped > 0 {
+		text = "up to " + text
+	}
+	if l.Leased > 0 {
+		text += fmt.Sprintf(" (%d leased)", l.Leased)
+	}
+	if l.Delayed > 0 {
+		text += " and " + counted(l.Delayed, "delayed job")
+	}
+	return text + " of " + l.Topic
+}
+
+func (l *unsubscribeLine) text(w io.Writer) {
+	if l.DryRun {
+		fmt.Fprintf(w, "%s would drop %s; nothing was done: --dry-run\n", l.Group, l.jobs())
+		return
+	}
+	fmt.Fprintf(w, "dropped %s\n%s\n", l.jobs(), unsubscribedNote(l.Group, l.Topic))
+}
+
+func unsubscribedNote(group, topic string) string {
+	return fmt.Sprintf("%s has unsubscribed from %s; to subscribe again, run: leasemq group filter %[1]s --topic %[2]s --all",
+		group, topic)
+}
+
+// unsubscribedTopics returns the topics in the backlog of a group from which it has unsubscribed.
+func unsubscribedTopics(ctx context.Context, c *client.Client, backlog []client.Backlog) (topics []string, err error) {
+	for _, x := range backlog {
+		if !x.Filtered {
+			continue
+		}
+		matched, all, err := c.MatchFilter(ctx, x.Group, x.Topic, unsubscribed.Tag)
+		if _, refused := errors.AsType[*client.StatusError](err); err != nil && !refused { // as by an older broker
+			return nil, err
+		}
+		if len(matched) == 1 && all == 1 {
+			topics = append(topics, x.Topic)
+		}
+	}
+	return topics, nil
+}
+
+// explainSubscriptions names the topics from which the group has unsubscribed, and those that it may have abandoned.
+func (g *groupShown) explainSubscriptions(w io.Writer) {
+	for _, topic := range g.Unsubscribed {
+		fmt.Fprintf(w, "\n%s\n", unsubscribedNote(g.Name, topic))
+	}
+	for _, x := range g.Topics {
+		if x.KeptLog > 0 && x.Ready > 0 && x.Leased == 0 && len(g.Topics) > 1 {
+			fmt.Fprintf(w, "\nIf its workers no longer read %s, run: leasemq group unsubscribe %s --topic %[1]s\n",
+				x.Topic, g.Name)
+		}
+	}
+}
