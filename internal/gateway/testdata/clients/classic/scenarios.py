@@ -61,7 +61,6 @@ class Services(Deployment):
         self.compile("Service")
         self.await_nodes()
         self.start("producer")
-        self.add_consumer("consumer-1")
 
     def compile(self, program: str) -> None:
         source = Path(__file__).with_name(f"{program}.java")
@@ -89,11 +88,12 @@ class Services(Deployment):
 
         self.wait_until(f"{name} works", works)
 
-    def add_broadcasting(self, name: str) -> None:
-        """Starts a process with broadcasting consumers, and waits until their start methods have returned."""
+    def add_broadcasting(self, *names: str) -> None:
+        """Starts processes with broadcasting consumers, and waits until their start methods have returned."""
         before = len(self.events("started").get(0, []))
-        self.start(name)
-        self.await_events("started", range(1), times=before + 1)
+        for name in names:
+            self.start(name)
+        self.await_events("started", range(1), times=before + len(names))
 
     def cpu_time_s(self, name: str) -> float:
         user, system = Path(f"/proc/{self.running[name].pid}/stat").read_text().split()[13:15]
@@ -161,6 +161,7 @@ class Services(Deployment):
 
 def ledger(s: Services, rng: random.Random) -> None:
     """Runs 100,000 jobs through 50 kills. Some jobs are slow, so that an early ack would lose them."""
+    s.add_consumer("consumer-1")
     s.add_consumer("consumer-2")
 
     def random_job() -> Job:
@@ -187,6 +188,7 @@ def ledger(s: Services, rng: random.Random) -> None:
 
 def frozen_leader(s: Services, rng: random.Random) -> None:
     """Sends messages with delay level 2 while the leader is frozen 20 times, with and without an election."""
+    s.add_consumer("consumer-1")
 
     def send_for(seconds: float) -> None:
         for _ in range(round(seconds * 10)):
@@ -209,6 +211,7 @@ def frozen_leader(s: Services, rng: random.Random) -> None:
 
 def take_over(s: Services, rng: random.Random) -> None:
     """Kills the consumer that runs some endless jobs, and then freezes the one that has taken them over."""
+    s.add_consumer("consumer-1")
     numbers = s.send([Job(topic, key, duration_ms=3_600_000) for topic in TOPICS for key in range(4)])
     s.await_events("began", numbers)
     for attempt, (fault, limit_s) in enumerate([(signal.SIGKILL, 5), (signal.SIGSTOP, 40)], 1):
@@ -228,6 +231,7 @@ def take_over(s: Services, rng: random.Random) -> None:
 
 def long_job(s: Services, rng: random.Random) -> None:
     """Adds two consumers while jobs of five minutes and a backlog of short ones run."""
+    s.add_consumer("consumer-1")
     s.await_events("began", s.send([Job(topic, duration_ms=300_000) for topic in TOPICS]))
     end_s = time.monotonic() + 300
     for name in "consumer-2", "consumer-3":
@@ -239,12 +243,9 @@ def long_job(s: Services, rng: random.Random) -> None:
 
 def broadcast(s: Services, rng: random.Random) -> None:
     """Sends 10,000 messages to three broadcasting consumers through 10 kills. It needs the client "starter"."""
-    s.kill("consumer-1")
     s.compile("StarterService")
     consumers = ["broadcast-1", "broadcast-2", "broadcast-starter"]
-    for name in consumers:
-        s.add_broadcasting(name)
-    first = len(s.jobs)
+    s.add_broadcasting(*consumers)
 
     def have_saved_offsets() -> bool:
         files = [file for name in consumers for file in (s.directory / name).rglob("offsets.json")]
@@ -254,16 +255,17 @@ def broadcast(s: Services, rng: random.Random) -> None:
 
     def all_have_arrived() -> bool:
         finished = s.events("finished")
-        return all({e.process for e in finished.get(n, [])} == {*consumers} for n in range(first, len(s.jobs)))
+        return all({e.process for e in finished.get(n, [])} == {*consumers} for n in range(len(s.jobs)))
 
     def send(count: int) -> range:
         return s.send([Job("broadcast", rng.randrange(KEYS), rng.randrange(20)) for _ in range(count)])
 
+    # If its first request times out, a client returns from its start method without having reached a gateway.
+    s.wait_until("the consumers have saved their offsets", have_saved_offsets)
     for role in rng.sample([*consumers, *GATEWAYS, "leader"], counts=[1, 1, 1, 2, 2, 3], k=10):
         victim = s.find_leader() if role == "leader" else role
         s.await_events("began", send(500), share=0.05)
-        s.wait_until("the consumers have saved their offsets", have_saved_offsets)
-        print(time.strftime("%H:%M:%S"), f"killing {victim} after {len(s.jobs) - first} messages", flush=True)
+        print(time.strftime("%H:%M:%S"), f"killing {victim} after {len(s.jobs)} messages", flush=True)
         s.kill(victim)
         send(500)
         time.sleep(rng.uniform(0, 2))
@@ -272,8 +274,8 @@ def broadcast(s: Services, rng: random.Random) -> None:
         else:
             s.start(victim)
     s.wait_until("each consumer has each message", all_have_arrived)
-    repeated = sum(len(events) - len(consumers) for n, events in s.events("finished").items() if n >= first)
-    print(f"each consumer has got all {len(s.jobs) - first} messages; {repeated} deliveries were repeated")
+    repeated = sum(len(events) - len(consumers) for events in s.events("finished").values())
+    print(f"each consumer has got all {len(s.jobs)} messages; {repeated} deliveries were repeated")
 
 
 def idle_broadcast(s: Services, rng: random.Random) -> None:
@@ -286,7 +288,6 @@ def idle_broadcast(s: Services, rng: random.Random) -> None:
         shares = (f"{name} {(s.cpu_time_s(name) - used_s) / period_s:.1%}" for name, used_s in before.items())
         print(f"share of a core {situation}: {', '.join(shares)}", flush=True)
 
-    s.kill("consumer-1")
     s.kill("producer")
     (s.directory / "topics.yaml").write_text(json.dumps({"topics": {f"idle-{i}": {} for i in range(1000)}}))
     s.ask("apply", "topics.yaml")
@@ -300,6 +301,7 @@ def idle_broadcast(s: Services, rng: random.Random) -> None:
 
 def one_key(s: Services, rng: random.Random) -> None:
     """Prints how fast an orderly listener works off a backlog of empty jobs with one key."""
+    s.add_consumer("consumer-1")
     s.ask("group", "pause", "orderly")
     numbers = s.send([Job("orderly")] * 1000)
     s.await_events("sent", numbers)
