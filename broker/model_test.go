@@ -532,6 +532,9 @@ func (m *model) tick(nowMs int64) {
 						m.shortenedExpiries++
 						visibleMs = e.endMs
 					}
+					if 3*(m.fineMs-m.sessions[e.session].seenMs) >= 4*int64(g.rules.HeartbeatMs) { // a missed heartbeat
+						visibleMs = e.endMs
+					}
 					m.requeue(e, protocol.ReasonExpired, max(visibleMs, nowMs))
 					e.workerLost = absent
 				}

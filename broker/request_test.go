@@ -13,9 +13,10 @@ import (
 // Every request of the protocol has a row in the table, but for those that the document says are not served yet.
 func TestEveryRequestHasARow(t *testing.T) {
 	unserved := map[protocol.Opcode]bool{protocol.OpReject: true}
+	byFront := map[protocol.Opcode]bool{protocol.OpHello: true, protocol.OpLogin: true, protocol.OpOpenWill: true, protocol.OpWill: true}
 	e := newRig(t, nil).e
 	for _, code := range protocol.Opcodes() {
-		if want := code < 0x80 && code != protocol.OpHello && code != protocol.OpLogin && !unserved[code]; e.served(code) != want {
+		if want := code < 0x80 && !byFront[code] && !unserved[code]; e.served(code) != want {
 			t.Errorf("%s is served: %t; it has a handler: %t", code, want, e.served(code))
 		}
 	}

@@ -166,6 +166,25 @@ func TestCloseGraceAndTheBrokersOwnEnd(t *testing.T) {
 	}
 }
 
+func TestOnlyAPunctualHolderGetsTimeForALateAck(t *testing.T) {
+	for _, punctual := range []bool{true, false} {
+		r := newRig(t, nil)
+		c := r.greeted()
+		c.sendBodies("jobs", "job")
+		pop := popRequest(c.register("g", "holder").Session, "jobs", 1)
+		pop.InvisibleMs = 5000
+		c.pop(pop)
+		r.tickFor(3 * time.Second)
+		if punctual {
+			c.beat(pop.Session, 0)
+		}
+		r.tickFor(2100 * time.Millisecond)
+		if got := c.pop(popRequest(c.register("g", "next").Session, "jobs", 1)); (len(got.Rows) == 0) != punctual {
+			t.Errorf("the holder is punctual: %v; another consumer has got %d jobs", punctual, len(got.Rows))
+		}
+	}
+}
+
 // TestCloseGraceNeedsItsFeature: without it the field is as unknown as it was.
 func TestCloseGraceNeedsItsFeature(t *testing.T) {
 	r := newRig(t, nil)

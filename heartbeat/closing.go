@@ -11,7 +11,9 @@ package heartbeat
 // grace. The zero value has no sessions. Registry.bindMu guards the set.
 type Conn struct {
 	// Opened orders connections: a later one has a greater value. It must be set before the first Bind.
-	Opened   uint64
+	Opened uint64
+	// Will says whether the sessions end by a will instead. The journal lock guards it.
+	Will     WillState
 	sessions map[*Live]struct{}
 }
 
@@ -84,13 +86,18 @@ func (r *Registry) Forget(c *Conn) {
 // close grace, unless it gives a sign of life first. One call unbinds at most limit sessions, so repeat it while Bound
 // is true. The caller must hold the journal lock.
 func (r *Registry) Closed(c *Conn, nowMs int64, limit int) {
+	r.startGraces(c, limit, func(l *Live) int64 { return nowMs + l.CloseGraceMs() })
+}
+
+// startGraces unbinds at most limit sessions of c, and lets each expire at the lease clock that endMs returns.
+func (r *Registry) startGraces(c *Conn, limit int, endMs func(*Live) int64) {
 	r.bindMu.Lock()
 	defer r.bindMu.Unlock()
 	for l := range c.sessions {
 		if limit--; limit < 0 {
 			return
 		}
-		l.graceEndMs.Store(nowMs + int64(l.graceMs.Load())) // before unbinding, because Bind reads both without bindMu
+		l.graceEndMs.Store(endMs(l)) // before unbinding, because Bind reads both without bindMu
 		r.unbindLocked(l)
 		if seen, alive := l.Seen(); alive {
 			r.wheel.Schedule(l.Slot, l.deadlineMs(seen))

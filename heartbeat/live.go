@@ -45,6 +45,10 @@ type Live struct {
 	resumedMs    atomic.Int64 // lease clock at which heartbeats last resumed after a gap or a restart, or 0
 	recovered    bool         // the session started before the broker began to serve
 
+	// diedMs is when the session's will was executed, and willEndMs is the value that graceEndMs got then. The journal
+	// lock guards both.
+	diedMs, willEndMs int64
+
 	finalSeenMs int64 // the last sign of life before Expire; guarded by the journal lock
 }
 
@@ -100,6 +104,10 @@ func (l *Live) Missed(nowMs int64) bool { return 2*(nowMs-l.LastSeen()) >= l.tim
 func (l *Live) Absent(nowMs int64) bool {
 	return l.graceEndMs.Load() != 0 || nowMs-l.LastSeen() >= 2*l.intervalMs
 }
+
+// Overdue reports whether the session has missed a heartbeat at the lease clock nowMs. It allows a heartbeat to be late by
+// a third of the interval. The caller must hold the journal lock.
+func (l *Live) Overdue(nowMs int64) bool { return 3*(nowMs-l.LastSeen()) >= 4*l.intervalMs }
 
 // Disconnected notes that a connection that the session used was closed. The session is absent until its next sign of
 // life, but does not end any earlier.

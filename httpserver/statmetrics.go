@@ -109,6 +109,9 @@ var statMetrics = []statMetric{
 		help: "Acks refused because the consumer had lost the lease, counted per message."},
 
 	{stat: "sessions", metric: "leasemq_sessions", help: "Live consumer sessions."},
+	{stat: "sessions_died", metric: "leasemq_sessions_died_total",
+		help: "Ended sessions whose process had died, according to its will. Other expired sessions fell silent."},
+	{stat: "wills", metric: "leasemq_wills", help: "Clients that have a will. Each will has a connection of its own."},
 	{stat: "sessions_stalled", metric: "leasemq_sessions_stalled",
 		help: "Sessions that have leases but neither finish a job nor report progress."},
 	{stat: "sessions_found_stalled", metric: "leasemq_sessions_found_stalled_total",

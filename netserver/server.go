@@ -31,7 +31,8 @@ type Server struct {
 	serveCalls serveCalls
 	tls        tlsCounters
 
-	handshakes handshakes
+	handshakes  handshakes
+	expendables expendables
 
 	// open counts all current connections, and served those that count toward the connection limit.
 	open, served                                 atomic.Int64
@@ -253,6 +254,9 @@ func (s *Server) admit() (protocol.Status, string) {
 		s.refused.Add(1)
 		return protocol.Draining, "the broker is stopping"
 	case s.served.Add(1) > int64(s.opts.MaxConnections):
+		if s.expendables.evictOne() {
+			return 0, ""
+		}
 		s.served.Add(-1)
 		s.refused.Add(1)
 		// Keep a tenth of the limit, so that real clients that reach a full broker together do not evict each other.
@@ -299,6 +303,7 @@ func (s *Server) neverOpened(p *peer, refused protocol.Status) {
 
 // countClosed counts the end of a connection. before is the peer's last state.
 func (s *Server) countClosed(p *peer, before state) {
+	s.expendables.remove(p)
 	if p.refusal {
 		s.lingeringRefusals.Add(-1)
 	}

@@ -838,6 +838,10 @@ func (m *HeartbeatRequest) Append(dst []byte) []byte {
 		return dst
 	}
 	dst = appendU32(dst, m.CloseGraceMs)
+	if !m.Will {
+		return dst
+	}
+	dst = appendBool(dst, m.Will)
 	return dst
 }
 
@@ -855,6 +859,14 @@ func (m *HeartbeatRequest) Decode(b []byte) error {
 		m.CloseGraceMs = r.u32("close grace ms")
 		if m.CloseGraceMs == 0 {
 			r.fail(Invalid, "close grace ms", 0, "is present but zero")
+		}
+	}
+	if len(r.b) == 0 {
+		m.Will = false
+	} else {
+		m.Will = r.bool("will")
+		if !m.Will {
+			r.fail(Invalid, "will", 0, "is present but false")
 		}
 	}
 	return r.done()
@@ -2046,7 +2058,7 @@ func (m *ListSessionsAnswer) Append(dst []byte) []byte {
 		dst = appendShort(dst, x.ConsumerID)
 		dst = appendShort(dst, x.ClientInfo)
 	}
-	if len(m.Stalled) == 0 {
+	if len(m.Stalled) == 0 && len(m.HandOvers) == 0 {
 		return dst
 	}
 	dst = appendCount(dst, len(m.Stalled))
@@ -2054,6 +2066,15 @@ func (m *ListSessionsAnswer) Append(dst []byte) []byte {
 		x := &m.Stalled[i]
 		dst = appendU64(dst, x.Session)
 		dst = appendU64(dst, x.ForMs)
+	}
+	if len(m.HandOvers) == 0 {
+		return dst
+	}
+	dst = appendCount(dst, len(m.HandOvers))
+	for i := range m.HandOvers {
+		x := &m.HandOvers[i]
+		dst = appendU32(dst, x.AfterCrashMs)
+		dst = appendU32(dst, x.AfterFreezeMs)
 	}
 	return dst
 }
@@ -2086,8 +2107,23 @@ func (m *ListSessionsAnswer) Decode(b []byte) error {
 			x.Session = r.u64("session")
 			x.ForMs = r.u64("for ms")
 		}
-		if len(m.Stalled) == 0 {
+		r.list = ""
+		if len(m.Stalled) == 0 && len(r.b) == 0 {
 			r.fail(Invalid, "stalled", 0, "is present but empty")
+		}
+	}
+	if len(r.b) == 0 {
+		m.HandOvers = m.HandOvers[:0]
+	} else {
+		m.HandOvers = resize(m.HandOvers, r.count("hand overs", 8, 0))
+		for i := range m.HandOvers {
+			r.entry("hand overs", i)
+			x := &m.HandOvers[i]
+			x.AfterCrashMs = r.u32("after crash ms")
+			x.AfterFreezeMs = r.u32("after freeze ms")
+		}
+		if len(m.HandOvers) == 0 {
+			r.fail(Invalid, "hand overs", 0, "is present but empty")
 		}
 	}
 	return r.done()
@@ -2695,6 +2731,21 @@ func (m *NameRequest) Append(dst []byte) []byte {
 func (m *NameRequest) Decode(b []byte) error {
 	r := reader{b: b, body: "request by name"}
 	r.text("name", MaxWireNameBytes, &m.Name)
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
+func (m *OpenWillRequest) Append(dst []byte) []byte {
+	dst = appendU64(dst, m.ClientID)
+	dst = appendU64(dst, m.Connection)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *OpenWillRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "OPEN_WILL request"}
+	m.ClientID = r.u64("client id")
+	m.Connection = r.u64("connection")
 	return r.done()
 }
 
@@ -3963,5 +4014,18 @@ func (m *WaitRequest) Decode(b []byte) error {
 			r.fail(Invalid, "knows_cut", 0, "is present but false")
 		}
 	}
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
+func (m *WillRequest) Append(dst []byte) []byte {
+	dst = appendBool(dst, m.Revoked)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *WillRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "WILL request"}
+	m.Revoked = r.bool("revoked")
 	return r.done()
 }

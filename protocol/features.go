@@ -158,9 +158,13 @@ const (
 	// FeatureDiskHold: the answer to LIST_BACKLOG may end with ListBacklogAnswer.DiskHolds. It requires FeatureMemoryHold.
 	FeatureDiskHold uint64 = 1 << 12
 
+	// FeatureWills: the broker supports OPEN_WILL and WILL. A HEARTBEAT may end with HeartbeatRequest.Will, and the answer
+	// to LIST_SESSIONS with ListSessionsAnswer.HandOvers.
+	FeatureWills uint64 = 1 << 26
+
 	// Features is the set of all features that this version knows.
 	Features = FeatureDuplicates |
-		FeatureSuspects |
+		FeatureSuspects | FeatureWills |
 		FeatureSteps | FeatureStepRecovery |
 		FeatureHistories | FeatureListedTags |
 		FeatureStalledHandlers | FeatureEndings |

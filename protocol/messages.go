@@ -93,7 +93,7 @@ type Reclaimed struct {
 
 // HeartbeatRequest keeps a session alive.
 //
-//wire:layout "HEARTBEAT request" Session GroupVersion Timestamp Held ProgressMs CloseGraceMs:optional
+//wire:layout "HEARTBEAT request" Session GroupVersion Timestamp Held ProgressMs CloseGraceMs:optional Will:optional
 type HeartbeatRequest struct {
 	Session      uint64
 	GroupVersion uint64 // the newest version that the client has seen
@@ -104,6 +104,9 @@ type HeartbeatRequest struct {
 	// broker hears from the session in the meantime. If it is 0, closing the connection does not end the session. It
 	// needs FeatureCloseGrace.
 	CloseGraceMs uint32
+	// Will makes the close grace depend on the connection's will. Without a will, a closed connection does not end the
+	// session, and a will that proves a death ends it at once. It needs FeatureWills and a close grace.
+	Will bool
 }
 
 // HeartbeatAnswer is the body of a heartbeat's answer with the status OK.

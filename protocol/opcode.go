@@ -98,6 +98,9 @@ const (
 	OpDeclareTasks Opcode = 0x78
 	OpListTasks    Opcode = 0x79
 
+	OpOpenWill Opcode = 0x7d
+	OpWill     Opcode = 0x7e
+
 	// OpSessionEnded is pushed when a session that the connection has used ends (body: SessionEnded).
 	OpSessionEnded Opcode = 0x80
 	// OpDrain is pushed when the broker begins to shut down gracefully (no body).

@@ -125,6 +125,9 @@ var opcodeTable = [256]opcodeRow{
 	OpChangeSchedule: {name: "CHANGE_SCHEDULE", traits: writes, action: "schedule pause"},
 	OpListSchedules:  {name: "LIST_SCHEDULES", traits: repeatable | lookup | listAnswer | aliasesFrame},
 
+	OpOpenWill: {name: "OPEN_WILL", traits: unthrottled},
+	OpWill:     {name: "WILL", traits: unthrottled},
+
 	OpSessionEnded:    {name: "SESSION_ENDED"},
 	OpDrain:           {name: "DRAIN"},
 	OpCancelled:       {name: "CANCELLED", feature: FeatureCancel},

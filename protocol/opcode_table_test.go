@@ -67,7 +67,8 @@ func TestRowsOfOpcodesAreConsistent(t *testing.T) {
 		}
 		changes := op.Writes() || op.Action() != ""
 		check(!changes || op.Repeatable() == slices.Contains(idempotent, op), "only idempotent writes are repeated")
-		check(changes || op.Repeatable() || op == OpHello || op == OpLogin || op == OpProgress || op == OpEndWait, "a read is repeated")
+		check(changes || op.Repeatable() || op == OpHello || op == OpLogin || op == OpProgress || op == OpEndWait ||
+			op == OpOpenWill || op == OpWill, "a read is repeated")
 		check(!op.Writes() || op.Action() != "" || op.OfSession() || op == OpSend || op == OpRegister,
 			"a write that affects other clients has a name in the action log")
 		check(!op.OfSession() || op.Unthrottled() != op.AsksForWork(), "a session can always finish its work")

@@ -37,9 +37,9 @@ var Profiles = []Profile{
 
 // Heartbeats lists named presets for the heartbeat interval and the session timeout.
 var Heartbeats = []Profile{
-	{Name: "realtime", Meaning: "hand-over within 4 s", Rules: GroupRules{HeartbeatMs: 1000, SessionTimeoutMs: 3000}},
-	{Name: "standard", Meaning: "hand-over within 14 s", Rules: GroupRules{HeartbeatMs: 3000, SessionTimeoutMs: 10_000}},
-	{Name: "tolerant", Meaning: "a worker may pause for 27 s", Rules: GroupRules{HeartbeatMs: 5000, SessionTimeoutMs: 30_000}},
+	{Name: "realtime", Meaning: "hand-over within 3 s", Rules: GroupRules{HeartbeatMs: 1000, SessionTimeoutMs: 3000}},
+	{Name: "standard", Meaning: "hand-over within 10 s", Rules: GroupRules{HeartbeatMs: 3000, SessionTimeoutMs: 10_000}},
+	{Name: "tolerant", Meaning: "a worker may pause for less than 20 s", Rules: GroupRules{HeartbeatMs: 5000, SessionTimeoutMs: 30_000}},
 }
 
 // NamesOfProfiles returns the names of the profiles in list.

@@ -39,6 +39,7 @@ func bodies() []Body {
 		&ListSessionsRequest{}, &ListSessionsAnswer{}, &ListStalledAnswer{}, &FenceSessionRequest{}, &FenceSessionAnswer{},
 		&JoinTopicRequest{}, &JoinTopicAnswer{}, &GiveUpQueuesRequest{}, &PullRequest{}, &PullAnswer{}, &CommitOffsetRequest{}, &CommitOffsetAnswer{},
 		&QueryOffsetRequest{}, &QueryOffsetAnswer{}, &QueuesChanged{}, &GroupByKey{}, &PrefetchRevoked{},
+		&OpenWillRequest{}, &WillRequest{},
 		&ListActionsRequest{}, &ListActionsAnswer{},
 		&BeginBackupRequest{}, &BeginBackupAnswer{}, &ReadBackupRequest{}, &ReadBackupAnswer{}, &EndBackupRequest{},
 		&ProgressRequest{}, &PutTopicRequest{}, &ListTopicRulesAnswer{},
@@ -110,6 +111,8 @@ func randomiseRecords(rng *rand.Rand, m any) {
 		if m.Connection == 0 {
 			m.ClientID = 0
 		}
+	case *HeartbeatRequest:
+		m.Will = m.Will && m.CloseGraceMs != 0
 	case *PutUserRequest:
 		m.Limits = m.Limits[:min(len(m.Limits), len(UserLimitTypes))]
 	case *FindMessageAnswer:

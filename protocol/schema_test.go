@@ -81,6 +81,7 @@ var featureNames = map[uint64]string{
 	FeatureSupersede:       "SUPERSEDE",
 	FeatureMemoryHold:      "MEMORY_HOLD",
 	FeatureDiskHold:        "DISK_HOLD",
+	FeatureWills:           "WILLS",
 	FeatureHoldups:         "HOLDUPS",
 	FeatureTasks:           "TASKS",
 	FeatureFair:            "FAIR",
@@ -213,7 +214,7 @@ func TestSchema(t *testing.T) {
 		t.Errorf("%s is not what the document and the code say; go test ./protocol -update writes it", schemaFile)
 	}
 	for _, o := range readSchema(t).Opcodes {
-		if served := o.Request != nil && o.Answer != nil || o.Push != nil; served == Opcode(o.Number).has(reserved) {
+		if served := o.Request != nil && (o.Answer != nil || Opcode(o.Number) == OpWill) || o.Push != nil; served == Opcode(o.Number).has(reserved) {
 			t.Errorf("%s: bodies are missing", o.Name)
 		}
 	}

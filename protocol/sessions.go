@@ -25,11 +25,12 @@ type SessionStatus struct {
 
 // ListSessionsAnswer is a page of sessions. A short page need not be the last.
 //
-//wire:layout "LIST_SESSIONS answer" Next Rows Stalled:optional
+//wire:layout "LIST_SESSIONS answer" Next Rows Stalled:placeholder HandOvers:optional
 type ListSessionsAnswer struct {
-	Next    uint64 // start of the next page; 0 if this page is the last
-	Rows    []SessionStatus
-	Stalled []StalledSession // the sessions in Rows that are stalled; only with FeatureStalled
+	Next      uint64 // start of the next page; 0 if this page is the last
+	Rows      []SessionStatus
+	Stalled   []StalledSession // the sessions in Rows that are stalled; only with FeatureStalled
+	HandOvers []HandOver       // one for each row; only with FeatureWills
 }
 
 // FenceSessionRequest ends a session as a newer registration of its consumer id would.

@@ -68,6 +68,9 @@ func (m *HeartbeatRequest) ValidateWith(features uint64) error {
 	if m.CloseGraceMs != 0 && features&FeatureCloseGrace == 0 {
 		return invalid(0, "a close grace on a connection without the feature CLOSE_GRACE")
 	}
+	if m.Will && (features&FeatureWills == 0 || m.CloseGraceMs == 0) {
+		return invalid(0, "a will needs the feature WILLS and a close grace")
+	}
 	return checkRange("close grace", uint64(m.CloseGraceMs), MinCloseGraceMs, MaxCloseGraceMs)
 }
 

@@ -132,7 +132,8 @@ func describe(b *strings.Builder, name string, v reflect.Value) {
 			describe(b, strings.TrimSpace(name+" "+field), v.Field(i))
 		}
 	case reflect.Slice:
-		if v.Len() == 0 && (name == "suspects" || name == "holdups" || name == "endings" || name == "counted" || name == "stalled" || name == "duplicates" || name == "details") { // without any there is no list
+		if v.Len() == 0 && (name == "suspects" || name == "holdups" || name == "endings" || name == "counted" || name == "stalled" ||
+			name == "hand overs" || name == "duplicates" || name == "details") { // without any there is no list
 			return
 		}
 		fmt.Fprintf(b, "# %s: %d\n", name, v.Len())
@@ -249,6 +250,10 @@ func vectors() []vector {
 		}}),
 		request("HEARTBEAT", OpHeartbeat, &HeartbeatRequest{Session: session, GroupVersion: 12, Held: 2, ProgressMs: 1500, Timestamp: 0x1122334455667788}),
 		request("HEARTBEAT", OpHeartbeat, &HeartbeatRequest{Session: session, Timestamp: 0x1122334455667788, CloseGraceMs: 700}).of("CLOSE_GRACE"),
+		request("HEARTBEAT", OpHeartbeat, &HeartbeatRequest{Session: session, CloseGraceMs: 700, Will: true}).of("CLOSE_GRACE").of("WILLS"),
+		request("OPEN_WILL", OpOpenWill, &OpenWillRequest{ClientID: 0x1122334455667789, Connection: 3}),
+		answer("OPEN_WILL", OpOpenWill, nil),
+		request("WILL", OpWill, &WillRequest{Revoked: true}),
 		answer("HEARTBEAT", OpHeartbeat, &HeartbeatAnswer{GroupVersion: 13, LeasesLost: 1, Draining: true, Timestamp: 0x1122334455667788}),
 		answer("HEARTBEAT", OpHeartbeat, &HeartbeatAnswer{GroupVersion: 13, StalledMs: 600_000}).of("STALLED_HANDLERS"),
 		request("REPORT_STALLED", OpReportStalled, &ReportStalledRequest{
@@ -500,6 +505,11 @@ func vectors() []vector {
 		answer("LIST_SESSIONS", OpListSessions, &ListSessionsAnswer{Rows: []SessionStatus{{
 			Session: session, SilentMs: 812, OldestMs: 912_000, Leases: 2, ConsumerID: "host-3:9921",
 		}}, Stalled: []StalledSession{{Session: session, ForMs: 911_000}}}).of("STALLED"),
+		answer("LIST_SESSIONS", OpListSessions, &ListSessionsAnswer{
+			Rows:      []SessionStatus{{Session: session, ConsumerID: "host-3:9921"}},
+			Stalled:   []StalledSession{{Session: session, ForMs: 911_000}},
+			HandOvers: []HandOver{{AfterCrashMs: 700, AfterFreezeMs: 30_000}},
+		}).of("STALLED").of("WILLS"),
 		request("LIST_HIDDEN", OpListHidden, nil),
 		answer("LIST_HIDDEN", OpListHidden, &ListHiddenAnswer{Topics: []HiddenGroups{{Groups: 2, Topic: "orders"}}}),
 		request("LIST_MEMBERS", OpListMembers, nil),
@@ -763,7 +773,7 @@ func TestEveryOpcodeHasVectors(t *testing.T) {
 		if op.has(reserved) {
 			continue
 		}
-		if !have[direction{op, true}] || (op.IsRequest() && !have[direction{op, false}]) {
+		if op != OpWill && !have[direction{op, true}] || (op.IsRequest() && !have[direction{op, false}]) {
 			t.Errorf("%s: vectors are missing", op)
 		}
 	}

@@ -33,7 +33,7 @@ func TestEveryRequestIsAnActionOrNot(t *testing.T) {
 	// What a client does with its own messages, leases and sessions.
 	own := []protocol.Opcode{
 		protocol.OpSend, protocol.OpPop, protocol.OpAck, protocol.OpChangeInvisible, protocol.OpCheckpoint,
-		protocol.OpFail, protocol.OpFinish, protocol.OpOutput, protocol.OpEndWait, protocol.OpStep,
+		protocol.OpFail, protocol.OpFinish, protocol.OpOutput, protocol.OpEndWait, protocol.OpStep, protocol.OpOpenWill, protocol.OpWill,
 		protocol.OpRegister, protocol.OpHeartbeat, protocol.OpUnregister, protocol.OpProgress, protocol.OpReportStalled, protocol.OpDeclareTasks,
 		protocol.OpJoinTopic, protocol.OpGiveUpQueues, protocol.OpPull, protocol.OpCommitOffset,
 	}

@@ -31,6 +31,8 @@ type conn struct {
 	// sessions holds the sessions that requests on this connection have named: see pushes.go.
 	sessions map[uint64]sessionLink
 	beats    heartbeat.Conn // the sessions that end with the connection
+	will     will           // the journal lock guards it
+	carries  *carriedWill   // nil unless the connection carries the will of another one
 	// backlogged says whether the connection had unread input in the marker round whose number is in asked.
 	backlogged bool
 	asked      uint64
@@ -43,7 +45,7 @@ type conn struct {
 	shared     *sharedLogin   // see Login
 	login      *scramExchange // the log-in in progress
 	loginFails bool           // a failed log-in has not been answered yet
-	stranger   bool           // the connection needs a log-in and has none
+	stranger   atomic.Bool    // the connection needs a log-in and has none
 	paid       bool           // the frame that waits for room is already charged to the user's rate limits
 	heldBy     uint8          // the limit that throttled a SEND, or 0; later SENDs are refused until FlagResume
 
@@ -178,7 +180,7 @@ func (c *conn) Abort(panicked any) {
 // connClosed starts the close grace of the sessions that are bound to a connection. It does not if the broker closed
 // the connection or is shutting down. It takes the journal lock.
 func (fr *Front) connClosed(c *conn) {
-	if c.peer.ClosedByBroker() || fr.Stopping.Load() {
+	if fr.closedByBroker(c) {
 		fr.State.Sessions.Forget(&c.beats)
 		return
 	}
@@ -186,6 +188,8 @@ func (fr *Front) connClosed(c *conn) {
 		fr.closeSlice(c)
 	}
 }
+
+func (fr *Front) closedByBroker(c *conn) bool { return c.peer.ClosedByBroker() || fr.Stopping.Load() }
 
 func (fr *Front) closeSlice(c *conn) {
 	fr.Lock()

@@ -40,6 +40,7 @@ type Front struct {
 
 	unencoded atomic.Int64  // bytes of granted pops that wait for their connection's turn
 	opened    atomic.Uint64 // connections since the start
+	wills     atomic.Int64  // connections that carry a will
 
 	markerRound atomic.Uint64                        // number of the newest round of CheckSuspects
 	suspected   atomic.Pointer[[2][]*heartbeat.Live] // the sessions of that round
@@ -103,6 +104,7 @@ func (fr *Front) loops() []*Loop { return *fr.loopList.Load() }
 func (fr *Front) addStats(add func(string, uint64)) {
 	add("logins_limited", fr.Options.LoginLimit.Refusals())
 	add("metrics_tokens_wrong", fr.Options.LoginLimit.WrongTokens())
+	add("wills", uint64(fr.wills.Load()))
 	fr.userLimitStats(add)
 	fr.callStats(add)
 }

@@ -87,7 +87,11 @@ func (l *Loop) heartbeat(c *conn, call *request.Call, b []byte) bool {
 	if r.CloseGraceMs != 0 && l.front.Options.Cluster {
 		r.CloseGraceMs = max(r.CloseGraceMs, protocol.ClusterCloseGraceMs)
 	}
-	l.front.State.Sessions.Bind(live, &c.beats, r.CloseGraceMs)
+	bound := &c.beats
+	if r.Will {
+		bound = &c.will.sessions
+	}
+	l.front.State.Sessions.Bind(live, bound, r.CloseGraceMs)
 	a := protocol.HeartbeatAnswer{
 		GroupVersion: live.GroupVersion(), LeasesLost: live.LeasesLost(),
 		Draining: l.front.Stopping.Load(), Timestamp: r.Timestamp,

@@ -153,7 +153,7 @@ func (l *Loop) failLogin(c *conn, o *leader.Request) {
 	}
 	c.login, c.loginFails = nil, true
 	switch {
-	case limited && c.stranger:
+	case limited && c.stranger.Load():
 		// The released Go and Python clients all retry only after this status and two others, which mean that the broker
 		// is down and that its leases may stand still.
 		o.Refuse(protocol.Internal, 0, tooManyGuesses)

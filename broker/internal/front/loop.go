@@ -9,6 +9,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/leader"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/heartbeat"
 	"github.com/leasemq/leasemq/internal/system/fairqueue"
 	"github.com/leasemq/leasemq/journal"
 	netconn "github.com/leasemq/leasemq/netserver/conn"
@@ -102,6 +103,7 @@ func (l *Loop) Open(p Peer) {
 	// A console that serves other machines always needs a log-in, because no data directory predates that rule.
 	c.foreign = (l.front.Options.LocalWithoutUsers || p.InProcess()) && !c.Local()
 	c.beats.Opened = l.front.opened.Add(1)
+	c.will.sessions = heartbeat.Conn{Opened: c.beats.Opened, Will: heartbeat.WillMissing}
 	p.SetContext(c)
 	l.conns[c] = struct{}{}
 	if c.foreign || l.front.State.Users.Rules().Len() > 0 {
@@ -117,6 +119,9 @@ func (l *Loop) Close(p Peer) {
 		return
 	}
 	c.closed = true
+	if c.carries != nil { // first, because a wait for the lock would weaken the evidence
+		l.closeCarrier(c)
+	}
 	l.knows(c)
 	c.gone.Store(true)
 	delete(l.conns, c)
@@ -127,6 +132,9 @@ func (l *Loop) Close(p Peer) {
 	l.dropGated(c)
 	l.front.connClosed(c)
 	l.withLeader(func(ld *leader.Leader) { ld.DropPops(&c.pops) })
+	if c.claim != nil {
+		l.closeMain(c)
+	}
 	l.dropReady(c)
 	l.front.clients.release(c.claim)
 }
@@ -194,6 +202,10 @@ func (l *Loop) take(c *conn, h protocol.Header, r request.Call) *leader.Request 
 func (l *Loop) Frame(p Peer, h protocol.Header, body []byte) bool {
 	c := p.Context().(*conn)
 	e := l.front
+	if c.carries != nil {
+		l.readWill(c, h, body)
+		return true
+	}
 	r, ok := l.begin(c, h, body)
 	if !ok {
 		return true
@@ -202,6 +214,10 @@ func (l *Loop) Frame(p Peer, h protocol.Header, body []byte) bool {
 	case protocol.OpHello:
 		l.countKnown(c, &r)
 		l.hello(c, h, r, body)
+		return true
+	case protocol.OpOpenWill:
+		l.countKnown(c, &r)
+		l.openWill(c, h, r, body)
 		return true
 	case protocol.OpLogin:
 		l.countKnown(c, &r)

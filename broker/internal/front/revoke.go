@@ -99,7 +99,7 @@ func (fr *Front) UserDeleted(user uint32) {
 		return
 	}
 	fr.eachConnOf(user, func(c *conn) {
-		if !c.stranger {
+		if !c.stranger.Load() {
 			c.loop.isStranger(c)
 		}
 	})

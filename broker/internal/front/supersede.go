@@ -90,6 +90,16 @@ func (cs *clients) add(k *claim, previousEnded func()) (previous *conn, ok bool)
 	return previous, true
 }
 
+// find returns the newest connection of a client if it has the given number, and otherwise nil.
+func (cs *clients) find(client, number uint64) *conn {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if k := cs.newest[client]; k != nil && k.number == number {
+		return k.conn
+	}
+	return nil
+}
+
 // hold keeps a claim from ending until release is called. k may be nil.
 func (cs *clients) hold(k *claim) {
 	if k != nil {

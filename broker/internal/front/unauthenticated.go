@@ -14,13 +14,13 @@ func mostStrangers() int { return int(min(max(node.FileLimit()/20, 16), 1000)) }
 
 // isStranger counts a connection that has to log in, and closes the oldest such connections if there are too many.
 func (l *Loop) isStranger(c *conn) {
-	c.stranger = true
+	c.stranger.Store(true)
 	l.strangers = append(l.strangers, c)
 	l.strange++
 	for most := max(l.front.MaxStrangers/max(len(l.front.loops()), 1), 1); l.strange > most; {
 		oldest := l.strangers[0]
 		l.strangers = l.strangers[1:]
-		if oldest.stranger {
+		if oldest.stranger.Load() {
 			l.knows(oldest)
 			oldest.peer.Fail(protocol.TooManyConnections,
 				"too many connections are waiting to log in, and this is the oldest")
@@ -29,7 +29,7 @@ func (l *Loop) isStranger(c *conn) {
 	if len(l.strangers) > 2*l.strange+64 { // most have logged in, or are closed
 		kept := l.strangers[:0:0]
 		for _, x := range l.strangers {
-			if x.stranger {
+			if x.stranger.Load() {
 				kept = append(kept, x)
 			}
 		}
@@ -39,8 +39,8 @@ func (l *Loop) isStranger(c *conn) {
 
 // knows stops counting a connection that has logged in or was closed.
 func (l *Loop) knows(c *conn) {
-	if c.stranger {
-		c.stranger = false
+	if c.stranger.Load() {
+		c.stranger.Store(false)
 		l.strange--
 	}
 }

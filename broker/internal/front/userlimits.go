@@ -120,7 +120,7 @@ func (l *Loop) throttle(c *conn, u *access.User, h protocol.Header, r *request.C
 	return false
 }
 
-// countKnown counts a HELLO or LOGIN if the connection is already logged in.
+// countKnown counts a HELLO, LOGIN or OPEN_WILL if the connection is already logged in.
 func (l *Loop) countKnown(c *conn, r *request.Call) {
 	if c.usage == nil {
 		return

@@ -301,7 +301,12 @@ func (ls *leases) loseAttempt(s *heartbeat.Session, m codec.Attempted, losses ui
 	limit, alone := g.Rules.Limits.SessionLosses, ls.State.Leases.RunsAlone(s.Slot)
 	dead = (alone || limit <= lease.SuspectLosses) && ls.dead.ReachesLimit(g.ID, &m, int(losses)+1, limit)
 	ended := deadletter.Attempt{End: codec.AttemptLost, Session: s.ID, Message: m}
-	if alone {
+	switch died := ls.sessions.hasDied(s.Slot); {
+	case died && alone:
+		ended.Error, ended.Print = processDiedAloneText, processDiedAlonePrint
+	case died:
+		ended.Error, ended.Print = processDiedText, processDiedPrint
+	case alone:
 		ended.Error, ended.Print = diedAloneText, diedAlonePrint
 	}
 	ls.dead.NoteAttemptEnd(ended)

@@ -32,7 +32,7 @@ type endLog struct {
 }
 
 // logEnd logs the end of a session, with how long it had been silent and how many leases and queues it held.
-func (ss *sessions) logEnd(s *heartbeat.Session, cause codec.EndCause, silentMs int64, leases, queues int) {
+func (ss *sessions) logEnd(s *heartbeat.Session, cause codec.EndCause, died bool, silentMs int64, leases, queues int) {
 	level := slog.LevelInfo
 	if cause == codec.EndLeft { // a normal exit
 		level = slog.LevelDebug
@@ -59,8 +59,12 @@ func (ss *sessions) logEnd(s *heartbeat.Session, cause codec.EndCause, silentMs 
 	}
 	consumer, _ := ss.State.Sessions.Names(s.Slot)
 	g, _ := ss.State.Sessions.GroupByID(s.Group)
+	why := endWords[cause]
+	if died {
+		why = "died"
+	}
 	args := []any{
-		"group", group, "consumer", consumer, "session", s.ID, "generation", s.ID, "cause", endWords[cause],
+		"group", group, "consumer", consumer, "session", s.ID, "generation", s.ID, "cause", why,
 		"silent_ms", silentMs, "leases", leases, "group_version", g.Version,
 	}
 	if g.Rules.Assigned {

@@ -219,11 +219,15 @@ func (ss *sessions) endSession(id uint64, cause codec.EndCause) {
 		return
 	}
 	g, _ := ss.State.Sessions.GroupByID(s.Group)
-	silentMs := int64(0)
+	ss.unsent.sessionEnding(id)
+	held, silentMs, died := ss.State.Leases.Held(s.Slot), int64(0), ss.hasDied(s.Slot)
 	if live, ok := ss.State.Sessions.Live(id); ok {
 		silentMs = max(ss.NowMs()-live.LastSeen(), 0)
+		if diedMs, ok := live.Died(); ok {
+			ss.releaseInherited(live, diedMs)
+			ss.Stats.SessionsDied.Add(1)
+		}
 	}
-	ss.unsent.sessionEnding(id)
 	ss.keys.SessionEnding(&s, cause)
 	rec := &ss.endRecord
 	*rec = codec.SessionEnd{Session: id, Cause: cause, Releases: rec.Releases[:0]}
@@ -261,7 +265,7 @@ func (ss *sessions) endSession(id uint64, cause codec.EndCause) {
 		}
 		ss.subs.markActive(slot, rec.Releases[i].Queue)
 	}
-	ss.logEnd(&s, cause, silentMs, len(rec.Releases), queues)
+	ss.logEnd(&s, cause, died, silentMs, int(held), queues)
 	ss.Stats.SessionsEnded.Add(1)
 	ss.Stats.EndedBy[cause].Add(1)
 	if cause == codec.EndExpired {

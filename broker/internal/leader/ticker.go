@@ -211,6 +211,9 @@ func (tk *ticker) endAttemptByTime(x *codec.ReleaseEntry, nowMs int64) (session 
 	tk.Measures.Late.Add(nowMs - ended.EndMs)
 	tk.Measures.Of(s.Group).Expired++
 	if live, ok := tk.State.Sessions.Live(s.ID); ok {
+		if live.Overdue(nowMs) { // no late ack is to be expected
+			x.AtMs = nowMs
+		}
 		live.AddLost()
 		tk.Stats.ExpiredAlive.Add(1)
 		tk.Measures.Of(s.Group).ExpiredAlive++

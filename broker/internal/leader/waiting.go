@@ -22,6 +22,9 @@ func (wp *waitingPops) noteLoss(slot uint32, nowMs, timeoutMs int64) {
 	sub.lostMs, sub.doubtMs = nowMs, nowMs+timeoutMs/2
 }
 
+// lastLossMs returns the lease clock of the latest call of noteLoss for a subscription, or 0.
+func (wp *waitingPops) lastLossMs(slot uint32) int64 { return wp.bySub[slot].lostMs }
+
 // mayHaveDied reports whether the session of a waiting pop has been silent since the last loss and for half its
 // timeout. Such a pop is answered with EMPTY, and a live consumer pops again.
 func (wp *waitingPops) mayHaveDied(w *Pop, nowMs int64) bool {

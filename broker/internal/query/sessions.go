@@ -37,7 +37,9 @@ func (qs *Queries) listSessions(o *request.Request, r *protocol.ListSessionsRequ
 		acked, stalledMs, stalled := qs.leader.SessionWork(s.Slot)
 		x := protocol.SessionStatus{Session: id, Leases: qs.State.Leases.Held(s.Slot), Acked: acked}
 		x.ConsumerID, x.ClientInfo = qs.State.Sessions.Names(s.Slot)
+		handOver := protocol.HandOver{AfterFreezeMs: s.TimeoutMs}
 		if live, ok := qs.State.Sessions.Live(id); ok {
+			handOver.AfterCrashMs = uint32(live.AfterCrashMs())
 			seen, _ := live.Seen()
 			x.SilentMs = uint64(max(nowMs-seen, 0))
 			if live.SinceMs >= 0 {
@@ -48,6 +50,9 @@ func (qs *Queries) listSessions(o *request.Request, r *protocol.ListSessionsRequ
 			x.OldestMs = max(qs.HeldMs(token, since, nowMs), 1)
 		}
 		a.Rows = append(a.Rows, x)
+		if o.Features&protocol.FeatureWills != 0 {
+			a.HandOvers = append(a.HandOvers, handOver)
+		}
 		if stalled && o.Features&protocol.FeatureStalled != 0 {
 			a.Stalled = append(a.Stalled, protocol.StalledSession{Session: id, ForMs: uint64(max(nowMs-stalledMs, 1))})
 		}

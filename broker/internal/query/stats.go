@@ -105,6 +105,7 @@ func (qs *Queries) stateStats() []protocol.Stat {
 	add("sessions_ended_expired", s.EndedBy[codec.EndExpired].Load())
 	add("sessions_ended_fenced", s.EndedBy[codec.EndFenced].Load())
 	add("sessions_ended_left", s.EndedBy[codec.EndLeft].Load())
+	add("sessions_died", s.SessionsDied.Load())
 	add("sessions_stalled", uint64(s.StalledNow.Load()))
 	add("sessions_found_stalled", s.Stalled.Load())
 	leased := qs.State.Leases.Leased()

@@ -31,4 +31,5 @@ type Counters struct {
 
 	RedeliveredAfter [lease.Causes]atomic.Uint64
 	EndedBy          [codec.EndLeft + 1]atomic.Uint64 // ended sessions, by cause
+	SessionsDied     atomic.Uint64                    // those among them whose will was executed
 }

@@ -23,6 +23,7 @@ import (
 
 	"github.com/leasemq/leasemq/internal/system/acceptloop"
 	"github.com/leasemq/leasemq/internal/system/logline"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 const (
@@ -34,7 +35,8 @@ const (
 	// maxDials keeps the clients that all reconnect after a fail-over from flooding the leader's peer port.
 	maxDials = 64
 
-	defaultMaxConnections = 10_000
+	// A relay cannot tell which connections carry wills, so it has room for all of them.
+	defaultMaxConnections = 10_000 + protocol.MaxWills
 	reservedFiles         = 1024 // descriptors that are left for the store
 )
 
@@ -63,7 +65,7 @@ type Options struct {
 	Plain, TLS net.Listener
 	// Wait is how long a connection waits for a leader.
 	Wait time.Duration
-	// MaxConnections limits the connections that wait or are copied. The default is 10,000, or less if the limit on open
+	// MaxConnections limits the connections that wait or are copied. The default is 12,000, or less if the limit on open
 	// files requires it. A Server has its own limit.
 	MaxConnections int
 	Logger         *slog.Logger // nil means slog.Default()

@@ -1,0 +1,162 @@
+package front
+
+import (
+	"time"
+
+	"github.com/leasemq/leasemq/broker/internal/leader"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/heartbeat"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// A client with a will has two connections, which may belong to different loops. The main connection carries its
+// sessions. The carrier has only wills and their revocations. The will is executed when the carrier has closed with a
+// will as its last frame, and the main connection has closed too, so that the client's last acks count.
+
+// will is the state of a main connection's will. The journal lock guards it.
+type will struct {
+	sessions   heartbeat.Conn // those that rely on the will
+	carrier    *conn          // nil if there is none
+	evidence   evidence       // of the latest carrier, once it has closed
+	mainClosed bool
+}
+
+// evidence is what the end of a carrier says about the client's process.
+type evidence uint8
+
+const (
+	noEvidence    evidence = iota // the path was cut, or the client has closed the carrier
+	probableDeath                 // the process was slow to die, or its path was cut during a pause
+	provenDeath
+)
+
+// carriedWill is the state of a carrier. Its times are on the monotonic clock.
+type carriedWill struct {
+	will      *will
+	arrived   bool // the latest frame is a will
+	arrivedAt time.Duration
+	revokedAt time.Duration // when the client deposited its current will
+}
+
+// evidenceAt judges a carrier that the client's side has closed. Only a dying process sends its will before the kernel's
+// time is up, and together with the end of the connection.
+func (w *carriedWill) evidenceAt(now time.Duration) evidence {
+	switch {
+	case !w.arrived:
+		return noEvidence
+	case now-w.revokedAt < protocol.WillHoldMs*time.Millisecond && now-w.arrivedAt <= protocol.WillCloseMs*time.Millisecond:
+		return provenDeath
+	}
+	return probableDeath
+}
+
+// openWill answers an OPEN_WILL. The carrier needs no log-in of its own, because it knows the secret id of a client
+// that has one. It therefore counts toward no limit of that user.
+func (l *Loop) openWill(c *conn, h protocol.Header, call request.Call, body []byte) {
+	var r protocol.OpenWillRequest
+	o := l.take(c, h, call)
+	if !o.Refused(r.Decode(body)) && !o.Refused(l.makeCarrier(c, &r)) {
+		l.knows(c)
+	}
+	l.answerNow(c, o)
+}
+
+func (l *Loop) makeCarrier(c *conn, r *protocol.OpenWillRequest) error {
+	fr := l.front
+	main := fr.clients.find(r.ClientID, r.Connection)
+	fr.Lock()
+	defer fr.Unlock()
+	switch {
+	case c.pops.Features&protocol.FeatureWills == 0:
+		return request.Refusal(protocol.Invalid, 0, "OPEN_WILL on a connection without the feature WILLS")
+	case c.claim != nil || len(c.sessions) > 0:
+		return request.Refusal(protocol.Invalid, 0, "a will needs a connection of its own")
+	case main == nil || main.stranger.Load() || main.will.mainClosed:
+		return request.Refusal(protocol.Invalid, 0, "the client has no such connection, or has not logged in on it")
+	case fr.wills.Load() >= protocol.MaxWills:
+		return request.Refusal(protocol.LimitExceeded, protocol.MaxWills, "the broker has too many wills")
+	case !makeExpendable(c.peer):
+		return request.Refusal(protocol.LimitExceeded, 0, "the broker is near its limit on connections")
+	}
+	fr.wills.Add(1)
+	w := &main.will
+	w.dismissCarrier()
+	w.carrier, w.sessions.Will = c, heartbeat.WillDeposited
+	c.carries = &carriedWill{will: w, revokedAt: fr.Clock.Mono()}
+	return nil
+}
+
+// makeExpendable lets the network server close p when it needs the place. It returns false if few places are left.
+func makeExpendable(p Peer) bool {
+	limited, ok := p.(interface{ MakeExpendable() bool })
+	return !ok || limited.MakeExpendable()
+}
+
+// dismissCarrier closes the carrier, if there is one, and forgets its evidence.
+func (w *will) dismissCarrier() {
+	if c := w.carrier; c != nil {
+		c.loop.put(inboxItem{call: func() {
+			if !c.closed {
+				c.peer.Fail(protocol.Timeout, "the will was replaced, or its main connection was closed")
+			}
+		}})
+		c.loop.wakeSoon()
+	}
+	w.carrier, w.evidence, w.sessions.Will = nil, noEvidence, heartbeat.WillMissing
+}
+
+// readWill handles a frame of a carrier. It sends no answer, because a process that dies with unread input resets the
+// connection instead of sending its will.
+func (l *Loop) readWill(c *conn, h protocol.Header, body []byte) {
+	var r protocol.WillRequest
+	switch w := c.carries; {
+	case h.Opcode != protocol.OpWill || r.Decode(body) != nil:
+		c.peer.Fail(protocol.BadFrame, "only a valid WILL may follow OPEN_WILL")
+	case r.Revoked:
+		w.arrived, w.revokedAt = false, l.front.Clock.Mono()
+	default:
+		w.arrived, w.arrivedAt = true, l.front.Clock.Mono()
+	}
+}
+
+// closeCarrier handles the end of a carrier. It takes the journal lock.
+func (l *Loop) closeCarrier(c *conn) {
+	found := c.carries.evidenceAt(l.front.Clock.Mono())
+	if l.front.closedByBroker(c) {
+		found = noEvidence
+	}
+	l.front.wills.Add(-1)
+	l.updateWill(c.carries.will, func(w *will) {
+		if w.carrier == c {
+			w.carrier, w.evidence, w.sessions.Will = nil, found, heartbeat.WillMissing
+		}
+	})
+}
+
+// closeMain tells the will of a connection that the connection has ended. It takes the journal lock.
+func (l *Loop) closeMain(c *conn) {
+	l.updateWill(&c.will, func(w *will) {
+		w.mainClosed = true
+		if l.front.closedByBroker(c) {
+			w.dismissCarrier()
+		}
+	})
+}
+
+// updateWill calls change under the journal lock, and executes the will if both of its connections have ended.
+func (l *Loop) updateWill(w *will, change func(*will)) {
+	found := noEvidence
+	l.withLeader(func(*leader.Leader) {
+		change(w)
+		if w.mainClosed {
+			found = w.evidence
+		}
+	})
+	for more := found != noEvidence; more; {
+		more = false
+		l.withLeader(func(ld *leader.Leader) {
+			ld.ExecuteWill(&w.sessions, found == provenDeath)
+			more = ld.State.Sessions.Bound(&w.sessions)
+		})
+	}
+}

@@ -1,0 +1,198 @@
+package broker
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+const (
+	willGrace = protocol.WillGraceMs * time.Millisecond
+	fewTicks  = 100 * time.Millisecond
+)
+
+// mortal is a worker of group g that has a will.
+type mortal struct {
+	*conn
+	carrier         *conn
+	client, session uint64
+}
+
+func (r *rig) mortal(client uint64) *mortal {
+	r.t.Helper()
+	m := &mortal{conn: r.numbered(client, 1), client: client}
+	m.session = m.register("g", fmt.Sprint(client)).Session
+	m.beatWithWill()
+	m.openWill()
+	return m
+}
+
+func (m *mortal) beatWithWill() {
+	m.ok(protocol.OpHeartbeat, 0, &protocol.HeartbeatRequest{Session: m.session, CloseGraceMs: protocol.WillGraceMs, Will: true}, nil)
+}
+
+func (m *mortal) openWill() {
+	m.carrier = m.r.greeted()
+	m.carrier.ok(protocol.OpOpenWill, 0, &protocol.OpenWillRequest{ClientID: m.client, Connection: 1}, nil)
+}
+
+func (m *mortal) will()   { m.carrier.start(protocol.OpWill, 0, &protocol.WillRequest{}) }
+func (m *mortal) revoke() { m.carrier.start(protocol.OpWill, 0, &protocol.WillRequest{Revoked: true}) }
+
+func (m *mortal) cut() {
+	m.carrier.close()
+	m.close()
+}
+
+func (m *mortal) die() {
+	m.revoke()
+	m.will()
+	m.cut()
+}
+
+func TestAWillDecidesWhenASessionEnds(t *testing.T) {
+	const atOnce, afterGrace, atTimeout = "at once", "after the grace", "at the timeout"
+	const pause = protocol.WillHoldMs * time.Millisecond
+	for name, c := range map[string]struct {
+		happens func(*mortal)
+		want    string
+	}{
+		"a death":                          {(*mortal).die, atOnce},
+		"the main connection closes first": {func(m *mortal) { m.close(); m.will(); m.carrier.close() }, atOnce},
+		"a cut":                            {(*mortal).cut, atTimeout},
+		"a cut after a revocation":         {func(m *mortal) { m.will(); m.revoke(); m.cut() }, atTimeout},
+		"a pause":                          {(*mortal).will, atTimeout},
+		"only the carrier closes":          {func(m *mortal) { m.will(); m.carrier.close() }, atTimeout},
+		"only the main connection closes":  {func(m *mortal) { m.will(); m.close() }, atTimeout},
+		"a cut as the will escapes":        {func(m *mortal) { m.r.advance(pause); m.will(); m.cut() }, afterGrace},
+		"a cut long after the will":        {func(m *mortal) { m.will(); m.r.advance(fewTicks); m.cut() }, afterGrace},
+		"the broker closes the carrier":    {func(m *mortal) { m.carrier.bye = true; m.die() }, atTimeout},
+		"the broker closes the main one":   {func(m *mortal) { m.bye = true; m.die() }, atTimeout},
+		"a new carrier":                    {func(m *mortal) { m.will(); m.carrier.close(); m.openWill(); m.close() }, atTimeout},
+		"the session has no will":          {func(m *mortal) { m.beat(m.session, 0); m.die() }, atTimeout},
+		"the client is back in time": {func(m *mortal) {
+			m.will()
+			m.r.advance(pause)
+			m.cut()
+			m.conn = m.r.numbered(m.client, 2)
+			m.beatWithWill()
+		}, atTimeout},
+		"the will of an old connection": {func(m *mortal) {
+			m.close()
+			m.conn = m.r.numbered(m.client, 2)
+			m.beatWithWill()
+			m.will()
+			m.carrier.close()
+		}, atTimeout},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, nil)
+			m := r.mortal(7)
+			c.happens(m)
+			got := "never"
+			for i, wait := range []time.Duration{fewTicks, willGrace, 10 * time.Second} {
+				r.tickFor(wait)
+				if !r.lives(m.session) {
+					got = []string{atOnce, afterGrace, atTimeout}[i]
+					break
+				}
+			}
+			stats := r.greeted().stats()
+			if got != c.want || (stats["sessions_died"] == 0) != (c.want == atTimeout) || stats["sessions_ended_expired"] != 1 {
+				t.Errorf("the session ended %s, want %s; %d died, %d expired", got, c.want, stats["sessions_died"], stats["sessions_ended_expired"])
+			}
+			if len(m.carrier.out) > 0 {
+				t.Error("the carrier has got input, which would destroy a will")
+			}
+		})
+	}
+}
+
+func TestAWaveOfDeathsIsForgivenOnce(t *testing.T) {
+	r := newRig(t, nil)
+	admin := r.greeted()
+	admin.createGroup("g", protocol.GroupRules{
+		MaxSessionLosses: 3, BackOff: protocol.BackOffExponentialAgain, BackOffMinMs: 1000, BackOffMaxMs: 1000,
+	})
+	sent := admin.sendBodies("jobs", "job")[0]
+	for i, death := range []struct {
+		endsAtOnce bool
+		nextAfter  time.Duration
+	}{{true, 0}, {false, willGrace}, {true, 3 * time.Second}, {true, 0}} {
+		m := r.mortal(uint64(i + 1))
+		if len(m.pop(popRequest(m.session, "jobs", 1)).Rows) != 1 {
+			t.Fatalf("worker %d has not got the job", i)
+		}
+		m.die()
+		r.tickFor(fewTicks)
+		if r.lives(m.session) == death.endsAtOnce {
+			t.Fatalf("the session of worker %d must end at once: %v", i, death.endsAtOnce)
+		}
+		r.tickFor(death.nextAfter)
+	}
+	r.restart()
+	admin = r.greeted()
+	var history []string
+	for _, a := range slices.Backward(admin.attempts("g", "jobs", sent).Attempts) {
+		history = append(history, a.Error)
+	}
+	const died = "its worker's process died"
+	r.want(history, died, died+" just after the previous worker, so this loss is not counted", died, died+" while running only this job")
+	if len(admin.dead(protocol.ListDeadRequest{Group: "g", Max: 10})) != 1 {
+		t.Error("a job that crashes every worker is not dead")
+	}
+}
+
+func TestAWillNeedsTheLoginOfItsMainConnectionOnly(t *testing.T) {
+	r := newRig(t, nil)
+	r.greeted().addUser("root", "manage *")
+	main := r.as("root")
+	main.limitUser("root", protocol.UserLimit{Number: protocol.LimitConnections, Value: 1})
+	main.ok(protocol.OpHello, 0, numberedHello(7, 1), nil)
+	r.numbered(8, 1)
+	carrier := r.greeted()
+	for _, wrong := range []protocol.OpenWillRequest{{ClientID: 8, Connection: 1}, {ClientID: 7, Connection: 2}, {}} {
+		carrier.wantRefusal(protocol.OpOpenWill, &wrong, protocol.Invalid, "no such connection")
+	}
+	right := &protocol.OpenWillRequest{ClientID: 7, Connection: 1}
+	main.wantRefusal(protocol.OpOpenWill, right, protocol.Invalid, "of its own")
+	carrier.ok(protocol.OpOpenWill, 0, right, nil)
+	carrier.start(protocol.OpStats, 0, nil)
+	if carrier.failed != protocol.BadFrame {
+		t.Errorf("another request on a carrier: %s", carrier.failed)
+	}
+}
+
+func TestWillsAreLimited(t *testing.T) {
+	r := newRig(t, unverified)
+	var m *mortal
+	for client := range uint64(protocol.MaxWills) {
+		m = &mortal{conn: r.numbered(client+1, 1), client: client + 1}
+		m.openWill()
+	}
+	r.greeted().wantRefusal(protocol.OpOpenWill, &protocol.OpenWillRequest{ClientID: 1, Connection: 1}, protocol.LimitExceeded, "wills")
+	m.carrier.close()
+	m.openWill()
+}
+
+func TestSessionsAreListedWithTheirHandOver(t *testing.T) {
+	r := newRig(t, nil)
+	r.mortal(1)
+	r.mortal(2).carrier.close()
+	c := r.greeted()
+	c.beat(c.register("g", "with a grace").Session, time.Second)
+	c.register("g", "plain")
+	var a protocol.ListSessionsAnswer
+	c.ok(protocol.OpListSessions, 0, &protocol.ListSessionsRequest{Group: "g", Max: 10}, &a)
+	const timeoutMs = 10_000
+	var want []protocol.HandOver
+	for _, ms := range []uint32{0, timeoutMs, 1000, timeoutMs} {
+		want = append(want, protocol.HandOver{AfterCrashMs: ms, AfterFreezeMs: timeoutMs})
+	}
+	if !slices.Equal(a.HandOvers, want) {
+		t.Errorf("got %v, want %v", a.HandOvers, want)
+	}
+}
