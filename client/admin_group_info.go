@@ -226,6 +226,10 @@ type SessionStatus struct {
 	Acked      uint64        // acks since registration, or since the broker started
 	Oldest     time.Duration // age of the oldest lease
 	Stalled    time.Duration // time without a finished message or progress; 0 unless stalled
+
+	// AfterCrash and AfterFreeze are how soon the session would end, so that other consumers get its jobs, if its process
+	// died or fell silent. AfterCrash is 0 with a will. Both are 0 if the broker is too old to report them.
+	AfterCrash, AfterFreeze time.Duration
 }
 
 // Sessions lists the live sessions of a group, or of all groups if group is empty. Within a group, the oldest session
@@ -273,6 +277,9 @@ func (c *Client) sessionsOf(ctx context.Context, group string, mayBeGone bool, y
 				ID: x.Session, Group: group, ConsumerID: x.ConsumerID, ClientInfo: x.ClientInfo, Leases: int(x.Leases), Acked: x.Acked,
 				Age: time.Duration(x.AgeMs) * time.Millisecond, Silent: time.Duration(x.SilentMs) * time.Millisecond,
 				Oldest: time.Duration(x.OldestMs) * time.Millisecond, Stalled: stalled[x.Session],
+			}
+			if i < len(a.HandOvers) {
+				s.AfterCrash, s.AfterFreeze = milliseconds(a.HandOvers[i].AfterCrashMs), milliseconds(a.HandOvers[i].AfterFreezeMs)
 			}
 			if !yield(s, nil) {
 				return false

@@ -161,7 +161,7 @@ func (c *Client) Logger() *slog.Logger { return c.link.opts.Logger }
 //
 // Close unregisters open sessions, which releases their leases, and waits up to a second for the broker to confirm
 // that. It leaves the session of a running Consumer alone, because handlers may still be working. That session ends by
-// its timeout or its CloseGrace. Shared sessions stay registered too.
+// its timeout or its CloseGrace, and its will is discarded. Shared sessions stay registered too.
 func (c *Client) Close() error {
 	c.mu.Lock()
 	c.closed = true
@@ -274,16 +274,21 @@ func (c *Client) forget(s *Session) {
 }
 
 // timing holds the times of a session that determine the link's timeouts. Most sessions of a client have the same.
-type timing struct{ interval, timeout, grace time.Duration }
+type timing struct {
+	interval, timeout, grace time.Duration
+	wantsWill                bool
+}
 
-func (s *Session) timing() timing { return timing{s.interval, s.timeout, s.grace} }
+func (s *Session) timing() timing { return timing{s.interval, s.timeout, s.grace, s.wantsWill} }
 
 // updateTimeouts derives the link's timeouts from the live sessions. The stall timeout is at most 4/3 of the shortest
 // heartbeat interval, so that a silent connection is replaced in time to keep every session alive. It cannot be
 // shorter, because a broker with a stalled disk may send nothing between two heartbeats.
 func (c *Client) updateTimeouts() {
 	stallTimeout, sessionTimeout, grace := c.link.opts.StallTimeout, time.Duration(0), time.Duration(0)
+	wantsWill := false
 	for t := range c.timings {
+		wantsWill = wantsWill || t.wantsWill
 		stallTimeout = min(stallTimeout, t.interval+t.interval/3)
 		if sessionTimeout == 0 || t.timeout < sessionTimeout {
 			sessionTimeout = t.timeout
@@ -294,6 +299,7 @@ func (c *Client) updateTimeouts() {
 	}
 	c.link.minSessionTimeout.Store(int64(sessionTimeout))
 	c.link.grace.Store(int64(grace))
+	c.link.will.setWanted(wantsWill)
 	if time.Duration(c.link.stallTimeout.Load()) != stallTimeout {
 		c.link.setStallTimeout(stallTimeout)
 	}

@@ -88,13 +88,21 @@ type ConsumerOptions struct {
 	// keeps them running through a broker restart, but cancels them with ErrSessionLost if the broker is silent.
 	OnOutage OutageRule
 
+	// Will hands the consumer's jobs over at once if this process dies, but not if its connection is merely lost. The
+	// client leaves a message in the kernel, on a second connection, which the kernel sends when the process ends.
+	// Subprocesses of a dead handler can overlap with the next attempt. Client.Work sets the option.
+	//
+	// A will needs Linux, the default Options.Dialer and a broker of version 0.8 or later. Where it is unsupported or
+	// refused, the consumer has a CloseGrace of 700 ms instead. A positive CloseGrace overrides Will.
+	Will bool
+
 	// CloseGrace speeds up the hand-over after a crash. The broker ends the session when its connection has been closed
 	// or reset for this long without a reconnect. The operating system closes the connections of a dead process at
 	// once, so with 700 ms other workers have its messages within a second, instead of after the session timeout.
 	//
 	// If the client cannot reconnect within three quarters of the time, it cancels the handlers with ErrSessionLost,
 	// unless the broker is known to be down. Do not use CloseGrace through a proxy or load balancer, which can close
-	// the connections of healthy workers.
+	// the connections of healthy workers. Will does not have that problem.
 	//
 	// The range is 100 ms to 5 min. With the default, 0, a lost connection does not end the session. A cluster raises a
 	// shorter grace period to 4 s, so that handlers outlast a fail-over.

@@ -175,7 +175,8 @@ func (r *consumerRun) register(ctx context.Context, before *Session, wait *backO
 	group := GroupOptions{Profile: r.opts.Profile, Ordered: r.opts.Ordered, Fair: r.opts.Fair}
 	o := RegisterOptions{
 		ConsumerID: r.opts.ConsumerID, ClientInfo: r.opts.ClientInfo, Create: r.opts.Create && group == GroupOptions{},
-		After: before, ReclaimFor: r.opts.Invisible, OnOutage: r.opts.OnOutage, CloseGrace: r.opts.CloseGrace, ownedByConsumer: true,
+		After: before, ReclaimFor: r.opts.Invisible, OnOutage: r.opts.OnOutage, CloseGrace: r.opts.CloseGrace,
+		will: r.opts.Will, ownedByConsumer: true,
 	}
 	rand.Read(o.nonce[:])
 	var former []*job

@@ -6,7 +6,7 @@
 //   - A [Client] is the connection to a broker.
 //   - A [Producer] sends a [Message] to a topic.
 //   - A [Session] pops messages. Each arrives as a [Delivery], whose lease the session extends and acks.
-//   - A [Consumer] does the work of a session for you, and calls a function for each Delivery.
+//   - A [Handler] is a function that [Client.Work] calls for each Delivery. Work runs the session for you.
 //
 // Most other types are the options and results of single calls, which the sections below list by purpose.
 //
@@ -57,16 +57,16 @@
 //
 // # Work
 //
-// A [Consumer] calls a [Handler] for each message, and renews the lease while the handler runs:
+// [Client.Work] calls a [Handler] for each message, and renews the lease while the handler runs. If the process dies,
+// another worker gets the message at once. A [Consumer] also runs batches and assigned queues.
 //
-//	worker := c.Consumer("billing", "orders", client.ConsumerOptions{Workers: 8, Create: true, Profile: "jobs"})
-//	err = worker.Run(ctx, func(ctx context.Context, d *client.Delivery) error {
+//	err = c.Work(ctx, "billing", "orders", func(ctx context.Context, d *client.Delivery) error {
 //		body, err := d.Body()
 //		if err != nil {
 //			return err
 //		}
 //		return charge(ctx, body) // ctx is cancelled if the lease is lost
-//	})
+//	}, client.Handlers(8))
 //
 // Every group gets all messages of the topic, and the consumers of one group, here "billing", share them. The handler's
 // return value decides the outcome:
@@ -77,8 +77,8 @@
 //	ErrReject("reason")       the message is dead, and stays so until an operator retries it
 //	another error, or panic   the attempt has failed, and the message is retried after a growing wait
 //
-// With the profile "jobs", a lease can be renewed for 24 hours, and a message is also dead after 25 failures, which take
-// about 18 hours. A group without a profile or a limit retries forever.
+// Work creates a missing group with the profile "jobs". A lease can then be renewed for 24 hours, and a message is also
+// dead after 25 failures, which take about 18 hours. A group without a profile or a limit retries forever.
 //
 // A message can be delivered twice, for example if a worker dies just before its ack. Its ID is the same in every
 // attempt, so store the ID with the result and check for it first. Delivery.Token is higher in each attempt, which lets
@@ -137,5 +137,5 @@
 // All types are safe for concurrent use, unless their documentation says otherwise.
 //
 // The manual starts with docs/concepts.md and docs/workers.md. The folders examples/hello (a Session) and
-// examples/worker (a Consumer) hold complete programs.
+// examples/worker (Work) hold complete programs.
 package client

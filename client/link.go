@@ -59,7 +59,7 @@ type link struct {
 	onRestart         func(epoch uint32) // called after reconnecting to a broker with a new epoch; must not block
 
 	onOutage         func(at time.Time, downtime time.Duration) // the broker was down; must not block; see session_outage.go
-	onConnectionLost func(at time.Time)                         // must not block; see session_outage.go
+	onConnectionLost func(at time.Time, willSpares bool)        // must not block; see session_outage.go
 	onConnected      func()                                     // before the first call on a connection; must not block
 
 	lookups chan struct{} // a semaphore for the lookups in flight; see doInTurn
@@ -78,6 +78,7 @@ type link struct {
 
 	home     home // see link_identity.go
 	resolver resolver
+	will     will
 
 	id          uint64 // see link_failover.go
 	connections uint64 // the number of the newest connection
@@ -133,6 +134,7 @@ func newLink(ctx context.Context, addrs []string, lookupHost lookupFunc, opts Op
 		onConnectionLost: owner.connectionLost, onConnected: owner.greeted, lookups: make(chan struct{}, protocol.MaxLookups),
 	}
 	l.id = newClientID()
+	l.will.init(l, owner.willChanged)
 	l.login.login = opts.Login
 	l.login.certificate = opts.TLS != nil && (len(opts.TLS.Certificates) > 0 || opts.TLS.GetClientCertificate != nil)
 	l.log, l.lines = withoutWaiting(opts.Logger)

@@ -19,6 +19,7 @@ type limits struct {
 	sessionCredit bool
 	// closeGrace means that the broker supports CloseGrace (protocol.FeatureCloseGrace).
 	closeGrace bool
+	wills      bool // the broker supports OPEN_WILL
 	unseen     bool // the broker supports CauseUnseen
 	ruleList   bool // the broker supports additional group rules (protocol.FeatureRuleList)
 	reject     bool // the broker supports CauseReject

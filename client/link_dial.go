@@ -119,68 +119,91 @@ func (l *link) helloRequest() *protocol.HelloRequest {
 	}
 }
 
-// greet exchanges HELLO.
-func (c *conn) greet(request *protocol.HelloRequest) error {
-	const id = 1<<64 - 1 // an id that no call uses
-	hello := protocol.BeginFrame(nil, protocol.Header{Opcode: protocol.OpHello, RequestID: id})
-	hello = request.Append(hello)
-	protocol.EndFrame(hello, 0)
-	if _, err := c.net.Write(hello); err != nil {
-		return err
+// newProbe returns a HELLO that is sent ahead of all other calls.
+func (l *link) newProbe() *call {
+	x := l.newCall(protocol.OpHello, 0, 1<<minFrameClass)
+	x.frame.b, x.first = l.helloRequest().Append(x.frame.b), true
+	return x
+}
+
+// directRequestID is an id that no call uses.
+const directRequestID = 1<<64 - 1
+
+// directFrame encodes a request that is written to a connection directly, and not as a call.
+func directFrame(op protocol.Opcode, request protocol.Body) []byte {
+	frame := request.Append(protocol.BeginFrame(nil, protocol.Header{Opcode: op, RequestID: directRequestID}))
+	protocol.EndFrame(frame, 0)
+	return frame
+}
+
+// roundTrip sends a request on a connection that carries no calls yet, and returns the body of its answer.
+func (c *conn) roundTrip(op protocol.Opcode, request protocol.Body) ([]byte, error) {
+	if _, err := c.net.Write(directFrame(op, request)); err != nil {
+		return nil, err
 	}
 	for {
 		h, body, err := c.next()
 		switch {
 		case err != nil:
-			return err
+			return nil, err
 		case h.Flags&protocol.FlagPush != 0:
 			continue
-		case h.Opcode != protocol.OpHello || h.RequestID != id:
-			return fmt.Errorf("the first answer is to %s, request %d", h.Opcode, h.RequestID)
+		case h.Opcode != op || h.RequestID != directRequestID:
+			return nil, fmt.Errorf("the first answer is to %s, request %d", h.Opcode, h.RequestID)
 		case h.Status != protocol.OK:
-			return statusError(h, body)
+			return nil, statusError(h, body)
 		}
-		var answer protocol.HelloAnswer
-		if err := answer.Decode(body); err != nil {
-			return err
-		}
-		if answer.Version != protocol.Version {
-			return fmt.Errorf("the broker chose protocol version %d, but the client supports %d", answer.Version, protocol.Version)
-		}
-		c.epoch, c.hasUsers = answer.Epoch, answer.Features&protocol.FeatureLogin != 0
-		c.numbered = answer.Features&protocol.FeatureSupersede != 0
-		if strings.HasPrefix(answer.BrokerID, identityPrefix) {
-			c.identity = answer.BrokerID
-		}
-		if answer.Features&protocol.FeatureCluster != 0 {
-			c.relayed = answer.Features&protocol.FeatureRelayed != 0
-			c.direct = !c.relayed
-		}
-		c.limits = limits{
-			credit: int(answer.CreditBytes),
-			frame:  lowered(answer.MaxFrameBytes, protocol.MaxFrameBytes),
-			body:   lowered(answer.MaxBodyBytes, protocol.MaxBodyBytes),
-
-			identity:      c.identity,
-			sessionCredit: answer.Features&protocol.FeatureSessionCredit != 0,
-			closeGrace:    answer.Features&protocol.FeatureCloseGrace != 0,
-			unseen:        answer.Features&protocol.FeatureUnseen != 0,
-			ruleList:      answer.Features&protocol.FeatureRuleList != 0,
-			reject:        answer.Features&protocol.FeatureReject != 0,
-			progress:      answer.Features&protocol.FeatureProgress != 0,
-			tracebacks:    answer.Features&protocol.FeatureHistories != 0,
-			ownLengths:    answer.Features&protocol.FeatureOwnLengths != 0,
-			keyOrder:      answer.Features&protocol.FeatureKeyOrder != 0,
-			priorities:    answer.Features&protocol.FeaturePriorities != 0,
-			results:       answer.Features&protocol.FeatureResults != 0,
-			answered:      answer.Features&protocol.FeatureAnswered != 0,
-			tasks:         answer.Features&protocol.FeatureTasks != 0,
-			stepRecovery:  answer.Features&protocol.FeatureStepRecovery != 0,
-			waitDetails:   answer.Features&protocol.FeatureWaitDetails != 0,
-			storesResults: answer.Features&protocol.FeatureStoresResults != 0,
-		}
-		return nil
+		return body, nil
 	}
+}
+
+// greet exchanges HELLO.
+func (c *conn) greet(request *protocol.HelloRequest) error {
+	body, err := c.roundTrip(protocol.OpHello, request)
+	if err != nil {
+		return err
+	}
+	var answer protocol.HelloAnswer
+	if err := answer.Decode(body); err != nil {
+		return err
+	}
+	if answer.Version != protocol.Version {
+		return fmt.Errorf("the broker chose protocol version %d, but the client supports %d", answer.Version, protocol.Version)
+	}
+	c.epoch, c.hasUsers = answer.Epoch, answer.Features&protocol.FeatureLogin != 0
+	c.numbered = answer.Features&protocol.FeatureSupersede != 0
+	if strings.HasPrefix(answer.BrokerID, identityPrefix) {
+		c.identity = answer.BrokerID
+	}
+	if answer.Features&protocol.FeatureCluster != 0 {
+		c.relayed = answer.Features&protocol.FeatureRelayed != 0
+		c.direct = !c.relayed
+	}
+	c.limits = limits{
+		credit: int(answer.CreditBytes),
+		frame:  lowered(answer.MaxFrameBytes, protocol.MaxFrameBytes),
+		body:   lowered(answer.MaxBodyBytes, protocol.MaxBodyBytes),
+
+		identity:      c.identity,
+		sessionCredit: answer.Features&protocol.FeatureSessionCredit != 0,
+		closeGrace:    answer.Features&protocol.FeatureCloseGrace != 0,
+		wills:         answer.Features&protocol.FeatureWills != 0,
+		unseen:        answer.Features&protocol.FeatureUnseen != 0,
+		ruleList:      answer.Features&protocol.FeatureRuleList != 0,
+		reject:        answer.Features&protocol.FeatureReject != 0,
+		progress:      answer.Features&protocol.FeatureProgress != 0,
+		tracebacks:    answer.Features&protocol.FeatureHistories != 0,
+		ownLengths:    answer.Features&protocol.FeatureOwnLengths != 0,
+		keyOrder:      answer.Features&protocol.FeatureKeyOrder != 0,
+		priorities:    answer.Features&protocol.FeaturePriorities != 0,
+		results:       answer.Features&protocol.FeatureResults != 0,
+		answered:      answer.Features&protocol.FeatureAnswered != 0,
+		tasks:         answer.Features&protocol.FeatureTasks != 0,
+		stepRecovery:  answer.Features&protocol.FeatureStepRecovery != 0,
+		waitDetails:   answer.Features&protocol.FeatureWaitDetails != 0,
+		storesResults: answer.Features&protocol.FeatureStoresResults != 0,
+	}
+	return nil
 }
 
 // lowered returns the limit that the broker announced, or the protocol's limit if that is lower or none was announced.

@@ -163,9 +163,7 @@ func (c *conn) probe(silent time.Duration) error {
 	}
 	if silent >= probeAfter && l.hasPending() {
 		c.probed.Store(int64(now))
-		x := l.newCall(protocol.OpHello, 0, 1<<minFrameClass)
-		x.frame.b, x.first = l.helloRequest().Append(x.frame.b), true
-		l.submitDetached(x, nil)
+		l.submitDetached(l.newProbe(), nil)
 	}
 	return nil
 }

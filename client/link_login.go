@@ -253,31 +253,15 @@ func (l *link) connect(ctx context.Context) (*conn, error) {
 
 // loginStep implements the type loginStep on a new connection that carries no calls yet.
 func (c *conn) loginStep(_ context.Context, request *protocol.LoginRequest) (string, bool, error) {
-	const id = 1<<64 - 2 // an id that no call uses
-	frame := protocol.BeginFrame(nil, protocol.Header{Opcode: protocol.OpLogin, RequestID: id})
-	frame = request.Append(frame)
-	protocol.EndFrame(frame, 0)
-	if _, err := c.net.Write(frame); err != nil {
+	body, err := c.roundTrip(protocol.OpLogin, request)
+	if err != nil {
 		return "", false, err
 	}
-	for {
-		h, body, err := c.next()
-		switch {
-		case err != nil:
-			return "", false, err
-		case h.Flags&protocol.FlagPush != 0:
-			continue
-		case h.Opcode != protocol.OpLogin || h.RequestID != id:
-			return "", false, fmt.Errorf("the answer is to %s, request %d", h.Opcode, h.RequestID)
-		case h.Status != protocol.OK:
-			return "", false, statusError(h, body)
-		}
-		var answer protocol.LoginAnswer
-		if err := answer.Decode(body); err != nil {
-			return "", false, brokenLogin(err)
-		}
-		return string(answer.Data), answer.Done, nil
+	var answer protocol.LoginAnswer
+	if err := answer.Decode(body); err != nil {
+		return "", false, brokenLogin(err)
 	}
+	return string(answer.Data), answer.Done, nil
 }
 
 func scramMessage(text string) *protocol.LoginRequest {

@@ -16,7 +16,9 @@ func (l *link) supervise(c *conn) {
 	for c != nil {
 		began := time.Now()
 		stopWatching := l.watchForHome(c)
+		stopWill := l.will.start(c)
 		err := c.run()
+		willSpares := stopWill()
 		stopWatching()
 		if time.Since(began) >= maxBackOff {
 			wait.reset()
@@ -26,7 +28,7 @@ func (l *link) supervise(c *conn) {
 		if goingDown(err) { // according to its GOODBYE
 			l.onOutage(c.readSince(), 0)
 		} else if c.limits.closeGrace && !saidGoodbye(err) {
-			l.onConnectionLost(l.lostAt)
+			l.onConnectionLost(l.lostAt, willSpares)
 		}
 		if l.ctx.Err() == nil {
 			l.log.Warn("connection lost", "broker", c.addr, "error", err)

@@ -53,6 +53,8 @@ type RegisterOptions struct {
 
 	// ownedByConsumer means that a Consumer unregisters the session itself, so Client.Close must not.
 	ownedByConsumer bool
+	// will is ConsumerOptions.Will. Other sessions have none, because their work can outlive the process.
+	will bool
 	// nonce identifies the registration, so that a retry after an unknown outcome gets the same session. If it is zero,
 	// Register picks a random one.
 	nonce [protocol.NonceBytes]byte
@@ -90,6 +92,7 @@ type Session struct {
 	shortest         atomic.Int64  // the shortest lease seen, in ns, if it was short; see awake
 	outage           OutageRule
 	grace            time.Duration               // see RegisterOptions.CloseGrace
+	wantsWill        bool                        // the grace depends on a will; see link_will.go
 	disconnected     chan struct{}               // signals that disconnectedAt was set
 	queuesChanged    chan struct{}               // see QueuesChanged
 	firstBeatPending atomic.Bool                 // sendFirstHeartbeat has an unanswered call
@@ -183,10 +186,13 @@ func (c *Client) Register(ctx context.Context, group string, o RegisterOptions) 
 	}
 	s := newSession(c, &request, answer, sentAt)
 	s.outage, s.ownedByConsumer, s.grace, s.isShared = o.OnOutage, o.ownedByConsumer, o.CloseGrace, o.Shared
+	if o.will && s.grace == 0 {
+		s.wantsWill, s.grace = true, willGrace
+	}
 	if s.grace > 0 && c.link.cluster.Load() {
 		s.grace = max(s.grace, clusterCloseGrace)
 	}
-	if now := time.Now(); s.grace == 0 { // otherwise send a heartbeat at once, to declare the grace period
+	if now := time.Now(); s.grace == 0 || s.wantsWill { // otherwise send a heartbeat at once, to declare the grace period
 		s.nextBeat(now, now)
 	}
 	if err := c.add(s); err != nil {
@@ -195,6 +201,10 @@ func (c *Client) Register(ctx context.Context, group string, o RegisterOptions) 
 	}
 	if s.grace > 0 && !c.link.limits.Load().closeGrace {
 		c.closeGraceUnknown()
+	}
+	if s.wantsWill {
+		s.sendFirstHeartbeat() // it must precede the first pop
+		c.link.will.await(ctx)
 	}
 	return s, nil
 }

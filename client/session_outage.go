@@ -123,9 +123,21 @@ func checkCloseGrace(grace time.Duration) error {
 }
 
 // connectionLost informs the sessions that the connection broke at the given time, without a GOODBYE from the broker.
-func (c *Client) connectionLost(at time.Time) {
+// If willSpares is set, that does not start the close grace of a session with a will.
+func (c *Client) connectionLost(at time.Time, willSpares bool) {
 	for _, s := range c.live() {
-		s.connectionLost(at)
+		if !s.wantsWill || !willSpares {
+			s.connectionLost(at)
+		}
+	}
+}
+
+// willChanged makes the sessions tell the broker whether they rely on the will.
+func (c *Client) willChanged() {
+	for _, s := range c.live() {
+		if s.wantsWill {
+			s.sendExtraHeartbeat(false)
+		}
 	}
 }
 
@@ -178,12 +190,19 @@ func (s *Session) sendFirstHeartbeat() {
 	if s.firstBeatPending.Swap(true) {
 		return // the previous one is still queued or unanswered
 	}
+	s.sendExtraHeartbeat(true)
+}
+
+// sendExtraHeartbeat queues a heartbeat besides the periodic ones.
+func (s *Session) sendExtraHeartbeat(first bool) {
 	s.mu.Lock()
 	x := s.newHeartbeat()
 	s.mu.Unlock()
-	x.first = true
+	x.first = first
 	x.notify = func(x *call) {
-		s.firstBeatPending.Store(false)
+		if first {
+			s.firstBeatPending.Store(false)
+		}
 		s.heartbeatOver(x, x.err)
 	}
 	if s.client.link.submit(x) != nil {

@@ -133,6 +133,9 @@ type sessionRow struct {
 	OldestS  float64 `json:"oldest_s"`
 	Done     count   `json:"done"`      // acks since the session began or the broker started
 	StalledS float64 `json:"stalled_s"` // if stalled, the time without a finished job or progress
+
+	AfterCrashS  float64 `json:"after_crash_s"` // see client.SessionStatus
+	AfterFreezeS float64 `json:"after_freeze_s"`
 }
 
 // sessions lists the consumers of a group.
@@ -151,7 +154,10 @@ func sessionsOf(ctx context.Context, broker *client.Client, group string) ([]ses
 		if err != nil {
 			return nil, err
 		}
-		rows = append(rows, sessionRow{count(x.ID), x.ConsumerID, x.ClientInfo, x.Age.Seconds(), x.Silent.Seconds(), x.Leases, x.Oldest.Seconds(), count(x.Acked), x.Stalled.Seconds()})
+		rows = append(rows, sessionRow{
+			count(x.ID), x.ConsumerID, x.ClientInfo, x.Age.Seconds(), x.Silent.Seconds(), x.Leases, x.Oldest.Seconds(),
+			count(x.Acked), x.Stalled.Seconds(), x.AfterCrash.Seconds(), x.AfterFreeze.Seconds(),
+		})
 	}
 	return rows, nil
 }

@@ -17,7 +17,7 @@
 //
 //	var mux task.Mux
 //	task.HandleWithResult(&mux, Deliver, func(ctx context.Context, a DeliverArgs) (Receipt, error) { ... })
-//	err := mux.Run(ctx, c, client.ConsumerOptions{Workers: 8})
+//	err := mux.Work(ctx, c, client.Handlers(8))
 //
 // [New] and [Handle] do the same for a task without a result. The package tasktest runs tasks without a broker. A task
 // that is declared [WithSteps] can use the package step to resume where it stopped, to sleep, and to wait for other jobs.

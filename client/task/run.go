@@ -32,6 +32,16 @@ func init() {
 	}
 }
 
+// Work is Run with the defaults of client.Client.Work: if this process dies, other workers get its jobs at once. The
+// option client.Handlers counts per topic.
+func (mux *Mux) Work(ctx context.Context, c *client.Client, opts ...client.WorkOption) error {
+	o := client.ConsumerOptions{Will: true}
+	for _, change := range opts {
+		change(&o)
+	}
+	return mux.Run(ctx, c, o)
+}
+
 // Run runs the jobs of all tasks of the Mux until ctx ends, and then shuts down gracefully, as client.Consumer.Run does.
 //
 // Run starts one consumer with the options o for each topic, so o.Workers counts per topic, and calls of o.OnSettled for

@@ -35,12 +35,22 @@ type sessionLine struct {
 	OldestS  float64 `json:"oldest_lease_s,omitempty"`
 	Acked    uint64  `json:"acked"`
 	StalledS float64 `json:"stalled_s,omitempty"`
+
+	// Both are nil if the broker is too old to report them.
+	AfterCrashS  *float64 `json:"after_crash_s,omitempty"`
+	AfterFreezeS *float64 `json:"after_freeze_s,omitempty"`
 }
 
 func sessionLineOf(s *client.SessionStatus) sessionLine {
-	return sessionLine{
-		fmt.Sprint(s.ID), s.Group, s.ConsumerID, s.ClientInfo, timetext.Seconds(s.Age), timetext.Seconds(s.Silent), s.Leases, timetext.Seconds(s.Oldest), s.Acked, timetext.Seconds(s.Stalled),
+	line := sessionLine{
+		Session: fmt.Sprint(s.ID), Group: s.Group, Consumer: s.ConsumerID, Client: s.ClientInfo,
+		SinceS: timetext.Seconds(s.Age), SilentS: timetext.Seconds(s.Silent), Leases: s.Leases,
+		OldestS: timetext.Seconds(s.Oldest), Acked: s.Acked, StalledS: timetext.Seconds(s.Stalled),
 	}
+	if s.AfterFreeze > 0 {
+		line.AfterCrashS, line.AfterFreezeS = new(timetext.Seconds(s.AfterCrash)), new(timetext.Seconds(s.AfterFreeze))
+	}
+	return line
 }
 
 func (a *app) sessionList() *cobra.Command {
@@ -57,17 +67,21 @@ func (a *app) sessionList() *cobra.Command {
            may be stuck
   STALLED  how long one of the consumer's handlers has run without finishing or reporting progress;
            shown only if a consumer is stalled
-  ACKED    messages acked since the session began, or since the broker started`,
+  ACKED    messages acked since the session began, or since the broker started
+  CRASH    how soon other consumers would get its jobs if its process died
+  FREEZE   the same if it froze, or lost its machine or network; a shorter lease ends sooner`,
 		Args: noArguments,
 		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
-			t := newTable("SESSION", "GROUP", "CONSUMER", "CLIENT", "SINCE", "SILENT", "LEASES", "OLDEST", "STALLED?", "ACKED")
+			t := newTable("SESSION", "GROUP", "CONSUMER", "CLIENT", "SINCE", "SILENT", "LEASES", "OLDEST", "STALLED?", "ACKED",
+				"CRASH?", "FREEZE?")
 			lines := []sessionLine{}
 			for s, err := range c.Sessions(ctx, group) {
 				if err != nil {
 					return err
 				}
 				t.add(s.ID, s.Group, escaped(s.ConsumerID), cmp.Or(escaped(s.ClientInfo), "-"), shownTime(s.Age), shownTime(s.Silent),
-					s.Leases, shownTime(s.Oldest), optional{shownTime(s.Stalled), s.Stalled > 0}, s.Acked)
+					s.Leases, shownTime(s.Oldest), optional{shownTime(s.Stalled), s.Stalled > 0}, s.Acked,
+					optional{s.AfterCrash.String(), s.AfterFreeze > 0}, optional{s.AfterFreeze.String(), s.AfterFreeze > 0})
 				lines = append(lines, sessionLineOf(s))
 			}
 			if len(lines) == 0 && !a.json() {

@@ -65,7 +65,8 @@ func (a *app) workCommand() *cobra.Command {
 		Example:           "  leasemq work --topic videos --group encode --workers 4 -- ./encode.sh",
 		Args:              cobra.ArbitraryArgs,
 		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault),
-		PreRunE: func(_ *cobra.Command, args []string) error {
+		PreRunE: func(c *cobra.Command, args []string) error {
+			o.Consumer.Will = !c.Flags().Changed("close-grace")
 			o.Command, o.Consumer.Profile = args, profile.value
 			o.StdoutIsResult = result.value == "stdout"
 			o.ParseRules = workRulesParser(profile.value)
@@ -99,9 +100,10 @@ func (a *app) workCommand() *cobra.Command {
 		"time that jobs get to finish during a graceful shutdown, before they are released")
 	durationVar(flags, &o.KillAfter, "kill-after", 5*time.Second,
 		"time between the steps that stop a job: the cancel line, SIGTERM and SIGKILL")
-	durationVar(flags, &o.Consumer.CloseGrace, "close-grace", 700*time.Millisecond,
+	durationVar(flags, &o.Consumer.CloseGrace, "close-grace", 0,
 		"time from a closed connection until other workers get the jobs, at least 4s in a cluster; "+
-			"0 waits for the session timeout")
+			"0 waits for the session timeout (default: at once if the worker has died, and otherwise at the session timeout; "+
+			"700ms where wills are unsupported)")
 	return c
 }
 

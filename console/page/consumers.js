@@ -13,6 +13,12 @@ export async function consumers(query) {
   };
 }
 
+function handOver(x) {
+  if (!x.after_freeze_s) return "-";
+  return [x.after_crash_s ? `${span(x.after_crash_s)} after a crash` : "at once after a crash",
+    el("div", { class: "dim" }, `${span(x.after_freeze_s)} after a freeze`)];
+}
+
 // members is a table of consumers. It can be sorted where it is the list of the page.
 export function members(group, rows, empty, sorts = true) {
   const columns = [
@@ -23,6 +29,7 @@ export function members(group, rows, empty, sorts = true) {
     { title: "leases", field: "holds", class: "number", cell: (x) => count(x.holds, address("leases", { group, q: where("consumer", x.consumer) })) },
     { title: "oldest lease", field: "oldest", class: "number", cell: (x) => (x.oldest_s ? span(x.oldest_s) : "-") },
     { title: "done", field: "done", class: "number", cell: (x) => number(x.done) },
+    { title: "jobs move", cell: handOver },
     { title: "", class: "actions", cell: (x) => button("Fence", () => fence(group, x), "danger") },
   ];
   return table(sorts ? columns : columns.map((c) => ({ ...c, field: undefined })), rows, empty);

@@ -37,6 +37,7 @@ const socketDirPrefix = "leasemq-work-"
 type guard struct {
 	cmd          *exec.Cmd
 	input        io.WriteCloser
+	will         *willHolder
 	socketPrefix string
 	logger       *slog.Logger
 	warned       sync.Once
@@ -48,10 +49,15 @@ func startGuard(command []string, logger *slog.Logger) (*guard, error) {
 	// The guard of an outer "leasemq work" must not kill this one before it has killed its own groups.
 	g.cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, workEnvPrefix) })
 	var err error
+	if g.will, err = newWillHolder(); err != nil {
+		return nil, fmt.Errorf("cannot start the guard process: %w", err)
+	}
+	g.cmd.ExtraFiles = []*os.File{g.will.inherited}
 	if g.input, err = g.cmd.StdinPipe(); err == nil {
 		err = g.cmd.Start()
 	}
 	if err != nil {
+		g.will.close()
 		return nil, fmt.Errorf("cannot start the guard process: %w", err)
 	}
 	g.socketPrefix = fmt.Sprintf("%s%08x-", socketDirPrefix, rand.Uint32())
@@ -80,6 +86,7 @@ func (g *guard) close() {
 	io.WriteString(g.input, "graceful\n")
 	g.input.Close()
 	g.cmd.Wait()
+	g.will.close()
 }
 
 // RunGuard is the main function of the guard process. It returns when input has ended and the groups are killed.

@@ -22,6 +22,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/steps/attempt"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 // Options configure Run.
@@ -117,6 +118,7 @@ func Run(ctx context.Context, c *client.Client, o Options) error {
 		return err
 	}
 	defer g.close()
+	clienthook.ShareWill(c, g.will.share)
 	r := &runner{Options: o, client: c, guard: g}
 	// Variables of an outer "leasemq work" describe another job.
 	r.env = slices.DeleteFunc(append(os.Environ(), o.Env...), func(v string) bool {

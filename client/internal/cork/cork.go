@@ -1,0 +1,75 @@
+// Package cork leaves bytes in the kernel, which sends them if the process dies. It works only on Linux, which holds
+// such bytes for 200 ms.
+package cork
+
+import (
+	"errors"
+	"io"
+	"net"
+	"sync/atomic"
+)
+
+// ErrNotHeld means that the kernel has sent the bytes at once, as it does if a filter redirects the socket's data.
+var ErrNotHeld = errors.New("the kernel does not hold corked bytes")
+
+// Conn is a TCP connection that can hold back its latest write. Deposit and Replace write through a stream, which is the
+// Conn itself or a TLS connection on top of it. One goroutine may read while another calls the other methods.
+type Conn struct {
+	*net.TCPConn
+	endsSegment atomic.Bool // later writes must not join the segment of the current one
+	heldBytes   int         // the size of a deposit on the wire
+	escaped     bool
+}
+
+// Write implements net.Conn.
+func (c *Conn) Write(b []byte) (int, error) {
+	if c.endsSegment.Load() {
+		return c.writeEndOfSegment(b)
+	}
+	return c.TCPConn.Write(b)
+}
+
+// Deposit leaves the first deposit in the kernel. It returns ErrNotHeld or the error of a system call.
+func (c *Conn) Deposit(stream io.Writer, deposit []byte) (err error) {
+	if err := c.cork(); err != nil {
+		return err
+	}
+	if _, err := stream.Write(deposit); err != nil {
+		return err
+	}
+	c.heldBytes, err = c.unsentBytes()
+	if err == nil && c.heldBytes == 0 {
+		return ErrNotHeld
+	}
+	return err
+}
+
+// Replace sends the current deposit and its revocation in one segment, and leaves a new deposit of the same size.
+//
+// The second write sends that segment, because a cork holds only the last one. Removing the cork would wake the receiver
+// before the new deposit is written, and the process could be preempted and killed without one.
+func (c *Conn) Replace(stream io.Writer, revocation, deposit []byte) error {
+	c.noteEscape()
+	c.endsSegment.Store(true)
+	_, err := stream.Write(revocation)
+	c.endsSegment.Store(false)
+	if err == nil {
+		_, err = stream.Write(deposit)
+	}
+	return err
+}
+
+func (c *Conn) noteEscape() {
+	if n, err := c.unacknowledgedBytes(); err == nil && c.heldBytes > 0 && n <= c.heldBytes {
+		c.escaped = n == 0
+	}
+}
+
+// Discard closes the connection without sending the deposit. It reports whether the peer has acknowledged a deposit, but
+// not its revocation. That happens if the process pauses for longer than the kernel holds the bytes.
+func (c *Conn) Discard() (escaped bool) {
+	c.noteEscape()
+	_ = c.SetLinger(0) // it fails only if the socket is already closed
+	c.Close()
+	return c.escaped
+}

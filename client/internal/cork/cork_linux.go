@@ -1,0 +1,62 @@
+package cork
+
+import (
+	"cmp"
+	"fmt"
+	"sync"
+
+	"golang.org/x/sys/unix"
+)
+
+// Supported reports whether the kernel has what a Conn needs. TCP has respected MSG_EOR since Linux 4.7.
+var Supported = sync.OnceValue(func() bool {
+	var system unix.Utsname
+	var major, minor int
+	if unix.Uname(&system) == nil {
+		fmt.Sscanf(unix.ByteSliceToString(system.Release[:]), "%d.%d", &major, &minor)
+	}
+	return major > 4 || major == 4 && minor >= 7
+})
+
+func (c *Conn) control(do func(fd int) error) error {
+	raw, err := c.SyscallConn()
+	if err != nil {
+		return err
+	}
+	closed := raw.Control(func(fd uintptr) { err = do(int(fd)) })
+	return cmp.Or(closed, err)
+}
+
+func (c *Conn) cork() error {
+	return c.control(func(fd int) error { return unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_CORK, 1) })
+}
+
+func (c *Conn) unsentBytes() (int, error) { return c.queuedBytes(unix.SIOCOUTQNSD) }
+
+// unacknowledgedBytes includes the unsent bytes.
+func (c *Conn) unacknowledgedBytes() (int, error) { return c.queuedBytes(unix.SIOCOUTQ) }
+
+func (c *Conn) queuedBytes(request uint) (int, error) {
+	var n uint32
+	err := c.control(func(fd int) (err error) {
+		n, err = unix.IoctlGetUint32(fd, request)
+		return err
+	})
+	return int(n), err
+}
+
+func (c *Conn) writeEndOfSegment(b []byte) (written int, err error) {
+	raw, err := c.SyscallConn()
+	if err != nil {
+		return 0, err
+	}
+	interrupted := raw.Write(func(fd uintptr) (done bool) {
+		for err = nil; written < len(b) && (err == nil || err == unix.EINTR); {
+			var n int
+			n, err = unix.SendmsgN(int(fd), b[written:], nil, nil, unix.MSG_EOR|unix.MSG_NOSIGNAL)
+			written += n
+		}
+		return err != unix.EAGAIN
+	})
+	return written, cmp.Or(interrupted, err)
+}

@@ -1,0 +1,79 @@
+package cork
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"testing"
+
+	"github.com/leasemq/leasemq/internal/testing/testwait"
+)
+
+var will, revocation = []byte("W"), []byte("R")
+
+func connect(t *testing.T) (c *Conn, peer net.Conn) {
+	if !Supported() {
+		t.Skip("the kernel is too old")
+	}
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	own, err := net.DialTCP("tcp", nil, l.Addr().(*net.TCPAddr))
+	if err == nil {
+		peer, err = l.Accept()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { own.Close(); peer.Close() })
+	return &Conn{TCPConn: own}, peer
+}
+
+func TestWhatThePeerReceives(t *testing.T) {
+	for name, c := range map[string]struct {
+		pauses, replaces, dies bool
+		want                   string
+		wantEscaped            bool
+	}{
+		"a discarded deposit":     {want: ""},
+		"a replaced deposit":      {replaces: true, want: "WR"},
+		"a death":                 {replaces: true, dies: true, want: "WRW"},
+		"a pause":                 {pauses: true, want: "W", wantEscaped: true},
+		"a pause that is revoked": {pauses: true, replaces: true, want: "WR"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			// The kernel's timer cannot be injected, so a try in which this process was paused is repeated.
+			testwait.NoError(t, func() error {
+				own, peer := connect(t)
+				awaitAcks := func(allBut int) {
+					testwait.Until(t, "the peer's acknowledgement", func() bool {
+						n, _ := own.unacknowledgedBytes()
+						return n <= allBut
+					})
+				}
+				if err := own.Deposit(own, will); err != nil {
+					return err
+				}
+				if c.pauses {
+					awaitAcks(0)
+				}
+				if c.replaces {
+					if err := own.Replace(own, revocation, will); err != nil {
+						return err
+					}
+					awaitAcks(len(will))
+				}
+				if c.dies {
+					own.Close()
+				}
+				escaped := own.Discard()
+				if got, _ := io.ReadAll(peer); string(got) != c.want || escaped != c.wantEscaped {
+					return fmt.Errorf("received %q, escaped %v", got, escaped)
+				}
+				return nil
+			})
+		})
+	}
+}

@@ -1,0 +1,236 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/leasemq/leasemq/client/internal/cork"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+const (
+	willRenewal = protocol.WillRenewalMs * time.Millisecond
+	willGrace   = protocol.WillGraceMs * time.Millisecond
+	// maxWillBackOff is the longest wait before a refused will is offered again.
+	maxWillBackOff = time.Minute
+)
+
+// will keeps a frame in the kernel that tells the broker of this process's death (docs/decisions/020-wills.md). The frame
+// waits on a second connection, the carrier, which exists while the link is connected and a session wants a will.
+//
+// Such a session has a close grace too. The grace applies to a lost connection only if the will is unsupported or
+// refused, or if it has escaped from this live process.
+type will struct {
+	link     *link
+	onChange func() // isUsable has changed, which the sessions must tell the broker; must not block
+
+	isWanted  atomic.Bool
+	wanted    chan struct{} // signals that isWanted was set
+	decided   chan struct{} // ready to receive while the will is deposited, or waits for its next attempt
+	isRefused atomic.Bool   // on the current connection
+	share     atomic.Pointer[clienthook.ShareSocket]
+
+	hasEscaped bool // the broker may have the latest carrier's will; the supervisor reads it after run has returned
+}
+
+func init() {
+	clienthook.ShareWill = func(c any, share clienthook.ShareSocket) { c.(*Client).link.will.share.Store(&share) }
+}
+
+func (w *will) init(l *link, onChange func()) {
+	w.link, w.onChange = l, onChange
+	w.wanted, w.decided = make(chan struct{}, 1), make(chan struct{})
+}
+
+// isUsable reports whether sessions can rely on a will. A user's Dialer may not expect a second connection, so it gets none.
+func (w *will) isUsable() bool {
+	hasDefaultDialer := w.link.resolver.lookup != nil
+	return cork.Supported() && hasDefaultDialer && w.link.limits.Load().wills && !w.isRefused.Load()
+}
+
+func (w *will) setWanted(wanted bool) {
+	if was := w.isWanted.Swap(wanted); wanted && !was {
+		select {
+		case w.wanted <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// await waits briefly for the will to be deposited, because a session's first job may crash the process.
+func (w *will) await(ctx context.Context) {
+	if !w.isUsable() {
+		return
+	}
+	select {
+	case <-w.decided:
+	case <-ctx.Done():
+	case <-time.After(willGrace):
+	}
+}
+
+// start keeps a will for the connection main, until stop is called after its end. stop reports whether the broker will
+// spare the sessions that want a will. Only the supervisor calls both.
+func (w *will) start(main *conn) (stop func() (spared bool)) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	if w.isUsable() {
+		request := &protocol.OpenWillRequest{ClientID: w.link.id, Connection: w.link.connections}
+		running.Go(func() { w.run(ctx, main, request) })
+	}
+	return func() bool {
+		cancel()
+		running.Wait()
+		spared := w.isUsable() && !w.hasEscaped
+		w.hasEscaped = false
+		w.isRefused.Store(false)
+		return spared
+	}
+}
+
+func (w *will) run(ctx context.Context, main *conn, request *protocol.OpenWillRequest) {
+	var wait backOff
+	for ctx.Err() == nil {
+		if !w.isWanted.Load() {
+			select {
+			case <-w.wanted:
+			case <-ctx.Done():
+			}
+			continue
+		}
+		carrier, err := w.open(ctx, main, request)
+		if err == nil {
+			w.setRefusal(nil)
+			began := time.Now()
+			err = w.renew(ctx, carrier)
+			if time.Since(began) >= maxBackOff {
+				wait.reset()
+			}
+		} else if !goingDown(err) && w.mainAnswers(ctx) { // otherwise this is an outage, and not a refusal
+			w.setRefusal(err)
+		}
+		if err != nil {
+			w.rest(ctx, time.After(wait.within(maxWillBackOff)))
+		}
+	}
+}
+
+// setRefusal records why the will was refused, or nil if it was accepted.
+func (w *will) setRefusal(err error) {
+	if refused := err != nil; w.isRefused.Swap(refused) == refused {
+		return
+	}
+	w.onChange()
+	if err != nil {
+		w.link.log.Warn("cannot leave a will, so a lost connection ends the sessions after their close grace", "error", err)
+	} else {
+		w.link.log.Info("the broker has accepted the will")
+	}
+}
+
+// mainAnswers reports whether the broker answers a request on the main connection.
+func (w *will) mainAnswers(ctx context.Context) bool {
+	x := w.link.newProbe()
+	owned, err := w.link.do(ctx, x)
+	if owned {
+		w.link.free(x)
+	}
+	return err == nil
+}
+
+// rest lets calls of await return until the timer fires. It returns false if ctx ends first.
+func (w *will) rest(ctx context.Context, timer <-chan time.Time) bool {
+	for {
+		select {
+		case w.decided <- struct{}{}:
+		case <-timer:
+			return true
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+// willCarrier is a connection with a deposited will.
+type willCarrier struct {
+	conn    *conn
+	socket  *cork.Conn
+	unshare func() // nil if the socket is not shared
+}
+
+// discard closes the connection without sending the will, and reports whether the will has escaped.
+func (c *willCarrier) discard() (escaped bool) {
+	if c.unshare != nil {
+		defer c.unshare()
+	}
+	return c.socket.Discard()
+}
+
+func willFrame(revoked bool) []byte {
+	return directFrame(protocol.OpWill, &protocol.WillRequest{Revoked: revoked})
+}
+
+// open connects to the address of main, and deposits a will.
+func (w *will) open(ctx context.Context, main *conn, request *protocol.OpenWillRequest) (_ *willCarrier, err error) {
+	l := w.link
+	ctx, cancel := context.WithTimeout(ctx, l.opts.ConnectTimeout)
+	defer cancel()
+	nc, err := dialTCP(ctx, main.socket.RemoteAddr().String())
+	if err != nil {
+		return nil, err
+	}
+	c := &willCarrier{socket: &cork.Conn{TCPConn: nc.(*net.TCPConn)}}
+	defer func() {
+		if err != nil {
+			c.discard()
+		}
+	}()
+	if c.conn, err = l.openOver(ctx, c.socket, main.endpoint, main.identity); err != nil {
+		return nil, err
+	}
+	defer context.AfterFunc(ctx, func() { nc.SetDeadline(time.Unix(1, 0)) })()
+	if _, err := c.conn.roundTrip(protocol.OpOpenWill, request); err != nil {
+		return nil, err
+	}
+	if share := w.share.Load(); share != nil {
+		if c.unshare, err = (*share)(c.socket); err != nil {
+			return nil, err
+		}
+	}
+	err = c.socket.Deposit(c.conn.net, willFrame(false))
+	w.hasEscaped = errors.Is(err, cork.ErrNotHeld)
+	return c, err
+}
+
+// renew replaces the will before the kernel would send it, until ctx ends or the carrier is lost. It returns nil when no
+// session wants the will any more.
+func (w *will) renew(ctx context.Context, c *willCarrier) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var reader sync.WaitGroup
+	reader.Go(func() { // unread input would make the kernel drop the will
+		for {
+			if _, _, err := c.conn.next(); err != nil {
+				cancel(err)
+				return
+			}
+		}
+	})
+	defer reader.Wait()
+	defer func() { w.hasEscaped = c.discard() }()
+	defer context.AfterFunc(ctx, func() { c.socket.SetWriteDeadline(time.Unix(1, 0)) })()
+	ticker := time.NewTicker(willRenewal)
+	defer ticker.Stop()
+	revocation, deposit := willFrame(true), willFrame(false)
+	for w.rest(ctx, ticker.C) && w.isWanted.Load() {
+		if err := c.socket.Replace(c.conn.net, revocation, deposit); err != nil {
+			return err
+		}
+	}
+	return context.Cause(ctx)
+}

@@ -1,0 +1,212 @@
+package client_test
+
+import (
+	"context"
+	"io"
+	"net"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/internal/cork"
+	"github.com/leasemq/leasemq/internal/testing/testwait"
+)
+
+const (
+	jobsTimeout   = 30 * time.Second
+	fallbackGrace = 700 * time.Millisecond
+)
+
+// willTest has a broker, and a proxy in front of it that passes only the connections that the test allows.
+type willTest struct {
+	*testing.T
+	admin   *client.Client
+	proxy   net.Listener
+	permits chan struct{} // each lets one connection pass
+	refused chan struct{} // signals that a connection had no permit
+	cut     func()        // closes all connections
+}
+
+func newWillTest(t *testing.T, permits int) *willTest {
+	if !cork.Supported() {
+		t.Skip("the kernel has no wills")
+	}
+	addr := startSecured(t, []string{"127.0.0.1"}, time.Hour, false).server.Addr().String()
+	w := &willTest{T: t, permits: make(chan struct{}, 10), refused: make(chan struct{}, 1)}
+	w.admin = w.dial(addr, client.Options{})
+	w.allow(permits)
+	var err error
+	if w.proxy, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
+		t.Fatal(err)
+	}
+	ctx, cut := context.WithCancel(t.Context())
+	w.cut = cut
+	var running sync.WaitGroup
+	t.Cleanup(func() { w.proxy.Close(); running.Wait() })
+	running.Go(func() {
+		for in, err := w.proxy.Accept(); err == nil; in, err = w.proxy.Accept() {
+			if len(w.permits) == 0 {
+				in.Close()
+				if len(w.refused) == 0 {
+					w.refused <- struct{}{}
+				}
+				continue
+			}
+			<-w.permits
+			out, err := net.Dial("tcp", addr)
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			context.AfterFunc(ctx, func() { in.Close() })
+			running.Go(func() { io.Copy(out, in); out.Close() })
+			running.Go(func() { io.Copy(in, out); in.Close() })
+		}
+	})
+	return w
+}
+
+func (w *willTest) allow(connections int) {
+	for range connections {
+		w.permits <- struct{}{}
+	}
+}
+
+func (w *willTest) dial(addr string, o client.Options) *client.Client {
+	c, err := client.Dial(w.Context(), addr, o)
+	if err != nil {
+		w.Fatal(err)
+	}
+	w.Cleanup(func() { c.Close() })
+	return c
+}
+
+// consume runs a consumer through the proxy, and returns its session.
+func (w *willTest) consume(dial client.Options, o client.ConsumerOptions) (*client.Client, *client.Session) {
+	var running sync.WaitGroup
+	w.Cleanup(running.Wait)
+	c := w.dial(w.proxy.Addr().String(), dial)
+	o.Create, o.Profile = true, "jobs"
+	k := c.Consumer("g", "t", o)
+	running.Go(func() { k.Run(w.Context(), func(context.Context, *client.Delivery) error { return nil }) })
+	testwait.Until(w, "the session", func() bool { return k.Session() != nil })
+	return c, k.Session()
+}
+
+func (w *willTest) awaitHandOver(afterCrash time.Duration) {
+	w.Helper()
+	testwait.Until(w, "a hand-over of "+afterCrash.String(), func() bool {
+		for s, err := range w.admin.Sessions(w.Context(), "g") {
+			return err == nil && s.AfterCrash == afterCrash && s.AfterFreeze == jobsTimeout
+		}
+		return false
+	})
+}
+
+func (w *willTest) stat(name string) uint64 {
+	stats, err := w.admin.Stats(w.Context())
+	if err != nil {
+		w.Fatal(err)
+	}
+	return stats[name]
+}
+
+func TestWorkCreatesWhatIsMissingAndLeavesAWill(t *testing.T) {
+	w := newWillTest(t, 0)
+	ctx, stop := context.WithCancel(t.Context())
+	var started sync.WaitGroup
+	started.Add(2)
+	ended := make(chan error, 1)
+	go func() {
+		ended <- w.admin.Work(ctx, "g", "t", func(context.Context, *client.Delivery) error {
+			started.Done()
+			started.Wait()
+			return nil
+		}, client.Handlers(2))
+	}()
+	w.awaitHandOver(0)
+	for range 2 {
+		testwait.NoError(t, func() error {
+			_, err := w.admin.Producer(client.ProducerOptions{}).Send(ctx, &client.Message{Topic: "t"})
+			return err
+		})
+	}
+	started.Wait()
+	stop()
+	if err := <-ended; err != nil {
+		t.Fatal(err)
+	}
+	testwait.Until(t, "the end of the will", func() bool { return w.stat("wills") == 0 })
+}
+
+func TestWhichConsumersGetNoWill(t *testing.T) {
+	ownDialer := client.Options{Dialer: func(_ context.Context, addr string) (net.Conn, error) { return net.Dial("tcp", addr) }}
+	for name, c := range map[string]struct {
+		dial       client.Options
+		consumer   client.ConsumerOptions
+		afterCrash time.Duration
+	}{
+		"no option":     {afterCrash: jobsTimeout},
+		"a close grace": {consumer: client.ConsumerOptions{Will: true, CloseGrace: time.Second}, afterCrash: time.Second},
+		"a dialer":      {dial: ownDialer, consumer: client.ConsumerOptions{Will: true}, afterCrash: fallbackGrace},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWillTest(t, 2)
+			w.consume(c.dial, c.consumer)
+			w.awaitHandOver(c.afterCrash)
+			if len(w.permits) != 1 {
+				t.Error("the client has opened a second connection")
+			}
+		})
+	}
+}
+
+func TestARefusedWillIsOfferedAgain(t *testing.T) {
+	w := newWillTest(t, 1)
+	w.consume(client.Options{}, client.ConsumerOptions{Will: true})
+	w.awaitHandOver(fallbackGrace)
+	w.allow(1)
+	w.awaitHandOver(0)
+}
+
+func TestACutStartsTheGraceOfARefusedWill(t *testing.T) {
+	w := newWillTest(t, 1)
+	_, s := w.consume(client.Options{}, client.ConsumerOptions{Will: true})
+	w.awaitHandOver(fallbackGrace)
+	before := s.AliveUntil()
+	w.cut()
+	testwait.Until(t, "the start of the grace", func() bool { return s.AliveUntil().Before(before) })
+}
+
+// The kernel's timer cannot be injected, so a try in which a pause has let the will escape is repeated.
+func TestALiveProcessSendsNoWill(t *testing.T) {
+	for name, end := range map[string]func(*willTest, *client.Client){
+		"a cut":        func(w *willTest, _ *client.Client) { w.cut(); <-w.refused },
+		"Client.Close": func(_ *willTest, c *client.Client) { c.Close() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			for range 3 {
+				w := newWillTest(t, 3)
+				c, s := w.consume(client.Options{}, client.ConsumerOptions{Will: true})
+				w.awaitHandOver(0)
+				// This session ends later than a will would end the other one.
+				witness := w.dial(w.proxy.Addr().String(), client.Options{})
+				later, err := witness.Register(t.Context(), "h", client.RegisterOptions{Create: true, CloseGrace: fallbackGrace})
+				if err != nil {
+					t.Fatal(err)
+				}
+				testwait.Until(t, "both heartbeats", func() bool { return w.stat("heartbeats") >= 2 })
+				before := s.AliveUntil()
+				end(w, c)
+				later.Detach()
+				witness.Close()
+				testwait.Until(t, "the end of the witness", func() bool { return w.stat("sessions_ended") > 0 })
+				if w.stat("sessions_died") == 0 && w.stat("sessions") == 1 && !s.AliveUntil().Before(before) {
+					return
+				}
+			}
+			t.Error("the session has ended, or its close grace has begun")
+		})
+	}
+}
