@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/leasemq/leasemq/bench/internal/relay"
 	"github.com/leasemq/leasemq/client"
 )
 
@@ -21,7 +22,7 @@ const (
 	jobEvery       = 30 * time.Millisecond
 	jobsPerWorker  = 16 // concurrent jobs per worker
 	minRunningJobs = 3  // jobs that a worker must be running before it is disturbed
-	// killBound is how soon after the close grace the jobs of a killed worker must reach other workers.
+	// killBound is how soon after its will or close grace the jobs of a killed worker must reach other workers.
 	killBound = 300 * time.Millisecond
 	// leaveBound is how soon the jobs of a worker that shuts down gracefully must reach other workers.
 	leaveBound = 100 * time.Millisecond
@@ -36,7 +37,11 @@ type HandoverOptions struct {
 	Timeout   time.Duration // the workers' session timeout
 	// CloseGrace is how long a session lasts after its connection has closed.
 	CloseGrace time.Duration
-	Say        func(string) // receives progress messages
+	// Will gives the workers a will, as Client.Work does.
+	Will bool
+	// Outage is how long the first worker stays cut off, if it has a will. Otherwise it can reconnect at once.
+	Outage time.Duration
+	Say    func(string) // receives progress messages
 }
 
 // Handed reports how soon other workers took over the running jobs of a worker.
@@ -64,6 +69,8 @@ type HandoverReport struct {
 	LeaseS float64 `json:"lease_s"`
 	Sent   int     `json:"sent"`
 
+	OutageS float64 `json:"outage_s"` // how long the worker of Cut could not reconnect
+
 	Cut    Kept   `json:"cut"`    // its connection was reset
 	Killed Handed `json:"killed"` // with kill -9
 	Frozen Handed `json:"frozen"` // with SIGSTOP, and resumed after its session ended
@@ -90,6 +97,7 @@ type handover struct {
 	o      HandoverOptions
 	client *client.Client
 	addr   string
+	relay  *relay.Relay // between the first worker and the broker
 
 	workers []*WorkerChild
 
@@ -99,9 +107,9 @@ type handover struct {
 }
 
 // Handover measures how soon other workers take over the jobs of a lost worker. It starts a broker and three workers
-// with long leases, and sends them jobs. The first worker has its connection reset and is then killed. The second is
-// frozen until well after its session has ended. The third shuts down gracefully. In the end, every job must have been
-// acked exactly once.
+// with long leases, and sends them jobs. The first worker is cut off from the broker, the second is killed, and the third
+// is frozen until well after its session has ended. The first then shuts down gracefully. In the end, every job must
+// have been acked exactly once.
 func Handover(ctx context.Context, o HandoverOptions) (report HandoverReport, err error) {
 	broker, err := StartChild(ctx, o.Broker)
 	if err != nil {
@@ -113,6 +121,10 @@ func Handover(ctx context.Context, o HandoverOptions) (report HandoverReport, er
 		return report, err
 	}
 	defer h.client.Close()
+	if h.relay, err = relay.Open(broker.Addr); err != nil {
+		return report, err
+	}
+	defer h.relay.Close()
 	if err := h.prepare(ctx); err != nil {
 		return report, err
 	}
@@ -142,18 +154,13 @@ func (h *handover) prepare(ctx context.Context) error {
 	if err := h.client.CreateTopic(ctx, handoverTopic, 4); err != nil {
 		return err
 	}
-	for _, name := range []string{"a", "b", "c"} {
-		if err := h.start(name); err != nil {
-			return err
-		}
-	}
-	return nil
+	return errors.Join(h.start("a", h.relay.Addr()), h.start("b", h.addr), h.start("c", h.addr))
 }
 
-func (h *handover) start(name string) error {
+func (h *handover) start(name, addr string) error {
 	w, err := StartWorker(name, h.o.Worker, WorkerOptions{
-		Addr: h.addr, Group: handoverGroup, Topic: handoverTopic, ConsumerID: "worker-" + name,
-		Workers: jobsPerWorker, Lease: h.o.Lease, FinishJobs: -1, CloseGrace: h.o.CloseGrace,
+		Addr: addr, Group: handoverGroup, Topic: handoverTopic, ConsumerID: "worker-" + name,
+		Workers: jobsPerWorker, Lease: h.o.Lease, FinishJobs: -1, CloseGrace: h.o.CloseGrace, Will: h.o.Will,
 	})
 	if err != nil {
 		return err
@@ -200,56 +207,36 @@ func (h *handover) feed(ctx context.Context) {
 // disturb disturbs the three workers in turn, and records the results in r.
 func (h *handover) disturb(ctx context.Context, r *HandoverReport) (err error) {
 	a, b, c := h.workers[0], h.workers[1], h.workers[2]
-	lost := h.o.Timeout + h.o.Timeout/3
 	h.o.Say(fmt.Sprintf("three workers take jobs under leases of %v; a session is lost after %v of silence", h.o.Lease, h.o.Timeout))
 
 	if err := h.awaitBusy(ctx, a); err != nil {
 		return err
 	}
-	at := time.Now()
-	if err := a.Signal(cutSignal); err != nil {
+	afterCrash, err := h.afterCrash(ctx)
+	if err != nil {
 		return err
 	}
-	h.o.Say("the connection of worker a was reset in the middle of its jobs, and it reconnects")
-	if r.Cut, err = h.awaitKept(ctx, a, at); err != nil {
-		return err
+	var outage time.Duration
+	if afterCrash == 0 {
+		outage = h.o.Outage
 	}
-
-	if err := h.awaitBusy(ctx, a); err != nil {
-		return err
-	}
-	at = time.Now()
-	if err := a.Kill(); err != nil {
-		return err
-	}
-	h.o.Say(fmt.Sprintf("worker a was killed with -9 in the middle of %d jobs", len(a.Working())))
-	if r.Killed, err = h.awaitHandedOver(ctx, a, at, h.o.CloseGrace+killBound); err != nil {
-		return err
-	}
-	if err := h.start("d"); err != nil {
+	r.OutageS = outage.Seconds()
+	if r.Cut, err = h.cutOff(ctx, a, outage); err != nil {
 		return err
 	}
 
 	if err := h.awaitBusy(ctx, b); err != nil {
 		return err
 	}
-	at = time.Now()
-	if err := b.Signal(syscall.SIGSTOP); err != nil {
+	at := time.Now()
+	if err := b.Kill(); err != nil {
 		return err
 	}
-	h.o.Say("worker b was frozen with SIGSTOP in the middle of its jobs")
-	if r.Frozen, err = h.awaitHandedOver(ctx, b, at, lost+time.Second); err != nil {
+	h.o.Say(fmt.Sprintf("worker b was killed with -9 in the middle of %d jobs", len(b.Working())))
+	if r.Killed, err = h.awaitHandedOver(ctx, b, at, afterCrash+killBound); err != nil {
 		return err
 	}
-	if err := sleep(ctx, time.Until(at.Add(lost+time.Second))); err != nil {
-		return err
-	}
-	mine := b.Working()
-	if err := b.Signal(syscall.SIGCONT); err != nil {
-		return err
-	}
-	h.o.Say(fmt.Sprintf("worker b resumes after %.1f s, unaware that its session has ended", time.Since(at).Seconds()))
-	if err := h.awaitLateAcks(ctx, b, mine, r); err != nil {
+	if err := h.start("d", h.addr); err != nil {
 		return err
 	}
 
@@ -257,12 +244,71 @@ func (h *handover) disturb(ctx context.Context, r *HandoverReport) (err error) {
 		return err
 	}
 	at = time.Now()
-	if err := c.Signal(syscall.SIGTERM); err != nil {
+	if err := c.Signal(syscall.SIGSTOP); err != nil {
 		return err
 	}
-	h.o.Say("worker c shuts down gracefully without finishing its jobs")
-	r.Left, err = h.awaitHandedOver(ctx, c, at, leaveBound)
+	h.o.Say("worker c was frozen with SIGSTOP in the middle of its jobs")
+	if r.Frozen, err = h.awaitHandedOver(ctx, c, at, h.o.Timeout+time.Second); err != nil {
+		return err
+	}
+	if err := sleep(ctx, time.Until(at.Add(h.o.Timeout+time.Second))); err != nil {
+		return err
+	}
+	mine := c.Working()
+	if err := c.Signal(syscall.SIGCONT); err != nil {
+		return err
+	}
+	h.o.Say(fmt.Sprintf("worker c resumes after %.1f s, unaware that its session has ended", time.Since(at).Seconds()))
+	if err := h.awaitLateAcks(ctx, c, mine, r); err != nil {
+		return err
+	}
+
+	if err := h.awaitBusy(ctx, a); err != nil {
+		return err
+	}
+	at = time.Now()
+	if err := a.Signal(syscall.SIGTERM); err != nil {
+		return err
+	}
+	h.o.Say("worker a shuts down gracefully without finishing its jobs")
+	r.Left, err = h.awaitHandedOver(ctx, a, at, leaveBound)
 	return err
+}
+
+// afterCrash returns how long the session of the first worker would outlast its process. That is 0 if it has a will,
+// which not every system supports.
+func (h *handover) afterCrash(ctx context.Context) (time.Duration, error) {
+	if !h.o.Will {
+		return h.o.CloseGrace, nil
+	}
+	for s, err := range h.client.Sessions(ctx, handoverGroup) {
+		if err != nil {
+			return 0, err
+		}
+		if s.ConsumerID == "worker-"+h.workers[0].Name {
+			return s.AfterCrash, nil
+		}
+	}
+	return 0, errors.New("bench: the first worker has lost its session")
+}
+
+// cutOff takes the relay of w down for the length of outage, and reports what became of the jobs that w was running.
+func (h *handover) cutOff(ctx context.Context, w *WorkerChild, outage time.Duration) (Kept, error) {
+	if err := h.awaitBusy(ctx, w); err != nil {
+		return Kept{}, err
+	}
+	jobs := h.heldAt(w, time.Now())
+	h.relay.Down()
+	if outage > 0 {
+		h.o.Say(fmt.Sprintf("worker %s is healthy, but loses its network for %v in the middle of %d jobs", w.Name, outage, len(jobs)))
+	} else {
+		h.o.Say(fmt.Sprintf("the connection of worker %s was reset in the middle of %d jobs, and it reconnects", w.Name, len(jobs)))
+	}
+	if err := sleep(ctx, outage); err != nil {
+		return Kept{}, err
+	}
+	h.relay.Up()
+	return h.awaitKept(ctx, w, jobs)
 }
 
 // await waits until is returns true, and calls it after each event of a worker. It fails after patience, or if a send
@@ -295,9 +341,8 @@ func (h *handover) awaitBusy(ctx context.Context, w *WorkerChild) error {
 	})
 }
 
-// awaitKept waits for the outcome of each job that w was running at the given time.
-func (h *handover) awaitKept(ctx context.Context, w *WorkerChild, at time.Time) (out Kept, err error) {
-	jobs := h.heldAt(w, at)
+// awaitKept waits for the outcome of each of the given jobs of w.
+func (h *handover) awaitKept(ctx context.Context, w *WorkerChild, jobs map[string]bool) (out Kept, err error) {
 	err = h.await(ctx, actPatience, "the jobs of worker "+w.Name+" had come to an end", func() bool {
 		over := map[string]bool{} // by job: whether it was acked
 		events, _ := w.Events(0)

@@ -26,6 +26,7 @@ type WorkerOptions struct {
 	Lease      time.Duration // the length of a lease; 0 for the group's default
 	FinishJobs time.Duration // how long jobs may continue during a shutdown; negative for not at all
 	CloseGrace time.Duration // see client.ConsumerOptions
+	Will       bool          // see client.ConsumerOptions
 }
 
 // WorkerEvent is an event in a worker process, which prints it to standard output as one line of JSON.
@@ -55,23 +56,25 @@ const (
 //
 // A job that is cancelled by a shutdown releases its message. A job that is cancelled for any other reason misbehaves
 // on purpose: it reports success, like a job that has already charged a card, so that the broker must decide whether
-// the ack counts. SIGUSR1 resets the connection.
+// the ack counts. SIGUSR1 resets the connection of a worker without a will.
 func RunWorker(ctx context.Context, o WorkerOptions, out io.Writer) error {
 	var line workerLine
 	go line.cutOnSignal(ctx)
 	options := quiet("leasemq demo worker")
-	options.Dialer = line.dial
+	if !o.Will { // a client with a Dialer gets no will
+		options.Dialer = line.dial
+	}
 	c, err := client.Dial(ctx, o.Addr, options)
 	if err != nil {
 		return fmt.Errorf("bench: worker: %w", err)
 	}
 	defer c.Close()
 	w := &worker{out: json.NewEncoder(out), cancelled: map[*client.Delivery]bool{}}
-	consumer := c.Consumer(o.Group, o.Topic, client.ConsumerOptions{
-		ConsumerID: o.ConsumerID, Create: true, Workers: o.Workers, Invisible: o.Lease,
-		FinishWithin: o.FinishJobs, CloseGrace: o.CloseGrace, OnSettled: w.settled,
+	err = c.Work(ctx, o.Group, o.Topic, w.work, client.Handlers(o.Workers), func(k *client.ConsumerOptions) {
+		k.ConsumerID, k.Invisible, k.FinishWithin, k.OnSettled = o.ConsumerID, o.Lease, o.FinishJobs, w.settled
+		k.Will, k.CloseGrace = o.Will, o.CloseGrace
+		k.Profile = "" // a missing group gets the broker's defaults
 	})
-	err = consumer.Run(ctx, w.work)
 	w.say(WorkerEvent{Event: EventEnded, Why: text(err)})
 	if err != nil {
 		return fmt.Errorf("bench: worker: %w", err)

@@ -45,6 +45,9 @@ func StartWorker(name string, command WorkerCommand, o WorkerOptions) (*WorkerCh
 	}
 	args := append(append([]string(nil), command.Args...), "demo-worker", "--addr", o.Addr, "--group", o.Group, "--topic", o.Topic,
 		"--consumer", o.ConsumerID, "--workers", strconv.Itoa(o.Workers), "--lease", o.Lease.String(), "--finish", o.FinishJobs.String(), "--close-grace", o.CloseGrace.String())
+	if o.Will {
+		args = append(args, "--will")
+	}
 	w := &WorkerChild{Name: name, cmd: exec.Command(command.Program, args...), done: make(chan struct{}), watch: make(chan struct{})}
 	w.cmd.Stderr = command.Log
 	endWithParent(w.cmd)

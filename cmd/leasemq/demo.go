@@ -29,10 +29,11 @@ func (a *app) demoCommand() *cobra.Command {
 The act "crash" sends, pops and acks messages. Halfway through, it kills the broker with kill -9 and
 restarts it. It then checks that every confirmed message was delivered.
 
-The act "workers" starts three worker processes that take jobs under 6-hour leases. The first worker
-has its connection reset, reconnects, and is then killed with kill -9. The second is frozen with
-SIGSTOP, and resumes after its session has ended. The third shuts down gracefully. The act reports
-how soon other workers got the jobs, and what happened to the frozen worker's late acks.
+The act "workers" starts three processes that run Client.Work under 6-hour leases. The first worker
+loses its network for two seconds, which must repeat no job. The second is killed with kill -9. The
+third is frozen with SIGSTOP, and resumes after its session has ended. The first then shuts down
+gracefully. The act reports how soon other workers got the jobs, and what happened to the frozen
+worker's late acks. Where the system has no wills, the first worker can reconnect at once.
 
 The act "cluster" starts a cluster of three brokers and kills its leader under load. It reports how
 soon another node answered, and checks that nothing was lost and that running jobs went on.
@@ -87,7 +88,7 @@ func demoActs(traffic time.Duration, brokerArgs []string) []demoAct {
 		},
 	}, {
 		name: "workers", title: "Workers die and freeze",
-		claim: "Heartbeats must move a dead worker's jobs to others within seconds, although leases last hours.",
+		claim: "A dead worker's jobs must move at once, although leases last hours. A short outage must repeat none.",
 		run: func(ctx context.Context, dir string, say func(string)) (actResult, error) {
 			return runWorkersAct(ctx, bench.ChildOptions{Dir: dir, Args: brokerArgs}, say)
 		},
@@ -155,22 +156,22 @@ func runCrashAct(ctx context.Context, broker bench.ChildOptions, traffic time.Du
 	}, err
 }
 
-// The demo uses short session times so that it finishes quickly; see the realtime preset.
+// The demo uses short session times so that it finishes quickly.
 const (
-	demoHeartbeat  = time.Second
-	demoTimeout    = 3 * time.Second
-	demoCloseGrace = 700 * time.Millisecond
-	demoLease      = 6 * time.Hour
+	demoHeartbeat = 500 * time.Millisecond
+	demoTimeout   = 6 * time.Second
+	demoOutage    = 2 * time.Second
+	demoLease     = 6 * time.Hour
 )
 
 func runWorkersAct(ctx context.Context, broker bench.ChildOptions, say func(string)) (actResult, error) {
 	r, err := bench.Handover(ctx, bench.HandoverOptions{
-		Broker: broker, Lease: demoLease, Heartbeat: demoHeartbeat, Timeout: demoTimeout, CloseGrace: demoCloseGrace, Say: say,
+		Broker: broker, Lease: demoLease, Heartbeat: demoHeartbeat, Timeout: demoTimeout, Will: true, Outage: demoOutage, Say: say,
 	})
 	return actResult{
 		report: r, table: func(w io.Writer) { workersTable(w, &r) }, broken: r.Broken(),
-		summary: fmt.Sprintf("Jobs under %.0f-hour leases left a killed worker after %.1f s, and a frozen one after %.1f s.",
-			demoLease.Hours(), r.Killed.LastMs/1000, r.Frozen.LastMs/1000),
+		summary: fmt.Sprintf("Jobs left a killed worker after %.0f ms, and a frozen one after %.1f s. A lost connection repeated %d.",
+			r.Killed.LastMs, r.Frozen.LastMs/1000, r.Cut.Jobs-r.Cut.Settled),
 	}, err
 }
 
@@ -192,7 +193,11 @@ func workersTable(w io.Writer, r *bench.HandoverReport) {
 	fmt.Fprintln(w)
 	row("leases", "%.0f h", r.LeaseS/3600)
 	row("jobs", "%d", r.Sent)
-	row("connection reset: jobs that went on", "%d of %d\t%s", r.Cut.Settled, r.Cut.Jobs, must(!r.Cut.Lost()))
+	cut := "connection reset"
+	if r.OutageS > 0 {
+		cut = fmt.Sprintf("no network for %g s", r.OutageS)
+	}
+	row(cut+": jobs that ran only once", "%d of %d\t%s", r.Cut.Settled, r.Cut.Jobs, must(!r.Cut.Lost()))
 	handed("killed with -9: jobs elsewhere after", &r.Killed)
 	handed("frozen: jobs elsewhere after", &r.Frozen)
 	handed("graceful shutdown: jobs elsewhere after", &r.Left)
@@ -302,5 +307,6 @@ func (a *app) demoWorkerCommand() *cobra.Command {
 	c.Flags().DurationVar(&o.Lease, "lease", 0, "invisible time; 0: the group's default")
 	c.Flags().DurationVar(&o.FinishJobs, "finish", 0, "how long jobs may go on once the worker is told to stop; negative: not at all")
 	c.Flags().DurationVar(&o.CloseGrace, "close-grace", 0, "after which time the session ends with its connection; 0: it does not")
+	c.Flags().BoolVar(&o.Will, "will", false, "leave a will")
 	return c
 }

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
@@ -84,8 +85,11 @@ func TestDemoWorkers(t *testing.T) {
 			t.Errorf("%s is %v", key, report[key])
 		}
 	}
-	// Whether the jobs survive the cut depends on how fast the worker reconnects. The client's tests of the close grace
-	// check that on a simulated clock.
+	if runtime.GOOS == "linux" && report["outage_s"] != demoOutage.Seconds() {
+		t.Errorf("the outage lasted %v s, so the worker had no will", report["outage_s"])
+	}
+	// Whether the jobs survive the cut depends on how fast the worker reconnects. The client's tests of wills
+	// check that.
 	for _, key := range []string{"cut", "killed", "frozen", "left"} {
 		if jobs := report[key].(map[string]any)["jobs"]; jobs.(float64) < 1 {
 			t.Errorf("%s in the middle of %v jobs", key, jobs)
