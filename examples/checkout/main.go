@@ -33,7 +33,7 @@ func main() {
 		log.Printf("%s (idempotency key %s)", request, key)
 		return nil
 	}}
-	if err := s.mux().Run(ctx, c, client.ConsumerOptions{}); err != nil {
+	if err := s.mux().Work(ctx, c); err != nil {
 		log.Fatal(err)
 	}
 }

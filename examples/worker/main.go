@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
-	"time"
 
 	"github.com/leasemq/leasemq/client"
 )
@@ -23,18 +22,14 @@ func main() {
 		log.Fatal(err)
 	}
 	defer c.Close()
-	worker := c.Consumer("billing", "orders", client.ConsumerOptions{
-		Workers: 8, Create: true, Profile: "jobs", // give up after 25 failures
-		CloseGrace: 700 * time.Millisecond, // hand over within a second of a crash
-	})
-	err = worker.Run(ctx, func(ctx context.Context, d *client.Delivery) error {
+	err = c.Work(ctx, "billing", "orders", func(ctx context.Context, d *client.Delivery) error {
 		order, err := d.Body()
 		if err != nil {
 			return err // an error retries the job
 		}
 		log.Printf("attempt %d: %s", d.Attempt, order)
 		return nil // nil acks the job
-	})
+	}, client.Handlers(8))
 	if err != nil {
 		log.Fatal(err)
 	}
