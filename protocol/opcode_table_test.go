@@ -131,6 +131,8 @@ func TestDocumentHasTheOpcodes(t *testing.T) {
 			if op.Feature() != 0 {
 				traits = "needs the feature " + featureNames[op.Feature()]
 			}
+		case op == OpWill:
+			answer = "none"
 		case !op.IsRequest():
 			name, documented, request, answer = op.String(), true, "reserved", ""
 		}

@@ -10,7 +10,7 @@ import (
 func (w *workTest) awaitSessionWith(text string) {
 	w.Helper()
 	w.await(text, func() bool {
-		return strings.Contains(strings.ReplaceAll(at(w.T, w.broker, "", "session", "list", "--json").stdout, " ", ""), text)
+		return strings.Contains(strings.ReplaceAll(at(w.T, w.broker, "", "session", "list", "-o", "json").stdout, " ", ""), text)
 	})
 }
 
