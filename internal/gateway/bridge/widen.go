@@ -23,8 +23,10 @@ const (
 	classicInfoPrefix = "classic RocketMQ client of "
 )
 
-var errOldTagsInUse = Refuse(BadFilter, "the consumer asks for more tags than the group's filter has; "+
-	"the gateway widens the filter once no consumer with the old tags remains")
+func (sub Subscription) refuseUntilWidened(tags []string) error {
+	return Refuse(BadFilter, "the consumer asks for more tags than the group's filter has, which the gateway widens "+
+		"once no consumer with the old tags remains; to widen it now, run: %s", sub.filterCommand(tags))
+}
 
 // ClassicClientInfo describes the session of a classic consumer, which reads only one topic.
 func ClassicClientInfo(topic string) string { return classicInfoPrefix + topic }
@@ -54,12 +56,12 @@ func (u *Upstream) widenFilter(ctx context.Context, conn *Connection, sub Subscr
 	defer u.b.widening.Release(1)
 	waiting := u.noteWiderTags(sub, consumer)
 	if time.Since(waiting.firstAt) < widenPause {
-		return errOldTagsInUse
+		return sub.refuseUntilWidened(tags)
 	}
 	if inUse, err := conn.filterIsInUse(ctx, sub, waiting); err != nil {
 		return err
 	} else if inUse {
-		return errOldTagsInUse
+		return sub.refuseUntilWidened(tags)
 	}
 	old, all, err := conn.MatchFilter(ctx, sub.Group, sub.Topic, tags...) // it may have changed meanwhile
 	switch {

@@ -87,7 +87,8 @@ def check_language(language: str, work: Path) -> bool:
         create_groups_and_topics(language)
     # Java uses TLS with the gateway's temporary certificate, Python verifies a real one, and Node.js uses plaintext.
     flags: list[str | Path] = ["--transaction-check", "5s"]
-    flags += ["--widen-filters", "--total-order", f"{language}-total", "--delay-levels", DELAY_LEVELS]
+    if language not in GRPC_CLIENTS:
+        flags += ["--widen-filters", "--total-order", f"{language}-total", "--delay-levels", DELAY_LEVELS]
     if language != "stream":
         flags += ["--keys", work / "keys"]
     if language == "python":

@@ -262,17 +262,15 @@ def broadcast(s: Services, rng: random.Random) -> None:
 
     # If its first request times out, a client returns from its start method without having reached a gateway.
     s.wait_until("the consumers have saved their offsets", have_saved_offsets)
-    for role in rng.sample([*consumers, *GATEWAYS, "leader"], counts=[1, 1, 1, 2, 2, 3], k=10):
+    # The consumers come last, because the kill of a gateway could make their start fail.
+    for role in [*rng.sample([*GATEWAYS, "leader"], counts=[2, 2, 3], k=7), *reversed(consumers)]:
         victim = s.find_leader() if role == "leader" else role
         s.await_events("began", send(500), share=0.05)
         print(time.strftime("%H:%M:%S"), f"killing {victim} after {len(s.jobs)} messages", flush=True)
         s.kill(victim)
         send(500)
         time.sleep(rng.uniform(0, 2))
-        if victim in consumers:
-            s.add_broadcasting(victim)
-        else:
-            s.start(victim)
+        s.start(victim)
     s.wait_until("each consumer has each message", all_have_arrived)
     repeated = sum(len(events) - len(consumers) for events in s.events("finished").values())
     print(f"each consumer has got all {len(s.jobs)} messages; {repeated} deliveries were repeated")
