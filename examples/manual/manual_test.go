@@ -86,18 +86,13 @@ func TestWorker(t *testing.T) {
 		return nil
 	}
 
-	worker := c.Consumer("billing", "orders", client.ConsumerOptions{
-		Workers: 16,     // handlers that run concurrently
-		Create:  true,   // create the group and the topic if they are missing
-		Profile: "jobs", // the rules of a new group
-	})
-	err := worker.Run(ctx, func(ctx context.Context, d *client.Delivery) error {
+	err := c.Work(ctx, "billing", "orders", func(ctx context.Context, d *client.Delivery) error {
 		order, err := d.Body()
 		if err != nil {
 			return err
 		}
 		return charge(ctx, order)
-	})
+	}, client.Handlers(16))
 
 	must(t, err)
 	wantEqual(t, charged, "tea")
@@ -151,10 +146,8 @@ func TestLongJobResumesAtItsCheckpoint(t *testing.T) {
 		return "", nil
 	}
 
-	worker := c.Consumer("reconcile", "ledgers", client.ConsumerOptions{
-		Create: true, Profile: "jobs", ProgressTimeout: 5 * time.Minute,
-	})
-	err := worker.Run(ctx, func(ctx context.Context, d *client.Delivery) error {
+	needsProgress := func(o *client.ConsumerOptions) { o.ProgressTimeout = 5 * time.Minute }
+	err := c.Work(ctx, "reconcile", "ledgers", func(ctx context.Context, d *client.Delivery) error {
 		cursor := string(d.Checkpoint) // empty in the first attempt
 		for {
 			next, err := reconcilePage(ctx, cursor)
@@ -167,7 +160,7 @@ func TestLongJobResumesAtItsCheckpoint(t *testing.T) {
 			d.Progress("at " + next)
 			cursor = next
 		}
-	})
+	}, needsProgress)
 
 	must(t, err)
 	wantEqual(t, cursors, "", "page 2", "page 2")

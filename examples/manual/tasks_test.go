@@ -36,7 +36,7 @@ func TestTaskRunsOnABroker(t *testing.T) {
 	task.Handle(&mux, Welcome, func(ctx context.Context, a WelcomeArgs) error {
 		return sendWelcome(ctx, a.User)
 	})
-	err = mux.Run(ctx, c, client.ConsumerOptions{Workers: 10})
+	err = mux.Work(ctx, c, client.Handlers(10))
 	must(t, err)
 
 	if _, err := job.Wait(t.Context()); err != nil || welcomed != 7 {
