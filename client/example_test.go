@@ -125,9 +125,8 @@ func ExampleProducer_SendAsync() {
 	// Output: 1000 stored
 }
 
-// Run hands messages to a function, a few at a time, until its context ends. What the function returns says what
-// becomes of the message.
-func ExampleConsumer_Run() {
+// Work calls a function for each message until its context ends. The function's error decides the outcome.
+func ExampleClient_Work() {
 	addr, stop := startBroker() // "127.0.0.1:7650"
 	defer stop()
 	ctx, cancel := context.WithCancel(context.Background()) // in a service: signal.NotifyContext
@@ -142,8 +141,7 @@ func ExampleConsumer_Run() {
 		log.Fatal(err)
 	}
 
-	worker := c.Consumer("billing", "orders", client.ConsumerOptions{Workers: 8, Create: true})
-	err = worker.Run(ctx, func(ctx context.Context, d *client.Delivery) error {
+	err = c.Work(ctx, "billing", "orders", func(ctx context.Context, d *client.Delivery) error {
 		order, err := d.Body()
 		if err != nil {
 			return err // the message is retried after a back-off
@@ -151,7 +149,7 @@ func ExampleConsumer_Run() {
 		fmt.Printf("attempt %d: %s\n", d.Attempt, order)
 		cancel()   // one is enough for an example
 		return nil // done: the group never gets it again
-	})
+	}, client.Handlers(8))
 	fmt.Println("ended:", err)
 	// Output:
 	// attempt 1: two coffees

@@ -95,6 +95,7 @@ func (w *will) start(main *conn) (stop func() (spared bool)) {
 
 func (w *will) run(ctx context.Context, main *conn, request *protocol.OpenWillRequest) {
 	var wait backOff
+	wasAccepted := false
 	for ctx.Err() == nil {
 		if !w.isWanted.Load() {
 			select {
@@ -105,13 +106,17 @@ func (w *will) run(ctx context.Context, main *conn, request *protocol.OpenWillRe
 		}
 		carrier, err := w.open(ctx, main, request)
 		if err == nil {
+			wasAccepted = true
 			w.setRefusal(nil)
+			if request.Connection > 1 { // a repeated heartbeat may have described the previous connection's will
+				w.onChange()
+			}
 			began := time.Now()
 			err = w.renew(ctx, carrier)
 			if time.Since(began) >= maxBackOff {
 				wait.reset()
 			}
-		} else if !goingDown(err) && w.mainAnswers(ctx) { // otherwise this is an outage, and not a refusal
+		} else if w.isRefusal(ctx, err, wasAccepted) {
 			w.setRefusal(err)
 		}
 		if err != nil {
@@ -133,8 +138,12 @@ func (w *will) setRefusal(err error) {
 	}
 }
 
-// mainAnswers reports whether the broker answers a request on the main connection.
-func (w *will) mainAnswers(ctx context.Context) bool {
+// isRefusal tells a refused will from an outage, in which the main connection does not answer either. Once the path has
+// accepted a will, only the broker can refuse one, because a proxy that shuts down also refuses new connections.
+func (w *will) isRefusal(ctx context.Context, failure error, wasAccepted bool) bool {
+	if goingDown(failure) || wasAccepted && !saidGoodbye(failure) {
+		return false
+	}
 	x := w.link.newProbe()
 	owned, err := w.link.do(ctx, x)
 	if owned {

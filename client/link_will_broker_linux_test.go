@@ -4,12 +4,15 @@ import (
 	"context"
 	"io"
 	"net"
+	"slices"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/internal/cork"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 )
 
@@ -21,11 +24,12 @@ const (
 // willTest has a broker, and a proxy in front of it that passes only the connections that the test allows.
 type willTest struct {
 	*testing.T
-	admin   *client.Client
-	proxy   net.Listener
-	permits chan struct{} // each lets one connection pass
-	refused chan struct{} // signals that a connection had no permit
-	cut     func()        // closes all connections
+	admin    *client.Client
+	proxy    net.Listener
+	permits  chan struct{}     // each lets one connection pass
+	refused  chan struct{}     // signals that a connection had no permit
+	passed   chan net.Conn     // the open connections, oldest first
+	carriers chan syscall.Conn // the sockets of the consumer's wills
 }
 
 func newWillTest(t *testing.T, permits int) *willTest {
@@ -40,8 +44,7 @@ func newWillTest(t *testing.T, permits int) *willTest {
 	if w.proxy, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cut := context.WithCancel(t.Context())
-	w.cut = cut
+	w.passed, w.carriers = make(chan net.Conn, 10), make(chan syscall.Conn, 10)
 	var running sync.WaitGroup
 	t.Cleanup(func() { w.proxy.Close(); running.Wait() })
 	running.Go(func() {
@@ -59,12 +62,18 @@ func newWillTest(t *testing.T, permits int) *willTest {
 				t.Error(err)
 				return
 			}
-			context.AfterFunc(ctx, func() { in.Close() })
+			w.passed <- in
 			running.Go(func() { io.Copy(out, in); out.Close() })
 			running.Go(func() { io.Copy(in, out); in.Close() })
 		}
 	})
 	return w
+}
+
+func (w *willTest) cut() {
+	for len(w.passed) > 0 {
+		(<-w.passed).Close()
+	}
 }
 
 func (w *willTest) allow(connections int) {
@@ -87,6 +96,10 @@ func (w *willTest) consume(dial client.Options, o client.ConsumerOptions) (*clie
 	var running sync.WaitGroup
 	w.Cleanup(running.Wait)
 	c := w.dial(w.proxy.Addr().String(), dial)
+	clienthook.ShareWill(c, func(socket syscall.Conn) (func(), error) {
+		w.carriers <- socket
+		return nil, nil
+	})
 	o.Create, o.Profile = true, "jobs"
 	k := c.Consumer("g", "t", o)
 	running.Go(func() { k.Run(w.Context(), func(context.Context, *client.Delivery) error { return nil }) })
@@ -109,7 +122,7 @@ func (w *willTest) stat(name string) uint64 {
 	if err != nil {
 		w.Fatal(err)
 	}
-	return stats[name]
+	return stats[slices.IndexFunc(stats, func(s client.Stat) bool { return s.Name == name })].Value
 }
 
 func TestWorkCreatesWhatIsMissingAndLeavesAWill(t *testing.T) {
@@ -177,6 +190,35 @@ func TestACutStartsTheGraceOfARefusedWill(t *testing.T) {
 	before := s.AliveUntil()
 	w.cut()
 	testwait.Until(t, "the start of the grace", func() bool { return s.AliveUntil().Before(before) })
+}
+
+func TestAProxyThatShutsDownRefusesNoWill(t *testing.T) {
+	w := newWillTest(t, 2)
+	w.consume(client.Options{}, client.ConsumerOptions{Will: true})
+	w.awaitHandOver(0)
+	main, carrier := <-w.passed, <-w.passed
+	carrier.Close()
+	<-w.refused
+	<-w.refused
+	w.awaitHandOver(jobsTimeout)
+	main.Close()
+	w.allow(3) // the old connection's will may take one
+	w.awaitHandOver(0)
+}
+
+func TestACutStartsTheGraceOfAnEscapedWill(t *testing.T) {
+	// A try fails if the cut comes between a will and its acknowledgement.
+	testwait.Until(t, "the start of the grace", func() bool {
+		w := newWillTest(t, 2)
+		_, s := w.consume(client.Options{}, client.ConsumerOptions{Will: true})
+		w.awaitHandOver(0)
+		socket, _ := (<-w.carriers).SyscallConn()
+		socket.Control(func(fd uintptr) { syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_CORK, 0) })
+		before := s.AliveUntil()
+		w.cut()
+		<-w.refused
+		return s.AliveUntil().Before(before)
+	})
 }
 
 // The kernel's timer cannot be injected, so a try in which a pause has let the will escape is repeated.

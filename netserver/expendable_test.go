@@ -23,5 +23,5 @@ func TestExpendableConnectionGivesWayAtTheLimit(t *testing.T) {
 	fx.greeted()
 	expendable.expectGoodbye(protocol.TooManyConnections)
 	makeAllExpendable(false)
-	fx.dial().expectGoodbye(protocol.TooManyConnections)
+	fx.connect().expectGoodbye(protocol.TooManyConnections)
 }

@@ -16,9 +16,10 @@ var ErrNotHeld = errors.New("the kernel does not hold corked bytes")
 // Conn itself or a TLS connection on top of it. One goroutine may read while another calls the other methods.
 type Conn struct {
 	*net.TCPConn
-	endsSegment atomic.Bool // later writes must not join the segment of the current one
-	heldBytes   int         // the size of a deposit on the wire
-	escaped     bool
+	endsSegment       atomic.Bool // later writes must not join the segment of the current one
+	heldBytes         int         // the size of a deposit on the wire
+	escaped           bool
+	writesSinceEscape int // each has heldBytes, and the first is the revocation
 }
 
 // Write implements net.Conn.
@@ -44,7 +45,7 @@ func (c *Conn) Deposit(stream io.Writer, deposit []byte) (err error) {
 	return err
 }
 
-// Replace sends the current deposit and its revocation in one segment, and leaves a new deposit of the same size.
+// Replace sends the current deposit and its revocation in one segment, and leaves a new deposit. All have one size.
 //
 // The second write sends that segment, because a cork holds only the last one. Removing the cork would wake the receiver
 // before the new deposit is written, and the process could be preempted and killed without one.
@@ -53,15 +54,24 @@ func (c *Conn) Replace(stream io.Writer, revocation, deposit []byte) error {
 	c.endsSegment.Store(true)
 	_, err := stream.Write(revocation)
 	c.endsSegment.Store(false)
-	if err == nil {
-		_, err = stream.Write(deposit)
+	if err != nil {
+		return err
 	}
-	return err
+	c.writesSinceEscape++
+	if _, err := stream.Write(deposit); err != nil {
+		return err
+	}
+	c.writesSinceEscape++
+	return nil
 }
 
 func (c *Conn) noteEscape() {
-	if n, err := c.unacknowledgedBytes(); err == nil && c.heldBytes > 0 && n <= c.heldBytes {
-		c.escaped = n == 0
+	switch n, err := c.unacknowledgedBytes(); {
+	case err != nil || c.heldBytes == 0:
+	case n == 0:
+		c.escaped, c.writesSinceEscape = true, 0
+	case n <= (c.writesSinceEscape-1)*c.heldBytes:
+		c.escaped = false
 	}
 }
 

@@ -27,8 +27,16 @@ func (c *Conn) control(do func(fd int) error) error {
 	return cmp.Or(closed, err)
 }
 
+// ackTimeoutMs ends a connection that the network has dropped silently, which would otherwise take 15 minutes.
+const ackTimeoutMs = 30_000
+
 func (c *Conn) cork() error {
-	return c.control(func(fd int) error { return unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_CORK, 1) })
+	return c.control(func(fd int) error {
+		if err := unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, ackTimeoutMs); err != nil {
+			return err
+		}
+		return unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_CORK, 1)
+	})
 }
 
 func (c *Conn) unsentBytes() (int, error) { return c.queuedBytes(unix.SIOCOUTQNSD) }

@@ -18,7 +18,7 @@ const (
 )
 
 const hint = "Go cannot stop the function, so pass its context to the call that blocks; " +
-	"to move such jobs to other workers, give the group the rule --on-stalled release"
+	"to move such jobs to other workers, give the group the rule --on-stalled release, and a suitable --stalled-after"
 
 var lastCallID atomic.Uint32
 
