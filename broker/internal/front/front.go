@@ -38,9 +38,10 @@ type Front struct {
 	sends        sendCounter
 	MaxStrangers int // the most connections that may be waiting to log in
 
-	unencoded atomic.Int64  // bytes of granted pops that wait for their connection's turn
-	opened    atomic.Uint64 // connections since the start
-	wills     atomic.Int64  // connections that carry a will
+	unencoded    atomic.Int64  // bytes of granted pops that wait for their connection's turn
+	opened       atomic.Uint64 // connections since the start
+	wills        atomic.Int64  // connections that carry a will
+	relayedWills atomic.Int64  // those among them that a follower relays
 
 	markerRound atomic.Uint64                        // number of the newest round of CheckSuspects
 	suspected   atomic.Pointer[[2][]*heartbeat.Live] // the sessions of that round

@@ -4,8 +4,11 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker/internal/leader"
+	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/heartbeat"
+	"github.com/leasemq/leasemq/internal/system/relaylimit"
+	netconn "github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -64,6 +67,7 @@ func (l *Loop) openWill(c *conn, h protocol.Header, call request.Call, body []by
 func (l *Loop) makeCarrier(c *conn, r *protocol.OpenWillRequest) error {
 	fr := l.front
 	main := fr.clients.find(r.ClientID, r.Connection)
+	_, maxRelayed := relaylimit.Of(node.FileLimit())
 	fr.Lock()
 	defer fr.Unlock()
 	switch {
@@ -75,15 +79,25 @@ func (l *Loop) makeCarrier(c *conn, r *protocol.OpenWillRequest) error {
 		return request.Refusal(protocol.Invalid, 0, "the client has no such connection, or has not logged in on it")
 	case fr.wills.Load() >= protocol.MaxWills:
 		return request.Refusal(protocol.LimitExceeded, protocol.MaxWills, "the broker has too many wills")
+	case netconn.IsRelayed(c.peer) && fr.relayedWills.Load() >= int64(maxRelayed):
+		return request.Refusal(protocol.LimitExceeded, uint64(maxRelayed),
+			"followers relay too many wills: connect to the leader, or raise the nodes' limit on open files")
 	case !makeExpendable(c.peer):
 		return request.Refusal(protocol.LimitExceeded, 0, "the broker is near its limit on connections")
 	}
-	fr.wills.Add(1)
+	fr.countWill(c, 1)
 	w := &main.will
 	w.dismissCarrier()
 	w.carrier, w.sessions.Will = c, heartbeat.WillDeposited
 	c.carries = &carriedWill{will: w, revokedAt: fr.Clock.Mono()}
 	return nil
+}
+
+func (fr *Front) countWill(carrier *conn, n int64) {
+	fr.wills.Add(n)
+	if netconn.IsRelayed(carrier.peer) {
+		fr.relayedWills.Add(n)
+	}
 }
 
 // makeExpendable lets the network server close p when it needs the place. It returns false if few places are left.
@@ -125,7 +139,7 @@ func (l *Loop) closeCarrier(c *conn) {
 	if l.front.closedByBroker(c) {
 		found = noEvidence
 	}
-	l.front.wills.Add(-1)
+	l.front.countWill(c, -1)
 	l.updateWill(c.carries.will, func(w *will) {
 		if w.carrier == c {
 			w.carrier, w.evidence, w.sessions.Will = nil, found, heartbeat.WillMissing

@@ -14,6 +14,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"math"
 	"net"
 	"net/netip"
 	"sync"
@@ -23,7 +24,7 @@ import (
 
 	"github.com/leasemq/leasemq/internal/system/acceptloop"
 	"github.com/leasemq/leasemq/internal/system/logline"
-	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/internal/system/relaylimit"
 )
 
 const (
@@ -34,10 +35,6 @@ const (
 	redialAfter = 100 * time.Millisecond
 	// maxDials keeps the clients that all reconnect after a fail-over from flooding the leader's peer port.
 	maxDials = 64
-
-	// A relay cannot tell which connections carry wills, so it has room for all of them.
-	defaultMaxConnections = 10_000 + protocol.MaxWills
-	reservedFiles         = 1024 // descriptors that are left for the store
 )
 
 // Conn is a connection whose two directions can end separately.
@@ -114,14 +111,14 @@ func Start(o Options) *Relay {
 	return r
 }
 
-// connectionLimit allows for the two descriptors of a copied connection.
+// connectionLimit returns the default of Options.MaxConnections.
 func connectionLimit() int {
 	var files syscall.Rlimit
 	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files) != nil {
-		return defaultMaxConnections
+		files.Cur = math.MaxInt32
 	}
-	n := int(min(uint64(files.Cur), reservedFiles+2*defaultMaxConnections))
-	return max(n-reservedFiles, n/2) / 2
+	connections, wills := relaylimit.Of(uint64(files.Cur))
+	return connections + wills
 }
 
 func (r *Relay) listen(l net.Listener, overTLS bool) {
