@@ -273,7 +273,7 @@ func (c *ceiling) report() {
 			continue
 		}
 		if doubt := p.doubt(); doubt != "" {
-			c.run.Note("%s", doubt)
+			c.run.noteDoubt("%s", doubt)
 		}
 	}
 }

@@ -83,7 +83,7 @@ func (w *coldWorkload) Run(ctx context.Context, run *Run) error {
 		run.Count("sends_kept_percent", uint64(100*rate(1)/alone))
 	}
 	if read := taking.settled.Load(); read >= messages {
-		run.Note("the backlog ran out early, so the send rate beside it is too high; raise --backlog")
+		run.noteDoubt("the backlog ran out early, so the send rate beside it is too high; raise --backlog")
 	}
 	return nil
 }

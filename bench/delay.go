@@ -93,7 +93,7 @@ func (w *delayWorkload) Run(ctx context.Context, run *Run) error {
 		return err
 	}
 	if late := time.Since(d.base); late > 0 {
-		run.Note("sending took %v longer than was thought: the first messages were due before all were sent", late)
+		run.noteDoubt("sending took %v longer than planned, so the first messages were due before all were sent", late)
 	}
 	if err := sleep(ctx, time.Until(d.base)-time.Second); err != nil {
 		return err

@@ -328,11 +328,15 @@ func (h *handover) await(ctx context.Context, patience time.Duration, what strin
 
 const actPatience = 30 * time.Second
 
-// awaitBusy waits until w runs at least minRunningJobs jobs that are less than half done.
+// awaitBusy waits until w runs at least minRunningJobs jobs that are less than half done. None of its jobs may
+// come from an earlier fault, because a job that loses a second session waits for a back-off.
 func (h *handover) awaitBusy(ctx context.Context, w *WorkerChild) error {
 	return h.await(ctx, actPatience, "worker "+w.Name+" was busy", func() bool {
 		young := 0
 		for _, e := range w.Working() {
+			if e.Attempt > 1 {
+				return false
+			}
 			if time.Since(e.At) < jobLength/2 {
 				young++
 			}

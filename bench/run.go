@@ -50,6 +50,7 @@ type Run struct {
 	sampler sync.WaitGroup
 
 	othersCPUPercent float64 // the share of the CPU time that other programs used; the sampler sets it when it ends
+	isDoubtful       bool    // see noteDoubt
 }
 
 // Setup is what a run needs besides its workload.

@@ -40,6 +40,7 @@ func TestSummaryCallsOnlyAnUndisturbedRunASuccess(t *testing.T) {
 		"30 of 100 messages":          func(run *Run) { run.report.Counters = map[string]uint64{"sent": 100, "left": 30} },
 		"virtual machine took 30%":    func(run *Run) { run.Extra(stolenKey, 30.0) },
 		"Other programs took 60%":     func(run *Run) { run.othersCPUPercent = 60 },
+		"unreliable":                  func(run *Run) { run.noteDoubt("the rounds disagree") },
 		"MISSED 1":                    func(run *Run) { run.report.Goals[0].Met = false },
 	} {
 		run := finishedRun("send")

@@ -23,6 +23,12 @@ const (
 // pacedLanes are the lanes that should reach Settings.Rate.
 var pacedLanes = []string{"send", "send_to_handler", "before", "during", "after"}
 
+// noteDoubt adds a note that explains why the result cannot be trusted, and a warning that points to it.
+func (run *Run) noteDoubt(format string, args ...any) {
+	run.Note(format, args...)
+	run.isDoubtful = true
+}
+
 func (run *Run) warnings() (list []string) {
 	warn := func(format string, args ...any) { list = append(list, fmt.Sprintf(format, args...)) }
 	for _, l := range run.report.Lanes {
@@ -42,6 +48,9 @@ func (run *Run) warnings() (list []string) {
 	}
 	if run.othersCPUPercent > maxOthersPercent {
 		warn("Other programs took %.0f%% of this machine's CPU time, so the results may be too slow.", run.othersCPUPercent)
+	}
+	if run.isDoubtful {
+		warn("This result is unreliable, as the notes explain.")
 	}
 	return list
 }
