@@ -102,8 +102,8 @@ func warmKafka(ctx context.Context, o *options, works []workload, dir string) (k
 	return k, nil
 }
 
-// kafkaProperties configures one process as broker and controller. The lowered minimums let a group choose its
-// timeouts. The short delays free the files of a deleted topic before the next run begins.
+// kafkaProperties configures one process as broker and controller. The lowered minimum lets a group choose its
+// heartbeats. The short delays free the files of a deleted topic before the next run begins.
 const kafkaProperties = `process.roles=broker,controller
 node.id=1
 listeners=PLAINTEXT://%[1]s,CONTROLLER://%[2]s
@@ -119,8 +119,6 @@ share.coordinator.state.topic.num.partitions=1
 group.share.assignment.interval.ms=0
 group.share.partition.max.record.locks=10000
 group.share.max.partition.max.record.locks=10000
-group.share.min.record.lock.duration.ms=1000
-group.share.min.session.timeout.ms=1000
 group.share.min.heartbeat.interval.ms=100
 socket.send.buffer.bytes=-1
 socket.receive.buffer.bytes=-1

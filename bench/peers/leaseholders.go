@@ -4,103 +4,75 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
 )
 
-// leaseHolder is a system's client in a worker process. It holds one message at a time, and prefetches none.
+// leaseHolder is a peer's client in a worker process. It holds one message at a time, and prefetches none.
 type leaseHolder interface {
 	// receive waits for a message. It returns nil if none arrived in time.
 	receive(ctx context.Context) (body []byte, err error)
 	// renew restarts the lease of the message.
 	renew(ctx context.Context) error
-	// ack waits for the answer to the message's ack. If the system says that the worker has lost the message, refusal
-	// is its reason. Any other failure is an error.
-	ack(ctx context.Context) (refusal string, err error)
+	// ack waits for the answer to the message's ack.
+	ack(ctx context.Context) error
 }
 
 // leaseHolders connects a worker, by the name of its system.
 var leaseHolders = map[string]func(context.Context, workerSetup) (leaseHolder, error){
-	ours{}.name():     newOursHolder,
 	kafka{}.name():    newKafkaHolder,
 	natsPeer{}.name(): newNATSHolder,
 	rocketMQ{}.name(): newRocketHolder,
 }
 
-// asRefusal returns the results of ack for an error, given the errors that mean a lost message.
-func asRefusal(err error, refusals ...error) (string, error) {
-	for _, refusal := range refusals {
-		if errors.Is(err, refusal) {
-			return refusal.Error(), nil
-		}
+// createGroup leaves the group of the usual worker to Client.Work.
+func (r *oursRunning) createGroup(ctx context.Context, group string, v leaseVariant) (addr, topic string, err error) {
+	if v == usualWorker {
+		return r.addr, queueName, nil
 	}
-	return "", err
-}
-
-func (r *oursRunning) createGroup(ctx context.Context, p leasePolicy) (addr, topic string, err error) {
 	c, err := r.dial(ctx)
 	if err != nil {
 		return "", "", err
 	}
 	defer c.Close()
-	return r.addr, queueName, c.CreateGroupWith(ctx, p.Group, client.GroupOptions{
-		Profile: "jobs", Invisible: p.Lease, Heartbeat: p.Heartbeat, SessionTimeout: p.SessionTimeout,
+	return r.addr, queueName, c.CreateGroupWith(ctx, group, client.GroupOptions{
+		Profile: "jobs", Stalled: usualLease, OnStalled: client.OnStalledRelease,
 	})
 }
 
-type oursHolder struct {
-	setup   workerSetup
-	session *client.Session
-	held    *client.Delivery
-}
-
-// oursCloseGrace is the setting of README's worker, and the default of Python workers and of "leasemq work".
-const oursCloseGrace = 700 * time.Millisecond
-
-func newOursHolder(ctx context.Context, setup workerSetup) (leaseHolder, error) {
-	c, err := (&oursRunning{addr: setup.Addr}).dial(ctx)
-	if err != nil {
-		return nil, err
+func (r *oursRunning) restart(ctx context.Context) error {
+	if err := r.child.Kill(); err != nil {
+		return err
 	}
-	session, err := c.Register(ctx, setup.Group, client.RegisterOptions{CloseGrace: oursCloseGrace})
-	return &oursHolder{setup: setup, session: session}, err
-}
-
-func (h *oursHolder) receive(ctx context.Context) ([]byte, error) {
-	batch, err := h.session.Pop(ctx, client.PopOptions{Topic: h.setup.Topic, Await: 30 * time.Second})
-	if err != nil || len(batch.Deliveries) == 0 {
-		return nil, err
+	r.options.Listen = r.addr
+	child, err := bench.StartChild(ctx, r.options)
+	if err == nil {
+		r.child = child
 	}
-	h.held = batch.Deliveries[0]
-	return h.held.Body()
+	return err
 }
 
-func (h *oursHolder) renew(ctx context.Context) error {
-	return h.session.Extend(ctx, h.held, h.setup.Lease)
+// createGroup lets the group get its job even if the workers join late.
+func (r *kafkaRunning) createGroup(ctx context.Context, group string, _ leaseVariant) (addr, topic string, err error) {
+	settings := map[string]any{"share.auto.offset.reset": "earliest"}
+	return r.addr, r.topic, r.configure(ctx, kmsg.ConfigResourceTypeGroupConfig, group, settings)
 }
 
-func (h *oursHolder) ack(ctx context.Context) (string, error) {
-	_, err := h.session.Ack(ctx, h.held)
-	return asRefusal(err, client.ErrStale, client.ErrAlreadySettled, client.ErrSessionNotFound)
-}
-
-func (r *kafkaRunning) createGroup(ctx context.Context, p leasePolicy) (addr, topic string, err error) {
-	return r.addr, r.topic, r.configure(ctx, kmsg.ConfigResourceTypeGroupConfig, p.Group, map[string]any{
-		"share.record.lock.duration.ms": p.Lease.Milliseconds(),
-		"share.heartbeat.interval.ms":   p.Heartbeat.Milliseconds(),
-		"share.session.timeout.ms":      p.SessionTimeout.Milliseconds(),
-	})
+func (r *kafkaRunning) restart(ctx context.Context) (err error) {
+	r.process, err = r.relaunch(ctx, r.addr)
+	return err
 }
 
 type kafkaHolder struct {
@@ -109,8 +81,11 @@ type kafkaHolder struct {
 }
 
 func newKafkaHolder(_ context.Context, setup workerSetup) (leaseHolder, error) {
+	dial := func(ctx context.Context, network, _ string) (net.Conn, error) { // the advertised address would bypass a relay
+		return new(net.Dialer).DialContext(ctx, network, setup.Addr)
+	}
 	// The client closes idle connections, and the broker would then release the record of a long job.
-	c, err := joinShareGroup(setup.Addr, setup.Topic, setup.Group,
+	c, err := joinShareGroup(setup.Addr, setup.Topic, setup.Group, kgo.Dialer(dial),
 		kgo.ShareMaxRecords(1), kgo.ShareMaxRecordsStrict(), kgo.ConnIdleTimeout(5*time.Minute))
 	return &kafkaHolder{kafkaClient: c}, err
 }
@@ -129,21 +104,24 @@ func (h *kafkaHolder) renew(ctx context.Context) error {
 	return h.flushAcks(ctx)
 }
 
-func (h *kafkaHolder) ack(ctx context.Context) (string, error) {
+func (h *kafkaHolder) ack(ctx context.Context) error {
 	h.held.Ack(kgo.AckAccept)
-	return asRefusal(h.flushAcks(ctx), kerr.InvalidRecordState, kerr.InvalidShareSessionEpoch, kerr.ShareSessionNotFound)
+	return h.flushAcks(ctx)
 }
 
-func (r *natsRunning) createGroup(ctx context.Context, p leasePolicy) (addr, topic string, err error) {
+func (r *natsRunning) createGroup(ctx context.Context, group string, _ leaseVariant) (addr, topic string, err error) {
 	nc, js, err := r.dial()
 	if err != nil {
 		return "", "", err
 	}
 	defer nc.Close()
-	_, err = js.CreateConsumer(ctx, queueName, jetstream.ConsumerConfig{
-		Durable: p.Group, AckPolicy: jetstream.AckExplicitPolicy, AckWait: p.Lease,
-	})
+	_, err = js.CreateConsumer(ctx, queueName, jetstream.ConsumerConfig{Durable: group})
 	return r.addr, queueName, err
+}
+
+func (r *natsRunning) restart(ctx context.Context) (err error) {
+	r.process, err = r.relaunch(ctx, r.addr)
+	return err
 }
 
 type natsHolder struct {
@@ -152,7 +130,11 @@ type natsHolder struct {
 }
 
 func newNATSHolder(ctx context.Context, setup workerSetup) (leaseHolder, error) {
-	_, js, err := (&natsRunning{addr: setup.Addr}).dial()
+	nc, err := natsConnect(setup.Addr)
+	if err != nil {
+		return nil, err
+	}
+	js, err := jetstream.New(nc)
 	if err != nil {
 		return nil, err
 	}
@@ -172,22 +154,27 @@ func (h *natsHolder) receive(context.Context) (body []byte, err error) {
 
 func (h *natsHolder) renew(context.Context) error { return h.held.InProgress() }
 
-// ack asks for a confirmation. NATS has no error for a lost message.
-func (h *natsHolder) ack(ctx context.Context) (string, error) { return "", h.held.DoubleAck(ctx) }
+func (h *natsHolder) ack(ctx context.Context) error { return h.held.DoubleAck(ctx) }
 
 // createGroup has nothing to do: RocketMQ creates a group on first use, and each receive states its lease.
-func (r *rocketRunning) createGroup(context.Context, leasePolicy) (addr, topic string, err error) {
+func (r *rocketRunning) createGroup(context.Context, string, leaseVariant) (addr, topic string, err error) {
 	return rocketProxy, queueName, nil
+}
+
+// restart leaves the name server running.
+func (r *rocketRunning) restart(ctx context.Context) (err error) {
+	last := len(r.parts) - 1
+	r.own.in(func() { r.parts[last], err = r.parts[last].relaunch(ctx, rocketProxy) })
+	return err
 }
 
 // rocketHolder is a SimpleConsumer, the type of consumer for jobs whose run time is unpredictable.
 type rocketHolder struct {
 	consumer     *rocketConsumer
+	groupName    string
 	group, lease []byte // an encoded Resource and Duration
 	id, receipt  []byte
 }
-
-const rocketInvalidReceipt = 40013
 
 func newRocketHolder(ctx context.Context, setup workerSetup) (leaseHolder, error) {
 	c, err := grpc.NewClient("passthrough:///"+setup.Addr,
@@ -196,17 +183,28 @@ func newRocketHolder(ctx context.Context, setup workerSetup) (leaseHolder, error
 		return nil, err
 	}
 	h := &rocketHolder{
-		consumer: &rocketConsumer{c: c, ctx: rocketIdentity(ctx, fmt.Sprint("worker", os.Getpid())), topic: setup.Topic},
-		group:    resource(setup.Group), lease: appendInt(nil, 1, int64(setup.Lease.Seconds())),
+		consumer: &rocketConsumer{c: c, topic: setup.Topic, end: func() {}}, groupName: setup.Group,
+		group: resource(setup.Group), lease: appendInt(nil, 1, int64(usualLease.Seconds())),
 	}
-	return h, h.consumer.introduce(setup.Group)
+	return h, h.introduce(ctx)
 }
 
-func (h *rocketHolder) receive(context.Context) (body []byte, err error) {
+// introduce replaces the consumer's earlier introduction, which a restarted proxy has forgotten.
+func (h *rocketHolder) introduce(ctx context.Context) error {
+	h.consumer.end()
+	h.consumer.beats.Wait()
+	h.consumer.ctx, h.consumer.end = context.WithCancel(rocketIdentity(ctx, fmt.Sprint("worker", os.Getpid())))
+	return h.consumer.introduce(h.groupName)
+}
+
+func (h *rocketHolder) receive(ctx context.Context) (body []byte, err error) {
 	queue := appendBytes(nil, 1, resource(h.consumer.topic))
 	request := appendBytes(appendBytes(appendBytes(nil, 1, h.group), 2, queue), 3, everything())
 	request = appendBytes(appendInt(request, 4, 1), 5, h.lease)
 	acks, err := h.consumer.receive(request, func(b []byte) { body = b })
+	if err != nil {
+		err = errors.Join(err, h.introduce(ctx))
+	}
 	entry := bytesField(acks, 3)
 	h.id, h.receipt = bytesField(entry, 1), bytesField(entry, 2)
 	return body, err
@@ -232,16 +230,9 @@ func (h *rocketHolder) renew(context.Context) error {
 	return nil
 }
 
-func (h *rocketHolder) ack(context.Context) (string, error) {
+func (h *rocketHolder) ack(context.Context) error {
 	request := appendBytes(h.groupAndTopic(), 3, appendBytes(appendBytes(nil, 1, h.id), 2, h.receipt))
-	switch code, why, err := rocketCall(h.consumer.ctx, h.consumer.c, "AckMessage", request); {
-	case err != nil || code == rocketOK:
-		return "", err
-	case code == rocketInvalidReceipt:
-		return fmt.Sprint(code, " ", why), nil
-	default:
-		return "", fmt.Errorf("RocketMQ: AckMessage: %d %s", code, why)
-	}
+	return rocketMust(h.consumer.ctx, h.consumer.c, "AckMessage", request)
 }
 
 // bytesField returns a field of a message, or nil if it cannot be found.

@@ -60,11 +60,12 @@ func (o ours) start(ctx context.Context, dir string, flushed bool) (broker, erro
 	if err != nil {
 		return nil, err
 	}
-	return &oursRunning{child: child, addr: child.Addr, gatewayProgram: o.program + gatewaySuffix}, nil
+	return &oursRunning{child: child, options: c, addr: child.Addr, gatewayProgram: o.program + gatewaySuffix}, nil
 }
 
 type oursRunning struct {
 	child          *bench.Child
+	options        bench.ChildOptions
 	addr           string
 	gatewayProgram string
 }

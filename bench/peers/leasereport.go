@@ -2,109 +2,150 @@ package main
 
 import (
 	"fmt"
+	"io"
+	"math"
 	"slices"
-	"strconv"
+	"strings"
 )
 
-// byLease groups results by their lease policy, in the order of first appearance.
-func byLease(results []leaseResult) (groups [][]leaseResult) {
+// leaseResult is one cell of the comparison: the trials of one kind of worker in one row.
+type leaseResult struct {
+	Row     string       `json:"row"`
+	Title   string       `json:"title"`
+	Peer    string       `json:"peer"`
+	Variant leaseVariant `json:"variant,omitempty"`
+	// ShouldMove is set if the fault stops the job. Otherwise a second start is a duplicate.
+	ShouldMove bool `json:"should_move"`
+	Trials     int  `json:"trials"`
+	// StartedAgainMs has the time from the fault for each trial whose job started again within WatchedS.
+	StartedAgainMs []float64 `json:"started_again_ms"`
+	WatchedS       float64   `json:"watched_s"`
+	// RestartMs is the time from the kill of the server until it listened again.
+	RestartMs int64 `json:"restart_ms,omitempty"`
+}
+
+// resultsOf merges the trials of each cell, which are adjacent.
+func resultsOf(trials []*leaseTrial) (results []leaseResult) {
+	for i, t := range trials {
+		if i == 0 || t.row.id != trials[i-1].row.id || t.peer != trials[i-1].peer || t.variant != trials[i-1].variant {
+			results = append(results, leaseResult{
+				Row: t.row.id, Title: t.row.title, Peer: t.peer, Variant: t.variant, ShouldMove: t.row.fault.stopsJob(),
+				StartedAgainMs: []float64{}, WatchedS: t.row.watchFor.Seconds(),
+			})
+		}
+		r := &results[len(results)-1]
+		r.Trials++
+		r.RestartMs = max(r.RestartMs, t.outage.Milliseconds())
+		if t.startedAgain() {
+			r.StartedAgainMs = append(r.StartedAgainMs, float64(t.handOver().Microseconds())/1000)
+		}
+	}
+	return results
+}
+
+func (r *leaseResult) worker() string { return strings.TrimSpace(r.Peer + " " + string(r.Variant)) }
+
+// medianMs returns the median hand-over time, in which a job that has not moved counts as infinitely slow.
+func (r *leaseResult) medianMs() float64 {
+	stuck := slices.Repeat([]float64{math.Inf(1)}, r.Trials-len(r.StartedAgainMs))
+	return median(append(stuck, r.StartedAgainMs...))
+}
+
+func (r *leaseResult) outcome() string {
+	switch again := len(r.StartedAgainMs); {
+	case r.ShouldMove && math.IsInf(r.medianMs(), 1):
+		return fmt.Sprintf("not within %g s", r.WatchedS)
+	case r.ShouldMove:
+		return grouped(math.Round(r.medianMs())) + " ms"
+	case again == 0:
+		return "ran once"
+	default:
+		return fmt.Sprintf("%d of %d repeated", again, r.Trials)
+	}
+}
+
+func (r *leaseResult) details() string {
+	switch times := r.StartedAgainMs; {
+	case r.RestartMs > 0:
+		return fmt.Sprintf("the server listened again after %s ms", grouped(float64(r.RestartMs)))
+	case r.ShouldMove && len(times) > 0:
+		return fmt.Sprintf("%d of %d moved, after %s to %s ms", len(times), r.Trials,
+			grouped(math.Round(slices.Min(times))), grouped(math.Round(slices.Max(times))))
+	}
+	return ""
+}
+
+// rowOrder is the order of the report. The rows run in another order, so that the kills meet servers that have warmed up.
+var rowOrder = []string{"kill", "kill-large", "freeze", "hang", "long", "cut", "restart"}
+
+// byRow groups the results of the rows whose job should move, or of the others.
+func byRow(results []leaseResult, shouldMove bool) (rows [][]leaseResult) {
 	for _, r := range results {
-		i := slices.IndexFunc(groups, func(g []leaseResult) bool { return g[0].Lease == r.Lease })
+		if r.ShouldMove != shouldMove {
+			continue
+		}
+		i := slices.IndexFunc(rows, func(row []leaseResult) bool { return row[0].Row == r.Row })
 		if i < 0 {
-			i, groups = len(groups), append(groups, nil)
+			i, rows = len(rows), append(rows, nil)
 		}
-		groups[i] = append(groups[i], r)
+		rows[i] = append(rows[i], r)
 	}
-	return groups
+	slices.SortStableFunc(rows, func(a, b []leaseResult) int {
+		return slices.Index(rowOrder, a[0].Row) - slices.Index(rowOrder, b[0].Row)
+	})
+	return rows
 }
 
-// leaseRows returns the cells of the table of leases, starting with the header.
-func leaseRows(results []leaseResult) [][]string {
-	table := [][]string{{
-		"lease", "system", "ran twice", "extra runs", "never acked", "hand-over after a kill", "after a freeze",
-		"stale ack, job running", "stale ack, job done",
-	}}
-	spread := func(seconds []float64) string {
-		return fmt.Sprintf("%.1f s (%.1f–%.1f)", median(seconds), slices.Min(seconds), slices.Max(seconds))
-	}
-	for _, r := range slices.Concat(byLease(results)...) {
-		table = append(table, []string{
-			r.Lease, r.Peer, strconv.Itoa(r.RanTwice), strconv.Itoa(r.ExtraRuns), strconv.Itoa(r.NeverAcked),
-			spread(r.AfterKillS), spread(r.AfterFreezeS), verdict(r.AcksWhileRunning), verdict(r.AcksAfterDone),
-		})
-	}
-	return table
+// leaseQuestions are the two halves of the comparison.
+var leaseQuestions = []struct {
+	text       string
+	shouldMove bool
+}{
+	{"How soon does another worker start a stopped job?", true},
+	{"Does a healthy job run only once?", false},
 }
 
-// verdict summarizes the answers to stale acks.
-func verdict(refusals []string) string {
-	refused := 0
-	for _, reason := range refusals {
-		if reason != "" {
-			refused++
+func writeLeases(w io.Writer, results []leaseResult, markdown bool) {
+	for _, question := range leaseQuestions {
+		table := [][]string{{"case", "worker", "result", "details"}}
+		for _, r := range slices.Concat(byRow(results, question.shouldMove)...) {
+			table = append(table, []string{r.Title, r.worker(), r.outcome(), r.details()})
+		}
+		if len(table) == 1 {
+			continue
+		}
+		fmt.Fprintf(w, "\n%s\n\n", question.text)
+		if markdown {
+			writeMarkdown(w, table)
+		} else {
+			writeColumns(w, table)
 		}
 	}
-	switch {
-	case len(refusals) == 0:
-		return "not measured"
-	case refused == 0:
-		return "not refused"
-	case refused == len(refusals):
-		return "refused"
-	}
-	return fmt.Sprintf("%d of %d refused", refused, len(refusals))
 }
 
-func largestOverrunS(results []leaseResult) (seconds float64) {
-	for _, r := range results {
-		seconds = max(seconds, r.OverrunS)
-	}
-	return seconds
-}
-
-// leaseChart draws the duplicates and the hand-over times of each lease policy. All times share one scale.
+// leaseChart draws one column for each question. All times share one scale.
 func leaseChart(results []leaseResult) []byte {
-	const (
-		twiceX, extraX, neverX, killX, freezeX, ackX, width = 145, 235, 330, 440, 620, 820, 920
-		longestCount, longestTime                           = 55, 115
-	)
-	mostJobs, mostSeconds := 1, 1.0
-	for _, r := range results {
-		mostJobs = max(mostJobs, r.ExtraRuns)
-		mostSeconds = max(mostSeconds, median(r.AfterKillS), median(r.AfterFreezeS))
-	}
+	const nameWidth, longestTime, longestCount, width = 235, 150, 60, 980
 	var d drawing
-	d.text(twiceX, chartMargin+13, "title", "Ran twice")
-	d.text(extraX, chartMargin+13, "title", "Extra runs")
-	d.text(neverX, chartMargin+13, "title", "Never acked")
-	d.text(killX, chartMargin+13, "title", "Hand-over after a kill")
-	d.text(freezeX, chartMargin+13, "title", "Hand-over after a freeze")
-	d.text(ackX, chartMargin+13, "title", "Stale ack")
-	y := headerHeight
-	for _, group := range byLease(results) {
-		d.text(chartMargin, y, "title", "Lease of "+group[0].Lease)
-		for i, r := range group {
-			top := y + 10 + i*barStep
-			countBar := func(x, n int) { d.bar(x, top, n*longestCount/mostJobs, r.Peer, strconv.Itoa(n)) }
-			timeBar := func(x int, seconds float64) {
-				d.bar(x, top, int(seconds/mostSeconds*longestTime), r.Peer, fmt.Sprintf("%.1f s", seconds))
+	height := 0
+	for column, question := range leaseQuestions {
+		x, y := chartMargin+column*(nameWidth+longestTime+135), headerHeight
+		d.text(x, chartMargin+13, "title", question.text)
+		for _, row := range byRow(results, question.shouldMove) {
+			d.text(x, y, "title", row[0].Title)
+			for i, r := range row {
+				length := len(r.StartedAgainMs) * longestCount / r.Trials
+				if r.ShouldMove {
+					length = int(min(r.medianMs()/1000/r.WatchedS, 1) * longestTime)
+				}
+				top := y + 10 + i*barStep
+				d.text(x, top+13, "label", r.worker())
+				d.bar(x+nameWidth, top, length, r.Peer, r.outcome())
 			}
-			d.text(chartMargin, top+13, "label", r.Peer)
-			countBar(twiceX, r.RanTwice)
-			countBar(extraX, r.ExtraRuns)
-			countBar(neverX, r.NeverAcked)
-			timeBar(killX, median(r.AfterKillS))
-			timeBar(freezeX, median(r.AfterFreezeS))
-			d.text(ackX, top+13, "label", verdict(r.AcksWhileRunning))
+			y += len(row)*barStep + 36
 		}
-		y += len(group)*barStep + 36
+		height = max(height, y)
 	}
-	d.text(chartMargin, y-4, "label", fmt.Sprintf(
-		"%d jobs; times are medians. Shorter bars are better. The stale ack arrives while another worker runs the job.",
-		results[0].Jobs))
-	y += barStep
-	d.text(chartMargin, y-4, "label", fmt.Sprintf(
-		"leasemq and Kafka have a session timeout of %g s. leasemq's workers have a close grace of %d ms.",
-		results[0].SessionTimeoutS, oursCloseGrace.Milliseconds()))
-	return d.svg("Duplicate jobs and hand-over times of leasemq and its peers", width, y+chartMargin-6)
+	d.text(chartMargin, height-4, "label", "Shorter bars are better. Times are medians.")
+	return d.svg("Hand-over times and repeated jobs of leasemq and its peers", width, height+chartMargin-6)
 }

@@ -2,287 +2,291 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"slices"
-	"syscall"
+	"strings"
+	"sync"
 	"time"
 )
 
-// With --leases, every system runs the same jobs in worker processes, some of which are killed or frozen. A trial is
-// one system with one lease policy. It has its own group and workers. Jobs only sleep, so all trials run at once.
+// With --leases, each system's workers meet the same faults. A trial is one job in a group of its own, with two worker
+// processes. The fault hits the worker that starts the job, and the trial records whether and when the job starts again.
 
-// leasePolicy says how the workers of a group hold their jobs.
-type leasePolicy struct {
-	Group  string
-	Lease  time.Duration
-	Renews bool
-	// Heartbeat is the time between renewals, and between the heartbeats of a system that has sessions.
-	Heartbeat, SessionTimeout time.Duration
-}
-
-func (p leasePolicy) title() string {
-	if p.Renews {
-		return fmt.Sprintf("%g s, renewed", p.Lease.Seconds())
-	}
-	return fmt.Sprintf("%g s", p.Lease.Seconds())
-}
-
-// fault is what happens to the first worker that runs a job.
 type fault int
 
 const (
 	noFault fault = iota
-	killed
-	frozenUntilMoved // the worker resumes when another worker starts the job
-	frozenUntilDone  // the worker resumes when another worker has acked the job
+	killWorker
+	freezeWorker
+	cutConnection
+	restartBroker
+	hangHandler
 )
 
-// leaseJob is the body of a message. A job with a fault must be shorter than every lease and session timeout, so that
-// a frozen worker resumes after its end.
-type leaseJob struct {
-	ID         int
-	RunTime    time.Duration
-	Fault      fault
-	FaultAfter time.Duration // counted from the start of the job
+// stopsJob reports whether the job should move to another worker. After any other fault, it should run only once.
+func (f fault) stopsJob() bool { return f == killWorker || f == freezeWorker || f == hangHandler }
+
+// leaseRow is one row of the comparison.
+type leaseRow struct {
+	id, title string
+	fault     fault
+	runTime   time.Duration
+	// faultAfter has one entry for each trial, counted from the start of its job.
+	faultAfter []time.Duration
+	outage     time.Duration // the length of cutConnection
+	watchFor   time.Duration // how long a trial waits for a second start, from the end of its fault
+	heapBytes  int           // memory that the job touches before the fault
+}
+
+// leasePhase is a set of rows that run side by side.
+type leasePhase struct {
+	rows []leaseRow
+	// stagger is the time between the jobs of two systems, which keeps their faults from competing for the CPU.
+	stagger time.Duration
+	// singly runs one trial at a time instead.
+	singly bool
 }
 
 // leaseScenario is the same for every system.
 type leaseScenario struct {
-	policies  []leasePolicy
-	jobs      []leaseJob
-	workers   int           // processes per trial, each of which runs one job at a time
-	joinTime  time.Duration // lets the connected workers join their groups before the first job
-	sendEvery time.Duration
-	length    time.Duration // counted from the first job
+	phases   []leasePhase
+	joinTime time.Duration // lets the connected workers join their groups
 }
 
-// publishedScenario has the shortest lease that RocketMQ allows by default, and leasemq's default heartbeats.
+const (
+	// usualLease is the default of Kafka and NATS. RocketMQ's simple consumer has no default, and gets the same.
+	usualLease = 30 * time.Second
+	renewEvery = usualLease / 3
+	// renewingLag keeps the faults of a system's two kinds of worker apart.
+	renewingLag = 200 * time.Millisecond
+)
+
 func publishedScenario() leaseScenario {
-	const short, long, heartbeat = 10 * time.Second, 60 * time.Second, 3 * time.Second
-	s := leaseScenario{
-		policies: []leasePolicy{
-			{"short", short, false, heartbeat, short},
-			{"long", long, false, heartbeat, short},
-			{"renewed", short, true, heartbeat, short},
-		},
-		workers: 20, joinTime: 15 * time.Second, sendEvery: 300 * time.Millisecond, length: 100 * time.Second,
-	}
-	for id := range 100 {
-		s.jobs = append(s.jobs, leaseJob{ID: id, RunTime: 200 * time.Millisecond})
-		if id%10 == 1 {
-			s.jobs[id].RunTime = 2 * time.Second
+	const s, endless = time.Second, time.Hour
+	spread := []time.Duration{1 * s, 3 * s, 5 * s, 7 * s, 9 * s} // evenly over the time between two renewals
+	thrice := func(d time.Duration) []time.Duration { return []time.Duration{d, d, d} }
+	return leaseScenario{joinTime: 12 * s, phases: []leasePhase{
+		{rows: []leaseRow{{
+			id: "cut", title: "The connection is cut for 5 s", fault: cutConnection, runTime: 20 * s,
+			faultAfter: thrice(3 * s), outage: 5 * s, watchFor: 60 * s,
+		}, {
+			id: "long", title: "The job takes 45 s", runTime: 45 * s, faultAfter: thrice(0), watchFor: 90 * s,
+		}, {
+			id: "freeze", title: "The worker freezes", fault: freezeWorker, runTime: endless, faultAfter: spread, watchFor: 90 * s,
+		}, {
+			id: "hang", title: "The handler hangs", fault: hangHandler, runTime: endless, faultAfter: thrice(0), watchFor: 90 * s,
+		}}},
+		{stagger: s / 2, rows: []leaseRow{{
+			id: "kill", title: "The worker is killed", fault: killWorker, runTime: endless, faultAfter: spread, watchFor: 90 * s,
+		}}},
+		{singly: true, rows: []leaseRow{{
+			id: "kill-large", title: "It is killed with 2 GiB of heap", fault: killWorker, runTime: endless,
+			faultAfter: thrice(2 * s), watchFor: 90 * s, heapBytes: 2 << 30,
+		}}},
+		{stagger: 12 * s, rows: []leaseRow{{
+			id: "restart", title: "The broker restarts", fault: restartBroker, runTime: 20 * s,
+			faultAfter: thrice(3 * s), watchFor: 60 * s,
+		}}},
+	}}
+}
+
+// only returns the scenario with the rows of a comma-separated list, or with all rows if the list is empty.
+func (s leaseScenario) only(ids string) leaseScenario {
+	unwanted := func(row leaseRow) bool { return ids != "" && !slices.Contains(strings.Split(ids, ","), row.id) }
+	selected := leaseScenario{joinTime: s.joinTime}
+	for _, p := range s.phases {
+		if p.rows = slices.DeleteFunc(slices.Clone(p.rows), unwanted); len(p.rows) > 0 {
+			selected.phases = append(selected.phases, p)
 		}
 	}
-	for i, seconds := range []time.Duration{15, 20, 30} {
-		s.jobs[50+20*i].RunTime = seconds * time.Second
+	return selected
+}
+
+// leaseVariant is a kind of worker. The zero value is a system's usual worker.
+type leaseVariant string
+
+const (
+	usualWorker     leaseVariant = ""
+	withRenewals    leaseVariant = "with renewals"
+	releasesStalled leaseVariant = "with --on-stalled release"
+)
+
+// variantsOf returns the kinds of worker with which a system runs a row.
+func variantsOf(p peer, row leaseRow) []leaseVariant {
+	_, isOurs := p.(ours)
+	_, isKafka := p.(kafka)
+	switch {
+	case isOurs && row.fault == hangHandler:
+		return []leaseVariant{usualWorker, releasesStalled}
+	case isOurs, isKafka && row.heapBytes > 0:
+		return []leaseVariant{usualWorker}
+	case row.heapBytes > 0: // the others wait for the lease, however fast a process dies
+		return nil
 	}
-	// The faults of each kind are spread evenly over the time between two renewals.
-	for i, f := range []fault{frozenUntilDone, frozenUntilMoved, frozenUntilMoved, killed, killed, killed} {
-		job := &s.jobs[5+5*i]
-		job.RunTime, job.Fault, job.FaultAfter = 8*time.Second, f, heartbeat+time.Duration(2*(i%3)+1)*heartbeat/6
-	}
-	return s
+	return []leaseVariant{usualWorker, withRenewals}
 }
 
 // leaseBroker is a broker that takes part in the comparison of leases.
 type leaseBroker interface {
 	broker
-	// createGroup creates a group that gets all later messages of the queue, and returns where its workers connect.
-	createGroup(ctx context.Context, p leasePolicy) (addr, topic string, err error)
+	// createGroup prepares a group that gets all later messages of the queue, and returns where its workers connect.
+	createGroup(ctx context.Context, group string, v leaseVariant) (addr, topic string, err error)
+	// restart kills the server with SIGKILL, starts it again, and returns when it listens.
+	restart(ctx context.Context) error
 }
 
-// leaseSystem is a running server with its trials.
+// leaseSystem is a peer with its running server.
 type leaseSystem struct {
+	peer
+	server leaseBroker
+}
+
+// compareLeases continues after a phase has failed, and then returns both an error and the other results.
+func compareLeases(ctx context.Context, s leaseScenario, peers []peer, dir string) (results []leaseResult, err error) {
+	var systems []leaseSystem
+	defer func() {
+		err = errors.Join(err, together(systems, func(_ int, system leaseSystem) error { return system.server.stop() }))
+	}()
+	for _, p := range peers {
+		fmt.Fprintln(os.Stderr, "peers: starting", p.name())
+		server, err := startLeaseBroker(ctx, p, dir)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", p.name(), err)
+		}
+		systems = append(systems, leaseSystem{p, server})
+	}
+	for _, phase := range s.phases {
+		trials, failure := phase.run(ctx, systems, s.joinTime)
+		if failure == nil {
+			results = append(results, resultsOf(trials)...)
+		}
+		if err = errors.Join(err, failure); ctx.Err() != nil {
+			break
+		}
+	}
+	return results, err
+}
+
+func startLeaseBroker(ctx context.Context, p peer, dir string) (leaseBroker, error) {
+	data, err := os.MkdirTemp(dir, "data-")
+	if err != nil {
+		return nil, err
+	}
+	running, err := p.start(ctx, data, true)
+	if err != nil {
+		return nil, err
+	}
+	ready, cancel := context.WithTimeout(ctx, readyPatience)
+	defer cancel()
+	if err := running.prepare(ready, queueName); err != nil {
+		return nil, errors.Join(err, running.stop())
+	}
+	return running.(leaseBroker), nil
+}
+
+// run returns the phase's finished trials.
+func (p leasePhase) run(ctx context.Context, systems []leaseSystem, joinTime time.Duration) (trials []*leaseTrial, err error) {
+	for _, row := range p.rows {
+		fmt.Fprintf(os.Stderr, "peers: %s: %s\n", row.id, row.title)
+	}
+	var batches []*leaseBatch
+	for _, system := range systems {
+		batches = append(batches, p.batchesOf(system)...)
+	}
+	for _, b := range batches {
+		for _, t := range b.trials {
+			defer t.stopWorkers()
+			if err := t.startWorkers(ctx, b.server, b.job()); err != nil {
+				return nil, t.wrap(err)
+			}
+		}
+		trials = append(trials, b.trials...)
+	}
+	var turn sync.Mutex
+	return trials, together(batches, func(i int, b *leaseBatch) error {
+		if err := sleep(ctx, joinTime+time.Duration(i)*p.stagger); err != nil {
+			return err
+		}
+		if p.singly {
+			turn.Lock()
+			defer turn.Unlock()
+		}
+		return b.run(ctx)
+	})
+}
+
+func (p leasePhase) batchesOf(system leaseSystem) (batches []*leaseBatch) {
+	var trials []*leaseTrial
+	for _, row := range p.rows {
+		for _, variant := range variantsOf(system.peer, row) {
+			for _, after := range row.faultAfter {
+				if variant == withRenewals && row.fault == killWorker {
+					after += renewingLag
+				}
+				trials = append(trials, &leaseTrial{
+					row: row, peer: system.name(), variant: variant, faultAfter: after, group: fmt.Sprint(row.id, "-", len(trials)),
+				})
+			}
+		}
+	}
+	size := max(len(trials), 1)
+	if p.singly {
+		size = 1
+	}
+	for some := range slices.Chunk(trials, size) {
+		batches = append(batches, &leaseBatch{system.server, some})
+	}
+	return batches
+}
+
+// leaseBatch is a set of trials whose job is the same message. The workers of other trials ack that message at once.
+type leaseBatch struct {
 	server leaseBroker
 	trials []*leaseTrial
 }
 
-func compareLeases(ctx context.Context, s leaseScenario, peers []peer, dir string) (results []leaseResult, err error) {
-	ctx, cancel := context.WithCancel(ctx)
-	var systems []*leaseSystem
-	defer func() {
-		cancel()
-		err = errors.Join(err, together(systems, func(_ int, system *leaseSystem) error { return system.stop() }))
-	}()
-	for _, p := range peers {
-		fmt.Fprintf(os.Stderr, "peers: starting %s and %d workers\n", p.name(), len(s.policies)*s.workers)
-		system := new(leaseSystem)
-		systems = append(systems, system)
-		if err := system.start(ctx, s, p, dir); err != nil {
-			return nil, fmt.Errorf("%s: %w", p.name(), err)
-		}
-	}
-	fmt.Fprintf(os.Stderr, "peers: the workers join for %v, and then run jobs for %v\n", s.joinTime, s.length)
-	if err := sleep(ctx, s.joinTime); err != nil {
-		return nil, err
-	}
-	if err := together(systems, func(_ int, system *leaseSystem) error { return system.run(ctx, s) }); err != nil {
-		return nil, err
-	}
-	for _, system := range systems {
-		for _, t := range system.trials {
-			r, err := t.ledger.result(s.workers)
-			if r.Peer, r.Lease = t.setup.Peer, t.setup.title(); err != nil {
-				return nil, fmt.Errorf("%s, lease of %s: %w", r.Peer, r.Lease, err)
-			}
-			r.SessionTimeoutS = t.setup.SessionTimeout.Seconds()
-			results = append(results, r)
-		}
-	}
-	return results, nil
-}
+// job returns the body of the batch's message.
+func (b *leaseBatch) job() string { return b.trials[0].group }
 
-func (system *leaseSystem) start(ctx context.Context, s leaseScenario, p peer, dir string) error {
-	data, err := os.MkdirTemp(dir, "data-")
+func (b *leaseBatch) run(ctx context.Context) error {
+	if err := b.send(ctx, b.job()); err != nil {
+		return err
+	}
+	var started sync.WaitGroup
+	started.Add(len(b.trials))
+	restart := sync.OnceValue(func() error {
+		started.Wait()
+		return b.server.restart(ctx)
+	})
+	err := together(b.trials, func(_ int, t *leaseTrial) error {
+		err := t.awaitStart(ctx)
+		started.Done()
+		if err == nil {
+			err = t.disturb(ctx, restart)
+		}
+		return t.wrap(err)
+	})
 	if err != nil {
 		return err
 	}
-	running, err := p.start(ctx, data, true)
-	if err != nil {
-		return err
-	}
-	system.server = running.(leaseBroker)
-	ready, cancel := context.WithTimeout(ctx, readyPatience)
-	defer cancel()
-	if err := running.prepare(ready, queueName); err != nil {
-		return err
-	}
-	for _, policy := range s.policies {
-		addr, topic, err := system.server.createGroup(ready, policy)
-		if err != nil {
-			return err
-		}
-		t := &leaseTrial{
-			setup:  workerSetup{policy, p.name(), addr, topic},
-			ledger: newLeaseLedger(s.jobs), events: make(chan workerEvent),
-		}
-		system.trials = append(system.trials, t)
-		if rocket, ok := running.(*rocketRunning); ok {
-			rocket.own.in(func() { err = t.startWorkers(ctx, s.workers) })
-		} else {
-			err = t.startWorkers(ctx, s.workers)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// stop waits for the workers, whose context must have ended, and stops the server.
-func (system *leaseSystem) stop() error {
-	for _, t := range system.trials {
-		for _, w := range t.workers {
-			w.cmd.Wait()
-		}
-	}
-	if system.server == nil {
+	// A job that has not started again proves nothing if its group can no longer get jobs.
+	unproven := slices.DeleteFunc(slices.Clone(b.trials), (*leaseTrial).startedAgain)
+	if len(unproven) == 0 {
 		return nil
 	}
-	return system.server.stop()
+	if err := b.send(ctx, probeOf(b.job())); err != nil {
+		return err
+	}
+	return together(unproven, func(_ int, t *leaseTrial) error { return t.wrap(t.awaitProbe(ctx)) })
 }
 
-func (system *leaseSystem) run(ctx context.Context, s leaseScenario) error {
-	sent := make(chan error, 1)
-	go func() { sent <- system.sendJobs(ctx, s) }()
-	err := together(system.trials, func(_ int, t *leaseTrial) error { return t.observe(ctx, s.length) })
-	return errors.Join(err, <-sent)
-}
-
-func (system *leaseSystem) sendJobs(ctx context.Context, s leaseScenario) error {
-	p, err := system.server.producer(ctx, queueName, "")
+func (b *leaseBatch) send(ctx context.Context, body string) error {
+	p, err := b.server.producer(ctx, queueName, "")
 	if err != nil {
 		return err
 	}
 	defer p.close()
-	for _, job := range s.jobs {
-		body, err := json.Marshal(job)
-		if err != nil {
-			return err
-		}
-		if err := errors.Join(p.one(body), sleep(ctx, s.sendEvery)); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// leaseTrial directs the workers of one group.
-type leaseTrial struct {
-	setup   workerSetup
-	workers []*workerProcess
-	events  chan workerEvent
-	ledger  *leaseLedger
-}
-
-func (t *leaseTrial) startWorkers(ctx context.Context, n int) error {
-	for id := range n {
-		w, err := startWorker(ctx, t.setup)
-		if err != nil {
-			return err
-		}
-		t.workers = append(t.workers, w)
-		go w.forwardEvents(ctx, id, t.events)
-		if err := w.allowJob(); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// observe records the workers' events for the given time, and injects the faults.
-func (t *leaseTrial) observe(ctx context.Context, length time.Duration) (err error) {
-	due := make(chan *jobHistory, len(t.ledger.jobs))
-	for end := time.After(length); err == nil; {
-		select {
-		case e := <-t.events:
-			err = t.handle(e, due)
-		case job := <-due:
-			signal := syscall.SIGSTOP
-			if job.Fault == killed {
-				signal = syscall.SIGKILL
-			}
-			job.faultAt = time.Now()
-			err = t.signalFirstWorker(job, signal)
-		case <-end:
-			return nil
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-	return fmt.Errorf("%s, lease of %s: %w", t.setup.Peer, t.setup.title(), err)
-}
-
-// handle reacts to an event. It arranges that due receives a job when the time of its fault has come.
-func (t *leaseTrial) handle(e workerEvent, due chan<- *jobHistory) error {
-	interrupted := slices.ContainsFunc(t.ledger.jobs, func(j *jobHistory) bool { return j.interrupts(e.Worker) })
-	if e.Kind == workerExited {
-		if interrupted && e.Failure == io.EOF.Error() { // it was killed
-			return nil
-		}
-		return fmt.Errorf("worker %d ended unexpectedly: %s", e.Worker, e.Failure)
-	}
-	job := t.ledger.record(e)
-	switch {
-	case e.Kind == jobStarted && job.interrupts(e.Worker):
-		time.AfterFunc(time.Until(e.At.Add(job.FaultAfter)), func() { due <- job })
-	case e.Kind == jobStarted && job.Fault == frozenUntilMoved:
-		return t.signalFirstWorker(job, syscall.SIGCONT)
-	case e.Kind == jobEnded && !interrupted:
-		if job.Fault == frozenUntilDone {
-			if err := t.signalFirstWorker(job, syscall.SIGCONT); err != nil {
-				return err
-			}
-		}
-		return t.workers[e.Worker].allowJob()
-	}
-	return nil
-}
-
-func (t *leaseTrial) signalFirstWorker(job *jobHistory, signal os.Signal) error {
-	return t.workers[job.starts[0].Worker].cmd.Process.Signal(signal)
+	return p.one([]byte(body))
 }

@@ -1,106 +1,160 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
-	"errors"
-	"fmt"
 	"io"
 	"os"
 	"os/exec"
+	"runtime"
 	"syscall"
 	"time"
+
+	"github.com/leasemq/leasemq/client"
 )
 
 // workerEnv makes this program run as a worker of the comparison of leases. It holds a workerSetup as JSON.
 const workerEnv = "PEERS_WORKER"
 
 type workerSetup struct {
-	leasePolicy
-	Peer, Addr, Topic string
+	Peer, Addr, Topic, Group string
+	Renews                   bool
+
+	Job       string // the body of the trial's job
+	RunTime   time.Duration
+	HeapBytes int
+	Hangs     bool // the handler ignores its context
 }
+
+// probeOf returns the body of the message that shows whether the workers of a job can still get messages.
+func probeOf(job string) string { return "probe of " + job }
 
 type eventKind int
 
 const (
 	workerConnected eventKind = iota
 	jobStarted
-	jobEnded
+	jobLoaded // the job has touched its heap
+	jobFinished
+	probeArrived
 	workerExited
+	eventKinds
 )
 
 // workerEvent is a line of a worker's output.
 type workerEvent struct {
-	Kind        eventKind
-	Worker, Job int
-	At          time.Time
-	Failure     string // the reason for workerExited
-	// These fields belong to jobEnded.
-	Refusal string        // the reason if the ack was refused
-	Overrun time.Duration // from the planned end of the job to the answer to its ack
+	Kind    eventKind
+	Worker  int
+	At      time.Time
+	Failure string // the reason for workerExited
 }
 
-// runWorker runs one job for each line of its input. The loop is the same for every system.
+func reportEvent(kind eventKind) {
+	json.NewEncoder(os.Stdout).Encode(workerEvent{Kind: kind, At: time.Now()}) // fails only if the parent has ended
+}
+
+// runWorker runs one job at a time until the process is killed.
 func runWorker(ctx context.Context, setupJSON string) error {
 	var setup workerSetup
 	if err := json.Unmarshal([]byte(setupJSON), &setup); err != nil {
 		return err
 	}
-	holder, err := leaseHolders[setup.Peer](ctx, setup)
-	if err != nil {
-		return err
-	}
-	events := json.NewEncoder(os.Stdout)
-	err = events.Encode(workerEvent{Kind: workerConnected})
-	for lines := bufio.NewScanner(os.Stdin); err == nil && lines.Scan(); {
-		err = runJob(ctx, holder, setup.leasePolicy, events)
-	}
-	return err
-}
-
-func runJob(ctx context.Context, holder leaseHolder, p leasePolicy, events *json.Encoder) (err error) {
-	var body []byte
-	for body == nil {
-		if body, err = holder.receive(ctx); err != nil {
+	if connect := leaseHolders[setup.Peer]; connect != nil {
+		holder, err := connect(ctx, setup)
+		if err != nil {
 			return err
 		}
+		reportEvent(workerConnected)
+		return setup.workWith(ctx, holder)
 	}
-	var job leaseJob
-	if err := json.Unmarshal(body, &job); err != nil {
-		return err
-	}
-	began := time.Now()
-	if err := events.Encode(workerEvent{Kind: jobStarted, Job: job.ID, At: began}); err != nil {
-		return err
-	}
-	end := began.Add(job.RunTime)
-	for due := began.Add(p.Heartbeat); p.Renews && due.Before(end); due = due.Add(p.Heartbeat) {
-		time.Sleep(time.Until(due))
-		if time.Now().After(end) { // the process was frozen
-			break
-		}
-		if err := holder.renew(ctx); err != nil {
-			return fmt.Errorf("renewal of job %d: %w", job.ID, err)
-		}
-	}
-	time.Sleep(time.Until(end))
-	refusal, err := holder.ack(ctx)
+	c, err := (&oursRunning{addr: setup.Addr}).dial(ctx)
 	if err != nil {
-		return fmt.Errorf("ack of job %d: %w", job.ID, err)
+		return err
 	}
-	return events.Encode(workerEvent{Kind: jobEnded, Job: job.ID, Refusal: refusal, Overrun: time.Since(end)})
+	reportEvent(workerConnected)
+	return c.Work(ctx, setup.Group, setup.Topic, func(ctx context.Context, d *client.Delivery) error {
+		body, err := d.Body()
+		if err != nil {
+			return err
+		}
+		return setup.handle(ctx, body)
+	})
+}
+
+// handle is the handler of every system.
+func (s *workerSetup) handle(ctx context.Context, body []byte) error {
+	if string(body) == probeOf(s.Job) {
+		reportEvent(probeArrived)
+	}
+	if string(body) != s.Job {
+		return nil
+	}
+	reportEvent(jobStarted)
+	heap := make([]byte, s.HeapBytes)
+	defer runtime.KeepAlive(heap)
+	for i := 0; i < len(heap); i += os.Getpagesize() {
+		heap[i] = 1
+	}
+	reportEvent(jobLoaded)
+	if s.Hangs {
+		ctx = context.WithoutCancel(ctx)
+	}
+	if err := sleep(ctx, s.RunTime); err != nil {
+		return err
+	}
+	reportEvent(jobFinished)
+	return nil
+}
+
+// workWith is the loop of a peer's worker. It retries failed requests, so that an outage costs a job only if the server
+// has taken the job away.
+func (s *workerSetup) workWith(ctx context.Context, holder leaseHolder) error {
+	for ctx.Err() == nil {
+		body, err := holder.receive(ctx)
+		if err != nil {
+			sleep(ctx, retryEvery)
+		}
+		if body == nil {
+			continue
+		}
+		running, finished := context.WithCancel(ctx)
+		go func() {
+			defer finished()
+			s.handle(ctx, body)
+		}()
+		for sleep(running, renewEvery) == nil {
+			if s.Renews {
+				retry(running, holder.renew)
+			}
+		}
+		retry(ctx, holder.ack)
+	}
+	return ctx.Err()
+}
+
+const retryEvery, requestPatience = 500 * time.Millisecond, 5 * time.Second
+
+// retry repeats a request until it succeeds, ctx ends, or a lease has certainly expired. The end of ctx does not cancel
+// a request, because the answer to a renewal may hold the receipt for the ack.
+func retry(ctx context.Context, request func(context.Context) error) {
+	for began := time.Now(); time.Since(began) < usualLease; {
+		soon, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestPatience)
+		err := request(soon)
+		cancel()
+		if err == nil || sleep(ctx, retryEvery) != nil {
+			return
+		}
+	}
 }
 
 // workerProcess is a child process that calls runWorker.
 type workerProcess struct {
-	cmd    *exec.Cmd
-	input  io.Writer
-	output *json.Decoder
+	cmd  *exec.Cmd
+	kill context.CancelFunc
 }
 
-// startWorker returns when the worker has connected. The end of ctx kills the worker.
-func startWorker(ctx context.Context, setup workerSetup) (*workerProcess, error) {
+// startWorker passes on the worker's events under the given id. The last one is workerExited.
+func startWorker(ctx context.Context, setup workerSetup, id int, events chan<- workerEvent) (*workerProcess, error) {
 	program, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -109,43 +163,31 @@ func startWorker(ctx context.Context, setup workerSetup) (*workerProcess, error)
 	if err != nil {
 		return nil, err
 	}
+	ctx, kill := context.WithCancel(ctx)
 	cmd := exec.CommandContext(ctx, program)
 	cmd.Env, cmd.Stderr = append(os.Environ(), workerEnv+"="+string(setupJSON)), os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
-	input, err := cmd.StdinPipe()
-	if err != nil {
-		return nil, err
-	}
 	output, err := cmd.StdoutPipe()
-	if err != nil {
-		return nil, err
-	}
-	if err := cmd.Start(); err != nil {
-		return nil, err
-	}
-	w := &workerProcess{cmd, input, json.NewDecoder(output)}
-	var first workerEvent
-	if err = w.output.Decode(&first); first.Kind == workerExited {
-		err = errors.New(first.Failure)
+	if err == nil {
+		err = cmd.Start()
 	}
 	if err != nil {
-		cmd.Process.Kill()
-		cmd.Wait()
-		return nil, fmt.Errorf("a worker did not connect: %w", err)
+		kill()
+		return nil, err
 	}
-	return w, nil
+	go forwardEvents(ctx, output, id, events)
+	return &workerProcess{cmd, kill}, nil
 }
 
-// allowJob lets the worker receive one more job.
-func (w *workerProcess) allowJob() error {
-	_, err := fmt.Fprintln(w.input)
-	return err
+func (w *workerProcess) stop() {
+	w.kill()
+	w.cmd.Wait()
 }
 
-// forwardEvents passes on the worker's events under the given id. The last one is workerExited.
-func (w *workerProcess) forwardEvents(ctx context.Context, id int, events chan<- workerEvent) {
+func forwardEvents(ctx context.Context, output io.Reader, id int, events chan<- workerEvent) {
+	lines := json.NewDecoder(output)
 	for e := (workerEvent{}); e.Kind != workerExited; {
-		if err := w.output.Decode(&e); err != nil {
+		if err := lines.Decode(&e); err != nil {
 			e = workerEvent{Kind: workerExited, Failure: err.Error()}
 		}
 		e.Worker = id

@@ -107,7 +107,7 @@ func flags() *options {
 	flag.BoolVar(&o.install, "install", false, "on Debian, as root: install what is missing first, without starting it as a service")
 	flag.BoolVar(&o.tls, "tls", false, "connect with TLS; only NATS is measured beside leasemq then")
 	flag.BoolVar(&o.gateway, "gateway", false, "compare leasemq-gateway with RocketMQ, using the official Java client")
-	flag.BoolVar(&o.leases, "leases", false, "compare duplicate jobs, hand-over times and stale acks instead of rates")
+	flag.BoolVar(&o.leases, "leases", false, "compare hand-over times and repeated jobs instead of rates")
 	flag.StringVar(&o.svg, "svg", "", "also draw the results as a chart in this file")
 	flag.BoolVar(&o.classic, "classic", false, "compare leasemq-gateway with RocketMQ, using the classic Java client")
 	flag.BoolVar(&o.cluster, "cluster", false,
@@ -151,7 +151,7 @@ func (o *options) check(given, arguments []string) error {
 		return fmt.Errorf("--svg: %w", err)
 	}
 	for _, name := range given {
-		if o.leases && !slices.Contains([]string{"leases", "peers", "install", "program", "dir", "o", "svg"}, name) {
+		if o.leases && !slices.Contains([]string{"leases", "peers", "work", "install", "program", "dir", "o", "svg"}, name) {
 			return fmt.Errorf("--%s does not apply to --leases", name)
 		}
 	}
@@ -162,7 +162,11 @@ func (o *options) check(given, arguments []string) error {
 		}
 	}
 	for id := range strings.SplitSeq(o.work, ",") {
-		if id != "" && !slices.ContainsFunc(workloads(), func(w workload) bool { return w.id == id }) {
+		known := slices.ContainsFunc(workloads(), func(w workload) bool { return w.id == id })
+		if o.leases {
+			known = slices.Contains(rowOrder, id)
+		}
+		if id != "" && !known {
 			return fmt.Errorf("--work: there is no workload %q", id)
 		}
 	}
@@ -219,11 +223,10 @@ func measure(ctx context.Context, o *options) (err error) {
 	}
 	flag.Visit(func(f *flag.Flag) { r.Flags[f.Name] = f.Value.String() })
 	peers := available(ctx, o, r, o.candidates(single))
+	var failure error
 	if o.leases {
 		before := cpusteal.Now()
-		if r.Leases, err = compareLeases(ctx, publishedScenario(), append([]peer{me}, peers...), dir); err != nil {
-			return err
-		}
+		r.Leases, failure = compareLeases(ctx, publishedScenario().only(o.work), append([]peer{me}, peers...), dir)
 		r.Stolen = stolenSince(before)
 	} else {
 		compareRates(ctx, o, r, me, peers, dir)
@@ -236,7 +239,7 @@ func measure(ctx context.Context, o *options) (err error) {
 	default:
 		r.text(os.Stdout, o.output == "markdown")
 	}
-	if err = errors.Join(err, ctx.Err()); err != nil || o.svg == "" {
+	if err = errors.Join(err, failure, ctx.Err()); err != nil || o.svg == "" {
 		return err
 	}
 	svg, err := r.chart()

@@ -166,3 +166,15 @@ func (p *process) kill() error {
 	<-p.done
 	return nil
 }
+
+// relaunch kills the server and starts it again. It returns the new process, or p if that fails.
+func (p *process) relaunch(ctx context.Context, addr string) (*process, error) {
+	if err := p.kill(); err != nil {
+		return p, err
+	}
+	next, err := launch(ctx, addr, p.cmd.Env, p.cmd.Path, p.cmd.Args[1:]...)
+	if err != nil {
+		return p, err
+	}
+	return next, nil
+}

@@ -187,12 +187,7 @@ func (r *report) text(w io.Writer, markdown bool) {
 		fmt.Fprintf(w, "skipped: %s: %s\n", name, r.Skipped[name])
 	}
 	if len(r.Leases) > 0 {
-		fmt.Fprintf(w, "Healthy workers had their acks answered at most %.2f s late.\n\n", largestOverrunS(r.Leases))
-		if markdown {
-			writeMarkdown(w, leaseRows(r.Leases))
-		} else {
-			writeColumns(w, leaseRows(r.Leases))
-		}
+		writeLeases(w, r.Leases, markdown)
 	}
 	me := ours{}.name()
 	if _, ok := r.Versions[oursCluster{}.name()]; ok {
