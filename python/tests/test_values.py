@@ -460,6 +460,28 @@ def test_a_field_that_only_its_factory_sets_arrives_with_one_warning_per_task():
 
 
 @dataclass
+class Trace:
+    id: UUID = dataclasses.field(default_factory=uuid4)
+    rows: list[str] = dataclasses.field(default_factory=list)
+
+
+@dataclass
+class Listing:
+    rows: list[str] = dataclasses.field(init=False, default_factory=list)
+    trace: Trace = dataclasses.field(init=False, default_factory=Trace)
+
+
+@pytest.mark.parametrize("carry", [as_result, as_step_value])
+@pytest.mark.parametrize("path", ["result.rows", "result.trace.rows"])
+def test_a_factory_must_not_replace_what_the_code_has_filled_in(carry, path):
+    with pytest.warns(RuntimeWarning, match=r"result\.trace gets a new value"):
+        carry(Listing, listing := Listing())
+    (listing.trace if "trace" in path else listing).rows.append("a row")
+    with pytest.raises(leasemq.Error, match=path):
+        carry(Listing, listing)
+
+
+@dataclass
 class Stamped(Contact):
     stamp: UUID | None = None
     serial: int = dataclasses.field(init=False, default=0)

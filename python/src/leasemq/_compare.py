@@ -128,12 +128,11 @@ def _compare_fields(path: Place, sent: Any, received: Any, exact: bool) -> Itera
     for name in () if path.is_within(record) else old:
         if name in new and not _is_plain_and_equal(old[name], new[name]):
             field = path.attribute(record, name)
-            if path.in_result and _is_made_by_factory(record, name):
-                if not field.is_untyped() and (old[name] != new[name]) is True:
-                    yield Change(field, warning=f"{field} gets a new value whenever it is read; remove init=False")
-                continue
+            renewed = _find_renewed(field, record, name) if path.in_result else set()
             for change in find_changes(field, old[name], new[name], exact):
-                if change.is_garbled and isinstance(sent, dict):  # it does not fit, but is meant to be converted
+                if renewed and str(change.path) in renewed:
+                    change = Change(field, warning=f"{field} gets a new value whenever it is read; remove init=False")
+                elif change.is_garbled and isinstance(sent, dict):  # it does not fit, but is meant to be converted
                     change = Change(change.path, warning=str(change.error))
                 yield change._replace(may_be_normalized=False) if _may_be_unread(path, record, name) else change
             # Another type is usually harmless, but not if a default, such as None, has replaced the value.
@@ -142,9 +141,15 @@ def _compare_fields(path: Place, sent: Any, received: Any, exact: bool) -> Itera
                 yield Change(field)
 
 
-def _is_made_by_factory(record: object, name: str) -> bool:
+def _find_renewed(path: Place, record: object, name: str) -> set[str]:
+    """Returns the paths within a field with init=False at which its default_factory makes a time, an ID or the like."""
     field = getattr(record, "__dataclass_fields__", {}).get(name)
-    return field is not None and not field.init and field.default_factory is not dataclasses.MISSING
+    if field is None or field.init or field.default_factory is dataclasses.MISSING or path.is_untyped():
+        return set()
+    made = field.default_factory()
+    if isinstance(made, _SCALARS) and made:  # two readings of a coarse clock would be equal
+        return {str(path)}
+    return {str(change.path) for change in find_changes(path, made, field.default_factory())}
 
 
 def _may_be_unread(path: Place, record: Any, name: str) -> bool:
