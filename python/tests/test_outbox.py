@@ -4,6 +4,8 @@ import asyncio
 import json
 import socket
 import sqlite3
+import subprocess
+import sys
 import uuid
 from contextlib import closing
 from dataclasses import replace
@@ -32,11 +34,6 @@ MESSAGES = [
     Message("null", delay=datetime(2020, 1, 1, 1, 1, 1, 5000, tzinfo=timezone.utc)),
     Message(b"", delay=0.001),
 ]
-
-
-@pytest.fixture(autouse=True)
-def new_process(monkeypatch):
-    monkeypatch.setattr(search, "uses_outbox", False)
 
 
 @pytest.fixture
@@ -183,7 +180,7 @@ class Paused(Exception):
     """A call has begun to wait for a missing job."""
 
 
-@pytest.mark.parametrize("sign", ["none", "a row", "a relay", "an older broker"])
+@pytest.mark.parametrize("sign", ["none", "the import", "a relay", "an older broker"])
 def test_a_missing_key_is_reported_at_once_unless_an_outbox_may_be_in_use(broker, monkeypatch, sign):
     def pause(_):
         raise Paused
@@ -191,9 +188,9 @@ def test_a_missing_key_is_reported_at_once_unless_an_outbox_may_be_in_use(broker
     host, port = broker.addr.split(":")
     with leasemq.App(broker.addr, timeout=PATIENCE) as caller, socket.create_connection((host, int(port))) as relay:
         monkeypatch.setattr(caller, "_seconds_of", pause, raising=False)
-        if sign == "a row":
-            outbox.row(ship.message(1))
-        elif sign == "a relay":
+        if sign != "the import":
+            monkeypatch.setattr(search, "uses_outbox", False)
+        if sign == "a relay":
             relay.sendall(wire.frame(wire.HELLO, 0, 1, wire.hello_request(0, "leasemq outbox relay")))
             relay.recv(1)
         elif sign == "an older broker":
@@ -209,6 +206,13 @@ def test_a_missing_key_is_reported_at_once_unless_an_outbox_may_be_in_use(broker
         ):
             with pytest.raises(leasemq.JobNotFound if sign == "none" else Paused):
                 call()
+
+
+def test_only_an_explicit_import_counts_as_a_use_of_the_outbox():
+    pytest.importorskip("django.tasks")
+    show = "print(leasemq._sender.search.uses_outbox)"
+    program = f"import leasemq.testing, leasemq.django._backend; {show}; import leasemq.outbox; {show}"
+    assert subprocess.check_output([sys.executable, "-c", program], text=True).split() == ["False", "True"]
 
 
 def test_a_job_that_was_rolled_back_is_not_found(database, broker, monkeypatch):

@@ -33,6 +33,8 @@ __all__ = ["Row", "add", "relay", "row", "schema"]
 _TEXT_FIELDS = ("tag", "key", "order_key", "unique_key")
 _MAX_TEXT_BYTES = 1 << 20  # as a JSON string, a larger body could grow beyond the relay's limit on a row
 
+search.uses_outbox = True  # another process of the same program may have made the row that this one waits for
+
 
 class _Cursor(Protocol):
     def execute(self, statement: Any, parameters: Any, /) -> object: ...
@@ -84,7 +86,6 @@ def relay(cursor: _ReadingCursor, sender: Sender) -> int:
     It replaces ``leasemq outbox relay`` in tests and on SQLite. Within testing.inline, it sends to memory. It marks an
     invalid row with its error and continues. Any other error of Sender.send is raised, and leaves the row in place.
     """
-    search.uses_outbox = True
     count = 0
     while True:
         _execute(
@@ -141,7 +142,6 @@ def _preparing(message: Message, topic: str | None, sender: Sender | None) -> It
     with (sender or _WITHOUT_HOOKS)._within_hooks(topic, [message], is_batch=False) as sending:
         (message,), token = sending.messages, str(uuid.uuid4())
         yield Row(token=token, topic=topic, message=_encode(message)), message.unique_key or token
-        search.uses_outbox = True
         if message.unique_key:
             search.added_keys.append(message.unique_key)
         sending.sent = [Sent("", 0, 0)]

@@ -23,7 +23,7 @@ CHANGE_SECONDS = 5.0
 """The same for a signal or a cancellation, which usually serves a web request."""
 
 uses_outbox = False
-"""This process has made or relayed a row, or has a Django backend with an outbox."""
+"""This process has imported leasemq.outbox, or has a Django backend with an outbox."""
 added_keys: deque[str] = deque(maxlen=1000)
 """The latest keys other than tokens that this process has put into an outbox."""
 

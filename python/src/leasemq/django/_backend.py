@@ -20,7 +20,6 @@ from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
 from django.tasks.signals import task_enqueued
 from django.utils import timezone
 
-from .. import outbox
 from .._definition import CannotRun
 from .._errors import Error, JobNotFound, NoResult
 from .._message import Message, Priority, check_name
@@ -117,6 +116,8 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         )
 
     def _add_to_outbox(self, database: str, topic: str, message: Message) -> str:
+        from .. import outbox  # the import makes this process wait for missing keys
+
         app, connection = self._options.app, connections[database]
         with connection.cursor() as cursor:
             unique_key = outbox.add(cursor, message, topic=topic, sender=app)
