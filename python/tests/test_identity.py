@@ -218,7 +218,7 @@ def test_a_name_that_does_not_exist_counts_as_a_stopped_node(network, monkeypatc
     [([A], 599, OWN), ([A], 601, FOREIGN), ([A, B], 86_400, OWN)],
     ids=["soon after the short wait", "long after the short wait", "long after the long wait"],
 )
-def test_a_return_is_limited_only_after_the_short_wait(network, monkeypatch, own, back_after_seconds, kept):
+def test_a_return_is_limited_only_after_the_short_wait(network, monkeypatch, caplog, own, back_after_seconds, kept):
     clock = types.SimpleNamespace(monotonic=lambda: 0)
     monkeypatch.setattr(identity, "time", clock)
     monkeypatch.setattr(identity, "_LEAVE_FOR_MINORITY_SECONDS", 0)
@@ -231,3 +231,4 @@ def test_a_return_is_limited_only_after_the_short_wait(network, monkeypatch, own
     network.nodes[A] = OWN
     connect(home)
     assert (home.identity, home.next_recheck()) == (kept, None)
+    assert ("is final" in caplog.text) == (kept == FOREIGN)

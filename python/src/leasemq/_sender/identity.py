@@ -156,6 +156,7 @@ class Home:
     def _expire_return(self) -> None:
         """Makes a move final once the time for a return has passed."""
         if self._left and time.monotonic() > self._return_until:
+            _log.warning("the move from cluster %s to %s is final; restart to undo it", self._left, self.identity)
             self._left, self._provisional = "", False
 
     def _waits_long(self, search: Search) -> bool:
