@@ -97,6 +97,30 @@ func TestAFanOutFinishesIfEachPageFailsAtMostOnce(t *testing.T) {
 	}
 }
 
+func TestAFanOutFinishesIfEachFailureCancelsThePagesAfterIt(t *testing.T) {
+	inBothWorlds(t, func(w *world) {
+		w.wantResult(w.start(func(ctx context.Context) (string, error) {
+			g, branch := errgroup.WithContext(ctx)
+			for page := range 8 {
+				name := fmt.Sprint("page ", page)
+				g.Go(func() error {
+					return step.Do(branch, name, func(ctx context.Context) error {
+						select {
+						case <-time.After(time.Duration(page+1) * 100 * time.Millisecond):
+							return errorOf(w.failing(name, 1)(ctx))
+						case <-ctx.Done():
+							w.count(name + " is cancelled")
+							return ctx.Err()
+						}
+					})
+				})
+			}
+			return "", g.Wait()
+		}), "")
+		w.wantCount("page 7 is cancelled", 7)
+	})
+}
+
 // feedAndRead runs a step that feeds a channel for the given time, and then blocks because its reader has failed.
 func (w *world) feedAndRead(ctx context.Context, spawn func(func() error), working time.Duration) error {
 	items := make(chan int)
@@ -170,6 +194,35 @@ func TestAnyOtherWaitForASiblingIsLoggedAndEndsWhenTheJobStalls(t *testing.T) {
 	}
 }
 
+func TestAPostponementLetsASiblingFinishWithoutProgress(t *testing.T) {
+	const stalledAfter = 20 * time.Second
+	onBroker(t, func(w *world) {
+		w.progressTimeout = 0
+		w.must(w.client.UpdateGroup(w.ctx, "tasks", client.GroupRules{StalledMs: uint64(stalledAfter.Milliseconds())}))
+		w.wantResult(w.startTask(func(ctx context.Context) (string, error) {
+			g, branch := errgroup.WithContext(ctx)
+			g.Go(func() error {
+				return step.Do(branch, "render", func(ctx context.Context) error {
+					w.count("render")
+					time.Sleep(2 * stalledAfter)
+					return ctx.Err()
+				})
+			})
+			g.Go(func() error {
+				return step.Do(branch, "charge", func(context.Context) error {
+					time.Sleep(time.Second)
+					if w.count("charge") == 1 {
+						return client.ErrPostpone(time.Second)
+					}
+					return nil
+				})
+			})
+			return "", g.Wait()
+		}, task.StepRetries(1)), "")
+		w.wantCount("render", 1)
+	})
+}
+
 func TestAnAnsweredWaitDelaysNoReplay(t *testing.T) {
 	onBroker(t, func(w *world) {
 		job := w.start(func(ctx context.Context) (string, error) {
@@ -190,31 +243,61 @@ func TestAnAnsweredWaitDelaysNoReplay(t *testing.T) {
 }
 
 func TestAFailureWaitsForTheReplayOfWhatItsCompensationMustUndo(t *testing.T) {
+	for _, chargesInBranch := range []bool{false, true} {
+		inBothWorlds(t, func(w *world) {
+			w.wantResult(w.startTask(func(ctx context.Context) (string, error) {
+				hotel := 0
+				cancellable, cancel := context.WithCancel(ctx)
+				defer cancel()
+				g, branch := errgroup.WithContext(cancellable)
+				g.Go(func() (err error) {
+					select {
+					case <-time.After(300 * time.Millisecond):
+						hotel, err = w.run(branch, "hotel")
+					case <-branch.Done():
+					}
+					return err
+				})
+				charge := func() error {
+					return step.Do(branch, "charge", func(context.Context) error {
+						if w.count("charge") == 1 { // the last try and its replay are faster than the other branch
+							time.Sleep(time.Second)
+						}
+						return errors.New("declined")
+					})
+				}
+				var err error
+				if chargesInBranch {
+					g.Go(charge)
+				} else if err = charge(); err != nil {
+					cancel()
+				}
+				if err = cmp.Or(err, g.Wait()); failure(err) == nil || hotel == 0 {
+					return "", err
+				}
+				return step.Run(ctx, "undo", w.failing("undo", 1))
+			}, task.StepRetries(1)), "undo")
+		})
+	}
+}
+
+func TestOnlyTheFirstFailureOfAReplayWaitsForMissingSteps(t *testing.T) {
 	inBothWorlds(t, func(w *world) {
 		w.wantResult(w.startTask(func(ctx context.Context) (string, error) {
-			hotel := 0
-			g, branch := errgroup.WithContext(ctx)
-			g.Go(func() (err error) {
-				select {
-				case <-time.After(300 * time.Millisecond):
-					hotel, err = w.run(branch, "hotel")
-				case <-branch.Done():
+			isReplay := w.count("start") > 1
+			for page := range 3 {
+				if !isReplay {
+					w.run(ctx, fmt.Sprint("removed ", page))
 				}
-				return err
-			})
-			g.Go(func() error {
-				return step.Do(branch, "charge", func(context.Context) error {
-					if w.count("charge") == 1 { // the last try and its replay are faster than the other branch
-						time.Sleep(time.Second)
-					}
-					return errors.New("declined")
-				})
-			})
-			if err := g.Wait(); failure(err) == nil || hotel == 0 {
-				return "", err
+				began := time.Now()
+				step.Run(ctx, fmt.Sprint("upload ", page), w.failing("upload", 9))
+				if time.Since(began) > time.Second {
+					w.count("delay")
+				}
 			}
-			return step.Run(ctx, "undo", w.failing("undo", 1))
-		}, task.StepRetries(1)), "undo")
+			return "", step.Sleep(ctx, "nap", nap)
+		}, task.StepRetries(0)), "")
+		w.wantCount("delay", 1)
 	})
 }
 

@@ -36,8 +36,6 @@ type stepLine struct {
 	Kind         string   `json:"kind"`
 	Failed       []string `json:"failed"`
 
-	Ordered bool `json:"ordered"` // belongs to the feature step_branches
-
 	report *report // has the fields that other types of lines have too
 }
 
@@ -154,12 +152,10 @@ var stepOps = map[string]stepOp{
 		reply.Data, reply.DataBase64 = textOrBytes(value)
 		return err
 	}},
-	"list_saved": {inOrder: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, reply *stepReply) error {
+	"list_saved": {inOrder: true, run: func(a *attempt.Attempt, _ *stepLine, _ []attempt.Child, reply *stepReply) error {
 		list, err := a.ListSaved()
 		if a.ReportsFailures {
 			reply.Unlisted, reply.ReplayFirst = a.Outline()
-		}
-		if l.Ordered {
 			reply.Order, reply.HasSavedFailure = a.Order()
 		}
 		reply.Steps = make(map[string]listedStep, len(list))

@@ -576,6 +576,12 @@ async def chats_after_an_ignored_failure() -> str:
 
 
 @app.task(step_retries=1)
+def undoes_a_late_booking_after_a_blocking_step() -> str:
+    step.run("load", note, "load")
+    return asyncio.run(undoes_a_late_booking("gather"))
+
+
+@app.task(step_retries=1)
 async def undoes_a_late_booking(join: str) -> str:
     is_booked = asyncio.Event()
 
@@ -604,7 +610,9 @@ async def gathers_a_shared_task(join: str) -> str:
 
     shipping = asyncio.create_task(ship())
     with suppress(step.Failed):
-        await asyncio.gather(shared, ship(), shipping, step.arun("charge", fails, "charge", 1))
+        await asyncio.gather(
+            shared, asyncio.wait_for(shared, 60), ship(), shipping, step.arun("charge", fails, "charge", 1)
+        )
     await step.arun("release", note, "release")
     is_loaded.set()
     await asyncio.wait([shared, shipping])

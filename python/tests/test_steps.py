@@ -13,6 +13,7 @@ from conftest import PATIENCE, wait_for
 from steps_app import Approval, app, events
 
 import leasemq
+from leasemq import step
 from leasemq.testing import Broker, inline
 
 needs_task_group = pytest.mark.skipif(sys.version_info < (3, 11), reason="asyncio.TaskGroup needs Python 3.11")
@@ -296,6 +297,9 @@ class TestBranches:
     def test_a_failure_waits_for_the_replay_of_what_its_compensation_must_undo(self, world, join):
         assert world.finish(tasks.undoes_a_late_booking.send(join)) == "undo"
 
+    def test_a_failure_waits_for_that_replay_after_a_blocking_step_too(self, world):
+        assert world.finish(tasks.undoes_a_late_booking_after_a_blocking_step.send()) == "undo"
+
     @pytest.mark.parametrize("join", CANCELLING_JOINS)
     def test_gather_spares_a_shared_task_but_its_waiters_start_no_step(self, world, join):
         assert world.finish(job := tasks.gathers_a_shared_task.send(join)) == "loaded"
@@ -313,6 +317,34 @@ class TestBranches:
         assert world.finish(job := tasks.times_out_beside_paid_steps.send()) == "slow"
         assert events(job.id)["paid"] == 2
         assert {"first 1", "first 2"} <= {step.name for step in job.steps() if step.state == "done"}
+
+
+def test_only_the_first_failure_of_a_replay_waits_for_missing_steps(monkeypatch):
+    app, removed = leasemq.App(), set()
+
+    def refuse() -> None:
+        raise ValueError("refused")
+
+    @app.task(name="uploads", step_retries=0)
+    async def uploads() -> str:
+        other_branch = asyncio.create_task(asyncio.Event().wait())
+        try:
+            for page, patience_seconds in enumerate([0, 3600]):
+                monkeypatch.setattr("leasemq._worker.branches._REPLAY_PATIENCE_SECONDS", patience_seconds)
+                await asyncio.sleep(0)
+                if page not in removed:
+                    removed.add(await step.arun(f"removed {page}", int, page))
+                with pytest.raises(step.Failed):
+                    await asyncio.wait_for(step.arun(f"upload {page}", refuse), 5)
+        finally:
+            other_branch.cancel()
+        return await step.await_signal("turn", str)
+
+    with inline(app) as queue:
+        job = uploads.send()
+        queue.drain()
+        job.signal("turn", "bye")
+        assert job.wait() == "bye"
 
 
 def test_is_last_attempt_follows_the_retries_of_a_running_step(world):

@@ -146,10 +146,12 @@ func (c *Call) Raise(err error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	b := &c.branches
-	if c.setBusy(false); b.exist {
-		if c.StepRetries != nil || c.failures.hasSavedRun || c.failures.find(c.name).kind == finalRun {
-			c.awaitEarlierSteps()
-		}
+	c.setBusy(false)
+	// A branch is unknown until its first step, so the failure of a function waits even if none is known.
+	if c.failures.find(c.name).kind == finalRun || b.exist && (c.StepRetries != nil || c.failures.hasSavedRun) {
+		c.awaitEarlierSteps()
+	}
+	if b.exist {
 		began := time.Now()
 		c.awaitBarrier(c.ctx, &b.failed, func() time.Duration {
 			switch left := siblingPatience - time.Since(began); {
@@ -196,7 +198,9 @@ func (c *Call) awaitEarlierSteps() {
 		return replayPatience - time.Since(passedAt)
 	})
 	b.numReplaying--
-	b.numPassed = max(b.numPassed, len(earlier))
+	if b.numPassed < len(earlier) { // each later failure could wait as long, for example if they share a lock with those steps
+		b.numPassed = len(c.failures.order)
+	}
 }
 
 // Save is Attempt.Save for this step.

@@ -37,13 +37,16 @@ func (a *Attempt) shouldStopWaiting(began time.Time) bool {
 		return true
 	}
 	if time.Since(began) >= warnOfWaitAfter {
-		a.Warn("a failure has waited for parallel steps for a minute", "running", a.listRunning(),
+		a.Warn("an attempt has waited for parallel steps for a minute", "running", a.listRunning(),
 			"hint", "if steps depend on each other, cancel them with a TaskGroup or an errgroup, or merge them into one step")
+	}
+	if a.pausing != nil && !IsFailure(a.pausing) { // a shutdown or a postponement must not cut healthy steps short
+		return false
 	}
 	if at := stallsAt(a.d, began); at.IsZero() || time.Now().Before(at) {
 		return false
 	}
-	a.Warn("a failure no longer waits for parallel steps that have made no progress for --stalled-after", "running", a.listRunning())
+	a.Warn("an attempt no longer waits for parallel steps that have made no progress for --stalled-after", "running", a.listRunning())
 	return true
 }
 

@@ -139,12 +139,12 @@ class Steps:
         entry = self._saved.get(name) if self._saved else None
         return entry if entry and entry["kind"] == kind else None
 
-    def list_saved(self, ordered: bool = False) -> Future[None] | None:
+    def list_saved(self) -> Future[None] | None:
         """Asks for the stored steps, once. Returns None if the job has none."""
         with self._writing:
             if not self._has_listed:
                 self._has_listed, self._listing = True, Future()
-                self._write("list_saved", {"ordered": ordered}, partial(self._keep_list, self._listing), [])
+                self._write("list_saved", {}, partial(self._keep_list, self._listing), [])
         return self._listing
 
     def _keep_list(self, listing: Future[None], reply: Line) -> None:

@@ -46,7 +46,7 @@ class Branches:
         self._steps, self._loop = steps, loop
         self._tree = TaskTree(self._abandon)
         # None if the job has no stored steps
-        self._listed = asyncio.wrap_future(listing) if (listing := steps.list_saved(ordered=True)) else None
+        self._listed = asyncio.wrap_future(listing) if (listing := steps.list_saved()) else None
         self._busy: set[object] = set()  # the steps in progress
         self._failed: dict[str, asyncio.Future[None]] = {}  # the steps whose failure waits for those
         self._replaying: set[str] = set()  # the steps in progress that were in Steps.unreached
@@ -148,7 +148,8 @@ class Branches:
                 if self._num_passed > num_passed:
                     num_passed, passed_at = self._num_passed, self._loop.time()
                 elif self._loop.time() - passed_at >= _REPLAY_PATIENCE_SECONDS:
-                    self._num_passed = count
+                    # Each later failure could wait as long, for example if they share a lock with those steps.
+                    self._num_passed = len(self._steps.order)
                 await asyncio.sleep(_REPLAY_POLL_SECONDS)
         finally:
             self._num_early_failures -= 1

@@ -43,7 +43,7 @@ class TaskTree:
         is_made_by_gather = not getattr(future, "_log_destroy_pending", True)
         if not is_made_by_gather and future not in self._with_steps:
             return False
-        awaited = getattr(future, "_fut_waiter", None)  # a cancellation is passed on to it
+        awaited = _awaited_by(future)
         return not (isinstance(awaited, asyncio.Task) or hasattr(awaited, "_children")) or self._is_private(awaited)
 
     def is_in_spared_branch(self) -> bool:
@@ -110,6 +110,18 @@ class TaskTree:
         self._gathers.remove(gather)
         if not gather.cancelled() and (error := gather.exception()) and (on_error := self._on_error()):
             on_error(error, gather._children)
+
+
+def _awaited_by(task: Any) -> object:
+    """Returns the future to which a task passes on its cancellation."""
+    coroutine = getattr(task, "_coro", None)
+    while frame := getattr(coroutine, "cr_frame", None):
+        # Before Python 3.12, wait_for awaits a future of its own, and cancels its argument itself.
+        is_wait_for = frame.f_code.co_name == "wait_for" and frame.f_globals is vars(asyncio.tasks)
+        if is_wait_for and asyncio.isfuture(argument := frame.f_locals.get("fut")):
+            return argument
+        coroutine = getattr(coroutine, "cr_await", None)
+    return getattr(task, "_fut_waiter", None)
 
 
 def _futures_of(callback: Any) -> list[asyncio.Future[Any]]:
