@@ -38,6 +38,8 @@ type jobRow struct {
 	NotedS   float64      `json:"noted_s"`  // the age of that report
 	Attempts []attemptRow `json:"attempts"`
 
+	MaxFailures uint8 `json:"max_failures,omitempty"` // the group's limit, only for a retrying job; 255 means none
+
 	Holdup     string   `json:"holdup,omitempty"`    // why the job does not start
 	Traceback  string   `json:"traceback,omitempty"` // of the last failure
 	Result     *content `json:"result,omitempty"`
@@ -161,6 +163,11 @@ func jobRowOf(
 	}
 	if !g.CountsUnknown {
 		x.Attempt, x.Failures = &g.Attempt, &g.Failures
+	}
+	if x.Shown == "retrying" {
+		if rules, err := broker.GroupRules(ctx, g.Group); err == nil {
+			x.MaxFailures = rules.MaxFailures
+		}
 	}
 	view := summary.ViewOf(ctx, broker, m, g)
 	if x.ResultLost = view.ResultLost; view.HasResult {

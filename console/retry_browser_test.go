@@ -68,6 +68,10 @@ func TestOutageInTheBrowser(t *testing.T) {
 	if page := eval[string](b, "document.documentElement.outerHTML"); strings.Contains(page, "<img") {
 		t.Errorf("a payload or an error became markup: %s", page)
 	}
+	b.do(`document.querySelector('#content a[href^="#/message?"]').click()`)
+	b.shows("The next attempt is due in 2.0 h. The group has no limit on failures")
+	b.open("retrying?group=mail&each=1")
+	b.shows("Retrying jobs of mail")
 	b.press("#content", "Cancel")
 	b.press("dialog", "Cancel it")
 	b.shows("cancelled 1 message of mail")

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -22,6 +23,9 @@ const (
 	longSearchTime = 30 * time.Second
 	progressEvery  = 200 * time.Millisecond
 )
+
+// quotedText matches a text in one pair of quotes, as it is copied from a log, from code or from a document.
+var quotedText = regexp.MustCompile(`^["'“‘]([^"'“‘”’]+)["'”’]$`)
 
 // matchRow is a message that a search has found.
 type matchRow struct {
@@ -72,7 +76,8 @@ func search(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 		return nil, badRequest{fmt.Errorf("enter an ID, a key, a task or an argument, in 1 to %d bytes", protocol.MaxFieldBytes)}
 	}
 	a := searchAnswer{Rows: []matchRow{}, Done: true, coverage: coverage{Gaps: []string{}}}
-	if id, err := parseMessageName(strings.TrimPrefix(text, "id:")); err == nil {
+	unquoted := quotedText.ReplaceAllString(text, "$1")
+	if id, err := parseMessageName(strings.TrimPrefix(unquoted, "id:")); err == nil {
 		m, err := broker.FindDelayed(ctx, id)
 		if err == nil {
 			a.ByID, a.Rows = true, append(a.Rows, matchRowOf(ctx, broker, m))
@@ -82,6 +87,9 @@ func search(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 		}
 	}
 	query := jobsearch.Query{Topic: q.Get("topic"), Keys: []string{text}, Text: text}
+	if unquoted != text {
+		query.Keys, query.Text = append(query.Keys, unquoted), `"`+unquoted+`"`
+	}
 	if key, ok := strings.CutPrefix(text, "key:"); ok && key != "" { // the syntax of the filters
 		query.Keys = append(query.Keys, key)
 	}

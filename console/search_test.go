@@ -179,7 +179,12 @@ func TestSearchInTheBrowser(t *testing.T) {
 	b.shows("Search for user17")
 	b.shows(users[17].ID.String())
 
-	search(w.leased.ID.String())
+	search("'user18'")
+	b.shows(users[18].ID.String())
+	search(`"no such text"`)
+	b.shows("try its words without the quotes")
+
+	search(`"` + w.leased.ID.String() + `"`)
 	b.shows("KeyError: 'email' [at app.py:12]")
 	b.shows("Traceback:\n" + hostile)
 	if page := eval[string](b, "document.documentElement.outerHTML"); strings.Contains(page, "<img") {

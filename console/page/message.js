@@ -48,7 +48,7 @@ function ofGroup(m, g, query) {
     endings[g.ending] ? el("p", { class: "dim" }, endings[g.ending]) : "",
     g.holdup ? el("p", { class: "warn" }, `The job does not start, because ${g.holdup}`) : "",
     g.progress ? el("p", {}, g.progress, el("span", { class: "dim" }, ` ${span(g.noted_s)} ago`)) : "",
-    lastRunOf(g), countsOf(g), stepsOf(m, g), outputOf(m, g), resultOf(m, g, query),
+    lastRunOf(g), countsOf(g), nextAttemptOf(g), stepsOf(m, g), outputOf(m, g), resultOf(m, g, query),
     g.traceback ? [el("h3", {}, "Traceback of the last failure"), textOf(g.traceback, `${m.id} ${g.group} traceback`)] : "",
     g.attempts.length ? [el("h3", {}, "Attempts that did not succeed"), table([
       { title: "attempt", class: "number", cell: (a) => number(a.number) }, { title: "ended", cell: (a) => ago(a.ended) },
@@ -68,6 +68,15 @@ function countsOf(g) {
   const counts = `${plural(g.attempt, "attempt")}, ${plural(g.failures, "failure")}`;
   if (g.failures_before_retry) return el("p", {}, `${plural(g.failures_before_retry, "failure")} before the job was retried; since then ${counts}`);
   return g.attempt ? el("p", {}, counts) : "";
+}
+
+const noLimit = 255;
+
+function nextAttemptOf(g) {
+  if (g.state_name !== "retrying") return "";
+  const at = new Date(Date.now() + g.left_s * 1000).toISOString();
+  const limit = g.max_failures === noLimit ? "The group has no limit on failures" : `The group gives up after ${plural(g.max_failures ?? 0, "failure")}`;
+  return el("p", {}, "The next attempt is due ", due(at), ". ", g.max_failures ? `${limit}; a task's own retries can end the job sooner.` : "");
 }
 
 function outputOf(m, g) {

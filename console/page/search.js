@@ -72,9 +72,16 @@ export async function search(query) {
     : gapsOf({ gaps, expired: found.expired }, { long: true });
   return {
     title: ["Search for ", el("code", {}, query.text)], top, choice: topicChooser(found, query), once: true,
-    content: [table(columns, rows, none), note("A message must match all terms: ", el("code", {}, "task:charge"), ", an argument such as ",
+    content: [table(columns, rows, none), found.running || rows.length ? "" : hintOnQuotes(query.text),
+      note("A message must match all terms: ", el("code", {}, "task:charge"), ", an argument such as ",
       el("code", {}, "order_id:17"), ", a key, or a whole word of the payload.")],
   };
+}
+
+function hintOnQuotes(text) {
+  if (!/["'“‘]/.test(text)) return "";
+  return note("A text in quotes must occur in the payload with the same spaces and as whole words, so try its words without the quotes. ",
+    "Errors are not searched here: filter the group's retrying or dead jobs for those.");
 }
 
 function stateOf(x) {
