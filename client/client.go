@@ -86,6 +86,12 @@ type Options struct {
 	// ends Dial at once.
 	DialFor time.Duration
 
+	// ConnectInBackground makes Dial return at once, so that a service can start before its broker. Dial then fails only
+	// for a malformed address, and DialFor is ignored. Until the client has connected, calls wait as during an outage, and
+	// assume a broker of the client's version. A wrong password or certificate is logged as an error, and is part of the
+	// error of Ping and of every call that gives up.
+	ConnectInBackground bool
+
 	// StallTimeout is how long a request other than a pop may stay unanswered on a connection without any traffic,
 	// before the client reconnects. A wait for a job gets 20 s more. A live session shortens the timeout to 4/3 of its
 	// heartbeat interval. Default: 30 s.
@@ -116,7 +122,8 @@ func (o Options) withDefaults() Options {
 }
 
 // Dial connects to the broker at addr, which is "host:port" or "leasemq://user:password@host:port". It tries once
-// within ctx, unless Options.DialFor is set. After Dial has succeeded, the client reconnects automatically until Close.
+// within ctx, unless Options.DialFor or Options.ConnectInBackground is set. After Dial has succeeded, the client
+// reconnects automatically until Close.
 //
 // For a cluster, list the addresses of its nodes: "a:7650,b:7650,c:7650", or "leasemq://user:password@a,b,c". The
 // client connects to the leader if it can reach it at one of these addresses, and otherwise to the first node that
@@ -155,13 +162,15 @@ func newClient(ctx context.Context, addr string, lookupHost lookupFunc, o Option
 // Logger returns Options.Logger, or its default.
 func (c *Client) Logger() *slog.Logger { return c.link.opts.Logger }
 
-// Close shuts the client down, and returns when its goroutines have ended, except for SendAsync callbacks. It does not
-// wait for pending sends, so call Producer.Flush first. Waiting calls fail with ErrClosed. Sends and changes to topics
-// or groups that were already transmitted fail with ErrOutcomeUnknown.
+// Close shuts the client down, and returns when its goroutines have ended, except for SendAsync callbacks.
 //
-// Close unregisters open sessions, which releases their leases, and waits up to a second for the broker to confirm
-// that. It leaves the session of a running Consumer alone, because handlers may still be working. That session ends by
-// its timeout or its CloseGrace, and its will is discarded. Shared sessions stay registered too.
+// Close sends the messages that SendAsync has queued, and unregisters open sessions, which releases their leases. It waits
+// up to a second for both, and logs how many messages it has dropped. To wait longer, call Producer.FlushAndCheck first.
+// Waiting calls then fail with ErrClosed. Sends and changes to topics or groups that were already transmitted fail with
+// ErrOutcomeUnknown.
+//
+// Close leaves the session of a running Consumer alone, because handlers may still be working. That session ends by its
+// timeout or its CloseGrace, and its will is discarded. Shared sessions stay registered too.
 func (c *Client) Close() error {
 	c.mu.Lock()
 	c.closed = true
@@ -173,17 +182,26 @@ func (c *Client) Close() error {
 			left = append(left, s.id)
 		}
 	}
-	c.leave(left)
+	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+	defer cancel()
+	answered := c.link.asyncSends.finish()
+	c.leave(ctx, left)
+	if answered != nil {
+		select {
+		case <-answered:
+		case <-ctx.Done():
+		}
+	}
 	c.link.close()
 	c.heart.stop()
 	return nil
 }
 
-// leaveTimeout is how long Client.Close waits for the broker to confirm the end of its sessions.
+// leaveTimeout is how long Client.Close waits for the broker to confirm its messages and the end of its sessions.
 const leaveTimeout = time.Second
 
 // leave unregisters sessions, if there is a connection.
-func (c *Client) leave(sessions []uint64) {
+func (c *Client) leave(ctx context.Context, sessions []uint64) {
 	if len(sessions) == 0 || !c.link.connected() {
 		return
 	}
@@ -197,11 +215,9 @@ func (c *Client) leave(sessions []uint64) {
 			}
 		})
 	}
-	timer := time.NewTimer(leaveTimeout)
-	defer timer.Stop()
 	select {
 	case <-left:
-	case <-timer.C:
+	case <-ctx.Done():
 	}
 }
 

@@ -23,7 +23,7 @@ const (
 	maxJobs = protocol.MaxReclaimReceipts
 )
 
-// ConsumerOptions configure a Consumer. The zero value suits most programs.
+// ConsumerOptions configure a Consumer. Most programs set only Create, or call Client.Work.
 type ConsumerOptions struct {
 	// ConsumerID identifies the consumer in its group. If another process registers the same id, this consumer is
 	// fenced and Run returns ErrSessionFenced. Default: the host, the process id and a random part. ClientInfo

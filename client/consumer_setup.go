@@ -154,11 +154,13 @@ func (k *Consumer) withHint(ctx context.Context, err error) error {
 	} else {
 		hint = k.groupHint(ctx)
 	}
-	if hint == "" {
-		return err
-	}
 	hinted := *e
-	hinted.Message += "; " + hint
+	if hint != "" {
+		hinted.Message += "; " + hint
+	}
+	if hint != "" || k.opts.Create {
+		hinted.remedy = ""
+	}
 	return &hinted
 }
 

@@ -22,7 +22,8 @@
 //	defer c.Close()
 //
 // [Options] configures TLS and the login. By default, the client logs in with the environment variables LEASEMQ_USER
-// and LEASEMQ_PASSWORD_FILE, if they are set.
+// and LEASEMQ_PASSWORD_FILE, if they are set. A service that must start while the broker is down sets
+// Options.ConnectInBackground, and calls [Client.Ping] in its readiness probe.
 //
 // # Send
 //
@@ -85,7 +86,7 @@
 // a database refuse the writes of a worker that has lost its lease.
 //
 // The package task builds on handlers, and runs typed functions as jobs. The package clienttest tests a handler without a
-// broker.
+// broker, and broker/brokertest with one.
 //
 // # Results
 //

@@ -108,7 +108,8 @@ type StatusError struct {
 	Token uint64
 	Ago   time.Duration
 
-	cause error
+	cause  error
+	remedy string // for Go programs; it is not part of Message, which other entrances show too
 }
 
 func (e *StatusError) Error() string {
@@ -119,7 +120,23 @@ func (e *StatusError) Error() string {
 	if e.Message != "" {
 		text += ": " + e.Message
 	}
-	return text + e.limit() + e.facts()
+	return text + e.limit() + e.facts() + e.remedy
+}
+
+// suggestCreate adds the remedy for a missing topic or group, if the request could have created it.
+func (e *StatusError) suggestCreate(request protocol.Header) {
+	kind := "topic"
+	switch op := request.Opcode; {
+	case request.Flags&protocol.FlagCreate != 0:
+		return
+	case e.Status == protocol.GroupNotFound && op == protocol.OpRegister:
+		kind = "group"
+	case e.Status != protocol.TopicNotFound, op != protocol.OpSend && op != protocol.OpPop && op != protocol.OpJoinTopic:
+		return
+	}
+	if name, ok := strings.CutPrefix(e.Message, "no "+kind+" "); ok {
+		e.remedy = fmt.Sprintf(`; set the option Create, or run "leasemq %s create %s"`, kind, name)
+	}
 }
 
 // limit formats Detail for the error text, unless Message already contains it.

@@ -64,6 +64,8 @@ type link struct {
 
 	lookups chan struct{} // a semaphore for the lookups in flight; see doInTurn
 
+	asyncSends asyncSends
+
 	login  authenticator
 	logins sync.WaitGroup // logins on established connections; see link_login.go
 
@@ -143,6 +145,10 @@ func newLink(ctx context.Context, addrs []string, lookupHost lookupFunc, opts Op
 	l.stallTimeout.Store(int64(opts.StallTimeout))
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	l.resolver = resolver{addrs: addrs, lookup: lookupHost, ctx: l.ctx}
+	if opts.ConnectInBackground {
+		owner.link = l
+		return l, l.startOffline(ctx)
+	}
 	c, err := l.firstConn(ctx)
 	if err != nil {
 		l.cancel()
@@ -492,6 +498,10 @@ func (l *link) close() {
 	<-l.stopped
 	l.logins.Wait()
 	l.resolver.running.Wait()
+	if dropped := l.asyncSends.takeDropped(); dropped.count > 0 {
+		l.log.Error("Close has dropped messages of SendAsync that the broker has not confirmed",
+			"messages", dropped.count, "error", dropped.first)
+	}
 	l.lines.Rest(logFlushTimeout)
 }
 

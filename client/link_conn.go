@@ -266,7 +266,9 @@ func (c *conn) storeAnswer(x *call, h protocol.Header, body []byte) {
 	x.status = h.Status
 	switch {
 	case !carriesAnswer(h.Status):
-		x.err = statusError(h, body)
+		refusal := statusError(h, body)
+		refusal.suggestCreate(x.header)
+		x.err = refusal
 	case h.Opcode.AnswerAliasesFrame() && x.answer == nil: // the caller decodes it
 		x.body, x.proof, x.awakeSince, x.arrivedAt = body, c.proof, c.link.awake.since(), time.Now()
 	case x.answer != nil && (!x.abandoned || x.orphan != nil):

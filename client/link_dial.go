@@ -59,6 +59,23 @@ func (l *link) firstConn(ctx context.Context) (*conn, error) {
 	}
 }
 
+// assumedCreditBytes is the default credit of a broker.
+const assumedCreditBytes = 4 << 20
+
+// startOffline starts the supervisor without a connection. It returns an error only for a malformed address.
+func (l *link) startOffline(ctx context.Context) error {
+	if l.resolver.lookup != nil { // a user's Dialer may take any address; splitAddress has checked a list
+		if err := checkAddr(ctx, l.addrs[0]); err != nil {
+			l.cancel()
+			return fmt.Errorf("leasemq: %w", err)
+		}
+	}
+	l.limits.Store(new(limitsOf(&protocol.HelloAnswer{Features: protocol.Features, CreditBytes: assumedCreditBytes}, "")))
+	l.down, l.offlineSince = errors.New("the first attempt to connect has not ended"), time.Now()
+	go func() { l.supervise(l.reconnect(new(backOff))) }()
+	return nil
+}
+
 // shouldRetryDial reports whether an attempt to connect that failed with err may succeed later.
 func shouldRetryDial(err error) bool {
 	var address *net.AddrError
@@ -119,13 +136,6 @@ func (l *link) helloRequest() *protocol.HelloRequest {
 	}
 }
 
-// newProbe returns a HELLO that is sent ahead of all other calls.
-func (l *link) newProbe() *call {
-	x := l.newCall(protocol.OpHello, 0, 1<<minFrameClass)
-	x.frame.b, x.first = l.helloRequest().Append(x.frame.b), true
-	return x
-}
-
 // directRequestID is an id that no call uses.
 const directRequestID = 1<<64 - 1
 
@@ -179,12 +189,17 @@ func (c *conn) greet(request *protocol.HelloRequest) error {
 		c.relayed = answer.Features&protocol.FeatureRelayed != 0
 		c.direct = !c.relayed
 	}
-	c.limits = limits{
+	c.limits = limitsOf(&answer, c.identity)
+	return nil
+}
+
+func limitsOf(answer *protocol.HelloAnswer, identity string) limits {
+	return limits{
 		credit: int(answer.CreditBytes),
 		frame:  lowered(answer.MaxFrameBytes, protocol.MaxFrameBytes),
 		body:   lowered(answer.MaxBodyBytes, protocol.MaxBodyBytes),
 
-		identity:      c.identity,
+		identity:      identity,
 		sessionCredit: answer.Features&protocol.FeatureSessionCredit != 0,
 		closeGrace:    answer.Features&protocol.FeatureCloseGrace != 0,
 		wills:         answer.Features&protocol.FeatureWills != 0,
@@ -203,7 +218,6 @@ func (c *conn) greet(request *protocol.HelloRequest) error {
 		waitDetails:   answer.Features&protocol.FeatureWaitDetails != 0,
 		storesResults: answer.Features&protocol.FeatureStoresResults != 0,
 	}
-	return nil
 }
 
 // lowered returns the limit that the broker announced, or the protocol's limit if that is lower or none was announced.

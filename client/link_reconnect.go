@@ -2,6 +2,7 @@ package client
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -42,6 +43,10 @@ func (l *link) supervise(c *conn) {
 func (l *link) reconnect(wait *backOff) *conn {
 	timer := time.NewTimer(wait.within(l.maxReconnectWait()))
 	defer timer.Stop()
+	isFirst := l.lostAt.IsZero() // see Options.ConnectInBackground
+	if isFirst {
+		timer.Reset(0)
+	}
 	refused, warned := minLoginRetry, false
 	for {
 		select {
@@ -61,7 +66,11 @@ func (l *link) reconnect(wait *backOff) *conn {
 				l.epoch = c.epoch
 				l.onRestart(c.epoch)
 			}
-			l.log.Info("connected again", "broker", c.addr)
+			if isFirst {
+				l.log.Info("connected", "broker", c.addr)
+			} else {
+				l.log.Info("connected again", "broker", c.addr)
+			}
 			return c
 		}
 		l.noteFailedAttempt(began, err)
@@ -75,6 +84,10 @@ func (l *link) reconnect(wait *backOff) *conn {
 		} else if loginLimited(err) && !warned {
 			warned = true
 			l.log.Warn("cannot log in yet; trying again", "broker", l.addr, "error", err)
+		} else if _, insecure := errors.AsType[*TLSError](err); insecure {
+			l.log.Error("cannot connect with TLS; trying again", "broker", l.addr, "error", err)
+		} else if isFirst && l.ctx.Err() == nil {
+			l.log.Warn("waiting for the broker", "broker", l.addr, "error", err)
 		}
 		timer.Reset(again)
 	}

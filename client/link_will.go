@@ -144,12 +144,7 @@ func (w *will) isRefusal(ctx context.Context, failure error, wasAccepted bool) b
 	if goingDown(failure) || wasAccepted && !saidGoodbye(failure) {
 		return false
 	}
-	x := w.link.newProbe()
-	owned, err := w.link.do(ctx, x)
-	if owned {
-		w.link.free(x)
-	}
-	return err == nil
+	return w.link.ping(ctx) == nil
 }
 
 // rest lets calls of await return until the timer fires. It returns false if ctx ends first.

@@ -18,6 +18,8 @@ type Property = codec.Property
 //
 // Its text form looks like 6553f100-0000000000000f80. String, fmt, log/slog and encoding/json write that form, and
 // ParseMessageID, encoding/json and flag.TextVar parse it. JSON input may also be an array of 16 numbers.
+//
+// To store an id with database/sql, pass id.String(), and read it back with ParseMessageID.
 type MessageID = codec.MessageID
 
 // ParseMessageID parses the result of MessageID.String. Its error matches ErrInvalid.

@@ -29,7 +29,7 @@ const (
 	maxRetryFor          = 10 * time.Minute
 )
 
-// ProducerOptions configure a Producer. The zero value suits most programs.
+// ProducerOptions configure a Producer. Most programs set only Create.
 type ProducerOptions struct {
 	// Create creates a missing topic at the first send, with the default number of queues. The topic gets priorities if
 	// a message of that send has a Message.Priority.

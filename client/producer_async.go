@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -38,6 +39,8 @@ type async struct {
 	finished   []*asyncBatch // answered, callbacks not yet called
 	delivering bool          // a goroutine is calling callbacks
 	spare      []callbacks   // empty slices for reuse
+	unanswered int           // batches that are gathering or in flight
+	unchecked  sendFailures  // see FlushAndCheck
 }
 
 type callbacks []func(SendResult, error)
@@ -109,7 +112,7 @@ func (p *Producer) SendAsync(ctx context.Context, m *Message, done func(SendResu
 	if err := p.reserve(ctx, size); err != nil {
 		return err
 	}
-	if p.link.ctx.Err() != nil {
+	if p.link.asyncSends.closing.Load() {
 		p.unreserve(size)
 		return ErrClosed
 	}
@@ -177,6 +180,10 @@ func (p *Producer) newAsyncBatch(l *lane, size int) *asyncBatch {
 	c.notify = func(*call) { p.answered(b) }
 	c.frame.b, b.countAt = appendSendHead(c.frame.b, l.key.topic, l.key.queue)
 	a.live.pushBack(b)
+	a.unanswered++
+	if a.unanswered == 1 {
+		p.link.asyncSends.addBusy(p)
+	}
 	return b
 }
 
@@ -185,6 +192,24 @@ func (p *Producer) drop(l *lane) {
 	p.async.live.remove(l.gathering)
 	p.link.free(l.gathering.call)
 	l.gathering = nil
+	p.countAnswered()
+}
+
+// countAnswered notes that a batch needs no answer any more.
+func (p *Producer) countAnswered() {
+	p.async.unanswered--
+	if p.async.unanswered == 0 {
+		p.link.asyncSends.removeBusy(p)
+	}
+}
+
+// launchAll submits all gathering batches.
+func (p *Producer) launchAll() {
+	for _, l := range p.async.lanes {
+		if l.gathering != nil {
+			p.launch(l)
+		}
+	}
 }
 
 // launch numbers and submits the gathering batch of l.
@@ -219,6 +244,11 @@ func (p *Producer) retire(b *asyncBatch) {
 	b.lane.inFlight--
 	p.window.leave(b.call)
 	a.unreserve(b.size)
+	if failed := b.failures(); failed.count > 0 {
+		a.unchecked.add(failed)
+		p.link.asyncSends.noteFailures(failed)
+	}
+	p.countAnswered()
 	a.finished = append(a.finished, b)
 	if !a.delivering {
 		a.delivering = true
@@ -252,16 +282,18 @@ func (p *Producer) deliver() {
 	}
 }
 
-// callBack calls the callback of each message in b with its result.
-func (p *Producer) callBack(b *asyncBatch) {
-	c := b.call
-	err := b.err
-	if err == nil {
-		err = c.err
-	}
-	if err == nil && len(c.send.Results) != len(b.callbacks) {
+// requestErr returns the error that all messages of a finished batch share, or nil.
+func (b *asyncBatch) requestErr() error {
+	err := cmp.Or(b.err, b.call.err)
+	if err == nil && len(b.call.send.Results) != len(b.callbacks) {
 		err = fmt.Errorf("%w: %w", ErrOutcomeUnknown, errResults)
 	}
+	return err
+}
+
+// callBack calls the callback of each message in b with its result.
+func (p *Producer) callBack(b *asyncBatch) {
+	c, err := b.call, b.requestErr()
 	for i, done := range b.callbacks {
 		var r SendResult
 		if r.Err = err; err == nil {
@@ -287,15 +319,11 @@ func (p *Producer) ReportUnsent(topic string, err error) {
 }
 
 // Flush sends the queued messages, and waits until all earlier calls of SendAsync have their results and their
-// callbacks have returned. Do not call it from a callback.
+// callbacks have returned. Do not call it from a callback. It returns nil even if messages have failed; see FlushAndCheck.
 func (p *Producer) Flush(ctx context.Context) error {
 	a := &p.async
 	a.mu.Lock()
-	for _, l := range a.lanes {
-		if l.gathering != nil {
-			p.launch(l)
-		}
-	}
+	p.launchAll()
 	f := &asyncFlush{upTo: a.lastID, done: make(chan struct{})}
 	a.flushes = append(a.flushes, f)
 	a.endFlushes()

@@ -15,7 +15,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// RegisterOptions configure Client.Register. The zero value suits most programs.
+// RegisterOptions configure Client.Register. Most programs set only Create.
 type RegisterOptions struct {
 	// ConsumerID identifies the consumer in its group, with at most 255 bytes. A later registration of the same id
 	// fences the earlier one. Default: random.

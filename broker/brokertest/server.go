@@ -1,5 +1,9 @@
-// Package brokertest serves a broker.Engine to clients without a network, so that a whole broker and real clients
-// run inside one testing/synctest bubble, where time is fake:
+// Package brokertest runs a real broker inside a test, without a network. Most tests need one call:
+//
+//	c := brokertest.Start(t)
+//
+// A test that needs several clients or its own options serves a broker.Engine with [New]. Both forms also work inside a
+// testing/synctest bubble, where time is fake:
 //
 //	synctest.Test(t, func(t *testing.T) {
 //		e, err := broker.Open(broker.Options{

@@ -96,6 +96,9 @@ func isUsage(command *cobra.Command, err error) bool {
 	return errors.As(err, &usage) || errors.Is(err, client.ErrInvalid) && (command.Name() != "send" || command.Flags().Changed("queue"))
 }
 
+// goRemedy begins the advice for Go programs in the client's errors about a missing topic or group.
+const goRemedy = "; set the option Create"
+
 // inWords formats err for the user, without the prefix "leasemq: ". It adds the protocol's advice if the broker sent a
 // status without an explanation.
 func inWords(err error) string {
@@ -106,6 +109,9 @@ func inWords(err error) string {
 	}
 	switch refused.Status {
 	case protocol.TopicNotFound, protocol.GroupNotFound, protocol.NotAllowed:
+		if _, remedy, ok := strings.Cut(refused.Error(), goRemedy); ok {
+			text = strings.Replace(text, goRemedy+remedy, "", 1)
+		}
 		// Many commands look something up first. The name of that request means nothing to the user.
 		status := refused.Status.String()
 		op := refused.Op.String() + ": "

@@ -1,0 +1,79 @@
+package client_test
+
+import (
+	"errors"
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/leasemq/leasemq/broker/brokertest"
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+func queueTen(t *testing.T, p *client.Producer, m client.Message, done func(client.SendResult, error)) {
+	t.Helper()
+	for range 10 {
+		if err := p.SendAsync(t.Context(), &m, done); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestCloseSendsWhatIsQueuedOrLogsIt(t *testing.T) {
+	for name, x := range map[string]struct {
+		create, down, wantStored bool
+		wantTime                 time.Duration
+	}{
+		"stored":  {create: true, wantStored: true},
+		"refused": {},
+		"offline": {create: true, down: true, wantTime: time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inHouse(t, func(t *testing.T, h *house) {
+				l := &line{server: h.server}
+				c, err := client.Dial(t.Context(), "broker", client.Options{Dialer: l.dial, Logger: slog.New(slog.NewTextHandler(&h.lines, nil))})
+				if err != nil {
+					t.Fatal(err)
+				}
+				l.set(x.down)
+				synctest.Wait()
+				h.server.Hold(brokertest.ToBroker, protocol.OpSend)
+				stored := 0
+				queueTen(t, c.Producer(client.ProducerOptions{Create: x.create}), client.Message{Topic: "t"}, func(_ client.SendResult, err error) {
+					if err == nil {
+						stored++
+					}
+				})
+				began := time.Now()
+				time.AfterFunc(time.Millisecond, func() { h.server.Pass(brokertest.ToBroker, protocol.OpSend) })
+				c.Close()
+				took, log := time.Since(began).Truncate(time.Second), h.lines.String()
+				synctest.Wait()
+				if (stored == 10) != x.wantStored || strings.Contains(log, "messages=10") == x.wantStored || took != x.wantTime {
+					t.Errorf("%d were stored in %v; the log has:\n%s", stored, took, log)
+				}
+			})
+		})
+	}
+}
+
+func TestFlushAndCheckReportsEachFailureOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := brokertest.Start(t).Producer(client.ProducerOptions{})
+		queueTen(t, p, client.Message{Topic: "missing"}, nil)
+		if err := p.Flush(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		err := p.FlushAndCheck(t.Context())
+		if !errors.Is(err, client.ErrTopicNotFound) || !strings.Contains(err.Error(), "10 of") ||
+			!strings.Contains(err.Error(), `Create, or run "leasemq topic create missing"`) {
+			t.Errorf("the first check: %v", err)
+		}
+		if err := p.FlushAndCheck(t.Context()); err != nil {
+			t.Errorf("the second check: %v", err)
+		}
+	})
+}
