@@ -138,7 +138,9 @@ func TestUserGuideGoExamplesAreTested(t *testing.T) {
 	t.Parallel()
 	unindent := func(code string) string { return "\n" + strings.ReplaceAll(code, "\t", "") }
 	var tested string
-	for _, file := range []string{"manual/manual_test.go", "hello/main.go", "worker/main.go", "producer/main.go"} {
+	for _, file := range []string{
+		"manual/manual_test.go", "manual/idempotent_linux_test.go", "hello/main.go", "worker/main.go", "producer/main.go",
+	} {
 		tested += unindent(read(t, "../../examples/"+file))
 	}
 	examples := 0

@@ -6,37 +6,20 @@ import (
 	"context"
 	"errors"
 	"log"
-	"log/slog"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/netserver"
 )
 
 // connect starts a broker and returns a client for it. Calling stop ends ctx, and so ends a consumer's Run.
 func connect(t *testing.T) (ctx context.Context, stop func(), c *client.Client) {
-	quiet := slog.New(slog.DiscardHandler)
-	engine, err := broker.Open(broker.Options{
-		Dir: t.TempDir(), SegmentBytes: 4 << 20, Logger: quiet,
-	})
-	must(t, err)
-	server, err := netserver.Listen(netserver.Options{
-		Listen: "127.0.0.1:0", Logger: quiet,
-		NewHandler: func(wake func()) netserver.Handler { return engine.NewLoop(wake) },
-	})
-	must(t, err)
-	t.Cleanup(func() { must(t, errors.Join(server.Shutdown(context.Background()), engine.Close())) })
-
 	ctx, stop = context.WithTimeout(t.Context(), 2*time.Minute)
 	t.Cleanup(stop)
-	c, err = client.Dial(ctx, server.Addr().String(), client.Options{Logger: quiet})
-	must(t, err)
-	t.Cleanup(func() { c.Close() })
-	return ctx, stop, c
+	return ctx, stop, brokertest.Start(t)
 }
 
 func must(t *testing.T, err error) {
@@ -202,7 +185,7 @@ func TestSendAsync(t *testing.T) {
 				return err
 			}
 		}
-		return p.Flush(ctx) // wait for all results
+		return p.FlushAndCheck(ctx) // waits for all results, and fails if a send has failed
 	}
 	must(t, example())
 	wantBacklog(ctx, t, c, "clicks", 100, 0)
@@ -302,5 +285,19 @@ func TestSchedule(t *testing.T) {
 	must(t, err)
 	if len(list) != 1 || list[0].Next.Minute() != 30 {
 		t.Errorf("the broker has the schedules %+v", list)
+	}
+}
+
+func TestWorkerRunsOnATestBroker(t *testing.T) {
+	handle := func(_ context.Context, d *client.Delivery) error { return d.SetResult([]byte("paid")) }
+	c := brokertest.Start(t)
+	go c.Work(t.Context(), "billing", "orders", handle)
+	sent, err := c.Producer(client.ProducerOptions{Create: true}).Send(t.Context(), &client.Message{Topic: "orders"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	end, err := c.Wait(t.Context(), client.JobRef{ID: sent.ID})
+	if err != nil || string(end.Result) != "paid" {
+		t.Errorf("%+v, %v", end, err)
 	}
 }
