@@ -52,7 +52,8 @@ func TestOnlyAKilledLeasemqWorkerLosesItsJobEarly(t *testing.T) {
 	}
 	row := func(id string, f fault) leaseRow {
 		return leaseRow{
-			id: id, fault: f, runTime: 5 * time.Second, faultAfter: []time.Duration{0}, outage: time.Second, watchFor: 8 * time.Second,
+			id: id, fault: f, runTime: 5 * time.Second, outage: time.Second, watchFor: 8 * time.Second,
+			faultAfter: []time.Duration{2 * time.Second}, // NATS can forget a delivery if it is killed at once
 		}
 	}
 	s := leaseScenario{phases: []leasePhase{
