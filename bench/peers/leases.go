@@ -66,6 +66,7 @@ const (
 func publishedScenario() leaseScenario {
 	const s, endless = time.Second, time.Hour
 	spread := []time.Duration{1 * s, 3 * s, 5 * s, 7 * s, 9 * s} // evenly over the time between two renewals
+	afterRenewal := []time.Duration{11 * s, 13 * s, 15 * s, 17 * s, 19 * s}
 	thrice := func(d time.Duration) []time.Duration { return []time.Duration{d, d, d} }
 	return leaseScenario{joinTime: 12 * s, phases: []leasePhase{
 		{rows: []leaseRow{{
@@ -74,7 +75,7 @@ func publishedScenario() leaseScenario {
 		}, {
 			id: "long", title: "The job takes 45 s", runTime: 45 * s, faultAfter: thrice(0), watchFor: 90 * s,
 		}, {
-			id: "freeze", title: "The worker freezes", fault: freezeWorker, runTime: endless, faultAfter: spread, watchFor: 90 * s,
+			id: "freeze", title: "The worker freezes", fault: freezeWorker, runTime: endless, faultAfter: afterRenewal, watchFor: 90 * s,
 		}, {
 			id: "hang", title: "The handler hangs", fault: hangHandler, runTime: endless, faultAfter: thrice(0), watchFor: 90 * s,
 		}}},
@@ -110,7 +111,7 @@ type leaseVariant string
 const (
 	usualWorker     leaseVariant = ""
 	withRenewals    leaseVariant = "with renewals"
-	releasesStalled leaseVariant = "with --on-stalled release"
+	releasesStalled leaseVariant = "released when stalled for 30 s"
 )
 
 // variantsOf returns the kinds of worker with which a system runs a row.
