@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/internal/config/certificate"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/system/logline"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -88,8 +89,8 @@ type Options struct {
 
 	// ConnectInBackground makes Dial return at once, so that a service can start before its broker. Dial then fails only
 	// for a malformed address, and DialFor is ignored. Until the client has connected, calls wait as during an outage, and
-	// assume a broker of the client's version. A wrong password or certificate is logged as an error, and is part of the
-	// error of Ping and of every call that gives up.
+	// are not checked against the broker's version. A wrong password or certificate is logged as an error, and is part of
+	// the error of Ping and of every call that gives up.
 	ConnectInBackground bool
 
 	// StallTimeout is how long a request other than a pop may stay unanswered on a connection without any traffic,
@@ -165,9 +166,9 @@ func (c *Client) Logger() *slog.Logger { return c.link.opts.Logger }
 // Close shuts the client down, and returns when its goroutines have ended, except for SendAsync callbacks.
 //
 // Close sends the messages that SendAsync has queued, and unregisters open sessions, which releases their leases. It waits
-// up to a second for both, and logs how many messages it has dropped. To wait longer, call Producer.FlushAndCheck first.
-// Waiting calls then fail with ErrClosed. Sends and changes to topics or groups that were already transmitted fail with
-// ErrOutcomeUnknown.
+// up to a second for both; to wait longer, call Producer.FlushAndCheck first. After that, waiting calls fail with
+// ErrClosed, and sends and changes to topics or groups that were already transmitted fail with ErrOutcomeUnknown. Close
+// logs how many messages of SendAsync were not confirmed, including those that have failed earlier without a callback.
 //
 // Close leaves the session of a running Consumer alone, because handlers may still be working. That session ends by its
 // timeout or its CloseGrace, and its will is discarded. Shared sessions stay registered too.
@@ -195,6 +196,13 @@ func (c *Client) Close() error {
 	c.link.close()
 	c.heart.stop()
 	return nil
+}
+
+func init() {
+	clienthook.Abort = func(c any) {
+		c.(*Client).link.close()
+		c.(*Client).Close()
+	}
 }
 
 // leaveTimeout is how long Client.Close waits for the broker to confirm its messages and the end of its sessions.

@@ -68,8 +68,8 @@ func TestConsumerOfAMissingTopic(t *testing.T) {
 			{"billing", "ordres", client.ErrTopicNotFound, "; did you mean orders?"},
 			{"biling", "orders", client.ErrGroupNotFound, "; did you mean billing?"},
 			{"orders", "billing", client.ErrGroupNotFound, "; billing is a group: are group and topic swapped?"},
-			{"billing", "invoices", client.ErrTopicNotFound, `no topic invoices; set the option Create, or run "leasemq topic create invoices"`},
-			{"shipping", "orders", client.ErrGroupNotFound, `set the option Create, or run "leasemq group create shipping"`},
+			{"billing", "invoices", client.ErrTopicNotFound, `no topic invoices; to create it, run "leasemq topic create invoices", or set Create in leasemq's Go client`},
+			{"shipping", "orders", client.ErrGroupNotFound, `to create it, run "leasemq group create shipping", or set Create in leasemq's Go client`},
 		} {
 			err := c.Consumer(x.group, x.topic, client.ConsumerOptions{}).Run(t.Context(), func(context.Context, *client.Delivery) error { return nil })
 			if !errors.Is(err, x.is) || !strings.HasSuffix(err.Error(), x.hint) {

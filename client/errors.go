@@ -135,7 +135,7 @@ func (e *StatusError) suggestCreate(request protocol.Header) {
 		return
 	}
 	if name, ok := strings.CutPrefix(e.Message, "no "+kind+" "); ok {
-		e.remedy = fmt.Sprintf(`; set the option Create, or run "leasemq %s create %s"`, kind, name)
+		e.remedy = fmt.Sprintf(`; to create it, run "leasemq %s create %s", or set Create in leasemq's Go client`, kind, name)
 	}
 }
 

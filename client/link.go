@@ -499,7 +499,7 @@ func (l *link) close() {
 	l.logins.Wait()
 	l.resolver.running.Wait()
 	if dropped := l.asyncSends.takeDropped(); dropped.count > 0 {
-		l.log.Error("Close has dropped messages of SendAsync that the broker has not confirmed",
+		l.log.Error("the client is closed, and has dropped messages of SendAsync without a confirmation",
 			"messages", dropped.count, "error", dropped.first)
 	}
 	l.lines.Rest(logFlushTimeout)

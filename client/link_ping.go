@@ -12,9 +12,9 @@ import (
 // pingOfflineWait is how long Ping waits for a connection. It is below the second that Kubernetes allows a probe.
 const pingOfflineWait = 500 * time.Millisecond
 
-// Ping checks that the broker, or the leader of the cluster, answers. It suits a readiness probe: it needs no rights, does
-// not wait for the broker's disk, and works with brokers of any version. A leader that has lost its majority still answers
-// until it steps down, within a few seconds. Give ctx a deadline, because a frozen broker leaves its connection open.
+// Ping checks that the broker, or the leader of the cluster, answers. It suits a readiness probe: it needs no rights, and
+// works with brokers of any version. A leader that has lost its majority still answers until it steps down, within a few
+// seconds. Give ctx a deadline, because a frozen or overloaded broker leaves its connection open.
 //
 // Errors: ErrNotConnected after half a second without a connection, together with the cause, such as ErrLoginFailed or a
 // *TLSError; ErrConnectionLost; ErrDraining while the broker shuts down; ErrClosed; the error of ctx.

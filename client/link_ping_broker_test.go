@@ -33,10 +33,20 @@ func TestPingFollowsAClientThatStartsBeforeItsBroker(t *testing.T) {
 			}
 		}
 		wantPing(client.ErrNotConnected)
+		ctx, stop := context.WithTimeout(t.Context(), time.Hour)
+		defer stop()
+		worked := make(chan error)
+		go func() {
+			worked <- c.Work(ctx, "g", "t", func(context.Context, *client.Delivery) error { stop(); return nil },
+				func(o *client.ConsumerOptions) { o.Priorities = true })
+		}()
 		time.AfterFunc(time.Minute, func() { l.set(false) })
 		m := &client.Message{Topic: "t", Body: []byte("early"), Priority: client.PriorityHigh}
 		if _, err := c.Producer(client.ProducerOptions{Create: true}).Send(t.Context(), m); err != nil {
 			t.Fatal(err)
+		}
+		if err := <-worked; err != nil || ctx.Err() != context.Canceled {
+			t.Errorf("the worker has not got the job: %v", err)
 		}
 		wantPing(nil)
 		h.server.Drop(brokertest.ToClients, protocol.OpHello, 1)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"time"
 )
 
@@ -48,6 +49,7 @@ func (l *link) reconnect(wait *backOff) *conn {
 		timer.Reset(0)
 	}
 	refused, warned := minLoginRetry, false
+	var tlsLogged, waitLogged sync.Once
 	for {
 		select {
 		case <-timer.C:
@@ -85,9 +87,9 @@ func (l *link) reconnect(wait *backOff) *conn {
 			warned = true
 			l.log.Warn("cannot log in yet; trying again", "broker", l.addr, "error", err)
 		} else if _, insecure := errors.AsType[*TLSError](err); insecure {
-			l.log.Error("cannot connect with TLS; trying again", "broker", l.addr, "error", err)
+			tlsLogged.Do(func() { l.log.Error("cannot connect with TLS; trying again", "broker", l.addr, "error", err) })
 		} else if isFirst && l.ctx.Err() == nil {
-			l.log.Warn("waiting for the broker", "broker", l.addr, "error", err)
+			waitLogged.Do(func() { l.log.Warn("waiting for the broker", "broker", l.addr, "error", err) })
 		}
 		timer.Reset(again)
 	}

@@ -112,7 +112,7 @@ func (p *Producer) SendAsync(ctx context.Context, m *Message, done func(SendResu
 	if err := p.reserve(ctx, size); err != nil {
 		return err
 	}
-	if p.link.asyncSends.closing.Load() {
+	if p.link.asyncSends.closing.Load() || p.link.ctx.Err() != nil {
 		p.unreserve(size)
 		return ErrClosed
 	}
@@ -244,10 +244,7 @@ func (p *Producer) retire(b *asyncBatch) {
 	b.lane.inFlight--
 	p.window.leave(b.call)
 	a.unreserve(b.size)
-	if failed := b.failures(); failed.count > 0 {
-		a.unchecked.add(failed)
-		p.link.asyncSends.noteFailures(failed)
-	}
+	p.noteFailures(b)
 	p.countAnswered()
 	a.finished = append(a.finished, b)
 	if !a.delivering {

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -18,24 +17,29 @@ type sendFailures struct {
 	first error
 }
 
-func (f *sendFailures) add(more sendFailures) {
-	f.count += more.count
-	f.first = cmp.Or(f.first, more.first)
+func (f *sendFailures) add(err error) {
+	f.count++
+	if f.first == nil {
+		f.first = err
+	}
 }
 
-// failures counts the failed messages of a batch that has finished.
-func (b *asyncBatch) failures() (f sendFailures) {
-	if err := b.requestErr(); err != nil {
-		return sendFailures{len(b.callbacks), err}
-	}
-	for i := range b.call.send.Results {
-		if b.call.send.Results[i].Status != protocol.OK {
-			var r SendResult
+// noteFailures counts the failed messages of a batch that has finished. The caller holds async.mu.
+func (p *Producer) noteFailures(b *asyncBatch) {
+	err := b.requestErr()
+	for i, done := range b.callbacks {
+		if err == nil && b.call.send.Results[i].Status == protocol.OK {
+			continue
+		}
+		r := SendResult{Err: err}
+		if err == nil {
 			r.set(&b.call.send, i)
-			f.add(sendFailures{1, r.Err})
+		}
+		p.async.unchecked.add(r.Err)
+		if sends := &p.link.asyncSends; done == nil || sends.closing.Load() {
+			sends.addDropped(r.Err)
 		}
 	}
-	return f
 }
 
 // FlushAndCheck is like Flush, but also returns an error if any message of SendAsync has failed since the previous call
@@ -64,7 +68,7 @@ type asyncSends struct {
 	mu      sync.Mutex
 	busy    map[*Producer]struct{}
 	idle    chan struct{} // if not nil, it is closed when no producer is busy
-	dropped sendFailures  // since closing was set
+	dropped sendFailures  // without a callback, or during Close; the process may end before either is reported
 }
 
 func (s *asyncSends) addBusy(p *Producer) {
@@ -86,12 +90,10 @@ func (s *asyncSends) removeBusy(p *Producer) {
 	}
 }
 
-func (s *asyncSends) noteFailures(f sendFailures) {
-	if s.closing.Load() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.dropped.add(f)
-	}
+func (s *asyncSends) addDropped(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.dropped.add(err)
 }
 
 // finish sends all queued messages, and returns a channel that is closed when they are answered, or nil if there are
@@ -113,7 +115,7 @@ func (s *asyncSends) finish() (answered <-chan struct{}) {
 	return answered
 }
 
-// takeDropped returns the failures since finish was called, and forgets them.
+// takeDropped returns the failures that Close must log, and forgets them.
 func (s *asyncSends) takeDropped() sendFailures {
 	s.mu.Lock()
 	defer s.mu.Unlock()

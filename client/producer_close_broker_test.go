@@ -69,7 +69,7 @@ func TestFlushAndCheckReportsEachFailureOnce(t *testing.T) {
 		}
 		err := p.FlushAndCheck(t.Context())
 		if !errors.Is(err, client.ErrTopicNotFound) || !strings.Contains(err.Error(), "10 of") ||
-			!strings.Contains(err.Error(), `Create, or run "leasemq topic create missing"`) {
+			!strings.Contains(err.Error(), `"leasemq topic create missing", or set Create`) {
 			t.Errorf("the first check: %v", err)
 		}
 		if err := p.FlushAndCheck(t.Context()); err != nil {

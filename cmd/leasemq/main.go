@@ -97,7 +97,7 @@ func isUsage(command *cobra.Command, err error) bool {
 }
 
 // goRemedy begins the advice for Go programs in the client's errors about a missing topic or group.
-const goRemedy = "; set the option Create"
+const goRemedy = "; to create it, run"
 
 // inWords formats err for the user, without the prefix "leasemq: ". It adds the protocol's advice if the broker sent a
 // status without an explanation.

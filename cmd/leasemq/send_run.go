@@ -16,6 +16,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/calendar/timetext"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/text/messagefile"
 	"github.com/leasemq/leasemq/internal/text/tracecontext"
 )
@@ -77,7 +78,7 @@ func (a *app) runSend(ctx context.Context, f *sendFlags, args []string) error {
 	if err != nil {
 		return err
 	}
-	defer c.Close()
+	defer clienthook.Abort(c) // nothing may be sent after the summary
 	trace := tracecontext.Parse(a.env.Get(tracecontext.ParentEnv), a.env.Get(tracecontext.StateEnv))
 	s := &sending{app: a, flags: f, trace: trace, producer: c.Producer(client.ProducerOptions{
 		Create: true, RetryFor: a.timeout, Compression: compressions[f.compress.value],
@@ -143,7 +144,7 @@ func (s *sending) closeIfStalled(ctx context.Context, c *client.Client) {
 			s.mu.Lock()
 			s.app.note("leasemq: the broker has not answered within %s (--timeout); its log and /readyz may say why", s.app.timeout)
 			s.mu.Unlock()
-			c.Close()
+			clienthook.Abort(c)
 			return
 		}
 	}

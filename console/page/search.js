@@ -79,7 +79,7 @@ export async function search(query) {
 }
 
 function hintOnQuotes(text) {
-  if (!/["'“‘]/.test(text)) return "";
+  if (!/["“]|^['‘]/.test(text)) return "";
   return note("A text in quotes must occur in the payload with the same spaces and as whole words, so try its words without the quotes. ",
     "Errors are not searched here: filter the group's retrying or dead jobs for those.");
 }

@@ -1,4 +1,4 @@
-// Command service accepts webhooks at POST /hooks, and delivers each one to a target until that succeeds. It may start
+// Command service accepts webhooks at POST /hooks, and delivers each one to a target, with 25 attempts. It may start
 // before its broker, and GET /readyz says whether the broker answers.
 //
 //	go run ./examples/service --target http://127.0.0.1:9000/events
@@ -20,6 +20,8 @@ import (
 	"os/signal"
 	"syscall"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/leasemq/leasemq/client"
 )
@@ -60,9 +62,16 @@ func run(ctx context.Context, c *client.Client, listener net.Listener, target st
 		}
 	})
 	server := &http.Server{Handler: http.TimeoutHandler(mux, timeout, "try again later"), ReadTimeout: timeout}
-	go server.Serve(listener)
-	err := c.Work(ctx, "delivery", topic, deliver(target), client.Handlers(8))
-	return errors.Join(err, server.Shutdown(context.Background()))
+	parts, ctx := errgroup.WithContext(ctx)
+	parts.Go(func() error { return c.Work(ctx, "delivery", topic, deliver(target), client.Handlers(8)) })
+	parts.Go(func() error {
+		if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
+			return err
+		}
+		return nil
+	})
+	<-ctx.Done()
+	return errors.Join(server.Shutdown(context.Background()), parts.Wait())
 }
 
 // accept answers 202 only when the broker has stored the webhook.

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
@@ -68,7 +69,12 @@ func TestAcceptedWebhooksSurviveAFailingTargetAndARestart(t *testing.T) {
 	_, stop = start(t, c, target.URL+"/events")
 	defer stop()
 	for len(missing) > 0 {
-		delete(missing, <-delivered)
+		select {
+		case body := <-delivered:
+			delete(missing, body)
+		case <-time.After(time.Minute):
+			t.Fatalf("not delivered: %v", missing)
+		}
 	}
 }
 

@@ -2,6 +2,9 @@
 // Unlike package unexported, it adds no dependency to applications.
 package clienthook
 
+// Abort closes a *client.Client without sending the messages that SendAsync has queued.
+var Abort func(client any)
+
 // SendInKeyOrder is a func(p *client.Producer, ctx context.Context, topic string, messages []*client.Message)
 // []client.SendResult. It sends as many of the first messages as fit into one request, and returns their results. No
 // message is stored unless the earlier valid ones with its order key are. The messages must not select a queue.
