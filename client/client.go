@@ -90,7 +90,7 @@ type Options struct {
 	// ConnectInBackground makes Dial return at once, so that a service can start before its broker. Dial then fails only
 	// for a malformed address, and DialFor is ignored. Until the client has connected, calls wait as during an outage, and
 	// are not checked against the broker's version. A wrong password or certificate is logged as an error, and is part of
-	// the error of Ping and of every call that gives up.
+	// the error of Ping and of each request that gives up.
 	ConnectInBackground bool
 
 	// StallTimeout is how long a request other than a pop may stay unanswered on a connection without any traffic,

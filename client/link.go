@@ -500,7 +500,7 @@ func (l *link) close() {
 	l.resolver.running.Wait()
 	if dropped := l.asyncSends.takeDropped(); dropped.count > 0 {
 		l.log.Error("the client is closed, and has dropped messages of SendAsync without a confirmation",
-			"messages", dropped.count, "error", dropped.first)
+			"messages", dropped.count, "possibly_stored", dropped.unknown, "error", dropped.first)
 	}
 	l.lines.Rest(logFlushTimeout)
 }

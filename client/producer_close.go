@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -13,12 +14,16 @@ import (
 
 // sendFailures counts the messages of SendAsync that were not confirmed.
 type sendFailures struct {
-	count int
-	first error
+	count   int
+	unknown int // those among them that may be stored
+	first   error
 }
 
 func (f *sendFailures) add(err error) {
 	f.count++
+	if errors.Is(err, ErrOutcomeUnknown) {
+		f.unknown++
+	}
 	if f.first == nil {
 		f.first = err
 	}

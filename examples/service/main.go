@@ -30,6 +30,7 @@ const (
 	topic        = "webhooks"
 	maxBodyBytes = 1 << 20
 	timeout      = 5 * time.Second // of each request, send and delivery
+	probeTimeout = 900 * time.Millisecond
 )
 
 func main() {
@@ -57,7 +58,9 @@ func run(ctx context.Context, c *client.Client, listener net.Listener, target st
 	mux := http.NewServeMux()
 	mux.Handle("POST /hooks", accept(c.Producer(client.ProducerOptions{Create: true})))
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
-		if c.Ping(r.Context()) != nil {
+		ctx, cancel := context.WithTimeout(r.Context(), probeTimeout)
+		defer cancel()
+		if c.Ping(ctx) != nil {
 			http.Error(w, "the broker does not answer", http.StatusServiceUnavailable)
 		}
 	})
