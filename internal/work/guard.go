@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"os"
@@ -18,6 +19,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/leasemq/leasemq/protocol"
 )
 
 const socketDirPrefix = "leasemq-work-"
@@ -89,6 +92,10 @@ func (g *guard) close() {
 	g.will.close()
 }
 
+// maxExitWait is how long the guard holds back the will while killed handlers still have their locks and ports. After that
+// time, the will proves no death any more, so they get the close grace in addition.
+const maxExitWait = protocol.WillHoldMs * time.Millisecond
+
 // RunGuard is the main function of the guard process. It returns when input has ended and the groups are killed.
 func RunGuard(input io.Reader) {
 	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
@@ -119,9 +126,11 @@ func RunGuard(input io.Reader) {
 	if graceful {
 		return
 	}
-	for _, group := range groupsWithEnv(guardEnv(os.Getpid())) {
+	unlisted := groupsWithEnv(guardEnv(os.Getpid()))
+	for _, group := range unlisted {
 		syscall.Kill(-group, syscall.SIGKILL)
 	}
+	awaitExit(slices.AppendSeq(unlisted, maps.Keys(groups)), maxExitWait)
 	if strings.HasPrefix(socketPrefix, socketDirPrefix) {
 		removeSockets(socketPrefix)
 	}

@@ -2,6 +2,7 @@ package work
 
 import (
 	"bufio"
+	"fmt"
 	"io"
 	"log/slog"
 	"os"
@@ -14,6 +15,24 @@ import (
 
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
+
+func TestAwaitExitOutlastsTheLocksOfAKilledGroup(t *testing.T) {
+	testsize.NeedPrograms(t, "sleep")
+	cmd := exec.Command("sleep", "600")
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer cmd.Wait()
+	if hasExited(cmd.Process.Pid) {
+		t.Error("a live process counts as exited")
+	}
+	go cmd.Process.Kill()
+	awaitExit([]int{cmd.Process.Pid}, time.Hour)
+	if files, _ := os.ReadDir(fmt.Sprintf("/proc/%d/fd", cmd.Process.Pid)); len(files) > 0 {
+		t.Errorf("the process still has %d open files", len(files))
+	}
+}
 
 // A worker can be killed after it has started a child, and before it has told the guard.
 func TestGuardKillsAGroupThatWasNeverAdded(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
@@ -52,11 +53,31 @@ func processIDs() (pids []int) {
 	return pids
 }
 
-func groupMembers(group int) []int {
+func groupMembers(groups ...int) []int {
 	return slices.DeleteFunc(processIDs(), func(pid int) bool {
 		pgid, err := unix.Getpgid(pid)
-		return err != nil || pgid != group
+		return err != nil || !slices.Contains(groups, pgid)
 	})
+}
+
+// awaitExit waits until the members of killed process groups have released their resources, for at most limit.
+func awaitExit(groups []int, limit time.Duration) {
+	deadline := time.Now().Add(limit)
+	for _, pid := range groupMembers(groups...) {
+		for !hasExited(pid) && time.Now().Before(deadline) {
+			time.Sleep(time.Millisecond)
+		}
+	}
+}
+
+// hasExited is also true of a zombie, unless some of its threads still run.
+func hasExited(pid int) bool {
+	p, err := procfs.NewProc(pid)
+	if err != nil {
+		return true
+	}
+	stat, err := p.Stat()
+	return err != nil || stat.State == "Z" && stat.NumThreads <= 1
 }
 
 // residentBytes returns the sum of the resident memory of the processes.

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 )
 
 func childAttributes() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
@@ -57,3 +58,6 @@ func residentBytes(pids []int) (total int64) {
 
 // proportionalBytes counts a shared page once for each process, because ps does not report sharing.
 func proportionalBytes(pids []int) int64 { return residentBytes(pids) }
+
+// awaitExit need not wait, because only Linux has wills.
+func awaitExit([]int, time.Duration) {}
