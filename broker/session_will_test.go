@@ -178,6 +178,22 @@ func TestWillsAreLimited(t *testing.T) {
 	m.openWill()
 }
 
+type crowdedConn struct{ *conn }
+
+func (crowdedConn) IsCrowded() bool      { return true }
+func (crowdedConn) MakeExpendable() bool { return false }
+
+func TestACrowdedBrokerOffersNoWills(t *testing.T) {
+	r := newRig(t, nil)
+	c := crowdedConn{&conn{r: r, answers: map[uint64]answer{}}}
+	r.loop.Open(c)
+	r.loop.Frame(c, protocol.Header{Opcode: protocol.OpHello, RequestID: 1}, numberedHello(7, 1).Append(nil))
+	var a protocol.HelloAnswer
+	if err := a.Decode(c.wait(1).body); err != nil || a.Features&protocol.FeatureWills != 0 {
+		t.Errorf("the features %b, %v", a.Features, err)
+	}
+}
+
 func TestSessionsAreListedWithTheirHandOver(t *testing.T) {
 	r := newRig(t, nil)
 	r.mortal(1)

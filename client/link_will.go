@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -27,12 +28,13 @@ const (
 // refused, or if it has escaped from this live process.
 type will struct {
 	link     *link
-	onChange func() // isUsable has changed, which the sessions must tell the broker; must not block
+	onChange func() // isReliedOn may have changed, which the sessions must tell the broker; must not block
 
 	isWanted  atomic.Bool
 	wanted    chan struct{} // signals that isWanted was set
 	decided   chan struct{} // ready to receive while the will is deposited, or waits for its next attempt
 	isRefused atomic.Bool   // on the current connection
+	hasWorked atomic.Bool   // a will was deposited on some connection
 	share     atomic.Pointer[clienthook.ShareSocket]
 
 	hasEscaped bool // the broker may have the latest carrier's will; the supervisor reads it after run has returned
@@ -47,11 +49,14 @@ func (w *will) init(l *link, onChange func()) {
 	w.wanted, w.decided = make(chan struct{}, 1), make(chan struct{})
 }
 
-// isUsable reports whether sessions can rely on a will. A user's Dialer may not expect a second connection, so it gets none.
+// isUsable reports whether the connection can have a will. A user's Dialer may not expect a second connection, so it gets none.
 func (w *will) isUsable() bool {
 	hasDefaultDialer := w.link.resolver.lookup != nil
 	return cork.Supported() && hasDefaultDialer && w.link.limits.Load().wills && !w.isRefused.Load()
 }
+
+// isReliedOn reports whether the will replaces the close grace. It stays true while the link reconnects.
+func (w *will) isReliedOn() bool { return w.isUsable() && w.hasWorked.Load() }
 
 func (w *will) setWanted(wanted bool) {
 	if was := w.isWanted.Swap(wanted); wanted && !was {
@@ -86,7 +91,7 @@ func (w *will) start(main *conn) (stop func() (spared bool)) {
 	return func() bool {
 		cancel()
 		running.Wait()
-		spared := w.isUsable() && !w.hasEscaped
+		spared := w.isReliedOn() && !w.hasEscaped
 		w.hasEscaped = false
 		w.isRefused.Store(false)
 		return spared
@@ -107,33 +112,36 @@ func (w *will) run(ctx context.Context, main *conn, request *protocol.OpenWillRe
 		carrier, err := w.open(ctx, main, request)
 		if err == nil {
 			wasAccepted = true
+			w.hasWorked.Store(true)
 			w.setRefusal(nil)
-			if request.Connection > 1 { // a repeated heartbeat may have described the previous connection's will
-				w.onChange()
-			}
 			began := time.Now()
 			err = w.renew(ctx, carrier)
 			if time.Since(began) >= maxBackOff {
 				wait.reset()
 			}
-		} else if w.isRefusal(ctx, err, wasAccepted) {
+		}
+		if err == nil {
+			continue
+		}
+		again := wait.within(maxWillBackOff)
+		if w.isRefusal(ctx, err, wasAccepted) {
 			w.setRefusal(err)
+			if isAtLimit(err) { // each attempt takes a connection
+				again = maxWillBackOff/2 + rand.N(maxWillBackOff/2)
+			}
 		}
-		if err != nil {
-			w.rest(ctx, time.After(wait.within(maxWillBackOff)))
-		}
+		w.rest(ctx, time.After(again))
 	}
 }
 
-// setRefusal records why the will was refused, or nil if it was accepted.
+// setRefusal records why the will was refused, or nil if it was accepted. It always informs the sessions, because a
+// repeated heartbeat may have described the will of the previous connection.
 func (w *will) setRefusal(err error) {
-	if refused := err != nil; w.isRefused.Swap(refused) == refused {
-		return
-	}
+	wasRefused := w.isRefused.Swap(err != nil)
 	w.onChange()
-	if err != nil {
+	if err != nil && !wasRefused {
 		w.link.log.Warn("cannot leave a will, so a lost connection ends the sessions after their close grace", "error", err)
-	} else {
+	} else if err == nil && wasRefused {
 		w.link.log.Info("the broker has accepted the will")
 	}
 }
@@ -141,10 +149,17 @@ func (w *will) setRefusal(err error) {
 // isRefusal tells a refused will from an outage, in which the main connection does not answer either. Once the path has
 // accepted a will, only the broker can refuse one, because a proxy that shuts down also refuses new connections.
 func (w *will) isRefusal(ctx context.Context, failure error, wasAccepted bool) bool {
-	if goingDown(failure) || wasAccepted && !saidGoodbye(failure) {
+	if !isAtLimit(failure) && (wasAccepted || saidGoodbye(failure)) {
 		return false
 	}
 	return w.link.ping(ctx) == nil
+}
+
+// isAtLimit reports whether the broker has refused or evicted a will for lack of room. INVALID means that it has withheld
+// the feature.
+func isAtLimit(err error) bool {
+	e, ok := errors.AsType[*StatusError](err)
+	return ok && (e.Status == protocol.TooManyConnections || e.Status == protocol.LimitExceeded || e.Status == protocol.Invalid)
 }
 
 // rest lets calls of await return until the timer fires. It returns false if ctx ends first.

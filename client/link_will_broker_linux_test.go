@@ -109,9 +109,14 @@ func (w *willTest) consume(dial client.Options, o client.ConsumerOptions) (*clie
 
 func (w *willTest) awaitHandOver(afterCrash time.Duration) {
 	w.Helper()
-	testwait.Until(w, "a hand-over of "+afterCrash.String(), func() bool {
-		for s, err := range w.admin.Sessions(w.Context(), "g") {
-			return err == nil && s.AfterCrash == afterCrash && s.AfterFreeze == jobsTimeout
+	w.awaitSession("g", func(s *client.SessionStatus) bool { return s.AfterCrash == afterCrash && s.AfterFreeze == jobsTimeout })
+}
+
+func (w *willTest) awaitSession(group string, matches func(*client.SessionStatus) bool) {
+	w.Helper()
+	testwait.Until(w, "the session's hand-over", func() bool {
+		for s, err := range w.admin.Sessions(w.Context(), group) {
+			return err == nil && matches(s)
 		}
 		return false
 	})
@@ -238,7 +243,7 @@ func TestALiveProcessSendsNoWill(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				testwait.Until(t, "both heartbeats", func() bool { return w.stat("heartbeats") >= 2 })
+				w.awaitSession("h", func(s *client.SessionStatus) bool { return s.AfterCrash == fallbackGrace })
 				before := s.AliveUntil()
 				end(w, c)
 				later.Detach()

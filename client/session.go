@@ -203,8 +203,8 @@ func (c *Client) Register(ctx context.Context, group string, o RegisterOptions) 
 		c.closeGraceUnknown()
 	}
 	if s.wantsWill {
-		s.sendFirstHeartbeat() // it must precede the first pop
 		c.link.will.await(ctx)
+		s.sendFirstHeartbeat() // it must precede the first pop
 	}
 	return s, nil
 }

@@ -188,7 +188,7 @@ func (s *Session) heartbeatRequest() protocol.HeartbeatRequest {
 	}
 	if s.client.link.limits.Load().closeGrace {
 		h.CloseGraceMs = uint32(s.grace.Milliseconds())
-		h.Will = s.wantsWill && s.client.link.will.isUsable()
+		h.Will = s.wantsWill && s.client.link.will.isReliedOn()
 	}
 	return h
 }

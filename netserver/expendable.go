@@ -13,14 +13,19 @@ type expendables struct {
 	peers map[*peer]struct{}
 }
 
-// MakeExpendable lets the server close p to make room for a new connection. It returns false if less than a tenth of the
-// limit is free, because a client whose connection was evicted would otherwise return and evict the next one.
-func (p *peer) MakeExpendable() bool {
+// IsCrowded reports whether less than a tenth of the server's connection limit is free.
+func (p *peer) IsCrowded() bool {
 	s := p.loop.server
-	if 10*s.served.Load() > 9*int64(s.opts.MaxConnections) {
+	return 10*s.served.Load() > 9*int64(s.opts.MaxConnections)
+}
+
+// MakeExpendable lets the server close p to make room for a new connection. It returns false if the server is crowded,
+// because a client whose connection was evicted would otherwise return and evict the next one.
+func (p *peer) MakeExpendable() bool {
+	if p.IsCrowded() {
 		return false
 	}
-	s.expendables.add(p)
+	p.loop.server.expendables.add(p)
 	return true
 }
 

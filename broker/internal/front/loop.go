@@ -296,7 +296,7 @@ func (l *Loop) hello(c *conn, h protocol.Header, call request.Call, b []byte) {
 		o.Refuse(protocol.Invalid, 0, "the connection already has a client id")
 	default:
 		if !c.greeted {
-			c.greeted, c.pops.Features, c.clientInfo = true, r.Features&protocol.Features, r.ClientInfo
+			c.greeted, c.pops.Features, c.clientInfo = true, r.Features&offeredFeatures(c.peer), r.ClientInfo
 			l.front.OutboxRelays.NoteHello(c.clientInfo)
 		}
 		features := c.pops.Features

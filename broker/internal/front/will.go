@@ -72,7 +72,8 @@ func (l *Loop) makeCarrier(c *conn, r *protocol.OpenWillRequest) error {
 	defer fr.Unlock()
 	switch {
 	case c.pops.Features&protocol.FeatureWills == 0:
-		return request.Refusal(protocol.Invalid, 0, "OPEN_WILL on a connection without the feature WILLS")
+		return request.Refusal(protocol.Invalid, 0, "OPEN_WILL on a connection without the feature WILLS, "+
+			"which the broker withholds near its limit on connections")
 	case c.claim != nil || len(c.sessions) > 0:
 		return request.Refusal(protocol.Invalid, 0, "a will needs a connection of its own")
 	case main == nil || main.stranger.Load() || main.will.mainClosed:
@@ -100,9 +101,23 @@ func (fr *Front) countWill(carrier *conn, n int64) {
 	}
 }
 
+// limitedPeer is a connection of a network server that has a connection limit.
+type limitedPeer interface {
+	IsCrowded() bool
+	MakeExpendable() bool
+}
+
+// offeredFeatures omits wills near the connection limit, where even an attempt to open one could take the last place.
+func offeredFeatures(p Peer) uint64 {
+	if limited, ok := p.(limitedPeer); ok && limited.IsCrowded() {
+		return protocol.Features &^ protocol.FeatureWills
+	}
+	return protocol.Features
+}
+
 // makeExpendable lets the network server close p when it needs the place. It returns false if few places are left.
 func makeExpendable(p Peer) bool {
-	limited, ok := p.(interface{ MakeExpendable() bool })
+	limited, ok := p.(limitedPeer)
 	return !ok || limited.MakeExpendable()
 }
 
