@@ -65,6 +65,9 @@ func (t *tailMapping) prepare(from, to int64) (err error) {
 		if t.m != nil {
 			t.m.Release(0, int64(len(t.m.Bytes()))) // only the current step stays resident
 		}
+		// Read-ahead may have cached the rest of the file in large folios, and a store allocates and dirties a whole one.
+		filemap.Evict(t.file, from*EntryBytes, (FileEntries-from)*EntryBytes)
+		filemap.Evict(t.file, indexsum.At(uint64(from)), (FileEntries-from)*indexsum.Bytes)
 	}
 	if t.m == nil {
 		t.m, err = filemap.Map(t.file)

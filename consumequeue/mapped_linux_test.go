@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/leasemq/leasemq/internal/storage/indexsum"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -67,6 +68,32 @@ func TestMappingsAreBoundedAndEndWithTheirTopic(t *testing.T) {
 	s.do(func() { s.x.Drop(1) })
 	s.swept()
 	s.wantMapped(0, "after the deletion of the topic")
+}
+
+func TestReadAheadDoesNotMakeAMappedFileAllocateMore(t *testing.T) {
+	if os.Getpagesize() != 4<<10 {
+		t.Skip("the limit assumes pages of 4 KiB")
+	}
+	s := newHarness(t, Options{Dir: t.TempDir()}) // the default may be on tmpfs, which does not read ahead
+	s.start(fromStart)
+	s.appendBlocks(queueA, busyWrites+1)
+	path := file(s.o.Dir, queueA, 0)
+	f, err := os.Open(path)
+	must(t, err)
+	defer f.Close()
+	for block := make([]byte, BlockEntries*EntryBytes); err == nil; { // small reads make the folios grow
+		_, err = f.Read(block)
+	}
+	for s.ends[queueA] < FileEntries-allocateEntries {
+		s.appendBlocks(queueA, allocateEntries/BlockEntries)
+		var stat unix.Stat_t
+		must(t, unix.Stat(path, &stat))
+		// The second step leaves room for the file system's own blocks.
+		limit := int64(s.ends[queueA]+2*allocateEntries) * (EntryBytes + indexsum.Bytes)
+		if got := stat.Blocks * 512; got > limit {
+			t.Fatalf("%d entries take %d bytes, want at most %d", s.ends[queueA], got, limit)
+		}
+	}
 }
 
 func TestFailedStoreIsRepeatedWithASystemCall(t *testing.T) {

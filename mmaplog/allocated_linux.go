@@ -113,9 +113,6 @@ func traitsOf(dir string) (t Traits) {
 	switch uint32(s.Type) {
 	case unix.BTRFS_SUPER_MAGIC, bcachefs, zfs:
 		t = Traits{CopiesOnWrite: true, StagedOnly: true}
-	case unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC:
-		// A store dirties a whole page, so larger pages would multiply the bytes of a small flush.
-		t.suitsMappings = filemap.CanPopulate() && pageBytes == 4<<10
 	}
 	d, err := os.Open(dir)
 	if err != nil {
@@ -127,4 +124,18 @@ func traitsOf(dir string) (t Traits) {
 		t.CopiesOnWrite = false
 	}
 	return t
+}
+
+func (osFS) suitsMappings(dir string) bool {
+	var s unix.Statfs_t
+	if unix.Statfs(dir, &s) != nil || (s.Type != unix.EXT4_SUPER_MAGIC && s.Type != unix.XFS_SUPER_MAGIC) {
+		return false
+	}
+	// Whole files count against a limit on virtual memory, which would leave less of it for the heap.
+	var limit unix.Rlimit
+	if unix.Getrlimit(unix.RLIMIT_AS, &limit) != nil || limit.Cur != unix.RLIM_INFINITY {
+		return false
+	}
+	// A store dirties a whole page, so larger pages would multiply the bytes of a small flush.
+	return pageBytes == 4<<10 && filemap.CanPopulate()
 }

@@ -53,8 +53,7 @@ type File interface {
 }
 
 // Mapping is a shared, writable mapping of a whole file. The log populates a range before it stores to it, and stores
-// only to allocated blocks. If the Mapping is also an io.WriterAt, the log stores with that method instead of Bytes. On
-// Linux, File.Datasync must make the stores durable. On other systems, Flush must also cover File.WriteAt.
+// only to allocated blocks. It also writes to a mapped file with File.WriteAt.
 type Mapping interface {
 	Bytes() []byte
 	Populate(off, n int64) error
@@ -71,8 +70,6 @@ type Traits struct {
 	// StagedOnly means that segments must not be written through mappings, because a store can run out of space or
 	// block for a long time.
 	StagedOnly bool
-
-	suitsMappings bool // IOMapped is known to be about as fast as IOStaged
 }
 
 func findTraits(fs FS, dir string) Traits {
@@ -80,6 +77,12 @@ func findTraits(fs FS, dir string) Traits {
 		return fs.Traits(dir)
 	}
 	return Traits{}
+}
+
+// suitsMappings reports whether IOMapped is known to work about as well in dir as IOStaged.
+func suitsMappings(fs FS, dir string) bool {
+	known, ok := fs.(interface{ suitsMappings(dir string) bool })
+	return ok && known.suitsMappings(dir)
 }
 
 // isNotExist reports whether err means that the file does not exist.

@@ -2,6 +2,7 @@ package mmaplog
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -37,27 +38,42 @@ func (l *Log) chooseIO() error {
 	return nil
 }
 
-// preferredIO returns the mode in the options, or else the saved one, or else the default. The default is not saved, so
-// it follows a directory that moves to another file system or joins a cluster.
+// savedIO is the content of the file ioName.
+type savedIO struct {
+	Mode IOMode `json:"mode"`
+	// PreferMapped overrides Mode while the directory belongs to a single broker on a system that suits mappings. Releases
+	// up to 0.7, whose mapped mode is slow, ignore it.
+	PreferMapped bool `json:"preferMapped"`
+}
+
+// preferredIO returns the mode in the options, or else the saved one, or else the default. Only a new directory is mapped
+// by default, so that an upgrade or a restore does not change how a broker behaves on a stalled disk.
 func (l *Log) preferredIO() (mode IOMode, why string) {
 	if l.o.IO != IOAuto {
 		return l.o.IO, "forced"
 	}
 	path := filepath.Join(l.o.Dir, ioName)
 	saved, err := l.readSavedIO(path)
-	if err == nil {
-		return saved, "saved in " + path
-	}
-	if !isNotExist(err) {
+	if err != nil && !isNotExist(err) {
 		l.o.Logger.Warn("cannot read the saved I/O mode: using the default", slog.String("file", path), slog.Any("error", err))
 	}
+	isSaved := err == nil
 	switch {
+	case isSaved && !saved.PreferMapped:
+		return saved.Mode, "saved in " + path
 	case l.o.Replicated:
 		return IOStaged, "the default for a node of a cluster"
-	case l.traits.suitsMappings:
-		return IOMapped, "the default for a single broker on ext4 or XFS"
+	case !suitsMappings(l.o.FS, l.dir):
+		return IOStaged, "mapped is the default only with ext4 or XFS, Linux 5.14 or later, 4 KiB pages and no limit on virtual memory"
+	case isSaved:
+		return IOMapped, "saved in " + path
+	case !l.recovery.Fresh:
+		return IOStaged, "the default for an existing directory without a saved mode"
 	}
-	return IOStaged, "the default for this file system and kernel"
+	if err := l.saveIO(path, savedIO{Mode: IOStaged, PreferMapped: true}); err != nil {
+		return IOStaged, "cannot save the mode: " + err.Error()
+	}
+	return IOMapped, "the default for a new directory of a single broker on ext4 or XFS"
 }
 
 // tryMapping briefly maps a small file, to test whether the file system supports mappings. The caller ignores other
@@ -80,19 +96,36 @@ func (l *Log) tryMapping() error {
 	return m.Unmap()
 }
 
-// readSavedIO reads the mode that a release up to 0.7 chose at the directory's first start.
-func (l *Log) readSavedIO(path string) (IOMode, error) {
+func (l *Log) readSavedIO(path string) (saved savedIO, err error) {
 	f, err := l.o.FS.OpenFile(path, os.O_RDONLY, 0)
 	if err != nil {
-		return "", err
+		return saved, err
 	}
 	defer f.Close()
-	var saved struct {
-		Mode IOMode `json:"mode"`
-	}
 	err = json.NewDecoder(io.NewSectionReader(f, 0, 4<<10)).Decode(&saved)
 	if err == nil && saved.Mode != IOMapped && saved.Mode != IOStaged {
 		err = fmt.Errorf("unknown mode %q", saved.Mode)
 	}
-	return saved.Mode, err
+	return saved, err
+}
+
+func (l *Log) saveIO(path string, saved savedIO) error {
+	fs, tmp := l.o.FS, path+tmpSuffix
+	f, err := fs.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	err = json.NewEncoder(io.NewOffsetWriter(f, 0)).Encode(saved)
+	if err == nil {
+		err = f.Sync()
+	}
+	err = errors.Join(err, f.Close())
+	if err == nil {
+		err = fs.Rename(tmp, path)
+	}
+	if err != nil {
+		_ = fs.Remove(tmp) // nothing reads it
+		return err
+	}
+	return fs.SyncDir(l.o.Dir)
 }

@@ -65,7 +65,7 @@ func (s *mappedFeeder) store(b []byte, off int64) error {
 	s.stats.populates.Add(1)
 	s.stats.populatedBytes.Add(n)
 	s.stats.populateNanos.Add(int64(time.Since(began)))
-	if w, ok := s.m.(io.WriterAt); ok {
+	if w, ok := s.m.(io.WriterAt); ok { // crashfs must see each store
 		_, err := w.WriteAt(b, off)
 		return err
 	}
@@ -93,11 +93,15 @@ func (s *mappedFeeder) releaseBelow(off int64) {
 }
 
 func (s *mappedFeeder) sync(from, to int64) error {
-	if filemap.SyncCoversStores {
+	_, isNative := s.m.(*filemap.Mapping)
+	if isNative && filemap.SyncCoversStores {
 		return s.staged.sync(from, to)
 	}
 	if err := s.m.Flush(from, to-from); err != nil {
 		return fmt.Errorf("mmaplog: flush %s, bytes %d to %d: %w", s.staged.path, from, to, withoutPath(err))
+	}
+	if !isNative { // the Flush of another FS need not cover bulk writes
+		return s.staged.sync(from, to)
 	}
 	return nil
 }

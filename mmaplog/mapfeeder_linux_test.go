@@ -7,6 +7,8 @@ import (
 	"runtime"
 	"strconv"
 	"testing"
+
+	"golang.org/x/sys/unix"
 )
 
 // procNumber returns the number that a pattern captures in a file of /proc.
@@ -28,7 +30,7 @@ func procNumber(t *testing.T, path, pattern string) int64 {
 func mappedSegment(t *testing.T, size int64) (feeder, string) {
 	t.Helper()
 	dir := t.TempDir()
-	if !traitsOf(dir).suitsMappings {
+	if !suitsMappings(OS, dir) {
 		t.Skip("the test needs ext4 or XFS, and Linux 5.14")
 	}
 	path := filepath.Join(dir, "mapped-segment")
@@ -80,5 +82,20 @@ func TestOnlyTheLastWindowOfAMappedSegmentIsResident(t *testing.T) {
 	}
 	if got := procNumber(t, "/proc/self/smaps", `(?s)/mapped-segment\n.*?Rss: +(\d+)`) << 10; got == 0 || got > windowBytes {
 		t.Errorf("%d bytes are resident, want 1 to %d", got, windowBytes)
+	}
+}
+
+func TestLimitOnVirtualMemoryDoesNotSuitMappings(t *testing.T) {
+	dir := t.TempDir()
+	if !suitsMappings(OS, dir) {
+		t.Skip("the system does not suit mappings anyway")
+	}
+	const harmlessBytes = 1 << 60
+	if err := unix.Setrlimit(unix.RLIMIT_AS, &unix.Rlimit{Cur: harmlessBytes, Max: unix.RLIM_INFINITY}); err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Setrlimit(unix.RLIMIT_AS, &unix.Rlimit{Cur: unix.RLIM_INFINITY, Max: unix.RLIM_INFINITY})
+	if suitsMappings(OS, dir) {
+		t.Error("the limit is ignored")
 	}
 }

@@ -10,7 +10,7 @@ import (
 type IOMode string
 
 const (
-	IOAuto   IOMode = "auto"   // IOMapped for a log that is not replicated, on ext4 or XFS; see the package comment
+	IOAuto   IOMode = "auto"   // IOMapped for a new log that is not replicated, on ext4 or XFS; see the package comment
 	IOMapped IOMode = "mapped" // stores into a mapping, and pwrite for bulk writes
 	IOStaged IOMode = "staged" // pwrite only
 )
@@ -32,7 +32,7 @@ type Options struct {
 	Interval      time.Duration // the flush interval of SyncInterval; default 100 ms
 	SegmentBytes  int64         // a multiple of 64 KiB; default 32 MiB; an existing log keeps its own size
 	RingBytes     int           // the size of the ring buffer; default 64 MiB
-	PopulateAhead int           // has no effect, because pages are faulted in when they are written
+	PopulateAhead int           // Deprecated: It has no effect, because pages are faulted in when they are written.
 	OpenSegments  int           // how many segments stay open for reading; default 128
 	MaxUnsynced   int64         // the limit on written but unsynced bytes under SyncInterval; default 256 MiB
 

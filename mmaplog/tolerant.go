@@ -111,3 +111,5 @@ func (p *tolerantFS) Lock(name string) (lock io.Closer, err error) {
 
 // Traits returns the traits of the wrapped file system.
 func (p *tolerantFS) Traits(dir string) Traits { return findTraits(p.FS, dir) }
+
+func (p *tolerantFS) suitsMappings(dir string) bool { return suitsMappings(p.FS, dir) }

@@ -27,6 +27,12 @@ func Allocate(f *os.File, off, n int64) error {
 	return err
 }
 
+// Evict removes the clean folios that lie wholly within a range of f from the page cache, unless they are mapped.
+func Evict(f *os.File, off, n int64) {
+	_ = unix.Fadvise(int(f.Fd()), off, n, unix.FADV_DONTNEED)
+	runtime.KeepAlive(f)
+}
+
 // Populate faults in the pages of mem, which must be page-aligned. Stores to a page then take no fault until the kernel
 // has written it back. A full disk or a bad sector is an error here, whereas a store would raise a signal. Kernels
 // before 5.14 lack the call, so there Populate does nothing and the store takes the fault.
@@ -50,7 +56,8 @@ func CanPopulate() bool {
 
 // awaitThaw waits while the file system of f is frozen, as it is for a volume snapshot. Populate would wait too, but with
 // the address space locked, which stops the Go runtime as soon as it maps memory. An empty write holds no such lock, and
-// the kernel freezes writes before it freezes page faults. No data depends on this wait.
+// the kernel freezes writes before it freezes page faults. A freeze that begins after this call can still block Populate.
+// No data depends on this wait.
 func awaitThaw(f *os.File) {
 	_, _ = unix.Pwrite(int(f.Fd()), nil, 0)
 	runtime.KeepAlive(f)

@@ -15,6 +15,9 @@ const SyncCoversStores = false
 // Allocate returns errors.ErrUnsupported.
 func Allocate(*os.File, int64, int64) error { return errors.ErrUnsupported }
 
+// Evict does nothing.
+func Evict(*os.File, int64, int64) {}
+
 // Populate does nothing, so stores take the page faults.
 func Populate([]byte) error { return nil }
 
