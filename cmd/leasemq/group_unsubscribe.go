@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -34,8 +35,9 @@ func (a *app) groupUnsubscribe() *cobra.Command {
 whose backlog would otherwise keep the log until the disk is full.
 
 The command drops the group's unfinished jobs in that topic, including leased and suspended ones. The
-group skips all later messages, and its consumers of the topic are refused. Its dead letters stay, and
-other groups are not affected. Without --yes, the command only says how many jobs it would drop.
+group skips all later messages, and its consumers of the topic are refused. Its dead letters stay, but
+can only be retried with --to. Other groups are not affected. Without --yes, the command only says how
+many jobs it would drop.
 
 The topic stays in the group's list, with the reserved tag filter ` + unsubscribed.Tag + `, and does not
 count as unread. To subscribe again, run 'leasemq group filter NAME --topic T --all'. The group may then
@@ -138,10 +140,14 @@ func (g *groupShown) explainSubscriptions(w io.Writer) {
 	for _, topic := range g.Unsubscribed {
 		fmt.Fprintf(w, "\n%s\n", unsubscribedNote(g.Name, topic))
 	}
+	// A backlog suggests an abandoned topic only while the group works freely in another one.
+	if len(g.HeldUpBy) > 0 || !slices.ContainsFunc(g.Topics, func(x topicWork) bool { return x.Leased > 0 }) {
+		return
+	}
 	for _, x := range g.Topics {
-		if x.KeptLog > 0 && x.Ready > 0 && x.Leased == 0 && len(g.Topics) > 1 {
-			fmt.Fprintf(w, "\nIf its workers no longer read %s, run: leasemq group unsubscribe %s --topic %[1]s\n",
-				x.Topic, g.Name)
+		if x.KeptLog > 0 && x.Ready > 0 && x.Leased == 0 {
+			fmt.Fprintf(w, "\nNo job of %s is leased. If the group will never read that topic again, "+
+				"drop its jobs with: leasemq group unsubscribe %s --topic %[1]s\n", x.Topic, g.Name)
 		}
 	}
 }

@@ -71,3 +71,70 @@ func TestUnsubscribedGroupKeepsNoBacklogUntilItSubscribesAgain(t *testing.T) {
 		})
 	}
 }
+
+func TestRetryDoesNotLoseTheDeadLettersOfAnUnsubscribedGroup(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := startWithDead(t, 3)
+		run := func(args string) string { return at(t, b, "", strings.Fields(args)...).stdout }
+		run("group unsubscribe billing --topic orders --yes")
+		fails(t, exitError, "unsubscribed from the topic orders",
+			"dlq", "retry", "--group", "billing", "--everything", "--addr", b.Addr)
+		time.Sleep(2 * time.Minute)
+		run("group filter billing --topic orders --all")
+		run("dlq retry --group billing --everything")
+		if got := run("pop --group billing --topic orders --until-empty"); got != numbers(3) {
+			t.Errorf("the group got %q", got)
+		}
+	})
+}
+
+func TestWaitWithoutAGroupIgnoresAnUnsubscribedOne(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		for _, args := range []string{
+			"topic create jobs", "group create old --topic jobs", "group create new --topic jobs",
+			"group unsubscribe old --topic jobs --yes",
+			"send --topic jobs --unique-key k", "pop --group new --topic jobs",
+			"message wait --topic jobs --unique-key k",
+		} {
+			at(t, b, "job\n", strings.Fields(args)...)
+		}
+	})
+}
+
+func TestApplyWarnsAboutADeclaredTopicThatIsUnsubscribed(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		const file = "{topics: {jobs: {}}, groups: {g: {topics: [jobs]}}}"
+		b := newBroker(t)
+		at(t, b, file, "apply", "-")
+		at(t, b, "", "group", "unsubscribe", "g", "--topic", "jobs", "--yes")
+		if got := at(t, b, file, "apply", "-").stderr; !strings.Contains(got, "write jobs: {tags: []}") {
+			t.Errorf("apply warns %q", got)
+		}
+		at(t, b, "groups: {g: {topics: {jobs: {tags: []}}}}", "apply", "-")
+		if got := at(t, b, file, "apply", "-").stderr; got != "" {
+			t.Errorf("after the group has subscribed again, apply warns %q", got)
+		}
+	})
+}
+
+func TestUnsubscribingIsSuggestedOnlyToAGroupThatWorksInAnotherTopic(t *testing.T) {
+	backlog := topicWork{Topic: "old", KeptLog: 1, openWork: openWork{Ready: 1}}
+	for name, test := range map[string]struct {
+		leased    uint64
+		heldUpBy  []string
+		suggested bool
+	}{
+		"working": {leased: 1, suggested: true},
+		"paused":  {leased: 1, heldUpBy: []string{"paused"}},
+		"down":    {heldUpBy: []string{"no_consumers"}},
+		"refused": {},
+	} {
+		g := groupShown{Topics: []topicWork{backlog, {Topic: "new", Leased: test.leased}}, HeldUpBy: test.heldUpBy}
+		var text strings.Builder
+		g.explainSubscriptions(&text)
+		if strings.Contains(text.String(), "group unsubscribe") != test.suggested {
+			t.Errorf("a group that is %s gets the note %q", name, text.String())
+		}
+	}
+}

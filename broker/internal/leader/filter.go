@@ -33,7 +33,7 @@ func (sb *subscriptions) fitsFilter(sessSlot uint32, sub *lease.Sub, asked []uin
 	if slices.Equal(have, asked) {
 		return true
 	}
-	if len(have) == 0 || sb.isUnsubscribed(sub.Slot) ||
+	if len(have) == 0 || sb.IsUnsubscribed(sub.Slot) ||
 		len(asked) > 0 && slices.ContainsFunc(have, func(tag uint64) bool { return !slices.Contains(asked, tag) }) {
 		return false
 	}

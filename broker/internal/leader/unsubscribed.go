@@ -3,7 +3,6 @@ package leader
 import (
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/admin/unsubscribed"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -22,13 +21,9 @@ type unsubscribedPass struct {
 	subSlot uint32
 }
 
-func (sb *subscriptions) isUnsubscribed(subSlot uint32) bool {
-	return unsubscribed.Is(sb.State.Leases.Filter(subSlot))
-}
-
 // filterConflict returns the refusal of a request whose tags do not fit the filter of a subscription.
 func (sb *subscriptions) filterConflict(subSlot uint32) error {
-	if sb.isUnsubscribed(subSlot) {
+	if sb.IsUnsubscribed(subSlot) {
 		return errUnsubscribed
 	}
 	return errOtherFilter
@@ -43,7 +38,7 @@ func (sb *subscriptions) skipUnsubscribed(nowMs int64) (more bool) {
 	for int(pass.subSlot) < len(sb.bySlot) {
 		slot := pass.subSlot
 		pass.subSlot++
-		if sb.bySlot[slot].id != 0 && sb.isUnsubscribed(slot) {
+		if sb.bySlot[slot].id != 0 && sb.IsUnsubscribed(slot) {
 			sb.skipToEnd(slot)
 			return true
 		}

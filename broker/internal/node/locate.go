@@ -116,8 +116,8 @@ func (rd *Reader) search(lookups []*Lookup, find func()) {
 }
 
 // SubsToWaitIn returns the slots of the subscriptions among which a wait for a job of a topic must choose. An assigned
-// group counts only if there is no other kind, because its jobs cannot be waited for. The caller holds the lock, and
-// must not modify the slice.
+// or unsubscribed group counts only if there is no other kind, because its jobs cannot be waited for. The caller holds
+// the lock, and must not modify the slice.
 func (rd *Reader) SubsToWaitIn(topic uint32) []uint32 {
 	subs := rd.State.Leases.SubsOf(topic)
 	if len(subs) <= 1 {
@@ -125,7 +125,7 @@ func (rd *Reader) SubsToWaitIn(topic uint32) []uint32 {
 	}
 	others := slices.DeleteFunc(slices.Clone(subs), func(slot uint32) bool {
 		g, _ := rd.State.Sessions.GroupByID(rd.State.Leases.At(slot).Group)
-		return g.Rules.Assigned
+		return g.Rules.Assigned || rd.IsUnsubscribed(slot)
 	})
 	if len(others) == 0 {
 		return subs

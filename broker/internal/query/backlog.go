@@ -7,7 +7,6 @@ import (
 	"github.com/leasemq/leasemq/access"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
-	"github.com/leasemq/leasemq/internal/admin/unsubscribed"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/state"
@@ -59,14 +58,10 @@ func (qs *Queries) listBacklog(o *request.Request, r *protocol.ListBacklogReques
 // endFor returns where a queue ends for a subscription at pos. New messages are no backlog of a group that has
 // unsubscribed, although its cursor follows them only from time to time.
 func (qs *Queries) endFor(subSlot, queueSlot uint32, pos *lease.Position) uint64 {
-	if qs.isUnsubscribed(subSlot) {
+	if qs.IsUnsubscribed(subSlot) {
 		return pos.Next + uint64(pos.Ahead)
 	}
 	return qs.State.Topics.Queue(queueSlot).Next
-}
-
-func (qs *Queries) isUnsubscribed(subSlot uint32) bool {
-	return unsubscribed.Is(qs.State.Leases.Filter(subSlot))
 }
 
 // firstWaiting calls give for each message of a queue that may be its oldest ready one. If the message has a copy, its

@@ -51,7 +51,7 @@ func (qs *Queries) demandOf(g *heartbeat.Group) uint64 {
 	count := startCount{qs: qs, group: g.ID, nowMs: nowMs, keysLeft: keysPerReport, skipsLeft: keysPerReport}
 	count.planSample(subs, g.Rules.MaxInFlight)
 	for _, slot := range subs {
-		if qs.isUnsubscribed(slot) {
+		if qs.IsUnsubscribed(slot) {
 			continue
 		}
 		sub := st.Leases.At(slot)

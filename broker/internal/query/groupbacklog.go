@@ -192,7 +192,7 @@ func (qs *Queries) subscriptionBacklog(slot uint32, keysLeft *int) (f GroupFigur
 			oldest.add(m, copied)
 		})
 	}
-	if g, _ := qs.State.Sessions.GroupByID(sub.Group); g.Rules.Assigned && !qs.isUnsubscribed(slot) {
+	if g, _ := qs.State.Sessions.GroupByID(sub.Group); g.Rules.Assigned && !qs.IsUnsubscribed(slot) {
 		n := assign.Name{Group: sub.Group, Topic: sub.Topic}
 		share := qs.State.Assigned.Find(n)
 		for q, queueSlot := range qs.State.Topics.QueuesOf(topicSlot) {

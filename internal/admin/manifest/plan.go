@@ -11,6 +11,7 @@ import (
 
 	"github.com/leasemq/leasemq/access"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/admin/unsubscribed"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -265,7 +266,7 @@ func (p *planner) planBinding(ctx context.Context, group string, b binding, boun
 	before := listText(nil)
 	switch _, exists := p.topics[b.name]; {
 	case bound && !b.hasTags:
-		return nil
+		return p.warnIfUnsubscribed(ctx, group, b.name)
 	case bound:
 		var matched []string
 		var count int
@@ -306,6 +307,21 @@ func (p *planner) planBinding(ctx context.Context, group string, b binding, boun
 	}
 	p.addChange(c, []field{{"tags", before}}, []field{{"tags", listText(b.tags)}})
 	return nil
+}
+
+// warnIfUnsubscribed warns about a binding that exists but delivers nothing. A file without tags leaves it that way.
+func (p *planner) warnIfUnsubscribed(ctx context.Context, group, topic string) error {
+	return p.broker.within(ctx, func(ctx context.Context) error {
+		matched, all, err := p.client.MatchFilter(ctx, group, topic, unsubscribed.Tag)
+		if _, refused := errors.AsType[*client.StatusError](err); err != nil && !refused { // as by an older broker
+			return fmt.Errorf("reading the filter of group %s on topic %s: %w", group, topic, err)
+		}
+		if len(matched) == 1 && all == 1 {
+			p.warn("group %s has unsubscribed from topic %s, and skips all its messages; to subscribe again, "+
+				"write %[2]s: {tags: []}", group, topic)
+		}
+		return nil
+	})
 }
 
 func administers(rights []protocol.UserRight) bool {

@@ -36,6 +36,9 @@ func (dl *Letters) Retry(o *request.Request, r *protocol.DeadRequest) {
 	})) {
 		return
 	}
+	if sub, ok := dl.Subscription(o, r.Group, r.Topic); !ok || o.Refused(dl.CheckRetryOfDead(&sub)) {
+		return
+	}
 	if sub, list, ok := dl.selectDead(o, r); ok && len(list) > 0 {
 		dl.AppendRetry(&sub, list)
 	}

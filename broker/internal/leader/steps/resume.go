@@ -37,6 +37,9 @@ func (ss *Steps) Resume(o *request.Request, r *protocol.ResumeJobRequest) {
 
 // retryFrom rewinds a dead job and retries it. If a crash cuts off the second record, a plain retry completes the request.
 func (ss *Steps) retryFrom(sub *lease.Sub, job codec.JobPlace, token uint64, step string) (hasStep bool, err error) {
+	if err := ss.CheckRetryOfDead(sub); err != nil {
+		return false, err
+	}
 	need := journal.Need{Bytes: ResumeLogBytes, Disk: journal.ForState, Format: journal.FormatStepRecovery, What: "a retry from a step"}
 	if err := ss.Tx.Admit(need); err != nil {
 		return false, err

@@ -76,7 +76,8 @@ func (s *signal) subscription(topicID uint32, topic string) (sub lease.Sub, ok b
 	if exists {
 		sub, ok = s.State.Leases.Find(g.ID, topicID)
 	}
-	if subs := s.SubsToWaitIn(topicID); !ok && s.Group == "" && len(subs) > 0 {
+	reads := ok && !s.IsUnsubscribed(sub.Slot)
+	if subs := s.SubsToWaitIn(topicID); !reads && s.Group == "" && len(subs) > 0 {
 		if len(subs) > 1 {
 			return sub, false, invalid("name a group, because %d groups read the topic %s", len(subs), topic)
 		}
