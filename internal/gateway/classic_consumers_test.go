@@ -270,6 +270,24 @@ func TestConnectedProducersCanSendWhileAShutdownWaitsForJobs(t *testing.T) {
 	})
 }
 
+func TestLongShutdownReleasesAConsumerThatSharesItsConnectionWithAProducer(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		g.runningJob()
+		q := g.classicQueue()
+		q.wantNothing(time.Second)
+		q.c.prepare("before")
+		ctx, cancel := context.WithTimeout(w.Context(), time.Minute)
+		defer cancel()
+		var shutdown sync.WaitGroup
+		defer shutdown.Wait()
+		shutdown.Go(func() { g.Shutdown(ctx) })
+		time.Sleep(9 * time.Second)
+		q.c.sendBodies("during")
+		time.Sleep(2 * time.Second)
+		w.wantResponse(q.c.heartbeat(), noResponse, "")
+	})
+}
+
 func TestJobThatAnOrderlyListenerRetriesDoesNotBlockOtherKeys(t *testing.T) {
 	inWorld(t, func(w *world, g *testGateway) {
 		const running, waitingForRetry = `"transactionMsgCount":1`, `"cachedMsgCount":1`

@@ -243,6 +243,23 @@ func TestSendersCommitOverridesTheRollbackOfAClassicCheck(t *testing.T) {
 	})
 }
 
+func TestCommitAfterTheRollbackOfACheckSurvivesAnOutageOfTheBroker(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		c := g.classicClient()
+		slow := c.prepare("slow")
+		check := w.wantResponse(c.await(c.requests, 2*DefaultTransactionCheck), remoting.CheckTransaction, "")
+		w.wantSuccess(c.call(remoting.EndTransaction, "", "transactionId", check.Fields.Get("transactionId"),
+			"commitOrRollback", remoting.RollBack, "fromTransactionCheck", true))
+		w.stopBroker()
+		c.begin(remoting.EndTransaction, "", "transactionId", slow.Fields.Get("transactionId"),
+			"commitOrRollback", remoting.Commit)
+		time.Sleep(2 * time.Minute)
+		w.startBroker()
+		time.Sleep(20 * time.Second)
+		g.wantStored("slow")
+	})
+}
+
 func TestOnlyClientsThatCanDecodeIPv6AddressesGetThem(t *testing.T) {
 	const release452, release460, bothHostsAreIPv6, systemFlagAt = 317, 333, 0x30, 36
 	inWorld(t, func(w *world, _ *testGateway) {

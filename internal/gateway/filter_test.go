@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/admin/unsubscribed"
 	"github.com/leasemq/leasemq/internal/gateway/remoting"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
 )
@@ -127,6 +128,38 @@ func TestFilterIsWidenedOnceTheOldConsumerHasLeftAnotherGateway(t *testing.T) {
 		_, err := w.admin.SetFilter(w.Context(), testGroup, testTopic, client.FilterOptions{Tags: []string{"A"}})
 		w.check(err)
 		c.wantRefusedFor(10*time.Second, "A || B", "to widen the filter, run")
+	})
+}
+
+func TestOldConsumerDoesNotUndoANarrowingButALaterDeploymentWidens(t *testing.T) {
+	inWorld(t, func(w *world, _ *testGateway) {
+		w.bindWithTag("A")
+		setFilter := func(tags ...string) {
+			_, err := w.admin.SetFilter(w.Context(), testGroup, testTopic, client.FilterOptions{Tags: tags})
+			w.check(err)
+		}
+		g := w.startGateway(widening)
+		setFilter("A", "B")
+		old := g.consumer("old")
+		old.receiveAll(filtered("A || B"))
+		setFilter("A")
+		q := g.classicClient().with(func(s *classicSettings) { s.tags = "A" }).openQueue(0)
+		q.wantNothing(time.Second)
+		q.c.conn.Close()
+		old.wantRefusedFor(time.Minute, "A || B", "to widen the filter, run")
+
+		time.Sleep(11 * time.Minute)
+		old.wantRefusedFor(5*time.Second, "A || B", "which the gateway widens")
+		old.receiveAll(filtered("A || B"))
+	})
+}
+
+func TestConsumerOfAnUnsubscribedGroupIsToldSoAndWidensNothing(t *testing.T) {
+	inWorld(t, func(w *world, _ *testGateway) {
+		w.bindWithTag(unsubscribed.Tag)
+		c := w.startGateway(widening).consumer("c")
+		c.wantRefusedFor(10*time.Second, "A", "has unsubscribed")
+		c.wantRefusedFor(10*time.Second, "*", "has unsubscribed")
 	})
 }
 

@@ -71,6 +71,7 @@ type Bridge struct {
 	guesses  *loginlimit.Limit
 	refusals refusalLog
 	widening *semaphore.Weighted // held from reading a filter to replacing it
+	commits  *semaphore.Weighted // the commits that are being retried
 
 	mu        sync.Mutex
 	upstreams map[string]*Upstream // by user
@@ -83,6 +84,7 @@ func New(o Options) *Bridge {
 	o.TransactionCheck = cmp.Or(o.TransactionCheck, DefaultTransactionCheck)
 	b := &Bridge{Options: o, Log: o.Logger, guesses: loginlimit.New(o.Logger), upstreams: map[string]*Upstream{}}
 	b.widening = semaphore.NewWeighted(1)
+	b.commits = semaphore.NewWeighted(maxRetriedCommits)
 	b.keys.Store(o.Keys)
 	b.Serving, b.stopServing = context.WithCancel(context.Background())
 	b.Running, b.stopRunning = context.WithCancel(context.Background())

@@ -105,6 +105,11 @@ func CodeOf(err error) Code {
 	return Internal
 }
 
+// isTemporary reports whether a request has failed, but may succeed later without a change.
+func isTemporary(err error) bool {
+	return err != nil && (CodeOf(err) == Throttled || !CodeOf(err).IsRefusal())
+}
+
 // BrokerStatus returns the broker's status in err, or OK if err has none.
 func BrokerStatus(err error) protocol.Status {
 	if e, ok := errors.AsType[*client.StatusError](err); ok {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/admin/unsubscribed"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -81,8 +82,11 @@ func (u *Upstream) CheckFilter(ctx context.Context, sub Subscription, consumer s
 	case err != nil:
 		return err
 	case len(matched) == all && len(tags) == all:
-		u.filters.Store(sub, &matchedFilter{tags, time.Now()})
+		u.noteFilter(sub, tags)
 		return nil
+	case all == 1 && len(matched) == 0 && conn.hasUnsubscribed(ctx, sub):
+		return Refuse(BadFilter, "the group has unsubscribed from the topic, and skips all its messages; "+
+			"to subscribe again, run: %s", sub.filterCommand(tags))
 	case len(tags) == 0 || len(matched) == all && all > 0:
 		if u.b.Options.WidenFilters && len(tags) > 0 && !u.wasNarrowedFrom(sub, tags) {
 			return u.widenFilter(ctx, conn, sub, consumer, tags)
@@ -91,6 +95,12 @@ func (u *Upstream) CheckFilter(ctx context.Context, sub Subscription, consumer s
 			"skips messages with the other tags; to widen the filter, run: %s", sub.filterCommand(tags))
 	}
 	return sub.RefuseOmittedTags(tags)
+}
+
+// hasUnsubscribed only selects the text of a refusal, so it returns false after an error.
+func (c *Connection) hasUnsubscribed(ctx context.Context, sub Subscription) bool {
+	matched, _, _ := c.MatchFilter(ctx, sub.Group, sub.Topic, unsubscribed.Tag)
+	return len(matched) == 1
 }
 
 // RefuseOmittedTags explains a pop with tags that has failed with FILTER_CONFLICT.

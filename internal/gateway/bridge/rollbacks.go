@@ -25,6 +25,9 @@ const (
 	// Each sweep covers the topics in which this gateway has seen transactions, and one in fullSweepRounds all topics.
 	sweepInterval   = time.Minute
 	fullSweepRounds = 10
+
+	maxRetriedCommits = 4096
+	commitRetryPause  = 5 * time.Second
 )
 
 func hasRollbackMark(bornAt, due time.Time) bool {
@@ -41,6 +44,38 @@ func (c *Connection) deferRollback(ctx context.Context, topic string, id client.
 		return nil
 	}
 	return err
+}
+
+// retryCommit repeats a sender's failed commit in the background. A classic sender does not learn of the failure, and
+// no check makes up for it if the message is marked.
+func (u *Upstream) retryCommit(topic string, id client.DelayedID) {
+	giveUp := func(err error) {
+		u.b.Log.Error("cannot commit a transaction; its message is lost if a check has rolled it back",
+			"topic", topic, "transaction", id, "error", err)
+	}
+	if u.b.Serving.Err() != nil || !u.b.commits.TryAcquire(1) {
+		giveUp(errors.New("the gateway is shutting down, or retries too many commits"))
+		return
+	}
+	u.b.Background.Go(func() {
+		defer u.b.commits.Release(1)
+		ctx, cancel := context.WithTimeout(u.b.Serving, rollbackAge)
+		defer cancel()
+		for {
+			select {
+			case <-time.After(commitRetryPause):
+			case <-ctx.Done():
+			}
+			err := u.decide(ctx, topic, id, true, false)
+			if err == nil {
+				return
+			}
+			if !isTemporary(err) || ctx.Err() != nil {
+				giveUp(err)
+				return
+			}
+		}
+	})
 }
 
 // sweepRollbacks completes the deferred rollbacks until Shutdown begins. It needs no connected producer.

@@ -75,6 +75,14 @@ func (u *Upstream) TransactionTopics(all bool) (names []string) {
 // EndTransaction commits a transaction or rolls it back. The first decision stands, except that a commit overrides a
 // rollback that answers a check (see rollbacks.go).
 func (u *Upstream) EndTransaction(ctx context.Context, topic string, id client.DelayedID, commit, fromCheck bool) error {
+	err := u.decide(ctx, topic, id, commit, fromCheck)
+	if commit && !fromCheck && isTemporary(err) {
+		u.retryCommit(topic, id)
+	}
+	return err
+}
+
+func (u *Upstream) decide(ctx context.Context, topic string, id client.DelayedID, commit, fromCheck bool) error {
 	conn, err := u.Connect(ctx)
 	if err != nil {
 		return err

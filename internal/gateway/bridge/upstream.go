@@ -37,6 +37,7 @@ type Upstream struct {
 	groups  sync.Map // of *cachedRules, by group name
 
 	filters       sync.Map // of *matchedFilter, by subscription
+	replaced      sync.Map // of *matchedFilter, by subscription: the previous filter, and when it was last asked for
 	widerTags     sync.Map // of *widerTags, by subscription
 	unordered     sync.Map // the groups for which WarnAboutOrder has written its line
 	partlyOrdered sync.Map // the topics for which WarnAboutTotalOrder has written its line

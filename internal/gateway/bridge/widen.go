@@ -19,6 +19,8 @@ const (
 	widenPause = 5 * time.Second
 	// unreadAge is how long a ready message must have waited to show that no consumer reads its topic.
 	unreadAge = 30 * time.Second
+	// narrowingMemory is how long no consumer must have asked for removed tags until they count as new again.
+	narrowingMemory = 10 * time.Minute
 
 	classicInfoPrefix = "classic RocketMQ client of "
 )
@@ -40,11 +42,27 @@ type widerTags struct {
 	settled uint64    // its finished jobs at that time
 }
 
-// wasNarrowedFrom reports whether tags are the last filter that was in use here. The operator has then narrowed it,
-// which the gateway must not undo.
+// noteFilter records that the filter of a subscription has exactly these sorted tags.
+func (u *Upstream) noteFilter(sub Subscription, tags []string) {
+	last, known := u.filters.Swap(sub, &matchedFilter{tags, time.Now()})
+	if known && !slices.Equal(last.(*matchedFilter).tags, tags) {
+		u.replaced.Store(sub, &matchedFilter{last.(*matchedFilter).tags, time.Now()})
+	}
+}
+
+// wasNarrowedFrom reports whether the wider tags of a consumer are a filter that was in use here. The operator has then
+// narrowed it, which the gateway must not undo while such consumers keep asking.
 func (u *Upstream) wasNarrowedFrom(sub Subscription, tags []string) bool {
-	last, known := u.filters.Load(sub)
-	return known && slices.Equal(last.(*matchedFilter).tags, tags)
+	if last, known := u.filters.Load(sub); known && slices.Equal(last.(*matchedFilter).tags, tags) {
+		return true
+	}
+	entry, _ := u.replaced.Load(sub)
+	previous, known := entry.(*matchedFilter)
+	if !known || !slices.Equal(previous.tags, tags) || time.Since(previous.at) > narrowingMemory {
+		return false
+	}
+	u.replaced.CompareAndSwap(sub, previous, &matchedFilter{tags, time.Now()})
+	return true
 }
 
 // widenFilter sets the filter to the sorted tags of a consumer, or returns why the consumer is still refused.
@@ -77,7 +95,7 @@ func (u *Upstream) widenFilter(ctx context.Context, conn *Connection, sub Subscr
 	} else if err != nil {
 		return err
 	}
-	u.filters.Store(sub, &matchedFilter{tags, time.Now()})
+	u.noteFilter(sub, tags)
 	u.widerTags.Delete(sub)
 	if change.Changed {
 		u.b.Log.Info("widened the filter of a group", "group", sub.Group, "topic", sub.Topic, "consumer", consumer,
@@ -103,7 +121,11 @@ func (c *Connection) filterIsInUse(ctx context.Context, sub Subscription, waitin
 			return false, err
 		}
 		topic, classic := strings.CutPrefix(s.ClientInfo, classicInfoPrefix)
-		if waiting.consumers[s.ConsumerID] || classic && topic != sub.Topic {
+		consumer := s.ConsumerID
+		if slash := strings.LastIndexByte(consumer, '/'); classic && slash >= 0 { // a random suffix follows
+			consumer = consumer[:slash]
+		}
+		if waiting.consumers[consumer] || classic && topic != sub.Topic {
 			continue
 		}
 		// This session may also read only other topics, or be refused by another gateway.

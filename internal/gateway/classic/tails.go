@@ -17,6 +17,8 @@ import (
 const (
 	// The pause between two polls grows with the list of topics, so that polling takes a bounded share of the CPU.
 	minTailPause, tailPausePerTopic = 50 * time.Millisecond, 100 * time.Microsecond
+	// It also grows with the users, because the broker checks all topics for each of them, however few they may see.
+	tailPausePerUser = 10 * time.Millisecond
 	// tailMemory is how long a topic is watched after its last use. It exceeds maxPullWait.
 	tailMemory = time.Minute
 	// missingTopicPause is how often the gateway asks why a topic is not in the user's list.
@@ -144,7 +146,9 @@ func (t *tailTable) poll(u *bridge.Upstream, watched map[string]*tail) time.Dura
 		}
 	}
 	reads.Wait()
-	return max(minTailPause, time.Duration(len(topics))*tailPausePerTopic)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return max(minTailPause, time.Duration(len(topics))*tailPausePerTopic, time.Duration(len(t.byUser))*tailPausePerUser)
 }
 
 func (x *tail) isOutdated(listed client.TopicInfo) bool {

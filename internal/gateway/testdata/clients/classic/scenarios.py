@@ -304,7 +304,10 @@ def one_key(s: Services, rng: random.Random) -> None:
     numbers = s.send([Job("orderly")] * 1000)
     s.await_events("sent", numbers)
     s.ask("group", "resume", "orderly")
-    s.check_each_ran_once()
+    s.check_ledger()
+    # The client itself may have sent the probes of add_consumer twice, after a timeout during its start.
+    if repeated := [number for number in s.find_repeated() if number in numbers]:
+        raise Failure(f"{len(repeated)} jobs were repeated, such as {repeated[:10]}")
     finished = s.events("finished")
     print(f"{(len(numbers) - 1) / (finished[numbers[-1]][0].time_s - finished[numbers[0]][0].time_s):.0f} jobs/s")
 
