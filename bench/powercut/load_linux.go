@@ -8,7 +8,9 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -211,7 +213,27 @@ func (l *load) reachBusyIndex(ctx context.Context) error {
 	if err := await(ctx, "busy queues", l.traffic.busy, l.nodes...); err != nil {
 		return err
 	}
+	if err := awaitMappedIndex(ctx, l.nodes[l.target]); err != nil {
+		return err
+	}
 	return l.holdAt(ctx, snapshot)
+}
+
+// awaitMappedIndex waits until a broker has mapped an index file, unless the broker is in staged mode.
+func awaitMappedIndex(ctx context.Context, broker *process) error {
+	if !slices.Contains(broker.cmd.Args, "mapped") {
+		return nil
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("waited %v for a mapped index file", patience))
+	defer cancel()
+	for ctx.Err() == nil {
+		maps, err := os.ReadFile(fmt.Sprintf("/proc/%d/maps", broker.cmd.Process.Pid))
+		if err != nil || strings.Contains(string(maps), "/queues/") {
+			return err
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
+	return context.Cause(ctx)
 }
 
 // reachRecovery interrupts a start. The traffic makes sure that the trap springs even if this start is a short one.
