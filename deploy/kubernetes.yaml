@@ -50,6 +50,7 @@ spec:
             - {name: LEASEMQ_HTTP, value: "0.0.0.0:7652"}
             - {name: LEASEMQ_HTTP_ANYWHERE, value: "true"}
             - {name: LEASEMQ_RETENTION_SIZE, value: 40GB} # four fifths of the volume
+            - {name: LEASEMQ_IO, value: staged} # a network volume can stall, which can freeze a broker in mapped mode
             - {name: LEASEMQ_LOG_FORMAT, value: json}
           ports:
             - {name: leasemq, containerPort: 7650}

@@ -61,8 +61,9 @@
 # always
 #fsync: always
 
-# how the log and the index are written: mapped uses mmap, staged uses pwrite, and auto picks mapped for a single
-# broker on ext4 or XFS. Possible: auto, mapped, staged. Default: auto
+# how the log and the index are written: mapped uses mmap, staged uses pwrite, and auto keeps the directory's mode. A
+# single broker's new directory on ext4 or XFS is usually mapped; the broker logs its mode and the reason. Possible:
+# auto, mapped, staged. Default: auto
 #io: auto
 
 # size of each log file; an existing data directory keeps its size. Possible: 64KiB to 4GiB, in steps of 64KiB.

@@ -61,8 +61,8 @@ func (f *brokerFlags) define(flags *pflag.FlagSet) {
 		"flush policy. always: flush before each answer. interval: a power loss can lose about the last 100 ms, "+
 			"or 200 ms under heavy load, but kill -9 loses nothing. never: for tests only")
 	flags.Var(&f.io, "io",
-		"how the log and the index are written: mapped uses mmap, staged uses pwrite, and auto picks mapped for "+
-			"a single broker on ext4 or XFS")
+		"how the log and the index are written: mapped uses mmap, staged uses pwrite, and auto keeps the directory's mode. "+
+			"A single broker's new directory on ext4 or XFS is usually mapped; the broker logs its mode and the reason")
 	flags.Var(&f.segment, "segment-size",
 		"size of each log file; an existing data directory keeps its size (default 32MiB)")
 	durationVar(flags, &f.retention, "retention", 72*time.Hour,
