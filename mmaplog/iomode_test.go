@@ -2,6 +2,8 @@ package mmaplog
 
 import (
 	"errors"
+	"os"
+	"path/filepath"
 	"syscall"
 	"testing"
 )
@@ -76,13 +78,19 @@ func TestOnlyANewDirectoryIsMappedByDefault(t *testing.T) {
 	}
 }
 
+// unflushableMapping is a Mapping whose Flush fails.
+type unflushableMapping struct{ Mapping }
+
+func (unflushableMapping) Flush(int64, int64) error { return syscall.EIO }
+
 func TestMappingOfAnotherFSIsFlushed(t *testing.T) {
-	disk := newMemFS()
-	r, _ := open(t, smallOptions(disk, IOMapped))
-	defer r.Abort()
-	failNth(disk, 0, syscall.EIO, "flush")
-	r.add(4000)
-	if err := r.Sync(); !errors.Is(err, syscall.EIO) {
-		t.Errorf("Sync returned %v, want the error of Mapping.Flush", err)
+	file, err := OS.OpenFile(filepath.Join(t.TempDir(), "segment"), os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	f := &mappedFeeder{staged: &stagedFeeder{file: file}, m: unflushableMapping{}}
+	if err := f.sync(0, 1); !errors.Is(err, syscall.EIO) {
+		t.Errorf("sync returned %v, want the error of Mapping.Flush", err)
 	}
 }
