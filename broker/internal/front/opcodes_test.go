@@ -16,7 +16,7 @@ func TestHandlersFollowTheTableOfOpcodes(t *testing.T) {
 		code := protocol.Opcode(number)
 		ofLeader := fr.Leader().Handler(code)
 		byLeader, byQuery := ofLeader != nil, fr.queries[code].Decide != nil
-		byFront := code == protocol.OpHello || code == protocol.OpLogin
+		byFront := code == protocol.OpHello || code == protocol.OpLogin || code == protocol.OpOpenWill || code == protocol.OpWill
 		switch {
 		case code.IsRequest() != (byLeader || byQuery || byFront):
 			t.Errorf("%s: IsRequest is %t, but leader serves it: %t, query: %t", code, code.IsRequest(), byLeader, byQuery)
