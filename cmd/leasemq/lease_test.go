@@ -45,7 +45,7 @@ var changing = []struct {
 	{regexp.MustCompile(`\d{4}-\d\d-\d\d \d\d:\d\d:\d\d`), "WHEN"},
 	{regexp.MustCompile(`<?\b([0-9.]+(h|ms|m|s))+\b`), "TIME"},
 	{regexp.MustCompile(`  -( |\n|$)`), "  TIME$1"}, // one that is too short
-	{regexp.MustCompile(`\b\d+(\n|$)`), "NUMBER$1"},
+	{regexp.MustCompile(`\b\d+(( +TIME +TIME)?(\n|$))`), "NUMBER$1"},
 	{regexp.MustCompile(` +`), " "},
 }
 
