@@ -277,7 +277,9 @@ class TestBranches:
 
     @needs_task_group
     @pytest.mark.parametrize("kind", ["def", "async def"])
-    def test_an_unsaved_failure_in_a_task_group_cancels_its_sibling_at_once(self, world, kind):
+    def test_an_unsaved_failure_in_a_task_group_cancels_its_sibling_at_once(self, world, kind, monkeypatch):
+        # If another test has set Django up, the job's blocking functions would share one thread.
+        monkeypatch.setattr("leasemq._worker.djangohooks.to_thread", asyncio.to_thread)
         world.finish(job := tasks.fails_in_a_task_group.send(kind))
         assert not events(job.id)["was read: False"]
 

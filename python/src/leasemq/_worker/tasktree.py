@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from contextvars import Context
 from typing import Any
 from weakref import WeakMethod, WeakSet
 
@@ -57,8 +58,12 @@ class TaskTree:
         return False
 
     def has_other_tasks(self) -> bool:
-        """Reports whether another task of the job is waiting for something."""
-        return any(any(self._callbacks_of(getattr(task, "_fut_waiter", None))) for task in asyncio.all_tasks())
+        """Reports whether another task of the job waits for something or, from Python 3.12 on, is about to run."""
+        return any(
+            any(self._callbacks_of(getattr(task, "_fut_waiter", None)))
+            or (hasattr(task, "get_context") and _is_job_code(task.get_context()))
+            for task in asyncio.all_tasks() - {asyncio.current_task()}
+        )
 
     def is_in_subtask(self) -> bool:
         return any(self._callbacks_of(asyncio.current_task()))
@@ -90,9 +95,8 @@ class TaskTree:
 
     def _callbacks_of(self, future: object) -> Iterator[Any]:
         """Yields the callbacks that the job's code has added outside the functions of its steps."""
-        job = running_job.get()
         for callback, context in getattr(future, "_callbacks", None) or ():
-            if context.get(running_job) is job and context.get(running_step, (None,))[0] is not job:
+            if _is_job_code(context):
                 yield callback
 
     def _watch_gather(self, callback: Any) -> Iterator[asyncio.Future[Any]]:
@@ -110,6 +114,12 @@ class TaskTree:
         self._gathers.remove(gather)
         if not gather.cancelled() and (error := gather.exception()) and (on_error := self._on_error()):
             on_error(error, gather._children)
+
+
+def _is_job_code(context: Context) -> bool:
+    """Reports whether a context belongs to the current job, outside the functions of its steps."""
+    job = running_job.get()
+    return context.get(running_job) is job and context.get(running_step, (None,))[0] is not job
 
 
 def _awaited_by(task: Any) -> object:
