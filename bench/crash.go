@@ -178,8 +178,11 @@ func (run *crashRun) runFor(d time.Duration) error {
 }
 
 func (run *crashRun) sayProgress() {
-	run.o.Say(fmt.Sprintf("%5.1f s  %9d acknowledged  %9d delivered  %9d acked", time.Since(run.epoch).Seconds(),
-		run.ledger.acknowledged.Load(), run.ledger.delivered.Load(), run.ledger.acked.Load()))
+	// Read the later stages first, so that none seems to be ahead of an earlier one.
+	done := run.ledger.acked.Load()
+	delivered := run.ledger.delivered.Load()
+	sent := run.ledger.reserved()
+	run.o.Say(fmt.Sprintf("%5.1f s  %9d sent  %9d delivered  %9d done", time.Since(run.epoch).Seconds(), sent, delivered, done))
 }
 
 // outage kills the broker and starts it again.

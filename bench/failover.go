@@ -145,8 +145,8 @@ func (f *failOver) replace(ctx context.Context, freeze bool) error {
 	}
 	f.outages = append(f.outages, outage)
 	f.ticks.outages = append(f.ticks.outages, [2]time.Time{began, began.Add(outage)})
-	f.o.Say(fmt.Sprintf("%s of the leader, node %s: another node answers after %d ms; %d sends and %d acks are confirmed",
-		fault, f.cluster.names[leader], outage.Milliseconds(), f.sends.Load(), f.acks.Load()))
+	f.o.Say(fmt.Sprintf("%s of the leader, node %s: another node answers after %d ms; %d sends are confirmed so far",
+		fault, f.cluster.names[leader], outage.Milliseconds(), f.sends.Load()))
 	if err := f.traffic(ctx, f.options.Traffic/2); err != nil {
 		return err
 	}

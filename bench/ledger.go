@@ -27,8 +27,8 @@ type Ledger struct {
 	entries []ledgerEntry
 
 	// Running totals, for progress; read without the lock.
-	acknowledged, delivered, acked atomic.Uint64
-	damaged, refusedAcks           atomic.Uint64
+	delivered, acked     atomic.Uint64
+	damaged, refusedAcks atomic.Uint64
 }
 
 type ledgerEntry struct {
@@ -58,12 +58,18 @@ func (l *Ledger) Reserve(n int) (first uint64) {
 	return first
 }
 
+// reserved returns how many messages have been given a number, whatever the outcome of their sends.
+func (l *Ledger) reserved() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.entries)
+}
+
 // Acknowledged records that the broker confirmed the send of a message.
 func (l *Ledger) Acknowledged(number uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.entries[number].outcome = outcomeAcknowledged
-	l.acknowledged.Add(1)
 }
 
 // Refused records that the broker did not store a message.

@@ -264,7 +264,7 @@ func (r *rounds) runClients(ctx context.Context) (err error) {
 		}
 	}
 	r.quiet.Store(true)
-	o.Say("no more sends; consumers take what is left")
+	o.Say("no more sends; consumers process the remaining messages")
 	r.report.LeftOver = !r.awaitEmpty(ctx)
 	r.addMetrics(ctx)
 	r.end()

@@ -14,7 +14,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/logline"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 func (a *app) demoCommand() *cobra.Command {
@@ -170,7 +172,7 @@ func runWorkersAct(ctx context.Context, broker bench.ChildOptions, say func(stri
 	})
 	return actResult{
 		report: r, table: func(w io.Writer) { workersTable(w, &r) }, broken: r.Broken(),
-		summary: fmt.Sprintf("Jobs left a killed worker after %.0f ms, and a frozen one after %.1f s. A lost connection repeated %d.",
+		summary: fmt.Sprintf("Jobs left a killed worker after %.0f ms, and a frozen one after %.1f s. A lost connection repeated %d jobs.",
 			r.Killed.LastMs, r.Frozen.LastMs/1000, r.Cut.Jobs-r.Cut.Settled),
 	}, err
 }
@@ -191,23 +193,38 @@ func workersTable(w io.Writer, r *bench.HandoverReport) {
 		row(name, "%.0f to %.0f ms\t%s (%d jobs, expected within %.0f ms)", h.FirstMs, h.LastMs, mark, h.Jobs, h.BoundMs)
 	}
 	fmt.Fprintln(w)
-	row("leases", "%.0f h", r.LeaseS/3600)
-	row("jobs", "%d", r.Sent)
+	row("length of a lease", "%.0f h", r.LeaseS/3600)
+	row("jobs sent", "%d", r.Sent)
 	cut := "connection reset"
 	if r.OutageS > 0 {
 		cut = fmt.Sprintf("no network for %g s", r.OutageS)
 	}
 	row(cut+": jobs that ran only once", "%d of %d\t%s", r.Cut.Settled, r.Cut.Jobs, must(!r.Cut.Lost()))
-	handed("killed with -9: jobs elsewhere after", &r.Killed)
-	handed("frozen: jobs elsewhere after", &r.Frozen)
-	handed("graceful shutdown: jobs elsewhere after", &r.Left)
-	row("frozen, then resumed: handlers cancelled", "%d\t%s", r.Cancelled, must(r.Cancelled > 0))
-	row("  because", "%s", strings.TrimPrefix(r.CancelWhy, "leasemq: "))
-	row("frozen, then resumed: late acks refused", "%d\t%s", r.Refused, must(r.Refused > 0))
-	row("  because", "%s", strings.TrimPrefix(r.RefuseWhy, "leasemq: "))
+	handed("killed with -9: jobs moved after", &r.Killed)
+	handed("frozen: jobs moved after", &r.Frozen)
+	handed("graceful shutdown: jobs moved after", &r.Left)
+	// A reason shares the last column with the mark, so that its length does not widen the table.
+	row("frozen, then resumed: handlers cancelled", "%d\t%s (%s)", r.Cancelled, must(r.Cancelled > 0), plainReason(r.CancelWhy))
+	row("frozen, then resumed: late acks refused", "%d\t%s (%s)", r.Refused, must(r.Refused > 0), plainReason(r.RefuseWhy))
 	row("frozen, then resumed: late acks accepted", "%d\t%s", r.LateTaken, must(r.LateTaken == 0))
-	row("lost", "%d\t%s", r.Lost, must(r.Lost == 0))
-	row("done twice", "%d\t%s", r.Twice, must(r.Twice == 0))
+	row("jobs lost", "%d\t%s", r.Lost, must(r.Lost == 0))
+	row("jobs done twice", "%d\t%s", r.Twice, must(r.Twice == 0))
+}
+
+// plainReason explains the error that a frozen worker got when it resumed. The worker is another process, so only the
+// error's text is available. The JSON report keeps that text.
+func plainReason(errorText string) string {
+	switch {
+	case errorText == "":
+		return "the worker reported no error"
+	case strings.Contains(errorText, protocol.AlreadySettled.String()):
+		return "another worker had finished the job"
+	case strings.Contains(errorText, protocol.ReasonRegranted.String()):
+		return "another worker had the job"
+	case strings.Contains(errorText, client.ErrSessionLost.Error()):
+		return "the session had ended"
+	}
+	return strings.TrimPrefix(errorText, "leasemq: ")
 }
 
 func crashTable(w io.Writer, r *bench.CrashReport) {
@@ -220,18 +237,21 @@ func crashTable(w io.Writer, r *bench.CrashReport) {
 		row(name, "%d\t%s", n, mark)
 	}
 	fmt.Fprintln(w)
-	row("acknowledged", "%d", r.Acknowledged)
-	row("delivered", "%d", r.Delivered)
-	row("acked", "%d", r.Acked)
-	row("no answer at the kill", "%d, of which %d were stored", r.Unknown, r.UnknownKept)
-	row("delivered again before an ack", "%d", r.Again)
-	zero("lost", r.Lost)
-	zero("delivered again although acked", r.AfterAck)
-	zero("one lease granted twice", r.TwiceGranted)
-	zero("never sent, or damaged", r.Phantoms+r.Damaged)
-	row("messages/s", "%.0f, over %.1f s with an outage of %.2f s", r.MessagesPerS, r.Seconds, r.OutageS)
-	row("end to end p50", "%.1f ms", r.P50/1000)
-	row("end to end p99", "%.1f ms", r.P99/1000)
+	row("messages sent", "%d", r.Acknowledged+r.Unknown+r.Refused)
+	row("  confirmed by the broker", "%d", r.Acknowledged)
+	if r.Unknown > 0 {
+		row("  unanswered because of the kill", "%d, of which %d were stored", r.Unknown, r.UnknownKept)
+	}
+	row("messages delivered", "%d", r.Delivered)
+	row("  repeated deliveries", "%d", r.Again)
+	row("messages done", "%d", r.Acked)
+	zero("confirmed, but lost", r.Lost)
+	zero("done, but delivered again", r.AfterAck)
+	zero("delivered twice under one lease", r.TwiceGranted)
+	zero("delivered, but damaged or never sent", r.Phantoms+r.Damaged)
+	row("messages per second", "%.0f, over %.1f s with an outage of %.2f s", r.MessagesPerS, r.Seconds, r.OutageS)
+	row("from send to delivery, median", "%.1f ms", r.P50/1000)
+	row("from send to delivery, p99", "%.1f ms", r.P99/1000)
 }
 
 func runClusterAct(ctx context.Context, dir string, say func(string)) (actResult, error) {
@@ -279,9 +299,9 @@ func failOverTable(w io.Writer, r *bench.FailOverReport) {
 	}
 	check("running jobs that went on", fmt.Sprintf("%d of %d", r.Jobs.RanThrough, r.Jobs.RanThrough+r.Jobs.Interrupted),
 		r.Jobs.Interrupted == 0 || failOverIsSlow(r))
-	check("lost", lost, lost == 0)
-	check("acked twice", twice, twice == 0)
-	check("jobs with two holders", r.Jobs.TwoHolders, r.Jobs.TwoHolders == 0)
+	check("messages lost", lost, lost == 0)
+	check("messages done twice", twice, twice == 0)
+	check("jobs leased to two workers at once", r.Jobs.TwoHolders, r.Jobs.TwoHolders == 0)
 	if r.Broken() {
 		check("all checks of leases, dead letters and logs", "see -o json", false)
 	}

@@ -15,6 +15,8 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 func TestDemo(t *testing.T) {
@@ -158,6 +160,31 @@ func TestDemoTableMarksWhatMustBeZero(t *testing.T) {
 	crashTable(&b, &report)
 	if n := strings.Count(b.String(), "MUST BE ZERO"); n != 2 {
 		t.Errorf("%d figures are marked in\n%s", n, b.String())
+	}
+}
+
+// A message can be stored although the kill left its send unanswered, so more messages can be done than were confirmed.
+func TestCrashTableCountsUnansweredSendsAsSent(t *testing.T) {
+	t.Parallel()
+	var b strings.Builder
+	crashTable(&b, &bench.CrashReport{Verdict: bench.Verdict{Acknowledged: 10, Unknown: 3, UnknownKept: 2, Delivered: 12, Acked: 12}})
+	wantAll(t, b.String(), "messages sent\t13\n", "confirmed by the broker\t10\n", "3, of which 2 were stored", "messages done\t12\n")
+}
+
+func TestDemoExplainsTheErrorsOfAFrozenWorker(t *testing.T) {
+	t.Parallel()
+	refusedReclaim := func(status protocol.Status, reason protocol.Reason) error {
+		return fmt.Errorf("%w: %w", client.ErrSessionLost, &client.StatusError{Op: protocol.OpRegister, Status: status, Reason: reason})
+	}
+	for want, err := range map[string]error{
+		"another worker had finished the job": refusedReclaim(protocol.AlreadySettled, protocol.ReasonSettled),
+		"another worker had the job":          refusedReclaim(protocol.Stale, protocol.ReasonRegranted),
+		"the session had ended":               client.ErrSessionLost,
+		"store failed":                        client.ErrStoreFailed,
+	} {
+		if got := plainReason(err.Error()); got != want {
+			t.Errorf("%q is explained as %q, want %q", err, got, want)
+		}
 	}
 }
 
