@@ -64,7 +64,7 @@ func (l *Loop) markSession(live *heartbeat.Live, round uint64, nowMs int64) {
 	}
 }
 
-// heartbeat answers the HEARTBEAT of a live session without a lock or a gate. It returns false for any other
+// heartbeat answers the HEARTBEAT of a live session without the journal lock or a gate. It returns false for any other
 // HEARTBEAT, which the leader then decides under the lock.
 func (l *Loop) heartbeat(c *conn, call *request.Call, b []byte) bool {
 	var r protocol.HeartbeatRequest
