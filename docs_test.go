@@ -109,16 +109,40 @@ func TestLinksLeadSomewhere(t *testing.T) {
 	}
 }
 
-func TestReferenceIndexListsEveryPage(t *testing.T) {
+func TestIndexesListEveryPage(t *testing.T) {
 	t.Parallel()
-	index := read(t, "docs/reference/README.md")
-	pages, err := filepath.Glob("docs/reference/*.md")
-	if err != nil || len(pages) == 0 {
-		t.Fatalf("found no pages: %v", err)
+	for _, dir := range []string{"docs", "docs/reference"} {
+		index := read(t, dir+"/README.md")
+		pages, err := filepath.Glob(dir + "/*.md")
+		if err != nil || len(pages) == 0 {
+			t.Fatalf("found no pages in %s: %v", dir, err)
+		}
+		for _, page := range pages {
+			if name := filepath.Base(page); name != "README.md" && !strings.Contains(index, "("+name+")") {
+				t.Errorf("%s/README.md does not list %s", dir, name)
+			}
+		}
 	}
-	for _, page := range pages {
-		if name := filepath.Base(page); name != "README.md" && !strings.Contains(index, "("+name+")") {
-			t.Errorf("docs/reference/README.md has no row for %s", name)
+}
+
+func TestChangelogDescribesEveryReleaseInAtMostEightLines(t *testing.T) {
+	t.Parallel()
+	const maxLines = 8
+	changelog := read(t, "CHANGELOG.md")
+	formats := section(t, read(t, "docs/reference/versions.md"), "## Formats")
+	releases := regexp.MustCompile(`(?m)^\| (\d+\.\d+) \|`).FindAllStringSubmatch(formats, -1)
+	if len(releases) == 0 {
+		t.Fatal("found no releases in docs/reference/versions.md")
+	}
+	for _, release := range releases {
+		if !strings.Contains(changelog, "\n## "+release[1]+"\n") {
+			t.Errorf("CHANGELOG.md has no heading for the release %s", release[1])
+		}
+	}
+	for _, entry := range strings.Split(changelog, "\n## ")[1:] {
+		version, text, _ := strings.Cut(entry, "\n")
+		if lines := strings.Count(strings.TrimSpace(text), "\n") + 1; lines > maxLines {
+			t.Errorf("CHANGELOG.md has %d lines for %s, want at most %d", lines, version, maxLines)
 		}
 	}
 }

@@ -13,13 +13,20 @@ import (
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
-// The first Go example of the README is from the program that is compiled.
-func TestReadmeExampleIsTheProgram(t *testing.T) {
+// The README shows the worker first, and then the rest of hello's main function after its Dial.
+func TestReadmeExamplesAreThePrograms(t *testing.T) {
 	t.Parallel()
-	program := read(t, "../../examples/hello/main.go")
 	blocks := codeBlocks(read(t, "../../README.md"), "go")
-	if len(blocks) == 0 || !strings.Contains(strings.ReplaceAll(program, "\n\t", "\n"), "defer cancel()\n"+blocks[0]+"}\n") {
-		t.Error("README.md and examples/hello/main.go differ")
+	if len(blocks) != 2 {
+		t.Fatalf("README.md has %d Go examples, want 2", len(blocks))
+	}
+	for path, want := range map[string]string{
+		"examples/worker/main.go": "defer stop()\n" + blocks[0],
+		"examples/hello/main.go":  "defer c.Close()\n\n" + blocks[1] + "}\n",
+	} {
+		if !strings.Contains(strings.ReplaceAll(read(t, "../../"+path), "\n\t", "\n"), want) {
+			t.Errorf("README.md and %s differ", path)
+		}
 	}
 }
 
@@ -176,8 +183,8 @@ func TestReadmeBenchmarkPrintsItsTable(t *testing.T) {
 	}
 }
 
-// The README's first program prints what the README shows, and leaves no message open. Its worker receives the message
-// of its producer, and shuts down gracefully.
+// The README's program hello prints what the README shows, and leaves no message open. The README's worker receives the
+// message of its producer, and shuts down gracefully.
 func TestReadmeProgramsRun(t *testing.T) {
 	t.Parallel()
 	w := newWorkTest(t)
@@ -185,7 +192,7 @@ func TestReadmeProgramsRun(t *testing.T) {
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	shown := codeBlocks(section(t, read(t, "../../README.md"), "## Use it from Go"), "text")[0]
+	shown := codeBlocks(section(t, read(t, "../../README.md"), "## Pop, extend and ack"), "text")[0]
 	for range 2 { // the second run finds the topic and the group
 		var out strings.Builder
 		hello := exec.Command("./hello")

@@ -412,7 +412,7 @@ groups:
         annotations:
           summary: The clock of node {{ $labels.member }} differs from the leader's, so messages with a calendar time may come early or late.
           command: leasemq cluster list
-          runbook: docs/clusters.md#what-a-fail-over-guarantees
+          runbook: docs/clusters.md#what-a-failover-guarantees
       - alert: LeasemqClusterRecordsRestored
         expr: increase(leasemq_log_records_restored_total[1h]) > 0
         labels: {severity: warning}

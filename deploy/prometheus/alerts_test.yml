@@ -904,7 +904,7 @@ tests:
             exp_annotations:
               summary: The clock of node b differs from the leader's, so messages with a calendar time may come early or late.
               command: leasemq cluster list
-              runbook: docs/clusters.md#what-a-fail-over-guarantees
+              runbook: docs/clusters.md#what-a-failover-guarantees
 
   - name: LeasemqClusterRecordsRestored
     interval: 1m
