@@ -324,6 +324,7 @@ func (d *lockstep) pop(x *client, req *protocol.PopRequest, lost bool) {
 		a := c.wait(p.request)
 		if a.Status == protocol.LimitExceeded {
 			d.checkLimitStatus(a.Status, true, d.m.mayBeRefused(p))
+			d.checkHoldup(p, "")
 			break
 		}
 		d.checkRefusal("pop", a, refusal)
@@ -339,6 +340,7 @@ func (d *lockstep) pop(x *client, req *protocol.PopRequest, lost bool) {
 		}
 		d.checkLimitStatus(a.Status, !d.m.mustBeRefused(p), false)
 		d.checkCounts(p, &got)
+		d.checkHoldup(p, "")
 	default:
 		d.m.waitingPops = append(d.m.waitingPops, p)
 		d.waitingPops = append(d.waitingPops, &pendingPop{p, c, x, lost})

@@ -80,6 +80,8 @@ func TestLockstep(t *testing.T) {
 		"CHANGE_OPEN 1", "CHANGE_OPEN 2", "CHANGE_OPEN 3", "early retries of jobs that are ready",
 		"cancellations that a reset keeps", "backlogs held up by suspects",
 		"backlogs held up by a rate", "backlogs held up by MaxInFlight", "demands that are predicted exactly: false",
+		"pops held up by drain", "pops held up by rate", "pops held up by max_in_flight", "pops held up by suspects",
+		"pops held up by unsettled", "pops held up by parked", "pops held up by session_leases", "waits that name a holdup",
 		"jobs in the state 2", "jobs in the state 3", "jobs in the state 4", "jobs in the state 5", "jobs in the state 6",
 		"leases of stalled handlers released", "reports that are ignored", "ending 1", "ending 2", "ending 3", "ending 5", "ending 6",
 		"jobs with a result: true", "jobs with a result: false",
@@ -100,13 +102,14 @@ type lockstep struct {
 	m     *model
 	trace []string // the events so far, for the report of a failure
 
-	resultRnd *rand.Rand // decides about results, so that they do not change the history of a seed
+	resultRnd *rand.Rand // decides about results and drains, so that they do not change the history of a seed
 
-	conns   []*conn
-	clients []*client
-	topics  []string
-	groups  []string
-	tags    []string // that the messages of this history may have
+	reporter *conn // has all features, and never pops
+	conns    []*conn
+	clients  []*client
+	topics   []string
+	groups   []string
+	tags     []string // that the messages of this history may have
 	// receipts has all receipts that clients got in this history. The two maps translate between their bytes and
 	// content.
 	receipts       []*receipt
@@ -183,7 +186,7 @@ func newLockstep(t *testing.T, seed uint64) *lockstep {
 
 // afterStart connects to an engine that has just started.
 func (d *lockstep) afterStart() {
-	d.conns = []*conn{d.connect(), d.connect()}
+	d.conns, d.reporter = []*conn{d.connect(), d.connect()}, d.greeted()
 	d.m.epoch = d.e.Epoch()
 	if !d.o.Verify {
 		d.e.leader().KeepIndexInMemory() // writing its files would be most of the work
@@ -253,6 +256,7 @@ func (d *lockstep) runHistory() {
 	for range 60 + d.rnd.IntN(90) {
 		d.step()
 		d.compareReports()
+		d.checkHoldupsOfWaitingPops()
 		if d.coverage["steps"]++; d.coverage["steps"]%4 == 0 {
 			d.compare()
 			d.compareUniqueKeys()
@@ -354,6 +358,9 @@ func (d *lockstep) step() {
 	}
 	if d.rnd.IntN(40) == 0 {
 		d.stepStalled()
+	}
+	if d.resultRnd.IntN(50) == 0 {
+		d.stepDrainedPop()
 	}
 	switch p := d.rnd.IntN(200); {
 	case p < 2 && d.historyNumber%2 == 1:

@@ -40,6 +40,10 @@ type Backlog struct {
 	// MaxKeyRate). They count as Open, but not as Ready. HeldKeys is the number of keys that have blocked messages.
 	ForKeys, HeldKeys uint64
 
+	// Holdups has every reason why ready or blocked messages do not start. If messages are ready and it is empty, the
+	// consumers are busy, or the broker is too old to report it. Such a broker sets only the six fields below.
+	Holdups Holdups
+
 	// The next four fields say what keeps ready messages from starting. They are zero if no message is ready, and with a
 	// broker that is too old to report them.
 	Suspects      uint64 // ready messages that have lost two sessions, and must each run alone in a consumer
@@ -120,11 +124,13 @@ func (c *Client) Backlog(ctx context.Context, f BacklogFilter) ([]Backlog, error
 		for _, x := range page.Suspended {
 			suspended[int(x.Row)] = x.Jobs
 		}
+		reasons := holdupsOf(&page)
 		for i := range page.Rows {
 			row, x := backlogOf(&page.Rows[i]), holdups[i]
 			row.Suspects, row.Isolated, row.AtRate, row.AtMaxInFlight = uint64(x.Suspects), int(x.Isolated), x.AtRate, x.AtMaxInFlight
 			row.Suspended, row.AtMemoryLimit = suspended[i], slices.Contains(page.MemoryHolds, uint32(i))
 			row.AtDiskLimit = slices.Contains(page.DiskHolds, uint32(i))
+			row.Holdups = reasons[i]
 			found[BacklogFilter{row.Topic, row.Group}] = row
 		}
 		if request.From = page.Next; page.Next == 0 {

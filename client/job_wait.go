@@ -92,7 +92,8 @@ type OutputPosition struct {
 	Offset uint32 // bytes from the beginning of the attempt's output
 }
 
-// JobHoldup says what keeps an open job from starting.
+// JobHoldup says what keeps an open job from starting. It is one of the constants below, or any other Holdup.Cause, such as
+// "drain" or "rate".
 type JobHoldup string
 
 const (
@@ -138,6 +139,8 @@ type JobView struct {
 	Holdup JobHoldup
 	// PostponeReason is the reason that the handler gave, with HoldupPostponed; see ErrPostpone. It may be empty.
 	PostponeReason string
+
+	holdupText string // from the broker, for a Holdup without a constant
 }
 
 // HoldupText says in words what keeps the job from starting, or returns "" if nothing does.
@@ -158,7 +161,7 @@ func (v *JobView) HoldupText() string {
 	case HoldupMemory:
 		return "the retrying jobs of the group " + v.Group + " fill their share of the broker's memory"
 	}
-	return ""
+	return v.holdupText
 }
 
 // Wait waits until a job has ended, and returns its ending and its result. It continues through lost connections,
@@ -321,6 +324,9 @@ func (c *Client) InspectJob(ctx context.Context, job JobRef) (JobView, error) {
 func jobViewOf(a *protocol.WaitAnswer) JobView {
 	v := JobView{JobEnd: jobEndOf(a), Attempt: int(a.Attempt), Progress: a.Progress, Output: a.Output}
 	v.OutputCut, v.Holdup = a.OutputCut, jobHoldups[a.Holdup]
+	if a.HoldupCause != "" {
+		v.Holdup, v.holdupText = JobHoldup(a.HoldupCause), withGroup(a.HoldupText, a.Group)
+	}
 	if v.Holdup == HoldupPostponed {
 		v.PostponeReason, v.Error = a.Error, ""
 	}

@@ -30,6 +30,7 @@ var problems = []struct {
 	}},
 	{"disk", func(r *groupRow) count { return countIf(r.Disk, r.Ready) }},
 	{"memory", func(r *groupRow) count { return countIf(r.Memory, r.Ready+r.Blocked) }},
+	{"holdup", func(r *groupRow) count { return countIf(r.HeldUp, r.Ready+r.Blocked) }},
 	{"stalled", func(r *groupRow) count { return count(r.Stalled) }},
 	{"unattended", func(r *groupRow) count { return countIf(r.Consumers == 0 && !r.Paused, r.Ready) }},
 	{"paused", func(r *groupRow) count { return countIf(r.Paused, r.Ready+1) }},
@@ -38,6 +39,10 @@ var problems = []struct {
 	{"capped", func(r *groupRow) count { return countIf(r.Capped, r.Ready) }},
 	{"blocked", func(r *groupRow) count { return r.Blocked }},
 }
+
+// causesWithFindings are the holdups that have their own kinds of finding, which also work with older brokers. The kind
+// "holdup" shows every other one in the broker's words.
+var causesWithFindings = []string{"paused", "no_consumers", "disk", "memory", "suspects", "rate", "max_in_flight", "keys"}
 
 func countIf(condition bool, n count) count {
 	if condition {

@@ -22,10 +22,11 @@ func TestJobsInALongBackOffRemainAFinding(t *testing.T) {
 func TestFindingsNameWhatHoldsABacklogUp(t *testing.T) {
 	for kind, backlog := range map[string]client.Backlog{
 		"suspects": {Ready: 5, Open: 6, Leased: 1, Isolated: 1},
-		"rate":     {Ready: 5, Open: 5, AtRate: true},
+		"rate":     {Ready: 5, Open: 5, AtRate: true, Holdups: client.Holdups{}.With(client.Holdup{Cause: "rate"})},
 		"capped":   {Ready: 5, Open: 7, Leased: 2, AtMaxInFlight: true},
 		"disk":     {Ready: 5, Open: 5, AtDiskLimit: true},
 		"memory":   {Ready: 5, Open: 5, AtMemoryLimit: true},
+		"holdup":   {Ready: 5, Open: 5, Holdups: client.Holdups{}.With(client.Holdup{Cause: "a_later_limit"})},
 		"blocked":  {ForKeys: 5, Open: 5},
 	} {
 		row := groupRow{Group: "g", Consumers: 1}

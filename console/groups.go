@@ -34,6 +34,9 @@ type groupRow struct {
 	Memory   bool  `json:"memory"`   // new jobs wait until retrying jobs free memory
 	Disk     bool  `json:"disk"`     // a nearly full disk slows it down or stops it
 
+	HeldUp     bool   `json:"held_up"`                  // the broker names a reason that has no finding of its own
+	HeldUpText string `json:"held_up_text" filter:"no"` // the most decisive such reason
+
 	FailedAttempts   count    `json:"failed_attempts" filter:"no"` // since the broker started
 	FailedLastMinute count    `json:"failed_last_minute" filter:"no"`
 	Failing          bool     `json:"failing"`                   // see markFailing
@@ -52,6 +55,11 @@ func (r *groupRow) setWork(x *client.Backlog, failed client.FailedAttempts) {
 	r.OldestS, r.Paused, r.Assigned = x.Oldest.Seconds(), x.Paused, x.Assigned
 	r.Suspects, r.AtRate, r.Capped = count(x.Suspects)+count(x.Isolated), x.AtRate, x.AtMaxInFlight
 	r.Memory, r.Disk = x.AtMemoryLimit, x.AtDiskLimit
+	for _, h := range x.Holdups.All() {
+		if !r.HeldUp && !slices.Contains(causesWithFindings, h.Cause) {
+			r.HeldUp, r.HeldUpText = true, h.Text
+		}
+	}
 	r.FailedAttempts, r.FailedLastMinute = count(failed.Total), count(failed.LastMinute)
 }
 

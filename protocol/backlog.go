@@ -49,6 +49,26 @@ type Holdup struct {
 	AtMaxInFlight bool   // a queue with ready messages has as many leases as the group allows
 }
 
+// GroupPlaceholder stands for the name of the group in HoldupReason.Text and WaitAnswer.HoldupText.
+const GroupPlaceholder = "{group}"
+
+// HoldupReason is one reason why the ready or blocked messages of a row do not start.
+//
+//wire:layout Cause Name:text Text:text
+type HoldupReason struct {
+	Cause string // an identifier, such as "drain"; later brokers may send new ones
+	Name  string // a few words that follow "held up by"
+	Text  string // an explanation, with a remedy
+}
+
+// RowReason says that a reason holds up a row.
+//
+//wire:layout Row Reason
+type RowReason struct {
+	Row    uint32 // index into ListBacklogAnswer.Rows
+	Reason uint8  // index into ListBacklogAnswer.Reasons
+}
+
 // SuspendedCount is the number of suspended jobs of a row.
 //
 //wire:layout Row Jobs
@@ -59,7 +79,8 @@ type SuspendedCount struct {
 
 // ListBacklogAnswer is one page. An empty page need not be the last.
 //
-//wire:layout "LIST_BACKLOG answer" Next Rows Holdups:placeholder Suspended:placeholder MemoryHolds:placeholder DiskHolds:optional
+//wire:layout "LIST_BACKLOG answer" Next Rows Holdups:placeholder Suspended:placeholder MemoryHolds:placeholder
+//wire:layout DiskHolds:placeholder Reasons:placeholder HeldUp:optional
 type ListBacklogAnswer struct {
 	Next uint64 // From for the next page; 0 if this page is the last
 	Rows []Backlog
@@ -73,6 +94,10 @@ type ListBacklogAnswer struct {
 	// DiskHolds has the index of each row that gets few jobs or none, because the disk is nearly full;
 	// only with FeatureDiskHold.
 	DiskHolds []uint32
+	// Reasons describes each reason that HeldUp refers to; only with FeatureHoldupReasons.
+	Reasons []HoldupReason
+	// HeldUp has an entry for each reason of each row, the most decisive reason first; only with FeatureHoldupReasons.
+	HeldUp []RowReason
 }
 
 func (m *ListBacklogRequest) Validate() error {

@@ -1088,7 +1088,7 @@ func (m *ListBacklogAnswer) Append(dst []byte) []byte {
 		dst = appendShort(dst, x.Group)
 		dst = appendText(dst, x.KeptWhy)
 	}
-	if len(m.Holdups) == 0 && len(m.Suspended) == 0 && len(m.MemoryHolds) == 0 && len(m.DiskHolds) == 0 {
+	if len(m.Holdups) == 0 && len(m.Suspended) == 0 && len(m.MemoryHolds) == 0 && len(m.DiskHolds) == 0 && len(m.Reasons) == 0 && len(m.HeldUp) == 0 {
 		return dst
 	}
 	dst = appendCount(dst, len(m.Holdups))
@@ -1100,7 +1100,7 @@ func (m *ListBacklogAnswer) Append(dst []byte) []byte {
 		dst = appendBool(dst, x.AtRate)
 		dst = appendBool(dst, x.AtMaxInFlight)
 	}
-	if len(m.Suspended) == 0 && len(m.MemoryHolds) == 0 && len(m.DiskHolds) == 0 {
+	if len(m.Suspended) == 0 && len(m.MemoryHolds) == 0 && len(m.DiskHolds) == 0 && len(m.Reasons) == 0 && len(m.HeldUp) == 0 {
 		return dst
 	}
 	dst = appendCount(dst, len(m.Suspended))
@@ -1109,19 +1109,38 @@ func (m *ListBacklogAnswer) Append(dst []byte) []byte {
 		dst = appendU32(dst, x.Row)
 		dst = appendU64(dst, x.Jobs)
 	}
-	if len(m.MemoryHolds) == 0 && len(m.DiskHolds) == 0 {
+	if len(m.MemoryHolds) == 0 && len(m.DiskHolds) == 0 && len(m.Reasons) == 0 && len(m.HeldUp) == 0 {
 		return dst
 	}
 	dst = appendCount(dst, len(m.MemoryHolds))
 	for i := range m.MemoryHolds {
 		dst = appendU32(dst, m.MemoryHolds[i])
 	}
-	if len(m.DiskHolds) == 0 {
+	if len(m.DiskHolds) == 0 && len(m.Reasons) == 0 && len(m.HeldUp) == 0 {
 		return dst
 	}
 	dst = appendCount(dst, len(m.DiskHolds))
 	for i := range m.DiskHolds {
 		dst = appendU32(dst, m.DiskHolds[i])
+	}
+	if len(m.Reasons) == 0 && len(m.HeldUp) == 0 {
+		return dst
+	}
+	dst = appendCount(dst, len(m.Reasons))
+	for i := range m.Reasons {
+		x := &m.Reasons[i]
+		dst = appendShort(dst, x.Cause)
+		dst = appendText(dst, x.Name)
+		dst = appendText(dst, x.Text)
+	}
+	if len(m.HeldUp) == 0 {
+		return dst
+	}
+	dst = appendCount(dst, len(m.HeldUp))
+	for i := range m.HeldUp {
+		x := &m.HeldUp[i]
+		dst = appendU32(dst, x.Row)
+		dst = append(dst, x.Reason)
 	}
 	return dst
 }
@@ -1208,8 +1227,39 @@ func (m *ListBacklogAnswer) Decode(b []byte) error {
 			r.entry("disk holds", i)
 			m.DiskHolds[i] = r.u32("disk holds")
 		}
-		if len(m.DiskHolds) == 0 {
+		r.list = ""
+		if len(m.DiskHolds) == 0 && len(r.b) == 0 {
 			r.fail(Invalid, "disk holds", 0, "is present but empty")
+		}
+	}
+	if len(r.b) == 0 {
+		m.Reasons = m.Reasons[:0]
+	} else {
+		m.Reasons = resize(m.Reasons, r.count("reasons", 3, 0))
+		for i := range m.Reasons {
+			r.entry("reasons", i)
+			x := &m.Reasons[i]
+			r.text("cause", MaxFieldBytes, &x.Cause)
+			r.text("name", MaxFieldBytes, &x.Name)
+			r.text("text", MaxFieldBytes, &x.Text)
+		}
+		r.list = ""
+		if len(m.Reasons) == 0 && len(r.b) == 0 {
+			r.fail(Invalid, "reasons", 0, "is present but empty")
+		}
+	}
+	if len(r.b) == 0 {
+		m.HeldUp = m.HeldUp[:0]
+	} else {
+		m.HeldUp = resize(m.HeldUp, r.count("held up", 5, 0))
+		for i := range m.HeldUp {
+			r.entry("held up", i)
+			x := &m.HeldUp[i]
+			x.Row = r.u32("row")
+			x.Reason = r.u8("reason")
+		}
+		if len(m.HeldUp) == 0 {
+			r.fail(Invalid, "held up", 0, "is present but empty")
 		}
 	}
 	return r.done()

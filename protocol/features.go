@@ -158,6 +158,11 @@ const (
 	// FeatureDiskHold: the answer to LIST_BACKLOG may end with ListBacklogAnswer.DiskHolds. It requires FeatureMemoryHold.
 	FeatureDiskHold uint64 = 1 << 12
 
+	// FeatureHoldupReasons: the answer to LIST_BACKLOG may end with ListBacklogAnswer.Reasons and HeldUp. With
+	// FeatureWaitDetails, the answer to WAIT may end with WaitAnswer.HoldupCause and HoldupText. A new reason needs no further
+	// feature.
+	FeatureHoldupReasons uint64 = 1 << 50
+
 	// FeatureWills: the broker supports OPEN_WILL and WILL. A HEARTBEAT may end with HeartbeatRequest.Will, and the answer
 	// to LIST_SESSIONS with ListSessionsAnswer.HandOvers.
 	FeatureWills uint64 = 1 << 26
@@ -169,7 +174,7 @@ const (
 		FeatureHistories | FeatureListedTags |
 		FeatureStalledHandlers | FeatureEndings |
 		FeaturePriorities |
-		FeatureHoldups | FeatureMemoryHold | FeatureDiskHold | FeatureFair | FeatureTasks |
+		FeatureHoldups | FeatureMemoryHold | FeatureDiskHold | FeatureHoldupReasons | FeatureFair | FeatureTasks |
 		FeatureSupersede | FeatureAnswered |
 		FeatureResults | FeatureStoresResults | FeatureWaitDetails |
 		FeatureCluster | FeatureRelayed |

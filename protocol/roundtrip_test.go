@@ -126,6 +126,10 @@ func randomiseRecords(rng *rand.Rand, m any) {
 		if len(m.Awaited) == 0 {
 			m.Signals = nil
 		}
+	case *WaitAnswer:
+		if m.HoldupCause == "" {
+			m.HoldupText = ""
+		}
 	case *ListStepsAnswer:
 		m.Finished = m.Finished && len(m.Details) > 0
 	case *LeaseRow:

@@ -81,6 +81,7 @@ var featureNames = map[uint64]string{
 	FeatureSupersede:       "SUPERSEDE",
 	FeatureMemoryHold:      "MEMORY_HOLD",
 	FeatureDiskHold:        "DISK_HOLD",
+	FeatureHoldupReasons:   "HOLDUP_REASONS",
 	FeatureWills:           "WILLS",
 	FeatureHoldups:         "HOLDUPS",
 	FeatureTasks:           "TASKS",

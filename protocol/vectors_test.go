@@ -119,7 +119,8 @@ func describe(b *strings.Builder, name string, v reflect.Value) {
 			}
 			switch v.Interface().(type) {
 			case ListBacklogAnswer, ListOpenAnswer, ResetGroupAnswer:
-				if slices.Contains([]string{"suspended", "memory holds", "disk holds", "awaited", "signals"}, field) && v.Field(i).IsZero() {
+				optional := []string{"suspended", "memory holds", "disk holds", "reasons", "held up", "awaited", "signals"}
+				if slices.Contains(optional, field) && v.Field(i).IsZero() {
 					continue
 				}
 			}
@@ -364,6 +365,11 @@ func vectors() []vector {
 			Rows:    []Backlog{{Topic: "tasks", Group: "tasks", Ready: 1, Waiting: 90_000, Open: 90_001, Sent: 90_001}},
 			Holdups: []Holdup{{AtRate: true}}, Suspended: []SuspendedCount{{Jobs: 7}}, MemoryHolds: []uint32{0}, DiskHolds: []uint32{0},
 		}).of("HOLDUPS").of("STEPS").of("MEMORY_HOLD").of("DISK_HOLD"),
+		answer("LIST_BACKLOG", OpListBacklog, &ListBacklogAnswer{
+			Rows:    []Backlog{{Topic: "tasks", Group: "tasks", Ready: 1, Waiting: 90_000, Open: 90_001, Sent: 90_001}},
+			Holdups: []Holdup{{AtRate: true}}, Suspended: []SuspendedCount{{Jobs: 7}}, MemoryHolds: []uint32{0}, DiskHolds: []uint32{0},
+			Reasons: []HoldupReason{{Cause: "paused", Name: "a pause", Text: "the group {group} is paused"}}, HeldUp: []RowReason{{}},
+		}).of("HOLDUPS").of("STEPS").of("MEMORY_HOLD").of("DISK_HOLD").of("HOLDUP_REASONS").of("held-up rows"),
 		request("SHOW_TIMELINE", OpShowTimeline, &ShowTimelineRequest{SpanMs: 3_600_000, MaxPoints: 720, Groups: []string{"billing"}}),
 		answer("SHOW_TIMELINE", OpShowTimeline, &ShowTimelineAnswer{Points: []TimelinePoint{
 			{AgeMs: 1200, IntervalMs: 5000, Backlog: 4711, Retrying: 600, WaitMs: 93_000, Done: 250, Failed: 12},
@@ -550,6 +556,10 @@ func vectors() []vector {
 		answer("WAIT", OpWait, &WaitAnswer{
 			State: JobReady, MessageID: [16]byte{5, 8: 0x40}, Topic: "prompts", Group: "inference", Holdup: WaitPaused,
 		}).of("a holdup"),
+		answer("WAIT", OpWait, &WaitAnswer{
+			State: JobReady, MessageID: [16]byte{5, 8: 0x40}, Topic: "prompts", Group: "inference",
+			HoldupCause: "rate", HoldupText: "the group {group} is at its rate",
+		}).of("HOLDUP_REASONS"),
 		request("STEP", OpStep, &StepRequest{Session: session, Receipt: make([]byte, ReceiptBytes), Entries: []StepEntry{
 			{Op: SaveValue, Ms: 12, Name: "reserve", Data: []byte(`{"hold":7}`)}, {Op: AwaitSignal, Ms: 60_000, Name: "approved"},
 		}}),

@@ -94,10 +94,14 @@ type WaitAnswer struct {
 	EndedMs   uint64 // when the job ended, in milliseconds since 1970; 0 if unknown
 	RanMs     uint32 // the duration of the last attempt; 0 if unknown
 	Consumer  string // the consumer id of the last attempt; empty if unknown
+
+	// HoldupCause and HoldupText name the most decisive holdup if it has no WaitHoldup, and then override Holdup. The cause
+	// is as in HoldupReason, and the text follows "because". They are empty without FeatureHoldupReasons.
+	HoldupCause, HoldupText string
 }
 
 func (m *WaitAnswer) hasDetails() bool {
-	return m.OutputCut || m.Holdup != WaitNoHoldup || m.EndedMs != 0 || m.RanMs != 0 || m.Consumer != ""
+	return m.OutputCut || m.Holdup != WaitNoHoldup || m.EndedMs != 0 || m.RanMs != 0 || m.Consumer != "" || m.HoldupCause != ""
 }
 
 // Validate checks that the request names one job, and that its values are within their limits.
@@ -126,6 +130,9 @@ func (m *WaitAnswer) Append(dst []byte) []byte {
 		dst = append(appendBool(dst, m.OutputCut), byte(m.Holdup))
 		dst = appendText(appendU32(appendU64(dst, m.EndedMs), m.RanMs), m.Consumer)
 	}
+	if m.HoldupCause != "" {
+		dst = appendText(appendText(dst, m.HoldupCause), m.HoldupText)
+	}
 	return dst
 }
 
@@ -147,6 +154,7 @@ func (m *WaitAnswer) Decode(b []byte) error {
 	m.Output = r.long("output")
 	m.Result = r.long("result")
 	if len(r.b) == 0 {
+		m.HoldupCause, m.HoldupText = "", ""
 		m.OutputCut, m.Holdup, m.EndedMs, m.RanMs, m.Consumer = false, WaitNoHoldup, 0, 0, ""
 		return r.done()
 	}
@@ -155,6 +163,15 @@ func (m *WaitAnswer) Decode(b []byte) error {
 	m.EndedMs = r.u64("ended_ms")
 	m.RanMs = r.u32("ran_ms")
 	r.text("consumer", MaxFieldBytes, &m.Consumer)
+	if len(r.b) == 0 {
+		m.HoldupCause, m.HoldupText = "", ""
+	} else {
+		r.text("holdup_cause", MaxFieldBytes, &m.HoldupCause)
+		r.text("holdup_text", MaxFieldBytes, &m.HoldupText)
+		if m.HoldupCause == "" {
+			r.fail(Invalid, "holdup_cause", 0, "is present but empty")
+		}
+	}
 	if !m.hasDetails() {
 		r.fail(Invalid, "output_cut", 0, "and the fields after it are present but zero")
 	}

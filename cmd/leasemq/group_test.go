@@ -289,14 +289,16 @@ func TestSlowGroupSaysWhy(t *testing.T) {
 		name, rules  string
 		starts       int // of a worker, each of which takes what it can and replaces the previous one
 		cause, words string
+		because      string // in the error of a wait for the last job
 	}{
-		{"no consumers", "", 0, "[no_consumers]", "no consumers"},
-		{"pause", "", 1, "[paused]", "a pause"},
-		{"suspects", "", 3, "[suspects]", "suspects"},
-		{"rate", "--max-rate 1 --rate-per 1m", 1, "[rate]", "its rate"},
-		{"max in flight", "--max-in-flight 2", 1, "[max_in_flight]", "max in flight"},
-		{"key limit", "--max-per-key 1", 1, "[keys]", "key limits"},
-		{"busy workers", "", 1, "<nil>", ""},
+		{"no consumers", "", 0, "[no_consumers]", "no consumers", "the group g has no workers"},
+		{"pause", "", 1, "[paused]", "a pause", "the group g is paused"},
+		{"drain", "", 1, "[drain]", "a drain", "the broker is draining"},
+		{"suspects", "", 3, "[suspects]", "suspects", "jobs that lost their worker twice"},
+		{"rate", "--max-rate 1 --rate-per 1m", 1, "[rate]", "its rate", "the group g starts jobs only as fast as --max-rate"},
+		{"max in flight", "--max-in-flight 2", 1, "[max_in_flight]", "max in flight", "a queue has as many leases"},
+		{"key limit", "--max-per-key 1", 1, "[keys]", "key limits", "jobs are blocked"},
+		{"busy workers", "", 1, "<nil>", "", "all handlers of the group g are busy"},
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			simulate(t, func(t *testing.T) {
@@ -304,7 +306,8 @@ func TestSlowGroupSaysWhy(t *testing.T) {
 				run := func(input, args string) string { return at(t, b, input, strings.Fields(args)...).stdout }
 				run("", "topic create jobs --queues 1")
 				run("", "group create g --topic jobs --back-off none --invisible 1h "+x.rules)
-				run(numbers(10), "send --topic jobs --order-key k")
+				run(numbers(9), "send --topic jobs --order-key k")
+				last := object(t, run("", "send --topic jobs --order-key k -o json last"))["id"].(string)
 				for range x.starts {
 					s, err := dial(t, b).Register(t.Context(), "g", client.RegisterOptions{ConsumerID: "w"})
 					if err == nil {
@@ -317,6 +320,12 @@ func TestSlowGroupSaysWhy(t *testing.T) {
 				if x.name == "pause" {
 					run("", "group pause g")
 				}
+				if x.name == "drain" {
+					if err := dial(t, b).PrepareStop(t.Context(), time.Minute); err != nil {
+						t.Fatal(err)
+					}
+				}
+				fails(t, exitError, "because "+x.because, "message", "wait", last, "--max-wait", "100ms", "--addr", b.Addr)
 				shown := object(t, run("", "group show g -o json"))
 				watched := object(t, run("", "top -o json"))["groups"].([]any)[0].(map[string]any)
 				if fmt.Sprint(shown["held_up_by"]) != x.cause || fmt.Sprint(watched["held_up_by"]) != x.cause {

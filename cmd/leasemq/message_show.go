@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -129,7 +130,7 @@ func (a *app) showFound(ctx context.Context, c *client.Client, m *client.Message
 			fmt.Fprintf(w, "\nThe content cannot be read: %s\n", escaped(d.Unreadable))
 		}
 		for i, h := range d.Histories {
-			if job := &d.Views[i]; job.Holdup == client.HoldupPostponed || job.Holdup == client.HoldupBusy || job.Holdup == client.HoldupMemory {
+			if job := &d.Views[i]; !slices.Contains(holdupsNotShown, job.Holdup) {
 				fmt.Fprintf(w, "\nIt does not start in %s, because %s\n", job.Group, escaped(job.HoldupText()))
 			}
 			showSteps(w, m, &m.Groups[i], &steps[i])
@@ -399,3 +400,6 @@ func showStep(w io.Writer, name string, s *client.Step, value string) {
 	fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", cmp.Or(escaped(name), "?"), s.Kind, summary.StepStateName(s),
 		shownMoment(s.AddedAt), shownTime(summary.StepTook(s)), shownTime(s.Left), id, cmp.Or(value, "-"))
 }
+
+// holdupsNotShown are those that "message show" leaves to the commands about groups.
+var holdupsNotShown = []client.JobHoldup{"", client.HoldupNoGroup, client.HoldupNotSubscribed, client.HoldupPaused, client.HoldupNoWorkers}

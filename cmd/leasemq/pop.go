@@ -248,6 +248,8 @@ func (p *popping) noteEmpty(ctx context.Context, last *client.Batch) {
 			ready = fmt.Sprintf("group %s starts at most %s, %s ready", p.flags.group, rate, count)
 		} else if rows[0].Suspects > 0 {
 			ready = fmt.Sprintf("jobs that lost their worker twice must run alone in a consumer, %s ready", count)
+		} else if h := otherHoldup(&rows[0]); h != "" {
+			ready = fmt.Sprintf("held up by %s, %s ready", h, count)
 		} else if rows[0].Ready > 0 && !rows[0].Filtered && !p.flags.noAck {
 			ready = count + " ready but not delivered (just sent, or waiting for a repair that the broker logs)"
 		}
@@ -273,6 +275,16 @@ func (p *popping) noteEmpty(ctx context.Context, last *client.Batch) {
 	}
 	p.app.note("%s; %s, %s leased, %s retrying%s", counted(p.printed, "message"), ready,
 		countedAs(last.Leased, "is", "are"), countedAs(retrying, "is", "are"), delayed)
+}
+
+// otherHoldup returns the name of what else holds up the ready jobs of a row, or "". noteEmpty counts blocked jobs itself.
+func otherHoldup(row *client.Backlog) string {
+	for _, h := range summary.Holdups(row, 1) {
+		if row.Ready > 0 && h.Cause != "keys" && h.Cause != "no_consumers" {
+			return h.Name
+		}
+	}
+	return ""
 }
 
 // groupRate describes the group's rate, which can hold back ready jobs. It returns "" if no job is ready, if the group

@@ -37,6 +37,10 @@ const kinds = {
     level: "warn", label: "Memory limit", filter: "memory:yes", page: failuresOf,
     text: () => "new jobs wait, because retrying jobs fill their share of the broker's memory",
   },
+  holdup: {
+    level: "warn", label: "Held up", filter: "held_up:yes",
+    page: (g) => address("ready", { group: g.group }), text: (g) => g.held_up_text,
+  },
   stalled: {
     level: "warn", label: "Stalled", filter: "stalled:>0", page: (g) => address("consumers", { group: g.group }),
     text: (g) => `${plural(g.stalled, "consumer")} without progress`,

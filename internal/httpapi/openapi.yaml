@@ -996,10 +996,10 @@ components:
         holdup:
           type: string
           description: |
-            What keeps the job from starting: no group reads its topic, the named group does not, the group is paused,
-            the group has no workers, a worker has postponed the job, all handlers are busy, or the group's retrying jobs
-            fill their share of the broker's memory.
-          enum: [no_group, not_subscribed, paused, no_workers, postponed, busy, memory]
+            What keeps the job from starting: no group reads its topic (`no_group`), the named group does not
+            (`not_subscribed`), the group is paused (`paused`), the group has no workers (`no_workers`), a worker has
+            postponed the job (`postponed`), or all handlers are busy (`busy`). Any other value names a limit, such as
+            `memory`, `drain` or `rate`. Later versions may add values.
         reason: {type: string, description: "Why a worker has postponed the job, if it has given a reason."}
 
     EndedJob:

@@ -233,6 +233,10 @@ def test_the_details_of_an_answer():
     watch = tracking._Watch(ended.job, 0, 0, follow=False)
     with pytest.raises(leasemq.WaitTimeout, match="it is ready, and the group inference is paused"):
         watch.check_deadline(watch.accept(answer("WAIT answer with a holdup")[1]))
+    limited = watch.accept(answer("WAIT answer with HOLDUP_REASONS")[1])
+    assert limited.holdup == "rate"
+    with pytest.raises(leasemq.WaitTimeout, match="it is ready, and the group inference is at its rate"):
+        watch.check_deadline(limited)
 
 
 def test_a_wait_leaves_a_frozen_leader(project, broker, sender):

@@ -125,7 +125,7 @@ func Lead(nd *node.Node, front Front) (*Leader, error) {
 	ld.dead = deadletter.New(nd, ld.subs.markActive)
 	ld.copier = deadletter.NewCopier(nd, ld.sender, ld.admin.makeDeadTopic)
 	ld.late = deadletter.NewLateRetries(ld.dead, ld.waiting.retryingMessageDied)
-	ld.waits = waits.New(nd, ld.Progress, ld.late.EndIfLate)
+	ld.waits = waits.New(nd, ld.Progress, ld.late.EndIfLate, ld.AddFacts)
 	ld.steps = steps.New(nd, steps.Leader{
 		Sender: ld.sender, Cancel: ld.admin.cancelIn, EndMissed: ld.late.EndMissed, Retry: ld.dead.AppendRetry,
 	})

@@ -80,11 +80,6 @@ func (sb *subscriptions) prepareStop(_ *request.Request, r *protocol.PrepareStop
 	})
 }
 
-// isPaused reports whether a pause or a drain stops delivery to a subscription.
-func (sb *subscriptions) isPaused(sub uint32) bool {
-	return sb.bySlot[sub].paused || sb.drainUntilMs.Load() != 0
-}
-
 // endDrain resumes delivery when the time of the drain has run out.
 func (sb *subscriptions) endDrain(nowMs int64) {
 	if to := sb.drainUntilMs.Load(); to != 0 && nowMs >= to {

@@ -87,9 +87,8 @@ func (pl *planner) begin(slot uint32, maxJobs, maxBytes int, nowMs int64) *pick.
 	t.Sub, t.Group, t.NowMs, t.LogStart = slot, sub.Group, nowMs, pl.subs.bySlot[slot].logStart
 	t.LevelQueues = pl.State.Topics.At(topicSlot).LevelQueues()
 	t.Keyed, t.Ordered, t.Fair = table.HasKeyRules(sub.Group), g.Rules.Ordered, g.Rules.Fair
-	t.MaxJobs, t.MaxBytes, t.MaxInFlight, t.Record = maxJobs, maxBytes, int(g.Rules.MaxInFlight), pl.recordSize
-	t.UnsettledPerQueue, t.UnsettledFree = pl.Limits.UnsettledQueue, pl.Limits.Unsettled-table.Unsettled()
-	t.BlockedFree, t.ShortOfMemory = pl.Limits.Parked-table.Parked(), pl.HoldsForMemory(&sub)
+	t.MaxJobs, t.MaxBytes, t.Record = maxJobs, maxBytes, pl.recordSize
+	t.Limits = pl.QueueLimits(&sub, &g.Rules.GroupRules)
 	pl.picker.Begin(table, pl.topicOf(slot, topicSlot), t, &pl.bySub[slot].turns)
 	return &pl.picker
 }
@@ -98,9 +97,6 @@ func (pl *planner) begin(slot uint32, maxJobs, maxBytes int, nowMs int64) *pick.
 func (pl *planner) planAndGrant(w *Pop, most int, rated bool, nowMs int64) popOutcome {
 	if !pl.keys.LearnKeys(w.group) {
 		return pl.waiting.awaitIndex(w.sub)
-	}
-	if pl.State.Leases.RunsAlone(w.sessSlot) {
-		return popSuspect
 	}
 	allowed := pl.jobsForDisk(w.sub, most, nowMs)
 	planned := max(allowed, 1) // a pop is refused only if there is a job for it

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/leasemq/leasemq/broker/internal/holdup"
 	"github.com/leasemq/leasemq/broker/internal/leader/pick"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
@@ -210,28 +211,25 @@ func (ps *pops) tryGrant(w *Pop, nowMs int64) popOutcome {
 		return popGone
 	}
 	if w.pull.on {
-		return ps.tryPull(w)
+		return ps.tryPull(w, nowMs)
 	}
 	if w.repeats != 0 {
 		return ps.repeat(w, nowMs)
 	}
-	if ps.subs.isPaused(w.sub) {
-		return popNothing
-	}
-	held := int(ps.State.Leases.Held(w.sessSlot))
-	most := min(w.max, ps.Limits.LeasesPerSession-held)
-	if most <= 0 {
+	group := ps.subs.groupFacts(w.sub, w.group, nowMs)
+	most, why := holdup.OfPop(group, ps.SessionFacts(w.sessSlot), w.max)
+	switch {
+	case why.Has(holdup.SessionLeases) && holdup.OfPull(group) == 0:
 		return popSessionFull
-	}
-	room, rated := ps.State.Leases.StartRoom(w.group, nowMs)
-	if room == 0 {
+	case why == holdup.Suspects:
+		return popSuspect
+	case why != 0:
 		return popNothing
-	}
-	if rated && !w.IsWaiting() && len(ps.waiting.rivals(w.group, nowMs)) > 0 {
+	case group.Rated && !w.IsWaiting() && len(ps.waiting.rivals(w.group, nowMs)) > 0:
 		return popLineUp
 	}
 	outcome := popNoRoom
-	ps.TryWrite(grantNeed, func(*journal.Tx) { outcome = ps.planner.planAndGrant(w, min(most, room), rated, nowMs) })
+	ps.TryWrite(grantNeed, func(*journal.Tx) { outcome = ps.planner.planAndGrant(w, most, group.Rated, nowMs) })
 	return outcome
 }
 

@@ -2,6 +2,7 @@ package leader
 
 import (
 	"github.com/leasemq/leasemq/assign"
+	"github.com/leasemq/leasemq/broker/internal/holdup"
 	"github.com/leasemq/leasemq/broker/internal/leader/pick"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
@@ -64,7 +65,7 @@ func (ps *pops) openPull(o *Request, r *protocol.PullRequest) bool {
 }
 
 // tryPull gives w the messages that its queue has now.
-func (ps *pops) tryPull(w *Pop) popOutcome {
+func (ps *pops) tryPull(w *Pop, nowMs int64) popOutcome {
 	n := assign.Name{Group: w.group, Topic: w.topic}
 	answer := func(status protocol.Status) popOutcome {
 		w.Status, w.Gate = status, ps.Log.Appended()
@@ -80,7 +81,7 @@ func (ps *pops) tryPull(w *Pop) popOutcome {
 	if w.pull.moveMs = ps.shares.MoveLeftMs(n, w.pull.queue); w.pull.moveMs > 0 {
 		return answer(protocol.Empty)
 	}
-	if ps.subs.isPaused(w.sub) {
+	if holdup.OfPull(ps.subs.groupFacts(w.sub, w.group, nowMs)) != 0 {
 		return popNothing
 	}
 	outcome := ps.planner.planPull(w, queueSlot)

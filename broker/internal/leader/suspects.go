@@ -68,6 +68,14 @@ func (pl *planner) isReserved(session uint64) bool {
 	return slices.ContainsFunc(pl.reserved, func(r reservation) bool { return r.session == session })
 }
 
+// reservesSessionOf reports whether any session of a group is reserved.
+func (pl *planner) reservesSessionOf(group uint32) bool {
+	return slices.ContainsFunc(pl.reserved, func(r reservation) bool {
+		s, ok := pl.State.Sessions.Session(r.session)
+		return ok && s.Group == group
+	})
+}
+
 // reviewReservations ends the reservations that are no longer needed or whose session cannot take the suspect, and
 // retries the pops that they held back.
 func (pl *planner) reviewReservations(nowMs int64) {

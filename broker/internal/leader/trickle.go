@@ -75,9 +75,7 @@ func (pl *planner) checkDiskForPlan(w *Pop, allowed, most int) error {
 	}
 }
 
-// IsHeldByDisk reports whether the subscription in a slot gets only a trickle of jobs, or none, for lack of disk space.
-func (ld *Leader) IsHeldByDisk(slot uint32) bool { return ld.planner.isHeldByDisk(slot) }
-
-func (pl *planner) isHeldByDisk(slot uint32) bool {
+// isShortOfDisk reports whether the subscription in a slot gets only a trickle of jobs, or none, for lack of disk space.
+func (pl *planner) isShortOfDisk(slot uint32) bool {
 	return pl.AnyDiskIsShort() && (pl.bySub[slot].waste.IsTrickle() || pl.Tx.Admit(grantNeed) != nil)
 }

@@ -5,6 +5,7 @@ import (
 	"sort"
 
 	"github.com/leasemq/leasemq/access"
+	"github.com/leasemq/leasemq/broker/internal/holdup"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/lease"
@@ -32,10 +33,7 @@ func (qs *Queries) listBacklog(o *request.Request, r *protocol.ListBacklogReques
 	if !ok {
 		return
 	}
-	page := backlogPage{qs: qs, user: o.User, left: BacklogSlice, withHoldups: o.Features&protocol.FeatureHoldups != 0}
-	page.withSuspended = o.Features&protocol.FeatureSteps != 0
-	page.withMemoryHolds = o.Features&protocol.FeatureMemoryHold != 0
-	page.withDiskHolds = o.Features&protocol.FeatureDiskHold != 0
+	page := backlogPage{qs: qs, user: o.User, features: o.Features, left: BacklogSlice}
 	for ; slot < end; slot, sub = slot+1, 0 {
 		if page.left <= 0 {
 			page.answer.Next = uint64(slot) << 32
@@ -111,13 +109,14 @@ func (qs *Queries) findOldest(page *backlogPage) {
 
 // backlogPage builds one answer to LIST_BACKLOG.
 type backlogPage struct {
-	qs     *Queries
-	user   *access.User
-	left   int // how many more cursors fit; a topic counts as one
-	answer protocol.ListBacklogAnswer
-	first  []node.WaitingMessage
+	qs       *Queries
+	user     *access.User
+	features uint64 // of the client
+	left     int    // how many more cursors fit; a topic counts as one
+	answer   protocol.ListBacklogAnswer
+	first    []node.WaitingMessage
 
-	withHoldups, withSuspended, withMemoryHolds, withDiskHolds bool
+	queues []holdup.Queue // of the latest row
 }
 
 // addTopic adds the rows of a topic for one group, or for all if group is 0, starting at the subscription id from. If
@@ -160,18 +159,20 @@ func (p *backlogPage) addSub(topicSlot, subSlot uint32) {
 		Topic: t.Name(topicSlot), Group: qs.State.Sessions.GroupName(sub.Group), Leased: sub.Leased, Waiting: sub.Waiting + sub.Suspended,
 		Delayed: qs.State.Delayed.OfTopic(sub.Topic), Filtered: len(qs.State.Leases.Filter(subSlot)) > 0,
 	}
-	var fresh, again, parked uint64 // never delivered, ready again, and blocked
+	var unread, parked uint64
+	p.queues = p.queues[:0]
 	keysLeft := keysPerReport
 	for q, queueSlot := range t.QueuesOf(topicSlot) {
 		pos := qs.State.Leases.Position(subSlot, uint16(q))
 		// The answer is sent when the log is stable up to here, and all of these messages are visible by then.
 		end := qs.endFor(subSlot, queueSlot, &pos)
-		fresh += end - pos.Next - uint64(pos.Ahead)
-		keysReady := qs.State.Leases.ReadyOfKeys(subSlot, uint16(q), &keysLeft)
-		again += uint64(pos.Ready) + keysReady
+		jobs := node.QueueFacts(&pos, end, qs.State.Leases.ReadyOfKeys(subSlot, uint16(q), &keysLeft))
+		p.queues = append(p.queues, jobs)
+		unread += uint64(jobs.Unread)
+		row.Ready += uint64(jobs.Ready)
 		row.Settled += pos.Settled
 		parked += uint64(pos.Parked)
-		row.ForKeys += uint64(pos.Parked+pos.Returned) - keysReady
+		row.ForKeys += uint64(jobs.Blocked)
 		row.HeldKeys += uint64(pos.HeldKeys)
 		row.Sent += t.Queue(queueSlot).Next
 		qs.firstWaiting(sub, uint16(q), &pos, end, func(m *node.WaitingMessage, _ bool) {
@@ -180,15 +181,9 @@ func (p *backlogPage) addSub(topicSlot, subSlot uint32) {
 		})
 	}
 	row.Dead = uint64(qs.State.Leases.DeadOf(subSlot))
-	row.Ready, row.Open = fresh+again, fresh+parked+sub.Leased+row.Waiting
-	if p.withSuspended && sub.Suspended > 0 {
+	row.Open = unread + parked + sub.Leased + row.Waiting
+	if p.features&protocol.FeatureSteps != 0 && sub.Suspended > 0 {
 		p.answer.Suspended = append(p.answer.Suspended, protocol.SuspendedCount{Row: uint32(len(p.answer.Rows)), Jobs: sub.Suspended})
-	}
-	if p.withMemoryHolds && fresh+parked > 0 && qs.HoldsForMemory(&sub) {
-		p.answer.MemoryHolds = append(p.answer.MemoryHolds, uint32(len(p.answer.Rows)))
-	}
-	if p.withDiskHolds && row.Ready > 0 && qs.leader.IsHeldByDisk(subSlot) {
-		p.answer.DiskHolds = append(p.answer.DiskHolds, uint32(len(p.answer.Rows)))
 	}
 	if g, ok := qs.State.Sessions.GroupByID(sub.Group); ok {
 		row.PausedMs, row.Assigned = qs.PauseLeft(&g.Rules.GroupRules), g.Rules.Assigned
@@ -198,7 +193,7 @@ func (p *backlogPage) addSub(topicSlot, subSlot uint32) {
 	}
 	p.answer.Rows = append(p.answer.Rows, row)
 	p.left -= len(t.QueuesOf(topicSlot)) + (keysPerReport-keysLeft)/keysPerCursor
-	if p.withHoldups && row.Ready > 0 && !row.Assigned {
-		p.addHoldup(&sub, topicSlot)
+	if row.Ready+row.ForKeys > 0 {
+		p.addHoldups(&sub)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/heartbeat"
 	"github.com/leasemq/leasemq/internal/metrics/demand"
@@ -47,35 +48,30 @@ func (qs *Queries) demandOf(g *heartbeat.Group) uint64 {
 		return demand.OfUnboundGroup
 	}
 	var sum demand.Group
-	laggingQueues := uint64(0)
+	laggingQueues, wantsWorkers := uint64(0), true
 	count := startCount{qs: qs, group: g.ID, nowMs: nowMs, keysLeft: keysPerReport, skipsLeft: keysPerReport}
 	count.planSample(subs, g.Rules.MaxInFlight)
 	for _, slot := range subs {
+		sub := st.Leases.At(slot)
+		facts := qs.factsOf(&sub, nowMs)
+		wantsWorkers = wantsWorkers && facts.WantsWorkers()
 		if qs.IsUnsubscribed(slot) {
 			continue
 		}
-		sub := st.Leases.At(slot)
-		onlyRedeliveries, heldByDisk := qs.HoldsForMemory(&sub), qs.leader.IsHeldByDisk(slot)
 		for q, queueSlot := range st.Topics.QueuesOf(st.Topics.SlotOf(sub.Topic)) {
 			pos, end := st.Leases.Position(slot, uint16(q)), st.Topics.Queue(queueSlot).Next
 			if pos.Next < end {
 				laggingQueues++
 			}
-			room := uint64(g.Rules.MaxInFlight - min(g.Rules.MaxInFlight, pos.Leased))
-			if onlyRedeliveries {
-				room = min(room, uint64(pos.Ready+pos.Returned))
-			}
-			if heldByDisk { // some workers must stay, because only a success ends the hold
-				room = min(room, 1)
-			}
-			starts := count.ofQueue(slot, uint16(q), queueSlot, &pos, room)
+			jobs := node.QueueFacts(&pos, end, uint64(pos.Parked+pos.Returned)) // count applies the limits of the keys
+			starts := count.ofQueue(slot, uint16(q), queueSlot, &pos, uint64(facts.DemandRoom(jobs)))
 			sum.Leased += uint64(pos.Leased)
 			sum.Allowed += starts.Allowed
 			sum.Due += starts.Due
 		}
 	}
 	switch {
-	case qs.PauseLeft(&g.Rules.GroupRules) > 0:
+	case !wantsWorkers:
 		return sum.Leased
 	case g.Rules.Assigned: // each queue has one handler
 		return max(laggingQueues, qs.demandToRebind(g))

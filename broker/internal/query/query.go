@@ -6,6 +6,7 @@ package query
 
 import (
 	"github.com/leasemq/leasemq/assign"
+	"github.com/leasemq/leasemq/broker/internal/holdup"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/protocol"
@@ -41,8 +42,8 @@ type Leader interface {
 	MoveLeftMs(n assign.Name, queue uint16) uint32
 	// Kept returns which group keeps old log from being deleted, or nil.
 	Kept() *retention.KeptLog
-	// IsHeldByDisk reports whether a nearly full disk slows down or stops the subscription in a slot.
-	IsHeldByDisk(slot uint32) bool
+	// AddFacts adds the leader's part to the facts of the subscription in a slot.
+	AddFacts(facts *holdup.Subscription, slot uint32, nowMs int64)
 	// AddStats adds the leader's metrics.
 	AddStats(add func(name string, value uint64))
 }
@@ -55,7 +56,7 @@ func (standby) EndIfLate(state.MessageName) []uint32                            
 func (standby) SessionWork(uint32) (uint64, int64, bool)                        { return 0, 0, false }
 func (standby) MoveLeftMs(assign.Name, uint16) uint32                           { return 0 }
 func (standby) Kept() *retention.KeptLog                                        { return nil }
-func (standby) IsHeldByDisk(uint32) bool                                        { return false }
+func (standby) AddFacts(*holdup.Subscription, uint32, int64)                    {}
 func (standby) AddStats(func(string, uint64))                                   {}
 
 // New returns the queries of a node. frontStats and networkStats contribute to STATS.

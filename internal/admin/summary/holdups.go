@@ -5,24 +5,37 @@ import (
 	"strings"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/text/plaintext"
 )
 
 // Holdup is a reason why the ready or blocked jobs of a group do not start.
-type Holdup struct {
-	Cause string // its identifier in JSON
-	Name  string // a few words for a list of groups
-	Text  string // an explanation for the view of one group
-}
+type Holdup = client.Holdup
 
-// Holdups returns what holds up the backlog of a group, the most decisive reason first. It returns nothing if there is
-// no backlog, or if the consumers are merely busy. x is a result of ByGroup, or nil.
-func Holdups(x *client.Backlog, consumers int) (list []Holdup) {
+// Holdups returns what holds up the backlog of a group, the most decisive reason first, with texts that are safe for a
+// terminal. It returns nothing if there is no backlog, or if the consumers are merely busy. x is a result of ByGroup, or nil.
+func Holdups(x *client.Backlog, consumers int) []Holdup {
 	if x == nil || x.Ready+x.ForKeys == 0 {
 		return nil
 	}
+	list := x.Holdups.All()
+	if len(list) == 0 {
+		list = holdupsOfOlderBroker(x, consumers)
+	}
+	for i := range list {
+		h := &list[i]
+		h.Name, h.Text = plaintext.Escape(h.Name), plaintext.Escape(h.Text)
+		if h.Cause == "suspects" {
+			h.Text += fmt.Sprintf("; %d leased, %d ready", x.Isolated, x.Suspects)
+		}
+	}
+	return list
+}
+
+// holdupsOfOlderBroker puts into words the fields that a broker without protocol.FeatureHoldupReasons sets.
+func holdupsOfOlderBroker(x *client.Backlog, consumers int) (list []Holdup) {
 	add := func(applies bool, cause, name, text string) {
 		if applies {
-			list = append(list, Holdup{cause, name, text})
+			list = append(list, Holdup{Cause: cause, Name: name, Text: text})
 		}
 	}
 	add(x.Paused, "paused", "a pause", "no job starts until leasemq group resume "+x.Group)
@@ -31,8 +44,7 @@ func Holdups(x *client.Backlog, consumers int) (list []Holdup) {
 		"jobs start slowly while attempts keep failing, and not at all when the log has no room")
 	add(x.AtMemoryLimit, "memory", "memory",
 		"its retrying jobs fill their share of the broker's memory; new jobs wait until some of them are done")
-	add(x.Suspects > 0 || x.Isolated > 0, "suspects", "suspects",
-		fmt.Sprintf("jobs that lost their worker twice run alone in a consumer; %d leased, %d ready", x.Isolated, x.Suspects))
+	add(x.Suspects > 0 || x.Isolated > 0, "suspects", "suspects", "jobs that lost their worker twice run alone in a consumer")
 	add(x.AtRate, "rate", "its rate", "jobs start as fast as --max-rate allows")
 	add(x.AtMaxInFlight, "max_in_flight", "max in flight", "a queue has as many leases as --max-in-flight allows")
 	add(x.ForKeys > 0, "keys", "key limits",

@@ -41,6 +41,7 @@ func ByGroup(rows []client.Backlog) map[string]*client.Backlog {
 		sum.AtRate, sum.AtMaxInFlight = sum.AtRate || x.AtRate, sum.AtMaxInFlight || x.AtMaxInFlight
 		sum.AtMemoryLimit = sum.AtMemoryLimit || x.AtMemoryLimit
 		sum.AtDiskLimit = sum.AtDiskLimit || x.AtDiskLimit
+		sum.Holdups = sum.Holdups.With(x.Holdups.All()...)
 		sum.Oldest = max(sum.Oldest, x.Oldest)
 		sum.Filtered = sum.Filtered || x.Filtered
 		// These fields are the same for every topic of the group.

@@ -133,19 +133,19 @@ func (p *Picker) leaseHold(q *queueUse) Hold {
 	if q.suspectWaits && p.mode != takingSuspect {
 		leased++
 	}
-	if leased >= p.MaxInFlight {
+	if p.LeaseRoom(leased) == 0 {
 		return InFlight
 	}
 	return 0
 }
 
 // unsettledHold returns the limit that allows no first delivery in a queue with that many unsettled jobs, if there is
-// such a limit. A queue may have only as many as are still free in the broker, so that it cannot take all the room.
+// such a limit.
 func (p *Picker) unsettledHold(unsettled int) Hold {
-	switch free := p.UnsettledFree - p.firstDeliveries; {
-	case unsettled < min(p.UnsettledPerQueue, free):
+	switch {
+	case p.AllowsUnsettled(unsettled, p.firstDeliveries):
 		return 0
-	case free < p.UnsettledPerQueue:
+	case p.UnsettledFree-p.firstDeliveries < p.UnsettledPerQueue:
 		return UnsettledAll
 	}
 	return UnsettledQueue
@@ -158,7 +158,7 @@ func (p *Picker) reachedBrokerLimits() (h Hold) {
 	if p.ShortOfMemory || p.unsettledHold(int(sub.Leased+sub.Waiting)) != 0 { // otherwise each queue has room too
 		h = Unsettled
 	}
-	if p.Keyed && p.BlockedFree <= 0 {
+	if p.Keyed && !p.AllowsBlocking(0) {
 		h |= BlockedLimit
 	}
 	return h
@@ -181,7 +181,7 @@ func (p *Picker) awaitsCursor(q *queueUse, j *job) bool {
 // cursorIsStuck reports whether the requeued jobs of q alone reach an unsettled limit. The cursor then cannot move before
 // one of them has finished.
 func (p *Picker) cursorIsStuck(q *queueUse) bool {
-	return int(q.pos.Waiting) >= min(p.UnsettledPerQueue, p.UnsettledFree)
+	return !p.AllowsUnsettled(int(q.pos.Waiting), 0)
 }
 
 func (p *Picker) recordIsFull() bool {
@@ -224,7 +224,7 @@ func (p *Picker) block(j *job) Hold {
 	case j.from != atCursor:
 		p.starts[j.key] += unlimited // it may have to precede the jobs that are already in that key queue
 		p.skip(j, codec.RunJoined)
-	case p.blocked >= p.BlockedFree:
+	case !p.AllowsBlocking(p.blocked):
 		return BlockedLimit
 	default:
 		p.blocked++

@@ -20,6 +20,7 @@
 package pick
 
 import (
+	"github.com/leasemq/leasemq/broker/internal/holdup"
 	"github.com/leasemq/leasemq/broker/internal/leader/priority"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/lease"
@@ -57,15 +58,11 @@ type Terms struct {
 	LevelQueues uint16 // queues per priority level, or 0 if the topic has no priorities
 
 	Keyed, Ordered, Fair bool // Keyed says that the group has any key rule
-	ShortOfMemory        bool // the subscription's retrying jobs leave no memory for first deliveries
 
-	MaxJobs           int // in the answer
-	MaxBytes          int // of the answer's records; the first job always fits
-	MaxInFlight       int // leases per queue
-	UnsettledPerQueue int // leased and requeued jobs per queue
-	UnsettledFree     int // what all groups have left of the limit on leased and requeued jobs
-	BlockedFree       int // how many more jobs may become blocked
-	Record            RecordSize
+	holdup.Limits
+	MaxJobs  int // in the answer
+	MaxBytes int // of the answer's records; the first job always fits
+	Record   RecordSize
 }
 
 // RecordSize bounds one grant record, and with it the work in one hold of the journal lock.

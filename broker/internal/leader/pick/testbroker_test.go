@@ -55,7 +55,8 @@ type testJob struct {
 
 func newTestBroker(t *testing.T, pos string, header *command) *testBroker {
 	b := &testBroker{t: t, pos: pos, table: lease.New(), jobs: map[string]*testJob{}}
-	b.terms = Terms{Group: groupID, NowMs: 1000, LogStart: logStart, MaxInFlight: plenty}
+	b.terms = Terms{Group: groupID, NowMs: 1000, LogStart: logStart}
+	b.terms.MaxInFlight = plenty
 	n := header.number("queues", 1)
 	if header.flag("priorities") {
 		b.terms.LevelQueues, n = uint16(n), n*protocol.PriorityLevels

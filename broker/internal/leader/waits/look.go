@@ -101,12 +101,6 @@ func (ws *Waits) look(w *wait, d *draft) (step, error) {
 			wakeMs = min(wakeMs, nowMs+leftMs)
 		}
 	}
-	if d.State == protocol.JobReady || d.State == protocol.JobBlocked {
-		d.Holdup = ws.holdup(w, sub)
-	}
-	if w.tasks && sub != nil && d.Holdup == protocol.WaitNoHoldup && w.deadlineMs <= nowMs {
-		ws.explainWorkers(w, d, sub, nowMs)
-	}
 
 	restarted := d.Token != w.args.Token && w.args.Offset > 0
 	newlyCut := w.details && d.OutputCut && (!w.args.KnowsCut || d.Token != w.args.Token)
@@ -123,6 +117,7 @@ func (ws *Waits) look(w *wait, d *draft) (step, error) {
 	case len(d.Output) > 0 && d.State != protocol.JobEnded:
 		w.conn.streams.add(&d.WaitAnswer)
 	}
+	ws.explain(w, d, sub, nowMs)
 	return stepAnswer, nil
 }
 
@@ -134,41 +129,6 @@ func (ws *Waits) describeWithoutGroup(w *wait, d *draft) {
 	d.State = protocol.JobReady
 	if slot, ok := ws.State.Topics.QueueSlot(w.topic, w.found.Queue); ok && w.found.Offset < ws.State.Topics.Queue(slot).Begin {
 		d.State, d.Ending = protocol.JobEnded, protocol.EndingDropped
-	}
-}
-
-// holdup returns what keeps the job of w from starting. sub may be nil.
-func (ws *Waits) holdup(w *wait, sub *lease.Sub) protocol.WaitHoldup {
-	switch g, _ := ws.State.Sessions.GroupByID(w.group); {
-	case w.group == 0:
-		return protocol.WaitNoGroup
-	case sub == nil:
-		return protocol.WaitNotSubscribed
-	case ws.PauseLeft(&g.Rules.GroupRules) > 0:
-		return protocol.WaitPaused
-	case w.deadlineMs <= ws.NowMs() && len(ws.State.Sessions.LiveOf(w.group)) == 0: // only an answer is worth the list
-		return protocol.WaitNoWorkers
-	}
-	return protocol.WaitNoHoldup
-}
-
-// explainWorkers sets the holdup of a job that a handler has postponed, or for which no memory or no handler is free.
-func (ws *Waits) explainWorkers(w *wait, d *draft, sub *lease.Sub, nowMs int64) {
-	if d.State != protocol.JobReady && d.State != protocol.JobRetrying {
-		return
-	}
-	leases, q := ws.State.Leases, w.found.Queue
-	g, _ := ws.State.Sessions.GroupByID(sub.Group)
-	switch l := leases.Look(sub.Slot, q, w.found.Offset); {
-	case d.State == protocol.JobRetrying && l.After == lease.CausePostponed:
-		d.Holdup, d.Error = protocol.WaitPostponed, ws.Reasons.Of(sub.ID, q, w.found.Offset, l.Token).Text
-	case d.State == protocol.JobReady && l.Token == 0 && ws.HoldsForMemory(sub):
-		if w.memoryHold {
-			d.Holdup = protocol.WaitMemory
-		}
-	case d.State == protocol.JobReady && sub.Leased > 0 && !leases.AtRate(sub.Group, nowMs) &&
-		leases.Position(sub.Slot, q).Leased < g.Rules.MaxInFlight: // no limit holds the job back, so no pop is waiting
-		d.Holdup = protocol.WaitBusy
 	}
 }
 

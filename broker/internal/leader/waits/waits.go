@@ -61,6 +61,7 @@ type wait struct {
 	details    bool   // the client has protocol.FeatureWaitDetails
 	tasks      bool   // the client also has protocol.FeatureTasks
 	memoryHold bool   // the client has protocol.FeatureMemoryHold
+	reasons    bool   // the client has protocol.FeatureWaitDetails and FeatureHoldupReasons
 
 	start startCheck
 
@@ -95,6 +96,7 @@ type Waits struct {
 	*node.Node
 	progress  ProgressFunc
 	endIfLate EndIfLateFunc
+	addFacts  AddFactsFunc
 	outputs   outputs
 
 	dropped     spans // jobs that were deleted before their first delivery
@@ -122,9 +124,9 @@ type generation struct {
 }
 
 // New returns the waits of a node that is about to lead. It needs no lock.
-func New(nd *node.Node, progress ProgressFunc, endIfLate EndIfLateFunc) *Waits {
+func New(nd *node.Node, progress ProgressFunc, endIfLate EndIfLateFunc, addFacts AddFactsFunc) *Waits {
 	return &Waits{
-		Node: nd, progress: progress, endIfLate: endIfLate, outputs: outputs{byJob: map[outputKey]*output{}},
+		Node: nd, progress: progress, endIfLate: endIfLate, addFacts: addFacts, outputs: outputs{byJob: map[outputKey]*output{}},
 		byJob: map[jobKey]*wait{}, byTimer: make([]*wait, 1), wheel: timingwheel.New(0),
 	}
 }
@@ -157,6 +159,7 @@ func (ws *Waits) Decide(o *request.Request, r *protocol.WaitRequest, client Clie
 		memoryHold: o.Features&protocol.FeatureMemoryHold != 0,
 		knowsSteps: o.Features&protocol.FeatureSteps != 0,
 		tasks:      o.Features&protocol.FeatureWaitDetails != 0 && o.Features&protocol.FeatureTasks != 0,
+		reasons:    o.Features&protocol.FeatureWaitDetails != 0 && o.Features&protocol.FeatureHoldupReasons != 0,
 	}
 	if r.Topic != "" {
 		slot, ok := ws.Topic(o, r.Topic)

@@ -35,6 +35,7 @@ _FEATURES = (
     | wire.FEATURE_STEP_RECOVERY
     | wire.FEATURE_TASKS
     | wire.FEATURE_MEMORY_HOLD
+    | wire.FEATURE_HOLDUP_REASONS
 )
 
 # A frozen node neither refuses nor closes connections. These limits keep a fail-over below 3 s.

@@ -61,6 +61,8 @@ class WaitAnswer(NamedTuple):
     ended_at: datetime | None = None
     ran_seconds: float | None = None
     consumer: str = ""
+    holdup_text: str = ""
+    """The broker's words for a holdup that has no number."""
 
 
 class CancelAnswer(NamedTuple):
@@ -120,13 +122,16 @@ def parse_wait(body: bytes) -> WaitAnswer:
     if not reader.has_more():
         return answer
     cut, holdup, ended_ms, ran_ms = _WAIT_DETAILS.unpack(reader.take(_WAIT_DETAILS.size))
-    return answer._replace(
+    answer = answer._replace(
         output_cut=cut,
         holdup=_HOLDUPS.get(holdup, ""),
         ended_at=datetime.fromtimestamp(ended_ms / 1000, timezone.utc) if ended_ms else None,
         ran_seconds=ran_ms / 1000 if ran_ms else None,
         consumer=reader.text(),
     )
+    if not reader.has_more():
+        return answer
+    return answer._replace(holdup=reader.text(), holdup_text=reader.text().replace("{group}", group))
 
 
 def cancel_request(job: JobRef) -> bytes:

@@ -261,6 +261,8 @@ class _Watch:
             _check_group(answer, self._only_group)
             holdup = answer.holdup if answer.job.group else "no_group"  # an older broker reports no holdups
             why = _HOLDUP_TEXTS.get(holdup, "").format(job=answer.job) + (answer.error and f": {answer.error}")
+            if answer.holdup_text:
+                why = f", and {answer.holdup_text}"
             raise WaitTimeout(f"the job {format_id(answer.job.id)} has not ended in time; it is {answer.state}{why}")
 
 

@@ -1,0 +1,72 @@
+package waits
+
+import (
+	"github.com/leasemq/leasemq/broker/internal/holdup"
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// AddFactsFunc adds what only the leader knows to the facts of the subscription in a slot. It is called under the journal
+// lock.
+type AddFactsFunc func(facts *holdup.Subscription, slot uint32, nowMs int64)
+
+// explain adds to d what keeps the job of w from starting. sub may be nil.
+func (ws *Waits) explain(w *wait, d *draft, sub *lease.Sub, nowMs int64) {
+	due := d.State == protocol.JobReady || d.State == protocol.JobBlocked
+	switch {
+	case due && w.group == 0:
+		d.Holdup = protocol.WaitNoGroup
+	case due && sub == nil:
+		d.Holdup = protocol.WaitNotSubscribed
+	case due:
+		ws.explainDue(w, d, sub, nowMs)
+	case d.State == protocol.JobRetrying && w.tasks:
+		if l := ws.State.Leases.Look(sub.Slot, w.found.Queue, w.found.Offset); l.After == lease.CausePostponed {
+			d.Holdup, d.Error = protocol.WaitPostponed, ws.Reasons.Of(sub.ID, w.found.Queue, w.found.Offset, l.Token).Text
+		}
+	}
+}
+
+// numberedReasons are those that every client names by the number in WaitAnswer.Holdup.
+const numberedReasons = holdup.Paused | holdup.NoConsumers | holdup.Memory
+
+// explainDue is explain for a ready or blocked job.
+func (ws *Waits) explainDue(w *wait, d *draft, sub *lease.Sub, nowMs int64) {
+	facts := ws.SubscriptionFacts(sub, nowMs)
+	ws.addFacts(&facts, sub.Slot, nowMs)
+	ws.AddSessionFacts(&facts, sub.Group)
+	why := facts.Reasons(ws.queueFactsOfJob(w, d, sub))
+	switch {
+	case why.Has(holdup.Paused):
+		d.Holdup = protocol.WaitPaused
+	case why.Has(holdup.NoConsumers):
+		d.Holdup = protocol.WaitNoWorkers
+	case why.Has(holdup.Memory) && w.tasks && w.memoryHold:
+		d.Holdup = protocol.WaitMemory
+	case why == 0 && w.tasks && sub.Leased > 0:
+		d.Holdup = protocol.WaitBusy
+	}
+	if r := why.First(); r != nil && w.reasons && !numberedReasons.Has(r.Set) {
+		d.HoldupCause, d.HoldupText = r.Cause, r.Sentence
+	}
+}
+
+// queueFactsOfJob returns the facts of the job's queue, with that job as its only due one.
+func (ws *Waits) queueFactsOfJob(w *wait, d *draft, sub *lease.Sub) holdup.Queue {
+	pos := ws.State.Leases.Position(sub.Slot, w.found.Queue)
+	all := node.QueueFacts(&pos, pos.Next+uint64(pos.Ahead), 0)
+	q := holdup.Queue{Leased: all.Leased, Unsettled: all.Unsettled}
+	if d.State == protocol.JobBlocked {
+		q.Blocked = 1
+		return q
+	}
+	q.Ready = 1
+	if ws.State.Leases.Look(sub.Slot, w.found.Queue, w.found.Offset).Token == 0 {
+		q.New = 1
+		if w.found.Offset >= pos.Next {
+			q.Unread = 1
+		}
+	}
+	return q
+}
