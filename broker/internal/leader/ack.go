@@ -208,7 +208,7 @@ func (ls *leases) flushSettle(rec *codec.Settle) {
 	}
 	ls.Tx.Append(rec)
 	for i := range rec.Runs {
-		ls.waiting.leaseEnded(rec.Sub, rec.Runs[i].Queue, rec.Session)
+		ls.subs.leaseEnded(rec.Sub, rec.Runs[i].Queue, rec.Session)
 	}
 	rec.Runs = rec.Runs[:0]
 }
@@ -217,7 +217,7 @@ func (ls *leases) flushSettle(rec *codec.Settle) {
 // the message, which that record ends, so the pops of its holder must be retried.
 func (ls *leases) freeOlderLease(subID uint32, q uint16, offset uint64) {
 	if holder, _, ok := ls.State.Leases.Holder(subID, q, offset); ok {
-		ls.waiting.leaseEnded(subID, q, ls.sessions.bySlot[holder].id)
+		ls.subs.leaseEnded(subID, q, ls.sessions.bySlot[holder].id)
 	}
 }
 

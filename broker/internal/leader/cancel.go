@@ -136,7 +136,7 @@ func (ad *admin) cancelIn(slot uint32, messages []codec.HeldMessage, topic strin
 		ad.subs.markActive(slot, m.Queue)
 	}
 	for _, push := range held {
-		ad.waiting.leaseEnded(sub.ID, push.Queue, push.Session)
+		ad.subs.leaseEnded(sub.ID, push.Queue, push.Session)
 		ad.notify(push.Session, protocol.OpCancelled, push)
 	}
 }

@@ -178,7 +178,7 @@ func (ls *leases) change(o *Request) {
 					ls.flushChange(rec) // later checks must see the restored lease
 				}
 				if restores {
-					ls.waiting.retryPopsOf(s.Slot) // a suspect that the session holds no longer runs alone
+					ls.waiting.WakeSession(s.Slot) // a suspect that the session holds no longer runs alone
 				}
 				if len(x.Checkpoint) > 0 && c.Lost {
 					ls.keepCheckpoint(&t.receipt, x.Checkpoint)
@@ -288,7 +288,7 @@ func (ls *leases) flushChange(rec *codec.Change) {
 	}
 	for i := range rec.Entries {
 		if k := rec.Entries[i].Kind; k > codec.ChangeShortened && k != codec.ChangeExtended && k != codec.ChangeFitted {
-			ls.waiting.leaseEnded(rec.Sub, rec.Entries[i].Queue, rec.Session)
+			ls.subs.leaseEnded(rec.Sub, rec.Entries[i].Queue, rec.Session)
 		}
 	}
 	rec.Entries = rec.Entries[:0]
@@ -340,7 +340,7 @@ func (ls *leases) expireLeases(nowMs int64) (more bool) {
 	}
 	ls.dead.WriteAttempts()
 	for i := range due {
-		ls.waiting.leaseEnded(due[i].Sub, due[i].Queue, holders[i])
+		ls.subs.leaseEnded(due[i].Sub, due[i].Queue, holders[i])
 	}
 	ls.Stats.Expired.Add(uint64(len(due)))
 	return more

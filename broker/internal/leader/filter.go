@@ -80,10 +80,10 @@ func (sb *subscriptions) setFilter(o *request.Request, r *protocol.SetFilterRequ
 		return
 	}
 	// The clients pop again, which checks their tags against the new filter.
-	waited := sb.waiting.withdraw(withoutRepetitions(sb.waiting.ofSubscription(sub.Slot)))
+	waited := sb.pops.withdraw(withoutRepetitions(sb.waiting.OfSubscription(sub.Slot)))
 	sb.Tx.Append(&codec.Filter{Sub: sub.ID, Filter: filter})
 	sb.bySlot[sub.Slot].gate = sb.Log.Appended()
 	sb.shares.RevokeSubscription(sub.Slot)
-	sb.waiting.answerWithdrawn(waited)
+	sb.pops.answerWithdrawn(waited)
 	sb.markAllActive(sub.Slot)
 }

@@ -30,14 +30,14 @@ func (ld *Leader) Inspect() Inspection {
 	ld.Lock()
 	defer ld.Unlock()
 	x := Inspection{
-		Holds: ld.holds, Waiting: ld.waiting.count,
-		WorkLeft: ld.workLeft.Load(), HeldBackConns: ld.waiting.heldBackConns,
+		Holds: ld.holds, Waiting: ld.waiting.Len(),
+		WorkLeft: ld.workLeft.Load(), HeldBackConns: ld.waiting.FullConns(),
 		Searches: len(ld.pops.starting), PausedGroups: len(ld.subs.paused), Claims: ld.shares.Claims(),
 		KeyedHolds: ld.planner.keyedHolds,
 	}
-	_, x.Timed = ld.waiting.wheel.Next()
+	_, x.Timed = ld.waiting.NextTimer()
 	for i := range ld.subs.bySlot {
-		if ld.waiting.bySub[i].waiters[inLine].head != nil {
+		if ld.waiting.HasLine(uint32(i)) {
 			x.InLine++
 		}
 		for _, queues := range ld.subs.bySlot[i].active {

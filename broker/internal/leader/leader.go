@@ -27,6 +27,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/leader/schedules"
 	"github.com/leasemq/leasemq/broker/internal/leader/send"
 	"github.com/leasemq/leasemq/broker/internal/leader/steps"
+	"github.com/leasemq/leasemq/broker/internal/leader/waitlist"
 	"github.com/leasemq/leasemq/broker/internal/leader/waits"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
@@ -50,7 +51,6 @@ type Leader struct {
 	subs     subscriptions // which queues may have a message for which group
 	pops     pops          // POP and PULL, from the request to the grant
 	planner  planner       // which messages a pop gets
-	waiting  waitingPops   // pops that have found nothing yet
 	encoder  encoder       // answers to pops, with their bodies
 	unsent   unsentAnswers // answers to pops that wait for the disk
 	leases   leases        // acks, renewals, releases and expiries
@@ -59,6 +59,7 @@ type Leader struct {
 	admin    admin  // topics, groups and users
 	ticker   ticker
 
+	waiting   *waitlist.List[*Pop] // pops that have found nothing yet
 	sender    *send.Sender
 	dead      *deadletter.Letters
 	copier    *deadletter.Copier
@@ -110,21 +111,21 @@ func Lead(nd *node.Node, front Front) (*Leader, error) {
 	ld := &Leader{Node: nd, front: front}
 	ld.rnd = rand.New(rand.NewPCG(cmp.Or(nd.Options.Seed, rand.Uint64()), 1))
 	ld.encoder, ld.leases, ld.admin = encoder{ld, nd.Log.TryRead}, leases{Leader: ld}, admin{ld}
-	ld.planner = planner{Leader: ld, heldForMemory: map[uint32]bool{}, recordSize: maxGrantSize}
+	ld.planner = planner{Leader: ld, recordSize: maxGrantSize}
 	ld.ticker = ticker{Leader: ld}
 	ld.subs = subscriptions{
 		Leader: ld, ruleGates: map[uint32]uint64{}, paused: map[uint32]bool{}, pauseEnds: protocol.PauseForever,
 	}
 	ld.pops = pops{Leader: ld, starting: map[subName]*startSearch{}}
 	ld.unsent = unsentAnswers{Leader: ld, bySession: map[uint64][]*unsentAnswer{}}
-	ld.waiting = waitingPops{Leader: ld, wheel: timingwheel.New(0)}
+	ld.waiting = waitlist.New[*Pop](waitlistEnv{ld})
 	ld.sessions = sessions{Leader: ld, progress: newProgressNotes()}
 	ld.stalls = stalls{Leader: ld, wheel: timingwheel.New(0)}
 	ld.keys, ld.backups, ld.evictor = &keyhold.Holds{Node: nd}, &backups.Backups{Node: nd}, &evict.Evictor{Node: nd}
 	ld.sender = send.New(nd, ld.evictor, ld.admin.topicForMessages)
 	ld.dead = deadletter.New(nd, ld.subs.markActive)
 	ld.copier = deadletter.NewCopier(nd, ld.sender, ld.admin.makeDeadTopic)
-	ld.late = deadletter.NewLateRetries(ld.dead, ld.waiting.retryingMessageDied)
+	ld.late = deadletter.NewLateRetries(ld.dead, ld.subs.markActive)
 	ld.waits = waits.New(nd, ld.Progress, ld.late.EndIfLate, ld.AddFacts)
 	ld.steps = steps.New(nd, steps.Leader{
 		Sender: ld.sender, Cancel: ld.admin.cancelIn, EndMissed: ld.late.EndMissed, Retry: ld.dead.AppendRetry,
@@ -179,7 +180,7 @@ func (ld *Leader) takeOver() {
 	for _, n := range ld.State.Assigned.Names() {
 		ld.shares.MarkUneven(n)
 	}
-	ld.State.Leases.OnReady, ld.State.Leases.OnStartRoom = ld.subs.markActive, ld.waiting.markDirty
+	ld.State.Leases.OnReady, ld.State.Leases.OnStartRoom = ld.subs.markActive, ld.waiting.Wake
 	ld.State.Leases.OnLeaseDropped, ld.State.Leases.OnBlocker = ld.keys.NoteDropped, ld.late.Note
 	if ld.State.Topics.Count() > 0 { // a new installation has had no relay
 		ld.OutboxRelays.ExpectReconnects(ld.Clock.Mono())
@@ -237,14 +238,14 @@ var chaos func(*Leader) <-chan struct{}
 // request was decided. It returns true if it has left work, for which the caller must have Advance called.
 func (ld *Leader) Serve() (more bool) {
 	if ld.HasFailed.Load() {
-		ld.waiting.failAll()
+		ld.pops.failAll()
 		return false
 	}
 	more = ld.sessions.endOwnerlessSessions()
 	more = ld.shares.Balance() || more
 	more = ld.steps.CheckChanged() || more
 	more = ld.Dispatch() || more
-	if more = ld.waiting.serve(serveSlice) || more; more {
+	if more = ld.waiting.Serve(ld.NowMs(), serveSlice) || more; more {
 		ld.workLeft.Store(true)
 	}
 	return more
@@ -265,12 +266,12 @@ func (ld *Leader) Advance() (more bool) {
 	}
 	ld.Lock()
 	defer ld.Unlock()
-	ld.waiting.retryLoading()
+	ld.waiting.IndexLoaded()
 	return ld.Serve()
 }
 
 // HasWaitingPops reports whether any pop waits. It needs no lock.
-func (ld *Leader) HasWaitingPops() bool { return ld.waiting.publishedCount.Load() > 0 }
+func (ld *Leader) HasWaitingPops() bool { return ld.waiting.HasPops() }
 
 // IndexLoaded makes the next Advance retry the pops that waited for the queue index. It needs no lock.
 func (ld *Leader) IndexLoaded() { ld.workLeft.Store(true) }
@@ -285,7 +286,7 @@ func (ld *Leader) PendingJobs() int {
 func (ld *Leader) LimitsChanged() {
 	ld.Lock()
 	defer ld.Unlock()
-	ld.planner.retryAllPops()
+	ld.waiting.WakeAll()
 	ld.serveWaitingPops()
 	ld.Later(ld.cleaner.Loop.Kick)
 }
@@ -294,7 +295,7 @@ func (ld *Leader) beforeUnlock() {
 	if ld.holds++; ld.Options.Verify && !ld.HasFailed.Load() {
 		ld.verify()
 	}
-	ld.waiting.publishCount()
+	ld.waiting.Publish()
 	ld.ticker.wakeForNearDeadline()
 }
 

@@ -6,6 +6,7 @@ import (
 	"math"
 	"testing"
 
+	"github.com/leasemq/leasemq/broker/internal/leader/waitlist"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
@@ -131,8 +132,8 @@ func TestAClosedConnectionHoldsNothingBack(t *testing.T) {
 	r.ld.Lock()
 	defer r.ld.Unlock()
 	r.ld.DropPops(&r.conn)
-	if outcome := r.ld.pops.offer(w, r.ld.NowMs()); outcome != popHeldBack || r.ld.waiting.heldBackConns != 0 {
-		t.Errorf("outcome %d, %d connections are held back", outcome, r.ld.waiting.heldBackConns)
+	if outcome := r.ld.pops.try(w, r.ld.NowMs()); outcome != waitlist.OutputFull || r.ld.waiting.FullConns() != 0 {
+		t.Errorf("outcome %d, %d connections are held back", outcome, r.ld.waiting.FullConns())
 	}
 }
 

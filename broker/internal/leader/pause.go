@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leasemq/leasemq/broker/internal/holdup"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -42,7 +43,7 @@ func (sb *subscriptions) notePause(group uint32) {
 			sb.shares.RevokeSubscription(slot)
 		}
 		sb.bySlot[slot].paused = paused
-		sb.waiting.markDirty(slot)
+		sb.waiting.Wake(slot)
 	}
 }
 
@@ -91,9 +92,7 @@ func (sb *subscriptions) resumeDelivery() {
 	if sb.drainUntilMs.Swap(0) == 0 {
 		return
 	}
-	for slot := range sb.bySlot {
-		sb.waiting.markDirty(uint32(slot))
-	}
+	sb.waiting.End(holdup.Drain)
 	sb.Later(func() { sb.Logger.Info("delivery has resumed") })
 }
 

@@ -1,7 +1,9 @@
 package leader
 
 import (
+	"github.com/leasemq/leasemq/broker/internal/holdup"
 	"github.com/leasemq/leasemq/broker/internal/leader/pick"
+	"github.com/leasemq/leasemq/broker/internal/leader/waitlist"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/internal/storage/budget"
@@ -18,10 +20,7 @@ type planner struct {
 	bySub      []subPlanning // by subscription slot
 	reserved   []reservation // sessions that are kept free for suspects
 
-	unsettledLimitReached bool            // the limit on all unsettled messages has held a pop back
-	resumeBelow           int             // such pops are retried when no more than this many are unsettled
-	blockedLimitReached   bool            // the limit on blocked messages has held a pop back
-	heldForMemory         map[uint32]bool // slots of the subscriptions with a pop that the memory has held back
+	resumeBelow int // holdup.Unsettled ends when no more than this many jobs are unsettled
 
 	keyedHolds pick.Hold // see Inspection.KeyedHolds
 }
@@ -94,9 +93,9 @@ func (pl *planner) begin(slot uint32, maxJobs, maxBytes int, nowMs int64) *pick.
 }
 
 // planAndGrant grants w up to most messages. rated says that its group has a rate.
-func (pl *planner) planAndGrant(w *Pop, most int, rated bool, nowMs int64) popOutcome {
+func (pl *planner) planAndGrant(w *Pop, most int, rated bool, nowMs int64) waitlist.Outcome {
 	if !pl.keys.LearnKeys(w.group) {
-		return pl.waiting.awaitIndex(w.sub)
+		return pl.awaitIndex(w.sub)
 	}
 	allowed := pl.jobsForDisk(w.sub, most, nowMs)
 	planned := max(allowed, 1) // a pop is refused only if there is a job for it
@@ -107,7 +106,7 @@ func (pl *planner) planAndGrant(w *Pop, most int, rated bool, nowMs int64) popOu
 	case alone:
 	case pl.isReserved(w.session):
 		pl.carryOut(w, p) // it may have found a lost index entry
-		return popSuspect
+		return waitlist.Passed
 	case p.PickOrAskToSort():
 		if outcome, mayChoose := pl.sortBacklog(w, nowMs); !mayChoose {
 			return outcome
@@ -117,17 +116,17 @@ func (pl *planner) planAndGrant(w *Pop, most int, rated bool, nowMs int64) popOu
 		pl.bySub[w.sub].sorting.unfinished = false
 	}
 	if err := pl.checkDiskForPlan(w, allowed, most); err != nil && !alone {
-		pl.waiting.finish(w, err)
-		return popRefused
+		pl.pops.setRefusal(w, err)
+		return waitlist.Refused
 	}
 	if rated && len(p.Rows) > 0 {
 		p.HasKeys = true // GRANT_BY_KEY has the exact time of the starts, and its answer waits until it is stable
 	}
 	if p.Holds&pick.BlockedLimit != 0 {
-		pl.blockedLimitReached = true
+		pl.waiting.Park(w.sub, holdup.BlockedLimit)
 	}
 	if p.Holds&pick.Loading != 0 {
-		pl.waiting.awaitIndex(w.sub)
+		pl.waiting.AwaitIndex(w.sub)
 	}
 	pl.carryOut(w, p)
 	switch {
@@ -136,15 +135,21 @@ func (pl *planner) planAndGrant(w *Pop, most int, rated bool, nowMs int64) popOu
 		if alone {
 			w.conn.suspectHolder = w.session
 		}
-		return popGranted
+		return waitlist.Granted
 	case p.Skipped > 0:
-		return popMore
+		return waitlist.Searching
 	case p.Holds&pick.Loading != 0:
-		return popLoading
+		return waitlist.IndexLoading
 	case suspectWaits:
-		return popSuspect
+		return waitlist.Passed
 	}
-	return popNothing
+	return waitlist.Nothing
+}
+
+// awaitIndex has the pops of a subscription retried when the index has loaded a block.
+func (pl *planner) awaitIndex(slot uint32) waitlist.Outcome {
+	pl.waiting.AwaitIndex(slot)
+	return waitlist.IndexLoading
 }
 
 // carryOut performs the effects of a plan, and appends its record.
@@ -154,7 +159,7 @@ func (pl *planner) carryOut(w *Pop, p *pick.Picker) {
 		pl.keyedHolds |= p.Holds
 	}
 	if p.Holds&pick.UnsettledAll != 0 {
-		pl.noteUnsettledLimit(w.sub)
+		pl.parkAtUnsettledLimit(w.sub)
 	}
 	for _, at := range p.Lost {
 		pl.indexHole(w, at.Queue, at.Offset)

@@ -2,6 +2,7 @@ package leader
 
 import (
 	"github.com/leasemq/leasemq/broker/internal/leader/pick"
+	"github.com/leasemq/leasemq/broker/internal/leader/waitlist"
 	"github.com/leasemq/leasemq/consumequeue"
 )
 
@@ -25,7 +26,7 @@ type sortProgress struct {
 
 // sortBacklog appends a record that puts ready messages into their key queues. If the pop may not choose yet, it must be
 // retried, and outcome says when.
-func (pl *planner) sortBacklog(w *Pop, nowMs int64) (outcome popOutcome, mayChoose bool) {
+func (pl *planner) sortBacklog(w *Pop, nowMs int64) (outcome waitlist.Outcome, mayChoose bool) {
 	p, progress := pl.begin(w.sub, 0, 0, nowMs), &pl.bySub[w.sub].sorting
 	p.BlockedFree = pl.roomForSorting(w.group)
 	if p.Sort(); p.Holds&pick.Loading != 0 {
@@ -41,9 +42,9 @@ func (pl *planner) sortBacklog(w *Pop, nowMs int64) (outcome popOutcome, mayChoo
 	case !progress.unfinished || nowMs >= max(progress.sinceMs, w.dueMs-w.awaitMs)+maxSortMs:
 		return outcome, true
 	case p.Holds&pick.RecordFull != 0:
-		return popMore, false
+		return waitlist.Searching, false
 	}
-	return pl.waiting.awaitIndex(w.sub), false
+	return pl.awaitIndex(w.sub), false
 }
 
 // roomForSorting returns how many more messages a group may put into key queues. The group may use half of what other groups

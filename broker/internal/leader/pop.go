@@ -6,6 +6,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker/internal/holdup"
 	"github.com/leasemq/leasemq/broker/internal/leader/pick"
+	"github.com/leasemq/leasemq/broker/internal/leader/waitlist"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/broker/internal/tasks"
@@ -39,6 +40,46 @@ func (ps *pops) sessionStarted(slot uint32) { resetSlot(&ps.bySession, slot, ses
 
 const onlyAssigned = "the group has assigned queues, so it cannot be popped: use Consumer.RunAssigned (PULL), " +
 	"choose another group, or run leasemq group update --assigned=false while the group has no consumers"
+
+// Pop is one POP or PULL: its terms, its place among the waiting pops, and its outcome. It is answered exactly once.
+// The journal lock guards it until it is decided, and then it belongs to the goroutine that encodes the answer.
+type Pop struct {
+	request.Call
+	waitlist.Entry[*Pop]
+	conn       *Conn
+	login      request.Login
+	session    uint64
+	sessSlot   uint32
+	group      uint32
+	sub        uint32 // slot
+	subID      uint32
+	topic      uint32
+	max        int
+	askedBytes int
+	maxBytes   int // askedBytes, limited by the connection's room for output
+	leaseMs    int64
+	awaitMs    int64
+	dueMs      int64 // lease clock at which the await time ends
+	slot       uint8
+	lost       bool
+	sequence   uint64
+	repeats    uint64        // token of the answer that it asks for again; 0 for a new pop
+	fullGate   bool          // its answer must wait for the whole log, whatever it is granted
+	starting   bool          // it waits for the start of its subscription: see startsearch.go
+	readSingly bool          // a read has failed, so its messages are read one by one
+	unsent     *unsentAnswer // set while its leases are protected
+	// lengthOpen is set if the pop names no invisible time, so that messages may specify their own.
+	lengthOpen bool
+
+	pull pullTerms // only for a PULL
+
+	// The outcome.
+	Status  protocol.Status
+	refusal protocol.ErrorBody
+	Gate    uint64
+	result  popResult
+	Output  int // bytes of the answer that were reported to Receiver.Granted
+}
 
 // popRow is one message of a pop's answer.
 type popRow struct {
@@ -85,23 +126,6 @@ type leaseTerms struct {
 	renewals uint16
 }
 
-// popOutcome is the result of an attempt to serve a pop.
-type popOutcome uint8
-
-const (
-	popGranted popOutcome = iota
-	popNothing
-	popMore        // only skipped offsets so far; try again
-	popLoading     // the index is being loaded; IndexLoaded retries the pop
-	popSessionFull // the session has reached its limit of leases
-	popGone        // the session has ended, or the subscription was deleted
-	popNoRoom      // the log's buffer is full
-	popHeldBack    // the connection has too much unsent output; ResumePops retries the pop
-	popSuspect     // a suspect keeps this pop from getting messages, but not other pops: see suspects.go
-	popRefused     // the disk's room is kept for other pops; the pop has its refusal, and must be answered
-	popLineUp      // a new pop must take its turn among the waiting ones: see rate.go
-)
-
 // handlePop decides a POP, or has it wait.
 func (ps *pops) handlePop(o *Request) {
 	w := o.Pop
@@ -115,38 +139,38 @@ func (ps *pops) handlePop(o *Request) {
 func (ps *pops) beginPop(w *Pop) (done bool) {
 	nowMs := ps.NowMs()
 	w.dueMs = nowMs + w.awaitMs
-	if c := w.conn; c.full && c.Room(protocol.MaxPopBytes) > 0 { // older pops get the room first
-		ps.waiting.holdBack(w)
-		done = ps.waiting.waitOrRefuse(w, false)
-		ps.waiting.resumePops(c)
+	if c := w.conn; c.waiting.IsFull() && c.Room(protocol.MaxPopBytes) > 0 { // older pops get the room first
+		ps.awaitOutput(w)
+		done = ps.waitOrRefuse(w, false)
+		ps.waiting.OutputDrained(&c.waiting)
 		return done
 	}
 	for round := range 64 { // each round skips at most skipSlice offsets
-		switch ps.offer(w, nowMs) {
-		case popGranted, popRefused:
+		switch ps.try(w, nowMs) {
+		case waitlist.Granted, waitlist.Refused:
 			return true
-		case popMore:
+		case waitlist.Searching:
 			if !ps.planner.lastPlanHadKeys() || round < blockRounds {
 				continue
 			}
-		case popGone, popSessionFull:
-			ps.waiting.finish(w, node.AtLimit("the session has reached its limit of leases", "session-leases",
+		case waitlist.Gone, waitlist.SessionFull:
+			ps.setRefusal(w, node.AtLimit("the session has reached its limit of leases", "session-leases",
 				ps.Limits.LeasesPerSession))
 			return true
-		case popNoRoom, popLineUp:
-			return ps.waiting.waitOrRefuse(w, true)
-		case popLoading, popHeldBack:
-			return ps.waiting.waitOrRefuse(w, false)
-		case popNothing, popSuspect:
+		case waitlist.LogFull, waitlist.LineUp:
+			return ps.waitOrRefuse(w, true)
+		case waitlist.IndexLoading, waitlist.OutputFull:
+			return ps.waitOrRefuse(w, false)
+		case waitlist.Nothing, waitlist.Passed, waitlist.SessionBusy:
 			if w.awaitMs == 0 {
-				ps.waiting.setEmpty(w)
+				ps.setEmpty(w)
 				return true
 			}
-			return ps.waiting.waitOrRefuse(w, false)
+			return ps.waitOrRefuse(w, false)
 		}
 		break
 	}
-	return ps.waiting.waitOrRefuse(w, true)
+	return ps.waitOrRefuse(w, true)
 }
 
 // openPop resolves the names in a POP, and creates the topic and the subscription if that is allowed. It sets
@@ -206,9 +230,9 @@ func (ps *pops) openPop(o *Request, s *heartbeat.Session) error {
 
 // tryGrant grants w the messages that are ready. It checks the session again, because the end of a session removes only
 // its waiting pops, and a worker may have had this one.
-func (ps *pops) tryGrant(w *Pop, nowMs int64) popOutcome {
+func (ps *pops) tryGrant(w *Pop, nowMs int64) waitlist.Outcome {
 	if ps.sessions.bySlot[w.sessSlot].id != w.session || ps.subs.bySlot[w.sub].id != w.subID {
-		return popGone
+		return waitlist.Gone
 	}
 	if w.pull.on {
 		return ps.tryPull(w, nowMs)
@@ -220,15 +244,16 @@ func (ps *pops) tryGrant(w *Pop, nowMs int64) popOutcome {
 	most, why := holdup.OfPop(group, ps.SessionFacts(w.sessSlot), w.max)
 	switch {
 	case why.Has(holdup.SessionLeases) && holdup.OfPull(group) == 0:
-		return popSessionFull
+		return waitlist.SessionFull
 	case why == holdup.Suspects:
-		return popSuspect
+		return waitlist.SessionBusy
 	case why != 0:
-		return popNothing
-	case group.Rated && !w.IsWaiting() && len(ps.waiting.rivals(w.group, nowMs)) > 0:
-		return popLineUp
+		ps.waiting.Park(w.sub, why)
+		return waitlist.Nothing
+	case group.Rated && !w.IsWaiting() && ps.waiting.HasRivals(w.sub, nowMs):
+		return waitlist.LineUp
 	}
-	outcome := popNoRoom
+	outcome := waitlist.LogFull
 	ps.TryWrite(grantNeed, func(*journal.Tx) { outcome = ps.planner.planAndGrant(w, most, group.Rated, nowMs) })
 	return outcome
 }
@@ -350,15 +375,15 @@ func (o *Request) newPop(session uint64, most uint16, maxBytes, awaitMs uint32) 
 	return w
 }
 
-// offer grants w what it can have now, if its answer can be sent soon.
-func (ps *pops) offer(w *Pop, nowMs int64) popOutcome {
+// try grants w what it can have now, if its answer can be sent soon.
+func (ps *pops) try(w *Pop, nowMs int64) waitlist.Outcome {
 	w.maxBytes = w.conn.Room(w.askedBytes)
 	if w.maxBytes == 0 && ps.sessions.bySlot[w.sessSlot].id == w.session && ps.subs.bySlot[w.sub].id == w.subID {
-		ps.waiting.holdBack(w)
-		return popHeldBack
+		ps.awaitOutput(w)
+		return waitlist.OutputFull
 	}
 	outcome := ps.tryGrant(w, nowMs)
-	if outcome == popGranted {
+	if outcome == waitlist.Granted {
 		w.Output = protocol.HeaderBytes + protocol.PopAnswerHeadBytes(len(w.result.rows), 0)
 		for i := range w.result.rows {
 			w.Output += codec.Padded(int(w.result.rows[i].size))

@@ -3,6 +3,7 @@ package leader
 import (
 	"slices"
 
+	"github.com/leasemq/leasemq/broker/internal/leader/waitlist"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
@@ -49,9 +50,9 @@ func (ps *pops) numberPop(w *Pop) (expected uint64, ok bool) {
 
 // supersede answers the pop that waits in the slot of w.
 func (ps *pops) supersede(w *Pop) {
-	for _, other := range ps.waiting.bySession[w.sessSlot] {
+	for _, other := range ps.waiting.OfSession(w.sessSlot) {
 		if other.slot == w.slot && other.sequence != 0 {
-			ps.waiting.refuseWith([]*Pop{other}, supersededBy(w.sequence))
+			ps.refuseWith([]*Pop{other}, supersededBy(w.sequence))
 			return // there is one at most
 		}
 	}
@@ -71,7 +72,7 @@ func (ps *pops) superseded(w *Pop) bool {
 	if int(w.slot) < len(run.seen) && run.seen[w.slot] > w.sequence {
 		return true
 	}
-	for _, other := range ps.waiting.bySession[w.sessSlot] {
+	for _, other := range ps.waiting.OfSession(w.sessSlot) {
 		if other != w && other.slot == w.slot && other.sequence != 0 {
 			return true
 		}
@@ -119,7 +120,7 @@ func withoutRepetitions(list []*Pop) []*Pop {
 }
 
 // repeat fills w.result with all leases of the original answer that the session still holds.
-func (ps *pops) repeat(w *Pop, nowMs int64) popOutcome {
+func (ps *pops) repeat(w *Pop, nowMs int64) waitlist.Outcome {
 	table := ps.State.Leases
 	g, _ := ps.State.Sessions.GroupByID(w.group)
 	res := &w.result
@@ -146,9 +147,9 @@ func (ps *pops) repeat(w *Pop, nowMs int64) popOutcome {
 	})
 	switch {
 	case cold:
-		return ps.waiting.awaitIndex(w.sub)
+		return ps.planner.awaitIndex(w.sub)
 	case len(res.rows) == 0:
-		return popNothing
+		return waitlist.Nothing
 	}
 	ps.flagSteps(w)
 	sub := table.At(w.sub)
@@ -158,5 +159,5 @@ func (ps *pops) repeat(w *Pop, nowMs int64) popOutcome {
 	run.repeated = max(run.repeated, w.repeats)
 	ps.unsent.handOver(w)
 	ps.Stats.PopsRepeated.Add(1)
-	return popGranted
+	return waitlist.Granted
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 
+	"github.com/leasemq/leasemq/broker/internal/holdup"
 	"github.com/leasemq/leasemq/broker/internal/leader/pick"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
@@ -13,21 +14,21 @@ import (
 var errHeldForMemory = request.Refusal(protocol.LimitExceeded, 0,
 	"the group's retrying jobs fill their share of the broker's memory; new jobs wait until some of them are done")
 
-// noteUnsettledLimit records that the memory or the broker-wide limit on unsettled messages has held back a pop of the
-// subscription in a slot.
-func (pl *planner) noteUnsettledLimit(slot uint32) {
+// parkAtUnsettledLimit parks the subscription in a slot, whose pop has met the limit on the memory or the broker-wide limit
+// on unsettled messages.
+func (pl *planner) parkAtUnsettledLimit(slot uint32) {
 	if sub := pl.State.Leases.At(slot); pl.HoldsForMemory(&sub) {
 		pl.Stats.PopsHeldForMemory.Add(1)
-		pl.heldForMemory[slot] = true
+		pl.waiting.Park(slot, holdup.Memory)
 		pl.WarnLimit("memory", errHeldForMemory, "topic", pl.State.Topics.Name(pl.State.Topics.SlotOf(sub.Topic)),
 			"group", pl.State.Sessions.GroupName(sub.Group), "retrying", sub.Waiting)
 		return
 	}
 	below := pl.State.Leases.Unsettled() - max(1, min(1024, pl.Limits.Unsettled/64))
-	if !pl.unsettledLimitReached || below > pl.resumeBelow {
+	if !pl.waiting.AnyParked(holdup.Unsettled) || below > pl.resumeBelow {
 		pl.resumeBelow = below
 	}
-	pl.unsettledLimitReached = true
+	pl.waiting.Park(slot, holdup.Unsettled)
 }
 
 // limitRefusal returns a refusal if a pop gets nothing because of a limit on unsettled or blocked messages.
@@ -58,40 +59,4 @@ func (pl *planner) limitRefusal(w *Pop) error {
 	why.Message += "; later messages wait until some are done"
 	pl.WarnLimit("unsettled", why, slog.String("topic", pl.State.Topics.Name(pl.State.Topics.SlotOf(w.topic))), group)
 	return why
-}
-
-// retryHeldPops retries the pops that a reservation for a suspect or a limit on all groups held back, if that reason
-// has ended. Many kinds of record make room under those limits, so serve checks them instead of each writer.
-func (pl *planner) retryHeldPops(nowMs int64) {
-	pl.reviewReservations(nowMs)
-	if pl.blockedLimitReached && pl.State.Leases.Parked() <= pl.Limits.Parked-max(1, pl.Limits.Parked/64) {
-		pl.blockedLimitReached = false
-		pl.retryAllPops()
-	}
-	if pl.unsettledLimitReached && pl.State.Leases.Unsettled() <= pl.resumeBelow {
-		pl.retryAllPops()
-	}
-}
-
-// retryPopsHeldForMemory retries the pops whose subscriptions have memory again. Almost any record can free some, so the
-// ticker checks for that.
-func (pl *planner) retryPopsHeldForMemory() {
-	for slot := range pl.heldForMemory {
-		if pl.subs.bySlot[slot].id == 0 {
-			delete(pl.heldForMemory, slot)
-		} else if sub := pl.State.Leases.At(slot); !pl.HoldsForMemory(&sub) {
-			delete(pl.heldForMemory, slot)
-			pl.waiting.markDirty(slot)
-		}
-	}
-}
-
-// retryAllPops retries all waiting pops.
-func (pl *planner) retryAllPops() {
-	pl.unsettledLimitReached = false
-	for slot := range pl.subs.bySlot {
-		if pl.subs.bySlot[slot].id != 0 {
-			pl.waiting.markDirty(uint32(slot))
-		}
-	}
 }

@@ -4,6 +4,7 @@ import (
 	"github.com/leasemq/leasemq/assign"
 	"github.com/leasemq/leasemq/broker/internal/holdup"
 	"github.com/leasemq/leasemq/broker/internal/leader/pick"
+	"github.com/leasemq/leasemq/broker/internal/leader/waitlist"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
@@ -54,9 +55,9 @@ func (ps *pops) openPull(o *Request, r *protocol.PullRequest) bool {
 	}
 	w.sessSlot, w.group, w.topic, w.sub, w.subID = s.Slot, s.Group, n.Topic, sub, ps.State.Leases.At(sub).ID
 	ps.subs.pullBegins(sub, r.Queue)
-	for _, other := range ps.waiting.bySession[s.Slot] {
+	for _, other := range ps.waiting.OfSession(s.Slot) {
 		if other.pull.on && other.sub == sub && other.pull.queue == r.Queue {
-			ps.waiting.refuseWith([]*Pop{other},
+			ps.refuseWith([]*Pop{other},
 				request.Refusal(protocol.Superseded, 0, "a later pull of the same queue has replaced this one"))
 			break // there is one at most
 		}
@@ -65,12 +66,12 @@ func (ps *pops) openPull(o *Request, r *protocol.PullRequest) bool {
 }
 
 // tryPull gives w the messages that its queue has now.
-func (ps *pops) tryPull(w *Pop, nowMs int64) popOutcome {
+func (ps *pops) tryPull(w *Pop, nowMs int64) waitlist.Outcome {
 	n := assign.Name{Group: w.group, Topic: w.topic}
-	answer := func(status protocol.Status) popOutcome {
+	answer := func(status protocol.Status) waitlist.Outcome {
 		w.Status, w.Gate = status, ps.Log.Appended()
 		w.result.rows = w.result.rows[:0]
-		return popGranted
+		return waitlist.Granted
 	}
 	if reason, owns := ps.shares.Ownership(n, w.pull.queue, w.session, w.pull.claim); !owns {
 		w.refusal = protocol.ErrorBody{Message: "the session does not own the queue under this claim", Reason: reason}
@@ -81,38 +82,39 @@ func (ps *pops) tryPull(w *Pop, nowMs int64) popOutcome {
 	if w.pull.moveMs = ps.shares.MoveLeftMs(n, w.pull.queue); w.pull.moveMs > 0 {
 		return answer(protocol.Empty)
 	}
-	if holdup.OfPull(ps.subs.groupFacts(w.sub, w.group, nowMs)) != 0 {
-		return popNothing
+	if why := holdup.OfPull(ps.subs.groupFacts(w.sub, w.group, nowMs)); why != 0 {
+		ps.waiting.Park(w.sub, why)
+		return waitlist.Nothing
 	}
 	outcome := ps.planner.planPull(w, queueSlot)
 	switch outcome {
-	case popGranted:
+	case waitlist.Granted:
 		w.Status = protocol.OK
 		w.Gate = max(ps.sessions.bySlot[w.sessSlot].gate, ps.subs.bySlot[w.sub].gate, ps.shares.Gate(n), ps.Tx.EpochGate)
 		ps.Stats.Pulled.Add(uint64(len(w.result.rows)))
-	case popNothing:
+	case waitlist.Nothing:
 		ps.subs.markExhausted(w.sub, w.pull.queue)
-	case popLoading:
-		ps.waiting.awaitIndex(w.sub)
+	case waitlist.IndexLoading:
+		ps.waiting.AwaitIndex(w.sub)
 	}
 	return outcome
 }
 
 // planPull selects the next messages of a queue for a PULL, as far as the index is in memory.
-func (pl *planner) planPull(w *Pop, queueSlot uint32) popOutcome {
+func (pl *planner) planPull(w *Pop, queueSlot uint32) waitlist.Outcome {
 	table, res, q := pl.State.Leases, &w.result, w.pull.queue
 	res.rows, res.noted, res.checkpoints = res.rows[:0], false, nil
 	ahead, bytes := table.Position(w.sub, q).Ahead > 0, 0
 	offset := max(w.pull.offset, pl.State.Topics.Queue(queueSlot).Begin)
-	topic, nothing := pl.topicOf(w.sub, pl.State.Topics.SlotOf(w.topic)), popNothing
+	topic, nothing := pl.topicOf(w.sub, pl.State.Topics.SlotOf(w.topic)), waitlist.Nothing
 	for passed := 0; offset < w.pull.end && len(res.rows) < w.max; offset++ {
 		if passed >= skipSlice {
-			nothing = popMore
+			nothing = waitlist.Searching
 			break
 		}
 		entry, v := topic.Entry(q, offset)
 		if v == pick.NotLoaded {
-			nothing = popLoading
+			nothing = waitlist.IndexLoading
 			break
 		}
 		if v == pick.EntryLost {
@@ -134,7 +136,7 @@ func (pl *planner) planPull(w *Pop, queueSlot uint32) popOutcome {
 	}
 	w.pull.offset = max(w.pull.offset, offset)
 	if len(res.rows) > 0 {
-		return popGranted
+		return waitlist.Granted
 	}
 	return nothing
 }

@@ -121,7 +121,7 @@ func (ls *leases) flushReclaim(rec *codec.Grant, s *heartbeat.Session) {
 	ls.Tx.Append(rec)
 	ls.Measures.Grant(uint64(epoch)<<32|uint64(number), ls.NowMs())
 	ls.Stats.Reclaimed.Add(uint64(len(rec.Runs)))
-	ls.waiting.retryPopsOf(s.Slot) // a suspect that the session holds no longer runs alone
+	ls.waiting.WakeSession(s.Slot) // a suspect that the session holds no longer runs alone
 	rec.Runs = rec.Runs[:0]
 }
 

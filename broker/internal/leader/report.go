@@ -39,7 +39,7 @@ func (ld *Leader) AddStats(add func(name string, value uint64)) {
 	add("messages_copied_forward", copied)
 	add("messages_kept_unread", ld.Retention.KeptUnread())
 	add("messages_deleted_unread", ld.Retention.DeletedUnread())
-	add("pops_parked", uint64(ld.waiting.count))
+	add("pops_parked", uint64(ld.waiting.Len()))
 	ld.waits.AddStats(add)
 	ld.schedules.AddStats(add)
 	add("drain_left_ms", uint64(ld.DrainLeft().Milliseconds()))

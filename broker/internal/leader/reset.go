@@ -221,7 +221,7 @@ func (ad *admin) reset(slot uint32, topic string, rec *codec.Reset) {
 		}
 	}
 	ad.notifyAll(protocol.OpLeaseChanged, pushes...)
-	ad.waiting.leasesEnded([]uint32{group})
+	ad.subs.leasesEnded([]uint32{group})
 }
 
 // heldOf lists the leases that a reset revokes, by session.

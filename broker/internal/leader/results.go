@@ -122,7 +122,7 @@ func (ls *leases) appendResult(settle *codec.Settle, r *lease.Receipt, lostGrant
 		ls.freeOlderLease(r.Sub, r.Queue, r.Offset)
 	}
 	ls.Tx.Append(rec)
-	ls.waiting.leaseEnded(r.Sub, r.Queue, r.Session)
+	ls.subs.leaseEnded(r.Sub, r.Queue, r.Session)
 }
 
 // admitResult returns the refusal of a record with dataBytes of the result of r, or nil. Unless a parent waits for it,

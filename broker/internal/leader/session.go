@@ -177,7 +177,7 @@ func (ss *sessions) add(s *heartbeat.Session, gate uint64, nowMs int64) {
 	resetSlot(&ss.bySlot, s.Slot, sessionState{id: s.ID, gate: gate})
 	ss.subs.sessionStarted(s.Slot)
 	ss.pops.sessionStarted(s.Slot)
-	ss.waiting.sessionStarted(s.Slot)
+	ss.waiting.AddSession(s.Slot)
 	ss.stalls.sessionStarted(s, nowMs)
 }
 
@@ -248,9 +248,9 @@ func (ss *sessions) endSession(id uint64, cause codec.EndCause) {
 	shares, queues := slices.Clone(ss.State.Assigned.OfSession(id)), ss.State.Assigned.Owned(id)
 	ss.Tx.Append(rec)
 	ss.dead.WriteAttempts()
-	ss.EntriesHandled += sessionWeight + len(rec.Releases) + len(ss.waiting.bySession[s.Slot]) + len(shares)
+	ss.EntriesHandled += sessionWeight + len(rec.Releases) + len(ss.waiting.OfSession(s.Slot)) + len(shares)
 	_, status, why := ss.Session(id)
-	ss.waiting.refuse(ss.waiting.bySession[s.Slot], status, why)
+	ss.pops.refuse(ss.waiting.OfSession(s.Slot), status, why)
 	for _, n := range shares {
 		if cause == codec.EndExpired {
 			ss.silent.shareLater(n)
@@ -261,7 +261,7 @@ func (ss *sessions) endSession(id uint64, cause codec.EndCause) {
 	for i := range rec.Releases {
 		slot, _ := ss.State.Leases.SlotOf(rec.Releases[i].Sub)
 		if cause == codec.EndExpired {
-			ss.waiting.noteLoss(slot, nowMs, int64(s.TimeoutMs))
+			ss.waiting.NoteLoss(slot, nowMs, int64(s.TimeoutMs))
 		}
 		ss.subs.markActive(slot, rec.Releases[i].Queue)
 	}
@@ -299,7 +299,7 @@ func (ss *sessions) endSessionsOf(user uint32) {
 		from, more = ss.State.Sessions.EachLive(from, expireSlice, func(live *heartbeat.Live) {
 			if live.Owner() == user {
 				ss.ownerless = append(ss.ownerless, live.ID)
-				ss.waiting.refuse(ss.waiting.bySession[live.Slot], protocol.SessionFenced, why)
+				ss.pops.refuse(ss.waiting.OfSession(live.Slot), protocol.SessionFenced, why)
 			}
 		})
 	}

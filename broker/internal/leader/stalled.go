@@ -348,9 +348,7 @@ func (sl *stalls) writeReleases(live *heartbeat.Live, list []keyhold.Revocation)
 	}
 	// The session's waiting pops would get the same messages again. End them, so that the client learns of the releases
 	// first.
-	for _, w := range withoutRepetitions(sl.waiting.bySession[live.Slot]) {
-		sl.waiting.endEmpty(w)
-	}
+	sl.pops.answerWithdrawn(sl.pops.withdraw(withoutRepetitions(sl.waiting.OfSession(live.Slot))))
 }
 
 var stalledPrint = errorprint.Of(stalledText)

@@ -135,7 +135,7 @@ func (ps *pops) resumeStartingPop(s *startSearch, pop *startingPop) (done bool) 
 	w := pop.w
 	w.Gate, w.starting = ps.Log.Appended(), false
 	refuse := func(err error) bool {
-		ps.waiting.finish(w, err)
+		ps.setRefusal(w, err)
 		return true
 	}
 	if ps.HasFailed.Load() {

@@ -41,7 +41,7 @@ func (ls *leases) step(o *Request) {
 	wasSuspect := ls.State.Leases.RunsAlone(s.Slot)
 	ls.steps.Change(&o.Request, r, &t.receipt)
 	if wasSuspect { // a new step resets the job's session losses
-		ls.waiting.retryPopsOf(s.Slot)
+		ls.waiting.WakeSession(s.Slot)
 	}
 }
 

@@ -76,7 +76,7 @@ func (sb *subscriptions) track(slot uint32, gate, logStart uint64) {
 		id: sub.ID, gate: gate, logStart: logStart, since: sb.Log.Appended(), paused: sb.paused[sub.Group],
 	})
 	sb.planner.subscriptionAdded(slot)
-	sb.waiting.subscriptionAdded(slot)
+	sb.waiting.AddSubscription(slot)
 	sb.markAllActive(slot)
 }
 
@@ -113,7 +113,7 @@ func (sb *subscriptions) markActive(slot uint32, q uint16) {
 		return // add has not run yet, and will mark all queues
 	}
 	sb.bySlot[slot].active.put(q, true)
-	sb.waiting.markDirty(slot)
+	sb.waiting.Wake(slot)
 }
 
 // markExhausted notes that a queue has nothing for a subscription until some event marks it active again.
@@ -137,15 +137,15 @@ func (sb *subscriptions) queueChanged(topicSlot uint32, q uint16) {
 
 // drop refuses the waiting pops of a deleted subscription and frees its slot.
 func (sb *subscriptions) drop(slot uint32, why error) {
-	sb.waiting.refuseWith(sb.waiting.ofSubscription(slot), why)
+	sb.pops.refuseWith(sb.waiting.OfSubscription(slot), why)
 	sb.bySlot[slot] = subState{}
 }
 
 // dropForPurge frees the slots of a topic's subscriptions, which a purge is about to replace. It returns their waiting
-// pops, for waitingPops.answerWithdrawn.
+// pops, for pops.answerWithdrawn.
 func (sb *subscriptions) dropForPurge(topicSlot uint32) (withdrawn []*Pop) {
 	for _, slot := range sb.ofTopic(topicSlot) {
-		withdrawn = append(withdrawn, sb.waiting.withdraw(sb.waiting.ofSubscription(slot))...)
+		withdrawn = append(withdrawn, sb.pops.withdraw(sb.waiting.OfSubscription(slot))...)
 		sb.bySlot[slot] = subState{}
 	}
 	return withdrawn
@@ -209,7 +209,7 @@ func (sb *subscriptions) retained(queues []codec.QueueBegin, lost uint64) {
 				}
 			}
 			if lost > 0 && (i == 0 || queues[i-1].Topic != q.Topic) {
-				sb.waiting.leasesEnded(sb.groupsOf(q.Topic))
+				sb.leasesEnded(sb.groupsOf(q.Topic))
 			}
 		}
 	}

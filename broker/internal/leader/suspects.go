@@ -86,9 +86,9 @@ func (pl *planner) reviewReservations(nowMs int64) {
 		if usable && pl.subs.bySlot[r.sub].id == r.subID && pl.begin(r.sub, 0, 0, nowMs).SuspectWaits() {
 			return false
 		}
-		pl.waiting.markDirty(r.sub)
+		pl.waiting.Wake(r.sub)
 		if lives {
-			pl.waiting.retryPopsOf(live.Slot)
+			pl.waiting.WakeSession(live.Slot)
 		}
 		return true
 	})
@@ -98,7 +98,7 @@ func (pl *planner) reviewReservations(nowMs int64) {
 // signals that an absent session is back or that a connection has finished another suspect.
 func (pl *planner) retryReservedPops() {
 	for _, r := range pl.reserved {
-		pl.waiting.markDirty(r.sub)
+		pl.waiting.Wake(r.sub)
 	}
 }
 

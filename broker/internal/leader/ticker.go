@@ -66,7 +66,7 @@ func (tk *ticker) stopIndexTicks() { tk.indexedMs = math.MaxInt64 / 2 }
 
 // deadlineIsNear reports whether a timer is due within nearMs or a pop is held back.
 func (tk *ticker) deadlineIsNear() bool {
-	if tk.waiting.heldBackConns > 0 || tk.waits.HoldsBack() {
+	if tk.waiting.FullConns() > 0 || tk.waits.HoldsBack() {
 		return true
 	}
 	soon := tk.Lease.Now() + nearMs
@@ -82,7 +82,7 @@ func (tk *ticker) deadlineIsNear() bool {
 	if at, ok := tk.waits.NextTimer(); ok && at <= soon {
 		return true
 	}
-	at, ok := tk.waiting.wheel.Next()
+	at, ok := tk.waiting.NextTimer()
 	return ok && at <= soon
 }
 
@@ -119,7 +119,7 @@ func (tk *ticker) tickOnce(run background.Run, first bool) (more bool, held time
 		return false, 0
 	}
 	if tk.HasFailed.Load() {
-		tk.waiting.failAll()
+		tk.pops.failAll()
 		return tk.waits.Tick(tk.Lease.Now()), 0
 	}
 	// The clock advances in every hold, so that many due timers do not delay short leases.
@@ -136,7 +136,7 @@ func (tk *ticker) tickOnce(run background.Run, first bool) (more bool, held time
 			tk.indexedMs = nowMs
 			tk.Index.Tick(nowMs)
 		}
-		tk.front.Tick(tk.waiting.heldBackConns > 0 || tk.waits.HoldsBack())
+		tk.front.Tick(tk.waiting.FullConns() > 0 || tk.waits.HoldsBack())
 	}
 	nowMs := tk.Lease.Now()
 	// After a refusal the next tick finds the same work.
@@ -179,14 +179,14 @@ func (tk *ticker) runTimers(nowMs int64, first bool) (more bool) {
 		tk.Tx.NoteClocks()
 		tk.dead.DropExpired()
 		tk.planner.retryReservedPops()
-		tk.planner.retryPopsHeldForMemory()
+		tk.planner.wakeWithMemory()
 	}
 	more = tk.unsent.extendDue(nowMs) || tk.leases.expireLeases(nowMs)
 	more = tk.keys.Expire(nowMs) || more
 	more = tk.sessions.watchSessions(nowMs) || more
 	tk.shares.TakeOverdueQueues(nowMs)
 	more = tk.stalls.tick(nowMs) || more
-	more = tk.waiting.expire(nowMs, expireSlice) || more
+	more = tk.waiting.Expire(nowMs, expireSlice) || more
 	more = tk.waits.Tick(nowMs) || more
 	more = tk.steps.Sweep(nowMs) || more
 	tk.sessions.flushEndLog(false)

@@ -137,7 +137,7 @@ func (ad *admin) deleteTopic(o *request.Request, r *protocol.NameRequest) {
 	}
 	ad.DropQueues(id, queues)
 	ad.Tasks.Forget(0, id)
-	ad.waiting.leasesEnded(groups)
+	ad.subs.leasesEnded(groups)
 	ad.Retention.Vacate()
 }
 
@@ -163,7 +163,7 @@ func (ad *admin) purgeTopic(o *request.Request, r *protocol.NameRequest) {
 	waited := ad.subs.dropForPurge(slot) // the clients pop again and find the new subscription
 	ad.Tx.Append(&rec)
 	notifyHolders()
-	ad.waiting.answerWithdrawn(waited)
+	ad.pops.answerWithdrawn(waited)
 	for _, sub := range ad.State.Leases.SubsOf(rec.ID) {
 		ad.subs.add(sub)
 	}
@@ -174,7 +174,7 @@ func (ad *admin) purgeTopic(o *request.Request, r *protocol.NameRequest) {
 			ad.shares.RenewClaims(n, uint16(i))
 		}
 	}
-	ad.waiting.leasesEnded(ad.subs.groupsOf(rec.ID))
+	ad.subs.leasesEnded(ad.subs.groupsOf(rec.ID))
 	ad.Retention.Vacate()
 }
 

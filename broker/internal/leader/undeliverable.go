@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leasemq/leasemq/broker/internal/leader/waitlist"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/storage/stored"
@@ -115,7 +116,7 @@ func (en *encoder) skipUndeliverable(w *Pop, bad []undeliverableRow) (finished b
 	en.Lock()
 	defer en.Unlock()
 	if en.HasFailed.Load() {
-		en.waiting.finish(w, journal.ErrFailed)
+		en.pops.setRefusal(w, journal.ErrFailed)
 		w.conn.Answer(w)
 		return true
 	}
@@ -150,25 +151,25 @@ func (en *encoder) skipUndeliverable(w *Pop, bad []undeliverableRow) (finished b
 	}
 	// If the connection is gone, a repetition may have been answered, and nothing would recover a new grant.
 	if replaced || en.pops.superseded(w) || w.conn.Gone() {
-		en.waiting.finish(w, supersededBy(0))
+		en.pops.setRefusal(w, supersededBy(0))
 		w.conn.Answer(w)
 		return true
 	}
 	nowMs := en.NowMs()
-	switch outcome := en.pops.offer(w, nowMs); {
-	case outcome == popGranted:
+	switch outcome := en.pops.try(w, nowMs); {
+	case outcome == waitlist.Granted:
 		en.unsent.add(w, cmp.Or(read, &popRead{ended: true}))
 		return false
-	case outcome == popRefused:
+	case outcome == waitlist.Refused:
 		w.conn.Answer(w)
-	case outcome == popGone:
+	case outcome == waitlist.Gone:
 		en.setGone(w)
 		w.conn.Answer(w)
-	case (w.dueMs > nowMs || outcome != popNothing && outcome != popSuspect) && !w.conn.Gone():
-		en.waiting.add(w)
-		en.waiting.markDirty(w.sub)
+	case (w.dueMs > nowMs || !outcome.IsEmpty()) && !w.conn.Gone():
+		en.pops.wait(w)
+		en.waiting.Wake(w.sub)
 	default:
-		en.waiting.setEmpty(w)
+		en.pops.setEmpty(w)
 		w.conn.Answer(w)
 	}
 	return true
@@ -183,7 +184,7 @@ func (en *encoder) setGone(w *Pop) {
 	}
 	w.Status = protocol.Empty // after a purge, the client pops again and finds the new subscription
 	if _, there := en.State.Topics.WithID(w.topic); !there {
-		en.waiting.finish(w, errTopicDeleted)
+		en.pops.setRefusal(w, errTopicDeleted)
 	}
 }
 
@@ -218,7 +219,7 @@ func (en *encoder) skipRow(w *Pop, row *undeliverableRow) {
 		en.deadLetterLate(w, row, got.Token)
 	case errors.Is(row.why, stored.ErrLost):
 		en.Tx.Append(&codec.Unreadable{Sub: w.subID, Queue: row.queue, Offset: row.offset, Token: got.Token})
-		en.waiting.leaseEnded(w.subID, row.queue, w.session)
+		en.subs.leaseEnded(w.subID, row.queue, w.session)
 		en.reportSkipped(w, row)
 	case errors.Is(row.why, stored.ErrGone): // the next pop that reaches the message skips it as dropped
 		en.leases.flushChange(en.leases.beginChange(w.subID, w.session, taken))

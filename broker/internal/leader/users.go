@@ -118,7 +118,7 @@ func (ad *admin) refuseIfRevoked(w *Pop) bool {
 		})
 	}
 	if err != nil {
-		ad.waiting.finish(w, err)
+		ad.pops.setRefusal(w, err)
 	}
 	return err != nil
 }
@@ -127,9 +127,9 @@ func (ad *admin) refuseIfRevoked(w *Pop) bool {
 // because the user may be the first one.
 func (ad *admin) userChanged(user uint32) {
 	ad.UserChanges.Add(1)
-	for _, w := range ad.waiting.byID {
-		if w != nil && (w.login.UserID() == user || w.login.UserID() == 0) && ad.refuseIfRevoked(w) {
-			ad.waiting.remove(w)
+	for w := range ad.waiting.All() {
+		if (w.login.UserID() == user || w.login.UserID() == 0) && ad.refuseIfRevoked(w) {
+			ad.waiting.Remove(w)
 			w.conn.Answer(w)
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"github.com/leasemq/leasemq/assign"
+	"github.com/leasemq/leasemq/broker/internal/holdup"
+	"github.com/leasemq/leasemq/broker/internal/leader/waitlist"
 	"github.com/leasemq/leasemq/lease"
 )
 
@@ -25,7 +27,7 @@ func (ld *Leader) verify() {
 	if ld.State.LeaseMs > ld.Lease.Now() {
 		panic(fmt.Sprintf("broker: a record is stamped %d, the lease clock is at %d", ld.State.LeaseMs, ld.Lease.Now()))
 	}
-	if ld.waiting.count > 0 && ld.waiting.count < 64 {
+	if ld.waiting.Len() > 0 && ld.waiting.Len() < 64 {
 		if err := ld.CheckWaitingPops(); err != nil {
 			panic("broker: " + err.Error())
 		}
@@ -43,47 +45,31 @@ func (ld *Leader) verify() {
 
 // CheckWaitingPops searches all queues for a message that a waiting pop should have received.
 func (ld *Leader) CheckWaitingPops() error {
-	if len(ld.waiting.dirty) > 0 || len(ld.waiting.loading) > 0 || ld.workLeft.Load() || ld.Mender.Busy() ||
-		ld.subs.drainUntilMs.Load() != 0 {
+	if !ld.waiting.IsIdle() || ld.workLeft.Load() || ld.Mender.Busy() || ld.subs.drainUntilMs.Load() != 0 {
 		return nil // a retry is pending
 	}
 	for slot := range ld.subs.bySlot {
-		for w := ld.waiting.bySub[slot].waiters[setAside].head; w != nil; w = w.next {
-			if _, noted := w.conn.heldBack[w.sub]; !w.conn.Gone() && (!noted || !w.conn.full) {
-				return fmt.Errorf("a pop of session %d is set aside, and nothing will retry it", w.session)
-			}
-		}
-		for w := ld.waiting.bySub[slot].waiters[sessionFull].head; w != nil; w = w.next {
-			if int(ld.State.Leases.Held(w.sessSlot)) < ld.Limits.LeasesPerSession && !ld.State.Leases.RunsAlone(w.sessSlot) {
-				return fmt.Errorf("session %d has room for a lease, and nothing will retry its pop", w.session)
-			}
-		}
-		if ld.subs.bySlot[slot].paused {
-			continue
-		}
 		searched := false // the result is the same for all pops of a subscription
-		for w := ld.waiting.bySub[slot].waiters[inLine].head; w != nil; w = w.next {
-			room, _ := ld.State.Leases.StartRoom(w.group, ld.Lease.Now())
-			if room == 0 || w.conn.full || ld.State.Leases.RunsAlone(w.sessSlot) || ld.planner.isReserved(w.session) {
-				continue
-			}
-			if int(ld.State.Leases.Held(w.sessSlot)) >= ld.Limits.LeasesPerSession ||
-				ld.Log.RingFree()-int(ld.Journal.Promised()) < maxPopLogBytes {
-				continue
-			}
-			if w.pull.on {
+		for _, w := range ld.waiting.OfSubscription(uint32(slot)) {
+			hasRoom := int(ld.State.Leases.Held(w.sessSlot)) < ld.Limits.LeasesPerSession && !ld.State.Leases.RunsAlone(w.sessSlot)
+			starts, _ := ld.State.Leases.StartRoom(w.group, ld.Lease.Now())
+			switch {
+			case w.Place() == waitlist.ForOutput && !w.conn.Gone() && !w.conn.waiting.WillWake(w.sub):
+				return fmt.Errorf("a pop of session %d is set aside, and nothing will retry it", w.session)
+			case w.Place() == waitlist.ForSession && hasRoom:
+				return fmt.Errorf("session %d has room for a lease, and nothing will retry its pop", w.session)
+			case w.Place() != waitlist.InLine, ld.subs.bySlot[slot].paused, starts == 0, !hasRoom, w.conn.waiting.IsFull(),
+				ld.planner.isReserved(w.session), ld.Log.RingFree()-int(ld.Journal.Promised()) < maxPopLogBytes:
+			case w.pull.on:
 				if ld.pullable(w) {
 					return fmt.Errorf("session %d waits beside messages of its queue %d", w.session, w.pull.queue)
 				}
-				continue
-			}
-			if searched {
-				continue
-			}
-			searched = true
-			for q := range ld.State.Leases.Queues(uint32(slot)) {
-				if ld.deliverable(w, uint16(q)) {
-					return fmt.Errorf("session %d waits beside messages of queue %d that it could have", w.session, q)
+			case !searched:
+				searched = true
+				for q := range ld.State.Leases.Queues(uint32(slot)) {
+					if ld.deliverable(w, uint16(q)) {
+						return fmt.Errorf("session %d waits beside messages of queue %d that it could have", w.session, q)
+					}
 				}
 			}
 		}
@@ -135,7 +121,7 @@ func (ld *Leader) deliverable(w *Pop, q uint16) bool {
 	}
 	leases, nowMs := ld.State.Leases, ld.Lease.Now()
 	allowsNew := unsettled < min(ld.Limits.UnsettledQueue, ld.Limits.Unsettled-leases.Unsettled()) &&
-		!ld.planner.unsettledLimitReached && !ld.planner.heldForMemory[w.sub]
+		!ld.waiting.IsParked(w.sub, holdup.Unsettled|holdup.Memory)
 	if !found && pos.ByKey {
 		leases.EachOpen(w.sub, q, nowMs, func(k lease.OpenKey) bool {
 			leases.EachOfKey(k, !allowsNew, func(offset uint64, _ bool) bool {
@@ -147,7 +133,7 @@ func (ld *Leader) deliverable(w *Pop, q uint16) bool {
 			return !found
 		})
 	}
-	if found || !allowsNew || ld.planner.blockedLimitReached {
+	if found || !allowsNew || ld.waiting.IsParked(w.sub, holdup.BlockedLimit) {
 		return found
 	}
 	queueSlot := ld.State.Topics.SlotOfQueue(w.topic, q)
