@@ -1,7 +1,7 @@
 // Package pick chooses the jobs that a pop gets. It reads the lease table and the queue index, and needs no log, clock
 // or connection.
 //
-// The order (order.go, shares.go) offers ready jobs one at a time, and knows no limit. The gate (gate.go) takes each
+// The order (order.go, shares.go) offers ready jobs one at a time, and knows no limit. Then decide (decide.go) takes each
 // job, skips it, blocks it by its key, or names the [Hold] that stops it. The result is a [Plan], which the caller
 // appends to the log as one grant record. The plan's holds tell the caller when to try again.
 //
@@ -10,7 +10,7 @@
 //
 // These invariants hold:
 //
-//  1. Only the gate adds to a plan, or compares anything with a limit of the [Terms].
+//  1. Only decide.go adds to a plan, or compares anything with a limit of the [Terms].
 //  2. Planning changes nothing, except that it may ask the index to load a block. Code that needs to know what a pop
 //     would do makes a plan and discards it.
 //  3. [Picker.Commit] reports a queue as exhausted only if each of its holds ends with an event that marks the queue
@@ -108,7 +108,7 @@ type Picker struct {
 	candidates []candidate // see pickFairly
 }
 
-// mode says what the gate does with a job that no limit stops.
+// mode says what decide does with a job that no limit stops.
 type mode uint8
 
 const (
@@ -141,7 +141,7 @@ type keyQueueName struct {
 // keyQueueUse is what the plan has done to one key queue.
 type keyQueueUse struct {
 	lease.OpenKey // with the plan's value of Overtaken
-	// passed counts, by source, the jobs at its head that the gate has dealt with.
+	// passed counts, by source, the jobs at its head that decide has dealt with.
 	passed           [keyBlocked + 1]int
 	suspects         int // those among them that keep a place in the key's limits
 	overtakenChanged bool

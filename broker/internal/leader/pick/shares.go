@@ -168,7 +168,7 @@ func (p *Picker) countOvertaking(j *job) {
 }
 
 // offerOwedStart is called before j starts. If its key owes that start to a lower level, offerOwedStart offers one job of
-// that level, and reports whether the gate has taken it.
+// that level, and reports whether the plan has taken it.
 func (p *Picker) offerOwedStart(j *job) (taken bool) {
 	var buffer [protocol.PriorityLevels]lease.OpenKey
 	rivals, lower := p.rivalsOf(buffer[:0], j)

@@ -17,12 +17,12 @@ const (
 	atCursor                  // never read
 )
 
-// job is a ready job that the order offers to the gate.
+// job is a ready job that the order offers to decide.
 type job struct {
 	Place
 	from        source
 	neverRan    bool   // an unseen job may be answered like a first delivery; see lease.Table.EachUnseen
-	key         uint64 // 0 if it has none; the gate sets it, unless the job is in a key queue
+	key         uint64 // 0 if it has none; decide sets it, unless the job is in a key queue
 	keyRoom     int    // in a key queue: how many of the key's jobs may start, including those in the plan
 	hasReturned bool   // in a key queue: that key queue has returned jobs
 }
@@ -33,7 +33,7 @@ func (j *job) neverDelivered() bool { return j.from == atCursor || j.from == key
 // unlimited is more jobs than any key may start.
 const unlimited = 1 << 40
 
-// offer passes a job through the gate. It returns 0 if the order may go on to the next job of the same source.
+// offer passes a job to decide. It returns 0 if the order may go on to the next job of the same source.
 func (p *Picker) offer(q *queueUse, j *job) Hold {
 	h := p.decide(q, j)
 	if h != 0 {
@@ -44,7 +44,7 @@ func (p *Picker) offer(q *queueUse, j *job) Hold {
 
 func (p *Picker) noteHold(q *queueUse, h Hold) { q.holds, p.Holds = q.holds|h, p.Holds|h }
 
-// decide is the gate. It takes a job, skips it, blocks it by its key, or returns the hold that stops it.
+// decide takes a job, skips it, blocks it by its key, or returns the hold that stops it.
 func (p *Picker) decide(q *queueUse, j *job) Hold {
 	if j.inKeyQueue() && !p.keyHasRoom(j) {
 		return KeyBusy
