@@ -21,6 +21,9 @@ func (beanstalkd) ways(w workload) []string {
 	if w.callers > 0 {
 		return nil
 	}
+	if w.onlyTakes() {
+		return w.inBatches("pipelined", postWindow)
+	}
 	return []string{"pipelined"}
 }
 
@@ -179,11 +182,14 @@ func (b *beanConn) one(body []byte) error {
 	return b.confirm(0)
 }
 
-type beanConsumer struct{ *beanConn }
+type beanConsumer struct {
+	*beanConn
+	batch int
+}
 
-func (r *beanRunning) consumer(_ context.Context, queue, _ string) (consumer, error) {
+func (r *beanRunning) consumer(_ context.Context, queue, way string) (consumer, error) {
 	b, err := r.dial("watch", queue, "WATCHING")
-	return &beanConsumer{b}, err
+	return &beanConsumer{b, batchOf(way, takeBatch)}, err
 }
 
 // drain pipelines the deletes of one batch with the reserves of the next. The first reserve waits on the server for up
@@ -195,7 +201,7 @@ func (c *beanConsumer) drain(ctx context.Context, take func([]byte)) error {
 		for _, id := range done {
 			fmt.Fprintf(c.out, "delete %s\r\n", id)
 		}
-		reserves := min(max(1, 2*len(done)), takeBatch)
+		reserves := min(max(1, 2*len(done)), c.batch)
 		c.out.WriteString("reserve-with-timeout 1\r\n")
 		for range reserves - 1 {
 			c.out.WriteString("reserve-with-timeout 0\r\n")

@@ -18,7 +18,9 @@ var chartRows = []struct {
 	works [2]string
 }{
 	{"Send in batches", [2]string{"send-flushed", "send-sustained"}},
+	{"Send in batches (100 bytes each)", [2]string{"send-100-flushed", "send-100"}},
 	{"Pop and ack in batches", [2]string{"consume-flushed", "consume"}},
+	{"Pop and ack in batches (100 bytes each)", [2]string{"consume-100-flushed", "consume-100"}},
 	{"One worker process with 8 handlers", [2]string{"worker-flushed", "worker"}},
 	{"Single sends from 64 goroutines", [2]string{"single-flushed", "single"}},
 	{"Single sends from 256 connections (1,800 bytes each, measured only with a flush)", [2]string{"connections-flushed", ""}},

@@ -150,7 +150,7 @@ func (r *oursClusterRunning) stop() (err error) {
 }
 
 func (r *oursClusterRunning) survivingSender(ctx context.Context, queue string) (sendFunc, func(), error) {
-	c, err := r.ownClient(ctx, queue)
+	c, err := r.ownClient(ctx, queue, "")
 	if err != nil {
 		return nil, nil, err
 	}
@@ -175,7 +175,7 @@ func (sideBySide) ways(w workload) []string {
 	if w.single || w.callers > 0 || !w.sends {
 		return nil
 	}
-	return []string{""}
+	return ours{}.ways(w)
 }
 
 // start returns when all three have started, so that their loads overlap.

@@ -38,14 +38,20 @@ func (kafka) install(ctx context.Context) error { return kafkaLibraries.install(
 
 func (kafka) ways(w workload) (ways []string) {
 	for _, t := range kafkaTunings(w) {
-		ways = append(ways, t.String())
+		if w.onlyTakes() {
+			ways = append(ways, w.inBatches(t.String(), postWindow)...)
+		} else {
+			ways = append(ways, t.String())
+		}
 	}
 	return ways
 }
 
 // tunedFor returns k with the settings that way names, or else with the workload's first ones.
 func (k kafka) tunedFor(w workload, way string) kafka {
-	k.tuning = kafkaTunings(w)[max(slices.Index(k.ways(w), way), 0)]
+	tunings := kafkaTunings(w)
+	named := slices.IndexFunc(tunings, func(t kafkaTuning) bool { return strings.HasPrefix(way, t.String()) })
+	k.tuning = tunings[max(named, 0)]
 	return k
 }
 
@@ -233,7 +239,7 @@ func (r *kafkaRunning) prepare(ctx context.Context, queue string) error {
 	if err != nil {
 		return err
 	}
-	c, err := r.ownClient(ctx, queue)
+	c, err := r.ownClient(ctx, queue, "")
 	if err != nil {
 		return err
 	}

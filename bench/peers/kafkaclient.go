@@ -71,9 +71,10 @@ func (c *kafkaClient) send(ctx context.Context, body []byte) error {
 	return <-confirmed
 }
 
-// consumer fetches a whole window at once, because a member has only one fetch in flight.
-func (r *kafkaRunning) consumer(context.Context, string, string) (consumer, error) {
-	return joinShareGroup(r.addr, r.topic, r.topic, kgo.ShareMaxRecords(postWindow), kgo.FetchMaxWait(kafkaFetchWait))
+// consumer fetches a whole window at once by default, because a member has only one fetch in flight.
+func (r *kafkaRunning) consumer(_ context.Context, _, way string) (consumer, error) {
+	batch := kgo.ShareMaxRecords(int32(batchOf(way, postWindow)))
+	return joinShareGroup(r.addr, r.topic, r.topic, batch, kgo.FetchMaxWait(kafkaFetchWait))
 }
 
 // kafkaFetchWait bounds a fetch from an empty topic, behind which the last acks of a run wait.
@@ -98,7 +99,7 @@ func (c *kafkaClient) flushAcks(ctx context.Context) error {
 	return errors.Join(c.client.FlushAcks(ctx), c.takeFailure())
 }
 
-func (r *kafkaRunning) ownClient(context.Context, string) (ownClient, error) { return r.dial() }
+func (r *kafkaRunning) ownClient(context.Context, string, string) (ownClient, error) { return r.dial() }
 
 // work runs one poll loop, which calls the handler sequentially.
 func (c *kafkaClient) work(ctx context.Context, _ int, handle func([]byte)) error {

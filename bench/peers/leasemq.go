@@ -11,15 +11,25 @@ import (
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // ours is leasemq as a peer. By default its binary is built from this repository.
 type ours struct{ program string }
 
-func (ours) name() string           { return "leasemq" }
-func (ours) missing() string        { return "" }
-func (o ours) version() string      { return firstLine(o.program, "version") }
-func (ours) ways(workload) []string { return []string{""} }
+func (ours) name() string      { return "leasemq" }
+func (ours) missing() string   { return "" }
+func (o ours) version() string { return firstLine(o.program, "version") }
+
+func (ours) ways(w workload) []string {
+	switch {
+	case w.onlySends():
+		return w.inBatches("", postWindow)
+	case w.onlyTakes():
+		return w.inBatches("", protocol.MaxPopMessages)
+	}
+	return []string{""}
+}
 
 func (ours) warms() bool { return false }
 
@@ -136,11 +146,13 @@ func (r *oursRunning) left(ctx context.Context, queue string) (int64, bool, erro
 	return n, true, nil
 }
 
-// oursProducer sends requests of postBatch messages from a few goroutines, each of which waits for its answer.
+// oursProducer sends batches from a few goroutines, each of which waits for its answer.
 type oursProducer struct {
 	client   *client.Client
 	producer *client.Producer
 	queue    string
+	batch    int
+	next     []*client.Message // the incomplete batch
 
 	work    chan []*client.Message
 	senders sync.WaitGroup
@@ -149,16 +161,16 @@ type oursProducer struct {
 	err     error
 }
 
-func (r *oursRunning) producer(ctx context.Context, queue, _ string) (producer, error) {
+func (r *oursRunning) producer(ctx context.Context, queue, way string) (producer, error) {
 	c, err := r.dial(ctx)
 	if err != nil {
 		return nil, err
 	}
 	p := &oursProducer{
-		client: c, queue: queue, work: make(chan []*client.Message),
+		client: c, queue: queue, batch: batchOf(way, postBatch), work: make(chan []*client.Message),
 		producer: c.Producer(client.ProducerOptions{Compression: client.CompressNone}),
 	}
-	for range postWindow / postBatch {
+	for range postWindow / p.batch {
 		p.senders.Go(p.send)
 	}
 	return p, nil
@@ -196,21 +208,27 @@ func (p *oursProducer) post(bodies [][]byte) error {
 		}
 		return nil
 	}
-	for len(bodies) > 0 {
-		n := min(len(bodies), postBatch)
-		memory, messages := make([]client.Message, n), make([]*client.Message, n)
-		for i := range n {
-			memory[i].Body = bodies[i]
-			messages[i] = &memory[i]
+	memory := make([]client.Message, len(bodies))
+	for i, body := range bodies {
+		memory[i].Body = body
+		if p.next = append(p.next, &memory[i]); len(p.next) == p.batch {
+			p.submit()
 		}
-		p.pending.Add(1)
-		p.work <- messages
-		bodies = bodies[n:]
 	}
 	return nil
 }
 
+// submit passes the next batch to a sender, and waits until one is free.
+func (p *oursProducer) submit() {
+	p.pending.Add(1)
+	p.work <- p.next
+	p.next = make([]*client.Message, 0, p.batch)
+}
+
 func (p *oursProducer) flush() error {
+	if len(p.next) > 0 {
+		p.submit()
+	}
 	err := p.producer.Flush(context.Background())
 	p.pending.Wait()
 	p.mu.Lock()
@@ -233,9 +251,10 @@ type oursConsumer struct {
 	client  *client.Client
 	session *client.Session
 	queue   string
+	batch   int
 }
 
-func (r *oursRunning) consumer(ctx context.Context, queue, _ string) (consumer, error) {
+func (r *oursRunning) consumer(ctx context.Context, queue, way string) (consumer, error) {
 	c, err := r.dial(ctx)
 	if err != nil {
 		return nil, err
@@ -245,23 +264,12 @@ func (r *oursRunning) consumer(ctx context.Context, queue, _ string) (consumer, 
 		c.Close()
 		return nil, err
 	}
-	return &oursConsumer{c, s, queue}, nil
+	return &oursConsumer{c, s, queue, batchOf(way, takeBatch)}, nil
 }
 
-// oursTakers is the number of concurrent pops per consumer. It gives the same number of messages in flight as the peers
-// have.
-const oursTakers = postWindow / takeBatch
-
+// drain runs as many pops at once as give it the peers' number of messages in flight.
 func (c *oursConsumer) drain(ctx context.Context, take func([]byte)) error {
-	errs := make(chan error, oursTakers)
-	for range oursTakers {
-		go func() { errs <- c.takeAll(ctx, take) }()
-	}
-	var all error
-	for range oursTakers {
-		all = errors.Join(all, <-errs)
-	}
-	return all
+	return together(make([]struct{}, postWindow/c.batch), func(int, struct{}) error { return c.takeAll(ctx, take) })
 }
 
 func (c *oursConsumer) takeAll(ctx context.Context, take func([]byte)) error {
@@ -277,7 +285,7 @@ func (c *oursConsumer) takeAll(ctx context.Context, take func([]byte)) error {
 		return err
 	}
 	for {
-		batch, err := c.session.Pop(ctx, client.PopOptions{Topic: c.queue, Max: takeBatch, Await: 10 * time.Second})
+		batch, err := c.session.Pop(ctx, client.PopOptions{Topic: c.queue, Max: c.batch, Await: 10 * time.Second})
 		if failed := settle(); failed != nil {
 			return failed
 		}
@@ -315,7 +323,7 @@ type oursOwnClient struct {
 
 func (c *oursOwnClient) reuseMemory() { c.reuses = true }
 
-func (r *oursRunning) ownClient(ctx context.Context, queue string) (ownClient, error) {
+func (r *oursRunning) ownClient(ctx context.Context, queue, _ string) (ownClient, error) {
 	c, err := client.Dial(ctx, r.addr, client.Options{TLS: tlsSetup.client})
 	if err != nil {
 		return nil, err

@@ -27,6 +27,7 @@ import (
 type options struct {
 	quick       bool
 	peers, work string
+	batches     string
 	rounds      int
 	seconds     time.Duration
 	flushed     time.Duration
@@ -97,10 +98,11 @@ func flags() *options {
 	flag.BoolVar(&o.quick, "quick", false, "NATS and Redis, two workloads, short runs")
 	flag.StringVar(&o.peers, "peers", "", "which, by the beginnings of their names: nats,redis; none: leasemq alone (default: all that can be run)")
 	flag.StringVar(&o.work, "work", "", "which workloads: send,consume (default: all)")
+	flag.StringVar(&o.batches, "batches", "64,256,512", "the batch sizes that each system tries")
 	flag.IntVar(&o.rounds, "rounds", 3, "runs of each")
 	flag.DurationVar(&o.seconds, "seconds", 10*time.Second, "length of a run")
 	flag.DurationVar(&o.flushed, "flushed-seconds", 30*time.Second, "length of a run of which the answers wait for the disk")
-	flag.DurationVar(&o.sustained, "sustained-seconds", time.Minute, "length of a run of send-sustained")
+	flag.DurationVar(&o.sustained, "sustained-seconds", time.Minute, "length of a run of send-sustained and send-100")
 	flag.DurationVar(&o.warmUp, "warm-up", 2*time.Minute, "thrown-away work for a server that gets faster as it runs: JVM, BEAM")
 	flag.IntVar(&o.laps, "laps", 10, "laps of a run that has laps")
 	flag.Int64Var(&o.lapMiB, "lap-mib", 200, "size of a lap in MiB; smaller ones are for trying things out")
@@ -125,7 +127,7 @@ func flags() *options {
 	}
 	if o.quick {
 		for name, value := range map[string]string{
-			"peers": "nats,redis", "work": "send,consume", "rounds": "2", "seconds": "3s", "laps": "3", "lap-mib": "100",
+			"peers": "nats,redis", "work": "send,consume", "batches": "256", "rounds": "2", "seconds": "3s", "laps": "3", "lap-mib": "100",
 		} {
 			if !slices.Contains(given, name) {
 				flag.Set(name, value)
@@ -146,6 +148,9 @@ func (o *options) check(given, arguments []string) error {
 		return errors.New("--cluster cannot be combined with --tls")
 	case o.svg != "" && (o.gateway || o.classic):
 		return errors.New("--gateway and --classic have no chart for --svg")
+	}
+	if _, err := parseBatches(o.batches); err != nil {
+		return err
 	}
 	if _, err := os.Stat(filepath.Dir(o.svg)); err != nil {
 		return fmt.Errorf("--svg: %w", err)
@@ -265,6 +270,7 @@ func compareRates(ctx context.Context, o *options, r *report, me peer, peers []p
 			r.Skipped[w.id] = "--cluster runs fail-over and the flushed workloads, and fail-over needs --cluster"
 		}
 		if applies && (asked || o.work == "") {
+			w.batches, _ = parseBatches(o.batches) // check has validated them
 			works = append(works, w)
 		}
 	}
@@ -323,8 +329,6 @@ func chosen(list, name string) bool {
 
 // compare runs a workload with leasemq and with every peer in each round.
 func compare(ctx context.Context, o *options, r *report, w workload, me peer, peers []peer, dir string) {
-	mine := &result{Work: w.id, Peer: me.name(), Durability: me.durability(w.flushed)}
-	r.Results = append(r.Results, mine)
 	type entry struct {
 		peer peer
 		*result
@@ -332,21 +336,20 @@ func compare(ctx context.Context, o *options, r *report, w workload, me peer, pe
 	if w.alone {
 		peers = nil
 	}
-	var theirs []entry
-	for _, p := range peers {
+	var entries []entry
+	for _, p := range append([]peer{me}, peers...) {
 		ways := p.ways(w)
 		if len(ways) == 0 {
 			r.Results = append(r.Results, &result{Work: w.id, Peer: p.name(), Skipped: "this work does not apply to it"})
 		}
 		for _, way := range ways {
 			e := entry{p, &result{Work: w.id, Peer: p.name(), Way: way, Durability: p.durability(w.flushed)}}
-			theirs = append(theirs, e)
+			entries = append(entries, e)
 			r.Results = append(r.Results, e.result)
 		}
 	}
 	for range o.rounds {
-		once(ctx, o, w, me, mine, dir)
-		for _, e := range theirs {
+		for _, e := range entries {
 			if ctx.Err() != nil {
 				return
 			}
@@ -408,7 +411,7 @@ func runOne(ctx context.Context, o *options, w workload, p peer, way, dir string
 	switch {
 	case w.flushed:
 		b.seconds = o.flushed
-	case w.id == "send-sustained":
+	case w.id == "send-sustained", w.id == "send-100":
 		b.seconds = o.sustained
 	}
 	if p.warms() {

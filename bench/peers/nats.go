@@ -102,7 +102,7 @@ func (natsPeer) ways(w workload) []string {
 	case w.takes && w.sends:
 		return []string{natsAsync + ", " + natsConsume}
 	case w.takes:
-		return []string{natsFetch, natsConsume}
+		return append(w.inBatches(natsFetch, postWindow), natsConsume)
 	case w.single:
 		return []string{"publish"}
 	case w.flushed: // a single server flushes each message separately, except in an atomic batch
@@ -335,7 +335,7 @@ func (r *natsRunning) consumer(ctx context.Context, queue, way string) (consumer
 
 func (c *natsConsumer) drain(ctx context.Context, take func([]byte)) error {
 	var err error
-	if c.way == natsFetch {
+	if strings.HasPrefix(c.way, natsFetch) {
 		err = c.fetch(ctx, take)
 	} else {
 		err = consumeUntil(ctx, c.c, take, jetstream.PullMaxMessages(postWindow))
@@ -345,7 +345,7 @@ func (c *natsConsumer) drain(ctx context.Context, take func([]byte)) error {
 
 func (c *natsConsumer) fetch(ctx context.Context, take func([]byte)) error {
 	for ctx.Err() == nil {
-		batch, err := c.c.Fetch(takeBatch, jetstream.FetchMaxWait(time.Second))
+		batch, err := c.c.Fetch(batchOf(c.way, takeBatch), jetstream.FetchMaxWait(time.Second))
 		if err != nil {
 			return err
 		}
@@ -391,7 +391,7 @@ type natsOwnClient struct {
 	queue string
 }
 
-func (r *natsRunning) ownClient(_ context.Context, queue string) (ownClient, error) {
+func (r *natsRunning) ownClient(_ context.Context, queue, _ string) (ownClient, error) {
 	nc, err := natsConnect(r.addr)
 	if err != nil {
 		return nil, err

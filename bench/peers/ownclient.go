@@ -13,7 +13,7 @@ import (
 type ownClientBroker interface {
 	broker
 	// ownClient connects a client.
-	ownClient(ctx context.Context, queue string) (ownClient, error)
+	ownClient(ctx context.Context, queue, way string) (ownClient, error)
 	pids() []int
 }
 
@@ -42,7 +42,7 @@ func (b *run) withOwnClient(ctx context.Context) (c ownClient, done func(), err 
 	}
 	before := debug.SetGCPercent(usersGCPercent)
 	runtime.GC() // collect the garbage from filling
-	if c, err = running.ownClient(ctx, queueName); err != nil {
+	if c, err = running.ownClient(ctx, queueName, b.way); err != nil {
 		debug.SetGCPercent(before)
 		return nil, nil, err
 	}
@@ -55,9 +55,13 @@ func (b *run) withOwnClient(ctx context.Context) (c ownClient, done func(), err 
 	}, nil
 }
 
-// measured calls work, which returns its own duration, and adds the CPU time that this process and the server used.
+// measured calls work, which returns its own duration, and adds the CPU time that this process and the server used. The
+// server's time is 0 if its processes are unknown.
 func (b *run) measured(work func() (time.Duration, error)) (c cost, err error) {
-	server := b.broker.(ownClientBroker).pids()
+	var server []int
+	if running, ok := b.broker.(ownClientBroker); ok {
+		server = running.pids()
+	}
 	clientBefore, err1 := cpuTimeOf(os.Getpid())
 	serverBefore, err2 := cpuTimeOfAll(server)
 	c.took, err = work()

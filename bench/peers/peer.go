@@ -52,15 +52,15 @@ type producer interface {
 
 // consumer receives and acks messages. It is used by one goroutine.
 type consumer interface {
-	// drain receives batches of up to takeBatch messages, calls take with each body, and acks them, until ctx ends. It
-	// returns once its acks are confirmed, if the peer confirms acks.
+	// drain receives batches of messages, calls take with each body, and acks them, until ctx ends. It returns
+	// once its acks are confirmed, if the peer confirms acks.
 	drain(ctx context.Context, take func(body []byte)) error
 	close()
 }
 
 const (
-	// postWindow is the number of messages in flight per connection. Peers with batch requests get postBatch per
-	// request.
+	// postWindow is the number of messages in flight per connection. postBatch and takeBatch are the sizes of requests,
+	// unless a way names another (batches.go).
 	postWindow = 512
 	postBatch  = 64
 	takeBatch  = 64

@@ -32,11 +32,12 @@ func TestMistakesAreRefusedBeforeARun(t *testing.T) {
 		{options: options{output: "jsno"}, want: "jsno"},
 		{options: options{peers: "nats,nast"}, want: "nast"},
 		{options: options{work: "send,sned"}, want: "sned"},
+		{options: options{batches: "64,100"}, want: `"100"`},
 		{options: options{svg: "no/such/a.svg"}, want: "no/such"},
 		{options: options{leases: true, peers: "redis"}, want: "redis"},
 		{options: options{leases: true}, given: []string{"rounds"}, want: "--rounds"},
 	} {
-		c.output = cmp.Or(c.output, "text")
+		c.output, c.batches = cmp.Or(c.output, "text"), cmp.Or(c.batches, "64")
 		err := c.check(c.given, c.arguments)
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%+v: got %v", c, err)
@@ -56,6 +57,7 @@ func TestMedian(t *testing.T) {
 func TestTable(t *testing.T) {
 	r := report{Results: []*result{
 		{Work: "send", Peer: "leasemq", Durability: "now and then", Rounds: []metrics{{Sent: 900}, {Sent: 1_000_000}, {Sent: 1000}}},
+		{Work: "send", Peer: "leasemq", Way: "slowly", Rounds: []metrics{{Sent: 700}}},
 		{Work: "send", Peer: "other", Way: "slowly", Rounds: []metrics{{Sent: 400}, {Sent: 600}}},
 		{Work: "send", Peer: "broken", Skipped: "no such thing"},
 		{Work: "sync", Peer: "leasemq", Rounds: []metrics{{P50: 50, P99: 100}}},
@@ -217,6 +219,7 @@ func TestRoundTrip(t *testing.T) {
 				if w.id != "send" && w.id != "send-flushed" && w.id != "consume" && w.id != "both" {
 					continue
 				}
+				w.batches = []int{postWindow}
 				for _, way := range p.ways(w) {
 					if !done[way] {
 						roundTrip(t, p, way)

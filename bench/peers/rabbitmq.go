@@ -35,6 +35,9 @@ func (rabbitMQ) ways(w workload) []string {
 	if w.callers > 0 {
 		return nil
 	}
+	if w.onlyTakes() {
+		return w.inBatches("confirms", postWindow/2) // the prefetch must outlast the ack of a batch
+	}
 	return []string{"confirms"}
 }
 
@@ -184,9 +187,10 @@ type rabbitConsumer struct {
 	c          *amqp.Connection
 	ch         *amqp.Channel
 	deliveries <-chan amqp.Delivery
+	batch      int
 }
 
-func (r *rabbitRunning) consumer(_ context.Context, queue, _ string) (consumer, error) {
+func (r *rabbitRunning) consumer(_ context.Context, queue, way string) (consumer, error) {
 	c, ch, err := r.dial()
 	if err != nil {
 		return nil, err
@@ -195,7 +199,7 @@ func (r *rabbitRunning) consumer(_ context.Context, queue, _ string) (consumer, 
 		return nil, err
 	}
 	deliveries, err := ch.Consume(queue, "", false, false, false, false, nil)
-	return &rabbitConsumer{c, ch, deliveries}, err
+	return &rabbitConsumer{c, ch, deliveries, batchOf(way, takeBatch)}, err
 }
 
 // rabbitAckAfter is how long an ack waits for its batch to fill. It delays no delivery, because the prefetch covers
@@ -225,7 +229,7 @@ func (c *rabbitConsumer) drain(ctx context.Context, take func([]byte)) error {
 			take(d.Body)
 			last = d
 			n++
-			full = n == takeBatch
+			full = n == c.batch
 		case <-late.C:
 			full = true
 		case <-ctx.Done():

@@ -17,9 +17,11 @@ func (redisPeer) version() string { return firstLine("redis-server", "--version"
 func (redisPeer) ways(w workload) []string {
 	switch {
 	case w.callers > 0 && w.takes:
-		return []string{"XREADGROUP"}
+		return w.inBatches("XREADGROUP", postWindow)
 	case w.callers > 0:
 		return []string{"XADD"}
+	case w.onlyTakes():
+		return w.inBatches("pipelined", postWindow)
 	}
 	return []string{"pipelined"}
 }
@@ -126,15 +128,16 @@ type redisConsumer struct {
 	c     *redis.Client
 	queue string
 	name  string
+	batch int
 }
 
-func (r *redisRunning) consumer(_ context.Context, queue, _ string) (consumer, error) {
+func (r *redisRunning) consumer(_ context.Context, queue, way string) (consumer, error) {
 	c := r.dial()
 	id, err := c.ClientID(context.Background()).Result()
 	if err != nil {
 		return nil, err
 	}
-	return &redisConsumer{c, queue, fmt.Sprint("c", id)}, nil
+	return &redisConsumer{c, queue, fmt.Sprint("c", id), batchOf(way, takeBatch)}, nil
 }
 
 // drain acks a batch and reads the next one in the same pipeline.
@@ -146,7 +149,7 @@ func (c *redisConsumer) drain(ctx context.Context, take func([]byte)) error {
 			pipe.XAck(context.Background(), c.queue, redisWorkers, done...)
 		}
 		read := pipe.XReadGroup(context.Background(), &redis.XReadGroupArgs{
-			Group: redisWorkers, Consumer: c.name, Streams: []string{c.queue, ">"}, Count: takeBatch, Block: 200_000_000,
+			Group: redisWorkers, Consumer: c.name, Streams: []string{c.queue, ">"}, Count: int64(c.batch), Block: 200_000_000,
 		})
 		if _, err := pipe.Exec(context.Background()); err != nil && !errors.Is(err, redis.Nil) {
 			return err
@@ -172,10 +175,11 @@ type redisOwnClient struct {
 	c     *redis.Client
 	addr  string
 	queue string
+	batch int
 }
 
-func (r *redisRunning) ownClient(_ context.Context, queue string) (ownClient, error) {
-	return &redisOwnClient{redis.NewClient(&redis.Options{Addr: r.addr}), r.addr, queue}, nil
+func (r *redisRunning) ownClient(_ context.Context, queue, way string) (ownClient, error) {
+	return &redisOwnClient{redis.NewClient(&redis.Options{Addr: r.addr}), r.addr, queue, batchOf(way, takeBatch)}, nil
 }
 
 // work runs one consumer per handler, which acks in batches as leasemq's worker does. A blocking read occupies its
@@ -184,7 +188,7 @@ func (c *redisOwnClient) work(ctx context.Context, handlers int, handle func([]b
 	pool := redis.NewClient(&redis.Options{Addr: c.addr, PoolSize: handlers})
 	defer pool.Close()
 	return together(make([]struct{}, handlers), func(i int, _ struct{}) error {
-		return (&redisConsumer{pool, c.queue, fmt.Sprint("c", i)}).drain(ctx, handle)
+		return (&redisConsumer{pool, c.queue, fmt.Sprint("c", i), c.batch}).drain(ctx, handle)
 	})
 }
 

@@ -22,7 +22,8 @@ type workload struct {
 	apart        bool // each caller has a client, and so a connection, of its own
 	reuses       bool // the worker may reuse the memory of messages, if its client has such an option
 	size         int
-	rate         int // messages per second, if the rate is fixed
+	batches      []int // the batch sizes to try
+	rate         int   // messages per second, if the rate is fixed
 	flushed      bool
 	failsOver    bool // it needs a cluster
 	alone        bool // no peer runs it
@@ -58,8 +59,12 @@ func workloads() []workload {
 		{id: "send-sustained", title: "send, 1 KiB, without a break", sends: true, size: 1024, run: sustained},
 		{id: "send-128", title: "send, 128 B, laps with a sync between them", sends: true, size: 128, run: laps},
 		{id: "send-flushed", title: "send, 1 KiB, flushed before the answer", sends: true, size: 1024, flushed: true, run: sustained},
+		{id: "send-100", title: "send, 100 B, without a break", sends: true, size: 100, run: sustained},
+		{id: "send-100-flushed", title: "send, 100 B, flushed before the answer", sends: true, size: 100, flushed: true, run: sustained},
 		{id: "consume", title: "take and ack, 1 KiB, in batches", takes: true, size: 1024, run: consume},
 		{id: "consume-flushed", title: "take and ack, 1 KiB, in batches, flushed before the answer", takes: true, size: 1024, flushed: true, run: consume},
+		{id: "consume-100", title: "take and ack, 100 B, in batches", takes: true, size: 100, run: consume},
+		{id: "consume-100-flushed", title: "take and ack, 100 B, in batches, flushed before the answer", takes: true, size: 100, flushed: true, run: consume},
 		{id: "both", title: "send and take and ack at the same time, 1 KiB", sends: true, takes: true, size: 1024, run: both},
 		{id: "both-flushed", title: "send and take and ack at the same time, 1 KiB, flushed before the answer", sends: true, takes: true, size: 1024, flushed: true, run: both},
 		{id: "sync", title: "one at a time, 1 KiB, one connection", sends: true, single: true, size: 1024, run: oneAtATime},
@@ -264,8 +269,14 @@ func sustained(ctx context.Context, b *run) (metrics, error) {
 	if _, _, err := b.send(ctx, producers, until(time.Now().Add(b.seconds/10))); err != nil {
 		return metrics{}, err
 	}
-	sent, took, err := b.send(ctx, producers, until(time.Now().Add(b.seconds)))
-	return metrics{Sent: perSecond(sent, took), Messages: sent}, err
+	var sent int64
+	c, err := b.measured(func() (took time.Duration, err error) {
+		sent, took, err = b.send(ctx, producers, until(time.Now().Add(b.seconds)))
+		return took, err
+	})
+	f := c.perMessage(sent)
+	f.Sent = perSecond(sent, c.took)
+	return f, err
 }
 
 // Before each stretch of consuming, the queue is filled with up to fillAtOnce messages, for at most fillAtMost.
@@ -284,7 +295,9 @@ const (
 // consume measures receiving and acking over all connections.
 func consume(ctx context.Context, b *run) (metrics, error) {
 	n, c, err := b.stretches(ctx, b.take)
-	return metrics{Taken: perSecond(n, c.took), Messages: n}, err
+	f := c.perMessage(n)
+	f.Taken = perSecond(n, c.took)
+	return f, err
 }
 
 // cost is the time that some work took.
@@ -339,14 +352,15 @@ func (b *run) take(ctx context.Context, n int64) (cost, error) {
 		return cost{}, err
 	}
 	defer closeAll(consumers)
-	took, err := b.takeWith(ctx, n, func(ctx context.Context, take func([]byte)) error {
-		return together(consumers, func(_ int, c consumer) error { return c.drain(ctx, take) })
+	return b.measured(func() (time.Duration, error) {
+		return b.takeWith(ctx, n, func(ctx context.Context, take func([]byte)) error {
+			return together(consumers, func(_ int, c consumer) error { return c.drain(ctx, take) })
+		})
 	})
-	return cost{took: took}, err
 }
 
-// takeWith runs drain until it has received n messages. Any other count is an error. It returns the time until the last
-// one. Kafka's time starts at the first message, because its consumers need several heartbeats to join their group.
+// takeWith runs drain until it has received n messages. Any other count is an error. It returns the time from the first
+// message to the last one. That leaves out the time to join a group, for which Kafka needs several heartbeats.
 func (b *run) takeWith(ctx context.Context, n int64, drain func(ctx context.Context, take func([]byte)) error) (time.Duration, error) {
 	patience, cancel := context.WithTimeout(ctx, catchUpPatience)
 	defer cancel()
@@ -367,9 +381,6 @@ func (b *run) takeWith(ctx context.Context, n int64, drain func(ctx context.Cont
 	b.taken.Add(taken.Load())
 	if err == nil && taken.Load() != n {
 		err = fmt.Errorf("%d messages were taken of %d that were sent", taken.Load(), n)
-	}
-	if _, ok := b.broker.(*kafkaRunning); !ok {
-		joined = 0
 	}
 	return time.Duration(ended.Load()) - joined, err
 }
