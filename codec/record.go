@@ -140,8 +140,20 @@ func ParseHeader(b []byte) (h Header) {
 // Padded returns n rounded up to a multiple of Align.
 func Padded(n int) int { return (n + Align - 1) &^ (Align - 1) }
 
-// noCRC stands in for the CRC field while the checksum is computed.
-var noCRC [4]byte
+// crcFieldShares holds what each value of each byte of the CRC field contributes to a checksum that ends with the header.
+// A CRC is linear, so removing those shares gives the checksum of the header with a zero in that field. That is faster
+// than summing the header in three pieces.
+var crcFieldShares = func() (shares [4][256]uint32) {
+	for i := range shares {
+		var header [HeaderBytes]byte
+		zero := Checksum(0, header[:])
+		for v := range shares[i] {
+			header[4+i] = byte(v)
+			shares[i][v] = Checksum(0, header[:]) ^ zero
+		}
+	}
+	return shares
+}()
 
 // ErrNoRecord reports that the bytes are not a complete, valid record.
 var ErrNoRecord = errors.New("codec: not a record")
@@ -182,8 +194,8 @@ func ReadRecord(b []byte) (h Header, assigned, payload []byte, err error) {
 	}
 	assigned = b[HeaderBytes : HeaderBytes+n]
 	payload = b[HeaderBytes+n : h.Length]
-	crc := Checksum(Checksum(Checksum(0, payload), assigned), b[:4])
-	crc = Checksum(Checksum(crc, noCRC[:]), b[8:HeaderBytes])
+	crc := Checksum(Checksum(Checksum(0, payload), assigned), b[:HeaderBytes])
+	crc ^= crcFieldShares[0][b[4]] ^ crcFieldShares[1][b[5]] ^ crcFieldShares[2][b[6]] ^ crcFieldShares[3][b[7]]
 	if crc != h.CRC {
 		return h, nil, nil, fmt.Errorf("%w: checksum %08x, stored %08x", ErrNoRecord, crc, h.CRC)
 	}
