@@ -16,7 +16,7 @@ import (
 
 // benchRig is an engine with a running clock and no checks, called in process: the engine's own cost,
 // without a network.
-func benchRig(b *testing.B) *rig {
+func benchRig(b testing.TB) *rig {
 	r := &rig{t: b, clock: &testClock{wall: time.Now()}}
 	r.o = Options{Dir: b.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, Clock: journal.SystemClock()}
 	r.open()
@@ -39,7 +39,7 @@ func frameOf(code protocol.Opcode, body interface{ Append([]byte) []byte }) (pro
 }
 
 // benchMessages returns a batch whose messages take turns with the given number of tags.
-func benchMessages(b *testing.B, tags int) *protocol.SendRequest {
+func benchMessages(b testing.TB, tags int) *protocol.SendRequest {
 	req := &protocol.SendRequest{Topic: "bench", Queue: protocol.AnyQueue}
 	for i := range benchBatch {
 		m := codec.Message{Body: make([]byte, 1024)}
@@ -64,6 +64,15 @@ func BenchmarkSend(b *testing.B) {
 	b.ResetTimer()
 	for n := 0; n < b.N; n += benchBatch {
 		c.exchange(h, body)
+	}
+}
+
+func TestSendAllocatesNothingPerMessage(t *testing.T) {
+	c := benchRig(t).dial()
+	h, body := frameOf(protocol.OpSend, benchMessages(t, 0))
+	// The count includes the engine's background goroutines, and new blocks of the index.
+	if n := testing.AllocsPerRun(100, func() { c.exchange(h, body) }); n >= benchBatch/2 {
+		t.Errorf("a send of %d messages allocates %v times", benchBatch, n)
 	}
 }
 

@@ -21,7 +21,8 @@ func (tx *Tx) applyToShadow(h *codec.Header, assigned, payload []byte) {
 		return
 	}
 	tx.j.log.Publish()
-	if err := tx.shadow.Apply(h, assigned, payload); err != nil {
+	header := *h // Apply would move the callers' headers to the heap, even without a shadow
+	if err := tx.shadow.Apply(&header, assigned, payload); err != nil {
 		panic(err)
 	}
 	if tx.j.o.Observe != nil {

@@ -114,12 +114,9 @@ func (l *Log) putRecord(h *codec.Header, assigned, payload []byte, payloadCRC ui
 	h.CRC = codec.Checksum(codec.Checksum(payloadCRC, assigned), s.scratch[:])
 	h.Put(s.scratch[:])
 
-	at := s.ringHead
+	var padding [codec.Align]byte
 	l.ring.reserve(end)
-	l.ring.put(at, s.scratch[:])
-	l.ring.put(at+codec.HeaderBytes, assigned)
-	l.ring.put(at+codec.HeaderBytes+uint64(len(assigned)), payload)
-	l.ring.zero(at+uint64(n), padded-n)
+	l.ring.put(s.ringHead, s.scratch[:], assigned, payload, padding[:padded-n])
 
 	s.ringHead = end
 	s.head += uint64(padded)

@@ -114,11 +114,20 @@ func validSegmentBytes(n int64) bool {
 	return n >= minSegmentBytes && n <= maxSegmentBytes && n%(64<<10) == 0
 }
 
+// remainder returns n % size. The usual sizes are powers of two, for which it avoids a division that takes older CPUs as
+// long as copying a small message.
+func remainder(n, size uint64) uint64 {
+	if size&(size-1) == 0 {
+		return n & (size - 1)
+	}
+	return n % size
+}
+
 // geometry converts between positions, segment numbers and file offsets for one segment size.
 type geometry struct{ segmentBytes uint64 }
 
 func (g geometry) segment(pos uint64) uint64 { return pos / g.segmentBytes }
-func (g geometry) offset(pos uint64) int64   { return int64(pos % g.segmentBytes) }
+func (g geometry) offset(pos uint64) int64   { return int64(remainder(pos, g.segmentBytes)) }
 func (g geometry) base(segment uint64) uint64 {
 	return segment * g.segmentBytes
 }

@@ -27,7 +27,7 @@ import (
 //  3. By invariant 1, every reader can read the bytes at or above tail. Bytes that have left the ring are therefore in
 //     a file.
 //
-// Only the appender calls reserve, put and zero. Only the writer calls piece and advances tail. Any goroutine may call
+// Only the appender calls reserve and put. Only the writer calls piece and advances tail. Any goroutine may call
 // get, and one at a time may call fill.
 type ring struct {
 	region mmap.MMap
@@ -75,19 +75,14 @@ func (r *ring) reserve(end uint64) {
 	}
 }
 
-// put copies b to the ring position at. The caller must have called reserve.
-func (r *ring) put(at uint64, b []byte) {
-	i := at % r.size
-	n := copy(r.mem[i:], b)
-	if n < len(b) {
-		copy(r.mem, b[n:])
-	}
-}
-
-// zero clears the n bytes of padding, fewer than 8, at the ring position at.
-func (r *ring) zero(at uint64, n int) {
-	for i := range uint64(n) {
-		r.mem[(at+i)%r.size] = 0
+// put copies the parts, one after another, to the ring position at. The caller must have called reserve.
+func (r *ring) put(at uint64, parts ...[]byte) {
+	room := r.mem[remainder(at, r.size):]
+	for _, b := range parts {
+		n := copy(room, b)
+		if room = room[n:]; n < len(b) {
+			room = r.mem[copy(r.mem, b[n:]):]
+		}
 	}
 }
 

@@ -172,7 +172,7 @@ func (sd *Sender) Store(o *request.Request, batch *Batch) {
 	sd.forgetSequences()
 	sd.warnOfLostKeys()
 	var refusedKeys map[uint64]bool // by Message.Order
-	turn, turned := uint32(0), false
+	turn, turned, stored := uint32(0), false, uint64(0)
 	batch.results, batch.duplicates = batch.results[:0], batch.duplicates[:0]
 	for i := range batch.Messages {
 		if batch.inKeyOrder && i > 0 {
@@ -204,7 +204,9 @@ func (sd *Sender) Store(o *request.Request, batch *Batch) {
 				res.Queue = uint16(turn)
 			}
 			res.Queue += uint16(m.priority) * levelQueues
-			if sd.store(slot, readers, m, &res); res.Status == protocol.LimitExceeded && o.Why.Message == "" {
+			if sd.store(slot, readers, m, &res) {
+				stored++
+			} else if o.Why.Message == "" {
 				o.Why.Message = sd.delayedLimitRefusal(slot).Message
 			}
 		}
@@ -214,6 +216,7 @@ func (sd *Sender) Store(o *request.Request, batch *Batch) {
 		batch.results = append(batch.results, res)
 	}
 	sd.Tx.Publish()
+	sd.Stats.Sent.Add(stored)
 }
 
 // addIfRefused adds the order key of message i to keys, which may be nil, if the message is valid but was not stored.
@@ -267,13 +270,14 @@ func (sd *Sender) readersOf(topicSlot uint32) int {
 	return len(sd.State.Leases.SubsOf(sd.State.Topics.At(topicSlot).ID))
 }
 
-// store appends a message, ready or delayed, to the queue that res names, and completes res.
-func (sd *Sender) store(topicSlot uint32, readers int, m *Message, res *protocol.SendResult) {
+// store appends a message, ready or delayed, to the queue that res names, and completes res. It returns false
+// if the topic has too many delayed messages.
+func (sd *Sender) store(topicSlot uint32, readers int, m *Message, res *protocol.SendResult) bool {
 	if m.delayed {
 		if dueMs, later := sd.Delays.Due(m.kind, m.at); later {
 			if !sd.delayedRoom(topicSlot) {
 				*res = protocol.SendResult{Status: protocol.LimitExceeded}
-				return
+				return false
 			}
 			place := codec.DelayedPlace{
 				Topic: sd.State.Topics.At(topicSlot).ID, Queue: res.Queue,
@@ -281,14 +285,13 @@ func (sd *Sender) store(topicSlot uint32, readers int, m *Message, res *protocol
 			}
 			sd.evictor.Expect(sd.Delays.Append(sd.Tx, topicSlot, &place, &m.Message, m.Order).Position, readers)
 			res.MessageID, res.Handle = place.ID, uint64(place.Handle())
-			sd.Stats.Sent.Add(1)
-			return
+			return true
 		}
 	}
 	place, position := sd.AppendMessage(topicSlot, res.Queue, &m.Message, m.Order)
 	sd.evictor.Expect(position, readers)
 	res.Offset, res.MessageID = place.Offset, place.ID
-	sd.Stats.Sent.Add(1)
+	return true
 }
 
 // isDuplicate reports whether a message was or may have been stored before. If so, it sets res to the result.
