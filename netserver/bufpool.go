@@ -6,8 +6,7 @@ import "math/bits"
 // busy one does not allocate. It may be used only on that loop.
 //
 // Slices are grouped by capacity, rounded down to a power of two from 4 KiB to 4 MiB. Larger ones are left to the
-// garbage collector. Each class keeps 2 MiB by its nominal size, or at least one slice, so the whole pool stays below
-// 48 MiB.
+// garbage collector. keptOf limits each class, so that the whole pool stays below 64 MiB.
 type bufpool struct {
 	classes [poolMaxBits - poolMinBits + 1][][]byte
 }
@@ -16,6 +15,8 @@ const (
 	poolMinBits    = 12
 	poolMaxBits    = 22
 	poolClassBytes = 2 << 20
+	// busyConnections is the number of connections that can each fill a whole pass without allocating.
+	busyConnections = 8
 )
 
 // get returns an empty slice with a capacity of at least n.
@@ -40,7 +41,15 @@ func (b *bufpool) put(s []byte) {
 	if class < poolMinBits || class > poolMaxBits {
 		return
 	}
-	if list := &b.classes[class-poolMinBits]; len(*list) < max(1, poolClassBytes>>class) {
+	if list := &b.classes[class-poolMinBits]; len(*list) < keptOf(class) {
 		*list = append(*list, s[:0])
 	}
+}
+
+// keptOf returns how many slices of 1<<class bytes the pool keeps.
+func keptOf(class int) int {
+	if 1<<class > passBytes {
+		return 1
+	}
+	return max(busyConnections, poolClassBytes>>class)
 }
