@@ -35,8 +35,8 @@ type ProducerOptions struct {
 	// a message of that send has a Message.Priority.
 	Create bool
 
-	// Compression applies to bodies longer than CompressAbove bytes (default: 4,096). A body that does not shrink is
-	// sent uncompressed.
+	// Compression applies to bodies longer than CompressAbove bytes (default: 4,096). A body that does not shrink, or
+	// that a sample shows to be random, is sent uncompressed.
 	Compression   Compression
 	CompressAbove int
 
