@@ -216,13 +216,15 @@ func (r *consumerRun) addJobs(s *Session, room popRoom, batch *Batch) {
 	if r.opts.ReuseMemory {
 		shared = &sharedBatch{batch, len(deliveries)}
 	}
+	first := len(r.buffer)
+	r.buffer = slices.Grow(r.buffer, len(deliveries))
 	for _, d := range deliveries {
 		j := r.jobs.add(d)
 		j.arrivedAt, d.shared = now, shared
 		r.buffer = append(r.buffer, j)
-		r.keeper.keep(j)
 		r.ready.Signal()
 	}
+	r.keeper.keepPopped(r.buffer[first:])
 	if r.inOrder() && room.releaseSeq != r.releaseSeq { // earlier messages were just released, and must come first
 		r.releaseUnseen(0, len(r.buffer))
 	}
@@ -283,7 +285,7 @@ func (p *pace) began(w *work) {
 	p.last = w
 }
 
-func (p *pace) ended(w *work, now time.Time) {
+func (p *pace) ended(w *work) {
 	if w.prev == nil {
 		p.first = w.next
 	} else {
@@ -295,13 +297,12 @@ func (p *pace) ended(w *work, now time.Time) {
 		w.next.prev = w.prev
 	}
 	w.prev, w.next = nil, nil
-	took := now.Sub(w.began)
-	if took > prefetchTime {
-		if until := now.Add(slowPauseFactor * took); until.After(p.pausedUntil) {
+	if w.took > prefetchTime {
+		if until := w.began.Add(w.took + slowPauseFactor*w.took); until.After(p.pausedUntil) {
 			p.pausedUntil = until
 		}
 	}
-	each := max(took/time.Duration(len(w.jobs)), 1)
+	each := max(w.took/time.Duration(len(w.jobs)), 1)
 	if p.perMessage == 0 {
 		p.perMessage = each
 		return

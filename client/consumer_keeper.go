@@ -20,9 +20,10 @@ type keeper struct {
 	kick chan struct{} // signals that the earliest alarm has changed
 
 	// Guarded by consumerRun.mu.
-	alarms alarmHeap
-	alive  alarm // fires at the session's AliveUntil
-	stale  alarm // fires when prefetched messages may have to be released
+	alarms   alarmHeap
+	deferred alarm // fires no later than any alarm with the index deferredIndex
+	alive    alarm // fires at the session's AliveUntil
+	stale    alarm // fires when prefetched messages may have to be released
 }
 
 // stallGrace is how long a stalled handler has to return before its renewed leases are shortened.
@@ -31,10 +32,14 @@ const stallGrace = time.Second
 // alarm is a time at which the keeper must check a job, a handler call, or, if both are nil, the run as a whole.
 type alarm struct {
 	at    time.Time
-	index int // the index in alarmHeap; 0 if the alarm is not set
+	index int // the index in alarmHeap, or deferredIndex; 0 if the alarm is not set
 	job   *job
 	work  *work
 }
+
+// deferredIndex marks an alarm of a job that is set, but enters the heap only when keeper.deferred fires. Most jobs end
+// before then.
+const deferredIndex = -1
 
 // alarmHeap is a min-heap of alarms. Element 0 is unused, so that a zero alarm counts as not set.
 type alarmHeap []*alarm
@@ -84,17 +89,21 @@ func (k *keeper) wake() {
 	}
 }
 
-// drop removes m from the heap, if it is set. The caller holds r.mu.
+// drop cancels m, if it is set. The caller holds r.mu.
 func (k *keeper) drop(m *alarm) {
 	if m.index > 0 {
 		heap.Remove(&k.alarms, m.index-1)
 	}
+	m.index = 0
 }
 
 // clear removes all alarms. The caller holds r.mu.
 func (k *keeper) clear() {
 	for _, m := range k.alarms[1:] {
 		m.index = 0
+	}
+	for j := range k.r.jobs.all {
+		j.alarm.index = 0
 	}
 	clear(k.alarms)
 	k.alarms = k.alarms[:1]
@@ -119,6 +128,33 @@ func (k *keeper) keep(j *job) {
 		j.renewAt = t.deadline.Add(-t.length / 3 * 2)
 	}
 	k.setJob(j, t.deadline)
+}
+
+// keepPopped is keep for the new jobs of one pop. A job whose lease has the same terms as its predecessor's copies that
+// job's times, and gets a deferred alarm. The caller holds r.mu.
+func (k *keeper) keepPopped(jobs []*job) {
+	var model *job
+	for _, j := range jobs {
+		if model == nil || !j.d.hasTermsOf(model.d) {
+			k.keep(j)
+			model = j
+			continue
+		}
+		j.granted, j.renewAt, j.alarm.at, j.alarm.index = model.granted, model.renewAt, model.alarm.at, deferredIndex
+		if k.deferred.index == 0 || j.alarm.at.Before(k.deferred.at) {
+			k.set(&k.deferred, j.alarm.at)
+		}
+	}
+}
+
+// deferredDue moves the deferred alarms into the heap.
+func (k *keeper) deferredDue() {
+	k.drop(&k.deferred)
+	for j := range k.r.jobs.all {
+		if j.alarm.index == deferredIndex {
+			k.set(&j.alarm, j.alarm.at)
+		}
+	}
 }
 
 // setJob sets the alarm of j to the earlier of its next renewal and limitAt.
@@ -208,6 +244,8 @@ func (k *keeper) due(m *alarm, now time.Time, due *dueList) {
 		k.jobDue(m.job, now, due)
 	case m.work != nil:
 		k.workDue(m.work, now, due)
+	case m == &k.deferred:
+		k.deferredDue()
 	case m == &k.stale:
 		k.staleDue(now)
 	default:

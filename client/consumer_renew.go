@@ -352,6 +352,12 @@ func (d *Delivery) terms() leaseTerms {
 	return leaseTerms{d.deadline.Add(d.session.downtime()), d.lease, d.renewalsLeft, d.budget}
 }
 
+// hasTermsOf compares the leases of two deliveries that no other goroutine has seen yet.
+func (d *Delivery) hasTermsOf(other *Delivery) bool {
+	return d.lease == other.lease && d.budget == other.budget && d.renewalsLeft == other.renewalsLeft &&
+		d.deadline.Equal(other.deadline)
+}
+
 // jobGrant holds the terms with which a job's lease was first granted.
 type jobGrant struct {
 	since    time.Time // the estimated time of the grant, minus Session.downtime at that time

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -549,4 +550,35 @@ func TestInvisibleOfMessages(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Jobs of one pop copy their times from a predecessor with the same terms, and must not depend on it afterwards.
+func TestEachJobOfAPopIsRenewedOnTime(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		h := newHeld()
+		s := stageFor(t, b, ConsumerOptions{Workers: 4}).run(func(ctx context.Context, d *Delivery) error {
+			if strings.HasSuffix(text(d), "quick") {
+				return nil
+			}
+			return h.handle(ctx, d)
+		})
+		granted := time.Now()
+		s.giveRows(func(r *protocol.LeaseRow) {
+			if strings.HasPrefix(name(r.Receipt), "60 s") {
+				r.RemainingMs = 60_000
+			}
+		}, "60 s, quick", "60 s, slow", "30 s, quick", "30 s, slow")
+		for acked := 0; acked < 2; {
+			acked += len(s.acked())
+		}
+		for _, length := range []time.Duration{30 * time.Second, 60 * time.Second} {
+			askedMs := uint32(renewalGrowth * length.Milliseconds())
+			s.p.settled(s.renewal(granted, length/3, 1, askedMs), renewed(askedMs, 2))
+		}
+		for range 2 {
+			h.returns(nil)
+			s.acked()
+		}
+		ok(t, s.stop())
+	})
 }

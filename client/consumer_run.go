@@ -128,7 +128,7 @@ func (r *consumerRun) start() {
 	go r.notifier.run()
 	r.numLiveWorkers = r.opts.Workers
 	for range r.numLiveWorkers {
-		go r.work()
+		go r.work(new(work))
 	}
 }
 

@@ -12,9 +12,10 @@ import (
 type work struct {
 	jobs         []*job
 	outcomes     []outcome    // one for each job, set when the handler returns
-	ctx          *workContext // new for each call, because the handler may keep it
+	ctx          *workContext // new for each call, because the handler may keep it; nil between calls
 	began        time.Time
-	alarm        alarm // the next check of ConsumerOptions.ProgressTimeout
+	took         time.Duration // set when the handler returns
+	alarm        alarm         // the next check of ConsumerOptions.ProgressTimeout
 	lastProgress atomic.Pointer[progressMark]
 	// activeAfter is the time from began to the newest call of noteActive, in nanoseconds.
 	activeAfter atomic.Int64
@@ -104,14 +105,14 @@ func cancelAll(list []cancellation) {
 }
 
 // work is a worker goroutine. It calls the handler repeatedly until the run stops.
-func (r *consumerRun) work() {
+func (r *consumerRun) work(w *work) {
 	stopped := false
 	defer func() {
 		if !stopped { // the handler called runtime.Goexit, so replace this worker
-			go r.work()
+			go r.work(w)
 		}
 	}()
-	for w := new(work); r.next(w); {
+	for r.next(w) {
 		r.handle(w)
 	}
 	stopped = true
@@ -122,10 +123,14 @@ func (r *consumerRun) work() {
 	}
 }
 
-// next waits for messages and sets w to the next call of the handler. It returns false when the run stops.
+// next finishes the previous call of the handler, waits for messages, and sets w to the next call. It returns false when
+// the run stops.
 func (r *consumerRun) next(w *work) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if w.ctx != nil {
+		r.finish(w)
+	}
 	clear(w.jobs) // an idle worker keeps no message in memory
 	clear(w.outcomes)
 	w.ctx = nil
@@ -186,7 +191,7 @@ func (r *consumerRun) hasStartableJob(now time.Time) bool {
 	return len(r.buffer) > 0
 }
 
-// handle calls the handler and then finishes w, even if the handler panics or calls runtime.Goexit.
+// handle calls the handler and stores its outcomes in w, even if the handler panics or calls runtime.Goexit.
 func (r *consumerRun) handle(w *work) {
 	pprof.SetGoroutineLabels(w.ctx.values)
 	var err error
@@ -197,7 +202,7 @@ func (r *consumerRun) handle(w *work) {
 		}
 		outcomesOf(err, w.ctx.why(), w.outcomes)
 		w.ctx.endCall()
-		r.finish(w)
+		w.took = time.Since(w.began)
 	}()
 	err = r.call(w)
 	returned = true
@@ -213,13 +218,11 @@ func (r *consumerRun) panicToError(v any) error {
 	return newPanicError(v)
 }
 
-// finish records the outcomes of a handler that has returned, and starts sending them to the broker.
+// finish records the outcomes of a handler that has returned, and starts sending them to the broker. The caller holds
+// r.mu.
 func (r *consumerRun) finish(w *work) {
 	r.stats.handled.Add(uint64(len(w.jobs)))
-	now := time.Now()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.pace.ended(w, now)
+	r.pace.ended(w)
 	for _, j := range w.jobs {
 		r.running.remove(j)
 		if j.repeats > 0 {

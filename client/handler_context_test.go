@@ -49,3 +49,21 @@ func TestWorkContext(t *testing.T) {
 		}
 	}
 }
+
+// Contexts that end unused share their state, which a later use of one of them must not change.
+func TestContextThatEndedUnusedKeepsItsOwnValues(t *testing.T) {
+	type key struct{}
+	for _, value := range []string{"first", "second"} {
+		c := &workContext{values: context.WithValue(t.Context(), key{}, value)}
+		c.endCall()
+		c.cancel(errors.New("too late"))
+		if c.Err() != context.Canceled || context.Cause(c) != context.Canceled || c.Value(key{}) != value {
+			t.Errorf("the %s context has the error %v, the cause %v and the value %v", value, c.Err(), context.Cause(c), c.Value(key{}))
+		}
+		select {
+		case <-c.Done():
+		default:
+			t.Errorf("the %s context is not done", value)
+		}
+	}
+}

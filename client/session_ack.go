@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/leasemq/leasemq/protocol"
@@ -229,13 +230,16 @@ type settleRun struct {
 type settlePart struct {
 	from, to int
 	call     *call
-	answer   protocol.ChangeInvisibleAnswer // ACK answers have the same layout
+	answer   *protocol.ChangeInvisibleAnswer // from settleAnswers; ACK answers have the same layout
 	err      error
 
 	sent    bool // it may have reached the broker
 	decided bool // the broker has answered
 	sentAt  time.Time
 }
+
+// settleAnswers pools decoded answers, whose results are needed only during collect.
+var settleAnswers = sync.Pool{New: func() any { return new(protocol.ChangeInvisibleAnswer) }}
 
 // The initial frame capacity for the head of a request, and for each entry without a reason or a checkpoint. The frame
 // grows if it needs more.
@@ -265,7 +269,8 @@ func (r *settleRun) begin(encode func(dst []byte, from, to int) []byte) {
 		p := &r.parts[i]
 		p.call = l.newCall(r.op, 0, protocol.HeaderBytes+settleHeadRoom+(p.to-p.from)*settleEntryRoom)
 		p.call.frame.b = encode(p.call.frame.b, p.from, p.to)
-		p.call.answer = &p.answer
+		p.answer = settleAnswers.Get().(*protocol.ChangeInvisibleAnswer)
+		p.call.answer = p.answer
 		p.err = l.submit(p.call)
 	}
 }
@@ -287,6 +292,7 @@ func (r *settleRun) collect(ctx context.Context, p *settlePart) {
 		p.sent, p.sentAt = p.call.sent, p.call.sentAt
 		p.decided = p.call.status != 0 || err == nil
 		l.free(p.call)
+		defer settleAnswers.Put(p.answer)
 	} else {
 		p.sent = true
 	}
