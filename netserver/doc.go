@@ -13,6 +13,7 @@
 //	streamLoop runs a loop for streams
 //	loop       dispatches the frames, wakes and timeouts of its connections to one Handler
 //	peer       a connection as the loop and the Handler see it (conn.Peer)
+//	line       gives turns to the requests that the Handler had no room for, which their peers have set aside
 //	budget     limits the memory of all connections together, by closing the slowest
 //	ticker     a goroutine that queues ticks on the loops that have timeouts to check
 //

@@ -18,6 +18,7 @@ func (l *loop) writeOut(p *peer) {
 		p.state = leaving
 		p.closeAt = l.now().Add(l.opts.SlowTimeout)
 		p.in.release(&l.pool)
+		p.aside.discard()
 		l.watch(p, paceFast)
 	}
 	if len(p.out) > 0 {

@@ -56,6 +56,11 @@ func IsRelayed(p Peer) bool {
 }
 
 // Handler answers the requests of one event loop. Its methods run on that loop, one at a time and never nested.
+//
+// A Handler may also have the method Lane(protocol.Opcode) int, which returns 0, 1 or 2. Only the requests of one lane
+// then keep their order. If Frame refuses a request, the server sets it aside with the later ones of its lane, and goes
+// on with the connection's other lanes. After each Wake, the lanes of all connections take turns. A refused request that
+// may have a large answer still stops its whole connection, as does the first HELLO.
 type Handler interface {
 	// Open is called for a new connection.
 	Open(p Peer)

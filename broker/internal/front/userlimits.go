@@ -142,7 +142,6 @@ func (l *Loop) count(c *conn, u *access.User, r *request.Call, must, free bool) 
 		r.InFlight = &use.inFlight
 	}
 	if c.paid || free { // a paid request was charged before it had to wait for room
-		c.paid = false
 		return 0, 0
 	}
 	requests, bytes := u.Limit(protocol.LimitRequests), u.Limit(protocol.LimitBytes)

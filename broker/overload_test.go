@@ -1,0 +1,103 @@
+package broker
+
+import (
+	"io"
+	"log/slog"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/netserver"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// halfBuffer returns a SEND of which the buffer of a rig's log has room for only one.
+func halfBuffer(t *testing.T) *protocol.SendRequest {
+	return &protocol.SendRequest{Topic: "jobs", Queue: protocol.AnyQueue, Messages: payloads(t, strings.Repeat("x", 400<<10))}
+}
+
+func TestOnlyHeartbeatsProbesAndSessionsPassASendThatWaitsForRoom(t *testing.T) {
+	disk := &stallFS{FS: unsyncedFS{mmaplog.OS}}
+	r := newRig(t, func(o *Options) { o.FS = disk })
+	session, other := r.dial().register("g", "a").Session, r.dial().register("g", "b").Session
+	server, err := netserver.Listen(netserver.Options{
+		Listen: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler),
+		NewHandler: func(wake func()) netserver.Handler { return r.e.NewLoop(wake) },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	socket, err := net.Dial("tcp", server.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer socket.Close()
+	socket.SetDeadline(time.Now().Add(patience))
+	var lastID uint64
+	write := func(code protocol.Opcode, flags protocol.Flags, body protocol.Body) {
+		lastID++
+		frame := body.Append(protocol.BeginFrame(nil, protocol.Header{Opcode: code, Flags: flags, RequestID: lastID}))
+		protocol.EndFrame(frame, 0)
+		if _, err := socket.Write(frame); err != nil {
+			t.Fatal(err)
+		}
+	}
+	expectAnswers := func(codes ...protocol.Opcode) { // in any order
+		t.Helper()
+		for len(codes) > 0 {
+			head := make([]byte, protocol.HeaderBytes)
+			if _, err := io.ReadFull(socket, head); err != nil {
+				t.Fatalf("no answer to %s: %v", codes, err)
+			}
+			h, _ := protocol.ParseHeader(head)
+			io.CopyN(io.Discard, socket, int64(h.BodyLen))
+			i := slices.Index(codes, h.Opcode)
+			if i < 0 || h.Status != protocol.OK {
+				t.Fatalf("got %s for %s, want OK for one of %s", h.Status, h.Opcode, codes)
+			}
+			codes = slices.Delete(codes, i, i+1)
+		}
+	}
+
+	disk.stall.Lock()
+	resume := sync.OnceFunc(disk.stall.Unlock)
+	defer resume()
+	hello := &protocol.HelloRequest{MinVersion: protocol.Version, MaxVersion: protocol.Version}
+	write(protocol.OpHello, 0, hello)
+	write(protocol.OpSend, protocol.FlagCreate, halfBuffer(t))
+	write(protocol.OpSend, 0, halfBuffer(t))
+	write(protocol.OpDeleteTopic, 0, &protocol.NameRequest{Name: "jobs"}) // the SEND fails if this passes it
+	write(protocol.OpUnregister, 0, &protocol.UnregisterRequest{Session: other})
+	write(protocol.OpHeartbeat, 0, &protocol.HeartbeatRequest{Session: session})
+	write(protocol.OpHello, 0, hello)
+	expectAnswers(protocol.OpHello, protocol.OpHeartbeat, protocol.OpHello)
+	if _, live := r.e.node.State.Sessions.Live(other); live {
+		t.Error("UNREGISTER waits behind the SEND")
+	}
+	resume()
+	expectAnswers(protocol.OpSend, protocol.OpUnregister, protocol.OpSend, protocol.OpDeleteTopic)
+}
+
+func TestASendThatWaitsForRoomIsChargedToItsUserOnce(t *testing.T) {
+	disk := &stallFS{FS: unsyncedFS{mmaplog.OS}}
+	r, root, shop := limited(t, func(o *Options) { o.FS = disk })
+	shop.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "jobs", Queues: 1}, nil)
+	session := shop.register("g", "a").Session
+	send := halfBuffer(t)
+	root.limitUser("shop", protocol.UserLimit{Number: protocol.LimitBytes, Value: uint64(len(send.Messages[0])) * 5 / 2})
+
+	disk.stall.Lock()
+	shop.start(protocol.OpSend, 0, send)
+	accepted := r.loop.Frame(shop, protocol.Header{Opcode: protocol.OpSend, RequestID: r.next + 1}, send.Append(nil))
+	disk.stall.Unlock()
+	if accepted {
+		t.Fatal("the second send has found room")
+	}
+	shop.ok(protocol.OpHeartbeat, 0, &protocol.HeartbeatRequest{Session: session}, nil)
+	shop.ok(protocol.OpSend, 0, send, nil)
+}
