@@ -146,6 +146,26 @@ func TestFrameLongerThanTheCredit(t *testing.T) {
 	})
 }
 
+// A probe shares the credit of sends even if sessions have their own.
+func TestProbePassesSends(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		b.hello.CreditBytes, b.hello.Features = 3740, protocol.FeatureSessionCredit // ten sends would leave 40 bytes
+		c, p := b.client(Options{ClientInfo: "test"})
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		for range 20 {
+			go c.Producer(ProducerOptions{}).Send(ctx, &Message{Topic: "t", Body: body(300)})
+		}
+		synctest.Wait()
+		for len(p.frames) > 0 {
+			p.expect(protocol.OpSend, nil)
+		}
+		ping := going(func() error { return c.Ping(ctx) })
+		p.answer(p.expect(protocol.OpHello, nil), protocol.OK, &b.hello)
+		ok(t, ping())
+	})
+}
+
 // Sends leave room in the credit for a heartbeat, which overtakes the queued sends.
 func TestHeartbeatPassesSends(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
