@@ -21,7 +21,7 @@ func OfPull(g Group) (why Set) {
 
 // OfPop returns how many of the wanted jobs a POP may get, or the reasons why it may get none.
 func OfPop(g Group, s Session, wanted int) (jobs int, why Set) {
-	if why = g.reasons() | s.Reasons(); why != 0 {
+	if why = g.Reasons() | s.Reasons(); why != 0 {
 		return 0, why
 	}
 	if g.Rated {
@@ -30,7 +30,8 @@ func OfPop(g Group, s Session, wanted int) (jobs int, why Set) {
 	return min(wanted, s.MaxLeases-s.Leases), 0
 }
 
-func (g Group) reasons() Set { return OfPull(g) | when(g.Rated && g.RateRoom == 0, Rate) }
+// Reasons returns the reasons why no POP of the group gets a job.
+func (g Group) Reasons() Set { return OfPull(g) | when(g.Rated && g.RateRoom == 0, Rate) }
 
 // Reasons returns the reasons why the session gets no job.
 func (s Session) Reasons() Set {
@@ -100,7 +101,7 @@ func (s *Subscription) Reasons(q Queue) Set {
 	if q.Ready == 0 {
 		return why
 	}
-	return why | s.Group.reasons() | s.Sessions |
+	return why | s.Group.Reasons() | s.Sessions |
 		when(s.AtRate, Rate) |
 		when(s.Suspects > 0 || s.Reserved, Suspects) |
 		when(s.LeaseRoom(q.Leased) == 0, MaxInFlight) |
@@ -110,7 +111,7 @@ func (s *Subscription) Reasons(q Queue) Set {
 
 // WantsWorkers reports whether more workers could be of any use to the group.
 func (g Group) WantsWorkers() bool {
-	for r := range g.reasons().All() {
+	for r := range g.Reasons().All() {
 		if r.demand == countNone {
 			return false
 		}

@@ -1,11 +1,9 @@
 package leader
 
-import (
-	"github.com/leasemq/leasemq/broker/internal/holdup"
-)
+import "github.com/leasemq/leasemq/broker/internal/holdup"
 
-// This file has the leader's facts for package holdup, and wakes waiting pops when a reason has ended. The end of a pause, of
-// a drain (pause.go) and of a rate's interval (lease.Table.OnStartRoom) is an event with its own call.
+// This file has the leader's facts for package holdup, and wakes waiting pops when a reason has ended. Pauses and drains do
+// that in pause.go, and rates through lease.Table.OnStartRoom.
 
 // groupFacts returns the facts that can stop every pop of the subscription in a slot, which belongs to group.
 func (sb *subscriptions) groupFacts(slot, group uint32, nowMs int64) holdup.Group {

@@ -243,13 +243,13 @@ func (ps *pops) tryGrant(w *Pop, nowMs int64) waitlist.Outcome {
 	group := ps.subs.groupFacts(w.sub, w.group, nowMs)
 	most, why := holdup.OfPop(group, ps.SessionFacts(w.sessSlot), w.max)
 	switch {
-	case why.Has(holdup.SessionLeases) && holdup.OfPull(group) == 0:
+	case why.Has(holdup.SessionLeases) && holdup.OfPull(group) == 0: // during a pause or a drain, the pop is not refused
 		return waitlist.SessionFull
-	case why == holdup.Suspects:
-		return waitlist.SessionBusy
-	case why != 0:
-		ps.waiting.Park(w.sub, why)
+	case why.Has(group.Reasons()):
+		ps.waiting.Park(w.sub, group.Reasons())
 		return waitlist.Nothing
+	case why != 0:
+		return waitlist.SessionBusy
 	case group.Rated && !w.IsWaiting() && ps.waiting.HasRivals(w.sub, nowMs):
 		return waitlist.LineUp
 	}

@@ -11,7 +11,7 @@ const (
 	Refused              // the pop has a refusal, and must be answered
 	Nothing              // no ordinary pop of the subscription can get a job now
 	Passed               // this pop gets nothing because of a suspect, but the next one may
-	SessionBusy          // its session runs a suspect
+	SessionBusy          // its session can take no job now, for example because it runs a suspect
 	SessionFull          // its session is at its lease limit
 	OutputFull           // its connection has too much unsent output; see List.AwaitOutput
 	Searching            // the attempt has only skipped jobs, and the next one continues

@@ -44,8 +44,8 @@ func (l *List[P]) WakeAll() {
 	}
 }
 
-// Park notes that some reasons have kept jobs from a pop of a subscription. The end of any of them wakes the subscription,
-// and so does every other wake-up.
+// Park notes that some reasons have kept jobs from a pop of a subscription. End wakes the subscription for any of
+// them. A reason that ends with a call of Wake instead stays noted, which does no harm.
 func (l *List[P]) Park(sub uint32, why holdup.Set) {
 	s := &l.bySub[sub]
 	for added := why &^ s.parked; added != 0; added &= added - 1 {
