@@ -127,7 +127,7 @@ func flags() *options {
 	}
 	if o.quick {
 		for name, value := range map[string]string{
-			"peers": "nats,redis", "work": "send,consume", "batches": "256", "rounds": "2", "seconds": "3s", "laps": "3", "lap-mib": "100",
+			"peers": "nats,redis", "work": "send,consume", "batches": "512", "rounds": "2", "seconds": "3s", "laps": "3", "lap-mib": "100",
 		} {
 			if !slices.Contains(given, name) {
 				flag.Set(name, value)

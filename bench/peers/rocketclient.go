@@ -147,6 +147,7 @@ type rocketProducer struct {
 	ctx   context.Context
 	topic string
 	id    string
+	batch int
 	sent  atomic.Uint64
 
 	mu      sync.Mutex
@@ -158,14 +159,14 @@ type rocketProducer struct {
 
 var rocketClients atomic.Int64
 
-func (r *rocketRunning) producer(_ context.Context, queue, _ string) (producer, error) {
+func (r *rocketRunning) producer(_ context.Context, queue, way string) (producer, error) {
 	c, err := r.dial()
 	if err != nil {
 		return nil, err
 	}
 	id := fmt.Sprintf("producer%d", rocketClients.Add(1))
 	p := &rocketProducer{c: c, ctx: rocketIdentity(context.Background(), id), topic: queue, id: id}
-	p.moved.L = &p.mu
+	p.batch, p.moved.L = batchOf(way, postBatch), &p.mu
 	return p, nil
 }
 
@@ -198,11 +199,11 @@ func (p *rocketProducer) send(bodies [][]byte) error {
 func (p *rocketProducer) post(bodies [][]byte) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for len(p.waiting) >= postBatch && p.err == nil {
+	for len(p.waiting) >= p.batch && p.err == nil {
 		p.moved.Wait()
 	}
 	p.waiting = append(p.waiting, bodies...)
-	if p.out < postWindow/postBatch {
+	if p.out < postWindow/p.batch {
 		p.out++
 		go p.sendWaiting()
 	}
@@ -214,7 +215,7 @@ func (p *rocketProducer) sendWaiting() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for len(p.waiting) > 0 && p.err == nil {
-		n := min(len(p.waiting), postBatch)
+		n := min(len(p.waiting), p.batch)
 		batch := p.waiting[:n:n]
 		p.waiting = p.waiting[n:]
 		p.moved.Broadcast()

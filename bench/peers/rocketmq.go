@@ -46,6 +46,9 @@ func (rocketMQ) ways(w workload) []string {
 	if w.callers > 0 {
 		return nil
 	}
+	if w.onlySends() {
+		return w.inBatches("gRPC", postWindow)
+	}
 	return []string{"gRPC"}
 }
 

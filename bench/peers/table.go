@@ -116,7 +116,28 @@ func (c *column) ratio(ours, theirs float64) string {
 	return fmt.Sprintf("%.1f x", ours/theirs)
 }
 
-// rows returns the cells of a workload's table, starting with the header.
+// prefers reports whether the median of a is better than that of b.
+func (c *column) prefers(a, b *result) bool {
+	x, _, _ := a.of(c.metric)
+	y, _, _ := b.of(c.metric)
+	if c.less {
+		return x < y
+	}
+	return x > y
+}
+
+// bestWays returns each system's best result in the first column of a workload.
+func bestWays(w workload, results []*result) map[string]*result {
+	best, first := map[string]*result{}, columns(w)[0]
+	for _, r := range results {
+		if r.Work == w.id && r.Skipped == "" && len(r.Rounds) > 0 && (best[r.Peer] == nil || first.prefers(r, best[r.Peer])) {
+			best[r.Peer] = r
+		}
+	}
+	return best
+}
+
+// rows returns the cells of a workload's table, starting with the header. Ratios compare the systems' best ways.
 func rows(w workload, results []*result, ours string) [][]string {
 	cols := columns(w)
 	head := []string{"peer", "on the disk"}
@@ -124,22 +145,13 @@ func rows(w workload, results []*result, ours string) [][]string {
 		head = append(head, c.title, "least - most", "leasemq is")
 	}
 	table := [][]string{head}
-	mine := make([]float64, len(cols)) // the medians of leasemq's best way
-	for _, r := range results {
-		first, _, _ := r.of(cols[0].metric)
-		if r.Work != w.id || r.Peer != ours || first == 0 || mine[0] > 0 && first < mine[0] != cols[0].less {
-			continue
-		}
-		for i, c := range cols {
-			mine[i], _, _ = r.of(c.metric)
-		}
-	}
+	best := bestWays(w, results)
 	for _, r := range results {
 		if r.Work != w.id {
 			continue
 		}
 		cells := []string{r.title(), r.Durability}
-		for i, c := range cols {
+		for _, c := range cols {
 			if r.Skipped != "" {
 				cells = append(cells, "skipped", "", "")
 				continue
@@ -150,10 +162,12 @@ func rows(w workload, results []*result, ours string) [][]string {
 			}
 			middle, least, most := r.of(c.metric)
 			ratio := ""
-			if r.Peer == (sideBySide{}).name() {
-				ratio = fmt.Sprintf("%.0f %%", 100*mine[i]/middle)
-			} else if r.Peer != ours {
-				ratio = c.ratio(mine[i], middle)
+			if r == best[r.Peer] && r.Peer != ours && best[ours] != nil {
+				mine, _, _ := best[ours].of(c.metric)
+				ratio = c.ratio(mine, middle)
+				if r.Peer == (sideBySide{}).name() {
+					ratio = fmt.Sprintf("%.0f %%", 100*mine/middle)
+				}
 			}
 			cells = append(cells, c.text(middle)+c.unit, c.text(least)+" - "+c.text(most), ratio)
 		}
