@@ -25,12 +25,13 @@ func (p *Producer) shouldCompress(body []byte, limitBytes int) bool {
 	case p.compression != codec.Zstd, len(body) <= sampleAboveBytes, len(body) > limitBytes:
 		return true
 	}
-	// Even bytes can still repeat, as in an archive with two copies of an image.
-	return !hasEvenBytes(body) || s2.EstimateBlockSize(body) >= 0
+	// Uniform bytes can still repeat. The estimate finds a block that recurs often, but can miss one that recurs only
+	// once and far apart.
+	return !hasUniformBytes(body) || s2.EstimateBlockSize(body) >= 0
 }
 
-// hasEvenBytes reports whether all byte values are about equally frequent in a sample of body.
-func hasEvenBytes(body []byte) bool {
+// hasUniformBytes reports whether all byte values are about equally frequent in a sample of body.
+func hasUniformBytes(body []byte) bool {
 	var counts [256]uint16
 	for i := range sampleRuns {
 		at := i * (len(body) - sampleRunBytes) / (sampleRuns - 1)
