@@ -20,7 +20,8 @@ type Child struct {
 // ReadChild checks the encoded message of a child job, which may inherit the priority ofParent. It needs no lock.
 func (sd *Sender) ReadChild(payload []byte, ofParent protocol.Priority) (Child, error) {
 	var v codec.View
-	m := Child{Message: sd.read(payload, &v)}
+	var m Child
+	sd.read(&m.Message, payload, &v)
 	switch {
 	case m.status == protocol.TooLarge:
 		return m, request.Refusal(m.status, uint64(sd.Limits.MaxBodyBytes), "the message of a child is too large")
@@ -47,7 +48,8 @@ func (sd *Sender) withPriority(v *codec.View, p protocol.Priority) *Message {
 	if err != nil {
 		return nil
 	}
-	m := sd.read(payload, new(codec.View))
+	var m Message
+	sd.read(&m, payload, new(codec.View))
 	return &m
 }
 

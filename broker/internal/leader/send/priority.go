@@ -25,7 +25,7 @@ func (sd *Sender) GivesPriorities(payload []byte) bool {
 func (sd *Sender) newLevelQueues(batch *Batch) uint16 {
 	for i := range batch.Messages {
 		m := &batch.Messages[i]
-		if m.check(NewTopicQueues, batch.request.Queue).Status == protocol.OK && sd.GivesPriorities(m.Payload) {
+		if m.check(NewTopicQueues, batch.request.Queue, new(protocol.SendResult)) && sd.GivesPriorities(m.Payload) {
 			return NewTopicQueues
 		}
 	}

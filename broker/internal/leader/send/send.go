@@ -72,14 +72,15 @@ func (sd *Sender) Read(o *request.Request, batch *Batch, b []byte) error {
 	o.Args = r
 	var v codec.View
 	for _, payload := range r.Messages {
-		batch.Messages = append(batch.Messages, sd.read(payload, &v))
+		batch.Messages = append(batch.Messages, Message{})
+		sd.read(&batch.Messages[len(batch.Messages)-1], payload, &v)
 	}
 	return nil
 }
 
-// read checks one encoded message, which it parses into v.
-func (sd *Sender) read(payload []byte, v *codec.View) (m Message) {
-	m = Message{Message: journal.Message{Payload: payload}}
+// read checks one encoded message, which it parses into v. It fills m, which must be zero.
+func (sd *Sender) read(m *Message, payload []byte, v *codec.View) {
+	m.Payload = payload
 	err := v.Parse(payload)
 	if err == nil {
 		err = v.CheckCompressed()
@@ -105,10 +106,9 @@ func (sd *Sender) read(payload []byte, v *codec.View) (m Message) {
 			m.Sending.Key, m.Sending.StartWithinMs = dedup.Hash(v.UniqueKey), codec.StartWithin(payload)
 		}
 		if v.Delayed {
-			sd.prepareDelayed(&m, v)
+			sd.prepareDelayed(m, v)
 		}
 	}
-	return m
 }
 
 // LogBytes returns the log space of a SEND in the worst case, in which all its messages are delayed.
@@ -179,17 +179,18 @@ func (sd *Sender) Store(o *request.Request, batch *Batch) {
 			refusedKeys = batch.addIfRefused(refusedKeys, i-1)
 		}
 		m := &batch.Messages[i]
-		res := m.check(levelQueues, r.Queue)
-		if res.Status == protocol.OK && !sd.isDuplicate(slot, m, &res) {
+		batch.results = append(batch.results, protocol.SendResult{})
+		res := &batch.results[i]
+		if m.check(levelQueues, r.Queue, res) && !sd.isDuplicate(slot, m, res) {
 			if refusedKeys != nil && refusedKeys[m.Order] {
-				batch.results = append(batch.results, protocol.SendResult{Status: protocol.LimitExceeded})
+				res.Status = protocol.LimitExceeded
 				continue
 			}
 			if x := sd.roomFor(slot, m.Sending.Producer, m.Sending.Keyed && !m.keyReused); x.limit != "" {
 				if o.Why.Message == "" {
 					o.Why.Message = sd.limitRefusal(slot, x).Message
 				}
-				batch.results = append(batch.results, protocol.SendResult{Status: protocol.LimitExceeded})
+				res.Status = protocol.LimitExceeded
 				continue
 			}
 			switch {
@@ -204,7 +205,7 @@ func (sd *Sender) Store(o *request.Request, batch *Batch) {
 				res.Queue = uint16(turn)
 			}
 			res.Queue += uint16(m.priority) * levelQueues
-			if sd.store(slot, readers, m, &res) {
+			if sd.store(slot, readers, m, res) {
 				stored++
 			} else if o.Why.Message == "" {
 				o.Why.Message = sd.delayedLimitRefusal(slot).Message
@@ -213,7 +214,6 @@ func (sd *Sender) Store(o *request.Request, batch *Batch) {
 		if m.keyTaken {
 			batch.duplicates = append(batch.duplicates, uint32(i))
 		}
-		batch.results = append(batch.results, res)
 	}
 	sd.Tx.Publish()
 	sd.Stats.Sent.Add(stored)
@@ -236,8 +236,8 @@ func (batch *Batch) addIfRefused(keys map[uint64]bool, i int) map[uint64]bool {
 func (batch *Batch) refuseAll(levelQueues uint16) bool {
 	batch.results, batch.duplicates = batch.results[:0], batch.duplicates[:0]
 	for i := range batch.Messages {
-		res := batch.Messages[i].check(levelQueues, batch.request.Queue)
-		if res.Status == protocol.OK {
+		var res protocol.SendResult
+		if batch.Messages[i].check(levelQueues, batch.request.Queue, &res) {
 			return false
 		}
 		batch.results = append(batch.results, res)
@@ -245,13 +245,14 @@ func (batch *Batch) refuseAll(levelQueues uint16) bool {
 	return true
 }
 
-// check returns the result of a message that is invalid for a topic with levelQueues queues per priority, or the zero
-// result. queue is the queue that the request names.
-func (m *Message) check(levelQueues uint16, queue int32) protocol.SendResult {
+// check reports whether a message is valid for a topic with levelQueues queues per priority, and otherwise stores the
+// refusal in res. queue is the queue that the request names.
+func (m *Message) check(levelQueues uint16, queue int32, res *protocol.SendResult) bool {
+	res.Status = m.status
 	if cause := m.priorityRefusal(levelQueues, queue); cause != 0 && m.status == protocol.OK {
-		return protocol.SendResult{Status: protocol.Invalid, Offset: uint64(cause)}
+		res.Status, res.Offset = protocol.Invalid, uint64(cause)
 	}
-	return protocol.SendResult{Status: m.status}
+	return res.Status == protocol.OK
 }
 
 // nextTurn returns the queue of a topic for a SEND without a key. With priorities it is a queue of the normal level.
