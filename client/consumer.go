@@ -65,7 +65,7 @@ type ConsumerOptions struct {
 	// handlers that take microseconds, and none for handlers that take a second. If a handler is unusually slow, the
 	// consumer releases its prefetched messages within 80 ms, and they keep their positions in their queues.
 	//
-	// While at least 32 messages are prefetched, an ack may wait 1 ms so that it shares its request with others.
+	// While a backlog is prefetched, an ack may wait 1 ms so that it shares its request with others.
 	Prefetch int
 	// Batch is the maximum number of messages per handler call in RunBatch, from 1 to 256. Default: 64.
 	Batch int

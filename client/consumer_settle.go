@@ -101,9 +101,11 @@ func (q *settler) run() {
 }
 
 // A request costs a flush and as much CPU time as several quick jobs. While at least fullRequest prefetched jobs are about
-// to run, a smaller request of acks therefore waits gatherOutcomesFor for their outcomes.
+// to run, a smaller request of acks therefore waits gatherOutcomesFor for their outcomes. A consumer that works
+// off a backlog with whole pops in advance waits until it has backlogRequest acks, even if its buffer is empty for the moment.
 const (
 	fullRequest       = 32
+	backlogRequest    = protocol.MaxPopMessages
 	gatherOutcomesFor = time.Millisecond
 )
 
@@ -112,7 +114,13 @@ func (q *settler) expectsMore() bool {
 	r := q.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return q == &r.acks && len(q.queue) > 0 && len(q.queue) < fullRequest && len(r.buffer) >= fullRequest
+	switch n := len(q.queue); {
+	case q != &r.acks, n == 0, n >= backlogRequest:
+		return false
+	case n < fullRequest && len(r.buffer) >= fullRequest:
+		return true
+	}
+	return r.pace.full && r.prefetchLimit(time.Now()) >= backlogRequest
 }
 
 // take moves queued jobs into the next request. It returns nil if the queue is empty.
