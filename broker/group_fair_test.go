@@ -350,9 +350,17 @@ func TestLookAheadIsBounded(t *testing.T) {
 	f.sendKey("big", backlog)
 	f.c.ok(protocol.OpCreateGroup, 0, &protocol.GroupRequest{Name: "other"}, nil)
 	other := f.c.register("other", "a").Session
+	f.c.pop(popRequest(other, "jobs", 1)) // loads the index block that its next pop needs
+	// Each wake-up of the loop sorts another slice, so the test must not wait for an answer before it moves the clock.
 	fair := f.c.start(protocol.OpPop, 0, popRequest(f.session, "jobs", 1))
-	f.c.pop(popRequest(other, "jobs", 1))
+	ofOther := f.c.start(protocol.OpPop, 0, popRequest(other, "jobs", 1))
+	if n := f.e.node.Stats.Popped.Load(); n != 2 {
+		t.Errorf("%d messages were granted during the look-ahead, want the 2 of the other group", n)
+	}
 	f.clock.addMono(100 * time.Millisecond)
+	if p := f.c.popped(f.c.wait(ofOther)); len(p.Rows) != 1 {
+		t.Errorf("the pop of the other group got %d messages", len(p.Rows))
+	}
 	if p := f.c.popped(f.c.wait(fair)); len(p.Rows) != 1 {
 		t.Errorf("the pop of the fair group got %d messages", len(p.Rows))
 	}
