@@ -47,19 +47,30 @@ func (l Holdups) With(others ...Holdup) Holdups {
 	return l
 }
 
-// holdupsOf returns the holdups of a page by row.
+// These limits bound the memory that the texts of a faulty answer can take. A broker stays far below them.
+const (
+	maxHoldupReasons  = 32      // per page; the bits of a uint32
+	maxHoldupsPerPage = 1 << 16 // 16 for each row of a broker's largest page
+	maxPlaceholders   = 4       // per text
+)
+
+// holdupsOf returns the holdups of a page by row. It skips entries that are invalid, repeated or beyond the limits.
 func holdupsOf(page *protocol.ListBacklogAnswer) map[int]Holdups {
-	byRow := map[int]Holdups{}
-	for _, x := range slices.Backward(page.HeldUp) {
-		if x.Row < uint32(len(page.Rows)) && int(x.Reason) < len(page.Reasons) {
-			row, r := int(x.Row), &page.Reasons[x.Reason]
-			byRow[row] = Holdups{Holdup{r.Cause, r.Name, withGroup(r.Text, page.Rows[row].Group)}, byRow[row]}
+	byRow, seen := map[int]Holdups{}, map[uint32]uint32{} // seen has a bit for each reason of a row
+	reasons := page.Reasons[:min(len(page.Reasons), maxHoldupReasons)]
+	for _, x := range slices.Backward(page.HeldUp[:min(len(page.HeldUp), maxHoldupsPerPage)]) {
+		bit := uint32(1) << x.Reason
+		if x.Row >= uint32(len(page.Rows)) || int(x.Reason) >= len(reasons) || seen[x.Row]&bit != 0 {
+			continue
 		}
+		seen[x.Row] |= bit
+		row, r := int(x.Row), &reasons[x.Reason]
+		byRow[row] = Holdups{Holdup{r.Cause, r.Name, withGroup(r.Text, page.Rows[row].Group)}, byRow[row]}
 	}
 	return byRow
 }
 
 // withGroup puts the name of a group into the text of a holdup.
 func withGroup(text, group string) string {
-	return strings.ReplaceAll(text, protocol.GroupPlaceholder, group)
+	return strings.Replace(text, protocol.GroupPlaceholder, group, maxPlaceholders)
 }
