@@ -2,6 +2,7 @@ package client
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/leasemq/leasemq/protocol"
@@ -30,7 +31,29 @@ func TestHoldupsThatTheClientDoesNotKnowKeepTheirWords(t *testing.T) {
 	view := jobViewOf(&protocol.WaitAnswer{
 		State: protocol.JobReady, Group: "b", Holdup: protocol.WaitMemory, HoldupCause: "quota", HoldupText: "{group} is over its quota",
 	})
-	if view.Holdup != "quota" || view.HoldupText() != "b is over its quota" {
-		t.Errorf("the job has the holdup %q: %s", view.Holdup, view.HoldupText())
+	if view.Holdup != HoldupMemory || view.HoldupCause != "quota" || view.HoldupText() != "b is over its quota" {
+		t.Errorf("the job has the holdup %q and the cause %q: %s", view.Holdup, view.HoldupCause, view.HoldupText())
+	}
+}
+
+func TestAFaultyAnswerExpandsToALimitedNumberOfHoldups(t *testing.T) {
+	page := protocol.ListBacklogAnswer{
+		Rows: make([]protocol.Backlog, maxHoldupsPerPage+1), Reasons: make([]protocol.HoldupReason, 256),
+	}
+	for i := range 1000 {
+		page.HeldUp = append(page.HeldUp, protocol.RowReason{Reason: uint8(i)})
+	}
+	if n := len(holdupsOf(&page)[0].All()); n != maxHoldupReasons {
+		t.Errorf("a row with repeated reasons has %d holdups, want %d", n, maxHoldupReasons)
+	}
+	page.HeldUp = nil
+	for row := range page.Rows {
+		page.HeldUp = append(page.HeldUp, protocol.RowReason{Row: uint32(row)})
+	}
+	if n := len(holdupsOf(&page)); n != maxHoldupsPerPage {
+		t.Errorf("%d rows have holdups, want %d", n, maxHoldupsPerPage)
+	}
+	if n := strings.Count(withGroup(strings.Repeat(protocol.GroupPlaceholder, 30), "X"), "X"); n != maxPlaceholders {
+		t.Errorf("a text names the group %d times, want %d", n, maxPlaceholders)
 	}
 }

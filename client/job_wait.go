@@ -92,8 +92,7 @@ type OutputPosition struct {
 	Offset uint32 // bytes from the beginning of the attempt's output
 }
 
-// JobHoldup says what keeps an open job from starting. It is one of the constants below, or any other Holdup.Cause, such as
-// "drain" or "rate".
+// JobHoldup says what keeps an open job from starting. JobView.HoldupCause names the reasons that have no constant here.
 type JobHoldup string
 
 const (
@@ -135,16 +134,22 @@ type JobView struct {
 	ResultLost string
 	// OutputCut reports that the latest attempt has produced more than the broker keeps.
 	OutputCut bool
-	// Holdup is empty if nothing is missing for the job to start, or if the broker is too old to tell.
+	// Holdup is empty if none of the JobHoldup constants applies, or if the broker is too old to tell.
 	Holdup JobHoldup
+	// HoldupCause is set if the most decisive holdup has no JobHoldup constant. It is a Holdup.Cause, such as "drain" or
+	// "rate". HoldupText describes it.
+	HoldupCause string
 	// PostponeReason is the reason that the handler gave, with HoldupPostponed; see ErrPostpone. It may be empty.
 	PostponeReason string
 
-	holdupText string // from the broker, for a Holdup without a constant
+	holdupText string // from the broker, for HoldupCause
 }
 
 // HoldupText says in words what keeps the job from starting, or returns "" if nothing does.
 func (v *JobView) HoldupText() string {
+	if v.holdupText != "" {
+		return v.holdupText
+	}
 	switch v.Holdup {
 	case HoldupNoGroup:
 		return "no group reads the topic " + v.Topic
@@ -161,7 +166,7 @@ func (v *JobView) HoldupText() string {
 	case HoldupMemory:
 		return "the retrying jobs of the group " + v.Group + " fill their share of the broker's memory"
 	}
-	return v.holdupText
+	return ""
 }
 
 // Wait waits until a job has ended, and returns its ending and its result. It continues through lost connections,
@@ -324,9 +329,7 @@ func (c *Client) InspectJob(ctx context.Context, job JobRef) (JobView, error) {
 func jobViewOf(a *protocol.WaitAnswer) JobView {
 	v := JobView{JobEnd: jobEndOf(a), Attempt: int(a.Attempt), Progress: a.Progress, Output: a.Output}
 	v.OutputCut, v.Holdup = a.OutputCut, jobHoldups[a.Holdup]
-	if a.HoldupCause != "" {
-		v.Holdup, v.holdupText = JobHoldup(a.HoldupCause), withGroup(a.HoldupText, a.Group)
-	}
+	v.HoldupCause, v.holdupText = a.HoldupCause, withGroup(a.HoldupText, a.Group)
 	if v.Holdup == HoldupPostponed {
 		v.PostponeReason, v.Error = a.Error, ""
 	}

@@ -189,7 +189,7 @@ func (j *Job[R]) withHoldup(ctx context.Context, timedOut error) error {
 	if job.State == string(client.JobSuspended) && job.Holdup == "" {
 		return fmt.Errorf("%w: the job is suspended in step %q", timedOut, job.Progress)
 	}
-	if err != nil || job.Holdup == "" {
+	if err != nil || job.HoldupText() == "" {
 		return timedOut
 	}
 	return fmt.Errorf("%w: %s", timedOut, job.HoldupText())

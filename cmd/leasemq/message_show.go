@@ -130,7 +130,7 @@ func (a *app) showFound(ctx context.Context, c *client.Client, m *client.Message
 			fmt.Fprintf(w, "\nThe content cannot be read: %s\n", escaped(d.Unreadable))
 		}
 		for i, h := range d.Histories {
-			if job := &d.Views[i]; !slices.Contains(holdupsNotShown, job.Holdup) {
+			if job := &d.Views[i]; job.HoldupCause != "" || slices.Contains(shownHoldups, job.Holdup) {
 				fmt.Fprintf(w, "\nIt does not start in %s, because %s\n", job.Group, escaped(job.HoldupText()))
 			}
 			showSteps(w, m, &m.Groups[i], &steps[i])
@@ -401,5 +401,5 @@ func showStep(w io.Writer, name string, s *client.Step, value string) {
 		shownMoment(s.AddedAt), shownTime(summary.StepTook(s)), shownTime(s.Left), id, cmp.Or(value, "-"))
 }
 
-// holdupsNotShown are those that "message show" leaves to the commands about groups.
-var holdupsNotShown = []client.JobHoldup{"", client.HoldupNoGroup, client.HoldupNotSubscribed, client.HoldupPaused, client.HoldupNoWorkers}
+// shownHoldups are those that "message show" explains. It leaves the others to the commands about groups.
+var shownHoldups = []client.JobHoldup{client.HoldupPostponed, client.HoldupBusy, client.HoldupMemory}

@@ -136,7 +136,7 @@ func lastHoldup(ctx context.Context, c *client.Client, job client.JobRef) string
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 250*time.Millisecond)
 	defer cancel()
 	switch view, _ := c.PollJob(ctx, job, 0); {
-	case view.Holdup != "":
+	case view.HoldupText() != "":
 		return ", because " + escaped(view.HoldupText())
 	case summary.StepOf(&view) != "":
 		return fmt.Sprintf(", because it is suspended in step %q", view.Progress)

@@ -996,10 +996,15 @@ components:
         holdup:
           type: string
           description: |
-            What keeps the job from starting: no group reads its topic (`no_group`), the named group does not
-            (`not_subscribed`), the group is paused (`paused`), the group has no workers (`no_workers`), a worker has
-            postponed the job (`postponed`), or all handlers are busy (`busy`). Any other value names a limit, such as
-            `memory`, `drain` or `rate`. Later versions may add values.
+            What keeps the job from starting: no group reads its topic, the named group does not, the group is paused,
+            the group has no workers, a worker has postponed the job, all handlers are busy, or the group's retrying jobs
+            fill their share of the broker's memory.
+          enum: [no_group, not_subscribed, paused, no_workers, postponed, busy, memory]
+        holdup_cause:
+          type: string
+          description: |
+            The most decisive reason why the job does not start, if `holdup` has no value for it. Examples are `drain`,
+            `rate` and `keys`. Later versions may add values.
         reason: {type: string, description: "Why a worker has postponed the job, if it has given a reason."}
 
     EndedJob:
@@ -1153,6 +1158,7 @@ components:
         since_s: {type: number, description: Seconds since the job entered this state.}
         left_s: {type: number, description: "Seconds until the lease ends, until the next attempt, or until a sleep or time-out ends."}
         holdup: {type: string, description: "What keeps the job from starting, as in `OpenJob`."}
+        holdup_cause: {type: string, description: "A reason for which `holdup` has no value, as in `OpenJob`."}
         postpone_reason: {type: string, description: The reason that a worker gave for postponing the job.}
         step: {type: string, description: The step that a suspended job waits for.}
         session: {type: string}

@@ -16,12 +16,13 @@ const lateTime = time.Second
 
 // openJob is the body of the status 202.
 type openJob struct {
-	ID      string `json:"id"`
-	State   string `json:"state"`
-	Message string `json:"message,omitempty"` // why the wait ended early
-	Holdup  string `json:"holdup,omitempty"`
-	Step    string `json:"step,omitempty"`   // that a suspended job waits for
-	Reason  string `json:"reason,omitempty"` // of a postponement
+	ID          string `json:"id"`
+	State       string `json:"state"`
+	Message     string `json:"message,omitempty"` // why the wait ended early
+	Holdup      string `json:"holdup,omitempty"`
+	HoldupCause string `json:"holdup_cause,omitempty"`
+	Step        string `json:"step,omitempty"`   // that a suspended job waits for
+	Reason      string `json:"reason,omitempty"` // of a postponement
 }
 
 // endedJob is the body of the status 409. That is not a 5xx, because proxies and HTTP libraries repeat such requests.
@@ -114,7 +115,8 @@ func (x *exchange) writeJob(job *client.JobView) {
 	switch {
 	case job.Ending == "":
 		x.writeJSON(http.StatusAccepted, openJob{
-			ID: job.ID.String(), State: job.State, Holdup: string(job.Holdup), Step: summary.StepOf(job), Reason: job.PostponeReason,
+			ID: job.ID.String(), State: job.State, Holdup: string(job.Holdup), HoldupCause: job.HoldupCause,
+			Step: summary.StepOf(job), Reason: job.PostponeReason,
 		})
 	case job.Ending != client.EndingDone:
 		ended.Message = "the job has no result, because its state is " + job.State

@@ -76,6 +76,14 @@ func TestOpenJobHasTheReasonOfItsPostponement(t *testing.T) {
 	})
 }
 
+func TestAReasonOutsideTheEnumOfHoldupHasItsOwnField(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		must(t, w.admin.PrepareStop(t.Context(), time.Minute))
+		defer w.work(func(context.Context, *client.Delivery) error { return nil })()
+		w.post(jobs+"/messages?wait=5s", "x").want(202, `"state":"ready","holdup_cause":"drain"}`)
+	})
+}
+
 func TestLongestWait(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.post(jobs+"/messages?wait=5m", "x").want(202, `"state":"ready"`).after(maxWait)

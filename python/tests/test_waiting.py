@@ -234,7 +234,7 @@ def test_the_details_of_an_answer():
     with pytest.raises(leasemq.WaitTimeout, match="it is ready, and the group inference is paused"):
         watch.check_deadline(watch.accept(answer("WAIT answer with a holdup")[1]))
     limited = watch.accept(answer("WAIT answer with HOLDUP_REASONS")[1])
-    assert limited.holdup == "rate"
+    assert (limited.holdup, limited.holdup_cause) == ("", "rate")
     with pytest.raises(leasemq.WaitTimeout, match="it is ready, and the group inference is at its rate"):
         watch.check_deadline(limited)
 

@@ -47,6 +47,7 @@ type Job struct {
 	Consumer      string  `json:"consumer,omitempty"`
 	PauseMs       int64   `json:"pause_ms,omitempty"` // the group's pause
 	Holdup        string  `json:"holdup,omitempty"`   // what keeps the job from starting
+	HoldupCause   string  `json:"holdup_cause,omitempty"`
 	Reason        string  `json:"postpone_reason,omitempty"`
 	Step          string  `json:"step,omitempty"` // the step that a suspended job waits for
 	Progress
@@ -164,7 +165,7 @@ func jobOf(g *client.JobStatus, history *client.AttemptHistory, view *client.Job
 		SinceS: timetext.Seconds(g.Since), LeftS: timetext.Seconds(g.Left), Consumer: g.ConsumerID, PauseMs: PauseMs(g.Paused, g.PauseLeft),
 		Progress: Progress{g.Progress, timetext.Seconds(g.ProgressAge)}, ResultLost: view.ResultLost, OutputCut: view.OutputCut,
 		LastRun: LastRunOf(&view.JobEnd), FailuresBeforeRetry: summary.FailuresBeforeRetry(g, history),
-		Holdup: string(view.Holdup), Reason: view.PostponeReason,
+		Holdup: string(view.Holdup), HoldupCause: view.HoldupCause, Reason: view.PostponeReason,
 	}
 	if !g.CountsUnknown {
 		x.Attempt, x.Failures, x.Expiries, x.SessionLosses = &g.Attempt, &g.Failures, &g.Expiries, &g.SessionLosses

@@ -82,8 +82,10 @@ class JobStatus:
     consumer: str = field(default="", compare=False)
     """The consumer id of that attempt. Empty if the broker does not know."""
     holdup: str = field(default="", compare=False)
-    """What keeps the job from starting: "no_group", "not_subscribed", "paused", "no_workers", "postponed", "busy", or
-    a limit, such as "memory", "drain" or "rate"."""
+    """What keeps the job from starting: "no_group", "not_subscribed", "paused", "no_workers", "postponed", "busy" or
+    "memory"."""
+    holdup_cause: str = field(default="", compare=False)
+    """The most decisive holdup, if `holdup` has no value for it. Examples are "drain", "rate" and "keys"."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -61,8 +61,10 @@ class WaitAnswer(NamedTuple):
     ended_at: datetime | None = None
     ran_seconds: float | None = None
     consumer: str = ""
+    holdup_cause: str = ""
+    """The most decisive holdup, if it has no number."""
     holdup_text: str = ""
-    """The broker's words for a holdup that has no number."""
+    """The broker's words for that cause."""
 
 
 class CancelAnswer(NamedTuple):
@@ -131,7 +133,7 @@ def parse_wait(body: bytes) -> WaitAnswer:
     )
     if not reader.has_more():
         return answer
-    return answer._replace(holdup=reader.text(), holdup_text=reader.text().replace("{group}", group))
+    return answer._replace(holdup_cause=reader.text(), holdup_text=reader.text().replace("{group}", group))
 
 
 def cancel_request(job: JobRef) -> bytes:

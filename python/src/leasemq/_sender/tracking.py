@@ -141,6 +141,7 @@ def status(job: JobRef, patience: float, only_group: str = "", unchecked: bool =
         answer.ran_seconds,
         answer.consumer,
         answer.holdup,
+        answer.holdup_cause,
     )
 
 
