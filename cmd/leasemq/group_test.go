@@ -326,6 +326,9 @@ func TestSlowGroupSaysWhy(t *testing.T) {
 					}
 				}
 				fails(t, exitError, "because "+x.because, "message", "wait", last, "--max-wait", "100ms", "--addr", b.Addr)
+				if text := run("", "group show g"); x.name == "key limit" && !strings.Contains(text, "; 9 blocked") {
+					t.Errorf("group show does not count the blocked jobs:\n%s", text)
+				}
 				shown := object(t, run("", "group show g -o json"))
 				watched := object(t, run("", "top -o json"))["groups"].([]any)[0].(map[string]any)
 				if fmt.Sprint(shown["held_up_by"]) != x.cause || fmt.Sprint(watched["held_up_by"]) != x.cause {

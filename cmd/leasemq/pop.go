@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -242,14 +243,8 @@ func (p *popping) noteEmpty(ctx context.Context, last *client.Batch) {
 		}
 		if pause := pauseOf(rows[0].Paused, rows[0].PauseLeft); pause != 0 {
 			ready = fmt.Sprintf("%s, %s ready", pause.note(p.flags.group), count)
-		} else if rows[0].AtMaxInFlight {
-			ready = fmt.Sprintf("a queue has as many leases as the group's --max-in-flight allows, %s ready", count)
-		} else if rate := p.groupRate(ctx, rows[0].Ready); rate != "" && (rows[0].AtRate || rows[0].Suspects == 0) {
-			ready = fmt.Sprintf("group %s starts at most %s, %s ready", p.flags.group, rate, count)
-		} else if rows[0].Suspects > 0 {
-			ready = fmt.Sprintf("jobs that lost their worker twice must run alone in a consumer, %s ready", count)
-		} else if h := otherHoldup(&rows[0]); h != "" {
-			ready = fmt.Sprintf("held up by %s, %s ready", h, count)
+		} else if why := p.holdupNote(ctx, &rows[0]); why != "" {
+			ready = fmt.Sprintf("%s, %s ready", why, count)
 		} else if rows[0].Ready > 0 && !rows[0].Filtered && !p.flags.noAck {
 			ready = count + " ready but not delivered (just sent, or waiting for a repair that the broker logs)"
 		}
@@ -277,27 +272,36 @@ func (p *popping) noteEmpty(ctx context.Context, last *client.Batch) {
 		countedAs(last.Leased, "is", "are"), countedAs(retrying, "is", "are"), delayed)
 }
 
-// otherHoldup returns the name of what else holds up the ready jobs of a row, or "". noteEmpty counts blocked jobs itself.
-func otherHoldup(row *client.Backlog) string {
-	for _, h := range summary.Holdups(row, 1) {
-		if row.Ready > 0 && h.Cause != "keys" && h.Cause != "no_consumers" {
-			return h.Name
-		}
-	}
-	return ""
-}
-
-// groupRate describes the group's rate, which can hold back ready jobs. It returns "" if no job is ready, if the group
-// has no rate, or if the broker does not answer.
-func (p *popping) groupRate(ctx context.Context, ready uint64) string {
-	if ready == 0 {
+// holdupNote names the most decisive holdup of the ready jobs of a row, or returns "".
+func (p *popping) holdupNote(ctx context.Context, row *client.Backlog) string {
+	if row.Ready == 0 {
 		return ""
 	}
+	for _, h := range summary.Holdups(row, 1) {
+		switch h.Cause {
+		case "keys", "no_consumers": // noteEmpty counts blocked jobs itself, and this command is a consumer
+		case "rate":
+			return cmp.Or(p.rateNote(ctx), "held up by "+h.Name)
+		case "max_in_flight":
+			return "a queue has as many leases as the group's --max-in-flight allows"
+		case "suspects":
+			if row.Suspects > 0 {
+				return "jobs that lost their worker twice must run alone in a consumer"
+			}
+		default:
+			return "held up by " + h.Name
+		}
+	}
+	return p.rateNote(ctx) // a rate may have gained room since the pop
+}
+
+// rateNote describes the group's rate. It returns "" if the group has no rate, or if the broker does not answer.
+func (p *popping) rateNote(ctx context.Context) string {
 	g, err := p.client.ShowGroup(ctx, p.flags.group)
 	if err != nil || g.Rules.MaxRate == 0 {
 		return ""
 	}
-	return counted(g.Rules.MaxRate, "job") + " per " + spelled(uint64(g.Rules.RatePerMs))
+	return fmt.Sprintf("group %s starts at most %s per %s", p.flags.group, counted(g.Rules.MaxRate, "job"), spelled(uint64(g.Rules.RatePerMs)))
 }
 
 // notePause warns that the group is paused, if the command is about to wait for messages.

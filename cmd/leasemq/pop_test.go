@@ -325,6 +325,20 @@ func TestUntilEmptyGivesAnUpperBoundWithATagFilter(t *testing.T) {
 	})
 }
 
+func TestPopNamesTheBrokersReasonBeforeTheRate(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		commandLine(t, b, "group create g --max-rate 100")
+		p := popping{client: dial(t, b), flags: &popFlags{}}
+		p.flags.group = "g"
+		row := client.Backlog{Ready: 1, AtRate: true}
+		row.Holdups = row.Holdups.With(client.Holdup{Cause: "disk", Name: "a full disk"}, client.Holdup{Cause: "rate"})
+		if got := p.holdupNote(t.Context(), &row); got != "held up by a full disk" {
+			t.Errorf("the note is %q", got)
+		}
+	})
+}
+
 func TestUntilEmptyNamesWaitingSuspects(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		b := newBroker(t)

@@ -24,8 +24,11 @@ func Holdups(x *client.Backlog, consumers int) []Holdup {
 	for i := range list {
 		h := &list[i]
 		h.Name, h.Text = plaintext.Escape(h.Name), plaintext.Escape(h.Text)
-		if h.Cause == "suspects" {
+		switch h.Cause {
+		case "suspects":
 			h.Text += fmt.Sprintf("; %d leased, %d ready", x.Isolated, x.Suspects)
+		case "keys":
+			h.Text += fmt.Sprintf("; %d blocked", x.ForKeys)
 		}
 	}
 	return list
@@ -44,11 +47,10 @@ func holdupsOfOlderBroker(x *client.Backlog, consumers int) (list []Holdup) {
 		"jobs start slowly while attempts keep failing, and not at all when the log has no room")
 	add(x.AtMemoryLimit, "memory", "memory",
 		"its retrying jobs fill their share of the broker's memory; new jobs wait until some of them are done")
-	add(x.Suspects > 0 || x.Isolated > 0, "suspects", "suspects", "jobs that lost their worker twice run alone in a consumer")
 	add(x.AtRate, "rate", "its rate", "jobs start as fast as --max-rate allows")
 	add(x.AtMaxInFlight, "max_in_flight", "max in flight", "a queue has as many leases as --max-in-flight allows")
-	add(x.ForKeys > 0, "keys", "key limits",
-		fmt.Sprintf("%d blocked by the order or the limit of a key; see leasemq group keys %s", x.ForKeys, x.Group))
+	add(x.Suspects > 0 || x.Isolated > 0, "suspects", "suspects", "jobs that lost their worker twice run alone in a consumer")
+	add(x.ForKeys > 0, "keys", "key limits", "jobs are blocked by the order or the limit of their keys; see leasemq group keys "+x.Group)
 	return list
 }
 
