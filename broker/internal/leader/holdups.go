@@ -11,6 +11,12 @@ func (sb *subscriptions) groupFacts(slot, group uint32, nowMs int64) holdup.Grou
 	return holdup.Group{Paused: sb.bySlot[slot].paused, Draining: sb.drainUntilMs.Load() != 0, Rated: rated, RateRoom: room}
 }
 
+// endedByWake are the reasons whose end calls Wake or WakeSession directly, so no subscription is parked under them.
+const endedByWake = holdup.Paused | holdup.Rate | holdup.Suspects | holdup.SessionLeases
+
+// park notes that reasons of its group have stopped a pop of the subscription in a slot.
+func (sb *subscriptions) park(slot uint32, why holdup.Set) { sb.waiting.Park(slot, why&^endedByWake) }
+
 // AddFacts adds what only the leader knows to the facts of the subscription in a slot.
 func (ld *Leader) AddFacts(facts *holdup.Subscription, slot uint32, nowMs int64) {
 	group := ld.State.Leases.At(slot).Group

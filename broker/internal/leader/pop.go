@@ -246,7 +246,7 @@ func (ps *pops) tryGrant(w *Pop, nowMs int64) waitlist.Outcome {
 	case why.Has(holdup.SessionLeases) && holdup.OfPull(group) == 0: // during a pause or a drain, the pop is not refused
 		return waitlist.SessionFull
 	case why.Has(group.Reasons()):
-		ps.waiting.Park(w.sub, group.Reasons())
+		ps.subs.park(w.sub, group.Reasons())
 		return waitlist.Nothing
 	case why != 0:
 		return waitlist.SessionBusy

@@ -11,8 +11,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-var errHeldForMemory = request.Refusal(protocol.LimitExceeded, 0,
-	"the group's retrying jobs fill their share of the broker's memory; new jobs wait until some of them are done")
+var errHeldForMemory = request.Refusal(protocol.LimitExceeded, 0, holdup.Memory.First().Text())
 
 // parkAtUnsettledLimit parks the subscription in a slot, whose pop has met the limit on the memory or the broker-wide limit
 // on unsettled messages.

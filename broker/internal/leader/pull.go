@@ -83,7 +83,7 @@ func (ps *pops) tryPull(w *Pop, nowMs int64) waitlist.Outcome {
 		return answer(protocol.Empty)
 	}
 	if why := holdup.OfPull(ps.subs.groupFacts(w.sub, w.group, nowMs)); why != 0 {
-		ps.waiting.Park(w.sub, why)
+		ps.subs.park(w.sub, why)
 		return waitlist.Nothing
 	}
 	outcome := ps.planner.planPull(w, queueSlot)

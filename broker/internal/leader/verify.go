@@ -43,10 +43,14 @@ func (ld *Leader) verify() {
 	}
 }
 
-// CheckWaitingPops searches all queues for a message that a waiting pop should have received.
+// CheckWaitingPops searches all queues for a message that a waiting pop should have received. It trusts that a
+// subscription which is parked under a limit of the whole broker will be woken.
 func (ld *Leader) CheckWaitingPops() error {
 	if !ld.waiting.IsIdle() || ld.workLeft.Load() || ld.Mender.Busy() || ld.subs.drainUntilMs.Load() != 0 {
 		return nil // a retry is pending
+	}
+	if ld.waiting.AnyParked(endedByWake | holdup.Drain) {
+		return errors.New("a subscription is parked under a reason for which nothing will call End")
 	}
 	for slot := range ld.subs.bySlot {
 		searched := false // the result is the same for all pops of a subscription

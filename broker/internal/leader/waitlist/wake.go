@@ -45,7 +45,7 @@ func (l *List[P]) WakeAll() {
 }
 
 // Park notes that some reasons have kept jobs from a pop of a subscription. End wakes the subscription for any of
-// them. A reason that ends with a call of Wake instead stays noted, which does no harm.
+// them. Only End, EndWhere and WakeAll remove the note.
 func (l *List[P]) Park(sub uint32, why holdup.Set) {
 	s := &l.bySub[sub]
 	for added := why &^ s.parked; added != 0; added &= added - 1 {
@@ -66,7 +66,7 @@ func (l *List[P]) AnyParked(why holdup.Set) bool { return l.parkedFor.Has(why) }
 func (l *List[P]) End(why holdup.Set) { l.EndWhere(why, func(uint32) bool { return true }) }
 
 // EndWhere is End for reasons that end for each subscription at its own time. The subscription that was parked first is
-// served first, so that subscriptions take turns at a limit that they share.
+// served first.
 func (l *List[P]) EndWhere(why holdup.Set, hasEnded func(sub uint32) bool) {
 	for why &= l.parkedFor; why != 0; why &= why - 1 {
 		bit := bits.TrailingZeros32(uint32(why))
