@@ -7,7 +7,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// A pop that gets nothing beside ready jobs must have a reason, and both LIST_BACKLOG and WAIT must name one.
+// A pop that gets nothing beside ready jobs must have a reason, and both LIST_BACKLOG and WAIT must name one. The
+// exception is a reason that stops only some sessions of the group.
 
 // checkHoldupsOfWaitingPops calls checkHoldup for the pops that wait. The broker must be idle.
 func (d *lockstep) checkHoldupsOfWaitingPops() {
@@ -38,6 +39,9 @@ func (d *lockstep) checkHoldup(p *modelPop, want string) {
 		causes = append(causes, r.Cause)
 		d.coverage["pops held up by "+r.Cause]++
 	}
+	if want == "" && d.m.mayStopOnlyItsSession(p) {
+		return
+	}
 	// Blocked jobs do not explain why the ready ones wait.
 	if causes = slices.DeleteFunc(causes, func(c string) bool { return c == "keys" }); len(causes) == 0 || want != "" && !slices.Contains(causes, want) {
 		d.fail("a pop gets nothing beside %d ready jobs of %s, and the causes are %q\n%s", backlog.Rows[0].Ready, p.topic, causes, d.m.describe(group))
@@ -45,11 +49,30 @@ func (d *lockstep) checkHoldup(p *modelPop, want string) {
 	for q, queue := range d.m.topics[p.topic].queues {
 		for offset := d.m.topics[p.topic].begins[q]; offset < uint64(len(queue)); offset++ {
 			if at := (modelPlace{uint16(q), offset}); d.m.isDue(g, p.topic, at) {
-				d.checkHoldupOfJob(group, p.topic, at)
+				// A waiting suspect may keep the last place of this job's queue or key, which pick decides.
+				if sub := g.subs[p.topic]; want != "" || !sub.hasReadySuspect() || sub.entries[at] != nil && sub.entries[at].isReadySuspect() {
+					d.checkHoldupOfJob(group, p.topic, at)
+				}
 				break
 			}
 		}
 	}
+}
+
+// mayStopOnlyItsSession reports whether a reason of its session may stop p, while another session could take the jobs.
+func (m *model) mayStopOnlyItsSession(p *modelPop) bool {
+	group := m.sessions[p.session].group
+	isFull := func(session uint64) bool { return m.leaseCount(session) >= m.leasesPerSession }
+	bySuspect := m.mayBeHeldBack(p)
+	for id, s := range m.sessions {
+		if id == p.session || s.group != group || s.endReason != protocol.ReasonNone {
+			continue
+		}
+		if isFull(p.session) && !isFull(id) || bySuspect && !m.runsAlone(id) {
+			return true
+		}
+	}
+	return false
 }
 
 func (d *lockstep) checkHoldupOfJob(group, topic string, at modelPlace) {

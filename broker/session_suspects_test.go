@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -112,6 +113,24 @@ func TestOneBusySessionIsReservedForASuspect(t *testing.T) {
 	}
 	c.ack(a, suspect...)
 	c.gets(other, "of another topic")
+}
+
+func TestAWaitBlamesNoSuspectWhileAnotherSessionIsMerelyBusy(t *testing.T) {
+	c, a, _, ofA, _ := busyBesideSuspect(t)
+	ordinary := c.send("jobs", codec.Message{})[0].MessageID
+	c.r.commit()
+	waiter := c.r.dialWithFeatures()
+	wantBusy := func(when string) {
+		t.Helper()
+		if got := waiter.inspectJob(ordinary); got.Holdup != protocol.WaitBusy || got.HoldupCause != "" {
+			t.Errorf("%s: the holdup is %d and the cause %q, want busy handlers", when, got.Holdup, got.HoldupCause)
+		}
+	}
+	reserved := c.waitingPop(a, "jobs")
+	wantBusy("one session is reserved")
+	c.ack(a, ofA...)
+	c.gets(reserved, "suspect")
+	wantBusy("one session runs a suspect")
 }
 
 func TestAReservationEnds(t *testing.T) {

@@ -45,7 +45,8 @@ func TestAPopGetsWhatItsGroupAndItsSessionAllow(t *testing.T) {
 			t.Errorf("%s: %d jobs because of [%v], want %d because of [%v]", test.name, jobs, why, test.jobs, test.why)
 		}
 		report := unlimited()
-		report.Group, report.Sessions = test.group, test.session.Reasons()
+		report.Group = test.group
+		report.AddSession(1, test.session)
 		if why := report.Reasons(Queue{Ready: 1}); why != test.why {
 			t.Errorf("%s: a report names [%v], but the pop meets [%v]", test.name, why, test.why)
 		}
@@ -90,8 +91,8 @@ func TestAReasonAppliesOnlyToTheJobsThatItStops(t *testing.T) {
 		{"the blocked limit", func(s *Subscription) { s.Keyed, s.BlockedFree = true, 0 }, unread, BlockedLimit, leaseRoom},
 		{"the blocked limit without key rules", func(s *Subscription) { s.BlockedFree = 0 }, unread, 0, leaseRoom},
 		{"a ready suspect", func(s *Subscription) { s.Suspects = 1 }, returned, Suspects, leaseRoom},
-		{"a suspect of another topic", func(s *Subscription) { s.Reserved = true }, unread, Suspects, leaseRoom},
-		{"a full session", func(s *Subscription) { s.Sessions = SessionLeases }, unread, SessionLeases, leaseRoom},
+		{"a suspect of another topic", func(s *Subscription) { s.Reserved = []uint64{1}; s.AddSession(1, Session{MaxLeases: 1}) }, unread, Suspects, leaseRoom},
+		{"a full session", func(s *Subscription) { s.AddSession(1, Session{Leases: 1, MaxLeases: 1}) }, unread, SessionLeases, leaseRoom},
 		{"a high rate", func(s *Subscription) { s.Rated, s.RateRoom, s.AtRate = true, 1, true }, unread, Rate, leaseRoom},
 		{"a rate and blocked jobs", func(s *Subscription) { s.AtRate = true }, blocked, Keys, leaseRoom},
 		{"max in flight", func(s *Subscription) { s.MaxInFlight = 4 }, unread, MaxInFlight, 0},
@@ -107,6 +108,43 @@ func TestAReasonAppliesOnlyToTheJobsThatItStops(t *testing.T) {
 	}
 	if met != all {
 		t.Errorf("no case has the reasons [%v]", all&^met)
+	}
+}
+
+func TestASessionsReasonCountsOnlyIfItStopsEverySession(t *testing.T) {
+	var (
+		busy    = Session{Leases: 1, MaxLeases: 2}
+		full    = Session{Leases: 2, MaxLeases: 2}
+		suspect = Session{Leases: 1, MaxLeases: 2, RunsSuspect: true}
+	)
+	for _, test := range []struct {
+		name     string
+		sessions []Session
+		reserved []uint64 // indexes into sessions
+		why      Set
+	}{
+		{"one runs a suspect", []Session{suspect, busy, suspect}, nil, 0},
+		{"one is reserved", []Session{busy, busy}, []uint64{0}, 0},
+		{"one is full", []Session{busy, full}, nil, 0},
+		{"all run a suspect or are reserved", []Session{suspect, busy}, []uint64{1}, Suspects},
+		{"all are full", []Session{full, full}, nil, SessionLeases},
+	} {
+		s := unlimited()
+		s.Reserved = test.reserved
+		for id, session := range test.sessions {
+			s.AddSession(uint64(id), session)
+		}
+		if why := s.Reasons(Queue{Ready: 1}); why != test.why {
+			t.Errorf("%s: [%v], want [%v]", test.name, why, test.why)
+		}
+	}
+}
+
+func TestTheLimitsOfAGroupRankAboveTheReasonsOfItsSessions(t *testing.T) {
+	for _, limit := range []Set{Rate, MaxInFlight} {
+		if first := (limit | Suspects | SessionLeases).First(); first.Set != limit {
+			t.Errorf("%s ranks above %v", first.Cause, limit)
+		}
 	}
 }
 

@@ -25,10 +25,10 @@ const (
 	Memory
 	Unsettled
 	BlockedLimit
-	Suspects
-	SessionLeases
 	Rate
 	MaxInFlight
+	Suspects
+	SessionLeases
 	Keys
 
 	all Set = 1<<iota - 1
@@ -88,14 +88,6 @@ var reasons = [...]Reason{{
 	Sentence: "the broker has as many blocked jobs as it allows",
 	Remedy:   "later jobs wait until some are delivered, or until the broker gets a higher --limit parked",
 }, {
-	Set: Suspects, Cause: "suspects", Name: "suspects",
-	Sentence: "jobs that lost their worker twice must run alone in a consumer",
-	Remedy:   "more consumers run more of them at once",
-}, {
-	Set: SessionLeases, Cause: "session_leases", Name: "the limit on a consumer's leases",
-	Sentence: "a consumer has as many leases as the broker allows",
-	Remedy:   "start more consumers, or give the broker a higher --limit session-leases",
-}, {
 	Set: Rate, Cause: "rate", Name: "its rate",
 	Sentence: "the group " + group + " starts jobs only as fast as --max-rate allows",
 	Remedy:   "more workers do not help",
@@ -103,6 +95,14 @@ var reasons = [...]Reason{{
 	Set: MaxInFlight, Cause: "max_in_flight", Name: "max in flight", demand: countNone,
 	Sentence: "a queue has as many leases as --max-in-flight allows",
 	Remedy:   "more workers do not help",
+}, {
+	Set: Suspects, Cause: "suspects", Name: "suspects",
+	Sentence: "jobs that lost their worker twice must run alone in a consumer",
+	Remedy:   "more consumers run more of them at once",
+}, {
+	Set: SessionLeases, Cause: "session_leases", Name: "the limit on a consumer's leases",
+	Sentence: "every consumer has as many leases as the broker allows",
+	Remedy:   "start more consumers, or give the broker a higher --limit session-leases",
 }, {
 	Set: Keys, Cause: "keys", Name: "key limits",
 	Sentence: "jobs are blocked by the order or the limit of their keys",

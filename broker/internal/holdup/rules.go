@@ -1,5 +1,7 @@
 package holdup
 
+import "slices"
+
 // Group has the facts that can stop every pop of a group.
 type Group struct {
 	Paused   bool
@@ -67,13 +69,24 @@ type Subscription struct {
 	Assigned  bool // its queues are pulled, not popped
 	Keyed     bool // the group has a key rule
 	Consumers int
-	// Sessions has the reasons of all sessions of the group. Reading them takes time, so a caller may leave it empty.
-	Sessions Set
 	// AtRate says that the group has used up its rate. Unlike RateRoom, it does not flicker between the starts of a high rate.
 	AtRate      bool
-	Suspects    int  // ready jobs that must run alone
-	Reserved    bool // a session of the group is kept free for a suspect, possibly of another topic
-	ShortOfDisk bool // a nearly full disk allows only a trickle of jobs, or none
+	Suspects    int      // ready jobs that must run alone, among the jobs whose reasons are asked for
+	Reserved    []uint64 // the sessions that are kept free for a suspect, possibly of another topic
+	ShortOfDisk bool     // a nearly full disk allows only a trickle of jobs, or none
+
+	hasSessions   bool // AddSession was called
+	ofAllSessions Set  // the reasons that stop every session that was added
+}
+
+// AddSession adds the facts of one of the group's sessions. A session's reason counts only if it stops every session that
+// was added, because any other session could take the job. Reading sessions takes time, so a caller may add none.
+func (s *Subscription) AddSession(id uint64, session Session) {
+	why := session.Reasons() | when(slices.Contains(s.Reserved, id), Suspects)
+	if s.hasSessions {
+		why &= s.ofAllSessions
+	}
+	s.hasSessions, s.ofAllSessions = true, why
 }
 
 // Queue counts the jobs of one queue of a subscription.
@@ -101,9 +114,9 @@ func (s *Subscription) Reasons(q Queue) Set {
 	if q.Ready == 0 {
 		return why
 	}
-	return why | s.Group.Reasons() | s.Sessions |
+	return why | s.Group.Reasons() | s.ofAllSessions |
 		when(s.AtRate, Rate) |
-		when(s.Suspects > 0 || s.Reserved, Suspects) |
+		when(s.Suspects > 0, Suspects) |
 		when(s.LeaseRoom(q.Leased) == 0, MaxInFlight) |
 		when(q.New > 0 && !s.AllowsUnsettled(q.Unsettled, 0), Unsettled) |
 		when(q.Unread > 0 && s.Keyed && !s.AllowsBlocking(0), BlockedLimit)

@@ -22,7 +22,7 @@ func (ld *Leader) AddFacts(facts *holdup.Subscription, slot uint32, nowMs int64)
 	group := ld.State.Leases.At(slot).Group
 	facts.Group = ld.subs.groupFacts(slot, group, nowMs)
 	facts.ShortOfDisk = ld.planner.isShortOfDisk(slot)
-	facts.Reserved = ld.planner.reservesSessionOf(group)
+	facts.Reserved = ld.planner.reservedSessionsOf(group)
 }
 
 // wakeEnded wakes the pops that waited for a suspect's reservation or for a limit on all groups, if that reason has ended.

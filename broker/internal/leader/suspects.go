@@ -68,12 +68,14 @@ func (pl *planner) isReserved(session uint64) bool {
 	return slices.ContainsFunc(pl.reserved, func(r reservation) bool { return r.session == session })
 }
 
-// reservesSessionOf reports whether any session of a group is reserved.
-func (pl *planner) reservesSessionOf(group uint32) bool {
-	return slices.ContainsFunc(pl.reserved, func(r reservation) bool {
-		s, ok := pl.State.Sessions.Session(r.session)
-		return ok && s.Group == group
-	})
+// reservedSessionsOf returns the reserved sessions of a group.
+func (pl *planner) reservedSessionsOf(group uint32) (ids []uint64) {
+	for _, r := range pl.reserved {
+		if s, ok := pl.State.Sessions.Session(r.session); ok && s.Group == group {
+			ids = append(ids, r.session)
+		}
+	}
+	return ids
 }
 
 // reviewReservations ends the reservations that are no longer needed or whose session cannot take the suspect, and

@@ -44,14 +44,14 @@ func (rd *Reader) SubscriptionFacts(sub *lease.Sub, nowMs int64) holdup.Subscrip
 	}
 }
 
-// AddSessionFacts adds the reasons of a group's oldest sessions to facts. It returns how many sessions it has read, and
-// how many of those run a suspect.
+// AddSessionFacts adds a group's oldest sessions to facts, which must already have the leader's part. It returns how many
+// sessions it has read, and how many of those run a suspect.
 func (rd *Reader) AddSessionFacts(facts *holdup.Subscription, group uint32) (read, runSuspects int) {
 	ids, _ := rd.State.Sessions.LiveFrom(group, 0, maxSessionsForFacts)
 	for _, id := range ids {
 		if live, ok := rd.State.Sessions.Live(id); ok {
 			s := rd.SessionFacts(live.Slot)
-			facts.Sessions |= s.Reasons()
+			facts.AddSession(id, s)
 			if s.RunsSuspect {
 				runSuspects++
 			}

@@ -36,6 +36,10 @@ func (ws *Waits) explainDue(w *wait, d *draft, sub *lease.Sub, nowMs int64) {
 	facts := ws.SubscriptionFacts(sub, nowMs)
 	ws.addFacts(&facts, sub.Slot, nowMs)
 	ws.AddSessionFacts(&facts, sub.Group)
+	facts.Suspects = 0 // other jobs overtake a waiting suspect
+	if ws.State.Leases.IsSuspect(sub.Slot, w.found.Queue, w.found.Offset) {
+		facts.Suspects = 1
+	}
 	why := facts.Reasons(ws.queueFactsOfJob(w, d, sub))
 	switch {
 	case why.Has(holdup.Paused):
