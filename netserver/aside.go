@@ -20,7 +20,7 @@ type laneHandler interface {
 }
 
 const (
-	numLanes = 3
+	numLanes = 4
 	// laneTurnBytes is the size from which a turn takes no further request. Smaller requests share one Flush.
 	laneTurnBytes = 32 << 10
 	// asideFrameBytes is the approximate memory that a frame needs in addition to its own bytes.
@@ -139,9 +139,7 @@ func (l *loop) maySetAside(p *peer, op protocol.Opcode) bool {
 // joinLine puts the lanes of p that need a turn into the line.
 func (l *loop) joinLine(p *peer) {
 	for i := 0; p.aside.frames > 0 && i < numLanes; i++ {
-		if l.line.join(waiter{p, &p.aside.lanes[i]}) {
-			l.wakeUp() // the Handler may not have seen the first request yet, and would then not ask for a wake
-		}
+		l.line.join(waiter{p, &p.aside.lanes[i]})
 	}
 }
 

@@ -57,7 +57,7 @@ func IsRelayed(p Peer) bool {
 
 // Handler answers the requests of one event loop. Its methods run on that loop, one at a time and never nested.
 //
-// A Handler may also have the method Lane(protocol.Opcode) int, which returns 0, 1 or 2. Only the requests of one lane
+// A Handler may also have the method Lane(protocol.Opcode) int, which returns 0 to 3. Only the requests of one lane
 // then keep their order. If Frame refuses a request, the server sets it aside with the later ones of its lane, and goes
 // on with the connection's other lanes. After each Wake, the lanes of all connections take turns. A refused request that
 // may have a large answer still stops its whole connection, as does the first HELLO.
@@ -65,8 +65,8 @@ type Handler interface {
 	// Open is called for a new connection.
 	Open(p Peer)
 	// Frame is called with each complete frame. The header is a valid request header, and a connection's first frame is
-	// HELLO. body stays valid until Flush(p) returns. If Frame returns false, the server stops parsing the connection,
-	// and presents the same frame again after the loop's next Wake.
+	// HELLO. body stays valid until Flush(p) returns. If Frame returns false, the server presents the same frame again
+	// after the loop's next Wake. Unless the Handler has lanes, it stops parsing the connection until then.
 	Frame(p Peer, h protocol.Header, body []byte) bool
 	// Flush ends a batch: the frames of p that Frame has accepted since the last Flush. They come from one network
 	// read, or were left over from earlier ones. A large read is split into several batches. Flush is not called if
