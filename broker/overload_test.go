@@ -83,6 +83,42 @@ func TestOnlyHeartbeatsProbesAndSessionsPassASendThatWaitsForRoom(t *testing.T) 
 	expectAnswers(protocol.OpSend, protocol.OpUnregister, protocol.OpSend, protocol.OpDeleteTopic)
 }
 
+// offerSend reports whether the loop has room for a SEND of so many bytes. If so, the loop decides it.
+func (c *conn) offerSend(t *testing.T, bodyBytes int) bool {
+	send := &protocol.SendRequest{Topic: "jobs", Queue: protocol.AnyQueue, Messages: payloads(t, strings.Repeat("x", bodyBytes))}
+	h, body := frameOf(protocol.OpSend, send)
+	defer c.r.loop.Flush(c)
+	return c.r.loop.Frame(c, h, body)
+}
+
+func TestALargeSendFindsRoomWheneverASmallOneDoes(t *testing.T) {
+	const smallBytes, largeBytes = 1 << 10, 32 << 10
+	// fill returns how many sends fit beside a stalled disk. The one with the index large is a large one.
+	fill := func(large int) (accepted int) {
+		disk := &stallFS{FS: unsyncedFS{mmaplog.OS}}
+		c := newRig(t, func(o *Options) { o.FS, o.SegmentBytes, o.RingBytes = disk, 4<<20, 1<<20 }).dial()
+		c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "jobs", Queues: 1}, nil)
+		disk.stall.Lock()
+		defer disk.stall.Unlock()
+		for accepted != large && c.offerSend(t, smallBytes) || accepted == large && c.offerSend(t, largeBytes) {
+			accepted++
+		}
+		return accepted
+	}
+	if small := fill(-1); fill(small-1) != small {
+		t.Errorf("%d small sends find room, but not a large one in place of the last", small)
+	}
+}
+
+func TestAWaitingStepHoldsUpNoAckRenewalOrSend(t *testing.T) {
+	loop := newRig(t, nil).loop
+	for _, code := range []protocol.Opcode{protocol.OpAck, protocol.OpChangeInvisible, protocol.OpHeartbeat, protocol.OpSend} {
+		if loop.Lane(code) == loop.Lane(protocol.OpStep) {
+			t.Errorf("%s waits in the lane of STEP", code)
+		}
+	}
+}
+
 func TestASendThatWaitsForRoomIsChargedToItsUserOnce(t *testing.T) {
 	disk := &stallFS{FS: unsyncedFS{mmaplog.OS}}
 	r, root, shop := limited(t, func(o *Options) { o.FS = disk })

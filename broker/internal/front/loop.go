@@ -339,6 +339,14 @@ func (fr *Front) bufferShare(code protocol.Opcode) int64 {
 	return ring
 }
 
+// admissionLimit returns how full the log's buffer may be with a request of worst bytes in it. The last request may
+// exceed its opcode's share, by up to half of the rest. Large and small requests thus wait for the same room, and a
+// stream of small ones cannot starve a large one.
+func (fr *Front) admissionLimit(code protocol.Opcode, worst int) int64 {
+	share := fr.bufferShare(code)
+	return share + min(int64(worst), (int64(fr.Log.RingBytes())-share)/2)
+}
+
 // maxRequestBytes returns the most log bytes that one request may need. It must fit its share of the buffer, and a SEND
 // must also fit the one segment that is always allocated ahead.
 func (fr *Front) maxRequestBytes(code protocol.Opcode) int64 {
@@ -353,7 +361,7 @@ func (fr *Front) reserve(code protocol.Opcode, worst int) bool {
 	if worst == 0 || fr.HasFailed.Load() {
 		return true
 	}
-	if !fr.Journal.Promise(worst, fr.bufferShare(code)) {
+	if !fr.Journal.Promise(worst, fr.admissionLimit(code, worst)) {
 		return false
 	}
 	ready := true
