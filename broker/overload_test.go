@@ -119,6 +119,16 @@ func TestAWaitingStepHoldsUpNoAckRenewalOrSend(t *testing.T) {
 	}
 }
 
+// A caller whose send has timed out may wait for the job by its unique key.
+func TestAWaitStaysBehindTheSendOfItsJob(t *testing.T) {
+	loop := newRig(t, nil).loop
+	for _, code := range []protocol.Opcode{protocol.OpWait, protocol.OpEndWait} {
+		if loop.Lane(code) != loop.Lane(protocol.OpSend) {
+			t.Errorf("%s can pass a SEND", code)
+		}
+	}
+}
+
 func TestASendThatWaitsForRoomIsChargedToItsUserOnce(t *testing.T) {
 	disk := &stallFS{FS: unsyncedFS{mmaplog.OS}}
 	r, root, shop := limited(t, func(o *Options) { o.FS = disk })
