@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
@@ -35,8 +36,8 @@ type ProducerOptions struct {
 	// a message of that send has a Message.Priority.
 	Create bool
 
-	// Compression applies to bodies longer than CompressAbove bytes (default: 4,096). A body that does not shrink, or
-	// that a sample shows to be random, is sent uncompressed.
+	// Compression applies to bodies longer than CompressAbove bytes (default: 4,096). A body that does not shrink is
+	// sent uncompressed. While large bodies look random and do not shrink, zstd tries only one in 16 of those.
 	Compression   Compression
 	CompressAbove int
 
@@ -77,7 +78,8 @@ type Producer struct {
 	flags             protocol.Flags
 	compression       codec.Compression
 	compressAbove     int
-	encodesChildren   bool // its messages keep the properties that identify a child job
+	skipsLeft         atomic.Int64 // if positive, how many more uniform bodies stay uncompressed
+	encodesChildren   bool         // its messages keep the properties that identify a child job
 
 	startWithinWarning sync.Once // these two limit the warnings of checkOwn
 	invisibleWarning   sync.Once

@@ -1,33 +1,36 @@
 package client
 
-import (
-	"github.com/klauspost/compress/s2"
-
-	"github.com/leasemq/leasemq/codec"
-)
+import "github.com/leasemq/leasemq/codec"
 
 // Images, archives and encrypted data do not shrink, and zstd takes longer to find that out than the rest of their send
-// takes. The producer therefore examines a large body first.
+// takes. A sample shows that their bytes are uniform. So are those of a list of random ids, which shrinks if ids recur. A
+// producer therefore skips uniform bodies only after one has failed to shrink, and then tries again from time to time.
 const (
 	// sampleAboveBytes is the size up to which trying to compress costs little more than the sample.
 	sampleAboveBytes = 16 << 10
 	// The sample consists of sampleRuns runs of sampleRunBytes each, which are spread evenly over the body.
 	sampleRuns     = 32
 	sampleRunBytes = 64
+	// uniformSkips is the number of uniform bodies that are skipped after one that did not shrink.
+	uniformSkips = 15
 )
 
-// shouldCompress reports whether to try compressing body. A body above the broker's limit is always tried, because the
+// compress compresses the body of x if that is worthwhile. A body above the broker's limit is always tried, because the
 // smallest gain may make it fit.
-func (p *Producer) shouldCompress(body []byte, limitBytes int) bool {
-	switch {
-	case p.compression == codec.None, len(body) <= p.compressAbove:
-		return false
-	case p.compression != codec.Zstd, len(body) <= sampleAboveBytes, len(body) > limitBytes:
-		return true
+func (p *Producer) compress(x *codec.Message, limitBytes int) error {
+	size := len(x.Body)
+	if p.compression == codec.None || size <= p.compressAbove {
+		return nil
 	}
-	// Uniform bytes can still repeat. The estimate finds a block that recurs often, but can miss one that recurs only
-	// once and far apart.
-	return !hasUniformBytes(body) || s2.EstimateBlockSize(body) >= 0
+	uniform := p.compression == codec.Zstd && size > sampleAboveBytes && size <= limitBytes && hasUniformBytes(x.Body)
+	if uniform && p.skipsLeft.Add(-1) >= 0 {
+		return nil
+	}
+	err := x.Compress(p.compression)
+	if uniform && x.Compression == codec.None {
+		p.skipsLeft.Store(uniformSkips)
+	}
+	return err
 }
 
 // hasUniformBytes reports whether all byte values are about equally frequent in a sample of body.
