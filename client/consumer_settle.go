@@ -120,7 +120,9 @@ func (q *settler) expectsMore() bool {
 	case n < fullRequest && len(r.buffer) >= fullRequest:
 		return true
 	}
-	return r.pace.full && r.prefetchLimit(time.Now()) >= backlogRequest
+	// Under a low limit on leases, the next pop may need these acks.
+	return r.pace.full && r.session != nil &&
+		min(r.prefetchLimit(time.Now()), r.session.maxInFlight/prefetchShare) >= backlogRequest
 }
 
 // take moves queued jobs into the next request. It returns nil if the queue is empty.

@@ -419,17 +419,22 @@ func TestAckWaitsForOtherOutcomesOnlyWhileManyJobsArePrefetched(t *testing.T) {
 // The buffer is empty while the handlers run, so only the full pop shows that more acks will follow.
 func TestAckWaitsDuringABacklogOnlyIfWholePopsArePrefetched(t *testing.T) {
 	const each = 300 * time.Microsecond
-	for prefetch, wantAfter := range map[int]time.Duration{
-		backlogRequest - 1: each,
-		backlogRequest:     each + gatherOutcomesFor,
+	for _, c := range []struct {
+		prefetch    int
+		maxInFlight uint32
+		wantAfter   time.Duration
+	}{
+		{backlogRequest - 1, 10_000, each},
+		{backlogRequest, 300, each},
+		{backlogRequest, 10_000, each + gatherOutcomesFor},
 	} {
 		bubble(t, func(t *testing.T, b *fakeBroker) {
-			s, _ := timed(t, b, ConsumerOptions{Workers: backlogRequest, Prefetch: prefetch}, 10_000)
+			s, _ := timed(t, b, ConsumerOptions{Workers: backlogRequest, Prefetch: c.prefetch}, c.maxInFlight)
 			began := time.Now()
 			s.give(append(slices.Repeat([]string{"slow 1s"}, backlogRequest-1), "quick "+each.String())...)
 			acks := len(s.acked())
-			if took := time.Since(began); took != wantAfter {
-				t.Errorf("with a prefetch of %d, the first ack came after %v, want %v", prefetch, took, wantAfter)
+			if took := time.Since(began); took != c.wantAfter {
+				t.Errorf("%+v: the first ack came after %v", c, took)
 			}
 			for acks < backlogRequest {
 				acks += len(s.acked())
