@@ -98,7 +98,8 @@ func flags() *options {
 	flag.BoolVar(&o.quick, "quick", false, "NATS and Redis, two workloads, short runs")
 	flag.StringVar(&o.peers, "peers", "", "which, by the beginnings of their names: nats,redis; none: leasemq alone (default: all that can be run)")
 	flag.StringVar(&o.work, "work", "", "which workloads: send,consume (default: all)")
-	flag.StringVar(&o.batches, "batches", "64,256,512", "the batch sizes that each system tries")
+	flag.StringVar(&o.batches, "batches", "64,256,512",
+		"messages per batch that each system tries in send and consume, of 64, 128, 256 and 512; its best size counts")
 	flag.IntVar(&o.rounds, "rounds", 3, "runs of each")
 	flag.DurationVar(&o.seconds, "seconds", 10*time.Second, "length of a run")
 	flag.DurationVar(&o.flushed, "flushed-seconds", 30*time.Second, "length of a run of which the answers wait for the disk")
