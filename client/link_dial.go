@@ -190,6 +190,9 @@ func (c *conn) greet(request *protocol.HelloRequest) error {
 		c.direct = !c.relayed
 	}
 	c.limits = limitsOf(&answer, c.identity)
+	if local, ok := c.socket.LocalAddr().(*net.TCPAddr); ok && c.limits.wills {
+		c.limits.proxied = local.Port != int(answer.ClientPort)
+	}
 	return nil
 }
 

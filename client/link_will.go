@@ -37,11 +37,18 @@ type will struct {
 	hasWorked atomic.Bool   // a will was deposited on some connection
 	share     atomic.Pointer[clienthook.ShareSocket]
 
+	avoidsProxies atomic.Bool // see clienthook.AvoidWillBehindProxy
+
 	hasEscaped bool // the broker may have the latest carrier's will; the supervisor reads it after run has returned
 }
 
 func init() {
 	clienthook.ShareWill = func(c any, share clienthook.ShareSocket) { c.(*Client).link.will.share.Store(&share) }
+	clienthook.AvoidWillBehindProxy = func(c any) bool {
+		w := &c.(*Client).link.will
+		w.avoidsProxies.Store(true)
+		return w.isBehindAvoidedProxy()
+	}
 }
 
 func (w *will) init(l *link, onChange func()) {
@@ -52,7 +59,11 @@ func (w *will) init(l *link, onChange func()) {
 // isUsable reports whether the connection can have a will. A user's Dialer may not expect a second connection, so it gets none.
 func (w *will) isUsable() bool {
 	hasDefaultDialer := w.link.resolver.lookup != nil
-	return cork.Supported() && hasDefaultDialer && w.link.limits.Load().wills && !w.isRefused.Load()
+	return cork.Supported() && hasDefaultDialer && w.link.limits.Load().wills && !w.isBehindAvoidedProxy() && !w.isRefused.Load()
+}
+
+func (w *will) isBehindAvoidedProxy() bool {
+	return w.avoidsProxies.Load() && w.link.limits.Load().proxied
 }
 
 // isReliedOn reports whether the will replaces the close grace. It stays true while the link reconnects.
@@ -108,6 +119,9 @@ func (w *will) run(ctx context.Context, main *conn, request *protocol.OpenWillRe
 			case <-ctx.Done():
 			}
 			continue
+		}
+		if w.isBehindAvoidedProxy() { // the first connection is older than that setting
+			return
 		}
 		carrier, err := w.open(ctx, main, request)
 		if err == nil {

@@ -881,6 +881,10 @@ func (m *HelloAnswer) Append(dst []byte) []byte {
 	dst = appendU32(dst, m.MaxFrameBytes)
 	dst = appendU32(dst, m.MaxBodyBytes)
 	dst = appendShort(dst, m.BrokerID)
+	if m.ClientPort == 0 {
+		return dst
+	}
+	dst = appendU16(dst, m.ClientPort)
 	return dst
 }
 
@@ -894,6 +898,14 @@ func (m *HelloAnswer) Decode(b []byte) error {
 	m.MaxFrameBytes = r.u32("max frame bytes")
 	m.MaxBodyBytes = r.u32("max body bytes")
 	r.text("broker id", MaxFieldBytes, &m.BrokerID)
+	if len(r.b) == 0 {
+		m.ClientPort = 0
+	} else {
+		m.ClientPort = r.u16("client port")
+		if m.ClientPort == 0 {
+			r.fail(Invalid, "client port", 0, "is present but zero")
+		}
+	}
 	return r.done()
 }
 

@@ -163,8 +163,8 @@ const (
 	// feature.
 	FeatureHoldupReasons uint64 = 1 << 50
 
-	// FeatureWills: the broker supports OPEN_WILL and WILL. A HEARTBEAT may end with HeartbeatRequest.Will, and the answer
-	// to LIST_SESSIONS with ListSessionsAnswer.HandOvers.
+	// FeatureWills: the broker supports OPEN_WILL and WILL. A HEARTBEAT may end with HeartbeatRequest.Will, the answer
+	// to HELLO with HelloAnswer.ClientPort, and the answer to LIST_SESSIONS with ListSessionsAnswer.HandOvers.
 	FeatureWills uint64 = 1 << 26
 
 	// Features is the set of all features that this version knows.

@@ -30,6 +30,7 @@ type HelloRequest struct {
 // HelloAnswer reports the features and the limits of the connection.
 //
 //wire:layout "HELLO answer" Version Features Epoch CreditBytes MaxFrameBytes MaxBodyBytes BrokerID
+//wire:layout ClientPort:optional
 type HelloAnswer struct {
 	Version       uint8
 	Features      uint64 // the features that both sides have
@@ -38,6 +39,10 @@ type HelloAnswer struct {
 	CreditBytes   uint32 // limit on unanswered request bytes, with headers; one frame is always allowed
 	MaxFrameBytes uint32
 	MaxBodyBytes  uint32
+
+	// ClientPort is the client's TCP port as the broker sees it, or 0 if that is unknown. If the client's socket has another
+	// port, a proxy lies between them. It needs FeatureWills.
+	ClientPort uint16
 }
 
 // RegisterRequest opens a session. With FlagCreate, the broker creates the group if it is missing.

@@ -103,7 +103,10 @@ func (a *app) workCommand() *cobra.Command {
 	durationVar(flags, &o.Consumer.CloseGrace, "close-grace", 0,
 		"time from a closed connection until other workers get the jobs, at least 4s in a cluster; "+
 			"0 waits for the session timeout (default: at once if the worker has died, and otherwise at the session timeout; "+
-			"700ms where wills are unsupported)")
+			"700ms without a will)")
+	flags.BoolVar(&o.WillBehindProxy, "will-behind-proxy", false,
+		"leave a will behind a proxy too, so that its outages repeat no job; the will takes a second connection")
+	c.MarkFlagsMutuallyExclusive("close-grace", "will-behind-proxy")
 	return c
 }
 

@@ -1,8 +1,12 @@
 package main
 
 import (
+	"io"
+	"net"
 	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 )
@@ -23,6 +27,55 @@ func TestWorkHasAWillUnlessItHasACloseGrace(t *testing.T) {
 			w.start("echo >started", flag)
 			w.awaitLines("started", 1)
 			w.awaitSessionWith(`"after_crash_s":` + seconds + ",")
+		})
+	}
+}
+
+// startProxy returns the address of a TCP proxy for the broker, and the number of connections that it has accepted.
+func (w *workTest) startProxy() (addr string, accepted *atomic.Int32) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		w.Fatal(err)
+	}
+	accepted = new(atomic.Int32)
+	var running sync.WaitGroup
+	w.Cleanup(func() { listener.Close(); running.Wait() })
+	running.Go(func() {
+		for in, err := listener.Accept(); err == nil; in, err = listener.Accept() {
+			accepted.Add(1)
+			out, err := net.Dial("tcp", w.broker.Addr)
+			if err != nil {
+				w.Error(err)
+				return
+			}
+			running.Go(func() { io.Copy(out, in); out.Close() })
+			running.Go(func() { io.Copy(in, out); in.Close() })
+		}
+	})
+	return listener.Addr().String(), accepted
+}
+
+func TestWorkTakesOneConnectionOfAProxyUnlessItAsksForAWill(t *testing.T) {
+	t.Parallel()
+	for flag, want := range map[string]struct {
+		afterCrashSeconds string
+		connections       int32
+		logsHint          bool
+	}{
+		"--workers=1":         {"0.7", 1, true},
+		"--will-behind-proxy": {"0", 2, false},
+	} {
+		t.Run(flag, func(t *testing.T) {
+			w := newWorkTest(t)
+			proxy, accepted := w.startProxy()
+			w.sendText("x")
+			worker := w.start("echo >started", "--addr", proxy, flag)
+			w.awaitLines("started", 1)
+			w.awaitSessionWith(`"after_crash_s":` + want.afterCrashSeconds + ",")
+			if got := accepted.Load(); got != want.connections {
+				t.Errorf("the worker has opened %d connections, want %d", got, want.connections)
+			}
+			w.await("the expected log", func() bool { return strings.Contains(worker.stderr(), "--will-behind-proxy") == want.logsHint })
 		})
 	}
 }

@@ -52,6 +52,8 @@ type Options struct {
 	// its process group above which it is replaced. 0 means no limit.
 	MaxJobs        int
 	MaxMemoryBytes int64
+	// WillBehindProxy lets Consumer.Will apply behind a proxy too.
+	WillBehindProxy bool
 	// ParseRules reads the group rules that a persistent child states.
 	ParseRules ParseRules
 	// Health learns when the consumers have registered. It may be nil.
@@ -119,6 +121,11 @@ func Run(ctx context.Context, c *client.Client, o Options) error {
 	}
 	defer g.close()
 	clienthook.ShareWill(c, g.will.share)
+	// A proxy may have no room for the will's connection, and a sidecar may end before it has passed the will on.
+	if o.Consumer.Will && !o.WillBehindProxy && clienthook.AvoidWillBehindProxy(c) {
+		o.Logger.Info("the worker has no will behind a proxy, so an outage of the proxy can repeat its jobs",
+			"hint", "pass --will-behind-proxy if the proxy allows two connections per worker")
+	}
 	r := &runner{Options: o, client: c, guard: g}
 	// Variables of an outer "leasemq work" describe another job.
 	r.env = slices.DeleteFunc(append(os.Environ(), o.Env...), func(v string) bool {

@@ -317,6 +317,9 @@ func (l *Loop) hello(c *conn, h protocol.Header, call request.Call, b []byte) {
 			CreditBytes: uint32(l.front.Limits.CreditBytes), MaxFrameBytes: protocol.MaxFrameBytes,
 			MaxBodyBytes: uint32(l.front.Limits.MaxBodyBytes),
 		}
+		if features&protocol.FeatureWills != 0 {
+			a.ClientPort = c.port()
+		}
 		o.Reply(&a)
 		if r.Connection != 0 {
 			l.supersede(c, o, &r)

@@ -30,6 +30,9 @@ __all__ = ["UsageError", "import_app", "run"]
 _HIDDEN_SETTINGS = "LEASEMQ_PYTHON_HIDDEN_SETTINGS"
 """Tells the children, as JSON, the values of the variables that the App's settings have replaced for the binary."""
 
+_SWITCHES = ("--until-empty", "--will-behind-proxy")
+"""The flags of ``leasemq work`` that take no value."""
+
 
 def import_app(target: str) -> App:
     """Returns the App that "module:app" names. Raises UsageError."""
@@ -150,7 +153,7 @@ def _load_checked(load: Callable[[], tuple[App, Sequence[str]]], name: str, sele
 def _refuse_arguments(flags: Sequence[str]) -> None:
     """Refuses a word that is not the value of a flag. ``leasemq work`` would run it as a program."""
     for before, word in pairwise(["", *flags]):
-        takes_value = before.startswith("-") and "=" not in before and before != "--until-empty"
+        takes_value = before.startswith("-") and "=" not in before and before not in _SWITCHES
         if not takes_value and not word.startswith("-"):
             raise UsageError(f"unexpected argument {word!r}; each value needs its own flag, see --help")
 
