@@ -50,6 +50,9 @@ type Options struct {
 	LockWait time.Duration
 	// LocalWithoutUsers refuses connections from other machines with LOGIN_REQUIRED while there are no users.
 	LocalWithoutUsers bool
+	// AssumeOutbox tells clients that an outbox may be in use even if no relay has connected, so that they keep looking for
+	// a missing unique key.
+	AssumeOutbox bool
 	// Standby makes Open return an engine that only answers queries, until Engine.Lead is called.
 	Standby bool
 	// Quorum makes the engine a node of a cluster, which follows until Engine.Lead is called. Only the broker command
@@ -106,6 +109,7 @@ func (o Options) forNode() node.Options {
 		Watermark:         o.Watermark,
 		LockWait:          o.LockWait,
 		LocalWithoutUsers: o.LocalWithoutUsers,
+		AssumeOutbox:      o.AssumeOutbox,
 		Standby:           o.Standby,
 		Quorum:            o.Quorum,
 		LoginLimit:        o.LoginLimit,

@@ -111,6 +111,10 @@ limit:
 #  unread: 512M
 #  output: 256M
 
+# let a wait by unique key look for a job that has not been sent yet, even if no outbox relay has connected. Possible:
+# true, false. Default: false
+#assume-outbox: false
+
 # where the console, /metrics, /healthz and /readyz are served; port 0 picks a free port. Possible: HOST:PORT.
 # Default: nowhere
 #http: 127.0.0.1:7652

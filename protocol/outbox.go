@@ -4,5 +4,5 @@ package protocol
 //
 //wire:layout "SHOW_OUTBOX answer" snake_case MayHaveRelay
 type ShowOutboxAnswer struct {
-	MayHaveRelay bool // a relay is connected, or may be about to connect again
+	MayHaveRelay bool // a relay is connected, may be about to connect again, or is assumed
 }

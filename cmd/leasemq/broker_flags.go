@@ -31,6 +31,7 @@ type brokerFlags struct {
 	apiTLS           bool
 	apiClientCert    choice // empty if the setting is not given
 	trustedProxies   []string
+	assumeOutbox     bool
 	fsync, io        choice
 	segment          byteSize
 	level, logFormat choice
@@ -82,6 +83,8 @@ func (f *brokerFlags) define(flags *pflag.FlagSet) {
 	flags.Var(&f.limits, "limit",
 		"set a limit, such as sequences=64M; can be repeated. docs/reference/limits.md and 'leasemq stats' "+
 			"list the limits")
+	flags.BoolVar(&f.assumeOutbox, "assume-outbox", false,
+		"let a wait by unique key look for a job that has not been sent yet, even if no outbox relay has connected")
 	flags.StringVar(&f.http, "http", "",
 		"`HOST:PORT` where the console, /metrics, /healthz and /readyz are served; port 0 picks a free port "+
 			"(default: nowhere)")

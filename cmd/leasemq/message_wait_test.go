@@ -137,3 +137,21 @@ func TestShowCountsTheFailuresBeforeARetry(t *testing.T) {
 		}
 	})
 }
+
+func TestAWaitMayBeginBeforeItsSendIfTheBrokerAssumesAnOutbox(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t, "--assume-outbox")
+		c := dial(t, b)
+		defer answerJobs(t, c)()
+		ended := make(chan error, 1)
+		go func() {
+			_, err := c.Wait(t.Context(), client.JobRef{Topic: "jobs", OutboxKey: "k", OutboxOptional: true})
+			ended <- err
+		}()
+		time.Sleep(20 * time.Second)
+		at(t, b, "", "send", "--topic", "jobs", "--unique-key", "k", "late")
+		if err := <-ended; err != nil {
+			t.Errorf("the wait has not found its job: %v", err)
+		}
+	})
+}

@@ -43,6 +43,7 @@ func New(o Options) *Node {
 		Logger: o.Logger, Clock: o.Clock, Limits: o.Limits.withDefaults(),
 		Measures: stats.NewLeases(o.Clock.Mono()), Flushes: stats.NewFlushes(),
 		Tasks: tasks.NewTable(), Reasons: tasks.NewReasons(),
+		OutboxRelays: OutboxRelays{assumed: o.AssumeOutbox},
 	}}
 	nd.node = nd
 	nd.Ctx, nd.cancel = context.WithCancel(context.Background())

@@ -19,6 +19,8 @@ const (
 // OutboxRelays tracks whether the relay of an outbox may send to this node. It stores nothing, and does not need the
 // journal lock. All times are readings of Clock.Mono.
 type OutboxRelays struct {
+	assumed bool // see broker.Options.AssumeOutbox
+
 	mu            sync.Mutex
 	connected     int
 	expectedUntil time.Duration
@@ -50,9 +52,9 @@ func (rs *OutboxRelays) ExpectReconnects(now time.Duration) {
 	rs.expectedUntil = max(rs.expectedUntil, now+relayReconnectTime)
 }
 
-// MayExist reports whether a relay is connected or expected.
+// MayExist reports whether a relay is connected, expected or assumed.
 func (rs *OutboxRelays) MayExist(now time.Duration) bool {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	return rs.connected > 0 || now < rs.expectedUntil
+	return rs.assumed || rs.connected > 0 || now < rs.expectedUntil
 }
