@@ -69,13 +69,17 @@ func TestTaskRunsWithoutABroker(t *testing.T) {
 }
 
 func TestTasksPageShowsTheTestedCode(t *testing.T) {
+	checkPageShowsTestedCode(t, "tasks-go.md", "tasks_test.go")
+}
+
+func checkPageShowsTestedCode(t *testing.T, pageName, testFile string) {
 	unindented := func(path string) string {
 		text, err := os.ReadFile(path)
 		must(t, err)
 		return strings.ReplaceAll(string(text), "\t", "")
 	}
-	page := unindented("../../docs/tasks-go.md")
-	blocks, tested := strings.Split(page, "```go\n")[1:], unindented("tasks_test.go")
+	page := unindented("../../docs/" + pageName)
+	blocks, tested := strings.Split(page, "```go\n")[1:], unindented(testFile)
 	if len(blocks) == 0 {
 		t.Error("the page has no examples")
 	}

@@ -1,0 +1,74 @@
+package manual
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/step"
+	"github.com/leasemq/leasemq/client/task"
+	"github.com/leasemq/leasemq/client/task/tasktest"
+)
+
+type Trip struct{ Items []string }
+
+func TestATripUndoesItsBookingsIfOneFails(t *testing.T) {
+	undone = nil
+	var mux task.Mux
+	bookTrip := task.NewWithResult[Trip, []string]("trip", task.StepRetries(3))
+	task.HandleWithResult(&mux, bookTrip, trip)
+	job, err := bookTrip.Send(t.Context(), tasktest.New(t, &mux), Trip{Items: []string{"flight", "suite", "car"}})
+	must(t, err)
+	if bookings, err := job.Wait(t.Context()); err == nil {
+		t.Errorf("the trip has the bookings %q, although the suite is sold out", bookings)
+	}
+	if !slices.Equal(undone, []string{"booked flight", "booked car"}) {
+		t.Errorf("the bookings %q were undone", undone)
+	}
+}
+
+func TestStepsPageShowsTheTestedCode(t *testing.T) {
+	checkPageShowsTestedCode(t, "steps.md", "steps_test.go")
+}
+
+var undone []string
+
+func book(_ context.Context, item string) (string, error) {
+	if item == "suite" {
+		return "", client.ErrReject("sold out")
+	}
+	return "booked " + item, nil
+}
+
+func undo(_ context.Context, booking string) error {
+	undone = append(undone, booking)
+	return nil
+}
+
+func trip(ctx context.Context, t Trip) ([]string, error) {
+	var branches errgroup.Group
+	bookings := make([]string, len(t.Items))
+	for i, item := range t.Items {
+		branches.Go(func() (err error) {
+			bookings[i], err = step.Run(ctx, item, func(ctx context.Context) (string, error) { return book(ctx, item) })
+			return err
+		})
+	}
+	err := branches.Wait()
+	if _, hasFailed := errors.AsType[*step.FailedError](err); !hasFailed {
+		return bookings, err
+	}
+	for _, booking := range bookings {
+		if booking == "" {
+			continue
+		}
+		if err := step.Do(ctx, "undo "+booking, func(ctx context.Context) error { return undo(ctx, booking) }); err != nil {
+			return nil, err
+		}
+	}
+	return nil, err
+}
