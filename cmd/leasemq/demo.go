@@ -172,8 +172,8 @@ func runWorkersAct(ctx context.Context, broker bench.ChildOptions, say func(stri
 	})
 	return actResult{
 		report: r, table: func(w io.Writer) { workersTable(w, &r) }, broken: r.Broken(),
-		summary: fmt.Sprintf("Jobs left a killed worker after %.0f ms, and a frozen one after %.1f s. A lost connection repeated %d jobs.",
-			r.Killed.LastMs, r.Frozen.LastMs/1000, r.Cut.Jobs-r.Cut.Settled),
+		summary: fmt.Sprintf("Jobs left a killed worker after %.0f ms, and a frozen one after %.1f s. A lost connection repeated %s.",
+			r.Killed.LastMs, r.Frozen.LastMs/1000, counted(r.Cut.Jobs-r.Cut.Settled, "job")),
 	}, err
 }
 
