@@ -16,6 +16,8 @@ The other flags are those of "leasemq work". The most common ones are:
   --max-jobs N       replace a process after N jobs
   --max-memory SIZE  replace a process that uses more than SIZE, such as 8GiB
   --health :PORT     serve /readyz and /healthz for probes
+  --will-behind-proxy
+                     keep running jobs through an outage of a proxy; takes a second connection
 """
 
 from __future__ import annotations
