@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/gateway/bridge"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
 )
@@ -100,6 +101,9 @@ func TestRollbackOfACheckWaitsForTheSenderAndSurvivesTheGateway(t *testing.T) {
 		lookalike := c.message("delayed until the time that marks a rollback")
 		lookalike.Header.DeliverAt = timestamppb.New(time.Now().Add(bridge.TransactionDelay - 12*time.Hour))
 		c.send(lookalike)
+		_, err := w.admin.Producer(client.ProducerOptions{}).Send(w.Context(),
+			&client.Message{Topic: testTopic, Delay: bridge.TransactionDelay - 12*time.Hour}) // the same as a delay
+		w.check(err)
 		for range transactions {
 			w.wantOK(c.end((<-checks).Transaction, rollBack))
 		}
@@ -118,9 +122,25 @@ func TestRollbackOfACheckWaitsForTheSenderAndSurvivesTheGateway(t *testing.T) {
 
 		g = w.startGateway(nil) // no producer connects to this one
 		time.Sleep(13 * time.Minute)
-		w.wantDelayed(2)
+		w.wantDelayed(3)
 		time.Sleep(2 * time.Minute)
-		w.wantDelayed(1)
+		w.wantDelayed(2)
 		w.wantStatus(g.client("sender").end(transactions["abandoned"], commit), wire.Code_BAD_TRANSACTION, "rolled back")
+	})
+}
+
+func TestDeferredRollbackLooksLikeAnOpenTransactionToVersion07(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		c := g.client("sender")
+		_, checks := c.start(producerSettings())
+		sent := c.send(c.half("rolled back")).Transaction
+		w.wantOK(c.end((<-checks).Transaction, rollBack))
+
+		// A gateway of 0.7 checks the messages in this list that have no calendar time.
+		const checkWindow = 30 * 24 * time.Hour
+		listed, _, err := w.admin.ListDelayed(w.Context(), testTopic, time.Now().Add(bridge.TransactionDelay-checkWindow), 2)
+		if w.check(err); len(listed) != 1 || listed[0].Calendar || listed[0].ID.String() == sent {
+			w.Errorf("got %+v, want one rescheduled message without a calendar time", listed)
+		}
 	})
 }

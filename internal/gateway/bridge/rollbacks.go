@@ -13,13 +13,16 @@ import (
 
 // A checker that finds no row answers with a rollback, although the local transaction may still be running. Such a
 // rollback is therefore deferred, so that the sender can still commit. The gateway marks the message by rescheduling it
-// to a calendar time that lies markedDelay after its send. Every gateway sees that mark, also after a restart: it asks
-// no producer again, and recalls the message at rollbackAge.
+// so that it is due markedDelay after its send. Every gateway sees that mark, also after a restart: it asks no producer
+// again, and recalls the message at rollbackAge.
+//
+// A gateway of version 0.7 does not know the mark. It takes the message for an open transaction, and resolves it with
+// another check. That is why the mark is a delay: those gateways ignore a message that has a calendar time.
 
 const (
 	rollbackAge = 15 * time.Minute
 	markedDelay = TransactionDelay - 12*time.Hour
-	// markTolerance allows for corrections of the broker's clock, which move the time of a send.
+	// markTolerance allows for a difference between the clocks of the broker and the gateway.
 	markTolerance = time.Hour
 
 	// Each sweep covers the topics in which this gateway has seen transactions, and one in fullSweepRounds all topics.
@@ -38,7 +41,7 @@ func hasRollbackMark(bornAt, due time.Time) bool {
 func (c *Connection) deferRollback(ctx context.Context, topic string, id client.DelayedID) error {
 	stored, err := c.PeekDelayed(ctx, topic, id)
 	if err == nil {
-		_, err = c.Reschedule(ctx, topic, id, 0, stored.BornAt.Add(markedDelay))
+		_, err = c.Reschedule(ctx, topic, id, markedDelay-time.Since(stored.BornAt), time.Time{})
 	}
 	if errors.Is(err, client.ErrNotPending) {
 		return nil
@@ -108,7 +111,7 @@ func (u *Upstream) completeRollbacks(topic string) error {
 			return err
 		}
 		for _, pending := range page {
-			if !pending.Calendar || !hasRollbackMark(pending.BornAt, pending.Due) {
+			if pending.Calendar || !hasRollbackMark(pending.BornAt, pending.Due) {
 				continue
 			}
 			if time.Since(pending.BornAt) < rollbackAge {

@@ -215,11 +215,12 @@ func (k *transactionChecker) checkTopic(ctx context.Context, topic UserTopic, pr
 			return err
 		}
 		for _, pending := range page {
-			if !pending.Calendar {
-				topic.Upstream.WatchTransactions(topic.Name)
+			if pending.Calendar { // a transaction has no calendar time
+				continue
 			}
+			topic.Upstream.WatchTransactions(topic.Name)
 			key, age := checkKey{topic.Upstream, pending.ID}, time.Since(pending.BornAt)
-			if pending.Calendar || age < interval || len(producers) == 0 { // an open transaction has no calendar time
+			if hasRollbackMark(pending.BornAt, pending.Due) || age < interval || len(producers) == 0 {
 				continue
 			}
 			state := k.previous[key]
