@@ -12,10 +12,15 @@ import (
 	"github.com/leasemq/leasemq/internal/system/filemap"
 )
 
-func TestBrokerMapsItsLogAndABusyQueueUnlessStaged(t *testing.T) {
+// mapsByDefault reports whether a new broker in t.TempDir gets the write mode mapped.
+func mapsByDefault(t *testing.T) bool {
 	var disk unix.Statfs_t
 	noError(t, unix.Statfs(t.TempDir(), &disk))
-	if (disk.Type != unix.EXT4_SUPER_MAGIC && disk.Type != unix.XFS_SUPER_MAGIC) || os.Getpagesize() != 4<<10 || !filemap.CanPopulate() {
+	return (disk.Type == unix.EXT4_SUPER_MAGIC || disk.Type == unix.XFS_SUPER_MAGIC) && os.Getpagesize() == 4<<10 && filemap.CanPopulate()
+}
+
+func TestBrokerMapsItsLogAndABusyQueueUnlessStaged(t *testing.T) {
+	if !mapsByDefault(t) {
 		t.Skip("mapped mode is not the default on this system")
 	}
 	const busyBlocks = 16

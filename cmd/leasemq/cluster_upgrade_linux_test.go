@@ -63,18 +63,24 @@ type upgrade struct {
 }
 
 func startUpgrade(t *testing.T, old string) *upgrade {
+	u := startOldNodes(t, old, "retention: 1s\n")
+	u.startLoad()
+	return u
+}
+
+// startOldNodes starts a cluster of the old release, without load. settings are further lines of its configuration.
+func startOldNodes(t *testing.T, old, settings string) *upgrade {
 	u := &upgrade{t: t, old: old, nodes: testCluster{}}
 	secret := writeSecret(t, "0123456789abcdef")
 	members := fmt.Sprintf("[a=%s, b=%s, c=%s]", reservedAddr(t), reservedAddr(t), reservedAddr(t))
 	for _, name := range []string{"a", "b", "c"} {
 		n := &testNode{dir: t.TempDir(), plain: reservedAddr(t), web: reservedAddr(t)}
-		n.config = writeConfig(t, fmt.Sprintf("node: %s\ncluster: %s\ncluster-secret-file: %s\nhttp: %s\nretention: 1s\n",
-			name, members, secret, n.web))
+		n.config = writeConfig(t, fmt.Sprintf("node: %s\ncluster: %s\ncluster-secret-file: %s\nhttp: %s\n%s",
+			name, members, secret, n.web, settings))
 		u.nodes[name] = n
 		u.start(name, old)
 	}
 	u.awaitWhole()
-	u.startLoad()
 	return u
 }
 
