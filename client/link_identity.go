@@ -97,6 +97,7 @@ func (h *home) adopt(c *conn, provisional bool) {
 // expireReturn makes a move final once the time for a return has passed.
 func (h *home) expireReturn() {
 	if h.left != "" && !h.returnUntil.IsZero() && time.Now().After(h.returnUntil) {
+		h.log.Warn("the move to another cluster is final; restart the program to undo it", "identity", h.identity, "previous", h.left)
 		h.left, h.provisional = "", false
 	}
 }

@@ -256,7 +256,7 @@ func TestAfterAShortWaitAClientReturnsOnlyWithinTenMinutes(t *testing.T) {
 		bubble(t, func(t *testing.T, b *fakeBroker) {
 			f := asCluster(b)
 			f.helloAt = helloChanges{"green:1": asForeign}
-			c, _ := f.connectLogging("blue:1,green:1", nil)
+			c, log := f.connectLogging("blue:1,green:1", nil)
 			f.fail("blue:1", refuses)
 			f.onlyOpenPeer().close()
 			if addr := f.addrAfter(c, leaveAfter+time.Second+stoppedFor); addr != "green:1" {
@@ -265,6 +265,9 @@ func TestAfterAShortWaitAClientReturnsOnlyWithinTenMinutes(t *testing.T) {
 			f.failures.Clear()
 			if addr := f.addrAfter(c, 2*maxRecheck); addr != want {
 				t.Errorf("blue is back after %v, and the client is at %q", stoppedFor, addr)
+			}
+			if isFinal := strings.Contains(log.String(), "is final"); isFinal != (want == "green:1") {
+				t.Errorf("blue is back after %v, and the log is %s", stoppedFor, log.String())
 			}
 		})
 	}
