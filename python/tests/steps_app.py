@@ -524,7 +524,7 @@ async def asks_beside_its_wait() -> None:
 
 
 @app.task(steps=True, retries=1)
-async def fails_in_a_task_group(kind: str) -> None:
+async def fails_in_a_task_group() -> None:
     has_begun = threading.Event()
     is_read = READERS.setdefault(current_job().id, threading.Event())
 
@@ -540,7 +540,29 @@ async def fails_in_a_task_group(kind: str) -> None:
         fails("read", 1)
         is_read.set()
 
-    await in_task_group(step.arun("feed", feed if kind == "def" else afeed), step.arun("read", read))
+    await in_task_group(step.arun("feed", afeed), step.arun("read", read))
+
+
+@app.task(steps=True, retries=1)
+async def fails_beside_a_thread() -> None:
+    has_begun, has_failed = threading.Event(), threading.Event()
+    is_retried = READERS.setdefault(current_job().id, threading.Event())
+
+    def charge() -> None:
+        has_begun.set()
+        if note("charge") == 1:
+            note(f"saw the failure: {has_failed.wait(20)}")
+            note(f"ran beside its retry: {is_retried.wait(1)}")
+        is_retried.set()
+
+    def mail() -> None:
+        has_begun.wait(20)
+        fails("mail", 1)
+
+    try:
+        await in_task_group(step.arun("charge", charge), step.arun("mail", mail))
+    finally:
+        has_failed.set()
 
 
 @app.task(steps=True, retries=1)

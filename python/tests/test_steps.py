@@ -276,12 +276,17 @@ class TestBranches:
         assert world.finish(tasks.awaits_a_branch_after_a_dead_child.send())
 
     @needs_task_group
-    @pytest.mark.parametrize("kind", ["def", "async def"])
-    def test_an_unsaved_failure_in_a_task_group_cancels_its_sibling_at_once(self, world, kind, monkeypatch):
+    def test_an_unsaved_failure_in_a_task_group_cancels_its_sibling_at_once(self, world, monkeypatch):
         # If another test has set Django up, the job's blocking functions would share one thread.
         monkeypatch.setattr("leasemq._worker.djangohooks.to_thread", asyncio.to_thread)
-        world.finish(job := tasks.fails_in_a_task_group.send(kind))
+        world.finish(job := tasks.fails_in_a_task_group.send())
         assert not events(job.id)["was read: False"]
+
+    @needs_task_group
+    def test_a_cancelled_def_ends_before_its_retry_begins(self, world, monkeypatch):
+        monkeypatch.setattr("leasemq._worker.djangohooks.to_thread", asyncio.to_thread)
+        world.finish(job := tasks.fails_beside_a_thread.send())
+        assert {"saw the failure: True", "ran beside its retry: False"} <= events(job.id).keys()
 
     def test_a_fan_out_finishes_if_each_page_fails_at_most_once(self, world):
         assert world.finish(tasks.fetches_pages.send()) == [0, 1, 2, 3, 4]

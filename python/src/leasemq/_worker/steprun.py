@@ -122,7 +122,7 @@ class Run:
             return await acomplete(self._save(value))
 
     async def _call_in_thread(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> object:
-        """The thread goes on if its task is cancelled. The attempt waits for it, unless the job's code did that."""
+        """The thread goes on if its task is cancelled. The attempt waits for it, so that no retry runs beside it."""
         end = self._steps.busy.begin(None) if self._steps else lambda: None
         has_started = False
 
@@ -137,7 +137,7 @@ class Run:
         try:
             return await djangohooks.to_thread(call)
         finally:
-            if not (has_started and self._job and self._job._link.cause):
+            if not has_started:
                 end()
 
     def __enter__(self) -> None:
