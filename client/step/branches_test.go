@@ -164,9 +164,9 @@ func TestAnUnsavedFailureInAnErrgroupCancelsItsSiblingAtOnce(t *testing.T) {
 	})
 }
 
-func TestAnyOtherWaitForASiblingIsLoggedAndEndsWhenTheJobStalls(t *testing.T) {
+func TestARetryWaitsForASiblingWithAWarningUntilTheJobStalls(t *testing.T) {
 	const working, stalledAfter = 3 * time.Minute, 2 * time.Minute
-	for name, limit := range map[string]task.Option{"unsaved": task.WithSteps(), "retry": task.StepRetries(1), "saved": task.StepRetries(0)} {
+	for name, limit := range map[string]task.Option{"unsaved": task.WithSteps(), "retry": task.StepRetries(1)} {
 		t.Run(name, func(t *testing.T) {
 			onBroker(t, func(w *world) {
 				w.progressTimeout = 0
@@ -175,10 +175,7 @@ func TestAnyOtherWaitForASiblingIsLoggedAndEndsWhenTheJobStalls(t *testing.T) {
 					if name == "unsaved" {
 						return "", w.feedAndRead(ctx, func(f func() error) { go f() }, working)
 					}
-					if err := w.feedAndReadInErrgroup(ctx, working); failure(err) == nil {
-						return "", err
-					}
-					return "", nil
+					return "", w.feedAndReadInErrgroup(ctx, working)
 				}, limit)
 				time.Sleep(time.Minute + 2*time.Second)
 				if !strings.Contains(w.log.String(), "has waited for parallel steps") {
@@ -192,6 +189,43 @@ func TestAnyOtherWaitForASiblingIsLoggedAndEndsWhenTheJobStalls(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestACompensationSeesABookingThatMadeNoProgress(t *testing.T) {
+	const stalledAfter, booking = 20 * time.Second, 2 * time.Minute
+	onBroker(t, func(w *world) {
+		w.progressTimeout = 0
+		w.must(w.client.UpdateGroup(w.ctx, "tasks", client.GroupRules{StalledMs: uint64(stalledAfter.Milliseconds())}))
+		job := w.startTask(func(ctx context.Context) (string, error) {
+			g, branch := errgroup.WithContext(ctx)
+			booked := "nothing"
+			g.Go(func() error {
+				err := step.Do(branch, "book", func(ctx context.Context) error {
+					time.Sleep(booking)
+					return ctx.Err()
+				})
+				if err == nil {
+					booked = "hotel"
+				}
+				return err
+			})
+			g.Go(func() error {
+				return step.Do(branch, "pay", func(context.Context) error {
+					time.Sleep(time.Second)
+					return errors.New("declined")
+				})
+			})
+			if err := g.Wait(); failure(err) == nil {
+				return "", err
+			}
+			return "undo " + booked, nil
+		}, task.StepRetries(0))
+		time.Sleep(booking)
+		w.wantResult(job, "undo hotel")
+		if !strings.Contains(w.log.String(), "has waited for parallel steps") {
+			w.Errorf("the log is %s", w.log.String())
+		}
+	})
 }
 
 func TestAPostponementLetsASiblingFinishWithoutProgress(t *testing.T) {

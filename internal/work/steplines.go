@@ -140,7 +140,7 @@ var stepOps = map[string]stepOp{
 		return nil
 	}},
 	"waiting": {run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, reply *stepReply) error {
-		reply.Stalled = a.ShouldStopWaiting(time.Now().Add(-l.duration()))
+		reply.Stalled = a.ShouldStopWaiting(time.Now().Add(-l.duration()), l.SavesFailure)
 		return nil
 	}},
 	"sleep": {suspends: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, _ *stepReply) error {

@@ -19,7 +19,7 @@ import (
 type stepTimers struct {
 	ctx               context.Context // the job's
 	cancel            context.CancelCauseFunc
-	shouldStopWaiting func(began time.Time) bool
+	shouldStopWaiting func(began time.Time, mayCompensate bool) bool
 
 	mu        sync.Mutex
 	running   map[string]*time.Timer // nil for a function without a time-out
@@ -74,7 +74,7 @@ func (t *stepTimers) cancelIfAllAreLate() {
 
 // cancelIfOthersStall limits the wait for the job's other functions, which may depend on a late one.
 func (t *stepTimers) cancelIfOthersStall(lateEnded <-chan struct{}) {
-	for began := time.Now(); !t.shouldStopWaiting(began); {
+	for began := time.Now(); !t.shouldStopWaiting(began, false); {
 		select {
 		case <-time.After(attempt.WaitCheckInterval):
 		case <-lateEnded:

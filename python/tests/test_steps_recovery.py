@@ -395,10 +395,6 @@ def test_a_failure_waits_for_a_sibling_only_until_the_job_stalls(project, sender
     async def retried() -> None:
         await pipe(step.arun, read)
 
-    @app.task(step_retries=0)
-    async def saved() -> None:
-        await pipe(step.arun, read)
-
     @app.task(steps=True)
     async def late() -> None:
         await pipe(step.options(timeout=0.1).arun, read_slowly)
@@ -413,10 +409,35 @@ def test_a_failure_waits_for_a_sibling_only_until_the_job_stalls(project, sender
         step.run("read", read)
     """
     project.write(source)
-    jobs = [send(sender, task) for task in ("unsaved", "retried", "saved", "late", "in_thread")]
+    jobs = [send(sender, task) for task in ("unsaved", "retried", "late", "in_thread")]
     project.start()
     for job in jobs:
         reach(sender, job, "done")
+
+
+def test_a_compensation_sees_a_booking_that_made_no_progress(project, sender):
+    source = """
+    from leasemq import step
+    app.configure_tasks(back_off="none", stalled_after="1s", heartbeat="500ms")
+
+    def decline() -> None:
+        raise ValueError("declined")
+
+    @app.task(step_retries=0)
+    async def job() -> None:
+        booked = []
+
+        async def book() -> None:
+            booked.append(await step.arun("book", asyncio.sleep, 4, "hotel"))
+
+        try:
+            await asyncio.gather(book(), step.arun("pay", decline))
+        except step.Failed:
+            await step.arun("undo", note, "undo", *booked)
+    """
+    project.write(source)
+    send(sender)
+    assert project.drain() == ["undo hotel"]
 
 
 def test_a_timeout_follows_the_clock_of_the_event_loop(project, sender):

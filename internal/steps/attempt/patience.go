@@ -22,14 +22,16 @@ const (
 )
 
 // ShouldStopWaiting reports whether the job has stalled during a wait for its running functions. It logs a long wait.
-func (a *Attempt) ShouldStopWaiting(began time.Time) bool {
+// mayCompensate says that the job's code will get a saved failure after the wait. Such a wait has no limit, because the
+// code could not undo a function that is still running.
+func (a *Attempt) ShouldStopWaiting(began time.Time, mayCompensate bool) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.shouldStopWaiting(began)
+	return a.shouldStopWaiting(began, mayCompensate)
 }
 
 // shouldStopWaiting needs a.mu.
-func (a *Attempt) shouldStopWaiting(began time.Time) bool {
+func (a *Attempt) shouldStopWaiting(began time.Time, mayCompensate bool) bool {
 	if a.finished || errors.Is(a.pausing, client.ErrSuspended) {
 		return false
 	}
@@ -39,6 +41,9 @@ func (a *Attempt) shouldStopWaiting(began time.Time) bool {
 	if time.Since(began) >= warnOfWaitAfter {
 		a.Warn("an attempt has waited for parallel steps for a minute", "running", a.listRunning(),
 			"hint", "if steps depend on each other, cancel them with a TaskGroup or an errgroup, or merge them into one step")
+	}
+	if mayCompensate {
+		return false
 	}
 	if a.pausing != nil && !IsFailure(a.pausing) { // a shutdown or a postponement must not cut healthy steps short
 		return false
@@ -73,7 +78,7 @@ func (a *Attempt) awaitIdle() {
 	}
 	defer context.AfterFunc(a.ctx, a.wake)()
 	for began := time.Now(); isBusy(); a.awaitChange(WaitCheckInterval) {
-		if a.shouldStopWaiting(began) {
+		if a.shouldStopWaiting(began, false) {
 			a.endPatience()
 			return
 		}

@@ -173,7 +173,7 @@ class Steps:
         """Reports whether a step was saved that is no reaction to a failure. Only that gives it new retries."""
         return self._first_saved_began < self._failed.get(failed, math.inf)
 
-    def report_wait(self, seconds: float, on_stall: Callable[[], object]) -> None:
+    def report_wait(self, seconds: float, on_stall: Callable[[], object], may_compensate: bool = False) -> None:
         """See ReportWait. ``leasemq work`` knows the job's progress and the group's rules."""
 
         def on_reply(reply: Line) -> None:
@@ -181,7 +181,7 @@ class Steps:
                 on_stall()
 
         if self.has_branches and self._job is not None:
-            self._write("waiting", {"duration_ms": seconds * 1000}, on_reply, [])
+            self._write("waiting", {"duration_ms": seconds * 1000, "saves_failure": may_compensate}, on_reply, [])
 
     def is_new(self, name: str) -> bool:
         """Reports whether the step that begins is known to be unsaved, and to need nothing done before it."""

@@ -194,7 +194,8 @@ class Branches:
 
     def _report_wait(self, seconds: float, on_stall: Callable[[], object]) -> None:
         if not all(waiter.done() for waiter in (*self._failed.values(), *self._starting, *self._abandoned)):
-            self._steps.report_wait(seconds, on_stall)
+            has_failure = bool(self._failed or self._abandoned)
+            self._steps.report_wait(seconds, on_stall, has_failure and self._may_compensate())
 
     def _ignore_busy_steps(self) -> None:
         self._busy.clear()
