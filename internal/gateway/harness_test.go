@@ -54,7 +54,16 @@ type world struct {
 	engine *broker.Engine
 	server atomic.Pointer[brokertest.Server] // nil while the broker is down
 	admin  *client.Client
+
+	clockOffset time.Duration // how far the wall clock of the next broker is ahead of that of the gateways
 }
+
+type offsetClock struct {
+	broker.Clock
+	offset time.Duration
+}
+
+func (c offsetClock) Wall() time.Time { return c.Clock.Wall().Add(c.offset) }
 
 // inWorld runs test with a broker and one gateway.
 func inWorld(t *testing.T, test func(w *world, g *testGateway)) {
@@ -79,7 +88,7 @@ func (w *world) startBroker() {
 	var err error
 	w.engine, err = broker.Open(broker.Options{
 		Dir: w.dir, IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 16 << 20, RingBytes: 32 << 20,
-		Clock: brokertest.NewClock(), Logger: slog.New(slog.DiscardHandler),
+		Clock: offsetClock{brokertest.NewClock(), w.clockOffset}, Logger: slog.New(slog.DiscardHandler),
 	})
 	w.check(err)
 	w.server.Store(brokertest.New(w.engine))

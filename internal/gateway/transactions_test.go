@@ -144,3 +144,29 @@ func TestDeferredRollbackLooksLikeAnOpenTransactionToVersion07(t *testing.T) {
 		}
 	})
 }
+
+func TestSenderOverridesTheRollbackOfACheckIfTheClocksDiffer(t *testing.T) {
+	inWorld(t, func(w *world, _ *testGateway) {
+		w.stopBroker()
+		w.clockOffset = -3 * time.Hour
+		w.startBroker()
+		c := w.startGateway(nil).client("sender")
+		_, checks := c.start(producerSettings())
+		sent := c.send(c.half("committed late")).Transaction
+		w.wantOK(c.end((<-checks).Transaction, rollBack))
+		w.wantOK(c.end(sent, commit))
+		c.receiveOne(time.Hour, "committed late")
+	})
+}
+
+func TestRollbackOfALateCheckIsCompleted(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		c := g.client("sender")
+		c.send(c.half("checked late"))
+		time.Sleep(2 * time.Hour)
+		_, checks := c.start(producerSettings())
+		w.wantOK(c.end((<-checks).Transaction, rollBack))
+		time.Sleep(2 * time.Minute)
+		w.wantDelayed(0)
+	})
+}

@@ -13,8 +13,8 @@ import (
 
 // A checker that finds no row answers with a rollback, although the local transaction may still be running. Such a
 // rollback is therefore deferred, so that the sender can still commit. The gateway marks the message by rescheduling it
-// so that it is due markedDelay after its send. Every gateway sees that mark, also after a restart: it asks no producer
-// again, and recalls the message at rollbackAge.
+// with markedDelay. Every gateway sees that mark, also after a restart: it asks no producer again, and recalls the
+// message at rollbackAge.
 //
 // A gateway of version 0.7 does not know the mark. It takes the message for an open transaction, and resolves it with
 // another check. That is why the mark is a delay: those gateways ignore a message that has a calendar time.
@@ -22,7 +22,7 @@ import (
 const (
 	rollbackAge = 15 * time.Minute
 	markedDelay = TransactionDelay - 12*time.Hour
-	// markTolerance allows for a difference between the clocks of the broker and the gateway.
+	// markTolerance allows for the time between the send and the mark. It must exceed rollbackAge.
 	markTolerance = time.Hour
 
 	// Each sweep covers the topics in which this gateway has seen transactions, and one in fullSweepRounds all topics.
@@ -37,16 +37,25 @@ func hasRollbackMark(bornAt, due time.Time) bool {
 	return (due.Sub(bornAt) - markedDelay).Abs() < markTolerance
 }
 
-// deferRollback marks the message of an open transaction. It does nothing if the transaction is marked or has ended.
+// deferRollback marks the message of an open transaction, or recalls it if it is too old for the mark. It does nothing if
+// the transaction is marked or has ended.
 func (c *Connection) deferRollback(ctx context.Context, topic string, id client.DelayedID) error {
-	stored, err := c.PeekDelayed(ctx, topic, id)
+	marked, err := c.Reschedule(ctx, topic, id, markedDelay, time.Time{})
 	if err == nil {
-		_, err = c.Reschedule(ctx, topic, id, markedDelay-time.Since(stored.BornAt), time.Time{})
+		err = c.recallUnlessMarked(ctx, topic, marked.ID)
 	}
 	if errors.Is(err, client.ErrNotPending) {
 		return nil
 	}
 	return err
+}
+
+func (c *Connection) recallUnlessMarked(ctx context.Context, topic string, id client.DelayedID) error {
+	m, err := c.FindDelayed(ctx, id)
+	if err != nil || m.State != client.MessageDelayed || hasRollbackMark(m.BornAt, m.Due) {
+		return err
+	}
+	return c.Producer.Recall(ctx, topic, id)
 }
 
 // retryCommit repeats a sender's failed commit in the background. A classic sender does not learn of the failure, and
