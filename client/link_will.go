@@ -98,6 +98,8 @@ func (w *will) start(main *conn) (stop func() (spared bool)) {
 	if w.isUsable() {
 		request := &protocol.OpenWillRequest{ClientID: w.link.id, Connection: w.link.connections}
 		running.Go(func() { w.run(ctx, main, request) })
+	} else if w.hasWorked.Load() { // a repeated heartbeat may describe the will of the previous connection
+		w.onChange()
 	}
 	return func() bool {
 		cancel()
