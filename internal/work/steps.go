@@ -52,7 +52,10 @@ func (r *runner) withSteps(h handler, declared stepTags) handler {
 		ctx, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)
 		l.steps = newJobSteps(a, l.Delivery)
-		l.steps.timers.ctx, l.steps.timers.cancel, l.steps.timers.shouldStopWaiting = ctx, cancel, a.ShouldStopWaiting
+		l.steps.timers.ctx, l.steps.timers.cancel = ctx, cancel
+		l.steps.timers.shouldStopWaiting = func(began time.Time, late *stepLine) bool {
+			return a.ShouldStopWaiting(began, a.IsLastTry(late.Retries))
+		}
 		return l.steps.finish(h(ctx, l))
 	}
 }

@@ -19,7 +19,7 @@ import (
 type stepTimers struct {
 	ctx               context.Context // the job's
 	cancel            context.CancelCauseFunc
-	shouldStopWaiting func(began time.Time, mayCompensate bool) bool
+	shouldStopWaiting func(began time.Time, late *stepLine) bool
 
 	mu        sync.Mutex
 	running   map[string]*time.Timer // nil for a function without a time-out
@@ -57,7 +57,7 @@ func (t *stepTimers) start(line *stepLine) {
 			}
 			if t.late = append(t.late, line); len(t.late) == 1 {
 				t.lateEnded = make(chan struct{})
-				go t.cancelIfOthersStall(t.lateEnded)
+				go t.cancelIfOthersStall(line, t.lateEnded)
 			}
 			t.cancelIfAllAreLate()
 		})
@@ -73,8 +73,8 @@ func (t *stepTimers) cancelIfAllAreLate() {
 }
 
 // cancelIfOthersStall limits the wait for the job's other functions, which may depend on a late one.
-func (t *stepTimers) cancelIfOthersStall(lateEnded <-chan struct{}) {
-	for began := time.Now(); !t.shouldStopWaiting(began, false); {
+func (t *stepTimers) cancelIfOthersStall(late *stepLine, lateEnded <-chan struct{}) {
+	for began := time.Now(); !t.shouldStopWaiting(began, late); {
 		select {
 		case <-time.After(attempt.WaitCheckInterval):
 		case <-lateEnded:

@@ -3,6 +3,7 @@
 import subprocess
 import sys
 
+import pytest
 from conftest import PATIENCE, wait_for
 
 from leasemq._steps import key_of
@@ -415,7 +416,8 @@ def test_a_failure_waits_for_a_sibling_only_until_the_job_stalls(project, sender
         reach(sender, job, "done")
 
 
-def test_a_compensation_sees_a_booking_that_made_no_progress(project, sender):
+@pytest.mark.parametrize("task", ["declined", "late"])
+def test_a_compensation_sees_a_booking_that_made_no_progress(project, sender, task):
     source = """
     from leasemq import step
     app.configure_tasks(back_off="none", stalled_after="1s", heartbeat="500ms")
@@ -423,20 +425,31 @@ def test_a_compensation_sees_a_booking_that_made_no_progress(project, sender):
     def decline() -> None:
         raise ValueError("declined")
 
+    def hang() -> None:
+        while not leasemq.current_job().cancelled:
+            time.sleep(0.01)
+
     @app.task(step_retries=0)
-    async def job() -> None:
+    async def declined() -> None:
+        await trip(step.arun("pay", decline))
+
+    @app.task(step_retries=0)
+    async def late() -> None:
+        await trip(step.options(timeout=0.1).arun("pay", hang))
+
+    async def trip(payment) -> None:
         booked = []
 
         async def book() -> None:
             booked.append(await step.arun("book", asyncio.sleep, 4, "hotel"))
 
         try:
-            await asyncio.gather(book(), step.arun("pay", decline))
+            await asyncio.gather(book(), payment)
         except step.Failed:
             await step.arun("undo", note, "undo", *booked)
     """
     project.write(source)
-    send(sender)
+    send(sender, task)
     assert project.drain() == ["undo hotel"]
 
 

@@ -148,16 +148,16 @@ func (c *Call) Raise(err error) error {
 	b := &c.branches
 	c.setBusy(false)
 	// A branch is unknown until its first step, so the failure of a function waits even if none is known.
-	mayCompensate := c.failures.find(c.name).kind == finalRun || b.exist && (c.StepRetries != nil || c.failures.hasSavedRun)
-	if mayCompensate {
+	if c.failures.find(c.name).kind == finalRun || b.exist && (c.StepRetries != nil || c.failures.hasSavedRun) {
 		c.awaitEarlierSteps()
 	}
 	if b.exist {
 		began := time.Now()
 		c.awaitBarrier(c.ctx, &b.failed, func() time.Duration {
+			if b.numBusy > 0 {
+				c.warnOfLongWait(began)
+			}
 			switch left := siblingPatience - time.Since(began); {
-			case b.numBusy > 0 && c.shouldStopWaiting(began, mayCompensate):
-				return 0
 			case b.numCancellable > 0:
 				return WaitCheckInterval
 			case b.numBusy > 0:

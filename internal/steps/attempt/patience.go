@@ -22,29 +22,40 @@ const (
 )
 
 // ShouldStopWaiting reports whether the job has stalled during a wait for its running functions. It logs a long wait.
-// mayCompensate says that the job's code will get a saved failure after the wait. Such a wait has no limit, because the
-// code could not undo a function that is still running.
+// mayCompensate says that the job's code will get a saved failure after the wait. A stall does not end such a wait, because
+// the code could not undo a function that is still running.
 func (a *Attempt) ShouldStopWaiting(began time.Time, mayCompensate bool) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.shouldStopWaiting(began, mayCompensate)
+	if mayCompensate {
+		a.warnOfLongWait(began)
+		return false
+	}
+	return a.shouldStopWaiting(began)
+}
+
+// warnOfLongWait needs a.mu.
+func (a *Attempt) warnOfLongWait(began time.Time) {
+	if time.Since(began) >= warnOfWaitAfter && a.mayLimitWait() {
+		a.Warn("an attempt has waited for parallel steps for a minute", "running", a.listRunning(),
+			"hint", "if steps depend on each other, cancel them with a TaskGroup or an errgroup, or merge them into one step")
+	}
+}
+
+// mayLimitWait needs a.mu. A suspension lets the running functions finish, however long they take.
+func (a *Attempt) mayLimitWait() bool {
+	return !a.finished && !errors.Is(a.pausing, client.ErrSuspended)
 }
 
 // shouldStopWaiting needs a.mu.
-func (a *Attempt) shouldStopWaiting(began time.Time, mayCompensate bool) bool {
-	if a.finished || errors.Is(a.pausing, client.ErrSuspended) {
+func (a *Attempt) shouldStopWaiting(began time.Time) bool {
+	if !a.mayLimitWait() {
 		return false
 	}
 	if a.patience.Err() != nil {
 		return true
 	}
-	if time.Since(began) >= warnOfWaitAfter {
-		a.Warn("an attempt has waited for parallel steps for a minute", "running", a.listRunning(),
-			"hint", "if steps depend on each other, cancel them with a TaskGroup or an errgroup, or merge them into one step")
-	}
-	if mayCompensate {
-		return false
-	}
+	a.warnOfLongWait(began)
 	if a.pausing != nil && !IsFailure(a.pausing) { // a shutdown or a postponement must not cut healthy steps short
 		return false
 	}
@@ -78,7 +89,7 @@ func (a *Attempt) awaitIdle() {
 	}
 	defer context.AfterFunc(a.ctx, a.wake)()
 	for began := time.Now(); isBusy(); a.awaitChange(WaitCheckInterval) {
-		if a.shouldStopWaiting(began, false) {
+		if a.shouldStopWaiting(began) {
 			a.endPatience()
 			return
 		}

@@ -139,7 +139,7 @@ func (e *retryingError) Unwrap() []error { return []error{e.error, ErrRetrying} 
 // Fail ends a step whose function has failed. Without SavesFailure, it returns nil, and the name can be used again.
 // Otherwise it returns a *RunError after the last try, and pauses the attempt after any other.
 func (a *Attempt) Fail(name string, try FailedTry) error {
-	f := &failure{step: name, kind: unsavedRun, err: try.Err, wasLastTry: isRejection(try.Err) || a.isLastTry(try.Retries)}
+	f := &failure{step: name, kind: unsavedRun, err: try.Err, wasLastTry: isRejection(try.Err) || a.IsLastTry(try.Retries)}
 	stored := RunError{clip(try.Type, protocol.MaxFieldBytes), clip(try.Text, maxErrorBytes)}
 	f.changes = []client.StepChange{{Op: protocol.NoteFailure, Name: name, Key: stored.Type, Value: []byte(stored.Text), Duration: try.Ran}}
 
@@ -169,7 +169,8 @@ func (a *Attempt) Fail(name string, try FailedTry) error {
 	return a.pause(f.err)
 }
 
-func (a *Attempt) isLastTry(retries *int) bool {
+// IsLastTry reports whether a failure now is the last one of a step. retries is nil if the step has those of its task.
+func (a *Attempt) IsLastTry(retries *int) bool {
 	if retries == nil {
 		return a.d.IsLastAttempt()
 	}

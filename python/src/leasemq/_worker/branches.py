@@ -194,8 +194,7 @@ class Branches:
 
     def _report_wait(self, seconds: float, on_stall: Callable[[], object]) -> None:
         if not all(waiter.done() for waiter in (*self._failed.values(), *self._starting, *self._abandoned)):
-            has_failure = bool(self._failed or self._abandoned)
-            self._steps.report_wait(seconds, on_stall, has_failure and self._may_compensate())
+            self._steps.report_wait(seconds, on_stall, may_compensate=bool(self._failed or self._abandoned))
 
     def _ignore_busy_steps(self) -> None:
         self._busy.clear()

@@ -122,7 +122,7 @@ class Run:
             return await acomplete(self._save(value))
 
     async def _call_in_thread(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> object:
-        """The thread goes on if its task is cancelled. The attempt waits for it, so that no retry runs beside it."""
+        """The thread goes on if its task is cancelled. The attempt waits for it until the job stalls."""
         end = self._steps.busy.begin(None) if self._steps else lambda: None
         has_started = False
 
