@@ -228,6 +228,42 @@ func TestACompensationSeesABookingThatMadeNoProgress(t *testing.T) {
 	})
 }
 
+func TestAFailedChildLetsABookingFinishWithoutProgress(t *testing.T) {
+	const stalledAfter, booking = 20 * time.Second, 2 * time.Minute
+	declined := args{-1}
+	onBroker(t, func(w *world) {
+		w.progressTimeout = 0
+		w.must(w.client.UpdateGroup(w.ctx, "tasks", client.GroupRules{StalledMs: uint64(stalledAfter.Milliseconds())}))
+		job := w.start(func(ctx context.Context) (string, error) {
+			g, branch := errgroup.WithContext(ctx)
+			booked, isReplay := "nothing", w.count("start") > 1
+			g.Go(func() error {
+				if !isReplay { // a booking in the first attempt would end before the suspension
+					return nil
+				}
+				err := step.Do(branch, "book", func(ctx context.Context) error {
+					time.Sleep(booking)
+					return ctx.Err()
+				})
+				if err == nil {
+					booked = "hotel"
+				}
+				return err
+			})
+			g.Go(func() error {
+				time.Sleep(5 * time.Second) // a replay holds the booking back for 3 s, in case a failure cancels it
+				return errorOf(step.Call(branch, "pay", child, declined))
+			})
+			if err := g.Wait(); failure(err) == nil {
+				return "", err
+			}
+			return "undo " + booked, nil
+		})
+		time.Sleep(booking)
+		w.wantResult(job, "undo hotel")
+	})
+}
+
 func TestAPostponementLetsASiblingFinishWithoutProgress(t *testing.T) {
 	const stalledAfter = 20 * time.Second
 	onBroker(t, func(w *world) {
@@ -320,7 +356,7 @@ func TestOnlyTheFirstFailureOfAReplayWaitsForMissingSteps(t *testing.T) {
 		w.wantResult(w.startTask(func(ctx context.Context) (string, error) {
 			isReplay := w.count("start") > 1
 			for page := range 3 {
-				if !isReplay {
+				if !isReplay { // a booking in the first attempt would end before the suspension
 					w.run(ctx, fmt.Sprint("removed ", page))
 				}
 				began := time.Now()
