@@ -4,6 +4,7 @@ import java.util.concurrent.atomic.AtomicLong;
 import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
 import org.apache.rocketmq.client.consumer.listener.*;
 import org.apache.rocketmq.client.producer.DefaultMQProducer;
+import org.apache.rocketmq.common.consumer.ConsumeFromWhere;
 import org.apache.rocketmq.common.message.Message;
 
 /**
@@ -67,6 +68,8 @@ public class ClassicLoad {
             DefaultMQPushConsumer consumer = new DefaultMQPushConsumer("workers");
             consumer.setNamesrvAddr(nameServer);
             consumer.setInstanceName("consumer-" + consumers); // each has its own connection, like a separate process
+            // By default, a new group can skip the messages that are sent before it has been assigned its queues.
+            consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
             consumer.subscribe(topic, "*");
             consumer.registerMessageListener((MessageListenerConcurrently) (messages, context) -> {
                 backlog.release(messages.size());
