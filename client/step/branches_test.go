@@ -356,7 +356,7 @@ func TestOnlyTheFirstFailureOfAReplayWaitsForMissingSteps(t *testing.T) {
 		w.wantResult(w.startTask(func(ctx context.Context) (string, error) {
 			isReplay := w.count("start") > 1
 			for page := range 3 {
-				if !isReplay { // a booking in the first attempt would end before the suspension
+				if !isReplay {
 					w.run(ctx, fmt.Sprint("removed ", page))
 				}
 				began := time.Now()
