@@ -58,7 +58,7 @@ func TestAgeLimitKeepsAMessageWhoseIndexEntryIsLost(t *testing.T) {
 	m.open()
 	m.dial().limit("jobs", 3_600_000, 0)
 	m.pass(time.Minute)
-	m.e.Clean()
+	m.clean()
 	m.quiet()
 	x := m.taker("g", "jobs")
 	x.takeFor(20*time.Second, n)
@@ -81,11 +81,11 @@ func TestSizeLimitDoesNotTakeALostIndexEntryForTheOldest(t *testing.T) {
 	m.open()
 	m.disk.hold.Lock() // delays the repair
 	m.dial().limit("jobs", 0, 1_200_000)
-	m.e.Clean()
+	m.clean()
 	m.disk.hold.Unlock()
 	m.quiet()
 	m.pass(time.Minute)
-	m.e.Clean()
+	m.clean()
 	topics := m.e.node.State.Topics
 	var begins []uint64
 	for _, q := range topics.QueuesOf(topics.SlotOf(1)) {

@@ -159,7 +159,7 @@ func (x *readCase) expireLog() {
 	x.clock.add(retention.DefaultAge + time.Hour)
 	x.ahead()
 	x.advance(time.Minute)
-	x.e.Clean()
+	x.clean()
 	x.commit()
 }
 

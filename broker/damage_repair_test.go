@@ -227,7 +227,9 @@ func TestAScanOfTheLogPassesOverWhatIsRemoved(t *testing.T) {
 	m := newMendRig(t, func(o *Options) { o.SegmentBytes = 64 << 10 })
 	c := m.dial()
 	m.fill(c, "jobs", 4)
-	m.commit()
+	if err := m.e.Log().Sync(); err != nil { // RemoveBefore keeps segments that are not synced
+		t.Fatal(err)
+	}
 	var positions []uint64
 	scan := journal.Scan{Log: m.e.node.Log, To: m.e.node.Journal.Stable(), Damaged: func(position uint64, why error) { t.Errorf("damage at %d: %v", position, why) }}
 	scan.Each = func(r mmaplog.Record) error {

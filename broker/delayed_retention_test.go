@@ -443,7 +443,7 @@ func TestDelayedMessagesDoNotKeepTheLog(t *testing.T) {
 			r.advance(5 * time.Second)
 			if step%4 == 0 {
 				r.cover()
-				r.e.Clean()
+				r.clean()
 				r.commit()
 			}
 			if step > 20*60/5 {

@@ -44,7 +44,7 @@ func TestANearlyFullDiskRefusesInOrder(t *testing.T) {
 	}
 	// Given a disk that is 95 % full,
 	disk.free.Store(50 * segment)
-	r.e.Clean()
+	r.clean()
 	// then sends are refused, and told how much is free and how much more is needed; pops are not.
 	a := c.call(protocol.OpSend, 0, send)
 	is("a send above the watermark", a, protocol.StoreFull)
@@ -57,7 +57,7 @@ func TestANearlyFullDiskRefusesInOrder(t *testing.T) {
 	is("a pop above the watermark", c.call(protocol.OpPop, 0, popRequest(s.Session, "jobs", 1)), protocol.OK)
 	// Given one with hardly anything free,
 	disk.free.Store(segment / 16)
-	r.e.Clean()
+	r.clean()
 	wait := popRequest(s.Session, "jobs", 1)
 	a = c.call(protocol.OpPop, 0, wait)
 	is("a pop", a, protocol.StoreFull)
@@ -82,7 +82,7 @@ func TestANearlyFullDiskRefusesInOrder(t *testing.T) {
 	}
 	// When there is room again, everything is served.
 	disk.free.Store(500 * segment)
-	r.e.Clean()
+	r.clean()
 	is("a send", c.call(protocol.OpSend, 0, send), protocol.OK)
 	if got := c.pop(popRequest(s.Session, "jobs", 10)); len(got.Rows) == 0 {
 		t.Fatal("nothing comes")
@@ -102,7 +102,7 @@ func TestSendersLeaveRoomForWhatIsDelayed(t *testing.T) {
 		c.send("jobs", slices.Repeat([]codec.Message{after(time.Hour, "later")}, 100)...)
 	}
 	disk.free.Store(2 * segment)
-	r.e.Clean()
+	r.clean()
 	send := &protocol.SendRequest{Topic: "jobs", Queue: protocol.AnyQueue, Messages: [][]byte{encoded(t, "one more")}}
 	if a := c.call(protocol.OpSend, 0, send); a.Status != protocol.StoreFull {
 		t.Fatalf("a send beside 1000 delayed messages: %s", a.Status)
@@ -133,13 +133,13 @@ func TestAParkedPopIsServedWhenTheDiskHasRoom(t *testing.T) {
 	parked := c.start(protocol.OpPop, protocol.FlagCreate, wait)
 	r.commit()
 	disk.free.Store(segment * 3 / 4) // grants are served, sends are not
-	r.e.Clean()
+	r.clean()
 	is := c.call(protocol.OpSend, 0, &protocol.SendRequest{Topic: "jobs", Queue: protocol.AnyQueue, Messages: [][]byte{encoded(t, "x")}})
 	if is.Status != protocol.StoreFull {
 		t.Fatalf("a send: %s", is.Status)
 	}
 	disk.free.Store(500 * segment)
-	r.e.Clean()
+	r.clean()
 	c.sendBodies("jobs", "now")
 	if a := c.wait(parked); a.Status != protocol.OK {
 		t.Fatalf("the pop that waits: %s", a.Status)
@@ -161,7 +161,7 @@ func TestWhatIsHeldServesConsumersOnAFullDisk(t *testing.T) {
 	}
 	disk.free.Store(0)
 	full.now.Store(true)
-	r.e.Clean()
+	r.clean()
 	if left := r.e.node.Log.Reserved(); left != held {
 		t.Fatalf("%d of %d bytes are held, though nothing has needed them", left, held)
 	}
@@ -190,7 +190,7 @@ func TestWhatIsHeldServesConsumersOnAFullDisk(t *testing.T) {
 	}
 	full.now.Store(false)
 	disk.free.Store(500 * segment)
-	r.e.Clean()
+	r.clean()
 	if again := r.e.node.Log.Reserved(); again < held {
 		t.Fatalf("%d bytes are held again, not %d", again, held)
 	}
@@ -208,7 +208,7 @@ func withFullLog(t *testing.T, segment int64, prepare func(*rig, *conn)) (*rig, 
 	faults.full.Store(true)
 	t.Cleanup(func() { faults.full.Store(false) })
 	c.sendUntilRefused(&protocol.SendRequest{Topic: "jobs", Messages: [][]byte{encoded(t, strings.Repeat("x", 20_000))}})
-	r.e.Clean()
+	r.clean()
 	return r, disk
 }
 
@@ -228,12 +228,12 @@ func TestReserveMakesRoomForTheNextSegment(t *testing.T) {
 	held := r.e.node.Log.Reserved()
 
 	disk.free.Store(segment / 2)
-	if r.e.Clean(); r.e.node.Log.Reserved() != held {
+	if r.clean(); r.e.node.Log.Reserved() != held {
 		t.Fatalf("%d of %d bytes are left, although no segment would fit", r.e.node.Log.Reserved(), held)
 	}
 	const missing = 40 << 10
 	disk.free.Store(segment - missing)
-	if r.e.Clean(); r.e.node.Log.Reserved() > held-missing {
+	if r.clean(); r.e.node.Log.Reserved() > held-missing {
 		t.Errorf("%d of %d bytes are left, so the next segment does not fit", r.e.node.Log.Reserved(), held)
 	}
 }
@@ -269,7 +269,7 @@ func TestLogTakesTheFreedReserveAtOnce(t *testing.T) {
 			t.Fatal("the log has grown without space")
 		}
 		leaveFree(pressureSegment - 1000)
-		p.e.Clean()
+		p.clean()
 		if synctest.Wait(); log.DiskFull() {
 			t.Error("the log has not taken the part of the reserve that its segment lacked")
 		}
@@ -287,13 +287,13 @@ func TestNextSegmentLeavesRoomForSnapshots(t *testing.T) {
 			}
 			c.send("jobs", messages...)
 		}
-		r.e.Clean()
+		r.clean()
 	})
 	r.useSpareSegment()
 	held := r.e.node.Log.Reserved()
 
 	disk.free.Store(segment / 2)
-	if r.e.Clean(); r.e.node.Log.Reserved() != held {
+	if r.clean(); r.e.node.Log.Reserved() != held {
 		t.Errorf("%d of %d bytes are left for the snapshots", r.e.node.Log.Reserved(), held)
 	}
 }
@@ -312,7 +312,7 @@ func TestRoomForSnapshotsIsHeld(t *testing.T) {
 		}
 		c.send("jobs", messages...)
 	}
-	r.e.Clean()
+	r.clean()
 	held := r.e.node.Log.Reserved() - segment // without the spare segment
 	one := r.take().Bytes
 	if one < segment || held < 2*one {
@@ -320,7 +320,7 @@ func TestRoomForSnapshotsIsHeld(t *testing.T) {
 	}
 	c.sendBodies("jobs", "more")
 	r.take()
-	r.e.Clean()
+	r.clean()
 	if held = r.e.node.Log.Reserved() - segment; held < one || held >= 2*one+segment/2 {
 		t.Fatalf("%d bytes are held beside two snapshots of %d", held, one)
 	}
@@ -482,7 +482,7 @@ func sendersDoNotStopConsumers(t *testing.T, rest int64) {
 	}
 	r.until("the next segment", func() bool { return r.e.Log().DiskFree() > smallSegment })
 	// and the cleaner looks,
-	r.e.Clean()
+	r.clean()
 	// then the group can still take and settle all of them.
 	for taken := 0; taken < sent; {
 		p := c.pop(popRequest(s.Session, "jobs", 16))

@@ -38,7 +38,7 @@ func TestWatermarkRefusesWithAdviceThatHelps(t *testing.T) {
 				c.sendBodies("jobs", strings.Repeat("x", mib/8))
 			}
 			disk.free.Store(x.free)
-			r.e.Clean()
+			r.clean()
 			a := c.call(protocol.OpSend, 0, &protocol.SendRequest{Topic: "jobs", Queue: protocol.AnyQueue, Messages: [][]byte{encoded(t, "x")}})
 			var why protocol.ErrorBody
 			if a.Status != protocol.OK {

@@ -263,7 +263,7 @@ func TestWatermarkChangesWhileTheBrokerRuns(t *testing.T) {
 		want      protocol.Status
 	}{{90, protocol.OK}, {70, protocol.StoreFull}, {0, protocol.OK}} {
 		r.e.Adjust(Adjustable{Watermark: x.watermark})
-		r.e.Clean()
+		r.clean()
 		if a := c.call(protocol.OpSend, protocol.FlagCreate, send); a.Status != x.want {
 			t.Errorf("a disk that is 80 %% full, watermark %d: %s, want %s", x.watermark, a.Status, x.want)
 		}

@@ -148,7 +148,7 @@ func TestNearlyFullDiskStoresAFailureWithoutItsTraceback(t *testing.T) {
 	sent := c.sendBodies("jobs", "x")[0]
 	session := c.limited("g", protocol.GroupRules{})
 	disk.free.Store(50 * segment)
-	r.e.Clean()
+	r.clean()
 	c.failTraced(session, "jobs", "error", "line 7")
 	if a := c.attempts("g", "jobs", sent); len(a.Attempts) != 1 || a.Traceback != "" {
 		t.Errorf("the history is %+v", a)

@@ -160,12 +160,12 @@ func TestAFullDiskCostsTheResultButNotTheAck(t *testing.T) {
 	r, disk := onHalfFullDisk(t, noReserve{unsyncedFS{mmaplog.OS}}, segment)
 	c, s, ids, held := r.leasedJobs(2)
 	disk.free.Store(50 * segment) // above the watermark
-	r.e.Clean()
+	r.clean()
 	c.finishWith(s, held[0], "the answer")
 	c.wantResult(ids[0], protocol.ResultStored, "the answer")
 
 	disk.free.Store(segment) // enough for grants and acks, which even a record of the loss must not use up
-	r.e.Clean()
+	r.clean()
 	if got := c.finishWith(s, held[1], "the answer"); got.Status != protocol.OK || got.Reason != protocol.ReasonResultLost {
 		t.Fatalf("on a full disk: %+v", got)
 	}

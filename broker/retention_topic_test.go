@@ -35,12 +35,12 @@ func TestTopicMaxAge(t *testing.T) {
 	c.limit("jobs", 60_000, 0)
 	r.beatFor(c, s.Session, 40*time.Second)
 	c.sendBodies("jobs", "young")
-	r.e.Clean()
+	r.clean()
 	if got := c.removals(); got.Removed != 0 {
 		t.Fatalf("removed too early: %+v", got)
 	}
 	r.beatFor(c, s.Session, 30*time.Second)
-	r.e.Clean()
+	r.clean()
 	if got := c.removals(); got.Removed != 4 || got.Dropped != 2 {
 		t.Fatalf("%+v, want 4 removed, of which 2 that the group had not settled", got)
 	}
@@ -69,7 +69,7 @@ func TestTopicMaxAge(t *testing.T) {
 	// Without a limit all stays.
 	c.limit("jobs", 0, 0)
 	r.beatFor(c, s.Session, 2*time.Minute)
-	r.e.Clean()
+	r.clean()
 	if left := r.left("jobs"); fmt.Sprint(left) != "[young]" {
 		t.Fatalf("left without a limit: %v", left)
 	}
@@ -93,7 +93,7 @@ func TestTopicMaxSize(t *testing.T) {
 	c.limit("big", 0, 70<<10)
 	for range 4 {
 		r.beatFor(c, s.Session, 10*time.Second)
-		r.e.Clean()
+		r.clean()
 	}
 	got := c.removals()
 	if got.Removed != got.Dropped || got.Removed < sent-70 || got.Removed > sent-60 {

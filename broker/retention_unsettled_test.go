@@ -247,7 +247,7 @@ func TestAGroupThatComesBackKeepsItsStraggler(t *testing.T) {
 		}
 	}
 	copied := r.copied()
-	r.e.Clean()
+	r.clean()
 	// then the segment stays until the message was copied once more.
 	if first := r.e.Log().First(); back == 0 || first != back || r.copied() != copied {
 		t.Fatalf("the log begins at %d, the copy was in the segment at %d; %d messages were copied", first, back, r.copied()-copied)

@@ -43,11 +43,24 @@ func (r *rig) pass(d time.Duration) {
 	}
 	r.ahead()
 	r.advance(d)
-	r.e.Clean()
+	r.clean()
 	r.commit()
 	for r.e.node.Mender.Busy() { // it looks at the clock, which the test moves
 		r.await()
 	}
+}
+
+// clean runs one pass of the cleaner. The log syncs a complete segment in the background, and retention keeps the
+// segment until then, so clean first waits for that.
+func (r *rig) clean() {
+	r.t.Helper()
+	log := r.e.Log()
+	if written := log.Written(); log.SegmentEnd(log.Synced()) < log.SegmentEnd(written) {
+		if err := log.SyncTo(r.t.Context(), written); err != nil {
+			r.t.Fatal(err)
+		}
+	}
+	r.e.Clean()
 }
 
 // ahead waits for the segment that is made ahead of the one appended to: how long the log is counts it.

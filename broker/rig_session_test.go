@@ -52,7 +52,7 @@ func (r *rig) beatFor(c *conn, session uint64, d time.Duration) {
 			r.t.Fatalf("heartbeat: %s", a.Status)
 		}
 	}
-	r.e.Clean()
+	r.clean()
 	r.commit()
 }
 

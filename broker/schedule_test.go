@@ -186,7 +186,7 @@ func TestTickStaysDueOnAFullDisk(t *testing.T) {
 	r.s.EveryMs = 20_000
 	r.dial().putSchedule(r.s)
 	disk.free.Store(50 << 20)
-	r.e.Clean()
+	r.clean()
 	r.jump(20 * time.Second)
 	r.jump(10 * time.Second)
 	r.wantTicks()
@@ -195,7 +195,7 @@ func TestTickStaysDueOnAFullDisk(t *testing.T) {
 		t.Errorf("overdue for %d ms, with the problem %q", late, x.Problem)
 	}
 	disk.free.Store(500 << 20)
-	r.e.Clean()
+	r.clean()
 	r.jump(time.Second)
 	r.wantTicks(20)
 	if late := c.stat("schedule_overdue_ms"); late != 0 {

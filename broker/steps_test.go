@@ -373,7 +373,7 @@ func TestAChildWhoseResultAFullDiskRefusesIsReportedAsLost(t *testing.T) {
 	r.end(parent, protocol.CauseSuspended)
 	child := r.takeOne()
 	disk.free.Store(segment) // enough for grants and acks, but not for results
-	r.e.Clean()
+	r.clean()
 
 	before := r.e.Log().Appended()
 	if got := r.c.finishWith(r.session, child, "paid"); got.Status != protocol.OK || got.Reason != protocol.ReasonResultLost {
