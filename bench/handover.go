@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"runtime"
 	"sync"
 	"syscall"
 	"time"
@@ -26,6 +27,8 @@ const (
 	killBound = 300 * time.Millisecond
 	// leaveBound is how soon the jobs of a worker that shuts down gracefully must reach other workers.
 	leaveBound = 100 * time.Millisecond
+	// willPatience is how long to wait for a worker's will, which can be late on a busy machine.
+	willPatience = 5 * time.Second
 )
 
 // HandoverOptions configure Handover.
@@ -281,6 +284,19 @@ func (h *handover) afterCrash(ctx context.Context) (time.Duration, error) {
 	if !h.o.Will {
 		return h.o.CloseGrace, nil
 	}
+	for deadline := time.Now().Add(willPatience); ; {
+		afterCrash, err := h.readAfterCrash(ctx)
+		if err != nil || afterCrash == 0 || runtime.GOOS != "linux" || time.Now().After(deadline) {
+			return afterCrash, err
+		}
+		if err := sleep(ctx, workStep); err != nil {
+			return 0, err
+		}
+	}
+}
+
+// readAfterCrash returns the broker's current client.SessionStatus.AfterCrash of the first worker.
+func (h *handover) readAfterCrash(ctx context.Context) (time.Duration, error) {
 	for s, err := range h.client.Sessions(ctx, handoverGroup) {
 		if err != nil {
 			return 0, err
