@@ -155,9 +155,12 @@ func TestRequestsThatAreSetAsideCountTowardTheLimits(t *testing.T) {
 	const credit, frame = 100_000, 50_000
 	h := startLaned(t, Options{CreditBytes: credit, MaxFrameBytes: frame})
 	c := h.greeted()
-	h.send(c, sends((credit+frame)/10_000, 10_000-protocol.HeaderBytes))
-	// The last read may add less than countStep, which the budget does not count.
-	if held := h.fx.unread(); held < credit+frame-countStep {
+	// The last request gets a read of its own, because the budget would not count a last read below countStep.
+	const requestBytes = 10_000
+	stream := sends((credit+frame)/requestBytes, requestBytes-protocol.HeaderBytes)
+	h.send(c, stream[:len(stream)-requestBytes])
+	h.send(c, stream[len(stream)-requestBytes:])
+	if held := h.fx.unread(); held < credit+frame {
 		t.Errorf("only %d bytes count toward the budget", held)
 	}
 	h.send(c, request(protocol.OpHeartbeat, 100, nil))
