@@ -30,11 +30,11 @@ import (
 // lastingRules keep leases, sessions and back-offs from ending by themselves during a test.
 const lastingRules = "--profile jobs --invisible 5h --session-timeout 5m --back-off fixed --back-off-min 5h"
 
-// rollback adds jobs with this release, and inspects and finishes them with the commands of 0.7. Its Go worker runs
+// rollback adds jobs with this release, and inspects and finishes them with the commands of an old one. Its Go worker runs
 // through all restarts.
 type rollback struct {
 	*testing.T
-	old, addr string // the binary of 0.7, and the broker or the nodes
+	old, addr string // the old binary, and the broker or the nodes
 	producer  *client.Producer
 	queries   []string // the commands whose output is compared
 	endings   []func() // each finishes open jobs, and checks their outcome
@@ -114,7 +114,7 @@ func (r *rollback) run(line string) string {
 	return succeeds(r.T, "", strings.Fields(line+" --addr "+r.addr)...).stdout
 }
 
-// runOld runs a command of 0.7.
+// runOld runs a command of the old release.
 func (r *rollback) runOld(line string) string {
 	r.Helper()
 	var stderr bytes.Buffer
@@ -122,7 +122,7 @@ func (r *rollback) runOld(line string) string {
 	cmd.Env, cmd.Stderr = append(os.Environ(), addrEnv+"="+r.addr), &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		r.Fatalf("leasemq 0.7 %s: %v\n%s%s", line, err, out, &stderr)
+		r.Fatalf("the old leasemq %s: %v\n%s%s", line, err, out, &stderr)
 	}
 	return string(out)
 }
@@ -338,13 +338,13 @@ func (r *rollback) addDeferredRollback(name string) {
 		// A gateway of 0.7 checks the messages without a calendar time, and recalls them by their listed ids.
 		rows := list(r.T, r.runOld("delay list -o json --topic "+name))
 		if len(rows) != 1 || rows[0]["id"] == open.String() || rows[0]["calendar"] != false {
-			r.Fatalf("0.7 lists the deferred rollback of %s as %v", open, rows)
+			r.Fatalf("the old release lists the deferred rollback of %s as %v", open, rows)
 		}
 		r.runOld(fmt.Sprint("delay recall --topic ", name, " ", rows[0]["id"]))
 	})
 }
 
-// echo lets a worker of 0.7 finish the jobs of a group, with their bodies as their results.
+// echo lets a worker of the old release finish the jobs of a group, with their bodies as their results.
 func (r *rollback) echo(name string) {
 	r.runOld(fmt.Sprintf("work --topic %s --group %[1]s --until-empty --result stdout -- cat", name))
 }

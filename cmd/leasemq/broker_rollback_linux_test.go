@@ -20,15 +20,19 @@ import (
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 )
 
-// rollbackRelease is version 0.7, which has the data format of this release.
-const rollbackRelease = "ba6d8ed3"
+// rollbackReleases are the commits of the versions that have the data format of this release.
+var rollbackReleases = map[string]string{"0.7.0": "ba6d8ed3", "0.8.0": "f381ecbc"}
 
 func TestRollback(t *testing.T) {
 	t.Parallel()
 	testsize.NeedPrograms(t, "sh", "cat")
-	old := buildRelease(t, rollbackRelease)
-	t.Run("one broker", func(t *testing.T) { testRollbackOfBroker(t, old) })
-	t.Run("cluster", func(t *testing.T) { testRollbackOfCluster(t, old) })
+	for oldVersion, commit := range rollbackReleases {
+		t.Run("to "+oldVersion, func(t *testing.T) {
+			old := buildRelease(t, commit)
+			t.Run("one broker", func(t *testing.T) { testRollbackOfBroker(t, old) })
+			t.Run("cluster", func(t *testing.T) { testRollbackOfCluster(t, old, oldVersion) })
+		})
+	}
 }
 
 func testRollbackOfBroker(t *testing.T, old string) {
@@ -47,10 +51,10 @@ func testRollbackOfBroker(t *testing.T, old string) {
 	r.run("backup " + backup)
 	succeeds(t, "", "restore", backup, "--data", restored, "--new-identity")
 	copied := startProgram(t, old, restored, "")
-	r.compare("a restored copy under 0.7", want, copied.Addr)
+	r.compare("a restored copy under the old release", want, copied.Addr)
 	newIdentity := identityAt(t, copied.Addr)
 	if again := identityAt(t, restart(t, copied).Addr); newIdentity == identity || again != newIdentity {
-		t.Errorf("the copy of %s has the identity %s under 0.7, and then %s", identity, newIdentity, again)
+		t.Errorf("the copy of %s has the identity %s under the old release, and then %s", identity, newIdentity, again)
 	}
 
 	noError(t, b.Kill())
@@ -61,17 +65,17 @@ func testRollbackOfBroker(t *testing.T, old string) {
 	r.wantIdentity(identity)
 	r.finishJobs()
 	if got := r.runOld("pop --topic busy --group busy --until-empty"); got != busy {
-		t.Errorf("0.7 delivers %d bytes of the busy queue, which differ from the %d that were sent", len(got), len(busy))
+		t.Errorf("the old release delivers %d bytes of the busy queue, which differ from the %d that were sent", len(got), len(busy))
 	}
 
 	want = r.report(b.Addr)
 	b = restart(t, b)
 	r.compare("after the second upgrade", want, b.Addr)
 	r.wantIdentity(identity)
-	sendUntilMapped(t, b, "") // 0.7 has kept the saved write mode
+	sendUntilMapped(t, b, "") // the old release has kept the saved write mode
 }
 
-func testRollbackOfCluster(t *testing.T, old string) {
+func testRollbackOfCluster(t *testing.T, old, oldVersion string) {
 	u, names := startOldNodes(t, old, ""), []string{"a", "b", "c"}
 	r, identity := newRollback(t, old, u.nodes.addrs()), identityAt(t, u.nodes.addrs())
 	restartNew := func(name string) { u.shutDown(name); u.start(name, ""); u.awaitWhole() }
@@ -101,12 +105,12 @@ func testRollbackOfCluster(t *testing.T, old string) {
 		r.verify(u.nodes[name].dir, snapshots[name])
 		u.start(name, old)
 		u.awaitWhole()
-		if name == "a" { // a follower of 0.7 also gets the records from a running leader
+		if name == "a" { // an old follower also gets the records from a running leader
 			lead("c", version())
 			r.addJobs("mixed")
 			want = r.report(r.addr)
 		}
-		lead(name, "0.7.0")
+		lead(name, oldVersion)
 		r.wantStartFrom(snapshots[name])
 		r.compare("after the rollback of "+name, want, r.addr)
 	}
@@ -153,7 +157,7 @@ func sendUntilMapped(t *testing.T, b *bench.Child, sent string) string {
 	return sent
 }
 
-// verify lets 0.7 check the directory of a killed broker, in which log must follow the snapshot at a position.
+// verify lets the old release check the directory of a killed broker, in which log must follow the snapshot at a position.
 func (r *rollback) verify(dir string, snapshot uint64) {
 	var report struct {
 		Good      bool
@@ -171,7 +175,7 @@ func (r *rollback) verify(dir string, snapshot uint64) {
 // wantStartFrom checks that the leader has loaded a snapshot. Otherwise a replay of the whole log could hide its defects.
 func (r *rollback) wantStartFrom(snapshot uint64) {
 	if got := object(r.T, r.runOld("stats -o json"))["snapshot_position"]; got != float64(snapshot) {
-		r.Errorf("0.7 has started from the snapshot at %v, want %d", got, snapshot)
+		r.Errorf("the old release has started from the snapshot at %v, want %d", got, snapshot)
 	}
 }
 
@@ -184,7 +188,7 @@ func (r *rollback) wantIdentity(want string) {
 // changingFields depend on the moment of a query or on the current connections, and not on what is stored.
 var changingFields = []string{"since_s", "oldest_s", "idle_ms", "sessions", "holdup", "held_up_by"}
 
-// report runs all queries with 0.7. It returns each value of their output under the command and its path in the JSON.
+// report runs all queries with the old release. It returns each value of their output under the command and its path in the JSON.
 func (r *rollback) report(addr string) map[string]any {
 	values := map[string]any{}
 	var add func(path string, value any)

@@ -13,7 +13,7 @@ from test_examples import run
 import leasemq
 from leasemq.testing import Broker
 
-RELEASE_0_5, RELEASE_0_6, LAST_RELEASE = "6c7f89e4", "ed7e2e7a", "ba6d8ed3"
+RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, LAST_RELEASE = "6c7f89e4", "ed7e2e7a", "ba6d8ed3", "f381ecbc"
 
 # The private names that the tests of 0.5 use.
 MOVED_MODULES = {
@@ -71,7 +71,7 @@ OBSOLETE_IN_0_6 = [
     # An address that is listed three times counts once.
     "test_cluster.py::test_the_search_waits_longer_in_a_slow_cluster",
 ]
-OBSOLETE_IN_LAST_RELEASE = [
+OBSOLETE_IN_0_7 = [
     # A garbled value that does not fit its annotation arrives with a warning.
     "test_values.py::test_a_result_that_does_not_fit_must_not_arrive_garbled",
     "test_values.py::test_the_fields_of_a_subclass_are_checked",
@@ -79,7 +79,12 @@ OBSOLETE_IN_LAST_RELEASE = [
     "test_steps.py::TestBranches::test_an_unsaved_failure_in_a_task_group_does_not_repeat_its_sibling",
     "test_steps.py::TestBranches::test_a_task_group_still_cancels_a_sibling_that_does_not_end",
 ]
-OBSOLETE_TESTS = {RELEASE_0_5: OBSOLETE_IN_0_5, RELEASE_0_6: OBSOLETE_IN_0_6, LAST_RELEASE: OBSOLETE_IN_LAST_RELEASE}
+OBSOLETE_TESTS = {
+    RELEASE_0_5: OBSOLETE_IN_0_5,
+    RELEASE_0_6: OBSOLETE_IN_0_6,
+    RELEASE_0_7: OBSOLETE_IN_0_7,
+    LAST_RELEASE: [],
+}
 """The tests of each release whose behavior was deleted or corrected."""
 
 SAMPLE = ["test_inline.py", "test_hooks.py", "test_wire.py", "test_examples.py::test_the_page_on_tasks"]
@@ -121,7 +126,9 @@ def adapt_private_names(source):
 
 
 @pytest.mark.parametrize("arguments", [SAMPLE, pytest.param(["-n", "4"], marks=long)], ids=["sample", "all"])
-@pytest.mark.parametrize("commit", [RELEASE_0_5, pytest.param(RELEASE_0_6, marks=long), LAST_RELEASE])
+@pytest.mark.parametrize(
+    "commit", [RELEASE_0_5, pytest.param(RELEASE_0_6, marks=long), pytest.param(RELEASE_0_7, marks=long), LAST_RELEASE]
+)
 def test_the_tests_of_a_release_pass_with_this_package(tmp_path, commit, arguments):
     unpack_release(tmp_path, commit)
     shutil.rmtree(tmp_path / "python/src")
@@ -135,7 +142,7 @@ def test_the_tests_of_a_release_pass_with_this_package(tmp_path, commit, argumen
 
 
 @long
-@pytest.mark.parametrize("commit", ["486eae6", RELEASE_0_5, RELEASE_0_6, LAST_RELEASE])
+@pytest.mark.parametrize("commit", ["486eae6", RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, LAST_RELEASE])
 def test_a_released_package_works_with_this_binary(tmp_path, commit):
     unpack_release(tmp_path, commit)
     if commit == "486eae6":
