@@ -203,6 +203,18 @@ func TestCutKeepsTheChecksumsOfTheRemainingEntries(t *testing.T) {
 	s.wantHoles(7)
 }
 
+func TestCutFlushesTheChecksumsThatItHasRewritten(t *testing.T) {
+	disk := &faulty{}
+	s := stored(t, Options{OpenFile: disk.open}, 300, queueA)
+	s.ends[queueA] = 200
+	var flushedBytes int64
+	disk.onFlush = func() { flushedBytes = disk.written.Load() }
+	s.startWithoutReplay()
+	if written := disk.written.Load(); flushedBytes != written {
+		t.Errorf("recovery has flushed %d of the %d bytes that were written", flushedBytes, written)
+	}
+}
+
 func TestRecreatedFileVouchesForNoDamagedEntry(t *testing.T) {
 	b := &badPages{}
 	s := b.grown(t, 200)

@@ -200,7 +200,14 @@ func (f *files) reconcileFile(q *Queue, key fileKey, p *probe, log *slog.Logger)
 	if pastEnd {
 		log.Info("truncated an index file that extends past the end of its queue",
 			"path", path, "bytes", end*EntryBytes)
-		return f.eraseFrom(q, p, first+uint64(end))
+		if err := f.eraseFrom(q, p, first+uint64(end)); err != nil {
+			return err
+		}
+		// The newest snapshot relies on checksums that were durable until the truncation.
+		if err := f.flushOnly(map[fileKey]*Queue{key: q}, nil); err != nil {
+			log.Warn("cannot flush a truncated index file: after a power cut, the index may have to be rebuilt", "error", err)
+		}
+		return nil
 	}
 	if p.size == indexsum.FileBytes || p.size == FileBytes {
 		return nil

@@ -73,6 +73,7 @@ type files struct {
 	sums         []byte              // the checksums of buffer
 	unsynced     map[fileKey]*Queue  // files written since the last flush
 	unsyncedDirs map[string]struct{} // directories that have gained names since the last flush
+	flushes      int                 // running flushes, during which no mapping is written (see filemap.Mapping.Write)
 	flushErr     error               // permanent, because a failed flush may have lost any data
 	closed       bool                // no more files may be opened for writing
 
@@ -188,7 +189,7 @@ func (f *files) storeLocked(o *openFile, q *Queue, replaces bool, pieces []piece
 		b = b[:len(b)+n]
 	}
 	f.sums = q.appendSums(f.sums[:0], from, b)
-	if !replaces && o.tail.tryAppend(from, b, f.sums, f.mayMap) {
+	if !replaces && f.flushes == 0 && o.tail.tryAppend(from, b, f.sums, f.mayMap) {
 		return nil
 	}
 	if _, err := o.WriteAt(f.sums, indexsum.At(from)); err != nil {

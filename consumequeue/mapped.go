@@ -1,7 +1,6 @@
 package consumequeue
 
 import (
-	"io"
 	"os"
 
 	"github.com/leasemq/leasemq/internal/storage/indexsum"
@@ -44,7 +43,7 @@ func (t *tailMapping) tryAppend(offset uint64, entries, sums []byte, mayMap func
 		t.unmap()
 		return false
 	}
-	stored := t.prepare(from, to) == nil && t.store(sums, indexsum.At(offset)) == nil && t.store(entries, from*EntryBytes) == nil
+	stored := t.prepare(from, to) == nil && t.m.Write(sums, indexsum.At(offset)) == nil && t.m.Write(entries, from*EntryBytes) == nil
 	if !stored || to == FileEntries {
 		t.close()
 	}
@@ -73,17 +72,6 @@ func (t *tailMapping) prepare(from, to int64) (err error) {
 		t.m, err = filemap.Map(t.file)
 	}
 	return err
-}
-
-func (t *tailMapping) store(b []byte, off int64) error {
-	n := int64(len(b))
-	if off+n > int64(len(t.m.Bytes())) { // another program truncated the file before it was mapped
-		return io.ErrShortWrite
-	}
-	if err := t.m.Populate(off, n); err != nil {
-		return err
-	}
-	return filemap.Store(t.m.Bytes()[off:off+n], b)
 }
 
 func (t *tailMapping) unmap() {

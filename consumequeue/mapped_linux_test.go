@@ -57,6 +57,30 @@ func TestOnlyTheLastFileOfABusyQueueIsMapped(t *testing.T) {
 	s.wantMapped(0, "after recovery")
 }
 
+func TestWriteDuringAFlushAvoidsTheMapping(t *testing.T) {
+	var flushing atomic.Bool
+	s := newHarness(t, Options{MayMap: func() bool {
+		if flushing.Load() {
+			t.Error("a write during a flush tried the mapping")
+		}
+		return true
+	}})
+	s.start(fromStart)
+	s.appendBlocks(queueA, busyWrites+1)
+	s.wantMapped(1, "before the flush")
+	s.x.files.storeMu.Lock()
+	o, _ := s.x.files.stores.get(keyOf(s.x.queues[queueA], 0))
+	o.File = &flushNoted{o.File, func() {
+		flushing.Store(true)
+		defer flushing.Store(false)
+		s.appendBlocks(queueA, 1)
+	}}
+	s.x.files.storeMu.Unlock()
+	must(t, s.x.Sync())
+	s.x.files.closeStore(keyOf(s.x.queues[queueA], 0))
+	s.checkAll()
+}
+
 func TestMappingsAreBoundedAndEndWithTheirTopic(t *testing.T) {
 	const writable = 2
 	s := newHarness(t, Options{MaxOpenFiles: 2 * writable})

@@ -102,13 +102,22 @@ func (f *files) flushStored() error {
 	if failed != nil {
 		return failed
 	}
+	return f.flushOnly(keys, dirs)
+}
+
+// flushOnly flushes some files and directories, and remembers a failure.
+func (f *files) flushOnly(keys map[fileKey]*Queue, dirs map[string]struct{}) error {
+	f.storeMu.Lock()
+	f.flushes++
+	f.storeMu.Unlock()
 	err := f.flushFilesAndDirs(keys, dirs)
+	f.storeMu.Lock()
+	defer f.storeMu.Unlock()
+	f.flushes--
 	if err == nil {
 		return nil
 	}
 	err = fmt.Errorf("consumequeue: flush: %w", err)
-	f.storeMu.Lock()
-	defer f.storeMu.Unlock()
 	if _, unopened := errors.AsType[*openError](err); unopened && mmaplog.IsShortage(err) {
 		// Only an open failed, not a flush, so nothing is lost. Leave everything to the next attempt.
 		maps.Copy(f.unsynced, keys)

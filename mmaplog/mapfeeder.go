@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
 	"time"
 
 	"github.com/leasemq/leasemq/internal/system/filemap"
@@ -18,8 +19,8 @@ const (
 	windowBytes = 2 << 20
 )
 
-// mappedFeeder writes a segment by storing into a mapping. It leaves bulk writes and flushes to a stagedFeeder of the
-// same file.
+// mappedFeeder writes a segment by storing into a mapping. It leaves flushes, bulk writes and the writes during a flush to
+// a stagedFeeder of the same file.
 //
 // A store dirties a whole folio, and the next flush writes all of it. The feeder therefore keeps the folios ahead of it as
 // small as a page: it writes zeros page by page, and evicts what readers have cached there.
@@ -27,6 +28,9 @@ type mappedFeeder struct {
 	staged *stagedFeeder
 	m      Mapping
 	stats  *counters
+
+	// flushMu keeps flushes and stores apart. A flush write-protects the pages, and a store's fault could then wait for it.
+	flushMu sync.Mutex
 
 	evictedEnd  int64 // the windows below this offset were evicted before their first write
 	releasedEnd int64 // the windows below this offset are no longer resident
@@ -46,6 +50,9 @@ func newMappedFeeder(staged *stagedFeeder, stats *counters) (feeder, error) {
 
 func (s *mappedFeeder) write(b []byte, off int64) error {
 	end := off + int64(len(b))
+	if zeroed := s.staged.zeroed; off <= zeroed && zeroed < end {
+		s.evictedEnd = min(s.evictedEnd, zeroed) // a reader may have cached what follows the zeros since its eviction
+	}
 	s.evictAhead(off, end+zeroAheadBytes)
 	// A mapping reports a full disk and a failed one alike, so a failed store is repeated with pwrite, which tells them apart.
 	if len(b) >= bulkBytes || s.store(b, off) != nil {
@@ -58,13 +65,30 @@ func (s *mappedFeeder) write(b []byte, off int64) error {
 }
 
 func (s *mappedFeeder) store(b []byte, off int64) error {
-	began, n := time.Now(), int64(len(b))
-	if err := s.m.Populate(off, n); err != nil {
+	began := time.Now()
+	if err := s.populateAndStore(b, off); err != nil {
 		return err
 	}
 	s.stats.populates.Add(1)
-	s.stats.populatedBytes.Add(n)
+	s.stats.populatedBytes.Add(int64(len(b)))
 	s.stats.populateNanos.Add(int64(time.Since(began)))
+	return nil
+}
+
+var errFlushing = errors.New("mmaplog: the segment is being flushed")
+
+func (s *mappedFeeder) populateAndStore(b []byte, off int64) error {
+	if m, isNative := s.m.(*filemap.Mapping); isNative {
+		if !s.flushMu.TryLock() {
+			return errFlushing
+		}
+		defer s.flushMu.Unlock()
+		return m.Write(b, off)
+	}
+	n := int64(len(b))
+	if err := s.m.Populate(off, n); err != nil {
+		return err
+	}
 	if w, ok := s.m.(io.WriterAt); ok { // crashfs must see each store
 		_, err := w.WriteAt(b, off)
 		return err
@@ -74,8 +98,8 @@ func (s *mappedFeeder) store(b []byte, off int64) error {
 
 func windowStart(off int64) int64 { return off - off%windowBytes }
 
-// evictAhead evicts each window of a range from the page cache, once. The read-ahead of recovery, of a scan or of another
-// program may have left large folios there.
+// evictAhead evicts each window of a range from the page cache, from evictedEnd on. The read-ahead of recovery, of a scan or
+// of another program may have left large folios there.
 func (s *mappedFeeder) evictAhead(from, to int64) {
 	from, to = max(windowStart(from), s.evictedEnd), min(windowStart(to)+windowBytes, s.staged.size)
 	if from < to {
@@ -93,6 +117,8 @@ func (s *mappedFeeder) releaseBelow(off int64) {
 }
 
 func (s *mappedFeeder) sync(from, to int64) error {
+	s.flushMu.Lock()
+	defer s.flushMu.Unlock()
 	_, isNative := s.m.(*filemap.Mapping)
 	if isNative && filemap.SyncCoversStores {
 		return s.staged.sync(from, to)

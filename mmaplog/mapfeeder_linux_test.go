@@ -1,6 +1,8 @@
 package mmaplog
 
 import (
+	"bytes"
+	"errors"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -48,16 +50,44 @@ func mappedSegment(t *testing.T, size int64) (feeder, string) {
 }
 
 func TestSmallMappedWritesDirtyOnlyTheirPages(t *testing.T) {
-	const size, writeBytes, writes = 16 << 20, 1000, 40
+	const size = 16 << 20
 	f, path := mappedSegment(t, size)
 	if _, err := os.ReadFile(path); err != nil { // read-ahead leaves large folios
 		t.Fatal(err)
 	}
+	wantOnlyTheirPagesDirtied(t, f, size/2)
+}
+
+func TestReaderOfTheLiveSegmentDoesNotMultiplyTheWrites(t *testing.T) {
+	const size = 16 << 20
+	f, path := mappedSegment(t, size)
+	off := int64(size / 2)
+	write := func() {
+		if err := f.write(make([]byte, smallWriteBytes/2), off); err != nil {
+			t.Fatal(err)
+		}
+		off += smallWriteBytes / 2
+	}
+	for range zeroAfterWrites {
+		write()
+	}
+	if _, err := os.ReadFile(path); err != nil { // read-ahead leaves large folios after the zeros
+		t.Fatal(err)
+	}
+	for off < f.(*mappedFeeder).staged.zeroed {
+		write()
+	}
+	wantOnlyTheirPagesDirtied(t, f, off)
+}
+
+// wantOnlyTheirPagesDirtied makes small flushed writes from an offset on.
+func wantOnlyTheirPagesDirtied(t *testing.T, f feeder, from int64) {
+	const writeBytes, writes = 1000, 40
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	dirtied := func() int64 { return procNumber(t, "/proc/thread-self/io", `\nwrite_bytes: (\d+)`) }
 	before := dirtied()
-	for off := int64(size / 2); off < size/2+writes*writeBytes; off += writeBytes {
+	for off := from; off < from+writes*writeBytes; off += writeBytes {
 		if err := f.write(make([]byte, writeBytes), off); err != nil {
 			t.Fatal(err)
 		}
@@ -68,6 +98,37 @@ func TestSmallMappedWritesDirtyOnlyTheirPages(t *testing.T) {
 	// A write touches up to two pages, and may dirty as many of the file system's own.
 	if got, limit := dirtied()-before, zeroAheadBytes+writes*4*pageBytes; got > limit {
 		t.Errorf("%d flushed writes dirtied %d bytes, want at most %d", writes, got, limit)
+	}
+}
+
+// pausedFile is a file whose Datasync first receives twice from a channel.
+type pausedFile struct {
+	File
+	steps chan struct{}
+}
+
+func (f pausedFile) Datasync() error {
+	<-f.steps
+	<-f.steps
+	return f.File.Datasync()
+}
+
+func TestWriteDuringAFlushAvoidsTheMapping(t *testing.T) {
+	f, path := mappedSegment(t, windowBytes)
+	mapped, steps, flushed := f.(*mappedFeeder), make(chan struct{}), make(chan error)
+	mapped.staged.file = pausedFile{mapped.staged.file, steps}
+	go func() { flushed <- f.sync(0, pageBytes) }()
+	steps <- struct{}{}
+	during := f.write([]byte("during"), pageBytes)
+	steps <- struct{}{}
+	if err := errors.Join(during, <-flushed, f.write([]byte("after"), pageBytes+int64(len("during")))); err != nil {
+		t.Fatal(err)
+	}
+	if got := mapped.stats.populatedBytes.Load(); got != int64(len("after")) {
+		t.Errorf("%d bytes went through the mapping, want only those after the flush", got)
+	}
+	if content, err := os.ReadFile(path); err != nil || !bytes.HasPrefix(content[pageBytes:], []byte("duringafter")) {
+		t.Errorf("the file lacks a write (error: %v)", err)
 	}
 }
 

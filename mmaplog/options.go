@@ -83,7 +83,7 @@ const (
 	minRingBytes   = 256 << 10
 	maxRingBytes   = 4 << 30
 	maxRingMargin  = 64 << 10
-	ringStepBytes  = 2 << 20 // the ring is populated in steps of one huge page
+	ringStepBytes  = 2 << 20 // the step in which the ring is populated
 	ringAheadBytes = 8 << 20 // the limit of ring.ahead, which is an eighth of a smaller ring
 )
 

@@ -46,20 +46,17 @@ type ring struct {
 }
 
 func newRing(bytes int) (*ring, error) {
-	region, err := mmap.MapRegion(nil, bytes+ringStepBytes, mmap.RDWR, mmap.ANON, 0)
+	region, err := mmap.MapRegion(nil, bytes, mmap.RDWR, mmap.ANON, 0)
 	if err != nil {
 		return nil, fmt.Errorf("mmaplog: no memory for a ring of %d bytes: %w", bytes, err)
 	}
-	skip := -int(address(region)) & (ringStepBytes - 1) // huge pages must be aligned
-	r := &ring{
+	return &ring{
 		region: region,
-		mem:    region[skip : skip+bytes : skip+bytes],
+		mem:    region,
 		size:   uint64(bytes),
 		margin: uint64(min(maxRingMargin, bytes/16)),
 		ahead:  uint64(min(ringAheadBytes, max(bytes/8/os.Getpagesize(), 1)*os.Getpagesize())),
-	}
-	adviseHuge(r.mem)
-	return r, nil
+	}, nil
 }
 
 func (r *ring) unmap() error { return r.region.Unmap() }

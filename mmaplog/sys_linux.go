@@ -5,7 +5,6 @@ import (
 	"os"
 	"runtime"
 	"time"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -73,11 +72,6 @@ func evict(f *os.File, off, n int64) {
 	_ = unix.Fadvise(int(f.Fd()), off, n, unix.FADV_DONTNEED)
 	runtime.KeepAlive(f)
 }
-
-// adviseHuge asks the kernel to back anonymous memory with huge pages.
-func adviseHuge(mem []byte) { _ = unix.Madvise(mem, unix.MADV_HUGEPAGE) }
-
-func address(b []byte) uintptr { return uintptr(unsafe.Pointer(unsafe.SliceData(b))) }
 
 // syncFileSystem flushes the whole file system that contains f.
 func syncFileSystem(f *os.File) error {

@@ -5,7 +5,6 @@ package mmaplog
 import (
 	"os"
 	"time"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -27,10 +26,6 @@ func readNoWait(*os.File, []byte, int64) (int, error) { return 0, ErrWouldBlock 
 func evict(*os.File, int64, int64) {}
 
 func isUnshared(*os.File) bool { return false }
-
-func adviseHuge([]byte) {}
-
-func address(b []byte) uintptr { return uintptr(unsafe.Pointer(unsafe.SliceData(b))) }
 
 func syncFileSystem(*os.File) error { return unix.ENOTSUP }
 

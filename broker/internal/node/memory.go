@@ -1,6 +1,7 @@
 package node
 
 import (
+	"log/slog"
 	"math"
 	"runtime/debug"
 
@@ -25,6 +26,8 @@ const (
 	ownPerFree = 4
 	// bufferBytes is about what a busy broker needs without any state. Most of it is the log's buffer.
 	bufferBytes = 96 << 20
+	// minMemoryBytes is the memory that a broker needs for its buffers while it takes in or delivers a large backlog.
+	minMemoryBytes = 256 << 20
 	// uniqueKeyBytes is the memory of a unique key.
 	uniqueKeyBytes = 80
 )
@@ -37,6 +40,15 @@ func processMemoryBytes() int64 {
 		return limit
 	}
 	return memory
+}
+
+// warnOfLittleMemory logs a warning if the container or the machine has less than minMemoryBytes. Such a broker still starts,
+// because it can serve a light load. memoryBytes is 0 if it is unknown.
+func warnOfLittleMemory(logger *slog.Logger, memoryBytes uint64) {
+	if memoryBytes > 0 && memoryBytes < minMemoryBytes {
+		logger.Warn("the broker has too little memory, and may be killed under a heavy load: raise its memory limit",
+			"memory_mib", memoryBytes>>20, "minimum_mib", minMemoryBytes>>20)
+	}
 }
 
 // stateBudgetBytes returns how much of a process's memory the state should take. Half is left for garbage, and for the

@@ -1,6 +1,10 @@
 package node
 
-import "testing"
+import (
+	"log/slog"
+	"strings"
+	"testing"
+)
 
 func TestRetryingJobsShareTheMemory(t *testing.T) {
 	const budget = 1000
@@ -28,6 +32,17 @@ func TestStateBudgetLeavesRoomForBuffersAndSnapshots(t *testing.T) {
 	for memoryMiB, wantMiB := range map[int64]int64{0: 0, 64: 8, 128: 16, 2048: 976} {
 		if got := stateBudgetBytes(memoryMiB << 20); got != wantMiB<<20 {
 			t.Errorf("%d MiB of memory give a budget of %d bytes, want %d MiB", memoryMiB, got, wantMiB)
+		}
+	}
+}
+
+func TestMemoryBelowTheMinimumGetsAWarning(t *testing.T) {
+	const unknown = 0
+	for memoryBytes, want := range map[uint64]bool{unknown: false, 128 << 20: true, 256 << 20: false} {
+		var log strings.Builder
+		warnOfLittleMemory(slog.New(slog.NewTextHandler(&log, nil)), memoryBytes)
+		if got := strings.Contains(log.String(), "minimum_mib=256"); got != want {
+			t.Errorf("with %d bytes, the log is %q", memoryBytes, log.String())
 		}
 	}
 }

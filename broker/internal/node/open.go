@@ -58,6 +58,7 @@ func New(o Options) *Node {
 // appends nothing. Open, Start, Interrupt, Close and Abort must be called without the lock.
 func (nd *Node) Open(front Front) error {
 	nd.front = front
+	warnOfLittleMemory(nd.Logger, stats.MemoryBytes())
 	if err := nd.recoverState(); err != nil {
 		nd.release()
 		return err

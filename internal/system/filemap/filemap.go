@@ -1,13 +1,14 @@
 // Package filemap writes to files through shared memory mappings, for the log and the queue index.
 //
-// A store that takes a page fault blocks its thread without the Go scheduler's knowledge, so the next garbage collection
-// stops the whole process until the disk responds. A writer therefore calls Populate, which takes the faults in a system
-// call, and then Store. That makes such a stop rarer, but not impossible (docs/decisions/019-what-is-mapped.md).
+// A page fault that waits for the disk stops the whole process. If a store takes the fault, the next garbage collection
+// waits for its thread. If Populate takes it, the address space stays locked, and the Go runtime cannot map memory.
+// [Mapping.Write] therefore does its waiting in ordinary system calls first (docs/decisions/019-what-is-mapped.md).
 package filemap
 
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"runtime/debug"
 
@@ -23,16 +24,19 @@ var pageBytes = int64(os.Getpagesize())
 // Unmap must not run concurrently with a store or another method.
 type Mapping struct {
 	mem    mmap.MMap
-	file   *os.File // for awaitThaw; its owner may have closed it
+	file   *os.File // for Write
 	handle *os.File // a descriptor for Flush on systems where msync does not reach the disk; nil on Linux
+
+	timesWaitForDisk bool // see awaitDisk
 }
 
-// Map maps f, which must be open for reading and writing. The mapping outlives f.
+// Map maps f, which must be open for reading and writing. Only Write needs f to stay open.
 func Map(f *os.File) (*Mapping, error) {
 	handle, err := flushHandle(f)
 	if err != nil {
 		return nil, err
 	}
+	omitAccessTime(f)
 	mem, err := mmap.Map(f, mmap.RDWR, 0)
 	if err != nil {
 		if handle != nil {
@@ -43,7 +47,7 @@ func Map(f *os.File) (*Mapping, error) {
 	// Read-ahead would cache the file in folios of many pages. One store dirties a whole folio, and the next flush writes
 	// all of it.
 	_ = unix.Madvise(mem, unix.MADV_RANDOM)
-	return &Mapping{mem: mem, file: f, handle: handle}, nil
+	return &Mapping{mem: mem, file: f, handle: handle, timesWaitForDisk: timesWaitForDisk(f)}, nil
 }
 
 // Bytes returns the mapped memory.
@@ -65,8 +69,27 @@ func (m *Mapping) Populate(off, n int64) error {
 	if len(p) == 0 {
 		return nil
 	}
-	awaitThaw(m.file)
 	return os.NewSyscallError("madvise", Populate(p))
+}
+
+// Write stores b at off. If the disk has stalled, it blocks only its goroutine, unless the stall reaches the file within
+// the microseconds of the store itself. A flush that begins then can have that effect, so the caller should use pwrite
+// while it flushes the file. After an error, it is unknown how much was written.
+func (m *Mapping) Write(b []byte, off int64) error {
+	n := int64(len(b))
+	if off+n > int64(len(m.mem)) { // another program truncated the file before it was mapped
+		return io.ErrShortWrite
+	}
+	if n == 0 {
+		return nil
+	}
+	if err := m.awaitDisk(b, off); err != nil {
+		return err
+	}
+	if err := m.Populate(off, n); err != nil {
+		return err
+	}
+	return Store(m.mem[off:off+n], b)
 }
 
 // Flush makes the range [off, off+n) durable. After an error, the state of those bytes is unknown. A retry proves

@@ -54,12 +54,38 @@ func CanPopulate() bool {
 	return retry(func() error { return unix.Madvise(page, unix.MADV_POPULATE_WRITE) }) == nil
 }
 
-// awaitThaw waits while the file system of f is frozen, as it is for a volume snapshot. Populate would wait too, but with
-// the address space locked, which stops the Go runtime as soon as it maps memory. An empty write holds no such lock, and
-// the kernel freezes writes before it freezes page faults. A freeze that begins after this call can still block Populate.
-// No data depends on this wait.
-func awaitThaw(f *os.File) {
-	_, _ = unix.Pwrite(int(f.Fd()), nil, 0)
+// awaitDisk waits for everything that a fault for the store of b at off could wait for, but without locking the address
+// space. It writes the first byte with pwrite, which waits for a frozen file system, for the update of the file's times,
+// and for a write-back of the page. The later pages hold no data yet, so only a flush writes them back.
+//
+// pwrite updates the times once per tick of the kernel's clock. If the clock ticked right after it, the fault would be the
+// first to meet a journal that has stalled during that tick. awaitDisk therefore forces an update where that can block.
+func (m *Mapping) awaitDisk(b []byte, off int64) error {
+	if _, err := m.file.WriteAt(b[:1], off); err != nil {
+		return err
+	}
+	if m.timesWaitForDisk {
+		_, _, _ = unix.Syscall6(unix.SYS_UTIMENSAT, m.file.Fd(), 0, 0, 0, 0, 0) // futimens, which x/sys lacks
+		runtime.KeepAlive(m.file)
+	}
+	return nil
+}
+
+// timesWaitForDisk reports whether an update of f's times waits for a commit of the file system's journal. XFS waits only
+// when its log is full, and would write a forced update to the disk in every flush.
+func timesWaitForDisk(f *os.File) bool {
+	var s unix.Statfs_t
+	err := unix.Fstatfs(int(f.Fd()), &s)
+	runtime.KeepAlive(f)
+	return err == nil && s.Type == unix.EXT4_SUPER_MAGIC
+}
+
+// omitAccessTime keeps mmap from updating the access time of f, which can wait for the journal while the address space is
+// locked. It has no effect on another user's file.
+func omitAccessTime(f *os.File) {
+	if flags, err := unix.FcntlInt(f.Fd(), unix.F_GETFL, 0); err == nil {
+		_, _ = unix.FcntlInt(f.Fd(), unix.F_SETFL, flags|unix.O_NOATIME)
+	}
 	runtime.KeepAlive(f)
 }
 

@@ -21,7 +21,11 @@ func Evict(*os.File, int64, int64) {}
 // Populate does nothing, so stores take the page faults.
 func Populate([]byte) error { return nil }
 
-func awaitThaw(*os.File) {}
+func (*Mapping) awaitDisk([]byte, int64) error { return nil }
+
+func timesWaitForDisk(*os.File) bool { return false }
+
+func omitAccessTime(*os.File) {}
 
 func release([]byte) {}
 
