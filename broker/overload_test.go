@@ -110,6 +110,34 @@ func TestALargeSendFindsRoomWheneverASmallOneDoes(t *testing.T) {
 	}
 }
 
+func TestSendsFillLittleOfTheBufferUntilTheLogHasProvedFast(t *testing.T) {
+	const sendBytes = 1 << 20
+	disk := &stallFS{FS: unsyncedFS{mmaplog.OS}}
+	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes, o.RingBytes = disk, 64<<20, 32<<20 })
+	c := r.dial()
+	c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "jobs", Queues: 1}, nil)
+	fill := func() (accepted int) {
+		defer r.commit()
+		disk.stall.Lock()
+		defer disk.stall.Unlock()
+		for accepted < 32 && r.dial().offerSend(t, sendBytes) { // one connection would exceed its credit
+			accepted++
+		}
+		return accepted
+	}
+	r.advance(time.Second)
+	if first, second := fill(), fill(); first != 8 || second != 8 {
+		t.Errorf("%d and %d sends of 1 MiB find room, want 8", first, second)
+	}
+	if granted := r.loop.AsideBytes(); granted < 12<<20 {
+		t.Errorf("waiting sends get only %d bytes of memory in return", granted)
+	}
+	r.advance(time.Second)
+	if accepted := fill(); accepted < 16 || accepted > 17 {
+		t.Errorf("%d sends of 1 MiB find room after the log has stored 16 MiB in a second", accepted)
+	}
+}
+
 func TestAWaitingStepHoldsUpNoAckRenewalOrSend(t *testing.T) {
 	loop := newRig(t, nil).loop
 	for _, code := range []protocol.Opcode{protocol.OpAck, protocol.OpChangeInvisible, protocol.OpHeartbeat, protocol.OpSend} {

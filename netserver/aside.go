@@ -19,6 +19,11 @@ type laneHandler interface {
 	Lane(protocol.Opcode) int
 }
 
+// asideHandler is the optional part of a Handler that grants memory to the requests that are set aside.
+type asideHandler interface {
+	AsideBytes() int
+}
+
 const (
 	numLanes = 4
 	// laneTurnBytes is the size from which a turn takes no further request. Smaller requests share one Flush.

@@ -16,11 +16,14 @@ type laned struct {
 	fx       *fixture
 	sent     int // by all clients
 	room     int
+	granted  int            // the result of AsideBytes
 	accepted map[string]int // bytes, by the client's address
 }
 
-func startLaned(t *testing.T, o Options) *laned {
-	h := &laned{fake: &fake{}, accepted: map[string]int{}}
+func startLaned(t *testing.T, o Options) *laned { return startGranting(t, o, 0) }
+
+func startGranting(t *testing.T, o Options, asideBytes int) *laned {
+	h := &laned{fake: &fake{}, granted: asideBytes, accepted: map[string]int{}}
 	h.frame = func(p conn.Peer, header protocol.Header, body []byte) bool {
 		if header.Opcode != protocol.OpSend && header.Opcode != protocol.OpFinish {
 			return true
@@ -52,6 +55,8 @@ func (*laned) Lane(op protocol.Opcode) int {
 	}
 	return 0
 }
+
+func (h *laned) AsideBytes() int { return h.granted }
 
 func (h *laned) greeted() *client {
 	h.sent += protocol.HeaderBytes
@@ -170,6 +175,23 @@ func TestRequestsThatAreSetAsideCountTowardTheLimits(t *testing.T) {
 	if held := h.fx.unread(); held != 0 {
 		t.Errorf("%d bytes of a closed connection count toward the budget", held)
 	}
+}
+
+func TestOnlyRequestsBeyondTheGrantedMemoryCountTowardTheLimit(t *testing.T) {
+	const limit, granted, perClient = minUnreadBytes, 12 << 20, 3 << 20
+	h := startGranting(t, Options{UnreadBytes: limit}, granted)
+	stream := sends(perClient/(64<<10), 64<<10)
+	for range (limit+granted)/perClient - 1 {
+		h.send(h.greeted(), stream)
+	}
+	if held, cut := h.fx.unread(), h.fx.Server.Stats().CutUnread; held < 12<<20 || held > 13<<20 || cut != 0 {
+		t.Fatalf("with 24 MiB set aside, %d bytes count, and %d connections were closed", held, cut)
+	}
+	h.send(h.greeted(), stream)
+	_, _ = h.greeted().Write(stream) // this may be the connection that is closed
+	testwait.Until(t, "a connection is closed", func() bool { return h.fx.Server.Stats().CutUnread > 0 })
+	h.free(limit + granted)
+	testwait.Until(t, "nothing is set aside", func() bool { return h.fx.Server.budget.aside.Load() == 0 })
 }
 
 func TestTheFrameTimeoutBeginsWhenNothingIsSetAside(t *testing.T) {

@@ -103,7 +103,7 @@ func TestTheSlowestGoFirst(t *testing.T) {
 	add := func(bytes int64, quiet time.Duration) *peer {
 		p := &peer{}
 		p.usage.since.Store(now.Add(-quiet).UnixNano())
-		b.set(p, bytes)
+		b.set(p, bytes, 0)
 		return p
 	}
 	moving, slow, slowest, small := add(700, 0), add(300, 2*time.Second), add(300, 5*time.Second), add(10, 6*time.Second)
@@ -123,13 +123,13 @@ func TestTheSlowestGoFirst(t *testing.T) {
 		t.Errorf("%d bytes are left", n)
 	}
 	working := &peer{} // nothing waits for its client
-	b.set(working, 1600)
+	b.set(working, 1600, 0)
 	if cut := b.selectVictims(100, now, true); len(cut) != 0 {
 		t.Error("who waits for the broker is cut though that is no use")
 	}
 	b.forget(working)
 	for _, p := range []*peer{moving, slow, slowest, small} {
-		b.set(p, 100) // its loop does not know yet
+		b.set(p, 100, 0) // its loop does not know yet
 		b.forget(p)
 	}
 	if n := b.used.Load(); n != 0 || len(b.holders) != 0 {

@@ -57,7 +57,7 @@ func (s *Server) Stats() Stats {
 		ClosedByClient: s.closedByClient.Load(),
 		ClosedByBroker: s.closedByBroker.Load(),
 		ClosedByStop:   s.closedByStop.Load(),
-		Unread:         int(s.budget.used.Load()),
+		Unread:         int(s.budget.counted()),
 		CutUnread:      s.budget.evicted.Load(),
 	}
 	s.mu.Lock()

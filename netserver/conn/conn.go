@@ -61,6 +61,9 @@ func IsRelayed(p Peer) bool {
 // then keep their order. If Frame refuses a request, the server sets it aside with the later ones of its lane, and goes
 // on with the connection's other lanes. After each Wake, the lanes of all connections take turns. A refused request that
 // may have a large answer still stops its whole connection, as does the first HELLO.
+//
+// With the method AsideBytes() int, a Handler lets the requests that the whole server has set aside take so many bytes
+// before they count toward the server's limit on memory.
 type Handler interface {
 	// Open is called for a new connection.
 	Open(p Peer)

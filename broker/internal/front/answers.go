@@ -299,6 +299,9 @@ func (l *Loop) decideSome(ops []*leader.Request) (n int) {
 			}
 			o.Handler.Decide(o)
 			o.Gate = e.Log.Appended() // the answer depends on everything so far, whatever it says
+			if isSend(o.Code) {
+				e.sendShare.sentBytes += o.Gate - before
+			}
 			if e.Options.Verify && !o.Code.Writes() && o.Gate != before {
 				panic("broker: " + o.Code.String() + " appended to the log, but the table of opcodes calls it read-only")
 			}

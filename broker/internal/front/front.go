@@ -36,6 +36,7 @@ type Front struct {
 	clients      clients
 	usages       usages
 	sends        sendCounter
+	sendShare    sendShare
 	MaxStrangers int // the most connections that may be waiting to log in
 
 	unencoded    atomic.Int64  // bytes of granted pops that wait for their connection's turn
@@ -67,6 +68,7 @@ func (fr *Front) Lead() error {
 	if fr.Leader() != nil {
 		return errors.New("broker: the engine leads already")
 	}
+	fr.initSendShare()
 	ld, err := leader.Lead(fr.Node, fr)
 	if err != nil {
 		return err
@@ -157,6 +159,7 @@ func (fr *Front) CallAdvance() {
 
 // Tick implements leader.Front.
 func (fr *Front) Tick(heldBack bool) {
+	fr.updateSendShare()
 	for _, l := range fr.loops() {
 		if l.ticked.Store(true); heldBack { // no event reports that the kernel has accepted output
 			l.wakeSoon()

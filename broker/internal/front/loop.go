@@ -70,6 +70,7 @@ type inboxItem struct {
 // NewLoop returns the broker's half of an event loop. wake must arrange for Wake to be called on that loop soon, and
 // must be safe to call from any goroutine.
 func (fr *Front) NewLoop(wake func()) *Loop {
+	fr.initSendShare()
 	l := &Loop{front: fr, waker: node.Waker{Wake: wake}, conns: map[*conn]struct{}{}, sessionConns: map[uint64]*conn{}}
 	fr.Lock()
 	defer fr.Unlock()
@@ -332,11 +333,11 @@ func (l *Loop) hello(c *conn, h protocol.Header, call request.Call, b []byte) {
 // Peer is a connection as the engine sees it.
 type Peer = netconn.Peer
 
-// bufferShare returns how many bytes of the log's buffer an opcode may fill. SEND and STEP get three quarters, so
-// that acks continue while they wait. The buffer is the only queue between requests and the disk (docs/decisions/003).
+// bufferShare returns how many bytes of the log's buffer an opcode may ever fill. SEND and STEP get three quarters, so
+// that acks continue while they wait, and less while the log is slow (sendshare.go).
 func (fr *Front) bufferShare(code protocol.Opcode) int64 {
 	ring := int64(fr.Log.RingBytes())
-	if code == protocol.OpSend || code == protocol.OpStep {
+	if isSend(code) {
 		return ring / 4 * 3
 	}
 	return ring
@@ -347,7 +348,11 @@ func (fr *Front) bufferShare(code protocol.Opcode) int64 {
 // stream of small ones cannot starve a large one.
 func (fr *Front) admissionLimit(code protocol.Opcode, worst int) int64 {
 	share := fr.bufferShare(code)
-	return share + min(int64(worst), (int64(fr.Log.RingBytes())-share)/2)
+	limit := share + min(int64(worst), (int64(fr.Log.RingBytes())-share)/2)
+	if isSend(code) {
+		return min(limit, fr.sendShare.bytes.Load()+int64(worst))
+	}
+	return limit
 }
 
 // maxRequestBytes returns the most log bytes that one request may need. It must fit its share of the buffer, and a SEND
