@@ -34,10 +34,11 @@ const lastingRules = "--profile jobs --invisible 5h --session-timeout 5m --back-
 // through all restarts.
 type rollback struct {
 	*testing.T
-	old, addr string // the old binary, and the broker or the nodes
-	producer  *client.Producer
-	queries   []string // the commands whose output is compared
-	endings   []func() // each finishes open jobs, and checks their outcome
+	old, addr  string // the old binary, and the broker or the nodes
+	oldVersion string
+	producer   *client.Producer
+	queries    []string // the commands whose output is compared
+	endings    []func() // each finishes open jobs, and checks their outcome
 
 	repaired context.Context // once it has ended, the jobs of the Go worker succeed
 	repair   func()
@@ -51,10 +52,11 @@ var stateTask = task.NewWithResult[stateArgs, string]("seek", task.WithSteps())
 
 type stateArgs struct{ State string }
 
-func newRollback(t *testing.T, old, addr string) *rollback {
+func newRollback(t *testing.T, old, oldVersion, addr string) *rollback {
 	c, err := client.Dial(t.Context(), addr, client.Options{DialFor: patience})
 	noError(t, err)
-	r := &rollback{T: t, old: old, addr: addr, producer: c.Producer(client.ProducerOptions{}), runs: map[string]int{}}
+	r := &rollback{T: t, old: old, oldVersion: oldVersion, addr: addr, runs: map[string]int{}}
+	r.producer = c.Producer(client.ProducerOptions{})
 	r.repaired, r.repair = context.WithCancel(t.Context())
 	r.queries = []string{"dlq list --group tasks"}
 	r.createGroup("tasks", "--ordered")
@@ -312,9 +314,11 @@ func (r *rollback) addUnsubscribed(name string) {
 	r.run(fmt.Sprintf("group unsubscribe %s --topic %[1]s --yes", name))
 	r.endings = append(r.endings, func() {
 		skipped := r.send(&client.Message{Topic: name, Body: []byte("skipped")}).ID
-		r.echo(name)
-		r.await(dropped, "skipped")
-		r.await(skipped, "skipped")
+		if r.oldVersion == "0.7.0" { // later versions refuse the pop
+			r.echo(name)
+			r.await(dropped, "skipped")
+			r.await(skipped, "skipped")
+		}
 		r.runOld(fmt.Sprintf("group filter %s --topic %[1]s --all --yes", name))
 		r.wantEcho(name, r.send(&client.Message{Topic: name, Body: []byte(name)}).ID, []byte(name))
 	})

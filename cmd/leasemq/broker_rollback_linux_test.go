@@ -29,15 +29,15 @@ func TestRollback(t *testing.T) {
 	for oldVersion, commit := range rollbackReleases {
 		t.Run("to "+oldVersion, func(t *testing.T) {
 			old := buildRelease(t, commit)
-			t.Run("one broker", func(t *testing.T) { testRollbackOfBroker(t, old) })
+			t.Run("one broker", func(t *testing.T) { testRollbackOfBroker(t, old, oldVersion) })
 			t.Run("cluster", func(t *testing.T) { testRollbackOfCluster(t, old, oldVersion) })
 		})
 	}
 }
 
-func testRollbackOfBroker(t *testing.T, old string) {
+func testRollbackOfBroker(t *testing.T, old, oldVersion string) {
 	b := startBroker(t, t.TempDir(), "")
-	r := newRollback(t, old, b.Addr)
+	r := newRollback(t, old, oldVersion, b.Addr)
 	r.run("topic create busy --queues 1")
 	r.createGroup("busy", "")
 	r.addJobs("snapshot")
@@ -65,7 +65,7 @@ func testRollbackOfBroker(t *testing.T, old string) {
 	r.wantIdentity(identity)
 	r.finishJobs()
 	if got := r.runOld("pop --topic busy --group busy --until-empty"); got != busy {
-		t.Errorf("the old release delivers %d bytes of the busy queue, which differ from the %d that were sent", len(got), len(busy))
+		t.Errorf("%s delivers %d bytes of the busy queue, which differ from the %d that were sent", oldVersion, len(got), len(busy))
 	}
 
 	want = r.report(b.Addr)
@@ -77,7 +77,7 @@ func testRollbackOfBroker(t *testing.T, old string) {
 
 func testRollbackOfCluster(t *testing.T, old, oldVersion string) {
 	u, names := startOldNodes(t, old, ""), []string{"a", "b", "c"}
-	r, identity := newRollback(t, old, u.nodes.addrs()), identityAt(t, u.nodes.addrs())
+	r, identity := newRollback(t, old, oldVersion, u.nodes.addrs()), identityAt(t, u.nodes.addrs())
 	restartNew := func(name string) { u.shutDown(name); u.start(name, ""); u.awaitWhole() }
 	// Only the leader answers, and the nodes compare their states only every five minutes. So each node has to lead.
 	lead := func(name, version string) {
@@ -188,7 +188,8 @@ func (r *rollback) wantIdentity(want string) {
 // changingFields depend on the moment of a query or on the current connections, and not on what is stored.
 var changingFields = []string{"since_s", "oldest_s", "idle_ms", "sessions", "holdup", "held_up_by"}
 
-// report runs all queries with the old release. It returns each value of their output under the command and its path in the JSON.
+// report runs all queries with the old release. It returns each value of their output under the command and its path in
+// the JSON.
 func (r *rollback) report(addr string) map[string]any {
 	values := map[string]any{}
 	var add func(path string, value any)
