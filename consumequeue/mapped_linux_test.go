@@ -125,7 +125,11 @@ func TestFailedStoreIsRepeatedWithASystemCall(t *testing.T) {
 	s.start(fromStart)
 	s.appendBlocks(queueA, busyWrites+1)
 	s.wantMapped(1, "before the failure")
-	must(t, os.Truncate(file(s.o.Dir, queueA, 0), 0))
+	s.x.files.storeMu.Lock()
+	o, _ := s.x.files.stores.get(keyOf(s.x.queues[queueA], 0))
+	err := unix.Mprotect(o.tail.m.Bytes(), unix.PROT_READ)
+	s.x.files.storeMu.Unlock()
+	must(t, err)
 	from := s.ends[queueA]
 	s.appendBlocks(queueA, busyWrites+1)
 	s.wantMapped(0, "after the failure")

@@ -11,6 +11,7 @@ import (
 	"io"
 	"os"
 	"runtime/debug"
+	"time"
 
 	mmap "github.com/edsrzf/mmap-go"
 	"golang.org/x/sys/unix"
@@ -72,6 +73,9 @@ func (m *Mapping) Populate(off, n int64) error {
 	return os.NewSyscallError("madvise", Populate(p))
 }
 
+// interruptedAfter is far more than awaitDisk takes if nothing interrupts it.
+const interruptedAfter = 100 * time.Microsecond
+
 // Write stores b at off. If the disk has stalled, it blocks only its goroutine, unless the stall reaches the file within
 // the microseconds of the store itself. A flush that begins then can have that effect, so the caller should use pwrite
 // while it flushes the file. After an error, it is unknown how much was written.
@@ -83,7 +87,12 @@ func (m *Mapping) Write(b []byte, off int64) error {
 	if n == 0 {
 		return nil
 	}
-	if err := m.awaitDisk(b, off); err != nil {
+	began := time.Now()
+	err := m.awaitDisk(b, off)
+	if err == nil && time.Since(began) > interruptedAfter { // the disk may have stalled while the thread had no CPU
+		err = m.awaitDisk(b, off)
+	}
+	if err != nil {
 		return err
 	}
 	if err := m.Populate(off, n); err != nil {

@@ -145,3 +145,16 @@ func TestMapOnAStalledDeviceDoesNotBlockTheProcess(t *testing.T) {
 		return m.Unmap()
 	})
 }
+
+func TestWriteToATruncatedFileIsNotLost(t *testing.T) {
+	f, err := os.Create(filepath.Join(t.TempDir(), "file"))
+	must(t, err)
+	defer f.Close()
+	must(t, f.Truncate(pageBytes))
+	m := mapFile(t, f)
+	must(t, f.Truncate(0))
+	must(t, m.Write([]byte("job"), 0))
+	if got, err := os.ReadFile(f.Name()); string(got) != "job" {
+		t.Errorf("the file holds %q (error: %v)", got, err)
+	}
+}

@@ -55,13 +55,20 @@ func CanPopulate() bool {
 }
 
 // awaitDisk waits for everything that a fault for the store of b at off could wait for, but without locking the address
-// space. It writes the first byte with pwrite, which waits for a frozen file system, for the update of the file's times,
-// and for a write-back of the page. The later pages hold no data yet, so only a flush writes them back.
+// space. It writes one byte of the first and of the last page with pwrite, which waits for a frozen file system, for the
+// update of the file's times, and for the page's read or write-back. If another program has truncated the file, the last
+// byte also extends it again, so that no part of the store lies beyond its end.
 //
 // pwrite updates the times once per tick of the kernel's clock. If the clock ticked right after it, the fault would be the
 // first to meet a journal that has stalled during that tick. awaitDisk therefore forces an update where that can block.
 func (m *Mapping) awaitDisk(b []byte, off int64) error {
-	if _, err := m.file.WriteAt(b[:1], off); err != nil {
+	last := int64(len(b)) - 1
+	if off/pageBytes != (off+last)/pageBytes {
+		if _, err := m.file.WriteAt(b[:1], off); err != nil {
+			return err
+		}
+	}
+	if _, err := m.file.WriteAt(b[last:], off+last); err != nil {
 		return err
 	}
 	if m.timesWaitForDisk {
