@@ -23,6 +23,8 @@ type conn struct {
 	tls     *tls.ConnectionState
 	addr    string
 	own     bool
+	gotFIN  bool
+	relayed bool
 	answers map[uint64]answer
 	pushes  []answer
 }
@@ -45,6 +47,8 @@ func (c *conn) Unsent() int               { return len(c.out) + c.unsent }
 func (c *conn) Keep(n int)                { c.kept += n }
 func (c *conn) Congested(more int) bool   { return c.r.unread+more > 16<<20 }
 func (c *conn) Backlogged() bool          { return c.backlog }
+func (c *conn) EndedByFIN() bool          { return c.gotFIN }
+func (c *conn) Relayed() bool             { return c.relayed }
 func (c *conn) ClosedByBroker() bool      { return c.bye }
 func (c *conn) Context() any              { return c.ctx }
 func (c *conn) SetContext(v any)          { c.ctx = v }

@@ -39,6 +39,33 @@ func (m *mortal) openWill() {
 	m.carrier.ok(protocol.OpOpenWill, 0, &protocol.OpenWillRequest{ClientID: m.client, Connection: 1}, nil)
 }
 
+// direct replaces the carrier with one on which the client sees no proxy.
+func (m *mortal) direct() { m.openDirectWill(m.r.greeted()) }
+
+func (m *mortal) directToFollower() {
+	carrier := m.r.greeted()
+	carrier.relayed = true
+	m.openDirectWill(carrier)
+}
+
+func (m *mortal) openDirectWill(carrier *conn) {
+	m.carrier = carrier
+	carrier.ok(protocol.OpOpenWill, 0, &protocol.OpenWillRequest{ClientID: m.client, Connection: 1, Direct: true}, nil)
+}
+
+// finish is a cut in which the carrier ends with FIN instead of a reset.
+func (m *mortal) finish() {
+	m.carrier.gotFIN = true
+	m.cut()
+}
+
+func (m *mortal) dieSlowly() {
+	m.r.advance(protocol.WillHoldMs * time.Millisecond)
+	m.will()
+	m.r.advance(time.Second)
+	m.finish()
+}
+
 func (m *mortal) will()   { m.carrier.start(protocol.OpWill, 0, &protocol.WillRequest{}) }
 func (m *mortal) revoke() { m.carrier.start(protocol.OpWill, 0, &protocol.WillRequest{Revoked: true}) }
 
@@ -60,22 +87,30 @@ func TestAWillDecidesWhenASessionEnds(t *testing.T) {
 		happens func(*mortal)
 		want    string
 	}{
-		"a death":                          {(*mortal).die, atOnce},
-		"the main connection closes first": {func(m *mortal) { m.close(); m.will(); m.carrier.close() }, atOnce},
-		"a cut":                            {(*mortal).cut, atTimeout},
-		"a cut after a revocation":         {func(m *mortal) { m.will(); m.revoke(); m.cut() }, atTimeout},
-		"a pause":                          {(*mortal).will, atTimeout},
-		"only the carrier closes":          {func(m *mortal) { m.will(); m.carrier.close() }, atTimeout},
-		"only the main connection closes":  {func(m *mortal) { m.will(); m.close() }, atTimeout},
-		"a cut as the will escapes":        {func(m *mortal) { m.r.advance(pause); m.will(); m.cut() }, afterGrace},
-		"a cut long after the will":        {func(m *mortal) { m.will(); m.r.advance(fewTicks); m.cut() }, afterGrace},
-		"the broker closes the carrier":    {func(m *mortal) { m.carrier.bye = true; m.die() }, atTimeout},
-		"the broker closes the main one":   {func(m *mortal) { m.bye = true; m.die() }, atTimeout},
-		"a new carrier":                    {func(m *mortal) { m.will(); m.carrier.close(); m.openWill(); m.close() }, atTimeout},
-		"the session has no will":          {func(m *mortal) { m.beat(m.session, 0); m.die() }, atTimeout},
+		"a death":                              {(*mortal).die, atOnce},
+		"the main connection closes first":     {func(m *mortal) { m.close(); m.will(); m.carrier.close() }, atOnce},
+		"a cut":                                {(*mortal).cut, atTimeout},
+		"a cut after a revocation":             {func(m *mortal) { m.will(); m.revoke(); m.cut() }, atTimeout},
+		"a pause":                              {(*mortal).will, atTimeout},
+		"only the carrier closes":              {func(m *mortal) { m.will(); m.carrier.close() }, atTimeout},
+		"only the main connection closes":      {func(m *mortal) { m.will(); m.close() }, atTimeout},
+		"a cut as the will escapes":            {func(m *mortal) { m.r.advance(pause); m.will(); m.cut() }, afterGrace},
+		"a cut long after an early will":       {func(m *mortal) { m.will(); m.r.advance(fewTicks); m.finish() }, atTimeout},
+		"a slow death":                         {(*mortal).dieSlowly, afterGrace},
+		"a slow death after a late read":       {func(m *mortal) { m.r.advance(pause - 10*time.Millisecond); m.will(); m.r.advance(pause); m.finish() }, afterGrace},
+		"direct: a slow death":                 {func(m *mortal) { m.direct(); m.dieSlowly() }, atOnce},
+		"direct: FIN long after an early will": {func(m *mortal) { m.direct(); m.will(); m.r.advance(pause); m.finish() }, atOnce},
+		"direct: FIN after a revocation":       {func(m *mortal) { m.direct(); m.will(); m.revoke(); m.finish() }, atTimeout},
+		"direct: a reset with the will":        {func(m *mortal) { m.direct(); m.will(); m.cut() }, atTimeout},
+		"direct: a reset after a pause":        {func(m *mortal) { m.direct(); m.r.advance(pause); m.will(); m.cut() }, atTimeout},
+		"direct, but a follower relays it":     {func(m *mortal) { m.directToFollower(); m.dieSlowly() }, afterGrace},
+		"the broker closes the carrier":        {func(m *mortal) { m.carrier.bye = true; m.die() }, atTimeout},
+		"the broker closes the main one":       {func(m *mortal) { m.bye = true; m.die() }, atTimeout},
+		"a new carrier":                        {func(m *mortal) { m.will(); m.carrier.close(); m.openWill(); m.close() }, atTimeout},
+		"the session has no will":              {func(m *mortal) { m.beat(m.session, 0); m.die() }, atTimeout},
 		"the client is back in time": {func(m *mortal) {
-			m.will()
 			m.r.advance(pause)
+			m.will()
 			m.cut()
 			m.conn = m.r.numbered(m.client, 2)
 			m.beatWithWill()

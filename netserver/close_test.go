@@ -344,3 +344,20 @@ func TestWhoClosedTheConnection(t *testing.T) {
 		}
 	}
 }
+
+func TestAHandlerLearnsWhetherAConnectionEndedByFIN(t *testing.T) {
+	for name, x := range map[string]struct {
+		end  func(*client)
+		want bool
+	}{
+		"a close": {func(c *client) { _ = c.tcp.Close() }, true},
+		"a reset": {(*client).reset, false},
+	} {
+		closed := make(chan bool, 1)
+		fx := start(t, Options{}, &fake{close: func(p conn.Peer) { closed <- conn.EndedByFIN(p) }})
+		x.end(fx.greeted())
+		if got := <-closed; got != x.want {
+			t.Errorf("%s: ended by FIN: %t", name, got)
+		}
+	}
+}

@@ -160,6 +160,7 @@ func (e *engine) OnTraffic(c gnet.Conn) gnet.Action {
 
 func (e *engine) OnClose(c gnet.Conn, _ error) gnet.Action {
 	if p, ok := c.Context().(*peer); ok {
+		p.gotFIN = hasReceivedFIN(c.Fd()) // gnet closes the descriptor after this call
 		p.wire.(*socket).dead = true
 		p.loop.closed(p)
 	}

@@ -96,3 +96,14 @@ func (s *socket) close() {
 		s.dead = true
 	}
 }
+
+// hasReceivedFIN reports whether the other side has ended its input, and has not reset the connection. The result of the
+// last read cannot tell, because a socket reports a reset only once, and afterwards reports the end of its input.
+func hasReceivedFIN(fd int) bool {
+	var b [1]byte
+	if n, _, err := unix.Recvfrom(fd, b[:], unix.MSG_PEEK|unix.MSG_DONTWAIT); err != nil || n > 0 {
+		return false
+	}
+	_, err := unix.Getpeername(fd) // a socket that was reset has no peer
+	return err == nil
+}

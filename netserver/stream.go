@@ -133,6 +133,7 @@ func (s *stream) abort() {
 func (s *stream) close() {
 	if !s.dead {
 		s.dead = true
+		_ = s.socket.raw.Control(func(fd uintptr) { s.peer.gotFIN = hasReceivedFIN(int(fd)) })
 		_ = s.socket.Close()
 		s.driver.loop.closed(s.peer)
 	}

@@ -2800,6 +2800,10 @@ func (m *NameRequest) Decode(b []byte) error {
 func (m *OpenWillRequest) Append(dst []byte) []byte {
 	dst = appendU64(dst, m.ClientID)
 	dst = appendU64(dst, m.Connection)
+	if !m.Direct {
+		return dst
+	}
+	dst = appendBool(dst, m.Direct)
 	return dst
 }
 
@@ -2808,6 +2812,14 @@ func (m *OpenWillRequest) Decode(b []byte) error {
 	r := reader{b: b, body: "OPEN_WILL request"}
 	m.ClientID = r.u64("client id")
 	m.Connection = r.u64("connection")
+	if len(r.b) == 0 {
+		m.Direct = false
+	} else {
+		m.Direct = r.bool("direct")
+		if !m.Direct {
+			r.fail(Invalid, "direct", 0, "is present but false")
+		}
+	}
 	return r.done()
 }
 

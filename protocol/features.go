@@ -167,9 +167,12 @@ const (
 	// to HELLO with HelloAnswer.ClientPort, and the answer to LIST_SESSIONS with ListSessionsAnswer.HandOvers.
 	FeatureWills uint64 = 1 << 26
 
+	// FeatureDirectWills: an OPEN_WILL may end with OpenWillRequest.Direct.
+	FeatureDirectWills uint64 = 1 << 27
+
 	// Features is the set of all features that this version knows.
 	Features = FeatureDuplicates |
-		FeatureSuspects | FeatureWills |
+		FeatureSuspects | FeatureWills | FeatureDirectWills |
 		FeatureSteps | FeatureStepRecovery |
 		FeatureHistories | FeatureListedTags |
 		FeatureStalledHandlers | FeatureEndings |

@@ -83,6 +83,7 @@ var featureNames = map[uint64]string{
 	FeatureDiskHold:        "DISK_HOLD",
 	FeatureHoldupReasons:   "HOLDUP_REASONS",
 	FeatureWills:           "WILLS",
+	FeatureDirectWills:     "DIRECT_WILLS",
 	FeatureHoldups:         "HOLDUPS",
 	FeatureTasks:           "TASKS",
 	FeatureFair:            "FAIR",

@@ -55,6 +55,13 @@ func IsRelayed(p Peer) bool {
 	return ok && r.Relayed()
 }
 
+// EndedByFIN reports, after p has ended, whether the other side closed it in the ordinary way, and not with a reset or
+// by falling silent. A Peer states that with the optional method EndedByFIN.
+func EndedByFIN(p Peer) bool {
+	e, ok := p.(interface{ EndedByFIN() bool })
+	return ok && e.EndedByFIN()
+}
+
 // Handler answers the requests of one event loop. Its methods run on that loop, one at a time and never nested.
 //
 // A Handler may also have the method Lane(protocol.Opcode) int, which returns 0 to 3. Only the requests of one lane

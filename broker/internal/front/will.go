@@ -36,21 +36,35 @@ const (
 // carriedWill is the state of a carrier. Its times are on the monotonic clock.
 type carriedWill struct {
 	will      *will
+	isDirect  bool // neither a proxy nor a follower is known to lie between the client's kernel and the broker
 	arrived   bool // the latest frame is a will
 	arrivedAt time.Duration
 	revokedAt time.Duration // when the client deposited its current will
 }
 
-// evidenceAt judges a carrier that the client's side has closed. Only a dying process sends its will before the kernel's
-// time is up, and together with the end of the connection.
-func (w *carriedWill) evidenceAt(now time.Duration) evidence {
+const (
+	willHold  = protocol.WillHoldMs * time.Millisecond
+	willClose = protocol.WillCloseMs * time.Millisecond
+	// minTimerAge is the age from which a will counts as sent by the kernel's timer. It is less than willHold, because
+	// the broker may have read the previous frame late.
+	minTimerAge = willHold - willClose
+)
+
+// evidenceAt judges a carrier that the client's side has closed.
+//
+// A live client closes its carrier with a reset, so FIN proves a death. A proxy does not preserve that difference, which
+// leaves only the timing. A dying process sends its will before the kernel's time is up, and together with the close.
+// An early will without the close comes from a loss probe, or from a proxy that ended before it forwarded the revocation.
+func (w *carriedWill) evidenceAt(now time.Duration, endedByFIN bool) evidence {
 	switch {
-	case !w.arrived:
+	case !w.arrived, w.isDirect && !endedByFIN:
 		return noEvidence
-	case now-w.revokedAt < protocol.WillHoldMs*time.Millisecond && now-w.arrivedAt <= protocol.WillCloseMs*time.Millisecond:
+	case w.isDirect, now-w.revokedAt < willHold && now-w.arrivedAt <= willClose:
 		return provenDeath
+	case w.arrivedAt-w.revokedAt >= minTimerAge:
+		return probableDeath
 	}
-	return probableDeath
+	return noEvidence
 }
 
 // openWill answers an OPEN_WILL. The carrier needs no log-in of its own, because it knows the secret id of a client
@@ -74,6 +88,8 @@ func (l *Loop) makeCarrier(c *conn, r *protocol.OpenWillRequest) error {
 	case c.pops.Features&protocol.FeatureWills == 0:
 		return request.Refusal(protocol.Invalid, 0, "OPEN_WILL on a connection without the feature WILLS, "+
 			"which the broker withholds near its limit on connections")
+	case r.Direct && c.pops.Features&protocol.FeatureDirectWills == 0:
+		return request.Refusal(protocol.Invalid, 0, "a direct will on a connection without the feature DIRECT_WILLS")
 	case c.claim != nil || len(c.sessions) > 0:
 		return request.Refusal(protocol.Invalid, 0, "a will needs a connection of its own")
 	case main == nil || main.stranger.Load() || main.will.mainClosed:
@@ -90,7 +106,7 @@ func (l *Loop) makeCarrier(c *conn, r *protocol.OpenWillRequest) error {
 	w := &main.will
 	w.dismissCarrier()
 	w.carrier, w.sessions.Will = c, heartbeat.WillDeposited
-	c.carries = &carriedWill{will: w, revokedAt: fr.Clock.Mono()}
+	c.carries = &carriedWill{will: w, isDirect: r.Direct && !netconn.IsRelayed(c.peer), revokedAt: fr.Clock.Mono()}
 	return nil
 }
 
@@ -150,7 +166,7 @@ func (l *Loop) readWill(c *conn, h protocol.Header, body []byte) {
 
 // closeCarrier handles the end of a carrier. It takes the journal lock.
 func (l *Loop) closeCarrier(c *conn) {
-	found := c.carries.evidenceAt(l.front.Clock.Mono())
+	found := c.carries.evidenceAt(l.front.Clock.Mono(), netconn.EndedByFIN(c.peer))
 	if l.front.closedByBroker(c) {
 		found = noEvidence
 	}
