@@ -90,7 +90,8 @@ func demoActs(traffic time.Duration, brokerArgs []string) []demoAct {
 		},
 	}, {
 		name: "workers", title: "Workers die and freeze",
-		claim: "A dead worker's jobs must move at once, although leases last hours. A short outage must repeat none.",
+		claim: "A dead worker's jobs must move at once, although leases last hours. A short outage must repeat none.\n" +
+			fmt.Sprintf("A frozen worker keeps its jobs for the session timeout, which is %v here and 30s by default.", demoTimeout),
 		run: func(ctx context.Context, dir string, say func(string)) (actResult, error) {
 			return runWorkersAct(ctx, bench.ChildOptions{Dir: dir, Args: brokerArgs}, say)
 		},
@@ -243,7 +244,11 @@ func crashTable(w io.Writer, r *bench.CrashReport) {
 		row("  unanswered because of the kill", "%d, of which %d were stored", r.Unknown, r.UnknownKept)
 	}
 	row("messages delivered", "%d", r.Delivered)
-	row("  repeated deliveries", "%d", r.Again)
+	if r.Again == 0 {
+		row("  repeated deliveries", "0")
+	} else {
+		row("  repeated deliveries", "%d\tallowed (the kill interrupted them before their acks were stored)", r.Again)
+	}
 	row("messages done", "%d", r.Acked)
 	zero("confirmed, but lost", r.Lost)
 	zero("done, but delivered again", r.AfterAck)
