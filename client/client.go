@@ -72,9 +72,14 @@ type Options struct {
 	// call Client.Close. The error matches ErrLoginFailed or ErrLoginRequired.
 	OnLoginRefused func(err error)
 
-	// Dialer opens the underlying connection, for example through a proxy. TLS runs on top of it. Default: TCP. Through
-	// a proxy, a refused connection does not prove that the broker is down; see OutageRule. Dialer gets each address as
-	// it was given to Dial, so a host name counts as one address.
+	// BehindProxy states that the client reaches the broker through a proxy, a sidecar or a load balancer. Without it,
+	// a refused connection counts as proof that the broker is down, so handlers keep running although other workers may
+	// get their jobs. With it, they are cancelled before their session times out, as with StopInOutage. It applies to all
+	// sessions, except those with ContinueInOutage. Client.Work and task.Mux.Work keep their will.
+	BehindProxy bool
+
+	// Dialer opens the underlying connection. TLS runs on top of it. Default: TCP. If it connects through a proxy, also
+	// set BehindProxy. Dialer gets each address as it was given to Dial, so a host name counts as one address.
 	Dialer func(ctx context.Context, addr string) (net.Conn, error)
 
 	// ConnectTimeout limits one connection attempt, including the handshake. Default: 10 s. A live session shortens it
@@ -170,14 +175,18 @@ func (c *Client) Logger() *slog.Logger { return c.link.opts.Logger }
 // ErrClosed, and sends and changes to topics or groups that were already transmitted fail with ErrOutcomeUnknown. Close
 // logs how many messages of SendAsync were not confirmed, including those that have failed earlier without a callback.
 //
-// Close leaves the session of a running Consumer alone, because handlers may still be working. That session ends by its
-// timeout or its CloseGrace, and its will is discarded. Shared sessions stay registered too.
+// Close does not unregister the session of a running Consumer, because handlers may still be working. It cancels them, and
+// their outcomes are not reported. If the Consumer has a will, as in Work, one goroutine keeps the will in place, and the
+// jobs move as after a crash once the process has ended or all handlers have returned. Otherwise, and at the latest, the
+// session ends by its CloseGrace or its timeout. Shared sessions stay registered too.
 func (c *Client) Close() error {
 	c.mu.Lock()
 	c.closed = true
 	c.mu.Unlock()
+	sessions := c.live()
+	c.link.will.outlast(sessions)
 	var left []uint64
-	for _, s := range c.live() {
+	for _, s := range sessions {
 		s.end(ErrClosed)
 		if !s.ownedByConsumer && !s.isShared {
 			left = append(left, s.id)

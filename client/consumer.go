@@ -93,7 +93,8 @@ type ConsumerOptions struct {
 	// Subprocesses of a dead handler can overlap with the next attempt. Client.Work sets the option.
 	//
 	// A will needs Linux, the default Options.Dialer and a broker of version 0.8 or later. Where it is unsupported or
-	// refused, the consumer has a CloseGrace of 700 ms instead. A positive CloseGrace overrides Will.
+	// refused, the client logs a warning, and the consumer has a CloseGrace of 700 ms instead. A positive CloseGrace
+	// overrides Will.
 	Will bool
 
 	// CloseGrace speeds up the hand-over after a crash. The broker ends the session when its connection has been closed

@@ -57,7 +57,7 @@ func stageFor(t *testing.T, b *fakeBroker, o ConsumerOptions) *stage {
 	} {
 		s.by[op] = make(chan request, 10_000)
 	}
-	s.c, s.p = b.client(Options{})
+	s.c, s.p = b.client(b.stageOptions)
 	go s.sort(s.p)
 	if o.ConsumerID == "" {
 		o.ConsumerID = "me"

@@ -194,14 +194,7 @@ func (s *Session) abandon(ctx context.Context) error {
 }
 
 // draining reports whether ConsumerOptions.Drain is closed.
-func (r *consumerRun) draining() bool {
-	select {
-	case <-r.opts.Drain:
-		return true
-	default:
-		return false
-	}
-}
+func (r *consumerRun) draining() bool { return isClosed(r.opts.Drain) }
 
 // serveUntilDrained is serve, except that it also returns when the run has been drained and has no jobs left.
 func (r *consumerRun) serveUntilDrained(ctx context.Context) error {

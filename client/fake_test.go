@@ -36,6 +36,8 @@ func TestMain(m *testing.M) {
 // arrived is taken with peer.expect, and answered with peer.answer. It lives in a synctest bubble, so
 // that "nothing else arrived" can be said for sure and time is the test's.
 type fakeBroker struct {
+	stageOptions Options // those of the client that stageFor dials
+
 	t     *testing.T
 	hello protocol.HelloAnswer
 	peers chan *peer

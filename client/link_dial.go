@@ -206,6 +206,8 @@ func limitsOf(answer *protocol.HelloAnswer, identity string) limits {
 		sessionCredit: answer.Features&protocol.FeatureSessionCredit != 0,
 		closeGrace:    answer.Features&protocol.FeatureCloseGrace != 0,
 		wills:         answer.Features&protocol.FeatureWills != 0,
+		directWills:   answer.Features&protocol.FeatureDirectWills != 0,
+		inProcess:     answer.Features&protocol.FeatureWills != 0 && answer.ClientPort == 0,
 		unseen:        answer.Features&protocol.FeatureUnseen != 0,
 		ruleList:      answer.Features&protocol.FeatureRuleList != 0,
 		reject:        answer.Features&protocol.FeatureReject != 0,

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -26,6 +27,8 @@ const (
 //
 // Such a session has a close grace too. The grace applies to a lost connection only if the will is unsupported or
 // refused, or if it has escaped from this live process.
+//
+// The carrier outlasts Client.Close while handlers are running, because the process may end before they return.
 type will struct {
 	link     *link
 	onChange func() // isReliedOn may have changed, which the sessions must tell the broker; must not block
@@ -35,20 +38,20 @@ type will struct {
 	decided   chan struct{} // ready to receive while the will is deposited, or waits for its next attempt
 	isRefused atomic.Bool   // on the current connection
 	hasWorked atomic.Bool   // a will was deposited on some connection
+	isRenewed atomic.Bool   // renew is running
 	share     atomic.Pointer[clienthook.ShareSocket]
 
 	avoidsProxies atomic.Bool // see clienthook.AvoidWillBehindProxy
+
+	closedSessions atomic.Pointer[[]*Session] // those that relied on the will when the client was closed
+	reported       sync.Map                   // see warnOnce
 
 	hasEscaped bool // the broker may have the latest carrier's will; the supervisor reads it after run has returned
 }
 
 func init() {
 	clienthook.ShareWill = func(c any, share clienthook.ShareSocket) { c.(*Client).link.will.share.Store(&share) }
-	clienthook.AvoidWillBehindProxy = func(c any) bool {
-		w := &c.(*Client).link.will
-		w.avoidsProxies.Store(true)
-		return w.isBehindAvoidedProxy()
-	}
+	clienthook.AvoidWillBehindProxy = func(c any) { c.(*Client).link.will.avoidsProxies.Store(true) }
 }
 
 func (w *will) init(l *link, onChange func()) {
@@ -56,10 +59,22 @@ func (w *will) init(l *link, onChange func()) {
 	w.wanted, w.decided = make(chan struct{}, 1), make(chan struct{})
 }
 
-// isUsable reports whether the connection can have a will. A user's Dialer may not expect a second connection, so it gets none.
-func (w *will) isUsable() bool {
-	hasDefaultDialer := w.link.resolver.lookup != nil
-	return cork.Supported() && hasDefaultDialer && w.link.limits.Load().wills && !w.isBehindAvoidedProxy() && !w.isRefused.Load()
+// isUsable reports whether the connection can have a will.
+func (w *will) isUsable() bool { return w.obstacle() == "" && !w.isRefused.Load() }
+
+// obstacle says why the client does not offer a will on the current connection, or returns "" if it does.
+func (w *will) obstacle() string {
+	switch {
+	case !cork.Supported():
+		return "a will needs Linux 4.7 or later"
+	case w.link.resolver.lookup == nil:
+		return "the client has its own Options.Dialer, which may not expect a second connection"
+	case !w.link.limits.Load().wills:
+		return "the broker is near its limit on connections, or is older than version 0.8"
+	case w.isBehindAvoidedProxy():
+		return "the worker is behind a proxy, and was started without --behind-proxy"
+	}
+	return ""
 }
 
 func (w *will) isBehindAvoidedProxy() bool {
@@ -78,6 +93,32 @@ func (w *will) setWanted(wanted bool) {
 	}
 }
 
+// outlast keeps the will in place after the link has been closed, for those of the sessions that want it. The caller must
+// not have ended them yet.
+func (w *will) outlast(sessions []*Session) {
+	sessions = slices.DeleteFunc(slices.Clone(sessions), func(s *Session) bool { return !s.wantsWill })
+	if len(sessions) > 0 {
+		w.closedSessions.CompareAndSwap(nil, &sessions)
+	}
+}
+
+func (w *will) outlastsLink() bool { return w.closedSessions.Load() != nil }
+
+// isNeeded reports whether a live session wants the will, or a closed one that may not have timed out yet.
+func (w *will) isNeeded() bool {
+	if w.isWanted.Load() { // this comes first, because outlast is called before the sessions end
+		return true
+	}
+	closed := w.closedSessions.Load()
+	return closed != nil && slices.ContainsFunc(*closed, func(s *Session) bool { return time.Now().Before(s.ExpiresAt()) })
+}
+
+// isDue reports whether the client was closed and its handlers have returned, so that it may send the will itself.
+func (w *will) isDue() bool {
+	closed := w.closedSessions.Load()
+	return closed != nil && !slices.ContainsFunc(*closed, (*Session).mayRunHandlers)
+}
+
 // await waits briefly for the will to be deposited, because a session's first job may crash the process.
 func (w *will) await(ctx context.Context) {
 	if !w.isUsable() {
@@ -93,15 +134,21 @@ func (w *will) await(ctx context.Context) {
 // start keeps a will for the connection main, until stop is called after its end. stop reports whether the broker will
 // spare the sessions that want a will. Only the supervisor calls both.
 func (w *will) start(main *conn) (stop func() (spared bool)) {
+	if w.outlastsLink() { // the will of an earlier connection may still be running
+		return func() bool { return false }
+	}
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	if w.isUsable() {
-		request := &protocol.OpenWillRequest{ClientID: w.link.id, Connection: w.link.connections}
+		request := protocol.OpenWillRequest{ClientID: w.link.id, Connection: w.link.connections}
 		running.Go(func() { w.run(ctx, main, request) })
 	} else if w.hasWorked.Load() { // a repeated heartbeat may describe the will of the previous connection
 		w.onChange()
 	}
 	return func() bool {
+		if w.outlastsLink() && w.isRenewed.Load() {
+			return false
+		}
 		cancel()
 		running.Wait()
 		spared := w.isReliedOn() && !w.hasEscaped
@@ -111,10 +158,10 @@ func (w *will) start(main *conn) (stop func() (spared bool)) {
 	}
 }
 
-func (w *will) run(ctx context.Context, main *conn, request *protocol.OpenWillRequest) {
+func (w *will) run(ctx context.Context, main *conn, request protocol.OpenWillRequest) {
 	var wait backOff
 	wasAccepted := false
-	for ctx.Err() == nil {
+	for ctx.Err() == nil && !w.outlastsLink() {
 		if !w.isWanted.Load() {
 			select {
 			case <-w.wanted:
@@ -136,7 +183,7 @@ func (w *will) run(ctx context.Context, main *conn, request *protocol.OpenWillRe
 				wait.reset()
 			}
 		}
-		if err == nil {
+		if err == nil || w.outlastsLink() {
 			continue
 		}
 		again := wait.within(maxWillBackOff)
@@ -145,6 +192,8 @@ func (w *will) run(ctx context.Context, main *conn, request *protocol.OpenWillRe
 			if isAtLimit(err) { // each attempt takes a connection
 				again = maxWillBackOff/2 + rand.N(maxWillBackOff/2)
 			}
+		} else if carrier == nil && wasAccepted && w.link.ping(ctx) == nil {
+			w.warnOnce(lostWillWarning, err.Error())
 		}
 		w.rest(ctx, time.After(again))
 	}
@@ -155,9 +204,9 @@ func (w *will) run(ctx context.Context, main *conn, request *protocol.OpenWillRe
 func (w *will) setRefusal(err error) {
 	wasRefused := w.isRefused.Swap(err != nil)
 	w.onChange()
-	if err != nil && !wasRefused {
-		w.link.log.Warn("cannot leave a will, so a lost connection ends the sessions after their close grace", "error", err)
-	} else if err == nil && wasRefused {
+	if err != nil {
+		w.warnOnce(noWillWarning, err.Error())
+	} else if wasRefused {
 		w.link.log.Info("the broker has accepted the will")
 	}
 }
@@ -211,7 +260,7 @@ func willFrame(revoked bool) []byte {
 }
 
 // open connects to the address of main, and deposits a will.
-func (w *will) open(ctx context.Context, main *conn, request *protocol.OpenWillRequest) (_ *willCarrier, err error) {
+func (w *will) open(ctx context.Context, main *conn, request protocol.OpenWillRequest) (_ *willCarrier, err error) {
 	l := w.link
 	ctx, cancel := context.WithTimeout(ctx, l.opts.ConnectTimeout)
 	defer cancel()
@@ -229,7 +278,8 @@ func (w *will) open(ctx context.Context, main *conn, request *protocol.OpenWillR
 		return nil, err
 	}
 	defer context.AfterFunc(ctx, func() { nc.SetDeadline(time.Unix(1, 0)) })()
-	if _, err := c.conn.roundTrip(protocol.OpOpenWill, request); err != nil {
+	request.Direct = c.conn.limits.directWills && !c.conn.limits.proxied && !main.limits.proxied && !l.opts.BehindProxy
+	if _, err := c.conn.roundTrip(protocol.OpOpenWill, &request); err != nil {
 		return nil, err
 	}
 	if share := w.share.Load(); share != nil {
@@ -243,8 +293,10 @@ func (w *will) open(ctx context.Context, main *conn, request *protocol.OpenWillR
 }
 
 // renew replaces the will before the kernel would send it, until ctx ends or the carrier is lost. It returns nil when no
-// session wants the will any more.
+// session needs the will any more.
 func (w *will) renew(ctx context.Context, c *willCarrier) error {
+	w.isRenewed.Store(true)
+	defer w.isRenewed.Store(false)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var reader sync.WaitGroup
@@ -262,9 +314,12 @@ func (w *will) renew(ctx context.Context, c *willCarrier) error {
 	ticker := time.NewTicker(willRenewal)
 	defer ticker.Stop()
 	revocation, deposit := willFrame(true), willFrame(false)
-	for w.rest(ctx, ticker.C) && w.isWanted.Load() {
+	for w.rest(ctx, ticker.C) && w.isNeeded() {
 		if err := c.socket.Replace(c.conn.net, revocation, deposit); err != nil {
 			return err
+		}
+		if w.isDue() {
+			return c.socket.Close() // an ordinary close sends the deposit, as the end of the process would
 		}
 	}
 	return context.Cause(ctx)

@@ -3,8 +3,10 @@ package client_test
 import (
 	"context"
 	"io"
+	"log/slog"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -24,12 +26,17 @@ const (
 // willTest has a broker, and a proxy in front of it that passes only the connections that the test allows.
 type willTest struct {
 	*testing.T
+	addr     string // the broker's
 	admin    *client.Client
 	proxy    net.Listener
 	permits  chan struct{}     // each lets one connection pass
 	refused  chan struct{}     // signals that a connection had no permit
 	passed   chan net.Conn     // the open connections, oldest first
 	carriers chan syscall.Conn // the sockets of the consumer's wills
+	started  chan struct{}     // signals that a handler is running, and ignores its context
+	finish   func()            // lets the handlers return
+	assigned bool              // consume uses RunAssigned
+	direct   bool              // consume bypasses the proxy
 }
 
 func newWillTest(t *testing.T, permits int) *willTest {
@@ -37,7 +44,7 @@ func newWillTest(t *testing.T, permits int) *willTest {
 		t.Skip("the kernel has no wills")
 	}
 	addr := startSecured(t, []string{"127.0.0.1"}, time.Hour, false).server.Addr().String()
-	w := &willTest{T: t, permits: make(chan struct{}, 10), refused: make(chan struct{}, 1)}
+	w := &willTest{T: t, addr: addr, permits: make(chan struct{}, 10), refused: make(chan struct{}, 1)}
 	w.admin = w.dial(addr, client.Options{})
 	w.allow(permits)
 	var err error
@@ -95,16 +102,40 @@ func (w *willTest) dial(addr string, o client.Options) *client.Client {
 func (w *willTest) consume(dial client.Options, o client.ConsumerOptions) (*client.Client, *client.Session) {
 	var running sync.WaitGroup
 	w.Cleanup(running.Wait)
-	c := w.dial(w.proxy.Addr().String(), dial)
+	addr := w.proxy.Addr().String()
+	if w.direct {
+		addr = w.addr
+	}
+	c := w.dial(addr, dial)
 	clienthook.ShareWill(c, func(socket syscall.Conn) (func(), error) {
 		w.carriers <- socket
 		return nil, nil
 	})
 	o.Create, o.Profile = true, "jobs"
 	k := c.Consumer("g", "t", o)
-	running.Go(func() { k.Run(w.Context(), func(context.Context, *client.Delivery) error { return nil }) })
+	finished := make(chan struct{})
+	w.started, w.finish = make(chan struct{}, 1), sync.OnceFunc(func() { close(finished) })
+	w.Cleanup(w.finish)
+	run := k.Run
+	if w.assigned {
+		run = k.RunAssigned
+	}
+	running.Go(func() {
+		run(w.Context(), func(context.Context, *client.Delivery) error {
+			w.started <- struct{}{}
+			<-finished
+			return nil
+		})
+	})
 	testwait.Until(w, "the session", func() bool { return k.Session() != nil })
 	return c, k.Session()
+}
+
+func (w *willTest) startJob() {
+	if _, err := w.admin.Producer(client.ProducerOptions{Create: true}).Send(w.Context(), &client.Message{Topic: "t"}); err != nil {
+		w.Fatal(err)
+	}
+	<-w.started
 }
 
 func (w *willTest) awaitHandOver(afterCrash time.Duration) {
@@ -237,6 +268,7 @@ func TestALiveProcessSendsNoWill(t *testing.T) {
 				w := newWillTest(t, 3)
 				c, s := w.consume(client.Options{}, client.ConsumerOptions{Will: true})
 				w.awaitHandOver(0)
+				w.startJob()
 				// This session ends later than a will would end the other one.
 				witness := w.dial(w.proxy.Addr().String(), client.Options{})
 				later, err := witness.Register(t.Context(), "h", client.RegisterOptions{Create: true, CloseGrace: fallbackGrace})
@@ -254,6 +286,75 @@ func TestALiveProcessSendsNoWill(t *testing.T) {
 				}
 			}
 			t.Error("the session has ended, or its close grace has begun")
+		})
+	}
+}
+
+func TestAClosedClientSendsItsWillWhenTheHandlersHaveReturned(t *testing.T) {
+	for name, assigned := range map[string]bool{"Run": false, "RunAssigned": true} {
+		t.Run(name, func(t *testing.T) {
+			w := newWillTest(t, 0)
+			w.direct, w.assigned = true, assigned
+			c, _ := w.consume(client.Options{}, client.ConsumerOptions{Will: true})
+			w.awaitHandOver(0)
+			w.startJob()
+			c.Close()
+			if w.stat("wills") != 1 || w.stat("sessions") != 1 {
+				t.Fatal("the will or the session has ended beside a running handler")
+			}
+			w.finish()
+			testwait.Until(t, "the will", func() bool { return w.stat("sessions_died") == 1 })
+		})
+	}
+}
+
+// warnings is a log that the test can read while it is written.
+type warnings struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (w *warnings) Write(b []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.text.Write(b)
+}
+
+func (w *warnings) count(text string) int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return strings.Count(w.text.String(), text)
+}
+
+func TestAWorkerSaysOnceWhatEndangersItsJobs(t *testing.T) {
+	dialer := func(_ context.Context, addr string) (net.Conn, error) { return net.Dial("tcp", addr) }
+	for name, c := range map[string]struct {
+		dial             client.Options
+		direct           bool
+		permits          int
+		proxy, hasNoWill int
+	}{
+		"a direct connection": {direct: true},
+		"a proxy":             {permits: 10, proxy: 1},
+		"a stated proxy":      {dial: client.Options{BehindProxy: true}, permits: 10},
+		"a dialer":            {dial: client.Options{Dialer: dialer}, direct: true, hasNoWill: 1},
+		"a refused will":      {dial: client.Options{BehindProxy: true}, permits: 1, hasNoWill: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWillTest(t, c.permits)
+			w.direct = c.direct
+			log := new(warnings)
+			c.dial.Logger = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+			worker, _ := w.consume(c.dial, client.ConsumerOptions{Will: true})
+			second := worker.Consumer("h", "t", client.ConsumerOptions{Will: true, Create: true})
+			ended := make(chan error)
+			go func() { ended <- second.Run(t.Context(), func(context.Context, *client.Delivery) error { return nil }) }()
+			testwait.Until(t, "the warnings", func() bool { return second.Session() != nil && log.count("has no will") >= c.hasNoWill })
+			worker.Close()
+			<-ended
+			if log.count("behind a proxy") != c.proxy || log.count("has no will") != c.hasNoWill {
+				t.Errorf("the log:\n%s", &log.text)
+			}
 		})
 	}
 }

@@ -186,6 +186,9 @@ func (c *Client) Register(ctx context.Context, group string, o RegisterOptions) 
 	}
 	s := newSession(c, &request, answer, sentAt)
 	s.outage, s.ownedByConsumer, s.grace, s.isShared = o.OnOutage, o.ownedByConsumer, o.CloseGrace, o.Shared
+	if c.link.opts.BehindProxy && s.outage == ContinueWhileDown {
+		s.outage = StopInOutage
+	}
 	if o.will && s.grace == 0 {
 		s.wantsWill, s.grace = true, willGrace
 	}
@@ -202,6 +205,7 @@ func (c *Client) Register(ctx context.Context, group string, o RegisterOptions) 
 	if s.grace > 0 && !c.link.limits.Load().closeGrace {
 		c.closeGraceUnknown()
 	}
+	c.link.will.warnAboutHandOver(s)
 	if s.wantsWill {
 		c.link.will.await(ctx)
 		s.sendFirstHeartbeat() // it must precede the first pop
@@ -375,6 +379,24 @@ func (s *Session) Close(ctx context.Context) error {
 // Detach stops the heartbeats of the session without unregistering it. Later calls fail with ErrClosed. The session
 // keeps its leases until its timeout, or for longer if another process has joined it (RegisterOptions.Shared).
 func (s *Session) Detach() { s.end(ErrClosed) }
+
+// mayRunHandlers reports whether the consumer that owns s has a running handler, or may still start one.
+func (s *Session) mayRunHandlers() bool {
+	if r := s.run.Load(); r != nil {
+		return !isClosed(r.workersDone)
+	}
+	r := s.assignedRun.Load()
+	return r == nil || !isClosed(r.stopping) || len(r.all()) > 0 || s.handling.Load() > 0
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
 
 // unregister ends an unused session without waiting for the answer. over, if not nil, is called when the request has
 // succeeded or failed.

@@ -16,12 +16,12 @@ import (
 // the network may be partitioned, and the broker then ends the session after its timeout and redelivers the messages.
 //
 // A cluster is never known to be down, because another node may take over. With a cluster, or with a list of addresses,
-// ContinueWhileDown therefore means StopInOutage.
+// ContinueWhileDown therefore means StopInOutage. It also does with Options.BehindProxy.
 type OutageRule uint8
 
 const (
 	// ContinueWhileDown keeps handlers running while the broker is known to be down. If the broker is silent, it
-	// cancels them before the session times out. Use StopInOutage instead if a proxy, load balancer or firewall can
+	// cancels them before the session times out. Set Options.BehindProxy if a proxy, load balancer or firewall can
 	// refuse connections while the broker is up.
 	ContinueWhileDown OutageRule = iota
 	// StopInOutage cancels handlers before the session times out, whatever caused the outage.
@@ -41,7 +41,7 @@ const (
 // down. Only the supervisor calls it.
 func (l *link) noteFailedAttempt(began time.Time, err error) {
 	switch {
-	case l.failsOver():
+	case l.failsOver(), l.opts.BehindProxy:
 	case connectionRefused(err):
 		if l.downAt.IsZero() && l.minSessionTimeout.Load() > 0 {
 			l.log.Warn("the broker is down: sessions and leases are frozen until it is back", "broker", l.addr)
@@ -162,6 +162,7 @@ func (c *Client) greeted() {
 	unknown := false
 	for _, s := range c.live() {
 		s.signalQueuesChanged() // a push may have been missed
+		c.link.will.warnAboutHandOver(s)
 		if s.grace == 0 {
 			continue
 		}

@@ -113,6 +113,13 @@ func TestWorkStopsInSilence(t *testing.T) {
 			}
 		})
 	})
+	t.Run("behind a proxy", func(t *testing.T) {
+		bubble(t, func(t *testing.T, b *fakeBroker) {
+			b.stageOptions.BehindProxy = true
+			h, _, _ := outage(t, b, ConsumerOptions{}, errRefused)
+			h.stopsAfter(t, 8*time.Second, 0)
+		})
+	})
 	t.Run("an attempt that was held up", func(t *testing.T) {
 		// As when this process was stopped between the attempt and its end: the broker may be up again by then.
 		bubble(t, func(t *testing.T, b *fakeBroker) {

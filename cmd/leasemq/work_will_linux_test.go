@@ -60,10 +60,12 @@ func TestWorkTakesOneConnectionOfAProxyUnlessItAsksForAWill(t *testing.T) {
 	for flag, want := range map[string]struct {
 		afterCrashSeconds string
 		connections       int32
-		logsHint          bool
+		warnsOfWill       bool
+		warnsOfProxy      bool
 	}{
-		"--workers=1":         {"0.7", 1, true},
-		"--will-behind-proxy": {"0", 2, false},
+		"--workers=1":         {"0.7", 1, true, true},
+		"--will-behind-proxy": {"0", 2, false, true},
+		"--behind-proxy":      {"0", 2, false, false},
 	} {
 		t.Run(flag, func(t *testing.T) {
 			w := newWorkTest(t)
@@ -75,7 +77,10 @@ func TestWorkTakesOneConnectionOfAProxyUnlessItAsksForAWill(t *testing.T) {
 			if got := accepted.Load(); got != want.connections {
 				t.Errorf("the worker has opened %d connections, want %d", got, want.connections)
 			}
-			w.await("the expected log", func() bool { return strings.Contains(worker.stderr(), "--will-behind-proxy") == want.logsHint })
+			w.await("the expected log", func() bool {
+				log := worker.stderr()
+				return strings.Contains(log, "has no will") == want.warnsOfWill && strings.Contains(log, "set --behind-proxy") == want.warnsOfProxy
+			})
 		})
 	}
 }

@@ -122,9 +122,8 @@ func Run(ctx context.Context, c *client.Client, o Options) error {
 	defer g.close()
 	clienthook.ShareWill(c, g.will.share)
 	// A proxy may have no room for the will's connection, and a sidecar may end before it has passed the will on.
-	if o.Consumer.Will && !o.WillBehindProxy && clienthook.AvoidWillBehindProxy(c) {
-		o.Logger.Info("the worker has no will behind a proxy, so an outage of the proxy can repeat its jobs",
-			"hint", "pass --will-behind-proxy if the proxy allows two connections per worker")
+	if !o.WillBehindProxy {
+		clienthook.AvoidWillBehindProxy(c)
 	}
 	r := &runner{Options: o, client: c, guard: g}
 	// Variables of an outer "leasemq work" describe another job.

@@ -10,5 +10,5 @@ type ShareSocket func(socket syscall.Conn) (unshare func(), err error)
 var ShareWill func(client any, share ShareSocket)
 
 // AvoidWillBehindProxy makes a *client.Client use the close grace instead of a will on every connection that leads through
-// a proxy. It reports whether the current connection does. Call it before any consumer runs.
-var AvoidWillBehindProxy func(client any) (isBehindProxy bool)
+// a proxy. Call it before any consumer runs.
+var AvoidWillBehindProxy func(client any)
