@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+
+	"github.com/leasemq/leasemq/internal/testing/testwait"
 )
 
 // copyingDisk is a full disk that takes room for whatever is written to a segment, and gets some when a file of the
@@ -45,6 +47,7 @@ func TestOverwritingWithoutRoomTakesTheReserve(t *testing.T) {
 	if err := r.Reserve(held); err != nil || r.Reserved() != held {
 		t.Fatalf("%d bytes are held: %v", r.Reserved(), err)
 	}
+	testwait.Until(t, "the second segment", func() bool { return r.prepared.Load() == 2 }) // its header is a write too
 	disk.room.Store(0)
 	for range 4 {
 		r.add(100)
