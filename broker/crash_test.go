@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
@@ -384,6 +385,45 @@ func TestAStartThatDied(t *testing.T) {
 				t.Fatalf("only %d starts died", died)
 			}
 		})
+	}
+}
+
+// evenSource makes IntN(2) always return 0.
+type evenSource struct{}
+
+func (evenSource) Uint64() uint64 { return 1 << 62 }
+
+func TestSecondPowerCutKeepsAnIndexThatWasAheadOfTheLog(t *testing.T) {
+	t.Parallel()
+	x := newTrial(t, 1, mmaplog.IOStaged, mmaplog.SyncInterval)
+	x.o.FsyncInterval = time.Hour
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	losesEverything := rand.New(evenSource{})
+	cutPowerAndStart := func(disk *crashDisk) {
+		x.end()
+		x.queues.crash(t, losesEverything)
+		x.disk, x.o.FS = disk, disk
+		must(x.begin())
+	}
+	must(x.begin())
+	x.c.call(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "q", Queues: 1})
+	x.c.sendBodies("q", "in the snapshot")
+	_, err := x.e.Snapshot()
+	must(err)
+	durable := x.disk.Clone()
+	x.c.sendBodies("q", "only in the index")
+	must(x.e.node.Index.Sync())
+
+	cutPowerAndStart(durable)
+	cutPowerAndStart(x.disk.Clone())
+	defer x.end()
+	if x.e.node.Reindexed {
+		t.Error("the index was rebuilt from the whole log")
 	}
 }
 
