@@ -120,7 +120,7 @@ func (c *committer) take() []*queueRun {
 // commit sends the offsets of queues and applies the results. It returns an error only if the whole request failed.
 func (c *committer) commit(queues []*queueRun) error {
 	s := queues[0].s // the queues of earlier sessions are lost, so all have this session
-	ctx, cancel := context.WithTimeout(c.commitCtx, answerTimeout)
+	ctx, cancel := s.withTimeout(c.commitCtx, answerTimeout)
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
 	offsets := make([]QueueOffset, len(queues))

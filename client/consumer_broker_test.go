@@ -33,9 +33,14 @@ type house struct {
 
 func inHouse(t *testing.T, f func(t *testing.T, h *house)) {
 	t.Helper()
+	inHouseOn(t, nil, mmaplog.SyncNever, f)
+}
+
+func inHouseOn(t *testing.T, disk mmaplog.FS, fsync mmaplog.Policy, f func(t *testing.T, h *house)) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		e, err := broker.Open(broker.Options{
-			Dir: testdir.New(t), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 4 << 20, RingBytes: 4 << 20, Verify: true,
+			Dir: testdir.New(t), FS: disk, IO: mmaplog.IOStaged, Fsync: fsync, SegmentBytes: 4 << 20, RingBytes: 4 << 20, Verify: true,
 			Clock: brokertest.NewClock(),
 		})
 		if err != nil {

@@ -10,7 +10,7 @@ import (
 )
 
 // answerTimeout is how long a consumer waits for the answer to an ack, a release or a pop, in addition to the pop's
-// await time, before it tries again.
+// await time, before it tries again. It waits longer while commits are slow; see Session.withTimeout and untilLost.
 const answerTimeout = 10 * time.Second
 
 // fetchBytes is the byte limit that a pop requests per message. The first message is delivered even if it is larger.
@@ -99,7 +99,7 @@ func (r *consumerRun) beginPop(ctx context.Context, s *Session, room popRoom, cr
 		room.await = 0
 	}
 	p := &runPop{popRoom: room, began: time.Now()}
-	p.ctx, p.cancel = context.WithTimeout(ctx, room.await+answerTimeout)
+	p.ctx, p.cancel = s.withTimeout(ctx, room.await+answerTimeout)
 	p.pending.begin(p.ctx, s, PopOptions{
 		Topic: r.k.topic, Max: room.n, MaxBytes: min(room.n*fetchBytes, protocol.MaxPopBytes),
 		Invisible: r.opts.Invisible, Await: room.await,

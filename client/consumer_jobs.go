@@ -42,6 +42,7 @@ type job struct {
 	renewed    int           // how often lease has been renewed
 	maxRenewal time.Duration // the renewal limit that the broker reported after a rule change, or 0
 	renewing   bool
+	final      bool // the options or the group's rules allow no further renewal
 
 	unanswered bool // the latest renewal attempt got no answer
 }
@@ -49,6 +50,7 @@ type job struct {
 // setLease replaces the job's lease with d, after a reclaim.
 func (j *job) setLease(d *Delivery) {
 	j.lease, j.failedReclaim, j.lost, j.renewed, j.granted = d, nil, nil, 0, jobGrant{}
+	j.final = false
 }
 
 // jobList holds the jobs of a run in the order of their pops, and keeps ended jobs for reuse. consumerRun.mu guards it.

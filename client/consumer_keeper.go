@@ -13,8 +13,9 @@ import (
 // session's AliveUntil. It cancels handlers and starts renewals, but never waits for the network. A handler is
 // therefore cancelled when its lease ends, whatever the state of the connection.
 //
-// Some deadlines move while the keeper waits: the session's with each heartbeat, and a handler's with its progress.
-// Their alarms are not updated each time. The keeper checks the current deadline when the alarm fires.
+// Some deadlines move while the keeper waits: the session's with each heartbeat, a lease's while the lease clock is
+// stopped, and a handler's with its progress. Their alarms are not updated each time. The keeper checks the current
+// deadline when the alarm fires.
 type keeper struct {
 	r    *consumerRun
 	kick chan struct{} // signals that the earliest alarm has changed
@@ -124,8 +125,8 @@ func (k *keeper) keep(j *job) {
 		j.granted = t.grant(j.lease.session.downtime())
 	}
 	j.renewAt = time.Time{}
-	if k.r.renewable(j, &t) {
-		j.renewAt = t.deadline.Add(-t.length / 3 * 2)
+	if j.final = !k.r.renewable(j, &t); !j.final {
+		j.renewAt = renewalTime(t.deadline, t.length)
 	}
 	k.setJob(j, t.deadline)
 }
@@ -140,7 +141,8 @@ func (k *keeper) keepPopped(jobs []*job) {
 			model = j
 			continue
 		}
-		j.granted, j.renewAt, j.alarm.at, j.alarm.index = model.granted, model.renewAt, model.alarm.at, deferredIndex
+		j.granted, j.renewAt, j.final = model.granted, model.renewAt, model.final
+		j.alarm.at, j.alarm.index = model.alarm.at, deferredIndex
 		if k.deferred.index == 0 || j.alarm.at.Before(k.deferred.at) {
 			k.set(&k.deferred, j.alarm.at)
 		}
@@ -231,7 +233,7 @@ func (k *keeper) act(timer *time.Timer) (s *Session, silent bool) {
 	k.r.mu.Unlock()
 	timer.Reset(wait)
 	due.run(k.r)
-	k.r.renewAll(due.renew, now)
+	k.r.renewAll(due.renew)
 	return s, silent
 }
 
@@ -263,7 +265,10 @@ func (k *keeper) jobDue(j *job, now time.Time, due *dueList) {
 		}
 		k.drop(&j.alarm)
 		why := lateBy(now, deadline)
-		if j.state == jobRunning && j.final() && !j.work.cancelled { // the keeper missed limitAt; report the same cause
+		if j.renewing {
+			why = fmt.Errorf("the broker has not answered its renewal, and %w", why)
+		}
+		if j.state == jobRunning && j.isFinal() && !j.work.cancelled { // the keeper missed limitAt; report the same cause
 			why = r.limitOf(j)
 		}
 		r.leaseOver(j, why, due)

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,8 +17,6 @@ const (
 	renewalGrowth = 8
 	// minRenewalRetry is the shortest time between two attempts at a renewal.
 	minRenewalRetry = 100 * time.Millisecond
-	// maxRenewalTimeout is the longest wait for the answer to a renewal.
-	maxRenewalTimeout = 10 * time.Second
 )
 
 // renewal is one attempt to set the remaining time of a job's lease to ask.
@@ -29,9 +26,6 @@ type renewal struct {
 	ask   time.Duration
 	left  time.Duration // the remaining time of the lease when the attempt began
 }
-
-// timeout returns how long to wait for the answer.
-func (x *renewal) timeout() time.Duration { return min(retryAfter(x.left), maxRenewalTimeout) }
 
 // retryAfter returns how long to wait after a failed renewal, given the remaining time of the lease.
 func retryAfter(left time.Duration) time.Duration { return max(left/3, minRenewalRetry) }
@@ -50,10 +44,14 @@ func (r *consumerRun) renewable(j *job, t *leaseTerms) bool {
 	return t.renewalsLeft > 0 && t.budget > 0
 }
 
-// renewalOf returns the next renewal of j. ok is false if the lease cannot be renewed now, or if the gain would be
-// negligible. The caller holds r.mu.
+// renewalOf returns the renewal of j that is due. If ok is false, it has either planned a later one or marked the lease
+// as final. The caller holds r.mu.
 func (r *consumerRun) renewalOf(j *job, now, deadline time.Time) (x renewal, ok bool) {
-	if j.renewing || !r.mayRenew(j) {
+	if j.renewing { // afterRenewal plans the next one
+		return x, false
+	}
+	if !r.mayRenew(j) {
+		j.final = true
 		return x, false
 	}
 	left := deadline.Sub(now)
@@ -64,13 +62,26 @@ func (r *consumerRun) renewalOf(j *job, now, deadline time.Time) (x renewal, ok 
 	if x.ask = r.nextRenewalLength(j); j.maxRenewal > 0 {
 		x.ask = min(x.ask, j.maxRenewal)
 	}
+	if at := renewalTime(deadline, x.ask); !x.gainsTime() && at.After(now) {
+		j.renewAt = at // the lease clock has stopped, or the group's maximum has been lowered
+		return x, false
+	}
 	// Ask for slightly less than the budget allows. If this request takes longer to arrive than the previous one, the
 	// full amount would exceed the budget, and the broker would refuse all of it.
 	if budget := j.lease.Budget(); budget < UnlimitedBudget-left {
 		x.ask = min(x.ask, left+budget-min(budget/10, time.Second))
 	}
 	x.ask = x.ask.Truncate(time.Millisecond)
-	return x, x.ask-left > min(left/10, minRenewalRetry)
+	j.final = !x.gainsTime()
+	return x, !j.final
+}
+
+// gainsTime reports whether x extends the lease by more than a negligible time.
+func (x *renewal) gainsTime() bool { return x.ask-x.left > min(x.left/10, minRenewalRetry) }
+
+// renewalTime returns when a lease of the given length has used a third of it.
+func renewalTime(deadline time.Time, length time.Duration) time.Time {
+	return deadline.Add(-length / 3 * 2)
 }
 
 // shortening returns a change that shortens the lease of a stalled handler to its initial length, so that the message
@@ -107,7 +118,7 @@ func (r *consumerRun) confirmLeases(s *Session) {
 		}
 	}
 	r.mu.Unlock()
-	r.renewAll(due, now)
+	r.renewAll(due)
 }
 
 // unconfirmed reports whether the lease was granted before the given broker epoch, and no change of it has been sent or
@@ -165,25 +176,18 @@ func (d *Delivery) openRenewal() (time.Duration, bool) {
 	return milliseconds(d.open.invisibleMs), true
 }
 
-// renewAll starts the renewals in list, in as few requests as possible. Renewals share a request only if their timeouts
-// differ by at most a factor of two, because the request uses the shortest one.
-func (r *consumerRun) renewAll(list []renewal, now time.Time) {
-	slices.SortFunc(list, func(a, b renewal) int { return cmp.Compare(a.timeout(), b.timeout()) })
-	for len(list) > 0 {
-		n := 1
-		for n < len(list) && list[n].timeout() <= 2*list[0].timeout() {
-			n++
-		}
-		part := list[:n]
-		list = list[n:]
-		r.renewals.Go(func() { r.renew(part, now) })
+// renewAll starts the renewals in list, which belong to one session.
+func (r *consumerRun) renewAll(list []renewal) {
+	if len(list) > 0 {
+		r.renewals.Go(func() { r.renew(list) })
 	}
 }
 
-// renew sends one request for the renewals in list, which belong to one session, and handles the results.
-func (r *consumerRun) renew(list []renewal, began time.Time) {
+// renew sends the renewals in list and handles the results. It waits for a slow answer, because a repetition would only
+// queue behind the original.
+func (r *consumerRun) renew(list []renewal) {
 	s := list[0].lease.session
-	ctx, cancel := context.WithTimeout(r.keeperCtx, list[0].timeout())
+	ctx, cancel := s.untilLost(r.keeperCtx, stopShowsAfter)
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
 	changes := make([]Change, len(list))
@@ -198,22 +202,21 @@ func (r *consumerRun) renew(list []renewal, began time.Time) {
 	var failed error
 	r.mu.Lock()
 	for i := range list {
-		r.afterRenewal(&list[i], &results[i], began, &due)
+		r.afterRenewal(&list[i], &results[i], &due)
 		if err := results[i].Err; err != nil && !leaseOver(err) {
 			failed = err
 		}
 	}
 	r.mu.Unlock()
 	due.run(r)
-	r.renewAll(due.renew, time.Now())
-	// The link logs a lost connection itself.
-	if failed != nil && s.Err() == nil && !errors.Is(failed, ErrNotConnected) {
+	r.renewAll(due.renew)
+	if failed != nil && r.keeperCtx.Err() == nil && s.Err() == nil {
 		r.log.Warn("renewals failed", "session", s.ID(), "leases", len(list), "error", failed)
 	}
 }
 
 // afterRenewal handles the result of one renewal attempt. The caller holds r.mu.
-func (r *consumerRun) afterRenewal(x *renewal, result *SettleResult, began time.Time, due *dueList) {
+func (r *consumerRun) afterRenewal(x *renewal, result *SettleResult, due *dueList) {
 	j, err := x.job, result.Err
 	j.renewing = false
 	j.unanswered = err != nil && refusalIn(err) == nil
@@ -241,7 +244,7 @@ func (r *consumerRun) afterRenewal(x *renewal, result *SettleResult, began time.
 		}
 	case errors.Is(err, ErrRenewLimit): // the request exceeded the budget, or no renewals are left
 		j.lease.noteLeft(result)
-		r.retryRenewal(x, err, began)
+		r.retryRenewal(j, err)
 	case leaseOver(err):
 		j.lost = err
 		r.keeper.drop(&j.alarm)
@@ -251,29 +254,28 @@ func (r *consumerRun) afterRenewal(x *renewal, result *SettleResult, began time.
 			j.maxRenewal = result.Budget // the group's maximum has been lowered to this value
 		}
 		r.stats.renewalsFailed.Add(1)
-		r.retryRenewal(x, err, began)
+		r.retryRenewal(j, err)
 	}
 	r.settle(j)
 }
 
-// retryRenewal schedules the next attempt after a renewal that failed without ending the lease. If the attempt timed
-// out, that time counts towards the wait. The caller holds r.mu.
-func (r *consumerRun) retryRenewal(x *renewal, err error, began time.Time) {
-	j := x.job
+// retryRenewal schedules the next attempt after a renewal that failed without ending the lease. The caller holds r.mu.
+func (r *consumerRun) retryRenewal(j *job, err error) {
 	if j.alarm.index == 0 || j.lease.session != r.session { // the lease or the session has ended
 		return
 	}
 	now := time.Now()
 	deadline, _ := j.lease.leaseTimes()
+	j.final = !r.mayRenew(j)
+	switch {
+	case j.final:
+	case errors.Is(err, context.DeadlineExceeded): // it has waited already
+		j.renewAt = now
+	default:
+		j.renewAt = now.Add(retryAfter(deadline.Sub(now)))
+	}
 	if !now.Before(deadline) { // the keeper's alarm handles the expiry
 		return
-	}
-	if !r.mayRenew(j) {
-		r.keeper.setJob(j, deadline)
-		return
-	}
-	if j.renewAt = now.Add(retryAfter(deadline.Sub(now))); errors.Is(err, context.DeadlineExceeded) {
-		j.renewAt = began.Add(retryAfter(x.left))
 	}
 	r.keeper.setJob(j, deadline)
 }
@@ -299,16 +301,16 @@ func (d *Delivery) extended(m *protocol.LeaseChanged, at time.Time) (deadline ti
 	if d.over || d.open != nil || d.ordinal != m.Ordinal {
 		return deadline, false
 	}
-	downtime := d.session.downtime()
+	stopped := d.end().Sub(d.deadline)
 	by := d.deadline.Add(milliseconds(m.ExtendMs))
-	if latest := at.Add(time.Duration(m.LeftMs)*time.Millisecond - downtime); latest.Before(by) {
+	if latest := at.Add(time.Duration(m.LeftMs)*time.Millisecond - stopped); latest.Before(by) {
 		by = latest
 	}
 	if by.After(d.deadline) {
 		d.lease += by.Sub(d.deadline)
 		d.deadline = by
 	}
-	return d.deadline.Add(downtime), true
+	return d.end(), true
 }
 
 // A group's rules can limit the number of renewals and the total time of a lease. A job that needs longer would be
@@ -349,13 +351,13 @@ type leaseTerms struct {
 func (d *Delivery) terms() leaseTerms {
 	d.session.mu.Lock()
 	defer d.session.mu.Unlock()
-	return leaseTerms{d.deadline.Add(d.session.downtime()), d.lease, d.renewalsLeft, d.budget}
+	return leaseTerms{d.end(), d.lease, d.renewalsLeft, d.budget}
 }
 
 // hasTermsOf compares the leases of two deliveries that no other goroutine has seen yet.
 func (d *Delivery) hasTermsOf(other *Delivery) bool {
 	return d.lease == other.lease && d.budget == other.budget && d.renewalsLeft == other.renewalsLeft &&
-		d.deadline.Equal(other.deadline)
+		d.deadline.Equal(other.deadline) && d.stoppedBefore == other.stoppedBefore
 }
 
 // jobGrant holds the terms with which a job's lease was first granted.
@@ -378,15 +380,16 @@ func (g *jobGrant) total() time.Duration {
 	return g.length + g.budget
 }
 
-// final reports whether no further renewal of j is planned or in flight. The caller holds r.mu.
-func (j *job) final() bool { return j.renewAt.IsZero() && !j.renewing }
+// isFinal reports whether a rule keeps the lease of j from being extended, and no change is in flight. The caller holds
+// r.mu.
+func (j *job) isFinal() bool { return j.final && !j.renewing }
 
 // grantedAt returns the time of the grant, moved forward by the broker's known downtime since. The caller holds r.mu.
 func (j *job) grantedAt() time.Time { return j.granted.since.Add(j.lease.session.downtime()) }
 
 // maxLeaseTime returns the longest time that the lease of j can last, counted from its grant. The caller holds r.mu.
 func (j *job) maxLeaseTime(deadline time.Time) time.Duration {
-	if j.final() {
+	if j.isFinal() {
 		return deadline.Sub(j.grantedAt())
 	}
 	return j.granted.total()
@@ -400,7 +403,7 @@ func (j *job) limitAt(deadline time.Time) time.Time {
 		if half := j.grantedAt().Add(j.maxLeaseTime(deadline) / 2); half.Before(deadline) {
 			return half
 		}
-	case j.state == jobRunning && j.final() && !j.work.cancelled:
+	case j.state == jobRunning && j.isFinal() && !j.work.cancelled:
 		return deadline.Add(-min(j.maxLeaseTime(deadline)/10, cancelMargin))
 	}
 	return deadline

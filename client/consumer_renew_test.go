@@ -121,45 +121,45 @@ func TestConsumerFailedRenewals(t *testing.T) {
 	}
 }
 
-// A renewal that gets no answer is tried again under the same ordinal, no less than 100 ms later, until the
-// lease ends.
-func TestConsumerUnansweredRenewals(t *testing.T) {
+// A renewal waits for its answer, however late that is. The handler is still cancelled when its lease ends, and the cause
+// names no limit of the group.
+func TestConsumerUnansweredRenewal(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		h := newHeld()
 		s := stageFor(t, b, ConsumerOptions{}).run(h.handle)
 		at := time.Now()
-		granted := at
 		s.give("m")
-		s.renewal(at, 10*time.Second, 1, 4*60_000)
-		var last time.Duration
-		n := 0
-		for {
-			at = time.Now()
-			select {
-			case <-s.by[changes]:
-				last = time.Since(at)
-				if last < 100*time.Millisecond {
-					t.Fatalf("tried again after %v", last)
-				}
-				n++
-				continue
-			case cause := <-h.ended:
-				wantErr(t, cause, ErrLeaseLost)
-			}
-			break
+		r := s.renewal(at, 10*time.Second, 1, 4*60_000)
+		time.Sleep(19 * time.Second)
+		s.p.settled(r, renewed(4*60_000, 2))
+		r = s.renewal(at, 90*time.Second, 2, 32*60_000)
+		cause := within(h.ended)
+		wantErr(t, cause, ErrLeaseLost)
+		notErr(t, cause, ErrRenewLimit)
+		if got := time.Since(at); got != 250*time.Second || !strings.Contains(cause.Error(), "has not answered its renewal") {
+			t.Errorf("cancelled after %v: %v", got, cause)
 		}
-		if got := time.Since(granted); got != 30*time.Second || n < 10 || last > 150*time.Millisecond {
-			t.Errorf("cancelled after %v, %d more attempts, the last one after %v", got, n, last)
-		}
-		// The outcome of the renewal is unknown, so it is repeated before the message is released.
-		r, e := s.changed(1)
-		if e[0].Cause != CauseRenew || e[0].Ordinal != 1 {
-			t.Errorf("got %+v", e)
-		}
+		s.quiet(changes)
 		s.p.settled(r, protocol.SettleResult{Status: protocol.Stale, Reason: protocol.ReasonExpired})
 		r, _ = s.changed(1)
 		s.p.settled(r, protocol.SettleResult{Status: protocol.Stale, Reason: protocol.ReasonExpired})
 		wantErr(t, s.toldOnce(), ErrStale)
+		ok(t, s.stop())
+	})
+}
+
+// If the group's longest lease has been lowered below the remaining time, the renewal is postponed, not given up.
+func TestConsumerRenewsUnderALowerMaximum(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		h := newHeld()
+		s := stageFor(t, b, ConsumerOptions{}).run(h.handle)
+		at := time.Now()
+		s.give("m")
+		s.p.settled(s.renewal(at, 10*time.Second, 1, 4*60_000), protocol.SettleResult{Status: protocol.Invalid, BudgetMs: 6000})
+		s.p.settled(s.renewal(at, 26*time.Second, 1, 6000), renewed(6000, 2))
+		h.returns(nil)
+		s.acked()
+		ok(t, s.toldOnce())
 		ok(t, s.stop())
 	})
 }

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"context"
 	"errors"
 	"time"
 
@@ -110,7 +109,7 @@ func (j *job) freeKey() {
 	}
 	receipt := d.Receipt
 	send := func() (err error) {
-		ctx, cancel := context.WithTimeout(s.ctx, answerTimeout)
+		ctx, cancel := s.untilLost(s.ctx, answerTimeout)
 		defer cancel()
 		if cancelled {
 			_, err = s.AckReceipts(ctx, []AckEntry{{Receipt: receipt}})

@@ -20,7 +20,9 @@ func TestKeyOfACancelledJobIsFreedAfterAnOutage(t *testing.T) {
 		})
 		s.give("m")
 		s.p.refuse(s.expect(acks, nil), protocol.StoreFailed, "")
-		s.expect(acks, nil) // it gets no answer
+		s.expect(acks, nil)
+		s.p.close() // it gets no answer
+		s.reconnected()
 		s.p.settled(s.expect(acks, nil), protocol.SettleResult{Status: protocol.AlreadySettled})
 		synctest.Wait()
 		ok(t, s.stop())

@@ -85,7 +85,7 @@ func (q *settler) run() {
 			<-q.wake
 			continue
 		}
-		ctx, cancel := context.WithTimeout(q.r.settleCtx, answerTimeout)
+		ctx, cancel := c.session.untilLost(q.r.settleCtx, answerTimeout)
 		stop := context.AfterFunc(c.session.ctx, cancel)
 		q.send(ctx, c)
 		stop()

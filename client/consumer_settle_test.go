@@ -134,7 +134,7 @@ func TestConsumerHoldsNoMoreThanItMay(t *testing.T) {
 	})
 }
 
-// An ack that the broker could not store is sent again; so is one that gets no answer.
+// An ack that the broker could not store is sent again.
 func TestConsumerRepeatsAcks(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		s := stageFor(t, b, ConsumerOptions{}).run(func(_ context.Context, d *Delivery) error {
@@ -146,12 +146,7 @@ func TestConsumerRepeatsAcks(t *testing.T) {
 		s.give("m")
 		s.p.refuse(s.expect(acks, nil), protocol.StoreFailed, "")
 		s.p.refuse(s.expect(acks, nil), protocol.StoreFailed, "")
-		s.expect(acks, nil)
-		at := time.Now()
 		s.acked()
-		if wait := time.Since(at); wait < answerTimeout || wait > answerTimeout+maxBackOff {
-			t.Errorf("sent again after %v", wait)
-		}
 		ok(t, s.toldOnce())
 		s.give("f")
 		r, _ := s.changed(1)
@@ -326,27 +321,27 @@ func TestConsumerOnSettled(t *testing.T) {
 	})
 }
 
-// An ack that may have been carried out is asked for until the answer tells, be the lease over or not; also when
-// its session is lost meanwhile.
+// An ack waits for its answer even after its lease has ended, and is repeated on a new connection. If its session is lost
+// meanwhile, the next session learns the result.
 func TestConsumerUnansweredAck(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		s := stageFor(t, b, ConsumerOptions{}).run(func(context.Context, *Delivery) error { return nil })
-		at := time.Now()
 		s.give("m")
-		for range 5 {
-			s.expect(acks, nil)
+		s.expect(acks, nil)
+		time.Sleep(45 * time.Second)
+		s.quiet(acks)
+		for len(s.by[pops]) > 0 {
+			<-s.by[pops]
 		}
+		s.p.close()
+		s.reconnected()
 		s.acked()
-		if took := time.Since(at); took < 40*time.Second {
-			t.Errorf("answered after %v", took)
-		}
 		ok(t, s.toldOnce())
 		for len(s.by[pops]) > 1 {
 			<-s.by[pops] // of pops that were given up meanwhile
 		}
 		s.give("n")
 		s.expect(acks, nil)
-		s.expect(acks, nil) // it is not in a call when the session is lost, but waits for the next one
 		time.Sleep(answerTimeout)
 		s.p.push(protocol.OpSessionEnded, protocol.OK, endSession(77, protocol.ReasonSessionExpired))
 		s.register(78, protocol.Reclaimed{Status: protocol.AlreadySettled, Reason: protocol.ReasonSettled, Token: 7<<32 | 1})

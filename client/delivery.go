@@ -59,14 +59,15 @@ type Delivery struct {
 	hasNewStep  atomic.Bool  // Failures no longer counts
 
 	// Guarded by session.mu.
-	deadline     time.Time     // add Session.downtime to get the real deadline
-	lease        time.Duration // the length of the lease or of its latest renewal
-	budget       time.Duration
-	renewalsLeft int
-	over         bool // the lease was acked, released or lost
-	ordinal      uint32
-	open         *openChange // the change whose outcome is unknown, or nil
-	changing     *changeRun  // the call that is changing the lease, or nil
+	deadline      time.Time     // see end
+	stoppedBefore time.Duration // leaseClock.stoppedAtMost at the time from which deadline is counted
+	lease         time.Duration // the length of the lease or of its latest renewal
+	budget        time.Duration
+	renewalsLeft  int
+	over          bool // the lease was acked, released or lost
+	ordinal       uint32
+	open          *openChange // the change whose outcome is unknown, or nil
+	changing      *changeRun  // the call that is changing the lease, or nil
 }
 
 // String describes the message and the attempt, for logging.
@@ -95,8 +96,9 @@ func (d *Delivery) Addr() string {
 // latest moment that is known to precede the answer. It is then early by at most one heartbeat interval, or by a tenth
 // of a very short lease.
 //
-// Leases do not run while the broker is down, so the deadline advances while the broker is known to be down; see
-// OutageRule. In RunAssigned, Deadline returns the zero time.
+// Leases do not run while the broker is down or its commits stall. The deadline therefore advances while the broker is
+// known to be down (see OutageRule), and with each heartbeat that reports a stall. In RunAssigned, Deadline returns the
+// zero time.
 func (d *Delivery) Deadline() time.Time {
 	if d.turn != nil {
 		return time.Time{}
@@ -106,7 +108,12 @@ func (d *Delivery) Deadline() time.Time {
 	}
 	d.session.mu.Lock()
 	defer d.session.mu.Unlock()
-	return d.deadline.Add(d.session.downtime())
+	return d.end()
+}
+
+// end is Deadline for a caller that holds session.mu.
+func (d *Delivery) end() time.Time {
+	return d.deadline.Add(d.session.downtime() + d.session.clock.stoppedSince(d.stoppedBefore))
 }
 
 // RenewalsLeft returns how many more times the lease can be extended, or UnlimitedRenewals.
@@ -164,7 +171,7 @@ func (d *Delivery) forget() {
 func (d *Delivery) leaseTimes() (deadline time.Time, length time.Duration) {
 	d.session.mu.Lock()
 	defer d.session.mu.Unlock()
-	return d.deadline.Add(d.session.downtime()), d.lease
+	return d.end(), d.lease
 }
 
 func renewals(n uint16) int {

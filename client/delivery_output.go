@@ -199,9 +199,9 @@ func (s *Session) pruneOutputs() {
 	if len(o.streams) < o.pruneAt {
 		return
 	}
-	limit := time.Now().Add(-s.downtime() - time.Minute)
+	limit := time.Now().Add(-time.Minute)
 	maps.DeleteFunc(o.streams, func(d *Delivery, x *outputStream) bool {
-		return d.deadline.Before(limit) && (x.err != nil || x.sent == len(x.output()))
+		return d.end().Before(limit) && (x.err != nil || x.sent == len(x.output()))
 	})
 	o.pruneAt = 2 * len(o.streams)
 }

@@ -113,6 +113,7 @@ type Session struct {
 	mustBeat       time.Time // when the next heartbeat is due
 	aliveAt        time.Time // when the latest answered heartbeat was sent, or the broker was last known to be down
 	disconnectedAt time.Time // when the connection was lost; zero again once a later heartbeat is answered
+	clock          leaseClock
 	groupVersion   uint64
 	leasesLost     uint32
 	draining       bool

@@ -307,6 +307,7 @@ func (s *Session) change(
 	if tracebacks != nil && s.client.link.limits.Load().tracebacks {
 		run.op, run.maxEntries = protocol.OpFail, protocol.MaxFailEntries
 	}
+	mark := s.markClock()
 	run.begin(func(dst []byte, from, to int) []byte {
 		request := protocol.ChangeInvisibleRequest{Session: s.id, Entries: entries[from:to]}
 		if run.op == protocol.OpFail {
@@ -326,7 +327,7 @@ func (s *Session) change(
 		p := &run.parts[i]
 		for j := p.from; j < p.to; j++ {
 			if d := delivery(j); d != nil {
-				d.noteChange(p, &entries[j], &results[j])
+				d.noteChange(p, &entries[j], &results[j], mark)
 			}
 		}
 	}
@@ -334,7 +335,7 @@ func (s *Session) change(
 }
 
 // noteChange updates d with the result of a change. The caller holds session.mu.
-func (d *Delivery) noteChange(p *settlePart, e *protocol.ChangeEntry, r *SettleResult) {
+func (d *Delivery) noteChange(p *settlePart, e *protocol.ChangeEntry, r *SettleResult, mark clockMark) {
 	switch {
 	case p.err != nil && p.decided && !outcomeOpen(p.err):
 		return // the whole request was refused; an earlier unknown outcome stays unknown
@@ -349,6 +350,7 @@ func (d *Delivery) noteChange(p *settlePart, e *protocol.ChangeEntry, r *SettleR
 	case r.Err == nil && e.Cause == CauseRenew && e.InvisibleMs > 0:
 		d.ordinal = e.Ordinal
 		d.deadline, d.lease = p.sentAt.Add(r.Remaining-d.session.downtime()), r.Remaining
+		d.stoppedBefore = mark.stoppedAtMost(p.sentAt)
 		d.renewalsLeft, d.budget = r.RenewalsLeft, r.Budget
 	case r.Err == nil:
 		d.ordinal = e.Ordinal
@@ -378,7 +380,7 @@ func (s *Session) Extend(ctx context.Context, d *Delivery, invisible time.Durati
 
 // leftMs returns the remaining time of the lease, in whole milliseconds. The caller holds session.mu.
 func (d *Delivery) leftMs() uint32 {
-	left := time.Until(d.deadline.Add(d.session.downtime())).Milliseconds()
+	left := time.Until(d.end()).Milliseconds()
 	return uint32(min(max(left, 0), protocol.MaxInvisibleMs))
 }
 

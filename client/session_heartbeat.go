@@ -139,6 +139,9 @@ func (s *Session) heartbeatOver(x *call, err error) {
 	if sentAt.After(s.disconnectedAt) {
 		s.disconnectedAt = time.Time{}
 	}
+	if answer.LeaseClockMs != 0 {
+		s.clock.observe(time.Duration(answer.LeaseClockMs)*time.Millisecond, sentAt, time.Now())
+	}
 	// The version can decrease after a power loss or a restored backup. 0 means that it is unknown.
 	if v := answer.GroupVersion; v != 0 && v != s.groupVersion {
 		s.groupVersion = v

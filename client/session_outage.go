@@ -161,6 +161,7 @@ func (s *Session) connectionLost(at time.Time) {
 func (c *Client) greeted() {
 	unknown := false
 	for _, s := range c.live() {
+		s.restartClock()
 		s.signalQueuesChanged() // a push may have been missed
 		c.link.will.warnAboutHandOver(s)
 		if s.grace == 0 {

@@ -63,8 +63,9 @@ type pendingPop struct {
 	request protocol.PopRequest
 	slot    *popSlot
 	call    *call
-	ticks   bool  // link.awake ticks for the call
-	err     error // why the request could not be sent
+	ticks   bool      // link.awake ticks for the call
+	err     error     // why the request could not be sent
+	mark    clockMark // from before the call was submitted
 }
 
 // begin sends the request. The pops that one goroutine begins reach the broker in that order.
@@ -165,6 +166,7 @@ func (p *pendingPop) send(ctx context.Context) error {
 	p.call = l.newCall(protocol.OpPop, flags, 1<<minFrameClass)
 	p.call.frame.b = p.request.Append(p.call.frame.b)
 	p.call.orphan = s.releaseOrphaned
+	p.mark = s.markClock()
 	return l.submit(p.call)
 }
 
@@ -209,6 +211,13 @@ func (p *pendingPop) receive(ctx context.Context, slot *popSlot) (*Batch, error)
 		s.noteShort(b.shortestLease())
 		s.mu.Lock()
 		s.addLeases(n, x.arrivedAt)
+		stopped := p.mark.stoppedAtMost(x.sentAt)
+		if times.waited { // the deadlines are counted from a later time
+			stopped = s.clock.stoppedAtMost(time.Now())
+		}
+		for _, d := range b.Deliveries {
+			d.stoppedBefore = stopped
+		}
 		s.mu.Unlock()
 	}
 	return b, nil

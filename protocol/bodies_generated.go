@@ -802,10 +802,14 @@ func (m *HeartbeatAnswer) Append(dst []byte) []byte {
 	dst = appendU64(dst, m.Timestamp)
 	dst = appendU32(dst, m.LeasesLost)
 	dst = appendBool(dst, m.Draining)
-	if m.StalledMs == 0 {
+	if m.StalledMs == 0 && m.LeaseClockMs == 0 {
 		return dst
 	}
 	dst = appendU32(dst, m.StalledMs)
+	if m.LeaseClockMs == 0 {
+		return dst
+	}
+	dst = appendU64(dst, m.LeaseClockMs)
 	return dst
 }
 
@@ -820,8 +824,16 @@ func (m *HeartbeatAnswer) Decode(b []byte) error {
 		m.StalledMs = 0
 	} else {
 		m.StalledMs = r.u32("stalled ms")
-		if m.StalledMs == 0 {
+		if m.StalledMs == 0 && len(r.b) == 0 {
 			r.fail(Invalid, "stalled ms", 0, "is present but zero")
+		}
+	}
+	if len(r.b) == 0 {
+		m.LeaseClockMs = 0
+	} else {
+		m.LeaseClockMs = r.u64("lease clock ms")
+		if m.LeaseClockMs == 0 {
+			r.fail(Invalid, "lease clock ms", 0, "is present but zero")
 		}
 	}
 	return r.done()

@@ -170,12 +170,15 @@ const (
 	// FeatureDirectWills: an OPEN_WILL may end with OpenWillRequest.Direct.
 	FeatureDirectWills uint64 = 1 << 27
 
+	// FeatureLeaseClock: the answer to HEARTBEAT may end with HeartbeatAnswer.LeaseClockMs.
+	FeatureLeaseClock uint64 = 1 << 28
+
 	// Features is the set of all features that this version knows.
 	Features = FeatureDuplicates |
 		FeatureSuspects | FeatureWills | FeatureDirectWills |
 		FeatureSteps | FeatureStepRecovery |
 		FeatureHistories | FeatureListedTags |
-		FeatureStalledHandlers | FeatureEndings |
+		FeatureStalledHandlers | FeatureEndings | FeatureLeaseClock |
 		FeaturePriorities |
 		FeatureHoldups | FeatureMemoryHold | FeatureDiskHold | FeatureHoldupReasons | FeatureFair | FeatureTasks |
 		FeatureSupersede | FeatureAnswered |

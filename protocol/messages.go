@@ -116,7 +116,7 @@ type HeartbeatRequest struct {
 
 // HeartbeatAnswer is the body of a heartbeat's answer with the status OK.
 //
-//wire:layout "HEARTBEAT answer" GroupVersion Timestamp LeasesLost Draining StalledMs:optional
+//wire:layout "HEARTBEAT answer" GroupVersion Timestamp LeasesLost Draining StalledMs:placeholder LeaseClockMs:optional
 type HeartbeatAnswer struct {
 	GroupVersion uint64
 	LeasesLost   uint32 // leases of this session that have expired since it began or the broker started
@@ -125,7 +125,13 @@ type HeartbeatAnswer struct {
 	// StalledMs is the time without progress after which the client reports a handler with REPORT_STALLED. 0 means
 	// never. It is sent only with FeatureStalledHandlers.
 	StalledMs uint32
+	// LeaseClockMs is the broker's lease clock when it read the request, or up to LeaseClockErrorMs less. 0 means that it
+	// is unknown. It is sent only with FeatureLeaseClock, and is comparable only within one connection.
+	LeaseClockMs uint64
 }
+
+// LeaseClockErrorMs is how far HeartbeatAnswer.LeaseClockMs can be behind the lease clock.
+const LeaseClockErrorMs = 500
 
 // UnregisterRequest ends a session and releases its leases.
 //

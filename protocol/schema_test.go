@@ -65,6 +65,7 @@ var featureNames = map[uint64]string{
 	FeatureByKey:           "BY_KEY",
 	FeatureAssigned:        "ASSIGNED",
 	FeaturePrefetchRevoked: "PREFETCH_REVOKED",
+	FeatureLeaseClock:      "LEASE_CLOCK",
 	FeatureStalledHandlers: "STALLED_HANDLERS",
 	FeatureEndings:         "ENDINGS",
 	FeatureHistories:       "HISTORIES",

@@ -262,6 +262,7 @@ func vectors() []vector {
 		request("WILL", OpWill, &WillRequest{Revoked: true}),
 		answer("HEARTBEAT", OpHeartbeat, &HeartbeatAnswer{GroupVersion: 13, LeasesLost: 1, Draining: true, Timestamp: 0x1122334455667788}),
 		answer("HEARTBEAT", OpHeartbeat, &HeartbeatAnswer{GroupVersion: 13, StalledMs: 600_000}).of("STALLED_HANDLERS"),
+		answer("HEARTBEAT", OpHeartbeat, &HeartbeatAnswer{GroupVersion: 13, LeaseClockMs: 86_400_000}).of("LEASE_CLOCK"),
 		request("REPORT_STALLED", OpReportStalled, &ReportStalledRequest{
 			Session: session, Jobs: []StalledJob{{Token: 5<<32 | 17, Queue: 5, Offset: 41, IdleMs: 601_500}},
 		}),

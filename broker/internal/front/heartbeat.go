@@ -99,6 +99,9 @@ func (l *Loop) heartbeat(c *conn, call *request.Call, b []byte) bool {
 	if c.pops.Features&protocol.FeatureStalledHandlers != 0 {
 		a.StalledMs = live.StalledMs()
 	}
+	if c.pops.Features&protocol.FeatureLeaseClock != 0 {
+		a.LeaseClockMs = uint64(nowMs)
+	}
 	out := c.peer.Out()
 	at := len(out)
 	out = protocol.BeginFrame(out, protocol.Header{Opcode: call.Code, Flags: protocol.FlagAnswer, RequestID: call.ID})
