@@ -55,7 +55,8 @@ type call struct {
 	answeredUpTo uint64
 
 	// These fields belong to the producer's window, and its lock guards them.
-	number       uint64 // the sequence number of its first message; 0 if it is not in the window
+	number       uint64    // the sequence number of its first message; 0 if it is not in the window
+	enteredAt    time.Time // set only with ProducerOptions.FailFast
 	older, newer *call
 
 	// Guarded by link.mu until finished.

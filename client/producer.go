@@ -59,6 +59,14 @@ type ProducerOptions struct {
 	// NotIdempotent omits the sequence numbers, which saves 16 bytes per message and turns retries off. A lost
 	// connection then gives ErrOutcomeUnknown, and sending again can store the message twice.
 	NotIdempotent bool
+
+	// FailFast sheds load while the broker cannot keep up. Send, SendBatch and SendEncoded then fail with ErrOverloaded,
+	// without transmitting anything, if the producer's oldest unanswered request has waited for a third of the time that
+	// their context has left. Without it, a lasting overload makes nearly all sends time out, although the broker stores
+	// many of them. It also refuses some sends during a stall or a failover that they would have outlasted.
+	//
+	// It never refuses SendAsync or a call without a deadline. Share one producer, so that it sees all waiting requests.
+	FailFast bool
 }
 
 // Producer sends messages. It is safe for concurrent use, and does not need to be closed. Call Flush to wait for the
@@ -72,6 +80,7 @@ type Producer struct {
 	client            *Client
 	link              *link
 	id                uint64 // 0 if messages are not numbered
+	failFast          bool
 	retryFor          time.Duration
 	maxOffline        time.Duration // how long a message waits for a connection
 	contextLimitsWait bool          // a cancellable context of a synchronous send overrides maxOffline
@@ -87,12 +96,12 @@ type Producer struct {
 	async    async
 	reports  reporter    // logs failed sends that have no callback
 	window   window      // guarded by async.mu
-	onFinish func(*call) // p.leave, allocated once; nil if messages are not numbered
+	onFinish func(*call) // p.leave, allocated once; nil unless hasWindow
 }
 
 // Producer returns a producer that sends through c.
 func (c *Client) Producer(o ProducerOptions) *Producer {
-	p := &Producer{client: c, link: c.link, compressAbove: o.CompressAbove}
+	p := &Producer{client: c, link: c.link, compressAbove: o.CompressAbove, failFast: o.FailFast}
 	if o.Create {
 		p.flags = protocol.FlagCreate
 	}
@@ -114,14 +123,16 @@ func (c *Client) Producer(o ProducerOptions) *Producer {
 	p.reports.init(p.link.opts.Logger, p.link.ctx.Done())
 	if !o.NotIdempotent {
 		p.id = newProducerID()
-		p.window.mu = &p.async.mu
-		p.onFinish = p.leave
 		switch {
 		case o.RetryFor == 0:
 			p.retryFor = defaultRetryFor
 		case o.RetryFor > 0:
 			p.retryFor = min(o.RetryFor, maxRetryFor)
 		}
+	}
+	if p.hasWindow() {
+		p.window.mu = &p.async.mu
+		p.onFinish = p.leave
 	}
 	return p
 }
@@ -206,8 +217,8 @@ func (p *Producer) applyContext(ctx context.Context, c *call) {
 // policy provides. Consecutive messages are delivered in order only if they go to the same queue; see Message.Queue.
 //
 // ErrOutcomeUnknown means that the message may be stored, and that the producer has stopped retrying because ctx ended
-// or ProducerOptions.RetryFor passed. After ErrNotConnected, ErrStoreFull or the status LIMIT_EXCEEDED, the message is
-// not stored, and the caller decides whether to send it again.
+// or ProducerOptions.RetryFor passed. After ErrNotConnected, ErrOverloaded, ErrStoreFull or the status LIMIT_EXCEEDED,
+// the message is not stored, and the caller decides whether to send it again.
 func (p *Producer) Send(ctx context.Context, m *Message) (SendResult, error) {
 	var result [1]SendResult
 	results, err := p.SendBatchInto(ctx, m.Topic, []*Message{m}, result[:0])
@@ -227,6 +238,9 @@ func (p *Producer) SendBatchInto(ctx context.Context, topic string, messages []*
 	results = append(results, make([]SendResult, len(messages))...)
 	out := results[base:]
 	if err := checkTopic(topic); err != nil {
+		return results, failAll(out, err)
+	}
+	if err := p.checkOverload(ctx); err != nil {
 		return results, failAll(out, err)
 	}
 	b := sendBuilder{p: p, topic: topic, count: len(messages), limits: p.link.limits.Load()}
@@ -330,6 +344,9 @@ func (p *Producer) SendEncoded(ctx context.Context, e *EncodedBatch, results []S
 	if e.numbered != (p.id != 0) {
 		return results, failAll(out, invalid(protocol.OpSend,
 			"the batch was encoded by a producer with a different NotIdempotent option; encode it with this producer"))
+	}
+	if err := p.checkOverload(ctx); err != nil {
+		return results, failAll(out, err)
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -218,8 +218,10 @@ func (p *Producer) launch(l *lane) {
 	l.gathering = nil
 	l.inFlight++
 	putSendCount(b.call.frame.b, b.countAt, len(b.callbacks))
+	if p.hasWindow() {
+		p.enterWindow(b.call, len(b.callbacks))
+	}
 	if p.id != 0 {
-		p.window.enter(b.call, len(b.callbacks))
 		putNumbers(b.call.frame.b[b.countAt+countBytes:], p.id, b.call.number)
 	}
 	if b.err = p.link.submit(b.call); b.err != nil {
@@ -357,13 +359,13 @@ func (a *async) endFlushes() {
 
 // reserve waits for a sequence number and size bytes of MaxPending for one message. It releases mu while it waits.
 func (p *Producer) reserve(ctx context.Context, size int) error {
-	if p.id != 0 {
+	if p.hasWindow() {
 		if err := p.window.reserve(ctx, 1); err != nil {
 			return err
 		}
 	}
 	err := p.async.reserve(ctx, size)
-	if err != nil && p.id != 0 {
+	if err != nil && p.hasWindow() {
 		p.window.unreserve(1)
 	}
 	return err
@@ -371,7 +373,7 @@ func (p *Producer) reserve(ctx context.Context, size int) error {
 
 // unreserve undoes reserve for a message that is not sent.
 func (p *Producer) unreserve(size int) {
-	if p.id != 0 {
+	if p.hasWindow() {
 		p.window.unreserve(1)
 	}
 	p.async.unreserve(size)

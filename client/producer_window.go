@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -120,7 +121,7 @@ func (w *window) admit() {
 
 // number waits for room in the window, and numbers the n messages of c, whose entries begin at the offset entriesAt.
 func (p *Producer) number(ctx context.Context, c *call, entriesAt, n int) error {
-	if p.id == 0 {
+	if !p.hasWindow() {
 		return nil
 	}
 	w := &p.window
@@ -129,11 +130,55 @@ func (p *Producer) number(ctx context.Context, c *call, entriesAt, n int) error 
 		w.mu.Unlock()
 		return err
 	}
-	w.enter(c, n)
+	p.enterWindow(c, n)
 	first := c.number
 	w.mu.Unlock()
-	putNumbers(c.frame.b[entriesAt:], p.id, first)
+	if p.id != 0 {
+		putNumbers(c.frame.b[entriesAt:], p.id, first)
+	}
 	return nil
+}
+
+// hasWindow reports whether the producer tracks its unanswered requests, for their numbers or for their age.
+func (p *Producer) hasWindow() bool { return p.id != 0 || p.failFast }
+
+// enterWindow adds c, for whose n messages numbers are reserved, to the window. The caller holds its lock.
+func (p *Producer) enterWindow(c *call, n int) {
+	p.window.enter(c, n)
+	if p.id == 0 {
+		c.answeredUpTo = 0
+	}
+	if p.failFast {
+		c.enteredAt = time.Now()
+	}
+}
+
+// overloadShare is the part of a send's time, a third, for which earlier sends may have waited. At twice the broker's
+// capacity, the queue is by then twice that long, so the last send that is admitted still has a third of its time to spare.
+const overloadShare = 3
+
+// checkOverload implements ProducerOptions.FailFast. A request whose caller has given up still counts, because it stays
+// in the broker's queue.
+func (p *Producer) checkOverload(ctx context.Context) error {
+	if !p.failFast {
+		return nil
+	}
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		return nil
+	}
+	w := &p.window
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.oldest == nil {
+		return nil
+	}
+	waited, left := time.Since(w.oldest.enteredAt), time.Until(deadline)
+	if left <= 0 || waited < left/overloadShare { // an ended context has its own error
+		return nil
+	}
+	return fmt.Errorf("%w: the message was not sent, because it has %v left and an earlier send has been unanswered for %v",
+		ErrOverloaded, left.Round(time.Millisecond), waited.Round(time.Millisecond))
 }
 
 // leave takes the lock and removes a synchronous call from the window.
