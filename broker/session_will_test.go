@@ -96,6 +96,8 @@ func TestAWillDecidesWhenASessionEnds(t *testing.T) {
 		"only the main connection closes":      {func(m *mortal) { m.will(); m.close() }, atTimeout},
 		"a cut as the will escapes":            {func(m *mortal) { m.r.advance(pause); m.will(); m.cut() }, afterGrace},
 		"a cut long after an early will":       {func(m *mortal) { m.will(); m.r.advance(fewTicks); m.finish() }, atTimeout},
+		"a cut long after a delayed will":      {func(m *mortal) { m.r.advance(time.Second); m.will(); m.r.advance(fewTicks); m.finish() }, atTimeout},
+		"a delayed death":                      {func(m *mortal) { m.r.advance(time.Second); m.will(); m.finish() }, afterGrace},
 		"a slow death":                         {(*mortal).dieSlowly, afterGrace},
 		"a slow death after a late read":       {func(m *mortal) { m.r.advance(pause - 10*time.Millisecond); m.will(); m.r.advance(pause); m.finish() }, afterGrace},
 		"direct: a slow death":                 {func(m *mortal) { m.direct(); m.dieSlowly() }, atOnce},

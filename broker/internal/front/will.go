@@ -45,23 +45,25 @@ type carriedWill struct {
 const (
 	willHold  = protocol.WillHoldMs * time.Millisecond
 	willClose = protocol.WillCloseMs * time.Millisecond
-	// minTimerAge is the age from which a will counts as sent by the kernel's timer. It is less than willHold, because
-	// the broker may have read the previous frame late.
+	// The kernel's timer sends a will at an age between minTimerAge and maxTimerAge. The range around willHold allows for
+	// a broker that read the previous frame late, and for a long round trip, which the kernel adds to its time.
 	minTimerAge = willHold - willClose
+	maxTimerAge = 500 * time.Millisecond
 )
 
 // evidenceAt judges a carrier that the client's side has closed.
 //
 // A live client closes its carrier with a reset, so FIN proves a death. A proxy does not preserve that difference, which
-// leaves only the timing. A dying process sends its will before the kernel's time is up, and together with the close.
-// An early will without the close comes from a loss probe, or from a proxy that ended before it forwarded the revocation.
+// leaves only the timing. A dying process sends its will together with the close, unless the kernel's timer is first.
+// Any other will comes from a loss probe, or from a proxy that ended before it had forwarded the revocation.
 func (w *carriedWill) evidenceAt(now time.Duration, endedByFIN bool) evidence {
+	cameWithClose, age := now-w.arrivedAt <= willClose, w.arrivedAt-w.revokedAt
 	switch {
 	case !w.arrived, w.isDirect && !endedByFIN:
 		return noEvidence
-	case w.isDirect, now-w.revokedAt < willHold && now-w.arrivedAt <= willClose:
+	case w.isDirect, cameWithClose && now-w.revokedAt < willHold:
 		return provenDeath
-	case w.arrivedAt-w.revokedAt >= minTimerAge:
+	case cameWithClose, minTimerAge <= age && age <= maxTimerAge:
 		return probableDeath
 	}
 	return noEvidence
