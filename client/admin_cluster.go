@@ -88,12 +88,13 @@ func (c *Client) Members(ctx context.Context) ([]Member, error) {
 const leaderPollEvery = 10 * time.Millisecond
 
 // TransferLead passes the lead to a node, or to the follower that has the most of the log if node is "". It returns the
-// old and the new leader when the new one has answered. They are equal if node leads already. A cluster abandons a
-// transfer to a node that is too slow without saying so, so ctx should have a deadline.
+// old and the new leader when the new one has answered. They are equal if node leads already. Commits pause for up to
+// 5 s while the node catches up. A leader of version 0.8 or earlier abandons a transfer without saying so, so ctx should
+// have a deadline.
 //
-// Errors: ErrInvalid if the node cannot lead, ErrUnsupported from a single broker, ErrNotAllowed without the right to
-// manage everything, and ErrOutcomeUnknown if ctx ends after the transfer has begun. It is also an error if another
-// node than the named one wins the election.
+// Errors: ErrInvalid if the node cannot lead or does not catch up, so that the old leader stays; ErrUnsupported from a
+// single broker; ErrNotAllowed without the right to manage everything; and ErrOutcomeUnknown if ctx ends after the
+// transfer has begun. It is also an error if another node than the named one wins the election.
 func (c *Client) TransferLead(ctx context.Context, node string) (from, to string, err error) {
 	s, err := c.Cluster(ctx)
 	if err != nil {
@@ -104,22 +105,22 @@ func (c *Client) TransferLead(ctx context.Context, node string) (from, to string
 	if err := c.changeCluster(ctx, protocol.TransferLead, node); err != nil && !errors.Is(err, ErrOutcomeUnknown) {
 		return "", "", err
 	}
+	state := "no new leader has answered"
 	for {
 		if s, err = c.Cluster(ctx); err != nil {
-			return "", "", fmt.Errorf("%w: no new leader has answered: %w", ErrOutcomeUnknown, err)
+			return "", "", fmt.Errorf("%w: %s: %w", ErrOutcomeUnknown, state, err)
 		}
 		switch now := s.Leader(); {
 		case now.Name == "": // the old leader is stepping down
+			state = "no new leader has answered"
 		case now.Name == node, node == "" && now.Name != old.Name:
 			return old.Name, now.Name, nil
 		case now.Term > old.Term:
 			return "", "", fmt.Errorf("leasemq: the transfer has failed: node %q won the election", now.Name)
+		default:
+			state = fmt.Sprintf("node %q still led when it last answered", old.Name)
 		}
-		select {
-		case <-time.After(leaderPollEvery):
-		case <-ctx.Done():
-			return "", "", fmt.Errorf("%w: node %q still leads: %w", ErrOutcomeUnknown, old.Name, ctx.Err())
-		}
+		pause(ctx, leaderPollEvery) // the next call reports the end of ctx
 	}
 }
 

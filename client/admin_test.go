@@ -1,6 +1,8 @@
 package client
 
 import (
+	"context"
+	"strings"
 	"testing"
 	"time"
 
@@ -101,4 +103,22 @@ func asStatus(err error, e **StatusError) bool {
 	s, ok := err.(*StatusError)
 	*e = s
 	return ok
+}
+
+// A leader of version 0.8 answers OK, and may then abandon the transfer.
+func TestAbandonedTransferNamesTheOldLeader(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		c, p := b.client(Options{})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		result := going(func() error { _, _, err := c.TransferLead(ctx, "b"); return err })
+		members := &protocol.ListMembersAnswer{Members: []protocol.Member{{Name: "a", Role: protocol.RoleLeader}}}
+		p.answer(p.expect(protocol.OpListMembers, nil), protocol.OK, members)
+		p.answer(p.expect(protocol.OpChangeCluster, nil), protocol.OK, nil)
+		p.answer(p.expect(protocol.OpListMembers, nil), protocol.OK, members)
+		err := result()
+		if wantErr(t, err, ErrOutcomeUnknown); !strings.Contains(err.Error(), `node "a" still led`) {
+			t.Errorf("got %v", err)
+		}
+	})
 }

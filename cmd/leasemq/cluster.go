@@ -136,10 +136,16 @@ func (a *app) clusterTransfer() *cobra.Command {
 		Long: `Passes the lead to NODE, or to the healthiest follower, and waits until the new leader answers. A node
 that reports a sick disk is refused. Clients reconnect by themselves, and sessions and leases survive.
 
+Commits pause for up to 5 s while the follower catches up. If it cannot, the command fails and says why,
+and the leader stays.
+
 A leader that gets SIGTERM passes the lead on by itself, so a restart does not need this command.`,
 		Example: "  leasemq cluster transfer b --addr a:7650,b:7650,c:7650",
 		Args:    cobra.MatchAll(cobra.MaximumNArgs(1), checkNodeNames),
-		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
+		RunE: a.connects(func(ctx context.Context, c *client.Client, args []string) error {
+			const answers = 3 // the members before, the transfer, and the members after
+			ctx, cancel := context.WithTimeout(ctx, max(answers*a.timeout, a.timeout))
+			defer cancel()
 			began := time.Now()
 			from, to, err := c.TransferLead(ctx, strings.Join(args, ""))
 			if err != nil {

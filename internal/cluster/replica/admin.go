@@ -7,33 +7,6 @@ import (
 	"time"
 )
 
-// Transfer asks the leader to pass the lead to the member with a name, or to the best follower if name is "". It returns
-// when the hand-over has begun, or with ErrNotLeader or the reason for a refusal. Passing it to the leader does nothing.
-func (r *Replica) Transfer(ctx context.Context, name string) error {
-	n := r.current.Load()
-	if n == nil {
-		return ErrNotLeader
-	}
-	return n.inLoop(ctx, func() error {
-		x, isMember := n.members.named(name)
-		switch {
-		case n.lead == nil:
-			return ErrNotLeader
-		case name == n.opens.Name:
-			return nil
-		case name != "" && !isMember:
-			return fmt.Errorf("node %q is not a member", name)
-		case n.handOver(func(p *peerState) bool { return p.isNotSick() && (name == "" || p.name == name) }):
-			return nil
-		case name == "":
-			return errors.New("no follower can take the lead")
-		case n.peers[x.ID].reachable() && !n.peers[x.ID].isNotSick():
-			return fmt.Errorf("node %q cannot take the lead: %s", name, n.peers[x.ID].report.Sickness)
-		}
-		return fmt.Errorf("node %q cannot take the lead: it is unreachable or still joining", name)
-	})
-}
-
 // Remove removes a member from the cluster, and returns when that is committed. The error is ErrNotLeader, the reason
 // for a refusal, or says that the outcome is unknown.
 func (r *Replica) Remove(ctx context.Context, name string) error {

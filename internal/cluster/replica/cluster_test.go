@@ -565,8 +565,11 @@ func (x *node) isReady() bool {
 
 // handOver asks a node to pass the lead on, if it has it.
 func (x *node) handOver() {
-	if x.done != nil && x.thaw == nil {
-		_ = x.replica.Transfer(x.c.t.Context(), "")
+	if x.done == nil || x.thaw != nil {
+		return
+	}
+	if n := x.replica.current.Load(); n != nil { // Transfer would wait, so that no fault could hit the transfer
+		_ = n.inLoop(x.c.t.Context(), func() error { return n.beginTransfer("", make(chan error, 1)) })
 	}
 }
 

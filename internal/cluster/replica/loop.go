@@ -61,6 +61,7 @@ type instance struct {
 	heldAcks    []*pb.Message
 	peers       map[uint64]*peerState
 	lead        *leadership // nil until this node wins an election
+	transfer    *transfer   // nil unless an operator's transfer is under way
 	following   following
 	doubt       uint64 // state.Doubt
 	ticks       uint64
@@ -228,6 +229,7 @@ func (n *instance) tick() {
 	if n.ticks++; n.ticks%(1<<min(max(n.following.leaderlessTerms-1, 0), maxTickShift)) == 0 && !n.abstains() {
 		n.raft.Tick()
 	}
+	n.continueTransfer()
 	for id, p := range n.peers {
 		if p.sentEmpty = false; p.failed.Swap(false) {
 			n.raft.ReportUnreachable(id)

@@ -24,6 +24,7 @@ type network struct {
 	wires    map[wire]chan packet
 	cut      map[[2]*node]bool
 	stalled  map[[2]*node]chan struct{}            // frames wait until the channel is closed
+	starved  *node                                 // gets no frames with entries, unless it is nil
 	maxBytes int                                   // longer frames with entries are lost, unless it is 0
 	rewrite  func(from *node, frame []byte) []byte // changes each frame, unless it is nil
 	percent  int                                   // of the frames are lost, and as many are overtaken or repeated
@@ -53,6 +54,7 @@ func (n *network) close() {
 func (n *network) heal() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	n.starved = nil
 	for _, resume := range n.stalled {
 		close(resume)
 	}
@@ -105,6 +107,13 @@ func (n *network) stall(x *node) {
 	}
 }
 
+// loseEntries drops the frames with entries that go to x.
+func (n *network) loseEntries(x *node) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.starved = x
+}
+
 // endpoint is the Transport of one node.
 type endpoint struct {
 	*network
@@ -118,7 +127,7 @@ func (e endpoint) Send(ctx context.Context, to string, lane Lane, frame []byte) 
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	tooLarge := lane == Entries && (e.maxBytes != 0 && len(frame) > e.maxBytes || e.from.losesLargeFrames.Load() && len(frame) > 1400)
-	if ctx.Err() != nil || tooLarge || e.cut[[2]*node{w.from, w.to}] || rnd.intN(100) < e.percent {
+	if ctx.Err() != nil || tooLarge || lane == Entries && w.to == e.starved || e.cut[[2]*node{w.from, w.to}] || rnd.intN(100) < e.percent {
 		return ctx.Err()
 	}
 	if e.rewrite != nil {
