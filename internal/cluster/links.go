@@ -149,6 +149,10 @@ func (n *Node) receive(ctx context.Context, c *peer.Conn) {
 			}
 		}
 	})
+	if c.Remote.Purpose == peer.Entries {
+		c.OnProgress = func(totalBytes int64) { n.replica.NoteProgress(c.Remote.Node, totalBytes) }
+		c.OnProgress(0)
+	}
 	for buf := []byte(nil); ; {
 		frame, err := c.Receive(buf)
 		if err != nil {

@@ -13,6 +13,9 @@ import (
 const (
 	readBufferBytes = 64 << 10
 	tlsRecordBytes  = 16 << 10
+	// frameStartBytes is the part of a frame that does not count as progress, because it may arrive even if the network
+	// drops large packets.
+	frameStartBytes = 16 << 10
 )
 
 // Stream is the bytes of a connection. Without TLS it is a *net.TCPConn.
@@ -27,7 +30,10 @@ type Stream interface {
 type Conn struct {
 	Stream
 	Remote Hello // what the other node has said
+	// OnProgress, if set, is called by Receive while a large frame arrives. totalBytes grows with each call.
+	OnProgress func(totalBytes int64)
 
+	progressBytes int64
 	maxFrameBytes int
 	in            *bufio.Reader
 
@@ -80,8 +86,15 @@ func (c *Conn) Receive(buf []byte) ([]byte, error) {
 	}
 	_, _ = c.in.Discard(4)
 	buf = slices.Grow(buf[:0], int(n))[:n]
-	if _, err := io.ReadFull(c.in, buf); err != nil {
-		return nil, cutOff(err, true)
+	for got := 0; got < len(buf); {
+		more, err := io.ReadAtLeast(c.in, buf[got:], 1)
+		if err != nil {
+			return nil, cutOff(err, true)
+		}
+		if got += more; got > frameStartBytes && c.OnProgress != nil {
+			c.progressBytes += int64(more)
+			c.OnProgress(c.progressBytes)
+		}
 	}
 	return buf, nil
 }

@@ -129,6 +129,29 @@ func testFrames(t *testing.T, p *pair) {
 	}
 }
 
+func TestProgressIsReportedBeforeALargeFrameIsComplete(t *testing.T) {
+	near, far := net.Pipe()
+	defer near.Close()
+	totals := make(chan int64, 100)
+	c := &Conn{Stream: pipeStream{far}, maxFrameBytes: 1 << 20, OnProgress: func(totalBytes int64) { totals <- totalBytes }}
+	go func() {
+		defer close(totals)
+		_, _ = c.Receive(nil)
+	}()
+	must(near.Write([]byte{0, 0, 16, 0})) // 1 MiB
+	must(near.Write(make([]byte, frameStartBytes)))
+	must(near.Write(make([]byte, 100)))
+	must(near.Write(make([]byte, 50)))
+	if first, second := receive(t, totals), receive(t, totals); first != 100 || second != 150 {
+		t.Errorf("the totals are %d and %d, want 100 and 150", first, second)
+	}
+}
+
+type pipeStream struct{ net.Conn }
+
+func (pipeStream) CloseWrite() error   { return nil }
+func (pipeStream) SetLinger(int) error { return nil }
+
 func TestBrokenFrames(t *testing.T) {
 	for sent, want := range map[string]string{
 		"\xff\xff\xff\xff": "the limit is 1048576", "\x01\x00": "unexpected EOF", "\x01\x00\x00\x00": "unexpected EOF",

@@ -129,13 +129,22 @@ func (n *instance) leaderFault() fault {
 	stuck := true
 	n.raft.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
 		if p := n.peers[id]; p != nil && !pr.IsLearner && pr.Match < index && time.Since(p.advanced) < sickAfter {
-			stuck = false // the voter is catching up
+			stuck = false // the voter is catching up, or is still receiving the entry
 		}
 	})
 	if !stuck {
 		return fault{}
 	}
 	return fault{why: "the leader's entries do not reach the other voters", inNetwork: true}
+}
+
+// NoteProgress notes that a part of a large frame has arrived on the lane Entries from the member with a name. totalBytes
+// counts such parts since the connection was opened. The node reports it to the sender, which cannot otherwise tell a slow
+// network from one that loses its entries.
+func (r *Replica) NoteProgress(from string, totalBytes int64) {
+	if k := r.links[from]; k != nil {
+		k.receivedBytes.Store(totalBytes)
+	}
 }
 
 // abstains reports whether the node must not campaign, because it has just stopped leading for being sick.
@@ -147,6 +156,10 @@ func (n *instance) abstains() bool {
 func (p *peerState) noteHealth(r *report) {
 	if !r.Healthy || !p.report.Healthy || !p.reportsNow() {
 		p.healthySince = time.Now()
+	}
+	// Connections that keep breaking within one entry never exceed their earlier total.
+	if r.ReceivedBytes > p.mostReceivedBytes {
+		p.mostReceivedBytes, p.advanced = r.ReceivedBytes, time.Now()
 	}
 }
 

@@ -146,6 +146,43 @@ func TestSickLeaderGivesWay(t *testing.T) {
 	}
 }
 
+// sendOverSlowLinks sends a message that needs 40 s on each link.
+func (s *story) sendOverSlowLinks(breakAfterBytes int) (confirmed chan error) {
+	const bytesPerSecond = 1000
+	time.Sleep(2 * healthyAfter)
+	s.net.throttle(bytesPerSecond, breakAfterBytes)
+	confirmed = make(chan error, 1)
+	go func() {
+		ctx, cancel := context.WithTimeout(s.ctx, 50*time.Second)
+		defer cancel()
+		_, err := s.producer.Send(ctx, &client.Message{Topic: topic, Body: make([]byte, 40*bytesPerSecond)})
+		confirmed <- err
+	}()
+	return confirmed
+}
+
+func TestLeaderWhoseBytesKeepArrivingStays(t *testing.T) {
+	t.Parallel()
+	tell(t, nil, func(t *testing.T, s *story) {
+		if err := <-s.sendOverSlowLinks(0); err != nil || s.terms.Load() != 1 {
+			t.Errorf("the cluster has had %d leaders, and the send has ended with %v", s.terms.Load(), err)
+		}
+		if queued := len(s.first.replica.links[s.others(s.first)[0].name].lanes[Entries]); queued > messagesInFlight {
+			t.Errorf("%d messages have piled up behind the entry", queued)
+		}
+	})
+}
+
+func TestLeaderWhoseConnectionsBreakWithinAnEntryGivesWay(t *testing.T) {
+	t.Parallel()
+	tell(t, nil, func(t *testing.T, s *story) {
+		confirmed := s.sendOverSlowLinks(2000)
+		s.eventually("the leader has given way", 10*time.Second, func() bool { return strings.Contains(s.logged(), "gives up the lead") })
+		s.heal()
+		<-confirmed
+	})
+}
+
 func TestLeadDoesNotCircleAmongSickNodes(t *testing.T) {
 	t.Parallel()
 	for _, sickness := range sicknesses {

@@ -50,6 +50,8 @@ type link struct {
 	serving chan struct{} // has an element for each request of the peer that is being served
 	// lastReport is the peer's newest report, or nil. It outlives the engine, unlike peerState.
 	lastReport atomic.Pointer[receivedReport]
+	// receivedBytes is the latest total of Replica.NoteProgress.
+	receivedBytes atomic.Int64
 
 	clockMu sync.Mutex
 	clock   skewEstimate // of the peer's wall clock against this node's monotonic time

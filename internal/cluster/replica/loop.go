@@ -92,23 +92,25 @@ type responses struct {
 // peerState is what a node knows of a peer besides the library's progress.
 type peerState struct {
 	*link
-	added     time.Time
-	heard     time.Time // of its newest Raft message
-	term      uint64
-	sentEmpty bool     // a message without entries went to it in this tick
-	lastEntry *entryID // as a node in doubt has heard it; nil until then
+	added       time.Time
+	heard       time.Time // of its newest Raft message
+	term        uint64
+	sentEmpty   bool      // a message without entries went to it in this tick
+	sentRecords [2]uint64 // the begin and end of the records in the latest message to it
+	lastEntry   *entryID  // as a node in doubt has heard it; nil until then
 
 	// Only the leader uses these.
-	report        report
-	reported      time.Time
-	healthySince  time.Time
-	matched       uint64    // the newest entry that it has confirmed
-	advanced      time.Time // when it last confirmed more than before
-	offered       uint64    // the index of the newest snapshot that was offered to it
-	skew          skewEstimate
-	diverged      bool
-	otherSettings []string // the names of its settings that differ from the leader's
-	warned        time.Time
+	report            report
+	reported          time.Time
+	healthySince      time.Time
+	matched           uint64    // the newest entry that it has confirmed
+	advanced          time.Time // when it last confirmed or received more than before
+	mostReceivedBytes int64     // the highest report.ReceivedBytes since matched has changed
+	offered           uint64    // the index of the newest snapshot that was offered to it
+	skew              skewEstimate
+	diverged          bool
+	otherSettings     []string // the names of its settings that differ from the leader's
+	warned            time.Time
 }
 
 func (n *instance) newPeer(name string) *peerState {
@@ -275,7 +277,7 @@ func (n *instance) step(in received) error {
 	if m.GetType() == pb.MsgAppResp && m.GetReject() {
 		n.restartOldFollower(p, m)
 	} else if m.GetType() == pb.MsgAppResp && m.GetIndex() > p.matched {
-		p.matched, p.advanced = m.GetIndex(), time.Now()
+		p.matched, p.advanced, p.mostReceivedBytes = m.GetIndex(), time.Now(), 0
 	}
 	_ = n.raft.Step(m) // it refuses only responses of former members
 	return nil

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -19,6 +20,7 @@ type network struct {
 	c       *cluster
 	running sync.WaitGroup
 	closed  chan struct{}
+	totals  sync.Map // see progress
 
 	mu       sync.Mutex
 	wires    map[wire]chan packet
@@ -28,6 +30,9 @@ type network struct {
 	maxBytes int                                   // longer frames with entries are lost, unless it is 0
 	rewrite  func(from *node, frame []byte) []byte // changes each frame, unless it is nil
 	percent  int                                   // of the frames are lost, and as many are overtaken or repeated
+	// bytesPerSecond limits each lane with entries, unless it is 0. Its connection then breaks after breakAfterBytes of a
+	// frame, unless that is 0.
+	bytesPerSecond, breakAfterBytes int
 }
 
 type wire struct {
@@ -59,6 +64,42 @@ func (n *network) heal() {
 		close(resume)
 	}
 	n.cut, n.stalled, n.percent, n.maxBytes = map[[2]*node]bool{}, map[[2]*node]chan struct{}{}, 0, 0
+	n.bytesPerSecond, n.breakAfterBytes = 0, 0
+}
+
+func (n *network) throttle(bytesPerSecond, breakAfterBytes int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.bytesPerSecond, n.breakAfterBytes = bytesPerSecond, breakAfterBytes
+}
+
+// transmit takes the time that a frame needs on a throttled lane, and reports whether all of it has arrived.
+func (e endpoint) transmit(ctx context.Context, w wire, frameBytes int) bool {
+	const stepsPerSecond = 10
+	for sent := 0; ctx.Err() == nil; {
+		e.mu.Lock()
+		step, breakAfterBytes := e.bytesPerSecond/stepsPerSecond, e.breakAfterBytes
+		e.mu.Unlock()
+		if sent += step; step == 0 || sent >= frameBytes {
+			return true
+		}
+		if breakAfterBytes != 0 && sent > breakAfterBytes {
+			e.progress(w).Store(0)
+			return false
+		}
+		time.Sleep(time.Second / stepsPerSecond)
+		var r *Replica
+		if w.to.locked(func() { r = w.to.replica }); r != nil {
+			r.NoteProgress(w.from.name, e.progress(w).Add(int64(step)))
+		}
+	}
+	return false
+}
+
+// progress returns the total of a wire's current connection.
+func (n *network) progress(w wire) *atomic.Int64 {
+	total, _ := n.totals.LoadOrStore(w, new(atomic.Int64))
+	return total.(*atomic.Int64)
 }
 
 // loseLargeFrames imitates a path that drops packets above 1,400 bytes.
@@ -122,6 +163,9 @@ type endpoint struct {
 
 func (e endpoint) Send(ctx context.Context, to string, lane Lane, frame []byte) error {
 	w, rnd := wire{e.from, e.c.named(to), lane}, e.c.rnd
+	if lane == Entries && !e.transmit(ctx, w, len(frame)) {
+		return errors.New("the connection has broken")
+	}
 	p := packet{bytes.Clone(frame), time.Now().Add(rnd.upTo(2 * time.Millisecond))}
 	e.from.noteVote(frame)
 	e.mu.Lock()

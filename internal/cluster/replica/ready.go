@@ -226,9 +226,12 @@ func (n *instance) send(m *pb.Message) {
 		}
 	case pb.MsgApp:
 		lane = Entries
+		// While a large entry crosses a slow link, the library repeats its messages with each heartbeat. They would fill
+		// the lane, or take the link for as long again.
+		isBackedUp := len(p.lanes[Entries]) > 0
 		if len(m.Entries) == 0 {
 			// The library announces every commit, which followers need only for their snapshots.
-			if p.sentEmpty {
+			if p.sentEmpty || isBackedUp {
 				return
 			}
 			p.sentEmpty = true
@@ -239,6 +242,11 @@ func (n *instance) send(m *pb.Message) {
 				return
 			}
 			out = outgoing{from: n, begin: first.Begin, end: last.end()}
+			records := [2]uint64{out.begin, out.end}
+			if isBackedUp && records == p.sentRecords {
+				return
+			}
+			p.sentRecords = records
 		}
 	}
 	var err error

@@ -58,6 +58,8 @@ type report struct {
 	ClockMs int64 `json:"clock_ms,omitempty"`
 	// Log describes the node's segment files. Versions up to 0.4 leave it out.
 	Log *logFiles `json:"log,omitempty"`
+	// ReceivedBytes is the total of Replica.NoteProgress for the receiver of the report. Versions up to 0.8 leave it out.
+	ReceivedBytes int64 `json:"received_bytes,omitempty"`
 }
 
 // receivedReport is a report with the time at which it arrived.
@@ -120,6 +122,7 @@ func (r *Replica) sendReports(ctx context.Context) {
 		own.ClockMs = r.estimateDelayClock(n, &s)
 		own.WallMs = r.clock.Wall().UnixMilli()
 		for _, k := range r.links {
+			own.ReceivedBytes = k.receivedBytes.Load()
 			k.sendNote(&note{Kind: noteReport, From: s.ID, Report: own})
 		}
 
