@@ -19,6 +19,7 @@ type conn struct {
 	failed  protocol.Status
 	why     string
 	backlog bool
+	partial bool // a part of a frame has arrived
 	bye     bool // the broker has ended it
 	tls     *tls.ConnectionState
 	addr    string
@@ -49,6 +50,7 @@ func (c *conn) Congested(more int) bool   { return c.r.unread+more > 16<<20 }
 func (c *conn) Backlogged() bool          { return c.backlog }
 func (c *conn) EndedByFIN() bool          { return c.gotFIN }
 func (c *conn) Relayed() bool             { return c.relayed }
+func (c *conn) Receiving() bool           { return c.partial }
 func (c *conn) ClosedByBroker() bool      { return c.bye }
 func (c *conn) Context() any              { return c.ctx }
 func (c *conn) SetContext(v any)          { c.ctx = v }

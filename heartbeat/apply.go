@@ -135,6 +135,8 @@ func (r *Registry) linkSession(i uint32, seenMs int64) {
 	l := &Live{ID: s.id, Group: group, Slot: i, group: r.shared[group], intervalMs: int64(s.heartbeatMs), timeoutMs: int64(s.timeoutMs)}
 	l.owner.Store(s.owner)
 	l.lastSeenMs.Store(seenMs)
+	l.slowMs = &r.slowMs
+	l.Excuse(r.SlowMs())
 	r.live.add(l)
 	for len(r.liveBySlot) <= int(i) {
 		r.liveBySlot = append(r.liveBySlot, nil)

@@ -100,14 +100,15 @@ func (r *Registry) startGraces(c *Conn, limit int, endMs func(*Live) int64) {
 		l.graceEndMs.Store(endMs(l)) // before unbinding, because Bind reads both without bindMu
 		r.unbindLocked(l)
 		if seen, alive := l.Seen(); alive {
-			r.wheel.Schedule(l.Slot, l.deadlineMs(seen))
+			r.schedule(l, l.deadlineMs(seen))
 		}
 	}
 }
 
-// deadlineMs returns the lease clock at which the session expires if its last sign of life was at seenMs.
+// deadlineMs returns the lease clock at which the session expires if its last sign of life was at seenMs. That is
+// later than seenMs, so that a heartbeat which arrives before Expire always changes the last sign of life.
 func (l *Live) deadlineMs(seenMs int64) int64 {
-	at := seenMs + l.timeoutMs
+	at := seenMs + max(l.timeoutMs-l.silentSlowMs(), 1)
 	if ends := l.graceEndMs.Load(); ends != 0 {
 		return min(at, ends)
 	}

@@ -22,6 +22,11 @@ type Live struct {
 	SinceMs int64
 	// lastSeenMs is the lease clock of the last sign of life, or expired.
 	lastSeenMs atomic.Int64
+	// slowMs is the registry's slow time (see slow.go). excusedMs is its value up to which it does not count for this
+	// session. suspectedMs is its value when suspect was set, and the journal lock guards it.
+	slowMs      *atomic.Int64
+	excusedMs   atomic.Int64
+	suspectedMs int64
 	// conn is the connection that the session is bound to, or nil, and graceMs is its close grace (see closing.go).
 	// graceEndMs is the lease clock at which a running grace ends. It is 0 if none is running, and math.MaxInt64 after
 	// Disconnected.
@@ -55,6 +60,7 @@ type Live struct {
 // Refresh records a sign of life at the lease clock nowMs, and cancels a running close grace. It keeps the maximum, so
 // a late call cannot move the time backward. It returns false if the session has expired.
 func (l *Live) Refresh(nowMs int64) bool {
+	l.Excuse(l.totalSlowMs())
 	if l.graceEndMs.Load() != 0 {
 		l.graceEndMs.Store(0)
 	}
@@ -96,7 +102,7 @@ func (l *Live) LastSeen() int64 {
 // Missed reports whether the session has been silent for half of its timeout at the lease clock nowMs. If the timeout
 // exceeds two heartbeat intervals, this is never true of a punctual session. It is true of a session that died at the
 // same time as another one, by the time that other session expires. The caller must hold the journal lock.
-func (l *Live) Missed(nowMs int64) bool { return 2*(nowMs-l.LastSeen()) >= l.timeoutMs }
+func (l *Live) Missed(nowMs int64) bool { return 2*l.SilentMs(nowMs) >= l.timeoutMs }
 
 // Absent reports whether the session is probably dead at the lease clock nowMs, although it has not ended: it has
 // missed two heartbeats, or has given no sign of life since a connection that it used was closed. The caller must hold

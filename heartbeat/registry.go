@@ -101,6 +101,7 @@ type Registry struct {
 	bindMu     sync.Mutex              // guards the bindings between sessions and connections
 	beats      Beats                   // heartbeat metrics of all groups
 	earlyBeats atomic.Uint64           // number of heartbeats that arrived too early
+	slowMs     atomic.Int64            // see slow.go
 
 	// OnViolation, if set, is called for a record whose precondition does not hold. Such a record has no effect.
 	OnViolation func(what string)
@@ -341,39 +342,42 @@ func (r *Registry) Serve(nowMs int64) {
 }
 
 func (r *Registry) startTimer(l *Live, seenMs int64) {
-	r.wheel.Schedule(l.Slot, seenMs+l.timeoutMs)
+	r.schedule(l, seenMs+l.timeoutMs)
 }
 
 // NextTimer returns a lower bound for the lease clock at which Advance will next find a silent session. ok is false if
 // no timer is set.
-func (r *Registry) NextTimer() (atMs int64, ok bool) { return r.wheel.Next() }
+func (r *Registry) NextTimer() (atMs int64, ok bool) {
+	atMs, ok = r.wheel.Next()
+	return atMs - r.SlowMs(), ok
+}
 
 // Advance moves the session timers to the lease clock nowMs, and appends the sessions that are past their deadline to
 // silent. It does at most limit steps of work, and more reports whether any is left. It returns a session only once, so
 // the caller must either end the session or pass it to Resume.
 func (r *Registry) Advance(nowMs int64, limit int, silent []*Live) (_ []*Live, more bool) {
-	more = r.wheel.Advance(nowMs, limit, func(slot uint32) {
+	more = r.wheel.Advance(nowMs+r.SlowMs(), limit, func(slot uint32) {
 		l := r.liveBySlot[slot]
 		if l == nil || l.suspect {
 			return
 		}
 		if seen, alive := l.Seen(); alive {
 			if at := l.deadlineMs(seen); at > nowMs {
-				r.wheel.Schedule(slot, at)
+				r.schedule(l, at)
 				return
 			}
 		}
 		silent = append(silent, l)
-		l.suspect = true
+		l.suspect, l.suspectedMs = true, r.SlowMs()
 	})
 	return silent, more
 }
 
-// Resume restarts the timer of a session that Advance returned, but that has given a sign of life since.
+// Resume restarts the timer of a session that Advance returned, but that has given a sign of life or was excused since.
 func (r *Registry) Resume(l *Live, nowMs int64) {
 	l.suspect = false
 	seen, _ := l.Seen()
-	r.wheel.Schedule(l.Slot, max(l.deadlineMs(seen), nowMs+1))
+	r.schedule(l, max(l.deadlineMs(seen), nowMs+1))
 }
 
 // Silent reports whether the session's timeout or close grace has run out at the lease clock nowMs. It also returns the

@@ -62,6 +62,13 @@ func EndedByFIN(p Peer) bool {
 	return ok && e.EndedByFIN()
 }
 
+// IsReceiving reports whether only a part of a frame has arrived on p. A Peer states that with the optional method
+// Receiving.
+func IsReceiving(p Peer) bool {
+	r, ok := p.(interface{ Receiving() bool })
+	return ok && r.Receiving()
+}
+
 // Handler answers the requests of one event loop. Its methods run on that loop, one at a time and never nested.
 //
 // A Handler may also have the method Lane(protocol.Opcode) int, which returns 0 to 3. Only the requests of one lane

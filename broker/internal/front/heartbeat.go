@@ -5,6 +5,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/heartbeat"
+	netconn "github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -61,7 +62,17 @@ func (l *Loop) markSession(live *heartbeat.Live, round uint64, nowMs int64) {
 			live.Refresh(nowMs)
 			return
 		}
+		live.Excuse(l.busyUntilSlowMs(c))
 	}
+}
+
+// busyUntilSlowMs returns the slow time (heartbeat/slow.go) until which a heartbeat may have waited behind another request
+// of a connection: in the network, or in a client that lacks credit or awaits each answer.
+func (l *Loop) busyUntilSlowMs(c *conn) int64 {
+	if c.numOwed > 0 || netconn.IsReceiving(c.peer) {
+		return l.front.State.Sessions.SlowMs()
+	}
+	return c.answeredSlowMs
 }
 
 // heartbeat answers the HEARTBEAT of a live session without the journal lock or a gate. It returns false for any other

@@ -61,6 +61,10 @@ func (l *Loop) trackSession(c *conn, session uint64) {
 // untrackSessions removes a closed connection from the lists of its sessions.
 func (l *Loop) untrackSessions(c *conn) {
 	for id, s := range c.sessions {
+		live, isLive := l.front.State.Sessions.Live(id)
+		if isLive {
+			live.Excuse(l.front.State.Sessions.SlowMs()) // no marker round can ask this connection any more
+		}
 		if s.older != nil {
 			s.older.sessions[id] = sessionLink{s.newer, s.older.sessions[id].older}
 		}
@@ -72,7 +76,7 @@ func (l *Loop) untrackSessions(c *conn) {
 		default:
 			delete(l.sessionConns, id)
 			l.front.connected.add(id, -1)
-			if live, ok := l.front.State.Sessions.Live(id); ok && !c.peer.ClosedByBroker() {
+			if isLive && !c.peer.ClosedByBroker() {
 				live.Disconnected()
 			}
 		}

@@ -222,7 +222,7 @@ func (ss *sessions) endSession(id uint64, cause codec.EndCause) {
 	ss.unsent.sessionEnding(id)
 	held, silentMs, died := ss.State.Leases.Held(s.Slot), int64(0), ss.hasDied(s.Slot)
 	if live, ok := ss.State.Sessions.Live(id); ok {
-		silentMs = max(ss.NowMs()-live.LastSeen(), 0)
+		silentMs = live.SilentMs(ss.NowMs())
 		if diedMs, ok := live.Died(); ok {
 			ss.releaseInherited(live, diedMs)
 			ss.Stats.SessionsDied.Add(1)

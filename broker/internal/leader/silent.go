@@ -74,6 +74,9 @@ func (ss *sessions) endOverdue(nowMs int64) (more bool) {
 		if _, alive := live.Seen(); !alive { // already ended
 			continue
 		}
+		if slowMs := ss.State.Sessions.SlowMs(); slowMs > 0 && !ss.front.IsConnected(live.ID) {
+			live.Excuse(slowMs) // its heartbeat may wait on a connection that has not named the session yet
+		}
 		seen, silent := ss.State.Sessions.Silent(live, nowMs)
 		if !silent {
 			ss.State.Sessions.Resume(live, nowMs)

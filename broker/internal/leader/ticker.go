@@ -18,6 +18,8 @@ const (
 	indexTickMs  = 1000
 	// longStopMs is how much time the lease clock may lose before that is logged.
 	longStopMs = 10_000
+	// stalledLogMs is how long the log may commit nothing before it counts as stalled rather than slow.
+	stalledLogMs = 10_000
 )
 
 // FineTick is the time between ticks while a deadline is near or a pop is held back.
@@ -34,6 +36,9 @@ type ticker struct {
 	// The previous readings of the monotonic clock and the lease clock, and for how long the latter has been behind.
 	monoMs, leaseMs, behindMs int64
 	reportedStop              bool
+	// The previous reading of the log's stable position, and the monotonic time at which the log last kept up or advanced.
+	stable     uint64
+	advancedMs int64
 }
 
 func (tk *ticker) start() {
@@ -157,16 +162,29 @@ func (tk *ticker) reportStoppedClock() {
 		lostMs = 0
 	}
 	tk.Stats.LeaseClockStoppedMs.Add(uint64(lostMs))
+	tk.countSlowTime(ranMs, lostMs)
 	// Time in which the clock runs makes up for lost time, so that a clock that crawls is reported once.
 	tk.behindMs = min(max(tk.behindMs+lostMs-ranMs, 0), longStopMs)
 	if tk.behindMs == longStopMs && !tk.reportedStop {
 		tk.reportedStop = true
 		tk.Later(func() {
-			tk.Logger.Warn("the lease clock stands still, so no lease or session expires: commits are slow, or the process was paused")
+			tk.Logger.Warn("the lease clock stands still, so leases expire late: commits are slow, or the process was paused")
 		})
 	} else if tk.behindMs == 0 && tk.reportedStop {
 		tk.reportedStop = false
 		tk.Later(func() { tk.Logger.Info("the lease clock runs normally again") })
+	}
+}
+
+// countSlowTime lets the time that the lease clock has lost since the previous tick count for sessions, if it was lost to
+// slow commits. A late tick means that the process was paused. A stall does not count either, because no job could move
+// during it, and the workers' machines may share the fault.
+func (tk *ticker) countSlowTime(ranMs, lostMs int64) {
+	if ranMs+lostMs <= journal.MaxStepMs && tk.monoMs-tk.advancedMs <= stalledLogMs {
+		tk.State.Sessions.AddSlow(lostMs)
+	}
+	if stable := tk.Journal.Stable(); stable != tk.stable || ranMs > 0 {
+		tk.stable, tk.advancedMs = stable, tk.monoMs
 	}
 }
 
