@@ -27,8 +27,6 @@ type Mapping struct {
 	mem    mmap.MMap
 	file   *os.File // for Write
 	handle *os.File // a descriptor for Flush on systems where msync does not reach the disk; nil on Linux
-
-	timesWaitForDisk bool // see awaitDisk
 }
 
 // Map maps f, which must be open for reading and writing. Only Write needs f to stay open.
@@ -48,7 +46,7 @@ func Map(f *os.File) (*Mapping, error) {
 	// Read-ahead would cache the file in folios of many pages. One store dirties a whole folio, and the next flush writes
 	// all of it.
 	_ = unix.Madvise(mem, unix.MADV_RANDOM)
-	return &Mapping{mem: mem, file: f, handle: handle, timesWaitForDisk: timesWaitForDisk(f)}, nil
+	return &Mapping{mem: mem, file: f, handle: handle}, nil
 }
 
 // Bytes returns the mapped memory.

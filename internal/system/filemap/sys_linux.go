@@ -58,9 +58,6 @@ func CanPopulate() bool {
 // space. It writes one byte of the first and of the last page with pwrite, which waits for a frozen file system, for the
 // update of the file's times, and for the page's read or write-back. If another program has truncated the file, the last
 // byte also extends it again, so that no part of the store lies beyond its end.
-//
-// pwrite updates the times once per tick of the kernel's clock. If the clock ticked right after it, the fault would be the
-// first to meet a journal that has stalled during that tick. awaitDisk therefore forces an update where that can block.
 func (m *Mapping) awaitDisk(b []byte, off int64) error {
 	last := int64(len(b)) - 1
 	if off/pageBytes != (off+last)/pageBytes {
@@ -68,23 +65,8 @@ func (m *Mapping) awaitDisk(b []byte, off int64) error {
 			return err
 		}
 	}
-	if _, err := m.file.WriteAt(b[last:], off+last); err != nil {
-		return err
-	}
-	if m.timesWaitForDisk {
-		_, _, _ = unix.Syscall6(unix.SYS_UTIMENSAT, m.file.Fd(), 0, 0, 0, 0, 0) // futimens, which x/sys lacks
-		runtime.KeepAlive(m.file)
-	}
-	return nil
-}
-
-// timesWaitForDisk reports whether an update of f's times waits for a commit of the file system's journal. XFS waits only
-// when its log is full, and would write a forced update to the disk in every flush.
-func timesWaitForDisk(f *os.File) bool {
-	var s unix.Statfs_t
-	err := unix.Fstatfs(int(f.Fd()), &s)
-	runtime.KeepAlive(f)
-	return err == nil && s.Type == unix.EXT4_SUPER_MAGIC
+	_, err := m.file.WriteAt(b[last:], off+last)
+	return err
 }
 
 // omitAccessTime keeps mmap from updating the access time of f, which can wait for the journal while the address space is

@@ -23,8 +23,6 @@ func Populate([]byte) error { return nil }
 
 func (*Mapping) awaitDisk([]byte, int64) error { return nil }
 
-func timesWaitForDisk(*os.File) bool { return false }
-
 func omitAccessTime(*os.File) {}
 
 func release([]byte) {}
