@@ -168,7 +168,7 @@ func TestNamedPagesExist(t *testing.T) {
 	named := regexp.MustCompile(`\b(docs/[\w/-]+\.md)(?:#([\w-]+))?`)
 	for _, path := range []string{
 		alerts, "deploy/prometheus/outbox-alerts.yml", "deploy/prometheus/gateway-alerts.yml",
-		"deploy/leasemq.yaml", "docs/reference/commands.md",
+		"deploy/prometheus/standby-alerts.yml", "deploy/leasemq.yaml", "docs/reference/commands.md",
 	} {
 		for _, link := range named.FindAllStringSubmatch(read(t, path), -1) {
 			checkLink(t, path, link[1], link[2])

@@ -142,6 +142,8 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpPrepareStop:   {&protocol.PrepareStopRequest{}, "manage *"},
 		protocol.OpChangeCluster: {&protocol.ChangeClusterRequest{Change: protocol.TransferLead}, "manage *"},
 		protocol.OpBeginBackup:   {&protocol.BeginBackupRequest{}, "manage *"},
+		protocol.OpFollowLog:     {&protocol.FollowLogRequest{}, "manage *"},
+		protocol.OpHandOver:      {nil, "manage *"},
 		protocol.OpReadBackup:    {&protocol.ReadBackupRequest{Length: 1}, "manage *"},
 		protocol.OpEndBackup:     {&protocol.EndBackupRequest{}, "manage *"},
 

@@ -212,6 +212,12 @@ func init() {
 		c.(*Client).link.close()
 		c.(*Client).Close()
 	}
+	clienthook.RoundTrip = func(ctx context.Context, c *Client, op protocol.Opcode, request, answer protocol.Body) error {
+		if answer != nil {
+			return c.link.roundTripAliased(ctx, op, request, answer)
+		}
+		return c.admin(ctx, op, nil, request, nil)
+	}
 }
 
 // leaveTimeout is how long Client.Close waits for the broker to confirm its messages and the end of its sessions.

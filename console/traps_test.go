@@ -192,6 +192,17 @@ func TestDrainIsSeen(t *testing.T) {
 	}
 }
 
+func TestStandbyThatIsBehindIsSeen(t *testing.T) {
+	figures := map[string]string{
+		"messages_sent": "1", "messages_acked": "1", "leases": "0", "dead_letters": "0", "delay_pending": "0", "disk_left": "1",
+		"standbys": "1", "standbys_current": "0", "standby_lag_ms": "42000", "standby_lag_bytes": "3145728",
+	}
+	answer := map[string]any{"list": list[groupRow]{Rows: []groupRow{}, Fields: []string{}}, "figures": figures, "oldest": oldestReady{}}
+	_, b := openBetween(t, startWork(t), map[string]any{"groups": answer})
+	b.shows("A standby is 42 s and 3.0 MiB behind.")
+	b.shows("standby lag")
+}
+
 // A message that was delayed is as old as the time for which it has been visible.
 func TestDelayedMessageDoesNotMakeAGroupLate(t *testing.T) {
 	w := startWork(t)

@@ -73,6 +73,7 @@ const (
 	alertTestsFile        = "../deploy/prometheus/alerts_test.yml"
 	outboxAlertTestsFile  = "../deploy/prometheus/outbox-alerts_test.yml"
 	gatewayAlertTestsFile = "../deploy/prometheus/gateway-alerts_test.yml"
+	standbyAlertTestsFile = "../deploy/prometheus/standby-alerts_test.yml"
 )
 
 func TestAlertRulesPassTheirUnitTests(t *testing.T) {
@@ -80,7 +81,8 @@ func TestAlertRulesPassTheirUnitTests(t *testing.T) {
 	if err != nil {
 		t.Skip("there is no promtool")
 	}
-	tests := exec.Command(program, "test", "rules", alertTestsFile, outboxAlertTestsFile, gatewayAlertTestsFile)
+	tests := exec.Command(program, "test", "rules", alertTestsFile, outboxAlertTestsFile, gatewayAlertTestsFile,
+		standbyAlertTestsFile)
 	if out, err := tests.CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}

@@ -756,6 +756,62 @@ func (m *FinishRequest) Decode(b []byte) error {
 }
 
 // Append appends the encoded body to dst.
+func (m *FollowLogAnswer) Append(dst []byte) []byte {
+	dst = appendU64(dst, m.First)
+	dst = appendU64(dst, m.Durable)
+	dst = appendU64(dst, m.Final)
+	dst = appendU64(dst, m.AtMs)
+	dst = appendU32(dst, m.WaitedMs)
+	dst = appendU32(dst, m.SegmentVersion)
+	dst = appendU32(dst, m.Format)
+	dst = appendShort(dst, m.Identity)
+	dst = appendLong(dst, m.LastHeader)
+	dst = appendLong(dst, m.Data)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *FollowLogAnswer) Decode(b []byte) error {
+	r := reader{b: b, body: "FOLLOW_LOG answer"}
+	m.First = r.u64("first")
+	m.Durable = r.u64("durable")
+	m.Final = r.u64("final")
+	m.AtMs = r.u64("at ms")
+	m.WaitedMs = r.u32("waited ms")
+	m.SegmentVersion = r.u32("segment version")
+	m.Format = r.u32("format")
+	r.text("identity", MaxFieldBytes, &m.Identity)
+	m.LastHeader = r.long("last header")
+	m.Data = r.long("data")
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
+func (m *FollowLogRequest) Append(dst []byte) []byte {
+	dst = appendU64(dst, m.Standby)
+	dst = appendU64(dst, m.Last)
+	dst = appendU32(dst, m.Skip)
+	dst = appendU64(dst, m.Stored)
+	dst = appendU64(dst, m.LagMs)
+	dst = appendU64(dst, m.Final)
+	dst = appendU32(dst, m.Number)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *FollowLogRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "FOLLOW_LOG request"}
+	m.Standby = r.u64("standby")
+	m.Last = r.u64("last")
+	m.Skip = r.u32("skip")
+	m.Stored = r.u64("stored")
+	m.LagMs = r.u64("lag ms")
+	m.Final = r.u64("final")
+	m.Number = r.u32("number")
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
 func (m *GiveUpQueuesRequest) Append(dst []byte) []byte {
 	dst = appendU64(dst, m.Session)
 	dst = appendShort(dst, m.Topic)

@@ -116,6 +116,7 @@ func TestDocumentHasTheLimits(t *testing.T) {
 		{"Data in a FINISH or OUTPUT, unless it has only one entry", size(MaxBatchDataBytes)},
 		{"Records in a POP answer, unless it has only one", size(MaxPopBytes)},
 		{"Data in a READ_BACKUP answer", size(MaxBackupBytes)},
+		{"Data in a FOLLOW_LOG answer", size(MaxFollowBytes)},
 		{"Messages in a SEND", count(MaxSendEntries)},
 		{"Messages in a POP answer", count(MaxPopMessages)},
 		{"Messages in a PEEK answer", count(MaxPeekMessages)},

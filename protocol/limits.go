@@ -63,6 +63,7 @@ const (
 	MaxProgressNotes = 1024    // in one PROGRESS
 
 	MaxBackupBytes = 1 << 20 // in one READ_BACKUP
+	MaxFollowBytes = 4 << 20 // in one FOLLOW_LOG
 
 	MaxLoginBytes = 1 << 10 // one step of a login
 	MaxRights     = 64      // for one user

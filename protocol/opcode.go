@@ -101,6 +101,9 @@ const (
 	OpOpenWill Opcode = 0x7d
 	OpWill     Opcode = 0x7e
 
+	OpFollowLog Opcode = 0x50
+	OpHandOver  Opcode = 0x51
+
 	// OpSessionEnded is pushed when a session that the connection has used ends (body: SessionEnded).
 	OpSessionEnded Opcode = 0x80
 	// OpDrain is pushed when the broker begins to shut down gracefully (no body).

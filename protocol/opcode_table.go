@@ -128,6 +128,9 @@ var opcodeTable = [256]opcodeRow{
 	OpOpenWill: {name: "OPEN_WILL", traits: unthrottled},
 	OpWill:     {name: "WILL", traits: unthrottled},
 
+	OpFollowLog: {name: "FOLLOW_LOG", traits: repeatable | lookup | dataAnswer | aliasesFrame},
+	OpHandOver:  {name: "HAND_OVER", action: "broker drain"},
+
 	OpSessionEnded:    {name: "SESSION_ENDED"},
 	OpDrain:           {name: "DRAIN"},
 	OpCancelled:       {name: "CANCELLED", feature: FeatureCancel},

@@ -42,6 +42,7 @@ func bodies() []Body {
 		&OpenWillRequest{}, &WillRequest{},
 		&ListActionsRequest{}, &ListActionsAnswer{},
 		&BeginBackupRequest{}, &BeginBackupAnswer{}, &ReadBackupRequest{}, &ReadBackupAnswer{}, &EndBackupRequest{},
+		&FollowLogRequest{}, &FollowLogAnswer{},
 		&ProgressRequest{}, &PutTopicRequest{}, &ListTopicRulesAnswer{},
 		&LoginRequest{}, &LoginAnswer{}, &PutUserRequest{}, &ListUsersAnswer{},
 	}

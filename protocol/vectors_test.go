@@ -666,6 +666,13 @@ func vectors() []vector {
 			Epoch: 5, SegmentBytes: 1 << 28, AtMs: 1_790_000_000_000, Continues: true, Snapshots: []SnapshotFile{{Position: 1<<28 + 4096, Bytes: 812}}}),
 		request("READ_BACKUP", OpReadBackup, &ReadBackupRequest{Backup: 7, Of: BackupSnapshot, Position: 1<<28 + 4096, Offset: 512, Length: 300}),
 		answer("READ_BACKUP", OpReadBackup, &ReadBackupAnswer{Data: []byte("snap")}),
+		request("FOLLOW_LOG", OpFollowLog, &FollowLogRequest{Standby: 9, Last: 4096, Skip: 512, Stored: 4160, LagMs: 40, Final: 2048, Number: 3}),
+		answer("FOLLOW_LOG", OpFollowLog, &FollowLogAnswer{
+			First: 64, Durable: 8192, Final: 2048, AtMs: 1_766_570_000_000, WaitedMs: 5, SegmentVersion: 8, Format: 12,
+			Identity: "leasemq-0123456789abcdef", LastHeader: []byte("head"), Data: []byte("records"),
+		}),
+		request("HAND_OVER", OpHandOver, nil),
+		answer("HAND_OVER", OpHandOver, nil),
 		request("END_BACKUP", OpEndBackup, &EndBackupRequest{Backup: 7, Complete: true}),
 		answer("END_BACKUP", OpEndBackup, nil),
 		request("STATS", OpStats, nil),

@@ -26,7 +26,7 @@ const (
 
 func (a *app) brokerDrain() *cobra.Command {
 	var wait time.Duration
-	cancel := false
+	var cancel, toStandby bool
 	c := &cobra.Command{
 		Use:   "drain",
 		Short: "Stop deliveries and wait for leased jobs to finish",
@@ -42,12 +42,20 @@ Exit code 0 means that no message is leased. Deliveries then stay off until the 
 until you run --cancel, or until 10 minutes after the end of --wait.
 
 Exit code 1 means that messages were still leased after --wait. The command lists their consumers,
-and the broker resumes deliveries. It also resumes them if you interrupt the command.`,
+and the broker resumes deliveries. It also resumes them if you interrupt the command.
+
+--to-standby prepares a planned move to a standby instead. The broker refuses all changes until it
+restarts, and the command waits until the standby has everything. It does not wait for leased jobs,
+because their leases move too. See docs/standby.md.`,
 		Example: `  leasemq broker drain --wait 10m && systemctl restart leasemq
-  leasemq broker drain --cancel`,
+  leasemq broker drain --cancel
+  leasemq broker drain --to-standby && systemctl disable --now leasemq`,
 		Args: noArguments,
 	}
 	c.RunE = a.connects(func(ctx context.Context, b *client.Client, _ []string) error {
+		if toStandby {
+			return a.handOver(ctx, b, wait)
+		}
 		if cancel {
 			err := a.prepareStop(ctx, b, 0)
 			if err == nil {
@@ -57,9 +65,11 @@ and the broker resumes deliveries. It also resumes them if you interrupt the com
 		}
 		return a.whileRead(func(ctx context.Context, _ []string) error { return a.drainBroker(ctx, b, wait) })(ctx, nil)
 	})
-	durationVar(c.Flags(), &wait, "wait", 10*time.Minute, "how long to wait for consumers to finish")
+	durationVar(c.Flags(), &wait, "wait", 10*time.Minute, "how long to wait for consumers to finish, or for the standby")
 	c.Flags().BoolVar(&cancel, "cancel", false, "end the drain and resume deliveries")
+	c.Flags().BoolVar(&toStandby, "to-standby", false, "refuse all changes until a restart, and wait until the standby has everything")
 	c.MarkFlagsMutuallyExclusive("wait", "cancel")
+	c.MarkFlagsMutuallyExclusive("to-standby", "cancel")
 	return c
 }
 

@@ -89,7 +89,7 @@ func (a *app) clientOptions(secured *tls.Config, info string) client.Options {
 	logger := cmp.Or(a.clientLog, slog.New(identityNotes{slog.DiscardHandler, a}))
 	return client.Options{
 		Login: a.loginOver(secured), OnLoginRefused: a.onLoginRefused, TLS: secured, ClientInfo: info, Logger: logger,
-		Dialer: a.dialer, BehindProxy: a.behindProxy,
+		Dialer: a.dialer, BehindProxy: a.behindProxy, StallTimeout: a.stallTimeout,
 	}
 }
 

@@ -117,7 +117,8 @@ func (a *app) force(ctx context.Context, dir string, yes bool) error {
 	if err := checkAllListed(string(a.addr), s.Voters); err != nil {
 		return err
 	}
-	if err := a.checkNoLeader(ctx); err != nil {
+	const advice = "A cluster with a leader needs no force: a node that starts with an empty data directory joins it"
+	if err := a.checkNoLeader(ctx, advice); err != nil {
 		return err
 	}
 	a.note("%s", lostByForce(s))
@@ -128,7 +129,7 @@ func (a *app) force(ctx context.Context, dir string, yes bool) error {
 		if err := a.confirm(ctx, "Give that up, and continue from "+escaped(dir)); err != nil {
 			return err
 		}
-		if err := a.checkNoLeader(ctx); err != nil { // the question may have been open for long
+		if err := a.checkNoLeader(ctx, advice); err != nil { // the question may have been open for long
 			return err
 		}
 	}
@@ -169,8 +170,8 @@ func checkAllListed(addrs string, voters []string) error {
 }
 
 // checkNoLeader returns an error if any address in --addr answers. A node only forwards connections to the leader, so
-// any answer, even a refusal, comes from a leader.
-func (a *app) checkNoLeader(ctx context.Context) error {
+// any answer, even a refusal, comes from a leader. The error ends with advice.
+func (a *app) checkNoLeader(ctx context.Context, advice string) error {
 	secured, err := a.tls()
 	if err != nil {
 		return err
@@ -194,7 +195,6 @@ func (a *app) checkNoLeader(ctx context.Context) error {
 	}
 	all.Wait()
 	for i, err := range errs {
-		const advice = "A cluster with a leader needs no force: a node that starts with an empty data directory joins it"
 		if err == nil || errors.Is(err, errNoPassword) {
 			return fmt.Errorf("a leader answers at %s. %s", addrs[i], advice)
 		} else if !noAnswer(err) {

@@ -31,10 +31,11 @@ func examplesIn(t *testing.T, page, title string) []string {
 
 func TestOperatorPagesUseRealCommands(t *testing.T) {
 	t.Parallel()
-	invocation := regexp.MustCompile(`(?m)(?:^|\| )leasemq ([^#|>&\n]*)`)
-	for _, page := range []string{"install.md", "security.md", "storage.md", "monitoring.md",
+	invocation := regexp.MustCompile(`(?m)(?:^|\| |-u leasemq )leasemq ([^#|>&\n]*)`)
+	for _, page := range []string{"install.md", "security.md", "storage.md", "monitoring.md", "standby.md",
 		"reference/limits.md", "reference/storage-rules.md"} {
 		examples := strings.Join(codeBlocks(read(t, "../../docs/"+page), "sh"), "")
+		examples = regexp.MustCompile(`"[^"\n]*"`).ReplaceAllStringFunc(examples, strings.NewReplacer(" ", "_").Replace) // one argument
 		lines := invocation.FindAllStringSubmatch(strings.ReplaceAll(examples, "\\\n", ""), -1)
 		if len(lines) == 0 {
 			t.Errorf("%s has no commands", page)

@@ -423,6 +423,10 @@ func (a *app) repair(ctx context.Context, data string, at uint64, yes bool) erro
 	if err := refuseBackup(data); err != nil {
 		return usageError{fmt.Errorf("--data %s: %w", data, err)}
 	}
+	if quorum.RefuseStandby(data) != nil {
+		return fmt.Errorf("the data directory %s belongs to a standby: start a new standby in an empty directory. "+
+			"If the source is lost, run 'leasemq standby promote' first, and then repair the log", data)
+	}
 	if errors.Is(quorum.RefuseMember(mmaplog.OS, data), quorum.ErrMember) {
 		return fmt.Errorf("the data directory %s belongs to a cluster, and a node that has cut its log could lose "+
 			"messages by its vote: keep this node stopped while the others run, and make a backup from them", data)

@@ -23,11 +23,16 @@ export async function overview(query) {
     figure("failed attempts/s", perSecond((f.failed_last_minute ?? 0) / 60),
       failing ? failuresOf(failing) : address("retrying"), failing && "bad"),
     f.cluster_voters ? clusterFigure(f) : "",
+    f.standbys ? standbyFigure(f) : "",
     full ? figure("disk left", "full", undefined, "bad") : figure("disk left", bytes(f.disk_left)));
   const said = findingList(
     full && finding("bad", "Disk full", "The disk is full: messages are refused until there is room."),
     taskFindings(answer.task_findings), groupFindings(findings),
-    +f.drain_left_ms > 0 && finding("warn", "Draining",
+    f.standbys && f.standbys_current !== f.standbys && finding("warn", "Standby behind",
+      `A standby is ${span(f.standby_lag_ms / 1000)} and ${bytes(f.standby_lag_bytes)} behind. Check its log and its link.`),
+    f.handed_over && finding("bad", "Handed over",
+      "The broker has handed over to its standby, and refuses all changes until it restarts."),
+    !f.handed_over && +f.drain_left_ms > 0 && finding("warn", "Draining",
       `The broker is draining and delivers no messages. Deliveries resume in ${span(f.drain_left_ms / 1000)}.`),
     answer.unread_found > 0 && unreadFinding(answer.unread, answer.unread_found));
   const empty = query.q ? "no group matches" : "There is no group yet. Start a consumer, or create a group.";
@@ -86,6 +91,12 @@ function unreadFinding(topics, found) {
     topics.map((t) => el("a", { href: address("topics", { topic: t.topic }) }, `${t.topic} (${number(t.messages)})`)),
     found > topics.length ? el("a", { href: address("topics", { q: "unread:yes" }) }, `all ${number(found)} topics`) : "",
     el("span", { class: "dim" }, "Retention will delete these messages unless a group is bound."));
+}
+
+// standbyFigure shows the lag of the standby that is furthest behind.
+function standbyFigure(f) {
+  return figure("standby lag", `${span(f.standby_lag_ms / 1000)}, ${bytes(f.standby_lag_bytes)}`, undefined,
+    f.standbys_current !== f.standbys && "bad");
 }
 
 // clusterFigure leads to the page of the cluster.

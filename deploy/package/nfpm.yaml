@@ -30,6 +30,7 @@ contents:
   - {dst: /var/lib/leasemq, type: dir, file_info: {mode: 0750, owner: leasemq, group: leasemq}}
   - {src: package/leasemq.service, dst: /usr/lib/systemd/system/leasemq.service, file_info: {mode: 0644}}
   - {src: package/leasemq-outbox@.service, dst: /usr/lib/systemd/system/leasemq-outbox@.service, file_info: {mode: 0644}}
+  - {src: package/leasemq-standby.service, dst: /usr/lib/systemd/system/leasemq-standby.service, file_info: {mode: 0644}}
   - {src: man/, dst: /usr/share/man/man1, type: tree}
   - {src: completions/leasemq.bash, dst: /usr/share/bash-completion/completions/leasemq}
   - {src: completions/leasemq.zsh, dst: /usr/share/zsh/vendor-completions/_leasemq, packager: deb}

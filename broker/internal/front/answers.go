@@ -290,6 +290,9 @@ func (l *Loop) decideSome(ops []*leader.Request) (n int) {
 		if o.Status == protocol.OK && o.UserChanges != e.UserChanges.Load() {
 			l.authorizeAgain(o)
 		}
+		if e.HandedOver.Load() && o.Status == protocol.OK && o.Code.Writes() && o.Code != protocol.OpBeginBackup {
+			o.Refused(node.ErrHandedOver)
+		}
 		if o.Status == protocol.OK {
 			if e.EntriesHandled += 1 + o.Entries(); o.Handler.Alone {
 				e.EntriesHandled += node.EntriesPerHold

@@ -212,6 +212,8 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 
 		protocol.OpPrepareStop: manageAll,
 		protocol.OpBeginBackup: manageAll,
+		protocol.OpFollowLog:   manageAll,
+		protocol.OpHandOver:    manageAll,
 		protocol.OpReadBackup:  manageAll,
 		protocol.OpEndBackup:   manageAll,
 

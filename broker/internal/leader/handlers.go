@@ -156,6 +156,8 @@ func (ld *Leader) addHandlers() {
 		protocol.OpBeginBackup: plain(nil, request.Handle(bk.Begin)),
 		protocol.OpReadBackup:  plain(nil, request.Handle(bk.Read)),
 		protocol.OpEndBackup:   plain(nil, request.Handle(bk.End)),
+		protocol.OpFollowLog:   plain(nil, request.Handle(ld.standbys.Follow)),
+		protocol.OpHandOver:    plain(nil, alone(request.HandleEmpty(ld.subs.handOver))),
 
 		protocol.OpChangeCluster: plain(nil, request.Handle(ld.changeCluster)),
 	}

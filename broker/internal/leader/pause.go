@@ -68,7 +68,11 @@ func (sb *subscriptions) endPauses() {
 // Engine.Drain, which begins the shutdown itself.
 
 // prepareStop begins or cancels a drain.
-func (sb *subscriptions) prepareStop(_ *request.Request, r *protocol.PrepareStopRequest) {
+func (sb *subscriptions) prepareStop(o *request.Request, r *protocol.PrepareStopRequest) {
+	if sb.HandedOver.Load() {
+		o.Refuse(protocol.Invalid, 0, "the broker has handed over to its standby: restart it to call the move off")
+		return
+	}
 	if r.ForMs == 0 {
 		sb.resumeDelivery()
 		return
@@ -79,6 +83,13 @@ func (sb *subscriptions) prepareStop(_ *request.Request, r *protocol.PrepareStop
 	sb.Later(func() {
 		sb.Logger.Warn("delivery is suspended, so that the broker can be stopped", "for at most", last)
 	})
+}
+
+// handOver begins a planned move to a standby. Its drain never ends, because the lease clock stands still.
+func (sb *subscriptions) handOver(o *request.Request) {
+	if !o.Refused(sb.standbys.HandOver()) {
+		sb.drainUntilMs.Store(sb.Lease.Now() + math.MaxUint32)
+	}
 }
 
 // endDrain resumes delivery when the time of the drain has run out.

@@ -42,5 +42,6 @@ func (ld *Leader) AddStats(add func(name string, value uint64)) {
 	add("pops_parked", uint64(ld.waiting.Len()))
 	ld.waits.AddStats(add)
 	ld.schedules.AddStats(add)
+	ld.standbys.AddStats(add)
 	add("drain_left_ms", uint64(ld.DrainLeft().Milliseconds()))
 }

@@ -46,6 +46,11 @@ var ErrStoreFailed = errors.New("broker: store failed")
 // ErrStopping refuses new work during a graceful shutdown.
 var ErrStopping error = &protocol.RequestError{Status: protocol.Draining, Message: "the broker is stopping"}
 
+// ErrHandedOver refuses changes during a planned move to a standby.
+var ErrHandedOver error = &protocol.RequestError{
+	Status: protocol.Draining, Message: "the broker has handed over to its standby, and accepts no changes",
+}
+
 // Reader is the part of a node that queries use. Nothing that can append a record is reachable from it.
 type Reader struct {
 	Ctx    context.Context // ends when the node closes
@@ -126,6 +131,9 @@ type Node struct {
 	UserChanges atomic.Uint64             // counts changes to users; incremented last, after the change can be seen
 	HasFailed   atomic.Bool               // see Fail
 	Reindexed   bool                      // Open has rebuilt the queue index
+
+	HandedOver     atomic.Bool  // a standby is about to take over, so clients may change nothing
+	DeferredWrites atomic.Int64 // requests that workers have yet to finish, and that may append
 
 	indexReads diskwatch.Watch
 	watching   sync.WaitGroup // see watchReads and watchCommits

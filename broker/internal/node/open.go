@@ -93,7 +93,7 @@ func (nd *Node) Open(front Front) error {
 func (nd *Node) recoverState() (err error) {
 	o := &nd.Options
 	if o.Quorum == nil {
-		if err := quorum.RefuseMember(o.FS, o.Dir); err != nil {
+		if err := cmp.Or(quorum.RefuseMember(o.FS, o.Dir), quorum.RefuseStandby(o.Dir)); err != nil {
 			return err
 		}
 	}

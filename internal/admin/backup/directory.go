@@ -118,7 +118,7 @@ func ToDirectory(ctx context.Context, c *client.Client, dir string, o Options) (
 	if err := t.commit(m); err != nil {
 		return nil, err
 	}
-	s.complete = true
+	s.complete = !o.forStandby
 	slices.Sort(t.damaged)
 	replaced := slices.DeleteFunc(slices.Compact(t.damaged), func(name string) bool { f := m.file(name); return f != nil && !f.Intact })
 	return &Report{m, s.done.Bytes, replaced, t.lost}, nil

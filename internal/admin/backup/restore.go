@@ -163,7 +163,7 @@ func restore(ctx context.Context, data string, tell func(Progress), options []Re
 		err = r.check(m)
 	}
 	if err == nil && slices.Contains(options, NewIdentity) {
-		err = r.replaceKey()
+		err = ReplaceKey(filepath.Join(data, restoringName))
 	}
 	if err != nil {
 		return nil, errors.Join(err, r.clear())
@@ -269,7 +269,7 @@ func (r *restorer) check(m *Manifest) error {
 		if err := r.checkFile(want); err != nil {
 			return err
 		}
-		if err := r.padSegment(want, m.size(want)); err != nil {
+		if err := padSegment(filepath.Join(r.data, restoringName), want, m.size(want)); err != nil {
 			return err
 		}
 	}
@@ -294,20 +294,23 @@ func (r *restorer) checkFile(want *File) error {
 	return nil
 }
 
-// replaceKey overwrites the stored receipt key with a random one.
-func (r *restorer) replaceKey() error {
+// ReplaceKey overwrites the receipt key in a directory with a random one: see NewIdentity.
+func ReplaceKey(dir string) error {
 	key := make([]byte, keyBytes-crc32.Size)
 	rand.Read(key)
 	key = binary.LittleEndian.AppendUint32(key, crc32.Checksum(key, castagnoli))
-	return durable.WriteFile(pathIn(r.data, restoringName+"/"+keyName), key)
+	if err := durable.WriteFile(pathIn(dir, keyName), key); err != nil {
+		return err
+	}
+	return chownLike(dir, pathIn(dir, keyName))
 }
 
 // padSegment writes the zeros after the end of the log, so that their disk space is allocated.
-func (r *restorer) padSegment(x *File, size int64) error {
+func padSegment(dir string, x *File, size int64) error {
 	if x.Bytes == size {
 		return nil
 	}
-	f, err := os.OpenFile(pathIn(r.data, restoringName+"/"+x.Name), os.O_WRONLY, 0)
+	f, err := os.OpenFile(pathIn(dir, x.Name), os.O_WRONLY, 0)
 	if err != nil {
 		return err
 	}
@@ -324,14 +327,16 @@ func (r *restorer) padSegment(x *File, size int64) error {
 // waitForEpoch is a variable so that the tests that restore many backups need not wait.
 var waitForEpoch = (*restorer).awaitEpoch
 
-// awaitEpoch waits until a broker that starts now issues higher fencing tokens than one that started before the restore,
-// even if that one started twice in a second. Until 2033, that is at most two seconds after the restore began.
-func (r *restorer) awaitEpoch() error {
-	for journal.EpochAt(time.Now()) <= journal.EpochAt(r.began)+1 {
+func (r *restorer) awaitEpoch() error { return AwaitEpoch(r.ctx, r.began) }
+
+// AwaitEpoch waits until a broker that starts now issues higher fencing tokens than one that started before the given
+// time, even if that one started twice in a second. Until 2033, that is at most two seconds after that time.
+func AwaitEpoch(ctx context.Context, after time.Time) error {
+	for journal.EpochAt(time.Now()) <= journal.EpochAt(after)+1 {
 		select {
 		case <-time.After(20 * time.Millisecond):
-		case <-r.ctx.Done():
-			return r.ctx.Err()
+		case <-ctx.Done():
+			return ctx.Err()
 		}
 	}
 	return nil

@@ -23,6 +23,8 @@ type Options struct {
 	Progress func(Progress)
 	// Check verifies the checksums of all existing files, not only of those that were modified since the last backup.
 	Check bool
+
+	forStandby bool // the broker must not count the copy as a backup
 }
 
 // Progress says how far a backup, a restore or a verification has come.

@@ -5,6 +5,10 @@ package clienthook
 // Abort closes a *client.Client without sending the messages that SendAsync has queued.
 var Abort func(client any)
 
+// RoundTrip is a func(ctx context.Context, c *client.Client, op protocol.Opcode, request, answer protocol.Body) error.
+// It performs a request for which package client has no method.
+var RoundTrip any
+
 // SendInKeyOrder is a func(p *client.Producer, ctx context.Context, topic string, messages []*client.Message)
 // []client.SendResult. It sends as many of the first messages as fit into one request, and returns their results. No
 // message is stored unless the earlier valid ones with its order key are. The messages must not select a queue.

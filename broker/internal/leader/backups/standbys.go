@@ -1,0 +1,152 @@
+package backups
+
+import (
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/internal/cluster/quorum"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+const (
+	// standbyWorkers is how many standbys are served at once. Further ones take turns.
+	standbyWorkers = 4
+	// maxReports bounds the number of standbys that the metrics cover.
+	maxReports = 16
+	// reportLifetime is how long the metrics cover a standby that has fallen silent.
+	reportLifetime = time.Hour
+)
+
+// Standbys serves the standbys that follow the log. They hold no segment back, and no commit waits for them. The broker
+// keeps only their last reports, in memory, for its metrics and for a planned move.
+type Standbys struct {
+	*node.Node
+	workers request.Workers
+	final   atomic.Uint64 // protocol.FollowLogAnswer.Final
+
+	mu      sync.Mutex // taken after the journal lock
+	reports map[uint64]report
+}
+
+// report is what a standby has said in its last request.
+type report struct {
+	at, lag       time.Duration // at is on the monotonic clock
+	stored, final uint64
+	number        uint32
+}
+
+// Start starts the workers.
+func (sb *Standbys) Start() { sb.workers.Start(standbyWorkers) }
+
+// Stop ends the workers. The node must have been interrupted.
+func (sb *Standbys) Stop() { sb.workers.Stop() }
+
+// Follow notes a standby's progress, and answers with the records that it lacks.
+func (sb *Standbys) Follow(o *request.Request, r *protocol.FollowLogRequest) {
+	asked, arrived := *r, sb.Clock.Mono()
+	o.Client.Defer(o, request.Job{Workers: &sb.workers, Bytes: protocol.MaxBackupBytes, Answer: func() (protocol.Body, error) {
+		return sb.continueLog(&asked, arrived)
+	}})
+}
+
+// note stores the report of a standby whose last record lies in this log.
+func (sb *Standbys) note(r *protocol.FollowLogRequest, at time.Duration) {
+	sb.mu.Lock()
+	defer sb.mu.Unlock()
+	if before, known := sb.reports[r.Standby]; known && before.number == r.Number {
+		return // the standby has not received the answer
+	} else if !known {
+		maps.DeleteFunc(sb.reports, func(_ uint64, x report) bool { return at-x.at > reportLifetime })
+		if len(sb.reports) == maxReports {
+			return
+		}
+	}
+	if sb.reports == nil {
+		sb.reports = map[uint64]report{}
+	}
+	const longestLagMs = 1 << 40 // keeps a sum of durations from overflowing
+	sb.reports[r.Standby] = report{at, time.Duration(min(r.LagMs, longestLagMs)) * time.Millisecond, r.Stored, r.Final, r.Number}
+}
+
+// summary describes all standbys.
+type summary struct {
+	known    uint64
+	current  uint64 // those whose lag is at most quorum.MaxReadyLag
+	complete uint64 // those that have everything after a hand-over
+	lag      time.Duration
+	lagBytes uint64
+}
+
+func (sb *Standbys) summarize() (s summary) {
+	sb.mu.Lock()
+	defer sb.mu.Unlock()
+	now, durable, final := sb.Clock.Mono(), sb.Journal.Durable(), sb.final.Load()
+	for _, x := range sb.reports {
+		if now-x.at > reportLifetime {
+			continue
+		}
+		lag := x.lag + now - x.at
+		s.known++
+		if lag <= quorum.MaxReadyLag {
+			s.current++
+		}
+		if final != 0 && x.final == final {
+			s.complete++
+		}
+		s.lag, s.lagBytes = max(s.lag, lag), max(s.lagBytes, durable-min(x.stored, durable))
+	}
+	return s
+}
+
+// AddStats adds the metrics of the standbys, if there are any. The lag is that of the one that is furthest behind.
+func (sb *Standbys) AddStats(add func(name string, value uint64)) {
+	if sb.HandedOver.Load() {
+		add("handed_over", 1)
+	}
+	s := sb.summarize()
+	if s.known == 0 {
+		return
+	}
+	add("standbys", s.known)
+	add("standbys_current", s.current)
+	add("standbys_complete", s.complete)
+	add("standby_lag_ms", uint64(s.lag.Milliseconds()))
+	add("standby_lag_bytes", s.lagBytes)
+}
+
+// HandOver makes the broker refuse all changes until it restarts, so that a standby can become complete. It needs the
+// journal lock. It returns a refusal, and changes nothing, unless a standby is nearly complete already.
+func (sb *Standbys) HandOver() error {
+	if sb.HandedOver.Load() {
+		return nil
+	}
+	switch s := sb.summarize(); {
+	case s.known == 0:
+		return request.Refusal(protocol.Invalid, 0, "no standby follows this broker")
+	case s.current == 0:
+		return request.Refusal(protocol.Invalid, 0, "no standby is within "+quorum.MaxReadyLag.String()+" of this broker")
+	}
+	sb.HandedOver.Store(true)
+	sb.Stopping.Store(true) // no lease or session expires from now on, so running jobs can end at the other site
+	sb.Later(func() {
+		sb.Logger.Warn("the broker has handed over to its standby, and refuses all changes until it restarts")
+	})
+	return nil
+}
+
+// finalPosition returns the end of the changes that clients have made, or 0 while they can still make some. Later
+// records come from timers, which the promoted standby runs again.
+func (sb *Standbys) finalPosition() uint64 {
+	if sb.HandedOver.Load() && sb.final.Load() == 0 {
+		sb.Lock()
+		if sb.DeferredWrites.Load() == 0 {
+			sb.final.CompareAndSwap(0, sb.Log.Appended())
+		}
+		sb.Unlock()
+	}
+	return sb.final.Load()
+}

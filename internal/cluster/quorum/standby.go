@@ -1,0 +1,19 @@
+package quorum
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+)
+
+// StandbyFile names the file, relative to a data directory, that makes the directory a standby's.
+const StandbyFile = "standby.json"
+
+// RefuseStandby returns an error if a data directory belongs to a standby. A standby could not continue a log that
+// anything else has changed.
+func RefuseStandby(dir string) error {
+	if _, err := os.Lstat(filepath.Join(dir, StandbyFile)); err != nil {
+		return nil
+	}
+	return fmt.Errorf("%s belongs to a standby. To take over from its source, run: leasemq standby promote --data %[1]s", dir)
+}

@@ -1,0 +1,30 @@
+package protocol
+
+// FollowLogRequest asks for the records after the last one that a standby has, and reports the standby's progress.
+//
+//wire:layout "FOLLOW_LOG request" Standby Last Skip Stored LagMs Final Number
+type FollowLogRequest struct {
+	Standby uint64 // a random number that tells this standby from others
+	Last    uint64 // position of the standby's last record; 0 asks only for the description of the broker
+	Skip    uint32 // bytes of the next record that earlier answers have delivered
+	Stored  uint64 // end of the log that the standby has flushed
+	LagMs   uint64 // time since the newest moment for which the standby has all records
+	Final   uint64 // the FollowLogAnswer.Final that the standby has reached and noted on its disk, or 0
+	Number  uint32 // counts the requests, so that the broker does not take the lag in a repeated one for current
+}
+
+// FollowLogAnswer describes the broker's log, and continues it after FollowLogRequest.Last.
+//
+//wire:layout "FOLLOW_LOG answer" First Durable Final AtMs WaitedMs SegmentVersion Format Identity LastHeader:long Data:long
+type FollowLogAnswer struct {
+	First          uint64 // position of the oldest record that the broker has
+	Durable        uint64 // end of the durable log
+	Final          uint64 // after HAND_OVER, a position below which lie all changes that clients have made; otherwise 0
+	AtMs           uint64 // the broker's wall clock, ms since 1970
+	WaitedMs       uint32 // how long after the request's arrival the broker read Durable
+	SegmentVersion uint32 // format version of the newest segment
+	Format         uint32 // newest format version of the records
+	Identity       string // as HelloAnswer.BrokerID
+	LastHeader     []byte // the bytes of a record header at Last; empty if the log does not include that position
+	Data           []byte // whole records of one segment with their padding, or a part of one large record
+}
