@@ -259,6 +259,11 @@ func willFrame(revoked bool) []byte {
 	return directFrame(protocol.OpWill, &protocol.WillRequest{Revoked: revoked})
 }
 
+// isDirect returns OpenWillRequest.Direct. It checks both connections, because a proxy can pick the client's port by chance.
+func isDirect(main, carrier *limits, o *Options) bool {
+	return carrier.directWills && !carrier.proxied && !main.proxied && !o.BehindProxy
+}
+
 // open connects to the address of main, and deposits a will.
 func (w *will) open(ctx context.Context, main *conn, request protocol.OpenWillRequest) (_ *willCarrier, err error) {
 	l := w.link
@@ -278,7 +283,7 @@ func (w *will) open(ctx context.Context, main *conn, request protocol.OpenWillRe
 		return nil, err
 	}
 	defer context.AfterFunc(ctx, func() { nc.SetDeadline(time.Unix(1, 0)) })()
-	request.Direct = c.conn.limits.directWills && !c.conn.limits.proxied && !main.limits.proxied && !l.opts.BehindProxy
+	request.Direct = isDirect(&main.limits, &c.conn.limits, &l.opts)
 	if _, err := c.conn.roundTrip(protocol.OpOpenWill, &request); err != nil {
 		return nil, err
 	}

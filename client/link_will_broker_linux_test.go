@@ -5,6 +5,8 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"os"
+	"os/exec"
 	"slices"
 	"strings"
 	"sync"
@@ -131,10 +133,14 @@ func (w *willTest) consume(dial client.Options, o client.ConsumerOptions) (*clie
 	return c, k.Session()
 }
 
-func (w *willTest) startJob() {
+func (w *willTest) send() {
 	if _, err := w.admin.Producer(client.ProducerOptions{Create: true}).Send(w.Context(), &client.Message{Topic: "t"}); err != nil {
 		w.Fatal(err)
 	}
+}
+
+func (w *willTest) startJob() {
+	w.send()
 	<-w.started
 }
 
@@ -151,6 +157,20 @@ func (w *willTest) awaitSession(group string, matches func(*client.SessionStatus
 		}
 		return false
 	})
+}
+
+// outwaitWill calls end, and returns later than a will that end has sent would have ended its session.
+func (w *willTest) outwaitWill(end func()) {
+	witness := w.dial(w.addr, client.Options{})
+	later, err := witness.Register(w.Context(), "h", client.RegisterOptions{Create: true, CloseGrace: fallbackGrace})
+	if err != nil {
+		w.Fatal(err)
+	}
+	w.awaitSession("h", func(s *client.SessionStatus) bool { return s.AfterCrash == fallbackGrace })
+	end()
+	later.Detach()
+	witness.Close()
+	testwait.Until(w, "the end of the witness", func() bool { return w.stat("sessions_ended") > 0 })
 }
 
 func (w *willTest) stat(name string) uint64 {
@@ -265,22 +285,12 @@ func TestALiveProcessSendsNoWill(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			for range 3 {
-				w := newWillTest(t, 3)
+				w := newWillTest(t, 2)
 				c, s := w.consume(client.Options{}, client.ConsumerOptions{Will: true})
 				w.awaitHandOver(0)
 				w.startJob()
-				// This session ends later than a will would end the other one.
-				witness := w.dial(w.proxy.Addr().String(), client.Options{})
-				later, err := witness.Register(t.Context(), "h", client.RegisterOptions{Create: true, CloseGrace: fallbackGrace})
-				if err != nil {
-					t.Fatal(err)
-				}
-				w.awaitSession("h", func(s *client.SessionStatus) bool { return s.AfterCrash == fallbackGrace })
 				before := s.AliveUntil()
-				end(w, c)
-				later.Detach()
-				witness.Close()
-				testwait.Until(t, "the end of the witness", func() bool { return w.stat("sessions_ended") > 0 })
+				w.outwaitWill(func() { end(w, c) })
 				if w.stat("sessions_died") == 0 && w.stat("sessions") == 1 && !s.AliveUntil().Before(before) {
 					return
 				}
@@ -298,7 +308,7 @@ func TestAClosedClientSendsItsWillWhenTheHandlersHaveReturned(t *testing.T) {
 			c, _ := w.consume(client.Options{}, client.ConsumerOptions{Will: true})
 			w.awaitHandOver(0)
 			w.startJob()
-			c.Close()
+			w.outwaitWill(func() { c.Close() })
 			if w.stat("wills") != 1 || w.stat("sessions") != 1 {
 				t.Fatal("the will or the session has ended beside a running handler")
 			}
@@ -357,4 +367,31 @@ func TestAWorkerSaysOnceWhatEndangersItsJobs(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAProcessThatEndsAfterCloseSendsItsWill(t *testing.T) {
+	const addrEnv = "LEASEMQ_TEST_WORKER_OF"
+	if addr := os.Getenv(addrEnv); addr != "" {
+		c := (&willTest{T: t}).dial(addr, client.Options{})
+		started := make(chan struct{})
+		go c.Work(t.Context(), "g", "t", func(context.Context, *client.Delivery) error {
+			close(started)
+			select {}
+		})
+		<-started
+		c.Close()
+		syscall.Exit(0)
+	}
+	w := newWillTest(t, 0)
+	worker := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
+	worker.Env = append(os.Environ(), addrEnv+"="+w.addr)
+	if err := worker.Start(); err != nil {
+		t.Fatal(err)
+	}
+	w.awaitHandOver(0)
+	w.send()
+	if err := worker.Wait(); err != nil {
+		t.Fatal(err)
+	}
+	testwait.Until(t, "the will", func() bool { return w.stat("sessions_died") == 1 })
 }

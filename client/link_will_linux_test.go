@@ -45,3 +45,22 @@ func TestAConnectionWithoutAWillIsReportedAtOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestAWillIsDirectOnlyWithoutAnySignOfAProxy(t *testing.T) {
+	samePort, otherPort := limits{directWills: true}, limits{directWills: true, proxied: true}
+	for name, c := range map[string]struct {
+		main, carrier limits
+		options       Options
+		want          bool
+	}{
+		"no sign":                            {main: samePort, carrier: samePort, want: true},
+		"the carrier has another port":       {main: samePort, carrier: otherPort},
+		"the carrier has its port by chance": {main: otherPort, carrier: samePort},
+		"a stated proxy":                     {main: samePort, carrier: samePort, options: Options{BehindProxy: true}},
+		"an older broker":                    {},
+	} {
+		if got := isDirect(&c.main, &c.carrier, &c.options); got != c.want {
+			t.Errorf("%s: direct is %t", name, got)
+		}
+	}
+}
