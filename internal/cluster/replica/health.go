@@ -157,9 +157,12 @@ func (p *peerState) noteHealth(r *report) {
 	if !r.Healthy || !p.report.Healthy || !p.reportsNow() {
 		p.healthySince = time.Now()
 	}
-	// Connections that keep breaking within one entry never exceed their earlier total.
-	if r.ReceivedBytes > p.mostReceivedBytes {
-		p.mostReceivedBytes, p.advanced = r.ReceivedBytes, time.Now()
+	// A total that drops belongs to a new connection. If connections keep breaking within one entry, it never arrives.
+	const toleratedBreaks = 1
+	if r.ReceivedBytes < p.report.ReceivedBytes {
+		p.numBreaks++
+	} else if r.ReceivedBytes > p.report.ReceivedBytes && p.numBreaks <= toleratedBreaks {
+		p.advanced = time.Now()
 	}
 }
 

@@ -173,6 +173,18 @@ func TestLeaderWhoseBytesKeepArrivingStays(t *testing.T) {
 	})
 }
 
+func TestLeaderStaysIfItsConnectionsBreakOnceWithinAnEntry(t *testing.T) {
+	t.Parallel()
+	tell(t, nil, func(t *testing.T, s *story) {
+		confirmed := s.sendOverSlowLinks(6000)
+		time.Sleep(8 * time.Second)
+		s.net.throttle(1000, 0)
+		if err := <-confirmed; err != nil || s.terms.Load() != 1 {
+			t.Errorf("the cluster has had %d leaders, and the send has ended with %v", s.terms.Load(), err)
+		}
+	})
+}
+
 func TestLeaderWhoseConnectionsBreakWithinAnEntryGivesWay(t *testing.T) {
 	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {

@@ -100,17 +100,17 @@ type peerState struct {
 	lastEntry   *entryID  // as a node in doubt has heard it; nil until then
 
 	// Only the leader uses these.
-	report            report
-	reported          time.Time
-	healthySince      time.Time
-	matched           uint64    // the newest entry that it has confirmed
-	advanced          time.Time // when it last confirmed or received more than before
-	mostReceivedBytes int64     // the highest report.ReceivedBytes since matched has changed
-	offered           uint64    // the index of the newest snapshot that was offered to it
-	skew              skewEstimate
-	diverged          bool
-	otherSettings     []string // the names of its settings that differ from the leader's
-	warned            time.Time
+	report        report
+	reported      time.Time
+	healthySince  time.Time
+	matched       uint64    // the newest entry that it has confirmed
+	advanced      time.Time // when it last confirmed or received more than before
+	numBreaks     int       // how often its connection for entries was replaced since matched has changed
+	offered       uint64    // the index of the newest snapshot that was offered to it
+	skew          skewEstimate
+	diverged      bool
+	otherSettings []string // the names of its settings that differ from the leader's
+	warned        time.Time
 }
 
 func (n *instance) newPeer(name string) *peerState {
@@ -277,7 +277,7 @@ func (n *instance) step(in received) error {
 	if m.GetType() == pb.MsgAppResp && m.GetReject() {
 		n.restartOldFollower(p, m)
 	} else if m.GetType() == pb.MsgAppResp && m.GetIndex() > p.matched {
-		p.matched, p.advanced, p.mostReceivedBytes = m.GetIndex(), time.Now(), 0
+		p.matched, p.advanced, p.numBreaks = m.GetIndex(), time.Now(), 0
 	}
 	_ = n.raft.Step(m) // it refuses only responses of former members
 	return nil

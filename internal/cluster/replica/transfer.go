@@ -121,7 +121,7 @@ func (t *transfer) obstacle(p *peerState, lacks uint64) string {
 	case !p.isNotSick():
 		return "is sick: " + p.report.Sickness
 	case left <= 0 && lacks == 0:
-		return fmt.Sprintf("has not started an election within %v", maxTransferTime)
+		return fmt.Sprintf("has not started an election within %v, although it may still do so", maxTransferTime)
 	case left <= 0:
 		return fmt.Sprintf("has not caught up within %v; try again when the cluster has less load", maxTransferTime)
 	case lacks > keepsUpEntries && gained*attemptsLeft < lacks:
