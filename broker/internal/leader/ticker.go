@@ -20,6 +20,9 @@ const (
 	longStopMs = 10_000
 	// stalledLogMs is how long the log may commit nothing before it counts as stalled rather than slow.
 	stalledLogMs = 10_000
+	// maxSlowTickMs is the most slow time that one tick adds. A heartbeat since the previous tick does not excuse any of
+	// it, so it must stay below the margin of 200 ms by which a client stops its work early.
+	maxSlowTickMs = 150
 )
 
 // FineTick is the time between ticks while a deadline is near or a pop is held back.
@@ -177,11 +180,11 @@ func (tk *ticker) reportStoppedClock() {
 }
 
 // countSlowTime lets the time that the lease clock has lost since the previous tick count for sessions, if it was lost to
-// slow commits. A late tick means that the process was paused. A stall does not count either, because no job could move
-// during it, and the workers' machines may share the fault.
+// slow commits. A late tick means that the process was paused. A stall stops counting as soon as it can be told from a
+// slow commit, because no job could move during it, and the workers' machines may share the failure.
 func (tk *ticker) countSlowTime(ranMs, lostMs int64) {
 	if ranMs+lostMs <= journal.MaxStepMs && tk.monoMs-tk.advancedMs <= stalledLogMs {
-		tk.State.Sessions.AddSlow(lostMs)
+		tk.State.Sessions.AddSlow(min(lostMs, maxSlowTickMs))
 	}
 	if stable := tk.Journal.Stable(); stable != tk.stable || ranMs > 0 {
 		tk.stable, tk.advancedMs = stable, tk.monoMs
