@@ -257,7 +257,7 @@ func (r *assignedRun) join(ctx context.Context, s *Session, create bool) error {
 	r.joins++
 	asked := r.joins
 	r.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	ctx, cancel := s.withTimeout(ctx, answerTimeout)
 	defer cancel()
 	share, err := s.JoinTopic(ctx, r.k.topic, JoinOptions{
 		FilterTags: r.opts.FilterTags, Start: r.opts.Start, StartAt: r.opts.StartAt, Create: create,

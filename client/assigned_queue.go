@@ -227,7 +227,7 @@ func (q *queueRun) leave(begun bool) {
 		q.callback("OnQueueGone", func() { f(q.own, lost) })
 	}
 	if moves && q.flush() {
-		ctx, cancel := context.WithTimeout(q.s.ctx, answerTimeout)
+		ctx, cancel := q.s.withTimeout(q.s.ctx, answerTimeout)
 		if err := q.s.GiveUpQueues(ctx, q.own.Topic, q.own); err != nil && q.s.Err() == nil {
 			q.r.logRetry("cannot give up a queue", err)
 		} else if err == nil {

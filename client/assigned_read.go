@@ -57,7 +57,7 @@ func (q *queueRun) read() {
 
 // pull makes one PULL and buffers its messages. advanced reports whether the next one can follow at once.
 func (q *queueRun) pull() (advanced bool, err error) {
-	ctx, cancel := context.WithTimeout(q.reading, fetchAwait+answerTimeout)
+	ctx, cancel := q.s.withTimeout(q.reading, fetchAwait+answerTimeout)
 	defer cancel()
 	o := &q.r.opts.Assigned
 	q.mu.Lock()

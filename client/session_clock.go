@@ -26,8 +26,9 @@ type leaseClock struct {
 
 // observe records a reading that the broker took between sentAt and arrivedAt.
 func (c *leaseClock) observe(reading time.Duration, sentAt, arrivedAt time.Time) {
-	if c.origin.IsZero() {
-		c.origin = arrivedAt.Add(-reading - c.stopped)
+	// An origin that is too late would hide the next stop. It comes from a late answer, or from a slower local clock.
+	if origin := arrivedAt.Add(-reading - c.stopped); c.origin.IsZero() || origin.Before(c.origin) {
+		c.origin = origin
 	}
 	c.reading, c.askedAt = reading, sentAt
 	c.stopped = max(c.stopped, sentAt.Sub(c.origin)-reading-protocol.LeaseClockErrorMs*time.Millisecond)

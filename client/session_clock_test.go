@@ -50,6 +50,18 @@ func TestLeaseClockNeverCreditsTimeInWhichLeasesRan(t *testing.T) {
 	}
 }
 
+func TestALateFirstReadingHidesNoLaterStop(t *testing.T) {
+	const late, stop = 20 * time.Second, 10 * time.Second
+	var c leaseClock
+	began := time.Unix(1e9, 0)
+	c.observe(0, began, began.Add(late))
+	c.observe(late, began.Add(late), began.Add(late))
+	c.observe(late, began.Add(late+stop), began.Add(late+stop))
+	if want := stop - protocol.LeaseClockErrorMs*time.Millisecond; c.stopped != want {
+		t.Errorf("the clock was stopped for %v, want %v", c.stopped, want)
+	}
+}
+
 func TestAPopWaitsWhileTheLeaseClockIsStopped(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		s := stageFor(t, b, ConsumerOptions{}).run(func(context.Context, *Delivery) error { return nil })
