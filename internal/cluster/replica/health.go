@@ -157,12 +157,24 @@ func (p *peerState) noteHealth(r *report) {
 	if !r.Healthy || !p.report.Healthy || !p.reportsNow() {
 		p.healthySince = time.Now()
 	}
-	// A total that drops belongs to a new connection. If connections keep breaking within one entry, it never arrives.
-	const toleratedBreaks = 1
-	if r.ReceivedBytes < p.report.ReceivedBytes {
-		p.numBreaks++
-	} else if r.ReceivedBytes > p.report.ReceivedBytes && p.numBreaks <= toleratedBreaks {
-		p.advanced = time.Now()
+	p.noteReceived(r.ReceivedBytes)
+}
+
+const (
+	// minProgressBytes is how much of an entry a follower must receive within sickAfter. A leader whose own link has become
+	// slower than that gives way, because another node may serve the clients much better.
+	minProgressBytes = 2 << 20
+	// toleratedBreaks is how often the connection may break within one entry, which then starts again.
+	toleratedBreaks = 1
+)
+
+// noteReceived counts a part of an entry as progress. It needs the peer's previous report.
+func (p *peerState) noteReceived(totalBytes int64) {
+	switch {
+	case totalBytes < p.report.ReceivedBytes: // the total of a new connection
+		p.numBreaks, p.creditedBytes = p.numBreaks+1, 0
+	case totalBytes-p.creditedBytes >= minProgressBytes && p.numBreaks <= toleratedBreaks:
+		p.advanced, p.creditedBytes = time.Now(), totalBytes
 	}
 }
 

@@ -185,6 +185,17 @@ func TestLeaderStaysIfItsConnectionsBreakOnceWithinAnEntry(t *testing.T) {
 	})
 }
 
+func TestLeaderWhoseLinksCrawlGivesWay(t *testing.T) {
+	t.Parallel()
+	tell(t, nil, func(t *testing.T, s *story) {
+		confirmed := s.sendOverSlowLinks(0)
+		s.net.throttle(100, 0)
+		s.eventually("the leader has given way", 10*time.Second, func() bool { return strings.Contains(s.logged(), "gives up the lead") })
+		s.heal()
+		<-confirmed
+	})
+}
+
 func TestLeaderWhoseConnectionsBreakWithinAnEntryGivesWay(t *testing.T) {
 	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {

@@ -106,6 +106,7 @@ type peerState struct {
 	matched       uint64    // the newest entry that it has confirmed
 	advanced      time.Time // when it last confirmed or received more than before
 	numBreaks     int       // how often its connection for entries was replaced since matched has changed
+	creditedBytes int64     // the report.ReceivedBytes that last counted as progress
 	offered       uint64    // the index of the newest snapshot that was offered to it
 	skew          skewEstimate
 	diverged      bool

@@ -73,6 +73,9 @@ func (n *network) throttle(bytesPerSecond, breakAfterBytes int) {
 	n.bytesPerSecond, n.breakAfterBytes = bytesPerSecond, breakAfterBytes
 }
 
+// reportedPerByte lets small frames stand for large ones in the reports of progress.
+const reportedPerByte = 2000
+
 // transmit takes the time that a frame needs on a throttled lane, and reports whether all of it has arrived.
 func (e endpoint) transmit(ctx context.Context, w wire, frameBytes int) bool {
 	const stepsPerSecond = 10
@@ -90,7 +93,7 @@ func (e endpoint) transmit(ctx context.Context, w wire, frameBytes int) bool {
 		time.Sleep(time.Second / stepsPerSecond)
 		var r *Replica
 		if w.to.locked(func() { r = w.to.replica }); r != nil {
-			r.NoteProgress(w.from.name, e.progress(w).Add(int64(step)))
+			r.NoteProgress(w.from.name, e.progress(w).Add(int64(step)*reportedPerByte))
 		}
 	}
 	return false
