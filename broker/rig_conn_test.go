@@ -3,6 +3,8 @@ package broker
 import (
 	"cmp"
 	"crypto/tls"
+	"net"
+	"net/netip"
 	"strings"
 	"time"
 
@@ -30,6 +32,9 @@ type conn struct {
 	pushes  []answer
 }
 
+// rigAddr is the broker's end of every connection.
+const rigAddr = "192.0.2.1:7650"
+
 type answer struct {
 	protocol.Header
 	body []byte
@@ -51,6 +56,7 @@ func (c *conn) Backlogged() bool          { return c.backlog }
 func (c *conn) EndedByFIN() bool          { return c.gotFIN }
 func (c *conn) Relayed() bool             { return c.relayed }
 func (c *conn) Receiving() bool           { return c.partial }
+func (c *conn) LocalAddr() net.Addr       { return net.TCPAddrFromAddrPort(netip.MustParseAddrPort(rigAddr)) }
 func (c *conn) ClosedByBroker() bool      { return c.bye }
 func (c *conn) Context() any              { return c.ctx }
 func (c *conn) SetContext(v any)          { c.ctx = v }

@@ -40,17 +40,17 @@ func (m *mortal) openWill() {
 }
 
 // direct replaces the carrier with one on which the client sees no proxy.
-func (m *mortal) direct() { m.openDirectWill(m.r.greeted()) }
+func (m *mortal) direct() { m.openDirectWill(m.r.greeted(), rigAddr) }
 
 func (m *mortal) directToFollower() {
 	carrier := m.r.greeted()
 	carrier.relayed = true
-	m.openDirectWill(carrier)
+	m.openDirectWill(carrier, rigAddr)
 }
 
-func (m *mortal) openDirectWill(carrier *conn) {
+func (m *mortal) openDirectWill(carrier *conn, dialed string) {
 	m.carrier = carrier
-	carrier.ok(protocol.OpOpenWill, 0, &protocol.OpenWillRequest{ClientID: m.client, Connection: 1, Direct: true}, nil)
+	carrier.ok(protocol.OpOpenWill, 0, &protocol.OpenWillRequest{ClientID: m.client, Connection: 1, Dialed: dialed}, nil)
 }
 
 // finish is a cut in which the carrier ends with FIN instead of a reset.
@@ -96,7 +96,8 @@ func TestAWillDecidesWhenASessionEnds(t *testing.T) {
 		"only the main connection closes":      {func(m *mortal) { m.will(); m.close() }, atTimeout},
 		"a cut as the will escapes":            {func(m *mortal) { m.r.advance(pause); m.will(); m.cut() }, afterGrace},
 		"a cut long after an early will":       {func(m *mortal) { m.will(); m.r.advance(fewTicks); m.finish() }, atTimeout},
-		"a cut long after a delayed will":      {func(m *mortal) { m.r.advance(time.Second); m.will(); m.r.advance(fewTicks); m.finish() }, atTimeout},
+		"a cut long after a delayed will":      {func(m *mortal) { m.r.advance(2 * time.Second); m.will(); m.r.advance(fewTicks); m.finish() }, atTimeout},
+		"a slow death far away":                {func(m *mortal) { m.r.advance(2 * pause); m.dieSlowly() }, afterGrace},
 		"a delayed death":                      {func(m *mortal) { m.r.advance(time.Second); m.will(); m.finish() }, afterGrace},
 		"a slow death":                         {(*mortal).dieSlowly, afterGrace},
 		"a slow death after a late read":       {func(m *mortal) { m.r.advance(pause - 10*time.Millisecond); m.will(); m.r.advance(pause); m.finish() }, afterGrace},
@@ -105,6 +106,7 @@ func TestAWillDecidesWhenASessionEnds(t *testing.T) {
 		"direct: FIN after a revocation":       {func(m *mortal) { m.direct(); m.will(); m.revoke(); m.finish() }, atTimeout},
 		"direct: a reset with the will":        {func(m *mortal) { m.direct(); m.will(); m.cut() }, atTimeout},
 		"direct: a reset after a pause":        {func(m *mortal) { m.direct(); m.r.advance(pause); m.will(); m.cut() }, atTimeout},
+		"a proxy keeps the client's port":      {func(m *mortal) { m.openDirectWill(m.r.greeted(), "192.0.2.9:7650"); m.dieSlowly() }, afterGrace},
 		"direct, but a follower relays it":     {func(m *mortal) { m.directToFollower(); m.dieSlowly() }, afterGrace},
 		"the broker closes the carrier":        {func(m *mortal) { m.carrier.bye = true; m.die() }, atTimeout},
 		"the broker closes the main one":       {func(m *mortal) { m.bye = true; m.die() }, atTimeout},

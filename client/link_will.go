@@ -259,8 +259,9 @@ func willFrame(revoked bool) []byte {
 	return directFrame(protocol.OpWill, &protocol.WillRequest{Revoked: revoked})
 }
 
-// isDirect returns OpenWillRequest.Direct. It checks both connections, because a proxy can pick the client's port by chance.
-func isDirect(main, carrier *limits, o *Options) bool {
+// looksDirect reports whether the client may set OpenWillRequest.Dialed. It checks both connections, because a proxy can
+// pick the client's port by chance.
+func looksDirect(main, carrier *limits, o *Options) bool {
 	return carrier.directWills && !carrier.proxied && !main.proxied && !o.BehindProxy
 }
 
@@ -283,7 +284,9 @@ func (w *will) open(ctx context.Context, main *conn, request protocol.OpenWillRe
 		return nil, err
 	}
 	defer context.AfterFunc(ctx, func() { nc.SetDeadline(time.Unix(1, 0)) })()
-	request.Direct = isDirect(&main.limits, &c.conn.limits, &l.opts)
+	if looksDirect(&main.limits, &c.conn.limits, &l.opts) {
+		request.Dialed = nc.RemoteAddr().String()
+	}
 	if _, err := c.conn.roundTrip(protocol.OpOpenWill, &request); err != nil {
 		return nil, err
 	}

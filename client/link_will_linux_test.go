@@ -59,7 +59,7 @@ func TestAWillIsDirectOnlyWithoutAnySignOfAProxy(t *testing.T) {
 		"a stated proxy":                     {main: samePort, carrier: samePort, options: Options{BehindProxy: true}},
 		"an older broker":                    {},
 	} {
-		if got := isDirect(&c.main, &c.carrier, &c.options); got != c.want {
+		if got := looksDirect(&c.main, &c.carrier, &c.options); got != c.want {
 			t.Errorf("%s: direct is %t", name, got)
 		}
 	}

@@ -345,6 +345,23 @@ func TestWhoClosedTheConnection(t *testing.T) {
 	}
 }
 
+func TestAHandlerLearnsWhichAddressWasDialed(t *testing.T) {
+	dialed, matches := make(chan string, 1), make(chan [2]bool, 1)
+	f := &fake{}
+	f.answer = func(p conn.Peer, s staged) []byte {
+		if s.h.Opcode == protocol.OpPop {
+			matches <- [2]bool{conn.HasLocalAddr(p, <-dialed), conn.HasLocalAddr(p, p.Addr())}
+		}
+		return s.body
+	}
+	c := start(t, Options{}, f).greeted()
+	dialed <- c.RemoteAddr().String()
+	c.send(request(protocol.OpPop, 2, nil))
+	if got := <-matches; !got[0] || got[1] {
+		t.Errorf("the dialed address matches: %t; the client's own: %t", got[0], got[1])
+	}
+}
+
 func TestAHandlerLearnsWhetherAConnectionEndedByFIN(t *testing.T) {
 	for name, x := range map[string]struct {
 		end  func(*client)

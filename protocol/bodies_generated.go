@@ -2868,10 +2868,10 @@ func (m *NameRequest) Decode(b []byte) error {
 func (m *OpenWillRequest) Append(dst []byte) []byte {
 	dst = appendU64(dst, m.ClientID)
 	dst = appendU64(dst, m.Connection)
-	if !m.Direct {
+	if len(m.Dialed) == 0 {
 		return dst
 	}
-	dst = appendBool(dst, m.Direct)
+	dst = appendShort(dst, m.Dialed)
 	return dst
 }
 
@@ -2881,11 +2881,11 @@ func (m *OpenWillRequest) Decode(b []byte) error {
 	m.ClientID = r.u64("client id")
 	m.Connection = r.u64("connection")
 	if len(r.b) == 0 {
-		m.Direct = false
+		m.Dialed = ""
 	} else {
-		m.Direct = r.bool("direct")
-		if !m.Direct {
-			r.fail(Invalid, "direct", 0, "is present but false")
+		r.text("dialed", MaxFieldBytes, &m.Dialed)
+		if len(m.Dialed) == 0 {
+			r.fail(Invalid, "dialed", 0, "is present but empty")
 		}
 	}
 	return r.done()

@@ -167,7 +167,7 @@ const (
 	// to HELLO with HelloAnswer.ClientPort, and the answer to LIST_SESSIONS with ListSessionsAnswer.HandOvers.
 	FeatureWills uint64 = 1 << 26
 
-	// FeatureDirectWills: an OPEN_WILL may end with OpenWillRequest.Direct.
+	// FeatureDirectWills: an OPEN_WILL may end with OpenWillRequest.Dialed.
 	FeatureDirectWills uint64 = 1 << 27
 
 	// FeatureLeaseClock: the answer to HEARTBEAT may end with HeartbeatAnswer.LeaseClockMs.

@@ -257,7 +257,7 @@ func vectors() []vector {
 		request("HEARTBEAT", OpHeartbeat, &HeartbeatRequest{Session: session, Timestamp: 0x1122334455667788, CloseGraceMs: 700}).of("CLOSE_GRACE"),
 		request("HEARTBEAT", OpHeartbeat, &HeartbeatRequest{Session: session, CloseGraceMs: 700, Will: true}).of("CLOSE_GRACE").of("WILLS"),
 		request("OPEN_WILL", OpOpenWill, &OpenWillRequest{ClientID: 0x1122334455667789, Connection: 3}),
-		request("OPEN_WILL", OpOpenWill, &OpenWillRequest{ClientID: 0x1122334455667789, Connection: 3, Direct: true}).of("DIRECT_WILLS"),
+		request("OPEN_WILL", OpOpenWill, &OpenWillRequest{ClientID: 0x1122334455667789, Connection: 3, Dialed: "192.0.2.1:7650"}).of("DIRECT_WILLS"),
 		answer("OPEN_WILL", OpOpenWill, nil),
 		request("WILL", OpWill, &WillRequest{Revoked: true}),
 		answer("HEARTBEAT", OpHeartbeat, &HeartbeatAnswer{GroupVersion: 13, LeasesLost: 1, Draining: true, Timestamp: 0x1122334455667788}),

@@ -18,14 +18,14 @@ const MaxWills = 2000
 
 // OpenWillRequest dedicates its connection to the will of the client's main connection. It needs FeatureWills.
 //
-//wire:layout "OPEN_WILL request" ClientID Connection Direct:optional
+//wire:layout "OPEN_WILL request" ClientID Connection Dialed:optional
 type OpenWillRequest struct {
 	ClientID   uint64 // HelloRequest.ClientID of the main connection
 	Connection uint64 // HelloRequest.Connection of the main connection
 
-	// Direct states that the client knows of no proxy on this connection, so the broker sees how the client's own kernel
-	// closes it. It needs FeatureDirectWills.
-	Direct bool
+	// Dialed is the IP address and port that the client has connected to, or "" if the client knows of a proxy. If it is the
+	// broker's own address, the broker sees how the client's kernel closes the connection. It needs FeatureDirectWills.
+	Dialed string
 }
 
 // WillRequest is a will, or the revocation of the previous one. It has no answer.

@@ -4,6 +4,8 @@ package conn
 
 import (
 	"crypto/tls"
+	"net"
+	"net/netip"
 
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -53,6 +55,19 @@ type Peer interface {
 func IsRelayed(p Peer) bool {
 	r, ok := p.(interface{ Relayed() bool })
 	return ok && r.Relayed()
+}
+
+// HasLocalAddr reports whether addr, an IP address with a port, is this process's end of p. A Peer states its end with the
+// optional method LocalAddr.
+func HasLocalAddr(p Peer, addr string) bool {
+	l, hasMethod := p.(interface{ LocalAddr() net.Addr })
+	want, err := netip.ParseAddrPort(addr)
+	if !hasMethod || err != nil {
+		return false
+	}
+	local, _ := l.LocalAddr().(*net.TCPAddr)
+	got := local.AddrPort()
+	return got.Port() == want.Port() && got.Addr().Unmap().WithZone("") == want.Addr().Unmap().WithZone("")
 }
 
 // EndedByFIN reports, after p has ended, whether the other side closed it in the ordinary way, and not with a reset or

@@ -46,9 +46,9 @@ const (
 	willHold  = protocol.WillHoldMs * time.Millisecond
 	willClose = protocol.WillCloseMs * time.Millisecond
 	// The kernel's timer sends a will at an age between minTimerAge and maxTimerAge. The range around willHold allows for
-	// a broker that read the previous frame late, and for a long round trip, which the kernel adds to its time.
+	// a broker that read the previous frame late, and for a long round trip, which counts twice.
 	minTimerAge = willHold - willClose
-	maxTimerAge = 500 * time.Millisecond
+	maxTimerAge = time.Second
 )
 
 // evidenceAt judges a carrier that the client's side has closed.
@@ -90,8 +90,8 @@ func (l *Loop) makeCarrier(c *conn, r *protocol.OpenWillRequest) error {
 	case c.pops.Features&protocol.FeatureWills == 0:
 		return request.Refusal(protocol.Invalid, 0, "OPEN_WILL on a connection without the feature WILLS, "+
 			"which the broker withholds near its limit on connections")
-	case r.Direct && c.pops.Features&protocol.FeatureDirectWills == 0:
-		return request.Refusal(protocol.Invalid, 0, "a direct will on a connection without the feature DIRECT_WILLS")
+	case r.Dialed != "" && c.pops.Features&protocol.FeatureDirectWills == 0:
+		return request.Refusal(protocol.Invalid, 0, "a dialed address on a connection without the feature DIRECT_WILLS")
 	case c.claim != nil || len(c.sessions) > 0:
 		return request.Refusal(protocol.Invalid, 0, "a will needs a connection of its own")
 	case main == nil || main.stranger.Load() || main.will.mainClosed:
@@ -108,7 +108,8 @@ func (l *Loop) makeCarrier(c *conn, r *protocol.OpenWillRequest) error {
 	w := &main.will
 	w.dismissCarrier()
 	w.carrier, w.sessions.Will = c, heartbeat.WillDeposited
-	c.carries = &carriedWill{will: w, isDirect: r.Direct && !netconn.IsRelayed(c.peer), revokedAt: fr.Clock.Mono()}
+	isDirect := netconn.HasLocalAddr(c.peer, r.Dialed) && !netconn.IsRelayed(c.peer)
+	c.carries = &carriedWill{will: w, isDirect: isDirect, revokedAt: fr.Clock.Mono()}
 	return nil
 }
 
