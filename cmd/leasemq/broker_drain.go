@@ -46,10 +46,11 @@ and the broker resumes deliveries. It also resumes them if you interrupt the com
 
 --to-standby prepares a planned move to a standby instead. The broker refuses all changes until it
 restarts, and the command waits until the standby has everything. It does not wait for leased jobs,
-because their leases move too. See docs/standby.md.`,
+because their leases move too. In a cluster, then stop the followers first and the leader last.
+See docs/standby.md.`,
 		Example: `  leasemq broker drain --wait 10m && systemctl restart leasemq
   leasemq broker drain --cancel
-  leasemq broker drain --to-standby && systemctl disable --now leasemq`,
+  leasemq broker drain --to-standby`,
 		Args: noArguments,
 	}
 	c.RunE = a.connects(func(ctx context.Context, b *client.Client, _ []string) error {

@@ -57,7 +57,13 @@ func (a *app) awaitStandbys(ctx context.Context, c *client.Client, began time.Ti
 			return line, errors.New("the broker accepts changes again, because it has restarted or another node leads: " +
 				"run this command again")
 		case complete > 0 && complete >= stats["standbys_current"]:
+			if others := stats["standbys"] - complete; others > 0 {
+				a.note("leasemq: warning: the data is incomplete on %s; promote one whose log says that its copy is complete",
+					counted(int(others), "other standby"))
+			}
 			return handOverLine{complete, leader, timetext.Seconds(time.Since(began))}, nil
+		case stats["standbys_current"] == 0:
+			return line, fmt.Errorf("the standby has stopped or fallen behind. %s", advice)
 		case time.Since(began) >= max(wait, drainNoteInterval):
 			return line, fmt.Errorf("the standby is still incomplete after %s. %s", shownTime(time.Since(began)), advice)
 		case time.Since(noted) >= drainNoteInterval:

@@ -67,6 +67,9 @@ func TestStandbyDrillAndPlannedMove(t *testing.T) {
 	fails(t, exitUsage, "standby promote", "broker", "--data", dir)
 	fails(t, exitError, "belongs to a standby", "log", "repair", "--data", dir)
 	fails(t, exitUsage, "needs --data", "standby", "promote", "--config", config, "--new-identity")
+	fails(t, exitUsage, "own directory", "standby", "promote", "--config", config, "--data", dir, "--new-identity")
+	fails(t, exitError, "Stop the source first", "standby", "promote", "--yes",
+		"--config", writeConfig(t, "addr: "+reservedAddr(t)+"\ndata: "+dir+"\n"))
 
 	drill := filepath.Join(testdir.New(t), "drill")
 	noError(t, os.CopyFS(drill, os.DirFS(dir)))
@@ -103,6 +106,7 @@ func TestStandbyFollowsAClusterThroughTheKillOfEachLeader(t *testing.T) {
 		nodes[name].awaitHTTP(t, "/readyz", http.StatusOK, "ready")
 	}
 	wantAll(t, succeeds(t, "", "broker", "drain", "--to-standby", "--addr", nodes.addrs()).stdout, "Stop all nodes, and the leader")
+	fails(t, exitError, "handed over", "cluster", "transfer", "--addr", nodes.addrs())
 	for _, n := range nodes {
 		noError(t, n.Kill())
 	}

@@ -290,8 +290,8 @@ func (l *Loop) decideSome(ops []*leader.Request) (n int) {
 		if o.Status == protocol.OK && o.UserChanges != e.UserChanges.Load() {
 			l.authorizeAgain(o)
 		}
-		if e.HandedOver.Load() && o.Status == protocol.OK && o.Code.Writes() && o.Code != protocol.OpBeginBackup {
-			o.Refused(node.ErrHandedOver)
+		if e.HandedOver.Load() && o.Status == protocol.OK {
+			refuseAfterHandOver(o)
 		}
 		if o.Status == protocol.OK {
 			if e.EntriesHandled += 1 + o.Entries(); o.Handler.Alone {
@@ -384,5 +384,15 @@ func (l *Loop) readInbox() {
 		} else {
 			item.call()
 		}
+	}
+}
+
+// refuseAfterHandOver refuses a request that would leave the standby incomplete.
+func refuseAfterHandOver(o *leader.Request) {
+	switch {
+	case o.Code == protocol.OpChangeCluster: // another leader would accept changes again
+		o.Refuse(protocol.Invalid, 0, "the leader has handed over to its standby: restart it to call the move off")
+	case o.Code.Writes() && o.Code != protocol.OpBeginBackup:
+		o.Refused(node.ErrHandedOver)
 	}
 }

@@ -70,6 +70,12 @@ func (p *progress) read() (following bool, lag time.Duration, lagBytes uint64) {
 	return p.following, max(time.Since(p.completeAt), 0), p.lagBytes
 }
 
+func (p *progress) hasHeardSource() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.sourceEnd != 0
+}
+
 const metricsFormat = `# HELP leasemq_standby_following 1 if the standby has finished its first copy and has opened it.
 # TYPE leasemq_standby_following gauge
 leasemq_standby_following %d
@@ -92,6 +98,8 @@ func (s *Standby) Handler() http.Handler {
 			state, code = "starting", http.StatusServiceUnavailable
 		} else if lag > quorum.MaxReadyLag {
 			state, code = "behind", http.StatusServiceUnavailable
+		} else if !s.progress.hasHeardSource() {
+			state, code = "starting", http.StatusServiceUnavailable
 		}
 		w.WriteHeader(code)
 		fmt.Fprintf(w, "%s: the lag is %.1f s and %d bytes\n", state, lag.Seconds(), lagBytes)
