@@ -23,6 +23,7 @@ import (
 	"github.com/leasemq/leasemq/internal/admin/backup"
 	"github.com/leasemq/leasemq/internal/admin/madefile"
 	"github.com/leasemq/leasemq/internal/cluster"
+	"github.com/leasemq/leasemq/internal/cluster/quorum"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/internal/system/unexported"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -107,6 +108,10 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	}
 	if backup.Unfinished(f.data) {
 		return fmt.Errorf("a restore to %s has not finished: run it again, or empty the directory", f.data)
+	}
+	// This is no mistake in the settings, so that "config check" works on a standby's machine before the take-over.
+	if err := quorum.RefuseStandby(f.data); err != nil {
+		return usageError{err}
 	}
 	legacyDir, legacyAccess := madefile.IsLegacy(f.data), f.hasLegacyAccess()
 	if err := f.checkReach(ctx, legacyAccess, logger); err != nil {

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
@@ -64,7 +65,10 @@ func TestStandbyDrillAndPlannedMove(t *testing.T) {
 	stop()
 	fails(t, exitError, "Stop the source first", "standby", "promote", "--config", config, "--yes")
 	fails(t, exitError, "Stop the source first", "standby", "promote", "--data", dir, "--yes") // without TLS
-	fails(t, exitUsage, "standby promote", "broker", "--data", dir)
+	if _, err := tryBroker(t, bench.ChildOptions{Dir: dir}); err == nil || !strings.Contains(err.Error(), "standby promote") {
+		t.Errorf("a broker on the standby's directory: %v", err)
+	}
+	succeeds(t, "", "config", "check", writeConfig(t, "data: "+dir+"\n"))
 	fails(t, exitError, "belongs to a standby", "log", "repair", "--data", dir)
 	fails(t, exitUsage, "needs --data", "standby", "promote", "--config", config, "--new-identity")
 	fails(t, exitUsage, "own directory", "standby", "promote", "--config", config, "--data", dir, "--new-identity")

@@ -24,7 +24,7 @@ const seedName = "first-copy"
 func CheckUnused(dir string, except ...string) error {
 	names, err := namesIn(dir)
 	if names = slices.DeleteFunc(names, func(name string) bool { return slices.Contains(except, name) }); len(names) > 0 {
-		return fmt.Errorf("%w: %s has %s", ErrNotEmpty, dir, names[0])
+		return fmt.Errorf("%w: %s contains %q", ErrNotEmpty, dir, names[0])
 	}
 	return err
 }
