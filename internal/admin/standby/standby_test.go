@@ -26,7 +26,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-func TestPromotedStandbyHasMessagesAcksAndLeases(t *testing.T) {
+func TestPromotedStandbyHasMessagesAcksLeasesAndSteps(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		source := newSite(t)
 		source.send(100)
@@ -34,6 +34,8 @@ func TestPromotedStandbyHasMessagesAcksAndLeases(t *testing.T) {
 		source.send(200)
 		source.work(120)
 		_, leased := source.pop(5)
+		_, _, err := leased[0].ChangeSteps(t.Context(), []client.StepChange{{Op: protocol.SaveValue, Name: "charge", Value: []byte("1")}})
+		must(t, err)
 		r.catchUp()
 		source.crash()
 		r.stop()
@@ -47,6 +49,10 @@ func TestPromotedStandbyHasMessagesAcksAndLeases(t *testing.T) {
 		}
 		if n := promoted.stat("leases"); n != 5 {
 			t.Errorf("%d leases have carried over, want 5", n)
+		}
+		steps, err := promoted.ListSteps(t.Context(), client.StepsOptions{Group: "g", Topic: "t", Queue: leased[0].Queue, Offset: leased[0].Offset})
+		if err != nil || len(steps.Steps) != 1 || steps.Steps[0].Name != "charge" {
+			t.Errorf("the steps are %+v: %v", steps, err)
 		}
 		if found := promoted.engine.Log().Recovery(); found.Records > 0 {
 			t.Errorf("the take-over has read %d records", found.Records)
