@@ -278,7 +278,8 @@ func (n *instance) step(in received) error {
 	if m.GetType() == pb.MsgAppResp && m.GetReject() {
 		n.restartOldFollower(p, m)
 	} else if m.GetType() == pb.MsgAppResp && m.GetIndex() > p.matched {
-		p.matched, p.advanced, p.numBreaks = m.GetIndex(), time.Now(), 0
+		p.matched, p.advanced = m.GetIndex(), time.Now()
+		p.numBreaks, p.creditedBytes = 0, p.report.ReceivedBytes
 	}
 	_ = n.raft.Step(m) // it refuses only responses of former members
 	return nil
