@@ -133,6 +133,8 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 		return 11
 	case codec.TypeStepsEnd:
 		return 11
+	case codec.TypeBackup, codec.TypeStepsExpire:
+		return 12
 	case codec.TypeTooLate:
 		var r codec.TooLate
 		decode(&r)
@@ -182,6 +184,9 @@ func rowVersion(kind codec.RowKind) uint32 {
 		return 9
 	case kind >= codec.RowStepJob && kind <= codec.RowStepChild, kind == codec.RowFormerTopic:
 		return 11
+	case kind == codec.RowBackup, kind == codec.RowFlaggedStep, kind == codec.RowFinishedJob, kind == codec.RowFinishedStep,
+		kind == codec.RowKeyHolder:
+		return 12
 	}
 	return newestFormat
 }

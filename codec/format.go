@@ -2,7 +2,7 @@ package codec
 
 // NewestFormat is the newest format version that this release can read. A single broker uses it from its start, and a
 // cluster once all members can read it.
-const NewestFormat = 12
+const NewestFormat = 13
 
 // TypeFormat records that all members of a cluster can read a newer format. The nodes' segments must be equal, so their
 // headers keep version 8, and this record decides which records may follow.

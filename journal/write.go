@@ -70,6 +70,10 @@ const (
 // FormatBackups is the oldest format version that can hold the time of a backup.
 const FormatBackups = 12
 
+// FormatRuns is the oldest format version in which the broker issues receipts of runs. They change no stored byte, but
+// a broker of an older format refuses them.
+const FormatRuns = 13
+
 // Need describes what a write requires. The zero value needs only a journal that accepts writes.
 type Need struct {
 	// Bytes is an upper bound of what the write appends.

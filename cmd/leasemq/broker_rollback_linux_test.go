@@ -1,12 +1,10 @@
 package main
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"maps"
 	"math"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -14,65 +12,22 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leasemq/leasemq/bench"
-	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 )
 
-// rollbackReleases are the commits of the versions that have the data format of this release.
+// rollbackReleases are the commits of the versions whose data format can hold all jobs of the test.
 var rollbackReleases = map[string]string{"0.7.0": "ba6d8ed3", "0.8.0": "f381ecbc"}
 
+// A cluster keeps its format until its last node is upgraded, so the other nodes can still be rolled back.
 func TestRollback(t *testing.T) {
 	t.Parallel()
 	testsize.NeedPrograms(t, "sh", "cat")
 	for oldVersion, commit := range rollbackReleases {
 		t.Run("to "+oldVersion, func(t *testing.T) {
-			old := buildRelease(t, commit)
-			t.Run("one broker", func(t *testing.T) { testRollbackOfBroker(t, old, oldVersion) })
-			t.Run("cluster", func(t *testing.T) { testRollbackOfCluster(t, old, oldVersion) })
+			testRollbackOfCluster(t, buildRelease(t, commit), oldVersion)
 		})
 	}
-}
-
-func testRollbackOfBroker(t *testing.T, old, oldVersion string) {
-	b := startBroker(t, t.TempDir(), "")
-	r := newRollback(t, old, oldVersion, b.Addr)
-	r.run("topic create busy --queues 1")
-	r.createGroup("busy", "")
-	r.addJobs("snapshot")
-	busy := sendUntilMapped(t, b, "")
-	snapshot := takeSnapshot(t, b.Dir, func() { noError(t, b.Stop(patience)); b = startBroker(t, b.Dir, b.Addr) })
-	r.addJobs("log")
-	busy = sendUntilMapped(t, b, busy)
-	want, identity := r.report(b.Addr), identityAt(t, b.Addr)
-
-	backup, restored := filepath.Join(t.TempDir(), "backup"), t.TempDir()
-	r.run("backup " + backup)
-	succeeds(t, "", "restore", backup, "--data", restored, "--new-identity")
-	copied := startProgram(t, old, restored, "")
-	r.compare("a restored copy under the old release", want, copied.Addr)
-	newIdentity := identityAt(t, copied.Addr)
-	if again := identityAt(t, restart(t, copied).Addr); newIdentity == identity || again != newIdentity {
-		t.Errorf("the copy of %s has the identity %s under the old release, and then %s", identity, newIdentity, again)
-	}
-
-	noError(t, b.Kill())
-	r.verify(b.Dir, snapshot)
-	b = startProgram(t, old, b.Dir, b.Addr)
-	r.wantStartFrom(snapshot)
-	r.compare("after the rollback", want, b.Addr)
-	r.wantIdentity(identity)
-	r.finishJobs()
-	if got := r.runOld("pop --topic busy --group busy --until-empty"); got != busy {
-		t.Errorf("%s delivers %d bytes of the busy queue, which differ from the %d that were sent", oldVersion, len(got), len(busy))
-	}
-
-	want = r.report(b.Addr)
-	b = restart(t, b)
-	r.compare("after the second upgrade", want, b.Addr)
-	r.wantIdentity(identity)
-	sendUntilMapped(t, b, "") // the old release has kept the saved write mode
 }
 
 func testRollbackOfCluster(t *testing.T, old, oldVersion string) {
@@ -89,24 +44,27 @@ func testRollbackOfCluster(t *testing.T, old, oldVersion string) {
 			return nil
 		})
 	}
-	for _, name := range names {
+	upgraded := names[:2]
+	for _, name := range upgraded {
 		restartNew(name)
 	}
+	lead("b", version())
 	r.addJobs("snapshot")
 	snapshots := map[string]uint64{}
-	for _, name := range names {
+	for _, name := range upgraded {
 		snapshots[name] = takeSnapshot(t, u.nodes[name].dir, func() { restartNew(name) })
 	}
+	lead("b", version())
 	r.addJobs("log")
 	want := r.report(r.addr)
 
-	for _, name := range names {
+	for _, name := range upgraded {
 		noError(t, u.nodes[name].Kill())
 		r.verify(u.nodes[name].dir, snapshots[name])
 		u.start(name, old)
 		u.awaitWhole()
 		if name == "a" { // an old follower also gets the records from a running leader
-			lead("c", version())
+			lead("b", version())
 			r.addJobs("mixed")
 			want = r.report(r.addr)
 		}
@@ -138,23 +96,6 @@ func takeSnapshot(t *testing.T, dir string, restart func()) uint64 {
 	before := newest()
 	testwait.Until(t, "a snapshot", func() bool { restart(); return newest() > before })
 	return newest()
-}
-
-// sendUntilMapped sends distinct lines to the topic busy until its index and the log are mapped, where that is the
-// default. It appends the lines to sent.
-func sendUntilMapped(t *testing.T, b *bench.Child, sent string) string {
-	testwait.Until(t, "the mappings", func() bool {
-		var block strings.Builder
-		for i := range consumequeue.BlockEntries {
-			fmt.Fprintf(&block, "%d-%d\n", len(sent), i)
-		}
-		at(t, b, block.String(), "send", "--topic", "busy")
-		sent += block.String()
-		mappings, err := os.ReadFile(fmt.Sprintf("/proc/%d/maps", b.PID()))
-		noError(t, err)
-		return bytes.Contains(mappings, []byte(b.Dir+"/log/")) && bytes.Contains(mappings, []byte(b.Dir+"/queues/")) || !mapsByDefault(t)
-	})
-	return sent
 }
 
 // verify lets the old release check the directory of a killed broker, in which log must follow the snapshot at a position.
