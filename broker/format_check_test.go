@@ -69,7 +69,7 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 		}
 		return version
 	case codec.TypeEpoch, codec.TypeSegmentEnd, codec.TypeCleanStop, codec.TypeClock, codec.TypeMessage, codec.TypeCopy,
-		codec.TypeDelayed, codec.TypeTopic, codec.TypeGroup, codec.TypeSubscribe, codec.TypeRetain,
+		codec.TypeTopic, codec.TypeGroup, codec.TypeSubscribe, codec.TypeRetain,
 		codec.TypeSettle, codec.TypeUnreadable, codec.TypeSessionStart, codec.TypeFire, codec.TypeRecall:
 		return version
 	case codec.TypeGroupRules:
@@ -133,6 +133,11 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 		return 11
 	case codec.TypeStepsEnd:
 		return 11
+	case codec.TypeDelayed:
+		if codec.ParseDelayedPlace(rec.Assigned).ByKey {
+			return 13
+		}
+		return 1
 	case codec.TypeBackup, codec.TypeStepsExpire:
 		return 12
 	case codec.TypeTooLate:

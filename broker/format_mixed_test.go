@@ -43,6 +43,7 @@ func TestMixedDirectory(t *testing.T) {
 		r.writeStepRecovery(prefix + "recovery")
 		r.writeFormerTopic(prefix + "former")
 		r.writeKeyHolders(prefix + "holders")
+		r.writeReplacements(prefix + "replaced")
 		if prefix == "new-" {
 			r.writeFairGroupAndReset()
 			r.writeAnswered("answered", 7)

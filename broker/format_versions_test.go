@@ -436,6 +436,21 @@ func TestMixedDirectoryOfVersion12(t *testing.T) {
 	}
 }
 
+func TestMixedDirectoryOfVersion13(t *testing.T) {
+	t.Parallel()
+	const archive = "version13.tar.gz"
+	dir := testdir.New(t)
+	unpack(t, archive, dir)
+	if newest := checkFormats(t, dir); newest != 13 {
+		t.Errorf("the newest record has format version %d", newest)
+	}
+	wantRows(t, dir, codec.RowKeyRecord)
+	checkMixed(t, archive, 13)
+	c := newRig(t, func(o *Options) { mixedOptions(o); o.Dir = dir }).as("root")
+	c.wantToReplace("old-replaced", "k")
+	c.wantToReplace("new-replaced", "k")
+}
+
 // describeSteps lists the steps of a job in the topic and the group with a name.
 func (c *conn) describeSteps(name string, offset uint64) string {
 	var a protocol.ListStepsAnswer

@@ -404,6 +404,13 @@ func (r *rig) writeKeyHolders(topic string) {
 	c.send(topic, keyed("ready", "ready"), delayed)
 }
 
+// writeReplacements leaves two ready jobs with one unique key, and a delayed job that has replaced another.
+func (r *rig) writeReplacements(topic string) {
+	c := r.dialWithFeatures()
+	c.createTopic(topic, 1)
+	c.send(topic, keyed("k", "ready"), replacing("k", 0, "also ready"), replacing("k", time.Hour, "replaced"), replacing("k", time.Hour, "last"))
+}
+
 // writeAnswered leaves a producer whose first sequences are forgotten.
 func (r *rig) writeAnswered(topic string, producer uint64) {
 	c := r.dialWithFeatures()

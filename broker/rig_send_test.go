@@ -58,6 +58,22 @@ func after(d time.Duration, body string) codec.Message {
 	return codec.Message{Body: []byte(body), Delayed: true, DeliverAt: uint64(d.Milliseconds())}
 }
 
+// replacing is a message that replaces the job of a unique key.
+func replacing(key string, delay time.Duration, body string) codec.Message {
+	m := after(delay, body)
+	m.UniqueKey, m.Replace, m.Delayed = key, true, delay > 0
+	return m
+}
+
+// wantToReplace checks that a unique key has a delayed job, and that a send replaces it.
+func (c *conn) wantToReplace(topic, key string) {
+	c.r.t.Helper()
+	before := c.stat("delay_recalled")
+	if a := c.refusedSend(topic, replacing(key, time.Hour, "")); c.stat("delay_recalled") != before+1 {
+		c.r.t.Errorf("the job of %s in %s was not replaced: %+v", key, topic, a)
+	}
+}
+
 // at is a message that becomes visible at a calendar time.
 func at(when time.Time, body string) codec.Message {
 	return codec.Message{Body: []byte(body), Delayed: true, Calendar: true, DeliverAt: uint64(when.UnixMilli())}

@@ -114,6 +114,8 @@ func (s *Schedule) request() (*protocol.Schedule, error) {
 		return nil, invalid(op, "the message of a schedule cannot name a queue; give it a key instead")
 	case m.Delay != 0 || m.DelayLevel != 0 || !m.DeliverAt.IsZero():
 		return nil, invalid(op, "the message of a schedule cannot have a delay")
+	case m.Replace:
+		return nil, invalid(op, "the message of a schedule cannot replace a job")
 	case m.StartWithin < 0 || m.Invisible < 0:
 		return nil, invalid(op, "StartWithin and Invisible cannot be negative")
 	}

@@ -89,6 +89,7 @@ func encodeOffline(m *Message) ([]byte, error) {
 	if err := p.stored(&x, m); err != nil {
 		return nil, err
 	}
+	x.Replace = false // as the broker stores it
 	payload, err := x.Append(nil)
 	if err != nil {
 		return nil, refused(protocol.OpSend, err)
@@ -98,7 +99,7 @@ func encodeOffline(m *Message) ([]byte, error) {
 
 func offlineLink() *link {
 	l := new(link)
-	l.limits.Store(&limits{body: codec.MaxBody, reject: true, ownLengths: true, priorities: true})
+	l.limits.Store(&limits{body: codec.MaxBody, reject: true, ownLengths: true, priorities: true, replace: true})
 	return l
 }
 

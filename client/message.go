@@ -60,6 +60,13 @@ type Message struct {
 	// keeps its order only among messages of one priority.
 	Priority Priority
 
+	// Replace makes a message with a UniqueKey take the place of that key's job, instead of being its duplicate. If the
+	// job is still delayed, the broker cancels it and stores this message in one atomic step. Otherwise the job is left
+	// alone, and this message is stored too. A request that the producer repeats replaces nothing a second time.
+	//
+	// The send fails with ErrUnsupported if the broker or a node of its cluster is too old. The outbox refuses Replace.
+	Replace bool
+
 	// Delay, DeliverAt and DelayLevel delay the message. Set at most one of them. Delay counts from when the broker
 	// stores the message, and is not affected by clock changes. DeliverAt is a time by the broker's wall clock.
 	// DelayLevel, from 1 to 18, selects one of the delays 1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h.

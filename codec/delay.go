@@ -13,15 +13,15 @@ import "fmt"
 //	 64  u32  topic id
 //	 68  u16  queue
 //	 70  u8   kind of due time: 0 the delay clock, 1 the wall clock
-//	 71  u8   zero
+//	 71  u8   1 if the message was sent with Message.Replace and this is its first record; otherwise 0
 //	 72  u64  number, which identifies the pending message: epoch << 32 | a count of DELAYED records from 1
 //	 80  u64  hash of the tag
-//	 88  u32  epoch of the original record      \
-//	 92  u32  zero                               > the message id, 16 bytes
-//	 96  u64  position of the original record   /
+//	 88  u32  epoch of the message id
+//	 92  u32  with 1 at 71, the size of the replaced record; otherwise 0
+//	 96  u64  serial of the message id
 //	104  i64  due time in ms since 1970, on the clock that the kind selects
-//	112  u64  in a copy, the number that this record replaces and ends; otherwise 0
-//	120  u64  in a copy, the position of the replaced record; otherwise 0
+//	112  u64  the number that this record replaces and ends, or 0
+//	120  u64  the position of the replaced record, or 0
 //
 // The payload is the same as in a MESSAGE record.
 const DelayedAssignedBytes = 64
@@ -47,17 +47,28 @@ type DelayedPlace struct {
 	DueMs    int64
 	Replaces uint64
 	From     uint64
+
+	// ByKey marks a new message that takes over its unique key. Replaces is then the key's earlier message, if that was
+	// still delayed, and FromSize is the size of its record in bytes. Both fields need format version 13.
+	ByKey    bool
+	FromSize uint32
 }
+
+// IsCopy reports whether the record continues a message that was rescheduled or copied forward.
+func (p *DelayedPlace) IsCopy() bool { return p.Replaces != 0 && !p.ByKey }
 
 // Put writes p into b[:DelayedAssignedBytes].
 func (p *DelayedPlace) Put(b []byte) {
 	_ = b[DelayedAssignedBytes-1]
 	le.PutUint32(b, p.Topic)
 	le.PutUint16(b[4:], p.Queue)
-	b[6], b[7] = byte(p.Kind), 0
+	b[6], b[7] = byte(p.Kind), boolByte(p.ByKey)
 	le.PutUint64(b[8:], p.Number)
 	le.PutUint64(b[16:], p.TagHash)
 	copy(b[24:40], p.ID[:])
+	if p.ByKey {
+		le.PutUint32(b[28:], p.FromSize) // these bytes are zero in every id
+	}
 	le.PutUint64(b[40:], uint64(p.DueMs))
 	le.PutUint64(b[48:], p.Replaces)
 	le.PutUint64(b[56:], p.From)
@@ -70,6 +81,9 @@ func ParseDelayedPlace(b []byte) (p DelayedPlace) {
 	p.Topic, p.Queue, p.Kind = le.Uint32(b), le.Uint16(b[4:]), DelayKind(b[6])
 	p.Number, p.TagHash = le.Uint64(b[8:]), le.Uint64(b[16:])
 	copy(p.ID[:], b[24:40])
+	if p.ByKey = b[7] != 0; p.ByKey {
+		p.ID, p.FromSize = NewMessageID(p.ID.Parts()), le.Uint32(b[28:])
+	}
 	p.DueMs, p.Replaces, p.From = int64(le.Uint64(b[40:])), le.Uint64(b[48:]), le.Uint64(b[56:])
 	return p
 }

@@ -12,6 +12,9 @@ func TestDelayedPlaceRoundTrip(t *testing.T) {
 			Topic: uint32(oddUint(r)), Queue: uint16(oddUint(r)), Kind: DelayKind(r.IntN(2)), Number: oddUint(r), TagHash: oddUint(r),
 			ID: NewMessageID(uint32(oddUint(r)), oddUint(r)), DueMs: int64(oddUint(r)), Replaces: oddUint(r), From: oddUint(r),
 		}
+		if want.ByKey = r.IntN(2) == 0; want.ByKey {
+			want.FromSize = uint32(oddUint(r))
+		}
 		b := bytes.Repeat([]byte{0xff}, DelayedAssignedBytes)
 		want.Put(b)
 		if got := ParseDelayedPlace(b); got != want {

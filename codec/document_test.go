@@ -104,6 +104,7 @@ var documented = []struct {
 	{name: "row 65, UNIQUE_JOB", value: UniqueJobRow{}},
 	{name: "row 67, JOB_DEADLINE", value: JobDeadlineRow{}},
 	{name: "row 69, KEY_HOLDER", value: KeyHolderRow{}},
+	{name: "row 70, KEY_RECORD", value: KeyRecordRow{}},
 	{name: "row 63, SCHEDULE", value: ScheduleRow{}},
 	{name: "row 48, DELAY", value: DelayRow{}},
 	{name: "row 49, PENDING", value: PendingRow{}},

@@ -308,6 +308,7 @@ func vectors() []vector {
 			Name: []byte("check"), Key: []byte("a"), Value: Blob("42"),
 		}),
 		stateVector("STEPS_END", &StepsEnd{Jobs: []JobPlace{{1, 2, 3}}, Children: []ChildPlace{{4, 5, 6}}}),
+		stateVector("row KEY_RECORD", &KeyRecordRow{Number: 1, Position: 2, Size: 3, Pinned: true}),
 		stateVector("STEPS_EXPIRE", &StepsExpire{UntilMs: 1}),
 		stateVector("RESET that keeps suspended jobs", &Reset{Sub: 1, Queues: []NewStart{{2, 3}}, KeepSuspended: true}),
 		stateVector("row FLAGGED_STEP", &FlaggedStepRow{StepRow: StepRow{Kind: 3, Hash: 2, Position: 3}, Flags: 4, SignalHash: 6}),

@@ -77,6 +77,7 @@ type Message struct {
 	DeliverAt   uint64 // if Delayed: a delay in ms, or with Calendar a time in ms since 1970
 	Delayed     bool
 	Calendar    bool
+	Replace     bool   // only in a SEND: the message replaces the delayed message of its UniqueKey; see CutReplace
 	ProducerID  uint64 // 0 if there is none
 	Sequence    uint64
 	Tag         string
@@ -97,7 +98,8 @@ func tooLarge(what string, n, limit int) error {
 	return fmt.Errorf("%w: %w: %s of %d bytes, limit %d", ErrMessage, ErrTooLarge, what, n, limit)
 }
 
-// Append appends the encoding of m to dst. It fails if m exceeds a limit or if View.Parse would reject the result.
+// Append appends the encoding of m to dst. It fails if m exceeds a limit or if View.Parse would reject the result for
+// another reason than Replace.
 func (m *Message) Append(dst []byte) ([]byte, error) {
 	for _, f := range [...]struct{ what, s string }{
 		{"tag", m.Tag}, {"key", m.Key}, {"order key", m.OrderKey}, {"unique key", m.UniqueKey},
@@ -141,6 +143,9 @@ func (m *Message) Append(dst []byte) ([]byte, error) {
 	}
 	if m.Calendar {
 		flags |= flagCalendar
+	}
+	if m.Replace {
+		flags |= flagReplace
 	}
 	if m.ProducerID != 0 {
 		flags |= flagProducer

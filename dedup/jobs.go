@@ -24,8 +24,11 @@ type storedJob struct {
 	Job
 	// With onlyFollows, Job has only a Number. The message is at queue and offset, and the key keeps the place of the send.
 	onlyFollows bool
+	pinned      bool // see replace.go
 	queue       uint16
+	size        uint32 // of the DELAYED record at position, or 0 if that is unknown
 	offset      uint64
+	position    uint64
 }
 
 // isPlain reports whether the job has neither a tag nor a delay.
@@ -100,6 +103,11 @@ func (t *Table) setJob(i uint32, job Job) { t.storeJob(i, storedJob{Job: job}) }
 
 func (t *Table) storeJob(i uint32, job storedJob) {
 	k := t.keys.Mut(i)
+	if t.isPinned(k) {
+		if job.pinned = job.Number != 0; !job.pinned {
+			t.countPins(k.topic, -1)
+		}
+	}
 	if k.job != 0 {
 		delete(t.delayed, t.jobs.At(k.job).Number)
 		t.jobs.Free(k.job)
@@ -189,17 +197,23 @@ func (t *Table) loadDeadline(row []byte) error {
 }
 
 func (t *Table) auditJobs() error {
-	jobs, delayed := 0, 0
+	jobs, delayed, pinned := 0, 0, 0
 	for i := range t.keys.End() {
 		if !t.keys.Used(i) || t.keys.At(i).job == 0 {
 			continue
 		}
 		jobs++
+		if t.isPinned(t.keys.At(i)) {
+			pinned++
+		}
 		if number := t.jobs.At(t.keys.At(i).job).Number; number != 0 {
 			if delayed++; t.delayed[number] != i {
 				return fmt.Errorf("the key of delayed message %d is not found", number)
 			}
 		}
+	}
+	if pinned != t.kept.pinned {
+		return fmt.Errorf("%d keys are pinned, but %d are counted", pinned, t.kept.pinned)
 	}
 	if jobs != t.jobs.Len() || delayed != len(t.delayed) {
 		return fmt.Errorf("keys have %d jobs of %d, and %d delayed messages of %d",

@@ -31,6 +31,7 @@ type keptKeys struct {
 	list
 	count, limit int
 	isNeeded     func(topic uint32, m Holder, isCrowded bool) bool
+	pinned       int    // keys that must be kept, whether they have expired or not (replace.go)
 	lost         uint64 // keys that were needed, but exceeded the limit
 
 	next       uint32 // where the next sweep begins; 0 stands for the head
@@ -89,7 +90,8 @@ func (t *Table) expireKey(i uint32) {
 	}
 	t.kept.sinceSweep++
 	held := int(topic.kept)
-	if share := (t.kept.limit - t.kept.count + held) / 2; held >= share || held >= share/2 && !t.kept.isNeeded(topic.id, m, true) {
+	share := (t.kept.limit - t.kept.count + held) / 2
+	if !t.isPinned(k) && (held >= share || held >= share/2 && !t.kept.isNeeded(topic.id, m, true)) {
 		t.kept.lost++
 		t.removeKey(i)
 		return
@@ -181,7 +183,7 @@ func (t *Table) loadHolder(row []byte) error {
 		return fmt.Errorf("dedup: the holder of key %016x%016x of topic %d appears twice", r.Hash[1], r.Hash[0], r.Topic)
 	case i != 0:
 		t.follow(i, r.Number, r.Place.Queue, r.Place.Offset)
-	case t.kept.count >= t.kept.limit: // the snapshot comes from a node with more memory
+	case t.kept.count >= t.kept.limit && r.Number == 0: // from a node with more memory; a delayed one may be pinned
 		t.kept.lost++
 	default:
 		i = t.addLoadedKey(r.Topic, r.Hash, r.Place, 0)

@@ -27,6 +27,7 @@ type topicKeys struct {
 	list        list   // its keys, oldest first
 	count       uint32 // of the keys in list
 	kept        uint32 // number of its keys in Table.kept
+	pinned      int32  // number of its pinned keys (replace.go)
 	heapIndex   uint32 // index in Table.expiry, while it has keys and is not dropped; derived
 	dropped     bool
 	nextDropped uint32 // next topic in the list at Table.firstDropped
@@ -131,6 +132,15 @@ func (t *Table) CheckKey(topic uint32, h KeyHash, wallMs int64) (Verdict, Place)
 // ApplyKey records that a message with a unique key was stored at a place. CheckKey must have found the key Fresh. The
 // key expires at wallMs + windowMs. If windowMs is not positive, nothing is recorded.
 func (t *Table) ApplyKey(topic uint32, h KeyHash, at Place, windowMs int64, wallMs int64) {
+	t.applyKey(topic, h, at, windowMs, wallMs, false)
+}
+
+// TakeKey is ApplyKey for a key that another message may still hold.
+func (t *Table) TakeKey(topic uint32, h KeyHash, at Place, windowMs int64, wallMs int64) {
+	t.applyKey(topic, h, at, windowMs, wallMs, true)
+}
+
+func (t *Table) applyKey(topic uint32, h KeyHash, at Place, windowMs int64, wallMs int64, mayBeHeld bool) {
 	if windowMs <= 0 {
 		return
 	}
@@ -141,7 +151,7 @@ func (t *Table) ApplyKey(topic uint32, h KeyHash, at Place, windowMs int64, wall
 		i = t.findKey(slot, h, tag)
 	}
 	switch {
-	case i != 0 && wallMs < t.keys.At(i).expiresMs:
+	case i != 0 && !mayBeHeld && wallMs < t.keys.At(i).expiresMs:
 		t.violate("key %016x%016x of topic %d is stored again before it has expired", h[1], h[0], topic)
 		return
 	case i != 0:

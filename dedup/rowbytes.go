@@ -13,7 +13,7 @@ var (
 	sequencesRowBytes = codec.RowBytes(&codec.SequencesRow{})
 	sequenceBytes     = (codec.RowBytes(&codec.SequencesRow{Known: math.MaxUint16}) - sequencesRowBytes) / perChunk
 	keyRowBytes       = max(codec.RowBytes(&codec.UniqueKeyRow{}), codec.RowBytes(&codec.KeyHolderRow{}))
-	jobRowBytes       = codec.RowBytes(&codec.UniqueJobRow{}) + codec.RowBytes(&codec.JobDeadlineRow{})
+	jobRowBytes       = codec.RowBytes(&codec.UniqueJobRow{}) + codec.RowBytes(&codec.JobDeadlineRow{}) + codec.RowBytes(&codec.KeyRecordRow{})
 )
 
 // RowBytes returns an upper bound of the size of the table's snapshot rows. It takes constant time.

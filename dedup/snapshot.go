@@ -109,7 +109,10 @@ func (v *View) Rows(emit func(kind codec.RowKind, row []byte) error) error {
 	if err := v.jobRows(emit); err != nil {
 		return err
 	}
-	return v.holderRows(emit)
+	if err := v.holderRows(emit); err != nil {
+		return err
+	}
+	return v.recordRows(emit)
 }
 
 // topicSlots returns the slots of the topics that have keys and are not dropped, sorted by topic id.
@@ -165,6 +168,8 @@ func (t *Table) Load(kind codec.RowKind, row []byte) error {
 		return t.loadDeadline(row)
 	case codec.RowKeyHolder:
 		return t.loadHolder(row)
+	case codec.RowKeyRecord:
+		return t.loadRecord(row)
 	}
 	return fmt.Errorf("dedup: row of unknown kind %d", kind)
 }

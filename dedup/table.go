@@ -1,8 +1,8 @@
 // Package dedup remembers which sends were stored, so that a repeated send gets the answer of the first one instead of
 // creating a second message.
 //
-// Only log records change a Table, through the Apply and Forget methods, FreeKey, MoveDelayed, DropTopic and Age. The
-// same code runs during normal operation and during recovery. The Check methods read the table to decide whether a
+// Only log records change a Table, through the Apply and Forget methods, TakeKey, FreeKey, MoveDelayed, DropTopic and Age.
+// The same code runs during normal operation and during recovery. The Check methods read the table to decide whether a
 // message is appended. The package has no clock: wallMs is the wall-clock time stamp of the record that is being
 // applied or considered. It also enforces no limits. The caller checks ProducerRoom and KeyRoom before it appends a
 // message, and frees memory for sequences by appending a record that calls ForgetAnswered or ForgetSequences.
@@ -30,8 +30,8 @@
 // # Unique keys
 //
 // A message may carry a unique key (keys.go), which is identified by its topic and its SipHash-128. The key expires at
-// the time stamp of its record plus the topic's deduplication window. Before that, only FreeKey, ForgetKey and
-// DropTopic remove it. An expired key can be kept for searches (kept.go).
+// the time stamp of its record plus the topic's deduplication window. Before that, only FreeKey, ForgetKey, TakeKey
+// and DropTopic remove it. An expired key can be kept for searches (kept.go) and replacements (replace.go).
 //
 // # Costs and locking
 //

@@ -1,6 +1,7 @@
 package delay
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -164,7 +165,7 @@ func (t *Table) ApplyDelayed(p *codec.DelayedPlace, position uint64, size uint32
 	case p.Number != t.next:
 		t.violate("delayed message has number %d, but the next number is %d", p.Number, t.next)
 		return
-	case p.Replaces != 0 && !t.Over(p.Replaces, p.Topic, p.From, size):
+	case p.Replaces != 0 && !t.Over(p.Replaces, p.Topic, p.From, cmp.Or(p.FromSize, size)):
 		t.violate("delayed message %d replaces %d, which is not pending", p.Number, p.Replaces)
 		return
 	}

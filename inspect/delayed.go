@@ -11,7 +11,7 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// Verify checks that each delayed message ends exactly once (by a FIRE, a RECALL or a copy), that none is delivered
+// Verify checks that each delayed message ends exactly once (by a FIRE, a RECALL or a DELAYED), that none is delivered
 // before it is due, and that each FIRE matches the records that it points to. The set of pending messages is known only
 // if the log was read from its beginning, or after the first snapshot.
 
@@ -27,7 +27,7 @@ func (t *tally) newDelayed() *delay.Table {
 // checkDelayed checks and applies a DELAYED record.
 func (t *tally) checkDelayed(r *mmaplog.Record) {
 	h, p := &r.Header, codec.ParseDelayedPlace(r.Assigned)
-	if p.Replaces == 0 && !namesRecord(p.ID, h) {
+	if !p.IsCopy() && !namesRecord(p.ID, h) {
 		t.find(h, "a DELAYED record carries the id %s, which belongs to another record: two records for one message", p.ID)
 	}
 	if err := t.view.Parse(r.Payload); err != nil {
@@ -158,6 +158,9 @@ func (d *describer) delayed(l *Line, r *mmaplog.Record) {
 	l.Detail = fmt.Sprintf("number %d, due %s, %s", p.Number, d.dueText(p.Kind, p.DueMs), l.Detail)
 	if p.Replaces != 0 {
 		l.Detail += fmt.Sprintf(", takes the place of number %d at %d", p.Replaces, p.From)
+	}
+	if p.ByKey {
+		l.Detail += ", takes over its unique key"
 	}
 }
 

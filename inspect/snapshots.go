@@ -28,6 +28,7 @@ func newRows() map[codec.RowKind]row {
 		codec.RowScheduleControl: new(codec.ScheduleControl),
 		codec.RowJobDeadline:     new(codec.JobDeadlineRow),
 		codec.RowKeyHolder:       new(codec.KeyHolderRow),
+		codec.RowKeyRecord:       new(codec.KeyRecordRow),
 		codec.RowSchedule:        new(codec.ScheduleRow),
 		codec.RowUsers:           new(codec.UsersRow),
 		codec.RowUser:            new(codec.User),

@@ -185,6 +185,7 @@ func (tx *Tx) AppendDelayed(topicSlot uint32, place *codec.DelayedPlace, m *Mess
 		panic(fmt.Sprintf("broker: the record was appended at position %d instead of %d", h.Position, position))
 	}
 	tx.State.SentDelayed(topicSlot, &m.Sending, place, h.WallMs)
+	tx.State.NoteDelayedRecord(&h, place)
 	tx.applyToShadow(&h, tx.delayed[:], m.Payload)
 	return h
 }
@@ -195,8 +196,10 @@ func (tx *Tx) AppendAgain(place *codec.DelayedPlace, from uint64, born int64, pa
 	h := tx.header(codec.TypeDelayed)
 	h.BornMs = born
 	place.Replaces, place.From, place.Number = place.Number, from, tx.State.Delayed.Next()
+	place.ByKey, place.FromSize = false, 0
 	tx.putDelayed(&h, place, payload, crc)
 	tx.State.MovedDelayed(place)
+	tx.State.NoteDelayedRecord(&h, place)
 	tx.applyToShadow(&h, tx.delayed[:], payload)
 	return h
 }

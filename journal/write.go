@@ -74,6 +74,9 @@ const FormatBackups = 12
 // a broker of an older format refuses them.
 const FormatRuns = 13
 
+// FormatReplace is the oldest format version that can hold a message that takes over a unique key from another.
+const FormatReplace = 13
+
 // Need describes what a write requires. The zero value needs only a journal that accepts writes.
 type Need struct {
 	// Bytes is an upper bound of what the write appends.

@@ -163,6 +163,9 @@ const (
 	// feature.
 	FeatureHoldupReasons uint64 = 1 << 50
 
+	// FeatureReplace: a message in a SEND may have the flag of codec.Message.Replace.
+	FeatureReplace uint64 = 1 << 30
+
 	// FeatureWills: the broker supports OPEN_WILL and WILL. A HEARTBEAT may end with HeartbeatRequest.Will, the answer
 	// to HELLO with HelloAnswer.ClientPort, and the answer to LIST_SESSIONS with ListSessionsAnswer.HandOvers.
 	FeatureWills uint64 = 1 << 26
@@ -181,7 +184,7 @@ const (
 		FeatureStalledHandlers | FeatureEndings | FeatureLeaseClock |
 		FeaturePriorities |
 		FeatureHoldups | FeatureMemoryHold | FeatureDiskHold | FeatureHoldupReasons | FeatureFair | FeatureTasks |
-		FeatureSupersede | FeatureAnswered |
+		FeatureSupersede | FeatureAnswered | FeatureReplace |
 		FeatureResults | FeatureStoresResults | FeatureWaitDetails |
 		FeatureCluster | FeatureRelayed |
 		FeatureMemberDetails | FeatureAttemptTimes |

@@ -174,8 +174,8 @@ type SendResult struct {
 // SendAnswer has a result for each message, in order.
 type SendAnswer struct {
 	Results []SendResult
-	// Refusal explains, as text for the user, why the first message with LIMIT_EXCEEDED was refused. It is empty if
-	// there is no such message, or without FeatureRefusal.
+	// Refusal explains, as text for the user, why the first message with LIMIT_EXCEEDED, UNSUPPORTED or STORE_FULL was
+	// refused. It is empty if there is no such message, or without FeatureRefusal.
 	Refusal string
 	// Duplicates are the indexes in Results, in ascending order, of the messages that were not stored because the topic
 	// already knew their unique key (FeatureDuplicates).

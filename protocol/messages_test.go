@@ -66,7 +66,8 @@ func sendOf(messages ...wireMessage) vector {
 // describeMessage writes what the product reads in a message, in the words of the document.
 func describeMessage(b *strings.Builder, prefix string, payload []byte) {
 	var v codec.View
-	if err := v.Parse(payload); err != nil {
+	stored, _ := codec.CutReplace(payload)
+	if err := v.Parse(stored); err != nil {
 		panic(err)
 	}
 	line := func(name string, value any) { fmt.Fprintf(b, "# %s%s = %v\n", prefix, name, value) }
@@ -113,7 +114,8 @@ func TestMessagesOfVectors(t *testing.T) {
 		}
 		for i, payload := range send.Messages {
 			var view codec.View
-			if err := view.Parse(payload); err != nil {
+			stored, _ := codec.CutReplace(payload)
+			if err := view.Parse(stored); err != nil {
 				t.Errorf("%s: message %d: %v", v.name, i, err)
 				continue
 			}

@@ -75,6 +75,7 @@ var featureNames = map[uint64]string{
 	FeatureSteps:           "STEPS",
 	FeatureStepRecovery:    "STEP_RECOVERY",
 	FeatureWaitDetails:     "WAIT_DETAILS",
+	FeatureReplace:         "REPLACE",
 	FeatureAnswered:        "ANSWERED",
 	FeatureAttemptTimes:    "ATTEMPT_TIMES",
 	FeatureSuspects:        "SUSPECTS",

@@ -273,6 +273,7 @@ func vectors() []vector {
 		answer("SEND", OpSend, &SendAnswer{Results: []SendResult{{Status: OK, Queue: 5, Offset: 41, MessageID: vectorMessageID(), Handle: 0x0807060504030201}, {Status: TooLarge}}}),
 		sendOf(wireMessage{flags: 1, deliverAt: 60_000, body: "in a minute"}).of("a delayed message"),
 		sendOf(wireMessage{flags: 1 | 4, deliverAt: 1_700_000_600_000, body: "at a time"}).of("a message for a calendar time"),
+		sendOf(wireMessage{flags: 1 | 8, deliverAt: 600_000, uniqueKey: "mail-7", body: "last edit"}).of("REPLACE"),
 		answer("SEND", OpSend, &SendAnswer{Results: []SendResult{{Status: LimitExceeded}}, Refusal: "the topic is full"}).of("REFUSAL"),
 		answer("SEND", OpSend, &SendAnswer{Results: []SendResult{{Offset: 7}, {Offset: 7}}, Duplicates: []uint32{1}}).of("DUPLICATES"),
 		answer("SEND", OpSend, &SendAnswer{Results: []SendResult{{Status: OK, Queue: 5, MessageID: delayed.MessageID, Handle: delayed.Handle}}}).of("a delayed message"),

@@ -52,6 +52,9 @@ func (s *Scheduler) Append(tx *journal.Tx, topicSlot uint32, place *codec.Delaye
 	h := tx.AppendDelayed(topicSlot, place, m)
 	s.addToIndex(tx, place, &h, order)
 	s.sent.Add(1)
+	if place.Replaces != 0 {
+		s.recalled.Add(1)
+	}
 	return h
 }
 

@@ -220,7 +220,7 @@ func (l *Loader) loadRow(kind codec.RowKind, b []byte) error {
 	case codec.RowUsers, codec.RowUser:
 		return l.st.Users.Load(kind, b)
 	case codec.RowProducer, codec.RowSequences, codec.RowUniqueKey, codec.RowSingleSend, codec.RowUniqueJob,
-		codec.RowJobDeadline, codec.RowKeyHolder:
+		codec.RowJobDeadline, codec.RowKeyHolder, codec.RowKeyRecord:
 		return l.st.Stored.Load(kind, b)
 	case codec.RowDelay, codec.RowPending, codec.RowDelayedSegment, codec.RowLate, codec.RowFireMark, codec.RowDelayedTopic:
 		return l.st.Delayed.Load(kind, b)

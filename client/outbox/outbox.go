@@ -69,7 +69,7 @@ type Row struct {
 }
 
 // NewRow returns the row for m. The error matches client.ErrInvalid or client.ErrTooLarge if no broker would accept m,
-// if m selects a Queue, or if its body exceeds 4 MiB before compression. Of several properties with one name, only the
+// if m has a Queue or Replace, or if its body exceeds 4 MiB before compression. Of several properties with one name, only the
 // first is kept.
 func NewRow(m *client.Message) (Row, error) {
 	if err := check(m); err != nil {
@@ -86,6 +86,8 @@ func check(m *client.Message) error {
 		return fmt.Errorf("%w: %w", client.ErrInvalid, err)
 	case m.Queue != nil:
 		return fmt.Errorf("%w: a message in the outbox cannot select a queue; use Key or OrderKey", client.ErrInvalid)
+	case m.Replace:
+		return fmt.Errorf("%w: a message in the outbox cannot replace a job, because the relay may send it again", client.ErrInvalid)
 	case len(m.Body) > codec.MaxBody:
 		return fmt.Errorf("%w: body of %d bytes, limit %d", client.ErrTooLarge, len(m.Body), codec.MaxBody)
 	}

@@ -22,6 +22,7 @@ func TestAnInvalidMessageIsRefusedBeforeTheInsert(t *testing.T) {
 		{client.Message{}, client.ErrInvalid},
 		{client.Message{Topic: "%DLQ%g"}, client.ErrInvalid},
 		{client.Message{Topic: "t", Queue: new(0)}, client.ErrInvalid},
+		{client.Message{Topic: "t", UniqueKey: "k", Replace: true}, client.ErrInvalid},
 		{client.Message{Topic: "t", Delay: time.Second, DelayLevel: 1}, client.ErrInvalid},
 		{client.Message{Topic: "t", Key: strings.Repeat("k", 256)}, client.ErrTooLarge},
 		{client.Message{Topic: "t", Body: make([]byte, 4<<20+1)}, client.ErrTooLarge},

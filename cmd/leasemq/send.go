@@ -26,6 +26,7 @@ type sendFlags struct {
 	key         string
 	orderKey    string
 	uniqueKey   string
+	replace     bool
 	properties  []client.Property
 	priority    client.Priority
 	compress    choice
@@ -52,8 +53,8 @@ message.
   lines  One line. A UTF-8 or UTF-16 byte order mark is removed. If every line ends in \r\n, the \r
          is removed too. --raw sends the bytes between newlines unchanged.
   jsonl  One JSON object. All fields are optional: body, key, tag, order_key, unique_key, properties
-         (an object of strings), priority, invisible ("10m"), start_within ("1h"), and one of
-         delay ("90s"), deliver_at or at (a time), and delay_level.
+         (an object of strings), priority, invisible ("10m"), start_within ("1h"), replace (true),
+         and one of delay ("90s"), deliver_at or at (a time), and delay_level.
          A body that is not a string is sent as JSON text. Binary data
          goes into body_base64, key_base64 and so on. An array of objects, or objects that span
          lines, also work. So does the JSON output of pop and peek: topic, queue, offset, id,
@@ -73,6 +74,9 @@ IDs.
 --unique-key requires an input of exactly one message. While the key is taken (see --unique-for and
 --unique-until in 'leasemq topic create'), the broker stores no second message with it. Standard
 error then names the earlier message, and the exit code is 0.
+
+With --replace, a message is stored even if its unique key is taken. If that key's job is still
+delayed, the message takes its place.
 
 --wait also requires one message. The command then waits until the job has ended, and prints its
 result as 'leasemq message wait' does.
@@ -110,6 +114,7 @@ command stops reading and exits with an error.`,
 			"limit jobs by it")
 	flags.StringVar(&f.uniqueKey, "unique-key", "",
 		"unique key of the message, if it has none in the input; the input must be one message")
+	flags.BoolVar(&f.replace, "replace", false, "let each message take the place of the delayed job with its unique key")
 	flags.Var((*priorityFlag)(&f.priority), "priority",
 		"priority of messages that have none in the input; high and low need a new topic, or one with --priorities")
 	flags.Func("property",

@@ -285,6 +285,7 @@ func (s *sending) complete(m *client.Message) {
 		s.checkOrder()
 	}
 	m.UniqueKey = cmp.Or(m.UniqueKey, s.flags.uniqueKey)
+	m.Replace = m.Replace || s.flags.replace
 	for _, p := range s.flags.properties {
 		if !hasProperty(m.Properties, p.Name) {
 			m.Properties = append(m.Properties, p)

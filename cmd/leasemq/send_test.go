@@ -45,6 +45,22 @@ func TestSendNamesDuplicates(t *testing.T) {
 }
 
 // A message that is sent twice with one unique key is there once. More lines with one key are refused unsent.
+func TestSendReplacesADelayedJob(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "unique_key,replace,body\na,,first\na,true,last\nb,false,first\n", "send", "--topic", "t", "--format", "csv", "--delay", "1s")
+		at(t, b, "last", "send", "--topic", "t", "--unique-key", "b", "--replace", "--delay", "2s")
+		r := leasemq(t, nil, "send", "--topic", "t", "--replace", "--addr", b.Addr, "no key")
+		if r.code == 0 || !strings.Contains(r.stderr, "needs a unique key") {
+			t.Errorf("without a key: exit code %d, %s", r.code, r.stderr)
+		}
+		time.Sleep(3 * time.Second)
+		if got := at(t, b, "", "pop", "--topic", "t", "--group", "g", "--until-empty").stdout; got != "last\nlast\n" {
+			t.Errorf("the jobs are %q", got)
+		}
+	})
+}
+
 func TestSendWithUniqueKey(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		b := newBroker(t)

@@ -63,6 +63,9 @@ paths:
             a body or a tag that differs from that of the first message gets 422, as long as that message can be read.
             Without `wait`, the status is 200, and the field `differs` names the difference. A topic with
             `--unique-until started` or `ended` compares only the key.
+
+            With `replace`, this header identifies the request instead, and must differ from `unique_key`. For 15 minutes,
+            a repetition changes nothing and gets the first request's id. For up to a day after that, it may get 422.
           schema: {type: string, minLength: 1, maxLength: 255}
         - name: unique_key
           in: query
@@ -71,6 +74,12 @@ paths:
             response describes the first. A topic with `--unique-until started` or `ended` forgets the key when the job
             starts or ends. The tag and each key have at most 255 bytes.
           schema: {type: string, minLength: 1, maxLength: 255}
+        - name: replace
+          in: query
+          description: |
+            Stores the message even if its `unique_key` is taken. If that key's job is still delayed, it is cancelled in the
+            same atomic step. Without an `Idempotency-Key`, a repeated request replaces the job again.
+          schema: {type: boolean}
         - name: tag
           in: query
           description: A label by which groups can filter.
@@ -948,6 +957,9 @@ components:
         order_key_base64: {type: string, format: byte}
         unique_key: {type: string}
         unique_key_base64: {type: string, format: byte}
+        replace:
+          type: boolean
+          description: As the parameter `replace` of a single send. A repeated batch replaces the job again.
         properties:
           type: object
           additionalProperties: {type: string}

@@ -86,19 +86,25 @@ func (x *exchange) wait() (time.Duration, error) {
 	return wait, err
 }
 
+// boolean returns a parameter that is true or false, or false if it is not given.
+func (x *exchange) boolean(name string) (bool, error) {
+	if !x.query.Has(name) {
+		return false, nil
+	}
+	value, err := strconv.ParseBool(x.query.Get(name))
+	if err != nil {
+		return false, invalid("the parameter %s must be true or false", name)
+	}
+	return value, nil
+}
+
 // producer returns the producer that the parameter create selects.
 func (x *exchange) producer() (*client.Producer, error) {
-	if !x.query.Has("create") {
-		return x.login.producer, nil
-	}
-	create, err := strconv.ParseBool(x.query.Get("create"))
-	switch {
-	case err != nil:
-		return nil, invalid("the parameter create must be true or false")
-	case create:
+	create, err := x.boolean("create")
+	if create {
 		return x.login.creator, nil
 	}
-	return x.login.producer, nil
+	return x.login.producer, err
 }
 
 // job returns the job that the path and the parameter group name. The path has a message id or a delayed id.

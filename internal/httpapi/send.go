@@ -14,7 +14,7 @@ import (
 
 var sendParameters = []string{
 	"tag", "key", "order_key", "unique_key", "priority", "delay", "at", "start_within", "invisible", "property", "create",
-	"wait", "group",
+	"wait", "group", "replace",
 }
 
 // sent describes a message that is stored.
@@ -107,6 +107,10 @@ func (x *exchange) store(m client.Message, waits bool) (result client.SendResult
 			return result, nil, err
 		}
 	}
+	if m.Replace && x.r.Header[idempotencyHeader] != nil {
+		result, err = x.replaceOnce(ctx, &m)
+		return result, nil, err
+	}
 	if result, err = producer.Send(ctx, &m); err != nil || !result.Duplicate {
 		return result, nil, err
 	}
@@ -125,7 +129,15 @@ func (x *exchange) store(m client.Message, waits bool) (result client.SendResult
 func (x *exchange) message() (m client.Message, err error) {
 	q := x.query
 	m = client.Message{Topic: x.topic, Tag: q.Get("tag"), Key: q.Get("key"), OrderKey: q.Get("order_key")}
-	if m.UniqueKey, err = x.uniqueKey(); err != nil || len(q) == 0 {
+	if m.Replace, err = x.boolean("replace"); err != nil {
+		return m, err
+	}
+	if m.Replace {
+		m.UniqueKey, err = x.keyToReplace()
+	} else {
+		m.UniqueKey, err = x.uniqueKey()
+	}
+	if err != nil || len(q) == 0 {
 		return m, err
 	}
 	if q.Has("priority") && m.Priority.UnmarshalText([]byte(q.Get("priority"))) != nil {

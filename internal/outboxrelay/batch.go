@@ -204,6 +204,9 @@ func decode(topic string, r row) (*client.Message, error) {
 	if err != nil {
 		return nil, err
 	}
+	if m.Replace {
+		return nil, errors.New("a message in the outbox cannot replace a job, because the relay may send it again")
+	}
 	if len(m.Body) > codec.MaxBody {
 		return nil, fmt.Errorf("the body has %d bytes, limit %d", len(m.Body), codec.MaxBody)
 	}

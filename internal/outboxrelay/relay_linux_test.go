@@ -105,6 +105,7 @@ func invalidRows(t *testing.T, s *shop) {
 		{"t", `null`, "a JSON object"},
 		{"t", ``, "a JSON object"},
 		{"t", `{"boddy": 1}`, "did you mean body?"},
+		{"t", `{"unique_key": "k", "replace": true}`, "cannot replace a job"},
 		{"t", `{"delay": "\u0000` + strings.Repeat("é", 300) + `"}`, `delay is "\x00\u00e9`},
 		{"t", `{"delay": "-1s"}`, "negative"},
 		{"t", `{"order_key": "k", "body": "` + strings.Repeat("x", 5_000_000) + `"}`, "the body has 5000000 bytes"},

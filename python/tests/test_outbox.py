@@ -234,3 +234,8 @@ def test_rows_with_a_zero_token_become_separate_jobs(database):
     with inline(app) as queue:
         outbox.relay(database.cursor(), app)
         assert len(queue.sent(ship)) == 5
+
+
+def test_the_outbox_refuses_to_replace():
+    with pytest.raises(ValueError, match="cannot replace a job"):
+        outbox.row(leasemq.Message("x", unique_key="k", replace=True), topic="t")

@@ -48,6 +48,23 @@ def test_priorities(broker, sender):
         sender.send("plain", "x", priority="high")
 
 
+def test_a_send_replaces_a_delayed_job(broker, sender):
+    first = sender.send("t", "first", unique_key="k", delay="1h")
+    second = asyncio.run(sender.asend("t", "second", unique_key="k", delay="1h", replace=True))
+    assert [sender.status(job).state for job in (first, second)] == ["cancelled", "delayed"]
+    assert not sender.send("t", "last", unique_key="k", replace=True).duplicate
+    assert wait_for(lambda: bodies(broker), "the job") == ["last"]
+    with pytest.raises(ValueError, match="replace needs a unique_key"):
+        sender.send("t", "x", replace=True)
+
+
+def test_an_old_broker_gets_no_replacement(sender, monkeypatch):
+    monkeypatch.setattr("leasemq._sender.connection._FEATURES", _FEATURES & ~wire.FEATURE_REPLACE)
+    sender.send("t", "connects")
+    with pytest.raises(leasemq.Refused, match="too old to replace a job"):
+        sender.send("t", "x", unique_key="k", replace=True)
+
+
 def test_an_old_broker_gets_no_priority(broker, sender, monkeypatch):
     monkeypatch.setattr("leasemq._sender.connection._FEATURES", _FEATURES & ~wire.FEATURE_PRIORITIES)
     with pytest.raises(leasemq.Refused, match="too old for priorities"):

@@ -53,6 +53,11 @@ def test_send_for_a_calendar_time():
     assert frame == vector("SEND request with a message for a calendar time")
 
 
+def test_send_that_replaces():
+    frame = send_frame([unnumbered(Message("last edit", unique_key="mail-7", delay="10m", replace=True))])
+    assert frame == vector("SEND request with REPLACE")
+
+
 def test_send_with_numbers():
     encoded = [wire.encode_message(Message(body)) for body in "ab"]
     messages = [message.numbered(1230066625199609624, i) for i, message in enumerate(encoded, 1)]

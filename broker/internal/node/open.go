@@ -139,6 +139,7 @@ func (nd *Node) recoverState() (err error) {
 	if err := nd.Delays.FinishReplay(nd.Ctx, found.From); err != nil {
 		return err
 	}
+	nd.Delays.LocateKeyed(nd.Ctx)
 	nd.State.Delivered = nd.delivered
 	nd.Index.Start()
 	if nd.Reindexed { // the next start relies on the entries that the snapshot covers

@@ -41,6 +41,7 @@ func TestWriteArchive(t *testing.T) {
 		s.writeVersion10("old-")
 		s.writeVersion11("old-")
 		s.writeVersion12("old-")
+		s.writeVersion13("old-")
 		for _, size := range []int{70, 1} { // the second batch declares that the first was answered
 			_, err := s.producer.SendBatch(s.ctx, "old-done", slices.Repeat([]*client.Message{{}}, size))
 			must(t, err)
@@ -55,6 +56,7 @@ func TestWriteArchive(t *testing.T) {
 		s.writeVersion10("new-")
 		s.writeVersion11("new-")
 		s.writeVersion12("new-")
+		s.writeVersion13("new-")
 		_, err := s.producer.Send(s.ctx, &client.Message{Topic: topic, Body: []byte("delayed"), Delay: time.Minute})
 		must(t, err)
 		s.sendAlone(1, 100)

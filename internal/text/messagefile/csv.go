@@ -228,6 +228,10 @@ func (f *fields) set(column, cell string) (err error) {
 		f.Priority = text(cell)
 	case "delay_level":
 		f.DelayLevel, err = strconv.Atoi(cell)
+	case "replace":
+		if f.Replace, err = strconv.ParseBool(cell); err != nil {
+			return errors.New("true or false is needed")
+		}
 	case "body":
 		f.cell = &cell
 	case "properties":

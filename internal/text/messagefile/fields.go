@@ -42,6 +42,7 @@ type fields struct {
 	DelayLevel  int  `json:"delay_level"`
 	Invisible   text `json:"invisible"`
 	Priority    text `json:"priority"`
+	Replace     bool `json:"replace"`
 
 	// pop and peek print these fields. They are accepted, so that such output can be sent again.
 	Topic         *string         `json:"topic"`
@@ -60,13 +61,13 @@ type fields struct {
 // short names to be suggested.
 var names = []string{
 	"key", "tag", "order_key", "unique_key", "properties", "body", "delay", "deliver_at", "delay_level", "invisible",
-	"priority", "start_within", "key_base64", "tag_base64", "order_key_base64", "unique_key_base64", "properties_base64",
-	"body_base64",
+	"priority", "start_within", "replace", "key_base64", "tag_base64", "order_key_base64", "unique_key_base64",
+	"properties_base64", "body_base64",
 }
 
 // unknown returns the error for an unknown field or column.
 func unknown(kind, name string) error {
-	guess := "they are " + strings.Join(names[:12], ", ")
+	guess := "they are " + strings.Join(names[:13], ", ")
 	if near, ok := nearest.Of(name, names); ok {
 		guess = "did you mean " + near + "?"
 	}
@@ -160,7 +161,7 @@ func (f *fields) message(o *Options) (*client.Message, error) {
 		return nil, fmt.Errorf("topic is %q, and %s %s: messages go to the latter; take the field out, or send them by themselves",
 			*f.Topic, cmp.Or(o.flagAdvice("--topic"), "the destination is"), o.Topic)
 	}
-	m := &client.Message{DelayLevel: f.DelayLevel}
+	m := &client.Message{DelayLevel: f.DelayLevel, Replace: f.Replace}
 	var err error
 	if m.Body, err = f.body(); err != nil {
 		return nil, err

@@ -104,7 +104,7 @@ def send(steps: Steps, op: str, name: str, children: Mapping[str, TaskMessage[An
 
 
 def _fields_of(steps: Steps, name: str, topic: str, message: Message) -> Line:
-    if message.delay or message.unique_key:
+    if message.delay or message.unique_key or message.replace:
         raise steps.reject(
             f"a child of step {name!r} cannot have a delay or a unique key: its step already sends it only once, and"
             " the parent can sleep before that step"

@@ -69,6 +69,8 @@ class Message:
     """A job that has not started this long after it became ready is dead. 0 means no limit."""
     priority: Priority = "normal"
     """Consumers get high messages first and low ones last. An existing topic must have --priorities for both."""
+    replace: bool = False
+    """The message is stored even if its unique key is taken, and cancels that key's job if it is still delayed."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -31,6 +31,7 @@ from ._task import TaskMessage
 __all__ = ["Row", "add", "relay", "row", "schema"]
 
 _TEXT_FIELDS = ("tag", "key", "order_key", "unique_key")
+_NO_REPLACE = "a message in the outbox cannot replace a job, because the relay may send it again"
 _MAX_TEXT_BYTES = 1 << 20  # as a JSON string, a larger body could grow beyond the relay's limit on a row
 
 search.uses_outbox = True  # another process of the same program may have made the row that this one waits for
@@ -141,6 +142,8 @@ def _preparing(message: Message, topic: str | None, sender: Sender | None) -> It
         raise TypeError("a message that does not come from task.message(...) needs topic=")
     with (sender or _WITHOUT_HOOKS)._within_hooks(topic, [message], is_batch=False) as sending:
         (message,), token = sending.messages, str(uuid.uuid4())
+        if message.replace:
+            raise ValueError(_NO_REPLACE)
         yield Row(token=token, topic=topic, message=_encode(message)), message.unique_key or token
         if message.unique_key:
             search.added_keys.append(message.unique_key)
@@ -178,6 +181,8 @@ def _encode(message: Message) -> str:
 def _decode(text: str, token: str) -> Message:
     """Reverses _encode. Of the rows that other programs insert, it reads those that have only the same fields."""
     fields = json.loads(text)
+    if fields.get("replace"):
+        raise ValueError(_NO_REPLACE)
     for name in (*_TEXT_FIELDS, "body"):
         if (encoded := fields.pop(f"{name}_base64", None)) is not None:
             fields[name] = _from_base64(encoded)

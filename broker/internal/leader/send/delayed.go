@@ -19,6 +19,12 @@ func (sd *Sender) prepareDelayed(m *Message, v *codec.View) {
 	m.delayed, m.kind, m.at = true, kind, int64(v.DeliverAt)
 }
 
+// storeDelayed appends a DELAYED record, and completes place and res.
+func (sd *Sender) storeDelayed(topicSlot uint32, readers int, place *codec.DelayedPlace, m *Message, res *protocol.SendResult) {
+	sd.evictor.Expect(sd.Delays.Append(sd.Tx, topicSlot, place, &m.Message, m.Order).Position, readers)
+	res.MessageID, res.Handle = place.ID, uint64(place.Handle())
+}
+
 // changeDelayed runs change on a worker, without the lock, because it may wait for the disk.
 func (sd *Sender) changeDelayed(o *request.Request, topic string, change func(topic uint32) []protocol.DelayResult) {
 	slot, ok := sd.Topic(o, topic)

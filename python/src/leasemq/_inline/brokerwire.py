@@ -46,6 +46,7 @@ def parse_message(encoded: wire.Encoded) -> Message:
         delay=datetime.fromtimestamp(seconds, timezone.utc) if flags & wire._CALENDAR else seconds,
         start_within=int(properties.get("leasemq-start-within-ms", 0)) / 1000,
         priority=priority,
+        replace=bool(flags & wire._REPLACE),
     )
 
 

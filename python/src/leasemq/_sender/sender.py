@@ -108,12 +108,13 @@ class Sender:
         delay: Duration | datetime = 0,
         start_within: Duration = 0,
         priority: Priority = "normal",
+        replace: bool = False,
     ) -> Sent:
         """Sends a message, and returns when it is stored. Message describes the arguments.
 
         A missing topic is created. Raises Refused, Unavailable or OutcomeUnknown.
         """
-        message = _message(body, key, order_key, unique_key, tag, properties, delay, start_within, priority)
+        message = _message(body, key, order_key, unique_key, tag, properties, delay, start_within, priority, replace)
         return self._send_one(topic, message)
 
     async def asend(
@@ -129,9 +130,10 @@ class Sender:
         delay: Duration | datetime = 0,
         start_within: Duration = 0,
         priority: Priority = "normal",
+        replace: bool = False,
     ) -> Sent:
         """Like send, without blocking the event loop. If the task is cancelled, the message may still be stored."""
-        message = _message(body, key, order_key, unique_key, tag, properties, delay, start_within, priority)
+        message = _message(body, key, order_key, unique_key, tag, properties, delay, start_within, priority, replace)
         return await self._asend_one(topic, message)
 
     def send_batch(self, topic: str, messages: Iterable[object]) -> list[Sent]:
@@ -492,6 +494,7 @@ def _message(
     delay: Duration | datetime,
     start_within: Duration,
     priority: Priority,
+    replace: bool,
 ) -> Message:
     return Message(
         body,
@@ -503,6 +506,7 @@ def _message(
         delay=delay,
         start_within=start_within,
         priority=priority,
+        replace=replace,
     )
 
 

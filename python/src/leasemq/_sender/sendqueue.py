@@ -111,7 +111,7 @@ class SendQueue:
         """Sends the call on a borrowed connection if it can. Unless that succeeds, the thread gets the call."""
         message, sent = call.messages[0], None
         # Whether the broker supports a priority is for the thread to check.
-        is_plain = len(call.messages) == 1 and message.entry_bytes() <= MAX_REQUEST_BYTES and not message.prioritized
+        is_plain = len(call.messages) == 1 and message.entry_bytes() <= MAX_REQUEST_BYTES and not message.features
         with self._lock:
             may_borrow = is_plain and not self._connection.is_outdated()
             if not (loan := self._lender.borrow(call) if may_borrow else None):
@@ -344,10 +344,11 @@ class SendQueue:
                 if size > limit:
                     self._finish_one(call, Refused("TOO_LARGE", f"the message has {size} bytes; the limit is {limit}"))
                     continue
-                if call.messages[i].prioritized and not limits.features & wire.FEATURE_PRIORITIES:
+                if missing := call.messages[i].features & ~limits.features:
                     if batch:  # the results of a call are recorded in the order of its messages
                         return batch
-                    self._finish_one(call, Refused("UNSUPPORTED", "the broker is too old for priorities"))
+                    purpose = "to replace a job" if missing & wire.FEATURE_REPLACE else "for priorities"
+                    self._finish_one(call, Refused("UNSUPPORTED", f"the broker is too old {purpose}"))
                     continue
                 batch.append((call, i))
                 call.in_flight_end = i + 1

@@ -23,6 +23,7 @@ FEATURE_RELAYED, FEATURE_HISTORIES, FEATURE_TASKS = 1 << 25, 1 << 52, 1 << 62
 FEATURE_MEMORY_HOLD, FEATURE_HOLDUP_REASONS = 1 << 49, 1 << 50
 SIGNAL, FEATURE_STEPS = 119, 1 << 54
 SHOW_OUTBOX = 71
+FEATURE_REPLACE = 1 << 30
 LIST_STEPS, FEATURE_STEP_RECOVERY = 118, 1 << 55
 VERSION = 1
 
@@ -36,7 +37,7 @@ MAX_SEND_MESSAGES = 4096
 _HEADER = struct.Struct("<2sBBHHQII")
 _MESSAGE_HEAD = struct.Struct("<BBBBBBHII")
 _SEND_RESULT = struct.Struct("<HHQI4xQ8x")
-_DELAYED, _NUMBERED, _CALENDAR = 1, 2, 4
+_DELAYED, _NUMBERED, _CALENDAR, _REPLACE = 1, 2, 4, 8
 
 HEADER_BYTES = _HEADER.size
 SEND_OVERHEAD_BYTES = HEADER_BYTES + 20 + 128 + 4
@@ -132,7 +133,7 @@ class Encoded(NamedTuple):
 
     head: bytes
     rest: bytes
-    prioritized: bool = False
+    features: int = 0  # those that the broker must have for it
 
     def entry_bytes(self) -> int:
         return 4 + len(self.head) + 16 + len(self.rest)
@@ -226,8 +227,13 @@ def encode_message(message: Message) -> Encoded:
         flags, deliver_at = _DELAYED | _CALENDAR, struct.pack("<Q", at_ms)
     elif message.delay and (delay_ms := milliseconds("delay", message.delay)):
         flags, deliver_at = _DELAYED, struct.pack("<Q", delay_ms)
+    features = FEATURE_PRIORITIES if prioritized else 0
+    if message.replace:
+        if not message.unique_key:
+            raise ValueError("replace needs a unique_key")
+        flags, features = flags | _REPLACE, features | FEATURE_REPLACE
     head = _MESSAGE_HEAD.pack(0, flags, *map(len, fields), len(properties), len(body), len(body))
-    return Encoded(head + deliver_at, b"".join((*fields, properties, body)), prioritized)
+    return Encoded(head + deliver_at, b"".join((*fields, properties, body)), features)
 
 
 def _encode_properties(message: Message) -> bytes:
@@ -273,7 +279,8 @@ def parse_send(body: bytes, count: int) -> list[Sent | StatusError]:
     if len(body) > refusal_end:
         (length,) = _unpack("<I", body[refusal_end:])
         duplicates.update(_unpack(f"<4x{min(length, count)}I", body[refusal_end:]))
-    reasons = _REASONS | {Status.LIMIT_EXCEEDED: body[end + 1 : refusal_end].decode(errors="replace")}
+    refusal = body[end + 1 : refusal_end].decode(errors="replace")
+    reasons = _REASONS | {Status.LIMIT_EXCEEDED: refusal, Status.UNSUPPORTED: refusal}
     return [
         StatusError(Status(status), (status == Status.INVALID and _CAUSES.get(offset)) or reasons.get(status, ""))
         if status
