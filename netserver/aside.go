@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sort"
 
+	"github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -25,7 +26,6 @@ type asideHandler interface {
 }
 
 const (
-	numLanes = 4
 	// laneTurnBytes is the size from which a turn takes no further request. Smaller requests share one Flush.
 	laneTurnBytes = 32 << 10
 	// asideFrameBytes is the approximate memory that a frame needs in addition to its own bytes.
@@ -46,7 +46,7 @@ func fitsTurn(op protocol.Opcode) bool { return op.LargeAnswerBytes() == 0 }
 // aside holds a connection's requests that are set aside. Each has an allocation of its own. One buffer would stay at
 // twice the size of its contents for as long as the overload lasts, and use up the budget.
 type aside struct {
-	lanes  [numLanes]lane
+	lanes  [conn.NumLanes]lane
 	frames int
 	bytes  int
 }
@@ -85,7 +85,7 @@ func (a *aside) discard() {
 
 // dueLane returns a lane whose first request needs no turn, or nil.
 func (a *aside) dueLane() *lane {
-	for i := 0; a.frames > 0 && i < numLanes; i++ {
+	for i := 0; a.frames > 0 && i < conn.NumLanes; i++ {
 		if n := &a.lanes[i]; len(n.frames) > 0 && !n.needsTurn() {
 			return n
 		}
@@ -143,7 +143,7 @@ func (l *loop) maySetAside(p *peer, op protocol.Opcode) bool {
 
 // joinLine puts the lanes of p that need a turn into the line.
 func (l *loop) joinLine(p *peer) {
-	for i := 0; p.aside.frames > 0 && i < numLanes; i++ {
+	for i := 0; p.aside.frames > 0 && i < conn.NumLanes; i++ {
 		l.line.join(waiter{p, &p.aside.lanes[i]})
 	}
 }

@@ -84,10 +84,13 @@ func IsReceiving(p Peer) bool {
 	return ok && r.Receiving()
 }
 
+// NumLanes is the number of lanes into which a Handler may divide the requests of a connection.
+const NumLanes = 4
+
 // Handler answers the requests of one event loop. Its methods run on that loop, one at a time and never nested.
 //
-// A Handler may also have the method Lane(protocol.Opcode) int, which returns 0 to 3. Only the requests of one lane
-// then keep their order. If Frame refuses a request, the server sets it aside with the later ones of its lane, and goes
+// A Handler may also have the method Lane(protocol.Opcode) int, which returns 0 to NumLanes-1. Only the requests of one
+// lane then keep their order. If Frame refuses a request, the server sets it aside with the later ones of its lane, and goes
 // on with the connection's other lanes. After each Wake, the lanes of all connections take turns. A refused request that
 // may have a large answer still stops its whole connection, as does the first HELLO.
 //
