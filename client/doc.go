@@ -1,14 +1,15 @@
 // Package client is the Go client of leasemq, a message broker and job queue. A consumer holds each message under a
 // lease. If the consumer dies or does not ack the message in time, another consumer gets it.
 //
-// Most programs need only six types:
+// A newcomer needs five types:
 //
 //   - A [Client] is the connection to a broker.
-//   - A [Producer] sends a [Message] to a topic.
-//   - A [Session] pops messages. Each arrives as a [Delivery], whose lease the session extends and acks.
-//   - A [Handler] is a function that [Client.Work] calls for each Delivery. Work runs the session for you.
+//   - A [Producer] sends messages to topics.
+//   - A [Message] is what it sends: a body, and options such as a delay.
+//   - A [Handler] is your function that does the work. [Client.Work] calls it for each message.
+//   - A [Delivery] is a message as the handler receives it.
 //
-// Most other types are the options and results of single calls, which the sections below list by purpose.
+// Most other types are the options and results of single calls. The section "Types by purpose" lists them all.
 //
 // # Connect
 //
@@ -135,8 +136,44 @@
 //   - It does not retry administrative changes, Recall or Reschedule. They fail with ErrOutcomeUnknown.
 //   - It retries all other calls, including pops and acks, until the context ends.
 //
+// # Types by purpose
+//
+//   - Connections: [Client], [Options], [Login], [TLSError], [StatusError].
+//   - Messages: [Message], [MessageID], [Property], [Priority], [UniqueUntil], [StoredMessage].
+//   - Sending: [Producer], [ProducerOptions], [Compression], [SendResult], [EncodedBatch].
+//   - Workers: [Handler], [BatchHandler], [Delivery], [WorkOption], [Consumer], [ConsumerOptions], [ConsumerStats],
+//     [DeclaredTask], [HungError], [HungHandler].
+//   - Outcomes of a handler: [Outcome], [ErrPostpone], [ErrReject], [BatchError], [TracedError].
+//   - Sessions and pops: [Session], [RegisterOptions], [OutageRule], [PopOptions], [Start], [Batch], [Reclaimed].
+//   - Acks and changes of leases: [AckEntry], [PendingAck], [Change], [Cause], [SettleResult].
+//   - Assigned queues: [AssignedOptions], [JoinOptions], [Share], [OwnedQueue], [PullOptions], [Pulled], [QueueOffset],
+//     [CommitResult].
+//   - Results and output: [JobRef], [JobEnd], [Ending], [Chunk], [OutputPosition], [JobView], [JobHoldup].
+//   - Steps: [Step], [StepKind], [StepState], [JobSteps], [StepsOptions], [StepChange], [SuspendedJob],
+//     [SuspendedQuery].
+//   - The state of one job: [MessageStatus], [MessageState], [JobStatus], [JobState], [AttemptHistory], [Attempt],
+//     [AttemptEnd], [Peeked].
+//   - Delayed jobs: [DelayedID], [DelayedInfo], [DelayedPages], [DelayedMark], [Rescheduled], [DeliveredError].
+//   - Leased jobs: [Lease], [LeaseQuery], [LeaseOrder], [ChangedLease].
+//   - Retrying and cancelling: [RetryingJob], [RetryQuery], [CancelQuery], [CancelledJob], [JobFilter], [BulkOptions],
+//     [BulkResult].
+//   - Dead letters: [DeadLetter], [DeadQuery], [DeadOptions], [DeadResult], [ErrorKind].
+//   - Schedules: [Schedule], [ScheduleInfo], [PutScheduleOptions], [PutScheduleResult].
+//   - Topics: [TopicOptions], [TopicInfo], [TopicLimits].
+//   - Rules of a group: [GroupOptions], [GroupRules], [BackOff], [OnStalled], [OnDead], [KeyLimit].
+//   - What a group reads: [SubscribeOptions], [Position], [FilterOptions], [FilterChange], [ResetOptions],
+//     [ResetQueue].
+//   - The state of a group: [GroupSummary], [GroupInfo], [CursorInfo], [GroupOffsets], [QueueState], [QueueMember],
+//     [Key], [SessionInfo], [SessionStatus], [FencedSession].
+//   - Metrics: [Backlog], [BacklogFilter], [Holdups], [Holdup], [GroupMeasures], [Redelivered], [FailedAttempts],
+//     [Times], [TimeClass], [TimelineQuery], [TimelinePoint], [Stat].
+//   - Metrics of tasks: [TaskQuery], [TaskList], [TaskInfo], [TaskJobs], [TaskAttempts], [TaskMinute], [TaskTimes],
+//     [DoneJob].
+//   - Users: [User], [UserRight], [UserLimit], [Action], [ActionFilter].
+//   - Clusters and backups: [ClusterStatus], [Member], [Backup].
+//
 // All types are safe for concurrent use, unless their documentation says otherwise.
 //
-// The manual starts with docs/concepts.md and docs/workers.md. The folders examples/hello (a Session) and
+// The manual starts with docs/tutorial-go.md and docs/workers.md. The folders examples/hello (a Session) and
 // examples/worker (Work) hold complete programs.
 package client
