@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/leasemq/leasemq/client/internal/testhook"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -17,7 +17,7 @@ import (
 // that producers and consumers use.
 
 func init() {
-	testhook.Encode, testhook.Deliver, testhook.Run = encodeOffline, deliverOffline, runOffline
+	clienthook.Encode, clienthook.Deliver, clienthook.Run = encodeOffline, deliverOffline, runOffline
 }
 
 // offlineLease replaces the broker for a delivery of clienttest. A literal Delivery has a nil offlineLease, which
@@ -113,12 +113,12 @@ func deliverOffline(payload []byte, group string, earlier []Attempt, steps any) 
 }
 
 // runOffline calls h on the caller's goroutine, so that the handler may call the methods of a testing.T.
-func runOffline(ctx context.Context, h Handler, d *Delivery) testhook.Report {
+func runOffline(ctx context.Context, h Handler, d *Delivery) clienthook.Report {
 	d.offline.saveCheckpoint(d.Checkpoint)
-	d.offline.maxFailures, _ = ctx.Value(testhook.MaxFailuresKey{}).(int)
+	d.offline.maxFailures, _ = ctx.Value(clienthook.MaxFailuresKey{}).(int)
 	ctx, cancel := context.WithCancel(context.WithValue(ctx, deliveriesKey{}, []*Delivery{d}))
 	defer cancel()
-	var r testhook.Report
+	var r clienthook.Report
 	func() {
 		defer func() {
 			if v := recover(); v != nil {

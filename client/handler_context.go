@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/leasemq/leasemq/client/internal/testhook"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 // workContext is the context of a handler. Each call of a handler allocates one, but most handlers are quick and never
@@ -32,7 +32,7 @@ var endedUnused = &cancelState{cause: context.Canceled}
 type handlerCall interface{ deliveries() []*Delivery }
 
 // deliveriesKey is the key under which a handler's context has the []*Delivery of its call, for OutcomesOf.
-type deliveriesKey = testhook.DeliveriesKey
+type deliveriesKey = clienthook.DeliveriesKey
 
 // endCall cancels the context of a handler that has returned.
 func (c *workContext) endCall() {

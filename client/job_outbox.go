@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leasemq/leasemq/client/internal/testhook"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -51,7 +51,7 @@ func byOutboxKey[T any](ctx context.Context, c *Client, job JobRef, lookFor time
 
 // rulesOutOutbox reports whether neither this process nor the broker knows of an outbox. An older broker cannot tell.
 func (c *Client) rulesOutOutbox(ctx context.Context) bool {
-	if testhook.UsesOutbox.Load() {
+	if clienthook.UsesOutbox.Load() {
 		return false
 	}
 	var a protocol.ShowOutboxAnswer

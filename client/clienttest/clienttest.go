@@ -21,14 +21,14 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/internal/memsteps"
-	"github.com/leasemq/leasemq/client/internal/testhook"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 var (
-	encode  = testhook.Encode.(func(*client.Message) ([]byte, error))
-	deliver = testhook.Deliver.(func([]byte, string, []client.Attempt, any) *client.Delivery)
-	run     = testhook.Run.(func(context.Context, client.Handler, *client.Delivery) testhook.Report)
+	encode  = clienthook.Encode.(func(*client.Message) ([]byte, error))
+	deliver = clienthook.Deliver.(func([]byte, string, []client.Attempt, any) *client.Delivery)
+	run     = clienthook.Run.(func(context.Context, client.Handler, *client.Delivery) clienthook.Report)
 )
 
 // serial numbers the messages and the leases of all tests.
@@ -145,7 +145,7 @@ func (j *Job) delivery(steps *memsteps.Store) *client.Delivery {
 // client.ErrLeaseLost or client.ErrShutdown.
 func (j *Job) Run(ctx context.Context, h client.Handler) Report {
 	began := time.Now()
-	steps, ok := ctx.Value(testhook.StepsKey{}).(*memsteps.Store)
+	steps, ok := ctx.Value(memsteps.ContextKey{}).(*memsteps.Store)
 	if !ok {
 		steps = j.steps
 		steps.Clock.AdvanceTo(steps.Waiting().Deadline)

@@ -23,8 +23,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/client/internal/testhook"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -75,7 +75,7 @@ func NewRow(m *client.Message) (Row, error) {
 	if err := check(m); err != nil {
 		return Row{}, err
 	}
-	testhook.UsesOutbox.Store(true)
+	clienthook.UsesOutbox.Store(true)
 	text, err := json.Marshal(toObject(m))
 	return Row{Token: newToken(), Topic: m.Topic, Message: string(text)}, err
 }
@@ -93,7 +93,7 @@ func check(m *client.Message) error {
 	}
 	withoutBody := *m
 	withoutBody.Body = nil
-	_, err := testhook.Encode.(func(*client.Message) ([]byte, error))(&withoutBody)
+	_, err := clienthook.Encode.(func(*client.Message) ([]byte, error))(&withoutBody)
 	return err
 }
 

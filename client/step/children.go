@@ -10,8 +10,8 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/internal/taskinfo"
 	"github.com/leasemq/leasemq/client/internal/taskjson"
-	"github.com/leasemq/leasemq/client/internal/testhook"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/internal/steps/attempt"
 	"github.com/leasemq/leasemq/protocol"
@@ -37,7 +37,7 @@ func newChild[A, R any](ctx context.Context, key string, t *task.Task[A, R], arg
 	for _, f := range hooks {
 		f(ctx, m)
 	}
-	inherits := m.Priority == client.PriorityNormal && !testhook.StatesPriority(t, options)
+	inherits := m.Priority == client.PriorityNormal && !taskinfo.StatesPriority(t, options)
 	return attempt.Child{Key: key, Message: m, InheritsPriority: inherits}, nil
 }
 

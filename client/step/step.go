@@ -16,9 +16,9 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/internal/overrun"
 	"github.com/leasemq/leasemq/client/internal/taskjson"
-	"github.com/leasemq/leasemq/client/internal/testhook"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/internal/steps/attempt"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/work/declare"
 )
 
@@ -44,7 +44,7 @@ func deliveries(ctx context.Context) []*client.Delivery {
 	if a := attempt.FromContext(ctx); a != nil {
 		return []*client.Delivery{a.Delivery()}
 	}
-	list, _ := ctx.Value(testhook.DeliveriesKey{}).([]*client.Delivery)
+	list, _ := ctx.Value(clienthook.DeliveriesKey{}).([]*client.Delivery)
 	return list
 }
 

@@ -9,10 +9,10 @@ import (
 
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/client/internal/testhook"
 	"github.com/leasemq/leasemq/client/outbox"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/client/task/tasktest"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -213,7 +213,7 @@ func TestAUserOfTheOutboxLooksForItsJobWithoutARelay(t *testing.T) {
 		if took := timeToMiss(t, func(ctx context.Context) (any, error) { return b.client.Wait(ctx, ref) }); took != 30*time.Second {
 			t.Errorf("a wait for an OutboxKey takes %v", took)
 		}
-		defer testhook.UsesOutbox.Store(false)
+		defer clienthook.UsesOutbox.Store(false)
 		_, err := outbox.NewRow(&client.Message{Topic: "tasks"})
 		check(t, err)
 		if took := timeToMiss(t, add.JobByKey(b.producer, "bare").Wait); took != 30*time.Second {

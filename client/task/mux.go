@@ -9,15 +9,19 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/internal/taskinfo"
 	"github.com/leasemq/leasemq/client/internal/taskjson"
 )
 
 // Mux holds the functions of a worker, and calls the right one for each job. The zero value is ready to use. Add all
 // functions and middleware before the Mux runs. It is then safe for concurrent use.
 type Mux struct {
+	muxInfo
 	routes     map[string]*route // by the task's name
 	middleware []func(client.Handler) client.Handler
 }
+
+type muxInfo = taskinfo.Mux
 
 // route is a task and its function.
 type route struct {
@@ -49,6 +53,7 @@ func HandleWithResult[A, R any](mux *Mux, t *Task[A, R], f func(context.Context,
 	}
 	t.warnIfUndecodable("arguments", reflect.TypeFor[A]())
 	t.warnIfUndecodable("result", reflect.TypeFor[R]())
+	taskinfo.NoteTask(&mux.muxInfo, t.topic, t.retries)
 	hasResult := !isNone[R]()
 	mux.routes[t.name] = &route{&t.declaration, func(ctx context.Context, d *client.Delivery, body []byte, w *worker) error {
 		var args A

@@ -3,12 +3,10 @@ package task
 import (
 	"errors"
 	"fmt"
-	"reflect"
-	"slices"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/client/internal/testhook"
+	"github.com/leasemq/leasemq/client/internal/taskinfo"
 	"github.com/leasemq/leasemq/internal/work/declare"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -18,6 +16,7 @@ const DefaultTopic = "tasks"
 
 // declaration is the part of a Task that does not depend on its types.
 type declaration struct {
+	taskInfo
 	name, topic string
 	retries     *int
 	stepRetries *int
@@ -28,6 +27,8 @@ type declaration struct {
 	hasSteps    bool
 	defaults    []SendOption
 }
+
+type taskInfo = taskinfo.Task
 
 // Option is part of a task's declaration. Every SendOption is also an Option, and then applies to all jobs of the task.
 type Option interface{ apply(*declaration) }
@@ -87,7 +88,10 @@ func StepRetries(n int) Option {
 // SendOption changes the message of a job. A program can write its own, for the other fields of a client.Message.
 type SendOption func(*client.Message)
 
-func (o SendOption) apply(t *declaration) { t.defaults = append(t.defaults, o) }
+func (o SendOption) apply(t *declaration) {
+	t.defaults = append(t.defaults, o)
+	taskinfo.NoteDefault(&t.taskInfo, o)
+}
 
 // Delay makes the job ready after d. It overrides an earlier At.
 func Delay(d time.Duration) SendOption {
@@ -98,11 +102,7 @@ func Delay(d time.Duration) SendOption {
 func At(t time.Time) SendOption { return func(m *client.Message) { m.Delay, m.DeliverAt = 0, t } }
 
 // Priority lets the job start before or after other jobs of its topic.
-func Priority(p client.Priority) SendOption { return priorityOption(p).set }
-
-type priorityOption client.Priority
-
-func (p priorityOption) set(m *client.Message) { m.Priority = client.Priority(p) }
+func Priority(p client.Priority) SendOption { return taskinfo.Priority(p).Set }
 
 // UniqueKey deduplicates the jobs of one task. While the topic remembers the key, by default for 10 minutes (see
 // UniqueFor), another Send with it returns the first job, with Job.Duplicate set. The message's key is the task's name,
@@ -115,18 +115,6 @@ func OrderKey(key string) SendOption { return func(m *client.Message) { m.OrderK
 
 // StartWithin makes the job dead if an attempt cannot start within d from when the job is first ready.
 func StartWithin(d time.Duration) SendOption { return func(m *client.Message) { m.StartWithin = d } }
-
-func init() {
-	testhook.StatesPriority = func(task, options any) bool {
-		return task.(interface{ statesPriority([]SendOption) bool }).statesPriority(options.([]SendOption))
-	}
-}
-
-// statesPriority recognizes the option Priority by its code, because the normal priority leaves no trace in a message.
-func (t *declaration) statesPriority(options []SendOption) bool {
-	code := reflect.ValueOf(Priority(client.PriorityNormal)).Pointer()
-	return slices.ContainsFunc(slices.Concat(t.defaults, options), func(o SendOption) bool { return reflect.ValueOf(o).Pointer() == code })
-}
 
 func (t *declaration) checkOptions() error {
 	if err := protocol.CheckName("topic", t.topic); err != nil {

@@ -13,24 +13,10 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/client/internal/testhook"
+	"github.com/leasemq/leasemq/client/internal/taskinfo"
 	"github.com/leasemq/leasemq/internal/work/declare"
 	"github.com/leasemq/leasemq/protocol"
 )
-
-// defaultProfile has the rules of the groups that Run creates.
-const defaultProfile = "jobs"
-
-func init() {
-	testhook.MaxFailures = func(mux any, topic string) int {
-		retries, ok := mux.(*Mux).retriesByTopic()[topic]
-		if !ok {
-			return 0
-		}
-		profile, _ := protocol.ProfileNamed(defaultProfile)
-		return int(newGroupRules(profile, &client.ConsumerOptions{}, retries).MaxFailures)
-	}
-}
 
 // Work is Run with the defaults of client.Client.Work: if this process dies, other workers get its jobs at once. The
 // option client.Handlers counts per topic.
@@ -57,8 +43,8 @@ func (mux *Mux) Run(ctx context.Context, c *client.Client, o client.ConsumerOpti
 	if len(mux.routes) == 0 {
 		return errors.New("task: the Mux has no tasks")
 	}
-	o.Create, o.Priorities, o.Profile, o.Logger = true, true, cmp.Or(o.Profile, defaultProfile), cmp.Or(o.Logger, c.Logger())
-	retries := mux.retriesByTopic()
+	o.Create, o.Priorities, o.Profile, o.Logger = true, true, cmp.Or(o.Profile, taskinfo.DefaultProfile), cmp.Or(o.Logger, c.Logger())
+	retries := taskinfo.RetriesByTopic(mux)
 	if err := mux.declare(ctx, c, &o, retries); err != nil || ctx.Err() != nil {
 		return err
 	}
@@ -105,19 +91,6 @@ func (mux *Mux) tasksOf(topic string) (list []client.DeclaredTask) {
 		}
 	}
 	return list
-}
-
-// retriesByTopic returns every topic of the Mux, with the largest Retries of its tasks.
-func (mux *Mux) retriesByTopic() map[string]int {
-	most := map[string]int{}
-	for _, r := range mux.routes {
-		n := most[r.topic]
-		if r.retries != nil {
-			n = max(n, *r.retries)
-		}
-		most[r.topic] = n
-	}
-	return most
 }
 
 func newGroupRules(profile *protocol.Profile, o *client.ConsumerOptions, retries int) client.GroupRules {

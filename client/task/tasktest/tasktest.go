@@ -33,10 +33,13 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/clienttest"
 	"github.com/leasemq/leasemq/client/internal/memsteps"
-	"github.com/leasemq/leasemq/client/internal/testhook"
+	"github.com/leasemq/leasemq/client/internal/taskinfo"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/steps/attempt"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/work/declare"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // maxAttempts is how often Wait may run a job. It is above any limit on failures, so it ends only a job that is
@@ -299,7 +302,19 @@ func endOf(job *Job, topic string) (client.JobEnd, error) {
 }
 
 // consumes reports whether a worker of the Mux would get the job.
-func (q *Queue) consumes(e *entry) bool { return testhook.MaxFailures(q.mux, e.stored.Topic) > 0 }
+func (q *Queue) consumes(e *entry) bool { return q.maxFailures(e.stored.Topic) > 0 }
+
+// maxFailures returns the limit on failures of the group that the Mux creates for a topic, or 0 if it has no such task.
+func (q *Queue) maxFailures(topic string) int {
+	retries, ok := taskinfo.RetriesByTopic(q.mux)[topic]
+	if !ok {
+		return 0
+	}
+	profile, _ := protocol.ProfileNamed(taskinfo.DefaultProfile)
+	rules := profile.Complete(client.GroupRules{})
+	declare.AllowRetries(&rules, retries)
+	return int(rules.MaxFailures)
+}
 
 func (j *Job) hasEnded() bool { return j.State == done || j.State == dead || j.State == cancelled }
 
@@ -325,8 +340,8 @@ func (q *Queue) attempt(e *entry, from string) {
 	}()
 	// The test's context is cancelled before its cleanup functions run, and they may drain the queue.
 	ctx := context.WithoutCancel(q.t.Context())
-	ctx = context.WithValue(ctx, testhook.MaxFailuresKey{}, testhook.MaxFailures(q.mux, e.stored.Topic))
-	r = e.stored.Run(context.WithValue(ctx, testhook.StepsKey{}, e.steps), q.handler())
+	ctx = context.WithValue(ctx, clienthook.MaxFailuresKey{}, q.maxFailures(e.stored.Topic))
+	r = e.stored.Run(context.WithValue(ctx, memsteps.ContextKey{}, e.steps), q.handler())
 	if next = q.stateAfter(e, &r); next == done {
 		e.steps.CancelChildren()
 	}
@@ -354,7 +369,7 @@ func (q *Queue) stateAfter(e *entry, r *clienttest.Report) string {
 		q.t.Errorf("tasktest: task %q failed with the arguments %.200s: %v\n%sIf the test expects this, set Queue.AllowFailures.",
 			e.Task, e.Body, r.Err, r.Traceback)
 		return dead
-	case r.Outcome == client.OutcomeRejected, e.stored.Failures >= testhook.MaxFailures(q.mux, e.stored.Topic):
+	case r.Outcome == client.OutcomeRejected, e.stored.Failures >= q.maxFailures(e.stored.Topic):
 		return dead
 	case r.Outcome == client.OutcomeReturned: // no failure was counted, so no limit would end these attempts
 		return retrying

@@ -1,6 +1,16 @@
 // Package clienthook gives this module access to operations of package client that are not part of its API.
 // Unlike package unexported, it adds no dependency to applications.
+//
+// Do not add a variable to this package. Put what two packages share into an internal package that both import.
 package clienthook
+
+import "sync/atomic"
+
+// DeliveriesKey is the key under which the context of a handler has its []*client.Delivery.
+type DeliveriesKey struct{}
+
+// UsesOutbox reports that package outbox has made a row in this process. Package client reads it.
+var UsesOutbox atomic.Bool
 
 // Abort closes a *client.Client without sending the messages that SendAsync has queued.
 var Abort func(client any)
