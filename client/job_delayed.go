@@ -139,7 +139,7 @@ type Rescheduled struct {
 }
 
 // Reschedule changes the due time of a delayed message that is not due yet. The message becomes due after delay, or at
-// the time at if delay is 0. A time in the past means now.
+// the time at if delay is 0. A negative delay or a time in the past means now.
 func (c *Client) Reschedule(ctx context.Context, topic string, id DelayedID, delay time.Duration, at time.Time) (Rescheduled, error) {
 	m := Message{Delay: delay, DeliverAt: at}
 	deliverAt, calendar, err := m.deliverAt(protocol.OpReschedule)

@@ -77,3 +77,43 @@ func TestPeekDelayedReadsOnlyPendingMessages(t *testing.T) {
 		missing("a purged message", now.ID)
 	})
 }
+
+func TestANegativeDelayMeansNow(t *testing.T) {
+	ctx, c := t.Context(), brokertest.Start(t)
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	session, err := c.Register(ctx, "g", client.RegisterOptions{Create: true})
+	check(err)
+	pop := func(want client.MessageID) *client.Delivery {
+		t.Helper()
+		batch, err := session.Pop(ctx, client.PopOptions{Topic: "t", Max: 1, Await: time.Minute})
+		check(err)
+		if len(batch.Deliveries) != 1 || batch.Deliveries[0].ID != want {
+			t.Fatalf("popped %v, want %v", batch.Deliveries, want)
+		}
+		return batch.Deliveries[0]
+	}
+	producer := c.Producer(client.ProducerOptions{Create: true})
+
+	late, err := producer.Send(ctx, &client.Message{Topic: "t", Delay: -time.Hour})
+	check(err)
+	if _, isDelayed := late.Delayed(); isDelayed {
+		t.Error("the late message is delayed")
+	}
+	check(session.Release(ctx, pop(late.ID), -time.Hour))
+	check(session.Release(ctx, pop(late.ID), time.Millisecond))
+	_, err = session.ChangeInvisible(ctx, []client.Change{{Delivery: pop(late.ID), Cause: client.CauseFailed, Invisible: -time.Hour}})
+	check(err)
+	pop(late.ID)
+
+	moved, err := producer.Send(ctx, &client.Message{Topic: "t", Delay: time.Hour})
+	check(err)
+	id, _ := moved.Delayed()
+	_, err = c.Reschedule(ctx, "t", id, -time.Hour, time.Time{})
+	check(err)
+	pop(moved.ID)
+}

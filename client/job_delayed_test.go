@@ -21,7 +21,7 @@ func TestDelayLevels(t *testing.T) {
 func TestDelaysThatAreRefused(t *testing.T) {
 	now := time.Now()
 	for _, m := range []*Message{
-		{DelayLevel: 19}, {DelayLevel: -1}, {Delay: -1}, {Delay: MaxDelay + 1}, {Delay: 1, DeliverAt: now}, {Delay: 1, DelayLevel: 1},
+		{DelayLevel: 19}, {DelayLevel: -1}, {Delay: -1, DeliverAt: now}, {Delay: MaxDelay + 1}, {Delay: 1, DeliverAt: now}, {Delay: 1, DelayLevel: 1},
 		{DelayLevel: 1, DeliverAt: now}, {DeliverAt: time.Unix(-1, 0)},
 	} {
 		if _, _, err := m.deliverAt(protocol.OpSend); !errors.Is(err, ErrInvalid) {

@@ -71,9 +71,9 @@ type Message struct {
 	// stores the message, and is not affected by clock changes. DeliverAt is a time by the broker's wall clock.
 	// DelayLevel, from 1 to 18, selects one of the delays 1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h.
 	//
-	// A message is never delivered early. Times are rounded up to milliseconds, a time in the past means now, and a
-	// delay above MaxDelay is refused. The message joins its queue when it is due, which also decides its order within
-	// an order key.
+	// A message is never delivered early. Times are rounded up to milliseconds, a negative Delay or a time in the
+	// past means now, and a delay above MaxDelay is refused. The message joins its queue when it is due, which also
+	// decides its order within an order key.
 	Delay      time.Duration
 	DeliverAt  time.Time
 	DelayLevel int
@@ -221,12 +221,10 @@ func (m *Message) deliverAt(op protocol.Opcode) (at uint64, calendar bool, err e
 		delay = delayLevels[m.DelayLevel-1]
 	}
 	switch {
-	case delay < 0:
-		return 0, false, invalid(op, "the delay %v is negative", delay)
 	case delay > MaxDelay:
 		return 0, false, invalid(op, "a delay of %v, limit %v", delay, MaxDelay)
 	case m.DeliverAt.IsZero():
-		return uint64(ceilMs(delay)), false, nil
+		return uint64(ceilMs(max(delay, 0))), false, nil
 	case m.DeliverAt.Before(time.Unix(0, 0)):
 		return 0, false, invalid(op, "delivery at %v, before 1970", m.DeliverAt)
 	}

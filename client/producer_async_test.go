@@ -271,7 +271,7 @@ func TestAsyncRefusesAtOnce(t *testing.T) {
 		c, p := b.client(Options{})
 		producer := c.Producer(ProducerOptions{})
 		never := func(SendResult, error) { t.Error("called") }
-		for _, m := range []*Message{{}, {Topic: "a b"}, {Topic: "t", Queue: new(-1)}, {Topic: "t", Delay: -1},
+		for _, m := range []*Message{{}, {Topic: "a b"}, {Topic: "t", Queue: new(-1)}, {Topic: "t", Delay: MaxDelay + 1},
 			{Topic: "t", Properties: []Property{{}}}, {Topic: "t", Key: string(body(256))}} {
 			if producer.SendAsync(t.Context(), m, never) == nil {
 				t.Errorf("%+v was taken", m)

@@ -60,7 +60,7 @@ func TestDelayIsRoundedUp(t *testing.T) {
 	if !x.Delayed || x.Calendar || x.DeliverAt != 2 {
 		t.Errorf("got %+v", x)
 	}
-	for _, m := range []*Message{{Delay: -1}, {Delay: 1, DeliverAt: time.Now()}, {DeliverAt: time.Unix(-5, 0)}} {
+	for _, m := range []*Message{{Delay: MaxDelay + 1}, {Delay: 1, DeliverAt: time.Now()}, {DeliverAt: time.Unix(-5, 0)}} {
 		wantErr(t, setDeliverAt(&x, m), ErrInvalid)
 	}
 }

@@ -37,13 +37,14 @@ type Change struct {
 	Ordinal  uint32
 
 	Cause Cause
-	// Invisible is how long the message stays unavailable from now. It is 0, or at least 10 ms. Its meaning depends on
-	// the cause:
+	// Invisible is how long the message stays unavailable from now. Its meaning depends on the cause:
 	//
-	//	CauseRenew                the new remaining time of the lease; 0 releases the message
+	//	CauseRenew                the new remaining time of the lease, at least 10 ms; 0 releases the message
 	//	CausePostponed            the delay
 	//	CauseFailed               the delay; 0 selects the group's back-off
 	//	the other causes          must be 0
+	//
+	// A positive delay is rounded up to at least 10 ms, and a negative one means as soon as possible.
 	Invisible time.Duration
 	// Reason is stored with the message for operators to read. It is cut to 255 bytes, and control characters are
 	// replaced by spaces.
@@ -202,13 +203,25 @@ func (s *Session) changeEntry(x *Change, e *protocol.ChangeEntry) error {
 		return invalid(protocol.OpChangeInvisible, "invalid ordinal 0: the first change of a lease has ordinal 1")
 	}
 	var err error
-	if e.InvisibleMs, err = leaseMs(protocol.OpChangeInvisible, "invisible time", x.Invisible); err != nil {
+	if e.InvisibleMs, err = leaseMs(protocol.OpChangeInvisible, "invisible time", x.invisible()); err != nil {
 		return err
 	}
 	if err := checkCheckpoint(protocol.OpChangeInvisible, e.Checkpoint); err != nil {
 		return err
 	}
 	return checkReceipt(protocol.OpChangeInvisible, e.Receipt)
+}
+
+// invisible returns x.Invisible, but moves a delay that is too short for the broker to the next valid one. Programs
+// compute delays, as with time.Until.
+func (x *Change) invisible() time.Duration {
+	switch {
+	case x.Cause == CausePostponed && x.Invisible <= 0:
+		return 0
+	case x.Cause == CausePostponed, x.Cause == CauseFailed && x.Invisible != 0:
+		return max(x.Invisible, protocol.MinInvisibleMs*time.Millisecond)
+	}
+	return x.Invisible
 }
 
 // beginChange waits until no other call is changing any of the deliveries, and then locks all of them at once.
@@ -384,8 +397,8 @@ func (d *Delivery) leftMs() uint32 {
 	return uint32(min(max(left, 0), protocol.MaxInvisibleMs))
 }
 
-// Release ends the lease of d without counting a failure. The message is ready again after delay, which is 0 or at
-// least 10 ms.
+// Release ends the lease of d without counting a failure. The message is ready again after delay, which is rounded
+// up to at least 10 ms. With 0 or a negative delay, it is ready at once.
 func (s *Session) Release(ctx context.Context, d *Delivery, delay time.Duration) error {
 	return s.changeOne(ctx, Change{Delivery: d, Cause: CausePostponed, Invisible: delay})
 }

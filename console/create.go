@@ -103,7 +103,11 @@ func (f field) read(q url.Values) (value uint64, err error) {
 		needed, err = "one of "+strings.Join(f.Options, ", "), strconv.ErrSyntax
 	case f.unit == protocol.Milliseconds:
 		var d time.Duration
-		if d, err = timetext.Duration(text); err == nil && (d < 0 || d%time.Millisecond != 0) {
+		d, err = timetext.Duration(text)
+		if f.Name == "delay" {
+			d = max(d, 0) // a negative delay means now
+		}
+		if err == nil && (d < 0 || d%time.Millisecond != 0) {
 			err = strconv.ErrRange
 		}
 		needed, value = "a duration such as 30s, 5m or 7d", uint64(d.Milliseconds())

@@ -33,6 +33,12 @@ func TestAnInvalidMessageIsRefusedBeforeTheInsert(t *testing.T) {
 	}
 }
 
+func TestANegativeDelayIsLeftOutOfTheRow(t *testing.T) {
+	if row, err := outbox.NewRow(&client.Message{Topic: "t", Delay: -time.Second}); err != nil || row.Message != "{}" {
+		t.Errorf("the row has the message %s, error %v", row.Message, err)
+	}
+}
+
 func TestApplicationsImportNoDatabaseDriver(t *testing.T) {
 	const format = `{{if ne .Name "main"}}{{.ImportPath}} {{.Deps}}{{end}}`
 	out, err := exec.Command("go", "list", "-f", format, "../../...").Output()

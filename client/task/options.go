@@ -93,7 +93,7 @@ func (o SendOption) apply(t *declaration) {
 	taskinfo.NoteDefault(&t.taskInfo, o)
 }
 
-// Delay makes the job ready after d. It overrides an earlier At.
+// Delay makes the job ready after d, or at once if d is negative. It overrides an earlier At.
 func Delay(d time.Duration) SendOption {
 	return func(m *client.Message) { m.Delay, m.DeliverAt = d, time.Time{} }
 }

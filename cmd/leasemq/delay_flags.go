@@ -53,17 +53,18 @@ func (f *delayFlags) addDelay(c *cobra.Command, usage string) {
 	c.Flags().Lookup("delay").DefValue = ""
 }
 
-// delayTime is a flag that takes a delay of at most client.MaxDelay.
+// delayTime is a flag that takes a delay of at most client.MaxDelay. A negative delay means now.
 type delayTime duration
 
 func (d *delayTime) Type() string   { return (*duration)(d).Type() }
 func (d *delayTime) String() string { return (*duration)(d).String() }
 
 func (d *delayTime) Set(s string) error {
-	err := (*duration)(d).Set(s)
-	if err == nil && time.Duration(*d) > client.MaxDelay {
+	delay, err := parseDuration(s)
+	if err == nil && delay > client.MaxDelay {
 		err = errTooFar
 	}
+	*d = delayTime(max(delay, 0))
 	return err
 }
 

@@ -34,6 +34,9 @@ func TestDelayedMessagesFromTheShell(t *testing.T) {
 		if name := sendDelayed(t, b.Addr, "past", "--at", "2020-01-01 12:00"); name != "" {
 			t.Errorf("a message of the past has the name %q, and is visible", name)
 		}
+		if name := sendDelayed(t, b.Addr, "late", "--delay", "-1d", "--topic", "late"); name != "" {
+			t.Errorf("a message with a negative delay has the delayed id %q", name)
+		}
 
 		listed := func() (names []string) {
 			var rows []delayedRow
@@ -83,7 +86,7 @@ func TestDelayedMessagesFromTheShell(t *testing.T) {
 			{"delay reschedule --topic t " + week, exitUsage, "delay at"},
 			{"send --topic t --delay-level 19", exitUsage, "1 to 18"},
 			{"send --topic t --delay-level -1", exitUsage, "1 to 18"},
-			{"send --topic t --delay -1s", exitUsage, "a duration like"},
+			{"send --topic t --delay soon", exitUsage, "a duration like"},
 			{"send --topic t --delay 9000h", exitUsage, "365 days"},
 			{"send --topic t --delay 999999999h", exitUsage, "a duration like"},
 			{"send --topic t --at 2099-01-01T00:00:00Z", exitUsage, "365 days"},

@@ -98,7 +98,9 @@ paths:
           schema: {type: string, enum: [high, normal, low]}
         - name: delay
           in: query
-          description: The time until the message becomes ready, at most 365 days. It cannot be combined with `at`.
+          description: >-
+            The time until the message becomes ready, at most 365 days. A negative delay means now.
+            It cannot be combined with `at`.
           schema: {$ref: "#/components/schemas/Duration"}
         - name: at
           in: query

@@ -60,19 +60,16 @@ func (x *exchange) duration(name string) (time.Duration, error) {
 		return 0, nil
 	}
 	d, err := parseDuration(x.query.Get(name))
+	if err == nil && d < 0 && name != "delay" { // a negative delay means now
+		err = timetext.ErrDuration
+	}
 	if err != nil {
 		return 0, invalid("the parameter %s is invalid: %v", name, err)
 	}
 	return d, nil
 }
 
-func parseDuration(s string) (time.Duration, error) {
-	d, err := timetext.Duration(s)
-	if err == nil && d < 0 {
-		err = timetext.ErrDuration
-	}
-	return d, err
-}
+func parseDuration(s string) (time.Duration, error) { return timetext.Duration(s) }
 
 // parseTime parses a delivery time. A time without a zone is in UTC, so that it means the same on every node.
 func parseTime(s string) (time.Time, error) { return timetext.Future(s, time.Now().UTC()) }

@@ -100,6 +100,13 @@ func TestDelayedSend(t *testing.T) {
 	})
 }
 
+func TestANegativeDelayMeansNow(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		sent := w.post(jobs+"/messages?delay=-1s", "x").want(201)
+		w.do("GET "+sent.header.Get("Location")).want(200, `"state":"queued"`)
+	})
+}
+
 func TestBadSends(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		for query, says := range map[string]string{
@@ -110,7 +117,7 @@ func TestBadSends(t *testing.T) {
 			"tag=a;key=b":                    "cannot be parsed",
 			"tag=%zz":                        "cannot be parsed",
 			"delay=soon":                     "delay is invalid",
-			"delay=-1s":                      "delay is invalid",
+			"start_within=-1s":               "start_within is invalid",
 			"delay=400d":                     "",
 			"delay=1s&at=2030-01-01":         "cannot be combined",
 			"at=":                            "at is invalid",

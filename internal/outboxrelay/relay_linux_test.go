@@ -107,7 +107,7 @@ func invalidRows(t *testing.T, s *shop) {
 		{"t", `{"boddy": 1}`, "did you mean body?"},
 		{"t", `{"unique_key": "k", "replace": true}`, "cannot replace a job"},
 		{"t", `{"delay": "\u0000` + strings.Repeat("é", 300) + `"}`, `delay is "\x00\u00e9`},
-		{"t", `{"delay": "-1s"}`, "negative"},
+		{"t", `{"start_within": "-1s"}`, "negative"},
 		{"t", `{"order_key": "k", "body": "` + strings.Repeat("x", 5_000_000) + `"}`, "the body has 5000000 bytes"},
 		{"t", strings.Repeat("x", maxBatchBytes+1), "the message has 8388609 bytes"},
 		{"", `{}`, "the topic has no name"},

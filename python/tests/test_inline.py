@@ -5,7 +5,7 @@ import socket
 import sqlite3
 import subprocess
 import time
-from datetime import date
+from datetime import date, timedelta
 
 import pytest
 
@@ -177,3 +177,17 @@ def test_a_second_app_can_stand_in_for_a_remote_task(app):
     fake.task(name="images.resize", topic="images")(lambda width: width // 2)
     with inline(app, fake):
         assert resize.send().wait() == 40
+
+
+@pytest.mark.parametrize("delay", [-0.5, timedelta(days=-400), "-1h30m"])
+def test_a_negative_delay_means_now(app, delay):
+    outcomes = [leasemq.Postpone(delay), leasemq.Retry(after=delay)]
+
+    @app.task
+    def late() -> int:
+        if outcomes:
+            raise outcomes.pop()
+        return leasemq.current_job().attempt
+
+    with inline(app):
+        assert late.options(delay=delay).send().wait() == 3

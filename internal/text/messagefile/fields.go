@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/leasemq/leasemq/client"
@@ -216,16 +217,25 @@ func (f *fields) message(o *Options) (*client.Message, error) {
 		}
 	}
 	if f.StartWithin != "" {
-		if m.StartWithin, err = o.Duration(string(f.StartWithin)); err != nil {
+		if m.StartWithin, err = o.timeLimit(f.StartWithin); err != nil {
 			return nil, fmt.Errorf("start_within is %q: %w", f.StartWithin, err)
 		}
 	}
 	if f.Invisible != "" {
-		if m.Invisible, err = o.Duration(string(f.Invisible)); err != nil {
+		if m.Invisible, err = o.timeLimit(f.Invisible); err != nil {
 			return nil, fmt.Errorf("invisible is %q: %w", f.Invisible, err)
 		}
 	}
 	return m, nil
+}
+
+// timeLimit parses a duration that, unlike a delay, cannot be negative.
+func (o *Options) timeLimit(value text) (time.Duration, error) {
+	d, err := o.Duration(string(value))
+	if err == nil && d < 0 {
+		err = errors.New("it cannot be negative")
+	}
+	return d, err
 }
 
 // addPriority checks the priority, which is either the field or, in the output of pop and peek, a property. The message

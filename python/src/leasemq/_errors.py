@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from ._message import Duration, JobState, Sent, milliseconds
+from ._message import Duration, JobState, Sent, delay_milliseconds
 
 
 class Error(Exception):
@@ -112,7 +112,7 @@ class Postpone(Exception):
 
     def __init__(self, delay: Duration) -> None:
         super().__init__(delay)
-        self.delay_ms = milliseconds("delay", delay)
+        self.delay_ms = delay_milliseconds("delay", delay)
 
 
 class Retry(Exception):
@@ -123,7 +123,7 @@ class Retry(Exception):
 
     def __init__(self, reason: str = "", *, after: Duration) -> None:
         super().__init__(reason)
-        self.delay_ms = milliseconds("after", after)
+        self.delay_ms = delay_milliseconds("after", after)
 
     def __reduce__(self) -> tuple[object, ...]:
         return partial(type(self), after=self.delay_ms / 1000), self.args

@@ -64,7 +64,10 @@ class Message:
     """Groups can filter by the tag."""
     properties: Mapping[str, str] | None = None
     delay: Duration | datetime = 0
-    """The message becomes ready after this time, or at this datetime, which must have a time zone."""
+    """The message becomes ready after this time, or at this datetime, which must have a time zone.
+
+    A negative duration or a time in the past means now.
+    """
     start_within: Duration = 0
     """A job that has not started this long after it became ready is dead. 0 means no limit."""
     priority: Priority = "normal"
@@ -165,6 +168,13 @@ def milliseconds(name: str, duration: Duration) -> int:
     if not 0 <= length <= MAX_DELAY_MS / 1000:
         raise ValueError(f"{name} must be between 0 and 365 days, not {duration!r}")
     return math.ceil(round(length * 1000, 6))
+
+
+def delay_milliseconds(name: str, delay: Duration) -> int:
+    """Converts a delay, rounding up. A negative one is 0, because it is the time until a moment that has passed."""
+    if isinstance(delay, str) and delay.startswith("-"):
+        delay = -seconds(name, delay[1:])
+    return 0 if seconds(name, delay) < 0 else milliseconds(name, delay)
 
 
 _NAME = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,126}")

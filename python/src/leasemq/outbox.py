@@ -22,7 +22,7 @@ from datetime import datetime, timezone
 from typing import Any, Literal, Protocol, TypedDict
 
 from ._errors import Refused
-from ._message import Message, Sent, check_name, milliseconds, to_bytes
+from ._message import Message, Sent, check_name, delay_milliseconds, milliseconds, to_bytes
 from ._outbox_schema import SCRIPTS
 from ._sender import search, wire
 from ._sender.sender import Sender, _only
@@ -170,7 +170,7 @@ def _encode(message: Message) -> str:
     if isinstance(message.delay, datetime):
         fields["deliver_at"] = message.delay.astimezone(timezone.utc).isoformat()
     elif message.delay:
-        fields["delay"] = f"{milliseconds('delay', message.delay)}ms"
+        fields["delay"] = f"{delay_milliseconds('delay', message.delay)}ms"
     if message.start_within:
         fields["start_within"] = f"{milliseconds('start_within', message.start_within)}ms"
     if message.priority != "normal":

@@ -10,7 +10,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from .._errors import Refused
-from .._message import Message, Sent, check_priority, milliseconds, to_bytes
+from .._message import Message, Sent, check_priority, delay_milliseconds, milliseconds, to_bytes
 from .._steps import PARENT, STEP_KEY
 
 HELLO, SEND, RECALL, CANCEL, WAIT, LOGIN, GOODBYE = 1, 5, 13, 23, 29, 50, 143
@@ -225,7 +225,7 @@ def encode_message(message: Message) -> Encoded:
             raise ValueError("a datetime as delay must have a time zone")
         at_ms = max(math.ceil(round(message.delay.timestamp() * 1000, 3)), 1)
         flags, deliver_at = _DELAYED | _CALENDAR, struct.pack("<Q", at_ms)
-    elif message.delay and (delay_ms := milliseconds("delay", message.delay)):
+    elif message.delay and (delay_ms := delay_milliseconds("delay", message.delay)):
         flags, deliver_at = _DELAYED, struct.pack("<Q", delay_ms)
     features = FEATURE_PRIORITIES if prioritized else 0
     if message.replace:
