@@ -10,6 +10,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/task"
+	"github.com/leasemq/leasemq/client/task/tasktest"
 )
 
 func TestRunRefusesAFilterThatOmitsATask(t *testing.T) {
@@ -144,4 +145,58 @@ func TestUniqueForAppliesWhoeverCreatesTheTopic(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestUniqueUntilDecidesWhichSendsAreDuplicates(t *testing.T) {
+	type duplicates struct{ beforeStart, whileRunning, afterEnd bool }
+	for until, want := range map[client.UniqueUntil]duplicates{
+		client.UniqueUntilWindow:  {beforeStart: true, whileRunning: true, afterEnd: true},
+		client.UniqueUntilEnded:   {beforeStart: true, whileRunning: true},
+		client.UniqueUntilStarted: {beforeStart: true},
+	} {
+		unique := task.New[task.None]("unique", task.UniqueUntil(until))
+		try := func(t *testing.T, mux *task.Mux, s task.Sender, start, drain func()) {
+			var got duplicates
+			isDuplicate := func(key string) bool {
+				return send(t, s, unique, task.None{}, task.UniqueKey(key), task.Delay(time.Minute)).Duplicate
+			}
+			task.Handle(mux, unique, func(ctx context.Context, _ task.None) error {
+				if task.Delivery(ctx).UniqueKey() == "unique:running" {
+					got.whileRunning = isDuplicate("running")
+				}
+				return nil
+			})
+			start()
+			isDuplicate("running")
+			isDuplicate("k")
+			got.beforeStart = isDuplicate("k")
+			drain()
+			if got.afterEnd = isDuplicate("k"); got != want {
+				t.Errorf("until %s with a %T: got %+v, want %+v", until, s, got, want)
+			}
+		}
+		for _, senderFirst := range []bool{false, true} {
+			withBroker(t, func(t *testing.T, b *testBroker) {
+				if senderFirst {
+					send(t, b.producer, add, pair{})
+				}
+				mux := addingMux()
+				try(t, mux, b.producer, func() { b.startWorker(mux) }, func() { time.Sleep(90 * time.Second) })
+			})
+		}
+		mux := addingMux()
+		q := tasktest.New(t, mux)
+		try(t, mux, q, func() {}, q.DrainDelayed)
+	}
+}
+
+func TestTasksOfOneTopicMustAgreeOnUniqueUntil(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		mux := addingMux()
+		task.Handle(mux, task.New[task.None]("a", task.UniqueUntil(client.UniqueUntilEnded)), doNothing)
+		task.Handle(mux, task.New[task.None]("b", task.UniqueUntil(client.UniqueUntilWindow)), doNothing)
+		if err := mux.Work(t.Context(), b.client); err == nil || !strings.Contains(err.Error(), `"a" and "b"`) {
+			t.Errorf("got %v, want an error that names both tasks", err)
+		}
+	})
 }

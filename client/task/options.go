@@ -24,6 +24,7 @@ type declaration struct {
 	schedule    *client.Schedule // only its times are set
 	skipIfOpen  *bool
 	uniqueFor   time.Duration
+	uniqueUntil client.UniqueUntil
 	hasSteps    bool
 	defaults    []SendOption
 }
@@ -72,6 +73,15 @@ func SkipIfOpen(skip bool) Option { return option(func(t *declaration) { t.skipI
 // topic share this time, so Mux.Run sets the longest that they state. Jobs that were sent before keep their time.
 func UniqueFor(d time.Duration) Option { return option(func(t *declaration) { t.uniqueFor = d }) }
 
+// UniqueUntil lets the start or the end of a job free its UniqueKey. UniqueFor remains the upper bound, and its default
+// becomes a day. Mux.Run sets this rule on the task's topic, where it stays if the option is removed.
+//
+// The rule applies to all tasks of the topic, and Mux.Run fails if they state different ones. Give the task its own
+// Topic if other tasks use their keys against repeated sends, or are sent through an outbox.
+func UniqueUntil(until client.UniqueUntil) Option {
+	return option(func(t *declaration) { t.uniqueUntil = until })
+}
+
 // WithSteps lets the task's function use package step. Retries then counts the failures since the last new step, and
 // Timeout applies to each resumption.
 //
@@ -104,9 +114,9 @@ func At(t time.Time) SendOption { return func(m *client.Message) { m.Delay, m.De
 // Priority lets the job start before or after other jobs of its topic.
 func Priority(p client.Priority) SendOption { return taskinfo.Priority(p).Set }
 
-// UniqueKey deduplicates the jobs of one task. While the topic remembers the key, by default for 10 minutes (see
-// UniqueFor), another Send with it returns the first job, with Job.Duplicate set. The message's key is the task's name,
-// a colon and key; see client.Message.UniqueKey.
+// UniqueKey deduplicates the jobs of one task. While the key is taken, another Send with it returns the first job, with
+// Job.Duplicate set. By default it is taken for 10 minutes, even if the job is done sooner; see UniqueFor and
+// UniqueUntil. The message's key is the task's name, a colon and key; see client.Message.UniqueKey.
 func UniqueKey(key string) SendOption { return func(m *client.Message) { m.UniqueKey = key } }
 
 // OrderKey sets the key by which an ordered or fair group, or one with limits per key, schedules the job. All tasks of a
@@ -129,6 +139,8 @@ func (t *declaration) checkOptions() error {
 		return errors.New("the timeout is negative")
 	case t.uniqueFor < 0 || t.uniqueFor > declare.MaxUniqueFor || t.uniqueFor%time.Millisecond != 0:
 		return fmt.Errorf("UniqueFor is %v, but must be whole milliseconds of at most 30 days", t.uniqueFor)
+	case !declare.IsUniqueUntil(t.uniqueUntil):
+		return fmt.Errorf("UniqueUntil is %q, but must be window, started or ended", t.uniqueUntil)
 	case t.schedule == nil && t.skipIfOpen != nil:
 		return errors.New("SkipIfOpen needs Cron")
 	case t.schedule != nil:

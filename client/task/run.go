@@ -10,7 +10,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/internal/taskinfo"
@@ -38,7 +37,8 @@ func (mux *Mux) Work(ctx context.Context, c *client.Client, opts ...client.WorkO
 // rules, and Run logs a warning if it allows fewer.
 //
 // Errors: those of client.Consumer.Run, which stop all consumers; an error if the Mux is empty or a schedule is invalid;
-// an error if o.FilterTags or the filter of a group omits one of the tasks, because the group would skip its jobs.
+// an error if o.FilterTags or the filter of a group omits one of the tasks, because the group would skip its jobs;
+// the error of TopicOptions.
 func (mux *Mux) Run(ctx context.Context, c *client.Client, o client.ConsumerOptions) error {
 	if len(mux.routes) == 0 {
 		return errors.New("task: the Mux has no tasks")
@@ -132,18 +132,39 @@ func (mux *Mux) declare(ctx context.Context, c *client.Client, o *client.Consume
 }
 
 func (mux *Mux) prepareTopic(ctx context.Context, c *client.Client, o *client.ConsumerOptions, topic string) error {
-	var names []string
-	var uniqueFor time.Duration
-	for _, name := range slices.Sorted(maps.Keys(mux.routes)) {
-		if r := mux.routes[name]; r.topic == topic {
-			names, uniqueFor = append(names, name), max(uniqueFor, r.uniqueFor)
+	stated, err := mux.TopicOptions(topic)
+	if err != nil {
+		return err
+	}
+	if err := declare.CheckFilter(ctx, c, o.Logger, topic, topic, mux.namesOf(topic), o.FilterTags); err != nil {
+		return err
+	}
+	declare.UniqueKeys(ctx, c, o.Logger, topic, stated)
+	return nil
+}
+
+// TopicOptions returns the settings that the tasks of a topic need: priorities, and what they state with UniqueFor and
+// UniqueUntil. If workers lack the right to change the topic, a deployment can pass them to client.Client.UpdateTopicWith.
+// The error matches client.ErrInvalid if two tasks state different values of UniqueUntil.
+func (mux *Mux) TopicOptions(topic string) (client.TopicOptions, error) {
+	o := client.TopicOptions{Priorities: true}
+	var statedBy string
+	for _, name := range mux.namesOf(topic) {
+		r := mux.routes[name]
+		o.UniqueKeyFor = max(o.UniqueKeyFor, r.uniqueFor)
+		if o.UniqueUntil == "" {
+			o.UniqueUntil, statedBy = r.uniqueUntil, name
+		} else if r.uniqueUntil != "" && r.uniqueUntil != o.UniqueUntil {
+			return client.TopicOptions{}, fmt.Errorf("%w: the tasks %q and %q share the topic %s, but differ in UniqueUntil; "+
+				"give one of them its own task.Topic", client.ErrInvalid, statedBy, name, topic)
 		}
 	}
-	err := declare.CheckFilter(ctx, c, o.Logger, topic, topic, names, o.FilterTags)
-	if err == nil && uniqueFor > 0 {
-		declare.UniqueFor(ctx, c, o.Logger, topic, uniqueFor, true)
-	}
-	return err
+	return o, nil
+}
+
+// namesOf returns the sorted names of a topic's tasks.
+func (mux *Mux) namesOf(topic string) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(mux.routes)), func(name string) bool { return mux.routes[name].topic != topic })
 }
 
 // programName returns the import path of the main package, which stays the same from one deployment to the next.

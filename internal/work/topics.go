@@ -14,21 +14,24 @@ import (
 // per run, as putSchedules does. An error means that a restart of the process would not help.
 func (r *runner) prepareTopics(ctx context.Context, subscriptions []subscription) error {
 	for _, s := range subscriptions {
-		key := fmt.Sprintf("subscription %s %s %d %q", s.Topic, s.Group, s.UniqueForMs, s.Tasks)
+		key := fmt.Sprintf("subscription %s %s %d %q %q", s.Topic, s.Group, s.UniqueForMs, s.UniqueUntil, s.Tasks)
 		if _, done := r.declared.Load(key); done {
 			continue
 		}
 		if s.UniqueForMs < 0 || s.UniqueForMs > declare.MaxUniqueFor.Milliseconds() {
 			return fmt.Errorf("topic %s: unique_for_ms must be between 0 and 30 days", s.Topic)
 		}
+		if !declare.IsUniqueUntil(s.UniqueUntil) {
+			return fmt.Errorf("topic %s: unique_until must be window, started or ended", s.Topic)
+		}
 		if len(s.Tasks) > 0 {
 			if err := declare.CheckFilter(ctx, r.client, r.Logger, s.Group, s.Topic, s.Tasks, r.Consumer.FilterTags); err != nil {
 				return err
 			}
 		}
-		if s.UniqueForMs > 0 {
-			declare.UniqueFor(ctx, r.client, r.Logger, s.Topic, time.Duration(s.UniqueForMs)*time.Millisecond, s.Priorities)
-		}
+		declare.UniqueKeys(ctx, r.client, r.Logger, s.Topic, client.TopicOptions{
+			UniqueKeyFor: time.Duration(s.UniqueForMs) * time.Millisecond, UniqueUntil: s.UniqueUntil, Priorities: s.Priorities,
+		})
 		if ctx.Err() != nil {
 			return nil
 		}

@@ -66,16 +66,17 @@ type Options struct {
 
 // subscription is a topic that a group consumes.
 type subscription struct {
-	Topic       string           `json:"topic"`
-	Group       string           `json:"group"`
-	Concurrency int              `json:"concurrency"`
-	Rules       statedRules      `json:"rules"`
-	Priorities  bool             `json:"priorities"`
-	Retries     map[string]int   `json:"retries"` // by the tag of a message
-	Tasks       []string         `json:"tasks"`   // all tags that the process can run
-	UniqueForMs int64            `json:"unique_for_ms"`
-	TimeoutsMs  map[string]int64 `json:"timeouts_ms"` // by the tag of a message
-	Steps       stepTags         `json:"steps"`
+	Topic       string             `json:"topic"`
+	Group       string             `json:"group"`
+	Concurrency int                `json:"concurrency"`
+	Rules       statedRules        `json:"rules"`
+	Priorities  bool               `json:"priorities"`
+	Retries     map[string]int     `json:"retries"` // by the tag of a message
+	Tasks       []string           `json:"tasks"`   // all tags that the process can run
+	UniqueForMs int64              `json:"unique_for_ms"`
+	UniqueUntil client.UniqueUntil `json:"unique_until"`
+	TimeoutsMs  map[string]int64   `json:"timeouts_ms"` // by the tag of a message
+	Steps       stepTags           `json:"steps"`
 
 	declared []client.DeclaredTask // see tasksOf
 }

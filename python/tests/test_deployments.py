@@ -101,6 +101,18 @@ def test_a_worker_sets_unique_for_on_an_existing_topic(project, broker, sender):
     assert [row["unique_key_ms"] for row in rows(broker, "topic") if row["name"] == "tasks"] == [2 * 86_400_000]
 
 
+def test_unique_until_lets_a_done_job_free_its_key(project, sender):
+    project.write("""
+        app.configure_tasks(unique_until="ended")
+        app.task(name="mail")(lambda: None)
+    """)
+    sender.send("tasks", {}, tag="mail", unique_key="k")
+    project.drain()
+    assert [sender.send("tasks", {}, tag="mail", unique_key="k").duplicate for _ in range(2)] == [False, True]
+    with pytest.raises(ValueError, match="unique_until must be"):
+        leasemq.App().configure_tasks(unique_until="done")
+
+
 @pytest.mark.parametrize("unique_for", [0, "31d"])
 def test_unique_for_has_limits(unique_for):
     with pytest.raises(ValueError, match="unique_for must be"):

@@ -191,3 +191,25 @@ def test_a_negative_delay_means_now(app, delay):
 
     with inline(app):
         assert late.options(delay=delay).send().wait() == 3
+
+
+@pytest.mark.parametrize(
+    ("until", "taken_after_start", "taken_after_end"),
+    [("window", True, True), ("ended", True, False), ("started", False, False)],
+)
+def test_unique_until_frees_a_key(app, until, taken_after_start, taken_after_end):
+    app.configure_tasks(unique_until=until)
+
+    @app.task
+    def sync(key: str) -> None:
+        if key == "open":
+            raise leasemq.Postpone("1h")
+
+    def duplicates():
+        return [sync.options(unique_key=key).send(key).duplicate for key in ("open", "done")]
+
+    with inline(app) as queue:
+        assert duplicates() == [False, False]
+        assert duplicates() == [True, True]
+        queue.drain()
+        assert duplicates() == [taken_after_start, taken_after_end]

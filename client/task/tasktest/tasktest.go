@@ -15,7 +15,7 @@
 // and time-outs end only in [Queue.DrainDelayed] and [Queue.Wait].
 //
 // A Queue is not a broker. It ignores priorities, order keys, rates, start deadlines and schedules, its leases never end,
-// and it remembers a unique key for the whole test.
+// and it remembers a unique key for the whole test, unless [task.UniqueUntil] frees it.
 package tasktest
 
 import (
@@ -144,13 +144,28 @@ func (q *Queue) store(m *client.Message) (client.SendResult, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if key := (uniqueKey{m.Topic, m.UniqueKey}); m.UniqueKey != "" {
-		if first := q.byKey[key]; first != nil {
+		if first := q.byKey[key]; first != nil && q.holdsKey(first) {
 			return client.SendResult{ID: first.ID, Duplicate: true}, nil
 		}
 		q.byKey[key] = e
 	}
 	q.jobs, q.pending, q.byID[e.ID] = append(q.jobs, e), append(q.pending, e), e
 	return client.SendResult{ID: e.ID}, nil
+}
+
+// holdsKey reports whether a job still makes a send with its unique key a duplicate. The caller holds q.mu.
+func (q *Queue) holdsKey(e *entry) bool {
+	topic, err := q.mux.TopicOptions(e.stored.Topic)
+	if err != nil {
+		q.t.Errorf("tasktest: %v", err)
+	}
+	switch topic.UniqueUntil {
+	case client.UniqueUntilStarted:
+		return len(e.Attempts) == 0 && (e.State == delayed || e.State == ready)
+	case client.UniqueUntilEnded:
+		return !e.hasEnded()
+	}
+	return true
 }
 
 // Drain runs the ready jobs, including their retries and the jobs that they send, until none is left. It resumes a job whose

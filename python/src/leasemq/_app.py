@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mappin
 from contextlib import ExitStack, asynccontextmanager, contextmanager
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Any, ParamSpec, TypeAlias, TypeVar, overload
+from typing import Any, Literal, ParamSpec, TypeAlias, TypeVar, overload
 
 from . import _rules
 from ._definition import DEFAULT_TOPIC, Definition, check_switch
@@ -46,6 +46,7 @@ class TaskSettings:
     concurrency: int = 1
     rules: dict[str, str] = field(default_factory=dict)
     unique_for_ms: int = 0
+    unique_until: str = ""
 
 
 @dataclass(frozen=True, eq=False)
@@ -121,6 +122,9 @@ class Registry:
 
     def unique_for_ms(self, topic: str) -> int:
         return self.task_settings.get(topic, TaskSettings()).unique_for_ms
+
+    def unique_until(self, topic: str) -> str:
+        return self.task_settings.get(topic, TaskSettings()).unique_until
 
     def configure_tasks(self, topic: str, settings: TaskSettings) -> None:
         if self.task_settings.setdefault(topic, settings) != settings:
@@ -296,19 +300,24 @@ class App(Sender, _TaskDecorators):
         *,
         concurrency: int = 1,
         unique_for: Duration | None = None,
+        unique_until: Literal["window", "started", "ended"] | None = None,
         **rules: _rules.Rule,
     ) -> None:
         """Sets how many of a topic's tasks each worker process runs at the same time, and the rules of their group.
 
         Both mean the same as for handler. ``unique_for`` is how long the topic remembers a unique key, up to 30 days.
-        Each worker sets it when it starts. Call this once per topic, before or after the tasks are defined.
+        ``unique_until`` lets the start or the end of a job free its key earlier; ``unique_for`` then defaults to a day.
+        Each worker sets both when it starts. Call this once per topic, before or after the tasks are defined.
         """
         check_name("topic", topic)
         check_count("concurrency", concurrency)
         unique_for_ms = 0 if unique_for is None else milliseconds("unique_for", unique_for)
         if unique_for is not None and not 0 < unique_for_ms <= _MAX_UNIQUE_FOR_MS:
             raise ValueError(f"unique_for must be above 0 and at most 30 days, not {unique_for!r}")
-        self._registry.configure_tasks(topic, TaskSettings(int(concurrency), _rules.encode(rules), unique_for_ms))
+        if unique_until not in (None, "window", "started", "ended"):
+            raise ValueError(f"unique_until must be 'window', 'started' or 'ended', not {unique_until!r}")
+        settings = TaskSettings(int(concurrency), _rules.encode(rules), unique_for_ms, unique_until or "")
+        self._registry.configure_tasks(topic, settings)
 
     def handler(
         self,

@@ -164,14 +164,23 @@ class _Store:
     def _add(self, topic: str, message: Message) -> Sent:
         id = brokerwire.id_at(next(_serials))
         key = message.unique_key.encode(errors="surrogateescape")
-        if key and (first := self._unique_ids.setdefault((topic, key), id)) != id:
-            return Sent(first, 0, 0, duplicate=True)
+        if key:
+            if (first := self._unique_ids.get((topic, key))) and all(map(self._holds_key, self._jobs[first])):
+                return Sent(first, 0, 0, duplicate=True)
+            self._unique_ids[topic, key] = id
         groups = {
             s.group: s for registry in self._registries for s in registry.subscriptions.values() if s.topic == topic
         }
         self._jobs[id] = [InlineJob(id, topic, message, s, self) for s in groups.values() or [None]]
         self._ready += self._jobs[id]
         return Sent(id, 0, 0)
+
+    def _holds_key(self, job: InlineJob) -> bool:
+        """Reports whether a job still makes a send with its unique key a duplicate."""
+        stated = {registry.unique_until(job.topic) for registry in self._registries}
+        if "started" in stated:
+            return not job.attempts and not job.has_ended
+        return "ended" not in stated or not job.has_ended
 
     def add_child(self, topic: str, message: Message, lineage: dict[str, str]) -> InlineJob:
         """A child counts in the group that has its topic's name. A send would drop the properties in lineage."""

@@ -58,6 +58,8 @@ def run(registry: Registry, select: Callable[[Registry], list[Subscription]], fe
         raise UsageError("the leasemq binary is too old for the group rules of a handler; upgrade it")
     if "tasks" not in features and any(registry.unique_for_ms(s.topic) for s in subscriptions):
         raise UsageError("the leasemq binary is too old for unique_for; upgrade it")
+    if "unique_until" not in features and any(registry.unique_until(s.topic) for s in subscriptions):
+        raise UsageError("the leasemq binary is too old for unique_until; upgrade it")
     if "result" not in features and any(s.stores_result for s in subscriptions):
         raise UsageError("the leasemq binary is too old for a handler with result=True; upgrade it")
     loop = EventLoop()
@@ -150,6 +152,7 @@ class _Worker:
             | {"steps": s.has_steps or [name for name, task in s.tasks.items() if task.has_steps]}
             | ({"priorities": True, "retries": s.retries, "timeouts_ms": s.timeouts_ms} if s.tasks else {})
             | ({"tasks": list(s.tasks), "unique_for_ms": self._registry.unique_for_ms(s.topic)} if s.tasks else {})
+            | ({"unique_until": until} if s.tasks and (until := self._registry.unique_until(s.topic)) else {})
             for s in subscriptions
         ]
         task_topics = [s.topic for s in self._registry.subscriptions.values() if s.tasks]  # also those not selected
