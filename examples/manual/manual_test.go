@@ -81,6 +81,31 @@ func TestWorker(t *testing.T) {
 	wantEqual(t, charged, "tea")
 }
 
+func TestLimitedRetriesEndWithTheFourthFailure(t *testing.T) {
+	ctx, stop, c := connect(t)
+	send(ctx, t, c, "orders", "tea")
+	var attempts int
+	handle := func(_ context.Context, d *client.Delivery) error {
+		attempts++
+		if d.IsLastAttempt() {
+			stop()
+		}
+		return client.RetryAfter(errors.New("the card was declined"), time.Millisecond)
+	}
+
+	err := c.Work(ctx, "billing", "orders", func(ctx context.Context, d *client.Delivery) error {
+		d.LimitRetries(3) // the fourth failure makes the job dead
+		return handle(ctx, d)
+	})
+
+	must(t, err)
+	rows, err := c.Backlog(t.Context(), client.BacklogFilter{Group: "billing"})
+	must(t, err)
+	if attempts != 4 || len(rows) != 1 || rows[0].Dead != 1 {
+		t.Errorf("the backlog after %d attempts is %+v, want one dead job after 4", attempts, rows)
+	}
+}
+
 func TestResultAndOutput(t *testing.T) {
 	ctx, stop, c := connect(t)
 	sent, err := c.Producer(client.ProducerOptions{Create: true}).Send(ctx, &client.Message{Topic: "prompts", Body: []byte("to be")})
