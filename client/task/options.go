@@ -119,6 +119,10 @@ func Priority(p client.Priority) SendOption { return taskinfo.Priority(p).Set }
 // UniqueUntil. The message's key is the task's name, a colon and key; see client.Message.UniqueKey.
 func UniqueKey(key string) SendOption { return func(m *client.Message) { m.UniqueKey = key } }
 
+// Replace makes a job with a UniqueKey take the place of that key's job if that is still delayed, so that only the last
+// of several sends with a Delay runs. The new job is always stored; see client.Message.Replace.
+func Replace() SendOption { return func(m *client.Message) { m.Replace = true } }
+
 // OrderKey sets the key by which an ordered or fair group, or one with limits per key, schedules the job. All tasks of a
 // topic share these keys.
 func OrderKey(key string) SendOption { return func(m *client.Message) { m.OrderKey = key } }

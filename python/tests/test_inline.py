@@ -43,6 +43,19 @@ def test_a_hundred_tests_share_their_thread_and_need_no_binary(app):
     database.close()
 
 
+def test_replace_cancels_only_a_delayed_job(app):
+    @app.task
+    def echo(n: int) -> int:
+        return n
+
+    with inline(app) as queue:
+        edit = echo.options(unique_key="k", replace=True)
+        jobs = [edit.options(delay=delay).send(n) for n, delay in enumerate([0, "1h", "1h"])]
+        queue.drain(delayed=True)
+        assert [job.status().state for job in jobs] == ["done", "cancelled", "done"]
+        assert echo.job(unique_key="k").wait() == 2
+
+
 def test_an_unexpected_exception_reaches_the_test(app):
     @app.task(retries=1)
     def broken():

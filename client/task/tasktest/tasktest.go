@@ -74,7 +74,7 @@ type Job struct {
 	Task string // the task's name
 	Body []byte // the arguments as JSON
 	// State is "delayed", "ready", "leased", "suspended", "retrying", "done", "cancelled" or "dead". A postponed job is
-	// retrying. Only a child is ever cancelled, by its parent.
+	// retrying. A job is cancelled only by its parent, or by a send that replaces it.
 	State    string
 	Attempts []clienttest.Report // oldest first
 }
@@ -144,7 +144,11 @@ func (q *Queue) store(m *client.Message) (client.SendResult, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if key := (uniqueKey{m.Topic, m.UniqueKey}); m.UniqueKey != "" {
-		if first := q.byKey[key]; first != nil && q.holdsKey(first) {
+		switch first := q.byKey[key]; {
+		case first == nil:
+		case m.Replace && first.State == delayed:
+			first.State = cancelled
+		case !m.Replace && q.holdsKey(first):
 			return client.SendResult{ID: first.ID, Duplicate: true}, nil
 		}
 		q.byKey[key] = e

@@ -215,3 +215,20 @@ func TestConcurrentWaitsRunAJobOnce(t *testing.T) {
 		t.Errorf("the job ran %d times", n)
 	}
 }
+
+func TestReplaceCancelsOnlyADelayedJob(t *testing.T) {
+	var mux task.Mux
+	task.HandleWithResult(&mux, square, func(_ context.Context, a number) (int, error) { return a.N * a.N, nil })
+	q := tasktest.New(t, &mux)
+	for n, delay := range []time.Duration{0, time.Hour, time.Hour} {
+		send(t, q, square, n, task.UniqueKey("k"), task.Replace(), task.Delay(delay))
+	}
+	q.DrainDelayed()
+	wantStates(t, q, "done", "cancelled", "done")
+	if got, err := square.JobByKey(q, "k").Wait(t.Context()); got != 4 {
+		t.Errorf("the key's job gives %d, %v", got, err)
+	}
+	if _, err := square.Send(t.Context(), q, number{}, task.Replace()); !errors.Is(err, client.ErrInvalid) {
+		t.Errorf("without a key, the error is %v", err)
+	}
+}

@@ -165,7 +165,12 @@ class _Store:
         id = brokerwire.id_at(next(_serials))
         key = message.unique_key.encode(errors="surrogateescape")
         if key:
-            if (first := self._unique_ids.get((topic, key))) and all(map(self._holds_key, self._jobs[first])):
+            first = self._unique_ids.get((topic, key))
+            if first and message.replace:
+                for job in self._jobs[first]:
+                    if job.state == "delayed":
+                        job.cancel()
+            elif first and all(map(self._holds_key, self._jobs[first])):
                 return Sent(first, 0, 0, duplicate=True)
             self._unique_ids[topic, key] = id
         groups = {
