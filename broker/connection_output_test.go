@@ -134,12 +134,12 @@ func TestOutputThatLeavesAtOnceNeedsNoTick(t *testing.T) {
 // TestACreditForSessions: with the feature pops that wait and long sends do not stand in each other's way; without it
 // they do as before.
 func TestACreditForSessions(t *testing.T) {
-	for _, features := range []uint64{0, protocol.Features, ^uint64(0)} {
+	for _, features := range []uint64{0, (protocol.Features | protocol.FeatureRuns), ^uint64(0)} {
 		r := newRig(t, nil)
 		c := r.dial()
 		var hello protocol.HelloAnswer
 		c.ok(protocol.OpHello, 0, &protocol.HelloRequest{MinVersion: 1, MaxVersion: 1, Features: features}, &hello)
-		if hello.Features != features&protocol.Features&^(protocol.FeatureLogin|protocol.FeatureCluster|protocol.FeatureRelayed) { // one broker, no users
+		if hello.Features != features&(protocol.Features|protocol.FeatureRuns)&^(protocol.FeatureLogin|protocol.FeatureCluster|protocol.FeatureRelayed) { // one broker, no users
 			t.Fatalf("features %x of %x", hello.Features, features)
 		}
 		// A second HELLO changes nothing: requests are counted already.

@@ -288,5 +288,5 @@ func (t *trial) stepCheckpoint() {
 
 // greet says HELLO, so that messages can be rejected.
 func (t *trial) greet() {
-	t.ask(protocol.OpHello, 0, &protocol.HelloRequest{MinVersion: protocol.Version, MaxVersion: protocol.Version, Features: protocol.FeatureReject})
+	t.ask(protocol.OpHello, 0, &protocol.HelloRequest{MinVersion: protocol.Version, MaxVersion: protocol.Version, Features: protocol.FeatureReject | protocol.FeatureRuns})
 }

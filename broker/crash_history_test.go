@@ -108,7 +108,7 @@ func newHistory(t *testing.T, io mmaplog.IOMode, seed uint64) *randomHistory {
 			h.ends = append(h.ends, end)
 		}
 	})
-	h.c = h.dial()
+	h.c = h.dialWithRuns()
 	return h
 }
 
@@ -494,7 +494,7 @@ func (h *randomHistory) crash() {
 	h.forgetBeyond(end)
 	h.parked = nil
 	h.open()
-	h.c = h.dial()
+	h.c = h.dialWithRuns()
 	h.ends = append(h.ends[:0], h.e.Log().Appended())
 	h.observed = map[uint64]state.Hash{h.ends[0]: h.e.Hash()}
 	if err := h.e.Check(); err != nil {

@@ -80,6 +80,7 @@ func TestOldVersionsOnAFullDisk(t *testing.T) {
 				r.busy()
 				r.fail(fmt.Sprint("group", i), limits)
 				r.refusesLimits("orders")
+				r.issuesNoRuns(fmt.Sprint("batch", i))
 				for code, status := range r.move(fmt.Sprint("group", i)) {
 					if status != protocol.StoreFull {
 						t.Errorf("%s in a log of version %d: %s", code, old, status)

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/runs"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -428,8 +429,8 @@ func (d *lockstep) receiptOfRow(group string, p *modelPop, r *modelRow) modelRec
 // recordReceipt notes a receipt and its content. known says that its holder has received it.
 func (d *lockstep) recordReceipt(b []byte, meaning modelReceipt, known bool) {
 	if old, ok := d.bytesByReceipt[meaning]; ok {
-		// The receipt of a lease that was restored after a crash has another grant time.
-		if old != string(b) && !d.m.isLostToken(meaning.token) {
+		// The receipt of a lease that was restored after a crash has another grant time. Only connections with runs get stems.
+		if old != string(b) && runs.HasStem([]byte(old)) == runs.HasStem(b) && !d.m.isLostToken(meaning.token) {
 			d.fail("another receipt of the same lease of %v", meaning.at)
 		}
 	} else if _, ok := d.receiptByBytes[string(b)]; ok {

@@ -57,7 +57,7 @@ func TestLockstep(t *testing.T) {
 	})
 	defer coverage.log(t)
 	if engines >= 6 {
-		coverage.need(t, 100*engines, func(i int) { run(t, -1-i) }, allHoldNames()...)
+		coverage.need(t, 100*engines, func(i int) { run(t, -1-i) }, append(allHoldNames(), "members of runs", "acks of runs")...)
 	}
 	if engines < 100 {
 		return
@@ -199,12 +199,15 @@ func (d *lockstep) afterStart() {
 func (d *lockstep) connect() *conn {
 	c := d.dial()
 	if d.rnd.IntN(2) == 0 {
-		c.hello(protocol.FeatureEndings | protocol.FeatureOwnLengths | protocol.FeatureHoldups | protocol.FeatureAnswered)
+		c.hello(protocol.FeatureEndings | protocol.FeatureOwnLengths | protocol.FeatureHoldups | protocol.FeatureAnswered |
+			protocol.FeatureRuns)
 	}
 	return c
 }
 
 func (d *lockstep) close() {
+	d.coverage["members of runs"] += d.runMembers
+	d.coverage["acks of runs"] += d.omittedResults
 	d.countHolds()
 	if err := d.e.Close(); err != nil {
 		d.t.Error(err)

@@ -30,6 +30,8 @@ type conn struct {
 	relayed bool
 	answers map[uint64]answer
 	pushes  []answer
+
+	abbreviated map[uint64]int // the number of entries of each ACK with runs, by request id
 }
 
 // rigAddr is the broker's end of every connection.
@@ -83,6 +85,7 @@ func (c *conn) read() {
 		if _, twice := c.answers[h.RequestID]; twice {
 			c.r.t.Fatalf("request %d is answered twice", h.RequestID)
 		}
+		a.body = c.withoutRuns(a)
 		c.answers[h.RequestID] = a
 	}
 	c.out = nil
@@ -92,6 +95,9 @@ func (c *conn) read() {
 func (c *conn) start(code protocol.Opcode, flags protocol.Flags, body interface{ Append([]byte) []byte }) uint64 {
 	c.r.t.Helper()
 	c.r.next++
+	if ack, ok := body.(*protocol.AckRequest); ok {
+		body = c.abbreviate(c.r.next, ack)
+	}
 	var b []byte
 	if body != nil {
 		b = body.Append(nil)
@@ -192,7 +198,7 @@ func (c *conn) hello(features uint64) {
 func (r *rig) greeted() *conn {
 	r.t.Helper()
 	c := r.dial()
-	c.ok(protocol.OpHello, 0, &protocol.HelloRequest{MinVersion: 1, MaxVersion: 1, Features: protocol.Features}, nil)
+	c.hello(protocol.Features | protocol.FeatureRuns)
 	return c
 }
 

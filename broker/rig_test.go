@@ -81,6 +81,8 @@ type rig struct {
 	woken  chan struct{}
 	next   uint64
 	unread int // bytes that other connections hold
+
+	runMembers, omittedResults int // see conn.withoutRuns
 }
 
 func newRig(t testing.TB, change func(*Options)) *rig {

@@ -108,7 +108,7 @@ func deliverOffline(payload []byte, group string, earlier []Attempt, steps any) 
 	d.HasStepRecovery = true
 	var v codec.View
 	d.err = v.Parse(payload)
-	d.contents = contentsOf(payload, &v)
+	d.contents.set(payload, &v)
 	return d
 }
 

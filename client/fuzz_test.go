@@ -20,6 +20,7 @@ func FuzzPopAnswer(f *testing.F) {
 	f.Add(popAnswer(messageRecord(f, 0, codec.Message{Key: "k", Body: []byte("body")}), messageRecord(f, 1, packed)).Append(nil), true)
 	f.Add(popAnswer([]byte("no record")).Append(nil), true)
 	f.Add(popAnswer().Append(nil), false)
+	f.Add(runAnswer(messageRecord(f, 0, packed)).Append(nil), false)
 	s := &Session{}
 	f.Fuzz(func(t *testing.T, b []byte, fix bool) {
 		if fix {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/rawrecord"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -34,9 +35,10 @@ type contents struct {
 	hasKey, hasOrderKey bool
 }
 
-// contentsOf returns the contents of a payload that has been parsed into v.
-func contentsOf(payload []byte, v *codec.View) contents {
-	return contents{payload, uint32(len(v.Body)), v.Compression, len(v.Key) > 0, len(v.OrderKey) > 0}
+// set fills c from a payload that has been parsed into v.
+func (c *contents) set(payload []byte, v *codec.View) {
+	c.payload, c.bodyBytes, c.compression = payload, uint32(len(v.Body)), v.Compression
+	c.hasKey, c.hasOrderKey = len(v.Key) > 0, len(v.OrderKey) > 0
 }
 
 // view returns the parts of the payload. They are empty if the record is damaged.
@@ -48,18 +50,18 @@ func (c *contents) view() (v codec.View) {
 }
 
 // read verifies record, a log record from an answer to op, and fills in m. If the record is invalid, it sets m.err.
-func (m *StoredMessage) read(op protocol.Opcode, topic string, record []byte) {
+func (m *StoredMessage) read(op protocol.Opcode, topic string, record rawrecord.Record) {
 	m.Topic = topic
-	h, assigned, payload, err := codec.ReadRecord(record)
+	_, payload, err := codec.CheckRecord(record)
 	var v codec.View
 	switch {
 	case len(record) == 0:
 		err = errors.New("the stored message is damaged")
 	case err != nil:
-	case h.Type != codec.TypeMessage && h.Type != codec.TypeCopy:
-		err = fmt.Errorf("a record of type %d, not a message", h.Type)
-	case int(h.Length) != len(record):
-		err = fmt.Errorf("a record of %d bytes in %d", h.Length, len(record))
+	case record.Type() != codec.TypeMessage && record.Type() != codec.TypeCopy:
+		err = fmt.Errorf("a record of type %d, not a message", record.Type())
+	case int(record.Length()) != len(record):
+		err = fmt.Errorf("a record of %d bytes in %d", record.Length(), len(record))
 	default:
 		err = v.Parse(payload)
 	}
@@ -68,10 +70,9 @@ func (m *StoredMessage) read(op protocol.Opcode, topic string, record []byte) {
 		m.err = &StatusError{Op: op, Status: protocol.Unreadable, Message: err.Error(), cause: err}
 		return
 	}
-	m.contents = contentsOf(payload, &v)
-	place := codec.ParseMessagePlace(assigned)
-	m.ID, m.Queue, m.Offset = place.ID, int(place.Queue), place.Offset
-	m.BornAt = time.UnixMilli(h.Born())
+	m.contents.set(payload, &v)
+	m.ID = *record.ID()
+	m.Queue, m.Offset, m.BornAt = int(record.Queue()), record.Offset(), time.UnixMilli(record.Born())
 }
 
 // String describes the message without its body, for logging.

@@ -692,3 +692,30 @@ func TestPopNumberIsCorrectedAfterAnInterruptedCorrection(t *testing.T) {
 		ok(t, wait())
 	})
 }
+
+// runAnswer returns a run of two messages with the same record.
+func runAnswer(record []byte) *protocol.PopAnswer {
+	a := popAnswer(record)
+	a.Members = []protocol.RunMember{{RecordLength: a.Rows[0].RecordLength, Tail: body(protocol.ReceiptTailBytes)}}
+	return a
+}
+
+func TestAnAbandonedPopReleasesTheMembersOfItsRuns(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		c, p := b.client(Options{})
+		s := p.session(c)
+		ctx, cancel := context.WithCancel(t.Context())
+		popped := going(func() error { _, err := s.Pop(ctx, PopOptions{Topic: "t", Max: 2}); return err })
+		request := p.expect(protocol.OpPop, nil)
+		cancel()
+		wantErr(t, popped(), context.Canceled)
+		run := runAnswer(messageRecord(t, 0, codec.Message{}))
+		p.answer(request, protocol.OK, run)
+		var release protocol.ChangeInvisibleRequest
+		p.expect(protocol.OpChangeInvisible, &release)
+		want := string(run.Rows[0].Receipt[:48]) + string(run.Members[0].Tail)
+		if len(release.Entries) != 2 || string(release.Entries[1].Receipt) != want {
+			t.Errorf("the client releases %+v", release.Entries)
+		}
+	})
+}

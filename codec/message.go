@@ -198,12 +198,9 @@ func (v *View) Parse(payload []byte) error {
 		return fmt.Errorf("%w: %d bytes, at least %d", ErrMessage, len(payload), messageFixedBytes)
 	}
 	flags := payload[1]
-	*v = View{
-		Compression: Compression(payload[0]),
-		Delayed:     flags&flagDeliverAt != 0,
-		Calendar:    flags&flagCalendar != 0,
-		RawBytes:    binary.LittleEndian.Uint32(payload[12:]),
-	}
+	*v = View{}
+	v.Compression, v.RawBytes = Compression(payload[0]), binary.LittleEndian.Uint32(payload[12:])
+	v.Delayed, v.Calendar = flags&flagDeliverAt != 0, flags&flagCalendar != 0
 	if v.Compression > S2 || flags&^flagsKnown != 0 || (v.Calendar && !v.Delayed) {
 		return fmt.Errorf("%w: compression %d, flags %#x", ErrMessage, payload[0], flags)
 	}

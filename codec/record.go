@@ -184,20 +184,29 @@ func Seal(b []byte, h *Header, assigned int, payloadCRC uint32) {
 // ReadRecord checks the record at the start of b and returns its header, assigned fields and payload,
 // which point into b. The error wraps ErrNoRecord and says what is wrong.
 func ReadRecord(b []byte) (h Header, assigned, payload []byte, err error) {
-	if len(b) < HeaderBytes {
-		return h, nil, nil, fmt.Errorf("%w: %d bytes are too few for a header", ErrNoRecord, len(b))
+	if len(b) >= HeaderBytes {
+		h = ParseHeader(b)
 	}
-	h = ParseHeader(b)
-	n := h.Type.AssignedBytes()
-	if int64(h.Length) < int64(HeaderBytes+n) || int64(h.Length) > int64(len(b)) {
-		return h, nil, nil, fmt.Errorf("%w: invalid length %d with %d bytes available", ErrNoRecord, h.Length, len(b))
+	assigned, payload, err = CheckRecord(b)
+	return h, assigned, payload, err
+}
+
+// CheckRecord is like ReadRecord, but does not parse the header.
+func CheckRecord(b []byte) (assigned, payload []byte, err error) {
+	if len(b) < HeaderBytes {
+		return nil, nil, fmt.Errorf("%w: %d bytes are too few for a header", ErrNoRecord, len(b))
+	}
+	length, stored := binary.LittleEndian.Uint32(b), binary.LittleEndian.Uint32(b[4:])
+	n := Type(binary.LittleEndian.Uint16(b[8:])).AssignedBytes()
+	if int64(length) < int64(HeaderBytes+n) || int64(length) > int64(len(b)) {
+		return nil, nil, fmt.Errorf("%w: invalid length %d with %d bytes available", ErrNoRecord, length, len(b))
 	}
 	assigned = b[HeaderBytes : HeaderBytes+n]
-	payload = b[HeaderBytes+n : h.Length]
+	payload = b[HeaderBytes+n : length]
 	crc := Checksum(Checksum(Checksum(0, payload), assigned), b[:HeaderBytes])
 	crc ^= crcFieldShares[0][b[4]] ^ crcFieldShares[1][b[5]] ^ crcFieldShares[2][b[6]] ^ crcFieldShares[3][b[7]]
-	if crc != h.CRC {
-		return h, nil, nil, fmt.Errorf("%w: checksum %08x, stored %08x", ErrNoRecord, crc, h.CRC)
+	if crc != stored {
+		return nil, nil, fmt.Errorf("%w: checksum %08x, stored %08x", ErrNoRecord, crc, stored)
 	}
-	return h, assigned, payload, nil
+	return assigned, payload, nil
 }

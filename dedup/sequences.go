@@ -103,6 +103,13 @@ func (t *Table) CheckSequence(producer, sequence uint64) (Verdict, Place) {
 	return Fresh, Place{}
 }
 
+// Continues reports whether a producer has remembered sequences, all of which are below the given one. If so, every
+// sequence from that one on is Fresh, and ProducerRoom is 0. The result may be false for a producer with a single sequence.
+func (t *Table) Continues(producer, sequence uint64) bool {
+	slot, _ := t.findProducer(producer)
+	return slot != 0 && sequence > t.producers.At(slot).highest
+}
+
 // ApplySequence records that a message was stored at a place. CheckSequence must have found its sequence Fresh.
 func (t *Table) ApplySequence(producer, sequence uint64, at Place, wallMs int64) {
 	slot, singleSlot := uint32(0), uint32(0)

@@ -153,22 +153,39 @@ func (tx *Tx) messageID(position uint64) codec.MessageID {
 // AppendMessage appends a message at the next offset of a queue, and applies it. The record becomes visible to the
 // log's writer and readers only when Publish is called or another type of record is appended.
 func (tx *Tx) AppendMessage(topicSlot uint32, queue uint16, m *Message) (place codec.MessagePlace, end uint64) {
+	run := [1]RunMessage{{Message: m, Place: codec.MessagePlace{Queue: queue}}}
+	tx.AppendRun(topicSlot, run[:])
+	return run[0].Place, run[0].Position + uint64(run[0].Size)
+}
+
+// RunMessage is one message of AppendRun. The caller sets Message and Place.Queue, and AppendRun sets the rest.
+type RunMessage struct {
+	*Message
+	Place    codec.MessagePlace
+	Position uint64 // of the record
+	Size     uint32 // of the record, in bytes and without its padding
+}
+
+// AppendRun is like one AppendMessage for each message of a run, which must not be empty.
+func (tx *Tx) AppendRun(topicSlot uint32, run []RunMessage) {
 	t := tx.State.Topics
-	queueSlot := t.QueuesOf(topicSlot)[queue]
+	topic, queueSlots := t.At(topicSlot).ID, t.QueuesOf(topicSlot)
 	h := tx.header(codec.TypeMessage)
-	size := codec.HeaderBytes + codec.MessageAssignedBytes + len(m.Payload)
-	position := tx.j.log.Next(&h, size)
-	place = codec.MessagePlace{
-		Topic: t.At(topicSlot).ID, Queue: queue, Offset: t.Queue(queueSlot).Next,
-		TagHash: m.TagHash, ID: tx.messageID(position),
+	tx.Changes += uint64(len(run) - 1)
+	for i := range run {
+		m := &run[i]
+		p, queueSlot := &m.Place, queueSlots[m.Place.Queue]
+		m.Size = uint32(codec.HeaderBytes + codec.MessageAssignedBytes + len(m.Payload))
+		m.Position = tx.j.log.Next(&h, int(m.Size))
+		p.ID = tx.messageID(m.Position)
+		p.Topic, p.Offset, p.TagHash = topic, t.Queue(queueSlot).Next, m.TagHash
+		p.Put(tx.assigned[:])
+		if got := tx.j.log.AppendMore(&h, tx.assigned[:], m.Payload, m.CRC); got != m.Position {
+			panic(fmt.Sprintf("broker: the record was appended at position %d instead of %d", got, m.Position))
+		}
+		tx.State.Appended(&h, p, topicSlot, queueSlot, &m.Sending)
+		tx.applyToShadow(&h, tx.assigned[:], m.Payload)
 	}
-	place.Put(tx.assigned[:])
-	if got := tx.j.log.AppendMore(&h, tx.assigned[:], m.Payload, m.CRC); got != position {
-		panic(fmt.Sprintf("broker: the record was appended at position %d instead of %d", got, position))
-	}
-	tx.State.Appended(&h, &place, topicSlot, queueSlot, &m.Sending)
-	tx.applyToShadow(&h, tx.assigned[:], m.Payload)
-	return place, position + uint64(size)
 }
 
 // Publish makes the records of AppendMessage visible to the log's writer and readers.

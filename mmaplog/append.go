@@ -1,6 +1,7 @@
 package mmaplog
 
 import (
+	"encoding/binary"
 	"fmt"
 	"time"
 
@@ -112,7 +113,7 @@ func (l *Log) putRecord(h *codec.Header, assigned, payload []byte, payloadCRC ui
 	h.CRC = 0
 	h.Put(s.scratch[:])
 	h.CRC = codec.Checksum(codec.Checksum(payloadCRC, assigned), s.scratch[:])
-	h.Put(s.scratch[:])
+	binary.LittleEndian.PutUint32(s.scratch[4:], h.CRC)
 
 	var padding [codec.Align]byte
 	l.ring.reserve(end)

@@ -33,6 +33,7 @@ var (
 //	         checkpoints of the rows, in their order, without gaps
 //	    u32  length of the records
 //	         records
+//	         with FeatureRuns, if there are any: a list of members; see RunMember
 const (
 	LeaseRowBytes = 36 + ReceiptBytes
 
@@ -107,7 +108,7 @@ func (m *PopAnswer) Append(dst []byte) []byte {
 		PutLeaseRow(body, i, &m.Rows[i])
 		at += copy(body[at:], m.Rows[i].Checkpoint)
 	}
-	return append(dst, m.Records...)
+	return m.appendMembers(append(dst, m.Records...))
 }
 
 func (m *PopAnswer) Decode(b []byte) error {
@@ -139,6 +140,7 @@ func (m *PopAnswer) Decode(b []byte) error {
 		r.entry("rows", i)
 		r.checkRecordRange("record", m.Rows[i].RecordOffset, m.Rows[i].RecordLength, len(m.Records))
 	}
+	m.readMembers(&r)
 	return r.done()
 }
 

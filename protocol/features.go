@@ -176,7 +176,11 @@ const (
 	// FeatureLeaseClock: the answer to HEARTBEAT may end with HeartbeatAnswer.LeaseClockMs.
 	FeatureLeaseClock uint64 = 1 << 28
 
-	// Features is the set of all features that this version knows.
+	// FeatureRuns: the answer to POP may end with PopAnswer.Members, and an ACK may abbreviate their receipts. It is not
+	// part of Features, because a program that reads only PopAnswer.Rows would miss messages.
+	FeatureRuns uint64 = 1 << 29
+
+	// Features is the set of all features that this version knows, except for FeatureRuns.
 	Features = FeatureDuplicates |
 		FeatureSuspects | FeatureWills | FeatureDirectWills |
 		FeatureSteps | FeatureStepRecovery |

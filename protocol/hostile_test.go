@@ -94,6 +94,12 @@ func TestDecodeRefuses(t *testing.T) {
 		return b
 	}
 	row := (&PopAnswer{Rows: []LeaseRow{{Receipt: receipt}}}).Append(nil)
+	run := func(members ...RunMember) []byte {
+		for i := range members {
+			members[i].Tail = receipt[:ReceiptTailBytes]
+		}
+		return (&PopAnswer{Rows: []LeaseRow{{Receipt: receipt}, {Receipt: receipt}}, Members: members}).Append(nil)
+	}
 	for _, c := range []struct {
 		what   string
 		m      Body
@@ -114,6 +120,10 @@ func TestDecodeRefuses(t *testing.T) {
 		{"a record outside", &PopAnswer{}, set(row, popHeadBytes+4, 1), Invalid, "rows[0] record", 0},
 		{"a record outside", &PeekAnswer{}, (&PeekAnswer{Rows: []RecordRange{{1, 4}}, Records: []byte("abcd")}).Append(nil), Invalid, "rows[0] record", 0},
 		{"a record so far away that the sum wraps", &PeekAnswer{}, (&PeekAnswer{Rows: []RecordRange{{0xffffffff, 2}}, Records: []byte("abcd")}).Append(nil), Invalid, "rows[0] record", 0},
+		{"a member without a row", &PopAnswer{}, run(RunMember{Row: 2}), Invalid, "members[0] row", 0},
+		{"unsorted members", &PopAnswer{}, run(RunMember{Row: 1}, RunMember{}), Invalid, "members[1] row", 0},
+		{"a member's record outside", &PopAnswer{}, run(RunMember{RecordLength: 1}), Invalid, "members[0] record", 0},
+		{"too many members", &PopAnswer{}, run(make([]RunMember, MaxPopMessages-1)...), Invalid, "members", 0},
 		{"records cut off", &PopAnswer{}, set(row, len(row)-4, 1), Invalid, "records", 0},
 		{"a reserved byte", &AckAnswer{}, set((&AckAnswer{Results: make([]SettleResult, 2)}).Append(nil), 4+14, 1), Invalid, "results[0] reserved bytes", 0},
 	} {

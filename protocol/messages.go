@@ -240,6 +240,7 @@ type PopAnswer struct {
 	Waiting uint64 // messages that are waiting after a failed or postponed attempt
 	Rows    []LeaseRow
 	Records []byte
+	Members []RunMember // only with FeatureRuns: further messages, each of which follows its row
 }
 
 // AckEntry acks one message.
@@ -269,7 +270,8 @@ type SettleResult struct {
 	Token        uint64 // the newest known fencing token, or 0
 }
 
-// AckAnswer has a result for each entry, in order.
+// AckAnswer has a result for each entry, in order. If the request has abbreviated a receipt (FeatureRuns), there may be
+// fewer, and the last one also applies to the remaining entries.
 type AckAnswer struct {
 	Results []SettleResult
 }

@@ -66,10 +66,13 @@ func (r *reader) take(field string, n int) []byte {
 }
 
 func (r *reader) u8(field string) uint8 {
-	if b := r.take(field, 1); b != nil {
-		return b[0]
+	if len(r.b) == 0 {
+		r.cutOff(field, 1)
+		return 0
 	}
-	return 0
+	v := r.b[0]
+	r.b = r.b[1:]
+	return v
 }
 
 func (r *reader) u16(field string) uint16 {

@@ -140,6 +140,14 @@ func randomiseRecords(rng *rand.Rand, m any) {
 		for i := range m.Rows {
 			m.Rows[i].RecordOffset, m.Rows[i].RecordLength = place(m.Records)
 		}
+		if len(m.Rows) == 0 {
+			m.Members = nil
+		}
+		for i := range m.Members {
+			x := &m.Members[i]
+			x.RecordOffset, x.RecordLength = place(m.Records)
+			x.Row, x.Tail = uint8(i*len(m.Rows)/len(m.Members)), countingBytes(x.Row, ReceiptTailBytes)
+		}
 	case *PeekAnswer:
 		for i := range m.Rows {
 			m.Rows[i].Offset, m.Rows[i].Length = place(m.Records)
@@ -237,6 +245,7 @@ func TestAnswersBuiltInPlace(t *testing.T) {
 			at += copy(body[at:], row.Checkpoint)
 		}
 		copy(body[head:], pop.Records)
+		body = pop.appendMembers(body)
 		if want := pop.Append(nil); !bytes.Equal(body, want) {
 			t.Fatalf("POP:\ngot  %x\nwant %x", body, want)
 		}

@@ -93,12 +93,13 @@ var featureNames = map[uint64]string{
 	FeatureRelayed:         "RELAYED",
 	FeatureStalled:         "STALLED",
 	FeatureGroupByKey:      "GROUP_BY_KEY",
+	FeatureRuns:            "RUNS",
 	FeatureAnswersRevoked:  "ANSWERS_REVOKED",
 }
 
-// featureList is every bit of Features.
+// featureList is every feature.
 func featureList() (list []uint64) {
-	for rest := uint64(Features); rest != 0; rest &= rest - 1 {
+	for rest := uint64(Features | FeatureRuns); rest != 0; rest &= rest - 1 {
 		list = append(list, rest&-rest)
 	}
 	return list

@@ -118,8 +118,8 @@ func describe(b *strings.Builder, name string, v reflect.Value) {
 				field = ""
 			}
 			switch v.Interface().(type) {
-			case ListBacklogAnswer, ListOpenAnswer, ResetGroupAnswer:
-				optional := []string{"suspended", "memory holds", "disk holds", "reasons", "held up", "awaited", "signals"}
+			case ListBacklogAnswer, ListOpenAnswer, ResetGroupAnswer, PopAnswer:
+				optional := []string{"members", "suspended", "memory holds", "disk holds", "reasons", "held up", "awaited", "signals"}
 				if slices.Contains(optional, field) && v.Field(i).IsZero() {
 					continue
 				}
@@ -216,6 +216,24 @@ func messageRecord() []byte {
 	return append(append(head, assigned...), payload...)
 }
 
+// vectorRun is a run of three messages. Like the receipts of all vectors, its receipts are not signed.
+func vectorRun() *PopAnswer {
+	record := messageRecord()
+	padded := append(record, make([]byte, -len(record)&7)...)
+	length, step := uint32(len(record)), uint32(len(padded))
+	return &PopAnswer{
+		Leased: 3, Records: slices.Repeat(padded, 3),
+		Rows: []LeaseRow{{
+			RecordLength: length, Token: vectorEpoch<<32 | 11, Attempt: 1, RemainingMs: 29_990, RenewalsLeft: 3,
+			BudgetMs: UnlimitedBudget, Receipt: countingBytes(0x20, ReceiptBytes),
+		}},
+		Members: []RunMember{
+			{RecordOffset: step, RecordLength: length, Tail: countingBytes(0x80, ReceiptTailBytes)},
+			{RecordOffset: 2 * step, RecordLength: length, Tail: countingBytes(0xc0, ReceiptTailBytes)},
+		},
+	}
+}
+
 func vectors() []vector {
 	const session = 0x6553f10000000009
 	receipt := countingBytes(0x80, ReceiptBytes)
@@ -291,10 +309,15 @@ func vectors() []vector {
 			{RecordOffset: 0, RecordLength: uint32(len(record)), Token: vectorEpoch<<32 | 11, Attempt: 2, RemainingMs: 29_990, RenewalsLeft: 3, Failures: 1, Expiries: 2, SessionLosses: 3, BudgetMs: 21_570_000, Receipt: receipt, Checkpoint: []byte("row 512")},
 			{RecordOffset: 0, RecordLength: uint32(len(record)), Token: vectorEpoch<<32 | 11, Attempt: 1, RemainingMs: 29_990, RenewalsLeft: UnlimitedRenewals, Receipt: countingBytes(0x20, ReceiptBytes)},
 		}, Records: record}),
+		answer("POP", OpPop, vectorRun()).of("RUNS"),
 		answer("POP empty", OpPop, &PopAnswer{Leased: 0, Waiting: 4}).with(0, Empty),
 		answer("POP refused", OpPop, &ErrorBody{Message: "a pop of 300 messages, 1 to 256 are legal", Detail: 256}).with(0, Invalid),
 		request("ACK", OpAck, &AckRequest{Session: session, Entries: []AckEntry{{Receipt: receipt}, {Receipt: receipt[:3], Duplicate: true}}}),
 		answer("ACK", OpAck, &AckAnswer{Results: settled}),
+		request("ACK", OpAck, &AckRequest{Session: session, Entries: []AckEntry{
+			{Receipt: vectorRun().Rows[0].Receipt}, {Receipt: vectorRun().Members[0].Tail}, {Receipt: vectorRun().Members[1].Tail},
+		}}).of("RUNS"),
+		answer("ACK", OpAck, &AckAnswer{Results: []SettleResult{{Token: vectorEpoch<<32 | 11}}}).of("RUNS"),
 		request("CHANGE_INVISIBLE", OpChangeInvisible, &ChangeInvisibleRequest{Session: session, Entries: []ChangeEntry{
 			{Receipt: receipt, Ordinal: 1, Cause: CauseRenew, InvisibleMs: 240_000, Checkpoint: []byte("row 512")},
 			{Receipt: receipt[:3], Ordinal: 2, Cause: CauseFailed, Reason: "card service: timeout"},

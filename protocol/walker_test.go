@@ -89,6 +89,8 @@ func (w *walker) read(f field, prefix, name string) {
 		}
 	case "bytes16":
 		w.noteBytes(name, w.take(16))
+	case "bytes32":
+		w.noteBytes(name, w.take(32))
 	case "bytes80":
 		w.noteBytes(name, w.take(80))
 	case "short":

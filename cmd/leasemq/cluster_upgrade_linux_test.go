@@ -22,6 +22,7 @@ import (
 	"github.com/leasemq/leasemq/client/step"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/runs"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 	"github.com/leasemq/leasemq/journal"
@@ -307,6 +308,41 @@ func (u *upgrade) checkThatStepsContinue() {
 	}
 }
 
+// checkThatRunsWait checks that an old leader accepts the receipts of a new one, which issues runs only after the upgrade.
+func (u *upgrade) checkThatRunsWait(from release) {
+	t, ctx := u.t, u.t.Context()
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	u.restart("a", "", false)
+	c, err := client.Dial(ctx, u.nodes.addrs(), client.Options{DialFor: patience})
+	check(err)
+	defer c.Close()
+	s, err := c.Register(ctx, "batches", client.RegisterOptions{Create: true})
+	check(err)
+	ackAfterFailover := func(wantRuns bool) {
+		u.leadWith("a")
+		_, err := c.Producer(client.ProducerOptions{Create: true}).SendBatch(ctx, "batches", []*client.Message{{}, {}, {}})
+		check(err)
+		b, err := s.Pop(ctx, client.PopOptions{Topic: "batches", Max: 3, Await: patience})
+		check(err)
+		if got := runs.HasStem(b.Deliveries[0].Receipt); got != wantRuns {
+			t.Errorf("the leader issues the receipts of runs: %t", got)
+		}
+		u.leadWith("b")
+		_, err = s.Ack(ctx, b.Deliveries...)
+		check(err)
+	}
+	ackAfterFailover(false)
+	u.restart("b", "", false)
+	u.restart("c", "", false)
+	u.finish(from)
+	ackAfterFailover(true)
+}
+
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	for _, from := range upgradableReleases {
@@ -330,6 +366,8 @@ func testRollingUpgrade(t *testing.T, from release) {
 		t.Run("a job with steps", func(t *testing.T) { startUpgrade(t, old).checkThatStepsWait() })
 	} else if from.format < journal.FormatStepRecovery {
 		t.Run("a suspended job", func(t *testing.T) { startUpgrade(t, old).checkThatStepsContinue() })
+	} else if from.format < journal.FormatRuns {
+		t.Run("a batch", func(t *testing.T) { startUpgrade(t, old).checkThatRunsWait(from) })
 	}
 	t.Run("with old followers", func(t *testing.T) {
 		u := startUpgrade(t, old)

@@ -6,6 +6,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/protocol"
+	"sync/atomic"
 )
 
 // Receiver is a client that can receive messages. Any goroutine may call its methods, unless they say otherwise.
@@ -37,6 +38,9 @@ type Conn struct {
 	waits         waits.Conn // for jobs
 	waiting       waitlist.Conn[*Pop]
 	suspectHolder uint64 // the session that last received a suspect over this connection
+	// sawOwnLengths is set once a message for this connection has specified its lease length. The encoder learns that only
+	// from the record, and would otherwise have to encode each such answer twice.
+	sawOwnLengths atomic.Bool
 }
 
 // ContinuesStream reports whether the body of a WAIT asks for the output after an earlier answer to c. It needs no lock.

@@ -1,7 +1,6 @@
 package leader
 
 import (
-	"encoding/binary"
 	"fmt"
 	"math"
 	"strings"
@@ -41,10 +40,7 @@ func (ls *leases) readFinish(o *Request, b []byte) error {
 }
 
 func finishLogBytes(b []byte) int {
-	entries := len(b) / protocol.ReceiptBytes
-	if entries > 0 { // the count of entries follows the session
-		entries = min(entries, int(min(binary.LittleEndian.Uint32(b[8:]), protocol.MaxAckEntries)))
-	}
+	entries := maxValidEntries(b, protocol.ReceiptBytes)
 	return min(len(b), protocol.MaxBatchDataBytes) + entries*resultRecordBytes + node.SmallRecordBytes
 }
 

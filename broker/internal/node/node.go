@@ -22,6 +22,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leasemq/leasemq/broker/internal/receipt"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/broker/internal/scrub"
 	"github.com/leasemq/leasemq/broker/internal/stats"
@@ -32,7 +33,6 @@ import (
 	"github.com/leasemq/leasemq/internal/storage/diskwatch"
 	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/journal"
-	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/reindex"
@@ -64,6 +64,8 @@ type Reader struct {
 	Limits Limits
 	// EntriesHandled counts the work of the current hold of the lock: see EntriesPerHold.
 	EntriesHandled int
+	// WithoutRuns makes sends and pops decide each message singly. Tests compare the outcome with that of runs.
+	WithoutRuns bool
 
 	Journal interface {
 		WallMs(mono time.Duration) int64
@@ -123,7 +125,7 @@ type Node struct {
 	Index   *consumequeue.Index
 	Delays  *scheduler.Scheduler
 	Mender  *reindex.Mender
-	Key     lease.Key // signs receipts
+	Key     receipt.Key // signs receipts
 
 	Policy      atomic.Pointer[Retention] // applies from the next pass of retention on
 	Dispatched  atomic.Uint64             // log position below which messages can be popped

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/leasemq/leasemq/broker/internal/receipt"
 	"github.com/leasemq/leasemq/broker/internal/stats"
 	"github.com/leasemq/leasemq/broker/internal/tasks"
 	"github.com/leasemq/leasemq/codec"
@@ -123,7 +124,7 @@ func (nd *Node) recoverState() (err error) {
 	if nd.secret, err = loadKey(o.Dir, found.Records == 0 && found.From == 0, o.Quorum); err != nil {
 		return err
 	}
-	nd.Key = lease.NewKey([lease.KeyBytes]byte(nd.secret))
+	nd.Key = receipt.NewKey([lease.KeyBytes]byte(nd.secret))
 	if err := nd.finishIndex(); err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/rawrecord"
 	"github.com/leasemq/leasemq/internal/storage/diskwatch"
 	"github.com/leasemq/leasemq/internal/storage/readfault"
 	"github.com/leasemq/leasemq/journal"
@@ -210,7 +211,7 @@ func (r *Reader) readAt(name state.MessageName, entry consumequeue.Entry, bytes 
 		return Message{}, err
 	}
 	h := codec.ParseHeader(raw)
-	if !IsRecordOf(name, entry, h, raw) {
+	if !IsRecordOf(name, &entry, raw) {
 		return Message{}, errWrongEntry
 	}
 	var err error
@@ -220,11 +221,10 @@ func (r *Reader) readAt(name state.MessageName, entry consumequeue.Entry, bytes 
 	return Message{Entry: entry, Header: h, Raw: raw}, err
 }
 
-// IsRecordOf reports whether the record that begins with raw and has the header h is the one that the entry of a message
-// describes.
-func IsRecordOf(name state.MessageName, entry consumequeue.Entry, h codec.Header, raw []byte) bool {
-	return h.Position == entry.Position && h.Length == entry.Size && len(raw) >= codec.HeaderBytes+h.Type.AssignedBytes() &&
-		state.IsRecordOf(raw, h.Type, name, entry.Flags)
+// IsRecordOf reports whether the record that begins with raw is the one that the entry of a message describes.
+func IsRecordOf(name state.MessageName, entry *consumequeue.Entry, raw rawrecord.Record) bool {
+	return raw.Position() == entry.Position && raw.Length() == entry.Size &&
+		len(raw) >= codec.HeaderBytes+raw.Type().AssignedBytes() && state.IsRecordOf(raw, raw.Type(), name, entry.Flags)
 }
 
 // ReadLog is mmaplog.Log.ReadAt with the read noted in Reads, for callers that read many records at once. They must use

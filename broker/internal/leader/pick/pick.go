@@ -46,6 +46,9 @@ type Topic interface {
 	End(queue uint16) uint64
 	// Entry returns the index entry of a job. If the verdict is NotLoaded, the index begins to load the entry.
 	Entry(queue uint16, offset uint64) (consumequeue.Entry, Verdict)
+	// Deliverable returns the entries of up to n jobs from an offset on, for all of which Entry would return that verdict.
+	// It may return fewer than there are.
+	Deliverable(queue uint16, offset uint64, n int) []consumequeue.Entry
 }
 
 // Terms are the rules and limits of one pop.

@@ -281,3 +281,13 @@ func (b *testBroker) carryOut(wordForBlocked string) (details string) {
 	}
 	return details
 }
+
+func (b *testBroker) Deliverable(queue uint16, offset uint64, n int) (entries []consumequeue.Entry) {
+	for _, j := range b.queues[queue][offset:][:n] {
+		if j.verdict != Deliverable {
+			break
+		}
+		entries = append(entries, j.entry)
+	}
+	return entries
+}

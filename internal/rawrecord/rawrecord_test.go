@@ -1,0 +1,22 @@
+package rawrecord
+
+import (
+	"testing"
+
+	"github.com/leasemq/leasemq/codec"
+)
+
+func TestFieldsAreThoseThatCodecWrites(t *testing.T) {
+	for _, kind := range []codec.Type{codec.TypeMessage, codec.TypeCopy} {
+		h := codec.Header{Length: 1, Type: kind, Position: 2, WallMs: 3, BornMs: 4}
+		place := codec.MessagePlace{Topic: 5, Queue: 6, Offset: 7, ID: codec.NewMessageID(8, 9)}
+		r := make(Record, codec.HeaderBytes+codec.MessageAssignedBytes)
+		h.Put(r)
+		place.Put(r[codec.HeaderBytes:])
+		got := [...]any{r.Length(), r.Type(), r.Position(), r.Born(), r.Topic(), r.Queue(), r.Offset(), *r.ID()}
+		want := [...]any{h.Length, h.Type, h.Position, h.Born(), place.Topic, place.Queue, place.Offset, place.ID}
+		if got != want {
+			t.Errorf("got %v, want %v", got, want)
+		}
+	}
+}
