@@ -102,6 +102,7 @@ func warmKafka(ctx context.Context, o *options, works []workload, dir string) (k
 	}
 	k, brief := kafka{warm: server}, *o
 	brief.seconds, brief.flushed, brief.sustained, brief.laps = 2*time.Second, 2*time.Second, 2*time.Second, 1
+	brief.toDisk = brief.seconds
 	for i, more := 0, until(time.Now().Add(o.warmUp)); (i < len(works) || more()) && ctx.Err() == nil; i++ {
 		once(ctx, &brief, works[i%len(works)], k, &result{Way: "warm-up"}, dir)
 	}

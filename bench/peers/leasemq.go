@@ -24,9 +24,9 @@ func (o ours) version() string { return firstLine(o.program, "version") }
 func (ours) ways(w workload) []string {
 	switch {
 	case w.onlySends():
-		return w.inBatches("", postWindow)
+		return w.inBatches(w.keys, postWindow)
 	case w.onlyTakes():
-		return w.inBatches("", protocol.MaxPopMessages)
+		return w.inBatches(w.keys, protocol.MaxPopMessages)
 	}
 	return []string{""}
 }
@@ -151,6 +151,7 @@ type oursProducer struct {
 	client   *client.Client
 	producer *client.Producer
 	queue    string
+	way      string
 	batch    int
 	next     []*client.Message // the incomplete batch
 
@@ -167,7 +168,7 @@ func (r *oursRunning) producer(ctx context.Context, queue, way string) (producer
 		return nil, err
 	}
 	p := &oursProducer{
-		client: c, queue: queue, batch: batchOf(way, postBatch), work: make(chan []*client.Message),
+		client: c, queue: queue, way: way, batch: batchOf(way, postBatch), work: make(chan []*client.Message),
 		producer: c.Producer(client.ProducerOptions{Compression: client.CompressNone}),
 	}
 	for range postWindow / p.batch {
@@ -209,6 +210,7 @@ func (p *oursProducer) post(bodies [][]byte) error {
 		return nil
 	}
 	memory := make([]client.Message, len(bodies))
+	setKeys(memory, p.way)
 	for i, body := range bodies {
 		memory[i].Body = body
 		if p.next = append(p.next, &memory[i]); len(p.next) == p.batch {

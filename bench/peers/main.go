@@ -32,6 +32,7 @@ type options struct {
 	seconds     time.Duration
 	flushed     time.Duration
 	sustained   time.Duration
+	toDisk      time.Duration
 	warmUp      time.Duration
 	laps        int
 	lapMiB      int64
@@ -104,6 +105,7 @@ func flags() *options {
 	flag.DurationVar(&o.seconds, "seconds", 10*time.Second, "length of a run")
 	flag.DurationVar(&o.flushed, "flushed-seconds", 30*time.Second, "length of a run of which the answers wait for the disk")
 	flag.DurationVar(&o.sustained, "sustained-seconds", time.Minute, "length of a run of send-sustained and send-100")
+	flag.DurationVar(&o.toDisk, "to-disk-seconds", 10*time.Second, "length of a run of send-to-disk, after the disk has begun to write")
 	flag.DurationVar(&o.warmUp, "warm-up", 2*time.Minute, "thrown-away work for a server that gets faster as it runs: JVM, BEAM")
 	flag.IntVar(&o.laps, "laps", 10, "laps of a run that has laps")
 	flag.Int64Var(&o.lapMiB, "lap-mib", 200, "size of a lap in MiB; smaller ones are for trying things out")
@@ -414,6 +416,8 @@ func runOne(ctx context.Context, o *options, w workload, p peer, way, dir string
 		b.seconds = o.flushed
 	case w.id == "send-sustained", w.id == "send-100":
 		b.seconds = o.sustained
+	case w.id == "send-to-disk":
+		b.seconds = o.toDisk
 	}
 	if p.warms() {
 		if err := b.warmUp(ctx, o.warmUp); err != nil {

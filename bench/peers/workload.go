@@ -22,8 +22,9 @@ type workload struct {
 	apart        bool // each caller has a client, and so a connection, of its own
 	reuses       bool // the worker may reuse the memory of messages, if its client has such an option
 	size         int
-	batches      []int // the batch sizes to try
-	rate         int   // messages per second, if the rate is fixed
+	keys         string // orderKeys, uniqueKeys or empty
+	batches      []int  // the batch sizes to try
+	rate         int    // messages per second, if the rate is fixed
 	flushed      bool
 	failsOver    bool // it needs a cluster
 	alone        bool // no peer runs it
@@ -61,6 +62,13 @@ func workloads() []workload {
 		{id: "send-flushed", title: "send, 1 KiB, flushed before the answer", sends: true, size: 1024, flushed: true, run: sustained},
 		{id: "send-100", title: "send, 100 B, without a break", sends: true, size: 100, run: sustained},
 		{id: "send-100-flushed", title: "send, 100 B, flushed before the answer", sends: true, size: 100, flushed: true, run: sustained},
+		{id: "send-to-disk", title: "send, 1 KiB, once the server writes to the disk", sends: true, size: 1024, run: toDisk},
+		{id: "send-order-keys-flushed", title: "send, 100 B, with order keys, flushed before the answer",
+			sends: true, size: 100, keys: orderKeys, flushed: true, alone: true, run: sustained},
+		{id: "send-unique-keys-flushed", title: "send, 100 B, with unique keys, flushed before the answer",
+			sends: true, size: 100, keys: uniqueKeys, flushed: true, alone: true, run: sustained},
+		{id: "consume-order-keys-flushed", title: "take and ack, 100 B, with order keys, flushed before the answer",
+			takes: true, size: 100, keys: orderKeys, flushed: true, alone: true, run: consume},
 		{id: "consume", title: "take and ack, 1 KiB, in batches", takes: true, size: 1024, run: consume},
 		{id: "consume-flushed", title: "take and ack, 1 KiB, in batches, flushed before the answer", takes: true, size: 1024, flushed: true, run: consume},
 		{id: "consume-100", title: "take and ack, 100 B, in batches", takes: true, size: 100, run: consume},

@@ -1,0 +1,50 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+)
+
+// writebackPatience is how long a server may send without writing to the disk.
+const writebackPatience = 5 * time.Minute
+
+// toDisk measures sends once the disk takes part. A server that leaves its flushes to the kernel first only fills memory,
+// so the warm-up lasts until a second in which the machine has written at least half as many bytes as were sent.
+func toDisk(ctx context.Context, b *run) (metrics, error) {
+	producers, err := b.producers(ctx)
+	if err != nil {
+		return metrics{}, err
+	}
+	defer closeAll(producers)
+	for more := until(time.Now().Add(writebackPatience)); more(); {
+		before, err := bytesWrittenBack()
+		if err != nil {
+			return metrics{}, err
+		}
+		sent, _, err := b.send(ctx, producers, until(time.Now().Add(time.Second)))
+		if err != nil {
+			return metrics{}, err
+		}
+		if after, err := bytesWrittenBack(); err == nil && after-before >= sent*int64(b.w.size)/2 {
+			return sustained(ctx, b)
+		}
+	}
+	return metrics{}, fmt.Errorf("the server has written too little to the disk within %v", writebackPatience)
+}
+
+// bytesWrittenBack returns how many bytes Linux has written from its page cache since it started.
+func bytesWrittenBack() (int64, error) {
+	text, err := os.ReadFile("/proc/vmstat")
+	if err != nil {
+		return 0, fmt.Errorf("this workload needs Linux: %w", err)
+	}
+	var pages int64
+	_, value, _ := strings.Cut(string(text), "\nnr_written ")
+	if _, err := fmt.Sscan(value, &pages); err != nil {
+		return 0, fmt.Errorf("/proc/vmstat has no nr_written: %w", err)
+	}
+	return pages * int64(os.Getpagesize()), nil
+}
