@@ -10,6 +10,7 @@ import (
 	"math"
 	"os"
 	"slices"
+	"unicode/utf8"
 )
 
 // chartRows are the rows of the chart. Each shows one workload with and without a flush before the answer.
@@ -21,7 +22,7 @@ var chartRows = []struct {
 	{"Send in batches (100 bytes each)", [2]string{"send-100-flushed", "send-100"}},
 	{"Pop and ack in batches", [2]string{"consume-flushed", "consume"}},
 	{"Pop and ack in batches (100 bytes each)", [2]string{"consume-100-flushed", "consume-100"}},
-	{"One worker process with 8 handlers", [2]string{"worker-flushed", "worker"}},
+	{"One worker process (8 empty handlers for leasemq and Redis, one for the others)", [2]string{"worker-flushed", "worker"}},
 	{"Single sends from 64 goroutines", [2]string{"single-flushed", "single"}},
 	{"Single sends from 256 connections (1,800 bytes each, measured only with a flush)", [2]string{"connections-flushed", ""}},
 }
@@ -144,6 +145,12 @@ type drawing struct{ body bytes.Buffer }
 
 func (d *drawing) text(x, y int, class, s string) {
 	fmt.Fprintf(&d.body, "<text x=\"%d\" y=\"%d\" class=%q>%s</text>\n", x, y, class, html.EscapeString(s))
+}
+
+// textWidth returns the pixels to reserve for a label, which suffice in a wide font such as DejaVu Sans.
+func textWidth(label string) int {
+	const pixelsPerLetter, gap = 7, 12
+	return utf8.RuneCountInString(label)*pixelsPerLetter + gap
 }
 
 // bar draws a bar in the color of its system, followed by a label.

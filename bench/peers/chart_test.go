@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -45,5 +46,13 @@ func TestChartRefusesReportsOfDifferentCommits(t *testing.T) {
 	}
 	if _, err := chartOfFiles([]string{publishedRates, other}); err == nil || !strings.Contains(err.Error(), "abc1234") {
 		t.Errorf("got %v, want an error that names the commit", err)
+	}
+}
+
+func TestBarsBeginAfterTheLongestName(t *testing.T) {
+	long := strings.Repeat("n", 60)
+	svg := leaseChart([]leaseResult{{Row: "kill", Peer: long, ShouldMove: true, Trials: 1, WatchedS: 1}})
+	if want := fmt.Sprintf(`<rect x="%d"`, chartMargin+textWidth(long)); !strings.Contains(string(svg), want) {
+		t.Errorf("%s is missing in\n%s", want, svg)
 	}
 }

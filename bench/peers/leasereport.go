@@ -125,13 +125,18 @@ func writeLeases(w io.Writer, results []leaseResult, markdown bool) {
 
 // leaseChart draws one column for each question. All times share one scale.
 func leaseChart(results []leaseResult) []byte {
-	const nameWidth, longestTime, longestCount, width = 235, 150, 60, 980
+	const longestTime, longestCount, leastColumnWidth = 150, 60, 400
 	var d drawing
-	height := 0
-	for column, question := range leaseQuestions {
-		x, y := chartMargin+column*(nameWidth+longestTime+135), headerHeight
+	width, height := chartMargin, 0
+	for _, question := range leaseQuestions {
+		rows := byRow(results, question.shouldMove)
+		x, y, nameWidth := width, headerHeight, 0
+		for _, r := range slices.Concat(rows...) {
+			nameWidth = max(nameWidth, textWidth(r.worker()))
+		}
+		right := x + leastColumnWidth
 		d.text(x, chartMargin+13, "title", question.text)
-		for _, row := range byRow(results, question.shouldMove) {
+		for _, row := range rows {
 			d.text(x, y, "title", row[0].Title)
 			for i, r := range row {
 				length := len(r.StartedAgainMs) * longestCount / r.Trials
@@ -141,10 +146,11 @@ func leaseChart(results []leaseResult) []byte {
 				top := y + 10 + i*barStep
 				d.text(x, top+13, "label", r.worker())
 				d.bar(x+nameWidth, top, length, r.Peer, r.outcome())
+				right = max(right, x+nameWidth+length+textWidth(r.outcome()))
 			}
 			y += len(row)*barStep + 36
 		}
-		height = max(height, y)
+		width, height = right+chartMargin, max(height, y)
 	}
 	d.text(chartMargin, height-4, "label", "Shorter bars are better. Times are medians.")
 	return d.svg("Hand-over times and repeated jobs of leasemq and its peers", width, height+chartMargin-6)
