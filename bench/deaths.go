@@ -180,6 +180,9 @@ func (w *deathsWorkload) Run(ctx context.Context, run *Run) (err error) {
 		ended := make(chan error, 1)
 		go func() { ended <- unrelated.run(beside, leaseEnd) }()
 		err := d.die(ctx, handOver)
+		if err == nil {
+			unrelated.awaitSample(w.patience) // a quick hand-over can end before the first redelivery
+		}
 		stop()
 		d.report()
 		return errors.Join(err, <-ended)

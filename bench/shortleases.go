@@ -3,6 +3,7 @@ package bench
 import (
 	"context"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -21,6 +22,7 @@ type shortLeases struct {
 	client  *client.Client
 	name    string // the name of both its topic and its group
 	session *client.Session
+	sampled chan struct{} // closed when run has recorded a sample or has ended
 }
 
 func newShortLeases(ctx context.Context, c *client.Client, name string) (*shortLeases, error) {
@@ -31,7 +33,7 @@ func newShortLeases(ctx context.Context, c *client.Client, name string) (*shortL
 	if err != nil {
 		return nil, fmt.Errorf("bench: group %s: %w", name, err)
 	}
-	return &shortLeases{c, name, s}, nil
+	return &shortLeases{c, name, s, make(chan struct{})}, nil
 }
 
 func (l *shortLeases) close(ctx context.Context) {
@@ -41,6 +43,8 @@ func (l *shortLeases) close(ctx context.Context) {
 
 // run lets leases expire until ctx ends, and records how late each redelivery is.
 func (l *shortLeases) run(ctx context.Context, lane *Lane) error {
+	noteSampled := sync.OnceFunc(func() { close(l.sampled) })
+	defer noteSampled()
 	record := lane.Recorder()
 	came := make(map[client.MessageID]time.Time, shortMessages)
 	p := l.client.Producer(client.ProducerOptions{})
@@ -63,12 +67,21 @@ func (l *shortLeases) run(ctx context.Context, lane *Lane) error {
 				due := before.Add(shortLease + expiryWait)
 				record.Record(due, max(now.Sub(due), time.Microsecond), 1)
 				lane.End(now)
+				noteSampled()
 			}
 			came[m.ID] = now
 		}
 		batch.Release()
 	}
 	return nil
+}
+
+// awaitSample waits up to patience until run has recorded a sample or has ended.
+func (l *shortLeases) awaitSample(patience time.Duration) {
+	select {
+	case <-l.sampled:
+	case <-time.After(patience):
+	}
 }
 
 // unlessOver returns err, or nil if ctx has ended.
