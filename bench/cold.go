@@ -39,6 +39,7 @@ func (w *coldWorkload) summary(run *Run) (work, result string) {
 }
 
 func (w *coldWorkload) Run(ctx context.Context, run *Run) error {
+	run.hasPhases = true
 	messages := uint64(w.backlog) / uint64(codec.Padded(recordHeadBytes+run.Size))
 	if !run.Embedded || run.Duration == 0 || w.backlog < 0 || messages == 0 {
 		return &SettingError{errors.New("--embedded is off, or --duration or --backlog is too small")}

@@ -62,6 +62,7 @@ type delaying struct {
 }
 
 func (w *delayWorkload) Run(ctx context.Context, run *Run) error {
+	run.hasPhases = true
 	if run.Messages == 0 || w.spread <= 0 || w.first <= 0 || run.Size < 16 {
 		return &SettingError{errors.New("--messages, --spread or --first is too small, or --size less than 16")}
 	}

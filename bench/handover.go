@@ -471,6 +471,18 @@ func (h *handover) awaitLateAcks(ctx context.Context, w *WorkerChild, jobs map[s
 	})
 }
 
+// countDone returns the number of jobs that a group has finished.
+func countDone(ctx context.Context, c *client.Client, name string) (done uint64, err error) {
+	group, err := c.ShowGroup(ctx, name)
+	if err != nil {
+		return 0, err
+	}
+	for i := range group.Cursors {
+		done += group.Cursors[i].Settled
+	}
+	return done, nil
+}
+
 // drain waits up to drainPatience for the group to finish all jobs that were sent, and then stops the workers. It
 // records in r how many jobs were sent, lost and acked twice. A job that is unfinished when the wait ends counts as
 // lost; the timeout is not an error.
@@ -478,13 +490,9 @@ func (h *handover) drain(ctx context.Context, r *HandoverReport) error {
 	r.Sent = h.sent
 	var settled uint64
 	for deadline := time.Now().Add(drainPatience); ; {
-		group, err := h.client.ShowGroup(ctx, handoverGroup)
-		if err != nil {
+		var err error
+		if settled, err = countDone(ctx, h.client, handoverGroup); err != nil {
 			return err
-		}
-		settled = 0
-		for i := range group.Cursors {
-			settled += group.Cursors[i].Settled
 		}
 		if settled >= uint64(h.sent) || time.Now().After(deadline) {
 			break

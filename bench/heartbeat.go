@@ -92,6 +92,7 @@ type beatingSessions struct {
 }
 
 func (w *heartbeatWorkload) Run(ctx context.Context, run *Run) error {
+	run.hasPhases = true
 	if w.pops > w.sessions && !w.flags.Changed("pops") {
 		w.pops = w.sessions
 		run.set("pops", w.pops)

@@ -25,8 +25,8 @@ var (
 
 var page = template.Must(template.New("report").Funcs(template.FuncMap{
 	"us":      showUs,
-	"whole":   func(f float64) string { return fmt.Sprintf("%.0f", f) },
-	"tenth":   func(f float64) string { return fmt.Sprintf("%.1f", f) },
+	"whole":   showWhole,
+	"tenth":   showTenths,
 	"words":   func(s string) string { return strings.ReplaceAll(s, "_", " ") },
 	"meaning": func(lane string) string { return laneMeanings[lane] },
 	"mb":      func(n uint64) string { return fmt.Sprintf("%.0f MB", float64(n)/1e6) },
@@ -66,6 +66,14 @@ type shownPage struct {
 
 // HTML writes the report as one page with plots.
 func (r *Report) HTML(w io.Writer) error {
+	p := r.shown()
+	if err := page.Execute(w, &p); err != nil {
+		return fmt.Errorf("bench: the page of the report: %w", err)
+	}
+	return nil
+}
+
+func (r *Report) shown() shownPage {
 	m := &r.Machine
 	p := shownPage{
 		Report: r, Opening: r.opening, Counts: r.shownCounters(),
@@ -92,8 +100,5 @@ func (r *Report) HTML(w io.Writer) error {
 			p.Plotted.Rounds = append(p.Plotted.Rounds, part)
 		}
 	}
-	if err := page.Execute(w, &p); err != nil {
-		return fmt.Errorf("bench: the page of the report: %w", err)
-	}
-	return nil
+	return p
 }

@@ -25,6 +25,7 @@ var laneMeanings = map[string]string{
 	"delayed":         "sends with a delay",
 	"delivery":        "from a message's due time until a consumer has it",
 	"hand_over":       "until another worker has the job, minus the session timeout or close grace",
+	killLane:          "from the kill of a worker until another worker starts its job",
 	"lease_end":       "how late an unrelated group gets the jobs of its expired leases",
 	"quiet":           "the heartbeats of one connection, without other load",
 	"busy":            "the heartbeats of one connection, beside sends and waiting pops",
@@ -59,6 +60,8 @@ var counterLabels = map[string]string{
 	"handed_over":              "jobs that reached another worker",
 	"not_handed_over":          "jobs that reached no other worker",
 	"given_to_the_dead":        "jobs delivered to a dead worker",
+	"cut_jobs":                 "jobs whose connection was cut",
+	"repeated_jobs":            "jobs repeated after the cut",
 	"sends_kept_percent":       "",
 	"share_of_burst_percent":   "",
 	"share_sustained_percent":  "",
@@ -82,24 +85,29 @@ var counterLabels = map[string]string{
 	"done":                     "jobs done after the outage",
 	"not_done":                 "jobs never done",
 	"connections_cut":          "connections that the broker closed as unread",
-	"heap_mb_before":           "broker's heap before the outage (MiB)",
+	"heap_mb_before":           "", // the heap includes a ballast that takes no memory
 	"log_mb_before":            "log written before the outage (MiB)",
-	"rss_anon_mb_before":       "",
-	"heap_mb_during":           "broker's heap during the outage (MiB)",
+	"rss_anon_mb_before":       "broker's memory before the outage (MiB)",
+	"heap_mb_during":           "",
 	"log_mb_during":            "log written during the outage (MiB)",
-	"rss_anon_mb_during":       "",
-	"heap_mb_after":            "broker's heap after the outage (MiB)",
+	"rss_anon_mb_during":       "broker's memory during the outage (MiB)",
+	"heap_mb_after":            "",
 	"log_mb_after":             "log written after the outage (MiB)",
-	"rss_anon_mb_after":        "",
+	"rss_anon_mb_after":        "broker's memory after the outage (MiB)",
+}
+
+// counterLabel returns the plain name of a counter, or "" if reports for people omit it.
+func counterLabel(name string) string {
+	if label, ok := counterLabels[name]; ok {
+		return label
+	}
+	return strings.ReplaceAll(name, "_", " ")
 }
 
 // shownCounters returns the labels and values of the counters, except those that the table of goals shows.
 func (r *Report) shownCounters() (shown []shownPair) {
 	for _, name := range r.order {
-		label, ok := counterLabels[name]
-		if !ok {
-			label = strings.ReplaceAll(name, "_", " ")
-		}
+		label := counterLabel(name)
 		if label != "" && !slices.ContainsFunc(r.always, func(g Goal) bool { return g.Metric == name }) {
 			shown = append(shown, shownPair{label, strconv.FormatUint(r.Counters[name], 10)})
 		}

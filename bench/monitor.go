@@ -124,6 +124,7 @@ func (m *monitor) watch(ctx context.Context, run *Run) {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
 	before, shown := run.began, run.began
+	var messages float64 // in the first lane, including the warm-up
 	for done := false; !done; {
 		select {
 		case <-tick.C:
@@ -139,12 +140,15 @@ func (m *monitor) watch(ctx context.Context, run *Run) {
 		for _, l := range run.lanes {
 			p.Lanes[l.name] = l.point(took)
 		}
+		if len(run.lanes) > 0 {
+			messages += p.Lanes[run.lanes[0].name].MessagesPerS * took.Seconds()
+		}
 		p.Broker = m.point(context.WithoutCancel(ctx), every, !p.Warm)
 		run.report.Series = append(run.report.Series, p)
 		before = now
 		if run.progress != nil && now.Sub(shown) >= time.Second-every/2 {
 			shown = now
-			writeProgress(run.progress, run.lanes, &p)
+			writeProgress(run.progress, run.lanes, &p, run.timeLeft(now, messages))
 		}
 	}
 	run.report.Broker = m.sum()

@@ -40,7 +40,7 @@ attempts stays the same.
 Throughout the run, another group receives --rate messages per second from another topic. The rows
 before, during and after show its latency from a message's scheduled send until a consumer has it.
 
-The report also shows the growth of the broker's heap and log. Any retrying job needs 93 bytes of
+The report also shows the growth of the broker's memory and log. Any retrying job needs 93 bytes of
 memory, and the rest is its failure history.`,
 	}
 }
@@ -79,6 +79,7 @@ type outage struct {
 }
 
 func (w *outageWorkload) Run(ctx context.Context, run *Run) (err error) {
+	run.hasPhases = true
 	if w.outage <= 0 || w.scale <= 0 || w.calm <= 0 || run.Messages == 0 || run.Rate == 0 || run.Size < pacedBytes {
 		return &SettingError{errors.New("--outage, --scale, --calm, --messages, --rate or --size is too small")}
 	}

@@ -28,6 +28,7 @@ type Report struct {
 	always []Goal   // the workload's own goals, which are always checked
 	extra  map[string]any
 
+	subject   string          // what was measured, as the object of a sentence
 	opening   []string        // the sentences with which a report for people begins
 	defaulted map[string]bool // the flags that the command line did not set
 }

@@ -95,6 +95,16 @@ func TestReportAsText(t *testing.T) {
 	}
 }
 
+// The broker's heap includes its ballast, so it would contradict the memory that the report states.
+func TestReportShowsMemoryInsteadOfTheHeap(t *testing.T) {
+	r := &Report{Counters: map[string]uint64{}}
+	r.count("heap_mb_during", 39)
+	r.count("rss_anon_mb_during", 21)
+	if shown := r.shownCounters(); len(shown) != 1 || shown[0].Value != "21" {
+		t.Errorf("the report shows %v", shown)
+	}
+}
+
 // The page is well formed, loads nothing, and shows text as text.
 func TestReportAsPage(t *testing.T) {
 	var b bytes.Buffer

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"strconv"
 	"sync"
 	"time"
@@ -44,6 +45,11 @@ type Run struct {
 	lanes    []*Lane
 	copyLoop func(context.Context, CopyLoop) (time.Time, error)
 
+	workerCommand func(flags []string) (*exec.Cmd, error)
+
+	forecast  forecast
+	hasPhases bool // neither Duration nor Messages says how long the run takes
+
 	began   time.Time // the start of the warm-up
 	from    time.Time // the start of the measured period
 	stop    context.CancelFunc
@@ -62,6 +68,9 @@ type Setup struct {
 	// CopyLoop is echo.Copy. The caller supplies it so that this package does not depend on the log. It returns the
 	// time at which it finished. Only the workload "ceiling" needs it.
 	CopyLoop func(context.Context, CopyLoop) (time.Time, error)
+	// Worker returns a command, not yet started, that runs "leasemq bench kills-worker" with the credentials of Target
+	// and the given flags. Only the workload "kills" needs it.
+	Worker func(flags []string) (*exec.Cmd, error)
 	// Addr overrides Target.Addr unless it is empty. It is a separate field: setting one does not change the other.
 	//
 	// Deprecated: Use Target.Addr.
@@ -70,10 +79,14 @@ type Setup struct {
 
 // Execute runs a workload. After an error it still returns the partial report, unless the workload never started.
 func Execute(ctx context.Context, w Workload, f *Flags, setup Setup) (report *Report, err error) {
+	return execute(ctx, w, f, setup, forecast{})
+}
+
+func execute(ctx context.Context, w Workload, f *Flags, setup Setup, rest forecast) (report *Report, err error) {
 	setup.Target.Addr = cmp.Or(setup.Addr, setup.Target.Addr)
 	run := &Run{
 		Settings: f.Settings, Target: setup.Target, Group: "bench-" + rand.Text()[:8], progress: setup.Progress, copyLoop: setup.CopyLoop,
-		report: newReport(w.About().Name, setup.Version, f),
+		report: newReport(w.About().Name, setup.Version, f), workerCommand: setup.Worker, forecast: rest,
 	}
 	if err := run.check(); err != nil {
 		return nil, err

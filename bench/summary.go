@@ -23,7 +23,8 @@ func (run *Run) summarize(w Workload, err error) {
 	}
 	if s, ok := w.(summarizer); ok {
 		work, result := s.summary(run)
-		r.opening = []string{"Measured " + work + run.brokerPhrase() + ".", "Result: " + result + "."}
+		r.subject = work + run.brokerPhrase()
+		r.opening = []string{"Measured " + r.subject + ".", "Result: " + result + "."}
 	}
 	for _, warning := range warnings {
 		r.opening = append(r.opening, "WARNING: "+warning)
@@ -82,8 +83,10 @@ func plural(n int, noun string) string {
 }
 
 // result returns the totals of a lane, which are zero if the run ended before the lane began.
-func (run *Run) result(lane string) Rate {
-	for _, l := range run.report.Lanes {
+func (run *Run) result(lane string) Rate { return run.report.result(lane) }
+
+func (r *Report) result(lane string) Rate {
+	for _, l := range r.Lanes {
 		if l.Name == lane {
 			return l.Rate
 		}

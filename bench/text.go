@@ -7,10 +7,11 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 )
 
 // writeProgress writes one line about a sample.
-func writeProgress(w io.Writer, lanes []*Lane, p *Point) {
+func writeProgress(w io.Writer, lanes []*Lane, p *Point, left time.Duration) {
 	var line strings.Builder
 	fmt.Fprintf(&line, "%6.1f s", p.At)
 	if p.Warm {
@@ -26,7 +27,7 @@ func writeProgress(w io.Writer, lanes []*Lane, p *Point) {
 	if b := p.Broker; b != nil {
 		fmt.Fprintf(&line, "  broker %.2f cores %.0f MB", b.Cores, float64(b.RSSAnon)/1e6)
 	}
-	fmt.Fprintln(w, line.String())
+	fmt.Fprintln(w, line.String()+timeLeftPhrase(left))
 }
 
 // Text writes the report as a summary and tables. Cells are separated by tabs, for a tabwriter.

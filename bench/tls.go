@@ -11,6 +11,13 @@ import (
 	"github.com/leasemq/leasemq/internal/config/certificate"
 )
 
+const (
+	// childHost is the name in the certificate of a child.
+	childHost = "127.0.0.1"
+	// authorityFile lies in a child's directory, and lets other processes verify its certificate.
+	authorityFile = "bench-ca.pem"
+)
+
 // securedChild changes o so that the broker listens only with TLS, using a new certificate. It returns the TLS
 // configuration for its clients.
 func securedChild(o *ChildOptions) (*tls.Config, error) {
@@ -18,12 +25,15 @@ func securedChild(o *ChildOptions) (*tls.Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("bench: %w", err)
 	}
-	pair, err := authority.Broker("leasemq bench", []string{"127.0.0.1"}, 24*time.Hour)
+	pair, err := authority.Broker("leasemq bench", []string{childHost}, 24*time.Hour)
 	if err != nil {
 		return nil, fmt.Errorf("bench: %w", err)
 	}
 	both := filepath.Join(o.Dir, "bench.pem")
 	if err := os.WriteFile(both, append(pair.Certificate, pair.Key...), 0o600); err != nil {
+		return nil, fmt.Errorf("bench: %w", err)
+	}
+	if err := os.WriteFile(filepath.Join(o.Dir, authorityFile), authority.PEM(), 0o600); err != nil {
 		return nil, fmt.Errorf("bench: %w", err)
 	}
 	o.Listen = "none"

@@ -48,8 +48,14 @@ func StartWorker(name string, command WorkerCommand, o WorkerOptions) (*WorkerCh
 	if o.Will {
 		args = append(args, "--will")
 	}
-	w := &WorkerChild{Name: name, cmd: exec.Command(command.Program, args...), done: make(chan struct{}), watch: make(chan struct{})}
-	w.cmd.Stderr = command.Log
+	cmd := exec.Command(command.Program, args...)
+	cmd.Stderr = command.Log
+	return startWorkerProcess(name, cmd)
+}
+
+// startWorkerProcess starts a command that prints a WorkerEvent on each line.
+func startWorkerProcess(name string, cmd *exec.Cmd) (*WorkerChild, error) {
+	w := &WorkerChild{Name: name, cmd: cmd, done: make(chan struct{}), watch: make(chan struct{})}
 	endWithParent(w.cmd)
 	out, err := w.cmd.StdoutPipe()
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 )
 
 // Workload is one kind of load. To add one, implement this interface in a new file and list the type in Workloads. A
-// value serves only one run.
+// value serves one run at a time, and ExecuteSweep uses it for several runs in turn.
 type Workload interface {
 	About() About
 	// Flags selects the shared settings that the workload uses, sets their defaults, and adds its own flags.
@@ -30,7 +30,7 @@ type About struct {
 
 // Workloads returns a new value of each workload.
 func Workloads() []Workload {
-	return []Workload{&sendWorkload{}, &consumeWorkload{}, &e2eWorkload{}, &sustainedWorkload{}, &mixedWorkload{}, &coldWorkload{}, &delayWorkload{}, &deathsWorkload{}, &heartbeatWorkload{}, &outageWorkload{}, &workWorkload{}, &unreadWorkload{}, &keptWorkload{}, &ceilingWorkload{}, &diskWorkload{}}
+	return []Workload{&sendWorkload{}, &consumeWorkload{}, &e2eWorkload{}, &sustainedWorkload{}, &mixedWorkload{}, &coldWorkload{}, &delayWorkload{}, &deathsWorkload{}, &killsWorkload{}, &heartbeatWorkload{}, &outageWorkload{}, &workWorkload{}, &unreadWorkload{}, &keptWorkload{}, &ceilingWorkload{}, &diskWorkload{}}
 }
 
 // Settings are the settings that workloads share.

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -21,10 +23,11 @@ import (
 
 // benchOutput holds the flags that control how a benchmark's report is checked and printed.
 type benchOutput struct {
-	goals    []string
-	check    bool
-	progress bool
-	html     string
+	goals     []string
+	check     bool
+	progress  bool
+	html      string
+	benchstat string
 }
 
 func (o *benchOutput) register(flags *pflag.FlagSet) {
@@ -35,6 +38,7 @@ func (o *benchOutput) register(flags *pflag.FlagSet) {
 	flags.BoolVar(&o.progress, "progress", false,
 		"print progress to standard error every second, even if it is not a terminal")
 	flags.StringVar(&o.html, "html", "", "write the report to this `FILE` as an HTML page with plots")
+	flags.StringVar(&o.benchstat, "benchstat", "", "write the results to this `FILE` in Go's benchmark format, for benchstat")
 }
 
 func (a *app) benchCommand() *cobra.Command {
@@ -45,9 +49,15 @@ func (a *app) benchCommand() *cobra.Command {
   leasemq bench send --embedded      how many messages per second a broker stores
   leasemq bench work --embedded      how many jobs per second a worker finishes
   leasemq bench e2e --embedded       how long a message takes from its sender to a handler
+  leasemq bench kills --embedded     how soon another worker starts the job of a killed worker
 
 --embedded starts a temporary broker. Without it, the load goes to the broker at --addr, where the
 messages stay. The command then says how to remove them.
+
+A single run is noisy. --rounds repeats it, and reports the median and the range. --size and --batch
+take lists, and the report then has one row for each combination:
+
+  leasemq bench send --embedded --rounds 3 --size 100,1024,16384
 
 The report is text, JSON (-o json), or an HTML page with plots (--html). For scripts, --goal sets a
 bound for a result, and --check turns a missed goal into exit code 1. The method and the goals are
@@ -65,7 +75,7 @@ explained in docs/reference/benchmark-reports.md.`,
 	for _, title := range []string{"Sending", "Consuming", "Both", otherSection} {
 		addSection(c, title, commands[title]...)
 	}
-	c.AddCommand(a.benchEcho())
+	c.AddCommand(a.benchEcho(), a.benchWorker())
 	return c
 }
 
@@ -76,6 +86,10 @@ func (a *app) benchWorkload(w bench.Workload) *cobra.Command {
 	flags := &bench.Flags{FlagSet: benchFlags{c.Flags()}, Settings: bench.DefaultSettings()}
 	w.Flags(flags)
 	o.register(c.Flags())
+	rounds := 1
+	if c.Flags().Lookup("rounds") == nil { // ceiling has rounds within its run
+		c.Flags().IntVar(&rounds, "rounds", rounds, "number of runs of each combination of settings; the report has their median and range")
+	}
 	c.RunE = a.does(a.whileRead(func(ctx context.Context, _ []string) error {
 		secured, err := a.tls()
 		if err != nil {
@@ -83,6 +97,12 @@ func (a *app) benchWorkload(w bench.Workload) *cobra.Command {
 		}
 		target := bench.Target{Addr: string(a.addr), TLS: secured, Login: a.loginOver(secured)}
 		setup := bench.Setup{Target: target, Version: version(), CopyLoop: echo.Copy}
+		setup.Worker = func(flags []string) (*exec.Cmd, error) { return a.benchWorkerProcess(c, flags) }
+		if o.benchstat != "" { // a mistake in the path would otherwise show only after all rounds
+			if _, err := os.Stat(filepath.Dir(o.benchstat)); err != nil {
+				return usageError{fmt.Errorf("--benchstat: %w", err)}
+			}
+		}
 		for _, text := range o.goals {
 			goal, err := bench.ParseGoal(text)
 			if err != nil {
@@ -113,7 +133,7 @@ func (a *app) benchWorkload(w bench.Workload) *cobra.Command {
 				defer a.noteBenchData(ctx, c, secured, &flags.Settings, before)
 			}
 		}
-		report, err := bench.Execute(ctx, w, flags, setup)
+		report, err := bench.ExecuteSweep(ctx, w, flags, setup, rounds, benchFlags{c.Flags()}.combinations())
 		if about.Alone || flags.Settings.Embedded {
 			err = adviseOnTemporaryDisk(err, cmp.Or(flags.Settings.Dir, os.TempDir()), "--dir")
 		}
@@ -144,18 +164,20 @@ func adviseOnTemporaryDisk(err error, dir, setting string) error {
 		"directory on another disk", err, dir, setting)
 }
 
-// printBenchReport prints a report and checks its goals. err is the error of the run; a partial report is still printed
-// if it covers any messages.
-func (a *app) printBenchReport(report *bench.Report, o *benchOutput, err error) error {
+// printBenchReport prints a report and checks its goals. err is the error of the run; a partial report is still printed.
+func (a *app) printBenchReport(report *bench.Sweep, o *benchOutput, err error) error {
 	if _, ok := errors.AsType[*bench.SettingError](err); ok {
 		return usageError{err}
 	}
-	if report == nil || err != nil && report.Messages() == 0 {
+	if report == nil {
 		return err
 	}
 	err = errors.Join(err, a.print(report, report.Text))
 	if o.html != "" {
-		err = errors.Join(err, writeHTML(o.html, report))
+		err = errors.Join(err, writeReportFile("--html", o.html, report.HTML))
+	}
+	if o.benchstat != "" {
+		err = errors.Join(err, writeReportFile("--benchstat", o.benchstat, report.Benchstat))
 	}
 	if o.check {
 		err = errors.Join(err, report.Missed())
@@ -163,13 +185,13 @@ func (a *app) printBenchReport(report *bench.Report, o *benchOutput, err error) 
 	return err
 }
 
-func writeHTML(path string, report *bench.Report) (err error) {
+func writeReportFile(flag, path string, write func(io.Writer) error) (err error) {
 	f, err := os.Create(path)
 	if err != nil {
-		return fmt.Errorf("--html: %w", err)
+		return fmt.Errorf("%s: %w", flag, err)
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	return report.HTML(f)
+	return write(f)
 }
 
 // benchEcho returns the hidden command that "bench ceiling" runs as a child process: a network server without a broker
@@ -199,9 +221,12 @@ func (f benchFlags) IntVar(p *int, name string, value int, usage string) {
 	if name == "size" {
 		*p = value
 		f.Var((*bodySize)(p), name, usage)
-		return
+	} else {
+		f.FlagSet.IntVar(p, name, value, usage)
 	}
-	f.FlagSet.IntVar(p, name, value, usage)
+	if name == "size" || name == "batch" {
+		f.allowList(name, p)
+	}
 }
 
 func (f benchFlags) DurationVar(p *time.Duration, name string, value time.Duration, usage string) {

@@ -102,12 +102,19 @@ func (a *app) noteBenchData(ctx context.Context, command *cobra.Command, secured
 	}
 }
 
-// connectionFlags returns the given flags that another command needs to reach the same broker as the same user. A space
-// precedes each flag.
+// connectionFlags returns the givenConnectionFlags for a shell. A space precedes each flag.
 func connectionFlags(c *cobra.Command) (flags string) {
+	for _, f := range givenConnectionFlags(c) {
+		flags += " --" + f.Name + "=" + shellWord(f.Value.String())
+	}
+	return flags
+}
+
+// givenConnectionFlags returns the given flags that another command needs to reach the same broker as the same user.
+func givenConnectionFlags(c *cobra.Command) (flags []*pflag.Flag) {
 	c.InheritedFlags().VisitAll(func(f *pflag.Flag) {
 		if f.Changed && f.Name != "output" {
-			flags += " --" + f.Name + "=" + shellWord(f.Value.String())
+			flags = append(flags, f)
 		}
 	})
 	return flags

@@ -378,6 +378,17 @@ func TestBenchDeaths(t *testing.T) {
 	}
 }
 
+func TestBenchDeathsMeasuresEveryGoalOfAShortRun(t *testing.T) {
+	t.Parallel()
+	args := "bench deaths --embedded --io staged --workers 10 --queues 1 --session-timeout 5m --close-grace 100ms -o json --dir "
+	report := checkRate(t, leasemq(t, nil, strings.Fields(args+testdir.New(t))...), 10)
+	for _, goal := range report["goals"].([]any) {
+		if g := goal.(map[string]any); g["unknown"] == true {
+			t.Errorf("%s has no sample", g["goal"])
+		}
+	}
+}
+
 // Many sessions are kept alive over few connections, alone and beside pops that wait and messages that are sent.
 func TestBenchHeartbeat(t *testing.T) {
 	t.Parallel()
@@ -538,6 +549,7 @@ func TestBenchWithUsersAndTLS(t *testing.T) {
 		"send --leases 100 --rate 100 --duration 100ms",
 		"consume --messages 100",
 		"deaths --workers 10 --session-timeout 5m --close-grace 100ms",
+		"kills --kills 1 --cuts 1 --cut-for 10ms",
 		"unread --silent 2 --duration 100ms",
 	} {
 		at(t, b, "", strings.Fields("bench "+workload+" --user bill")...)

@@ -1,0 +1,56 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/leasemq/leasemq/internal/testing/testdir"
+)
+
+func TestBenchRunsEachCombination(t *testing.T) {
+	t.Parallel()
+	b := startBroker(t, testdir.New(t), "")
+	for _, workload := range []string{"send", "work"} { // work has its own --batch
+		dir := t.TempDir()
+		args := fmt.Sprintf("bench %s --messages 40 --size 7 --size 100,1KiB --batch 2,4 --rounds 2 --check -o json "+
+			"--html %s/page --benchstat %[2]s/lines", workload, dir)
+		report := object(t, at(t, b, "", strings.Fields(args)...).stdout)
+		for key, want := range map[string][]string{
+			"rows": {"100 2", "100 4", "1024 2", "1024 4"},
+			"runs": {"100 2", "100 2", "100 4", "100 4", "1024 2", "1024 2", "1024 4", "1024 4"},
+		} {
+			var got []string
+			for _, entry := range report[key].([]any) {
+				fields := entry.(map[string]any)
+				got = append(got, fmt.Sprint(fields["size"], fields["batch"]))
+			}
+			if !slices.Equal(got, want) {
+				t.Errorf("the %s of %s have the sizes and batches %q", key, workload, got)
+			}
+		}
+		wantAll(t, read(t, dir+"/page"), "size 1024, batch 4")
+		wantAll(t, read(t, dir+"/lines"), "/size=1024/batch=4\t40\t")
+	}
+}
+
+func TestBenchRefusesInvalidSweepsAndKills(t *testing.T) {
+	t.Parallel()
+	for mistake, want := range map[string]string{
+		"send --rounds 0":            "--rounds is out of range",
+		"send --size 100,":           "--size",
+		"send --size 1,024":          "commas separate values",
+		"send --size 1024,1KiB":      "1024 is listed twice",
+		"send --batch 2,2":           "2 is listed twice",
+		"send --batch 1,0":           "--batch is out of range",
+		"send --benchstat no/such/a": "no/such",
+		"kills --kills 0":            "--kills",
+		"kills --cuts 101":           "--cuts",
+	} {
+		r := leasemq(t, nil, strings.Fields("bench "+mistake+" --embedded --io staged --dir "+testdir.New(t))...)
+		if r.code != exitUsage || !strings.Contains(r.stderr, want) {
+			t.Errorf("%s: exit code %d, %s", mistake, r.code, r.stderr)
+		}
+	}
+}
