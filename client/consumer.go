@@ -69,6 +69,10 @@ type ConsumerOptions struct {
 	Prefetch int
 	// Batch is the maximum number of messages per handler call in RunBatch, from 1 to 256. Default: 64.
 	Batch int
+	// BatchWait is how long RunBatch waits for a batch to fill, counted from the arrival of its first message. The
+	// leases are renewed meanwhile, and a shutdown releases them without counting a failure. The wait ends early when a
+	// lease has used half of the time that it can last. Default: no wait.
+	BatchWait time.Duration
 
 	// ReuseMemory lets Run and RunBatch reuse the memory of messages that are done, which saves CPU time if handlers
 	// take only microseconds. A Delivery, its body, its receipt and its checkpoint are then valid only until the
@@ -160,6 +164,7 @@ type Consumer struct {
 	client       *Client
 	group, topic string
 	opts         ConsumerOptions
+	logsShutdown bool // set by Client.Work; the callers of Run announce a shutdown in their own way
 
 	running atomic.Bool
 	session atomic.Pointer[Session]
@@ -193,8 +198,8 @@ func (k *Consumer) Run(ctx context.Context, h Handler) error {
 	return k.run(ctx, 1, func(w *work) error { return h(w.ctx, w.jobs[0].d) })
 }
 
-// RunBatch is like Run, but passes up to ConsumerOptions.Batch messages to each call of h. It does not wait for a batch
-// to fill.
+// RunBatch is like Run, but passes up to ConsumerOptions.Batch messages to each call of h. It waits for a batch to fill
+// only if ConsumerOptions.BatchWait is set.
 func (k *Consumer) RunBatch(ctx context.Context, h BatchHandler) error {
 	if h == nil {
 		return invalid(protocol.OpRegister, "no handler")

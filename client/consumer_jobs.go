@@ -45,6 +45,7 @@ type job struct {
 	final      bool // the options or the group's rules allow no further renewal
 
 	unanswered bool // the latest renewal attempt got no answer
+	mustStart  bool // its batch may wait no longer; see startBatchEarly
 }
 
 // setLease replaces the job's lease with d, after a reclaim.

@@ -182,6 +182,9 @@ func (s *Session) heartbeatRequest() protocol.HeartbeatRequest {
 	if s.isShared { // other processes pop and ack too, so let the broker check what the session holds
 		h.Held = 1
 	}
+	if s.collecting.Load() { // the broker would take the wait for a stall; reportStalled still covers the handlers
+		h.Held = 0
+	}
 	if h.Held > 0 {
 		h.ProgressMs = uint32(min(now.Sub(s.progressAt).Milliseconds(), 1<<32-1))
 	}

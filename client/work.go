@@ -17,11 +17,14 @@ func Handlers(n int) WorkOption { return func(o *ConsumerOptions) { o.Workers = 
 // Work creates the topic and the group if they are missing. A new group gets the profile "jobs": an attempt may take 24
 // hours, and a job is dead after 25 failures.
 //
-// Work is Consumer.Run with the options Create, Profile and Will, and returns the same errors.
+// Work is Consumer.Run with the options Create, Profile and Will, and returns the same errors. If the shutdown has to
+// wait for handlers, Work logs that; see ConsumerOptions.FinishWithin.
 func (c *Client) Work(ctx context.Context, group, topic string, h Handler, opts ...WorkOption) error {
 	o := ConsumerOptions{Create: true, Profile: "jobs", Will: true}
 	for _, change := range opts {
 		change(&o)
 	}
-	return c.Consumer(group, topic, o).Run(ctx, h)
+	consumer := c.Consumer(group, topic, o)
+	consumer.logsShutdown = true
+	return consumer.Run(ctx, h)
 }

@@ -1,0 +1,51 @@
+package client
+
+import (
+	"slices"
+	"time"
+)
+
+// With ConsumerOptions.BatchWait, free workers leave a partial batch in the buffer until it is due. These collected
+// messages are ordinary buffered jobs, so they are renewed, revoked and released at shutdown like prefetched ones.
+// However, they do not become stale, because a worker is ready for them.
+
+// collectLimit returns how many jobs at the front of the buffer can be collected for the free workers. It is 0 without
+// BatchWait. The caller holds r.mu.
+func (r *consumerRun) collectLimit() int {
+	if r.batchWait == 0 {
+		return 0
+	}
+	return (r.opts.Workers - r.numBusyWorkers) * r.batch
+}
+
+// deferBatch reports whether the buffer, which is not empty, is a partial batch that should wait for more messages. If
+// so, the keeper wakes the workers when it is due. The caller holds r.mu.
+func (r *consumerRun) deferBatch(now time.Time) bool {
+	if r.batchWait == 0 {
+		return false
+	}
+	due := r.buffer[0].arrivedAt.Add(r.batchWait)
+	if len(r.buffer) >= r.batch || !now.Before(due) || slices.ContainsFunc(r.buffer, func(j *job) bool { return j.mustStart }) {
+		r.session.markProgress() // the handler gets the whole of GroupOptions.Stalled
+		r.session.collecting.Store(false)
+		return false
+	}
+	r.session.collecting.Store(true)
+	if alarm := &r.keeper.batchDue; alarm.index == 0 || !alarm.at.Equal(due) {
+		r.keeper.set(alarm, due)
+	}
+	return true
+}
+
+// startBatchEarly ends the wait of the batch that has the buffered job j, whose lease cannot last much longer. If the job
+// were released instead, its next delivery would wait again, and it might never run. The result is false if no worker is
+// free for j, or if this has been tried before. The caller holds r.mu.
+func (r *consumerRun) startBatchEarly(j *job) bool {
+	collected := r.buffer[:min(len(r.buffer), r.collectLimit())]
+	if j.mustStart || !slices.Contains(collected, j) {
+		return false
+	}
+	j.mustStart = true
+	r.ready.Broadcast()
+	return true
+}
