@@ -178,6 +178,8 @@ func TestSendWithUniqueKey(t *testing.T) {
 	ctx, _, c := connect(t)
 	example := func() error {
 		p := c.Producer(client.ProducerOptions{Create: true}) // create missing topics
+		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+		defer cancel()
 		sent, err := p.Send(ctx, &client.Message{
 			Topic:     "orders",
 			UniqueKey: "order-4711",
@@ -316,13 +318,25 @@ func TestSchedule(t *testing.T) {
 func TestWorkerRunsOnATestBroker(t *testing.T) {
 	handle := func(_ context.Context, d *client.Delivery) error { return d.SetResult([]byte("paid")) }
 	c := brokertest.Start(t)
-	go c.Work(t.Context(), "billing", "orders", handle)
-	sent, err := c.Producer(client.ProducerOptions{Create: true}).Send(t.Context(), &client.Message{Topic: "orders"})
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	// Without retries, a handler's error ends the job, and Wait reports it.
+	if err := c.CreateGroupWith(ctx, "billing", client.GroupOptions{Profile: "jobs", MaxFailures: 1}); err != nil {
+		t.Fatal(err)
+	}
+	go c.Work(ctx, "billing", "orders", handle)
+	sent, err := c.Producer(client.ProducerOptions{Create: true}).Send(ctx, &client.Message{Topic: "orders"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	end, err := c.Wait(t.Context(), client.JobRef{ID: sent.ID})
-	if err != nil || string(end.Result) != "paid" {
-		t.Errorf("%+v, %v", end, err)
+	end, err := c.Wait(ctx, client.JobRef{ID: sent.ID})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if end.Ending != client.EndingDone {
+		t.Fatalf("the job is %s: %s", end.Ending, end.Error)
+	}
+	if string(end.Result) != "paid" {
+		t.Errorf("the result is %q", end.Result)
 	}
 }
