@@ -84,7 +84,7 @@ type GroupOptions struct {
 	Pause time.Duration
 }
 
-// CreateGroupWith creates a group. If the name is taken, the error has the status GROUP_EXISTS.
+// CreateGroupWith creates a group. If the name is taken, the error matches ErrExists.
 func (c *Client) CreateGroupWith(ctx context.Context, name string, o GroupOptions) error {
 	rules, err := o.rules(protocol.OpCreateGroup)
 	if err != nil {

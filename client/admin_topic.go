@@ -72,7 +72,7 @@ func (o *TopicOptions) rules() (list []protocol.TopicRuleValue) {
 }
 
 // CreateTopic creates a topic with the given number of queues. Use one queue if all messages must be delivered in the
-// order in which they were sent. If the name is taken, the error has the status TOPIC_EXISTS.
+// order in which they were sent. If the name is taken, the error matches ErrExists.
 func (c *Client) CreateTopic(ctx context.Context, name string, queues int) error {
 	return c.CreateTopicWith(ctx, name, TopicOptions{Queues: queues})
 }

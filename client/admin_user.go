@@ -15,7 +15,7 @@ import (
 var (
 	// ErrUserNotFound means that there is no such user.
 	ErrUserNotFound = errors.New("leasemq: user not found")
-	// ErrUserExists means that the user name is taken.
+	// ErrUserExists means that the user name is taken. Such an error also matches ErrExists.
 	ErrUserExists = errors.New("leasemq: user exists")
 )
 

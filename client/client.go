@@ -142,8 +142,15 @@ func (o Options) withDefaults() Options {
 // Errors: ErrLoginRequired or ErrLoginFailed if the broker has users (see Options.Login); a *TLSError; a *StatusError
 // if the broker refuses the connection.
 func Dial(ctx context.Context, addr string, o Options) (*Client, error) {
+	hasBareLogin := strings.Contains(addr, "@") && !strings.Contains(addr, "://")
 	if o.Dialer != nil {
+		if hasBareLogin && !strings.Contains(addr, ",") {
+			addr, o.Dialer = hidePassword(addr, o.Dialer)
+		}
 		return newClient(ctx, addr, nil, o)
+	}
+	if hasBareLogin {
+		return nil, bareLoginError(addr)
 	}
 	o.Dialer = dialTCP
 	return newClient(ctx, addr, net.DefaultResolver.LookupIPAddr, o)
@@ -433,6 +440,9 @@ func splitList(list string) ([]string, error) {
 			if n, _ := net.LookupPort("tcp", port); n != 0 {
 				continue
 			}
+		}
+		if strings.Contains(list, "@") { // addrs[i] may be a part of a password
+			return nil, bareLoginError(list)
 		}
 		return nil, &net.AddrError{Err: "each address of a list needs a port, as in a:7650,b:7650", Addr: addrs[i]}
 	}

@@ -44,7 +44,7 @@ func (k *Consumer) register(ctx context.Context, o *RegisterOptions, group Group
 // makeGroup creates the group. It is not an error if another client has just created it.
 func (k *Consumer) makeGroup(ctx context.Context, o GroupOptions) error {
 	err := k.client.CreateGroupWith(ctx, k.group, o)
-	if e, ok := errors.AsType[*StatusError](err); ok && e.Status == protocol.GroupExists {
+	if errors.Is(err, ErrExists) {
 		return nil
 	}
 	return err

@@ -43,6 +43,8 @@ var (
 	ErrStoreFull       = errors.New("leasemq: store full")
 	ErrStoreFailed     = errors.New("leasemq: store failed")
 	ErrDraining        = errors.New("leasemq: broker draining")
+	// ErrExists means that the name of a new topic, group or user is taken.
+	ErrExists = errors.New("leasemq: already exists")
 	// ErrGroupMode means that the call requires an assigned group (GroupOptions.Assigned) and the group is not
 	// assigned, or the reverse.
 	ErrGroupMode = errors.New("leasemq: wrong group mode (assigned or shared)")
@@ -180,8 +182,11 @@ func (e *StatusError) Unwrap() error { return e.cause }
 // Is reports whether target is the error for e's status. It also matches ErrOutcomeUnknown if the status leaves the
 // outcome of the operation open.
 func (e *StatusError) Is(target error) bool {
-	if target == ErrOutcomeUnknown {
+	switch target {
+	case ErrOutcomeUnknown:
 		return e.outcomeUnknown()
+	case ErrExists:
+		return e.Status == protocol.TopicExists || e.Status == protocol.GroupExists || e.Status == protocol.UserExists
 	}
 	sentinel := sentinelOf[e.Status]
 	return sentinel != nil && sentinel == target

@@ -2,6 +2,7 @@ package client
 
 import (
 	"bufio"
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -181,6 +182,9 @@ func (c *conn) next() (h protocol.Header, body []byte, err error) {
 		return h, nil, ended(err)
 	}
 	if h, err = protocol.ParseHeader(head); err != nil {
+		if bytes.HasPrefix(head, []byte("HTTP/")) {
+			return h, nil, errHTTP
+		}
 		return h, nil, fmt.Errorf("leasemq: invalid frame from the broker: %w", err)
 	}
 	c.in.Discard(protocol.HeaderBytes)

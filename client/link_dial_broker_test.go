@@ -7,6 +7,8 @@ import (
 	"crypto/x509"
 	"errors"
 	"log/slog"
+	"net"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -260,5 +262,34 @@ func TestLoginByCertificate(t *testing.T) {
 	}
 	if err := worker.CreateTopic(ctx, "other", 8); !errors.Is(err, client.ErrNotAllowed) {
 		t.Errorf("beyond its rights: %v", err)
+	}
+}
+
+func TestDialNeverPrintsAPassword(t *testing.T) {
+	for _, addr := range []string{
+		"ada:secret@localhost:1", "ada:secret@localhost", "ada:secret@localhost:1,localhost:2", "ada:secret,secret@localhost:1",
+		"ada:secret secret@secret@localhost:1", "http://ada:secret@localhost:1", "leasemq:/ada:secret@localhost:1",
+	} {
+		dialer := func(_ context.Context, got string) (net.Conn, error) {
+			if got != addr {
+				t.Errorf("the dialer got %q, want %q", got, addr)
+			}
+			return nil, &net.AddrError{Err: "unknown", Addr: got}
+		}
+		for _, o := range []client.Options{{}, {ConnectInBackground: true}, {Dialer: dialer}} {
+			_, err := client.Dial(t.Context(), addr, o)
+			if _, ok := errors.AsType[*net.AddrError](err); !ok || strings.Contains(err.Error(), "secret") {
+				t.Errorf("%s: got %v, want a *net.AddrError without the password", addr, err)
+			}
+		}
+	}
+}
+
+func TestDialSaysThatItMetHTTP(t *testing.T) {
+	server := httptest.NewServer(nil) // it has no timeouts, so it answers only a whole line
+	defer server.Close()
+	_, err := client.Dial(t.Context(), server.Listener.Addr().String(), client.Options{ClientInfo: "test"})
+	if err == nil || !strings.Contains(err.Error(), "answers in HTTP") {
+		t.Errorf("got %v", err)
 	}
 }

@@ -80,15 +80,15 @@ func TestCloseDiscardsAChangeThatWasGivenUp(t *testing.T) {
 			return
 		}
 		defer conn.Close()
-		answer := protocol.BeginFrame(nil, protocol.Header{
-			Opcode: protocol.OpHello, Flags: protocol.FlagAnswer, RequestID: 1<<64 - 1,
-		})
-		answer = (&protocol.HelloAnswer{Version: protocol.Version, CreditBytes: 1 << 20}).Append(answer)
-		protocol.EndFrame(answer, 0)
-		_, _ = conn.Write(answer)
 		for head := make([]byte, protocol.HeaderBytes); err == nil; {
 			if _, err = io.ReadFull(conn, head); err == nil {
 				h, _ := protocol.ParseHeader(head)
+				if h.Opcode == protocol.OpHello {
+					answer := protocol.BeginFrame(nil, protocol.Header{Opcode: h.Opcode, Flags: protocol.FlagAnswer, RequestID: h.RequestID})
+					answer = (&protocol.HelloAnswer{Version: protocol.Version, CreditBytes: 1 << 20}).Append(answer)
+					protocol.EndFrame(answer, 0)
+					_, _ = conn.Write(answer)
+				}
 				if _, err = io.CopyN(io.Discard, conn, int64(h.BodyLen)); h.Opcode == protocol.OpPurgeTopic {
 					giveUp()
 				}

@@ -219,6 +219,5 @@ func readRule(x *protocol.Rule, q url.Values, rules *client.GroupRules) error {
 }
 
 func isNameTaken(err error) bool {
-	e, refused := errors.AsType[*client.StatusError](err)
-	return refused && (e.Status == protocol.TopicExists || e.Status == protocol.GroupExists)
+	return errors.Is(err, client.ErrExists)
 }

@@ -29,6 +29,7 @@ import (
 	"github.com/leasemq/leasemq/internal/gateway/bridge"
 	"github.com/leasemq/leasemq/internal/gateway/classic"
 	"github.com/leasemq/leasemq/internal/system/logline"
+	"github.com/leasemq/leasemq/internal/text/redact"
 )
 
 const usage = `leasemq-gateway lets RocketMQ's gRPC and classic clients use a leasemq broker.
@@ -72,7 +73,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	case errors.Is(err, pflag.ErrHelp):
 		return 0
 	case err != nil:
-		fmt.Fprintf(stderr, "leasemq-gateway: %v\nRun 'leasemq-gateway --help' for usage.\n", err)
+		fmt.Fprintf(stderr, "leasemq-gateway: %v\nRun 'leasemq-gateway --help' for usage.\n", redact.Text(err.Error()))
 		return 2
 	case c.version:
 		fmt.Fprintln(stdout, "leasemq-gateway", leasemq.Version())
@@ -88,7 +89,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	limiter.TellCounts()
 	lines.Rest(time.Second)
 	if err != nil {
-		fmt.Fprintln(stderr, "leasemq-gateway:", err)
+		fmt.Fprintln(stderr, "leasemq-gateway:", redact.Text(err.Error()))
 		return code
 	}
 	return 0

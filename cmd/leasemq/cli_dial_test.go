@@ -113,6 +113,19 @@ func TestNoBroker(t *testing.T) {
 	}
 }
 
+func TestUsageErrorsHideThePasswordOfAnAddress(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		for _, command := range []string{"", "stats ", "stats -a", "top ", "broker --listen ", "stats --addr "} {
+			for _, addr := range []string{"ada:secret@localhost", "leasemq://ada:secret@localhost:1"} {
+				r := leasemq(t, nil, strings.Fields(command+addr)...)
+				if r.code != exitUsage || strings.Contains(r.stderr, "secret") || !strings.Contains(r.stderr, "@localhost") {
+					t.Errorf("%s: exit code %d, %s", command+addr, r.code, r.stderr)
+				}
+			}
+		}
+	})
+}
+
 // Another server at the address is named as the cause.
 func TestNoBrokerButAnother(t *testing.T) {
 	simulate(t, func(t *testing.T) {

@@ -15,7 +15,6 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/calendar/timetext"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 // choice is a flag that takes one of a few words.
@@ -175,8 +174,7 @@ func (f *ifNotExists) addTo(c *cobra.Command, kind string) {
 
 // accepts reports whether the flag is set and err says that the topic or group exists.
 func (f ifNotExists) accepts(err error) bool {
-	refused, ok := errors.AsType[*client.StatusError](err)
-	return bool(f) && ok && (refused.Status == protocol.TopicExists || refused.Status == protocol.GroupExists)
+	return bool(f) && errors.Is(err, client.ErrExists)
 }
 
 // addIfExists lets a script run the delete command c again. missing is the error for a name that does not exist.

@@ -140,7 +140,7 @@ func (s *story) open(account string, balance int64) {
 func (s *story) send(topic, name string, p payment) (id string) {
 	body, err := json.Marshal(p)
 	must(err)
-	if err := s.client.CreateTopic(s.ctx, topic, 1); !isStatus(err, protocol.TopicExists) {
+	if err := s.client.CreateTopic(s.ctx, topic, 1); !errors.Is(err, client.ErrExists) {
 		must(err)
 	}
 	sent, err := s.client.Producer(client.ProducerOptions{}).Send(s.ctx, &client.Message{Topic: topic, Body: body})
@@ -343,8 +343,3 @@ func (s *story) name(d *client.Delivery) string { return s.names[d.ID.String()] 
 
 // short formats a token as its number within its epoch.
 func short(token uint64) string { return fmt.Sprintf("#%d", token&(1<<32-1)) }
-
-func isStatus(err error, status protocol.Status) bool {
-	var e *client.StatusError
-	return errors.As(err, &e) && e.Status == status
-}

@@ -318,10 +318,10 @@ def test_an_answer_that_never_ends_does_not_outlast_the_timeout(broker):
 
 def test_another_kind_of_server_is_reported():
     def handle(client):
-        client.recv(1024)
-        client.sendall(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+        if b"\n" in client.recv(1024):  # an HTTP server answers only a whole line
+            client.sendall(b"HTTP/1.1 400 Bad Request\r\n\r\n")
 
-    with server(handle) as addr, pytest.raises(leasemq.Unavailable, match="not a leasemq broker"):
+    with server(handle) as addr, pytest.raises(leasemq.Unavailable, match=r"not a leasemq broker: .* in HTTP"):
         leasemq.Sender(addr, timeout=PATIENCE).send("t", "x")
 
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/leasemq/leasemq/internal/config/configfile"
 	"github.com/leasemq/leasemq/internal/text/nearest"
+	"github.com/leasemq/leasemq/internal/text/redact"
 )
 
 // Mistake is an error in one setting.
@@ -23,7 +24,7 @@ func (m Mistake) String() string { return m.At + ": " + m.Text }
 
 func (v *Values) addMistake(at, name, format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
-	v.Mistakes = append(v.Mistakes, Mistake{at, name, configfile.Shorten(text)})
+	v.Mistakes = append(v.Mistakes, Mistake{at, name, configfile.Shorten(redact.Text(text))})
 }
 
 // Listed returns the mistakes to show, and the number of those left out.

@@ -23,7 +23,7 @@ func Group(ctx context.Context, c *client.Client, log *slog.Logger, group string
 			return err
 		}
 		err = c.CreateGroup(ctx, group, rules)
-		if e, ok := errors.AsType[*client.StatusError](err); err == nil || ok && e.Status == protocol.GroupExists {
+		if err == nil || errors.Is(err, client.ErrExists) {
 			current, err = c.GroupRules(ctx, group)
 		}
 		return err

@@ -75,7 +75,7 @@ func UniqueKeys(ctx context.Context, c *client.Client, log *slog.Logger, topic s
 		}
 		if i := slices.IndexFunc(topics, func(t client.TopicInfo) bool { return t.Name == topic }); i < 0 {
 			err = c.CreateTopicWith(ctx, topic, o)
-			if e, ok := errors.AsType[*client.StatusError](err); !ok || e.Status != protocol.TopicExists {
+			if !errors.Is(err, client.ErrExists) {
 				return err
 			}
 		} else if same, err := keepsKeysAsStated(ctx, c, &topics[i], &o); same || err != nil {

@@ -77,7 +77,8 @@ class Connection:
         self._home = home
         self._socket: socket.socket | None = None
         self._unread = b""  # what a borrower has received and not handled
-        self._request_id = 0
+        # The id of the first request is a newline, so that an HTTP server refuses it without waiting for more.
+        self._request_id = ord("\n") - 1
         self._client_id = secrets.randbits(64) or 1
         self._connections = 0
         self._endpoint: Endpoint | None = None  # of the latest connection

@@ -156,6 +156,11 @@ def frame(opcode: int, flags: int, request_id: int, body: bytes) -> bytes:
 def parse_header(data: bytes) -> Header:
     magic, version, opcode, flags, status, request_id, body_bytes, _ = _HEADER.unpack(data)
     if magic != b"LQ" or version != VERSION or body_bytes > MAX_FRAME_BYTES:
+        if data.startswith(b"HTTP/"):
+            raise ProtocolError(
+                "the peer is not a leasemq broker: it answers in HTTP, as the console and the HTTP API do;"
+                " connect to the broker's port for clients (--listen, by default 7650)"
+            )
         raise ProtocolError(f"the peer is not a leasemq broker: it sent {data[:16]!r}")
     return Header(opcode, flags, Status(status), request_id, body_bytes)
 
