@@ -134,7 +134,7 @@ func TestOutputThatLeavesAtOnceNeedsNoTick(t *testing.T) {
 // TestACreditForSessions: with the feature pops that wait and long sends do not stand in each other's way; without it
 // they do as before.
 func TestACreditForSessions(t *testing.T) {
-	for _, features := range []uint64{0, (protocol.Features | protocol.FeatureRuns), ^uint64(0)} {
+	for _, features := range []uint64{0, protocol.Features, ^uint64(0)} {
 		r := newRig(t, nil)
 		c := r.dial()
 		var hello protocol.HelloAnswer

@@ -116,7 +116,12 @@ func (r *reader) bytes(field string, n, limit int) []byte {
 	return r.take(field, n)
 }
 
-func (r *reader) short(field string) []byte { return r.bytes(field, int(r.u8(field)), MaxFieldBytes) }
+func (r *reader) short(field string) []byte {
+	if n := int(r.u8(field)); n > 0 {
+		return r.take(field, n)
+	}
+	return nil
+}
 func (r *reader) medium(field string, limit int) []byte {
 	return r.bytes(field, int(r.u16(field)), limit)
 }

@@ -27,3 +27,6 @@ func (r Record) Topic() uint32        { return binary.LittleEndian.Uint32(r[64:]
 func (r Record) Queue() uint16        { return binary.LittleEndian.Uint16(r[68:]) }
 func (r Record) Offset() uint64       { return binary.LittleEndian.Uint64(r[72:]) }
 func (r Record) ID() *codec.MessageID { return (*codec.MessageID)(r[88:]) }
+
+// HasProperties reports whether the validated payload of a message has any property.
+func HasProperties(payload []byte) bool { return binary.LittleEndian.Uint16(payload[6:]) != 0 }

@@ -116,7 +116,7 @@ func (s *Stem) parseTail(b []byte, r *lease.Receipt) bool {
 		return false
 	}
 	*r = s.shared
-	r.Offset |= uint64(le.Uint32(b[4:]))
+	r.Offset = s.shared.Offset | uint64(le.Uint32(b[4:]))
 	r.ID = codec.MessageID(b)
 	le.PutUint32(r.ID[4:], 0)
 	return true
