@@ -442,3 +442,26 @@ func TestLongSection(t *testing.T) {
 	}
 	s.checkAll()
 }
+
+func TestBlocksOfRunsAreReadableAtOnceAndWrittenByTheNextTick(t *testing.T) {
+	s := newHarness(t, Options{})
+	s.start(fromStart)
+	appendRun := func(n uint64) {
+		s.do(func() {
+			end := s.ends[queueA]
+			if first := s.x.Queue(queueA.topic, queueA.queue).AppendRun(entriesOf(queueA, end, end+n)); first != end {
+				t.Errorf("the run begins at %d, want %d", first, end)
+			}
+			s.ends[queueA] += n
+		})
+	}
+	allWritten := func() bool { return s.x.dirty.Load() == 0 }
+	appendRun(2*BlockEntries + 5)
+	s.checkAll()
+	s.tick(1)
+	s.until("the tick has written a few blocks", allWritten)
+	appendRun(gatheredBlocks * BlockEntries)
+	s.checkAll()
+	s.tick(1)
+	s.until("all blocks are written", allWritten)
+}

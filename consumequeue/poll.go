@@ -50,6 +50,9 @@ func (x *Index) Poll() {
 // Call it about once per second, under the journal lock.
 func (x *Index) Tick(nowMs int64) {
 	x.Poll()
+	if x.dirty.Load() > 0 { // AppendRun may have left blocks
+		x.wakes.Or(1 << wakeWriter)
+	}
 	if nowMs-x.clockMs >= clockStepMs {
 		x.clockMs = nowMs
 	}
@@ -58,7 +61,7 @@ func (x *Index) Tick(nowMs int64) {
 		if x.clockMs-q.lastAppendMs < idleMs {
 			return
 		}
-		q.closeTail()
+		q.closeTail(1)
 	}
 }
 
@@ -139,8 +142,9 @@ func (x *Index) updateInbox() {
 	x.inbox.Store(int32(len(x.done) + len(x.loaded) + len(x.repairs)))
 }
 
-// handOver passes the new entries of b, which must be the last block of q, to the writer.
-func (x *Index) handOver(q *Queue, b *Block) {
+// handOver passes the new entries of b, which must be the last block of q, to the writer. The next Kick wakes the
+// writer if at least wakeAt handovers are pending.
+func (x *Index) handOver(q *Queue, b *Block, wakeAt int) {
 	if q.flushed == b.To {
 		return
 	}
@@ -149,7 +153,9 @@ func (x *Index) handOver(q *Queue, b *Block) {
 	q.flushed = b.To
 	b.pendingWrites++
 	x.dirty.Add(BlockBytes)
-	x.wakes.Or(1 << wakeWriter)
+	if len(x.pending) >= wakeAt {
+		x.wakes.Or(1 << wakeWriter)
+	}
 }
 
 // releaseIfIdle puts b into the ring if it is idle. If b's queue was dropped, it frees b instead.

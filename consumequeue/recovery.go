@@ -89,7 +89,7 @@ func (x *Index) restoreTail(q *Queue) error {
 		if x.dirty.Load() == 0 {
 			x.log.Warn("index entries of the replay could not be stored; they stay in memory", "error", err)
 		}
-		q.closeTail()
+		q.closeTail(1)
 		return nil
 	}
 	q.flushed = b.To
