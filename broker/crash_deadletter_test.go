@@ -286,7 +286,9 @@ func (t *trial) stepCheckpoint() {
 	}
 }
 
-// greet says HELLO, so that messages can be rejected.
+// greet says HELLO, so that messages come in runs and can be rejected.
 func (t *trial) greet() {
-	t.ask(protocol.OpHello, 0, &protocol.HelloRequest{MinVersion: protocol.Version, MaxVersion: protocol.Version, Features: protocol.FeatureReject | protocol.FeatureRuns})
+	t.ask(protocol.OpHello, 0, &protocol.HelloRequest{
+		MinVersion: protocol.Version, MaxVersion: protocol.Version, Features: protocol.FeatureReject | protocol.FeatureRuns,
+	})
 }

@@ -94,7 +94,7 @@ func (t *trial) begin() error {
 		default:
 		}
 	})
-	t.c = t.dialWithRuns()
+	t.c = t.dial()
 	t.stop = false
 	for _, s := range t.sessions {
 		s.pops = state.Hash{} // a slot takes any higher number after a start: see settlePops

@@ -20,7 +20,8 @@ import (
 // other decides each message singly. Their answers, counters, states and logs must be equal.
 func TestRunsChangeNoOutcome(t *testing.T) {
 	t.Parallel()
-	first, members, omitted := cmp.Or(*seedFlag, testsize.Seed()), 0, 0
+	first := cmp.Or(*seedFlag, testsize.Seed())
+	var stored, chosen, members, omitted int
 	for i := range uint64(testsize.Choose(4, 16, 400)) {
 		t.Run(fmt.Sprint("seed ", first+i), func(t *testing.T) {
 			with, without := playRunWork(t, first+i, true), playRunWork(t, first+i, false)
@@ -32,11 +33,12 @@ func TestRunsChangeNoOutcome(t *testing.T) {
 			if without.runMembers+without.omittedResults > 0 {
 				t.Error("a client that has not asked for runs got some")
 			}
+			stored, chosen = stored+with.stored, chosen+with.chosen
 			members, omitted = members+with.runMembers, omitted+with.omittedResults
 		})
 	}
-	if members == 0 || omitted == 0 {
-		t.Errorf("runs were not tested: %d members, %d omitted results", members, omitted)
+	if min(stored, chosen, members, omitted) == 0 {
+		t.Errorf("runs were not tested: %d stored, %d chosen, %d members, %d omitted results", stored, chosen, members, omitted)
 	}
 }
 
@@ -51,6 +53,8 @@ type runWork struct {
 	sequences  [3]uint64 // by producer
 	leases     []*runLease
 	transcript []string
+
+	stored, chosen int // in runs: the most of any life of the broker
 }
 
 // runLease is a lease that the consumer has received, and that may have ended.
@@ -68,7 +72,11 @@ func playRunWork(t *testing.T, seed uint64, withRuns bool) *runWork {
 		o.Limits.Unsettled, o.Limits.UnsettledQueue = one(w.rnd, 0, 0, 301), one(w.rnd, 0, 0, 90)
 	})
 	w.connect()
-	w.c.createTopic("jobs", one[uint16](w.rnd, 1, 3))
+	if w.rnd.IntN(4) == 0 {
+		w.c.ok(protocol.OpPutTopic, 0, withPriorities("jobs", true, 2), nil)
+	} else {
+		w.c.createTopic("jobs", one[uint16](w.rnd, 1, 3))
+	}
 	w.filter = one(w.rnd, nil, nil, nil, []string{"a"})
 	w.c.createGroup("g", protocol.GroupRules{
 		InvisibleMs: 3000, MaxFailures: 2, BackOff: protocol.BackOffNone,
@@ -98,7 +106,7 @@ func playRunWork(t *testing.T, seed uint64, withRuns bool) *runWork {
 func (w *runWork) connect() {
 	salt := reflect.ValueOf(w.e.node.Journal).Elem().FieldByName("idSalt")
 	*(*uint64)(salt.Addr().UnsafePointer()) = 0x123456789abcdef // both brokers must assign the same ids
-	w.e.node.WithoutRuns = !w.withRuns
+	w.e.node.Runs.Off = !w.withRuns
 	w.e.leader().KeepIndexInMemory()
 	w.e.leader().LimitGrantRecords(one(w.rnd, pick.RecordSize{}, pick.RecordSize{Runs: 3, Skipped: 20, Keys: 50}))
 	(&lockstep{rig: w.rig}).loadIndex()
@@ -122,6 +130,7 @@ func (w *runWork) noteState() {
 	w.note("measures", w.c.call(protocol.OpMeasureGroup, 0, &protocol.NameRequest{Name: "g"}).body)
 	nd := w.e.enter()
 	defer nd.Unlock()
+	w.stored, w.chosen = max(w.stored, nd.Runs.Stored), max(w.chosen, nd.Runs.Chosen)
 	s := &nd.Stats
 	w.note("state", nd.Log.Appended(), nd.State.Hash(), s.Sent.Load(), s.DuplicateSends.Load(), s.Popped.Load(),
 		s.Acked.Load(), s.AckedLate.Load(), s.LateAcks.Load(), s.StaleAcks.Load(), s.Duplicates.Load())
@@ -156,7 +165,15 @@ func (w *runWork) send() {
 	case 6:
 		odd.Tag = "b"
 	}
-	w.note("send", w.c.send("jobs", batch...))
+	request := protocol.SendRequest{Topic: "jobs", Queue: one[int32](w.rnd, protocol.AnyQueue, protocol.AnyQueue, protocol.AnyQueue, 0, 2)}
+	for _, m := range batch {
+		payload, err := m.Append(nil)
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		request.Messages = append(request.Messages, payload)
+	}
+	w.note("send", w.c.call(protocol.OpSend, 0, &request).body)
 }
 
 func (w *runWork) pop() {

@@ -69,6 +69,13 @@ func TestMessagesWithOwnLengthsKeepThemBesideRuns(t *testing.T) {
 			t.Errorf("leases of %v ms, want %v", got, want)
 		}
 	}
+	for range 2 {
+		c.sendBodies("jobs", "a", "b")
+		c.wantTaken(session, "a", "b")
+	}
+	if c.r.runMembers == 0 {
+		t.Error("the connection gets no runs any more")
+	}
 }
 
 func TestTaskStatisticsNameEachMemberOfARun(t *testing.T) {

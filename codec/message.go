@@ -198,7 +198,7 @@ func (v *View) Parse(payload []byte) error {
 		return fmt.Errorf("%w: %d bytes, at least %d", ErrMessage, len(payload), messageFixedBytes)
 	}
 	flags := payload[1]
-	*v = View{}
+	*v = View{} // a literal with fields would be built elsewhere and copied
 	v.Compression, v.RawBytes = Compression(payload[0]), binary.LittleEndian.Uint32(payload[12:])
 	v.Delayed, v.Calendar = flags&flagDeliverAt != 0, flags&flagCalendar != 0
 	if v.Compression > S2 || flags&^flagsKnown != 0 || (v.Calendar && !v.Delayed) {

@@ -194,20 +194,25 @@ func vectorMessageID() (id [16]byte) {
 }
 
 // messageRecord is the record of vectorPayload, likewise by the table.
-func messageRecord() []byte {
+func messageRecord() []byte { return nthMessageRecord(0) }
+
+// nthMessageRecord is the record of an equal message that lies n offsets later.
+func nthMessageRecord(n uint64) []byte {
+	position := vectorPosition + n*0x100
 	payload := vectorPayload()
 	assigned := binary.LittleEndian.AppendUint32(nil, 3)
 	assigned = binary.LittleEndian.AppendUint32(assigned, 5)
-	assigned = binary.LittleEndian.AppendUint64(assigned, 41)
+	assigned = binary.LittleEndian.AppendUint64(assigned, 41+n)
 	assigned = binary.LittleEndian.AppendUint64(assigned, vectorTagHash)
 	id := vectorMessageID()
+	binary.LittleEndian.PutUint64(id[8:], position)
 	assigned = append(assigned, id[:]...)
 	head := binary.LittleEndian.AppendUint32(nil, uint32(64+len(assigned)+len(payload)))
 	head = binary.LittleEndian.AppendUint32(head, 0)
 	head = binary.LittleEndian.AppendUint16(head, 16)
 	head = binary.LittleEndian.AppendUint16(head, 0)
 	head = binary.LittleEndian.AppendUint32(head, vectorEpoch)
-	for _, v := range []uint64{vectorPosition, 250_000, 1_700_000_000_000, 0xf80, 0, 0} {
+	for _, v := range []uint64{position, 250_000, 1_700_000_000_000, 0xf80, 0, 0} {
 		head = binary.LittleEndian.AppendUint64(head, v)
 	}
 	table := crc32.MakeTable(crc32.Castagnoli)
@@ -216,25 +221,26 @@ func messageRecord() []byte {
 	return append(append(head, assigned...), payload...)
 }
 
-// vectorRun is a run of three messages. Like the receipts of all vectors, its receipts are not signed.
-func vectorRun() *PopAnswer {
-	record := messageRecord()
-	padded := append(record, make([]byte, -len(record)&7)...)
-	length, step := uint32(len(record)), uint32(len(padded))
-	return &PopAnswer{
-		Leased: 3, Records: slices.Repeat(padded, 3),
-		Rows: []LeaseRow{{
-			RecordLength: length, Token: vectorEpoch<<32 | 11, Attempt: 1, RemainingMs: 29_990, RenewalsLeft: 3,
-			BudgetMs: UnlimitedBudget, Receipt: countingBytes(0x20, ReceiptBytes),
-		}},
-		Members: []RunMember{
-			{RecordOffset: step, RecordLength: length, Tail: countingBytes(0x80, ReceiptTailBytes)},
-			{RecordOffset: 2 * step, RecordLength: length, Tail: countingBytes(0xc0, ReceiptTailBytes)},
-		},
+// vectorRuns has the offsets 41 to 45, in runs of three and two messages. As in all vectors, the receipts are not signed.
+func vectorRuns() *PopAnswer {
+	a := &PopAnswer{Leased: 5}
+	for i := range byte(5) {
+		record, at := nthMessageRecord(uint64(i)), uint32(len(a.Records))
+		a.Records = append(append(a.Records, record...), make([]byte, -len(record)&7)...)
+		if i%3 == 0 {
+			a.Rows = append(a.Rows, LeaseRow{
+				RecordOffset: at, RecordLength: uint32(len(record)), Token: vectorEpoch<<32 | 11, Attempt: uint32(2 - i/3),
+				RemainingMs: 29_990, RenewalsLeft: 3, BudgetMs: UnlimitedBudget, Receipt: countingBytes(0x20*i, ReceiptBytes),
+			})
+		} else {
+			a.Members = append(a.Members, RunMember{at, uint32(len(record)), i / 3, countingBytes(0x20*i, ReceiptTailBytes)})
+		}
 	}
+	return a
 }
 
 func vectors() []vector {
+	runs := vectorRuns()
 	const session = 0x6553f10000000009
 	receipt := countingBytes(0x80, ReceiptBytes)
 	record := messageRecord()
@@ -309,15 +315,18 @@ func vectors() []vector {
 			{RecordOffset: 0, RecordLength: uint32(len(record)), Token: vectorEpoch<<32 | 11, Attempt: 2, RemainingMs: 29_990, RenewalsLeft: 3, Failures: 1, Expiries: 2, SessionLosses: 3, BudgetMs: 21_570_000, Receipt: receipt, Checkpoint: []byte("row 512")},
 			{RecordOffset: 0, RecordLength: uint32(len(record)), Token: vectorEpoch<<32 | 11, Attempt: 1, RemainingMs: 29_990, RenewalsLeft: UnlimitedRenewals, Receipt: countingBytes(0x20, ReceiptBytes)},
 		}, Records: record}),
-		answer("POP", OpPop, vectorRun()).of("RUNS"),
+		answer("POP", OpPop, runs).of("RUNS"),
 		answer("POP empty", OpPop, &PopAnswer{Leased: 0, Waiting: 4}).with(0, Empty),
 		answer("POP refused", OpPop, &ErrorBody{Message: "a pop of 300 messages, 1 to 256 are legal", Detail: 256}).with(0, Invalid),
 		request("ACK", OpAck, &AckRequest{Session: session, Entries: []AckEntry{{Receipt: receipt}, {Receipt: receipt[:3], Duplicate: true}}}),
 		answer("ACK", OpAck, &AckAnswer{Results: settled}),
 		request("ACK", OpAck, &AckRequest{Session: session, Entries: []AckEntry{
-			{Receipt: vectorRun().Rows[0].Receipt}, {Receipt: vectorRun().Members[0].Tail}, {Receipt: vectorRun().Members[1].Tail},
+			{Receipt: runs.Rows[0].Receipt}, {Receipt: runs.Members[0].Tail}, {Receipt: runs.Members[1].Tail},
+			{Receipt: runs.Rows[1].Receipt}, {Receipt: runs.Members[2].Tail},
 		}}).of("RUNS"),
-		answer("ACK", OpAck, &AckAnswer{Results: []SettleResult{{Token: vectorEpoch<<32 | 11}}}).of("RUNS"),
+		answer("ACK", OpAck, &AckAnswer{Results: []SettleResult{
+			{Status: Stale, Reason: ReasonRegranted, Token: vectorEpoch<<32 | 12}, {Token: vectorEpoch<<32 | 11},
+		}}).of("RUNS"),
 		request("CHANGE_INVISIBLE", OpChangeInvisible, &ChangeInvisibleRequest{Session: session, Entries: []ChangeEntry{
 			{Receipt: receipt, Ordinal: 1, Cause: CauseRenew, InvisibleMs: 240_000, Checkpoint: []byte("row 512")},
 			{Receipt: receipt[:3], Ordinal: 2, Cause: CauseFailed, Reason: "card service: timeout"},

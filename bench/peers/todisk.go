@@ -11,28 +11,36 @@ import (
 // writebackPatience is how long a server may send without writing to the disk.
 const writebackPatience = 5 * time.Minute
 
-// toDisk measures sends once the disk takes part. A server that leaves its flushes to the kernel first only fills memory,
-// so the warm-up lasts until a second in which the machine has written at least half as many bytes as were sent.
+// toDisk measures sends once the disk takes part. A server that leaves its flushes to the kernel first only fills memory.
 func toDisk(ctx context.Context, b *run) (metrics, error) {
+	if err := b.sendUntilWriteback(ctx); err != nil {
+		return metrics{}, err
+	}
+	return sustained(ctx, b)
+}
+
+// sendUntilWriteback sends until a second in which the machine has written at least half as many bytes as were sent. It
+// needs no sync first, because the previous run has ended with one.
+func (b *run) sendUntilWriteback(ctx context.Context) error {
 	producers, err := b.producers(ctx)
 	if err != nil {
-		return metrics{}, err
+		return err
 	}
 	defer closeAll(producers)
 	for more := until(time.Now().Add(writebackPatience)); more(); {
 		before, err := bytesWrittenBack()
 		if err != nil {
-			return metrics{}, err
+			return err
 		}
 		sent, _, err := b.send(ctx, producers, until(time.Now().Add(time.Second)))
 		if err != nil {
-			return metrics{}, err
+			return err
 		}
-		if after, err := bytesWrittenBack(); err == nil && after-before >= sent*int64(b.w.size)/2 {
-			return sustained(ctx, b)
+		if after, err := bytesWrittenBack(); err != nil || after-before >= sent*int64(b.w.size)/2 {
+			return err
 		}
 	}
-	return metrics{}, fmt.Errorf("the server has written too little to the disk within %v", writebackPatience)
+	return fmt.Errorf("the server has written too little to the disk within %v", writebackPatience)
 }
 
 // bytesWrittenBack returns how many bytes Linux has written from its page cache since it started.

@@ -1,12 +1,13 @@
 package leader
 
 import (
+	"sync/atomic"
+
 	"github.com/leasemq/leasemq/broker/internal/leader/waitlist"
 	"github.com/leasemq/leasemq/broker/internal/leader/waits"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/protocol"
-	"sync/atomic"
 )
 
 // Receiver is a client that can receive messages. Any goroutine may call its methods, unless they say otherwise.
@@ -38,8 +39,8 @@ type Conn struct {
 	waits         waits.Conn // for jobs
 	waiting       waitlist.Conn[*Pop]
 	suspectHolder uint64 // the session that last received a suspect over this connection
-	// sawOwnLengths is set once a message for this connection has specified its lease length. The encoder learns that only
-	// from the record, and would otherwise have to encode each such answer twice.
+	// sawOwnLengths says that a message in the latest batch has specified its lease length, so that the next batch gets no
+	// runs. The encoder learns that only from the record, and would otherwise have to encode each such answer twice.
 	sawOwnLengths atomic.Bool
 }
 

@@ -20,9 +20,9 @@ func (en *encoder) issuesStems(w *Pop) bool {
 
 // markMembers decides which messages join a run, and returns their number. An answer has no runs if its leases may
 // have different terms, or may still get them from putLeaseTerms.
-func (en *encoder) markMembers(w *Pop) (members int) {
+func (w *Pop) markMembers(withStems bool) (members int) {
 	res := &w.result
-	allowed := !w.pull.on && en.issuesStems(w) && len(res.terms) == 0 && !res.noted && w.unsent == nil &&
+	allowed := withStems && !w.pull.on && len(res.terms) == 0 && !res.noted && w.unsent == nil &&
 		!(w.lengthOpen && w.conn.sawOwnLengths.Load())
 	for i := range res.rows {
 		row := &res.rows[i]

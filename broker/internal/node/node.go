@@ -64,8 +64,11 @@ type Reader struct {
 	Limits Limits
 	// EntriesHandled counts the work of the current hold of the lock: see EntriesPerHold.
 	EntriesHandled int
-	// WithoutRuns makes sends and pops decide each message singly. Tests compare the outcome with that of runs.
-	WithoutRuns bool
+	// Runs lets tests compare sends and pops with and without runs.
+	Runs struct {
+		Off            bool // each message is decided singly
+		Stored, Chosen int  // messages
+	}
 
 	Journal interface {
 		WallMs(mono time.Duration) int64
