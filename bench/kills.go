@@ -64,9 +64,10 @@ func (w *killsWorkload) Flags(f *Flags) {
 }
 
 func (w *killsWorkload) summary(run *Run) (work, result string) {
-	work = fmt.Sprintf("the hand-over of a running %d-byte job in %s of a worker process", run.Size, plural(w.kills, "kill"))
+	r := run.result(killLane)
+	work = fmt.Sprintf("the hand-over of a running %d-byte job in %s of a worker process", run.Size, plural(int(r.Messages), "kill"))
 	result = "no job reached another worker"
-	if r := run.result(killLane); r.Messages > 0 {
+	if r.Messages > 0 {
 		result = fmt.Sprintf("another worker started the job after a median of %s and at most %s", showUs(r.P50), showUs(r.Max))
 	}
 	if repeated, ok := run.report.Counters["repeated_jobs"]; ok {

@@ -85,19 +85,26 @@ var counterLabels = map[string]string{
 	"done":                     "jobs done after the outage",
 	"not_done":                 "jobs never done",
 	"connections_cut":          "connections that the broker closed as unread",
-	"heap_mb_before":           "", // the heap includes a ballast that takes no memory
+	"heap_mb_before":           "broker's heap before the outage, with its ballast (MiB)",
 	"log_mb_before":            "log written before the outage (MiB)",
 	"rss_anon_mb_before":       "broker's memory before the outage (MiB)",
-	"heap_mb_during":           "",
+	"heap_mb_during":           "broker's heap during the outage, with its ballast (MiB)",
 	"log_mb_during":            "log written during the outage (MiB)",
 	"rss_anon_mb_during":       "broker's memory during the outage (MiB)",
-	"heap_mb_after":            "",
+	"heap_mb_after":            "broker's heap after the outage, with its ballast (MiB)",
 	"log_mb_after":             "log written after the outage (MiB)",
 	"rss_anon_mb_after":        "broker's memory after the outage (MiB)",
 }
 
 // counterLabel returns the plain name of a counter, or "" if reports for people omit it.
-func counterLabel(name string) string {
+func (r *Report) counterLabel(name string) string {
+	// Only a broker on Linux reports its memory. The heap is the second choice, because its ballast takes no memory.
+	for _, phase := range outagePhases {
+		memory, heap := "rss_anon_mb_"+phase, "heap_mb_"+phase
+		if hasMemory := r.Counters[memory] > 0; name == heap && hasMemory || name == memory && !hasMemory {
+			return ""
+		}
+	}
 	if label, ok := counterLabels[name]; ok {
 		return label
 	}
@@ -107,7 +114,7 @@ func counterLabel(name string) string {
 // shownCounters returns the labels and values of the counters, except those that the table of goals shows.
 func (r *Report) shownCounters() (shown []shownPair) {
 	for _, name := range r.order {
-		label := counterLabel(name)
+		label := r.counterLabel(name)
 		if label != "" && !slices.ContainsFunc(r.always, func(g Goal) bool { return g.Metric == name }) {
 			shown = append(shown, shownPair{label, strconv.FormatUint(r.Counters[name], 10)})
 		}

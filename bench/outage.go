@@ -28,6 +28,9 @@ const (
 	outageSampleInterval = time.Second / 2
 )
 
+// outagePhases name the lanes, and end the names of the counters of each phase.
+var outagePhases = []string{"before", "during", "after"}
+
 func (*outageWorkload) About() About {
 	return About{
 		Name: "outage", Short: "Measure how a group whose jobs all fail affects another group",
@@ -106,7 +109,7 @@ func (w *outageWorkload) Run(ctx context.Context, run *Run) (err error) {
 	if w.scale != 1 {
 		run.Note("times are scaled by %g: the outage, and the waits after failures", w.scale)
 	}
-	for _, phase := range []string{"before", "during", "after"} {
+	for _, phase := range outagePhases {
 		o.lanes = append(o.lanes, run.Lane(phase, true))
 	}
 	run.Begin(0)

@@ -105,6 +105,22 @@ func TestReportShowsMemoryInsteadOfTheHeap(t *testing.T) {
 	}
 }
 
+func TestReportShowsTheHeapIfTheMemoryIsUnknown(t *testing.T) {
+	r := &Report{Counters: map[string]uint64{}}
+	r.count("heap_mb_during", 39)
+	r.count("rss_anon_mb_during", 0)
+	sweep := &Sweep{rounds: 2, planned: 2, runs: [][]*Report{{r, r}}}
+	var text strings.Builder
+	for _, write := range []func(io.Writer){r.Text, sweep.Text} {
+		text.Reset()
+		write(&text)
+		wantParts(t, text.String(), "heap during the outage, with its ballast (MiB)\t39")
+		if strings.Contains(text.String(), "memory during") {
+			t.Errorf("the unknown memory is shown:\n%s", &text)
+		}
+	}
+}
+
 // The page is well formed, loads nothing, and shows text as text.
 func TestReportAsPage(t *testing.T) {
 	var b bytes.Buffer

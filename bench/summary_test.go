@@ -61,3 +61,9 @@ func TestSummaryOfDeathsIncludesTheTimeout(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestInterruptedKillsCountsOnlyTheMeasuredKills(t *testing.T) {
+	run := &Run{report: &Report{Lanes: []LaneReport{{Name: killLane, Rate: Rate{Messages: 3}}}}}
+	work, _ := (&killsWorkload{kills: 20}).summary(run)
+	wantParts(t, work, "in 3 kills")
+}

@@ -117,6 +117,22 @@ func TestSweepLeavesOutAFailedRun(t *testing.T) {
 	}
 }
 
+func TestSweepSaysWhichRunANoteIsAbout(t *testing.T) {
+	for want, rates := range map[string][]int{
+		"note: round 1 (size 5): nothing was sent": {100, 0},
+		"note: nothing was sent":                   {0, 0},
+	} {
+		s, err := (&scripted{rates: rates}).sweep(t, 1, 1, 5)
+		if err != nil {
+			t.Fatal(err)
+		}
+		notes := slices.DeleteFunc(s.remarks(), func(line string) bool { return !strings.HasPrefix(line, "note:") })
+		if !slices.Equal(notes, []string{want}) {
+			t.Errorf("got %q, want %q", notes, want)
+		}
+	}
+}
+
 func TestSweepChecksAllCombinationsFirst(t *testing.T) {
 	w := &scripted{rates: []int{100}}
 	_, err := w.sweep(t, 1, 1, -1)

@@ -143,13 +143,25 @@ func (s *Sweep) remarks() (lines []string) {
 			lines = append(lines, l.Name+": "+meaning)
 		}
 	}
-	for _, r := range slices.Concat(s.runs...) {
-		for _, note := range r.Notes {
-			lines = appendDistinct(lines, "note: "+note)
-		}
-	}
+	lines = append(lines, s.notes()...)
 	for _, err := range s.misses() {
 		lines = append(lines, err.Error())
+	}
+	return lines
+}
+
+// notes returns the notes of all runs. A note names its run unless every run has it.
+func (s *Sweep) notes() (lines []string) {
+	runs := slices.Concat(s.runs...)
+	for _, rounds := range s.runs {
+		for round, r := range rounds {
+			for _, note := range r.Notes {
+				if slices.ContainsFunc(runs, func(other *Report) bool { return !slices.Contains(other.Notes, note) }) {
+					note = runName(round, r) + ": " + note
+				}
+				lines = appendDistinct(lines, "note: "+note)
+			}
+		}
 	}
 	return lines
 }
@@ -170,7 +182,7 @@ func (s *Sweep) tables() []shownTable {
 		))
 	}
 	for _, name := range s.runs[0][0].order {
-		label := counterLabel(name)
+		label := s.runs[0][0].counterLabel(name)
 		if label == "" {
 			continue
 		}

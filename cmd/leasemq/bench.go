@@ -8,7 +8,6 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -39,6 +38,34 @@ func (o *benchOutput) register(flags *pflag.FlagSet) {
 		"print progress to standard error every second, even if it is not a terminal")
 	flags.StringVar(&o.html, "html", "", "write the report to this `FILE` as an HTML page with plots")
 	flags.StringVar(&o.benchstat, "benchstat", "", "write the results to this `FILE` in Go's benchmark format, for benchstat")
+}
+
+// checkFiles finds a mistake in a path before the runs instead of after them. For compatibility, a single run takes place
+// even if its page cannot be written.
+func (o *benchOutput) checkFiles(runs int) error {
+	if err := checkReportFile("--benchstat", o.benchstat); err != nil || runs == 1 {
+		return err
+	}
+	return checkReportFile("--html", o.html)
+}
+
+// checkReportFile checks that a path is empty, names a file, or can be created. It does not open an existing file, which
+// may be a pipe.
+func checkReportFile(flag, path string) error {
+	if path == "" {
+		return nil
+	}
+	if info, err := os.Stat(path); err == nil && info.IsDir() {
+		return fmt.Errorf("%s: %s is a directory", flag, path)
+	}
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	switch {
+	case errors.Is(err, os.ErrExist):
+		return nil
+	case err != nil:
+		return fmt.Errorf("%s: %w", flag, err)
+	}
+	return errors.Join(f.Close(), os.Remove(path))
 }
 
 func (a *app) benchCommand() *cobra.Command {
@@ -98,10 +125,9 @@ func (a *app) benchWorkload(w bench.Workload) *cobra.Command {
 		target := bench.Target{Addr: string(a.addr), TLS: secured, Login: a.loginOver(secured)}
 		setup := bench.Setup{Target: target, Version: version(), CopyLoop: echo.Copy}
 		setup.Worker = func(flags []string) (*exec.Cmd, error) { return a.benchWorkerProcess(c, flags) }
-		if o.benchstat != "" { // a mistake in the path would otherwise show only after all rounds
-			if _, err := os.Stat(filepath.Dir(o.benchstat)); err != nil {
-				return usageError{fmt.Errorf("--benchstat: %w", err)}
-			}
+		combinations := benchFlags{c.Flags()}.combinations()
+		if err := o.checkFiles(rounds * len(combinations)); err != nil {
+			return usageError{err}
 		}
 		for _, text := range o.goals {
 			goal, err := bench.ParseGoal(text)
@@ -133,7 +159,7 @@ func (a *app) benchWorkload(w bench.Workload) *cobra.Command {
 				defer a.noteBenchData(ctx, c, secured, &flags.Settings, before)
 			}
 		}
-		report, err := bench.ExecuteSweep(ctx, w, flags, setup, rounds, benchFlags{c.Flags()}.combinations())
+		report, err := bench.ExecuteSweep(ctx, w, flags, setup, rounds, combinations)
 		if about.Alone || flags.Settings.Embedded {
 			err = adviseOnTemporaryDisk(err, cmp.Or(flags.Settings.Dir, os.TempDir()), "--dir")
 		}
@@ -167,7 +193,7 @@ func adviseOnTemporaryDisk(err error, dir, setting string) error {
 // printBenchReport prints a report and checks its goals. err is the error of the run; a partial report is still printed.
 func (a *app) printBenchReport(report *bench.Sweep, o *benchOutput, err error) error {
 	if _, ok := errors.AsType[*bench.SettingError](err); ok {
-		return usageError{err}
+		err = usageError{err}
 	}
 	if report == nil {
 		return err

@@ -35,18 +35,31 @@ func TestBenchRunsEachCombination(t *testing.T) {
 	}
 }
 
+// Only the workload knows its own limits, so it refuses such a value when its turn comes.
+func TestBenchKeepsTheRunsBeforeAnInvalidCombination(t *testing.T) {
+	t.Parallel()
+	args := "bench work --embedded --io staged --messages 10 --batch 2,-1 --dir " + testdir.New(t)
+	r := leasemq(t, nil, strings.Fields(args)...)
+	if r.code != exitUsage {
+		t.Errorf("exit code %d: %s", r.code, r.stderr)
+	}
+	wantAll(t, r.stdout, "Only 1 of 2 runs", "handler_to_ack")
+}
+
 func TestBenchRefusesInvalidSweepsAndKills(t *testing.T) {
 	t.Parallel()
 	for mistake, want := range map[string]string{
-		"send --rounds 0":            "--rounds is out of range",
-		"send --size 100,":           "--size",
-		"send --size 1,024":          "commas separate values",
-		"send --size 1024,1KiB":      "1024 is listed twice",
-		"send --batch 2,2":           "2 is listed twice",
-		"send --batch 1,0":           "--batch is out of range",
-		"send --benchstat no/such/a": "no/such",
-		"kills --kills 0":            "--kills",
-		"kills --cuts 101":           "--cuts",
+		"send --rounds 0":                               "--rounds is out of range",
+		"send --size 100,":                              "--size",
+		"send --size 1,024":                             "commas separate values",
+		"send --size 1024,1KiB":                         "1024 is listed twice",
+		"send --batch 2,2":                              "2 is listed twice",
+		"send --batch 1,0":                              "--batch is out of range",
+		"send --benchstat no/such/a":                    "no/such",
+		"send --messages 1 --benchstat .":               "is a directory",
+		"send --messages 1 --rounds 2 --html no/such/a": "no/such",
+		"kills --kills 0":                               "--kills",
+		"kills --cuts 101":                              "--cuts",
 	} {
 		r := leasemq(t, nil, strings.Fields("bench "+mistake+" --embedded --io staged --dir "+testdir.New(t))...)
 		if r.code != exitUsage || !strings.Contains(r.stderr, want) {
