@@ -67,7 +67,10 @@ class TaskMessage(Message, Generic[_R_co]):
         return super().__hash__()
 
     def __reduce__(self) -> tuple[Callable[[], Message], tuple[()]]:
-        return functools.partial(Message, **_fields_of(self)), ()
+        fields = _fields_of(self)
+        if not self.replace:  # version 0.8 could not load the message
+            del fields["replace"]
+        return functools.partial(Message, **fields), ()
 
 
 def _fields_of(message: Message) -> dict[str, Any]:
