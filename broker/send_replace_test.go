@@ -94,12 +94,13 @@ func TestCrashLeavesTheOldJobOrTheNewOne(t *testing.T) {
 }
 
 func TestReplaceFindsAJobThatHasMovedAndOutlivedItsKey(t *testing.T) {
+	const month = 30 * 24 * time.Hour // fillAndRetire lets days pass
 	r := newRig(t, shortLog)
 	r.dial().ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "t", Queues: 1, UniqueKeyMs: 1}, nil)
 	r.again(func(when string) {
 		c := r.dialWithFeatures()
 		sent := c.send("t", replacing("k", time.Hour, when))[0]
-		if res := c.reschedule("t", refOf(sent), 90*time.Minute); res.Status != protocol.OK {
+		if res := c.reschedule("t", refOf(sent), month); res.Status != protocol.OK {
 			t.Fatalf("%s: %+v", when, res)
 		}
 		r.advance(3 * time.Second)
@@ -110,6 +111,7 @@ func TestReplaceFindsAJobThatHasMovedAndOutlivedItsKey(t *testing.T) {
 		t.Fatal("retention has not copied the job")
 	}
 	r.dialWithFeatures().wantStored("after the copy", "t", replacing("k", time.Minute, "last"))
+	r.clock.add(month)
 	r.wantJobs("t", "last")
 }
 
