@@ -38,7 +38,7 @@ func (mux *Mux) Work(ctx context.Context, c *client.Client, opts ...client.WorkO
 //
 // Errors: those of client.Consumer.Run, which stop all consumers; an error if the Mux is empty or a schedule is invalid;
 // an error if o.FilterTags or the filter of a group omits one of the tasks, because the group would skip its jobs;
-// the error of TopicOptions.
+// client.ErrInvalid if two tasks of a topic differ in UniqueUntil.
 func (mux *Mux) Run(ctx context.Context, c *client.Client, o client.ConsumerOptions) error {
 	if len(mux.routes) == 0 {
 		return errors.New("task: the Mux has no tasks")
@@ -132,7 +132,7 @@ func (mux *Mux) declare(ctx context.Context, c *client.Client, o *client.Consume
 }
 
 func (mux *Mux) prepareTopic(ctx context.Context, c *client.Client, o *client.ConsumerOptions, topic string) error {
-	stated, err := mux.TopicOptions(topic)
+	stated, err := taskinfo.TopicOptions(mux, topic)
 	if err != nil {
 		return err
 	}
@@ -141,25 +141,6 @@ func (mux *Mux) prepareTopic(ctx context.Context, c *client.Client, o *client.Co
 	}
 	declare.UniqueKeys(ctx, c, o.Logger, topic, stated)
 	return nil
-}
-
-// TopicOptions returns the settings that the tasks of a topic need: priorities, and what they state with UniqueFor and
-// UniqueUntil. If workers lack the right to change the topic, a deployment can pass them to client.Client.UpdateTopicWith.
-// The error matches client.ErrInvalid if two tasks state different values of UniqueUntil.
-func (mux *Mux) TopicOptions(topic string) (client.TopicOptions, error) {
-	o := client.TopicOptions{Priorities: true}
-	var statedBy string
-	for _, name := range mux.namesOf(topic) {
-		r := mux.routes[name]
-		o.UniqueKeyFor = max(o.UniqueKeyFor, r.uniqueFor)
-		if o.UniqueUntil == "" {
-			o.UniqueUntil, statedBy = r.uniqueUntil, name
-		} else if r.uniqueUntil != "" && r.uniqueUntil != o.UniqueUntil {
-			return client.TopicOptions{}, fmt.Errorf("%w: the tasks %q and %q share the topic %s, but differ in UniqueUntil; "+
-				"give one of them its own task.Topic", client.ErrInvalid, statedBy, name, topic)
-		}
-	}
-	return o, nil
 }
 
 // namesOf returns the sorted names of a topic's tasks.
