@@ -56,9 +56,6 @@ func (x *exchange) sendBatch() error {
 
 // storeBatch reads and sends the batch. It returns the result and the line number of each message.
 func (x *exchange) storeBatch() (results []client.SendResult, lines []int, err error) {
-	if _, ok := x.r.Header[idempotencyHeader]; ok {
-		return nil, nil, invalid("a batch cannot have an %s: give each line its own unique_key", idempotencyHeader)
-	}
 	producer, err := x.producer()
 	if err != nil {
 		return nil, nil, err
@@ -81,6 +78,10 @@ func (x *exchange) storeBatch() (results []client.SendResult, lines []int, err e
 	trace := x.traceContext()
 	for _, m := range messages {
 		trace.AddTo(m)
+	}
+	if x.r.Header[idempotencyHeader] != nil {
+		results, err = x.replaceOnce(ctx, messages...)
+		return results, lines, err
 	}
 	results, _ = producer.SendBatch(ctx, x.topic, messages) // each result has its own error
 	return results, lines, nil

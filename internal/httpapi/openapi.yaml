@@ -66,6 +66,7 @@ paths:
 
             With `replace`, this header identifies the request instead, and must differ from `unique_key`. For 15 minutes,
             a repetition changes nothing and gets the first request's id. For up to a day after that, it may get 422.
+            A request with another `unique_key` or body is not a repetition.
           schema: {type: string, minLength: 1, maxLength: 255}
         - name: unique_key
           in: query
@@ -178,7 +179,9 @@ paths:
         "413": {$ref: "#/components/responses/TooLarge"}
         "415": {$ref: "#/components/responses/UnsupportedEncoding"}
         "422":
-          description: The `Idempotency-Key` belongs to the job `id`, which has another body or tag (`key_reused`).
+          description: |
+            The `Idempotency-Key` belongs to the job `id`, which has another body or tag (`key_reused`). With `replace`, the
+            request was handled earlier, and its answer is no longer known.
           headers:
             Leasemq-Duplicate: {$ref: "#/components/headers/Duplicate"}
           content:
@@ -196,12 +199,18 @@ paths:
       description: |
         Stores one message for each JSON line, in order. It needs the right `send` on the topic. If a line is malformed,
         nothing is stored. Otherwise a batch is not atomic, so check `failed`. If all messages fail in the same way,
-        that error is the response. `Idempotency-Key` is refused; give each line its own `unique_key`.
+        that error is the response.
       parameters:
         - $ref: "#/components/parameters/Topic"
         - $ref: "#/components/parameters/Create"
         - $ref: "#/components/parameters/Traceparent"
         - $ref: "#/components/parameters/Tracestate"
+        - name: Idempotency-Key
+          in: header
+          description: |
+            Identifies a batch whose lines all have `replace`, as in a single send with `replace`. Any other batch with
+            this header is refused; give each line its own `unique_key` instead.
+          schema: {type: string, minLength: 1, maxLength: 255}
       requestBody:
         required: true
         description: |
@@ -227,6 +236,11 @@ paths:
         "408": {$ref: "#/components/responses/RequestTimeout"}
         "413": {$ref: "#/components/responses/TooLarge"}
         "415": {$ref: "#/components/responses/UnsupportedEncoding"}
+        "422":
+          description: The batch with this `Idempotency-Key` was handled earlier, and its results are no longer known (`key_reused`).
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Error"}
         "429": {$ref: "#/components/responses/TooManyRequests"}
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
@@ -961,7 +975,7 @@ components:
         unique_key_base64: {type: string, format: byte}
         replace:
           type: boolean
-          description: As the parameter `replace` of a single send. A repeated batch replaces the job again.
+          description: As the parameter `replace` of a single send.
         properties:
           type: object
           additionalProperties: {type: string}

@@ -38,3 +38,27 @@ func TestLineOfABatchReplaces(t *testing.T) {
 		w.wantStored(1)
 	})
 }
+
+func TestReplacingBatchCanBeRepeated(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		const batch = `{"unique_key":"j","delay":"1h","replace":true}` + "\n" + `{"unique_key":"k","delay":"1h","replace":true}`
+		w.post(jobs+"/batches", batch, "Idempotency-Key: 1").want(200, `"failed":0`)
+		w.post(jobs+"/messages?unique_key=k&replace=true&delay=1m", "last").want(201)
+		w.post(jobs+"/batches", batch, "Idempotency-Key: 1").want(200, `"failed":0`)
+		time.Sleep(2 * time.Minute)
+		w.wantStored(1)
+		time.Sleep(time.Hour)
+		w.wantStored(2)
+		w.post(jobs+"/messages", "x").want(201) // only a new record makes the broker forget
+		w.post(jobs+"/batches", batch, "Idempotency-Key: 1").want(422, "key_reused")
+	})
+}
+
+func TestReusedIdempotencyKeyLosesNoEdit(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		const edit = jobs + "/messages?unique_key=mail&replace=true&delay=1s"
+		w.post(edit, "first", "Idempotency-Key: 1").want(201)
+		defer w.work(obey)()
+		w.post(edit+"&wait=5s", "second", "Idempotency-Key: 1").want(200, "second")
+	})
+}

@@ -108,8 +108,11 @@ func (x *exchange) store(m client.Message, waits bool) (result client.SendResult
 		}
 	}
 	if m.Replace && x.r.Header[idempotencyHeader] != nil {
-		result, err = x.replaceOnce(ctx, &m)
-		return result, nil, err
+		results, err := x.replaceOnce(ctx, &m)
+		if err != nil {
+			return result, nil, err
+		}
+		return results[0], nil, results[0].Err
 	}
 	if result, err = producer.Send(ctx, &m); err != nil || !result.Duplicate {
 		return result, nil, err
