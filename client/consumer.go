@@ -71,7 +71,7 @@ type ConsumerOptions struct {
 	Batch int
 	// BatchWait is how long RunBatch waits for a batch to fill, counted from the arrival of its first message. The
 	// leases are renewed meanwhile, and a shutdown releases them without counting a failure. The wait ends early when a
-	// lease has used half of the time that it can last. Default: no wait.
+	// lease has used half of the time that it can last, or when a message has lost two sessions. Default: no wait.
 	BatchWait time.Duration
 
 	// ReuseMemory lets Run and RunBatch reuse the memory of messages that are done, which saves CPU time if handlers

@@ -25,7 +25,7 @@ func (r *consumerRun) deferBatch(now time.Time) bool {
 		return false
 	}
 	due := r.buffer[0].arrivedAt.Add(r.batchWait)
-	if len(r.buffer) >= r.batch || !now.Before(due) || slices.ContainsFunc(r.buffer, func(j *job) bool { return j.mustStart }) {
+	if len(r.buffer) >= r.batch || !now.Before(due) || slices.ContainsFunc(r.buffer, (*job).cannotWait) {
 		r.session.markProgress() // the handler gets the whole of GroupOptions.Stalled
 		r.session.collecting.Store(false)
 		return false
@@ -36,6 +36,13 @@ func (r *consumerRun) deferBatch(now time.Time) bool {
 	}
 	return true
 }
+
+// suspectLosses is the number of session losses from which the broker may deliver a message alone.
+const suspectLosses = 2
+
+// cannotWait reports whether the batch of j must start although it is neither full nor due. The batch of a suspect
+// cannot fill, because its session gets nothing else. The caller holds r.mu.
+func (j *job) cannotWait() bool { return j.mustStart || j.d.SessionLosses >= suspectLosses }
 
 // startBatchEarly ends the wait of the batch that has the buffered job j, whose lease cannot last much longer. If the job
 // were released instead, its next delivery would wait again, and it might never run. The result is false if no worker is

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/lease"
 )
 
 // batchRun is a consumer that runs batches of up to four messages.
@@ -141,4 +142,27 @@ func TestNoMessageIsCollectedForABusyWorker(t *testing.T) {
 			busy.stopAndWant(t, "1 at 1s")
 		})
 	}
+}
+
+// The broker delivers nothing beside a suspect, so each job of a crashed batch would block the consumer for BatchWait.
+func TestASuspectDoesNotWaitForABatch(t *testing.T) {
+	inHouse(t, func(t *testing.T, h *house) {
+		c, _ := h.process()
+		defer c.Close()
+		h.createJobs(c, client.GroupOptions{})
+		h.send(c, "jobs", 3)
+		for range lease.SuspectLosses {
+			crashed, _ := h.process()
+			r := startBatches(crashed, client.ConsumerOptions{BatchWait: time.Hour}, 0)
+			time.Sleep(time.Second)
+			crashed.Close() // the session of a running consumer is lost
+			<-r.ended
+			time.Sleep(time.Minute)
+		}
+		r := startBatches(c, client.ConsumerOptions{BatchWait: 10 * time.Second}, 0)
+		time.Sleep(time.Second)
+		h.send(c, "jobs", 2)
+		time.Sleep(time.Minute)
+		r.stopAndWant(t, "1 at 0s", "1 at 0s", "1 at 0s", "2 at 11s")
+	})
 }
