@@ -2,6 +2,8 @@ package main
 
 import (
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"regexp"
 	"strings"
 	"syscall"
@@ -78,6 +80,18 @@ func TestWorkWithAHealthPortOutlastsOutages(t *testing.T) {
 	w.broker.Kill()
 	w.awaitLog(p, "level=WARN", warnings+1)
 	w.wantProbes(probes, "during an outage", "200 200 ready")
+}
+
+// A proxy may answer in HTTP until it has a route to the broker.
+func TestWorkWithAHealthPortOutlastsAnswersInHTTP(t *testing.T) {
+	t.Parallel()
+	proxy := httptest.NewServer(http.NotFoundHandler())
+	defer proxy.Close()
+	w := newWorkTest(t)
+	p := w.start("cat", "--health", "127.0.0.1:0", "--addr", proxy.Listener.Addr().String())
+	w.awaitLog(p, "answers in HTTP", 2)
+	p.cmd.Process.Signal(syscall.SIGTERM)
+	p.wantExit(exitOK)
 }
 
 func TestWorkWithAHealthPortExitsForMistakes(t *testing.T) {
