@@ -20,6 +20,7 @@ var chartRows = []struct {
 }{
 	{"Send in batches", [2]string{"send-flushed", "send-sustained"}},
 	{"Send in batches (100 bytes each)", [2]string{"send-100-flushed", "send-100"}},
+	{"Send in batches, once every system writes to the disk", [2]string{"", "send-to-disk"}},
 	{"Pop and ack in batches", [2]string{"consume-flushed", "consume"}},
 	{"Pop and ack in batches (100 bytes each)", [2]string{"consume-100-flushed", "consume-100"}},
 	{"One worker process (8 empty handlers for leasemq and Redis, one for the others)", [2]string{"worker-flushed", "worker"}},
