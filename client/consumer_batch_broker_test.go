@@ -126,11 +126,11 @@ func TestAShutdownReleasesAPartialBatch(t *testing.T) {
 
 // The pop for the rest of a batch still waits at the broker when the batch becomes due.
 func TestNoMessageIsCollectedForABusyWorker(t *testing.T) {
-	for _, prefetch := range []int{0, -1} {
+	for prefetch, group := range map[int]client.GroupOptions{0: {}, -1: {}, 10: {Fair: true}} {
 		inHouse(t, func(t *testing.T, h *house) {
 			c, _ := h.process()
 			defer c.Close()
-			h.createJobs(c, client.GroupOptions{})
+			h.createJobs(c, group)
 			busy := startBatches(c, client.ConsumerOptions{BatchWait: time.Second, Prefetch: prefetch}, 10*time.Second)
 			for range 2 {
 				h.send(c, "jobs", 1)
