@@ -55,14 +55,15 @@ func (x *exchange) replaceOnce(ctx context.Context, messages ...*client.Message)
 	return results, nil
 }
 
-// producerID returns the same id for each try of a request, and must do so in all releases. It covers the bodies, so that
-// a caller that reuses a key does not lose an edit. It omits the delays, which a caller may compute again for each try.
+// producerID returns the same id for each try of a request, and must do so in all releases. It covers the contents, so
+// that a caller that reuses a key does not lose an edit. It omits the delays and the properties, such as a trace context,
+// which a caller may compute again for each try.
 func (x *exchange) producerID(requestKey string, messages []*client.Message) uint64 {
 	user, _, _ := x.r.BasicAuth()
 	hash := sha256.New()
 	fmt.Fprintf(hash, "%x %x %x", user, x.topic, requestKey)
 	for _, m := range messages {
-		fmt.Fprintf(hash, " %x %x", m.UniqueKey, sha256.Sum256(m.Body))
+		fmt.Fprintf(hash, " %x %x %x %x %d %x", m.UniqueKey, m.Tag, m.Key, m.OrderKey, m.Priority, sha256.Sum256(m.Body))
 	}
 	return max(binary.LittleEndian.Uint64(hash.Sum(nil)), 1)
 }

@@ -62,3 +62,12 @@ func TestReusedIdempotencyKeyLosesNoEdit(t *testing.T) {
 		w.post(edit+"&wait=5s", "second", "Idempotency-Key: 1").want(200, "second")
 	})
 }
+
+func TestReusedIdempotencyKeyLosesNoEditOfTheTagOrTheKeys(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		for _, change := range []string{"", "&tag=urgent", "&key=ada", "&order_key=ada"} {
+			w.post(jobs+"/messages?unique_key=mail&replace=true"+change, "same", "Idempotency-Key: 1").want(201)
+		}
+		w.wantStored(4)
+	})
+}
