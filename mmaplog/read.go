@@ -28,7 +28,9 @@ func (l *Log) ReadAt(dst []byte, pos uint64) error {
 }
 
 // SameSegment reports whether two positions lie in the same segment, so that one read can cover both.
-func (l *Log) SameSegment(a, b uint64) bool { return l.geo.segment(a) == l.geo.segment(b) }
+func (l *Log) SameSegment(a, b uint64) bool {
+	return a-uint64(l.geo.offset(a)) == b-uint64(l.geo.offset(b)) // offset usually needs no division
+}
 
 // read fills dst from the ring where possible, and calls file for the rest. file receives only ranges below Written.
 func (l *Log) read(dst []byte, pos uint64, file func(dst []byte, pos uint64) (bool, error)) (bool, error) {
