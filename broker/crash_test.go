@@ -112,10 +112,15 @@ func TestCrashesAnywhere(t *testing.T) {
 		}
 	})
 	defer met.log(t)
-	if !testsize.Long() || *seedFlag != 0 {
+	if *seedFlag != 0 {
 		return
 	}
-	met.need(t, 1000, func(i int) { run(t, i%len(trialModes), trials+i) },
+	another := func(i int) { run(t, i%len(trialModes), trials+i) }
+	met.need(t, 100, another, "members of runs")
+	if !testsize.Long() {
+		return
+	}
+	met.need(t, 1000, another,
 		"the process died", "the power failed", "the disk stopped during recovery", "segments removed", "messages copied forward", "messages kept that nobody was given",
 		"a send repeated", "a lease of before a crash settled", "an ack of before a crash repeated", "a lease reclaimed",
 		"a start with a snapshot", "a start whose index files were harmed", "a start that found index entries lost", "a start compared with the state before",

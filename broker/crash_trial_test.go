@@ -107,6 +107,7 @@ func (t *trial) begin() error {
 func (t *trial) end() {
 	t.e.Abort()
 	t.passed += t.e.node.Stats.Unreadable.Load()
+	t.met["members of runs"] = t.runMembers
 	t.met["segments removed"] += int(t.removed())
 	t.met["messages copied forward"] += int(t.copied())
 	t.met["messages kept that nobody was given"] += int(t.e.leader().Retention.KeptUnread())

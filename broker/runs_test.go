@@ -89,3 +89,16 @@ func TestTaskStatisticsNameEachMemberOfARun(t *testing.T) {
 		}
 	}
 }
+
+func TestTaskStatisticsCountAMemberOfARunThatBeginsWithoutATag(t *testing.T) {
+	c := newRig(t, nil).greeted()
+	session := c.register("g", "worker").Session
+	c.send("jobs", tagged(""), tagged("charge"))
+	_, held := c.take(session, 2)
+	c.ack(session, held...)
+	var a protocol.ListTasksAnswer
+	c.ok(protocol.OpListTasks, 0, &protocol.ListTasksRequest{Group: "g", Topic: "jobs", Tag: "charge"}, &a)
+	if c.r.omittedResults != 1 || len(a.Rows) != 1 || a.Rows[0].Done != 1 {
+		t.Errorf("after an ack with %d omitted results, the rows are %+v", c.r.omittedResults, a.Rows)
+	}
+}

@@ -443,8 +443,9 @@ func TestLongSection(t *testing.T) {
 	s.checkAll()
 }
 
-func TestBlocksOfRunsAreReadableAtOnceAndWrittenByTheNextTick(t *testing.T) {
-	s := newHarness(t, Options{})
+func TestBlocksOfRunsAreReadableAtOnceAndWrittenByATickOrAtHalfTheLimit(t *testing.T) {
+	const maxDirtyBlocks = 8
+	s := newHarness(t, Options{DirtyBytes: maxDirtyBlocks * BlockBytes})
 	s.start(fromStart)
 	appendRun := func(n uint64) {
 		s.do(func() {
@@ -460,8 +461,7 @@ func TestBlocksOfRunsAreReadableAtOnceAndWrittenByTheNextTick(t *testing.T) {
 	s.checkAll()
 	s.tick(1)
 	s.until("the tick has written a few blocks", allWritten)
-	appendRun(gatheredBlocks * BlockEntries)
+	appendRun(maxDirtyBlocks / 2 * BlockEntries)
+	s.until("the blocks are written without a tick", allWritten)
 	s.checkAll()
-	s.tick(1)
-	s.until("all blocks are written", allWritten)
 }

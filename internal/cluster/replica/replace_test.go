@@ -61,7 +61,8 @@ func TestLastReplacementRunsAfterKillsOfTheLeader(t *testing.T) {
 
 // replaceThroughKills lets several senders replace one key while leaders die. It returns the body that was stored last.
 func (s *story) replaceThroughKills(delay time.Duration) (last string) {
-	const senders, each, kills = 8, 30, 3
+	const senders = 8
+	each, kills := testsize.Choose(30, 30, 1250), testsize.Choose(3, 3, 20)
 	type stored struct {
 		body     string
 		position uint64
