@@ -50,6 +50,10 @@ type RoundsOptions struct {
 	Consumers int          // consumers of the group "workers"; the group "keepers" has one
 	Say       func(string) // receives progress messages
 	BrokerLog io.Writer    // receives the log of all runs of the broker; may be nil
+
+	// Standby adds a standby, which is also killed at random times. In the end, its copy must equal the broker's data.
+	// It writes to the directory Dir + "-standby".
+	Standby bool
 }
 
 // RoundsReport is the result of Rounds.
@@ -67,6 +71,7 @@ type RoundsReport struct {
 	LeftOver      bool           `json:"left_over"`     // a group did not drain; the rest counts as lost
 	LogVerify     string         `json:"log_verify"`    // "ok", the findings, or "" without that command
 	LogVerifyFail bool           `json:"log_verify_failed"`
+	Standby       string         `json:"standby,omitempty"` // "ok", what is wrong with its copy, or "" without one
 
 	// The time from a kill until a call that began after it succeeded.
 	OutageMedianMs float64 `json:"outage_median_ms"`
@@ -90,7 +95,7 @@ type RoundsReport struct {
 // Broken reports whether the broker has violated a guarantee.
 func (r *RoundsReport) Broken() bool {
 	return r.Workers.Broken() || r.WorkerLeases.Broken() || r.Keepers.Broken() || r.KeeperLeases.Broken() ||
-		r.WorkerEndings.Broken() || r.KeeperEndings.Broken() ||
+		r.WorkerEndings.Broken() || r.KeeperEndings.Broken() || r.Standby != "" && r.Standby != "ok" ||
 		r.SessionsLost+r.Dropped+r.Unreadable+r.Misfits > 0 || r.LeftOver || r.LogVerifyFail || r.LogBytesMax > r.LogBytesLimit
 }
 
@@ -240,6 +245,11 @@ func (r *rounds) runClients(ctx context.Context) (err error) {
 	if err := r.noteEpoch(ctx); err != nil {
 		return err
 	}
+	var standby *roundsStandby
+	if o.Standby {
+		standby = r.startStandby(ctx)
+		defer standby.kill()
+	}
 	r.operator.addr = r.addr
 	producing.Go(func() { r.operator.work(ctx) })
 	for i, c := range others {
@@ -271,6 +281,11 @@ func (r *rounds) runClients(ctx context.Context) (err error) {
 	working.Wait()
 	if err := errors.Join(r.first.get(), ctx.Err(), r.operator.listLast(ctx)); err != nil {
 		return err
+	}
+	if o.Standby {
+		if r.report.Standby, err = standby.compare(ctx); err != nil {
+			return err
+		}
 	}
 	brokers := []*Child{r.broker}
 	if r.cluster != nil {

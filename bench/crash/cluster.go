@@ -23,6 +23,7 @@ func (a *app) clusterCommand() *cobra.Command {
 	flags.IntVar(&o.Rounds, "kills", 50, "number of leaders to kill")
 	flags.IntVar(&o.Freezes, "freezes", 20, "number of leaders to stop with SIGSTOP and resume")
 	flags.Uint64Var(&o.Seed, "seed", 0, "seed of the random times; 0 picks one")
+	flags.BoolVar(&o.Standby, "standby", false, standbyUsage)
 	flags.BoolVar(&untimed, "untimed", false, "do not fail because a fail-over was slow, as it may be on a busy machine")
 	return c
 }

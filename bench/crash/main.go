@@ -20,6 +20,9 @@
 //
 //	go run ./bench/crash cluster --kills 50 --freezes 20
 //
+// With --standby, a standby follows the broker or the cluster, and is killed too. In the end, it is promoted and
+// compared with its source.
+//
 // The broker runs as a separate process. By default, the command first builds it from this module.
 package main
 
@@ -47,6 +50,8 @@ import (
 
 // brokerPackage is the package that is built unless --binary is given.
 const brokerPackage = "github.com/leasemq/leasemq/cmd/leasemq"
+
+const standbyUsage = "also run a standby, kill it at random times, and compare its copy in the end"
 
 // errBroken is the error of a run whose results violate a guarantee.
 var errBroken = errors.New("the broker violated a guarantee: see the marked results")
@@ -83,6 +88,7 @@ func (a *app) command() *cobra.Command {
 	flags.Uint64Var(&o.Seed, "seed", 0, "seed of the random times; 0 picks one")
 	flags.IntVar(&o.Producers, "producers", 4, "number of connections that send")
 	flags.IntVar(&o.Consumers, "consumers", 4, "number of connections that pop and ack; one more keeps long leases")
+	flags.BoolVar(&o.Standby, "standby", false, standbyUsage)
 	all := c.PersistentFlags()
 	all.StringVar(&a.binary, "binary", "", "`PATH` of the leasemq binary to test (default: build it from this module)")
 	all.StringVar(&a.dir, "dir", "", "where to create the data directory (default: the system's temporary directory)")

@@ -45,6 +45,11 @@ func roundsTable(w io.Writer, r *bench.RoundsReport) {
 	case r.LogVerify != "":
 		t.row("log verify", "%s", r.LogVerify)
 	}
+	if r.Standby == "ok" {
+		t.row("copy of the standby", "ok")
+	} else if r.Standby != "" {
+		t.row("copy of the standby", "MUST EQUAL ITS SOURCE:\n%s", r.Standby)
+	}
 	mark := "ok"
 	if r.LogBytesMax > r.LogBytesLimit {
 		mark = "MUST NOT EXCEED THE LIMIT"
