@@ -1,4 +1,4 @@
-"""The parts of the package import each other in one direction, as docs/architecture.md describes."""
+"""The parts of the package import each other in one direction, as docs/reference/source-map.md describes."""
 
 import ast
 from graphlib import TopologicalSorter
