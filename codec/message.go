@@ -101,12 +101,15 @@ func tooLarge(what string, n, limit int) error {
 // Append appends the encoding of m to dst. It fails if m exceeds a limit or if View.Parse would reject the result for
 // another reason than Replace.
 func (m *Message) Append(dst []byte) ([]byte, error) {
-	for _, f := range [...]struct{ what, s string }{
-		{"tag", m.Tag}, {"key", m.Key}, {"order key", m.OrderKey}, {"unique key", m.UniqueKey},
-	} {
-		if len(f.s) > maxShort {
-			return dst, tooLarge(f.what, len(f.s), maxShort)
-		}
+	switch {
+	case len(m.Tag) > maxShort:
+		return dst, tooLarge("tag", len(m.Tag), maxShort)
+	case len(m.Key) > maxShort:
+		return dst, tooLarge("key", len(m.Key), maxShort)
+	case len(m.OrderKey) > maxShort:
+		return dst, tooLarge("order key", len(m.OrderKey), maxShort)
+	case len(m.UniqueKey) > maxShort:
+		return dst, tooLarge("unique key", len(m.UniqueKey), maxShort)
 	}
 	if len(m.Body) > MaxBody {
 		return dst, tooLarge("body", len(m.Body), MaxBody)
