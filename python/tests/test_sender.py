@@ -111,6 +111,7 @@ def test_threads_and_tasks_share_a_sender(broker, sender):
         ("t", Message("", properties={"a": "x" * 9000, "b": "x" * 9000}), "the limit is 16384"),
         ("t", Message("", start_within=-1), "between 0 and 365 days"),
         ("t", Message("", delay=float("nan")), "between 0 and 365 days"),
+        ("t", Message("", delay=366 * 86400), "at most 365 days"),
         ("t", Message("", delay=datetime(2030, 1, 1)), "time zone"),
         ("t", Message(object()), "body must be .* not JSON serializable"),
         ("t", Message(float("nan")), "body cannot be encoded"),

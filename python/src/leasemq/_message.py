@@ -187,7 +187,10 @@ def delay_milliseconds(name: str, delay: Duration) -> int:
     """Converts a delay, rounding up. A negative one is 0, because it is the time until a moment that has passed."""
     if isinstance(delay, str) and delay.startswith("-"):
         delay = -seconds(name, delay[1:])
-    return 0 if seconds(name, delay) < 0 else milliseconds(name, delay)
+    length = seconds(name, delay)
+    if length > MAX_DELAY_MS / 1000:
+        raise ValueError(f"{name} must be at most 365 days, not {delay!r}")
+    return 0 if length < 0 else milliseconds(name, delay)
 
 
 _NAME = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,126}")
