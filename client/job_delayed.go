@@ -74,8 +74,8 @@ var (
 	// ErrAlreadyDelivered means that the message was already due and is in its queue. A *DeliveredError has the time
 	// and position.
 	ErrAlreadyDelivered = errors.New("leasemq: already delivered")
-	// ErrNotPending means that the message was already recalled or rescheduled, or that its topic was purged or
-	// deleted.
+	// ErrNotPending means that the message was already recalled, rescheduled or replaced, or that its topic was
+	// purged or deleted.
 	ErrNotPending = errors.New("leasemq: not pending any more")
 	// ErrHandleNotFound means that the delayed message never existed, or that the broker no longer remembers it.
 	ErrHandleNotFound = errors.New("leasemq: no such delayed message")

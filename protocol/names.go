@@ -44,7 +44,7 @@ var statusTexts = [...]statusText{
 	SeqTooOld:   {"SEQ_TOO_OLD", "The sequence number is below the deduplication window. The message may or may not have been stored."},
 
 	AlreadyDelivered: {"ALREADY_DELIVERED", "The delayed message is already in its queue and can no longer be recalled. The result says when and where it arrived."},
-	NotPending:       {"NOT_PENDING", "The delayed message was recalled or rescheduled, or was removed with its topic. A rescheduled message has a new handle, which the list of delayed messages shows."},
+	NotPending:       {"NOT_PENDING", "The delayed message was recalled, rescheduled or replaced, or was removed with its topic. A rescheduled message has a new handle, which the list of delayed messages shows."},
 	NotDead:          {"NOT_DEAD", "The message is no longer a dead letter, because it was retried, dropped, acked or removed. No action is needed."},
 	NotLeased:        {"NOT_LEASED", "The message is not leased, or has a different lease than the request specifies. The reason says what happened."},
 	HandleNotFound:   {"HANDLE_NOT_FOUND", "No delayed message has this handle, or the broker no longer remembers it. Do not repeat the request."},

@@ -77,7 +77,7 @@ const (
 
 	// AlreadyDelivered: the delayed message is already in its queue. The result says when and where it arrived.
 	AlreadyDelivered Status = 45
-	// NotPending: the delayed message was already recalled or rescheduled, or was removed with its topic.
+	// NotPending: the delayed message was already recalled, rescheduled or replaced, or was removed with its topic.
 	NotPending Status = 46
 	// HandleNotFound: no delayed message has this handle, or the broker has forgotten it.
 	HandleNotFound Status = 47

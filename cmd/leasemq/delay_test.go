@@ -74,8 +74,8 @@ func TestDelayedMessagesFromTheShell(t *testing.T) {
 			code int
 			says string // on both outputs together
 		}{
-			{"delay recall --topic t " + level, exitError, "NOT_PENDING: The delayed message was recalled or rescheduled"},
-			{"delay recall --topic t " + hour, exitError, "was recalled or rescheduled"},
+			{"delay recall --topic t " + level, exitError, "NOT_PENDING: The delayed message was recalled, rescheduled or replaced"},
+			{"delay recall --topic t " + hour, exitError, "was recalled, rescheduled or replaced"},
 			{"delay reschedule --delay 1s --topic t " + level, exitError, "leasemq: RESCHEDULE: NOT_PENDING: The delayed"},
 			{"delay recall --topic other " + week, exitError, "INVALID"},
 			{"delay recall --topic t " + week[:len(week)-1] + "f", exitError, "HANDLE_NOT_FOUND"},
