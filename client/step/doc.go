@@ -39,8 +39,8 @@
 // --stalled-after without progress.
 //
 // Let all goroutines end, and then compensate: give them the job's own context, and wait for them with an errgroup.Group.
-// docs/steps.md has an example. docs/reference/step-branches.md describes what happens if a failure cancels goroutines,
-// as with errgroup.WithContext.
+// docs/reference/step-branches.md has an example, and describes what happens if a failure cancels goroutines, as with
+// errgroup.WithContext.
 //
 // # Mistakes
 //

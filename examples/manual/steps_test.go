@@ -32,7 +32,7 @@ func TestATripUndoesItsBookingsIfOneFails(t *testing.T) {
 }
 
 func TestStepsPageShowsTheTestedCode(t *testing.T) {
-	checkPageShowsTestedCode(t, "steps.md", "steps_test.go")
+	checkPageShowsTestedCode(t, "reference/step-branches.md", "steps_test.go")
 }
 
 var undone []string
