@@ -3,5 +3,6 @@ topics:
   orders:
 groups:
   billing:
+    profile: jobs
     ordered: true
     topics: [orders]
