@@ -309,9 +309,17 @@ func (s *sending) send(ctx context.Context, m *client.Message, line int) error {
 	s.mu.Unlock()
 	err := s.producer.SendAsync(ctx, m, func(r client.SendResult, err error) { s.answered(number, line, size, r, err) })
 	if err != nil {
-		return fmt.Errorf("line %d: %w", line, err)
+		return s.withLine(line, err)
 	}
 	return nil
+}
+
+// withLine adds the line of a message to its error, unless the input is a single message.
+func (s *sending) withLine(line int, err error) error {
+	if s.text || s.flags.format.value == "whole" {
+		return err
+	}
+	return fmt.Errorf("line %d: %w", line, err)
 }
 
 // answered records the outcome of one message. The first failure stops the reading, because later messages would be
@@ -352,9 +360,7 @@ func (s *sending) answered(number, line, size int, r client.SendResult, err erro
 		s.summary.Failed++
 	}
 	if s.firstErr == nil {
-		if s.firstErr = err; !s.text && s.flags.format.value != "whole" {
-			s.firstErr = fmt.Errorf("line %d: %w", line, err)
-		}
+		s.firstErr = s.withLine(line, err)
 		s.stop(errNotAcknowledged)
 	}
 }

@@ -50,9 +50,14 @@ func TestSendReplacesADelayedJob(t *testing.T) {
 		b := newBroker(t)
 		at(t, b, "unique_key,replace,body\na,,first\na,true,last\nb,false,first\n", "send", "--topic", "t", "--format", "csv", "--delay", "1s")
 		at(t, b, "last", "send", "--topic", "t", "--unique-key", "b", "--replace", "--delay", "2s")
+		const needsKey = "SEND: INVALID: a message needs a unique key"
 		r := leasemq(t, nil, "send", "--topic", "t", "--replace", "--addr", b.Addr, "no key")
-		if r.code == 0 || !strings.Contains(r.stderr, "needs a unique key") {
-			t.Errorf("without a key: exit code %d, %s", r.code, r.stderr)
+		if r.code == 0 || !strings.Contains(r.stderr, "leasemq: "+needsKey) || strings.Contains(r.stderr, "line 1") {
+			t.Errorf("a text without a key: exit code %d, %s", r.code, r.stderr)
+		}
+		r = leasemq(t, strings.NewReader("no key\n"), "send", "--topic", "t", "--replace", "--addr", b.Addr)
+		if r.code == 0 || !strings.Contains(r.stderr, "leasemq: line 1: "+needsKey) {
+			t.Errorf("a line without a key: exit code %d, %s", r.code, r.stderr)
 		}
 		time.Sleep(3 * time.Second)
 		if got := at(t, b, "", "pop", "--topic", "t", "--group", "g", "--until-empty").stdout; got != "last\nlast\n" {
