@@ -25,7 +25,7 @@ require (
 	github.com/klauspost/compress v1.21.0
 	github.com/netresearch/go-cron v0.19.0
 	github.com/panjf2000/gnet/v2 v2.9.7
-	github.com/pierrec/lz4/v4 v4.2.0
+	github.com/pierrec/lz4/v4 v4.2.1
 	github.com/prometheus/client_golang v1.25.0
 	github.com/prometheus/client_model v0.6.3
 	github.com/prometheus/common v0.75.0
