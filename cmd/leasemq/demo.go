@@ -91,7 +91,7 @@ func demoActs(traffic time.Duration, brokerArgs []string) []demoAct {
 	}, {
 		name: "workers", title: "Workers die and freeze",
 		claim: "A dead worker's jobs must move at once, although leases last hours. A short outage must repeat none.\n" +
-			fmt.Sprintf("A frozen worker keeps its jobs for the session timeout, which is %v here and 30s by default.", demoTimeout),
+			fmt.Sprintf("A frozen worker keeps its jobs for the session timeout, which is %v here and 30s with Client.Work.", demoTimeout),
 		run: func(ctx context.Context, dir string, say func(string)) (actResult, error) {
 			return runWorkersAct(ctx, bench.ChildOptions{Dir: dir, Args: brokerArgs}, say)
 		},
