@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -47,6 +48,69 @@ func TestOldVersionsGoOnInTheNewest(t *testing.T) {
 			t.Errorf("%s: a snapshot has format version %d", archive, got)
 		}
 	}
+}
+
+// Ending the old segment early would take the space that sends and pops had under the previous release.
+func TestANearlyFullDiskDefersTheNewFormat(t *testing.T) {
+	t.Parallel()
+	const segment, gib = 64 << 10, 1 << 30
+	for _, x := range []struct {
+		name        string
+		watermark   int
+		free, total int64
+		want        uint32
+	}{
+		{"beyond the watermark", 90, 50 * segment, 1000 * segment, 12},
+		{"half a segment below the watermark", 90, 100*segment + segment/2, 1000 * segment, 12},
+		{"two segments below the watermark", 90, 102 * segment, 1000 * segment, newestFormat},
+		{"a large disk that other programs have nearly filled", AutoWatermark, 39 * gib, 500 * gib, newestFormat},
+		{"without a watermark", 0, 50 * segment, 1000 * segment, newestFormat},
+	} {
+		t.Run(x.name, func(t *testing.T) {
+			disk := newSmallDisk(noReserve{unsyncedFS{mmaplog.OS}}, x.free, x.total)
+			r := newRig(t, func(o *Options) {
+				mixedOptions(o)
+				unpack(t, "version12.tar.gz", o.Dir)
+				o.FS, o.Watermark = disk, x.watermark
+			})
+			log := r.e.Log()
+			keptSegment := log.SameSegment(log.Recovery().End, log.Appended())
+			if log.Version() != x.want || keptSegment != (x.want == 12) {
+				t.Errorf("the format is %d, want %d; the log has kept its segment: %t", log.Version(), x.want, keptSegment)
+			}
+			if got := r.snapshotFormat(); got != x.want {
+				t.Errorf("a snapshot has format %d, want %d", got, x.want)
+			}
+			disk.free.Store(x.total / 2)
+			r.restart()
+			if got := r.e.Log().Version(); got != newestFormat {
+				t.Errorf("after a restart with free space, the format is %d", got)
+			}
+		})
+	}
+}
+
+func TestADeferredFormatBeginsWithTheNextSegment(t *testing.T) {
+	t.Parallel()
+	const segment = 64 << 10
+	disk := newSmallDisk(noReserve{unsyncedFS{mmaplog.OS}}, 100*segment+segment/2, 1000*segment)
+	r := newRig(t, func(o *Options) {
+		mixedOptions(o)
+		unpack(t, "version12.tar.gz", o.Dir)
+		o.FS, o.Watermark = disk, 90
+	})
+	c, log := r.as("root"), r.e.Log()
+	if a := c.refusedSend("t", replacing("k", time.Hour, "x")); !strings.Contains(a.Refusal, "restart the broker") {
+		t.Errorf("the answer to a replacement is %+v", a)
+	}
+	for log.SameSegment(log.Recovery().End, log.Appended()) {
+		c.sendBodies("t", strings.Repeat("x", segment/16))
+	}
+	if log.Version() != newestFormat {
+		t.Errorf("the next segment has format %d", log.Version())
+	}
+	r.commit()
+	checkFormats(t, r.o.Dir)
 }
 
 // On a full disk such a broker starts and serves, and writes nothing that the release which made the log does not know:

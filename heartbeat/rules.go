@@ -113,7 +113,8 @@ func optInRules() (s protocol.RuleSet) {
 }
 
 // errOldLog reports that the format of the current log segment cannot store a group's rules.
-var errOldLog = errors.New("the log is still in a segment of an old format, which cannot store these rules, until there is disk space for a new segment")
+var errOldLog = errors.New("the log is still in a segment of an old format, which cannot store these rules: " +
+	"free some disk space, and restart the broker")
 
 // assignedVersion is the first format version that can store the rules for assigned queues and stalled sessions.
 const assignedVersion = 6

@@ -157,7 +157,7 @@ func (tx *Tx) Admit(need Need) error {
 		return &protocol.RequestError{
 			Status: protocol.StoreFull,
 			Message: "the log is still in a segment of an old format, which cannot store " + need.What +
-				", until there is space for a new segment",
+				": free some disk space, and restart the broker",
 		}
 	case need.Disk != ForSettling && j.o.CheckDisk != nil:
 		return j.o.CheckDisk(need)

@@ -247,8 +247,8 @@ func (l *Log) sizeRing() {
 }
 
 // Start begins an epoch and enables appends. It appends the EPOCH record, and returns when that record is durable. If
-// the last segment has an older format version, the log continues in a new segment. epoch must be above
-// Recovery().LastEpoch, and leaseMs must not be below Recovery().LastLeaseMs.
+// the last segment has an older format version, the log continues in a new segment, subject to
+// Options.DeferUpgrade. epoch must be above Recovery().LastEpoch, and leaseMs must not be below Recovery().LastLeaseMs.
 func (l *Log) Start(epoch uint32, leaseMs, wallMs int64) error {
 	r := &l.recovery
 	switch {
@@ -265,7 +265,7 @@ func (l *Log) Start(epoch uint32, leaseMs, wallMs int64) error {
 	}
 	l.SetEpoch(epoch)
 	h := codec.Header{Type: codec.TypeEpoch, LeaseMs: leaseMs, WallMs: wallMs}
-	if upgrade {
+	if upgrade && (l.o.DeferUpgrade == nil || !l.o.DeferUpgrade()) {
 		l.endSegment(&h)
 		l.o.Logger.Info("the log was upgraded to a new format version: older releases cannot open this directory",
 			slog.Uint64("version", uint64(l.version)), slog.Uint64("before", uint64(l.tailVersion)))

@@ -13,16 +13,16 @@ import (
 //
 // Start first ensures that the next segment has the newest version: it calls upgradeNext before it opens the segments
 // for writing, and prepareUpgrade afterwards. It then ends the old segment with a SEGMENT_END record. After a crash at
-// any point, the next start completes the upgrade. If the disk has no room for a new segment, the log continues in the
-// old one until there is room.
+// any point, the next start completes the upgrade. If the disk has no room for a new segment, or the caller defers the
+// upgrade, the log continues in the old segment until that is full.
 
 // Formats returns the oldest segment format version that this release reads, and the version that it writes.
 func Formats() (reads, writes int) { return 1, formatVersion }
 
 // Version returns the format version of the segment that is being appended to. That is the newest version, unless an
-// upgraded log has had no room for a new segment yet. A record type that was introduced in version n may be appended
-// only if Version is at least n, even if the record will go into the next segment. Any goroutine may call Version after
-// Start, and the result never decreases.
+// upgraded log has yet to leave its old segment. A record type that was introduced in version n may be appended only if
+// Version is at least n, even if the record will go into the next segment. Any goroutine may call Version after Start,
+// and the result never decreases.
 func (l *Log) Version() uint32 {
 	if l.geo.segment(l.appended.Load()) < l.newestFrom { // endSegment publishes the new segment at once
 		return l.tailVersion

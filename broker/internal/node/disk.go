@@ -270,7 +270,7 @@ func (nd *Node) CheckDisk() (healed bool) {
 	lack := func() int64 {
 		nd.Lock()
 		defer nd.Unlock()
-		nd.disk.foreign.Store(max(nd.disk.total.Load()-nd.disk.free.Load()-nd.storedBytes(), 0))
+		nd.noteForeignBytes()
 		d := nd.Disk()
 		if short && d.OwnLeft < d.Segment-SmallRecordBytes { // the next segment is about to take the space of a deleted one
 			d.Free -= d.Segment
@@ -291,6 +291,26 @@ func (nd *Node) CheckDisk() (healed bool) {
 		return true
 	}
 	return false
+}
+
+// noteForeignBytes updates the space that other programs use, on which the automatic watermark depends. It needs the lock.
+func (nd *Node) noteForeignBytes() {
+	nd.disk.foreign.Store(max(nd.disk.total.Load()-nd.disk.free.Load()-nd.storedBytes(), 0))
+}
+
+// deferUpgrade reports whether the log should keep an old format for now. A new format begins with a new segment, which
+// wastes the rest of the current one. On a nearly full disk, that would stop the sends and pops that worked before the
+// upgrade. The log calls deferUpgrade during Start, under the lock.
+func (nd *Node) deferUpgrade() bool {
+	_ = nd.disk.refresh(nd.Log) // CheckDisk reports errors
+	nd.noteForeignBytes()
+	d := nd.Disk()
+	lack := d.Segment - d.Spare(journal.ForMessages)
+	if lack > 0 {
+		nd.Logger.Warn("the disk is nearly full, so the log keeps its old format until the current segment is full: "+
+			"to use newer features sooner, free some space and restart the broker", "format", nd.Log.Version(), "more needed", lack)
+	}
+	return lack > 0
 }
 
 // SegmentReady reports whether a send of this many bytes can be decided now, after requests that may append othersBytes.

@@ -109,6 +109,7 @@ func (nd *Node) recoverState() (err error) {
 			Dir: o.Dir, IO: o.IO, Policy: o.Fsync, Interval: o.FsyncInterval, FS: o.FS, Logger: nd.Logger,
 			SegmentBytes: o.SegmentBytes, RingBytes: o.RingBytes, OpenSegments: openSegments(FileLimit()),
 			OnCommit: nd.front.Committed, OnFlush: nd.onFlush, OnAllocate: nd.onAllocate, OnRoom: nd.onSegment, OnFail: nd.Fail,
+			DeferUpgrade: nd.deferUpgrade,
 		},
 		Clock: nd.Clock, LockWait: o.LockWait, Quorum: o.Quorum, Found: nd.beforeReplay, Replayed: nd.replayed,
 		Sync: nd.syncIndexes, Misfit: nd.misfit, CheckDisk: nd.checkDiskFor, Failed: nd.HasFailed.Load,
