@@ -92,7 +92,7 @@ func (a *app) backUp(ctx context.Context, c *client.Client, to string, rate int6
 	if to == "-" {
 		r, err := backup.ToStream(ctx, c, a.stdout, o)
 		if err == nil {
-			a.warnOfDamage(r.Lost)
+			a.warnOfDamage(r)
 			a.note("backup of %s: %d files, %s", shownMoment(r.Time), len(r.Files), shownBytes(r.Bytes()))
 		}
 		return err
@@ -107,7 +107,7 @@ func (a *app) backUp(ctx context.Context, c *client.Client, to string, rate int6
 	for _, name := range r.Damaged {
 		a.note("leasemq: %s in %s was damaged or missing, and is replaced", name, to)
 	}
-	a.warnOfDamage(r.Lost)
+	a.warnOfDamage(r)
 	line := backupLineOf(r.Manifest, r.Copied, began)
 	line.Damage = r.Lost
 	return a.print(line, func(w io.Writer) {
@@ -116,9 +116,14 @@ func (a *app) backUp(ctx context.Context, c *client.Client, to string, rate int6
 	})
 }
 
-// warnOfDamage reports the records that a successful backup lacks.
-func (a *app) warnOfDamage(lost []backup.Damage) {
+// warnOfDamage reports the records that a successful backup lacks, or has not checked.
+func (a *app) warnOfDamage(r *backup.Report) {
+	if r.Unchecked {
+		a.note("leasemq: warning: the broker writes a newer data format, so its records were copied without a check. " +
+			"Run the backup with the broker's version of leasemq")
+	}
 	const mostLines = 10
+	lost := r.Lost
 	for _, d := range lost[:min(len(lost), mostLines)] {
 		a.note("leasemq: warning: the broker's %s is damaged: %d bytes from byte %d on have no valid record", d.File, d.Bytes, d.Offset)
 	}

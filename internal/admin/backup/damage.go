@@ -35,8 +35,9 @@ var errDamaged = errors.New("the broker's data is damaged, and this backup could
 
 // checker verifies the contents of the files of one backup. It must see the snapshots before the segments.
 type checker struct {
-	newest snapshot.Head // zero if there is no snapshot
-	buffer *bufio.Reader
+	newest  snapshot.Head // zero if there is no snapshot
+	skipped bool          // a file had a newer format
+	buffer  *bufio.Reader
 }
 
 // check reads a file from r and sets f.Intact. It returns the damaged places of a segment, or an error for any other
@@ -58,6 +59,7 @@ func (c *checker) check(r io.Reader, f *File) (found []Damage, err error) {
 	}
 	f.Intact = err == nil && len(found) == 0
 	if _, newer := errors.AsType[*snapshot.VersionError](err); newer || err == errNewerSegment {
+		c.skipped = true
 		return nil, nil
 	}
 	return found, err

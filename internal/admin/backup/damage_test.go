@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -12,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/testing/badsector"
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -199,6 +201,28 @@ func TestBackupDoesWithoutADamagedSnapshotKeyOrHeader(t *testing.T) {
 	}
 	if got := restoredJobs(t, dir, "g"); got != 80 {
 		t.Errorf("the restored broker has %d jobs, want 80", got)
+	}
+}
+
+func TestCheckerReportsThatItHasSkippedANewerFormat(t *testing.T) {
+	d, dir := startDying(t), t.TempDir()
+	d.sendJobs(3)
+	report := d.backUp(dir, Options{})
+	if report.Unchecked {
+		t.Error("the current format was not checked")
+	}
+	segment := report.Files[len(report.Files)-1]
+	b, err := os.ReadFile(pathIn(dir, segment.Name))
+	must(t, err)
+	binary.LittleEndian.PutUint32(b[8:], codec.NewestFormat+1)
+	clear(b[12:16])
+	binary.LittleEndian.PutUint32(b[12:], codec.Checksum(0, b[:mmaplog.FirstPosition]))
+
+	var check checker
+	_, err = check.check(bytes.NewReader(b), &segment)
+	must(t, err)
+	if !check.skipped || segment.Intact {
+		t.Errorf("the segment counts as skipped: %t, and as intact: %t", check.skipped, segment.Intact)
 	}
 }
 

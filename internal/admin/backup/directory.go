@@ -54,6 +54,8 @@ type Report struct {
 	Copied  int64    // bytes read from the broker; the other files were reused
 	Damaged []string // files of the previous backup that were damaged or missing, and were replaced by intact ones
 	Lost    []Damage // the places of the broker's log of which the backup has no good copy; they do not prevent a restore
+	// Unchecked says that the broker writes a newer format, whose records were copied without a check.
+	Unchecked bool
 }
 
 // target is the directory of a backup that is being updated.
@@ -121,7 +123,7 @@ func ToDirectory(ctx context.Context, c *client.Client, dir string, o Options) (
 	s.complete = !o.forStandby
 	slices.Sort(t.damaged)
 	replaced := slices.DeleteFunc(slices.Compact(t.damaged), func(name string) bool { f := m.file(name); return f != nil && !f.Intact })
-	return &Report{m, s.done.Bytes, replaced, t.lost}, nil
+	return &Report{m, s.done.Bytes, replaced, t.lost, s.checker.skipped}, nil
 }
 
 // open verifies the existing files, and then begins the backup on the broker. The order matters, because the broker

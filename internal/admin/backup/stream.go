@@ -48,5 +48,5 @@ func ToStream(ctx context.Context, c *client.Client, w io.Writer, o Options) (*R
 		return nil, err
 	}
 	s.complete = true
-	return &Report{Manifest: m, Copied: s.done.Bytes, Lost: lost}, nil
+	return &Report{Manifest: m, Copied: s.done.Bytes, Lost: lost, Unchecked: s.checker.skipped}, nil
 }
