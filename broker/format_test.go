@@ -62,7 +62,7 @@ func TestANearlyFullDiskDefersTheNewFormat(t *testing.T) {
 	}{
 		{"beyond the watermark", 90, 50 * segment, 1000 * segment, 12},
 		{"half a segment below the watermark", 90, 100*segment + segment/2, 1000 * segment, 12},
-		{"two segments below the watermark", 90, 102 * segment, 1000 * segment, newestFormat},
+		{"three segments below the watermark", 90, 103 * segment, 1000 * segment, newestFormat},
 		{"a large disk that other programs have nearly filled", AutoWatermark, 39 * gib, 500 * gib, newestFormat},
 		{"without a watermark", 0, 50 * segment, 1000 * segment, newestFormat},
 	} {

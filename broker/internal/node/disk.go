@@ -305,10 +305,12 @@ func (nd *Node) deferUpgrade() bool {
 	_ = nd.disk.refresh(nd.Log) // CheckDisk reports errors
 	nd.noteForeignBytes()
 	d := nd.Disk()
-	lack := d.Segment - d.Spare(journal.ForMessages)
-	if lack > 0 {
-		nd.Logger.Warn("the disk is nearly full, so the log keeps its old format until the current segment is full: "+
-			"to use newer features sooner, free some space and restart the broker", "format", nd.Log.Version(), "more needed", lack)
+	// One segment is for the new format, and one for the reserve, which a restored directory has yet to take.
+	lack := 2*d.Segment - d.Spare(journal.ForMessages)
+	if format := nd.Journal.Format(); lack > 0 && format < codec.NewestFormat {
+		nd.Logger.Warn("the disk is nearly full, so the new format begins only with the next segment, although older releases "+
+			"cannot open this directory: to use newer features sooner, free some space and restart the broker",
+			"format", format, "more needed", lack)
 	}
 	return lack > 0
 }
