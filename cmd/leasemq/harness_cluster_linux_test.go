@@ -64,18 +64,6 @@ func startCluster(t *testing.T, certs string, settings ...string) testCluster {
 
 func (c testCluster) addrs() string { return c["a"].plain + "," + c["b"].plain + "," + c["c"].plain }
 
-// succeeds repeats a command until it succeeds, because on a loaded machine the lead may move at any time.
-func succeeds(t *testing.T, input string, args ...string) (r result) {
-	t.Helper()
-	eventually(t, strings.Join(args, " "), func() error {
-		if r = leasemq(t, strings.NewReader(input), args...); r.code != exitOK {
-			return errors.New(r.stderr)
-		}
-		return nil
-	})
-	return r
-}
-
 // leader waits until the other nodes follow, except for a number of unreachable ones.
 func (c testCluster) leader(t *testing.T, unreachable int) (leader *testNode) {
 	t.Helper()

@@ -294,6 +294,18 @@ func eventually(t *testing.T, what string, ask func() error) {
 	})
 }
 
+// succeeds repeats a command until it succeeds, because on a loaded machine the lead may move at any time.
+func succeeds(t *testing.T, input string, args ...string) (r result) {
+	t.Helper()
+	eventually(t, strings.Join(args, " "), func() error {
+		if r = leasemq(t, strings.NewReader(input), args...); r.code != exitOK {
+			return errors.New(r.stderr)
+		}
+		return nil
+	})
+	return r
+}
+
 // awaitText waits until the text that get returns contains want.
 func awaitText(t *testing.T, want string, get func() string) {
 	t.Helper()
