@@ -41,10 +41,26 @@ func (r *rounds) startStandby(ctx context.Context) *roundsStandby {
 	return s
 }
 
-// follow runs a standby until ctx ends. The run fails if the standby exits earlier.
+// follow runs a standby until ctx ends. The brokers keep only a few seconds of their log, so the standby can fall behind
+// its beginning. follow then verifies the copy and starts a new one, as an operator would. Any other exit fails the run.
 func (s *roundsStandby) follow(ctx context.Context) {
-	if err := s.command(ctx, "standby", "--addr", s.r.addr, "--data", s.dir); ctx.Err() == nil {
-		s.r.fail(errors.Join(errors.New("bench: the standby has exited"), err))
+	for {
+		err := s.command(ctx, "standby", "--addr", s.r.addr, "--data", s.dir)
+		if ctx.Err() != nil {
+			return
+		}
+		if err == nil || !strings.Contains(err.Error(), "the source has deleted records that the standby lacks") {
+			s.r.fail(errors.Join(errors.New("bench: the standby has exited"), err))
+			return
+		}
+		if findings, wrong := verifyLog(context.WithoutCancel(ctx), s.r.o.Program, s.dir); wrong {
+			s.r.fail(fmt.Errorf("bench: the standby has fallen behind, and its copy is damaged: %s", findings))
+			return
+		}
+		if err := os.RemoveAll(s.dir); err != nil {
+			s.r.fail(err)
+			return
+		}
 	}
 }
 
