@@ -1,4 +1,5 @@
 import contextlib
+import importlib.util
 import json
 import os
 import re
@@ -111,7 +112,10 @@ class Project:
                 with open("notes", "a") as notes:
                     notes.write(" ".join(map(str, words)) + "\\n")
         """
-        (self.directory / "worker.py").write_text(textwrap.dedent(prelude) + textwrap.dedent(source))
+        path = self.directory / "worker.py"
+        path.write_text(textwrap.dedent(prelude) + textwrap.dedent(source))
+        # Python reuses the bytecode of an earlier source that has the same size and was written in the same second.
+        Path(importlib.util.cache_from_source(path)).unlink(missing_ok=True)
 
     def start(self, *flags):
         command = [sys.executable, "-m", "leasemq", "worker:app", "--kill-after", f"{PATIENCE}s", *flags]

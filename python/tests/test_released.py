@@ -94,6 +94,11 @@ def unpack_release(directory, commit):
     run(["git", "-C", ROOT, "archive", "--output", directory / "release.tar", commit])
     run(["tar", "-xf", "release.tar"], cwd=directory)
     (directory / "python/tests/test_released.py").unlink(missing_ok=True)  # it needs the history of the repository
+    # Project.write must remove stale bytecode, as the current one does.
+    conftest, write = directory / "python/tests/conftest.py", "textwrap.dedent(prelude) + textwrap.dedent(source))"
+    remove = 'Path(cache_from_source(self.directory / "worker.py")).unlink(missing_ok=True)'
+    source = conftest.read_text().replace(write, f"{write}; {remove}")
+    conftest.write_text(f"from importlib.util import cache_from_source\n{source}")
     if commit in ("486eae6", RELEASE_0_5):
         # The release's test_fork can crash the interpreter. It needs the same precaution as the current one.
         sender_tests, fork = directory / "python/tests/test_sender.py", "child = {fork}()"
