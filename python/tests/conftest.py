@@ -76,6 +76,15 @@ def sender(broker):
         yield sender
 
 
+@pytest.fixture
+def read_stderr(capfd):
+    """Returns a function that reads the captured standard error while other processes may still write to it.
+
+    capfd.readouterr rewinds and truncates the file that those processes share, so it can lose their lines.
+    """
+    return lambda: os.pread(2, os.fstat(2).st_size, 0).decode(errors="replace")
+
+
 @contextlib.contextmanager
 def three_nodes(directory):
     """Runs a cluster, and yields its nodes by name."""

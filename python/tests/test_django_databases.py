@@ -225,7 +225,7 @@ print(report["revenue_cents"])
 """
 
 
-def test_the_example(project, postgres, capfd):
+def test_the_example(project, postgres, read_stderr):
     pytest.importorskip("django.tasks", reason="Django 6.0 needs Python 3.12")
     import psycopg
 
@@ -251,7 +251,7 @@ def test_the_example(project, postgres, capfd):
     assert shop() == 8 * 350
     postgres.control("restart")
     assert shop() == 16 * 350
-    log = capfd.readouterr().err
+    log = read_stderr()
     assert (log.count("a process is ready"), "failed" in log) == (1, False), log
 
     with open(example / "mysite/settings.py", "a") as settings:

@@ -71,7 +71,7 @@ def status_of(url):
         return error.code
 
 
-def test_a_slow_startup_hook_delays_readiness_and_gets_no_advice_about_npm(project, capfd):
+def test_a_slow_startup_hook_delays_readiness_and_gets_no_advice_about_npm(project, read_stderr):
     project.write("""
         @app.on_startup
         def load():
@@ -81,11 +81,9 @@ def test_a_slow_startup_hook_delays_readiness_and_gets_no_advice_about_npm(proje
         app.handler("t", group="g")(print)
     """)
     project.start("--health", "127.0.0.1:0")
-    log = []
 
     def logged(pattern):
-        log.append(capfd.readouterr().err)
-        return re.search(pattern, "".join(log))
+        return re.search(pattern, read_stderr())
 
     url = "http://" + wait_for(lambda: logged(r"address=(\S+)\n"), "the health port")[1]
     wait_for(lambda: logged("still starting.*\n"), "the report of a slow start")

@@ -259,7 +259,7 @@ def test_a_graceful_shutdown_releases_a_job_between_two_steps(project, sender):
     assert sender.status(job).state == "done"
 
 
-def test_a_job_waits_for_a_worker_whose_code_fits_its_steps(project, sender, capfd):
+def test_a_job_waits_for_a_worker_whose_code_fits_its_steps(project, sender, read_stderr):
     source = """
     @app.task(steps=True, retries=0)
     def job() -> str:
@@ -279,7 +279,7 @@ def test_a_job_waits_for_a_worker_whose_code_fits_its_steps(project, sender, cap
     for warning, change in changes.items():
         project.write((PRELUDE + source).replace(*change))
         worker = project.start()
-        wait_for(lambda warning=warning: warning in capfd.readouterr().err, warning)
+        wait_for(lambda warning=warning: warning in read_stderr(), warning)
         worker.terminate()
         worker.wait(PATIENCE)
         assert project.notes() == before

@@ -6,6 +6,7 @@ import inspect
 import json
 import os
 import pickle
+import re
 import subprocess
 import sys
 from collections import deque
@@ -531,7 +532,7 @@ def test_only_tasks_need_pydantic():
     assert "ImportError: tasks need pydantic; install leasemq with its extra [tasks]" in done.stderr
 
 
-def test_a_worker_declares_its_tasks_and_says_why_it_cannot_run_a_job(project, sender, capfd):
+def test_a_worker_declares_its_tasks_and_says_why_it_cannot_run_a_job(project, sender, read_stderr):
     project.write("""
         @app.task(cron="0 3 1 1 *")
         def greet(name: str = ""): ...
@@ -553,5 +554,5 @@ def test_a_worker_declares_its_tasks_and_says_why_it_cannot_run_a_job(project, s
     assert [(task["task"], task["workers"]) for task in tasks] == [("worker.greet", 1), ("worker.wave", 0)]
     assert [note["kind"] for note in tasks[0]["notes"]] == ["failing", "postponed", "next_run"]
     assert [note["kind"] for note in tasks[1]["notes"]] == ["unknown"]
-    (advice,) = [line for line in capfd.readouterr().err.splitlines() if "loud: unknown name" in line]
+    (advice,) = wait_for(lambda: re.findall(r".*loud: unknown name.*\n", read_stderr()), "the advice")
     assert "correct the sender" in advice and "import" not in advice
