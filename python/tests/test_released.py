@@ -79,11 +79,16 @@ OBSOLETE_IN_0_7 = [
     "test_steps.py::TestBranches::test_an_unsaved_failure_in_a_task_group_does_not_repeat_its_sibling",
     "test_steps.py::TestBranches::test_a_task_group_still_cancels_a_sibling_that_does_not_end",
 ]
+OBSOLETE_UP_TO_0_8 = [
+    # A negative delay means now.
+    "test_sender.py::test_invalid_messages_are_refused_before_anything_is_sent[t-message6-between 0 and 365 days]",
+    "test_sender.py::test_invalid_messages_are_refused_before_anything_is_sent[t-message13-delay must be",
+]
 OBSOLETE_TESTS = {
-    RELEASE_0_5: OBSOLETE_IN_0_5,
-    RELEASE_0_6: OBSOLETE_IN_0_6,
-    RELEASE_0_7: OBSOLETE_IN_0_7,
-    LAST_RELEASE: [],
+    RELEASE_0_5: OBSOLETE_IN_0_5 + OBSOLETE_UP_TO_0_8,
+    RELEASE_0_6: OBSOLETE_IN_0_6 + OBSOLETE_UP_TO_0_8,
+    RELEASE_0_7: OBSOLETE_IN_0_7 + OBSOLETE_UP_TO_0_8,
+    LAST_RELEASE: OBSOLETE_UP_TO_0_8,
 }
 """The tests of each release whose behavior was deleted or corrected."""
 
