@@ -86,15 +86,25 @@ def read_stderr(capfd):
 
 
 @contextlib.contextmanager
+def reserved_port():
+    """Yields a port for a broker. On Linux, a bound socket that does not listen keeps it from other processes."""
+    with socket.socket() as holder:
+        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        holder.bind(("127.0.0.1", 0))
+        port = holder.getsockname()[1]
+        if sys.platform != "linux":
+            holder.close()  # it would keep the port from the broker too
+        yield port
+
+
+@contextlib.contextmanager
 def three_nodes(directory):
     """Runs a cluster, and yields its nodes by name."""
-    with contextlib.ExitStack() as stack:
-        ports = [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in "abc"]
     (directory / "secret").touch(0o600)
     (directory / "secret").write_text("a secret of the test")
-    peers = ",".join(f"{name}=127.0.0.1:{port}" for name, port in zip("abc", ports, strict=True))
-    flags = ["--cluster", peers, "--cluster-secret-file", str(directory / "secret")]
     with contextlib.ExitStack() as stack:
+        peers = ",".join(f"{name}=127.0.0.1:{stack.enter_context(reserved_port())}" for name in "abc")
+        flags = ["--cluster", peers, "--cluster-secret-file", str(directory / "secret")]
         yield {name: stack.enter_context(Broker(flags=[*flags, "--node", name], timeout=PATIENCE)) for name in "abc"}
 
 

@@ -37,12 +37,16 @@ def handle(job):
 """
 
 
-def free_ports(count: int) -> list[int]:
-    with contextlib.ExitStack() as held:
-        return [held.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
+def reserve_port() -> socket.socket:
+    """Binds a port without listening, so that no other program gets it while its server is down."""
+    holder = socket.socket()
+    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    holder.bind(("127.0.0.1", 0))
+    return holder
 
 
-PROXY_PORT, *PORTS = free_ports(10)
+RESERVED = [reserve_port() for _ in range(10)]
+PROXY_PORT, *PORTS = (holder.getsockname()[1] for holder in RESERVED)
 CLIENT, API, PEER = ({n: f"127.0.0.1:{p}" for n, p in zip(NODES, PORTS[i::3], strict=True)} for i in range(3))
 URL = f"https://127.0.0.1:{PROXY_PORT}"
 children: list[subprocess.Popen[bytes]] = []
