@@ -17,7 +17,7 @@ import (
 )
 
 // rollbackReleases are the commits of the versions whose data format can hold all jobs of the test.
-var rollbackReleases = map[string]string{"0.7.0": "ba6d8ed3", "0.8.0": "f381ecbc"}
+var rollbackReleases = map[string]string{"0.7.0": "ba6d8ed3", "0.8.0": "f381ecbc", "0.9.0": "08b6c059"}
 
 // A cluster keeps its format until its last node is upgraded, so the other nodes can still be rolled back.
 func TestRollback(t *testing.T) {

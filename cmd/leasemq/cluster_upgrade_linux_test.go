@@ -35,8 +35,10 @@ type release struct {
 	format uint32
 }
 
-// upgradableReleases are the oldest and the four newest releases from which a cluster upgrades one node at a time.
-var upgradableReleases = []release{{"486eae6", 8}, {"6c7f89e4", 10}, {"ed7e2e7a", 11}, {"ba6d8ed3", 12}, {"f381ecbc", 12}}
+// upgradableReleases are the oldest and the five newest releases from which a cluster upgrades one node at a time.
+var upgradableReleases = []release{
+	{"486eae6", 8}, {"6c7f89e4", 10}, {"ed7e2e7a", 11}, {"ba6d8ed3", 12}, {"f381ecbc", 12}, {"08b6c059", 13},
+}
 
 // buildRelease returns the path of a release's binary.
 func buildRelease(t *testing.T, commit string) string {

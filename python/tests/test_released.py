@@ -13,7 +13,9 @@ from test_examples import run
 import leasemq
 from leasemq.testing import Broker
 
-RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, LAST_RELEASE = "6c7f89e4", "ed7e2e7a", "ba6d8ed3", "f381ecbc"
+RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8 = "6c7f89e4", "ed7e2e7a", "ba6d8ed3", "f381ecbc"
+LAST_RELEASE = "08b6c059"
+MIDDLE_RELEASES = [RELEASE_0_6, RELEASE_0_7, RELEASE_0_8]
 
 # The private names that the tests of 0.5 use.
 MOVED_MODULES = {
@@ -88,7 +90,8 @@ OBSOLETE_TESTS = {
     RELEASE_0_5: OBSOLETE_IN_0_5 + OBSOLETE_UP_TO_0_8,
     RELEASE_0_6: OBSOLETE_IN_0_6 + OBSOLETE_UP_TO_0_8,
     RELEASE_0_7: OBSOLETE_IN_0_7 + OBSOLETE_UP_TO_0_8,
-    LAST_RELEASE: OBSOLETE_UP_TO_0_8,
+    RELEASE_0_8: OBSOLETE_UP_TO_0_8,
+    LAST_RELEASE: [],
 }
 """The tests of each release whose behavior was deleted or corrected."""
 
@@ -137,7 +140,7 @@ def adapt_private_names(source):
 
 @pytest.mark.parametrize("arguments", [SAMPLE, pytest.param(["-n", "4"], marks=long)], ids=["sample", "all"])
 @pytest.mark.parametrize(
-    "commit", [RELEASE_0_5, pytest.param(RELEASE_0_6, marks=long), pytest.param(RELEASE_0_7, marks=long), LAST_RELEASE]
+    "commit", [RELEASE_0_5, *(pytest.param(commit, marks=long) for commit in MIDDLE_RELEASES), LAST_RELEASE]
 )
 def test_the_tests_of_a_release_pass_with_this_package(tmp_path, commit, arguments):
     unpack_release(tmp_path, commit)
@@ -152,7 +155,7 @@ def test_the_tests_of_a_release_pass_with_this_package(tmp_path, commit, argumen
 
 
 @long
-@pytest.mark.parametrize("commit", ["486eae6", RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, LAST_RELEASE])
+@pytest.mark.parametrize("commit", ["486eae6", RELEASE_0_5, *MIDDLE_RELEASES, LAST_RELEASE])
 def test_a_released_package_works_with_this_binary(tmp_path, commit):
     unpack_release(tmp_path, commit)
     if commit == "486eae6":
