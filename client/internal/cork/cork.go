@@ -16,16 +16,22 @@ var ErrNotHeld = errors.New("the kernel does not hold corked bytes")
 // Conn itself or a TLS connection on top of it. One goroutine may read while another calls the other methods.
 type Conn struct {
 	*net.TCPConn
-	endsSegment       atomic.Bool // later writes must not join the segment of the current one
+	revokes           atomic.Bool // the next write is a revocation
+	revocation        []byte      // on the wire; only Write uses it, and a TLS connection serializes its calls
 	heldBytes         int         // the size of a deposit on the wire
 	escaped           bool
 	writesSinceEscape int // each has heldBytes, and the first is the revocation
 }
 
-// Write implements net.Conn.
+// Write implements net.Conn. During Replace, it keeps the revocation until the new deposit is written.
 func (c *Conn) Write(b []byte) (int, error) {
-	if c.endsSegment.Load() {
-		return c.writeEndOfSegment(b)
+	switch revocation := c.revocation; {
+	case len(revocation) > 0:
+		c.revocation = revocation[:0]
+		return c.writeTwoSegments(revocation, b)
+	case c.revokes.Swap(false):
+		c.revocation = append(revocation, b...)
+		return len(b), nil
 	}
 	return c.TCPConn.Write(b)
 }
@@ -47,21 +53,18 @@ func (c *Conn) Deposit(stream io.Writer, deposit []byte) (err error) {
 
 // Replace sends the current deposit and its revocation in one segment, and leaves a new deposit. All have one size.
 //
-// The second write sends that segment, because a cork holds only the last one. Removing the cork would wake the receiver
-// before the new deposit is written, and the process could be preempted and killed without one.
+// The new deposit sends that segment, because a cork holds only the last one. One system call carries both frames, so that
+// a kill cannot leave the connection without a deposit.
 func (c *Conn) Replace(stream io.Writer, revocation, deposit []byte) error {
 	c.noteEscape()
-	c.endsSegment.Store(true)
-	_, err := stream.Write(revocation)
-	c.endsSegment.Store(false)
-	if err != nil {
+	c.revokes.Store(true)
+	if _, err := stream.Write(revocation); err != nil {
 		return err
 	}
-	c.writesSinceEscape++
 	if _, err := stream.Write(deposit); err != nil {
 		return err
 	}
-	c.writesSinceEscape++
+	c.writesSinceEscape += 2
 	return nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"sync"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -51,6 +52,46 @@ func (c *Conn) queuedBytes(request uint) (int, error) {
 		return err
 	})
 	return int(n), err
+}
+
+// writeTwoSegments writes first, ends the segment, and writes second. It returns how much of second it has written.
+func (c *Conn) writeTwoSegments(first, second []byte) (int, error) {
+	var written [2]int
+	if err := c.control(func(fd int) error { written = sendBoth(fd, first, second); return nil }); err != nil {
+		return 0, err
+	}
+	// A rest is left if the socket is full or broken, or if a sandbox forbids sendmmsg.
+	if rest := first[written[0]:]; len(rest) > 0 {
+		if _, err := c.writeEndOfSegment(rest); err != nil {
+			return 0, err
+		}
+	}
+	if rest := second[written[1]:]; len(rest) > 0 {
+		n, err := c.TCPConn.Write(rest)
+		return written[1] + n, err
+	}
+	return len(second), nil
+}
+
+// mmsghdr is the struct of that name in sendmmsg(2), which package unix does not wrap.
+type mmsghdr struct {
+	header    unix.Msghdr
+	sentBytes uint32
+}
+
+// sendBoth is one attempt of writeTwoSegments in one system call. It returns how much of each slice it has written.
+func sendBoth(fd int, first, second []byte) (written [2]int) {
+	var parts [2]unix.Iovec
+	var messages [2]mmsghdr
+	for i, b := range [][]byte{first, second} {
+		parts[i].Base = unsafe.SliceData(b)
+		parts[i].SetLen(len(b))
+		messages[i].header.Iov = &parts[i]
+		messages[i].header.SetIovlen(1)
+	}
+	messages[0].header.Flags = unix.MSG_EOR
+	unix.Syscall6(unix.SYS_SENDMMSG, uintptr(fd), uintptr(unsafe.Pointer(&messages)), uintptr(len(messages)), unix.MSG_NOSIGNAL, 0, 0)
+	return [2]int{int(messages[0].sentBytes), int(messages[1].sentBytes)}
 }
 
 func (c *Conn) writeEndOfSegment(b []byte) (written int, err error) {

@@ -1,6 +1,7 @@
 package cork
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"net"
@@ -75,5 +76,45 @@ func TestWhatThePeerReceives(t *testing.T) {
 				return nil
 			})
 		})
+	}
+}
+
+// killedAfterWrite is a stream whose process dies as soon as a write has returned.
+type killedAfterWrite struct {
+	*Conn
+	writesLeft int
+}
+
+func (k *killedAfterWrite) Write(b []byte) (int, error) {
+	n, err := k.Conn.Write(b)
+	if k.writesLeft--; k.writesLeft == 0 {
+		k.Close()
+	}
+	return n, err
+}
+
+func TestAKillDuringReplaceLeavesAWill(t *testing.T) {
+	for writes, want := range map[int]string{1: "W", 2: "WRW"} {
+		own, peer := connect(t)
+		if err := own.Deposit(own, will); err != nil && err != ErrNotHeld { // a pause of this process does no harm here
+			t.Fatal(err)
+		}
+		own.Replace(&killedAfterWrite{own, writes}, revocation, will)
+		if got, _ := io.ReadAll(peer); string(got) != want {
+			t.Errorf("after %d writes, the peer has received %q, want %q", writes, got, want)
+		}
+	}
+}
+
+func TestReplaceWaitsForRoomInTheSocket(t *testing.T) {
+	own, peer := connect(t)
+	const size = 8 << 20 // more than the buffers of a connection hold
+	first, second := bytes.Repeat(revocation, size), bytes.Repeat(will, size)
+	go func() {
+		own.Replace(own, first, second)
+		own.Close()
+	}()
+	if got, err := io.ReadAll(peer); !bytes.Equal(got, append(first, second...)) {
+		t.Errorf("received %d bytes, want %d in their order; %v", len(got), 2*size, err)
 	}
 }
