@@ -19,8 +19,6 @@ import (
 	"sync"
 	"syscall"
 	"time"
-
-	"github.com/leasemq/leasemq/protocol"
 )
 
 const socketDirPrefix = "leasemq-work-"
@@ -92,9 +90,10 @@ func (g *guard) close() {
 	g.will.close()
 }
 
-// maxExitWait is how long the guard holds back the will while killed handlers still have their locks and ports. After that
-// time, the will proves no death any more, so they get the close grace in addition.
-const maxExitWait = protocol.WillHoldMs * time.Millisecond
+// maxExitWait is how long the guard holds back the will while killed handlers still have their locks and ports. The kernel
+// releases those only after a process's memory, which takes seconds for a large model. The limit is for a handler that
+// cannot exit, for example because it waits for a disk.
+const maxExitWait = 5 * time.Second
 
 // RunGuard is the main function of the guard process. It returns when input has ended and the groups are killed.
 func RunGuard(input io.Reader) {

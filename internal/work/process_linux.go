@@ -60,11 +60,12 @@ func groupMembers(groups ...int) []int {
 	})
 }
 
-// awaitExit waits until the members of killed process groups have released their resources, for at most limit.
+// awaitExit waits until the members of killed process groups have released their resources, for at most limit. It does
+// not wait for another user's process, which has survived the kill.
 func awaitExit(groups []int, limit time.Duration) {
 	deadline := time.Now().Add(limit)
 	for _, pid := range groupMembers(groups...) {
-		for !hasExited(pid) && time.Now().Before(deadline) {
+		for syscall.Kill(pid, 0) == nil && !hasExited(pid) && time.Now().Before(deadline) {
 			time.Sleep(time.Millisecond)
 		}
 	}
