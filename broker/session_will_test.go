@@ -53,6 +53,32 @@ func (m *mortal) openDirectWill(carrier *conn, dialed string) {
 	carrier.ok(protocol.OpOpenWill, 0, &protocol.OpenWillRequest{ClientID: m.client, Connection: 1, Dialed: dialed}, nil)
 }
 
+const translatedAddr = "192.0.2.9:7650"
+
+// translated replaces the carrier with one that leads through address translation.
+func (m *mortal) translated() { m.openDirectWill(m.r.greeted(), translatedAddr) }
+
+// statesProxy is translated for a client that is set to be behind a proxy.
+func (m *mortal) statesProxy(isRelayed bool) {
+	m.carrier = m.r.greeted()
+	m.carrier.relayed = isRelayed
+	m.carrier.ok(protocol.OpOpenWill, 0, &protocol.OpenWillRequest{ClientID: m.client, Connection: 1, KeepsPort: true}, nil)
+}
+
+// dieUnderLoad is a death whose last frames the broker reads late and together, and whose close it reads even later.
+func (m *mortal) dieUnderLoad() {
+	m.revoke()
+	m.will()
+	m.r.advance(fewTicks)
+	m.finish()
+}
+
+func (m *mortal) leave() {
+	m.ok(protocol.OpHeartbeat, 0, &protocol.HeartbeatRequest{
+		Session: m.session, CloseGraceMs: protocol.WillGraceMs, Will: true, Leaving: true,
+	}, nil)
+}
+
 // finish is a cut in which the carrier ends with FIN instead of a reset.
 func (m *mortal) finish() {
 	m.carrier.gotFIN = true
@@ -106,7 +132,12 @@ func TestAWillDecidesWhenASessionEnds(t *testing.T) {
 		"direct: FIN after a revocation":       {func(m *mortal) { m.direct(); m.will(); m.revoke(); m.finish() }, atTimeout},
 		"direct: a reset with the will":        {func(m *mortal) { m.direct(); m.will(); m.cut() }, atTimeout},
 		"direct: a reset after a pause":        {func(m *mortal) { m.direct(); m.r.advance(pause); m.will(); m.cut() }, atTimeout},
-		"a proxy keeps the client's port":      {func(m *mortal) { m.openDirectWill(m.r.greeted(), "192.0.2.9:7650"); m.dieSlowly() }, afterGrace},
+		"a proxy keeps the client's port":      {func(m *mortal) { m.translated(); m.dieSlowly() }, afterGrace},
+		"translated: a death under load":       {func(m *mortal) { m.translated(); m.dieUnderLoad() }, afterGrace},
+		"translated: a stated proxy":           {func(m *mortal) { m.statesProxy(false); m.dieUnderLoad() }, afterGrace},
+		"translated: a follower relays it":     {func(m *mortal) { m.statesProxy(true); m.dieUnderLoad() }, atTimeout},
+		"translated: a late reset":             {func(m *mortal) { m.translated(); m.will(); m.r.advance(fewTicks); m.cut() }, atTimeout},
+		"translated: FIN after a revocation":   {func(m *mortal) { m.translated(); m.will(); m.revoke(); m.finish() }, atTimeout},
 		"direct, but a follower relays it":     {func(m *mortal) { m.directToFollower(); m.dieSlowly() }, afterGrace},
 		"the broker closes the carrier":        {func(m *mortal) { m.carrier.bye = true; m.die() }, atTimeout},
 		"the broker closes the main one":       {func(m *mortal) { m.bye = true; m.die() }, atTimeout},
@@ -182,6 +213,60 @@ func TestAWaveOfDeathsIsForgivenOnce(t *testing.T) {
 	r.want(history, died, died+" just after the previous worker, so this loss is not counted", died, died+" while running only this job")
 	if len(admin.dead(protocol.ListDeadRequest{Group: "g", Max: 10})) != 1 {
 		t.Error("a job that crashes every worker is not dead")
+	}
+}
+
+func TestALeavingSessionCountsNoLoss(t *testing.T) {
+	for name, c := range map[string]struct {
+		ends   func(*mortal)
+		within time.Duration
+	}{
+		"its will":          {(*mortal).die, fewTicks},
+		"a later heartbeat": {func(m *mortal) { m.beatWithWill(); m.die() }, fewTicks},
+		"its close grace":   {(*mortal).dieSlowly, willGrace + fewTicks},
+		"its timeout":       {(*mortal).cut, 10*time.Second + fewTicks},
+		"its successor":     {func(m *mortal) { m.cut(); m.r.greeted().register("g", fmt.Sprint(m.client)) }, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, nil)
+			admin := r.greeted()
+			admin.createGroup("g", protocol.GroupRules{MaxSessionLosses: 3})
+			admin.sendBodies("jobs", "job")
+			const workers = 12
+			for i := range uint64(workers) {
+				m := r.mortal(i + 1)
+				rows := m.pop(popRequest(m.session, "jobs", 1)).Rows
+				if len(rows) != 1 || rows[0].SessionLosses != 0 {
+					t.Fatalf("worker %d has got %+v", i, rows)
+				}
+				m.leave()
+				c.ends(m)
+				r.tickFor(c.within)
+			}
+			if stats := r.greeted().stats(); stats["sessions_ended_left"] != workers || stats["sessions_died"] != 0 {
+				t.Errorf("%d sessions have left, and %d have died", stats["sessions_ended_left"], stats["sessions_died"])
+			}
+		})
+	}
+}
+
+func TestAJobThatMakesEveryWorkerLeaveBecomesDead(t *testing.T) {
+	r := newRig(t, nil)
+	admin := r.greeted()
+	admin.createGroup("g", protocol.GroupRules{MaxSessionLosses: 3, BackOff: protocol.BackOffFixed, BackOffMinMs: 1000})
+	admin.sendBodies("jobs", "job")
+	const uncounted, losses = 50, 3
+	for i := range uint64(uncounted + losses) {
+		m := r.mortal(i + 1)
+		if len(m.pop(popRequest(m.session, "jobs", 1)).Rows) != 1 {
+			t.Fatalf("worker %d has not got the job", i)
+		}
+		m.leave()
+		m.die()
+		r.tickFor(3 * time.Second)
+	}
+	if len(admin.dead(protocol.ListDeadRequest{Group: "g", Max: 10})) != 1 {
+		t.Error("the job is not dead")
 	}
 }
 

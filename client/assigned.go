@@ -425,6 +425,8 @@ func (r *assignedRun) stop(err error) error {
 	s := r.k.session.Load()
 	if s != nil && s.Err() != nil {
 		r.lose(s)
+	} else if s != nil {
+		s.announceLeaving(func() {})
 	}
 	close(r.stopping)
 	queues := r.all()

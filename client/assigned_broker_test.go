@@ -10,11 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leasemq/leasemq/broker"
-	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
-	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -265,19 +262,7 @@ func TestAssignedReset(t *testing.T) {
 // A restart of the broker takes no queue from anybody: the handlers go on, and what they have done is committed
 // afterwards.
 func TestAssignedOverARestart(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		dir := t.TempDir()
-		open := func() *house {
-			e, err := broker.Open(broker.Options{
-				Dir: dir, IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 4 << 20, RingBytes: 4 << 20, Verify: true,
-				Clock: brokertest.NewClock(),
-			})
-			if err != nil {
-				t.Fatal(err)
-			}
-			return &house{t: t, engine: e, server: brokertest.New(e)}
-		}
-		h := open()
+	inHouse(t, func(t *testing.T, h *house) {
 		a, to := h.process()
 		b, also := h.process()
 		ledger := newQueueLedger(t)
@@ -287,17 +272,9 @@ func TestAssignedOverARestart(t *testing.T) {
 			time.Sleep(3 * time.Second)
 			to.set(true)
 			also.set(true)
-			h.server.Close()
-			if err := errors.Join(h.engine.Err(), h.engine.Check(), h.engine.Close()); err != nil {
-				t.Fatal(err)
-			}
-			time.Sleep(2 * time.Second)
-			h = open()
-			for _, l := range []*line{to, also} {
-				l.mu.Lock()
-				l.server, l.down = h.server, false
-				l.mu.Unlock()
-			}
+			h.restart(2*time.Second, to, also)
+			to.set(false)
+			also.set(false)
 		}
 		for limit := time.Now().Add(time.Hour); ledger.done() < 2000; time.Sleep(time.Second) {
 			if time.Now().After(limit) {
@@ -311,10 +288,6 @@ func TestAssignedOverARestart(t *testing.T) {
 		}
 		a.Close()
 		b.Close()
-		h.server.Close()
-		if err := errors.Join(h.engine.Err(), h.engine.Check(), h.engine.Close()); err != nil {
-			t.Error(err)
-		}
 	})
 }
 
@@ -387,7 +360,7 @@ func TestAssignedInTrouble(t *testing.T) {
 					}
 				})
 			}
-			chaos.trouble(h.server, lines, protocol.OpHeartbeat, protocol.OpRegister, protocol.OpUnregister,
+			chaos.trouble(h, lines, nil, protocol.OpHeartbeat, protocol.OpRegister, protocol.OpUnregister,
 				protocol.OpJoinTopic, protocol.OpPull, protocol.OpCommitOffset, protocol.OpGiveUpQueues, protocol.OpQueuesChanged)
 			for limit := time.Now().Add(3 * time.Hour); l.done() < uint64(n); time.Sleep(time.Minute) {
 				if time.Now().After(limit) {

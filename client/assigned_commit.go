@@ -18,6 +18,8 @@ type committer struct {
 	stopped       chan struct{}
 	commitCtx     context.Context // cancelled to make the committer give up
 	cancelCommits context.CancelFunc
+	openCtx       context.Context // cancelled by close, which interrupts the request in flight
+	cancelOpen    context.CancelFunc
 
 	mu     sync.Mutex
 	queues []*queueRun // the queues whose dirty flag is set
@@ -28,6 +30,7 @@ type committer struct {
 func (c *committer) init(r *assignedRun) {
 	c.r, c.wake, c.stopped = r, make(chan struct{}, 1), make(chan struct{})
 	c.commitCtx, c.cancelCommits = context.WithCancel(context.Background())
+	c.openCtx, c.cancelOpen = context.WithCancel(c.commitCtx)
 }
 
 // add schedules a commit of q, unless q.dirty shows that one is already scheduled. The caller holds q.mu, and sets
@@ -48,11 +51,15 @@ func (c *committer) run() {
 	defer close(c.stopped)
 	var wait backOff
 	for late := false; c.gather(); {
+		ctx := c.openCtx
+		if ctx.Err() != nil {
+			ctx = c.commitCtx
+		}
 		queues := c.take()
 		if len(queues) == 0 {
 			continue
 		}
-		err := c.commit(queues)
+		err := c.commit(ctx, queues)
 		if err == nil {
 			wait.reset()
 			late = false
@@ -64,10 +71,10 @@ func (c *committer) run() {
 				q.lose(err)
 			}
 		}
-		if taken {
+		if taken || ctx.Err() != nil {
 			continue
 		}
-		if s := queues[0].s; s.Err() == nil && c.commitCtx.Err() == nil && (late || !errors.Is(err, context.DeadlineExceeded)) {
+		if s := queues[0].s; s.Err() == nil && (late || !errors.Is(err, context.DeadlineExceeded)) {
 			c.r.logRetry("cannot commit", err)
 		}
 		late = true
@@ -118,9 +125,9 @@ func (c *committer) take() []*queueRun {
 }
 
 // commit sends the offsets of queues and applies the results. It returns an error only if the whole request failed.
-func (c *committer) commit(queues []*queueRun) error {
+func (c *committer) commit(ctx context.Context, queues []*queueRun) error {
 	s := queues[0].s // the queues of earlier sessions are lost, so all have this session
-	ctx, cancel := s.withTimeout(c.commitCtx, answerTimeout)
+	ctx, cancel := s.withTimeout(ctx, answerTimeout)
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
 	offsets := make([]QueueOffset, len(queues))
@@ -142,10 +149,12 @@ func (c *committer) commit(queues []*queueRun) error {
 	return nil
 }
 
-// close commits the remaining progress and stops the committer. It gives up after within.
+// close commits the remaining progress and stops the committer. It gives up after within. That commit does not wait for
+// the request in flight, which a slow disk could delay until the run unregisters.
 func (c *committer) close(within time.Duration) {
 	timer := time.AfterFunc(within, c.cancelCommits)
 	defer timer.Stop()
+	c.cancelOpen()
 	c.mu.Lock()
 	c.closed = true
 	c.mu.Unlock()

@@ -184,25 +184,22 @@ func (c *Client) Logger() *slog.Logger { return c.link.opts.Logger }
 //
 // Close does not unregister the session of a running Consumer, because handlers may still be working. It cancels them, and
 // their outcomes are not reported. If the Consumer has a will, as in Work, one goroutine keeps the will in place, and the
-// jobs move as after a crash once the process has ended or all handlers have returned. Otherwise, and at the latest, the
-// session ends by its CloseGrace or its timeout. Shared sessions stay registered too.
+// jobs move once the process has ended or all handlers have returned. Otherwise, and at the latest, the session ends by its
+// CloseGrace or its timeout. The broker counts no session loss against these jobs, unless Close is called during a panic.
+// Shared sessions stay registered too.
 func (c *Client) Close() error {
 	c.mu.Lock()
 	c.closed = true
 	c.mu.Unlock()
 	sessions := c.live()
 	c.link.will.outlast(sessions)
-	var left []uint64
 	for _, s := range sessions {
 		s.end(ErrClosed)
-		if !s.ownedByConsumer && !s.isShared {
-			left = append(left, s.id)
-		}
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
 	answered := c.link.asyncSends.finish()
-	c.leave(ctx, left)
+	c.leave(ctx, sessions)
 	if answered != nil {
 		select {
 		case <-answered:
@@ -230,20 +227,29 @@ func init() {
 // leaveTimeout is how long Client.Close waits for the broker to confirm its messages and the end of its sessions.
 const leaveTimeout = time.Second
 
-// leave unregisters sessions, if there is a connection.
-func (c *Client) leave(ctx context.Context, sessions []uint64) {
+// leave unregisters sessions, or announces that they are leaving if handlers may be running. It needs a connection.
+func (c *Client) leave(ctx context.Context, sessions []*Session) {
 	if len(sessions) == 0 || !c.link.connected() {
 		return
 	}
 	var open atomic.Int64
 	open.Store(int64(len(sessions)))
 	left := make(chan struct{})
-	for _, id := range sessions {
-		c.unregister(id, func() {
-			if open.Add(-1) == 0 {
-				close(left)
-			}
-		})
+	over := func() {
+		if open.Add(-1) == 0 {
+			close(left)
+		}
+	}
+	isCrash := isPanicking() // a job may be its cause, and must then count a loss
+	for _, s := range sessions {
+		switch {
+		case s.isShared, s.ownedByConsumer && isCrash:
+			over()
+		case s.ownedByConsumer:
+			s.announceLeaving(over)
+		default:
+			c.unregister(s.id, over)
+		}
 	}
 	select {
 	case <-left:

@@ -152,10 +152,11 @@ func TestASuspectDoesNotWaitForABatch(t *testing.T) {
 		h.createJobs(c, client.GroupOptions{})
 		h.send(c, "jobs", 3)
 		for range lease.SuspectLosses {
-			crashed, _ := h.process()
+			crashed, way := h.process()
 			r := startBatches(crashed, client.ConsumerOptions{BatchWait: time.Hour}, 0)
 			time.Sleep(time.Second)
-			crashed.Close() // the session of a running consumer is lost
+			way.set(true)
+			crashed.Close()
 			<-r.ended
 			time.Sleep(time.Minute)
 		}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -25,10 +26,11 @@ import (
 
 // house is a whole broker in a bubble.
 type house struct {
-	t      *testing.T
-	engine *broker.Engine
-	server *brokertest.Server
-	lines  logtest.Buffer // of clients that log to it
+	t       *testing.T
+	options broker.Options
+	engine  *broker.Engine
+	server  *brokertest.Server
+	lines   logtest.Buffer // of clients that log to it
 }
 
 func inHouse(t *testing.T, f func(t *testing.T, h *house)) {
@@ -39,42 +41,75 @@ func inHouse(t *testing.T, f func(t *testing.T, h *house)) {
 func inHouseOn(t *testing.T, disk mmaplog.FS, fsync mmaplog.Policy, f func(t *testing.T, h *house)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		e, err := broker.Open(broker.Options{
+		h := &house{t: t, options: broker.Options{
 			Dir: testdir.New(t), FS: disk, IO: mmaplog.IOStaged, Fsync: fsync, SegmentBytes: 4 << 20, RingBytes: 4 << 20, Verify: true,
-			Clock: brokertest.NewClock(),
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		h := &house{t: t, engine: e, server: brokertest.New(e)}
-		defer func() {
-			h.server.Close()
-			if err := errors.Join(e.Err(), e.Check(), e.Close()); err != nil {
-				t.Error(err)
-			}
-		}()
+		}}
+		h.open()
+		defer h.close()
 		f(t, h)
 	})
 }
 
+func (h *house) open() {
+	h.options.Clock = brokertest.NewClock()
+	e, err := broker.Open(h.options)
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	h.engine, h.server = e, brokertest.New(e)
+}
+
+func (h *house) close() {
+	h.server.Close()
+	if err := errors.Join(h.engine.Err(), h.engine.Check(), h.engine.Close()); err != nil {
+		h.t.Error(err)
+	}
+}
+
+// restart stops the broker for a while, during which the lines refuse connections.
+func (h *house) restart(downtime time.Duration, lines ...*line) {
+	h.engine.Drain()
+	h.close()
+	for _, l := range lines {
+		l.leadTo(nil)
+	}
+	time.Sleep(downtime)
+	h.open()
+	for _, l := range lines {
+		l.leadTo(h.server)
+	}
+}
+
 // line is the way of one client to the broker, which can be cut.
 type line struct {
-	server *brokertest.Server
+	isProxy bool // it refuses connections while it is cut
 
-	mu    sync.Mutex
-	down  bool
-	conns []net.Conn
+	mu     sync.Mutex
+	server *brokertest.Server // nil while the broker is down
+	down   bool
+	conns  []net.Conn
 }
 
 func (l *line) dial(ctx context.Context, addr string) (net.Conn, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.down {
+	switch {
+	case l.down && !l.isProxy:
 		return nil, errors.New("down")
+	case l.down, l.server == nil:
+		return nil, syscall.ECONNREFUSED
 	}
 	c, err := l.server.Dial(ctx, addr)
-	l.conns = append(l.conns, c)
+	if err == nil {
+		l.conns = append(l.conns, c)
+	}
 	return c, err
+}
+
+func (l *line) leadTo(s *brokertest.Server) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.server = s
 }
 
 func (l *line) set(down bool) {
@@ -91,8 +126,14 @@ func (l *line) set(down bool) {
 // process is a client with a way to the broker of its own. The test closes it.
 func (h *house) process() (*client.Client, *line) {
 	h.t.Helper()
+	return h.processWith(client.Options{})
+}
+
+func (h *house) processWith(o client.Options) (*client.Client, *line) {
+	h.t.Helper()
 	l := &line{server: h.server}
-	c, err := client.Dial(h.t.Context(), "broker", client.Options{Dialer: l.dial})
+	o.Dialer = l.dial
+	c, err := client.Dial(h.t.Context(), "broker", o)
 	if err != nil {
 		h.t.Fatal(err)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
+	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -81,43 +82,59 @@ func (l *ledger) onSettled(d *client.Delivery, err error) {
 	}
 }
 
-// trouble breaks connections, and drops and delays frames of ops, for a few minutes. It then repairs everything.
-func (l *ledger) trouble(s *brokertest.Server, lines []*line, ops ...protocol.Opcode) {
+// trouble breaks connections, drops and delays frames of ops, and calls the functions in more with a duration, for a few
+// minutes. It then repairs everything.
+func (l *ledger) trouble(h *house, lines []*line, more []func(time.Duration), ops ...protocol.Opcode) {
 	minutes := time.Duration(testsize.Choose(6, 10, 30))
 	for end := time.Now().Add(minutes * time.Minute); time.Now().Before(end); {
 		time.Sleep(time.Duration(l.chance(20_000)) * time.Millisecond)
 		way, op, to := lines[l.chance(len(lines))], ops[l.chance(len(ops))], brokertest.Direction(l.chance(2))
 		within := time.Duration(l.chance(25_000)) * time.Millisecond
-		switch l.chance(4) {
+		const kinds = 4
+		switch kind := l.chance(kinds + len(more)); kind {
 		case 0:
 			way.set(true)
 			time.Sleep(within)
 			way.set(false)
 		case 1:
-			s.CutAll()
+			h.server.CutAll()
 		case 2:
-			s.Drop(to, op, 1+l.chance(3))
+			h.server.Drop(to, op, 1+l.chance(3))
 		case 3:
 			if op == protocol.OpPop {
 				continue // on a real connection nothing overtakes a pop or its answer, and deadlines are reckoned from that
 			}
-			s.Hold(to, op)
+			h.server.Hold(to, op)
 			time.Sleep(within)
-			s.Pass(to, op)
+			h.server.Pass(to, op)
+		default:
+			more[kind-kinds](within)
 		}
 	}
 	for _, op := range ops {
-		s.Pass(brokertest.ToBroker, op)
-		s.Pass(brokertest.ToClients, op)
+		h.server.Pass(brokertest.ToBroker, op)
+		h.server.Pass(brokertest.ToClients, op)
 	}
-	s.CutAll() // what was dropped would else be waited for
+	h.server.CutAll() // what was dropped would else be waited for
 }
 
-// Whatever happens to connections and frames, two handlers that obey their contexts never work on one message at the
-// same time. Each message is finished once, and OnSettled is called once for each handler call.
+// troubledWorkers has a worker for each rule that must prevent an overlap. A proxy refuses connections while the broker is up.
+var troubledWorkers = []struct {
+	behindProxy, isProxyUnstated bool
+	options                      client.ConsumerOptions
+}{
+	{},
+	{options: client.ConsumerOptions{Prefetch: 3, CloseGrace: 2 * time.Second}},
+	{options: client.ConsumerOptions{Prefetch: 6}, behindProxy: true},
+	{options: client.ConsumerOptions{OnOutage: client.StopInOutage, CloseGrace: closeGrace}, isProxyUnstated: true},
+}
+
+// Whatever happens to connections, frames and the broker, two handlers that obey their contexts never work on one message
+// at the same time. Each message is finished once, and OnSettled is called once for each handler call.
 func TestConsumersInTrouble(t *testing.T) {
 	for run := range uint64(testsize.Choose(1, 1, 3)) {
-		inHouse(t, func(t *testing.T, h *house) {
+		disk := &slowDisk{FS: mmaplog.OS}
+		inHouseOn(t, disk, mmaplog.SyncAlways, func(t *testing.T, h *house) {
 			seed := testsize.Seed() + run
 			l := &ledger{
 				t: t, seed: seed, rnd: rand.New(rand.NewPCG(seed, 1)), running: map[client.MessageID]int{},
@@ -137,11 +154,13 @@ func TestConsumersInTrouble(t *testing.T) {
 			ctx, stop := context.WithCancel(context.Background())
 			defer stop()
 			var consumers []*client.Consumer
-			for i := range 3 {
-				c, way := h.process()
+			for _, w := range troubledWorkers {
+				c, way := h.processWith(client.Options{BehindProxy: w.behindProxy})
 				defer c.Close()
+				way.isProxy = w.behindProxy || w.isProxyUnstated
 				lines = append(lines, way)
-				k := c.Consumer("group", "jobs", client.ConsumerOptions{Workers: 4, Prefetch: 3 * i, Create: true, OnSettled: l.onSettled})
+				w.options.Workers, w.options.Create, w.options.OnSettled = 3, true, l.onSettled
+				k := c.Consumer("group", "jobs", w.options)
 				consumers = append(consumers, k)
 				all.Go(func() {
 					if err := k.Run(ctx, l.handle); err != nil {
@@ -149,7 +168,13 @@ func TestConsumersInTrouble(t *testing.T) {
 					}
 				})
 			}
-			l.trouble(h.server, lines, protocol.OpHeartbeat, protocol.OpAck, protocol.OpChangeInvisible, protocol.OpRegister, protocol.OpPop)
+			restart := func(downtime time.Duration) { h.restart(downtime, lines...) }
+			commitSlowly := func(each time.Duration) { // it goes on during the next trouble
+				disk.delayNs.Store(int64(each / 2))
+				time.AfterFunc(2*each, func() { disk.delayNs.Store(0) })
+			}
+			l.trouble(h, lines, []func(time.Duration){restart, commitSlowly},
+				protocol.OpHeartbeat, protocol.OpAck, protocol.OpChangeInvisible, protocol.OpRegister, protocol.OpPop)
 			for deadline := time.Now().Add(time.Hour); ; time.Sleep(time.Minute) {
 				l.mu.Lock()
 				done := len(l.settled)

@@ -11,15 +11,14 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// settler sends the outcomes of jobs to the broker. It has one request in flight at a time, and batches the outcomes
-// that accumulate meanwhile. A run has two settlers, one for acks and one for releases. Neither waits for a renewal in
-// flight: an ack may overtake one, and consumerRun.settle holds a release back until the renewal has ended.
+// settler sends the outcomes of jobs to the broker. Until it is closed, it has one request in flight at a time, and batches
+// the outcomes that accumulate meanwhile. A run has two settlers, one for acks and one for releases. Neither waits for a
+// renewal in flight: an ack may overtake one, and consumerRun.settle holds a release back until the renewal has ended.
 type settler struct {
 	r    *consumerRun
 	send func(context.Context, *settlement)
 	wake chan struct{} // signals that queue or closed has changed
 	done chan struct{} // closed when closed is set; ends the wait for more outcomes
-	next settlement    // reused for each request; only the settler's goroutine uses it
 
 	// Guarded by consumerRun.mu.
 	queue  []*job
@@ -59,17 +58,22 @@ func (q *settler) signal() {
 	}
 }
 
-// close makes the settler exit once its queue is empty.
+// close makes the settler exit once its queue is empty. The queued outcomes leave at once. A slow commit could delay the
+// request in flight until the run unregisters, which would release their jobs.
 func (q *settler) close() {
 	q.r.mu.Lock()
 	defer q.r.mu.Unlock()
 	q.closed = true
 	close(q.done)
 	q.signal()
+	for n := len(q.queue); n > 0; n -= protocol.MaxAckEntries {
+		q.r.settlers.Go(q.run)
+	}
 }
 
 func (q *settler) run() {
 	var wait backOff
+	var next settlement // reused for each request
 	for {
 		if q.expectsMore() {
 			select {
@@ -77,7 +81,7 @@ func (q *settler) run() {
 			case <-q.done:
 			}
 		}
-		c, closed := q.take()
+		c, closed := q.take(&next)
 		switch {
 		case c == nil && closed:
 			return
@@ -87,6 +91,7 @@ func (q *settler) run() {
 		}
 		ctx, cancel := c.session.untilLost(q.r.settleCtx, answerTimeout)
 		stop := context.AfterFunc(c.session.ctx, cancel)
+		q.flushOutputs(ctx, c)
 		q.send(ctx, c)
 		stop()
 		cancel()
@@ -98,6 +103,17 @@ func (q *settler) run() {
 			wait.reset()
 		}
 	}
+}
+
+// flushOutputs sends the live output of the jobs first, so that readers get the last words of each attempt.
+func (q *settler) flushOutputs(ctx context.Context, c *settlement) {
+	if !c.session.hasOutput(c.leases) {
+		return
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(q.r.outputCtx, cancel)()
+	c.session.flushOutputs(ctx, c.leases)
 }
 
 // A request costs a flush and as much CPU time as several quick jobs. While at least fullRequest prefetched jobs are about
@@ -125,15 +141,15 @@ func (q *settler) expectsMore() bool {
 		min(r.prefetchLimit(time.Now()), r.session.maxInFlight/prefetchShare) >= backlogRequest
 }
 
-// take moves queued jobs into the next request. It returns nil if the queue is empty.
-func (q *settler) take() (c *settlement, closed bool) {
+// take moves queued jobs into next, and returns it. It returns nil if the queue is empty.
+func (q *settler) take(next *settlement) (c *settlement, closed bool) {
 	q.r.mu.Lock()
 	defer q.r.mu.Unlock()
 	n := min(len(q.queue), protocol.MaxAckEntries)
 	if n == 0 {
 		return nil, q.closed
 	}
-	c = &q.next
+	c = next
 	c.session = q.r.session
 	c.jobs, c.leases = append(c.jobs[:0], q.queue[:n]...), fit(c.leases, n)
 	c.outcomes, c.errs, c.maxDelays = fit(c.outcomes, n), fit(c.errs, n), fit(c.maxDelays, n)
@@ -187,7 +203,6 @@ func sendAcks(ctx context.Context, c *settlement) {
 		c.entries[i] = AckEntry{Receipt: d.Receipt, Duplicate: c.outcomes[i].kind == OutcomeDuplicate}
 	}
 	c.ack = PendingAck{results: c.ack.results}
-	c.session.flushOutputs(ctx, c.leases)
 	c.ack.beginWithReplies(c.session, c.entries, c.leases)
 	c.note(c.ack.Wait(ctx))
 	c.session.mu.Lock()
@@ -217,7 +232,6 @@ func sendChanges(ctx context.Context, c *settlement) {
 			changes[i].Cause = CauseUnseen
 		}
 	}
-	c.session.flushOutputs(ctx, c.leases) // readers get the last words of a failed attempt
 	c.note(c.session.ChangeInvisible(ctx, changes))
 	for i, d := range c.leases {
 		if c.outcomes[i].kind == OutcomeSuspended && hasResumed(d, c.errs[i]) {

@@ -58,9 +58,9 @@ type link struct {
 	onQueuesChanged   func(protocol.QueuesChanged)
 	onRestart         func(epoch uint32) // called after reconnecting to a broker with a new epoch; must not block
 
-	onOutage         func(at time.Time, downtime time.Duration) // the broker was down; must not block; see session_outage.go
-	onConnectionLost func(at time.Time, willSpares bool)        // must not block; see session_outage.go
-	onConnected      func()                                     // before the first call on a connection; must not block
+	onOutage         func(sign outageSign, at time.Time, downtime time.Duration) // must not block; see session_outage.go
+	onConnectionLost func(at time.Time, willSpares bool)                         // must not block; see session_outage.go
+	onConnected      func()                                                      // before the first call on a connection; must not block
 
 	lookups chan struct{} // a semaphore for the lookups in flight; see doInTurn
 
@@ -132,7 +132,7 @@ func newLink(ctx context.Context, addrs []string, lookupHost lookupFunc, opts Op
 		addr: strings.Join(addrs, ","), addrs: addrs,
 		opts: opts, stopped: make(chan struct{}), pending: make(map[uint64]*call),
 		onPrefetchRevoked: owner.prefetchRevoked,
-		onSessionEnded:    owner.sessionEnded, onCancelled: owner.messageCancelled, onLeaseChanged: owner.leaseChanged, onFilterDiffers: owner.filterDiffers, onGroupByKey: owner.groupByKey, onQueuesChanged: owner.queuesChanged, onRestart: owner.brokerRestarted, onOutage: owner.brokerDown,
+		onSessionEnded:    owner.sessionEnded, onCancelled: owner.messageCancelled, onLeaseChanged: owner.leaseChanged, onFilterDiffers: owner.filterDiffers, onGroupByKey: owner.groupByKey, onQueuesChanged: owner.queuesChanged, onRestart: owner.brokerRestarted, onOutage: owner.noteOutage,
 		onConnectionLost: owner.connectionLost, onConnected: owner.greeted, lookups: make(chan struct{}, protocol.MaxLookups),
 	}
 	l.id = newClientID()

@@ -307,7 +307,7 @@ func (c *conn) push(h protocol.Header, body []byte) {
 		pushed(body, c.link.onPrefetchRevoked)
 	case protocol.OpDrain:
 		c.link.draining.Store(true)
-		c.link.onOutage(c.readSince(), 0)
+		c.link.onOutage(signGoodbye, c.readSince(), 0)
 	}
 }
 

@@ -28,7 +28,7 @@ func (l *link) supervise(c *conn) {
 		l.lostAt = time.Now()
 		l.detach(c, err)
 		if goingDown(err) { // according to its GOODBYE
-			l.onOutage(c.readSince(), 0)
+			l.onOutage(signGoodbye, c.readSince(), 0)
 		} else if c.limits.closeGrace && !saidGoodbye(err) {
 			l.onConnectionLost(l.lostAt, willSpares)
 		}

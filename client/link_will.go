@@ -259,10 +259,16 @@ func willFrame(revoked bool) []byte {
 	return directFrame(protocol.OpWill, &protocol.WillRequest{Revoked: revoked})
 }
 
-// looksDirect reports whether the client may set OpenWillRequest.Dialed. It checks both connections, because a proxy can
-// pick the client's port by chance.
-func looksDirect(main, carrier *limits, o *Options) bool {
-	return carrier.directWills && !carrier.proxied && !main.proxied && !o.BehindProxy
+// describePath returns the fields Dialed and KeepsPort of an OPEN_WILL, for a carrier that has connected to addr. It checks
+// both connections, because a proxy can pick the client's port by chance.
+func describePath(addr string, main, carrier *limits, o *Options) (dialed string, keepsPort bool) {
+	switch {
+	case carrier.proxied, main.proxied:
+		return "", false
+	case carrier.directWills && !o.BehindProxy:
+		return addr, false
+	}
+	return "", carrier.leaving
 }
 
 // open connects to the address of main, and deposits a will.
@@ -284,9 +290,7 @@ func (w *will) open(ctx context.Context, main *conn, request protocol.OpenWillRe
 		return nil, err
 	}
 	defer context.AfterFunc(ctx, func() { nc.SetDeadline(time.Unix(1, 0)) })()
-	if looksDirect(&main.limits, &c.conn.limits, &l.opts) {
-		request.Dialed = nc.RemoteAddr().String()
-	}
+	request.Dialed, request.KeepsPort = describePath(nc.RemoteAddr().String(), &main.limits, &c.conn.limits, &l.opts)
 	if _, err := c.conn.roundTrip(protocol.OpOpenWill, &request); err != nil {
 		return nil, err
 	}

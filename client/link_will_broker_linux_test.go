@@ -173,6 +173,17 @@ func (w *willTest) outwaitWill(end func()) {
 	testwait.Until(w, "the end of the witness", func() bool { return w.stat("sessions_ended") > 0 })
 }
 
+// awaitEnd waits until the consumer's will has ended its session, which must count toward the named metric.
+func (w *willTest) awaitEnd(metric string) {
+	w.Helper()
+	ctx, cancel := context.WithTimeout(w.Context(), jobsTimeout/2)
+	defer cancel()
+	testwait.Until(w, "the will", func() bool { return w.stat("sessions") == 0 || ctx.Err() != nil })
+	if w.stat(metric) != 1 {
+		w.Errorf("%s is %d, want 1", metric, w.stat(metric))
+	}
+}
+
 func (w *willTest) stat(name string) uint64 {
 	stats, err := w.admin.Stats(w.Context())
 	if err != nil {
@@ -313,7 +324,7 @@ func TestAClosedClientSendsItsWillWhenTheHandlersHaveReturned(t *testing.T) {
 				t.Fatal("the will or the session has ended beside a running handler")
 			}
 			w.finish()
-			testwait.Until(t, "the will", func() bool { return w.stat("sessions_died") == 1 })
+			w.awaitEnd("sessions_ended_left")
 		})
 	}
 }
@@ -369,29 +380,50 @@ func TestAWorkerSaysOnceWhatEndangersItsJobs(t *testing.T) {
 	}
 }
 
-func TestAProcessThatEndsAfterCloseSendsItsWill(t *testing.T) {
+func TestOnlyACrashOfAProcessCountsALoss(t *testing.T) {
 	const addrEnv = "LEASEMQ_TEST_WORKER_OF"
-	if addr := os.Getenv(addrEnv); addr != "" {
-		c := (&willTest{T: t}).dial(addr, client.Options{})
-		started := make(chan struct{})
-		go c.Work(t.Context(), "g", "t", func(context.Context, *client.Delivery) error {
-			close(started)
-			select {}
+	for name, c := range map[string]struct {
+		end    func(c *client.Client, shutDown func())
+		metric string
+	}{
+		"an exit":             {func(*client.Client, func()) {}, "sessions_died"},
+		"an exit after Close": {func(c *client.Client, _ func()) { c.Close() }, "sessions_ended_left"},
+		"Close in a panic": {func(c *client.Client, _ func()) {
+			defer syscall.Exit(0)
+			defer c.Close()
+			panic("caused by the job")
+		}, "sessions_died"},
+		"an exit during a graceful shutdown": {func(c *client.Client, shutDown func()) {
+			shutDown()
+			c.Stats(context.Background()) // its answer follows that of the heartbeat
+		}, "sessions_ended_left"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if addr := os.Getenv(addrEnv); addr != "" {
+				worker := (&willTest{T: t}).dial(addr, client.Options{})
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				handlers := make(chan context.Context)
+				go worker.Work(ctx, "g", "t", func(ctx context.Context, _ *client.Delivery) error {
+					handlers <- ctx
+					select {}
+				}, func(o *client.ConsumerOptions) { o.FinishWithin, o.StopWithin = -1, time.Hour })
+				handler := <-handlers
+				c.end(worker, func() { cancel(); <-handler.Done() })
+				syscall.Exit(0)
+			}
+			w := newWillTest(t, 0)
+			worker := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+strings.Replace(t.Name(), "/", "$/^", 1)+"$")
+			worker.Env = append(os.Environ(), addrEnv+"="+w.addr)
+			if err := worker.Start(); err != nil {
+				t.Fatal(err)
+			}
+			w.awaitHandOver(0)
+			w.send()
+			if err := worker.Wait(); err != nil {
+				t.Fatal(err)
+			}
+			w.awaitEnd(c.metric)
 		})
-		<-started
-		c.Close()
-		syscall.Exit(0)
 	}
-	w := newWillTest(t, 0)
-	worker := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
-	worker.Env = append(os.Environ(), addrEnv+"="+w.addr)
-	if err := worker.Start(); err != nil {
-		t.Fatal(err)
-	}
-	w.awaitHandOver(0)
-	w.send()
-	if err := worker.Wait(); err != nil {
-		t.Fatal(err)
-	}
-	testwait.Until(t, "the will", func() bool { return w.stat("sessions_died") == 1 })
 }

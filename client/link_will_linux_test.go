@@ -47,20 +47,22 @@ func TestAConnectionWithoutAWillIsReportedAtOnce(t *testing.T) {
 }
 
 func TestAWillIsDirectOnlyWithoutAnySignOfAProxy(t *testing.T) {
-	samePort, otherPort := limits{directWills: true}, limits{directWills: true, proxied: true}
+	samePort, otherPort := limits{directWills: true, leaving: true}, limits{directWills: true, leaving: true, proxied: true}
 	for name, c := range map[string]struct {
 		main, carrier limits
 		options       Options
-		want          bool
+		wantDialed    string
+		wantKeepsPort bool
 	}{
-		"no sign":                            {main: samePort, carrier: samePort, want: true},
+		"no sign":                            {main: samePort, carrier: samePort, wantDialed: nodeA},
 		"the carrier has another port":       {main: samePort, carrier: otherPort},
 		"the carrier has its port by chance": {main: otherPort, carrier: samePort},
-		"a stated proxy":                     {main: samePort, carrier: samePort, options: Options{BehindProxy: true}},
+		"a stated proxy":                     {main: samePort, carrier: samePort, options: Options{BehindProxy: true}, wantKeepsPort: true},
+		"a stated proxy and a broker of 0.9": {carrier: limits{directWills: true}, options: Options{BehindProxy: true}},
 		"an older broker":                    {},
 	} {
-		if got := looksDirect(&c.main, &c.carrier, &c.options); got != c.want {
-			t.Errorf("%s: direct is %t", name, got)
+		if dialed, keepsPort := describePath(nodeA, &c.main, &c.carrier, &c.options); dialed != c.wantDialed || keepsPort != c.wantKeepsPort {
+			t.Errorf("%s: dialed is %q, and keeps port is %t", name, dialed, keepsPort)
 		}
 	}
 }

@@ -19,7 +19,7 @@ func (w *will) warnAboutHandOver(s *Session) {
 	if reason := w.obstacle(); s.wantsWill && reason != "" {
 		w.warnOnce(noWillWarning, reason)
 	}
-	if limits.proxied && s.outage == ContinueWhileDown && !w.link.failsOver() {
+	if limits.proxied && s.outage == ContinueWhileDown && provesDown(signRefused, w.link.route(), s.outage) {
 		w.warnOnce(proxyWarning, "the broker sees another port than the worker's; set --behind-proxy, or Options.BehindProxy in Go")
 	}
 }

@@ -97,6 +97,7 @@ type Session struct {
 	disconnected     chan struct{}               // signals that disconnectedAt was set
 	queuesChanged    chan struct{}               // see QueuesChanged
 	firstBeatPending atomic.Bool                 // sendFirstHeartbeat has an unanswered call
+	isLeaving        atomic.Bool                 // see announceLeaving
 	isShared         bool                        // see RegisterOptions.Shared
 	ownedByConsumer  bool                        // see RegisterOptions
 	run              atomic.Pointer[consumerRun] // the Run that uses the session, or nil
@@ -188,9 +189,6 @@ func (c *Client) Register(ctx context.Context, group string, o RegisterOptions) 
 	}
 	s := newSession(c, &request, answer, sentAt)
 	s.outage, s.ownedByConsumer, s.grace, s.isShared = o.OnOutage, o.ownedByConsumer, o.CloseGrace, o.Shared
-	if c.link.opts.BehindProxy && s.outage == ContinueWhileDown {
-		s.outage = StopInOutage
-	}
 	if o.will && s.grace == 0 {
 		s.wantsWill, s.grace = true, willGrace
 	}

@@ -31,19 +31,58 @@ const (
 	ContinueInOutage
 )
 
+// outageSign is what a client has seen of a broker that it cannot use.
+type outageSign uint8
+
+const (
+	noSign      outageSign = iota // silence, or any other failure
+	signRefused                   // nothing listens at the address
+	signGoodbye                   // the broker has said that it is shutting down or has failed
+)
+
+// signOf classifies the error that has ended a connection, or an attempt to connect.
+func signOf(err error) outageSign {
+	switch {
+	case connectionRefused(err):
+		return signRefused
+	case goingDown(err):
+		return signGoodbye
+	}
+	return noSign
+}
+
+// route is what a client knows of its way to the broker.
+type route struct {
+	failsOver   bool // another node may take over
+	behindProxy bool // see Options.BehindProxy
+}
+
+func (l *link) route() route { return route{l.failsOver(), l.opts.BehindProxy} }
+
+// provesDown reports whether a session with the given rule may conclude from a sign that no broker can deliver its jobs to
+// another worker.
+func provesDown(sign outageSign, via route, rule OutageRule) bool {
+	switch {
+	case sign == noSign, via.failsOver, rule == StopInOutage:
+		return false
+	case via.behindProxy: // the proxy may refuse connections while the broker is up
+		return sign == signGoodbye && rule == ContinueInOutage
+	}
+	return true
+}
+
 // The link's supervisor detects an outage between two connections, and informs the sessions through link.onOutage. It
-// passes a time at which the broker was down or shutting down, and the downtime since its previous call.
+// passes the sign, a time at which the sign was true, and the downtime since its previous call.
 //
 // That time always precedes the evidence for the outage. The current time would be wrong, because this process may have
 // been suspended after the evidence arrived, and the broker may be up again.
 
-// noteFailedAttempt checks whether the error of a connection attempt that started at began proves that the broker is
-// down. Only the supervisor calls it.
+// noteFailedAttempt informs the sessions of the error of a connection attempt that started at began. Only the supervisor
+// calls it.
 func (l *link) noteFailedAttempt(began time.Time, err error) {
-	switch {
-	case l.failsOver(), l.opts.BehindProxy:
-	case connectionRefused(err):
-		if l.downAt.IsZero() && l.minSessionTimeout.Load() > 0 {
+	switch sign := signOf(err); sign {
+	case signRefused:
+		if l.downAt.IsZero() && l.minSessionTimeout.Load() > 0 && provesDown(sign, l.route(), ContinueWhileDown) {
 			l.log.Warn("the broker is down: sessions and leases are frozen until it is back", "broker", l.addr)
 		}
 		// The time between consecutive refusals counts as downtime. A longer gap does not count: this process was
@@ -54,9 +93,9 @@ func (l *link) noteFailedAttempt(began time.Time, err error) {
 		} else if downtime = max(downtime, 0); downtime > 0 {
 			l.downAt = began
 		}
-		l.onOutage(began, downtime)
-	case goingDown(err):
-		l.onOutage(began, 0) // its lease clock may still be running
+		l.onOutage(sign, began, downtime)
+	case signGoodbye:
+		l.onOutage(sign, began, 0) // its lease clock may still be running
 	default:
 		l.downAt = time.Time{}
 	}
@@ -74,22 +113,22 @@ func saidGoodbye(err error) bool {
 	return errors.As(err, &e)
 }
 
-// brokerDown informs the sessions that the broker was down at the given time, and adds downtime to their leases.
-func (c *Client) brokerDown(at time.Time, downtime time.Duration) {
-	if c.link.failsOver() {
-		return
-	}
+// noteOutage calls brokerDown for the sessions to which the sign proves that the broker was down at the given time.
+func (c *Client) noteOutage(sign outageSign, at time.Time, downtime time.Duration) {
+	via := c.link.route()
 	for _, s := range c.live() {
-		s.brokerDown(at, downtime)
+		if provesDown(sign, via, s.outage) {
+			s.brokerDown(at, downtime)
+		}
 	}
 }
 
 // brokerDown restarts the session's timeout from a time at which the broker was down, and adds downtime to its leases.
-// It does nothing with StopInOutage, or if the session may already have ended by then.
+// It does nothing if the session may already have ended by then.
 func (s *Session) brokerDown(at time.Time, downtime time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.outage == StopInOutage || !at.Before(s.aliveUntil()) {
+	if !at.Before(s.aliveUntil()) {
 		return
 	}
 	if at.After(s.aliveAt) {

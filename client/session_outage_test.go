@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -461,6 +462,35 @@ func TestSessionExpiresWithItsTimeoutOrItsCloseGrace(t *testing.T) {
 		s.connectionLost(heard.Add(c.disconnectedAfter))
 		if got := s.ExpiresAt().Sub(heard); got != c.want {
 			t.Errorf("%+v: the session expires after %v", c, got)
+		}
+	}
+}
+
+func TestWhatProvesThatTheBrokerIsDown(t *testing.T) {
+	refused := &net.OpError{Op: "dial", Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
+	goodbye, failed := &StatusError{Status: protocol.Draining}, &StatusError{Status: protocol.StoreFailed}
+	direct, proxy, cluster := route{}, route{behindProxy: true}, route{failsOver: true}
+	continuing := []OutageRule{ContinueWhileDown, ContinueInOutage}
+	for name, c := range map[string]struct {
+		err  error
+		via  route
+		want []OutageRule
+	}{
+		"a refusal":                 {refused, direct, continuing},
+		"a goodbye":                 {goodbye, direct, continuing},
+		"a failed store":            {failed, direct, continuing},
+		"silence":                   {os.ErrDeadlineExceeded, direct, nil},
+		"a reset":                   {syscall.ECONNRESET, direct, nil},
+		"a broker at its limit":     {&StatusError{Status: protocol.TooManyConnections}, direct, nil},
+		"a refusal behind a proxy":  {refused, proxy, nil},
+		"a goodbye through a proxy": {goodbye, proxy, []OutageRule{ContinueInOutage}},
+		"a refusal by a node":       {refused, cluster, nil},
+		"a goodbye from a node":     {goodbye, cluster, nil},
+	} {
+		for _, rule := range []OutageRule{ContinueWhileDown, StopInOutage, ContinueInOutage} {
+			if got := provesDown(signOf(c.err), c.via, rule); got != slices.Contains(c.want, rule) {
+				t.Errorf("%s with rule %d: the proof is %t", name, rule, got)
+			}
 		}
 	}
 }

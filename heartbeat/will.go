@@ -44,3 +44,10 @@ func (l *Live) AfterCrashMs() int64 {
 	}
 	return min(l.CloseGraceMs(), l.timeoutMs)
 }
+
+// MarkLeaving records that the session's client is shutting down. The mark is not in the log. After a restart, the next
+// heartbeat restores it.
+func (l *Live) MarkLeaving() { l.isLeaving.Store(true) }
+
+// IsLeaving reports whether MarkLeaving was called.
+func (l *Live) IsLeaving() bool { return l.isLeaving.Load() }

@@ -902,14 +902,18 @@ func (m *HeartbeatRequest) Append(dst []byte) []byte {
 	dst = appendU64(dst, m.Timestamp)
 	dst = appendU32(dst, m.Held)
 	dst = appendU32(dst, m.ProgressMs)
-	if m.CloseGraceMs == 0 {
+	if m.CloseGraceMs == 0 && !m.Will && !m.Leaving {
 		return dst
 	}
 	dst = appendU32(dst, m.CloseGraceMs)
-	if !m.Will {
+	if !m.Will && !m.Leaving {
 		return dst
 	}
 	dst = appendBool(dst, m.Will)
+	if !m.Leaving {
+		return dst
+	}
+	dst = appendBool(dst, m.Leaving)
 	return dst
 }
 
@@ -925,7 +929,7 @@ func (m *HeartbeatRequest) Decode(b []byte) error {
 		m.CloseGraceMs = 0
 	} else {
 		m.CloseGraceMs = r.u32("close grace ms")
-		if m.CloseGraceMs == 0 {
+		if m.CloseGraceMs == 0 && len(r.b) == 0 {
 			r.fail(Invalid, "close grace ms", 0, "is present but zero")
 		}
 	}
@@ -933,8 +937,16 @@ func (m *HeartbeatRequest) Decode(b []byte) error {
 		m.Will = false
 	} else {
 		m.Will = r.bool("will")
-		if !m.Will {
+		if !m.Will && len(r.b) == 0 {
 			r.fail(Invalid, "will", 0, "is present but false")
+		}
+	}
+	if len(r.b) == 0 {
+		m.Leaving = false
+	} else {
+		m.Leaving = r.bool("leaving")
+		if !m.Leaving {
+			r.fail(Invalid, "leaving", 0, "is present but false")
 		}
 	}
 	return r.done()
@@ -2868,10 +2880,14 @@ func (m *NameRequest) Decode(b []byte) error {
 func (m *OpenWillRequest) Append(dst []byte) []byte {
 	dst = appendU64(dst, m.ClientID)
 	dst = appendU64(dst, m.Connection)
-	if len(m.Dialed) == 0 {
+	if len(m.Dialed) == 0 && !m.KeepsPort {
 		return dst
 	}
 	dst = appendShort(dst, m.Dialed)
+	if !m.KeepsPort {
+		return dst
+	}
+	dst = appendBool(dst, m.KeepsPort)
 	return dst
 }
 
@@ -2884,8 +2900,16 @@ func (m *OpenWillRequest) Decode(b []byte) error {
 		m.Dialed = ""
 	} else {
 		r.text("dialed", MaxFieldBytes, &m.Dialed)
-		if len(m.Dialed) == 0 {
+		if len(m.Dialed) == 0 && len(r.b) == 0 {
 			r.fail(Invalid, "dialed", 0, "is present but empty")
+		}
+	}
+	if len(r.b) == 0 {
+		m.KeepsPort = false
+	} else {
+		m.KeepsPort = r.bool("keeps port")
+		if !m.KeepsPort {
+			r.fail(Invalid, "keeps port", 0, "is present but false")
 		}
 	}
 	return r.done()

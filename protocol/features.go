@@ -173,6 +173,9 @@ const (
 	// FeatureDirectWills: an OPEN_WILL may end with OpenWillRequest.Dialed.
 	FeatureDirectWills uint64 = 1 << 27
 
+	// FeatureLeaving: a HEARTBEAT may end with HeartbeatRequest.Leaving, and an OPEN_WILL with OpenWillRequest.KeepsPort.
+	FeatureLeaving uint64 = 1 << 13
+
 	// FeatureLeaseClock: the answer to HEARTBEAT may end with HeartbeatAnswer.LeaseClockMs.
 	FeatureLeaseClock uint64 = 1 << 28
 
@@ -182,7 +185,7 @@ const (
 
 	// Features is the set of all features that this version knows, except for FeatureRuns.
 	Features = FeatureDuplicates |
-		FeatureSuspects | FeatureWills | FeatureDirectWills |
+		FeatureSuspects | FeatureWills | FeatureDirectWills | FeatureLeaving |
 		FeatureSteps | FeatureStepRecovery |
 		FeatureHistories | FeatureListedTags |
 		FeatureStalledHandlers | FeatureEndings | FeatureLeaseClock |

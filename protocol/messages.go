@@ -98,7 +98,8 @@ type Reclaimed struct {
 
 // HeartbeatRequest keeps a session alive.
 //
-//wire:layout "HEARTBEAT request" Session GroupVersion Timestamp Held ProgressMs CloseGraceMs:optional Will:optional
+//wire:layout "HEARTBEAT request" Session GroupVersion Timestamp Held ProgressMs
+//wire:layout CloseGraceMs:placeholder Will:placeholder Leaving:optional
 type HeartbeatRequest struct {
 	Session      uint64
 	GroupVersion uint64 // the newest version that the client has seen
@@ -112,6 +113,9 @@ type HeartbeatRequest struct {
 	// Will makes the close grace depend on the connection's will. Without a will, a closed connection does not end the
 	// session, and a will that proves a death ends it at once. It needs FeatureWills and a close grace.
 	Will bool
+	// Leaving says that the client is shutting down. If the session then ends without an UNREGISTER, its jobs count no
+	// session loss. A later heartbeat cannot withdraw it. It needs FeatureLeaving.
+	Leaving bool
 }
 
 // HeartbeatAnswer is the body of a heartbeat's answer with the status OK.

@@ -85,6 +85,7 @@ var featureNames = map[uint64]string{
 	FeatureDiskHold:        "DISK_HOLD",
 	FeatureHoldupReasons:   "HOLDUP_REASONS",
 	FeatureWills:           "WILLS",
+	FeatureLeaving:         "LEAVING",
 	FeatureDirectWills:     "DIRECT_WILLS",
 	FeatureHoldups:         "HOLDUPS",
 	FeatureTasks:           "TASKS",

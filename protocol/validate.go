@@ -71,6 +71,9 @@ func (m *HeartbeatRequest) ValidateWith(features uint64) error {
 	if m.Will && (features&FeatureWills == 0 || m.CloseGraceMs == 0) {
 		return invalid(0, "a will needs the feature WILLS and a close grace")
 	}
+	if m.Leaving && features&FeatureLeaving == 0 {
+		return invalid(0, "a leaving session on a connection without the feature LEAVING")
+	}
 	return checkRange("close grace", uint64(m.CloseGraceMs), MinCloseGraceMs, MaxCloseGraceMs)
 }
 

@@ -18,7 +18,7 @@ const MaxWills = 2000
 
 // OpenWillRequest dedicates its connection to the will of the client's main connection. It needs FeatureWills.
 //
-//wire:layout "OPEN_WILL request" ClientID Connection Dialed:optional
+//wire:layout "OPEN_WILL request" ClientID Connection Dialed:placeholder KeepsPort:optional
 type OpenWillRequest struct {
 	ClientID   uint64 // HelloRequest.ClientID of the main connection
 	Connection uint64 // HelloRequest.Connection of the main connection
@@ -26,6 +26,10 @@ type OpenWillRequest struct {
 	// Dialed is the IP address and port that the client has connected to, or "" if the client knows of a proxy. If it is the
 	// broker's own address, the broker sees how the client's kernel closes the connection. It needs FeatureDirectWills.
 	Dialed string
+
+	// KeepsPort says that the broker sees the client's own port on both connections, as it does through address
+	// translation. Dialed implies it. It needs FeatureLeaving.
+	KeepsPort bool
 }
 
 // WillRequest is a will, or the revocation of the previous one. It has no answer.

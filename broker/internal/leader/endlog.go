@@ -32,9 +32,9 @@ type endLog struct {
 }
 
 // logEnd logs the end of a session, with how long it had been silent and how many leases and queues it held.
-func (ss *sessions) logEnd(s *heartbeat.Session, cause codec.EndCause, died bool, silentMs int64, leases, queues int) {
+func (ss *sessions) logEnd(s *heartbeat.Session, cause string, silentMs int64, leases, queues int) {
 	level := slog.LevelInfo
-	if cause == codec.EndLeft { // a normal exit
+	if cause == endWords[codec.EndLeft] { // a normal exit
 		level = slog.LevelDebug
 	}
 	if !ss.Logger.Enabled(ss.Ctx, level) {
@@ -59,12 +59,8 @@ func (ss *sessions) logEnd(s *heartbeat.Session, cause codec.EndCause, died bool
 	}
 	consumer, _ := ss.State.Sessions.Names(s.Slot)
 	g, _ := ss.State.Sessions.GroupByID(s.Group)
-	why := endWords[cause]
-	if died {
-		why = "died"
-	}
 	args := []any{
-		"group", group, "consumer", consumer, "session", s.ID, "generation", s.ID, "cause", why,
+		"group", group, "consumer", consumer, "session", s.ID, "generation", s.ID, "cause", cause,
 		"silent_ms", silentMs, "leases", leases, "group_version", g.Version,
 	}
 	if g.Rules.Assigned {
@@ -74,6 +70,12 @@ func (ss *sessions) logEnd(s *heartbeat.Session, cause codec.EndCause, died bool
 }
 
 var endWords = map[codec.EndCause]string{codec.EndExpired: "silent", codec.EndFenced: "fenced", codec.EndLeft: "left"}
+
+// These causes are more exact than the one in the record.
+const (
+	diedWord    = "died"    // its will was executed
+	stoppedWord = "stopped" // it was leaving, but has not unregistered
+)
 
 // flushEndLog writes the summary line if the period is over or all is set.
 func (ss *sessions) flushEndLog(all bool) {

@@ -131,13 +131,16 @@ func (ss *sessions) register(o *Request) {
 		return
 	}
 	if fenced {
+		cause := codec.EndFenced
 		if r.Previous != old.ID {
 			ss.noteTakeover(&o.Request, r.Group, &old)
-			if ss.front.IsConnected(old.ID) { // otherwise this is the restart of a process that has died
+			if ss.front.IsConnected(old.ID) {
 				ss.keys.BeginForFenced(&old)
+			} else if live, ok := ss.State.Sessions.Live(old.ID); ok { // this is the restart of a process that has ended
+				cause = ss.causeOfEnd(live, cause)
 			}
 		}
-		ss.endSession(old.ID, codec.EndFenced)
+		ss.endSession(old.ID, cause)
 	}
 	s := ss.startSession(g.ID, r, o.User)
 	ss.leases.reclaim(o, &s, r.ReclaimMs)
@@ -220,10 +223,15 @@ func (ss *sessions) endSession(id uint64, cause codec.EndCause) {
 	}
 	g, _ := ss.State.Sessions.GroupByID(s.Group)
 	ss.unsent.sessionEnding(id)
-	held, silentMs, died := ss.State.Leases.Held(s.Slot), int64(0), ss.hasDied(s.Slot)
+	held, silentMs, word := ss.State.Leases.Held(s.Slot), int64(0), endWords[cause]
 	if live, ok := ss.State.Sessions.Live(id); ok {
 		silentMs = live.SilentMs(ss.NowMs())
-		if diedMs, ok := live.Died(); ok {
+		_, alive := live.Seen()
+		switch diedMs, died := live.Died(); {
+		case cause == codec.EndLeft && !alive:
+			word = stoppedWord
+		case cause != codec.EndLeft && died:
+			word = diedWord
 			ss.releaseInherited(live, diedMs)
 			ss.Stats.SessionsDied.Add(1)
 		}
@@ -265,7 +273,7 @@ func (ss *sessions) endSession(id uint64, cause codec.EndCause) {
 		}
 		ss.subs.markActive(slot, rec.Releases[i].Queue)
 	}
-	ss.logEnd(&s, cause, died, silentMs, int(held), queues)
+	ss.logEnd(&s, word, silentMs, int(held), queues)
 	ss.Stats.SessionsEnded.Add(1)
 	ss.Stats.EndedBy[cause].Add(1)
 	if cause == codec.EndExpired {

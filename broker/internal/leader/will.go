@@ -20,7 +20,7 @@ import (
 func (ld *Leader) ExecuteWill(c *heartbeat.Conn, proven bool) {
 	nowMs := ld.NowMs()
 	ld.State.Sessions.ExecuteWill(c, nowMs, node.EntriesPerHold/sessionWeight, func(live *heartbeat.Live) bool {
-		return proven && len(ld.sessions.inheritedInWave(live, nowMs)) == 0
+		return proven && (live.IsLeaving() || len(ld.sessions.inheritedInWave(live, nowMs)) == 0)
 	})
 }
 

@@ -165,7 +165,7 @@ func (rd *Reader) Session(id uint64) (heartbeat.Session, protocol.Status, protoc
 		}
 	case codec.EndLeft:
 		return s, protocol.SessionNotFound, protocol.ErrorBody{
-			Message: "the session has unregistered", Reason: protocol.ReasonSessionLeft, Detail: ago,
+			Message: "the session has unregistered, or has ended while it was shutting down", Reason: protocol.ReasonSessionLeft, Detail: ago,
 		}
 	}
 	return s, protocol.SessionNotFound, protocol.ErrorBody{
