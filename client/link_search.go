@@ -10,12 +10,30 @@ import (
 	"time"
 )
 
+// One address can stand for several nodes, as that of a load balancer or a Kubernetes Service does. A dial that is passed
+// to a dead node hangs, and the kernel's retransmissions go to the same node. Only a new dial can reach another one.
+const (
+	// A dial that hangs is repeated quickDials times, every quickDialAfter. After a cluster's silence has been detected,
+	// only half a second of a fail-over remains for them.
+	quickDials     = 8
+	quickDialAfter = 50 * time.Millisecond
+	// slowDialAfter is the interval of further dials, and of new lookups.
+	slowDialAfter = 500 * time.Millisecond
+	// repeatedDialTimeout bounds the number of open dials. The first dial has no such limit, so a slow network works.
+	repeatedDialTimeout = time.Second
+	// balancedAttempts is the most connections that wait for an answer at a cluster's only address. A frozen node, or a
+	// proxy in front of a dead one, accepts the dial.
+	balancedAttempts = 8
+)
+
 // search is one round of attempts to connect. It records what each endpoint did, which tells after a failure whether the
 // broker is down, has no leader, or was replaced.
 type search struct {
 	link      *link
 	endpoints []endpoint
 	identity  string // that a broker must have; empty accepts any
+
+	repeating sync.Map // the endpoints at which an attempt repeats its dial
 
 	mu     sync.Mutex
 	states map[endpoint]dialState
@@ -63,16 +81,52 @@ func (s *search) inOrder() []endpoint {
 	return slices.Concat(s.endpoints[first:], s.endpoints[:first])
 }
 
+// runFollowingNames is like run, but looks the names up again while attempts hang, and also searches any new endpoints.
+// It returns the search that has succeeded, or else s.
+func (s *search) runFollowingNames(ctx context.Context) (*conn, *search, error) {
+	if s.link.resolver.lookup == nil {
+		c, err := s.run(ctx)
+		return c, s, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var moved *conn
+	var later *search
+	var following sync.WaitGroup
+	following.Go(func() {
+		for moved == nil && pause(ctx, slowDialAfter) {
+			if endpoints := s.link.resolver.resolve(ctx); slices.ContainsFunc(endpoints, s.isNew) {
+				moved, later, _ = s.link.newSearch(endpoints, s.identity).runFollowingNames(ctx)
+			}
+		}
+		cancel()
+	})
+	c, err := s.run(ctx)
+	cancel()
+	following.Wait()
+	switch {
+	case moved == nil:
+		return c, s, err
+	case c != nil:
+		c.close()
+	}
+	return moved, later, nil
+}
+
+// isNew reports whether e is a resolved endpoint that the search does not have.
+func (s *search) isNew(e endpoint) bool {
+	return e.dialed != e.listed && !slices.Contains(s.endpoints, e)
+}
+
 // run returns a greeted connection to the first endpoint that answers. It fails when every endpoint has failed.
 func (s *search) run(ctx context.Context) (c *conn, err error) {
 	l, order := s.link, s.inOrder()
-	if len(order) == 1 && l.failsOver() { // it may be a load balancer, which picks another node for the second attempt
-		order = append(order, order[0])
-	}
-	if len(order) == 1 {
+	switch {
+	case len(order) > 1:
+		c, err = race(ctx, order, 0, nextAddressAfter, s.openAt)
+	case l.failsOver(): // it may be a load balancer, so even a refusal deserves a second attempt
+		c, err = race(ctx, slices.Repeat(order, balancedAttempts), balancedAttempts-2, nextAddressAfter, s.openAt)
+	default:
 		c, err = s.openAt(ctx, order[0])
-	} else {
-		c, err = race(ctx, order, nextAddressAfter, s.openAt)
 	}
 	if err != nil && !l.failsOver() && !brokerRefused(err) {
 		err = s.errorOfSingleBroker(ctx, err)
@@ -89,7 +143,7 @@ func (s *search) openAt(ctx context.Context, e endpoint) (*conn, error) {
 		dialing, cancel = context.WithTimeout(ctx, leaderSearchTime)
 		defer cancel()
 	}
-	nc, err := l.opts.Dialer(dialing, e.dialed)
+	nc, err := s.dial(dialing, e)
 	if err != nil {
 		err = fmt.Errorf("leasemq: connect to %s: %w", e.listed, err)
 		if ctx.Err() == nil || s.stateAt(e).err == nil { // an interrupted repetition says nothing new
@@ -104,6 +158,63 @@ func (s *search) openAt(ctx context.Context, e endpoint) (*conn, error) {
 		c.openTime = time.Since(began)
 	}
 	return c, err
+}
+
+// dial connects to e. It repeats a dial that hangs, without ending it, and returns the first connection or refusal.
+func (s *search) dial(ctx context.Context, e endpoint) (net.Conn, error) {
+	l := s.link
+	// A user's Dialer may take long for reasons of its own, and so may the lookup of a name that is not resolved.
+	if _, _, isName := splitName(e.dialed); isName || l.resolver.lookup == nil || !s.mayRepeatDial(e) {
+		return l.opts.Dialer(ctx, e.dialed)
+	}
+	defer s.repeating.Delete(e)
+	type result struct {
+		conn net.Conn
+		err  error
+	}
+	first := make(chan result)
+	dialing, cancel := context.WithCancel(ctx)
+	done := make(chan struct{})
+	var dials sync.WaitGroup
+	defer func() {
+		cancel()
+		close(done)
+		dials.Wait()
+	}()
+	report := func(nc net.Conn, err error) {
+		select {
+		case first <- result{nc, err}:
+		case <-done:
+			if err == nil {
+				nc.Close()
+			}
+		}
+	}
+	dials.Go(func() { report(l.opts.Dialer(dialing, e.dialed)) })
+	for n := 0; ; n++ {
+		wait := quickDialAfter
+		if n >= quickDials {
+			wait = slowDialAfter
+		}
+		select {
+		case r := <-first:
+			return r.conn, r.err
+		case <-time.After(wait):
+		}
+		dials.Go(func() {
+			ctx, cancel := context.WithTimeout(dialing, repeatedDialTimeout)
+			defer cancel()
+			if nc, err := l.opts.Dialer(ctx, e.dialed); err == nil || connectionRefused(err) {
+				report(nc, err)
+			}
+		})
+	}
+}
+
+// mayRepeatDial reports whether no other attempt repeats its dial at e, and claims that task for the caller.
+func (s *search) mayRepeatDial(e endpoint) bool {
+	_, taken := s.repeating.LoadOrStore(e, true)
+	return !taken
 }
 
 // errorOfSingleBroker narrows the error of a search down to the broker's own endpoint. A name such as localhost can have
@@ -121,7 +232,10 @@ func (s *search) errorOfSingleBroker(ctx context.Context, ofAll error) error {
 	if _, unresolved := errors.AsType[*net.DNSError](ofAll); unresolved || last == (endpoint{}) {
 		return ofAll
 	}
-	probe, err := s.link.opts.Dialer(ctx, last.dialed) // the name now resolves to other addresses
+	// The name now resolves to other addresses. If the earlier one is gone, its silence must not hold up the next search.
+	ctx, cancel := context.WithTimeout(ctx, max(leaderSearchTime, 3*s.link.connectTime))
+	defer cancel()
+	probe, err := s.link.opts.Dialer(ctx, last.dialed)
 	if err != nil {
 		return fmt.Errorf("leasemq: connect to %s: %w", last.listed, err)
 	}

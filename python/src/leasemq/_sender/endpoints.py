@@ -7,6 +7,7 @@ import contextlib
 import ipaddress
 import socket
 import sys
+import time
 from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import partial
@@ -17,6 +18,13 @@ from .. import _interrupts
 _T = TypeVar("_T")
 _SLOW_LOOKUP_SECONDS = 0.25  # how long a lookup may hold up the other addresses of a list
 _NO_SUCH_NAME = (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME))
+# A dial that hangs is repeated at first quickly, and then slowly. client/link_search.go has the reasons.
+_QUICK_DIALS, _QUICK_DIAL_SECONDS, _SLOW_DIAL_SECONDS = 8, 0.05, 0.5
+_REPEATED_DIAL_TIMEOUT_SECONDS = 1.0
+
+
+class _NoThread(OSError):
+    """No thread can start, for example at the interpreter's exit."""
 
 
 class Endpoint(NamedTuple):
@@ -33,6 +41,40 @@ class Endpoint(NamedTuple):
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
     def connect(self, timeout: float) -> socket.socket:
+        """Returns the first connection. A dial that hangs is repeated, because a load balancer may pick another node.
+
+        Raises TimeoutError early if the host's name no longer has this address.
+        """
+        if not self.ip:
+            return self._dial(timeout)
+        began = time.monotonic()
+        first = _in_thread(partial(self._dial, timeout))
+        if first.done() and isinstance(first.exception(), _NoThread):
+            return self._dial(timeout)
+        dials, repeated = [first], 0
+        lookup: concurrent.futures.Future[list[Endpoint]] | None = None
+        try:
+            while True:
+                pause = _QUICK_DIAL_SECONDS if repeated < _QUICK_DIALS else _SLOW_DIAL_SECONDS
+                concurrent.futures.wait(dials, pause, concurrent.futures.FIRST_COMPLETED)
+                if finished := [dial for dial in dials if dial.done()]:
+                    dial = next((dial for dial in finished if not dial.exception()), finished[0])
+                    dials.remove(dial)
+                    if dial is first or isinstance(dial.exception(), ConnectionRefusedError | None):
+                        return dial.result()
+                    continue
+                if lookup and lookup.done() and not lookup.exception() and self not in lookup.result():
+                    raise TimeoutError(f"timed out, and {self.host} has another address now")
+                if repeated >= _QUICK_DIALS and self.ip != self.host and (not lookup or lookup.done()):
+                    lookup = _in_thread(partial(_look_up, self.host, self.port))
+                if (left := began + timeout - time.monotonic()) > 0:
+                    dials.append(_in_thread(partial(self._dial, min(left, _REPEATED_DIAL_TIMEOUT_SECONDS))))
+                repeated += 1
+        finally:
+            for dial in dials:
+                dial.add_done_callback(_discard)
+
+    def _dial(self, timeout: float) -> socket.socket:
         return socket.create_connection((self.ip or self.host, self.port), timeout)
 
     def connect_within(self, timeout: float) -> socket.socket:
@@ -114,7 +156,7 @@ def _in_thread(function: Callable[[], _T]) -> concurrent.futures.Future[_T]:
         with contextlib.suppress(RuntimeError):
             _interrupts.start_thread(_interrupts.SENDER_THREAD, run)
             return result
-    result.set_exception(OSError("no thread can start"))
+    result.set_exception(_NoThread("no thread can start"))
     return result
 
 
