@@ -262,13 +262,13 @@ func (c *Console) answer(ask answerer) http.HandlerFunc {
 		case known != nil:
 			broker = known.broker
 			w.Header().Set(userHeader, known.user)
-		case webport.IsRemote(r):
+		case webport.IsRemote(r) && !webport.IsTrusted(r):
 			writeJSON(w, http.StatusUnauthorized, map[string]string{"error": "other machines need a user of the broker: log in"})
 			return
 		case r.Method != http.MethodPost:
 			broker, err = c.connected(ctx)
 		default:
-			if broker, err = c.dial(ctx, asker(r), client.NoLogin); err == nil {
+			if broker, err = c.dial(ctx, anonymousAsker(r), client.NoLogin); err == nil {
 				defer broker.Close()
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/webport"
 )
 
 // elsewhere is an address of another machine, as documents use them.
@@ -37,6 +38,22 @@ func (w *work) farVisitor(addr string) *visitor {
 	v := &visitor{w: w, at: at, Client: http.Client{Jar: jar, Transport: &http.Transport{TLSClientConfig: trust}}}
 	w.t.Cleanup(v.CloseIdleConnections)
 	return v
+}
+
+func TestATrustedNetworkNeedsALoginOnlyOnceThereAreUsers(t *testing.T) {
+	w := startWork(t)
+	trusted := webport.TrustNetwork(w.console)
+	web := httptest.NewServer(http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
+		r.RemoteAddr = elsewhere + ":4711"
+		trusted.ServeHTTP(out, r)
+	}))
+	defer web.Close()
+	far := &visitor{w: w, at: web.URL}
+	far.get("groups", http.StatusOK)
+	far.post("pause", url.Values{"group": {"cards"}}, http.StatusOK)
+	w.addUsers()
+	far.get("groups", http.StatusUnauthorized)
+	far.post("resume", url.Values{"group": {"cards"}}, http.StatusUnauthorized)
 }
 
 // Other machines need a user, even if the last user is deleted while a visitor is logged in.

@@ -115,6 +115,13 @@ limit:
 # true, false. Default: false
 #assume-outbox: false
 
+# name of a user with all rights that the broker creates at its start if it has no users. Possible: a user's name.
+# Default: none
+#first-user: admin
+
+# file whose first line is the password with which --first-user is created. Possible: a file. Default: none
+#first-user-password-file: /etc/leasemq/first-user-password
+
 # where the console, /metrics, /healthz and /readyz are served; port 0 picks a free port. Possible: HOST:PORT.
 # Default: nowhere
 #http: 127.0.0.1:7652
@@ -123,12 +130,16 @@ limit:
 # console and a token for metrics. Possible: true, false. Default: false
 #http-tls: false
 
-# let other machines reach --http without TLS and read metrics without a token; without TLS, this disables the
-# console. Possible: true, false. Default: false
+# let other machines reach --http without TLS and read metrics without a token; without TLS, this disables the console
+# on that port. Possible: true, false. Default: false
 #http-anywhere: false
 
-# host NAMES under which a reverse proxy serves --http or --api, separated by commas. Possible: NAMES. Default: only
-# localhost
+# host:port of a further port that serves only the console, without TLS; the usual port is 7656. An address that other
+# machines can reach needs --listen-anywhere. Possible: HOST:PORT. Default: nowhere
+#console: 127.0.0.1:7656
+
+# host NAMES under which a reverse proxy serves --http, --console or --api, separated by commas. Possible: NAMES.
+# Default: only localhost
 #http-host: ""
 
 # IP ADDRESSES or networks of reverse proxies, separated by commas; --http and --api take the address of their clients

@@ -145,6 +145,16 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	if http != nil {
 		defer http.Close()
 	}
+	stopConsole, err := startConsole(ctx, f, own.guardActions(page), logger)
+	if err != nil {
+		return err
+	}
+	defer stopConsole()
+	stopFirstUser, err := f.firstUser.start(ctx, own, logger)
+	if err != nil {
+		return err
+	}
+	defer stopFirstUser()
 	ctx, stopAPI, err := startAPI(ctx, f, certificates, own, logins, logger)
 	if err != nil {
 		return err
@@ -167,7 +177,7 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	options := f.engineOptions(logger)
 	options.LoginLimit = logins
 	options.Verify = a.env.Get(verifyEnv) == "1"
-	options.LocalWithoutUsers = !legacyAccess && !f.listenAnywhere
+	options.LocalWithoutUsers = !f.admitsAnyone() && (!legacyAccess || f.firstUser.name != "")
 	r := &running{
 		started: s, settings: s, read: read, hangups: hangups, lines: lines, certificates: certificates, http: http,
 	}

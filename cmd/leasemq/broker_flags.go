@@ -26,6 +26,8 @@ type brokerFlags struct {
 	httpTLS          bool
 	httpAnywhere     bool
 	httpHosts        []string
+	console          string
+	firstUser        firstUserFlags
 	metricsToken     string
 	api              string
 	apiTLS           bool
@@ -85,6 +87,10 @@ func (f *brokerFlags) define(flags *pflag.FlagSet) {
 			"list the limits")
 	flags.BoolVar(&f.assumeOutbox, "assume-outbox", false,
 		"let a wait by unique key look for a job that has not been sent yet, even if no outbox relay has connected")
+	flags.StringVar(&f.firstUser.name, "first-user", "",
+		"`NAME` of a user with all rights that the broker creates at its start if it has no users (default: none)")
+	flags.StringVar(&f.firstUser.passwordFile, "first-user-password-file", "",
+		"`FILE` whose first line is the password with which --first-user is created (default: none)")
 	flags.StringVar(&f.http, "http", "",
 		"`HOST:PORT` where the console, /metrics, /healthz and /readyz are served; port 0 picks a free port "+
 			"(default: nowhere)")
@@ -93,9 +99,12 @@ func (f *brokerFlags) define(flags *pflag.FlagSet) {
 			"for the console and a token for metrics")
 	flags.BoolVar(&f.httpAnywhere, "http-anywhere", false,
 		"let other machines reach --http without TLS and read metrics without a token; without TLS, this "+
-			"disables the console")
+			"disables the console on that port")
+	flags.StringVar(&f.console, "console", "",
+		"`HOST:PORT` of a further port that serves only the console, without TLS; the usual port is 7656. An address "+
+			"that other machines can reach needs --listen-anywhere (default: nowhere)")
 	flags.StringSliceVar(&f.httpHosts, "http-host", nil,
-		"host `NAMES` under which a reverse proxy serves --http or --api, separated by commas (default: only localhost)")
+		"host `NAMES` under which a reverse proxy serves --http, --console or --api, separated by commas (default: only localhost)")
 	flags.StringSliceVar(&f.trustedProxies, "trusted-proxy", nil,
 		"IP `ADDRESSES` or networks of reverse proxies, separated by commas; --http and --api take the address of "+
 			"their clients from X-Forwarded-For (default: none)")

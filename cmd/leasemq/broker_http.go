@@ -67,7 +67,7 @@ func (f *brokerFlags) proxiedHosts() []string {
 // checkHTTPHosts returns what is wrong with --http-host.
 func checkHTTPHosts(f *brokerFlags) error {
 	hosts := f.proxiedHosts()
-	if len(hosts) > 0 && f.http == "" && f.api == "" {
+	if len(hosts) > 0 && f.http == "" && f.console == "" && f.api == "" {
 		return errors.New("--http-host needs --http HOST:PORT or --api HOST:PORT")
 	}
 	for _, host := range hosts {
@@ -84,7 +84,7 @@ func (f *brokerFlags) proxyList() string { return strings.Join(f.trustedProxies,
 // checkProxies returns what is wrong with --trusted-proxy.
 func (f *brokerFlags) checkProxies() error {
 	proxies, err := webport.ParseProxies(f.proxyList())
-	if len(proxies) > 0 && f.http == "" && f.api == "" {
+	if len(proxies) > 0 && f.http == "" && f.console == "" && f.api == "" {
 		return errors.New("--trusted-proxy needs --http HOST:PORT or --api HOST:PORT")
 	}
 	return err

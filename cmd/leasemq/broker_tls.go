@@ -59,7 +59,7 @@ func (f *brokerFlags) checkPorts(refuse func(setting string, why error)) {
 	taken := map[string]string{}
 	for _, x := range []struct{ name, addr string }{
 		{"listen", string(f.listen)}, {"tls-listen", string(f.tls.listen)}, {"http", f.http}, {"api", f.api},
-		{"profile", f.profiles}, {f.cluster.listenSetting(), f.cluster.peerAddr()},
+		{"console", f.console}, {"profile", f.profiles}, {f.cluster.listenSetting(), f.cluster.peerAddr()},
 	} {
 		if x.addr == "" || strings.HasSuffix(x.addr, ":0") {
 			continue

@@ -5,3 +5,5 @@ package main
 func hiddenFrom(string, string) (owner, group string, hidden bool) { return "", "", false }
 
 func shareWithGroup(string, string) error { return nil }
+
+func isForeignVolume(string) bool { return false }

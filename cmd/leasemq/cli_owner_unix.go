@@ -44,6 +44,15 @@ func hiddenFrom(dataDir, file string) (owner, group string, hidden bool) {
 	return owner, group, info.Mode().Perm()&readable == 0
 }
 
+// isForeignVolume reports whether dir is a mount point that the user of this process does not own.
+func isForeignVolume(dir string) bool {
+	var own, parent syscall.Stat_t
+	if syscall.Stat(dir, &own) != nil || syscall.Stat(dir+"/..", &parent) != nil {
+		return false
+	}
+	return own.Dev != parent.Dev && int(own.Uid) != os.Geteuid()
+}
+
 // shareWithGroup durably lets the group of dir read file, if root runs the command and the group is not root's. The
 // broker belongs to the group of its configuration directory, so it can then read a key that root creates there.
 func shareWithGroup(dir, file string) error {

@@ -170,6 +170,7 @@ func (s *brokerSettings) checkStart(ctx context.Context) (warnings []string) {
 // allowedValues describes the values of those settings for which the unit says too little.
 var allowedValues = map[string]string{
 	"node":                "up to 63 letters, digits, '.', '_' and '-'",
+	"first-user":          "a user's name",
 	"cluster":             "a list of NAME=HOST:PORT",
 	"segment-size":        "64KiB to 4GiB, in steps of 64KiB",
 	"retention-hard-size": "64KiB or more",
@@ -195,6 +196,7 @@ var samples = map[string]string{
 	"cluster-listen": "0.0.0.0:7660", "cluster-extra-secret-file": "/etc/leasemq/cluster-extra-secret",
 	"cluster-secret-file": "/etc/leasemq/cluster-secret",
 	"data":                "/var/lib/leasemq", "retention-size": "100GB", "retention-hard-size": "200GB", "http": "127.0.0.1:7652",
+	"console": "127.0.0.1:7656", "first-user": "admin", "first-user-password-file": "/etc/leasemq/first-user-password",
 	"api": "127.0.0.1:7653", "profile": "127.0.0.1:7654", "trusted-proxy": "127.0.0.1", "api-client-cert": "required",
 }
 

@@ -14,7 +14,7 @@ import (
 
 // healthCommand returns the command for health probes that have no HTTP client, as in a container.
 func (a *app) healthCommand() *cobra.Command {
-	ready := false
+	var ready, container bool
 	c := &cobra.Command{
 		Use:   "health",
 		Short: "Check the health of the broker on this machine",
@@ -27,11 +27,20 @@ answer.`,
 	}
 	c.Flags().BoolVar(&ready, "ready", false,
 		"request /readyz instead, which reports whether the broker accepts all requests")
+	c.Flags().BoolVar(&container, "container", false,
+		"if the container runs a gateway, a worker or a relay, check that program instead; one without an HTTP port passes")
 	c.Flags().String("http", "", "`HOST:PORT` to connect to (default: the broker's setting)")
 	c.Flags().Bool("http-tls", false, "use HTTPS (default: the broker's setting)")
 	configFlag(c.Flags())
 	c.RunE = a.does(func(ctx context.Context, _ []string) error {
 		s := a.gatherSettings(c.Flags(), a.configFile(c.Flags()))
+		if addr, isOther := healthAddrOf(containerCommand()); container && isOther {
+			if addr == "" {
+				a.note("leasemq: the container's program has no HTTP port to check")
+				return nil
+			}
+			s.http, s.httpTLS = addr, false
+		}
 		if s.http == "" {
 			return usageError{errors.New("the broker has no HTTP port: it needs the setting 'http'")}
 		}

@@ -30,3 +30,26 @@ func TestHealth(t *testing.T) {
 		t.Errorf("without a broker: exit code %d, %s%s", r.code, r.stdout, r.stderr)
 	}
 }
+
+func TestTheHealthCheckOfAContainerFindsThePortOfItsProgram(t *testing.T) {
+	t.Parallel()
+	const ofTheBroker = "the broker's setting"
+	for command, want := range map[string]string{
+		"leasemq broker":                      ofTheBroker,
+		"leasemq standby":                     ofTheBroker,
+		"/sbin/init":                          ofTheBroker,
+		"leasemq-gateway --addr mq:7650":      "",
+		"leasemq-gateway --http 0.0.0.0:8082": "0.0.0.0:8082",
+		"/sbin/docker-init -- /usr/bin/leasemq-gateway --http=:8082": "127.0.0.1:8082",
+		"leasemq outbox relay --health :7655":                        "127.0.0.1:7655",
+		"leasemq work --topic t -- ./job --health :1":                "",
+	} {
+		got, isOther := healthAddrOf(strings.Fields(command))
+		if !isOther {
+			got = ofTheBroker
+		}
+		if got != want {
+			t.Errorf("%s: got %q, want %q", command, got, want)
+		}
+	}
+}

@@ -35,9 +35,9 @@ func MemoryBytes() uint64 {
 	if unix.Sysinfo(&s) != nil {
 		return 0
 	}
-	machine := uint64(s.Totalram) * uint64(s.Unit)
+	usable := min(uint64(s.Totalram)*uint64(s.Unit), memoryHighBytes(os.DirFS("/")))
 	if limit, err := memlimit.FromCgroup(); err == nil {
-		return min(limit, machine)
+		return min(limit, usable)
 	}
-	return machine // there is no limit, or none that can be read
+	return usable // there is no hard limit, or none that can be read
 }

@@ -14,6 +14,9 @@ import (
 // maxBytes limits a password. A longer line means that the wrong file was named.
 const maxBytes = 1 << 10
 
+// mountedMode is the strictest mode in which Kubernetes can mount a Secret for a user other than root.
+const mountedMode = 0o440
+
 // MinLength is the number of characters below which a password or a token deserves a warning.
 const MinLength = 16
 
@@ -41,7 +44,8 @@ func ReadWith(path string, parse func(io.Reader) (string, error)) (secret string
 	if secret, err = parse(f); err != nil {
 		return "", false, fmt.Errorf("%s: %w", path, err)
 	}
-	return secret, info.Mode().IsRegular() && info.Mode().Perm()&0o077 != 0 && runtime.GOOS != "windows", nil
+	mode := info.Mode()
+	return secret, mode.IsRegular() && mode.Perm()&0o077 != 0 && mode.Perm() != mountedMode && runtime.GOOS != "windows", nil
 }
 
 // FirstLine returns the first line of r without its line ending. The error is ErrEmpty if that line is empty.

@@ -1,0 +1,102 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/console"
+	"github.com/leasemq/leasemq/internal/config/secretfile"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// firstUserFlags name the user that a broker without users creates. They serve installations in which nobody can run
+// "leasemq user add" on the broker's machine.
+type firstUserFlags struct{ name, passwordFile string }
+
+const (
+	// firstUserRetry is the pause between two attempts while the broker starts or its cluster has no leader.
+	firstUserRetry = 100 * time.Millisecond
+	// firstUserPatience is how long the attempts may fail before the broker logs the reason.
+	firstUserPatience = 2 * time.Minute
+)
+
+// admitsAnyone reports whether other machines have all rights while there are no users. With --first-user, they must not
+// get in before that user exists.
+func (f *brokerFlags) admitsAnyone() bool { return f.listenAnywhere && f.firstUser.name == "" }
+
+// check calls refuse for each setting that is invalid.
+func (u firstUserFlags) check(refuse func(setting string, why error)) {
+	switch {
+	case u.name == "" && u.passwordFile == "":
+	case u.name == "":
+		refuse("first-user-password-file", errors.New("--first-user-password-file needs --first-user NAME"))
+	case u.passwordFile == "":
+		refuse("first-user", errors.New("--first-user needs --first-user-password-file FILE"))
+	default:
+		if err := (&protocol.PutUserRequest{Name: u.name}).Validate(); err != nil {
+			refuse("first-user", err)
+		}
+		if _, _, err := secretfile.Read(u.passwordFile); err != nil {
+			refuse("first-user-password-file", err)
+		}
+	}
+}
+
+// start creates the user in the background, as soon as the broker answers, unless there are users already.
+func (u firstUserFlags) start(ctx context.Context, own *ownClient, logger *slog.Logger) (stop func(), err error) {
+	if u.name == "" {
+		return func() {}, nil
+	}
+	password, _, err := secretfile.Read(u.passwordFile)
+	if err != nil {
+		return nil, fmt.Errorf("--first-user-password-file: %w", err)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var creating sync.WaitGroup
+	creating.Go(func() {
+		for warnAt := time.Now().Add(firstUserPatience); ; {
+			switch err := u.add(ctx, own, password); {
+			case err == nil:
+				logger.Info("created the first user", "user", u.name)
+				if secretfile.IsShort(password) {
+					logger.Warn("the first user's password is short enough to be guessed: run 'leasemq user passwd'")
+				}
+				return
+			case errors.Is(err, client.ErrLoginRequired), errors.Is(err, client.ErrUserExists):
+				return
+			case errors.Is(err, client.ErrInvalid):
+				logger.Error("cannot create the first user", "user", u.name, "error", err)
+				return
+			case time.Now().After(warnAt):
+				logger.Warn("cannot check yet whether the first user exists; trying again", "error", err)
+				warnAt = time.Now().Add(firstUserPatience)
+			}
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(firstUserRetry):
+			}
+		}
+	})
+	return func() {
+		cancel()
+		creating.Wait()
+	}, nil
+}
+
+// add tries once to create the user without a login, which only a broker without users allows.
+func (u firstUserFlags) add(ctx context.Context, own *ownClient, password string) error {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	c, err := own.dial(ctx, console.Asker{Who: "the setting first-user"}, client.NoLogin)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	return c.AddUser(ctx, u.name, password)
+}
