@@ -1,0 +1,55 @@
+package main
+
+import "regexp"
+
+// promise is what the manual says about a cell. In every cell, no finished job may run again.
+type promise struct {
+	slowest              speed
+	minLosses, maxLosses int
+	dead                 int
+	mayOverlap           bool
+}
+
+func (c cell) promise() promise {
+	afterDeath := atOnce
+	if !c.hasWill() {
+		afterDeath = afterCloseGrace
+	}
+	crash := func(slowest speed) promise { return promise{slowest: slowest, minLosses: 1, maxLosses: 1} }
+	switch c.Event {
+	case kill:
+		return crash(afterDeath)
+	case slowDeath, pause:
+		switch {
+		case c.Path == direct && c.Worker == goWork:
+			return crash(atOnce)
+		case c.Event == pause && !c.Path.keepsFIN(): // only the timing counts there, and the pause distorts it
+			return crash(afterSessionTimeout)
+		}
+		return crash(afterCloseGrace)
+	case deploy, deployKill:
+		return promise{slowest: afterDeath}
+	case outage:
+		if !c.hasWill() { // the worker takes the proxy's refusal for a stopped broker, and keeps its two jobs running
+			return promise{slowest: afterCloseGrace, maxLosses: 2, mayOverlap: true}
+		}
+	case restart:
+		if !c.hasWill() { // the proxy refuses no connection, so the worker stops its handlers
+			return promise{slowest: afterCloseGrace}
+		}
+	case poison:
+		const maxSessionLosses = 3 // of the profile "jobs"
+		return promise{slowest: afterCloseGrace, minLosses: maxSessionLosses, maxLosses: maxSessionLosses, dead: 1}
+	}
+	return promise{slowest: stayed}
+}
+
+// difference lets some cells be worse than in a release. They must still keep their promises.
+type difference struct {
+	release string // a prefix of its commit
+	cells   *regexp.Regexp
+	reason  string
+}
+
+// namedDifferences lists the differences that docs/reference/versions.md names. Add none that the page does not name.
+var namedDifferences = []difference{}
