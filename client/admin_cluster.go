@@ -89,8 +89,8 @@ const leaderPollEvery = 10 * time.Millisecond
 
 // TransferLead passes the lead to a node, or to the follower that has the most of the log if node is "". It returns the
 // old and the new leader when the new one has answered. They are equal if node leads already. Commits pause for up to
-// 5 s while the node catches up. A leader of version 0.8 or earlier abandons a transfer without saying so, so ctx should
-// have a deadline.
+// 5 s while the node catches up, and for about seven flushes during its election. A leader of version 0.8 or earlier
+// abandons a transfer without saying so, so ctx should have a deadline.
 //
 // Errors: ErrInvalid if the node cannot lead or does not catch up, so that the old leader stays; ErrUnsupported from a
 // single broker; ErrNotAllowed without the right to manage everything; and ErrOutcomeUnknown if ctx ends after the

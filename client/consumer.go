@@ -63,7 +63,8 @@ type ConsumerOptions struct {
 	//
 	// The default, 0, prefetches as many messages as the handlers have recently finished in 50 ms. That is hundreds for
 	// handlers that take microseconds, and none for handlers that take a second. If a handler is unusually slow, the
-	// consumer releases its prefetched messages within 80 ms, and they keep their positions in their queues.
+	// consumer releases its prefetched messages within 80 ms, and they keep their positions in their queues. While
+	// the broker's commits take over half a second, both times grow, so that the handlers stay busy during a pop.
 	//
 	// While a backlog is prefetched, an ack may wait 1 ms so that it shares its request with others.
 	Prefetch int

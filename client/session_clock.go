@@ -22,7 +22,14 @@ type leaseClock struct {
 	reading time.Duration
 	origin  time.Time
 	askedAt time.Time // when the heartbeat of the latest reading was sent
+	// roundTrip is how long that heartbeat took. Heartbeats do not wait for commits.
+	roundTrip time.Duration
+	// commitsAreSlow says that the clock has been stopped between the latest two readings.
+	commitsAreSlow bool
 }
+
+// minStop is the shortest stop between two readings that the drift of two clocks cannot explain.
+const minStop = 100 * time.Millisecond
 
 // observe records a reading that the broker took between sentAt and arrivedAt.
 func (c *leaseClock) observe(reading time.Duration, sentAt, arrivedAt time.Time) {
@@ -30,8 +37,21 @@ func (c *leaseClock) observe(reading time.Duration, sentAt, arrivedAt time.Time)
 	if origin := arrivedAt.Add(-reading - c.stopped); c.origin.IsZero() || origin.Before(c.origin) {
 		c.origin = origin
 	}
-	c.reading, c.askedAt = reading, sentAt
+	c.reading, c.askedAt, c.roundTrip = reading, sentAt, arrivedAt.Sub(sentAt)
+	before := c.stopped
 	c.stopped = max(c.stopped, sentAt.Sub(c.origin)-reading-protocol.LeaseClockErrorMs*time.Millisecond)
+	c.commitsAreSlow = c.stopped-before >= minStop
+}
+
+// commitWait returns how much of the time that a request took it may have waited for a slow commit. It returns 0 unless
+// the broker's lease clock shows that commits are slow, so the network alone never causes another result.
+func (s *Session) commitWait(took time.Duration) time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if wait := took - s.clock.roundTrip; s.clock.commitsAreSlow && wait >= minStop {
+		return wait
+	}
+	return 0
 }
 
 // stoppedAtMost returns the upper bound at the current time. It assumes that the clock has not run since its latest
