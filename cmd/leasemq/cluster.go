@@ -137,7 +137,7 @@ func (a *app) clusterTransfer() *cobra.Command {
 that reports a sick disk is refused. Clients reconnect by themselves, and sessions and leases survive.
 
 Commits pause for up to 5 s while the follower catches up. If it cannot, the command fails and says why,
-and the leader stays.
+and the leader stays. The election itself takes about seven flushes, which matters only on slow disks.
 
 A leader that gets SIGTERM passes the lead on by itself, so a restart does not need this command.`,
 		Example: "  leasemq cluster transfer b --addr a:7650,b:7650,c:7650",

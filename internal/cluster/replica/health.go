@@ -170,6 +170,7 @@ const (
 
 // noteReceived counts a part of an entry as progress. It needs the peer's previous report.
 func (p *peerState) noteReceived(totalBytes int64) {
+	p.receiving = totalBytes > p.report.ReceivedBytes
 	switch {
 	case totalBytes < p.report.ReceivedBytes: // the total of a new connection
 		p.numBreaks, p.creditedBytes = p.numBreaks+1, 0
@@ -177,6 +178,9 @@ func (p *peerState) noteReceived(totalBytes int64) {
 		p.advanced, p.creditedBytes = time.Now(), totalBytes
 	}
 }
+
+// isReceiving reports whether large entries are arriving at the peer.
+func (p *peerState) isReceiving() bool { return p.receiving && p.reportsNow() }
 
 func (p *peerState) isHealthy() bool {
 	return p.reachable() && p.reportsNow() && p.report.Healthy && time.Since(p.healthySince) >= healthyAfter

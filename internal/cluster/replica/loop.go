@@ -23,6 +23,8 @@ const (
 	electionTicks  = 10 // an election begins after 0.5 to 1 s without a leader
 	// maxTickShift bounds the slowing of the clock after failed elections: it ticks at least at 1/16 of its rate.
 	maxTickShift = 4
+	// maxVoteTime is how long storing a vote takes on the slowest supported disk.
+	maxVoteTime = 2 * time.Second
 	// messagesInFlight is how many messages with entries a follower may have left to acknowledge.
 	messagesInFlight = 32
 )
@@ -61,10 +63,13 @@ type instance struct {
 	heldAcks    []*pb.Message
 	peers       map[uint64]*peerState
 	lead        *leadership // nil until this node wins an election
-	transfer    *transfer   // nil unless an operator's transfer is under way
+	transfer    *transfer   // nil unless the transfer of an operator or of a shutdown is under way
+	stopping    bool        // the node shuts down
 	following   following
 	doubt       uint64 // state.Doubt
 	ticks       uint64
+
+	votesDue time.Time // until when a candidate expects the other voters to be storing their votes
 
 	storedAtLevel diskLevel // when the last entries were stored
 
@@ -107,6 +112,7 @@ type peerState struct {
 	advanced      time.Time // when it last confirmed or received more than before
 	numBreaks     int       // how often its connection for entries was replaced since matched has changed
 	creditedBytes int64     // the report.ReceivedBytes that last counted as progress
+	receiving     bool      // its newest report shows more bytes of entries than the one before
 	offered       uint64    // the index of the newest snapshot that was offered to it
 	skew          skewEstimate
 	diverged      bool
@@ -178,7 +184,6 @@ func (n *instance) run(stop <-chan struct{}) error {
 			<-n.clockStored
 		}
 	}()
-	var giveUp <-chan time.Time
 	for {
 		var err error
 		select {
@@ -203,16 +208,15 @@ func (n *instance) run(stop <-chan struct{}) error {
 			err = call()
 		case err = <-n.lead.failure():
 		case <-stop:
-			if !n.handOver(anyFollower) {
-				return nil
-			}
-			stop, giveUp = nil, time.After(electionTicks*tickEvery)
-		case <-giveUp:
-			return nil
+			stop = nil
+			n.beginShutdown()
 		case <-n.engine.Failed():
 			return n.engine.Err()
 		case <-n.ctx.Done():
 			return nil
+		}
+		if err == nil && n.stopping && n.transfer == nil {
+			return nil // before advance, because another entry could make the successor lose its election
 		}
 		for err == nil && len(n.inbox) > 0 {
 			err = n.step(<-n.inbox)
@@ -227,9 +231,11 @@ func (n *instance) run(stop <-chan struct{}) error {
 }
 
 func (n *instance) tick() {
-	// Storing a vote takes two flushes, which on slow disks outlast an election. Each failed election therefore doubles the
-	// time for the next. Failed pre-votes begin no term, so a partition slows nothing.
-	if n.ticks++; n.ticks%(1<<min(max(n.following.leaderlessTerms-1, 0), maxTickShift)) == 0 && !n.abstains() {
+	// Storing a vote takes two flushes, which on slow disks outlast an election. A candidate therefore gives the voters as
+	// long as it has needed itself. Their disks may be slower, so each failed election also doubles the time for the next.
+	// Failed pre-votes begin no term, so a partition slows nothing.
+	awaitsVotes := time.Now().Before(n.votesDue) && n.raft.BasicStatus().RaftState == raft.StateCandidate
+	if n.ticks++; n.ticks%(1<<min(max(n.following.leaderlessTerms-1, 0), maxTickShift)) == 0 && !awaitsVotes && !n.abstains() {
 		n.raft.Tick()
 	}
 	n.continueTransfer()

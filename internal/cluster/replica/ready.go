@@ -23,10 +23,14 @@ func (n *instance) handleReady(rd raft.Ready) error {
 		return errReopen // storing the vote would keep the clients waiting for this disk
 	}
 	if vote := [2]uint64{status.GetTerm(), status.GetVote()}; vote != n.vote {
+		if status.RaftState == raft.StateCandidate {
+			n.r.reportSoon() // a leader that transfers the lead must not take the silence for a failure
+		}
+		began := time.Now()
 		if err := n.r.dir.update(func(s *state) { s.Term, s.Vote = vote[0], vote[1] }); err != nil {
 			return err
 		}
-		n.vote = vote
+		n.vote, n.votesDue = vote, time.Now().Add(min(time.Since(began), maxVoteTime))
 	}
 	if !raft.IsEmptySnap(rd.Snapshot) {
 		return behindError{

@@ -12,7 +12,10 @@ import (
 
 // A follower can take the lead only when it has the whole log, so the leader proposes nothing during a transfer. The Raft
 // library abandons a transfer after one election timeout, which is less than one large entry needs on a slow link. The
-// leader therefore repeats an operator's transfer, but only while the follower can be expected to catch up.
+// leader therefore repeats the transfer of an operator or of a shutdown, but only while it can be expected to succeed.
+//
+// A follower that has the whole log campaigns, but sends no Raft message until it has stored its vote. The leader must
+// wait for that too, because the follower would depose it and then lose the election if the log had grown meanwhile.
 
 const (
 	// maxTransferTime is the longest time for which a transfer keeps new records from being committed.
@@ -22,14 +25,14 @@ const (
 	keepsUpEntries = 2 * unstableEntries
 )
 
-// transfer is an operator's transfer that is under way. Only the Raft loop uses it.
+// transfer is a transfer that is under way. Only the Raft loop uses it.
 type transfer struct {
 	to      uint64
 	name    string
 	began   time.Time
-	triedAt time.Time // when the latest attempt began
-	lacked  uint64    // how many entries the follower lacked then
-	outcome chan error
+	triedAt time.Time  // when the latest attempt began
+	lacked  uint64     // how many entries the follower lacked then
+	outcome chan error // nil during a shutdown
 }
 
 // Transfer passes the lead to the member with a name, or to the best follower if name is "". It returns nil when this
@@ -63,6 +66,8 @@ func (n *instance) beginTransfer(name string, outcome chan error) error {
 	switch {
 	case n.lead == nil:
 		return ErrNotLeader
+	case n.stopping:
+		return errClosing
 	case name == n.opens.Name:
 		outcome <- nil
 		return nil
@@ -76,16 +81,33 @@ func (n *instance) beginTransfer(name string, outcome chan error) error {
 	default:
 		return fmt.Errorf("node %q cannot take the lead: it is unreachable or still joining", name)
 	}
-	to := n.raft.BasicStatus().LeadTransferee
-	if to == raft.None { // this node has just stepped down
+	t := n.newTransfer(outcome)
+	if t == nil {
 		return ErrNotLeader
 	}
 	if n.transfer != nil {
 		n.endTransfer(errors.New("another transfer has replaced this one"))
 	}
-	now := time.Now()
-	n.transfer = &transfer{to: to, name: n.peers[to].name, began: now, triedAt: now, lacked: n.entriesLacking(to), outcome: outcome}
+	n.transfer = t
 	return nil
+}
+
+// beginShutdown begins to pass the lead on, if this node leads and has a successor. The Raft loop ends as soon as no
+// transfer is under way. An operator who waits for an earlier transfer then learns that this node no longer leads.
+func (n *instance) beginShutdown() {
+	n.stopping, n.transfer = true, nil
+	if n.handOver(anyFollower) {
+		n.transfer = n.newTransfer(nil)
+	}
+}
+
+// newTransfer describes the attempt that handOver has begun. It returns nil if this node has just stepped down.
+func (n *instance) newTransfer(outcome chan error) *transfer {
+	to, now := n.raft.BasicStatus().LeadTransferee, time.Now()
+	if to == raft.None {
+		return nil
+	}
+	return &transfer{to: to, name: n.peers[to].name, began: now, triedAt: now, lacked: n.entriesLacking(to), outcome: outcome}
 }
 
 // continueTransfer repeats or ends a transfer that the library has abandoned. It must directly follow the library's tick,
@@ -101,9 +123,14 @@ func (n *instance) continueTransfer() {
 	case n.raft.BasicStatus().LeadTransferee != raft.None:
 		return
 	}
-	lacks := n.entriesLacking(t.to)
-	if why := t.obstacle(n.peers[t.to], lacks); why != "" {
+	p, lacks := n.peers[t.to], n.entriesLacking(t.to)
+	if why := t.obstacle(p, lacks); why != "" {
 		n.endTransfer(fmt.Errorf("node %q keeps the lead, because node %q %s", n.opens.Name, t.name, why))
+		return
+	}
+	// The other voters can hold the election without this node, so a shutdown waits only for entries that are arriving.
+	if n.stopping && (lacks == 0 || !p.isReceiving()) {
+		n.endTransfer(nil)
 		return
 	}
 	t.triedAt, t.lacked = time.Now(), lacks
@@ -115,14 +142,16 @@ func (t *transfer) obstacle(p *peerState, lacks uint64) string {
 	left := maxTransferTime - time.Since(t.began)
 	attemptsLeft := uint64(max(left, 0) / max(time.Since(t.triedAt), tickEvery))
 	gained := t.lacked - min(lacks, t.lacked)
+	isOver := left <= tickEvery // the first attempt can be up to one tick shorter than the others
+	mayBeVoting := p != nil && lacks == 0 && p.reportsNow() && p.reported.After(t.began)
 	switch {
-	case p == nil || !p.reachable():
+	case p == nil || !p.reachable() && !mayBeVoting:
 		return "is unreachable"
 	case !p.isNotSick():
 		return "is sick: " + p.report.Sickness
-	case left <= 0 && lacks == 0:
+	case isOver && lacks == 0:
 		return fmt.Sprintf("has not started an election within %v, although it may still do so", maxTransferTime)
-	case left <= 0:
+	case isOver:
 		return fmt.Sprintf("has not caught up within %v; try again when the cluster has less load", maxTransferTime)
 	case lacks > keepsUpEntries && gained*attemptsLeft < lacks:
 		return "is too far behind; try again when it has caught up"
@@ -131,7 +160,9 @@ func (t *transfer) obstacle(p *peerState, lacks uint64) string {
 }
 
 func (n *instance) endTransfer(err error) {
-	n.transfer.outcome <- err
+	if n.transfer.outcome != nil {
+		n.transfer.outcome <- err
+	}
 	n.transfer = nil
 }
 

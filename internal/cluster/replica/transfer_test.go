@@ -1,9 +1,12 @@
 package replica
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/leasemq/leasemq/client"
 )
 
 func TestTransferWaitsForAFollowerThatNeedsSeveralAttempts(t *testing.T) {
@@ -44,6 +47,88 @@ func TestFailedTransferIsReported(t *testing.T) {
 				}
 				next.stalled.Store(false)
 				s.net.heal()
+			})
+		})
+	}
+}
+
+// sendInBackground starts a send of a message whose outcome does not matter.
+func (s *story) sendInBackground(bytes int) {
+	go func() {
+		ctx, cancel := context.WithTimeout(s.ctx, 30*time.Second)
+		defer cancel()
+		_, _ = s.producer.Send(ctx, &client.Message{Topic: topic, Body: make([]byte, bytes)})
+	}()
+}
+
+// beginImport leaves the followers receiving an entry that needs the given number of seconds more.
+func (s *story) beginImport(seconds int) {
+	const bytesPerSecond = 1000
+	s.net.throttle(bytesPerSecond, 0)
+	s.sendInBackground((seconds + 1) * bytesPerSecond)
+	time.Sleep(time.Second)
+}
+
+func TestTransferWithSlowFlushesNeedsOneElection(t *testing.T) {
+	t.Parallel()
+	for _, flush := range []time.Duration{300 * time.Millisecond, 600 * time.Millisecond, 990 * time.Millisecond} {
+		t.Run(flush.String(), func(t *testing.T) {
+			tell(t, nil, func(t *testing.T, s *story) {
+				for _, x := range s.nodes {
+					x.leastFlush.Store(int64(flush))
+				}
+				next, term, began := s.others(s.first)[0], s.first.replica.Status().Term, time.Now()
+				time.AfterFunc(100*time.Millisecond, func() { s.sendInBackground(1) }) // it must not make the log grow
+				must(t, s.first.replica.Transfer(s.ctx, next.name))
+				leader := s.awaitSuccessor(s.first)
+				if took, elections := time.Since(began), leader.replica.Status().Term-term; leader != next || elections != 1 || took > 7*flush {
+					t.Errorf("node %s leads after %v and %d elections, want node %s", leader.name, took, elections, next.name)
+				}
+			})
+		})
+	}
+}
+
+func TestShutdownDuringAnImportPassesTheLeadOn(t *testing.T) {
+	tell(t, nil, func(t *testing.T, s *story) {
+		s.beginImport(3)
+		s.first.shutDown()
+		s.net.heal()
+		const beforeAnyElectionTimeout = electionTicks * tickEvery / 2
+		s.eventually("another node leads", beforeAnyElectionTimeout, func() bool { return s.leader() != nil })
+	})
+}
+
+func TestShutdownDoesNotWaitForAHopelessTransfer(t *testing.T) {
+	t.Parallel()
+	const oneAttempt, closing = electionTicks * tickEvery, 100 * time.Millisecond
+	eachFollower := func(hinder func(*node)) func(*story) {
+		return func(s *story) {
+			for _, x := range s.others(s.first) {
+				hinder(x)
+			}
+			s.sendInBackground(1)
+			time.Sleep(tickEvery)
+		}
+	}
+	for name, x := range map[string]struct {
+		hinder func(*story)
+		within time.Duration
+	}{
+		"dead followers":             {eachFollower((*node).kill), oneAttempt},
+		"stalled disks":              {eachFollower(func(x *node) { x.stalled.Store(true) }), oneAttempt},
+		"slow flushes":               {eachFollower(func(x *node) { x.leastFlush.Store(int64(400 * time.Millisecond)) }), oneAttempt},
+		"followers die in an import": {func(s *story) { s.beginImport(20); eachFollower((*node).kill)(s) }, oneAttempt + lastMessageTime},
+		"a long entry":               {func(s *story) { s.beginImport(20) }, maxTransferTime + lastMessageTime},
+	} {
+		t.Run(name, func(t *testing.T) {
+			tell(t, nil, func(t *testing.T, s *story) {
+				x.hinder(s)
+				began := time.Now()
+				s.first.shutDown()
+				if took := time.Since(began); took > x.within+closing {
+					t.Errorf("the shutdown took %v, want at most %v", took, x.within+closing)
+				}
 			})
 		})
 	}
