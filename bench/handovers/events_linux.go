@@ -2,6 +2,9 @@ package main
 
 import (
 	"context"
+	"fmt"
+	"os"
+	"path/filepath"
 	"syscall"
 	"time"
 )
@@ -9,7 +12,8 @@ import (
 const (
 	defaultFinishWithin = 20 * time.Second
 	// heapMiB takes the kernel about a third of a second to free, which is longer than it holds a will.
-	heapMiB = 4096
+	heapMiB       = 4096
+	maxLargeHeaps = 2
 	// calmTime precedes each event, so that acks have arrived and wills are in place.
 	calmTime = time.Second
 	// reconnectTime is how long jobs keep running after an outage, so that they meet the worker's reconnection.
@@ -46,8 +50,14 @@ func (t *trial) killWorker() {
 	worker, jobs := t.startBusyWorker(2)
 	t.jobs.finish(jobs[0])
 	handler, leader := t.jobs.running(jobs[1]), t.brokers.leader()
-	if handler == nil || t.hasLargeHeap() && !handler.order("allocate", heapMiB) {
+	if handler == nil {
 		abort("the handler has stopped before the kill")
+	}
+	if t.hasLargeHeap() {
+		defer t.reserveHeap().Close()
+		if !handler.order("allocate", heapMiB) {
+			abort("the handler could not allocate %d MiB", heapMiB)
+		}
 	}
 	time.Sleep(calmTime)
 	if t.Event == pause {
@@ -58,6 +68,19 @@ func (t *trial) killWorker() {
 	}
 	worker.stop(syscall.SIGKILL)
 	handler.awaitEnd()
+}
+
+// reserveHeap waits until fewer than maxLargeHeaps trials have a large heap. Closing the file ends the reservation.
+func (t *trial) reserveHeap() *os.File {
+	for slot := 0; ; slot = (slot + 1) % maxLargeHeaps {
+		f, err := os.Create(filepath.Join(t.sharedDir, fmt.Sprint("heap", slot)))
+		must(err)
+		if syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil {
+			return f
+		}
+		f.Close()
+		time.Sleep(100 * time.Millisecond)
+	}
 }
 
 // deployTwice replaces each replica twice, while all jobs outlast both deploys. Like Kubernetes, it starts the new replica

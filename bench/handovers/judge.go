@@ -38,8 +38,8 @@ func (s speed) String() string {
 	return [...]string{"not moved", "at once", "close grace", "session timeout", "stranded"}[s]
 }
 
-// minTimeoutGap lies between the longest close grace, 4 s, and the earliest session timeout, 25 s after a death.
-const minTimeoutGap = 15 * time.Second
+// minTimeoutGap lies between the longest close grace, 4 s, and the earliest end of a silent worker's lease, 20 s.
+const minTimeoutGap = 12 * time.Second
 
 func (r result) speedOn(p path) speed {
 	switch {
@@ -93,19 +93,22 @@ func findRegressions(c cell, r, previous result) []finding {
 			found = append(found, finding{fmt.Sprintf("%v, but %v in the previous release", now, before), true})
 		}
 	}
-	if c.Event == poison { // its gaps are mostly random back-offs
+	now, before := r.speedOn(c.Path), previous.speedOn(c.Path)
+	switch {
+	case c.Event == poison:
 		worse(r.Attempts != previous.Attempts, count(r.Attempts, "attempt", "attempts"), previous.Attempts)
-		worse(r.Dead < previous.Dead, "not dead", "dead")
-	} else {
-		now, before := r.speedOn(c.Path), previous.speedOn(c.Path)
-		if c.hasLargeHeap() && c.Worker != goWork {
-			// A close grace that runs while the handler dies leaves a gap of any length, depending on the load.
-			before = max(before, afterCloseGrace)
-		}
-		worse(now > before, now, before)
+		worse(r.Dead != previous.Dead, count(r.Dead, "dead job", "dead jobs"), previous.Dead)
+		before = max(before, afterCloseGrace) // the gaps are random back-offs
+	case (c.Event == deploy || c.Event == deployKill) && previous.Losses > 0:
+		before = max(before, afterSessionTimeout) // chance decides how long the suspects wait, and which of them die
+	default:
 		worse(r.Dead > 0 && previous.Dead == 0, count(r.Dead, "dead job", "dead jobs"), "none")
 	}
-	worse(r.Overlaps > 0 && previous.Overlaps == 0, "an overlap", "none")
+	if c.hasLargeHeap() && c.Worker != goWork {
+		before = max(before, afterCloseGrace) // a close grace that runs while the handler dies leaves a shorter gap
+	}
+	worse(now > before, now, previous.speedOn(c.Path))
+	worse(r.Overlaps > 0 && previous.Overlaps == 0 && !c.promise().mayOverlap, "an overlap", "none")
 	worse(r.Repeats > 0 && previous.Repeats == 0, count(r.Repeats, "repeated job", "repeated jobs"), "none")
 	worse(r.Losses > 0 && previous.Losses == 0, count(r.Losses, "loss", "losses"), "none")
 	return found

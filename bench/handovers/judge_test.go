@@ -55,7 +55,14 @@ func TestJudge(t *testing.T) {
 		},
 		"a deploy must not count": {
 			cell: cell{deploy, goClose, direct}, result: result{Moves: 9, Losses: 9, Dead: 2}, previous: result{Moves: 9, Losses: 3},
-			want: []string{"9 losses instead of 0", "2 dead jobs instead of 0", chance + "2 dead jobs, but none in the previous release"},
+			want: []string{"9 losses instead of 0", "2 dead jobs instead of 0"},
+		},
+		"a deploy with mixed versions may bury jobs only if the previous release counts losses": {
+			judge: mixed, cell: cell{deploy, goWork, direct}, result: result{Moves: 9, Losses: 9, Dead: 2}, previous: cleanMove,
+			want: []string{chance + "2 dead jobs, but none in the previous release", chance + "9 losses, but none in the previous release"},
+		},
+		"a slow death without a will may overlap": {
+			cell: cell{slowDeath, command, haproxy}, result: overlap, previous: crashAfterGrace,
 		},
 		"an overlap fails even if the previous release had it": {
 			cell: cell{slowDeath, command, direct}, result: overlap, previous: overlap,

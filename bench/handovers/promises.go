@@ -21,6 +21,8 @@ func (c cell) promise() promise {
 		return crash(afterDeath)
 	case slowDeath, pause:
 		switch {
+		case !c.hasWill(): // the close grace runs while the handler dies
+			return promise{slowest: afterCloseGrace, minLosses: 1, maxLosses: 1, mayOverlap: true}
 		case c.Path == direct && c.Worker == goWork:
 			return crash(atOnce)
 		case c.Event == pause && !c.Path.keepsFIN(): // only the timing counts there, and the pause distorts it
@@ -52,4 +54,7 @@ type difference struct {
 }
 
 // namedDifferences lists the differences that docs/reference/versions.md names. Add none that the page does not name.
-var namedDifferences = []difference{}
+var namedDifferences = []difference{
+	{"f381ecbc", regexp.MustCompile(`^pause/.*/(haproxy-stated|follower)$`),
+		"through a proxy or a follower, a will that the broker reads late is no evidence"},
+}

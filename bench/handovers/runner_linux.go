@@ -20,7 +20,8 @@ import (
 )
 
 const (
-	maxLargeHeaps = 2
+	// parallelHeapTrials keeps the maxLargeHeaps in use while some of their trials wait for a session timeout.
+	parallelHeapTrials = 5
 	// maxRounds is how often a cell runs while chance may explain all of its findings.
 	maxRounds = 3
 	// startInterval spreads the starts of trials, which need most of their CPU time then.
@@ -58,7 +59,7 @@ func (r *runner) runCells(ctx context.Context, cells []cell, parallel int) []ver
 	starts := rate.NewLimiter(rate.Every(startInterval), 1)
 	order := rand.Perm(len(cells)) // neighbors would need the CPU at the same moments
 	var lanes sync.WaitGroup
-	for hasLargeHeap, limit := range map[bool]int{false: parallel, true: maxLargeHeaps} {
+	for hasLargeHeap, limit := range map[bool]int{false: parallel, true: parallelHeapTrials} {
 		lanes.Go(func() {
 			var lane errgroup.Group
 			lane.SetLimit(limit)

@@ -31,10 +31,11 @@ type trialSpec struct {
 // needs to be cleaned up.
 type trial struct {
 	cell
-	path    *network
-	brokers *brokers
-	workers *workers
-	jobs    *ledger
+	sharedDir string
+	path      *network
+	brokers   *brokers
+	workers   *workers
+	jobs      *ledger
 }
 
 // serveTrial runs a trial. It writes the result to standard output, and the logs of all processes to standard error.
@@ -56,7 +57,7 @@ func serveTrial(encoded string) {
 	// A heap of huge pages would be freed at once.
 	must(os.NewSyscallError("prctl", unix.Prctl(unix.PR_SET_THP_DISABLE, 1, 0, 0, 0)))
 
-	t := &trial{cell: spec.Cell}
+	t := &trial{cell: spec.Cell, sharedDir: spec.Dir}
 	createHosts()
 	t.brokers = startBrokers(spec.Versions.Broker, t.Path == follower)
 	t.path = openPath(t.Path, t.brokers)
