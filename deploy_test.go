@@ -6,37 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/goccy/go-yaml"
-
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
-
-// A cluster IP refuses connections while no pod is ready, and clients take a refusal as proof that the broker is down.
-func TestKubernetesServiceIsHeadless(t *testing.T) {
-	t.Parallel()
-	services := 0
-	for document := range strings.SplitSeq(read(t, "deploy/kubernetes.yaml"), "\n---\n") {
-		var object struct {
-			Kind string
-			Spec struct {
-				ClusterIP string `yaml:"clusterIP"`
-				NotReady  bool   `yaml:"publishNotReadyAddresses"`
-			}
-		}
-		if err := yaml.Unmarshal([]byte(document), &object); err != nil {
-			t.Fatal(err)
-		}
-		if object.Kind != "Service" {
-			continue
-		}
-		if services++; object.Spec.ClusterIP != "None" || !object.Spec.NotReady {
-			t.Errorf("a Service has %+v", object.Spec)
-		}
-	}
-	if services == 0 {
-		t.Error("there is no Service")
-	}
-}
 
 // fakeKubectl imitates a StatefulSet of three pods. An evicted pod gets a new UID, and the readiness in $RESTARTED.
 const fakeKubectl = `#!/bin/sh

@@ -1,5 +1,5 @@
-# Workers that KEDA scales by the demand of their group, down to zero. The broker is that of kubernetes.yaml or
-# kubernetes-cluster.yaml, in the namespace "default". Replace the image and the command by yours, then run:
+# Workers that KEDA scales by the demand of their group, down to zero. The broker is the Service "leasemq" in the
+# namespace "default", from the chart or a manifest. Replace the image and the command by yours, then run:
 #
 #   leasemq topic create prompts
 #   leasemq group create inference --topic prompts --profile jobs --hold forever
@@ -40,7 +40,7 @@ spec: # KEDA sets the number of replicas
             timeoutSeconds: 5
             failureThreshold: 6
           env:
-            - {name: LEASEMQ_ADDR, value: "leasemq:7650"}
+            - {name: LEASEMQ_ADDR, value: "leasemq:7650"} # this Service needs no --behind-proxy
 ---
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject

@@ -3,6 +3,7 @@
 #   kubectl apply -f kubernetes-cluster.yaml
 # After a later change, restart the pods with deploy/kubernetes-restart.
 # Programs in the namespace reach it as leasemq:7650. They need no password, so the policy at the end keeps others out.
+# docs/kubernetes.md explains the rest, and the Helm chart has more options.
 apiVersion: v1
 kind: Service
 metadata:
@@ -80,6 +81,7 @@ spec:
             - {name: LEASEMQ_LISTEN_ANYWHERE, value: "true"}
             - {name: LEASEMQ_HTTP, value: "0.0.0.0:7652"}
             - {name: LEASEMQ_HTTP_ANYWHERE, value: "true"}
+            - {name: LEASEMQ_CONSOLE, value: "127.0.0.1:7656"} # for kubectl port-forward
             - {name: LEASEMQ_RETENTION_SIZE, value: 40GB} # four fifths of the volume
             - {name: LEASEMQ_LOG_FORMAT, value: json}
           ports:

@@ -1,16 +1,15 @@
 # One broker with a volume. Replace the image by yours (deploy/Containerfile), then: kubectl apply -f kubernetes.yaml
 # Programs in the namespace reach it as leasemq:7650. They need no password, so the policy at the end keeps others out.
+# docs/kubernetes.md explains the rest, and the Helm chart has more options.
 apiVersion: v1
 kind: Service
 metadata:
   name: leasemq
   labels: {app.kubernetes.io/name: leasemq}
 spec:
-  # Keep the Service headless. Workers take a refused connection as proof that the broker is down, and continue their
-  # jobs. A cluster IP refuses connections whenever the pod is not ready, even while the broker runs and delivers those
-  # jobs to other workers. Without one, clients connect to the pod itself.
-  clusterIP: None
-  publishNotReadyAddresses: true # a failed probe must not cut clients off from a running broker
+  # Workers take a refused connection as proof that the broker is down, and continue their jobs. The cluster IP refuses
+  # while there is no pod. With this field, it never refuses while the broker runs and could deliver those jobs to others.
+  publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: leasemq}
   ports:
     - {name: leasemq, port: 7650, targetPort: leasemq}
@@ -49,6 +48,7 @@ spec:
             - {name: LEASEMQ_LISTEN_ANYWHERE, value: "true"}
             - {name: LEASEMQ_HTTP, value: "0.0.0.0:7652"}
             - {name: LEASEMQ_HTTP_ANYWHERE, value: "true"}
+            - {name: LEASEMQ_CONSOLE, value: "127.0.0.1:7656"} # for kubectl port-forward
             - {name: LEASEMQ_RETENTION_SIZE, value: 40GB} # four fifths of the volume
             - {name: LEASEMQ_IO, value: staged} # a network volume can stall, which can freeze a broker in mapped mode
             - {name: LEASEMQ_LOG_FORMAT, value: json}

@@ -1,0 +1,113 @@
+{{/* Refuses values that cannot work together. */}}
+{{- define "leasemq.checkValues" -}}
+{{- range $key := list "addr" "api" "api-tls" "cluster" "cluster-listen" "cluster-secret-file" "cluster-tls" "console" "data" "first-user" "first-user-password-file" "http" "http-anywhere" "http-tls" "listen" "listen-anywhere" "metrics-token-file" "node" "tls-cert" "tls-key" "tls-listen" }}
+{{- if hasKey $.Values.settings $key }}
+{{- fail (printf "settings.%s is decided by the chart: remove it, and see the chart's values.yaml" $key) }}
+{{- end }}
+{{- end }}
+{{- if and .Values.standby.source (gt (int .Values.nodes) 1) }}
+{{- fail "a standby is one pod: set nodes=1. After its promotion, it can grow into a cluster" }}
+{{- end }}
+{{- if and .Values.api.enabled (not .Values.users.existingSecret) }}
+{{- fail "callers of the HTTP API need a user: set users.existingSecret" }}
+{{- end }}
+{{- if and .Values.gateway.enabled .Values.users.existingSecret (not .Values.gateway.keysSecret) }}
+{{- fail "with users, the gateway needs access keys: set gateway.keysSecret" }}
+{{- end }}
+{{- end }}
+
+{{/*
+Refuses a change unless the operator has confirmed it. It takes a list of the context, the name of the check, and the
+reason. The confirmation names the revision, so that --reuse-values cannot carry it into a later upgrade.
+*/}}
+{{- define "leasemq.refuseUnlessConfirmed" -}}
+{{- $ := first . }}
+{{- $token := printf "%s-%d" (index . 1) $.Release.Revision }}
+{{- if not (has $token (splitList "+" $.Values.confirm)) }}
+{{- $kept := regexFindAll (printf "[a-z]+-%d\\b" $.Release.Revision) $.Values.confirm -1 }}
+{{- fail (printf "%s --set confirm=%s" (last .) (join "+" (append $kept $token))) }}
+{{- end }}
+{{- end }}
+
+{{/* Compares the values with what is installed. Without a connection to the cluster, every lookup is empty. */}}
+{{- define "leasemq.checkChange" -}}
+{{- $name := include "leasemq.fullname" . }}
+{{- $nodes := int .Values.nodes }}
+{{- $volumes := 0 }}
+{{- range until 5 }}
+{{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-%s-%d" $name .) }}
+{{- $volumes = add1 . }}
+{{- end }}
+{{- end }}
+{{- $installed := dict }}
+{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+{{- if eq (dig "annotations" "leasemq/owner" "" .metadata) (printf "%s/%s" $.Release.Name $.Chart.Name) }}
+{{- $installed = . }}
+{{- end }}
+{{- end }}
+{{- if $installed }}
+{{- include "leasemq.checkUpgrade" (list . $installed $volumes) }}
+{{- else if gt $volumes $nodes }}
+{{- fail (printf "the volumes data-%s-0 to -%d belong to an earlier cluster, and fewer nodes could lose its data. Set nodes=%d, or delete the claims that are no longer needed" $name (sub $volumes 1) $volumes) }}
+{{- end }}
+{{- end }}
+
+{{/* It takes a list of the context, the installed StatefulSet, and the number of volumes. */}}
+{{- define "leasemq.checkUpgrade" -}}
+{{- $ := first . }}
+{{- $installed := index . 1 }}
+{{- $volumes := last . }}
+{{- $name := include "leasemq.fullname" $ }}
+{{- $nodes := int $.Values.nodes }}
+{{- $was := $installed.metadata.annotations }}
+{{- $before := int (get $was "leasemq/nodes") }}
+
+{{- if ne $installed.metadata.name $name }}
+{{- fail (printf "the release's objects would be renamed from %s to %s, and would start with empty volumes. Keep the names" $installed.metadata.name $name) }}
+{{- end }}
+
+{{- $claim := (first $installed.spec.volumeClaimTemplates).spec }}
+{{- if or (ne (get $was "leasemq/size") $.Values.persistence.size) (ne (default "" $claim.storageClassName) $.Values.persistence.storageClass) }}
+{{- fail "Kubernetes cannot change the volumes of a StatefulSet, so persistence must stay as it is. To enlarge them, see docs/kubernetes.md#scale" }}
+{{- end }}
+
+{{- $change := printf "%s to %s" (get $was "leasemq/role") (include "leasemq.role" $) }}
+{{- if has $change (list "broker to standby" "broker to promoted") }}
+{{- fail "this release is a broker, whose data a standby cannot take over. Install the standby as a new release" }}
+{{- else if eq $change "standby to broker" }}
+{{- fail "a broker cannot start on the copy of a standby. First upgrade with --set standby.promote=true" }}
+{{- end }}
+
+{{- if and (gt $before 1) (eq $nodes 1) }}
+{{- fail (printf "a cluster of %d nodes cannot become a single broker, because one node may lack confirmed data. Restore a backup into a new release instead" $before) }}
+{{- else if lt $nodes $before }}
+{{- include "leasemq.refuseUnlessConfirmed" (list $ "shrink" (printf "the cluster still counts %d nodes, so stopping two would leave it without a majority at the next restart. Remove them as docs/kubernetes.md#scale says, and then add" $before)) }}
+{{- else if and (gt $nodes $before) (gt $volumes $before) }}
+{{- fail (printf "a new node must start empty, but the claim data-%s-%d is left from an earlier one. Delete it first" $name (sub $volumes 1)) }}
+{{- end }}
+
+{{- if gt $before 1 }}
+{{- $old := lookup "v1" "Secret" $.Release.Namespace (get $was "leasemq/cluster-secret") }}
+{{- $new := lookup "v1" "Secret" $.Release.Namespace (include "leasemq.clusterSecret" $) }}
+{{- if or (not $new) (ne (dig "data" "secret" "" $old) (dig "data" "secret" "" $new)) }}
+{{- include "leasemq.refuseUnlessConfirmed" (list $ "secret" (printf "the Secret %s is missing or differs from the one that the nodes have, so restarted nodes could not join the others. Give it the same key \"secret\". If you will delete all pods at once, add" (include "leasemq.clusterSecret" $))) }}
+{{- end }}
+
+{{- /* A StatefulSet restarts its last pod first, even while another pod is down. */}}
+{{- $count := int (min $nodes $before) }}
+{{- $down := list }}
+{{- range until $count }}
+{{- $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name .) }}
+{{- $isReady := false }}
+{{- range dig "status" "conditions" list $pod }}
+{{- $isReady = or $isReady (and (eq .type "Ready") (eq .status "True")) }}
+{{- end }}
+{{- if not $isReady }}
+{{- $down = append $down (printf "%s-%d" $name .) }}
+{{- end }}
+{{- end }}
+{{- if and (eq (len $down) (int (div $count 2))) (not (has (printf "%s-%d" $name (sub $count 1)) $down)) }}
+{{- include "leasemq.refuseUnlessConfirmed" (list $ "degraded" (printf "restarting a node would leave the cluster without a majority while these are not ready: %s. Wait for them, or accept an outage with" (join ", " $down))) }}
+{{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,135 @@
+{{- define "leasemq.name" -}}
+{{ default .Chart.Name .Values.nameOverride | trunc 63 | trimSuffix "-" }}
+{{- end }}
+
+{{/* The name of the Service and the StatefulSet. It leaves room for the suffixes of the other objects. */}}
+{{- define "leasemq.fullname" -}}
+{{- $name := include "leasemq.name" . }}
+{{- $full := ternary .Release.Name (printf "%s-%s" .Release.Name $name) (contains $name .Release.Name) }}
+{{- default $full .Values.fullnameOverride | trunc 50 | trimSuffix "-" }}
+{{- end }}
+
+{{/* The next three templates take a list of the context and a component. */}}
+{{- define "leasemq.selector" -}}
+app.kubernetes.io/name: {{ include "leasemq.name" (first .) | quote }}
+app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
+app.kubernetes.io/component: {{ last . }}
+{{- end }}
+
+{{- define "leasemq.labels" -}}
+{{- $ := first . -}}
+{{ include "leasemq.selector" . }}
+app.kubernetes.io/version: {{ $.Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ $.Release.Service }}
+helm.sh/chart: {{ printf "%s-%s" $.Chart.Name $.Chart.Version | replace "+" "_" }}
+{{- end }}
+
+{{- define "leasemq.podLabels" -}}
+{{ merge (include "leasemq.labels" . | fromYaml) (first .).Values.podLabels | toYaml }}
+{{- end }}
+
+{{/* The metadata of an object. It takes a list of the context, the suffix of the name, and a component. */}}
+{{- define "leasemq.metadata" -}}
+{{- $ := first . -}}
+name: {{ include "leasemq.fullname" $ }}{{ index . 1 }}
+namespace: {{ $.Release.Namespace | quote }}
+labels:
+  {{- include "leasemq.labels" (list $ (last .)) | nindent 2 }}
+{{- end }}
+
+{{/* broker, standby, or promoted for a standby that has stopped to be promoted. */}}
+{{- define "leasemq.role" -}}
+{{ if not .Values.standby.source }}broker{{ else if .Values.standby.promote }}promoted{{ else }}standby{{ end }}
+{{- end }}
+
+{{- define "leasemq.clusterSecret" -}}
+{{ default (printf "%s-cluster" (include "leasemq.fullname" .)) .Values.cluster.existingSecret }}
+{{- end }}
+
+{{/* The Secret with the token for metrics, or nothing if they need no token. */}}
+{{- define "leasemq.metricsSecret" -}}
+{{- if and (not .Values.standby.source) (or .Values.tls.existingSecret .Values.users.existingSecret .Values.monitoring.existingSecret) }}
+{{- default (printf "%s-metrics" (include "leasemq.fullname" .)) .Values.monitoring.existingSecret }}
+{{- end }}
+{{- end }}
+
+{{- define "leasemq.host" -}}
+{{ include "leasemq.fullname" . }}.{{ .Release.Namespace }}.svc
+{{- end }}
+
+{{- define "leasemq.serverName" -}}
+{{ default (include "leasemq.host" .) .Values.tls.serverName }}
+{{- end }}
+
+{{- define "leasemq.port" -}}
+{{ if .Values.tls.existingSecret }}7651{{ else }}7650{{ end }}
+{{- end }}
+
+{{/* Four fifths of the volume. */}}
+{{- define "leasemq.retentionSize" -}}
+{{- $size := .Values.persistence.size }}
+{{- $unitMB := get (dict "M" 1 "G" 1000 "T" 1000000) (regexFind "[MGT]" $size) }}
+{{- $mb := div (mul (regexFind "[0-9]+" $size) $unitMB 4) 5 }}
+{{- if mod $mb 1000 }}{{ $mb }}MB{{ else }}{{ div $mb 1000 }}GB{{ end }}
+{{- end }}
+
+{{/* What the specifications of all pods have in common. */}}
+{{- define "leasemq.pod" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false # they would set LEASEMQ_ variables, which are settings
+securityContext: {{ toJson .Values.podSecurityContext }}
+{{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" }}
+{{- with get $.Values $key }}
+{{ $key }}: {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* What all containers have in common. */}}
+{{- define "leasemq.container" -}}
+{{- $repository := required "name the image with --set image.repository=REGISTRY/leasemq" .Values.image.repository -}}
+image: {{ printf "%s:%s" $repository (default .Chart.AppVersion .Values.image.tag) | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext: {{ toJson .Values.securityContext }}
+{{- end }}
+
+{{- define "leasemq.commandResources" -}}
+resources:
+  requests: {cpu: 50m, memory: 64Mi}
+  limits: {memory: 256Mi}
+{{- end }}
+
+{{/* The variables with which a client reaches the Service. It must mount the CA at /etc/leasemq-tls. */}}
+{{- define "leasemq.addressEnv" -}}
+- {name: LEASEMQ_ADDR, value: "{{ include "leasemq.host" . }}.{{ .Values.clusterDomain }}:{{ include "leasemq.port" . }}"}
+{{- if .Values.tls.existingSecret }}
+- {name: LEASEMQ_CA, value: "/etc/leasemq-tls/{{ .Values.tls.caKey }}"}
+- {name: LEASEMQ_SERVER_NAME, value: {{ include "leasemq.serverName" . | quote }}}
+{{- end }}
+{{- end }}
+
+{{- define "leasemq.loginEnv" -}}
+- {name: LEASEMQ_USER, value: {{ quote .Values.users.first }}}
+- {name: LEASEMQ_PASSWORD_FILE, value: /etc/leasemq-user/password}
+{{- end }}
+
+{{/*
+The next two templates take a map of volumes' names to Secrets, and leave out the empty ones. They mount a whole Secret at
+/etc/leasemq-NAME, because a file with a subPath would not be renewed.
+*/}}
+{{- define "leasemq.secretMounts" -}}
+{{- range $name, $secret := . }}
+{{- if $secret }}
+- {name: {{ $name }}, mountPath: /etc/leasemq-{{ $name }}, readOnly: true}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "leasemq.secretVolumes" -}}
+{{- range $name, $secret := . }}
+{{- if $secret }}
+- name: {{ $name }}
+  secret: {secretName: {{ quote $secret }}, defaultMode: 288} # 0440
+{{- end }}
+{{- end }}
+{{- end }}

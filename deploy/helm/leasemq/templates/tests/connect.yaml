@@ -1,0 +1,35 @@
+{{- $secrets := dict }}
+{{- if not .Values.standby.source }}
+{{- $secrets = dict "tls" .Values.tls.existingSecret "user" .Values.users.existingSecret }}
+{{- end }}
+apiVersion: v1
+kind: Pod
+metadata:
+  name: {{ include "leasemq.fullname" . }}-test
+  namespace: {{ quote .Release.Namespace }}
+  labels:
+    {{- include "leasemq.podLabels" (list . "test") | nindent 4 }}
+  annotations:
+    helm.sh/hook: test
+    helm.sh/hook-delete-policy: before-hook-creation
+spec:
+  {{- include "leasemq.pod" . | nindent 2 }}
+  restartPolicy: Never
+  containers:
+    - name: test
+      {{- include "leasemq.container" . | nindent 6 }}
+      {{- include "leasemq.commandResources" . | nindent 6 }}
+      {{- if .Values.standby.source }}
+      args: [health, --ready, "--http={{ include "leasemq.host" . }}.{{ .Values.clusterDomain }}:7652"]
+      {{- else }}
+      args: [topic, list] # only a leader answers, and only after the login
+      env:
+        {{- include "leasemq.addressEnv" . | nindent 8 }}
+        {{- if .Values.users.existingSecret }}
+        {{- include "leasemq.loginEnv" . | nindent 8 }}
+        {{- end }}
+      {{- end }}
+      volumeMounts:
+        {{- include "leasemq.secretMounts" $secrets | indent 8 }}
+  volumes:
+    {{- include "leasemq.secretVolumes" $secrets | indent 4 }}
