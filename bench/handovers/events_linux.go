@@ -66,8 +66,10 @@ func (t *trial) killWorker() {
 		time.AfterFunc(400*time.Millisecond, func() { leader.signal(syscall.SIGCONT) })
 		time.Sleep(300 * time.Millisecond)
 	}
+	killed := time.Now()
 	worker.stop(syscall.SIGKILL)
 	handler.awaitEnd()
+	t.death = time.Since(killed)
 }
 
 // reserveHeap waits until fewer than maxLargeHeaps trials have a large heap. Closing the file ends the reservation.

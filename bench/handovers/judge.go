@@ -8,10 +8,11 @@ import (
 
 // result is what one trial has observed.
 type result struct {
-	// Moves counts the attempts that followed another attempt of their job. Gap is the longest time from the end of an
-	// attempt to the start of the next.
-	Moves int
-	Gap   time.Duration
+	// Moves counts the attempts that followed another attempt of their job. A gap is the time from the end of an attempt to
+	// the start of the next.
+	Moves             int
+	MedianGap, MaxGap time.Duration
+	Death             time.Duration // how long a killed handler took to exit
 
 	Stranded int // jobs that were neither done nor dead in the end
 	Overlaps int // attempts that found their job's file lock held
@@ -41,18 +42,20 @@ func (s speed) String() string {
 // minTimeoutGap lies between the longest close grace, 4 s, and the earliest end of a silent worker's lease, 20 s.
 const minTimeoutGap = 12 * time.Second
 
+// speedOn returns the class of a result. Only the median tells a close grace from load, which delays a few of the many moves
+// of a deploy.
 func (r result) speedOn(p path) speed {
 	switch {
 	case r.Stranded > 0:
 		return never
 	case r.Moves == 0:
 		return stayed
-	case r.Gap < p.closeGrace()*3/4: // the end of an attempt can be seen a little after the grace has started
-		return atOnce
-	case r.Gap < minTimeoutGap:
+	case r.MaxGap >= minTimeoutGap:
+		return afterSessionTimeout
+	case r.MedianGap >= p.closeGrace()*3/4: // the end of an attempt can be seen a little after the grace has started
 		return afterCloseGrace
 	}
-	return afterSessionTimeout
+	return atOnce
 }
 
 // finding is a reason why a cell fails.
@@ -61,6 +64,9 @@ type finding struct {
 	// mayBeChance says that load or luck can cause the finding in a correct product. Such a cell is run again.
 	mayBeChance bool
 }
+
+// maxExitWait is how long leasemq work promises to wait for killed handlers. Only heavy load makes a death that slow.
+const maxExitWait = 5 * time.Second
 
 // findMisses compares a result with the cell's promise.
 func findMisses(c cell, r result) []finding {
@@ -76,7 +82,9 @@ func findMisses(c cell, r result) []finding {
 		mayBeChance := p.slowest != stayed && (got == afterCloseGrace || got == afterSessionTimeout && !c.Path.keepsFIN())
 		found = append(found, finding{fmt.Sprintf("%v instead of %v", got, p.slowest), mayBeChance})
 	}
-	miss(r.Overlaps > 0 && !p.mayOverlap, "attempts overlapped")
+	if r.Overlaps > 0 && !p.mayOverlap {
+		found = append(found, finding{"attempts overlapped", r.Death > maxExitWait})
+	}
 	miss(r.Repeats > 0, "%s ran again", count(r.Repeats, "finished job", "finished jobs"))
 	miss(r.Losses < p.minLosses, "%s instead of %d", count(r.Losses, "loss", "losses"), p.minLosses)
 	miss(r.Losses > p.maxLosses, "%s instead of %d", count(r.Losses, "loss", "losses"), p.maxLosses)
@@ -107,7 +115,9 @@ func findRegressions(c cell, r, previous result) []finding {
 	if c.hasLargeHeap() && c.Worker != goWork {
 		before = max(before, afterCloseGrace) // a close grace that runs while the handler dies leaves a shorter gap
 	}
-	worse(now > before, now, previous.speedOn(c.Path))
+	if previous.Overlaps == 0 { // otherwise it was too fast
+		worse(now > before, now, previous.speedOn(c.Path))
+	}
 	worse(r.Overlaps > 0 && previous.Overlaps == 0 && !c.promise().mayOverlap, "an overlap", "none")
 	worse(r.Repeats > 0 && previous.Repeats == 0, count(r.Repeats, "repeated job", "repeated jobs"), "none")
 	worse(r.Losses > 0 && previous.Losses == 0, count(r.Losses, "loss", "losses"), "none")

@@ -9,7 +9,9 @@ import (
 )
 
 func TestJudge(t *testing.T) {
-	moved := func(gap time.Duration, losses int) result { return result{Moves: 1, Gap: gap, Losses: losses} }
+	moved := func(gap time.Duration, losses int) result {
+		return result{Moves: 1, MedianGap: gap, MaxGap: gap, Losses: losses}
+	}
 	var (
 		crashAtOnce       = moved(30*time.Millisecond, 1)
 		crashAfterGrace   = moved(720*time.Millisecond, 1)
@@ -67,6 +69,17 @@ func TestJudge(t *testing.T) {
 		"an overlap fails even if the previous release had it": {
 			cell: cell{slowDeath, command, direct}, result: overlap, previous: overlap,
 			want: []string{"attempts overlapped"},
+		},
+		"load may explain an overlap after the guard has given up": {
+			cell: cell{slowDeath, command, direct}, result: result{Moves: 1, Losses: 1, Overlaps: 1, Death: 6 * time.Second},
+			previous: overlap, want: []string{chance + "attempts overlapped"},
+		},
+		"a few slow moves of a deploy pass": {
+			cell: cell{deploy, command, direct}, result: result{Moves: 30, MaxGap: time.Second}, previous: cleanMove,
+		},
+		"one session timeout in a deploy fails": {
+			cell: cell{deploy, goClose, direct}, result: result{Moves: 30, MaxGap: 27 * time.Second}, previous: crashAtOnce,
+			want: []string{"session timeout instead of at once"},
 		},
 		"finished jobs must not run again": {
 			cell: cell{slowStop, goWork, direct}, result: repeats, previous: repeats,
@@ -131,7 +144,7 @@ func TestTableHasARowForEachEventAndWorker(t *testing.T) {
 	cells := []cell{{kill, goWork, direct}, {kill, goWork, follower}, {kill, python, dnat}, {poison, goWork, direct}}
 	var got strings.Builder
 	writeTable(&got, cells, map[cell]result{
-		cells[0]: {Moves: 1, Gap: 20 * time.Millisecond, Losses: 1},
+		cells[0]: {Moves: 1, MaxGap: 20 * time.Millisecond, Losses: 1},
 		cells[1]: {Moves: 2, Overlaps: 1, Repeats: 2},
 		cells[2]: {},
 		cells[3]: {Moves: 3, Attempts: 4, Losses: 3, Dead: 1},

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"fmt"
 	"log"
@@ -155,6 +156,7 @@ func (l *ledger) settle() (r result) {
 	})
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	var gaps []time.Duration
 	for i, j := range l.jobs {
 		success := slices.IndexFunc(j.attempts, func(a *attempt) bool { return a.succeeded })
 		switch {
@@ -170,14 +172,15 @@ func (l *ledger) settle() (r result) {
 		r.Attempts = max(r.Attempts, len(j.attempts))
 		for n := 1; n < len(j.attempts); n++ {
 			before, a := j.attempts[n-1], j.attempts[n]
-			r.Moves++
-			if !before.ended.IsZero() {
-				r.Gap = max(r.Gap, a.began.Sub(before.ended))
-			}
+			gaps = append(gaps, max(a.began.Sub(cmp.Or(before.ended, a.began)), 0))
 			if a.overlapped {
 				r.Overlaps++
 			}
 		}
+	}
+	if r.Moves = len(gaps); r.Moves > 0 {
+		slices.Sort(gaps)
+		r.MedianGap, r.MaxGap = gaps[r.Moves/2], gaps[r.Moves-1]
 	}
 	return r
 }

@@ -45,7 +45,7 @@ func main() {
 	flags.BoolVar(&o.list, "list", false, "print the names of the cells instead of running them")
 	flags.BoolVar(&o.mix, "mix", false, "run each version's workers with the other's broker; neither may be worse than the previous release")
 	flags.BoolVar(&o.keepLogs, "keep-logs", false, "keep the logs of the trials even if all cells pass")
-	flags.IntVar(&o.parallel, "parallel", 16, "number of trials that run side by side, besides those with large heaps")
+	flags.IntVar(&o.parallel, "parallel", 12, "number of trials that run side by side, besides those with large heaps")
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := c.ExecuteContext(ctx); err != nil {

@@ -77,7 +77,7 @@ func describe(e event, r result) string {
 	case r.Moves == 0:
 		parts = append(parts, stayed.String())
 	default:
-		parts = append(parts, fmt.Sprintf("%.2f s", r.Gap.Seconds()))
+		parts = append(parts, fmt.Sprintf("%.2f s", r.MaxGap.Seconds()))
 	}
 	add(r.Overlaps, "overlap", "overlaps")
 	add(r.Repeats, "ran again", "ran again")

@@ -36,6 +36,7 @@ type trial struct {
 	brokers   *brokers
 	workers   *workers
 	jobs      *ledger
+	death     time.Duration // see result.Death
 }
 
 // serveTrial runs a trial. It writes the result to standard output, and the logs of all processes to standard error.
@@ -64,7 +65,9 @@ func serveTrial(encoded string) {
 	t.workers = newWorkers(spec, t.path.addr, t.brokers)
 	t.jobs = openLedger(t.brokers.client)
 	t.runEvent()
-	exitWith(t.jobs.settle())
+	r := t.jobs.settle()
+	r.Death = t.death
+	exitWith(r)
 }
 
 func exitWith(r result) {
