@@ -158,10 +158,10 @@ func TestFindMessageDelayedForLongerThanTheRetention(t *testing.T) {
 }
 
 // TestFindMessageSaysWhenItGaveUp: a message that was rescheduled is not looked for among all deliveries there ever
-// were. That is no "not found", and its handle leads to it.
+// were. That is an error, not the state UNKNOWN. Its handle or a scan of the log leads to it.
 func TestFindMessageSaysWhenItGaveUp(t *testing.T) {
 	r := newRig(t, nil)
-	r.e.node.Delays.MostFires = 2
+	r.e.node.Delays.MostFires, r.e.node.Delays.MostTracedBytes = 2, 8
 	c := r.dial()
 	sent := c.send("jobs", after(time.Minute, "x"))[0]
 	r.commit()
@@ -172,9 +172,14 @@ func TestFindMessageSaysWhenItGaveUp(t *testing.T) {
 		r.commit()
 	}
 	byID := &protocol.FindMessageRequest{MessageID: sent.MessageID}
-	if a := c.call(protocol.OpFindMessage, 0, byID); a.Status != protocol.LimitExceeded {
+	if a := c.call(protocol.OpFindMessage, 0, byID); a.Status != protocol.HandleNotFound {
 		t.Errorf("by its id: %s", a.Status)
 	}
+	r.e.node.Delays.MostTracedBytes = 1 << 20
+	if a := c.find(byID); a.State != protocol.MessageQueued {
+		t.Errorf("by its id, with a scan of the log: %+v", a)
+	}
+	r.e.node.Delays.MostTracedBytes = 8
 	byID.Handle = moved.Handle
 	if a := c.find(byID); a.State != protocol.MessageQueued {
 		t.Errorf("by its handle: %+v", a)

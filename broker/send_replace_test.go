@@ -9,6 +9,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/inspect"
 	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/scheduler"
 )
 
 // wantJobs lets two hours pass, and checks which jobs a topic then has, and that the log is consistent.
@@ -122,7 +123,7 @@ func TestReplacedJobIsCancelledAndItsKeyNamesTheNewOne(t *testing.T) {
 	wait := c.parkWaits(old.MessageID, 1, r.dial())[0]
 	next := c.send("t", replacing("k", time.Hour, "new"))[0]
 	var ended protocol.WaitAnswer
-	if err := ended.Decode(c.wait(wait).body); err != nil || ended.Ending != protocol.EndingCancelled {
+	if err := ended.Decode(c.wait(wait).body); err != nil || ended.Ending != protocol.EndingCancelled || !strings.Contains(ended.Error, "replaced") {
 		t.Errorf("the wait for the old job gives %+v, %v", ended, err)
 	}
 	if got := c.recall("t", refOf(old))[0]; got.Status != protocol.NotPending {
@@ -184,5 +185,64 @@ func TestReplaceFindsTheJobsOfFormat12(t *testing.T) {
 	r := newRig(t, func(o *Options) { mixedOptions(o); unpack(t, "version12.tar.gz", o.Dir) })
 	for _, topic := range []string{"old-holders", "new-holders"} {
 		r.as("root").wantToReplace(topic, "delayed")
+	}
+}
+
+func TestReplacementWithoutADelayIsReadyWhenItsSendIsDecided(t *testing.T) {
+	save := replacing("k", 0, "save")
+	for name, next := range map[string]codec.Message{
+		"before another message": {Body: []byte("next")},
+		"before a replacement":   replacing("k", time.Minute, "next"),
+	} {
+		for _, batches := range [][][]codec.Message{{{save, next}}, {{save}, {next}}} {
+			t.Run(fmt.Sprint(name, ", in ", len(batches), " sends"), func(t *testing.T) {
+				r := newRig(t, nil)
+				c := r.dialWithFeatures()
+				c.createTopic("t", 1)
+				c.send("t", replacing("k", time.Hour, "draft"))
+				for _, batch := range batches {
+					c.send("t", batch...)
+				}
+				r.again(func(when string) {
+					if _, ready := r.offsets("t"); ready == 0 {
+						t.Errorf("%s, nothing is ready", when)
+					}
+				})
+				r.wantJobs("t", "save", "next")
+			})
+		}
+	}
+}
+
+func TestWaitForAWithdrawnJobEndsHoweverManyJobsFellDueSince(t *testing.T) {
+	r := newRig(t, nil)
+	c := r.dialWithFeatures()
+	sent := c.send("t", replacing("a", time.Hour, "x"), replacing("b", time.Hour, "x"), after(time.Hour, "x"))
+	replaced, movedAndReplaced, recalled := sent[0], sent[1], sent[2]
+	c.reschedule("t", refOf(movedAndReplaced), 2*time.Hour)
+	c.send("t", replacing("a", time.Hour, "y"), replacing("b", time.Hour, "y"))
+	c.recall("t", refOf(recalled))
+	for range 3 {
+		c.send("other", after(time.Second, "z"))
+		r.advance(2 * time.Second)
+	}
+	r.again(func(when string) {
+		r.e.node.Delays.MostFires = 2
+		for _, job := range []protocol.SendResult{replaced, movedAndReplaced, recalled} {
+			var end protocol.WaitAnswer
+			r.dialWithFeatures().ok(protocol.OpWait, 0, &protocol.WaitRequest{MessageID: job.MessageID}, &end)
+			if end.Ending != protocol.EndingCancelled || strings.Contains(end.Error, "replaced") != (job != recalled) {
+				t.Errorf("%s, the wait gives %+v", when, end)
+			}
+		}
+	})
+}
+
+func TestReplacedJobIsFoundWithoutAScan(t *testing.T) {
+	r := newRig(t, nil)
+	old := r.dialWithFeatures().send("t", replacing("k", time.Hour, "old"), replacing("k", time.Hour, "new"))[0]
+	r.commit()
+	if q := (scheduler.Query{ID: old.MessageID}); !r.e.node.Delays.SearchBriefly(t.Context(), &q) || q.Found.Status != protocol.NotPending {
+		t.Errorf("the brief search gives %+v", q.Found)
 	}
 }

@@ -196,6 +196,8 @@ type DelayedInfo struct {
 	Bytes    int // size of its record in the log
 	Key      string
 	Tag      string // for a task, its name; empty if the broker is too old to list tags
+	// UniqueKey is Message.UniqueKey. It is empty if the broker is older than 0.10.
+	UniqueKey string
 }
 
 // ListDelayed returns a topic's delayed messages that are due at from or later, earliest first. A zero from selects
@@ -274,6 +276,7 @@ func (p *DelayedPages) Next(ctx context.Context, most int) (list []DelayedInfo, 
 		list = append(list, DelayedInfo{
 			ID: DelayedID{r.Handle, r.MessageID}, Queue: int(r.Queue), Due: time.UnixMilli(int64(r.DueMs)), Calendar: r.Calendar,
 			BornAt: time.UnixMilli(int64(r.BornMs)), Bytes: int(r.Bytes), Key: r.Key, Tag: entryAt(answer.Tags, i),
+			UniqueKey: entryAt(answer.UniqueKeys, i),
 		})
 	}
 	return list, nil

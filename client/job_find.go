@@ -22,7 +22,7 @@ const (
 	MessageQueued MessageState = "queued"
 	// MessageDelayed means that the message is not due yet.
 	MessageDelayed MessageState = "delayed"
-	// MessageTakenBack means that the message was delayed, and was recalled or purged before it was due.
+	// MessageTakenBack means that the message was delayed, and was recalled, replaced or purged before it was due.
 	MessageTakenBack MessageState = "taken back"
 )
 

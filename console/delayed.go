@@ -25,6 +25,8 @@ type delayedRow struct {
 	Queue int       `json:"queue"`
 	Sent  time.Time `json:"sent"`
 	Bytes int       `json:"bytes"`
+
+	UniqueKey string `json:"unique_key"`
 }
 
 // delayedFields are the fields by which delayed messages can be filtered.
@@ -34,7 +36,7 @@ var delayedFields = []string{"due", "key", "task", "tag", "id"}
 type delayedQuery struct {
 	from, until time.Time // bounds of the due time; zero for no bound
 	key, tag    string
-	word        string // part of the key or of the tag
+	word        string // part of the key, the tag or the unique key
 	id          string
 	search      func(client.DelayedID) bool // nil unless the filter is read as a search
 }
@@ -149,8 +151,9 @@ func nextDelayed(ctx context.Context, pages *client.DelayedPages, query *delayed
 				return rows, true, true, nil
 			}
 			if strings.Contains(m.Key, query.key) && (query.tag == "" || m.Tag == query.tag) &&
-				(strings.Contains(m.Key, query.word) || strings.Contains(m.Tag, query.word)) && (query.search == nil || query.search(m.ID)) {
-				rows = append(rows, delayedRow{m.ID.ID.String(), m.ID.String(), m.Due.UTC(), m.Tag, m.Key, m.Queue, m.BornAt.UTC(), m.Bytes})
+				(strings.Contains(m.Key, query.word) || strings.Contains(m.Tag, query.word) || strings.Contains(m.UniqueKey, query.word)) &&
+				(query.search == nil || query.search(m.ID)) {
+				rows = append(rows, delayedRow{m.ID.ID.String(), m.ID.String(), m.Due.UTC(), m.Tag, m.Key, m.Queue, m.BornAt.UTC(), m.Bytes, m.UniqueKey})
 			}
 		}
 		if time.Since(began) > lookTime {
@@ -178,7 +181,7 @@ func delayedByID(ctx context.Context, broker *client.Client, text string) (any, 
 	if m.State == client.MessageDelayed {
 		row := delayedRow{ID: m.ID.String(), Name: m.Delayed.String(), Due: m.Due.UTC(), Queue: m.Queue, Sent: m.BornAt.UTC()}
 		if stored := storedMessage(ctx, broker, m); stored != nil {
-			row.Tag, row.Key = stored.Tag(), stored.Key()
+			row.Tag, row.Key, row.UniqueKey = stored.Tag(), stored.Key(), stored.UniqueKey()
 		}
 		chosen.Rows = append(chosen.Rows, row)
 	}

@@ -9,9 +9,9 @@
 // top of the heap and the next entry of each run. When there are too many runs, some are merged. Ten million entries
 // thus take about 40 files, and a few KiB of memory per file.
 //
-// Entries are never changed or deleted in place. The entry of a recalled message stays until it is due or its run is
-// merged, so the caller must ask the Table whether each entry that it takes is still pending. Duplicates are therefore
-// harmless, and only a missing entry loses a message. These invariants prevent that:
+// The entry of a recalled message stays until it is due, or until a sweep or a merge removes it (sweep.go). The caller
+// must therefore ask the Table whether each entry that it takes is still pending. Duplicates are thus harmless, and
+// only a missing entry loses a message. These invariants prevent that:
 //
 //   - Every entry is in the heap, in a run, or taken. A taken entry stays in the index until Done, and can be taken
 //     again after GiveBack.
@@ -35,7 +35,7 @@
 //   - Index.mergeMu is held for the whole of a merge.
 //   - Index.filesMu is held while files are written or removed, except while a merge writes its output (merge.go).
 //   - Index.mu guards the heaps and runs. It may be held while a block is read from disk, but never during a write.
-//   - The journal lock. Options.Anchor acquires it while Sync holds filesMu and mu.
+//   - The journal lock. Options.Anchor and Options.Pending acquire it while the locks above may be held.
 //   - Index.inboxMu guards newly added entries, and is held only for a few instructions.
 //
 // Code that holds the journal lock may therefore call only Add and the methods that take no lock. The Table has no lock
@@ -68,10 +68,12 @@ type Options struct {
 	MaxRuns int
 	FS      mmaplog.FS // nil means the operating system's file system
 	Logger  *slog.Logger
-	// Pending sets keep[i] to whether the message numbers[i] is still pending. A merge omits the other entries. It
-	// calls Pending with no lock of the index but mergeMu, so Pending may take the journal lock. If Pending is nil, all
-	// entries are kept.
+	// Pending sets keep[i] to whether the message numbers[i] is still pending. Merges and sweeps remove the other
+	// entries. Pending may take the journal lock, but must not call the index. If it is nil, all entries are kept.
 	Pending func(numbers []uint64, keep []bool)
+	// Live returns the number of pending messages, from which the index learns when a sweep is due. It may take the
+	// journal lock. If Live is nil or known is false, there are no sweeps.
+	Live func() (messages uint64, known bool)
 	// OnRoom is called when Room changes from false to true. It must not block or call the index.
 	OnRoom func()
 	// Fits returns an error if files that are valid for the given point in the log cannot be used. If Fits is nil, any
@@ -97,6 +99,8 @@ type Index struct {
 	kinds [Kinds]kindQueue
 	raw   []byte // buffer for reading blocks
 	dirty bool   // memory holds entries that the tail files lack
+
+	deadAfterSweep uint64 // the lowest estimate of the dead entries since the last sweep; guarded by mu
 
 	gap atomic.Pointer[gap] // why entries may be missing, or nil if the index is complete
 
@@ -162,6 +166,9 @@ func Open(o Options) (*Index, error) {
 				keep[i] = true
 			}
 		}
+	}
+	if o.Live == nil {
+		o.Live = func() (uint64, bool) { return 0, false }
 	}
 	if o.OnRoom == nil {
 		o.OnRoom = func() {}

@@ -92,12 +92,13 @@ func (x *Index) newID() uint64 {
 	return x.nextID - 1
 }
 
-// pickMergeSources returns the runs of a kind to merge: those with unreadable blocks if there are any, or else the
-// smaller half if there are more than MaxRuns. Their files stay open until releaseSources.
+// pickMergeSources returns the runs of a kind to merge: those with unreadable blocks if there are any, or else those
+// that are mostly dead, or else the smaller half if there are more than MaxRuns. Their files stay open until
+// releaseSources.
 func (x *Index) pickMergeSources(kind Kind) (sources []source) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	var files, bad []*run
+	var files, bad, dead []*run
 	for _, r := range x.kinds[kind].runs {
 		if r.file != nil {
 			files = append(files, r)
@@ -105,10 +106,15 @@ func (x *Index) pickMergeSources(kind Kind) (sources []source) {
 		if len(r.badBlocks) > 0 {
 			bad = append(bad, r)
 		}
+		if r.mostlyDead {
+			dead = append(dead, r)
+		}
 	}
 	switch {
 	case len(bad) > 0:
 		files = bad
+	case len(dead) > 0:
+		files = dead
 	case len(files) <= x.o.MaxRuns:
 		return nil
 	default:
@@ -118,6 +124,7 @@ func (x *Index) pickMergeSources(kind Kind) (sources []source) {
 	}
 	for _, r := range files {
 		r.readers++
+		r.mostlyDead = false // the merge is optional, so a failure, as on a full disk, waits for the next sweep
 		sources = append(sources, source{run: r, at: r.done, pinned: r})
 	}
 	return sources

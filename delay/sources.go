@@ -99,7 +99,22 @@ func (x *Index) Find(kind Kind, dueMs int64, number uint64) (e Entry, ok bool, m
 // Scan is like Each for all entries of a kind, but faster, because it visits them in no particular order and may visit
 // an entry twice.
 func (x *Index) Scan(kind Kind, do func(Entry) bool) (missing error) {
-	sources := x.sources(kind, nil, Entry{Due: math.MinInt64}, Entry{Due: math.MaxInt64})
+	return x.scan(x.sources(kind, nil, Entry{Due: math.MinInt64}, Entry{Due: math.MaxInt64}), do)
+}
+
+// ScanAll is like Scan for all kinds. If a message changes its kind meanwhile, ScanAll visits at least one of its entries.
+func (x *Index) ScanAll(do func(Entry) bool) (missing error) {
+	var sources []source
+	x.mu.Lock()
+	for kind := range Kind(Kinds) {
+		sources = append(sources, x.sourcesLocked(kind, nil, Entry{Due: math.MinInt64}, Entry{Due: math.MaxInt64})...)
+	}
+	x.mu.Unlock()
+	return x.scan(sources, do)
+}
+
+// scan calls do for the entries of sources, which it then releases.
+func (x *Index) scan(sources []source, do func(Entry) bool) (missing error) {
 	defer x.releaseSources(sources)
 	skip := x.skipAndRecord(&missing)
 	for i := range sources {
@@ -163,6 +178,11 @@ func (x *Index) between(kind Kind, topic *uint32, from, to Entry, do func(Entry)
 func (x *Index) sources(kind Kind, topic *uint32, from, to Entry) []source {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+	return x.sourcesLocked(kind, topic, from, to)
+}
+
+// sourcesLocked is sources for a caller that holds mu.
+func (x *Index) sourcesLocked(kind Kind, topic *uint32, from, to Entry) []source {
 	x.absorb(kind)
 	l := &x.kinds[kind]
 	var memory []Entry

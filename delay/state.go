@@ -47,6 +47,7 @@ type Table struct {
 	markOf    map[markKey]uint32
 	markOrder []markRef         // sorted by position; includes outdated elements (isCurrent)
 	topicOf   map[uint32]uint32 // slot in topics, by topic id
+	withdrawn withdrawals
 
 	// OnViolation, if not nil, is called when a record contradicts the state. The contradictory part of the record is
 	// ignored.
@@ -169,6 +170,9 @@ func (t *Table) ApplyDelayed(p *codec.DelayedPlace, position uint64, size uint32
 		t.violate("delayed message %d replaces %d, which is not pending", p.Number, p.Replaces)
 		return
 	}
+	if p.ByKey && p.Replaces != 0 {
+		t.withdrawn.add(p.Replaces, Replaced)
+	}
 	t.next++
 	t.setPending(p.Number)
 	t.pending++
@@ -202,7 +206,9 @@ func (t *Table) Over(number uint64, topic uint32, position uint64, size uint32) 
 func (t *Table) ApplyRecall(r *codec.Recall) {
 	if !t.Over(r.Number, r.Topic, r.Position, r.Size) {
 		t.violate("recall of delayed message %d, which is not pending", r.Number)
+		return
 	}
+	t.withdrawn.add(r.Number, Recalled)
 }
 
 // Fired records the FIRE record at a log position, whose time stamp on the wall clock is wallMs. It updates the fire

@@ -21,6 +21,7 @@ func (x *Index) WorkDue() bool {
 	if x.writing.Load() || x.merging.Load() {
 		return false
 	}
+	_, sweepDue := x.sweepDue()
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	now := x.statsLocked()
@@ -32,18 +33,19 @@ func (x *Index) WorkDue() bool {
 			return true
 		}
 		for _, r := range l.runs {
-			if r.consumed() == r.entries || r.file == nil || len(r.badBlocks) > 0 {
+			if r.consumed() == r.entries || r.file == nil || len(r.badBlocks) > 0 || r.mostlyDead {
 				return true
 			}
 		}
 	}
-	return false
+	return sweepDue
 }
 
-// Work deletes finished runs, writes oversized heaps to new runs, and merges runs if there are too many. It may wait
-// for the disk for a long time. A step that another call is already performing is skipped. After an error no entry is
-// lost, and the next call tries again.
+// Work removes dead entries, deletes finished runs, writes oversized heaps to new runs, and merges runs if there are too
+// many. It may wait for the disk for a long time. A step that another call is already performing is skipped. After an
+// error no entry is lost, and the next call tries again.
 func (x *Index) Work(ctx context.Context) error {
+	x.sweep()
 	if err := x.MakeRoom(ctx); err != nil {
 		return err
 	}

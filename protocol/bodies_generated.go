@@ -1513,6 +1513,13 @@ func (m *ListDelayedAnswer) Append(dst []byte) []byte {
 	for i := range m.Tags {
 		dst = appendShort(dst, m.Tags[i])
 	}
+	if len(m.UniqueKeys) == 0 {
+		return dst
+	}
+	dst = appendCount(dst, len(m.UniqueKeys))
+	for i := range m.UniqueKeys {
+		dst = appendShort(dst, m.UniqueKeys[i])
+	}
 	return dst
 }
 
@@ -1550,8 +1557,21 @@ func (m *ListDelayedAnswer) Decode(b []byte) error {
 			r.entry("tags", i)
 			r.text("tag", MaxFieldBytes, &m.Tags[i])
 		}
+		r.list = ""
 		if len(m.Tags) == 0 {
 			r.fail(Invalid, "tags", 0, "is present but empty")
+		}
+	}
+	if len(r.b) == 0 {
+		m.UniqueKeys = m.UniqueKeys[:0]
+	} else {
+		m.UniqueKeys = resize(m.UniqueKeys, r.count("unique keys", 1, 0))
+		for i := range m.UniqueKeys {
+			r.entry("unique keys", i)
+			r.text("unique key", MaxFieldBytes, &m.UniqueKeys[i])
+		}
+		if len(m.UniqueKeys) == 0 {
+			r.fail(Invalid, "unique keys", 0, "is present but empty")
 		}
 	}
 	return r.done()

@@ -166,6 +166,9 @@ const (
 	// FeatureReplace: a message in a SEND may have the flag of codec.Message.Replace.
 	FeatureReplace uint64 = 1 << 30
 
+	// FeatureDelayedKeys: with FeatureTasks, the answer to LIST_DELAYED may end with ListDelayedAnswer.UniqueKeys.
+	FeatureDelayedKeys uint64 = 1 << 31
+
 	// FeatureWills: the broker supports OPEN_WILL and WILL. A HEARTBEAT may end with HeartbeatRequest.Will, the answer
 	// to HELLO with HelloAnswer.ClientPort, and the answer to LIST_SESSIONS with ListSessionsAnswer.HandOvers.
 	FeatureWills uint64 = 1 << 26
@@ -191,7 +194,7 @@ const (
 		FeatureStalledHandlers | FeatureEndings | FeatureLeaseClock |
 		FeaturePriorities |
 		FeatureHoldups | FeatureMemoryHold | FeatureDiskHold | FeatureHoldupReasons | FeatureFair | FeatureTasks |
-		FeatureSupersede | FeatureAnswered | FeatureReplace |
+		FeatureSupersede | FeatureAnswered | FeatureReplace | FeatureDelayedKeys |
 		FeatureResults | FeatureStoresResults | FeatureWaitDetails |
 		FeatureCluster | FeatureRelayed |
 		FeatureMemberDetails | FeatureAttemptTimes |

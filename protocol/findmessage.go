@@ -21,7 +21,7 @@ const (
 	MessageQueued MessageState = 1
 	// MessageDelayed: the message is not due yet.
 	MessageDelayed MessageState = 2
-	// MessageTakenBack: the message was recalled or purged while it was delayed, and will never be delivered.
+	// MessageTakenBack: the message was recalled, replaced or purged while it was delayed, and will never be delivered.
 	MessageTakenBack MessageState = 3
 )
 

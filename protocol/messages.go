@@ -402,13 +402,15 @@ type DelayedRow struct {
 
 // ListDelayedAnswer is a page of delayed messages, sorted by DueMs.
 //
-//wire:layout "LIST_DELAYED answer" Pending Rows:max=MaxListDelayed Next:placeholder Tags:optional,as=Tag
+//wire:layout "LIST_DELAYED answer" Pending Rows:max=MaxListDelayed Next:placeholder Tags:optional,as=Tag UniqueKeys:optional,as=UniqueKey
 type ListDelayedAnswer struct {
 	Pending uint64 // total number of delayed messages in the topic
 	Rows    []DelayedRow
 	// Next is the ListDelayedRequest.Behind for the next page. It is 0 on the last page, and without FeatureListPages.
 	Next uint64
 	Tags []string // the tag of each row; only with FeatureTasks
+	// UniqueKeys has the unique key of each row. It needs FeatureTasks and FeatureDelayedKeys.
+	UniqueKeys []string
 }
 
 // PeekRequest reads messages without leasing them.

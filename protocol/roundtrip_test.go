@@ -127,6 +127,10 @@ func randomiseRecords(rng *rand.Rand, m any) {
 		if len(m.Awaited) == 0 {
 			m.Signals = nil
 		}
+	case *ListDelayedAnswer:
+		if len(m.Tags) == 0 {
+			m.UniqueKeys = nil
+		}
 	case *WaitAnswer:
 		if m.HoldupCause == "" {
 			m.HoldupText = ""

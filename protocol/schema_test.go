@@ -76,6 +76,7 @@ var featureNames = map[uint64]string{
 	FeatureStepRecovery:    "STEP_RECOVERY",
 	FeatureWaitDetails:     "WAIT_DETAILS",
 	FeatureReplace:         "REPLACE",
+	FeatureDelayedKeys:     "DELAYED_KEYS",
 	FeatureAnswered:        "ANSWERED",
 	FeatureAttemptTimes:    "ATTEMPT_TIMES",
 	FeatureSuspects:        "SUSPECTS",

@@ -126,7 +126,7 @@ func describe(b *strings.Builder, name string, v reflect.Value) {
 			}
 			switch v.Interface().(type) {
 			case ListDeadAnswer, ListOpenAnswer, ListLeasesAnswer, ListDelayedAnswer, ListSchedulesAnswer, ListTasksAnswer:
-				if (field == "tags" || field == "runs" || field == "attempts") && v.Field(i).Len() == 0 { // the list is optional here, unlike in a tag filter
+				if (field == "tags" || field == "runs" || field == "attempts" || field == "unique keys") && v.Field(i).Len() == 0 { // the list is optional here, unlike in a tag filter
 					continue
 				}
 			}
@@ -519,6 +519,9 @@ func vectors() []vector {
 		answer("LIST_DELAYED", OpListDelayed, &ListDelayedAnswer{
 			Pending: 12, Rows: []DelayedRow{{DueMs: 1_700_000_600_000}}, Next: 7, Tags: []string{"shop.charge"},
 		}).of("LIST_PAGES").of("TASKS"),
+		answer("LIST_DELAYED", OpListDelayed, &ListDelayedAnswer{
+			Pending: 12, Rows: []DelayedRow{{DueMs: 1_700_000_600_000}}, Next: 7, Tags: []string{"shop.charge"}, UniqueKeys: []string{"page-7"},
+		}).of("LIST_PAGES").of("TASKS").of("DELAYED_KEYS"),
 		answer("LIST_SCHEDULES", OpListSchedules, &ListSchedulesAnswer{
 			Rows: []ScheduleRow{{Sent: 1, Schedule: Schedule{EveryMs: 600_000, Name: "paid", Topic: "tasks", Message: vectorPayload()}}},
 			Runs: []ScheduleRun{{State: JobEnded, Ending: EndingDead, Undeclared: true}},

@@ -49,8 +49,28 @@ func (s *Scheduler) nowMs(kind codec.DelayKind) int64 {
 // Append appends and applies a DELAYED record, and adds it to the index. It sets the number and id in place, whose
 // other fields the caller must have set. order is the message's state.OrderHash.
 func (s *Scheduler) Append(tx *journal.Tx, topicSlot uint32, place *codec.DelayedPlace, m *journal.Message, order uint64) codec.Header {
-	h := tx.AppendDelayed(topicSlot, place, m)
+	h := s.appendNew(tx, topicSlot, place, m)
 	s.addToIndex(tx, place, &h, order)
+	return h
+}
+
+// AppendDue is like Append for a message that is due, and also appends the FIRE record that makes it visible. The
+// caller must have reserved room for the DELAYED record only. If the write is refused, nothing is appended.
+func (s *Scheduler) AppendDue(
+	tx *journal.Tx, topicSlot uint32, place *codec.DelayedPlace, m *journal.Message, order uint64,
+) (h codec.Header, err error) {
+	_, err = tx.Write(journal.Need{Bytes: singleFireBytes, Extra: true}, func(tx *journal.Tx) {
+		h = s.appendNew(tx, topicSlot, place, m)
+		x, rec := EntryOf(place, &h, order), s.newFire(tx)
+		addToFire(tx, rec, place.Kind, &x)
+		s.appendFire(tx, rec, place.DueMs)
+	})
+	return h, err
+}
+
+// appendNew appends and applies the first record of a delayed message, and updates the metrics.
+func (s *Scheduler) appendNew(tx *journal.Tx, topicSlot uint32, place *codec.DelayedPlace, m *journal.Message) codec.Header {
+	h := tx.AppendDelayed(topicSlot, place, m)
 	s.sent.Add(1)
 	if place.Replaces != 0 {
 		s.recalled.Add(1)
@@ -67,16 +87,17 @@ func (s *Scheduler) AppendAgain(tx *journal.Tx, place *codec.DelayedPlace, from 
 
 // Drop ends a pending message without delivering it.
 func (s *Scheduler) Drop(tx *journal.Tx, kind delay.Kind, x *delay.Entry) {
-	rec := &s.record
-	rec.Previous = tx.State.Delayed.LastFire()
-	rec.Runs = append(rec.Runs[:0], codec.FireRun{Topic: x.Topic, Queue: x.Queue, Kind: codec.DelayKind(kind), Dropped: true, Count: 1})
-	rec.Entries = append(rec.Entries[:0], fireEntry(x))
+	rec := s.newFire(tx)
+	rec.Runs = append(rec.Runs, codec.FireRun{Topic: x.Topic, Queue: x.Queue, Kind: codec.DelayKind(kind), Dropped: true, Count: 1})
+	rec.Entries = append(rec.Entries, fireEntry(x))
 	s.appendFire(tx, rec, s.nowMs(codec.DelayKind(kind)))
 }
 
 // addToIndex adds a DELAYED record to the index, and wakes the loops if that gives them work.
 func (s *Scheduler) addToIndex(tx *journal.Tx, place *codec.DelayedPlace, h *codec.Header, order uint64) {
-	dueSooner, needsWrite := s.Index.Add(delay.Kind(place.Kind), EntryOf(place, h, order))
+	x := EntryOf(place, h, order)
+	s.reportMove(place, &x)
+	dueSooner, needsWrite := s.Index.Add(delay.Kind(place.Kind), x)
 	if dueSooner {
 		s.wakeDelivery.request(tx)
 	}

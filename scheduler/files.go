@@ -123,6 +123,15 @@ func (s *Scheduler) markPending(numbers []uint64, keep []bool) {
 	})
 }
 
+// countPending returns the number of pending messages. known is false during the replay, when the state is incomplete.
+func (s *Scheduler) countPending() (messages uint64, known bool) {
+	if !s.serving.Load() {
+		return 0, false
+	}
+	s.o.Hold(func(tx *journal.Tx) { messages = tx.State.Delayed.Len() })
+	return messages, true
+}
+
 // rebuild scans the log and adds every pending message to the index. This may duplicate entries, which is harmless.
 // It skips the records that only an absent node can restore, and lists them in an *unrestoredError.
 func (s *Scheduler) rebuild(ctx context.Context, makeRoom func(context.Context) error) error {

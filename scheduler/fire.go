@@ -19,7 +19,10 @@ const (
 const (
 	// maxFireEntries is the most messages in one FIRE record.
 	maxFireEntries = 512
-	maxFireBytes   = codec.HeaderBytes + 16 + maxFireEntries*(codec.FireEntryBytes+codec.FireRunBytes)
+	maxFireBytes   = emptyFireBytes + maxFireEntries*(codec.FireEntryBytes+codec.FireRunBytes)
+
+	emptyFireBytes  = codec.HeaderBytes + 16
+	singleFireBytes = emptyFireBytes + codec.FireEntryBytes + codec.FireRunBytes + codec.Align
 )
 
 // fireScope selects the messages of a batch that a FIRE record includes.
@@ -41,9 +44,7 @@ func (s *Scheduler) fire(run background.Run, kind codec.DelayKind, batch []delay
 		}
 		result = noRoom
 		_ = s.write(tx, maxFireBytes, false, func(tx *journal.Tx) {
-			rec := &s.record
-			rec.Previous, rec.Runs, rec.Entries = tx.State.Delayed.LastFire(), rec.Runs[:0], rec.Entries[:0]
-			nowMs := s.nowMs(kind)
+			rec, nowMs := s.newFire(tx), s.nowMs(kind)
 			for i := range batch {
 				if x := &batch[i]; scope == allPending || !tx.State.Delayed.Kept(x.Topic, x.Position) {
 					addToFire(tx, rec, kind, x)
@@ -56,6 +57,13 @@ func (s *Scheduler) fire(run background.Run, kind codec.DelayKind, batch []delay
 		})
 	})
 	return result, end
+}
+
+// newFire returns an empty FIRE record, which is valid until the next call.
+func (s *Scheduler) newFire(tx *journal.Tx) *codec.Fire {
+	rec := &s.record
+	rec.Previous, rec.Runs, rec.Entries = tx.State.Delayed.LastFire(), rec.Runs[:0], rec.Entries[:0]
+	return rec
 }
 
 // addToFire adds the message x to rec, if it is pending.

@@ -36,7 +36,9 @@ func (s *Scheduler) StartFollowing() {
 // Follow adds a DELAYED record that a follower has just applied to the index.
 func (s *Scheduler) Follow(tx *journal.Tx, r *mmaplog.Record) {
 	p := codec.ParseDelayedPlace(r.Assigned)
-	if _, needsWrite := s.Index.Add(delay.Kind(p.Kind), EntryOf(&p, &r.Header, state.OrderHash(r.Payload))); needsWrite {
+	x := EntryOf(&p, &r.Header, state.OrderHash(r.Payload))
+	s.reportMove(&p, &x)
+	if _, needsWrite := s.Index.Add(delay.Kind(p.Kind), x); needsWrite {
 		s.wakeFiles.request(tx)
 	}
 }

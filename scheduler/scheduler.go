@@ -78,6 +78,9 @@ type Scheduler struct {
 	// MostFires is the maximum number of FIRE records that Search reads when it does not know the message's due time.
 	// Open sets it to 65,536. Tests may lower it before Start.
 	MostFires int
+	// MostTracedBytes is how much of the log Search then reads after the message's original record. Open sets it to 1 GiB.
+	// Tests may lower it before Start.
+	MostTracedBytes uint64
 
 	deliveryLoop background.Loop
 	filesLoop    background.Loop
@@ -97,17 +100,18 @@ type Scheduler struct {
 
 	forgotten forgotten
 	record    codec.Fire // reused for every FIRE record; guarded by the journal lock
+	watchers  []*moves   // one for each running list; guarded by the journal lock
 	counters
 }
 
 // Open opens the index in o.Dir. Call it with the data directory locked, before the log is replayed starting at from.
 func Open(o Options, found *mmaplog.Found, from mmaplog.From) (*Scheduler, error) {
-	s := &Scheduler{o: o, j: o.Journal, MostFires: 64 << 10}
+	s := &Scheduler{o: o, j: o.Journal, MostFires: 64 << 10, MostTracedBytes: 1 << 30}
 	s.wakeDelivery.init(&s.deliveryLoop)
 	s.wakeFiles.init(&s.filesLoop)
 	var err error
 	s.Index, err = delay.Open(delay.Options{
-		Dir: o.Dir, MaxRuns: o.MaxRuns, FS: o.FS, Logger: o.Logger, Pending: s.markPending, OnRoom: o.OnRoom,
+		Dir: o.Dir, MaxRuns: o.MaxRuns, FS: o.FS, Logger: o.Logger, Pending: s.markPending, Live: s.countPending, OnRoom: o.OnRoom,
 		Fits:   func(a delay.Anchor) error { return checkAnchor(found, from, a) },
 		Anchor: s.anchor, Durable: s.j.Await,
 	})

@@ -16,17 +16,24 @@ import (
 
 // Whereabouts is the result of Search: the state and location of a message that was sent with a delay.
 type Whereabouts struct {
-	// Status is OK if the message is pending, ALREADY_DELIVERED if it is in its queue, NOT_PENDING if it was recalled
-	// or its topic was deleted or purged, and HANDLE_NOT_FOUND if the message is unknown.
+	// Status is OK if the message is pending, ALREADY_DELIVERED if it is in its queue, NOT_PENDING if it was recalled or
+	// replaced or its topic was deleted or purged, and HANDLE_NOT_FOUND if the message is unknown.
 	Status   protocol.Status
 	Place    codec.DelayedPlace // from the newest record; with NOT_PENDING, possibly from an older one
 	Position uint64             // log position of that record
 	Offset   uint64             // queue offset, with ALREADY_DELIVERED
 	BornMs   int64
 	DueMs    int64 // due time on the wall clock, with OK
+	Replaced bool  // with NOT_PENDING: the message is known to have been replaced
 }
 
-// ErrSearchLimit reports that Search gave up after MostFires records. The message may have been delivered earlier.
+// withdrawn returns the whereabouts of the message whose record is at, if it will never be delivered.
+func (at *located) withdrawn(how delay.Withdrawal) Whereabouts {
+	return Whereabouts{Status: protocol.NotPending, Place: at.place, Position: at.position, BornMs: at.bornMs, Replaced: how == delay.Replaced}
+}
+
+// ErrSearchLimit reports that Search gave up after MostFires records and MostTracedBytes. The message is not pending, but
+// may have been delivered earlier.
 var ErrSearchLimit = errors.New("not found")
 
 var errKeepsMoving = errors.New("a delayed message has moved several times during the search")
@@ -61,10 +68,10 @@ func (s *Scheduler) Search(ctx context.Context, id codec.MessageID, handle codec
 const briefFireBytes = 128 << 10
 
 // SearchBriefly tries to answer q at a cost that does not depend on the number of delayed messages. It finds a message
-// that is pending in its original record, and usually one that was delivered. If it returns false, q needs SearchAll.
-// It may wait for the disk.
+// that is pending in its original record, and usually one that was delivered, recalled or replaced. If it returns
+// false, q needs SearchAll. It may wait for the disk.
 func (s *Scheduler) SearchBriefly(ctx context.Context, q *Query) (found bool) {
-	if s.pendingAtOrigin(q) {
+	if s.answerAtOrigin(q) {
 		return true
 	}
 	for _, second := range q.seconds() {
@@ -85,7 +92,7 @@ const mostSeconds = 16
 func (s *Scheduler) SearchAll(ctx context.Context, queries []*Query) {
 	bySecond := map[dueSecond][]*Query{}
 	for _, q := range queries {
-		if !s.pendingAtOrigin(q) {
+		if !s.answerAtOrigin(q) {
 			for _, second := range q.seconds() {
 				bySecond[second] = append(bySecond[second], q)
 			}
@@ -101,24 +108,24 @@ func (s *Scheduler) SearchAll(ctx context.Context, queries []*Query) {
 	s.newSearch(ctx, queries).everywhere()
 }
 
-// pendingAtOrigin reads the original record of q, and answers q if the message is pending there.
-func (s *Scheduler) pendingAtOrigin(q *Query) bool {
+// answerAtOrigin reads the original record of q, and answers q if that record is pending or is known to have been
+// recalled or replaced.
+func (s *Scheduler) answerAtOrigin(q *Query) bool {
 	q.Found = Whereabouts{Status: protocol.HandleNotFound}
 	if q.original, _ = s.originalRecord(q.ID); !q.original.ok {
 		return false
 	}
-	if !s.isPending(q.original.place.Number) {
+	w, pending, withdrawn := s.stateOf(&q.original)
+	if pending {
+		if known, _ := s.confirmInIndex(&q.original); !known {
+			return false
+		}
+	} else if !withdrawn {
 		q.endedAt = q.original.position
 		return false
 	}
-	if known, _ := s.confirmInIndex(&q.original); !known {
-		return false
-	}
-	w, pending := s.ifPending(&q.original)
-	if pending {
-		q.Found = w
-	}
-	return pending
+	q.Found = w
+	return true
 }
 
 // dueSecond is a second on the clock of a kind of delay.
@@ -139,17 +146,17 @@ func (q *Query) seconds() (seconds []dueSecond) {
 	return slices.Compact(seconds)
 }
 
-// ifPending returns the whereabouts of the message whose record is at. pending is false if the message has ended or has
-// moved to another record.
-func (s *Scheduler) ifPending(at *located) (w Whereabouts, pending bool) {
-	w = Whereabouts{Status: protocol.NotPending, Place: at.place, Position: at.position, BornMs: at.bornMs}
+// stateOf returns the whereabouts of the message whose record is at. They are valid only if the record is pending, or is
+// known to have been withdrawn. Otherwise the message may have been delivered, or have moved to another record.
+func (s *Scheduler) stateOf(at *located) (w Whereabouts, pending, withdrawn bool) {
 	s.o.Hold(func(tx *journal.Tx) {
-		pending = tx.State.Delayed.Pending(at.place.Number)
+		how := tx.State.Delayed.Withdrawn(at.place.Number)
+		w, pending, withdrawn = at.withdrawn(how), tx.State.Delayed.Pending(at.place.Number), how != delay.NotKnownWithdrawn
 		if pending && tx.State.Delayed.Kept(at.place.Topic, at.position) {
 			w.Status, w.DueMs = protocol.OK, s.toWallMs(at.place.Kind, at.place.DueMs)
 		}
 	})
-	return w, pending
+	return w, pending, withdrawn
 }
 
 // search is a scan for several messages.
@@ -209,9 +216,7 @@ func (sc search) everywhere() {
 	moved := true
 	for round := 0; moved && round < locateRounds && len(sc.open) > 0; round++ {
 		moved, missing = false, sc.s.Index.Missing() // a repair may end during the scan
-		for kind := range delay.Kind(delay.Kinds) {
-			missing = errors.Join(missing, sc.s.Index.Scan(kind, sc.amongPending(&moved)))
-		}
+		missing = errors.Join(missing, sc.s.Index.ScanAll(sc.amongPending(&moved)))
 		if len(sc.open) == 0 {
 			return
 		}
@@ -224,15 +229,26 @@ func (sc search) everywhere() {
 	if moved {
 		missing = cmp.Or(missing, errKeepsMoving)
 	}
+	var beyondLimit []*Query
 	sc.eachOpen(func(q *Query, born uint64) {
-		if q.Err = cmp.Or(sc.ctx.Err(), missing, q.skipped); err != nil && unread >= born {
+		if q.Err = cmp.Or(sc.ctx.Err(), missing, q.skipped); q.Err == nil && unread >= born {
 			q.Err = err
 		}
 		// If retention has deleted the original record meanwhile, it may also have deleted the record of the delivery.
-		if at := &q.original; at.ok && q.Err == nil && at.position >= sc.s.j.Log().First() {
-			q.Found = Whereabouts{Status: protocol.NotPending, Place: at.place, Position: at.position, BornMs: at.bornMs}
+		switch at := &q.original; {
+		case !at.ok || at.position < sc.s.j.Log().First():
+		case q.Err == nil:
+			q.Found = at.withdrawn(delay.NotKnownWithdrawn)
+		case errors.Is(q.Err, ErrSearchLimit):
+			beyondLimit = append(beyondLimit, q)
 		}
 	})
+	sc.trace(beyondLimit)
+	for _, q := range beyondLimit {
+		if q.Found.Status != protocol.HandleNotFound {
+			q.Err = nil
+		}
+	}
 }
 
 // eachOpen calls do for each unanswered query, with the position at which its message was first stored.
@@ -265,7 +281,7 @@ func (sc search) amongPending(moved *bool) func(delay.Entry) bool {
 			at := sc.candidateAt(x.Position, x.Mark)
 			for _, q := range queries {
 				if at.ok && at.place.ID == q.ID {
-					if w, pending := sc.s.ifPending(&at); pending {
+					if w, pending, withdrawn := sc.s.stateOf(&at); pending || withdrawn {
 						sc.answer(w)
 						break
 					}

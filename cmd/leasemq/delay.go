@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -55,6 +56,35 @@ type delayedRow struct {
 	KeyBase64 []byte `json:"key_base64,omitempty"` // replaces Key if that is not UTF-8
 	Tag       string `json:"tag,omitempty"`
 	TagBase64 []byte `json:"tag_base64,omitempty"`
+
+	UniqueKey       string `json:"unique_key,omitempty"`
+	UniqueKeyBase64 []byte `json:"unique_key_base64,omitempty"`
+}
+
+func delayedRowOf(topic string, m *client.DelayedInfo) delayedRow {
+	r := delayedRow{ID: m.ID.String(), Topic: topic, Queue: m.Queue, Due: m.Due.UTC(), Calendar: m.Calendar, BornAt: m.BornAt.UTC(), Bytes: m.Bytes}
+	r.Key, r.KeyBase64 = messagejson.Text(m.Key)
+	r.Tag, r.TagBase64 = messagejson.Text(m.Tag)
+	r.UniqueKey, r.UniqueKeyBase64 = messagejson.Text(m.UniqueKey)
+	return r
+}
+
+// writeDelayedRows writes the table of "delay list". It has a column for unique keys only if a message has one.
+func writeDelayedRows(w io.Writer, rows []delayedRow) {
+	hasUniqueKeys := slices.ContainsFunc(rows, func(r delayedRow) bool { return r.UniqueKey != "" || r.UniqueKeyBase64 != nil })
+	fmt.Fprint(w, "ID\tDUE\tIN\tQUEUE\tBYTES\tTAG\tKEY")
+	if hasUniqueKeys {
+		fmt.Fprint(w, "\tUNIQUE KEY")
+	}
+	fmt.Fprintln(w)
+	for _, r := range rows {
+		key := escaped(r.Key + string(r.KeyBase64))
+		if hasUniqueKeys {
+			key = cmp.Or(key, "-") + "\t" + cmp.Or(escaped(r.UniqueKey+string(r.UniqueKeyBase64)), "-")
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%s\t%s\n", r.ID, r.Due.Format(time.RFC3339Nano), time.Until(r.Due).Round(time.Second), r.Queue, r.Bytes,
+			cmp.Or(escaped(r.Tag+string(r.TagBase64)), "-"), key)
+	}
 }
 
 func (a *app) delayList() *cobra.Command {
@@ -75,22 +105,14 @@ func (a *app) delayList() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				for _, m := range list {
-					key, bytes := messagejson.Text(m.Key)
-					tag, tagBytes := messagejson.Text(m.Tag)
-					rows = append(rows, delayedRow{m.ID.String(), topic, m.Queue, m.Due.UTC(), m.Calendar, m.BornAt.UTC(), m.Bytes, key, bytes, tag, tagBytes})
+				for i := range list {
+					rows = append(rows, delayedRowOf(topic, &list[i]))
 				}
 				if len(list) == 0 || len(rows) >= most {
 					break
 				}
 			}
-			err := a.print(rows, func(w io.Writer) {
-				fmt.Fprintln(w, "ID\tDUE\tIN\tQUEUE\tBYTES\tTAG\tKEY")
-				for _, r := range rows {
-					fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%s\t%s\n", r.ID, r.Due.Format(time.RFC3339Nano), time.Until(r.Due).Round(time.Second), r.Queue, r.Bytes,
-						cmp.Or(escaped(r.Tag+string(r.TagBase64)), "-"), escaped(r.Key+string(r.KeyBase64)))
-				}
-			})
+			err := a.print(rows, func(w io.Writer) { writeDelayedRows(w, rows) })
 			if err == nil {
 				a.note("%d of %s of %s", len(rows), counted(pages.Pending, "delayed message"), topic)
 			}

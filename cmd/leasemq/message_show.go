@@ -161,7 +161,7 @@ func foundTable(
 	case client.MessageDelayed:
 		fmt.Fprintf(w, "state\tdelayed until %s\ndelayed id\t%s\n", m.Due.Format(time.DateTime), m.Delayed)
 	case client.MessageTakenBack:
-		fmt.Fprintln(w, "state\trecalled or purged")
+		fmt.Fprintln(w, "state\trecalled, replaced or purged")
 	}
 	if stored != nil {
 		showKeys(w, stored)

@@ -14,12 +14,13 @@ export async function delayed(query) {
     payloadColumn,
     { title: "due", cell: (x) => due(x.due) },
     { title: "key", cell: (x) => x.key },
+    list.rows.some((x) => x.unique_key) && { title: "unique key", cell: (x) => x.unique_key },
     { title: "sent", cell: (x) => ago(x.sent) },
     { title: "queue", class: "number", cell: (x) => number(x.queue) },
     { title: "size", class: "number", cell: (x) => (x.bytes ? bytes(x.bytes) : "-") },
     { title: "", class: "actions", cell: (x) => delayedButtons(topic, x) },
   ].filter(Boolean);
-  const elsewhere = state && state !== "delayed" ? el("p", {}, messageLink(id), ` is not delayed: it ${state === "queued" ? "is in its queue" : "was recalled or purged"}.`) : "";
+  const elsewhere = state && state !== "delayed" ? el("p", {}, messageLink(id), ` is not delayed: it ${state === "queued" ? "is in its queue" : "was recalled, replaced or purged"}.`) : "";
   return {
     title: `Delayed: ${messages(pending)} of ${topic}`, filter: list, choice: chooser("topic", choices, topic),
     content: [

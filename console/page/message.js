@@ -13,7 +13,7 @@ export async function message(query) {
   const m = await ask("message", query);
   const facts = [
     ["topic", [el("a", { href: address("topics", { topic: m.topic }) }, m.topic), `, queue ${m.queue}, offset ${m.offset}`]],
-    ["sent", ago(m.sent)], ["state", { delayed: "delayed", "taken back": "recalled or purged" }[m.state]], ["due", m.name && due(m.due)], ["key", m.key],
+    ["sent", ago(m.sent)], ["state", { delayed: "delayed", "taken back": "recalled, replaced or purged" }[m.state]], ["due", m.name && due(m.due)], ["key", m.key],
     ["task or tag", m.groups.length ? taskLink(m.groups[0].group, m.tag) : m.tag], ["order key", m.order_key], ["unique key", m.unique_key],
     ["parent", m.parent && [messageLink(m.parent), m.dead_parent ? el("span", { class: "warn" }, " is dead, and continues only if you retry it") : ""]],
     ["groups that you may not see", m.hidden_groups && String(m.hidden_groups)],

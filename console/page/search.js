@@ -85,7 +85,7 @@ function hintOnQuotes(text) {
 }
 
 function stateOf(x) {
-  if (x.state !== "queued") return x.state === "delayed" ? "delayed" : "recalled or purged";
+  if (x.state !== "queued") return x.state === "delayed" ? "delayed" : "recalled, replaced or purged";
   if (!x.groups.length) return el("span", { class: "dim" }, "no group reads it");
   return x.groups.map((g) => el("div", {}, `${g.group}: ${g.state_name}`));
 }

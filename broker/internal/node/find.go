@@ -58,6 +58,8 @@ type FoundMessage struct {
 	// Trimmed is set, with the state MessageUnknown, if the record names a place that its queue no longer has. Nothing
 	// can confirm such a record, so it may be forged.
 	Trimmed bool
+	// Replaced is set, with the state MessageTakenBack, if the message is known to have been replaced.
+	Replaced bool
 }
 
 // HasTag reports whether the message has a tag.
@@ -163,7 +165,7 @@ func (rd *Reader) foundDelayed(q *scheduler.Query) (found FoundMessage, err erro
 	case protocol.OK:
 		found.State, found.DueMs, found.Handle = protocol.MessageDelayed, uint64(w.DueMs), p.Handle()
 	case protocol.NotPending:
-		found.State = protocol.MessageTakenBack
+		found.State, found.Replaced = protocol.MessageTakenBack, w.Replaced
 	case protocol.AlreadyDelivered:
 		return rd.confirm(found, q.ID, w.Position)
 	default:

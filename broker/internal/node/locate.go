@@ -105,8 +105,8 @@ func (rd *Reader) search(lookups []*Lookup, find func()) {
 				l.Err = &protocol.RequestError{Status: protocol.Unreadable, Message: l.Err.Error()}
 			case errors.Is(l.Err, mmaplog.ErrRemoved): // the segment was deleted during the search
 				l.Found, l.Err = FoundMessage{}, nil
-			case errors.Is(l.Err, scheduler.ErrSearchLimit):
-				l.Err = &protocol.RequestError{Status: protocol.LimitExceeded, Message: l.Err.Error()}
+			case errors.Is(l.Err, scheduler.ErrSearchLimit): // a repetition would find no more
+				l.Err = &protocol.RequestError{Status: protocol.HandleNotFound, Message: l.Err.Error()}
 			case l.Err != nil: // a read has failed
 				l.Err = UnreadableNow(l.Err)
 			}

@@ -30,19 +30,21 @@ func (qs *Queries) pageOfDelayed(o *request.Request, r *protocol.ListDelayedRequ
 		return
 	}
 	id, from := qs.State.Topics.At(slot).ID, scheduler.ListPlace{DueMs: int64(min(r.FromMs, math.MaxInt64/2)), Behind: r.Behind}
-	pending := qs.State.Delayed.OfTopic(id)
-	most := int(min(uint64(r.Max), pending)) // stop the scan once all are found
-	withTags := o.Features&protocol.FeatureTasks != 0
+	most, withTags := int(r.Max), o.Features&protocol.FeatureTasks != 0
+	withUniqueKeys := withTags && o.Features&protocol.FeatureDelayedKeys != 0
 	o.Lookup(&qs.PeekWorkers, func() (protocol.Body, error) {
 		a, err := qs.Delays.ListPage(qs.Ctx, id, match, from, most)
-		if readfault.IsFailure(err) {
+		if readfault.IsFailure(err) || errors.Is(err, stored.ErrLater) {
 			return nil, node.UnreadableNow(err)
 		}
-		if a.Pending = pending; !paged || uint64(len(a.Rows)) >= pending {
+		if !paged {
 			a.Next = 0
 		}
 		if !withTags {
 			a.Tags = nil
+		}
+		if !withUniqueKeys {
+			a.UniqueKeys = nil
 		}
 		return &a, err
 	})

@@ -12,7 +12,8 @@ import (
 )
 
 // A replacing message is never a duplicate by its unique key. It takes the key over, and ends the key's message if that
-// is still delayed. One DELAYED record does both, so no crash or change of leader can separate the two.
+// is still delayed. One DELAYED record does both, so no crash or change of leader can separate the two. If the message has
+// no delay, a FIRE record follows at once, so that it enters its queue before any later message.
 //
 // It needs only the right to send, which also allows a RECALL.
 
@@ -41,8 +42,7 @@ func (sd *Sender) replace(o *request.Request, topicSlot uint32, readers int, m *
 	}
 	oldID, old, hasOld := sd.State.DelayedOfKey(place.Topic, m.Sending.Key)
 	if err := sd.admitReplacing(topicSlot, old, hasOld, later); err != nil {
-		status, why := protocol.Refusal(err)
-		*res, o.Why.Message = protocol.SendResult{Status: status}, cmp.Or(o.Why.Message, why.Message)
+		refuse(o, res, err)
 		return false
 	}
 	if !hasOld && !later {
@@ -50,11 +50,33 @@ func (sd *Sender) replace(o *request.Request, topicSlot uint32, readers int, m *
 		return sd.store(topicSlot, readers, m, res)
 	}
 	place.Replaces, place.From, place.FromSize = old.Number, old.Position, old.Size
-	sd.storeDelayed(topicSlot, readers, &place, m, res)
+	if later {
+		sd.storeDelayed(topicSlot, readers, &place, m, res)
+	} else if err := sd.storeDue(topicSlot, readers, &place, m, res); err != nil {
+		refuse(o, res, err)
+		return false
+	}
 	if hasOld {
-		sd.OnDelayedMoved(oldID)
+		sd.OnReplaced(oldID)
 	}
 	return true
+}
+
+// refuse makes err the result of one message of a SEND.
+func refuse(o *request.Request, res *protocol.SendResult, err error) {
+	status, why := protocol.Refusal(err)
+	*res, o.Why.Message = protocol.SendResult{Status: status}, cmp.Or(o.Why.Message, why.Message)
+}
+
+// storeDue is like storeDelayed for a message that is due, and makes it ready. After an error it has changed nothing.
+func (sd *Sender) storeDue(topicSlot uint32, readers int, place *codec.DelayedPlace, m *Message, res *protocol.SendResult) error {
+	h, err := sd.Delays.AppendDue(sd.Tx, topicSlot, place, &m.Message, m.Order)
+	if err != nil {
+		return err
+	}
+	sd.evictor.Expect(h.Position, readers)
+	res.MessageID, res.Handle = place.ID, uint64(place.Handle()) // the result that a retry of the send gets
+	return nil
 }
 
 // admitReplacing returns why a replacing message is refused, or nil. With hasOld, it would end the message old. later

@@ -80,6 +80,9 @@ func (ws *Waits) look(w *wait, d *draft) (step, error) {
 	switch {
 	case w.found.State == protocol.MessageTakenBack:
 		d.State, d.Ending = protocol.JobEnded, protocol.EndingCancelled
+		if w.found.Replaced {
+			d.Error = replacedReason
+		}
 	case w.found.State == protocol.MessageDelayed:
 		d.State, d.Handle = protocol.JobDelayed, uint64(w.found.Handle)
 		wakeMs = min(wakeMs, nowMs+ws.untilDueMs(w))

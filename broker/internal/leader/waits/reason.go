@@ -16,6 +16,9 @@ var endingReasons = map[protocol.Ending]string{
 	protocol.EndingUnknown:   "the broker no longer knows whether it was done",
 }
 
+// replacedReason explains the cancellation of a delayed job that a send has replaced.
+const replacedReason = "it was replaced by a newer job with the same unique key"
+
 // attemptReasons explains the death of a job whose last attempt has no error text.
 var attemptReasons = map[codec.AttemptEnd]string{
 	codec.AttemptFailed:   "its last attempt failed without an error message",

@@ -286,6 +286,16 @@ func (ws *Waits) DelayedMoved(id codec.MessageID) {
 	ws.wakeJob(keyOfID(id), false)
 }
 
+// DelayedReplaced ends the waits for a delayed message that was replaced.
+func (ws *Waits) DelayedReplaced(id codec.MessageID) {
+	for w := ws.byJob[keyOfID(id)]; w != nil; w = w.next {
+		if w.id == id && w.located { // a search may fail, because retention may have deleted the original record
+			w.found.State, w.found.Replaced = protocol.MessageTakenBack, true
+		}
+	}
+	ws.DelayedMoved(id)
+}
+
 // holdBack keeps w until its client has read enough of its earlier answers.
 func (ws *Waits) holdBack(w *wait) {
 	if len(w.conn.heldBack) == 0 {
