@@ -27,6 +27,8 @@ var page = template.Must(template.New("report").Funcs(template.FuncMap{
 	"us":      showUs,
 	"whole":   showWhole,
 	"tenth":   showTenths,
+	"rate":    showRate,
+	"mbPerS":  showMBPerS,
 	"words":   func(s string) string { return strings.ReplaceAll(s, "_", " ") },
 	"meaning": func(lane string) string { return laneMeanings[lane] },
 	"mb":      func(n uint64) string { return fmt.Sprintf("%.0f MB", float64(n)/1e6) },
@@ -46,6 +48,7 @@ type plotted struct {
 	Lanes  []LaneReport  `json:"lanes"`
 	Series []Point       `json:"series"`
 	Rounds []CeilingPart `json:"rounds"`
+	Rated  []string      `json:"rated"` // the lanes whose throughput is drawn
 }
 
 // shownPage is the data for the page's template.
@@ -81,9 +84,14 @@ func (r *Report) shown() shownPage {
 			{"processor", m.CPU}, {"cores", fmt.Sprint(m.Cores)}, {"memory", fmt.Sprintf("%.1f GiB", float64(m.MemoryBytes)/(1<<30))},
 			{"system", m.OS}, {"kernel", m.Kernel}, {"file system", m.Filesystem}, {"Go", m.Go}, {"commit", cmp.Or(m.Commit, "unknown")}, {"leasemq", m.Version},
 		},
-		Plotted: plotted{Lanes: r.Lanes, Series: r.Series},
+		Plotted: plotted{Lanes: r.Lanes, Series: r.Series, Rated: []string{}},
 		UplotJS: template.JS(uplot.JS), PageJS: template.JS(pageJS),
 		UplotCSS: template.CSS(uplot.CSS), PageCSS: template.CSS(pageCSS), UplotLicense: uplot.License,
+	}
+	for _, l := range r.Lanes {
+		if l.Main && hasRate(l.Name) {
+			p.Plotted.Rated = append(p.Plotted.Rated, l.Name)
+		}
 	}
 	if percent, ok := r.extra[stolenKey]; ok {
 		p.Machine = append(p.Machine, shownPair{"CPU time stolen by the host", fmt.Sprintf("%.1f%%", percent)})

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/leasemq/leasemq/client"
 )
 
 // maxRounds bounds the memory of a sweep, which keeps the report of every run.
@@ -22,21 +24,29 @@ type Sweep struct {
 	planned int         // the number of runs
 	runs    [][]*Report // the complete runs, by combination and round
 	only    *Report     // set if only one run was planned; it may be incomplete
+	refused []error     // why combinations were left out
 }
 
 // ExecuteSweep runs a workload once for each combination in each round. The combinations alternate, so that a change in
 // the machine's speed affects them all. A combination is a function that sets the flags "size" and "batch" of f.
 //
-// The first error ends the sweep, and the result then has the runs that were complete. It is nil if there is nothing to
-// report. An invalid setting gives a *SettingError.
+// A combination that is invalid or too large for the broker is left out, and any other error ends the sweep. The result
+// has the runs that were complete, also beside an error. It is nil if there is nothing to report. An invalid setting
+// gives a *SettingError.
 func ExecuteSweep(ctx context.Context, w Workload, f *Flags, setup Setup, rounds int, combinations []func()) (*Sweep, error) {
 	if err := checkSweep(f, rounds, combinations); err != nil {
 		return nil, err
 	}
 	s := &Sweep{rounds: rounds, planned: rounds * len(combinations)}
 	var lengths []time.Duration
+	var failures []error
+	runs, isRefused := make([][]*Report, len(combinations)), make([]bool, len(combinations))
 	for i := range s.planned {
 		round, combination := i/len(combinations), i%len(combinations)
+		if isRefused[combination] {
+			lengths = append(lengths, 0)
+			continue
+		}
 		combinations[combination]()
 		name := strings.TrimSpace(fmt.Sprintf("round %d of %d %s", round+1, rounds, combinationName(f.All())))
 		began := time.Now()
@@ -48,22 +58,31 @@ func ExecuteSweep(ctx context.Context, w Workload, f *Flags, setup Setup, rounds
 		if s.planned == 1 {
 			return sweepOfOneRun(report, err), err
 		}
+		lengths = append(lengths, time.Since(began))
 		if err == nil {
 			err = context.Cause(ctx) // some workloads take an interruption for the end of their time
 		}
-		if err != nil {
-			if i == 0 {
-				s = nil
-			}
-			return s, fmt.Errorf("%s: %w", name, err)
+		if err == nil {
+			runs[combination] = append(runs[combination], report)
+			continue
 		}
-		if round == 0 {
-			s.runs = append(s.runs, nil)
+		failures = append(failures, fmt.Errorf("%s: %w", name, err))
+		if !refusesCombination(err) || ctx.Err() != nil {
+			break
 		}
-		s.runs[combination] = append(s.runs[combination], report)
-		lengths = append(lengths, time.Since(began))
+		isRefused[combination] = true
+		s.refused = append(s.refused, failures[len(failures)-1])
 	}
-	return s, nil
+	if s.runs = slices.DeleteFunc(runs, func(rounds []*Report) bool { return rounds == nil }); len(s.runs) == 0 {
+		return nil, failures[len(failures)-1] // a wrong setting that all combinations share is named only once
+	}
+	return s, errors.Join(failures...)
+}
+
+// refusesCombination reports whether the error of a run may be due to its size or batch alone.
+func refusesCombination(err error) bool {
+	_, isSetting := errors.AsType[*SettingError](err)
+	return isSetting || errors.Is(err, client.ErrTooLarge)
 }
 
 // checkSweep checks the shared settings of all combinations, so that a mistake in the last one does not waste a round.

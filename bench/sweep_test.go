@@ -158,3 +158,27 @@ func TestTimeLeftFollowsTheNearerLimit(t *testing.T) {
 		}
 	}
 }
+
+func TestSweepWarnsIfItsRoundsDiffer(t *testing.T) {
+	s, err := (&scripted{rates: []int{100, 100, 500, 120}}).sweep(t, 2, 1, 5)
+	if warnings := s.warnings(); err != nil || len(warnings) != 1 {
+		t.Fatalf("the warnings are %q: %v", warnings, err)
+	}
+	wantParts(t, s.warnings()[0], "rates of the lane (size 1) differ by a factor of 5.0")
+}
+
+func TestKillsShowNoRate(t *testing.T) {
+	r := &Report{Workload: "kills", Lanes: []LaneReport{{Name: killLane, Main: true, Rate: Rate{Messages: 3, MessagesPerS: 4321, MBPerS: 8765}}}}
+	for _, s := range []*Sweep{sweepOfOneRun(r, nil), {rounds: 2, planned: 2, runs: [][]*Report{{r, r}}}} {
+		var out strings.Builder
+		s.Text(&out)
+		if err := errors.Join(s.HTML(&out), s.Benchstat(&out)); err != nil {
+			t.Fatal(err)
+		}
+		for _, rate := range []string{"\t4321", ">4321", "\t8765", ">8765"} {
+			if strings.Contains(out.String(), rate) {
+				t.Errorf("the report of %d rounds has %q", s.rounds, rate)
+			}
+		}
+	}
+}

@@ -44,8 +44,8 @@ func (s *Sweep) HTML(w io.Writer) error {
 	p.Opening = s.opening()
 	for rows := range slices.Chunk(s.rows(), len(s.runs)) {
 		p.Charts = append(p.Charts,
-			chartOf("messages/s", rows, showWhole, func(r sweepRow) *spread { return r.MessagesPerS }),
-			chartOf("MB/s", rows, showTenths, func(r sweepRow) *spread { return r.MBPerS }),
+			chartOf("messages/s", rows, showWhole, sweepRow.shownRate),
+			chartOf("MB/s", rows, showTenths, sweepRow.shownMBPerS),
 			chartOf("p50 latency", rows, showUs, func(r sweepRow) *spread { return r.P50 }),
 			chartOf("p99 latency", rows, showUs, func(r sweepRow) *spread { return r.P99 }),
 		)

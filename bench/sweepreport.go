@@ -27,6 +27,18 @@ type sweepRow struct {
 	flags map[string]string
 }
 
+// shownRate returns the messages per second for people, or nil if the lane has no meaningful rate.
+func (r sweepRow) shownRate() *spread { return ifRated(r.Lane, r.MessagesPerS) }
+
+func (r sweepRow) shownMBPerS() *spread { return ifRated(r.Lane, r.MBPerS) }
+
+func ifRated(lane string, result *spread) *spread {
+	if !hasRate(lane) {
+		return nil
+	}
+	return result
+}
+
 // rows returns the rows of each lane in turn, so that comparable rows are adjacent.
 func (s *Sweep) rows() (rows []sweepRow) {
 	for _, lane := range s.runs[0][0].comparedLanes() {
@@ -102,10 +114,39 @@ func (s *Sweep) warnings() (list []string) {
 	for _, kind := range kinds {
 		list = append(list, fmt.Sprintf("In %d of %d runs, such as %s", len(byKind[kind]), len(runs), byKind[kind][0]))
 	}
+	list = append(list, s.unsteadyRows()...)
+	for _, err := range s.refused {
+		list = append(list, fmt.Sprintf("A combination is left out: %v.", err))
+	}
 	if len(runs) < s.planned {
 		list = append(list, fmt.Sprintf("Only %d of %d runs were completed, and the others are left out.", len(runs), s.planned))
 	}
 	return list
+}
+
+// A row is unsteady if its highest and its lowest round differ by such a factor. The tail of a latency varies most.
+const (
+	unsteadyFactor     = 2
+	unsteadyTailFactor = 5
+)
+
+// unsteadyRows returns a warning for each row whose rounds differ too much for their median to mean anything.
+func (s *Sweep) unsteadyRows() (warnings []string) {
+	for _, row := range s.rows() {
+		for _, result := range []struct {
+			name   string
+			spread *spread
+			factor float64
+		}{{"rates", row.shownRate(), unsteadyFactor}, {"p50 latencies", row.P50, unsteadyFactor}, {"p99 latencies", row.P99, unsteadyTailFactor}} {
+			if x := result.spread; x != nil && x.Min > 0 && x.Max >= result.factor*x.Min {
+				name := strings.TrimSpace(row.Lane + " " + combinationName(row.flags))
+				warnings = append(warnings, fmt.Sprintf("The %s of %s differ by a factor of %.1f between rounds, so their median is "+
+					"unreliable. Use longer runs, or a quieter machine.", result.name, name, x.Max/x.Min))
+				break
+			}
+		}
+	}
+	return warnings
 }
 
 // opening returns the sentences with which the report begins.
@@ -175,8 +216,8 @@ func (s *Sweep) tables() []shownTable {
 	for _, row := range s.rows() {
 		lanes = append(lanes, slices.Concat(
 			append(sweptValues(row.flags), shownPair{"lane", row.Lane}),
-			s.cells("messages/s", row.MessagesPerS, showWhole),
-			[]shownPair{{"MB/s", showTenths(row.MBPerS.Median)}},
+			s.cells("messages/s", row.shownRate(), showWhole),
+			s.cells("MB/s", row.shownMBPerS(), showTenths)[:1],
 			s.cells("p50", row.P50, showUs),
 			s.cells("p99", row.P99, showUs),
 		))
@@ -271,7 +312,10 @@ func (s *Sweep) Benchstat(w io.Writer) error {
 	out.WriteString("Unit msgs/s better=higher\nUnit p50-ns better=lower\nUnit p99-ns better=lower\n")
 	for _, r := range slices.Concat(s.runs...) {
 		for _, l := range r.comparedLanes() {
-			fmt.Fprintf(&out, "%s\t%d\t%.2f msgs/s", benchmarkName(r, l.Name), max(l.Messages, 1), l.MessagesPerS)
+			fmt.Fprintf(&out, "%s\t%d", benchmarkName(r, l.Name), max(l.Messages, 1))
+			if hasRate(l.Name) {
+				fmt.Fprintf(&out, "\t%.2f msgs/s", l.MessagesPerS)
+			}
 			if l.Messages > 0 {
 				fmt.Fprintf(&out, "\t%.0f p50-ns\t%.0f p99-ns", 1000*l.P50, 1000*l.P99)
 			}

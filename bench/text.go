@@ -10,6 +10,24 @@ import (
 	"time"
 )
 
+// hasRate reports whether the rate of a lane says anything about the broker. That of the kills shows only how fast the
+// benchmark starts its workers.
+func hasRate(lane string) bool { return lane != killLane }
+
+func showRate(l LaneReport) string {
+	if !hasRate(l.Name) {
+		return "-"
+	}
+	return showWhole(l.MessagesPerS)
+}
+
+func showMBPerS(l LaneReport) string {
+	if !hasRate(l.Name) {
+		return "-"
+	}
+	return showTenths(l.MBPerS)
+}
+
 // writeProgress writes one line about a sample.
 func writeProgress(w io.Writer, lanes []*Lane, p *Point, left time.Duration) {
 	var line strings.Builder
@@ -19,7 +37,10 @@ func writeProgress(w io.Writer, lanes []*Lane, p *Point, left time.Duration) {
 	}
 	for _, l := range lanes {
 		x := p.Lanes[l.name]
-		fmt.Fprintf(&line, "  %s %.0f/s", l.name, x.MessagesPerS)
+		fmt.Fprintf(&line, "  %s", l.name)
+		if hasRate(l.name) {
+			fmt.Fprintf(&line, " %.0f/s", x.MessagesPerS)
+		}
 		if x.P99 > 0 {
 			fmt.Fprintf(&line, " p50 %s p99 %s", showUs(x.P50), showUs(x.P99))
 		}
@@ -38,7 +59,7 @@ func (r *Report) Text(w io.Writer) {
 	if len(r.Lanes) > 0 {
 		fmt.Fprintln(w, "\nlane\tmessages/s\tMB/s\tp50\tp90\tp99\tp99.9\tmax\tmessages\terrors")
 		for _, l := range r.Lanes {
-			fmt.Fprintf(w, "%s\t%.0f\t%.1f\t%s\t%s\t%s\t%s\t%s\t%d\t%d\n", l.Name, l.MessagesPerS, l.MBPerS,
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%d\t%d\n", l.Name, showRate(l), showMBPerS(l),
 				showUs(l.P50), showUs(l.P90), showUs(l.P99), showUs(l.P999), showUs(l.Max), l.Messages, l.Errors)
 		}
 	}

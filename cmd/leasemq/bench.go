@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -211,13 +212,16 @@ func (a *app) printBenchReport(report *bench.Sweep, o *benchOutput, err error) e
 	return err
 }
 
-func writeReportFile(flag, path string, write func(io.Writer) error) (err error) {
-	f, err := os.Create(path)
-	if err != nil {
+// writeReportFile leaves an existing file as it is if there is nothing to write, as after an interrupted run.
+func writeReportFile(flag, path string, write func(io.Writer) error) error {
+	var report bytes.Buffer
+	if err := write(&report); err != nil || report.Len() == 0 {
+		return err
+	}
+	if err := os.WriteFile(path, report.Bytes(), 0o666); err != nil {
 		return fmt.Errorf("%s: %w", flag, err)
 	}
-	defer func() { err = errors.Join(err, f.Close()) }()
-	return write(f)
+	return nil
 }
 
 // benchEcho returns the hidden command that "bench ceiling" runs as a child process: a network server without a broker

@@ -2,10 +2,13 @@ package main
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
 
@@ -44,6 +47,28 @@ func TestBenchKeepsTheRunsBeforeAnInvalidCombination(t *testing.T) {
 		t.Errorf("exit code %d: %s", r.code, r.stderr)
 	}
 	wantAll(t, r.stdout, "Only 1 of 2 runs", "handler_to_ack")
+}
+
+func TestBenchRunsTheCombinationsAfterAnOversizedOne(t *testing.T) {
+	t.Parallel()
+	b := startBroker(t, testdir.New(t), "")
+	r := leasemq(t, nil, strings.Fields("bench send --messages 64 --size 256KB,1024 --batch 256,1 --addr "+b.Addr)...)
+	if r.code == exitOK {
+		t.Error("the exit code is 0")
+	}
+	wantAll(t, r.stdout, "Only 3 of 4 runs", "(size 262144, batch 256)", "--size=262144,1024")
+	wantAll(t, r.stderr, "lower --batch or --size")
+}
+
+func TestBenchKeepsAnExistingFileIfItHasNoResults(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "old")
+	if err := os.WriteFile(path, []byte("earlier results"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := writeReportFile("--benchstat", path, new(bench.Sweep).Benchstat); err != nil {
+		t.Fatal(err)
+	}
+	wantAll(t, read(t, path), "earlier results")
 }
 
 func TestBenchRefusesInvalidSweepsAndKills(t *testing.T) {
