@@ -10,6 +10,9 @@ Examples:
   leasemq pop --topic orders --group kitchen    # receive the message, print it and ack it`
 
 const valuesHelp = `Values:
+  switches   --replace, --replace=true or --replace=false. The value needs the "=", because a
+             separate word is an argument. If an argument such as true follows a switch, put --
+             before it.
   durations  500ms, 90s, 5min, 2h30m, 7d
   sizes      1048576, 64KB, 256MiB, 1.5G; 1 KB is 1,024 bytes
   times      2026-12-24T18:00:00Z, 2026-12-24 18:00, 2026-12-24 or 18:00. Times are local unless a
@@ -40,7 +43,7 @@ func addSection(root *cobra.Command, title string, commands ...*cobra.Command) {
 // action.
 func addHelpTopics(root *cobra.Command) {
 	root.AddCommand(
-		&cobra.Command{Use: "values", Short: "How to write durations, sizes and times", Long: valuesHelp},
+		&cobra.Command{Use: "values", Short: "How to write switches, durations, sizes and times", Long: valuesHelp},
 		&cobra.Command{Use: "exit-codes", Short: "What each exit code means", Long: exitHelp},
 	)
 }

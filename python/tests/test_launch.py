@@ -54,6 +54,7 @@ def test_an_unknown_name_is_refused(project):
         "--topic sms gpu": "unexpected argument 'gpu'",
         "--workers 2 gpu": "unexpected argument 'gpu'",
         "--behind-proxy gpu": "unexpected argument 'gpu'",
+        "--behind-proxy true": "write --behind-proxy=true",
         "--will-behind-proxy gpu": "unexpected argument 'gpu'",
     }.items():
         command = [sys.executable, "-m", "leasemq", "worker:app", "--until-empty", *flags.split()]

@@ -154,6 +154,8 @@ def _refuse_arguments(flags: Sequence[str]) -> None:
     """Refuses a word that is not the value of a flag. ``leasemq work`` would run it as a program."""
     for before, word in pairwise(["", *flags]):
         takes_value = before.startswith("-") and "=" not in before and before not in _SWITCHES
+        if before in _SWITCHES and word.lower() in ("true", "false"):
+            raise UsageError(f"{before} is a switch, so {word!r} is not its value; write {before}={word.lower()}")
         if not takes_value and not word.startswith("-"):
             raise UsageError(f"unexpected argument {word!r}; each value needs its own flag, see --help")
 
