@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -125,6 +126,21 @@ func TestWorkerKeepsSkipIfOpenUnlessTheTaskStatesIt(t *testing.T) {
 		want(true)
 		want(false, task.SkipIfOpen(false))
 		want(true, task.SkipIfOpen(true))
+	})
+}
+
+func TestEverySendsATaskAtAnInterval(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		var mux task.Mux
+		var runs atomic.Int32
+		task.Handle(&mux, task.New[task.None]("poll", task.Every(10*time.Second), task.SkipIfOpen(true)), func(context.Context, task.None) error {
+			runs.Add(1)
+			return nil
+		})
+		b.startWorker(&mux)
+		if time.Sleep(35 * time.Second); runs.Load() < 3 || runs.Load() > 4 {
+			t.Errorf("the task has run %d times", runs.Load())
+		}
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/internal/taskinfo"
 	"github.com/leasemq/leasemq/client/internal/taskjson"
+	"github.com/leasemq/leasemq/internal/work/declare"
 )
 
 // Mux holds the functions of a worker, and calls the right one for each job. The zero value is ready to use. Add all
@@ -54,7 +55,7 @@ func HandleWithResult[A, R any](mux *Mux, t *Task[A, R], f func(context.Context,
 	t.warnIfUndecodable("arguments", reflect.TypeFor[A]())
 	t.warnIfUndecodable("result", reflect.TypeFor[R]())
 	taskinfo.NoteTask(&mux.muxInfo, t.topic, t.retries)
-	taskinfo.NoteKeyRule(&mux.muxInfo, t.topic, taskinfo.KeyRule{Task: t.name, For: t.uniqueFor, Until: t.uniqueUntil})
+	taskinfo.NoteKeyRule(&mux.muxInfo, t.topic, declare.KeyRule{Task: t.name, For: t.uniqueFor, Until: t.uniqueUntil, Strict: t.uniqueStrict})
 	hasResult := !isNone[R]()
 	mux.routes[t.name] = &route{&t.declaration, func(ctx context.Context, d *client.Delivery, body []byte, w *worker) error {
 		var args A

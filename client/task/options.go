@@ -17,16 +17,17 @@ const DefaultTopic = "tasks"
 // declaration is the part of a Task that does not depend on its types.
 type declaration struct {
 	taskInfo
-	name, topic string
-	retries     *int
-	stepRetries *int
-	timeout     time.Duration
-	schedule    *client.Schedule // only its times are set
-	skipIfOpen  *bool
-	uniqueFor   time.Duration
-	uniqueUntil client.UniqueUntil
-	hasSteps    bool
-	defaults    []SendOption
+	name, topic  string
+	retries      *int
+	stepRetries  *int
+	timeout      time.Duration
+	schedule     *client.Schedule // only its times are set
+	skipIfOpen   *bool
+	uniqueFor    time.Duration
+	uniqueUntil  client.UniqueUntil
+	uniqueStrict bool
+	hasSteps     bool
+	defaults     []SendOption
 }
 
 type taskInfo = taskinfo.Task
@@ -65,12 +66,21 @@ func Cron(expression, zone string) Option {
 	return option(func(t *declaration) { t.schedule = &client.Schedule{Cron: expression, Zone: zone} })
 }
 
-// SkipIfOpen says whether the schedule of a task with Cron skips a tick while its previous job is open; see
+// Every is like Cron for an interval in whole seconds, from 1 s to 365 days. The interval counts from 1970, so one hour
+// ticks on the hour. The later of Every and Cron overrides the earlier.
+func Every(interval time.Duration) Option {
+	return option(func(t *declaration) { t.schedule = &client.Schedule{Every: interval} })
+}
+
+// SkipIfOpen says whether the schedule of a task with Cron or Every skips a tick while its previous job is open; see
 // client.Schedule.SkipIfOpen. Without this option, the schedule keeps what an operator has set, and a new one skips nothing.
 func SkipIfOpen(skip bool) Option { return option(func(t *declaration) { t.skipIfOpen = &skip }) }
 
 // UniqueFor makes the task's topic remember each UniqueKey for d, in whole milliseconds and at most 30 days. All tasks of a
 // topic share this time, so Mux.Run sets the longest that they state. Jobs that were sent before keep their time.
+//
+// Unless the task also has UniqueUntil, it asks for keys that last all of d. It does not get them on a topic where another
+// task has UniqueUntil, and Mux.Run then logs a warning.
 func UniqueFor(d time.Duration) Option { return option(func(t *declaration) { t.uniqueFor = d }) }
 
 // UniqueUntil lets the start or the end of a job free its UniqueKey. UniqueFor remains the upper bound, and its default
@@ -81,6 +91,11 @@ func UniqueFor(d time.Duration) Option { return option(func(t *declaration) { t.
 func UniqueUntil(until client.UniqueUntil) Option {
 	return option(func(t *declaration) { t.uniqueUntil = until })
 }
+
+// StrictUnique makes Mux.Run fail, instead of logging a warning, if any task of this task's topic gets less protection than
+// its UniqueFor or UniqueUntil asks for. The cause can be another task, or a setting that the topic already has. Run also
+// fails if it may not change the topic. A tasktest.Queue fails its test if the tasks contradict each other.
+func StrictUnique() Option { return option(func(t *declaration) { t.uniqueStrict = true }) }
 
 // WithSteps lets the task's function use package step. Retries then counts the failures since the last new step, and
 // Timeout applies to each resumption.
@@ -146,7 +161,7 @@ func (t *declaration) checkOptions() error {
 	case !declare.IsUniqueUntil(t.uniqueUntil):
 		return fmt.Errorf("UniqueUntil is %q, but must be window, started or ended", t.uniqueUntil)
 	case t.schedule == nil && t.skipIfOpen != nil:
-		return errors.New("SkipIfOpen needs Cron")
+		return errors.New("SkipIfOpen needs Cron or Every")
 	case t.schedule != nil:
 		return t.scheduleToPut().Validate()
 	}

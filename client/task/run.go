@@ -36,9 +36,12 @@ func (mux *Mux) Work(ctx context.Context, c *client.Client, opts ...client.WorkO
 // gets o.Profile, by default "jobs", and allows as many failures as the tasks' Retries need. An existing group keeps its
 // rules, and Run logs a warning if it allows fewer.
 //
+// Run also sets the topics' rules for unique keys. It logs a warning for each task whose keys then give less protection
+// than its UniqueFor or UniqueUntil asks for.
+//
 // Errors: those of client.Consumer.Run, which stop all consumers; an error if the Mux is empty or a schedule is invalid;
 // an error if o.FilterTags or the filter of a group omits one of the tasks, because the group would skip its jobs;
-// client.ErrInvalid if two tasks of a topic differ in UniqueUntil.
+// client.ErrInvalid if two tasks of a topic differ in UniqueUntil; the errors that StrictUnique asks for.
 func (mux *Mux) Run(ctx context.Context, c *client.Client, o client.ConsumerOptions) error {
 	if len(mux.routes) == 0 {
 		return errors.New("task: the Mux has no tasks")
@@ -132,15 +135,14 @@ func (mux *Mux) declare(ctx context.Context, c *client.Client, o *client.Consume
 }
 
 func (mux *Mux) prepareTopic(ctx context.Context, c *client.Client, o *client.ConsumerOptions, topic string) error {
-	stated, err := taskinfo.TopicOptions(mux, topic)
-	if err != nil {
+	keys := taskinfo.Keys(mux, topic)
+	if _, err := keys.Options(); err != nil { // this needs no broker
 		return err
 	}
 	if err := declare.CheckFilter(ctx, c, o.Logger, topic, topic, mux.namesOf(topic), o.FilterTags); err != nil {
 		return err
 	}
-	declare.UniqueKeys(ctx, c, o.Logger, topic, stated)
-	return nil
+	return keys.Apply(ctx, c, o.Logger, o.Priorities)
 }
 
 // namesOf returns the sorted names of a topic's tasks.

@@ -27,6 +27,7 @@ func TestInvalidDeclarationsPanic(t *testing.T) {
 		"no exported fields":           func() { task.New[struct{ _ int }]("a") },
 		"retries is -1":                func() { task.New[pair]("a", task.Retries(-1)) },
 		"retries is 254":               func() { task.New[pair]("a", task.Retries(254)) },
+		"minimum of 1 second":          func() { task.New[pair]("a", task.Every(time.Millisecond)) },
 		"window, started or ended":     func() { task.New[pair]("a", task.UniqueUntil("done")) },
 		"timeout is negative":          func() { task.New[pair]("a", task.Timeout(-1)) },
 		"topic":                        func() { task.New[pair]("a", task.Topic("x y")) },

@@ -14,7 +14,7 @@ import (
 // per run, as putSchedules does. An error means that a restart of the process would not help.
 func (r *runner) prepareTopics(ctx context.Context, subscriptions []subscription) error {
 	for _, s := range subscriptions {
-		key := fmt.Sprintf("subscription %s %s %d %q %q", s.Topic, s.Group, s.UniqueForMs, s.UniqueUntil, s.Tasks)
+		key := fmt.Sprintf("subscription %s %s %d %q %t %q", s.Topic, s.Group, s.UniqueForMs, s.UniqueUntil, s.StrictUnique, s.Tasks)
 		if _, done := r.declared.Load(key); done {
 			continue
 		}
@@ -29,11 +29,10 @@ func (r *runner) prepareTopics(ctx context.Context, subscriptions []subscription
 				return err
 			}
 		}
-		declare.UniqueKeys(ctx, r.client, r.Logger, s.Topic, client.TopicOptions{
-			UniqueKeyFor: time.Duration(s.UniqueForMs) * time.Millisecond, UniqueUntil: s.UniqueUntil, Priorities: s.Priorities,
-		})
-		if ctx.Err() != nil {
-			return nil
+		rule := declare.KeyRule{For: time.Duration(s.UniqueForMs) * time.Millisecond, Until: s.UniqueUntil, Strict: s.StrictUnique}
+		keys := declare.Keys{Topic: s.Topic, Rules: []declare.KeyRule{rule}}
+		if err := keys.Apply(ctx, r.client, r.Logger, s.Priorities); err != nil || ctx.Err() != nil {
+			return err
 		}
 		r.declared.Store(key, true)
 	}

@@ -75,8 +75,10 @@ type subscription struct {
 	Tasks       []string           `json:"tasks"`   // all tags that the process can run
 	UniqueForMs int64              `json:"unique_for_ms"`
 	UniqueUntil client.UniqueUntil `json:"unique_until"`
-	TimeoutsMs  map[string]int64   `json:"timeouts_ms"` // by the tag of a message
-	Steps       stepTags           `json:"steps"`
+	// StrictUnique ends the run if the topic's keys give less protection than the two fields above ask for.
+	StrictUnique bool             `json:"strict_unique"`
+	TimeoutsMs   map[string]int64 `json:"timeouts_ms"` // by the tag of a message
+	Steps        stepTags         `json:"steps"`
 
 	declared []client.DeclaredTask // see tasksOf
 }

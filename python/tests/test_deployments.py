@@ -113,6 +113,45 @@ def test_unique_until_lets_a_done_job_free_its_key(project, sender):
         leasemq.App().configure_tasks(unique_until="done")
 
 
+@pytest.mark.parametrize("strict", [False, True])
+@pytest.mark.parametrize(
+    ("stated", "of_topic", "remedy"),
+    [
+        ('unique_for="1d"', ("--unique-until", "ended"), "leasemq topic update tasks --unique-until window"),
+        ('unique_until="ended"', ("--unique-for", "2s"), "leasemq topic update tasks --unique-for"),
+    ],
+)
+def test_a_worker_reports_keys_with_less_protection(project, broker, capfd, stated, of_topic, remedy, strict):
+    broker.run("topic", "create", "tasks", *of_topic)
+    project.write(f"""
+        app.configure_tasks({stated}, strict_unique={strict})
+        app.task(name="mail")(lambda: None)
+    """)
+    assert project.start("--until-empty").wait(PATIENCE) == (1 if strict else 0)
+    assert remedy in capfd.readouterr().err
+
+
+def test_a_task_can_have_an_interval(project, broker):
+    project.write("app.task(name='poll', every='365d', skip_if_open=True)(lambda: None)")
+    project.drain()
+    assert [(row["every_ms"], row["skip_if_open"]) for row in rows(broker, "schedule")] == [(365 * 86_400_000, True)]
+
+
+@pytest.mark.parametrize(
+    ("options", "error"),
+    [
+        ({"every": 0}, "whole seconds"),
+        ({"every": 1.5}, "whole seconds"),
+        ({"every": "366d"}, "365 days"),
+        ({"every": 1, "cron": "@daily"}, "not both"),
+        ({"every": 1, "zone": "UTC"}, "zone needs cron"),
+    ],
+)
+def test_an_invalid_interval_is_refused(options, error):
+    with pytest.raises(ValueError, match=error):
+        leasemq.App().task(name="poll", **options)(lambda: None)
+
+
 @pytest.mark.parametrize("unique_for", [0, "31d"])
 def test_unique_for_has_limits(unique_for):
     with pytest.raises(ValueError, match="unique_for must be"):

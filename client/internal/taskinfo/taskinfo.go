@@ -4,12 +4,11 @@
 package taskinfo
 
 import (
-	"fmt"
 	"reflect"
 	"slices"
-	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/work/declare"
 )
 
 // Priority is the value of the option task.Priority.
@@ -40,8 +39,8 @@ func StatesPriority[O ~func(*client.Message)](task interface{ info() *Task }, op
 
 // Mux is embedded in a task.Mux.
 type Mux struct {
-	retries  map[string]int       // by topic
-	keyRules map[string][]KeyRule // by topic
+	retries  map[string]int               // by topic
+	keyRules map[string][]declare.KeyRule // by topic
 }
 
 func (m *Mux) info() *Mux { return m }
@@ -61,36 +60,17 @@ func NoteTask(m *Mux, topic string, retries *int) {
 // RetriesByTopic returns every topic of a Mux, with the largest Retries of its tasks. The caller must not change the map.
 func RetriesByTopic(mux interface{ info() *Mux }) map[string]int { return mux.info().retries }
 
-// KeyRule is what a task states with task.UniqueFor and task.UniqueUntil.
-type KeyRule struct {
-	Task  string
-	For   time.Duration
-	Until client.UniqueUntil
-}
-
 // NoteKeyRule records the rule of one task of a topic.
-func NoteKeyRule(m *Mux, topic string, rule KeyRule) {
+func NoteKeyRule(m *Mux, topic string, rule declare.KeyRule) {
 	if m.keyRules == nil {
-		m.keyRules = map[string][]KeyRule{}
+		m.keyRules = map[string][]declare.KeyRule{}
 	}
 	m.keyRules[topic] = append(m.keyRules[topic], rule)
 }
 
-// TopicOptions returns the settings that the tasks of a topic need. The error matches client.ErrInvalid if two of them
-// differ in UniqueUntil.
-func TopicOptions(mux interface{ info() *Mux }, topic string) (client.TopicOptions, error) {
-	o := client.TopicOptions{Priorities: true}
-	var statedBy string
-	for _, rule := range mux.info().keyRules[topic] {
-		o.UniqueKeyFor = max(o.UniqueKeyFor, rule.For)
-		if o.UniqueUntil == "" {
-			o.UniqueUntil, statedBy = rule.Until, rule.Task
-		} else if rule.Until != "" && rule.Until != o.UniqueUntil {
-			return client.TopicOptions{}, fmt.Errorf("%w: the tasks %q and %q share the topic %s, but differ in UniqueUntil; "+
-				"give one of them its own task.Topic", client.ErrInvalid, statedBy, rule.Task, topic)
-		}
-	}
-	return o, nil
+// Keys returns what the tasks of a topic state about unique keys.
+func Keys(mux interface{ info() *Mux }, topic string) declare.Keys {
+	return declare.Keys{Topic: topic, Rules: mux.info().keyRules[topic]}
 }
 
 // DefaultProfile has the rules of the groups that a Mux creates.

@@ -159,7 +159,7 @@ func (q *Queue) store(m *client.Message) (client.SendResult, error) {
 
 // holdsKey reports whether a job still makes a send with its unique key a duplicate. The caller holds q.mu.
 func (q *Queue) holdsKey(e *entry) bool {
-	topic, err := taskinfo.TopicOptions(q.mux, e.stored.Topic)
+	topic, err := taskinfo.Keys(q.mux, e.stored.Topic).Options()
 	if err != nil {
 		q.t.Errorf("tasktest: %v", err)
 	}

@@ -47,6 +47,7 @@ class TaskSettings:
     rules: dict[str, str] = field(default_factory=dict)
     unique_for_ms: int = 0
     unique_until: str = ""
+    strict_unique: bool = False
 
 
 @dataclass(frozen=True, eq=False)
@@ -126,6 +127,9 @@ class Registry:
     def unique_until(self, topic: str) -> str:
         return self.task_settings.get(topic, TaskSettings()).unique_until
 
+    def strict_unique(self, topic: str) -> bool:
+        return self.task_settings.get(topic, TaskSettings()).strict_unique
+
     def configure_tasks(self, topic: str, settings: TaskSettings) -> None:
         if self.task_settings.setdefault(topic, settings) != settings:
             raise ValueError(f"the tasks of the topic {topic} are already configured")
@@ -158,6 +162,7 @@ class _TaskDecorators:
         priority: Priority = UNSTATED_PRIORITY,
         cron: str | None = None,
         zone: str | None = None,
+        every: Duration | None = None,
         skip_if_open: bool | None = None,
         steps: bool = False,
         step_retries: int | None = None,
@@ -174,6 +179,7 @@ class _TaskDecorators:
         priority: Priority = UNSTATED_PRIORITY,
         cron: str | None = None,
         zone: str | None = None,
+        every: Duration | None = None,
         skip_if_open: bool | None = None,
         steps: bool = False,
         step_retries: int | None = None,
@@ -186,8 +192,9 @@ class _TaskDecorators:
         ``name`` identifies the task in stored jobs and in other programs, and defaults to module.function. The tasks of
         a ``topic`` share their workers. With ``retries``, from 0 to 253, a job is dead after retries + 1 failures.
         Otherwise only the group's limit applies, by default 25 failures. ``cron`` has the broker send the task on a
-        schedule such as "30 2 * * *", in the time ``zone``, which defaults to UTC. ``skip_if_open`` skips a tick while
-        the previous job is open. If it is None, the schedule keeps what an operator has set.
+        schedule such as "30 2 * * *", in the time ``zone``, which defaults to UTC. ``every`` is an interval in whole
+        seconds instead, such as 30 or "10m", which counts from 1970. ``skip_if_open`` skips a tick while the previous
+        job is open. If it is None, the schedule keeps what an operator has set.
 
         After ``timeout``, an attempt is cancelled and has failed: an ``async def`` gets CancelledError, and a ``def``
         gets Cancelled from its next call of Job.progress. If it still runs after --kill-after, its process is ended.
@@ -209,6 +216,7 @@ class _TaskDecorators:
                 timeout=timeout,
                 steps=steps,
                 step_retries=step_retries,
+                every=every,
             )
             self._add_task(task)
             return AsyncTask(self._get_sender, task) if task.is_async else Task(self._get_sender, task)
@@ -301,13 +309,17 @@ class App(Sender, _TaskDecorators):
         concurrency: int = 1,
         unique_for: Duration | None = None,
         unique_until: Literal["window", "started", "ended"] | None = None,
+        strict_unique: bool = False,
         **rules: _rules.Rule,
     ) -> None:
         """Sets how many of a topic's tasks each worker process runs at the same time, and the rules of their group.
 
         Both mean the same as for handler. ``unique_for`` is how long the topic remembers a unique key, up to 30 days.
         ``unique_until`` lets the start or the end of a job free its key earlier; ``unique_for`` then defaults to a day.
-        Each worker sets both when it starts. Call this once per topic, before or after the tasks are defined.
+        Each worker sets both when it starts. It logs a warning if a setting that the topic already has leaves the keys
+        with less protection than they ask for. With ``strict_unique``, it fails instead.
+
+        Call this once per topic, before or after the tasks are defined.
         """
         check_name("topic", topic)
         check_count("concurrency", concurrency)
@@ -316,7 +328,11 @@ class App(Sender, _TaskDecorators):
             raise ValueError(f"unique_for must be above 0 and at most 30 days, not {unique_for!r}")
         if unique_until not in (None, "window", "started", "ended"):
             raise ValueError(f"unique_until must be 'window', 'started' or 'ended', not {unique_until!r}")
-        settings = TaskSettings(int(concurrency), _rules.encode(rules), unique_for_ms, unique_until or "")
+        if check_switch("strict_unique", strict_unique) and unique_for is None and unique_until is None:
+            raise ValueError("strict_unique needs unique_for or unique_until")
+        settings = TaskSettings(
+            int(concurrency), _rules.encode(rules), unique_for_ms, unique_until or "", strict_unique
+        )
         self._registry.configure_tasks(topic, settings)
 
     def handler(

@@ -32,6 +32,7 @@ class Definition:
     """A task. The constructor raises TypeError or ValueError if the function or an option is invalid."""
 
     timeout_ms: int | None = None
+    every_ms: int | None = None
     has_steps = False
     step_retries: int | None = None
 
@@ -49,6 +50,7 @@ class Definition:
         timeout: Duration | None = None,
         steps: bool = False,
         step_retries: int | None = None,
+        every: Duration | None = None,
     ) -> None:
         if not inspect.isroutine(inspect.unwrap(function)):
             raise TypeError(f"a task must be a function, not {type(function).__name__}; pass options by keyword")
@@ -61,8 +63,11 @@ class Definition:
         self.is_async = inspect.iscoroutinefunction(function)
         self._signature = signature_of(function)
         self._required = [p.name for p in self._signature.parameters.values() if p.default is p.empty]
+        if every is not None:
+            self.every_ms = milliseconds(f"{self}: every", every)
         self._check_function()
         self._check_options()
+        self._check_schedule()
         if timeout is not None:
             self.timeout_ms = milliseconds(f"{self}: timeout", timeout)
             if not self.timeout_ms:
@@ -99,17 +104,27 @@ class Definition:
             check_retries(self.retries, f"{self}: ")
         if self.step_retries is not None:
             check_retries(self.step_retries, f"{self}: step_")
-        if self.cron is None:
-            if self.zone is not None:
-                raise ValueError(f"{self}: zone needs cron")
+
+    @property
+    def has_schedule(self) -> bool:
+        return self.cron is not None or self.every_ms is not None
+
+    def _check_schedule(self) -> None:
+        if self.cron is None and self.zone is not None:
+            raise ValueError(f"{self}: zone needs cron")
+        if not self.has_schedule:
             if self.skip_if_open is not None:
-                raise ValueError(f"{self}: skip_if_open needs cron")
+                raise ValueError(f"{self}: skip_if_open needs cron or every")
             return
+        if self.every_ms is not None and self.cron is not None:
+            raise ValueError(f"{self}: a schedule has either cron or every, not both")
+        if self.every_ms is not None and (self.every_ms % 1000 or not self.every_ms):
+            raise ValueError(f"{self}: every must be whole seconds, from 1 second to 365 days")
         if not isinstance(self.skip_if_open, bool | None):
             raise TypeError(f"{self}: skip_if_open must be True, False or None, not {self.skip_if_open!r}")
-        if not isinstance(self.cron, str) or not isinstance(self.zone, str | None):
+        if not isinstance(self.cron, str | None) or not isinstance(self.zone, str | None):
             raise TypeError(f'{self}: cron and zone must be strings, such as "30 2 * * *" and "Europe/Berlin"')
-        check_name("schedule", name)
+        check_name("schedule", self.name)
         if self._required:
             raise TypeError(f"{self}: a schedule sends no arguments, so {self._required[0]} needs a default")
 

@@ -60,6 +60,8 @@ def run(registry: Registry, select: Callable[[Registry], list[Subscription]], fe
         raise UsageError("the leasemq binary is too old for unique_for; upgrade it")
     if "unique_until" not in features and any(registry.unique_until(s.topic) for s in subscriptions):
         raise UsageError("the leasemq binary is too old for unique_until; upgrade it")
+    if "strict_unique" not in features and any(registry.strict_unique(s.topic) for s in subscriptions):
+        raise UsageError("the leasemq binary is too old for strict_unique; upgrade it")
     if "result" not in features and any(s.stores_result for s in subscriptions):
         raise UsageError("the leasemq binary is too old for a handler with result=True; upgrade it")
     loop = EventLoop()
@@ -153,16 +155,18 @@ class _Worker:
             | ({"priorities": True, "retries": s.retries, "timeouts_ms": s.timeouts_ms} if s.tasks else {})
             | ({"tasks": list(s.tasks), "unique_for_ms": self._registry.unique_for_ms(s.topic)} if s.tasks else {})
             | ({"unique_until": until} if s.tasks and (until := self._registry.unique_until(s.topic)) else {})
+            | ({"strict_unique": True} if s.tasks and self._registry.strict_unique(s.topic) else {})
             for s in subscriptions
         ]
         task_topics = [s.topic for s in self._registry.subscriptions.values() if s.tasks]  # also those not selected
         schedules = [
-            {"name": t.name, "cron": t.cron, "zone": t.zone or ""}
+            {"name": t.name}
+            | ({"every_ms": t.every_ms} if t.cron is None else {"cron": t.cron, "zone": t.zone or ""})
             | {"topic": t.topic, "tag": t.name, "body": "{}", "priority": t.priority}
             | {"skip_if_open": t.skip_if_open, "program": self._registry.program, "program_topics": task_topics}
             for s in subscriptions
             for t in s.tasks.values()
-            if t.cron is not None
+            if t.has_schedule
         ]
         catches = "retire" in self._channel.features and process.catch_shutdown_signals(retire)
         self._channel.write(
