@@ -23,7 +23,9 @@ const (
 	maxJobs = protocol.MaxReclaimReceipts
 )
 
-// ConsumerOptions configure a Consumer. Most programs set only Create, or call Client.Work.
+// ConsumerOptions configure a Consumer. Most programs call Client.Work or Client.WorkBatch instead, which set Create,
+// Will and the Profile "jobs". Without Will, the jobs of a killed worker wait for the session timeout. Without a Profile,
+// a new group retries a failing job forever.
 type ConsumerOptions struct {
 	// ConsumerID identifies the consumer in its group. If another process registers the same id, this consumer is
 	// fenced and Run returns ErrSessionFenced. Default: the host, the process id and a random part. ClientInfo
@@ -200,7 +202,7 @@ func (k *Consumer) Run(ctx context.Context, h Handler) error {
 }
 
 // RunBatch is like Run, but passes up to ConsumerOptions.Batch messages to each call of h. It waits for a batch to fill
-// only if ConsumerOptions.BatchWait is set.
+// only if ConsumerOptions.BatchWait is set. Most programs call Client.WorkBatch instead.
 func (k *Consumer) RunBatch(ctx context.Context, h BatchHandler) error {
 	if h == nil {
 		return invalid(protocol.OpRegister, "no handler")

@@ -176,7 +176,7 @@ func ExampleConsumer_RunAssigned() {
 
 	// By key. Where a consumer has several queues, each has a goroutine of its own, and so needs a map of its own, too.
 	state := map[string]string{}
-	k := c.Consumer("search", "changes", client.ConsumerOptions{Create: true}) // Create: make an assigned group
+	k := c.Consumer("search", "changes", client.ConsumerOptions{Create: true, Will: true})
 	err = k.RunAssigned(ctx, func(ctx context.Context, d *client.Delivery) error {
 		change, err := d.Body()
 		if err != nil {
@@ -377,8 +377,7 @@ func ExampleDelivery_SaveCheckpoint() {
 		log.Fatal(err)
 	}
 
-	printer := c.Consumer("printers", "books", client.ConsumerOptions{Create: true, Profile: "jobs"})
-	err = printer.Run(ctx, func(ctx context.Context, d *client.Delivery) error {
+	err = c.Work(ctx, "printers", "books", func(ctx context.Context, d *client.Delivery) error {
 		page, _ := strconv.Atoi(string(d.Checkpoint)) // 0 at the beginning
 		for page < 4 {
 			if page == 2 && d.Attempt == 1 {

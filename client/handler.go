@@ -93,12 +93,15 @@ func (e ErrReject) Error() string {
 	return string(e)
 }
 
-// BatchError gives each message of a batch its own outcome.
+// BatchError gives each message of a batch its own outcome. A handler that returns a nil *BatchError acks all messages.
 type BatchError struct {
 	Errs []error // one entry per message, in order; nil acks the message
 }
 
 func (e *BatchError) Error() string {
+	if e == nil {
+		return "leasemq: no message failed"
+	}
 	n, first := 0, error(nil)
 	for _, err := range e.Errs {
 		if err != nil {

@@ -163,6 +163,9 @@ func outcomeOf(err, cause error) (o outcome) {
 
 // outcomesOf sets the outcome for each message of a batch. A *BatchError gives each message its own error.
 func outcomesOf(err, cause error, outcomes []outcome) {
+	if each, ok := err.(*BatchError); ok && each == nil { // an error that wraps it may report a failure of its own
+		err = nil
+	}
 	n := len(outcomes)
 	each := batchErrors(err)
 	if each != nil && len(each.Errs) != n {

@@ -204,3 +204,12 @@ func TestOutcomesOf(t *testing.T) {
 		}
 	}
 }
+
+func TestNilBatchErrorAcksUnlessItIsWrapped(t *testing.T) {
+	var none *BatchError
+	for err, want := range map[error]Outcome{none: OutcomeAcked, errors.Join(errors.New("no database"), none): OutcomeFailed} {
+		if got := OutcomesOf(t.Context(), err, 2); got[0] != want || got[1] != want {
+			t.Errorf("%q gives %v, want %v", err, got, want)
+		}
+	}
+}

@@ -1,14 +1,24 @@
 package client
 
-import "context"
+import (
+	"context"
+	"time"
+)
 
-// WorkOption changes the options of the consumer that Client.Work runs. Any function of this type is one:
+// WorkOption changes the options of the consumer that Client.Work or Client.WorkBatch runs. Any function of this type
+// is one:
 //
 //	func(o *client.ConsumerOptions) { o.ProgressTimeout = time.Minute }
 type WorkOption func(*ConsumerOptions)
 
 // Handlers sets the number of handlers that run concurrently, from 1 to 4,096. Default: 1.
 func Handlers(n int) WorkOption { return func(o *ConsumerOptions) { o.Workers = n } }
+
+// BatchSize sets the maximum number of jobs per handler call of Client.WorkBatch, from 1 to 256. Default: 64.
+func BatchSize(n int) WorkOption { return func(o *ConsumerOptions) { o.Batch = n } }
+
+// BatchWait sets how long Client.WorkBatch waits for a batch to fill; see ConsumerOptions.BatchWait. Default: no wait.
+func BatchWait(d time.Duration) WorkOption { return func(o *ConsumerOptions) { o.BatchWait = d } }
 
 // Work calls h for each of group's jobs in topic until ctx ends, and then shuts down gracefully. It renews the lease while
 // h runs. If this process dies, another worker gets its jobs at once, and a short outage of the network repeats none of
@@ -20,11 +30,24 @@ func Handlers(n int) WorkOption { return func(o *ConsumerOptions) { o.Workers = 
 // Work is Consumer.Run with the options Create, Profile and Will, and returns the same errors. If the shutdown has to
 // wait for handlers, Work logs that; see ConsumerOptions.FinishWithin.
 func (c *Client) Work(ctx context.Context, group, topic string, h Handler, opts ...WorkOption) error {
+	return c.worker(group, topic, opts).Run(ctx, h)
+}
+
+// WorkBatch is like Work, but passes up to BatchSize jobs to each call of h. It waits for a batch to fill only with the
+// option BatchWait.
+//
+// An error of h fails every job of the batch. To fail only some of them, return a *BatchError.
+func (c *Client) WorkBatch(ctx context.Context, group, topic string, h BatchHandler, opts ...WorkOption) error {
+	return c.worker(group, topic, opts).RunBatch(ctx, h)
+}
+
+// worker returns the consumer for Work and WorkBatch.
+func (c *Client) worker(group, topic string, opts []WorkOption) *Consumer {
 	o := ConsumerOptions{Create: true, Profile: "jobs", Will: true}
 	for _, change := range opts {
 		change(&o)
 	}
 	consumer := c.Consumer(group, topic, o)
 	consumer.logsShutdown = true
-	return consumer.Run(ctx, h)
+	return consumer
 }

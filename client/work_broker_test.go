@@ -3,6 +3,7 @@ package client_test
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -30,4 +31,27 @@ func TestWorkLogsWhatItsShutdownWaitsFor(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestWorkBatchHasTheOptionsAndTheGroupRulesOfWork(t *testing.T) {
+	inHouse(t, func(t *testing.T, h *house) {
+		c, _ := h.process()
+		defer c.Close()
+		h.send(c, "jobs", 5)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		var sizes []int
+		var hasWill bool
+		err := c.WorkBatch(ctx, "new", "jobs", func(_ context.Context, batch []*client.Delivery) error {
+			var none *client.BatchError
+			sizes = append(sizes, len(batch))
+			return none
+		}, client.BatchSize(3), client.BatchWait(time.Second), func(o *client.ConsumerOptions) { hasWill = o.Will })
+		if err != nil || !hasWill || !slices.Equal(sizes, []int{3, 2}) {
+			t.Errorf("will %t, batches of %v: %v", hasWill, sizes, err)
+		}
+		if rules, err := c.GroupRules(t.Context(), "new"); err != nil || rules.MaxFailures != 25 {
+			t.Errorf("the group has the rules %+v: %v", rules, err)
+		}
+	})
 }

@@ -68,8 +68,7 @@ func Example() {
 	if _, err := p.Send(ctx, &client.Message{Topic: "orders", Body: []byte("two coffees")}); err != nil {
 		log.Fatal(err)
 	}
-	worker := c.Consumer("billing", "orders", client.ConsumerOptions{Create: true})
-	err = worker.Run(ctx, otelleasemq.WrapHandler(func(ctx context.Context, d *client.Delivery) error {
+	err = c.Work(ctx, "billing", "orders", otelleasemq.WrapHandler(func(ctx context.Context, d *client.Delivery) error {
 		cancel() // one is enough for an example
 		return nil
 	}))

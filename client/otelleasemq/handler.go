@@ -164,7 +164,7 @@ func (p *processing) returned(err error) {
 		return
 	}
 	var each *client.BatchError
-	if errors.As(err, &each) && len(each.Errs) == p.messages {
+	if errors.As(err, &each) && each != nil && len(each.Errs) == p.messages {
 		err = each.Errs[first]
 	}
 	why := err

@@ -278,6 +278,54 @@ func TestRejectAndRetry(t *testing.T) {
 	wantEqual(t, dead, "the customer did not renew the card")
 }
 
+func TestOneJobOfABatchFails(t *testing.T) {
+	outer, _, c := connect(t)
+	ctx, stop := context.WithCancel(outer)
+	defer stop()
+	send(ctx, t, c, "rows", "first", "bad", "last")
+	type Row = string
+	parseRow := func(d *client.Delivery) (Row, error) {
+		body, err := d.Body()
+		if string(body) == "bad" {
+			err = errors.New("not a row")
+		}
+		return Row(body), err
+	}
+	var inserted []Row
+	insert := func(_ context.Context, rows []Row) error {
+		if inserted = append(inserted, rows...); slices.Contains(rows, "last") {
+			stop()
+		}
+		return nil
+	}
+
+	err := c.WorkBatch(ctx, "importer", "rows", func(ctx context.Context, batch []*client.Delivery) error {
+		errs := make([]error, len(batch)) // nil acks a job
+		var rows []Row
+		for i, d := range batch {
+			row, err := parseRow(d)
+			if err != nil {
+				errs[i] = client.ErrReject(err.Error()) // only this job is dead
+				continue
+			}
+			rows = append(rows, row)
+		}
+		if err := insert(ctx, rows); err != nil {
+			return err // all jobs of the batch are retried
+		}
+		return &client.BatchError{Errs: errs}
+	}, client.BatchSize(100), client.BatchWait(50*time.Millisecond))
+
+	must(t, err)
+	wantEqual(t, inserted, "first", "last")
+	var dead []string
+	for letter, err := range c.DeadLetters(outer, "importer", client.DeadQuery{}) {
+		must(t, err)
+		dead = append(dead, letter.Error)
+	}
+	wantEqual(t, dead, "not a row")
+}
+
 func TestAssignedQueues(t *testing.T) {
 	ctx, stop, c := connect(t)
 	send(ctx, t, c, "changes", "created", "paid", "shipped")
@@ -290,7 +338,7 @@ func TestAssignedQueues(t *testing.T) {
 		return err
 	}}
 
-	search := c.Consumer("search", "changes", client.ConsumerOptions{Create: true})
+	search := c.Consumer("search", "changes", client.ConsumerOptions{Create: true, Will: true})
 	err := search.RunAssigned(ctx, func(ctx context.Context, d *client.Delivery) error {
 		return index.Apply(ctx, d) // one call at a time for each queue
 	})
