@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
 
 // sendDelayed sends one message and returns the name that was printed for it; none: it is visible now.
@@ -275,4 +277,13 @@ func TestDelayedMessagesAreRecalledByTagOrOrderKey(t *testing.T) {
 			t.Errorf("billing gets %.100q", got)
 		}
 	})
+}
+
+func TestDelayedJobIsShownWithItsUniqueKey(t *testing.T) {
+	t.Parallel()
+	b := startBroker(t, testdir.New(t), "")
+	at(t, b, "", "send", "--topic", "t", "--delay", "1h", "--unique-key", "page-7", "edit")
+	wantAll(t, at(t, b, "", "delay", "list", "--topic", "t").stdout, "UNIQUE KEY", "page-7")
+	wantAll(t, at(t, b, "", "delay", "list", "--topic", "t", "-o", "json").stdout, `"unique_key"`, "page-7")
+	wantAll(t, at(t, b, "", "message", "show", "--topic", "t", "--unique-key", "page-7").stdout, "unique key", "page-7", "edit")
 }
