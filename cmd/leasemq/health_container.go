@@ -30,7 +30,10 @@ func healthAddrOf(command []string) (addr string, isOther bool) {
 		args = args[:end]
 	}
 	if path.Base(command[start]) == "leasemq" {
-		if !slices.Contains(args, "work") && !slices.Contains(args, "outbox") {
+		verb := slices.IndexFunc(args, func(arg string) bool {
+			return slices.Contains([]string{"broker", "standby", "work", "outbox"}, arg)
+		})
+		if verb < 0 || args[verb] == "broker" || args[verb] == "standby" {
 			return "", false
 		}
 		flag = "--health"

@@ -36,6 +36,7 @@ func TestTheHealthCheckOfAContainerFindsThePortOfItsProgram(t *testing.T) {
 	const ofTheBroker = "the broker's setting"
 	for command, want := range map[string]string{
 		"leasemq broker":                      ofTheBroker,
+		"leasemq broker --data work":          ofTheBroker,
 		"leasemq standby":                     ofTheBroker,
 		"/sbin/init":                          ofTheBroker,
 		"leasemq-gateway --addr mq:7650":      "",

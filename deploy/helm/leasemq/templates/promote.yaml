@@ -9,6 +9,7 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation # its log says what may have been lost
 spec:
   backoffLimit: 2 # the standby may still hold the directory
+  ttlSecondsAfterFinished: 86400 # its pod would keep the claim from being deleted
   template:
     metadata:
       labels:
