@@ -10,19 +10,11 @@ import (
 	"time"
 )
 
-// One address can stand for several nodes, as that of a load balancer or a Kubernetes Service does. A dial that is passed
-// to a dead node hangs, and the kernel's retransmissions go to the same node. Only a new dial can reach another one.
 const (
-	// A dial that hangs is repeated quickDials times, every quickDialAfter. After a cluster's silence has been detected,
-	// only half a second of a fail-over remains for them.
-	quickDials     = 8
-	quickDialAfter = 50 * time.Millisecond
-	// slowDialAfter is the interval of further dials, and of new lookups.
-	slowDialAfter = 500 * time.Millisecond
-	// repeatedDialTimeout bounds the number of open dials. The first dial has no such limit, so a slow network works.
-	repeatedDialTimeout = time.Second
-	// balancedAttempts is the most connections that wait for an answer at a cluster's only address. A frozen node, or a
-	// proxy in front of a dead one, accepts the dial.
+	// lookUpAgainAfter is the interval of new lookups while attempts hang.
+	lookUpAgainAfter = 500 * time.Millisecond
+	// balancedAttempts is the most connections that wait for an answer at a cluster's only address. A frozen node behind a
+	// load balancer, or a proxy in front of a dead one, accepts the dial.
 	balancedAttempts = 8
 )
 
@@ -93,7 +85,7 @@ func (s *search) runFollowingNames(ctx context.Context) (*conn, *search, error) 
 	var later *search
 	var following sync.WaitGroup
 	following.Go(func() {
-		for moved == nil && pause(ctx, slowDialAfter) {
+		for moved == nil && pause(ctx, lookUpAgainAfter) {
 			if endpoints := s.link.resolver.resolve(ctx); slices.ContainsFunc(endpoints, s.isNew) {
 				moved, later, _ = s.link.newSearch(endpoints, s.identity).runFollowingNames(ctx)
 			}
@@ -160,61 +152,18 @@ func (s *search) openAt(ctx context.Context, e endpoint) (*conn, error) {
 	return c, err
 }
 
-// dial connects to e. It repeats a dial that hangs, without ending it, and returns the first connection or refusal.
+// dial connects to e. Of the attempts at one endpoint, only one at a time repeats a dial that hangs.
 func (s *search) dial(ctx context.Context, e endpoint) (net.Conn, error) {
 	l := s.link
 	// A user's Dialer may take long for reasons of its own, and so may the lookup of a name that is not resolved.
-	if _, _, isName := splitName(e.dialed); isName || l.resolver.lookup == nil || !s.mayRepeatDial(e) {
+	if _, _, isName := splitName(e.dialed); isName || l.resolver.lookup == nil {
+		return l.opts.Dialer(ctx, e.dialed)
+	}
+	if _, isTaken := s.repeating.LoadOrStore(e, true); isTaken {
 		return l.opts.Dialer(ctx, e.dialed)
 	}
 	defer s.repeating.Delete(e)
-	type result struct {
-		conn net.Conn
-		err  error
-	}
-	first := make(chan result)
-	dialing, cancel := context.WithCancel(ctx)
-	done := make(chan struct{})
-	var dials sync.WaitGroup
-	defer func() {
-		cancel()
-		close(done)
-		dials.Wait()
-	}()
-	report := func(nc net.Conn, err error) {
-		select {
-		case first <- result{nc, err}:
-		case <-done:
-			if err == nil {
-				nc.Close()
-			}
-		}
-	}
-	dials.Go(func() { report(l.opts.Dialer(dialing, e.dialed)) })
-	for n := 0; ; n++ {
-		wait := quickDialAfter
-		if n >= quickDials {
-			wait = slowDialAfter
-		}
-		select {
-		case r := <-first:
-			return r.conn, r.err
-		case <-time.After(wait):
-		}
-		dials.Go(func() {
-			ctx, cancel := context.WithTimeout(dialing, repeatedDialTimeout)
-			defer cancel()
-			if nc, err := l.opts.Dialer(ctx, e.dialed); err == nil || connectionRefused(err) {
-				report(nc, err)
-			}
-		})
-	}
-}
-
-// mayRepeatDial reports whether no other attempt repeats its dial at e, and claims that task for the caller.
-func (s *search) mayRepeatDial(e endpoint) bool {
-	_, taken := s.repeating.LoadOrStore(e, true)
-	return !taken
+	return dialRepeatedly(ctx, l.opts.Dialer, e.dialed)
 }
 
 // errorOfSingleBroker narrows the error of a search down to the broker's own endpoint. A name such as localhost can have

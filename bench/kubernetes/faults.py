@@ -131,6 +131,8 @@ def machine() -> None:
                 print(f"  {len(own)} senders ({kind}) went on after {min(own):.2f} to {max(own):.2f} s")
             slow = {sender: round(pause, 2) for sender, pause in pauses.items() if pause > FAILOVER_SECONDS}
             expect(not slow, f"these senders took over {FAILOVER_SECONDS} s: {slow}")
+            for name in WORKERS:
+                expect("no will" not in traffic.kubectl("logs", f"deployment/{name}"), f"the {name} worker lost its will")
             broker.await_brokers(3)
             traffic.verify()
 

@@ -18,7 +18,7 @@ from .. import _interrupts
 _T = TypeVar("_T")
 _SLOW_LOOKUP_SECONDS = 0.25  # how long a lookup may hold up the other addresses of a list
 _NO_SUCH_NAME = (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME))
-# A dial that hangs is repeated at first quickly, and then slowly. client/link_search.go has the reasons.
+# A dial that hangs is repeated at first quickly, and then slowly. client/link_redial.go has the reasons.
 _QUICK_DIALS, _QUICK_DIAL_SECONDS, _SLOW_DIAL_SECONDS = 8, 0.05, 0.5
 _REPEATED_DIAL_TIMEOUT_SECONDS = 1.0
 
