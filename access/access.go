@@ -26,7 +26,7 @@ import (
 func covers(r *protocol.UserRight, action uint8, of protocol.NamesOf) bool {
 	actions := r.Actions
 	if actions&protocol.MayManage != 0 {
-		actions |= protocol.MaySend | protocol.MayConsume | protocol.MayCancel | protocol.MaySignal
+		actions |= protocol.MaySend | protocol.MayConsume | protocol.MayCancel | protocol.MaySignal | protocol.MayFollow
 	}
 	if actions&protocol.MayConsume != 0 {
 		actions |= protocol.MayLook

@@ -120,7 +120,7 @@ func (s *roundsStandby) compare(ctx context.Context) (verdict string, err error)
 // handOver returns when the standby has all data. The broker refuses that until the standby has caught up.
 func (s *roundsStandby) handOver(ctx context.Context) error {
 	for {
-		refusal := s.command(ctx, "broker", "drain", "--to-standby", "--addr", s.r.addr)
+		refusal := s.command(ctx, "broker", "move", "--addr", s.r.addr)
 		if refusal == nil {
 			return nil
 		}

@@ -126,10 +126,10 @@ func (e *Engine) Limits() Limits {
 }
 
 // Drain begins a graceful shutdown: requests that begin new work are refused from now on.
-func (e *Engine) Drain() { e.node.Stopping.Store(true) }
+func (e *Engine) Drain() { e.node.ShuttingDown.Store(true) }
 
 // Draining reports whether Drain was called.
-func (e *Engine) Draining() bool { return e.node.Stopping.Load() }
+func (e *Engine) Draining() bool { return e.node.Stopping() }
 
 // Withholds returns how long the broker still delivers no messages because of "leasemq broker drain", or 0.
 func (e *Engine) Withholds() (left time.Duration) {

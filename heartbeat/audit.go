@@ -29,7 +29,7 @@ func (r *Registry) Hash() uint64 {
 		}
 	}
 	put(uint64(r.nextGroup), r.lastID, uint64(r.endedCount))
-	for _, id := range r.Groups() {
+	for _, id := range r.sortedIDs(slices.Collect(maps.Keys(r.groupNames))) {
 		g := r.groups.At(r.groupIDs[id])
 		put(uint64(g.live))
 		_, _ = h.Write(g.row(nil))

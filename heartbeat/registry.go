@@ -27,6 +27,7 @@ import (
 	"sync/atomic"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/cluster/sites"
 	"github.com/leasemq/leasemq/slab"
 	"github.com/leasemq/leasemq/timingwheel"
 )
@@ -143,13 +144,22 @@ func (r *Registry) viewGroup(slot uint32) Group {
 	return Group{g.id, g.live, g.version, g.idleMs, &g.rules}
 }
 
-// GroupNamed finds a group by name.
+// GroupNamed finds a group by name. Like Groups, GroupNames and GroupCount, it omits the group that stores what the
+// broker knows of its sites.
 func (r *Registry) GroupNamed(name string) (Group, bool) {
 	slot, ok := r.groupNames[name]
-	if !ok {
+	if !ok || name == sites.Group {
 		return Group{}, false
 	}
 	return r.viewGroup(slot), true
+}
+
+// SitesGroup returns the id of the group that stores what the broker knows of its sites, or 0 if there is none.
+func (r *Registry) SitesGroup() uint32 {
+	if slot, ok := r.groupNames[sites.Group]; ok {
+		return r.groups.At(slot).id
+	}
+	return 0
 }
 
 // GroupByID finds a group by id.
@@ -170,8 +180,11 @@ func (r *Registry) GroupName(id uint32) string {
 }
 
 // Groups returns the ids of all groups, sorted by name.
-func (r *Registry) Groups() []uint32 {
-	names := slices.Sorted(maps.Keys(r.groupNames))
+func (r *Registry) Groups() []uint32 { return r.sortedIDs(r.GroupNames()) }
+
+// sortedIDs sorts the names of groups, and returns their ids.
+func (r *Registry) sortedIDs(names []string) []uint32 {
+	slices.Sort(names)
 	ids := make([]uint32, len(names))
 	for i, name := range names {
 		ids[i] = r.groups.At(r.groupNames[name]).id
@@ -181,11 +194,17 @@ func (r *Registry) Groups() []uint32 {
 
 // GroupNames returns the names of all groups, in no particular order.
 func (r *Registry) GroupNames() []string {
-	return slices.AppendSeq(make([]string, 0, len(r.groupNames)), maps.Keys(r.groupNames))
+	names := slices.AppendSeq(make([]string, 0, len(r.groupNames)), maps.Keys(r.groupNames))
+	return slices.DeleteFunc(names, func(name string) bool { return name == sites.Group })
 }
 
 // GroupCount returns the number of groups.
-func (r *Registry) GroupCount() int { return len(r.groupNames) }
+func (r *Registry) GroupCount() int {
+	if r.SitesGroup() != 0 {
+		return len(r.groupNames) - 1
+	}
+	return len(r.groupNames)
+}
 
 // NextGroupID returns the id that the record for the next new group must have.
 func (r *Registry) NextGroupID() uint32 { return r.nextGroup }

@@ -116,6 +116,9 @@ func New(o Options) *Journal {
 	if o.Quorum != nil {
 		j.o.Log.Replicated, j.o.Log.End, j.o.Log.OnCommit = true, o.Quorum.End(), o.Quorum.Kick
 		j.o.Log.Fetch, j.o.Log.FetchFile, j.o.Log.OnDoubt = o.Quorum.Fetch, o.Quorum.FetchFile, o.Quorum.Doubt
+		if standby, ok := o.Quorum.(quorum.Standby); ok {
+			j.o.Log.SourceVersion = standby.SourceVersion()
+		}
 	}
 	return j
 }

@@ -113,7 +113,7 @@ func (l *Log) recover(replay func(Record) error) error {
 	l.segments.Store(&segmentTable{first: v.first})
 	l.version = formatVersion
 	if l.o.Replicated {
-		l.version = replicatedVersion
+		l.version = max(replicatedVersion, l.o.SourceVersion)
 	}
 	for _, f := range v.files { // versions never decrease, so a cluster that grew from a single broker keeps its version
 		l.version = max(l.version, f.version)

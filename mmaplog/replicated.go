@@ -25,13 +25,14 @@ func (l *Log) Resume() error {
 	if err != nil {
 		return err
 	}
-	if upgrade {
+	isMember := l.o.SourceVersion == 0
+	if upgrade && isMember {
 		l.endSegment(&codec.Header{LeaseMs: l.appender.leaseMs, WallMs: l.appender.wallMs})
 		if err := l.Sync(); err != nil {
 			return err
 		}
 	}
-	if l.Version() < replicatedVersion {
+	if isMember && l.Version() < replicatedVersion {
 		return errors.New("mmaplog: the disk has no room for the new segment with which the log of a cluster begins")
 	}
 	l.ready.Store(true)

@@ -767,6 +767,10 @@ func (m *FollowLogAnswer) Append(dst []byte) []byte {
 	dst = appendShort(dst, m.Identity)
 	dst = appendLong(dst, m.LastHeader)
 	dst = appendLong(dst, m.Data)
+	if !m.Moved {
+		return dst
+	}
+	dst = appendBool(dst, m.Moved)
 	return dst
 }
 
@@ -783,6 +787,14 @@ func (m *FollowLogAnswer) Decode(b []byte) error {
 	r.text("identity", MaxFieldBytes, &m.Identity)
 	m.LastHeader = r.long("last header")
 	m.Data = r.long("data")
+	if len(r.b) == 0 {
+		m.Moved = false
+	} else {
+		m.Moved = r.bool("moved")
+		if !m.Moved {
+			r.fail(Invalid, "moved", 0, "is present but false")
+		}
+	}
 	return r.done()
 }
 
@@ -961,10 +973,14 @@ func (m *HelloAnswer) Append(dst []byte) []byte {
 	dst = appendU32(dst, m.MaxFrameBytes)
 	dst = appendU32(dst, m.MaxBodyBytes)
 	dst = appendShort(dst, m.BrokerID)
-	if m.ClientPort == 0 {
+	if m.ClientPort == 0 && m.Site == 0 {
 		return dst
 	}
 	dst = appendU16(dst, m.ClientPort)
+	if m.Site == 0 {
+		return dst
+	}
+	dst = appendU32(dst, m.Site)
 	return dst
 }
 
@@ -982,8 +998,16 @@ func (m *HelloAnswer) Decode(b []byte) error {
 		m.ClientPort = 0
 	} else {
 		m.ClientPort = r.u16("client port")
-		if m.ClientPort == 0 {
+		if m.ClientPort == 0 && len(r.b) == 0 {
 			r.fail(Invalid, "client port", 0, "is present but zero")
+		}
+	}
+	if len(r.b) == 0 {
+		m.Site = 0
+	} else {
+		m.Site = r.u32("site")
+		if m.Site == 0 {
+			r.fail(Invalid, "site", 0, "is present but zero")
 		}
 	}
 	return r.done()
@@ -2884,6 +2908,21 @@ func (m *MeasureGroupAnswer) Decode(b []byte) error {
 }
 
 // Append appends the encoded body to dst.
+func (m *MoveRequest) Append(dst []byte) []byte {
+	dst = appendBool(dst, m.Cancel)
+	dst = appendBool(dst, m.Force)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *MoveRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "MOVE request"}
+	m.Cancel = r.bool("cancel")
+	m.Force = r.bool("force")
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
 func (m *NameRequest) Append(dst []byte) []byte {
 	dst = appendShort(dst, m.Name)
 	return dst
@@ -3390,6 +3429,38 @@ func (m *ReadBackupRequest) Decode(b []byte) error {
 	m.Of = r.u8("of")
 	m.Position = r.u64("position")
 	m.Offset = r.u64("offset")
+	m.Length = r.u32("length")
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
+func (m *ReadLogAnswer) Append(dst []byte) []byte {
+	dst = appendU64(dst, m.First)
+	dst = appendShort(dst, m.Identity)
+	dst = appendLong(dst, m.Data)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *ReadLogAnswer) Decode(b []byte) error {
+	r := reader{b: b, body: "READ_LOG answer"}
+	m.First = r.u64("first")
+	r.text("identity", MaxFieldBytes, &m.Identity)
+	m.Data = r.long("data")
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
+func (m *ReadLogRequest) Append(dst []byte) []byte {
+	dst = appendU64(dst, m.Position)
+	dst = appendU32(dst, m.Length)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *ReadLogRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "READ_LOG request"}
+	m.Position = r.u64("position")
 	m.Length = r.u32("length")
 	return r.done()
 }

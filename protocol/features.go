@@ -182,6 +182,9 @@ const (
 	// FeatureLeaseClock: the answer to HEARTBEAT may end with HeartbeatAnswer.LeaseClockMs.
 	FeatureLeaseClock uint64 = 1 << 28
 
+	// FeatureSites: the answer to HELLO may end with HelloAnswer.Site, and that to FOLLOW_LOG with FollowLogAnswer.Moved.
+	FeatureSites uint64 = 1 << 18
+
 	// FeatureRuns: the answer to POP may end with PopAnswer.Members, and an ACK may abbreviate their receipts. It is not
 	// part of Features, because a program that reads only PopAnswer.Rows would miss messages.
 	FeatureRuns uint64 = 1 << 29
@@ -192,7 +195,7 @@ const (
 		FeatureSteps | FeatureStepRecovery |
 		FeatureHistories | FeatureListedTags |
 		FeatureStalledHandlers | FeatureEndings | FeatureLeaseClock |
-		FeaturePriorities |
+		FeaturePriorities | FeatureSites |
 		FeatureHoldups | FeatureMemoryHold | FeatureDiskHold | FeatureHoldupReasons | FeatureFair | FeatureTasks |
 		FeatureSupersede | FeatureAnswered | FeatureReplace | FeatureDelayedKeys |
 		FeatureResults | FeatureStoresResults | FeatureWaitDetails |

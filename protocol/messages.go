@@ -30,7 +30,7 @@ type HelloRequest struct {
 // HelloAnswer reports the features and the limits of the connection.
 //
 //wire:layout "HELLO answer" Version Features Epoch CreditBytes MaxFrameBytes MaxBodyBytes BrokerID
-//wire:layout ClientPort:optional
+//wire:layout ClientPort:placeholder Site:optional
 type HelloAnswer struct {
 	Version       uint8
 	Features      uint64 // the features that both sides have
@@ -43,6 +43,10 @@ type HelloAnswer struct {
 	// ClientPort is the client's TCP port as the broker sees it, or 0 if that is unknown. If the client's socket has another
 	// port, a proxy lies between them. It needs FeatureWills.
 	ClientPort uint16
+
+	// Site grows when a standby is promoted. Of two brokers with the same BrokerID, the one with the lower Site has been
+	// replaced. 0 means that the broker cannot tell. It needs FeatureSites.
+	Site uint32
 }
 
 // RegisterRequest opens a session. With FlagCreate, the broker creates the group if it is missing.

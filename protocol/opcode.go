@@ -103,6 +103,8 @@ const (
 
 	OpFollowLog Opcode = 0x50
 	OpHandOver  Opcode = 0x51
+	OpMove      Opcode = 0x52
+	OpReadLog   Opcode = 0x53
 
 	// OpSessionEnded is pushed when a session that the connection has used ends (body: SessionEnded).
 	OpSessionEnded Opcode = 0x80

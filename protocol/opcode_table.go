@@ -130,6 +130,8 @@ var opcodeTable = [256]opcodeRow{
 
 	OpFollowLog: {name: "FOLLOW_LOG", traits: repeatable | lookup | dataAnswer | aliasesFrame},
 	OpHandOver:  {name: "HAND_OVER", action: "broker drain"},
+	OpMove:      {name: "MOVE", traits: lookup, action: "broker move"},
+	OpReadLog:   {name: "READ_LOG", traits: repeatable | lookup | dataAnswer | aliasesFrame},
 
 	OpSessionEnded:    {name: "SESSION_ENDED"},
 	OpDrain:           {name: "DRAIN"},

@@ -42,7 +42,7 @@ func bodies() []Body {
 		&OpenWillRequest{}, &WillRequest{},
 		&ListActionsRequest{}, &ListActionsAnswer{},
 		&BeginBackupRequest{}, &BeginBackupAnswer{}, &ReadBackupRequest{}, &ReadBackupAnswer{}, &EndBackupRequest{},
-		&FollowLogRequest{}, &FollowLogAnswer{},
+		&FollowLogRequest{}, &FollowLogAnswer{}, &MoveRequest{}, &ReadLogRequest{}, &ReadLogAnswer{},
 		&ProgressRequest{}, &PutTopicRequest{}, &ListTopicRulesAnswer{},
 		&LoginRequest{}, &LoginAnswer{}, &PutUserRequest{}, &ListUsersAnswer{},
 	}

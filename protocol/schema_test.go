@@ -87,6 +87,7 @@ var featureNames = map[uint64]string{
 	FeatureHoldupReasons:   "HOLDUP_REASONS",
 	FeatureWills:           "WILLS",
 	FeatureLeaving:         "LEAVING",
+	FeatureSites:           "SITES",
 	FeatureDirectWills:     "DIRECT_WILLS",
 	FeatureHoldups:         "HOLDUPS",
 	FeatureTasks:           "TASKS",

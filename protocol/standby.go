@@ -16,10 +16,11 @@ type FollowLogRequest struct {
 // FollowLogAnswer describes the broker's log, and continues it after FollowLogRequest.Last.
 //
 //wire:layout "FOLLOW_LOG answer" First Durable Final AtMs WaitedMs SegmentVersion Format Identity LastHeader:long Data:long
+//wire:layout Moved:optional
 type FollowLogAnswer struct {
 	First          uint64 // position of the oldest record that the broker has
 	Durable        uint64 // end of the durable log
-	Final          uint64 // after HAND_OVER, a position below which lie all changes that clients have made; otherwise 0
+	Final          uint64 // after MOVE or HAND_OVER, a position below which lie all changes that clients have made; otherwise 0
 	AtMs           uint64 // the broker's wall clock, ms since 1970
 	WaitedMs       uint32 // how long after the request's arrival the broker read Durable
 	SegmentVersion uint32 // format version of the newest segment
@@ -27,4 +28,46 @@ type FollowLogAnswer struct {
 	Identity       string // as HelloAnswer.BrokerID
 	LastHeader     []byte // the bytes of a record header at Last; empty if the log does not include that position
 	Data           []byte // whole records of one segment with their padding, or a part of one large record
+	Moved          bool   // Final comes from MOVE, so it outlasts restarts and elections; only with FeatureSites
+}
+
+// MoveRequest makes a broker or a cluster refuse all changes, so that its standby can take over, or calls that off.
+//
+//wire:layout "MOVE request" Cancel Force
+type MoveRequest struct {
+	Cancel bool // call the move off, when no standby takes its copy for complete any more
+	Force  bool // with Cancel: do not wait for the standbys
+}
+
+// Validate checks that Force comes only with Cancel.
+func (m *MoveRequest) Validate() error {
+	if m.Force && !m.Cancel {
+		return invalid(0, "only the cancellation of a move can be forced")
+	}
+	return nil
+}
+
+// ReadLogRequest asks for bytes of a segment file, with which a standby repairs its copy.
+//
+//wire:layout "READ_LOG request" Position Length
+type ReadLogRequest struct {
+	Position uint64
+	Length   uint32 // 1 to MaxFollowBytes
+}
+
+// Validate checks Length.
+func (m *ReadLogRequest) Validate() error {
+	if m.Length == 0 || m.Length > MaxFollowBytes {
+		return invalid(MaxFollowBytes, "a length of %d bytes, 1 to %d are legal", m.Length, MaxFollowBytes)
+	}
+	return nil
+}
+
+// ReadLogAnswer has the bytes, which the broker has not verified.
+//
+//wire:layout "READ_LOG answer" First Identity Data:long
+type ReadLogAnswer struct {
+	First    uint64 // position of the oldest record that the broker has
+	Identity string // as HelloAnswer.BrokerID
+	Data     []byte // it ends early with the segment or the durable log, and is empty if the segment was deleted
 }

@@ -49,8 +49,9 @@ const (
 	MayManage  uint8 = 1 << 3 // create, change and delete, and act on other clients' work; includes all other actions
 	MayCancel  uint8 = 1 << 4 // cancel single jobs, and recall delayed ones
 	MaySignal  uint8 = 1 << 5 // send signals to the jobs of topics
+	MayFollow  uint8 = 1 << 6 // copy the whole log, as a standby or a backup does; only for the pattern * and NamesOfAll
 
-	mayAll = MaySend | MayConsume | MayLook | MayManage | MayCancel | MaySignal
+	mayAll = MaySend | MayConsume | MayLook | MayManage | MayCancel | MaySignal | MayFollow
 )
 
 // NamesOf selects the kinds of objects whose names the pattern of a right matches.
@@ -143,6 +144,9 @@ func (x *UserRight) validate() error {
 	if x.Actions == 0 || x.Actions&^mayAll != 0 || x.Of > NamesOfGroups {
 		return invalid(0, "right %+v: unknown actions or names", *x)
 	}
+	if x.Actions&MayFollow != 0 && (x.Of != NamesOfAll || x.Pattern != "*") {
+		return invalid(0, `the log holds all topics and groups, so the right to follow it must be "follow *"`)
+	}
 	return CheckPattern(x.Pattern)
 }
 
@@ -165,7 +169,7 @@ func CheckPattern(s string) error {
 func (s UserSecret) String() string { return fmt.Sprintf("secret of %d iterations", s.Iterations) }
 
 // actionNames holds the names of the actions, in the order of their bits.
-var actionNames = [...]string{"send", "consume", "look", "manage", "cancel", "signal"}
+var actionNames = [...]string{"send", "consume", "look", "manage", "cancel", "signal", "follow"}
 
 // String formats the right as ParseRight reads it, for example "send,consume topic:orders*".
 func (x UserRight) String() string {
@@ -178,8 +182,8 @@ func (x UserRight) String() string {
 	return strings.Join(names, ",") + " " + [...]string{NamesOfAll: "", NamesOfTopics: "topic:", NamesOfGroups: "group:"}[min(x.Of, NamesOfGroups)] + x.Pattern
 }
 
-// ParseRight parses a right. It consists of comma-separated actions (send, consume, look, cancel, signal, manage), a
-// space, and topic:PATTERN, group:PATTERN, or just PATTERN for both kinds.
+// ParseRight parses a right. It consists of comma-separated actions (send, consume, look, cancel, signal, follow, manage),
+// a space, and topic:PATTERN, group:PATTERN, or just PATTERN for both kinds.
 func ParseRight(s string) (x UserRight, err error) {
 	actions, names, found := strings.Cut(strings.TrimSpace(s), " ")
 	if !found {
@@ -198,7 +202,7 @@ func ParseRight(s string) (x UserRight, err error) {
 	} else if pattern, ok := strings.CutPrefix(x.Pattern, "group:"); ok {
 		x.Of, x.Pattern = NamesOfGroups, pattern
 	}
-	if err := CheckPattern(x.Pattern); err != nil {
+	if err := x.validate(); err != nil {
 		return x, fmt.Errorf("right %q: %w", s, err)
 	}
 	return x, nil

@@ -272,6 +272,10 @@ func vectors() []vector {
 			Version: 1, Features: FeatureWills, BrokerID: "broker-a", Epoch: vectorEpoch,
 			CreditBytes: 4 << 20, MaxFrameBytes: MaxFrameBytes, MaxBodyBytes: MaxBodyBytes, ClientPort: 51234,
 		}).of("WILLS"),
+		answer("HELLO", OpHello, &HelloAnswer{
+			Version: 1, Features: FeatureSites, BrokerID: "broker-a", Epoch: vectorEpoch,
+			CreditBytes: 4 << 20, MaxFrameBytes: MaxFrameBytes, MaxBodyBytes: MaxBodyBytes, Site: 1_766_570_000,
+		}).of("SITES"),
 		request("REGISTER", OpRegister, &RegisterRequest{Group: "billing", ConsumerID: "host-3:9921", ClientInfo: "shop/1.4", Nonce: [16]byte(countingBytes(0x10, 16)), Previous: session - 3, ReclaimMs: 60_000, Receipts: [][]byte{{1, 2, 3}, receipt[:5]}}).with(FlagCreate, 0),
 		answer("REGISTER", OpRegister, &RegisterAnswer{Session: session, Generation: 4, HeartbeatMs: 3000, TimeoutMs: 10_000, GroupVersion: 12, InvisibleMs: 30_000, MaxInvisibleMs: 21_600_000, Reclaimed: []Reclaimed{
 			{Status: OK, Token: vectorEpoch<<32 | 12, Attempt: 3, RemainingMs: 60_000, RenewalsLeft: 3, BudgetMs: 64_800_000, Receipt: receipt},
@@ -709,6 +713,14 @@ func vectors() []vector {
 			First: 64, Durable: 8192, Final: 2048, AtMs: 1_766_570_000_000, WaitedMs: 5, SegmentVersion: 8, Format: 12,
 			Identity: "leasemq-0123456789abcdef", LastHeader: []byte("head"), Data: []byte("records"),
 		}),
+		answer("FOLLOW_LOG", OpFollowLog, &FollowLogAnswer{
+			First: 64, Durable: 8192, Final: 2049, AtMs: 1_766_570_000_000, SegmentVersion: 13, Format: 13,
+			Identity: "leasemq-0123456789abcdef", LastHeader: []byte("head"), Data: []byte("records"), Moved: true,
+		}).of("SITES"),
+		request("READ_LOG", OpReadLog, &ReadLogRequest{Position: 4096, Length: 512}),
+		answer("READ_LOG", OpReadLog, &ReadLogAnswer{First: 64, Identity: "leasemq-0123456789abcdef", Data: []byte("records")}),
+		request("MOVE", OpMove, &MoveRequest{Cancel: true, Force: true}),
+		answer("MOVE", OpMove, nil),
 		request("HAND_OVER", OpHandOver, nil),
 		answer("HAND_OVER", OpHandOver, nil),
 		request("END_BACKUP", OpEndBackup, &EndBackupRequest{Backup: 7, Complete: true}),

@@ -87,6 +87,10 @@ func (s *segment) retire() (deleted bool, err error) {
 		if why == "" && !s.examine || s.end >= r.log.Synced() {
 			return false, nil
 		}
+		if why == "" && s.awaitsStandby() {
+			s.retrySoon = true
+			return false, nil
+		}
 		if ok, err := s.findBegins(); !ok {
 			return false, err
 		}

@@ -46,6 +46,12 @@ func (s *segment) retireIfSparse() (second *segment, deleted bool, err error) {
 	return second, deleted, err
 }
 
+// awaitsStandby reports whether a segment that has not expired must stay, however little of it is left, because a standby
+// cannot skip any part of the log.
+func (s *segment) awaitsStandby() bool {
+	return !s.diskLow && s.r.StandbyLacks != nil && s.r.StandbyLacks(s.end)
+}
+
 // isSparse reports whether the segment is sparse. If so, s.remaining holds its remaining messages. Call it after
 // findBegins.
 func (s *segment) isSparse() (bool, error) {

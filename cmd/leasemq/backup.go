@@ -58,7 +58,7 @@ With -, the command writes a tar stream to standard output:
 
 'leasemq restore' creates a data directory from either form. A backup contains all messages and the
 receipt key, so protect it like the broker's own disk. If the broker has users, the command needs
-the right "manage *".`,
+the right "follow *" or "manage *".`,
 		Example: `  leasemq backup /backup/leasemq
   leasemq backup verify /backup/leasemq
   leasemq restore /backup/leasemq --data /var/lib/leasemq`,

@@ -81,7 +81,7 @@ LEASEMQ_LOG_LEVEL; see 'leasemq config --help'. SIGHUP reloads the file.`,
 	})
 	new(brokerFlags).define(c.Flags())
 	configFlag(c.Flags())
-	c.AddCommand(a.brokerDrain())
+	c.AddCommand(a.brokerDrain(), a.brokerMove())
 	return c
 }
 

@@ -44,13 +44,10 @@ until you run --cancel, or until 10 minutes after the end of --wait.
 Exit code 1 means that messages were still leased after --wait. The command lists their consumers,
 and the broker resumes deliveries. It also resumes them if you interrupt the command.
 
---to-standby prepares a planned move to a standby instead. The broker refuses all changes until it
-restarts, and the command waits until the standby has everything. It does not wait for leased jobs,
-because their leases move too. In a cluster, then stop the followers first and the leader last.
-See docs/standby.md.`,
+--to-standby is the deprecated form of 'leasemq broker move'. The broker refuses all changes only
+until it restarts or gets another leader, so the followers of a cluster must stop before the leader.`,
 		Example: `  leasemq broker drain --wait 10m && systemctl restart leasemq
-  leasemq broker drain --cancel
-  leasemq broker drain --to-standby`,
+  leasemq broker drain --cancel`,
 		Args: noArguments,
 	}
 	c.RunE = a.connects(func(ctx context.Context, b *client.Client, _ []string) error {
@@ -68,7 +65,7 @@ See docs/standby.md.`,
 	})
 	durationVar(c.Flags(), &wait, "wait", 10*time.Minute, "how long to wait for consumers to finish, or for the standby")
 	c.Flags().BoolVar(&cancel, "cancel", false, "end the drain and resume deliveries")
-	c.Flags().BoolVar(&toStandby, "to-standby", false, "refuse all changes until a restart, and wait until the standby has everything")
+	c.Flags().BoolVar(&toStandby, "to-standby", false, "deprecated: like 'leasemq broker move', but only until a restart")
 	c.MarkFlagsMutuallyExclusive("wait", "cancel")
 	c.MarkFlagsMutuallyExclusive("to-standby", "cancel")
 	return c

@@ -7,32 +7,134 @@ import (
 	"io"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/standby"
 	"github.com/leasemq/leasemq/internal/calendar/timetext"
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// handOverLine is the JSON result of "broker drain --to-standby".
+// standbyPatience is how long a move waits for a standby to reach a new leader, or a broker that has restarted.
+const standbyPatience = 15 * time.Second
+
+func (a *app) brokerMove() *cobra.Command {
+	var wait time.Duration
+	var r protocol.MoveRequest
+	c := &cobra.Command{
+		Use:   "move",
+		Short: "Stop all changes for good, so that a standby can take over without a loss",
+		Long: `Begins a planned move to a standby. The broker or cluster refuses all changes from now on, even after
+a restart or an election, and the command waits until the standby has everything. It does not wait
+for leased jobs, because their leases move too. Then promote the standby. You can stop the nodes in
+any order, before or after that. See docs/standby.md.
+
+Clients that are refused connect again, and thus find the new site when its address is in DNS.
+
+--cancel calls the move off. The standby must be running, so that it can withdraw its claim to be
+complete. If the standby is lost, add --force. Never force it after a promotion, or both sites will
+deliver the same jobs.`,
+		Example: `  leasemq broker move
+  leasemq broker move --cancel`,
+		Args: noArguments,
+	}
+	c.PreRunE = func(*cobra.Command, []string) error {
+		if r.Force && !r.Cancel {
+			return usageError{errors.New("--force needs --cancel")}
+		}
+		return nil
+	}
+	c.RunE = a.connects(func(ctx context.Context, b *client.Client, _ []string) error {
+		if r.Cancel {
+			return a.cancelMove(ctx, b, r)
+		}
+		return a.move(ctx, b, wait)
+	})
+	durationVar(c.Flags(), &wait, "wait", 10*time.Minute, "how long to wait for the standby")
+	c.Flags().BoolVar(&r.Cancel, "cancel", false, "call the move off, and accept changes again")
+	c.Flags().BoolVar(&r.Force, "force", false, "with --cancel: do not wait for the standby")
+	c.MarkFlagsMutuallyExclusive("wait", "cancel")
+	return c
+}
+
+// handOverLine is the JSON result of "broker move" and of "broker drain --to-standby".
 type handOverLine struct {
 	Standbys uint64  `json:"standbys"`         // how many have everything
-	Leader   string  `json:"leader,omitempty"` // the node of a cluster that must be stopped last
+	Leader   string  `json:"leader,omitempty"` // after a drain, the node of a cluster that must be stopped last
 	TookS    float64 `json:"took_s"`
 }
 
-// handOver makes the broker refuse all changes, and waits until every standby that keeps up has the earlier ones.
-func (a *app) handOver(ctx context.Context, c *client.Client, wait time.Duration) error {
-	began := time.Now()
-	asking, cancel := context.WithTimeout(ctx, a.timeout)
+// askToHandOver sends a request that begins or ends a hand-over.
+func (a *app) askToHandOver(ctx context.Context, send func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	err := standby.HandOver(asking, c)
+	err := send(ctx)
 	if refused, ok := errors.AsType[*client.StatusError](err); ok && refused.Status == protocol.Invalid {
 		return fmt.Errorf("%w: %s", errNothingDone, refused.Message)
+	}
+	return err
+}
+
+// sendMove repeats a MOVE that a restart or an election has interrupted, which does no harm.
+func sendMove(ctx context.Context, c *client.Client, r protocol.MoveRequest) error {
+	for {
+		err := standby.Move(ctx, c, r)
+		if !errors.Is(err, client.ErrConnectionLost) && !errors.Is(err, client.ErrDraining) {
+			return err
+		}
+		select {
+		case <-time.After(drainPollInterval):
+		case <-ctx.Done():
+			return err
+		}
+	}
+}
+
+func (a *app) move(ctx context.Context, c *client.Client, wait time.Duration) error {
+	const advice = "The broker refuses all changes: run this command again, or call the move off with --cancel"
+	began := time.Now()
+	err := a.askToHandOver(ctx, func(ctx context.Context) error { return sendMove(ctx, c, protocol.MoveRequest{}) })
+	if errors.Is(err, client.ErrUnsupported) {
+		return fmt.Errorf("%w: the broker is too old for this command: upgrade it, or all nodes of its cluster", errNothingDone)
 	} else if err != nil {
 		return err
 	}
-	line, err := a.awaitStandbys(ctx, c, began, wait)
-	if err != nil {
+	line, err := a.awaitStandbys(ctx, c, began, wait, standbyPatience)
+	if err == errResumed {
+		return errors.New("another operator has called the move off")
+	} else if err != nil {
+		return fmt.Errorf("%w. %s", err, advice)
+	}
+	line.Leader = ""
+	return a.print(line, func(w io.Writer) {
+		fmt.Fprintf(w, "The broker refuses all changes for good, and its data is complete on %s.\n", counted(int(line.Standbys), "standby"))
+		fmt.Fprintln(w, "Now stop the standby, and run 'leasemq standby promote' there.")
+	})
+}
+
+func (a *app) cancelMove(ctx context.Context, c *client.Client, r protocol.MoveRequest) error {
+	err := a.askToHandOver(ctx, func(ctx context.Context) error { return sendMove(ctx, c, r) })
+	if errors.Is(err, errNothingDone) {
+		return fmt.Errorf("%w. Start the standby, and try again. If it is lost and was never promoted, add --force", err)
+	} else if err == nil {
+		a.note("the broker accepts changes")
+	}
+	return err
+}
+
+// handOver makes the broker refuse all changes until it restarts, and waits for its standbys.
+func (a *app) handOver(ctx context.Context, c *client.Client, wait time.Duration) error {
+	const advice = "The broker refuses all changes: run this command again, or restart the broker to call the move off"
+	a.note("leasemq: warning: --to-standby is deprecated, because a restart or an election silently calls the move off; " +
+		"use 'leasemq broker move'")
+	began := time.Now()
+	if err := a.askToHandOver(ctx, func(ctx context.Context) error { return standby.HandOver(ctx, c) }); err != nil {
+		return err
+	}
+	line, err := a.awaitStandbys(ctx, c, began, wait, 0)
+	if err != nil && err != errResumed {
+		return fmt.Errorf("%w. %s", err, advice)
+	} else if err != nil {
 		return err
 	}
 	return a.print(line, func(w io.Writer) {
@@ -46,16 +148,18 @@ func (a *app) handOver(ctx context.Context, c *client.Client, wait time.Duration
 	})
 }
 
-func (a *app) awaitStandbys(ctx context.Context, c *client.Client, began time.Time, wait time.Duration) (line handOverLine, err error) {
-	const advice = "The broker refuses all changes: run this command again, or restart the broker to call the move off"
-	for noted := began; ; {
+var errResumed = errors.New("the broker accepts changes again, because it has restarted or another node leads: " +
+	"run this command again")
+
+// awaitStandbys waits until every standby that keeps up has all changes. It gives up if the broker or all standbys are
+// silent for longer than patience.
+func (a *app) awaitStandbys(ctx context.Context, c *client.Client, began time.Time, wait, patience time.Duration) (line handOverLine, _ error) {
+	for noted, heard := began, time.Now(); ; {
 		stats, leader, err := a.handOverStatus(ctx, c)
 		switch complete := stats["standbys_complete"]; {
 		case err != nil:
-			return line, fmt.Errorf("%w. %s", err, advice)
 		case stats["handed_over"] == 0:
-			return line, errors.New("the broker accepts changes again, because it has restarted or another node leads: " +
-				"run this command again")
+			return line, errResumed
 		case complete > 0 && complete >= stats["standbys_current"]:
 			if others := stats["standbys"] - complete; others > 0 {
 				a.note("leasemq: warning: the data is incomplete on %s; promote one whose log says that its copy is complete",
@@ -63,17 +167,22 @@ func (a *app) awaitStandbys(ctx context.Context, c *client.Client, began time.Ti
 			}
 			return handOverLine{complete, leader, timetext.Seconds(time.Since(began))}, nil
 		case stats["standbys_current"] == 0:
-			return line, fmt.Errorf("the standby has stopped or fallen behind. %s", advice)
+			err = errors.New("the standby has stopped, has fallen behind or is damaged")
 		case time.Since(began) >= max(wait, drainNoteInterval):
-			return line, fmt.Errorf("the standby is still incomplete after %s. %s", shownTime(time.Since(began)), advice)
+			return line, fmt.Errorf("the standby is still incomplete after %s", shownTime(time.Since(began)))
 		case time.Since(noted) >= drainNoteInterval:
 			noted = time.Now()
 			a.note("waiting for the standby, which lacks %s", shownBytes(int64(stats["standby_lag_bytes"])))
 		}
+		if err == nil {
+			heard = time.Now()
+		} else if time.Since(heard) >= patience {
+			return line, err
+		}
 		select {
 		case <-time.After(drainPollInterval):
 		case <-ctx.Done():
-			return line, fmt.Errorf("%w. %s", ctx.Err(), advice)
+			return line, ctx.Err()
 		}
 	}
 }

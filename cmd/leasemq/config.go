@@ -17,6 +17,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/internal/admin/madefile"
+	"github.com/leasemq/leasemq/internal/cluster/quorum"
 	"github.com/leasemq/leasemq/internal/config/secretfile"
 	"github.com/leasemq/leasemq/internal/config/settings"
 )
@@ -42,7 +43,9 @@ func (a *app) configCheckCommand() *cobra.Command {
 		Use:   "check [FILE]",
 		Short: "Check the configuration without starting a broker",
 		Long: `Runs the checks that the broker runs at startup, and prints each mistake with its file and line, or
-its variable. The exit code is 0 if the configuration is valid, and 2 if it is not.`,
+its variable. The exit code is 0 if the configuration is valid, and 2 if it is not.
+
+A file with the setting addr is checked as that of a standby.`,
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault),
 	}
@@ -56,6 +59,8 @@ its variable. The exit code is 0 if the configuration is valid, and 2 if it is n
 		warnings := s.warnings(a.env)
 		if len(s.Mistakes) == 0 {
 			warnings = append(warnings, s.checkStart(ctx)...)
+		} else if isStandbyFile(file) {
+			s.Mistakes, warnings = a.checkStandbyFile(file), nil
 		}
 		for _, said := range warnings {
 			a.note("leasemq: %s", said)
@@ -149,6 +154,10 @@ func (s *brokerSettings) checkStart(ctx context.Context) (warnings []string) {
 				"the metrics token in %s is short enough to be guessed: replace it with a random one of at least %d characters",
 				s.metricsToken, secretfile.MinLength))
 		}
+	}
+	if s.cluster.enabled() && quorum.RefuseStandby(s.data) != nil {
+		warnings = append(warnings, s.data+" belongs to a standby, which becomes a single broker. With the settings node and "+
+			"cluster, it serves no client until all nodes of a new cluster run: remove them")
 	}
 	if s.cluster.secretFile != "" {
 		if _, err := readSecret(s.cluster.secretFile); err != nil {

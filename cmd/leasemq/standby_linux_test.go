@@ -20,6 +20,12 @@ func startStandby(t *testing.T, config, web string) (stop func()) {
 	t.Helper()
 	program, err := os.Executable()
 	noError(t, err)
+	return startStandbyOf(t, program, config, web)
+}
+
+// startStandbyOf is startStandby for another build of leasemq.
+func startStandbyOf(t *testing.T, program, config, web string) (stop func()) {
+	t.Helper()
 	var log logtest.Buffer
 	c := exec.Command(program, "standby", "--config", config)
 	c.Stderr = &log
@@ -48,7 +54,7 @@ func startStandby(t *testing.T, config, web string) (stop func()) {
 func TestStandbyDrillAndPlannedMove(t *testing.T) {
 	t.Parallel()
 	etc, dir, web := t.TempDir(), testdir.New(t), reservedAddr(t)
-	succeeds(t, "", "cert", "dev", etc)
+	succeeds(t, "", "cert", "dev", etc, "--host", "mq.example.com")
 	secured, secret := reservedAddr(t), filepath.Join(etc, "standby.secret")
 	b := startBroker(t, testdir.New(t), "", "--tls-listen", secured, "--tls-cert", etc+"/broker.crt", "--tls-key", etc+"/broker.key")
 	noError(t, os.WriteFile(secret, []byte("a long enough password\n"), 0o600))
@@ -85,7 +91,8 @@ func TestStandbyDrillAndPlannedMove(t *testing.T) {
 
 	stop = startStandby(t, config, web)
 	commandLine(t, b, "send --topic orders second")
-	wantAll(t, succeeds(t, "", "broker", "drain", "--to-standby", "--addr", b.Addr).stdout, "complete on 1 standby")
+	drained := succeeds(t, "", "broker", "drain", "--to-standby", "--addr", b.Addr)
+	wantAll(t, drained.stdout+drained.stderr, "complete on 1 standby", "deprecated")
 	noError(t, b.Kill())
 	stop()
 	wantAll(t, succeeds(t, "", "standby", "promote", "--config", config, "--yes").stderr, "The copy is complete")
@@ -129,5 +136,10 @@ func TestStandbyRefusesBadSettings(t *testing.T) {
 		"an address like 127.": "addr: 127.0.0.1:1\ndata: /nonexistent\nhttp: everywhere\n",
 	} {
 		fails(t, exitUsage, says, "standby", "--config", writeConfig(t, config))
+		if strings.HasPrefix(config, "addr") {
+			fails(t, exitUsage, says, "config", "check", writeConfig(t, config))
+		}
 	}
+	succeeds(t, "", "config", "check", writeConfig(t, "addr: 127.0.0.1:1,127.0.0.1:2\ndata: /nonexistent\n"))
+	fails(t, exitUsage, "/missing", "config", "check", writeConfig(t, "addr: 127.0.0.1:1\ndata: /nonexistent\npassword-file: /missing\n"))
 }

@@ -27,6 +27,7 @@ matches one character.
   cancel topic:orders    cancel single jobs of the topic orders
   signal topic:orders    send signals to jobs of the topic orders that have steps
   manage topic:shop.*    create, change and delete these topics, and all of the above
+  follow *               copy all data, as a standby or a backup does, and change nothing
   manage *               do everything, including managing users`
 
 func (a *app) userCommand() *cobra.Command {

@@ -31,7 +31,7 @@ export async function overview(query) {
     f.standbys && f.standbys_current !== f.standbys && finding("warn", "Standby behind",
       `A standby is ${span(f.standby_lag_ms / 1000)} and ${bytes(f.standby_lag_bytes)} behind. Check its log and its link.`),
     f.handed_over && finding("bad", "Handed over",
-      "The broker has handed over to its standby, and refuses all changes until it restarts."),
+      "The broker has handed over to its standby, and refuses all changes. To call the move off, run leasemq broker move --cancel."),
     !f.handed_over && +f.drain_left_ms > 0 && finding("warn", "Draining",
       `The broker is draining and delivers no messages. Deliveries resume in ${span(f.drain_left_ms / 1000)}.`),
     answer.unread_found > 0 && unreadFinding(answer.unread, answer.unread_found));

@@ -21,3 +21,10 @@ groups:
         annotations:
           summary: The standby on {{ $labels.instance }} is over 30 seconds behind, or still makes its first copy. Check its log and its link.
           runbook: docs/standby.md#watch-the-lag
+      - alert: LeasemqStandbyDamaged
+        expr: max by (instance) (leasemq_standby_damaged) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The copy on {{ $labels.instance }} is damaged, and the standby cannot repair it. Check its log and its disk.
+          runbook: docs/reference/recovery.md#damage-in-a-standby

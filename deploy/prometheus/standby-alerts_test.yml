@@ -39,3 +39,17 @@ tests:
             exp_annotations:
               summary: The standby on cut is over 30 seconds behind, or still makes its first copy. Check its log and its link.
               runbook: docs/standby.md#watch-the-lag
+
+  - name: one copy stays damaged, and another one is repaired
+    interval: 1m
+    input_series:
+      - {series: 'leasemq_standby_damaged{instance="damaged"}', values: 0 1x9}
+      - {series: 'leasemq_standby_damaged{instance="repaired"}', values: 0 1 0x8}
+    alert_rule_test:
+      - alertname: LeasemqStandbyDamaged
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: damaged}
+            exp_annotations:
+              summary: The copy on damaged is damaged, and the standby cannot repair it. Check its log and its disk.
+              runbook: docs/reference/recovery.md#damage-in-a-standby

@@ -82,6 +82,12 @@ func describeAction(x *actionlog.Entry, code protocol.Opcode, asked any) {
 		x.Details = "--to-standby"
 	}
 	switch r := asked.(type) {
+	case *protocol.MoveRequest:
+		if r.Force {
+			x.Details = "--cancel --force"
+		} else if r.Cancel {
+			x.Details = "--cancel"
+		}
 	case *protocol.CreateTopicRequest:
 		x.Topic, x.Details = r.Name, topicOptions(r.Queues, r.UniqueKeyMs)
 	case *protocol.UpdateTopicRequest:

@@ -3,6 +3,8 @@ package front
 import (
 	"math"
 
+	"slices"
+
 	"github.com/leasemq/leasemq/broker/internal/leader"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
@@ -234,9 +236,13 @@ func (l *Loop) Flush(p Peer) {
 	}
 	l.readAt, l.answerAt = 0, 0
 	l.yieldToWriter(p, ops)
+	dismiss := l.front.Moved.Load() && slices.ContainsFunc(ops, func(o *leader.Request) bool { return o.Status == protocol.Draining })
 	for _, o := range ops {
 		l.answer(o)
 		l.forget(o)
+	}
+	if dismiss {
+		l.dismiss(connOf(ops[0]))
 	}
 	// The log may have advanced between the check of a gate and the queueing of its answer. Committed reads pending
 	// after the log advances, so either it wakes this loop or this call sees the new position.
@@ -291,7 +297,7 @@ func (l *Loop) decideSome(ops []*leader.Request) (n int) {
 			l.authorizeAgain(o)
 		}
 		if e.HandedOver.Load() && o.Status == protocol.OK {
-			refuseAfterHandOver(o)
+			refuseAfterHandOver(o, e.Moved.Load())
 		}
 		if o.Status == protocol.OK {
 			if e.EntriesHandled += 1 + o.Entries(); o.Handler.Alone {
@@ -384,15 +390,5 @@ func (l *Loop) readInbox() {
 		} else {
 			item.call()
 		}
-	}
-}
-
-// refuseAfterHandOver refuses a request that would leave the standby incomplete.
-func refuseAfterHandOver(o *leader.Request) {
-	switch {
-	case o.Code == protocol.OpChangeCluster: // another leader would accept changes again
-		o.Refuse(protocol.Invalid, 0, "the leader has handed over to its standby: restart it to call the move off")
-	case o.Code.Writes() && o.Code != protocol.OpBeginBackup:
-		o.Refused(node.ErrHandedOver)
 	}
 }

@@ -79,7 +79,7 @@ func (l *Loop) busyUntilSlowMs(c *conn) int64 {
 // HEARTBEAT, which the leader then decides under the lock.
 func (l *Loop) heartbeat(c *conn, call *request.Call, b []byte) bool {
 	var r protocol.HeartbeatRequest
-	if r.Decode(b) != nil || r.ValidateWith(c.pops.Features) != nil || l.front.HasFailed.Load() {
+	if r.Decode(b) != nil || r.ValidateWith(c.pops.Features) != nil || l.front.HasFailed.Load() || l.front.Moved.Load() {
 		return false
 	}
 	mono := l.front.Clock.Mono()
@@ -108,7 +108,7 @@ func (l *Loop) heartbeat(c *conn, call *request.Call, b []byte) bool {
 	l.front.State.Sessions.Bind(live, bound, r.CloseGraceMs)
 	a := protocol.HeartbeatAnswer{
 		GroupVersion: live.GroupVersion(), LeasesLost: live.LeasesLost(),
-		Draining: l.front.Stopping.Load(), Timestamp: r.Timestamp,
+		Draining: l.front.Stopping(), Timestamp: r.Timestamp,
 	}
 	if c.pops.Features&protocol.FeatureStalledHandlers != 0 {
 		a.StalledMs = live.StalledMs()

@@ -153,7 +153,7 @@ func (l *Loop) withLeader(do func(*leader.Leader)) {
 // a cluster pushes nothing, because clients take DRAIN as proof that no other worker can get their messages.
 func (l *Loop) Drain() {
 	e := l.front
-	e.Stopping.Store(true)
+	e.ShuttingDown.Store(true)
 	for c := range l.conns {
 		if e.Options.Cluster {
 			break
@@ -320,6 +320,9 @@ func (l *Loop) hello(c *conn, h protocol.Header, call request.Call, b []byte) {
 		}
 		if features&protocol.FeatureWills != 0 {
 			a.ClientPort = c.port()
+		}
+		if features&protocol.FeatureSites != 0 {
+			a.Site = l.front.Site.Load()
 		}
 		o.Reply(&a)
 		if r.Connection != 0 {

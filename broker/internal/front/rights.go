@@ -93,6 +93,7 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 	manageRules := named(manage, group, func(r *protocol.GroupRequest) string { return r.Name })
 	manageDead := named(manage, group, func(r *protocol.DeadRequest) string { return r.Group })
 	manageAll := func(*leader.Request) request.Right { return request.Right{Action: manage} }
+	follow := func(*leader.Request) request.Right { return request.Right{Action: protocol.MayFollow} }
 	return map[protocol.Opcode]func(*leader.Request) request.Right{
 		protocol.OpSend:        named(send, topic, func(r *protocol.SendRequest) string { return r.Topic }),
 		protocol.OpPop:         named(consume, topic, func(r *protocol.PopRequest) string { return r.Topic }),
@@ -211,11 +212,14 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 		protocol.OpListUsers:  manageAll,
 
 		protocol.OpPrepareStop: manageAll,
-		protocol.OpBeginBackup: manageAll,
-		protocol.OpFollowLog:   manageAll,
 		protocol.OpHandOver:    manageAll,
-		protocol.OpReadBackup:  manageAll,
-		protocol.OpEndBackup:   manageAll,
+		protocol.OpMove:        manageAll,
+
+		protocol.OpBeginBackup: follow,
+		protocol.OpReadBackup:  follow,
+		protocol.OpEndBackup:   follow,
+		protocol.OpFollowLog:   follow,
+		protocol.OpReadLog:     follow,
 
 		protocol.OpChangeCluster: manageAll,
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/heartbeat"
+	"github.com/leasemq/leasemq/internal/cluster/sites"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -21,6 +22,9 @@ func (ad *admin) createGroup(name string, rules protocol.GroupRules) error {
 	rules = rules.WithDefaults()
 	if err := cmp.Or(protocol.CheckName("group", name), rules.Validate()); err != nil {
 		return err
+	}
+	if name == sites.Group {
+		return request.Refusal(protocol.Invalid, 0, "the group name "+name+" is reserved for the broker")
 	}
 	if ad.State.Sessions.GroupCount() >= ad.Limits.Groups {
 		return node.AtLimit("groups", "groups", ad.Limits.Groups)

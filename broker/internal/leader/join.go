@@ -17,7 +17,7 @@ func (sb *subscriptions) joinTopic(o *request.Request, r *protocol.JoinTopicRequ
 		return
 	}
 	switch {
-	case sb.Stopping.Load():
+	case sb.Stopping():
 		o.Refused(node.ErrStopping)
 		return
 	case o.Refused(sb.Tx.Admit(node.NewState(maxPopLogBytes))):

@@ -70,7 +70,7 @@ func (sb *subscriptions) endPauses() {
 // prepareStop begins or cancels a drain.
 func (sb *subscriptions) prepareStop(o *request.Request, r *protocol.PrepareStopRequest) {
 	if sb.HandedOver.Load() {
-		o.Refuse(protocol.Invalid, 0, "the broker has handed over to its standby: restart it to call the move off")
+		o.Refuse(protocol.Invalid, 0, "the broker has handed over to its standby: 'leasemq broker move --cancel' calls the move off")
 		return
 	}
 	if r.ForMs == 0 {
@@ -85,10 +85,12 @@ func (sb *subscriptions) prepareStop(o *request.Request, r *protocol.PrepareStop
 	})
 }
 
-// handOver begins a planned move to a standby. Its drain never ends, because the lease clock stands still.
-func (sb *subscriptions) handOver(o *request.Request) {
-	if !o.Refused(sb.standbys.HandOver()) {
+// noteHandOver begins or ends the drain of a planned move. It never runs out, because the lease clock stands still.
+func (sb *subscriptions) noteHandOver() {
+	if sb.HandedOver.Load() {
 		sb.drainUntilMs.Store(sb.Lease.Now() + math.MaxUint32)
+	} else {
+		sb.resumeDelivery()
 	}
 }
 

@@ -49,7 +49,7 @@ func (ps *pops) openPull(o *Request, r *protocol.PullRequest) bool {
 	w := o.Pop
 	s, n, sub, ok := ps.shares.Member(&o.Request, r.Session, r.Topic)
 	commits := journal.Need{Bytes: node.SmallRecordBytes, Disk: journal.ForState, What: "offsets"} // they follow a pull
-	if !ok || ps.Stopping.Load() && o.Refused(node.ErrStopping) || o.Refused(ps.Tx.Admit(commits)) ||
+	if !ok || ps.Stopping() && o.Refused(node.ErrStopping) || o.Refused(ps.Tx.Admit(commits)) ||
 		!node.HasQueue(&o.Request, int(r.Queue), ps.State.Leases.Queues(sub)) {
 		return false
 	}

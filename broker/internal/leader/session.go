@@ -73,7 +73,7 @@ func registerLogBytes(b []byte) int {
 // only just begun.
 func (ss *sessions) heartbeat(o *request.Request, r *protocol.HeartbeatRequest) {
 	if _, ok := ss.LiveSession(o, r.Session); ok {
-		o.Reply(&protocol.HeartbeatAnswer{Draining: ss.Stopping.Load(), Timestamp: r.Timestamp})
+		o.Reply(&protocol.HeartbeatAnswer{Draining: ss.Stopping(), Timestamp: r.Timestamp})
 	}
 }
 
@@ -83,7 +83,7 @@ func (ss *sessions) register(o *Request) {
 	r := o.Args.(*protocol.RegisterRequest)
 	g, ok := ss.State.Sessions.GroupNamed(r.Group)
 	switch {
-	case ss.Stopping.Load():
+	case ss.Stopping():
 		o.Refused(node.ErrStopping)
 		return
 	case !ok && !o.Create:

@@ -146,7 +146,7 @@ func (ps *pops) resumeStartingPop(s *startSearch, pop *startingPop) (done bool) 
 	}
 	topicSlot, there := ps.State.Topics.WithID(w.topic)
 	switch {
-	case ps.Stopping.Load(), w.conn.Gone(): // the answer to a closed connection is never sent
+	case ps.Stopping(), w.conn.Gone(): // the answer to a closed connection is never sent
 		return refuse(node.ErrStopping)
 	case !there:
 		return refuse(errTopicDeleted)

@@ -132,14 +132,14 @@ func (tk *ticker) tickOnce(run background.Run, first bool) (more bool, held time
 	}
 	// The clock advances in every hold, so that many due timers do not delay short leases.
 	switch {
-	case tk.Stopping.Load(): // clients rely on no lease or session expiring during a shutdown
+	case tk.Stopping(): // clients rely on no lease or session expiring during a shutdown
 	case tk.Options.Manual: // the test's clock outruns any disk
 		tk.Lease.Tick(tk.Clock.Mono())
 	default:
 		tk.Tx.TickLeaseClock(false)
 	}
 	tk.reportStoppedClock()
-	if first && !tk.Stopping.Load() {
+	if first && !tk.Stopping() {
 		if nowMs := tk.Lease.Now(); nowMs-tk.indexedMs >= indexTickMs {
 			tk.indexedMs = nowMs
 			tk.Index.Tick(nowMs)
@@ -161,7 +161,7 @@ func (tk *ticker) reportStoppedClock() {
 	ranMs := leaseMs - tk.leaseMs
 	lostMs := monoMs - tk.monoMs - ranMs
 	tk.monoMs, tk.leaseMs = monoMs, leaseMs
-	if lostMs <= 1 || tk.Stopping.Load() { // the two clocks round differently
+	if lostMs <= 1 || tk.Stopping() { // the two clocks round differently
 		lostMs = 0
 	}
 	tk.Stats.LeaseClockStoppedMs.Add(uint64(lostMs))

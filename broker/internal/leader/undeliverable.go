@@ -126,7 +126,7 @@ func (en *encoder) skipUndeliverable(w *Pop, bad []undeliverableRow) (finished b
 			continue
 		}
 		_, err := en.Tx.Write(journal.Need{Bytes: node.SmallRecordBytes}, func(*journal.Tx) { en.skipRow(w, &bad[i]) })
-		if err == journal.ErrBufferFull && !w.conn.Gone() && !en.Stopping.Load() && en.Ctx.Err() == nil {
+		if err == journal.ErrBufferFull && !w.conn.Gone() && !en.Stopping() && en.Ctx.Err() == nil {
 			// The other rows are tried again. An answer without them would leave leases that no consumer knows of.
 			bad = bad[:i]
 			en.Later(func() { time.Sleep(unreadablePause) })

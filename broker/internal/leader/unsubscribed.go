@@ -32,7 +32,7 @@ func (sb *subscriptions) filterConflict(subSlot uint32) error {
 // skipUnsubscribed resets at most one subscription, and reports whether more may be due.
 func (sb *subscriptions) skipUnsubscribed(nowMs int64) (more bool) {
 	pass := &sb.skipping
-	if nowMs < pass.dueMs || sb.Stopping.Load() {
+	if nowMs < pass.dueMs || sb.Stopping() {
 		return false
 	}
 	for int(pass.subSlot) < len(sb.bySlot) {

@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"sync"
 	"sync/atomic"
 
@@ -197,6 +198,16 @@ func (nd *Node) releaseForSegment() bool {
 		nd.Log.RetryAllocation() // before another program takes the space
 	}
 	return ok
+}
+
+// SpareBytes returns how much more of the disk can be used before sends are refused. It takes the lock.
+func (nd *Node) SpareBytes() int64 {
+	if !nd.checksDisk() {
+		return math.MaxInt64
+	}
+	nd.Lock()
+	defer nd.Unlock()
+	return nd.spareFor(journal.ForMessages)
 }
 
 // spareFor is budget.Disk.Spare, but returns 0 instead of a negative or unknown result. It needs the lock.

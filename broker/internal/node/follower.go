@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -118,14 +117,7 @@ func (f *follower) HasRoomForResults() bool {
 }
 
 // SpareBytes implements quorum.Store.
-func (f *follower) SpareBytes() int64 {
-	if !f.checksDisk() {
-		return math.MaxInt64
-	}
-	f.Lock()
-	defer f.Unlock()
-	return f.spareFor(journal.ForMessages)
-}
+func (f *follower) SpareBytes() int64 { return f.Node.SpareBytes() }
 
 // GrowthBytes implements quorum.Store.
 func (f *follower) GrowthBytes() int64 { return f.lockedDisk().Growth() }

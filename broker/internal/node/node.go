@@ -132,13 +132,15 @@ type Node struct {
 
 	Policy      atomic.Pointer[Retention] // applies from the next pass of retention on
 	Dispatched  atomic.Uint64             // log position below which messages can be popped
-	Stopping    atomic.Bool               // a graceful shutdown has begun
 	UserChanges atomic.Uint64             // counts changes to users; incremented last, after the change can be seen
 	HasFailed   atomic.Bool               // see Fail
 	Reindexed   bool                      // Open has rebuilt the queue index
 
-	HandedOver     atomic.Bool  // a standby is about to take over, so clients may change nothing
-	DeferredWrites atomic.Int64 // requests that workers have yet to finish, and that may append
+	ShuttingDown   atomic.Bool   // a graceful shutdown has begun
+	HandedOver     atomic.Bool   // a standby is about to take over, so clients may change nothing
+	Moved          atomic.Bool   // the log says so too, and clients should look for the new site
+	Site           atomic.Uint32 // protocol.HelloAnswer.Site
+	DeferredWrites atomic.Int64  // requests that workers have yet to finish, and that may append
 
 	indexReads diskwatch.Watch
 	watching   sync.WaitGroup // see watchReads and watchCommits
@@ -149,6 +151,8 @@ type Node struct {
 	// TailMayBeLost says that the log may lack records that clients have seen: the machine crashed, a backup was
 	// restored, or a repair cut the log. It is valid after Start.
 	TailMayBeLost bool
+	// Origin is sites.Promoted or sites.Restored if no broker has led since that event. It is valid after Start.
+	Origin string
 
 	secret   []byte    // of Key
 	follower *follower // nil on a single broker
@@ -194,6 +198,10 @@ type Hooks struct {
 	Flushed     func() // the log was flushed
 	DiskChanged func() // the disk space that is used or needed has changed
 }
+
+// Stopping reports whether the node shuts down or has handed over. It then begins no new work, and no lease or session
+// expires. Stopping needs no lock.
+func (nd *Node) Stopping() bool { return nd.ShuttingDown.Load() || nd.HandedOver.Load() }
 
 // SetLeader installs the hooks of the leader. It needs no lock.
 func (nd *Node) SetLeader(h Hooks) { nd.leader.Store(&h) }

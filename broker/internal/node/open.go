@@ -181,9 +181,9 @@ func (nd *Node) Start(first func()) error {
 		return err
 	}
 	found, cutFile := nd.Log.Recovery(), journal.CutFile(nd.Options.Dir)
-	_, err := os.Stat(cutFile)
-	cut := err == nil
-	nd.started = true
+	origin, err := os.ReadFile(cutFile)
+	cut := !errors.Is(err, fs.ErrNotExist)
+	nd.started, nd.Origin = true, string(origin)
 	nd.Hold(func(tx *journal.Tx) {
 		alone := nd.follower == nil // a cluster answers only what is committed
 		nd.TailMayBeLost = cut || alone && (nd.TailMayBeLost || tx.Rebooted() && !found.CleanStop)

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/internal/admin/madefile"
+	"github.com/leasemq/leasemq/internal/cluster/sites"
 	"github.com/leasemq/leasemq/internal/system/durable"
 	"github.com/leasemq/leasemq/journal"
 )
@@ -349,7 +350,7 @@ func (r *restorer) moveIntoPlace() error {
 		return err
 	}
 	// Clients may know of records that are newer than the backup.
-	if err := durable.WriteFile(journal.CutFile(from), nil); err != nil {
+	if err := durable.WriteFile(journal.CutFile(from), []byte(sites.Restored)); err != nil {
 		return err
 	}
 	for _, path := range []string{from, filepath.Join(r.data, lockName)} {

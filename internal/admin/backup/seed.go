@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -71,4 +72,21 @@ func PlaceSeed(data string) error {
 		return err
 	}
 	return durable.SyncDir(data)
+}
+
+// ChownLike gives a file that root has written to the owner of the data directory.
+func ChownLike(data, path string) error { return chownLike(data, path) }
+
+// CopyKey writes the receipt key of the broker behind c to a data directory.
+func CopyKey(ctx context.Context, c *client.Client, data string) error {
+	s, err := begin(ctx, c, nil, Options{})
+	if err != nil {
+		return err
+	}
+	defer s.end()
+	var key bytes.Buffer
+	if _, err := s.copyChecked(ctx, &key, &s.parts()[0]); err != nil {
+		return err
+	}
+	return durable.WriteFile(pathIn(data, keyName), key.Bytes())
 }

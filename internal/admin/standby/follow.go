@@ -36,10 +36,11 @@ type follower struct {
 	log    *mmaplog.Log
 	store  quorum.Store
 
-	last    codec.Header // of the newest record in the log
-	partial []byte       // the beginning of the next record, if that needs several answers
-	final   uint64       // Mark.Final as it is on the disk
-	asked   uint32       // number of the last request
+	last         codec.Header // of the newest record in the log
+	partial      []byte       // the beginning of the next record, if that needs several answers
+	final        uint64       // Mark.Final as it is on the disk
+	storedBefore uint64       // Mark.Stored when the engine was opened
+	asked        uint32       // number of the last request
 
 	sourceAheadMs atomic.Int64 // for Mark.SourceAheadMs
 	answered      atomic.Bool  // the source has answered at Options.Source
@@ -48,12 +49,11 @@ type follower struct {
 
 // follow opens the engine, and feeds it until ctx ends or the standby cannot go on.
 func (s *Standby) follow(ctx context.Context) error {
-	q, o := new(alone), s.Engine
-	o.Quorum = q
-	engine, err := broker.Open(o)
-	if _, damaged := errors.AsType[*mmaplog.DamageError](err); damaged {
-		return fmt.Errorf("%w. Check this machine's disk, and start a standby in an empty directory", err)
-	} else if err != nil {
+	running, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	q := &alone{Standby: s, ctx: running}
+	engine, err := s.open(ctx, q)
+	if err != nil {
 		return err
 	}
 	q.log.Store(engine.Log())
@@ -62,20 +62,22 @@ func (s *Standby) follow(ctx context.Context) error {
 	}
 	f := &follower{Standby: s, engine: engine, log: engine.Log(), store: q.store, final: s.mark.Final}
 	s.progress.begin(s.mark.CompleteAt, true)
-	running, stop := context.WithCancelCause(ctx)
-	watched := make(chan struct{})
-	go func() {
-		defer close(watched)
-		stop(f.watch(running))
-	}()
+	f.storedBefore = s.mark.Stored
+	s.damage.setLostTail(f.log.Appended() < f.storedBefore)
+	var watching sync.WaitGroup
+	watching.Go(func() { stop(f.watch(running)) })
+	watching.Go(func() { f.repairWhileOpen(running) })
 	stop(f.run(running))
-	<-watched
+	watching.Wait()
 	closeErr := f.close()
-	if ctx.Err() != nil {
+	if ctx.Err() != nil || closeErr != nil && errors.Is(context.Cause(running), errNewVersion) {
 		return closeErr
 	}
 	return context.Cause(running)
 }
+
+// errNewVersion means that the engine must be opened again, to give its next segments the version of the source's.
+var errNewVersion = errors.New("the source has begun a new data format")
 
 // watch keeps the lag and the mark current. It returns an error when the engine can store no more, and nil when ctx
 // ends.
@@ -103,11 +105,15 @@ func (f *follower) run(ctx context.Context) (err error) {
 	if f.last, err = f.log.ReadHeader(position); err != nil {
 		return err
 	}
-	c, err := f.Dial(ctx)
+	if f.log.Appended() < f.final {
+		if err := f.saveFinal(0, false); err != nil {
+			return err
+		}
+	}
+	c, err := f.connect(ctx)
 	if err != nil {
 		return err
 	}
-	defer c.Close()
 	f.logger.Info("following the source", "source", f.Source, "data", f.dir, "position", f.log.Appended())
 	for err == nil {
 		next := time.Now().Add(minPause)
@@ -122,9 +128,13 @@ func (f *follower) run(ctx context.Context) (err error) {
 func (f *follower) step(ctx context.Context, c *client.Client) error {
 	f.asked++
 	askedAt, stored := time.Now(), f.log.Synced()
+	lag := askedAt.Sub(f.progress.noteStored(stored))
+	if since := f.damage.since(); !since.IsZero() { // the source must not move to a damaged standby
+		lag = max(lag, askedAt.Sub(since)+quorum.MaxReadyLag)
+	}
 	a, err := f.ask(ctx, c, &protocol.FollowLogRequest{
 		Standby: f.mark.ID, Last: f.last.Position, Skip: uint32(len(f.partial)), Stored: stored, Final: f.final,
-		Number: f.asked, LagMs: uint64(max(askedAt.Sub(f.progress.noteStored(stored)).Milliseconds(), 0)),
+		Number: f.asked, LagMs: uint64(max(lag.Milliseconds(), 0)),
 	})
 	if err != nil {
 		return err
@@ -132,20 +142,29 @@ func (f *follower) step(ctx context.Context, c *client.Client) error {
 	if err := f.checkContinues(a); err != nil {
 		return err
 	}
+	if a.SegmentVersion > max(f.log.Version(), f.sourceVersion) {
+		f.logger.Info("the source has begun a new data format, and the standby follows it", "format", a.SegmentVersion)
+		f.sourceVersion = a.SegmentVersion
+		return errNewVersion
+	}
 	f.sourceAheadMs.Store(max(int64(a.AtMs)-time.Now().UnixMilli(), 0))
 	f.answered.Store(true)
 	if f.final != 0 && f.final != a.Final {
-		f.logger.Warn("the source accepts changes again, so the planned move is off")
-		if err := f.saveFinal(0); err != nil {
+		if a.Final == 0 {
+			f.logger.Warn("the planned move is off, and the copy no longer counts as complete")
+		}
+		if err := f.saveFinal(0, false); err != nil {
 			return err
 		}
 	}
 	if err := f.apply(ctx, a.Data); err != nil {
 		return err
 	}
+	f.damage.setLostTail(f.log.Appended() < f.storedBefore)
+	f.anchor.Store(&Anchor{f.last.Position, f.last.Epoch})
 	f.progress.noteSource(a.Durable, askedAt.Add(time.Duration(a.WaitedMs)*time.Millisecond))
-	if a.Final != f.final && a.Final <= f.log.Appended() {
-		return f.finish(ctx, a.Final)
+	if a.Final != f.final && a.Final <= f.log.Appended() && f.damage.since().IsZero() {
+		return f.finish(ctx, a.Final, a.Moved)
 	}
 	return nil
 }
@@ -162,13 +181,11 @@ func (f *follower) checkContinues(a *protocol.FollowLogAnswer) error {
 	switch {
 	case theirs != f.last && f.last.Position < a.First:
 		return fmt.Errorf("the source has deleted records that the standby lacks: its log begins at position %d, and the "+
-			"standby's ends at %d. %s, and give the source a longer retention", a.First, f.log.Appended(), startAgain)
+			"standby's ends at %d. The standby was away for too long, or the source was short of space. %s",
+			a.First, f.log.Appended(), startAgain)
 	case theirs != f.last:
 		return fmt.Errorf("the source lacks the standby's last record, at position %d: it was restored or repaired, or is "+
 			"a promoted standby. This standby may have newer data. %s", f.last.Position, startAgain)
-	case a.SegmentVersion != f.log.Version():
-		return fmt.Errorf("the source now writes segments of version %d, and the standby's have version %d. %s",
-			a.SegmentVersion, f.log.Version(), startAgain)
 	}
 	return nil
 }
@@ -208,20 +225,20 @@ func (f *follower) apply(ctx context.Context, data []byte) error {
 }
 
 // finish notes on the disk that the copy has everything of a source that has handed over.
-func (f *follower) finish(ctx context.Context, final uint64) error {
+func (f *follower) finish(ctx context.Context, final uint64, moved bool) error {
 	if err := f.log.SyncTo(ctx, f.log.Appended()); err != nil {
 		return err
 	}
-	if err := f.saveFinal(final); err != nil {
+	if err := f.saveFinal(final, moved); err != nil {
 		return err
 	}
-	f.logger.Info("the source has handed over, and the copy is complete: stop the source, and then promote this standby")
+	f.logger.Info("the source has handed over, and the copy is complete", "lasting", moved)
 	return nil
 }
 
-func (f *follower) saveFinal(final uint64) error {
+func (f *follower) saveFinal(final uint64, moved bool) error {
 	f.final = final
-	return f.save(func(m *Mark) { m.Final = final })
+	return f.save(func(m *Mark) { m.Final, m.Moved = final, moved })
 }
 
 func (f *follower) saveProgress() error { return f.save(func(*Mark) {}) }
@@ -232,7 +249,9 @@ func (f *follower) save(change func(*Mark)) error {
 	defer f.markMu.Unlock()
 	m := &f.mark
 	change(m)
-	m.CompleteAt = f.progress.noteStored(f.log.Synced())
+	stored := f.log.Synced()
+	m.CompleteAt, m.Stored = f.progress.noteStored(stored), max(m.Stored, stored)
+	m.Last, m.Damaged = *f.anchor.Load(), f.damage.positions()
 	if f.answered.Load() {
 		m.Source, m.SourceAheadMs = f.Source, f.sourceAheadMs.Load()
 	}

@@ -24,8 +24,22 @@ type Mark struct {
 	CompleteAt time.Time `json:"complete_at,omitzero"`
 	// Final is not 0 if the source had handed over when it last answered, and the directory has all its changes.
 	Final uint64 `json:"final,omitempty"`
+	// Moved says that Final comes from a move, which the source cannot call off without this standby's consent.
+	Moved bool `json:"moved,omitempty"`
+	// Stored is the highest position up to which the log has been flushed.
+	Stored uint64 `json:"stored,omitempty"`
+	// Last names a record that the standby has received.
+	Last Anchor `json:"last,omitzero"`
+	// Damaged has a position in each segment that is known to need a repair.
+	Damaged []uint64 `json:"damaged,omitempty"`
 	// SourceAheadMs is by how much the source's clock was at least ahead of this machine's.
 	SourceAheadMs int64 `json:"source_ahead_ms,omitempty"`
+}
+
+// Anchor names a record. Two logs that both have it agree in all earlier records.
+type Anchor struct {
+	Position uint64 `json:"position"`
+	Epoch    uint32 `json:"epoch"`
 }
 
 func markPath(dir string) string { return filepath.Join(dir, quorum.StandbyFile) }

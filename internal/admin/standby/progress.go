@@ -85,6 +85,9 @@ leasemq_standby_lag_seconds %.3f
 # HELP leasemq_standby_lag_bytes Log that the source had when it last answered, and that the standby has not stored.
 # TYPE leasemq_standby_lag_bytes gauge
 leasemq_standby_lag_bytes %d
+# HELP leasemq_standby_damaged 1 if the copy has damage that the standby has not yet repaired from its source.
+# TYPE leasemq_standby_damaged gauge
+leasemq_standby_damaged %d
 `
 
 // Handler serves /healthz, /readyz and /metrics.
@@ -94,7 +97,9 @@ func (s *Standby) Handler() http.Handler {
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
 		following, lag, lagBytes := s.progress.read()
 		state, code := "ready", http.StatusOK
-		if !following {
+		if !s.damage.since().IsZero() {
+			state, code = "damaged", http.StatusServiceUnavailable
+		} else if !following {
 			state, code = "starting", http.StatusServiceUnavailable
 		} else if lag > quorum.MaxReadyLag {
 			state, code = "behind", http.StatusServiceUnavailable
@@ -106,12 +111,9 @@ func (s *Standby) Handler() http.Handler {
 	})
 	mux.HandleFunc("GET /metrics", func(w http.ResponseWriter, _ *http.Request) {
 		following, lag, lagBytes := s.progress.read()
-		gauge := 0
-		if following {
-			gauge = 1
-		}
+		gauge := map[bool]int{true: 1}
 		w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-		fmt.Fprintf(w, metricsFormat, gauge, lag.Seconds(), lagBytes)
+		fmt.Fprintf(w, metricsFormat, gauge[following], lag.Seconds(), lagBytes, gauge[!s.damage.since().IsZero()])
 	})
 	return mux
 }

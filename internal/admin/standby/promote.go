@@ -7,14 +7,22 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"slices"
 	"time"
 
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/backup"
+	"github.com/leasemq/leasemq/internal/cluster/sites"
 	"github.com/leasemq/leasemq/internal/system/durable"
+	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // MaxClockLead is the largest lead of the source's clock that Promote waits out.
 const MaxClockLead = 5 * time.Second
+
+// examineTime is how long Examine reads log that a broker does not need for its start.
+const examineTime = 2 * time.Second
 
 // Stopped is the locked directory of a standby that is not running.
 type Stopped struct {
@@ -48,6 +56,35 @@ func OpenStopped(dir string) (*Stopped, error) {
 // Close unlocks the directory.
 func (s *Stopped) Close() error { return s.lock.Close() }
 
+// Examine looks for damage. It reads all that a broker needs for its start, and the rest of the log for a limited time.
+// It notes the damage in the mark, so that the standby repairs it if it is started again.
+func (s *Stopped) Examine(ctx context.Context) (*Examination, error) {
+	if err := backup.PlaceSeed(s.dir); err != nil {
+		return nil, err
+	}
+	e, err := examine(ctx, s.dir, &s.Mark, examineTime)
+	if err != nil {
+		return nil, err
+	}
+	known := len(s.Damaged)
+	for _, f := range e.Faults {
+		if f.isInLog && !slices.Contains(s.Damaged, f.position) {
+			s.Damaged = append(s.Damaged, f.position)
+		}
+	}
+	if len(s.Damaged) > known {
+		err = errors.Join(s.write(s.dir), backup.ChownLike(s.dir, markPath(s.dir)))
+	}
+	return e, err
+}
+
+// SourceHasResumed reports whether the broker behind c is the source of a move that was called off by force.
+func (s *Stopped) SourceHasResumed(ctx context.Context, c *client.Client) bool {
+	a := new(protocol.FollowLogAnswer)
+	err := roundTrip(ctx, c, protocol.OpFollowLog, &protocol.FollowLogRequest{}, a)
+	return err == nil && a.Identity == s.Identity && a.Final != s.Final
+}
+
 // Promote turns the directory into that of a single broker. The source must not have started after goneSince. Promote
 // waits until a new broker's fencing tokens exceed even those of a start that the standby has not seen.
 func (s *Stopped) Promote(ctx context.Context, goneSince time.Time, newIdentity bool) error {
@@ -62,6 +99,10 @@ func (s *Stopped) Promote(ctx context.Context, goneSince time.Time, newIdentity 
 		if err := backup.ReplaceKey(s.dir); err != nil {
 			return err
 		}
+	}
+	cutFile := journal.CutFile(s.dir)
+	if err := errors.Join(durable.WriteFile(cutFile, []byte(sites.Promoted)), backup.ChownLike(s.dir, cutFile)); err != nil {
+		return err
 	}
 	if err := os.Remove(markPath(s.dir)); err != nil {
 		return err

@@ -2,7 +2,8 @@
 //
 // The directory begins as a backup of the source. An engine then opens it as a follower, and gets the source's durable
 // records over a client connection (follow.go). The engine keeps its own indexes and snapshots, so a broker starts on the
-// directory as quickly as after a restart. A standby takes no part in Raft, and never deletes its data to copy it again.
+// directory as quickly as after a restart. Damage is repaired from the source (repair.go).
+// A standby takes no part in Raft, and never deletes its data to copy it again.
 package standby
 
 import (
@@ -13,6 +14,8 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/leasemq/leasemq/broker"
@@ -53,7 +56,17 @@ type Standby struct {
 	dir      string
 	logger   *slog.Logger
 	progress progress
+	damage   damage
 	mark     Mark
+
+	identity      string                 // Mark.Identity, which is constant after the first copy
+	sourceVersion uint32                 // the newest segment version that the source is known to write
+	anchor        atomic.Pointer[Anchor] // Mark.Last, but current
+
+	dial    func()        // begins to connect, in the background
+	dialed  chan struct{} // closed when client or dialErr is set
+	client  *client.Client
+	dialErr error
 }
 
 // New returns a standby that does nothing before Run.
@@ -66,14 +79,46 @@ func New(o Options) *Standby {
 // Run makes the first copy unless the directory has one, and then follows the source. It waits through outages, and
 // returns nil after ctx has ended. The error wraps backup.ErrNotEmpty if the directory has other contents.
 func (s *Standby) Run(ctx context.Context) error {
+	defer s.prepareDial(ctx)()
 	err := s.prepare(ctx)
-	if err == nil {
+	for again := err == nil; again; again = errors.Is(err, errNewVersion) {
 		err = s.follow(ctx)
 	}
 	if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
 		return nil
 	}
 	return err
+}
+
+// prepareDial makes connect work until ctx ends or hangUp is called.
+func (s *Standby) prepareDial(ctx context.Context) (hangUp func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var dialing sync.WaitGroup
+	s.dialed = make(chan struct{})
+	s.dial = sync.OnceFunc(func() {
+		dialing.Go(func() {
+			s.client, s.dialErr = s.Dial(ctx)
+			close(s.dialed)
+		})
+	})
+	return func() {
+		cancel()
+		dialing.Wait()
+		if s.client != nil {
+			s.client.Close()
+		}
+	}
+}
+
+// connect returns the standby's only client, which reconnects by itself. Any goroutine may call it.
+func (s *Standby) connect(ctx context.Context) (*client.Client, error) {
+	s.dial()
+	select {
+	case <-s.dialed:
+		return s.client, s.dialErr
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
 }
 
 // prepare loads the mark, and gives the directory its first copy.
@@ -95,6 +140,11 @@ func (s *Standby) prepare(ctx context.Context) (err error) {
 		}
 	}
 	s.progress.begin(s.mark.CompleteAt, false)
+	s.identity = s.mark.Identity
+	s.anchor.Store(new(s.mark.Last))
+	for _, position := range s.mark.Damaged {
+		s.damage.add(position)
+	}
 	return backup.PlaceSeed(s.dir)
 }
 
@@ -104,11 +154,10 @@ func (s *Standby) makeFirstCopy(ctx context.Context) error {
 		return err
 	}
 	defer lock.Close()
-	c, err := s.Dial(ctx)
+	c, err := s.connect(ctx)
 	if err != nil {
 		return err
 	}
-	defer c.Close()
 	return s.retry(ctx, func() error { return s.copyOnce(ctx, c) })
 }
 
@@ -124,11 +173,18 @@ func (s *Standby) copyOnce(ctx context.Context, c *client.Client) error {
 			return err
 		}
 	}
+	announce := func() { // so that the source keeps the log that follows the copy
+		asking, cancel := context.WithTimeout(ctx, StallTimeout)
+		defer cancel()
+		_, _ = s.ask(asking, c, &protocol.FollowLogRequest{Standby: s.mark.ID, Stored: source.Durable}) // the copy fails too
+	}
+	announce()
 	var loggedAt time.Time
 	report, err := backup.CopySeed(ctx, c, s.dir, backup.Options{Progress: func(p backup.Progress) {
 		s.progress.noteCopy(p.AllBytes - p.Bytes)
 		if p.AllBytes > 0 && time.Since(loggedAt) >= copyLogInterval {
 			loggedAt = time.Now()
+			announce()
 			s.logger.Info("making the first copy", "percent", 100*p.Bytes/p.AllBytes, "bytes", p.Bytes, "of", p.AllBytes)
 		}
 	}})
@@ -194,6 +250,11 @@ func HandOver(ctx context.Context, c *client.Client) error {
 	return roundTrip(ctx, c, protocol.OpHandOver, nil, nil)
 }
 
+// Move sends a MOVE to the broker behind c.
+func Move(ctx context.Context, c *client.Client, r protocol.MoveRequest) error {
+	return roundTrip(ctx, c, protocol.OpMove, &r, nil)
+}
+
 // ask sends a FOLLOW_LOG. It checks that the answer comes from the standby's own source, in a format that it knows.
 func (s *Standby) ask(ctx context.Context, c *client.Client, r *protocol.FollowLogRequest) (*protocol.FollowLogAnswer, error) {
 	a := new(protocol.FollowLogAnswer)
@@ -210,9 +271,9 @@ func (s *Standby) ask(ctx context.Context, c *client.Client, r *protocol.FollowL
 		return nil, fmt.Errorf("the broker at %s is %s, but %s has a copy of %s: the address is wrong, or the source has "+
 			"lost its data. The copy is unchanged. Promote it, correct the address, or start a standby in an empty directory",
 			s.Source, a.Identity, s.dir, s.mark.Identity)
-	case a.Format > codec.NewestFormat:
+	case max(a.Format, a.SegmentVersion) > codec.NewestFormat:
 		return nil, fmt.Errorf("the source writes data format %d, but this leasemq knows formats up to %d: "+
-			"upgrade the standby, and start it again", a.Format, codec.NewestFormat)
+			"upgrade the standby, and start it again", max(a.Format, a.SegmentVersion), codec.NewestFormat)
 	}
 	return a, nil
 }

@@ -42,6 +42,8 @@ type Quorum interface {
 	RoomChanged()
 	// OldMembers returns the names of the members that are not known to read codec.NewestFormat. It takes no lock.
 	OldMembers() []string
+	// Peers describes the other members. It takes no lock.
+	Peers() Peers
 	// Fetch is mmaplog.Options.Fetch.
 	Fetch(position uint64) ([]byte, error)
 	// FetchFile is mmaplog.Options.FetchFile.
@@ -126,6 +128,16 @@ type FollowerDisks struct {
 	AnyShort bool
 	// AnyDeleting says that a follower with a full disk has segments that the leader has deleted.
 	AnyDeleting bool
+}
+
+// Peers sums up the newest reports of the other members of a cluster.
+type Peers struct {
+	// Cluster tells the cluster from others, even from one that was founded on a copy of its data.
+	Cluster string
+	// WithoutMoves has the names of the members that are not known to obey protocol.OpMove.
+	WithoutMoves []string
+	// SpareBytes is the least Store.SpareBytes of the members that answer.
+	SpareBytes int64
 }
 
 // StateCheck is a hash of the state at an entry. All nodes hash their states at the same entries.

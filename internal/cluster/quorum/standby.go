@@ -9,6 +9,13 @@ import (
 // StandbyFile names the file, relative to a data directory, that makes the directory a standby's.
 const StandbyFile = "standby.json"
 
+// Standby is the Quorum of a standby.
+type Standby interface {
+	Quorum
+	// SourceVersion is mmaplog.Options.SourceVersion.
+	SourceVersion() uint32
+}
+
 // RefuseStandby returns an error if a data directory belongs to a standby. A standby could not continue a log that
 // anything else has changed.
 func RefuseStandby(dir string) error {

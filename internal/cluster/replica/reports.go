@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -60,6 +61,10 @@ type report struct {
 	Log *logFiles `json:"log,omitempty"`
 	// ReceivedBytes is the total of Replica.NoteProgress for the receiver of the report. Versions up to 0.8 leave it out.
 	ReceivedBytes int64 `json:"received_bytes,omitempty"`
+	// Moves says that the node would refuse all changes as the leader after a move. Versions up to 0.9 never say so.
+	Moves bool `json:"moves,omitempty"`
+	// SpareBytes is quorum.Store.SpareBytes. Versions up to 0.9 leave it out.
+	SpareBytes int64 `json:"spare_bytes,omitempty"`
 }
 
 // receivedReport is a report with the time at which it arrived.
@@ -99,6 +104,25 @@ func (r *report) problem() string {
 
 func (p *peerState) reportsNow() bool { return time.Since(p.reported) < reportLifetime }
 
+// Peers implements quorum.Quorum.
+func (n *instance) Peers() quorum.Peers {
+	s := n.r.dir.load()
+	peers := quorum.Peers{Cluster: s.Cluster, SpareBytes: math.MaxInt64}
+	for _, x := range s.Members.Nodes {
+		var got *receivedReport
+		if k := n.r.links[x.Name]; k != nil {
+			got = k.lastReport.Load()
+		}
+		if x.Name != s.Name && (got == nil || !got.Moves) {
+			peers.WithoutMoves = append(peers.WithoutMoves, x.Name)
+		}
+		if got != nil && time.Since(got.arrived) < reportLifetime && (got.SpareBytes > 0 || got.SoonShort) {
+			peers.SpareBytes = min(peers.SpareBytes, got.SpareBytes)
+		}
+	}
+	return peers
+}
+
 // sendReports runs until ctx ends.
 func (r *Replica) sendReports(ctx context.Context) {
 	var stuckSince, advised time.Time
@@ -106,14 +130,15 @@ func (r *Replica) sendReports(ctx context.Context) {
 		s, n, leader := r.dir.load(), r.current.Load(), r.Status().Leader
 		own := &report{
 			Joining: s.awaitsAdmission(), Former: s.Former, MembersIndex: s.Members.Index, Voters: s.Members.voters(),
-			Version: leasemq.Version(), Format: codec.NewestFormat, Settings: *r.settings.Load(),
+			Version: leasemq.Version(), Format: codec.NewestFormat, Settings: *r.settings.Load(), Moves: true,
 			Copying: s.Phase != "", Damaged: r.damaged.Load(), InDoubt: s.Doubt != 0, Leaderless: n != nil && leader == "",
 		}
 		if own.Log = new(logFiles); n != nil {
 			*own.Log = n.logFiles()
 			level := n.diskLevel()
 			own.DiskIsShort, own.RoomForResults, own.Check = level >= noSends, level == noSends, n.store.StateCheck()
-			own.SoonShort = n.store.SpareBytes() < 2*s.SegmentBytes
+			own.SpareBytes = n.store.SpareBytes()
+			own.SoonShort = own.SpareBytes < 2*s.SegmentBytes
 			if own.DiskIsShort {
 				own.Log.Reach = own.Log.End + uint64(n.store.GrowthBytes())
 			}

@@ -21,12 +21,19 @@ const (
 	reportLifetime = time.Hour
 )
 
-// Standbys serves the standbys that follow the log. They hold no segment back, and no commit waits for them. The broker
-// keeps only their last reports, in memory, for its metrics and for a planned move.
+// Standbys serves the standbys that follow the log. No commit waits for them. The broker keeps their last reports in
+// memory, for its metrics and for a planned move. What must outlast the leader is in the log (facts.go).
 type Standbys struct {
 	*node.Node
-	workers request.Workers
-	final   atomic.Uint64 // protocol.FollowLogAnswer.Final
+	// OnHandOver is called under the journal lock when Node.HandedOver has changed.
+	OnHandOver func()
+	workers    request.Workers
+
+	place      string        // sites.Facts.Place of this broker or cluster
+	hasMark    bool          // a single broker has found movedFile at its start
+	moving     sync.Mutex    // held while a move begins or ends; taken before the journal lock
+	final      atomic.Uint64 // protocol.FollowLogAnswer.Final
+	callingOff atomic.Bool   // the standbys are being told that the move is off
 
 	mu      sync.Mutex // taken after the journal lock
 	reports map[uint64]report
@@ -47,9 +54,9 @@ func (sb *Standbys) Stop() { sb.workers.Stop() }
 
 // Follow notes a standby's progress, and answers with the records that it lacks.
 func (sb *Standbys) Follow(o *request.Request, r *protocol.FollowLogRequest) {
-	asked, arrived := *r, sb.Clock.Mono()
+	asked, arrived, features := *r, sb.Clock.Mono(), o.Features
 	o.Client.Defer(o, request.Job{Workers: &sb.workers, Bytes: protocol.MaxBackupBytes, Answer: func() (protocol.Body, error) {
-		return sb.continueLog(&asked, arrived)
+		return sb.continueLog(&asked, arrived, features)
 	}})
 }
 
@@ -107,6 +114,9 @@ func (sb *Standbys) AddStats(add func(name string, value uint64)) {
 	if sb.HandedOver.Load() {
 		add("handed_over", 1)
 	}
+	if sb.Moved.Load() {
+		add("moved", 1)
+	}
 	s := sb.summarize()
 	if s.known == 0 {
 		return
@@ -116,37 +126,4 @@ func (sb *Standbys) AddStats(add func(name string, value uint64)) {
 	add("standbys_complete", s.complete)
 	add("standby_lag_ms", uint64(s.lag.Milliseconds()))
 	add("standby_lag_bytes", s.lagBytes)
-}
-
-// HandOver makes the broker refuse all changes until it restarts, so that a standby can become complete. It needs the
-// journal lock. It returns a refusal, and changes nothing, unless a standby is nearly complete already.
-func (sb *Standbys) HandOver() error {
-	if sb.HandedOver.Load() {
-		return nil
-	}
-	switch s := sb.summarize(); {
-	case s.known == 0:
-		return request.Refusal(protocol.Invalid, 0, "no standby follows this broker")
-	case s.current == 0:
-		return request.Refusal(protocol.Invalid, 0, "no standby is within "+quorum.MaxReadyLag.String()+" of this broker")
-	}
-	sb.HandedOver.Store(true)
-	sb.Stopping.Store(true) // no lease or session expires from now on, so running jobs can end at the other site
-	sb.Later(func() {
-		sb.Logger.Warn("the broker has handed over to its standby, and refuses all changes until it restarts")
-	})
-	return nil
-}
-
-// finalPosition returns the end of the changes that clients have made, or 0 while they can still make some. Later
-// records come from timers, which the promoted standby runs again.
-func (sb *Standbys) finalPosition() uint64 {
-	if sb.HandedOver.Load() && sb.final.Load() == 0 {
-		sb.Lock()
-		if sb.DeferredWrites.Load() == 0 {
-			sb.final.CompareAndSwap(0, sb.Log.Appended())
-		}
-		sb.Unlock()
-	}
-	return sb.final.Load()
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -20,21 +19,24 @@ const (
 )
 
 // continueLog answers a FOLLOW_LOG. It runs without the journal lock.
-func (sb *Standbys) continueLog(r *protocol.FollowLogRequest, arrived time.Duration) (protocol.Body, error) {
-	a := &protocol.FollowLogAnswer{Identity: sb.Identity(), Final: sb.finalPosition()}
-	if a.Final > sb.Journal.Durable() && sb.Journal.Await(sb.Ctx, a.Final) != nil {
-		return nil, node.ErrStopping
-	}
-	var from uint64
-	var err error
-	if a.LastHeader, from, err = sb.recordAt(r.Last); err != nil {
+func (sb *Standbys) continueLog(r *protocol.FollowLogRequest, arrived time.Duration, features uint64) (protocol.Body, error) {
+	lastHeader, from, err := sb.recordAt(r.Last)
+	if err != nil {
 		return nil, err
 	}
+	a := &protocol.FollowLogAnswer{Identity: sb.Identity(), LastHeader: lastHeader}
+	if r.Standby != 0 && (from != 0 || r.Last == 0) {
+		sb.remember(r)
+	}
+	if a.Final, a.Moved, err = sb.finalFor(r, from != 0); err != nil {
+		return nil, err
+	}
+	a.Moved = a.Moved && features&protocol.FeatureSites != 0
 	if from != 0 {
 		sb.note(r, arrived)
-		// A standby that has to confirm a hand-over asks again at once.
+		// A standby that has to confirm a hand-over, or its end, asks again at once.
 		for began := time.Now(); sb.Journal.Durable() <= from && time.Since(began) < tailAwait && sb.Ctx.Err() == nil &&
-			sb.finalPosition() == r.Final; {
+			sb.finalPosition() == a.Final && a.Final == r.Final; {
 			time.Sleep(tailPoll)
 		}
 	}
@@ -124,4 +126,22 @@ func (sb *Standbys) readRecords(from, durable uint64) ([]byte, error) {
 		}
 	}
 	return data[:n], nil
+}
+
+// ReadLog answers with a piece of a segment file, for a standby whose copy is damaged.
+func (sb *Standbys) ReadLog(o *request.Request, r *protocol.ReadLogRequest) {
+	from, length := r.Position, uint64(r.Length)
+	o.Client.Defer(o, request.Job{Workers: &sb.workers, Bytes: protocol.MaxBackupBytes, Answer: func() (protocol.Body, error) {
+		a := &protocol.ReadLogAnswer{Identity: sb.Identity()}
+		if durable := sb.Journal.Durable(); from < durable {
+			a.Data = make([]byte, min(length, min(durable, sb.Log.SegmentEnd(from))-from))
+			if err := sb.Log.Salvage(a.Data, from); errors.Is(err, mmaplog.ErrRemoved) {
+				a.Data = nil
+			} else if err != nil {
+				return nil, err
+			}
+		}
+		a.First = sb.Log.First()
+		return a, nil
+	}})
 }

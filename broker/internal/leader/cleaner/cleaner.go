@@ -42,12 +42,14 @@ type Cleaner struct {
 }
 
 // New returns a cleaner whose loop is not started. retained is retention.Options.Retained.
-func New(nd *node.Node, b *backups.Backups, retained func(queues []codec.QueueBegin, lost uint64)) *Cleaner {
+func New(nd *node.Node, b *backups.Backups, standbys *backups.Standbys,
+	retained func(queues []codec.QueueBegin, lost uint64),
+) *Cleaner {
 	return &Cleaner{Node: nd, backups: b, Retention: retention.New(retention.Options{
 		Policy: *nd.Policy.Load(), MostKept: min(maxKeptMessages, nd.Limits.Unsettled/8, nd.MaxCopies()), Context: nd.Ctx,
 		Journal: nd.Journal, Clock: nd.Clock, Index: nd.Index, Mender: nd.Mender, Delayed: nd.Delays, Messages: nd.Messages,
 		Logger: nd.Logger, Hold: nd.Hold, Failed: nd.HasFailed.Load, Retained: retained, DiskRoom: nd.CopyRoom,
-		Budget: nd,
+		Budget: nd, StandbyLacks: standbys.Lack,
 	})}
 }
 

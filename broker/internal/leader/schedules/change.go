@@ -50,7 +50,7 @@ func (sc *Schedules) run(o *request.Request, s *state.Schedule, nowMs int64) {
 	switch {
 	case err != nil:
 		o.Refuse(protocol.Invalid, 0, err.Error())
-	case sc.Stopping.Load():
+	case sc.Stopping():
 		o.Refused(node.ErrStopping)
 	case !o.Refused(sc.Tx.Admit(journal.Need{Bytes: ChangeLogBytes, Disk: journal.ForMessages, What: "messages"})):
 		slot := sc.State.Topics.SlotOf(s.Topic)

@@ -72,7 +72,7 @@ func (sc *Schedules) Pass(run background.Run) time.Duration {
 	maps.DeleteFunc(sc.plans, func(name string, _ *plan) bool { return all.Named(name) == nil })
 	nowMs, overdueMs := sc.Clock.Wall().UnixMilli(), int64(0)
 	for name, s := range all.After("") {
-		if !run.Current() || sc.Stopping.Load() {
+		if !run.Current() || sc.Stopping() {
 			break
 		}
 		if s.Paused {

@@ -57,7 +57,7 @@ func (sd *Sender) withPriority(v *codec.View, p protocol.Priority) *Message {
 // announce with the message's place directly before it appends the message. The caller has checked the disk.
 func (sd *Sender) StoreChild(o *request.Request, topic string, child *Child, announce func(codec.ChildPlace)) error {
 	m := &child.Message
-	if sd.Stopping.Load() {
+	if sd.Stopping() {
 		return node.ErrStopping
 	}
 	slot, ok := sd.State.Topics.Named(topic)

@@ -108,7 +108,7 @@ func (ws *Waits) look(w *wait, d *draft) (step, error) {
 	restarted := d.Token != w.args.Token && w.args.Offset > 0
 	newlyCut := w.details && d.OutputCut && (!w.args.KnowsCut || d.Token != w.args.Token)
 	switch hasNews := d.State == protocol.JobEnded || len(d.Output) > 0 || restarted || newlyCut; {
-	case !hasNews && nowMs < w.deadlineMs && ws.Stopping.Load():
+	case !hasNews && nowMs < w.deadlineMs && ws.Stopping():
 		return stepAnswer, node.ErrStopping
 	case !hasNews && nowMs < w.deadlineMs:
 		w.retryUntilMs = 0 // a later outage of the disk gets its own repetitions

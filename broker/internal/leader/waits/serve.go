@@ -99,7 +99,7 @@ func (ws *Waits) parkForRetry(w *wait, err error) error {
 		w.retryUntilMs = nowMs + retryReadsForMs
 	}
 	switch {
-	case ws.Stopping.Load(): // the next leader may be able to read
+	case ws.Stopping(): // the next leader may be able to read
 		return node.ErrStopping
 	case w.ended || nowMs >= w.retryUntilMs || w.client.Gone():
 		return err

@@ -1,0 +1,229 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
+	"github.com/leasemq/leasemq/internal/testing/testsize"
+	"github.com/leasemq/leasemq/mmaplog"
+)
+
+func standbyConfig(t *testing.T, source string) (config, dir, web string) {
+	dir, web = testdir.New(t), reservedAddr(t)
+	return writeConfig(t, fmt.Sprintf("addr: %s\ndata: %s\nhttp: %s\n", source, dir, web)), dir, web
+}
+
+func TestMovesOfAClusterLoseNothingWhateverItsNodesDo(t *testing.T) {
+	t.Parallel()
+	certs, random := t.TempDir(), testsize.Rand(t)
+	succeeds(t, "", "cert", "dev", certs)
+	for range testsize.Choose(1, 1, 30) {
+		t.Run("", func(t *testing.T) {
+			nodes := startCluster(t, certs)
+			config, dir, web := standbyConfig(t, nodes.addrs())
+			stopStandby := startStandby(t, config, web)
+
+			// Half of the senders keep the old addresses.
+			newAddr := reservedAddr(t)
+			var promoted atomic.Bool
+			var confirmed sync.Map
+			var counts [4]atomic.Int64
+			var senders sync.WaitGroup
+			sending, stopSending := context.WithCancel(t.Context())
+			defer senders.Wait()
+			defer stopSending()
+			for i := range counts {
+				c, err := client.Dial(within(t), nodes.addrs(), client.Options{Dialer: func(ctx context.Context, addr string) (net.Conn, error) {
+					if i%2 == 0 && promoted.Load() {
+						addr = newAddr
+					}
+					return new(net.Dialer).DialContext(ctx, "tcp", addr)
+				}})
+				noError(t, err)
+				t.Cleanup(func() { c.Close() })
+				senders.Go(func() {
+					p := c.Producer(client.ProducerOptions{Create: true})
+					for n := 0; sending.Err() == nil; n++ {
+						body := fmt.Sprintf("%d-%d", i, n)
+						if _, err := p.Send(sending, &client.Message{Topic: "orders", Body: []byte(body)}); err == nil {
+							confirmed.Store(body, true)
+							counts[i].Add(1)
+						}
+					}
+				})
+			}
+			awaitSends := func(i int) {
+				want := counts[i].Load() + 20
+				eventually(t, "sends", func() error {
+					if counts[i].Load() < want {
+						return fmt.Errorf("sender %d is stuck", i)
+					}
+					return nil
+				})
+			}
+			awaitSends(1)
+			succeeds(t, "", "broker", "move", "--addr", nodes.addrs())
+
+			// Each round ends with a leader, which the senders reach.
+			disturb := func() {
+				for _, i := range random.Perm(3)[:1+random.IntN(3)] {
+					n := nodes[string(rune('a'+i))]
+					if random.IntN(2) == 0 {
+						noError(t, n.Signal(syscall.SIGTERM))
+					} else {
+						noError(t, n.Kill())
+					}
+					time.Sleep(time.Duration(random.IntN(200)) * time.Millisecond)
+					defer func() {
+						<-n.Done()
+						n.start(t)
+					}()
+				}
+			}
+			awaitLeader := func() { saysEventually(t, exitOK, "moved", "stats", "--addr", nodes.addrs()) }
+			disturb()
+			if random.IntN(2) == 0 {
+				awaitLeader()
+			}
+			stopStandby()
+			wantAll(t, succeeds(t, "", "standby", "promote", "--config", config, "--yes").stderr, "The copy is complete. ")
+			b := startBroker(t, dir, newAddr)
+			promoted.Store(true)
+			disturb()
+			awaitLeader()
+			awaitSends(0)
+			awaitSends(2)
+			stopSending()
+			senders.Wait()
+
+			stored := map[string]int{}
+			for _, body := range strings.Fields(commandLine(t, b, "pop --topic orders --group g --until-empty").stdout) {
+				stored[body]++
+			}
+			for body := range confirmed.Range {
+				if stored[body.(string)] != 1 {
+					t.Fatalf("the new site has the confirmed message %s %d times", body, stored[body.(string)])
+				}
+			}
+			t.Logf("%d messages", len(stored))
+		})
+	}
+}
+
+func TestNewLeaderKeepsPurgedLogForAStandby(t *testing.T) {
+	t.Parallel()
+	certs := t.TempDir()
+	succeeds(t, "", "cert", "dev", certs)
+	nodes := startCluster(t, certs)
+	config, _, web := standbyConfig(t, nodes.addrs())
+	startStandby(t, config, web)()
+	leader := nodes.leader(t, 0)
+	noError(t, leader.Kill())
+	leader.start(t)
+	c, err := client.Dial(within(t), nodes.addrs(), client.Options{})
+	noError(t, err)
+	defer c.Close()
+	succeeds(t, "", "topic", "create", "import", "--addr", nodes.addrs())
+	p, body := c.Producer(client.ProducerOptions{}), make([]byte, 1<<20)
+	rand.Read(body) // so that it is not compressed
+	for range 20 {
+		_, err := p.Send(within(t), &client.Message{Topic: "import", Body: body})
+		noError(t, err)
+	}
+	noError(t, c.PurgeTopic(within(t), "import"))
+	if testsize.Long() {
+		time.Sleep(25 * time.Second) // a deletion needs two snapshots
+	}
+	if n := statOf(t, c, "log_segments_removed"); n > 0 {
+		t.Errorf("%d segments were deleted", n)
+	}
+	startStandby(t, config, web)
+	awaitStat(t, c, "log_segments_removed", 2)
+}
+
+func TestPromoteNamesWhatIsMissing(t *testing.T) {
+	t.Parallel()
+	b := startBroker(t, testdir.New(t), "", "--segment-size", "64KiB")
+	config, dir, web := standbyConfig(t, b.Addr)
+	stop := startStandby(t, config, web)
+	at(t, b, strings.Repeat(strings.Repeat("x", 200)+"\n", 1000), "send", "--topic", "orders")
+	succeeds(t, "", "broker", "move", "--addr", b.Addr)
+	stop()
+	lost := mmaplog.SegmentPath(dir, 64<<10)
+	noError(t, os.Remove(lost))
+	fails(t, exitError, "Start the standby again", "standby", "promote", "--config", config, "--yes")
+	noError(t, b.Kill())
+	r := succeeds(t, "", "standby", "promote", "--config", config, "--yes", "-o", "json")
+	if wantAll(t, r.stderr, lost+": the file is missing"); object(t, r.stdout)["complete"] != false {
+		t.Error(r.stdout)
+	}
+}
+
+func TestStandbyAndSourceOfTheLastReleaseWorkWithThisOne(t *testing.T) {
+	t.Parallel()
+	old := buildRelease(t, "08b6c059")
+	current, err := os.Executable()
+	noError(t, err)
+	for name, programs := range map[string]struct{ source, standby, promoted string }{
+		"old standby": {current, old, old}, "old standby, new broker": {current, old, current},
+		"old source": {old, current, current}, "rollback": {current, current, old},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := startProgram(t, programs.source, testdir.New(t), "")
+			commandLine(t, b, "send --topic orders first")
+			config, dir, web := standbyConfig(t, b.Addr)
+			stop := startStandbyOf(t, programs.standby, config, web)
+			commandLine(t, b, "send --topic orders second")
+			if programs.source == old {
+				fails(t, exitError, "too old", "broker", "move", "--addr", b.Addr)
+				commandLine(t, b, "broker drain --to-standby")
+			} else {
+				commandLine(t, b, "broker move")
+			}
+			noError(t, b.Kill())
+			stop()
+			out, err := exec.Command(programs.standby, "standby", "promote", "--config", config, "--yes").CombinedOutput()
+			noError(t, err)
+			wantAll(t, string(out), "The copy is complete")
+			promoted := startProgram(t, programs.promoted, dir, "")
+			for _, command := range []string{"send --topic orders third", "group list", "export"} {
+				if out, err := exec.Command(old, append(strings.Fields(command), "--addr", promoted.Addr)...).CombinedOutput(); err != nil {
+					t.Errorf("%s: %v: %s", command, err, out)
+				}
+			}
+			noError(t, promoted.Kill())
+			upgraded := startBroker(t, dir, "")
+			commandLine(t, upgraded, "send --topic orders fourth")
+			wantAll(t, commandLine(t, upgraded, "pop --topic orders --group g --until-empty").stdout, "first", "second", "third", "fourth")
+		})
+	}
+}
+
+func TestClusterWithANodeOfTheLastReleaseRefusesToMove(t *testing.T) {
+	t.Parallel()
+	old, certs := buildRelease(t, "08b6c059"), t.TempDir()
+	succeeds(t, "", "cert", "dev", certs)
+	nodes := startCluster(t, certs)
+	name := nodes.follower(t)
+	n := nodes[name]
+	noError(t, n.Kill())
+	n.Child = startProgram(t, old, n.dir, n.plain, "--config", n.config)
+	n.awaitHTTP(t, "/readyz", http.StatusOK, "ready")
+	config, _, web := standbyConfig(t, nodes.addrs())
+	startStandby(t, config, web)
+	fails(t, exitError, "these nodes first: "+name, "broker", "move", "--addr", nodes.addrs())
+	succeeds(t, "", "send", "--topic", "orders", "hello", "--addr", nodes.addrs())
+}
