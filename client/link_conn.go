@@ -34,6 +34,7 @@ type conn struct {
 	link         *link
 	endpoint     endpoint
 	addr         string // the endpoint, for messages
+	site         uint32 // protocol.HelloAnswer.Site
 	identity     string // of the broker's cluster; empty if the broker states none
 	net          net.Conn
 	socket       net.Conn // the connection below TLS; the same as net without TLS

@@ -16,6 +16,9 @@ import (
 // Only a leader answers HELLO. A node without a leader accepts the connection and stays silent, so any address that
 // accepts a connection without stating an identity may belong to the client's cluster.
 //
+// A promoted standby has the identity of its source, but a higher site number. The client never returns to a lower one,
+// because the old site would accept jobs that no worker gets.
+//
 // python/src/leasemq/_sender/identity.py has the same rules.
 
 const (
@@ -38,6 +41,9 @@ const (
 // errForeign marks an address at which the broker of another cluster answers.
 var errForeign = errors.New("it belongs to another cluster")
 
+// errFormerSite marks an address at which a broker answers that its standby has replaced.
+var errFormerSite = errors.New("a promoted standby has replaced it; to use it again, restart the program")
+
 // sameCluster compares two identities. The empty one matches any.
 func sameCluster(a, b string) bool { return a == "" || b == "" || a == b }
 
@@ -53,10 +59,17 @@ type home struct {
 	replacedSince time.Time // since when every search has found the cluster replaced, or zero
 	waitsLong     bool      // the latest search calls for leaveForMinorityAfter
 	reported      sync.Map  // the foreign identity that was last logged for each endpoint
+	sites         sync.Map  // the highest site number that the link has used, by identity
 }
 
-// check returns an error, and logs it once, if c states an identity other than want.
+// check returns an error, and logs it once, if c states an identity other than want, or a former site.
 func (h *home) check(c *conn, want string) error {
+	if c.site != 0 && c.site < h.newestSite(c.identity) {
+		if before, _ := h.reported.Swap(c.endpoint, c.site); before != c.site {
+			h.log.Warn("ignoring a broker that a promoted standby has replaced", "broker", c.addr)
+		}
+		return fmt.Errorf("leasemq: broker at %s: %w", c.addr, errFormerSite)
+	}
 	if sameCluster(c.identity, want) {
 		h.reported.Delete(c.endpoint)
 		return nil
@@ -70,6 +83,15 @@ func (h *home) check(c *conn, want string) error {
 // join records that the link uses c.
 func (h *home) join(c *conn) {
 	h.last, h.single, h.replacedSince = c.endpoint, !c.direct && !c.relayed, time.Time{}
+	if c.site > h.newestSite(c.identity) {
+		h.sites.Store(c.identity, c.site)
+	}
+}
+
+func (h *home) newestSite(identity string) uint32 {
+	stored, _ := h.sites.Load(identity)
+	site, _ := stored.(uint32)
+	return site
 }
 
 // adopt makes the cluster of c the link's own.

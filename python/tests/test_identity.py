@@ -26,6 +26,7 @@ class Network:
         self.nodes = {}  # the broker id, FROZEN or STOPPED of each address
         self.features = wire.FEATURE_CLUSTER
         self.followers = set()
+        self.sites = {}
         self.timeouts = set()
         self.used = []  # the address of each request other than HELLO
         self._broker = broker
@@ -54,6 +55,8 @@ class Network:
                 answer = read_frame(upstream)
                 if answer[3] == wire.HELLO:
                     body = bytearray(answer[24:49] + wire.short(self.nodes[ip].encode()))
+                    if ip in self.sites:
+                        body += struct.pack("<HI", 0, self.sites[ip])
                     features = self.features | (wire.FEATURE_RELAYED if ip in self.followers else 0)
                     struct.pack_into("<Q", body, 1, wire.parse_hello(body).features | features)
                     header = wire.parse_header(answer[:24])
@@ -232,3 +235,20 @@ def test_a_return_is_limited_only_after_the_short_wait(network, monkeypatch, cap
     connect(home)
     assert (home.identity, home.next_recheck()) == (kept, None)
     assert ("is final" in caplog.text) == (kept == FOREIGN)
+
+
+def test_a_sender_never_returns_to_a_site_that_a_standby_has_replaced(network):
+    home, settings = identity.Home(), {"LEASEMQ_ADDR": "mq:7650"}
+    network.sites = {A: 1, B: 2}
+
+    def connect_to(ip):
+        network.nodes = {ip: OWN}
+        with contextlib.closing(connection.Connection(home)) as opened:
+            opened.open(settings, PATIENCE)
+
+    connect_to(A)
+    connect_to(B)
+    with pytest.raises(ConnectionError, match="a promoted standby has replaced"):
+        connect_to(A)
+    connect_to(C)  # a restored backup states no site
+    connect_to(B)

@@ -28,6 +28,7 @@ _FEATURES = (
     | wire.FEATURE_ENDINGS
     | wire.FEATURE_PRIORITIES
     | wire.FEATURE_REPLACE
+    | wire.FEATURE_SITES
     | wire.FEATURE_SUPERSEDE
     | wire.FEATURE_ANSWERED
     | wire.FEATURE_WAIT_DETAILS
@@ -88,6 +89,7 @@ class Connection:
         self.limits = wire.Hello(0, wire.MAX_FRAME_BYTES, wire.MAX_BODY_BYTES, 0)
         self._epoch = 0
         self._identity = ""
+        self._site = 0
         self._open_seconds = 0.0
         self._recheck_at: float | None = None
 
@@ -166,6 +168,7 @@ class Connection:
         self.close()
         self._socket, self._endpoint, self._probing = other.detach(), endpoint, False
         self.limits, self._epoch, self._identity = other.limits, other._epoch, other._identity
+        self._home.join_site(other._identity, other._site)
         self._request_id = max(self._request_id, other._request_id)
 
     def _greet(self, connected: socket.socket, context: ssl.SSLContext | None, name: str, timeout: float) -> None:
@@ -176,7 +179,8 @@ class Connection:
             self._socket = context.wrap_socket(self._socket, server_hostname=name)
         answer = self.call(wire.HELLO, _hello_request(), timeout)
         self.limits, self._epoch = wire.parse_hello(answer), wire.parse_hello_epoch(answer)
-        self._identity = wire.parse_hello_identity(answer)
+        self._identity, self._site = wire.parse_hello_identity(answer), wire.parse_hello_site(answer)
+        self._home.check_site(self._identity, self._site)
 
     def _prefer_leader(
         self, candidates: list[Endpoint], context: ssl.SSLContext | None, name: str | None, timeout: float

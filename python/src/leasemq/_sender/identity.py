@@ -3,6 +3,8 @@
 A broker states the identity of its cluster in HELLO. Older brokers state none, and match any. A node without a leader
 accepts connections and stays silent, so an address that does so may belong to the Sender's cluster.
 
+A promoted standby has the identity of its source, but a higher site number. A Sender never returns to a lower one.
+
 client/link_identity.go has the same rules.
 """
 
@@ -72,6 +74,15 @@ class Home:
         self.single_broker: Endpoint | None = None  # where the latest connection went, unless that was a cluster
         self._waiting_since: float | None = None  # for silent addresses, or for a cluster that seems replaced
         self._reported: dict[Endpoint, str] = {}
+        self._sites: dict[str, int] = {}  # the highest site number that the Sender has used, by identity
+
+    def check_site(self, identity: str, site: int) -> None:
+        """Raises ConnectionError for a broker that its standby has replaced."""
+        if 0 < site < self._sites.get(identity, 0):
+            raise ConnectionError("a promoted standby has replaced this broker; to use it again, restart the program")
+
+    def join_site(self, identity: str, site: int) -> None:
+        self._sites[identity] = max(site, self._sites.get(identity, 0))
 
     def next_recheck(self) -> float | None:
         """Returns the monotonic time at which a new connection must be replaced, because its cluster may be wrong."""

@@ -23,7 +23,7 @@ FEATURE_RELAYED, FEATURE_HISTORIES, FEATURE_TASKS = 1 << 25, 1 << 52, 1 << 62
 FEATURE_MEMORY_HOLD, FEATURE_HOLDUP_REASONS = 1 << 49, 1 << 50
 SIGNAL, FEATURE_STEPS = 119, 1 << 54
 SHOW_OUTBOX = 71
-FEATURE_REPLACE = 1 << 30
+FEATURE_REPLACE, FEATURE_SITES = 1 << 30, 1 << 18
 LIST_STEPS, FEATURE_STEP_RECOVERY = 118, 1 << 55
 VERSION = 1
 
@@ -199,6 +199,12 @@ def parse_hello_identity(body: bytes) -> str:
     (length,) = _unpack("<25xB", body)
     broker_id = body[26 : 26 + length].decode(errors="replace")
     return broker_id if broker_id.startswith("leasemq-") else ""
+
+
+def parse_hello_site(body: bytes) -> int:
+    """Returns a number that grows when a standby is promoted, or 0 if the broker states none."""
+    (length,) = _unpack("<25xB", body)
+    return int.from_bytes(body[28 + length : 32 + length], "little")  # it follows the id and the client's port
 
 
 def login_request(mechanism: str, data: bytes) -> bytes:
