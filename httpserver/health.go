@@ -1,6 +1,11 @@
 package httpserver
 
-import "net/http"
+import (
+	"net/http"
+	"slices"
+
+	"github.com/leasemq/leasemq/protocol"
+)
 
 // condition is the broker's current state, as the health endpoints report it.
 type condition struct {
@@ -36,6 +41,8 @@ func (s *Server) condition() condition {
 		return condition{state: recovering, why: "the broker reads its log; clients cannot connect yet"}
 	case b.Err() != nil:
 		return condition{state: failed, why: b.Err().Error()}
+	case b.Draining() && hasHandedOver(b):
+		return condition{state: draining, why: "the broker has handed over to its standby"}
 	case b.Draining():
 		return condition{state: draining, why: "the broker is stopping"}
 	case writesStalled(b):
@@ -52,6 +59,10 @@ func (s *Server) condition() condition {
 		return condition{readOnly, why, true}
 	}
 	return condition{state: ready}
+}
+
+func hasHandedOver(b Broker) bool {
+	return slices.ContainsFunc(b.Stats(), func(x protocol.Stat) bool { return x.Name == "handed_over" })
 }
 
 func writesStalled(b Broker) bool {

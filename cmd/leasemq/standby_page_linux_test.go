@@ -248,6 +248,13 @@ func TestStandbyPageMovesThereAndBackWithALongJob(t *testing.T) {
 
 		first, _, _ := strings.Cut(s.localize(spare, examplesIn(s.T, "standby.md", title)[0]), "&&")
 		spare.runAll(first + "\n")
+		awaitText(s.T, "has handed over", func() (states string) {
+			for _, m := range old {
+				_, state := getHTTP(s.T, "http://"+m.web+"/readyz")
+				states += state
+			}
+			return states
+		})
 		s.do(spare, title, 2) // calls it off
 		send("orders", "called off")
 
