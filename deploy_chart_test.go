@@ -205,9 +205,10 @@ func TestChartUsesTheShippedAlertsAndDashboard(t *testing.T) {
 func TestValuesReachTheBroker(t *testing.T) {
 	t.Parallel()
 	for values, want := range map[string][2]string{
-		"nodes=3,clusterDomain=example.test": {"LEASEMQ_CLUSTER", "leasemq-2.leasemq-peers.shop.svc.example.test:7660"},
-		"persistence.size=1Gi":               {"LEASEMQ_RETENTION_SIZE", "800MB"},
-		"persistence.size=2Ti":               {"LEASEMQ_RETENTION_SIZE", "1600GB"},
+		"nodes=3,clusterDomain=example.test":             {"LEASEMQ_CLUSTER", "leasemq-2.leasemq-peers.shop.svc.example.test:7660"},
+		"standby.source=main:7651,standby.serverName=mq": {"LEASEMQ_SERVER_NAME", "mq"},
+		"persistence.size=1Gi":                           {"LEASEMQ_RETENTION_SIZE", "800MB"},
+		"persistence.size=2Ti":                           {"LEASEMQ_RETENTION_SIZE", "1600GB"},
 	} {
 		if got := brokerVariables(render(t, "leasemq", values)["StatefulSet leasemq"])[want[0]]; !strings.Contains(got, want[1]) {
 			t.Errorf("%s: %s is %q", values, want[0], got)

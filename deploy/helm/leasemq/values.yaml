@@ -22,6 +22,7 @@ standby:
   user: standby
   passwordSecret: "" # a Secret with that user's password under the key "password"
   caSecret: "" # a Secret with the source's CA under the key "ca.crt"; it turns TLS on
+  serverName: "" # a name in the source's certificate; default: the host of source
   promote: false # stops the standby and promotes its copy
 
 tls:

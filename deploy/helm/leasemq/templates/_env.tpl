@@ -59,4 +59,7 @@
 {{- if .Values.standby.caSecret }}
 - {name: LEASEMQ_CA, value: /etc/leasemq-source-ca/ca.crt}
 {{- end }}
+{{- with .Values.standby.serverName }}
+- {name: LEASEMQ_SERVER_NAME, value: {{ quote . }}}
+{{- end }}
 {{- end }}
