@@ -37,6 +37,7 @@ class Traffic(Namespace):
             "image": f"{REGISTRY}/load:{self.tag}",
             "command": command,
             "env": [{"name": "LEASEMQ_ADDR", "value": f"leasemq.{self.broker.name}.svc:7650"}],
+            "resources": {"requests": {"cpu": "200m"}},  # without a request, a pod gets only leftover CPU time
             "volumeMounts": [{"name": "events", "mountPath": "/events"}],
         }
         volume = {"name": "events", "hostPath": {"path": str(self.files)}}
