@@ -3,8 +3,6 @@ package front
 import (
 	"math"
 
-	"slices"
-
 	"github.com/leasemq/leasemq/broker/internal/leader"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
@@ -236,13 +234,12 @@ func (l *Loop) Flush(p Peer) {
 	}
 	l.readAt, l.answerAt = 0, 0
 	l.yieldToWriter(p, ops)
-	dismiss := l.front.Moved.Load() && slices.ContainsFunc(ops, func(o *leader.Request) bool { return o.Status == protocol.Draining })
 	for _, o := range ops {
+		if o.Status == protocol.Draining {
+			l.noteRefused(connOf(o))
+		}
 		l.answer(o)
 		l.forget(o)
-	}
-	if dismiss {
-		l.dismiss(connOf(ops[0]))
 	}
 	// The log may have advanced between the check of a gate and the queueing of its answer. Committed reads pending
 	// after the log advances, so either it wakes this loop or this call sees the new position.

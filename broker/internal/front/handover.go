@@ -18,12 +18,33 @@ func refuseAfterHandOver(o *leader.Request, moved bool) {
 	}
 }
 
-// dismiss closes the connection of a client that was refused after a move, so that the client looks its address up again.
-// The status must not be DRAINING, which clients take as proof that no other worker can get their jobs.
-func (l *Loop) dismiss(c *conn) {
-	l.call(func() {
-		if !c.closed {
-			c.peer.Fail(protocol.Timeout, "the broker has moved to another site")
-		}
-	})
+// A client that was refused with DRAINING holds its sends until it has a new connection. The broker therefore closes that
+// connection once it has moved, so that the client looks its address up again, and when it accepts changes again.
+
+func (l *Loop) noteRefused(c *conn) {
+	if !c.refused && l.front.Moved.Load() {
+		l.call(c.dismiss) // after the answers
+	}
+	c.refused = true
+}
+
+// DismissRefused implements leader.Front.
+func (fr *Front) DismissRefused() {
+	for _, l := range fr.loops() {
+		l.put(inboxItem{call: func() {
+			for c := range l.conns {
+				if c.refused {
+					c.dismiss()
+				}
+			}
+		}})
+		l.wakeSoon()
+	}
+}
+
+// dismiss does not use the status DRAINING, which clients take as proof that no other worker can get their jobs.
+func (c *conn) dismiss() {
+	if !c.closed {
+		c.peer.Fail(protocol.Timeout, "the broker is part of a planned move: connect again")
+	}
 }

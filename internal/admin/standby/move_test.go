@@ -229,3 +229,25 @@ func TestClientNeverReturnsToALostSiteButUsesItsBackup(t *testing.T) {
 		wantJobs(t, home, 2)
 	})
 }
+
+// A refusal can precede the move, and a client then sends nothing more on that connection.
+func TestSenderThatWasRefusedEarlierGoesOnAfterAMoveOrItsCancellation(t *testing.T) {
+	for _, cancel := range []bool{false, true} {
+		t.Run("", func(t *testing.T) {
+			simulate(t, func(t *testing.T) {
+				source, elsewhere, dns := newSite(t), newSite(t), new(name)
+				dns.Store(source)
+				sender, sent := dns.dial(t), make(chan error)
+				newStandby(source)
+				must(t, HandOver(t.Context(), source.Client))
+				go func() { sent <- trySend(t, sender, 20*time.Second) }()
+				time.Sleep(time.Second)
+				if !cancel {
+					dns.Store(elsewhere)
+				}
+				must(t, Move(t.Context(), source.Client, protocol.MoveRequest{Cancel: cancel}))
+				must(t, <-sent)
+			})
+		})
+	}
+}

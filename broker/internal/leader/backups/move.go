@@ -84,6 +84,7 @@ func (sb *Standbys) setHandedOver(handedOver bool) {
 func (sb *Standbys) setMoved(final uint64) {
 	sb.Moved.Store(true) // first, so that finalFor does not take the position for that of a HAND_OVER
 	sb.final.Store(final)
+	sb.OnHandOver()
 	sb.Later(func() {
 		sb.Logger.Warn("the broker has moved to its standby, and refuses all changes until an operator calls the move off")
 	})

@@ -25,7 +25,7 @@ const (
 // memory, for its metrics and for a planned move. What must outlast the leader is in the log (facts.go).
 type Standbys struct {
 	*node.Node
-	// OnHandOver is called under the journal lock when Node.HandedOver has changed.
+	// OnHandOver is called under the journal lock when Node.HandedOver or Node.Moved has changed.
 	OnHandOver func()
 	workers    request.Workers
 
