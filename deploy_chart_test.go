@@ -214,11 +214,11 @@ func TestValuesReachTheBroker(t *testing.T) {
 			t.Errorf("%s: %s is %q", values, want[0], got)
 		}
 	}
-	all := render(t, "leasemq", "settings.retention-size=1GB,settings.limit.sessions=2000000")
+	all := render(t, "leasemq", "settings.retention-size=1GB,settings.shard=a,settings.limit.sessions=2000000")
 	if variable, isSet := brokerVariables(all["StatefulSet leasemq"])["LEASEMQ_RETENTION_SIZE"]; isSet {
 		t.Errorf("the variable %s overrides the setting", variable)
 	}
-	if file := fmt.Sprint(field(all["ConfigMap leasemq-settings"], "data")); !strings.Contains(file, "sessions: 2000000") {
+	if file := fmt.Sprint(field(all["ConfigMap leasemq-settings"], "data")); !strings.Contains(file, "sessions: 2000000") || !strings.Contains(file, "shard: a") {
 		t.Errorf("the configuration is %s", file)
 	}
 }

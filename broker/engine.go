@@ -62,6 +62,9 @@ type Engine struct {
 
 // Open recovers the data directory and, unless Options.Standby or Options.Quorum is set, calls Lead.
 func Open(o Options) (*Engine, error) {
+	if err := protocol.CheckName("shard", o.Shard); o.Shard != "" && err != nil {
+		return nil, err
+	}
 	e := &Engine{node: node.New(o.forNode())}
 	e.front = front.New(e.node)
 	if err := e.node.Open(e.front); err != nil {

@@ -53,6 +53,10 @@ type Options struct {
 	// AssumeOutbox tells clients that an outbox may be in use even if no relay has connected, so that they keep looking for
 	// a missing unique key.
 	AssumeOutbox bool
+
+	// Shard is the name of the shard that this broker serves, or "". A sender that expects another name refuses the broker.
+	// It follows the rules for the name of a topic.
+	Shard string
 	// Standby makes Open return an engine that only answers queries, until Engine.Lead is called.
 	Standby bool
 	// Quorum makes the engine a node of a cluster, which follows until Engine.Lead is called. Only the broker command
@@ -109,6 +113,7 @@ func (o Options) forNode() node.Options {
 		Watermark:         o.Watermark,
 		LockWait:          o.LockWait,
 		LocalWithoutUsers: o.LocalWithoutUsers,
+		Shard:             o.Shard,
 		AssumeOutbox:      o.AssumeOutbox,
 		Standby:           o.Standby,
 		Quorum:            o.Quorum,

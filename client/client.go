@@ -78,6 +78,10 @@ type Options struct {
 	// sessions, except those with ContinueInOutage. Client.Work and task.Mux.Work keep their will.
 	BehindProxy bool
 
+	// Shard, if set, is the shard that the address must lead to. The client refuses a broker that has another name, with
+	// ErrWrongShard, and accepts a broker without a name. DialShards sets it.
+	Shard string
+
 	// Dialer opens the underlying connection. TLS runs on top of it. Default: TCP. If it connects through a proxy, also
 	// set BehindProxy. Dialer gets each address as it was given to Dial, so a host name counts as one address.
 	Dialer func(ctx context.Context, addr string) (net.Conn, error)

@@ -141,7 +141,7 @@
 //
 //   - Connections: [Client], [Options], [Login], [TLSError], [StatusError].
 //   - Messages: [Message], [MessageID], [Property], [Priority], [UniqueUntil], [StoredMessage].
-//   - Sending: [Producer], [ProducerOptions], [Compression], [SendResult], [EncodedBatch].
+//   - Sending: [Producer], [ProducerOptions], [Compression], [SendResult], [EncodedBatch], [Shards], [ShardedProducer].
 //   - Workers: [Handler], [BatchHandler], [Delivery], [WorkOption], [Consumer], [ConsumerOptions], [ConsumerStats],
 //     [DeclaredTask], [HungError], [HungHandler].
 //   - Outcomes of a handler: [Outcome], [ErrPostpone], [ErrReject], [BatchError], [TracedError].

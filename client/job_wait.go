@@ -44,6 +44,10 @@ type JobRef struct {
 	// OutboxOptional says that the application may have no outbox. A missing OutboxKey is then reported at once if this
 	// process has made no outbox row, and the broker rules out a relay.
 	OutboxOptional bool
+
+	// Shard is the job's SendResult.Shard. Only a ShardedProducer reads it. If it is empty, that producer asks one shard after
+	// the other, beginning with that of the unique key, and does not wait for an outbox.
+	Shard string
 }
 
 // JobEnd says how a job has ended.

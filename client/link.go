@@ -447,6 +447,13 @@ func (l *link) connected() bool {
 	return l.conn != nil
 }
 
+// whyDown returns the error of the latest connection or attempt to connect, or nil if the link is connected.
+func (l *link) whyDown() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.down
+}
+
 // setStallTimeout sets how long a request that does not wait at the broker may stay unanswered on a silent connection,
 // before the watchdog closes that connection.
 func (l *link) setStallTimeout(d time.Duration) {

@@ -135,7 +135,7 @@ func race(ctx context.Context, addrs []endpoint, spare int, headStart time.Durat
 // brokerRefused reports whether a broker has answered an attempt to connect, and would refuse another one too.
 func brokerRefused(err error) bool {
 	_, insecure := errors.AsType[*TLSError](err)
-	return insecure || saidGoodbye(err) && !shouldRetryDial(err)
+	return insecure || errors.Is(err, ErrWrongShard) || saidGoodbye(err) && !shouldRetryDial(err)
 }
 
 // addressErrors holds the error of each address. Unlike errors.Join, it prints them on one line.

@@ -49,7 +49,7 @@ func (l *link) reconnect(wait *backOff) *conn {
 		timer.Reset(0)
 	}
 	refused, warned := minLoginRetry, false
-	var tlsLogged, waitLogged sync.Once
+	var tlsLogged, shardLogged, waitLogged sync.Once
 	for {
 		select {
 		case <-timer.C:
@@ -88,6 +88,10 @@ func (l *link) reconnect(wait *backOff) *conn {
 			l.log.Warn("cannot log in yet; trying again", "broker", l.addr, "error", err)
 		} else if _, insecure := errors.AsType[*TLSError](err); insecure {
 			tlsLogged.Do(func() { l.log.Error("cannot connect with TLS; trying again", "broker", l.addr, "error", err) })
+		} else if errors.Is(err, ErrWrongShard) {
+			shardLogged.Do(func() {
+				l.log.Error("the broker belongs to another shard; trying again", "broker", l.addr, "error", err)
+			})
 		} else if isFirst && l.ctx.Err() == nil {
 			waitLogged.Do(func() { l.log.Warn("waiting for the broker", "broker", l.addr, "error", err) })
 		}

@@ -111,6 +111,10 @@ limit:
 #  unread: 512M
 #  output: 256M
 
+# name of the shard that this broker or cluster serves; a sender that expects another shard refuses it. Possible:
+# NAME. Default: none
+#shard: ""
+
 # let a wait by unique key look for a job that has not been sent yet, even if no outbox relay has connected. Possible:
 # true, false. Default: false
 #assume-outbox: false

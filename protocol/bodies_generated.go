@@ -973,14 +973,18 @@ func (m *HelloAnswer) Append(dst []byte) []byte {
 	dst = appendU32(dst, m.MaxFrameBytes)
 	dst = appendU32(dst, m.MaxBodyBytes)
 	dst = appendShort(dst, m.BrokerID)
-	if m.ClientPort == 0 && m.Site == 0 {
+	if m.ClientPort == 0 && m.Site == 0 && len(m.Shard) == 0 {
 		return dst
 	}
 	dst = appendU16(dst, m.ClientPort)
-	if m.Site == 0 {
+	if m.Site == 0 && len(m.Shard) == 0 {
 		return dst
 	}
 	dst = appendU32(dst, m.Site)
+	if len(m.Shard) == 0 {
+		return dst
+	}
+	dst = appendShort(dst, m.Shard)
 	return dst
 }
 
@@ -1006,8 +1010,16 @@ func (m *HelloAnswer) Decode(b []byte) error {
 		m.Site = 0
 	} else {
 		m.Site = r.u32("site")
-		if m.Site == 0 {
+		if m.Site == 0 && len(r.b) == 0 {
 			r.fail(Invalid, "site", 0, "is present but zero")
+		}
+	}
+	if len(r.b) == 0 {
+		m.Shard = ""
+	} else {
+		r.text("shard", MaxFieldBytes, &m.Shard)
+		if len(m.Shard) == 0 {
+			r.fail(Invalid, "shard", 0, "is present but empty")
 		}
 	}
 	return r.done()

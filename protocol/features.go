@@ -179,6 +179,9 @@ const (
 	// FeatureLeaving: a HEARTBEAT may end with HeartbeatRequest.Leaving, and an OPEN_WILL with OpenWillRequest.KeepsPort.
 	FeatureLeaving uint64 = 1 << 13
 
+	// FeatureShard: the answer to HELLO may end with HelloAnswer.Shard.
+	FeatureShard uint64 = 1 << 17
+
 	// FeatureLeaseClock: the answer to HEARTBEAT may end with HeartbeatAnswer.LeaseClockMs.
 	FeatureLeaseClock uint64 = 1 << 28
 
@@ -191,7 +194,7 @@ const (
 
 	// Features is the set of all features that this version knows, except for FeatureRuns.
 	Features = FeatureDuplicates |
-		FeatureSuspects | FeatureWills | FeatureDirectWills | FeatureLeaving |
+		FeatureSuspects | FeatureWills | FeatureDirectWills | FeatureLeaving | FeatureShard |
 		FeatureSteps | FeatureStepRecovery |
 		FeatureHistories | FeatureListedTags |
 		FeatureStalledHandlers | FeatureEndings | FeatureLeaseClock |

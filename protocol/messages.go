@@ -30,7 +30,7 @@ type HelloRequest struct {
 // HelloAnswer reports the features and the limits of the connection.
 //
 //wire:layout "HELLO answer" Version Features Epoch CreditBytes MaxFrameBytes MaxBodyBytes BrokerID
-//wire:layout ClientPort:placeholder Site:optional
+//wire:layout ClientPort:placeholder Site:placeholder Shard:optional
 type HelloAnswer struct {
 	Version       uint8
 	Features      uint64 // the features that both sides have
@@ -47,6 +47,9 @@ type HelloAnswer struct {
 	// Site grows when a standby is promoted. Of two brokers with the same BrokerID, the one with the lower Site has been
 	// replaced. 0 means that the broker cannot tell. It needs FeatureSites.
 	Site uint32
+
+	// Shard is the name of the shard that the broker serves, or "" if it has none. It needs FeatureShard.
+	Shard string
 }
 
 // RegisterRequest opens a session. With FlagCreate, the broker creates the group if it is missing.

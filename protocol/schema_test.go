@@ -86,6 +86,7 @@ var featureNames = map[uint64]string{
 	FeatureDiskHold:        "DISK_HOLD",
 	FeatureHoldupReasons:   "HOLDUP_REASONS",
 	FeatureWills:           "WILLS",
+	FeatureShard:           "SHARD",
 	FeatureLeaving:         "LEAVING",
 	FeatureSites:           "SITES",
 	FeatureDirectWills:     "DIRECT_WILLS",

@@ -22,6 +22,9 @@ type Job[R any] struct {
 	ID client.MessageID
 	// Duplicate reports that the send stored nothing because of its UniqueKey, and that this is the earlier job.
 	Duplicate bool
+	// Shard is the job's shard, if a client.ShardedProducer has sent it. You can set it in the result of Task.Job or
+	// Task.JobByKey, which saves a search of the shards.
+	Shard string
 
 	sender Sender
 	task   *declaration
@@ -53,7 +56,7 @@ func (e *JobError) Error() string {
 
 // Ref identifies the job for client.Client.Follow, PollJob, InspectJob and CancelJob.
 func (j *Job[R]) Ref() client.JobRef {
-	ref := client.JobRef{Topic: j.topic, ID: j.ID, UniqueKey: j.uniqueKey, OutboxKey: j.outboxKey}
+	ref := client.JobRef{Topic: j.topic, ID: j.ID, UniqueKey: j.uniqueKey, OutboxKey: j.outboxKey, Shard: j.Shard}
 	ref.OutboxOptional = j.outboxKey != "" // the caller's own key can look like that of an outbox
 	if j.unverified {
 		ref.Tag = j.task.name

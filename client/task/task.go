@@ -53,8 +53,9 @@ func checkName(name string) error {
 // Name returns the task's name, which is the tag of its messages.
 func (t *Task[A, R]) Name() string { return t.name }
 
-// Sender stores messages and waits for their jobs. A *client.Producer is a Sender, and so are a producer of otelleasemq
-// and a tasktest.Queue. Unless the topic exists, the producer needs client.ProducerOptions.Create.
+// Sender stores messages and waits for their jobs. A *client.Producer is a Sender, and so are a
+// *client.ShardedProducer, a producer of otelleasemq and a tasktest.Queue.
+// Unless the topic exists, the producer needs client.ProducerOptions.Create.
 type Sender interface {
 	Send(context.Context, *client.Message) (client.SendResult, error)
 	Wait(context.Context, client.JobRef) (client.JobEnd, error)
@@ -71,7 +72,9 @@ func (t *Task[A, R]) Send(ctx context.Context, s Sender, args A, options ...Send
 	if err != nil {
 		return nil, t.wrap(err)
 	}
-	return &Job[R]{ID: sent.ID, Duplicate: sent.Duplicate, sender: s, task: &t.declaration, topic: m.Topic, handle: sent.Handle}, nil
+	return &Job[R]{
+		ID: sent.ID, Duplicate: sent.Duplicate, Shard: sent.Shard, sender: s, task: &t.declaration, topic: m.Topic, handle: sent.Handle,
+	}, nil
 }
 
 // Message returns the message that Send would send. Use it with client.Producer.SendBatch or SendAsync, in a

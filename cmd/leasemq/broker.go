@@ -201,7 +201,7 @@ func (f *brokerFlags) engineOptions(logger *slog.Logger) broker.Options {
 		Dir: f.data, IO: mmaplog.IOMode(f.io.value), Fsync: mmaplog.Policy(f.fsync.value),
 		SegmentBytes: int64(f.segment), Logger: logger, LockWait: lockWait, Watermark: adjustable.Watermark,
 		SnapshotBytes: adjustable.SnapshotBytes, Limits: adjustable.Limits, Retention: adjustable.Retention,
-		AssumeOutbox: f.assumeOutbox,
+		AssumeOutbox: f.assumeOutbox, Shard: f.shard,
 	}
 }
 

@@ -33,6 +33,7 @@ type brokerFlags struct {
 	apiTLS           bool
 	apiClientCert    choice // empty if the setting is not given
 	trustedProxies   []string
+	shard            string
 	assumeOutbox     bool
 	fsync, io        choice
 	segment          byteSize
@@ -85,6 +86,8 @@ func (f *brokerFlags) define(flags *pflag.FlagSet) {
 	flags.Var(&f.limits, "limit",
 		"set a limit, such as sequences=64M; can be repeated. docs/reference/limits.md and 'leasemq stats' "+
 			"list the limits")
+	flags.StringVar(&f.shard, "shard", "",
+		"`NAME` of the shard that this broker or cluster serves; a sender that expects another shard refuses it (default: none)")
 	flags.BoolVar(&f.assumeOutbox, "assume-outbox", false,
 		"let a wait by unique key look for a job that has not been sent yet, even if no outbox relay has connected")
 	flags.StringVar(&f.firstUser.name, "first-user", "",

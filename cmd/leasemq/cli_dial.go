@@ -29,11 +29,15 @@ const (
 
 // dial connects to the broker. If a password is missing, it asks for one at the terminal and connects again.
 func (a *app) dial(ctx context.Context) (*client.Client, error) {
-	c, err := a.dialOnce(ctx)
+	return askingForPassword(ctx, a, a.dialOnce)
+}
+
+func askingForPassword[T any](ctx context.Context, a *app, dial func(context.Context) (*T, error)) (*T, error) {
+	c, err := dial(ctx)
 	if errors.Is(err, errNoPassword) {
 		if typed, failed := a.askPassword(ctx, "Password of "+a.userName()+": "); failed == nil {
 			a.typedPassword = typed
-			return a.dialOnce(ctx)
+			return dial(ctx)
 		} else if !errors.Is(failed, errNoPassword) {
 			return nil, failed
 		}
@@ -44,6 +48,10 @@ func (a *app) dial(ctx context.Context) (*client.Client, error) {
 // dialOnce connects without asking for a password. It retries for up to startPatience while the broker seems to be
 // starting, so that a script can start a broker and use it in the next line.
 func (a *app) dialOnce(ctx context.Context) (*client.Client, error) {
+	return a.dialAt(ctx, string(a.addr))
+}
+
+func (a *app) dialAt(ctx context.Context, addr string) (*client.Client, error) {
 	secured, err := a.tls()
 	if err != nil {
 		return nil, err
@@ -51,7 +59,7 @@ func (a *app) dialOnce(ctx context.Context) (*client.Client, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	for began, told := time.Now(), !isTerminal(a.stderr); ; {
-		c, err := client.Dial(ctx, string(a.addr), a.clientOptions(secured, a.clientInfo()))
+		c, err := client.Dial(ctx, addr, a.clientOptions(secured, a.clientInfo()))
 		if err == nil {
 			return c, nil
 		}
@@ -65,7 +73,7 @@ func (a *app) dialOnce(ctx context.Context) (*client.Client, error) {
 		}
 		if !told && time.Since(began) > time.Second {
 			told = true
-			a.note("leasemq: there is no broker at %s yet; trying for some seconds", a.addr)
+			a.note("leasemq: there is no broker at %s yet; trying for some seconds", addr)
 		}
 		select {
 		case <-time.After(redialEvery):

@@ -16,6 +16,7 @@ import (
 
 type sendFlags struct {
 	topic, file string
+	shards      string
 	queue       int
 	format      choice
 	formatGiven bool
@@ -81,6 +82,9 @@ delayed, the message takes its place.
 --wait also requires one message. The command then waits until the job has ended, and prints its
 result as 'leasemq message wait' does.
 
+--shards sends each message to the shard of its order key, or else of its key, or else of its unique
+key, as the Go and Python clients do. The ID of a delayed message is then followed by its shard.
+
 If TRACEPARENT is set, as by otel-cli and CI systems, the command adds it and TRACESTATE as
 properties to messages that have no trace context.
 
@@ -93,6 +97,9 @@ command exits when the broker has confirmed every message. If a message is not c
 command stops reading and exits with an error.`,
 		PreRunE: func(c *cobra.Command, args []string) error {
 			f.formatGiven = c.Flags().Changed("format")
+			if c.Flags().Changed("shards") && (f.shards == "" || c.Flags().Changed("addr")) {
+				return usageError{errors.New("--shards needs a list such as a=host1:7650,b=host2:7650, and replaces --addr")}
+			}
 			return f.check(args)
 		},
 		RunE: a.does(func(ctx context.Context, args []string) error { return a.runSend(ctx, &f, args) }),
@@ -100,6 +107,7 @@ command stops reading and exits with an error.`,
 	flags := c.Flags()
 	flags.StringVar(&f.topic, "topic", "", "topic to send to")
 	flags.StringVar(&f.file, "file", "", "file to read; - or no value reads standard input")
+	flags.StringVar(&f.shards, "shards", "", "`LIST` of shards to send to instead of --addr, such as a=host1:7650,b=host2:7650")
 	flags.IntVar(&f.queue, "queue", -1, "queue to send to; -1 lets the broker choose")
 	flags.Var(&f.format, "format", "what counts as a message: a line, the whole input, a JSON object, or a CSV row")
 	flags.StringVar(&f.encoding, "encoding", "",
@@ -128,6 +136,10 @@ command stops reading and exits with an error.`,
 	flags.BoolVar(&f.wait, "wait", false, "wait until the job has ended, and print its result; the input must be one message")
 	f.waiting.add(c)
 	return c
+}
+
+func (f *sendFlags) producerOptions(retryFor time.Duration) client.ProducerOptions {
+	return client.ProducerOptions{Create: true, RetryFor: retryFor, Compression: compressions[f.compress.value]}
 }
 
 func (f *sendFlags) addProperty(s string) error {

@@ -147,7 +147,7 @@ func (s *sending) sendable(m *client.Message, first bool) error {
 			return nil
 		}
 	}
-	_, err := s.producer.Encode(s.flags.topic, []*client.Message{&small})
+	_, err := s.encoder.Encode(s.flags.topic, []*client.Message{&small})
 	return err
 }
 

@@ -7,8 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -16,7 +18,6 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/calendar/timetext"
-	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/text/messagefile"
 	"github.com/leasemq/leasemq/internal/text/tracecontext"
 )
@@ -24,11 +25,12 @@ import (
 // sendSummary is the result of a send command.
 type sendSummary struct {
 	Acknowledged uint64  `json:"acknowledged"`
-	ID           string  `json:"id,omitempty"` // if one message was sent
-	Duplicates   uint64  `json:"duplicates"`   // acknowledged but not stored, because of a known unique key
-	Failed       uint64  `json:"failed"`       // not stored
-	Unknown      uint64  `json:"unknown"`      // may or may not have been stored
-	Bytes        uint64  `json:"bytes"`        // the size of the acknowledged bodies
+	ID           string  `json:"id,omitempty"`    // if one message was sent
+	Shard        string  `json:"shard,omitempty"` // of that message, with --shards
+	Duplicates   uint64  `json:"duplicates"`      // acknowledged but not stored, because of a known unique key
+	Failed       uint64  `json:"failed"`          // not stored
+	Unknown      uint64  `json:"unknown"`         // may or may not have been stored
+	Bytes        uint64  `json:"bytes"`           // the size of the acknowledged bodies
 	Seconds      float64 `json:"seconds"`
 	MessagesPerS float64 `json:"msgs_per_s"`
 	NextLine     int     `json:"next_line,omitempty"` // the line at which to resume an interrupted send
@@ -37,17 +39,19 @@ type sendSummary struct {
 // sentLater is the JSON line that is printed for each delayed message.
 type sentLater struct {
 	Delayed string `json:"delayed"` // the delayed ID
+	Shard   string `json:"shard,omitempty"`
 }
 
 // sending is one run of the send command. mu guards what the callbacks of the producer change.
 type sending struct {
-	app      *app
-	flags    *sendFlags
-	producer *client.Producer
-	queue    *int
-	seen     *messagefile.Seen    // owned by the reading goroutine until it ends
-	text     bool                 // the message is on the command line
-	trace    tracecontext.Context // the trace context from the environment
+	app     *app
+	flags   *sendFlags
+	target  *sendTarget
+	encoder *client.Producer // checks messages before any is sent
+	queue   *int
+	seen    *messagefile.Seen    // owned by the reading goroutine until it ends
+	text    bool                 // the message is on the command line
+	trace   tracecontext.Context // the trace context from the environment
 
 	checkOrder func() // warns once about a key that gives no order
 
@@ -74,15 +78,14 @@ func (a *app) runSend(ctx context.Context, f *sendFlags, args []string) error {
 		return err
 	}
 	defer in.close()
-	c, err := a.dial(ctx)
+	target, err := a.dialSendTarget(ctx, f)
 	if err != nil {
 		return err
 	}
-	defer clienthook.Abort(c) // nothing may be sent after the summary
+	defer target.abort() // nothing may be sent after the summary
 	trace := tracecontext.Parse(a.env.Get(tracecontext.ParentEnv), a.env.Get(tracecontext.StateEnv))
-	s := &sending{app: a, flags: f, trace: trace, producer: c.Producer(client.ProducerOptions{
-		Create: true, RetryFor: a.timeout, Compression: compressions[f.compress.value],
-	})}
+	c := target.advisor
+	s := &sending{app: a, flags: f, trace: trace, target: target, encoder: c.Producer(f.producerOptions(a.timeout))}
 	s.checkOrder = sync.OnceFunc(func() { a.warnIfOrdered(ctx, c, f.topic) })
 	if f.queue >= 0 {
 		s.queue = &f.queue
@@ -105,7 +108,7 @@ func (a *app) runSend(ctx context.Context, f *sendFlags, args []string) error {
 	var watch sync.WaitGroup
 	defer watch.Wait()
 	defer endWatch()
-	watch.Go(func() { s.closeIfStalled(watching, c) })
+	watch.Go(func() { s.closeIfStalled(watching) })
 	read := make(chan error, 1)
 	go func() { read <- s.read(reading, next) }()
 	var readErr error
@@ -122,13 +125,13 @@ func (a *app) runSend(ctx context.Context, f *sendFlags, args []string) error {
 	if s.summary.Acknowledged == 0 {
 		return errors.New("the input has no message to wait for")
 	}
-	return a.waitFor(ctx, c, s.job, &f.waiting)
+	return a.waitFor(ctx, target.clients[s.job.Shard], s.job, &f.waiting)
 }
 
-// closeIfStalled closes c, and so ends the unanswered sends, if the broker keeps the connection but confirms nothing,
+// closeIfStalled aborts the unanswered sends if a broker keeps the connection but confirms nothing,
 // as when a disk hangs. Silence alone does not show that, because a rate limit or a slow link can also delay a send.
 // The broker must therefore fail to answer on a second connection too.
-func (s *sending) closeIfStalled(ctx context.Context, c *client.Client) {
+func (s *sending) closeIfStalled(ctx context.Context) {
 	for {
 		before, _ := s.countAnswers()
 		select {
@@ -140,11 +143,12 @@ func (s *sending) closeIfStalled(ctx context.Context, c *client.Client) {
 			n, waiting := s.countAnswers()
 			return waiting && n == before
 		}
-		if isSilent() && s.probeTimesOut(ctx) && isSilent() {
+		isStalled := func(c *client.Client) bool { return s.probeTimesOut(ctx, c.Producer(client.ProducerOptions{}).Addr()) }
+		if isSilent() && slices.ContainsFunc(slices.Collect(maps.Values(s.target.clients)), isStalled) && isSilent() {
 			s.mu.Lock()
 			s.app.note("leasemq: the broker has not answered within %s (--timeout); its log and /readyz may say why", s.app.timeout)
 			s.mu.Unlock()
-			clienthook.Abort(c)
+			s.target.abort()
 			return
 		}
 	}
@@ -158,8 +162,8 @@ func (s *sending) countAnswers() (n uint64, waiting bool) {
 }
 
 // probeTimesOut reports whether the broker accepts a new connection, but does not answer a request on it.
-func (s *sending) probeTimesOut(ctx context.Context) bool {
-	c, err := s.app.dialOnce(ctx)
+func (s *sending) probeTimesOut(ctx context.Context, addr string) bool {
+	c, err := s.app.dialAt(ctx, addr)
 	if err != nil {
 		return false // the producer's RetryFor covers a broker that cannot be reached
 	}
@@ -307,7 +311,7 @@ func (s *sending) send(ctx context.Context, m *client.Message, line int) error {
 	s.mu.Lock()
 	number := s.progress.begin(line)
 	s.mu.Unlock()
-	err := s.producer.SendAsync(ctx, m, func(r client.SendResult, err error) { s.answered(number, line, size, r, err) })
+	err := s.target.producer.SendAsync(ctx, m, func(r client.SendResult, err error) { s.answered(number, line, size, r, err) })
 	if err != nil {
 		return s.withLine(line, err)
 	}
@@ -332,9 +336,9 @@ func (s *sending) answered(number, line, size int, r client.SendResult, err erro
 	switch {
 	case err == nil:
 		s.summary.Acknowledged++
-		s.summary.ID = ""
+		s.summary.ID, s.summary.Shard = "", ""
 		if s.summary.Acknowledged == 1 {
-			s.summary.ID = r.ID.String()
+			s.summary.ID, s.summary.Shard = r.ID.String(), r.Shard
 		}
 		if r.Duplicate {
 			if s.summary.Duplicates++; s.summary.Duplicates == 1 {
@@ -343,11 +347,11 @@ func (s *sending) answered(number, line, size int, r client.SendResult, err erro
 		}
 		s.progress.stored(number)
 		s.summary.Bytes += uint64(size)
-		s.job = client.JobRef{Topic: s.flags.topic, ID: r.ID}
+		s.job = client.JobRef{Topic: s.flags.topic, ID: r.ID, Shard: r.Shard}
 		if id, delayed := r.Delayed(); delayed && s.flags.wait { // standard output is for the result
 			s.job.Delayed = id
 		} else if delayed {
-			if err := s.printDelayedID(id); err != nil && s.printErr == nil {
+			if err := s.printDelayedID(id, r.Shard); err != nil && s.printErr == nil {
 				s.printErr = fmt.Errorf("the IDs of delayed messages could not be printed; delay list shows them: %w",
 					err)
 				s.stop(s.printErr)
@@ -367,11 +371,11 @@ func (s *sending) answered(number, line, size int, r client.SendResult, err erro
 
 // printDelayedID prints the ID of a delayed message without buffering, so that even a killed command has printed the
 // IDs of all confirmed messages.
-func (s *sending) printDelayedID(id client.DelayedID) error {
+func (s *sending) printDelayedID(id client.DelayedID, shard string) error {
 	if s.app.json() {
-		return jsonTo(s.app.stdout, sentLater{id.String()})
+		return jsonTo(s.app.stdout, sentLater{id.String(), shard})
 	}
-	_, err := fmt.Fprintln(s.app.stdout, id)
+	_, err := fmt.Fprintln(s.app.stdout, strings.TrimSpace(id.String()+" "+shard))
 	return err
 }
 
@@ -381,7 +385,7 @@ func (s *sending) flush(reading context.Context, patience time.Duration) error {
 	waiting, giveUp := context.WithCancel(context.WithoutCancel(reading))
 	defer giveUp()
 	flushed := make(chan error, 1)
-	go func() { flushed <- s.producer.Flush(waiting) }()
+	go func() { flushed <- s.target.producer.Flush(waiting) }()
 	select {
 	case err := <-flushed:
 		return err
@@ -417,6 +421,8 @@ func (s *sending) report(took time.Duration, err error) error {
 	case sum.Acknowledged == 0 && (err != nil || s.firstErr != nil): // the error is enough
 	case sum.ID != "" && sum.Duplicates == 1:
 		a.note("not stored: a duplicate of message %s, which has the same unique key", sum.ID)
+	case sum.Shard != "":
+		a.note("sent 1 message to shard %s: %s", sum.Shard, sum.ID)
 	case sum.ID != "":
 		a.note("sent 1 message: %s", sum.ID)
 	default:

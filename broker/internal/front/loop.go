@@ -324,6 +324,9 @@ func (l *Loop) hello(c *conn, h protocol.Header, call request.Call, b []byte) {
 		if features&protocol.FeatureSites != 0 {
 			a.Site = l.front.Site.Load()
 		}
+		if features&protocol.FeatureShard != 0 {
+			a.Shard = l.front.Options.Shard
+		}
 		o.Reply(&a)
 		if r.Connection != 0 {
 			l.supersede(c, o, &r)

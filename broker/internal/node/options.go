@@ -51,6 +51,7 @@ type Options struct {
 	Watermark         int
 	LockWait          time.Duration
 	LocalWithoutUsers bool
+	Shard             string
 	AssumeOutbox      bool
 	Standby           bool
 	Quorum            quorum.Quorum

@@ -40,7 +40,7 @@ users:
 # Write them here, or pass a file with --set-file definitions=queues.yaml.
 definitions:
 
-# Further settings of the broker, as in its configuration file. A change restarts the pods.
+# Further settings of the broker, as in its configuration file, such as "shard: a". A change restarts the pods.
 settings: {}
 
 api:

@@ -1,0 +1,282 @@
+package client_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/step"
+	"github.com/leasemq/leasemq/client/task"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
+	"github.com/leasemq/leasemq/mmaplog"
+)
+
+const threeShards = "a=a,b=b,c=c"
+
+// shardTest has the named brokers a, b and c, whose addresses are their names.
+type shardTest struct {
+	*testing.T
+	houses map[string]*house
+	lines  map[string]*line
+}
+
+func withShards(t *testing.T, f func(s *shardTest)) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &shardTest{t, map[string]*house{}, map[string]*line{}}
+		for _, name := range []string{"a", "b", "c"} {
+			h := &house{t: t, options: broker.Options{
+				Dir: testdir.New(t), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 4 << 20, RingBytes: 4 << 20, Shard: name,
+			}}
+			h.open()
+			t.Cleanup(h.close)
+			s.houses[name], s.lines[name] = h, &line{server: h.server, isProxy: true}
+		}
+		f(s)
+	})
+}
+
+func (s *shardTest) tryDial(list string) (*client.Shards, error) {
+	shards, err := client.DialShards(s.Context(), list, client.Options{
+		Logger: slog.New(slog.DiscardHandler),
+		Dialer: func(ctx context.Context, addr string) (net.Conn, error) { return s.lines[addr].dial(ctx, addr) },
+	})
+	if err == nil {
+		s.Cleanup(func() { shards.Close() })
+	}
+	return shards, err
+}
+
+func (s *shardTest) dial(list string) *client.Shards {
+	s.Helper()
+	shards, err := s.tryDial(list)
+	mustSucceed(s.T, err)
+	return shards
+}
+
+func (s *shardTest) cut(name string) {
+	s.lines[name].set(true)
+	synctest.Wait()
+}
+
+// keyOf returns a key that belongs to a shard.
+func keyOf(shards *client.Shards, name string) string {
+	for n := 0; ; n++ {
+		if key := fmt.Sprint(n); shards.ShardOf(&client.Message{Key: key}) == name {
+			return key
+		}
+	}
+}
+
+func TestShardsFollowTheVectors(t *testing.T) {
+	text, err := os.ReadFile("../protocol/testdata/shards.json")
+	mustSucceed(t, err)
+	var vectors []struct {
+		Shards     []string
+		OrderKey   string `json:"order_key"`
+		UniqueKey  string `json:"unique_key"`
+		Key, Shard string
+	}
+	mustSucceed(t, json.Unmarshal(text, &vectors))
+	for _, v := range vectors {
+		shards, err := client.DialShards(t.Context(), strings.Join(v.Shards, "=x,")+"=x", client.Options{
+			ConnectInBackground: true, Logger: slog.New(slog.DiscardHandler),
+			Dialer: func(context.Context, string) (net.Conn, error) { return nil, errors.ErrUnsupported },
+		})
+		mustSucceed(t, err)
+		if got := shards.ShardOf(&client.Message{OrderKey: v.OrderKey, Key: v.Key, UniqueKey: v.UniqueKey}); got != v.Shard {
+			t.Errorf("%+v goes to %s", v, got)
+		}
+		shards.Close()
+	}
+}
+
+func TestAMalformedListOfShardsIsRefusedWithoutItsPassword(t *testing.T) {
+	for _, list := range []string{"", "h:1", "a=", "=h:1", "a=h:1,", "a=h:1,a=h:2", "a b=h:1", "leasemq://u:secret=@h:1"} {
+		if _, err := client.DialShards(t.Context(), list, client.Options{}); !errors.Is(err, client.ErrInvalid) || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%q: %v", list, err)
+		}
+	}
+}
+
+func TestSwappedShardsStoreNothing(t *testing.T) {
+	withShards(t, func(s *shardTest) {
+		const swapped, want = "a=b,b=a,c=c", `the address of shard a leads to shard "b"`
+		if _, err := s.tryDial(swapped); !errors.Is(err, client.ErrWrongShard) || !strings.Contains(err.Error(), want) {
+			s.Errorf("DialShards: %v", err)
+		}
+		s.cut("a")
+		s.cut("b")
+		shards := s.dial(swapped)
+		s.lines["b"].set(false)
+		time.Sleep(time.Minute)
+		m := &client.Message{Topic: "jobs", Key: keyOf(shards, "a")}
+		_, err := shards.Producer(client.ProducerOptions{Create: true}).Send(s.Context(), m)
+		if !errors.Is(err, client.ErrWrongShard) || !strings.Contains(err.Error(), want) {
+			s.Errorf("a send to a shard that was down at first: %v", err)
+		}
+
+		s.houses["b"].options.Shard = ""
+		s.houses["b"].restart(0, s.lines["b"])
+		time.Sleep(time.Minute)
+		sent, err := shards.Producer(client.ProducerOptions{Create: true}).Send(s.Context(), m)
+		if err != nil || sent.Offset != 0 {
+			s.Errorf("the first message of a broker without a name: %+v, %v", sent, err)
+		}
+	})
+}
+
+func TestDialShardsNeedsOneShard(t *testing.T) {
+	withShards(t, func(s *shardTest) {
+		s.cut("a")
+		s.dial("a=a,b=b")
+		if _, err := s.tryDial("a=a"); err == nil {
+			s.Error("DialShards has succeeded without any broker")
+		}
+	})
+}
+
+func TestOnlyTheKeysOfAShardThatIsDownFail(t *testing.T) {
+	for name, c := range map[string]struct {
+		failFast bool
+		want     error
+	}{"by default": {false, context.DeadlineExceeded}, "with FailFast": {true, client.ErrNotConnected}} {
+		t.Run(name, func(t *testing.T) {
+			withShards(t, func(s *shardTest) {
+				shards := s.dial(threeShards)
+				p := shards.Producer(client.ProducerOptions{Create: true, FailFast: c.failFast})
+				s.cut("b")
+				for range 20 {
+					ctx, cancel := context.WithTimeout(s.Context(), time.Second)
+					results, err := p.SendBatch(ctx, "jobs", []*client.Message{
+						{Key: keyOf(shards, "a")}, {Key: keyOf(shards, "b")}, {}, {UniqueKey: keyOf(shards, "c")},
+					})
+					if hasWaited := ctx.Err() != nil; !errors.Is(err, c.want) || hasWaited == c.failFast {
+						s.Errorf("the batch has the error %v; it has waited: %t", err, hasWaited)
+					}
+					cancel()
+					for i, r := range results {
+						if want := []string{"a", "b", r.Shard, "c"}[i]; r.Shard != want || (r.Err != nil) != (i == 1) {
+							s.Errorf("message %d: %+v", i, r)
+						}
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestARestartOfAShardKeepsTheOrderAndHoldsUpNoOther(t *testing.T) {
+	withShards(t, func(s *shardTest) {
+		const jobsPerKey, downtime = 100, 10 * time.Second
+		shards := s.dial(threeShards)
+		p := shards.Producer(client.ProducerOptions{Create: true})
+		var mu sync.Mutex
+		offsets, delayed := map[string][]uint64{}, map[string]int{}
+		var restart sync.WaitGroup
+		for n := range jobsPerKey {
+			if n == jobsPerKey/4 {
+				restart.Go(func() { s.houses["b"].restart(downtime, s.lines["b"]) })
+			}
+			for _, name := range shards.Names() {
+				began := time.Now()
+				mustSucceed(s.T, p.SendAsync(s.Context(), &client.Message{Topic: "jobs", OrderKey: keyOf(shards, name)}, func(r client.SendResult, err error) {
+					mu.Lock()
+					defer mu.Unlock()
+					if err != nil || r.Shard != name {
+						s.Errorf("a key of %s: %+v, %v", name, r, err)
+					}
+					if offsets[name] = append(offsets[name], r.Offset); time.Since(began) > time.Second {
+						delayed[name]++
+					}
+				}))
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
+		restart.Wait()
+		mustSucceed(s.T, p.FlushAndCheck(s.Context()))
+		for name, got := range offsets {
+			if len(got) != jobsPerKey || !slices.IsSorted(got) || got[jobsPerKey-1] != jobsPerKey-1 || (delayed[name] > 0) != (name == "b") {
+				s.Errorf("shard %s has delayed %d messages, and has the offsets %v", name, delayed[name], got)
+			}
+		}
+	})
+}
+
+func TestAnotherProcessFindsAJobOnItsShard(t *testing.T) {
+	type order struct{ ID int }
+	approve := task.NewWithResult[order, string]("approve", task.WithSteps())
+	withShards(t, func(s *shardTest) {
+		ctx := s.Context()
+		shards := s.dial(threeShards)
+		var mux task.Mux
+		task.HandleWithResult(&mux, approve, func(ctx context.Context, _ order) (string, error) {
+			return step.Wait[string](ctx, "answer", 0)
+		})
+		var workers sync.WaitGroup
+		s.Cleanup(workers.Wait)
+		for _, name := range []string{"a", "b"} { // c has neither the topic nor the group
+			workers.Go(func() { mux.Work(ctx, shards.Client(name)) })
+		}
+		time.Sleep(time.Second)
+		p, other := shards.Producer(client.ProducerOptions{Create: true}), s.dial(threeShards).Producer(client.ProducerOptions{})
+		for n := range 24 {
+			key, shard := fmt.Sprint("order-", n), []string{"a", "b"}[n%2]
+			sent, err := approve.Send(ctx, p, order{n}, task.UniqueKey(key), task.OrderKey(keyOf(shards, shard)), task.Delay(time.Duration(n/12)*time.Second))
+			mustSucceed(s.T, err)
+			if sent.Shard != shard {
+				s.Errorf("job %d is on the shard %q, want %s", n, sent.Shard, shard)
+			}
+			found := []*task.Job[string]{sent, approve.Job(other, sent.ID), approve.JobByKey(other, key)}[n%3]
+			began := time.Now()
+			if n%4 == 3 {
+				_, err := other.CancelJob(ctx, found.Ref())
+				mustSucceed(s.T, err)
+				if _, err := sent.Wait(ctx); !strings.Contains(fmt.Sprint(err), "cancelled") {
+					s.Errorf("the cancelled job %d: %v", n, err)
+				}
+				continue
+			}
+			time.Sleep(2 * time.Second)
+			mustSucceed(s.T, found.Signal(ctx, "answer", key))
+			if got, err := found.Wait(ctx); got != key || err != nil || time.Since(began) > 3*time.Second {
+				s.Errorf("job %d has the result %q after %v: %v", n, got, time.Since(began), err)
+			}
+		}
+		if _, err := approve.JobByKey(other, "unknown").Wait(ctx); !errors.Is(err, client.ErrMessageNotFound) {
+			s.Errorf("an unknown key: %v", err)
+		}
+	})
+}
+
+func TestAJobThatMayBeOnAShardThatIsDownIsNotReportedAsMissing(t *testing.T) {
+	withShards(t, func(s *shardTest) {
+		shards := s.dial(threeShards)
+		p := shards.Producer(client.ProducerOptions{Create: true})
+		ids := map[string]client.MessageID{}
+		for _, name := range shards.Names() {
+			sent, err := p.Send(s.Context(), &client.Message{Topic: "jobs", Key: keyOf(shards, name)})
+			mustSucceed(s.T, err)
+			ids[name] = sent.ID
+		}
+		s.cut("b")
+		for name, want := range map[string]error{"a": nil, "b": context.DeadlineExceeded, "c": nil} {
+			ctx, cancel := context.WithTimeout(s.Context(), time.Second)
+			if _, err := p.PollJob(ctx, client.JobRef{ID: ids[name]}, 0); !errors.Is(err, want) {
+				s.Errorf("the job on %s: %v, want %v", name, err, want)
+			}
+			cancel()
+		}
+	})
+}

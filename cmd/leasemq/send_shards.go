@@ -1,0 +1,87 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+)
+
+// asyncProducer is a *client.Producer or a *client.ShardedProducer.
+type asyncProducer interface {
+	SendAsync(context.Context, *client.Message, func(client.SendResult, error)) error
+	Flush(context.Context) error
+}
+
+// sendTarget is the broker or the shards to which the send command sends.
+type sendTarget struct {
+	producer asyncProducer
+	clients  map[string]*client.Client // by shard; a single broker has the name ""
+	advisor  *client.Client            // a connected one, which answers the questions about the topic
+}
+
+func (a *app) dialSendTarget(ctx context.Context, f *sendFlags) (*sendTarget, error) {
+	o := f.producerOptions(a.timeout)
+	if f.shards == "" {
+		c, err := a.dial(ctx)
+		if err != nil {
+			return nil, err
+		}
+		return &sendTarget{producer: c.Producer(o), clients: map[string]*client.Client{"": c}, advisor: c}, nil
+	}
+	shards, err := askingForPassword(ctx, a, func(ctx context.Context) (*client.Shards, error) { return a.dialShards(ctx, f.shards) })
+	if err != nil {
+		return nil, err
+	}
+	t := &sendTarget{producer: shards.Producer(o), clients: map[string]*client.Client{}}
+	for _, name := range shards.Names() {
+		t.clients[name] = shards.Client(name)
+	}
+	answering, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	if t.advisor, err = t.firstToAnswer(answering); err != nil {
+		t.abort()
+		return nil, fmt.Errorf("no shard has answered within %v (--timeout): %w", a.timeout, err)
+	}
+	return t, nil
+}
+
+func (a *app) dialShards(ctx context.Context, list string) (*client.Shards, error) {
+	secured, err := a.tls()
+	if err != nil {
+		return nil, err
+	}
+	shards, err := client.DialShards(ctx, list, a.clientOptions(secured, a.clientInfo()))
+	if _, isRefusal := errors.AsType[*client.StatusError](err); errors.Is(err, client.ErrInvalid) && !isRefusal {
+		return nil, usageError{fmt.Errorf("--shards: %w", err)}
+	}
+	return shards, err
+}
+
+// firstToAnswer returns the client that first answers a ping, or the last error.
+func (t *sendTarget) firstToAnswer(ctx context.Context) (_ *client.Client, err error) {
+	type answer struct {
+		from *client.Client
+		err  error
+	}
+	answers := make(chan answer, len(t.clients))
+	for _, c := range t.clients {
+		go func() { answers <- answer{c, c.Ping(ctx)} }()
+	}
+	for range t.clients {
+		next := <-answers
+		if err = next.err; err == nil {
+			return next.from, nil
+		}
+	}
+	return nil, err
+}
+
+// abort closes the connections at once, and so ends the unanswered sends.
+func (t *sendTarget) abort() {
+	for _, c := range t.clients {
+		clienthook.Abort(c)
+	}
+}
