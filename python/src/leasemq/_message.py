@@ -98,6 +98,17 @@ class Sent:
     offset: int
     duplicate: bool = False
     """The message was dropped because of its unique key. The other fields describe the earlier message."""
+    shard: str = field(default="", repr=False)
+    """The shard that a Sender with ``shards`` has chosen. Store it together with the id."""
+
+
+def _restore_sent(sent: Sent, state: list[object]) -> None:
+    """Restores a pickled Sent. That of an older release lacks the shard."""
+    for member, value in zip(fields(sent), [*state, ""], strict=False):
+        object.__setattr__(sent, member.name, value)
+
+
+Sent.__setstate__ = _restore_sent  # type: ignore[attr-defined]
 
 
 @dataclass(slots=True)

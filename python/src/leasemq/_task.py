@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import functools
 import math
@@ -12,7 +13,7 @@ from datetime import datetime
 from typing import Any, Generic, ParamSpec, Protocol, TypeVar, overload
 
 from ._definition import Definition
-from ._errors import NoResult, OutputLost, Refused
+from ._errors import JobNotFound, NoResult, OutputLost, Refused
 from ._job import Job, running_job
 from ._message import Duration, Message, Priority
 from ._result import Chunk, JobStatus, JobStep, Result
@@ -80,8 +81,8 @@ def _fields_of(message: Message) -> dict[str, Any]:
 class TaskJob(Generic[_R]):
     """One call of a task. Its methods are those of Sender, and raise the same errors."""
 
-    def __init__(self, sender: Sender, task: Definition, id: str, duplicate: bool = False) -> None:
-        self._sender, self._task = sender, task
+    def __init__(self, sender: Sender, task: Definition, id: str, duplicate: bool = False, shard: str = "") -> None:
+        self._sender, self._task = sender.shard(shard), task
         self._is_confirmed = True  # the id is known to be that of a job of this task
         self._unique_keys: list[str] = []  # the job has one of them
         self._may_be_in_outbox = False  # an outbox may have returned the caller's key
@@ -92,6 +93,8 @@ class TaskJob(Generic[_R]):
         """
         self.duplicate = duplicate
         """Nothing was stored because of the unique key, and this is the earlier job."""
+        self.shard = shard
+        """The job's shard, if an App with ``shards`` has sent it. Store it together with the id."""
 
     def __repr__(self) -> str:
         return f"<job {self.id or '(by its unique key)'} of {self._task}>"
@@ -157,7 +160,8 @@ class TaskJob(Generic[_R]):
         return self._disclose(await self._sender._afinish(self._listing_steps()))
 
     def _listing_steps(self) -> tracking.Steps[list[JobStep]]:
-        return steplist.read_steps(tracking.job_ref(self.id, self._task.topic, "", ""), self._sender._timeout)
+        job = tracking.job_ref(self.id, self._task.topic, "", "")
+        return self._sender._on_shard(lambda job: steplist.read_steps(job, self._sender._timeout), job)
 
     def _disclose(self, steps: list[JobStep]) -> list[JobStep]:
         if not self._is_confirmed:
@@ -174,10 +178,12 @@ class TaskJob(Generic[_R]):
 
     def _signalling(self, name: str, value: object, key: str) -> tracking.Steps[bool]:
         """The broker checks the task, so the user needs no right to look at the topic."""
+
+        def signal(job: JobRef) -> tracking.Steps[bool]:
+            return tracking.signal(job, name, value, self._sender._timeout, self._task.name, key)
+
         return search.until_found(
-            self._refs(),
-            lambda job: tracking.signal(job, name, value, self._sender._timeout, self._task.name, key),
-            self._seconds_to_change(),
+            self._refs(), lambda job: self._sender._on_shard(signal, job), self._seconds_to_change()
         )
 
     def _refs(self) -> list[JobRef]:
@@ -198,7 +204,16 @@ class TaskJob(Generic[_R]):
             self.id, self._is_confirmed = await self._sender._afinish(self._identifying(look_for, end_by, must_exist))
 
     def _identifying(self, look_for: float, end_by: float, must_exist: bool) -> tracking.Steps[tuple[str, bool]]:
-        return tracking.identify(self._refs(), self._task.name, end_by, self._sender._timeout, must_exist, look_for)
+        sender, refs = self._sender, self._refs()
+
+        def locate(job: JobRef) -> tracking.Steps[tuple[str, bool]]:
+            return sender._on_shard(lambda job: tracking.locate(job, end_by, sender._timeout), job)
+
+        if sender._routes():
+            with contextlib.suppress(JobNotFound):  # identify decides what a missing message means
+                yield from search.until_found(refs, locate, 0 if self.id else look_for, end_by)
+            look_for = 0
+        yield from tracking.identify(refs, self._task.name, end_by, sender._timeout, must_exist, look_for)
 
     def _group_to_follow(self, status: JobStatus) -> str:
         if not self._is_confirmed:
@@ -224,7 +239,10 @@ class TaskJob(Generic[_R]):
     def _start(self, steps: Callable[..., tracking.Steps[_T]], group: str) -> tracking.Steps[_T]:
         topic = self._task.topic
         job = tracking.job_ref(self.id, topic, "", group)
-        return steps(job, patience=self._sender._timeout, only_group=topic, unchecked=not self._is_confirmed)
+        in_group = functools.partial(
+            steps, patience=self._sender._timeout, only_group=topic, unchecked=not self._is_confirmed
+        )
+        return self._sender._on_shard(in_group, job)
 
     def _group_after(self, error: Refused, group: str) -> str:
         """Returns the group to name in a second request, or raises the error.
@@ -283,12 +301,12 @@ class TaskSender(Generic[_P, _R]):
         are those of Sender.send.
         """
         sent = self._sender._send_one(self.topic, self.message(*args, **kwargs))
-        return TaskJob(self._sender, self._task, sent.id, sent.duplicate)
+        return TaskJob(self._sender, self._task, sent.id, sent.duplicate, sent.shard)
 
     async def asend(self, /, *args: _P.args, **kwargs: _P.kwargs) -> TaskJob[_R]:
         """Like send, without blocking the event loop."""
         sent = await self._sender._asend_one(self.topic, self.message(*args, **kwargs))
-        return TaskJob(self._sender, self._task, sent.id, sent.duplicate)
+        return TaskJob(self._sender, self._task, sent.id, sent.duplicate, sent.shard)
 
     def options(
         self,
@@ -327,7 +345,7 @@ class TaskSender(Generic[_P, _R]):
         fields.update(body=self._task.encode_call(args, kwargs), properties=properties)
         return TaskMessage(**fields, _task=self._task, _get_sender=self._get_sender)
 
-    def job(self, id: str | None = None, *, unique_key: str | None = None) -> TaskJob[_R]:
+    def job(self, id: str | None = None, *, unique_key: str | None = None, shard: str = "") -> TaskJob[_R]:
         """Returns the job with an id, or the job that is sent with ``options(unique_key=...)``. It asks no broker.
 
         The job's methods raise JobNotFound for the job of another task, so the id may come from a URL. That check reads
@@ -337,10 +355,12 @@ class TaskSender(Generic[_P, _R]):
         ``unique_key`` may also be the result of outbox.add. If an outbox may be in use, a wait looks for a missing job
         for up to 30 seconds. A key finds its job while that is delayed, open or dead, and at least until the key
         expires; see ``unique_for`` in App.configure_tasks.
+
+        With shards, the job's ``shard`` saves a search of them.
         """
         if (id is None) == (unique_key is None):
             raise TypeError("name the job either by its id or by unique_key")
-        job: TaskJob[_R] = TaskJob(self._sender, self._task, "" if id is None else id)
+        job: TaskJob[_R] = TaskJob(self._sender, self._task, "" if id is None else id, shard=shard)
         job._is_confirmed = False
         if unique_key == "":
             raise ValueError("unique_key must not be empty")

@@ -23,6 +23,7 @@ _FEATURES = (
     wire.FEATURE_REFUSAL
     | wire.FEATURE_LOGIN
     | wire.FEATURE_DUPLICATES
+    | wire.FEATURE_SHARD
     | wire.FEATURE_CLUSTER
     | wire.FEATURE_RELAYED
     | wire.FEATURE_ENDINGS
@@ -179,6 +180,8 @@ class Connection:
             self._socket = context.wrap_socket(self._socket, server_hostname=name)
         answer = self.call(wire.HELLO, _hello_request(), timeout)
         self.limits, self._epoch = wire.parse_hello(answer), wire.parse_hello_epoch(answer)
+        if (expected := self._home.shard) and (stated := wire.parse_hello_shard(answer)) not in ("", expected):
+            raise StatusError(Status.INVALID, f"wrong shard: the address of shard {expected} leads to shard {stated!r}")
         self._identity, self._site = wire.parse_hello_identity(answer), wire.parse_hello_site(answer)
         self._home.check_site(self._identity, self._site)
 

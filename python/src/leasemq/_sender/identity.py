@@ -64,7 +64,8 @@ class Search:
 class Home:
     """What all connections of a Sender know of their cluster. It has no lock, because a forked child inherits it."""
 
-    def __init__(self) -> None:
+    def __init__(self, shard: str = "") -> None:
+        self.shard = shard  # the name that a broker must have, if it has one
         self.identity = ""  # empty until a broker has stated one
         self._provisional = True  # until half of the addresses have stated the identity, a majority can overrule it
         self._left = ""  # the identity that the Sender has had to leave, and to which it returns if it can

@@ -39,6 +39,7 @@ class JobRef(NamedTuple):
     topic: str = ""
     unique_key: bytes = b""
     group: str = ""
+    shard: str = ""  # if it is known
 
 
 class WaitAnswer(NamedTuple):

@@ -37,6 +37,12 @@ class Pause(NamedTuple):
     instead: JobNotFound
 
 
+class Visit(NamedTuple):
+    """Asks the sender to make the following requests on a shard."""
+
+    shard: str
+
+
 def is_token(key: str) -> bool:
     """Reports whether an outbox may have given this key to a message without one."""
     return bool(_TOKEN.fullmatch(key))

@@ -11,6 +11,7 @@ import weakref
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from datetime import datetime
+from functools import partial
 from typing import Any, Protocol, TypeAlias, TypeVar
 
 from .. import _interrupts, _settings
@@ -24,6 +25,7 @@ from .identity import Home
 from .jobwire import JobRef
 from .requestqueue import Request, RequestQueue
 from .sendqueue import Results, SendQueue
+from .shards import Part, Router, parse_shards
 
 _Path: TypeAlias = str | os.PathLike[str]
 _Self = TypeVar("_Self", bound="Sender")
@@ -53,6 +55,9 @@ class Sender:
     variable LEASEMQ_ plus its name in capitals. ``ca`` or ``cert`` implies ``tls``. ``timeout`` is the number of
     seconds for which a send keeps trying without progress. For a cluster, ``addr`` lists the nodes, as in
     ``["a", "b", "c"]`` or ``"a,b,c"``. A host name stands for all of its IP addresses.
+
+    With ``shards``, such as ``{"a": "host1", "b": "host2"}`` or ``"a=host1,b=host2"``, each message goes to the shard
+    of its order key, or else of its key, or else of its unique key. A worker still serves only the shard at ``addr``.
     """
 
     def __init__(
@@ -68,6 +73,7 @@ class Sender:
         cert_key: _Path | None = None,
         server_name: str | None = None,
         timeout: Duration = 10,
+        shards: str | Mapping[str, str | Sequence[str]] | None = None,
     ) -> None:
         if addr is not None:
             addr = _settings.join_addresses(addr)
@@ -84,6 +90,7 @@ class Sender:
             _settings.CERT: cert,
             _settings.CERT_KEY: cert_key,
             _settings.SERVER_NAME: server_name,
+            _settings.SHARDS: None if shards is None else ",".join(map("=".join, parse_shards(shards).items())),
         }
         self._given = {name: _settings.to_text(name, value) for name, value in given.items() if value is not None}
         # The key is the process id, because a server that forks in C, such as uWSGI, runs none of Python's fork hooks.
@@ -93,7 +100,20 @@ class Sender:
         self._homes: dict[str, Home] = {}  # by address, which the environment can change
         self._stand_in: StandIn | None = None
         self._send_hooks: list[Callable[[Sending], AbstractContextManager[object]]] = []
+        self._own_shard = ""  # set if this is the Sender of one shard
+        self._create_shards()
         _senders.add(self)
+
+    def shard(self, name: str) -> Sender:
+        """Returns the Sender of one shard, which does not route, as in ``sender.shard("a").wait(id)``.
+
+        Without shards, as in a test, or with an empty name, it returns this Sender. Raises ValueError.
+        """
+        if not name or not self._routes():
+            return self
+        if name not in self._shards:
+            raise ValueError(f"there is no shard {name!r}; the shards are {', '.join(self._shards)}")
+        return self._shards[name]
 
     def send(
         self,
@@ -180,14 +200,14 @@ class Sender:
         Raises JobNotFound, Refused or Unavailable.
         """
         ref = tracking.job_ref(job, topic, unique_key, group)
-        return self._finish(tracking.status(ref, self._timeout))
+        return self._finish(self._on_shard(lambda job: tracking.status(job, self._timeout), ref))
 
     async def astatus(
         self, job: Sent | str | None = None, *, topic: str = "", unique_key: str = "", group: str = ""
     ) -> JobStatus:
         """Like status, without blocking the event loop."""
         ref = tracking.job_ref(job, topic, unique_key, group)
-        return await self._afinish(tracking.status(ref, self._timeout))
+        return await self._afinish(self._on_shard(lambda job: tracking.status(job, self._timeout), ref))
 
     def wait(
         self,
@@ -314,6 +334,8 @@ class Sender:
             _close(send_queue)
         if request_queue := self._request_queues.pop(os.getpid(), None):
             _close(request_queue)
+        for shard in self._shards.values():
+            shard.close()
 
     def __enter__(self: _Self) -> _Self:
         return self
@@ -353,19 +375,77 @@ class Sender:
             raise errors.pop()
 
     def _address(self) -> str:
+        if self._shards:
+            return ",".join(shard._address() for shard in self._shards.values())
         return _settings.shown_address({_settings.ADDR: os.environ.get(_settings.ADDR, "")} | self._given)
 
+    def _create_shards(self) -> None:
+        given = dict(self._given)
+        addresses = parse_shards(text) if (text := given.pop(_settings.SHARDS, "")) else {}
+        self._router = Router(addresses)
+        self._shards: dict[str, Sender] = {name: Sender(timeout=self._timeout) for name in addresses}
+        for name, shard in self._shards.items():
+            shard._given, shard._own_shard = given | {_settings.ADDR: addresses[name]}, name
+            shard._send_hooks = self._send_hooks
+
+    def _routes(self) -> bool:
+        return bool(self._shards) and not self._stand_in
+
     def _send(self, topic: str, messages: Iterable[object]) -> Results:
+        if self._routes():
+            return self._send_to_shards(topic, list(_messages(topic, messages)))
         if not (encoded := _encode(topic, messages)):
             return []
         with self._using(self._send_queue()) as send_queue:
             return send_queue.send(topic, encoded)
 
     async def _asend(self, topic: str, messages: Iterable[object]) -> Results:
+        if self._routes():
+            return await self._asend_to_shards(topic, list(_messages(topic, messages)))
         if not (encoded := _encode(topic, messages)):
             return []
         with self._using(self._send_queue()) as send_queue:
             return await send_queue.asend(topic, encoded)
+
+    def _send_to_shards(self, topic: str, messages: list[Message]) -> Results:
+        """Sends the last part on this thread, while the threads of the other shards send theirs."""
+        encoded, parts = _encode(topic, messages), self._router.divide(messages)
+        results: dict[int, Sent | Error] = {}
+        others: list[tuple[Part, Results]] = []
+        with ExitStack() as under_way:
+            for part in parts[:-1]:
+                queue = under_way.enter_context(self._queue_of(part))
+                others.append((part, under_way.enter_context(queue.sending(topic, part.select(encoded)))))
+            attempt = parts[-1] if parts else None
+            while attempt:
+                with self._queue_of(attempt) as queue:
+                    outcomes = queue.send(topic, attempt.select(encoded), attempt.may_move)
+                attempt = self._router.record(attempt, outcomes, results)
+        for part, outcomes in others:
+            self._router.record(part, outcomes, results)
+        return [results[i] for i in range(len(messages))]
+
+    async def _asend_to_shards(self, topic: str, messages: list[Message]) -> Results:
+        async def send(attempt: Part | None) -> None:
+            while attempt:
+                with self._queue_of(attempt) as queue:
+                    outcomes = await queue.asend(topic, attempt.select(encoded), attempt.may_move)
+                attempt = self._router.record(attempt, outcomes, results)
+
+        encoded = _encode(topic, messages)
+        results: dict[int, Sent | Error] = {}
+        await asyncio.gather(*map(send, self._router.divide(messages)))
+        return [results[i] for i in range(len(messages))]
+
+    def _queue_of(self, part: Part) -> AbstractContextManager[SendQueue]:
+        shard = self._shards[part.shard]
+        return shard._using(shard._own_send_queue())
+
+    def _on_shard(self, steps: Callable[[JobRef], tracking.Steps[_T]], job: JobRef) -> tracking.Steps[_T]:
+        """Runs steps on the shard that has the job. The caller's later requests go to that shard too."""
+        if not self._routes():
+            return steps(job)
+        return self._router.search(job, lambda: steps(job))
 
     @contextmanager
     def _using(self, shared: _Carrier) -> Iterator[_Carrier]:
@@ -397,12 +477,14 @@ class Sender:
     def _new_queue(
         self, kind: Callable[[Mapping[str, str], float, Home], _Queue], settings: Mapping[str, str]
     ) -> _Queue:
-        return kind(settings, self._timeout, self._homes.setdefault(settings.get(_settings.ADDR, ""), Home()))
+        home = self._homes.setdefault(settings.get(_settings.ADDR, ""), Home(self._own_shard))
+        return kind(settings, self._timeout, home)
 
     def _send_queue(self) -> SendQueue | StandIn:
+        return self._stand_in or self._own_send_queue()
+
+    def _own_send_queue(self) -> SendQueue:
         """Returns this process's queue. With its parent's producer id, its messages would count as duplicates."""
-        if self._stand_in:
-            return self._stand_in
         pid = os.getpid()
         if send_queue := self._send_queues.get(pid):
             return send_queue
@@ -410,17 +492,19 @@ class Sender:
 
     def _run(self, steps: tracking.Steps[_T]) -> Iterator[_T]:
         """Makes the requests of steps, and yields what it has for the caller."""
-        step = next(steps)
+        step, shard = next(steps), self
         while True:
             try:
                 answer = b""
                 if isinstance(step, Request):
                     try:
-                        with self._using(self._request_queue()) as request_queue:
+                        with shard._using(shard._request_queue()) as request_queue:
                             answer = request_queue.call(step)
                     except Error as error:
                         step = steps.throw(error)
                         continue
+                elif isinstance(step, search.Visit):
+                    shard = self.shard(step.shard)
                 elif isinstance(step, search.Pause):
                     time.sleep(self._seconds_of(step))
                 else:
@@ -430,17 +514,19 @@ class Sender:
                 return
 
     async def _arun(self, steps: tracking.Steps[_T]) -> AsyncIterator[_T]:
-        step = next(steps)
+        step, shard = next(steps), self
         while True:
             try:
                 answer = b""
                 if isinstance(step, Request):
                     try:
-                        with self._using(self._request_queue()) as request_queue:
+                        with shard._using(shard._request_queue()) as request_queue:
                             answer = await request_queue.acall(step)
                     except Error as error:
                         step = steps.throw(error)
                         continue
+                elif isinstance(step, search.Visit):
+                    shard = self.shard(step.shard)
                 elif isinstance(step, search.Pause):
                     await asyncio.sleep(self._seconds_of(step))
                 else:
@@ -458,10 +544,11 @@ class Sender:
         self, steps: Callable[[JobRef, float, float], tracking.Steps[_T]], ref: JobRef, timeout: Duration | None
     ) -> tracking.Steps[_T]:
         end_by = tracking.deadline(timeout)
-        return search.if_from_outbox(ref, lambda job: steps(job, end_by, self._timeout), search.WAIT_SECONDS, end_by)
+        on_shard = partial(self._on_shard, lambda job: steps(job, end_by, self._timeout))
+        return search.if_from_outbox(ref, on_shard, search.WAIT_SECONDS, end_by)
 
     def _changing(self, ref: JobRef, steps: Callable[[JobRef], tracking.Steps[_T]]) -> tracking.Steps[_T]:
-        return search.if_from_outbox(ref, steps, search.CHANGE_SECONDS)
+        return search.if_from_outbox(ref, partial(self._on_shard, steps), search.CHANGE_SECONDS)
 
     def _finish(self, steps: tracking.Steps[_T]) -> _T:
         (value,) = self._run(steps)
@@ -482,6 +569,7 @@ class Sender:
     def _reconfigure(self, given: dict[str, str]) -> None:
         self._given = given
         self.close()
+        self._create_shards()
 
 
 def _message(

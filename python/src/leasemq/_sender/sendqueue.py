@@ -16,7 +16,7 @@ import secrets
 import sys
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -50,6 +50,8 @@ class _Call:
     topic: str
     messages: list[Encoded]
     deadline: float
+    may_move: bool = False
+    """The call fails as soon as the broker cannot be reached, so that another shard can take its messages."""
     results: Results = field(default_factory=list)
     sequences: list[int] = field(default_factory=list)
     doubtful_end: int = 0
@@ -96,8 +98,8 @@ class SendQueue:
         self._trouble = _NO_TROUBLE
         self._resumed: tuple[_Call, bytes] | None = None  # a borrower's request, and the start of its answer
 
-    def send(self, topic: str, messages: list[Encoded]) -> Results:
-        call = _Call(topic, messages, time.monotonic() + self._timeout)
+    def send(self, topic: str, messages: list[Encoded], may_move: bool = False) -> Results:
+        call = _Call(topic, messages, time.monotonic() + self._timeout, may_move)
         try:
             if sent := self._send_or_submit(call):
                 return [sent]
@@ -106,6 +108,18 @@ class SendQueue:
             self._leave(call)
             raise
         return call.results
+
+    @contextlib.contextmanager
+    def sending(self, topic: str, messages: list[Encoded]) -> Iterator[Results]:
+        """Sends while the caller does something else. The results are complete when the block has ended."""
+        call = _Call(topic, messages, time.monotonic() + self._timeout)
+        try:
+            self._submit(call)
+            yield call.results
+            self._wait(call)
+        except BaseException:
+            self._leave(call)
+            raise
 
     def _send_or_submit(self, call: _Call) -> Sent | None:
         """Sends the call on a borrowed connection if it can. Unless that succeeds, the thread gets the call."""
@@ -132,7 +146,7 @@ class SendQueue:
                     self._finish_one(call, sent)  # close may be waiting for the call
         return sent
 
-    async def asend(self, topic: str, messages: list[Encoded]) -> Results:
+    async def asend(self, topic: str, messages: list[Encoded], may_move: bool = False) -> Results:
         timer: asyncio.TimerHandle
 
         def check_deadline() -> None:
@@ -150,7 +164,7 @@ class SendQueue:
 
         loop = asyncio.get_running_loop()
         over = loop.create_future()
-        call = _Call(topic, messages, time.monotonic() + self._timeout, wakers=[wake])
+        call = _Call(topic, messages, time.monotonic() + self._timeout, may_move, wakers=[wake])
         self._submit(call)
         timer = loop.call_later(self._timeout, check_deadline)
         try:
@@ -234,6 +248,7 @@ class SendQueue:
                 elif is_permanent(error):
                     self._fail_all(self._unavailable())
                 else:
+                    self._fail_movable()
                     self._pause(pause * random.uniform(0.5, 1))
                     pause = min(2 * pause, MAX_PAUSE_SECONDS)
             except Exception as error:  # wrong settings, or a bug: no caller may wait forever
@@ -399,6 +414,12 @@ class SendQueue:
         for call in self._calls:
             self._fail(call, error)
         self._calls = []
+
+    def _fail_movable(self) -> None:
+        for call in self._calls:
+            if call.may_move and call.doubtful_end <= len(call.results):
+                self._fail(call, self._unavailable())
+        self._forget_finished()
 
     def _forget_finished(self) -> None:
         self._calls = [call for call in self._calls if not call.is_over()]

@@ -1,7 +1,7 @@
 """The steps of status, wait, follow, cancel and signal, which the blocking and the asynchronous methods share.
 
-Each function is a generator without I/O. It yields a Request to get the body of the answer, a Pause to sleep, and
-anything else to pass it to the caller. The Error of a request is raised at its yield.
+Each function is a generator without I/O. It yields a Request to get the body of the answer, a Pause to sleep, a
+Visit to choose a shard, and anything else to pass it to the caller. The Error of a request is raised at its yield.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from .requestqueue import Request
 from .wire import Status
 
 _T = TypeVar("_T")
-Steps: TypeAlias = Generator[Request | search.Pause | _T, bytes, None]
+Steps: TypeAlias = Generator[Request | search.Pause | search.Visit | _T, bytes, None]
 
 # The broker answers a wait when its timeout ends. The caller gives up on that answer this much later.
 _ANSWER_GRACE_SECONDS = 1.0
@@ -69,7 +69,8 @@ def job_ref(job: Sent | str | None, topic: str, unique_key: str, group: str) -> 
         raise TypeError("name the job either by its id or the result of send, or by topic and unique_key")
     if not isinstance(job, Sent | str):
         raise TypeError(f"job must be a message id or the result of send, not {type(job).__name__}")
-    return JobRef(jobwire.parse_id(job.id if isinstance(job, Sent) else job), topic=topic, group=group)
+    id, shard = (job.id, job.shard) if isinstance(job, Sent) else (job, "")
+    return JobRef(jobwire.parse_id(id), topic=topic, group=group, shard=shard)
 
 
 def deadline(timeout: Duration | None) -> float:
@@ -84,6 +85,11 @@ def deadline(timeout: Duration | None) -> float:
 def seconds_until(end_by: float) -> float | None:
     """Reverses deadline."""
     return None if end_by == math.inf else max(end_by - time.monotonic(), 0)
+
+
+def locate(job: JobRef, end_by: float, patience: float) -> Steps[_T]:
+    """Raises JobNotFound unless the broker has the job's message."""
+    yield from history.find_id(job, min(time.monotonic() + patience, end_by + _ANSWER_GRACE_SECONDS))
 
 
 def identify(

@@ -18,6 +18,7 @@ PEEK, FIND_MESSAGE, SHOW_ATTEMPTS, PEEK_DELAYED = 14, 17, 19, 114
 FLAG_ANSWER, FLAG_PUSH, FLAG_CREATE = 1, 2, 4
 END_WAIT, FEATURE_WAIT_DETAILS = 116, 1 << 59
 FEATURE_REFUSAL, FEATURE_LOGIN, FEATURE_CLUSTER, FEATURE_DUPLICATES = 1 << 4, 1 << 11, 1 << 24, 1 << 38
+FEATURE_SHARD = 1 << 17
 FEATURE_ENDINGS, FEATURE_PRIORITIES, FEATURE_SUPERSEDE, FEATURE_ANSWERED = 1 << 42, 1 << 44, 1 << 47, 1 << 58
 FEATURE_RELAYED, FEATURE_HISTORIES, FEATURE_TASKS = 1 << 25, 1 << 52, 1 << 62
 FEATURE_MEMORY_HOLD, FEATURE_HOLDUP_REASONS = 1 << 49, 1 << 50
@@ -205,6 +206,13 @@ def parse_hello_site(body: bytes) -> int:
     """Returns a number that grows when a standby is promoted, or 0 if the broker states none."""
     (length,) = _unpack("<25xB", body)
     return int.from_bytes(body[28 + length : 32 + length], "little")  # it follows the id and the client's port
+
+
+def parse_hello_shard(body: bytes) -> str:
+    """Returns the name of the broker's shard, or "" if it has none."""
+    (id_bytes,) = _unpack("<25xB", body)
+    name = body[26 + id_bytes + 6 :]  # it follows the broker id, the client's port and the site
+    return name[1 : 1 + name[0]].decode(errors="replace") if name else ""
 
 
 def login_request(mechanism: str, data: bytes) -> bytes:

@@ -142,7 +142,7 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         except ValueError as error:
             raise TaskResultDoesNotExist(str(error)) from None
         try:
-            history = app._finish(read_history(id, app._timeout))
+            history = app._finish(app._on_shard(lambda _: read_history(id, app._timeout), jobwire.JobRef(id)))
             result = self._result_of(history)
             if result.status == TaskResultStatus.SUCCESSFUL:
                 _tasks.update(result, _return_value=_return_value(history))
