@@ -221,18 +221,17 @@ func TestALeavingSessionCountsNoLoss(t *testing.T) {
 		ends   func(*mortal)
 		within time.Duration
 	}{
-		"its will":          {(*mortal).die, fewTicks},
-		"a later heartbeat": {func(m *mortal) { m.beatWithWill(); m.die() }, fewTicks},
-		"its close grace":   {(*mortal).dieSlowly, willGrace + fewTicks},
-		"its timeout":       {(*mortal).cut, 10*time.Second + fewTicks},
-		"its successor":     {func(m *mortal) { m.cut(); m.r.greeted().register("g", fmt.Sprint(m.client)) }, 0},
+		"its will":        {(*mortal).die, fewTicks},
+		"its close grace": {(*mortal).dieSlowly, willGrace + fewTicks},
+		"its timeout":     {(*mortal).cut, 10*time.Second + fewTicks},
+		"its successor":   {func(m *mortal) { m.cut(); m.r.greeted().register("g", fmt.Sprint(m.client)) }, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t, nil)
 			admin := r.greeted()
 			admin.createGroup("g", protocol.GroupRules{MaxSessionLosses: 3})
 			admin.sendBodies("jobs", "job")
-			const workers = 12
+			const workers = 5
 			for i := range uint64(workers) {
 				m := r.mortal(i + 1)
 				rows := m.pop(popRequest(m.session, "jobs", 1)).Rows
@@ -250,19 +249,68 @@ func TestALeavingSessionCountsNoLoss(t *testing.T) {
 	}
 }
 
+func TestDeploysCountNoLossWhateverTheNumberOfWorkers(t *testing.T) {
+	for name, c := range map[string]struct {
+		deploys, workers uint64
+		savesCheckpoints bool
+	}{
+		"five deploys of many workers":  {deploys: 5, workers: 15},
+		"many deploys with checkpoints": {deploys: 15, workers: 2, savesCheckpoints: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, nil)
+			admin := r.greeted()
+			admin.createGroup("g", protocol.GroupRules{MaxSessionLosses: 3})
+			admin.sendBodies("jobs", "job")
+			for deploy := range c.deploys {
+				var workers []*mortal
+				for i := range c.workers {
+					workers = append(workers, r.mortal(deploy*c.workers+i+1))
+				}
+				for i, m := range workers { // the job always goes to the worker that stops next
+					r.tickFor(fewTicks)
+					rows := m.pop(popRequest(m.session, "jobs", 1)).Rows
+					if len(rows) != 1 || rows[0].SessionLosses != 0 {
+						t.Fatalf("in deploy %d, worker %d has got %+v", deploy, i, rows)
+					}
+					if c.savesCheckpoints {
+						m.ok(protocol.OpCheckpoint, 0, &protocol.CheckpointRequest{
+							Session: m.session, Receipt: rows[0].Receipt, Data: []byte{byte(deploy)},
+						}, nil)
+					}
+					m.leave()
+					m.die()
+				}
+				r.tickFor(fewTicks)
+			}
+		})
+	}
+}
+
 func TestAJobThatMakesEveryWorkerLeaveBecomesDead(t *testing.T) {
+	t.Run("with a will", func(t *testing.T) { testJobThatEndsWorkers(t, (*mortal).die) })
+	t.Run("with a lease that expires first", func(t *testing.T) { testJobThatEndsWorkers(t, disappear) })
+}
+
+// disappear ends a worker without a will. Its lease of a second expires before its session does.
+func disappear(m *mortal) {
+	m.cut()
+	m.r.tickFor(3 * time.Second)
+}
+
+func testJobThatEndsWorkers(t *testing.T, end func(*mortal)) {
 	r := newRig(t, nil)
 	admin := r.greeted()
-	admin.createGroup("g", protocol.GroupRules{MaxSessionLosses: 3, BackOff: protocol.BackOffFixed, BackOffMinMs: 1000})
+	admin.createGroup("g", protocol.GroupRules{MaxSessionLosses: 3, InvisibleMs: 1000, BackOff: protocol.BackOffFixed, BackOffMinMs: 1000})
 	admin.sendBodies("jobs", "job")
-	const uncounted, losses = 50, 3
+	const uncounted, losses = 5, 3
 	for i := range uint64(uncounted + losses) {
 		m := r.mortal(i + 1)
 		if len(m.pop(popRequest(m.session, "jobs", 1)).Rows) != 1 {
 			t.Fatalf("worker %d has not got the job", i)
 		}
 		m.leave()
-		m.die()
+		end(m)
 		r.tickFor(3 * time.Second)
 	}
 	if len(admin.dead(protocol.ListDeadRequest{Group: "g", Max: 10})) != 1 {

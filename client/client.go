@@ -15,7 +15,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/leasemq/leasemq/internal/config/certificate"
@@ -197,9 +196,6 @@ func (c *Client) Close() error {
 	c.mu.Unlock()
 	sessions := c.live()
 	c.link.will.outlast(sessions)
-	for _, s := range sessions {
-		s.end(ErrClosed)
-	}
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
 	answered := c.link.asyncSends.finish()
@@ -231,33 +227,35 @@ func init() {
 // leaveTimeout is how long Client.Close waits for the broker to confirm its messages and the end of its sessions.
 const leaveTimeout = time.Second
 
-// leave unregisters sessions, or announces that they are leaving if handlers may be running. It needs a connection.
+// leave ends sessions, and waits until the broker knows that, if there is a connection.
+//
+// A consumer's session is only announced as leaving, because its handlers may be running. It ends after the broker's answer,
+// because Run then returns, and the process may exit at once.
 func (c *Client) leave(ctx context.Context, sessions []*Session) {
-	if len(sessions) == 0 || !c.link.connected() {
-		return
-	}
-	var open atomic.Int64
-	open.Store(int64(len(sessions)))
-	left := make(chan struct{})
-	over := func() {
-		if open.Add(-1) == 0 {
-			close(left)
-		}
-	}
-	isCrash := isPanicking() // a job may be its cause, and must then count a loss
+	answers, open := make(chan struct{}, len(sessions)), 0
+	over := func() { answers <- struct{}{} }
+	isConnected, isCrash := c.link.connected(), isPanicking()
 	for _, s := range sessions {
 		switch {
-		case s.isShared, s.ownedByConsumer && isCrash:
-			over()
+		case !isConnected, s.isShared:
+			s.end(ErrClosed)
+			continue
 		case s.ownedByConsumer:
+			defer s.end(ErrClosed)
+			s.isCrashing.Store(isCrash) // a job may have caused the panic, even if a deferred cancel has begun a shutdown
 			s.announceLeaving(over)
 		default:
+			s.end(ErrClosed)
 			c.unregister(s.id, over)
 		}
+		open++
 	}
-	select {
-	case <-left:
-	case <-ctx.Done():
+	for ; open > 0; open-- {
+		select {
+		case <-answers:
+		case <-ctx.Done():
+			return
+		}
 	}
 }
 

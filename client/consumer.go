@@ -229,7 +229,7 @@ func (k *Consumer) run(ctx context.Context, batch int, call func(*work) error) e
 	defer k.running.Store(false)
 	r := newRun(ctx, k, batch, call)
 	r.start()
-	return r.stop(k.withHint(ctx, r.serveUntilDrained(ctx)))
+	return r.stop(ctx, k.withHint(ctx, r.serveUntilDrained(ctx)))
 }
 
 // ConsumerStats counts what a Consumer has done since it was created.

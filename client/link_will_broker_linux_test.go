@@ -383,18 +383,29 @@ func TestAWorkerSaysOnceWhatEndangersItsJobs(t *testing.T) {
 func TestOnlyACrashOfAProcessCountsALoss(t *testing.T) {
 	const addrEnv = "LEASEMQ_TEST_WORKER_OF"
 	for name, c := range map[string]struct {
-		end    func(c *client.Client, shutDown func())
+		end    func(c *client.Client, shutDown func(), handler context.Context)
 		metric string
 	}{
-		"an exit":             {func(*client.Client, func()) {}, "sessions_died"},
-		"an exit after Close": {func(c *client.Client, _ func()) { c.Close() }, "sessions_ended_left"},
-		"Close in a panic": {func(c *client.Client, _ func()) {
+		"an exit":             {func(*client.Client, func(), context.Context) {}, "sessions_died"},
+		"an exit after Close": {func(c *client.Client, _ func(), _ context.Context) { c.Close() }, "sessions_ended_left"},
+		"an exit when Close has cancelled the handler": {func(c *client.Client, _ func(), handler context.Context) {
+			go c.Close()
+			<-handler.Done()
+		}, "sessions_ended_left"},
+		"Close in a panic": {func(c *client.Client, _ func(), _ context.Context) {
 			defer syscall.Exit(0)
 			defer c.Close()
 			panic("caused by the job")
 		}, "sessions_died"},
-		"an exit during a graceful shutdown": {func(c *client.Client, shutDown func()) {
+		"Close in a panic that has begun a shutdown": {func(c *client.Client, shutDown func(), handler context.Context) {
+			defer syscall.Exit(0)
+			defer c.Close()
+			defer func() { shutDown(); <-handler.Done() }()
+			panic("caused by the job")
+		}, "sessions_died"},
+		"an exit during a graceful shutdown": {func(c *client.Client, shutDown func(), handler context.Context) {
 			shutDown()
+			<-handler.Done()
 			c.Stats(context.Background()) // its answer follows that of the heartbeat
 		}, "sessions_ended_left"},
 	} {
@@ -408,8 +419,7 @@ func TestOnlyACrashOfAProcessCountsALoss(t *testing.T) {
 					handlers <- ctx
 					select {}
 				}, func(o *client.ConsumerOptions) { o.FinishWithin, o.StopWithin = -1, time.Hour })
-				handler := <-handlers
-				c.end(worker, func() { cancel(); <-handler.Done() })
+				c.end(worker, cancel, <-handlers)
 				syscall.Exit(0)
 			}
 			w := newWillTest(t, 0)

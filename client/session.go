@@ -98,6 +98,7 @@ type Session struct {
 	queuesChanged    chan struct{}               // see QueuesChanged
 	firstBeatPending atomic.Bool                 // sendFirstHeartbeat has an unanswered call
 	isLeaving        atomic.Bool                 // see announceLeaving
+	isCrashing       atomic.Bool                 // Client.Close was called during a panic, which overrides isLeaving
 	isShared         bool                        // see RegisterOptions.Shared
 	ownedByConsumer  bool                        // see RegisterOptions
 	run              atomic.Pointer[consumerRun] // the Run that uses the session, or nil

@@ -196,7 +196,7 @@ func (s *Session) heartbeatRequest() protocol.HeartbeatRequest {
 		h.CloseGraceMs = uint32(s.grace.Milliseconds())
 		h.Will = s.wantsWill && s.client.link.will.isReliedOn()
 	}
-	h.Leaving = s.isLeaving.Load() && s.client.link.limits.Load().leaving
+	h.Leaving = s.isLeaving.Load() && !s.isCrashing.Load() && s.client.link.limits.Load().leaving
 	return h
 }
 

@@ -19,9 +19,13 @@ func (s *Session) announceLeaving(over func()) {
 	s.client.link.submitDetached(x, over)
 }
 
-// isPanicking reports whether the caller runs in a deferred call of a panic.
+// maxFramesBelowPanic is how far isPanicking looks. A deferred call reaches Close within a few frames.
+const maxFramesBelowPanic = 64
+
+// isPanicking reports whether the caller runs in a deferred call of a panic. It looks for the runtime's function on the
+// stack, because recover would stop the panic. TestOnlyACrashOfAProcessCountsALoss fails if Go renames that function.
 func isPanicking() bool {
-	callers := make([]uintptr, 64)
+	callers := make([]uintptr, maxFramesBelowPanic)
 	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers)])
 	for {
 		frame, more := frames.Next()

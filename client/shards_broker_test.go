@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"net"
 	"os"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -183,7 +182,7 @@ func TestARestartOfAShardKeepsTheOrderAndHoldsUpNoOther(t *testing.T) {
 		shards := s.dial(threeShards)
 		p := shards.Producer(client.ProducerOptions{Create: true})
 		var mu sync.Mutex
-		offsets, delayed := map[string][]uint64{}, map[string]int{}
+		delayed := map[string]int{}
 		var restart sync.WaitGroup
 		for n := range jobsPerKey {
 			if n == jobsPerKey/4 {
@@ -194,10 +193,10 @@ func TestARestartOfAShardKeepsTheOrderAndHoldsUpNoOther(t *testing.T) {
 				mustSucceed(s.T, p.SendAsync(s.Context(), &client.Message{Topic: "jobs", OrderKey: keyOf(shards, name)}, func(r client.SendResult, err error) {
 					mu.Lock()
 					defer mu.Unlock()
-					if err != nil || r.Shard != name {
-						s.Errorf("a key of %s: %+v, %v", name, r, err)
+					if err != nil || r.Shard != name || r.Offset != uint64(n) {
+						s.Errorf("message %d of a key of %s: %+v, %v", n, name, r, err)
 					}
-					if offsets[name] = append(offsets[name], r.Offset); time.Since(began) > time.Second {
+					if time.Since(began) > time.Second {
 						delayed[name]++
 					}
 				}))
@@ -206,10 +205,8 @@ func TestARestartOfAShardKeepsTheOrderAndHoldsUpNoOther(t *testing.T) {
 		}
 		restart.Wait()
 		mustSucceed(s.T, p.FlushAndCheck(s.Context()))
-		for name, got := range offsets {
-			if len(got) != jobsPerKey || !slices.IsSorted(got) || got[jobsPerKey-1] != jobsPerKey-1 || (delayed[name] > 0) != (name == "b") {
-				s.Errorf("shard %s has delayed %d messages, and has the offsets %v", name, delayed[name], got)
-			}
+		if len(delayed) != 1 || delayed["b"] == 0 {
+			s.Errorf("the delayed messages by shard: %v", delayed)
 		}
 	})
 }

@@ -34,7 +34,7 @@ type Live struct {
 	graceMs    atomic.Uint32
 	graceEndMs atomic.Int64
 	leasesLost atomic.Uint32
-	isLeaving  atomic.Bool // see MarkLeaving
+	isLeaving  atomic.Bool // see SetLeaving
 	// suspect is set from the time Advance reports the session as silent until Resume. The session has no timer
 	// meanwhile. The journal lock guards it.
 	suspect bool

@@ -45,9 +45,9 @@ func (l *Live) AfterCrashMs() int64 {
 	return min(l.CloseGraceMs(), l.timeoutMs)
 }
 
-// MarkLeaving records that the session's client is shutting down. The mark is not in the log. After a restart, the next
-// heartbeat restores it.
-func (l *Live) MarkLeaving() { l.isLeaving.Store(true) }
+// SetLeaving records whether the session's client is shutting down. The mark is not in the log. After a restart, the next
+// heartbeat restores it, if the client still sends any.
+func (l *Live) SetLeaving(isLeaving bool) { l.isLeaving.Store(isLeaving) }
 
-// IsLeaving reports whether MarkLeaving was called.
+// IsLeaving returns the value of the latest SetLeaving.
 func (l *Live) IsLeaving() bool { return l.isLeaving.Load() }

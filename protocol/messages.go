@@ -121,7 +121,7 @@ type HeartbeatRequest struct {
 	// session, and a will that proves a death ends it at once. It needs FeatureWills and a close grace.
 	Will bool
 	// Leaving says that the client is shutting down. If the session then ends without an UNREGISTER, its jobs count no
-	// session loss. A later heartbeat cannot withdraw it. It needs FeatureLeaving.
+	// session loss. The latest heartbeat decides. It needs FeatureLeaving.
 	Leaving bool
 }
 

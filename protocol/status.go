@@ -130,7 +130,7 @@ const (
 	ReasonReleased       Reason = 4  // the holder released, failed or postponed the message, or the lease was revoked
 	ReasonSessionExpired Reason = 5  // the session stopped sending heartbeats
 	ReasonSessionFenced  Reason = 6  // a newer registration of the same consumer id, or FENCE_SESSION
-	ReasonSessionLeft    Reason = 7  // the session unregistered
+	ReasonSessionLeft    Reason = 7  // the session unregistered, or ended while it was leaving
 	ReasonOrdinal        Reason = 8  // the ordinal is neither the next one nor a repetition of the same change
 	ReasonReset          Reason = 9  // the topic, the group or the group's position in the topic was reset or recreated
 	ReasonMoved          Reason = 10 // the queue belongs to another session

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -72,9 +73,9 @@ func (r *runner) runPersistent(index int) lifetime {
 	if err != nil {
 		return lifetime{end: err}
 	}
-	usable, stopConsumers := context.WithCancel(r.stopping)
-	defer stopConsumers()
-	c := newChild(r, p, stopConsumers)
+	usable, stopConsumers := context.WithCancelCause(r.stopping)
+	defer stopConsumers(nil)
+	c := newChild(r, p, func() { stopConsumers(client.ErrCrashed) }) // the end of a process is no shutdown of the worker
 
 	hint := time.AfterFunc(readyHintAfter, func() {
 		logStillStarting(r.Logger.With("worker", index, "pid", p.pid()), r.Command)

@@ -95,9 +95,7 @@ func (l *Loop) heartbeat(c *conn, call *request.Call, b []byte) bool {
 		live.Tell(r.Held, r.ProgressMs)
 	}
 	l.trackSession(c, r.Session)
-	if r.Leaving {
-		live.MarkLeaving()
-	}
+	live.SetLeaving(r.Leaving)
 	if r.CloseGraceMs != 0 && l.front.Options.Cluster {
 		r.CloseGraceMs = max(r.CloseGraceMs, protocol.ClusterCloseGraceMs)
 	}

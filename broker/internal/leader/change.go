@@ -9,6 +9,7 @@ import (
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
+	"slices"
 )
 
 // countRefusedRenewal counts a renewal if it was refused. A renewal that arrives after its own holder's ack is harmless
@@ -317,6 +318,7 @@ func (ls *leases) loseAttempt(s *heartbeat.Session, m codec.Attempted, losses ui
 // a lease often expires before the session of a dead worker does.
 func (ls *leases) expireLeases(nowMs int64) (more bool) {
 	due, more := ls.State.Leases.Advance(nowMs, expireSlice, ls.scratch.due[:0])
+	due = slices.DeleteFunc(due, func(x codec.ReleaseEntry) bool { return ls.sessions.releaseIfLeft(x, nowMs) })
 	if ls.scratch.due = due; len(due) == 0 {
 		return more
 	}

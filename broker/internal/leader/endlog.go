@@ -74,7 +74,7 @@ var endWords = map[codec.EndCause]string{codec.EndExpired: "silent", codec.EndFe
 // These causes are more exact than the one in the record.
 const (
 	diedWord    = "died"    // its will was executed
-	stoppedWord = "stopped" // it was leaving, but has not unregistered
+	stoppedWord = "stopped" // it was leaving, and has ended with unfinished jobs
 )
 
 // flushEndLog writes the summary line if the period is over or all is set.

@@ -3,6 +3,7 @@ package leader
 import (
 	"slices"
 
+	"github.com/hashicorp/golang-lru/v2/simplelru"
 	"github.com/leasemq/leasemq/access"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
@@ -22,6 +23,8 @@ type sessions struct {
 	ends      endLog
 	progress  *progressNotes
 	endRecord codec.SessionEnd // reused, to avoid allocations
+
+	interrupted *simplelru.LRU[interruptedJob, interruptions] // see leaving.go
 }
 
 type sessionState struct {
@@ -226,9 +229,8 @@ func (ss *sessions) endSession(id uint64, cause codec.EndCause) {
 	held, silentMs, word := ss.State.Leases.Held(s.Slot), int64(0), endWords[cause]
 	if live, ok := ss.State.Sessions.Live(id); ok {
 		silentMs = live.SilentMs(ss.NowMs())
-		_, alive := live.Seen()
 		switch diedMs, died := live.Died(); {
-		case cause == codec.EndLeft && !alive:
+		case cause == codec.EndLeft && live.IsLeaving() && held > 0:
 			word = stoppedWord
 		case cause != codec.EndLeft && died:
 			word = diedWord

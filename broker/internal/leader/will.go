@@ -44,15 +44,21 @@ func (ss *sessions) inheritedInWave(live *heartbeat.Live, diedMs int64) (inherit
 // end with the session.
 func (ss *sessions) releaseInherited(live *heartbeat.Live, diedMs int64) {
 	for _, m := range ss.inheritedInWave(live, diedMs) {
-		ss.TryWrite(journal.Need{Bytes: node.SmallRecordBytes, Disk: journal.ForState, Extra: true}, func(*journal.Tx) {
-			ss.dead.NoteAttemptEnd(deadletter.Attempt{
-				End: codec.AttemptLost, Session: live.ID, Message: m, Error: diedInWaveText, Print: diedInWavePrint,
-			})
-			ss.leases.flushChange(ss.leases.beginChange(m.Sub, live.ID, codec.ChangeEntry{
-				Queue: m.Queue, Kind: codec.ChangeTaken, Offset: m.Offset, Token: m.Token, AtMs: ss.Lease.Now(),
-			}))
-		})
+		ss.releaseUncounted(live, m, diedInWaveText)
 	}
+}
+
+// releaseUncounted ends an attempt as lost, for the given reason, but counts no loss. It returns false if the log has no
+// room for that.
+func (ss *sessions) releaseUncounted(live *heartbeat.Live, m codec.Attempted, why string) bool {
+	return ss.TryWrite(journal.Need{Bytes: node.SmallRecordBytes, Disk: journal.ForState, Extra: true}, func(*journal.Tx) {
+		ss.dead.NoteAttemptEnd(deadletter.Attempt{
+			End: codec.AttemptLost, Session: live.ID, Message: m, Error: why, Print: errorprint.Of(why),
+		})
+		ss.leases.flushChange(ss.leases.beginChange(m.Sub, live.ID, codec.ChangeEntry{
+			Queue: m.Queue, Kind: codec.ChangeTaken, Offset: m.Offset, Token: m.Token, AtMs: ss.Lease.Now(),
+		}))
+	})
 }
 
 // The errors of attempts that a will has ended.
@@ -65,7 +71,6 @@ const (
 var (
 	processDiedPrint      = errorprint.Of(processDiedText)
 	processDiedAlonePrint = errorprint.Of(processDiedAloneText)
-	diedInWavePrint       = errorprint.Of(diedInWaveText)
 )
 
 // hasDied reports whether the will of the session in a slot was executed.
