@@ -72,13 +72,8 @@ func openEntrances(t *testing.T, nodes testCluster, certs string) (entrances []e
 		{"binary port", "listen", "password", loginAt(leader.plain, nil)},
 		{"binary port of a follower", "listen", "password", loginAt(nodes[nodes.follower(t)].plain, nil)},
 		{"TLS port", "tls-listen", "password", loginAt(leader.secured, secured)},
-		{"console", "http", "password", func(secret string) string {
-			form := url.Values{"user": {"ada"}, "password": {secret}}.Encode()
-			r, _ := http.NewRequest(http.MethodPost, "http://"+leader.web+"/api/login", strings.NewReader(form))
-			r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-			r.Header.Set("X-Leasemq-Console", "1")
-			return verdictOnRequest(r)
-		}},
+		{"console", "http", "password", consoleLoginAt(leader.web)},
+		{"console on its own port", "console", "password", consoleLoginAt(leader.console)},
 		{"HTTP API", "api", "password", func(secret string) string {
 			r, _ := http.NewRequest(http.MethodPost, "http://"+leader.api+"/v1/topics/jobs/messages?create=true", nil)
 			r.SetBasicAuth("ada", secret)
@@ -146,6 +141,16 @@ func loginAt(addr string, secured *tls.Config) func(string) string {
 			return notChecked
 		}
 		return err.Error()
+	}
+}
+
+func consoleLoginAt(addr string) func(string) string {
+	return func(secret string) string {
+		form := url.Values{"user": {"ada"}, "password": {secret}}.Encode()
+		r, _ := http.NewRequest(http.MethodPost, "http://"+addr+"/api/login", strings.NewReader(form))
+		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+		r.Header.Set("X-Leasemq-Console", "1")
+		return verdictOnRequest(r)
 	}
 }
 
@@ -237,7 +242,18 @@ func TestEveryEntranceLimitsGuessing(t *testing.T) {
 		t.Parallel()
 	}
 	certs := devCertificates(t)
-	nodes := startCluster(t, certs, "tls-client-cert: optional", "metrics-token-file: "+writeSecret(t, rightSecret))
+	nodes := startCluster(t, certs, "tls-client-cert: optional", "metrics-token-file: "+writeSecret(t, rightSecret)+"\n")
+	for _, n := range nodes { // startCluster leaves this setting out, because earlier releases refuse it
+		n.console = reservedAddr(t)
+		n.configure(t, "console", n.console)
+		noError(t, n.Kill())
+	}
+	for _, n := range nodes {
+		n.start(t)
+	}
+	for _, n := range nodes {
+		n.awaitHTTP(t, "/readyz", http.StatusOK, "ready")
+	}
 	eventually(t, "ada is added", func() error { return addAda(t, nodes.leader(t, 0).plain) })
 	actAs(t, "ada", rightSecret)
 	if _, err := readSecret(writeSecret(t, "fifteen-letters")); err == nil {

@@ -23,6 +23,8 @@ import (
 type testNode struct {
 	*bench.Child
 	dir, config, plain, secured, web, api string
+
+	console string // only where a test has configured it
 }
 
 type testCluster map[string]*testNode
