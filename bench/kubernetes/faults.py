@@ -132,7 +132,8 @@ def machine() -> None:
             slow = {sender: round(pause, 2) for sender, pause in pauses.items() if pause > FAILOVER_SECONDS}
             expect(not slow, f"these senders took over {FAILOVER_SECONDS} s: {slow}")
             for name in WORKERS:
-                expect("no will" not in traffic.kubectl("logs", f"deployment/{name}"), f"the {name} worker lost its will")
+                log = traffic.kubectl("logs", f"deployment/{name}")
+                expect("no will" not in log, f"the {name} worker lost its will")
             broker.await_brokers(3)
             traffic.verify()
 
