@@ -88,6 +88,9 @@ func TestShardsFollowTheVectors(t *testing.T) {
 		Key, Shard string
 	}
 	mustSucceed(t, json.Unmarshal(text, &vectors))
+	if len(vectors) == 0 {
+		t.Fatal("there are no vectors")
+	}
 	for _, v := range vectors {
 		shards, err := client.DialShards(t.Context(), strings.Join(v.Shards, "=x,")+"=x", client.Options{
 			ConnectInBackground: true, Logger: slog.New(slog.DiscardHandler),
@@ -274,6 +277,21 @@ func TestAJobThatMayBeOnAShardThatIsDownIsNotReportedAsMissing(t *testing.T) {
 				s.Errorf("the job on %s: %v, want %v", name, err, want)
 			}
 			cancel()
+		}
+	})
+}
+
+func TestAUniqueKeyFindsNoOtherJobWhileItsShardIsDown(t *testing.T) {
+	withShards(t, func(s *shardTest) {
+		shards := s.dial(threeShards)
+		p, key := shards.Producer(client.ProducerOptions{Create: true}), keyOf(shards, "b")
+		_, err := p.SendBatch(s.Context(), "jobs", []*client.Message{{UniqueKey: key}, {UniqueKey: key, OrderKey: keyOf(shards, "a")}})
+		mustSucceed(s.T, err)
+		s.cut("b")
+		ctx, cancel := context.WithTimeout(s.Context(), time.Second)
+		defer cancel()
+		if job, err := p.PollJob(ctx, client.JobRef{Topic: "jobs", UniqueKey: key}, 0); !errors.Is(err, context.DeadlineExceeded) {
+			s.Errorf("the key has found %+v: %v", job, err)
 		}
 	})
 }

@@ -47,7 +47,7 @@ func (p *ShardedProducer) StepsOfJob(ctx context.Context, job JobRef) (JobSteps,
 var notOnShard = []error{ErrGroupNotFound, ErrMessageNotFound, ErrTopicNotFound}
 
 // onShardOf makes a call on one shard after the other, until one has the job. The call itself is the search, so it needs no
-// further right. A shard that is down is asked last, and the call waits there, because the job may be on it.
+// further right. The call waits at a shard that is down, because the job may be on it.
 func onShardOf[T any](s *Shards, job JobRef, call func(*Client, JobRef) (T, error)) (T, error) {
 	var none T
 	if job.Shard != "" {
@@ -90,12 +90,13 @@ func withoutOutbox(job JobRef) []JobRef {
 	return []JobRef{job, fromOutbox}
 }
 
-// searchOrder returns the shards that are up before the others. Among either kind, the shard of uniqueKey comes first.
+// searchOrder returns the shards that are up before the others. The shard of a unique key comes first even if it is down,
+// because another shard can have another job with that key.
 func (s *Shards) searchOrder(uniqueKey string) []int {
 	var up, down []int
 	first := s.indexOfKey(uniqueKey)
 	for n := range s.clients {
-		if i := (first + n) % len(s.clients); s.clients[i].isUp() {
+		if i := (first + n) % len(s.clients); s.clients[i].isUp() || i == first && uniqueKey != "" {
 			up = append(up, i)
 		} else {
 			down = append(down, i)

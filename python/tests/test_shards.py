@@ -32,6 +32,7 @@ def key_of(shard):
 
 
 def test_the_rule_follows_the_vectors():
+    assert VECTORS
     for vector in VECTORS:
         keys = {name: vector[name] for name in ("order_key", "key", "unique_key") if name in vector}
         (part,) = Router(vector["shards"]).divide([leasemq.Message(1, **keys)])
@@ -89,8 +90,13 @@ def test_only_the_keys_of_a_shard_that_is_down_fail(brokers, is_async):
             with pytest.raises(leasemq.BatchError) as error:
                 send("t", [leasemq.Message(1, key=key_of(name)) for name in "bca"] + [2])
             down, c, a, keyless = error.value.results
-            assert isinstance(down, leasemq.Unavailable) and (c.shard, a.shard) == ("c", "a") and keyless.shard != "b"
-            assert sender.status(a.id).state == "ready"
+            assert isinstance(down, leasemq.Unavailable) and keyless.shard != "b"
+            assert (down.shard, c.shard, a.shard) == ("b", "c", "a")
+            assert sender.status(a).state == "ready"
+            sender.send("t", 1, unique_key=key_of("b"), order_key=key_of("a"))
+            sender._timeout = 0.5
+            with pytest.raises(leasemq.Unavailable):  # that shard may have its own job with the key
+                sender.status(topic="t", unique_key=key_of("b"))
             with pytest.raises(leasemq.Unavailable):  # the job may be on that shard
                 sender.status(topic="t", unique_key="unknown")
 
@@ -139,16 +145,17 @@ def test_another_process_finds_a_job_on_its_shard(brokers, tmp_path, monkeypatch
             if n % 4 == 3:
                 assert job.status().state == "cancelled"
             else:
-                assert job.wait(PATIENCE) == f"yes {n}" and job.steps()
+                assert job.wait(PATIENCE) == f"yes {n}" and job.steps() and job.shard == "ab"[n % 2]
                 assert asyncio.run(app.await_result(topic="tasks", unique_key=f"{approve.name}:o{n}")).id == job.id
         with pytest.raises(leasemq.JobNotFound):
             approve.job(unique_key="unknown").status()
         with pytest.raises(ValueError, match="no shard 'd'"):
-            approve.job(jobs[0].id, shard="d")
+            approve.job(jobs[0].id, shard="d").status()
 
 
 def test_a_test_needs_no_shards():
     app = leasemq.App(shards="a=a.invalid,b=b.invalid")
+    app.shard = "an attribute of the application"
 
     @app.task
     def double(n: int) -> int:

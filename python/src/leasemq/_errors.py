@@ -10,6 +10,9 @@ from ._message import Duration, JobState, Sent, delay_milliseconds
 class Error(Exception):
     """The base class of the errors that this package raises. Invalid arguments raise ValueError or TypeError."""
 
+    shard = ""
+    """The shard on which the call has failed, if the Sender has ``shards``."""
+
 
 class Refused(Error):
     """The broker refused the message, the request or the log-in. A refused message is not stored.

@@ -82,7 +82,7 @@ class TaskJob(Generic[_R]):
     """One call of a task. Its methods are those of Sender, and raise the same errors."""
 
     def __init__(self, sender: Sender, task: Definition, id: str, duplicate: bool = False, shard: str = "") -> None:
-        self._sender, self._task = sender.shard(shard), task
+        self._of_all_shards, self._task = sender, task
         self._is_confirmed = True  # the id is known to be that of a job of this task
         self._unique_keys: list[str] = []  # the job has one of them
         self._may_be_in_outbox = False  # an outbox may have returned the caller's key
@@ -94,7 +94,11 @@ class TaskJob(Generic[_R]):
         self.duplicate = duplicate
         """Nothing was stored because of the unique key, and this is the earlier job."""
         self.shard = shard
-        """The job's shard, if an App with ``shards`` has sent it. Store it together with the id."""
+        """The job's shard, if an App with ``shards`` has sent or found it. Store it together with the id."""
+
+    @property
+    def _sender(self) -> Sender:
+        return self._of_all_shards._sender_of_shard(self.shard)
 
     def __repr__(self) -> str:
         return f"<job {self.id or '(by its unique key)'} of {self._task}>"
@@ -207,11 +211,13 @@ class TaskJob(Generic[_R]):
         sender, refs = self._sender, self._refs()
 
         def locate(job: JobRef) -> tracking.Steps[tuple[str, bool]]:
-            return sender._on_shard(lambda job: tracking.locate(job, end_by, sender._timeout), job)
+            yield from tracking.locate(job, end_by, sender._timeout)
+            self.shard = job.shard
 
         if sender._routes():
             with contextlib.suppress(JobNotFound):  # identify decides what a missing message means
-                yield from search.until_found(refs, locate, 0 if self.id else look_for, end_by)
+                on_shard = functools.partial(sender._on_shard, locate)
+                yield from search.until_found(refs, on_shard, 0 if self.id else look_for, end_by)
             look_for = 0
         yield from tracking.identify(refs, self._task.name, end_by, sender._timeout, must_exist, look_for)
 

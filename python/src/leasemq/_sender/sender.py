@@ -56,8 +56,9 @@ class Sender:
     seconds for which a send keeps trying without progress. For a cluster, ``addr`` lists the nodes, as in
     ``["a", "b", "c"]`` or ``"a,b,c"``. A host name stands for all of its IP addresses.
 
-    With ``shards``, such as ``{"a": "host1", "b": "host2"}`` or ``"a=host1,b=host2"``, each message goes to the shard
-    of its order key, or else of its key, or else of its unique key. A worker still serves only the shard at ``addr``.
+    With ``shards``, such as ``"a=host1:7650,b=host2:7650"`` or a dict of names and addresses, each message goes to the
+    shard of its order key, or else of its key, or else of its unique key. No variable sets ``shards``. A worker still
+    serves only the shard at ``addr``.
     """
 
     def __init__(
@@ -109,6 +110,10 @@ class Sender:
 
         Without shards, as in a test, or with an empty name, it returns this Sender. Raises ValueError.
         """
+        return self._sender_of_shard(name)
+
+    def _sender_of_shard(self, name: str) -> Sender:
+        """The package calls this instead of shard, which a subclass may already use as a name of its own."""
         if not name or not self._routes():
             return self
         if name not in self._shards:
@@ -445,7 +450,7 @@ class Sender:
         """Runs steps on the shard that has the job. The caller's later requests go to that shard too."""
         if not self._routes():
             return steps(job)
-        return self._router.search(job, lambda: steps(job))
+        return self._router.search(job, steps)
 
     @contextmanager
     def _using(self, shared: _Carrier) -> Iterator[_Carrier]:
@@ -504,7 +509,7 @@ class Sender:
                         step = steps.throw(error)
                         continue
                 elif isinstance(step, search.Visit):
-                    shard = self.shard(step.shard)
+                    shard = self._sender_of_shard(step.shard)
                 elif isinstance(step, search.Pause):
                     time.sleep(self._seconds_of(step))
                 else:
@@ -526,7 +531,7 @@ class Sender:
                         step = steps.throw(error)
                         continue
                 elif isinstance(step, search.Visit):
-                    shard = self.shard(step.shard)
+                    shard = self._sender_of_shard(step.shard)
                 elif isinstance(step, search.Pause):
                     await asyncio.sleep(self._seconds_of(step))
                 else:

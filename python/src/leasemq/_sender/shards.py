@@ -97,7 +97,10 @@ class Router:
     def record(self, part: Part, outcomes: Results, results: dict[int, Sent | Error]) -> Part | None:
         """Stores the outcomes of a part by their messages' indexes. Returns the next attempt, if there is one."""
         for i, outcome in zip(part.indexes, outcomes, strict=True):
-            results[i] = replace(outcome, shard=part.shard) if isinstance(outcome, Sent) else outcome
+            if isinstance(outcome, Sent):
+                results[i] = replace(outcome, shard=part.shard)
+            else:
+                results[i], outcome.shard = outcome, part.shard
         if any(isinstance(outcome, Unavailable | OutcomeUnknown) for outcome in outcomes):
             self._avoid(part.shard, part.began)
         else:
@@ -106,22 +109,26 @@ class Router:
         return self._anywhere(not_stored, part.alternatives) if not_stored and part.may_move else None
 
     def search(
-        self, job: JobRef, steps: Callable[[], Generator[_Step, bytes, _T]]
+        self, job: JobRef, steps: Callable[[JobRef], Generator[_Step, bytes, _T]]
     ) -> Generator[_Step | Visit, bytes, _T]:
-        """Runs steps on one shard after the other, beginning with that of the unique key, until one has the job."""
-        first = shard_of(self._names, job.unique_key)
-        order = sorted(self._names, key=lambda name: (self._is_avoided(name), name != first))
+        """Runs steps on one shard after the other, until one has the job.
+
+        The shard of a unique key must answer first, because another shard can have another job with that key.
+        """
+        first = job.shard or (shard_of(self._names, job.unique_key) if job.unique_key else "")
+        order = sorted(self._names, key=lambda name: (name != first, self._is_avoided(name)))
         errors: list[Error] = []
         for shard in [job.shard] if job.shard else order:
             began = time.monotonic()
             yield Visit(shard)
             try:
-                return (yield from steps())
+                return (yield from steps(job._replace(shard=shard)))
             except Error as error:
-                if _rank(error) is None:
-                    raise
+                error.shard = shard
                 if isinstance(error, Unavailable):
                     self._avoid(shard, began)
+                if _rank(error) is None or (isinstance(error, Unavailable) and shard == first):
+                    raise
                 errors.append(error)
         raise min(errors, key=lambda error: _rank(error) or 0)
 
