@@ -33,7 +33,7 @@ func (fr *Front) DismissRefused() {
 	for _, l := range fr.loops() {
 		l.put(inboxItem{call: func() {
 			for c := range l.conns {
-				if c.refused {
+				if c.refused || c.pops.HasWaits() {
 					c.dismiss()
 				}
 			}

@@ -44,6 +44,9 @@ type Conn struct {
 	sawOwnLengths atomic.Bool
 }
 
+// HasWaits reports whether a WAIT of c is unanswered. It needs no lock.
+func (c *Conn) HasWaits() bool { return c.waits.HasWaits() }
+
 // ContinuesStream reports whether the body of a WAIT asks for the output after an earlier answer to c. It needs no lock.
 func (c *Conn) ContinuesStream(body []byte) bool {
 	var r protocol.WaitRequest

@@ -251,3 +251,30 @@ func TestSenderThatWasRefusedEarlierGoesOnAfterAMoveOrItsCancellation(t *testing
 		})
 	}
 }
+
+// The lease clock stands still after a move, so the old site would never answer a wait.
+func TestWaitForAJobGoesOnAtTheNewSite(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		source, dns := newSite(t), new(name)
+		dns.Store(source)
+		caller, r := dns.dial(t), newStandby(source)
+		source.send(1)
+		source.work(1)
+		sent, err := caller.Producer(client.ProducerOptions{}).Send(t.Context(), &client.Message{Topic: "t", Body: []byte("job")})
+		must(t, err)
+		ended := make(chan error)
+		go func() {
+			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+			defer cancel()
+			_, err := caller.Wait(ctx, client.JobRef{Topic: "t", ID: sent.ID})
+			ended <- err
+		}()
+		time.Sleep(time.Second)
+		source.move()
+		r.stop()
+		promoted, _ := promote(t, r.dir)
+		dns.Store(promoted)
+		wantJobs(t, promoted, 1)
+		must(t, <-ended)
+	})
+}

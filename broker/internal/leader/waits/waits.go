@@ -39,6 +39,9 @@ type Conn struct {
 	heldBack []*wait // waits whose answers have data for which the client has no room yet
 }
 
+// HasWaits reports whether a wait of the connection is unanswered. It needs no lock.
+func (c *Conn) HasWaits() bool { return c.open.Load() > 0 }
+
 // wait is one WAIT request. While it is neither parked nor held back, it belongs to a worker.
 type wait struct {
 	request.Call
