@@ -32,6 +32,17 @@ func addUsers(t *testing.T, b *simulatedBroker, names ...string) {
 	}
 }
 
+// After a rollback, version 0.9 exports the group in which a broker keeps the state of its standbys.
+func TestApplySkipsTheGroupOfTheBroker(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		r := applied(t, b, "groups:\n  leasemq.internal.sites:\n    invisible: 30s\n  mail:\n")
+		if r.stdout != "created group mail\n" || !strings.Contains(r.stderr, "leasemq.internal.sites belongs to the broker") {
+			t.Errorf("apply printed %q and %q", r.stdout, r.stderr)
+		}
+	})
+}
+
 func TestApplyTheDocumentedExample(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		if !strings.Contains(read(t, "../../docs/reference/admin-tools.md"), manifestExample) {

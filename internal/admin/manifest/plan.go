@@ -12,6 +12,7 @@ import (
 	"github.com/leasemq/leasemq/access"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/unsubscribed"
+	"github.com/leasemq/leasemq/internal/cluster/sites"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -209,6 +210,10 @@ func (p *planner) checkPriorities(t topic, have topicState, want *topicState) {
 }
 
 func (p *planner) planGroup(ctx context.Context, g group) error {
+	if g.name == sites.Group { // version 0.9 exports it
+		p.warn("group %s belongs to the broker, and is skipped: remove it from the file", g.name)
+		return nil
+	}
 	c := Change{Action: update, Kind: "group", Name: g.name}
 	have, bound, err := p.broker.readGroup(ctx, g.name)
 	var want protocol.GroupRules
