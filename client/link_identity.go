@@ -16,8 +16,8 @@ import (
 // Only a leader answers HELLO. A node without a leader accepts the connection and stays silent, so any address that
 // accepts a connection without stating an identity may belong to the client's cluster.
 //
-// A promoted standby has the identity of its source, but a higher site number. The client never returns to a lower one,
-// because the old site would accept jobs that no worker gets.
+// A promoted standby has the identity of its source, and a higher site number if it has retired the source. The client
+// never returns to a lower one, because the old site would accept jobs that no worker gets.
 //
 // python/src/leasemq/_sender/identity.py has the same rules.
 

@@ -44,8 +44,8 @@ type HelloAnswer struct {
 	// port, a proxy lies between them. It needs FeatureWills.
 	ClientPort uint16
 
-	// Site grows when a standby is promoted. Of two brokers with the same BrokerID, the one with the lower Site has been
-	// replaced. 0 means that the broker cannot tell. It needs FeatureSites.
+	// Site grows when a standby retires its source. Of two brokers with the same BrokerID, the one with the lower Site
+	// has been replaced. 0 means that the broker cannot tell. It needs FeatureSites.
 	Site uint32
 
 	// Shard is the name of the shard that the broker serves, or "" if it has none. It needs FeatureShard.

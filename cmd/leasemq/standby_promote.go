@@ -24,7 +24,8 @@ type promotionLine struct {
 }
 
 func (a *app) standbyPromote() *cobra.Command {
-	var yes, newIdentity bool
+	var yes bool
+	var how standby.Promotion
 	c := &cobra.Command{
 		Use:   "promote",
 		Short: "Let a broker start on the directory of a stopped standby",
@@ -36,34 +37,40 @@ at the addresses that the standby has followed, or at the flag --addr. Silence d
 the source has stopped: only you can keep the old site from returning. The command asks for
 confirmation, and needs --yes if there is no terminal.
 
+With --retire-source, a client that has reached the new broker refuses the old site until the client
+restarts. Pass it if the old site is lost, but not if you may call the promotion off. A complete
+'leasemq broker move' implies it.
+
 For a drill, pass a copy of the directory and --new-identity. The source may then keep running, and
 its clients take the new broker for another one.
 
 The command reads its settings as 'leasemq standby' does.`,
-		Example: `  leasemq standby promote --config /etc/leasemq/standby.yaml
+		Example: `  leasemq standby promote --config /etc/leasemq/standby.yaml --retire-source
   leasemq standby promote --data drill --new-identity`,
 		Args: noArguments,
 	}
 	c.Flags().String("data", "", "`DIR` of the copy")
 	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
-	c.Flags().BoolVar(&newIdentity, "new-identity", false,
+	c.Flags().BoolVar(&how.NewIdentity, "new-identity", false,
 		"make clients treat the new broker as another cluster, and do not check that the source has stopped")
+	c.Flags().BoolVar(&how.RetireSource, "retire-source", false, "make clients that reach the new broker refuse the old site")
+	c.MarkFlagsMutuallyExclusive("new-identity", "retire-source")
 	standbyConfigFlag(c.Flags())
 	c.RunE = a.does(func(ctx context.Context, _ []string) error {
-		if newIdentity && !c.Flags().Changed("data") { // a drill must not use up the real standby
+		if how.NewIdentity && !c.Flags().Changed("data") { // a drill must not use up the real standby
 			return usageError{errors.New("--new-identity needs --data DIR, with a copy of the standby's directory")}
 		}
 		f, err := a.readStandbySettings(c.Flags())
 		if err != nil {
 			return err
 		}
-		if newIdentity && isSameDirectory(f.data, f.configuredData) {
+		if how.NewIdentity && isSameDirectory(f.data, f.configuredData) {
 			return usageError{fmt.Errorf("%s is the standby's own directory, and --new-identity needs a copy of it", escaped(f.data))}
 		}
 		if !c.Flags().Changed("addr") { // a variable or a file may name another broker than the source of this directory
 			a.addr = ""
 		}
-		return a.promote(ctx, f.data, yes, newIdentity)
+		return a.promote(ctx, f.data, yes, how)
 	})
 	return c
 }
@@ -74,7 +81,7 @@ func isSameDirectory(first, second string) bool {
 	return errFirst == nil && errSecond == nil && os.SameFile(x, y)
 }
 
-func (a *app) promote(ctx context.Context, dir string, yes, newIdentity bool) error {
+func (a *app) promote(ctx context.Context, dir string, yes bool, how standby.Promotion) error {
 	s, err := standby.OpenStopped(dir)
 	if err != nil {
 		return err
@@ -97,7 +104,7 @@ func (a *app) promote(ctx context.Context, dir string, yes, newIdentity bool) er
 	var goneSince time.Time
 	checkSourceIsGone := func() error {
 		switch goneSince = time.Now(); {
-		case newIdentity:
+		case how.NewIdentity:
 			return nil
 		case complete && s.Moved:
 			return a.checkStillMoved(ctx, s)
@@ -119,13 +126,13 @@ func (a *app) promote(ctx context.Context, dir string, yes, newIdentity bool) er
 			return err
 		}
 	}
-	if err := s.Promote(ctx, goneSince, newIdentity); err != nil {
+	if err := s.Promote(ctx, goneSince, how); err != nil {
 		return err
 	}
 	line := promotionLine{Data: dir, Complete: complete, Moved: complete && s.Moved, Damage: found.Faults, CompleteAt: s.CompleteAt.UTC()}
 	return a.print(line, func(w io.Writer) {
 		fmt.Fprintf(w, "%s is now the data directory of a single broker.\n", escaped(dir))
-		if !newIdentity && !line.Moved {
+		if !how.NewIdentity && !line.Moved {
 			fmt.Fprintln(w, "Make sure that the old site stays stopped.")
 		}
 		if found.PreventsStart() {

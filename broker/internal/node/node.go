@@ -151,7 +151,7 @@ type Node struct {
 	// TailMayBeLost says that the log may lack records that clients have seen: the machine crashed, a backup was
 	// restored, or a repair cut the log. It is valid after Start.
 	TailMayBeLost bool
-	// Origin is sites.Promoted or sites.Restored if no broker has led since that event. It is valid after Start.
+	// Origin is sites.Promoted, Replaced or Restored if no broker has led since that event. It is valid after Start.
 	Origin string
 
 	secret   []byte    // of Key

@@ -196,7 +196,7 @@ func TestClientNeverReturnsToALostSiteButUsesItsBackup(t *testing.T) {
 		must(t, err)
 		old.crash()
 		r.stop()
-		promoted, _ := promote(t, r.dir)
+		promoted, _ := promoteAs(t, r.dir, Promotion{RetireSource: true})
 		dns.Store(promoted)
 		must(t, trySend(t, c, time.Minute))
 
@@ -227,6 +227,26 @@ func TestClientNeverReturnsToALostSiteButUsesItsBackup(t *testing.T) {
 		dns.Store(home)
 		must(t, trySend(t, c, time.Minute))
 		wantJobs(t, home, 2)
+	})
+}
+
+func TestClientReturnsToTheSourceAfterAPromotionIsCalledOff(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		source, dns := newSite(t), new(name)
+		dns.Store(source)
+		r := newStandby(source)
+		c := dns.dial(t)
+		source.stop()
+		r.stop()
+		promoted, _ := promote(t, r.dir)
+		dns.Store(promoted)
+		must(t, trySend(t, c, time.Minute))
+
+		promoted.stop()
+		source.start()
+		dns.Store(source)
+		must(t, trySend(t, c, 10*time.Second))
+		wantJobs(t, source, 1)
 	})
 }
 

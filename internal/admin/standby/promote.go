@@ -85,9 +85,15 @@ func (s *Stopped) SourceHasResumed(ctx context.Context, c *client.Client) bool {
 	return err == nil && a.Identity == s.Identity && a.Final != s.Final
 }
 
+// Promotion says how clients treat the promoted broker. By default, they take it for the source, and can return there.
+type Promotion struct {
+	NewIdentity  bool // they take it for another cluster
+	RetireSource bool // they refuse the source once they have used it; a complete move implies that
+}
+
 // Promote turns the directory into that of a single broker. The source must not have started after goneSince. Promote
 // waits until a new broker's fencing tokens exceed even those of a start that the standby has not seen.
-func (s *Stopped) Promote(ctx context.Context, goneSince time.Time, newIdentity bool) error {
+func (s *Stopped) Promote(ctx context.Context, goneSince time.Time, p Promotion) error {
 	lead := min(time.Duration(s.SourceAheadMs)*time.Millisecond, MaxClockLead)
 	if err := backup.AwaitEpoch(ctx, goneSince.Add(lead)); err != nil {
 		return err
@@ -95,13 +101,16 @@ func (s *Stopped) Promote(ctx context.Context, goneSince time.Time, newIdentity 
 	if err := backup.PlaceSeed(s.dir); err != nil {
 		return err
 	}
-	if newIdentity {
+	if p.NewIdentity {
 		if err := backup.ReplaceKey(s.dir); err != nil {
 			return err
 		}
 	}
-	cutFile := journal.CutFile(s.dir)
-	if err := errors.Join(durable.WriteFile(cutFile, []byte(sites.Promoted)), backup.ChownLike(s.dir, cutFile)); err != nil {
+	cutFile, origin := journal.CutFile(s.dir), sites.Promoted
+	if p.RetireSource || s.Moved {
+		origin = sites.Replaced
+	}
+	if err := errors.Join(durable.WriteFile(cutFile, []byte(origin)), backup.ChownLike(s.dir, cutFile)); err != nil {
 		return err
 	}
 	if err := os.Remove(markPath(s.dir)); err != nil {

@@ -249,6 +249,11 @@ func (r *running) get(path string) (code int, body string) {
 // promote verifies and promotes the directory of a stopped standby, and starts a broker on it.
 func promote(t *testing.T, dir string, changes ...func(*broker.Options)) (*site, Mark) {
 	t.Helper()
+	return promoteAs(t, dir, Promotion{}, changes...)
+}
+
+func promoteAs(t *testing.T, dir string, p Promotion, changes ...func(*broker.Options)) (*site, Mark) {
+	t.Helper()
 	report, err := inspect.Verify(t.Context(), dir)
 	must(t, err)
 	if len(report.Findings) > 0 {
@@ -256,7 +261,7 @@ func promote(t *testing.T, dir string, changes ...func(*broker.Options)) (*site,
 	}
 	s, err := OpenStopped(dir)
 	must(t, err)
-	must(t, errors.Join(s.Promote(t.Context(), time.Now(), false), s.Close()))
+	must(t, errors.Join(s.Promote(t.Context(), time.Now(), p), s.Close()))
 	return startSite(t, dir, changes...), s.Mark
 }
 

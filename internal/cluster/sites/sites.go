@@ -17,6 +17,7 @@ const Group = "leasemq.internal.sites"
 // The contents of journal.CutFile that tell the next leader where its data comes from.
 const (
 	Promoted = "promoted\n"
+	Replaced = "replaced\n" // a promotion after which clients must refuse the old site
 	Restored = "restored\n"
 )
 

@@ -98,7 +98,9 @@ func (sb *Standbys) TakeOver() (hasStandbys bool) {
 			f.Final, f.Told = 0, nil
 		}
 		switch {
-		case sb.Origin == sites.Promoted && f.Site != 0:
+		case sb.Origin == sites.Promoted:
+			f.Standbys = nil
+		case sb.Origin == sites.Replaced && f.Site != 0:
 			f.Site, f.Standbys = sb.State.Epoch, nil // the epoch exceeds all that the log has had, and thus the old number
 		case sb.Origin == sites.Restored: // the backup may be older than the site that clients know
 			f.Site, f.Standbys = 0, nil

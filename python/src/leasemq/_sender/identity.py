@@ -3,7 +3,7 @@
 A broker states the identity of its cluster in HELLO. Older brokers state none, and match any. A node without a leader
 accepts connections and stays silent, so an address that does so may belong to the Sender's cluster.
 
-A promoted standby has the identity of its source, but a higher site number. A Sender never returns to a lower one.
+A standby that has retired its source has its identity, but a higher site number. A Sender never returns to a lower one.
 
 client/link_identity.go has the same rules.
 """

@@ -203,7 +203,7 @@ def parse_hello_identity(body: bytes) -> str:
 
 
 def parse_hello_site(body: bytes) -> int:
-    """Returns a number that grows when a standby is promoted, or 0 if the broker states none."""
+    """Returns a number that grows when a standby retires its source, or 0 if the broker states none."""
     (length,) = _unpack("<25xB", body)
     return int.from_bytes(body[28 + length : 32 + length], "little")  # it follows the id and the client's port
 
