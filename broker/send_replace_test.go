@@ -246,3 +246,32 @@ func TestReplacedJobIsFoundWithoutAScan(t *testing.T) {
 		t.Errorf("the brief search gives %+v", q.Found)
 	}
 }
+
+func TestAdmittedBatchHasRoomForAllReplacementsWithoutADelay(t *testing.T) {
+	for name, x := range map[string]struct {
+		segmentBytes int64
+		ringBytes    int
+		keys         int
+	}{
+		"the batch fills the buffer": {4 << 20, 1 << 20, 2040},
+		"the batch fills a segment":  {64 << 10, 1 << 20, 300},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, func(o *Options) { o.SegmentBytes, o.RingBytes = x.segmentBytes, x.ringBytes })
+			c := r.dialWithFeatures()
+			c.createTopic("t", 1)
+			for _, delay := range []time.Duration{time.Hour, 0} {
+				var batch []codec.Message
+				for key := range x.keys {
+					batch = append(batch, replacing(fmt.Sprint(key), delay, "edit"))
+				}
+				for i, res := range c.send("t", batch...) {
+					if res.Status != protocol.OK {
+						t.Fatalf("message %d with the delay %v gets %v", i, delay, res.Status)
+					}
+				}
+				r.commit()
+			}
+		})
+	}
+}

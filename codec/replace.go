@@ -5,10 +5,15 @@ import "bytes"
 // flagReplace is the flag of Message.Replace. It exists only in a SEND, because older consumers refuse unknown flags.
 const flagReplace = 8
 
+// HasReplace reports whether the payload of a SEND has the flag of Message.Replace.
+func HasReplace(payload []byte) bool {
+	return len(payload) >= messageFixedBytes && payload[1]&flagReplace != 0
+}
+
 // CutReplace reports whether the payload of a SEND has the flag of Message.Replace. If so, stored is a copy without that
 // flag, which View.Parse accepts. Otherwise it is payload.
 func CutReplace(payload []byte) (stored []byte, found bool) {
-	if len(payload) < messageFixedBytes || payload[1]&flagReplace == 0 {
+	if !HasReplace(payload) {
 		return payload, false
 	}
 	stored = bytes.Clone(payload)

@@ -8,6 +8,22 @@ var _ Body = (*SendAnswer)(nil)
 // broker size up a request before decoding it. Only Decode checks that the messages are really there.
 func SendCount(body []byte) int {
 	r := reader{b: body, body: "SEND request"}
+	return r.sendCount()
+}
+
+// SendCountOf is like SendCount, but counts only the encoded messages for which matches returns true.
+func SendCountOf(body []byte, matches func(message []byte) bool) (n int) {
+	r := reader{b: body, body: "SEND request"}
+	for range r.sendCount() {
+		if matches(r.long("message")) {
+			n++
+		}
+	}
+	return n
+}
+
+// sendCount reads the body of a SEND up to its first message.
+func (r *reader) sendCount() int {
 	r.take("fixed fields", 4+8+8)
 	r.short("topic")
 	return int(min(r.u32("messages"), MaxSendEntries))

@@ -55,17 +55,13 @@ func (s *Scheduler) Append(tx *journal.Tx, topicSlot uint32, place *codec.Delaye
 }
 
 // AppendDue is like Append for a message that is due, and also appends the FIRE record that makes it visible. The
-// caller must have reserved room for the DELAYED record only. If the write is refused, nothing is appended.
-func (s *Scheduler) AppendDue(
-	tx *journal.Tx, topicSlot uint32, place *codec.DelayedPlace, m *journal.Message, order uint64,
-) (h codec.Header, err error) {
-	_, err = tx.Write(journal.Need{Bytes: singleFireBytes, Extra: true}, func(tx *journal.Tx) {
-		h = s.appendNew(tx, topicSlot, place, m)
-		x, rec := EntryOf(place, &h, order), s.newFire(tx)
-		addToFire(tx, rec, place.Kind, &x)
-		s.appendFire(tx, rec, place.DueMs)
-	})
-	return h, err
+// caller must have reserved SingleFireBytes for that record.
+func (s *Scheduler) AppendDue(tx *journal.Tx, topicSlot uint32, place *codec.DelayedPlace, m *journal.Message, order uint64) codec.Header {
+	h := s.appendNew(tx, topicSlot, place, m)
+	x, rec := EntryOf(place, &h, order), s.newFire(tx)
+	addToFire(tx, rec, place.Kind, &x)
+	s.appendFire(tx, rec, place.DueMs)
+	return h
 }
 
 // appendNew appends and applies the first record of a delayed message, and updates the metrics.

@@ -21,8 +21,9 @@ const (
 	maxFireEntries = 512
 	maxFireBytes   = emptyFireBytes + maxFireEntries*(codec.FireEntryBytes+codec.FireRunBytes)
 
-	emptyFireBytes  = codec.HeaderBytes + 16
-	singleFireBytes = emptyFireBytes + codec.FireEntryBytes + codec.FireRunBytes + codec.Align
+	emptyFireBytes = codec.HeaderBytes + 16
+	// SingleFireBytes is the log space of the FIRE record that AppendDue appends.
+	SingleFireBytes = emptyFireBytes + codec.FireEntryBytes + codec.FireRunBytes + codec.Align
 )
 
 // fireScope selects the messages of a batch that a FIRE record includes.

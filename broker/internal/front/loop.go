@@ -242,9 +242,13 @@ func (l *Loop) Frame(p Peer, h protocol.Header, body []byte) bool {
 	if refusal == protocol.OK && handler.LogBytes != nil {
 		worst = handler.LogBytes(body)
 	}
-	oversize := int64(worst) > e.maxRequestBytes(h.Opcode)
+	room, spare := int(e.maxRequestBytes(h.Opcode))-worst, 0
+	oversize := room < 0
 	if oversize {
 		worst = 0
+	} else if worst > 0 && handler.SpareLogBytes != nil {
+		spare = min(handler.SpareLogBytes(body), room)
+		worst += spare
 	}
 	if !e.reserve(h.Opcode, worst) {
 		l.stalled.Store(true)
@@ -254,7 +258,7 @@ func (l *Loop) Frame(p Peer, h protocol.Header, body []byte) bool {
 		}
 	}
 	o := l.take(c, h, r)
-	o.Reserved, o.Handler = worst, handler
+	o.Reserved, o.SpareBytes, o.Handler = worst, spare, handler
 	// Queue the request before decoding it, so that its reservation is returned even if decoding panics.
 	o.Status = protocol.Internal
 	l.ops = append(l.ops, o)

@@ -93,12 +93,13 @@ func (c *Call) EndInFlight() {
 // Request is one request while it is decoded and decided. It is reused afterwards, so a Job must not refer to it.
 type Request struct {
 	Call
-	Client   Client
-	Features uint64       // that the client and the broker have agreed on
-	User     *access.User // nil if the broker has no users
-	Create   bool         // a missing topic or group may be created
-	Reserved int          // bytes of the log's buffer that were promised to it
-	Args     any          // the decoded body
+	Client     Client
+	Features   uint64       // that the client and the broker have agreed on
+	User       *access.User // nil if the broker has no users
+	Create     bool         // a missing topic or group may be created
+	Reserved   int          // bytes of the log's buffer that were promised to it
+	SpareBytes int          // the unused part of Reserved that Handler.SpareLogBytes has asked for
+	Args       any          // the decoded body
 
 	// CreateDenied is set if the client asked for Create, but its user lacks the right.
 	CreateDenied bool

@@ -9,6 +9,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/scheduler"
 )
 
 // A replacing message is never a duplicate by its unique key. It takes the key over, and ends the key's message if that
@@ -52,7 +53,7 @@ func (sd *Sender) replace(o *request.Request, topicSlot uint32, readers int, m *
 	place.Replaces, place.From, place.FromSize = old.Number, old.Position, old.Size
 	if later {
 		sd.storeDelayed(topicSlot, readers, &place, m, res)
-	} else if err := sd.storeDue(topicSlot, readers, &place, m, res); err != nil {
+	} else if err := sd.storeDue(o, topicSlot, readers, &place, m, res); err != nil {
 		refuse(o, res, err)
 		return false
 	}
@@ -69,14 +70,26 @@ func refuse(o *request.Request, res *protocol.SendResult, err error) {
 }
 
 // storeDue is like storeDelayed for a message that is due, and makes it ready. After an error it has changed nothing.
-func (sd *Sender) storeDue(topicSlot uint32, readers int, place *codec.DelayedPlace, m *Message, res *protocol.SendResult) error {
-	h, err := sd.Delays.AppendDue(sd.Tx, topicSlot, place, &m.Message, m.Order)
-	if err != nil {
+func (sd *Sender) storeDue(
+	o *request.Request, topicSlot uint32, readers int, place *codec.DelayedPlace, m *Message, res *protocol.SendResult,
+) error {
+	store := func(tx *journal.Tx) {
+		h := sd.Delays.AppendDue(tx, topicSlot, place, &m.Message, m.Order)
+		sd.evictor.Expect(h.Position, readers)
+		res.MessageID, res.Handle = place.ID, uint64(place.Handle()) // the result that a retry of the send gets
+	}
+	if o.SpareBytes < scheduler.SingleFireBytes { // the request is nearly as large as a request may be
+		_, err := sd.Tx.Write(journal.Need{Bytes: scheduler.SingleFireBytes, Extra: true}, store)
 		return err
 	}
-	sd.evictor.Expect(h.Position, readers)
-	res.MessageID, res.Handle = place.ID, uint64(place.Handle()) // the result that a retry of the send gets
+	o.SpareBytes -= scheduler.SingleFireBytes
+	store(sd.Tx)
 	return nil
+}
+
+// SpareLogBytes returns the log space of the FIRE records that the replacing messages of a SEND may need.
+func SpareLogBytes(b []byte) int {
+	return protocol.SendCountOf(b, codec.HasReplace) * scheduler.SingleFireBytes
 }
 
 // admitReplacing returns why a replacing message is refused, or nil. With hasOld, it would end the message old. later
