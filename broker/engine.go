@@ -11,6 +11,7 @@ package broker
 
 import (
 	"errors"
+	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -62,8 +63,8 @@ type Engine struct {
 
 // Open recovers the data directory and, unless Options.Standby or Options.Quorum is set, calls Lead.
 func Open(o Options) (*Engine, error) {
-	if err := protocol.CheckName("shard", o.Shard); o.Shard != "" && err != nil {
-		return nil, err
+	if len(o.Shard) > protocol.MaxFieldBytes {
+		return nil, fmt.Errorf("the shard's name has %d bytes, but the limit is %d", len(o.Shard), protocol.MaxFieldBytes)
 	}
 	e := &Engine{node: node.New(o.forNode())}
 	e.front = front.New(e.node)

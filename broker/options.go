@@ -55,7 +55,7 @@ type Options struct {
 	AssumeOutbox bool
 
 	// Shard is the name of the shard that this broker serves, or "". A sender that expects another name refuses the broker.
-	// It follows the rules for the name of a topic.
+	// It has at most 255 bytes, and senders accept only names that a topic could have.
 	Shard string
 	// Standby makes Open return an engine that only answers queries, until Engine.Lead is called.
 	Standby bool

@@ -4,10 +4,10 @@ import asyncio
 import json
 import pickle
 import socket
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 import pytest
-from conftest import PATIENCE, ROOT
+from conftest import PATIENCE, ROOT, wait_for
 
 import leasemq
 from leasemq._sender.shards import Router
@@ -28,14 +28,14 @@ def listed(brokers):
 
 def key_of(shard):
     keys = map(str, range(100))
-    return next(key for key in keys if Router("abc").divide([leasemq.Message(1, key=key)])[0].shard == shard)
+    return next(key for key in keys if Router("abc").divide([leasemq.Message(1, key=key)], {})[0].shard == shard)
 
 
 def test_the_rule_follows_the_vectors():
     assert VECTORS
     for vector in VECTORS:
         keys = {name: vector[name] for name in ("order_key", "key", "unique_key") if name in vector}
-        (part,) = Router(vector["shards"]).divide([leasemq.Message(1, **keys)])
+        (part,) = Router(vector["shards"]).divide([leasemq.Message(1, **keys)], {})
         assert part.shard == vector["shard"], vector
 
 
@@ -65,7 +65,10 @@ def test_python_and_the_command_store_each_job_once(brokers):
 
 def test_swapped_addresses_store_nothing(brokers):
     swapped = listed(brokers | {"a": brokers["b"], "b": brokers["a"]})
-    with leasemq.Sender(shards=swapped) as sender, pytest.raises(leasemq.Refused, match="shard a leads to shard 'b'"):
+    with (
+        leasemq.Sender(shards=swapped) as sender,
+        pytest.raises(leasemq.Unavailable, match="shard a leads to shard 'b'"),
+    ):
         sender.send("t", 1, key=key_of("a"))
     with pytest.raises(leasemq.Error, match='shard a leads to shard "b"'):
         brokers["a"].run("send", "--topic", "t", "--shards", swapped, "hello")
@@ -92,7 +95,7 @@ def test_only_the_keys_of_a_shard_that_is_down_fail(brokers, is_async):
             down, c, a, keyless = error.value.results
             assert isinstance(down, leasemq.Unavailable) and keyless.shard != "b"
             assert (down.shard, c.shard, a.shard) == ("b", "c", "a")
-            assert sender.status(a).state == "ready"
+            assert [sender.status(job).state for job in (a, a.id, c.id)] == ["ready"] * 3
             sender.send("t", 1, unique_key=key_of("b"), order_key=key_of("a"))
             sender._timeout = 0.5
             with pytest.raises(leasemq.Unavailable):  # that shard may have its own job with the key
@@ -101,9 +104,25 @@ def test_only_the_keys_of_a_shard_that_is_down_fail(brokers, is_async):
                 sender.status(topic="t", unique_key="unknown")
 
 
+def test_fail_fast_does_not_wait_for_a_shard_that_is_down(brokers):
+    with leasemq.Sender(shards=listed(brokers), timeout=600, fail_fast=True) as sender:
+        brokers["b"].kill()
+        for _ in range(3):
+            with pytest.raises(leasemq.Unavailable):
+                sender.send("t", 1, key=key_of("b"))
+        assert sender.send("t", 1, key=key_of("a")).shard == "a"
+        brokers["b"].restart()
+
+        def is_back():
+            with suppress(leasemq.Unavailable):
+                return sender.send("t", 1, key=key_of("b"))
+
+        wait_for(is_back, "the shard")
+
+
 def test_a_message_that_may_be_stored_goes_to_no_other_shard():
     router, results = Router("abc"), {}
-    (part,) = router.divide([leasemq.Message(1), leasemq.Message(2)])
+    (part,) = router.divide([leasemq.Message(1), leasemq.Message(2)], results)
     again = router.record(part, [leasemq.OutcomeUnknown(), leasemq.Unavailable()], results)
     assert again.indexes == [1] and again.shard != part.shard
 
@@ -155,7 +174,7 @@ def test_another_process_finds_a_job_on_its_shard(brokers, tmp_path, monkeypatch
 
 def test_a_test_needs_no_shards():
     app = leasemq.App(shards="a=a.invalid,b=b.invalid")
-    app.shard = "an attribute of the application"
+    app.shard = app._shards = app._router = app._routes = "an attribute of the application"
 
     @app.task
     def double(n: int) -> int:

@@ -214,7 +214,7 @@ class TaskJob(Generic[_R]):
             yield from tracking.locate(job, end_by, sender._timeout)
             self.shard = job.shard
 
-        if sender._routes():
+        if sender._routes_to_shards():
             with contextlib.suppress(JobNotFound):  # identify decides what a missing message means
                 on_shard = functools.partial(sender._on_shard, locate)
                 yield from search.until_found(refs, on_shard, 0 if self.id else look_for, end_by)

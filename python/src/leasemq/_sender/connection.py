@@ -181,7 +181,7 @@ class Connection:
         answer = self.call(wire.HELLO, _hello_request(), timeout)
         self.limits, self._epoch = wire.parse_hello(answer), wire.parse_hello_epoch(answer)
         if (expected := self._home.shard) and (stated := wire.parse_hello_shard(answer)) not in ("", expected):
-            raise StatusError(Status.INVALID, f"wrong shard: the address of shard {expected} leads to shard {stated!r}")
+            raise ProtocolError(f"wrong shard: the address of shard {expected} leads to shard {stated!r}")
         self._identity, self._site = wire.parse_hello_identity(answer), wire.parse_hello_site(answer)
         self._home.check_site(self._identity, self._site)
 

@@ -58,8 +58,14 @@ class Sender:
 
     With ``shards``, such as ``"a=host1:7650,b=host2:7650"`` or a dict of names and addresses, each message goes to the
     shard of its order key, or else of its key, or else of its unique key. No variable sets ``shards``. A worker still
-    serves only the shard at ``addr``.
+    serves only the shard at ``addr``. With ``fail_fast``, a send to a shard that is known to be down raises Unavailable
+    at once, so that it occupies no thread.
     """
+
+    # A subclass may have a router of its own, so these names are mangled. The defaults serve an old pickle.
+    __shards: Mapping[str, Sender] = {}
+    __own_shard = ""  # set if this is the Sender of one shard
+    __fail_fast = False
 
     def __init__(
         self,
@@ -75,7 +81,10 @@ class Sender:
         server_name: str | None = None,
         timeout: Duration = 10,
         shards: str | Mapping[str, str | Sequence[str]] | None = None,
+        fail_fast: bool = False,
     ) -> None:
+        if fail_fast and shards is None:
+            raise ValueError("fail_fast needs shards")
         if addr is not None:
             addr = _settings.join_addresses(addr)
         self._timeout = seconds("timeout", timeout)
@@ -101,8 +110,8 @@ class Sender:
         self._homes: dict[str, Home] = {}  # by address, which the environment can change
         self._stand_in: StandIn | None = None
         self._send_hooks: list[Callable[[Sending], AbstractContextManager[object]]] = []
-        self._own_shard = ""  # set if this is the Sender of one shard
-        self._create_shards()
+        self.__fail_fast = fail_fast
+        self.__create_shards()
         _senders.add(self)
 
     def shard(self, name: str) -> Sender:
@@ -114,11 +123,11 @@ class Sender:
 
     def _sender_of_shard(self, name: str) -> Sender:
         """The package calls this instead of shard, which a subclass may already use as a name of its own."""
-        if not name or not self._routes():
+        if not name or not self._routes_to_shards():
             return self
-        if name not in self._shards:
-            raise ValueError(f"there is no shard {name!r}; the shards are {', '.join(self._shards)}")
-        return self._shards[name]
+        if name not in self.__shards:
+            raise ValueError(f"there is no shard {name!r}; the shards are {', '.join(self.__shards)}")
+        return self.__shards[name]
 
     def send(
         self,
@@ -339,7 +348,7 @@ class Sender:
             _close(send_queue)
         if request_queue := self._request_queues.pop(os.getpid(), None):
             _close(request_queue)
-        for shard in self._shards.values():
+        for shard in self.__shards.values():
             shard.close()
 
     def __enter__(self: _Self) -> _Self:
@@ -380,24 +389,24 @@ class Sender:
             raise errors.pop()
 
     def _address(self) -> str:
-        if self._shards:
-            return ",".join(shard._address() for shard in self._shards.values())
+        if self.__shards:
+            return ",".join(shard._address() for shard in self.__shards.values())
         return _settings.shown_address({_settings.ADDR: os.environ.get(_settings.ADDR, "")} | self._given)
 
-    def _create_shards(self) -> None:
+    def __create_shards(self) -> None:
         given = dict(self._given)
         addresses = parse_shards(text) if (text := given.pop(_settings.SHARDS, "")) else {}
-        self._router = Router(addresses)
-        self._shards: dict[str, Sender] = {name: Sender(timeout=self._timeout) for name in addresses}
-        for name, shard in self._shards.items():
-            shard._given, shard._own_shard = given | {_settings.ADDR: addresses[name]}, name
+        self.__router = Router(addresses, self.__fail_fast)
+        self.__shards = {name: Sender(timeout=self._timeout) for name in addresses}
+        for name, shard in self.__shards.items():
+            shard._given, shard.__own_shard = given | {_settings.ADDR: addresses[name]}, name
             shard._send_hooks = self._send_hooks
 
-    def _routes(self) -> bool:
-        return bool(self._shards) and not self._stand_in
+    def _routes_to_shards(self) -> bool:
+        return bool(self.__shards) and not self._stand_in
 
     def _send(self, topic: str, messages: Iterable[object]) -> Results:
-        if self._routes():
+        if self._routes_to_shards():
             return self._send_to_shards(topic, list(_messages(topic, messages)))
         if not (encoded := _encode(topic, messages)):
             return []
@@ -405,7 +414,7 @@ class Sender:
             return send_queue.send(topic, encoded)
 
     async def _asend(self, topic: str, messages: Iterable[object]) -> Results:
-        if self._routes():
+        if self._routes_to_shards():
             return await self._asend_to_shards(topic, list(_messages(topic, messages)))
         if not (encoded := _encode(topic, messages)):
             return []
@@ -414,43 +423,46 @@ class Sender:
 
     def _send_to_shards(self, topic: str, messages: list[Message]) -> Results:
         """Sends the last part on this thread, while the threads of the other shards send theirs."""
-        encoded, parts = _encode(topic, messages), self._router.divide(messages)
+        encoded = _encode(topic, messages)
         results: dict[int, Sent | Error] = {}
+        parts = self.__router.divide(messages, results)
         others: list[tuple[Part, Results]] = []
         with ExitStack() as under_way:
             for part in parts[:-1]:
-                queue = under_way.enter_context(self._queue_of(part))
-                others.append((part, under_way.enter_context(queue.sending(topic, part.select(encoded)))))
+                queue = under_way.enter_context(self.__queue_of(part))
+                others.append(
+                    (part, under_way.enter_context(queue.sending(topic, part.select(encoded), part.is_impatient)))
+                )
             attempt = parts[-1] if parts else None
             while attempt:
-                with self._queue_of(attempt) as queue:
-                    outcomes = queue.send(topic, attempt.select(encoded), attempt.may_move)
-                attempt = self._router.record(attempt, outcomes, results)
+                with self.__queue_of(attempt) as queue:
+                    outcomes = queue.send(topic, attempt.select(encoded), attempt.is_impatient)
+                attempt = self.__router.record(attempt, outcomes, results)
         for part, outcomes in others:
-            self._router.record(part, outcomes, results)
+            self.__router.record(part, outcomes, results)
         return [results[i] for i in range(len(messages))]
 
     async def _asend_to_shards(self, topic: str, messages: list[Message]) -> Results:
         async def send(attempt: Part | None) -> None:
             while attempt:
-                with self._queue_of(attempt) as queue:
-                    outcomes = await queue.asend(topic, attempt.select(encoded), attempt.may_move)
-                attempt = self._router.record(attempt, outcomes, results)
+                with self.__queue_of(attempt) as queue:
+                    outcomes = await queue.asend(topic, attempt.select(encoded), attempt.is_impatient)
+                attempt = self.__router.record(attempt, outcomes, results)
 
         encoded = _encode(topic, messages)
         results: dict[int, Sent | Error] = {}
-        await asyncio.gather(*map(send, self._router.divide(messages)))
+        await asyncio.gather(*map(send, self.__router.divide(messages, results)))
         return [results[i] for i in range(len(messages))]
 
-    def _queue_of(self, part: Part) -> AbstractContextManager[SendQueue]:
-        shard = self._shards[part.shard]
+    def __queue_of(self, part: Part) -> AbstractContextManager[SendQueue]:
+        shard = self.__shards[part.shard]
         return shard._using(shard._own_send_queue())
 
     def _on_shard(self, steps: Callable[[JobRef], tracking.Steps[_T]], job: JobRef) -> tracking.Steps[_T]:
         """Runs steps on the shard that has the job. The caller's later requests go to that shard too."""
-        if not self._routes():
+        if not self._routes_to_shards():
             return steps(job)
-        return self._router.search(job, steps)
+        return self.__router.search(job, steps)
 
     @contextmanager
     def _using(self, shared: _Carrier) -> Iterator[_Carrier]:
@@ -482,7 +494,7 @@ class Sender:
     def _new_queue(
         self, kind: Callable[[Mapping[str, str], float, Home], _Queue], settings: Mapping[str, str]
     ) -> _Queue:
-        home = self._homes.setdefault(settings.get(_settings.ADDR, ""), Home(self._own_shard))
+        home = self._homes.setdefault(settings.get(_settings.ADDR, ""), Home(self.__own_shard))
         return kind(settings, self._timeout, home)
 
     def _send_queue(self) -> SendQueue | StandIn:
@@ -574,7 +586,7 @@ class Sender:
     def _reconfigure(self, given: dict[str, str]) -> None:
         self._given = given
         self.close()
-        self._create_shards()
+        self.__create_shards()
 
 
 def _message(

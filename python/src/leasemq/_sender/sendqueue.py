@@ -50,8 +50,8 @@ class _Call:
     topic: str
     messages: list[Encoded]
     deadline: float
-    may_move: bool = False
-    """The call fails as soon as the broker cannot be reached, so that another shard can take its messages."""
+    is_impatient: bool = False
+    """The call fails as soon as the broker cannot be reached, unless its messages may be stored."""
     results: Results = field(default_factory=list)
     sequences: list[int] = field(default_factory=list)
     doubtful_end: int = 0
@@ -98,8 +98,8 @@ class SendQueue:
         self._trouble = _NO_TROUBLE
         self._resumed: tuple[_Call, bytes] | None = None  # a borrower's request, and the start of its answer
 
-    def send(self, topic: str, messages: list[Encoded], may_move: bool = False) -> Results:
-        call = _Call(topic, messages, time.monotonic() + self._timeout, may_move)
+    def send(self, topic: str, messages: list[Encoded], is_impatient: bool = False) -> Results:
+        call = _Call(topic, messages, time.monotonic() + self._timeout, is_impatient)
         try:
             if sent := self._send_or_submit(call):
                 return [sent]
@@ -110,9 +110,9 @@ class SendQueue:
         return call.results
 
     @contextlib.contextmanager
-    def sending(self, topic: str, messages: list[Encoded]) -> Iterator[Results]:
+    def sending(self, topic: str, messages: list[Encoded], is_impatient: bool) -> Iterator[Results]:
         """Sends while the caller does something else. The results are complete when the block has ended."""
-        call = _Call(topic, messages, time.monotonic() + self._timeout)
+        call = _Call(topic, messages, time.monotonic() + self._timeout, is_impatient)
         try:
             self._submit(call)
             yield call.results
@@ -146,7 +146,7 @@ class SendQueue:
                     self._finish_one(call, sent)  # close may be waiting for the call
         return sent
 
-    async def asend(self, topic: str, messages: list[Encoded], may_move: bool = False) -> Results:
+    async def asend(self, topic: str, messages: list[Encoded], is_impatient: bool = False) -> Results:
         timer: asyncio.TimerHandle
 
         def check_deadline() -> None:
@@ -164,7 +164,7 @@ class SendQueue:
 
         loop = asyncio.get_running_loop()
         over = loop.create_future()
-        call = _Call(topic, messages, time.monotonic() + self._timeout, may_move, wakers=[wake])
+        call = _Call(topic, messages, time.monotonic() + self._timeout, is_impatient, wakers=[wake])
         self._submit(call)
         timer = loop.call_later(self._timeout, check_deadline)
         try:
@@ -248,7 +248,7 @@ class SendQueue:
                 elif is_permanent(error):
                     self._fail_all(self._unavailable())
                 else:
-                    self._fail_movable()
+                    self._fail_impatient()
                     self._pause(pause * random.uniform(0.5, 1))
                     pause = min(2 * pause, MAX_PAUSE_SECONDS)
             except Exception as error:  # wrong settings, or a bug: no caller may wait forever
@@ -415,9 +415,9 @@ class SendQueue:
             self._fail(call, error)
         self._calls = []
 
-    def _fail_movable(self) -> None:
+    def _fail_impatient(self) -> None:
         for call in self._calls:
-            if call.may_move and call.doubtful_end <= len(call.results):
+            if call.is_impatient and call.doubtful_end <= len(call.results):
                 self._fail(call, self._unavailable())
         self._forget_finished()
 

@@ -14,6 +14,7 @@ from .._errors import Error, JobNotFound, OutcomeUnknown, Refused, Unavailable
 from .._message import Message, Sent, check_name
 from . import wire
 from .jobwire import JobRef
+from .requestqueue import Request
 from .search import Visit
 from .sendqueue import Results
 
@@ -23,6 +24,8 @@ _T = TypeVar("_T")
 _FORM = 'as in "a=host1:7650,b=host2:7650"'
 # A shard that has failed is avoided for a multiple of the time that its failure has cost, within these limits.
 _AVOID_FACTOR, _MIN_AVOID_SECONDS, _MAX_AVOID_SECONDS = 6, 1.0, 30.0
+_PROBE_EVERY_SECONDS = 1.0  # with fail_fast, how often one send tries a shard that has failed
+_FIRST_LOOK_SECONDS = 0.5  # how long a search waits for a connection before it asks the other shards
 _RANDOM = random.SystemRandom()  # a program that seeds the module random must not send everything to one shard
 
 
@@ -66,13 +69,11 @@ class Part:
 
     shard: str
     indexes: list[int]
+    is_impatient: bool
+    """The attempt fails as soon as the shard cannot be reached."""
     alternatives: Sequence[str] = ()
     """The shards that can take the messages if this one is unreachable. Only messages without a key have any."""
     began: float = field(default_factory=time.monotonic)
-
-    @property
-    def may_move(self) -> bool:
-        return bool(self.alternatives)
 
     def select(self, messages: Sequence[_T]) -> list[_T]:
         return [messages[i] for i in self.indexes]
@@ -81,18 +82,33 @@ class Part:
 class Router:
     """Knows which shards have failed lately. It has no lock, because a forked child inherits it."""
 
-    def __init__(self, names: Iterable[str]) -> None:
-        self._names = sorted(names)
+    def __init__(self, names: Iterable[str], fail_fast: bool = False) -> None:
+        self._names, self._fail_fast = sorted(names), fail_fast
+        self._probe_at: dict[str, float] = {}
         self._avoided_until: dict[str, float] = {}
 
-    def divide(self, messages: Sequence[Message]) -> list[Part]:
-        """Returns the parts of a send. The messages without a key share the last one."""
+    def divide(self, messages: Sequence[Message], results: dict[int, Sent | Error]) -> list[Part]:
+        """Returns the parts of a send, and stores the results of messages that fail at once.
+
+        The messages without a key share the last part.
+        """
         indexes: dict[str, list[int]] = {}
         for i, message in enumerate(messages):
             key = wire.text_field("key", message.order_key or message.key or message.unique_key, wire.MAX_FIELD_BYTES)
             indexes.setdefault(shard_of(self._names, key) if key else "", []).append(i)
         keyless = [self._anywhere(indexes.pop(""), self._names)] if "" in indexes else []
-        return [Part(shard, own) for shard, own in indexes.items()] + keyless
+        for shard in [shard for shard in indexes if self._fails_at_once(shard)]:
+            error = Unavailable(f"the shard {shard} is down")
+            error.shard = shard
+            results.update(dict.fromkeys(indexes.pop(shard), error))
+        return [Part(shard, own, self._fail_fast) for shard, own in indexes.items()] + keyless
+
+    def _fails_at_once(self, shard: str) -> bool:
+        if not self._fail_fast or (probe_at := self._probe_at.get(shard)) is None:
+            return False
+        if (now := time.monotonic()) >= probe_at:
+            self._probe_at[shard] = now + _PROBE_EVERY_SECONDS
+        return now < probe_at
 
     def record(self, part: Part, outcomes: Results, results: dict[int, Sent | Error]) -> Part | None:
         """Stores the outcomes of a part by their messages' indexes. Returns the next attempt, if there is one."""
@@ -105,8 +121,9 @@ class Router:
             self._avoid(part.shard, part.began)
         else:
             self._avoided_until.pop(part.shard, None)
+            self._probe_at.pop(part.shard, None)
         not_stored = [i for i in part.indexes if isinstance(results[i], Unavailable)]
-        return self._anywhere(not_stored, part.alternatives) if not_stored and part.may_move else None
+        return self._anywhere(not_stored, part.alternatives) if not_stored and part.alternatives else None
 
     def search(
         self, job: JobRef, steps: Callable[[JobRef], Generator[_Step, bytes, _T]]
@@ -117,16 +134,19 @@ class Router:
         """
         first = job.shard or (shard_of(self._names, job.unique_key) if job.unique_key else "")
         order = sorted(self._names, key=lambda name: (name != first, self._is_avoided(name)))
+        visits = [(shard, shard != first) for shard in ([job.shard] if job.shard else order)]
         errors: list[Error] = []
-        for shard in [job.shard] if job.shard else order:
-            began = time.monotonic()
+        while visits:
+            (shard, is_first_look), began = visits.pop(0), time.monotonic()
             yield Visit(shard)
             try:
-                return (yield from steps(job._replace(shard=shard)))
+                own = steps(job._replace(shard=shard))
+                return (yield from _first_look(own) if is_first_look else own)
+            except _Unreachable:
+                self._avoid(shard, began)
+                visits.append((shard, False))
             except Error as error:
                 error.shard = shard
-                if isinstance(error, Unavailable):
-                    self._avoid(shard, began)
                 if _rank(error) is None or (isinstance(error, Unavailable) and shard == first):
                     raise
                 errors.append(error)
@@ -134,7 +154,7 @@ class Router:
 
     def _anywhere(self, indexes: list[int], names: Sequence[str]) -> Part:
         first, *others = sorted(_RANDOM.sample(names, len(names)), key=self._is_avoided)
-        return Part(first, indexes, others)
+        return Part(first, indexes, self._fail_fast or bool(others), others)
 
     def _is_avoided(self, shard: str) -> bool:
         return time.monotonic() < self._avoided_until.get(shard, 0)
@@ -143,6 +163,32 @@ class Router:
         now = time.monotonic()
         seconds = min(max(_AVOID_FACTOR * (now - began), _MIN_AVOID_SECONDS), _MAX_AVOID_SECONDS)
         self._avoided_until[shard] = now + seconds
+        self._probe_at.setdefault(shard, now + _PROBE_EVERY_SECONDS)
+
+
+class _Unreachable(Exception):
+    """A search could not connect to a shard quickly."""
+
+
+def _first_look(steps: Generator[_Step, bytes, _T]) -> Generator[_Step, bytes, _T]:
+    """Runs steps, but raises _Unreachable unless their first request can be sent soon."""
+    step = next(steps)
+    if isinstance(step, Request):
+        step.send_by = time.monotonic() + _FIRST_LOOK_SECONDS
+    first = step
+    try:
+        while True:
+            try:
+                answer = yield step
+            except Error as error:
+                if step is first and isinstance(step, Request) and not step.sent and isinstance(error, Unavailable):
+                    raise _Unreachable from None
+                step = steps.throw(error)
+            else:
+                step = steps.send(answer)
+    except StopIteration as end:
+        value: _T = end.value
+        return value
 
 
 def _rank(error: Error) -> int | None:
