@@ -30,6 +30,7 @@ func helm(t *testing.T, values string, args ...string) (string, error) {
 	testsize.NeedPrograms(t, "helm")
 	var stdout, stderr bytes.Buffer
 	c := exec.Command("helm", append(args, chart, "--set", "image.repository=leasemq,"+values)...)
+	c.Env = append(c.Environ(), "KUBECACHEDIR="+t.TempDir())
 	c.Stdout, c.Stderr = &stdout, &stderr
 	if err := c.Run(); err != nil {
 		return "", fmt.Errorf("%w: %s%s", err, &stdout, &stderr)
@@ -223,15 +224,26 @@ func TestValuesReachTheBroker(t *testing.T) {
 	}
 }
 
+// The chart's notes say that the standby is promoted, so no way of setting the value may skip the Job.
+func TestAnInstallAlsoPromotes(t *testing.T) {
+	t.Parallel()
+	job := render(t, "leasemq", "standby.source=main:7651,standby.promote=true")["Job leasemq-promote"]
+	if hooks := field(job, "metadata.annotations").(map[string]any)["helm.sh/hook"]; hooks != "post-install,post-upgrade" {
+		t.Errorf("the Job runs at %v", hooks)
+	}
+}
+
 func TestChartRefusesValuesThatCannotWork(t *testing.T) {
 	t.Parallel()
 	for values, says := range map[string]string{
-		"image.repository=":             "name the image",
-		"nodes=2":                       "nodes",
-		"replicas=3":                    "replicas",
-		"settings.data=/tmp":            "decided by the chart",
-		"nodes=3,standby.source=main:1": "a standby is one pod",
-		"api.enabled=true":              "need a user",
+		"image.repository=":                               "name the image",
+		"nodes=2":                                         "nodes",
+		"replicas=3":                                      "replicas",
+		"settings.data=/tmp":                              "decided by the chart",
+		"nodes=3,standby.source=main:1":                   "a standby is one pod",
+		"extraEnv[0].name=LEASEMQ_CLUSTER":                "decided by the chart",
+		"nodes=3,settings.fsync=interval":                 "remove settings.fsync",
+		"api.enabled=true":                                "need a user",
 		"gateway.enabled=true,users.existingSecret=admin": "access keys",
 	} {
 		if _, err := helm(t, values, "template"); err == nil || !strings.Contains(err.Error(), says) {

@@ -4,6 +4,14 @@
 {{- if hasKey $.Values.settings $key }}
 {{- fail (printf "settings.%s is decided by the chart: remove it, and see the chart's values.yaml" $key) }}
 {{- end }}
+{{- range $.Values.extraEnv }}
+{{- if eq .name (print "LEASEMQ_" (upper $key | replace "-" "_")) }}
+{{- fail (printf "%s is decided by the chart: remove it from extraEnv, and see the chart's values.yaml" .name) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- if and (gt (int .Values.nodes) 1) (ne (dig "fsync" "always" .Values.settings | toString) "always") }}
+{{- fail "the nodes of a cluster do not start with another flush policy than always: remove settings.fsync" }}
 {{- end }}
 {{- if and .Values.standby.source (gt (int .Values.nodes) 1) }}
 {{- fail "a standby is one pod: set nodes=1. After its promotion, it can grow into a cluster" }}
@@ -66,6 +74,12 @@ reason. The confirmation names the revision, so that --reuse-values cannot carry
 {{- fail (printf "the release's objects would be renamed from %s to %s, and would start with empty volumes. Keep the names" $installed.metadata.name $name) }}
 {{- end }}
 
+{{- /* Kubernetes would refuse the StatefulSet's new selector, but change those of the Services. */}}
+{{- $label := index $installed.spec.selector.matchLabels "app.kubernetes.io/name" }}
+{{- if ne $label (include "leasemq.name" $) }}
+{{- fail (printf "the Services would no longer select the pods, which are labeled %s. Keep nameOverride as it is" $label) }}
+{{- end }}
+
 {{- $claim := (first $installed.spec.volumeClaimTemplates).spec }}
 {{- if or (ne (get $was "leasemq/size") $.Values.persistence.size) (ne (default "" $claim.storageClassName) $.Values.persistence.storageClass) }}
 {{- fail "Kubernetes cannot change the volumes of a StatefulSet, so persistence must stay as it is. To enlarge them, see docs/kubernetes.md#scale" }}
@@ -76,6 +90,13 @@ reason. The confirmation names the revision, so that --reuse-values cannot carry
 {{- fail "this release is a broker, whose data a standby cannot take over. Install the standby as a new release" }}
 {{- else if eq $change "standby to broker" }}
 {{- fail "a broker cannot start on the copy of a standby. First upgrade with --set standby.promote=true" }}
+{{- else if eq $change "promoted to broker" }}
+{{- $job := lookup "batch/v1" "Job" $.Release.Namespace (print $name "-promote") }}
+{{- if and $job (not (dig "status" "succeeded" 0 $job)) }}
+{{- include "leasemq.refuseUnlessConfirmed" (list $ "promotion" (printf "the Job %s-promote has not succeeded, and a broker cannot start on the copy of a standby. Read the Job's log, and upgrade with standby.promote=true again. If the log says that the copy is promoted already, add" $name)) }}
+{{- end }}
+{{- else if eq $change "broker to broker" }}
+{{- include "leasemq.checkBrokerChange" (list $ $was) }}
 {{- end }}
 
 {{- if and (gt $before 1) (eq $nodes 1) }}
@@ -109,5 +130,20 @@ reason. The confirmation names the revision, so that --reuse-values cannot carry
 {{- if and (eq (len $down) (int (div $count 2))) (not (has (printf "%s-%d" $name (sub $count 1)) $down)) }}
 {{- include "leasemq.refuseUnlessConfirmed" (list $ "degraded" (printf "restarting a node would leave the cluster without a majority while these are not ready: %s. Wait for them, or accept an outage with" (join ", " $down))) }}
 {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Refuses changes that cut off clients or new nodes. It takes a list of the context and the installed annotations. */}}
+{{- define "leasemq.checkBrokerChange" -}}
+{{- $ := first . }}
+{{- $was := last . }}
+{{- if ne (get $was "leasemq/port") (include "leasemq.port" $) }}
+{{- include "leasemq.refuseUnlessConfirmed" (list $ "tls" (printf "turning TLS on or off closes port %s of the Service, and cuts off every client. Stop the workers, and then add" (get $was "leasemq/port"))) }}
+{{- end }}
+{{- if and (get $was "leasemq/user-secret") (not $.Values.users.existingSecret) }}
+{{- include "leasemq.refuseUnlessConfirmed" (list $ "users" "the broker keeps its users, but without users.existingSecret the chart's own clients cannot log in, and metrics may need no token. If you want that, add") }}
+{{- end }}
+{{- if ne (get $was "leasemq/segment-size") (get $.Values.settings "segment-size" | toString) }}
+{{- include "leasemq.refuseUnlessConfirmed" (list $ "segments" "the volumes keep their segment size, and a new node with another settings.segment-size could not join them. If the new value is the size that the volumes have, add") }}
 {{- end }}
 {{- end }}

@@ -5,7 +5,7 @@ kind: Job
 metadata:
   {{- include "leasemq.metadata" (list . "-promote" "promote") | nindent 2 }}
   annotations:
-    helm.sh/hook: post-upgrade
+    helm.sh/hook: post-install,post-upgrade # an install may find the volume of an earlier standby
     helm.sh/hook-delete-policy: before-hook-creation # its log says what may have been lost
 spec:
   backoffLimit: 2 # the standby may still hold the directory

@@ -20,6 +20,9 @@ metadata:
     leasemq/role: {{ $role }}
     leasemq/nodes: {{ quote .Values.nodes }}
     leasemq/size: {{ .Values.persistence.size }}
+    leasemq/segment-size: {{ get .Values.settings "segment-size" | toString | quote }}
+    leasemq/port: {{ include "leasemq.port" . | quote }}
+    leasemq/user-secret: {{ quote .Values.users.existingSecret }}
     leasemq/cluster-secret: {{ include "leasemq.clusterSecret" . | quote }}
 spec:
   serviceName: {{ include "leasemq.fullname" . }}-peers
