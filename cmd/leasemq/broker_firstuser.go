@@ -5,8 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync"
 	"time"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/console"
@@ -41,10 +44,19 @@ func (u firstUserFlags) check(refuse func(setting string, why error)) {
 		if err := (&protocol.PutUserRequest{Name: u.name}).Validate(); err != nil {
 			refuse("first-user", err)
 		}
-		if _, _, err := secretfile.Read(u.passwordFile); err != nil {
+		if _, err := u.readPassword(); err != nil {
 			refuse("first-user-password-file", err)
 		}
 	}
+}
+
+// readPassword refuses a password that no user can have. With it, the broker would become ready, but admit no client.
+func (u firstUserFlags) readPassword() (string, error) {
+	password, _, err := secretfile.Read(u.passwordFile)
+	if err == nil && (!utf8.ValidString(password) || strings.ContainsFunc(password, unicode.IsControl)) {
+		return "", fmt.Errorf("%s: the password is not text: use UTF-8 without control characters, such as tabs", u.passwordFile)
+	}
+	return password, err
 }
 
 // start creates the user in the background, as soon as the broker answers, unless there are users already.
@@ -52,7 +64,7 @@ func (u firstUserFlags) start(ctx context.Context, own *ownClient, logger *slog.
 	if u.name == "" {
 		return func() {}, nil
 	}
-	password, _, err := secretfile.Read(u.passwordFile)
+	password, err := u.readPassword()
 	if err != nil {
 		return nil, fmt.Errorf("--first-user-password-file: %w", err)
 	}

@@ -41,6 +41,7 @@ func TestMistakesInTheFirstUserAreRefused(t *testing.T) {
 		"needs --first-user-password-file": {"--first-user", "admin"},
 		"needs --first-user NAME":          {"--first-user-password-file", file},
 		"no such file":                     {"--first-user", "admin", "--first-user-password-file", file + "x"},
+		"not text":                         {"--first-user", "admin", "--first-user-password-file", writeSecret(t, "random\x01bytes\xff0123456789")},
 		"a/b":                              {"--first-user", "a/b", "--first-user-password-file", file},
 	} {
 		r := leasemq(t, nil, append([]string{"broker", "--data", t.TempDir(), "--listen", "127.0.0.1:0"}, args...)...)
