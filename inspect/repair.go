@@ -367,7 +367,7 @@ func Repair(p *Plan) (Done, error) {
 }
 
 // markCut durably tells the next start that records may be missing from the end of the log.
-func (p *Plan) markCut() error { return durable.WriteFile(journal.CutFile(p.Dir), nil) }
+func (p *Plan) markCut() error { return durable.EnsureFile(journal.CutFile(p.Dir)) }
 
 // setSnapshotsAside renames the snapshots beyond the cut, and adds their new names to d.
 func (p *Plan) setSnapshotsAside(d *Done) error {

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/inspect"
+	"github.com/leasemq/leasemq/internal/cluster/sites"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -488,6 +489,22 @@ func TestGarbage(t *testing.T) {
 		}
 	}
 	r.clean("as it was")
+}
+
+// The next leader must still learn of a promotion that the repair follows.
+func TestRepairKeepsTheOriginInTheMarkOfACut(t *testing.T) {
+	r := newRig(t, nil)
+	r.busy()
+	r.stop()
+	mark := journal.CutFile(r.path())
+	if err := os.WriteFile(mark, []byte(sites.Promoted), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	records := r.dump(inspect.Filter{})
+	r.repair(r.plan(records[len(records)-2].Position))
+	if origin, err := os.ReadFile(mark); string(origin) != sites.Promoted {
+		t.Errorf("the mark has %q: %v", origin, err)
+	}
 }
 
 // A broker removes the mark of a cut only when its start is durable. Until then the mark belongs to that broker.

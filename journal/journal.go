@@ -104,7 +104,8 @@ type Journal struct {
 	hasLeaderClock bool
 }
 
-// CutFile returns the path of a marker file. It exists if a repair has truncated the log since the last start.
+// CutFile returns the path of a marker file. It exists if the log may have lost its end since the last start, through a
+// repair, a restore or a promotion. Its content names the latter two, so a later repair must keep it.
 func CutFile(dir string) string { return filepath.Join(dir, "log-was-cut") }
 
 // New returns a journal. Call Open next.

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -144,9 +143,4 @@ func (d *directory) know(change func(*state)) error {
 }
 
 // markTailLost tells the next leader that clients may know of records that the log no longer has.
-func markTailLost(dir string) error {
-	if _, err := os.Stat(journal.CutFile(dir)); err == nil { // its content may name a promotion or a restore
-		return nil
-	}
-	return durable.WriteFile(journal.CutFile(dir), nil)
-}
+func markTailLost(dir string) error { return durable.EnsureFile(journal.CutFile(dir)) }

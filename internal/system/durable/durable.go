@@ -38,6 +38,14 @@ func WriteFileMode(path string, content []byte, mode fs.FileMode) error {
 	return SyncDir(filepath.Dir(path))
 }
 
+// EnsureFile creates an empty file, unless the file exists. It then keeps its content.
+func EnsureFile(path string) error {
+	if _, err := os.Stat(path); err == nil {
+		return nil
+	}
+	return WriteFile(path, nil)
+}
+
 // MkdirAll creates a directory that only its owner can enter, and any missing parents. It flushes the name of each
 // directory that it creates.
 func MkdirAll(dir string) error {
