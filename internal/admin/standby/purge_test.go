@@ -1,10 +1,13 @@
 package standby
 
 import (
+	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/mmaplog"
 )
 
 // sendAndPurge leaves several segments without a message.
@@ -57,5 +60,45 @@ func TestSizeLimitOverridesAStandby(t *testing.T) {
 		newStandby(source).stop()
 		source.sendAndPurge()
 		await(t, "the source has freed the space", source.hasDeletedLog)
+	})
+}
+
+func TestTopicLimitWaitsForAStandby(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		source := newSite(t)
+		must(t, source.CreateTopicWith(t.Context(), "t", client.TopicOptions{Queues: 1, MaxAge: 10 * time.Second}))
+		r := newStandby(source)
+		r.stop()
+		source.send(400)
+		time.Sleep(10 * time.Minute)
+		startStandby(source, r.dir).catchUp()
+		await(t, "the source has freed the space", source.hasDeletedLog)
+	})
+}
+
+// smallDisk is a disk that only the log fills.
+type smallDisk struct {
+	mmaplog.FS
+	dir   string
+	bytes int64
+}
+
+func (d smallDisk) Space(string) (free, total int64, _ error) {
+	segments, _ := d.ReadDir(filepath.Join(d.dir, "log")) // the first start has yet to create it
+	return d.bytes - int64(len(segments))*testSegmentBytes, d.bytes, nil
+}
+
+func TestAbsentStandbyFillsNoDisk(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		const diskBytes = 8 << 20
+		source := newSite(t, func(o *broker.Options) { o.FS, o.Watermark = smallDisk{mmaplog.OS, o.Dir, diskBytes}, 90 })
+		newStandby(source).stop()
+		for source.engine.Log().Appended() < diskBytes {
+			source.sendAndPurge()
+			time.Sleep(time.Minute)
+			if kept := source.engine.Log().Appended() - source.engine.Log().First(); kept > diskBytes/2 {
+				t.Fatalf("the source keeps %d bytes of log", kept)
+			}
+		}
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 const testSegmentBytes = 64 << 10
@@ -218,4 +219,16 @@ func TestFollowsItsSourceIntoANewFormat(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSourceRefusesToMoveToADamagedStandby(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		source, r := filledStandby(t)
+		r.damage.setClosed(true) // unlike real damage, it is not repaired at once
+		time.Sleep(2 * time.Second)
+		if err := Move(t.Context(), source.Client, protocol.MoveRequest{}); err == nil || !strings.Contains(err.Error(), "no intact standby") {
+			t.Fatalf("the move returned %v", err)
+		}
+		source.send(1)
+	})
 }
