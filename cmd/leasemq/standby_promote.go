@@ -90,17 +90,9 @@ func (a *app) promote(ctx context.Context, dir string, yes bool, how standby.Pro
 	if a.addr == "" {
 		a.addr = addrList(s.Source)
 	}
-	found, err := s.Examine(ctx)
-	if err != nil {
-		return err
-	}
-	complete := s.Final != 0 && len(found.Faults) == 0
+	complete := s.Final != 0
 	advice := "Stop the source first, or both sites will deliver the same jobs. " +
 		"For a drill, promote a copy of the directory with --new-identity"
-	if len(found.Faults) > 0 {
-		a.note("%s", describeDamage(found))
-		advice = "Start the standby again, and it repairs its copy from there"
-	}
 	var goneSince time.Time
 	checkSourceIsGone := func() error {
 		switch goneSince = time.Now(); {
@@ -111,8 +103,23 @@ func (a *app) promote(ctx context.Context, dir string, yes bool, how standby.Pro
 		}
 		return a.checkNoLeader(ctx, advice)
 	}
-	if err := checkSourceIsGone(); err != nil {
+	// Clients have no broker meanwhile, so the examination overlaps the check, and the wait that Promote counts from it.
+	checked := make(chan error, 1)
+	go func() { checked <- checkSourceIsGone() }()
+	found, err := s.Examine(ctx)
+	sourceErr := <-checked
+	if err != nil {
 		return err
+	}
+	if len(found.Faults) > 0 {
+		a.note("%s", describeDamage(found))
+		complete, advice = false, "Start the standby again, and it repairs its copy from there"
+		if sourceErr != nil || s.Moved { // the first check has assumed an intact copy
+			sourceErr = checkSourceIsGone()
+		}
+	}
+	if sourceErr != nil {
+		return sourceErr
 	}
 	a.note("%s", lostByPromotion(s.Mark, found))
 	if !yes {
