@@ -26,8 +26,8 @@ func (a *app) brokerMove() *cobra.Command {
 		Short: "Stop all changes for good, so that a standby can take over without a loss",
 		Long: `Begins a planned move to a standby. The broker or cluster refuses all changes from now on, even after
 a restart or an election, and the command waits until the standby has everything. It does not wait
-for leased jobs, because their leases move too. Then promote the standby. You can stop the nodes in
-any order, before or after that. See docs/standby.md.
+for leased jobs, because their leases move too. Then promote the standby. Stop the nodes, in any
+order, once the clients have reached the new site. See docs/standby.md.
 
 Clients that are refused connect again, and thus find the new site when its address is in DNS.
 
@@ -91,19 +91,22 @@ func sendMove(ctx context.Context, c *client.Client, r protocol.MoveRequest) err
 }
 
 func (a *app) move(ctx context.Context, c *client.Client, wait time.Duration) error {
-	const advice = "The broker refuses all changes: run this command again, or call the move off with --cancel"
+	const advice = "run this command again, or call the move off with --cancel"
 	began := time.Now()
 	err := a.askToHandOver(ctx, func(ctx context.Context) error { return sendMove(ctx, c, protocol.MoveRequest{}) })
-	if errors.Is(err, client.ErrUnsupported) {
+	switch {
+	case errors.Is(err, client.ErrUnsupported):
 		return fmt.Errorf("%w: the broker is too old for this command: upgrade it, or all nodes of its cluster", errNothingDone)
-	} else if err != nil {
+	case errors.Is(err, errNothingDone), errors.Is(err, client.ErrNotAllowed):
 		return err
+	case err != nil:
+		return fmt.Errorf("%w. The broker may refuse all changes: %s", err, advice)
 	}
 	line, err := a.awaitStandbys(ctx, c, began, wait, standbyPatience)
 	if err == errResumed {
 		return errors.New("another operator has called the move off")
 	} else if err != nil {
-		return fmt.Errorf("%w. %s", err, advice)
+		return fmt.Errorf("%w. The broker refuses all changes: %s", err, advice)
 	}
 	line.Leader = ""
 	return a.print(line, func(w io.Writer) {
