@@ -172,8 +172,11 @@ func TestFindMessageSaysWhenItGaveUp(t *testing.T) {
 		r.commit()
 	}
 	byID := &protocol.FindMessageRequest{MessageID: sent.MessageID}
-	if a := c.call(protocol.OpFindMessage, 0, byID); a.Status != protocol.HandleNotFound {
+	if a := c.call(protocol.OpFindMessage, 0, byID); a.Status != protocol.LimitExceeded {
 		t.Errorf("by its id: %s", a.Status)
+	}
+	if a := r.dialWithFeatures().call(protocol.OpWait, 0, &protocol.WaitRequest{MessageID: sent.MessageID}); a.Status != protocol.HandleNotFound {
+		t.Errorf("a wait by its id: %s", a.Status)
 	}
 	r.e.node.Delays.MostTracedBytes = 1 << 20
 	if a := c.find(byID); a.State != protocol.MessageQueued {

@@ -176,7 +176,7 @@ func (e *StatusError) facts() (text string) {
 	return text
 }
 
-// Unwrap returns the underlying error if the client itself refused the request.
+// Unwrap returns the underlying error, if there is one, as when the client itself refused the request.
 func (e *StatusError) Unwrap() error { return e.cause }
 
 // Is reports whether target is the error for e's status. It also matches ErrOutcomeUnknown if the status leaves the

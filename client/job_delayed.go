@@ -253,7 +253,7 @@ func (c *Client) DelayedPagesBehind(topic string, mark DelayedMark) *DelayedPage
 
 // Next returns the next messages, or none at the end of the list. The argument most limits their number, and must be
 // from 1 to 1,024. With an older broker, which cannot resume among messages that are due in the same millisecond, the
-// list ends after the first page.
+// list ends after the first page. While the broker repairs its index, Next may fail with the status UNREADABLE.
 func (p *DelayedPages) Next(ctx context.Context, most int) (list []DelayedInfo, err error) {
 	if p.over {
 		return nil, nil

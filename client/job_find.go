@@ -145,8 +145,8 @@ type JobStatus struct {
 
 // FindMessage returns a message's position and its state in each group, including the holder and times of a lease.
 //
-// Errors: ErrMessageNotFound; the status LIMIT_EXCEEDED if the message may have been delayed and the search would take
-// too long without its DelayedID; ErrUnsupported if the broker is too old for this call.
+// Errors: ErrMessageNotFound; ErrHandleNotFound, with the status LIMIT_EXCEEDED, if the message may have been delayed and
+// the search would take too long without its DelayedID; ErrUnsupported if the broker is too old for this call.
 func (c *Client) FindMessage(ctx context.Context, id MessageID) (*MessageStatus, error) {
 	return c.findMessage(ctx, &protocol.FindMessageRequest{MessageID: id})
 }
@@ -170,6 +170,9 @@ func (c *Client) findMessage(ctx context.Context, r *protocol.FindMessageRequest
 	}
 	var a protocol.FindMessageAnswer
 	if err := c.admin(ctx, protocol.OpFindMessage, r.Validate(), r, &a); err != nil {
+		if e, ok := errors.AsType[*StatusError](err); ok && e.Status == protocol.LimitExceeded && e.Detail == 0 {
+			e.cause = ErrHandleNotFound // the broker has given up the search, which a repetition would not change
+		}
 		return nil, err
 	}
 	m := &MessageStatus{
@@ -251,7 +254,7 @@ func (c *Client) checkTag(ctx context.Context, job JobRef) (tagCheck, error) {
 		// ErrNotPending means that a delayed message has just moved. The other two mean that the broker is going down.
 		switch found, err := c.readTag(ctx, job); {
 		case errors.Is(err, ErrNotPending), errors.Is(err, ErrDraining), errors.Is(err, ErrStoreFailed):
-		case errors.Is(err, ErrNotAllowed):
+		case errors.Is(err, ErrNotAllowed), errors.Is(err, ErrHandleNotFound):
 			return tagUnreadable, nil
 		case errors.Is(err, ErrMessageNotFound):
 			return tagNoMessage, nil

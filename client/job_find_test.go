@@ -1,6 +1,7 @@
 package client
 
 import (
+	"errors"
 	"reflect"
 	"strings"
 	"testing"
@@ -77,5 +78,35 @@ func TestFindMessage(t *testing.T) {
 			wantErr(t, err, ErrInvalid)
 		}
 		p.quiet()
+	})
+}
+
+func TestSearchThatTheBrokerGivesUpIsFinalAndEndsNoWait(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		c, p := b.client(Options{})
+		id := MessageID{1, 2, 3}
+		for detail, final := range map[uint64]bool{0: true, protocol.MaxLookups: false} {
+			wait := going(func() error {
+				_, err := c.FindMessage(t.Context(), id)
+				return err
+			})
+			p.answer(p.expect(protocol.OpFindMessage, nil), protocol.LimitExceeded, &protocol.ErrorBody{Detail: detail})
+			err := wait()
+			if e, ok := errors.AsType[*StatusError](err); !ok || e.Status != protocol.LimitExceeded || errors.Is(err, ErrHandleNotFound) != final {
+				t.Errorf("with the detail %d, the error is %v", detail, err)
+			}
+		}
+
+		var end JobEnd
+		wait := going(func() (err error) {
+			end, err = c.Wait(t.Context(), JobRef{ID: id, Tag: "charge"})
+			return err
+		})
+		p.refuse(p.expect(protocol.OpFindMessage, nil), protocol.LimitExceeded, "not found")
+		p.answer(p.expect(protocol.OpWait, nil), protocol.OK, &protocol.WaitAnswer{State: protocol.JobEnded, Ending: protocol.EndingDone})
+		ok(t, wait())
+		if end.Ending != EndingDone {
+			t.Errorf("the wait gives %+v", end)
+		}
 	})
 }

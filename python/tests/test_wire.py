@@ -7,8 +7,9 @@ from datetime import datetime, timedelta, timezone
 import pytest
 from conftest import ROOT
 
-from leasemq import Message, Sent
-from leasemq._sender import jobwire, wire
+from leasemq import Message, Refused, Sent
+from leasemq._sender import history, jobwire, requestqueue, wire
+from leasemq._sender.identity import Home
 from leasemq._sender.scram import Scram
 from leasemq._sender.wire import ProtocolError, Status
 
@@ -139,3 +140,19 @@ def test_signal():
     body = jobwire.signal_request(jobwire.JobRef(id, topic="tasks"), "", "approved", b"true")
     assert wire.frame(wire.SIGNAL, 0, 7, body) == vector("SIGNAL request")
     assert jobwire.parse_signal(answer("SIGNAL answer")[1]) == (jobwire.SIGNAL_STORED, id)
+
+
+def test_a_search_that_the_broker_gives_up_leaves_the_task_unchecked():
+    def refuse_search(detail):
+        steps = history.has_tag(jobwire.JobRef(b"1" * 16, topic="t"), "charge", 0, must_exist=False)
+        exchange = requestqueue._Exchange({}, 1, Home())
+        exchange._in_flight[7] = next(steps)
+        body = struct.pack("<BQH", 0, detail, 0)
+        header = wire.Header(wire.FIND_MESSAGE, 0, Status.LIMIT_EXCEEDED, 7, len(body))
+        steps.throw(exchange._accept(header, body).answer)
+
+    with pytest.raises(StopIteration) as returned:
+        refuse_search(detail=0)
+    assert returned.value.value is None
+    with pytest.raises(Refused, match="LIMIT_EXCEEDED"):  # too many lookups
+        refuse_search(detail=4)

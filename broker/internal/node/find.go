@@ -34,17 +34,27 @@ func (rd *Reader) FindMessageThen(o *request.Request, r *protocol.FindMessageReq
 	}
 	l := &Lookup{ID: id, Client: o.Client, Found: hint}
 	_, position := id.Birth()
+	op := o.Code
 	o.Client.Defer(o, request.Job{
 		Workers: &rd.FindWorkers,
 		Lane:    1 + uint32(position/rd.Journal.SegmentBytes()),
 		Prepare: func(resume func()) bool { return rd.Locate(l, resume) },
 		Answer: func() (protocol.Body, error) {
 			if l.Err != nil {
-				return nil, l.Err
+				return nil, refusalOfSearch(op, l.Err)
 			}
 			return then(id, &l.Found)
 		},
 	})
+}
+
+// refusalOfSearch returns the answer to a request whose search has failed with err. FIND_MESSAGE reports the limit of the
+// search as LIMIT_EXCEEDED, because released clients then look for the message elsewhere.
+func refusalOfSearch(op protocol.Opcode, err error) error {
+	if why, ok := errors.AsType[*protocol.RequestError](err); ok && why.Status == protocol.HandleNotFound && op == protocol.OpFindMessage {
+		return request.Refusal(protocol.LimitExceeded, 0, why.Message)
+	}
+	return err
 }
 
 // FoundMessage is the result of a search for a message.

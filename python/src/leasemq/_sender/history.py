@@ -105,8 +105,8 @@ def has_tag(job: JobRef, tag: str, answer_by: float, must_exist: bool) -> Genera
             # A search by id hides what the user may not look at, but a search by any key is refused.
             yield from _find(JobRef(topic=job.topic, unique_key=b"-"), answer_by)
     except Refused as error:
-        if error.status in ("NOT_ALLOWED", "TOPIC_NOT_FOUND"):
-            return None if error.status == "NOT_ALLOWED" else False
+        if error.status in ("NOT_ALLOWED", "HANDLE_NOT_FOUND", "TOPIC_NOT_FOUND"):
+            return False if error.status == "TOPIC_NOT_FOUND" else None
         raise
     if place.state == jobwire.UNKNOWN:
         return False if must_exist else None

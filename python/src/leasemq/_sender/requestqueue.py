@@ -404,6 +404,8 @@ class _Exchange:
             request.answer = Refused("UNSUPPORTED", "the broker is too old for signals with keys; upgrade it")
         elif error.status == Status.UNSUPPORTED and request.opcode == wire.SIGNAL and not request.has_signal_key:
             request.answer = Refused("UNSUPPORTED", "the broker or a node of its cluster is too old for signals")
+        elif error.status == Status.LIMIT_EXCEEDED and request.opcode == wire.FIND_MESSAGE and not error.detail:
+            request.answer = Refused("HANDLE_NOT_FOUND", error.message)  # the broker has given up the search for good
         else:
             request.answer = error.refused()
         return request
