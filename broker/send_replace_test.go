@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -233,6 +234,25 @@ func TestWaitForAWithdrawnJobEndsHoweverManyJobsFellDueSince(t *testing.T) {
 			r.dialWithFeatures().ok(protocol.OpWait, 0, &protocol.WaitRequest{MessageID: job.MessageID}, &end)
 			if end.Ending != protocol.EndingCancelled || strings.Contains(end.Error, "replaced") != (job != recalled) {
 				t.Errorf("%s, the wait gives %+v", when, end)
+			}
+		}
+	})
+}
+
+// A search that scans a damaged index fails, because it cannot rule out that the job was rescheduled.
+func TestReplacedJobIsFoundWithoutTheIndexAfterARestart(t *testing.T) {
+	r := newRig(t, nil)
+	c := r.dialWithFeatures()
+	sent := c.send("t", replacing("a", time.Hour, "x"), replacing("b", time.Hour, "x"))
+	c.reschedule("t", refOf(sent[1]), 2*time.Hour)
+	c.send("t", replacing("a", time.Hour, "y"), replacing("b", time.Hour, "y"))
+	r.commit()
+	r.again(func(when string) {
+		for _, job := range sent {
+			r.e.node.Delays.Index.Miss(errors.New("a block is damaged"))
+			found, err := r.e.node.Delays.Search(t.Context(), job.MessageID, 0)
+			if err != nil || found.Status != protocol.NotPending || !found.Replaced {
+				t.Errorf("%s, the search gives %+v, %v", when, found, err)
 			}
 		}
 	})

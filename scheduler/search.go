@@ -85,10 +85,10 @@ func (s *Scheduler) SearchBriefly(ctx context.Context, q *Query) (found bool) {
 // mostSeconds is the number of seconds above which one scan of the whole index is cheaper than a scan of each.
 const mostSeconds = 16
 
-// SearchAll answers all queries. It tries each message's original record first, and then the second in which the
-// message is due according to its handle or that record. As a last resort, it searches all pending messages and the
-// deliveries since the message was sent. The queries share these scans, so many cost little more than one. SearchAll
-// may wait for the disk.
+// SearchAll answers all queries. It tries each message's original record first, then the second in which the message
+// is due according to its handle or that record, and then the part of the log that follows the record. As a last
+// resort, it searches all pending messages and the deliveries since the message was sent. The queries share these
+// scans, so many cost little more than one. SearchAll may wait for the disk.
 func (s *Scheduler) SearchAll(ctx context.Context, queries []*Query) {
 	bySecond := map[dueSecond][]*Query{}
 	for _, q := range queries {
@@ -105,6 +105,7 @@ func (s *Scheduler) SearchAll(ctx context.Context, queries []*Query) {
 			sc.firedIn(second, math.MaxInt) // everywhere may not reach back that far
 		}
 	}
+	s.newSearch(ctx, queries).traceBriefly()
 	s.newSearch(ctx, queries).everywhere()
 }
 
@@ -243,7 +244,7 @@ func (sc search) everywhere() {
 			beyondLimit = append(beyondLimit, q)
 		}
 	})
-	sc.trace(beyondLimit)
+	sc.trace(beyondLimit, sc.s.MostTracedBytes)
 	for _, q := range beyondLimit {
 		if q.Found.Status != protocol.HandleNotFound {
 			q.Err = nil

@@ -70,3 +70,18 @@ func TestSearchAllFindsEachMessageOfABatch(t *testing.T) {
 		}
 	}
 }
+
+func TestTraceAnswersOnlyTheQueriesThatItFollows(t *testing.T) {
+	r := newRig(t)
+	followed, other := &Query{ID: r.send(1, time.Second).MessageID}, &Query{ID: r.send(2, time.Second).MessageID}
+	r.want(2*time.Second, "0:1", "1:2")
+	if err := r.j.Log().SyncTo(t.Context(), r.j.Log().Appended()); err != nil {
+		t.Fatal(err)
+	}
+	r.answerAtOrigin(followed)
+	r.answerAtOrigin(other)
+	r.newSearch(t.Context(), []*Query{followed, other}).trace([]*Query{followed}, briefTraceBytes)
+	if followed.Found.Status != protocol.AlreadyDelivered || other.Found.Status != protocol.HandleNotFound {
+		t.Errorf("the followed query has %s, and the other one %s", followed.Found.Status, other.Found.Status)
+	}
+}
