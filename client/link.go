@@ -80,6 +80,7 @@ type link struct {
 
 	home     home // see link_identity.go
 	resolver resolver
+	redialer redialer
 	will     will
 
 	id          uint64 // see link_failover.go

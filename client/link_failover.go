@@ -70,9 +70,8 @@ func (l *link) find(ctx context.Context, identity string) (*conn, *search, error
 }
 
 // race starts an attempt for one address after the other, without ending the earlier ones. While an attempt hangs, the
-// addresses that have failed are tried again, because their nodes may have elected a leader meanwhile. The last
-// spare addresses are tried only while an attempt hangs, and race does not wait for them.
-func race(ctx context.Context, addrs []endpoint, spare int, headStart time.Duration,
+// addresses that have failed are tried again, because their nodes may have elected a leader meanwhile.
+func race(ctx context.Context, addrs []endpoint, headStart time.Duration,
 	open func(context.Context, endpoint) (*conn, error),
 ) (*conn, error) {
 	type result struct {
@@ -94,10 +93,9 @@ func race(ctx context.Context, addrs []endpoint, spare int, headStart time.Durat
 		}
 	}()
 	running, errs := make([]bool, len(addrs)), make([]error, len(addrs))
-	required := errs[:len(addrs)-spare]
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	for turn := 0; slices.Contains(required, nil); {
+	for turn := 0; slices.Contains(errs, nil); {
 		select {
 		case r := <-results:
 			if r.err == nil {
@@ -106,7 +104,7 @@ func race(ctx context.Context, addrs []endpoint, spare int, headStart time.Durat
 			if running[r.index] = false; errs[r.index] == nil || ctx.Err() == nil {
 				errs[r.index] = r.err
 			}
-			if turn < len(required) {
+			if turn < len(addrs) {
 				timer.Reset(0)
 			}
 		case <-timer.C:
@@ -129,7 +127,7 @@ func race(ctx context.Context, addrs []endpoint, spare int, headStart time.Durat
 	if i := slices.IndexFunc(errs, brokerRefused); i >= 0 {
 		return nil, errs[i]
 	}
-	return nil, addressErrors(slices.CompactFunc(required, func(a, b error) bool { return a.Error() == b.Error() }))
+	return nil, addressErrors(slices.CompactFunc(errs, func(a, b error) bool { return a.Error() == b.Error() }))
 }
 
 // brokerRefused reports whether a broker has answered an attempt to connect, and would refuse another one too.
@@ -201,7 +199,7 @@ func (l *link) preferLeader(ctx context.Context, relayed *conn, endpoints []endp
 	defer cancel()
 	dialBy := time.Now().Add(leaderSearchTime)
 	others := without(endpoints, relayed.endpoint)
-	direct, err := race(ctx, others, 0, nextCandidateAfter, func(ctx context.Context, e endpoint) (*conn, error) {
+	direct, err := race(ctx, others, nextCandidateAfter, func(ctx context.Context, e endpoint) (*conn, error) {
 		dialing, cancel := context.WithDeadline(ctx, dialBy)
 		defer cancel()
 		nc, err := l.opts.Dialer(dialing, e.dialed)

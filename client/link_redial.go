@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -11,8 +12,8 @@ import (
 // to a dead node hangs, and the kernel's retransmissions go to the same node. Only a new dial can reach another one.
 
 const (
-	// A dial that hangs is repeated quickDials times, every quickDialAfter. After a cluster's silence has been detected,
-	// only half a second of a fail-over remains for them.
+	// On a fast network, a dial that hangs is repeated quickDials times, every quickDialAfter. After a cluster's silence
+	// has been detected, only half a second of a fail-over remains for them.
 	quickDials     = 8
 	quickDialAfter = 50 * time.Millisecond
 	// slowDialAfter is the interval of further dials.
@@ -21,12 +22,36 @@ const (
 	repeatedDialTimeout = time.Second
 )
 
-// dialRepeatedly repeats a dial that hangs, without ending it. It returns the first connection or refusal, or else the
-// error of the first dial.
-func dialRepeatedly(ctx context.Context, dial dialFunc, addr string) (net.Conn, error) {
+// redialer tells a dial that hangs from a long round trip, because firewalls and proxies limit the rate of a client's
+// dials. It is safe for concurrent use.
+type redialer struct {
+	roundTrip atomic.Int64 // the nanoseconds that the latest successful dial took, or 0
+}
+
+// interval returns how long to wait for an answer after n repetitions.
+func (d *redialer) interval(n int) time.Duration {
+	roundTrip := time.Duration(d.roundTrip.Load())
+	switch {
+	case n >= quickDials:
+		return max(slowDialAfter, 2*roundTrip)
+	case roundTrip == 0:
+		return nextAddressAfter
+	}
+	return max(quickDialAfter, 2*roundTrip)
+}
+
+// dial repeats a dial that hangs, without ending it. It returns the first connection or refusal, or else the error of
+// the first dial.
+func (d *redialer) dial(ctx context.Context, dial dialFunc, addr string) (net.Conn, error) {
 	type result struct {
 		conn net.Conn
 		err  error
+		took time.Duration
+	}
+	timedDial := func(ctx context.Context) result {
+		began := time.Now()
+		nc, err := dial(ctx, addr)
+		return result{nc, err, time.Since(began)}
 	}
 	first := make(chan result)
 	dialing, cancel := context.WithCancel(ctx)
@@ -37,31 +62,30 @@ func dialRepeatedly(ctx context.Context, dial dialFunc, addr string) (net.Conn, 
 		close(done)
 		dials.Wait()
 	}()
-	report := func(nc net.Conn, err error) {
+	report := func(r result) {
 		select {
-		case first <- result{nc, err}:
+		case first <- r:
 		case <-done:
-			if err == nil {
-				nc.Close()
+			if r.err == nil {
+				r.conn.Close()
 			}
 		}
 	}
-	dials.Go(func() { report(dial(dialing, addr)) })
+	dials.Go(func() { report(timedDial(dialing)) })
 	for n := 0; ; n++ {
-		wait := quickDialAfter
-		if n >= quickDials {
-			wait = slowDialAfter
-		}
 		select {
 		case r := <-first:
+			if r.err == nil {
+				d.roundTrip.Store(max(int64(r.took), 1)) // a coarse clock can measure 0
+			}
 			return r.conn, r.err
-		case <-time.After(wait):
+		case <-time.After(d.interval(n)):
 		}
 		dials.Go(func() {
 			ctx, cancel := context.WithTimeout(dialing, repeatedDialTimeout)
 			defer cancel()
-			if nc, err := dial(ctx, addr); err == nil || connectionRefused(err) {
-				report(nc, err)
+			if r := timedDial(ctx); r.err == nil || connectionRefused(r.err) {
+				report(r)
 			}
 		})
 	}

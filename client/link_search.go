@@ -7,16 +7,12 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
-const (
-	// lookUpAgainAfter is the interval of new lookups while attempts hang.
-	lookUpAgainAfter = 500 * time.Millisecond
-	// balancedAttempts is the most connections that wait for an answer at a cluster's only address. A frozen node behind a
-	// load balancer, or a proxy in front of a dead one, accepts the dial.
-	balancedAttempts = 8
-)
+// lookUpAgainAfter is the interval of new lookups while dials hang.
+const lookUpAgainAfter = 500 * time.Millisecond
 
 // search is one round of attempts to connect. It records what each endpoint did, which tells after a failure whether the
 // broker is down, has no leader, or was replaced.
@@ -73,7 +69,7 @@ func (s *search) inOrder() []endpoint {
 	return slices.Concat(s.endpoints[first:], s.endpoints[:first])
 }
 
-// runFollowingNames is like run, but looks the names up again while attempts hang, and also searches any new endpoints.
+// runFollowingNames is like run, but looks the names up again while dials hang, and also searches any new endpoints.
 // It returns the search that has succeeded, or else s.
 func (s *search) runFollowingNames(ctx context.Context) (*conn, *search, error) {
 	if s.link.resolver.lookup == nil {
@@ -86,6 +82,9 @@ func (s *search) runFollowingNames(ctx context.Context) (*conn, *search, error) 
 	var following sync.WaitGroup
 	following.Go(func() {
 		for moved == nil && pause(ctx, lookUpAgainAfter) {
+			if s.count(dialState.isSilent) > 0 { // the node is slow or awaits an election, and so would any other
+				continue
+			}
 			if endpoints := s.link.resolver.resolve(ctx); slices.ContainsFunc(endpoints, s.isNew) {
 				moved, later, _ = s.link.newSearch(endpoints, s.identity).runFollowingNames(ctx)
 			}
@@ -114,9 +113,9 @@ func (s *search) run(ctx context.Context) (c *conn, err error) {
 	l, order := s.link, s.inOrder()
 	switch {
 	case len(order) > 1:
-		c, err = race(ctx, order, 0, nextAddressAfter, s.openAt)
-	case l.failsOver(): // it may be a load balancer, so even a refusal deserves a second attempt
-		c, err = race(ctx, slices.Repeat(order, balancedAttempts), balancedAttempts-2, nextAddressAfter, s.openAt)
+		c, err = race(ctx, order, nextAddressAfter, s.openAt)
+	case l.failsOver():
+		c, err = s.openAtBalancer(ctx, order[0])
 	default:
 		c, err = s.openAt(ctx, order[0])
 	}
@@ -124,6 +123,24 @@ func (s *search) run(ctx context.Context) (c *conn, err error) {
 		err = s.errorOfSingleBroker(ctx, err)
 	}
 	return c, err
+}
+
+// openAtBalancer connects to a cluster's only address. That may be a load balancer, so even a refusal deserves a second
+// attempt. Both attempts can reach a frozen node, so the later one is replaced if it stays silent.
+//
+// More or quicker attempts would do harm. During an election every node is silent, and must hold the connections of all
+// clients and pay for their TLS handshakes.
+func (s *search) openAtBalancer(ctx context.Context, e endpoint) (*conn, error) {
+	var hasPatientAttempt atomic.Bool
+	return race(ctx, []endpoint{e, e}, nextAddressAfter, func(ctx context.Context, e endpoint) (*conn, error) {
+		if hasPatientAttempt.CompareAndSwap(false, true) {
+			defer hasPatientAttempt.Store(false)
+			return s.openAt(ctx, e)
+		}
+		ctx, cancel := context.WithTimeout(ctx, probeAfter+probeTimeout)
+		defer cancel()
+		return s.openAt(ctx, e)
+	})
 }
 
 // openAt connects to e and exchanges HELLO. If the broker refuses, the error wraps a *StatusError.
@@ -163,7 +180,7 @@ func (s *search) dial(ctx context.Context, e endpoint) (net.Conn, error) {
 		return l.opts.Dialer(ctx, e.dialed)
 	}
 	defer s.repeating.Delete(e)
-	return dialRepeatedly(ctx, l.opts.Dialer, e.dialed)
+	return l.redialer.dial(ctx, l.opts.Dialer, e.dialed)
 }
 
 // errorOfSingleBroker narrows the error of a search down to the broker's own endpoint. A name such as localhost can have

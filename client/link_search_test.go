@@ -2,6 +2,8 @@ package client
 
 import (
 	"context"
+	"fmt"
+	"io"
 	"net"
 	"sync/atomic"
 	"testing"
@@ -27,8 +29,8 @@ func TestADeadNodeBehindALoadBalancerDoesNotBlockTheClient(t *testing.T) {
 		within time.Duration
 	}{
 		"its machine is lost":      {dropsPackets, 6, 500 * time.Millisecond},
-		"it is picked for seconds": {dropsPackets, 18, 3 * time.Second},
-		"it is frozen":             {frozen, 7, 2 * time.Second},
+		"it is picked for seconds": {dropsPackets, 13, 3 * time.Second},
+		"it is frozen":             {frozen, 3, 6 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, b *fakeBroker) {
@@ -50,7 +52,7 @@ func TestTheFirstDialIsRepeatedWhileItHangs(t *testing.T) {
 		f.failsFirst(nodeA, 3, dropsPackets)
 		began := time.Now()
 		f.connectLogging("mq:1", lookupOf(b, &[]string{nodeA}))
-		if took := time.Since(began); took != 3*quickDialAfter {
+		if took := time.Since(began); took != 3*nextAddressAfter {
 			t.Errorf("took %v", took)
 		}
 	})
@@ -75,6 +77,66 @@ func TestASlowNetworkStillConnectsWithOneConnection(t *testing.T) {
 	})
 }
 
+func TestALongRoundTripIsNotTakenForAHangingDial(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		f := &fakeCluster{fakeBroker: b}
+		var dials atomic.Int32
+		f.fail(nodeA, func(ctx context.Context) (net.Conn, error) {
+			dials.Add(1)
+			if !pause(ctx, 600*time.Millisecond) {
+				return nil, ctx.Err()
+			}
+			return f.dial(ctx, nodeA)
+		})
+		c, _ := f.connectLogging("mq:1", lookupOf(b, &[]string{nodeA}))
+		if n := dials.Swap(0); n > 3 {
+			t.Errorf("the first connection took %d dials", n)
+		}
+		f.onlyOpenPeer().close()
+		if addr := f.addrAfter(c, time.Second); addr == "" || dials.Load() != 1 {
+			t.Errorf("connected again to %q with %d dials", addr, dials.Load())
+		}
+	})
+}
+
+func TestAClientHoldsTwoConnectionsDuringAnElection(t *testing.T) {
+	for name, numAddrs := range map[string]int32{"one address": 1, "each lookup returns another node": 3} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, b *fakeBroker) {
+				f := asCluster(b)
+				var lookups, accepted, open atomic.Int32
+				f.connectLogging("mq:1", func(context.Context, string) ([]net.IPAddr, error) {
+					return []net.IPAddr{{IP: net.IPv4(127, 0, 0, byte(1+lookups.Add(1)%numAddrs))}}, nil
+				})
+				for i := range numAddrs {
+					f.fail(fmt.Sprintf("127.0.0.%d:1", 1+i), func(context.Context) (net.Conn, error) {
+						ours, theirs := net.Pipe()
+						accepted.Add(1)
+						open.Add(1)
+						go func() {
+							io.Copy(io.Discard, ours)
+							open.Add(-1)
+						}()
+						return theirs, nil
+					})
+				}
+				f.onlyOpenPeer().close()
+				time.Sleep(2 * time.Second)
+				if n := accepted.Load(); n != 2 {
+					t.Errorf("the nodes have accepted %d connections in 2 s", n)
+				}
+				for range 30 {
+					time.Sleep(time.Second)
+					synctest.Wait()
+					if n := open.Load(); n > 2 {
+						t.Fatalf("%d connections are open", n)
+					}
+				}
+			})
+		})
+	}
+}
+
 func TestHangingDialsAreBounded(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		f := asCluster(b)
@@ -82,7 +144,7 @@ func TestHangingDialsAreBounded(t *testing.T) {
 		var open atomic.Int32
 		f.fail(nodeA, func(ctx context.Context) (net.Conn, error) {
 			defer open.Add(-1)
-			if n := open.Add(1); n > balancedAttempts+quickDials+2 {
+			if n := open.Add(1); n > quickDials+4 {
 				t.Errorf("%d dials are open", n)
 			}
 			return dropsPackets(ctx)

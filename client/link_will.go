@@ -276,7 +276,7 @@ func (w *will) open(ctx context.Context, main *conn, request protocol.OpenWillRe
 	l := w.link
 	ctx, cancel := context.WithTimeout(ctx, l.opts.ConnectTimeout)
 	defer cancel()
-	nc, err := dialRepeatedly(ctx, dialTCP, main.socket.RemoteAddr().String())
+	nc, err := l.redialer.dial(ctx, dialTCP, main.socket.RemoteAddr().String())
 	if err != nil {
 		return nil, err
 	}
