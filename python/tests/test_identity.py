@@ -163,7 +163,8 @@ def test_a_majority_overrules_the_choice_of_a_minority(network, caplog):
     assert home.identity == OWN
 
 
-def test_a_single_broker_with_both_address_families_gets_the_whole_timeout(network):
+def test_a_single_broker_with_both_address_families_gets_the_whole_timeout(network, monkeypatch):
+    monkeypatch.setattr(endpoints, "_dial_limits", lambda _: iter([2 * PATIENCE]))
     network.nodes, network.features = {"::1": STOPPED, A: OWN}, 0
     connect(identity.Home())
     assert network.timeouts == {PATIENCE}

@@ -86,12 +86,16 @@ OBSOLETE_UP_TO_0_8 = [
     "test_sender.py::test_invalid_messages_are_refused_before_anything_is_sent[t-message6-between 0 and 365 days]",
     "test_sender.py::test_invalid_messages_are_refused_before_anything_is_sent[t-message13-delay must be",
 ]
+OBSOLETE_FROM_0_7 = [
+    # Several dials share the timeout, because one that hangs is replaced.
+    "test_identity.py::test_a_single_broker_with_both_address_families_gets_the_whole_timeout",
+]
 OBSOLETE_TESTS = {
     RELEASE_0_5: OBSOLETE_IN_0_5 + OBSOLETE_UP_TO_0_8,
     RELEASE_0_6: OBSOLETE_IN_0_6 + OBSOLETE_UP_TO_0_8,
-    RELEASE_0_7: OBSOLETE_IN_0_7 + OBSOLETE_UP_TO_0_8,
-    RELEASE_0_8: OBSOLETE_UP_TO_0_8,
-    LAST_RELEASE: [],
+    RELEASE_0_7: OBSOLETE_IN_0_7 + OBSOLETE_UP_TO_0_8 + OBSOLETE_FROM_0_7,
+    RELEASE_0_8: OBSOLETE_UP_TO_0_8 + OBSOLETE_FROM_0_7,
+    LAST_RELEASE: OBSOLETE_FROM_0_7,
 }
 """The tests of each release whose behavior was deleted or corrected."""
 

@@ -401,6 +401,17 @@ gevent.joinall([gevent.spawn(sender.send, "t", i) for i in range(3)], raise_erro
     assert sorted(bodies(broker)) == ["0", "1", "2"]
 
 
+def test_a_sender_works_if_gevent_has_patched_sockets_but_not_threads(broker):
+    program = f"""
+import gevent.monkey
+gevent.monkey.patch_all(thread=False, select=False)  # as importing grequests does
+import leasemq
+leasemq.Sender(timeout={PATIENCE}).send("t", "sent")
+"""
+    subprocess.run([sys.executable, "-c", program], env=broker.env, check=True, timeout=PATIENCE)
+    assert bodies(broker) == ["sent"]
+
+
 @pytest.mark.parametrize("password", ["plain", "I\u00adX\u00a0\u2168", "key \U0001f511\u00a0", "\u05d0\u05d1\u00a01"])
 def test_login(broker, sender, password):
     sender.send("t", "before there are users")

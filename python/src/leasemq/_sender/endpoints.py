@@ -5,11 +5,12 @@ from __future__ import annotations
 import concurrent.futures
 import contextlib
 import ipaddress
+import itertools
 import socket
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import NamedTuple, TypeVar
 
@@ -18,13 +19,11 @@ from .. import _interrupts
 _T = TypeVar("_T")
 _SLOW_LOOKUP_SECONDS = 0.25  # how long a lookup may hold up the other addresses of a list
 _NO_SUCH_NAME = (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME))
-# A dial that hangs is repeated at first quickly, and then slowly. client/link_redial.go has the reasons.
-_QUICK_DIALS, _QUICK_DIAL_SECONDS, _SLOW_DIAL_SECONDS = 8, 0.05, 0.5
-_REPEATED_DIAL_TIMEOUT_SECONDS = 1.0
+# client/link_redial.go says why a dial that hangs is repeated.
+_QUICK_DIALS, _QUICK_DIAL_SECONDS = 8, 0.05
+_SLOW_DIAL_SECONDS = 1.0  # after this time the kernel would send its request again too
 
-
-class _NoThread(OSError):
-    """No thread can start, for example at the interpreter's exit."""
+_round_trips: dict[Endpoint, float] = {}  # the seconds that the latest dial took, if it succeeded
 
 
 class Endpoint(NamedTuple):
@@ -41,41 +40,32 @@ class Endpoint(NamedTuple):
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
     def connect(self, timeout: float) -> socket.socket:
-        """Returns the first connection. A dial that hangs is repeated, because a load balancer may pick another node.
+        """Returns a connection. A dial that hangs is replaced, because a load balancer may pick another node.
 
+        The caller's thread dials, because a socket of gevent works only in the thread that has made it.
         Raises TimeoutError early if the host's name no longer has this address.
         """
         if not self.ip:
-            return self._dial(timeout)
-        began = time.monotonic()
-        first = _in_thread(partial(self._dial, timeout))
-        if first.done() and isinstance(first.exception(), _NoThread):
-            return self._dial(timeout)
-        dials, repeated = [first], 0
+            return socket.create_connection((self.host, self.port), timeout)
+        deadline, left = time.monotonic() + timeout, timeout
+        limits = _dial_limits(_round_trips.pop(self, None))
         lookup: concurrent.futures.Future[list[Endpoint]] | None = None
-        try:
-            while True:
-                pause = _QUICK_DIAL_SECONDS if repeated < _QUICK_DIALS else _SLOW_DIAL_SECONDS
-                concurrent.futures.wait(dials, pause, concurrent.futures.FIRST_COMPLETED)
-                if finished := [dial for dial in dials if dial.done()]:
-                    dial = next((dial for dial in finished if not dial.exception()), finished[0])
-                    dials.remove(dial)
-                    if dial is first or isinstance(dial.exception(), ConnectionRefusedError | None):
-                        return dial.result()
-                    continue
-                if lookup and lookup.done() and not lookup.exception() and self not in lookup.result():
-                    raise TimeoutError(f"timed out, and {self.host} has another address now")
-                if repeated >= _QUICK_DIALS and self.ip != self.host and (not lookup or lookup.done()):
-                    lookup = _in_thread(partial(_look_up, self.host, self.port))
-                if (left := began + timeout - time.monotonic()) > 0:
-                    dials.append(_in_thread(partial(self._dial, min(left, _REPEATED_DIAL_TIMEOUT_SECONDS))))
-                repeated += 1
-        finally:
-            for dial in dials:
-                dial.add_done_callback(_discard)
-
-    def _dial(self, timeout: float) -> socket.socket:
-        return socket.create_connection((self.ip or self.host, self.port), timeout)
+        while True:
+            began, limit = time.monotonic(), min(next(limits), left)
+            try:
+                connected = socket.create_connection((self.ip, self.port), limit)
+            except OSError as error:
+                # A library that sends sockets through a SOCKS proxy has its own error for a timeout.
+                has_hung = isinstance(error, TimeoutError) or time.monotonic() - began >= limit
+                if not has_hung or (left := deadline - time.monotonic()) <= 0:
+                    raise
+            else:
+                _round_trips[self] = time.monotonic() - began
+                return connected
+            if lookup and lookup.done() and not lookup.exception() and self not in lookup.result():
+                raise TimeoutError(f"timed out, and {self.host} has another address now")
+            if timeout - left >= _SLOW_DIAL_SECONDS and self.ip != self.host and (not lookup or lookup.done()):
+                lookup = _in_thread(partial(_look_up, self.host, self.port))
 
     def connect_within(self, timeout: float) -> socket.socket:
         """Like connect, but the timeout includes the name lookup, which only a thread can abandon."""
@@ -127,6 +117,13 @@ def count_nodes(endpoints: Iterable[Endpoint]) -> int:
     return sum(max(counts[name, False], counts[name, True]) for name in {name for name, _ in counts})
 
 
+def _dial_limits(round_trip: float | None) -> Iterator[float]:
+    """Yields the seconds to wait for each dial. They grow, because the network may be slower than it was."""
+    if round_trip is not None:
+        yield from itertools.repeat(max(_QUICK_DIAL_SECONDS, 2 * round_trip), _QUICK_DIALS)
+    yield from (_SLOW_DIAL_SECONDS * 2**n for n in itertools.count())
+
+
 def _is_ip(host: str) -> bool:
     try:
         ipaddress.ip_address(host)
@@ -156,7 +153,7 @@ def _in_thread(function: Callable[[], _T]) -> concurrent.futures.Future[_T]:
         with contextlib.suppress(RuntimeError):
             _interrupts.start_thread(_interrupts.SENDER_THREAD, run)
             return result
-    result.set_exception(_NoThread("no thread can start"))
+    result.set_exception(OSError("no thread can start"))
     return result
 
 
