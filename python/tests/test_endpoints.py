@@ -60,6 +60,8 @@ def test_a_network_that_has_become_slow_still_connects(network):
     network.connect(NEARBY)
     network.connect(3)
     assert network.connect(3) == 3
+    network.connect(0.3)
+    assert network.connect(0.7) == 2 * 0.3 + 0.7
 
 
 def test_a_slow_socks_proxy_connects(network):

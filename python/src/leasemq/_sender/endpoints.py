@@ -6,6 +6,7 @@ import concurrent.futures
 import contextlib
 import ipaddress
 import itertools
+import math
 import socket
 import sys
 import time
@@ -20,7 +21,7 @@ _T = TypeVar("_T")
 _SLOW_LOOKUP_SECONDS = 0.25  # how long a lookup may hold up the other addresses of a list
 _NO_SUCH_NAME = (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME))
 # client/link_redial.go says why a dial that hangs is repeated.
-_QUICK_DIALS, _QUICK_DIAL_SECONDS = 8, 0.05
+_QUICK_DIAL_SECONDS, _QUICK_PHASE_SECONDS = 0.05, 0.4
 _SLOW_DIAL_SECONDS = 1.0  # after this time the kernel would send its request again too
 
 _round_trips: dict[Endpoint, float] = {}  # the seconds that the latest dial took, if it succeeded
@@ -120,7 +121,8 @@ def count_nodes(endpoints: Iterable[Endpoint]) -> int:
 def _dial_limits(round_trip: float | None) -> Iterator[float]:
     """Yields the seconds to wait for each dial. They grow, because the network may be slower than it was."""
     if round_trip is not None:
-        yield from itertools.repeat(max(_QUICK_DIAL_SECONDS, 2 * round_trip), _QUICK_DIALS)
+        limit = max(_QUICK_DIAL_SECONDS, 2 * round_trip)
+        yield from itertools.repeat(limit, math.ceil(_QUICK_PHASE_SECONDS / limit))
     yield from (_SLOW_DIAL_SECONDS * 2**n for n in itertools.count())
 
 
