@@ -33,9 +33,9 @@ const (
 )
 
 // processMemoryBytes returns the smallest of GOMEMLIMIT and the memory of the container and the machine, or 0 if none is
-// known.
+// known. It ignores memory.high, because a process can exceed that, and the budget withholds jobs.
 func processMemoryBytes() int64 {
-	memory := int64(stats.MemoryBytes())
+	memory := int64(stats.MaxMemoryBytes())
 	if limit := debug.SetMemoryLimit(-1); limit != math.MaxInt64 && (memory == 0 || limit < memory) {
 		return limit
 	}
