@@ -18,7 +18,12 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-const jobBytes = 1 << 10
+const (
+	customers = 10_000 // the number of different keys
+	jobBytes  = 1 << 10
+	// sendTimeout ends the sends to a shard that is frozen, which still looks connected.
+	sendTimeout = 5 * time.Second
+)
 
 // load says how much the program sends.
 type load struct{ jobs, senders, batch int }
@@ -26,7 +31,7 @@ type load struct{ jobs, senders, batch int }
 func main() {
 	var l load
 	flag.IntVar(&l.jobs, "jobs", 10_000, "how many jobs to send")
-	flag.IntVar(&l.senders, "senders", 1000, "how many goroutines send")
+	flag.IntVar(&l.senders, "senders", 256, "how many goroutines send")
 	flag.IntVar(&l.batch, "batch", 1, "how many jobs each call sends")
 	flag.Parse()
 	if flag.NArg() == 0 || min(l.jobs, l.senders, l.batch) < 1 {
@@ -43,38 +48,55 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	took := time.Since(began)
+	took, total := time.Since(began), int64(0)
 	for _, name := range shards.Names() {
-		fmt.Printf("shard %s ran %d jobs\n", name, counts[name].Load())
+		c := counts[name]
+		total += c.ran.Load()
+		fmt.Printf("shard %s ran %d jobs, and %d sends to it failed\n", name, c.ran.Load(), c.failed.Load())
 	}
-	fmt.Printf("%.0f jobs per second\n", float64(l.jobs)/took.Seconds())
+	fmt.Printf("%.0f jobs per second\n", float64(total)/took.Seconds())
 }
 
-// run sends the jobs, and returns how many of them each shard has run. A real worker is a process of its own.
-func run(ctx context.Context, shards *client.Shards, l load) (map[string]*atomic.Int64, error) {
+// count says what became of the jobs of one shard.
+type count struct{ ran, failed atomic.Int64 }
+
+// run sends the jobs, and returns when each has run or its send has failed. A real worker is a process of its own.
+func run(ctx context.Context, shards *client.Shards, l load) (map[string]*count, error) {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	var all sync.WaitGroup
-	var ran atomic.Int64
-	counts, errDone := map[string]*atomic.Int64{}, errors.New("all jobs have run")
+	var taken, ended atomic.Int64
+	counts, errDone := map[string]*count{}, errors.New("all jobs have ended")
+	endJob := func(counter *atomic.Int64) {
+		counter.Add(1)
+		if ended.Add(1) == int64(l.jobs) {
+			stop(errDone)
+		}
+	}
 	for _, name := range shards.Names() { // each worker serves one shard
-		count := new(atomic.Int64)
-		counts[name] = count
+		c := new(count)
+		counts[name] = c
 		all.Go(func() {
 			stop(shards.Client(name).Work(ctx, "billing", "orders", func(context.Context, *client.Delivery) error {
-				count.Add(1)
-				if ran.Add(1) == int64(l.jobs) {
-					stop(errDone)
-				}
+				endJob(&c.ran)
 				return nil
 			}, client.Handlers(256)))
 		})
 	}
-	producer, began := shards.Producer(client.ProducerOptions{}), time.Now().UnixNano()
-	for sender := range l.senders {
+	// Without FailFast, every goroutine would soon wait for a shard that is down.
+	producer, began := shards.Producer(client.ProducerOptions{FailFast: true}), time.Now().UnixNano()
+	for range l.senders {
 		all.Go(func() {
-			if err := send(ctx, producer, l, sender, began); err != nil {
-				stop(err)
+			for ctx.Err() == nil {
+				first := int(taken.Add(int64(l.batch))) - l.batch
+				if first >= l.jobs {
+					return
+				}
+				for _, sent := range send(ctx, producer, began, first, min(first+l.batch, l.jobs)) {
+					if sent.Err != nil && ctx.Err() == nil { // a service would return the error to its caller
+						endJob(&counts[sent.Shard].failed)
+					}
+				}
 			}
 		})
 	}
@@ -85,20 +107,16 @@ func run(ctx context.Context, shards *client.Shards, l load) (map[string]*atomic
 	return counts, nil
 }
 
-// send sends one goroutine's share of the jobs. The goroutine has a customer for each place in its batches, so it keeps each
-// customer's jobs in order, and waits only for the shards of those customers.
-func send(ctx context.Context, producer *client.ShardedProducer, l load, sender int, began int64) error {
-	body, customers := make([]byte, jobBytes), l.senders*l.batch
-	for first := sender * l.batch; first < l.jobs; first += customers {
-		var batch []*client.Message
-		for n := first; n < min(first+l.batch, l.jobs); n++ {
-			batch = append(batch, &client.Message{
-				OrderKey: fmt.Sprint("customer-", n%customers), UniqueKey: fmt.Sprint(began, "-", n), Body: body,
-			})
-		}
-		if _, err := producer.SendBatch(ctx, "orders", batch); err != nil {
-			return err
-		}
+var body = make([]byte, jobBytes)
+
+// send sends the jobs with the numbers from first up to end, and returns the outcome of each.
+func send(ctx context.Context, producer *client.ShardedProducer, began int64, first, end int) []client.SendResult {
+	var batch []*client.Message
+	for n := first; n < end; n++ {
+		batch = append(batch, &client.Message{OrderKey: fmt.Sprint("customer-", n%customers), UniqueKey: fmt.Sprint(began, "-", n), Body: body})
 	}
-	return nil
+	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
+	defer cancel()
+	results, _ := producer.SendBatch(ctx, "orders", batch)
+	return results
 }

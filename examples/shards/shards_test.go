@@ -5,6 +5,7 @@ import (
 	"net"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
@@ -38,8 +39,16 @@ func TestProgramRunsJobsOnEveryShard(t *testing.T) {
 			}
 			counts, err := run(t.Context(), shards, load{jobs: 100, senders: 8, batch: batch})
 			must(t, err)
-			if a, b := counts["a"].Load(), counts["b"].Load(); a == 0 || b == 0 || a+b != 100 {
+			if a, b := counts["a"].ran.Load(), counts["b"].ran.Load(); a == 0 || b == 0 || a+b != 100 {
 				t.Errorf("the shards have run %d and %d of 100 jobs", a, b)
+			}
+
+			servers["b"].Close()
+			time.Sleep(time.Second) // the time is part of the unique keys
+			counts, err = run(t.Context(), shards, load{jobs: 100, senders: 8, batch: batch})
+			must(t, err)
+			if ran, failed := counts["a"].ran.Load(), counts["b"].failed.Load(); ran == 0 || ran+failed != 100 {
+				t.Errorf("while b is down, a has run %d jobs, and %d sends to b have failed", ran, failed)
 			}
 		})
 	}
