@@ -56,3 +56,17 @@ func TestBarsBeginAfterTheLongestName(t *testing.T) {
 		t.Errorf("%s is missing in\n%s", want, svg)
 	}
 }
+
+func TestTenfoldTimeAddsTheSameLengthToABar(t *testing.T) {
+	for _, c := range []struct {
+		timesMs []float64
+		decades int
+	}{
+		{[]float64{0.2}, 0}, {[]float64{10}, 1}, {[]float64{100}, 2}, {[]float64{10_000}, 4}, {nil, 5},
+	} {
+		r := leaseResult{ShouldMove: true, Trials: 1, StartedAgainMs: c.timesMs, WatchedS: 100}
+		if got, want := r.barLength(), c.decades*decadeWidth; got != want {
+			t.Errorf("the bar for %v ms has %d pixels, want %d", c.timesMs, got, want)
+		}
+	}
+}

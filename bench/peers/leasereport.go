@@ -123,9 +123,41 @@ func writeLeases(w io.Writer, results []leaseResult, markdown bool) {
 	}
 }
 
+// The axis of times is logarithmic, because hand-overs take from milliseconds to more than a minute.
+const (
+	axisStartMs = 1
+	decadeWidth = 50 // pixels
+)
+
+var axisLabels = []string{"1 ms", "10 ms", "100 ms", "1 s", "10 s", "100 s"}
+
+// barLength returns the length of the result's bar in pixels. The bar of a stuck job ends when the watch ended.
+func (r *leaseResult) barLength() int {
+	const longestCount = 60
+	if !r.ShouldMove {
+		return len(r.StartedAgainMs) * longestCount / r.Trials
+	}
+	ms := max(min(r.medianMs(), r.WatchedS*1000), axisStartMs)
+	return int(math.Round(math.Log10(ms/axisStartMs) * decadeWidth))
+}
+
+// timeAxis draws the axis of times, with its origin at x.
+func (d *drawing) timeAxis(x, y int) {
+	const tickHeight = 5
+	fmt.Fprintf(&d.body, "<path d=\"M%d %dh%d", x, y, (len(axisLabels)-1)*decadeWidth)
+	for i := range axisLabels {
+		fmt.Fprintf(&d.body, "M%d %dv%d", x+i*decadeWidth, y, tickHeight)
+	}
+	d.body.WriteString("\" stroke=\"#6e7885\"/>\n")
+	for i, label := range axisLabels {
+		fmt.Fprintf(&d.body, "<text x=\"%d\" y=\"%d\" text-anchor=\"middle\" style=\"font-size: 11px\">%s</text>\n",
+			x+i*decadeWidth, y+tickHeight+12, label)
+	}
+}
+
 // leaseChart draws one column for each question. All times share one scale.
 func leaseChart(results []leaseResult) []byte {
-	const longestTime, longestCount, leastColumnWidth = 150, 60, 400
+	const leastColumnWidth, axisHeight = 400, 22
 	var d drawing
 	width, height := chartMargin, 0
 	for _, question := range leaseQuestions {
@@ -139,19 +171,20 @@ func leaseChart(results []leaseResult) []byte {
 		for _, row := range rows {
 			d.text(x, y, "title", row[0].Title)
 			for i, r := range row {
-				length := len(r.StartedAgainMs) * longestCount / r.Trials
-				if r.ShouldMove {
-					length = int(min(r.medianMs()/1000/r.WatchedS, 1) * longestTime)
-				}
-				top := y + 10 + i*barStep
+				top, length := y+10+i*barStep, r.barLength()
 				d.text(x, top+13, "label", r.worker())
 				d.bar(x+nameWidth, top, length, r.Peer, r.outcome())
 				right = max(right, x+nameWidth+length+textWidth(r.outcome()))
+			}
+			if question.shouldMove {
+				d.timeAxis(x+nameWidth, y+10+len(row)*barStep)
+				right = max(right, x+nameWidth+len(axisLabels)*decadeWidth)
+				y += axisHeight
 			}
 			y += len(row)*barStep + 36
 		}
 		width, height = right+chartMargin, max(height, y)
 	}
-	d.text(chartMargin, height-4, "label", "Shorter bars are better. Times are medians.")
+	d.text(chartMargin, height-4, "label", "Shorter bars are better. Times are medians, on a logarithmic axis.")
 	return d.svg("Hand-over times and repeated jobs of leasemq and its peers", width, height+chartMargin-6)
 }
