@@ -18,6 +18,10 @@ const (
 	// requests in flight. Filling is not measured, so it should be fast.
 	fillBatch  = 64
 	fillWindow = 8
+	// singleSenders is the number of goroutines that fill a topic with one message per request.
+	singleSenders = 256
+	// maxLeasesInFlight is half of the default limit on the leases of a session, at which the broker refuses pops.
+	maxLeasesInFlight = 2048
 	// consumeStall is how long a run may go without an ack before it fails.
 	consumeStall = 30 * time.Second
 	// idlePop is how long a pop waits once a taker has found all of its several topics empty.
@@ -25,7 +29,10 @@ const (
 )
 
 // consumeWorkload implements "leasemq bench consume".
-type consumeWorkload struct{}
+type consumeWorkload struct {
+	flags       FlagSet
+	singleSends bool
+}
 
 func (*consumeWorkload) About() About {
 	return About{
@@ -34,27 +41,44 @@ func (*consumeWorkload) About() About {
 acks each batch while it pops the next. The run ends when all messages are acked, or after
 --duration.
 
+The topics are filled in batches, unless --single-sends is given. Without --batch, a pop asks for
+256 messages, or for as few as 64 if --size or --window is large.
+
 Latency is the time from the start of a pop until its messages are acked. The report also has the
 round-trip time of heartbeats.`,
 	}
 }
 
-func (*consumeWorkload) Flags(f *Flags) {
-	f.Settings.Window, f.Settings.Messages = 2, 1_000_000
+func (w *consumeWorkload) Flags(f *Flags) {
+	w.flags = f.FlagSet
+	f.Settings.Batch, f.Settings.Window, f.Settings.Messages = protocol.MaxPopMessages, 2, 1_000_000
 	f.Share(brokerSettings...)
 	f.Share("batch", "consumers", "window", "compression", "duration", "messages", "warm-up", "leases")
+	f.BoolVar(&w.singleSends, "single-sends", false,
+		"fill the topics with one message per request, so that the messages alternate among the queues")
 }
 
-func (*consumeWorkload) summary(run *Run) (work, result string) {
-	work = fmt.Sprintf("pops and acks of %s over %s at full speed",
-		run.messagesPhrase(min(run.Batch, protocol.MaxPopMessages)), plural(run.Consumers, "connection"))
+func (w *consumeWorkload) summary(run *Run) (work, result string) {
+	sent := "in batches"
+	if w.singleSends {
+		sent = "one message at a time"
+	}
+	work = fmt.Sprintf("pops and acks of %s over %s at full speed, from a backlog that was sent %s",
+		run.messagesPhrase(min(run.Batch, protocol.MaxPopMessages)), plural(run.Consumers, "connection"), sent)
 	return work, run.resultPhrase("pop_ack")
 }
 
-func (*consumeWorkload) Run(ctx context.Context, run *Run) error {
+func (w *consumeWorkload) Run(ctx context.Context, run *Run) error {
 	if run.Messages == 0 {
 		return &SettingError{errors.New("--messages is too small")}
 	}
+	if !w.flags.Changed("batch") && run.Batch == protocol.MaxPopMessages {
+		// A batch should fit into one answer, and all batches in flight into the leases of a session.
+		run.Batch = max(min(run.Batch, protocol.MaxPopBytes/max(run.Size, 1), maxLeasesInFlight/run.Window), fillBatch)
+		run.set("batch", run.Batch)
+	}
+	run.fillsSingly = w.singleSends
+	run.Extra("single_sends", w.singleSends)
 	clients, err := run.dialAll(ctx, "leasemq bench consume", run.Consumers)
 	if err != nil {
 		return err

@@ -36,7 +36,8 @@ type Run struct {
 
 	firstAddr string // the value of Addr when the workload was started
 
-	orderKeys int // if not 0, fill gives each message one of this many order keys
+	orderKeys   int  // if not 0, fill gives each message one of this many order keys
+	fillsSingly bool // fill sends one message per request
 
 	report   *Report
 	progress io.Writer

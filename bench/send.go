@@ -248,7 +248,11 @@ func (run *Run) fill(ctx context.Context, connections int, messages uint64, flus
 	}
 	defer closeAll(clients)
 	load := &Run{Settings: run.Settings, orderKeys: run.orderKeys}
-	load.Window, load.Batch = fillWindow, min(max(run.Batch, fillBatch), max(protocol.MaxFrameBytes/2/max(run.Size, 1), 1))
+	messagesPerFrame := max(protocol.MaxFrameBytes/2/max(run.Size, 1), 1)
+	load.Window, load.Batch = fillWindow, min(max(run.Batch, fillBatch), messagesPerFrame)
+	if run.fillsSingly {
+		load.Window, load.Batch = max(min(singleSenders/connections, messagesPerFrame), fillWindow), 1
+	}
 	lane := newLane("fill", run.Size)
 	s, err := load.newSending(ctx, clients, lane)
 	if err != nil {

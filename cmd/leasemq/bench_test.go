@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -175,6 +176,59 @@ func TestBenchConsume(t *testing.T) {
 	report := checkRate(t, r, 5003)
 	if report["redelivered"] != 0.0 {
 		t.Errorf("redelivered are %v", report["redelivered"])
+	}
+}
+
+func TestBenchConsumeDefaultBatchFitsTheBrokersLimits(t *testing.T) {
+	t.Parallel()
+	b := startBroker(t, t.TempDir(), "")
+	for _, c := range []struct {
+		flags           string
+		messages, batch float64
+	}{
+		{"--size 10", 1000, 256},
+		{"--size 10 --consumers 1 --window 64", 20_000, 64},
+		{"--size 8KiB --consumers 1", 300, 128},
+		{"--size 1MiB --consumers 1", 5, 64},
+		{"--size 8KiB --consumers 1 --batch 256", 300, 256},
+	} {
+		args := fmt.Sprint("bench consume -o json --messages ", c.messages, " ", c.flags)
+		if report := checkRate(t, at(t, b, "", strings.Fields(args)...), c.messages); report["batch"] != c.batch {
+			t.Errorf("%s: the batch is %v, want %v", c.flags, report["batch"], c.batch)
+		}
+	}
+}
+
+func TestBenchConsumeSingleSendsAlternateAmongTheQueues(t *testing.T) {
+	t.Parallel()
+	b := startBroker(t, t.TempDir(), "")
+	c, err := client.Dial(t.Context(), b.Addr, client.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	for _, want := range []struct {
+		topic, flag, phrase string
+		usedQueues          int
+	}{
+		{"batches", "", "a backlog that was sent in batches", 1},
+		{"single", "--single-sends", "a backlog that was sent one message at a time", 8},
+	} {
+		r := at(t, b, "", strings.Fields("bench consume --size 10 --messages 8 --topic "+want.topic+" "+want.flag)...)
+		if r.code != exitOK || !strings.Contains(strings.Join(strings.Fields(r.stdout), " "), want.phrase) {
+			t.Errorf("%s: exit code %d\n%s%s", want.topic, r.code, r.stdout, r.stderr)
+		}
+		used := 0
+		for queue := range bench.DefaultSettings().Queues {
+			peeked, err := c.Peek(t.Context(), want.topic, queue, 0, 1)
+			if err != nil {
+				t.Fatal(err)
+			}
+			used += len(peeked.Messages)
+		}
+		if used != want.usedQueues {
+			t.Errorf("%s: %d queues have messages, want %d", want.topic, used, want.usedQueues)
+		}
 	}
 }
 
