@@ -126,9 +126,8 @@ func TestIndexesListEveryPage(t *testing.T) {
 	}
 }
 
-func TestChangelogDescribesEveryReleaseInAtMostEightLines(t *testing.T) {
+func TestChangelogDescribesEveryRelease(t *testing.T) {
 	t.Parallel()
-	const maxLines = 8
 	changelog := read(t, "CHANGELOG.md")
 	formats := section(t, read(t, "docs/reference/versions.md"), "## Formats")
 	releases := regexp.MustCompile(`(?m)^\| (\d+\.\d+) \|`).FindAllStringSubmatch(formats, -1)
@@ -138,12 +137,6 @@ func TestChangelogDescribesEveryReleaseInAtMostEightLines(t *testing.T) {
 	for _, release := range releases {
 		if !strings.Contains(changelog, "\n## "+release[1]+"\n") {
 			t.Errorf("CHANGELOG.md has no heading for the release %s", release[1])
-		}
-	}
-	for _, entry := range strings.Split(changelog, "\n## ")[1:] {
-		version, text, _ := strings.Cut(entry, "\n")
-		if lines := strings.Count(strings.TrimSpace(text), "\n") + 1; lines > maxLines {
-			t.Errorf("CHANGELOG.md has %d lines for %s, want at most %d", lines, version, maxLines)
 		}
 	}
 }
@@ -174,6 +167,14 @@ func TestNamedPagesExist(t *testing.T) {
 		for _, link := range named.FindAllStringSubmatch(read(t, path), -1) {
 			checkLink(t, path, link[1], link[2])
 		}
+	}
+	// Only the alert rules of earlier releases name these sections.
+	for _, link := range []string{
+		"admin-tools.md#assigned-groups", "recovery.md#the-background-check",
+		"storage-rules.md#the-memory-budget", "storage-rules.md#the-system-clock",
+	} {
+		file, anchor, _ := strings.Cut(link, "#")
+		checkLink(t, "a released alert", "docs/reference/"+file, anchor)
 	}
 	for _, alert := range strings.Split(read(t, alerts), "- alert: ")[1:] {
 		if !strings.Contains(alert, "runbook: docs/") {

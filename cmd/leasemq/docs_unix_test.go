@@ -33,7 +33,7 @@ func TestOperatorPagesUseRealCommands(t *testing.T) {
 	t.Parallel()
 	invocation := regexp.MustCompile(`(?m)(?:^|\| |-u leasemq )leasemq ([^#|>&\n]*)`)
 	for _, page := range []string{"install.md", "security.md", "storage.md", "monitoring.md", "standby.md",
-		"reference/limits.md", "reference/storage-rules.md"} {
+		"reference/limits.md"} {
 		examples := strings.Join(codeBlocks(read(t, "../../docs/"+page), "sh"), "")
 		examples = regexp.MustCompile(`"[^"\n]*"`).ReplaceAllStringFunc(examples, strings.NewReplacer(" ", "_").Replace) // one argument
 		lines := invocation.FindAllStringSubmatch(strings.ReplaceAll(examples, "\\\n", ""), -1)

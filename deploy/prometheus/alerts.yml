@@ -56,7 +56,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} holds new jobs back, because the retrying jobs of a group fill their share of its memory."
           command: leasemq top
-          runbook: docs/reference/storage-rules.md#the-memory-budget
+          runbook: docs/monitoring.md#the-broker-is-short-of-memory
       - alert: LeasemqStateLarge
         expr: leasemq_state_memory_bytes > (leasemq_state_memory_budget_bytes > 0)
         for: 5m
@@ -64,7 +64,7 @@ groups:
         annotations:
           summary: "The state of {{ $labels.instance }} exceeds its memory budget, so the broker may run out of memory."
           command: leasemq stats
-          runbook: docs/reference/storage-rules.md#the-memory-budget
+          runbook: docs/monitoring.md#the-broker-is-short-of-memory
       - alert: LeasemqCertificateExpires
         expr: leasemq_tls_certificate_expiration_timestamp_seconds - time() < 7 * 86400
         for: 1h
@@ -100,7 +100,7 @@ groups:
         annotations:
           summary: "{{ $labels.group }} has consumers, but no owner for {{ $value }} of the queues of {{ $labels.topic }}."
           command: leasemq group offsets {{ $labels.group }}
-          runbook: docs/reference/admin-tools.md#assigned-groups
+          runbook: docs/monitoring.md#an-assigned-queue-lags
       # The second part reports the dead letters that no group's counter explains, because the group is not scraped or is
       # newer than the previous scrape. The two jobs are scraped at different times, so the broker's count from 15 to 2
       # minutes ago is compared with the groups' count in a longer period. "increase" would extrapolate the two unequally.
@@ -305,7 +305,7 @@ groups:
         annotations:
           summary: The lease clock of {{ $labels.instance }} stands still most of the time, so the jobs of dead workers do not return. Its commits are slow, or its process is paused.
           command: leasemq stats
-          runbook: docs/reference/storage-rules.md#the-system-clock
+          runbook: docs/monitoring.md#the-broker-is-slow-or-refuses-requests
       - alert: LeasemqReadsFail
         expr: increase(leasemq_reads_postponed_total[2m]) > 0 or leasemq_read_oldest_seconds > 10
         for: 5m
@@ -327,7 +327,7 @@ groups:
         annotations:
           summary: The background check has found damaged data on {{ $labels.instance }}. Its disk may be failing, and its log says what was repaired.
           command: leasemq log verify
-          runbook: docs/reference/recovery.md#the-background-check
+          runbook: docs/storage.md#when-reads-fail
       # The threshold suits daily backups. A broker that has never been backed up reports 0.
       - alert: LeasemqBackupsStopped
         expr: |

@@ -132,7 +132,7 @@ tests:
             exp_annotations:
               summary: bad holds new jobs back, because the retrying jobs of a group fill their share of its memory.
               command: leasemq top
-              runbook: docs/reference/storage-rules.md#the-memory-budget
+              runbook: docs/monitoring.md#the-broker-is-short-of-memory
 
   - name: LeasemqStateLarge
     interval: 1m
@@ -152,7 +152,7 @@ tests:
             exp_annotations:
               summary: The state of bad exceeds its memory budget, so the broker may run out of memory.
               command: leasemq stats
-              runbook: docs/reference/storage-rules.md#the-memory-budget
+              runbook: docs/monitoring.md#the-broker-is-short-of-memory
 
   - name: LeasemqCertificateExpires
     interval: 1m
@@ -325,7 +325,7 @@ tests:
             exp_annotations:
               summary: bad has consumers, but no owner for 4 of the queues of mails.
               command: leasemq group offsets bad
-              runbook: docs/reference/admin-tools.md#assigned-groups
+              runbook: docs/monitoring.md#an-assigned-queue-lags
 
   - name: LeasemqDeadLetters
     interval: 1m
@@ -694,7 +694,7 @@ tests:
             exp_annotations:
               summary: The lease clock of bad stands still most of the time, so the jobs of dead workers do not return. Its commits are slow, or its process is paused.
               command: leasemq stats
-              runbook: docs/reference/storage-rules.md#the-system-clock
+              runbook: docs/monitoring.md#the-broker-is-slow-or-refuses-requests
 
   - name: LeasemqReadsFail
     interval: 30s
@@ -741,7 +741,7 @@ tests:
             exp_annotations:
               summary: The background check has found damaged data on bad. Its disk may be failing, and its log says what was repaired.
               command: leasemq log verify
-              runbook: docs/reference/recovery.md#the-background-check
+              runbook: docs/storage.md#when-reads-fail
 
   - name: LeasemqSnapshotsFail
     interval: 1m

@@ -27,4 +27,4 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The copy on {{ $labels.instance }} is damaged, and the standby cannot repair it. Check its log and its disk.
-          runbook: docs/reference/recovery.md#damage-in-a-standby
+          runbook: docs/standby.md#if-the-copy-is-damaged

@@ -52,4 +52,4 @@ tests:
           - exp_labels: {severity: critical, instance: damaged}
             exp_annotations:
               summary: The copy on damaged is damaged, and the standby cannot repair it. Check its log and its disk.
-              runbook: docs/reference/recovery.md#damage-in-a-standby
+              runbook: docs/standby.md#if-the-copy-is-damaged
