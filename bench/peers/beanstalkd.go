@@ -18,7 +18,7 @@ func (beanstalkd) missing() string { return installed("beanstalkd", "beanstalkd"
 func (beanstalkd) version() string { return firstLine("beanstalkd", "-v") }
 
 func (beanstalkd) ways(w workload) []string {
-	if w.callers > 0 {
+	if w.callers > 0 || w.sentSingly {
 		return nil
 	}
 	if w.onlyTakes() {

@@ -22,6 +22,8 @@ var chartRows = []struct {
 	{"Send in batches (100 bytes each)", [2]string{"send-100-flushed", "send-100"}},
 	{"Send in batches, once every system writes to the disk", [2]string{"", "send-to-disk"}},
 	{"Pop and ack in batches", [2]string{"consume-flushed", "consume"}},
+	{"Pop and ack a backlog that was sent singly", [2]string{"consume-singles-flushed", ""}},
+	{"Pop and ack a singly sent backlog from the disk", [2]string{"consume-disk-flushed", ""}},
 	{"Pop and ack in batches (100 bytes each)", [2]string{"consume-100-flushed", "consume-100"}},
 	{"One worker process (8 empty handlers for leasemq and Redis, one for the others)", [2]string{"worker-flushed", "worker"}},
 	{"Single sends from 64 goroutines", [2]string{"single-flushed", "single"}},
@@ -106,8 +108,15 @@ func barsOf(results []*result, work string) []bar {
 func rateChart(results []*result) ([]byte, error) {
 	var d drawing
 	left := func(column int) int { return chartMargin + labelWidth + column*columnWidth }
+	width := 0
 	for column, title := range chartColumns {
-		d.text(left(column), chartMargin+13, "title", title)
+		for _, row := range chartRows {
+			if len(barsOf(results, row.works[column])) > 0 {
+				d.text(left(column), chartMargin+13, "title", title)
+				width = left(column + 1)
+				break
+			}
+		}
 	}
 	y := headerHeight
 	for _, row := range chartRows {
@@ -123,6 +132,7 @@ func rateChart(results []*result) ([]byte, error) {
 			continue
 		}
 		d.text(chartMargin, y, "title", row.title)
+		width = max(width, chartMargin+textWidth(row.title))
 		top := func(peer string) int { return y + 10 + slices.Index(peers, peer)*barStep }
 		for _, peer := range peers {
 			d.text(chartMargin, top(peer)+13, "label", peer)
@@ -137,8 +147,10 @@ func rateChart(results []*result) ([]byte, error) {
 	if y == headerHeight {
 		return nil, errors.New("the reports contain none of the workloads that the chart shows")
 	}
-	d.text(chartMargin, y-4, "label", "Median messages of 1 KiB per second. Each workload has its own scale.")
-	return d.svg("Messages per second of leasemq and its peers", left(len(chartColumns)), y+chartMargin-6), nil
+	const caption = "Median messages of 1 KiB per second. Each workload has its own scale."
+	d.text(chartMargin, y-4, "label", caption)
+	width = max(width, chartMargin+textWidth(caption))
+	return d.svg("Messages per second of leasemq and its peers", width, y+chartMargin-6), nil
 }
 
 // drawing collects the elements of a chart.

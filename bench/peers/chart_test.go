@@ -26,6 +26,13 @@ func TestPublishedChartsMatchTheReports(t *testing.T) {
 	}
 }
 
+func TestChartOmitsAnEmptyColumn(t *testing.T) {
+	svg, err := rateChart([]*result{{Work: "consume-disk-flushed", Peer: "leasemq", Rounds: []metrics{{Taken: 1}}}})
+	if err != nil || !bytes.Contains(svg, []byte(chartColumns[0])) || bytes.Contains(svg, []byte(chartColumns[1])) {
+		t.Errorf("got %v and\n%s", err, svg)
+	}
+}
+
 func TestBarIsTheMedianOfTheFastestWay(t *testing.T) {
 	got := barsOf([]*result{
 		{Work: "consume", Peer: "leasemq", Rounds: []metrics{{Taken: 1}, {Taken: 30}, {Taken: 900}}},

@@ -74,10 +74,10 @@ func kafkaTunings(w workload) []kafkaTuning {
 		return []kafkaTuning{{32, 0}}
 	case w.single || w.rate > 0:
 		return []kafkaTuning{{1, 0}}
+	case w.sentSingly, w.callers > 0 && w.sends && w.flushed:
+		return []kafkaTuning{{1, time.Millisecond}}
 	case !w.sends:
 		return []kafkaTuning{defaults}
-	case w.callers > 0 && w.flushed:
-		return []kafkaTuning{{1, time.Millisecond}}
 	case w.flushed:
 		return []kafkaTuning{defaults}
 	case w.callers > 0:
@@ -143,6 +143,9 @@ type kafkaServer struct {
 	*process
 	addr, logDir string
 }
+
+// dataDir is outside the directory of a run if the server is shared.
+func (s *kafkaServer) dataDir() string { return s.logDir }
 
 func startKafka(ctx context.Context, dir string) (*kafkaServer, error) {
 	classpath, err := kafkaLibraries.classpath(ctx, "--offline")

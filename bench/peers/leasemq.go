@@ -146,6 +146,26 @@ func (r *oursRunning) left(ctx context.Context, queue string) (int64, bool, erro
 	return n, true, nil
 }
 
+// oursRingBytes is the default size of the buffer in which the broker keeps the end of its log.
+const oursRingBytes = 64 << 20
+
+// emptyOwnCache pushes all earlier messages out of the broker's buffer, by filling it with messages of another topic.
+func (r *oursRunning) emptyOwnCache(ctx context.Context) error {
+	c, err := r.dial(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	p := c.Producer(client.ProducerOptions{Create: true, Compression: client.CompressNone})
+	padding := &client.Message{Topic: "padding", Body: make([]byte, 1<<20)}
+	for range oursRingBytes / len(padding.Body) {
+		if _, err := p.Send(ctx, padding); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // oursProducer sends batches from a few goroutines, each of which waits for its answer.
 type oursProducer struct {
 	client   *client.Client

@@ -108,7 +108,7 @@ func flags() *options {
 	flag.DurationVar(&o.toDisk, "to-disk-seconds", 10*time.Second, "length of a run of send-to-disk, after the disk has begun to write")
 	flag.DurationVar(&o.warmUp, "warm-up", 2*time.Minute, "thrown-away work for a server that gets faster as it runs: JVM, BEAM")
 	flag.IntVar(&o.laps, "laps", 10, "laps of a run that has laps")
-	flag.Int64Var(&o.lapMiB, "lap-mib", 200, "size of a lap in MiB; smaller ones are for trying things out")
+	flag.Int64Var(&o.lapMiB, "lap-mib", 200, "size of a lap or of a singly sent backlog in MiB; smaller ones are for trying things out")
 	flag.BoolVar(&o.install, "install", false, "on Debian, as root: install what is missing first, without starting it as a service")
 	flag.BoolVar(&o.tls, "tls", false, "connect with TLS; only NATS is measured beside leasemq then")
 	flag.BoolVar(&o.gateway, "gateway", false, "compare leasemq-gateway with RocketMQ, using the official Java client")

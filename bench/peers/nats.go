@@ -154,6 +154,15 @@ type natsRunning struct {
 	flushed  bool
 }
 
+// storesBatchesAsSingles lets batches fill a singly sent backlog. A stream is one sequence with a record for each message
+// however it is sent, and a flush for each message would make a run take minutes.
+func (*natsRunning) storesBatchesAsSingles() {}
+
+// natsCacheExpiry is a little longer than the 10 s for which the server keeps an unused block of a stream in its heap.
+const natsCacheExpiry = 11 * time.Second
+
+func (*natsRunning) emptyOwnCache(ctx context.Context) error { return sleep(ctx, natsCacheExpiry) }
+
 func (r *natsRunning) dial() (*nats.Conn, jetstream.JetStream, error) {
 	nc, err := natsConnect(r.addr, nats.NoReconnect())
 	if err != nil {

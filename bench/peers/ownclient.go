@@ -105,19 +105,9 @@ func sendSingly(ctx context.Context, b *run) (metrics, error) {
 		defer done()
 		clients = append(clients, client)
 	}
-	bodies := b.bodies(1)
 	send := func(d time.Duration) (time.Duration, error) {
 		began := time.Now()
-		more := onceThenUntil(began.Add(d))
-		err := together(make([]struct{}, b.w.callers), func(i int, _ struct{}) error {
-			for client := clients[i%len(clients)]; more(); i++ {
-				if err := client.send(ctx, bodies[i%len(bodies)]); err != nil {
-					return err
-				}
-				b.sent.Add(1)
-			}
-			return nil
-		})
+		err := b.sendEach(ctx, clients, b.w.callers, onceThenUntil(began.Add(d)))
 		return time.Since(began), err
 	}
 	if _, err := send(b.seconds / 10); err != nil { // warm-up
@@ -129,4 +119,18 @@ func sendSingly(ctx context.Context, b *run) (metrics, error) {
 	f := c.perMessage(n)
 	f.Sent = perSecond(n, c.took)
 	return f, err
+}
+
+// sendEach runs goroutines that each send one message at a time, while more returns true.
+func (b *run) sendEach(ctx context.Context, clients []ownClient, goroutines int, more func() bool) error {
+	bodies := b.bodies(1)
+	return together(make([]struct{}, goroutines), func(i int, _ struct{}) error {
+		for client := clients[i%len(clients)]; more(); i++ {
+			if err := client.send(ctx, bodies[i%len(bodies)]); err != nil {
+				return err
+			}
+			b.sent.Add(1)
+		}
+		return nil
+	})
 }

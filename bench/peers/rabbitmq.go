@@ -32,7 +32,7 @@ func (rabbitMQ) version() string {
 }
 
 func (rabbitMQ) ways(w workload) []string {
-	if w.callers > 0 {
+	if w.callers > 0 || w.sentSingly {
 		return nil
 	}
 	if w.onlyTakes() {

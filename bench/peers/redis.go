@@ -16,6 +16,8 @@ func (redisPeer) version() string { return firstLine("redis-server", "--version"
 
 func (redisPeer) ways(w workload) []string {
 	switch {
+	case w.onDisk: // Redis keeps every message in memory
+		return nil
 	case w.callers > 0 && w.takes:
 		return w.inBatches("XREADGROUP", postWindow)
 	case w.callers > 0:

@@ -43,7 +43,7 @@ func (rocketMQ) missing() string {
 }
 
 func (rocketMQ) ways(w workload) []string {
-	if w.callers > 0 {
+	if w.callers > 0 || w.sentSingly {
 		return nil
 	}
 	if w.onlySends() {

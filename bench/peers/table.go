@@ -99,6 +99,8 @@ func columns(w workload) []column {
 		return []column{p50, p99}
 	case w.sends && w.takes:
 		return []column{sent, taken}
+	case w.onDisk:
+		return []column{taken, {"read from the device", "%", func(f *metrics) float64 { return f.DiskRead }, true, false}}
 	case w.takes:
 		return []column{taken}
 	}

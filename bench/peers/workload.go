@@ -21,6 +21,8 @@ type workload struct {
 	callers      int  // concurrent senders or handlers on the official client (ownclient.go); otherwise 0
 	apart        bool // each caller has a client, and so a connection, of its own
 	reuses       bool // the worker may reuse the memory of messages, if its client has such an option
+	sentSingly   bool // the backlog is sent one message at a time (backlog.go)
+	onDisk       bool // the backlog is evicted from the page cache
 	size         int
 	keys         string // orderKeys, uniqueKeys or empty
 	batches      []int  // the batch sizes to try
@@ -47,6 +49,8 @@ type metrics struct {
 	Client  float64 `json:"client_cpu_us,omitempty"`
 	Server  float64 `json:"server_cpu_us,omitempty"`
 	Gateway float64 `json:"gateway_cpu_us,omitempty"`
+	// DiskRead is what the server read from the device, as a percentage of the size of the bodies.
+	DiskRead float64 `json:"disk_read_percent,omitempty"`
 }
 
 const (
@@ -71,6 +75,10 @@ func workloads() []workload {
 			takes: true, size: 100, keys: orderKeys, flushed: true, alone: true, run: consume},
 		{id: "consume", title: "take and ack, 1 KiB, in batches", takes: true, size: 1024, run: consume},
 		{id: "consume-flushed", title: "take and ack, 1 KiB, in batches, flushed before the answer", takes: true, size: 1024, flushed: true, run: consume},
+		{id: "consume-singles-flushed", title: "take and ack, 1 KiB, a backlog that was sent singly, flushed before the answer",
+			takes: true, sentSingly: true, size: 1024, flushed: true, run: consume},
+		{id: "consume-disk-flushed", title: "take and ack, 1 KiB, a singly sent backlog on the disk, flushed before the answer",
+			takes: true, sentSingly: true, onDisk: true, size: 1024, flushed: true, run: consume},
 		{id: "consume-100", title: "take and ack, 100 B, in batches", takes: true, size: 100, run: consume},
 		{id: "consume-100-flushed", title: "take and ack, 100 B, in batches, flushed before the answer", takes: true, size: 100, flushed: true, run: consume},
 		{id: "both", title: "send and take and ack at the same time, 1 KiB", sends: true, takes: true, size: 1024, run: both},
@@ -304,7 +312,7 @@ const (
 func consume(ctx context.Context, b *run) (metrics, error) {
 	n, c, err := b.stretches(ctx, b.take)
 	f := c.perMessage(n)
-	f.Taken = perSecond(n, c.took)
+	f.Taken, f.DiskRead = perSecond(n, c.took), b.percentOfBodies(c.diskReadBytes, n)
 	return f, err
 }
 
@@ -312,29 +320,47 @@ func consume(ctx context.Context, b *run) (metrics, error) {
 type cost struct {
 	took           time.Duration
 	client, server time.Duration // CPU time, if it is measured
+	diskReadBytes  int64         // measured only for a backlog on the disk
 }
+
+// takeFunc consumes a backlog of n messages.
+type takeFunc func(ctx context.Context, n int64) (cost, error)
 
 // stretches alternates between filling the queue and calling take, until take has run for the requested time or
 // consumeAtMost is reached. It returns the totals without the first stretch.
-func (b *run) stretches(ctx context.Context, take func(ctx context.Context, n int64) (cost, error)) (all int64, sum cost, err error) {
+func (b *run) stretches(ctx context.Context, take takeFunc) (all int64, sum cost, err error) {
 	more := until(time.Now().Add(consumeAtMost * b.seconds))
 	most, atMost := int64(fillAtOnce/16), min(fillAtMost, b.seconds)/4 // a small first stretch is the warm-up
 	for stretch := 0; stretch < 2 || sum.took < b.seconds && more(); stretch++ {
-		n, err := b.fill(ctx, most, atMost)
+		var n int64
+		if b.w.sentSingly {
+			n, err = b.fillSingly(ctx, most)
+		} else {
+			n, err = b.fill(ctx, most, atMost)
+		}
 		if err != nil {
 			return 0, cost{}, err
 		}
-		c, err := take(ctx, n)
+		var c cost
+		if b.w.onDisk && stretch > 0 {
+			c, err = b.takeFromDisk(ctx, n, take)
+		} else {
+			c, err = take(ctx, n)
+		}
 		if err != nil {
 			return 0, cost{}, err
 		}
 		if stretch > 0 {
 			all += n
 			sum.took, sum.client, sum.server = sum.took+c.took, sum.client+c.client, sum.server+c.server
+			sum.diskReadBytes += c.diskReadBytes
 		}
 		// Fill little more than the consumers can process in the time of the run.
 		most = int64(min(fillAtOnce, max(perSecond(n, c.took)*b.seconds.Seconds(), postBatch)))
 		atMost = min(fillAtMost, b.seconds)
+		if b.w.sentSingly { // single sends are slow, so a time limit would leave some peers a tiny backlog
+			most = b.lapMessages
+		}
 	}
 	return all, sum, nil
 }
