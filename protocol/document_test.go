@@ -98,6 +98,13 @@ func TestDocumentHasEveryNumber(t *testing.T) {
 	}
 }
 
+func TestLastFeatureBitStaysReserved(t *testing.T) {
+	const furtherWord = 1 << 63
+	if name, taken := featureNames[furtherWord]; taken || Features&furtherWord != 0 {
+		t.Errorf("the feature %q has bit 63, which is reserved to announce a further word", name)
+	}
+}
+
 func TestDocumentHasTheLimits(t *testing.T) {
 	count := func(n int) string { return fmt.Sprint(n) }
 	size := func(n int) string { return fmt.Sprintf("%d bytes", n) }
