@@ -77,7 +77,7 @@ func checkLink(t *testing.T, from, file, anchor string) {
 func eachLink(t *testing.T, root string, visit func(page, file, anchor string)) {
 	t.Helper()
 	err := filepath.WalkDir(root, func(page string, entry fs.DirEntry, err error) error {
-		if err == nil && entry.IsDir() && (entry.Name() == "node_modules" || entry.Name() == ".venv") {
+		if err == nil && entry.IsDir() && (entry.Name() == "node_modules" || entry.Name() == ".venv" || page == "vendor") {
 			return filepath.SkipDir // installed packages have pages of their own
 		}
 		if err != nil || entry.IsDir() || filepath.Ext(page) != ".md" {

@@ -5,10 +5,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/chromedp/cdproto/emulation"
-	"github.com/chromedp/chromedp"
-	"github.com/chromedp/chromedp/kb"
 )
 
 // someOf returns the addresses of a representative set of pages.
@@ -38,7 +34,7 @@ func TestContrast(t *testing.T) {
 	for _, address := range someOf(w) {
 		b.show(address)
 		for _, scheme := range []string{"light", "dark"} {
-			call(b, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}}})
+			b.call("Emulation.setEmulatedMedia", object{"features": []object{{"name": "prefers-color-scheme", "value": scheme}}}, nil)
 			if texts := eval[[]string](b, faint); len(texts) > 0 {
 				t.Errorf("%q, %s: %q", address, scheme, texts)
 			}
@@ -50,7 +46,7 @@ func TestContrast(t *testing.T) {
 func TestSmallScreen(t *testing.T) {
 	w := startWork(t)
 	b := openTab(t, w.url)
-	b.run(chromedp.EmulateViewport(390, 800))
+	b.resize(390, 800)
 	for _, address := range someOf(w) {
 		b.show(address)
 		if wide := eval[float64](b, "document.documentElement.scrollWidth"); wide > 390 {
@@ -66,7 +62,7 @@ func TestButtonsAreInSight(t *testing.T) {
 	for _, address := range []string{"leases?group=cards", "consumers?group=cards", "failed?group=cards&each=1"} {
 		b.show(address)
 		for _, width := range []int64{700, 1000, 1400} {
-			b.run(chromedp.EmulateViewport(width, 800))
+			b.resize(width, 800)
 			hidden := eval[[]string](b, `[...document.querySelectorAll("td.actions button")].filter((x) =>
 				x.getBoundingClientRect().right > x.closest(".scroll").getBoundingClientRect().right).map((x) => x.textContent)`)
 			if len(hidden) > 0 {
@@ -88,7 +84,7 @@ func TestKeyboardOnly(t *testing.T) {
 	tab := func(text string) (order []string) {
 		t.Helper()
 		for range 50 {
-			b.keys(kb.Tab)
+			b.keys("\t")
 			order = append(order, focused())
 			if eval[bool](b, `document.activeElement !== document.body && getComputedStyle(document.activeElement).outlineStyle === "none"`) {
 				t.Errorf("the focus on %s can't be seen", order[len(order)-1])
@@ -115,12 +111,12 @@ func TestKeyboardOnly(t *testing.T) {
 		t.Errorf("a question begins at %s", got)
 	}
 	for range 5 {
-		b.keys(kb.Tab)
+		b.keys("\t")
 		if eval[bool](b, "document.activeElement !== document.body && !dialog.contains(document.activeElement)") {
 			t.Errorf("the focus has left the question to %s", focused())
 		}
 	}
-	b.keys(kb.Escape)
+	b.keys(escapeKey)
 	b.until("!dialog.open")
 	if got := focused(); got != "Release" {
 		t.Errorf("after the question the focus is on %s", got)

@@ -1,77 +1,48 @@
 package console
 
 import (
-	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
 	"os"
-	"os/exec"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
-	"github.com/chromedp/cdproto"
-	"github.com/chromedp/cdproto/cdp"
-	"github.com/chromedp/cdproto/runtime"
-	"github.com/chromedp/cdproto/security"
-	"github.com/chromedp/chromedp"
-
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
-// browser is Chromium, which starts with the first test that needs it. All tests share it.
+// browser starts with the first test that needs it. All tests share it.
 var browser struct {
-	start sync.Once
-	ctx   context.Context // nil: there is none
-	stop  func()
-	err   error
+	start     sync.Once
+	*chromium // nil: there is none
+	err       error
 }
 
 func TestMain(m *testing.M) {
 	testsize.CollectLessOften()
 	code := m.Run()
-	if browser.stop != nil {
+	if browser.chromium != nil {
 		browser.stop()
 	}
 	os.Exit(code)
 }
 
 func startBrowser() {
-	if testsize.Short() { // what runs there is no Go
-		return
+	if path := findChromium(); path != "" && !testsize.Short() { // what runs there is no Go
+		browser.chromium, browser.err = startChromium(path)
 	}
-	var path string
-	// The headless shell needs a quarter of the CPU time of a whole browser. Debian's script for it in /usr/bin is
-	// bypassed, because killing that script would leave the browser running.
-	for _, name := range []string{
-		"/usr/lib/chromium/chromium-headless-shell", "chrome-headless-shell", "chromium", "google-chrome", "chromium-browser",
-	} {
-		if found, err := exec.LookPath(name); err == nil {
-			path = found
-			break
-		}
-	}
-	if path == "" {
-		return
-	}
-	options := chromedp.DefaultExecAllocatorOptions[:len(chromedp.DefaultExecAllocatorOptions):len(chromedp.DefaultExecAllocatorOptions)]
-	options = append(options, chromedp.ExecPath(path), chromedp.DisableGPU,
-		chromedp.Flag("disable-component-update", true), chromedp.WSURLReadTimeout(patience))
-	if os.Geteuid() == 0 {
-		options = append(options, chromedp.NoSandbox) // it does not start as root with one
-	}
-	allocator, stop := chromedp.NewExecAllocator(context.Background(), options...)
-	ctx, end := chromedp.NewContext(allocator)
-	browser.ctx, browser.stop, browser.err = ctx, func() { end(); stop() }, chromedp.Do(ctx)
 }
 
 // tab is a page in a real browser.
 type tab struct {
-	t   *testing.T
-	ctx context.Context
+	t       *testing.T
+	session string
+
+	virtualTimePassed chan struct{}
 }
 
 // openTab opens the console at url. Any error that the page reports fails the test.
@@ -81,32 +52,54 @@ func openTab(t *testing.T, url string) *tab {
 	if browser.err != nil {
 		t.Fatal(browser.err)
 	}
-	if browser.ctx == nil {
+	if browser.chromium == nil {
 		t.Skip("there is no Chromium, or the tests are short")
 	}
-	ctx, closeTab := chromedp.NewContext(browser.ctx, chromedp.WithNewBrowserContext())
-	t.Cleanup(closeTab)
-	err := chromedp.Listen(ctx, func(event any) {
-		if e, thrown := event.(*runtime.EventExceptionThrown); thrown {
-			t.Errorf("the page failed: %+v", e.ExceptionDetails)
+	b := &tab{t: t, virtualTimePassed: make(chan struct{}, 1)}
+	var ids struct{ BrowserContextID, TargetID, SessionID string }
+	b.call("Target.createBrowserContext", nil, &ids) // so that tabs share no cookies
+	b.call("Target.createTarget", object{"url": "about:blank", "browserContextId": ids.BrowserContextID}, &ids)
+	b.call("Target.attachToTarget", object{"targetId": ids.TargetID, "flatten": true}, &ids)
+	b.session = ids.SessionID
+	browser.listeners.Store(b.session, b.onEvent)
+	t.Cleanup(func() {
+		browser.listeners.Delete(b.session)
+		if err := browser.call("", "Target.disposeBrowserContext", object{"browserContextId": ids.BrowserContextID}, nil); err != nil {
+			t.Error(err)
 		}
 	})
-	if err != nil {
-		t.Fatal(err)
+	b.call("Runtime.enable", nil, nil)
+	b.call("Security.setIgnoreCertificateErrors", object{"ignore": true}, nil) // tests make their own
+	var navigation struct{ ErrorText string }
+	b.call("Page.navigate", object{"url": url}, &navigation)
+	if navigation.ErrorText != "" {
+		t.Fatalf("%s: %s", url, navigation.ErrorText)
 	}
-	b := &tab{t: t, ctx: ctx}
-	call(b, security.SetIgnoreCertificateErrors, security.SetIgnoreCertificateErrorsParams{Ignore: true}) // tests make their own
-	b.run(chromedp.Navigate(url))
-	b.until(`document.title !== "leasemq"`)
+	b.until(`location.href !== "about:blank" && document.readyState === "complete" && document.title !== "leasemq"`)
 	b.do(`addEventListener("securitypolicyviolation", (e) => { throw new Error("the policy forbids " + e.blockedURI + " " + e.sample); })`)
 	return b
 }
 
-func (b *tab) run(actions ...chromedp.Action[chromedp.Void]) {
+func (b *tab) onEvent(event devtoolsMessage) {
+	switch event.Method {
+	case "Runtime.exceptionThrown":
+		b.t.Errorf("the page failed: %s", event.Params)
+	case "Emulation.virtualTimeBudgetExpired":
+		b.virtualTimePassed <- struct{}{}
+	}
+}
+
+// call sends a command to the tab. The result may be nil.
+func (b *tab) call(method string, params object, result any) {
 	b.t.Helper()
-	if err := chromedp.Do(b.ctx, actions...); err != nil {
+	if err := browser.call(b.session, method, params, result); err != nil {
 		b.t.Fatal(err)
 	}
+}
+
+func (b *tab) resize(width, height int64) {
+	b.t.Helper()
+	b.call("Emulation.setDeviceMetricsOverride", object{"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false}, nil)
 }
 
 // open goes to a page of the console.
@@ -115,11 +108,30 @@ func (b *tab) open(address string) {
 	b.do(fmt.Sprintf("location.hash = %q", "#/"+address))
 }
 
+// evaluate runs a script in the page with the options of Runtime.evaluate, and stores its value unless value is nil.
+func (b *tab) evaluate(options object, value any) error {
+	var answer struct {
+		Result           struct{ Value json.RawMessage }
+		ExceptionDetails json.RawMessage
+	}
+	options["returnByValue"] = value != nil
+	if err := browser.call(b.session, "Runtime.evaluate", options, &answer); err != nil {
+		return err
+	}
+	if answer.ExceptionDetails != nil {
+		return fmt.Errorf("the script failed: %s", answer.ExceptionDetails)
+	}
+	if value == nil {
+		return nil
+	}
+	return json.Unmarshal(answer.Result.Value, value)
+}
+
 // eval gives the value of an expression in the page.
 func eval[T any](b *tab, expression string) T {
 	b.t.Helper()
-	value, err := chromedp.Run(b.ctx, chromedp.Evaluate[T](expression))
-	if err != nil {
+	var value T
+	if err := b.evaluate(object{"expression": expression}, &value); err != nil {
 		b.t.Fatalf("%s: %v", expression, err)
 	}
 	return value
@@ -128,17 +140,9 @@ func eval[T any](b *tab, expression string) T {
 // do runs a statement in the page.
 func (b *tab) do(statement string) {
 	b.t.Helper()
-	eval[chromedp.Void](b, statement)
-}
-
-// call sends a command to the browser.
-func call[P, R any](b *tab, command cdp.Command[P, R], params P) R {
-	b.t.Helper()
-	result, err := chromedp.Call(b.ctx, command, params)
-	if err != nil {
-		b.t.Fatal(err)
+	if err := b.evaluate(object{"expression": statement}, nil); err != nil {
+		b.t.Fatalf("%s: %v", statement, err)
 	}
-	return result
 }
 
 // until waits until an expression is true in the page. The page may be loaded again meanwhile: the browser then refuses
@@ -146,8 +150,9 @@ func call[P, R any](b *tab, command cdp.Command[P, R], params P) R {
 func (b *tab) until(expression string) {
 	b.t.Helper()
 	for end := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
-		isTrue, err := chromedp.Run(b.ctx, chromedp.Evaluate[bool]("!!("+expression+")"))
-		var refused *cdproto.Error
+		var isTrue bool
+		err := b.evaluate(object{"expression": "!!(" + expression + ")"}, &isTrue)
+		var refused *refusedCommand
 		if err != nil && !errors.As(err, &refused) {
 			b.t.Fatalf("%s: %v", expression, err)
 		}
@@ -176,10 +181,20 @@ func (b *tab) press(within, text string) {
 	b.keys("\r")
 }
 
-// keys types keys, as in package kb.
+const escapeKey = "\x1b"
+
+// keys types text, in which "\r", "\t" and escapeKey press Enter, Tab and Escape.
 func (b *tab) keys(keys string) {
 	b.t.Helper()
-	b.run(chromedp.KeyEvent(keys))
+	for _, r := range keys {
+		event := object{"key": string(r), "text": string(r)}
+		if name, ok := map[string]string{"\r": "Enter", "\t": "Tab", escapeKey: "Escape"}[string(r)]; ok {
+			event["key"], event["windowsVirtualKeyCode"] = name, r
+		}
+		for _, event["type"] = range []string{"keyDown", "keyUp"} {
+			b.call("Input.dispatchKeyEvent", event, nil)
+		}
+	}
 }
 
 // TestPages has a browser show each page, and reads what it has made of it.

@@ -5,8 +5,6 @@ import (
 	"net/url"
 	"testing"
 
-	"github.com/chromedp/chromedp"
-
 	"github.com/leasemq/leasemq/client"
 )
 
@@ -60,7 +58,7 @@ func TestQueuesOfAnAssignedGroup(t *testing.T) {
 
 	b := openTab(t, w.url)
 	b.shows("owners assigned")
-	b.run(chromedp.EmulateViewport(390, 800))
+	b.resize(390, 800)
 	b.open("group?group=owners")
 	for _, text := range []string{"Queues", "first " + hostile, "moves to another consumer within", "Consumers that wait for a queue", "third " + hostile} {
 		b.shows(text)

@@ -13,8 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chromedp/chromedp"
-
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
@@ -132,7 +130,7 @@ func TestQuestionsOfAnIncidentAreAnsweredWithinTwoClicks(t *testing.T) {
 	b.keys("order_id:17\r")
 	b.showsRow(order17.String(), "shop.charge", "tasks: dead")
 
-	b.run(chromedp.EmulateViewport(390, 800))
+	b.resize(390, 800)
 	for _, address := range []string{"tasks?task=" + longTask, "tasks"} {
 		b.show(address)
 		if wide := eval[float64](b, "document.documentElement.scrollWidth"); wide > 390 {

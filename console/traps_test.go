@@ -15,12 +15,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chromedp/cdproto/cdp"
-	"github.com/chromedp/cdproto/emulation"
-	"github.com/chromedp/cdproto/heapprofiler"
-	"github.com/chromedp/cdproto/memory"
-	"github.com/chromedp/chromedp"
-
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
@@ -247,13 +241,11 @@ func TestHiddenTabAsksForNothing(t *testing.T) {
 	pass := func() int64 {
 		t.Helper()
 		asked := s.asked.Load()
-		expired := chromedp.Events(b.ctx, emulation.VirtualTimeBudgetExpired)
-		call(b, emulation.SetVirtualTimePolicy, emulation.SetVirtualTimePolicyParams{Policy: emulation.VirtualTimePolicyPauseIfNetworkFetchesPending, Budget: new(60_000.0)})
-		for _, err := range expired {
-			if err != nil {
-				t.Fatal(err)
-			}
-			break
+		b.call("Emulation.setVirtualTimePolicy", object{"policy": "pauseIfNetworkFetchesPending", "budget": 60_000}, nil)
+		select {
+		case <-b.virtualTimePassed:
+		case <-time.After(patience):
+			t.Fatal("the page's clock does not advance")
 		}
 		return s.asked.Load() - asked
 	}
@@ -309,23 +301,24 @@ func TestOpenTabTakesNoMemory(t *testing.T) {
 	b.do(`document.getElementById("refresh").value = "0"`)
 	b.shows("cards")
 	// The page is shown n times, with the others now and then.
-	refresh := func(n int) (page memory.GetDOMCountersResult, heap float64, server uint64, goroutines int) {
+	refresh := func(n int) (page struct{ Nodes, JsEventListeners int }, heap float64, server uint64, goroutines int) {
 		t.Helper()
-		_, err := chromedp.Run(b.ctx, chromedp.Evaluate[chromedp.Void](fmt.Sprintf(`(async () => {
+		err := b.evaluate(object{"awaitPromise": true, "expression": fmt.Sprintf(`(async () => {
 			for (let i = 0; i < %d; i++) await new Promise((shown) => {
 				new MutationObserver((_, observer) => { observer.disconnect(); shown(); }).observe(document.getElementById("title"), { childList: true });
 				if (i %% 20) dispatchEvent(new Event("renew"));
 				else location.hash = ["#/", "#/leases", "#/group?group=cards"][window.turn = ((window.turn ?? 0) + 1) %% 3];
 			});
-		})()`, n), chromedp.EvalAwaitPromise))
+		})()`, n)}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		call(b, heapprofiler.CollectGarbage, cdp.Empty{})
+		b.call("HeapProfiler.collectGarbage", nil, nil)
+		b.call("Memory.getDOMCounters", nil, &page)
 		runtime.GC()
 		var m runtime.MemStats
 		runtime.ReadMemStats(&m)
-		return call(b, memory.GetDOMCounters, cdp.Empty{}), eval[float64](b, "performance.memory.usedJSHeapSize"), m.HeapAlloc, runtime.NumGoroutine()
+		return page, eval[float64](b, "performance.memory.usedJSHeapSize"), m.HeapAlloc, runtime.NumGoroutine()
 	}
 	refresh(20)
 	page, heap, server, goroutines := refresh(20)

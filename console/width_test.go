@@ -2,8 +2,6 @@ package console
 
 import (
 	"testing"
-
-	"github.com/chromedp/cdproto/emulation"
 )
 
 // Buttons stay at the right edge of a table that is too wide, where they cover its last columns.
@@ -15,7 +13,7 @@ func TestLeasesFitASmallLaptop(t *testing.T) {
 	b.open("leases?group=cards")
 	b.shows("page 7 of 12")
 	for _, width := range []int64{1100, 1280} {
-		call(b, emulation.SetDeviceMetricsOverride, emulation.SetDeviceMetricsOverrideParams{Width: width, Height: 700, DeviceScaleFactor: 1})
+		b.resize(width, 700)
 		covered := eval[float64](b, `((td) => td.previousElementSibling.getBoundingClientRect().right - td.getBoundingClientRect().left)(document.querySelector("td.actions"))`)
 		if covered > 1 {
 			t.Errorf("at a width of %d the buttons cover %.0f pixels", width, covered)
@@ -26,7 +24,7 @@ func TestLeasesFitASmallLaptop(t *testing.T) {
 func TestTheHeaderHasOneLineOnALaptop(t *testing.T) {
 	b := openTab(t, startWork(t).url)
 	for _, width := range []int64{1366, 1440, 1536, 1680} {
-		call(b, emulation.SetDeviceMetricsOverride, emulation.SetDeviceMetricsOverrideParams{Width: width, Height: 300, DeviceScaleFactor: 1})
+		b.resize(width, 300)
 		const withUser = `logout.hidden = false, logout.textContent = "log out administrator", `
 		if height := eval[float64](b, withUser+`document.querySelector("header").offsetHeight`); height > 60 {
 			t.Errorf("at a width of %d the header is %.0f pixels high", width, height)

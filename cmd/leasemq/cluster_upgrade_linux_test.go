@@ -47,7 +47,7 @@ func buildRelease(t *testing.T, commit string) string {
 		t.Skipf("this clone does not have commit %s", commit)
 	}
 	dir := t.TempDir()
-	script := `git -C ../.. archive "$1" | tar -x -C "$2" && go -C "$2" build -trimpath -buildvcs=false -o leasemq ./cmd/leasemq`
+	script := `git -C ../.. archive "$1" | tar -x -C "$2" && GOWORK=off go -C "$2" build -trimpath -buildvcs=false -o leasemq ./cmd/leasemq`
 	if out, err := exec.Command("sh", "-c", script, "sh", commit, dir).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}

@@ -248,7 +248,7 @@ func TestReferenceFixedLimits(t *testing.T) {
 // notOfTheBroker are the directories whose code does not write to the broker's log.
 var notOfTheBroker = []string{
 	"bench", "client", "cmd/leasemq-gateway", "deploy", "examples", "internal/gateway", "internal/testing/journaltest",
-	"internal/outboxrelay", "internal/testing/testdb", "internal/work", "python", "top",
+	"internal/outboxrelay", "internal/testing/testdb", "internal/work", "python", "top", "vendor",
 }
 
 // inspectBrokerSource calls visit with every syntax node of the broker's source code, without tests.

@@ -78,7 +78,9 @@ func TestGoTutorialPrintsWhatItShows(t *testing.T) {
 	defer cancel()
 	shell := exec.CommandContext(ctx, "bash", "-ec", "PATH=$PWD:$PATH; exec >shell.log 2>&1\n"+script)
 	shell.Dir, shell.SysProcAttr = dir, &syscall.SysProcAttr{Setpgid: true}
-	shell.Env = append(os.Environ(), "clone="+clone, "GOWORK=", addrEnv+"="+startBroker(t, testdir.New(t), "").Addr)
+	shell.Env = append(os.Environ(), "clone="+clone, addrEnv+"="+startBroker(t, testdir.New(t), "").Addr)
+	// The script makes a workspace, in which Go refuses a user's -mod=mod.
+	shell.Env = append(shell.Env, "GOWORK="+dir+"/go.work", "GOFLAGS="+os.Getenv("GOFLAGS")+" -mod=readonly")
 	if err := shell.Start(); err != nil {
 		t.Fatal(err)
 	}
