@@ -110,8 +110,7 @@ func (s *sink) serve(conn net.Conn) {
 
 // memoryConn is a connection to a sink without a network: what is written is answered in place.
 type memoryConn struct {
-	net.Conn // nil: deadlines and addresses are not used
-	sink     *sink
+	sink *sink
 
 	mu     sync.Mutex
 	more   sync.Cond
@@ -120,6 +119,20 @@ type memoryConn struct {
 	read   int
 	closed bool
 }
+
+func dialMemory(s *sink) func(context.Context, string) (net.Conn, error) {
+	return func(context.Context, string) (net.Conn, error) {
+		c := &memoryConn{sink: s}
+		c.more.L = &c.mu
+		return c, nil
+	}
+}
+
+func (c *memoryConn) LocalAddr() net.Addr              { return &net.TCPAddr{} }
+func (c *memoryConn) RemoteAddr() net.Addr             { return &net.TCPAddr{} }
+func (c *memoryConn) SetDeadline(time.Time) error      { return nil }
+func (c *memoryConn) SetReadDeadline(time.Time) error  { return nil }
+func (c *memoryConn) SetWriteDeadline(time.Time) error { return nil }
 
 func (c *memoryConn) Write(b []byte) (int, error) {
 	c.mu.Lock()
@@ -192,12 +205,7 @@ func sinkProcess() {
 // overEach runs f with a client over each kind of connection.
 func overEach(b *testing.B, f func(b *testing.B, c *Client)) {
 	b.Run("memory", func(b *testing.B) {
-		s := newSink(1024)
-		benchClient(b, "", func(context.Context, string) (net.Conn, error) {
-			c := &memoryConn{sink: s}
-			c.more.L = &c.mu
-			return c, nil
-		}, f)
+		benchClient(b, "", dialMemory(newSink(1024)), f)
 	})
 	b.Run("tcp", func(b *testing.B) {
 		cmd := exec.Command(os.Args[0])

@@ -30,10 +30,10 @@ type settlement struct {
 	session   *Session
 	jobs      []*job
 	leases    []*Delivery
-	outcomes  []outcome
+	outcomes  []outcome       // only for releases
 	errs      []error         // the result for each job
 	maxDelays []time.Duration // for each job, the longest allowed delay, if the broker reported one
-	entries   []AckEntry
+	entries   []AckEntry      // only for acks
 	ack       PendingAck
 }
 
@@ -152,7 +152,8 @@ func (q *settler) take(next *settlement) (c *settlement, closed bool) {
 	c = next
 	c.session = q.r.session
 	c.jobs, c.leases = append(c.jobs[:0], q.queue[:n]...), fit(c.leases, n)
-	c.outcomes, c.errs, c.maxDelays = fit(c.outcomes, n), fit(c.errs, n), fit(c.maxDelays, n)
+	c.errs, c.maxDelays = fit(c.errs, n), fit(c.maxDelays, n)
+	c.entries, c.outcomes = c.entries[:0], c.outcomes[:0]
 	for i, j := range c.jobs {
 		if most := c.session.MaxInvisible(); most > 0 && j.outcome.delay > most {
 			q.r.capDelay(j, most)
@@ -161,7 +162,12 @@ func (q *settler) take(next *settlement) (c *settlement, closed bool) {
 			j.outcome.kind = OutcomeFailed
 		}
 		j.queued, j.settling, j.sent = false, true, true
-		c.leases[i], c.outcomes[i] = j.lease, j.outcome
+		c.leases[i] = j.lease
+		if q == &q.r.acks {
+			c.entries = append(c.entries, AckEntry{Receipt: j.lease.Receipt, Duplicate: j.outcome.kind == OutcomeDuplicate})
+		} else {
+			c.outcomes = append(c.outcomes, j.outcome)
+		}
 	}
 	if clear(q.queue[:n]); n == len(q.queue) {
 		q.queue = q.queue[:0]
@@ -198,10 +204,6 @@ func (r *consumerRun) capDelay(j *job, most time.Duration) {
 
 // sendAcks is the send function of the settler for acks.
 func sendAcks(ctx context.Context, c *settlement) {
-	c.entries = fit(c.entries, len(c.leases))
-	for i, d := range c.leases {
-		c.entries[i] = AckEntry{Receipt: d.Receipt, Duplicate: c.outcomes[i].kind == OutcomeDuplicate}
-	}
 	c.ack = PendingAck{results: c.ack.results}
 	c.ack.beginWithReplies(c.session, c.entries, c.leases)
 	c.note(c.ack.Wait(ctx))

@@ -60,7 +60,7 @@ func TestASuspensionCountsIfTheJobHasResumedBeforeTheLeaseEnds(t *testing.T) {
 				if x.late {
 					d.session.mu.Lock()
 					defer d.session.mu.Unlock()
-					d.deadline = time.Now()
+					d.editTerms().deadline = time.Now()
 				}
 				return ErrSuspended
 			})

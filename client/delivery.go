@@ -59,15 +59,36 @@ type Delivery struct {
 	hasNewStep  atomic.Bool  // Failures no longer counts
 
 	// Guarded by session.mu.
-	deadline      time.Time     // see end
+	stored   *storedTerms // nil if there is no lease; use readTerms and editTerms
+	over     bool         // the lease was acked, released or lost
+	ordinal  uint32
+	open     *openChange // the change whose outcome is unknown, or nil
+	changing *changeRun  // the call that is changing the lease, or nil
+}
+
+// storedTerms are the terms of a lease as a Delivery keeps them. Their deadline does not include the time for which the
+// lease clock has been stopped; see Delivery.end. Consecutive deliveries of a pop that have equal terms share one value,
+// which must not change after the pop has returned.
+type storedTerms struct {
+	leaseTerms
 	stoppedBefore time.Duration // leaseClock.stoppedAtMost at the time from which deadline is counted
-	lease         time.Duration // the length of the lease or of its latest renewal
-	budget        time.Duration
-	renewalsLeft  int
-	over          bool // the lease was acked, released or lost
-	ordinal       uint32
-	open          *openChange // the change whose outcome is unknown, or nil
-	changing      *changeRun  // the call that is changing the lease, or nil
+}
+
+// noTerms are the terms of a delivery without a lease.
+var noTerms storedTerms
+
+// readTerms returns the terms of d, which the caller must not change. The caller holds session.mu.
+func (d *Delivery) readTerms() *storedTerms {
+	if d.stored == nil {
+		return &noTerms
+	}
+	return d.stored
+}
+
+// editTerms gives d its own copy of its terms, and returns that copy. The caller holds session.mu.
+func (d *Delivery) editTerms() *storedTerms {
+	d.stored = new(*d.readTerms())
+	return d.stored
 }
 
 // String describes the message and the attempt, for logging.
@@ -113,7 +134,8 @@ func (d *Delivery) Deadline() time.Time {
 
 // end is Deadline for a caller that holds session.mu.
 func (d *Delivery) end() time.Time {
-	return d.deadline.Add(d.session.downtime() + d.session.clock.stoppedSince(d.stoppedBefore))
+	t := d.readTerms()
+	return t.deadline.Add(d.session.downtime() + d.session.clock.stoppedSince(t.stoppedBefore))
 }
 
 // RenewalsLeft returns how many more times the lease can be extended, or UnlimitedRenewals.
@@ -123,7 +145,7 @@ func (d *Delivery) RenewalsLeft() int {
 	}
 	d.session.mu.Lock()
 	defer d.session.mu.Unlock()
-	return d.renewalsLeft
+	return d.readTerms().renewalsLeft
 }
 
 // Budget returns the total time by which the lease can still be extended, or UnlimitedBudget.
@@ -133,7 +155,7 @@ func (d *Delivery) Budget() time.Duration {
 	}
 	d.session.mu.Lock()
 	defer d.session.mu.Unlock()
-	return d.budget
+	return d.readTerms().budget
 }
 
 // Attempts returns the consumer, time, ending and error of the group's last 16 attempts at this message, newest first.
@@ -171,7 +193,7 @@ func (d *Delivery) forget() {
 func (d *Delivery) leaseTimes() (deadline time.Time, length time.Duration) {
 	d.session.mu.Lock()
 	defer d.session.mu.Unlock()
-	return d.end(), d.lease
+	return d.end(), d.readTerms().length
 }
 
 func renewals(n uint16) int {

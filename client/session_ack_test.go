@@ -1,6 +1,7 @@
 package client
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/leasemq/leasemq/protocol"
@@ -63,5 +64,24 @@ func TestAnIllegalEntryHoldsNoOtherUp(t *testing.T) {
 			p.settled(r, protocol.SettleResult{}, protocol.SettleResult{Status: protocol.Stale, Token: 99})
 			check(t, wait())
 		})
+	})
+}
+
+func TestEachRequestOfALongAckBeginsWithAWholeReceipt(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		c, p := b.client(Options{})
+		s := p.session(c)
+		entries := slices.Repeat([]AckEntry{{Receipt: fullRun().Rows[0].Receipt}}, protocol.MaxAckEntries+2)
+		wait := going(func() error { _, err := s.AckReceipts(t.Context(), entries); return err })
+		for range 2 {
+			var m protocol.AckRequest
+			r := p.expect(protocol.OpAck, &m)
+			first, second := len(m.Entries[0].Receipt), len(m.Entries[1].Receipt)
+			if first != protocol.ReceiptBytes || second != protocol.ReceiptTailBytes {
+				t.Errorf("a request begins with receipts of %d and %d bytes", first, second)
+			}
+			p.settled(r, protocol.SettleResult{})
+		}
+		ok(t, wait())
 	})
 }

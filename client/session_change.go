@@ -362,9 +362,10 @@ func (d *Delivery) noteChange(p *settlePart, e *protocol.ChangeEntry, r *SettleR
 	switch {
 	case r.Err == nil && e.Cause == CauseRenew && e.InvisibleMs > 0:
 		d.ordinal = e.Ordinal
-		d.deadline, d.lease = p.sentAt.Add(r.Remaining-d.session.downtime()), r.Remaining
-		d.stoppedBefore = mark.stoppedAtMost(p.sentAt)
-		d.renewalsLeft, d.budget = r.RenewalsLeft, r.Budget
+		t := d.editTerms()
+		t.deadline, t.length = p.sentAt.Add(r.Remaining-d.session.downtime()), r.Remaining
+		t.stoppedBefore = mark.stoppedAtMost(p.sentAt)
+		t.renewalsLeft, t.budget = r.RenewalsLeft, r.Budget
 	case r.Err == nil:
 		d.ordinal = e.Ordinal
 		d.noLongerHeld()

@@ -94,3 +94,34 @@ func TestDeadlineOfShortLeases(t *testing.T) {
 		}
 	})
 }
+
+// The members of a run share the memory of their terms.
+func TestRenewalLeavesTheOtherLeasesOfItsRunUnchanged(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		c, p := b.client(Options{})
+		s := p.session(c)
+		popped := going(func() *Batch {
+			batch, _ := s.Pop(t.Context(), PopOptions{Topic: "t", Max: protocol.MaxPopMessages})
+			return batch
+		})
+		p.answer(p.expect(protocol.OpPop, nil), protocol.OK, fullRun())
+		run := popped().Deliveries
+		granted := run[0].terms()
+
+		renewal := going(func() error {
+			_, err := s.ChangeInvisible(t.Context(), []Change{{Delivery: run[0], Cause: CauseRenew, Invisible: time.Minute}})
+			return err
+		})
+		p.settled(p.expect(protocol.OpChangeInvisible, nil), renewed(60_000, 2))
+		ok(t, renewal())
+		run[1].extended(&protocol.LeaseChanged{ExtendMs: 1000, LeftMs: 31_000}, time.Now())
+		run[2].noteLeft(&SettleResult{})
+
+		const numChanged = 3
+		for i, d := range run {
+			if got := d.terms(); (got != granted) != (i < numChanged) {
+				t.Fatalf("lease %d was granted with %+v, and now has %+v", i, granted, got)
+			}
+		}
+	})
+}

@@ -81,8 +81,9 @@ func (r *Reclaimed) Delivery(former *Delivery) *Delivery {
 		Failures: former.Failures, Expiries: former.Expiries, SessionLosses: former.SessionLosses,
 		Checkpoint: former.Checkpoint, HasSteps: former.HasSteps, MayHaveSteps: former.MayHaveSteps,
 		HasStepRecovery: former.HasStepRecovery, NeedsStepRecovery: former.NeedsStepRecovery,
-		session: r.session, deadline: r.deadline.Add(-r.session.downtime()), lease: r.lease, renewalsLeft: r.renewalsLeft, budget: r.budget,
+		session: r.session,
 	}
+	d.editTerms().leaseTerms = leaseTerms{r.deadline.Add(-r.session.downtime()), r.lease, r.renewalsLeft, r.budget}
 	d.ID, d.Topic, d.Queue, d.Offset, d.BornAt = former.ID, former.Topic, former.Queue, former.Offset, former.BornAt
 	d.contents, d.err = former.contents, former.err
 	d.plain.Store(former.plain.Load())

@@ -1,0 +1,76 @@
+package client
+
+import (
+	"context"
+	"runtime"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/runs"
+	"github.com/leasemq/leasemq/internal/testing/testsize"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// fullRun returns a POP answer with one run of the maximum length, whose messages have bodies of 1 KiB.
+func fullRun() *protocol.PopAnswer {
+	record := func(i int) []byte { return messageRecord(nil, uint64(i), codec.Message{Body: make([]byte, 1024)}) }
+	a := popAnswer(record(0))
+	a.Rows[0].Receipt[runs.VersionAt] = runs.Version
+	for i := 1; i < protocol.MaxPopMessages; i++ {
+		r := record(i)
+		a.Members = append(a.Members, protocol.RunMember{
+			RecordOffset: uint32(len(a.Records)), RecordLength: uint32(len(r)), Tail: make([]byte, runs.TailBytes),
+		})
+		a.Records = append(a.Records, r...)
+	}
+	return a
+}
+
+// Beyond its share of the pop's answer, a job needs only what its handler may keep: a Delivery, a receipt and a context.
+func TestJobAllocatesOnlyWhatItsHandlerMayKeep(t *testing.T) {
+	if testsize.RaceDetector {
+		t.Skip("the race detector makes pools drop their contents")
+	}
+	const (
+		maxBytes, maxObjects = 530, 1.25
+		perPop               = protocol.MaxPopMessages
+		warmUp, measured     = 10 * perPop, 100 * perPop
+	)
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // each further processor would fill a pool of its own
+	synctest.Test(t, func(t *testing.T) {
+		broker := &sink{pop: fullRun().Append(nil)}
+		c, err := Dial(t.Context(), "", Options{Dialer: dialMemory(broker)})
+		ok(t, err)
+		defer c.Close()
+
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		var before, after runtime.MemStats
+		handled := 0
+		ok(t, c.Consumer("g", "t", ConsumerOptions{Prefetch: -1}).Run(ctx, func(context.Context, *Delivery) error {
+			switch handled % perPop { // the jobs of one pop share one ack, however the goroutines are scheduled
+			case 0:
+				time.Sleep(2 * gatherOutcomesFor)
+			case 1:
+				synctest.Wait()
+			}
+			switch handled++; handled {
+			case warmUp:
+				runtime.ReadMemStats(&before)
+			case warmUp + measured:
+				runtime.ReadMemStats(&after)
+				stop()
+			}
+			return nil
+		}))
+
+		bytes := float64(after.TotalAlloc-before.TotalAlloc)/measured - float64(len(broker.pop))/perPop
+		objects := float64(after.Mallocs-before.Mallocs) / measured
+		t.Logf("a job allocates %.0f bytes in %.2f objects", bytes, objects)
+		if bytes > maxBytes || objects > maxObjects {
+			t.Errorf("want at most %v bytes in %v objects", maxBytes, maxObjects)
+		}
+	})
+}
