@@ -1,6 +1,7 @@
 """A Sender over several shards."""
 
 import asyncio
+import dataclasses
 import json
 import pickle
 import socket
@@ -187,7 +188,14 @@ def test_a_test_needs_no_shards():
         assert double.send(2).status().state == "ready"
 
 
-def test_the_result_of_an_older_release_can_be_unpickled():
-    sent = leasemq.Sent.__new__(leasemq.Sent)
-    sent.__setstate__(["id", 1, 2, False])
-    assert pickle.loads(pickle.dumps(sent)) == leasemq.Sent("id", 1, 2)
+def test_a_result_has_a_fifth_field_only_with_shards():
+    sent = leasemq.Sent("id", 1, 2)
+    assert dataclasses.astuple(sent) == ("id", 1, 2, False) and sent.shard == ""
+    assert dataclasses.asdict(sent) == {"id": "id", "queue": 1, "offset": 2, "duplicate": False}
+
+    router, results = Router("abc"), {}
+    [part] = router.divide([leasemq.Message(1, key=key_of("b"))], results)
+    router.record(part, [sent], results)
+    routed = pickle.loads(pickle.dumps(results[0]))
+    assert isinstance(routed, leasemq.Sent) and dataclasses.astuple(routed) == ("id", 1, 2, False, "b")
+    assert routed.shard == "b"

@@ -98,17 +98,18 @@ class Sent:
     offset: int
     duplicate: bool = False
     """The message was dropped because of its unique key. The other fields describe the earlier message."""
-    shard: str = field(default="", repr=False)
-    """The shard that a Sender with ``shards`` has chosen. Store it together with the id."""
+
+    @property
+    def shard(self) -> str:
+        """The shard that a Sender with ``shards`` has chosen, or "". Store it together with the id."""
+        return ""
 
 
-def _restore_sent(sent: Sent, state: list[object]) -> None:
-    """Restores a pickled Sent. That of an older release lacks the shard."""
-    for member, value in zip(fields(sent), [*state, ""], strict=False):
-        object.__setattr__(sent, member.name, value)
+@dataclass(frozen=True, slots=True)
+class SentToShard(Sent):
+    """The Sent of a Sender with ``shards``. Sent itself keeps four fields, because programs unpack and store them."""
 
-
-Sent.__setstate__ = _restore_sent  # type: ignore[attr-defined]
+    shard: str = ""
 
 
 @dataclass(slots=True)

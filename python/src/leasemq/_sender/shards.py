@@ -6,12 +6,12 @@ import hashlib
 import random
 import time
 from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import TypeVar
 
 from .. import _settings
 from .._errors import Error, JobNotFound, OutcomeUnknown, Refused, Unavailable
-from .._message import Message, Sent, check_name
+from .._message import Message, Sent, SentToShard, check_name
 from . import wire
 from .jobwire import JobRef
 from .requestqueue import Request
@@ -114,7 +114,7 @@ class Router:
         """Stores the outcomes of a part by their messages' indexes. Returns the next attempt, if there is one."""
         for i, outcome in zip(part.indexes, outcomes, strict=True):
             if isinstance(outcome, Sent):
-                results[i] = replace(outcome, shard=part.shard)
+                results[i] = SentToShard(outcome.id, outcome.queue, outcome.offset, outcome.duplicate, part.shard)
             else:
                 results[i], outcome.shard = outcome, part.shard
         if any(isinstance(outcome, Unavailable | OutcomeUnknown) for outcome in outcomes):
