@@ -1,6 +1,7 @@
 package node
 
 import (
+	"io/fs"
 	"log/slog"
 	"math"
 	"runtime/debug"
@@ -34,8 +35,8 @@ const (
 
 // processMemoryBytes returns the smallest of GOMEMLIMIT and the memory of the container and the machine, or 0 if none is
 // known. It ignores memory.high, because a process can exceed that, and the budget withholds jobs.
-func processMemoryBytes() int64 {
-	memory := int64(stats.MaxMemoryBytes())
+func processMemoryBytes(root fs.FS) int64 {
+	memory := int64(stats.ReadMemory(root).MaxBytes)
 	if limit := debug.SetMemoryLimit(-1); limit != math.MaxInt64 && (memory == 0 || limit < memory) {
 		return limit
 	}

@@ -4,6 +4,9 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/fstest"
+
+	"github.com/leasemq/leasemq/broker/internal/stats"
 )
 
 func TestRetryingJobsShareTheMemory(t *testing.T) {
@@ -33,6 +36,23 @@ func TestStateBudgetLeavesRoomForBuffersAndSnapshots(t *testing.T) {
 		if got := stateBudgetBytes(memoryMiB << 20); got != wantMiB<<20 {
 			t.Errorf("%d MiB of memory give a budget of %d bytes, want %d MiB", memoryMiB, got, wantMiB)
 		}
+	}
+}
+
+func TestMemoryHighSizesBuffersButNotTheBudgetThatWithholdsJobs(t *testing.T) {
+	const highBytes = 1 << 20
+	unlimited, limited := fstest.MapFS{}, fstest.MapFS{
+		"proc/self/cgroup":          {Data: []byte("0::/\n")},
+		"sys/fs/cgroup/memory.high": {Data: []byte("1048576\n")},
+	}
+	if stats.ReadMemory(unlimited).MaxBytes == 0 {
+		t.Skip("the size of the memory is unknown on this system")
+	}
+	if got := stats.ReadMemory(limited).UsableBytes; got != highBytes {
+		t.Errorf("the cache and the buffers are sized for %d bytes, want %d", got, highBytes)
+	}
+	if got, want := processMemoryBytes(limited), processMemoryBytes(unlimited); got != want {
+		t.Errorf("the budget is sized for %d bytes, want %d", got, want)
 	}
 }
 

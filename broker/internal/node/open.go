@@ -48,7 +48,8 @@ func New(o Options) *Node {
 	}}
 	nd.node = nd
 	nd.Ctx, nd.cancel = context.WithCancel(context.Background())
-	nd.stateBudgetBytes, nd.hasExplicitUnsettled = stateBudgetBytes(processMemoryBytes()), o.Limits.Unsettled > 0
+	nd.stateBudgetBytes = stateBudgetBytes(processMemoryBytes(os.DirFS("/")))
+	nd.hasExplicitUnsettled = o.Limits.Unsettled > 0
 	nd.setAdjustable(Adjustable{o.Limits, o.Retention, o.Watermark, o.SnapshotBytes})
 	nothing := func() {}
 	nd.SetLeader(Hooks{nothing, func(uint32, uint16) {}, nothing, nothing, nothing})

@@ -3,10 +3,26 @@ package stats
 import (
 	"io/fs"
 	"math"
+	"os"
 	"path"
 	"strconv"
 	"strings"
 )
+
+// Memory describes how much memory the process can have. A size is 0 if it is unknown.
+type Memory struct {
+	MaxBytes    uint64 // the hard limit of the container, or the memory of the machine
+	UsableBytes uint64 // what the process can use of that without being slowed down
+}
+
+// ReadMemory returns the memory of this process. It reads memory.high from the file system root.
+func ReadMemory(root fs.FS) Memory {
+	maxBytes := maxMemoryBytes()
+	return Memory{MaxBytes: maxBytes, UsableBytes: min(maxBytes, memoryHighBytes(root))}
+}
+
+// MemoryBytes returns Memory.UsableBytes, which sizes the cache and the buffers.
+func MemoryBytes() uint64 { return ReadMemory(os.DirFS("/")).UsableBytes }
 
 // memoryHighBytes returns the lowest memory.high of this process's control group and its ancestors, or math.MaxUint64.
 // Above that limit of cgroup v2, the kernel does not kill a process, but slows it down until it is useless.

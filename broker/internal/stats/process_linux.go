@@ -29,11 +29,8 @@ func processUse() (cpu time.Duration, rssAnon uint64) {
 	return cpu, rssAnon
 }
 
-// MemoryBytes returns how much memory the process can use without being slowed down, or 0 if that is unknown.
-func MemoryBytes() uint64 { return min(MaxMemoryBytes(), memoryHighBytes(os.DirFS("/"))) }
-
-// MaxMemoryBytes returns the hard memory limit of the container or the memory of the machine, or 0 if it is unknown.
-func MaxMemoryBytes() uint64 {
+// maxMemoryBytes returns the hard memory limit of the container or the memory of the machine, or 0 if it is unknown.
+func maxMemoryBytes() uint64 {
 	var s unix.Sysinfo_t
 	if unix.Sysinfo(&s) != nil {
 		return 0

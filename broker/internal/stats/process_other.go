@@ -17,8 +17,5 @@ func processUse() (cpu time.Duration, rssAnon uint64) {
 	return cpu, 0
 }
 
-// MemoryBytes returns 0, because the size of the memory is known only on Linux.
-func MemoryBytes() uint64 { return 0 }
-
-// MaxMemoryBytes returns 0, like MemoryBytes.
-func MaxMemoryBytes() uint64 { return 0 }
+// maxMemoryBytes returns 0, because the size of the memory is known only on Linux.
+func maxMemoryBytes() uint64 { return 0 }
