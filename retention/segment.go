@@ -88,7 +88,7 @@ func (s *segment) retire() (deleted bool, err error) {
 			return false, nil
 		}
 		if why == "" && s.awaitsStandby() {
-			s.retrySoon = true
+			s.retrySoon, s.uncovered = true, !s.isVacatedLogCovered()
 			return false, nil
 		}
 		if ok, err := s.findBegins(); !ok {

@@ -52,6 +52,13 @@ func (s *segment) awaitsStandby() bool {
 	return !s.diskLow && s.r.StandbyLacks != nil && s.r.StandbyLacks(s.end)
 }
 
+// isVacatedLogCovered reports whether snapshots cover the segments that the latest Vacate may have made sparse. They are
+// taken during the wait for a standby, so that the space is free at once when sends need it.
+func (s *segment) isVacatedLogCovered() bool {
+	at := s.r.vacatedAt.Load()
+	return at < s.end || s.r.Journal.Covered(at-at%uint64(s.r.Journal.SegmentBytes()))
+}
+
 // isSparse reports whether the segment is sparse. If so, s.remaining holds its remaining messages. Call it after
 // findBegins.
 func (s *segment) isSparse() (bool, error) {

@@ -1,6 +1,7 @@
 package standby
 
 import (
+	"fmt"
 	"path/filepath"
 	"testing"
 	"time"
@@ -101,4 +102,37 @@ func TestAbsentStandbyFillsNoDisk(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A deletion needs two snapshots, and those of a large state are ten seconds apart. A burst must not wait for them.
+func TestBurstAfterAPurgeIsNotRefusedForAnAbsentStandby(t *testing.T) {
+	for name, hasStandby := range map[string]bool{"without a standby": false, "with one": true} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T) {
+				const diskBytes = 8 << 20
+				source := newSite(t, func(o *broker.Options) {
+					o.FS, o.Watermark, o.SnapshotBytes = smallDisk{mmaplog.OS, o.Dir, diskBytes}, 90, 1<<30
+				})
+				if hasStandby {
+					newStandby(source).stop()
+				}
+				source.enlargeState()
+				source.send(2000)
+				must(t, source.PurgeTopic(t.Context(), "t"))
+				time.Sleep(time.Minute)
+				for range 50 {
+					source.send(100)
+					time.Sleep(20 * time.Millisecond)
+				}
+			})
+		})
+	}
+}
+
+// enlargeState makes the snapshots large, with queues that hold no message.
+func (s *site) enlargeState() {
+	s.t.Helper()
+	for i := range 200 {
+		must(s.t, s.CreateTopic(s.t.Context(), fmt.Sprint("empty", i), 256))
+	}
 }
