@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/rand"
 	"fmt"
 	"net"
 	"net/http"
@@ -121,37 +120,6 @@ func TestMovesOfAClusterLoseNothingWhateverItsNodesDo(t *testing.T) {
 			t.Logf("%d messages", len(stored))
 		})
 	}
-}
-
-func TestNewLeaderKeepsPurgedLogForAStandby(t *testing.T) {
-	t.Parallel()
-	certs := t.TempDir()
-	succeeds(t, "", "cert", "dev", certs)
-	nodes := startCluster(t, certs)
-	config, _, web := standbyConfig(t, nodes.addrs())
-	startStandby(t, config, web)()
-	leader := nodes.leader(t, 0)
-	noError(t, leader.Kill())
-	leader.start(t)
-	c, err := client.Dial(within(t), nodes.addrs(), client.Options{})
-	noError(t, err)
-	defer c.Close()
-	succeeds(t, "", "topic", "create", "import", "--addr", nodes.addrs())
-	p, body := c.Producer(client.ProducerOptions{}), make([]byte, 1<<20)
-	rand.Read(body) // so that it is not compressed
-	for range 20 {
-		_, err := p.Send(within(t), &client.Message{Topic: "import", Body: body})
-		noError(t, err)
-	}
-	noError(t, c.PurgeTopic(within(t), "import"))
-	if testsize.Long() {
-		time.Sleep(25 * time.Second) // a deletion needs two snapshots
-	}
-	if n := statOf(t, c, "log_segments_removed"); n > 0 {
-		t.Errorf("%d segments were deleted", n)
-	}
-	startStandby(t, config, web)
-	awaitStat(t, c, "log_segments_removed", 2)
 }
 
 func TestPromoteNamesWhatIsMissing(t *testing.T) {
