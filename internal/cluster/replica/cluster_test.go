@@ -90,6 +90,8 @@ type node struct {
 	closing atomic.Int64 // how long it takes to close its clients' connections, in ns
 	stalled atomic.Bool  // its log is not flushed until heal
 
+	votesHang atomic.Bool // its state file is not flushed
+
 	readsHang, readsFail, losesLargeFrames atomic.Bool // see sicknesses
 	readsAreSlow                           atomic.Bool
 	indexHangs, indexFails                 atomic.Bool  // see readIndex
@@ -257,7 +259,7 @@ func (x *node) fault(d *disk, slow bool) func(op, name string) error {
 		if !slow || op != "flush" {
 			return nil
 		}
-		for strings.Contains(name, ".log") && x.stalled.Load() {
+		for strings.Contains(name, ".log") && x.stalled.Load() || strings.HasPrefix(name, "state") && x.votesHang.Load() {
 			time.Sleep(100 * time.Millisecond)
 		}
 		if strings.Contains(name, ".log") || strings.HasPrefix(name, "state") {

@@ -36,6 +36,7 @@ type health struct {
 	suspicion atomic.Pointer[suspicion] // nil until the node has given way
 	// roomWaits has the frames that cannot be stored yet.
 	roomWaits diskwatch.Watch
+	flushMs   atomic.Int64 // see report.FlushMs
 
 	abstainsUntil time.Time // only the Raft loop uses it
 }
@@ -49,10 +50,17 @@ type checkup struct {
 
 // describe sets the fields of a report that concern the node's health.
 func (h *health) describe(r *report) {
+	r.FlushMs = h.flushMs.Load()
 	if c, s := h.checked.Load(), h.suspicion.Load(); c != nil && time.Since(c.at) < reportEvery {
 		r.Sickness, r.Healthy = c.sickness, c.sickness == "" && !s.lasts()
 		r.Stores = c.stores && !(s.lasts() && s.inNetwork)
 	}
+}
+
+// noteFlush records how long a flush took. Earlier flushes fade slowly, because the flushes of a slow disk vary.
+func (h *health) noteFlush(took time.Duration) {
+	const keptPercent = 90
+	h.flushMs.Store(max(took.Milliseconds(), h.flushMs.Load()*keptPercent/100))
 }
 
 // watchHealth checks this node, and has a sick leader give way. It returns errReopen if the node must stop leading.

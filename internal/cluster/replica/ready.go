@@ -180,6 +180,9 @@ func (n *instance) deliverFlushed() error {
 		// A node in doubt relies on the members that it has stored, so it stores committed changes before it confirms more.
 		n.deliver(n.flushing[done].messages, n.flushing[done].changesMembers || len(n.heldAcks) > 0)
 	}
+	if done > 0 {
+		n.r.health.noteFlush(n.flushTime())
+	}
 	if n.flushing = slices.Delete(n.flushing, 0, done); done > 0 && len(n.flushing) > 0 {
 		n.flushing[0].since = time.Now()
 	}

@@ -65,6 +65,8 @@ type report struct {
 	Moves bool `json:"moves,omitempty"`
 	// SpareBytes is quorum.Store.SpareBytes. Versions up to 0.9 leave it out.
 	SpareBytes int64 `json:"spare_bytes,omitempty"`
+	// FlushMs is about the longest time that one of the node's recent flushes took. Versions up to 0.9 leave it out.
+	FlushMs int64 `json:"flush_ms,omitempty"`
 }
 
 // receivedReport is a report with the time at which it arrived.

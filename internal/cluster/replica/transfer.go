@@ -23,6 +23,8 @@ const (
 	// keepsUpEntries is how many entries a follower may lack although it keeps up with the others: the uncommitted ones,
 	// and as many that another follower has confirmed first.
 	keepsUpEntries = 2 * unstableEntries
+	// flushesPerVote is how many flushes the leader allows for storing a vote. It takes two, and they may be slower.
+	flushesPerVote = 4
 )
 
 // transfer is a transfer that is under way. Only the Raft loop uses it.
@@ -143,9 +145,8 @@ func (t *transfer) obstacle(p *peerState, lacks uint64) string {
 	attemptsLeft := uint64(max(left, 0) / max(time.Since(t.triedAt), tickEvery))
 	gained := t.lacked - min(lacks, t.lacked)
 	isOver := left <= tickEvery // the first attempt can be up to one tick shorter than the others
-	mayBeVoting := p != nil && lacks == 0 && p.reportsNow() && p.reported.After(t.began)
 	switch {
-	case p == nil || !p.reachable() && !mayBeVoting:
+	case p == nil || !p.reachable() && !(lacks == 0 && t.mayBeVoting(p)):
 		return "is unreachable"
 	case !p.isNotSick():
 		return "is sick: " + p.report.Sickness
@@ -157,6 +158,13 @@ func (t *transfer) obstacle(p *peerState, lacks uint64) string {
 		return "is too far behind; try again when it has caught up"
 	}
 	return ""
+}
+
+// mayBeVoting reports whether the follower's recent flushes explain its silence. If they were fast, its disk may have hung,
+// and waiting would only pause the commits.
+func (t *transfer) mayBeVoting(p *peerState) bool {
+	voteTime := flushesPerVote * time.Duration(p.report.FlushMs) * time.Millisecond
+	return p.reportsNow() && p.reported.After(t.began) && time.Since(p.heard) < electionTicks*tickEvery+voteTime
 }
 
 func (n *instance) endTransfer(err error) {

@@ -52,6 +52,22 @@ func TestFailedTransferIsReported(t *testing.T) {
 	}
 }
 
+func TestTransferToANodeWhoseDiskHasJustHungPausesCommitsBriefly(t *testing.T) {
+	tell(t, nil, func(t *testing.T, s *story) {
+		s.send("early")
+		time.Sleep(time.Second)
+		next, began := s.others(s.first)[0], time.Now()
+		next.votesHang.Store(true)
+		defer next.votesHang.Store(false)
+		err := s.first.replica.Transfer(s.ctx, next.name)
+		s.send("job")
+		const twoAttempts = 2 * electionTicks * tickEvery
+		if took := time.Since(began); !IsRefusal(err) || took > twoAttempts+tickEvery {
+			t.Errorf("commits paused for %v, and the transfer has the result %v", took, err)
+		}
+	})
+}
+
 // sendInBackground starts a send of a message whose outcome does not matter.
 func (s *story) sendInBackground(bytes int) {
 	go func() {
@@ -77,6 +93,8 @@ func TestTransferWithSlowFlushesNeedsOneElection(t *testing.T) {
 				for _, x := range s.nodes {
 					x.leastFlush.Store(int64(flush))
 				}
+				s.send("slow")
+				time.Sleep(2 * flush) // until the slower follower has flushed it too
 				next, term, began := s.others(s.first)[0], s.first.replica.Status().Term, time.Now()
 				time.AfterFunc(100*time.Millisecond, func() { s.sendInBackground(1) }) // it must not make the log grow
 				must(t, s.first.replica.Transfer(s.ctx, next.name))
