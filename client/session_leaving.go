@@ -13,10 +13,7 @@ func (s *Session) announceLeaving(over func()) {
 		over()
 		return
 	}
-	s.mu.Lock()
-	x := s.newHeartbeat()
-	s.mu.Unlock()
-	s.client.link.submitDetached(x, over)
+	s.sendExtraHeartbeat(false, over)
 }
 
 // maxFramesBelowPanic is how far isPanicking looks. A deferred call reaches Close within a few frames.

@@ -175,7 +175,7 @@ func (c *Client) connectionLost(at time.Time, willSpares bool) {
 func (c *Client) willChanged() {
 	for _, s := range c.live() {
 		if s.wantsWill {
-			s.sendExtraHeartbeat(false)
+			s.sendExtraHeartbeat(false, func() {})
 		}
 	}
 }
@@ -231,23 +231,22 @@ func (s *Session) sendFirstHeartbeat() {
 	if s.firstBeatPending.Swap(true) {
 		return // the previous one is still queued or unanswered
 	}
-	s.sendExtraHeartbeat(true)
+	s.sendExtraHeartbeat(true, func() { s.firstBeatPending.Store(false) })
 }
 
-// sendExtraHeartbeat queues a heartbeat besides the periodic ones.
-func (s *Session) sendExtraHeartbeat(first bool) {
+// sendExtraHeartbeat queues a heartbeat besides the periodic ones, and calls over when it has ended.
+func (s *Session) sendExtraHeartbeat(first bool, over func()) {
 	s.mu.Lock()
 	x := s.newHeartbeat()
 	s.mu.Unlock()
 	x.first = first
 	x.notify = func(x *call) {
-		if first {
-			s.firstBeatPending.Store(false)
-		}
+		over()
 		s.heartbeatOver(x, x.err)
 	}
 	if s.client.link.submit(x) != nil {
 		s.client.link.free(x)
+		over()
 	}
 }
 
