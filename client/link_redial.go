@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"net"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,12 +21,18 @@ const (
 	slowDialAfter = 500 * time.Millisecond
 	// repeatedDialTimeout bounds the number of open dials. The first dial has no such limit, so a slow network works.
 	repeatedDialTimeout = time.Second
+
+	// dialTurns and greetingTurns exceed how often a goroutine must be scheduled for a dial, and for a dial with TLS
+	// and HELLO.
+	dialTurns     = 4
+	greetingTurns = 20
 )
 
 // redialer tells a dial that hangs from a long round trip, because firewalls and proxies limit the rate of a client's
 // dials. It is safe for concurrent use.
 type redialer struct {
 	roundTrip atomic.Int64 // the nanoseconds that the latest successful dial took, or 0
+	yield     func()       // nil means runtime.Gosched
 }
 
 // interval returns how long to wait for an answer after n repetitions.
@@ -53,34 +60,21 @@ func (d *redialer) dial(ctx context.Context, dial dialFunc, addr string) (net.Co
 		nc, err := dial(ctx, addr)
 		return result{nc, err, time.Since(began)}
 	}
-	first := make(chan result)
+	first := make(chan result, 1)
 	dialing, cancel := context.WithCancel(ctx)
-	done := make(chan struct{})
 	var dials sync.WaitGroup
-	defer func() {
-		cancel()
-		close(done)
-		dials.Wait()
-	}()
 	report := func(r result) {
 		select {
 		case first <- r:
-		case <-done:
+			cancel()
+		default:
 			if r.err == nil {
 				r.conn.Close()
 			}
 		}
 	}
 	dials.Go(func() { report(timedDial(dialing)) })
-	for n := 0; ; n++ {
-		select {
-		case r := <-first:
-			if r.err == nil {
-				d.roundTrip.Store(max(int64(r.took), 1)) // a coarse clock can measure 0
-			}
-			return r.conn, r.err
-		case <-time.After(d.interval(n)):
-		}
+	for n := 0; d.outwait(dialing, d.interval(n), dialTurns); n++ {
 		dials.Go(func() {
 			ctx, cancel := context.WithTimeout(dialing, repeatedDialTimeout)
 			defer cancel()
@@ -89,4 +83,25 @@ func (d *redialer) dial(ctx context.Context, dial dialFunc, addr string) (net.Co
 			}
 		})
 	}
+	dials.Wait()
+	r := <-first
+	if r.err == nil {
+		d.roundTrip.Store(max(int64(r.took), 1)) // a coarse clock can measure 0
+	}
+	return r.conn, r.err
+}
+
+// outwait waits for a time, and reports whether ctx has lasted as long. At the end of that time, it lets the other
+// goroutines run for some turns. A process that is short of CPU time thus reads an answer before it blames the peer.
+func (d *redialer) outwait(ctx context.Context, wait time.Duration, turns int) bool {
+	const turnTime = time.Millisecond
+	yield := d.yield
+	if yield == nil {
+		yield = runtime.Gosched
+	}
+	for lasts := pause(ctx, wait-time.Duration(turns)*turnTime); lasts && turns > 0; turns-- {
+		yield()
+		lasts = pause(ctx, turnTime)
+	}
+	return ctx.Err() == nil
 }

@@ -137,10 +137,25 @@ func (s *search) openAtBalancer(ctx context.Context, e endpoint) (*conn, error) 
 			defer hasPatientAttempt.Store(false)
 			return s.openAt(ctx, e)
 		}
-		ctx, cancel := context.WithTimeout(ctx, probeAfter+probeTimeout)
-		defer cancel()
-		return s.openAt(ctx, e)
+		return s.openUnlessSilent(ctx, e)
 	})
+}
+
+// openUnlessSilent is like openAt, but gives up after the silence that would also end an open connection.
+func (s *search) openUnlessSilent(ctx context.Context, e endpoint) (*conn, error) {
+	attempt, cancel := context.WithCancel(ctx)
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		s.link.redialer.outwait(attempt, probeAfter+probeTimeout, greetingTurns)
+		cancel()
+	})
+	c, err := s.openAt(attempt, e)
+	cancel()
+	watching.Wait()
+	if errors.Is(err, context.Canceled) && ctx.Err() == nil {
+		err = fmt.Errorf("leasemq: connect to %s: %w", e.listed, context.DeadlineExceeded)
+	}
+	return c, err
 }
 
 // openAt connects to e and exchanges HELLO. If the broker refuses, the error wraps a *StatusError.

@@ -99,6 +99,42 @@ func TestALongRoundTripIsNotTakenForAHangingDial(t *testing.T) {
 	})
 }
 
+func TestAClientThatIsShortOfCPUTimeAbandonsNoAttempt(t *testing.T) {
+	const turn = time.Second // how long a goroutine waits for the CPU
+	for name, test := range map[string]struct {
+		isCluster   bool
+		frozenDials int32
+	}{
+		"a single broker":                 {},
+		"a frozen node behind a balancer": {isCluster: true, frozenDials: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, b *fakeBroker) {
+				f := &fakeCluster{fakeBroker: b}
+				if test.isCluster {
+					f = asCluster(b)
+				}
+				c, _ := f.connectLogging("mq:1", lookupOf(b, &[]string{nodeA}))
+				c.link.redialer.yield = func() { time.Sleep(turn) }
+				var dials atomic.Int32
+				f.fail(nodeA, func(ctx context.Context) (net.Conn, error) {
+					if dials.Add(1) <= test.frozenDials {
+						return frozen(ctx)
+					}
+					if !pause(ctx, 3*turn) {
+						return nil, ctx.Err()
+					}
+					return f.dial(ctx, nodeA)
+				})
+				f.onlyOpenPeer().close()
+				if addr := f.addrAfter(c, 6*turn); addr == "" || dials.Load() != test.frozenDials+1 {
+					t.Errorf("connected again to %q with %d dials", addr, dials.Load())
+				}
+			})
+		})
+	}
+}
+
 func TestAClientHoldsTwoConnectionsDuringAnElection(t *testing.T) {
 	for name, numAddrs := range map[string]int32{"one address": 1, "each lookup returns another node": 3} {
 		t.Run(name, func(t *testing.T) {
