@@ -23,6 +23,9 @@ import (
 
 const socketDirPrefix = "leasemq-work-"
 
+// firstExtraFile is the descriptor at which a child finds exec.Cmd.ExtraFiles[0].
+const firstExtraFile = 3
+
 // guard is a process that kills the process groups of all children when this process dies. Linux's parent-death signal
 // is not enough: it reaches a shell script, but not the encoder that the script has started.
 //
@@ -32,6 +35,7 @@ const socketDirPrefix = "leasemq-work-"
 //	remove GROUP         the process group is gone
 //	deadline GROUP NANOS kill the group after this time, unless a later line replaces the time; 0 means never
 //	sockets PREFIX       remove the sockets with this prefix in the end
+//	will DESCRIPTOR      the will's socket waits at this descriptor; see willHolder
 //	graceful             every child has been added and removed
 //
 // A child is added only after it has started, so every child also has guardEnv, by which the guard finds it on Linux.
@@ -63,6 +67,7 @@ func startGuard(command []string, logger *slog.Logger) (*guard, error) {
 	}
 	g.socketPrefix = fmt.Sprintf("%s%08x-", socketDirPrefix, rand.Uint32())
 	g.send("sockets", g.socketPrefix)
+	g.send("will", firstExtraFile)
 	return g, nil
 }
 
@@ -99,7 +104,7 @@ const maxExitWait = 5 * time.Second
 func RunGuard(input io.Reader) {
 	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	groups := map[int]*time.Timer{} // each timer kills its group
-	graceful, socketPrefix := false, ""
+	graceful, socketPrefix, willReceiver := false, "", -1
 	for lines := bufio.NewScanner(input); lines.Scan(); {
 		var verb, object string
 		var delay time.Duration
@@ -115,6 +120,8 @@ func RunGuard(input io.Reader) {
 			timer.Reset(cmp.Or(delay, math.MaxInt64))
 		case verb == "sockets":
 			socketPrefix = object
+		case verb == "will":
+			willReceiver, _ = strconv.Atoi(object)
 		case verb == "graceful":
 			graceful = true
 		}
@@ -133,4 +140,5 @@ func RunGuard(input io.Reader) {
 	if strings.HasPrefix(socketPrefix, socketDirPrefix) {
 		removeSockets(socketPrefix)
 	}
+	repeatWill(willReceiver)
 }
