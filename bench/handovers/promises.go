@@ -25,7 +25,7 @@ func (c cell) promise() promise {
 			return promise{slowest: afterCloseGrace, minLosses: 1, maxLosses: 1, mayOverlap: true}
 		case c.Path == direct && c.Worker == goWork:
 			return crash(atOnce)
-		case c.Event == pause && !c.Path.keepsFIN(): // only the timing counts there, and the pause distorts it
+		case c.Event == pause && !c.Path.keepsFIN() && c.Worker == goWork: // the pause distorts the only will's age
 			return crash(afterSessionTimeout)
 		}
 		return crash(afterCloseGrace)
@@ -55,6 +55,6 @@ type difference struct {
 
 // namedDifferences lists the differences that docs/reference/versions.md names. Add none that the page does not name.
 var namedDifferences = []difference{
-	{"f381ecbc", regexp.MustCompile(`^pause/.*/(haproxy-stated|follower)$`),
+	{"f381ecbc", regexp.MustCompile(`^pause/go/(haproxy-stated|follower)$`),
 		"through a proxy or a follower, a will that the broker reads late is no evidence"},
 }
