@@ -108,7 +108,8 @@ func TestChartHasTheVersionOfTheRelease(t *testing.T) {
 	}
 }
 
-// Workers take a refusal as proof that a single broker is down. A DNS cache hides a headless Service's new pod from them.
+// Workers take a refusal as proof that a single broker is down. A DNS cache hides a headless Service's new pod from
+// them.
 func TestTheServiceOfASingleBrokerRefusesOnlyWhileItIsDown(t *testing.T) {
 	t.Parallel()
 	service := parseObjects(t, read(t, "deploy/kubernetes.yaml"))["Service leasemq"]

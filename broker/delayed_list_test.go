@@ -10,7 +10,8 @@ import (
 	"github.com/leasemq/leasemq/scheduler"
 )
 
-// interruption is a context that calls do when a list first asks whether it has ended, which is in the middle of its scan.
+// interruption is a context that calls do when a list first asks whether it has ended, which is in the middle of its
+// scan.
 type interruption struct {
 	context.Context
 	do func()

@@ -23,8 +23,8 @@ var (
 type UserRight = protocol.UserRight
 
 // ParseRight parses a right such as "send topic:orders*", "consume,look group:billing" or "manage *". The first part
-// lists the allowed actions: send, consume, look, cancel, signal, follow or manage. The second part is a pattern for topic
-// names, group names, or both.
+// lists the allowed actions: send, consume, look, cancel, signal, follow or manage. The second part is a pattern for
+// topic names, group names, or both.
 func ParseRight(s string) (UserRight, error) { return protocol.ParseRight(s) }
 
 // User is an account on the broker.

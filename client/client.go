@@ -77,8 +77,8 @@ type Options struct {
 	// sessions, except those with ContinueInOutage. Client.Work and task.Mux.Work keep their will.
 	BehindProxy bool
 
-	// Shard, if set, is the shard that the address must lead to. The client refuses a broker that has another name, with
-	// ErrWrongShard, and accepts a broker without a name. DialShards sets it.
+	// Shard, if set, is the shard that the address must lead to. The client refuses a broker that has another name,
+	// with ErrWrongShard, and accepts a broker without a name. DialShards sets it.
 	Shard string
 
 	// Dialer opens the underlying connection. TLS runs on top of it. Default: TCP. If it connects through a proxy, also
@@ -187,9 +187,9 @@ func (c *Client) Logger() *slog.Logger { return c.link.opts.Logger }
 //
 // Close does not unregister the session of a running Consumer, because handlers may still be working. It cancels them, and
 // their outcomes are not reported. If the Consumer has a will, as in Work, one goroutine keeps the will in place, and the
-// jobs move once the process has ended or all handlers have returned. Otherwise, and at the latest, the session ends by its
-// CloseGrace or its timeout. The broker counts no session loss against these jobs, unless Close is called during a panic.
-// Shared sessions stay registered too.
+// jobs move once the process has ended or all handlers have returned. Otherwise, and at the latest, the session ends by
+// its CloseGrace or its timeout. The broker counts no session loss against these jobs, unless Close is called during a
+// panic. Shared sessions stay registered too.
 func (c *Client) Close() error {
 	c.mu.Lock()
 	c.closed = true
@@ -229,8 +229,8 @@ const leaveTimeout = time.Second
 
 // leave ends sessions, and waits until the broker knows that, if there is a connection.
 //
-// A consumer's session is only announced as leaving, because its handlers may be running. It ends after the broker's answer,
-// because Run then returns, and the process may exit at once.
+// A consumer's session is only announced as leaving, because its handlers may be running. It ends after the broker's
+// answer, because Run then returns, and the process may exit at once.
 func (c *Client) leave(ctx context.Context, sessions []*Session) {
 	answers, open := make(chan struct{}, len(sessions)), 0
 	over := func() { answers <- struct{}{} }

@@ -24,8 +24,8 @@ const (
 )
 
 // ConsumerOptions configure a Consumer. Most programs call Client.Work or Client.WorkBatch instead, which set Create,
-// Will and the Profile "jobs". Without Will, the jobs of a killed worker wait for the session timeout. Without a Profile,
-// a new group retries a failing job forever.
+// Will and the Profile "jobs". Without Will, the jobs of a killed worker wait for the session timeout. Without a
+// Profile, a new group retries a failing job forever.
 type ConsumerOptions struct {
 	// ConsumerID identifies the consumer in its group. If another process registers the same id, this consumer is
 	// fenced and Run returns ErrSessionFenced. Default: the host, the process id and a random part. ClientInfo

@@ -28,7 +28,8 @@ func fullRun() *protocol.PopAnswer {
 	return a
 }
 
-// Beyond its share of the pop's answer, a job needs only what its handler may keep: a Delivery, a receipt and a context.
+// Beyond its share of the pop's answer, a job needs only what its handler may keep: a Delivery, a receipt and a
+// context.
 func TestJobAllocatesOnlyWhatItsHandlerMayKeep(t *testing.T) {
 	if testsize.RaceDetector {
 		t.Skip("the race detector makes pools drop their contents")

@@ -82,8 +82,8 @@ func (l *ledger) onSettled(d *client.Delivery, err error) {
 	}
 }
 
-// trouble breaks connections, drops and delays frames of ops, and calls the functions in more with a duration, for a few
-// minutes. It then repairs everything.
+// trouble breaks connections, drops and delays frames of ops, and calls the functions in more with a duration, for a
+// few minutes. It then repairs everything.
 func (l *ledger) trouble(h *house, lines []*line, more []func(time.Duration), ops ...protocol.Opcode) {
 	minutes := time.Duration(testsize.Choose(6, 10, 30))
 	for end := time.Now().Add(minutes * time.Minute); time.Now().Before(end); {
@@ -118,7 +118,8 @@ func (l *ledger) trouble(h *house, lines []*line, more []func(time.Duration), op
 	h.server.CutAll() // what was dropped would else be waited for
 }
 
-// troubledWorkers has a worker for each rule that must prevent an overlap. A proxy refuses connections while the broker is up.
+// troubledWorkers has a worker for each rule that must prevent an overlap. A proxy refuses connections while the broker
+// is up.
 var troubledWorkers = []struct {
 	behindProxy, isProxyUnstated bool
 	options                      client.ConsumerOptions
@@ -129,8 +130,8 @@ var troubledWorkers = []struct {
 	{options: client.ConsumerOptions{OnOutage: client.StopInOutage, CloseGrace: closeGrace}, isProxyUnstated: true},
 }
 
-// Whatever happens to connections, frames and the broker, two handlers that obey their contexts never work on one message
-// at the same time. Each message is finished once, and OnSettled is called once for each handler call.
+// Whatever happens to connections, frames and the broker, two handlers that obey their contexts never work on one
+// message at the same time. Each message is finished once, and OnSettled is called once for each handler call.
 func TestConsumersInTrouble(t *testing.T) {
 	for run := range uint64(testsize.Choose(1, 1, 3)) {
 		disk := &slowDisk{FS: mmaplog.OS}

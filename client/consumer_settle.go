@@ -11,9 +11,10 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// settler sends the outcomes of jobs to the broker. Until it is closed, it has one request in flight at a time, and batches
-// the outcomes that accumulate meanwhile. A run has two settlers, one for acks and one for releases. Neither waits for a
-// renewal in flight: an ack may overtake one, and consumerRun.settle holds a release back until the renewal has ended.
+// settler sends the outcomes of jobs to the broker. Until it is closed, it has one request in flight at a time, and
+// batches the outcomes that accumulate meanwhile. A run has two settlers, one for acks and one for releases. Neither
+// waits for a renewal in flight: an ack may overtake one, and consumerRun.settle holds a release back until the renewal
+// has ended.
 type settler struct {
 	r    *consumerRun
 	send func(context.Context, *settlement)
@@ -58,8 +59,8 @@ func (q *settler) signal() {
 	}
 }
 
-// close makes the settler exit once its queue is empty. The queued outcomes leave at once. A slow commit could delay the
-// request in flight until the run unregisters, which would release their jobs.
+// close makes the settler exit once its queue is empty. The queued outcomes leave at once. A slow commit could delay
+// the request in flight until the run unregisters, which would release their jobs.
 func (q *settler) close() {
 	q.r.mu.Lock()
 	defer q.r.mu.Unlock()

@@ -67,8 +67,8 @@ type Delivery struct {
 }
 
 // storedTerms are the terms of a lease as a Delivery keeps them. Their deadline does not include the time for which the
-// lease clock has been stopped; see Delivery.end. Consecutive deliveries of a pop that have equal terms share one value,
-// which must not change after the pop has returned.
+// lease clock has been stopped; see Delivery.end. Consecutive deliveries of a pop that have equal terms share one
+// value, which must not change after the pop has returned.
 type storedTerms struct {
 	leaseTerms
 	stoppedBefore time.Duration // leaseClock.stoppedAtMost at the time from which deadline is counted

@@ -60,8 +60,8 @@
 // # Work
 //
 // [Client.Work] calls a [Handler] for each message, and renews the lease while the handler runs. If the process dies,
-// another worker gets the message at once. [Client.WorkBatch] does the same for batches. A [Consumer] also runs assigned
-// queues.
+// another worker gets the message at once. [Client.WorkBatch] does the same for batches. A [Consumer] also runs
+// assigned queues.
 //
 //	err = c.Work(ctx, "billing", "orders", func(ctx context.Context, d *client.Delivery) error {
 //		body, err := d.Body()

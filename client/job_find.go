@@ -145,8 +145,8 @@ type JobStatus struct {
 
 // FindMessage returns a message's position and its state in each group, including the holder and times of a lease.
 //
-// Errors: ErrMessageNotFound; ErrHandleNotFound, with the status LIMIT_EXCEEDED, if the message may have been delayed and
-// the search would take too long without its DelayedID; ErrUnsupported if the broker is too old for this call.
+// Errors: ErrMessageNotFound; ErrHandleNotFound, with the status LIMIT_EXCEEDED, if the message may have been delayed
+// and the search would take too long without its DelayedID; ErrUnsupported if the broker is too old for this call.
 func (c *Client) FindMessage(ctx context.Context, id MessageID) (*MessageStatus, error) {
 	return c.findMessage(ctx, &protocol.FindMessageRequest{MessageID: id})
 }

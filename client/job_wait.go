@@ -45,8 +45,8 @@ type JobRef struct {
 	// process has made no outbox row, and the broker rules out a relay.
 	OutboxOptional bool
 
-	// Shard is the job's SendResult.Shard. Only a ShardedProducer reads it. If it is empty, that producer asks one shard after
-	// the other, beginning with that of the unique key, and does not wait for an outbox.
+	// Shard is the job's SendResult.Shard. Only a ShardedProducer reads it. If it is empty, that producer asks one
+	// shard after the other, beginning with that of the unique key, and does not wait for an outbox.
 	Shard string
 }
 
@@ -177,10 +177,10 @@ func (v *JobView) HoldupText() string {
 // restarts and fail-overs, and while no group reads the topic yet. A dead or cancelled job is not an error, so check
 // JobEnd.Ending. If ctx ends first, the job goes on. The user needs the right to look at the topic and the group.
 //
-// Errors: ErrResultLost, with a valid JobEnd; ErrMessageNotFound, ErrTopicNotFound or ErrGroupNotFound; ErrHandleNotFound
-// if the job may have been delayed, and the broker can no longer tell what became of it; ErrInvalid if several groups read
-// the topic and none is named; ErrGroupMode for an assigned group; ErrNotAllowed; the status LIMIT_EXCEEDED if the client
-// already waits for 16,384 jobs; ErrUnsupported if the broker is too old for this call.
+// Errors: ErrResultLost, with a valid JobEnd; ErrMessageNotFound, ErrTopicNotFound or ErrGroupNotFound;
+// ErrHandleNotFound if the job may have been delayed, and the broker can no longer tell what became of it; ErrInvalid
+// if several groups read the topic and none is named; ErrGroupMode for an assigned group; ErrNotAllowed; the status
+// LIMIT_EXCEEDED if the client already waits for 16,384 jobs; ErrUnsupported if the broker is too old for this call.
 func (c *Client) Wait(ctx context.Context, job JobRef) (JobEnd, error) {
 	end, err := c.Follow(ctx, job, nil)
 	if end.Ending == EndingDead {

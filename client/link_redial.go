@@ -9,12 +9,13 @@ import (
 	"time"
 )
 
-// One address can stand for several nodes, as that of a load balancer or a Kubernetes Service does. A dial that is passed
-// to a dead node hangs, and the kernel's retransmissions go to the same node. Only a new dial can reach another one.
+// One address can stand for several nodes, as that of a load balancer or a Kubernetes Service does. A dial that is
+// passed to a dead node hangs, and the kernel's retransmissions go to the same node. Only a new dial can reach another
+// one.
 
 const (
-	// On a fast network, a dial that hangs is repeated quickDials times, every quickDialAfter. After a cluster's silence
-	// has been detected, only half a second of a fail-over remains for them.
+	// On a fast network, a dial that hangs is repeated quickDials times, every quickDialAfter. After a cluster's
+	// silence has been detected, only half a second of a fail-over remains for them.
 	quickDials     = 8
 	quickDialAfter = 50 * time.Millisecond
 	// slowDialAfter is the interval of further dials.

@@ -213,7 +213,8 @@ func (s *search) errorOfSingleBroker(ctx context.Context, ofAll error) error {
 	if _, unresolved := errors.AsType[*net.DNSError](ofAll); unresolved || last == (endpoint{}) {
 		return ofAll
 	}
-	// The name now resolves to other addresses. If the earlier one is gone, its silence must not hold up the next search.
+	// The name now resolves to other addresses. If the earlier one is gone, its silence must not hold up the next
+	// search.
 	ctx, cancel := context.WithTimeout(ctx, max(leaderSearchTime, 3*s.link.connectTime))
 	defer cancel()
 	probe, err := s.link.opts.Dialer(ctx, last.dialed)

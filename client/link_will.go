@@ -259,8 +259,8 @@ func willFrame(revoked bool) []byte {
 	return directFrame(protocol.OpWill, &protocol.WillRequest{Revoked: revoked})
 }
 
-// describePath returns the fields Dialed and KeepsPort of an OPEN_WILL, for a carrier that has connected to addr. It checks
-// both connections, because a proxy can pick the client's port by chance.
+// describePath returns the fields Dialed and KeepsPort of an OPEN_WILL, for a carrier that has connected to addr. It
+// checks both connections, because a proxy can pick the client's port by chance.
 func describePath(addr string, main, carrier *limits, o *Options) (dialed string, keepsPort bool) {
 	switch {
 	case carrier.proxied, main.proxied:

@@ -59,8 +59,8 @@ type route struct {
 
 func (l *link) route() route { return route{l.failsOver(), l.opts.BehindProxy} }
 
-// provesDown reports whether a session with the given rule may conclude from a sign that no broker can deliver its jobs to
-// another worker.
+// provesDown reports whether a session with the given rule may conclude from a sign that no broker can deliver its jobs
+// to another worker.
 func provesDown(sign outageSign, via route, rule OutageRule) bool {
 	switch {
 	case sign == noSign, via.failsOver, rule == StopInOutage:
@@ -77,8 +77,8 @@ func provesDown(sign outageSign, via route, rule OutageRule) bool {
 // That time always precedes the evidence for the outage. The current time would be wrong, because this process may have
 // been suspended after the evidence arrived, and the broker may be up again.
 
-// noteFailedAttempt informs the sessions of the error of a connection attempt that started at began. Only the supervisor
-// calls it.
+// noteFailedAttempt informs the sessions of the error of a connection attempt that started at began. Only the
+// supervisor calls it.
 func (l *link) noteFailedAttempt(began time.Time, err error) {
 	switch sign := signOf(err); sign {
 	case signRefused:

@@ -18,8 +18,8 @@ import (
 // ErrWrongShard means that the broker at a shard's address has the name of another shard. Nothing was sent to it.
 var ErrWrongShard = errors.New("leasemq: wrong shard")
 
-// Shards is a connection to each of several independent brokers or clusters that share the load of the same topics. It is
-// for senders, because a worker serves one shard. It is safe for concurrent use. See docs/shards.md.
+// Shards is a connection to each of several independent brokers or clusters that share the load of the same topics. It
+// is for senders, because a worker serves one shard. It is safe for concurrent use. See docs/shards.md.
 type Shards struct {
 	names   []string // sorted
 	clients []*Client
@@ -28,15 +28,15 @@ type Shards struct {
 // firstAttemptWithin is how long DialShards waits for a shard that neither answers nor refuses the connection.
 const firstAttemptWithin = 2 * time.Second
 
-// DialShards connects to a list of named shards, such as "a=host1:7650,b=host2:7650". Each address is one that Dial accepts,
-// so the nodes of a cluster follow its name: "a=a1:7650,a2:7650,a3:7650,b=b1:7650,b2:7650,b3:7650". All senders must use
-// the same names, in any order.
+// DialShards connects to a list of named shards, such as "a=host1:7650,b=host2:7650". Each address is one that Dial
+// accepts, so the nodes of a cluster follow its name: "a=a1:7650,a2:7650,a3:7650,b=b1:7650,b2:7650,b3:7650". All
+// senders must use the same names, in any order.
 //
 // A shard that is down delays DialShards for at most 2 s, and is then connected in the background. With
 // Options.ConnectInBackground, DialShards waits for none. Options.DialFor and Options.Shard are ignored.
 //
-// Errors: ErrInvalid for a malformed list; ErrWrongShard; an error of Dial if a retry cannot fix it, or if every shard has
-// refused the connection.
+// Errors: ErrInvalid for a malformed list; ErrWrongShard; an error of Dial if a retry cannot fix it, or if every shard
+// has refused the connection.
 func DialShards(ctx context.Context, list string, o Options) (*Shards, error) {
 	names, addrs, err := splitShards(list)
 	if err != nil {
@@ -60,7 +60,8 @@ func DialShards(ctx context.Context, list string, o Options) (*Shards, error) {
 	return s, nil
 }
 
-// dialShard returns the error of the first attempt to connect. If a later attempt may succeed, it also returns a client.
+// dialShard returns the error of the first attempt to connect. If a later attempt may succeed, it also returns a
+// client.
 func dialShard(ctx context.Context, name, addr string, o Options) (*Client, error) {
 	o.Shard, o.DialFor = name, 0
 	if o.ConnectInBackground {
@@ -121,8 +122,8 @@ func (s *Shards) Client(name string) *Client {
 	return nil
 }
 
-// ShardOf returns the shard of a message's order key, or else of its key, or else of its unique key. It returns "" for a
-// message without any of them, which may go to any shard.
+// ShardOf returns the shard of a message's order key, or else of its key, or else of its unique key. It returns "" for
+// a message without any of them, which may go to any shard.
 func (s *Shards) ShardOf(m *Message) string {
 	if key := m.routingKey(); key != "" {
 		return s.names[s.indexOfKey(key)]

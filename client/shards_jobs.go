@@ -43,11 +43,12 @@ func (p *ShardedProducer) StepsOfJob(ctx context.Context, job JobRef) (JobSteps,
 	return onShardOf(p.shards, job, func(c *Client, job JobRef) (JobSteps, error) { return c.StepsOfJob(ctx, job) })
 }
 
-// notOnShard holds the errors of a shard that may lack a job, the most telling one first. A missing group can hide the job.
+// notOnShard holds the errors of a shard that may lack a job, the most telling one first. A missing group can hide the
+// job.
 var notOnShard = []error{ErrGroupNotFound, ErrMessageNotFound, ErrTopicNotFound}
 
-// onShardOf makes a call on one shard after the other, until one has the job. The call itself is the search, so it needs no
-// further right. The call waits at a shard that is down, because the job may be on it.
+// onShardOf makes a call on one shard after the other, until one has the job. The call itself is the search, so it
+// needs no further right. The call waits at a shard that is down, because the job may be on it.
 func onShardOf[T any](s *Shards, job JobRef, call func(*Client, JobRef) (T, error)) (T, error) {
 	var none T
 	if job.Shard != "" {
@@ -90,8 +91,8 @@ func withoutOutbox(job JobRef) []JobRef {
 	return []JobRef{job, fromOutbox}
 }
 
-// searchOrder returns the shards that are up before the others. The shard of a unique key comes first even if it is down,
-// because another shard can have another job with that key.
+// searchOrder returns the shards that are up before the others. The shard of a unique key comes first even if it is
+// down, because another shard can have another job with that key.
 func (s *Shards) searchOrder(uniqueKey string) []int {
 	var up, down []int
 	first := s.indexOfKey(uniqueKey)

@@ -8,11 +8,11 @@ import (
 	"sync"
 )
 
-// ShardedProducer sends each message to the shard of its key (Shards.ShardOf), and names that shard in SendResult.Shard. It
-// is safe for concurrent use, and is a task.Sender.
+// ShardedProducer sends each message to the shard of its key (Shards.ShardOf), and names that shard in
+// SendResult.Shard. It is safe for concurrent use, and is a task.Sender.
 //
-// A message with a key never goes to another shard. While its shard is down, it waits or fails as with a Producer. A message
-// without a key goes to a random shard that is connected, and stays with that shard if it fails.
+// A message with a key never goes to another shard. While its shard is down, it waits or fails as with a Producer. A
+// message without a key goes to a random shard that is connected, and stays with that shard if it fails.
 type ShardedProducer struct {
 	shards    *Shards
 	producers []*Producer
@@ -22,7 +22,8 @@ type ShardedProducer struct {
 // Producer returns a producer that has a Producer with the options o for each shard.
 //
 // With FailFast, its sends also fail at once with ErrNotConnected while their shard has no connection, even those of
-// SendAsync. Set it if one goroutine sends the messages of many keys, or all goroutines will end up waiting for that shard.
+// SendAsync. Set it if one goroutine sends the messages of many keys, or all goroutines will end up waiting for that
+// shard.
 func (s *Shards) Producer(o ProducerOptions) *ShardedProducer {
 	p := &ShardedProducer{shards: s, failFast: o.FailFast}
 	for _, c := range s.clients {
@@ -124,8 +125,8 @@ func (p *ShardedProducer) sendPart(ctx context.Context, shard int, topic string,
 	}
 }
 
-// SendAsync is like Producer.SendAsync. Each shard has its own MaxPending, and the callbacks of different shards can run
-// at the same time.
+// SendAsync is like Producer.SendAsync. Each shard has its own MaxPending, and the callbacks of different shards can
+// run at the same time.
 func (p *ShardedProducer) SendAsync(ctx context.Context, m *Message, done func(SendResult, error)) error {
 	shard := p.route(m)
 	named := done

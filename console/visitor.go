@@ -21,8 +21,8 @@ func asker(r *http.Request) Asker {
 	return Asker{Who: who, Addr: r.RemoteAddr}
 }
 
-// anonymousAsker is asker for a browser without a login. On a trusted network, the console acts in its place, because the
-// broker would refuse a remote address.
+// anonymousAsker is asker for a browser without a login. On a trusted network, the console acts in its place, because
+// the broker would refuse a remote address.
 func anonymousAsker(r *http.Request) Asker {
 	a := asker(r)
 	if webport.IsTrusted(r) {

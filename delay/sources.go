@@ -102,7 +102,8 @@ func (x *Index) Scan(kind Kind, do func(Entry) bool) (missing error) {
 	return x.scan(x.sources(kind, nil, Entry{Due: math.MinInt64}, Entry{Due: math.MaxInt64}), do)
 }
 
-// ScanAll is like Scan for all kinds. If a message changes its kind meanwhile, ScanAll visits at least one of its entries.
+// ScanAll is like Scan for all kinds. If a message changes its kind meanwhile, ScanAll visits at least one of its
+// entries.
 func (x *Index) ScanAll(do func(Entry) bool) (missing error) {
 	var sources []source
 	x.mu.Lock()

@@ -41,9 +41,9 @@ func (x *Index) WorkDue() bool {
 	return sweepDue
 }
 
-// Work removes dead entries, deletes finished runs, writes oversized heaps to new runs, and merges runs if there are too
-// many. It may wait for the disk for a long time. A step that another call is already performing is skipped. After an
-// error no entry is lost, and the next call tries again.
+// Work removes dead entries, deletes finished runs, writes oversized heaps to new runs, and merges runs if there are
+// too many. It may wait for the disk for a long time. A step that another call is already performing is skipped. After
+// an error no entry is lost, and the next call tries again.
 func (x *Index) Work(ctx context.Context) error {
 	x.sweep()
 	if err := x.MakeRoom(ctx); err != nil {

@@ -8,7 +8,8 @@ metadata:
   labels: {app.kubernetes.io/name: leasemq}
 spec:
   # Workers take a refused connection as proof that the broker is down, and continue their jobs. The cluster IP refuses
-  # while there is no pod. With this field, it never refuses while the broker runs and could deliver those jobs to others.
+  # while there is no pod. With this field, it never refuses while the broker runs and could deliver those jobs to
+  # others.
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: leasemq}
   ports:

@@ -45,8 +45,8 @@ func (l *Live) AfterCrashMs() int64 {
 	return min(l.CloseGraceMs(), l.timeoutMs)
 }
 
-// SetLeaving records whether the session's client is shutting down. The mark is not in the log. After a restart, the next
-// heartbeat restores it, if the client still sends any.
+// SetLeaving records whether the session's client is shutting down. The mark is not in the log. After a restart, the
+// next heartbeat restores it, if the client still sends any.
 func (l *Live) SetLeaving(isLeaving bool) { l.isLeaving.Store(isLeaving) }
 
 // IsLeaving returns the value of the latest SetLeaving.

@@ -39,8 +39,8 @@ type Options struct {
 	// Replicated makes the log that of a cluster node. Its segments have format version 8, it is started by Resume, it
 	// is flushed only on request (WantSync, SyncTo), and Close appends nothing.
 	Replicated bool
-	// SourceVersion, unless it is 0, makes a replicated log that of a standby. The segments after the current one get at
-	// least this format version, and only the source's records end a segment.
+	// SourceVersion, unless it is 0, makes a replicated log that of a standby. The segments after the current one get
+	// at least this format version, and only the source's records end a segment.
 	SourceVersion uint32
 	// Fetch, if set, returns another node's copy of the record at a position, for Restore. It returns the same errors
 	// as Restore.

@@ -178,7 +178,8 @@ const (
 	// FeatureDirectWills: an OPEN_WILL may end with OpenWillRequest.Dialed.
 	FeatureDirectWills uint64 = 1 << 27
 
-	// FeatureLeaving: a HEARTBEAT may end with HeartbeatRequest.Leaving, and an OPEN_WILL with OpenWillRequest.KeepsPort.
+	// FeatureLeaving: a HEARTBEAT may end with HeartbeatRequest.Leaving, and an OPEN_WILL with
+	// OpenWillRequest.KeepsPort.
 	FeatureLeaving uint64 = 1 << 13
 
 	// FeatureShard: the answer to HELLO may end with HelloAnswer.Shard.
@@ -187,7 +188,8 @@ const (
 	// FeatureLeaseClock: the answer to HEARTBEAT may end with HeartbeatAnswer.LeaseClockMs.
 	FeatureLeaseClock uint64 = 1 << 28
 
-	// FeatureSites: the answer to HELLO may end with HelloAnswer.Site, and that to FOLLOW_LOG with FollowLogAnswer.Moved.
+	// FeatureSites: the answer to HELLO may end with HelloAnswer.Site, and that to FOLLOW_LOG with
+	// FollowLogAnswer.Moved.
 	FeatureSites uint64 = 1 << 18
 
 	// FeatureRuns: the answer to POP may end with PopAnswer.Members, and an ACK may abbreviate their receipts. It is not

@@ -182,8 +182,8 @@ func (x UserRight) String() string {
 	return strings.Join(names, ",") + " " + [...]string{NamesOfAll: "", NamesOfTopics: "topic:", NamesOfGroups: "group:"}[min(x.Of, NamesOfGroups)] + x.Pattern
 }
 
-// ParseRight parses a right. It consists of comma-separated actions (send, consume, look, cancel, signal, follow, manage),
-// a space, and topic:PATTERN, group:PATTERN, or just PATTERN for both kinds.
+// ParseRight parses a right. It consists of comma-separated actions (send, consume, look, cancel, signal, follow,
+// manage), a space, and topic:PATTERN, group:PATTERN, or just PATTERN for both kinds.
 func ParseRight(s string) (x UserRight, err error) {
 	actions, names, found := strings.Cut(strings.TrimSpace(s), " ")
 	if !found {

@@ -90,8 +90,8 @@ const (
 	reviewSoonMs  = 1000
 )
 
-// Options configure a Retention. All fields except Policy, Messages, Budget, MayAppend, StandbyLacks and BeforeRemove must
-// be set.
+// Options configure a Retention. All fields except Policy, Messages, Budget, MayAppend, StandbyLacks and BeforeRemove
+// must be set.
 type Options struct {
 	Policy Policy
 	// MostKept limits the total number of copies, each of which takes memory. Messages that no group has received are
@@ -122,8 +122,8 @@ type Options struct {
 	// MayAppend reports whether appending bytes leaves enough disk space for acks. It is called under the journal lock,
 	// and may be nil. Prefer journal.Options.CheckDisk, which applies to every write.
 	MayAppend func(bytes int) bool
-	// StandbyLacks reports whether a standby has yet to copy the log below a position, and there is room to wait for it.
-	// It is called without the journal lock.
+	// StandbyLacks reports whether a standby has yet to copy the log below a position, and there is room to wait for
+	// it. It is called without the journal lock.
 	StandbyLacks func(end uint64) bool
 	// Retained is called under the journal lock after a RETAIN or TOPIC_RULES record has advanced the begins of queues.
 	// lost is the number of unfinished messages that groups lost by it.

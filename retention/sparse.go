@@ -46,14 +46,14 @@ func (s *segment) retireIfSparse() (second *segment, deleted bool, err error) {
 	return second, deleted, err
 }
 
-// awaitsStandby reports whether a segment that has not expired must stay, however little of it is left, because a standby
-// cannot skip any part of the log.
+// awaitsStandby reports whether a segment that has not expired must stay, however little of it is left, because a
+// standby cannot skip any part of the log.
 func (s *segment) awaitsStandby() bool {
 	return !s.diskLow && s.r.StandbyLacks != nil && s.r.StandbyLacks(s.end)
 }
 
-// isVacatedLogCovered reports whether snapshots cover the segments that the latest Vacate may have made sparse. They are
-// taken during the wait for a standby, so that the space is free at once when sends need it.
+// isVacatedLogCovered reports whether snapshots cover the segments that the latest Vacate may have made sparse. They
+// are taken during the wait for a standby, so that the space is free at once when sends need it.
 func (s *segment) isVacatedLogCovered() bool {
 	at := s.r.vacatedAt.Load()
 	return at < s.end || s.r.Journal.Covered(at-at%uint64(s.r.Journal.SegmentBytes()))

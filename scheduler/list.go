@@ -68,8 +68,8 @@ func (s *Scheduler) ListMatching(
 	return page.Rows, page.Next, err
 }
 
-// ListPage is like ListMatching, but returns the whole answer. It covers the jobs that the topic has when it begins, and
-// follows those that move meanwhile.
+// ListPage is like ListMatching, but returns the whole answer. It covers the jobs that the topic has when it begins,
+// and follows those that move meanwhile.
 func (s *Scheduler) ListPage(
 	ctx context.Context, topic uint32, match Match, from ListPlace, limit int,
 ) (page protocol.ListDelayedAnswer, err error) {

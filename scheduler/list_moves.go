@@ -8,8 +8,8 @@ import (
 	"github.com/leasemq/leasemq/journal"
 )
 
-// A list reads the index without the journal lock. Meanwhile retention, a RESCHEDULE or a replacing send can end a record
-// and continue its job in a new one, which that read does not see. Each list therefore collects such moves.
+// A list reads the index without the journal lock. Meanwhile retention, a RESCHEDULE or a replacing send can end a
+// record and continue its job in a new one, which that read does not see. Each list therefore collects such moves.
 
 // moves holds the newest records of the jobs of a topic that have moved since a list began. The journal lock guards it.
 type moves struct {

@@ -78,8 +78,8 @@ type Scheduler struct {
 	// MostFires is the maximum number of FIRE records that Search reads when it does not know the message's due time.
 	// Open sets it to 65,536. Tests may lower it before Start.
 	MostFires int
-	// MostTracedBytes is the most that Search reads of the log after the message's original record. Open sets it to 1 GiB.
-	// Tests may lower it before Start.
+	// MostTracedBytes is the most that Search reads of the log after the message's original record. Open sets it to 1
+	// GiB. Tests may lower it before Start.
 	MostTracedBytes uint64
 
 	deliveryLoop background.Loop

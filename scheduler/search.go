@@ -16,8 +16,8 @@ import (
 
 // Whereabouts is the result of Search: the state and location of a message that was sent with a delay.
 type Whereabouts struct {
-	// Status is OK if the message is pending, ALREADY_DELIVERED if it is in its queue, NOT_PENDING if it was recalled or
-	// replaced or its topic was deleted or purged, and HANDLE_NOT_FOUND if the message is unknown.
+	// Status is OK if the message is pending, ALREADY_DELIVERED if it is in its queue, NOT_PENDING if it was recalled
+	// or replaced or its topic was deleted or purged, and HANDLE_NOT_FOUND if the message is unknown.
 	Status   protocol.Status
 	Place    codec.DelayedPlace // from the newest record; with NOT_PENDING, possibly from an older one
 	Position uint64             // log position of that record
@@ -32,8 +32,8 @@ func (at *located) withdrawn(how delay.Withdrawal) Whereabouts {
 	return Whereabouts{Status: protocol.NotPending, Place: at.place, Position: at.position, BornMs: at.bornMs, Replaced: how == delay.Replaced}
 }
 
-// ErrSearchLimit reports that Search gave up after MostFires records and MostTracedBytes. The message is not pending, but
-// may have been delivered earlier.
+// ErrSearchLimit reports that Search gave up after MostFires records and MostTracedBytes. The message is not pending,
+// but may have been delivered earlier.
 var ErrSearchLimit = errors.New("not found")
 
 var errKeepsMoving = errors.New("a delayed message has moved several times during the search")
@@ -147,8 +147,8 @@ func (q *Query) seconds() (seconds []dueSecond) {
 	return slices.Compact(seconds)
 }
 
-// stateOf returns the whereabouts of the message whose record is at. They are valid only if the record is pending, or is
-// known to have been withdrawn. Otherwise the message may have been delivered, or have moved to another record.
+// stateOf returns the whereabouts of the message whose record is at. They are valid only if the record is pending, or
+// is known to have been withdrawn. Otherwise the message may have been delivered, or have moved to another record.
 func (s *Scheduler) stateOf(at *located) (w Whereabouts, pending, withdrawn bool) {
 	s.o.Hold(func(tx *journal.Tx) {
 		how := tx.State.Delayed.Withdrawn(at.place.Number)

@@ -11,8 +11,8 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// The table does not know the withdrawals that precede the snapshot from which it was loaded. A search therefore reads the
-// log from a message's original record to the record that ended it. For a replaced message that is seldom far.
+// The table does not know the withdrawals that precede the snapshot from which it was loaded. A search therefore reads
+// the log from a message's original record to the record that ended it. For a replaced message that is seldom far.
 
 // briefTraceBytes limits what traceBriefly reads for all queries together. It costs about as much as a scan of an index
 // with a million entries.

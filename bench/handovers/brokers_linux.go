@@ -80,8 +80,8 @@ func (b *brokers) follower() *node {
 	return b.nodes[(slices.Index(b.nodes, b.leader())+1)%len(b.nodes)]
 }
 
-// slowFlushes makes each flush of each node take the given time, until restore is called. restore aborts the trial if no
-// flush was slow.
+// slowFlushes makes each flush of each node take the given time, until restore is called. restore aborts the trial if
+// no flush was slow.
 func (b *brokers) slowFlushes(delay time.Duration) (restore func()) {
 	const calls = "fsync,fdatasync,msync"
 	args := []string{"strace", "-fqq", "--output=flushes", "--trace=" + calls,

@@ -85,8 +85,8 @@ func (t *trial) reserveHeap() *os.File {
 	}
 }
 
-// deployTwice replaces each replica twice, while all jobs outlast both deploys. Like Kubernetes, it starts the new replica
-// before it stops the old one.
+// deployTwice replaces each replica twice, while all jobs outlast both deploys. Like Kubernetes, it starts the new
+// replica before it stops the old one.
 func (t *trial) deployTwice() {
 	const (
 		numReplicas, numHandlers, numJobs = 4, 4, 12
@@ -156,8 +156,9 @@ func (t *trial) stopDuringSlowCommits() {
 	restore()
 }
 
-// runPoisonJob lets a job kill one worker after the other until it is dead. The job kills the whole worker, as the OOM killer
-// does in a container. For Python and leasemq work, a crash of the handler's process alone would be an ordinary failure.
+// runPoisonJob lets a job kill one worker after the other until it is dead. The job kills the whole worker, as the OOM
+// killer does in a container. For Python and leasemq work, a crash of the handler's process alone would be an ordinary
+// failure.
 func (t *trial) runPoisonJob() {
 	const numWorkers = 6
 	for range numWorkers {

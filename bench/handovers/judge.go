@@ -8,8 +8,8 @@ import (
 
 // result is what one trial has observed.
 type result struct {
-	// Moves counts the attempts that followed another attempt of their job. A gap is the time from the end of an attempt to
-	// the start of the next.
+	// Moves counts the attempts that followed another attempt of their job. A gap is the time from the end of an
+	// attempt to the start of the next.
 	Moves             int
 	MedianGap, MaxGap time.Duration
 	Death             time.Duration // how long a killed handler took to exit
@@ -42,8 +42,8 @@ func (s speed) String() string {
 // minTimeoutGap lies between the longest close grace, 4 s, and the earliest end of a silent worker's lease, 20 s.
 const minTimeoutGap = 12 * time.Second
 
-// speedOn returns the class of a result. Only the median tells a close grace from load, which delays a few of the many moves
-// of a deploy.
+// speedOn returns the class of a result. Only the median tells a close grace from load, which delays a few of the many
+// moves of a deploy.
 func (r result) speedOn(p path) speed {
 	switch {
 	case r.Stranded > 0:
@@ -92,8 +92,8 @@ func findMisses(c cell, r result) []finding {
 	return found
 }
 
-// findRegressions says in what a result is clearly worse than that of the previous release. A count is clearly worse only
-// if the previous release had none, because counts above zero vary from run to run.
+// findRegressions says in what a result is clearly worse than that of the previous release. A count is clearly worse
+// only if the previous release had none, because counts above zero vary from run to run.
 func findRegressions(c cell, r, previous result) []finding {
 	var found []finding
 	worse := func(isWorse bool, now, before any) {

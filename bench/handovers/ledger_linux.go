@@ -15,8 +15,8 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// ledger sends jobs, directs their handlers and records their attempts. The command in the directory worker describes what
-// a handler says and obeys.
+// ledger sends jobs, directs their handlers and records their attempts. The command in the directory worker describes
+// what a handler says and obeys.
 type ledger struct {
 	client   *client.Client
 	producer *client.Producer
@@ -32,8 +32,8 @@ type job struct {
 	losses   int
 }
 
-// attempt is one call of a handler. It lasts for as long as the handler's connection, which closes together with its file
-// lock.
+// attempt is one call of a handler. It lasts for as long as the handler's connection, which closes together with its
+// file lock.
 type attempt struct {
 	conn         net.Conn
 	replies      chan struct{} // closed at the end

@@ -27,8 +27,8 @@ type trialSpec struct {
 	Dir      string // shared by all trials
 }
 
-// trial is one run of a cell. It has a process of its own, so a step that fails ends that process with abort, and nothing
-// needs to be cleaned up.
+// trial is one run of a cell. It has a process of its own, so a step that fails ends that process with abort, and
+// nothing needs to be cleaned up.
 type trial struct {
 	cell
 	sharedDir string

@@ -49,8 +49,8 @@ func (w *workers) start(handlers int, finishWithin time.Duration) *process {
 	return w.register(onWorkerHost(args...))
 }
 
-// startSpare starts the worker that takes jobs over. It is a Go worker beside the broker, so it starts a job as early as any
-// worker can, and an outage of the path does not affect it.
+// startSpare starts the worker that takes jobs over. It is a Go worker beside the broker, so it starts a job as early
+// as any worker can, and an outage of the path does not affect it.
 func (w *workers) startSpare() {
 	w.register([]string{filepath.Join(w.spec.Versions.Workers.Dir, "worker"), string(goWork), "--addr", w.brokers.addrs})
 }

@@ -154,8 +154,8 @@ type natsRunning struct {
 	flushed  bool
 }
 
-// storesBatchesAsSingles lets batches fill a singly sent backlog. A stream is one sequence with a record for each message
-// however it is sent, and a flush for each message would make a run take minutes.
+// storesBatchesAsSingles lets batches fill a singly sent backlog. A stream is one sequence with a record for each
+// message however it is sent, and a flush for each message would make a run take minutes.
 func (*natsRunning) storesBatchesAsSingles() {}
 
 // natsCacheExpiry is a little longer than the 10 s for which the server keeps an unused block of a stream in its heap.

@@ -79,8 +79,8 @@ func SkipIfOpen(skip bool) Option { return option(func(t *declaration) { t.skipI
 // UniqueFor makes the task's topic remember each UniqueKey for d, in whole milliseconds and at most 30 days. All tasks of a
 // topic share this time, so Mux.Run sets the longest that they state. Jobs that were sent before keep their time.
 //
-// Unless the task also has UniqueUntil, it asks for keys that last all of d. It does not get them on a topic where another
-// task has UniqueUntil, and Mux.Run then logs a warning.
+// Unless the task also has UniqueUntil, it asks for keys that last all of d. It does not get them on a topic where
+// another task has UniqueUntil, and Mux.Run then logs a warning.
 func UniqueFor(d time.Duration) Option { return option(func(t *declaration) { t.uniqueFor = d }) }
 
 // UniqueUntil lets the start or the end of a job free its UniqueKey. UniqueFor remains the upper bound, and its default
@@ -92,9 +92,9 @@ func UniqueUntil(until client.UniqueUntil) Option {
 	return option(func(t *declaration) { t.uniqueUntil = until })
 }
 
-// StrictUnique makes Mux.Run fail, instead of logging a warning, if any task of this task's topic gets less protection than
-// its UniqueFor or UniqueUntil asks for. The cause can be another task, or a setting that the topic already has. Run also
-// fails if it may not change the topic. A tasktest.Queue fails its test if the tasks contradict each other.
+// StrictUnique makes Mux.Run fail, instead of logging a warning, if any task of this task's topic gets less protection
+// than its UniqueFor or UniqueUntil asks for. The cause can be another task, or a setting that the topic already has.
+// Run also fails if it may not change the topic. A tasktest.Queue fails its test if the tasks contradict each other.
 func StrictUnique() Option { return option(func(t *declaration) { t.uniqueStrict = true }) }
 
 // WithSteps lets the task's function use package step. Retries then counts the failures since the last new step, and

@@ -13,9 +13,9 @@ import (
 	"github.com/leasemq/leasemq/internal/system/webport"
 )
 
-// In a container, --http must listen on every address for probes and metrics. A sidecar's connections to such a port come
-// from the loopback, so the caller's address proves nothing there. --console is a separate port, whose own address says
-// who can reach it.
+// In a container, --http must listen on every address for probes and metrics. A sidecar's connections to such a port
+// come from the loopback, so the caller's address proves nothing there. --console is a separate port, whose own address
+// says who can reach it.
 
 // consoleConnections limits --console. A browser opens about six connections.
 var consoleConnections = webport.Limits{Total: 256, PerHost: 64}

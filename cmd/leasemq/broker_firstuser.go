@@ -28,8 +28,8 @@ const (
 	firstUserPatience = 2 * time.Minute
 )
 
-// admitsAnyone reports whether other machines have all rights while there are no users. With --first-user, they must not
-// get in before that user exists.
+// admitsAnyone reports whether other machines have all rights while there are no users. With --first-user, they must
+// not get in before that user exists.
 func (f *brokerFlags) admitsAnyone() bool { return f.listenAnywhere && f.firstUser.name == "" }
 
 // check calls refuse for each setting that is invalid.

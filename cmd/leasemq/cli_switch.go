@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// A switch takes a value only after "=". In "--replace false", the word false is therefore an argument, and the switch is
-// on. Such a command line is refused only if nobody can mean it as it is written. Any other gets a warning, because
+// A switch takes a value only after "=". In "--replace false", the word false is therefore an argument, and the switch
+// is on. Such a command line is refused only if nobody can mean it as it is written. Any other gets a warning, because
 // scripts may rely on "send --wait true story" or "work --until-empty true".
 
 // switchWords are the words that users write as the value of a switch.
@@ -26,7 +26,8 @@ type argument struct {
 	afterSwitch string // the name of the switch that directly precedes the word, if any
 }
 
-// argumentsOf returns the arguments of a command line whose command is c. It skips flags wherever they stand before "--".
+// argumentsOf returns the arguments of a command line whose command is c. It skips flags wherever they stand before
+// "--".
 func argumentsOf(c *cobra.Command, line []string) (args []argument) {
 	_, words, _ := c.Root().Find(line)
 	var afterSwitch string
@@ -71,7 +72,8 @@ func findStrayValue(c *cobra.Command, line []string) *strayValue {
 
 func runsProgram(c *cobra.Command) bool { return c.CommandPath() == "leasemq work" }
 
-// flagWithoutValue returns the flag that a word such as "--topic" or "-o" names. It returns nil if the word also has a value.
+// flagWithoutValue returns the flag that a word such as "--topic" or "-o" names. It returns nil if the word also has a
+// value.
 func flagWithoutValue(flags *pflag.FlagSet, word string) *pflag.Flag {
 	if name, isLong := strings.CutPrefix(word, "--"); isLong {
 		return flags.Lookup(name)

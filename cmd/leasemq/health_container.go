@@ -17,7 +17,8 @@ func containerCommand() []string {
 }
 
 // healthAddrOf returns the address at which a command line serves /healthz, or "" if it does not. isOther is false
-// unless the command is a program of leasemq that ignores the broker's settings. An init process may precede the program.
+// unless the command is a program of leasemq that ignores the broker's settings. An init process may precede the
+// program.
 func healthAddrOf(command []string) (addr string, isOther bool) {
 	start := slices.IndexFunc(command, func(arg string) bool {
 		return path.Base(arg) == "leasemq" || path.Base(arg) == "leasemq-gateway"

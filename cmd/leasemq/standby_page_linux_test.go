@@ -19,7 +19,8 @@ import (
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 )
 
-// fakeSystem gives a shell the commands sudo and systemctl, which act on the directory $ETC and on the shell's own children.
+// fakeSystem gives a shell the commands sudo and systemctl, which act on the directory $ETC and on the shell's own
+// children.
 const fakeSystem = `
 asService() { exec env -u LEASEMQ_ADDR -u LEASEMQ_CA -u LEASEMQ_USER -u LEASEMQ_PASSWORD_FILE "$@"; }
 sudo() {

@@ -103,7 +103,8 @@ func (a *app) promote(ctx context.Context, dir string, yes bool, how standby.Pro
 		}
 		return a.checkNoLeader(ctx, advice)
 	}
-	// Clients have no broker meanwhile, so the examination overlaps the check, and the wait that Promote counts from it.
+	// Clients have no broker meanwhile, so the examination overlaps the check, and the wait that Promote counts from
+	// it.
 	checked := make(chan error, 1)
 	go func() { checked <- checkSourceIsGone() }()
 	found, err := s.Examine(ctx)

@@ -95,9 +95,9 @@ func (g *guard) close() {
 	g.will.close()
 }
 
-// maxExitWait is how long the guard holds back the will while killed handlers still have their locks and ports. The kernel
-// releases those only after a process's memory, which takes seconds for a large model. The limit is for a handler that
-// cannot exit, for example because it waits for a disk.
+// maxExitWait is how long the guard holds back the will while killed handlers still have their locks and ports. The
+// kernel releases those only after a process's memory, which takes seconds for a large model. The limit is for a
+// handler that cannot exit, for example because it waits for a disk.
 const maxExitWait = 5 * time.Second
 
 // RunGuard is the main function of the guard process. It returns when input has ended and the groups are killed.

@@ -50,8 +50,8 @@ const maxWillMessageBytes = 256
 
 // repeatWill takes the socket that waits at the descriptor receiver, if any, and closes it directly after another will.
 //
-// The kernel has sent the first will 200 ms after the worker's death. Behind a proxy, the broker trusts such a will only
-// by its age, which any pause distorts, but it always trusts one that arrives together with the close.
+// The kernel has sent the first will 200 ms after the worker's death. Behind a proxy, the broker trusts such a will
+// only by its age, which any pause distorts, but it always trusts one that arrives together with the close.
 func repeatWill(receiver int) {
 	message, control := make([]byte, maxWillMessageBytes), make([]byte, syscall.CmsgSpace(4))
 	n, controlBytes, _, _, err := syscall.Recvmsg(receiver, message, control, syscall.MSG_DONTWAIT)

@@ -6,8 +6,8 @@
 //	worker go-close [flags]  runs Client.Work in a goroutine, and returns through Client.Close at SIGTERM
 //	worker job               handles the job on standard input, for leasemq work
 //
-// A handler tries to lock a file that is named after its job. It connects to ledger.sock, and writes a line with the job and
-// whether another attempt had the lock. It then obeys these lines, and answers each with an empty line:
+// A handler tries to lock a file that is named after its job. It connects to ledger.sock, and writes a line with the
+// job and whether another attempt had the lock. It then obeys these lines, and answers each with an empty line:
 //
 //	allocate MIB  fill that much memory
 //	crash 0       send SIGKILL to the worker

@@ -18,8 +18,8 @@ func refuseAfterHandOver(o *leader.Request, moved bool) {
 	}
 }
 
-// A client that was refused with DRAINING holds its sends until it has a new connection. The broker therefore closes that
-// connection once it has moved, so that the client looks its address up again, and when it accepts changes again.
+// A client that was refused with DRAINING holds its sends until it has a new connection. The broker therefore closes
+// that connection once it has moved, so that the client looks its address up again, and when it accepts changes again.
 
 func (l *Loop) noteRefused(c *conn) {
 	if !c.refused && l.front.Moved.Load() {

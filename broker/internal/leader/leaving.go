@@ -7,20 +7,20 @@ import (
 	"github.com/leasemq/leasemq/lease"
 )
 
-// A worker that shuts down says so in its heartbeats. It may never unregister, because its process can exit or be killed
-// first. The session then ends as if it had unregistered, and its jobs count no loss.
+// A worker that shuts down says so in its heartbeats. It may never unregister, because its process can exit or be
+// killed first. The session then ends as if it had unregistered, and its jobs count no loss.
 //
-// A job can cause such shutdowns too, for example by making its worker fail a health check, and must then become dead. A
-// deploy stops only workers that were running when it began, however many. Such a job also stops their replacements, and
-// theirs. So the broker counts the generations of workers that a job has outlived.
+// A job can cause such shutdowns too, for example by making its worker fail a health check, and must then become dead.
+// A deploy stops only workers that were running when it began, however many. Such a job also stops their replacements,
+// and theirs. So the broker counts the generations of workers that a job has outlived.
 
 const (
 	// maxUncountedGenerations is how many deploys in a row can interrupt a job before a shutdown counts as a loss.
 	maxUncountedGenerations = 5
 	// maxGenerationsWithCheckpoint is the same for a job that has a checkpoint, and may therefore run for days.
 	maxGenerationsWithCheckpoint = 50
-	// maxInterruptedJobs is how many jobs have their generations counted. The oldest are evicted first, so finished jobs
-	// need no cleanup.
+	// maxInterruptedJobs is how many jobs have their generations counted. The oldest are evicted first, so finished
+	// jobs need no cleanup.
 	maxInterruptedJobs = 1 << 16
 )
 
@@ -77,8 +77,8 @@ func (ss *sessions) causeOfEnd(live *heartbeat.Live, otherwise codec.EndCause) c
 	return cause
 }
 
-// releaseIfLeft releases an expired lease without counting a loss, if its holder was leaving and is now absent. Without a
-// will, a lease often expires before its session does. It reports whether it has released the lease.
+// releaseIfLeft releases an expired lease without counting a loss, if its holder was leaving and is now absent. Without
+// a will, a lease often expires before its session does. It reports whether it has released the lease.
 func (ss *sessions) releaseIfLeft(x codec.ReleaseEntry, nowMs int64) bool {
 	holder, _, ok := ss.State.Leases.Holder(x.Sub, x.Queue, x.Offset)
 	if !ok {

@@ -48,8 +48,8 @@ func (ss *sessions) releaseInherited(live *heartbeat.Live, diedMs int64) {
 	}
 }
 
-// releaseUncounted ends an attempt as lost, for the given reason, but counts no loss. It returns false if the log has no
-// room for that.
+// releaseUncounted ends an attempt as lost, for the given reason, but counts no loss. It returns false if the log has
+// no room for that.
 func (ss *sessions) releaseUncounted(live *heartbeat.Live, m codec.Attempted, why string) bool {
 	return ss.TryWrite(journal.Need{Bytes: node.SmallRecordBytes, Disk: journal.ForState, Extra: true}, func(*journal.Tx) {
 		ss.dead.NoteAttemptEnd(deadletter.Attempt{

@@ -48,8 +48,8 @@ func (rd *Reader) FindMessageThen(o *request.Request, r *protocol.FindMessageReq
 	})
 }
 
-// refusalOfSearch returns the answer to a request whose search has failed with err. FIND_MESSAGE reports the limit of the
-// search as LIMIT_EXCEEDED, because released clients then look for the message elsewhere.
+// refusalOfSearch returns the answer to a request whose search has failed with err. FIND_MESSAGE reports the limit of
+// the search as LIMIT_EXCEEDED, because released clients then look for the message elsewhere.
 func refusalOfSearch(op protocol.Opcode, err error) error {
 	if why, ok := errors.AsType[*protocol.RequestError](err); ok && why.Status == protocol.HandleNotFound && op == protocol.OpFindMessage {
 		return request.Refusal(protocol.LimitExceeded, 0, why.Message)

@@ -53,8 +53,8 @@ func (c *Conn) Deposit(stream io.Writer, deposit []byte) (err error) {
 
 // Replace sends the current deposit and its revocation in one segment, and leaves a new deposit. All have one size.
 //
-// The new deposit sends that segment, because a cork holds only the last one. One system call carries both frames, so that
-// a kill cannot leave the connection without a deposit.
+// The new deposit sends that segment, because a cork holds only the last one. One system call carries both frames, so
+// that a kill cannot leave the connection without a deposit.
 func (c *Conn) Replace(stream io.Writer, revocation, deposit []byte) error {
 	c.noteEscape()
 	c.revokes.Store(true)

@@ -87,7 +87,8 @@ networkPolicy:
     - namespaceSelector:
         matchLabels: {kubernetes.io/metadata.name: monitoring}
 
-# These apply to the broker's pods. nodeSelector, tolerations, podLabels and the security contexts also apply to the others.
+# These apply to the broker's pods. nodeSelector, tolerations, podLabels and the security contexts also apply to the
+# others.
 nodeSelector: {}
 tolerations: []
 affinity: {} # a podAntiAffinity here replaces cluster.antiAffinity

@@ -109,8 +109,8 @@ func attemptsOf(ctx context.Context, c *client.Client, m *client.MessageStatus, 
 	return h, err
 }
 
-// storedOf reads a delayed message, or a queued one from its queue or else from a group's dead letters. It returns nil if
-// the message is neither or cannot be read. If a queued message is damaged, unreadable describes that.
+// storedOf reads a delayed message, or a queued one from its queue or else from a group's dead letters. It returns nil
+// if the message is neither or cannot be read. If a queued message is damaged, unreadable describes that.
 func storedOf(ctx context.Context, c *client.Client, m *client.MessageStatus) (_ *client.StoredMessage, unreadable string) {
 	if m.State == client.MessageDelayed {
 		stored, _ := c.PeekDelayed(ctx, m.Topic, m.Delayed) // it may have become ready meanwhile

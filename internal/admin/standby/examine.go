@@ -57,8 +57,8 @@ type examiner struct {
 	logStart uint64 // the state needs the log from this position on
 }
 
-// examine changes nothing. Unlike inspect.Verify, it takes about as long as the start of a broker, plus extra for the log
-// that a start does not read. It reads the segments that the mark calls damaged in any case.
+// examine changes nothing. Unlike inspect.Verify, it takes about as long as the start of a broker, plus extra for the
+// log that a start does not read. It reads the segments that the mark calls damaged in any case.
 func examine(ctx context.Context, dir string, m *Mark, extra time.Duration) (*Examination, error) {
 	x := &examiner{ctx: ctx, dir: dir}
 	x.checkKey()

@@ -77,7 +77,8 @@ func (s *Standby) readPiece(ctx context.Context, position uint64, n int) ([]byte
 	return a.Data, nil
 }
 
-// readRecord returns the source's copy of a record. The error wraps mmaplog.ErrNoGoodCopy if that is damaged or deleted.
+// readRecord returns the source's copy of a record. The error wraps mmaplog.ErrNoGoodCopy if that is damaged or
+// deleted.
 func (s *Standby) readRecord(ctx context.Context, position uint64) ([]byte, error) {
 	raw, err := s.readSource(ctx, position, codec.HeaderBytes)
 	if err == nil && len(raw) == codec.HeaderBytes {

@@ -231,9 +231,9 @@ func (n *instance) run(stop <-chan struct{}) error {
 }
 
 func (n *instance) tick() {
-	// Storing a vote takes two flushes, which on slow disks outlast an election. A candidate therefore gives the voters as
-	// long as it has needed itself. Their disks may be slower, so each failed election also doubles the time for the next.
-	// Failed pre-votes begin no term, so a partition slows nothing.
+	// Storing a vote takes two flushes, which on slow disks outlast an election. A candidate therefore gives the voters
+	// as long as it has needed itself. Their disks may be slower, so each failed election also doubles the time for the
+	// next. Failed pre-votes begin no term, so a partition slows nothing.
 	awaitsVotes := time.Now().Before(n.votesDue) && n.raft.BasicStatus().RaftState == raft.StateCandidate
 	if n.ticks++; n.ticks%(1<<min(max(n.following.leaderlessTerms-1, 0), maxTickShift)) == 0 && !awaitsVotes && !n.abstains() {
 		n.raft.Tick()

@@ -160,8 +160,8 @@ func (t *transfer) obstacle(p *peerState, lacks uint64) string {
 	return ""
 }
 
-// mayBeVoting reports whether the follower's recent flushes explain its silence. If they were fast, its disk may have hung,
-// and waiting would only pause the commits.
+// mayBeVoting reports whether the follower's recent flushes explain its silence. If they were fast, its disk may have
+// hung, and waiting would only pause the commits.
 func (t *transfer) mayBeVoting(p *peerState) bool {
 	voteTime := flushesPerVote * time.Duration(p.report.FlushMs) * time.Millisecond
 	return p.reportsNow() && p.reported.After(t.began) && time.Since(p.heard) < electionTicks*tickEvery+voteTime

@@ -2,8 +2,8 @@
 // number of its site, its standbys, and a planned move.
 //
 // These facts are stored as the key limits of one group, which clients cannot see. They need no record type of their
-// own, so the log keeps its format, and a node or a standby of 0.9 stores and copies them without knowing their meaning.
-// docs/reference/file-formats.md describes the keys.
+// own, so the log keeps its format, and a node or a standby of 0.9 stores and copies them without knowing their
+// meaning. docs/reference/file-formats.md describes the keys.
 package sites
 
 import (

@@ -14,6 +14,6 @@ func TrustNetwork(next http.Handler) http.Handler {
 	})
 }
 
-// IsTrusted reports whether a request has passed through TrustNetwork. Its caller needs no login while the broker has no
-// users, even if it is remote.
+// IsTrusted reports whether a request has passed through TrustNetwork. Its caller needs no login while the broker has
+// no users, even if it is remote.
 func IsTrusted(r *http.Request) bool { return r.Context().Value(trustedKey{}) != nil }

@@ -137,8 +137,8 @@ func textOf(d time.Duration) string { return protocol.TextOfMs(uint64(d.Millisec
 // those are wanted. Unlike the rules of a group, this also changes an existing topic, because a sender usually creates
 // the topic before any worker starts. Apply waits for a broker that is down until ctx ends.
 //
-// Apply logs a refusal, and each rule that gets less than it asks for. If a rule is strict, it returns these as an error
-// instead. It also returns the errors of Options.
+// Apply logs a refusal, and each rule that gets less than it asks for. If a rule is strict, it returns these as an
+// error instead. It also returns the errors of Options.
 func (k Keys) Apply(ctx context.Context, c *client.Client, log *slog.Logger, priorities bool) error {
 	o, err := k.Options()
 	if err != nil || o == (client.TopicOptions{}) {
@@ -209,7 +209,8 @@ func setKeys(
 	return has, err
 }
 
-// warnIfWeakened is for the declarations of other programs, whose workers do not look at the topic again while they run.
+// warnIfWeakened is for the declarations of other programs, whose workers do not look at the topic again while they
+// run.
 func warnIfWeakened(log *slog.Logger, before, now keySettings) {
 	wasDefault := before == (&KeyRule{}).asked()
 	if before.until != "" && !wasDefault && (now.freesEarlierThan(before) || now.expiresEarlierThan(before)) {

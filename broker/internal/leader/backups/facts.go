@@ -17,7 +17,8 @@ import (
 const (
 	// factBytes bounds the record of one key.
 	factBytes = 192
-	// marginSegments is the room that must stay free while segments wait for a standby, because deleting them takes time.
+	// marginSegments is the room that must stay free while segments wait for a standby, because deleting them takes
+	// time.
 	marginSegments = 4
 )
 

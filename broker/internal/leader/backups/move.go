@@ -19,14 +19,15 @@ import (
 )
 
 // A hand-over makes the leader refuse all changes, and tells the standbys the final position of the log. HAND_OVER does
-// only that, so it ends with the leader. MOVE also stores the final position in the log, where every later leader finds it.
+// only that, so it ends with the leader. MOVE also stores the final position in the log, where every later leader finds
+// it.
 //
 // A standby that has reached the final position of a move must be right that its copy is complete. The log therefore
 // names each standby before it is told that position, and the move is called off only after all of them have withdrawn.
 
 const (
-	// movedFile tells the directory of a single broker that has moved from its standby's and from its backups, which have
-	// the same log. A cluster has an id for that.
+	// movedFile tells the directory of a single broker that has moved from its standby's and from its backups, which
+	// have the same log. A cluster has an id for that.
 	movedFile = "moved"
 	// withdrawWait is how long the cancellation of a move waits for the standbys.
 	withdrawWait = 3 * time.Second
@@ -69,8 +70,8 @@ func (sb *Standbys) checkStandbys() error {
 	return nil
 }
 
-// setHandedOver begins or ends the refusal of changes. No lease or session expires meanwhile, so running jobs can end at
-// the other site. It needs the lock.
+// setHandedOver begins or ends the refusal of changes. No lease or session expires meanwhile, so running jobs can end
+// at the other site. It needs the lock.
 func (sb *Standbys) setHandedOver(handedOver bool) {
 	sb.HandedOver.Store(handedOver)
 	if !handedOver {

@@ -13,8 +13,8 @@ import (
 )
 
 // A replacing message is never a duplicate by its unique key. It takes the key over, and ends the key's message if that
-// is still delayed. One DELAYED record does both, so no crash or change of leader can separate the two. If the message has
-// no delay, a FIRE record follows at once, so that it enters its queue before any later message.
+// is still delayed. One DELAYED record does both, so no crash or change of leader can separate the two. If the message
+// has no delay, a FIRE record follows at once, so that it enters its queue before any later message.
 //
 // It needs only the right to send, which also allows a RECALL.
 
