@@ -128,6 +128,12 @@ func (r *reader) medium(field string, limit int) []byte {
 
 // long reads a long string, which is limited only by the length of the body.
 func (r *reader) long(field string) []byte {
+	if len(r.b) >= 4 { // each message of a SEND is such a field, so the usual case makes no calls
+		if n, rest := binary.LittleEndian.Uint32(r.b), r.b[4:]; n > 0 && uint64(n) <= uint64(len(rest)) {
+			r.b = rest[n:]
+			return rest[:n:n]
+		}
+	}
 	n := r.u32(field)
 	if uint64(n) > uint64(len(r.b)) {
 		r.cutOff(field, int(min(n, MaxFrameBytes)))
