@@ -27,6 +27,13 @@ func (l *Log) ReadAt(dst []byte, pos uint64) error {
 	return err
 }
 
+// Buffered reports whether the bytes from pos on are in the ring, where reading them takes no system call. Any append
+// may change that.
+func (l *Log) Buffered(pos uint64) bool {
+	at, ok := l.ringPosition(pos)
+	return ok && l.ring.holds(at)
+}
+
 // SameSegment reports whether two positions lie in the same segment, so that one read can cover both.
 func (l *Log) SameSegment(a, b uint64) bool {
 	return a-uint64(l.geo.offset(a)) == b-uint64(l.geo.offset(b)) // offset usually needs no division

@@ -185,8 +185,8 @@ func TestReadAcross(t *testing.T) {
 			r.add(2000)
 			r.Kick()
 		}
-		if at, _ := r.ringPosition(first.header.Position); r.ring.holds(at) || r.Written() >= r.Appended() {
-			t.Fatal("the ring still holds everything")
+		if r.Buffered(first.header.Position) || !r.Buffered(r.Written()) || r.Written() >= r.Appended() {
+			t.Fatal("the ring must hold the unwritten records, and not the first")
 		}
 		got := make([]byte, r.Appended()-first.header.Position)
 		if ok, err := r.TryRead(got, first.header.Position); !ok || err != nil {

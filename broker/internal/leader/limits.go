@@ -34,12 +34,6 @@ const (
 
 	// maxPopsWithBuffers is how many waiting pops of a connection keep the buffers for their answers.
 	maxPopsWithBuffers = 64
-
-	// One read may span other records if it is at most spanFactor times the useful bytes and at most maxSpan bytes.
-	spanFactor = 8
-	maxSpan    = 2 << 20
-	// maxSpanGap is the longest gap within one read. Copying more bytes costs more than another system call.
-	maxSpanGap = 16 << 10
 )
 
 // maxGrantSize bounds one grant record.

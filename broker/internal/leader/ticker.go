@@ -48,6 +48,7 @@ func (tk *ticker) start() {
 	tk.loop.Start(nil, func(run background.Run) time.Duration {
 		next := tk.tick(run)
 		tk.cleaner.Poke()
+		tk.encoder.records.Trim(tk.Clock.Mono())
 		return next
 	})
 }

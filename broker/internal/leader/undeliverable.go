@@ -66,20 +66,20 @@ func (en *encoder) tryEncoding(w *Pop) (frame []byte, bad []undeliverableRow) {
 		return nil, bad
 	}
 	startMs := en.NowMs()
-	frame, err := en.appendAnswer(make([]byte, 0, en.popBytes(w)), w, func(dst []byte, position uint64) (bool, error) {
-		return true, en.Messages.ReadLog(dst, position)
-	})
+	frame, err := en.appendAnswer(make([]byte, 0, w.result.answerBytes()), w, en.fromDisk)
 	for err != nil { // a message can miss its start deadline between the two steps
 		var records map[uint64][]byte
 		if records, bad = en.readEach(w); bad != nil {
 			return nil, bad
 		}
-		startMs, w.readSingly = en.NowMs(), true
-		frame, err = en.appendAnswer(frame[:0], w, func(dst []byte, position uint64) (bool, error) {
-			clear(dst[copy(dst, records[position]):])
-			return true, nil
+		startMs = en.NowMs()
+		frame, err = en.appendAnswer(frame[:0], w, func(dst []byte, res *popResult) ([]byte, error) {
+			for _, r := range res.findRecords() {
+				raw := records[r.Position]
+				dst = append(append(dst, raw...), make([]byte, r.Bytes-len(raw))...)
+			}
+			return dst, nil
 		})
-		w.readSingly = false
 	}
 	if !w.pull.on && w.Status == protocol.OK { // the leases have been running during the reads
 		protocol.AgePopAnswer(frame[protocol.HeaderBytes:], uint32(min(en.NowMs()-startMs, math.MaxUint32)))

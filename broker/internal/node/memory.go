@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"io/fs"
 	"log/slog"
 	"math"
@@ -31,6 +32,8 @@ const (
 	minMemoryBytes = 256 << 20
 	// uniqueKeyBytes is the memory of a unique key.
 	uniqueKeyBytes = 80
+	// The cache for scattered records takes up to 1/readCacheShare of the memory, and at most maxReadCacheBytes.
+	readCacheShare, maxReadCacheBytes = 16, 64 << 20
 )
 
 // processMemoryBytes returns the smallest of GOMEMLIMIT and the memory of the container and the machine, or 0 if none is
@@ -41,6 +44,16 @@ func processMemoryBytes(root fs.FS) int64 {
 		return limit
 	}
 	return memory
+}
+
+// ReadCacheBytes returns how much of the log the broker may keep for the pops of other queues.
+func ReadCacheBytes() int {
+	return readCacheBytes(int64(stats.MemoryBytes()), debug.SetMemoryLimit(-1))
+}
+
+// readCacheBytes takes the memory of the container or machine, which is 0 if it is unknown, and GOMEMLIMIT.
+func readCacheBytes(memoryBytes, goLimitBytes int64) int {
+	return int(min(min(cmp.Or(memoryBytes, goLimitBytes), goLimitBytes)/readCacheShare, maxReadCacheBytes))
 }
 
 // warnOfLittleMemory logs a warning if the container or the machine has less than minMemoryBytes. Such a broker still starts,

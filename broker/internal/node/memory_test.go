@@ -2,6 +2,7 @@ package node
 
 import (
 	"log/slog"
+	"math"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -63,6 +64,24 @@ func TestMemoryBelowTheMinimumGetsAWarning(t *testing.T) {
 		warnOfLittleMemory(slog.New(slog.NewTextHandler(&log, nil)), memoryBytes)
 		if got := strings.Contains(log.String(), "minimum_mib=256"); got != want {
 			t.Errorf("with %d bytes, the log is %q", memoryBytes, log.String())
+		}
+	}
+}
+
+func TestReadCacheFollowsTheSmallestMemoryLimit(t *testing.T) {
+	const unknown, unlimited = 0, math.MaxInt64
+	for _, c := range []struct {
+		memory, goLimit int64
+		want            int
+	}{
+		{256 << 20, unlimited, 16 << 20},
+		{24 << 30, 512 << 20, 32 << 20},
+		{24 << 30, unlimited, 64 << 20},
+		{unknown, 512 << 20, 32 << 20},
+		{unknown, unlimited, 64 << 20},
+	} {
+		if got := readCacheBytes(c.memory, c.goLimit); got != c.want {
+			t.Errorf("%+v: got %d", c, got)
 		}
 	}
 }

@@ -1,0 +1,83 @@
+package broker
+
+import (
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"testing"
+
+	"github.com/leasemq/leasemq/mmaplog"
+)
+
+const scatteredQueues, jobsPerQueue = 8, 32
+
+// newScatteredBacklog returns a broker whose jobs alternate among the queues, and have left the log's buffer. It also
+// returns the positions of the jobs, which all lie in the first segment.
+func newScatteredBacklog(t *testing.T) (r *rig, disk *sickFS, positions []int64) {
+	r, disk = newSickRig(t, nil)
+	c := r.dial()
+	c.createTopic("jobs", scatteredQueues)
+	for i := range scatteredQueues * jobsPerQueue {
+		positions = append(positions, positionOf(c.sendBodies("jobs", fmt.Sprint(i))[0]))
+	}
+	r.leaveOnDisk()
+	return r, disk, positions
+}
+
+func bodiesOfQueue(queue int) (bodies []string) {
+	for i := range jobsPerQueue {
+		bodies = append(bodies, fmt.Sprint(i*scatteredQueues+queue))
+	}
+	return bodies
+}
+
+func (c *conn) popQueue(session uint64) []string {
+	return c.bodiesOf(c.pop(popRequest(session, "jobs", jobsPerQueue)))
+}
+
+func TestSinglySentBacklogIsReadOnceForAllQueues(t *testing.T) {
+	r, disk, _ := newScatteredBacklog(t)
+	c := r.dial()
+	s := c.register("g", "a").Session
+	var bytesRead atomic.Uint64
+	disk.set(func(from, to uint64) error { bytesRead.Add(to - from); return nil })
+	for queue := range scatteredQueues {
+		r.want(c.popQueue(s), bodiesOfQueue(queue)...)
+	}
+	if n := bytesRead.Load(); n > sickSegmentBytes {
+		t.Errorf("the pops read %d bytes from a segment of %d", n, sickSegmentBytes)
+	}
+}
+
+func TestKeptReadDoesNotOutliveARepair(t *testing.T) {
+	r, disk, positions := newScatteredBacklog(t)
+	c := r.dial()
+	s := c.register("g", "a").Session
+	flipJobsOfOtherQueues := func() {
+		for _, position := range positions[1:scatteredQueues] {
+			flip(t, mmaplog.SegmentPath(r.o.Dir, 0), position+20)
+		}
+	}
+	flipJobsOfOtherQueues()
+	r.want(c.popQueue(s), bodiesOfQueue(0)...)
+	flipJobsOfOtherQueues()
+	r.want(c.popQueue(s), bodiesOfQueue(1)...)
+
+	var reads atomic.Int64
+	disk.set(func(_, _ uint64) error { reads.Add(1); return nil })
+	for queue := 2; queue < scatteredQueues; queue++ {
+		r.want(c.popQueue(s), bodiesOfQueue(queue)...)
+	}
+	if n := reads.Load(); n > 1 {
+		t.Errorf("the pops after the repair took %d reads", n)
+	}
+}
+
+func TestKeptReadOfADamagedJobIsNotDelivered(t *testing.T) {
+	r, _, positions := newScatteredBacklog(t)
+	c := r.dial()
+	s := c.register("g", "a").Session
+	flip(t, mmaplog.SegmentPath(r.o.Dir, 0), positions[1]+20)
+	r.want(c.popQueue(s), bodiesOfQueue(0)...)
+	r.want(c.popQueue(s), slices.Delete(bodiesOfQueue(1), 0, 1)...)
+}
