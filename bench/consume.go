@@ -20,8 +20,6 @@ const (
 	fillWindow = 8
 	// singleSenders is the number of goroutines that fill a topic with one message per request.
 	singleSenders = 256
-	// maxLeasesInFlight is half of the default limit on the leases of a session, at which the broker refuses pops.
-	maxLeasesInFlight = 2048
 	// consumeStall is how long a run may go without an ack before it fails.
 	consumeStall = 30 * time.Second
 	// idlePop is how long a pop waits once a taker has found all of its several topics empty.
@@ -42,7 +40,7 @@ acks each batch while it pops the next. The run ends when all messages are acked
 --duration.
 
 The topics are filled in batches, unless --single-sends is given. Without --batch, a pop asks for
-256 messages, or for as few as 64 if --size or --window is large.
+256 messages, or for as few as 64 if --size or --window is large for the broker's limits.
 
 Latency is the time from the start of a pop until its messages are acked. The report also has the
 round-trip time of heartbeats.`,
@@ -68,14 +66,18 @@ func (w *consumeWorkload) summary(run *Run) (work, result string) {
 	return work, run.resultPhrase("pop_ack")
 }
 
+// defaultPopBatch returns the largest batch that fits into one answer, and of which a window takes half of the leases that a
+// session may have. The other half is for the batches that are being acked. The result is never below fillBatch, which is
+// also the result if the user may not read the broker's limit.
+func defaultPopBatch(ctx context.Context, c *client.Client, run *Run) int {
+	metrics, _ := fetchMetrics(ctx, c)
+	leases := int(metrics["limit_session_leases"])
+	return max(min(protocol.MaxPopMessages, protocol.MaxPopBytes/max(run.Size, 1), leases/2/run.Window), fillBatch)
+}
+
 func (w *consumeWorkload) Run(ctx context.Context, run *Run) error {
 	if run.Messages == 0 {
 		return &SettingError{errors.New("--messages is too small")}
-	}
-	if !w.flags.Changed("batch") && run.Batch == protocol.MaxPopMessages {
-		// A batch should fit into one answer, and all batches in flight into the leases of a session.
-		run.Batch = max(min(run.Batch, protocol.MaxPopBytes/max(run.Size, 1), maxLeasesInFlight/run.Window), fillBatch)
-		run.set("batch", run.Batch)
 	}
 	run.fillsSingly = w.singleSends
 	run.Extra("single_sends", w.singleSends)
@@ -84,6 +86,10 @@ func (w *consumeWorkload) Run(ctx context.Context, run *Run) error {
 		return err
 	}
 	defer closeAll(clients)
+	if !w.flags.Changed("batch") && run.Batch == protocol.MaxPopMessages {
+		run.Batch = defaultPopBatch(ctx, clients[0], run)
+		run.set("batch", run.Batch)
+	}
 	taking, err := run.newTaking(ctx, clients)
 	defer taking.cleanUp(ctx)
 	if err != nil {

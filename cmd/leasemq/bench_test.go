@@ -181,19 +181,21 @@ func TestBenchConsume(t *testing.T) {
 
 func TestBenchConsumeDefaultBatchFitsTheBrokersLimits(t *testing.T) {
 	t.Parallel()
-	b := startBroker(t, t.TempDir(), "")
+	usual, strict := startBroker(t, t.TempDir(), ""), startBroker(t, t.TempDir(), "", "--limit", "session-leases=256")
 	for _, c := range []struct {
+		broker          *bench.Child
 		flags           string
 		messages, batch float64
 	}{
-		{"--size 10", 1000, 256},
-		{"--size 10 --consumers 1 --window 64", 20_000, 64},
-		{"--size 8KiB --consumers 1", 300, 128},
-		{"--size 1MiB --consumers 1", 5, 64},
-		{"--size 8KiB --consumers 1 --batch 256", 300, 256},
+		{usual, "--size 10", 1000, 256},
+		{usual, "--size 10 --consumers 1 --window 64", 20_000, 64},
+		{usual, "--size 8KiB --consumers 1", 300, 128},
+		{usual, "--size 1MiB --consumers 1", 5, 64},
+		{usual, "--size 8KiB --consumers 1 --batch 256", 300, 256},
+		{strict, "--size 10", 20_000, 64},
 	} {
 		args := fmt.Sprint("bench consume -o json --messages ", c.messages, " ", c.flags)
-		if report := checkRate(t, at(t, b, "", strings.Fields(args)...), c.messages); report["batch"] != c.batch {
+		if report := checkRate(t, at(t, c.broker, "", strings.Fields(args)...), c.messages); report["batch"] != c.batch {
 			t.Errorf("%s: the batch is %v, want %v", c.flags, report["batch"], c.batch)
 		}
 	}
