@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -46,6 +47,20 @@ func TestSinglySentBacklogIsReadOnceForAllQueues(t *testing.T) {
 	}
 	if n := bytesRead.Load(); n > sickSegmentBytes {
 		t.Errorf("the pops read %d bytes from a segment of %d", n, sickSegmentBytes)
+	}
+}
+
+func TestKeptReadIsDiscardedWhenThePopsStop(t *testing.T) {
+	r, disk, _ := newScatteredBacklog(t)
+	c := r.dial()
+	c.popQueue(c.register("earlier", "a").Session)
+	r.tickFor(11 * time.Second)
+	s := c.register("g", "a").Session
+	var reads atomic.Int64
+	disk.set(func(_, _ uint64) error { reads.Add(1); return nil })
+	r.want(c.popQueue(s), bodiesOfQueue(0)...)
+	if reads.Load() == 0 {
+		t.Error("the block was still kept")
 	}
 }
 

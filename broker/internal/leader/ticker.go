@@ -48,7 +48,6 @@ func (tk *ticker) start() {
 	tk.loop.Start(nil, func(run background.Run) time.Duration {
 		next := tk.tick(run)
 		tk.cleaner.Poke()
-		tk.encoder.records.Trim(tk.Clock.Mono())
 		return next
 	})
 }
@@ -100,6 +99,7 @@ func (ld *Leader) Tick() { ld.ticker.tick(background.ByHand()) }
 
 // tick advances the lease clock, runs all due timers, and returns the time until the next tick. It takes the lock.
 func (tk *ticker) tick(run background.Run) time.Duration {
+	tk.encoder.records.Trim(tk.Clock.Mono())
 	var rest node.Rest
 	for first := true; ; first = false {
 		more, held := tk.tickOnce(run, first)

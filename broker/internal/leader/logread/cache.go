@@ -1,8 +1,11 @@
 package logread
 
 import (
+	"errors"
 	"sync"
 	"time"
+
+	"github.com/leasemq/leasemq/mmaplog"
 )
 
 const (
@@ -24,15 +27,14 @@ const (
 //   - Loads are paid from a credit that hits earn. If nobody reads the records in between, the credit runs out. Misses
 //     earn a little, so that the cache notices when that changes.
 //
-// A block never changes in the log, except by a repair. The records that a repair replaces fail their verification, which
-// leads to Forget.
+// No caller waits for a block that another one is loading, because a sector that hangs may be none of its own. The log
+// changes only by a repair. The records that a repair replaces fail their verification, which leads to Forget.
 type cache struct {
 	log          Log
 	segmentBytes uint64
 	maxBlocks    int
 
-	mu     sync.Mutex // never held during a read of the log
-	loaded sync.Cond
+	mu     sync.Mutex        // never held while bytes are read or copied
 	blocks map[uint64]*block // by position
 	credit int               // bytes that may be loaded
 	clock  uint64            // bytes of all scattered records that were read
@@ -44,54 +46,53 @@ type cache struct {
 type block struct {
 	position uint64
 	bytes    []byte
-	used     uint64 // cache.clock after its latest hit
-
-	// While a block is loading, only its loader may touch its bytes or remove it.
-	loading      bool
-	waitsForDisk bool // its loader may
-	forgotten    bool // Forget was called during the load
+	used     uint64 // cache.clock at its latest use
+	users    int    // callers that load it or copy from it
+	loading  bool
 }
 
-// caller is one call of Reader.Append.
+func (b *block) contains(position uint64) bool {
+	return b != nil && b.position <= position && position < b.position+uint64(len(b.bytes))
+}
+
+// caller is one call of Reader.Append. It collects what it owes the cache, so that it takes the lock once per block.
 type caller struct {
 	source Source
 	loads  int
+	block  *block // the block that it is using, or nil
+	read   int    // not yet added to cache.clock
+	earned int    // not yet added to cache.credit
 }
 
 func (c *cache) init(log Log, maxBytes int) {
 	c.log, c.segmentBytes, c.maxBlocks = log, log.SegmentEnd(0), maxBytes/blockBytes
-	c.loaded.L, c.blocks, c.credit = &c.mu, map[uint64]*block{}, maxLoads*blockBytes
+	c.blocks, c.credit = map[uint64]*block{}, maxLoads*blockBytes
 }
 
-// copy copies the first records of a stretch to dst, for as long as their blocks are kept or can be loaded. It returns
-// their number. The only error is ErrCold.
+// copy copies the first records of a stretch to dst, for as long as their blocks are kept or can be loaded, and returns
+// their number. The caller must call finish afterwards.
 func (c *cache) copy(dst []byte, records []Record, by *caller) (n int, err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	var b *block
 	for i, record := range records {
-		c.clock += uint64(record.Bytes)
 		for position := record.Position; position < record.end(); {
-			if b == nil || position >= b.position+uint64(len(b.bytes)) {
-				if b, err = c.blockAt(position, by); b == nil {
+			if !by.block.contains(position) {
+				if err := c.moveTo(position, by); by.block == nil {
 					return i, err
 				}
 			}
-			copied := copy(dst[:record.end()-position], b.bytes[position-b.position:])
-			dst, position, b.used = dst[copied:], position+uint64(copied), c.clock
+			copied := copy(dst[:record.end()-position], by.block.bytes[position-by.block.position:])
+			dst, position = dst[copied:], position+uint64(copied)
 		}
-		c.earn(directCost(records, i) / hitShare)
+		by.read += record.Bytes
+		by.earned += directCost(records, i) / hitShare
 	}
 	return len(records), nil
 }
 
 // noteMiss accounts for a span that copy has refused, and that was read directly.
-func (c *cache) noteMiss(span []Record) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.clock += uint64(totalBytes(span[1:])) // copy has counted the first
+func (by *caller) noteMiss(span []Record) {
 	for i := range span {
-		c.earn(directCost(span, i) / missShare)
+		by.read += span[i].Bytes
+		by.earned += directCost(span, i) / missShare
 	}
 }
 
@@ -103,49 +104,68 @@ func directCost(records []Record, i int) int {
 	return gapCost(records[i].Position - records[i-1].end())
 }
 
-func (c *cache) earn(bytes int) { c.credit = min(c.credit+bytes, c.maxBlocks*blockBytes) }
-
-// blockAt returns the block that contains a position, or nil. It may release mu in between.
-func (c *cache) blockAt(position uint64, by *caller) (*block, error) {
-	segmentEnd := c.log.SegmentEnd(position)
-	start := position - (position-(segmentEnd-c.segmentBytes))%blockBytes
-	b := c.blocks[start]
-	for ; b != nil && b.loading; b = c.blocks[start] {
-		if b.waitsForDisk && !by.source.Waits {
-			return nil, ErrCold
-		}
-		c.loaded.Wait()
+// finish ends a caller's use of the cache.
+func (c *cache) finish(by *caller) {
+	if by.block != nil || by.read > 0 {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.settle(by)
 	}
-	end := min(start+blockBytes, segmentEnd)
-	if b != nil || c.credit <= 0 || by.loads == maxLoads || end > c.log.Appended() {
-		return b, nil
-	}
-	return c.load(start, int(end-start), by)
 }
 
-// load reads a block and returns it, or returns nil. It releases mu during the read.
-func (c *cache) load(position uint64, bytes int, by *caller) (*block, error) {
+// settle adds up what a caller has read and earned, and releases its block. It needs mu.
+func (c *cache) settle(by *caller) {
+	c.clock += uint64(by.read)
+	c.credit = min(c.credit+by.earned, c.maxBlocks*blockBytes)
+	if b := by.block; b != nil {
+		b.used = c.clock
+		b.users--
+	}
+	by.block, by.read, by.earned = nil, 0, 0
+}
+
+// moveTo sets by.block to the block that contains a position, or to nil.
+func (c *cache) moveTo(position uint64, by *caller) error {
+	segmentEnd := c.log.SegmentEnd(position)
+	start := position - (position-(segmentEnd-c.segmentBytes))%blockBytes
+	end := min(start+blockBytes, segmentEnd)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.settle(by)
+	switch b := c.blocks[start]; {
+	case b != nil && !b.loading:
+		b.users++
+		by.block = b
+	case b == nil && c.credit > 0 && by.loads < maxLoads && end <= c.log.Appended():
+		return c.load(start, int(end-start), by)
+	}
+	return nil
+}
+
+// load reads a block for a caller, if there is room. It needs mu, and releases it during the read. It returns an error only
+// if no record of the block can be read now.
+func (c *cache) load(position uint64, bytes int, by *caller) error {
 	if !c.makeRoom() {
 		by.loads = maxLoads
-		return nil, nil
+		return nil
 	}
-	b := &block{position: position, bytes: buffers.Get().(*buffer)[:bytes], loading: true, waitsForDisk: by.source.Waits}
+	b := &block{position: position, bytes: buffers.Get().(*buffer)[:bytes], users: 1, loading: true}
 	c.blocks[position] = b
 	by.loads++
 	c.mu.Unlock()
 	err := by.source.read(b.bytes, position)
 	c.mu.Lock()
-	b.loading = false
-	c.loaded.Broadcast()
-	if err == nil && !b.forgotten {
+	if err == nil {
 		c.credit -= bytes
-		return b, nil
+		b.loading, by.block = false, b
+		return nil
 	}
-	if err != nil && err != ErrCold { // the records that were asked for may still be readable
-		c.credit, err = -failureDebt, nil
+	c.recycle(b)
+	if err == ErrCold || errors.Is(err, mmaplog.ErrRemoved) {
+		return err
 	}
-	c.remove(b)
-	return nil, err
+	c.credit = -failureDebt
+	return nil
 }
 
 // makeRoom reports whether another block fits. It removes an idle block even if there is room, so that the cache stays as
@@ -153,18 +173,21 @@ func (c *cache) load(position uint64, bytes int, by *caller) (*block, error) {
 func (c *cache) makeRoom() bool {
 	var oldest *block
 	for _, b := range c.blocks {
-		if !b.loading && (oldest == nil || b.used < oldest.used) {
+		if b.users == 0 && (oldest == nil || b.used < oldest.used) {
 			oldest = b
 		}
 	}
 	if oldest != nil && c.clock-oldest.used > idleBytes {
-		c.remove(oldest)
+		c.recycle(oldest)
 	}
 	return len(c.blocks) < c.maxBlocks
 }
 
-func (c *cache) remove(b *block) {
-	delete(c.blocks, b.position)
+// recycle removes a block that no other caller uses, and keeps its memory for the next one.
+func (c *cache) recycle(b *block) {
+	if c.blocks[b.position] == b { // Forget may have removed it during its load
+		delete(c.blocks, b.position)
+	}
 	buffers.Put((*buffer)(b.bytes[:blockBytes]))
 }
 
@@ -173,15 +196,10 @@ func (r *Reader) Forget() {
 	c := &r.cache
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, b := range c.blocks {
-		b.forgotten = true
-		if !b.loading {
-			c.remove(b)
-		}
-	}
+	clear(c.blocks)
 }
 
-// Trim frees the blocks that were not used for some seconds. The caller calls it regularly, with a monotonic time.
+// Trim discards the blocks that were not used for some seconds. The caller calls it regularly, with a monotonic time.
 func (r *Reader) Trim(now time.Duration) {
 	c := &r.cache
 	c.mu.Lock()
@@ -189,9 +207,9 @@ func (r *Reader) Trim(now time.Duration) {
 	if now-c.trimmedAt < trimEvery {
 		return
 	}
-	for _, b := range c.blocks {
-		if !b.loading && b.used <= c.trimmedClock {
-			c.remove(b)
+	for position, b := range c.blocks {
+		if b.users == 0 && b.used <= c.trimmedClock {
+			delete(c.blocks, position)
 		}
 	}
 	c.trimmedAt, c.trimmedClock = now, c.clock

@@ -37,16 +37,12 @@ type Log interface {
 	SegmentEnd(position uint64) uint64
 }
 
-// Source reads ranges of the log, each of which lies within one segment.
-type Source struct {
-	// Read fills dst. It returns false if it would have to wait for the disk, and must not.
-	Read func(dst []byte, position uint64) (ok bool, err error)
-	// Waits says that Read waits for the disk.
-	Waits bool
-}
+// Source fills dst with a range of the log, which lies within one segment. A source that must not wait for the disk returns
+// false instead.
+type Source func(dst []byte, position uint64) (ok bool, err error)
 
 func (s Source) read(dst []byte, position uint64) error {
-	if ok, err := s.Read(dst, position); !ok || err != nil {
+	if ok, err := s(dst, position); !ok || err != nil {
 		return cmp.Or(err, ErrCold)
 	}
 	return nil
@@ -85,11 +81,12 @@ func NewReader(log Log, cacheBytes int) *Reader {
 func (r *Reader) Append(dst []byte, records []Record, source Source) ([]byte, error) {
 	at, size := len(dst), totalBytes(records)
 	dst = slices.Grow(dst, size)[:at+size]
-	caller := caller{source: source}
+	by := caller{source: source}
+	defer r.cache.finish(&by)
 	for len(records) > 0 {
 		n, scattered := stretch(records)
 		bytes := totalBytes(records[:n])
-		if err := r.readStretch(dst[at:at+bytes], records[:n], scattered, &caller); err != nil {
+		if err := r.readStretch(dst[at:at+bytes], records[:n], scattered, &by); err != nil {
 			return dst, err
 		}
 		at, records = at+bytes, records[n:]
@@ -119,22 +116,22 @@ func stretch(records []Record) (n int, scattered bool) {
 // makes another system call.
 func gapCost(gap uint64) int { return int(min(gap, callBytes)) }
 
-func (r *Reader) readStretch(dst []byte, records []Record, scattered bool, caller *caller) (err error) {
+func (r *Reader) readStretch(dst []byte, records []Record, scattered bool, by *caller) (err error) {
 	for len(records) > 0 {
 		// The log's buffer needs no system call, so it is never worth copying a gap from there.
 		n, buffered := 0, r.log.Buffered(records[0].Position)
 		if scattered && !buffered {
-			if n, err = r.cache.copy(dst, records, caller); err != nil {
+			if n, err = r.cache.copy(dst, records, by); err != nil {
 				return err
 			}
 		}
 		if n == 0 {
 			n = r.span(records, !buffered)
-			if err := readSpan(dst, records[:n], caller.source); err != nil {
+			if err := readSpan(dst, records[:n], by.source); err != nil {
 				return err
 			}
 			if scattered && !buffered {
-				r.cache.noteMiss(records[:n])
+				by.noteMiss(records[:n])
 			}
 		}
 		dst, records = dst[totalBytes(records[:n]):], records[n:]

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 
 	"github.com/leasemq/leasemq/internal/testing/testsize"
+	"github.com/leasemq/leasemq/mmaplog"
 )
 
 const (
@@ -45,21 +46,19 @@ func (l *fakeLog) Appended() uint64            { return uint64(len(l.bytes)) }
 func (l *fakeLog) Buffered(at uint64) bool     { return at >= l.bufferedFrom }
 func (l *fakeLog) SegmentEnd(at uint64) uint64 { return (at/l.segmentBytes + 1) * l.segmentBytes }
 
-func (l *fakeLog) source(waits bool) Source {
-	return Source{Waits: waits, Read: func(dst []byte, from uint64) (bool, error) {
-		to := from + uint64(len(dst))
-		if to > min(l.SegmentEnd(from), l.Appended()) {
-			panic(fmt.Sprintf("a read of %d to %d leaves its segment or the log", from, to))
+func (l *fakeLog) read(dst []byte, from uint64) (bool, error) {
+	to := from + uint64(len(dst))
+	if to > min(l.SegmentEnd(from), l.Appended()) {
+		panic(fmt.Sprintf("a read of %d to %d leaves its segment or the log", from, to))
+	}
+	l.calls.Add(1)
+	l.bytesRead.Add(int64(copy(dst, l.bytes[from:to])))
+	if l.beforeRead != nil {
+		if err := l.beforeRead(from, to); err != nil {
+			return false, err
 		}
-		l.calls.Add(1)
-		l.bytesRead.Add(int64(copy(dst, l.bytes[from:to])))
-		if l.beforeRead != nil {
-			if err := l.beforeRead(from, to); err != nil {
-				return false, err
-			}
-		}
-		return true, nil
-	}}
+	}
+	return true, nil
 }
 
 // cost returns what all reads have cost, in copied bytes.
@@ -67,7 +66,7 @@ func (l *fakeLog) cost() int64 { return l.calls.Load()*callBytes + l.bytesRead.L
 
 func (l *fakeLog) mustRead(t *testing.T, r *Reader, records []Record) {
 	t.Helper()
-	got, err := r.Append([]byte("head"), records, l.source(true))
+	got, err := r.Append([]byte("head"), records, l.read)
 	got, ok := bytes.CutPrefix(got, []byte("head"))
 	for i := 0; ok && i < len(records); i++ {
 		got, ok = bytes.CutPrefix(got, l.bytes[records[i].Position:records[i].end()])
@@ -173,30 +172,50 @@ func TestBadSectorOfAnotherQueueIsReadOnlyOnce(t *testing.T) {
 	if failures != 1 {
 		t.Errorf("the bad sector was read %d times", failures)
 	}
-	if _, err := r.Append(nil, pop(queues-1, queues, 0), log.source(true)); !errors.Is(err, syscall.EIO) {
+	if _, err := r.Append(nil, pop(queues-1, queues, 0), log.read); !errors.Is(err, syscall.EIO) {
 		t.Errorf("the queue with the bad sector got %v", err)
 	}
 }
 
-func TestSlowLoadIsSharedByWorkersAndHoldsUpNoEventLoop(t *testing.T) {
+func TestHangingSectorHoldsUpOnlyThePopThatLoadsItsBlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		const queues, hanging = 64, 63 * recordBytes
 		log, disk := newFakeLog(), make(chan struct{})
-		log.beforeRead = func(_, _ uint64) error { <-disk; return nil }
+		log.beforeRead = func(from, to uint64) error {
+			if from <= hanging && hanging < to {
+				<-disk
+			}
+			return nil
+		}
 		r := NewReader(log, 64<<20)
-		var workers sync.WaitGroup
-		for queue := range 4 {
-			workers.Go(func() { log.mustRead(t, r, pop(queue, 8, 0)[:16]) })
+		var finished atomic.Int64
+		for queue := range 8 {
+			go func() {
+				log.mustRead(t, r, pop(queue, queues, 0))
+				finished.Add(1)
+			}()
 		}
 		synctest.Wait()
-		if _, err := r.Append(nil, pop(4, 8, 0), log.source(false)); err != ErrCold {
-			t.Errorf("the event loop got %v", err)
+		if n := finished.Load(); n != 7 {
+			t.Errorf("%d of 8 pops have finished", n)
 		}
 		close(disk)
-		workers.Wait()
-		if calls := log.calls.Load(); calls != 1 {
-			t.Errorf("one block took %d reads", calls)
-		}
+		synctest.Wait()
 	})
+}
+
+func TestDeletedSegmentDoesNotPauseTheCache(t *testing.T) {
+	log := newFakeLog()
+	r := NewReader(log, 64<<20)
+	log.beforeRead = func(_, _ uint64) error { return mmaplog.ErrRemoved }
+	if _, err := r.Append(nil, pop(0, 8, 0), log.read); !errors.Is(err, mmaplog.ErrRemoved) {
+		t.Fatalf("the pop got %v", err)
+	}
+	log.beforeRead = nil
+	log.mustRead(t, r, pop(0, 8, 1))
+	if len(r.cache.blocks) == 0 {
+		t.Error("the next pop has kept nothing")
+	}
 }
 
 func TestForgetDiscardsKeptBlocksAndThoseThatAreLoading(t *testing.T) {
@@ -217,7 +236,7 @@ func TestForgetDiscardsKeptBlocksAndThoseThatAreLoading(t *testing.T) {
 	}
 }
 
-func TestTrimFreesBlocksOnlyAfterTheirLastUse(t *testing.T) {
+func TestTrimDiscardsBlocksOnlyAfterTheirLastUse(t *testing.T) {
 	log := newFakeLog()
 	r := NewReader(log, 64<<20)
 	log.mustRead(t, r, pop(0, 8, 0))
