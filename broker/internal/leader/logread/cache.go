@@ -9,7 +9,8 @@ import (
 )
 
 const (
-	// maxLoads is how many blocks one call loads, so that it does not hold up an event loop. The next pops load the rest.
+	// maxLoads is how many blocks one call loads, so that it does not hold up an event loop. The next pops load the
+	// rest.
 	maxLoads = 16
 	// idleBytes is how many bytes of records are read before a block that has served none of them may be replaced.
 	idleBytes = 4 << 20
@@ -142,8 +143,8 @@ func (c *cache) moveTo(position uint64, by *caller) error {
 	return nil
 }
 
-// load reads a block for a caller, if there is room. It needs mu, and releases it during the read. It returns an error only
-// if no record of the block can be read now.
+// load reads a block for a caller, if there is room. It needs mu, and releases it during the read. It returns an error
+// only if no record of the block can be read now.
 func (c *cache) load(position uint64, bytes int, by *caller) error {
 	if !c.makeRoom() {
 		by.loads = maxLoads
@@ -168,8 +169,8 @@ func (c *cache) load(position uint64, bytes int, by *caller) error {
 	return nil
 }
 
-// makeRoom reports whether another block fits. It removes an idle block even if there is room, so that the cache stays as
-// small as the range that the pops cover. That range often fits into the processor's cache.
+// makeRoom reports whether another block fits. It removes an idle block even if there is room, so that the cache stays
+// as small as the range that the pops cover. That range often fits into the processor's cache.
 func (c *cache) makeRoom() bool {
 	var oldest *block
 	for _, b := range c.blocks {

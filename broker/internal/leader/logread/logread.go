@@ -1,8 +1,9 @@
 // Package logread reads the records of a pop from the log, with few system calls and few copies.
 //
-// The records of a batch are adjacent, so one read fetches them. Messages that are sent singly alternate in the log with
-// those of other queues and topics. A system call for each of them would double the cost of a pop, and so would reading
-// all that lies between them. The pops of the other queues soon need those bytes, so a [Reader] keeps them (cache.go).
+// The records of a batch are adjacent, so one read fetches them. Messages that are sent singly alternate in the log
+// with those of other queues and topics. A system call for each of them would double the cost of a pop, and so would
+// reading all that lies between them. The pops of the other queues soon need those bytes, so a [Reader] keeps them
+// (cache.go).
 //
 // The package verifies nothing. A caller that finds a damaged record must call [Reader.Forget].
 package logread
@@ -37,8 +38,8 @@ type Log interface {
 	SegmentEnd(position uint64) uint64
 }
 
-// Source fills dst with a range of the log, which lies within one segment. A source that must not wait for the disk returns
-// false instead.
+// Source fills dst with a range of the log, which lies within one segment. A source that must not wait for the disk
+// returns false instead.
 type Source func(dst []byte, position uint64) (ok bool, err error)
 
 func (s Source) read(dst []byte, position uint64) error {
@@ -76,8 +77,8 @@ func NewReader(log Log, cacheBytes int) *Reader {
 	return r
 }
 
-// Append appends the records to dst, in their order. It returns ErrCold or an error of the source, and the appended bytes
-// are then undefined.
+// Append appends the records to dst, in their order. It returns ErrCold or an error of the source, and the appended
+// bytes are then undefined.
 func (r *Reader) Append(dst []byte, records []Record, source Source) ([]byte, error) {
 	at, size := len(dst), totalBytes(records)
 	dst = slices.Grow(dst, size)[:at+size]
