@@ -105,9 +105,7 @@ func (v *strayValue) isMistake(c *cobra.Command) bool {
 		return true
 	}
 	text := v.args[from:]
-	isSplitByFlags := text[len(text)-1].position-text[0].position >= len(text)
-	cancelsJob := v.flag == "replace" && word == "false" && len(text) > 1 // the opposite of the request, and for good
-	return isSplitByFlags || cancelsJob
+	return text[len(text)-1].position-text[0].position >= len(text) // flags split the text
 }
 
 // checkStrayValue refuses a stray value that is a mistake, and warns of any other.
