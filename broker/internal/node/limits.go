@@ -2,6 +2,8 @@ package node
 
 import (
 	"fmt"
+	"io/fs"
+	"os"
 	"strings"
 	"time"
 
@@ -64,12 +66,14 @@ var limitTable = []limit{
 	{"unique-keys", func(l *Limits) *int { return &l.UniqueKeys }, 32 << 20, 1 << 30, 0},
 	{"producers", func(l *Limits) *int { return &l.Producers }, 16 << 20, 1 << 30, 0},
 	{"sequences", func(l *Limits) *int { return &l.Sequences }, 64 << 20, 1 << 30, 0},
-	{"unread", func(l *Limits) *int { return &l.UnreadBytes }, defaultUnreadBytes(stats.MemoryBytes()), maxUnreadBytes, minUnreadBytes},
+	{"unread", func(l *Limits) *int { return &l.UnreadBytes }, defaultUnreadBytes(os.DirFS("/")), maxUnreadBytes, minUnreadBytes},
 	{"output", func(l *Limits) *int { return &l.OutputBytes }, 256 << 20, 1<<31 - 1, 1 << 20},
 }
 
-// defaultUnreadBytes returns the default of UnreadBytes for a memory size in bytes, which is 0 if unknown.
-func defaultUnreadBytes(memory uint64) int {
+// defaultUnreadBytes returns the default of UnreadBytes on the machine with the file system root. It ignores
+// memory.high, because a process can exceed that, and this limit closes connections.
+func defaultUnreadBytes(root fs.FS) int {
+	memory := stats.ReadMemory(root).MaxBytes
 	if memory == 0 {
 		return 512 << 20
 	}

@@ -55,6 +55,9 @@ func TestMemoryHighSizesBuffersButNotTheBudgetThatWithholdsJobs(t *testing.T) {
 	if got, want := processMemoryBytes(limited), processMemoryBytes(unlimited); got != want {
 		t.Errorf("the budget is sized for %d bytes, want %d", got, want)
 	}
+	if got, want := defaultUnreadBytes(limited), defaultUnreadBytes(unlimited); got != want {
+		t.Errorf("connections are closed at %d unread bytes, want %d", got, want)
+	}
 }
 
 func TestMemoryBelowTheMinimumGetsAWarning(t *testing.T) {
