@@ -92,6 +92,16 @@ func (m *mortal) dieSlowly() {
 	m.finish()
 }
 
+// dieWithGuard is a slow death whose will is repeated when the handlers have exited. The broker reads the close late.
+func (m *mortal) dieWithGuard() {
+	m.r.advance(protocol.WillHoldMs * time.Millisecond)
+	m.will()
+	m.r.advance(2 * time.Second)
+	m.will()
+	m.r.advance(fewTicks)
+	m.finish()
+}
+
 func (m *mortal) will()   { m.carrier.start(protocol.OpWill, 0, &protocol.WillRequest{}) }
 func (m *mortal) revoke() { m.carrier.start(protocol.OpWill, 0, &protocol.WillRequest{Revoked: true}) }
 
@@ -126,6 +136,7 @@ func TestAWillDecidesWhenASessionEnds(t *testing.T) {
 		"a slow death far away":                {func(m *mortal) { m.r.advance(2 * pause); m.dieSlowly() }, afterGrace},
 		"a delayed death":                      {func(m *mortal) { m.r.advance(time.Second); m.will(); m.finish() }, afterGrace},
 		"a slow death":                         {(*mortal).dieSlowly, afterGrace},
+		"a slow death with a repeated will":    {(*mortal).dieWithGuard, afterGrace},
 		"a slow death after a late read":       {func(m *mortal) { m.r.advance(pause - 10*time.Millisecond); m.will(); m.r.advance(pause); m.finish() }, afterGrace},
 		"direct: a slow death":                 {func(m *mortal) { m.direct(); m.dieSlowly() }, atOnce},
 		"direct: FIN long after an early will": {func(m *mortal) { m.direct(); m.will(); m.r.advance(pause); m.finish() }, atOnce},
