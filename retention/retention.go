@@ -141,7 +141,8 @@ type Retention struct {
 	messages *stored.Reader
 
 	vacated         atomic.Bool   // Vacate was called, and the oldest segment has not been examined since
-	vacatedAt       atomic.Uint64 // end of the log at the last call of Vacate
+	vacatedAt       atomic.Uint64 // end of the log at the last call of Vacate or noteRemoval
+	purgedAt        atomic.Uint64 // end of the log at the last call of Vacate
 	nextReviewAt    atomic.Uint64 // end of the log at which the oldest segment is reviewed before nextReviewMs
 	removed, copied atomic.Uint64
 	keptUnread      atomic.Uint64 // see KeptUnread
@@ -188,6 +189,12 @@ func (r *Retention) SetPolicy(p Policy) {
 // Vacate makes the next Review examine the oldest segment whatever its age. Call it after a topic was deleted, purged
 // or trimmed. Any goroutine may call it.
 func (r *Retention) Vacate() {
+	r.purgedAt.Store(r.log.Appended())
+	r.noteRemoval()
+}
+
+// noteRemoval is Vacate for the limits of topics, which remove messages all the time.
+func (r *Retention) noteRemoval() {
 	r.vacatedAt.Store(r.log.Appended())
 	r.vacated.Store(true)
 }

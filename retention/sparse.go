@@ -53,9 +53,10 @@ func (s *segment) awaitsStandby() bool {
 }
 
 // isVacatedLogCovered reports whether snapshots cover the segments that the latest Vacate may have made sparse. They
-// are taken during the wait for a standby, so that the space is free at once when sends need it.
+// are taken during the wait for a standby, so that the space is free at once when sends need it. The limits of
+// topics do not count, because they would ask for snapshots throughout the wait.
 func (s *segment) isVacatedLogCovered() bool {
-	at := s.r.vacatedAt.Load()
+	at := s.r.purgedAt.Load()
 	return at < s.end || s.r.Journal.Covered(at-at%uint64(s.r.Journal.SegmentBytes()))
 }
 

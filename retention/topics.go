@@ -59,8 +59,8 @@ type topicLimits struct {
 	sizes        map[state.QueueName]*queueSize
 	losses       map[uint32]topicLoss // by topic id
 	nextCopiesMs int64                // lease clock at which copies next count toward sizes
-	trimmed      bool                 // messages were removed since the last call of Vacate
-	nextVacateMs int64                // earliest lease clock for the next call of Vacate
+	trimmed      bool                 // messages were removed since the last call of noteRemoval
+	nextVacateMs int64                // earliest lease clock for the next call of noteRemoval
 }
 
 // LimitTopics removes the messages that exceed the limits of their topics. A failure in one topic does not stop the
@@ -87,7 +87,7 @@ func (r *Retention) LimitTopics(run background.Run) (failed error) {
 	}
 	if r.topics.trimmed && nowMs >= r.topics.nextVacateMs {
 		r.topics.trimmed, r.topics.nextVacateMs = false, nowMs+ReviewEveryMs
-		r.Vacate()
+		r.noteRemoval()
 	}
 	return failed
 }

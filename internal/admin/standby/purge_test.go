@@ -3,6 +3,7 @@ package standby
 import (
 	"fmt"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -127,6 +128,32 @@ func TestBurstAfterAPurgeIsNotRefusedForAnAbsentStandby(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestLimitOfATopicCausesNoSnapshotsWhileAStandbyIsAbsent(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		source := newSite(t, func(o *broker.Options) { o.SnapshotBytes = 1 << 30 })
+		newStandby(source).stop()
+		source.send(400)
+		must(t, source.CreateTopicWith(t.Context(), "capped", client.TopicOptions{Queues: 1, MaxAge: time.Second}))
+		before, producer := source.snapshotsTaken(), source.Producer(client.ProducerOptions{})
+		for range 10 {
+			_, err := producer.Send(t.Context(), &client.Message{Topic: "capped", Body: []byte("job")})
+			must(t, err)
+			source.send(100)
+			time.Sleep(15 * time.Second)
+		}
+		if n := source.snapshotsTaken() - before; n > 2 {
+			t.Errorf("the source has taken %d snapshots", n)
+		}
+	})
+}
+
+func (s *site) snapshotsTaken() uint64 {
+	s.t.Helper()
+	stats, err := s.Stats(s.t.Context())
+	must(s.t, err)
+	return stats[slices.IndexFunc(stats, func(x client.Stat) bool { return x.Name == "snapshots_taken" })].Value
 }
 
 // enlargeState makes the snapshots large, with queues that hold no message.
