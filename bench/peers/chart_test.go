@@ -15,6 +15,7 @@ const publishedRates = "results/rates.json"
 func TestPublishedChartsMatchTheReports(t *testing.T) {
 	for report, chart := range map[string]string{
 		publishedRates: "docs/benchmarks.svg", "results/leases.json": "docs/benchmarks-leases.svg",
+		"results/backlogs.json": "docs/benchmarks-backlogs.svg",
 	} {
 		want, err := chartOfFiles([]string{report})
 		if err != nil {
