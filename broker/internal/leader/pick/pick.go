@@ -82,6 +82,8 @@ type Turns struct {
 	levels    priority.Turns
 	sortQueue int    // selects the queue that the next Sort reads first
 	newFirst  []bool // by queue: new jobs precede the others in the next answer
+	sweeping  bool   // the latest pop has swept
+	credits   []int  // by queue: the jobs that its next turn in a sweep may deliver beyond sweepShare
 }
 
 func (t *Turns) isNewFirst(queue uint16) bool {
@@ -126,10 +128,14 @@ type queueUse struct {
 	pos       lease.Position // before the plan
 	leased    int            // including the planned jobs
 	unsettled int            // leased and requeued jobs, including the planned ones
+	next      uint64         // the first unread job that the plan has not dealt with
+	credit    int            // in a sweep: the unread jobs that the plan may deal with beyond sweepShare
 	holds     Hold
 	stalled   int // key queues that have met Loading or BehindCursor
 
 	touched      bool
+	swept        bool // it has had a turn in a sweep
+	atShareEnd   bool // it has unread jobs that only its share of the sweep holds back
 	examined     bool // each source was offered or is empty, so holds explains every job that is left
 	suspectWaits bool // a suspect could start, and the queue keeps a place for it
 	served       bool // the plan has a job of this queue
@@ -179,7 +185,10 @@ func (p *Picker) Commit(turns *Turns, exhausted func(queue uint16)) {
 	*turns = p.turns
 	for _, n := range p.touched {
 		q := &p.queues[n]
-		if q.examined && q.holds&staysActive == 0 && !q.suspectWaits {
+		if q.swept && len(p.Runs) > 0 { // a plan in which all queues wait for the index favors none of them
+			turns.commitCredit(q)
+		}
+		if q.examined && q.holds&staysActive == 0 && !q.suspectWaits && !q.atShareEnd {
 			exhausted(n)
 		}
 		if !q.examined || !q.served {
@@ -222,7 +231,7 @@ func (p *Picker) queue(n uint16) *queueUse {
 	}
 	*q = queueUse{}
 	q.number, q.pos, q.touched = n, p.table.Position(p.Sub, n), true
-	q.leased, q.unsettled = int(q.pos.Leased), int(q.pos.Leased+q.pos.Waiting)
+	q.leased, q.unsettled, q.next = int(q.pos.Leased), int(q.pos.Leased+q.pos.Waiting), q.pos.Next
 	p.touched = append(p.touched, n)
 	if p.hasSuspects {
 		_, q.suspectWaits = p.nextSuspect(q)

@@ -1,0 +1,124 @@
+package pick
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/leasemq/leasemq/internal/testing/testsize"
+)
+
+const backlogPerQueue = 4 * minSweepBacklog
+
+// newBacklog returns a broker with a backlog in each queue. The jobs were sent in batches of a size, to each queue in turn.
+func newBacklog(t *testing.T, queues, batch int) *testBroker {
+	const size = 64
+	b := newTestBroker(t, t.Name(), &command{numbers: map[string]int{"queues": queues}})
+	for i := range queues * backlogPerQueue {
+		name := fmt.Sprint(i)
+		b.send(uint16(i/batch%queues), size, []string{name})
+		b.job(name).entry.Position = uint64(logStart + i*size)
+	}
+	return b
+}
+
+// cursors returns the offset of the first unread job of each queue.
+func (b *testBroker) cursors() (offsets []uint64) {
+	for q := range uint16(len(b.queues)) {
+		offsets = append(offsets, b.table.Position(b.terms.Sub, q).Next)
+	}
+	return offsets
+}
+
+func (b *testBroker) wantCursors(want ...uint64) {
+	b.t.Helper()
+	if got := b.cursors(); !slices.Equal(got, want) {
+		b.t.Errorf("the cursors are at %v, want %v", got, want)
+	}
+}
+
+func TestQueuesStayTogetherWhateverTheSizesOfThePops(t *testing.T) {
+	random := testsize.Rand(t)
+	for _, queues := range []int{2, 8, 64} {
+		b, delivered := newBacklog(t, queues, 1), 0
+		for delivered < queues*backlogPerQueue {
+			asked := sweepShare + random.IntN(256-sweepShare)
+			names, _ := b.pop(asked, plenty, false)
+			if want := min(asked, queues*backlogPerQueue-delivered); len(names) != want {
+				t.Fatalf("%d queues: a pop got %d jobs, want %d", queues, len(names), want)
+			}
+			delivered += len(names)
+			at := b.cursors()
+			if slices.Max(at) < backlogPerQueue-minSweepBacklog && slices.Max(at)-slices.Min(at) > sweepShare {
+				t.Fatalf("the cursors have drifted apart: %v", at)
+			}
+		}
+	}
+}
+
+func TestQueueCatchesUpAfterItsIndexHasLoaded(t *testing.T) {
+	b := newBacklog(t, 4, 1)
+	b.pop(128, plenty, false)
+	b.queues[1][32].verdict = NotLoaded
+	b.pop(96, plenty, false)
+	b.pop(96, plenty, false)
+	b.wantCursors(96, 32, 96, 96)
+	b.queues[1][32].verdict = Deliverable
+	b.pop(192, plenty, false)
+	b.wantCursors(128, 128, 128, 128)
+}
+
+func TestSmallPopsLargeJobsAndBatchesAreNotSwept(t *testing.T) {
+	singles := newBacklog(t, 4, 1)
+	singles.pop(sweepShare-1, plenty, false)
+	singles.pop(1, plenty, false)
+	singles.wantCursors(sweepShare-1, 1, 0, 0)
+
+	const twoJobs = 2 * 64
+	large := newBacklog(t, 4, 1)
+	large.pop(256, twoJobs, false)
+	large.pop(256, twoJobs, false)
+	large.wantCursors(2, 2, 0, 0)
+
+	batches := newBacklog(t, 4, 64)
+	batches.pop(256, plenty, false)
+	batches.wantCursors(256, 0, 0, 0)
+}
+
+func TestSweepDeliversReturnedJobsAndThoseOfAShortQueue(t *testing.T) {
+	b := newBacklog(t, 4, 1)
+	b.queues[2] = b.queues[2][:sweepShare+1]
+	first, _ := b.pop(128, plenty, false)
+	b.endLeases("fail", first[sweepShare:sweepShare+2], 0)
+	b.table.Advance(b.terms.NowMs, plenty, nil)
+	second, _ := b.pop(128, plenty, false)
+	for _, name := range []string{first[sweepShare], first[sweepShare+1], b.queues[2][sweepShare].name} {
+		if !slices.Contains(second, name) {
+			t.Errorf("the pop lacks job %s: %v", name, second)
+		}
+	}
+	if b.active[2] || !b.active[0] || !b.active[1] || !b.active[3] {
+		t.Errorf("only the empty queue 2 must be inactive: %v", b.active)
+	}
+}
+
+func TestLostEntryOfAReturnedJobDoesNotStopItsQueueInASweep(t *testing.T) {
+	b := newBacklog(t, 2, 1)
+	first, _ := b.pop(64, plenty, false)
+	b.endLeases("fail", first[sweepShare:sweepShare+1], 0)
+	b.table.Advance(b.terms.NowMs, plenty, nil)
+	b.setIndex("lost", first[sweepShare:sweepShare+1])
+	b.pop(128, plenty, false)
+	b.pop(128, plenty, false)
+	b.wantCursors(160, 160)
+}
+
+func TestSweepKeepsTheLimitsOfTheAnswerAndOfEachQueue(t *testing.T) {
+	b := newBacklog(t, 2, 1)
+	b.terms.MaxInFlight = 100
+	if names, _ := b.pop(256, 40*64+1, false); len(names) != 40 {
+		t.Errorf("an answer with room for 40 jobs has %d", len(names))
+	}
+	b.pop(256, plenty, false)
+	b.wantCursors(100, 100)
+}
