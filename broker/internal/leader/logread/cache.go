@@ -16,8 +16,9 @@ const (
 	idleBytes = 4 << 20
 	// A hit earns 1/hitShare of what it saves, and a miss 1/missShare of what a hit would have saved.
 	hitShare, missShare = 2, 32
-	// failureDebt pauses the loads after one has failed, because a disk can take seconds to report a bad sector.
-	failureDebt = 16 << 20
+	// failureDebt pauses the loads for millions of records after one has failed. A disk can take seconds to report a bad
+	// sector, which may lie in a record that nobody needs, and bad sectors come in groups.
+	failureDebt = 1 << 30
 	// trimEvery is how long an unused block is kept at least.
 	trimEvery = 5 * time.Second
 )

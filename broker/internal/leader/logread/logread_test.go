@@ -166,8 +166,11 @@ func TestBadSectorOfAnotherQueueIsReadOnlyOnce(t *testing.T) {
 		return nil
 	}
 	r := NewReader(log, 64<<20)
-	for queue := range queues - 1 {
-		log.mustRead(t, r, pop(queue, queues, 0))
+	const groups = 4
+	for range groups {
+		for queue := range queues - 1 {
+			log.mustRead(t, r, pop(queue, queues, 0))
+		}
 	}
 	if failures != 1 {
 		t.Errorf("the bad sector was read %d times", failures)
