@@ -10,7 +10,7 @@ import (
 
 const backlogPerQueue = 4 * minSweepBacklog
 
-// newBacklog returns a broker with a backlog in each queue. The jobs were sent in batches of a size, to each queue in turn.
+// newBacklog returns a broker whose queues have each got a backlog, in turns of one batch.
 func newBacklog(t *testing.T, queues, batch int) *testBroker {
 	const size = 64
 	b := newTestBroker(t, t.Name(), &command{numbers: map[string]int{"queues": queues}})
@@ -111,6 +111,90 @@ func TestLostEntryOfAReturnedJobDoesNotStopItsQueueInASweep(t *testing.T) {
 	b.pop(128, plenty, false)
 	b.pop(128, plenty, false)
 	b.wantCursors(160, 160)
+}
+
+// wantEqualShares fails unless the first n queues have delivered about as many jobs each.
+func (b *testBroker) wantEqualShares(n int, slack uint64) {
+	b.t.Helper()
+	if at := b.cursors()[:n]; slices.Min(at) == 0 || slices.Max(at)-slices.Min(at) > slack {
+		b.t.Errorf("the cursors are at %v", at)
+	}
+}
+
+func (b *testBroker) popAndAck(pops, maxJobs int) {
+	for range pops {
+		names, _ := b.pop(maxJobs, plenty, false)
+		b.endLeases("ack", names, 0)
+	}
+}
+
+func TestSweepSharesTheRoomBelowTheUnsettledLimit(t *testing.T) {
+	for _, room := range []int{10, 40} {
+		b := newBacklog(t, 8, 1)
+		b.limits.unsettled, b.limits.perQueue = room, room
+		b.popAndAck(40, 256)
+		b.wantEqualShares(8, sweepShare)
+	}
+}
+
+func TestEmptyOrShortQueueGivesItsSuccessorNoLead(t *testing.T) {
+	for _, jobsPerPop := range []int{0, 1} {
+		b := newBacklog(t, 8, 1)
+		b.queues[7] = nil
+		for i := range 14 {
+			b.send(7, 64, []string{fmt.Sprint(plenty + i)}[:jobsPerPop])
+			b.popAndAck(1, 192)
+		}
+		b.wantEqualShares(7, sweepShare)
+	}
+}
+
+func TestEndlessRetriesDoNotKeepTheTurn(t *testing.T) {
+	const poisoned, largeBytes = 8, 2048
+	b := newBacklog(t, 4, 1)
+	b.limits.perQueue = poisoned
+	for _, j := range b.queues[0][:poisoned] {
+		j.entry.Size = largeBytes
+	}
+	first, _ := b.pop(poisoned, plenty, false)
+	b.endLeases("fail", first, 0)
+	for range 100 {
+		b.table.Advance(b.terms.NowMs, plenty, nil)
+		names, _ := b.pop(256, 2*largeBytes, false)
+		for _, name := range names {
+			b.endLeases(map[bool]string{true: "fail", false: "ack"}[slices.Contains(first, name)], []string{name}, 0)
+		}
+	}
+	if at := b.cursors(); slices.Min(at[1:]) < 25*poisoned {
+		t.Errorf("the cursors are at %v", at)
+	}
+}
+
+func TestManyRetriesOfOneQueueLeaveAnotherItsWholeTurn(t *testing.T) {
+	b := newBacklog(t, 2, 1)
+	for range 3 {
+		names, _ := b.pop(256, plenty, false)
+		b.endLeases("fail", slices.DeleteFunc(names, func(name string) bool { return b.job(name).Queue == 0 }), 1000)
+	}
+	b.terms.NowMs += 1000
+	b.table.Advance(b.terms.NowMs, plenty, nil)
+	b.pop(256, plenty, false)
+	b.wantCursors(384+256, 384)
+}
+
+func TestQueueThatMeetsAFullRecordKeepsItsTurn(t *testing.T) {
+	b := newBacklog(t, 5, 1)
+	b.limits.record.Skipped = 4 * sweepShare
+	for _, j := range slices.Concat(b.queues[:4]...) {
+		j.verdict = Filtered
+	}
+	for range 2 {
+		b.begin(256, plenty).Pick()
+		b.carryOut("")
+	}
+	if at := b.cursors(); at[4] == 0 {
+		t.Errorf("the cursors are at %v", at)
+	}
 }
 
 func TestSweepKeepsTheLimitsOfTheAnswerAndOfEachQueue(t *testing.T) {
