@@ -176,6 +176,23 @@ func TestResetBelowWhatTheLogHas(t *testing.T) {
 	}
 }
 
+func TestWaitNamesTheLimitThatKeepsTheCursorFromARetriedJob(t *testing.T) {
+	r := newRig(t, func(o *Options) { o.Limits.UnsettledQueue = 2 })
+	c, s := r.keyed(protocol.GroupRules{Ordered: true})
+	c.wantTaken(s) // binds the group
+	c.sendKeys("a", "b")
+	retried := c.send("jobs", codec.Message{OrderKey: "c", Body: []byte("c2")})[0].MessageID
+	r.commit()
+	c.ack(s, c.takes(s, 2, "a0", "b1")...)
+	c.change(s, protocol.ChangeEntry{Receipt: c.takes(s, 1, "c2")[0], Ordinal: 1, Cause: protocol.CauseReject})
+	c.reset(&protocol.ResetGroupRequest{Group: "g", Topic: "jobs", To: protocol.ResetToOffset, At: 0})
+	c.retryOnlyDeadLetter()
+	c.takes(s, 1, "a0")
+	if got := r.dialWithFeatures().inspectJob(retried); got.HoldupCause != "unsettled" {
+		t.Errorf("the holdup is %d and the cause %q", got.Holdup, got.HoldupCause)
+	}
+}
+
 func TestResetForwardKeepsJobsCancelled(t *testing.T) {
 	for name, rules := range map[string]protocol.GroupRules{"not reached": slowRetries, "blocked": {Ordered: true}} {
 		t.Run(name, func(t *testing.T) {

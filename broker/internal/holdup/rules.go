@@ -59,6 +59,10 @@ func (l *Limits) AllowsUnsettled(unsettled, planned int) bool {
 	return unsettled < min(l.UnsettledPerQueue, l.UnsettledFree-planned)
 }
 
+// CursorIsStuck reports whether the requeued jobs of a queue alone reach an unsettled limit. Its cursor then cannot move
+// before one of them has finished.
+func (l *Limits) CursorIsStuck(requeued int) bool { return !l.AllowsUnsettled(requeued, 0) }
+
 // AllowsBlocking reports whether another job may become blocked, after planned ones that BlockedFree does not count yet.
 func (l *Limits) AllowsBlocking(planned int) bool { return planned < l.BlockedFree }
 

@@ -40,7 +40,7 @@ func (ws *Waits) explainDue(w *wait, d *draft, sub *lease.Sub, nowMs int64) {
 	if ws.State.Leases.IsSuspect(sub.Slot, w.found.Queue, w.found.Offset) {
 		facts.Suspects = 1
 	}
-	why := facts.Reasons(ws.queueFactsOfJob(w, d, sub))
+	why := facts.Reasons(ws.queueFactsOfJob(w, d, sub, &facts.Limits))
 	switch {
 	case why.Has(holdup.Paused):
 		d.Holdup = protocol.WaitPaused
@@ -57,7 +57,7 @@ func (ws *Waits) explainDue(w *wait, d *draft, sub *lease.Sub, nowMs int64) {
 }
 
 // queueFactsOfJob returns the facts of the job's queue, with that job as its only due one.
-func (ws *Waits) queueFactsOfJob(w *wait, d *draft, sub *lease.Sub) holdup.Queue {
+func (ws *Waits) queueFactsOfJob(w *wait, d *draft, sub *lease.Sub, limits *holdup.Limits) holdup.Queue {
 	pos := ws.State.Leases.Position(sub.Slot, w.found.Queue)
 	all := node.QueueFacts(&pos, pos.Next+uint64(pos.Ahead), 0)
 	q := holdup.Queue{Leased: all.Leased, Unsettled: all.Unsettled}
@@ -66,7 +66,10 @@ func (ws *Waits) queueFactsOfJob(w *wait, d *draft, sub *lease.Sub) holdup.Queue
 		return q
 	}
 	q.Ready = 1
-	if ws.State.Leases.Look(sub.Slot, w.found.Queue, w.found.Offset).Token == 0 {
+	// In an ordered group, a returned job that a reset has left ahead of the cursor waits for it, as a new job does.
+	g, _ := ws.State.Sessions.GroupByID(sub.Group)
+	awaitsCursor := g.Rules.Ordered && w.found.Offset >= pos.Next && !limits.CursorIsStuck(int(pos.Waiting))
+	if awaitsCursor || ws.State.Leases.Look(sub.Slot, w.found.Queue, w.found.Offset).Token == 0 {
 		q.New = 1
 		if w.found.Offset >= pos.Next {
 			q.Unread = 1
