@@ -92,14 +92,17 @@ func (m *mortal) dieSlowly() {
 	m.finish()
 }
 
-// dieWithGuard is a slow death whose will is repeated when the handlers have exited. The broker reads the close late.
+// dieWithGuard is a death after which the guard keeps the carrier open until the handlers have exited.
 func (m *mortal) dieWithGuard() {
-	m.r.advance(protocol.WillHoldMs * time.Millisecond)
 	m.will()
-	m.r.advance(2 * time.Second)
-	m.will()
+	m.close()
+	m.endGuard()
+}
+
+func (m *mortal) endGuard() {
 	m.r.advance(fewTicks)
-	m.finish()
+	m.carrier.gotFIN = true
+	m.carrier.close()
 }
 
 func (m *mortal) will()   { m.carrier.start(protocol.OpWill, 0, &protocol.WillRequest{}) }
@@ -136,7 +139,11 @@ func TestAWillDecidesWhenASessionEnds(t *testing.T) {
 		"a slow death far away":                {func(m *mortal) { m.r.advance(2 * pause); m.dieSlowly() }, afterGrace},
 		"a delayed death":                      {func(m *mortal) { m.r.advance(time.Second); m.will(); m.finish() }, afterGrace},
 		"a slow death":                         {(*mortal).dieSlowly, afterGrace},
-		"a slow death with a repeated will":    {(*mortal).dieWithGuard, afterGrace},
+		"guard: a will that seems too young":   {(*mortal).dieWithGuard, afterGrace},
+		"guard: a will that seems too old":     {func(m *mortal) { m.r.advance(2 * time.Second); m.dieWithGuard() }, afterGrace},
+		"guard: a follower relays it":          {func(m *mortal) { m.directToFollower(); m.dieWithGuard() }, afterGrace},
+		"guard: the will is revoked":           {func(m *mortal) { m.close(); m.will(); m.revoke(); m.endGuard() }, atTimeout},
+		"a proxy closes the main one first":    {func(m *mortal) { m.will(); m.r.advance(fewTicks); m.close(); m.carrier.close() }, atTimeout},
 		"a slow death after a late read":       {func(m *mortal) { m.r.advance(pause - 10*time.Millisecond); m.will(); m.r.advance(pause); m.finish() }, afterGrace},
 		"direct: a slow death":                 {func(m *mortal) { m.direct(); m.dieSlowly() }, atOnce},
 		"direct: FIN long after an early will": {func(m *mortal) { m.direct(); m.will(); m.r.advance(pause); m.finish() }, atOnce},

@@ -295,11 +295,7 @@ func (w *will) open(ctx context.Context, main *conn, request protocol.OpenWillRe
 		return nil, err
 	}
 	if share := w.share.Load(); share != nil {
-		var frame []byte
-		if l.opts.TLS == nil {
-			frame = willFrame(false)
-		}
-		if c.unshare, err = (*share)(c.socket, frame); err != nil {
+		if c.unshare, err = (*share)(c.socket); err != nil {
 			return nil, err
 		}
 	}

@@ -25,7 +25,7 @@ func (c cell) promise() promise {
 			return promise{slowest: afterCloseGrace, minLosses: 1, maxLosses: 1, mayOverlap: true}
 		case c.Path == direct && c.Worker == goWork:
 			return crash(atOnce)
-		case c.Event == pause && !c.Path.keepsFIN() && c.Worker == goWork: // the pause distorts the only will's age
+		case c.Event == pause && !c.Path.keepsFIN() && c.Worker == goWork: // the pause distorts the will's age
 			return crash(afterSessionTimeout)
 		}
 		return crash(afterCloseGrace)

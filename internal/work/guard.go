@@ -23,9 +23,6 @@ import (
 
 const socketDirPrefix = "leasemq-work-"
 
-// firstExtraFile is the descriptor at which a child finds exec.Cmd.ExtraFiles[0].
-const firstExtraFile = 3
-
 // guard is a process that kills the process groups of all children when this process dies. Linux's parent-death signal
 // is not enough: it reaches a shell script, but not the encoder that the script has started.
 //
@@ -35,7 +32,6 @@ const firstExtraFile = 3
 //	remove GROUP         the process group is gone
 //	deadline GROUP NANOS kill the group after this time, unless a later line replaces the time; 0 means never
 //	sockets PREFIX       remove the sockets with this prefix in the end
-//	will DESCRIPTOR      the will's socket waits at this descriptor; see willHolder
 //	graceful             every child has been added and removed
 //
 // A child is added only after it has started, so every child also has guardEnv, by which the guard finds it on Linux.
@@ -67,7 +63,6 @@ func startGuard(command []string, logger *slog.Logger) (*guard, error) {
 	}
 	g.socketPrefix = fmt.Sprintf("%s%08x-", socketDirPrefix, rand.Uint32())
 	g.send("sockets", g.socketPrefix)
-	g.send("will", firstExtraFile)
 	return g, nil
 }
 
@@ -104,7 +99,7 @@ const maxExitWait = 5 * time.Second
 func RunGuard(input io.Reader) {
 	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	groups := map[int]*time.Timer{} // each timer kills its group
-	graceful, socketPrefix, willReceiver := false, "", -1
+	graceful, socketPrefix := false, ""
 	for lines := bufio.NewScanner(input); lines.Scan(); {
 		var verb, object string
 		var delay time.Duration
@@ -120,8 +115,6 @@ func RunGuard(input io.Reader) {
 			timer.Reset(cmp.Or(delay, math.MaxInt64))
 		case verb == "sockets":
 			socketPrefix = object
-		case verb == "will":
-			willReceiver, _ = strconv.Atoi(object)
 		case verb == "graceful":
 			graceful = true
 		}
@@ -140,5 +133,4 @@ func RunGuard(input io.Reader) {
 	if strings.HasPrefix(socketPrefix, socketDirPrefix) {
 		removeSockets(socketPrefix)
 	}
-	repeatWill(willReceiver)
 }

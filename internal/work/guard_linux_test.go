@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -110,40 +109,5 @@ func TestProcessThatLeftItsGroupSurvivesGracefulShutdown(t *testing.T) {
 	input.Close()
 	if err := cmd.Wait(); err != nil {
 		t.Errorf("the process did not survive: %v", err)
-	}
-}
-
-func TestGuardSendsTheWillOfADeadWorkerAgainWithTheClose(t *testing.T) {
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	for name, test := range map[string]struct{ will, lastLine, want string }{
-		"a death":          {will: "will", want: "will"},
-		"a death with TLS": {},
-		"a shutdown":       {will: "will", lastLine: "graceful"},
-	} {
-		listener, err := net.Listen("tcp", "127.0.0.1:0")
-		must(err)
-		defer listener.Close()
-		carrier, err := net.Dial("tcp", listener.Addr().String())
-		must(err)
-		broker, err := listener.Accept()
-		must(err)
-		defer broker.Close()
-		holder, err := newWillHolder()
-		must(err)
-		_, err = holder.share(carrier.(*net.TCPConn), []byte(test.will))
-		must(err)
-		carrier.Close()
-
-		RunGuard(strings.NewReader(fmt.Sprintf("will %d\n%s", holder.inherited.Fd(), test.lastLine)))
-		holder.close()
-		must(broker.SetReadDeadline(time.Now().Add(time.Minute)))
-		if got, err := io.ReadAll(broker); err != nil || string(got) != test.want {
-			t.Errorf("after %s, the broker has read %q and %v, want %q", name, got, err, test.want)
-		}
 	}
 }

@@ -2,9 +2,8 @@ package clienthook
 
 import "syscall"
 
-// ShareSocket gives another process a copy of a socket, until unshare is called. will is the frame that the other
-// process may write to it after this one's death. It is empty if the connection has TLS.
-type ShareSocket func(socket syscall.Conn, will []byte) (unshare func(), err error)
+// ShareSocket gives another process a copy of a socket, until unshare is called.
+type ShareSocket func(socket syscall.Conn) (unshare func(), err error)
 
 // ShareWill makes a *client.Client pass the socket of each later will to share. The will then takes effect only when the
 // other process has ended too.
