@@ -295,7 +295,7 @@ func (w *will) open(ctx context.Context, main *conn, request protocol.OpenWillRe
 		return nil, err
 	}
 	if share := w.share.Load(); share != nil {
-		if c.unshare, err = (*share)(c.socket); err != nil {
+		if c.unshare, err = (*share)(c.socket, c.conn.limits.leaving); err != nil {
 			return nil, err
 		}
 	}

@@ -109,7 +109,10 @@ func (w *willTest) consume(dial client.Options, o client.ConsumerOptions) (*clie
 		addr = w.addr
 	}
 	c := w.dial(addr, dial)
-	clienthook.ShareWill(c, func(socket syscall.Conn) (func(), error) {
+	clienthook.ShareWill(c, func(socket syscall.Conn, mayCloseLate bool) (func(), error) {
+		if !mayCloseLate {
+			w.Error("the client takes the broker for one that distrusts a late close")
+		}
 		w.carriers <- socket
 		return nil, nil
 	})

@@ -31,7 +31,7 @@ func newWillHolder() (*willHolder, error) {
 	return h, nil
 }
 
-// share is a clienthook.ShareSocket. It serves one socket at a time.
+// share gives the guard a copy of a socket, until unshare is called. It serves one socket at a time.
 func (h *willHolder) share(socket syscall.Conn) (unshare func(), err error) {
 	raw, err := socket.SyscallConn()
 	if err != nil {

@@ -123,7 +123,7 @@ func Run(ctx context.Context, c *client.Client, o Options) error {
 		return err
 	}
 	defer g.close()
-	clienthook.ShareWill(c, g.will.share)
+	clienthook.ShareWill(c, g.shareWill)
 	// A proxy may have no room for the will's connection, and a sidecar may end before it has passed the will on.
 	if !o.WillBehindProxy {
 		clienthook.AvoidWillBehindProxy(c)
