@@ -9,6 +9,10 @@ import (
 // tap handle refuses, which the gateway does before a client has authenticated.
 const oldestSafeGRPC = "v1.84.1"
 
+// lastHarmlessNet is the last release of golang.org/x/net whose golang.org/x/crypto has the package openpgp. With a later
+// one, a program that imports that package and golang.org/x/net stops compiling until it adds another module.
+const lastHarmlessNet = "v0.62.0"
+
 // Every requirement of go.mod is in the module graph of a program that imports the client, and can raise its versions.
 // That includes what only tests and tools need.
 func TestImportersGetNoNeedlessVersions(t *testing.T) {
@@ -23,6 +27,9 @@ func TestImportersGetNoNeedlessVersions(t *testing.T) {
 	}
 	if got := versions["google.golang.org/grpc"]; got != oldestSafeGRPC {
 		t.Errorf("go.mod requires grpc %q, want %s", got, oldestSafeGRPC)
+	}
+	if got := versions["golang.org/x/net"]; got != lastHarmlessNet {
+		t.Errorf("go.mod requires golang.org/x/net %q, want %s", got, lastHarmlessNet)
 	}
 }
 
