@@ -105,6 +105,15 @@ func (m *mortal) endGuard() {
 	m.carrier.close()
 }
 
+// cutMainFirst resets the carrier after an unrevoked will, the given time after the end of the main connection.
+func (m *mortal) cutMainFirst(gap time.Duration) {
+	m.will()
+	m.r.advance(fewTicks)
+	m.close()
+	m.r.advance(gap)
+	m.carrier.close()
+}
+
 func (m *mortal) will()   { m.carrier.start(protocol.OpWill, 0, &protocol.WillRequest{}) }
 func (m *mortal) revoke() { m.carrier.start(protocol.OpWill, 0, &protocol.WillRequest{Revoked: true}) }
 
@@ -121,7 +130,7 @@ func (m *mortal) die() {
 
 func TestAWillDecidesWhenASessionEnds(t *testing.T) {
 	const atOnce, afterGrace, atTimeout = "at once", "after the grace", "at the timeout"
-	const pause = protocol.WillHoldMs * time.Millisecond
+	const pause, together = protocol.WillHoldMs * time.Millisecond, protocol.WillCloseMs * time.Millisecond
 	for name, c := range map[string]struct {
 		happens func(*mortal)
 		want    string
@@ -143,7 +152,9 @@ func TestAWillDecidesWhenASessionEnds(t *testing.T) {
 		"guard: a will that seems too old":     {func(m *mortal) { m.r.advance(2 * time.Second); m.dieWithGuard() }, afterGrace},
 		"guard: a follower relays it":          {func(m *mortal) { m.directToFollower(); m.dieWithGuard() }, afterGrace},
 		"guard: the will is revoked":           {func(m *mortal) { m.close(); m.will(); m.revoke(); m.endGuard() }, atTimeout},
-		"a proxy closes the main one first":    {func(m *mortal) { m.will(); m.r.advance(fewTicks); m.close(); m.carrier.close() }, atTimeout},
+		"a proxy closes the main one first":    {func(m *mortal) { m.cutMainFirst(together) }, atTimeout},
+		"the carrier outlives the main one":    {func(m *mortal) { m.cutMainFirst(together + time.Millisecond) }, afterGrace},
+		"translated: a reset after the main":   {func(m *mortal) { m.translated(); m.cutMainFirst(fewTicks) }, atTimeout},
 		"a slow death after a late read":       {func(m *mortal) { m.r.advance(pause - 10*time.Millisecond); m.will(); m.r.advance(pause); m.finish() }, afterGrace},
 		"direct: a slow death":                 {func(m *mortal) { m.direct(); m.dieSlowly() }, atOnce},
 		"direct: FIN long after an early will": {func(m *mortal) { m.direct(); m.will(); m.r.advance(pause); m.finish() }, atOnce},

@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"context"
+	"encoding/binary"
 	"io"
 	"log/slog"
 	"net"
@@ -10,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -18,6 +20,7 @@ import (
 	"github.com/leasemq/leasemq/client/internal/cork"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 const (
@@ -39,6 +42,7 @@ type willTest struct {
 	finish   func()            // lets the handlers return
 	assigned bool              // consume uses RunAssigned
 	direct   bool              // consume bypasses the proxy
+	hidden   atomic.Uint64     // the features that the proxy removes from each HELLO
 }
 
 func newWillTest(t *testing.T, permits int) *willTest {
@@ -72,11 +76,21 @@ func newWillTest(t *testing.T, permits int) *willTest {
 				return
 			}
 			w.passed <- in
-			running.Go(func() { io.Copy(out, in); out.Close() })
+			running.Go(func() { w.forwardHello(out, in); io.Copy(out, in); out.Close() })
 			running.Go(func() { io.Copy(in, out); in.Close() })
 		}
 	})
 	return w
+}
+
+// forwardHello passes the start of a HELLO on, up to its features.
+func (w *willTest) forwardHello(out io.Writer, in io.Reader) {
+	const featuresAt = protocol.HeaderBytes + 2
+	start := make([]byte, featuresAt+8)
+	if _, err := io.ReadFull(in, start); err == nil {
+		features := binary.LittleEndian.Uint64(start[featuresAt:])
+		out.Write(binary.LittleEndian.AppendUint64(start[:featuresAt], features&^w.hidden.Load()))
+	}
 }
 
 func (w *willTest) cut() {
@@ -110,8 +124,8 @@ func (w *willTest) consume(dial client.Options, o client.ConsumerOptions) (*clie
 	}
 	c := w.dial(addr, dial)
 	clienthook.ShareWill(c, func(socket syscall.Conn, mayCloseLate bool) (func(), error) {
-		if !mayCloseLate {
-			w.Error("the client takes the broker for one that distrusts a late close")
+		if want := w.hidden.Load()&protocol.FeatureLeaving == 0; mayCloseLate != want {
+			w.Errorf("mayCloseLate is %v, want %v", mayCloseLate, want)
 		}
 		w.carriers <- socket
 		return nil, nil
@@ -243,6 +257,13 @@ func TestWhichConsumersGetNoWill(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAWillMayNotCloseLateAtAnOlderBroker(t *testing.T) {
+	w := newWillTest(t, 2)
+	w.hidden.Store(protocol.FeatureLeaving)
+	w.consume(client.Options{}, client.ConsumerOptions{Will: true})
+	<-w.carriers // consume has checked mayCloseLate
 }
 
 func TestARefusedWillIsOfferedAgain(t *testing.T) {

@@ -179,7 +179,7 @@ const (
 	FeatureDirectWills uint64 = 1 << 27
 
 	// FeatureLeaving: a HEARTBEAT may end with HeartbeatRequest.Leaving, and an OPEN_WILL with
-	// OpenWillRequest.KeepsPort. A will of any age counts if its carrier outlives the main connection.
+	// OpenWillRequest.KeepsPort. The broker also recognizes a will whose carrier was held by a worker's guard.
 	FeatureLeaving uint64 = 1 << 13
 
 	// FeatureShard: the answer to HELLO may end with HelloAnswer.Shard.

@@ -116,7 +116,7 @@ const shortExitWait = protocol.WillHoldMs * time.Millisecond
 func RunGuard(input io.Reader) {
 	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	groups := map[int]*time.Timer{} // each timer kills its group
-	graceful, socketPrefix, exitWait := false, "", maxExitWait
+	graceful, socketPrefix, exitWait := false, "", shortExitWait
 	for lines := bufio.NewScanner(input); lines.Scan(); {
 		var verb, object string
 		var delay time.Duration

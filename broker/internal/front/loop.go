@@ -120,21 +120,22 @@ func (l *Loop) Close(p Peer) {
 		return
 	}
 	c.closed = true
-	if c.carries != nil { // first, because a wait for the lock would weaken the evidence
-		l.closeCarrier(c)
+	closedAt := l.front.Clock.Mono() // first, because a wait for the lock would distort the evidence of a will
+	if c.carries != nil {
+		l.closeCarrier(c, closedAt)
 	}
 	l.knows(c)
 	c.gone.Store(true)
 	delete(l.conns, c)
 	c.disconnected()
-	l.front.OutboxRelays.NoteClose(c.clientInfo, l.front.Clock.Mono())
+	l.front.OutboxRelays.NoteClose(c.clientInfo, closedAt)
 	l.untrackSessions(c)
 	l.noteGatedActions(c)
 	l.dropGated(c)
 	l.front.connClosed(c)
 	l.withLeader(func(ld *leader.Leader) { ld.DropPops(&c.pops) })
 	if c.claim != nil {
-		l.closeMain(c)
+		l.closeMain(c, closedAt)
 	}
 	l.dropReady(c)
 	l.front.clients.release(c.claim)
