@@ -315,10 +315,12 @@ func TestOpenTabTakesNoMemory(t *testing.T) {
 		}
 		b.call("HeapProfiler.collectGarbage", nil, nil)
 		b.call("Memory.getDOMCounters", nil, &page)
+		var usage struct{ UsedSize float64 } // performance.memory is rounded, and is updated only every 20 minutes
+		b.call("Runtime.getHeapUsage", nil, &usage)
 		runtime.GC()
 		var m runtime.MemStats
 		runtime.ReadMemStats(&m)
-		return page, eval[float64](b, "performance.memory.usedJSHeapSize"), m.HeapAlloc, runtime.NumGoroutine()
+		return page, usage.UsedSize, m.HeapAlloc, runtime.NumGoroutine()
 	}
 	refresh(20)
 	page, heap, server, goroutines := refresh(20)
