@@ -14,6 +14,7 @@ import (
 	"github.com/leasemq/leasemq/internal/storage/readfault"
 	"github.com/leasemq/leasemq/internal/system/directio"
 	"github.com/leasemq/leasemq/internal/system/filemap"
+	"github.com/leasemq/leasemq/internal/system/fileowner"
 )
 
 // osFS is the operating system's file system.
@@ -80,7 +81,7 @@ func (e *LockedError) Error() string {
 }
 
 // Lock locks the file with flock, which the kernel releases however the process ends. The pid in the file is used only
-// for the error message.
+// for the error message. If root locks the file, it goes to the owner of its directory, whose broker must lock it later.
 func (osFS) Lock(name string) (io.Closer, error) {
 	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -95,6 +96,7 @@ func (osFS) Lock(name string) (io.Closer, error) {
 		}
 		return nil, &fs.PathError{Op: "flock", Path: name, Err: err}
 	}
+	_ = fileowner.Inherit(name) // a broker may run as root without the capability to do so
 	pid := strconv.Itoa(os.Getpid()) + "\n"
 	err = f.Truncate(0)
 	if err == nil {
@@ -105,6 +107,20 @@ func (osFS) Lock(name string) (io.Closer, error) {
 		return nil, err
 	}
 	return fileLock{f}, nil
+}
+
+// inheritingFS is OS for a repair. The files that root creates in it go to the owner of their directory.
+type inheritingFS struct{ osFS }
+
+func (o inheritingFS) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
+	f, err := o.osFS.OpenFile(name, flag, perm)
+	if err != nil || flag&os.O_CREATE == 0 {
+		return f, err
+	}
+	if err := fileowner.Inherit(name); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
 }
 
 // fileLock is a file with an flock.

@@ -85,10 +85,7 @@ func (r *Reader) newestVersion() uint32 {
 // file next to its segment, and returns the paths of those files. Like Repair, it locks the directory, and changes
 // nothing if a segment has a newer format. It is safe to run again after an interruption.
 func RepairHeadings(fs FS, dir string) (kept []string, err error) {
-	if fs == nil {
-		fs = OS
-	}
-	fs = Tolerant(fs, slog.New(slog.DiscardHandler))
+	fs = forRepair(fs)
 	if _, err := fs.ReadDir(filepath.Join(dir, logDirName)); err != nil {
 		return nil, fmt.Errorf("mmaplog: repair: %w", err)
 	}
@@ -159,6 +156,14 @@ func writeHeader(fs FS, path string, header []byte) error {
 		err = w.Sync()
 	}
 	return errors.Join(err, w.Close())
+}
+
+// forRepair returns the file system through which a repair uses fs, which may be nil.
+func forRepair(fs FS) FS {
+	if fs == nil || fs == OS {
+		fs = inheritingFS{}
+	}
+	return Tolerant(fs, slog.New(slog.DiscardHandler))
 }
 
 // lockForRepair takes the lock of a data directory.

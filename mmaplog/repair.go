@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -46,7 +45,8 @@ type repair struct {
 
 // Repair truncates a log that Open rejects, at the record boundary at, which is normally Tail.End. It moves everything
 // from there on to other files, and deletes nothing. It locks the directory, and returns a *LockedError if a broker is
-// running. After an interruption it can be run again, with the same result. If fs is nil, it uses OS.
+// running. After an interruption it can be run again, with the same result. If fs is nil, it uses OS. If root
+// runs it, the files that it creates get the owner of the log's directory.
 //
 // The segment that contains at is copied and then zeroed from at on. If at is the segment's first record, the file is
 // renamed instead. The exception is the oldest segment of a log that does not begin at position 0: it is replaced with
@@ -64,10 +64,7 @@ type RepairHooks struct {
 
 // RepairWith is like Repair, and calls the hooks.
 func RepairWith(fs FS, dir string, at uint64, hooks RepairHooks) (RepairReport, error) {
-	if fs == nil {
-		fs = OS
-	}
-	fs = Tolerant(fs, slog.New(slog.DiscardHandler))
+	fs = forRepair(fs)
 	none := RepairReport{At: at}
 	if _, err := fs.ReadDir(filepath.Join(dir, logDirName)); err != nil {
 		return none, fmt.Errorf("mmaplog: repair: %w", err) // before creating a lock file in the wrong place

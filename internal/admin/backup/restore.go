@@ -20,6 +20,7 @@ import (
 	"github.com/leasemq/leasemq/internal/admin/madefile"
 	"github.com/leasemq/leasemq/internal/cluster/sites"
 	"github.com/leasemq/leasemq/internal/system/durable"
+	"github.com/leasemq/leasemq/internal/system/fileowner"
 	"github.com/leasemq/leasemq/journal"
 )
 
@@ -303,7 +304,7 @@ func ReplaceKey(dir string) error {
 	if err := durable.WriteFile(pathIn(dir, keyName), key); err != nil {
 		return err
 	}
-	return chownLike(dir, pathIn(dir, keyName))
+	return fileowner.Inherit(pathIn(dir, keyName))
 }
 
 // padSegment writes the zeros after the end of the log, so that their disk space is allocated.
@@ -353,10 +354,8 @@ func (r *restorer) moveIntoPlace() error {
 	if err := durable.WriteFile(journal.CutFile(from), []byte(sites.Restored)); err != nil {
 		return err
 	}
-	for _, path := range []string{from, filepath.Join(r.data, lockName)} {
-		if err := chownLike(r.data, path); err != nil {
-			return err
-		}
+	if err := fileowner.Inherit(from); err != nil {
+		return err
 	}
 	for _, dir := range []string{filepath.Join(from, "log"), filepath.Join(from, "snapshots"), from} {
 		if err := durable.SyncDir(dir); err != nil {

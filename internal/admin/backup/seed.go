@@ -74,9 +74,6 @@ func PlaceSeed(data string) error {
 	return durable.SyncDir(data)
 }
 
-// ChownLike gives a file that root has written to the owner of the data directory.
-func ChownLike(data, path string) error { return chownLike(data, path) }
-
 // CopyKey writes the receipt key of the broker behind c to a data directory.
 func CopyKey(ctx context.Context, c *client.Client, data string) error {
 	s, err := begin(ctx, c, nil, Options{})

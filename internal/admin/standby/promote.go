@@ -14,6 +14,7 @@ import (
 	"github.com/leasemq/leasemq/internal/admin/backup"
 	"github.com/leasemq/leasemq/internal/cluster/sites"
 	"github.com/leasemq/leasemq/internal/system/durable"
+	"github.com/leasemq/leasemq/internal/system/fileowner"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -73,7 +74,7 @@ func (s *Stopped) Examine(ctx context.Context) (*Examination, error) {
 		}
 	}
 	if len(s.Damaged) > known {
-		err = errors.Join(s.write(s.dir), backup.ChownLike(s.dir, markPath(s.dir)))
+		err = errors.Join(s.write(s.dir), fileowner.Inherit(markPath(s.dir)))
 	}
 	return e, err
 }
@@ -110,7 +111,7 @@ func (s *Stopped) Promote(ctx context.Context, goneSince time.Time, p Promotion)
 	if p.RetireSource || s.Moved {
 		origin = sites.Replaced
 	}
-	if err := errors.Join(durable.WriteFile(cutFile, []byte(origin)), backup.ChownLike(s.dir, cutFile)); err != nil {
+	if err := errors.Join(durable.WriteFile(cutFile, []byte(origin)), fileowner.Inherit(cutFile)); err != nil {
 		return err
 	}
 	if err := os.Remove(markPath(s.dir)); err != nil {

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/leasemq/leasemq/internal/system/fileowner"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -38,12 +39,17 @@ func WriteFileMode(path string, content []byte, mode fs.FileMode) error {
 	return SyncDir(filepath.Dir(path))
 }
 
-// EnsureFile creates an empty file, unless the file exists. It then keeps its content.
+// EnsureFile creates an empty file, unless the file exists. It then keeps its content. If root creates the file,
+// it goes to the owner of its directory where possible.
 func EnsureFile(path string) error {
 	if _, err := os.Stat(path); err == nil {
 		return nil
 	}
-	return WriteFile(path, nil)
+	if err := WriteFile(path, nil); err != nil {
+		return err
+	}
+	_ = fileowner.Inherit(path) // an empty file serves its purpose even if it is unreadable
+	return nil
 }
 
 // MkdirAll creates a directory that only its owner can enter, and any missing parents. It flushes the name of each

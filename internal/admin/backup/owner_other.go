@@ -1,5 +1,0 @@
-//go:build !unix
-
-package backup
-
-func chownLike(data, dir string) error { return nil }
