@@ -54,20 +54,21 @@ func buildRelease(t *testing.T, commit string) string {
 	return filepath.Join(dir, "leasemq")
 }
 
-// upgrade is a cluster under load whose nodes run either release.
+// upgrade is a cluster, or a single broker, under load whose nodes run either release.
 type upgrade struct {
 	t     *testing.T
 	old   string
 	nodes testCluster
 
 	sent    atomic.Int64
-	handled sync.Map // the keys of messages
-	stop    func()   // ends the sender
+	handled sync.Map     // the keys of messages
+	repeats atomic.Int64 // the calls of the handler for a key that it has had
+	stop    func()       // ends the sender
 }
 
 func startUpgrade(t *testing.T, old string) *upgrade {
 	u := startOldNodes(t, old, "retention: 1s\n")
-	u.startLoad()
+	u.startLoad(u.nodes.addrs())
 	return u
 }
 
@@ -105,7 +106,9 @@ func (u *upgrade) awaitWhole() {
 	for _, n := range u.nodes {
 		n.awaitHTTP(u.t, "/readyz", http.StatusOK, "ready")
 	}
-	u.nodes.leader(u.t, 0)
+	if len(u.nodes) > 1 {
+		u.nodes.leader(u.t, 0)
+	}
 }
 
 // restart starts a node with a program, which is "" for this release, and waits until more messages have been sent.
@@ -132,10 +135,10 @@ func (u *upgrade) awaitSends(count int64) {
 	}
 }
 
-func (u *upgrade) startLoad() {
+func (u *upgrade) startLoad(addr string) {
 	t := u.t
-	succeeds(t, "", "group", "create", "g", "--if-not-exists", "--addr", u.nodes.addrs())
-	c, err := client.Dial(t.Context(), u.nodes.addrs(), client.Options{DialFor: patience})
+	succeeds(t, "", "group", "create", "g", "--if-not-exists", "--addr", addr)
+	c, err := client.Dial(t.Context(), addr, client.Options{DialFor: patience})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -161,10 +164,21 @@ func (u *upgrade) startLoad() {
 	})
 	working.Go(func() {
 		_ = c.Consumer("g", "jobs", client.ConsumerOptions{}).Run(t.Context(), func(_ context.Context, d *client.Delivery) error {
-			u.handled.Store(d.Key(), true)
+			if _, repeated := u.handled.LoadOrStore(d.Key(), true); repeated {
+				u.repeats.Add(1)
+			}
 			return nil
 		})
 	})
+}
+
+// finishLoad ends the sender, and waits until every confirmed message was delivered.
+func (u *upgrade) finishLoad() {
+	u.awaitSends(20)
+	u.stop()
+	for i := range u.sent.Load() {
+		testwait.Until(u.t, fmt.Sprint("message ", i), func() bool { _, ok := u.handled.Load(fmt.Sprint(i)); return ok })
+	}
 }
 
 // finish checks that the cluster uses the new format, and that every confirmed message was delivered.
@@ -177,11 +191,7 @@ func (u *upgrade) finish(from release) {
 			return len(b) > 12 && binary.LittleEndian.Uint32(b[8:]) == codec.NewestFormat
 		})
 	})
-	u.awaitSends(20)
-	u.stop()
-	for i := range u.sent.Load() {
-		testwait.Until(t, fmt.Sprint("message ", i), func() bool { _, ok := u.handled.Load(fmt.Sprint(i)); return ok })
-	}
+	u.finishLoad()
 	for _, m := range u.members() {
 		if m.Format != codec.NewestFormat || m.Version != version() || m.Diverged {
 			t.Errorf("the cluster has the member %+v", m)
