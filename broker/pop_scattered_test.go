@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -95,4 +96,41 @@ func TestKeptReadOfADamagedJobIsNotDelivered(t *testing.T) {
 	flip(t, mmaplog.SegmentPath(r.o.Dir, 0), positions[1]+20)
 	r.want(c.popQueue(s), bodiesOfQueue(0)...)
 	r.want(c.popQueue(s), slices.Delete(bodiesOfQueue(1), 0, 1)...)
+}
+
+// A sweep visits a queue several times in one answer, so the leases of that answer are not sorted by queue.
+func TestRepeatedPopOfASweepGetsTheSameLeases(t *testing.T) {
+	const queues, backlog, share, popJobs = 2, 1400, 32, 128
+	r := newRig(t, nil)
+	c := r.dial()
+	c.createTopic("jobs", queues)
+	for i := range backlog {
+		c.sendBodies("jobs", fmt.Sprint(i))
+	}
+	s := c.register("g", "a").Session
+	lost := c.pop(numbered(s, 0, 1, false, popJobs))
+	var want []string
+	for i := range popJobs {
+		turn := i / share
+		want = append(want, fmt.Sprint((turn/queues*share+i%share)*queues+turn%queues))
+	}
+	r.want(c.bodiesOf(lost), want...)
+	lostReceipts := receipts(&lost)
+
+	for _, when := range []string{"on a new connection", "after a restart"} {
+		c = r.dial()
+		again := c.pop(numbered(s, 0, 1, false, popJobs))
+		r.want(c.bodiesOf(again), want...)
+		if !slices.EqualFunc(receipts(&again), lostReceipts, bytes.Equal) {
+			t.Errorf("%s: the repeated answer has other receipts", when)
+		}
+		r.restart()
+	}
+	c = r.dial()
+	c.acksEach(s, lostReceipts)
+	all := append(want, c.drainAll(s, "jobs")...)
+	slices.Sort(all)
+	if delivered, distinct := len(all), len(slices.Compact(all)); delivered != backlog || distinct != backlog {
+		t.Errorf("%d deliveries of %d different jobs, want %d of each", delivered, distinct, backlog)
+	}
 }
