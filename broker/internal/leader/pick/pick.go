@@ -24,6 +24,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/leader/priority"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // Verdict is what the queue index says about a job.
@@ -82,8 +83,9 @@ type Turns struct {
 	levels    priority.Turns
 	sortQueue int    // selects the queue that the next Sort reads first
 	newFirst  []bool // by queue: new jobs precede the others in the next answer
-	sweeping  bool   // the latest pop has swept
 	credits   []int  // by queue: the jobs that its next turn in a sweep may deliver beyond sweepShare
+
+	sweeps [protocol.PriorityLevels]sweepState // by level; a topic without priorities uses the first
 }
 
 func (t *Turns) isNewFirst(queue uint16) bool {

@@ -8,6 +8,9 @@ import "github.com/leasemq/leasemq/codec"
 //
 // A large pop of such a backlog therefore sweeps over the queues. Each turn gives a queue the same small share of
 // unread jobs, and a queue that misses its share gets it later (deficit round robin).
+//
+// A sweep must not change which part of the pops each queue gets. If one queue does not suit a sweep, because its jobs
+// are large or were sent in batches, all queues therefore get a round of whole pops.
 
 const (
 	// sweepShare is the number of unread jobs that a queue may deliver in one turn. A pop that has no room for them
@@ -17,68 +20,96 @@ const (
 	minSweepBacklog = 512
 	// maxSweepCredit bounds the missed shares that a queue gets later, in jobs.
 	maxSweepCredit = 1024
+	// maxSweepReturned is the mean number of returned jobs per queue above which pops do not sweep.
+	maxSweepReturned = 2
 	// sweepLoadAhead is how far ahead of a cursor the index is loaded, in jobs.
 	sweepLoadAhead = 256
 )
 
-// shouldSweep reports whether a pop sweeps over the n queues from first on. The next queue with a backlog decides.
-func (p *Picker) shouldSweep(first, n, turn int) bool {
-	if n == 1 || p.MaxJobs < sweepShare || p.Keyed || p.hasSuspects {
-		return false
-	}
-	for i := range n {
-		number := uint16(first + (turn+i)%n)
-		if p.topic.Active(number) && p.queue(number).next+minSweepBacklog <= p.topic.End(number) {
-			return p.isScattered(p.queue(number)) && !p.hasManyReturned(first, n)
-		}
-	}
-	return false
+// sweepState is what the pops of one priority level, or of a topic without priorities, pass on to the next.
+type sweepState struct {
+	active    bool // the latest large pop has swept
+	wholePops int  // how many pops must pass before the next sweep
 }
 
-// hasManyReturned reports whether one of n queues has more than a share of returned jobs. A sweep does not limit those,
-// so they would take most of each answer.
+// shouldSweep reports whether a pop sweeps over the n queues from first on, and records that in s.
+func (p *Picker) shouldSweep(s *sweepState, first, n, turn int) bool {
+	if n == 1 || p.MaxJobs < sweepShare || p.Keyed || p.hasSuspects || p.isFull() {
+		return false
+	}
+	scattered, known := false, true
+	if q := p.nextBacklog(first, n, turn); q != nil {
+		scattered, known = p.isScattered(q)
+	}
+	if known && !scattered || p.hasManyReturned(first, n) {
+		s.wholePops = n
+	}
+	s.active = s.wholePops == 0 && (known || s.active)
+	return s.active
+}
+
+// nextBacklog returns the next queue in turn that has a backlog. It returns nil if there is none, or if the queues
+// before it fill the pop.
+func (p *Picker) nextBacklog(first, n, turn int) *queueUse {
+	for i, room := 0, p.MaxJobs; i < n && room > 0; i++ {
+		if number := uint16(first + (turn+i)%n); p.topic.Active(number) {
+			q, end := p.queue(number), p.topic.End(number)
+			if q.next+minSweepBacklog <= end {
+				return q
+			}
+			room -= int(end - min(q.next, end))
+		}
+	}
+	return nil
+}
+
+// hasManyReturned reports whether n queues have too many returned jobs for a sweep. A sweep visits each queue more often
+// than whole pops do, so jobs that keep returning would take much of each answer.
 func (p *Picker) hasManyReturned(first, n int) bool {
-	if p.table.At(p.Sub).Waiting <= sweepShare {
+	room := n * maxSweepReturned
+	if p.table.At(p.Sub).Waiting <= uint64(room) {
 		return false
 	}
-	for number := first; number < first+n; number++ {
-		if p.table.Position(p.Sub, uint16(number)).Ready > sweepShare {
-			return true
-		}
+	for number := first; number < first+n && room >= 0; number++ {
+		room -= int(p.table.Position(p.Sub, uint16(number)).Ready)
 	}
-	return false
+	return room < 0
 }
 
-// isScattered reports whether the next unread jobs of q lie apart in the log, and a share of them fits into the answer.
-func (p *Picker) isScattered(q *queueUse) bool {
+// isScattered reports whether the next unread jobs of q lie apart in the log. That is not known while its index loads.
+func (p *Picker) isScattered(q *queueUse) (scattered, known bool) {
 	const sample = 3 // two gaps, because a single one may lie between two batches
 	var end uint64
 	for i := range uint64(sample) {
 		entry, verdict := p.topic.Entry(q.number, q.next+i)
-		if verdict == NotLoaded {
-			return p.turns.sweeping
+		if verdict == NotLoaded || entry.Position == end {
+			return false, verdict != NotLoaded
 		}
-		size := codec.Padded(int(entry.Size))
-		if entry.Position == end || size*sweepShare > p.MaxBytes {
-			return false
-		}
-		end = entry.Position + uint64(size)
+		end = entry.Position + uint64(codec.Padded(int(entry.Size)))
 	}
-	return true
+	return true, true
+}
+
+// areLarge reports whether jobs with that many bytes in all would fill a pop by their size, before their number does.
+// Fewer jobs than a share count as a share, so that one larger job does not decide.
+func (p *Picker) areLarge(jobs, bytes int) bool {
+	return bytes*p.MaxJobs > max(jobs, sweepShare)*p.MaxBytes
 }
 
 // sweep is pickQueues for a pop that sweeps. It makes further rounds while a queue has more than its share.
-func (p *Picker) sweep(first, n int, turn *int) {
+func (p *Picker) sweep(s *sweepState, first, n int, turn *int) {
 	had := len(p.Rows)
 	for idle := 0; idle < n && !p.isFull() && p.Holds&AnswerFull == 0; {
 		idle++
 		if number := uint16(first + *turn%n); p.topic.Active(number) {
-			q := p.queue(number)
+			q, rows, bytes := p.queue(number), len(p.Rows), p.bytes
 			p.offerShare(q)
 			if q.atShareEnd {
 				idle = 0
 			}
-			if q.keepsTurn() {
+			if p.areLarge(len(p.Rows)-rows, p.bytes-bytes) {
+				s.wholePops = n
+			} else if q.keepsTurn() {
 				return
 			}
 			p.endTurn(q)

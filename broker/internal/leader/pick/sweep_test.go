@@ -170,6 +170,25 @@ func TestEndlessRetriesDoNotKeepTheTurn(t *testing.T) {
 	}
 }
 
+func TestRetriesThatFillEachPopDoNotKeepTheTurn(t *testing.T) {
+	const queues, poisoned = 32, sweepShare + 1
+	b := newBacklog(t, queues, 1)
+	b.limits.perQueue = poisoned
+	clear(b.active[1:])
+	names, _ := b.pop(poisoned, plenty, false)
+	b.markAllActive()
+	for range 3 * queues {
+		for _, name := range names {
+			b.endLeases(map[bool]string{true: "fail", false: "ack"}[b.job(name).Queue == 0], []string{name}, 0)
+		}
+		b.table.Advance(b.terms.NowMs, plenty, nil)
+		names, _ = b.pop(sweepShare, plenty, false)
+	}
+	if at := b.cursors(); slices.Min(at[1:]) < 2*sweepShare {
+		t.Errorf("the cursors are at %v", at)
+	}
+}
+
 func TestManyRetriesOfOneQueueLeaveAnotherItsWholeTurn(t *testing.T) {
 	b := newBacklog(t, 2, 1)
 	for range 3 {
@@ -205,4 +224,70 @@ func TestSweepKeepsTheLimitsOfTheAnswerAndOfEachQueue(t *testing.T) {
 	}
 	b.pop(256, plenty, false)
 	b.wantCursors(100, 100)
+}
+
+func TestQueueOfBatchesGetsNoLeadOverSinglySentQueues(t *testing.T) {
+	for _, maxJobs := range []int{96, 224} {
+		b := newBacklog(t, 8, 1)
+		for i, j := range b.queues[0] {
+			j.entry.Position = uint64(plenty + i*int(j.entry.Size))
+		}
+		b.popAndAck(40, maxJobs)
+		b.wantEqualShares(8, uint64(maxJobs))
+	}
+}
+
+func TestQueueOfLargeJobsTakesNoMorePopsThanTheOthers(t *testing.T) {
+	const queues, rounds, maxJobs = 8, 4, 256
+	for _, x := range []struct{ jobs, bytes int }{{100, plenty / 4}, {backlogPerQueue, plenty / 40}} {
+		b := newBacklog(t, queues, 1)
+		b.queues[1] = b.queues[1][:x.jobs]
+		for _, j := range b.queues[1] {
+			j.entry.Size = uint32(x.bytes)
+		}
+		b.popAndAck(1+rounds*queues, maxJobs)
+		if at := b.cursors(); slices.Min(at[2:]) < rounds*maxJobs {
+			t.Errorf("%+v: the cursors are at %v", x, at)
+		}
+	}
+}
+
+func TestJobsThatKeepReturningDoNotSlowTheBacklog(t *testing.T) {
+	const queues, polling, pops, maxJobs = 8, 200, 32, 256
+	b, done := newBacklog(t, queues, 1), 0
+	for range pops {
+		names, _ := b.pop(maxJobs, plenty, false)
+		for _, name := range names {
+			if b.job(name).Offset < polling/queues {
+				b.endLeases("fail", []string{name}, 0)
+			} else {
+				b.endLeases("ack", []string{name}, 0)
+				done++
+			}
+		}
+		b.table.Advance(b.terms.NowMs, plenty, nil)
+	}
+	if want := pops*maxJobs - (1+pops/queues)*polling; done < want { // they run once in each round of whole pops
+		t.Errorf("%d jobs are done, want at least %d", done, want)
+	}
+}
+
+func TestSweepResumesAfterARoundOfWholePops(t *testing.T) {
+	b := newBacklog(t, 4, 1)
+	b.queues[0][1].entry.Position = b.queues[0][0].entry.Position + 64
+	b.popAndAck(4, 128)
+	b.wantCursors(128, 128, 128, 128)
+	b.popAndAck(1, 128)
+	b.wantCursors(160, 160, 160, 160)
+}
+
+func TestPopOfShortQueuesReadsOnlyThoseThatFillIt(t *testing.T) {
+	b := newBacklog(t, 16, 1)
+	for q := range b.queues {
+		b.queues[q] = b.queues[q][:100]
+	}
+	b.pop(256, plenty, false)
+	if got := b.picker.touched; len(got) != 3 {
+		t.Errorf("the pop has read the queues %v", got)
+	}
 }
