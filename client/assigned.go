@@ -454,6 +454,7 @@ func (r *assignedRun) stop(err error) error {
 		defer cancel()
 		errs = append(errs, s.Close(ctx))
 	}
+	r.k.client.awaitLeave()
 	r.k.session.Store(nil)
 	r.others.Wait()
 	r.logWriters.Wait()

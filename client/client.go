@@ -33,6 +33,7 @@ type Client struct {
 	sessions map[uint64]*Session // the live sessions, by id
 	timings  map[timing]int      // how many of those sessions have each timing
 	heart    heart
+	left     chan struct{} // nil before Close; see awaitLeave
 
 	noGrace  sync.Once // see closeGraceUnknown
 	noReject sync.Once // see supportedCause
@@ -191,15 +192,23 @@ func (c *Client) Logger() *slog.Logger { return c.link.opts.Logger }
 // its CloseGrace or its timeout. The broker counts no session loss against these jobs, unless Close is called during a
 // panic. Shared sessions stay registered too.
 func (c *Client) Close() error {
+	left := make(chan struct{})
 	c.mu.Lock()
-	c.closed = true
+	isFirst := !c.closed
+	if isFirst {
+		c.closed, c.left = true, left
+	}
 	c.mu.Unlock()
+	if !isFirst {
+		c.awaitLeave()
+	}
 	sessions := c.live()
 	c.link.will.outlast(sessions)
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
 	answered := c.link.asyncSends.finish()
 	c.leave(ctx, sessions)
+	close(left)
 	if answered != nil {
 		select {
 		case <-answered:
@@ -229,8 +238,7 @@ const leaveTimeout = time.Second
 
 // leave ends sessions, and waits until the broker knows that, if there is a connection.
 //
-// A consumer's session is only announced as leaving, because its handlers may be running. It ends after the broker's
-// answer, because Run then returns, and the process may exit at once.
+// A consumer's session is only announced as leaving, because its handlers may be running.
 func (c *Client) leave(ctx context.Context, sessions []*Session) {
 	answers, open := make(chan struct{}, len(sessions)), 0
 	over := func() { answers <- struct{}{} }
@@ -241,9 +249,9 @@ func (c *Client) leave(ctx context.Context, sessions []*Session) {
 			s.end(ErrClosed)
 			continue
 		case s.ownedByConsumer:
-			defer s.end(ErrClosed)
 			s.isCrashing.Store(isCrash) // a job may have caused the panic, even if a deferred cancel has begun a shutdown
 			s.announceLeaving(over)
+			s.end(ErrClosed)
 		default:
 			s.end(ErrClosed)
 			c.unregister(s.id, over)

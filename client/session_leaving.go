@@ -16,6 +16,17 @@ func (s *Session) announceLeaving(over func()) {
 	s.sendExtraHeartbeat(false, over)
 }
 
+// awaitLeave waits until a running Close has told the broker that the sessions are leaving, or has given up. A consumer
+// calls it before Run returns, because the process may then exit at once.
+func (c *Client) awaitLeave() {
+	c.mu.Lock()
+	left := c.left
+	c.mu.Unlock()
+	if left != nil {
+		<-left
+	}
+}
+
 // maxFramesBelowPanic is how far isPanicking looks. A deferred call reaches Close within a few frames.
 const maxFramesBelowPanic = 64
 
