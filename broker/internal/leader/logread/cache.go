@@ -16,6 +16,9 @@ const (
 	idleBytes = 4 << 20
 	// A hit earns 1/hitShare of what it saves, and a miss 1/missShare of what a hit would have saved.
 	hitShare, missShare = 2, 32
+	// maxHitCredit bounds what a hit earns. Records that lie far apart make the kept blocks outgrow the processor's cache,
+	// and a system call then takes no longer than a copy of this many bytes.
+	maxHitCredit = 4 << 10
 	// failureDebt pauses the loads for millions of records after one has failed. A disk can take seconds to report a bad
 	// sector, which may lie in a record that nobody needs, and bad sectors come in groups.
 	failureDebt = 1 << 30
@@ -85,7 +88,7 @@ func (c *cache) copy(dst []byte, records []Record, by *caller) (n int, err error
 			dst, position = dst[copied:], position+uint64(copied)
 		}
 		by.read += record.Bytes
-		by.earned += directCost(records, i) / hitShare
+		by.earned += min(directCost(records, i)/hitShare, maxHitCredit)
 	}
 	return len(records), nil
 }

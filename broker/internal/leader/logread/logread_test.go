@@ -100,7 +100,7 @@ func TestAlternatingQueuesAreReadOnceInLargeReads(t *testing.T) {
 		log := newFakeLog()
 		r := NewReader(log, 64<<20)
 		pops := log.drain(t, r, queues, queues)
-		if calls, read := log.calls.Load(), log.bytesRead.Load(); calls > pops*popRecords/16 || read > pops*popBytes*11/10 {
+		if calls, read := log.calls.Load(), log.bytesRead.Load(); calls > pops*popRecords/10 || read > pops*popBytes*11/10 {
 			t.Errorf("%d queues: %d pops of %d bytes took %d reads of %d bytes in all", queues, pops, popBytes, calls, read)
 		}
 		if kept := len(r.cache.blocks) * blockBytes; kept > 2*(queues*popBytes+idleBytes) {
@@ -288,4 +288,22 @@ func randomRecords(random *rand.Rand, log *fakeLog) (records []Record) {
 		records, position = append(records, Record{position, int(end - position)}), end
 	}
 	return records
+}
+
+func TestBlocksWithFewSmallRecordsAmongLargeOnesAreRarelyLoaded(t *testing.T) {
+	const queues, smallBytes, roundBytes = 7, 256, 42 << 10 // each round ends with one large record
+	log := newFakeLog()
+	r := NewReader(log, 64<<20)
+	for nth := range len(log.bytes) / roundBytes / popRecords {
+		for queue := range queues {
+			var records []Record
+			for i := range popRecords {
+				records = append(records, Record{uint64((nth*popRecords+i)*roundBytes + queue*smallBytes), smallBytes})
+			}
+			log.mustRead(t, r, records)
+		}
+	}
+	if read := log.bytesRead.Load(); read > int64(len(log.bytes))/2 {
+		t.Errorf("%d of %d bytes were read", read, len(log.bytes))
+	}
 }
