@@ -114,13 +114,10 @@ type inheritingFS struct{ osFS }
 
 func (o inheritingFS) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
 	f, err := o.osFS.OpenFile(name, flag, perm)
-	if err != nil || flag&os.O_CREATE == 0 {
-		return f, err
+	if err == nil && flag&os.O_CREATE != 0 {
+		_ = fileowner.Inherit(name) // a repair must also work where root cannot change owners
 	}
-	if err := fileowner.Inherit(name); err != nil {
-		return nil, errors.Join(err, f.Close())
-	}
-	return f, nil
+	return f, err
 }
 
 // fileLock is a file with an flock.
