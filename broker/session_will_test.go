@@ -321,6 +321,35 @@ func TestAJobThatMakesEveryWorkerLeaveBecomesDead(t *testing.T) {
 	t.Run("with a lease that expires first", func(t *testing.T) { testJobThatEndsWorkers(t, disappear) })
 }
 
+func TestAJobThatMakesWorkersLeaveGoesToTheirReplacements(t *testing.T) {
+	r := newRig(t, nil)
+	admin := r.greeted()
+	admin.createGroup("g", protocol.GroupRules{MaxSessionLosses: 3})
+	admin.sendBodies("jobs", "job")
+	holder := r.mortal(1)
+	holder.take(holder.session, 1)
+	bystander := r.mortal(2)
+	oldestPop := bystander.waitingPop(bystander.session, "jobs")
+	for generation := range uint64(5) {
+		holder.leave()
+		replacement := r.mortal(generation + 3)
+		pop := replacement.waitingPop(replacement.session, "jobs")
+		holder.die()
+		r.tickFor(fewTicks)
+		if _, answered := bystander.peekAnswer(oldestPop); answered {
+			t.Fatalf("in generation %d, the job has gone to the oldest worker", generation)
+		}
+		replacement.gets(pop, "job")
+		holder = replacement
+	}
+
+	newest := r.mortal(100)
+	newest.waitingPop(newest.session, "jobs")
+	r.tickFor(time.Second)
+	admin.sendBodies("jobs", "later job")
+	bystander.gets(oldestPop, "later job")
+}
+
 // disappear ends a worker without a will. Its lease of a second expires before its session does.
 func disappear(m *mortal) {
 	m.cut()

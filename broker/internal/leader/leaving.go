@@ -57,6 +57,7 @@ func (ss *sessions) noteInterruption(live *heartbeat.Live, sub uint32, q uint16,
 		past.generations, past.latestMs = past.generations+1, live.LastSeen()
 	}
 	ss.interrupted.Add(job, past)
+	ss.waiting.NoteShutdown(slot, ss.Lease.Now())
 	if g.Checkpoint != 0 {
 		return past.generations > maxGenerationsWithCheckpoint
 	}

@@ -2,7 +2,7 @@ package waitlist
 
 import "slices"
 
-// This file has the two exceptions to the order in which Serve tries pops.
+// This file has the exceptions to the order in which Serve tries pops.
 
 // NoteLoss notes that a session with leases of a subscription has expired.
 //
@@ -13,6 +13,18 @@ import "slices"
 func (l *List[P]) NoteLoss(sub uint32, nowMs, timeoutMs int64) {
 	s := &l.bySub[sub]
 	s.lostMs, s.doubtMs = nowMs, nowMs+timeoutMs/2
+}
+
+// handOverMs is long enough for the jobs of an ended session to reach the waiting pops.
+const handOverMs = 1000
+
+// NoteShutdown notes that a worker has shut down and left a job of a subscription unfinished.
+//
+// The oldest pop tends to belong to the worker that a deploy stops next, so the job would visit all old workers. The
+// newest pop, which tends to belong to a replacement, is therefore served first for a moment.
+func (l *List[P]) NoteShutdown(sub uint32, nowMs int64) {
+	s := &l.bySub[sub]
+	s.doubtMs = max(s.doubtMs, nowMs+handOverMs)
 }
 
 // LastLossMs returns the time of the latest call of NoteLoss for a subscription, or 0.

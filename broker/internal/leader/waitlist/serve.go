@@ -53,8 +53,8 @@ func (l *List[P]) Serve(nowMs int64, limit int) (more bool) {
 	return false
 }
 
-// serveLine tries the line of a subscription, oldest pop first except after a loss, and deducts its work from limit. It
-// reports whether it has stopped early, and at which outcome. Reaching the limit counts as Searching.
+// serveLine tries the line of a subscription, oldest pop first except after a loss or a shutdown, and deducts its work
+// from limit. It reports whether it has stopped early, and at which outcome. Reaching the limit counts as Searching.
 func (l *List[P]) serveLine(sub uint32, nowMs int64, limit *int) (stoppedBy Outcome, stopped bool) {
 	s := &l.bySub[sub]
 	next, newestFirst := s.pops[InLine].head, nowMs < s.doubtMs
