@@ -10,7 +10,28 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/inspect"
+	"github.com/leasemq/leasemq/mmaplog"
 )
+
+// Root may lack the capability to open another user's file, so a broker must keep its lock file.
+func TestBrokerThatRunsAsRootKeepsItsLockFile(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("only root can give a file to another user")
+	}
+	dir := t.TempDir()
+	if err := os.Chown(dir, 54321, 54322); err != nil {
+		t.Fatal(err)
+	}
+	path := filepath.Join(dir, "LOCK")
+	lock, err := mmaplog.OS.Lock(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer lock.Close()
+	if info, err := os.Stat(path); err != nil || info.Sys().(*syscall.Stat_t).Uid != 0 {
+		t.Errorf("the lock file does not belong to root: %v", err)
+	}
+}
 
 func TestRepairByRootKeepsTheOwnerOfTheDirectory(t *testing.T) {
 	if os.Geteuid() != 0 {

@@ -81,7 +81,7 @@ func (e *LockedError) Error() string {
 }
 
 // Lock locks the file with flock, which the kernel releases however the process ends. The pid in the file is used only
-// for the error message. If root locks the file, it goes to the owner of its directory, whose broker must lock it later.
+// for the error message.
 func (osFS) Lock(name string) (io.Closer, error) {
 	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -96,7 +96,6 @@ func (osFS) Lock(name string) (io.Closer, error) {
 		}
 		return nil, &fs.PathError{Op: "flock", Path: name, Err: err}
 	}
-	_ = fileowner.Inherit(name) // a broker may run as root without the capability to do so
 	pid := strconv.Itoa(os.Getpid()) + "\n"
 	err = f.Truncate(0)
 	if err == nil {
@@ -109,15 +108,24 @@ func (osFS) Lock(name string) (io.Closer, error) {
 	return fileLock{f}, nil
 }
 
-// inheritingFS is OS for a repair. The files that root creates in it go to the owner of their directory.
+// inheritingFS is OS for a repair. The files that root creates in it go to the owner of their directory. A
+// repair must also work where root cannot change owners, so that failure is ignored.
 type inheritingFS struct{ osFS }
 
 func (o inheritingFS) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
 	f, err := o.osFS.OpenFile(name, flag, perm)
 	if err == nil && flag&os.O_CREATE != 0 {
-		_ = fileowner.Inherit(name) // a repair must also work where root cannot change owners
+		_ = fileowner.Inherit(name)
 	}
 	return f, err
+}
+
+func (o inheritingFS) Lock(name string) (io.Closer, error) {
+	lock, err := o.osFS.Lock(name)
+	if err == nil {
+		_ = fileowner.Inherit(name)
+	}
+	return lock, err
 }
 
 // fileLock is a file with an flock.

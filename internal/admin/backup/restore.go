@@ -354,8 +354,10 @@ func (r *restorer) moveIntoPlace() error {
 	if err := durable.WriteFile(journal.CutFile(from), []byte(sites.Restored)); err != nil {
 		return err
 	}
-	if err := fileowner.Inherit(from); err != nil {
-		return err
+	for _, path := range []string{from, filepath.Join(r.data, lockName)} {
+		if err := fileowner.Inherit(path); err != nil {
+			return err
+		}
 	}
 	for _, dir := range []string{filepath.Join(from, "log"), filepath.Join(from, "snapshots"), from} {
 		if err := durable.SyncDir(dir); err != nil {
