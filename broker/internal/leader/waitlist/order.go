@@ -18,7 +18,7 @@ func (l *List[P]) NoteLoss(sub uint32, nowMs, timeoutMs int64) {
 // handOverMs is long enough for the jobs of an ended session to reach the waiting pops.
 const handOverMs = 1000
 
-// NoteShutdown notes that a worker has shut down and left a job of a subscription unfinished.
+// NoteShutdown notes that a worker has ended during its shutdown, without releasing a job of a subscription.
 //
 // The oldest pop tends to belong to the worker that a deploy stops next, so the job would visit all old workers. The
 // newest pop, which tends to belong to a replacement, is therefore served first for a moment.
