@@ -1,9 +1,13 @@
 package leasemq
 
 import (
+	_ "embed"
 	"regexp"
 	"testing"
 )
+
+//go:embed go.mod
+var goMod string
 
 // oldestSafeGRPC is the oldest release without a known vulnerability. Earlier ones leak the context of each call that a
 // tap handle refuses, which the gateway does before a client has authenticated.
@@ -19,7 +23,7 @@ func TestImportersGetNoNeedlessVersions(t *testing.T) {
 	t.Parallel()
 	unwanted := regexp.MustCompile(`opentelemetry|chromedp|openapi|honnef\.co|golang\.org/x/(tools|exp|mod)`)
 	versions := map[string]string{}
-	for _, match := range regexp.MustCompile(`(?m)^(?:\t|require )(\S+) (v\S+)`).FindAllStringSubmatch(read(t, "go.mod"), -1) {
+	for _, match := range regexp.MustCompile(`(?m)^(?:\t|require )(\S+) (v\S+)`).FindAllStringSubmatch(goMod, -1) {
 		versions[match[1]] = match[2]
 		if unwanted.MatchString(match[1]) {
 			t.Errorf("go.mod requires %s, whose newer versions break programs; see CONTRIBUTING.md", match[1])
@@ -35,7 +39,7 @@ func TestImportersGetNoNeedlessVersions(t *testing.T) {
 
 func TestProgramsCanBeInstalledByVersion(t *testing.T) {
 	t.Parallel()
-	if directive := regexp.MustCompile(`(?m)^(replace|exclude)\b`).FindString(read(t, "go.mod")); directive != "" {
+	if directive := regexp.MustCompile(`(?m)^(replace|exclude)\b`).FindString(goMod); directive != "" {
 		t.Errorf("go.mod has the directive %s, with which 'go install PATH@VERSION' fails", directive)
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/leasemq/leasemq/internal/metrics/uplot"
+	"github.com/leasemq/leasemq/internal/web/uplot"
 )
 
 // The page is self-contained: it embeds uPlot, the script that draws the plots, and the data.

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/state"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
-	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/state"
 )
 
 func TestQueuesAreSharedOut(t *testing.T) {

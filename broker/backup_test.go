@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/storage/retention"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/retention"
 )
 
 // TestBackupKeepsLog that it has not read, for a minute after its last request.

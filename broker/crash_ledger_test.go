@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/state"
 )
 
 // ledger is what the clients of a broker know: what they have asked for, and what they were told. What was told must outlive a

@@ -10,12 +10,12 @@ import (
 
 	"github.com/leasemq/leasemq/broker/internal/leader"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state"
+	"github.com/leasemq/leasemq/internal/storage/retention"
+	"github.com/leasemq/leasemq/internal/testing/crashfs"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/mmaplog"
-	"github.com/leasemq/leasemq/mmaplog/crashfs"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/retention"
-	"github.com/leasemq/leasemq/state"
 )
 
 type crashDisk = crashfs.FS[mmaplog.File, mmaplog.Mapping]

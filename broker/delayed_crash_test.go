@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/testing/crashfs"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 	"github.com/leasemq/leasemq/mmaplog"
-	"github.com/leasemq/leasemq/mmaplog/crashfs"
 	"github.com/leasemq/leasemq/protocol"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leasemq/leasemq/scheduler"
+	"github.com/leasemq/leasemq/internal/storage/scheduler"
 )
 
 // interruption is a context that calls do when a list first asks whether it has ended, which is in the middle of its

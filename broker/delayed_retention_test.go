@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/storage/retention"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/retention"
 )
 
 // TestFarMessagesSurviveRetention: their segment goes, they are moved; they can be recalled and rescheduled by the handle that SEND gave, and are delivered

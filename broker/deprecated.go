@@ -1,6 +1,6 @@
 package broker
 
-import "github.com/leasemq/leasemq/journal"
+import "github.com/leasemq/leasemq/internal/storage/journal"
 
 // ErrLogGone is wrapped by the error of Open if the directory has a snapshot but no log segments.
 //

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leasemq/leasemq/background"
+	"github.com/leasemq/leasemq/internal/system/background"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )

@@ -12,9 +12,9 @@ import (
 
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/query"
-	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/internal/state"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/mmaplog"
-	"github.com/leasemq/leasemq/state"
 )
 
 // TestQueriesCannotAppend follows every exported field and method that package query can use.
@@ -61,7 +61,7 @@ func TestQueriesCannotAppend(t *testing.T) {
 // Only journal.Tx.Write may claim space in the log's buffer, because it also checks the disk and the format.
 func TestOnlyWriteClaimsBufferSpace(t *testing.T) {
 	callers := map[string]bool{}
-	for _, dir := range []string{"internal/*", "internal/*/*", "../journal", "../retention", "../scheduler"} {
+	for _, dir := range []string{"internal/*", "internal/*/*", "../internal/storage/journal", "../internal/storage/retention", "../internal/storage/scheduler"} {
 		files, err := filepath.Glob(dir + "/*.go")
 		if err != nil || len(files) == 0 {
 			t.Fatalf("%s has no files: %v", dir, err)
@@ -84,8 +84,8 @@ func TestOnlyWriteClaimsBufferSpace(t *testing.T) {
 			}
 		}
 	}
-	if len(callers) != 1 || !callers["../journal/write.go"] {
-		t.Errorf("buffer space is claimed in %v, want only journal/write.go", callers)
+	if len(callers) != 1 || !callers["../internal/storage/journal/write.go"] {
+		t.Errorf("buffer space is claimed in %v, want only internal/storage/journal/write.go", callers)
 	}
 }
 

@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/storage/snapshot"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/snapshot"
 )
 
 // recordVersion is the first format version that has a record. Types that are not listed count as those of the newest.

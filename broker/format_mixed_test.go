@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leasemq/leasemq/inspect"
+	"github.com/leasemq/leasemq/internal/admin/inspect"
 )
 
 // A mixed directory holds the results of many features, both in a snapshot and in the log behind it. Its archive also

@@ -2,7 +2,7 @@ package broker
 
 import (
 	"github.com/leasemq/leasemq/broker/internal/node"
-	"github.com/leasemq/leasemq/dedup"
+	"github.com/leasemq/leasemq/internal/state/dedup"
 	"github.com/leasemq/leasemq/internal/system/unexported"
 	"github.com/leasemq/leasemq/protocol"
 )

@@ -9,9 +9,9 @@ import (
 
 	"github.com/leasemq/leasemq/broker/internal/query"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/storage/retention"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/retention"
 )
 
 func TestBacklog(t *testing.T) {

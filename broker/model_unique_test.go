@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/dedup"
+	"github.com/leasemq/leasemq/internal/state"
+	"github.com/leasemq/leasemq/internal/state/dedup"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/state"
 )
 
 // This file models keys that are unique until their job has started or ended.

@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/storage/retention"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/retention"
 )
 
 func TestOldLogGoes(t *testing.T) {

@@ -18,8 +18,8 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/history"
-	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/internal/storage/history"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/inspect"
+	"github.com/leasemq/leasemq/internal/admin/inspect"
+	"github.com/leasemq/leasemq/internal/storage/scheduler"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/scheduler"
 )
 
 // wantJobs lets two hours pass, and checks which jobs a topic then has, and that the log is consistent.

@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
-	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
-	"github.com/leasemq/leasemq/state"
 )
 
 func TestADamagedSnapshotIsPassedOverForTheOneBefore(t *testing.T) {

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/internal/storage/retention"
 	"github.com/leasemq/leasemq/internal/system/cpusteal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/retention"
 )
 
 // stepRig is a broker with the topic and the group t, and one session whose client knows steps.

@@ -7,7 +7,7 @@ import (
 	"os"
 
 	"github.com/leasemq/leasemq/internal/storage/indexsum"
-	"github.com/leasemq/leasemq/internal/storage/readfault"
+	"github.com/leasemq/leasemq/internal/system/readfault"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 

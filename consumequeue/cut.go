@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 
 	"github.com/leasemq/leasemq/internal/storage/indexsum"
-	"github.com/leasemq/leasemq/internal/storage/readfault"
+	"github.com/leasemq/leasemq/internal/system/readfault"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 

@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"github.com/leasemq/leasemq/internal/storage/indexsum"
-	"github.com/leasemq/leasemq/internal/storage/readfault"
+	"github.com/leasemq/leasemq/internal/system/readfault"
 )
 
 // readBuffer has room for a block as it is stored.

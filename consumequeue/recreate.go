@@ -6,7 +6,7 @@ import (
 	"os"
 
 	"github.com/leasemq/leasemq/internal/storage/indexsum"
-	"github.com/leasemq/leasemq/internal/storage/readfault"
+	"github.com/leasemq/leasemq/internal/system/readfault"
 )
 
 // This file handles disk errors in index files. The log contains everything that the index does, so an unreadable part

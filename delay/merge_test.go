@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/testing/crashfs"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
-	"github.com/leasemq/leasemq/mmaplog/crashfs"
 )
 
 // TestASyncDoesNotWaitForAMerge checks that a long merge does not delay snapshots, because a restart must replay

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/slab"
+	"github.com/leasemq/leasemq/internal/container/slab"
 )
 
 // Table is the part of the broker's state that tracks delayed messages. It knows which are pending, and holds the facts

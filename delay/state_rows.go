@@ -9,7 +9,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/slab"
+	"github.com/leasemq/leasemq/internal/container/slab"
 )
 
 // View is a frozen copy of a Table. One goroutine may read it without the journal lock while the table changes.

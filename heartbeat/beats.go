@@ -4,7 +4,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/leasemq/leasemq/internal/metrics/histogram"
+	"github.com/leasemq/leasemq/internal/container/histogram"
 )
 
 // Beats measures how punctual heartbeats have been since the broker started. It is safe for concurrent use.

@@ -27,9 +27,9 @@ import (
 	"sync/atomic"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/cluster/sites"
-	"github.com/leasemq/leasemq/slab"
-	"github.com/leasemq/leasemq/timingwheel"
+	"github.com/leasemq/leasemq/internal/container/slab"
+	"github.com/leasemq/leasemq/internal/container/timingwheel"
+	"github.com/leasemq/leasemq/internal/state/sites"
 )
 
 // maxEnded is the number of ended sessions that the registry remembers, so that a client that uses one can learn why it

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/slab"
-	"github.com/leasemq/leasemq/timingwheel"
+	"github.com/leasemq/leasemq/internal/container/slab"
+	"github.com/leasemq/leasemq/internal/container/timingwheel"
 )
 
 // keyHolds holds keys on behalf of revoked leases. A lease that is revoked, for example by a reset, a purge or a

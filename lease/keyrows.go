@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/slab"
+	"github.com/leasemq/leasemq/internal/container/slab"
 )
 
 // This file writes, loads, hashes and audits the state of ordering and limits by key.

@@ -1,8 +1,8 @@
 package lease
 
 import (
-	"github.com/leasemq/leasemq/internal/system/rowmap"
-	"github.com/leasemq/leasemq/slab"
+	"github.com/leasemq/leasemq/internal/container/rowmap"
+	"github.com/leasemq/leasemq/internal/container/slab"
 )
 
 // rowMap is a rowmap.Map. Its key is usually a cursor and an offset.

@@ -1,6 +1,6 @@
 package lease
 
-import "github.com/leasemq/leasemq/slab"
+import "github.com/leasemq/leasemq/internal/container/slab"
 
 // radix is a set of radix trees that map queue offsets to nonzero values, usually entry indexes. All trees take their
 // 64-way nodes from one slab.

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/slab"
+	"github.com/leasemq/leasemq/internal/container/slab"
 )
 
 // View is a frozen copy of a Table, from which another goroutine can write a snapshot without the journal lock.

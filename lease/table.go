@@ -38,8 +38,8 @@ import (
 	"sort"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/slab"
-	"github.com/leasemq/leasemq/timingwheel"
+	"github.com/leasemq/leasemq/internal/container/slab"
+	"github.com/leasemq/leasemq/internal/container/timingwheel"
 )
 
 // sub is a subscription: one group reading one topic. The group's first pop of the topic creates it.

@@ -8,7 +8,7 @@ import (
 	"os"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/storage/readfault"
+	"github.com/leasemq/leasemq/internal/system/readfault"
 )
 
 // CheckSegment verifies the header of the segment that contains from, and calls fn for its records in [from, to). Both

@@ -3,7 +3,7 @@ package mmaplog
 import (
 	"fmt"
 
-	"github.com/leasemq/leasemq/internal/storage/readfault"
+	"github.com/leasemq/leasemq/internal/system/readfault"
 )
 
 // DamageError means that data that had been flushed is damaged or missing. Open fails with it, because continuing would

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/leasemq/leasemq/internal/storage/readfault"
+	"github.com/leasemq/leasemq/internal/system/readfault"
 )
 
 // segmentFile is a file that is named like a segment, as recovery or a Reader finds it. Its records are not yet

@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/internal/system/filemap"
+	"github.com/leasemq/leasemq/internal/testing/crashfs"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
-	"github.com/leasemq/leasemq/mmaplog/crashfs"
 )
 
 // For every n, the nth disk operation fails. No committed record is lost, the failure is kept and reported once, and no

@@ -11,10 +11,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/leasemq/leasemq/internal/storage/readfault"
 	"github.com/leasemq/leasemq/internal/system/directio"
 	"github.com/leasemq/leasemq/internal/system/filemap"
 	"github.com/leasemq/leasemq/internal/system/fileowner"
+	"github.com/leasemq/leasemq/internal/system/readfault"
 )
 
 // osFS is the operating system's file system.

@@ -5,7 +5,7 @@ import (
 	"context"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/storage/readfault"
+	"github.com/leasemq/leasemq/internal/system/readfault"
 )
 
 // Scan calls fn, in log order, for each record that begins in [from, to), including the log's own records. from must be

@@ -3,7 +3,7 @@ package mmaplog
 import (
 	"os"
 
-	"github.com/leasemq/leasemq/mmaplog/crashfs"
+	"github.com/leasemq/leasemq/internal/testing/crashfs"
 )
 
 // memFS is the disk of the tests: see package crashfs.

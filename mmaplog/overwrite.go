@@ -6,7 +6,7 @@ import (
 	"os"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/storage/readfault"
+	"github.com/leasemq/leasemq/internal/system/readfault"
 )
 
 // A disk replaces a sector that it has lost when the sector is written. To write a part of a page, however, the kernel

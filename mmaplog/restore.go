@@ -7,8 +7,8 @@ import (
 	"os"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/storage/readfault"
 	"github.com/leasemq/leasemq/internal/system/directio"
+	"github.com/leasemq/leasemq/internal/system/readfault"
 )
 
 var (

@@ -4,7 +4,7 @@ import (
 	"io"
 	"slices"
 
-	"github.com/leasemq/leasemq/internal/storage/readfault"
+	"github.com/leasemq/leasemq/internal/system/readfault"
 )
 
 // zeroingFile reads the blocks that the disk has lost as zeros. A bad sector then damages only its own records, and not

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testing/crashfs"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
-	"github.com/leasemq/leasemq/mmaplog/crashfs"
 )
 
 // lastFlush is a replicated log whose records from begin to end were written by one flush, which nothing promises.

@@ -9,10 +9,10 @@ package protocol
 // Decode keeps a string field that already has the decoded value, so decoding similar requests into the same variable
 // allocates nothing. Durations are in milliseconds.
 //
-// A wire:layout directive lists the fields of a type in wire order. internal/bodygen explains the directives, and
+// A wire:layout directive lists the fields of a type in wire order. protocol/internal/bodygen explains the directives, and
 // generates the methods from them. The bodies without a directive are irregular, and their methods are written by hand.
 
-//go:generate go run ../internal/bodygen
+//go:generate go run ./internal/bodygen
 
 // HelloRequest is the first frame of every connection.
 type HelloRequest struct {

@@ -13,7 +13,7 @@ import (
 	"github.com/leasemq/leasemq/client/internal/taskinfo"
 	"github.com/leasemq/leasemq/client/internal/taskjson"
 	"github.com/leasemq/leasemq/client/task"
-	"github.com/leasemq/leasemq/internal/steps/attempt"
+	"github.com/leasemq/leasemq/internal/work/attempt"
 	"github.com/leasemq/leasemq/protocol"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/steps/attempt"
+	"github.com/leasemq/leasemq/internal/work/attempt"
 )
 
 var (

@@ -17,8 +17,8 @@ import (
 	"github.com/leasemq/leasemq/client/internal/overrun"
 	"github.com/leasemq/leasemq/client/internal/taskjson"
 	"github.com/leasemq/leasemq/client/task"
-	"github.com/leasemq/leasemq/internal/steps/attempt"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/work/attempt"
 	"github.com/leasemq/leasemq/internal/work/declare"
 )
 

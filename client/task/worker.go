@@ -11,7 +11,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/internal/overrun"
 	"github.com/leasemq/leasemq/client/internal/taskjson"
-	"github.com/leasemq/leasemq/internal/steps/attempt"
+	"github.com/leasemq/leasemq/internal/work/attempt"
 )
 
 // ErrCannotRun is matched by the error that middleware sees if the Mux does not know a job's task, or cannot decode its

@@ -11,9 +11,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/inspect"
 	"github.com/leasemq/leasemq/internal/admin/backup"
-	"github.com/leasemq/leasemq/internal/calendar/timetext"
+	"github.com/leasemq/leasemq/internal/admin/inspect"
+	"github.com/leasemq/leasemq/internal/text/timetext"
 )
 
 // backupLine is the JSON result of a backup, a verification or a restore.

@@ -16,11 +16,11 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/leasemq/leasemq/broker"
-	"github.com/leasemq/leasemq/console"
-	"github.com/leasemq/leasemq/httpserver"
 	"github.com/leasemq/leasemq/internal/cluster"
 	"github.com/leasemq/leasemq/internal/cluster/peer"
 	"github.com/leasemq/leasemq/internal/config/secretfile"
+	"github.com/leasemq/leasemq/internal/web/console"
+	"github.com/leasemq/leasemq/internal/web/httpserver"
 	"github.com/leasemq/leasemq/protocol"
 )
 

@@ -9,8 +9,8 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/leasemq/leasemq/httpserver"
-	"github.com/leasemq/leasemq/internal/system/webport"
+	"github.com/leasemq/leasemq/internal/web/httpserver"
+	"github.com/leasemq/leasemq/internal/web/webport"
 )
 
 // In a container, --http must listen on every address for probes and metrics. A sidecar's connections to such a port

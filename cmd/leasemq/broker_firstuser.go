@@ -12,8 +12,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/console"
 	"github.com/leasemq/leasemq/internal/config/secretfile"
+	"github.com/leasemq/leasemq/internal/web/console"
 	"github.com/leasemq/leasemq/protocol"
 )
 

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/admin/standby"
-	"github.com/leasemq/leasemq/internal/calendar/timetext"
+	"github.com/leasemq/leasemq/internal/cluster/standby"
+	"github.com/leasemq/leasemq/internal/text/timetext"
 	"github.com/leasemq/leasemq/protocol"
 )
 

@@ -18,15 +18,15 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/console"
-	"github.com/leasemq/leasemq/httpserver"
 	"github.com/leasemq/leasemq/internal/cluster"
 	"github.com/leasemq/leasemq/internal/config/certificate"
 	"github.com/leasemq/leasemq/internal/config/secretfile"
-	"github.com/leasemq/leasemq/internal/httpapi"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/internal/system/unexported"
-	"github.com/leasemq/leasemq/internal/system/webport"
+	"github.com/leasemq/leasemq/internal/web/console"
+	"github.com/leasemq/leasemq/internal/web/httpapi"
+	"github.com/leasemq/leasemq/internal/web/httpserver"
+	"github.com/leasemq/leasemq/internal/web/webport"
 )
 
 // checkHTTP returns an error if --http is malformed, or if other machines can reach it without --http-tls or

@@ -13,10 +13,10 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/leasemq/leasemq/broker"
-	"github.com/leasemq/leasemq/httpserver"
 	"github.com/leasemq/leasemq/internal/cluster"
 	"github.com/leasemq/leasemq/internal/config/certificate"
 	"github.com/leasemq/leasemq/internal/config/settings"
+	"github.com/leasemq/leasemq/internal/web/httpserver"
 )
 
 // running is a running broker, with the parts that a reload of its settings can change.

@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/calendar/timetext"
+	"github.com/leasemq/leasemq/internal/text/timetext"
 )
 
 // choice is a flag that takes one of a few words.

@@ -23,9 +23,9 @@ import (
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/runs"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
-	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
 

@@ -17,9 +17,9 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/internal/admin/madefile"
-	"github.com/leasemq/leasemq/internal/cluster/quorum"
 	"github.com/leasemq/leasemq/internal/config/secretfile"
 	"github.com/leasemq/leasemq/internal/config/settings"
+	"github.com/leasemq/leasemq/internal/storage/quorum"
 )
 
 func (a *app) configCommand() *cobra.Command {

@@ -15,8 +15,8 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
 	"github.com/leasemq/leasemq/internal/admin/summary"
-	"github.com/leasemq/leasemq/internal/calendar/timetext"
 	"github.com/leasemq/leasemq/internal/text/plaintext"
+	"github.com/leasemq/leasemq/internal/text/timetext"
 )
 
 // deadLine is a dead letter or a retrying job as JSON.

@@ -29,7 +29,7 @@ import (
 
 var update = flag.Bool("update", false, "write the generated parts of docs/reference and deploy/leasemq.yaml")
 
-const regenerate = "go test ./cmd/leasemq ./httpserver -run TestReference -update"
+const regenerate = "go test ./cmd/leasemq ./internal/web/httpserver -run TestReference -update"
 
 // parallelUnlessUpdating keeps tests that write the same page from running at the same time.
 func parallelUnlessUpdating(t *testing.T) {

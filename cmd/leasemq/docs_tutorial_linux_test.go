@@ -96,7 +96,7 @@ func TestGoTutorialPrintsWhatItShows(t *testing.T) {
 		t.Errorf("the page shows:\n%s\nbut its commands print:\n%s", shown, printed)
 	}
 
-	menu := read(t, "../../console/page/console.js")
+	menu := read(t, "../../internal/web/console/page/console.js")
 	for _, named := range regexp.MustCompile(`\*\*(.+?)\*\*`).FindAllStringSubmatch(page, -1) {
 		if !strings.Contains(menu, fmt.Sprintf("name: %q", named[1])) {
 			t.Errorf("the console has no page %q", named[1])

@@ -17,8 +17,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/calendar/timetext"
 	"github.com/leasemq/leasemq/internal/config/configfile"
+	"github.com/leasemq/leasemq/internal/text/timetext"
 	"github.com/leasemq/leasemq/protocol"
 )
 

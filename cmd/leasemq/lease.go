@@ -14,8 +14,8 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
-	"github.com/leasemq/leasemq/internal/calendar/timetext"
 	"github.com/leasemq/leasemq/internal/text/plaintext"
+	"github.com/leasemq/leasemq/internal/text/timetext"
 )
 
 func (a *app) leaseCommand() *cobra.Command {

@@ -16,8 +16,8 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/manifest"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
-	"github.com/leasemq/leasemq/internal/calendar/timetable"
 	"github.com/leasemq/leasemq/internal/text/plaintext"
+	"github.com/leasemq/leasemq/internal/text/timetable"
 	"github.com/leasemq/leasemq/protocol"
 )
 

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/text/messagefile"
+	"github.com/leasemq/leasemq/internal/admin/messagefile"
 	"github.com/leasemq/leasemq/protocol"
 )
 

@@ -17,8 +17,8 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/calendar/timetext"
-	"github.com/leasemq/leasemq/internal/text/messagefile"
+	"github.com/leasemq/leasemq/internal/admin/messagefile"
+	"github.com/leasemq/leasemq/internal/text/timetext"
 	"github.com/leasemq/leasemq/internal/text/tracecontext"
 )
 

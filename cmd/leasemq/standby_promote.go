@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/admin/standby"
+	"github.com/leasemq/leasemq/internal/cluster/standby"
 )
 
 // promotionLine is the JSON result of a promotion.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/summary"
-	"github.com/leasemq/leasemq/top"
+	"github.com/leasemq/leasemq/internal/admin/top"
 )
 
 const (

@@ -11,9 +11,9 @@ import (
 
 	project "github.com/leasemq/leasemq"
 	"github.com/leasemq/leasemq/internal/cluster/replica"
+	"github.com/leasemq/leasemq/internal/storage/snapshot"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/snapshot"
 )
 
 type versionInfo struct {

@@ -19,8 +19,8 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/logline"
-	"github.com/leasemq/leasemq/internal/system/webport"
 	"github.com/leasemq/leasemq/internal/text/nearest"
+	"github.com/leasemq/leasemq/internal/web/webport"
 	"github.com/leasemq/leasemq/internal/work"
 	"github.com/leasemq/leasemq/protocol"
 )

@@ -12,9 +12,9 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/calendar/timetext"
+	"github.com/leasemq/leasemq/internal/admin/messagefile"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
-	"github.com/leasemq/leasemq/internal/text/messagefile"
+	"github.com/leasemq/leasemq/internal/text/timetext"
 	"github.com/leasemq/leasemq/protocol"
 )
 

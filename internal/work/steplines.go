@@ -11,7 +11,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/steps/attempt"
+	"github.com/leasemq/leasemq/internal/work/attempt"
 	"github.com/leasemq/leasemq/protocol"
 )
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/steps/attempt"
+	"github.com/leasemq/leasemq/internal/work/attempt"
 )
 
 // This file connects the step lines of a job to package attempt, which holds the rules. steplines.go has their JSON.

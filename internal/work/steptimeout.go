@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/steps/attempt"
+	"github.com/leasemq/leasemq/internal/work/attempt"
 )
 
 // stepTimers keeps the time of the functions of one job that their process cannot interrupt. A function that exceeds its

@@ -8,7 +8,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/leader/schedules"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/admin/actionlog"
+	"github.com/leasemq/leasemq/internal/storage/actionlog"
 	"github.com/leasemq/leasemq/protocol"
 )
 

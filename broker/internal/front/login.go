@@ -4,10 +4,10 @@ import (
 	"bytes"
 	"time"
 
-	"github.com/leasemq/leasemq/access"
 	"github.com/leasemq/leasemq/broker/internal/leader"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/internal/config/passwordcost"
+	"github.com/leasemq/leasemq/internal/state/access"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/xdg-go/scram"

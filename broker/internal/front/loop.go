@@ -10,8 +10,8 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/heartbeat"
-	"github.com/leasemq/leasemq/internal/system/fairqueue"
-	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/internal/container/fairqueue"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	netconn "github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )

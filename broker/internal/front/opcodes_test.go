@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/broker/internal/leader"
-	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
 

@@ -1,9 +1,9 @@
 package front
 
 import (
-	"github.com/leasemq/leasemq/access"
 	"github.com/leasemq/leasemq/broker/internal/leader"
 	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/internal/state/access"
 	"github.com/leasemq/leasemq/protocol"
 )
 

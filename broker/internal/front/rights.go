@@ -3,10 +3,10 @@ package front
 import (
 	"encoding/binary"
 
-	"github.com/leasemq/leasemq/access"
 	"github.com/leasemq/leasemq/broker/internal/leader"
 	"github.com/leasemq/leasemq/broker/internal/leader/schedules"
 	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/internal/state/access"
 	"github.com/leasemq/leasemq/protocol"
 )
 

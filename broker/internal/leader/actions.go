@@ -3,7 +3,7 @@ package leader
 import (
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/heartbeat"
-	"github.com/leasemq/leasemq/internal/admin/actionlog"
+	"github.com/leasemq/leasemq/internal/storage/actionlog"
 )
 
 // noteFirstUse records in the action log that a request has created a missing topic or group.

@@ -5,7 +5,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker/internal/receipt"
 	"github.com/leasemq/leasemq/internal/rawrecord"
-	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )

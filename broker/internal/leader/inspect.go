@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"math/bits"
 
-	"github.com/leasemq/leasemq/background"
 	"github.com/leasemq/leasemq/broker/internal/leader/pick"
+	"github.com/leasemq/leasemq/internal/system/background"
 )
 
 // The methods in this file let the tests of package broker drive and observe a leader with Options.Manual.

@@ -1,11 +1,11 @@
 package leader
 
 import (
-	"github.com/leasemq/leasemq/assign"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/heartbeat"
-	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/internal/state/assign"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
 

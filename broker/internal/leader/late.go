@@ -4,9 +4,9 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/leader/deadletter"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/delay"
-	"github.com/leasemq/leasemq/history"
-	"github.com/leasemq/leasemq/journal"
-	"github.com/leasemq/leasemq/state"
+	"github.com/leasemq/leasemq/internal/state"
+	"github.com/leasemq/leasemq/internal/storage/history"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 )
 
 // A message may have a start deadline (codec.StartWithin). A pop detects a missed deadline only when it has read the

@@ -1,8 +1,8 @@
 package leader
 
 import (
-	"github.com/leasemq/leasemq/assign"
-	"github.com/leasemq/leasemq/retention"
+	"github.com/leasemq/leasemq/internal/state/assign"
+	"github.com/leasemq/leasemq/internal/storage/retention"
 )
 
 // The methods of this file implement query.Leader.

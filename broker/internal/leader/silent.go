@@ -4,11 +4,11 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/leasemq/leasemq/assign"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/heartbeat"
-	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/internal/state/assign"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 )
 
 // silentSessions holds the sessions that have been silent for their timeout and are about to be ended.

@@ -12,10 +12,10 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/heartbeat"
+	"github.com/leasemq/leasemq/internal/container/timingwheel"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/text/errorprint"
-	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/timingwheel"
 )
 
 // A consumer is stalled when it holds messages but has finished none and reported no progress for its group's

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker/internal/node"
-	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
 

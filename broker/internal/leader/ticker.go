@@ -4,11 +4,11 @@ import (
 	"math"
 	"time"
 
-	"github.com/leasemq/leasemq/background"
 	"github.com/leasemq/leasemq/broker/internal/leader/deadletter"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/internal/system/background"
 )
 
 const (

@@ -7,14 +7,14 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/leasemq/leasemq/access"
 	"github.com/leasemq/leasemq/broker/internal/leader/deadletter"
 	"github.com/leasemq/leasemq/broker/internal/leader/priority"
 	"github.com/leasemq/leasemq/broker/internal/leader/send"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/internal/state/access"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -193,7 +193,7 @@ func (ad *admin) isEmpty(topicSlot uint32) bool {
 	return empty
 }
 
-// putTopic creates or updates a topic and its limits, which retention/topics.go enforces.
+// putTopic creates or updates a topic and its limits, which internal/storage/retention/topics.go enforces.
 func (ad *admin) putTopic(o *request.Request, r *protocol.PutTopicRequest) {
 	if len(r.Rules) > 0 &&
 		o.Refused(ad.Tx.Admit(journal.Need{Format: journal.FormatRules, What: "the limits of a topic"})) {

@@ -4,9 +4,9 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/leasemq/leasemq/assign"
 	"github.com/leasemq/leasemq/broker/internal/holdup"
 	"github.com/leasemq/leasemq/broker/internal/leader/waitlist"
+	"github.com/leasemq/leasemq/internal/state/assign"
 	"github.com/leasemq/leasemq/lease"
 )
 

@@ -5,8 +5,8 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/heartbeat"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/text/errorprint"
-	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/lease"
 )
 

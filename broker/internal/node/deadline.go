@@ -5,8 +5,8 @@ import (
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
-	"github.com/leasemq/leasemq/dedup"
-	"github.com/leasemq/leasemq/state"
+	"github.com/leasemq/leasemq/internal/state"
+	"github.com/leasemq/leasemq/internal/state/dedup"
 )
 
 // Now reads the clocks that decide whether a job can still start. It needs no lock.

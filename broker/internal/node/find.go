@@ -7,11 +7,11 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/state"
+	"github.com/leasemq/leasemq/internal/storage/scheduler"
 	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/scheduler"
-	"github.com/leasemq/leasemq/state"
 )
 
 // A message id contains the log position of the message's first record. A forged id can point into a body in which a

@@ -10,7 +10,7 @@ import (
 
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
-	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 )
 
 // IndexHash hashes the entries of all queues and of all pending delayed messages. It takes the lock. While an entry

@@ -7,12 +7,12 @@ import (
 
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/dedup"
+	"github.com/leasemq/leasemq/internal/state"
+	"github.com/leasemq/leasemq/internal/state/dedup"
+	"github.com/leasemq/leasemq/internal/storage/scheduler"
 	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/scheduler"
-	"github.com/leasemq/leasemq/state"
 )
 
 // MessageOfKey returns the id of the message that has a unique key in a topic, and a hint for Locate. ok is false if the

@@ -29,15 +29,15 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/tasks"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
-	"github.com/leasemq/leasemq/internal/admin/actionlog"
+	"github.com/leasemq/leasemq/internal/state"
+	"github.com/leasemq/leasemq/internal/storage/actionlog"
 	"github.com/leasemq/leasemq/internal/storage/diskwatch"
+	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/internal/storage/reindex"
+	"github.com/leasemq/leasemq/internal/storage/scheduler"
 	"github.com/leasemq/leasemq/internal/storage/stored"
-	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/reindex"
-	"github.com/leasemq/leasemq/scheduler"
-	"github.com/leasemq/leasemq/state"
 )
 
 // ErrStoreFailed wraps the reason why a node has failed.

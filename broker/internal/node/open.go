@@ -17,16 +17,16 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
-	"github.com/leasemq/leasemq/internal/admin/actionlog"
-	"github.com/leasemq/leasemq/internal/cluster/quorum"
+	"github.com/leasemq/leasemq/internal/state"
+	"github.com/leasemq/leasemq/internal/storage/actionlog"
+	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/internal/storage/quorum"
+	"github.com/leasemq/leasemq/internal/storage/reindex"
+	"github.com/leasemq/leasemq/internal/storage/scheduler"
 	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
-	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/mmaplog"
-	"github.com/leasemq/leasemq/reindex"
-	"github.com/leasemq/leasemq/scheduler"
-	"github.com/leasemq/leasemq/state"
 )
 
 // New returns a node that is not open yet.

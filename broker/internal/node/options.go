@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/consumequeue"
-	"github.com/leasemq/leasemq/internal/cluster/quorum"
+	"github.com/leasemq/leasemq/internal/state"
+	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/internal/storage/quorum"
+	"github.com/leasemq/leasemq/internal/storage/retention"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
-	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/retention"
-	"github.com/leasemq/leasemq/state"
 )
 
 // Adjustable holds the Options that can change while the engine runs.

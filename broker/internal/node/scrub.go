@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/leasemq/leasemq/broker/internal/scrub"
-	"github.com/leasemq/leasemq/journal"
-	"github.com/leasemq/leasemq/state"
+	"github.com/leasemq/leasemq/internal/state"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 )
 
 // prepareScrubber connects the background check to the node. A follower starts it at once, and a single broker when it

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker/internal/request"
-	"github.com/leasemq/leasemq/state"
+	"github.com/leasemq/leasemq/internal/state"
 )
 
 // A read that hangs keeps its goroutine until the disk answers. The code in this file keeps such a read from blocking

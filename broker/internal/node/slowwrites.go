@@ -3,7 +3,7 @@ package node
 import (
 	"time"
 
-	"github.com/leasemq/leasemq/internal/cluster/quorum"
+	"github.com/leasemq/leasemq/internal/storage/quorum"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 

@@ -1,6 +1,6 @@
 package node
 
-import "github.com/leasemq/leasemq/journal"
+import "github.com/leasemq/leasemq/internal/storage/journal"
 
 // AddStorageStats adds the metrics of the log, the disk, the snapshots, the indexes and the limits.
 func (rd *Reader) AddStorageStats(add func(name string, value uint64)) {

@@ -5,10 +5,10 @@ import (
 	"fmt"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/history"
-	"github.com/leasemq/leasemq/internal/steps/steptable"
+	"github.com/leasemq/leasemq/internal/state"
+	"github.com/leasemq/leasemq/internal/state/steptable"
+	"github.com/leasemq/leasemq/internal/storage/history"
 	"github.com/leasemq/leasemq/mmaplog"
-	"github.com/leasemq/leasemq/state"
 )
 
 // ReadStep reads a step from the log, and follows it if retention moves it meanwhile. A *protocol.TemporaryError means

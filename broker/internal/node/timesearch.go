@@ -7,10 +7,10 @@ import (
 
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
+	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/mmaplog"
-	"github.com/leasemq/leasemq/state"
 )
 
 // Messages without a delay are ordered by time within a queue. A delayed message counts by its due time, but can follow

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker/internal/request"
-	"github.com/leasemq/leasemq/internal/admin/actionlog"
+	"github.com/leasemq/leasemq/internal/storage/actionlog"
 	"github.com/leasemq/leasemq/protocol"
 )
 

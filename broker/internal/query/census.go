@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/state"
 )
 
 // The broker keeps no backlog per task, because a send would have to pay for it. A census counts the backlog on request.

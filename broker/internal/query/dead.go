@@ -5,10 +5,10 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/leasemq/leasemq/access"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
-	"github.com/leasemq/leasemq/history"
+	"github.com/leasemq/leasemq/internal/state/access"
+	"github.com/leasemq/leasemq/internal/storage/history"
 	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"

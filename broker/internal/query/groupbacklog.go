@@ -4,9 +4,9 @@ import (
 	"sort"
 	"time"
 
-	"github.com/leasemq/leasemq/assign"
 	"github.com/leasemq/leasemq/broker/internal/node"
-	"github.com/leasemq/leasemq/retention"
+	"github.com/leasemq/leasemq/internal/state/assign"
+	"github.com/leasemq/leasemq/internal/storage/retention"
 )
 
 // backlogHoldSlice is about how many cursors monitoring reads in one hold of the lock, which takes half a millisecond.

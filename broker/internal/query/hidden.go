@@ -1,8 +1,8 @@
 package query
 
 import (
-	"github.com/leasemq/leasemq/access"
 	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/internal/state/access"
 	"github.com/leasemq/leasemq/protocol"
 )
 

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/leasemq/leasemq/assign"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/internal/state/assign"
 	"github.com/leasemq/leasemq/protocol"
 )
 

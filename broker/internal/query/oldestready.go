@@ -6,7 +6,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/delay"
-	"github.com/leasemq/leasemq/state"
+	"github.com/leasemq/leasemq/internal/state"
 )
 
 // The age of a message is in its record, and reading one for each queue of each group would be slow. Among messages

@@ -10,7 +10,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
-	"github.com/leasemq/leasemq/internal/steps/steptable"
+	"github.com/leasemq/leasemq/internal/state/steptable"
 	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"

@@ -5,13 +5,13 @@
 package query
 
 import (
-	"github.com/leasemq/leasemq/assign"
 	"github.com/leasemq/leasemq/broker/internal/holdup"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/internal/state"
+	"github.com/leasemq/leasemq/internal/state/assign"
+	"github.com/leasemq/leasemq/internal/storage/retention"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/retention"
-	"github.com/leasemq/leasemq/state"
 )
 
 // Queries answers the queries of one node.

@@ -5,11 +5,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leasemq/leasemq/access"
-	"github.com/leasemq/leasemq/background"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/broker/internal/timeline"
+	"github.com/leasemq/leasemq/internal/state/access"
+	"github.com/leasemq/leasemq/internal/system/background"
 	"github.com/leasemq/leasemq/protocol"
 )
 

@@ -51,7 +51,7 @@ func (qs *Queries) AllStats() []protocol.Stat {
 }
 
 // stateStats returns the metrics that need the lock. Each must take constant time, and each also needs a row in
-// httpserver/statmetrics.go.
+// internal/web/httpserver/statmetrics.go.
 func (qs *Queries) stateStats() []protocol.Stat {
 	list := make([]protocol.Stat, 0, 300)
 	add := func(name string, v uint64) { list = append(list, protocol.Stat{Name: name, Value: v}) }

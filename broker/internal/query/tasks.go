@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/leasemq/leasemq/access"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/broker/internal/tasks"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/access"
 	"github.com/leasemq/leasemq/protocol"
 )
 

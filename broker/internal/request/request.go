@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/leasemq/leasemq/access"
-	"github.com/leasemq/leasemq/internal/admin/actionlog"
+	"github.com/leasemq/leasemq/internal/state/access"
+	"github.com/leasemq/leasemq/internal/storage/actionlog"
 	"github.com/leasemq/leasemq/protocol"
 )
 

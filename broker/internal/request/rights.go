@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
-	"github.com/leasemq/leasemq/access"
+	"github.com/leasemq/leasemq/internal/state/access"
 	"github.com/leasemq/leasemq/protocol"
 )
 

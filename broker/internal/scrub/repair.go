@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leasemq/leasemq/background"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/cluster/quorum"
+	"github.com/leasemq/leasemq/internal/storage/quorum"
+	"github.com/leasemq/leasemq/internal/system/background"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 

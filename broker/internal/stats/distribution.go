@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/leasemq/leasemq/internal/metrics/histogram"
+	"github.com/leasemq/leasemq/internal/container/histogram"
 	"github.com/leasemq/leasemq/lease"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/broker/internal/stats"
-	"github.com/leasemq/leasemq/internal/metrics/histogram"
+	"github.com/leasemq/leasemq/internal/container/histogram"
 	"github.com/leasemq/leasemq/protocol"
 )
 

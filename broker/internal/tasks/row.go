@@ -3,7 +3,7 @@ package tasks
 import (
 	"github.com/leasemq/leasemq/broker/internal/stats"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/metrics/histogram"
+	"github.com/leasemq/leasemq/internal/container/histogram"
 	"github.com/leasemq/leasemq/protocol"
 )
 

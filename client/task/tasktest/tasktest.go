@@ -36,8 +36,8 @@ import (
 	"github.com/leasemq/leasemq/client/internal/taskinfo"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/steps/attempt"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/work/attempt"
 	"github.com/leasemq/leasemq/internal/work/declare"
 	"github.com/leasemq/leasemq/protocol"
 )

@@ -14,8 +14,8 @@ import (
 	"strconv"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/storage/snapshot"
 	"github.com/leasemq/leasemq/mmaplog"
-	"github.com/leasemq/leasemq/snapshot"
 )
 
 // The checksums in the manifest show that a file is what the broker has sent. This file checks whether the broker has

@@ -18,10 +18,10 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/madefile"
+	"github.com/leasemq/leasemq/internal/storage/snapshot"
 	"github.com/leasemq/leasemq/internal/system/durable"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/snapshot"
 )
 
 // ToDirectory updates a backup in four steps. The directory holds a complete backup whenever the process is

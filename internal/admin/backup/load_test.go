@@ -9,7 +9,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/inspect"
+	"github.com/leasemq/leasemq/internal/admin/inspect"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
 

@@ -18,10 +18,10 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/internal/admin/madefile"
-	"github.com/leasemq/leasemq/internal/cluster/sites"
+	"github.com/leasemq/leasemq/internal/state/sites"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/system/durable"
 	"github.com/leasemq/leasemq/internal/system/fileowner"
-	"github.com/leasemq/leasemq/journal"
 )
 
 // A restore fills the directory restoringName inside the data directory, verifies the files, and moves them out.

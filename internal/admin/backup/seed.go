@@ -12,8 +12,8 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/madefile"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/system/durable"
-	"github.com/leasemq/leasemq/journal"
 )
 
 // A standby's first copy is a backup inside its data directory, whose files are then moved into place. The copy

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leasemq/leasemq/internal/calendar/timetext"
 	"github.com/leasemq/leasemq/internal/config/configfile"
 	"github.com/leasemq/leasemq/internal/text/nearest"
+	"github.com/leasemq/leasemq/internal/text/timetext"
 	"github.com/leasemq/leasemq/protocol"
 )
 

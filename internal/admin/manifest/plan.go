@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leasemq/leasemq/access"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/unsubscribed"
-	"github.com/leasemq/leasemq/internal/cluster/sites"
+	"github.com/leasemq/leasemq/internal/state/access"
+	"github.com/leasemq/leasemq/internal/state/sites"
 	"github.com/leasemq/leasemq/protocol"
 )
 

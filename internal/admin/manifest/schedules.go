@@ -13,9 +13,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/calendar/timetable"
 	"github.com/leasemq/leasemq/internal/config/configfile"
 	"github.com/leasemq/leasemq/internal/text/plaintext"
+	"github.com/leasemq/leasemq/internal/text/timetable"
 	"github.com/leasemq/leasemq/protocol"
 )
 

@@ -1,5 +1,5 @@
 // Package messagejson defines the JSON forms of messages and jobs that the commands print and the HTTP API returns.
-// Programs depend on these fields, so they may only be added. internal/httpapi/openapi.yaml describes them.
+// Programs depend on these fields, so they may only be added. internal/web/httpapi/openapi.yaml describes them.
 package messagejson
 
 import (

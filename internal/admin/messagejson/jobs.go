@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/calendar/timetext"
+	"github.com/leasemq/leasemq/internal/text/timetext"
 )
 
 // Progress is the latest progress report of the consumer that holds a lease.

@@ -25,10 +25,10 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/internal/testing/badsector"
+	"github.com/leasemq/leasemq/internal/testing/crashfs"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
-	"github.com/leasemq/leasemq/mmaplog/crashfs"
 )
 
 // These tests run whole clusters and real clients in one testing/synctest bubble, so all sleeps are in fake time. Logs,

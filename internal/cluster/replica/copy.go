@@ -11,9 +11,9 @@ import (
 	"strings"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/storage/readfault"
+	"github.com/leasemq/leasemq/internal/storage/snapshot"
+	"github.com/leasemq/leasemq/internal/system/readfault"
 	"github.com/leasemq/leasemq/mmaplog"
-	"github.com/leasemq/leasemq/snapshot"
 )
 
 // A copy consists of another node's newest snapshot and its segment files up to a committed entry. Any member can serve

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker"
-	"github.com/leasemq/leasemq/internal/cluster/quorum"
+	"github.com/leasemq/leasemq/internal/storage/quorum"
+	"github.com/leasemq/leasemq/internal/testing/crashfs"
 	"github.com/leasemq/leasemq/mmaplog"
-	"github.com/leasemq/leasemq/mmaplog/crashfs"
 )
 
 func newDisk() *disk { return crashfs.New[mmaplog.File, mmaplog.Mapping]() }

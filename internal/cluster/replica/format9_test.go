@@ -15,9 +15,9 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/storage/snapshot"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/snapshot"
 )
 
 // version9 is like version8, but its cluster has agreed on format 9. It also holds what writeVersion9 leaves: with the

@@ -12,7 +12,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/cluster/quorum"
+	"github.com/leasemq/leasemq/internal/storage/quorum"
 )
 
 // version8 has the directories of a cluster of three, without their queue indexes. Commit 486eae6 wrote it, and

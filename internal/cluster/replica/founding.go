@@ -11,8 +11,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/system/durable"
-	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/lease"
 )
 

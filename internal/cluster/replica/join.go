@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leasemq/leasemq/internal/storage/readfault"
-	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/internal/system/readfault"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 

@@ -17,7 +17,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/cluster/quorum"
+	"github.com/leasemq/leasemq/internal/storage/quorum"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 

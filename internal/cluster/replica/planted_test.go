@@ -54,7 +54,7 @@ func TestSimulationFindsPlantedBugs(t *testing.T) {
 		`fmt.Errorf("read the last Raft entry: %w", err)`, `fmt.Errorf("%w: %w", err, errStartOver)`,
 		"has started over|has given up data that was not damaged",
 	}, {
-		"the lease clock runs during a stall", "../../../journal/clock.go",
+		"the lease clock runs during a stall", "../../../internal/storage/journal/clock.go",
 		"j.Stable() >= c.awaited", "true",
 		"a stall has expired leases",
 	}, {

@@ -27,9 +27,9 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker"
-	"github.com/leasemq/leasemq/internal/cluster/quorum"
+	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/internal/storage/quorum"
 	"github.com/leasemq/leasemq/internal/system/longlock"
-	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 

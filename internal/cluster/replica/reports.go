@@ -14,8 +14,8 @@ import (
 	"github.com/leasemq/leasemq"
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/cluster/quorum"
-	"github.com/leasemq/leasemq/retention"
+	"github.com/leasemq/leasemq/internal/storage/quorum"
+	"github.com/leasemq/leasemq/internal/storage/retention"
 )
 
 const (

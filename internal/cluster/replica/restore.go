@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/leasemq/leasemq/internal/storage/readfault"
+	"github.com/leasemq/leasemq/internal/system/readfault"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leasemq/leasemq/internal/cluster/quorum"
+	"github.com/leasemq/leasemq/internal/storage/quorum"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 

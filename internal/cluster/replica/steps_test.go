@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/steps/attempt"
+	"github.com/leasemq/leasemq/internal/work/attempt"
 )
 
 const stepsName = "steps"

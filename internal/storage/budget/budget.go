@@ -19,7 +19,7 @@ package budget
 import (
 	"math"
 
-	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 )
 
 // Unlimited is more bytes than any disk has.

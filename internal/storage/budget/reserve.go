@@ -1,6 +1,6 @@
 package budget
 
-import "github.com/leasemq/leasemq/journal"
+import "github.com/leasemq/leasemq/internal/storage/journal"
 
 // The reserve is space that the broker holds in files, so that other programs cannot take it (docs/decisions/010). It
 // consists of a base, for snapshots and other files, and a spare segment. When the log cannot allocate a segment, it gets

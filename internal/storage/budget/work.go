@@ -1,6 +1,6 @@
 package budget
 
-import "github.com/leasemq/leasemq/journal"
+import "github.com/leasemq/leasemq/internal/storage/journal"
 
 // This file gives the last room to the deliveries that free space.
 

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/leasemq/leasemq/internal/storage/readfault"
+	"github.com/leasemq/leasemq/internal/system/readfault"
 )
 
 // failureCounts is the longest time for which a disk counts as failing after an operation has failed.

@@ -13,12 +13,12 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/internal/rawrecord"
+	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/storage/diskwatch"
-	"github.com/leasemq/leasemq/internal/storage/readfault"
-	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/internal/storage/reindex"
+	"github.com/leasemq/leasemq/internal/system/readfault"
 	"github.com/leasemq/leasemq/mmaplog"
-	"github.com/leasemq/leasemq/reindex"
-	"github.com/leasemq/leasemq/state"
 )
 
 // Options configure a Reader. All fields must be set.

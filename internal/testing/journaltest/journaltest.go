@@ -11,12 +11,12 @@ import (
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/state"
+	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/internal/storage/reindex"
+	"github.com/leasemq/leasemq/internal/storage/scheduler"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
-	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
-	"github.com/leasemq/leasemq/reindex"
-	"github.com/leasemq/leasemq/scheduler"
-	"github.com/leasemq/leasemq/state"
 )
 
 // SegmentBytes is the size of a segment and of the log's buffer.

@@ -460,7 +460,7 @@ def timeout_fields(timeout_ms: int) -> Line:
 
 
 def key_of(id: str, properties: Mapping[str, str], group: str, *parts: str) -> str:
-    """Returns the idempotency key of a job's step or child, as internal/steps/attempt/key.go does."""
+    """Returns the idempotency key of a job's step or child, as internal/work/attempt/key.go does."""
     encoded = (part.encode(errors="surrogateescape") for part in (properties.get(STEP_KEY, id), group, *parts))
     digest = bytearray(hashlib.sha256(b"".join(b"%d:%b" % (len(part), part) for part in encoded)).digest()[:16])
     digest[6], digest[8] = digest[6] & 0x0F | 0x80, digest[8] & 0x3F | 0x80  # version 8 of RFC 9562

@@ -3,9 +3,9 @@ package assigned
 import (
 	"slices"
 
-	"github.com/leasemq/leasemq/assign"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/assign"
 	"github.com/leasemq/leasemq/protocol"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )

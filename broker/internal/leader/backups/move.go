@@ -11,10 +11,10 @@ import (
 
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
-	"github.com/leasemq/leasemq/internal/cluster/quorum"
-	"github.com/leasemq/leasemq/internal/cluster/sites"
+	"github.com/leasemq/leasemq/internal/state/sites"
+	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/internal/storage/quorum"
 	"github.com/leasemq/leasemq/internal/system/durable"
-	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
 

@@ -7,13 +7,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/leasemq/leasemq/background"
 	"github.com/leasemq/leasemq/broker/internal/leader/backups"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/cluster/quorum"
-	"github.com/leasemq/leasemq/journal"
-	"github.com/leasemq/leasemq/retention"
+	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/internal/storage/quorum"
+	"github.com/leasemq/leasemq/internal/storage/retention"
+	"github.com/leasemq/leasemq/internal/system/background"
 )
 
 const (

@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/leasemq/leasemq/background"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/stats"
+	"github.com/leasemq/leasemq/internal/system/background"
 )
 
 // Evictor is the background loop that frees the chunks.

@@ -3,10 +3,10 @@ package schedules
 import (
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
-	"github.com/leasemq/leasemq/internal/calendar/timetable"
-	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/internal/state"
+	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/internal/text/timetable"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/state"
 )
 
 // ChangeLogBytes is the most that a CHANGE_SCHEDULE appends: a message with the broker's properties.

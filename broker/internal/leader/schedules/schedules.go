@@ -12,14 +12,14 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/leasemq/leasemq/background"
 	"github.com/leasemq/leasemq/broker/internal/leader/send"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/dedup"
-	"github.com/leasemq/leasemq/internal/calendar/timetable"
-	"github.com/leasemq/leasemq/journal"
-	"github.com/leasemq/leasemq/state"
+	"github.com/leasemq/leasemq/internal/state"
+	"github.com/leasemq/leasemq/internal/state/dedup"
+	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/internal/system/background"
+	"github.com/leasemq/leasemq/internal/text/timetable"
 )
 
 // Schedules serves the requests for schedules, and runs the loop that sends their ticks.

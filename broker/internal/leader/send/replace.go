@@ -7,9 +7,9 @@ import (
 
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/internal/storage/scheduler"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/scheduler"
 )
 
 // A replacing message is never a duplicate by its unique key. It takes the key over, and ends the key's message if that

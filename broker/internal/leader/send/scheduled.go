@@ -4,7 +4,7 @@ import (
 	"cmp"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
 

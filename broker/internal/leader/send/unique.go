@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	"github.com/leasemq/leasemq/broker/internal/request"
-	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
 

@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/leasemq/leasemq/access"
 	"github.com/leasemq/leasemq/broker/internal/leader/send"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/steps/steptable"
-	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/internal/state/access"
+	"github.com/leasemq/leasemq/internal/state/steptable"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )

@@ -7,8 +7,8 @@ import (
 
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/steps/steptable"
-	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/internal/state/steptable"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/lease"
 )
 

@@ -13,11 +13,11 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/steps/steptable"
-	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/internal/container/timingwheel"
+	"github.com/leasemq/leasemq/internal/state/steptable"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/timingwheel"
 )
 
 // Leader is what steps need from the other subjects of the leader.

@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker/internal/holdup"
-	"github.com/leasemq/leasemq/timingwheel"
+	"github.com/leasemq/leasemq/internal/container/timingwheel"
 )
 
 // Env is what the list needs from the broker. Its methods may wake subscriptions, but must not add or remove pops.

@@ -2,7 +2,7 @@ package waits
 
 import (
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/state"
+	"github.com/leasemq/leasemq/internal/state"
 )
 
 // EndIfLateFunc reports whether an open job of a subscription has missed its start deadline, and ends the job if so. It

@@ -15,8 +15,8 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/container/timingwheel"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/timingwheel"
 )
 
 // Client is the sender of a WAIT. Any goroutine may call its methods, unless they say otherwise.

@@ -1,4 +1,4 @@
-"""Orders the steps of a job's asyncio tasks around a failure, as internal/steps/attempt/branches.go does in Go.
+"""Orders the steps of a job's asyncio tasks around a failure, as internal/work/attempt/branches.go does in Go.
 
 A saved failure reaches the job's code only when the other branches are between steps, and they start no new step until
 the code has reacted. A cancellation therefore cuts no function short. The same holds in a replay, where a branch could

@@ -1,0 +1,145 @@
+package state
+
+import (
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/dedup"
+	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// Whether a job is open is computed from the lease table on every call. A unique key is not a lock that must be
+// released, so no way of ending a job can leave its key taken.
+
+// Now holds the clock readings by which start deadlines are judged.
+type Now struct {
+	DelayMs int64
+	LeaseMs int64
+	AheadMs int64 // the wall clock minus the delay clock
+}
+
+// Misses reports whether an attempt that cannot start before readyMs on the lease clock is too late.
+func (n Now) Misses(d codec.StartDeadline, readyMs int64) bool {
+	return d.MissedAt(n.DelayMs+max(readyMs-n.LeaseMs, 0), n.AheadMs)
+}
+
+// IsOpen reports whether a message is ready, blocked, leased or retrying in every group whose filter accepts its tag.
+// Without such a group, a message is open while its topic stores it. tagHash is the codec.TagHash of its tag.
+// IsOpen ignores the message's start deadline; StandsFor does not.
+func (st *State) IsOpen(m MessageName, tagHash uint64) bool {
+	return st.StandsFor(m, dedup.Job{TagHash: tagHash}, tagHash, Now{})
+}
+
+// StandsFor reports whether the message m, which job describes, is leased or can still start in every group that would
+// receive a new message with the given tag.
+func (st *State) StandsFor(m MessageName, job dedup.Job, tagHash uint64, now Now) bool {
+	return st.covers(m, job, tagHash, protocol.UniqueUntilEnded, now)
+}
+
+// KeyTaken is KeyTakenAt with the lease clock of the newest record, and a wall clock that equals the delay clock wallMs.
+func (st *State) KeyTaken(topicSlot uint32, key dedup.KeyHash, first dedup.Place, tagHash uint64, wallMs int64) bool {
+	return st.KeyTakenAt(topicSlot, key, first, tagHash, Now{DelayMs: wallMs, LeaseMs: st.LeaseMs})
+}
+
+// KeyTakenAt reports whether a new message with the given tag is a duplicate of the message at first, which
+// dedup.Table.CheckKey has found for its unique key.
+func (st *State) KeyTakenAt(topicSlot uint32, key dedup.KeyHash, first dedup.Place, tagHash uint64, now Now) bool {
+	topic := st.Topics.At(topicSlot)
+	if topic.Rules.UniqueUntil == protocol.UniqueUntilWindow {
+		return true
+	}
+	job := st.Stored.JobOf(topic.ID, key)
+	if first.Queue&PlaceDelayed == 0 {
+		m := MessageName{Topic: topic.ID, Queue: first.Queue, Offset: first.Offset}
+		return st.covers(m, job, tagHash, topic.Rules.UniqueUntil, now)
+	}
+	delayed := st.Delayed.Pending(job.Number)
+	if job.Number == 0 { // sent before the topic got its rule, so only the due time is known
+		delayed = now.DelayMs/1000 < codec.DelayHandle(first.Offset).Second()
+	}
+	if !delayed || now.Misses(job.Deadline, 0) {
+		return false
+	}
+	for _, sub := range st.Leases.SubsOf(topic.ID) {
+		if st.Leases.Accepts(sub, tagHash) && !st.Leases.Accepts(sub, job.TagHash) {
+			return false
+		}
+	}
+	return true
+}
+
+// covers reports whether the message m, which job describes, still has to be started or ended (as until selects) in
+// every group that would receive a message with newTag. Without such a group, it reports whether a new group would
+// start m.
+func (st *State) covers(m MessageName, job dedup.Job, newTag uint64, until protocol.UniqueUntil, now Now) bool {
+	queueSlot, ok := st.Topics.QueueSlot(m.Topic, m.Queue)
+	if !ok || m.Offset >= st.Topics.Queue(queueSlot).Next {
+		return false
+	}
+	hasGroup := false
+	for _, sub := range st.Leases.SubsOf(m.Topic) {
+		if !st.Leases.Accepts(sub, newTag) {
+			continue
+		}
+		if hasGroup = true; !st.awaits(sub, m, job, until, now) {
+			return false
+		}
+	}
+	return hasGroup || m.Offset >= st.Topics.Queue(queueSlot).Begin && !now.Misses(job.Deadline, 0)
+}
+
+// awaits reports whether a subscription still has to start or to end the message m, as until selects.
+func (st *State) awaits(sub uint32, m MessageName, job dedup.Job, until protocol.UniqueUntil, now Now) bool {
+	untilEnded := until == protocol.UniqueUntilEnded
+	switch l := st.Leases.Look(sub, m.Queue, m.Offset); l.Progress {
+	case lease.Leased:
+		return untilEnded
+	case lease.Waiting:
+		if !l.Retried && !l.HasWaited && now.Misses(job.Deadline, l.AtMs) {
+			return false
+		}
+		return (untilEnded || l.Attempts == 0 && !l.HasWaited) && st.Leases.Accepts(sub, job.TagHash) // the filter may have changed
+	case lease.NotReached, lease.Parked:
+		if late := now.Misses(job.Deadline, 0); late || !untilEnded {
+			// An assigned group ignores deadlines, and the broker does not record what its consumers have started.
+			g, _ := st.Sessions.GroupByID(st.Leases.At(sub).Group)
+			if g.Rules.Assigned && !untilEnded || !g.Rules.Assigned && late {
+				return false
+			}
+		}
+		return st.Leases.Accepts(sub, job.TagHash)
+	}
+	return false
+}
+
+// deadlineFrom returns the start deadline of the message if it becomes visible at ms.
+func (s *Sending) deadlineFrom(ms int64, calendar bool) codec.StartDeadline {
+	if s.StartWithinMs == 0 {
+		return codec.StartDeadline{}
+	}
+	return codec.StartDeadline{FromMs: ms, WithinMs: s.StartWithinMs, Calendar: calendar}
+}
+
+// noteJob stores what KeyTakenAt and MessageOfKey need to know about the message that has just taken a unique key.
+func (st *State) noteJob(topicSlot uint32, key dedup.KeyHash, job dedup.Job) {
+	if x := st.Topics.At(topicSlot); x.Rules.UniqueUntil != protocol.UniqueUntilWindow && job != (dedup.Job{}) {
+		st.Stored.ApplyJob(x.ID, key, job)
+	} else if job.Number != 0 {
+		st.Stored.FollowDelayed(x.ID, key, job.Number)
+	}
+}
+
+// SentDelayed is like Sent for a new delayed message.
+func (st *State) SentDelayed(topicSlot uint32, s *Sending, p *codec.DelayedPlace, wallMs int64) {
+	st.Sent(topicSlot, s, PlaceOfDelayed(p), wallMs)
+	if s.Keyed {
+		deadline := s.deadlineFrom(p.DueMs, p.Kind == codec.DelayCalendar)
+		st.noteJob(topicSlot, s.Key, dedup.Job{TagHash: p.TagHash, Number: p.Number, Deadline: deadline})
+	}
+}
+
+// MovedDelayed updates the unique key of a delayed message that was rescheduled or copied, so that it points to p.
+func (st *State) MovedDelayed(p *codec.DelayedPlace) {
+	at := PlaceOfDelayed(p)
+	st.Stored.MoveDelayed(p.Replaces, p.Number, at.Queue, at.Offset)
+	st.Stored.MoveDeadline(p.Number, p.DueMs, p.Kind == codec.DelayCalendar)
+}

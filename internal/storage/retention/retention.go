@@ -1,0 +1,282 @@
+// Package retention deletes old segments of the log without losing messages that a group still needs. It also enforces
+// the age and size limits of topics (topics.go).
+//
+// # When a segment is deleted
+//
+// Segments are deleted oldest first. The oldest one is deleted when all of these conditions are met:
+//
+//   - Two snapshots cover its records (journal.Journal.Covered).
+//   - Its messages are older than [Policy.Age], or the log exceeds [Policy.Bytes] or the space on the disk, or purges,
+//     deletions and limits of topics have left few or none of its messages (sparse.go).
+//   - Every group that holds data has received its messages, except for a few that can be set aside (unread.go,
+//     inplace.go).
+//
+// A group holds data while it has a session, and for its rule HoldMs after the last session has ended. The operator is
+// warned before that period ends (groups.go). Above [Policy.HardBytes], the oldest segment is deleted even if a group
+// needs it, and the dropped messages are counted and logged.
+//
+// # How a segment is deleted
+//
+//  1. A binary search of each queue's index finds the queue's messages in the segment (segment.go).
+//  2. Unfinished messages, which a group has received but not acked, are copied forward: COPY records repeat them at
+//     the end of the log (copy.go). They keep their offset, id and state (docs/decisions/006). needed.go limits how
+//     much is copied. Delayed messages (pending.go, late.go), attempt histories (history.go) and steps (steps.go) are
+//     moved too. If the segment has not expired, so are the results and histories of finished jobs (outcomes.go).
+//  3. RETAIN records advance the first offset, or begin, of each queue, for a batch of queues at a time (remove.go).
+//  4. When those records are durable, the file is deleted. After a crash in between, the next pass deletes it.
+//
+// # Invariants
+//
+//   - Every unfinished message is at or after the begin of its queue, or has a copy (checked by state.State.Audit).
+//   - Groups can appear or move during a pass. Whether a group needs the messages that a RETAIN record removes is
+//     therefore checked again in the same hold of the journal lock that appends the record.
+//   - The index alone never decides what is deleted. The entries at the segment's end are verified against the log.
+//
+// # Locks
+//
+// The package has no lock of its own. A pass runs on one goroutine, and takes the journal lock for short batches of
+// work. It reads the index and the log without that lock.
+package retention
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/storage/budget"
+	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/internal/storage/reindex"
+	"github.com/leasemq/leasemq/internal/storage/scheduler"
+	"github.com/leasemq/leasemq/internal/storage/stored"
+	"github.com/leasemq/leasemq/internal/system/background"
+	"github.com/leasemq/leasemq/mmaplog"
+)
+
+// Policy determines how long the log is kept. The zero value keeps it for 72 hours, whatever its size.
+type Policy struct {
+	// Age is the age after which messages are deleted, if every group has finished them. 0 selects DefaultAge, and a
+	// negative value turns deletion by age off.
+	Age time.Duration
+	// Bytes is the size of the log above which segments are deleted before they reach Age. If it is set, they are also
+	// deleted early when the disk is nearly full. 0 means no limit.
+	Bytes int64
+	// HardBytes is the size of the log above which segments are deleted even if a group needs them. 0 means no limit.
+	HardBytes int64
+}
+
+// DefaultAge is the Policy.Age that 0 selects.
+const DefaultAge = 72 * time.Hour
+
+const (
+	// CopyShare is the divisor for a small share of a segment. Unfinished messages that fill at most 1/CopyShare of a
+	// segment are copied forward without measuring the rest of the log. Even a full disk has room for that much.
+	CopyShare = 8
+	// maxCopies is the most messages that are gathered for one round of copying.
+	maxCopies = 16 << 10
+	// retainBatch is the most queues that one hold of the journal lock processes. dropBatch is the most unfinished
+	// messages that it drops from a group that no longer holds data.
+	retainBatch = 200
+	dropBatch   = 4096
+	// maxSmallBytes is an upper bound for the size of a record that contains no message.
+	maxSmallBytes = 4 << 10
+	// ReviewEveryMs is the time between two checks of idle groups, and the longest time between two checks of a segment
+	// that had to stay. reviewSoonMs replaces it for the segment if the obstacle is temporary or the disk is nearly
+	// full. A growing log is reviewed sooner (see segment.growthUntilReview).
+	ReviewEveryMs = 10_000
+	reviewSoonMs  = 1000
+)
+
+// Options configure a Retention. All fields except Policy, Messages, Budget, MayAppend, StandbyLacks and BeforeRemove
+// must be set.
+type Options struct {
+	Policy Policy
+	// MostKept limits the total number of copies, each of which takes memory. Messages that no group has received are
+	// not copied if that would exceed it.
+	MostKept int
+
+	Context context.Context // cancelled when the broker stops
+	Journal *journal.Journal
+	Clock   journal.Clock
+	Index   *consumequeue.Index
+	Mender  *reindex.Mender
+	Delayed *scheduler.Scheduler
+	Logger  *slog.Logger
+	// Messages is the broker's reader of messages. If it is nil, retention makes its own.
+	Messages *stored.Reader
+	// Budget keeps room for copies on a full disk. If it is nil, retention uses only the room that it finds.
+	Budget budget.Keeper
+
+	// The broker provides the following functions.
+
+	// Hold calls do under the journal lock. If do appends a record, Hold serves waiting pops before it unlocks.
+	Hold func(do func(tx *journal.Tx))
+	// Failed reports whether the broker has failed, after which retention appends nothing.
+	Failed func() bool
+	// DiskRoom returns how many bytes the log may grow beyond its existing segments without using the disk space that
+	// is reserved for acks.
+	DiskRoom func() int64
+	// MayAppend reports whether appending bytes leaves enough disk space for acks. It is called under the journal lock,
+	// and may be nil. Prefer journal.Options.CheckDisk, which applies to every write.
+	MayAppend func(bytes int) bool
+	// StandbyLacks reports whether a standby has yet to copy the log below a position, and there is room to wait for
+	// it. It is called without the journal lock.
+	StandbyLacks func(end uint64) bool
+	// Retained is called under the journal lock after a RETAIN or TOPIC_RULES record has advanced the begins of queues.
+	// lost is the number of unfinished messages that groups lost by it.
+	Retained func(queues []codec.QueueBegin, lost uint64)
+
+	// BeforeRemove, if set, is called after a segment's messages were copied and before they are removed. It is for
+	// tests.
+	BeforeRemove func()
+}
+
+// Retention deletes old segments. Its methods must not be called concurrently, except where they say otherwise.
+type Retention struct {
+	Options
+	log      *mmaplog.Log
+	messages *stored.Reader
+
+	vacated         atomic.Bool   // Vacate was called, and the oldest segment has not been examined since
+	vacatedAt       atomic.Uint64 // end of the log at the last call of Vacate or noteRemoval
+	purgedAt        atomic.Uint64 // end of the log at the last call of Vacate
+	nextReviewAt    atomic.Uint64 // end of the log at which the oldest segment is reviewed before nextReviewMs
+	removed, copied atomic.Uint64
+	keptUnread      atomic.Uint64 // see KeptUnread
+	deletedUnread   atomic.Uint64
+	kept            atomic.Pointer[KeptLog]
+
+	topics          topicLimits
+	visible         visibleSize
+	unfinished      unfinishedSize
+	unread          unreadSize
+	passes          budget.Passes
+	examined        uint64 // start of the last segment that was examined and had to stay
+	wasShort        bool   // the disk was nearly full at the last Review
+	nextReviewMs    int64  // lease clock of the next review of the oldest segment
+	held            string // see Held
+	nextIdleCheckMs int64  // lease clock of the next check for idle groups
+	retainEnd       uint64 // end of the RETAIN records of the last retired segment
+	missedEnd       uint64 // end of the last segment whose missing delayed messages caused an index rebuild
+	// warned holds the warnings about idle groups, by group id. The journal lock guards it.
+	warned     map[uint32]idleWarning
+	warnedHeld map[string]int64 // lease clock of the last warning for each cause; see warnHeld
+}
+
+// New returns a Retention for an open journal.
+func New(o Options) *Retention {
+	r := &Retention{Options: o, log: o.Journal.Log(), messages: o.Messages}
+	if r.messages == nil {
+		r.messages = stored.NewReader(stored.Options{
+			Journal: o.Journal, Index: o.Index, Mender: o.Mender, Hold: o.Hold, Logger: o.Logger, Clock: o.Clock,
+		})
+	}
+	r.SetPolicy(o.Policy)
+	return r
+}
+
+// SetPolicy replaces the policy. It takes effect in the next Review.
+func (r *Retention) SetPolicy(p Policy) {
+	p.Age = cmp.Or(p.Age, DefaultAge)
+	if p != r.Policy {
+		r.Policy, r.nextReviewMs = p, 0
+	}
+}
+
+// Vacate makes the next Review examine the oldest segment whatever its age. Call it after a topic was deleted, purged
+// or trimmed. Any goroutine may call it.
+func (r *Retention) Vacate() {
+	r.purgedAt.Store(r.log.Appended())
+	r.noteRemoval()
+}
+
+// noteRemoval is Vacate for the limits of topics, which remove messages all the time.
+func (r *Retention) noteRemoval() {
+	r.vacatedAt.Store(r.log.Appended())
+	r.vacated.Store(true)
+}
+
+// Grown reports whether the log has grown so much that the next Review is due. Any goroutine may call it.
+func (r *Retention) Grown() bool { return r.log.Appended() >= r.nextReviewAt.Load() }
+
+// Held returns what prevented the deletion of the oldest segment in the last review, or "" if nothing did.
+func (r *Retention) Held() string { return r.held }
+
+// Counts returns the numbers of deleted segments and of messages copied forward. Any goroutine may call it.
+func (r *Retention) Counts() (segmentsRemoved, copied uint64) {
+	return r.removed.Load(), r.copied.Load()
+}
+
+// KeptUnread returns how many messages were set aside since the broker started, because a group had not received them
+// when their segment was deleted. Any goroutine may call it.
+func (r *Retention) KeptUnread() uint64 { return r.keptUnread.Load() }
+
+// Outcome is the result of a Review.
+type Outcome uint8
+
+const (
+	Stays     Outcome = iota // the segment is needed or has not expired
+	Removed                  // the segment was deleted, and the next one may be ready too
+	Uncovered                // the segment can be deleted only after newer snapshots
+)
+
+// Review deletes the oldest segment if that is allowed. short means that the disk is nearly full. A segment that must
+// stay is then reviewed more often, and if Policy.Bytes is set, segments are deleted even below that size.
+func (r *Retention) Review(run background.Run, short bool) (Outcome, error) {
+	nowMs := r.Journal.Lease.Now()
+	if nowMs >= r.nextIdleCheckMs {
+		r.nextIdleCheckMs = nowMs + ReviewEveryMs
+		r.WarnIdle()
+	}
+	if short && !r.wasShort {
+		r.nextReviewMs = 0
+	}
+	r.wasShort = short
+	if nowMs < r.nextReviewMs && !r.Grown() && !r.vacated.Load() {
+		return Stays, nil
+	}
+	s := r.oldest(run)
+	vacated := r.vacated.Swap(false)
+	s.examine = vacated || short || s.first != r.examined
+	s.diskLow = short
+	s.consultBudget()
+	deleted, err := s.retire()
+	if s.early && s.held != "" && !s.retrySoon && !deleted && err == nil {
+		s, deleted, err = s.retireIfSparse()
+	}
+	if vacated && (!s.examined || s.uncovered) {
+		r.vacated.Store(true) // keep the request until the segment has been examined and is covered
+	}
+	if err != nil {
+		r.examined = 0
+		return Stays, err
+	}
+	if deleted {
+		r.nextReviewMs = 0 // review the next segment at once
+		return Removed, nil
+	}
+	s.keepFloor(s.terms.FloorAfter(s.declined || s.kept != nil))
+	switch {
+	case s.sparse || s.retrySoon: // the next review tries again
+		r.examined = 0
+	case s.examined && !s.uncovered && !s.outcomes.keepSegment: // outcomes expire without a call of Vacate
+		r.examined = s.first
+	}
+	r.nextReviewMs = nowMs + ReviewEveryMs
+	r.nextReviewAt.Store(r.log.Appended() + uint64(s.growthUntilReview()))
+	if s.retrySoon || short {
+		r.nextReviewMs = nowMs + reviewSoonMs
+	}
+	if s.held != "" && s.held != r.held {
+		r.warnHeld(s.first, s.held)
+	}
+	r.held = s.held
+	r.kept.Store(s.kept)
+	if s.uncovered {
+		return Uncovered, nil
+	}
+	return Stays, nil
+}

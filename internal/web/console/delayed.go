@@ -1,0 +1,238 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/admin/jobsearch"
+	"github.com/leasemq/leasemq/internal/text/timetext"
+)
+
+type delayedRow struct {
+	ID    string    `json:"id"` // the message ID
+	Name  string    `json:"name"`
+	Due   time.Time `json:"due"`
+	Tag   string    `json:"tag"`
+	Key   string    `json:"key"`
+	Queue int       `json:"queue"`
+	Sent  time.Time `json:"sent"`
+	Bytes int       `json:"bytes"`
+
+	UniqueKey string `json:"unique_key"`
+}
+
+// delayedFields are the fields by which delayed messages can be filtered.
+var delayedFields = []string{"due", "key", "task", "tag", "id"}
+
+// delayedQuery is a parsed filter for delayed messages.
+type delayedQuery struct {
+	from, until time.Time // bounds of the due time; zero for no bound
+	key, tag    string
+	word        string // part of the key, the tag or the unique key
+	id          string
+	search      func(client.DelayedID) bool // nil unless the filter is read as a search
+}
+
+func readDelayedQuery(text string, now time.Time) (d delayedQuery, err error) {
+	splitFilter(text, func(name string) bool { return slices.Contains(delayedFields, name) }, func(name, value string) {
+		switch name {
+		case "due":
+			if len(value) < 2 {
+				return // the user is still typing
+			}
+			at, wrong := readMoment(timetext.Future, value[1:], now)
+			switch {
+			case wrong != nil || value[0] != '<' && value[0] != '>':
+				err = badRequest{fmt.Errorf("due:%s: a time like >2h or <2026-12-24T15:00 (UTC) is needed", value)}
+			case value[0] == '<':
+				d.until = at
+			default:
+				d.from = at
+			}
+		case "id":
+			d.id = value
+		case "task", "tag":
+			d.tag = value
+		case "key":
+			d.key = value
+		default:
+			d.word = value
+		}
+	})
+	return d, err
+}
+
+// readMoment reads a time with timetext.Future or timetext.Past. A time without a zone is in UTC.
+func readMoment(parse func(string, time.Time) (time.Time, error), text string, now time.Time) (time.Time, error) {
+	if at, err := parse(text, now.UTC()); err == nil {
+		return at, nil
+	}
+	return time.Time{}, badRequest{fmt.Errorf("%q: a time like 2h or 2026-12-24T15:00 (UTC) is needed", text)}
+}
+
+// delayed returns a page of a topic's delayed messages, earliest due time first.
+func delayed(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+	text := q.Get("q")
+	terms, rest := jobsearch.NewFilter(text, delayedFields)
+	searches := terms != nil && q.Get("by") == bySearch
+	if searches {
+		text = rest
+	}
+	query, err := readDelayedQuery(text, time.Now())
+	if err != nil {
+		return nil, err
+	}
+	if query.id != "" {
+		return delayedByID(ctx, broker, query.id)
+	}
+	backlog, err := broker.Backlog(ctx, client.BacklogFilter{})
+	if err != nil {
+		return nil, err
+	}
+	n := map[string]count{}
+	for i := range backlog {
+		if x := &backlog[i]; x.Delayed > 0 || x.Topic == q.Get("topic") {
+			n[x.Topic] = count(x.Delayed) // the same in every row of the topic
+		}
+	}
+	topic, topics := choices(n, q.Get("topic"))
+	if topic == "" {
+		return map[string]any{"topic": ""}, nil
+	}
+	chosen := list[delayedRow]{Fields: delayedFields}
+	if searches {
+		chosen.By, query.search = bySearch, func(id client.DelayedID) bool {
+			m, err := broker.PeekDelayed(ctx, topic, id)
+			return err == nil && m.Err() == nil && terms.Selects(m, m.Key())
+		}
+	}
+	pages := broker.DelayedPages(topic, query.from)
+	if q.Get("behind") != "" {
+		mark, err := readDelayedMark(q.Get("behind"))
+		if err != nil {
+			return nil, err
+		}
+		pages = broker.DelayedPagesBehind(topic, mark)
+	}
+	rows, whole, over, err := nextDelayed(ctx, pages, &query)
+	if err != nil {
+		return nil, err
+	}
+	if len(rows) == 0 && whole && terms != nil && q.Get("by") == "" && q.Get("behind") == "" {
+		return delayed(ctx, broker, url.Values{"topic": {topic}, "q": {text}, "by": {bySearch}})
+	}
+	next := ""
+	if mark, more := pages.Mark(); more && !over {
+		next = fmt.Sprintf("%d-%d", mark.Due.UnixMilli(), mark.Behind)
+	}
+	chosen.Rows, chosen.Found = rows, len(rows)
+	return map[string]any{"topic": topic, "choices": topics, "pending": count(pages.Pending), "next": next, "whole": whole, "list": chosen}, nil
+}
+
+// nextDelayed reads up to pageRows messages that match query. whole is false if the search stopped at lookTime. over is
+// true if all further messages are due after query.until.
+func nextDelayed(ctx context.Context, pages *client.DelayedPages, query *delayedQuery) (rows []delayedRow, whole, over bool, err error) {
+	rows = []delayedRow{}
+	for began := time.Now(); len(rows) < pageRows; {
+		page, err := pages.Next(ctx, pageRows-len(rows)) // read no more than fit, or the next page would skip some
+		if err != nil || len(page) == 0 {
+			return rows, true, false, err
+		}
+		for _, m := range page {
+			if !query.until.IsZero() && m.Due.After(query.until) {
+				return rows, true, true, nil
+			}
+			if strings.Contains(m.Key, query.key) && (query.tag == "" || m.Tag == query.tag) &&
+				(strings.Contains(m.Key, query.word) || strings.Contains(m.Tag, query.word) || strings.Contains(m.UniqueKey, query.word)) &&
+				(query.search == nil || query.search(m.ID)) {
+				rows = append(rows, delayedRow{m.ID.ID.String(), m.ID.String(), m.Due.UTC(), m.Tag, m.Key, m.Queue, m.BornAt.UTC(), m.Bytes, m.UniqueKey})
+			}
+		}
+		if time.Since(began) > lookTime {
+			return rows, false, false, nil
+		}
+	}
+	return rows, true, false, nil
+}
+
+// delayedByID finds a message by its message ID or its delayed ID.
+func delayedByID(ctx context.Context, broker *client.Client, text string) (any, error) {
+	name, err := client.ParseDelayedID(text)
+	var m *client.MessageStatus
+	if err == nil {
+		m, err = broker.FindDelayed(ctx, name)
+	} else if id, wrong := client.ParseMessageID(text); wrong != nil {
+		return nil, badRequest{wrong}
+	} else {
+		m, err = broker.FindMessage(ctx, id)
+	}
+	if err != nil {
+		return nil, err
+	}
+	chosen := list[delayedRow]{Rows: []delayedRow{}, Fields: delayedFields}
+	if m.State == client.MessageDelayed {
+		row := delayedRow{ID: m.ID.String(), Name: m.Delayed.String(), Due: m.Due.UTC(), Queue: m.Queue, Sent: m.BornAt.UTC()}
+		if stored := storedMessage(ctx, broker, m); stored != nil {
+			row.Tag, row.Key, row.UniqueKey = stored.Tag(), stored.Key(), stored.UniqueKey()
+		}
+		chosen.Rows = append(chosen.Rows, row)
+	}
+	chosen.Found = len(chosen.Rows)
+	return map[string]any{
+		"topic": m.Topic, "choices": []choice{{m.Topic, 1}}, "pending": count(len(chosen.Rows)), "whole": true, "state": m.State, "id": m.ID.String(), "list": chosen,
+	}, nil
+}
+
+func readDelayedMark(text string) (mark client.DelayedMark, err error) {
+	due, behind, _ := strings.Cut(text, "-")
+	ms, err := strconv.ParseInt(due, 10, 64)
+	mark.Due = time.UnixMilli(ms)
+	if err == nil {
+		mark.Behind, err = strconv.ParseUint(behind, 10, 64)
+	}
+	if err != nil {
+		return mark, badRequest{errors.New("behind: there is no such page")}
+	}
+	return mark, nil
+}
+
+// recall recalls a delayed message, so that it is never delivered.
+func recall(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+	name, err := client.ParseDelayedID(q.Get("name"))
+	if err != nil {
+		return nil, err
+	}
+	results, err := broker.Recall(ctx, q.Get("topic"), name)
+	if err != nil {
+		return nil, err
+	}
+	return struct{}{}, results[0]
+}
+
+// reschedule changes the due time of a delayed message. The parameter "when" is a delay or a time.
+func reschedule(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+	name, err := client.ParseDelayedID(q.Get("name"))
+	if err != nil {
+		return nil, err
+	}
+	var at time.Time
+	after, durationErr := timetext.Duration(cmp.Or(q.Get("when"), "none"))
+	if durationErr != nil {
+		if at, err = readMoment(timetext.Future, q.Get("when"), time.Now()); err != nil {
+			return nil, err
+		}
+	}
+	r, err := broker.Reschedule(ctx, q.Get("topic"), name, after, at)
+	if err != nil {
+		return nil, err
+	}
+	return map[string]any{"due": r.Due.UTC()}, nil
+}
