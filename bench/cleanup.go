@@ -73,7 +73,7 @@ func (run *Run) endSessions(ctx context.Context, c *client.Client, group string)
 		}
 		requests = append(requests, protocol.UnregisterRequest{Session: s.ID})
 	}
-	conn, err := run.target().dialFrameConn(ctx)
+	conn, err := run.Target.dialFrameConn(ctx)
 	if err != nil {
 		return err
 	}

@@ -151,7 +151,7 @@ func (w *deathsWorkload) Run(ctx context.Context, run *Run) (err error) {
 		cleanUpGroup(ctx, admin, run.Group, nil)
 		admin.DeleteTopic(context.WithoutCancel(ctx), d.topic)
 	}()
-	fill := SendOptions{Target: run.target(), Topic: d.topic, Queues: run.Queues, Size: run.Size, Batch: fillBatch, Producers: heldClients, Messages: uint64(w.workers)}
+	fill := SendOptions{Target: run.Target, Topic: d.topic, Queues: run.Queues, Size: run.Size, Batch: fillBatch, Producers: heldClients, Messages: uint64(w.workers)}
 	if _, err := Send(ctx, fill); err != nil {
 		return err
 	}
@@ -160,7 +160,7 @@ func (w *deathsWorkload) Run(ctx context.Context, run *Run) (err error) {
 		return fmt.Errorf("bench: group %s: %w", run.Group, err)
 	}
 	d.dying = &rawWorkers{
-		target: run.target(), group: run.Group, topic: d.topic, info: "leasemq bench deaths", every: w.timeout / 3,
+		target: run.Target, group: run.Group, topic: d.topic, info: "leasemq bench deaths", every: w.timeout / 3,
 		assigned: w.assigned, waiting: w.waiting, grace: w.grace,
 	}
 	defer d.dying.close()

@@ -122,7 +122,7 @@ func (w *heartbeatWorkload) Run(ctx context.Context, run *Run) error {
 	b := &beatingSessions{heartbeatWorkload: w, run: run, epoch: time.Now()}
 	b.useLane(newLane("", 0)) // discard measurements until the first phase begins
 	b.raw = &rawWorkers{
-		target: run.target(), group: run.Group, every: w.interval, info: "leasemq bench heartbeat",
+		target: run.Target, group: run.Group, every: w.interval, info: "leasemq bench heartbeat",
 		share: (w.sessions + w.connections - 1) / w.connections, keep: b.keep,
 	}
 	defer b.raw.close()
@@ -272,7 +272,7 @@ func (b *beatingSessions) startWaitingPops(ctx context.Context, c *client.Client
 	if err := needTopic(ctx, c, topic, b.run.Queues); err != nil {
 		return nil, err
 	}
-	h, err := b.run.target().dialFrameConn(ctx)
+	h, err := b.run.Target.dialFrameConn(ctx)
 	if err != nil {
 		return nil, err
 	}

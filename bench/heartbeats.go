@@ -34,7 +34,7 @@ func (run *Run) besideHeartbeats(ctx context.Context, c *client.Client, work fun
 		return fmt.Errorf("bench: group %s: %w", group, err)
 	}
 	defer cleanUpGroup(ctx, c, group, []*client.Session{s})
-	h, err := run.target().dialFrameConn(ctx)
+	h, err := run.Target.dialFrameConn(ctx)
 	if err != nil {
 		return err
 	}

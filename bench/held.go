@@ -21,7 +21,7 @@ const (
 func (run *Run) hold(ctx context.Context, leases int) (release func(), err error) {
 	topic, group := run.Topic+"-held", run.Group+"-holders"
 	// Send a tenth more, so that no session has to search for the last messages.
-	fill := SendOptions{Target: run.target(), Topic: topic, Queues: heldQueues, Size: 100, Batch: fillBatch, Producers: heldClients, Messages: uint64(leases + leases/10)}
+	fill := SendOptions{Target: run.Target, Topic: topic, Queues: heldQueues, Size: 100, Batch: fillBatch, Producers: heldClients, Messages: uint64(leases + leases/10)}
 	if _, err := Send(ctx, fill); err != nil {
 		return nil, err
 	}

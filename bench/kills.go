@@ -233,7 +233,7 @@ func countRepeated(workers []*jobWorker) (repeated uint64) {
 
 // openProxy starts a proxy to the first node that answers. It returns the flags with which a worker connects through it.
 func (k *kills) openProxy(ctx context.Context) (proxy *relay.Relay, flags []string, err error) {
-	node := k.run.target()
+	node := k.run.Target
 	for _, node.Addr = range strings.Split(node.Addr, ",") {
 		var probe *frameConn
 		if probe, err = node.dialFrameConn(ctx); err == nil {
@@ -259,7 +259,7 @@ func (k *kills) openProxy(ctx context.Context) (proxy *relay.Relay, flags []stri
 func (k *kills) start(flags ...string) (*jobWorker, error) {
 	k.numWorkers++
 	run, name := k.run, fmt.Sprintf("worker-%d", k.numWorkers)
-	direct := []string{"--addr", run.target().Addr, "--group", run.Group, "--consumer", name, "--close-grace", k.grace.String()}
+	direct := []string{"--addr", run.Target.Addr, "--group", run.Group, "--consumer", name, "--close-grace", k.grace.String()}
 	if run.Embedded && run.TLS != nil {
 		direct = append(direct, "--ca", filepath.Join(run.dir, authorityFile), "--server-name", childHost)
 	}

@@ -75,10 +75,10 @@ type brokerSample struct {
 
 func newMonitor(ctx context.Context, run *Run) *monitor {
 	m := &monitor{}
-	if run.target().Addr == "" {
+	if run.Target.Addr == "" {
 		return m
 	}
-	if c, err := client.Dial(ctx, run.target().Addr, run.options("leasemq bench monitor")); err == nil {
+	if c, err := client.Dial(ctx, run.Target.Addr, run.options("leasemq bench monitor")); err == nil {
 		m.c = c
 	}
 	if run.child != nil {

@@ -92,7 +92,7 @@ func (w *outageWorkload) Run(ctx context.Context, run *Run) (err error) {
 	}
 	defer closeAll(o.workers)
 	admin := o.workers[0]
-	fill := SendOptions{Target: run.target(), Topic: o.jobs, Queues: run.Queues, Size: run.Size, Batch: fillBatch, Producers: heldClients, Messages: run.Messages}
+	fill := SendOptions{Target: run.Target, Topic: o.jobs, Queues: run.Queues, Size: run.Size, Batch: fillBatch, Producers: heldClients, Messages: run.Messages}
 	if _, err := Send(ctx, fill); err != nil {
 		return err
 	}

@@ -103,7 +103,7 @@ func dialAll(ctx context.Context, addr, info string, n int) ([]*client.Client, e
 func (run *Run) dialAll(ctx context.Context, info string, n int) ([]*client.Client, error) {
 	clients := make([]*client.Client, 0, n)
 	for range n {
-		c, err := client.Dial(ctx, run.target().Addr, run.options(info))
+		c, err := client.Dial(ctx, run.Target.Addr, run.options(info))
 		if err != nil {
 			closeAll(clients)
 			return nil, fmt.Errorf("bench: %w", err)

@@ -1,7 +1,6 @@
 package bench
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -29,12 +28,6 @@ type Run struct {
 	Settings
 	Target
 	Group string // a unique name for the run's group
-	// Addr starts as a copy of Target.Addr. If a workload changes it, it overrides Target.Addr.
-	//
-	// Deprecated: Use Target.Addr.
-	Addr string
-
-	firstAddr string // the value of Addr when the workload was started
 
 	orderKeys   int  // if not 0, fill gives each message one of this many order keys
 	fillsSingly bool // fill sends one message per request
@@ -72,10 +65,6 @@ type Setup struct {
 	// Worker returns a command, not yet started, that runs "leasemq bench kills-worker" with the credentials of Target
 	// and the given flags. Only the workload "kills" needs it.
 	Worker func(flags []string) (*exec.Cmd, error)
-	// Addr overrides Target.Addr unless it is empty. It is a separate field: setting one does not change the other.
-	//
-	// Deprecated: Use Target.Addr.
-	Addr string
 }
 
 // Execute runs a workload. After an error it still returns the partial report, unless the workload never started.
@@ -84,7 +73,6 @@ func Execute(ctx context.Context, w Workload, f *Flags, setup Setup) (report *Re
 }
 
 func execute(ctx context.Context, w Workload, f *Flags, setup Setup, rest forecast) (report *Report, err error) {
-	setup.Target.Addr = cmp.Or(setup.Addr, setup.Target.Addr)
 	run := &Run{
 		Settings: f.Settings, Target: setup.Target, Group: "bench-" + rand.Text()[:8], progress: setup.Progress, copyLoop: setup.CopyLoop,
 		report: newReport(w.About().Name, setup.Version, f), workerCommand: setup.Worker, forecast: rest,
@@ -115,7 +103,6 @@ func execute(ctx context.Context, w Workload, f *Flags, setup Setup, rest foreca
 		}
 		run.Target.Addr, run.dir = run.child.Addr, dir
 	}
-	run.Addr, run.firstAddr = run.Target.Addr, run.Target.Addr
 	watched, unwatch := run.watchBroker(ctx)
 	temporary := run.Group // a workload could replace it with the name of a real group
 	cpuBefore := cpusteal.Now()
@@ -141,15 +128,6 @@ func execute(ctx context.Context, w Workload, f *Flags, setup Setup, rest foreca
 		err = run.child.Stop(childStop)
 	}
 	return run.report, err
-}
-
-// target returns the broker to connect to.
-func (run *Run) target() Target {
-	t := run.Target
-	if run.Addr != run.firstAddr {
-		t.Addr = run.Addr
-	}
-	return t
 }
 
 // do runs the workload, while another group holds run.Leases leases.

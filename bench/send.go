@@ -1,7 +1,6 @@
 package bench
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -280,15 +279,10 @@ type SendOptions struct {
 	Batch     int // the minimum number of messages per request
 	Producers int // connections
 	Messages  uint64
-	// Addr overrides Target.Addr unless it is empty. It is a separate field: setting one does not change the other.
-	//
-	// Deprecated: Use Target.Addr.
-	Addr string
 }
 
 // Send sends o.Messages messages at full speed.
 func Send(ctx context.Context, o SendOptions) (Rate, error) {
-	o.Target.Addr = cmp.Or(o.Addr, o.Target.Addr)
 	run := &Run{Settings: DefaultSettings(), Target: o.Target}
 	run.Topic, run.Queues, run.Size, run.Batch = o.Topic, o.Queues, o.Size, o.Batch
 	return run.fill(ctx, o.Producers, o.Messages, false)

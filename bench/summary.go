@@ -53,10 +53,10 @@ func (run *Run) brokerPhrase() string {
 	switch {
 	case !hasBroker:
 		return ""
-	case run.Embedded || run.firstAddr == "":
+	case run.Embedded || run.Addr == "":
 		return ", on a temporary broker that " + flushPhrases[run.Fsync]
 	}
-	return ", on the broker at " + run.firstAddr + " with the flush policy of its own --fsync"
+	return ", on the broker at " + run.Addr + " with the flush policy of its own --fsync"
 }
 
 // messagesPhrase describes the messages of a run that handles batch of them at once.

@@ -137,7 +137,7 @@ func (w *unreadWorkload) Run(ctx context.Context, run *Run) error {
 
 // askOnly connects and requests messages of a topic, but never reads the answers.
 func (run *Run) askOnly(ctx context.Context, topic string, session uint64) (net.Conn, error) {
-	h, err := run.target().dialFrameConn(ctx)
+	h, err := run.Target.dialFrameConn(ctx)
 	if err != nil {
 		return nil, err
 	}

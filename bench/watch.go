@@ -26,7 +26,7 @@ func (run *Run) watchBroker(ctx context.Context) (watched context.Context, unwat
 		}()
 		return watched, func() { end(nil) }
 	}
-	target := run.target()
+	target := run.Target
 	if target.Addr == "" {
 		return watched, func() { end(nil) }
 	}

@@ -22,15 +22,12 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/stats"
 	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/storage/journal"
-	"github.com/leasemq/leasemq/internal/storage/retention"
 	"github.com/leasemq/leasemq/internal/system/background"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 type (
-	// Retention says how long the log is kept. The zero value means 72 hours, whatever size that comes to.
-	Retention = retention.Policy
 	// Clock is the time that the engine sees. Tests inject their own.
 	Clock = journal.Clock
 	// BootClock is a Clock that also counts the time during which the machine slept.

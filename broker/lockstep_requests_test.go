@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/runs"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -430,7 +429,7 @@ func (d *lockstep) receiptOfRow(group string, p *modelPop, r *modelRow) modelRec
 func (d *lockstep) recordReceipt(b []byte, meaning modelReceipt, known bool) {
 	if old, ok := d.bytesByReceipt[meaning]; ok {
 		// The receipt of a lease that was restored after a crash has another grant time. Only connections with runs get stems.
-		if old != string(b) && runs.HasStem([]byte(old)) == runs.HasStem(b) && !d.m.isLostToken(meaning.token) {
+		if old != string(b) && protocol.HasStem([]byte(old)) == protocol.HasStem(b) && !d.m.isLostToken(meaning.token) {
 			d.fail("another receipt of the same lease of %v", meaning.at)
 		}
 	} else if _, ok := d.receiptByBytes[string(b)]; ok {

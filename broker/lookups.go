@@ -1,63 +1,59 @@
 package broker
 
 import (
-	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/internal/state/dedup"
-	"github.com/leasemq/leasemq/internal/system/unexported"
 	"github.com/leasemq/leasemq/protocol"
 )
 
-func init() {
-	unexported.LookupsOf = func(engine any) unexported.Lookups { return lookups{engine.(*Engine).node} }
+// Format returns the newest format version that the node may write. In a cluster, every node can read it.
+func (e *Engine) Format() uint32 {
+	e.node.Lock()
+	defer e.node.Unlock()
+	return e.node.Journal.Format()
 }
 
-// lookups implements unexported.Lookups.
-type lookups struct{ node *node.Node }
-
-func (l lookups) Format() uint32 {
-	l.node.Lock()
-	defer l.node.Unlock()
-	return l.node.Journal.Format()
-}
-
-func (l lookups) KnowsUniqueKey(topic, key string) bool {
-	l.node.Lock()
-	defer l.node.Unlock()
-	slot, ok := l.node.State.Topics.Named(topic)
+// KnowsUniqueKey reports whether a topic remembers a unique key.
+func (e *Engine) KnowsUniqueKey(topic, key string) bool {
+	e.node.Lock()
+	defer e.node.Unlock()
+	slot, ok := e.node.State.Topics.Named(topic)
 	if !ok {
 		return false
 	}
-	verdict, _ := l.node.State.Stored.CheckKey(l.node.State.Topics.At(slot).ID, dedup.Hash([]byte(key)), l.node.StampMs())
+	verdict, _ := e.node.State.Stored.CheckKey(e.node.State.Topics.At(slot).ID, dedup.Hash([]byte(key)), e.node.StampMs())
 	return verdict == dedup.Duplicate
 }
 
-func (l lookups) DefaultGroup(topic, user string) string {
-	l.node.Lock()
-	defer l.node.Unlock()
-	st := l.node.State
+// DefaultGroup returns the group in which a wait for a job of a topic looks if it names none. It returns "" if there
+// is no such group, or if the user may not look at it. A follower answers from its own copy of the state.
+func (e *Engine) DefaultGroup(topic, user string) string {
+	e.node.Lock()
+	defer e.node.Unlock()
+	st := e.node.State
 	slot, ok := st.Topics.Named(topic)
 	if !ok {
 		return ""
 	}
-	subs := l.node.SubsToWaitIn(st.Topics.At(slot).ID)
+	subs := e.node.SubsToWaitIn(st.Topics.At(slot).ID)
 	if len(subs) != 1 {
 		return ""
 	}
 	id := st.Leases.At(subs[0]).Group
 	name := st.Sessions.GroupName(id)
-	if g, _ := st.Sessions.GroupByID(id); g.Rules.Assigned || !l.mayLookAt(protocol.NamesOfGroups, name, user) {
+	if g, _ := st.Sessions.GroupByID(id); g.Rules.Assigned || !e.mayLookAt(protocol.NamesOfGroups, name, user) {
 		return ""
 	}
 	return name
 }
 
-func (l lookups) MayLook(topic, user string) bool {
-	return l.mayLookAt(protocol.NamesOfTopics, topic, user)
+// MayLook reports whether a user may read the messages of a topic.
+func (e *Engine) MayLook(topic, user string) bool {
+	return e.mayLookAt(protocol.NamesOfTopics, topic, user)
 }
 
 // mayLookAt reports whether a user may look at a topic or a group. It needs no lock.
-func (l lookups) mayLookAt(kind protocol.NamesOf, name, user string) bool {
-	users := l.node.State.Users.Rules()
+func (e *Engine) mayLookAt(kind protocol.NamesOf, name, user string) bool {
+	users := e.node.State.Users.Rules()
 	u, known := users.Named(user)
 	return users.Len() == 0 || known && u.May(protocol.MayLook, kind, name)
 }

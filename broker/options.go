@@ -10,13 +10,14 @@ import (
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/storage/quorum"
+	"github.com/leasemq/leasemq/internal/storage/retention"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 // The types in this file repeat those of package node, because the documentation of an alias shows no fields. The
-// conversions of Limits, and TestOptionsReachTheNode for the other two types, keep the definitions equal.
+// conversions of Limits and Retention, and TestOptionsReachTheNode for the other two types, keep the definitions equal.
 
 // Options configure an engine. Only Dir must be set.
 type Options struct {
@@ -109,7 +110,7 @@ func (o Options) forNode() node.Options {
 		Limits:            node.Limits(o.Limits),
 		Logger:            o.Logger,
 		SnapshotBytes:     o.SnapshotBytes,
-		Retention:         o.Retention,
+		Retention:         retention.Policy(o.Retention),
 		Watermark:         o.Watermark,
 		LockWait:          o.LockWait,
 		LocalWithoutUsers: o.LocalWithoutUsers,
@@ -145,8 +146,21 @@ type Adjustable struct {
 
 func (a Adjustable) forNode() node.Adjustable {
 	return node.Adjustable{
-		Limits: node.Limits(a.Limits), Retention: a.Retention, Watermark: a.Watermark, SnapshotBytes: a.SnapshotBytes,
+		Limits: node.Limits(a.Limits), Retention: retention.Policy(a.Retention),
+		Watermark: a.Watermark, SnapshotBytes: a.SnapshotBytes,
 	}
+}
+
+// Retention says how long the log is kept. The zero value means 72 hours, whatever size that comes to.
+type Retention struct {
+	// Age is the age after which messages are deleted, if every group has finished them. 0 selects 72 hours, and a
+	// negative value turns deletion by age off.
+	Age time.Duration
+	// Bytes is the size of the log above which segments are deleted before they reach Age. If it is set, they are also
+	// deleted early when the disk is nearly full. 0 means no limit.
+	Bytes int64
+	// HardBytes is the size of the log above which segments are deleted even if a group needs them. 0 means no limit.
+	HardBytes int64
 }
 
 // Limits bound what the engine holds. A zero field takes the default, which its comment gives. Limits are checked

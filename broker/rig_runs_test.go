@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"github.com/leasemq/leasemq/internal/runs"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -15,7 +14,7 @@ func (r *rig) dialWithRuns() *conn {
 }
 
 func (c *conn) abbreviate(id uint64, ack *protocol.AckRequest) *protocol.AckRequest {
-	short := &protocol.AckRequest{Session: ack.Session, Entries: runs.Abbreviate(nil, ack.Entries)}
+	short := &protocol.AckRequest{Session: ack.Session, Entries: protocol.AbbreviateAcks(nil, ack.Entries)}
 	if len(short.Append(nil)) < len(ack.Append(nil)) {
 		if c.abbreviated == nil {
 			c.abbreviated = map[uint64]int{}
@@ -45,7 +44,7 @@ func (c *conn) withoutRuns(a answer) []byte {
 			for ; len(pop.Members) > 0 && int(pop.Members[0].Row) == i; pop.Members = pop.Members[1:] {
 				m := pop.Members[0]
 				row.RecordOffset, row.RecordLength, row.Checkpoint = m.RecordOffset, m.RecordLength, nil
-				row.Receipt = runs.AppendReceipt(nil, row.Receipt, m.Tail)
+				row.Receipt = protocol.AppendReceipt(nil, row.Receipt, m.Tail)
 				rows = append(rows, row)
 			}
 		}
@@ -60,7 +59,7 @@ func (r *rig) issuesNoRuns(topic string) {
 	c := r.dialWithRuns()
 	c.sendBodies(topic, "a", "b")
 	p := c.pop(popRequest(c.register(topic, "worker").Session, topic, 2))
-	if len(p.Rows) != 2 || runs.HasStem(p.Rows[0].Receipt) {
+	if len(p.Rows) != 2 || protocol.HasStem(p.Rows[0].Receipt) {
 		r.t.Errorf("a log of an old format has the leases %+v", p.Rows)
 	}
 }

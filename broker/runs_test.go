@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leasemq/leasemq/internal/runs"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -43,7 +42,7 @@ func TestAMemberStoresResultsOnlyUnderItsOwnID(t *testing.T) {
 
 func TestATailIsValidOnlyAfterItsStemInOneAck(t *testing.T) {
 	c, session, _, held := newRig(t, nil).leasedRun()
-	tail := held[1][runs.StemBytes:]
+	tail := held[1][protocol.ReceiptStemBytes:]
 	c.ack(session, held[0])
 	for where, result := range map[string]protocol.SettleResult{
 		"first in the next ACK": c.ack(session, tail)[0],

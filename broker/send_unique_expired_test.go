@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/system/unexported"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -53,7 +52,7 @@ func TestAnExpiredKeyFindsOnlyAnUnfinishedJob(t *testing.T) {
 		c.do()
 		u.advance(2 * time.Second)
 		u.wantFound(c.name, c.found)
-		if unexported.LookupsOf(u.e).KnowsUniqueKey("jobs", "k") {
+		if u.e.KnowsUniqueKey("jobs", "k") {
 			t.Errorf("%s: the expired key counts as a duplicate", c.name)
 		}
 		u.c.ok(protocol.OpPurgeTopic, 0, &protocol.NameRequest{Name: "jobs"}, nil)

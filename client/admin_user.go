@@ -7,7 +7,6 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/leasemq/leasemq/internal/config/passwordcost"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/xdg-go/scram"
 )
@@ -110,11 +109,11 @@ func newSecret(password string) (s protocol.UserSecret, err error) {
 	}
 	s.Salt = make([]byte, secretSaltBytes)
 	rand.Read(s.Salt)
-	keys, err := c.GetStoredCredentialsWithError(scram.KeyFactors{Salt: string(s.Salt), Iters: passwordcost.Iterations})
+	keys, err := c.GetStoredCredentialsWithError(scram.KeyFactors{Salt: string(s.Salt), Iters: protocol.PasswordIterations})
 	if err != nil {
 		return s, err
 	}
-	s.Iterations, s.StoredKey, s.ServerKey = uint32(passwordcost.Iterations), keys.StoredKey, keys.ServerKey
+	s.Iterations, s.StoredKey, s.ServerKey = uint32(protocol.PasswordIterations), keys.StoredKey, keys.ServerKey
 	return s, nil
 }
 

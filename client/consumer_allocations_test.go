@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/runs"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -17,11 +16,11 @@ import (
 func fullRun() *protocol.PopAnswer {
 	record := func(i int) []byte { return messageRecord(nil, uint64(i), codec.Message{Body: make([]byte, 1024)}) }
 	a := popAnswer(record(0))
-	a.Rows[0].Receipt[runs.VersionAt] = runs.Version
+	a.Rows[0].Receipt[protocol.ReceiptVersionAt] = protocol.RunReceiptVersion
 	for i := 1; i < protocol.MaxPopMessages; i++ {
 		r := record(i)
 		a.Members = append(a.Members, protocol.RunMember{
-			RecordOffset: uint32(len(a.Records)), RecordLength: uint32(len(r)), Tail: make([]byte, runs.TailBytes),
+			RecordOffset: uint32(len(a.Records)), RecordLength: uint32(len(r)), Tail: make([]byte, protocol.ReceiptTailBytes),
 		})
 		a.Records = append(a.Records, r...)
 	}

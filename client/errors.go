@@ -25,6 +25,8 @@ var (
 	// send gets it when ProducerOptions.RetryFor has passed, or when the broker has forgotten the message's number
 	// (SEQ_TOO_OLD). Sending the message again can store it twice, unless it has a UniqueKey.
 	ErrOutcomeUnknown = errors.New("leasemq: outcome unknown")
+	// ErrWrongPort means that a request was answered in HTTP.
+	ErrWrongPort = errors.New("the port answers in HTTP, as the console and the HTTP API do")
 	// ErrOverloaded means that a producer with ProducerOptions.FailFast has refused a send, because its earlier sends are
 	// answered too slowly. The message was not transmitted.
 	ErrOverloaded = errors.New("leasemq: overloaded")

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/rawrecord"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -50,7 +49,7 @@ func (c *contents) view() (v codec.View) {
 }
 
 // read verifies record, a log record from an answer to op, and fills in m. If the record is invalid, it sets m.err.
-func (m *StoredMessage) read(op protocol.Opcode, topic string, record rawrecord.Record) {
+func (m *StoredMessage) read(op protocol.Opcode, topic string, record codec.RawRecord) {
 	m.Topic = topic
 	_, payload, err := codec.CheckRecord(record)
 	var v codec.View

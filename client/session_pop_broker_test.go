@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/runs"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -30,7 +29,7 @@ func TestEachMemberOfARunHasItsOwnMessageAndResult(t *testing.T) {
 			all = append(all, b.Deliveries...)
 		}
 		for i, d := range all {
-			if body, _ := d.Body(); d.ID != sent[i].ID || string(body) != fmt.Sprint(i) || !runs.HasStem(d.Receipt) {
+			if body, _ := d.Body(); d.ID != sent[i].ID || string(body) != fmt.Sprint(i) || !protocol.HasStem(d.Receipt) {
 				t.Fatalf("delivery %d is %v, with the body %q and the receipt %x", i, d, body, d.Receipt)
 			}
 		}

@@ -178,7 +178,7 @@ func TestNamedPagesExist(t *testing.T) {
 // same line names.
 func TestNamedSourceFilesExist(t *testing.T) {
 	t.Parallel()
-	directory := regexp.MustCompile("`(\\w+)[/`.]")
+	directory := regexp.MustCompile("`([\\w/]+)[/`]")
 	for _, path := range []string{"docs/architecture.md", "docs/reference/source-map.md", "CONTRIBUTING.md"} {
 		found := 0
 		for _, part := range strings.Split(prose(t, path), "\n") {
@@ -187,7 +187,7 @@ func TestNamedSourceFilesExist(t *testing.T) {
 				exists := false
 				candidates := []string{file[1]}
 				for _, d := range directory.FindAllStringSubmatch(part, -1) {
-					candidates = append(candidates, d[1]+"/"+file[1])
+					candidates = append(candidates, filepath.Join(d[1], file[1]))
 				}
 				for _, c := range candidates {
 					_, err := os.Stat(c)

@@ -30,13 +30,6 @@ func (t *Table) UnsettledBetween(slot uint32, queue uint16, from, end uint64, vi
 	}
 }
 
-// UnsettledBelow is UnsettledBetween from offset 0.
-//
-// Deprecated: Use [Table.UnsettledBetween].
-func (t *Table) UnsettledBelow(slot uint32, queue uint16, end uint64, visit func(offset uint64) bool) {
-	t.UnsettledBetween(slot, queue, 0, end, visit)
-}
-
 // IsUnsettled reports whether a message is leased, requeued, blocked or dead in a subscription. It is false for a
 // message that the subscription has not reached.
 func (t *Table) IsUnsettled(slot uint32, queue uint16, offset uint64) bool {

@@ -26,15 +26,14 @@ const (
 
 // Options configure a log. A zero value selects the default.
 type Options struct {
-	Dir           string        // the data directory; the segments are in Dir/log
-	IO            IOMode        // default IOAuto
-	Policy        Policy        // default SyncAlways
-	Interval      time.Duration // the flush interval of SyncInterval; default 100 ms
-	SegmentBytes  int64         // a multiple of 64 KiB; default 32 MiB; an existing log keeps its own size
-	RingBytes     int           // the size of the ring buffer; default 64 MiB
-	PopulateAhead int           // Deprecated: It has no effect, because pages are faulted in when they are written.
-	OpenSegments  int           // how many segments stay open for reading; default 128
-	MaxUnsynced   int64         // the limit on written but unsynced bytes under SyncInterval; default 256 MiB
+	Dir          string        // the data directory; the segments are in Dir/log
+	IO           IOMode        // default IOAuto
+	Policy       Policy        // default SyncAlways
+	Interval     time.Duration // the flush interval of SyncInterval; default 100 ms
+	SegmentBytes int64         // a multiple of 64 KiB; default 32 MiB; an existing log keeps its own size
+	RingBytes    int           // the size of the ring buffer; default 64 MiB
+	OpenSegments int           // how many segments stay open for reading; default 128
+	MaxUnsynced  int64         // the limit on written but unsynced bytes under SyncInterval; default 256 MiB
 
 	// Replicated makes the log that of a cluster node. Its segments have format version 8, it is started by Resume, it
 	// is flushed only on request (WantSync, SyncTo), and Close appends nothing.
@@ -144,7 +143,7 @@ func (o Options) withDefaults() (Options, error) {
 	case o.RingBytes < minRingBytes || o.RingBytes > maxRingBytes || o.RingBytes%(64<<10) != 0:
 		return o, fmt.Errorf("mmaplog: ring size %d: a multiple of 64 KiB from %d to %d is needed",
 			o.RingBytes, minRingBytes, int64(maxRingBytes))
-	case o.PopulateAhead < 0 || o.MaxUnsynced < 0 || o.OpenSegments < 0:
+	case o.MaxUnsynced < 0 || o.OpenSegments < 0:
 		return o, fmt.Errorf("mmaplog: a size is negative")
 	}
 	return o, nil

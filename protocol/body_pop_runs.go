@@ -2,9 +2,6 @@ package protocol
 
 import "encoding/binary"
 
-// ReceiptTailBytes is the length of the part of a receipt in which the members of a run differ. See FeatureRuns.
-const ReceiptTailBytes = 32
-
 // runMemberBytes is the length of one member in a POP answer. Its layout is part of the wire format:
 //
 //	0  u32  record offset

@@ -44,10 +44,6 @@ const (
 	DefaultUniqueJobMs = 24 * 60 * 60 * 1000
 	// MaxUniqueForMs is the longest time for which a topic remembers a unique key: 30 days.
 	MaxUniqueForMs = 30 * 24 * 60 * 60 * 1000
-	// MaxUniqueKeyMs is the longest unique key time that brokers without TopicRuleUniqueUntil accept.
-	//
-	// Deprecated: Use [MaxUniqueForMs].
-	MaxUniqueKeyMs = 24 * 60 * 60 * 1000
 
 	// MaxDelayMs is how far ahead a message may be delayed: 365 days.
 	MaxDelayMs       = 365 * 24 * 60 * 60 * 1000

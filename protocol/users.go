@@ -30,6 +30,10 @@ type LoginAnswer struct {
 	Data []byte // the mechanism's message
 }
 
+// PasswordIterations is the PBKDF2 iteration count of a new password. The broker reports the same count for an unknown
+// user name, so that a login does not reveal which names exist. Only tests change it.
+var PasswordIterations = 100_000
+
 // UserSecret holds the values with which the broker verifies a SCRAM-SHA-256 login. The password cannot be derived from
 // them.
 //

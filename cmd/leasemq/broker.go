@@ -24,7 +24,6 @@ import (
 	"github.com/leasemq/leasemq/internal/cluster"
 	"github.com/leasemq/leasemq/internal/storage/quorum"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
-	"github.com/leasemq/leasemq/internal/system/unexported"
 	"github.com/leasemq/leasemq/internal/web/console"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/netserver"
@@ -134,10 +133,9 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 		return err
 	}
 	own := new(ownClient)
-	page := console.New(own.dial)
-	defer page.Close()
 	logins := loginlimit.New(logger)
-	unexported.SetLoginLimit(page, logins)
+	page := console.New(own.dial, logins)
+	defer page.Close()
 	http, err := startHTTP(ctx, f, certificates, own.guardActions(page), logins, logger)
 	if err != nil {
 		return err

@@ -22,7 +22,6 @@ import (
 	"github.com/leasemq/leasemq/internal/config/certificate"
 	"github.com/leasemq/leasemq/internal/config/secretfile"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
-	"github.com/leasemq/leasemq/internal/system/unexported"
 	"github.com/leasemq/leasemq/internal/web/console"
 	"github.com/leasemq/leasemq/internal/web/httpapi"
 	"github.com/leasemq/leasemq/internal/web/httpserver"
@@ -291,24 +290,24 @@ func startAPI(
 		},
 		Upgraded: func() bool {
 			const formatOf04 = 9
-			return !f.cluster.enabled() || own.ask(func(e *broker.Engine) bool { return unexported.LookupsOf(e).Format() > formatOf04 })
+			return !f.cluster.enabled() || own.ask(func(e *broker.Engine) bool { return e.Format() > formatOf04 })
 		},
 		KnowsKey: func(topic, key string) (known, open bool) {
 			known = own.ask(func(e *broker.Engine) bool {
 				open = true
-				return unexported.LookupsOf(e).KnowsUniqueKey(topic, key)
+				return e.KnowsUniqueKey(topic, key)
 			})
 			return known, open
 		},
 		DefaultGroup: func(topic, user string) (group string) {
 			own.ask(func(e *broker.Engine) bool {
-				group = unexported.LookupsOf(e).DefaultGroup(topic, user)
+				group = e.DefaultGroup(topic, user)
 				return true
 			})
 			return group
 		},
 		MayLook: func(topic, user string) bool {
-			return own.ask(func(e *broker.Engine) bool { return unexported.LookupsOf(e).MayLook(topic, user) })
+			return own.ask(func(e *broker.Engine) bool { return e.MayLook(topic, user) })
 		},
 	}
 	scheme := "http://"

@@ -16,7 +16,6 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/cluster/replica"
-	"github.com/leasemq/leasemq/internal/system/wrongport"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -207,7 +206,7 @@ func (a *app) checkNoLeader(ctx context.Context, advice string) error {
 
 // noAnswer reports whether a connection attempt failed without any answer from a leader.
 func noAnswer(err error) bool {
-	if errors.Is(err, wrongport.ErrHTTP) { // this may be the console of a leader
+	if errors.Is(err, client.ErrWrongPort) { // this may be the console of a leader
 		return false
 	}
 	_, network := errors.AsType[net.Error](err) // which includes timeouts

@@ -22,7 +22,6 @@ import (
 	"github.com/leasemq/leasemq/client/step"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/runs"
 	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
@@ -341,7 +340,7 @@ func (u *upgrade) checkThatRunsWait(from release) {
 		check(err)
 		b, err := s.Pop(ctx, client.PopOptions{Topic: "batches", Max: 3, Await: patience})
 		check(err)
-		if got := runs.HasStem(b.Deliveries[0].Receipt); got != wantRuns {
+		if got := protocol.HasStem(b.Deliveries[0].Receipt); got != wantRuns {
 			t.Errorf("the leader issues the receipts of runs: %t", got)
 		}
 		u.leadWith("b")

@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/admin/unsubscribed"
+	"github.com/leasemq/leasemq/codec"
 )
 
 // filterLine is the result of changing a group's tag filter.
@@ -254,7 +254,7 @@ func (a *app) showFilter(ctx context.Context, c *client.Client, group, topic str
 // findFilter returns the filter of a group on a topic, with the names of as many tags as can be found.
 func findFilter(ctx context.Context, c *client.Client, group, topic string) (*shownFilter, error) {
 	f := &shownFilter{Group: group, Topic: topic, Tags: []string{}, tried: map[string]bool{"": true}}
-	if err := f.try(ctx, c, []string{unsubscribed.Tag}); err != nil {
+	if err := f.try(ctx, c, []string{codec.UnsubscribedTag}); err != nil {
 		return nil, err
 	}
 	for _, search := range []func(context.Context, *client.Client) error{f.searchActions, f.searchMessages} {
@@ -337,7 +337,7 @@ func (f *shownFilter) text(w io.Writer) {
 		fmt.Fprintf(w, "%s gets every message of %s\n", f.Group, f.Topic)
 		return
 	}
-	if f.Unnamed == 0 && slices.Equal(f.Tags, []string{unsubscribed.Tag}) {
+	if f.Unnamed == 0 && slices.Equal(f.Tags, []string{codec.UnsubscribedTag}) {
 		fmt.Fprintln(w, unsubscribedNote(f.Group, f.Topic))
 		return
 	}

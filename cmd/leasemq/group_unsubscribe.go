@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/admin/unsubscribed"
+	"github.com/leasemq/leasemq/codec"
 )
 
 // unsubscribeLine is the effect of unsubscribing a group from a topic.
@@ -39,7 +39,7 @@ group skips all later messages, and its consumers of the topic are refused. Its 
 can only be retried with --to. Other groups are not affected. Without --yes, the command only says how
 many jobs it would drop.
 
-The topic stays in the group's list, with the reserved tag filter ` + unsubscribed.Tag + `, and does not
+The topic stays in the group's list, with the reserved tag filter ` + codec.UnsubscribedTag + `, and does not
 count as unread. To subscribe again, run 'leasemq group filter NAME --topic T --all'. The group may then
 also get the messages of the last minute, and 'leasemq group reset' delivers earlier ones.
 
@@ -82,7 +82,7 @@ func (l *unsubscribeLine) count(ctx context.Context, c *client.Client) error {
 
 // unsubscribe sets the filter first. If the reset then fails, the broker makes up for it within a minute.
 func unsubscribe(ctx context.Context, c *client.Client, group, topic string) error {
-	if _, err := c.SetFilter(ctx, group, topic, client.FilterOptions{Tags: []string{unsubscribed.Tag}}); err != nil {
+	if _, err := c.SetFilter(ctx, group, topic, client.FilterOptions{Tags: []string{codec.UnsubscribedTag}}); err != nil {
 		return err
 	}
 	if _, err := c.ResetGroup(ctx, group, client.Latest(), client.ResetOptions{Topic: topic}); err != nil {
@@ -124,7 +124,7 @@ func unsubscribedTopics(ctx context.Context, c *client.Client, backlog []client.
 		if !x.Filtered {
 			continue
 		}
-		matched, all, err := c.MatchFilter(ctx, x.Group, x.Topic, unsubscribed.Tag)
+		matched, all, err := c.MatchFilter(ctx, x.Group, x.Topic, codec.UnsubscribedTag)
 		if _, refused := errors.AsType[*client.StatusError](err); err != nil && !refused { // as by an older broker
 			return nil, err
 		}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/admin/unsubscribed"
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/gateway/remoting"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
 )
@@ -156,7 +156,7 @@ func TestOldConsumerDoesNotUndoANarrowingButALaterDeploymentWidens(t *testing.T)
 
 func TestConsumerOfAnUnsubscribedGroupIsToldSoAndWidensNothing(t *testing.T) {
 	inWorld(t, func(w *world, _ *testGateway) {
-		w.bindWithTag(unsubscribed.Tag)
+		w.bindWithTag(codec.UnsubscribedTag)
 		c := w.startGateway(widening).consumer("c")
 		c.wantRefusedFor(10*time.Second, "A", "has unsubscribed")
 		c.wantRefusedFor(10*time.Second, "*", "has unsubscribed")

@@ -4,7 +4,6 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
-	"github.com/leasemq/leasemq/internal/rawrecord"
 )
 
 // IndexEntry returns the queue index entry for a MESSAGE or COPY record.
@@ -28,7 +27,7 @@ func OrderHash(payload []byte) uint64 {
 func IsRecordOf(record []byte, t codec.Type, m MessageName, flags uint32) bool {
 	switch t {
 	case codec.TypeMessage, codec.TypeCopy:
-		r := rawrecord.Record(record)
+		r := codec.RawRecord(record)
 		return r.Topic() == m.Topic && r.Queue() == m.Queue && r.Offset() == m.Offset && flags&delay.QueueEntryFlag == 0
 	case codec.TypeDelayed:
 		p := codec.ParseDelayedPlace(record[codec.HeaderBytes:])

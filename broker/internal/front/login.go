@@ -6,7 +6,6 @@ import (
 
 	"github.com/leasemq/leasemq/broker/internal/leader"
 	"github.com/leasemq/leasemq/broker/internal/request"
-	"github.com/leasemq/leasemq/internal/config/passwordcost"
 	"github.com/leasemq/leasemq/internal/state/access"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/protocol"
@@ -198,5 +197,5 @@ func (fr *Front) credentials(name string, u *access.User) scram.StoredCredential
 		}
 	}
 	made := fr.Key.Derive("log-in of " + name)
-	return scram.StoredCredentials{KeyFactors: scram.KeyFactors{Salt: string(made[:16]), Iters: passwordcost.Iterations}, StoredKey: made, ServerKey: made}
+	return scram.StoredCredentials{KeyFactors: scram.KeyFactors{Salt: string(made[:16]), Iters: protocol.PasswordIterations}, StoredKey: made, ServerKey: made}
 }

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/leasemq/leasemq/broker/internal/receipt"
-	"github.com/leasemq/leasemq/internal/rawrecord"
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
@@ -56,7 +56,7 @@ func (en *encoder) appendLeases(dst []byte, w *Pop, bodyAt, recordsAt, members i
 	withStems, rowsWritten := en.issuesStems(w), 0
 	for i := range res.rows {
 		row := &res.rows[i]
-		id := rawrecord.Record(dst[recordsAt+int(row.record.Offset):]).ID()
+		id := codec.RawRecord(dst[recordsAt+int(row.record.Offset):]).ID()
 		if row.isMember {
 			var tail []byte
 			dst, tail = protocol.AppendRunMember(dst, uint8(rowsWritten-1), row.record)

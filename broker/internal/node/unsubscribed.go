@@ -4,14 +4,14 @@ import (
 	"fmt"
 
 	"github.com/leasemq/leasemq/broker/internal/request"
-	"github.com/leasemq/leasemq/internal/admin/unsubscribed"
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 // IsUnsubscribed reports whether the group of a subscription has stopped reading its topic. The caller holds the lock.
 func (rd *Reader) IsUnsubscribed(subSlot uint32) bool {
-	return unsubscribed.Is(rd.State.Leases.Filter(subSlot))
+	return codec.IsUnsubscribed(rd.State.Leases.Filter(subSlot))
 }
 
 // CheckRetryOfDead refuses to retry dead letters in a topic from which their group has unsubscribed, because the leader

@@ -23,8 +23,8 @@ import (
 	"github.com/dchest/siphash"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/runs"
 	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 const (
@@ -57,11 +57,11 @@ func (k *Key) Parse(b []byte, r *lease.Receipt) bool {
 // the next, and must be zero for the first.
 func (k *Key) ParseNext(s *Stem, b []byte, r *lease.Receipt) bool {
 	switch {
-	case len(b) == runs.TailBytes:
+	case len(b) == protocol.ReceiptTailBytes:
 		return s.isSet && s.parseTail(b, r)
-	case runs.HasStem(b):
+	case protocol.HasStem(b):
 		k.readStem(s, b)
-		return s.parseTail(b[runs.StemBytes:], r)
+		return s.parseTail(b[protocol.ReceiptStemBytes:], r)
 	}
 	s.isSet = false
 	return k.Key.Parse(b, r)
@@ -83,13 +83,13 @@ func (k *Key) PutFirst(s *Stem, b []byte, r *lease.Receipt) {
 	le.PutUint32(b[4:], r.Group)
 	le.PutUint32(b[8:], r.Sub)
 	le.PutUint16(b[12:], r.Queue)
-	le.PutUint16(b[runs.VersionAt:], runs.Version)
+	le.PutUint16(b[protocol.ReceiptVersionAt:], protocol.RunReceiptVersion)
 	le.PutUint64(b[16:], r.Session)
 	le.PutUint64(b[24:], r.Offset&^tailOffsetMask)
 	le.PutUint64(b[32:], r.Token)
 	le.PutUint64(b[40:], uint64(r.GrantMs))
 	k.readStem(s, b)
-	s.PutTail(b[runs.StemBytes:], r.Offset, &r.ID)
+	s.PutTail(b[protocol.ReceiptStemBytes:], r.Offset, &r.ID)
 }
 
 func (k *Key) readStem(s *Stem, b []byte) {
@@ -97,7 +97,7 @@ func (k *Key) readStem(s *Stem, b []byte) {
 		Topic: le.Uint32(b), Group: le.Uint32(b[4:]), Sub: le.Uint32(b[8:]), Queue: le.Uint16(b[12:]),
 		Session: le.Uint64(b[16:]), Offset: le.Uint64(b[24:]), Token: le.Uint64(b[32:]), GrantMs: int64(le.Uint64(b[40:])),
 	}
-	s.k0, s.k1 = siphash.Hash128(k.k0, k.k1, b[:runs.StemBytes])
+	s.k0, s.k1 = siphash.Hash128(k.k0, k.k1, b[:protocol.ReceiptStemBytes])
 	s.isSet = true
 }
 

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/runs"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -24,10 +23,10 @@ func signRun() (a, b []byte, second lease.Receipt) {
 	second = first
 	second.Offset, second.ID = first.Offset+1, codec.NewMessageID(12, 13)
 	var stem Stem
-	a, tail := make([]byte, protocol.ReceiptBytes), make([]byte, runs.TailBytes)
+	a, tail := make([]byte, protocol.ReceiptBytes), make([]byte, protocol.ReceiptTailBytes)
 	key.PutFirst(&stem, a, &first)
 	stem.PutTail(tail, second.Offset, &second.ID)
-	return a, runs.AppendReceipt(nil, a, tail), second
+	return a, protocol.AppendReceipt(nil, a, tail), second
 }
 
 // A receipt must stay valid through an upgrade of the broker.
@@ -68,16 +67,16 @@ func FuzzParseNext(f *testing.F) {
 	a, b, second := signRun()
 	single := key.Append(nil, &first)
 	signed := map[string]lease.Receipt{string(a): first, string(b): second, string(single): first}
-	f.Add(a, b[runs.StemBytes:])
-	f.Add(single, b[runs.StemBytes:])
+	f.Add(a, b[protocol.ReceiptStemBytes:])
+	f.Add(single, b[protocol.ReceiptStemBytes:])
 	f.Add(b, single)
 	f.Fuzz(func(t *testing.T, before, entry []byte) {
 		var stem Stem
 		var got lease.Receipt
 		key.ParseNext(&stem, before, &got)
 		ok := key.ParseNext(&stem, entry, &got)
-		if len(entry) == runs.TailBytes && len(before) == len(a) && bytes.HasPrefix(before, a[:runs.StemBytes]) {
-			entry = runs.AppendReceipt(nil, before, entry)
+		if len(entry) == protocol.ReceiptTailBytes && len(before) == len(a) && bytes.HasPrefix(before, a[:protocol.ReceiptStemBytes]) {
+			entry = protocol.AppendReceipt(nil, before, entry)
 		}
 		if want, isSigned := signed[string(entry)]; ok != isSigned || ok && got != want {
 			t.Errorf("accepted %t as %+v, want %t and %+v", ok, got, isSigned, want)

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/admin/unsubscribed"
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/state/access"
 	"github.com/leasemq/leasemq/internal/state/sites"
 	"github.com/leasemq/leasemq/protocol"
@@ -317,7 +317,7 @@ func (p *planner) planBinding(ctx context.Context, group string, b binding, boun
 // warnIfUnsubscribed warns about a binding that exists but delivers nothing. A file without tags leaves it that way.
 func (p *planner) warnIfUnsubscribed(ctx context.Context, group, topic string) error {
 	return p.broker.within(ctx, func(ctx context.Context) error {
-		matched, all, err := p.client.MatchFilter(ctx, group, topic, unsubscribed.Tag)
+		matched, all, err := p.client.MatchFilter(ctx, group, topic, codec.UnsubscribedTag)
 		if _, refused := errors.AsType[*client.StatusError](err); err != nil && !refused { // as by an older broker
 			return fmt.Errorf("reading the filter of group %s on topic %s: %w", group, topic, err)
 		}

@@ -24,7 +24,7 @@ import (
 
 	"github.com/leasemq/leasemq/internal/system/acceptloop"
 	"github.com/leasemq/leasemq/internal/system/logline"
-	"github.com/leasemq/leasemq/internal/system/relaylimit"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 const (
@@ -117,7 +117,7 @@ func connectionLimit() int {
 	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files) != nil {
 		files.Cur = math.MaxInt32
 	}
-	connections, wills := relaylimit.Of(uint64(files.Cur))
+	connections, wills := protocol.RelayLimits(uint64(files.Cur))
 	return connections + wills
 }
 

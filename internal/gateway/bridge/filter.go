@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/admin/unsubscribed"
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -99,7 +99,7 @@ func (u *Upstream) CheckFilter(ctx context.Context, sub Subscription, consumer s
 
 // hasUnsubscribed only selects the text of a refusal, so it returns false after an error.
 func (c *Connection) hasUnsubscribed(ctx context.Context, sub Subscription) bool {
-	matched, _, _ := c.MatchFilter(ctx, sub.Group, sub.Topic, unsubscribed.Tag)
+	matched, _, _ := c.MatchFilter(ctx, sub.Group, sub.Topic, codec.UnsubscribedTag)
 	return len(matched) == 1
 }
 

@@ -12,7 +12,6 @@ import (
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
-	"github.com/leasemq/leasemq/internal/rawrecord"
 	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/storage/diskwatch"
 	"github.com/leasemq/leasemq/internal/storage/journal"
@@ -222,7 +221,7 @@ func (r *Reader) readAt(name state.MessageName, entry consumequeue.Entry, bytes 
 }
 
 // IsRecordOf reports whether the record that begins with raw is the one that the entry of a message describes.
-func IsRecordOf(name state.MessageName, entry *consumequeue.Entry, raw rawrecord.Record) bool {
+func IsRecordOf(name state.MessageName, entry *consumequeue.Entry, raw codec.RawRecord) bool {
 	return raw.Position() == entry.Position && raw.Length() == entry.Size &&
 		len(raw) >= codec.HeaderBytes+raw.Type().AssignedBytes() && state.IsRecordOf(raw, raw.Type(), name, entry.Flags)
 }

@@ -5,7 +5,6 @@ package fastlogin
 import (
 	"testing"
 
-	"github.com/leasemq/leasemq/internal/config/passwordcost"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -13,5 +12,5 @@ func init() {
 	if !testing.Testing() {
 		panic("fastlogin weakens passwords, so only tests may import it")
 	}
-	passwordcost.Iterations = protocol.MinIterations
+	protocol.PasswordIterations = protocol.MinIterations
 }

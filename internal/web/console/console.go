@@ -26,7 +26,6 @@ import (
 	"hash/fnv"
 	"io"
 	"io/fs"
-	"log/slog"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -82,13 +81,13 @@ type Dial func(ctx context.Context, a Asker, login client.Login) (*client.Client
 
 // New returns a console. Reads share one connection, which the first read opens. Each action uses a new connection, so
 // that the broker's action log names the browser. If the broker has users, each log-in has its own connection instead;
-// see login.go.
-func New(dial Dial) *Console {
+// see login.go. attempts is the limit on wrong passwords, which the console shares with the broker's other ports.
+func New(dial Dial, attempts *loginlimit.Limit) *Console {
 	page, err := fs.Sub(files, "page")
 	if err != nil {
 		panic(err) // the files are embedded
 	}
-	c := &Console{dial: dial, version: versionOf(page), attempts: loginlimit.New(slog.New(slog.DiscardHandler))}
+	c := &Console{dial: dial, version: versionOf(page), attempts: attempts}
 	c.logins.byHash, c.logins.idle = map[[sha256.Size]byte]*login{}, loginIdle
 	c.mux.HandleFunc("POST /api/login", c.logIn)
 	c.mux.HandleFunc("POST /api/logout", c.logOut)

@@ -20,6 +20,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -75,7 +76,7 @@ func serve(t *testing.T, dir, at string, change ...func(*broker.Options)) *serve
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.console = New(s.dial)
+	s.console = New(s.dial, loginlimit.New(slog.New(slog.DiscardHandler)))
 	s.web = httptest.NewUnstartedServer(s.console)
 	if at != "" {
 		s.web.Listener.Close()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/loginlimit"
 )
 
 // watchLeader makes c the console of a cluster, which has no leader while the result is true.
@@ -71,7 +73,7 @@ func TestARequestEndsWhenTheLeaderIsLost(t *testing.T) {
 			t.Error("the request has waited for its timeout")
 		}
 		return nil, ctx.Err()
-	})
+	}, loginlimit.New(slog.New(slog.DiscardHandler)))
 	missing = watchLeader(c)
 	web := httptest.NewServer(c)
 	defer web.Close()

@@ -13,7 +13,6 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
-	"github.com/leasemq/leasemq/internal/system/unexported"
 	"github.com/leasemq/leasemq/internal/web/webport"
 )
 
@@ -133,10 +132,6 @@ func (l *logins) endAll() {
 // end when the broker has answered. All such attempts from one address count as those of one user.
 func (c *Console) BeginLogin(r *http.Request) (end func(), ok bool) {
 	return c.attempts.Begin(webport.CallerOf(r))
-}
-
-func init() {
-	unexported.SetLoginLimit = func(c any, l *loginlimit.Limit) { c.(*Console).attempts = l }
 }
 
 // logIn handles the log-in form.

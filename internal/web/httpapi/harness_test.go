@@ -25,7 +25,6 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
-	"github.com/leasemq/leasemq/internal/system/unexported"
 	"github.com/leasemq/leasemq/internal/testing/testbubble"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
@@ -139,10 +138,10 @@ func simulate(t *testing.T, test func(*testing.T, *world), adjust ...func(*Optio
 			HasLeader: func() bool { return !w.down.Load() }, Logger: quiet,
 			Upgraded: func() bool { return !w.mixed.Load() && !w.closed.Load() },
 			KnowsKey: func(topic, key string) (known, open bool) {
-				return !w.closed.Load() && unexported.LookupsOf(engine).KnowsUniqueKey(topic, key), !w.closed.Load()
+				return !w.closed.Load() && engine.KnowsUniqueKey(topic, key), !w.closed.Load()
 			},
-			DefaultGroup: unexported.LookupsOf(engine).DefaultGroup,
-			MayLook:      unexported.LookupsOf(engine).MayLook,
+			DefaultGroup: engine.DefaultGroup,
+			MayLook:      engine.MayLook,
 		}
 		for _, f := range adjust {
 			f(&o)

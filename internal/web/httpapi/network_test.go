@@ -17,7 +17,6 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/cpusteal"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
-	"github.com/leasemq/leasemq/internal/system/unexported"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/netserver"
 )
@@ -36,8 +35,8 @@ func startOnNetwork(t testing.TB, l net.Listener) string {
 	api := Start(Options{
 		Listener: l, MaxConnections: maxConnections, LoginLimit: loginlimit.New(quiet), Logger: quiet,
 		HasLeader: func() bool { return true }, Upgraded: func() bool { return true },
-		DefaultGroup: unexported.LookupsOf(engine).DefaultGroup,
-		MayLook:      unexported.LookupsOf(engine).MayLook,
+		DefaultGroup: engine.DefaultGroup,
+		MayLook:      engine.MayLook,
 		Connect:      func(_ context.Context, caller string) (net.Conn, error) { return server.Connect(caller) },
 	})
 	t.Cleanup(api.Shutdown)
