@@ -15,14 +15,13 @@ const workerPackage = "bench/handovers/worker"
 
 // version is a build of leasemq.
 type version struct {
-	Name      string
-	Dir       string // has the programs leasemq and worker, and the directory python
-	ProxyFlag string // of leasemq work
+	Name string
+	Dir  string // has the programs leasemq and worker, and the directory python
 }
 
 // build builds a commit of the repository at root into dir. An empty commit means the checkout.
 func build(ctx context.Context, root, commit, python, dir string) (version, error) {
-	v, source := version{Name: "the checkout", Dir: dir, ProxyFlag: "--behind-proxy"}, root
+	v, source := version{Name: "the checkout", Dir: dir}, root
 	if commit != "" {
 		v.Name, source = commit, filepath.Join(dir, "source")
 		defer os.RemoveAll(source)
@@ -43,13 +42,7 @@ func build(ctx context.Context, root, commit, python, dir string) (version, erro
 		}
 	}
 	// Otherwise each worker might compile the package again.
-	if _, err := output(ctx, python, "-m", "compileall", "-q", filepath.Join(dir, "python")); err != nil {
-		return v, err
-	}
-	help, err := output(ctx, filepath.Join(dir, "leasemq"), "work", "--help")
-	if !strings.Contains(help, v.ProxyFlag) {
-		v.ProxyFlag = "--will-behind-proxy" // version 0.8
-	}
+	_, err = output(ctx, python, "-m", "compileall", "-q", filepath.Join(dir, "python"))
 	return v, err
 }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-const previousRelease = "08b6c059"
+const previousRelease = "786b6279"
 
 type options struct {
 	candidate, previous, cells string

@@ -54,7 +54,4 @@ type difference struct {
 }
 
 // namedDifferences lists the differences that docs/reference/versions.md names. Add none that the page does not name.
-var namedDifferences = []difference{
-	{"f381ecbc", regexp.MustCompile(`^pause/go/(haproxy-stated|follower)$`),
-		"through a proxy or a follower, a will that the broker reads late is no evidence"},
-}
+var namedDifferences []difference

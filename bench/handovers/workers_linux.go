@@ -34,7 +34,7 @@ func (w *workers) start(handlers int, finishWithin time.Duration) *process {
 	worker, n := filepath.Join(v.Dir, "worker"), strconv.Itoa(handlers)
 	flags := []string{"--addr", w.addr, "--finish-within", finishWithin.String()}
 	if c.Path.isStated() {
-		flags = append(flags, v.ProxyFlag)
+		flags = append(flags, "--behind-proxy")
 	}
 	var args []string
 	switch c.Worker {

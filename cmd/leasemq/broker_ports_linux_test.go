@@ -243,7 +243,7 @@ func TestEveryEntranceLimitsGuessing(t *testing.T) {
 	}
 	certs := devCertificates(t)
 	nodes := startCluster(t, certs, "tls-client-cert: optional", "metrics-token-file: "+writeSecret(t, rightSecret)+"\n")
-	for _, n := range nodes { // startCluster leaves this setting out, because earlier releases refuse it
+	for _, n := range nodes {
 		n.console = reservedAddr(t)
 		n.configure(t, "console", n.console)
 		noError(t, n.Kill())

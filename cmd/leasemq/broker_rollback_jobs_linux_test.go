@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -34,11 +33,10 @@ const lastingRules = "--profile jobs --invisible 5h --session-timeout 5m --back-
 // through all restarts.
 type rollback struct {
 	*testing.T
-	old, addr  string // the old binary, and the broker or the nodes
-	oldVersion string
-	producer   *client.Producer
-	queries    []string // the commands whose output is compared
-	endings    []func() // each finishes open jobs, and checks their outcome
+	old, addr string // the old binary, and the broker or the nodes
+	producer  *client.Producer
+	queries   []string // the commands whose output is compared
+	endings   []func() // each finishes open jobs, and checks their outcome
 
 	repaired context.Context // once it has ended, the jobs of the Go worker succeed
 	repair   func()
@@ -52,10 +50,10 @@ var stateTask = task.NewWithResult[stateArgs, string]("seek", task.WithSteps())
 
 type stateArgs struct{ State string }
 
-func newRollback(t *testing.T, old, oldVersion, addr string) *rollback {
+func newRollback(t *testing.T, old, addr string) *rollback {
 	c, err := client.Dial(t.Context(), addr, client.Options{DialFor: patience})
 	noError(t, err)
-	r := &rollback{T: t, old: old, oldVersion: oldVersion, addr: addr, runs: map[string]int{}}
+	r := &rollback{T: t, old: old, addr: addr, runs: map[string]int{}}
 	r.producer = c.Producer(client.ProducerOptions{})
 	r.repaired, r.repair = context.WithCancel(t.Context())
 	r.queries = []string{"dlq list --group tasks"}
@@ -119,14 +117,7 @@ func (r *rollback) run(line string) string {
 // runOld runs a command of the old release.
 func (r *rollback) runOld(line string) string {
 	r.Helper()
-	var stderr bytes.Buffer
-	cmd := exec.CommandContext(within(r.T), r.old, strings.Fields(line)...)
-	cmd.Env, cmd.Stderr = append(os.Environ(), addrEnv+"="+r.addr), &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		r.Fatalf("the old leasemq %s: %v\n%s%s", line, err, out, &stderr)
-	}
-	return string(out)
+	return runRelease(r.T, r.old, r.addr, line)
 }
 
 // createGroup creates a topic, and a group of the same name that reads it.
@@ -310,15 +301,9 @@ func (r *rollback) addFiltered(name string) {
 
 func (r *rollback) addUnsubscribed(name string) {
 	r.createGroup(name, "")
-	dropped := r.send(&client.Message{Topic: name, Body: []byte("dropped")}).ID
+	r.send(&client.Message{Topic: name, Body: []byte("dropped")})
 	r.run(fmt.Sprintf("group unsubscribe %s --topic %[1]s --yes", name))
 	r.endings = append(r.endings, func() {
-		skipped := r.send(&client.Message{Topic: name, Body: []byte("skipped")}).ID
-		if r.oldVersion == "0.7.0" { // later versions refuse the pop
-			r.echo(name)
-			r.await(dropped, "skipped")
-			r.await(skipped, "skipped")
-		}
 		r.runOld(fmt.Sprintf("group filter %s --topic %[1]s --all --yes", name))
 		r.wantEcho(name, r.send(&client.Message{Topic: name, Body: []byte(name)}).ID, []byte(name))
 	})
@@ -339,7 +324,6 @@ func (r *rollback) addDeferredRollback(name string) {
 		return gateway.UpstreamOf("").EndTransaction(within(r.T), name, open, commit, fromCheck)
 	})
 	r.endings = append(r.endings, func() {
-		// A gateway of 0.7 checks the messages without a calendar time, and recalls them by their listed ids.
 		rows := list(r.T, r.runOld("delay list -o json --topic "+name))
 		if len(rows) != 1 || rows[0]["id"] == open.String() || rows[0]["calendar"] != false {
 			r.Fatalf("the old release lists the deferred rollback of %s as %v", open, rows)

@@ -16,23 +16,13 @@ import (
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 )
 
-// rollbackReleases are the commits of the versions whose data format can hold all jobs of the test.
-var rollbackReleases = map[string]string{"0.7.0": "ba6d8ed3", "0.8.0": "f381ecbc", "0.9.0": "08b6c059"}
-
 // A cluster keeps its format until its last node is upgraded, so the other nodes can still be rolled back.
 func TestRollback(t *testing.T) {
 	t.Parallel()
 	testsize.NeedPrograms(t, "sh", "cat")
-	for oldVersion, commit := range rollbackReleases {
-		t.Run("to "+oldVersion, func(t *testing.T) {
-			testRollbackOfCluster(t, buildRelease(t, commit), oldVersion)
-		})
-	}
-}
-
-func testRollbackOfCluster(t *testing.T, old, oldVersion string) {
+	old := buildLastRelease(t)
 	u, names := startOldNodes(t, old, ""), []string{"a", "b", "c"}
-	r, identity := newRollback(t, old, oldVersion, u.nodes.addrs()), identityAt(t, u.nodes.addrs())
+	r, identity := newRollback(t, old, u.nodes.addrs()), identityAt(t, u.nodes.addrs())
 	restartNew := func(name string) { u.shutDown(name); u.start(name, ""); u.awaitWhole() }
 	// Only the leader answers, and the nodes compare their states only every five minutes. So each node has to lead.
 	lead := func(name, version string) {
@@ -68,7 +58,7 @@ func testRollbackOfCluster(t *testing.T, old, oldVersion string) {
 			r.addJobs("mixed")
 			want = r.report(r.addr)
 		}
-		lead(name, oldVersion)
+		lead(name, lastVersion)
 		r.wantStartFrom(snapshots[name])
 		r.compare("after the rollback of "+name, want, r.addr)
 	}

@@ -17,7 +17,7 @@ import (
 // The last release has the data format of this one, so a single broker and a whole cluster can return to it.
 func TestUpgradeAndRollbackUnderLoad(t *testing.T) {
 	t.Parallel()
-	old := buildRelease(t, rollbackReleases["0.9.0"])
+	old := buildLastRelease(t)
 	shutDown := func(n *testNode) error { return n.Stop(patience) }
 	kill := func(n *testNode) error { return n.Kill() }
 	for name, end := range map[string]func(*testNode) error{"shutdowns": shutDown, "kills": kill} {

@@ -1,53 +1,47 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"encoding/binary"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/step"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// release is a released commit, and the format that its clusters write.
-type release struct {
-	commit string
-	format uint32
-}
+// The last release is the only one that must work together with this one.
+const (
+	lastVersion = "0.10.0"
+	lastCommit  = "786b6279"
+)
 
-// upgradableReleases are the oldest and the five newest releases from which a cluster upgrades one node at a time.
-var upgradableReleases = []release{
-	{"486eae6", 8}, {"6c7f89e4", 10}, {"ed7e2e7a", 11}, {"ba6d8ed3", 12}, {"f381ecbc", 12}, {"08b6c059", 13},
-}
-
-// buildRelease returns the path of a release's binary.
-func buildRelease(t *testing.T, commit string) string {
+// buildLastRelease returns the path of its binary.
+func buildLastRelease(t *testing.T) string {
 	testsize.NeedLong(t, "it compiles another release")
-	if exec.Command("git", "cat-file", "-e", commit+"^{commit}").Run() != nil {
-		t.Skipf("this clone does not have commit %s", commit)
+	if exec.Command("git", "cat-file", "-e", lastCommit+"^{commit}").Run() != nil {
+		t.Skipf("this clone does not have commit %s", lastCommit)
 	}
 	dir := t.TempDir()
 	script := `git -C ../.. archive "$1" | tar -x -C "$2" && GOWORK=off go -C "$2" build -trimpath -buildvcs=false -o leasemq ./cmd/leasemq`
-	if out, err := exec.Command("sh", "-c", script, "sh", commit, dir).CombinedOutput(); err != nil {
+	if out, err := exec.Command("sh", "-c", script, "sh", lastCommit, dir).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	return filepath.Join(dir, "leasemq")
@@ -181,7 +175,7 @@ func (u *upgrade) finishLoad() {
 }
 
 // finish checks that the cluster uses the new format, and that every confirmed message was delivered.
-func (u *upgrade) finish(from release) {
+func (u *upgrade) finish() {
 	t := u.t
 	testwait.Until(t, "a snapshot of the new format", func() bool {
 		paths, _ := filepath.Glob(filepath.Join(u.nodes["c"].dir, "snapshots", "*.snap"))
@@ -196,27 +190,6 @@ func (u *upgrade) finish(from release) {
 			t.Errorf("the cluster has the member %+v", m)
 		}
 	}
-
-	if from.format == codec.NewestFormat {
-		return
-	}
-
-	// The old release stops at the data of the new one.
-	u.shutDown("c")
-	n := u.nodes["c"]
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	old, err := bench.StartChild(ctx, bench.ChildOptions{Program: u.old, Dir: n.dir, Listen: n.plain, Args: []string{"--config", n.config}})
-	if err == nil {
-		defer old.Kill()
-		select {
-		case <-old.Done():
-		case <-ctx.Done():
-			t.Fatal("the old release runs on data that it cannot read")
-		}
-	}
-	u.start("c", "")
-	u.awaitWhole()
 }
 
 func (u *upgrade) members() (members []memberLine) {
@@ -227,53 +200,7 @@ func (u *upgrade) members() (members []memberLine) {
 	return members
 }
 
-// checkThatStepsWait upgrades the cluster while a worker has a job with steps.
-func (u *upgrade) checkThatStepsWait() {
-	t := u.t
-	var upgraded atomic.Bool
-	var postponements atomic.Int64
-	var mux task.Mux
-	stepped := task.NewWithResult[ledgerArgs, int]("stepped", task.WithSteps(), task.Retries(0))
-	task.HandleWithResult(&mux, stepped, func(ctx context.Context, a ledgerArgs) (int, error) {
-		if !upgraded.Load() {
-			t.Error("the task has started in a cluster that cannot store its steps")
-		}
-		return a.Parent, step.Sleep(ctx, "sleep", time.Millisecond)
-	})
-	c, err := client.Dial(t.Context(), u.nodes.addrs(), client.Options{DialFor: patience})
-	noError(t, err)
-	var working sync.WaitGroup
-	t.Cleanup(func() { working.Wait(); c.Close() })
-	working.Go(func() {
-		_ = mux.Run(t.Context(), c, client.ConsumerOptions{OnSettled: func(*client.Delivery, error) { postponements.Add(1) }})
-	})
-	job, err := stepped.Send(t.Context(), c.Producer(client.ProducerOptions{Create: true}), ledgerArgs{Parent: 7})
-	noError(t, err)
-	awaitDelivery := func() {
-		before := postponements.Load()
-		testwait.Until(t, "a delivery of the job", func() bool {
-			leasemq(t, nil, "retry", "now", "--group", "tasks", "--everything", "--addr", u.nodes.addrs())
-			return postponements.Load() > before
-		})
-	}
-	awaitDelivery()
-	u.restart("a", "", false)
-	u.restart("b", "", false)
-	for _, leader := range []string{"c", "a"} {
-		u.leadWith(leader)
-		awaitDelivery()
-	}
-	u.shutDown("c")
-	upgraded.Store(true)
-	u.start("c", "")
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
-	defer cancel()
-	if n, err := job.Wait(ctx); n != 7 || err != nil {
-		t.Errorf("the job has the result %d and the error %v", n, err)
-	}
-}
-
-// checkThatStepsContinue takes a job through an old leader, a new leader with an old follower, and the new format.
+// checkThatStepsContinue takes a job through an old leader, a new leader with an old follower, and the upgraded cluster.
 func (u *upgrade) checkThatStepsContinue() {
 	t := u.t
 	var mux task.Mux
@@ -298,9 +225,6 @@ func (u *upgrade) checkThatStepsContinue() {
 			list, _ := c.ListSteps(t.Context(), client.StepsOptions{Job: client.JobRef{ID: job.ID}, Name: next})
 			return len(list.Steps) > 0 && list.Steps[0].State == state
 		})
-		if err := job.SignalWithKey(t.Context(), "new", "k", 0); !errors.Is(err, client.ErrUnsupported) {
-			t.Errorf("in the %s cluster, a signal with a key gets %v", signal, err)
-		}
 	}
 	advance("old", 1, "mixed", protocol.StepOpen)
 	u.restart("a", "", false)
@@ -319,50 +243,56 @@ func (u *upgrade) checkThatStepsContinue() {
 	}
 }
 
-// checkThatRunsWait checks that an old leader accepts the receipts of a new one, which issues runs only after the upgrade.
-func (u *upgrade) checkThatRunsWait(from release) {
+// checkThatReceiptsCarryOver checks that a leader of either release accepts the receipts that the other has issued for a run.
+func (u *upgrade) checkThatReceiptsCarryOver() {
 	t, ctx := u.t, u.t.Context()
-	check := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	u.restart("a", "", false)
 	c, err := client.Dial(ctx, u.nodes.addrs(), client.Options{DialFor: patience})
-	check(err)
+	noError(t, err)
 	defer c.Close()
 	s, err := c.Register(ctx, "batches", client.RegisterOptions{Create: true})
-	check(err)
-	ackAfterFailover := func(wantRuns bool) {
-		u.leadWith("a")
+	noError(t, err)
+	for issuer, successor := range map[string]string{"a": "b", "b": "a"} {
+		u.leadWith(issuer)
 		_, err := c.Producer(client.ProducerOptions{Create: true}).SendBatch(ctx, "batches", []*client.Message{{}, {}, {}})
-		check(err)
+		noError(t, err)
 		b, err := s.Pop(ctx, client.PopOptions{Topic: "batches", Max: 3, Await: patience})
-		check(err)
-		if got := protocol.HasStem(b.Deliveries[0].Receipt); got != wantRuns {
-			t.Errorf("the leader issues the receipts of runs: %t", got)
+		noError(t, err)
+		if len(b.Deliveries) == 0 || !protocol.HasStem(b.Deliveries[0].Receipt) {
+			t.Fatalf("%s has not delivered the batch as a run", issuer)
 		}
-		u.leadWith("b")
+		u.leadWith(successor)
 		_, err = s.Ack(ctx, b.Deliveries...)
-		check(err)
+		noError(t, err)
 	}
-	ackAfterFailover(false)
-	u.restart("b", "", false)
-	u.restart("c", "", false)
-	u.finish(from)
-	ackAfterFailover(true)
 }
 
+// checkThatOldCommandsWork sends a job and finishes it with the commands of the old release.
+func (u *upgrade) checkThatOldCommandsWork() {
+	u.t.Helper()
+	addr := u.nodes.addrs()
+	runRelease(u.t, u.old, addr, "send --topic commands hello")
+	wantAll(u.t, runRelease(u.t, u.old, addr, "pop --topic commands --group commands --until-empty"), "hello")
+	wantAll(u.t, runRelease(u.t, u.old, addr, "cluster list"), version())
+}
+
+// runRelease runs a command of another release against the broker at addr, and returns its standard output.
+func runRelease(t *testing.T, program, addr, line string) string {
+	t.Helper()
+	var stderr bytes.Buffer
+	cmd := exec.CommandContext(within(t), program, strings.Fields(line)...)
+	cmd.Env, cmd.Stderr = append(os.Environ(), addrEnv+"="+addr), &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s %s: %v\n%s%s", program, line, err, out, &stderr)
+	}
+	return string(out)
+}
+
+// The load and the commands of this release also run against the old leaders.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
-	for _, from := range upgradableReleases {
-		t.Run("from "+from.commit, func(t *testing.T) { testRollingUpgrade(t, from) })
-	}
-}
-
-func testRollingUpgrade(t *testing.T, from release) {
-	old := buildRelease(t, from.commit)
+	old := buildLastRelease(t)
 	t.Run("under an old leader", func(t *testing.T) {
 		u := startUpgrade(t, old)
 		u.leadWith("a")
@@ -371,21 +301,18 @@ func testRollingUpgrade(t *testing.T, from release) {
 		u.restart("b", old, false) // a rollback
 		u.restart("b", "", false)
 		u.restart("a", "", false)
-		u.finish(from)
+		u.finish()
+		u.checkThatOldCommandsWork()
 	})
-	if from.format < journal.FormatSteps {
-		t.Run("a job with steps", func(t *testing.T) { startUpgrade(t, old).checkThatStepsWait() })
-	} else if from.format < journal.FormatStepRecovery {
-		t.Run("a suspended job", func(t *testing.T) { startUpgrade(t, old).checkThatStepsContinue() })
-	} else if from.format < journal.FormatRuns {
-		t.Run("a batch", func(t *testing.T) { startUpgrade(t, old).checkThatRunsWait(from) })
-	}
+	t.Run("a suspended job", func(t *testing.T) { startUpgrade(t, old).checkThatStepsContinue() })
+	t.Run("a batch", func(t *testing.T) { startUpgrade(t, old).checkThatReceiptsCarryOver() })
 	t.Run("with old followers", func(t *testing.T) {
 		u := startUpgrade(t, old)
 		u.restart("a", "", false)
 		u.leadWith("a")
+		u.checkThatOldCommandsWork()
 		eventually(t, "cluster list names the old nodes", func() error {
-			if m := u.members(); from.format < codec.NewestFormat && fmt.Sprint(m[0].Problems, m[2].Problems) != "[] [older release]" {
+			if m := u.members(); m[0].Version != version() || m[2].Version != lastVersion {
 				return fmt.Errorf("%+v", m)
 			}
 			return nil
@@ -405,6 +332,6 @@ func testRollingUpgrade(t *testing.T, from release) {
 		u.awaitWhole()
 		u.restart("b", "", false)
 		u.restart("c", "", false)
-		u.finish(from)
+		u.finish()
 	})
 }

@@ -142,12 +142,14 @@ func TestPromoteNamesWhatIsMissing(t *testing.T) {
 
 func TestStandbyAndSourceOfTheLastReleaseWorkWithThisOne(t *testing.T) {
 	t.Parallel()
-	old := buildRelease(t, "08b6c059")
+	old := buildLastRelease(t)
 	current, err := os.Executable()
 	noError(t, err)
-	for name, programs := range map[string]struct{ source, standby, promoted string }{
-		"old standby": {current, old, old}, "old standby, new broker": {current, old, current},
-		"old source": {old, current, current}, "rollback": {current, current, old},
+	for name, programs := range map[string]struct{ source, standby, mover, promoted string }{
+		"old standby":             {current, old, current, old},
+		"old standby, new broker": {current, old, old, current},
+		"old source":              {old, current, current, current},
+		"rollback":                {current, current, old, old},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := startProgram(t, programs.source, testdir.New(t), "")
@@ -155,12 +157,7 @@ func TestStandbyAndSourceOfTheLastReleaseWorkWithThisOne(t *testing.T) {
 			config, dir, web := standbyConfig(t, b.Addr)
 			stop := startStandbyOf(t, programs.standby, config, web)
 			commandLine(t, b, "send --topic orders second")
-			if programs.source == old {
-				fails(t, exitError, "too old", "broker", "move", "--addr", b.Addr)
-				commandLine(t, b, "broker drain --to-standby")
-			} else {
-				commandLine(t, b, "broker move")
-			}
+			wantAll(t, runRelease(t, programs.mover, b.Addr, "broker move"), "complete on 1 standby")
 			noError(t, b.Kill())
 			stop()
 			out, err := exec.Command(programs.standby, "standby", "promote", "--config", config, "--yes").CombinedOutput()
@@ -168,9 +165,7 @@ func TestStandbyAndSourceOfTheLastReleaseWorkWithThisOne(t *testing.T) {
 			wantAll(t, string(out), "The copy is complete")
 			promoted := startProgram(t, programs.promoted, dir, "")
 			for _, command := range []string{"send --topic orders third", "group list", "export"} {
-				if out, err := exec.Command(old, append(strings.Fields(command), "--addr", promoted.Addr)...).CombinedOutput(); err != nil {
-					t.Errorf("%s: %v: %s", command, err, out)
-				}
+				runRelease(t, old, promoted.Addr, command)
 			}
 			noError(t, promoted.Kill())
 			upgraded := startBroker(t, dir, "")
@@ -180,9 +175,9 @@ func TestStandbyAndSourceOfTheLastReleaseWorkWithThisOne(t *testing.T) {
 	}
 }
 
-func TestClusterWithANodeOfTheLastReleaseRefusesToMove(t *testing.T) {
+func TestClusterWithANodeOfTheLastReleaseStaysMovedWhenThatNodeLeads(t *testing.T) {
 	t.Parallel()
-	old, certs := buildRelease(t, "08b6c059"), t.TempDir()
+	old, certs := buildLastRelease(t), t.TempDir()
 	succeeds(t, "", "cert", "dev", certs)
 	nodes := startCluster(t, certs)
 	name := nodes.follower(t)
@@ -192,6 +187,9 @@ func TestClusterWithANodeOfTheLastReleaseRefusesToMove(t *testing.T) {
 	n.awaitHTTP(t, "/readyz", http.StatusOK, "ready")
 	config, _, web := standbyConfig(t, nodes.addrs())
 	startStandby(t, config, web)
-	fails(t, exitError, "these nodes first: "+name, "broker", "move", "--addr", nodes.addrs())
+	succeeds(t, "", "broker", "move", "--addr", nodes.addrs())
+	succeeds(t, "", "cluster", "transfer", name, "--addr", nodes.addrs())
+	saysEventually(t, exitOK, "moved", "stats", "--addr", nodes.addrs())
+	succeeds(t, "", "broker", "move", "--cancel", "--addr", nodes.addrs())
 	succeeds(t, "", "send", "--topic", "orders", "hello", "--addr", nodes.addrs())
 }

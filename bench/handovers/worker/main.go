@@ -1,6 +1,6 @@
 //go:build linux
 
-// Command worker is the Go worker of bench/handovers, which compiles it against the client of each version from 0.8 on.
+// Command worker is the Go worker of bench/handovers, which compiles it against the client of each version.
 //
 //	worker go [flags]        runs Client.Work, and shuts down gracefully at SIGTERM
 //	worker go-close [flags]  runs Client.Work in a goroutine, and returns through Client.Close at SIGTERM
@@ -25,7 +25,6 @@ import (
 	"net"
 	"os"
 	"os/signal"
-	"reflect"
 	"syscall"
 	"time"
 
@@ -53,16 +52,11 @@ func work(endsWithClose bool, args []string) error {
 	handlers := flag.Int("handlers", 16, "number of jobs that run at the same time")
 	finishWithin := flag.Duration("finish-within", 0, "time that jobs get during a graceful shutdown")
 	behindProxy := flag.Bool("behind-proxy", false, "set Options.BehindProxy")
-	stopInOutage := flag.Bool("will-behind-proxy", false, "set StopInOutage, for version 0.8")
 	flag.CommandLine.Parse(args)
 
-	var options client.Options
-	if *behindProxy {
-		reflect.ValueOf(&options).Elem().FieldByName("BehindProxy").SetBool(true) // version 0.8 lacks the field
-	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	c, err := client.Dial(ctx, *addr, options)
+	c, err := client.Dial(ctx, *addr, client.Options{BehindProxy: *behindProxy})
 	if err != nil {
 		return err
 	}
@@ -76,9 +70,6 @@ func work(endsWithClose bool, args []string) error {
 			return handle(ctx, string(job), os.Getpid())
 		}, client.Handlers(*handlers), func(o *client.ConsumerOptions) {
 			o.FinishWithin = *finishWithin
-			if *stopInOutage {
-				o.OnOutage = client.StopInOutage
-			}
 		})
 	}
 	if !endsWithClose {
