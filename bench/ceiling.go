@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/codec"
 )
 
@@ -171,11 +172,11 @@ func (c *ceiling) sendToChild(ctx context.Context, lane *Lane, o ChildOptions, f
 		return err
 	}
 	defer func() { err = errors.Join(err, child.Kill()) }()
-	clients, err := dialAll(ctx, child.Addr, "leasemq bench ceiling", c.run.Producers)
+	clients, err := rig.DialAll(ctx, child.Addr, rig.Quiet("leasemq bench ceiling"), c.run.Producers)
 	if err != nil {
 		return err
 	}
-	defer closeAll(clients)
+	defer rig.CloseAll(clients)
 	load := &Run{Settings: c.run.Settings, Target: Target{Addr: child.Addr}}
 	s, err := load.newSending(ctx, clients, lane)
 	if err != nil {

@@ -14,6 +14,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/leasemq/leasemq/bench/internal/rig"
 )
 
 // readyMark precedes the address in the line that a broker logs when clients can connect.
@@ -61,8 +63,8 @@ func StartChild(ctx context.Context, o ChildOptions) (*Child, error) {
 	}
 	args := slices.Concat(o.Command, []string{"--listen", o.Listen, "--data", o.Dir}, o.Args)
 	c := &Child{Dir: o.Dir, cmd: exec.Command(o.Program, args...), done: make(chan struct{})}
-	c.cmd.Env = brokerEnvironment(os.Environ())
-	endWithParent(c.cmd)
+	c.cmd.Env = rig.BrokerEnvironment(os.Environ())
+	rig.EndWithParent(c.cmd)
 	log, err := c.cmd.StderrPipe()
 	if err != nil {
 		return nil, fmt.Errorf("bench: broker process: %w", err)
@@ -76,20 +78,10 @@ func StartChild(ctx context.Context, o ChildOptions) (*Child, error) {
 	case c.Addr = <-ready:
 		return c, nil
 	case <-c.done:
-		return nil, c.endError()
+		return nil, c.EndError()
 	case <-ctx.Done():
 		return nil, errors.Join(fmt.Errorf("bench: the broker is not ready: %w", context.Cause(ctx)), c.Kill())
 	}
-}
-
-// brokerEnvironment returns the environment for a child. It removes the LEASEMQ_ settings, except those for tests, and
-// disables the configuration file, because they belong to this machine's own broker.
-func brokerEnvironment(from []string) []string {
-	env := slices.DeleteFunc(slices.Clone(from), func(pair string) bool {
-		name, ours := strings.CutPrefix(pair, "LEASEMQ_")
-		return ours && !strings.HasPrefix(name, "TEST_") && !strings.HasPrefix(name, "VERIFY=")
-	})
-	return append(env, "LEASEMQ_CONFIG="+os.DevNull)
 }
 
 // follow reads the child's log until the child exits, and then closes c.done. It sends the child's address to ready and
@@ -129,8 +121,8 @@ func (c *Child) keep(line string) {
 	c.lines = append(c.lines, line)
 }
 
-// endError describes how the process ended, with its last log lines.
-func (c *Child) endError() error {
+// EndError describes how the process ended, with its last log lines. Call it after Done is closed.
+func (c *Child) EndError() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return fmt.Errorf("bench: the broker process ended (%s):\n  %s", c.cmd.ProcessState, strings.Join(c.lines, "\n  "))
@@ -184,7 +176,7 @@ func (c *Child) Stop(patience time.Duration) error {
 		return errors.Join(fmt.Errorf("bench: broker process %d did not stop within %v", c.PID(), patience), c.Kill())
 	}
 	if c.err != nil {
-		return c.endError()
+		return c.EndError()
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -42,7 +43,7 @@ func (run *Run) removeTemporary(ctx context.Context, prefix string) {
 	if err != nil {
 		return
 	}
-	defer closeAll(clients)
+	defer rig.CloseAll(clients)
 	c := clients[0]
 	groups, _ := c.ListGroups(ctx) // a user without the rights keeps the groups and topics
 	for _, g := range groups {
@@ -73,11 +74,11 @@ func (run *Run) endSessions(ctx context.Context, c *client.Client, group string)
 		}
 		requests = append(requests, protocol.UnregisterRequest{Session: s.ID})
 	}
-	conn, err := run.Target.dialFrameConn(ctx)
+	conn, err := run.Target.DialFrameConn(ctx)
 	if err != nil {
 		return err
 	}
-	defer conn.conn.Close()
+	defer conn.Close()
 	conn.refused = new(atomic.Uint64) // sessions may time out meanwhile
 	for batch := range slices.Chunk(requests, rawShare) {
 		err := conn.askAll(protocol.OpUnregister, len(batch), func(i int, dst []byte) []byte { return batch[i].Append(dst) }, nil)

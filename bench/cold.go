@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/codec"
 )
 
@@ -48,12 +49,12 @@ func (w *coldWorkload) Run(ctx context.Context, run *Run) error {
 	if err != nil {
 		return err
 	}
-	defer closeAll(consumers)
+	defer rig.CloseAll(consumers)
 	producers, err := run.dialAll(ctx, "leasemq bench cold", run.Producers)
 	if err != nil {
 		return err
 	}
-	defer closeAll(producers)
+	defer rig.CloseAll(producers)
 	taking, err := run.newTaking(ctx, consumers)
 	defer taking.cleanUp(ctx)
 	if err != nil {
@@ -64,7 +65,7 @@ func (w *coldWorkload) Run(ctx context.Context, run *Run) error {
 	if err != nil {
 		return err
 	}
-	if _, err := dropCache(run.dir); err != nil {
+	if _, err := rig.DropCache(run.dir); err != nil {
 		return err
 	}
 	run.Topic += "-live"

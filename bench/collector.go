@@ -6,6 +6,8 @@ import (
 	"runtime/metrics"
 	"sync"
 	"time"
+
+	"github.com/leasemq/leasemq/bench/internal/rig"
 )
 
 // The load generator shares the machine with the broker. With Go's default setting, its few MiB of live memory would be
@@ -23,7 +25,7 @@ func relaxCollector() (restore func()) {
 	var adjusting sync.WaitGroup
 	adjusting.Go(func() {
 		live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}}
-		for current := maxGCPercent; sleep(ctx, adjustGCEvery) == nil; {
+		for current := maxGCPercent; rig.Sleep(ctx, adjustGCEvery) == nil; {
 			metrics.Read(live)
 			if percent := gcPercentFor(live[0].Value.Uint64() + live[1].Value.Uint64()); percent != current {
 				current = percent

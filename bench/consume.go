@@ -9,15 +9,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 const (
-	// fillBatch is the minimum number of messages per request while a topic is filled, and fillWindow the number of
-	// requests in flight. Filling is not measured, so it should be fast.
-	fillBatch  = 64
-	fillWindow = 8
 	// singleSenders is the number of goroutines that fill a topic with one message per request.
 	singleSenders = 256
 	// consumeStall is how long a run may go without an ack before it fails.
@@ -67,12 +64,12 @@ func (w *consumeWorkload) summary(run *Run) (work, result string) {
 }
 
 // defaultPopBatch returns the largest batch that fits into one answer, and of which a window takes half of the leases
-// that a session may have. The other half is for the batches that are being acked. The result is never below fillBatch,
+// that a session may have. The other half is for the batches that are being acked. The result is never below rig.FillBatch,
 // which is also the result if the broker does not report its limit.
 func defaultPopBatch(ctx context.Context, c *client.Client, run *Run) int {
-	metrics, _ := fetchMetrics(ctx, c)
+	metrics, _ := rig.FetchMetrics(ctx, c)
 	leases := int(metrics["limit_session_leases"])
-	return max(min(protocol.MaxPopMessages, protocol.MaxPopBytes/max(run.Size, 1), leases/2/run.Window), fillBatch)
+	return max(min(protocol.MaxPopMessages, protocol.MaxPopBytes/max(run.Size, 1), leases/2/run.Window), rig.FillBatch)
 }
 
 func (w *consumeWorkload) Run(ctx context.Context, run *Run) error {
@@ -85,7 +82,7 @@ func (w *consumeWorkload) Run(ctx context.Context, run *Run) error {
 	if err != nil {
 		return err
 	}
-	defer closeAll(clients)
+	defer rig.CloseAll(clients)
 	if !w.flags.Changed("batch") && run.Batch == protocol.MaxPopMessages {
 		run.Batch = defaultPopBatch(ctx, clients[0], run)
 		run.set("batch", run.Batch)
@@ -120,7 +117,7 @@ type taking struct {
 	popping  context.Context // ends when the last message is popped, or at the time limit
 	allTaken context.CancelFunc
 	ended    context.CancelFunc // ends the run; called after the last ack or an error
-	first    firstError
+	first    rig.FirstError
 }
 
 // taker is one of the Window goroutines of a consumer.
@@ -194,7 +191,7 @@ func (t *taking) report(run *Run) {
 // existing group of that name belongs to another user.
 func subscribe(ctx context.Context, clients []*client.Client, topics []string, group string, queues int) ([]*client.Session, error) {
 	for _, topic := range topics {
-		if err := needTopic(ctx, clients[0], topic, queues); err != nil {
+		if err := rig.NeedTopic(ctx, clients[0], topic, queues); err != nil {
 			return nil, err
 		}
 	}
@@ -262,7 +259,7 @@ func (t *taking) run(ctx context.Context, most uint64, until time.Time) error {
 	go t.watch(work)
 	working.Wait()
 	ended()
-	if err := t.first.get(); err != nil {
+	if err := t.first.Get(); err != nil {
 		return err
 	}
 	return ctx.Err()
@@ -270,10 +267,10 @@ func (t *taking) run(ctx context.Context, most uint64, until time.Time) error {
 
 // watch fails the run if no message is acked for consumeStall.
 func (t *taking) watch(ctx context.Context) {
-	for before := uint64(0); sleep(ctx, consumeStall) == nil; {
+	for before := uint64(0); rig.Sleep(ctx, consumeStall) == nil; {
 		now := t.settled.Load()
 		if now == before {
-			t.first.set(fmt.Errorf("bench: %d messages were acked, then none for %v", now, consumeStall))
+			t.first.Set(fmt.Errorf("bench: %d messages were acked, then none for %v", now, consumeStall))
 			t.ended()
 			return
 		}
@@ -292,7 +289,7 @@ func (x *taker) work(ctx context.Context) {
 		err = x.awaitAck(ctx)
 	}
 	if err != nil && ctx.Err() == nil {
-		x.run.first.set(fmt.Errorf("bench: consume: %w", err))
+		x.run.first.Set(fmt.Errorf("bench: consume: %w", err))
 		x.run.ended()
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -72,7 +73,7 @@ func (w *deathsWorkload) summary(run *Run) (work, result string) {
 		limit = "close grace"
 	}
 	work = fmt.Sprintf("the hand-over of %d-byte jobs from %s without a will, all %s at once", run.Size, plural(w.workers, "worker"), fault)
-	late, waitUs := run.result("hand_over"), microseconds(w.sessionLifetime())
+	late, waitUs := run.result("hand_over"), rig.Microseconds(w.sessionLifetime())
 	if late.Messages == 0 {
 		return work, "no job reached another worker"
 	}
@@ -131,7 +132,7 @@ type deaths struct {
 	early  atomic.Uint64
 	again  atomic.Uint64 // messages that lost more than one session
 	silent atomic.Pointer[silence]
-	first  firstError
+	first  rig.FirstError
 }
 
 // silence is the period in which the dying workers sent their last heartbeats or closed their connections.
@@ -145,13 +146,13 @@ func (w *deathsWorkload) Run(ctx context.Context, run *Run) (err error) {
 	if d.others, err = run.dialAll(ctx, "leasemq bench deaths", run.Consumers); err != nil {
 		return err
 	}
-	defer closeAll(d.others)
+	defer rig.CloseAll(d.others)
 	admin := d.others[0]
 	defer func() {
 		cleanUpGroup(ctx, admin, run.Group, nil)
 		admin.DeleteTopic(context.WithoutCancel(ctx), d.topic)
 	}()
-	fill := SendOptions{Target: run.Target, Topic: d.topic, Queues: run.Queues, Size: run.Size, Batch: fillBatch, Producers: heldClients, Messages: uint64(w.workers)}
+	fill := SendOptions{Target: run.Target, Topic: d.topic, Queues: run.Queues, Size: run.Size, Batch: rig.FillBatch, Producers: heldClients, Messages: uint64(w.workers)}
 	if _, err := Send(ctx, fill); err != nil {
 		return err
 	}
@@ -203,14 +204,14 @@ func (d *deaths) die(ctx context.Context, lane *Lane) error {
 		record := lane.Recorder()
 		working.Go(func() {
 			if err := take(ctx, c, record); err != nil && ctx.Err() == nil {
-				d.first.set(err)
+				d.first.Set(err)
 				cancel()
 			}
 		})
 	}
 	// Wait so that the unrelated group's leases are already expiring when the sessions end.
-	if err := sleep(ctx, max(shortLease+expiryWait-d.sessionLifetime(), 0)); err != nil {
-		return cmp.Or(d.first.get(), err)
+	if err := rig.Sleep(ctx, max(shortLease+expiryWait-d.sessionLifetime(), 0)); err != nil {
+		return cmp.Or(d.first.Get(), err)
 	}
 	last, err := d.dying.fallSilent(d.frozen)
 	if err != nil {
@@ -220,14 +221,14 @@ func (d *deaths) die(ctx context.Context, lane *Lane) error {
 	due := last.to.Add(d.sessionLifetime())
 	lane.begin(due)
 	for d.taken.Load() < int64(d.workers) && time.Since(due) < d.patience {
-		if sleep(ctx, 5*time.Millisecond) != nil {
+		if rig.Sleep(ctx, 5*time.Millisecond) != nil {
 			break
 		}
 	}
 	lane.End(time.Now())
 	cancel()
 	working.Wait()
-	return d.first.get()
+	return d.first.Get()
 }
 
 // pull consumes as a member of an assigned group.

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
 )
 
@@ -58,7 +59,7 @@ type delaying struct {
 	early atomic.Uint64
 	twice atomic.Uint64
 	taken atomic.Uint64
-	first firstError
+	first rig.FirstError
 }
 
 func (w *delayWorkload) Run(ctx context.Context, run *Run) error {
@@ -76,8 +77,8 @@ func (w *delayWorkload) Run(ctx context.Context, run *Run) error {
 	if d.clients, err = run.dialAll(ctx, "leasemq bench delay", max(run.Producers, run.Consumers)); err != nil {
 		return err
 	}
-	defer closeAll(d.clients)
-	if err := needTopic(ctx, d.clients[0], d.topic, run.Queues); err != nil {
+	defer rig.CloseAll(d.clients)
+	if err := rig.NeedTopic(ctx, d.clients[0], d.topic, run.Queues); err != nil {
 		return err
 	}
 	memory := run.watchMemory(ctx)
@@ -96,7 +97,7 @@ func (w *delayWorkload) Run(ctx context.Context, run *Run) error {
 	if late := time.Since(d.base); late > 0 {
 		run.noteDoubt("sending took %v longer than planned, so the first messages were due before all were sent", late)
 	}
-	if err := sleep(ctx, time.Until(d.base)-time.Second); err != nil {
+	if err := rig.Sleep(ctx, time.Until(d.base)-time.Second); err != nil {
 		return err
 	}
 	if err := d.takeAll(ctx, delivery, w.first); err != nil {
@@ -121,13 +122,13 @@ func (d *delaying) sendPlain(ctx context.Context, lane *Lane) (err error) {
 			return err
 		}
 		defer func() { err = errors.Join(err, child.Stop(childStop)) }()
-		if clients, err = dialAll(ctx, child.Addr, "leasemq bench delay", run.Producers); err != nil {
+		if clients, err = rig.DialAll(ctx, child.Addr, rig.Quiet("leasemq bench delay"), run.Producers); err != nil {
 			return err
 		}
-		defer closeAll(clients)
+		defer rig.CloseAll(clients)
 	}
 	topic := d.topic + "-plain"
-	if err := needTopic(ctx, clients[0], topic, run.Queues); err != nil {
+	if err := rig.NeedTopic(ctx, clients[0], topic, run.Queues); err != nil {
 		return err
 	}
 	return d.send(ctx, clients, topic, lane, math.MaxUint64, time.Now().Add(run.Duration))
@@ -148,7 +149,7 @@ func (d *delaying) send(ctx context.Context, clients []*client.Client, topic str
 				copy(bodies, noise(len(bodies), 1))
 				messages, results := make([]*client.Message, 0, d.run.Batch), make([]client.SendResult, 0, d.run.Batch)
 				memory := make([]client.Message, d.run.Batch)
-				for ctx.Err() == nil && d.first.get() == nil && (delayed || time.Now().Before(until)) {
+				for ctx.Err() == nil && d.first.Get() == nil && (delayed || time.Now().Before(until)) {
 					from := next.Add(uint64(d.run.Batch)) - uint64(d.run.Batch)
 					if from >= most {
 						return
@@ -161,7 +162,7 @@ func (d *delaying) send(ctx context.Context, clients []*client.Client, topic str
 					began := time.Now()
 					var err error
 					if results, err = p.SendBatchInto(ctx, topic, messages, results[:0]); err != nil {
-						d.first.set(fmt.Errorf("bench: send: %w", err))
+						d.first.Set(fmt.Errorf("bench: send: %w", err))
 						return
 					}
 					record.Record(began, time.Since(began), len(messages))
@@ -171,7 +172,7 @@ func (d *delaying) send(ctx context.Context, clients []*client.Client, topic str
 	}
 	working.Wait()
 	lane.End(time.Now())
-	return errors.Join(d.first.get(), ctx.Err())
+	return errors.Join(d.first.Get(), ctx.Err())
 }
 
 // message returns message number n. The body of a delayed message contains its number and its due time.
@@ -206,7 +207,7 @@ func (d *delaying) takeAll(runCtx context.Context, lane *Lane, first time.Durati
 			record := lane.Recorder()
 			working.Go(func() {
 				if err := d.take(ctx, s, record); ctx.Err() == nil {
-					d.first.set(err)
+					d.first.Set(err)
 					cancel()
 				}
 			})
@@ -214,7 +215,7 @@ func (d *delaying) takeAll(runCtx context.Context, lane *Lane, first time.Durati
 	}
 	working.Wait()
 	lane.End(time.Now())
-	return errors.Join(d.first.get(), runCtx.Err())
+	return errors.Join(d.first.Get(), runCtx.Err())
 }
 
 // take pops, counts and acks messages until ctx ends.
@@ -267,7 +268,7 @@ func (d *delaying) report(ctx context.Context, plain, delayed *Lane, first time.
 		run.Count("rss_anon_mb_above_idle", aboveIdle/1e6)
 		run.report.always = append(run.report.always, Goal{Metric: "rss_anon_mb_above_idle", Most: true, Bound: 100})
 	}
-	if metrics, err := fetchMetrics(ctx, d.clients[0]); err == nil {
+	if metrics, err := rig.FetchMetrics(ctx, d.clients[0]); err == nil {
 		for _, name := range []string{"delay_pending", "delay_overdue_ms", "delay_index_runs", "delay_index_bytes", "delay_loops_live", "delay_error_max_ms"} {
 			run.Count(name, metrics[name])
 		}
@@ -285,7 +286,7 @@ func (run *Run) watchMemory(ctx context.Context) (aboveIdle func() uint64) {
 	most := idle.rssAnon
 	var watching sync.WaitGroup
 	watching.Go(func() {
-		for sleep(ctx, time.Second/4) == nil {
+		for rig.Sleep(ctx, time.Second/4) == nil {
 			if use, err := processOf(run.child.PID()); err == nil {
 				most = max(most, use.rssAnon)
 			}

@@ -22,8 +22,8 @@ type Target struct {
 	Login client.Login // called if the broker has users; if nil, the TLS certificate identifies the user
 }
 
-// dialFrameConn opens a connection without a client.Client. It sends HELLO, and logs in if the broker has users.
-func (t Target) dialFrameConn(ctx context.Context) (*frameConn, error) {
+// DialFrameConn opens a connection without a client.Client. It sends HELLO, and logs in if the broker has users.
+func (t Target) DialFrameConn(ctx context.Context) (*FrameConn, error) {
 	dial := new(net.Dialer).DialContext
 	if t.TLS != nil {
 		dial = (&tls.Dialer{Config: t.TLS}).DialContext
@@ -38,9 +38,9 @@ func (t Target) dialFrameConn(ctx context.Context) (*frameConn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("bench: %w", err)
 	}
-	c := &frameConn{conn: conn, in: bufio.NewReader(conn)}
+	c := &FrameConn{conn: conn, in: bufio.NewReader(conn)}
 	var answer protocol.HelloAnswer
-	err = c.call(protocol.OpHello, &protocol.HelloRequest{
+	err = c.Call(protocol.OpHello, &protocol.HelloRequest{
 		MinVersion: protocol.Version, MaxVersion: protocol.Version,
 		Features: protocol.FeatureLogin | protocol.FeatureCloseGrace | protocol.FeatureAssigned, ClientInfo: "leasemq bench heartbeats",
 	}, &answer)
@@ -54,10 +54,10 @@ func (t Target) dialFrameConn(ctx context.Context) (*frameConn, error) {
 	return c, nil
 }
 
-func (c *frameConn) logIn(ctx context.Context, login client.Login) error {
+func (c *FrameConn) logIn(ctx context.Context, login client.Login) error {
 	var answer protocol.LoginAnswer
 	if login == nil {
-		return c.call(protocol.OpLogin, &protocol.LoginRequest{Mechanism: protocol.MechanismExternal}, &answer)
+		return c.Call(protocol.OpLogin, &protocol.LoginRequest{Mechanism: protocol.MechanismExternal}, &answer)
 	}
 	user, password, err := login(ctx)
 	if err != nil {
@@ -76,14 +76,14 @@ func (c *frameConn) logIn(ctx context.Context, login client.Login) error {
 			return nil
 		}
 		request := protocol.LoginRequest{Mechanism: protocol.MechanismScram, Data: []byte(text)}
-		if err := c.call(protocol.OpLogin, &request, &answer); err != nil {
+		if err := c.Call(protocol.OpLogin, &request, &answer); err != nil {
 			return err
 		}
 	}
 }
 
 // socket returns the underlying TCP connection, even if TLS is in use.
-func (h *frameConn) socket() *net.TCPConn {
+func (h *FrameConn) socket() *net.TCPConn {
 	if secured, ok := h.conn.(*tls.Conn); ok {
 		return secured.NetConn().(*net.TCPConn)
 	}

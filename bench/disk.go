@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"sync"
 	"time"
+
+	"github.com/leasemq/leasemq/bench/internal/rig"
 )
 
 // diskWorkload implements "leasemq bench disk", the baseline for flushed sends.
@@ -63,7 +65,7 @@ func onFile(dir string, do func(*os.File) error) (err error) {
 
 // writeLoop alternates between writing a chunk and flushing it, until the time is over.
 func writeLoop(ctx context.Context, f *os.File, chunk []byte, size int, lane *Lane, until time.Time) error {
-	return writeChunks(ctx, f, chunk, size, lane, until, func() error { return syncData(f) })
+	return writeChunks(ctx, f, chunk, size, lane, until, func() error { return rig.SyncData(f) })
 }
 
 // writtenAhead is roughly the most unflushed data that writeAhead allows, like a broker with --fsync interval.
@@ -81,7 +83,7 @@ func writeAhead(ctx context.Context, f *os.File, chunk []byte, size int, lane *L
 			for len(written) > 0 {
 				<-written // the next flush covers this write too
 			}
-			if err := syncData(f); err != nil {
+			if err := rig.SyncData(f); err != nil {
 				cancel(fmt.Errorf("bench: %w", err))
 			}
 		}

@@ -6,6 +6,8 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"github.com/leasemq/leasemq/bench/internal/rig"
 )
 
 // Both loops count what is in the file, and end with an error where it cannot be written.
@@ -61,7 +63,7 @@ func TestWriteAheadOfAFlushThatFails(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	want := syncData(f)
+	want := rig.SyncData(f)
 	if want == nil {
 		t.Skip("this system flushes " + os.DevNull)
 	}

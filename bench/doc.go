@@ -1,7 +1,5 @@
-// Package bench measures how fast a broker is, and checks that it keeps its guarantees through crashes. Execute runs
-// one of the Workloads and reports rates and latencies, and ExecuteSweep repeats it with several settings. Crash, Rounds,
-// Long, FailOver and Handover kill brokers or workers under load, and report lost or repeated messages. Restart measures
-// the start after a kill.
+// Package bench measures how fast a broker is. Execute runs one of the Workloads and reports rates and latencies, and
+// ExecuteSweep repeats it with several settings. Package drill checks that a broker keeps its guarantees through crashes.
 //
 // The broker always runs in another process and is reached over TCP. It is either an existing broker or a Child, which
 // by default runs this binary in a directory of its own. A load generator in the broker's process would share the Go

@@ -12,8 +12,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// frameConn is a connection that sends and reads protocol frames directly, without a client.Client.
-type frameConn struct {
+// FrameConn is a connection that sends and reads protocol frames directly, without a client.Client.
+type FrameConn struct {
 	conn    net.Conn
 	in      *bufio.Reader
 	out     []byte
@@ -22,15 +22,18 @@ type frameConn struct {
 	refused *atomic.Uint64 // counts refused requests; if nil, a refusal is an error
 }
 
-// call makes one request. The decoded answer is valid until the next request.
-func (c *frameConn) call(op protocol.Opcode, request, answer protocol.Body) error {
+// Call makes one request. The decoded answer is valid until the next request.
+func (c *FrameConn) Call(op protocol.Opcode, request, answer protocol.Body) error {
 	return c.askAll(op, 1,
 		func(_ int, dst []byte) []byte { return request.Append(dst) },
 		func(_ int, body []byte) error { return answer.Decode(body) })
 }
 
+// Close closes the connection.
+func (c *FrameConn) Close() error { return c.conn.Close() }
+
 // sendAll sends n requests at once.
-func (c *frameConn) sendAll(op protocol.Opcode, n int, request func(i int, dst []byte) []byte) error {
+func (c *FrameConn) sendAll(op protocol.Opcode, n int, request func(i int, dst []byte) []byte) error {
 	c.out = c.out[:0]
 	for i := range n {
 		c.id++
@@ -46,7 +49,7 @@ func (c *frameConn) sendAll(op protocol.Opcode, n int, request func(i int, dst [
 }
 
 // askAll sends n requests at once and waits for all answers. The answers may come in any order; answer may be nil.
-func (c *frameConn) askAll(op protocol.Opcode, n int, request func(i int, dst []byte) []byte, answer func(i int, body []byte) error) error {
+func (c *FrameConn) askAll(op protocol.Opcode, n int, request func(i int, dst []byte) []byte, answer func(i int, body []byte) error) error {
 	from := c.id + 1
 	if err := c.sendAll(op, n, request); err != nil {
 		return err
@@ -68,7 +71,7 @@ func (c *frameConn) askAll(op protocol.Opcode, n int, request func(i int, dst []
 }
 
 // readAnswer reads the next answer to a request of type op, and skips pushed frames. It may run beside sendAll.
-func (c *frameConn) readAnswer(op protocol.Opcode) (protocol.Header, error) {
+func (c *FrameConn) readAnswer(op protocol.Opcode) (protocol.Header, error) {
 	for {
 		h, err := c.read()
 		switch {
@@ -88,7 +91,7 @@ func (c *frameConn) readAnswer(op protocol.Opcode) (protocol.Header, error) {
 }
 
 // read reads a frame. It returns the header and stores the body in c.body.
-func (c *frameConn) read() (protocol.Header, error) {
+func (c *FrameConn) read() (protocol.Header, error) {
 	head, err := c.in.Peek(protocol.HeaderBytes)
 	if err != nil {
 		return protocol.Header{}, err

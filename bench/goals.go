@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/leasemq/leasemq/bench/internal/rig"
 )
 
 // Goal is a bound for one result of a report, such as "p99<=1ms", "send.rate>=350000" or "renewals>=1".
@@ -66,7 +68,7 @@ func ParseGoal(s string) (g Goal, err error) {
 		if err != nil {
 			return g, fmt.Errorf("goal %q: the bound of a latency is a duration, as in 1.5ms", s)
 		}
-		g.Bound = microseconds(d)
+		g.Bound = rig.Microseconds(d)
 		return g, nil
 	}
 	g.Bound, err = strconv.ParseFloat(bound, 64)
@@ -77,7 +79,7 @@ func ParseGoal(s string) (g Goal, err error) {
 }
 
 func latencyGoal(lane, metric string, most time.Duration) Goal {
-	return Goal{Lane: lane, Metric: metric, Most: true, Bound: microseconds(most)}
+	return Goal{Lane: lane, Metric: metric, Most: true, Bound: rig.Microseconds(most)}
 }
 
 // isLaneMetric reports whether the goal's metric is one that lanes have, rather than a counter.

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -88,7 +89,7 @@ type beatingSessions struct {
 	record  atomic.Pointer[Recorder] // the recorder of the current phase
 	lane    atomic.Pointer[Lane]     // the lane of the current phase
 	refused atomic.Uint64            // heartbeats of sessions that have ended
-	failure firstError               // the first error of a connection
+	failure rig.FirstError           // the first error of a connection
 }
 
 func (w *heartbeatWorkload) Run(ctx context.Context, run *Run) error {
@@ -104,7 +105,7 @@ func (w *heartbeatWorkload) Run(ctx context.Context, run *Run) error {
 	if err != nil {
 		return err
 	}
-	defer closeAll(clients)
+	defer rig.CloseAll(clients)
 	if err := w.checkSessionLimit(ctx, clients[0]); err != nil {
 		return err
 	}
@@ -134,12 +135,12 @@ func (w *heartbeatWorkload) Run(ctx context.Context, run *Run) error {
 	}
 	close(b.raw.ending)
 	b.raw.beating.Wait()
-	return errors.Join(err, b.failure.get())
+	return errors.Join(err, b.failure.Get())
 }
 
 // checkSessionLimit returns an error if the broker's session limit is too low for the run.
 func (w *heartbeatWorkload) checkSessionLimit(ctx context.Context, c *client.Client) error {
-	metrics, err := fetchMetrics(ctx, c)
+	metrics, err := rig.FetchMetrics(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -191,7 +192,7 @@ func (b *beatingSessions) keep(c *workerConn) error {
 		}, nil)
 		if err != nil {
 			record.Fail(len(c.sessions))
-			b.failure.set(err)
+			b.failure.Set(err)
 			return err
 		}
 		now := time.Now()
@@ -215,7 +216,7 @@ func (b *beatingSessions) measure(ctx context.Context, clients []*client.Client)
 	m := newMonitor(ctx, run)
 	defer m.close()
 	before := m.sample(ctx, heartbeatPatience)
-	if err := sleep(ctx, half); err != nil {
+	if err := rig.Sleep(ctx, half); err != nil {
 		return err
 	}
 	after := m.sample(ctx, heartbeatPatience)
@@ -240,10 +241,10 @@ func (b *beatingSessions) measure(ctx context.Context, clients []*client.Client)
 	if err := sending.run(ctx, newPacer(began, began.Add(half), run.Rate, 0)); err != nil {
 		return err
 	}
-	if err := sleep(ctx, time.Until(began.Add(half))); err != nil { // the last batch may have finished early
+	if err := rig.Sleep(ctx, time.Until(began.Add(half))); err != nil { // the last batch may have finished early
 		return err
 	}
-	metrics, err := fetchMetrics(ctx, clients[0])
+	metrics, err := rig.FetchMetrics(ctx, clients[0])
 	if err != nil {
 		return err
 	}
@@ -267,12 +268,12 @@ func (b *beatingSessions) measure(ctx context.Context, clients []*client.Client)
 
 // startWaitingPops sends pops for an empty topic, which then wait in the broker. The caller must close the returned
 // connection.
-func (b *beatingSessions) startWaitingPops(ctx context.Context, c *client.Client) (*frameConn, error) {
+func (b *beatingSessions) startWaitingPops(ctx context.Context, c *client.Client) (*FrameConn, error) {
 	topic := b.run.Group + "-empty"
-	if err := needTopic(ctx, c, topic, b.run.Queues); err != nil {
+	if err := rig.NeedTopic(ctx, c, topic, b.run.Queues); err != nil {
 		return nil, err
 	}
-	h, err := b.run.Target.dialFrameConn(ctx)
+	h, err := b.run.Target.DialFrameConn(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -34,7 +35,7 @@ func (run *Run) besideHeartbeats(ctx context.Context, c *client.Client, work fun
 		return fmt.Errorf("bench: group %s: %w", group, err)
 	}
 	defer cleanUpGroup(ctx, c, group, []*client.Session{s})
-	h, err := run.Target.dialFrameConn(ctx)
+	h, err := run.Target.DialFrameConn(ctx)
 	if err != nil {
 		return err
 	}
@@ -53,10 +54,10 @@ func (run *Run) besideHeartbeats(ctx context.Context, c *client.Client, work fun
 
 // beat measures heartbeats of a session until ctx ends. A heartbeat does not wait for the previous answer, because the
 // round trip to a distant broker is longer than the time between two heartbeats.
-func (h *frameConn) beat(ctx context.Context, session uint64, lane *Lane, record *Recorder) error {
+func (h *FrameConn) beat(ctx context.Context, session uint64, lane *Lane, record *Recorder) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	p := &heartbeatPipeline{frameConn: h, sent: make(chan struct{}, maxHeartbeatsInFlight)}
+	p := &heartbeatPipeline{FrameConn: h, sent: make(chan struct{}, maxHeartbeatsInFlight)}
 	sendErr := make(chan error, 1)
 	go func() { sendErr <- p.send(ctx, session) }()
 	err := p.receive(lane, record)
@@ -72,7 +73,7 @@ func (h *frameConn) beat(ctx context.Context, session uint64, lane *Lane, record
 
 // heartbeatPipeline holds the heartbeats that one goroutine has sent, and whose answers another goroutine awaits.
 type heartbeatPipeline struct {
-	*frameConn
+	*FrameConn
 	sent  chan struct{} // one element for each heartbeat; closed after the last one
 	began sync.Map      // by request ID, the time from which a latency counts
 }
@@ -87,7 +88,7 @@ func (p *heartbeatPipeline) send(ctx context.Context, session uint64) error {
 	for ctx.Err() == nil {
 		began, _ := pace.next(time.Now(), 1)
 		if wait := time.Until(began); wait > 0 {
-			if sleep(ctx, wait) != nil {
+			if rig.Sleep(ctx, wait) != nil {
 				break
 			}
 			began = time.Now()

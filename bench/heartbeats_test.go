@@ -16,7 +16,7 @@ import (
 
 // heartTo returns a connection to a fake broker, which responds to request n with the frames that answer returns. If
 // there are none, it closes the connection.
-func heartTo(t *testing.T, answer func(n int, h protocol.Header) []protocol.Header) *frameConn {
+func heartTo(t *testing.T, answer func(n int, h protocol.Header) []protocol.Header) *FrameConn {
 	t.Helper()
 	mine, theirs := net.Pipe()
 	t.Cleanup(func() { mine.Close() })
@@ -46,7 +46,7 @@ func heartTo(t *testing.T, answer func(n int, h protocol.Header) []protocol.Head
 			}
 		}
 	}()
-	return &frameConn{conn: mine, in: bufio.NewReader(mine)}
+	return &FrameConn{conn: mine, in: bufio.NewReader(mine)}
 }
 
 // If the broker stalls for a second, the heartbeats that were due meanwhile show the stall too.

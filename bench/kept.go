@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
 )
@@ -73,7 +74,7 @@ func (w *keptWorkload) Run(ctx context.Context, run *Run) error {
 	if err != nil {
 		return err
 	}
-	defer closeAll(clients)
+	defer rig.CloseAll(clients)
 	sessions, err := subscribe(ctx, clients[:1], run.topics(), run.Group, run.Queues)
 	defer cleanUpGroup(ctx, clients[0], run.Group, sessions)
 	if err != nil {
@@ -97,7 +98,7 @@ func (w *keptWorkload) send(ctx context.Context, run *Run, p *client.Producer, l
 		if n == 0 {
 			return nil
 		}
-		if err := sleep(ctx, time.Until(due)); err != nil {
+		if err := rig.Sleep(ctx, time.Until(due)); err != nil {
 			return err
 		}
 		messages := make([]*client.Message, n)
@@ -151,19 +152,14 @@ func (w *keptWorkload) take(ctx context.Context, run *Run, c *client.Client, s *
 		}
 		if taken > run.Messages/2 && time.Since(looked) > time.Second/4 {
 			looked = time.Now()
-			metrics, err := fetchMetrics(ctx, c)
+			metrics, err := rig.FetchMetrics(ctx, c)
 			if err != nil {
 				return 0, err
 			}
-			most = max(most, logBytes(metrics))
+			most = max(most, rig.LogBytes(metrics))
 		}
 	}
 	return most, nil
-}
-
-// logBytes returns the size of the log.
-func logBytes(metrics map[string]uint64) uint64 {
-	return metrics["log_appended"] - metrics["log_first"]
 }
 
 // report waits until the log stops shrinking, and then adds its size to the report.
@@ -172,18 +168,18 @@ func (w *keptWorkload) report(ctx context.Context, run *Run, c *client.Client, m
 	least := ^uint64(0)
 	for began, changed := time.Now(), time.Now(); time.Since(changed) < w.retention+w.still && time.Since(began) < keptPatience; {
 		var err error
-		if metrics, err = fetchMetrics(ctx, c); err != nil {
+		if metrics, err = rig.FetchMetrics(ctx, c); err != nil {
 			return err
 		}
-		if n := logBytes(metrics); n < least {
+		if n := rig.LogBytes(metrics); n < least {
 			least, changed = n, time.Now()
 		}
-		if err := sleep(ctx, time.Second/4); err != nil {
+		if err := rig.Sleep(ctx, time.Second/4); err != nil {
 			return err
 		}
 	}
-	run.Count("log_bytes_most", max(most, logBytes(metrics)))
-	run.Count("log_bytes", logBytes(metrics))
+	run.Count("log_bytes_most", max(most, rig.LogBytes(metrics)))
+	run.Count("log_bytes", rig.LogBytes(metrics))
 	run.Count("log_segments", metrics["log_segments"])
 	run.Count("unsettled_bytes", metrics["messages_unsettled"]*uint64(codec.Padded(recordHeadBytes+run.Size)))
 	run.Count("messages_copied_forward", metrics["messages_copied_forward"])

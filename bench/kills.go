@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/bench/internal/relay"
+	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -34,6 +35,8 @@ const (
 	jobsTimeout = 30 * time.Second
 	// killsPatience bounds each wait. It allows for a hand-over that takes a whole session timeout.
 	killsPatience = 2 * jobsTimeout
+	// killsPoll is how often a wait checks its condition.
+	killsPoll = 20 * time.Millisecond
 )
 
 func (*killsWorkload) About() About {
@@ -121,9 +124,9 @@ func (w *killsWorkload) Run(ctx context.Context, run *Run) error {
 	if err != nil {
 		return err
 	}
-	defer closeAll(clients)
+	defer rig.CloseAll(clients)
 	admin := clients[0]
-	if err := needTopic(ctx, admin, run.Group, 1); err != nil {
+	if err := rig.NeedTopic(ctx, admin, run.Group, 1); err != nil {
 		return err
 	}
 	if err := admin.CreateGroupWith(ctx, run.Group, client.GroupOptions{Profile: "jobs", SessionTimeout: jobsTimeout}); err != nil {
@@ -198,7 +201,7 @@ func (k *kills) cut(ctx context.Context) error {
 	}
 	workers := k.workers
 	proxy.Down()
-	if err := sleep(ctx, k.cutFor); err != nil {
+	if err := rig.Sleep(ctx, k.cutFor); err != nil {
 		return err
 	}
 	proxy.Up()
@@ -235,9 +238,9 @@ func countRepeated(workers []*jobWorker) (repeated uint64) {
 func (k *kills) openProxy(ctx context.Context) (proxy *relay.Relay, flags []string, err error) {
 	node := k.run.Target
 	for _, node.Addr = range strings.Split(node.Addr, ",") {
-		var probe *frameConn
-		if probe, err = node.dialFrameConn(ctx); err == nil {
-			probe.conn.Close()
+		var probe *FrameConn
+		if probe, err = node.DialFrameConn(ctx); err == nil {
+			probe.Close()
 			break
 		}
 	}
@@ -272,7 +275,7 @@ func (k *kills) start(flags ...string) (*jobWorker, error) {
 	if w.hold, err = cmd.StdinPipe(); err != nil {
 		return nil, fmt.Errorf("bench: worker process: %w", err)
 	}
-	if w.WorkerChild, err = startWorkerProcess(name, cmd); err != nil {
+	if w.WorkerChild, err = StartWorkerProcess(name, cmd); err != nil {
 		return nil, err
 	}
 	k.workers = append(k.workers, w)
@@ -297,7 +300,7 @@ func (k *kills) startBusy(ctx context.Context, flags ...string) (*jobWorker, err
 		if s != nil && s.AfterCrash == 0 && s.AfterFreeze > 0 {
 			return true
 		}
-		if time.Since(started) > willPatience {
+		if time.Since(started) > rig.WillPatience {
 			k.lacksWill = true
 			k.run.Note("the broker reports no will for the workers; a will needs Linux and a broker of version 0.8 or later")
 		}
@@ -315,7 +318,7 @@ func (k *kills) startIdle(ctx context.Context) (*jobWorker, error) {
 	if err := k.awaitSession(ctx, w, "had registered", func(s *client.SessionStatus) bool { return s != nil }); err != nil {
 		return nil, err
 	}
-	return w, sleep(ctx, calmTime+rand.N(calmTime)) // a fixed time would always meet the same phase of the workers' timers
+	return w, rig.Sleep(ctx, calmTime+rand.N(calmTime)) // a fixed time would always meet the same phase of the workers' timers
 }
 
 // awaitReconnects waits until the broker has heard from each worker again, or has ended its session. The jobs then run a
@@ -328,7 +331,7 @@ func (k *kills) awaitReconnects(ctx context.Context, workers []*jobWorker) error
 			return err
 		}
 	}
-	return sleep(ctx, calmTime)
+	return rig.Sleep(ctx, calmTime)
 }
 
 // finishJobs lets all jobs finish, and then shuts the workers down gracefully.
@@ -337,14 +340,14 @@ func (k *kills) finishJobs(ctx context.Context) error {
 		w.hold.Close()
 	}
 	err := k.await(ctx, "all jobs were done", func(ctx context.Context) (bool, error) {
-		done, err := countDone(ctx, k.admin, k.run.Group)
+		done, err := rig.CountDone(ctx, k.admin, k.run.Group)
 		return done >= k.numJobs, err
 	})
 	if err != nil {
 		return err
 	}
 	for _, w := range k.workers {
-		err = errors.Join(err, w.Stop(stopPatience))
+		err = errors.Join(err, w.Stop(rig.StopPatience))
 	}
 	k.workers = nil
 	return err
@@ -388,7 +391,7 @@ func (k *kills) await(ctx context.Context, what string, is func(context.Context)
 			return nil
 		}
 		if err == nil {
-			err = sleep(ctx, workStep)
+			err = rig.Sleep(ctx, killsPoll)
 		}
 		if err != nil {
 			return fmt.Errorf("bench: waiting until %s: %w", what, err)

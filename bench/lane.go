@@ -3,6 +3,8 @@ package bench
 import (
 	"sync"
 	"time"
+
+	"github.com/leasemq/leasemq/bench/internal/rig"
 )
 
 // Lane collects the measurements of one kind of operation in a report, such as sends, pops with their acks, or the time
@@ -151,7 +153,7 @@ func (l *Lane) percentiles() (points []Percentile) {
 		return nil
 	}
 	for _, p := range percentilePoints {
-		points = append(points, Percentile{P: p, Us: microseconds(l.total.Quantile(p / 100))})
+		points = append(points, Percentile{P: p, Us: rig.Microseconds(l.total.Quantile(p / 100))})
 	}
 	return points
 }

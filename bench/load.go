@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
 )
@@ -47,7 +48,7 @@ type load struct {
 	sending, toHandler, hold *Lane
 
 	sent  atomic.Uint64
-	first firstError
+	first rig.FirstError
 
 	total  int // the number of messages to send
 	ledger loadLedger
@@ -76,12 +77,12 @@ func (run *Run) load(ctx context.Context, h handling) error {
 	if err != nil {
 		return err
 	}
-	defer closeAll(producers)
+	defer rig.CloseAll(producers)
 	consumers, err := run.dialAll(ctx, "leasemq bench", run.Consumers)
 	if err != nil {
 		return err
 	}
-	defer closeAll(consumers)
+	defer rig.CloseAll(consumers)
 	// The group starts at the current end of the topics.
 	sessions, err := subscribe(ctx, consumers[:1], run.topics(), run.Group, run.Queues)
 	if sessions != nil {
@@ -134,8 +135,8 @@ func (l *load) run(ctx context.Context, producers, consumers []*client.Client) e
 	l.toHandler.End(l.began.Add(time.Duration(l.lastFirst.Load())))
 	l.hold.End(time.Now())
 	taking.Wait()
-	l.report(takers, l.first.get() != nil || ctx.Err() != nil)
-	if err := l.first.get(); err != nil {
+	l.report(takers, l.first.Get() != nil || ctx.Err() != nil)
+	if err := l.first.Get(); err != nil {
 		return err
 	}
 	return ctx.Err()
@@ -152,7 +153,7 @@ func (l *load) send(ctx context.Context, producer int, p *client.Producer) {
 	body := make([]byte, l.Size)
 	copy(body[loadHead:], l.filler)
 	record, topics := l.sending.Recorder(), l.topics()
-	if sleep(ctx, time.Until(l.began)) != nil {
+	if rig.Sleep(ctx, time.Until(l.began)) != nil {
 		return
 	}
 	for number, total := producer, l.total; number < total && ctx.Err() == nil; {
@@ -182,7 +183,7 @@ func (l *load) sendAndWait(ctx context.Context, producer int, p *client.Producer
 	record, topics := l.sending.Recorder(), l.topics()
 	for number := producer; number < l.total; number += l.Producers {
 		at := dueAt(uint64(number), l.Rate)
-		if sleep(ctx, time.Until(l.began.Add(at))) != nil {
+		if rig.Sleep(ctx, time.Until(l.began.Add(at))) != nil {
 			return
 		}
 		seal(message.Body, at, uint64(number))
@@ -204,7 +205,7 @@ func (l *load) answered(record *Recorder, at time.Duration) func(client.SendResu
 	return func(_ client.SendResult, err error) {
 		if err != nil {
 			record.Fail(1)
-			l.first.set(fmt.Errorf("bench: send: %w", err))
+			l.first.Set(fmt.Errorf("bench: send: %w", err))
 			return
 		}
 		due := l.began.Add(at)
@@ -215,7 +216,7 @@ func (l *load) answered(record *Recorder, at time.Duration) func(client.SendResu
 
 // fail ends the run with err.
 func (l *load) fail(err error) {
-	l.first.set(err)
+	l.first.Set(err)
 	l.ended()
 }
 

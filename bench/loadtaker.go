@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
 )
 
@@ -54,7 +55,7 @@ func (t *loadTaker) pauses(ctx context.Context) {
 		select {
 		case <-tick.C:
 			t.moving.Lock()
-			sleep(ctx, t.load.pause)
+			rig.Sleep(ctx, t.load.pause)
 			t.moving.Unlock()
 		case <-ctx.Done():
 			return
@@ -88,7 +89,7 @@ func (t *loadTaker) workOn(ctx context.Context, d *client.Delivery, now time.Tim
 		t.mu.Lock()
 		long := t.load.work(t.random)
 		t.mu.Unlock()
-		if err := sleep(ctx, long); err != nil {
+		if err := rig.Sleep(ctx, long); err != nil {
 			return err
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/leasemq/leasemq/bench/internal/rig"
 )
 
 // mixedWorkload implements "leasemq bench mixed".
@@ -105,12 +107,12 @@ func (run *Run) mixed(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer closeAll(producers)
+	defer rig.CloseAll(producers)
 	consumers, err := run.dialAll(ctx, "leasemq bench mixed", run.Consumers)
 	if err != nil {
 		return err
 	}
-	defer closeAll(consumers)
+	defer rig.CloseAll(consumers)
 	taking, err := run.newTaking(ctx, consumers)
 	defer taking.cleanUp(ctx)
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
 )
 
@@ -104,7 +105,7 @@ func (m *monitor) sample(ctx context.Context, patience time.Duration) (s brokerS
 	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	metrics, err := fetchMetrics(ctx, m.c)
+	metrics, err := rig.FetchMetrics(ctx, m.c)
 	if err != nil {
 		return s
 	}
@@ -159,7 +160,7 @@ func (l *Lane) point(took time.Duration) LanePoint {
 	s := l.gather()
 	return LanePoint{
 		MessagesPerS: float64(s.h.Count()+s.warm) / took.Seconds(),
-		P50:          microseconds(s.h.Quantile(0.5)), P99: microseconds(s.h.Quantile(0.99)), Max: microseconds(s.h.Max()),
+		P50:          rig.Microseconds(s.h.Quantile(0.5)), P99: rig.Microseconds(s.h.Quantile(0.99)), Max: rig.Microseconds(s.h.Max()),
 	}
 }
 
@@ -184,7 +185,7 @@ func (m *monitor) point(ctx context.Context, patience time.Duration, counts bool
 		Cores: cores(&before, &s), RSSAnon: s.use.rssAnon,
 		GCCycles: grown(&before, &s, "gc_cycles"), GCPauseUs: grown(&before, &s, "gc_pause_us_total"),
 		Appended: s.metrics["log_appended"], Synced: s.metrics["log_synced"],
-		LogBytes: logBytes(s.metrics), SnapshotBytes: s.metrics["snapshot_bytes"],
+		LogBytes: rig.LogBytes(s.metrics), SnapshotBytes: s.metrics["snapshot_bytes"],
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -78,7 +79,7 @@ type outage struct {
 	attempts atomic.Uint64 // failed attempts
 	done     atomic.Uint64
 	again    atomic.Uint64 // acks that were refused
-	first    firstError
+	first    rig.FirstError
 }
 
 func (w *outageWorkload) Run(ctx context.Context, run *Run) (err error) {
@@ -90,9 +91,9 @@ func (w *outageWorkload) Run(ctx context.Context, run *Run) (err error) {
 	if o.workers, err = run.dialAll(ctx, "leasemq bench outage", run.Consumers); err != nil {
 		return err
 	}
-	defer closeAll(o.workers)
+	defer rig.CloseAll(o.workers)
 	admin := o.workers[0]
-	fill := SendOptions{Target: run.Target, Topic: o.jobs, Queues: run.Queues, Size: run.Size, Batch: fillBatch, Producers: heldClients, Messages: run.Messages}
+	fill := SendOptions{Target: run.Target, Topic: o.jobs, Queues: run.Queues, Size: run.Size, Batch: rig.FillBatch, Producers: heldClients, Messages: run.Messages}
 	if _, err := Send(ctx, fill); err != nil {
 		return err
 	}
@@ -133,7 +134,7 @@ func (o *outage) rules() client.GroupOptions {
 func (o *outage) phases(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	before := o.phase(ctx, o.lanes[0], func() error { return sleep(ctx, o.calm) })
+	before := o.phase(ctx, o.lanes[0], func() error { return rig.Sleep(ctx, o.calm) })
 	if before.err != nil {
 		return before.err
 	}
@@ -144,13 +145,13 @@ func (o *outage) phases(ctx context.Context) error {
 	for _, c := range o.workers {
 		working.Go(func() {
 			if err := o.work(ctx, c); err != nil && ctx.Err() == nil {
-				o.first.set(err)
+				o.first.Set(err)
 			}
 		})
 	}
 	during := o.phase(ctx, o.lanes[1], func() error {
 		// The outage counts from the first failed attempt, because the workers may need longer to start than it lasts.
-		if err := o.until(ctx, startPatience, func() bool { return o.attempts.Load() > 0 }); err != nil {
+		if err := o.until(ctx, rig.StartPatience, func() bool { return o.attempts.Load() > 0 }); err != nil {
 			return err
 		}
 		return o.until(ctx, o.scaled(o.outage), func() bool { return false })
@@ -170,13 +171,13 @@ func (o *outage) phases(ctx context.Context) error {
 	run.Count("acks_refused", o.again.Load())
 	run.MustBeZero("not_done", run.Messages-min(o.done.Load(), run.Messages))
 	run.MustBeZero("dead_letters", after.metrics["dead_letters"])
-	return errors.Join(after.err, o.beside.first.get())
+	return errors.Join(after.err, o.beside.first.Get())
 }
 
 // until waits until is returns true or d has passed. It returns an error if a client fails or ctx ends.
 func (o *outage) until(ctx context.Context, d time.Duration, is func() bool) error {
 	for end := time.Now().Add(d); time.Now().Before(end) && !is(); {
-		if err := errors.Join(o.first.get(), o.beside.first.get(), sleep(ctx, 20*time.Millisecond)); err != nil {
+		if err := errors.Join(o.first.Get(), o.beside.first.Get(), rig.Sleep(ctx, 20*time.Millisecond)); err != nil {
 			return err
 		}
 	}
@@ -194,7 +195,7 @@ type outagePhase struct {
 func (o *outage) phase(ctx context.Context, lane *Lane, do func() error) (p outagePhase) {
 	lane.begin(time.Now())
 	o.beside.record.Store(lane.Recorder())
-	first, err := fetchMetrics(ctx, o.workers[0])
+	first, err := rig.FetchMetrics(ctx, o.workers[0])
 	if err != nil {
 		p.err = err
 		return p
@@ -203,13 +204,13 @@ func (o *outage) phase(ctx context.Context, lane *Lane, do func() error) (p outa
 	var watcher sync.WaitGroup
 	rssMost := uint64(0)
 	look := func() {
-		if metrics, err := fetchMetrics(ctx, o.workers[0]); err == nil {
+		if metrics, err := rig.FetchMetrics(ctx, o.workers[0]); err == nil {
 			p.metrics, p.heap = metrics, metrics["process_heap_live_bytes"]
 			p.heapMost, rssMost = max(p.heapMost, p.heap), max(rssMost, metrics["process_rss_anon_bytes"])
 		}
 	}
 	watcher.Go(func() {
-		for sleep(watching, outageSampleInterval) == nil {
+		for rig.Sleep(watching, outageSampleInterval) == nil {
 			look()
 		}
 	})

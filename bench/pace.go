@@ -2,7 +2,6 @@ package bench
 
 import (
 	"cmp"
-	"context"
 	"math"
 	"sync/atomic"
 	"time"
@@ -67,19 +66,4 @@ func dueBy(rate int, at time.Duration) int {
 	}
 	seconds, rest := at/time.Second, at%time.Second
 	return int(seconds)*rate + int((uint64(rest)*uint64(rate)+uint64(time.Second)-1)/uint64(time.Second))
-}
-
-// sleep waits for d. If ctx ends first, it returns the cause.
-func sleep(ctx context.Context, d time.Duration) error {
-	if d <= 0 {
-		return context.Cause(ctx)
-	}
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
 )
 
@@ -18,7 +19,7 @@ const pacedBytes = 8
 // closed. It records the time from each message's due time to its pop in the current recorder.
 type paced struct {
 	record atomic.Pointer[Recorder]
-	first  firstError
+	first  rig.FirstError
 
 	topic, group string
 	clients      []*client.Client
@@ -34,7 +35,7 @@ func (run *Run) newPaced(ctx context.Context, name string) (p *paced, err error)
 	}
 	sessions, err := subscribe(ctx, p.clients[1:], []string{name}, name, run.Queues)
 	if err != nil {
-		closeAll(p.clients)
+		rig.CloseAll(p.clients)
 		return nil, err
 	}
 	p.session = sessions[0]
@@ -44,7 +45,7 @@ func (run *Run) newPaced(ctx context.Context, name string) (p *paced, err error)
 	p.working.Go(func() { p.send(ctx, run, began) })
 	p.working.Go(func() {
 		if err := p.take(ctx, began); ctx.Err() == nil {
-			p.first.set(err)
+			p.first.Set(err)
 		}
 	})
 	return p, nil
@@ -56,7 +57,7 @@ func (p *paced) close(ctx context.Context) {
 	p.working.Wait()
 	cleanUpGroup(ctx, p.clients[0], p.group, []*client.Session{p.session})
 	p.clients[0].DeleteTopic(context.WithoutCancel(ctx), p.topic)
-	closeAll(p.clients)
+	rig.CloseAll(p.clients)
 }
 
 func (p *paced) send(ctx context.Context, run *Run, began time.Time) {
@@ -64,13 +65,13 @@ func (p *paced) send(ctx context.Context, run *Run, began time.Time) {
 	body := run.body(run.Size, 5)
 	for {
 		due, _ := pace.next(time.Now(), 1)
-		if wait := time.Until(due); wait > 0 && sleep(ctx, max(wait, sendTick)) != nil {
+		if wait := time.Until(due); wait > 0 && rig.Sleep(ctx, max(wait, sendTick)) != nil {
 			return
 		}
 		binary.LittleEndian.PutUint64(body, uint64(due.Sub(began)))
 		err := producer.SendAsync(ctx, &client.Message{Topic: p.topic, Body: body}, func(_ client.SendResult, err error) {
 			if err != nil && ctx.Err() == nil {
-				p.first.set(fmt.Errorf("bench: send: %w", err))
+				p.first.Set(fmt.Errorf("bench: send: %w", err))
 			}
 		})
 		if err != nil {

@@ -5,15 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 )
-
-// endWithParent makes the kernel kill c's process when this process ends, for any reason.
-func endWithParent(c *exec.Cmd) { c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }
 
 // ticksPerSecond is USER_HZ, the unit of CPU time in /proc on every platform that Go supports.
 const ticksPerSecond = 100
@@ -48,10 +43,4 @@ func processOf(pid int) (u processUse, err error) {
 		u.rssAnon = kb << 10
 	}
 	return u, nil
-}
-
-// descriptorsOf returns the number of open file descriptors of a process.
-func descriptorsOf(pid int) (int, error) {
-	open, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
-	return len(open), err
 }

@@ -2,15 +2,11 @@ package bench
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"log/slog"
 	"math/rand/v2"
-	"sync"
 	"time"
 
+	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 // Rate is the throughput and the latencies of one kind of operation. Scripts rely on its JSON keys.
@@ -39,37 +35,15 @@ func rateOf(h *Histogram, errors uint64, size int, took time.Duration) Rate {
 	return Rate{
 		MessagesPerS: float64(n) / seconds,
 		MBPerS:       float64(n) * float64(size) / 1e6 / seconds,
-		P50:          microseconds(h.Quantile(0.50)),
-		P90:          microseconds(h.Quantile(0.90)),
-		P99:          microseconds(h.Quantile(0.99)),
-		P999:         microseconds(h.Quantile(0.999)),
-		Max:          microseconds(h.Max()),
+		P50:          rig.Microseconds(h.Quantile(0.50)),
+		P90:          rig.Microseconds(h.Quantile(0.90)),
+		P99:          rig.Microseconds(h.Quantile(0.99)),
+		P999:         rig.Microseconds(h.Quantile(0.999)),
+		Max:          rig.Microseconds(h.Max()),
 		Messages:     n,
 		Errors:       errors,
 		Seconds:      seconds,
 	}
-}
-
-func microseconds(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }
-
-// firstError keeps the first of the errors that several goroutines run into.
-type firstError struct {
-	mu  sync.Mutex
-	err error
-}
-
-func (f *firstError) set(err error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.err == nil {
-		f.err = err
-	}
-}
-
-func (f *firstError) get() error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.err
 }
 
 // noise returns pseudo-random bytes that cannot be compressed.
@@ -82,48 +56,14 @@ func noise(size int, seed uint64) []byte {
 	return b
 }
 
-// quiet returns the options for a client that logs nothing, because standard error belongs to the command.
-func quiet(info string) client.Options {
-	return client.Options{ClientInfo: info, Logger: slog.New(slog.DiscardHandler)}
-}
-
 // options returns quiet client options with the run's TLS configuration and credentials.
 func (run *Run) options(info string) client.Options {
-	o := quiet(info)
+	o := rig.Quiet(info)
 	o.TLS, o.Login = run.TLS, run.Login
 	return o
 }
 
-// dialAll connects n clients to addr. On an error, it closes those that it has connected.
-func dialAll(ctx context.Context, addr, info string, n int) ([]*client.Client, error) {
-	return (&Run{Target: Target{Addr: addr}}).dialAll(ctx, info, n)
-}
-
 // dialAll connects n clients to the run's broker. On an error, it closes those that it has connected.
 func (run *Run) dialAll(ctx context.Context, info string, n int) ([]*client.Client, error) {
-	clients := make([]*client.Client, 0, n)
-	for range n {
-		c, err := client.Dial(ctx, run.Target.Addr, run.options(info))
-		if err != nil {
-			closeAll(clients)
-			return nil, fmt.Errorf("bench: %w", err)
-		}
-		clients = append(clients, c)
-	}
-	return clients, nil
-}
-
-func closeAll(clients []*client.Client) {
-	for _, c := range clients {
-		c.Close()
-	}
-}
-
-// needTopic creates a topic unless it exists.
-func needTopic(ctx context.Context, c *client.Client, topic string, queues int) error {
-	err := c.CreateTopic(ctx, topic, queues)
-	if refusal, ok := errors.AsType[*client.StatusError](err); err == nil || ok && refusal.Status == protocol.TopicExists {
-		return nil
-	}
-	return fmt.Errorf("bench: topic %s: %w", topic, err)
+	return rig.DialAll(ctx, run.Target.Addr, run.options(info), n)
 }

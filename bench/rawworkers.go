@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -45,7 +46,7 @@ type rawWorkers struct {
 
 // workerConn is a connection that carries the sessions of some rawWorkers.
 type workerConn struct {
-	*frameConn
+	*FrameConn
 	number   int // its index in rawWorkers.conns
 	sessions []uint64
 	last     time.Time // when the latest round of heartbeats began
@@ -60,28 +61,28 @@ func (w *rawWorkers) register(ctx context.Context, workers int) error {
 		keep = w.beat
 	}
 	var working sync.WaitGroup
-	var first firstError
+	var first rig.FirstError
 	places := make(chan struct{}, rawDials)
-	for from := 0; from < workers && first.get() == nil; from += share {
+	for from := 0; from < workers && first.Get() == nil; from += share {
 		places <- struct{}{}
-		h, err := w.target.dialFrameConn(ctx)
+		h, err := w.target.DialFrameConn(ctx)
 		if err != nil {
-			first.set(err)
+			first.Set(err)
 			break
 		}
-		c := &workerConn{frameConn: h, number: len(w.conns)}
+		c := &workerConn{FrameConn: h, number: len(w.conns)}
 		w.conns = append(w.conns, c)
 		working.Go(func() {
 			defer func() { <-places }()
 			if err := w.begin(ctx, c, from, min(workers-from, share)); err != nil {
-				first.set(err)
+				first.Set(err)
 				return
 			}
 			w.beating.Go(func() { c.err = keep(c) })
 		})
 	}
 	working.Wait()
-	return errors.Join(first.get(), ctx.Err())
+	return errors.Join(first.Get(), ctx.Err())
 }
 
 // begin registers n workers on a connection. Each then joins the topic or pops a message, if w asks for that.

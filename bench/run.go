@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/cpusteal"
 )
@@ -276,7 +277,7 @@ func flushedBy(ctx context.Context, c *client.Client) (time.Time, error) {
 	var end, before uint64
 	moved := time.Now()
 	for first := true; ; first = false {
-		metrics, err := fetchMetrics(ctx, c)
+		metrics, err := rig.FetchMetrics(ctx, c)
 		if err != nil {
 			return time.Time{}, err
 		}
@@ -293,7 +294,7 @@ func flushedBy(ctx context.Context, c *client.Client) (time.Time, error) {
 			return now, nil
 		}
 		before = synced
-		if err := sleep(ctx, flushEvery); err != nil {
+		if err := rig.Sleep(ctx, flushEvery); err != nil {
 			return now, fmt.Errorf("bench: the log is not on the disk yet: %w", err)
 		}
 	}

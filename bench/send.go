@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -59,7 +60,7 @@ func (w *sendWorkload) Run(ctx context.Context, run *Run) error {
 	if err != nil {
 		return err
 	}
-	defer closeAll(clients)
+	defer rig.CloseAll(clients)
 	s, err := run.newSending(ctx, clients, lane)
 	if err != nil {
 		return err
@@ -78,7 +79,7 @@ func (w *sendWorkload) Run(ctx context.Context, run *Run) error {
 	})
 	if err == nil && (w.fresh || w.keys) {
 		var metrics map[string]uint64
-		metrics, err = fetchMetrics(ctx, clients[0])
+		metrics, err = rig.FetchMetrics(ctx, clients[0])
 		run.Count("producers", metrics["producers"])
 		run.Count("unique_keys", metrics["unique_keys"])
 	}
@@ -90,7 +91,7 @@ type sending struct {
 	lane    *Lane
 	senders []*sender
 	sent    atomic.Uint64 // acknowledged, the warm-up included
-	first   firstError
+	first   rig.FirstError
 }
 
 // sender is one of the Window goroutines of a producer.
@@ -115,7 +116,7 @@ type sender struct {
 // repeatedly.
 func (run *Run) newSending(ctx context.Context, clients []*client.Client, lane *Lane) (*sending, error) {
 	for _, topic := range run.topics() {
-		if err := needTopic(ctx, clients[0], topic, run.Queues); err != nil {
+		if err := rig.NeedTopic(ctx, clients[0], topic, run.Queues); err != nil {
 			return nil, err
 		}
 	}
@@ -164,13 +165,13 @@ func (s *sending) run(ctx context.Context, p *pacer) error {
 	for _, x := range s.senders {
 		working.Go(func() {
 			if err := x.work(ctx, p); err != nil && ctx.Err() == nil {
-				s.first.set(fmt.Errorf("bench: send: %w", err))
+				s.first.Set(fmt.Errorf("bench: send: %w", err))
 				cancel() // a rate that includes failures is meaningless
 			}
 		})
 	}
 	working.Wait()
-	if err := s.first.get(); err != nil {
+	if err := s.first.Get(); err != nil {
 		return err
 	}
 	if err := ctx.Err(); err != nil {
@@ -190,7 +191,7 @@ func (x *sender) work(ctx context.Context, p *pacer) error {
 			return nil
 		}
 		if p.rate > 0 {
-			if err := sleep(ctx, due.Sub(now)); err != nil {
+			if err := rig.Sleep(ctx, due.Sub(now)); err != nil {
 				return err
 			}
 		}
@@ -245,12 +246,12 @@ func (run *Run) fill(ctx context.Context, connections int, messages uint64, flus
 	if err != nil {
 		return Rate{}, err
 	}
-	defer closeAll(clients)
+	defer rig.CloseAll(clients)
 	load := &Run{Settings: run.Settings, orderKeys: run.orderKeys}
 	messagesPerFrame := max(protocol.MaxFrameBytes/2/max(run.Size, 1), 1)
-	load.Window, load.Batch = fillWindow, min(max(run.Batch, fillBatch), messagesPerFrame)
+	load.Window, load.Batch = rig.FillWindow, min(max(run.Batch, rig.FillBatch), messagesPerFrame)
 	if run.fillsSingly {
-		load.Window, load.Batch = max(min(singleSenders/connections, messagesPerFrame), fillWindow), 1
+		load.Window, load.Batch = max(min(singleSenders/connections, messagesPerFrame), rig.FillWindow), 1
 	}
 	lane := newLane("fill", run.Size)
 	s, err := load.newSending(ctx, clients, lane)

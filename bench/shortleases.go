@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
 )
 
@@ -26,7 +27,7 @@ type shortLeases struct {
 }
 
 func newShortLeases(ctx context.Context, c *client.Client, name string) (*shortLeases, error) {
-	if err := needTopic(ctx, c, name, 1); err != nil {
+	if err := rig.NeedTopic(ctx, c, name, 1); err != nil {
 		return nil, err
 	}
 	s, err := c.Register(ctx, name, client.RegisterOptions{Create: true})
@@ -53,7 +54,7 @@ func (l *shortLeases) run(ctx context.Context, lane *Lane) error {
 			if _, err := p.Send(ctx, &client.Message{Topic: l.name, Body: []byte("short")}); err != nil {
 				return unlessOver(ctx, fmt.Errorf("bench: send: %w", err))
 			}
-			if sleep(ctx, (shortLease+expiryWait)/shortMessages) != nil {
+			if rig.Sleep(ctx, (shortLease+expiryWait)/shortMessages) != nil {
 				return nil
 			}
 		}

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/leasemq/leasemq/bench/internal/rig"
 )
 
 // scripted is a workload, and its command line, whose runs reach given rates. It fails when it has no rate left. Each run
@@ -46,7 +48,7 @@ func (w *scripted) Run(ctx context.Context, run *Run) error {
 		run.noteDoubt("nothing was sent")
 	}
 	run.Count("renewals", uint64(len(w.sizes)))
-	return sleep(ctx, time.Duration(run.Size)*time.Second)
+	return rig.Sleep(ctx, time.Duration(run.Size)*time.Second)
 }
 
 // sweep runs the workload on a fake clock, with the goal of 10 messages/s.

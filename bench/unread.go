@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -72,13 +73,13 @@ func (w *unreadWorkload) Run(ctx context.Context, run *Run) error {
 	if err != nil {
 		return err
 	}
-	defer closeAll(clients)
+	defer rig.CloseAll(clients)
 	fill := func() error {
 		_, err := run.fill(ctx, 1, unreadBacklog/uint64(run.Size), true)
 		return err
 	}
 	if w.waiting {
-		err = needTopic(ctx, clients[0], run.Topic, run.Queues)
+		err = rig.NeedTopic(ctx, clients[0], run.Topic, run.Queues)
 	} else {
 		err = fill()
 	}
@@ -129,7 +130,7 @@ func (w *unreadWorkload) Run(ctx context.Context, run *Run) error {
 		}
 		return err
 	})
-	if metrics, statsErr := fetchMetrics(ctx, clients[1]); statsErr == nil {
+	if metrics, statsErr := rig.FetchMetrics(ctx, clients[1]); statsErr == nil {
 		run.Count("connections_cut", metrics["connections_cut_unread"])
 	}
 	return err
@@ -137,7 +138,7 @@ func (w *unreadWorkload) Run(ctx context.Context, run *Run) error {
 
 // askOnly connects and requests messages of a topic, but never reads the answers.
 func (run *Run) askOnly(ctx context.Context, topic string, session uint64) (net.Conn, error) {
-	h, err := run.Target.dialFrameConn(ctx)
+	h, err := run.Target.DialFrameConn(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -205,7 +206,7 @@ func (b *beside) work(ctx context.Context, until time.Time) error {
 		if due.After(until) && !first {
 			return nil
 		}
-		if wait := time.Until(due); wait > 0 && sleep(ctx, wait) != nil {
+		if wait := time.Until(due); wait > 0 && rig.Sleep(ctx, wait) != nil {
 			return ctx.Err()
 		}
 		if _, err := b.producer.Send(ctx, &client.Message{Topic: b.topic, Body: make([]byte, besideBytes)}); err != nil {
@@ -225,7 +226,7 @@ func (b *beside) take(ctx context.Context, due time.Time) error {
 		if err != nil {
 			return err
 		}
-		defer closeAll(clients)
+		defer rig.CloseAll(clients)
 		if session, err = clients[0].Register(ctx, b.group, client.RegisterOptions{}); err != nil {
 			return fmt.Errorf("bench: group %s: %w", b.group, err)
 		}

@@ -20,7 +20,7 @@ func (run *Run) watchBroker(ctx context.Context) (watched context.Context, unwat
 		go func() {
 			select {
 			case <-run.child.Done():
-				end(&brokerGone{run.child.endError()})
+				end(&brokerGone{run.child.EndError()})
 			case <-watched.Done():
 			}
 		}()
@@ -30,7 +30,7 @@ func (run *Run) watchBroker(ctx context.Context) (watched context.Context, unwat
 	if target.Addr == "" {
 		return watched, func() { end(nil) }
 	}
-	h, err := target.dialFrameConn(ctx)
+	h, err := target.DialFrameConn(ctx)
 	if err != nil { // the workload will report the error
 		return watched, func() { end(nil) }
 	}
@@ -43,6 +43,6 @@ func (run *Run) watchBroker(ctx context.Context) (watched context.Context, unwat
 	}()
 	return watched, func() {
 		end(nil)
-		h.conn.Close()
+		h.Close()
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
 )
 
@@ -71,7 +72,7 @@ func (w *workWorkload) Run(ctx context.Context, run *Run) error {
 	if err != nil {
 		return err
 	}
-	defer closeAll(clients)
+	defer rig.CloseAll(clients)
 	sessions, err := subscribe(ctx, clients[:1], run.topics(), run.Group, run.Queues)
 	if sessions != nil {
 		defer cleanUpGroup(ctx, clients[0], run.Group, nil)
@@ -108,7 +109,7 @@ type workRun struct {
 	ended    context.CancelFunc
 	settled  atomic.Uint64
 	cut      atomic.Uint64 // acks that the end of the run cut off
-	first    firstError
+	first    rig.FirstError
 }
 
 func (w *workWorkload) work(ctx context.Context, run *Run, clients []*client.Client) error {
@@ -141,7 +142,7 @@ func (w *workWorkload) work(ctx context.Context, run *Run, clients []*client.Cli
 	run.Count("redelivered", redelivered)
 	run.Count("renewals", renewals)
 	run.Count("cut_off", x.cut.Load())
-	if err := x.first.get(); err != nil {
+	if err := x.first.Get(); err != nil {
 		return err
 	}
 	return ctx.Err()
@@ -180,7 +181,7 @@ func (t *workTaker) work(ctx context.Context) {
 		err = t.consumer.Run(ctx, begin)
 	}
 	if err != nil {
-		t.run.first.set(fmt.Errorf("bench: work: %w", err))
+		t.run.first.Set(fmt.Errorf("bench: work: %w", err))
 		t.run.ended()
 	}
 }

@@ -2,25 +2,40 @@ package bench
 
 import (
 	"bufio"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
-	"strconv"
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/leasemq/leasemq/bench/internal/rig"
 )
 
-// WorkerCommand is the program for a worker process. It must accept the arguments of "leasemq demo-worker".
-type WorkerCommand struct {
-	Program string   // "" means the running executable
-	Args    []string // placed before "demo-worker" and its flags
-	Log     io.Writer
+// WorkerEvent is an event in a worker process, which prints it to standard output as one line of JSON.
+type WorkerEvent struct {
+	Event   string `json:"event"`
+	Job     string `json:"job,omitempty"`
+	Token   uint64 `json:"token,string,omitempty"`
+	Attempt int    `json:"attempt,omitempty"`
+	Why     string `json:"why,omitempty"`
+
+	At time.Time `json:"-"` // when the line was read
 }
+
+// These are the events of a worker. A job has EventStart, then EventDone or EventCancelled, and then EventSettled or
+// EventRefused. A job that is released because the worker shuts down ends with EventCancelled.
+const (
+	EventStart     = "start"     // a handler began
+	EventDone      = "done"      // the handler finished its work
+	EventCancelled = "cancelled" // the handler's context was cancelled; Why is the cause
+	EventSettled   = "settled"   // the broker accepted the ack or other outcome
+	EventRefused   = "refused"   // the broker refused it; Why is the error
+	EventEnded     = "ended"     // the worker stopped; Why is its error, if any
+)
 
 // WorkerChild is a worker that runs as a child process. Its methods may be called from any goroutine.
 type WorkerChild struct {
@@ -34,29 +49,11 @@ type WorkerChild struct {
 	watch  chan struct{} // closed and replaced at each event
 }
 
-// StartWorker starts a worker process. The caller must end it with Kill or Stop.
-func StartWorker(name string, command WorkerCommand, o WorkerOptions) (*WorkerChild, error) {
-	if command.Program == "" {
-		program, err := os.Executable()
-		if err != nil {
-			return nil, fmt.Errorf("bench: the program to start a worker from: %w", err)
-		}
-		command.Program = program
-	}
-	args := append(append([]string(nil), command.Args...), "demo-worker", "--addr", o.Addr, "--group", o.Group, "--topic", o.Topic,
-		"--consumer", o.ConsumerID, "--workers", strconv.Itoa(o.Workers), "--lease", o.Lease.String(), "--finish", o.FinishJobs.String(), "--close-grace", o.CloseGrace.String())
-	if o.Will {
-		args = append(args, "--will")
-	}
-	cmd := exec.Command(command.Program, args...)
-	cmd.Stderr = command.Log
-	return startWorkerProcess(name, cmd)
-}
-
-// startWorkerProcess starts a command that prints a WorkerEvent on each line.
-func startWorkerProcess(name string, cmd *exec.Cmd) (*WorkerChild, error) {
+// StartWorkerProcess starts a command that prints a WorkerEvent on each line. The caller must end it with Kill or
+// Stop.
+func StartWorkerProcess(name string, cmd *exec.Cmd) (*WorkerChild, error) {
 	w := &WorkerChild{Name: name, cmd: cmd, done: make(chan struct{}), watch: make(chan struct{})}
-	endWithParent(w.cmd)
+	rig.EndWithParent(w.cmd)
 	out, err := w.cmd.StdoutPipe()
 	if err != nil {
 		return nil, fmt.Errorf("bench: worker process: %w", err)
@@ -144,39 +141,4 @@ func (w *WorkerChild) Stop(patience time.Duration) error {
 	case <-time.After(patience):
 		return errors.Join(fmt.Errorf("bench: worker process %d did not stop within %v", w.PID(), patience), w.Kill())
 	}
-}
-
-// AwaitWorkers waits until is returns true. It calls is at once, and again whenever a worker has an event or ends.
-func AwaitWorkers(ctx context.Context, workers []*WorkerChild, is func() bool) error {
-	for {
-		// Get the channels before checking the condition, so that no later event is missed.
-		news, stop := anyEvent(workers)
-		if is() {
-			stop()
-			return nil
-		}
-		select {
-		case <-news:
-			stop()
-		case <-ctx.Done():
-			stop()
-			return context.Cause(ctx)
-		}
-	}
-}
-
-// anyEvent returns a channel that is closed at the next event of any worker. The caller must call stop.
-func anyEvent(workers []*WorkerChild) (news <-chan struct{}, stop func()) {
-	ctx, cancel := context.WithCancel(context.Background())
-	for _, w := range workers {
-		_, watch := w.Events(0)
-		go func() {
-			select {
-			case <-watch:
-				cancel()
-			case <-ctx.Done():
-			}
-		}()
-	}
-	return ctx.Done(), cancel
 }

@@ -7,11 +7,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/bench/drill"
 )
 
 func (a *app) clusterCommand() *cobra.Command {
-	o := bench.FailOverOptions{RoundsOptions: bench.RoundsOptions{Producers: 2, Consumers: 2}}
+	o := drill.FailOverOptions{RoundsOptions: drill.RoundsOptions{Producers: 2, Consumers: 2}}
 	var untimed bool
 	c := &cobra.Command{
 		Use:   "cluster",
@@ -28,17 +28,17 @@ func (a *app) clusterCommand() *cobra.Command {
 	return c
 }
 
-func (a *app) cluster(ctx context.Context, o bench.FailOverOptions, untimed bool) error {
+func (a *app) cluster(ctx context.Context, o drill.FailOverOptions, untimed bool) error {
 	if o.Rounds < 0 || o.Freezes < 0 || o.Rounds+o.Freezes == 0 {
 		return errors.New("--kills and --freezes must not be negative, or both 0")
 	}
-	broken := func(r *bench.FailOverReport) bool { return r.Broken() || r.Slow() && !untimed }
-	return check(ctx, a, &o.RoundsOptions, clusterTable, broken, func() (bench.FailOverReport, error) {
-		return bench.FailOver(ctx, o)
+	broken := func(r *drill.FailOverReport) bool { return r.Broken() || r.Slow() && !untimed }
+	return check(ctx, a, &o.RoundsOptions, clusterTable, broken, func() (drill.FailOverReport, error) {
+		return drill.FailOver(ctx, o)
 	})
 }
 
-func clusterTable(w io.Writer, r *bench.FailOverReport) {
+func clusterTable(w io.Writer, r *drill.FailOverReport) {
 	roundsTable(w, &r.RoundsReport)
 	t := table{w}
 	t.row("freezes", "%d", r.Freezes)
@@ -53,7 +53,7 @@ func clusterTable(w io.Writer, r *bench.FailOverReport) {
 	t.zero("  sent twice", uint64(r.Ticks.Twice))
 	t.zero("  lost", uint64(r.Ticks.Lost))
 	t.zero("  missed while there was a leader", uint64(r.Ticks.Stalled))
-	if r.OutageMaxMs >= float64(bench.FailOverBound.Milliseconds()) {
-		t.row("slowest fail-over", "%.0f ms\tMUST BE BELOW %v", r.OutageMaxMs, bench.FailOverBound)
+	if r.OutageMaxMs >= float64(drill.FailOverBound.Milliseconds()) {
+		t.row("slowest fail-over", "%.0f ms\tMUST BE BELOW %v", r.OutageMaxMs, drill.FailOverBound)
 	}
 }

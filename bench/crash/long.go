@@ -10,11 +10,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/bench/drill"
 )
 
 func (a *app) longCommand() *cobra.Command {
-	o := bench.LongOptions{}
+	o := drill.LongOptions{}
 	c := &cobra.Command{
 		Use:   "long",
 		Short: "Run a long mixed load, and check that memory, files and tables do not grow",
@@ -38,16 +38,16 @@ run. This command needs up to 600 bytes of memory per message, or 3 GB for an ho
 	return c
 }
 
-func (a *app) long(ctx context.Context, o bench.LongOptions) error {
+func (a *app) long(ctx context.Context, o drill.LongOptions) error {
 	if o.Duration < 20*time.Second || o.Rate < 1 || o.Producers < 1 || o.Consumers < 1 {
 		return errors.New("--for must be at least 20s, and --rate, --producers and --consumers at least 1")
 	}
-	return check(ctx, a, &o.RoundsOptions, longTable, (*bench.LongReport).Broken, func() (bench.LongReport, error) {
-		return bench.Long(ctx, o)
+	return check(ctx, a, &o.RoundsOptions, longTable, (*drill.LongReport).Broken, func() (drill.LongReport, error) {
+		return drill.Long(ctx, o)
 	})
 }
 
-func longTable(w io.Writer, r *bench.LongReport) {
+func longTable(w io.Writer, r *drill.LongReport) {
 	roundsTable(w, &r.RoundsReport)
 	t := table{w}
 	t.row("connections cut, consumers that died", "%d, %d", r.Cuts, r.Died)

@@ -4,7 +4,7 @@
 //
 //	go run ./bench/crash --rounds 50
 //
-// bench.Regrants defines the valid causes of a redelivery. After a violation, the command exits with 1, keeps the data
+// drill.Regrants defines the valid causes of a redelivery. After a violation, the command exits with 1, keeps the data
 // directory and the broker's log, and prints their location.
 //
 // The subcommand restart measures the start after a kill, for a broker with a large log and many leases:
@@ -44,7 +44,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/bench/drill"
 	"github.com/leasemq/leasemq/internal/system/cpusteal"
 )
 
@@ -74,7 +74,7 @@ func main() {
 }
 
 func (a *app) command() *cobra.Command {
-	o := bench.RoundsOptions{}
+	o := drill.RoundsOptions{}
 	c := &cobra.Command{
 		Use:           "crash",
 		Short:         "Kill a broker repeatedly under load, and check its delivery guarantees",
@@ -100,7 +100,7 @@ func (a *app) command() *cobra.Command {
 }
 
 func (a *app) delayCommand() *cobra.Command {
-	o := bench.DelayCrashOptions{}
+	o := drill.DelayCrashOptions{}
 	c := &cobra.Command{
 		Use:   "delay",
 		Short: "Freeze and kill a broker, and check that each delayed message arrives once and not early",
@@ -120,17 +120,17 @@ stalls due messages before it appends them to the log.`,
 	return c
 }
 
-func (a *app) delay(ctx context.Context, o bench.DelayCrashOptions) error {
-	shared := bench.RoundsOptions{Seed: o.Seed}
-	return check(ctx, a, &shared, delayTable, (*bench.DelayCrashReport).Broken, func() (bench.DelayCrashReport, error) {
+func (a *app) delay(ctx context.Context, o drill.DelayCrashOptions) error {
+	shared := drill.RoundsOptions{Seed: o.Seed}
+	return check(ctx, a, &shared, delayTable, (*drill.DelayCrashReport).Broken, func() (drill.DelayCrashReport, error) {
 		o.Seed, o.Program, o.Dir, o.Say, o.BrokerLog = shared.Seed, shared.Program, shared.Dir, shared.Say, shared.BrokerLog
-		return bench.DelayCrash(ctx, o)
+		return drill.DelayCrash(ctx, o)
 	})
 }
 
 // check completes o with a seed and a broker, calls run, and prints its report. It returns errBroken if broken says so.
 func check[R any](
-	ctx context.Context, a *app, o *bench.RoundsOptions, table func(io.Writer, *R), broken func(*R) bool, run func() (R, error),
+	ctx context.Context, a *app, o *drill.RoundsOptions, table func(io.Writer, *R), broken func(*R) bool, run func() (R, error),
 ) error {
 	o.Seed = cmp.Or(o.Seed, rand.Uint64())
 	return a.withBroker(ctx, func(program, dir string, say func(string)) error {
@@ -155,7 +155,7 @@ func check[R any](
 }
 
 func (a *app) restartCommand() *cobra.Command {
-	o := bench.RestartOptions{}
+	o := drill.RestartOptions{}
 	var gb float64
 	c := &cobra.Command{
 		Use:   "restart",
@@ -219,25 +219,25 @@ func (a *app) withBroker(ctx context.Context, do func(program, dir string, say f
 	return do(program, dir, say)
 }
 
-func (a *app) rounds(ctx context.Context, o bench.RoundsOptions) error {
+func (a *app) rounds(ctx context.Context, o drill.RoundsOptions) error {
 	if o.Rounds < 1 || o.Producers < 1 || o.Consumers < 1 {
 		return errors.New("--rounds, --producers and --consumers must be at least 1")
 	}
-	return check(ctx, a, &o, roundsTable, (*bench.RoundsReport).Broken, func() (bench.RoundsReport, error) {
-		return bench.Rounds(ctx, o)
+	return check(ctx, a, &o, roundsTable, (*drill.RoundsReport).Broken, func() (drill.RoundsReport, error) {
+		return drill.Rounds(ctx, o)
 	})
 }
 
 type restartReport struct {
-	bench.RestartReport
+	drill.RestartReport
 	StolenPercent *float64 `json:"cpu_stolen_percent,omitempty"`
 }
 
-func (a *app) restart(ctx context.Context, o bench.RestartOptions) error {
+func (a *app) restart(ctx context.Context, o drill.RestartOptions) error {
 	return a.withBroker(ctx, func(program, dir string, say func(string)) error {
 		o.Program, o.Dir, o.Say = program, dir, say
 		before := cpusteal.Now()
-		result, err := bench.Restart(ctx, o)
+		result, err := drill.Restart(ctx, o)
 		if err != nil {
 			return err
 		}

@@ -5,7 +5,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/bench/drill"
 )
 
 // table writes the rows of a report.
@@ -24,7 +24,7 @@ func (t table) zero(name string, n uint64) {
 	t.row(name, "%d\t%s", n, mark)
 }
 
-func roundsTable(w io.Writer, r *bench.RoundsReport) {
+func roundsTable(w io.Writer, r *drill.RoundsReport) {
 	t := table{w}
 	t.row("rounds", "%d in %.1f s, seed %d", r.Rounds, r.Seconds, r.Seed)
 	t.row("outage from kill to first response", "median %.0f ms, max %.0f ms", r.OutageMedianMs, r.OutageMaxMs)
@@ -59,7 +59,7 @@ func roundsTable(w io.Writer, r *bench.RoundsReport) {
 	t.row("snapshots, segments removed, copies", "%d, %d, %d", r.Snapshots, r.SegmentsRemoved, r.CopiedForward)
 }
 
-func groupRows(t table, group string, v *bench.Verdict, again *bench.RegrantVerdict, ends *bench.EndingVerdict) {
+func groupRows(t table, group string, v *drill.Verdict, again *drill.RegrantVerdict, ends *drill.EndingVerdict) {
 	t.row("group "+group, "")
 	t.row("  messages delivered, done", "%d, %d", v.Delivered, v.Acked+v.UnknownTaken)
 	t.row("  acks without a response", "%d messages, of which %d were acked", v.UnknownAcks, v.UnknownTaken)
@@ -109,7 +109,7 @@ func restartTable(w io.Writer, r *restartReport) {
 	}
 }
 
-func delayTable(w io.Writer, r *bench.DelayCrashReport) {
+func delayTable(w io.Writer, r *drill.DelayCrashReport) {
 	t := table{w}
 	t.row("time", "%.1f s, seed %d", r.Seconds, r.Seed)
 	t.row("kills, freezes", "%d, %d", r.Kills, r.Freezes)

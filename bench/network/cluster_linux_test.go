@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/bench/drill"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
@@ -64,8 +65,8 @@ func TestClusterFaults(t *testing.T) {
 	seed := cmp.Or(*seedFlag, rand.Uint64())
 	t.Logf("seed %d", seed)
 	c := newCluster(t, home, seed)
-	o := bench.RoundsOptions{Program: c.program, Seed: seed, Producers: 2, Consumers: 2, Say: func(s string) { t.Log(s) }}
-	r, err := bench.RunFaultLoad(t.Context(), o, strings.Join(c.addrs(clientPort), ","), c.children, c.disturb)
+	o := drill.RoundsOptions{Program: c.program, Seed: seed, Producers: 2, Consumers: 2, Say: func(s string) { t.Log(s) }}
+	r, err := drill.RunFaultLoad(t.Context(), o, strings.Join(c.addrs(clientPort), ","), c.children, c.disturb)
 	c.try(err)
 	text, err := json.Marshal([]any{r.Workers, r.Keepers, r.Jobs})
 	c.try(err)
@@ -91,7 +92,7 @@ type cluster struct {
 	hosts    []*link
 	children []*bench.Child
 	log      *brokerLog
-	load     bench.FaultLoad
+	load     drill.FaultLoad
 }
 
 func nodeName(i int) string { return string(rune('a' + i)) }
@@ -222,7 +223,7 @@ func (c *cluster) callers() (callers []*caller) {
 }
 
 // disturb runs the rounds. Each kind of fault comes once before any comes again, and two in three begin at the leader.
-func (c *cluster) disturb(load bench.FaultLoad) error {
+func (c *cluster) disturb(load drill.FaultLoad) error {
 	c.load = load
 	callers, leader := c.callers(), c.awaitWhole()
 	var order []int

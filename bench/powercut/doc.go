@@ -8,7 +8,7 @@
 //
 // A run consists of series. Each series has new file systems and one scenario:
 //
-//   - broker: one broker under load, judged by a bench.Ledger, by its log and by "leasemq log verify".
+//   - broker: one broker under load, judged by a drill.Ledger, by its log and by "leasemq log verify".
 //   - cluster: the same with three nodes, which lose power at the same time.
 //   - commands: the commands that write. What a command has done must survive a cut at its exit.
 //   - sectors: a block is unreadable until it is written again. A cluster must repair it, and a single broker must still

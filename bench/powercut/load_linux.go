@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/bench/drill"
 	"github.com/leasemq/leasemq/bench/powercut/internal/disk"
 )
 
@@ -30,7 +30,7 @@ const (
 // load is a series in which brokers serve traffic.
 type load struct {
 	*series
-	ledger        bench.Ledger
+	ledger        drill.Ledger
 	traffic       *traffic
 	target        int // the disk and broker at which this round aims
 	startRequests int // how many requests the last complete start has made

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/bench/drill"
 	"github.com/leasemq/leasemq/client"
 )
 
@@ -35,7 +35,7 @@ const (
 // traffic is the clients of one run of the brokers. They record in a ledger what the brokers confirm. They ignore
 // errors, because the ledger allows either outcome for a request that was not confirmed.
 type traffic struct {
-	ledger       *bench.Ledger
+	ledger       *drill.Ledger
 	maxBodyBytes atomic.Int64
 	sends        atomic.Int64  // the confirmed sends
 	busy         chan struct{} // closed when sends reaches busySends
@@ -46,7 +46,7 @@ type traffic struct {
 }
 
 // startTraffic starts the producers and, if consume is set, a consumer. The caller must call stop.
-func startTraffic(ctx context.Context, addr string, ledger *bench.Ledger, seed uint64, consume bool) *traffic {
+func startTraffic(ctx context.Context, addr string, ledger *drill.Ledger, seed uint64, consume bool) *traffic {
 	// Small messages fill the index quickly. Large ones fill a segment before the next one has been created.
 	t := &traffic{ledger: ledger, confirmed: make(chan struct{}), busy: make(chan struct{})}
 	t.maxBodyBytes.Store([]int64{smallBodyBytes, smallBodyBytes, largeBodyBytes}[seed%3])
@@ -115,7 +115,7 @@ func (t *traffic) produce(ctx context.Context, p *client.Producer, random *rand.
 }
 
 // consumeUntil pops and acks in a new session, until done returns true for a batch or a pop fails.
-func consumeUntil(ctx context.Context, c *client.Client, ledger *bench.Ledger, done func(*client.Batch) bool) error {
+func consumeUntil(ctx context.Context, c *client.Client, ledger *drill.Ledger, done func(*client.Batch) bool) error {
 	session, err := c.Register(ctx, group, client.RegisterOptions{})
 	if err != nil {
 		return err
@@ -131,7 +131,7 @@ func consumeUntil(ctx context.Context, c *client.Client, ledger *bench.Ledger, d
 }
 
 // ack checks and acks deliveries, and records both steps.
-func ack(ctx context.Context, session *client.Session, ledger *bench.Ledger, deliveries []*client.Delivery) {
+func ack(ctx context.Context, session *client.Session, ledger *drill.Ledger, deliveries []*client.Delivery) {
 	numbers := make([]uint64, len(deliveries))
 	for i, d := range deliveries {
 		numbers[i] = ^uint64(0) // the ledger counts an unknown number as damage
@@ -154,7 +154,7 @@ func ack(ctx context.Context, session *client.Session, ledger *bench.Ledger, del
 }
 
 // drain consumes until no message is delayed, ready, leased or retrying.
-func drain(ctx context.Context, addr string, ledger *bench.Ledger) error {
+func drain(ctx context.Context, addr string, ledger *drill.Ledger) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	c, err := dial(ctx, addr)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/bench/drill"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
@@ -29,13 +30,13 @@ func workersGroup(t *testing.T, c *client.Client, rules client.GroupRules) {
 }
 
 // startWorkers starts n worker processes that are gone when the test ends.
-func startWorkers(t *testing.T, b *bench.Child, name string, n int, o bench.WorkerOptions) []*bench.WorkerChild {
+func startWorkers(t *testing.T, b *bench.Child, name string, n int, o drill.WorkerOptions) []*bench.WorkerChild {
 	t.Helper()
 	o.Addr, o.Group, o.Topic = b.Addr, "workers", "jobs"
 	var list []*bench.WorkerChild
 	for i := range n {
 		o.ConsumerID = fmt.Sprintf("%s-%d", name, i)
-		w, err := bench.StartWorker(o.ConsumerID, bench.WorkerCommand{}, o)
+		w, err := drill.StartWorker(o.ConsumerID, drill.WorkerCommand{}, o)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -73,7 +74,7 @@ func tally(workers []*bench.WorkerChild, event string) map[string]int {
 
 func awaitWorkers(t *testing.T, workers []*bench.WorkerChild, what string, is func() bool) {
 	t.Helper()
-	if err := bench.AwaitWorkers(within(t), workers, is); err != nil {
+	if err := drill.AwaitWorkers(within(t), workers, is); err != nil {
 		for _, w := range workers {
 			events, _ := w.Events(0)
 			t.Logf("worker %s: %+v", w.Name, events)
@@ -134,7 +135,7 @@ func TestBrokerStoppedForSomeSessionTimeouts(t *testing.T) {
 	c := dial(t, b)
 	const lease = 8 * time.Second
 	workersGroup(t, c, client.GroupRules{InvisibleMs: uint32(lease.Milliseconds()), MaxInvisibleMs: uint32(lease.Milliseconds())})
-	workers := startWorkers(t, b, "w", 2, bench.WorkerOptions{Workers: 3, CloseGrace: 700 * time.Millisecond})
+	workers := startWorkers(t, b, "w", 2, drill.WorkerOptions{Workers: 3, CloseGrace: 700 * time.Millisecond})
 	const jobs = 6
 	sendJobs(t, c, jobs, time.Hour)
 	awaitWorkers(t, workers, "all jobs run", func() bool { return len(tally(workers, bench.EventStart)) == jobs })
@@ -218,7 +219,7 @@ func TestFrozenWorkers(t *testing.T) {
 			b := startBroker(t, testdir.New(t), "")
 			c := dial(t, b)
 			workersGroup(t, c, client.GroupRules{})
-			frozen := startWorkers(t, b, "frozen", n, bench.WorkerOptions{Workers: 2, Lease: time.Hour})
+			frozen := startWorkers(t, b, "frozen", n, drill.WorkerOptions{Workers: 2, Lease: time.Hour})
 			awaitStat(t, c, "sessions", uint64(n))
 			jobs := 2 * n
 			sendJobs(t, c, jobs, time.Hour)

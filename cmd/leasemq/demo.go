@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/bench/drill"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/logline"
 	"github.com/leasemq/leasemq/protocol"
@@ -148,7 +149,7 @@ func (act demoAct) play(ctx context.Context, narration io.Writer) (result actRes
 }
 
 func runCrashAct(ctx context.Context, broker bench.ChildOptions, traffic time.Duration, say func(string)) (actResult, error) {
-	r, err := bench.Crash(ctx, bench.CrashOptions{
+	r, err := drill.Crash(ctx, drill.CrashOptions{
 		Broker: broker, Queues: 4, Producers: 4, Consumers: 4, Batch: 32, Size: 256,
 		Before: traffic / 2, After: traffic / 2, Say: say,
 	})
@@ -168,7 +169,7 @@ const (
 )
 
 func runWorkersAct(ctx context.Context, broker bench.ChildOptions, say func(string)) (actResult, error) {
-	r, err := bench.Handover(ctx, bench.HandoverOptions{
+	r, err := drill.Handover(ctx, drill.HandoverOptions{
 		Broker: broker, Lease: demoLease, Heartbeat: demoHeartbeat, Timeout: demoTimeout, Will: true, Outage: demoOutage, Say: say,
 	})
 	return actResult{
@@ -178,7 +179,7 @@ func runWorkersAct(ctx context.Context, broker bench.ChildOptions, say func(stri
 	}, err
 }
 
-func workersTable(w io.Writer, r *bench.HandoverReport) {
+func workersTable(w io.Writer, r *drill.HandoverReport) {
 	row := func(name, format string, args ...any) { fmt.Fprintf(w, "%s\t%s\n", name, fmt.Sprintf(format, args...)) }
 	must := func(is bool) string {
 		if is {
@@ -186,7 +187,7 @@ func workersTable(w io.Writer, r *bench.HandoverReport) {
 		}
 		return "MUST NOT BE"
 	}
-	handed := func(name string, h *bench.Handed) {
+	handed := func(name string, h *drill.Handed) {
 		mark := must(h.Jobs > 0)
 		if h.Jobs > 0 && h.Late() {
 			mark = markSlow
@@ -228,7 +229,7 @@ func plainReason(errorText string) string {
 	return strings.TrimPrefix(errorText, "leasemq: ")
 }
 
-func crashTable(w io.Writer, r *bench.CrashReport) {
+func crashTable(w io.Writer, r *drill.CrashReport) {
 	row := func(name, format string, args ...any) { fmt.Fprintf(w, "%s\t%s\n", name, fmt.Sprintf(format, args...)) }
 	zero := func(name string, n uint64) {
 		mark := "ok"
@@ -264,8 +265,8 @@ func runClusterAct(ctx context.Context, dir string, say func(string)) (actResult
 	if err != nil {
 		return actResult{}, err
 	}
-	r, err := bench.FailOver(ctx, bench.FailOverOptions{
-		RoundsOptions: bench.RoundsOptions{Program: program, Dir: dir, Rounds: 1, Seed: 1, Producers: 2, Consumers: 2, Say: say},
+	r, err := drill.FailOver(ctx, drill.FailOverOptions{
+		RoundsOptions: drill.RoundsOptions{Program: program, Dir: dir, Rounds: 1, Seed: 1, Producers: 2, Consumers: 2, Say: say},
 		Traffic:       3 * time.Second,
 	})
 	return actResult{
@@ -275,17 +276,17 @@ func runClusterAct(ctx context.Context, dir string, say func(string)) (actResult
 	}, err
 }
 
-func failOverIsSlow(r *bench.FailOverReport) bool {
-	return r.OutageMaxMs >= float64(bench.FailOverBound.Milliseconds())
+func failOverIsSlow(r *drill.FailOverReport) bool {
+	return r.OutageMaxMs >= float64(drill.FailOverBound.Milliseconds())
 }
 
 // failOverBroken reports whether the act has failed. A worker must stop its jobs in a long outage, so interrupted jobs
 // count only if the fail-over was quick.
-func failOverBroken(r *bench.FailOverReport) bool {
+func failOverBroken(r *drill.FailOverReport) bool {
 	return r.Broken() || r.Jobs.Interrupted > 0 && !failOverIsSlow(r)
 }
 
-func failOverTable(w io.Writer, r *bench.FailOverReport) {
+func failOverTable(w io.Writer, r *drill.FailOverReport) {
 	check := func(name string, value any, good bool) {
 		mark := "ok"
 		if !good {
@@ -314,7 +315,7 @@ func failOverTable(w io.Writer, r *bench.FailOverReport) {
 
 // demoWorkerCommand returns the hidden command that the demo and tests run as a worker process.
 func (a *app) demoWorkerCommand() *cobra.Command {
-	var o bench.WorkerOptions
+	var o drill.WorkerOptions
 	c := &cobra.Command{
 		Use:    "demo-worker",
 		Short:  "A worker of the demo: takes jobs, tells in lines of JSON what becomes of them",
@@ -322,7 +323,7 @@ func (a *app) demoWorkerCommand() *cobra.Command {
 		Args:   noArguments,
 		RunE: a.does(func(ctx context.Context, _ []string) error {
 			o.Addr = string(a.addr)
-			return bench.RunWorker(ctx, o, a.stdout)
+			return drill.RunWorker(ctx, o, a.stdout)
 		}),
 	}
 	c.Flags().StringVar(&o.Group, "group", "workers", "")

@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/bench/drill"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -102,22 +102,22 @@ func TestDemoWorkers(t *testing.T) {
 // The table of the workers says in words what the exit code says.
 func TestWorkersTableMarksWhatMustNotBe(t *testing.T) {
 	t.Parallel()
-	good := bench.HandoverReport{
-		Cut:    bench.Kept{Jobs: 1, Settled: 1},
-		Killed: bench.Handed{Jobs: 1, LastMs: 10, BoundMs: 10}, Frozen: bench.Handed{Jobs: 1, LastMs: 10, BoundMs: 10},
-		Left: bench.Handed{Jobs: 1, LastMs: 10, BoundMs: 10}, Cancelled: 1, Refused: 1,
+	good := drill.HandoverReport{
+		Cut:    drill.Kept{Jobs: 1, Settled: 1},
+		Killed: drill.Handed{Jobs: 1, LastMs: 10, BoundMs: 10}, Frozen: drill.Handed{Jobs: 1, LastMs: 10, BoundMs: 10},
+		Left: drill.Handed{Jobs: 1, LastMs: 10, BoundMs: 10}, Cancelled: 1, Refused: 1,
 	}
-	for name, change := range map[string]func(*bench.HandoverReport){
-		"":                func(*bench.HandoverReport) {},
-		"cut: a job lost": func(r *bench.HandoverReport) { r.Cut.Settled = 0 },
-		"killed: no jobs": func(r *bench.HandoverReport) { r.Killed.Jobs = 0 },
-		"frozen: no jobs": func(r *bench.HandoverReport) { r.Frozen.Jobs = 0 },
-		"left: no jobs":   func(r *bench.HandoverReport) { r.Left.Jobs = 0 },
-		"not cancelled":   func(r *bench.HandoverReport) { r.Cancelled = 0 },
-		"not refused":     func(r *bench.HandoverReport) { r.Refused = 0 },
-		"late ack taken":  func(r *bench.HandoverReport) { r.LateTaken = 1 },
-		"lost":            func(r *bench.HandoverReport) { r.Lost = 1 },
-		"twice":           func(r *bench.HandoverReport) { r.Twice = 1 },
+	for name, change := range map[string]func(*drill.HandoverReport){
+		"":                func(*drill.HandoverReport) {},
+		"cut: a job lost": func(r *drill.HandoverReport) { r.Cut.Settled = 0 },
+		"killed: no jobs": func(r *drill.HandoverReport) { r.Killed.Jobs = 0 },
+		"frozen: no jobs": func(r *drill.HandoverReport) { r.Frozen.Jobs = 0 },
+		"left: no jobs":   func(r *drill.HandoverReport) { r.Left.Jobs = 0 },
+		"not cancelled":   func(r *drill.HandoverReport) { r.Cancelled = 0 },
+		"not refused":     func(r *drill.HandoverReport) { r.Refused = 0 },
+		"late ack taken":  func(r *drill.HandoverReport) { r.LateTaken = 1 },
+		"lost":            func(r *drill.HandoverReport) { r.Lost = 1 },
+		"twice":           func(r *drill.HandoverReport) { r.Twice = 1 },
 	} {
 		report := good
 		change(&report)
@@ -135,11 +135,11 @@ func TestWorkersTableMarksWhatMustNotBe(t *testing.T) {
 
 func TestTheDemoReportsLongTimesWithoutFailing(t *testing.T) {
 	t.Parallel()
-	late := bench.Handed{Jobs: 1, LastMs: 664, BoundMs: 100}
-	workers := bench.HandoverReport{
-		Cut: bench.Kept{Jobs: 1, Settled: 1}, Killed: late, Frozen: late, Left: late, Cancelled: 1, Refused: 1,
+	late := drill.Handed{Jobs: 1, LastMs: 664, BoundMs: 100}
+	workers := drill.HandoverReport{
+		Cut: drill.Kept{Jobs: 1, Settled: 1}, Killed: late, Frozen: late, Left: late, Cancelled: 1, Refused: 1,
 	}
-	var cluster bench.FailOverReport
+	var cluster drill.FailOverReport
 	cluster.OutageMaxMs, cluster.Jobs.Interrupted, cluster.Ticks.Stalled = 9000, 2, 1
 	var b strings.Builder
 	workersTable(&b, &workers)
@@ -167,7 +167,7 @@ func TestDemoTableMarksWhatMustBeZero(t *testing.T) {
 func TestCrashTableCountsUnansweredSendsAsSent(t *testing.T) {
 	t.Parallel()
 	var b strings.Builder
-	crashTable(&b, &bench.CrashReport{Verdict: bench.Verdict{Acknowledged: 10, Unknown: 3, UnknownKept: 2, Delivered: 12, Acked: 12}})
+	crashTable(&b, &drill.CrashReport{Verdict: drill.Verdict{Acknowledged: 10, Unknown: 3, UnknownKept: 2, Delivered: 12, Acked: 12}})
 	wantAll(t, b.String(), "messages sent\t13\n", "confirmed by the broker\t10\n", "3, of which 2 were stored", "messages done\t12\n")
 }
 
@@ -188,8 +188,8 @@ func TestDemoExplainsTheErrorsOfAFrozenWorker(t *testing.T) {
 	}
 }
 
-func brokenReport() bench.CrashReport {
-	return bench.CrashReport{Verdict: bench.Verdict{Acknowledged: 10, Delivered: 9, Acked: 9, Lost: 1, AfterAck: 1}}
+func brokenReport() drill.CrashReport {
+	return drill.CrashReport{Verdict: drill.Verdict{Acknowledged: 10, Delivered: 9, Acked: 9, Lost: 1, AfterAck: 1}}
 }
 
 // A demo of which nobody reads on ends its broker and removes its files.
