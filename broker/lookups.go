@@ -1,28 +1,8 @@
 package broker
 
 import (
-	"github.com/leasemq/leasemq/internal/state/dedup"
 	"github.com/leasemq/leasemq/protocol"
 )
-
-// Format returns the newest format version that the node may write. In a cluster, every node can read it.
-func (e *Engine) Format() uint32 {
-	e.node.Lock()
-	defer e.node.Unlock()
-	return e.node.Journal.Format()
-}
-
-// KnowsUniqueKey reports whether a topic remembers a unique key.
-func (e *Engine) KnowsUniqueKey(topic, key string) bool {
-	e.node.Lock()
-	defer e.node.Unlock()
-	slot, ok := e.node.State.Topics.Named(topic)
-	if !ok {
-		return false
-	}
-	verdict, _ := e.node.State.Stored.CheckKey(e.node.State.Topics.At(slot).ID, dedup.Hash([]byte(key)), e.node.StampMs())
-	return verdict == dedup.Duplicate
-}
 
 // DefaultGroup returns the group in which a wait for a job of a topic looks if it names none. It returns "" if there
 // is no such group, or if the user may not look at it. A follower answers from its own copy of the state.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/dedup"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -16,6 +17,16 @@ func newExpiringRig(t *testing.T) *uniqueRig {
 	u.c = u.dial()
 	u.c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "jobs", Queues: 1, UniqueKeyMs: 1000}, nil)
 	return u
+}
+
+// takesKeyForDuplicate reports whether a send with the key "k" would be a duplicate, without sending.
+func (u *uniqueRig) takesKeyForDuplicate() bool {
+	nd := u.e.node
+	nd.Lock()
+	defer nd.Unlock()
+	slot, _ := nd.State.Topics.Named("jobs")
+	verdict, _ := nd.State.Stored.CheckKey(nd.State.Topics.At(slot).ID, dedup.Hash([]byte("k")), nd.StampMs())
+	return verdict == dedup.Duplicate
 }
 
 // wantFound searches for the key "k" at once, after a record that evicts keys, and after a restart from a snapshot.
@@ -52,7 +63,7 @@ func TestAnExpiredKeyFindsOnlyAnUnfinishedJob(t *testing.T) {
 		c.do()
 		u.advance(2 * time.Second)
 		u.wantFound(c.name, c.found)
-		if u.e.KnowsUniqueKey("jobs", "k") {
+		if u.takesKeyForDuplicate() {
 			t.Errorf("%s: the expired key counts as a duplicate", c.name)
 		}
 		u.c.ok(protocol.OpPurgeTopic, 0, &protocol.NameRequest{Name: "jobs"}, nil)

@@ -288,17 +288,6 @@ func startAPI(
 			}
 			return !own.ask((*broker.Engine).WritesStalled)
 		},
-		Upgraded: func() bool {
-			const formatOf04 = 9
-			return !f.cluster.enabled() || own.ask(func(e *broker.Engine) bool { return e.Format() > formatOf04 })
-		},
-		KnowsKey: func(topic, key string) (known, open bool) {
-			known = own.ask(func(e *broker.Engine) bool {
-				open = true
-				return e.KnowsUniqueKey(topic, key)
-			})
-			return known, open
-		},
 		DefaultGroup: func(topic, user string) (group string) {
 			own.ask(func(e *broker.Engine) bool {
 				group = e.DefaultGroup(topic, user)

@@ -33,17 +33,13 @@ func (x *exchange) uniqueKey() (string, error) {
 	if slices.ContainsFunc(keys[1:], func(other string) bool { return other != key && unquote(other) != key }) {
 		return "", invalid("the request has different unique keys: use either unique_key or one %s", idempotencyHeader)
 	}
-	bare := key
 	if !x.query.Has("unique_key") {
-		bare = unquote(key)
+		key = unquote(key)
 	}
-	switch bare {
-	case "":
+	if key == "" {
 		return "", invalid("the unique key is empty")
-	case key:
-		return key, nil
 	}
-	return x.storedForm(key, bare)
+	return key, nil
 }
 
 var (
@@ -57,27 +53,6 @@ func unquote(value string) string {
 		return value
 	}
 	return unescaper.Replace(value[1 : len(value)-1])
-}
-
-// storedForm returns the unique key for a header in quotes. Version 0.4 stores the quotes too, so a repeated request
-// must find such a key, and new keys keep their quotes while a node of that version may get the repetition.
-func (x *exchange) storedForm(quoted, bare string) (string, error) {
-	s := x.server
-	for deadline := time.Now().Add(brokerTime); time.Now().Before(deadline); time.Sleep(redialEvery) {
-		knowsQuoted, wasOpen := s.opts.KnowsKey(x.topic, quoted)
-		upgraded := s.isUpgraded()
-		knowsBare, open := s.opts.KnowsKey(x.topic, bare)
-		switch {
-		case s.stopping.Err() != nil:
-			return "", errStopping
-		case !wasOpen || !open: // the wrong form would store a repeated request again
-		case !knowsQuoted && (upgraded || knowsBare):
-			return bare, nil
-		default:
-			return quoted, nil
-		}
-	}
-	return "", errUnavailable
 }
 
 // checkSameJob returns the error 422 if the duplicate m differs from the first message with its key, whose result the

@@ -116,45 +116,28 @@ func TestTopicWithOneJobPerKeyComparesOnlyTheKey(t *testing.T) {
 	})
 }
 
-func TestQuotedKeyIsTheSameKeyThroughAnUpgrade(t *testing.T) {
+func TestQuotesAreRemovedOnlyFromTheKeyInTheHeader(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.addUser("ada", "send topic:jobs")
 		send := func(query string, headers ...string) *response {
 			return w.post(jobs+"/messages"+query, "x", append(headers, as("ada"))...)
 		}
-		w.mixed.Store(true)
-		send("", `Idempotency-Key: "old"`).want(201)
-		send("?unique_key=%22old%22").want(200) // this is the key that version 0.4 sends
-		w.mixed.Store(false)
-		send("", `Idempotency-Key: "old"`).want(200)
+		send("?unique_key=%22k%22").want(201)
+		send("", `Idempotency-Key: "k"`).want(201)
+		send("?unique_key=k").want(200)
 
 		send("", `Idempotency-Key: "a\"b"`).want(201)
 		send("", `Idempotency-Key: a"b`).want(200)
 		send("?unique_key=a%22b", `Idempotency-Key: "a\"b"`).want(200)
 		send("", `Idempotency-Key: ""`).want(400, "empty")
-		w.wantStored(2)
+		w.wantStored(3)
 	})
 }
 
-func TestQuotedKeyIsStoredOnceWhileTheEngineReopens(t *testing.T) {
-	simulate(t, func(t *testing.T, w *world) {
-		const key = `Idempotency-Key: "k"`
-		w.send("x", key)
-		w.closed.Store(true)
-		w.post(jobs+"/messages", "x", key).want(503, notStored).after(brokerTime)
-		time.AfterFunc(3*time.Second, func() { w.closed.Store(false) })
-		w.post(jobs+"/messages", "x", key).want(200).after(3 * time.Second)
-		w.wantStored(1)
-	})
-}
-
-func TestClusterStaysUpgradedWhileTheEngineReopens(t *testing.T) {
+func TestCancelNeedsNoRightToLook(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.addUser("shop", "send,cancel topic:jobs")
-		first, second := w.send("x", as("shop")), w.send("x", as("shop"))
-		w.do("POST "+first+"/cancel", as("shop")).want(200)
-		w.closed.Store(true)
-		w.do("POST "+second+"/cancel", as("shop")).want(200)
+		w.do("POST "+w.send("x", as("shop"))+"/cancel", as("shop")).want(200)
 	})
 }
 

@@ -52,8 +52,6 @@ type world struct {
 	admin    *client.Client
 	listener *pipeListener
 	http     *http.Client
-	mixed    atomic.Bool // a node of the cluster runs version 0.4
-	closed   atomic.Bool // this node has no open engine, as after it has lost the leadership
 	badIndex atomic.Bool // reads of the queue index return wrong bytes
 	badDisk  atomic.Bool // reads of the log fail
 	down     atomic.Bool // the API cannot reach the broker, as in a cluster without a leader
@@ -136,10 +134,6 @@ func simulate(t *testing.T, test func(*testing.T, *world), adjust ...func(*Optio
 		o := Options{
 			Listener: w.listener, MaxConnections: 100, Connect: w.connect, LoginLimit: loginlimit.New(quiet),
 			HasLeader: func() bool { return !w.down.Load() }, Logger: quiet,
-			Upgraded: func() bool { return !w.mixed.Load() && !w.closed.Load() },
-			KnowsKey: func(topic, key string) (known, open bool) {
-				return !w.closed.Load() && engine.KnowsUniqueKey(topic, key), !w.closed.Load()
-			},
 			DefaultGroup: engine.DefaultGroup,
 			MayLook:      engine.MayLook,
 		}

@@ -58,16 +58,11 @@ func (x *exchange) cancel() error {
 		return err
 	}
 	job.Group = x.query.Get("group") // the group in the path is only for waiting
-	var jobs []client.CancelledJob
-	switch _, err = x.find(ctx, job); {
-	case errors.Is(err, client.ErrNotAllowed) && x.server.isUpgraded(): // the right to cancel does not include the right to look
-		jobs, err = x.login.client.CancelJob(ctx, job)
-	case err != nil:
-	case job.Delayed == (client.DelayedID{}):
-		jobs, err = x.login.client.CancelMessage(ctx, job.ID, job.Group)
-	default:
-		jobs, err = x.login.client.CancelDelayed(ctx, job.Delayed, job.Group)
+	// The right to cancel does not include the right to look.
+	if _, err = x.find(ctx, job); err != nil && !errors.Is(err, client.ErrNotAllowed) {
+		return err
 	}
+	jobs, err := x.login.client.CancelJob(ctx, job)
 	if err != nil {
 		return err
 	}

@@ -34,7 +34,7 @@ func startOnNetwork(t testing.TB, l net.Listener) string {
 	t.Cleanup(func() { server.Shutdown(context.Background()) })
 	api := Start(Options{
 		Listener: l, MaxConnections: maxConnections, LoginLimit: loginlimit.New(quiet), Logger: quiet,
-		HasLeader: func() bool { return true }, Upgraded: func() bool { return true },
+		HasLeader:    func() bool { return true },
 		DefaultGroup: engine.DefaultGroup,
 		MayLook:      engine.MayLook,
 		Connect:      func(_ context.Context, caller string) (net.Conn, error) { return server.Connect(caller) },

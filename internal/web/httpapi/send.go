@@ -83,7 +83,7 @@ func (x *exchange) traceContext() tracecontext.Context {
 // setLocation sets the path of a job. Its group is a part of the path, because callers append /result and the like.
 func (x *exchange) setLocation(job client.JobRef) {
 	path := "/v1/topics/" + url.PathEscape(job.Topic)
-	if job.Group != "" && x.server.isUpgraded() { // version 0.4 lacks these routes
+	if job.Group != "" {
 		path += "/groups/" + url.PathEscape(job.Group)
 	}
 	x.w.Header().Set("Location", path+"/messages/"+job.ID.String())

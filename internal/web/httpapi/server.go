@@ -22,7 +22,6 @@ import (
 	"net"
 	"net/http"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -67,11 +66,6 @@ type Options struct {
 	// Awake is called for each request that changes something. It returns an error if the request may have waited through
 	// a freeze of this node, and otherwise a context that ends after the next freeze. It must not block.
 	Awake func() (context.Context, error)
-	// Upgraded reports whether no node of the cluster can still run version 0.4. It returns false if it cannot tell.
-	Upgraded func() bool
-	// KnowsKey reports whether a topic remembers a unique key, regardless of any user's rights. open is false
-	// while this node has no data to answer from, for example just after it has lost the leadership.
-	KnowsKey func(topic, key string) (known, open bool)
 	// DefaultGroup returns the only group that reads a topic, if a user may wait in it, and otherwise "".
 	DefaultGroup func(topic, user string) string
 	// MayLook reports whether a user may read the messages of a topic. It spares the broker lookups that it would refuse.
@@ -89,8 +83,6 @@ type Server struct {
 	origins http.CrossOriginProtection
 	logins  *logins
 	outage  outage
-
-	upgraded atomic.Bool // Options.Upgraded has returned true
 
 	responses responseBudget
 	bodies    *semaphore.Weighted // bytes
@@ -144,14 +136,6 @@ func (s *Server) Shutdown() {
 		}
 		s.logins.close()
 	})
-}
-
-// isUpgraded is like Options.Upgraded, but remembers the answer true, because an upgrade is never undone.
-func (s *Server) isUpgraded() bool {
-	if !s.upgraded.Load() && s.opts.Upgraded() {
-		s.upgraded.Store(true)
-	}
-	return s.upgraded.Load()
 }
 
 // untilShutdown returns a context for a request that waits. It also ends when the shutdown begins.
