@@ -49,8 +49,8 @@ func TestWorkersAfterARestore(t *testing.T) {
 	if r := leasemq(t, nil, "restore", dir, "--data", data); r.code != exitOK || !strings.Contains(r.stdout, "leasemq broker --data "+data) {
 		t.Fatalf("exit code %d: %s%s", r.code, r.stdout, r.stderr)
 	}
-	if madefile.IsLegacy(data) {
-		t.Error("the rules for new data directories do not hold for it")
+	if _, err := os.Stat(filepath.Join(data, madefile.Name)); err != nil {
+		t.Errorf("version 0.10 would open the restored directory to other machines: %v", err)
 	}
 	b = startBroker(t, data, b.Addr)
 	at(t, b, "new\n", "send", "--topic", "t") // it gets the offset of the lost one

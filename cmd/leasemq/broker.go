@@ -112,8 +112,7 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	if err := quorum.RefuseStandby(f.data); err != nil {
 		return usageError{err}
 	}
-	legacyDir, legacyAccess := madefile.IsLegacy(f.data), f.hasLegacyAccess()
-	if err := f.checkReach(ctx, legacyAccess, logger); err != nil {
+	if err := f.checkReach(ctx); err != nil {
 		return err
 	}
 	certificates, err := f.openCertificates(logger)
@@ -164,10 +163,8 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	keepProcessorIdle()
 	ballast := make([]byte, ballastBytes)
 	defer runtime.KeepAlive(ballast)
-	if !legacyDir {
-		if err := madefile.Write(f.data); err != nil {
-			return fmt.Errorf("--data %s: %w", f.data, err)
-		}
+	if err := madefile.Write(f.data); err != nil {
+		return fmt.Errorf("--data %s: %w", f.data, err)
 	}
 	if warning := openDataWarning(f.data); warning != "" {
 		logger.Warn(warning)
@@ -175,7 +172,7 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	options := f.engineOptions(logger)
 	options.LoginLimit = logins
 	options.Verify = a.env.Get(verifyEnv) == "1"
-	options.LocalWithoutUsers = !f.admitsAnyone() && (!legacyAccess || f.firstUser.name != "")
+	options.LocalWithoutUsers = !f.admitsAnyone()
 	r := &running{
 		started: s, settings: s, read: read, hangups: hangups, lines: lines, certificates: certificates, http: http,
 	}

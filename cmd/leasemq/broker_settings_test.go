@@ -1,9 +1,7 @@
 package main
 
 import (
-	"bytes"
 	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -287,40 +285,25 @@ func TestListenForOthers(t *testing.T) {
 	}
 }
 
-// A data directory from before that rule goes on, with a warning, also when it has been started since.
-func TestListenForOthersWithAnOldDirectory(t *testing.T) {
+// A directory of version 0.1 lacks the file "made".
+func TestListenForOthersIsRefusedWithAnOldDirectoryToo(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	b := startBroker(t, dir, "")
-	if err := b.Stop(patience); err != nil {
-		t.Fatal(err)
-	}
-	if madefile.IsLegacy(dir) {
-		t.Error("a new directory passes for an old one")
-	}
-	if err := os.Remove(filepath.Join(dir, madefile.Name)); err != nil {
-		t.Fatal(err)
-	}
-	if err := startBroker(t, dir, "").Stop(patience); err != nil {
-		t.Fatal(err)
-	}
-	if !madefile.IsLegacy(dir) {
-		t.Error("an old directory passes for a new one after a start")
-	}
-	// The settings are only checked, so nothing listens on these addresses.
+	made := filepath.Join(dir, madefile.Name)
+	noError(t, startBroker(t, dir, "").Stop(patience))
+	noError(t, os.Remove(made))
+
+	// The settings are only checked, so nothing listens on this address.
 	config := "data: " + dir + "\nlisten: 0.0.0.0:7650\n"
-	if r := leasemq(t, nil, "config", "check", writeConfig(t, config)); r.code != exitOK {
-		t.Errorf("a single broker: %+v", r)
+	r := leasemq(t, nil, "config", "check", writeConfig(t, config))
+	if r.code == exitOK {
+		t.Fatalf("the open listener is accepted: %+v", r)
 	}
-	config += "node: a\ncluster: [a=127.0.0.1:1, b=127.0.0.1:2, c=127.0.0.1:3]\ncluster-secret-file: " +
-		writeSecret(t, "0123456789abcdef")
-	if r := leasemq(t, nil, "config", "check", writeConfig(t, config)); r.code == exitOK ||
-		!strings.Contains(r.stdout+r.stderr, "--listen-anywhere") {
-		t.Errorf("a node of a cluster: %+v", r)
-	}
-	var lines bytes.Buffer
-	f := brokerFlags{listen: "0.0.0.0:7650"}
-	if err := f.checkReach(t.Context(), true, slog.New(slog.NewTextHandler(&lines, nil))); err != nil || !strings.Contains(lines.String(), "--listen-anywhere") {
-		t.Errorf("%v, %s", err, lines.String())
+	wantAll(t, r.stdout+r.stderr, "--tls-listen", "leasemq user add", "--listen-anywhere")
+	succeeds(t, "", "config", "check", writeConfig(t, config+"listen-anywhere: true\n"))
+
+	noError(t, startBroker(t, dir, "").Stop(patience))
+	if _, err := os.Stat(made); err != nil {
+		t.Errorf("version 0.10 would open the directory to other machines: %v", err)
 	}
 }

@@ -3,20 +3,15 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"log/slog"
-	"os"
-	"path/filepath"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/leasemq/leasemq/broker"
-	"github.com/leasemq/leasemq/internal/admin/madefile"
 	"github.com/leasemq/leasemq/internal/config/secretfile"
 	"github.com/leasemq/leasemq/internal/config/settings"
 	"github.com/leasemq/leasemq/internal/storage/quorum"
@@ -167,11 +162,8 @@ func (s *brokerSettings) checkStart(ctx context.Context) (warnings []string) {
 	if _, err := readExtraSecret(s.cluster.extraSecretFile); err != nil {
 		s.Refuse("cluster-extra-secret-file", err)
 	}
-	// Skip this check without access to the data directory, because it may be a legacy one.
-	if _, err := os.Stat(filepath.Join(s.data, madefile.Name)); err == nil || errors.Is(err, fs.ErrNotExist) {
-		if err := s.checkReach(ctx, s.hasLegacyAccess(), slog.New(slog.DiscardHandler)); err != nil {
-			s.Refuse("listen", err)
-		}
+	if err := s.checkReach(ctx); err != nil {
+		s.Refuse("listen", err)
 	}
 	return warnings
 }

@@ -1,7 +1,7 @@
 // Package madefile writes the file that records which version created a data directory.
 //
-// A directory that has a log but lacks the file comes from version 0.1, and its broker admits other machines without a
-// login. Whatever creates a data directory must therefore call Write before it puts a log there.
+// Version 0.10 admits other machines without a login if a directory has a log but lacks the file. As long as a rollback to
+// that version is possible, whatever creates a data directory must call Write before it puts a log there.
 package madefile
 
 import (
@@ -10,8 +10,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
 
 	"github.com/leasemq/leasemq"
 	"github.com/leasemq/leasemq/internal/system/durable"
@@ -34,13 +32,4 @@ func Write(dir string) error {
 		return err
 	}
 	return durable.WriteFile(path, append(text, '\n'))
-}
-
-// IsLegacy reports whether the data directory dir has a log but lacks the file.
-func IsLegacy(dir string) bool {
-	if _, err := os.Stat(filepath.Join(dir, Name)); !errors.Is(err, fs.ErrNotExist) {
-		return false
-	}
-	files, _ := os.ReadDir(filepath.Join(dir, "log")) // opening the log reports any error
-	return slices.ContainsFunc(files, func(f fs.DirEntry) bool { return strings.HasSuffix(f.Name(), ".log") })
 }
