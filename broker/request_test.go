@@ -12,7 +12,7 @@ import (
 
 // Every request of the protocol has a row in the table, but for those that the document says are not served yet.
 func TestEveryRequestHasARow(t *testing.T) {
-	unserved := map[protocol.Opcode]bool{protocol.OpReject: true}
+	unserved := map[protocol.Opcode]bool{protocol.OpReject: true, protocol.OpHandOver: true}
 	byFront := map[protocol.Opcode]bool{protocol.OpHello: true, protocol.OpLogin: true, protocol.OpOpenWill: true, protocol.OpWill: true}
 	e := newRig(t, nil).e
 	for _, code := range protocol.Opcodes() {

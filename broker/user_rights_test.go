@@ -145,7 +145,6 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpFollowLog:     {&protocol.FollowLogRequest{}, "follow *"},
 		protocol.OpReadLog:       {&protocol.ReadLogRequest{Length: 1}, "follow *"},
 		protocol.OpMove:          {&protocol.MoveRequest{Cancel: true}, "manage *"},
-		protocol.OpHandOver:      {nil, "manage *"},
 		protocol.OpReadBackup:    {&protocol.ReadBackupRequest{Length: 1}, "follow *"},
 		protocol.OpEndBackup:     {&protocol.EndBackupRequest{}, "follow *"},
 

@@ -9,7 +9,7 @@ import "cmp"
 type CancelRequest struct {
 	Group string // empty for all groups
 
-	// These fields identify the message, as in FindMessageRequest. Since version 0.5, Topic may accompany MessageID,
+	// These fields identify the message, as in FindMessageRequest. Topic may accompany MessageID,
 	// and a message of another topic is then unknown.
 	MessageID [16]byte
 	Handle    uint64

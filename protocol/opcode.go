@@ -102,7 +102,7 @@ const (
 	OpWill     Opcode = 0x7e
 
 	OpFollowLog Opcode = 0x50
-	OpHandOver  Opcode = 0x51
+	OpHandOver  Opcode = 0x51 // reserved; the broker answers UNSUPPORTED
 	OpMove      Opcode = 0x52
 	OpReadLog   Opcode = 0x53
 

@@ -129,7 +129,7 @@ var opcodeTable = [256]opcodeRow{
 	OpWill:     {name: "WILL", traits: unthrottled},
 
 	OpFollowLog: {name: "FOLLOW_LOG", traits: repeatable | lookup | dataAnswer | aliasesFrame},
-	OpHandOver:  {name: "HAND_OVER", action: "broker drain"},
+	OpHandOver:  {name: "HAND_OVER", traits: reserved},
 	OpMove:      {name: "MOVE", traits: lookup, action: "broker move"},
 	OpReadLog:   {name: "READ_LOG", traits: repeatable | lookup | dataAnswer | aliasesFrame},
 

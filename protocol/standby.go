@@ -20,7 +20,7 @@ type FollowLogRequest struct {
 type FollowLogAnswer struct {
 	First          uint64 // position of the oldest record that the broker has
 	Durable        uint64 // end of the durable log
-	Final          uint64 // after MOVE or HAND_OVER, a position below which lie all changes that clients have made; otherwise 0
+	Final          uint64 // after MOVE, a position below which lie all changes that clients have made; otherwise 0
 	AtMs           uint64 // the broker's wall clock, ms since 1970
 	WaitedMs       uint32 // how long after the request's arrival the broker read Durable
 	SegmentVersion uint32 // format version of the newest segment
@@ -28,7 +28,7 @@ type FollowLogAnswer struct {
 	Identity       string // as HelloAnswer.BrokerID
 	LastHeader     []byte // the bytes of a record header at Last; empty if the log does not include that position
 	Data           []byte // whole records of one segment with their padding, or a part of one large record
-	Moved          bool   // Final comes from MOVE, so it outlasts restarts and elections; only with FeatureSites
+	Moved          bool   // Final comes from MOVE, and not from a HAND_OVER to a broker of 0.10; only with FeatureSites
 }
 
 // MoveRequest makes a broker or a cluster refuse all changes, so that its standby can take over, or calls that off.

@@ -725,8 +725,6 @@ func vectors() []vector {
 		answer("READ_LOG", OpReadLog, &ReadLogAnswer{First: 64, Identity: "leasemq-0123456789abcdef", Data: []byte("records")}),
 		request("MOVE", OpMove, &MoveRequest{Cancel: true, Force: true}),
 		answer("MOVE", OpMove, nil),
-		request("HAND_OVER", OpHandOver, nil),
-		answer("HAND_OVER", OpHandOver, nil),
 		request("END_BACKUP", OpEndBackup, &EndBackupRequest{Backup: 7, Complete: true}),
 		answer("END_BACKUP", OpEndBackup, nil),
 		request("STATS", OpStats, nil),

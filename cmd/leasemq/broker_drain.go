@@ -26,7 +26,7 @@ const (
 
 func (a *app) brokerDrain() *cobra.Command {
 	var wait time.Duration
-	var cancel, toStandby bool
+	var cancel bool
 	c := &cobra.Command{
 		Use:   "drain",
 		Short: "Stop deliveries and wait for leased jobs to finish",
@@ -42,18 +42,12 @@ Exit code 0 means that no message is leased. Deliveries then stay off until the 
 until you run --cancel, or until 10 minutes after the end of --wait.
 
 Exit code 1 means that messages were still leased after --wait. The command lists their consumers,
-and the broker resumes deliveries. It also resumes them if you interrupt the command.
-
---to-standby is the deprecated form of 'leasemq broker move'. The broker refuses all changes only
-until it restarts or gets another leader, so the followers of a cluster must stop before the leader.`,
+and the broker resumes deliveries. It also resumes them if you interrupt the command.`,
 		Example: `  leasemq broker drain --wait 10m && systemctl restart leasemq
   leasemq broker drain --cancel`,
 		Args: noArguments,
 	}
 	c.RunE = a.connects(func(ctx context.Context, b *client.Client, _ []string) error {
-		if toStandby {
-			return a.handOver(ctx, b, wait)
-		}
 		if cancel {
 			err := a.prepareStop(ctx, b, 0)
 			if err == nil {
@@ -63,11 +57,9 @@ until it restarts or gets another leader, so the followers of a cluster must sto
 		}
 		return a.whileRead(func(ctx context.Context, _ []string) error { return a.drainBroker(ctx, b, wait) })(ctx, nil)
 	})
-	durationVar(c.Flags(), &wait, "wait", 10*time.Minute, "how long to wait for consumers to finish, or for the standby")
+	durationVar(c.Flags(), &wait, "wait", 10*time.Minute, "how long to wait for consumers to finish")
 	c.Flags().BoolVar(&cancel, "cancel", false, "end the drain and resume deliveries")
-	c.Flags().BoolVar(&toStandby, "to-standby", false, "deprecated: like 'leasemq broker move', but only until a restart")
 	c.MarkFlagsMutuallyExclusive("wait", "cancel")
-	c.MarkFlagsMutuallyExclusive("to-standby", "cancel")
 	return c
 }
 

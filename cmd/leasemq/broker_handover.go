@@ -57,18 +57,17 @@ deliver the same jobs.`,
 	return c
 }
 
-// handOverLine is the JSON result of "broker move" and of "broker drain --to-standby".
+// handOverLine is the JSON result of "broker move".
 type handOverLine struct {
-	Standbys uint64  `json:"standbys"`         // how many have everything
-	Leader   string  `json:"leader,omitempty"` // after a drain, the node of a cluster that must be stopped last
+	Standbys uint64  `json:"standbys"` // how many have everything
 	TookS    float64 `json:"took_s"`
 }
 
-// askToHandOver sends a request that begins or ends a hand-over.
-func (a *app) askToHandOver(ctx context.Context, send func(context.Context) error) error {
+// askToMove sends a request that begins or ends a move.
+func (a *app) askToMove(ctx context.Context, c *client.Client, r protocol.MoveRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	err := send(ctx)
+	err := sendMove(ctx, c, r)
 	if refused, ok := errors.AsType[*client.StatusError](err); ok && refused.Status == protocol.Invalid {
 		return fmt.Errorf("%w: %s", errNothingDone, refused.Message)
 	}
@@ -93,22 +92,19 @@ func sendMove(ctx context.Context, c *client.Client, r protocol.MoveRequest) err
 func (a *app) move(ctx context.Context, c *client.Client, wait time.Duration) error {
 	const advice = "run this command again, or call the move off with --cancel"
 	began := time.Now()
-	err := a.askToHandOver(ctx, func(ctx context.Context) error { return sendMove(ctx, c, protocol.MoveRequest{}) })
+	err := a.askToMove(ctx, c, protocol.MoveRequest{})
 	switch {
-	case errors.Is(err, client.ErrUnsupported):
-		return fmt.Errorf("%w: the broker is too old for this command: upgrade it, or all nodes of its cluster", errNothingDone)
 	case errors.Is(err, errNothingDone), errors.Is(err, client.ErrNotAllowed):
 		return err
 	case err != nil:
 		return fmt.Errorf("%w. The broker may refuse all changes: %s", err, advice)
 	}
-	line, err := a.awaitStandbys(ctx, c, began, wait, standbyPatience)
+	line, err := a.awaitStandbys(ctx, c, began, wait)
 	if err == errResumed {
-		return errors.New("another operator has called the move off")
+		return err
 	} else if err != nil {
 		return fmt.Errorf("%w. The broker refuses all changes: %s", err, advice)
 	}
-	line.Leader = ""
 	return a.print(line, func(w io.Writer) {
 		fmt.Fprintf(w, "The broker refuses all changes for good, and its data is complete on %s.\n", counted(int(line.Standbys), "standby"))
 		fmt.Fprintln(w, "Now stop the standby, and run 'leasemq standby promote' there.")
@@ -116,7 +112,7 @@ func (a *app) move(ctx context.Context, c *client.Client, wait time.Duration) er
 }
 
 func (a *app) cancelMove(ctx context.Context, c *client.Client, r protocol.MoveRequest) error {
-	err := a.askToHandOver(ctx, func(ctx context.Context) error { return sendMove(ctx, c, r) })
+	err := a.askToMove(ctx, c, r)
 	if errors.Is(err, errNothingDone) {
 		return fmt.Errorf("%w. Start the standby, and try again. If it is lost and was never promoted, add --force", err)
 	} else if err == nil {
@@ -125,40 +121,13 @@ func (a *app) cancelMove(ctx context.Context, c *client.Client, r protocol.MoveR
 	return err
 }
 
-// handOver makes the broker refuse all changes until it restarts, and waits for its standbys.
-func (a *app) handOver(ctx context.Context, c *client.Client, wait time.Duration) error {
-	const advice = "The broker refuses all changes: run this command again, or restart the broker to call the move off"
-	a.note("leasemq: warning: --to-standby is deprecated, because a restart or an election silently calls the move off; " +
-		"use 'leasemq broker move'")
-	began := time.Now()
-	if err := a.askToHandOver(ctx, func(ctx context.Context) error { return standby.HandOver(ctx, c) }); err != nil {
-		return err
-	}
-	line, err := a.awaitStandbys(ctx, c, began, wait, 0)
-	if err != nil && err != errResumed {
-		return fmt.Errorf("%w. %s", err, advice)
-	} else if err != nil {
-		return err
-	}
-	return a.print(line, func(w io.Writer) {
-		fmt.Fprintf(w, "The broker refuses all changes, and its data is complete on %s.\n", counted(int(line.Standbys), "standby"))
-		if line.Leader != "" {
-			fmt.Fprintf(w, "Stop all nodes, and the leader %s last. ", escaped(line.Leader))
-		} else {
-			fmt.Fprint(w, "Stop the broker. ")
-		}
-		fmt.Fprintln(w, "Then stop the standby, and run 'leasemq standby promote' there.")
-	})
-}
-
-var errResumed = errors.New("the broker accepts changes again, because it has restarted or another node leads: " +
-	"run this command again")
+var errResumed = errors.New("another operator has called the move off")
 
 // awaitStandbys waits until every standby that keeps up has all changes. It gives up if the broker or all standbys are
-// silent for longer than patience.
-func (a *app) awaitStandbys(ctx context.Context, c *client.Client, began time.Time, wait, patience time.Duration) (line handOverLine, _ error) {
+// silent for longer than standbyPatience.
+func (a *app) awaitStandbys(ctx context.Context, c *client.Client, began time.Time, wait time.Duration) (line handOverLine, _ error) {
 	for noted, heard := began, time.Now(); ; {
-		stats, leader, err := a.handOverStatus(ctx, c)
+		stats, err := a.statsByName(ctx, c)
 		switch complete := stats["standbys_complete"]; {
 		case err != nil:
 		case stats["handed_over"] == 0:
@@ -168,7 +137,7 @@ func (a *app) awaitStandbys(ctx context.Context, c *client.Client, began time.Ti
 				a.note("leasemq: warning: the data is incomplete on %s; promote one whose log says that its copy is complete",
 					counted(int(others), "other standby"))
 			}
-			return handOverLine{complete, leader, timetext.Seconds(time.Since(began))}, nil
+			return handOverLine{complete, timetext.Seconds(time.Since(began))}, nil
 		case stats["standbys_current"] == 0:
 			err = errors.New("the standby has stopped, has fallen behind or is damaged")
 		case time.Since(began) >= max(wait, drainNoteInterval):
@@ -179,7 +148,7 @@ func (a *app) awaitStandbys(ctx context.Context, c *client.Client, began time.Ti
 		}
 		if err == nil {
 			heard = time.Now()
-		} else if time.Since(heard) >= patience {
+		} else if time.Since(heard) >= standbyPatience {
 			return line, err
 		}
 		select {
@@ -190,23 +159,13 @@ func (a *app) awaitStandbys(ctx context.Context, c *client.Client, began time.Ti
 	}
 }
 
-// handOverStatus returns the broker's metrics by name, and the name of the leader if the broker is a cluster.
-func (a *app) handOverStatus(ctx context.Context, c *client.Client) (stats map[string]uint64, leader string, err error) {
+func (a *app) statsByName(ctx context.Context, c *client.Client) (map[string]uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	members, err := c.Members(ctx)
-	if err != nil {
-		return nil, "", err
-	}
-	for _, m := range members {
-		if m.Role == protocol.RoleLeader {
-			leader = m.Name
-		}
-	}
 	list, err := c.Stats(ctx)
-	stats = map[string]uint64{}
+	stats := map[string]uint64{}
 	for _, s := range list {
 		stats[s.Name] = s.Value
 	}
-	return stats, leader, err
+	return stats, err
 }

@@ -61,7 +61,7 @@ func TestStandbyDrillAndPlannedMove(t *testing.T) {
 	at(t, b, "", "user", "add", "standby", "--password-file", secret)
 	actAs(t, "standby", "a long enough password")
 	commandLine(t, b, "send --topic orders first")
-	fails(t, exitError, "no standby follows", "broker", "drain", "--to-standby", "--addr", b.Addr)
+	fails(t, exitError, "no standby follows", "broker", "move", "--addr", b.Addr)
 
 	config := writeConfig(t, strings.NewReplacer(
 		"main.example.com:7651", secured, "/etc/leasemq", etc, "/var/lib/leasemq", dir, "127.0.0.1:7652", web,
@@ -91,8 +91,8 @@ func TestStandbyDrillAndPlannedMove(t *testing.T) {
 
 	stop = startStandby(t, config, web)
 	commandLine(t, b, "send --topic orders second")
-	drained := succeeds(t, "", "broker", "drain", "--to-standby", "--addr", b.Addr)
-	wantAll(t, drained.stdout+drained.stderr, "complete on 1 standby", "deprecated")
+	fails(t, exitUsage, "use 'leasemq broker move'", "broker", "drain", "--to-standby", "--addr", b.Addr)
+	wantAll(t, succeeds(t, "", "broker", "move", "--addr", b.Addr).stdout, "complete on 1 standby")
 	noError(t, b.Kill())
 	stop()
 	wantAll(t, succeeds(t, "", "standby", "promote", "--config", config, "--yes").stderr, "The copy is complete")
@@ -116,8 +116,7 @@ func TestStandbyFollowsAClusterThroughTheKillOfEachLeader(t *testing.T) {
 		nodes[name].start(t)
 		nodes[name].awaitHTTP(t, "/readyz", http.StatusOK, "ready")
 	}
-	wantAll(t, succeeds(t, "", "broker", "drain", "--to-standby", "--addr", nodes.addrs()).stdout, "Stop all nodes, and the leader")
-	fails(t, exitError, "handed over", "cluster", "transfer", "--addr", nodes.addrs())
+	wantAll(t, succeeds(t, "", "broker", "move", "--addr", nodes.addrs()).stdout, "complete on 1 standby")
 	for _, n := range nodes {
 		noError(t, n.Kill())
 	}

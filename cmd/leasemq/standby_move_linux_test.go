@@ -157,6 +157,12 @@ func TestStandbyAndSourceOfTheLastReleaseWorkWithThisOne(t *testing.T) {
 			config, dir, web := standbyConfig(t, b.Addr)
 			stop := startStandbyOf(t, programs.standby, config, web)
 			commandLine(t, b, "send --topic orders second")
+			if programs.source == current {
+				out, err := exec.Command(old, "broker", "drain", "--to-standby", "--addr", b.Addr).CombinedOutput()
+				if err == nil || !strings.Contains(string(out), "HAND_OVER was removed") {
+					t.Fatalf("the old form of a move: %v: %s", err, out)
+				}
+			}
 			wantAll(t, runRelease(t, programs.mover, b.Addr, "broker move"), "complete on 1 standby")
 			noError(t, b.Kill())
 			stop()

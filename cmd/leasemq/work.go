@@ -67,7 +67,7 @@ func (a *app) workCommand() *cobra.Command {
 		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault),
 		PreRunE: func(c *cobra.Command, args []string) error {
 			o.Consumer.Will = !c.Flags().Changed("close-grace")
-			o.WillBehindProxy = o.WillBehindProxy || a.behindProxy
+			o.WillBehindProxy = a.behindProxy
 			o.Command, o.Consumer.Profile = args, profile.value
 			o.StdoutIsResult = result.value == "stdout"
 			o.ParseRules = workRulesParser(profile.value)
@@ -108,9 +108,6 @@ func (a *app) workCommand() *cobra.Command {
 	flags.BoolVar(&a.behindProxy, "behind-proxy", false,
 		"the broker is behind a proxy or load balancer: leave a will, which takes a second connection, "+
 			"and stop jobs before their session times out if connections are refused")
-	flags.BoolVar(&o.WillBehindProxy, "will-behind-proxy", false,
-		"leave a will behind a proxy, but keep jobs running while connections are refused; prefer --behind-proxy")
-	c.MarkFlagsMutuallyExclusive("close-grace", "will-behind-proxy")
 	return c
 }
 

@@ -63,9 +63,8 @@ func TestWorkTakesOneConnectionOfAProxyUnlessItAsksForAWill(t *testing.T) {
 		warnsOfWill       bool
 		warnsOfProxy      bool
 	}{
-		"--workers=1":         {"0.7", 1, true, true},
-		"--will-behind-proxy": {"0", 2, false, true},
-		"--behind-proxy":      {"0", 2, false, false},
+		"--workers=1":    {"0.7", 1, true, true},
+		"--behind-proxy": {"0", 2, false, false},
 	} {
 		t.Run(flag, func(t *testing.T) {
 			w := newWorkTest(t)
@@ -83,6 +82,11 @@ func TestWorkTakesOneConnectionOfAProxyUnlessItAsksForAWill(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestWorkRefusesTheRemovedFlagForAWillBehindAProxy(t *testing.T) {
+	t.Parallel()
+	fails(t, exitUsage, "--will-behind-proxy was removed: use --behind-proxy", "work", "--will-behind-proxy")
 }
 
 func TestWorkKeepsItsWillUntilTheGuardHasKilledTheJobs(t *testing.T) {

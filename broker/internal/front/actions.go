@@ -78,9 +78,6 @@ const namedMessages = 20
 
 // describeAction copies the arguments of a request into x. asked is the decoded body, or nil if decoding failed.
 func describeAction(x *actionlog.Entry, code protocol.Opcode, asked any) {
-	if code == protocol.OpHandOver {
-		x.Details = "--to-standby"
-	}
 	switch r := asked.(type) {
 	case *protocol.MoveRequest:
 		if r.Force {

@@ -6,14 +6,17 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// refuseAfterHandOver refuses a request that would leave the standby incomplete. After a move it also refuses
-// heartbeats and waits, because sessions and jobs go on at the new site.
-func refuseAfterHandOver(o *leader.Request, moved bool) {
+// errHandOverRemoved answers the commands of 0.10, which send HAND_OVER for "broker drain --to-standby".
+var errHandOverRemoved error = &protocol.RequestError{
+	Status: protocol.Unsupported, Message: "HAND_OVER was removed: use 'leasemq broker move' instead of 'broker drain --to-standby'",
+}
+
+// refuseAfterHandOver refuses a request that would leave the standby incomplete. It also refuses heartbeats and waits,
+// because sessions and jobs go on at the new site.
+func refuseAfterHandOver(o *leader.Request) {
 	switch code := o.Code; {
-	case code == protocol.OpChangeCluster && !moved: // another leader would accept changes again
-		o.Refuse(protocol.Invalid, 0, "the leader has handed over to its standby: restart it to call the move off")
 	case code == protocol.OpChangeCluster, code == protocol.OpBeginBackup:
-	case code.Writes(), moved && code.UsesSessionCredit():
+	case code.Writes(), code.UsesSessionCredit():
 		o.Refused(node.ErrHandedOver)
 	}
 }
@@ -22,7 +25,7 @@ func refuseAfterHandOver(o *leader.Request, moved bool) {
 // that connection once it has moved, so that the client looks its address up again, and when it accepts changes again.
 
 func (l *Loop) noteRefused(c *conn) {
-	if !c.refused && l.front.Moved.Load() {
+	if !c.refused && l.front.HandedOver.Load() {
 		l.call(c.dismiss) // after the answers
 	}
 	c.refused = true

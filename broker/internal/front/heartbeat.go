@@ -79,7 +79,7 @@ func (l *Loop) busyUntilSlowMs(c *conn) int64 {
 // HEARTBEAT, which the leader then decides under the lock.
 func (l *Loop) heartbeat(c *conn, call *request.Call, b []byte) bool {
 	var r protocol.HeartbeatRequest
-	if r.Decode(b) != nil || r.ValidateWith(c.pops.Features) != nil || l.front.HasFailed.Load() || l.front.Moved.Load() {
+	if r.Decode(b) != nil || r.ValidateWith(c.pops.Features) != nil || l.front.HasFailed.Load() || l.front.HandedOver.Load() {
 		return false
 	}
 	mono := l.front.Clock.Mono()

@@ -212,7 +212,6 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 		protocol.OpListUsers:  manageAll,
 
 		protocol.OpPrepareStop: manageAll,
-		protocol.OpHandOver:    manageAll,
 		protocol.OpMove:        manageAll,
 
 		protocol.OpBeginBackup: follow,

@@ -92,9 +92,7 @@ func (sb *subscriptions) noteHandOver() {
 	} else {
 		sb.resumeDelivery()
 	}
-	if sb.Moved.Load() || !sb.HandedOver.Load() {
-		sb.front.DismissRefused()
-	}
+	sb.front.DismissRefused()
 }
 
 // endDrain resumes delivery when the time of the drain has run out.

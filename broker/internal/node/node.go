@@ -137,8 +137,7 @@ type Node struct {
 	Reindexed   bool                      // Open has rebuilt the queue index
 
 	ShuttingDown   atomic.Bool   // a graceful shutdown has begun
-	HandedOver     atomic.Bool   // a standby is about to take over, so clients may change nothing
-	Moved          atomic.Bool   // the log says so too, and clients should look for the new site
+	HandedOver     atomic.Bool   // a standby is about to take over, so clients may change nothing and should look for the new site
 	Site           atomic.Uint32 // protocol.HelloAnswer.Site
 	DeferredWrites atomic.Int64  // requests that workers have yet to finish, and that may append
 

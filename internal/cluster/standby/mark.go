@@ -25,6 +25,7 @@ type Mark struct {
 	// Final is not 0 if the source had handed over when it last answered, and the directory has all its changes.
 	Final uint64 `json:"final,omitempty"`
 	// Moved says that Final comes from a move, which the source cannot call off without this standby's consent.
+	// A source of 0.10 also hands over with HAND_OVER, which its next restart calls off.
 	Moved bool `json:"moved,omitempty"`
 	// Stored is the highest position up to which the log has been flushed.
 	Stored uint64 `json:"stored,omitempty"`

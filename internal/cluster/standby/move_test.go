@@ -250,8 +250,8 @@ func TestClientReturnsToTheSourceAfterAPromotionIsCalledOff(t *testing.T) {
 	})
 }
 
-// A refusal can precede the move, and a client then sends nothing more on that connection.
-func TestSenderThatWasRefusedEarlierGoesOnAfterAMoveOrItsCancellation(t *testing.T) {
+// A client that was refused sends nothing more on that connection.
+func TestRefusedSenderGoesOnAtTheNewSiteOrAfterACancellation(t *testing.T) {
 	for _, cancel := range []bool{false, true} {
 		t.Run("", func(t *testing.T) {
 			simulate(t, func(t *testing.T) {
@@ -259,13 +259,14 @@ func TestSenderThatWasRefusedEarlierGoesOnAfterAMoveOrItsCancellation(t *testing
 				dns.Store(source)
 				sender, sent := dns.dial(t), make(chan error)
 				newStandby(source)
-				must(t, HandOver(t.Context(), source.Client))
+				source.move()
 				go func() { sent <- trySend(t, sender, 20*time.Second) }()
 				time.Sleep(time.Second)
-				if !cancel {
+				if cancel {
+					must(t, Move(t.Context(), source.Client, protocol.MoveRequest{Cancel: true}))
+				} else {
 					dns.Store(elsewhere)
 				}
-				must(t, Move(t.Context(), source.Client, protocol.MoveRequest{Cancel: cancel}))
 				must(t, <-sent)
 			})
 		})

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker"
-	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/admin/backup"
 	"github.com/leasemq/leasemq/internal/storage/snapshot"
@@ -65,8 +64,6 @@ func (s *Standby) readPiece(ctx context.Context, position uint64, n int) ([]byte
 	}
 	var a protocol.ReadLogAnswer
 	switch err := roundTrip(ctx, c, protocol.OpReadLog, &protocol.ReadLogRequest{Position: position, Length: uint32(n)}, &a); {
-	case errors.Is(err, client.ErrUnsupported):
-		return nil, fmt.Errorf("the broker at %s is too old to repair a standby: upgrade it", s.Source)
 	case err != nil:
 		return nil, err
 	case a.Identity != s.identity:

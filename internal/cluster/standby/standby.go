@@ -245,11 +245,6 @@ func roundTrip(ctx context.Context, c *client.Client, op protocol.Opcode, reques
 	return call(ctx, c, op, request, answer)
 }
 
-// HandOver makes the broker behind c refuse all changes until it restarts: see protocol.OpHandOver.
-func HandOver(ctx context.Context, c *client.Client) error {
-	return roundTrip(ctx, c, protocol.OpHandOver, nil, nil)
-}
-
 // Move sends a MOVE to the broker behind c.
 func Move(ctx context.Context, c *client.Client, r protocol.MoveRequest) error {
 	return roundTrip(ctx, c, protocol.OpMove, &r, nil)
@@ -261,8 +256,6 @@ func (s *Standby) ask(ctx context.Context, c *client.Client, r *protocol.FollowL
 	err := roundTrip(ctx, c, protocol.OpFollowLog, r, a)
 	refused, _ := errors.AsType[*client.StatusError](err)
 	switch {
-	case errors.Is(err, client.ErrUnsupported):
-		return nil, fmt.Errorf("the broker at %s is too old to serve a standby: upgrade it, or all nodes of its cluster", s.Source)
 	case refused != nil && refused.Status == protocol.Invalid:
 		return nil, fmt.Errorf("the standby cannot continue, because %s. %s", refused.Message, startAgain)
 	case err != nil:

@@ -355,16 +355,16 @@ func TestFullDiskStopsOnlyTheStandby(t *testing.T) {
 	})
 }
 
-func TestHandOverLosesNothingAndKeepsLeases(t *testing.T) {
+func TestMoveLosesNothingAndKeepsLeases(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		source := newSite(t, func(o *broker.Options) { o.Fsync = mmaplog.SyncInterval })
-		if err := HandOver(t.Context(), source.Client); !errors.Is(err, client.ErrInvalid) {
+		if err := Move(t.Context(), source.Client, protocol.MoveRequest{}); !errors.Is(err, client.ErrInvalid) {
 			t.Fatalf("a hand-over without a standby: %v", err)
 		}
 		r := newStandby(source)
 		source.send(50)
 		session, leased := source.pop(1)
-		must(t, HandOver(t.Context(), source.Client))
+		must(t, Move(t.Context(), source.Client, protocol.MoveRequest{}))
 
 		brief, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -395,22 +395,25 @@ func TestHandOverLosesNothingAndKeepsLeases(t *testing.T) {
 	})
 }
 
-func TestCopyIsNoLongerCompleteAfterTheSourceHasResumed(t *testing.T) {
+func TestHandOverRequestIsRefusedAndChangesNothing(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		source := newSite(t)
+		newStandby(source)
+		err := roundTrip(t.Context(), source.Client, protocol.OpHandOver, nil, nil)
+		if !errors.Is(err, client.ErrUnsupported) || !strings.Contains(err.Error(), "leasemq broker move") {
+			t.Fatalf("HAND_OVER gets %v", err)
+		}
+		source.send(1)
+	})
+}
+
+func TestMoveToAStoppedStandbyIsRefused(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		source := newSite(t)
 		r := newStandby(source)
-		must(t, HandOver(t.Context(), source.Client))
-		await(t, "the standby is complete", func() bool { return source.stat("standbys_complete") == 1 })
-		source.stop()
-		source.start()
-		source.send(1)
-		r.catchUp()
-		if mark, err := readMark(r.dir); err != nil || mark.Final != 0 {
-			t.Errorf("the mark is %+v: %v", mark, err)
-		}
 		r.stop()
 		time.Sleep(10 * time.Second)
-		if err := HandOver(t.Context(), source.Client); !errors.Is(err, client.ErrInvalid) {
+		if err := Move(t.Context(), source.Client, protocol.MoveRequest{}); !errors.Is(err, client.ErrInvalid) {
 			t.Errorf("a hand-over to a stopped standby: %v", err)
 		}
 		source.send(1)

@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/leasemq/leasemq/broker/internal/node"
@@ -18,9 +17,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// A hand-over makes the leader refuse all changes, and tells the standbys the final position of the log. HAND_OVER does
-// only that, so it ends with the leader. MOVE also stores the final position in the log, where every later leader finds
-// it.
+// A move makes the leader refuse all changes, and stores the final position of the log in the log itself, where every
+// later leader finds it.
 //
 // A standby that has reached the final position of a move must be right that its copy is complete. The log therefore
 // names each standby before it is told that position, and the move is called off only after all of them have withdrawn.
@@ -48,17 +46,6 @@ func (sb *Standbys) FindPlace() error {
 	return err
 }
 
-// HandOver makes the broker refuse all changes until it restarts.
-func (sb *Standbys) HandOver(o *request.Request) {
-	if sb.HandedOver.Load() || o.Refused(sb.checkStandbys()) {
-		return
-	}
-	sb.setHandedOver(true)
-	sb.Later(func() {
-		sb.Logger.Warn("the broker has handed over to its standby, and refuses all changes until it restarts")
-	})
-}
-
 // checkStandbys returns a refusal unless a standby is nearly complete already.
 func (sb *Standbys) checkStandbys() error {
 	switch s := sb.summarize(); {
@@ -75,7 +62,6 @@ func (sb *Standbys) checkStandbys() error {
 func (sb *Standbys) setHandedOver(handedOver bool) {
 	sb.HandedOver.Store(handedOver)
 	if !handedOver {
-		sb.Moved.Store(false)
 		sb.final.Store(0)
 	}
 	sb.OnHandOver()
@@ -83,9 +69,7 @@ func (sb *Standbys) setHandedOver(handedOver bool) {
 
 // setMoved publishes a move that the log has. It needs the lock.
 func (sb *Standbys) setMoved(final uint64) {
-	sb.Moved.Store(true) // first, so that finalFor does not take the position for that of a HAND_OVER
 	sb.final.Store(final)
-	sb.OnHandOver()
 	sb.Later(func() {
 		sb.Logger.Warn("the broker has moved to its standby, and refuses all changes until an operator calls the move off")
 	})
@@ -105,7 +89,7 @@ func (sb *Standbys) Move(o *request.Request, r *protocol.MoveRequest) {
 }
 
 func (sb *Standbys) move() error {
-	if sb.Moved.Load() {
+	if sb.final.Load() != 0 {
 		return nil
 	}
 	if err := sb.prepareMove(); err != nil {
@@ -131,13 +115,8 @@ func (sb *Standbys) prepareMove() error {
 	if err := sb.checkStandbys(); err != nil {
 		return err
 	}
-	q := sb.Options.Quorum
-	if q == nil {
+	if sb.Options.Quorum == nil {
 		return durable.WriteFile(sb.movedPath(), nil)
-	}
-	if names := q.Peers().WithoutMoves; len(names) > 0 {
-		return request.Refusal(protocol.Invalid, 0, "a node of 0.9 would accept changes again as the leader: "+
-			"upgrade, start or remove these nodes first: "+strings.Join(names, ", "))
 	}
 	return nil
 }
@@ -185,25 +164,14 @@ func (sb *Standbys) finalPosition() uint64 {
 	if sb.callingOff.Load() {
 		return 0
 	}
-	if sb.HandedOver.Load() && sb.final.Load() == 0 && sb.moving.TryLock() { // a move sets the position itself
-		defer sb.moving.Unlock()
-		sb.Hold(func(*journal.Tx) {
-			if sb.HandedOver.Load() && sb.DeferredWrites.Load() == 0 {
-				sb.final.CompareAndSwap(0, sb.Log.Appended())
-			}
-		})
-	}
 	return sb.final.Load()
 }
 
-// finalFor returns the durable final position for an answer, and whether it is that of a move. continues says that the
-// request comes from a standby of this log. It takes the lock.
-func (sb *Standbys) finalFor(r *protocol.FollowLogRequest, continues bool) (final uint64, moved bool, err error) {
-	if final = sb.finalPosition(); !sb.Moved.Load() {
-		if final > sb.Journal.Durable() && sb.Journal.Await(sb.Ctx, final) != nil {
-			return 0, false, node.ErrStopping
-		}
-		return final, false, nil
+// finalFor returns the durable final position for an answer, or 0. continues says that the request comes from a standby
+// of this log. It takes the lock.
+func (sb *Standbys) finalFor(r *protocol.FollowLogRequest, continues bool) (final uint64, err error) {
+	if sb.final.Load() == 0 {
+		return 0, nil
 	}
 	err = sb.storeFacts(func(f *sites.Facts) {
 		switch final = f.Final; {
@@ -216,5 +184,5 @@ func (sb *Standbys) finalFor(r *protocol.FollowLogRequest, continues bool) (fina
 			}
 		}
 	})
-	return final, final != 0, err
+	return final, err
 }

@@ -25,14 +25,14 @@ const (
 // memory, for its metrics and for a planned move. What must outlast the leader is in the log (facts.go).
 type Standbys struct {
 	*node.Node
-	// OnHandOver is called under the journal lock when Node.HandedOver or Node.Moved has changed.
+	// OnHandOver is called under the journal lock when Node.HandedOver has changed.
 	OnHandOver func()
 	workers    request.Workers
 
 	place      string        // sites.Facts.Place of this broker or cluster
 	hasMark    bool          // a single broker has found movedFile at its start
 	moving     sync.Mutex    // held while a move begins or ends; taken before the journal lock
-	final      atomic.Uint64 // protocol.FollowLogAnswer.Final
+	final      atomic.Uint64 // protocol.FollowLogAnswer.Final; 0 until the log has the move
 	callingOff atomic.Bool   // the standbys are being told that the move is off
 
 	mu      sync.Mutex // taken after the journal lock
@@ -114,7 +114,7 @@ func (sb *Standbys) AddStats(add func(name string, value uint64)) {
 	if sb.HandedOver.Load() {
 		add("handed_over", 1)
 	}
-	if sb.Moved.Load() {
+	if sb.final.Load() != 0 {
 		add("moved", 1)
 	}
 	s := sb.summarize()

@@ -28,10 +28,10 @@ func (sb *Standbys) continueLog(r *protocol.FollowLogRequest, arrived time.Durat
 	if r.Standby != 0 && (from != 0 || r.Last == 0) {
 		sb.remember(r)
 	}
-	if a.Final, a.Moved, err = sb.finalFor(r, from != 0); err != nil {
+	if a.Final, err = sb.finalFor(r, from != 0); err != nil {
 		return nil, err
 	}
-	a.Moved = a.Moved && features&protocol.FeatureSites != 0
+	a.Moved = a.Final != 0 && features&protocol.FeatureSites != 0
 	if from != 0 {
 		sb.note(r, arrived)
 		// A standby that has to confirm a hand-over, or its end, asks again at once.
