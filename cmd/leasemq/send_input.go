@@ -165,13 +165,6 @@ func (s *sending) noteSeen(seen *messagefile.Seen) {
 	if more := seen.OddRows - len(seen.FirstOddRows); more > 0 {
 		s.app.note("leasemq: ... and %s", counted(more, "more such row"))
 	}
-	if seen.Document != "" && seen.Lines > 0 && !s.flags.formatGiven && s.flags.adviceByName() == "" {
-		s.app.note("leasemq: the input looks like one %s document, but each of its lines counts as a message; %s",
-			seen.Document, wholeAdvice)
-		if seen.Document == "binary" {
-			return // the notes below are about text
-		}
-	}
 	if seen.CRLF > 0 && seen.CRLF < seen.Lines {
 		what := "kept"
 		if seen.KeptCR == 0 {
@@ -182,11 +175,11 @@ func (s *sending) noteSeen(seen *messagefile.Seen) {
 	if seen.OnlyCR {
 		s.app.note("leasemq: no line ends in \\n, so the input is one message that contains \\r")
 	}
-	if seen.NotUTF8 > 0 {
+	if seen.NotText > 0 {
 		s.app.note(
-			"leasemq: %s not UTF-8, the first is line %d: they are sent unchanged. To convert text to UTF-8, name "+
-				"its encoding, as in --encoding windows-1252; "+
-				"if it is a binary file, "+wholeAdvice,
-			countedAs(seen.NotUTF8, "line is", "lines are"), seen.FirstNotUTF8)
+			"leasemq: %s not UTF-8 text, the first is line %d: they are sent unchanged. To convert text to UTF-8, name "+
+				"its encoding, as in --encoding windows-1252 or --encoding utf-16le; unpack a compressed file, and save a "+
+				"workbook as CSV; if it is a binary file, "+wholeAdvice,
+			countedAs(seen.NotText, "line is", "lines are"), seen.FirstNotText)
 	}
 }

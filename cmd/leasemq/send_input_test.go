@@ -260,7 +260,7 @@ func TestSendWholeInput(t *testing.T) {
 			if got != input+"\n"+input+"\n" || strings.Contains(r.stderr, "--format") {
 				t.Errorf("%q came out as %q\n%s", input, got, r.stderr)
 			}
-			if i < 4 {
+			if strings.Contains(input, "\x00") {
 				r = leasemq(t, strings.NewReader(input), "send", "--topic", "t", "--addr", b.Addr)
 				wantAll(t, r.stderr, "--format whole")
 			}

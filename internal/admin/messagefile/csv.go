@@ -13,6 +13,9 @@ import (
 	"strconv"
 	"strings"
 
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+
 	"github.com/leasemq/leasemq/client"
 )
 
@@ -77,12 +80,18 @@ func (t *table) noteIfOdd(row []string, m *client.Message) {
 		why = "looks like a row of totals"
 	case unitLabel.MatchString(first):
 		why = "looks like a row of units"
-	case slices.EqualFunc(row, t.names, func(cell, name string) bool { return strings.TrimPrefix(cell, "\uFEFF") == name }):
+	case slices.EqualFunc(row, t.names, isName):
 		why = "repeats the names of the columns"
 	default:
 		return
 	}
 	t.seen.addOddRow(t.line, why)
+}
+
+// isName reports whether a cell repeats a column's name. Files that were concatenated have a byte order mark there.
+func isName(cell, name string) bool {
+	cell, _, _ = transform.String(unicode.BOMOverride(transform.Nop), cell)
+	return cell == name
 }
 
 func hasText(cell string) bool { return strings.TrimSpace(cell) != "" }
@@ -108,8 +117,8 @@ func (t *table) header() error {
 		if strings.Trim(text, " ,;\t\"") == "" {
 			continue
 		}
-		if strings.Contains(text, "\r") {
-			return errOnlyCR
+		if i := strings.IndexAny(text, "\r\x00"); i >= 0 { // the name of a property could otherwise swallow all rows
+			return fmt.Errorf(`the name of a column cannot contain %q: end each line with \n or \r\n, and %s`, text[i], t.options.textAdvice())
 		}
 		if separator == 0 {
 			separator = separatorOf(text)
@@ -236,7 +245,9 @@ func (f *fields) set(column, cell string) (err error) {
 		f.cell = &cell
 	case "properties":
 		var more map[string]text
-		if err = json.Unmarshal([]byte(cell), &more); err != nil {
+		if err = json.Unmarshal([]byte(cell), &more); errors.Is(err, errHalfCharacter) {
+			return err
+		} else if err != nil {
 			return errors.New(`a JSON object like {"colour":"red"} is needed; or a column properties.colour`)
 		}
 		if more != nil { // the cell may be null

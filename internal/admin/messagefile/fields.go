@@ -87,13 +87,28 @@ type text string
 func (t *text) UnmarshalJSON(b []byte) error {
 	switch b[0] {
 	case '"':
-		return json.Unmarshal(b, (*string)(t))
+		if err := json.Unmarshal(b, (*string)(t)); err != nil {
+			return err
+		}
+		return checkLossless(string(*t), b)
 	case '{', '[':
 		return errors.New("an object or array where a text is needed")
 	case 'n':
 		return nil
 	}
 	*t = text(b)
+	return nil
+}
+
+var errHalfCharacter = errors.New(`half a character: a \ud800 to \udfff without its other half`)
+
+// checkLossless refuses a decoded string that has more U+FFFD than its JSON source. encoding/json silently writes that
+// for an unpaired surrogate, which results when a program truncates a text in the middle of a character.
+func checkLossless(decoded string, source []byte) error {
+	n := strings.Count(decoded, replacement)
+	if n > 0 && n > bytes.Count(source, []byte(replacement))+bytes.Count(bytes.ToLower(source), []byte(`\ufffd`)) {
+		return errHalfCharacter
+	}
 	return nil
 }
 
@@ -114,9 +129,6 @@ func Parse(object []byte, o Options) (*client.Message, error) {
 
 // parseObject reads a message from one JSON object.
 func parseObject(object []byte, o *Options) (*client.Message, error) {
-	if err := checkSurrogates(object); err != nil {
-		return nil, err
-	}
 	var f fields
 	decoder := json.NewDecoder(bytes.NewReader(object))
 	decoder.DisallowUnknownFields()
@@ -124,7 +136,12 @@ func parseObject(object []byte, o *Options) (*client.Message, error) {
 		return nil, withoutGoTerms(err, o)
 	}
 	if !blank(object[decoder.InputOffset():]) {
-		return nil, errors.New("more than one JSON value on the line")
+		return nil, errors.New(`more than one JSON value on the line: end each with \n or \r\n`)
+	}
+	for name := range f.Properties {
+		if err := checkLossless(name, object); err != nil {
+			return nil, err
+		}
 	}
 	return f.message(o)
 }
@@ -151,6 +168,9 @@ func withoutGoTerms(err error, o *Options) error {
 		return fmt.Errorf("%s can't be a JSON %s%s", mismatch.Field, mismatch.Value, hint)
 	}
 	if _, ok := errors.AsType[*json.SyntaxError](err); ok {
+		if strings.Contains(err.Error(), `'\x00'`) {
+			err = fmt.Errorf("%w: %s", err, o.textAdvice())
+		}
 		return fmt.Errorf("invalid JSON: %w", err)
 	}
 	return err
@@ -260,37 +280,11 @@ func (f *fields) body() ([]byte, error) {
 	case f.BodyBase64 != nil:
 		return nil, errors.New("both body and body_base64")
 	case f.Body[0] == '"':
-		var s string
-		err := json.Unmarshal(f.Body, &s)
+		var s text
+		err := s.UnmarshalJSON(f.Body)
 		return []byte(s), err
 	}
 	var compact bytes.Buffer
 	err := json.Compact(&compact, f.Body)
 	return compact.Bytes(), err
-}
-
-var escapes = regexp.MustCompile(`\\(?:[^u]|u[0-9a-fA-F]{4})`)
-
-// checkSurrogates refuses a \u escape of an unpaired surrogate, which the decoder would silently replace with U+FFFD.
-// Programs write such escapes when they truncate a text in the middle of a character.
-func checkSurrogates(object []byte) error {
-	if !bytes.Contains(object, []byte(`\ud`)) && !bytes.Contains(object, []byte(`\uD`)) {
-		return nil
-	}
-	half := errors.New(`half a character: a \ud800 to \udfff without its other half`)
-	end := -1 // offset after a high surrogate that still lacks its partner
-	for _, at := range escapes.FindAllIndex(object, -1) {
-		escape := strings.ToLower(string(object[at[0]:at[1]]))
-		first, second := escape >= `\ud800` && escape < `\udc00`, escape >= `\udc00` && escape < `\ue000`
-		if second != (end == at[0]) || end >= 0 && !second {
-			return half
-		}
-		if end = -1; first {
-			end = at[1]
-		}
-	}
-	if end >= 0 {
-		return half
-	}
-	return nil
 }

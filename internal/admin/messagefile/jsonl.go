@@ -36,11 +36,7 @@ func (j *jsonLines) next() (*client.Message, int, error) {
 		}
 		j.begun = true
 		m, err := parseObject(line, j.options)
-		switch {
-		case err == nil:
-		case bytes.Contains(bytes.TrimSpace(line), []byte("\r")):
-			err = errOnlyCR
-		case unfinished(line):
+		if err != nil && unfinished(line) {
 			err = errors.New("the JSON object does not end on this line, as those before do")
 		}
 		return m, j.from.line, at(j.from.line, err)

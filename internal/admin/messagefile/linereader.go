@@ -7,8 +7,6 @@ import (
 	"io"
 )
 
-var errOnlyCR = errors.New(`the lines end in \r alone, as old programs save them: save the file with \n or \r\n`)
-
 // lineReader splits its input at newlines, and changes no other byte. The bytes after the last newline are a line too,
 // if there are any.
 type lineReader struct {

@@ -62,12 +62,9 @@ func (l *lines) trimmed(line []byte) []byte {
 	} else {
 		l.seen.OnlyCR = l.from.line == 1 && bytes.Contains(line, []byte("\r"))
 	}
-	if l.seen.Document == "" {
-		l.seen.Document = documentKind(line, !l.text)
-	}
-	if !utf8.Valid(line) {
-		if l.seen.NotUTF8++; l.seen.NotUTF8 == 1 {
-			l.seen.FirstNotUTF8 = l.from.line
+	if !utf8.Valid(line) || bytes.IndexByte(line, 0) >= 0 {
+		if l.seen.NotText++; l.seen.NotText == 1 {
+			l.seen.FirstNotText = l.from.line
 		}
 	}
 	text, hasCR := bytes.CutSuffix(line, []byte("\r"))
@@ -82,22 +79,4 @@ func (l *lines) trimmed(line []byte) []byte {
 	}
 	l.seen.CRLF++
 	return text
-}
-
-// documentKind returns the kind of document that line seems to be a part of, or "". first is true until a line with
-// text has been read.
-func documentKind(line []byte, first bool) string {
-	switch {
-	case bytes.IndexByte(line, 0) >= 0 || first && bytes.HasPrefix(line, []byte("%PDF-")):
-		return "binary"
-	case !first:
-		return ""
-	}
-	switch line = bytes.TrimSpace(line); {
-	case bytes.HasPrefix(line, []byte("<?xml")) && bytes.HasSuffix(line, []byte("?>")):
-		return "XML"
-	case len(line) > 0 && (line[0] == '{' || line[0] == '[') && unfinished(line):
-		return "JSON"
-	}
-	return ""
 }

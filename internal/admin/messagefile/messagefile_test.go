@@ -90,6 +90,8 @@ func TestLinesAsPeopleSaveThem(t *testing.T) {
 		{"a\nb\r\n", []string{"1:a", "2:b\r"}},
 		{"a \n \n", []string{"1:a ", "2: "}},
 		{"a\x00\xff\n", []string{"1:a\x00\xff"}},
+		{"\xef\xbb\xbfa\xff\n", []string{"1:a\xff"}},
+		{"\x1f\x8b\x08\x00", []string{"1:\x1f\x8b\x08\x00"}},
 		{"\xef", []string{"1:\xef"}},
 		{"\xff", []string{"1:\xff"}},
 	} {
@@ -109,7 +111,7 @@ func TestRawLinesAreBytes(t *testing.T) {
 
 func TestLinesTellWhatTheyAre(t *testing.T) {
 	_, seen, _ := readAll(t, "a\r\nb\n\xfc\nc\r\nd", options("lines"))
-	if want := (Seen{Lines: 4, CRLF: 2, NotUTF8: 1, FirstNotUTF8: 3}); !reflect.DeepEqual(seen, want) {
+	if want := (Seen{Lines: 4, CRLF: 2, NotText: 1, FirstNotText: 3}); !reflect.DeepEqual(seen, want) {
 		t.Errorf("seen %+v, not %+v", seen, want)
 	}
 	if _, seen, _ := readAll(t, "a\rb\r", options("lines")); !seen.OnlyCR {
@@ -167,9 +169,37 @@ func TestTextInOtherEncodings(t *testing.T) {
 			t.Errorf("%s in windows-1252 is read as %q, %v", c.format, got, err)
 		}
 		unmarked := encoded(t, unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM).NewEncoder().String, c.text)
-		if _, _, err := read(strings.NewReader(unmarked), options(c.format)); err == nil || !strings.Contains(err.Error(), "--encoding utf-16le") {
+		_, seen, err := read(strings.NewReader(unmarked), options(c.format))
+		if c.format == "lines" {
+			if err != nil || seen.FirstNotText != 1 {
+				t.Errorf("lines in utf-16 without its mark: seen %+v, %v", seen, err)
+			}
+		} else if err == nil || !strings.Contains(err.Error(), "--encoding utf-16le") {
 			t.Errorf("%s in utf-16 without its mark: %v", c.format, err)
 		}
+		o.Encoding = "utf-16le"
+		for _, text := range []string{unmarked, "\xef\xbb\xbf" + c.text} { // a mark overrides the name
+			if got, _, err := readAll(t, text, o); err != nil || !slices.Equal(got, c.want) {
+				t.Errorf("%s %q as utf-16le is read as %q, %v", c.format, text, got, err)
+			}
+		}
+	}
+}
+
+func TestBytesThatTheNamedEncodingLacksAreRefused(t *testing.T) {
+	for _, format := range []string{"lines", "whole", "csv"} {
+		o := options(format)
+		o.Encoding = "shift_jis"
+		if _, _, err := readAll(t, "body\n\xfd\n", o); !errors.Is(err, errReplaced) || !strings.HasPrefix(err.Error(), "line 2: ") {
+			t.Errorf("%s: %v", format, err)
+		}
+	}
+}
+
+func TestHeaderOfAConcatenatedFileIsNoticed(t *testing.T) {
+	_, seen, err := readAll(t, strings.Repeat("\ufeffkey,body\n1,a\n", 2), options("csv"))
+	if want := []OddRow{{3, "repeats the names of the columns"}}; err != nil || !slices.Equal(seen.FirstOddRows, want) {
+		t.Errorf("seen %+v, %v", seen, err)
 	}
 }
 
@@ -197,6 +227,8 @@ func TestFormats(t *testing.T) {
 		{"jsonl", `{"key_base64":"//4=","tag_base64":"/w==","order_key_base64":"/g==","unique_key_base64":"/Q==","properties_base64":{"/w==":"/g=="},"body_base64":"/w=="}`,
 			[]string{"1 \xff\xfe \xff \xfe \xfd \xff=\xfe:\xff"}},
 		{"jsonl", `{"body":"\ud83d\ude00 \\ud800 \u00fc"}`, []string{"1:😀 \\ud800 ü"}},
+		{"jsonl", "\ufeff{\"body\":\"\ufffd \\uFFFD\"}", []string{"1:\ufffd \ufffd"}},
+		{"jsonl", `{"body":["\ud83d"]}`, []string{`1:["\ud83d"]`}},
 		{"csv", table1, []string{"2 1 a=rot:zwei, drei", "3 2:=1+1"}},
 		{"csv", "sep=;\r\nKey;Body;;\r\n;;;\r\n1;\"a\r\nb\";;\r\n2;c;;\r\n", []string{"4 1:a\nb", "6 2:c"}},
 		{"csv", "Order key\tbody\tproperties\tdelay\nk\ta;b\t\"{\"\"n\"\":1}\"\t5s\n", []string{"2 k n=1 5s:a;b"}},
@@ -242,11 +274,20 @@ func TestFaultsAreNamed(t *testing.T) {
 		{"jsonl", "[{},\n{}\n", "line 2: ", "does not end"},
 		{"jsonl", "[{}]\n{}", "line 2: ", "follows the end"},
 		{"jsonl", "{\n\"key\":\"a\"\n", "line 1: ", "does not end"},
-		{"jsonl", "{}\n{\"body\":\"m\xfcller\"}", "line 2: ", "0xFC"},
-		{"jsonl", "{}\r{}\r", "line 1: ", `end in \r alone`},
-		{"csv", "key,body\r1,a\r", "line 1: ", `end in \r alone`},
-		{"csv", "PK\x03\x04\x14\x00", "this is a workbook", "save the sheet as CSV"},
-		{"lines", "\x1f\x8b\x08\x00", "this is compressed", "zcat"},
+		{"jsonl", `{"key":"\ufffd\ud83d"}`, "line 1: ", "half a character"},
+		{"jsonl", `{"properties":{"\ud83d":"a"}}`, "line 1: ", "half a character"},
+		{"csv", "properties\n" + `"{""a"":""\ud83d""}"`, "line 2: ", "half a character"},
+		{"jsonl", "{}\n{\"body\":\"m\xfcller\"}", "line 2: ", "not UTF-8"},
+		{"jsonl", "\ufeff[{},\n{\n\"body\":\"m\xfcller\"}]", "line 3: ", "not UTF-8"},
+		{"csv", "\ufeffkey,body\n1,\"a\nm\xfcller\"\n", "line 3: ", "not UTF-8"},
+		{"csv", "body\ncut \xc3", "line 2: ", "not UTF-8"},
+		{"lines", "\xff\xfea\x00\n\x00\x3d\xd8\n\x00", "line 2: ", "the encoding does not have"},
+		{"jsonl", "\x00{\x00}", "line 1: ", "--encoding utf-16le"},
+		{"jsonl", "{}\r{}\r", "line 1: ", `end each with \n`},
+		{"csv", "key,body\r1,a\r", "line 1: ", `cannot contain '\r'`},
+		{"csv", "properties.a\r1\r2\r", "line 1: ", `cannot contain '\r'`},
+		{"csv", "PK\x03\x04\x14\x00", "line 1: ", "as a workbook"},
+		{"csv", "\x1f\x8b\x08\x00", "line 1: ", "not compressed"},
 		{"csv", "Nummer,body\n1,a", "line 1: ", `"Nummer"`},
 		{"csv", "bdy,key\n1,a", "line 1: ", "did you mean body?"},
 		{"csv", "Bestellungen\n\nkey,body\n1,a", "line 1: ", "name the columns"},

@@ -56,11 +56,8 @@ type Seen struct {
 	Lines, CRLF  int  // lines that a newline ends, and how many of them end in \r\n
 	KeptCR       int  // how many of the latter have kept their \r
 	OnlyCR       bool // the input is one line that contains \r and has no newline
-	NotUTF8      int  // lines that are not valid UTF-8
-	FirstNotUTF8 int  // the number of the first of them
-
-	// Document is "JSON", "XML" or "binary" if lines seem to be parts of one document of that kind.
-	Document string
+	NotText      int  // lines that are not valid UTF-8, or contain a zero byte
+	FirstNotText int  // the number of the first of them
 
 	NoBodyColumn bool     // the table has no column for bodies
 	OddRows      int      // rows of a table, or JSON objects, that do not look like messages
@@ -86,13 +83,13 @@ const bufferBytes = 256 << 10
 // jsonFactor is how many times longer than its body the JSON text of a message may be.
 const jsonFactor = 6
 
-// New returns a Reader of input. It reads only the first bytes, to detect the encoding.
+// New returns a Reader of input. It reads only the first bytes, which may be a byte order mark.
 func New(input io.Reader, o Options) (*Reader, error) {
 	r := new(Reader)
-	from := bufio.NewReaderSize(input, bufferBytes)
+	from := input
 	if !o.Raw && (o.Format != "whole" || o.Encoding != "") {
 		var err error
-		if from, err = toUTF8(from, &o); err != nil {
+		if from, err = toUTF8(bufio.NewReaderSize(input, bufferBytes), &o); err != nil {
 			return nil, err
 		}
 	}

@@ -9,6 +9,9 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+
 	"github.com/leasemq/leasemq/internal/config/secretfile"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 )
@@ -28,14 +31,18 @@ type Keys struct {
 
 type accessKey struct{ secret, user string }
 
-const byteOrderMark = "\ufeff"
+// withoutMark removes a byte order mark, and converts the text to UTF-8 if the mark is that of UTF-16.
+func withoutMark(text string) string {
+	text, _, _ = transform.String(unicode.BOMOverride(transform.Nop), text)
+	return text
+}
 
 // ParseKeys reads lines of the form "ACCESS_KEY SECRET USER PASSWORD". The password is the rest of the line. Empty
 // lines and lines that begin with # are skipped. Errors name the line and never quote it.
 func ParseKeys(text string) (*Keys, error) {
 	k := &Keys{byName: map[string]accessKey{}, passwords: map[string]string{}}
-	for i, line := range strings.Split(text, "\n") {
-		line = strings.TrimPrefix(line, byteOrderMark) // in any line, because files get concatenated
+	for i, line := range strings.Split(withoutMark(text), "\n") {
+		line = withoutMark(line) // in any line, because files get concatenated
 		fields := strings.Fields(line)
 		if len(fields) == 0 || fields[0][0] == '#' {
 			continue
