@@ -38,8 +38,6 @@ func (c *Client) Stats(ctx context.Context) ([]Stat, error) {
 // PrepareStop stops all deliveries for the time d, at most 49 days, so that consumers can finish their leased messages
 // before the broker is stopped. Pops get no messages meanwhile, but all other requests work. Deliveries resume when d
 // has passed, when the broker restarts, or when PrepareStop is called with 0.
-//
-// Errors: ErrUnsupported if the broker is too old for this call.
 func (c *Client) PrepareStop(ctx context.Context, d time.Duration) error {
 	ms := d.Milliseconds()
 	if ms < 0 || ms > math.MaxUint32 || ms == 0 && d > 0 {
@@ -59,8 +57,6 @@ type Backup struct {
 //
 // For an incremental backup, fill older from the BeginBackupAnswer of the earlier backup. Continues then reports
 // whether the broker's log continues that backup. Otherwise, pass the zero value.
-//
-// Errors: ErrUnsupported if the broker is too old for this call.
 func (c *Client) BeginBackup(ctx context.Context, older protocol.BeginBackupRequest) (*Backup, error) {
 	b := &Backup{client: c}
 	if err := c.admin(ctx, protocol.OpBeginBackup, nil, &older, &b.BeginBackupAnswer); err != nil {
@@ -128,8 +124,6 @@ type Action struct {
 }
 
 // Actions lists the broker's action log, newest first. The iteration stops at the first error.
-//
-// Errors: ErrUnsupported if the broker is too old for this call.
 func (c *Client) Actions(ctx context.Context, f ActionFilter) iter.Seq2[*Action, error] {
 	return func(yield func(*Action, error) bool) {
 		request := protocol.ListActionsRequest{Group: f.Group, Topic: f.Topic, Max: protocol.MaxListActions}

@@ -26,7 +26,6 @@ type Member struct {
 	DiskShort bool          // its disk has no room for new messages
 	Diverged  bool          // its state differed from the leader's at the newest comparison
 
-	// A leader that runs version 0.3 reports none of these.
 	Version       string // of its release, such as "0.4.0"; "" if that is unknown
 	Format        uint32 // the newest format version that it reads; 0 if that is unknown
 	Problem       string // a few words on why it cannot vote although it runs, such as "copying"; may be empty
@@ -53,7 +52,7 @@ func (s *ClusterStatus) Leader() Member {
 // Cluster describes the cluster. A single broker has no members.
 func (c *Client) Cluster(ctx context.Context) (*ClusterStatus, error) {
 	var a protocol.ListMembersAnswer
-	if err := c.admin(ctx, protocol.OpListMembers, nil, nil, &a); err != nil && !errors.Is(err, ErrUnsupported) {
+	if err := c.admin(ctx, protocol.OpListMembers, nil, nil, &a); err != nil {
 		return nil, err
 	}
 	s := &ClusterStatus{
@@ -89,8 +88,7 @@ const leaderPollEvery = 10 * time.Millisecond
 
 // TransferLead passes the lead to a node, or to the follower that has the most of the log if node is "". It returns the
 // old and the new leader when the new one has answered. They are equal if node leads already. Commits pause for up to
-// 5 s while the node catches up, and for about seven flushes during its election. A leader of version 0.8 or earlier
-// abandons a transfer without saying so, so ctx should have a deadline.
+// 5 s while the node catches up, and for about seven flushes during its election.
 //
 // Errors: ErrInvalid if the node cannot lead or does not catch up, so that the old leader stays; ErrUnsupported from a
 // single broker; ErrNotAllowed without the right to manage everything; and ErrOutcomeUnknown if ctx ends after the

@@ -171,30 +171,20 @@ func (o *GroupOptions) rules(op protocol.Opcode) (r GroupRules, err error) {
 // instead of milliseconds.
 func (c *Client) CreateGroup(ctx context.Context, name string, rules GroupRules) error {
 	request := protocol.GroupRequest{Name: name, Rules: rules}
-	return c.admin(ctx, protocol.OpCreateGroup, c.validateRules(&request), &request, nil)
+	return c.admin(ctx, protocol.OpCreateGroup, request.Validate(), &request, nil)
 }
 
 // UpdateGroup changes the rules of a group. Zero fields of rules are left unchanged. UpdateGroupWith does the same with
 // durations instead of milliseconds.
 func (c *Client) UpdateGroup(ctx context.Context, name string, rules GroupRules) error {
 	request := protocol.GroupRequest{Name: name, Rules: rules}
-	return c.admin(ctx, protocol.OpUpdateGroup, c.validateRules(&request), &request, nil)
-}
-
-// validateRules returns an error if the rules of a request are invalid, or if the broker is too old for one of them.
-func (c *Client) validateRules(r *protocol.GroupRequest) error {
-	err := r.Validate()
-	if err == nil && r.Rules != r.Rules.Known(0) && !c.link.limits.Load().ruleList {
-		err = &protocol.RequestError{Status: protocol.Unsupported,
-			Message: "the broker is too old for one of these rules"}
-	}
-	return err
+	return c.admin(ctx, protocol.OpUpdateGroup, request.Validate(), &request, nil)
 }
 
 // PauseGroup stops deliveries to a group for the given time, or until ResumeGroup if length is 0. Consumers finish
 // their leased messages, and their pops wait. The pause survives a broker restart, and replaces any earlier pause.
 //
-// Errors: ErrGroupNotFound; ErrUnsupported if the broker is too old for this call.
+// Errors: ErrGroupNotFound.
 func (c *Client) PauseGroup(ctx context.Context, name string, length time.Duration) error {
 	ms := protocol.PauseForever
 	switch {
@@ -238,7 +228,7 @@ type Key struct {
 // SetKeyLimit sets limits for one order key, which override GroupOptions.MaxPerKey and MaxKeyRate. They apply at once,
 // but do not stop running handlers. KeyLimit{Running: 0, PerSecond: NoKeyLimit} pauses the key.
 //
-// Errors: ErrGroupNotFound; ErrInvalid; ErrUnsupported if the broker is too old for this call.
+// Errors: ErrGroupNotFound; ErrInvalid.
 func (c *Client) SetKeyLimit(ctx context.Context, group, key string, limit KeyLimit) error {
 	if limit.Running < NoKeyLimit || limit.Running >= int(protocol.UnlimitedPerKey) || limit.PerSecond < NoKeyLimit || limit.PerSecond > protocol.MaxKeyRate {
 		return invalid(protocol.OpSetKeyLimit,
@@ -251,7 +241,7 @@ func (c *Client) SetKeyLimit(ctx context.Context, group, key string, limit KeyLi
 
 // ClearKeyLimit removes a key's own limits, so that the group's limits apply again.
 //
-// Errors: ErrGroupNotFound; ErrUnsupported if the broker is too old for this call.
+// Errors: ErrGroupNotFound.
 func (c *Client) ClearKeyLimit(ctx context.Context, group, key string) error {
 	r := &protocol.SetKeyLimitRequest{Delete: true, Group: group, Key: key}
 	return c.admin(ctx, protocol.OpSetKeyLimit, r.Validate(), r, nil)
@@ -260,7 +250,7 @@ func (c *Client) ClearKeyLimit(ctx context.Context, group, key string) error {
 // Keys returns a group's order keys that have their own limits, and the 100 other keys with the most blocked messages.
 // Keys with more blocked messages come first. The list is cut off at 8 MiB.
 //
-// Errors: ErrGroupNotFound; ErrUnsupported if the broker is too old for this call.
+// Errors: ErrGroupNotFound.
 func (c *Client) Keys(ctx context.Context, group string) ([]Key, error) {
 	var a protocol.ListKeysAnswer
 	if err := c.admin(ctx, protocol.OpListKeys, protocol.CheckExistingName("group", group), &protocol.NameRequest{Name: group}, &a); err != nil {
@@ -296,7 +286,7 @@ func (c *Client) groupByKey(m protocol.GroupByKey) {
 // GroupRules returns the rules that a group enforces, in a form that CreateGroup accepts. If MaxFailures, MaxExpiries
 // or MaxSessionLosses was never set, it is 255 (no limit) here, whereas ShowGroup reports its default.
 //
-// Errors: ErrGroupNotFound; ErrUnsupported if the broker is too old for this call.
+// Errors: ErrGroupNotFound.
 func (c *Client) GroupRules(ctx context.Context, name string) (GroupRules, error) {
 	var answer protocol.GroupRequest
 	request := &protocol.NameRequest{Name: name}
@@ -307,8 +297,6 @@ func (c *Client) GroupRules(ctx context.Context, name string) (GroupRules, error
 }
 
 // TopicRules returns the limits and other rules of topics by TopicInfo.ID. Topics without rules are left out.
-//
-// Errors: ErrUnsupported if the broker is too old for this call.
 func (c *Client) TopicRules(ctx context.Context) (map[uint32]protocol.TopicRules, error) {
 	var answer protocol.ListTopicRulesAnswer
 	if err := c.admin(ctx, protocol.OpListTopicRules, nil, nil, &answer); err != nil {
@@ -325,7 +313,7 @@ func (c *Client) TopicRules(ctx context.Context) (map[uint32]protocol.TopicRules
 // a value of 0 removes a limit.
 //
 // Errors: ErrTopicNotFound; ErrInvalid; ErrOutcomeUnknown if the answer was lost, in which case the call can be
-// repeated; ErrUnsupported if the broker is too old for this call or for one of the rules.
+// repeated.
 func (c *Client) SetTopicRules(ctx context.Context, name string, values ...protocol.TopicRuleValue) error {
 	request := &protocol.PutTopicRequest{Name: name, Rules: values}
 	return c.admin(ctx, protocol.OpPutTopic, request.Validate(), request, nil)

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"iter"
 	"time"
 
@@ -145,12 +144,11 @@ func (c *Client) ShowGroup(ctx context.Context, name string) (*GroupInfo, error)
 }
 
 // HiddenGroups returns, by topic name, the number of groups that read the topic and that the user has no right to see.
-// Backlog and FindMessage leave those groups out. Topics without hidden groups have no entry. A broker that is older
-// than this call reports none.
+// Backlog and FindMessage leave those groups out. Topics without hidden groups have no entry.
 func (c *Client) HiddenGroups(ctx context.Context) (map[string]int, error) {
 	var a protocol.ListHiddenAnswer
 	if c.link.login.knowsUser() { // nothing is hidden on a broker without users
-		if err := c.admin(ctx, protocol.OpListHidden, nil, nil, &a); err != nil && !errors.Is(err, ErrUnsupported) {
+		if err := c.admin(ctx, protocol.OpListHidden, nil, nil, &a); err != nil {
 			return nil, err
 		}
 	}
@@ -192,8 +190,7 @@ type GroupOffsets struct {
 
 // GroupOffsets returns an assigned group's progress in each queue of a topic, and the owners of the queues.
 //
-// Errors: ErrGroupMode if the group is not assigned; ErrTopicNotFound; ErrGroupNotFound; ErrUnsupported if the broker
-// is too old for this call.
+// Errors: ErrGroupMode if the group is not assigned; ErrTopicNotFound; ErrGroupNotFound.
 func (c *Client) GroupOffsets(ctx context.Context, group, topic string) (*GroupOffsets, error) {
 	request := protocol.QueryOffsetRequest{Group: group, Topic: topic}
 	var a protocol.QueryOffsetAnswer
@@ -228,14 +225,14 @@ type SessionStatus struct {
 	Stalled    time.Duration // time without a finished message or progress; 0 unless stalled
 
 	// AfterCrash and AfterFreeze are how soon the session would end, so that other consumers get its jobs, if its process
-	// died or fell silent. AfterCrash is 0 with a will. Both are 0 if the broker is too old to report them.
+	// died or fell silent. AfterCrash is 0 with a will.
 	AfterCrash, AfterFreeze time.Duration
 }
 
 // Sessions lists the live sessions of a group, or of all groups if group is empty. Within a group, the oldest session
 // comes first. The iteration stops at the first error.
 //
-// Errors: ErrGroupNotFound; ErrUnsupported if the broker is too old for this call.
+// Errors: ErrGroupNotFound.
 func (c *Client) Sessions(ctx context.Context, group string) iter.Seq2[*SessionStatus, error] {
 	return func(yield func(*SessionStatus, error) bool) {
 		groups := []GroupSummary{{Name: group, Sessions: 1}}
@@ -303,7 +300,7 @@ type FencedSession struct {
 // that group.
 //
 // Errors: ErrSessionNotFound or ErrSessionFenced if the session has already ended; ErrGroupNotFound; ErrOutcomeUnknown
-// if the answer was lost; ErrUnsupported if the broker is too old for this call.
+// if the answer was lost.
 func (c *Client) FenceSession(ctx context.Context, group string, id uint64) (*FencedSession, error) {
 	request := protocol.FenceSessionRequest{Group: group, Session: id}
 	var a protocol.FenceSessionAnswer
@@ -315,10 +312,10 @@ func (c *Client) FenceSession(ctx context.Context, group string, id uint64) (*Fe
 
 // StalledConsumers returns the number of stalled consumers by group name, omitting groups that have none. A consumer is
 // stalled if it, or one of its handlers, has neither finished a message nor reported progress for GroupOptions.Stalled.
-// Client.Sessions identifies them. A broker that is too old for this call reports none.
+// Client.Sessions identifies them.
 func (c *Client) StalledConsumers(ctx context.Context) (map[string]int, error) {
 	var a protocol.ListStalledAnswer
-	if err := c.admin(ctx, protocol.OpListStalled, nil, nil, &a); err != nil && !errors.Is(err, ErrUnsupported) {
+	if err := c.admin(ctx, protocol.OpListStalled, nil, nil, &a); err != nil {
 		return nil, err
 	}
 	stalled := make(map[string]int, len(a.Groups))

@@ -108,7 +108,6 @@ func TestEveryGroupOptionIsARule(t *testing.T) {
 
 func TestPauseGroup(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
-		b.hello.Features = protocol.FeatureRuleList
 		c, p := b.client(Options{})
 		for want, f := range map[uint64]func() error{
 			protocol.PauseForever: func() error { return c.PauseGroup(t.Context(), "g", 0) },
@@ -126,14 +125,5 @@ func TestPauseGroup(t *testing.T) {
 		for _, length := range []time.Duration{-time.Second, time.Microsecond} {
 			wantErr(t, c.PauseGroup(t.Context(), "g", length), ErrInvalid)
 		}
-	})
-}
-
-// A broker that knows no such rule is not asked: it would say that there are too many bytes.
-func TestRulesOfAnOlderBroker(t *testing.T) {
-	bubble(t, func(t *testing.T, b *fakeBroker) {
-		c, p := b.client(Options{})
-		wantErr(t, c.PauseGroup(t.Context(), "g", 0), ErrUnsupported)
-		p.quiet()
 	})
 }

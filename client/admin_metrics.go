@@ -41,11 +41,10 @@ type Backlog struct {
 	ForKeys, HeldKeys uint64
 
 	// Holdups has every reason why ready or blocked messages do not start. If messages are ready and it is empty, the
-	// consumers are busy, or the broker is too old to report it. Such a broker sets only the six fields below.
+	// consumers are busy.
 	Holdups Holdups
 
-	// The next four fields say what keeps ready messages from starting. They are zero if no message is ready, and with a
-	// broker that is too old to report them.
+	// The next four fields say what keeps ready messages from starting. They are zero if no message is ready.
 	Suspects      uint64 // ready messages that have lost two sessions, and must each run alone in a consumer
 	Isolated      int    // consumers of the group that run a suspect, and so get nothing else
 	AtRate        bool   // the group has used up GroupOptions.MaxRate
@@ -106,7 +105,7 @@ type BacklogFilter struct {
 // The counts of a row are exact when the broker reads them, unless the group has a tag filter or retention has deleted
 // messages from the middle of a queue. With many topics and groups, rows may be read a few milliseconds apart.
 //
-// Errors: ErrTopicNotFound or ErrGroupNotFound for a name in f; ErrUnsupported if the broker is too old for this call.
+// Errors: ErrTopicNotFound or ErrGroupNotFound for a name in f.
 func (c *Client) Backlog(ctx context.Context, f BacklogFilter) ([]Backlog, error) {
 	request := protocol.ListBacklogRequest{Topic: f.Topic, Group: f.Group}
 	illegal := request.Validate()
@@ -232,7 +231,7 @@ func durationOf(ms uint64) time.Duration {
 
 // GroupDemand returns how many handlers a group could keep busy now, like the metric leasemq_group_demand.
 //
-// Errors: ErrGroupNotFound; ErrUnsupported if the broker is too old for this call.
+// Errors: ErrGroupNotFound.
 func (c *Client) GroupDemand(ctx context.Context, group string) (handlers uint64, err error) {
 	var a protocol.ShowDemandAnswer
 	err = c.admin(ctx, protocol.OpShowDemand, protocol.CheckName("group", group), &protocol.NameRequest{Name: group}, &a)
@@ -241,7 +240,7 @@ func (c *Client) GroupDemand(ctx context.Context, group string) (handlers uint64
 
 // MeasureGroup returns a group's job times, attempt outcomes and heartbeat delays since the broker started.
 //
-// Errors: ErrGroupNotFound; ErrUnsupported if the broker is too old for this call.
+// Errors: ErrGroupNotFound.
 func (c *Client) MeasureGroup(ctx context.Context, group string) (*GroupMeasures, error) {
 	var a protocol.MeasureGroupAnswer
 	if err := c.admin(ctx, protocol.OpMeasureGroup, protocol.CheckName("group", group), &protocol.NameRequest{Name: group}, &a); err != nil {
@@ -270,8 +269,6 @@ func (f FailedAttempts) PerSecond() float64 { return float64(f.LastMinute) / 60 
 
 // FailedAttempts returns the failed attempts by group name. Groups without any are left out. The broker does not see
 // the failures of an assigned group, whose consumers retry by themselves.
-//
-// Errors: ErrUnsupported if the broker is too old for this call.
 func (c *Client) FailedAttempts(ctx context.Context) (map[string]FailedAttempts, error) {
 	var a protocol.ListFailuresAnswer
 	if err := c.admin(ctx, protocol.OpListFailures, nil, nil, &a); err != nil {
@@ -314,8 +311,7 @@ type TimelinePoint struct {
 // The series of a group that does not exist is empty. The broker takes a sample every 5 seconds, or less often if it
 // has very many groups. It keeps samples in memory, so a restart or a change of leader begins a new timeline.
 //
-// Errors: ErrInvalid; ErrNotAllowed if the user may not look at one of the groups; ErrUnsupported if the broker is too
-// old for this call.
+// Errors: ErrInvalid; ErrNotAllowed if the user may not look at one of the groups.
 func (c *Client) Timeline(ctx context.Context, q TimelineQuery) ([][]TimelinePoint, error) {
 	if q.Span < 0 || q.MaxPoints < 0 || q.MaxPoints > protocol.MaxTimelinePoints {
 		return nil, invalid(protocol.OpShowTimeline, "invalid span %v or number of points %d", q.Span, q.MaxPoints)
@@ -387,8 +383,7 @@ type TaskInfo struct {
 	// Run is the time from a delivery to its ack, which includes up to 80 ms of prefetching. Wait is the time from being
 	// ready to the first delivery. Both cover the last 30 to 60 minutes.
 	Run, Wait TaskTimes
-	// Attempt is like Run, but also covers the attempts that failed, expired, or were lost or suspended. It
-	// equals Run if the broker is too old to time those.
+	// Attempt is like Run, but also covers the attempts that failed, expired, or were lost or suspended.
 	Attempt TaskTimes
 
 	// FailingSince is zero unless the task is failing. That ends after a success and ten minutes without a failure. A lost
@@ -429,8 +424,7 @@ type DoneJob struct {
 // Tasks returns the broker's counts for each task, which is each tag that a group has consumed. It omits the groups and
 // topics that the user may not look at.
 //
-// Errors: ErrGroupNotFound; ErrTopicNotFound; ErrNotAllowed; ErrInvalid; ErrUnsupported if the broker is too old for this
-// call.
+// Errors: ErrGroupNotFound; ErrTopicNotFound; ErrNotAllowed; ErrInvalid.
 func (c *Client) Tasks(ctx context.Context, q TaskQuery) (*TaskList, error) {
 	r := protocol.ListTasksRequest{Census: q.CountJobs, Troubled: q.Troubled, Group: q.Group, Topic: q.Topic, Tag: q.Task}
 	var a protocol.ListTasksAnswer
@@ -442,7 +436,7 @@ func (c *Client) Tasks(ctx context.Context, q TaskQuery) (*TaskList, error) {
 	list.AtLeast.Retrying, list.AtLeast.Dead = a.AtLeast&protocol.CensusRetrying != 0, a.AtLeast&protocol.CensusDead != 0
 	for i := range a.Rows {
 		info := taskInfoOf(&a.Rows[i])
-		if info.Attempt = info.Run; i < len(a.Attempts) {
+		if i < len(a.Attempts) {
 			x := a.Attempts[i]
 			info.Attempt = TaskTimes{x.Runs, durationOf(x.P50Ms), durationOf(x.P99Ms)}
 		}

@@ -39,15 +39,6 @@ func TestBacklogOfSeveralPages(t *testing.T) {
 	})
 }
 
-func TestBacklogOfAnOlderBroker(t *testing.T) {
-	bubble(t, func(t *testing.T, b *fakeBroker) {
-		c, p := b.client(Options{})
-		wait := going(func() error { _, err := c.Backlog(t.Context(), BacklogFilter{}); return err })
-		p.refuse(p.expect(protocol.OpListBacklog, nil), protocol.Unsupported, "opcode OPCODE_0x2d is not served")
-		wantErr(t, wait(), ErrUnsupported)
-	})
-}
-
 func TestMeasureGroup(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{})

@@ -67,7 +67,7 @@ type ScheduleInfo struct {
 	Paused bool
 
 	// LastRun is the state of the job of Last, as in JobView.State. If several groups read the topic, it is the worst of
-	// their states. It is empty if there is no such job or no group, or if the broker is too old to tell.
+	// their states. It is empty if there is no such job or no group.
 	LastRun string
 	// Undeclared reports that the schedule seems to be left over from a task that no longer has one: the topic's workers
 	// declare their tasks, but not this schedule.
@@ -79,8 +79,7 @@ type ScheduleInfo struct {
 // paused. The user needs the right to manage the topic. Deleting the topic deletes the schedule.
 //
 // Errors: ErrInvalid, with the reason; ErrTooLarge; ErrTopicNotFound; a StatusError with LIMIT_EXCEEDED if the broker
-// has too many schedules; ErrOutcomeUnknown if the answer was lost, in which case the call can be repeated;
-// ErrUnsupported if the broker is too old for this call.
+// has too many schedules; ErrOutcomeUnknown if the answer was lost, in which case the call can be repeated.
 func (c *Client) PutSchedule(ctx context.Context, s Schedule, o PutScheduleOptions) (PutScheduleResult, error) {
 	r, err := s.request()
 	if err != nil {
@@ -140,8 +139,7 @@ func (s *Schedule) request() (*protocol.Schedule, error) {
 // DeleteSchedule deletes a schedule. The messages that it has sent remain. The user needs the right to manage its
 // topic.
 //
-// Errors: ErrScheduleNotFound; ErrOutcomeUnknown if the answer was lost; ErrUnsupported if the broker is too old for
-// this call.
+// Errors: ErrScheduleNotFound; ErrOutcomeUnknown if the answer was lost.
 func (c *Client) DeleteSchedule(ctx context.Context, name string) error {
 	r := protocol.NameRequest{Name: name}
 	return c.admin(ctx, protocol.OpDeleteSchedule, protocol.CheckName("schedule", name), &r, nil)
@@ -150,8 +148,7 @@ func (c *Client) DeleteSchedule(ctx context.Context, name string) error {
 // PauseSchedule stops the ticks of a schedule until ResumeSchedule. The pause survives PutSchedule. The user needs the
 // right to manage the schedule's topic. The result is false if the schedule was already paused.
 //
-// Errors: ErrScheduleNotFound; ErrOutcomeUnknown if the answer was lost, in which case the call can be repeated;
-// ErrUnsupported if the broker, or a node of its cluster, is too old for this call.
+// Errors: ErrScheduleNotFound; ErrOutcomeUnknown if the answer was lost, in which case the call can be repeated.
 func (c *Client) PauseSchedule(ctx context.Context, name string) (changed bool, err error) {
 	a, err := c.changeSchedule(ctx, protocol.PauseSchedule, name)
 	return a.Changed, err
@@ -176,8 +173,7 @@ func (c *Client) ResetSchedule(ctx context.Context, name string) (changed bool, 
 // message's Tick is the current time. The schedule's ticks and counts do not change, and SkipIfOpen ignores the job.
 // The user needs the right to manage the schedule's topic.
 //
-// Errors: ErrScheduleNotFound; ErrOutcomeUnknown if the answer was lost, in which case the message may have been sent;
-// ErrUnsupported if the broker is too old for this call.
+// Errors: ErrScheduleNotFound; ErrOutcomeUnknown if the answer was lost, in which case the message may have been sent.
 func (c *Client) RunSchedule(ctx context.Context, name string) (MessageID, error) {
 	a, err := c.changeSchedule(ctx, protocol.RunSchedule, name)
 	return a.MessageID, err
@@ -194,7 +190,7 @@ func (c *Client) changeSchedule(
 // Schedules returns the schedules of a topic, or of all topics that the user may look at if topic is empty. They are
 // sorted by name.
 //
-// Errors: ErrTopicNotFound; ErrUnsupported if the broker is too old for this call.
+// Errors: ErrTopicNotFound.
 func (c *Client) Schedules(ctx context.Context, topic string) (list []ScheduleInfo, err error) {
 	r := protocol.ListSchedulesRequest{Topic: topic}
 	if err := r.Validate(); err != nil {

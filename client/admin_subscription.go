@@ -79,8 +79,7 @@ type SubscribeOptions struct {
 // created is false. The user needs the rights to manage the group and to consume the topic.
 //
 // Errors: ErrGroupNotFound; ErrTopicNotFound; a StatusError with FILTER_CONFLICT if the group is bound with other tags
-// (see SetFilter); ErrOutcomeUnknown if the answer was lost, in which case the call can be repeated; ErrUnsupported if
-// the broker is too old for this call.
+// (see SetFilter); ErrOutcomeUnknown if the answer was lost, in which case the call can be repeated.
 func (c *Client) Subscribe(ctx context.Context, group, topic string, o SubscribeOptions) (created bool, err error) {
 	r := protocol.SubscribeRequest{Group: group, Topic: topic, Tags: o.Tags}
 	var a protocol.SubscribeAnswer
@@ -123,7 +122,7 @@ type FilterChange struct {
 // and the new tags, and then call SetFilter.
 //
 // Errors: ErrGroupNotFound; ErrTopicNotFound, also if the group does not read the topic; ErrOutcomeUnknown if the
-// answer was lost; ErrUnsupported if the broker is too old for this call.
+// answer was lost.
 func (c *Client) SetFilter(ctx context.Context, group, topic string, o FilterOptions) (*FilterChange, error) {
 	r := protocol.SetFilterRequest{Group: group, Topic: topic, Tags: o.Tags, DryRun: o.DryRun}
 	var a protocol.SetFilterAnswer
@@ -208,7 +207,7 @@ type ResetQueue struct {
 //
 // Errors: ErrGroupNotFound; ErrTopicNotFound, also if the group reads no topic and none is named; ErrInvalid for an
 // offset beyond the end of the queue, a future time, or a queue that does not exist; ErrOutcomeUnknown if the answer
-// was lost; ErrUnsupported if the broker is too old for this call.
+// was lost.
 func (c *Client) ResetGroup(ctx context.Context, group string, to Position, o ResetOptions) ([]ResetQueue, error) {
 	r := protocol.ResetGroupRequest{Group: group, DropDead: o.DropDead, DryRun: o.DryRun}
 	switch to.kind {

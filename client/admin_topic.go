@@ -78,7 +78,7 @@ func (c *Client) CreateTopic(ctx context.Context, name string, queues int) error
 }
 
 // CreateTopicWith is like CreateTopic, but takes all settings. A zero UniqueKeyFor means 10 min, unless UniqueUntil
-// changes that default. If o has settings that the broker is too old for, the error is ErrUnsupported.
+// changes that default.
 func (c *Client) CreateTopicWith(ctx context.Context, name string, o TopicOptions) error {
 	queues, uniqueKeyMs, err := o.wire(protocol.OpCreateTopic, 1)
 	if err != nil {
@@ -100,7 +100,6 @@ func (c *Client) UpdateTopic(ctx context.Context, name string, queues int) error
 }
 
 // UpdateTopicWith changes the settings of a topic. Zero fields are left unchanged, and at least one field must be set.
-// If o sets limits that the broker is too old for, the error is ErrUnsupported.
 func (c *Client) UpdateTopicWith(ctx context.Context, name string, o TopicOptions) error {
 	queues, uniqueKeyMs, err := o.wire(protocol.OpUpdateTopic, 0)
 	if err != nil {
@@ -162,8 +161,6 @@ type TopicLimits struct {
 }
 
 // TopicLimits returns the limits of topics by TopicInfo.ID. Topics that never had limits are left out.
-//
-// Errors: ErrUnsupported if the broker is too old for this call.
 func (c *Client) TopicLimits(ctx context.Context) (map[uint32]TopicLimits, error) {
 	var answer protocol.ListTopicRulesAnswer
 	if err := c.admin(ctx, protocol.OpListTopicRules, nil, nil, &answer); err != nil {

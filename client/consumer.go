@@ -99,9 +99,8 @@ type ConsumerOptions struct {
 	// client leaves a message in the kernel, on a second connection, which the kernel sends when the process ends.
 	// Subprocesses of a dead handler can overlap with the next attempt. Client.Work sets the option.
 	//
-	// A will needs Linux, the default Options.Dialer and a broker of version 0.8 or later. Where it is unsupported or
-	// refused, the client logs a warning, and the consumer has a CloseGrace of 700 ms instead. A positive CloseGrace
-	// overrides Will.
+	// A will needs Linux and the default Options.Dialer. Where it is unsupported or refused, the client logs a warning,
+	// and the consumer has a CloseGrace of 700 ms instead. A positive CloseGrace overrides Will.
 	Will bool
 
 	// CloseGrace speeds up the hand-over after a crash. The broker ends the session when its connection has been closed

@@ -231,30 +231,9 @@ func TestConsumerTakesWorkAhead(t *testing.T) {
 	}
 }
 
-// A single worker does not prefetch from an old broker, which would deliver released messages after newer ones.
-func TestOneWorkerAtABrokerThatKeepsNoPlaces(t *testing.T) {
-	bubble(t, func(t *testing.T, b *fakeBroker) {
-		b.hello.Features = protocol.Features &^ protocol.FeatureUnseen
-		s, _ := timed(t, b, ConsumerOptions{}, 10_000)
-		s.give("m 1ms")
-		s.acked()
-		if got := s.asked(20_000); got != 1 {
-			t.Errorf("a pop for %d messages", got)
-		}
-		ok(t, s.stop())
-	})
-}
-
 // Messages that wait behind an unusually long job are released, so that other consumers can take them.
 func TestConsumerGivesBackWhatWaitsBehindALongJob(t *testing.T) {
-	for features, cause := range map[uint64]Cause{protocol.Features: CauseUnseen, 0: CausePostponed} {
-		t.Run(cause.String(), func(t *testing.T) { givesBack(t, features, cause) })
-	}
-}
-
-func givesBack(t *testing.T, features uint64, cause Cause) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
-		b.hello.Features = features
 		s, begun := timed(t, b, ConsumerOptions{}, 10_000)
 		s.give("a 1ms")
 		s.acked()
@@ -267,7 +246,7 @@ func givesBack(t *testing.T, features uint64, cause Cause) {
 			t.Errorf("given back after %v", took)
 		}
 		for i, want := range []string{"c 1ms", "d 1ms"} {
-			if x := m[i]; name(x.Receipt) != want || x.Cause != cause || x.InvisibleMs != 0 {
+			if x := m[i]; name(x.Receipt) != want || x.Cause != CauseUnseen || x.InvisibleMs != 0 {
 				t.Errorf("got %+v", x)
 			}
 		}

@@ -520,36 +520,28 @@ func TestConsumerRenewsByTheLeaseOfTheMessage(t *testing.T) {
 	}
 }
 
-// Message.Invisible is encoded before the other properties. If the broker ignores it, the producer warns once.
+// Message.Invisible is encoded before the other properties.
 func TestInvisibleOfMessages(t *testing.T) {
-	const warning = "the broker is too old for Message.Invisible: leases are as long as the group's"
-	for features, want := range map[uint64]int{protocol.Features: 0, protocol.Features &^ protocol.FeatureOwnLengths: 1} {
-		bubble(t, func(t *testing.T, b *fakeBroker) {
-			b.hello.Features = features
-			var l logged
-			c, p := b.client(Options{Logger: l.logger()})
-			producer := c.Producer(ProducerOptions{NotIdempotent: true})
-			for invisible, ms := range map[time.Duration]int64{10 * time.Minute: 600_000, 1500*time.Millisecond + 1: 1501, time.Nanosecond: 10} {
-				m := &Message{Topic: "t", Invisible: invisible, StartWithin: time.Second, Properties: []Property{{Name: "a", Value: "b"}}}
-				wait := going(func() error {
-					_, err := producer.Send(t.Context(), m)
-					return err
-				})
-				var sent protocol.SendRequest
-				r := p.expect(protocol.OpSend, &sent)
-				if got := codec.Invisible(sent.Messages[0]); got != ms || codec.StartWithin(sent.Messages[0]) != 1000 {
-					t.Errorf("%v: the message says %d ms", invisible, got)
-				}
-				p.answer(r, protocol.OK, &protocol.SendAnswer{Results: make([]protocol.SendResult, 1)})
-				ok(t, wait())
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		c, p := b.client(Options{})
+		producer := c.Producer(ProducerOptions{NotIdempotent: true})
+		for invisible, ms := range map[time.Duration]int64{10 * time.Minute: 600_000, 1500*time.Millisecond + 1: 1501, time.Nanosecond: 10} {
+			m := &Message{Topic: "t", Invisible: invisible, StartWithin: time.Second, Properties: []Property{{Name: "a", Value: "b"}}}
+			wait := going(func() error {
+				_, err := producer.Send(t.Context(), m)
+				return err
+			})
+			var sent protocol.SendRequest
+			r := p.expect(protocol.OpSend, &sent)
+			if got := codec.Invisible(sent.Messages[0]); got != ms || codec.StartWithin(sent.Messages[0]) != 1000 {
+				t.Errorf("%v: the message says %d ms", invisible, got)
 			}
-			_, err := producer.Send(t.Context(), &Message{Topic: "t", Invisible: -1})
-			wantErr(t, err, ErrInvalid)
-			if lines := l.of(warning); len(lines) != want {
-				t.Errorf("features %x: the log has %v", features, l.lines)
-			}
-		})
-	}
+			p.answer(r, protocol.OK, &protocol.SendAnswer{Results: make([]protocol.SendResult, 1)})
+			ok(t, wait())
+		}
+		_, err := producer.Send(t.Context(), &Message{Topic: "t", Invisible: -1})
+		wantErr(t, err, ErrInvalid)
+	})
 }
 
 // Jobs of one pop copy their times from a predecessor with the same terms, and must not depend on it afterwards.

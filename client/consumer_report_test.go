@@ -88,7 +88,11 @@ func TestConsumerLogsFailures(t *testing.T) {
 			s := stageFor(t, b, ConsumerOptions{Logger: l.logger()}).run(x.h)
 			for i := range 2 {
 				s.giveRows(func(row *protocol.LeaseRow) { row.Attempt = uint32(i + 1) }, "m")
-				s.given()
+				if x.what == "panic in a handler" {
+					s.failed()
+				} else {
+					s.given()
+				}
 			}
 			synctest.Wait()
 			lines := l.of(x.what)

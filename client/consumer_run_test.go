@@ -46,8 +46,9 @@ func TestConsumerSilentSession(t *testing.T) {
 		wantErr(t, cause, ErrSessionLost)
 		// A prefetched message whose lease has expired by the local clock is released, because the broker may still
 		// consider it leased.
+		wantCause := map[string]Cause{"c": CauseUnseen, "a": CausePostponed}
 		for _, want := range []string{"c", "a"} {
-			if got := s.given(); got.Cause != CausePostponed || got.InvisibleMs != 0 || name(got.Receipt) != want {
+			if got := s.given(); got.Cause != wantCause[want] || got.InvisibleMs != 0 || name(got.Receipt) != want {
 				t.Errorf("got %+v, want %s", got, want)
 			}
 		}

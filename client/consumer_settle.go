@@ -159,9 +159,6 @@ func (q *settler) take(next *settlement) (c *settlement, closed bool) {
 		if most := c.session.MaxInvisible(); most > 0 && j.outcome.delay > most {
 			q.r.capDelay(j, most)
 		}
-		if j.outcome.kind == OutcomeRejected && c.session.client.supportedCause(CauseReject) != CauseReject {
-			j.outcome.kind = OutcomeFailed
-		}
 		j.queued, j.settling, j.sent = false, true, true
 		c.leases[i] = j.lease
 		if q == &q.r.acks {

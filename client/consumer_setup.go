@@ -70,10 +70,7 @@ func (k *Consumer) declareTasks(s *Session) {
 	// The broker keeps one copy of equal lists.
 	slices.SortFunc(r.Tasks, func(a, b protocol.DeclaredTask) int { return strings.Compare(a.Tag, b.Tag) })
 	for wait := (backOff{}); s.ctx.Err() == nil; {
-		var err error
-		if k.client.link.limits.Load().tasks {
-			err = k.client.admin(s.ctx, protocol.OpDeclareTasks, r.Validate(), &r, nil)
-		}
+		err := k.client.admin(s.ctx, protocol.OpDeclareTasks, r.Validate(), &r, nil)
 		// The first pop may have yet to create the topic.
 		if errors.Is(err, ErrTopicNotFound) || errors.Is(err, ErrDraining) {
 			pause(s.ctx, wait.next())

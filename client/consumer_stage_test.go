@@ -53,7 +53,7 @@ func stageFor(t *testing.T, b *fakeBroker, o ConsumerOptions) *stage {
 	s := &stage{t: t, b: b, by: map[protocol.Opcode]chan request{}}
 	for _, op := range []protocol.Opcode{
 		pops, acks, changes, sessions, leaves, protocol.OpHeartbeat, joins, pulls, commits, giveUps, protocol.OpCreateGroup,
-		protocol.OpFail,
+		protocol.OpFail, protocol.OpProgress,
 	} {
 		s.by[op] = make(chan request, 10_000)
 	}
@@ -368,4 +368,19 @@ func (s *stage) newRecords(bodies []string) (records [][]byte) {
 	}
 	s.answers++
 	return records
+}
+
+// failed answers the next FAIL, which reports one failure with its traceback. It returns the entry without the place in
+// its reason.
+func (s *stage) failed() protocol.ChangeEntry {
+	s.t.Helper()
+	var m protocol.FailRequest
+	r := s.expect(protocol.OpFail, &m)
+	if len(m.Entries) != 1 {
+		s.t.Fatalf("%d failures, want 1: %+v", len(m.Entries), m.Entries)
+	}
+	s.p.settled(r, protocol.SettleResult{})
+	e := m.Entries[0]
+	e.Reason, _, _ = strings.Cut(e.Reason, " [at ")
+	return e
 }

@@ -37,11 +37,11 @@ func TestConsumerShutdown(t *testing.T) {
 		within(h.begun)
 		pop := s.expect(pops, nil)
 		s.cancel()
-		if got := s.given(); name(got.Receipt) != "c" || got.Cause != CausePostponed || got.InvisibleMs != 0 {
+		if got := s.given(); name(got.Receipt) != "c" || got.Cause != CauseUnseen || got.InvisibleMs != 0 {
 			t.Errorf("got %+v", got)
 		}
 		s.p.answer(pop, protocol.OK, popAnswer(messageRecord(t, 9, codec.Message{}))) // too late: it goes back
-		if got := s.given(); got.Cause != CausePostponed {
+		if got := s.given(); got.Cause != CauseUnseen {
 			t.Errorf("got %+v", got)
 		}
 		s.quiet(pops, leaves)

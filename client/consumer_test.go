@@ -59,7 +59,11 @@ func TestConsumerOutcomes(t *testing.T) {
 						}
 						s.p.settled(r, protocol.SettleResult{})
 					} else {
-						got := s.given()
+						answer := s.given
+						if strings.HasPrefix(x.want.Reason, "panic: ") {
+							answer = s.failed
+						}
+						got := answer()
 						if got.Cause != x.want.Cause || got.InvisibleMs != x.want.InvisibleMs || got.Reason != x.want.Reason || got.Ordinal != 1 {
 							t.Errorf("got %+v, want %+v", got, x.want)
 						}

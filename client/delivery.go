@@ -302,7 +302,7 @@ func (s *Session) askForMaxFailures() {
 	defer l.mu.Unlock()
 	switch {
 	case err != nil:
-		l.refused = errors.Is(err, ErrNotAllowed) || errors.Is(err, ErrUnsupported)
+		l.refused = errors.Is(err, ErrNotAllowed)
 	case rules.MaxFailures == math.MaxUint8:
 		l.value = 0
 	default:

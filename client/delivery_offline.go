@@ -99,7 +99,7 @@ func encodeOffline(m *Message) ([]byte, error) {
 
 func offlineLink() *link {
 	l := new(link)
-	l.limits.Store(&limits{body: codec.MaxBody, reject: true, ownLengths: true, priorities: true, replace: true})
+	l.limits.Store(&limits{body: codec.MaxBody})
 	return l
 }
 

@@ -33,13 +33,10 @@ const outputEvery = 20 * time.Millisecond
 //
 // Errors: ErrTooLarge if the attempt's output would exceed MaxOutputBytes (1 MiB); the status LIMIT_EXCEEDED if the
 // broker had no room for earlier output; ErrStale or another error of Session.Extend if the lease has ended;
-// ErrNotLeased in RunAssigned; ErrUnsupported if the broker is too old for this call.
+// ErrNotLeased in RunAssigned.
 func (d *Delivery) Emit(data []byte) error {
 	if d.turn != nil {
 		return notLeased(protocol.OpOutput)
-	}
-	if d.session != nil && !d.session.client.link.limits.Load().results {
-		return tooOldForResults(protocol.OpOutput)
 	}
 	if len(data) == 0 {
 		return nil

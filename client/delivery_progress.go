@@ -91,9 +91,6 @@ func (s *Session) scheduleProgress() {
 // sendProgress sends the unsent progress notes, without waiting for the answer. If that fails, they are sent again
 // after a later heartbeat.
 func (s *Session) sendProgress() {
-	if !s.client.link.limits.Load().progress {
-		return
-	}
 	request, told := s.unsentProgress()
 	if len(told) == 0 {
 		return
@@ -165,7 +162,7 @@ const MaxCheckpointBytes = protocol.MaxCheckpointBytes
 // A saved checkpoint is as durable as an ack. The client retries the call after a lost connection.
 //
 // Errors: ErrTooLarge; ErrStale, ErrAlreadySettled or another error of Session.Extend if the lease has ended;
-// ErrNotLeased in RunAssigned; ErrUnsupported if the broker is too old for this call.
+// ErrNotLeased in RunAssigned.
 func (d *Delivery) SaveCheckpoint(ctx context.Context, data []byte) error {
 	if err := checkCheckpoint(protocol.OpCheckpoint, data); err != nil {
 		return err

@@ -63,25 +63,10 @@ func TestProgressIsSentOnceUnlessItIsLost(t *testing.T) {
 	})
 }
 
-// A broker that does not know notes gets none.
-func TestProgressAtAnOldBroker(t *testing.T) {
-	bubble(t, func(t *testing.T, b *fakeBroker) {
-		b.hello.Features = protocol.Features &^ protocol.FeatureProgress
-		c, p := b.client(Options{})
-		s := p.session(c)
-		p.popped(s, messageRecord(t, 0, codec.Message{})).Deliveries[0].Progress("page 1")
-		for range 3 {
-			p.answer(p.expect(protocol.OpHeartbeat, nil), protocol.OK, &protocol.HeartbeatAnswer{})
-			time.Sleep(time.Millisecond)
-		}
-	})
-}
-
 // A heartbeat reports the time since the last progress. Further pops, releases of prefetched messages and automatic
 // renewals are not progress. A handler's actions and notes are.
 func TestWhatCountsAsProgress(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
-		b.hello.Features = protocol.Features &^ protocol.FeatureProgress
 		c, p := b.client(Options{})
 		s := p.session(c)
 		first := p.popped(s, messageRecord(t, 0, codec.Message{})).Deliveries[0]

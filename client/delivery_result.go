@@ -1,12 +1,9 @@
 package client
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -45,8 +42,7 @@ func (d *Delivery) ensureReply() *reply {
 //
 // After an error the message can still be acked, and waiters then get ErrResultLost with that error as the reason.
 //
-// Errors: ErrTooLarge; ErrUnsupported if the broker is too old, or if some nodes of its cluster are; ErrNotLeased in
-// RunAssigned.
+// Errors: ErrTooLarge; ErrNotLeased in RunAssigned.
 func (d *Delivery) SetResult(data []byte) error {
 	if d.turn != nil {
 		return notLeased(protocol.OpFinish)
@@ -86,44 +82,13 @@ func (r *reply) isEmpty() bool {
 func (d *Delivery) checkResult(n int) *StatusError {
 	most := MaxResultBytes
 	if d.session != nil { // it is nil in a Delivery that a handler's unit test has built
-		l := d.session.client.link
-		switch lim := l.limits.Load(); {
-		case !lim.results:
-			return tooOldForResults(protocol.OpFinish)
-		case !lim.storesResults && !l.askIfStoresResults():
-			return &StatusError{Op: protocol.OpFinish, Status: protocol.Unsupported,
-				Message: "the log's format cannot store results yet: every node of a cluster must be upgraded first"}
-		default:
-			most = min(most, lim.body)
-		}
+		most = min(most, d.session.client.link.limits.Load().body)
 	}
 	if n > most {
 		return &StatusError{Op: protocol.OpFinish, Status: protocol.TooLarge, Detail: uint64(most),
 			Message: fmt.Sprintf("the result has %d bytes, but the limit is %d: store it elsewhere and return its name", n, most)}
 	}
 	return nil
-}
-
-func tooOldForResults(op protocol.Opcode) *StatusError {
-	return &StatusError{Op: op, Status: protocol.Unsupported, Message: "the broker is too old for results and output"}
-}
-
-// askTimeout is how long SetResult waits to learn whether the log's format has been upgraded.
-const askTimeout = 2 * time.Second
-
-// askIfStoresResults repeats HELLO, because a cluster can finish its upgrade during a connection.
-func (l *link) askIfStoresResults() bool {
-	known := l.limits.Load()
-	ctx, cancel := context.WithTimeout(l.ctx, askTimeout)
-	defer cancel()
-	var answer protocol.HelloAnswer
-	if l.roundTrip(ctx, protocol.OpHello, 0, l.helloRequest(), &answer) != nil || answer.Features&protocol.FeatureStoresResults == 0 {
-		return false
-	}
-	upgraded := *known
-	upgraded.storesResults = true
-	l.limits.CompareAndSwap(known, &upgraded)
-	return true
 }
 
 // finishEntries returns the entries of a FINISH that replaces the ACK of leases with the given entries, or nil if no
@@ -148,11 +113,11 @@ func finishEntries(entries []AckEntry, leases []*Delivery) []protocol.FinishEntr
 // beginWithReplies is like begin, but also sends the results of leases, which has one element for each entry.
 func (p *PendingAck) beginWithReplies(s *Session, entries []AckEntry, leases []*Delivery) {
 	list, lim := finishEntries(entries, leases), s.client.link.limits.Load()
-	if list == nil || !lim.results {
+	if list == nil {
 		p.begin(s, entries)
 		return
 	}
-	p.session, p.plain = s, entries
+	p.session = s
 	list, p.refused = splitRefused(list, func(x *protocol.FinishEntry) error { return checkReceipt(protocol.OpAck, x.Receipt) })
 	p.run = settleRun{session: s, op: protocol.OpFinish, results: make([]SettleResult, len(list))}
 	p.run.partEnd = func(from int) (to int) {
@@ -166,14 +131,4 @@ func (p *PendingAck) beginWithReplies(s *Session, entries []AckEntry, leases []*
 		request := protocol.FinishRequest{Session: s.id, Entries: list[from:to]}
 		return request.Append(dst)
 	})
-}
-
-// ackIfUnsupported repeats a FINISH as an ACK if a fail-over has led to a broker that does not know it. That broker's
-// cluster cannot store results, so only the length of the output is lost.
-func (p *PendingAck) ackIfUnsupported(ctx context.Context) {
-	if p.run.op == protocol.OpFinish &&
-		slices.ContainsFunc(p.run.results, func(r SettleResult) bool { return errors.Is(r.Err, ErrUnsupported) }) {
-		p.begin(p.session, p.plain)
-		p.run.end(ctx)
-	}
 }

@@ -86,7 +86,7 @@ type StepsOptions struct {
 // ListSteps returns the steps of a job. They stay for up to 24 hours after it has finished. The user needs the right to
 // look at the group and the topic.
 //
-// Errors: ErrGroupNotFound, ErrTopicNotFound; ErrUnsupported if the broker is too old for steps.
+// Errors: ErrGroupNotFound, ErrTopicNotFound.
 func (c *Client) ListSteps(ctx context.Context, o StepsOptions) (JobSteps, error) {
 	if o.Job != (JobRef{}) {
 		m, group, err := c.findJobWithSteps(ctx, protocol.OpListSteps, o.Job)
@@ -129,18 +129,12 @@ func (c *Client) listSteps(ctx context.Context, r *protocol.ListStepsRequest) (l
 	for {
 		var a protocol.ListStepsAnswer
 		if err := c.link.roundTripAliased(ctx, protocol.OpListSteps, r, &a); err != nil {
-			if r.Forgotten {
-				err = c.tooOldForStepRecovery(protocol.OpListSteps, "retries from a step", err)
-			}
 			return JobSteps{}, err
 		}
 		if len(r.Receipt) > 0 && a.Bytes > 2*protocol.MaxJobStepBytes { // a worker keeps all values in memory
 			return JobSteps{}, &StatusError{Op: protocol.OpListSteps, Status: protocol.TooLarge, Message: protocol.JobIsFull}
 		}
 		if list.addPage(&a); a.Next <= r.From {
-			if len(a.Details) == 0 {
-				list.pairSignalsByName()
-			}
 			return list, nil
 		}
 		r.From = a.Next
@@ -161,23 +155,6 @@ func (list *JobSteps) addPage(a *protocol.ListStepsAnswer) {
 			list.Rewinds++
 		}
 		list.Steps = append(list.Steps, s)
-	}
-}
-
-// pairSignalsByName gives the waits the values of their signals, which a broker without protocol.FeatureStepRecovery
-// lists separately.
-func (list *JobSteps) pairSignalsByName() {
-	signals := map[string]*Step{}
-	for i := range list.Steps {
-		if s := &list.Steps[i]; s.Kind == protocol.StepSignal {
-			signals[s.Name] = s
-		}
-	}
-	for i := range list.Steps {
-		s := &list.Steps[i]
-		if x := signals[s.Name]; x != nil && s.Kind == protocol.StepWait && s.State == protocol.StepDone && !s.HasValue {
-			s.HasValue, s.Value, s.ValueBytes = x.HasValue, x.Value, x.ValueBytes
-		}
 	}
 }
 

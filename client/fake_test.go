@@ -65,7 +65,7 @@ type goodbye struct {
 func newFakeBroker(t *testing.T) *fakeBroker {
 	return &fakeBroker{
 		t: t, peers: make(chan *peer, 100), greeting: make(chan struct{}, 1),
-		hello: protocol.HelloAnswer{Version: 1, BrokerID: "b", Epoch: 7, CreditBytes: 4 << 20,
+		hello: protocol.HelloAnswer{Version: 1, Features: requiredFeatures, BrokerID: "b", Epoch: 7, CreditBytes: 4 << 20,
 			MaxFrameBytes: protocol.MaxFrameBytes, MaxBodyBytes: protocol.MaxBodyBytes},
 	}
 }
@@ -122,9 +122,9 @@ func (b *fakeBroker) dial(ctx context.Context, addr string) (net.Conn, error) {
 	}
 	ours, theirs := net.Pipe()
 	p := &peer{b: b, t: b.t, addr: addr, conn: ours, frames: make(chan request, 10_000), gone: make(chan struct{})}
+	p.chosen = make(chan struct{})
 	hello, mute, bye := b.hello, b.mute, b.bye
-	hello.Features &^= protocol.FeatureLogin     // it has no users
-	hello.Features &^= protocol.FeatureSupersede // it answers only the first HELLO
+	hello.Features &^= protocol.FeatureLogin // it has no users
 	hello.Features &^= protocol.FeatureRelayed
 	if change := b.helloAt[addr]; change != nil {
 		change(&hello)
@@ -161,6 +161,10 @@ func (b *fakeBroker) accept() *peer {
 	b.t.Helper()
 	select {
 	case p := <-b.peers:
+		select {
+		case <-p.chosen:
+		case <-p.gone:
+		}
 		return p
 	case <-time.After(time.Hour):
 		b.t.Fatal("no connection")
@@ -181,6 +185,7 @@ type peer struct {
 	conn   net.Conn
 	frames chan request
 	gone   chan struct{} // the client's end is closed
+	chosen chan struct{} // the second HELLO is answered
 
 	mu sync.Mutex // of writes
 }
@@ -194,7 +199,11 @@ func (p *peer) serve(hello protocol.HelloAnswer, mute bool, bye *goodbye) {
 			p.conn.Close()
 			return
 		}
+		var again protocol.HelloRequest
 		switch {
+		case r.Opcode == protocol.OpHello && again.Decode(r.body) == nil && again.Connection != 0:
+			p.answer(r, protocol.OK, &hello)
+			close(p.chosen)
 		case !first:
 			p.frames <- r
 		case mute:

@@ -82,8 +82,7 @@ type retryAfterError struct {
 func (e *retryAfterError) Unwrap() error { return e.error }
 
 // ErrReject is returned by a handler when a retry cannot succeed, as in ErrReject("no such account"). The message
-// becomes a dead letter at once, with the error as its reason. A wrapped ErrReject has the same effect. A broker that
-// is too old for dead letters counts a failure instead, and the client logs that once.
+// becomes a dead letter at once, with the error as its reason. A wrapped ErrReject has the same effect.
 type ErrReject string
 
 func (e ErrReject) Error() string {

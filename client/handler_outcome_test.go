@@ -72,57 +72,16 @@ func TestRejectedInABatch(t *testing.T) {
 	})
 }
 
-// A broker without dead letters gets a failure, and the log says so once.
-func TestRejectedAtAnOldBroker(t *testing.T) {
-	bubble(t, func(t *testing.T, b *fakeBroker) {
-		b.hello.Features = protocol.Features &^ protocol.FeatureReject
-		var l logged
-		c, p := b.client(Options{Logger: l.logger()})
-		k := c.Consumer("g", "t", ConsumerOptions{})
-		s := &stage{t: t, b: b, c: c, p: p, k: k, by: map[protocol.Opcode]chan request{}}
-		for _, op := range []protocol.Opcode{pops, acks, changes, sessions, leaves} {
-			s.by[op] = make(chan request, 100)
-		}
-		go s.sort(p)
-		outcomes := make(chan Outcome, 2)
-		k.opts.OnSettled = func(d *Delivery, err error) {
-			ok(t, err)
-			got, _ := d.Outcome()
-			outcomes <- got
-		}
-		s.run(func(context.Context, *Delivery) error { return ErrReject("bad") })
-		for range 2 {
-			s.give("m")
-			if got := s.given(); got.Cause != CauseFailed || got.Reason != "bad" {
-				t.Errorf("got %+v", got)
-			}
-			if got := within(outcomes); got != OutcomeFailed {
-				t.Errorf("outcome %v", got)
-			}
-		}
-		if got := s.stats(); got.Failed != 2 || got.Rejected != 0 {
-			t.Errorf("got %+v", got)
-		}
-		ok(t, s.stop())
-		if lines := l.of("the broker is too old for dead letters: a rejection counts as a failure and is retried"); len(lines) != 1 {
-			t.Errorf("the log has %v", l.lines)
-		}
-	})
-}
-
 func TestSessionReject(t *testing.T) {
-	for features, want := range map[uint64]Cause{protocol.Features: CauseReject, protocol.Features &^ protocol.FeatureReject: CauseFailed} {
-		bubble(t, func(t *testing.T, b *fakeBroker) {
-			b.hello.Features = features
-			p, s, d := oneDelivery(t, b)
-			wait := going(func() error { return s.Reject(t.Context(), d, "bad") })
-			p.settled(p.expectChange(1, want, 0), protocol.SettleResult{})
-			ok(t, wait())
-			_, err := s.ChangeInvisible(t.Context(), []Change{{Delivery: d, Cause: CauseReject, Invisible: time.Minute}})
-			wantErr(t, err, ErrInvalid)
-			p.quiet()
-		})
-	}
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		p, s, d := oneDelivery(t, b)
+		wait := going(func() error { return s.Reject(t.Context(), d, "bad") })
+		p.settled(p.expectChange(1, CauseReject, 0), protocol.SettleResult{})
+		ok(t, wait())
+		_, err := s.ChangeInvisible(t.Context(), []Change{{Delivery: d, Cause: CauseReject, Invisible: time.Minute}})
+		wantErr(t, err, ErrInvalid)
+		p.quiet()
+	})
 }
 
 // Whatever the text of an error is, it arrives as a line of text.
@@ -155,30 +114,6 @@ func TestReasonIsText(t *testing.T) {
 					t.Errorf("the log has %d lines", len(lines))
 				}
 			})
-		})
-	}
-}
-
-// If the broker ignores Message.StartWithin, the producer warns once.
-func TestStartWithinAtAnOldBroker(t *testing.T) {
-	const warning = "the broker is too old for StartWithin: the deadline is ignored"
-	for features, want := range map[uint64]int{protocol.Features: 0, 0: 1} {
-		bubble(t, func(t *testing.T, b *fakeBroker) {
-			b.hello.Features = features
-			var l logged
-			c, p := b.client(Options{Logger: l.logger()})
-			producer := c.Producer(ProducerOptions{NotIdempotent: true})
-			for range 2 {
-				wait := going(func() error {
-					_, err := producer.Send(t.Context(), &Message{Topic: "t", StartWithin: time.Second})
-					return err
-				})
-				p.answer(p.expect(protocol.OpSend, nil), protocol.OK, &protocol.SendAnswer{Results: make([]protocol.SendResult, 1)})
-				ok(t, wait())
-			}
-			if lines := l.of(warning); len(lines) != want {
-				t.Errorf("features %x: the log has %v", features, l.lines)
-			}
 		})
 	}
 }

@@ -23,8 +23,7 @@ const maxFileBytes = 100
 // the outcome. A panic gets both automatically, and WithStack adds them to a Go error.
 //
 // The stored error ends with the place, as in "no such account [at charge.go:42]". Errors from different places have
-// different ErrorKinds. Client.ShowAttempts returns the traceback of a job's last failure. A broker that is too old for
-// tracebacks stores only the error's own text.
+// different ErrorKinds. Client.ShowAttempts returns the traceback of a job's last failure.
 type TracedError struct {
 	Err error // must not be nil
 	// File and Line say where the error was raised. They are ignored unless both are set. Use a file name that is the
@@ -90,15 +89,6 @@ func traceOf(err error, stack []runtime.Frame) *TracedError {
 		b.WriteString(text)
 	}
 	return &TracedError{Err: err, File: path.Base(stack[0].File), Line: stack[0].Line, Traceback: b.String()}
-}
-
-// storedReason returns the error text that the broker stores for x.
-func (c *Client) storedReason(x *Change) string {
-	reason := reasonText(x.Reason)
-	if !c.link.limits.Load().tracebacks {
-		return reason
-	}
-	return withPlace(reason, x.File, x.Line)
 }
 
 // withPlace appends a place to a reason, if both its parts are set. A long reason is cut so that the place still fits.

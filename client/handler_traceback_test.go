@@ -46,7 +46,6 @@ func TestFailuresSayWhere(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, b *fakeBroker) {
-				b.hello.Features = protocol.FeatureHistories | protocol.FeatureReject
 				s := stageFor(t, b, ConsumerOptions{}).run(x.handler)
 				s.give("m")
 				var m protocol.FailRequest
@@ -68,7 +67,6 @@ func TestFailuresSayWhere(t *testing.T) {
 
 func TestLongFailuresKeepTheirPlaceAndTheEndOfTheirTraceback(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
-		b.hello.Features = protocol.FeatureHistories
 		p, s, d := oneDelivery(t, b)
 		long := strings.Repeat("€\xff", MaxTracebackBytes)
 		wait := going(func() error {
@@ -92,7 +90,6 @@ func TestLongFailuresKeepTheirPlaceAndTheEndOfTheirTraceback(t *testing.T) {
 
 func TestManyTracebacksAreSplitIntoRequests(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
-		b.hello.Features = protocol.FeatureHistories
 		p, s, d := oneDelivery(t, b)
 		changes := make([]Change, protocol.MaxFailEntries+1)
 		for i := range changes {
@@ -106,24 +103,6 @@ func TestManyTracebacksAreSplitIntoRequests(t *testing.T) {
 		if len(m.Tracebacks) != 1 || m.Tracebacks[0] != fmt.Sprint(protocol.MaxFailEntries) {
 			t.Errorf("the second request has the tracebacks %q", m.Tracebacks)
 		}
-	})
-}
-
-// During a rolling upgrade, the next leader may be older than the one for which the request was made.
-func TestFailureReachesAnOlderBrokerWithoutItsTraceback(t *testing.T) {
-	bubble(t, func(t *testing.T, b *fakeBroker) {
-		b.hello.Features = protocol.FeatureHistories
-		p, s, d := oneDelivery(t, b)
-		wait := going(func() error {
-			return s.changeOne(t.Context(), Change{Delivery: d, Cause: CauseFailed, Traceback: "line 7"})
-		})
-		p.expect(protocol.OpFail, new(protocol.FailRequest))
-		b.set(func() { b.hello.Features = 0 })
-		p.close()
-		p = b.accept()
-		p.refuse(p.expect(protocol.OpFail, new(protocol.FailRequest)), protocol.Unsupported, "")
-		p.settled(p.expectChange(1, protocol.CauseFailed, 0), protocol.SettleResult{})
-		ok(t, wait())
 	})
 }
 

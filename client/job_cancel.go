@@ -29,8 +29,7 @@ type CancelledJob struct {
 // gets the message. A delayed message can be cancelled only for all groups. It is recalled, and the result is nil.
 //
 // Errors: ErrMessageNotFound; ErrTopicNotFound if the named group is not bound to the message's topic (see Subscribe);
-// ErrOutcomeUnknown if the answer was lost; ErrUnsupported if the broker is too old for this call; ErrNotAllowed without
-// the right to cancel in the topic or the group.
+// ErrOutcomeUnknown if the answer was lost; ErrNotAllowed without the right to cancel in the topic or the group.
 func (c *Client) CancelMessage(ctx context.Context, id MessageID, group string) ([]CancelledJob, error) {
 	return c.cancelMessage(ctx, &protocol.CancelRequest{Group: group, MessageID: id})
 }
@@ -51,7 +50,7 @@ func (c *Client) CancelMessageByKey(ctx context.Context, topic, uniqueKey, group
 }
 
 // CancelJob is like CancelMessage, but names the job as Wait does. If job has both a topic and an id, a message of
-// another topic is ErrMessageNotFound; brokers before version 0.5 refuse that combination with ErrInvalid.
+// another topic is ErrMessageNotFound.
 func (c *Client) CancelJob(ctx context.Context, job JobRef) ([]CancelledJob, error) {
 	if job.OutboxKey != "" {
 		return byOutboxKey(ctx, c, job, lookToChangeFor, func(job JobRef) ([]CancelledJob, error) { return c.CancelJob(ctx, job) })

@@ -29,7 +29,7 @@ type DeadLetter struct {
 	Offset uint64
 	Token  uint64 // fencing token of its last delivery
 	Key    string
-	Tag    string    // for a task, its name; empty if the broker is too old to list tags
+	Tag    string    // for a task, its name
 	BornAt time.Time // when it was sent
 	DiedAt time.Time // when it became a dead letter; zero if unknown
 	Bytes  int       // size of its record in the log
@@ -57,8 +57,7 @@ type DeadQuery struct {
 	DiedBefore time.Time
 	Key        string
 	ID         MessageID
-	// Tag is a message's tag, such as the name of a task. It matches nothing in a topic that the user may not look at. If
-	// the broker is too old to list tags, the call fails with ErrUnsupported.
+	// Tag is a message's tag, such as the name of a task. It matches nothing in a topic that the user may not look at.
 	Tag string
 	// Untagged selects the messages that have no tag.
 	Untagged bool
@@ -88,7 +87,7 @@ type JobFilter interface {
 //
 //	for letter, err := range c.DeadLetters(ctx, "billing", client.DeadQuery{Error: "connection refused"}) {
 //
-// Errors: ErrGroupNotFound; ErrTopicNotFound; ErrUnsupported if the broker is too old for this call.
+// Errors: ErrGroupNotFound; ErrTopicNotFound.
 func (c *Client) DeadLetters(ctx context.Context, group string, q DeadQuery) iter.Seq2[*DeadLetter, error] {
 	return func(yield func(*DeadLetter, error) bool) {
 		for x, err := range c.jobPages(protocol.OpListDead, group, q).all(ctx) {

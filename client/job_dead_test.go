@@ -346,17 +346,6 @@ func TestDeadLettersOfASilentBroker(t *testing.T) {
 	})
 }
 
-func TestDeadLettersOfAnOlderBroker(t *testing.T) {
-	bubble(t, func(t *testing.T, b *fakeBroker) {
-		c, p := b.client(Options{})
-		wait := going(func() error { _, err := c.RetryDead(t.Context(), "billing", DeadQuery{}, DeadOptions{}); return err })
-		p.refuse(p.expect(protocol.OpListDead, nil), protocol.Unsupported, "opcode OPCODE_0x14 is not served")
-		if err := wait(); !errors.Is(err, ErrUnsupported) {
-			t.Error(err)
-		}
-	})
-}
-
 func TestDeadLetterIsFoundByIDWhileEarlierMessagesDie(t *testing.T) {
 	withDead(t, 30, []string{"a"}, func(t *testing.T, c *Client, d *deadStore) {
 		alive := d.letters[:29]

@@ -195,8 +195,8 @@ type DelayedInfo struct {
 	BornAt   time.Time
 	Bytes    int // size of its record in the log
 	Key      string
-	Tag      string // for a task, its name; empty if the broker is too old to list tags
-	// UniqueKey is Message.UniqueKey. It is empty if the broker is older than 0.10.
+	Tag      string // for a task, its name
+	// UniqueKey is Message.UniqueKey.
 	UniqueKey string
 }
 
@@ -213,8 +213,7 @@ func (c *Client) ListDelayed(ctx context.Context, topic string, from time.Time, 
 type DelayedPages struct {
 	// Pending is the topic's total number of delayed messages at the last call of Next.
 	Pending uint64
-	// Tag and OrderKey, if set before the first call of Next, select the messages that have them. Next then returns
-	// ErrUnsupported if the broker is too old for that.
+	// Tag and OrderKey, if set before the first call of Next, select the messages that have them.
 	Tag, OrderKey string
 
 	c       *Client
@@ -252,8 +251,7 @@ func (c *Client) DelayedPagesBehind(topic string, mark DelayedMark) *DelayedPage
 }
 
 // Next returns the next messages, or none at the end of the list. The argument most limits their number, and must be
-// from 1 to 1,024. With an older broker, which cannot resume among messages that are due in the same millisecond, the
-// list ends after the first page. While the broker repairs its index, Next may fail with the status UNREADABLE.
+// from 1 to 1,024. While the broker repairs its index, Next may fail with the status UNREADABLE.
 func (p *DelayedPages) Next(ctx context.Context, most int) (list []DelayedInfo, err error) {
 	if p.over {
 		return nil, nil
@@ -286,7 +284,7 @@ func (p *DelayedPages) Next(ctx context.Context, most int) (list []DelayedInfo, 
 // its queue yet.
 //
 // Errors: ErrNotPending if the topic has no such delayed message, also after the message has become ready or was
-// recalled or rescheduled; ErrTopicNotFound; ErrUnsupported from a broker that is older than this call.
+// recalled or rescheduled; ErrTopicNotFound.
 func (c *Client) PeekDelayed(ctx context.Context, topic string, id DelayedID) (*StoredMessage, error) {
 	request := protocol.PeekDelayedRequest{Handle: id.Handle, MessageID: id.ID, Topic: topic}
 	if err := request.Validate(); err != nil {

@@ -77,10 +77,8 @@ func endingOf(endings []protocol.Ending, i int, state protocol.GroupState) Endin
 		return ""
 	case state == protocol.GroupDead:
 		return EndingDead
-	case i >= len(endings): // an older broker reports cancelled messages as settled
-		return EndingUnknown
 	}
-	return cmp.Or(endingName(endings[i]), EndingUnknown)
+	return cmp.Or(endingName(entryAt(endings, i)), EndingUnknown)
 }
 
 func endingName(ending protocol.Ending) Ending {
@@ -146,7 +144,7 @@ type JobStatus struct {
 // FindMessage returns a message's position and its state in each group, including the holder and times of a lease.
 //
 // Errors: ErrMessageNotFound; ErrHandleNotFound, with the status LIMIT_EXCEEDED, if the message may have been delayed
-// and the search would take too long without its DelayedID; ErrUnsupported if the broker is too old for this call.
+// and the search would take too long without its DelayedID.
 func (c *Client) FindMessage(ctx context.Context, id MessageID) (*MessageStatus, error) {
 	return c.findMessage(ctx, &protocol.FindMessageRequest{MessageID: id})
 }
@@ -198,19 +196,10 @@ func (c *Client) findMessage(ctx context.Context, r *protocol.FindMessageRequest
 			SessionLosses: int(x.SessionLosses), Since: time.Duration(x.SinceMs) * time.Millisecond,
 			Left: time.Duration(x.LeftMs) * time.Millisecond, SessionID: x.Session, ConsumerID: x.ConsumerID, Paused: paused, PauseLeft: left,
 			Progress: x.Progress, ProgressAge: time.Duration(x.ProgressMs) * time.Millisecond,
-			Ending: endingOf(a.Endings, i, x.State), CountsUnknown: !isCounted(&a, i),
+			Ending: endingOf(a.Endings, i, x.State), CountsUnknown: !entryAt(a.Counted, i),
 		})
 	}
 	return m, nil
-}
-
-// isCounted reports whether the counts of attempts in the group with index i of an answer are known.
-func isCounted(a *protocol.FindMessageAnswer, i int) bool {
-	if i < len(a.Counted) {
-		return a.Counted[i]
-	}
-	x := &a.Groups[i] // an older broker reports zeros for most jobs that have ended
-	return x.Attempt > 0 || x.State != protocol.GroupSettled && x.State != protocol.GroupDropped
 }
 
 func jobStateOf(s protocol.GroupState) JobState {
@@ -402,7 +391,7 @@ type AttemptHistory struct {
 // ShowAttempts returns a group's attempts at a message. After the job has ended, they stay available for up to 24
 // hours. FindMessage returns the topic, queue and offset for a message id.
 //
-// Errors: ErrGroupNotFound; ErrTopicNotFound; ErrUnsupported if the broker is too old for this call.
+// Errors: ErrGroupNotFound; ErrTopicNotFound.
 func (c *Client) ShowAttempts(ctx context.Context, group, topic string, queue int, offset uint64) (*AttemptHistory, error) {
 	if queue < 0 || queue >= protocol.MaxQueuesPerTopic {
 		return nil, invalid(protocol.OpShowAttempts, "invalid queue %d: must be 0 to %d", queue,

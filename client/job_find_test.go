@@ -29,6 +29,7 @@ func TestFindMessage(t *testing.T) {
 				{Group: "g", State: protocol.GroupRunning, Attempt: 2, Failures: 1, SinceMs: 1500, LeftMs: 500, Session: 7, ConsumerID: "w"},
 				{Group: "d", State: protocol.GroupDead}, {Group: "h", State: 99, PausedMs: 1500}, {Group: "i", State: protocol.GroupWaiting, PausedMs: protocol.PauseForever},
 			},
+			Endings: make([]protocol.Ending, 4), Counted: []bool{true, true, true, true},
 		})
 		ok(t, wait())
 		want := &MessageStatus{

@@ -19,7 +19,7 @@ type Lease struct {
 	Offset uint64
 	Token  uint64 // fencing token
 	Key    string
-	Tag    string // for a task, its name; empty if the broker is too old to list tags
+	Tag    string // for a task, its name
 
 	// SessionID identifies the holder.
 	SessionID  uint64
@@ -79,7 +79,7 @@ type LeaseQuery struct {
 //
 //	for lease, err := range c.Leases(ctx, "billing", client.LeaseQuery{HeldFor: 5 * time.Minute}) {
 //
-// Errors: ErrGroupNotFound; ErrTopicNotFound; ErrUnsupported if the broker is too old for this call.
+// Errors: ErrGroupNotFound; ErrTopicNotFound.
 func (c *Client) Leases(ctx context.Context, group string, q LeaseQuery) iter.Seq2[*Lease, error] {
 	return func(yield func(*Lease, error) bool) {
 		compare, known := leaseOrders[q.Sort]
@@ -148,7 +148,7 @@ func leaseRowAt(page *protocol.ListLeasesAnswer, i int) leaseRow {
 	return leaseRow{&page.Rows[i], slices.Contains(page.Suspects, uint16(i)), entryAt(page.Tags, i)}
 }
 
-// entryAt returns an entry of a list that an older broker omits, or else the zero value.
+// entryAt returns an entry of an optional list of an answer, or the zero value if the list is too short.
 func entryAt[T any](list []T, i int) (x T) {
 	if i < len(list) {
 		return list[i]
@@ -250,8 +250,7 @@ type ChangedLease struct {
 // stays busy until the handler has returned, for at most one invisible time. token selects a lease by its fencing
 // token; 0 selects the current lease.
 //
-// Errors: ErrNotLeased; ErrMessageNotFound; ErrGroupNotFound; ErrOutcomeUnknown if the answer was lost; ErrUnsupported
-// if the broker is too old for this call.
+// Errors: ErrNotLeased; ErrMessageNotFound; ErrGroupNotFound; ErrOutcomeUnknown if the answer was lost.
 func (c *Client) ReleaseLease(ctx context.Context, group string, id MessageID, token uint64) (*ChangedLease, error) {
 	return c.changeLease(ctx, id, &protocol.ChangeLeaseRequest{Group: group, Token: token})
 }

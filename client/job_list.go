@@ -145,10 +145,6 @@ func (p *jobPages) next(ctx context.Context) ([]listedJob, error) {
 	if err != nil {
 		return nil, err
 	}
-	hasTags := len(answer.Tags) == len(answer.Rows)
-	if p.q.Tag != "" && !hasTags {
-		return nil, &StatusError{Op: p.op, Status: protocol.Unsupported, Message: "the broker is too old to select jobs by tag"}
-	}
 	if !p.begun && p.request.Before == 0 {
 		p.request.Before = answer.Position
 	}
@@ -157,9 +153,7 @@ func (p *jobPages) next(ctx context.Context) ([]listedJob, error) {
 	var page []listedJob
 	for i := range answer.Rows {
 		x := deadLetter(&answer.Rows[i].DeadLetter)
-		if hasTags {
-			x.Tag = answer.Tags[i]
-		}
+		x.Tag = entryAt(answer.Tags, i)
 		fits := p.fits(&x)
 		if fits && p.request.Page.Bodies {
 			x.Message = new(StoredMessage)

@@ -49,7 +49,7 @@ func byOutboxKey[T any](ctx context.Context, c *Client, job JobRef, lookFor time
 	}
 }
 
-// rulesOutOutbox reports whether neither this process nor the broker knows of an outbox. An older broker cannot tell.
+// rulesOutOutbox reports whether neither this process nor the broker knows of an outbox.
 func (c *Client) rulesOutOutbox(ctx context.Context) bool {
 	if clienthook.UsesOutbox.Load() {
 		return false

@@ -21,7 +21,7 @@ type RetryingJob struct {
 	Offset   uint64
 	Token    uint64 // fencing token of its last delivery
 	Key      string
-	Tag      string        // for a task, its name; empty if the broker is too old to list tags
+	Tag      string        // for a task, its name
 	BornAt   time.Time     // when it was sent
 	FailedAt time.Time     // when its last attempt ended; zero if unknown
 	NextIn   time.Duration // its remaining back-off when it was listed; 0 if that had passed

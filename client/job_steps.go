@@ -33,8 +33,7 @@ func (p *Producer) StepsOfJob(ctx context.Context, job JobRef) (JobSteps, error)
 // keys, so the effect of a forgotten step can happen twice. StepsOptions.Forgotten lists those steps beforehand. The user
 // needs the rights to look at the job and to manage its group.
 //
-// Errors: those of StepsOfJob; ErrNotDead; ErrStepNotFound; ErrOutcomeUnknown if the answer was lost; ErrUnsupported if the
-// broker, or a node of its cluster, is too old for this call.
+// Errors: those of StepsOfJob; ErrNotDead; ErrStepNotFound; ErrOutcomeUnknown if the answer was lost.
 func (c *Client) RetryFromStep(ctx context.Context, job JobRef, step string) error {
 	if err := protocol.CheckStepName(step); err != nil {
 		return refused(protocol.OpResumeJob, err)
@@ -49,7 +48,7 @@ func (c *Client) RetryFromStep(ctx context.Context, job JobRef, step string) err
 // Wake ends the open sleeps of a job, which then continues. woken is false if it has none. The user needs the same rights
 // as for RetryFromStep.
 //
-// Errors: those of StepsOfJob; ErrOutcomeUnknown and ErrUnsupported as for RetryFromStep.
+// Errors: those of StepsOfJob; ErrOutcomeUnknown if the answer was lost.
 func (c *Client) Wake(ctx context.Context, job JobRef) (woken bool, err error) {
 	return c.resumeJob(ctx, job, "")
 }
@@ -101,12 +100,4 @@ func (c *Client) findJobWithSteps(ctx context.Context, op protocol.Opcode, job J
 		return nil, "", invalid(op, "name a group, because %d groups read the topic %s", len(m.Groups), m.Topic)
 	}
 	return m, m.Groups[0].Group, nil
-}
-
-// tooOldForStepRecovery explains err, the error of a request with a field that an older broker takes for malformed.
-func (c *Client) tooOldForStepRecovery(op protocol.Opcode, what string, err error) error {
-	if errors.Is(err, ErrInvalid) && !c.link.limits.Load().stepRecovery {
-		return &StatusError{Op: op, Status: protocol.Unsupported, Message: "the broker is too old for " + what}
-	}
-	return err
 }

@@ -36,10 +36,10 @@ type SuspendedQuery struct {
 }
 
 // SuspendedJobs lists the suspended jobs of a group, sorted by topic, queue and offset. It pages like DeadLetters, and
-// returns the same errors. A broker that is too old for steps has none.
+// returns the same errors.
 func (c *Client) SuspendedJobs(ctx context.Context, group string, q SuspendedQuery) iter.Seq2[*SuspendedJob, error] {
 	return func(yield func(*SuspendedJob, error) bool) {
-		// An older broker would refuse the request as malformed. Its backlog has no suspended jobs.
+		// The backlog saves a scan of all open jobs if none is suspended.
 		within, cancel := answerWithin(ctx, q.AnswerWithin)
 		rows, err := c.Backlog(within, BacklogFilter{Group: group, Topic: q.Topic})
 		if cancel(); err != nil {
@@ -87,7 +87,7 @@ var (
 //
 // Errors: ErrMessageNotFound, ErrSignalTooLate, ErrJobEnded, ErrSignalTooEarly; ErrTooLarge if the value or the job's
 // signals exceed their limit; a *StatusError with protocol.LimitExceeded if the broker has too many steps;
-// ErrStoreFull; ErrUnsupported if the broker is too old for steps.
+// ErrStoreFull.
 func (c *Client) Signal(ctx context.Context, job JobRef, name string, value []byte) (duplicate bool, err error) {
 	return c.SignalWithKey(ctx, job, name, "", value)
 }
@@ -95,7 +95,7 @@ func (c *Client) Signal(ctx context.Context, job JobRef, name string, value []by
 // SignalWithKey is like Signal, but the job keeps one signal for each name and key, and its waits read them in the order
 // of their arrival. A key has at most 255 bytes. A job can have 1,000 signals.
 //
-// Errors: those of Signal; ErrUnsupported if the broker, or a node of its cluster, is too old for keys.
+// Errors: those of Signal.
 func (c *Client) SignalWithKey(ctx context.Context, job JobRef, name, key string, value []byte) (duplicate bool, err error) {
 	if job.OutboxKey != "" {
 		return byOutboxKey(ctx, c, job, lookToChangeFor, func(job JobRef) (bool, error) {
@@ -108,9 +108,6 @@ func (c *Client) SignalWithKey(ctx context.Context, job JobRef, name, key string
 	}
 	var a protocol.SignalAnswer
 	if err := c.admin(ctx, protocol.OpSignal, r.Validate(), r, &a); err != nil {
-		if key != "" {
-			err = c.tooOldForStepRecovery(protocol.OpSignal, "signals with keys", err)
-		}
 		return false, err
 	}
 	switch a.Outcome {

@@ -138,7 +138,7 @@ type JobView struct {
 	ResultLost string
 	// OutputCut reports that the latest attempt has produced more than the broker keeps.
 	OutputCut bool
-	// Holdup is empty if none of the JobHoldup constants applies, or if the broker is too old to tell.
+	// Holdup is empty if none of the JobHoldup constants applies.
 	Holdup JobHoldup
 	// HoldupCause is set if the most decisive holdup has no JobHoldup constant. It is a Holdup.Cause, such as "drain" or
 	// "rate". HoldupText describes it.
@@ -180,7 +180,7 @@ func (v *JobView) HoldupText() string {
 // Errors: ErrResultLost, with a valid JobEnd; ErrMessageNotFound, ErrTopicNotFound or ErrGroupNotFound;
 // ErrHandleNotFound if the job may have been delayed, and the broker can no longer tell what became of it; ErrInvalid
 // if several groups read the topic and none is named; ErrGroupMode for an assigned group; ErrNotAllowed; the status
-// LIMIT_EXCEEDED if the client already waits for 16,384 jobs; ErrUnsupported if the broker is too old for this call.
+// LIMIT_EXCEEDED if the client already waits for 16,384 jobs.
 func (c *Client) Wait(ctx context.Context, job JobRef) (JobEnd, error) {
 	end, err := c.Follow(ctx, job, nil)
 	if end.Ending == EndingDead {
@@ -375,7 +375,7 @@ func (c *Client) firstRequest(ctx context.Context, job JobRef, follow bool) (*pr
 	return r, tag, err
 }
 
-// awaitMsWithin returns an await time that ends soon after ctx, because a broker without END_WAIT keeps an abandoned request.
+// awaitMsWithin returns an await time that ends soon after ctx, so that an abandoned request ends even without END_WAIT.
 func awaitMsWithin(ctx context.Context) uint32 {
 	deadline, ok := ctx.Deadline()
 	if !ok {
@@ -391,8 +391,6 @@ func (c *Client) askAboutJob(ctx context.Context, r *protocol.WaitRequest) (*pro
 		a := new(protocol.WaitAnswer)
 		switch err := c.link.roundTripAliased(ctx, protocol.OpWait, r, a); {
 		case errors.Is(err, ErrDraining), errors.Is(err, ErrStoreFailed):
-		case errors.Is(err, ErrInvalid) && r.KnowsCut && !c.link.limits.Load().waitDetails: // an older node has taken over
-			r.KnowsCut = false
 		case err != nil:
 			return nil, err
 		case a.State != protocol.JobUnknown:

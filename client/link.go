@@ -385,9 +385,6 @@ func (l *link) abandon(why error, c *call) (owned bool, err error) {
 // endWait has the broker answer an abandoned WAIT at once, so that it no longer counts against the user's limits. Request
 // ids are never reused, so the request does no harm if it is sent on a later connection.
 func (l *link) endWait(requestID uint64) {
-	if !l.limits.Load().waitDetails {
-		return
-	}
 	c := l.newCall(protocol.OpEndWait, 0, 1<<minFrameClass)
 	c.frame.b = (&protocol.EndWaitRequest{RequestID: requestID}).Append(c.frame.b)
 	c.notify = l.free
@@ -408,7 +405,7 @@ func (l *link) claim(from *conn, h protocol.Header) (*call, error) {
 		return nil, fmt.Errorf("leasemq: the broker answered the %s request %d with %s", c.op(), h.RequestID, h.Opcode)
 	}
 	delete(l.pending, h.RequestID)
-	*l.used(l.limits.Load(), c.op()) -= len(c.frame.b)
+	*l.used(c.op()) -= len(c.frame.b)
 	c.state = callFinished
 	if l.reducedCredit > 0 && h.Status != protocol.Throttled {
 		if l.reducedCredit += len(c.frame.b); l.reducedCredit >= l.limits.Load().credit {

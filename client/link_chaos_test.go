@@ -231,7 +231,7 @@ func TestSendsOverRandomLosses(t *testing.T) {
 
 func sendsOverRandomLosses(t *testing.T, b *fakeBroker, rnd *rand.Rand) (repeated int) {
 	const lanes, perLane, batches = 3, 400, 60
-	b.hello.CreditBytes, b.hello.Features = 40_000, protocol.FeatureAnswered
+	b.hello.CreditBytes = 40_000
 	c, err := Dial(t.Context(), "broker:1", Options{Dialer: b.dial})
 	ok(t, err)
 	defer c.Close()

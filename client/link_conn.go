@@ -40,7 +40,6 @@ type conn struct {
 	socket       net.Conn // the connection below TLS; the same as net without TLS
 	limits       limits
 	hasUsers     bool   // the broker requires a login
-	numbered     bool   // the broker has FeatureSupersede
 	direct       bool   // the broker leads a cluster, and does not report the connection as relayed
 	relayed      bool   // the broker reports that a follower relays the connection
 	epoch        uint32 // the broker's epoch

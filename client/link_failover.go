@@ -248,8 +248,8 @@ func newClientID() uint64 {
 }
 
 // supersede sends the second HELLO, whose answer confirms that nothing from the client's older connections can take
-// effect any more. The first HELLO cannot do this: an older broker would refuse its additional fields, and an attempt
-// that loses the race between addresses must not supersede the winner. After an error the connection is closed.
+// effect any more. The first HELLO cannot do this, because an attempt that loses the race between addresses must not
+// supersede the winner. After an error the connection is closed.
 func (c *conn) supersede(ctx context.Context) error {
 	l := c.link
 	timeout := l.connectTimeout()

@@ -85,7 +85,8 @@ func TestCloseDiscardsAChangeThatWasGivenUp(t *testing.T) {
 				h, _ := protocol.ParseHeader(head)
 				if h.Opcode == protocol.OpHello {
 					answer := protocol.BeginFrame(nil, protocol.Header{Opcode: h.Opcode, Flags: protocol.FlagAnswer, RequestID: h.RequestID})
-					answer = (&protocol.HelloAnswer{Version: protocol.Version, CreditBytes: 1 << 20}).Append(answer)
+					features := protocol.Features &^ (protocol.FeatureLogin | protocol.FeatureCluster)
+					answer = (&protocol.HelloAnswer{Version: protocol.Version, Features: features, CreditBytes: 1 << 20}).Append(answer)
 					protocol.EndFrame(answer, 0)
 					_, _ = conn.Write(answer)
 				}

@@ -22,7 +22,7 @@ import (
 // python/src/leasemq/_sender/identity.py has the same rules.
 
 const (
-	// identityPrefix begins a broker id that is an identity. Older brokers state none, and match any.
+	// identityPrefix begins a broker id that is an identity. A broker that states none matches any.
 	identityPrefix = "leasemq-"
 	// electionTime is how long a new client waits for silent addresses that could change its choice.
 	electionTime = 3 * time.Second

@@ -227,7 +227,7 @@ func checkIterations(text string) error {
 // connect returns a connection that is ready for calls. It has exchanged HELLO, and logged in if the broker has users.
 func (l *link) connect(ctx context.Context) (*conn, error) {
 	c, err := l.open(ctx)
-	if err == nil && c.numbered {
+	if err == nil {
 		err = c.supersede(ctx)
 	}
 	if err != nil {

@@ -29,7 +29,7 @@ func (l *link) supervise(c *conn) {
 		l.detach(c, err)
 		if goingDown(err) { // according to its GOODBYE
 			l.onOutage(signGoodbye, c.readSince(), 0)
-		} else if c.limits.closeGrace && !saidGoodbye(err) {
+		} else if !saidGoodbye(err) {
 			l.onConnectionLost(l.lostAt, willSpares)
 		}
 		if l.ctx.Err() == nil {
@@ -49,7 +49,7 @@ func (l *link) reconnect(wait *backOff) *conn {
 		timer.Reset(0)
 	}
 	refused, warned := minLoginRetry, false
-	var tlsLogged, shardLogged, waitLogged sync.Once
+	var tlsLogged, shardLogged, versionLogged, waitLogged sync.Once
 	for {
 		select {
 		case <-timer.C:
@@ -92,6 +92,8 @@ func (l *link) reconnect(wait *backOff) *conn {
 			shardLogged.Do(func() {
 				l.log.Error("the broker belongs to another shard; trying again", "broker", l.addr, "error", err)
 			})
+		} else if isBrokerTooOld(err) {
+			versionLogged.Do(func() { l.log.Error("the broker is too old; trying again", "broker", l.addr, "error", err) })
 		} else if isFirst && l.ctx.Err() == nil {
 			waitLogged.Do(func() { l.log.Warn("waiting for the broker", "broker", l.addr, "error", err) })
 		}

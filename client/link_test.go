@@ -149,7 +149,7 @@ func TestFrameLongerThanTheCredit(t *testing.T) {
 // A probe shares the credit of sends even if sessions have their own.
 func TestProbePassesSends(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
-		b.hello.CreditBytes, b.hello.Features = 3740, protocol.FeatureSessionCredit // ten sends would leave 40 bytes
+		b.hello.CreditBytes = 3740 // ten sends would leave 40 bytes
 		c, p := b.client(Options{ClientInfo: "test"})
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()

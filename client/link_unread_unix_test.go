@@ -13,18 +13,17 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// starvedSocket reads the answer to HELLO, and then nothing until resume is closed.
+// starvedSocket reads the answers to both HELLOs, and then nothing until resume is closed.
 type starvedSocket struct {
 	*net.TCPConn
-	greeted bool
-	resume  chan struct{}
+	reads  int
+	resume chan struct{}
 }
 
 func (s *starvedSocket) Read(b []byte) (int, error) {
-	if s.greeted {
+	if s.reads++; s.reads > 2 {
 		<-s.resume
 	}
-	s.greeted = true
 	return s.TCPConn.Read(b)
 }
 

@@ -70,7 +70,7 @@ func (w *will) obstacle() string {
 	case w.link.resolver.lookup == nil:
 		return "the client has its own Options.Dialer, which may not expect a second connection"
 	case !w.link.limits.Load().wills:
-		return "the broker is near its limit on connections, or is older than version 0.8"
+		return "the broker is near its limit on connections"
 	case w.isBehindAvoidedProxy():
 		return "the worker is behind a proxy, and was started without --behind-proxy"
 	}
@@ -265,10 +265,10 @@ func describePath(addr string, main, carrier *limits, o *Options) (dialed string
 	switch {
 	case carrier.proxied, main.proxied:
 		return "", false
-	case carrier.directWills && !o.BehindProxy:
+	case !o.BehindProxy:
 		return addr, false
 	}
-	return "", carrier.leaving
+	return "", true
 }
 
 // open connects to the address of main, and deposits a will.
@@ -295,7 +295,7 @@ func (w *will) open(ctx context.Context, main *conn, request protocol.OpenWillRe
 		return nil, err
 	}
 	if share := w.share.Load(); share != nil {
-		if c.unshare, err = (*share)(c.socket, c.conn.limits.leaving); err != nil {
+		if c.unshare, err = (*share)(c.socket); err != nil {
 			return nil, err
 		}
 	}

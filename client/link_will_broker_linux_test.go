@@ -2,7 +2,6 @@ package client_test
 
 import (
 	"context"
-	"encoding/binary"
 	"io"
 	"log/slog"
 	"net"
@@ -11,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -20,7 +18,6 @@ import (
 	"github.com/leasemq/leasemq/client/internal/cork"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 const (
@@ -42,7 +39,6 @@ type willTest struct {
 	finish   func()            // lets the handlers return
 	assigned bool              // consume uses RunAssigned
 	direct   bool              // consume bypasses the proxy
-	hidden   atomic.Uint64     // the features that the proxy removes from each HELLO
 }
 
 func newWillTest(t *testing.T, permits int) *willTest {
@@ -76,21 +72,11 @@ func newWillTest(t *testing.T, permits int) *willTest {
 				return
 			}
 			w.passed <- in
-			running.Go(func() { w.forwardHello(out, in); io.Copy(out, in); out.Close() })
+			running.Go(func() { io.Copy(out, in); out.Close() })
 			running.Go(func() { io.Copy(in, out); in.Close() })
 		}
 	})
 	return w
-}
-
-// forwardHello passes the start of a HELLO on, up to its features.
-func (w *willTest) forwardHello(out io.Writer, in io.Reader) {
-	const featuresAt = protocol.HeaderBytes + 2
-	start := make([]byte, featuresAt+8)
-	if _, err := io.ReadFull(in, start); err == nil {
-		features := binary.LittleEndian.Uint64(start[featuresAt:])
-		out.Write(binary.LittleEndian.AppendUint64(start[:featuresAt], features&^w.hidden.Load()))
-	}
 }
 
 func (w *willTest) cut() {
@@ -123,10 +109,7 @@ func (w *willTest) consume(dial client.Options, o client.ConsumerOptions) (*clie
 		addr = w.addr
 	}
 	c := w.dial(addr, dial)
-	clienthook.ShareWill(c, func(socket syscall.Conn, mayCloseLate bool) (func(), error) {
-		if want := w.hidden.Load()&protocol.FeatureLeaving == 0; mayCloseLate != want {
-			w.Errorf("mayCloseLate is %v, want %v", mayCloseLate, want)
-		}
+	clienthook.ShareWill(c, func(socket syscall.Conn) (func(), error) {
 		w.carriers <- socket
 		return nil, nil
 	})
@@ -257,13 +240,6 @@ func TestWhichConsumersGetNoWill(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestAWillMayNotCloseLateAtAnOlderBroker(t *testing.T) {
-	w := newWillTest(t, 2)
-	w.hidden.Store(protocol.FeatureLeaving)
-	w.consume(client.Options{}, client.ConsumerOptions{Will: true})
-	<-w.carriers // consume has checked mayCloseLate
 }
 
 func TestARefusedWillIsOfferedAgain(t *testing.T) {

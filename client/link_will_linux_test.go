@@ -47,7 +47,7 @@ func TestAConnectionWithoutAWillIsReportedAtOnce(t *testing.T) {
 }
 
 func TestAWillIsDirectOnlyWithoutAnySignOfAProxy(t *testing.T) {
-	samePort, otherPort := limits{directWills: true, leaving: true}, limits{directWills: true, leaving: true, proxied: true}
+	samePort, otherPort := limits{}, limits{proxied: true}
 	for name, c := range map[string]struct {
 		main, carrier limits
 		options       Options
@@ -58,8 +58,6 @@ func TestAWillIsDirectOnlyWithoutAnySignOfAProxy(t *testing.T) {
 		"the carrier has another port":       {main: samePort, carrier: otherPort},
 		"the carrier has its port by chance": {main: otherPort, carrier: samePort},
 		"a stated proxy":                     {main: samePort, carrier: samePort, options: Options{BehindProxy: true}, wantKeepsPort: true},
-		"a stated proxy and a broker of 0.9": {carrier: limits{directWills: true}, options: Options{BehindProxy: true}},
-		"an older broker":                    {},
 	} {
 		if dialed, keepsPort := describePath(nodeA, &c.main, &c.carrier, &c.options); dialed != c.wantDialed || keepsPort != c.wantKeepsPort {
 			t.Errorf("%s: dialed is %q, and keeps port is %t", name, dialed, keepsPort)

@@ -55,16 +55,15 @@ type Message struct {
 	Queue *int
 
 	// Priority is PriorityNormal by default. PriorityHigh and PriorityLow need a topic with TopicOptions.Priorities and
-	// a nil Queue, or the send fails with ErrInvalid. If the send creates the topic, the topic gets priorities. With an
-	// older broker the send fails with ErrUnsupported. Retries and delayed messages keep their priority. An order key
-	// keeps its order only among messages of one priority.
+	// a nil Queue, or the send fails with ErrInvalid. If the send creates the topic, the topic gets priorities. Retries
+	// and delayed messages keep their priority. An order key keeps its order only among messages of one priority.
 	Priority Priority
 
 	// Replace makes a message with a UniqueKey take the place of that key's job, instead of being its duplicate. If the
 	// job is still delayed, the broker cancels it and stores this message in one atomic step. Otherwise the job is left
 	// alone, and this message is stored too. A request that the producer repeats replaces nothing a second time.
 	//
-	// The send fails with ErrUnsupported if the broker or a node of its cluster is too old. The outbox refuses Replace.
+	// The outbox refuses Replace.
 	Replace bool
 
 	// Delay, DeliverAt and DelayLevel delay the message. Set at most one of them. Delay counts from when the broker
@@ -82,14 +81,14 @@ type Message struct {
 	// attempt or a retry would start later, the message becomes a dead letter instead. Consumer.RunAssigned ignores the
 	// deadline.
 	//
-	// The value is sent as a property of the message. An older broker ignores it, and the client logs a warning.
+	// The value is sent as a property of the message.
 	StartWithin time.Duration
 
 	// Invisible, if not zero, is the length of this message's leases in every group. Set it to the expected job time
 	// plus a margin. It is rounded up to milliseconds and to at least 10 ms, and is capped at the group's MaxInvisible.
 	// The Invisible option of a consumer or pop overrides it.
 	//
-	// The value is sent as a property of the message. An older broker ignores it, and the client logs a warning.
+	// The value is sent as a property of the message.
 	Invisible time.Duration
 }
 

@@ -15,9 +15,6 @@ var errRequestFull = errors.New("the message needs another request")
 // sendInKeyOrder implements clienthook.SendInKeyOrder.
 func (p *Producer) sendInKeyOrder(ctx context.Context, topic string, messages []*Message) []SendResult {
 	b := sendBuilder{p: p, topic: topic, count: len(messages), limits: p.link.limits.Load(), inKeyOrder: true}
-	if !b.limits.keyOrder {
-		return nil
-	}
 	var results []SendResult
 	for i, m := range messages[:min(len(messages), protocol.MaxSendEntries)] {
 		err := b.add(ctx, i, m, messages)
@@ -28,11 +25,5 @@ func (p *Producer) sendInKeyOrder(ctx context.Context, topic string, messages []
 	}
 	b.seal(ctx, len(results))
 	b.collectAll(ctx, results)
-	for _, r := range results {
-		// An older node has taken over, and has refused the request's queue.
-		if e, ok := errors.AsType[*StatusError](r.Err); ok && e.Status == protocol.Invalid && e.Detail == protocol.MaxQueuesPerTopic-1 {
-			return nil
-		}
-	}
 	return results
 }

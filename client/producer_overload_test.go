@@ -23,7 +23,6 @@ func TestFailFastRefusesOnlySendsThatHaveTooLittleTime(t *testing.T) {
 	for _, notIdempotent := range []bool{false, true} {
 		t.Run(fmt.Sprint("NotIdempotent=", notIdempotent), func(t *testing.T) {
 			bubble(t, func(t *testing.T, b *fakeBroker) {
-				b.hello.Features = protocol.FeatureAnswered
 				c, p := b.client(Options{})
 				producer := c.Producer(ProducerOptions{FailFast: true, NotIdempotent: notIdempotent})
 				wantSent := func(send func() error) {

@@ -218,16 +218,12 @@ func putNumbers(entries []byte, producer, first uint64) {
 // answeredAt is the offset of protocol.SendRequest.Sequence in a frame, after the queue and the producer id.
 const answeredAt = protocol.HeaderBytes + 4 + 8
 
-// putAnswered writes answeredUpTo into the frame of the SEND c, or 0 if the connection lacks the feature.
-func (c *call) putAnswered(lim *limits) {
+// putAnswered writes answeredUpTo into the frame of the SEND c.
+func (c *call) putAnswered() {
 	if len(c.frame.b) < answeredAt+8 {
 		return // the broker will refuse the request
 	}
-	var upTo uint64
-	if lim.answered {
-		upTo = c.answeredUpTo
-	}
-	binary.LittleEndian.PutUint64(c.frame.b[answeredAt:], upTo)
+	binary.LittleEndian.PutUint64(c.frame.b[answeredAt:], c.answeredUpTo)
 }
 
 // line is a FIFO queue of callers that wait for room in a limited resource. The resource's lock guards it, and the

@@ -290,7 +290,6 @@ func TestPutNumbers(t *testing.T) {
 // A request declares only those numbers as answered that the producer can no longer send.
 func TestAnsweredNumbers(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
-		b.hello.Features = protocol.FeatureAnswered
 		c, p := b.client(Options{})
 		producer := c.Producer(ProducerOptions{})
 		expect := func(sequence, answered uint64) request {
@@ -331,15 +330,14 @@ func TestAnsweredNumbers(t *testing.T) {
 		p = b.accept()
 		answer(expect(5, 3))
 
-		// The next broker lacks the feature.
+		// So does the retry of an encoded request.
 		e, err := producer.Encode("a", []*Message{{}})
 		ok(t, err)
 		sent := going(func() error { _, err := producer.SendEncoded(t.Context(), e, nil); return err })
 		expect(6, 5)
-		b.hello.Features = 0
 		p.close()
 		p = b.accept()
-		answer(expect(6, 0))
+		answer(expect(6, 5))
 		ok(t, sent())
 		nothingLeft(t, producer)
 	})

@@ -203,9 +203,6 @@ func (c *Client) Register(ctx context.Context, group string, o RegisterOptions) 
 		s.cancel()
 		return nil, err
 	}
-	if s.grace > 0 && !c.link.limits.Load().closeGrace {
-		c.closeGraceUnknown()
-	}
 	c.link.will.warnAboutHandOver(s)
 	if s.wantsWill {
 		c.link.will.await(ctx)
@@ -226,7 +223,7 @@ func newSession(c *Client, request *protocol.RegisterRequest, answer *protocol.R
 		maxInvisible:  milliseconds(answer.MaxInvisibleMs),
 		maxInFlight:   int(answer.MaxInFlight),
 		identity:      c.link.limits.Load().identity,
-		slots:         newPopSlots(c.link.limits.Load()),
+		slots:         newPopSlots(),
 		lost:          make(chan struct{}),
 		answered:      make(chan struct{}, 1),
 		restarted:     make(chan struct{}, 1),

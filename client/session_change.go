@@ -3,9 +3,7 @@ package client
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/leasemq/leasemq/protocol"
@@ -19,9 +17,9 @@ const (
 	CauseFailed    = protocol.CauseFailed    // release the message and count a failure
 	CausePostponed = protocol.CausePostponed // release the message without counting a failure
 	// CauseUnseen releases a prefetched message that no handler has started. The message keeps its position in its
-	// queue and its attempt number. An older broker treats it as CausePostponed.
+	// queue and its attempt number.
 	CauseUnseen = protocol.CauseUnseen
-	// CauseReject makes the message a dead letter at once. An older broker treats it as CauseFailed.
+	// CauseReject makes the message a dead letter at once.
 	CauseReject = protocol.CauseReject
 	// CauseSuspended releases a job until the step that it awaits can continue. The attempt is not counted.
 	CauseSuspended = protocol.CauseSuspended
@@ -186,7 +184,8 @@ func ordinalUsed(err error) bool {
 // changeEntry validates x and encodes it in e. For a change of a Delivery, the caller sets the ordinal later.
 func (s *Session) changeEntry(x *Change, e *protocol.ChangeEntry) error {
 	*e = protocol.ChangeEntry{
-		Receipt: x.Receipt, Ordinal: x.Ordinal, Cause: s.client.supportedCause(x.Cause), Reason: s.client.storedReason(x), Checkpoint: x.Checkpoint,
+		Receipt: x.Receipt, Ordinal: x.Ordinal, Cause: x.Cause, Reason: withPlace(reasonText(x.Reason), x.File, x.Line),
+		Checkpoint: x.Checkpoint,
 	}
 	switch {
 	case x.Cause == CauseUnseen && x.Invisible > 0:
@@ -317,7 +316,7 @@ func (s *Session) change(
 ) []SettleResult {
 	results := make([]SettleResult, len(entries))
 	run := settleRun{session: s, op: protocol.OpChangeInvisible, results: results}
-	if tracebacks != nil && s.client.link.limits.Load().tracebacks {
+	if tracebacks != nil {
 		run.op, run.maxEntries = protocol.OpFail, protocol.MaxFailEntries
 	}
 	mark := s.markClock()
@@ -329,11 +328,6 @@ func (s *Session) change(
 		return request.Append(dst)
 	})
 	run.end(ctx)
-	unsupported := func(p settlePart) bool { return errors.Is(p.err, ErrUnsupported) }
-	if run.op == protocol.OpFail && slices.ContainsFunc(run.parts, unsupported) {
-		// The client has reconnected to an older broker. The ordinals make it safe to repeat all entries.
-		return s.change(ctx, entries, nil, delivery)
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i := range run.parts {
@@ -409,7 +403,7 @@ func (s *Session) Fail(ctx context.Context, d *Delivery, reason string) error {
 	return s.changeOne(ctx, Change{Delivery: d, Cause: CauseFailed, Reason: reason})
 }
 
-// Reject makes d a dead letter at once. A broker that is too old for dead letters counts a failure instead.
+// Reject makes d a dead letter at once.
 func (s *Session) Reject(ctx context.Context, d *Delivery, reason string) error {
 	return s.changeOne(ctx, Change{Delivery: d, Cause: CauseReject, Reason: reason})
 }

@@ -192,11 +192,9 @@ func (s *Session) heartbeatRequest() protocol.HeartbeatRequest {
 		h.Held = uint32(n)
 		h.ProgressMs = uint32(min(max(now.UnixNano()-s.handledAt.Load(), 0)/int64(time.Millisecond), 1<<32-1))
 	}
-	if s.client.link.limits.Load().closeGrace {
-		h.CloseGraceMs = uint32(s.grace.Milliseconds())
-		h.Will = s.wantsWill && s.client.link.will.isReliedOn()
-	}
-	h.Leaving = s.isLeaving.Load() && !s.isCrashing.Load() && s.client.link.limits.Load().leaving
+	h.CloseGraceMs = uint32(s.grace.Milliseconds())
+	h.Will = s.wantsWill && s.client.link.will.isReliedOn()
+	h.Leaving = s.isLeaving.Load() && !s.isCrashing.Load()
 	return h
 }
 

@@ -6,13 +6,9 @@ import "runtime"
 // heartbeats therefore say that the session is leaving, and the broker counts no loss against those jobs.
 
 // announceLeaving tells the broker that the session is shutting down, in a heartbeat now and in all later ones. It
-// calls over when that heartbeat has ended, or at once if the broker is too old for it.
+// calls over when that heartbeat has ended.
 func (s *Session) announceLeaving(over func()) {
 	s.isLeaving.Store(true)
-	if !s.client.link.limits.Load().leaving {
-		over()
-		return
-	}
 	s.sendExtraHeartbeat(false, over)
 }
 

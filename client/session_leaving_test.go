@@ -24,7 +24,6 @@ func TestCloseStopsHandlersAtOnceAndRunAwaitsTheAnnouncement(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, b *fakeBroker) {
-				b.hello.Features |= protocol.FeatureLeaving
 				h := newHeld()
 				s := start(t, b, h.handle)
 				h.wantBegun(t, "running")

@@ -198,32 +198,14 @@ func (s *Session) connectionLost(at time.Time) {
 // greeted is called for a new connection before any call is sent on it. It queues a heartbeat for each session with a
 // close grace, ahead of all other calls, and makes all sessions check their assigned queues again.
 func (c *Client) greeted() {
-	unknown := false
 	for _, s := range c.live() {
 		s.restartClock()
 		s.signalQueuesChanged() // a push may have been missed
 		c.link.will.warnAboutHandOver(s)
-		if s.grace == 0 {
-			continue
+		if s.grace != 0 {
+			s.sendFirstHeartbeat()
 		}
-		if !c.link.limits.Load().closeGrace {
-			unknown = true
-			continue
-		}
-		s.sendFirstHeartbeat()
 	}
-	if unknown {
-		c.closeGraceUnknown()
-	}
-}
-
-// closeGraceUnknown warns once that the broker does not support CloseGrace.
-func (c *Client) closeGraceUnknown() {
-	c.noGrace.Do(func() {
-		c.link.opts.Logger.Warn("the broker is too old for CloseGrace: a dead worker's leases end only at the "+
-			"session timeout",
-			"broker", c.link.addr)
-	})
 }
 
 // sendFirstHeartbeat queues a heartbeat ahead of all other calls, and does not wait for its answer.

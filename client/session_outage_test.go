@@ -3,17 +3,14 @@ package client
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"net"
 	"os"
 	"slices"
-	"strings"
 	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -353,28 +350,25 @@ func TestPrefetchWhileTheBrokerIsDown(t *testing.T) {
 const testCloseGrace = 700 * time.Millisecond
 
 // A handler is cancelled when three quarters of the grace are over, unless the broker is known to be down, or has
-// closed the connection itself, or knows of no grace.
+// closed the connection itself.
 func TestCloseGraceAndTheReasonOfTheLoss(t *testing.T) {
 	for _, x := range []struct {
-		name     string
-		features uint64
-		rule     OutageRule
-		lose     func(s *stage)
-		why      error         // of the attempts to connect that follow
-		after    time.Duration // until the handler is cancelled; 0: it goes on
+		name  string
+		rule  OutageRule
+		lose  func(s *stage)
+		why   error         // of the attempts to connect that follow
+		after time.Duration // until the handler is cancelled; 0: it goes on
 	}{
-		{"silence", protocol.Features, ContinueWhileDown, nil, errSilent, testCloseGrace / 4 * 3},
-		{"the broker is down", protocol.Features, ContinueWhileDown, nil, errRefused, 0},
-		{"refusals that prove nothing", protocol.Features, StopInOutage, nil, errRefused, testCloseGrace / 4 * 3},
-		{"work that goes on in silence", protocol.Features, ContinueInOutage, nil, errSilent, 0},
-		{"a broker of before", protocol.FeatureInFlight, ContinueWhileDown, nil, errSilent, 8 * time.Second},
-		{"a connection that the broker did not want", protocol.Features, ContinueWhileDown, func(s *stage) {
+		{"silence", ContinueWhileDown, nil, errSilent, testCloseGrace / 4 * 3},
+		{"the broker is down", ContinueWhileDown, nil, errRefused, 0},
+		{"refusals that prove nothing", StopInOutage, nil, errRefused, testCloseGrace / 4 * 3},
+		{"work that goes on in silence", ContinueInOutage, nil, errSilent, 0},
+		{"a connection that the broker did not want", ContinueWhileDown, func(s *stage) {
 			s.p.push(protocol.OpGoodbye, protocol.SlowConsumer, &protocol.ErrorBody{})
 		}, errSilent, 8 * time.Second},
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, b *fakeBroker) {
-				b.hello.Features = x.features
 				h := newHeld()
 				s := stageFor(t, b, ConsumerOptions{OnOutage: x.rule, NoRenewals: true, CloseGrace: testCloseGrace}).run(h.handle)
 				s.giveRows(func(r *protocol.LeaseRow) { r.RemainingMs = 6 * 60 * 60 * 1000 }, "m")
@@ -426,27 +420,6 @@ func TestHeartbeatsGoFirstOverANewConnection(t *testing.T) {
 			p.expect(protocol.OpAck, nil) // it is repeated over each connection
 			p.close()
 			p = b.accept()
-		}
-	})
-}
-
-// A broker that does not know of the grace gets heartbeats as it knows them, and the log says so once.
-func TestCloseGraceWithABrokerOfBefore(t *testing.T) {
-	bubble(t, func(t *testing.T, b *fakeBroker) {
-		b.hello.Features = protocol.FeatureInFlight
-		var log logtest.Buffer
-		c, p := b.client(Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
-		p.graceful(c)
-		for range 3 {
-			if r := p.expect(protocol.OpHeartbeat, nil); len(r.body) != 32 {
-				t.Errorf("a heartbeat of %d bytes", len(r.body))
-			}
-			p.close()
-			p = b.accept()
-		}
-		c.Close()
-		if n := strings.Count(log.String(), "CloseGrace"); n != 1 {
-			t.Errorf("said %d times:\n%s", n, log.String())
 		}
 	})
 }

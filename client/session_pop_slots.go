@@ -73,13 +73,6 @@ func (before popSlot) correctSequence(err error, r *protocol.PopRequest) bool {
 	return true
 }
 
-// unknown reports whether err says that the slot's number is too high, because the broker was replaced by one that
-// supports fewer slots.
-func (p *popSlot) unknown(err error) bool {
-	e, ok := err.(*StatusError)
-	return ok && e.Status == protocol.Invalid && e.Detail == protocol.MaxPopSlot && p.number > protocol.MaxPopSlot
-}
-
 // quickSlots is how many pop slots are reserved for pops that do not wait at the broker.
 const quickSlots = 16
 
@@ -94,12 +87,9 @@ type popSlots struct {
 	lost []*popSlot // idle slots whose last answer was lost
 }
 
-// newPopSlots returns as many slots as the broker supports.
-func newPopSlots(l *limits) popSlots {
-	if l.sessionCredit {
-		return popSlots{all: semaphore.NewWeighted(protocol.MaxPopSlotWide + 1), waiting: semaphore.NewWeighted(protocol.MaxPopSlotWide + 1 - quickSlots)}
-	}
-	return popSlots{all: semaphore.NewWeighted(protocol.MaxPopSlot + 1), waiting: semaphore.NewWeighted(protocol.MaxPopSlot + 1)}
+func newPopSlots() popSlots {
+	const slots = protocol.MaxPopSlotWide + 1
+	return popSlots{all: semaphore.NewWeighted(slots), waiting: semaphore.NewWeighted(slots - quickSlots)}
 }
 
 // takeSlot waits for a free slot. It prefers one whose last answer was lost, because the next pop in that slot releases

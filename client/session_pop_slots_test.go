@@ -95,7 +95,7 @@ func TestWaitForAPopSlotEnds(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{})
 		s := p.session(c)
-		waits := popping(t, s, 16, time.Minute)
+		waits := popping(t, s, protocol.MaxPopSlotWide+1-quickSlots, time.Minute)
 		waiting := p.arrived()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -109,101 +109,46 @@ func TestWaitForAPopSlotEnds(t *testing.T) {
 	})
 }
 
-// A broker may be replaced by one that allows fewer slots: pops go on, without a number where theirs is unknown there.
-func TestPopSlotsOfAnOlderBroker(t *testing.T) {
+// A message as long as the credit goes beside pops that wait, and acks go beside it.
+func TestLongSendBesideWaitingPops(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
-		b.hello.Features = protocol.Features
+		b.hello.CreditBytes = 4000
 		c, p := b.client(Options{})
 		s := p.session(c)
-		waits := popping(t, s, 17, time.Second)
-		if n := len(p.arrived()); n != 17 {
-			t.Fatalf("%d pops came", n)
-		}
-		b.set(func() { b.hello.Features = 0 })
-		p.close()
-		p = b.accept()
-		var plain int
-		for answered := 0; answered < 17; {
-			for _, r := range p.arrived() {
-				if r.Opcode != protocol.OpPop {
-					continue
-				}
-				var m protocol.PopRequest
-				ok(t, m.Decode(r.body))
-				if err := m.Validate(); err != nil {
-					status, why := protocol.Refusal(err)
-					p.answer(r, status, &why)
-					continue
-				}
-				if m.Sequence == 0 {
-					plain++
-				}
-				answered++
-				p.answer(r, protocol.Empty, &protocol.PopAnswer{})
-			}
-		}
-		for _, wait := range waits {
-			ok(t, wait())
-		}
-		if plain != 1 {
-			t.Errorf("%d pops came without a number", plain)
-		}
-	})
-}
-
-// With the feature SESSION_CREDIT a message as long as the credit goes beside pops that wait, and acks go beside it;
-// without it each waits for the other.
-func TestLongSendBesideWaitingPops(t *testing.T) {
-	for _, features := range []uint64{0, protocol.Features} {
-		bubble(t, func(t *testing.T, b *fakeBroker) {
-			b.hello.Features, b.hello.CreditBytes = features, 4000
-			c, p := b.client(Options{})
-			s := p.session(c)
-			waits := popping(t, s, 2, time.Second)
-			waiting := p.arrived()
-			send := going(func() error {
-				_, err := c.Producer(ProducerOptions{}).Send(t.Context(), &Message{Topic: "t", Body: body(3900)})
-				return err
-			})
-			if features == 0 {
-				p.quiet()
-				p.empty(t, waiting, waits)
-			}
-			long := p.expect(protocol.OpSend, nil)
-			list := going(func() error { _, err := c.ListTopics(t.Context()); return err })
-			p.quiet() // that has to wait
-			more := popping(t, s, 1, 0)
-			settle := going(func() error { return s.Release(t.Context(), &Delivery{session: s, Receipt: body(80)}, 0) })
-			if features == 0 {
-				p.quiet()
-				p.stored(long, 0)
-			}
-			var pop, change, listed int
-			for _, r := range p.arrived() {
-				switch r.Opcode {
-				case protocol.OpPop:
-					pop++
-					p.answer(r, protocol.Empty, &protocol.PopAnswer{})
-				case protocol.OpChangeInvisible:
-					change++
-					p.settled(r, protocol.SettleResult{})
-				case protocol.OpListTopics:
-					listed++
-					p.answer(r, protocol.OK, &protocol.ListTopicsAnswer{})
-				}
-			}
-			if pop != 1 || change != 1 || listed == 1 != (features == 0) {
-				t.Errorf("features %x: %d pops, %d changes, %d lists", features, pop, change, listed)
-			}
-			if features != 0 {
-				p.stored(long, 0)
-				p.answer(p.expect(protocol.OpListTopics, nil), protocol.OK, &protocol.ListTopicsAnswer{})
-				p.empty(t, waiting, waits)
-			}
-			ok(t, send())
-			ok(t, list())
-			ok(t, more[0]())
-			ok(t, settle())
+		waits := popping(t, s, 2, time.Second)
+		waiting := p.arrived()
+		send := going(func() error {
+			_, err := c.Producer(ProducerOptions{}).Send(t.Context(), &Message{Topic: "t", Body: body(3900)})
+			return err
 		})
-	}
+		long := p.expect(protocol.OpSend, nil)
+		list := going(func() error { _, err := c.ListTopics(t.Context()); return err })
+		p.quiet() // that has to wait
+		more := popping(t, s, 1, 0)
+		settle := going(func() error { return s.Release(t.Context(), &Delivery{session: s, Receipt: body(80)}, 0) })
+		var pop, change, listed int
+		for _, r := range p.arrived() {
+			switch r.Opcode {
+			case protocol.OpPop:
+				pop++
+				p.answer(r, protocol.Empty, &protocol.PopAnswer{})
+			case protocol.OpChangeInvisible:
+				change++
+				p.settled(r, protocol.SettleResult{})
+			case protocol.OpListTopics:
+				listed++
+				p.answer(r, protocol.OK, &protocol.ListTopicsAnswer{})
+			}
+		}
+		if pop != 1 || change != 1 || listed != 0 {
+			t.Errorf("%d pops, %d changes, %d lists", pop, change, listed)
+		}
+		p.stored(long, 0)
+		p.answer(p.expect(protocol.OpListTopics, nil), protocol.OK, &protocol.ListTopicsAnswer{})
+		p.empty(t, waiting, waits)
+		ok(t, send())
+		ok(t, list())
+		ok(t, more[0]())
+		ok(t, settle())
+	})
 }

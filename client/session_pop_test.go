@@ -365,7 +365,7 @@ func TestPopThatReleasesALostAnswerIsRepeatedUntilAnswered(t *testing.T) {
 // takeAllButOne leaves one pop slot of s.
 func takeAllButOne(t *testing.T, s *Session) {
 	t.Helper()
-	for range protocol.MaxPopSlot {
+	for range protocol.MaxPopSlotWide {
 		_, err := s.takeSlot(t.Context(), false)
 		ok(t, err)
 	}
@@ -471,20 +471,20 @@ func TestPopThatTheBrokerNeverSaw(t *testing.T) {
 	})
 }
 
-// 16 pops at once, each in a slot of its own; more wait.
+// 256 pops at once, each in a slot of its own; more wait.
 func TestPopSlots(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{})
 		s := p.session(c)
 		var waits []func() error
-		for range 17 {
+		for range protocol.MaxPopSlotWide + 2 {
 			waits = append(waits, going(func() error { _, err := s.Pop(t.Context(), PopOptions{Topic: "t"}); return err }))
 		}
 		used := map[uint8]request{}
-		for range 16 {
+		for range protocol.MaxPopSlotWide + 1 {
 			var m protocol.PopRequest
 			r := p.expect(protocol.OpPop, &m)
-			if _, twice := used[m.Slot]; twice || m.Slot > protocol.MaxPopSlot || m.Sequence != 1 {
+			if _, twice := used[m.Slot]; twice || m.Sequence != 1 {
 				t.Errorf("got %+v", m)
 			}
 			used[m.Slot] = r
@@ -537,7 +537,7 @@ func TestAbandonedPop(t *testing.T) {
 			t.Fatalf("got %+v", m)
 		}
 		for i, e := range m.Entries {
-			if !bytes.Equal(e.Receipt, answer.Rows[i].Receipt) || e.Ordinal != 1 || e.Cause != protocol.CausePostponed || e.InvisibleMs != 0 {
+			if !bytes.Equal(e.Receipt, answer.Rows[i].Receipt) || e.Ordinal != 1 || e.Cause != CauseUnseen || e.InvisibleMs != 0 {
 				t.Errorf("got %+v", e)
 			}
 		}

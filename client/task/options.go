@@ -100,7 +100,7 @@ func StrictUnique() Option { return option(func(t *declaration) { t.uniqueStrict
 // WithSteps lets the task's function use package step. Retries then counts the failures since the last new step, and
 // Timeout applies to each resumption.
 //
-// All workers of the topic must have version 0.6 or later first. Keep the option until the task's last job has ended,
+// Keep the option until the task's last job has ended,
 // because a worker without it postpones the jobs that have steps.
 func WithSteps() Option { return option(func(t *declaration) { t.hasSteps = true }) }
 

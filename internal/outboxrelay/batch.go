@@ -246,10 +246,8 @@ func (r *Relay) sendRound(ctx context.Context, b *batch, jobs []job) (rest []job
 	var results []client.SendResult
 	if len(rest) > len(round)/4 { // otherwise SendBatch is faster, because it can have several requests in flight
 		results = sendInKeyOrder(r.producer, ctx, b.topic, messagesOf(jobs))
-	}
-	if results != nil {
 		round, rest = jobs[:len(results)], jobs[len(results):]
-	} else { // an older broker can refuse one message of a request, and store the next one with the same key
+	} else {
 		results, _ = r.producer.SendBatch(ctx, b.topic, messagesOf(round))
 	}
 	for i, result := range results {

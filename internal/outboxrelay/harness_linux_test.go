@@ -1,13 +1,10 @@
 package outboxrelay
 
 import (
-	"bytes"
 	"context"
 	"database/sql"
-	"encoding/binary"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/http/httptest"
 	"slices"
 	"strings"
@@ -24,7 +21,6 @@ import (
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 	"github.com/leasemq/leasemq/mmaplog"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 func must(t testing.TB, err error) {
@@ -78,46 +74,6 @@ func (s *shop) embedBroker() *shop {
 
 func (s *shop) dial(ctx context.Context) (*client.Client, error) {
 	return client.Dial(ctx, "broker", client.Options{Dialer: s.network.Dial, Logger: slog.New(slog.DiscardHandler)})
-}
-
-// dialOlderBroker connects without protocol.FeatureKeyOrder. If isSurprise is set, the client counts on the feature, as
-// it does in a request that it repeats after an older node has taken over.
-func (s *shop) dialOlderBroker(isSurprise bool) func(context.Context) (*client.Client, error) {
-	return func(ctx context.Context) (*client.Client, error) {
-		return client.Dial(ctx, "broker", client.Options{Dialer: func(ctx context.Context, addr string) (net.Conn, error) {
-			conn, err := s.network.Dial(ctx, addr)
-			return &olderConn{Conn: conn, isSurprise: isSurprise}, err
-		}})
-	}
-}
-
-// olderConn changes the features in HELLO and in its answer.
-type olderConn struct {
-	net.Conn
-	isSurprise, hasGreeted bool
-}
-
-func toggleKeyOrder(frame []byte, features uint64) []byte {
-	le := binary.LittleEndian
-	return bytes.Replace(frame, le.AppendUint64(nil, features), le.AppendUint64(nil, features^protocol.FeatureKeyOrder), 1)
-}
-
-func (c *olderConn) Write(b []byte) (int, error) {
-	var hello protocol.HelloRequest
-	if !c.hasGreeted && hello.Decode(b[protocol.HeaderBytes:]) == nil {
-		b, c.hasGreeted = toggleKeyOrder(b, hello.Features), true
-	}
-	return c.Conn.Write(b)
-}
-
-func (c *olderConn) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
-	if c.isSurprise && err == nil {
-		var hello protocol.HelloAnswer
-		err, c.isSurprise = hello.Decode(b[protocol.HeaderBytes:n]), false
-		copy(b, toggleKeyOrder(b[:n], hello.Features))
-	}
-	return n, err
 }
 
 // dialAs logs in as a user whose password is the same as the name.

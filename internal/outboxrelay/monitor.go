@@ -110,7 +110,7 @@ func (r *Relay) watchTopicRules(ctx context.Context, c *client.Client) {
 		}
 		topics, err := c.ListTopics(ctx)
 		rules, rulesErr := c.TopicRules(ctx)
-		if err = errors.Join(err, rulesErr); err != nil && !errors.Is(err, client.ErrNotAllowed) && !errors.Is(err, client.ErrUnsupported) {
+		if err = errors.Join(err, rulesErr); err != nil && !errors.Is(err, client.ErrNotAllowed) {
 			continue
 		}
 		for _, topic := range topics {

@@ -200,11 +200,9 @@ func refusedRow(t *testing.T, s *shop) {
 	s.insert("t", `{"order_key": "k", "delay": "1h"}`)
 	s.add(s.db, "t", "k", "second")
 	s.add(s.db, "t", "k", string(noise(2<<20))) // it needs another request
-	for _, dial := range []func(context.Context) (*client.Client, error){s.dial, s.dialOlderBroker(false), s.dialOlderBroker(true)} {
-		r := s.startRelay(quick, dial)
-		r.awaitLog("LIMIT_EXCEEDED")
-		r.stop()
-	}
+	r := s.startRelay(quick, s.dial)
+	r.awaitLog("LIMIT_EXCEEDED")
+	r.stop()
 	s.expectBodies("t")
 	if left := s.column("SELECT error FROM leasemq_outbox"); !slices.Equal(left, []string{"", "", ""}) {
 		t.Errorf("the rows that are left have the errors %q", left)
@@ -424,10 +422,11 @@ func lockedTable(t *testing.T, s *shop) {
 }
 
 func longOrderKey(t *testing.T, s *shop) {
-	const rows = 40
+	const rows, creditBytes = 40, 16 << 10
+	s = (&shop{t: t, db: s.db, url: s.url, dialect: s.dialect, limits: broker.Limits{CreditBytes: creditBytes}}).embedBroker()
 	tx := s.begin()
 	for range rows {
-		s.add(tx, "t", "k", "")
+		s.add(tx, "t", "k", string(noise(creditBytes/3))) // each row fills a request, and so needs a round
 	}
 	must(t, tx.Commit())
 	table, err := Open(s.url, nil)
@@ -435,10 +434,10 @@ func longOrderKey(t *testing.T, s *shop) {
 	defer table.Close()
 	var logs logtest.Buffer
 	r := New(table, Options{Logger: slog.New(slog.NewTextHandler(&logs, nil)), batchTimeout: time.Hour})
-	older, err := s.dialOlderBroker(false)(t.Context())
+	c, err := s.dial(t.Context())
 	must(t, err)
-	defer older.Close()
-	r.producer = older.Producer(client.ProducerOptions{Create: true})
+	defer c.Close()
+	r.producer = c.Producer(client.ProducerOptions{Create: true})
 	for range maxConcurrentBatches {
 		r.turns <- struct{}{}
 	}

@@ -19,8 +19,6 @@ import (
 	"sync"
 	"syscall"
 	"time"
-
-	"github.com/leasemq/leasemq/protocol"
 )
 
 const socketDirPrefix = "leasemq-work-"
@@ -34,7 +32,6 @@ const socketDirPrefix = "leasemq-work-"
 //	remove GROUP         the process group is gone
 //	deadline GROUP NANOS kill the group after this time, unless a later line replaces the time; 0 means never
 //	sockets PREFIX       remove the sockets with this prefix in the end
-//	wait DURATION        wait at most this long for the killed groups to exit
 //	graceful             every child has been added and removed
 //
 // A child is added only after it has started, so every child also has guardEnv, by which the guard finds it on Linux.
@@ -78,16 +75,6 @@ func (g *guard) remove(group int) { g.send("remove", group) }
 // killAfter replaces the time after which the guard kills a group. 0 means never.
 func (g *guard) killAfter(group int, d time.Duration) { g.send("deadline", group, int64(d)) }
 
-// shareWill is a clienthook.ShareSocket.
-func (g *guard) shareWill(socket syscall.Conn, mayCloseLate bool) (unshare func(), err error) {
-	exitWait := maxExitWait
-	if !mayCloseLate {
-		exitWait = shortExitWait
-	}
-	g.send("wait", exitWait)
-	return g.will.share(socket)
-}
-
 func (g *guard) send(words ...any) {
 	if _, err := fmt.Fprintln(g.input, words...); err != nil && !errors.Is(err, os.ErrClosed) {
 		g.warned.Do(func() {
@@ -108,15 +95,11 @@ func (g *guard) close() {
 // handler that cannot exit, for example because it waits for a disk.
 const maxExitWait = 5 * time.Second
 
-// shortExitWait replaces maxExitWait for a broker before 0.10. After a later close, such a broker may not trust the
-// will, and the jobs would wait for the session timeout.
-const shortExitWait = protocol.WillHoldMs * time.Millisecond
-
 // RunGuard is the main function of the guard process. It returns when input has ended and the groups are killed.
 func RunGuard(input io.Reader) {
 	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	groups := map[int]*time.Timer{} // each timer kills its group
-	graceful, socketPrefix, exitWait := false, "", shortExitWait
+	graceful, socketPrefix := false, ""
 	for lines := bufio.NewScanner(input); lines.Scan(); {
 		var verb, object string
 		var delay time.Duration
@@ -132,8 +115,6 @@ func RunGuard(input io.Reader) {
 			timer.Reset(cmp.Or(delay, math.MaxInt64))
 		case verb == "sockets":
 			socketPrefix = object
-		case verb == "wait":
-			exitWait, _ = time.ParseDuration(object)
 		case verb == "graceful":
 			graceful = true
 		}
@@ -148,7 +129,7 @@ func RunGuard(input io.Reader) {
 	for _, group := range unlisted {
 		syscall.Kill(-group, syscall.SIGKILL)
 	}
-	awaitExit(slices.AppendSeq(unlisted, maps.Keys(groups)), exitWait)
+	awaitExit(slices.AppendSeq(unlisted, maps.Keys(groups)), maxExitWait)
 	if strings.HasPrefix(socketPrefix, socketDirPrefix) {
 		removeSockets(socketPrefix)
 	}

@@ -70,8 +70,8 @@ func TestGuardKillsAGroupThatWasNeverAdded(t *testing.T) {
 	}
 }
 
-// recordingGuard starts, uses and closes a guard that runs a shell command, and returns what the command has printed.
-func recordingGuard(t *testing.T, command string, uses ...func(*guard)) string {
+// recordingGuard starts and closes a guard that runs a shell command, and returns what the command has printed.
+func recordingGuard(t *testing.T, command string) string {
 	t.Helper()
 	testsize.NeedPrograms(t, "sh")
 	file := filepath.Join(t.TempDir(), "output")
@@ -79,28 +79,12 @@ func recordingGuard(t *testing.T, command string, uses ...func(*guard)) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, use := range uses {
-		use(g)
-	}
 	g.close()
 	output, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return string(output)
-}
-
-func TestGuardWaitsOnlyBrieflyIfTheBrokerMayDistrustALateClose(t *testing.T) {
-	for mayCloseLate, want := range map[bool]string{true: "wait 5s\n", false: "wait 200ms\n"} {
-		lines := recordingGuard(t, "cat", func(g *guard) {
-			if _, err := g.shareWill(os.Stdin, mayCloseLate); err != nil {
-				t.Error(err)
-			}
-		})
-		if !strings.Contains(lines, want) {
-			t.Errorf("with mayCloseLate %v, the guard has read %q, which lacks %q", mayCloseLate, lines, want)
-		}
-	}
 }
 
 // If a job runs "leasemq work", the outer guard must not kill the inner one, which has its own groups to kill.

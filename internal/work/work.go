@@ -123,7 +123,7 @@ func Run(ctx context.Context, c *client.Client, o Options) error {
 		return err
 	}
 	defer g.close()
-	clienthook.ShareWill(c, g.shareWill)
+	clienthook.ShareWill(c, g.will.share)
 	// A proxy may have no room for the will's connection, and a sidecar may end before it has passed the will on.
 	if !o.WillBehindProxy {
 		clienthook.AvoidWillBehindProxy(c)
@@ -236,7 +236,7 @@ func (r *runner) stopWhenEmpty() {
 	var sentBefore uint64
 	for sleep(r.stopping, emptyPollInterval) {
 		empty, sent, err := r.readBacklogs()
-		if errors.Is(err, client.ErrNotAllowed) || errors.Is(err, client.ErrUnsupported) {
+		if errors.Is(err, client.ErrNotAllowed) {
 			r.fail(err)
 		}
 		if empty && wasEmpty && sent == sentBefore {

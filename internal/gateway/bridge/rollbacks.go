@@ -15,9 +15,6 @@ import (
 // rollback is therefore deferred, so that the sender can still commit. The gateway marks the message by rescheduling it
 // with markedDelay. Every gateway sees that mark, also after a restart: it asks no producer again, and recalls the
 // message at rollbackAge.
-//
-// A gateway of version 0.7 does not know the mark. It takes the message for an open transaction, and resolves it with
-// another check. That is why the mark is a delay: those gateways ignore a message that has a calendar time.
 
 const (
 	rollbackAge = 15 * time.Minute

@@ -22,8 +22,6 @@ var RoundTrip any
 // SendInKeyOrder is a func(p *client.Producer, ctx context.Context, topic string, messages []*client.Message)
 // []client.SendResult. It sends as many of the first messages as fit into one request, and returns their results. No
 // message is stored unless the earlier valid ones with its order key are. The messages must not select a queue.
-//
-// It returns nil if the broker is too old to guarantee that order.
 var SendInKeyOrder any
 
 // IsLastAttemptWith is a func(d *client.Delivery, retries int) bool. It reports what d.IsLastAttempt would report after

@@ -2,9 +2,8 @@ package clienthook
 
 import "syscall"
 
-// ShareSocket gives another process a copy of a socket, until unshare is called. mayCloseLate reports
-// whether the broker trusts a will whose socket is closed long after this process's death.
-type ShareSocket func(socket syscall.Conn, mayCloseLate bool) (unshare func(), err error)
+// ShareSocket gives another process a copy of a socket, until unshare is called.
+type ShareSocket func(socket syscall.Conn) (unshare func(), err error)
 
 // ShareWill makes a *client.Client pass the socket of each later will to share. The will then takes effect only when the
 // other process has ended too.

@@ -86,8 +86,8 @@ const postponement = 5 * time.Second
 // If Begin returns an error, the handler must return it without running the job's code. That postpones the job.
 func Begin(ctx context.Context, d *client.Delivery, decline func(why error) error) (*Attempt, error) {
 	if !d.MayHaveSteps {
-		return nil, postponed(errors.New("the broker admits no new jobs with steps: it or a node of its cluster is older " +
-			"than version 0.6, its disk is nearly full, or it has used half of --limit steps"))
+		return nil, postponed(errors.New("the broker admits no new jobs with steps: its disk is nearly full, " +
+			"or it has used half of --limit steps"))
 	}
 	a := &Attempt{
 		d: d, ctx: ctx, decline: decline, loaded: !d.HasSteps, firstNewCall: noCall,

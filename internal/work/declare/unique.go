@@ -227,7 +227,7 @@ func readKeySettings(ctx context.Context, c *client.Client, topic string) (s key
 		return s, err
 	}
 	rules, err := c.TopicRules(ctx)
-	if err != nil && !errors.Is(err, client.ErrUnsupported) { // an older broker has only the window
+	if err != nil {
 		return s, err
 	}
 	return keySettings{time.Duration(topics[i].UniqueKeyMs) * time.Millisecond, client.UniqueUntil(rules[topics[i].ID].UniqueUntil.String())}, nil
