@@ -22,7 +22,7 @@ func TestAdminCalls(t *testing.T) {
 		var create protocol.CreateTopicRequest
 		call(protocol.OpCreateTopic, &create, nil, func() error { return c.CreateTopic(ctx, "t", 4) })
 		var update protocol.UpdateTopicRequest
-		call(protocol.OpUpdateTopic, &update, nil, func() error { return c.UpdateTopic(ctx, "%DLQ%g", 8) })
+		call(protocol.OpUpdateTopic, &update, nil, func() error { return c.UpdateTopicWith(ctx, "%DLQ%g", TopicOptions{Queues: 8}) })
 		var name protocol.NameRequest
 		call(protocol.OpDeleteTopic, &name, nil, func() error { return c.DeleteTopic(ctx, "t") })
 		var group protocol.GroupRequest
@@ -80,8 +80,8 @@ func TestAdminCalls(t *testing.T) {
 			}
 			return err
 		})
-		for _, err := range []error{c.CreateTopic(ctx, "a b", 1), c.CreateTopic(ctx, "t", 0), c.UpdateTopic(ctx, "t", 70_000),
-			c.UpdateTopic(ctx, "t", 0), c.UpdateTopic(ctx, "t", -1), c.UpdateTopicWith(ctx, "t", TopicOptions{}),
+		for _, err := range []error{c.CreateTopic(ctx, "a b", 1), c.CreateTopic(ctx, "t", 0), c.UpdateTopicWith(ctx, "t", TopicOptions{Queues: 70_000}),
+			c.UpdateTopicWith(ctx, "t", TopicOptions{Queues: -1}), c.UpdateTopicWith(ctx, "t", TopicOptions{}),
 			c.CreateTopicWith(ctx, "t", TopicOptions{UniqueKeyFor: time.Hour}), c.PurgeTopic(ctx, "a b"),
 			c.CreateTopicWith(ctx, "t", TopicOptions{Queues: 1, UniqueKeyFor: 31 * 24 * time.Hour}),
 			c.UpdateTopicWith(ctx, "t", TopicOptions{UniqueKeyFor: time.Microsecond}),

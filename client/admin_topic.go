@@ -91,14 +91,6 @@ func (c *Client) CreateTopicWith(ctx context.Context, name string, o TopicOption
 	return c.admin(ctx, protocol.OpCreateTopic, request.Validate(), &request, nil)
 }
 
-// UpdateTopic sets the number of queues of a topic. The number cannot shrink.
-func (c *Client) UpdateTopic(ctx context.Context, name string, queues int) error {
-	if queues == 0 {
-		return invalidQueues(protocol.OpUpdateTopic, queues)
-	}
-	return c.UpdateTopicWith(ctx, name, TopicOptions{Queues: queues})
-}
-
 // UpdateTopicWith changes the settings of a topic. Zero fields are left unchanged, and at least one field must be set.
 func (c *Client) UpdateTopicWith(ctx context.Context, name string, o TopicOptions) error {
 	queues, uniqueKeyMs, err := o.wire(protocol.OpUpdateTopic, 0)

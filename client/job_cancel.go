@@ -34,21 +34,6 @@ func (c *Client) CancelMessage(ctx context.Context, id MessageID, group string) 
 	return c.cancelMessage(ctx, &protocol.CancelRequest{Group: group, MessageID: id})
 }
 
-// CancelDelayed is like CancelMessage, but takes the id from SendResult.Delayed or Reschedule. The message may already
-// be due.
-func (c *Client) CancelDelayed(ctx context.Context, id DelayedID, group string) ([]CancelledJob, error) {
-	return c.cancelMessage(ctx, &protocol.CancelRequest{Group: group, MessageID: id.ID, Handle: id.Handle})
-}
-
-// CancelMessageByKey is like CancelMessage, but finds the message by its topic and unique key.
-func (c *Client) CancelMessageByKey(ctx context.Context, topic, uniqueKey, group string) ([]CancelledJob, error) {
-	if len(uniqueKey) > protocol.MaxFieldBytes {
-		return nil, invalid(protocol.OpCancel, "the unique key has %d bytes, but the limit is %d", len(uniqueKey),
-			protocol.MaxFieldBytes)
-	}
-	return c.cancelMessage(ctx, &protocol.CancelRequest{Group: group, Topic: topic, UniqueKey: []byte(uniqueKey)})
-}
-
 // CancelJob is like CancelMessage, but names the job as Wait does. If job has both a topic and an id, a message of
 // another topic is ErrMessageNotFound.
 func (c *Client) CancelJob(ctx context.Context, job JobRef) ([]CancelledJob, error) {
@@ -58,8 +43,12 @@ func (c *Client) CancelJob(ctx context.Context, job JobRef) ([]CancelledJob, err
 	if err := c.checkTagToCancel(ctx, job); err != nil {
 		return nil, err
 	}
+	if len(job.UniqueKey) > protocol.MaxFieldBytes {
+		return nil, invalid(protocol.OpCancel, "the unique key has %d bytes, but the limit is %d", len(job.UniqueKey),
+			protocol.MaxFieldBytes)
+	}
 	if job.UniqueKey != "" {
-		return c.CancelMessageByKey(ctx, job.Topic, job.UniqueKey, job.Group)
+		return c.cancelMessage(ctx, &protocol.CancelRequest{Group: job.Group, Topic: job.Topic, UniqueKey: []byte(job.UniqueKey)})
 	}
 	r := &protocol.CancelRequest{Group: job.Group, Topic: job.Topic, MessageID: job.ID}
 	if job.Delayed != (DelayedID{}) {

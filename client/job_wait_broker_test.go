@@ -313,7 +313,7 @@ func TestWaitLearnsOfEveryEndingAtOnce(t *testing.T) {
 		},
 		"recall": func(t *testing.T, c *client.Client, _ client.JobRef, _ *follower) {
 			id, f := delayed(t, c)
-			_, err := c.CancelDelayed(t.Context(), id, "")
+			_, err := c.CancelJob(t.Context(), client.JobRef{Delayed: id})
 			mustSucceed(t, err)
 			f.endsAs(t, client.EndingCancelled)
 		},

@@ -132,7 +132,7 @@ func TestLossWithAdminCalls(t *testing.T) {
 		c, p := b.client(Options{})
 		waits := []func() error{
 			going(func() error { return c.CreateTopic(t.Context(), "t", 1) }),
-			going(func() error { return c.UpdateTopic(t.Context(), "t", 2) }),
+			going(func() error { return c.UpdateTopicWith(t.Context(), "t", TopicOptions{Queues: 2}) }),
 			going(func() error { return c.DeleteTopic(t.Context(), "t") }),
 			going(func() error { return c.PurgeTopic(t.Context(), "t") }),
 			going(func() error { return c.CreateGroup(t.Context(), "g", GroupRules{}) }),

@@ -32,7 +32,7 @@ func (a *app) messageCancel() *cobra.Command {
 			if delayedErr != nil {
 				return usageError{err}
 			}
-			return a.showCancelled(c.CancelDelayed(ctx, delayed, f.group))
+			return a.showCancelled(c.CancelJob(ctx, client.JobRef{Delayed: delayed, Group: f.group}))
 		}
 		return a.showCancelled(c.CancelMessage(ctx, id, f.group))
 	})

@@ -213,7 +213,7 @@ func (s *keySearch) searchEverywhere(ctx context.Context) (ids []client.DelayedI
 // cancelByUniqueKey cancels the message with a unique key, or else the only message with that RocketMQ id.
 func (a *app) cancelByUniqueKey(ctx context.Context, c *client.Client, topic, key, group string) error {
 	jobs, err := callWithin(ctx, a.timeout, func(ctx context.Context) ([]client.CancelledJob, error) {
-		return c.CancelMessageByKey(ctx, topic, key, group)
+		return c.CancelJob(ctx, client.JobRef{Topic: topic, UniqueKey: key, Group: group})
 	})
 	if !errors.Is(err, client.ErrMessageNotFound) || !isRocketMQID(key) {
 		return a.showCancelled(jobs, err)
@@ -227,7 +227,8 @@ func (a *app) cancelByUniqueKey(ctx context.Context, c *client.Client, topic, ke
 			"leasemq message show --topic %s --unique-key %s", len(found), topic, key)
 	}
 	return a.showCancelled(callWithin(ctx, a.timeout, func(ctx context.Context) ([]client.CancelledJob, error) {
-		return c.CancelDelayed(ctx, client.DelayedID{Handle: found[0].Delayed.Handle, ID: found[0].ID}, group)
+		delayed := client.DelayedID{Handle: found[0].Delayed.Handle, ID: found[0].ID}
+		return c.CancelJob(ctx, client.JobRef{Delayed: delayed, Group: group})
 	}))
 }
 

@@ -67,7 +67,7 @@ func (a *app) workCommand() *cobra.Command {
 		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault),
 		PreRunE: func(c *cobra.Command, args []string) error {
 			o.Consumer.Will = !c.Flags().Changed("close-grace")
-			o.WillBehindProxy = a.behindProxy
+			o.BehindProxy = a.behindProxy
 			o.Command, o.Consumer.Profile = args, profile.value
 			o.StdoutIsResult = result.value == "stdout"
 			o.ParseRules = workRulesParser(profile.value)

@@ -52,8 +52,8 @@ type Options struct {
 	// its process group above which it is replaced. 0 means no limit.
 	MaxJobs        int
 	MaxMemoryBytes int64
-	// WillBehindProxy lets Consumer.Will apply behind a proxy too.
-	WillBehindProxy bool
+	// BehindProxy is the client's Options.BehindProxy. Without it, Consumer.Will does not apply behind a proxy.
+	BehindProxy bool
 	// ParseRules reads the group rules that a persistent child states.
 	ParseRules ParseRules
 	// Health learns when the consumers have registered. It may be nil.
@@ -125,7 +125,7 @@ func Run(ctx context.Context, c *client.Client, o Options) error {
 	defer g.close()
 	clienthook.ShareWill(c, g.will.share)
 	// A proxy may have no room for the will's connection, and a sidecar may end before it has passed the will on.
-	if !o.WillBehindProxy {
+	if !o.BehindProxy {
 		clienthook.AvoidWillBehindProxy(c)
 	}
 	r := &runner{Options: o, client: c, guard: g}

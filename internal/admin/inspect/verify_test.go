@@ -49,7 +49,7 @@ func TestACleanDirectoryHasNoFindings(t *testing.T) {
 		r.open()
 	}
 	// and one in which topics were emptied, deleted and given more queues.
-	if err := r.c.UpdateTopic(t.Context(), "orders", 12); err != nil {
+	if err := r.c.UpdateTopicWith(t.Context(), "orders", client.TopicOptions{Queues: 12}); err != nil {
 		t.Fatal(err)
 	}
 	r.send("orders", "1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11", "12", "13")

@@ -235,7 +235,7 @@ func (l *load) administer(ctx context.Context) {
 		case 1:
 			_ = l.admin.PurgeTopic(ctx, name)
 		case 2:
-			_ = l.admin.UpdateTopic(ctx, name, 1+rnd.intN(12))
+			_ = l.admin.UpdateTopicWith(ctx, name, client.TopicOptions{Queues: 1 + rnd.intN(12)})
 		default:
 			_, _ = p.SendBatch(ctx, name, []*client.Message{{Body: []byte("now")}, {Delay: rnd.upTo(time.Hour)}})
 		}
