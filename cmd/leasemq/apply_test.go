@@ -32,7 +32,7 @@ func addUsers(t *testing.T, b *simulatedBroker, names ...string) {
 	}
 }
 
-// After a rollback, version 0.9 exports the group in which a broker keeps the state of its standbys.
+// A file that version 0.9 has exported may name the group in which a broker keeps the state of its standbys.
 func TestApplySkipsTheGroupOfTheBroker(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		b := newBroker(t)

@@ -44,7 +44,7 @@ func (a *app) readBenchData(ctx context.Context, c *client.Client, s *bench.Sett
 			continue
 		}
 		data.messages[t.Name] = t.Messages
-		if rows, _ := c.Backlog(ctx, client.BacklogFilter{Topic: t.Name}); len(rows) > 0 { // old brokers have no backlog
+		if rows, _ := c.Backlog(ctx, client.BacklogFilter{Topic: t.Name}); len(rows) > 0 {
 			data.messages[t.Name] += rows[0].Delayed
 		}
 	}

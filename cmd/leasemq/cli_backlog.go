@@ -70,14 +70,11 @@ type topicWork struct {
 	Pause   pauseMs `json:"pause_ms,omitempty"` // the group's pause
 }
 
-// listBacklog fetches the backlog rows that match f. If the broker is too old to report them, or does not answer in
-// time (as with a million queues), it returns known == false and no error, and the caller omits the counts.
+// listBacklog fetches the backlog rows that match f. If the broker does not answer in time, as with a million
+// queues, it returns known == false and no error, and the caller omits the counts.
 func (a *app) listBacklog(ctx context.Context, c *client.Client, f client.BacklogFilter) (rows []client.Backlog, known bool, err error) {
 	rows, err = c.Backlog(ctx, f)
-	switch {
-	case errors.Is(err, client.ErrUnsupported):
-		return nil, false, nil
-	case errors.Is(err, context.DeadlineExceeded):
+	if errors.Is(err, context.DeadlineExceeded) {
 		a.note("the ready counts are left out: the broker did not report them within %v (--timeout)", a.timeout)
 		return nil, false, nil
 	}

@@ -2,15 +2,12 @@ package main
 
 import (
 	"context"
-	"io"
-	"net"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 // columns are the words of a table, line by line.
@@ -82,59 +79,6 @@ func TestListsTellWhatGroupsHaveToDo(t *testing.T) {
 		} {
 			if got := at(t, b, "", append(strings.Fields(x.args), "-o", "json")...).stdout; !strings.Contains(got, x.want) {
 				t.Errorf("%s: got %s\nwant in it %s", x.args, got, x.want)
-			}
-		}
-	})
-}
-
-// TestListsOfAnOlderBroker: it does not know LIST_BACKLOG. The lists come without those figures, not with zeros.
-func TestListsOfAnOlderBroker(t *testing.T) {
-	simulate(t, func(t *testing.T) {
-		addr := serveOlderBroker(t)
-		for args, want := range map[string]string{
-			"group list":           "GROUP SESSIONS LEASED REQUEUED\nbilling 1 2 3",
-			"topic list":           "TOPIC QUEUES MESSAGES SENT UNIQUE FOR\norders 8 5 6 0s",
-			"group list -o json":   `[{"name":"billing","id":0,"sessions":1,"leased":2,"waiting":3}]`,
-			"topic list -o json":   `[{"name":"orders","id":0,"queues":8,"messages":5,"sent":6,"unique_key_ms":0}]`,
-			"group show g -o json": `{"name":"g",`,
-		} {
-			r := leasemq(t, nil, append(strings.Fields(args), "--addr", addr)...)
-			if got := strings.Join(columns(r.stdout), "\n"); r.code != exitOK || !strings.HasPrefix(got, want) || strings.Contains(got, "ready") {
-				t.Errorf("%s: exit code %d\n%s%s\nwant\n%s", args, r.code, got, r.stderr, want)
-			}
-		}
-	})
-}
-
-// serveOlderBroker answers a few calls, and all others as a broker that does not know them.
-func serveOlderBroker(t *testing.T) (addr string) {
-	t.Helper()
-	answers := map[protocol.Opcode]protocol.Body{
-		protocol.OpHello: &protocol.HelloAnswer{
-			Version: protocol.Version, CreditBytes: 4 << 20, MaxFrameBytes: protocol.MaxFrameBytes, MaxBodyBytes: protocol.MaxBodyBytes,
-		},
-		protocol.OpListGroups: &protocol.ListGroupsAnswer{Groups: []protocol.GroupSummary{{Name: "billing", Sessions: 1, Leased: 2, Waiting: 3}}},
-		protocol.OpListTopics: &protocol.ListTopicsAnswer{Topics: []protocol.TopicInfo{{Name: "orders", Queues: 8, Messages: 5, Sent: 6}}},
-		protocol.OpShowGroup:  &protocol.ShowGroupAnswer{Name: "g"},
-	}
-	return fakeServer(t, func(c net.Conn) {
-		for head := make([]byte, protocol.HeaderBytes); ; {
-			if _, err := io.ReadFull(c, head); err != nil {
-				return
-			}
-			h, err := protocol.ParseHeader(head)
-			if _, err2 := io.CopyN(io.Discard, c, int64(h.BodyLen)); err != nil || err2 != nil {
-				return
-			}
-			answer := protocol.Header{Opcode: h.Opcode, Flags: protocol.FlagAnswer, RequestID: h.RequestID}
-			body, known := answers[h.Opcode]
-			if !known {
-				answer.Status, body = protocol.Unsupported, &protocol.ErrorBody{Message: "not served"}
-			}
-			frame := body.Append(protocol.BeginFrame(nil, answer))
-			protocol.EndFrame(frame, 0)
-			if _, err := c.Write(frame); err != nil {
-				return
 			}
 		}
 	})

@@ -64,7 +64,7 @@ SILENT    the time since the leader last heard from the node
 CLOCK     by how much the node's wall clock is ahead of the leader's
 PROBLEMS  unreachable, copying, log damaged, end of log damaged, state diverged, disk full, lagging,
           clock differs, settings differ (from the leader's), or older release
-VERSION   the release that the node runs; ? if the leader does not know it, or runs version 0.3
+VERSION   the release that the node runs; ? if the leader does not know it
 
 The last line counts from the start of the leader's process.`,
 		Example: "  leasemq cluster list --addr a:7650,b:7650,c:7650",

@@ -356,9 +356,6 @@ func (a *app) noteDelayed(ctx context.Context, c *client.Client, f client.Backlo
 		}
 		recall := "leasemq delay recall --topic " + shellWord(row.Topic)
 		switch n, err := a.countDelayed(ctx, c, row.Topic, m); {
-		case errors.Is(err, client.ErrUnsupported):
-			a.note("%s has %s, which are not cancelled; to recall one, run: %s ID",
-				row.Topic, counted(row.Delayed, "delayed message"), recall)
 		case err != nil:
 			a.note("%s has %s, which are not cancelled; to recall those that match for all groups, run: %s%s",
 				row.Topic, counted(row.Delayed, "delayed message"), recall, m.flags())

@@ -159,7 +159,7 @@ func (a *app) groupList() *cobra.Command {
 				}
 			}
 			failed, err := c.FailedAttempts(ctx)
-			if err != nil && !errors.Is(err, client.ErrUnsupported) && !errors.Is(err, context.DeadlineExceeded) {
+			if err != nil && !errors.Is(err, context.DeadlineExceeded) {
 				return err
 			}
 			rows := make([]groupRow, 0, len(groups))

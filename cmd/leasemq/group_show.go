@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -68,7 +67,7 @@ type groupShown struct {
 	Rules           *rulesShown  `json:"rules"`
 	Sessions        []sessionRow `json:"sessions"`
 	Topics          []topicWork  `json:"topics,omitempty"` // the backlog per topic
-	Demand          *uint64      `json:"demand,omitempty"` // nil if an older broker has none
+	Demand          uint64       `json:"demand"`
 	Cursors         []cursorRow  `json:"cursors"`
 	Dead            uint64       `json:"dead_letters"`
 	SessionsLeftOff uint32       `json:"sessions_left_off,omitempty"`
@@ -102,12 +101,12 @@ func (a *app) groupShow() *cobra.Command {
 				return err
 			}
 			g := shown(info, stalled)
-			g.holdups = summary.Holdups(summary.ByGroup(backlog)[info.Name], len(info.Sessions))
+			g.holdups = summary.Holdups(summary.ByGroup(backlog)[info.Name])
 			g.HeldUpBy = summary.Causes(g.holdups)
-			if g.Demand, err = demandOf(ctx, c, info, backlog); err != nil {
+			if g.Demand, err = c.GroupDemand(ctx, info.Name); err != nil {
 				return err
 			}
-			if g.Dead, err = c.CountDead(ctx, args[0], ""); err != nil && !errors.Is(err, client.ErrUnsupported) { // an older broker
+			if g.Dead, err = c.CountDead(ctx, args[0], ""); err != nil {
 				return err
 			}
 			for i := range backlog {
@@ -124,16 +123,13 @@ func (a *app) groupShow() *cobra.Command {
 }
 
 // showEnforced is ShowGroup with the rules that the group enforces. ShowGroup itself reports default limits on attempts
-// even for a group that has none. An older broker cannot tell the difference, so its answer is returned unchanged.
+// even for a group that has none.
 func showEnforced(ctx context.Context, c *client.Client, group string) (*client.GroupInfo, error) {
 	info, err := c.ShowGroup(ctx, group)
 	if err != nil {
 		return nil, err
 	}
-	switch rules, err := c.GroupRules(ctx, group); {
-	case err == nil:
-		info.Rules = rules
-	case !errors.Is(err, client.ErrUnsupported):
+	if info.Rules, err = c.GroupRules(ctx, group); err != nil {
 		return nil, err
 	}
 	return info, nil
@@ -176,9 +172,7 @@ func (g *groupShown) text(w io.Writer) {
 	fmt.Fprintf(w, "group %s\n", g.Name)
 	g.Rules.text(w)
 	fmt.Fprintf(w, "idle, without a session\t%s\n", spelled(g.IdleMs))
-	if g.Demand != nil {
-		fmt.Fprintf(w, "demand, in handlers\t%d\n", *g.Demand)
-	}
+	fmt.Fprintf(w, "demand, in handlers\t%d\n", g.Demand)
 	if g.Rules.Assigned {
 		fmt.Fprintf(w, "queue owners\tsee leasemq group offsets %s\n", g.Name)
 	}
@@ -241,35 +235,4 @@ func leftOff(w io.Writer, n uint32) {
 	if n > 0 {
 		fmt.Fprintf(w, "... and %d more\n", n)
 	}
-}
-
-// demandOf returns the value of a group's metric leasemq_group_demand, or nil if the broker has none.
-func demandOf(ctx context.Context, c *client.Client, info *client.GroupInfo, backlog []client.Backlog) (*uint64, error) {
-	handlers, err := c.GroupDemand(ctx, info.Name)
-	if errors.Is(err, client.ErrUnsupported) {
-		return demandOfVersion04(info, summary.ByGroup(backlog)[info.Name]), nil
-	}
-	return &handlers, err
-}
-
-// demandOfVersion04 returns the demand that the metric of an older broker reports. sum is nil if the group reads no topic.
-func demandOfVersion04(info *client.GroupInfo, sum *client.Backlog) *uint64 {
-	switch rules := &info.Rules; {
-	case sum == nil:
-		return nil
-	case sum.Paused:
-		return &sum.Leased
-	case rules.Assigned:
-		lagging := uint64(0)
-		for _, c := range info.Cursors {
-			if c.Next < c.End {
-				lagging++
-			}
-		}
-		return &lagging
-	case rules.MaxRate != 0:
-		perSecond := uint64(rules.MaxRate) * 1000 / uint64(max(rules.RatePerMs, 1))
-		return new(sum.Leased + min(sum.Ready, max(perSecond, 1)))
-	}
-	return new(sum.Leased + sum.Ready)
 }

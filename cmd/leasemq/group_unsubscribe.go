@@ -41,10 +41,7 @@ many jobs it would drop.
 
 The topic stays in the group's list, with the reserved tag filter ` + codec.UnsubscribedTag + `, and does not
 count as unread. To subscribe again, run 'leasemq group filter NAME --topic T --all'. The group may then
-also get the messages of the last minute, and 'leasemq group reset' delivers earlier ones.
-
-A broker of version 0.7 or earlier treats the filter like any other. It keeps reporting a backlog, and
-does not refuse consumers that ask for all messages.`,
+also get the messages of the last minute, and 'leasemq group reset' delivers earlier ones.`,
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 			line.Group = args[0]
 			if err := line.count(ctx, c); err != nil {
@@ -125,7 +122,7 @@ func unsubscribedTopics(ctx context.Context, c *client.Client, backlog []client.
 			continue
 		}
 		matched, all, err := c.MatchFilter(ctx, x.Group, x.Topic, codec.UnsubscribedTag)
-		if _, refused := errors.AsType[*client.StatusError](err); err != nil && !refused { // as by an older broker
+		if _, refused := errors.AsType[*client.StatusError](err); err != nil && !refused { // the topic may be gone
 			return nil, err
 		}
 		if len(matched) == 1 && all == 1 {

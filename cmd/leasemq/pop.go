@@ -277,7 +277,7 @@ func (p *popping) holdupNote(ctx context.Context, row *client.Backlog) string {
 	if row.Ready == 0 {
 		return ""
 	}
-	for _, h := range summary.Holdups(row, 1) {
+	for _, h := range summary.Holdups(row) {
 		switch h.Cause {
 		case "keys", "no_consumers": // noteEmpty counts blocked jobs itself, and this command is a consumer
 		case "rate":

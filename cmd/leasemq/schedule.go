@@ -63,7 +63,7 @@ count from now, and a paused schedule stays paused. The command creates a missin
 			if err != nil {
 				return usageError{err}
 			}
-			s.Cron, s.Zone = timetable.Normalize(s.Cron, s.Zone) // an older broker knows only this form
+			s.Cron, s.Zone = timetable.Normalize(s.Cron, s.Zone) // the form in which the broker lists it
 			return nil
 		},
 		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
@@ -315,7 +315,7 @@ func lostWithTopic(ctx context.Context, c *client.Client, topic string) (string,
 	return text, err
 }
 
-// schedulesOfTopic returns no names if the schedules cannot be listed, as on an old broker.
+// schedulesOfTopic returns no names if the schedules cannot be listed.
 func schedulesOfTopic(ctx context.Context, c *client.Client, topic string) (names []string) {
 	list, _ := c.Schedules(ctx, topic)
 	for i := range list {

@@ -36,21 +36,17 @@ type sessionLine struct {
 	Acked    uint64  `json:"acked"`
 	StalledS float64 `json:"stalled_s,omitempty"`
 
-	// Both are nil if the broker is too old to report them.
-	AfterCrashS  *float64 `json:"after_crash_s,omitempty"`
-	AfterFreezeS *float64 `json:"after_freeze_s,omitempty"`
+	AfterCrashS  float64 `json:"after_crash_s"`
+	AfterFreezeS float64 `json:"after_freeze_s"`
 }
 
 func sessionLineOf(s *client.SessionStatus) sessionLine {
-	line := sessionLine{
+	return sessionLine{
 		Session: fmt.Sprint(s.ID), Group: s.Group, Consumer: s.ConsumerID, Client: s.ClientInfo,
 		SinceS: timetext.Seconds(s.Age), SilentS: timetext.Seconds(s.Silent), Leases: s.Leases,
 		OldestS: timetext.Seconds(s.Oldest), Acked: s.Acked, StalledS: timetext.Seconds(s.Stalled),
+		AfterCrashS: timetext.Seconds(s.AfterCrash), AfterFreezeS: timetext.Seconds(s.AfterFreeze),
 	}
-	if s.AfterFreeze > 0 {
-		line.AfterCrashS, line.AfterFreezeS = new(timetext.Seconds(s.AfterCrash)), new(timetext.Seconds(s.AfterFreeze))
-	}
-	return line
 }
 
 func (a *app) sessionList() *cobra.Command {
@@ -73,7 +69,7 @@ func (a *app) sessionList() *cobra.Command {
 		Args: noArguments,
 		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
 			t := newTable("SESSION", "GROUP", "CONSUMER", "CLIENT", "SINCE", "SILENT", "LEASES", "OLDEST", "STALLED?", "ACKED",
-				"CRASH?", "FREEZE?")
+				"CRASH", "FREEZE")
 			lines := []sessionLine{}
 			for s, err := range c.Sessions(ctx, group) {
 				if err != nil {
@@ -81,7 +77,7 @@ func (a *app) sessionList() *cobra.Command {
 				}
 				t.add(s.ID, s.Group, escaped(s.ConsumerID), cmp.Or(escaped(s.ClientInfo), "-"), shownTime(s.Age), shownTime(s.Silent),
 					s.Leases, shownTime(s.Oldest), optional{shownTime(s.Stalled), s.Stalled > 0}, s.Acked,
-					optional{s.AfterCrash.String(), s.AfterFreeze > 0}, optional{s.AfterFreeze.String(), s.AfterFreeze > 0})
+					s.AfterCrash, s.AfterFreeze)
 				lines = append(lines, sessionLineOf(s))
 			}
 			if len(lines) == 0 && !a.json() {

@@ -278,7 +278,7 @@ func readWaitingWork(ctx context.Context, a *app, c *client.Client, scope groupS
 	}
 	w, work := &waitingWork{holdups: map[string][]summary.Holdup{}}, summary.ByGroup(backlog)
 	for _, g := range groups {
-		if holdups := summary.Holdups(work[g.Name], int(g.Sessions)); len(holdups) > 0 && !work[g.Name].Assigned {
+		if holdups := summary.Holdups(work[g.Name]); len(holdups) > 0 && !work[g.Name].Assigned {
 			w.holdups[g.Name] = holdups
 		}
 	}

@@ -171,7 +171,7 @@ func topLineOf(w *top.Work) *topLine {
 		line.Groups[i] = topGroupLine{
 			Name: g.Group, Sessions: g.Consumers, Stalled: g.Stalled, Leased: g.Leased, Waiting: g.Waiting, openWork: workOf(&g.Backlog),
 			Pause: pauseOf(g.Paused, g.PauseLeft), InS: g.In.Known(), DoneS: g.Done.Known(), Topics: append([]string{}, g.Topics...),
-			FailedS: g.Failed.Known(), HeldUpBy: summary.Causes(summary.Holdups(&g.Backlog, g.Consumers)),
+			FailedS: g.Failed.Known(), HeldUpBy: summary.Causes(summary.Holdups(&g.Backlog)),
 		}
 	}
 	for _, x := range w.Look.Leases {

@@ -69,8 +69,5 @@ func TestTopWithoutATerminal(t *testing.T) {
 				t.Errorf("%s: exit code %d, %s", x.args, r.code, r.stderr)
 			}
 		}
-		if r := leasemq(t, nil, "top", "--addr", serveOlderBroker(t)); r.code != exitError || !strings.Contains(r.stderr, "UNSUPPORTED") {
-			t.Errorf("an older broker: exit code %d, %s", r.code, r.stderr)
-		}
 	})
 }

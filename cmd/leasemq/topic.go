@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -160,12 +159,12 @@ func (a *app) listTopics(ctx context.Context, c *client.Client, f client.Backlog
 	if err != nil {
 		return nil, false, err
 	}
-	limits, err := listLimits(ctx, c)
+	limits, err := c.TopicLimits(ctx)
 	if err != nil {
 		return nil, false, err
 	}
 	rules, err := c.TopicRules(ctx)
-	if err != nil && !errors.Is(err, client.ErrUnsupported) {
+	if err != nil {
 		return nil, false, err
 	}
 	backlog, known, err := a.listBacklog(ctx, c, f)
@@ -278,15 +277,6 @@ type limitsShown struct {
 	MaxBytes uint64 `json:"max_bytes,omitempty"`
 	Removed  uint64 `json:"removed_by_limits,omitempty"`
 	Dropped  uint64 `json:"dropped_by_limits,omitempty"` // deleted messages, once per group that had not finished them
-}
-
-// listLimits fetches the limits of topics by ID. It returns nil for a broker that is too old to have them.
-func listLimits(ctx context.Context, c *client.Client) (map[uint32]client.TopicLimits, error) {
-	limits, err := c.TopicLimits(ctx)
-	if errors.Is(err, client.ErrUnsupported) {
-		return nil, nil
-	}
-	return limits, err
 }
 
 func shownLimits(l client.TopicLimits) limitsShown {

@@ -119,7 +119,7 @@ func (e *exporter) warnOfKeyLimits(ctx context.Context, group string) error {
 		keys, err = e.Client.Keys(ctx, group)
 		return err
 	})
-	if err != nil && !errors.Is(err, client.ErrGroupNotFound) && !errors.Is(err, client.ErrUnsupported) {
+	if err != nil && !errors.Is(err, client.ErrGroupNotFound) {
 		return fmt.Errorf("reading the keys of group %s: %w", group, err)
 	}
 	if slices.ContainsFunc(keys, func(k client.Key) bool { return k.Own }) {

@@ -158,7 +158,7 @@ func (p *planner) planTopic(t topic) {
 	if isDeadLetterTopic(t.name) && until != protocol.UniqueUntilWindow {
 		p.add(t.line, "topic %s holds dead letters, so its unique-until must be window", t.name)
 	}
-	var changed []protocol.TopicRuleValue // an older broker refuses rules that it does not know, even at their defaults
+	var changed []protocol.TopicRuleValue
 	if p.checkPriorities(t, have, &want); exists && want.queues < have.queues && have.rules.LevelQueues == 0 {
 		p.add(t.line, "topic %s has %d queues, and that number cannot be reduced to %d", t.name, have.queues, want.queues)
 	}
@@ -210,7 +210,7 @@ func (p *planner) checkPriorities(t topic, have topicState, want *topicState) {
 }
 
 func (p *planner) planGroup(ctx context.Context, g group) error {
-	if g.name == sites.Group { // version 0.9 exports it
+	if g.name == sites.Group { // a file that version 0.9 has exported may name it
 		p.warn("group %s belongs to the broker, and is skipped: remove it from the file", g.name)
 		return nil
 	}
@@ -318,7 +318,7 @@ func (p *planner) planBinding(ctx context.Context, group string, b binding, boun
 func (p *planner) warnIfUnsubscribed(ctx context.Context, group, topic string) error {
 	return p.broker.within(ctx, func(ctx context.Context) error {
 		matched, all, err := p.client.MatchFilter(ctx, group, topic, codec.UnsubscribedTag)
-		if _, refused := errors.AsType[*client.StatusError](err); err != nil && !refused { // as by an older broker
+		if _, refused := errors.AsType[*client.StatusError](err); err != nil && !refused { // the topic may be gone
 			return fmt.Errorf("reading the filter of group %s on topic %s: %w", group, topic, err)
 		}
 		if len(matched) == 1 && all == 1 {

@@ -146,9 +146,7 @@ func (b Broker) readSchedules(ctx context.Context) (list []client.ScheduleInfo, 
 
 func (p *planner) planSchedules(ctx context.Context, wanted []schedule, prune bool) error {
 	list, err := p.broker.readSchedules(ctx)
-	if len(wanted) == 0 && errors.Is(err, client.ErrUnsupported) {
-		return nil
-	} else if err != nil {
+	if err != nil {
 		return err
 	}
 	existing := map[string]client.ScheduleInfo{}
@@ -200,9 +198,6 @@ func (p *planner) planOtherSchedules(names []string, prune bool) {
 
 func (e *exporter) writeSchedules(ctx context.Context) error {
 	list, err := e.readSchedules(ctx)
-	if errors.Is(err, client.ErrUnsupported) {
-		return nil
-	}
 	if len(list) > 0 {
 		e.line(0, "schedules:")
 	}

@@ -98,12 +98,12 @@ func ReadDetails(ctx context.Context, c *client.Client, m *client.MessageStatus)
 	return d, nil
 }
 
-// attemptsOf returns a group's attempts at a message. It returns nil if the broker is too old for that, or if the job is
-// finished and the user may not look at the group.
+// attemptsOf returns a group's attempts at a message. It returns nil if the job is finished and the user may not
+// look at the group.
 func attemptsOf(ctx context.Context, c *client.Client, m *client.MessageStatus, g *client.JobStatus) (*client.AttemptHistory, error) {
 	h, err := c.ShowAttempts(ctx, g.Group, m.Topic, m.Queue, m.Offset)
 	finished := g.Ending != "" && g.State != client.JobDead
-	if errors.Is(err, client.ErrUnsupported) || finished && errors.Is(err, client.ErrNotAllowed) {
+	if finished && errors.Is(err, client.ErrNotAllowed) {
 		err = nil
 	}
 	return h, err

@@ -51,12 +51,11 @@ func Blocks(k *client.Key, rules *client.GroupRules) bool {
 }
 
 // ViewOf returns the result and the output of a message in a group. The view is empty if there can be neither, because
-// the group is assigned or the broker is too old. If they cannot be read, ResultLost says why, so that the caller can
+// the group is assigned. If they cannot be read, ResultLost says why, so that the caller can
 // still show the rest of the job.
 func ViewOf(ctx context.Context, c *client.Client, m *client.MessageStatus, job *client.JobStatus) client.JobView {
 	view, err := c.InspectJob(ctx, client.JobRef{Topic: m.Topic, Group: job.Group, ID: m.ID})
-	if err == nil || errors.Is(err, client.ErrUnsupported) || errors.Is(err, client.ErrGroupMode) ||
-		job.Ending != client.EndingDone {
+	if err == nil || errors.Is(err, client.ErrGroupMode) || job.Ending != client.EndingDone {
 		return view
 	}
 	return client.JobView{ResultLost: "the request for it failed: " + err.Error()}

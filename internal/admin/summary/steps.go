@@ -35,7 +35,7 @@ func StepsOf(ctx context.Context, c *client.Client, m *client.MessageStatus, job
 	stored, err := c.ListSteps(ctx, client.StepsOptions{
 		Group: job.Group, Topic: m.Topic, Queue: m.Queue, Offset: m.Offset, MaxValueBytes: maxValueBytes,
 	})
-	if !errors.Is(err, client.ErrUnsupported) && !errors.Is(err, client.ErrNotAllowed) {
+	if !errors.Is(err, client.ErrNotAllowed) {
 		s.Err = err
 	}
 	s.List, s.Finished = NestSteps(stored.Steps), stored.Finished

@@ -3,7 +3,6 @@ package summary
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -103,12 +102,10 @@ func failsOften(x *client.TaskInfo) bool {
 }
 
 // TroubledTasks returns the tasks that fail often, and those that no worker knows, of one group or of all. Those with the
-// most recent failures come first. A broker that is too old to count tasks has none.
+// most recent failures come first.
 func TroubledTasks(ctx context.Context, c *client.Client, group string) (failing, unknown []client.TaskInfo, err error) {
 	list, err := c.Tasks(ctx, client.TaskQuery{Group: group, Troubled: true})
-	if errors.Is(err, client.ErrUnsupported) {
-		return nil, nil, nil
-	} else if err != nil {
+	if err != nil {
 		return nil, nil, err
 	}
 	for _, x := range list.Tasks {

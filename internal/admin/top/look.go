@@ -16,7 +16,6 @@ package top
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -51,7 +50,7 @@ type Look struct {
 	Stalled map[string]int        // stalled consumers by group; nil if Group is set
 	Unread  []summary.UnreadTopic // nil if Group is set
 	Cluster *client.ClusterStatus // nil for a single broker
-	// FailedAttempts are those of all groups, by name. It is nil if the broker is too old to report them.
+	// FailedAttempts are those of all groups, by name.
 	FailedAttempts map[string]client.FailedAttempts
 	// FailingTasks are the tasks that fail often, of Group or of all groups, the worst first.
 	FailingTasks []client.TaskInfo
@@ -89,7 +88,7 @@ func Ask(ctx context.Context, c *client.Client, q Question) (*Look, error) {
 			return nil, err
 		}
 	}
-	if l.FailedAttempts, err = c.FailedAttempts(ctx); err != nil && !errors.Is(err, client.ErrUnsupported) {
+	if l.FailedAttempts, err = c.FailedAttempts(ctx); err != nil {
 		return nil, err
 	}
 	if l.Backlog, err = c.Backlog(ctx, client.BacklogFilter{Group: q.Group}); err != nil {

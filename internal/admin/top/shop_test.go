@@ -17,6 +17,10 @@ func shop(_ context.Context, q Question) (*Look, error) {
 		{Topic: "orders", Group: "billing", Ready: 1200, Leased: 3, Waiting: 5, Open: 1207, Dead: 17, Oldest: 252 * time.Second, Settled: 1000 + 80*s, Sent: 5000 + 100*s},
 		{Topic: "orders", Group: "mail", Filtered: true, Ready: 3, Open: 3, Oldest: 40 * time.Millisecond, Settled: 100 * s, Sent: 5000 + 100*s},
 	}
+	rows[0].Holdups = client.Holdups{}.With(
+		client.Holdup{Cause: "paused", Name: "a pause", Text: "no job starts until leasemq group resume archive"},
+		client.Holdup{Cause: "no_consumers", Name: "no consumers", Text: "no worker is connected"},
+	)
 	look := &Look{Question: q, At: time.Now(), Stats: map[string]uint64{
 		"epoch": 7, "messages_sent": 5000 + 100*s, "messages_popped": 9000 + 200*s, "messages_acked": 8000 + 180*s, "dead_letters_made": 17, "dead_letters": 17, "leases": 3,
 		"delay_pending": 7, "sessions": 4, "disk_left": 48 << 30,

@@ -220,7 +220,7 @@ const shownHeldUp = 2
 // holdupWarning explains what holds up the open group. In the overview it names the groups with the largest backlogs
 // that are held up.
 func (s *screen) holdupWarning() (lines []string) {
-	holdups := func(g *Group) []summary.Holdup { return summary.Holdups(&g.Backlog, g.Consumers) }
+	holdups := func(g *Group) []summary.Holdup { return summary.Holdups(&g.Backlog) }
 	if s.group != "" {
 		if g := s.work.Of(s.group); g != nil {
 			for _, h := range holdups(g) {

@@ -41,24 +41,18 @@ func (w *Work) Take(l *Look) {
 		return unknown
 	}
 	w.Sent, w.Died = of("messages_sent", ""), of("dead_letters_made", "")
-	if l.FailedAttempts == nil {
-		w.Failed = of("attempts_failed", "leases_expired")
-	} else {
-		var total uint64
-		for _, f := range l.FailedAttempts {
-			total += f.Total
-		}
-		w.Failed = w.counters.read("failed attempts of all groups", l.At, total)
+	var failed uint64
+	for _, f := range l.FailedAttempts {
+		failed += f.Total
 	}
+	w.Failed = w.counters.read("failed attempts of all groups", l.At, failed)
 	w.Delivered, w.Done = of("messages_popped", "messages_pulled"), of("messages_acked", "messages_committed")
 
 	groups := make(map[string]*Group, len(l.Groups))
 	for name, sum := range summary.ByGroup(l.Backlog) {
-		g := &Group{Backlog: *sum, Consumers: len(l.Sessions), In: unknown, Done: unknown, Failed: unknown}
-		if l.FailedAttempts != nil {
-			g.failures, g.lastMinute = l.FailedAttempts[name].Total, l.FailedAttempts[name].LastMinute
-			g.Failed = w.failed.read(name, l.At, g.failures)
-		}
+		g := &Group{Backlog: *sum, Consumers: len(l.Sessions), In: unknown, Done: unknown}
+		g.failures, g.lastMinute = l.FailedAttempts[name].Total, l.FailedAttempts[name].LastMinute
+		g.Failed = w.failed.read(name, l.At, g.failures)
 		groups[name] = g
 	}
 	for i := range l.Backlog {

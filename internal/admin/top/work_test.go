@@ -78,20 +78,15 @@ func TestLongListsAreCutFirst(t *testing.T) {
 }
 
 func TestFailedRateCountsAttemptsNotDeadLetters(t *testing.T) {
-	for _, oldBroker := range []bool{false, true} {
-		var w Work
-		for s := range uint64(2) {
-			l := &Look{
-				At: time.Unix(int64(s), 0), Stats: map[string]uint64{"attempts_failed": 600 * s, "dead_letters_made": 0},
-				Backlog: []client.Backlog{{Topic: "t", Group: "g"}}, Groups: []client.GroupSummary{{Name: "g"}},
-			}
-			if !oldBroker {
-				l.FailedAttempts = map[string]client.FailedAttempts{"g": {Total: 600 * s}}
-			}
-			w.Take(l)
-		}
-		if g := w.Of("g"); w.Failed != 600 || w.Died != 0 || !oldBroker && g.Failed != 600 {
-			t.Errorf("old broker %v: %v failed (%v in the group) and %v died per second", oldBroker, w.Failed, g.Failed, w.Died)
-		}
+	var w Work
+	for s := range uint64(2) {
+		w.Take(&Look{
+			At: time.Unix(int64(s), 0), Stats: map[string]uint64{"dead_letters_made": 0},
+			Backlog: []client.Backlog{{Topic: "t", Group: "g"}}, Groups: []client.GroupSummary{{Name: "g"}},
+			FailedAttempts: map[string]client.FailedAttempts{"g": {Total: 600 * s}},
+		})
+	}
+	if g := w.Of("g"); w.Failed != 600 || w.Died != 0 || g.Failed != 600 {
+		t.Errorf("%v failed (%v in the group) and %v died per second", w.Failed, g.Failed, w.Died)
 	}
 }

@@ -359,25 +359,24 @@ func TestMoveLosesNothingAndKeepsLeases(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		source := newSite(t, func(o *broker.Options) { o.Fsync = mmaplog.SyncInterval })
 		if err := Move(t.Context(), source.Client, protocol.MoveRequest{}); !errors.Is(err, client.ErrInvalid) {
-			t.Fatalf("a hand-over without a standby: %v", err)
+			t.Fatalf("a move without a standby: %v", err)
 		}
 		r := newStandby(source)
 		source.send(50)
 		session, leased := source.pop(1)
-		must(t, Move(t.Context(), source.Client, protocol.MoveRequest{}))
+		source.move()
 
+		if err := source.PrepareStop(t.Context(), 0); !errors.Is(err, client.ErrInvalid) {
+			t.Errorf("the end of the drain after the move: %v", err)
+		}
+		if err := source.CreateTopic(t.Context(), "late", 1); !errors.Is(err, client.ErrDraining) {
+			t.Errorf("a change after the move: %v", err)
+		}
 		brief, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := session.Ack(brief, leased[0]); err == nil {
-			t.Error("the broker has confirmed an ack after the hand-over")
+			t.Error("the broker has confirmed an ack after the move")
 		}
-		if err := source.CreateTopic(t.Context(), "late", 1); !errors.Is(err, client.ErrDraining) {
-			t.Errorf("a change after the hand-over: %v", err)
-		}
-		if err := source.PrepareStop(t.Context(), 0); !errors.Is(err, client.ErrInvalid) {
-			t.Errorf("the end of the drain after the hand-over: %v", err)
-		}
-		await(t, "the standby is complete", func() bool { return source.stat("standbys_complete") == 1 })
 		source.crash()
 		r.stop()
 		promoted, mark := promote(t, r.dir)
@@ -414,7 +413,7 @@ func TestMoveToAStoppedStandbyIsRefused(t *testing.T) {
 		r.stop()
 		time.Sleep(10 * time.Second)
 		if err := Move(t.Context(), source.Client, protocol.MoveRequest{}); !errors.Is(err, client.ErrInvalid) {
-			t.Errorf("a hand-over to a stopped standby: %v", err)
+			t.Errorf("a move to a stopped standby: %v", err)
 		}
 		source.send(1)
 	})

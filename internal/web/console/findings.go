@@ -40,8 +40,8 @@ var problems = []struct {
 	{"blocked", func(r *groupRow) count { return r.Blocked }},
 }
 
-// causesWithFindings are the holdups that have their own kinds of finding, which also work with older brokers. The kind
-// "holdup" shows every other one in the broker's words.
+// causesWithFindings are the holdups that have their own kinds of finding. The kind "holdup" shows every other one
+// in the broker's words.
 var causesWithFindings = []string{"paused", "no_consumers", "disk", "memory", "suspects", "rate", "max_in_flight", "keys"}
 
 func countIf(condition bool, n count) count {

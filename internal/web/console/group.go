@@ -115,7 +115,7 @@ func group(ctx context.Context, broker *client.Client, q url.Values) (any, error
 func rowOfGroup(
 	ctx context.Context, broker *client.Client, name string, backlog []client.Backlog, members []sessionRow,
 ) (groupRow, error) {
-	failed, err := failedAttempts(ctx, broker)
+	failed, err := broker.FailedAttempts(ctx)
 	if err != nil {
 		return groupRow{}, err
 	}

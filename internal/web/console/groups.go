@@ -3,7 +3,6 @@ package console
 import (
 	"cmp"
 	"context"
-	"errors"
 	"net/url"
 	"slices"
 	"strings"
@@ -65,15 +64,6 @@ func (r *groupRow) setWork(x *client.Backlog, failed client.FailedAttempts) {
 
 func (r *groupRow) backlog() count { return r.Ready + r.Blocked + r.Retrying }
 
-// failedAttempts is Client.FailedAttempts, except that a broker that is too old for it has none.
-func failedAttempts(ctx context.Context, broker *client.Client) (map[string]client.FailedAttempts, error) {
-	failed, err := broker.FailedAttempts(ctx)
-	if errors.Is(err, client.ErrUnsupported) {
-		return nil, nil
-	}
-	return failed, err
-}
-
 // oldestReady identifies the group and the topic of the oldest ready message.
 type oldestReady struct {
 	Group string  `json:"group"`
@@ -102,7 +92,7 @@ func groups(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 	if err != nil {
 		return nil, err
 	}
-	failed, err := failedAttempts(ctx, broker)
+	failed, err := broker.FailedAttempts(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -2,7 +2,6 @@ package console
 
 import (
 	"context"
-	"errors"
 	"net/url"
 	"slices"
 	"time"
@@ -18,15 +17,6 @@ const (
 	// normal for a busy group, and would keep the overview red for ever.
 	failingShare = 0.1
 )
-
-// timelines is Client.Timeline, except that a broker that is too old for it has empty series.
-func timelines(ctx context.Context, broker *client.Client, q client.TimelineQuery) ([][]client.TimelinePoint, error) {
-	series, err := broker.Timeline(ctx, q)
-	if errors.Is(err, client.ErrUnsupported) {
-		return make([][]client.TimelinePoint, max(len(q.Groups), 1)), nil
-	}
-	return series, err
-}
 
 // chartData has one column per series, as the chart library takes them.
 type chartData struct {
@@ -46,7 +36,7 @@ func chartsOf(ctx context.Context, broker *client.Client, q url.Values, group ..
 	if q.Get("span") == "10m" {
 		span = 10 * time.Minute
 	}
-	series, err := timelines(ctx, broker, client.TimelineQuery{Groups: group, Span: span, MaxPoints: chartPoints})
+	series, err := broker.Timeline(ctx, client.TimelineQuery{Groups: group, Span: span, MaxPoints: chartPoints})
 	if err != nil || len(series[0]) == 0 {
 		return nil, err
 	}
@@ -108,7 +98,7 @@ func addTrends(ctx context.Context, broker *client.Client, rows []groupRow) erro
 	for i := range rows {
 		q.Groups = append(q.Groups, rows[i].Group)
 	}
-	series, err := timelines(ctx, broker, q)
+	series, err := broker.Timeline(ctx, q)
 	for i, points := range series {
 		for _, p := range points {
 			rows[i].Trend = append(rows[i].Trend, p.Backlog)
@@ -134,7 +124,7 @@ func markFailing(ctx context.Context, broker *client.Client, rows []groupRow) er
 		for _, r := range chunk {
 			q.Groups = append(q.Groups, r.Group)
 		}
-		series, err := timelines(ctx, broker, q)
+		series, err := broker.Timeline(ctx, q)
 		if err != nil {
 			return err
 		}

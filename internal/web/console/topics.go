@@ -38,11 +38,11 @@ func topics(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 		return nil, err
 	}
 	limits, err := broker.TopicLimits(ctx)
-	if err != nil && !errors.Is(err, client.ErrUnsupported) { // an older broker
+	if err != nil {
 		return nil, err
 	}
 	rules, err := broker.TopicRules(ctx)
-	if err != nil && !errors.Is(err, client.ErrUnsupported) {
+	if err != nil {
 		return nil, err
 	}
 	backlog, err := broker.Backlog(ctx, client.BacklogFilter{})
