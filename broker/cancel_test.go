@@ -184,14 +184,3 @@ func TestRightToCancelCoversOnlyItsTopicOrGroup(t *testing.T) {
 		}
 	}
 }
-
-func TestRightToCancelIsNotWrittenInFormat9(t *testing.T) {
-	r, _ := oldLogOnAFullDisk(t, 9)
-	r.dialled().addUser("root")
-	root := r.as("root")
-	root.addUser("shop", "send topic:orders")
-	status, why := root.refusal(protocol.OpPutUser, &protocol.PutUserRequest{SetRights: true, Name: "shop", Rights: rightsOf(t, "send,cancel *")})
-	if status != protocol.StoreFull || !strings.Contains(why.Message, "the right to cancel") {
-		t.Errorf("%s, %s", status, why.Message)
-	}
-}

@@ -210,11 +210,17 @@ func checkFormats(t testing.TB, dir string) (newest uint32) {
 	for _, s := range log.Segments() {
 		versions[s.Base] = formatIn(t, s.Path)
 	}
-	size := uint64(log.SegmentBytes())
+	size, raised := uint64(log.SegmentBytes()), uint32(0)
 	tail, err := log.Scan(0, func(rec mmaplog.Record) error {
-		version, in := recordVersion(t, rec), versions[rec.Header.Position/size*size]
+		if rec.Header.Type == codec.TypeFormat {
+			var r codec.Format
+			err := r.Decode(rec.Payload)
+			raised = r.Version
+			return err
+		}
+		version, in := recordVersion(t, rec), max(raised, versions[rec.Header.Position/size*size])
 		if version > in {
-			t.Errorf("a record of type %d, which exists since format version %d, lies in a segment of version %d", rec.Header.Type, version, in)
+			t.Errorf("a record of type %d, which exists since format version %d, lies in a log of version %d", rec.Header.Type, version, in)
 		}
 		newest = max(newest, version)
 		return nil

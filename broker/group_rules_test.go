@@ -111,29 +111,6 @@ func TestLeaseKeepsItsTotal(t *testing.T) {
 	})
 }
 
-// As long as the log has no room for a segment of the new format, what an old one can't say is refused, and the rest is
-// served.
-func TestRulesOnAFullDisk(t *testing.T) {
-	r, disk := oldLogOnAFullDisk(t, 1)
-	c := r.dial()
-	c.ok(protocol.OpCreateGroup, 0, &protocol.GroupRequest{Name: "plain", Rules: protocol.GroupRules{InvisibleMs: 1000}}, nil)
-	named := &protocol.GroupRequest{Name: "g", Rules: protocol.GroupRules{MaxFailures: 9}}
-	if a := c.call(protocol.OpCreateGroup, 0, named); a.Status != protocol.StoreFull {
-		t.Errorf("a limit that the log can't keep in force: %s", a.Status)
-	}
-	named.Name = "billing"
-	if a := c.call(protocol.OpUpdateGroup, 0, named); a.Status != protocol.StoreFull {
-		t.Errorf("an update: %s", a.Status)
-	}
-	disk.room.Store(true)
-	r.restart()
-	r.clock.addWall(time.Second)
-	r.dial().ok(protocol.OpUpdateGroup, 0, named, nil)
-	if rules := r.groupRules("plain"); rules.InvisibleMs != 1000 || r.groupRules("billing").Limits.Failures != 9 {
-		t.Errorf("%+v", rules)
-	}
-}
-
 // TestAPausedGroupGetsNothing: pops wait, also those that began before, and what is held can be finished. Other groups
 // notice nothing.
 func TestAPausedGroupGetsNothing(t *testing.T) {

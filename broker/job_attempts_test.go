@@ -155,26 +155,6 @@ func TestNearlyFullDiskStoresAFailureWithoutItsTraceback(t *testing.T) {
 	}
 }
 
-// A cluster writes the previous format until all of its nodes are upgraded.
-func TestOlderFormatGetsNoTracebacksAndNoFalseCounts(t *testing.T) {
-	r, _ := oldLogOnAFullDisk(t, 7)
-	c := r.dialWithFeatures()
-	sent := c.sendBodies("jobs", "x")[0]
-	session := c.limited("g", protocol.GroupRules{})
-	c.failTraced(session, "jobs", "error", "line 7")
-	p := c.pop(popRequest(session, "jobs", 1))
-	c.ack(session, receipts(&p)...)
-	if a := c.attempts("g", "jobs", sent); len(a.Attempts) != 1 || a.Traceback != "" {
-		t.Errorf("the history is %+v", a)
-	}
-	c.wantCounts("before a snapshot", sent, 2, 1)
-	r.commit()
-	r.take()
-	checkFormats(t, r.o.Dir)
-	r.restart()
-	r.dialWithFeatures().wantCounts("after loading the snapshot", sent, -1, -1)
-}
-
 func TestErrorsFromDifferentLinesAreDifferentKinds(t *testing.T) {
 	r := newRig(t, nil)
 	c := r.dial()

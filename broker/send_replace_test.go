@@ -174,14 +174,6 @@ func TestRefusedReplacementKeepsTheOldJob(t *testing.T) {
 	r.wantJobs("t", "old")
 }
 
-func TestOldFormatRefusesToReplace(t *testing.T) {
-	r, _ := oldLogOnAFullDisk(t, 12)
-	a := r.dial().refusedSend("t", replacing("k", time.Hour, "x"))
-	if a.Results[0].Status != protocol.StoreFull || !strings.Contains(a.Refusal, "old format") {
-		t.Errorf("the answer is %+v", a)
-	}
-}
-
 func TestReplaceFindsTheJobsOfFormat12(t *testing.T) {
 	r := newRig(t, func(o *Options) { mixedOptions(o); unpack(t, "version12.tar.gz", o.Dir) })
 	for _, topic := range []string{"old-holders", "new-holders"} {

@@ -336,12 +336,6 @@ func TestUniqueUntilRefusals(t *testing.T) {
 			t.Errorf("%s: %q (%v), want %q", a.Status, why.Message, err, want)
 		}
 	}
-
-	old, _ := oldLogOnAFullDisk(t, 2)
-	a := old.dial().call(protocol.OpPutTopic, 0, putUniqueUntil("orders", protocol.UniqueUntilEnded))
-	if a.Status != protocol.StoreFull {
-		t.Errorf("a log of an old format answers %s", a.Status)
-	}
 }
 
 // These tests check that unique keys and schedules agree with pops about start deadlines.

@@ -4,8 +4,12 @@ package codec
 // cluster once all members can read it.
 const NewestFormat = 13
 
-// TypeFormat records that all members of a cluster can read a newer format. The nodes' segments must be equal, so their
-// headers keep version 8, and this record decides which records may follow.
+// BaseFormat is the format of the previous release, and the oldest that this release writes. A cluster uses it while a
+// member cannot read NewestFormat.
+const BaseFormat = 13
+
+// TypeFormat says that records of a newer format may follow, whatever version the header of their segment has. The headers
+// of a cluster's segments never change their version, because the nodes' segments must be equal.
 const TypeFormat Type = 7
 
 // RowFormat is a Format. It follows RowState, in snapshots of format version 9 and later.

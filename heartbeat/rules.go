@@ -1,7 +1,6 @@
 package heartbeat
 
 import (
-	"errors"
 	"fmt"
 
 	"github.com/leasemq/leasemq/codec"
@@ -92,7 +91,7 @@ func readRules(list []codec.Rule) (r protocol.GroupRules, inForce protocol.RuleS
 const lastOfVersion5 = 23
 
 // storedRules is the inverse of readRules. It omits rules that are 0. It also omits rules that were added after format
-// version 5 if they have their default, so that older segments can store the result. Those defaults must never change.
+// version 5 if they have their default. Stored records rely on those defaults, which must therefore never change.
 func storedRules(r *protocol.GroupRules, inForce protocol.RuleSet) (list []codec.Rule) {
 	for i := range protocol.Rules {
 		if x := &protocol.Rules[i]; x.Get(r) != 0 && (x.Number <= lastOfVersion5 || x.Get(r) != x.Default) {
@@ -102,59 +101,9 @@ func storedRules(r *protocol.GroupRules, inForce protocol.RuleSet) (list []codec
 	return list
 }
 
-// optInRules returns the set of rules that apply only if a request has set them explicitly.
-func optInRules() (s protocol.RuleSet) {
-	for i := range protocol.Rules {
-		if x := &protocol.Rules[i]; x.Named {
-			s |= 1 << x.Number
-		}
-	}
-	return s
-}
-
-// errOldLog reports that the format of the current log segment cannot store a group's rules.
-var errOldLog = errors.New("the log is still in a segment of an old format, which cannot store these rules: " +
-	"free some disk space, and restart the broker")
-
-// assignedVersion is the first format version that can store the rules for assigned queues and stalled sessions.
-const assignedVersion = 6
-
-// rateVersion is the first format version that can store a group's rate limit.
-const rateVersion = 7
-
-// fairVersion is the first format version that can store the rule of a fair group.
-const fairVersion = 9
-
-// startVersion is the first format version that can store a group's start position and its per-key rules.
-const startVersion = 5
-
-// GroupRecord returns the record that creates a group or changes its rules, in the given format version. It returns an
-// error if that version cannot store the rules.
-func GroupRecord(version uint32, op codec.Op, id uint32, name string, rules *protocol.GroupRules, inForce protocol.RuleSet) (codec.StateRecord, error) {
-	if byKey := (protocol.GroupRules{Ordered: rules.Ordered, OnDead: rules.OnDead, MaxPerKey: rules.MaxPerKey, MaxKeyRate: rules.MaxKeyRate}); version < startVersion && (rules.From != 0 || byKey != (protocol.GroupRules{})) {
-		return nil, errOldLog
-	}
-	if version < rateVersion && (rules.MaxRate != 0 || rules.RatePerMs > 1000) || version < fairVersion && rules.Fair {
-		return nil, errOldLog
-	}
-	if version >= 2 {
-		stored := storedRules(rules, inForce)
-		if version < assignedVersion && (rules.Assigned || stored[len(stored)-1].Number > lastOfVersion5) {
-			return nil, errOldLog
-		}
-		return &codec.GroupRules{Op: op, ID: id, Rules: stored, Name: []byte(name)}, nil
-	}
-	old := codec.Rules{
-		InvisibleMs: rules.InvisibleMs, MaxInvisibleMs: rules.MaxInvisibleMs, MaxRenewals: rules.MaxRenewals, MaxTotalMs: rules.MaxTotalMs,
-		HeartbeatMs: rules.HeartbeatMs, SessionTimeoutMs: rules.SessionTimeoutMs,
-		BackOff: uint8(rules.BackOff), BackOffMinMs: rules.BackOffMinMs, BackOffMaxMs: rules.BackOffMaxMs,
-		MaxFailures: rules.MaxFailures, MaxExpiries: rules.MaxExpiries, MaxSessionLosses: rules.MaxSessionLosses,
-		MaxInFlight: rules.MaxInFlight, HoldMs: rules.HoldMs,
-	}
-	if inForce&optInRules() != 0 || oldRules(&old) != *rules {
-		return nil, errOldLog
-	}
-	return &codec.Group{Op: op, ID: id, Rules: old, Name: []byte(name)}, nil
+// GroupRecord returns the record that creates a group or changes its rules.
+func GroupRecord(op codec.Op, id uint32, name string, rules *protocol.GroupRules, inForce protocol.RuleSet) *codec.GroupRules {
+	return &codec.GroupRules{Op: op, ID: id, Rules: storedRules(rules, inForce), Name: []byte(name)}
 }
 
 // oldRules converts group rules from format version 1, as stored in a GROUP record or a snapshot row. It copies every

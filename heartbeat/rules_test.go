@@ -10,13 +10,8 @@ import (
 )
 
 // record returns a GROUP_RULES record.
-func record(t testing.TB, op codec.Op, id uint32, rules protocol.GroupRules, inForce protocol.RuleSet) *codec.GroupRules {
-	t.Helper()
-	rec, err := GroupRecord(codec.NewestFormat, op, id, "g", &rules, inForce)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return rec.(*codec.GroupRules)
+func record(op codec.Op, id uint32, rules protocol.GroupRules, inForce protocol.RuleSet) *codec.GroupRules {
+	return GroupRecord(op, id, "g", &rules, inForce)
 }
 
 // Every rule is stored, and read again as it was.
@@ -29,7 +24,7 @@ func TestEveryRuleIsStored(t *testing.T) {
 	}
 	s := newStory(t)
 	named := protocol.GroupRules{MaxExpiries: 5}.Names()
-	s.append(record(t, codec.OpCreate, 2, rules, named|protocol.GroupRules{HoldMs: 1}.Names()))
+	s.append(record(codec.OpCreate, 2, rules, named|protocol.GroupRules{HoldMs: 1}.Names()))
 	g, _ := s.registry.GroupByID(2)
 	if g.Rules.GroupRules != rules || g.Rules.Limits != (Limits{Expiries: rules.MaxExpiries}) || g.Rules.InForce != named {
 		t.Errorf("%+v of\n%+v", g.Rules, rules)
@@ -40,11 +35,13 @@ func TestEveryRuleIsStored(t *testing.T) {
 func TestLimitsInForce(t *testing.T) {
 	s := newStory(t)
 	filled := protocol.GroupRules{}.WithDefaults()
-	old, err := GroupRecord(1, codec.OpCreate, 2, "g", &filled, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.append(old)
+	s.append(&codec.Group{Op: codec.OpCreate, ID: 2, Name: []byte("g"), Rules: codec.Rules{
+		InvisibleMs: filled.InvisibleMs, MaxInvisibleMs: filled.MaxInvisibleMs, MaxRenewals: filled.MaxRenewals,
+		MaxTotalMs: filled.MaxTotalMs, HeartbeatMs: filled.HeartbeatMs, SessionTimeoutMs: filled.SessionTimeoutMs,
+		BackOff: uint8(filled.BackOff), BackOffMinMs: filled.BackOffMinMs, BackOffMaxMs: filled.BackOffMaxMs,
+		MaxFailures: filled.MaxFailures, MaxExpiries: filled.MaxExpiries, MaxSessionLosses: filled.MaxSessionLosses,
+		MaxInFlight: filled.MaxInFlight, HoldMs: filled.HoldMs,
+	}})
 	want := func(what string, limits Limits) {
 		t.Helper()
 		if g, _ := s.registry.GroupByID(2); g.Rules.Limits != limits || g.Rules.GroupRules != filled {
@@ -52,29 +49,13 @@ func TestLimitsInForce(t *testing.T) {
 		}
 	}
 	want("an old record", Limits{})
-	s.append(record(t, codec.OpUpdate, 2, filled, 0))
+	s.append(record(codec.OpUpdate, 2, filled, 0))
 	want("a new record without names", Limits{})
-	s.append(record(t, codec.OpUpdate, 2, filled, protocol.GroupRules{MaxFailures: 16, MaxSessionLosses: 3}.Names()))
+	s.append(record(codec.OpUpdate, 2, filled, protocol.GroupRules{MaxFailures: 16, MaxSessionLosses: 3}.Names()))
 	want("two are named", Limits{Failures: 16, SessionLosses: 3})
 	filled.MaxFailures = 255 // no limit
-	s.append(record(t, codec.OpUpdate, 2, filled, protocol.GroupRules{MaxFailures: 255, MaxSessionLosses: 3}.Names()))
+	s.append(record(codec.OpUpdate, 2, filled, protocol.GroupRules{MaxFailures: 255, MaxSessionLosses: 3}.Names()))
 	want("one is taken away", Limits{SessionLosses: 3})
-}
-
-// A log of format version 1 gets GROUP records, and rules that those cannot store are refused.
-func TestRulesOfAnOldLog(t *testing.T) {
-	filled := protocol.GroupRules{}.WithDefaults()
-	if rec, err := GroupRecord(1, codec.OpUpdate, 1, "g", &filled, 0); err != nil || rec.Type() != codec.TypeGroup {
-		t.Errorf("%T, %v", rec, err)
-	}
-	if rec, err := GroupRecord(1, codec.OpUpdate, 1, "g", &filled, filled.Names()); err == nil {
-		t.Errorf("that a limit is in force is lost in %+v", rec)
-	}
-	ordered := filled
-	ordered.Ordered = true
-	if rec, err := GroupRecord(1, codec.OpUpdate, 1, "g", &ordered, 0); err == nil {
-		t.Errorf("a rule is lost in %+v", rec)
-	}
 }
 
 // Rules that a newer version wrote are refused, and change nothing.

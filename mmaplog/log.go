@@ -246,9 +246,8 @@ func (l *Log) sizeRing() {
 	l.ringDeltas = make([]atomic.Uint64, n)
 }
 
-// Start begins an epoch and enables appends. It appends the EPOCH record, and returns when that record is durable. If
-// the last segment has an older format version, the log continues in a new segment, subject to
-// Options.DeferUpgrade. epoch must be above Recovery().LastEpoch, and leaseMs must not be below Recovery().LastLeaseMs.
+// Start begins an epoch and enables appends. It appends the EPOCH record, and returns when that record is durable.
+// epoch must be above Recovery().LastEpoch, and leaseMs must not be below Recovery().LastLeaseMs.
 func (l *Log) Start(epoch uint32, leaseMs, wallMs int64) error {
 	r := &l.recovery
 	switch {
@@ -259,17 +258,11 @@ func (l *Log) Start(epoch uint32, leaseMs, wallMs int64) error {
 	case leaseMs < r.LastLeaseMs:
 		return fmt.Errorf("mmaplog: lease clock %d ms is behind %d ms, where the log ends", leaseMs, r.LastLeaseMs)
 	}
-	upgrade, err := l.startWriting()
-	if err != nil {
+	if err := l.startWriting(); err != nil {
 		return err
 	}
 	l.SetEpoch(epoch)
 	h := codec.Header{Type: codec.TypeEpoch, LeaseMs: leaseMs, WallMs: wallMs}
-	if upgrade && (l.o.DeferUpgrade == nil || !l.o.DeferUpgrade()) {
-		l.endSegment(&h)
-		l.o.Logger.Info("the log was upgraded to a new format version: older releases cannot open this directory",
-			slog.Uint64("version", uint64(l.version)), slog.Uint64("before", uint64(l.tailVersion)))
-	}
 	l.Append(&h, nil, nil, 0)
 	l.Kick()
 	if err := l.Sync(); err != nil {
@@ -279,17 +272,16 @@ func (l *Log) Start(epoch uint32, leaseMs, wallMs int64) error {
 	return nil
 }
 
-// startWriting opens the last segments for writing and starts the log's goroutines. upgrade reports that the last
-// segment has an older format version, and that a newer one is ready.
-func (l *Log) startWriting() (upgrade bool, err error) {
+// startWriting opens the last segments for writing and starts the log's goroutines.
+func (l *Log) startWriting() error {
 	if err := l.upgradeNext(); err != nil {
-		return false, err
+		return err
 	}
 	if err := l.openTail(); err != nil {
-		return false, err
+		return err
 	}
-	if upgrade, err = l.prepareUpgrade(); err != nil {
-		return false, err
+	if err := l.prepareUpgrade(); err != nil {
+		return err
 	}
 	for index := range l.feeders { // RecreateSegment can save a deleted file only if it is open for reading
 		if o := l.tryOpenAt(l.geo.base(index)); o != nil {
@@ -302,7 +294,7 @@ func (l *Log) startWriting() (upgrade bool, err error) {
 	l.run("flusher", l.runFlusher)
 	l.run("preallocator", l.runPreallocator)
 	l.run("ring filler", l.runRingFiller)
-	return upgrade, nil
+	return nil
 }
 
 // run starts one of the log's goroutines. A panic in any of them ends the process.

@@ -59,9 +59,6 @@ type Options struct {
 	// sizes and headers of the segment files, and before reading any record. If Begin is nil, the whole log is
 	// replayed.
 	Begin func(*Found) (From, error)
-	// DeferUpgrade, if set, is called by Start before it ends a segment of an older format version. If it returns true,
-	// the log keeps that version until the segment is full, or until the next Start.
-	DeferUpgrade func() bool
 	// OnCommit is called after Committed has advanced, by the goroutine that advanced it, with no lock held. It must
 	// not block, because that would stall writes to the disk.
 	OnCommit func()

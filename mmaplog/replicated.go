@@ -21,19 +21,13 @@ func (l *Log) Resume() error {
 	if l.started || !l.o.Replicated {
 		return errors.New("mmaplog: Resume needs a replicated log that was not started")
 	}
-	upgrade, err := l.startWriting()
-	if err != nil {
+	if err := l.startWriting(); err != nil {
 		return err
 	}
-	isMember := l.o.SourceVersion == 0
-	if upgrade && isMember {
-		l.endSegment(&codec.Header{LeaseMs: l.appender.leaseMs, WallMs: l.appender.wallMs})
-		if err := l.Sync(); err != nil {
+	if l.o.SourceVersion == 0 { // a standby must end its segments where its source does
+		if err := l.leaveOldSegment(); err != nil {
 			return err
 		}
-	}
-	if isMember && l.Version() < replicatedVersion {
-		return errors.New("mmaplog: the disk has no room for the new segment with which the log of a cluster begins")
 	}
 	l.ready.Store(true)
 	l.Kick()

@@ -6,23 +6,19 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+
+	"github.com/leasemq/leasemq/codec"
 )
 
-// If the last segment has an older format version, the log continues in a new segment, so that a segment never holds a
-// record that its version does not define. Versions never decrease from one segment to the next.
-//
-// Start first ensures that the next segment has the newest version: it calls upgradeNext before it opens the segments
-// for writing, and prepareUpgrade afterwards. It then ends the old segment with a SEGMENT_END record. After a crash at
-// any point, the next start completes the upgrade. If the disk has no room for a new segment, or the caller defers the
-// upgrade, the log continues in the old segment until that is full.
+// The header of a segment with records never changes. If the last segment has an older format version, a single broker
+// fills it first, after a FORMAT record that the caller appends. The next segment gets the newest version at the start,
+// so that releases from before that record also refuse the directory. Versions never decrease from one segment to the next.
 
 // Formats returns the oldest segment format version that this release reads, and the version that it writes.
 func Formats() (reads, writes int) { return 1, formatVersion }
 
 // Version returns the format version of the segment that is being appended to. That is the newest version, unless an
-// upgraded log has yet to leave its old segment. A record type that was introduced in version n may be appended only if
-// Version is at least n, even if the record will go into the next segment. Any goroutine may call Version after Start,
-// and the result never decreases.
+// upgraded log has yet to leave its old segment. Any goroutine may call Version after Start, and the result never decreases.
 func (l *Log) Version() uint32 {
 	if l.geo.segment(l.appended.Load()) < l.newestFrom { // endSegment publishes the new segment at once
 		return l.tailVersion
@@ -53,24 +49,30 @@ func (l *Log) upgradeNext() error {
 	return err
 }
 
-// prepareUpgrade reports whether the log should now move on to a segment of the newest format version. If the current
-// segment has an older version and the next one does not exist, it tries to create that segment.
-func (l *Log) prepareUpgrade() (bool, error) {
+// prepareUpgrade creates the next segment if the current one has an older version, and the disk has room for it.
+func (l *Log) prepareUpgrade() error {
 	next := l.geo.segment(l.recovery.End) + 1
-	if l.newestFrom < next {
-		return false, nil
+	if l.newestFrom < next || l.prepared.Load() > next {
+		return nil
 	}
-	if l.prepared.Load() > next {
-		return true, nil
+	if err := l.prepareSegment(next); !IsShortage(err) {
+		return err
 	}
-	err := l.prepareSegment(next)
-	if IsShortage(err) {
-		l.o.Logger.Warn("no disk space for a log segment of the new format: "+
-			"keeping the old format until space is freed",
-			slog.Any("error", err))
-		return false, nil
+	return nil
+}
+
+// leaveOldSegment ends the current segment of a cluster's log if it has an older version, and a newer one is ready.
+func (l *Log) leaveOldSegment() error {
+	if next := l.geo.segment(l.recovery.End) + 1; l.newestFrom >= next && l.prepared.Load() > next {
+		l.endSegment(&codec.Header{LeaseMs: l.appender.leaseMs, WallMs: l.appender.wallMs})
+		if err := l.Sync(); err != nil {
+			return err
+		}
 	}
-	return err == nil, err
+	if l.Version() < replicatedVersion {
+		return errors.New("mmaplog: the disk has no room for the new segment with which the log of a cluster begins")
+	}
+	return nil
 }
 
 // rewriteHeader rewrites the header of an empty segment. The file has a temporary name meanwhile, so if a crash tears

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -78,8 +79,8 @@ func oldLog(t testing.TB, mode IOMode) (*memFS, []kept) {
 	return fs, r.appended
 }
 
-// checkUpgraded fails unless the log has all records of before, in segments of their version, and the next ones lie in
-// segments of the newest.
+// checkUpgraded fails unless the log has all records of before, in segments of their version, fills its old segment,
+// and continues in segments of the newest version.
 func checkUpgraded(t *testing.T, fs *memFS, mode IOMode, all []kept, old [3]uint32) {
 	t.Helper()
 	checkNoGap(t, fs)
@@ -87,8 +88,15 @@ func checkUpgraded(t *testing.T, fs *memFS, mode IOMode, all []kept, old [3]uint
 	if sameRecords(t, k.own(), all) != 0 {
 		t.Fatal("there are more records than were appended")
 	}
-	if r.Version() != formatVersion {
-		t.Fatalf("records would go to a segment of version %d", r.Version())
+	if r.Version() != old[1] {
+		t.Fatalf("the log has left its old segment for one of version %d", r.Version())
+	}
+	if next := versionsIn(t, fs)[2]; next != formatVersion {
+		t.Fatalf("the next segment has version %d", next)
+	}
+	all = slices.Clone(all)
+	for r.Version() != formatVersion {
+		all = append(all, r.add(10_000))
 	}
 	added := r.add(100)
 	r.commitAll()

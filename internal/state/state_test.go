@@ -57,11 +57,7 @@ func TestASnapshotIsTheState(t *testing.T) {
 	l := newLog(t)
 	l.append(&codec.Topic{Op: codec.OpCreate, ID: 1, Queues: 2, UniqueKeyMs: 1000, Name: []byte("jobs")})
 	rules := protocol.GroupRules{}.WithDefaults()
-	group, err := heartbeat.GroupRecord(2, codec.OpCreate, 1, "g", &rules, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	l.append(group)
+	l.append(heartbeat.GroupRecord(codec.OpCreate, 1, "g", &rules, 0))
 	for offset := range uint64(5) {
 		l.message(codec.TypeMessage, 0, offset)
 	}

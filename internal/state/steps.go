@@ -41,8 +41,8 @@ func (st stepJobs) LookAtChild(p codec.ChildPlace) lease.Look {
 	return lease.Look{Progress: lease.NotReached}
 }
 
-// CanExpireSteps is false only in a cluster that has not agreed on format 12 yet. A single broker that is still in a
-// segment of an older format expires the steps once it has left that segment.
+// CanExpireSteps is false only for the records of a cluster that had not agreed on format 12 yet. Their replay must give
+// the state that they gave then.
 func (st stepJobs) CanExpireSteps() bool { return st.Format() == 0 || st.Format() >= 12 }
 
 // OwnSubscription returns the subscription of the group that has a topic's name. Only that one counts for a child job.

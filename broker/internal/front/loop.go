@@ -11,7 +11,6 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/heartbeat"
 	"github.com/leasemq/leasemq/internal/container/fairqueue"
-	"github.com/leasemq/leasemq/internal/storage/journal"
 	netconn "github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -314,9 +313,6 @@ func (l *Loop) hello(c *conn, h protocol.Header, call request.Call, b []byte) {
 		}
 		if !netconn.IsRelayed(c.peer) {
 			features &^= protocol.FeatureRelayed
-		}
-		if !l.front.Journal.Supports(journal.FormatResults) {
-			features &^= protocol.FeatureStoresResults
 		}
 		a := protocol.HelloAnswer{
 			Version: protocol.Version, Features: features, BrokerID: l.front.Identity(), Epoch: l.front.Epoch(),

@@ -41,7 +41,7 @@ func (sb *subscriptions) bindingOf(o *request.Request, group, topic string) (b b
 
 // bindNeed is what binding a group before its first pop requires of the log.
 var bindNeed = journal.Need{
-	Bytes: maxPopLogBytes, Disk: journal.ForState, Format: journal.FormatKeyHolds, What: "a binding",
+	Bytes: maxPopLogBytes, Disk: journal.ForState, What: "a binding",
 }
 
 // mayBind refuses a request that would create a subscription, if its user or the disk does not allow that. A bound

@@ -50,7 +50,7 @@ func (ad *admin) cancel(o *request.Request, r *protocol.CancelRequest) {
 func cancelNeed(groups int) journal.Need {
 	return journal.Need{
 		Bytes: node.SmallRecordBytes + groups*node.SettleBytes,
-		Disk:  journal.ForDrops, Format: journal.FormatAttempts, What: "cancelling a message",
+		Disk:  journal.ForDrops, What: "cancelling a message",
 	}
 }
 
@@ -150,7 +150,7 @@ func (ad *admin) changeOpen(o *request.Request, r *protocol.ChangeOpenRequest) {
 	list, answer := deadletter.SelectOpen(ad.Node, &sub, r)
 	need := cancelNeed(1)
 	if r.Change == protocol.RetryNow {
-		need = journal.Need{Disk: journal.ForState, Format: journal.FormatRetryNow, What: "early retries"}
+		need = journal.Need{Disk: journal.ForState, What: "early retries"}
 	}
 	need.Bytes = o.Reserved
 	switch {

@@ -1,15 +1,15 @@
 package leader
 
 import (
+	"slices"
+
 	"github.com/leasemq/leasemq/broker/internal/leader/deadletter"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/heartbeat"
-	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/text/errorprint"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
-	"slices"
 )
 
 // countRefusedRenewal counts a renewal if it was refused. A renewal that arrives after its own holder's ack is harmless
@@ -126,9 +126,6 @@ func (ls *leases) change(o *Request) {
 		case done:
 		case t.bad != protocol.OK:
 			res.Status = t.bad
-		case len(x.Checkpoint) > 0 && !ls.Journal.Supports(journal.FormatAttempts),
-			x.Cause == protocol.CauseSuspended && !ls.Journal.Supports(journal.FormatSteps):
-			res.Status = protocol.Unsupported
 		case int64(x.InvisibleMs) > int64(g.Rules.MaxInvisibleMs):
 			res.Status, res.BudgetMs = protocol.Invalid, g.Rules.MaxInvisibleMs
 		default:
@@ -138,9 +135,6 @@ func (ls *leases) change(o *Request) {
 			}
 			if cause == protocol.CausePostponed && invisibleMs > 0 {
 				invisibleMs = ls.planner.postponementMs(rec.Sub, nowMs, invisibleMs, int64(g.Rules.MaxInvisibleMs))
-			}
-			if cause == protocol.CauseUnseen && !ls.Journal.Supports(journal.FormatUnseen) {
-				cause = protocol.CauseRenew // a renewal by 0 ms releases the lease
 			}
 			c := ls.State.Leases.CheckChange(&t.receipt, lease.Change{
 				Ordinal: x.Ordinal, Cause: cause,
@@ -224,14 +218,6 @@ func (ls *leases) changeEnds(s *heartbeat.Session, sub uint32, x *codec.ChangeEn
 		ls.planner.noteRetry(&failure.Message)
 	}
 	ls.dead.NoteAttemptEnd(failure)
-}
-
-// unseenKind returns the kind of change that releases a lease that its holder never received.
-func (ls *leases) unseenKind() codec.ChangeKind {
-	if ls.Journal.Supports(journal.FormatUnseen) {
-		return codec.ChangeUnseen
-	}
-	return codec.ChangeTaken
 }
 
 func (ls *leases) countChange(group uint32, c *lease.Changed) {

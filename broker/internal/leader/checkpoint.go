@@ -33,7 +33,7 @@ func (ls *leases) checkpoint(o *Request) {
 		res = ls.settleResult(&v)
 		switch {
 		case !v.Apply:
-		case ls.mayCheckpoint() && (!v.Lost || ls.Journal.Supports(journal.FormatKeyHolds)):
+		case ls.mayCheckpoint():
 			ls.keepCheckpoint(&t.receipt, r.Data)
 		default:
 			res = protocol.SettleResult{Status: protocol.StoreFull, Token: v.Token}
@@ -42,10 +42,10 @@ func (ls *leases) checkpoint(o *Request) {
 	o.settled = append(o.settled[:0], res)
 }
 
-// mayCheckpoint reports whether the disk and the log format allow a checkpoint.
+// mayCheckpoint reports whether the disk has room for a checkpoint.
 func (ls *leases) mayCheckpoint() bool {
 	return ls.Tx.Admit(journal.Need{
-		Bytes: maxCheckpointRecordBytes, Disk: journal.ForState, Format: journal.FormatAttempts,
+		Bytes: maxCheckpointRecordBytes, Disk: journal.ForState,
 	}) == nil
 }
 

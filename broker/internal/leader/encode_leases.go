@@ -5,18 +5,14 @@ import (
 
 	"github.com/leasemq/leasemq/broker/internal/receipt"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 // This file writes the leases of a POP answer. Each message gets a row, or joins the run of the message before it.
 
-// issuesStems reports whether the receipts for w have stems, which runs need. No broker of an older format could verify
-// them after a failover.
-func (en *encoder) issuesStems(w *Pop) bool {
-	return w.conn.Features&protocol.FeatureRuns != 0 && en.Journal.Supports(journal.FormatRuns)
-}
+// issuesStems reports whether the receipts for w have stems, which runs need.
+func (w *Pop) issuesStems() bool { return w.conn.Features&protocol.FeatureRuns != 0 }
 
 // markMembers decides which messages join a run, and returns their number. An answer has no runs if its leases may
 // have different terms, or may still get them from putLeaseTerms.
@@ -53,7 +49,7 @@ func (en *encoder) appendLeases(dst []byte, w *Pop, bodyAt, recordsAt, members i
 		dst = binary.LittleEndian.AppendUint32(dst, uint32(members))
 	}
 	var stem receipt.Stem
-	withStems, rowsWritten := en.issuesStems(w), 0
+	withStems, rowsWritten := w.issuesStems(), 0
 	for i := range res.rows {
 		row := &res.rows[i]
 		id := codec.RawRecord(dst[recordsAt+int(row.record.Offset):]).ID()

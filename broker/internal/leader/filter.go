@@ -75,7 +75,7 @@ func (sb *subscriptions) setFilter(o *request.Request, r *protocol.SetFilterRequ
 	case r.DryRun, !a.Changed:
 		return
 	case o.Refused(sb.Tx.Admit(journal.Need{
-		Bytes: node.SmallRecordBytes, Disk: journal.ForState, Format: journal.FormatRules, What: "a filter",
+		Bytes: node.SmallRecordBytes, Disk: journal.ForState, What: "a filter",
 	})):
 		return
 	}

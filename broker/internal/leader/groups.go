@@ -36,26 +36,15 @@ func (ad *admin) createGroup(name string, rules protocol.GroupRules) error {
 	if err := ad.resolveStart(&rules, rules.From); err != nil {
 		return err
 	}
-	return ad.writeRules(codec.OpCreate, ad.State.Sessions.NextGroupID(), name, protocol.GroupRules{}, rules, named)
+	ad.writeRules(codec.OpCreate, ad.State.Sessions.NextGroupID(), name, protocol.GroupRules{}, rules, named)
+	return nil
 }
 
 // writeRules appends the record that creates a group or replaces its rules old. inForce is the set of rules that
 // requests have set explicitly.
-func (ad *admin) writeRules(
-	op codec.Op, id uint32, name string, old, rules protocol.GroupRules, inForce protocol.RuleSet,
-) error {
-	if rules.Fair {
-		need := journal.Need{Bytes: node.SmallRecordBytes, Format: journal.FormatFair, What: "a fair group"}
-		if err := ad.Tx.Admit(need); err != nil {
-			return err
-		}
-	}
-	rec, err := heartbeat.GroupRecord(ad.Journal.Format(), op, id, name, &rules, inForce)
-	if err != nil {
-		return request.Refusal(protocol.StoreFull, 0, err.Error())
-	}
+func (ad *admin) writeRules(op codec.Op, id uint32, name string, old, rules protocol.GroupRules, inForce protocol.RuleSet) {
 	hadKeyRules := ad.State.Leases.HasKeyRules(id)
-	ad.Tx.Append(rec)
+	ad.Tx.Append(heartbeat.GroupRecord(op, id, name, &rules, inForce))
 	ad.subs.awaitRules(id)
 	if !hadKeyRules || rules.Fair && !old.Fair { // a fair group also counts the leases of messages without a key
 		ad.keys.FindUnkeyed(id)
@@ -66,7 +55,6 @@ func (ad *admin) writeRules(
 	}
 	ad.subs.notePause(id)
 	ad.warnOfFewHeartbeats(name, old, rules)
-	return nil
 }
 
 func (ad *admin) handleCreateGroup(o *request.Request, r *protocol.GroupRequest) {
@@ -97,10 +85,10 @@ func (ad *admin) updateGroup(o *request.Request, r *protocol.GroupRequest) {
 		return
 	}
 	ad.subs.resolvePause(&rules, r.Rules.PauseMs)
-	if o.Refused(ad.resolveStart(&rules, r.Rules.From)) ||
-		o.Refused(ad.writeRules(codec.OpUpdate, g.ID, r.Name, old, rules, g.Rules.InForce|r.Rules.Names())) {
+	if o.Refused(ad.resolveStart(&rules, r.Rules.From)) {
 		return
 	}
+	ad.writeRules(codec.OpUpdate, g.ID, r.Name, old, rules, g.Rules.InForce|r.Rules.Names())
 	ad.stalls.rulesChanged(g.ID, &old, &rules)
 	for _, slot := range ad.State.Leases.SubsOfGroup(g.ID) { // a cap may have been raised
 		ad.subs.markAllActive(slot)
@@ -157,7 +145,7 @@ func (ad *admin) setKeyLimit(o *request.Request, r *protocol.SetKeyLimitRequest)
 	default:
 		o.Refused(ad.Tx.Admit(journal.Need{
 			Bytes: node.SmallRecordBytes, Disk: journal.ForState,
-			Format: journal.FormatRules, What: "the limits of a key",
+			What: "the limits of a key",
 		}))
 	}
 	if o.Status != protocol.OK {

@@ -80,7 +80,7 @@ func (ls *leases) mayExtend(
 		most, rule = total, "the longest total time of a lease"
 	}
 	need := journal.Need{
-		Bytes: changeBytes, Disk: journal.ForState, Format: journal.FormatAttempts, What: "extended leases",
+		Bytes: changeBytes, Disk: journal.ForState, What: "extended leases",
 	}
 	switch {
 	case o.Refused(ls.Tx.Admit(need)):

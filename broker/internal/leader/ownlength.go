@@ -49,7 +49,7 @@ func (en *encoder) fitLeases(w *Pop, frame []byte) bool {
 	}
 	need := journal.Need{
 		Bytes: len(w.result.lengths)*changeEntryBytes + node.SmallRecordBytes,
-		Disk:  journal.ForState, Format: journal.FormatRules,
+		Disk:  journal.ForState,
 	}
 	_, err := en.Write(need, func(*journal.Tx) error {
 		if en.subs.bySlot[w.sub].id == w.subID {

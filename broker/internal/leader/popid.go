@@ -84,7 +84,7 @@ func (ps *pops) superseded(w *Pop) bool {
 func (ps *pops) releaseLostAnswer(w *Pop, mark lease.PopMark) {
 	rec := ps.leases.beginChange(mark.Sub, w.session)
 	ps.State.Leases.EachOf(w.sessSlot, mark.Token, func(queue uint16, offset uint64, _ lease.Granted) {
-		rec.Entries = append(rec.Entries, codec.ChangeEntry{Queue: queue, Kind: ps.leases.unseenKind(), Offset: offset, Token: mark.Token})
+		rec.Entries = append(rec.Entries, codec.ChangeEntry{Queue: queue, Kind: codec.ChangeUnseen, Offset: offset, Token: mark.Token})
 	})
 	if len(rec.Entries) > 0 {
 		ps.Stats.PopsGivenBack.Add(uint64(len(rec.Entries)))

@@ -17,7 +17,7 @@ import (
 const maxResetBytes = 2*node.SmallRecordBytes + (codec.NewStartBytes+codec.QueueOwnerBytes)*protocol.MaxQueuesPerTopic
 
 // resetNeed is what a reset requires of the log.
-var resetNeed = journal.Need{Bytes: maxResetBytes, Disk: journal.ForState, Format: journal.FormatRules, What: "a reset"}
+var resetNeed = journal.Need{Bytes: maxResetBytes, Disk: journal.ForState, What: "a reset"}
 
 // resetGroup moves a group's position in a topic, and binds the group if necessary. A worker completes the request,
 // because it may search the log.
@@ -109,14 +109,10 @@ func (ad *admin) moveGroup(r *protocol.ResetGroupRequest, subID uint32, starts [
 	if features&protocol.FeatureStepRecovery != 0 {
 		a.Suspended = counts
 	}
-	need, err := ad.keepCancelled(slot, &rec, a.Rows)
-	if err != nil || r.DryRun {
+	if err := ad.keepCancelled(slot, &rec, a.Rows); err != nil || r.DryRun {
 		return a, err
 	}
-	if rec.KeepSuspended {
-		need.Format, need.What = journal.FormatStepRecovery, "a reset that keeps suspended jobs"
-	}
-	_, err = ad.Tx.Write(need, func(*journal.Tx) { ad.reset(slot, r.Topic, &rec) })
+	_, err := ad.Tx.Write(resetNeed, func(*journal.Tx) { ad.reset(slot, r.Topic, &rec) })
 	ad.serveWaitingPops()
 	return a, err
 }
@@ -131,7 +127,7 @@ func (ad *admin) keepSuspended(
 		return nil, 0
 	}
 	counts, total := make([]protocol.ResetSuspended, len(rows)), uint64(0)
-	keeps := to != protocol.ResetToLatest && ad.Journal.Supports(journal.FormatStepRecovery)
+	keeps := to != protocol.ResetToLatest
 	for i, n := range ad.State.Leases.CountKept(slot, rec.Queues) {
 		if !keeps {
 			counts[i].Ended = n.SuspendedBelow
@@ -148,16 +144,16 @@ func (ad *admin) keepSuspended(
 }
 
 // keepCancelled decides whether a reset keeps the cancellations from its new position on. If so, it updates rec and the
-// counts in rows. It returns what the reset requires of the log.
-func (ad *admin) keepCancelled(slot uint32, rec *codec.Reset, rows []protocol.ResetQueue) (journal.Need, error) {
+// counts in rows.
+func (ad *admin) keepCancelled(slot uint32, rec *codec.Reset, rows []protocol.ResetQueue) error {
 	if isReplay(rows) {
-		return resetNeed, nil
+		return nil
 	}
 	starts := make([]codec.NewStart, len(rows))
 	for i := range rows {
 		starts[i] = codec.NewStart{Queue: rows[i].Queue, Next: rows[i].Next}
 	}
-	need, passed := resetNeed, 0 // a cancelled message that the group has passed needs an entry again
+	passed := 0 // a cancelled message that the group has passed needs an entry again
 	for i, offsets := range ad.State.Leases.CancelledFrom(slot, starts) {
 		rows[i].Again -= uint64(len(offsets))
 		for _, offset := range offsets {
@@ -167,14 +163,11 @@ func (ad *admin) keepCancelled(slot uint32, rec *codec.Reset, rows []protocol.Re
 			}
 		}
 	}
-	if rec.KeepCancelled {
-		need.Format, need.What = journal.FormatKeepCancelled, "a reset that keeps jobs cancelled"
-	}
 	if passed > 0 && ad.State.Leases.Tracked()+passed > ad.Limits.Unsettled {
-		return need, node.AtLimit("the reset would leave too many cancelled jobs ahead of the group", "unsettled",
+		return node.AtLimit("the reset would leave too many cancelled jobs ahead of the group", "unsettled",
 			ad.Limits.Unsettled)
 	}
-	return need, nil
+	return nil
 }
 
 // isReplay reports whether a reset moves a group back and skips no open job. A cursor alone does not tell the direction,

@@ -77,15 +77,13 @@ func (ls *leases) finish(settle *codec.Settle, r *lease.Receipt, lostGrant bool,
 		ls.appendResult(settle, r, lostGrant, &rec.Result)
 	case !recorded:
 		addSettle(settle, r, lostGrant)
-	case ls.Journal.Supports(journal.FormatResultCopies):
+	default:
 		rec.RanMs = uint32(min(max(ls.HeldMs(r.Token, r.GrantMs, ls.NowMs()), 1), math.MaxUint32))
 		if s, ok := ls.State.Sessions.Session(r.Session); ok {
 			consumer, _ := ls.State.Sessions.Names(s.Slot)
 			rec.Consumer = []byte(consumer)
 		}
 		ls.appendResult(settle, r, lostGrant, &rec)
-	default:
-		ls.appendResult(settle, r, lostGrant, &rec.Result)
 	}
 	ls.waits.EndAttempt(r, x.OutputBytes, !recorded && rec.Kind == codec.ResultLost)
 	return discarded
@@ -124,7 +122,7 @@ func (ls *leases) appendResult(settle *codec.Settle, r *lease.Receipt, lostGrant
 // admitResult returns the refusal of a record with dataBytes of the result of r, or nil. Unless a parent waits for it,
 // even a record without data is refused before grants are, so that consumers keep the space to drain a full disk.
 func (ls *leases) admitResult(r *lease.Receipt, dataBytes int) error {
-	need := journal.Need{Bytes: resultRecordBytes + dataBytes, Disk: journal.ForResults, Format: journal.FormatResults, What: "results"}
+	need := journal.Need{Bytes: resultRecordBytes + dataBytes, Disk: journal.ForResults, What: "results"}
 	err := ls.Tx.Admit(need)
 	if err != nil && ls.steps.IsAwaited(r) {
 		need.Disk = journal.ForAwaitedResults

@@ -308,7 +308,7 @@ const stalledText = "its consumer was stalled: no progress for longer than the g
 // releaseLeases releases leases of a stalled session as CHANGE_LEASE would, except that each counts as an expiry. If
 // the write is refused, a later check tries again.
 func (sl *stalls) releaseLeases(live *heartbeat.Live, list []keyhold.Revocation) {
-	need := journal.Need{Bytes: len(list)*changeBytes + node.SmallRecordBytes, Format: journal.FormatStalled}
+	need := journal.Need{Bytes: len(list)*changeBytes + node.SmallRecordBytes}
 	if len(list) > 0 {
 		sl.TryWrite(need, func(*journal.Tx) { sl.writeReleases(live, list) })
 	}

@@ -51,12 +51,12 @@ func (ps *pops) flagSteps(w *Pop) {
 		return
 	}
 	flags, forAll := ps.steps.CommonFlags(w.subID)
-	flags = ps.steps.FlagsForClient(flags, w.conn.Features)
+	flags = steps.FlagsForClient(flags, w.conn.Features)
 	for i := range w.result.rows {
 		row := &w.result.rows[i]
 		if row.steps = flags; !forAll {
 			job := codec.JobPlace{Sub: w.subID, Queue: row.queue, Offset: row.offset}
-			row.steps = ps.steps.FlagsForClient(ps.steps.Flags(job, w.topic), w.conn.Features)
+			row.steps = steps.FlagsForClient(ps.steps.Flags(job, w.topic), w.conn.Features)
 		}
 	}
 }

@@ -97,7 +97,7 @@ func (ad *admin) updateTopic(o *request.Request, r *protocol.UpdateTopicRequest)
 		return
 	}
 	// Keep keys on their queues, in order.
-	if x := t.At(slot); more > 0 && x.KeyQueues == 0 && ad.Journal.Supports(journal.FormatRules) {
+	if x := t.At(slot); more > 0 && x.KeyQueues == 0 {
 		ad.Tx.Append(x.RulesRecord(x.Rules, have))
 	}
 	rec := codec.Topic{
@@ -195,10 +195,6 @@ func (ad *admin) isEmpty(topicSlot uint32) bool {
 
 // putTopic creates or updates a topic and its limits, which internal/storage/retention/topics.go enforces.
 func (ad *admin) putTopic(o *request.Request, r *protocol.PutTopicRequest) {
-	if len(r.Rules) > 0 &&
-		o.Refused(ad.Tx.Admit(journal.Need{Format: journal.FormatRules, What: "the limits of a topic"})) {
-		return
-	}
 	queues, err := priority.Prepare(ad.Node, r)
 	if o.Refused(err) || o.Refused(ad.sender.PrepareUniqueUntil(r)) {
 		return
@@ -236,7 +232,7 @@ func (ad *admin) topicToUse(o *request.Request, name string) (slot uint32, err e
 		return slot, nil
 	case !o.Create, deadletter.IsTopic(name) && !ad.mayMakeDeadTopic(o.User, name):
 		return 0, o.NotCreated(protocol.NamesOfTopics, name)
-	case deadletter.IsTopic(name) && ad.Journal.Supports(journal.FormatAttempts):
+	case deadletter.IsTopic(name):
 		slot, err = ad.makeDeadTopic(name)
 	default:
 		slot, err = ad.createTopic(o.User, name, send.NewTopicQueues, 0)

@@ -264,7 +264,7 @@ func (ld *Leader) Abandon(w *Pop) {
 		for _, row := range w.result.rows {
 			if got, ok := ld.State.Leases.Granted(w.sub, row.queue, row.offset); ok && got.Token == w.result.token {
 				rec.Entries = append(rec.Entries, codec.ChangeEntry{
-					Queue: row.queue, Kind: ld.leases.unseenKind(), Offset: row.offset, Token: w.result.token,
+					Queue: row.queue, Kind: codec.ChangeUnseen, Offset: row.offset, Token: w.result.token,
 				})
 			}
 		}

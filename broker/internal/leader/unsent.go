@@ -173,7 +173,7 @@ func (ua *unsentAnswers) extendDue(nowMs int64) (more bool) {
 // sessionEnding releases the unsent leases of a session as unseen.
 func (ua *unsentAnswers) sessionEnding(session uint64) {
 	for _, a := range ua.bySession[session] {
-		ua.change(a, ua.leases.unseenKind(), 0)
+		ua.change(a, codec.ChangeUnseen, 0)
 		a.released = true
 	}
 	delete(ua.bySession, session)
@@ -182,7 +182,7 @@ func (ua *unsentAnswers) sessionEnding(session uint64) {
 // change applies one change to all leases of an answer, and reports whether the log had room for it.
 func (ua *unsentAnswers) change(a *unsentAnswer, kind codec.ChangeKind, atMs int64) bool {
 	need := journal.Need{
-		Bytes: protocol.MaxPopMessages*changeEntryBytes + node.SmallRecordBytes, Format: journal.FormatRules, Extra: true,
+		Bytes: protocol.MaxPopMessages*changeEntryBytes + node.SmallRecordBytes, Extra: true,
 	}
 	return ua.TryWrite(need, func(*journal.Tx) {
 		rec := ua.leases.beginChange(a.subID, a.session)
@@ -215,7 +215,7 @@ func (ua *unsentAnswers) send(w *Pop, frame []byte) (withdrawn []undeliverableRo
 			again = again || got.After == lease.CauseUnseen
 		})
 		if !again {
-			ua.change(a, ua.leases.unseenKind(), 0)
+			ua.change(a, codec.ChangeUnseen, 0)
 		}
 	}
 	held := make([]lease.Granted, len(res.rows))

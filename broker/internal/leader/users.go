@@ -39,7 +39,7 @@ func (ad *admin) putUser(o *request.Request, r *protocol.PutUserRequest) {
 	case r.Create && rules.Len() >= maxUsers:
 		o.Refuse(protocol.LimitExceeded, maxUsers, fmt.Sprintf("there are %d users", maxUsers))
 	default:
-		o.Refused(ad.Tx.Admit(userNeed(r.Rights)))
+		o.Refused(ad.Tx.Admit(journal.Need{Bytes: maxUserRecordBytes, Disk: journal.ForState, What: "users"}))
 	}
 	if o.Status != protocol.OK {
 		return
@@ -70,18 +70,6 @@ func (ad *admin) putUser(o *request.Request, r *protocol.PutUserRequest) {
 	if known && r.SetRights {
 		ad.shares.RevokeAll()
 	}
-}
-
-// userNeed is what the record of a user with new rights requires of the log.
-func userNeed(rights []protocol.UserRight) journal.Need {
-	need := journal.Need{Bytes: maxUserRecordBytes, Disk: journal.ForState, Format: journal.FormatUsers, What: "users"}
-	if slices.ContainsFunc(rights, func(x protocol.UserRight) bool { return x.Actions&protocol.MayCancel != 0 }) {
-		need.Format, need.What = journal.FormatCancelRight, "the right to cancel"
-	}
-	if slices.ContainsFunc(rights, func(x protocol.UserRight) bool { return x.Actions&protocol.MaySignal != 0 }) {
-		need.Format, need.What = journal.FormatSteps, "the right to signal"
-	}
-	return need
 }
 
 // othersAdminister reports whether there is an administrator other than u.

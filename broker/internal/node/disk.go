@@ -309,23 +309,6 @@ func (nd *Node) noteForeignBytes() {
 	nd.disk.foreign.Store(max(nd.disk.total.Load()-nd.disk.free.Load()-nd.storedBytes(), 0))
 }
 
-// deferUpgrade reports whether the log should keep an old format for now. A new format begins with a new segment, which
-// wastes the rest of the current one. On a nearly full disk, that would stop the sends and pops that worked before the
-// upgrade. The log calls deferUpgrade during Start, under the lock.
-func (nd *Node) deferUpgrade() bool {
-	_ = nd.disk.refresh(nd.Log) // CheckDisk reports errors
-	nd.noteForeignBytes()
-	d := nd.Disk()
-	// One segment is for the new format, and one for the reserve, which a restored directory has yet to take.
-	lack := 2*d.Segment - d.Spare(journal.ForMessages)
-	if format := nd.Journal.Format(); lack > 0 && format < codec.NewestFormat {
-		nd.Logger.Warn("the disk is nearly full, so the new format begins only with the next segment, although older releases "+
-			"cannot open this directory: to use newer features sooner, free some space and restart the broker",
-			"format", format, "more needed", lack)
-	}
-	return lack > 0
-}
-
 // SegmentReady reports whether a send of this many bytes can be decided now, after requests that may append othersBytes.
 // If the next segment is late, the send waits rather than use the space that acks need should the allocation fail. If
 // the allocation has failed, the send does not wait, and checkDiskFor decides. SegmentReady needs no lock.

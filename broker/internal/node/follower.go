@@ -137,11 +137,7 @@ func (f *follower) Format() uint32 { return f.Journal.Format() }
 
 // RaiseFormat implements quorum.Store.
 func (f *follower) RaiseFormat() (err error) {
-	f.Hold(func(tx *journal.Tx) {
-		_, err = tx.Write(journal.Need{Bytes: SmallRecordBytes}, func(tx *journal.Tx) {
-			tx.Append(&codec.Format{Version: codec.NewestFormat})
-		})
-	})
+	f.Hold(func(tx *journal.Tx) { err = tx.RaiseFormat(codec.NewestFormat) })
 	return err
 }
 

@@ -110,7 +110,6 @@ func (nd *Node) recoverState() (err error) {
 			Dir: o.Dir, IO: o.IO, Policy: o.Fsync, Interval: o.FsyncInterval, FS: o.FS, Logger: nd.Logger,
 			SegmentBytes: o.SegmentBytes, RingBytes: o.RingBytes, OpenSegments: openSegments(FileLimit()),
 			OnCommit: nd.front.Committed, OnFlush: nd.onFlush, OnAllocate: nd.onAllocate, OnRoom: nd.onSegment, OnFail: nd.Fail,
-			DeferUpgrade: nd.deferUpgrade,
 		},
 		Clock: nd.Clock, LockWait: o.LockWait, Quorum: o.Quorum, Found: nd.beforeReplay, Replayed: nd.replayed,
 		Sync: nd.syncIndexes, Misfit: nd.misfit, CheckDisk: nd.checkDiskFor, Failed: nd.HasFailed.Load,
@@ -174,11 +173,15 @@ func (nd *Node) Start(first func()) error {
 		f.stopFollowing()
 		nd.Hold(f.finishFollowing)
 	}
+	isNew := nd.Epoch() == 0
 	if err := nd.Journal.Start(); err != nil {
 		_ = nd.disk.refresh(nd.Log)
 		if advice := nd.segmentAdvice(); advice != "" && mmaplog.IsShortage(err) {
 			err = fmt.Errorf("%s: %w", advice, err)
 		}
+		return err
+	}
+	if err := nd.beginFormat(isNew); err != nil {
 		return err
 	}
 	found, cutFile := nd.Log.Recovery(), journal.CutFile(nd.Options.Dir)
@@ -218,6 +221,24 @@ func (nd *Node) Start(first func()) error {
 		nd.Later(func() { nd.Logger.Info("recovered", args...) })
 	})
 	return nd.Err()
+}
+
+// beginFormat gives an old log the format in which this node writes. It must precede every other write. The log
+// of a new cluster needs the record too, because its segments have an older version.
+func (nd *Node) beginFormat(isNew bool) (err error) {
+	format, before := uint32(codec.NewestFormat), nd.Journal.Format()
+	if q := nd.Options.Quorum; q != nil {
+		format = q.BaseFormat()
+	}
+	if before >= format {
+		return nil
+	}
+	nd.Hold(func(tx *journal.Tx) { err = tx.RaiseFormat(format) })
+	if err == nil && !isNew {
+		nd.Logger.Info("the log was upgraded to a new format version: older releases cannot open this directory",
+			"version", format, "before", before)
+	}
+	return err
 }
 
 // beforeReplay opens the scheduler, which needs the log and the state from the snapshot.

@@ -102,10 +102,10 @@ func TestOneClockThatIsSetChangesNoDueTime(t *testing.T) {
 func TestClockThatIsCorrectedAtBootMovesNoTime(t *testing.T) {
 	t.Parallel()
 	const behind = -48 * time.Hour
-	for name, oldOthers := range map[string]bool{"in one version": false, "beside older versions": true} {
+	for name, noEstimates := range map[string]bool{"with estimates of the delay clock": false, "without them": true} {
 		t.Run(name, func(t *testing.T) {
 			tell(t, nil, func(t *testing.T, s *story) {
-				if oldOthers {
+				if noEstimates {
 					s.net.rewriteReports(func(r *report) { r.ClockMs = 0 })
 				}
 				wrong := s.others(s.first)[0]

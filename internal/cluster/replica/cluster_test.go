@@ -2,6 +2,7 @@ package replica
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -58,6 +59,8 @@ func (r *random) upTo(d time.Duration) time.Duration { return time.Duration(r.in
 // cluster is a set of nodes with their network. Only the test's goroutine starts and stops nodes.
 type cluster struct {
 	login client.Login // for new clients, if the cluster has users
+	// baseFormat replaces codec.BaseFormat for the nodes that start, unless it is 0.
+	baseFormat uint32
 
 	t       *testing.T
 	rnd     *random
@@ -280,6 +283,7 @@ func (x *node) tryStart() error {
 	if err != nil {
 		return err
 	}
+	r.baseFormat = cmp.Or(x.c.baseFormat, r.baseFormat)
 	x.locked(func() {
 		s := r.dir.load()
 		if s.ID == x.told.ID && (s.Term < x.told.Term || s.Term == x.told.Term && x.told.Vote != 0 && s.Vote != x.told.Vote) {

@@ -30,7 +30,7 @@ const (
 type manifest struct {
 	First         uint64 `json:"first"` // position of the oldest segment file
 	End           uint64 `json:"end"`   // of a committed entry
-	Index         uint64 `json:"index"` // of that entry; an old release leaves it out
+	Index         uint64 `json:"index"` // of that entry
 	Term          uint64 `json:"term"`  // of that entry
 	Snapshot      uint64 `json:"snapshot"`
 	SnapshotBytes int64  `json:"snapshot_bytes"`
@@ -50,11 +50,8 @@ type manifest struct {
 // manifestFor describes a copy for the member that asks. It returns nil if this node cannot provide one now.
 func (n *instance) manifestFor(request *note) *manifest {
 	stable, err := n.entries.get(n.stableIndex)
-	x, isMember := n.members.withID(request.From)
+	_, isMember := n.members.withID(request.From)
 	if !isMember || err != nil || stable.Index < max(n.members.Index, 1) {
-		return nil
-	}
-	if request.Format == 0 && (n.lead == nil || !x.Learner) { // an old release takes any source for its leader
 		return nil
 	}
 	m := &manifest{

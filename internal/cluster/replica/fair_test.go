@@ -2,10 +2,8 @@ package replica
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -198,20 +196,5 @@ func TestFairnessHoldsThroughFailOvers(t *testing.T) {
 		if t.Logf("%d starts were checked in %d fail-overs", l.checked, rounds); l.checked < rounds {
 			t.Error("too few starts were checked")
 		}
-	})
-}
-
-func TestFairGroupIsRefusedUntilAllNodesKnowIt(t *testing.T) {
-	tell(t, func(c *cluster) { c.net.pretendOld(c.nodes[1], c.nodes[2]) }, func(t *testing.T, s *story) {
-		s.leadWith(s.nodes[0])
-		fair := client.GroupOptions{Fair: true}
-		for _, err := range []error{s.CreateGroupWith(s.ctx, "new", fair), s.UpdateGroupWith(s.ctx, "g", fair)} {
-			if !errors.Is(err, client.ErrUnsupported) || !strings.Contains(err.Error(), "fair group") {
-				t.Errorf("with an old node, the rule gets %v", err)
-			}
-			t.Log(err)
-		}
-		s.net.pretendOld()
-		s.eventually("the rule is accepted", time.Minute, func() bool { return s.UpdateGroupWith(s.ctx, "g", fair) == nil })
 	})
 }

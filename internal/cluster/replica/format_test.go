@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker"
-	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/storage/quorum"
 )
 
@@ -78,10 +77,10 @@ func TestLogOfAClusterOpensAsASingleBroker(t *testing.T) {
 		must(t, err)
 		defer e.Abort()
 		for _, stat := range e.Stats() {
-			if stat.Name == "topics" && stat.Value == 1 && e.Log().Version() == codec.NewestFormat {
+			if stat.Name == "topics" && stat.Value == 1 {
 				return
 			}
 		}
-		t.Errorf("the log has version %d, and the broker reports %v", e.Log().Version(), e.Stats())
+		t.Errorf("the broker reports %v", e.Stats())
 	})
 }

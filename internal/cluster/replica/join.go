@@ -49,15 +49,14 @@ func isDamage(err error) bool {
 type source struct {
 	*manifest  // nil if the node offers no copy
 	from       *link
-	isOld      bool  // it runs an old release
 	answeredMs int64 // by this node's wall clock
 }
 
 func (s *source) leads() bool { return s.manifest != nil && s.Leader == s.from.name }
 
 // findSource asks all peers except some for a manifest, and returns the leader's or else the one that ends latest. Its
-// manifest is nil if there is none. It also returns all answers that it has waited for.
-func (r *Replica) findSource(ctx context.Context, except ...*link) (best source, answers []source) {
+// manifest is nil if there is none.
+func (r *Replica) findSource(ctx context.Context, except ...*link) (best source) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	results := make(chan *source, len(r.links))
@@ -72,10 +71,7 @@ func (r *Replica) findSource(ctx context.Context, except ...*link) (best source,
 				results <- nil
 				return
 			}
-			if answer.Format == 0 && answer.Manifest != nil { // of an old release, only the leader answers
-				answer.Manifest.Leader = k.name
-			}
-			results <- &source{answer.Manifest, k, answer.Format == 0, r.clock.Wall().UnixMilli()}
+			results <- &source{answer.Manifest, k, r.clock.Wall().UnixMilli()}
 		}()
 	}
 	for range r.links {
@@ -83,13 +79,13 @@ func (r *Replica) findSource(ctx context.Context, except ...*link) (best source,
 		if s == nil {
 			continue
 		}
-		if answers = append(answers, *s); s.leads() {
-			return *s, answers
+		if s.leads() {
+			return *s
 		} else if s.manifest != nil && (best.manifest == nil || s.End > best.End) {
 			best = *s
 		}
 	}
-	return best, answers
+	return best
 }
 
 // copyFrom makes one attempt to replace the node's data. If it fails halfway, the stored phase makes Run continue it.
@@ -117,7 +113,7 @@ func (r *Replica) join(ctx context.Context) {
 	var tried []*link // the data of a source may be damaged, so the others come first after a failure
 	for s := r.dir.load(); s.Phase != "" && r.removed.Load() != s.ID && ctx.Err() == nil; s = r.dir.load() {
 		r.status.Store(&Status{Joining: true, Problem: "the node is waiting for a copy of the data"})
-		if from, _ := r.findSource(ctx, tried...); from.manifest != nil && from.Index >= s.Floor {
+		if from := r.findSource(ctx, tried...); from.manifest != nil && from.Index >= s.Floor {
 			r.copyFrom(ctx, from, s.Floor)
 			tried = append(tried, from.from)
 		} else if len(tried) > 0 {
@@ -133,7 +129,7 @@ func (r *Replica) join(ctx context.Context) {
 func (r *Replica) catchUp(ctx context.Context, behind behindError) {
 	r.logger.Info("this node catches up with a copy", "reason", behind.why)
 	for began := time.Now(); time.Since(began) < retryOpenAfter && ctx.Err() == nil; sleep(ctx, reportEvery) {
-		if from, _ := r.findSource(ctx); from.manifest != nil && from.Index >= behind.floor {
+		if from := r.findSource(ctx); from.manifest != nil && from.Index >= behind.floor {
 			r.copyFrom(ctx, from, behind.floor)
 			return
 		}
@@ -145,31 +141,25 @@ func (r *Replica) catchUp(ctx context.Context, behind behindError) {
 //
 // The node cannot know what it has confirmed, so it takes the floor from a leader's last entry. That leader may have
 // been replaced without knowing it, so the node also waits until it has committed a later entry of its term.
-func (r *Replica) repair(ctx context.Context, cause error) error {
+func (r *Replica) repair(ctx context.Context, cause error) {
 	if d, ok := errors.AsType[*mmaplog.DamageError](cause); ok { // its own text advises a single broker
 		cause = fmt.Errorf("%s is damaged at byte %d: %s", d.File, d.Offset, d.What)
 	}
-	hasWaited := r.damaged.Swap(true)
-	if !hasWaited {
+	if !r.damaged.Swap(true) {
 		r.logger.Error("this node cannot go on with its data, and asks the cluster for a new copy", "reason", cause)
 	}
 	r.status.Store(&Status{Joining: true, Problem: "the node's log is damaged or missing, and it is waiting for a copy"})
 	var claim *manifest
 	for began := time.Now(); time.Since(began) < retryOpenAfter && ctx.Err() == nil; sleep(ctx, reportEvery) {
-		switch from, answers := r.findSource(ctx); {
+		switch from := r.findSource(ctx); {
 		case !from.leads():
-			if hasWaited && r.mayHaveOldLeader(answers) {
-				r.damaged.Store(false)
-				return r.startOver(cause)
-			}
 		case claim == nil || claim.SourceTerm != from.SourceTerm:
 			claim = from.manifest
 		case from.Term == claim.SourceTerm && from.Index > claim.LastIndex:
 			r.copyFrom(ctx, from, claim.LastIndex)
-			return nil
+			return
 		}
 	}
-	return nil
 }
 
 // startOver gives up the node's ID. The leader then replaces that ID, and the node joins as a new member.

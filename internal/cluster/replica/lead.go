@@ -28,9 +28,11 @@ type leadership struct {
 	change        *change   // of members, from its beginning until it is applied; its Index is 0 until it is in the log
 	handedOver    time.Time // when the leader last tried to pass the lead on because its disk is nearly full
 	warned        time.Time // when it last logged that an entry is not committed
-	refusedOld    time.Time // when it last logged that a node is too old to join
+	warnedOfOld   time.Time // when it last logged that a node is too old
 	givingWay     time.Time // when it began to give way for being sick; zero unless that is under way
 	warnedOfClock time.Time
+
+	awaitedNodes string // the names of the members that are too old for this node to take over
 
 	takingOver bool
 	appends    atomic.Bool // the engine leads
@@ -83,7 +85,8 @@ func (n *instance) beginRounds() {
 		// The engine takes the whole log for committed, which it is once an entry of this term is. It also sets its
 		// clocks for good.
 		n.agreeOnClock()
-		if l.takingOver = !n.declinesLead() && n.stableIndex >= l.firstIndex && n.r.agreed.isAgreed(); l.takingOver {
+		l.takingOver = !n.declinesLead() && !n.awaitsUpgrades() && n.stableIndex >= l.firstIndex && n.r.agreed.isAgreed()
+		if l.takingOver {
 			l.takeOver.Go(n.takeOver)
 		}
 		return
@@ -112,11 +115,8 @@ func (n *instance) beginRounds() {
 
 // takeOver runs beside the Raft loop, because it may take longer than an election timeout.
 func (n *instance) takeOver() {
-	isFirstLeader := n.engine.Epoch() == 0
 	err := n.engine.Lead()
-	if n.lead.appends.Store(err == nil); err == nil && isFirstLeader {
-		n.awaitFormat()
-	}
+	n.lead.appends.Store(err == nil)
 	if n.ctx.Err() != nil {
 		return
 	} else if err != nil {

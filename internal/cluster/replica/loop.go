@@ -113,7 +113,6 @@ type peerState struct {
 	numBreaks     int       // how often its connection for entries was replaced since matched has changed
 	creditedBytes int64     // the report.ReceivedBytes that last counted as progress
 	receiving     bool      // its newest report shows more bytes of entries than the one before
-	offered       uint64    // the index of the newest snapshot that was offered to it
 	skew          skewEstimate
 	diverged      bool
 	otherSettings []string // the names of its settings that differ from the leader's
@@ -281,9 +280,7 @@ func (n *instance) step(in received) error {
 	if t := m.GetType(); t == pb.MsgAppResp || t == pb.MsgHeartbeatResp {
 		p.term = m.GetTerm()
 	}
-	if m.GetType() == pb.MsgAppResp && m.GetReject() {
-		n.restartOldFollower(p, m)
-	} else if m.GetType() == pb.MsgAppResp && m.GetIndex() > p.matched {
+	if m.GetType() == pb.MsgAppResp && !m.GetReject() && m.GetIndex() > p.matched {
 		p.matched, p.advanced = m.GetIndex(), time.Now()
 		p.numBreaks, p.creditedBytes = 0, p.report.ReceivedBytes
 	}

@@ -168,8 +168,6 @@ func (n *instance) handleNote(k *link, m *note) error {
 	switch {
 	case m.Kind == noteRemoved && m.To == n.opens.ID:
 		return errRemoved
-	case m.Kind == noteStartOver && m.To == n.opens.ID && m.Term == n.vote[0]: // a later leader may have the records
-		return fmt.Errorf("the leader has deleted records that this node lacks: %w", errStartOver)
 	case m.Kind != noteReport || m.Report == nil:
 		return nil
 	}

@@ -329,18 +329,6 @@ func TestDifferentStatesAreReported(t *testing.T) {
 	})
 }
 
-func TestLateNoteOfAFormerLeaderMakesNoNodeStartOver(t *testing.T) {
-	tell(t, nil, func(t *testing.T, s *story) {
-		x, term := s.others(s.first)[0], s.first.replica.Status().Term
-		s.send("one")
-		s.leadWith(s.others(s.first)[1])
-		s.wantEqualNodes()
-		s.first.replica.links[x.name].sendNote(&note{Kind: noteStartOver, To: x.id, Term: term})
-		time.Sleep(time.Second)
-		x.checkID()
-	})
-}
-
 // A node answers a message of an earlier term with an acknowledgement of index 0 in its own term. That answer can reach
 // a sender that has been elected again.
 func TestAnswerToAMessageOfAnEarlierTermMakesNoNodeStartOver(t *testing.T) {

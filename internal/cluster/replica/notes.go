@@ -15,9 +15,8 @@ import (
 
 // The kinds of notes.
 const (
-	noteReport    = "report"     // every node sends one regularly
-	noteRemoved   = "removed"    // the receiver is no longer a member
-	noteStartOver = "start over" // the receiver needs deleted records, and one of the two runs an old release
+	noteReport  = "report"  // every node sends one regularly
+	noteRemoved = "removed" // the receiver is no longer a member
 	// Requests, and their answer.
 	noteManifest = "manifest" // what the sender has to copy
 	noteSegment  = "segment"  // Bytes of the log's files at Position
@@ -25,7 +24,7 @@ const (
 	noteRecord   = "record"   // the committed record at Position
 	noteRestore  = "restore"  // the receiver's record at Position seems to be damaged
 	noteSuspect  = "suspect"  // the receiver's snapshot seems to be damaged
-	noteProbe    = "probe"    // only shows that a large frame arrives; every release answers it
+	noteProbe    = "probe"    // only shows that a large frame arrives
 	noteAnswer   = "answer"
 )
 
@@ -34,16 +33,15 @@ const answerTime = 2 * time.Second
 
 type note struct {
 	Kind     string    `json:"kind"`
-	From     uint64    `json:"from"`           // node ID
-	To       uint64    `json:"to,omitempty"`   // node ID, of the notes that must not reach a successor
-	Term     uint64    `json:"term,omitempty"` // of the leader that tells a node to start over
+	From     uint64    `json:"from"`         // node ID
+	To       uint64    `json:"to,omitempty"` // node ID, of the notes that must not reach a successor
 	Request  uint64    `json:"request,omitempty"`
 	Position uint64    `json:"position,omitempty"`
 	Offset   int64     `json:"offset,omitempty"`
 	Bytes    int       `json:"bytes,omitempty"`
 	Report   *report   `json:"report,omitempty"`
 	Manifest *manifest `json:"manifest,omitempty"`
-	// Format is the newest format that the sender of a request or an answer reads, or 0 if it runs an old release.
+	// Format is the newest format that the sender of a request or an answer reads. Nodes of 0.10 require it.
 	Format uint32 `json:"format,omitempty"`
 	// Damaged, in an answer without data, says that the node has the position but no good record there.
 	Damaged bool `json:"damaged,omitempty"`
@@ -112,7 +110,7 @@ func (r *Replica) receiveNote(k *link, frame []byte) error {
 		case r.requests.waiting[m.Request] <- m:
 		default:
 		}
-	case noteReport, noteRemoved, noteStartOver:
+	case noteReport, noteRemoved:
 		if m.Report != nil {
 			k.lastReport.Store(&receivedReport{m.Report, time.Now()})
 			k.noteClock(m.Report, r.clock.Mono())

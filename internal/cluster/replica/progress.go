@@ -26,7 +26,6 @@ type progress struct {
 	majorityFull   atomic.Bool
 	resultsRefused atomic.Bool
 	followers      atomic.Pointer[quorum.FollowerDisks]
-	oldMembers     atomic.Pointer[[]string]
 	linger         linger
 
 	mu    sync.Mutex
@@ -46,13 +45,6 @@ func (p *progress) MajorityIsFull() bool { return p.majorityFull.Load() }
 func (p *progress) MajorityRefusesResults() bool { return p.resultsRefused.Load() }
 
 func (p *progress) Followers() *quorum.FollowerDisks { return p.followers.Load() }
-
-func (p *progress) OldMembers() []string {
-	if names := p.oldMembers.Load(); names != nil {
-		return *names
-	}
-	return nil
-}
 
 func (p *progress) Kick() {
 	select {

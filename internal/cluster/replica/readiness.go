@@ -86,6 +86,8 @@ func (n *instance) leaderProblem() string {
 	l := n.lead
 	waiting, since := l.oldestUncommitted()
 	switch {
+	case l.awaitedNodes != "":
+		return "the node cannot lead until these nodes are upgraded: " + l.awaitedNodes
 	case time.Since(since) > maxReadyLag:
 		lacking := strings.Join(n.votersWithout(waiting), ", ")
 		if time.Since(l.warned) > warnEvery {

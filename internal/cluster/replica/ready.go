@@ -226,11 +226,7 @@ func (n *instance) send(m *pb.Message) {
 	switch m.GetType() {
 	case pb.MsgSnap:
 		// The offer has no data. If it is lost, the follower rejects the next probe, and the library repeats the offer.
-		p.offered = m.GetSnapshot().GetMetadata().GetIndex()
 		n.raft.ReportSnapshot(m.GetTo(), raft.SnapshotFinish)
-		if p.report.Format == 0 { // an old release would close the connection
-			return
-		}
 	case pb.MsgApp:
 		lane = Entries
 		// While a large entry crosses a slow link, the library repeats its messages with each heartbeat. They would fill

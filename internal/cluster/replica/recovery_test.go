@@ -388,8 +388,7 @@ func failEachReadOfAStart(t *testing.T, errno syscall.Errno) {
 
 func TestLogThatAppearsLateCostsNoMajority(t *testing.T) {
 	t.Parallel()
-	// The third node runs an old release, for which a damaged node would have to give up its ID.
-	tell(t, func(c *cluster) { c.net.pretendOld(c.nodes[2]) }, func(t *testing.T, s *story) {
+	tell(t, nil, func(t *testing.T, s *story) {
 		s.send("confirmed")
 		s.losePower(s.nodes...)
 		volumes := map[*node]map[string][]byte{}

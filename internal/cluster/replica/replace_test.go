@@ -1,9 +1,7 @@
 package replica
 
 import (
-	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -12,25 +10,6 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
-
-func TestReplaceNeedsTheUpgradeOfAllNodes(t *testing.T) {
-	tell(t, func(c *cluster) { c.net.pretendOld(c.nodes[1], c.nodes[2]) }, func(t *testing.T, s *story) {
-		s.wantEqualNodes()
-		s.leadWith(s.nodes[0])
-		_, err := s.producer.Send(s.ctx, &client.Message{Topic: topic, UniqueKey: "k", Delay: time.Minute, Body: []byte("old")})
-		must(t, err)
-		m := &client.Message{Topic: topic, UniqueKey: "k", Replace: true, Body: []byte("new")}
-		if _, err = s.producer.Send(s.ctx, m); !errors.Is(err, client.ErrUnsupported) || !strings.Contains(err.Error(), "upgrade") {
-			t.Fatalf("before the upgrade, the error is %v", err)
-		}
-		s.net.pretendOld()
-		s.eventually("the format rises", time.Minute, func() bool { return s.nodes[0].format() == codec.NewestFormat })
-		_, err = s.producer.Send(s.ctx, m)
-		must(t, err)
-		time.Sleep(time.Minute)
-		s.wantStored("new")
-	})
-}
 
 func TestLastReplacementRunsAfterKillsOfTheLeader(t *testing.T) {
 	for _, delay := range []time.Duration{time.Minute, 5 * time.Millisecond} {

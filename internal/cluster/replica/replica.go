@@ -27,6 +27,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/storage/quorum"
 	"github.com/leasemq/leasemq/internal/system/longlock"
@@ -60,6 +61,8 @@ type Replica struct {
 	agreed  agreedClock
 	dataDir string
 	dir     *directory
+	// baseFormat is codec.BaseFormat. Tests lower it to see the cluster agree on a newer format.
+	baseFormat uint32
 
 	ctx      context.Context // ends with Abort
 	abort    context.CancelFunc
@@ -104,7 +107,7 @@ func New(o Options) (*Replica, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Replica{o: o, logger: b.Logger, clock: b.Clock, dataDir: b.Dir, dir: dir, links: map[string]*link{}}
+	r := &Replica{o: o, logger: b.Logger, clock: b.Clock, dataDir: b.Dir, dir: dir, baseFormat: codec.BaseFormat, links: map[string]*link{}}
 	if r.clock == nil {
 		r.clock = journal.SystemClock()
 	}
@@ -252,7 +255,7 @@ func (r *Replica) recover(ctx context.Context, cause error) error {
 	case errors.Is(cause, errStartOver) && !alone:
 		return r.startOver(cause)
 	case isDamage(cause) && !alone:
-		return r.repair(ctx, cause)
+		r.repair(ctx, cause)
 	case errors.Is(cause, mmaplog.ErrRestorePending):
 		r.logger.Error("this node cannot open its log yet", "error", cause)
 		sleep(ctx, answerTime)

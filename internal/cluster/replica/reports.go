@@ -26,8 +26,7 @@ const (
 	adviseAfter = 10 * time.Second
 )
 
-// report is what a node tells its peers. An old release sends only the fields up to Check. Up to version 0.4, a node
-// that knows a leader reports only to that leader.
+// report is what a node tells its peers.
 type report struct {
 	Joining      bool              `json:"joining,omitempty"` // its ID is not known to be a member's yet
 	Former       uint64            `json:"former,omitempty"`
@@ -45,27 +44,27 @@ type report struct {
 	InDoubt  bool     `json:"in_doubt,omitempty"`
 	// Leaderless says that the node takes part in Raft, and knows no leader.
 	Leaderless bool `json:"leaderless,omitempty"`
-	// RoomForResults says that the disk is short, but can still take results. Versions up to 0.4 never say so.
+	// RoomForResults says that the disk is short, but can still take results.
 	RoomForResults bool `json:"room_for_results,omitempty"`
-	// SoonShort says that the disk is short, or will be within two segments. Versions up to 0.5 never say so.
+	// SoonShort says that the disk is short, or will be within two segments.
 	SoonShort bool `json:"soon_short,omitempty"`
-	// Healthy says that the node could serve as the leader. Versions up to 0.4 never say so.
+	// Healthy says that the node could serve as the leader.
 	Healthy bool `json:"healthy,omitempty"`
-	// Sickness says why the node could not serve as the leader now. Versions up to 0.5 leave it out.
+	// Sickness says why the node could not serve as the leader now.
 	Sickness string `json:"sickness,omitempty"`
-	// Stores says that the node can do a follower's part, even if it is not healthy. Versions up to 0.5 never say so.
+	// Stores says that the node can do a follower's part, even if it is not healthy.
 	Stores bool `json:"stores,omitempty"`
-	// ClockMs is the cluster's delay clock as this node would resume it, or 0. Versions up to 0.5 leave it out.
+	// ClockMs is the cluster's delay clock as this node would resume it, or 0.
 	ClockMs int64 `json:"clock_ms,omitempty"`
-	// Log describes the node's segment files. Versions up to 0.4 leave it out.
+	// Log describes the node's segment files.
 	Log *logFiles `json:"log,omitempty"`
-	// ReceivedBytes is the total of Replica.NoteProgress for the receiver of the report. Versions up to 0.8 leave it out.
+	// ReceivedBytes is the total of Replica.NoteProgress for the receiver of the report.
 	ReceivedBytes int64 `json:"received_bytes,omitempty"`
-	// Moves says that the node would refuse all changes as the leader after a move. Versions up to 0.9 never say so.
+	// Moves says that the node would refuse all changes as the leader after a move. A leader of 0.10 requires it.
 	Moves bool `json:"moves,omitempty"`
-	// SpareBytes is quorum.Store.SpareBytes. Versions up to 0.9 leave it out.
+	// SpareBytes is quorum.Store.SpareBytes.
 	SpareBytes int64 `json:"spare_bytes,omitempty"`
-	// FlushMs is about the longest time that one of the node's recent flushes took. Versions up to 0.9 leave it out.
+	// FlushMs is about the longest time that one of the node's recent flushes took.
 	FlushMs int64 `json:"flush_ms,omitempty"`
 }
 
@@ -73,22 +72,6 @@ type report struct {
 type receivedReport struct {
 	*report
 	arrived time.Time
-}
-
-// format returns the newest format that the sender reads, or 0 for the zero report.
-func (r *report) format() uint32 {
-	if r.WallMs == 0 {
-		return 0
-	}
-	return cmp.Or(r.Format, oldFormat)
-}
-
-// version returns the version of the sender's release, or "" for the zero report.
-func (r *report) version() string {
-	if r.format() == oldFormat {
-		return oldVersion
-	}
-	return r.Version
 }
 
 // problem returns Member.Problem.
@@ -114,9 +97,6 @@ func (n *instance) Peers() quorum.Peers {
 		var got *receivedReport
 		if k := n.r.links[x.Name]; k != nil {
 			got = k.lastReport.Load()
-		}
-		if x.Name != s.Name && (got == nil || !got.Moves) {
-			peers.WithoutMoves = append(peers.WithoutMoves, x.Name)
 		}
 		if got != nil && time.Since(got.arrived) < reportLifetime && (got.SpareBytes > 0 || got.SoonShort) {
 			peers.SpareBytes = min(peers.SpareBytes, got.SpareBytes)

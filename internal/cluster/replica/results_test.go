@@ -249,35 +249,3 @@ func TestANewLeaderGetsTheOutputOfAQuietHandler(t *testing.T) {
 		}
 	})
 }
-
-func TestResultsWaitForTheUpgradeOfAllNodes(t *testing.T) {
-	tell(t, func(c *cluster) { c.net.pretendOld(c.nodes[1], c.nodes[2]) }, func(t *testing.T, s *story) {
-		s.wantEqualNodes()
-		s.leadWith(s.nodes[0])
-		holder := s.register(s.Client)
-		early, late := client.JobRef{ID: s.send("early").ID}, client.JobRef{ID: s.send("late").ID}
-		held := s.pop(holder)
-		must(t, held[0].Emit([]byte("output")))
-		if err := held[0].SetResult([]byte("too early")); !errors.Is(err, client.ErrUnsupported) {
-			t.Fatalf("SetResult in a cluster with old nodes: %v", err)
-		}
-		s.ack(holder, held[:1])
-		if end, err := s.Wait(s.ctx, early); end.Ending != client.EndingDone || !errors.Is(err, client.ErrResultLost) ||
-			!strings.Contains(err.Error(), "upgraded") {
-			t.Errorf("%+v, %v", end, err)
-		}
-		e, _ := s.nodes[0].serving()
-		for _, stat := range e.Stats() {
-			if stat.Name == "results_kept" && stat.Value > 0 {
-				t.Error("the log has a RESULT record, which old nodes cannot read")
-			}
-		}
-
-		s.net.pretendOld()
-		s.eventually("SetResult succeeds", time.Minute, func() bool { return held[1].SetResult([]byte("stored")) == nil })
-		s.ack(holder, held[1:])
-		if end, err := s.Wait(s.ctx, late); err != nil || string(end.Result) != "stored" {
-			t.Errorf("%+v, %v", end, err)
-		}
-	})
-}

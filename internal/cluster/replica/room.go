@@ -50,8 +50,7 @@ type logFiles struct {
 	End    uint64 `json:"end"`            // position at which the allocated files end
 	Full   bool   `json:"full,omitempty"` // the next file cannot be allocated
 	Stable uint64 `json:"stable"`
-	// Reach is the position up to which the disk has space for files. It is reported only while the disk is short, and
-	// never by versions up to 0.6.
+	// Reach is the position up to which the disk has space for files. It is reported only while the disk is short.
 	Reach uint64 `json:"reach,omitempty"`
 }
 

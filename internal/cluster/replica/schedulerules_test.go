@@ -1,17 +1,15 @@
 package replica
 
 import (
-	"errors"
 	"testing"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
 )
 
-func TestNewScheduleFeaturesWaitForAllMembers(t *testing.T) {
+func TestPausedScheduleSurvivesAPowerLoss(t *testing.T) {
 	t.Parallel()
-	tell(t, func(c *cluster) { c.net.pretendOld(c.nodes[1], c.nodes[2]) }, func(t *testing.T, s *story) {
-		s.leadWith(s.nodes[0])
+	tell(t, nil, func(t *testing.T, s *story) {
 		ctx, admin := t.Context(), s.dial(s.connect)
 		put := func(cron string) error {
 			x := client.Schedule{Name: "s", Cron: cron, Zone: "singapore", Message: client.Message{Topic: tickTopic}}
@@ -21,15 +19,6 @@ func TestNewScheduleFeaturesWaitForAllMembers(t *testing.T) {
 		must(t, put("*/60 9 * * Monday"))
 		_, err := admin.RunSchedule(ctx, "s")
 		must(t, err)
-		_, err = admin.PauseSchedule(ctx, "s")
-		for what, err := range map[string]error{"a pause": err, "mon#1": put("0 9 * * mon#1")} {
-			if !errors.Is(err, client.ErrUnsupported) {
-				t.Errorf("with an old member, %s gives %v", what, err)
-			}
-		}
-
-		s.net.pretendOld()
-		time.Sleep(10 * time.Second)
 		must(t, put("0 9 * * mon#1"))
 		_, err = admin.PauseSchedule(ctx, "s")
 		must(t, err)

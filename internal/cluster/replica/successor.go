@@ -19,14 +19,14 @@ type fitness int
 const (
 	sick     fitness = iota // it has named a problem
 	unproven                // it has named no problem, but does not call itself healthy
-	fit                     // it calls itself healthy, or runs a version that cannot tell
+	fit                     // it calls itself healthy
 )
 
 func (r *report) fitness() fitness {
 	switch {
 	case r.Sickness != "":
 		return sick
-	case r.Healthy || r.WallMs != 0 && r.Log == nil:
+	case r.Healthy:
 		return fit
 	}
 	return unproven

@@ -1,103 +1,108 @@
 package replica
 
 import (
+	"cmp"
 	"slices"
+	"strings"
 	"time"
-
-	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/leasemq/leasemq/codec"
 )
 
-// A cluster is upgraded one node at a time. An old release is one that names no format in its notes: it reads format 8,
-// knows no Raft snapshots, and offers a copy only to a learner, and only while it leads.
+// A cluster is upgraded one node at a time. A leader writes at least codec.BaseFormat, which the previous release reads,
+// and codec.NewestFormat once all members can read it.
 
-// oldFormat is the newest format that an old release reads.
-const oldFormat = 8
-
-// oldVersion is the version of the only old release, which does not report its version.
-const oldVersion = "0.3"
+// firstFormat is the oldest format of a cluster. The release that wrote it names no format in its reports.
+const firstFormat = 8
 
 // Formats returns the oldest and the newest format of a cluster that this release reads.
-func Formats() (oldest, newest int) { return oldFormat, codec.NewestFormat }
+func Formats() (oldest, newest int) { return firstFormat, codec.NewestFormat }
 
-// agreeOnFormat appends a FORMAT record when all members, learners included, report that they can read it, and no old
-// node wants to join. Until then every node can go back to the old release.
+// format returns the newest format that the sender reads, or 0 for the zero report.
+func (r *report) format() uint32 {
+	if r.WallMs == 0 {
+		return 0
+	}
+	return cmp.Or(r.Format, firstFormat)
+}
+
+// BaseFormat implements quorum.Quorum.
+func (n *instance) BaseFormat() uint32 { return n.r.baseFormat }
+
+// membersBelow returns the sorted names of the members, learners included, that report an older format than the given
+// one. anySilent says that some member has no current report.
+func (n *instance) membersBelow(format uint32) (names []string, anySilent bool) {
+	for _, x := range n.members.Nodes {
+		switch p := n.peers[x.ID]; {
+		case p == nil:
+		case !p.reportsNow():
+			anySilent = true
+		case p.report.format() < format:
+			names = append(names, x.Name)
+		}
+	}
+	slices.Sort(names)
+	return names, anySilent
+}
+
+// awaitsUpgrades reports whether this node, which has won an election, must not take over, because a running member could
+// not read its records. It passes the lead to such a member, so that the cluster stays available. A member that is down
+// is not waited for.
+func (n *instance) awaitsUpgrades() bool {
+	l, base := n.lead, n.BaseFormat()
+	if n.store.Format() >= base {
+		return false
+	}
+	old, anySilent := n.membersBelow(base)
+	if l.awaitedNodes = strings.Join(old, ", "); len(old) == 0 {
+		return anySilent && time.Since(l.since) < reportLifetime
+	}
+	if time.Since(l.warnedOfOld) > warnEvery {
+		l.warnedOfOld = time.Now()
+		n.r.logger.Error("this node cannot lead, because other nodes run a release that is too old for its format: upgrade them",
+			"nodes", l.awaitedNodes, "format", base)
+	}
+	n.handOver(func(p *peerState) bool { return p.reportsNow() && p.report.format() < base })
+	return true
+}
+
+// agreeOnFormat appends a FORMAT record when all members report that they can read the newest format, and no old node
+// wants to join. Until then every node can go back to the previous release.
 func (n *instance) agreeOnFormat() {
 	if n.store.Format() >= codec.NewestFormat {
 		return
 	}
-	var old []string
-	for _, x := range n.members.Nodes {
-		if p := n.peers[x.ID]; p != nil && (!p.reportsNow() || p.report.format() < codec.NewestFormat) {
-			old = append(old, x.Name)
-		}
+	if old, anySilent := n.membersBelow(codec.NewestFormat); len(old) > 0 || anySilent || n.isOldNodeJoining() {
+		return
 	}
-	// A node that gets a new ID is no member between the removal of its old ID and its admission.
-	for name, k := range n.r.links {
-		_, isMember := n.members.named(name)
-		got := k.lastReport.Load()
-		if !isMember && got != nil && got.Joining && got.format() < codec.NewestFormat && time.Since(got.arrived) < replaceAfter {
-			old = append(old, name)
-		}
-	}
-	slices.Sort(old)
-	n.oldMembers.Store(&old)
 	// A refusal is temporary, and the next tick tries again.
-	if len(old) == 0 && n.mayChange() && n.lead.appends.Load() && n.store.RaiseFormat() == nil {
+	if n.mayChange() && n.lead.appends.Load() && n.store.RaiseFormat() == nil {
 		n.r.logger.Info("all nodes can read the newest format, and the cluster uses it from now on", "format", codec.NewestFormat)
 	}
 }
 
-// awaitFormat gives the founders of a cluster time to agree on the format. Otherwise the first messages would get ids
-// without random digits, which another cluster may assign too.
-func (n *instance) awaitFormat() {
-	for began := time.Now(); time.Since(began) < reportLifetime && n.ctx.Err() == nil; sleep(n.ctx, tickEvery/5) {
-		if n.store.Format() >= codec.NewestFormat {
-			return
+// isOldNodeJoining finds a node that gets a new ID. It is no member between the removal of its old ID and its admission.
+func (n *instance) isOldNodeJoining() bool {
+	for name, k := range n.r.links {
+		_, isMember := n.members.named(name)
+		got := k.lastReport.Load()
+		if !isMember && got != nil && got.Joining && got.format() < codec.NewestFormat && time.Since(got.arrived) < replaceAfter {
+			return true
 		}
-	}
-}
-
-// readsFormat reports whether a node that wants to join can read the cluster's log. The leader logs if it cannot.
-func (n *instance) readsFormat(k *link, r *report) bool {
-	format := n.store.Format()
-	if r.format() >= format {
-		return true
-	}
-	if l := n.lead; l != nil && time.Since(l.refusedOld) > warnEvery {
-		l.refusedOld = time.Now()
-		n.r.logger.Error("a node cannot join, because its release is too old for the cluster's format: upgrade it",
-			"node", k.name, "format", format)
 	}
 	return false
 }
 
-// restartOldFollower handles a rejected append. A follower of an old release that rejects the probe after a snapshot
-// offer can catch up only with a new ID. That costs its vote, so the other voters must form a majority without it.
-func (n *instance) restartOldFollower(p *peerState, m *pb.Message) {
-	isOld := p.reportsNow() && p.report.format() == oldFormat
-	if !isOld || n.lead == nil || m.GetTerm() != n.lead.term || p.offered == 0 || m.GetIndex() != p.offered {
-		return
+// readsFormat reports whether a node that wants to join can read the cluster's log. The leader logs if it cannot.
+func (n *instance) readsFormat(k *link, r *report) bool {
+	format := max(n.store.Format(), n.BaseFormat())
+	if r.format() >= format {
+		return true
 	}
-	if hint, err := n.entries.get(m.GetRejectHint()); err == nil && hint.term == m.GetLogTerm() && hint.Index+1 >= n.entries.first {
-		return // the log still has what the follower lacks
+	if l := n.lead; l != nil && time.Since(l.warnedOfOld) > warnEvery {
+		l.warnedOfOld = time.Now()
+		n.r.logger.Error("a node cannot join, because its release is too old for the cluster's format: upgrade it",
+			"node", k.name, "format", format)
 	}
-	voters, others := n.countVoters(func(_ uint64, q *peerState) bool { return q == nil || q != p && q.reachable() })
-	if others > voters/2 {
-		p.sendNote(&note{Kind: noteStartOver, To: m.GetFrom(), Term: n.lead.term})
-	}
-}
-
-// mayHaveOldLeader reports whether a damaged node must give up its ID to get a copy: every other voter either runs an
-// old release, which does not say who leads, or follows a node that does.
-func (r *Replica) mayHaveOldLeader(answers []source) bool {
-	isOld := func(name string) bool {
-		return slices.ContainsFunc(answers, func(a source) bool { return a.from.name == name && a.isOld })
-	}
-	followsOld := func(name string) bool {
-		return slices.ContainsFunc(answers, func(a source) bool { return a.from.name == name && a.manifest != nil && isOld(a.Leader) })
-	}
-	s := r.dir.load()
-	return !slices.ContainsFunc(s.Members.voters(), func(name string) bool { return name != s.Name && !isOld(name) && !followsOld(name) })
+	return false
 }

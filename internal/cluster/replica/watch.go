@@ -84,7 +84,7 @@ func (n *instance) watchMembers() (members []Member) {
 			m.Silent, m.Term = n.silence(p), p.term
 			m.Reachable = p.reachable() || p.reportsNow() && (x.Learner || p.report.Copying)
 			m.DiskIsShort, m.ClockSkew, m.Diverged = p.report.DiskIsShort, p.skew.ahead, p.diverged
-			m.Version, m.Format = p.report.version(), p.report.format()
+			m.Version, m.Format = p.report.Version, p.report.format()
 			m.OtherSettings, m.Problem = p.otherSettings, p.report.problem()
 			held := forAbsent
 			if p.report.Log != nil && p.report.Log.isStuckBelow(n.Stable()) {

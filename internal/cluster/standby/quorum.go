@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/storage/quorum"
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -70,7 +71,7 @@ func (*alone) Linger(time.Duration)             {}
 func (*alone) MajorityIsFull() bool             { return false }
 func (*alone) MajorityRefusesResults() bool     { return false }
 func (*alone) RoomChanged()                     {}
-func (*alone) OldMembers() []string             { return nil }
+func (*alone) BaseFormat() uint32               { return codec.BaseFormat }
 func (*alone) End() uint64                      { return 0 }
 func (*alone) Flushed() uint64                  { return 0 }
 func (*alone) Doubt(uint64) error               { return nil }

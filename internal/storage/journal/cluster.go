@@ -3,13 +3,11 @@ package journal
 import (
 	"context"
 	"math/bits"
-	"strings"
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/storage/quorum"
 	"github.com/leasemq/leasemq/mmaplog"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 // In a cluster, every node applies a record when it appends it, so the state is always that of the whole local log.
@@ -31,18 +29,6 @@ func (j *Journal) LastEntry() uint64 { return j.lastEntry }
 // CommittedAtOpen returns a position below which the files of a cluster node proved all records to be committed when it
 // was opened. A snapshot is published, and a segment deleted, only after the records that justify that are committed.
 func (j *Journal) CommittedAtOpen() uint64 { return j.committed }
-
-// needsUpgrade returns the refusal of a write whose format the members of the cluster have not agreed on.
-func (j *Journal) needsUpgrade(what string) error {
-	advice := "try again in a few seconds"
-	if names := j.o.Quorum.OldMembers(); len(names) > 0 {
-		advice = "upgrade, start or remove these nodes first: " + strings.Join(names, ", ")
-	}
-	return &protocol.RequestError{
-		Status:  protocol.Unsupported,
-		Message: "the cluster cannot store " + what + " until all of its nodes run this release: " + advice,
-	}
-}
 
 // bufferFree returns how many bytes may still be appended. A leader counts everything that is not stable, so that it
 // stops appending when it has no majority.

@@ -186,12 +186,11 @@ func (tx *Tx) Rebooted() bool {
 // ClocksBytes is the most that NoteClocks appends.
 const ClocksBytes = 128
 
-// NoteClocks appends a WALL_CLOCK record if the offsets of the clocks have changed since the last one. A segment of
-// format version 1 cannot hold that record.
+// NoteClocks appends a WALL_CLOCK record if the offsets of the clocks have changed since the last one.
 func (tx *Tx) NoteClocks() {
 	rec := tx.j.Delay.clocks
 	if known := tx.State.Clocks; known == nil || *known != rec {
 		// After a refusal the next call tries again.
-		_, _ = tx.Write(Need{Bytes: ClocksBytes, Disk: ForState, Format: FormatUnseen}, func(tx *Tx) { tx.Append(&rec) })
+		_, _ = tx.Write(Need{Bytes: ClocksBytes, Disk: ForState}, func(tx *Tx) { tx.Append(&rec) })
 	}
 }

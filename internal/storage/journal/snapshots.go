@@ -35,15 +35,6 @@ import (
 // works if the newer one turns out to be damaged.
 const keptSnapshots = 2
 
-// snapshotVersion returns the format version of a snapshot of a log with the given version. That is usually the same,
-// because the state cannot yet contain features of later versions.
-func snapshotVersion(log uint32) uint32 {
-	if log == 8 { // it adds no rows, and the release that writes it reads snapshots only up to version 7
-		return 7
-	}
-	return max(log, 2) // the rows of version 1 are only read
-}
-
 // keptSnapshot describes a published snapshot from which recovery could start.
 type keptSnapshot struct {
 	position uint64
@@ -201,7 +192,7 @@ func (j *Journal) freeze(r *SnapshotReport) (head snapshot.Head, view *state.Vie
 	tx.dropView()
 	last, crc := j.log.Last()
 	head = snapshot.Head{
-		Version:  snapshotVersion(j.Format()),
+		Version:  max(j.Format(), codec.BaseFormat),
 		Position: j.log.Appended(), LastPosition: last, LastCRC: crc,
 		Epoch: tx.State.Epoch, LeaseMs: tx.State.LeaseMs, WallMs: tx.State.WallMs,
 	}

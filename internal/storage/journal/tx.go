@@ -31,7 +31,6 @@ type Tx struct {
 	appendedAtBegin uint64 // on the leader of a cluster: the end of the log when the lock was taken
 	checkPeriod     int64  // the period of checkState in which the newest ENTRY record lies
 	sawLeaderClocks bool   // Follow has applied a record with the leader's clocks since the last Followed
-	saltsIDs        bool   // the format allows random digits in message ids; it never goes back
 	deferred        []func()
 
 	payload  []byte // a reused buffer for encoding state records
@@ -143,10 +142,6 @@ type Message struct {
 
 // messageID returns the id of a new message whose record is at position.
 func (tx *Tx) messageID(position uint64) codec.MessageID {
-	// An older release would take the random digits for the position.
-	if tx.saltsIDs = tx.saltsIDs || tx.j.Supports(FormatSaltedIDs); !tx.saltsIDs {
-		return codec.NewMessageID(tx.State.Epoch, position)
-	}
 	return codec.NewSaltedMessageID(tx.State.Epoch, position, tx.j.idSalt)
 }
 

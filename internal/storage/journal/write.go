@@ -30,61 +30,12 @@ const (
 	ForAwaitedResults
 )
 
-// The oldest format versions that can hold certain records. After an upgrade on a full disk the log stays in a segment
-// of its old format until a new segment can be allocated.
-const (
-	FormatUnseen   = 2 // unseen releases, clocks, forgotten sequences
-	FormatAttempts = 3 // attempts, dead letters, checkpoints, cancellations
-	FormatUsers    = 4 // users
-	FormatRules    = 5 // topic limits, key limits, resets, filter changes
-	FormatStalled  = 6 // releases of the leases of stalled consumers
-	FormatKeyHolds = 7 // key holds, abandoned leases, bindings before the first pop, checkpoints of lost grants
-	FormatRetryNow = 7 // early retries
-	FormatFair     = 9 // fair groups
-	FormatResults  = 9 // results
-	FormatTraced   = 9 // tracebacks
-	FormatAnswered = 9 // sequences that their producer will not send again
-	FormatTooLate  = 9 // the deaths of retrying messages
-
-	FormatScheduleControl = 9 // pauses and resets of schedules, cron expressions with #
-
-	FormatResultCopies = 10 // results with their duration and worker, and copies of results
-)
-
-// FormatSteps is the oldest format version that can hold steps, suspensions, and users with the right to signal.
-const FormatSteps = 11
-
-// FormatStepRecovery is the oldest format version that can hold failures of steps, repeated signals, retries from a step,
-// and resets that keep suspended jobs.
-const FormatStepRecovery = 12
-
-// The oldest format versions that can hold certain values of older records.
-const (
-	FormatSaltedIDs     = 9 // message ids with random digits
-	FormatKeepCancelled = 9 // resets that keep cancellations
-
-	FormatCancelRight     = 10 // users with the right to cancel
-	FormatTooLateUnleased = 10 // the deaths of messages that have never been delivered
-)
-
-// FormatBackups is the oldest format version that can hold the time of a backup.
-const FormatBackups = 12
-
-// FormatRuns is the oldest format version in which the broker issues receipts of runs. They change no stored byte, but
-// a broker of an older format refuses them.
-const FormatRuns = 13
-
-// FormatReplace is the oldest format version that can hold a message that takes over a unique key from another.
-const FormatReplace = 13
-
 // Need describes what a write requires. The zero value needs only a journal that accepts writes.
 type Need struct {
 	// Bytes is an upper bound of what the write appends.
 	Bytes int
 	// Disk says how early the write is refused when the disk fills up.
 	Disk DiskClass
-	// Format is the oldest format version that can hold the records.
-	Format uint32
 	// What names what is written, for the text of a refusal: "no disk space for <What>".
 	What string
 	// Promised means that Journal.Promise has already reserved Bytes. Nested writes use that reservation.
@@ -93,7 +44,7 @@ type Need struct {
 	Extra bool
 }
 
-// Refusals of Write, besides STORE_FULL for the disk and the format. All refusals are *protocol.RequestError.
+// Refusals of Write, besides STORE_FULL for the disk. All refusals are *protocol.RequestError.
 var (
 	// ErrBufferFull means that the log's buffer has no room. The same write can succeed a moment later.
 	ErrBufferFull error = &protocol.RequestError{
@@ -151,26 +102,11 @@ func (tx *Tx) Admit(need Need) error {
 		return ErrNotLeading
 	case j.o.Failed != nil && j.o.Failed():
 		return ErrFailed
-	case !j.Supports(need.Format) && j.o.Quorum != nil:
-		return j.needsUpgrade(need.What)
-	case !j.Supports(need.Format):
-		return &protocol.RequestError{
-			Status: protocol.StoreFull,
-			Message: "the log is still in a segment of an old format, which cannot store " + need.What +
-				": free some disk space, and restart the broker",
-		}
 	case need.Disk != ForSettling && j.o.CheckDisk != nil:
 		return j.o.CheckDisk(need)
 	}
 	return nil
 }
-
-// Supports reports whether records of a format version can be appended. It needs no lock.
-func (j *Journal) Supports(format uint32) bool { return format == 0 || j.Format() >= format }
-
-// Format returns the newest format version whose records can be appended: that of the current segment, or the one that
-// the members of a cluster have agreed on. It needs no lock.
-func (j *Journal) Format() uint32 { return max(j.log.Version(), j.tx.State.Format()) }
 
 // Promise reserves bytes of the log's buffer for a request that is decided later. It reserves nothing and returns false
 // if more than most bytes would then be used or reserved. It needs no lock.
@@ -194,7 +130,7 @@ func (j *Journal) Promised() int64 { return j.reservedBytes.Load() }
 func (tx *Tx) Deciding(bytes int) { tx.requestBytes = bytes }
 
 // Claim reserves bytes of the log's buffer until Release, and returns false if there is no room. The reservation of the
-// request that is being decided counts as free. Prefer Write, which also checks the disk and the format.
+// request that is being decided counts as free. Prefer Write, which also checks the disk.
 func (tx *Tx) Claim(bytes int) bool { return tx.claim(bytes, tx.requestBytes) }
 
 // ClaimMore is like Claim, but reserves bytes in addition to the reservation of the current request.

@@ -86,19 +86,6 @@ func TestWriteIsRefusedAfterFailure(t *testing.T) {
 	})
 }
 
-func TestWriteIsRefusedInAnOlderFormat(t *testing.T) {
-	s := journaltest.Start(t)
-	version := s.Journal.Log().Version()
-	s.Hold(func(tx *journal.Tx) {
-		expect(t, s, tx, journal.Need{Format: version}, nil)
-		err := try(t, s, tx, journal.Need{Format: version + 1, What: "a new record"})
-		refusal, ok := errors.AsType[*protocol.RequestError](err)
-		if !ok || refusal.Status != protocol.StoreFull || !strings.Contains(refusal.Message, "a new record") {
-			t.Errorf("got %v, want STORE_FULL that names the record", err)
-		}
-	})
-}
-
 func TestFullDiskRefusesEverythingButSettling(t *testing.T) {
 	s, full := journaltest.New(t), &protocol.RequestError{Status: protocol.StoreFull}
 	var asked journal.Need

@@ -40,8 +40,8 @@ type Quorum interface {
 	Followers() *FollowerDisks
 	// RoomChanged says that this node has allocated a segment, or has failed to. It does not block.
 	RoomChanged()
-	// OldMembers returns the names of the members that are not known to read codec.NewestFormat. It takes no lock.
-	OldMembers() []string
+	// BaseFormat returns the format with which a leader begins if its log has an older one.
+	BaseFormat() uint32
 	// Peers describes the other members. It takes no lock.
 	Peers() Peers
 	// Fetch is mmaplog.Options.Fetch.
@@ -134,8 +134,6 @@ type FollowerDisks struct {
 type Peers struct {
 	// Cluster tells the cluster from others, even from one that was founded on a copy of its data.
 	Cluster string
-	// WithoutMoves has the names of the members that are not known to obey protocol.OpMove.
-	WithoutMoves []string
 	// SpareBytes is the least Store.SpareBytes of the members that answer.
 	SpareBytes int64
 }

@@ -20,7 +20,6 @@ import (
 
 // outcomes describes the outcomes in a part of the log.
 type outcomes struct {
-	results     int
 	bytes       uint64    // an estimate, which includes the steps of unfinished jobs
 	before      queueEnds // the messages that can have attempts in that part
 	keepSegment bool      // they prevent the deletion of their segment
@@ -45,8 +44,8 @@ func (s *segment) mayMoveOutcomes(otherBytes, limit uint64) (bool, error) {
 		}
 		fits = visible <= s.maxNeededBytes() || visible < s.terms.MaxNeeded
 	}
-	s.outcomes.keepSegment = !fits || s.outcomes.results > 0 && !r.Journal.Supports(journal.FormatResultCopies)
-	return !s.outcomes.keepSegment, nil
+	s.outcomes.keepSegment = !fits
+	return fits, nil
 }
 
 // measureOutcomes counts the outcomes in the log range [first, end), and estimates their size from samples.
@@ -63,7 +62,7 @@ func (r *Retention) measureOutcomes(first, end uint64, before queueEnds) outcome
 		record, _ := readHistory(&reader, m, codec.MaxAttempts)
 		return codec.HeaderBytes + len(record.Append(nil))
 	})
-	return outcomes{results: results.count, bytes: bytes + uint64(r.stepBytes(first, end)), before: before}
+	return outcomes{bytes: bytes + uint64(r.stepBytes(first, end)), before: before}
 }
 
 // eachResult calls visit, without the lock, with the position of each result in the log range [first, end), until visit

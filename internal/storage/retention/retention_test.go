@@ -116,11 +116,9 @@ func (r *rig) subscribe(from uint64, rules protocol.GroupRules) {
 	named := rules.Names()
 	rules = rules.WithDefaults()
 	r.Write(func(tx *journal.Tx) {
-		st, version := tx.State, r.Journal.Log().Version()
+		st := tx.State
 		r.group, r.sub, r.session = st.Sessions.NextGroupID(), st.Leases.NextID(), st.Sessions.NextSessionID(st.Epoch)
-		group, err := heartbeat.GroupRecord(version, codec.OpCreate, r.group, "billing", &rules, named)
-		r.Must(err)
-		tx.Append(group)
+		tx.Append(heartbeat.GroupRecord(codec.OpCreate, r.group, "billing", &rules, named))
 		tx.Append(&codec.SessionStart{Session: r.session, Group: r.group, ConsumerID: []byte("worker")})
 		tx.Append(&codec.Subscribe{Sub: r.sub, Group: r.group, Topic: topic, Starts: []uint64{from}})
 	})

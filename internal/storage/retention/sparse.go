@@ -80,7 +80,7 @@ func (s *segment) isSparse() (bool, error) {
 			})
 		}
 	})
-	if !thinned && !s.diskLow || !r.Journal.Supports(journal.FormatRules) {
+	if !thinned && !s.diskLow {
 		return false, nil
 	}
 	visible, err := r.visibleBytes()

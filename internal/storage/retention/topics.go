@@ -68,7 +68,7 @@ type topicLimits struct {
 func (r *Retention) LimitTopics(run background.Run) (failed error) {
 	var ids []uint32
 	r.Hold(func(tx *journal.Tx) { ids = tx.State.Topics.Limited() })
-	if r.topics.keepOnly(ids); len(ids) == 0 || !r.Journal.Supports(journal.FormatRules) {
+	if r.topics.keepOnly(ids); len(ids) == 0 {
 		return nil
 	}
 	slices.Sort(ids)

@@ -47,9 +47,6 @@ type unreadSize struct {
 
 // keepUnread sets the segment's unread messages aside if they are few. It returns false if the pass must end.
 func (s *segment) keepUnread() (bool, error) {
-	if !s.r.Journal.Supports(journal.FormatAttempts) {
-		return true, nil
-	}
 	runs, ok := s.unreadRuns()
 	if !ok || len(runs) == 0 {
 		return ok, nil
@@ -60,10 +57,6 @@ func (s *segment) keepUnread() (bool, error) {
 	}
 	shared := slices.DeleteFunc(slices.Clone(runs), func(u unreadRun) bool { return u.assigned })
 	assigned := slices.DeleteFunc(runs, func(u unreadRun) bool { return !u.assigned })
-	// Older formats cannot keep copies in their queues.
-	if len(assigned) > 0 && !s.r.Journal.Supports(journal.FormatRules) {
-		few = false
-	}
 	if !few && !s.force {
 		return false, s.blameLargest(append(shared, assigned...))
 	}

@@ -12,8 +12,7 @@ import (
 )
 
 // Normalize returns a cron expression and a zone in the form in which a schedule stores them. An empty zone means UTC.
-// Every release reads that form with the same meaning, unless CountsWeekdays is true. Normalize does not check its
-// arguments, and reads no file.
+// Normalize does not check its arguments, and reads no file.
 //
 // The form must not change between releases, because clients compare it with their own. It is never longer than a valid
 // expression, so it fits into a record. Spellings that only help a reader belong in Display.
@@ -39,9 +38,6 @@ func Display(expression string) string {
 
 // rangeFromStar matches a range such as *-5, whose end the parser ignores.
 var rangeFromStar = regexp.MustCompile(`\*-\w*`)
-
-// CountsWeekdays reports whether a valid expression has the form mon#1, which needs format version 9.
-func CountsWeekdays(expression string) bool { return strings.Contains(expression, "#") }
 
 func normalFields(typed []string) []string {
 	f := slices.Clone(typed)

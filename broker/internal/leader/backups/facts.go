@@ -54,15 +54,12 @@ func (sb *Standbys) changeFacts(disk journal.DiskClass, change func(*sites.Facts
 	var create codec.StateRecord
 	group := sb.State.Sessions.SitesGroup()
 	if group == 0 {
-		var err error
 		group = sb.State.Sessions.NextGroupID()
 		rules := protocol.GroupRules{}.WithDefaults()
-		if create, err = heartbeat.GroupRecord(sb.Journal.Format(), codec.OpCreate, group, sites.Group, &rules, 0); err != nil {
-			return err
-		}
+		create = heartbeat.GroupRecord(codec.OpCreate, group, sites.Group, &rules, 0)
 	}
 	need := journal.Need{
-		Bytes: node.SmallRecordBytes + len(records)*factBytes, Disk: disk, Format: journal.FormatRules, What: "the state of a standby",
+		Bytes: node.SmallRecordBytes + len(records)*factBytes, Disk: disk, What: "the state of a standby",
 	}
 	_, err := sb.Tx.Write(need, func(tx *journal.Tx) {
 		if create != nil {

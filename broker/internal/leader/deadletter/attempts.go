@@ -27,12 +27,11 @@ type Attempt struct {
 
 // HasRoom reports whether one more message may become a dead letter.
 func (dl *Letters) HasRoom() bool {
-	if dl.Journal.Supports(journal.FormatAttempts) && dl.State.Leases.Dead() >= dl.Limits.DeadLetters {
+	if dl.State.Leases.Dead() >= dl.Limits.DeadLetters {
 		const what = "dead letters of all groups; failing messages are retried instead of becoming dead letters"
 		dl.WarnLimit("dead-letters", node.AtLimit(what, "dead-letters", dl.Limits.DeadLetters))
 	}
-	return dl.Journal.Supports(journal.FormatAttempts) &&
-		dl.State.Leases.Dead()+len(dl.endedAttempts) < dl.Limits.DeadLetters
+	return dl.State.Leases.Dead()+len(dl.endedAttempts) < dl.Limits.DeadLetters
 }
 
 // ReachesLimit reports whether a leased message becomes a dead letter after the given number of attempts that ended in
@@ -61,9 +60,6 @@ func (dl *Letters) CountDead(group uint32, m *codec.Attempted) {
 // NoteAttemptEnd queues an attempt that the next record ends. Call WriteAttempts after appending that record.
 func (dl *Letters) NoteAttemptEnd(x Attempt) {
 	dl.countFailure(&x)
-	if !dl.Journal.Supports(journal.FormatAttempts) {
-		return
-	}
 	if slot, ok := dl.State.Leases.SlotOf(x.Message.Sub); ok {
 		switch got := dl.State.Leases.Look(slot, x.Message.Queue, x.Message.Offset); {
 		case got.Progress == lease.Passed: // cancelled while leased, so it is not retried
@@ -123,7 +119,7 @@ func (dl *Letters) writeAlike(list []Attempt) {
 // writeTraced appends rec, which takes size bytes, together with a traceback. It returns false if that is refused.
 func (dl *Letters) writeTraced(rec *codec.Attempts, size int, traceback string) bool {
 	need := journal.Need{
-		Bytes: size + len(traceback), Disk: journal.ForMessages, Format: journal.FormatTraced, What: "tracebacks", Extra: true,
+		Bytes: size + len(traceback), Disk: journal.ForMessages, What: "tracebacks", Extra: true,
 	}
 	return dl.TryWrite(need, func(tx *journal.Tx) {
 		tx.Append(&codec.TracedAttempts{Traceback: []byte(traceback), Attempts: *rec})

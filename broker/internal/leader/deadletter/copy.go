@@ -114,8 +114,7 @@ func (d *Copier) next() (rows []node.MessageRow, group string, more bool) {
 	d.Lock()
 	defer d.Unlock()
 	leases := d.State.Leases
-	if d.HasFailed.Load() || d.Stopping() || leases.Unpublished() == 0 ||
-		!d.Journal.Supports(journal.FormatAttempts) {
+	if d.HasFailed.Load() || d.Stopping() || leases.Unpublished() == 0 {
 		return nil, "", false
 	}
 	subs := leases.End()

@@ -61,8 +61,7 @@ func (d *Copier) uncopiedOf(id uint32) (rows []node.MessageRow, group string) {
 	d.Lock()
 	defer d.Unlock()
 	slot, ok := d.State.Leases.SlotOf(id)
-	if !ok || d.HasFailed.Load() || !d.Journal.Supports(journal.FormatAttempts) ||
-		d.State.Leases.UnpublishedOf(slot) == 0 {
+	if !ok || d.HasFailed.Load() || d.State.Leases.UnpublishedOf(slot) == 0 {
 		return nil, ""
 	}
 	return d.uncopied(slot)

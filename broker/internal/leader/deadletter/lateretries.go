@@ -21,7 +21,7 @@ const (
 )
 
 // tooLateNeed is what the death of one retrying message requires of the log.
-var tooLateNeed = journal.Need{Bytes: node.SmallRecordBytes, Disk: journal.ForState, Format: journal.FormatTooLate}
+var tooLateNeed = journal.Need{Bytes: node.SmallRecordBytes, Disk: journal.ForState}
 
 // LateRetries is the background loop that makes a blocker (lease/blockers.go) a dead letter if its back-off ends after
 // its start deadline. It does not wait for the deadline, because the next jobs of the key often have the same one.
@@ -165,9 +165,7 @@ func (lr *LateRetries) EndMissed(m codec.JobPlace, ended []codec.Attempt) (late 
 	l := lr.State.Leases.Look(slot, m.Queue, m.Offset)
 	late = l.Ending == protocol.EndingNone && l.Progress != lease.Leased && !WasRetried(l, ended) && lr.letters.HasRoom()
 	need := tooLateNeed
-	if need.Extra = true; l.Token == 0 {
-		need.Format = journal.FormatTooLateUnleased
-	}
+	need.Extra = true
 	// A dead letter that blocks its key must not do so before the key's earlier jobs have run.
 	if late && (l.Token != 0 || !lr.State.Leases.HoldsDead(lr.State.Leases.At(slot).Group)) {
 		b := lease.Blocker{Sub: m.Sub, HeldMessage: codec.HeldMessage{Queue: m.Queue, Offset: m.Offset, Token: l.Token}}

@@ -178,11 +178,11 @@ func (kh *Holds) appendKeyHolds(holds []codec.KeyHold) (ok bool) {
 }
 
 // appendKeyRecord appends a record for which no request has reserved room. It reports false if the log's buffer is
-// full, if acks need the remaining disk space, or if the current segment has an older format.
+// full, or if acks need the remaining disk space.
 func (kh *Holds) appendKeyRecord(r codec.StateRecord, payloadBytes int) bool {
 	need := journal.Need{
 		Bytes: payloadBytes + node.SmallRecordBytes,
-		Disk:  journal.ForDrops, Format: journal.FormatKeyHolds, Extra: true,
+		Disk:  journal.ForDrops, Extra: true,
 	}
 	return kh.TryWrite(need, func(tx *journal.Tx) { tx.Append(r) })
 }

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/lease"
 )
 
@@ -101,8 +100,7 @@ func (kh *Holds) learnKeysOfLeases(group uint32) (done bool) {
 		delete(kh.unkeyed, group)
 	}
 	for part := range slices.Chunk(found, codec.MaxKeyHolds) {
-		if kh.appendKeyRecord(&codec.LeaseKeys{Messages: part}, len(part)*codec.LeaseKeyBytes) ||
-			!kh.Journal.Supports(journal.FormatKeyHolds) {
+		if kh.appendKeyRecord(&codec.LeaseKeys{Messages: part}, len(part)*codec.LeaseKeyBytes) {
 			continue
 		}
 		for _, m := range part { // the log is full; the group's pops wait until the keys are recorded

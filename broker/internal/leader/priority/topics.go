@@ -9,7 +9,6 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/internal/state"
-	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -70,7 +69,7 @@ func checkLevels(nd *node.Node, name string, topic *state.Topic, n int) error {
 		}
 	}
 	need := node.NewState(node.SmallRecordBytes)
-	need.Format, need.What = journal.FormatKeyHolds, "priorities"
+	need.What = "priorities"
 	return nd.Tx.Admit(need)
 }
 

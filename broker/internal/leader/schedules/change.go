@@ -34,7 +34,7 @@ func (sc *Schedules) Change(o *request.Request, r *protocol.ChangeScheduleReques
 	}
 	changed := rec.Paused != was.Paused || rec.SinceMs != was.SinceMs || rec.TickMs != was.TickMs
 	if changed {
-		need := journal.Need{Disk: journal.ForState, Format: journal.FormatScheduleControl, What: "pauses and resets of schedules"}
+		need := journal.Need{Disk: journal.ForState, What: "pauses and resets of schedules"}
 		if o.Refused(sc.Tx.Admit(need)) {
 			return
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/leasemq/leasemq/broker/internal/leader/send"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
@@ -119,14 +120,11 @@ func (sc *Schedules) DecidePut(o *request.Request) {
 
 // store appends rec, after creating its topic if that is missing and the request allows it.
 func (sc *Schedules) store(o *request.Request, topic string, rec *codec.Schedule) error {
-	need := journal.Need{Bytes: PutLogBytes, Disk: journal.ForState, Format: journal.FormatKeyHolds, What: "schedules"}
-	if timetable.CountsWeekdays(string(rec.Cron)) {
-		need.Format, need.What = journal.FormatScheduleControl, "cron expressions with #"
-	}
+	need := journal.Need{Bytes: PutLogBytes, Disk: journal.ForState, What: "schedules"}
 	if err := sc.Tx.Admit(need); err != nil {
 		return err
 	}
-	slot, err := sc.topicToUse(o, topic, sc.sender.GivesPriorities(rec.Message))
+	slot, err := sc.topicToUse(o, topic, send.GivesPriorities(rec.Message))
 	if err != nil {
 		return err
 	}

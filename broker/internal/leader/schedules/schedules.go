@@ -182,7 +182,7 @@ func (sc *Schedules) previousJob(s *state.Schedule, m *send.Message) dedup.Job {
 // appendTick completes rec and appends it, followed by m unless the tick is skipped.
 func (sc *Schedules) appendTick(s *state.Schedule, rec *codec.Tick, m *send.Message, previous dedup.Job) error {
 	need := journal.Need{
-		Bytes: node.SmallRecordBytes + len(m.Payload), Disk: journal.ForMessages, Format: journal.FormatKeyHolds,
+		Bytes: node.SmallRecordBytes + len(m.Payload), Disk: journal.ForMessages,
 		What: "messages",
 	}
 	if !sc.SegmentReady(int64(need.Bytes), 0) || sc.Index.DirtyFree() <= 0 {

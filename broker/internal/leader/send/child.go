@@ -68,7 +68,7 @@ func (sd *Sender) StoreChild(o *request.Request, topic string, child *Child, ann
 		}
 		var err error
 		_, refusal := sd.Tx.Write(journal.Need{Bytes: 3 * node.SmallRecordBytes, Extra: true}, func(*journal.Tx) {
-			slot, err = sd.createTopic(&forTopic, topic, sd.GivesPriorities(m.Payload))
+			slot, err = sd.createTopic(&forTopic, topic, GivesPriorities(m.Payload))
 		})
 		if err = cmp.Or(refusal, err); err != nil {
 			return err

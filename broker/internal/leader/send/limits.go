@@ -8,7 +8,6 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -90,12 +89,10 @@ func (sd *Sender) delayedLimitRefusal(topicSlot uint32) *protocol.RequestError {
 	return why
 }
 
-// forgetAnswered forgets the sequences that the producer of a SEND will not send again, if there are enough of them. A
-// log whose format lacks the record keeps the whole window instead.
+// forgetAnswered forgets the sequences that the producer of a SEND will not send again, if there are enough of them.
 func (sd *Sender) forgetAnswered(o *request.Request, batch *Batch) {
 	producer, upTo := batch.Messages[0].Sending.Producer, batch.request.Sequence
-	if o.Features&protocol.FeatureAnswered == 0 || sd.State.Stored.AnsweredSpan(producer, upTo) < minAnsweredSpan ||
-		!sd.Journal.Supports(journal.FormatAnswered) {
+	if o.Features&protocol.FeatureAnswered == 0 || sd.State.Stored.AnsweredSpan(producer, upTo) < minAnsweredSpan {
 		return
 	}
 	sd.answered = codec.Answered{Producer: producer, Sequence: upTo}
@@ -106,7 +103,7 @@ func (sd *Sender) forgetAnswered(o *request.Request, batch *Batch) {
 // promised deduplication window.
 func (sd *Sender) forgetSequences() {
 	most := sd.Limits.Sequences / sequencesPerChunk
-	if sd.State.Stored.Chunks() <= most || !sd.Journal.Supports(journal.FormatUnseen) {
+	if sd.State.Stored.Chunks() <= most {
 		return
 	}
 	n := min(forgetSlice, sd.State.Stored.Chunks()-most+most/64)

@@ -2,7 +2,6 @@ package send
 
 import (
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -14,10 +13,10 @@ func (m *Message) readPriority() {
 }
 
 // GivesPriorities reports whether a topic that is created for a message gets priorities. That is so if the message
-// states a priority, even the normal one, and the log's format has them.
-func (sd *Sender) GivesPriorities(payload []byte) bool {
+// states a priority, even the normal one.
+func GivesPriorities(payload []byte) bool {
 	_, stated := codec.Priority(payload)
-	return stated && sd.Journal.Supports(journal.FormatKeyHolds)
+	return stated
 }
 
 // newLevelQueues returns the number of queues per priority of a topic that is created for a batch, or 0 if the topic
@@ -25,7 +24,7 @@ func (sd *Sender) GivesPriorities(payload []byte) bool {
 func (sd *Sender) newLevelQueues(batch *Batch) uint16 {
 	for i := range batch.Messages {
 		m := &batch.Messages[i]
-		if m.check(NewTopicQueues, batch.request.Queue, new(protocol.SendResult)) && sd.GivesPriorities(m.Payload) {
+		if m.check(NewTopicQueues, batch.request.Queue, new(protocol.SendResult)) && GivesPriorities(m.Payload) {
 			return NewTopicQueues
 		}
 	}

@@ -95,9 +95,6 @@ func SpareLogBytes(b []byte) int {
 // admitReplacing returns why a replacing message is refused, or nil. With hasOld, it would end the message old. later
 // says whether it has a delay itself.
 func (sd *Sender) admitReplacing(topicSlot uint32, old codec.KeyRecordRow, hasOld, later bool) error {
-	if err := sd.Tx.Admit(journal.Need{Format: journal.FormatReplace, What: "a message that replaces a job"}); err != nil {
-		return err
-	}
 	switch {
 	case hasOld && old.Size == 0:
 		return request.Refusal(protocol.Unsupported, 0,

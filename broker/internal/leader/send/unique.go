@@ -4,7 +4,6 @@ import (
 	"strings"
 
 	"github.com/leasemq/leasemq/broker/internal/request"
-	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -26,5 +25,5 @@ func (sd *Sender) PrepareUniqueUntil(r *protocol.PutTopicRequest) error {
 			r.UniqueKeyMs = x.Rules.UniqueUntil.UniqueKeyMsAfter(next, x.UniqueKeyMs)
 		}
 	}
-	return sd.Tx.Admit(journal.Need{Format: journal.FormatKeyHolds, What: "unique-until " + next.String()})
+	return nil
 }

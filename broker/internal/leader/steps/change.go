@@ -93,14 +93,6 @@ func (x *entry) inheritedPriority(features uint64) protocol.Priority {
 	return protocol.Priority(x.Ms)
 }
 
-// format returns the oldest format version that can hold the record of x.
-func (x *entry) format() uint32 {
-	if x.Op >= protocol.SaveFailure || x.kind == protocol.StepWait && x.Key != "" {
-		return journal.FormatStepRecovery
-	}
-	return journal.FormatSteps
-}
-
 // LogBytes returns the most that Change appends for a request body, apart from new topics.
 func LogBytes(body []byte) int {
 	const (
@@ -204,7 +196,7 @@ func (c *change) record(op codec.StepOp, x *entry) *codec.Step {
 // admit returns the refusal of the record of x. Steps are stored for as long as jobs are delivered, so that started work
 // can finish.
 func (c *change) admit(x *entry) error {
-	return c.Tx.Admit(journal.Need{Bytes: 2*recordBytes + len(x.Data), Disk: journal.ForState, Format: x.format(), What: "steps"})
+	return c.Tx.Admit(journal.Need{Bytes: 2*recordBytes + len(x.Data), Disk: journal.ForState, What: "steps"})
 }
 
 func (c *change) mark(op codec.StepOp, x *entry) error {

@@ -52,7 +52,7 @@ func (ss *Steps) expireFinished() {
 		return
 	}
 	if rec := ss.table.Expired(ss.DelayNowMs(), ss.State.Topics.LogStart(), ss.FinishedStepsBudgetBytes()); rec != nil {
-		need := journal.Need{Bytes: node.SmallRecordBytes, Disk: journal.ForDrops, Format: journal.FormatStepRecovery, Extra: true}
+		need := journal.Need{Bytes: node.SmallRecordBytes, Disk: journal.ForDrops, Extra: true}
 		ss.TryWrite(need, func(tx *journal.Tx) { tx.Append(rec) })
 	}
 }
@@ -148,11 +148,8 @@ func (ss *Steps) watchDeadlines(w *steptable.Work) {
 
 // timeOut saves the time-outs of a job that have passed.
 func (ss *Steps) timeOut(job codec.JobPlace, nowMs int64) error {
-	need := journal.Need{Bytes: 2 * recordBytes, Disk: journal.ForState, Format: journal.FormatSteps, Extra: true, What: "steps"}
+	need := journal.Need{Bytes: 2 * recordBytes, Disk: journal.ForState, Extra: true, What: "steps"}
 	for _, rec := range ss.table.TimeOuts(job, nowMs) {
-		if rec.Op == codec.StepClose && !ss.Journal.Supports(journal.FormatStepRecovery) {
-			continue
-		}
 		_, err := ss.Tx.Write(need, func(tx *journal.Tx) {
 			if c := rec.Child; rec.Op == codec.StepClose {
 				sub, _ := ss.State.OwnSubscription(c.Topic)
@@ -170,7 +167,7 @@ func (ss *Steps) timeOut(job codec.JobPlace, nowMs int64) error {
 
 // write calls do, which appends a record about n messages, unless the log refuses it.
 func (ss *Steps) write(disk journal.DiskClass, n int, do func()) {
-	need := journal.Need{Bytes: n*codec.HeldMessageBytes + node.SmallRecordBytes, Disk: disk, Format: journal.FormatSteps, Extra: true}
+	need := journal.Need{Bytes: n*codec.HeldMessageBytes + node.SmallRecordBytes, Disk: disk, Extra: true}
 	ss.TryWrite(need, func(*journal.Tx) { do() })
 }
 

@@ -40,7 +40,7 @@ func (ss *Steps) retryFrom(sub *lease.Sub, job codec.JobPlace, token uint64, ste
 	if err := ss.CheckRetryOfDead(sub); err != nil {
 		return false, err
 	}
-	need := journal.Need{Bytes: ResumeLogBytes, Disk: journal.ForState, Format: journal.FormatStepRecovery, What: "a retry from a step"}
+	need := journal.Need{Bytes: ResumeLogBytes, Disk: journal.ForState, What: "a retry from a step"}
 	if err := ss.Tx.Admit(need); err != nil {
 		return false, err
 	}
@@ -54,7 +54,7 @@ func (ss *Steps) retryFrom(sub *lease.Sub, job codec.JobPlace, token uint64, ste
 }
 
 func (ss *Steps) wake(job codec.JobPlace) (woken bool, err error) {
-	need := journal.Need{Bytes: recordBytes, Disk: journal.ForState, Format: journal.FormatStepRecovery, Extra: true, What: "waking a job"}
+	need := journal.Need{Bytes: recordBytes, Disk: journal.ForState, Extra: true, What: "waking a job"}
 	records := ss.table.Wakes(job, ss.DelayNowMs())
 	for i := 0; i < len(records) && err == nil; i++ {
 		_, err = ss.Tx.Write(need, func(tx *journal.Tx) { tx.Append(&records[i]) })

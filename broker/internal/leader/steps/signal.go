@@ -113,10 +113,7 @@ func (s *signal) store(job codec.JobPlace, id codec.MessageID) (protocol.SignalO
 	}
 	need := journal.Need{
 		Bytes: recordBytes + len(s.Name) + len(s.Key) + len(s.Value) + node.SmallRecordBytes, Disk: journal.ForMessages,
-		Format: journal.FormatSteps, What: "signals",
-	}
-	if s.Key != "" {
-		need.Format, need.What = journal.FormatStepRecovery, "signals with keys"
+		What: "signals",
 	}
 	d.Record.ID, d.Record.Value = id, s.Value
 	_, err = s.Tx.Write(need, func(tx *journal.Tx) {

@@ -15,7 +15,6 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/container/timingwheel"
 	"github.com/leasemq/leasemq/internal/state/steptable"
-	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -75,9 +74,6 @@ func (ss *Steps) watchEndings() {
 // CommonFlags returns the flags of the deliveries of a subscription. If forAll is false, some of them may differ, and the
 // caller must use Flags.
 func (ss *Steps) CommonFlags(sub uint32) (flags protocol.StepFlags, forAll bool) {
-	if !ss.Journal.Supports(journal.FormatSteps) {
-		return 0, true
-	}
 	return protocol.JobMayHaveSteps, ss.table.IsEmpty() || !ss.table.HasJobsIn(sub) && !ss.holdsNewJobs()
 }
 
@@ -101,9 +97,9 @@ func (ss *Steps) holdsNewJobs() bool { return ss.StepsAreCrowded() || ss.DiskHol
 
 // FlagsForClient adapts the flags of a delivery to the features of its client. A worker that would misread the job's steps
 // is told to postpone it.
-func (ss *Steps) FlagsForClient(flags protocol.StepFlags, features uint64) protocol.StepFlags {
+func FlagsForClient(flags protocol.StepFlags, features uint64) protocol.StepFlags {
 	switch {
-	case hasRecovery(features) && ss.Journal.Supports(journal.FormatStepRecovery):
+	case hasRecovery(features):
 		return flags | protocol.JobHasStepRecovery
 	case flags&protocol.JobNeedsStepRecovery != 0:
 		return protocol.JobHasSteps

@@ -1,0 +1,150 @@
+package replica
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/leasemq/leasemq/codec"
+)
+
+const previousFormat = codec.NewestFormat - 1
+
+// pretendOld makes some nodes report that they read only previousFormat. Their behavior does not change.
+func (n *network) pretendOld(old ...*node) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.rewrite = func(from *node, frame []byte) []byte {
+		var m note
+		head, data, _ := splitFrame(frame)
+		if frame[0] != noteFrame || !slices.Contains(old, from) || json.Unmarshal(head, &m) != nil || m.Report == nil {
+			return frame
+		}
+		m.Report.Format = previousFormat
+		head, _ = json.Marshal(m)
+		return slices.Concat(binary.LittleEndian.AppendUint32([]byte{noteFrame}, uint32(len(head))), head, data)
+	}
+}
+
+// inUpgrade prepares a cluster in which only the first node seems to read the newest format. Each node sees an old one,
+// so none raises the format.
+func inUpgrade(c *cluster) {
+	c.baseFormat = previousFormat
+	c.net.pretendOld(c.nodes[1:]...)
+}
+
+func (x *node) format() uint32 {
+	if n := x.replica.current.Load(); n != nil {
+		return n.store.Format()
+	}
+	return 0
+}
+
+func (c *cluster) wantFormat(want uint32) {
+	c.t.Helper()
+	c.wantEqualNodes()
+	for _, x := range c.nodes {
+		if x.format() != want {
+			c.t.Errorf("node %s has format %d, want %d", x.name, x.format(), want)
+		}
+	}
+}
+
+func TestFormatRisesWhenAllMembersReadIt(t *testing.T) {
+	t.Parallel()
+	tell(t, inUpgrade, func(t *testing.T, s *story) {
+		a, c := s.nodes[0], s.nodes[2]
+		s.wantFormat(previousFormat)
+		s.leadWith(a)
+		s.net.pretendOld(c)
+		c.kill() // an absent member may run any release
+		time.Sleep(10 * time.Second)
+		if a.format() != previousFormat {
+			t.Fatalf("the cluster has format %d while a member is down", a.format())
+		}
+		s.net.pretendOld()
+		s.heal()
+		s.eventually("the format rises", time.Minute, func() bool { return a.format() == codec.NewestFormat })
+		s.fill(300)
+		s.losePower(s.nodes...)
+		s.heal()
+		s.wantFormat(codec.NewestFormat)
+
+		c.wipe()
+		s.net.pretendOld(c)
+		c.start()
+		time.Sleep(30 * time.Second)
+		if s := c.replica.dir.load(); !s.awaitsAdmission() {
+			t.Error("a node that cannot read the log was admitted")
+		}
+		if !strings.Contains(s.logged(), "too old for the cluster's format") {
+			t.Error("the leader has not logged its refusal")
+		}
+		s.net.pretendOld()
+	})
+}
+
+// A node that gets a new ID is no member for a moment. If the others raised the format then, it could not come back.
+func TestFormatWaitsForAnOldNodeThatJoinsAgain(t *testing.T) {
+	tell(t, inUpgrade, func(t *testing.T, s *story) {
+		a, c := s.nodes[0], s.nodes[2]
+		s.wantEqualNodes()
+		s.leadWith(a)
+		s.net.pretendOld(c)
+		c.wipe()
+		c.start()
+		s.eventually("it is a member again", time.Minute, func() bool {
+			state := c.replica.dir.load()
+			return state.Phase == "" && state.Term > 0
+		})
+		s.wantFormat(previousFormat)
+	})
+}
+
+// Every node sees an old one here, so none can take the lead from another.
+func TestNoNodeLeadsAnOldLogBesideANodeThatIsTooOld(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 3, func(c *cluster) {
+			unpackCluster(c, version8)
+			c.net.pretendOld(c.nodes[1:]...)
+		})
+		time.Sleep(30 * time.Second)
+		for _, x := range c.nodes {
+			if x.format() != firstFormat || c.terms.Load() > 0 {
+				t.Errorf("node %s has format %d, after %d take-overs", x.name, x.format(), c.terms.Load())
+			}
+		}
+		if !strings.Contains(c.logged(), "too old for its format: upgrade them") {
+			t.Error("no node has named the old ones")
+		}
+
+		c.net.pretendOld(c.nodes[2])
+		c.nodes[2].kill() // a member that is down is not waited for
+		if x := c.awaitLeader(); x.format() != codec.BaseFormat {
+			t.Errorf("the leader has format %d", x.format())
+		}
+		c.net.pretendOld()
+		c.heal()
+		c.wantFormat(codec.NewestFormat)
+	})
+}
+
+func TestNodesThatCannotLeadAnOldLogPassTheLeadToAnOldNode(t *testing.T) {
+	t.Parallel()
+	for old := range 3 {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 1, 3, func(c *cluster) {
+				unpackCluster(c, version8)
+				c.net.pretendOld(c.nodes[old])
+			})
+			if x := c.awaitLeader(); x != c.nodes[old] {
+				t.Errorf("node %s leads beside the old node %s", x.name, c.nodes[old].name)
+			}
+		})
+	}
+}
