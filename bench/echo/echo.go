@@ -112,9 +112,11 @@ func (l *eventLoop) Frame(p conn.Peer, h protocol.Header, body []byte) bool {
 	at := len(out)
 	switch h.Opcode {
 	case protocol.OpHello:
+		// A client refuses a broker that lacks any other feature.
+		const lacking = protocol.FeatureLogin | protocol.FeatureCluster | protocol.FeatureRelayed | protocol.FeatureWills
 		a := protocol.HelloAnswer{
 			Version: protocol.Version, BrokerID: "echo", Epoch: 1, CreditBytes: netserver.DefaultCreditBytes,
-			MaxFrameBytes: protocol.MaxFrameBytes, MaxBodyBytes: protocol.MaxBodyBytes,
+			MaxFrameBytes: protocol.MaxFrameBytes, MaxBodyBytes: protocol.MaxBodyBytes, Features: protocol.Features &^ lacking,
 		}
 		out = a.Append(protocol.BeginFrame(out, answer))
 	case protocol.OpSend:
