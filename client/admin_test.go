@@ -105,7 +105,6 @@ func asStatus(err error, e **StatusError) bool {
 	return ok
 }
 
-// A leader of version 0.8 answers OK, and may then abandon the transfer.
 func TestAbandonedTransferNamesTheOldLeader(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{})

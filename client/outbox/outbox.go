@@ -125,7 +125,7 @@ func toObject(m *client.Message) map[string]any {
 		seen[p.Name] = true
 	}
 	for name, d := range map[string]time.Duration{"delay": m.Delay, "start_within": m.StartWithin, "invisible": m.Invisible} {
-		if d > 0 { // a relay of version 0.8 refuses a negative delay
+		if d > 0 {
 			object[name] = d.String()
 		}
 	}

@@ -136,7 +136,7 @@ func TestDeferredRollbackLooksLikeAnOpenTransactionToVersion07(t *testing.T) {
 		sent := c.send(c.half("rolled back")).Transaction
 		w.wantOK(c.end((<-checks).Transaction, rollBack))
 
-		// A gateway of 0.7 checks the messages in this list that have no calendar time.
+		// A gateway looks at the messages in this list that have no calendar time.
 		const checkWindow = 30 * 24 * time.Hour
 		listed, _, err := w.admin.ListDelayed(w.Context(), testTopic, time.Now().Add(bridge.TransactionDelay-checkWindow), 2)
 		if w.check(err); len(listed) != 1 || listed[0].Calendar || listed[0].ID.String() == sent {

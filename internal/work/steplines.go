@@ -232,7 +232,7 @@ func fromMs(ms float64) time.Duration {
 	return time.Duration(min(max(math.Ceil(ms), 0), protocol.MaxStepMs+1)) * time.Millisecond
 }
 
-// children needs mayInherit, because a library of version 0.6 omits a normal priority even if it was stated.
+// children needs mayInherit, because a library without step_recovery omits a normal priority even if it was stated.
 func (l *stepLine) children(mayInherit bool) []attempt.Child {
 	children := make([]attempt.Child, len(l.Children))
 	for i, c := range l.Children {
