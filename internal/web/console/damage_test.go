@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/web/console/consoletest"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -19,7 +20,7 @@ func TestListsLeaveOutADamagedMessage(t *testing.T) {
 		}
 	}
 	s := serve(t, dir, "")
-	c, err := s.dial(t.Context(), Asker{Who: "test"}, client.NoLogin)
+	c, err := s.Dial(t.Context(), "test", "", client.NoLogin)
 	must(err)
 	must(c.CreateTopic(t.Context(), "jobs", 1))
 	for _, body := range []string{"first", "second", "third"} {
@@ -27,19 +28,19 @@ func TestListsLeaveOutADamagedMessage(t *testing.T) {
 		must(err)
 	}
 	c.Close()
-	s.stop()
+	s.Stop()
 	data, err := os.ReadFile(mmaplog.SegmentPath(dir, 0))
 	must(err)
 	data[bytes.Index(data, []byte("second"))] ^= 1
 	must(os.WriteFile(mmaplog.SegmentPath(dir, 0), data, 0o600))
 
 	s = serve(t, dir, "")
-	defer s.stop()
+	defer s.Stop()
 	var answer struct {
 		List       struct{ Rows []struct{ Offset string } }
 		Unreadable string
 	}
-	(&work{t: t, served: s, url: s.web.URL}).ask("stored", url.Values{"topic": {"jobs"}}, &answer)
+	(&consoletest.Work{T: t, Served: s, URL: s.Web.URL}).Ask("stored", url.Values{"topic": {"jobs"}}, &answer)
 	if len(answer.List.Rows) != 2 || answer.Unreadable != "1" {
 		t.Errorf("got %+v, want two rows and one unreadable message", answer)
 	}

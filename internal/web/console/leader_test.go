@@ -13,19 +13,8 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
+	"github.com/leasemq/leasemq/internal/web/console/consoletest"
 )
-
-// watchLeader makes c the console of a cluster, which has no leader while the result is true.
-func watchLeader(c *Console) *atomic.Bool {
-	missing := new(atomic.Bool)
-	c.WatchLeader(func() error {
-		if missing.Load() {
-			return errors.New("the cluster has no leader")
-		}
-		return nil
-	})
-	return missing
-}
 
 func wantResponse(t *testing.T, method, url string, code int, says string) {
 	t.Helper()
@@ -46,20 +35,20 @@ func wantResponse(t *testing.T, method, url string, code int, says string) {
 
 func TestRequestsFailWithoutALeader(t *testing.T) {
 	s := serve(t, t.TempDir(), "")
-	t.Cleanup(s.stop)
-	missing := watchLeader(s.console)
-	wantResponse(t, "GET", s.web.URL+"/api/topics", http.StatusOK, "")
-	before := s.console.client.Load()
+	t.Cleanup(s.Stop)
+	missing := consoletest.WatchLeader(s.Console)
+	wantResponse(t, "GET", s.Web.URL+"/api/topics", http.StatusOK, "")
+	before := s.Console.(*Console).client.Load()
 
 	missing.Store(true)
 	for _, request := range []string{"GET topics", "GET leader", "POST login", "POST pause"} {
 		method, path, _ := strings.Cut(request, " ")
-		wantResponse(t, method, s.web.URL+"/api/"+path, http.StatusServiceUnavailable, "no leader")
+		wantResponse(t, method, s.Web.URL+"/api/"+path, http.StatusServiceUnavailable, "no leader")
 	}
 	missing.Store(false)
-	wantResponse(t, "GET", s.web.URL+"/api/leader", http.StatusOK, "")
-	wantResponse(t, "GET", s.web.URL+"/api/topics", http.StatusOK, "")
-	if s.console.client.Load() == before {
+	wantResponse(t, "GET", s.Web.URL+"/api/leader", http.StatusOK, "")
+	wantResponse(t, "GET", s.Web.URL+"/api/topics", http.StatusOK, "")
+	if s.Console.(*Console).client.Load() == before {
 		t.Error("the console has kept the client of the former leader, which backs off")
 	}
 }
@@ -74,7 +63,7 @@ func TestARequestEndsWhenTheLeaderIsLost(t *testing.T) {
 		}
 		return nil, ctx.Err()
 	}, loginlimit.New(slog.New(slog.DiscardHandler)))
-	missing = watchLeader(c)
+	missing = consoletest.WatchLeader(c)
 	web := httptest.NewServer(c)
 	defer web.Close()
 	wantResponse(t, "GET", web.URL+"/api/topics", http.StatusServiceUnavailable, "no leader")

@@ -3,7 +3,6 @@ package console
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net/http"
 	"net/http/cookiejar"
@@ -18,36 +17,28 @@ import (
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	_ "github.com/leasemq/leasemq/internal/testing/fastlogin"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
+	"github.com/leasemq/leasemq/internal/web/console/consoletest"
 )
-
-// addUsers makes ada, who may do everything, and guest, who may look.
-func (w *work) addUsers() {
-	w.t.Helper()
-	look, err := client.ParseRight("look *")
-	if err := errors.Join(err, w.client.AddUser(w.t.Context(), "ada", "s3cret"), w.client.AddUser(w.t.Context(), "guest", "gu3st", look)); err != nil {
-		w.t.Fatal(err)
-	}
-}
 
 // visitor is an HTTP client that acts as one user's browser.
 type visitor struct {
-	w  *work
+	w  *consoletest.Work
 	at string // the console
 	http.Client
 }
 
-func (w *work) visitor() *visitor {
+func newVisitor(w *consoletest.Work) *visitor {
 	jar, err := cookiejar.New(nil)
 	if err != nil {
-		w.t.Fatal(err)
+		w.T.Fatal(err)
 	}
-	return &visitor{w, w.url, http.Client{Jar: jar}}
+	return &visitor{w, w.URL, http.Client{Jar: jar}}
 }
 
 func (v *visitor) get(path string, code int) {
-	v.w.t.Helper()
+	v.w.T.Helper()
 	r, err := v.Get(v.at + "/api/" + path)
-	v.w.read(r, err, code, nil)
+	v.w.Read(r, err, code, nil)
 }
 
 // asks sends a request as the page does.
@@ -63,9 +54,9 @@ func (v *visitor) asks(path string, q url.Values) (*http.Response, error) {
 
 // post returns the cookie that the console has set; nil: none.
 func (v *visitor) post(path string, q url.Values, code int) *http.Cookie {
-	v.w.t.Helper()
+	v.w.T.Helper()
 	r, err := v.asks(path, q)
-	v.w.read(r, err, code, nil)
+	v.w.Read(r, err, code, nil)
 	if list := r.Cookies(); len(list) > 0 {
 		return list[0]
 	}
@@ -73,7 +64,7 @@ func (v *visitor) post(path string, q url.Values, code int) *http.Cookie {
 }
 
 func (v *visitor) logIn(user, password string, code int) *http.Cookie {
-	v.w.t.Helper()
+	v.w.T.Helper()
 	return v.post("login", url.Values{"user": {user}, "password": {password}}, code)
 }
 
@@ -82,17 +73,17 @@ func TestLogInToTheConsole(t *testing.T) {
 	t.Setenv("LEASEMQ_USER", "ada") // must not apply to visitors of the page
 	t.Setenv("LEASEMQ_PASSWORD", "s3cret")
 	w := startWork(t)
-	stranger, ada, guest := w.visitor(), w.visitor(), w.visitor()
+	stranger, ada, guest := newVisitor(w), newVisitor(w), newVisitor(w)
 	stranger.get("groups", http.StatusOK)
-	w.addUsers()
+	w.AddUsers()
 	paused := url.Values{"group": {"cards"}}
 	stranger.get("groups", http.StatusUnauthorized)
 	stranger.post("pause", paused, http.StatusUnauthorized)
 	stranger.logIn("ada", "gu3st", http.StatusUnauthorized)
 	stranger.logIn("", "", http.StatusUnauthorized)
 	stranger.get("groups", http.StatusUnauthorized)
-	r, err := w.post("login", url.Values{"user": {"ada"}, "password": {"s3cret"}}, nil)
-	w.read(r, err, http.StatusForbidden, nil) // a form of another site
+	r, err := w.Post("login", url.Values{"user": {"ada"}, "password": {"s3cret"}}, nil)
+	w.Read(r, err, http.StatusForbidden, nil) // a form of another site
 
 	cookie := ada.logIn("ada", "s3cret", http.StatusOK)
 	if cookie == nil || !cookie.HttpOnly || cookie.SameSite != http.SameSiteStrictMode || cookie.Secure || len(cookie.Value) < 26 {
@@ -107,15 +98,15 @@ func TestLogInToTheConsole(t *testing.T) {
 
 	ada.post("logout", nil, http.StatusOK)
 	ada.get("groups", http.StatusUnauthorized)
-	r, err = http.Get(w.url + "/api/groups") // the cookie is no longer valid
-	w.read(r, err, http.StatusUnauthorized, nil)
-	request, _ := http.NewRequest(http.MethodGet, w.url+"/api/groups", nil)
+	r, err = http.Get(w.URL + "/api/groups") // the cookie is no longer valid
+	w.Read(r, err, http.StatusUnauthorized, nil)
+	request, _ := http.NewRequest(http.MethodGet, w.URL+"/api/groups", nil)
 	request.AddCookie(cookie)
 	r, err = http.DefaultClient.Do(request)
-	w.read(r, err, http.StatusUnauthorized, nil)
+	w.Read(r, err, http.StatusUnauthorized, nil)
 
 	// A user who is gone is logged out.
-	if err := w.client.DeleteUser(t.Context(), "guest"); err != nil {
+	if err := w.Client.DeleteUser(t.Context(), "guest"); err != nil {
 		t.Fatal(err)
 	}
 	guest.get("groups", http.StatusUnauthorized)
@@ -124,17 +115,17 @@ func TestLogInToTheConsole(t *testing.T) {
 // A user who may see one group and its topic gets their complete pages, except for the action log.
 func TestPagesOfAUserWithFewRights(t *testing.T) {
 	w := startWork(t)
-	w.addUsers()
+	w.AddUsers()
 	group, err := client.ParseRight("look group:cards")
 	topic, err2 := client.ParseRight("look topic:payments")
-	if err := errors.Join(err, err2, w.client.AddUser(t.Context(), "clerk", "cl3rk", group, topic)); err != nil {
+	if err := errors.Join(err, err2, w.Client.AddUser(t.Context(), "clerk", "cl3rk", group, topic)); err != nil {
 		t.Fatal(err)
 	}
-	clerk := w.visitor()
+	clerk := newVisitor(w)
 	clerk.logIn("clerk", "cl3rk", http.StatusOK)
 	for _, path := range []string{
 		"groups", "group?group=cards", "failed?group=cards", "letters?group=cards", "leases?group=cards", "sessions?group=cards", "ready?group=cards",
-		"delayed?topic=payments", "topics", "stored?topic=payments", "message?id=" + w.failed[0].String(), "body?id=" + w.failed[0].String(),
+		"delayed?topic=payments", "topics", "stored?topic=payments", "message?id=" + w.Failed[0].String(), "body?id=" + w.Failed[0].String(),
 	} {
 		clerk.get(path, http.StatusOK)
 	}
@@ -144,66 +135,41 @@ func TestPagesOfAUserWithFewRights(t *testing.T) {
 // Log-ins end when they are idle, and when there are too many.
 func TestLogInsEnd(t *testing.T) {
 	w := startWork(t)
-	w.addUsers()
-	first := w.visitor()
+	w.AddUsers()
+	first := newVisitor(w)
 	first.logIn("ada", "s3cret", http.StatusOK)
 	cookies := map[string]bool{}
 	for range mostLogins {
-		cookies[w.visitor().logIn("guest", "gu3st", http.StatusOK).Value] = true
+		cookies[newVisitor(w).logIn("guest", "gu3st", http.StatusOK).Value] = true
 	}
-	if n := len(w.console.logins.byHash); n != mostLogins || len(cookies) != mostLogins {
+	if n := len(w.Console.(*Console).logins.byHash); n != mostLogins || len(cookies) != mostLogins {
 		t.Errorf("%d log-ins, %d cookies", n, len(cookies))
 	}
 	first.get("groups", http.StatusUnauthorized)
 
-	w.console.logins.idle = 100 * time.Millisecond
+	w.Console.(*Console).logins.idle = 100 * time.Millisecond
 	first.logIn("ada", "s3cret", http.StatusOK)
 	testwait.Until(t, "the idle login has ended", func() bool {
-		w.console.logins.mu.Lock()
-		defer w.console.logins.mu.Unlock()
-		return len(w.console.logins.byHash) == mostLogins-1
+		w.Console.(*Console).logins.mu.Lock()
+		defer w.Console.(*Console).logins.mu.Unlock()
+		return len(w.Console.(*Console).logins.byHash) == mostLogins-1
 	})
 	first.get("groups", http.StatusUnauthorized)
 }
 
-// TestLogInForm: the page asks, shows what the user may see, and forgets it.
-func TestLogInForm(t *testing.T) {
-	w := startWork(t)
-	b := openTab(t, w.url)
-	b.shows("payments")
-	w.addUsers()
-	b.do(`dispatchEvent(new Event("renew"))`)
-	const form = `document.querySelector("#login [name=%s]")`
-	b.until(fmt.Sprintf(form, "user"))
-	for _, password := range []string{"wrong", "s3cret"} {
-		b.do(fmt.Sprintf(form+`.value = "ada"; `+form+`.value = %q`, "user", "password", password))
-		b.press("#login", "Log in")
-		if password == "wrong" {
-			b.shows("the password is wrong")
-		}
-	}
-	b.until(`!document.getElementById("dialog").open`)
-	b.shows("payments")
-	b.press("header", "log out ada")
-	b.until(fmt.Sprintf(form, "user"))
-	if strings.Contains(eval[string](b, "document.body.innerText"), "payments") {
-		t.Error("the page still shows what ada may see")
-	}
-}
-
 func TestOverviewCountsWhatTheUserSees(t *testing.T) {
 	w := startWork(t)
-	w.addUsers()
+	w.AddUsers()
 	right, err := client.ParseRight("manage shop.*")
-	if err := errors.Join(err, w.client.AddUser(t.Context(), "shop", "s3cret", right)); err != nil {
+	if err := errors.Join(err, w.Client.AddUser(t.Context(), "shop", "s3cret", right)); err != nil {
 		t.Fatal(err)
 	}
 	for user, none := range map[string]bool{"shop": true, "ada": false} {
-		v := w.visitor()
+		v := newVisitor(w)
 		v.logIn(user, "s3cret", http.StatusOK)
 		var got struct{ Figures map[string]string }
 		r, err := v.Get(v.at + "/api/groups")
-		w.read(r, err, http.StatusOK, &got)
+		w.Read(r, err, http.StatusOK, &got)
 		for _, name := range []string{"leases", "dead_letters", "delay_pending"} {
 			if (got.Figures[name] == "0") != none {
 				t.Errorf("%s sees %q %s", user, got.Figures[name], name)
@@ -214,11 +180,11 @@ func TestOverviewCountsWhatTheUserSees(t *testing.T) {
 
 func TestPasswordResetEndsConsoleLogIns(t *testing.T) {
 	w := startWork(t)
-	w.addUsers()
-	ada, guest := w.visitor(), w.visitor()
+	w.AddUsers()
+	ada, guest := newVisitor(w), newVisitor(w)
 	ada.logIn("ada", "s3cret", http.StatusOK)
 	guest.logIn("guest", "gu3st", http.StatusOK)
-	if err := w.client.SetPassword(t.Context(), "guest", "n3w"); err != nil {
+	if err := w.Client.SetPassword(t.Context(), "guest", "n3w"); err != nil {
 		t.Fatal(err)
 	}
 	guest.get("groups", http.StatusUnauthorized)
@@ -230,14 +196,14 @@ func TestPasswordResetEndsConsoleLogIns(t *testing.T) {
 // The attempt must hold its place under the limit until the broker has refused the password.
 func TestHangingUpDoesNotCutALogInShort(t *testing.T) {
 	w := startWork(t)
-	w.addUsers()
+	w.AddUsers()
 	ctx, hangUp := context.WithCancel(t.Context())
 	hangUp()
 	r := httptest.NewRequestWithContext(ctx, http.MethodPost, "/api/login", strings.NewReader("user=ada&password=guess"))
 	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	r.Header.Set("X-Leasemq-Console", "1")
 	answer := httptest.NewRecorder()
-	if w.console.ServeHTTP(answer, r); !strings.Contains(answer.Body.String(), "the password is wrong") {
+	if w.Console.ServeHTTP(answer, r); !strings.Contains(answer.Body.String(), "the password is wrong") {
 		t.Errorf("the attempt ended with %d %s", answer.Code, answer.Body)
 	}
 }
@@ -271,9 +237,9 @@ func TestLogInThatIsCutShortCountsAsAGuess(t *testing.T) {
 
 func TestRightToCancelSuffices(t *testing.T) {
 	w := startWork(t)
-	w.addUsers()
+	w.AddUsers()
 	right, err := client.ParseRight("look,cancel *")
-	admin, dialErr := w.console.dial(t.Context(), Asker{}, client.LoginAs("ada", "s3cret"))
+	admin, dialErr := w.Console.(*Console).dial(t.Context(), Asker{}, client.LoginAs("ada", "s3cret"))
 	if err := errors.Join(err, dialErr); err != nil {
 		t.Fatal(err)
 	}
@@ -282,7 +248,7 @@ func TestRightToCancelSuffices(t *testing.T) {
 	if err := errors.Join(err, admin.AddUser(t.Context(), "support", "pw", right)); err != nil {
 		t.Fatal(err)
 	}
-	guest, support, job := w.visitor(), w.visitor(), url.Values{"id": {sent.ID.String()}}
+	guest, support, job := newVisitor(w), newVisitor(w), url.Values{"id": {sent.ID.String()}}
 	guest.logIn("guest", "gu3st", http.StatusOK)
 	guest.post("cancel", job, http.StatusForbidden)
 	support.logIn("support", "pw", http.StatusOK)

@@ -15,7 +15,7 @@ func TestManyBrowsersAtOnce(t *testing.T) {
 		for _, path := range []string{"groups", "group?group=cards", "failed?group=cards", "leases?group=cards", "delayed?topic=payments", "actions"} {
 			browsers.Go(func() {
 				for range 10 {
-					answer, err := http.Get(w.url + "/api/" + path)
+					answer, err := http.Get(w.URL + "/api/" + path)
 					if err != nil {
 						t.Error(err)
 						return

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/web/console/consoletest"
 )
 
 // The dead letters of a topic with priorities are retried in place, into a topic with priorities, and into one without.
@@ -17,19 +18,19 @@ func TestPrioritiesOfRetriedMessagesAreShown(t *testing.T) {
 		}
 	}
 	for _, topic := range []string{"ranked", "second"} {
-		must(nil, w.client.CreateTopicWith(ctx, topic, client.TopicOptions{Queues: 1, Priorities: true}))
+		must(nil, w.Client.CreateTopicWith(ctx, topic, client.TopicOptions{Queues: 1, Priorities: true}))
 	}
-	must(nil, w.client.CreateTopic(ctx, "plain", 1))
-	s, err := w.client.Register(ctx, "g", client.RegisterOptions{Create: true})
+	must(nil, w.Client.CreateTopic(ctx, "plain", 1))
+	s, err := w.Client.Register(ctx, "g", client.RegisterOptions{Create: true})
 	must(nil, err)
 	for to, want := range map[string]string{"": "high", "second": "high", "plain": "normal"} {
-		m := &client.Message{Topic: "ranked", Priority: client.PriorityHigh, StartWithin: patience}
-		must(w.client.Producer(client.ProducerOptions{}).Send(ctx, m))
-		pop := client.PopOptions{Topic: "ranked", Max: 1, Await: patience}
+		m := &client.Message{Topic: "ranked", Priority: client.PriorityHigh, StartWithin: consoletest.Patience}
+		must(w.Client.Producer(client.ProducerOptions{}).Send(ctx, m))
+		pop := client.PopOptions{Topic: "ranked", Max: 1, Await: consoletest.Patience}
 		batch, err := s.Pop(ctx, pop)
 		must(nil, err)
 		must(nil, s.Reject(ctx, batch.Deliveries[0], "rejected"))
-		must(w.client.RetryDead(ctx, "g", client.DeadQuery{}, client.DeadOptions{To: to}))
+		must(w.Client.RetryDead(ctx, "g", client.DeadQuery{}, client.DeadOptions{To: to}))
 		if to != "" {
 			pop.Topic = to
 		}
@@ -37,12 +38,12 @@ func TestPrioritiesOfRetriedMessagesAreShown(t *testing.T) {
 		must(nil, err)
 		d := batch.Deliveries[0]
 		must(s.Ack(ctx, d))
-		shown := w.rows("stored", url.Values{"topic": {pop.Topic}})[0]["priority"]
+		shown := w.Rows("stored", url.Values{"topic": {pop.Topic}})[0]["priority"]
 		if d.Priority().String() != want || d.Queue != int(d.Priority()) || shown != want {
 			t.Errorf("retried to %q: priority %s in queue %d, shown as %v; want %s", to, d.Priority(), d.Queue, shown, want)
 		}
 	}
-	for _, row := range w.rows("topics", nil) {
+	for _, row := range w.Rows("topics", nil) {
 		if want := row["topic"] == "ranked" || row["topic"] == "second"; row["priorities"] != want {
 			t.Errorf("%v", row)
 		}

@@ -12,32 +12,18 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/jobsearch"
+	"github.com/leasemq/leasemq/internal/web/console/consoletest"
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// sendUsers sends messages with the keys user0, user1 and so on to a new topic with two queues.
-func (w *work) sendUsers(topic string, n int) []client.SendResult {
-	w.t.Helper()
-	batch := make([]*client.Message, n)
-	for i := range batch {
-		batch[i] = &client.Message{Key: fmt.Sprint("user", i), UniqueKey: fmt.Sprint("signup-", i), Body: []byte("x")}
-	}
-	created := w.client.CreateTopic(w.t.Context(), topic, 2)
-	sent, err := w.client.Producer(client.ProducerOptions{}).SendBatch(w.t.Context(), topic, batch)
-	if err := errors.Join(created, err); err != nil {
-		w.t.Fatal(err)
-	}
-	return sent
-}
-
-// search returns the sorted IDs that a search finds, and the sentences that say what it has left out.
-func (w *work) search(q url.Values) (ids, gaps []string) {
-	w.t.Helper()
+// searchFor returns the sorted IDs that a search finds, and the sentences that say what it has left out.
+func searchFor(w *consoletest.Work, q url.Values) (ids, gaps []string) {
+	w.T.Helper()
 	var a struct {
 		Rows []matchRow
 		Gaps []string
 	}
-	w.ask("search", q, &a)
+	w.Ask("search", q, &a)
 	for _, row := range a.Rows {
 		ids = append(ids, row.ID)
 	}
@@ -47,7 +33,7 @@ func (w *work) search(q url.Values) (ids, gaps []string) {
 
 func TestSearchFindsAnyJob(t *testing.T) {
 	w := startWork(t)
-	users, admins := w.sendUsers("users", 3*protocol.MaxPeekMessages), w.sendUsers("admins", 20)
+	users, admins := w.SendUsers("users", 3*protocol.MaxPeekMessages), w.SendUsers("admins", 20)
 	for _, x := range []struct {
 		text, topic string
 		want        []client.MessageID
@@ -56,8 +42,8 @@ func TestSearchFindsAnyJob(t *testing.T) {
 		{" key:user17 ", "users", []client.MessageID{users[17].ID}},
 		{"signup-500", "", []client.MessageID{users[500].ID}},
 		{users[3].ID.String(), "", []client.MessageID{users[3].ID}},
-		{"later", "", []client.MessageID{w.later.ID}},
-		{w.later.String(), "", []client.MessageID{w.later.ID}},
+		{"later", "", []client.MessageID{w.Later.ID}},
+		{w.Later.String(), "", []client.MessageID{w.Later.ID}},
 		{"user", "", nil},
 		{"00000001-0000000000000008", "", nil},
 	} {
@@ -66,11 +52,11 @@ func TestSearchFindsAnyJob(t *testing.T) {
 			want = append(want, id.String())
 		}
 		slices.Sort(want)
-		if got, gaps := w.search(url.Values{"text": {x.text}, "topic": {x.topic}}); !slices.Equal(got, want) || len(gaps) > 0 {
+		if got, gaps := searchFor(w, url.Values{"text": {x.text}, "topic": {x.topic}}); !slices.Equal(got, want) || len(gaps) > 0 {
 			t.Errorf("%q finds %v with the gaps %q, want %v", x.text, got, gaps, want)
 		}
 	}
-	rows := w.rows("stored", url.Values{"topic": {"users"}, "q": {"key:user17"}})
+	rows := w.Rows("stored", url.Values{"topic": {"users"}, "q": {"key:user17"}})
 	if len(rows) != 1 || rows[0]["id"] != users[17].ID.String() {
 		t.Errorf("the filter of the topic's page finds %v", rows)
 	}
@@ -79,26 +65,26 @@ func TestSearchFindsAnyJob(t *testing.T) {
 		"text=" + strings.Repeat("x", 256): http.StatusBadRequest,
 		"text=user17&topic=missing":        http.StatusNotFound,
 	} {
-		r, err := http.Get(w.url + "/api/search?" + query)
-		w.read(r, err, code, nil)
+		r, err := http.Get(w.URL + "/api/search?" + query)
+		w.Read(r, err, code, nil)
 	}
 }
 
 func TestSearchCoversOnlyTopicsThatTheUserMayLookAt(t *testing.T) {
 	w := startWork(t)
-	hidden := w.sendUsers("users", 1)[0].ID
-	w.addUsers()
+	hidden := w.SendUsers("users", 1)[0].ID
+	w.AddUsers()
 	look, err := client.ParseRight("look topic:payments")
 	send, err2 := client.ParseRight("send topic:users")
-	if err := errors.Join(err, err2, w.client.AddUser(t.Context(), "clerk", "cl3rk", look, send)); err != nil {
+	if err := errors.Join(err, err2, w.Client.AddUser(t.Context(), "clerk", "cl3rk", look, send)); err != nil {
 		t.Fatal(err)
 	}
-	clerk := w.visitor()
+	clerk := newVisitor(w)
 	clerk.logIn("clerk", "cl3rk", http.StatusOK)
-	for text, want := range map[string]int{"order": len(w.sent), "user0": 0, "signup-0": 0, hidden.String(): 0} {
+	for text, want := range map[string]int{"order": len(w.Sent), "user0": 0, "signup-0": 0, hidden.String(): 0} {
 		var a struct{ Rows []matchRow }
-		r, err := clerk.Get(w.url + "/api/search?text=" + text)
-		if w.read(r, err, http.StatusOK, &a); len(a.Rows) != want {
+		r, err := clerk.Get(w.URL + "/api/search?text=" + text)
+		if w.Read(r, err, http.StatusOK, &a); len(a.Rows) != want {
 			t.Errorf("%s finds %+v, want %d messages", text, a.Rows, want)
 		}
 	}
@@ -110,17 +96,17 @@ func TestIncompleteSearchSaysSo(t *testing.T) {
 	for i := range batch {
 		batch[i] = &client.Message{Key: "common", Body: []byte("x")}
 	}
-	if _, err := w.client.Producer(client.ProducerOptions{Create: true}).SendBatch(t.Context(), "many", batch); err != nil {
+	if _, err := w.Client.Producer(client.ProducerOptions{Create: true}).SendBatch(t.Context(), "many", batch); err != nil {
 		t.Fatal(err)
 	}
-	if ids, gaps := w.search(url.Values{"text": {"common"}}); len(ids) != maxMatches || len(gaps) != 1 {
+	if ids, gaps := searchFor(w, url.Values{"text": {"common"}}); len(ids) != maxMatches || len(gaps) != 1 {
 		t.Errorf("%d matches, with the gaps %q", len(ids), gaps)
 	}
 
 	// The time is up after the first page of each queue.
-	users := w.sendUsers("users", 4*protocol.MaxPeekMessages)
+	users := w.SendUsers("users", 4*protocol.MaxPeekMessages)
 	requests := 0
-	r, err := jobsearch.Search(t.Context(), w.client, jobsearch.Query{
+	r, err := jobsearch.Search(t.Context(), w.Client, jobsearch.Query{
 		Topic: "users", Keys: []string{"user0", "user1023"}, Max: maxMatches,
 		Expired: func() bool { requests++; return requests > 4 },
 	})
@@ -133,61 +119,24 @@ func TestIncompleteSearchSaysSo(t *testing.T) {
 	}
 }
 
-// failAt rejects a message with an error from a line of app.py.
-func (w *work) failAt(d *client.Delivery, text string, line int) {
-	w.t.Helper()
-	_, err := w.holder.ChangeInvisible(w.t.Context(), []client.Change{{
-		Delivery: d, Cause: client.CauseReject, Reason: text, File: "app.py", Line: line, Traceback: "Traceback:\n" + hostile,
-	}})
-	if err != nil {
-		w.t.Fatal(err)
-	}
-}
-
 func TestRowOfAnErrorCoversOneLine(t *testing.T) {
 	w := startWork(t)
-	batch, err := w.holder.Pop(t.Context(), client.PopOptions{Topic: "payments", Max: 1, Await: patience})
+	batch, err := w.Holder.Pop(t.Context(), client.PopOptions{Topic: "payments", Max: 1, Await: consoletest.Patience})
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.failAt(w.leased, "KeyError: 'email'", 12)
-	w.failAt(batch.Deliveries[0], "KeyError: 'amount'", 15)
-	rows := w.rows("failed", url.Values{"group": {"cards"}, "q": {"KeyError"}, "sort": {"error"}})
+	w.FailAt(w.Leased, "KeyError: 'email'", 12)
+	w.FailAt(batch.Deliveries[0], "KeyError: 'amount'", 15)
+	rows := w.Rows("failed", url.Values{"group": {"cards"}, "q": {"KeyError"}, "sort": {"error"}})
 	if len(rows) != 2 || rows[0]["error"] != "KeyError: 'amount' [at app.py:15]" {
 		t.Fatalf("the rows are %v", rows)
 	}
-	var dropped actAnswer
-	w.act("drop", url.Values{"group": {"cards"}, "kind": {rows[1]["kind"].(string)}}, http.StatusOK, &dropped)
+	var dropped consoletest.ActAnswer
+	w.Act("drop", url.Values{"group": {"cards"}, "kind": {rows[1]["kind"].(string)}}, http.StatusOK, &dropped)
 	var page struct{ Groups []jobRow }
-	w.ask("message", url.Values{"id": {w.leased.ID.String()}}, &page)
+	w.Ask("message", url.Values{"id": {w.Leased.ID.String()}}, &page)
 	job := page.Groups[0]
-	if dropped.Done != "1" || job.Ending != "dropped" || *job.Failures != 1 || job.Traceback != "Traceback:\n"+hostile {
+	if dropped.Done != "1" || job.Ending != "dropped" || *job.Failures != 1 || job.Traceback != "Traceback:\n"+consoletest.Hostile {
 		t.Errorf("%s jobs were dropped, and the first is %+v", dropped.Done, job)
-	}
-}
-
-func TestSearchInTheBrowser(t *testing.T) {
-	w := startWork(t)
-	users := w.sendUsers("users", 100)
-	w.failAt(w.leased, "KeyError: 'email'", 12)
-	b := openTab(t, w.url)
-	search := func(text string) {
-		b.do(`document.getElementById("search").select()`)
-		b.keys(text + "\r")
-	}
-	search("user17")
-	b.shows("Search for user17")
-	b.shows(users[17].ID.String())
-
-	search("'user18'")
-	b.shows(users[18].ID.String())
-	search(`"no such text"`)
-	b.shows("try its words without the quotes")
-
-	search(`"` + w.leased.ID.String() + `"`)
-	b.shows("KeyError: 'email' [at app.py:12]")
-	b.shows("Traceback:\n" + hostile)
-	if page := eval[string](b, "document.documentElement.outerHTML"); strings.Contains(page, "<img") {
-		t.Errorf("a traceback became markup: %s", page)
 	}
 }

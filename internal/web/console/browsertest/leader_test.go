@@ -1,13 +1,17 @@
-package console
+package browsertest
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/leasemq/leasemq/internal/web/console/consoletest"
+)
 
 // The page's own refresh is off, so only the poll for a leader can change it.
 func TestPageMarksOldDataWithoutALeader(t *testing.T) {
 	s := serve(t, t.TempDir(), "")
-	t.Cleanup(s.stop)
-	missing := watchLeader(s.console)
-	b := openTab(t, s.web.URL)
+	t.Cleanup(s.Stop)
+	missing := consoletest.WatchLeader(s.Console)
+	b := openTab(t, s.Web.URL)
 	b.do(`document.getElementById("refresh").value = "0"`)
 	b.open("topics")
 	b.until(`document.title.startsWith("Topics")`)
@@ -16,7 +20,7 @@ func TestPageMarksOldDataWithoutALeader(t *testing.T) {
 	b.shows("the cluster has no leader; what you see may be old (as of ")
 	b.until(`getComputedStyle(document.getElementById("content")).opacity < 1`)
 
-	c, err := s.dial(t.Context(), Asker{Who: "test"}, nil)
+	c, err := s.Dial(t.Context(), "test", "", nil)
 	if err != nil {
 		t.Fatal(err)
 	}

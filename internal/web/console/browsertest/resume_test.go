@@ -1,4 +1,4 @@
-package console
+package browsertest
 
 import (
 	"fmt"
@@ -8,66 +8,67 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/web/console/consoletest"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 // stepJob is a job whose steps a test stores, in place of a worker.
 type stepJob struct {
-	*work
+	*consoletest.Work
 	session *client.Session
 	topic   string
 	held    *client.Delivery
 }
 
 // sendStepJob sends a job to the topic "orders", and leases it.
-func (w *work) sendStepJob() *stepJob {
-	w.t.Helper()
+func sendStepJob(w *consoletest.Work) *stepJob {
+	w.T.Helper()
 	m := &client.Message{Topic: "orders", Tag: "checkout", Body: []byte(`{"order_id":77}`)}
-	if _, err := w.client.Producer(client.ProducerOptions{Create: true}).Send(w.t.Context(), m); err != nil {
-		w.t.Fatal(err)
+	if _, err := w.Client.Producer(client.ProducerOptions{Create: true}).Send(w.T.Context(), m); err != nil {
+		w.T.Fatal(err)
 	}
-	return w.leaseJob("orders")
+	return leaseJob(w, "orders")
 }
 
-func (w *work) leaseJob(topic string) *stepJob {
-	w.t.Helper()
-	s, err := w.client.Register(w.t.Context(), topic, client.RegisterOptions{Create: true})
-	j := &stepJob{work: w, session: s, topic: topic}
+func leaseJob(w *consoletest.Work, topic string) *stepJob {
+	w.T.Helper()
+	s, err := w.Client.Register(w.T.Context(), topic, client.RegisterOptions{Create: true})
+	j := &stepJob{Work: w, session: s, topic: topic}
 	j.check(err)
 	j.pop()
 	return j
 }
 
 func (j *stepJob) check(err error) {
-	j.t.Helper()
+	j.T.Helper()
 	if err != nil {
-		j.t.Fatal(err)
+		j.T.Fatal(err)
 	}
 }
 
 func (j *stepJob) pop() {
-	j.t.Helper()
-	batch, err := j.session.Pop(j.t.Context(), client.PopOptions{Topic: j.topic, Max: 1, Await: patience, Invisible: time.Hour})
+	j.T.Helper()
+	batch, err := j.session.Pop(j.T.Context(), client.PopOptions{Topic: j.topic, Max: 1, Await: consoletest.Patience, Invisible: time.Hour})
 	if j.check(err); len(batch.Deliveries) == 0 {
-		j.t.Fatal("the job is not ready")
+		j.T.Fatal("the job is not ready")
 	}
 	j.held = batch.Deliveries[0]
 }
 
 func (j *stepJob) store(changes ...client.StepChange) {
-	j.t.Helper()
-	_, _, err := j.held.ChangeSteps(j.t.Context(), changes)
+	j.T.Helper()
+	_, _, err := j.held.ChangeSteps(j.T.Context(), changes)
 	j.check(err)
 }
 
 func (j *stepJob) suspendIn(changes ...client.StepChange) {
-	j.t.Helper()
+	j.T.Helper()
 	j.store(changes...)
-	_, err := j.session.ChangeInvisible(j.t.Context(), []client.Change{{Delivery: j.held, Cause: protocol.CauseSuspended}})
+	_, err := j.session.ChangeInvisible(j.T.Context(), []client.Change{{Delivery: j.held, Cause: protocol.CauseSuspended}})
 	j.check(err)
 }
 
-func (j *stepJob) reject() { j.check(j.session.Reject(j.t.Context(), j.held, "no")) }
+func (j *stepJob) reject() { j.check(j.session.Reject(j.T.Context(), j.held, "no")) }
 
 func (j *stepJob) page() string { return "message?id=" + j.held.ID.String() }
 
@@ -84,8 +85,8 @@ func (b *tab) sendSignal(value string) {
 }
 
 func TestAFinishedJobShowsHowLongItsStepsReallyTook(t *testing.T) {
-	j := startWork(t).sendStepJob()
-	b := openTab(t, j.url)
+	j := sendStepJob(startWork(t))
+	b := openTab(t, j.URL)
 	j.suspendIn(savedRun("pack", 4*time.Hour), savedRun("label", time.Hour), client.StepChange{Op: protocol.StartSleep, Name: "nap", Duration: 72 * time.Hour})
 	b.show("suspended?q=order_id:77")
 	b.showsRow(`{"order_id":77}`, "nap")
@@ -102,7 +103,7 @@ func TestAFinishedJobShowsHowLongItsStepsReallyTook(t *testing.T) {
 		b.sendSignal(`"hello"`)
 	}
 	j.pop()
-	j.act("signal", url.Values{"id": {j.held.ID.String()}, "name": {"chat"}, "key": {"third"}, "value": {"3"}}, http.StatusOK, nil)
+	j.Act("signal", url.Values{"id": {j.held.ID.String()}, "name": {"chat"}, "key": {"third"}, "value": {"3"}}, http.StatusOK, nil)
 	_, err := j.session.Ack(t.Context(), j.held)
 	j.check(err)
 
@@ -119,10 +120,10 @@ func TestAFinishedJobShowsHowLongItsStepsReallyTook(t *testing.T) {
 }
 
 func TestAPersonReplacesASignalAndRetriesFromAStep(t *testing.T) {
-	j := startWork(t).sendStepJob()
-	b := openTab(t, j.url)
-	j.suspendIn(savedRun("check", 0), savedRun(hostile, 0), client.StepChange{Op: protocol.AwaitSignal, Name: "approved"})
-	j.act("signal", url.Values{"id": {j.held.ID.String()}, "name": {"approved"}}, http.StatusOK, nil)
+	j := sendStepJob(startWork(t))
+	b := openTab(t, j.URL)
+	j.suspendIn(savedRun("check", 0), savedRun(consoletest.Hostile, 0), client.StepChange{Op: protocol.AwaitSignal, Name: "approved"})
+	j.Act("signal", url.Values{"id": {j.held.ID.String()}, "name": {"approved"}}, http.StatusOK, nil)
 	j.pop()
 	j.store(client.StepChange{Op: protocol.MarkUncaught, Name: "approved"})
 	j.reject()
@@ -141,7 +142,7 @@ func TestAPersonReplacesASignalAndRetriesFromAStep(t *testing.T) {
 	b.showsRow("Failed step", "charge", "A plain retry runs this step again")
 	b.until(`document.querySelector("tr.failing").textContent.includes("Declined: no funds")`)
 	b.press(".steps tr:nth-child(2)", "Retry from here")
-	b.shows("these steps: " + hostile + ", approved, charge, release.")
+	b.shows("these steps: " + consoletest.Hostile + ", approved, charge, release.")
 	b.shows("must be sent again: approved.")
 	b.press("dialog", "Forget and retry")
 	b.showsRow("retried from here")
@@ -152,23 +153,23 @@ func TestAPersonReplacesASignalAndRetriesFromAStep(t *testing.T) {
 }
 
 func TestARetryOfAChildPointsToItsDeadParent(t *testing.T) {
-	parent := startWork(t).sendStepJob()
-	b := openTab(t, parent.url)
+	parent := sendStepJob(startWork(t))
+	b := openTab(t, parent.URL)
 	id := parent.held.ID.String()
 	part := &client.Message{Topic: "parts", Properties: []client.Property{{Name: "leasemq-parent", Value: id}}}
 	parent.store(client.StepChange{Op: protocol.SendChild, Name: "mail", Child: &client.Message{Topic: "mails", Properties: part.Properties}})
 	parent.store(client.StepChange{Op: protocol.BeginGather, Name: "build"})
 	parent.suspendIn(client.StepChange{Op: protocol.AddChild, Name: "build", Child: part}, client.StepChange{Op: protocol.AwaitChildren, Name: "build"})
-	child := parent.leaseJob("parts")
+	child := leaseJob(parent.Work, "parts")
 	child.reject()
 	parent.pop()
 	parent.check(parent.session.Reject(t.Context(), parent.held, "repair the child "+child.held.ID.String()+" first"))
 	b.show(parent.page())
 	b.showsRow("Failed step", "Repair the dead child")
 
-	parent.leaseJob("mails").reject()
+	leaseJob(parent.Work, "mails").reject()
 	var retried map[string]any
-	if parent.act("retry", url.Values{"group": {"mails"}, "all": {"1"}}, http.StatusOK, &retried); retried["dead_parents"] != nil {
+	if parent.Act("retry", url.Values{"group": {"mails"}, "all": {"1"}}, http.StatusOK, &retried); retried["dead_parents"] != nil {
 		t.Errorf("the parent does not await the mail, but the answer is %v", retried)
 	}
 	b.show(child.page())
@@ -180,15 +181,15 @@ func TestARetryOfAChildPointsToItsDeadParent(t *testing.T) {
 
 	child.pop()
 	child.reject()
-	child.act("drop", url.Values{"group": {"parts"}, "all": {"1"}}, http.StatusOK, nil)
+	child.Act("drop", url.Values{"group": {"parts"}, "all": {"1"}}, http.StatusOK, nil)
 	b.show(parent.page())
 	b.showsRow("Failed step", "A plain retry does not repair")
 }
 
 func TestAResetCountsSuspendedJobsSeparately(t *testing.T) {
-	j := startWork(t).sendStepJob()
+	j := sendStepJob(startWork(t))
 	j.suspendIn(client.StepChange{Op: protocol.AwaitSignal, Name: "approved"})
-	b := openTab(t, j.url)
+	b := openTab(t, j.URL)
 	b.show("group?group=orders")
 	for to, want := range map[string]string{"latest": "without their remaining steps: 1.", "1ms": "keep waiting: 1."} {
 		b.press("#actions", "Reset position")

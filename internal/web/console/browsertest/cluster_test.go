@@ -1,10 +1,11 @@
-package console
+package browsertest
 
 import (
 	"testing"
 
 	"github.com/leasemq/leasemq"
 	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/internal/web/console/consoletest"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -17,16 +18,16 @@ func TestClusterPage(t *testing.T) {
 			return protocol.ListMembersAnswer{LeaderChanges: 2, CommitUs: 1800, Members: []protocol.Member{
 				{Name: "a", Role: protocol.RoleLeader, Position: 8192},
 				{Name: "b", Role: protocol.RoleFollower, Position: 6144, LagBytes: 2048, LagMs: 40, SkewMs: -2000},
-				{Name: hostile},
+				{Name: consoletest.Hostile},
 			}, Details: []protocol.MemberDetails{{Version: "7.1.0"}, {}, {}}}
 		}
 	})
-	t.Cleanup(s.stop)
-	b := openTab(t, s.web.URL)
+	t.Cleanup(s.Stop)
+	b := openTab(t, s.Web.URL)
 	b.shows("nodes unreachable")
 	b.until(`document.querySelector("footer").innerText == "leasemq ` + leasemq.Version() + `"`)
 	b.do(`document.querySelector('a[href="#/cluster"]').click()`)
-	for _, text := range []string{"2 of 3", "1.8 ms", "2.0 KiB, 40 ms", "-2.0 s", "clock differs", "unknown", "7.1.0", hostile} {
+	for _, text := range []string{"2 of 3", "1.8 ms", "2.0 KiB, 40 ms", "-2.0 s", "clock differs", "unknown", "7.1.0", consoletest.Hostile} {
 		b.shows(text)
 	}
 }

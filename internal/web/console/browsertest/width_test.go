@@ -1,15 +1,13 @@
-package console
+package browsertest
 
-import (
-	"testing"
-)
+import "testing"
 
 // Buttons stay at the right edge of a table that is too wide, where they cover its last columns.
 func TestLeasesFitASmallLaptop(t *testing.T) {
 	w := startWork(t)
-	w.leased.Progress("page 7 of 12")
-	b := openTab(t, w.url)
-	w.awaitNote("page 7 of 12")
+	w.Leased.Progress("page 7 of 12")
+	b := openTab(t, w.URL)
+	awaitNote(w, "page 7 of 12")
 	b.open("leases?group=cards")
 	b.shows("page 7 of 12")
 	for _, width := range []int64{1100, 1280} {
@@ -22,7 +20,7 @@ func TestLeasesFitASmallLaptop(t *testing.T) {
 }
 
 func TestTheHeaderHasOneLineOnALaptop(t *testing.T) {
-	b := openTab(t, startWork(t).url)
+	b := openTab(t, startWork(t).URL)
 	for _, width := range []int64{1366, 1440, 1536, 1680} {
 		b.resize(width, 300)
 		const withUser = `logout.hidden = false, logout.textContent = "log out administrator", `

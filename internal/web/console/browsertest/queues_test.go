@@ -1,4 +1,4 @@
-package console
+package browsertest
 
 import (
 	"context"
@@ -6,22 +6,23 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/web/console/consoletest"
 )
 
 // The page of an assigned group shows each queue's owner and lag, and the consumers without a queue.
 func TestQueuesOfAnAssignedGroup(t *testing.T) {
 	w := startWork(t)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), consoletest.Patience)
 	defer cancel()
-	if err := w.client.CreateTopic(ctx, "shared", 2); err != nil {
+	if err := w.Client.CreateTopic(ctx, "shared", 2); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.client.CreateGroup(ctx, "owners", client.GroupRules{Assigned: true}); err != nil {
+	if err := w.Client.CreateGroup(ctx, "owners", client.GroupRules{Assigned: true}); err != nil {
 		t.Fatal(err)
 	}
 	member := func(id, topic string) {
 		t.Helper()
-		s, err := w.client.Register(ctx, "owners", client.RegisterOptions{ConsumerID: id, ClientInfo: hostile})
+		s, err := w.Client.Register(ctx, "owners", client.RegisterOptions{ConsumerID: id, ClientInfo: consoletest.Hostile})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -35,32 +36,32 @@ func TestQueuesOfAnAssignedGroup(t *testing.T) {
 			}
 		}
 	}
-	member("first "+hostile, "payments")
+	member("first "+consoletest.Hostile, "payments")
 	member("second", "shared")
-	member("third "+hostile, "shared")
+	member("third "+consoletest.Hostile, "shared")
 
 	queues := func(group string) map[string]any {
 		t.Helper()
 		var answer struct{ Queues map[string]any }
-		w.ask("group", url.Values{"group": {group}}, &answer)
+		w.Ask("group", url.Values{"group": {group}}, &answer)
 		return answer.Queues
 	}
 	q := queues("owners")
-	if idle := q["idle"].([]any); q["found"] != 3.0 || q["waits"] != 1.0 || len(idle) != 1 || idle[0].(map[string]any)["consumer"] != "third "+hostile {
+	if idle := q["idle"].([]any); q["found"] != 3.0 || q["waits"] != 1.0 || len(idle) != 1 || idle[0].(map[string]any)["consumer"] != "third "+consoletest.Hostile {
 		t.Errorf("%v", q)
 	}
-	if x := q["rows"].([]any)[0].(map[string]any); x["topic"] != "payments" || x["committed"] != "2" || x["end"] != "5" || x["lag"] != "3" || x["consumer"] != "first "+hostile {
+	if x := q["rows"].([]any)[0].(map[string]any); x["topic"] != "payments" || x["committed"] != "2" || x["end"] != "5" || x["lag"] != "3" || x["consumer"] != "first "+consoletest.Hostile {
 		t.Errorf("%v", x)
 	}
 	if q := queues("cards"); q != nil {
 		t.Errorf("a group whose queues are not assigned: %v", q)
 	}
 
-	b := openTab(t, w.url)
+	b := openTab(t, w.URL)
 	b.shows("owners assigned")
 	b.resize(390, 800)
 	b.open("group?group=owners")
-	for _, text := range []string{"Queues", "first " + hostile, "moves to another consumer within", "Consumers that wait for a queue", "third " + hostile} {
+	for _, text := range []string{"Queues", "first " + consoletest.Hostile, "moves to another consumer within", "Consumers that wait for a queue", "third " + consoletest.Hostile} {
 		b.shows(text)
 	}
 	if eval[bool](b, `document.title === "run" || !!document.querySelector("main img")`) {

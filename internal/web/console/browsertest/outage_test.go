@@ -1,4 +1,4 @@
-package console
+package browsertest
 
 import (
 	"testing"
@@ -9,27 +9,27 @@ import (
 func TestOverviewShowsRetryingJobsAndUnreadTopics(t *testing.T) {
 	w := startWork(t)
 	slow := client.GroupRules{BackOffMinMs: 3_600_000, BackOffMaxMs: 3_600_000}
-	if err := w.client.UpdateGroup(t.Context(), "cards", slow); err != nil {
+	if err := w.Client.UpdateGroup(t.Context(), "cards", slow); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.holder.Fail(t.Context(), w.leased, "no route"); err != nil {
+	if err := w.Holder.Fail(t.Context(), w.Leased, "no route"); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.client.CreateTopic(t.Context(), "invoices", 1); err != nil {
+	if err := w.Client.CreateTopic(t.Context(), "invoices", 1); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.client.Producer(client.ProducerOptions{}).Send(t.Context(), &client.Message{Topic: "invoices"}); err != nil {
+	if _, err := w.Client.Producer(client.ProducerOptions{}).Send(t.Context(), &client.Message{Topic: "invoices"}); err != nil {
 		t.Fatal(err)
 	}
-	if row := w.rows("groups", nil)[0]; row["retrying"] != "1" || row["failed_attempts"] != "4" {
+	if row := w.Rows("groups", nil)[0]; row["retrying"] != "1" || row["failed_attempts"] != "4" {
 		t.Errorf("group row: %v", row)
 	}
-	for _, row := range w.rows("topics", nil) {
+	for _, row := range w.Rows("topics", nil) {
 		if row["unread"] != (row["topic"] == "invoices") {
 			t.Errorf("topic row: %v", row)
 		}
 	}
-	b := openTab(t, w.url)
+	b := openTab(t, w.URL)
 	b.open("")
 	b.shows("Unread topics\ninvoices (1)")
 	b.until(`[...document.querySelectorAll(".figure")].some((f) => f.textContent === "1retrying" && f.querySelector(".warn"))`)

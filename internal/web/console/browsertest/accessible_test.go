@@ -1,17 +1,22 @@
-package console
+package browsertest
 
 import (
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/chromedp/cdproto/emulation"
+	"github.com/chromedp/chromedp/kb"
+
+	"github.com/leasemq/leasemq/internal/web/console/consoletest"
 )
 
 // someOf returns the addresses of a representative set of pages.
-func someOf(w *work) []string {
+func someOf(w *consoletest.Work) []string {
 	return []string{
 		"", "group?group=cards", "failed?group=cards", "failed?group=cards&each=1", "leases?group=cards", "consumers?group=cards", "delayed", "topics",
-		"schedules", "actions", "message?id=" + w.failed[0].String(), "search?text=order",
+		"schedules", "actions", "message?id=" + w.Failed[0].String(), "search?text=order",
 	}
 }
 
@@ -30,11 +35,12 @@ const faint = `(() => {
 
 func TestContrast(t *testing.T) {
 	w := startWork(t)
-	b := openTab(t, w.url)
+	b := openTab(t, w.URL)
 	for _, address := range someOf(w) {
 		b.show(address)
 		for _, scheme := range []string{"light", "dark"} {
-			b.call("Emulation.setEmulatedMedia", object{"features": []object{{"name": "prefers-color-scheme", "value": scheme}}}, nil)
+			features := []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}}
+			call(b, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Features: features})
 			if texts := eval[[]string](b, faint); len(texts) > 0 {
 				t.Errorf("%q, %s: %q", address, scheme, texts)
 			}
@@ -45,7 +51,7 @@ func TestContrast(t *testing.T) {
 // A small screen needs no horizontal scrolling, however long the texts are.
 func TestSmallScreen(t *testing.T) {
 	w := startWork(t)
-	b := openTab(t, w.url)
+	b := openTab(t, w.URL)
 	b.resize(390, 800)
 	for _, address := range someOf(w) {
 		b.show(address)
@@ -58,7 +64,7 @@ func TestSmallScreen(t *testing.T) {
 // The buttons of a row are visible, however wide the row is.
 func TestButtonsAreInSight(t *testing.T) {
 	w := startWork(t)
-	b := openTab(t, w.url)
+	b := openTab(t, w.URL)
 	for _, address := range []string{"leases?group=cards", "consumers?group=cards", "failed?group=cards&each=1"} {
 		b.show(address)
 		for _, width := range []int64{700, 1000, 1400} {
@@ -74,7 +80,7 @@ func TestButtonsAreInSight(t *testing.T) {
 
 func TestKeyboardOnly(t *testing.T) {
 	w := startWork(t)
-	b := openTab(t, w.url)
+	b := openTab(t, w.URL)
 	b.show("leases?group=cards")
 	b.do("document.activeElement.blur()")
 	focused := func() string {
@@ -101,7 +107,7 @@ func TestKeyboardOnly(t *testing.T) {
 		t.Errorf("/ goes to %s", got)
 	}
 	order := tab("Release")
-	if want := []string{"group", w.leased.ID.String(), "+ 10 min", "Release"}; !isOrder(order, want) {
+	if want := []string{"group", w.Leased.ID.String(), "+ 10 min", "Release"}; !isOrder(order, want) {
 		t.Errorf("the focus went to %q; want %q in this order", order, want)
 	}
 
@@ -116,7 +122,7 @@ func TestKeyboardOnly(t *testing.T) {
 			t.Errorf("the focus has left the question to %s", focused())
 		}
 	}
-	b.keys(escapeKey)
+	b.keys(kb.Escape)
 	b.until("!dialog.open")
 	if got := focused(); got != "Release" {
 		t.Errorf("after the question the focus is on %s", got)
