@@ -64,8 +64,8 @@ func (w *consumeWorkload) summary(run *Run) (work, result string) {
 }
 
 // defaultPopBatch returns the largest batch that fits into one answer, and of which a window takes half of the leases
-// that a session may have. The other half is for the batches that are being acked. The result is never below rig.FillBatch,
-// which is also the result if the broker does not report its limit.
+// that a session may have. The other half is for the batches that are being acked. The result is never below
+// rig.FillBatch, which is also the result if the broker does not report its limit.
 func defaultPopBatch(ctx context.Context, c *client.Client, run *Run) int {
 	metrics, _ := rig.FetchMetrics(ctx, c)
 	leases := int(metrics["limit_session_leases"])

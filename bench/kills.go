@@ -302,7 +302,7 @@ func (k *kills) startBusy(ctx context.Context, flags ...string) (*jobWorker, err
 		}
 		if time.Since(started) > rig.WillPatience {
 			k.lacksWill = true
-			k.run.Note("the broker reports no will for the workers; a will needs Linux and a broker of version 0.8 or later")
+			k.run.Note("the broker reports no will for the workers; a will needs Linux")
 		}
 		return k.lacksWill
 	})
