@@ -17,6 +17,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -448,10 +449,15 @@ func (c *cluster) leader() (leader *node) {
 	return leader
 }
 
-// eventually waits for a condition.
+// eventually waits for a condition. It looks only when all other goroutines are blocked, so that the test does not act in
+// the middle of an event. A client has then noticed that its connection was closed, and sends no request into it.
 func (c *cluster) eventually(what string, limit time.Duration, ok func() bool) {
 	c.t.Helper()
-	for began := time.Now(); !ok(); time.Sleep(10 * time.Millisecond) {
+	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
+		synctest.Wait()
+		if ok() {
+			return
+		}
 		if time.Since(began) > limit {
 			c.t.Fatalf("after %v it is not true that %s", limit, what)
 		}

@@ -47,11 +47,18 @@ func (s *story) wantVoters(want string) {
 	})
 }
 
-// leadWith moves the lead to a node.
+// leadWith moves the lead to a node. That node can serve before the old leader has closed its connections.
 func (s *story) leadWith(x *node) {
 	s.t.Helper()
 	must(s.t, s.awaitLeader().replica.Transfer(s.ctx, x.name))
-	s.eventually(x.name+" leads", 500*time.Millisecond, func() bool { return s.leader() == x })
+	s.eventually(x.name+" leads", 500*time.Millisecond, func() bool {
+		return s.leader() == x && !slices.ContainsFunc(s.others(x), (*node).isServing)
+	})
+}
+
+func (x *node) isServing() bool {
+	_, server := x.serving()
+	return server != nil
 }
 
 func TestEmptiedNodeDoesNotVoteUntilItHasTheData(t *testing.T) {
