@@ -251,7 +251,9 @@ func TestOldProgramsRefuse(t *testing.T) {
 func TestHeadingsOfAllVersions(t *testing.T) {
 	eachOldLog(t, IOStaged, func(t *testing.T, fs *memFS, all []kept, _ [3]uint32) {
 		r, _ := open(t, smallOptions(fs, IOStaged))
-		all = append(all, r.add(100))
+		for r.Version() != formatVersion {
+			all = append(all, r.add(10_000))
+		}
 		r.commitAll()
 		r.Abort()
 		want := versionsIn(t, fs)

@@ -202,20 +202,23 @@ func TestFollowsItsSourceIntoANewFormat(t *testing.T) {
 				segmentVersions(t, source.options.Dir, codec.NewestFormat-1)
 				segmentVersions(t, r.dir, codec.NewestFormat-1)
 				source.start()
-				source.send(5)
+				source.send(100) // fills the old segment
 				for range 2 {
 					r = startStandby(source, r.dir)
 					r.catchUp()
 					r.stop()
 				}
 				theirs, ours := segmentVersions(t, source.options.Dir, 0), segmentVersions(t, r.dir, 0)
+				if spare := len(theirs) - 1; theirs[spare-1] != codec.NewestFormat {
+					t.Fatalf("the source has not begun a segment of the new format: %v", theirs)
+				}
 				for i := range theirs {
 					if ours[i] < theirs[i] || ours[0] == codec.NewestFormat {
 						t.Fatalf("the source's segments have the versions %v, and the standby's %v", theirs, ours)
 					}
 				}
 				promoted, _ := promote(t, r.dir)
-				wantJobs(t, promoted, 305+behind)
+				wantJobs(t, promoted, 400+behind)
 			})
 		})
 	}
