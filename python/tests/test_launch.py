@@ -55,7 +55,6 @@ def test_an_unknown_name_is_refused(project):
         "--workers 2 gpu": "unexpected argument 'gpu'",
         "--behind-proxy gpu": "unexpected argument 'gpu'",
         "--behind-proxy true": "write --behind-proxy=true",
-        "--will-behind-proxy gpu": "unexpected argument 'gpu'",
     }.items():
         command = [sys.executable, "-m", "leasemq", "worker:app", "--until-empty", *flags.split()]
         done = subprocess.run(
@@ -140,3 +139,17 @@ def test_the_flag_concurrency_overrides_the_app(project, sender):
     assert sorted(project.drain("--concurrency", "3")) == ["0", "1", "2"]
     for wrong in ("0", "4097", "many"):
         assert project.start(f"--concurrency={wrong}").wait(PATIENCE) == 2
+
+
+def test_a_binary_before_0_10_is_refused(project):
+    project.write('app.handler("t", group="g")(print)')
+    features_of_0_9 = (
+        "rules,retire,result,output,fail_delay,priorities,schedules,retries,tasks,timeouts,last_attempt,stack,steps,"
+        "step_recovery,step_branches,unique_until"
+    )
+    child = ["env", f"LEASEMQ_WORK_FEATURES={features_of_0_9}", sys.executable, "-m", "leasemq", "worker:app"]
+    work = [project.broker.env["LEASEMQ_BINARY"], "work", "--persistent", "--until-empty", "--", *child]
+    with subprocess.Popen(work, cwd=project.directory, env=project.broker.env, stderr=subprocess.PIPE) as worker:
+        project.workers.append(worker)
+        assert any(b"upgrade the binary" in line for line in worker.stderr)
+        worker.terminate()

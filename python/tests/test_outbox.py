@@ -180,7 +180,7 @@ class Paused(Exception):
     """A call has begun to wait for a missing job."""
 
 
-@pytest.mark.parametrize("sign", ["none", "the import", "a relay", "an older broker"])
+@pytest.mark.parametrize("sign", ["none", "the import", "a relay"])
 def test_a_missing_key_is_reported_at_once_unless_an_outbox_may_be_in_use(broker, monkeypatch, sign):
     def pause(_):
         raise Paused
@@ -193,9 +193,6 @@ def test_a_missing_key_is_reported_at_once_unless_an_outbox_may_be_in_use(broker
         if sign == "a relay":
             relay.sendall(wire.frame(wire.HELLO, 0, 1, wire.hello_request(0, "leasemq outbox relay")))
             relay.recv(1)
-        elif sign == "an older broker":
-            reserved_opcode = 9
-            monkeypatch.setattr(wire, "SHOW_OUTBOX", reserved_opcode)
         remote, token = caller.remote_task("ship")(lambda: None), str(uuid.uuid4())
         for call in (
             remote.job(unique_key="own").wait,

@@ -4,8 +4,6 @@ import asyncio
 import contextlib
 import json
 import signal
-import subprocess
-import sys
 
 import pytest
 from conftest import PATIENCE, Project, both_kinds, leader_of, long, three_nodes, wait_for
@@ -228,22 +226,6 @@ def test_emit_in_a_unit_test():
         leasemq.Job(b"").emit({})
     with pytest.raises(TypeError, match="result must be True or False"):
         leasemq.App().handler("t", group="g", result="stdout")
-
-
-def test_an_old_binary(project, broker, sender):
-    def work():
-        child = ["env", "LEASEMQ_WORK_FEATURES=rules,retire", sys.executable, "-m", "leasemq", "worker:app"]
-        command = [broker.env["LEASEMQ_BINARY"], "work", "--persistent", "--until-empty", "--", *child]
-        return subprocess.Popen(command, cwd=project.directory, env=broker.env, stderr=subprocess.PIPE, text=True)
-
-    sent = sender.send("t", "x")
-    project.write("app.handler('t', group='g', result=True)(print)")
-    with work() as worker:
-        assert "too old for a handler with result=True" in next(line for line in worker.stderr if "leasemq:" in line)
-        worker.terminate()
-    project.write("app.handler('t', group='g')(lambda job: job.emit('x'))")
-    assert "too old for job.emit" in work().communicate(timeout=PATIENCE)[1]
-    assert list(sender.follow(sent)) == []
 
 
 def test_an_error_says_where_it_was_raised(project, broker, sender):

@@ -1,8 +1,6 @@
 """The group rules that a handler states."""
 
 import re
-import subprocess
-import sys
 
 import pytest
 from conftest import PATIENCE
@@ -40,16 +38,6 @@ def test_a_wrong_rule_ends_the_worker(project, capfd, rule, says):
 def test_a_rule_of_the_wrong_type_is_named():
     with pytest.raises(TypeError, match=r"^max_failures must be"):
         leasemq.App().handler("t", group="g", max_failures=[3])
-
-
-def test_a_binary_without_rules_is_refused(project):
-    project.write('app.handler("t", group="g", max_failures=3)(print)')
-    command = ["env", "-u", "LEASEMQ_WORK_FEATURES", sys.executable, "-m", "leasemq", "worker:app"]
-    work = [project.broker.env["LEASEMQ_BINARY"], "work", "--persistent", "--", *command]
-    with subprocess.Popen(work, cwd=project.directory, env=project.broker.env, stderr=subprocess.PIPE) as worker:
-        project.workers.append(worker)
-        assert any(b"too old for the group rules" in line for line in worker.stderr)
-        worker.terminate()
 
 
 def test_the_durations_are_those_of_the_binary(broker):

@@ -58,20 +58,14 @@ def test_a_send_replaces_a_delayed_job(broker, sender):
         sender.send("t", "x", replace=True)
 
 
-def test_an_old_broker_gets_no_replacement(sender, monkeypatch):
-    monkeypatch.setattr("leasemq._sender.connection._FEATURES", _FEATURES & ~wire.FEATURE_REPLACE)
-    sender.send("t", "connects")
-    with pytest.raises(leasemq.Refused, match="too old to replace a job"):
-        sender.send("t", "x", unique_key="k", replace=True)
-
-
-def test_an_old_broker_gets_no_priority(broker, sender, monkeypatch):
-    monkeypatch.setattr("leasemq._sender.connection._FEATURES", _FEATURES & ~wire.FEATURE_PRIORITIES)
-    with pytest.raises(leasemq.Refused, match="too old for priorities"):
-        sender.send("t", "x", priority="high")
-    with pytest.raises(leasemq.BatchError) as error:
-        sender.send_batch("t", ["a", Message("x", priority="high"), "b"])
-    assert [type(result) for result in error.value.results] == [leasemq.Sent, leasemq.Refused, leasemq.Sent]
+def test_a_broker_before_0_10_is_refused_at_once(broker, monkeypatch):
+    # The broker grants only the features that it is asked for, and version 0.9 lacks this one.
+    monkeypatch.setattr("leasemq._sender.connection._FEATURES", _FEATURES & ~wire.FEATURE_SITES)
+    with leasemq.Sender(broker.addr, timeout="1h") as sender:
+        for call in (lambda: sender.send("t", "x"), lambda: sender.status(topic="t", unique_key="k")):
+            with pytest.raises(leasemq.Refused, match="upgrade the broker") as error:
+                call()
+            assert error.value.status == "UNSUPPORTED"
 
 
 def test_delay(broker, sender):

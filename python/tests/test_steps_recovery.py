@@ -1,8 +1,5 @@
 """Steps through crashes, repairs and deployments, with real processes."""
 
-import subprocess
-import sys
-
 import pytest
 from conftest import PATIENCE, wait_for
 
@@ -286,21 +283,6 @@ def test_a_job_waits_for_a_worker_whose_code_fits_its_steps(project, sender, rea
     project.write(PRELUDE + source)
     project.start()
     assert sender.wait(job, timeout=PATIENCE).json() == "first"
-
-
-def test_a_binary_without_steps_postpones_the_job_before_it_starts(project, sender):
-    project.write(PRELUDE + "    @app.task(steps=True, retries=0)\n    def job(): note('ran')")
-    job = send(sender)
-    child = ["env", "LEASEMQ_WORK_FEATURES=rules,retries,result", sys.executable, "-m", "leasemq", "worker:app"]
-    command = [project.broker.env["LEASEMQ_BINARY"], "work", "--persistent", "--", *child]
-    worker = subprocess.Popen(command, cwd=project.directory, env=project.broker.env, stderr=subprocess.PIPE, text=True)
-    project.workers.append(worker)
-    log = ""
-    while "too old for steps" not in log:
-        log += (line := worker.stderr.readline())
-        assert line, log
-    reach(sender, job, "retrying")
-    assert project.notes() == []
 
 
 def test_a_job_that_has_lost_its_lease_sends_no_child(project, sender):

@@ -37,13 +37,7 @@ def test_asdict_and_pickle_leave_out_the_task():
     assert type(restored) is Message and restored == PLAIN
 
 
-def test_pickles_pass_between_this_release_and_0_8():
-    pickled_by_0_8 = (
-        b"ccopy_reg\n_reconstructor\n(cleasemq._message\nMessage\nc__builtin__\nobject\nNtR"
-        b"(lVx\naV\np0\nag0\naVk\nag0\naNaI0\naI0\naVhigh\nab."
-    )
-    assert pickle.loads(pickled_by_0_8) == Message("x", unique_key="k", priority="high")
-    assert b"replace" not in pickle.dumps(ship.message(7))
+def test_a_pickle_keeps_replace():
     for message in Message("x", replace=True), ship.options(unique_key="k", replace=True).message(7):
         assert pickle.loads(pickle.dumps(message)) == message
 

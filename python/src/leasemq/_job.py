@@ -223,7 +223,7 @@ _last_attempt_slot = vars(Job)["is_last_attempt"]
 
 def _is_last_attempt(job: Job) -> bool:
     of_job, retries = step_retries.get()
-    if of_job is job and retries is not None and (steps := job._link.steps) and steps.has_branches:
+    if of_job is job and retries is not None and (steps := job._link.steps):
         return steps.is_last_try(retries)
     return bool(_last_attempt_slot.__get__(job))
 

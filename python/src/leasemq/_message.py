@@ -76,19 +76,6 @@ class Message:
     """The message is stored even if its unique key is taken, and cancels that key's job if it is still delayed."""
 
 
-def _restore_message(message: Message, state: list[object]) -> None:
-    """Restores a pickled Message. That of an older release lacks the newest fields, which get their defaults."""
-    own, all_fields = fields(Message), fields(message)  # the fields of a subclass come last
-    stored = len(own) - (len(all_fields) - len(state))
-    values = [*state[:stored], *(member.default for member in own[stored:]), *state[stored:]]
-    for member, value in zip(all_fields, values, strict=False):
-        object.__setattr__(message, member.name, value)
-
-
-# Before Python 3.11.4, dataclass overwrites a method of this name.
-Message.__setstate__ = _restore_message  # type: ignore[attr-defined]
-
-
 @dataclass(frozen=True, slots=True)
 class Sent:
     """Where a message is stored. A delayed message has the offset 0."""

@@ -14,7 +14,7 @@ import queue
 import threading
 import uuid
 from collections import deque
-from collections.abc import Callable, Collection, Generator, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import contextmanager
 from functools import partial
@@ -76,8 +76,6 @@ _STOPS: dict[str, type[BaseException]] = {
 
 
 class StepChannel(Protocol):
-    features: Collection[str]
-
     def warn_once(self, task: str, problem: str, details: str) -> None:
         """Reports a likely bug in a job's code, once for each task and problem."""
 
@@ -96,9 +94,7 @@ class Steps:
         self._channel, self._number = channel, line["job"]
         self.warn = partial(channel.warn_once, line.get("tag") or line["topic"])
         self.retries = retries  # the task's step_retries
-        self.has_recovery = "step_recovery" in channel.features
         self.broker_has_recovery: bool = line.get("step_recovery", False)
-        self.has_branches = "step_branches" in channel.features
         self._failures: int = line.get("failures", 0)  # those since the job's last new step
         self._is_at_group_limit: bool = line.get("at_group_limit", False)
         self.rewinds = 0
@@ -180,7 +176,7 @@ class Steps:
             if "stalled" in reply:
                 on_stall()
 
-        if self.has_branches and self._job is not None:
+        if self._job is not None:
             self._write("waiting", {"duration_ms": seconds * 1000, "saves_failure": may_compensate}, on_reply, [])
 
     def is_new(self, name: str) -> bool:
@@ -226,10 +222,6 @@ class Steps:
         if self._job is None:
             raise Error(_AFTER_RETURN)
 
-    def require_recovery(self, name: str) -> None:
-        if not self.has_recovery:
-            raise self.decline(f"the leasemq binary is too old for the options of step {name!r}; upgrade it")
-
     def reject(self, text: str) -> BaseException:
         """Stops the attempt because of a mistake in the job's code, and returns the exception to raise."""
         return self._stop_with(Mistake, "reject", text)
@@ -264,7 +256,7 @@ class Steps:
         self._unhandled.discard(name)  # the code tries that step again
         if name in self._unaware:
             self._unaware.remove(name)
-        elif self._unhandled and self.has_recovery:
+        elif self._unhandled:
             yield from self.request("proceed", name=name, failed=(failed := list(self._unhandled)))
             self._unhandled.difference_update(failed)
 
@@ -302,8 +294,7 @@ class Steps:
 
     def note_misfit(self, name: str, kind: str) -> None:
         """Like note_failure, for a signal of the wrong type or a child without a result."""
-        if self.has_recovery:
-            self.tell("misfit", name=name, kind=kind)
+        self.tell("misfit", name=name, kind=kind)
         self.note_failure(name)
 
     def fail_unsaved(self, name: str, error: BaseException, fields: Line) -> Exchange[None]:
@@ -315,7 +306,7 @@ class Steps:
 
     def report_escape(self, error: BaseException | None) -> None:
         """Names the step whose failure has ended the job's code with this error, if there is one."""
-        if error is None or self._stop or not self.has_recovery:
+        if error is None or self._stop:
             return
         if origin := self._find_origin(error, set()):
             self.tell("escape", name=origin[0])
@@ -383,7 +374,7 @@ class Steps:
     def ask(self, op: str, parts: list[bytes] | None = None, **fields: object) -> Exchange[Line]:
         """Writes a line, and returns the reply. It has stopped the attempt if it has the field ``stopped``."""
         # A function that has run is reported even in a stopped attempt, and a step that has begun sends its children.
-        is_suspended = self.has_recovery and self._stop and self._stop[0] is Suspended
+        is_suspended = self._stop and self._stop[0] is Suspended
         if self._job is None or not (op in ("save", "fail") or (is_suspended and op in ("list_sent", "gather"))):
             self.check()
         reply: Line = yield lambda deliver: self._write(op, fields, partial(self._receive, deliver), parts or [])

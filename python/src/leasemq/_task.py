@@ -68,10 +68,7 @@ class TaskMessage(Message, Generic[_R_co]):
         return super().__hash__()
 
     def __reduce__(self) -> tuple[Callable[[], Message], tuple[()]]:
-        fields = _fields_of(self)
-        if not self.replace:  # version 0.8 could not load the message
-            del fields["replace"]
-        return functools.partial(Message, **fields), ()
+        return functools.partial(Message, **_fields_of(self)), ()
 
 
 def _fields_of(message: Message) -> dict[str, Any]:

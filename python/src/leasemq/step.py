@@ -267,7 +267,6 @@ def _wait(
         check_step_name(signal)
     with (steps := enter(name, async_form)).waiting(name):
         if check_switch("keep_open", keep_open) or signal not in (None, name):
-            steps.require_recovery(name)
             fields |= {"signal": signal or "", "keep_open": keep_open}
         yield from steps.proceed(name)
         yield None

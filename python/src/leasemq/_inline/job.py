@@ -6,7 +6,7 @@ import base64
 import json
 import logging
 import warnings
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
 from datetime import datetime, timezone
@@ -27,8 +27,6 @@ _PROFILE_FAILURES = {"jobs": 25, "events": 16}
 
 class InlineJob:
     """One message in one group. ``subscription`` is None if the apps under test do not consume its topic."""
-
-    features: Collection[str] = ("output", "fail_delay", "steps", "step_recovery", "step_branches")
 
     def __init__(
         self, id: str, topic: str, message: Message, subscription: Subscription | None, family: Family
@@ -168,6 +166,8 @@ class InlineJob:
     def write(self, line: dict[str, Any]) -> None:
         if line["type"] == "progress":
             self._progress = line["note"]
+            return
+        if line["type"] == "stack":  # it serves a handler that never reports its outcome
             return
         if self.state == "leased":
             self._apply_outcome(line)

@@ -40,6 +40,8 @@ _FEATURES = (
     | wire.FEATURE_MEMORY_HOLD
     | wire.FEATURE_HOLDUP_REASONS
 )
+# A broker of version 0.10 grants all of them, except for those that describe its situation.
+_REQUIRED_FEATURES = _FEATURES & ~(wire.FEATURE_LOGIN | wire.FEATURE_CLUSTER | wire.FEATURE_RELAYED)
 
 # A frozen node neither refuses nor closes connections. These limits keep a fail-over below 3 s.
 _NEXT_ADDRESS_SECONDS = 0.5
@@ -180,6 +182,9 @@ class Connection:
             self._socket = context.wrap_socket(self._socket, server_hostname=name)
         answer = self.call(wire.HELLO, _hello_request(), timeout)
         self.limits, self._epoch = wire.parse_hello(answer), wire.parse_hello_epoch(answer)
+        if _REQUIRED_FEATURES & ~self.limits.features:
+            advice = "this client needs a broker of version 0.10 or later: upgrade the broker"
+            raise StatusError(Status.UNSUPPORTED, advice)
         if (expected := self._home.shard) and (stated := wire.parse_hello_shard(answer)) not in ("", expected):
             raise ProtocolError(f"wrong shard: the address of shard {expected} leads to shard {stated!r}")
         self._identity, self._site = wire.parse_hello_identity(answer), wire.parse_hello_site(answer)
@@ -210,11 +215,10 @@ class Connection:
         return relayed and direct and (other._identity, other._epoch) == (self._identity, self._epoch)
 
     def _supersede(self, timeout: float) -> None:
-        if self.limits.features & wire.FEATURE_SUPERSEDE:
-            # The broker closes the older connection, whose last request could otherwise be stored after newer ones.
-            self._connections += 1
-            hello = wire.superseding_hello_request(_hello_request(), self._client_id, self._connections)
-            self.call(wire.HELLO, hello, timeout)
+        # The broker closes the older connection, whose last request could otherwise be stored after newer ones.
+        self._connections += 1
+        hello = wire.superseding_hello_request(_hello_request(), self._client_id, self._connections)
+        self.call(wire.HELLO, hello, timeout)
 
     def close(self) -> None:
         """Closes the descriptor without a shutdown, so a forked child does not disturb its parent's connection."""

@@ -1,6 +1,6 @@
 """Keeps a Sender with its cluster when one of its addresses leads to a foreign broker.
 
-A broker states the identity of its cluster in HELLO. Older brokers state none, and match any. A node without a leader
+A broker states the identity of its cluster in HELLO. One that states none matches any. A node without a leader
 accepts connections and stays silent, so an address that does so may belong to the Sender's cluster.
 
 A standby that has retired its source has its identity, but a higher site number. A Sender never returns to a lower one.

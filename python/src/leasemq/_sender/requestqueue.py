@@ -44,9 +44,6 @@ class Request:
     """The caller gives up at this time if the request has not reached any broker."""
     is_wait: bool = False
     """The caller has chosen answer_by as the timeout of a wait."""
-    tail: bytes = b""
-    """The end of a WAIT's body that only a broker with FEATURE_WAIT_DETAILS gets."""
-    has_signal_key: bool = False
     id: int = 0
     """The request id of the latest attempt."""
     sent: bool = False
@@ -55,7 +52,7 @@ class Request:
     """Wakes the caller. It is None when the caller has left."""
 
     def frame_bytes(self) -> int:
-        return wire.HEADER_BYTES + len(self.body) + len(self.tail)
+        return wire.HEADER_BYTES + len(self.body)
 
     def seconds_left(self) -> float:
         return (self.answer_by if self.sent else min(self.answer_by, self.send_by)) - time.monotonic()
@@ -213,12 +210,9 @@ class _Exchange:
 
     def end_waits(self, requests: list[Request]) -> None:
         for request in requests:
-            if request.id in self._in_flight and self._has_wait_details():
+            if request.id in self._in_flight:
                 body = request.id.to_bytes(8, "little")
                 self._waits.appendleft(Request(wire.END_WAIT, body, math.inf, waiter=lambda: None))
-
-    def _has_wait_details(self) -> bool:
-        return bool(self.connection.limits.features & wire.FEATURE_WAIT_DETAILS)
 
     def is_idle(self) -> bool:
         busy = self._in_flight or self._waits or self._lookups
@@ -304,14 +298,13 @@ class _Exchange:
         self._output = b"".join(frames)
 
     def _start_request(self, request: Request) -> bytes:
-        """Gives the request the next id, counts it as in flight, and returns its frame for this broker."""
+        """Gives the request the next id, counts it as in flight, and returns its frame."""
         self._request_id += 1
         request.id, request.sent = self._request_id, True
         self._in_flight[request.id] = request
         self._in_flight_bytes += request.frame_bytes()
         self._in_flight_lookups += request.opcode not in (wire.WAIT, wire.END_WAIT)
-        body = request.body + request.tail if self._has_wait_details() else request.body
-        return wire.frame(request.opcode, 0, request.id, body)
+        return wire.frame(request.opcode, 0, request.id, request.body)
 
     def _write(self, selector: selectors.BaseSelector) -> None:
         if self._socket and self._output:
@@ -398,12 +391,6 @@ class _Exchange:
             self._trouble, self._resume_at = str(error), time.monotonic() + error.detail / 1000
             self.add([request])
             return None
-        elif error.status == Status.UNSUPPORTED and request.opcode == wire.WAIT:
-            request.answer = Refused("UNSUPPORTED", "the broker is too old for status, wait and follow; upgrade it")
-        elif request.has_signal_key and not self.connection.limits.features & wire.FEATURE_STEP_RECOVERY:
-            request.answer = Refused("UNSUPPORTED", "the broker is too old for signals with keys; upgrade it")
-        elif error.status == Status.UNSUPPORTED and request.opcode == wire.SIGNAL and not request.has_signal_key:
-            request.answer = Refused("UNSUPPORTED", "the broker or a node of its cluster is too old for signals")
         elif error.status == Status.LIMIT_EXCEEDED and request.opcode == wire.FIND_MESSAGE and not error.detail:
             request.answer = Refused("HANDLE_NOT_FOUND", error.message)  # the broker has given up the search for good
         else:

@@ -77,7 +77,7 @@ def until_found(
 
 
 def _rules_out_outbox(answer_by: float) -> Generator[Request, bytes, bool]:
-    """Reports whether neither this process nor the broker knows of an outbox. An older broker cannot tell."""
+    """Reports whether neither this process nor the broker knows of an outbox."""
     if uses_outbox:
         return False
     try:

@@ -62,11 +62,6 @@ class Sender:
     at once, so that it occupies no thread.
     """
 
-    # A subclass may have a router of its own, so these names are mangled. The defaults serve an old pickle.
-    __shards: Mapping[str, Sender] = {}
-    __own_shard = ""  # set if this is the Sender of one shard
-    __fail_fast = False
-
     def __init__(
         self,
         addr: str | Sequence[str] | None = None,
@@ -110,6 +105,8 @@ class Sender:
         self._homes: dict[str, Home] = {}  # by address, which the environment can change
         self._stand_in: StandIn | None = None
         self._send_hooks: list[Callable[[Sending], AbstractContextManager[object]]] = []
+        # A subclass may have a router of its own, so these names are mangled.
+        self.__own_shard = ""  # set if this is the Sender of one shard
         self.__fail_fast = fail_fast
         self.__create_shards()
         _senders.add(self)
@@ -397,7 +394,7 @@ class Sender:
         given = dict(self._given)
         addresses = parse_shards(text) if (text := given.pop(_settings.SHARDS, "")) else {}
         self.__router = Router(addresses, self.__fail_fast)
-        self.__shards = {name: Sender(timeout=self._timeout) for name in addresses}
+        self.__shards: Mapping[str, Sender] = {name: Sender(timeout=self._timeout) for name in addresses}
         for name, shard in self.__shards.items():
             shard._given, shard.__own_shard = given | {_settings.ADDR: addresses[name]}, name
             shard._send_hooks = self._send_hooks

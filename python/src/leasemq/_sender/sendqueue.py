@@ -124,8 +124,7 @@ class SendQueue:
     def _send_or_submit(self, call: _Call) -> Sent | None:
         """Sends the call on a borrowed connection if it can. Unless that succeeds, the thread gets the call."""
         message, sent = call.messages[0], None
-        # Whether the broker supports a priority is for the thread to check.
-        is_plain = len(call.messages) == 1 and message.entry_bytes() <= MAX_REQUEST_BYTES and not message.features
+        is_plain = len(call.messages) == 1 and message.entry_bytes() <= MAX_REQUEST_BYTES
         with self._lock:
             may_borrow = is_plain and not self._connection.is_outdated()
             if not (loan := self._lender.borrow(call) if may_borrow else None):
@@ -359,21 +358,13 @@ class SendQueue:
                 if size > limit:
                     self._finish_one(call, Refused("TOO_LARGE", f"the message has {size} bytes; the limit is {limit}"))
                     continue
-                if missing := call.messages[i].features & ~limits.features:
-                    if batch:  # the results of a call are recorded in the order of its messages
-                        return batch
-                    purpose = "to replace a job" if missing & wire.FEATURE_REPLACE else "for priorities"
-                    self._finish_one(call, Refused("UNSUPPORTED", f"the broker is too old {purpose}"))
-                    continue
                 batch.append((call, i))
                 call.in_flight_end = i + 1
                 room -= size + wire.RECORD_OVERHEAD_BYTES
         return batch
 
     def _answered_up_to(self) -> int:
-        """Returns the sequence number up to which no message will be sent again, or 0 if the broker cannot use it."""
-        if not self._connection.limits.features & wire.FEATURE_ANSWERED:
-            return 0
+        """Returns the sequence number up to which no message will be sent again."""
         unfinished = (c.sequences[len(c.results)] for c in self._calls if len(c.results) < len(c.sequences))
         return min(unfinished, default=self._sequence + 1) - 1
 

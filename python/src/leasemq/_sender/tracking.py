@@ -218,7 +218,7 @@ def signal(job: JobRef, name: str, value: object, patience: float, tag: str = ""
     body = jobwire.signal_request(job, tag, name, encode_signal(value))
     if encoded_key := wire.text_field("key", key, wire.MAX_FIELD_BYTES):
         body += wire.short(encoded_key)
-    request = Request(wire.SIGNAL, body, time.monotonic() + patience, has_signal_key=bool(key))
+    request = Request(wire.SIGNAL, body, time.monotonic() + patience)
     outcome, id = jobwire.parse_signal((yield request))
     what = f"the job {format_id(id)}"
     if outcome == jobwire.SIGNAL_TOO_LATE:
@@ -251,7 +251,7 @@ class _Watch:
             await_ms = min(await_ms, _GROUP_CHECK_MS)
         body = jobwire.wait_request(self._job, await_ms, self._follow, self.token, self.offset)
         tail = jobwire.KNOWS_CUT if self.knows_cut else b""
-        return Request(wire.WAIT, body, now + left + _ANSWER_GRACE_SECONDS, self._send_by, is_wait=True, tail=tail)
+        return Request(wire.WAIT, body + tail, now + left + _ANSWER_GRACE_SECONDS, self._send_by, is_wait=True)
 
     def accept(self, body: bytes) -> WaitAnswer:
         answer = jobwire.parse_wait(body)
@@ -266,7 +266,7 @@ class _Watch:
     def check_deadline(self, answer: WaitAnswer) -> None:
         if time.monotonic() >= self._end_by:
             _check_group(answer, self._only_group)
-            holdup = answer.holdup if answer.job.group else "no_group"  # an older broker reports no holdups
+            holdup = answer.holdup if answer.job.group else "no_group"
             why = _HOLDUP_TEXTS.get(holdup, "").format(job=answer.job) + (answer.error and f": {answer.error}")
             if answer.holdup_text:
                 why = f", and {answer.holdup_text}"

@@ -134,7 +134,6 @@ class Encoded(NamedTuple):
 
     head: bytes
     rest: bytes
-    features: int = 0  # those that the broker must have for it
 
     def entry_bytes(self) -> int:
         return 4 + len(self.head) + 16 + len(self.rest)
@@ -246,13 +245,12 @@ def encode_message(message: Message) -> Encoded:
         flags, deliver_at = _DELAYED | _CALENDAR, struct.pack("<Q", at_ms)
     elif message.delay and (delay_ms := delay_milliseconds("delay", message.delay)):
         flags, deliver_at = _DELAYED, struct.pack("<Q", delay_ms)
-    features = FEATURE_PRIORITIES if prioritized else 0
     if message.replace:
         if not message.unique_key:
             raise ValueError("replace needs a unique_key")
-        flags, features = flags | _REPLACE, features | FEATURE_REPLACE
+        flags |= _REPLACE
     head = _MESSAGE_HEAD.pack(0, flags, *map(len, fields), len(properties), len(body), len(body))
-    return Encoded(head + deliver_at, b"".join((*fields, properties, body)), features)
+    return Encoded(head + deliver_at, b"".join((*fields, properties, body)))
 
 
 def _encode_properties(message: Message) -> bytes:

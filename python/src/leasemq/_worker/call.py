@@ -12,7 +12,6 @@ import sys
 import threading
 import time
 import traceback
-import warnings
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager
@@ -72,7 +71,6 @@ class Attempt(Link):
         self.number: int = line["job"]
         self.job = decode_job(line, self)
         self.task = subscription.tasks.get(self.job.tag)
-        self.job.is_last_attempt |= self.is_last  # an older binary does not say so
         if self.task.has_steps if self.task else subscription.has_steps:
             self.steps = Steps(channel, line, self.job, self.task.step_retries if self.task else None)
         self.call: Call | None = None
@@ -98,11 +96,9 @@ class Attempt(Link):
         if self.held_output is not None:
             self.held_output += data[: MAX_OUTPUT_BYTES + 1 - len(self.held_output)]  # one more byte marks the cut
             self.progress(self._note)
-        elif "output" in self._channel.features:
+        else:
             self.has_emitted |= bool(data)
             self._channel.write_output(self.number, data)
-        else:
-            warnings.warn("the leasemq binary is too old for job.emit, so output is dropped; upgrade it", stacklevel=3)
 
     def checkpoint(self, data: bytes) -> Future[None]:
         return self._channel.request_checkpoint(self.number, data)
@@ -117,7 +113,7 @@ class Attempt(Link):
             error = TimeoutError(timeout_text).with_traceback(errorplace.as_traceback(call.stack() if call else []))
             self.timeout_text = timeout_text
             self._timeout_place = errorplace.describe(error, error, self._user_function())
-            if self._timeout_place and "stack" in self._channel.features:
+            if self._timeout_place:
                 self._channel.write({"type": "stack", "job": self.number} | self._timeout_place)
             context = call.context.copy() if call and call.context is not None else contextvars.Context()
             log = partial(_log_error, logging.ERROR, error, "%s timed out", self._name(), log=_worker_log)
@@ -183,8 +179,6 @@ class Attempt(Link):
         level = logging.ERROR
         if isinstance(error, Retry) and not self.is_last:
             level, outcome["delay_ms"] = logging.WARNING, max(error.delay_ms, 1)  # 0 would mean the back-off
-            if "fail_delay" not in self._channel.features:
-                warnings.warn("the leasemq binary is too old for the delay of Retry; upgrade it", stacklevel=1)
         if error is None or self.is_stopped_by(error := reason_of(error)):
             text = self.timeout_text if self.cause == "timeout" else f"the job was stopped: {self.cause}"
             return outcome | {"error": text} | self._timeout_place
@@ -220,14 +214,6 @@ class Attempt(Link):
         if self.steps:  # a new step resets the failures
             return self.job.is_last_attempt
         return self.task is not None and self.task.retries is not None and self.job.failures >= self.task.retries
-
-    def require_steps(self) -> None:
-        """Postpones a job with steps if the binary cannot store them. That never becomes a failure."""
-        if self.steps and "steps" not in self._channel.features:
-            if _is_first_in_this_minute(self.job.tag):
-                message = "postponed job %s, because the leasemq binary is too old for steps; upgrade it"
-                _log_error(logging.WARNING, None, message, self.job.id)
-            raise Postpone(_MAX_POSTPONEMENT_SECONDS)
 
     def _decline(self, error: CannotRun) -> dict[str, object]:
         """Leaves the job to a newer worker. If none comes, the job fails until the group's limit makes it dead."""
@@ -312,7 +298,6 @@ class Call:
 
     def _bind_task(self) -> None:
         """Runs before the hooks, so that a hook which suppresses exceptions cannot ack a job that has not run."""
-        self.attempts[0].require_steps()
         if self._function is None:
             self._function = bind(self.attempts[0].task, self.attempts[0].job)
 

@@ -10,7 +10,7 @@ import os
 import select
 import threading
 from collections import deque
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from concurrent.futures import Future
 from datetime import datetime
 from typing import Any
@@ -39,9 +39,8 @@ def hide_descriptors() -> None:
 class Channel:
     """Any thread may write, and one at a time reads. With ``green``, the threads are greenlets."""
 
-    def __init__(self, green: bool, features: Collection[str]) -> None:
+    def __init__(self, green: bool) -> None:
         self._green = green
-        self.features = features  # of the binary
         self._pid = os.getpid()
         self._write_lock = threading.RLock()
         self._replies_lock = threading.RLock()

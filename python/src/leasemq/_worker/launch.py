@@ -30,8 +30,14 @@ __all__ = ["UsageError", "import_app", "run"]
 _HIDDEN_SETTINGS = "LEASEMQ_PYTHON_HIDDEN_SETTINGS"
 """Tells the children, as JSON, the values of the variables that the App's settings have replaced for the binary."""
 
-_SWITCHES = ("--until-empty", "--behind-proxy", "--will-behind-proxy")
+_SWITCHES = ("--until-empty", "--behind-proxy")
 """The flags of ``leasemq work`` that take no value."""
+
+_REQUIRED_FEATURES = frozenset(
+    {"rules", "retire", "result", "output", "fail_delay", "priorities", "schedules", "retries", "tasks", "timeouts"}
+    | {"last_attempt", "stack", "steps", "step_recovery", "step_branches", "unique_until", "strict_unique"}
+)
+"""The features of ``leasemq work`` in version 0.10."""
 
 
 def import_app(target: str) -> App:
@@ -59,12 +65,13 @@ def run(load: Callable[[], tuple[App, Sequence[str]]], name: str, flags: Sequenc
     """
     selection = _Selection(flags)
     if os.environ.pop("LEASEMQ_WORK_PROTOCOL", None):
-        features = _prepare_child()
+        _check_binary()
+        _prepare_child()
         of_worker = _restore_hidden_settings()
         app = _load_checked(load, name, selection)
         # The App sends to the broker that its jobs come from, even if a flag has overridden its address.
         app._reconfigure(app._given | of_worker)
-        serve.run(app._registry, selection.apply, features)
+        serve.run(app._registry, selection.apply)
         return
     binary, directory = find_binary(), _start_directory()
     app = _load_checked(load, name, selection)
@@ -123,13 +130,16 @@ def _restore_hidden_settings() -> dict[str, str]:
     return _settings.with_absolute_paths(of_worker)
 
 
-def _prepare_child() -> list[str]:
-    """Returns the features of the binary."""
+def _check_binary() -> None:
+    if not _REQUIRED_FEATURES.issubset(os.environ.pop("LEASEMQ_WORK_FEATURES", "").split(",")):
+        raise UsageError("this package needs a leasemq binary of version 0.10 or later: upgrade the binary")
+
+
+def _prepare_child() -> None:
     hide_descriptors()
     faulthandler.enable()
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(line_buffering=True)  # a killed process would lose buffered output
-    return os.environ.pop("LEASEMQ_WORK_FEATURES", "").split(",")
 
 
 def _load_checked(load: Callable[[], tuple[App, Sequence[str]]], name: str, selection: _Selection) -> App:

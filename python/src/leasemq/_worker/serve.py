@@ -47,23 +47,9 @@ def check_green_threads(subscriptions: Collection[Subscription]) -> None:
             raise UsageError(f"the async def handler of the topic {subscription.topic} {_NO_ASYNC}")
 
 
-def run(registry: Registry, select: Callable[[Registry], list[Subscription]], features: Collection[str]) -> None:
-    """Runs the hooks and the selected handlers until a graceful shutdown. ``features`` are those of the binary."""
+def run(registry: Registry, select: Callable[[Registry], list[Subscription]]) -> None:
+    """Runs the hooks and the selected handlers until a graceful shutdown."""
     subscriptions = select(registry)
-    if "retries" not in features and any(s.tasks for s in subscriptions):
-        raise UsageError("the leasemq binary is too old for tasks; upgrade it")
-    if "timeouts" not in features and any(s.timeouts_ms for s in subscriptions):
-        raise UsageError("the leasemq binary is too old for the timeout of a task; upgrade it")
-    if "rules" not in features and any(s.rules for s in subscriptions):
-        raise UsageError("the leasemq binary is too old for the group rules of a handler; upgrade it")
-    if "tasks" not in features and any(registry.unique_for_ms(s.topic) for s in subscriptions):
-        raise UsageError("the leasemq binary is too old for unique_for; upgrade it")
-    if "unique_until" not in features and any(registry.unique_until(s.topic) for s in subscriptions):
-        raise UsageError("the leasemq binary is too old for unique_until; upgrade it")
-    if "strict_unique" not in features and any(registry.strict_unique(s.topic) for s in subscriptions):
-        raise UsageError("the leasemq binary is too old for strict_unique; upgrade it")
-    if "result" not in features and any(s.stores_result for s in subscriptions):
-        raise UsageError("the leasemq binary is too old for a handler with result=True; upgrade it")
     loop = EventLoop()
     for hook in registry.startup:
         loop.run_hook(hook)
@@ -72,7 +58,7 @@ def run(registry: Registry, select: Callable[[Registry], list[Subscription]], fe
     errorplace.prepare()
     # A hook may also have patched threading, so no lock or thread exists before this line.
     process.is_serving = True
-    _Worker(registry, subscriptions, loop, features).serve()
+    _Worker(registry, subscriptions, loop).serve()
     process.is_serving = False
     try:
         for hook in reversed(registry.shutdown):
@@ -82,15 +68,13 @@ def run(registry: Registry, select: Callable[[Registry], list[Subscription]], fe
 
 
 class _Worker:
-    def __init__(
-        self, registry: Registry, subscriptions: list[Subscription], loop: EventLoop, features: Collection[str]
-    ) -> None:
+    def __init__(self, registry: Registry, subscriptions: list[Subscription], loop: EventLoop) -> None:
         self._registry = registry
         # A job may import a module that defines tasks, which replaces their subscription in the registry.
         self._subscriptions = {(s.topic, s.group): s for s in subscriptions}
         self._loop = loop
         self._green = has_green_threads()
-        self._channel = Channel(self._green, features)
+        self._channel = Channel(self._green)
         self._stopped: Future[None] = Future()
         self._attempts: dict[int, Attempt] = {}
         self._queues = {  # of the handlers that have threads
@@ -168,7 +152,7 @@ class _Worker:
             for t in s.tasks.values()
             if t.has_schedule
         ]
-        catches = "retire" in self._channel.features and process.catch_shutdown_signals(retire)
+        catches = process.catch_shutdown_signals(retire)
         self._channel.write(
             {"type": "ready", "subscriptions": entries, "schedules": schedules, "catches_sigterm": catches}
             | {"step_recovery": True}
@@ -204,8 +188,7 @@ class _Worker:
 
     def _cancel(self, line: dict[str, Any]) -> None:
         if attempt := self._attempts.get(line["job"]):
-            timed_out = line.get("timed_out") or line["cause"] == "stalled"  # an older binary has only the cause
-            attempt.stop(line["cause"], line["error"] if timed_out else "")
+            attempt.stop(line["cause"], line["error"] if line.get("timed_out") else "")
             queue = self._queues.get(attempt.subscription)
             if isinstance(queue, BatchQueue) and queue.remove(attempt):
                 self._report(attempt, Cancelled(attempt.cause))

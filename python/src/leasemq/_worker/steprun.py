@@ -163,10 +163,8 @@ class Run:
         if not (steps := self._steps):
             return _UNSAVED
         fields: Line = {}
-        if self._tries:
-            steps.require_recovery(self._name)
-            if timeout_ms or not steps.broker_has_recovery:
-                fields = {"saves_failure": True, "retries": self._tries.retries, "timeout_ms": timeout_ms}
+        if self._tries and (timeout_ms or not steps.broker_has_recovery):
+            fields = {"saves_failure": True, "retries": self._tries.retries, "timeout_ms": timeout_ms}
         try:
             yield from steps.proceed(self._name)
             if not fields and steps.begin_if_new(self._name):
@@ -188,7 +186,7 @@ class Run:
         if not steps or not self._job:
             if is_failure and self._tries:
                 self._raise_failed(fields)
-        elif self._job._link.cause or steps.busy.is_closed or not steps.has_recovery:
+        elif self._job._link.cause or steps.busy.is_closed:
             steps.abandon(self._name)
             if is_failure and self._tries:  # an interruption is not a try, and must not look like one
                 self._job._raise_if_cancelled()
