@@ -1,0 +1,136 @@
+package broker_test
+
+import (
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/broker/brokertest"
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testing/archives"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
+	"github.com/leasemq/leasemq/internal/testing/testsize"
+	"github.com/leasemq/leasemq/mmaplog"
+)
+
+// archivedBroker is a broker on the directory of an archive, in a testing/synctest bubble.
+type archivedBroker struct {
+	t       *testing.T
+	archive archives.Archive
+	files   archives.Directory
+	disk    *archives.Disk
+	options broker.Options
+	engine  *broker.Engine
+	server  *brokertest.Server
+}
+
+// withArchive calls test with a broker that has not started yet.
+func withArchive(t *testing.T, a archives.Archive, files archives.Directory, test func(*testing.T, *archivedBroker)) {
+	synctest.Test(t, func(t *testing.T) {
+		a.SetClock()
+		b := &archivedBroker{t: t, archive: a, files: files, disk: archives.NewDisk()}
+		b.options = broker.Options{
+			Dir: testdir.New(t), FS: b.disk, IO: mmaplog.IOStaged, RingBytes: 1 << 20, Retention: broker.Retention{Age: -1},
+			Clock: brokertest.NewClock(), Seed: 1,
+		}
+		files.Put(t, b.disk, b.options.Dir)
+		test(t, b)
+	})
+}
+
+func (b *archivedBroker) start() *client.Client {
+	b.t.Helper()
+	var err error
+	if b.engine, err = broker.Open(b.options); err != nil {
+		b.t.Fatal(err)
+	}
+	b.server = brokertest.New(b.engine)
+	b.t.Cleanup(func() {
+		b.server.Close()
+		if err := errors.Join(b.engine.Check(), b.engine.Err(), b.engine.Close()); err != nil {
+			b.t.Error(err)
+		}
+	})
+	return b.archive.Dial(b.t, b.server.Dial)
+}
+
+func (b *archivedBroker) afterPowerLoss() archives.Directory {
+	return b.files.AfterPowerLoss(b.disk, b.options.Dir, rand.New(rand.NewPCG(testsize.Seed(), uint64(b.disk.Ops()))))
+}
+
+// wantWhole starts the broker, which must serve all of its archive and continue in the newest format.
+func (b *archivedBroker) wantWhole() {
+	b.t.Helper()
+	b.archive.WantWhole(b.t, b.start())
+	if format := b.afterPowerLoss().Format(b.t); format != codec.NewestFormat {
+		b.t.Errorf("the log continues in format %d", format)
+	}
+}
+
+// powerLossesOfAStart returns what a power loss can leave before each write and flush of the log, and after the start.
+func powerLossesOfAStart(t *testing.T, a archives.Archive, files archives.Directory) (left []archives.Directory) {
+	withArchive(t, a, files, func(t *testing.T, b *archivedBroker) {
+		var mu sync.Mutex
+		record := func() {
+			mu.Lock()
+			defer mu.Unlock()
+			left = append(left, b.afterPowerLoss())
+		}
+		b.disk.SetFault(func(op, name string) error {
+			if (op == "write" || op == "flush") && strings.Contains(name, ".log") {
+				record()
+			}
+			return nil
+		})
+		b.start()
+		time.Sleep(10 * time.Millisecond)
+		b.disk.SetFault(nil)
+		record()
+	})
+	return left
+}
+
+func TestEveryArchiveOpensWhole(t *testing.T) {
+	t.Parallel()
+	archives.Each(t, archives.Single, func(t *testing.T, a archives.Archive, dirs []archives.Directory) {
+		files := dirs[0]
+		if format := files.Format(t); format != a.Format {
+			t.Fatalf("the archive has format %d, want %d", format, a.Format)
+		}
+		t.Run("normally", func(t *testing.T) {
+			withArchive(t, a, files, func(t *testing.T, b *archivedBroker) {
+				b.wantWhole()
+				a.WantJobsToContinue(t, b.server.Dial)
+			})
+		})
+		t.Run("on a nearly full disk", func(t *testing.T) {
+			withArchive(t, a, files, func(t *testing.T, b *archivedBroker) {
+				archives.Fill(b.disk)
+				b.options.Watermark = broker.AutoWatermark
+				b.wantWhole()
+			})
+		})
+		t.Run("after a crash", func(t *testing.T) {
+			left := powerLossesOfAStart(t, a, files)
+			first := slices.IndexFunc(left, func(d archives.Directory) bool { return d.Format(t) == codec.NewestFormat })
+			if a.Format == codec.NewestFormat { // it needs no FORMAT record
+				first = len(left) - 1
+			}
+			if first < 1 {
+				t.Fatalf("%d crashes do not lie on both sides of the FORMAT record: the first after it is %d", len(left), first)
+			}
+			for name, files := range map[string]archives.Directory{"before FORMAT": left[first-1], "after FORMAT": left[first]} {
+				t.Run(name, func(t *testing.T) {
+					withArchive(t, a, files, func(_ *testing.T, b *archivedBroker) { b.wantWhole() })
+				})
+			}
+		})
+	})
+}

@@ -1,0 +1,197 @@
+package replica
+
+import (
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/broker/brokertest"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/admin/backup"
+	"github.com/leasemq/leasemq/internal/admin/inspect"
+	"github.com/leasemq/leasemq/internal/testing/archives"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
+	"github.com/leasemq/leasemq/internal/testing/testsize"
+	"github.com/leasemq/leasemq/mmaplog"
+)
+
+// archivedCluster is a cluster on the directories of an archive.
+type archivedCluster struct {
+	*story
+	archive archives.Archive
+	dirs    []archives.Directory // by node
+}
+
+// withArchive starts a cluster in a bubble and calls test. change may adjust the cluster before its nodes start.
+func withArchive(t *testing.T, a archives.Archive, dirs []archives.Directory, change func(*cluster), test func(*testing.T, archivedCluster)) {
+	synctest.Test(t, func(t *testing.T) {
+		a.SetClock()
+		c := newCluster(t, 1, len(dirs), func(c *cluster) {
+			for i, x := range c.nodes {
+				dirs[i].Put(t, x.disk, x.dir)
+			}
+			if change != nil {
+				change(c)
+			}
+		})
+		test(t, archivedCluster{&story{cluster: c, ctx: t.Context()}, a, dirs})
+	})
+}
+
+// afterPowerLoss returns what a power loss of all nodes at this moment could leave.
+func (c archivedCluster) afterPowerLoss() (left []archives.Directory) {
+	for i, x := range c.nodes {
+		left = append(left, c.dirs[i].AfterPowerLoss(x.disk, x.dir, rand.New(rand.NewPCG(testsize.Seed(), uint64(x.disk.Ops())))))
+	}
+	return left
+}
+
+// inNewestFormat counts the directories whose log has the newest format.
+func inNewestFormat(t *testing.T, dirs []archives.Directory) (count int) {
+	for _, d := range dirs {
+		if d.Format(t) == codec.NewestFormat {
+			count++
+		}
+	}
+	return count
+}
+
+// wantWholeCluster checks that the cluster serves all of its archive, and that all nodes continue in the newest format.
+func wantWholeCluster(t *testing.T, c archivedCluster) {
+	c.archive.WantWhole(t, c.archive.Dial(t, c.connect))
+	c.wantVoters("abc")
+	c.wantEqualNodes()
+	if count := inNewestFormat(t, c.afterPowerLoss()); count != len(c.nodes) {
+		t.Errorf("only %d nodes continue in the newest format", count)
+	}
+}
+
+// powerLossesOfAStart returns what a power loss can leave after each disk operation of a cluster's first seconds.
+func powerLossesOfAStart(t *testing.T, a archives.Archive, dirs []archives.Directory) (left [][]archives.Directory) {
+	withArchive(t, a, dirs, nil, func(t *testing.T, c archivedCluster) {
+		for began, seen := time.Now(), 0; len(left) < 2 || c.leader() == nil || inNewestFormat(t, left[len(left)-1]) < len(dirs); {
+			if time.Since(began) > time.Minute {
+				t.Fatal("the cluster does not continue in the newest format")
+			}
+			time.Sleep(500 * time.Microsecond)
+			synctest.Wait()
+			ops := 0
+			for _, x := range c.nodes {
+				ops += x.disk.Ops()
+			}
+			if ops != seen {
+				left, seen = append(left, c.afterPowerLoss()), ops
+			}
+		}
+	})
+	return left
+}
+
+func wantVerified(t *testing.T, dir string) {
+	t.Helper()
+	if report, err := inspect.Verify(t.Context(), dir); err != nil || !report.Good {
+		t.Errorf("the verification gives %+v, %v", report, err)
+	}
+}
+
+// wantWholeRestore restores a backup of the cluster as a single broker, which must serve all of the archive.
+func wantWholeRestore(t *testing.T, c archivedCluster) {
+	copied, data := testdir.New(t), testdir.New(t)
+	_, err := backup.ToDirectory(c.ctx, c.archive.Dial(t, c.connect), copied, backup.Options{})
+	must(t, err)
+	c.eventually("all nodes are voters", time.Minute, c.isWhole)
+	for i, files := range c.afterPowerLoss() {
+		c.nodes[i].kill()
+		dir := testdir.New(t)
+		files.Write(t, dir)
+		wantVerified(t, dir)
+	}
+	_, err = backup.Verify(c.ctx, copied, nil)
+	must(t, err)
+	_, err = backup.FromDirectory(c.ctx, copied, data, nil)
+	must(t, err)
+	wantVerified(t, data)
+
+	e, err := broker.Open(broker.Options{Dir: data, IO: mmaplog.IOStaged, RingBytes: 1 << 20, Clock: brokertest.NewClock(), Seed: 1})
+	must(t, err)
+	server := brokertest.New(e)
+	t.Cleanup(func() {
+		server.Close()
+		must(t, errors.Join(e.Check(), e.Err(), e.Close()))
+	})
+	c.archive.WantWhole(t, c.archive.Dial(t, server.Dial))
+}
+
+func TestEveryArchiveOpensWhole(t *testing.T) {
+	t.Parallel()
+	archives.Each(t, archives.Clusters, func(t *testing.T, a archives.Archive, dirs []archives.Directory) {
+		for _, d := range dirs {
+			if format := d.Format(t); format != a.Format {
+				t.Fatalf("a node has format %d, want %d", format, a.Format)
+			}
+		}
+		t.Run("normally", func(t *testing.T) {
+			withArchive(t, a, dirs, nil, func(t *testing.T, c archivedCluster) {
+				wantWholeCluster(t, c)
+				a.WantJobsToContinue(t, c.connect)
+			})
+		})
+		t.Run("on nearly full disks", func(t *testing.T) {
+			fill := func(c *cluster) {
+				c.options.Watermark = broker.AutoWatermark
+				for _, x := range c.nodes {
+					archives.Fill(x.disk)
+				}
+			}
+			withArchive(t, a, dirs, fill, wantWholeCluster)
+		})
+		t.Run("through a backup", func(t *testing.T) { withArchive(t, a, dirs, nil, wantWholeRestore) })
+		t.Run("after a crash", func(t *testing.T) {
+			left := powerLossesOfAStart(t, a, dirs)
+			first := slices.IndexFunc(left, func(dirs []archives.Directory) bool { return inNewestFormat(t, dirs) > 0 })
+			if a.Format == codec.NewestFormat { // it needs no FORMAT record
+				first = len(left) / 2
+			}
+			if first < 1 {
+				t.Fatalf("none of %d crashes lies before the FORMAT record", len(left))
+			}
+			for name, dirs := range map[string][]archives.Directory{
+				"before FORMAT": left[first-1], "after the first node's FORMAT": left[first], "after every node's FORMAT": left[len(left)-1],
+			} {
+				t.Run(name, func(t *testing.T) { withArchive(t, a, dirs, nil, wantWholeCluster) })
+			}
+		})
+	})
+}
+
+// Each further node was admitted, became a voter, and was removed.
+func TestArchivesOfJobsHaveChangesOfMembers(t *testing.T) {
+	t.Parallel()
+	const changesPerNode = 3
+	for archive, furtherNodes := range map[string]int{"testdata/version8-jobs.zip": 2, "testdata/version13-jobs.zip": 1} {
+		c := &cluster{t: t}
+		for range 3 {
+			c.add()
+		}
+		unpackCluster(c, archive)
+		for _, x := range c.nodes {
+			log, err := mmaplog.OpenReader(x.disk, x.dir)
+			must(t, err)
+			changes := 0
+			_, err = log.Scan(0, func(r mmaplog.Record) error {
+				if r.Header.Type == codec.TypeMembers {
+					changes++
+				}
+				return nil
+			})
+			must(t, errors.Join(err, log.Close()))
+			if changes != furtherNodes*changesPerNode {
+				t.Errorf("node %s of %s has %d changes of members", x.name, archive, changes)
+			}
+		}
+	}
+}
