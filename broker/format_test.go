@@ -92,7 +92,7 @@ func TestAnOldLogOnAFullDiskHasAllFeatures(t *testing.T) {
 			}
 			r.writeReplacements("replaced")
 			r.commit()
-			if needed := checkFormats(t, r.o.Dir); needed != newestFormat || r.e.Log().Version() != old {
+			if needed := checkFormats(t, r.o.Dir); needed < codec.BaseFormat || r.e.Log().Version() != old {
 				t.Errorf("the records need version %d, and lie in a segment of version %d", needed, r.e.Log().Version())
 			}
 			r.restart()

@@ -2,7 +2,7 @@ package codec
 
 // NewestFormat is the newest format version that this release can read. A single broker uses it from its start, and a
 // cluster once all members can read it.
-const NewestFormat = 13
+const NewestFormat = 14
 
 // BaseFormat is the format of the previous release, and the oldest that this release writes. A cluster uses it while a
 // member cannot read NewestFormat.
