@@ -69,6 +69,11 @@ func (b *archivedBroker) afterPowerLoss() archives.Directory {
 func (b *archivedBroker) wantWhole() {
 	b.t.Helper()
 	b.archive.WantWhole(b.t, b.start())
+	b.wantNewestFormat()
+}
+
+func (b *archivedBroker) wantNewestFormat() {
+	b.t.Helper()
 	if format := b.afterPowerLoss().Format(b.t); format != codec.NewestFormat {
 		b.t.Errorf("the log continues in format %d", format)
 	}
@@ -112,9 +117,12 @@ func TestEveryArchiveOpensWhole(t *testing.T) {
 		})
 		t.Run("on a nearly full disk", func(t *testing.T) {
 			withArchive(t, a, files, func(t *testing.T, b *archivedBroker) {
-				archives.Fill(b.disk)
+				release := archives.Fill(b.disk)
 				b.options.Watermark = broker.AutoWatermark
-				b.wantWhole()
+				c := b.start()
+				b.wantNewestFormat()
+				release() // a full disk refuses pops
+				a.WantWhole(t, c)
 			})
 		})
 		t.Run("after a crash", func(t *testing.T) {

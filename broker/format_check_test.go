@@ -192,6 +192,8 @@ func rowVersion(kind codec.RowKind) uint32 {
 	case kind == codec.RowBackup, kind == codec.RowFlaggedStep, kind == codec.RowFinishedJob, kind == codec.RowFinishedStep,
 		kind == codec.RowKeyHolder:
 		return 12
+	case kind == codec.RowKeyRecord:
+		return 13
 	}
 	return newestFormat
 }

@@ -26,6 +26,9 @@ type archivedCluster struct {
 	dirs    []archives.Directory // by node
 }
 
+// unconfirmedBody begins the message that only the former leader has stored, in the archives that have one.
+const unconfirmedBody = "------------------------------"
+
 // withArchive starts a cluster in a bubble and calls test. change may adjust the cluster before its nodes start.
 func withArchive(t *testing.T, a archives.Archive, dirs []archives.Directory, change func(*cluster), test func(*testing.T, archivedCluster)) {
 	synctest.Test(t, func(t *testing.T) {
@@ -33,6 +36,10 @@ func withArchive(t *testing.T, a archives.Archive, dirs []archives.Directory, ch
 		c := newCluster(t, 1, len(dirs), func(c *cluster) {
 			for i, x := range c.nodes {
 				dirs[i].Put(t, x.disk, x.dir)
+				if dirs[i].LogContains(unconfirmedBody) { // the message would survive if this node won the election
+					c.net.isolate(x)
+					time.AfterFunc(10*time.Second, c.net.heal)
+				}
 			}
 			if change != nil {
 				change(c)
@@ -141,18 +148,29 @@ func TestEveryArchiveOpensWhole(t *testing.T) {
 			})
 		})
 		t.Run("on nearly full disks", func(t *testing.T) {
+			var releases []func()
 			fill := func(c *cluster) {
 				c.options.Watermark = broker.AutoWatermark
 				for _, x := range c.nodes {
-					archives.Fill(x.disk)
+					releases = append(releases, archives.Fill(x.disk))
 				}
 			}
-			withArchive(t, a, dirs, fill, wantWholeCluster)
+			withArchive(t, a, dirs, fill, func(t *testing.T, c archivedCluster) {
+				c.eventually("all nodes have the newest format", time.Minute, func() bool {
+					return c.leader() != nil && inNewestFormat(t, c.afterPowerLoss()) == len(dirs)
+				})
+				for _, release := range releases { // a full disk refuses pops
+					release()
+				}
+				wantWholeCluster(t, c)
+			})
 		})
 		t.Run("through a backup", func(t *testing.T) { withArchive(t, a, dirs, nil, wantWholeRestore) })
 		t.Run("after a crash", func(t *testing.T) {
 			left := powerLossesOfAStart(t, a, dirs)
-			first := slices.IndexFunc(left, func(dirs []archives.Directory) bool { return inNewestFormat(t, dirs) > 0 })
+			first := slices.IndexFunc(left, func(dirs []archives.Directory) bool {
+				return slices.ContainsFunc(dirs, func(d archives.Directory) bool { return d.Format(t) > a.Format })
+			})
 			if a.Format == codec.NewestFormat { // it needs no FORMAT record
 				first = len(left) / 2
 			}

@@ -117,6 +117,7 @@ func TestSendsDoNotOutrunFollowersThatBecomeFull(t *testing.T) {
 		s.send("first")
 		session := s.register(s.Client)
 		held := s.pop(session)
+		time.Sleep(time.Second) // both followers fill their reserves, or one could fall behind as a minority
 		for _, x := range s.others(s.first) {
 			x.fillUp()
 		}

@@ -15,7 +15,12 @@ import (
 const previousFormat = codec.NewestFormat - 1
 
 // pretendOld makes some nodes report that they read only previousFormat. Their behavior does not change.
-func (n *network) pretendOld(old ...*node) {
+func (n *network) pretendOld(old ...*node) { n.pretendFormat(previousFormat, old...) }
+
+// pretendTooOld is like pretendOld, for nodes that cannot read the format with which a leader begins.
+func (n *network) pretendTooOld(old ...*node) { n.pretendFormat(codec.BaseFormat-1, old...) }
+
+func (n *network) pretendFormat(format uint32, old ...*node) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.rewrite = func(from *node, frame []byte) []byte {
@@ -24,7 +29,7 @@ func (n *network) pretendOld(old ...*node) {
 		if frame[0] != noteFrame || !slices.Contains(old, from) || json.Unmarshal(head, &m) != nil || m.Report == nil {
 			return frame
 		}
-		m.Report.Format = previousFormat
+		m.Report.Format = format
 		head, _ = json.Marshal(m)
 		return slices.Concat(binary.LittleEndian.AppendUint32([]byte{noteFrame}, uint32(len(head))), head, data)
 	}
@@ -111,7 +116,7 @@ func TestNoNodeLeadsAnOldLogBesideANodeThatIsTooOld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 3, func(c *cluster) {
 			unpackCluster(c, version8)
-			c.net.pretendOld(c.nodes[1:]...)
+			c.net.pretendTooOld(c.nodes[1:]...)
 		})
 		time.Sleep(30 * time.Second)
 		for _, x := range c.nodes {
@@ -123,7 +128,7 @@ func TestNoNodeLeadsAnOldLogBesideANodeThatIsTooOld(t *testing.T) {
 			t.Error("no node has named the old ones")
 		}
 
-		c.net.pretendOld(c.nodes[2])
+		c.net.pretendTooOld(c.nodes[2])
 		c.nodes[2].kill() // a member that is down is not waited for
 		if x := c.awaitLeader(); x.format() != codec.BaseFormat {
 			t.Errorf("the leader has format %d", x.format())
@@ -140,7 +145,7 @@ func TestNodesThatCannotLeadAnOldLogPassTheLeadToAnOldNode(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, 1, 3, func(c *cluster) {
 				unpackCluster(c, version8)
-				c.net.pretendOld(c.nodes[old])
+				c.net.pretendTooOld(c.nodes[old])
 			})
 			if x := c.awaitLeader(); x != c.nodes[old] {
 				t.Errorf("node %s leads beside the old node %s", x.name, c.nodes[old].name)

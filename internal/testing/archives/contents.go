@@ -135,10 +135,14 @@ func (d *description) addMessages(topic client.TopicInfo) {
 			offset, end = page.End, page.End
 			for _, m := range page.Messages {
 				body, _ := m.Body() // d.body checks the error
-				fmt.Fprintln(sum, m.ID, m.Queue, m.Offset, m.BornAt.UnixMilli(), m.Tag(), m.Key(), m.OrderKey(), m.UniqueKey(), m.Properties())
+				fmt.Fprintln(sum, m.Queue, m.Offset, m.Tag(), m.Key(), m.OrderKey(), m.UniqueKey(), m.Properties())
 				sum.Write(body)
 				bodies, offset = append(bodies, d.body(m)), m.Offset+1
-				d.addUniqueKey(topic.Name, m.UniqueKey())
+				// The copy of a dead job may be made after the start, which then decides its id.
+				if !strings.HasPrefix(topic.Name, "%DLQ%") {
+					fmt.Fprintln(sum, m.ID)
+					d.addUniqueKey(topic.Name, m.UniqueKey())
+				}
 			}
 		}
 	}

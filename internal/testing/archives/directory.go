@@ -16,6 +16,7 @@ import (
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/testing/crashfs"
+	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -63,10 +64,26 @@ func usesFS(name string) bool {
 	return slices.Contains([]string{"log", "snapshots", "delay", "raft", "reserve", "io"}, first)
 }
 
-// Write creates the files in dir.
-func (d Directory) Write(t *testing.T, dir string) { d.Put(t, nil, dir) }
+// Write creates the files in dir. It adds a receipt key if there is none: the archives of simulated clusters omit that
+// file, which a node writes from its Raft state.
+func (d Directory) Write(t *testing.T, dir string) {
+	key := make([]byte, lease.KeyBytes)
+	complete := Directory{"receipt.key": newFile(binary.LittleEndian.AppendUint32(key, codec.Checksum(0, key)))}
+	maps.Copy(complete, d)
+	complete.Put(t, nil, dir)
+}
 
-// Put is Write for a broker that has disk as its file system. Such a broker still keeps some files in the real dir.
+// LogContains reports whether a segment contains text.
+func (d Directory) LogContains(text string) bool {
+	for name, f := range d {
+		if strings.HasPrefix(name, "log/") && bytes.Contains(f.data, []byte(text)) {
+			return true
+		}
+	}
+	return false
+}
+
+// Put creates the files for a broker that has disk as its file system. Such a broker still keeps some files in the real dir.
 func (d Directory) Put(t *testing.T, disk *Disk, dir string) {
 	for name, f := range d {
 		path := filepath.Join(dir, name)
@@ -114,9 +131,10 @@ func (d Directory) Format(t *testing.T) (format uint32) {
 	return format
 }
 
-// Fill lets another program take so much of a disk that no further segment fits.
-func Fill(disk *Disk) {
+// Fill lets another program take so much of a disk that no further segment fits, until release is called.
+func Fill(disk *Disk) (release func()) {
 	const left = 48 << 10
 	free, total, _ := disk.Space("")
 	disk.SetSpace(total - free + left)
+	return func() { disk.SetSpace(total) }
 }
