@@ -1,6 +1,6 @@
 package codec
 
-// Records about failed attempts and dead letters. They need format version 3; see mmaplog.Log.Version.
+// Records about failed attempts and dead letters. They exist since format version 3.
 const (
 	// TypeAttempts records how and why attempts ended. It follows the record that ended them.
 	TypeAttempts Type = 53

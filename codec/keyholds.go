@@ -1,7 +1,6 @@
 package codec
 
-// Records that correct what the state knows about the order keys of a group. They appear only in log segments of format
-// version 7 or later.
+// Records that correct what the state knows about the order keys of a group. They exist since format version 7.
 const (
 	// TypeKeyHolds begins, shortens or ends holds on keys.
 	TypeKeyHolds Type = 86

@@ -68,8 +68,7 @@ const (
 	TypeRecall       Type = 81 // withdraws a delayed message
 )
 
-// TypeWallClock relates the machine's clocks to the delay clock in record headers. It needs format version 2; see
-// mmaplog.Log.Version.
+// TypeWallClock relates the machine's clocks to the delay clock in record headers. It exists since format version 2.
 const TypeWallClock Type = 36
 
 // TypeForget drops producer sequence numbers before they expire, to free memory. It needs format version 2.

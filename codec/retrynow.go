@@ -1,6 +1,6 @@
 package codec
 
-// TypeRetryNow ends the wait of retrying messages. It appears only in log segments of format version 7 and later.
+// TypeRetryNow ends the wait of retrying messages. It exists since format version 7.
 const TypeRetryNow Type = 89
 
 // RetryNow makes retrying messages ready at once. Unlike Retry, it keeps their counters.

@@ -1,6 +1,6 @@
 package codec
 
-// Records of schedules. They appear only in log segments of format version 7 or later.
+// Records of schedules. They exist since format version 7.
 const (
 	// TypeSchedule creates, replaces or deletes a schedule.
 	TypeSchedule Type = 82

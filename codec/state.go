@@ -308,7 +308,7 @@ const (
 	// learned of it, or an operator releases it. It has no ordinal.
 	ChangeTaken ChangeKind = 5
 	// ChangeUnseen undoes a grant that no handler has started. It has an ordinal only if the holder requested it. It
-	// needs format version 2; see mmaplog.Log.Version.
+	// exists since format version 2.
 	ChangeUnseen ChangeKind = 6
 	// ChangeRejected makes the message a dead letter at once, because its holder reports that a retry would be
 	// pointless. It needs format version 3.

@@ -167,7 +167,8 @@ func (nd *Node) recoverState() (err error) {
 	return nil
 }
 
-// Start begins a new epoch, after which records can be appended. first runs under the lock, before any other write.
+// Start begins a new epoch, after which records can be appended. first runs under the lock, before every write
+// but that of the FORMAT record.
 func (nd *Node) Start(first func()) error {
 	if f := nd.follower; f != nil {
 		f.stopFollowing()

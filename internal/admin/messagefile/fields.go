@@ -106,7 +106,11 @@ var errHalfCharacter = errors.New(`half a character: a \ud800 to \udfff without 
 // for an unpaired surrogate, which results when a program truncates a text in the middle of a character.
 func checkLossless(decoded string, source []byte) error {
 	n := strings.Count(decoded, replacement)
-	if n > 0 && n > bytes.Count(source, []byte(replacement))+bytes.Count(bytes.ToLower(source), []byte(`\ufffd`)) {
+	if n == 0 {
+		return nil
+	}
+	source = bytes.ReplaceAll(bytes.ToLower(source), []byte(`\\`), []byte(" ")) // an escaped backslash begins no escape
+	if n > bytes.Count(source, []byte(replacement))+bytes.Count(source, []byte(`\ufffd`)) {
 		return errHalfCharacter
 	}
 	return nil
@@ -139,8 +143,8 @@ func parseObject(object []byte, o *Options) (*client.Message, error) {
 		return nil, errors.New(`more than one JSON value on the line: end each with \n or \r\n`)
 	}
 	for name := range f.Properties {
-		if err := checkLossless(name, object); err != nil {
-			return nil, err
+		if strings.Contains(name, replacement) { // the source of a name is not at hand
+			return nil, errHalfCharacter
 		}
 	}
 	return f.message(o)

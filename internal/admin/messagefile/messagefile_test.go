@@ -276,6 +276,8 @@ func TestFaultsAreNamed(t *testing.T) {
 		{"jsonl", "{\n\"key\":\"a\"\n", "line 1: ", "does not end"},
 		{"jsonl", `{"key":"\ufffd\ud83d"}`, "line 1: ", "half a character"},
 		{"jsonl", `{"properties":{"\ud83d":"a"}}`, "line 1: ", "half a character"},
+		{"jsonl", `{"body":"\ufffd","properties":{"x\ud83d":"v"}}`, "line 1: ", "half a character"},
+		{"jsonl", `{"body":"\\ufffd \ud83d"}`, "line 1: ", "half a character"},
 		{"csv", "properties\n" + `"{""a"":""\ud83d""}"`, "line 2: ", "half a character"},
 		{"jsonl", "{}\n{\"body\":\"m\xfcller\"}", "line 2: ", "not UTF-8"},
 		{"jsonl", "\ufeff[{},\n{\n\"body\":\"m\xfcller\"}]", "line 3: ", "not UTF-8"},

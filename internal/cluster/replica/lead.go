@@ -33,6 +33,7 @@ type leadership struct {
 	warnedOfClock time.Time
 
 	awaitedNodes string // the names of the members that are too old for this node to take over
+	format       uint32 // with which the engine begins; set before the take-over
 
 	takingOver bool
 	appends    atomic.Bool // the engine leads
@@ -87,6 +88,7 @@ func (n *instance) beginRounds() {
 		n.agreeOnClock()
 		l.takingOver = !n.declinesLead() && !n.awaitsUpgrades() && n.stableIndex >= l.firstIndex && n.r.agreed.isAgreed()
 		if l.takingOver {
+			l.format = n.agreedFormat() // so that the first requests of a new cluster find all rules in force
 			l.takeOver.Go(n.takeOver)
 		}
 		return

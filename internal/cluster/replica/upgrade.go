@@ -27,7 +27,16 @@ func (r *report) format() uint32 {
 }
 
 // BaseFormat implements quorum.Quorum.
-func (n *instance) BaseFormat() uint32 { return n.r.baseFormat }
+func (n *instance) BaseFormat() uint32 { return n.lead.format }
+
+// agreedFormat returns the newest format if all members report that they can read it, and no old node wants to join. Until
+// then it returns the base format, so that every node can go back to the previous release.
+func (n *instance) agreedFormat() uint32 {
+	if old, anySilent := n.membersBelow(codec.NewestFormat); len(old) > 0 || anySilent || n.isOldNodeJoining() {
+		return n.r.baseFormat
+	}
+	return codec.NewestFormat
+}
 
 // membersBelow returns the sorted names of the members, learners included, that report an older format than the given
 // one. anySilent says that some member has no current report.
@@ -49,7 +58,7 @@ func (n *instance) membersBelow(format uint32) (names []string, anySilent bool) 
 // not read its records. It passes the lead to such a member, so that the cluster stays available. A member that is down
 // is not waited for.
 func (n *instance) awaitsUpgrades() bool {
-	l, base := n.lead, n.BaseFormat()
+	l, base := n.lead, n.r.baseFormat
 	if n.store.Format() >= base {
 		return false
 	}
@@ -66,13 +75,9 @@ func (n *instance) awaitsUpgrades() bool {
 	return true
 }
 
-// agreeOnFormat appends a FORMAT record when all members report that they can read the newest format, and no old node
-// wants to join. Until then every node can go back to the previous release.
+// agreeOnFormat appends a FORMAT record when the members have agreed on the newest format.
 func (n *instance) agreeOnFormat() {
-	if n.store.Format() >= codec.NewestFormat {
-		return
-	}
-	if old, anySilent := n.membersBelow(codec.NewestFormat); len(old) > 0 || anySilent || n.isOldNodeJoining() {
+	if n.store.Format() >= codec.NewestFormat || n.agreedFormat() < codec.NewestFormat {
 		return
 	}
 	// A refusal is temporary, and the next tick tries again.
@@ -95,7 +100,7 @@ func (n *instance) isOldNodeJoining() bool {
 
 // readsFormat reports whether a node that wants to join can read the cluster's log. The leader logs if it cannot.
 func (n *instance) readsFormat(k *link, r *report) bool {
-	format := max(n.store.Format(), n.BaseFormat())
+	format := max(n.store.Format(), n.r.baseFormat)
 	if r.format() >= format {
 		return true
 	}

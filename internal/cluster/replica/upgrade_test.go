@@ -153,3 +153,16 @@ func TestNodesThatCannotLeadAnOldLogPassTheLeadToAnOldNode(t *testing.T) {
 		})
 	}
 }
+
+func TestANewClusterServesItsFirstRequestInTheNewestFormat(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 3, nil)
+		for c.leader() == nil {
+			time.Sleep(100 * time.Microsecond)
+		}
+		if format := c.leader().format(); format != codec.NewestFormat {
+			t.Errorf("the leader serves in format %d", format)
+		}
+	})
+}

@@ -2,8 +2,7 @@
 // number of its site, its standbys, and a planned move.
 //
 // These facts are stored as the key limits of one group, which clients cannot see. They need no record type of their
-// own, so the log keeps its format, and a node or a standby of 0.9 stores and copies them without knowing their
-// meaning. docs/reference/file-formats.md describes the keys.
+// own. docs/reference/file-formats.md describes the keys.
 package sites
 
 import (
@@ -11,7 +10,7 @@ import (
 	"strings"
 )
 
-// Group names the group. It is a legal name, so that the commands of 0.9 can handle the group after a rollback.
+// Group names the group.
 const Group = "leasemq.internal.sites"
 
 // The contents of journal.CutFile that tell the next leader where its data comes from.

@@ -193,7 +193,6 @@ func (a *Attempt) Gather(name string, children []Child, timeout time.Duration) (
 	if err != nil {
 		return nil, false, err
 	}
-	before := cmp.Or(s, new(savedStep)).children
 	if len(changes) > 0 || s.State == protocol.StepOpen {
 		if _, err = a.await(nil, append(changes, client.StepChange{Op: protocol.AwaitChildren, Name: name})...); err != nil {
 			return nil, false, err
@@ -212,10 +211,6 @@ func (a *Attempt) Gather(name string, children []Child, timeout time.Duration) (
 		switch x := &ended[i]; x.State {
 		case protocol.StepOpen: // it was retried while the steps were read
 			return nil, false, a.suspend()
-		case protocol.StepTimedOut: // a broker of version 0.6 forgets the error of a dead child at the time-out
-			if old := before[c.Key]; old != nil {
-				x.Value = old.Value
-			}
 		case protocol.StepFailed:
 			x.Value = bytes.ToValidUTF8(x.Value[:min(len(x.Value), protocol.MaxFieldBytes)], nil)
 			f.changes = append(f.changes, client.StepChange{Op: protocol.CloseChild, Name: name, Key: c.Key, Value: x.Value})

@@ -173,7 +173,7 @@ def failure_of(outcomes: dict[Any, Any]) -> Failed | None:
     if not failures:
         return None
     first = min(failures.values(), key=lambda failure: not isinstance(failure, Timeout))
-    # A broker of version 0.6 forgets the error of a child that has timed out, so it must not decide which is first.
+    # Of the failures of that kind, one with an error says the most.
     named = min(failures.values(), key=lambda failure: (type(failure) is not type(first), not failure.error))
     text = str(named) + (f"; {len(failures)} of {len(outcomes)} children have failed" if len(failures) > 1 else "")
     whole = type(first)(text, first.step, first.id, first.state, first.error)

@@ -62,6 +62,9 @@ class Sender:
     at once, so that it occupies no thread.
     """
 
+    # A subclass may have a router of its own, so the names that concern shards are mangled.
+    __own_shard = ""  # set if this is the Sender of one shard
+
     def __init__(
         self,
         addr: str | Sequence[str] | None = None,
@@ -105,8 +108,6 @@ class Sender:
         self._homes: dict[str, Home] = {}  # by address, which the environment can change
         self._stand_in: StandIn | None = None
         self._send_hooks: list[Callable[[Sending], AbstractContextManager[object]]] = []
-        # A subclass may have a router of its own, so these names are mangled.
-        self.__own_shard = ""  # set if this is the Sender of one shard
         self.__fail_fast = fail_fast
         self.__create_shards()
         _senders.add(self)
