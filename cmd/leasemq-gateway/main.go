@@ -25,6 +25,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/config/certificate"
 	"github.com/leasemq/leasemq/internal/config/secretfile"
+	"github.com/leasemq/leasemq/internal/config/switches"
 	"github.com/leasemq/leasemq/internal/gateway"
 	"github.com/leasemq/leasemq/internal/gateway/bridge"
 	"github.com/leasemq/leasemq/internal/gateway/classic"
@@ -128,6 +129,9 @@ func parseFlags(args []string, stdout io.Writer) (*config, error) {
 	f.DurationVar(&c.shutdownTimeout, "shutdown-timeout", 10*time.Second,
 		"how long a shutdown waits for running calls and for the jobs of classic consumers")
 	f.BoolVar(&c.version, "version", false, "print the version")
+	if err := switches.Check(f, args, true); err != nil {
+		return nil, err
+	}
 	if err := f.Parse(args); err != nil {
 		return nil, err
 	}

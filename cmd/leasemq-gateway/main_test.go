@@ -157,6 +157,7 @@ func TestMistakesInTheConfigurationExitWith2(t *testing.T) {
 	for want, args := range map[string][]string{
 		"unknown flag":        {"--nonsense"},
 		"unexpected argument": {"serve"},
+		"--create=false":      {"--create", "false"},
 		"set together":        {"--tls-cert", missing},
 		"--advertise":         {"--advertise", ":9876"},
 		"--classic-threads":   {"--classic-threads", "0"},

@@ -1,8 +1,6 @@
 package main
 
 import (
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -15,7 +13,6 @@ func TestValueAfterASwitchIsRefusedWithItsSpelling(t *testing.T) {
 	b := startBroker(t, testdir.New(t), "")
 	for line, spelling := range map[string]string{
 		"work --topic t --group g --until-empty --behind-proxy true -- ./job.sh": "--behind-proxy=true",
-		"work --until-empty yes --topic t --group g -- ./job.sh":                 "--until-empty=true",
 		"work --topic t --group g --until-empty false ./job.sh":                  "--until-empty=false",
 		"send --topic t --replace false --unique-key k hello":                    "--replace=false",
 		"send hello --topic t --raw True":                                        "--raw=true",
@@ -25,7 +22,12 @@ func TestValueAfterASwitchIsRefusedWithItsSpelling(t *testing.T) {
 		"schedule put n hello --topic t --every 1h --skip-if-open false":         "--skip-if-open=false",
 		"schedule put --skip-if-open true n --topic t --every 1h":                "--skip-if-open=true",
 		"topic create t --priorities true":                                       "--priorities=true",
-		"group create g --ordered no":                                            "--ordered=false",
+		"group create g --ordered false":                                         "--ordered=false",
+		"send --topic t --unique-key k --replace false second":                   "--replace=false",
+		"send --topic t --unique-key k --replace true":                           "--replace=true",
+		"work --topic t --group g --until-empty true":                            "--until-empty=true",
+		"--tls false topic list":                                                 "--tls=false",
+		"topic list --tls false":                                                 "--tls=false",
 	} {
 		words := strings.Fields(line)
 		r := leasemq(t, nil, append([]string{"--addr", b.Addr}, words...)...)
@@ -42,42 +44,17 @@ func TestArgumentThatLooksLikeTheValueOfASwitchStillWorks(t *testing.T) {
 	t.Parallel()
 	testsize.NeedPrograms(t, "true", "echo")
 	b := startBroker(t, testdir.New(t), "")
-	for _, x := range []struct {
-		line  string
-		warns bool
-	}{
-		{"send --topic t --unique-key k --replace true", true},
-		{"send --topic t --unique-key k --replace no news", true},
-		{"send --topic t --unique-key k --replace true story", true},
-		{"send --topic t --unique-key k --replace false alarm", true},
-		{"send --topic t --raw false alarm", true},
-		{"schedule put n --topic t --every 1h --skip-if-open false alarm", true},
-		{"send --topic t --unique-key k --replace -- true story", false},
-		{"send --topic t --unique-key k --replace=false true story", false},
-		{"send --topic t --key --raw true story", false},
-		{"work --topic t --group a --until-empty -- true", false},
-		{"work --topic t --group b --until-empty true", true},
-		{"work --topic t --group d --until-empty true --workers 2", true},
-		{"work --topic t --group c --until-empty echo --persistent true x", false},
+	for _, line := range []string{
+		"send --topic t --unique-key k --replace no news",
+		"send --topic t --unique-key k --replace -- true story",
+		"send --topic t --unique-key k --replace=false true story",
+		"send --topic t --key --raw true story",
+		"work --topic t --group a --until-empty -- true",
+		"work --topic t --group c --until-empty echo --persistent true x",
 	} {
-		r := leasemq(t, nil, append([]string{"--addr", b.Addr}, strings.Fields(x.line)...)...)
-		if r.code != exitOK || strings.Contains(r.stderr, "is a switch") != x.warns {
-			t.Errorf("%s: exit code %d, %s", x.line, r.code, r.stderr)
+		r := leasemq(t, nil, append([]string{"--addr", b.Addr}, strings.Fields(line)...)...)
+		if r.code != exitOK || strings.Contains(r.stderr, "is a switch") {
+			t.Errorf("%s: exit code %d, %s", line, r.code, r.stderr)
 		}
-	}
-}
-
-func TestProgramThatIsNamedLikeTheValueOfASwitchStillRuns(t *testing.T) {
-	testsize.NeedPrograms(t, "sh")
-	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "on"), []byte("#!/bin/sh\necho ran on $1 >&2\n"), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	t.Setenv("PATH", dir+string(os.PathListSeparator)+os.Getenv("PATH"))
-	b := startBroker(t, testdir.New(t), "")
-	at(t, b, "", "send", "--topic", "t", "job")
-	r := leasemq(t, nil, "--addr", b.Addr, "work", "--topic", "t", "--group", "g", "--until-empty", "on", "gpu1")
-	if r.code != exitOK || !strings.Contains(r.stderr, "ran on gpu1") {
-		t.Errorf("exit code %d, %s", r.code, r.stderr)
 	}
 }

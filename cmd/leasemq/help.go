@@ -11,8 +11,8 @@ Examples:
 
 const valuesHelp = `Values:
   switches   --replace, --replace=true or --replace=false. The value needs the "=", because a
-             separate word is an argument. If an argument such as true follows a switch, put --
-             before it.
+             separate word is an argument. The word true or false is refused after a switch. If
+             you mean it as an argument, put -- before it.
   durations  500ms, 90s, 5min, 2h30m, 7d
   sizes      1048576, 64KB, 256MiB, 1.5G; 1 KB is 1,024 bytes
   times      2026-12-24T18:00:00Z, 2026-12-24 18:00, 2026-12-24 or 18:00. Times are local unless a

@@ -48,7 +48,8 @@ does not need a newline. An empty line is an empty message, but empty lines at t
 are skipped. If you pass TEXT, the command instead sends those words, joined by spaces, as one
 message.
 
---format selects what counts as a message:
+--format selects what counts as a message. It is required for a file whose name says that its lines
+are not messages, such as order.json, orders.csv or scan.pdf.
 
   whole  The entire input, byte for byte, such as a JSON document, an image or an archive.
   lines  One line. A UTF-8 or UTF-16 byte order mark is removed. If every line ends in \r\n, the \r
@@ -62,7 +63,8 @@ message.
          born_at, attempt, token, failures, expiries and session_losses are ignored.
   csv    One row of a table. The header row names the columns: the fields of jsonl, and
          properties.NAME for a property. The separator can be a comma, a semicolon or a tab. A row
-         that has an empty body, or looks like totals or units, is sent with a warning.
+         that repeats the header is skipped. A row of totals or units is refused if its body is
+         empty. Any other such row, or empty body, is sent with a warning.
 
 A file is validated before anything is sent, so a file with an error sends nothing. Input from a
 pipe is sent as it arrives: its first line decides whether \r is removed, and the messages before an
@@ -176,6 +178,9 @@ func (f *sendFlags) check(args []string) error {
 		err = errors.New("--raw and --encoding cannot be combined")
 	case !f.wait && f.waiting != (waitFlags{}):
 		err = errors.New("--follow, --group and --max-wait need --wait")
+	case !f.formatGiven && formatAdvice(f.file) != "":
+		err = fmt.Errorf("%s needs --format, because its name says that its lines are not messages: %s, and --format lines "+
+			"sends each line", f.file, formatAdvice(f.file))
 	case f.fromLine < 1:
 		err = fmt.Errorf("--from-line %d: at least 1", f.fromLine)
 	default:

@@ -37,7 +37,6 @@ func (a *app) openInput(f *sendFlags, args []string) (*sendInput, error) {
 			return nil, err
 		}
 		in.stream, in.name = file, f.file
-		a.noteFormat(f)
 	}
 	if file == nil {
 		return in, nil
@@ -62,20 +61,24 @@ func (a *app) openInput(f *sendFlags, args []string) (*sendInput, error) {
 
 const wholeAdvice = "--format whole sends it as one message"
 
-// formatAdvice names the format that suits a file, by its extension.
-var formatAdvice = map[string]string{
-	".csv": "--format csv reads its rows", ".tsv": "--format csv reads its rows",
-	".json": wholeAdvice + ", --format jsonl reads messages from it",
-	".xml":  wholeAdvice, ".yaml": wholeAdvice, ".yml": wholeAdvice, ".html": wholeAdvice,
-}
-
-func (f *sendFlags) adviceByName() string { return formatAdvice[strings.ToLower(filepath.Ext(f.file))] }
-
-// noteFormat warns if --format is missing and the name of the file suggests that its lines are not messages.
-func (a *app) noteFormat(f *sendFlags) {
-	if advice := f.adviceByName(); advice != "" && !f.formatGiven {
-		a.note("leasemq: sending each line of %s as a message; %s, and --format lines ends this note", f.file, advice)
+// formatAdvice names the format that suits a file whose name says that its lines are not messages. It is empty for other
+// files.
+func formatAdvice(file string) string {
+	switch strings.ToLower(strings.TrimPrefix(filepath.Ext(file), ".")) {
+	case "csv", "tsv":
+		return "--format csv reads its rows"
+	case "json":
+		return wholeAdvice + ", --format jsonl reads messages from it"
+	case "xlsx", "xls", "ods":
+		return "save it as CSV to send its rows; " + wholeAdvice
+	case "gz", "tgz", "zst", "bz2", "xz", "zip", "tar", "7z":
+		return "unpack it to send its content; " + wholeAdvice
+	case "xml", "yaml", "yml", "toml", "html", "htm", "md", "eml", "pdf", "doc", "docx", "odt", "pptx",
+		"png", "jpg", "jpeg", "gif", "webp", "svg", "tif", "tiff", "mp3", "wav", "mp4", "mov", "webm",
+		"bin", "pb", "avro", "parquet":
+		return wholeAdvice
 	}
+	return ""
 }
 
 func (in *sendInput) close() {
@@ -171,9 +174,6 @@ func (s *sending) noteSeen(seen *messagefile.Seen) {
 			what = "removed"
 		}
 		s.app.note("leasemq: %d of %d lines end in \\r\\n, the others in \\n alone: the \\r is %s", seen.CRLF, seen.Lines, what)
-	}
-	if seen.OnlyCR {
-		s.app.note("leasemq: no line ends in \\n, so the input is one message that contains \\r")
 	}
 	if seen.NotText > 0 {
 		s.app.note(

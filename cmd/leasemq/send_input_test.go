@@ -46,6 +46,9 @@ func TestFileWithAFaultSendsNothing(t *testing.T) {
 			{"jsonl", "{}\n{\"delay\":\"9000h\"}\n", "line 2: ", nil},
 			{"csv", "body\n1\n2,3\n", "line 3: ", nil},
 			{"lines", "1\n" + strings.Repeat("x", 17<<20), "line 2 ", nil},
+			{"csv", "key,body,properties.amount\na,x,1\nTotal,,1\n", `line 3: the row "Total"`, nil},
+			{"csv", "key,body,properties.amount\n,,$\na,x,1\n", `line 2: the row "$"`, nil},
+			{"lines", "1\r2\r", "line 1: ", nil},
 			{"lines", "1\n2\n", "line 2: ", []string{"--unique-key", "u"}},
 		} {
 			name := saved(t, c.text)
@@ -164,8 +167,7 @@ func TestKeysOfDelayedMessages(t *testing.T) {
 	})
 }
 
-// Of a table or an array each line would be a body: people are told, unless they have chosen that.
-func TestNamesOfFilesThatAreNoLines(t *testing.T) {
+func TestFileWhoseNameSaysThatItIsNotLinesNeedsAFormat(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		b := oneQueue(t)
 		for _, x := range []struct {
@@ -173,14 +175,14 @@ func TestNamesOfFilesThatAreNoLines(t *testing.T) {
 			more       []string
 		}{
 			{"orders.csv", "--format csv", nil}, {"orders.JSON", "--format jsonl", nil}, {"notes.txt", "", nil}, {"events.jsonl", "", nil},
-			{"orders.csv", "", []string{"--format", "lines"}},
+			{"scan.pdf", "--format whole", nil}, {"orders.csv", "", []string{"--format", "lines"}},
 		} {
 			name := filepath.Join(t.TempDir(), x.name)
 			if err := os.WriteFile(name, []byte("a\n"), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			r := at(t, b, "", append([]string{"send", "--topic", "t", "--file", name}, x.more...)...)
-			if strings.Contains(r.stderr, "--format") != (x.note != "") || !strings.Contains(r.stderr, x.note) {
+			r := leasemq(t, nil, append([]string{"--addr", b.Addr, "send", "--topic", "t", "--file", name}, x.more...)...)
+			if (r.code == exitUsage) != (x.note != "") || (r.code == exitOK) != (x.note == "") || !strings.Contains(r.stderr, x.note) {
 				t.Errorf("%s %v: %q", x.name, x.more, r.stderr)
 			}
 		}
@@ -280,8 +282,8 @@ func TestSendWarnsOfOddRows(t *testing.T) {
 		b := oneQueue(t)
 		const table = "key,body\n(id),(text)\na,1\nb,\nkey,body\nTotal,3\n"
 		r := at(t, b, "", "send", "--topic", "t", "--format", "csv", "--file", saved(t, table))
-		wantAll(t, r.stderr, "line 2 looks like a row of units", "line 4 has an empty body", "line 5 repeats",
-			"line 6 looks like a row of totals")
+		wantAll(t, r.stderr, "line 2 looks like a row of totals or units", "line 4 has an empty body",
+			"line 6 looks like a row of totals", "sent 4 messages")
 		r = at(t, b, "key,body\n"+strings.Repeat("a,\n", 7), "send", "--topic", "t", "--format", "csv")
 		wantAll(t, r.stderr, "line 6 has an empty body", "2 more such rows")
 		wantAll(t, at(t, b, "key\na\nb\n", "send", "--topic", "t", "--format", "csv").stderr, "no column named body")

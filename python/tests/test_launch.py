@@ -55,6 +55,8 @@ def test_an_unknown_name_is_refused(project):
         "--workers 2 gpu": "unexpected argument 'gpu'",
         "--behind-proxy gpu": "unexpected argument 'gpu'",
         "--behind-proxy true": "write --behind-proxy=true",
+        "--tls False": "write --tls=false",
+        "--tls gpu": "unexpected argument 'gpu'",
     }.items():
         command = [sys.executable, "-m", "leasemq", "worker:app", "--until-empty", *flags.split()]
         done = subprocess.run(

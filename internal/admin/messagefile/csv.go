@@ -54,11 +54,14 @@ func (t *table) next() (*client.Message, int, error) {
 		if !slices.ContainsFunc(row, hasText) {
 			continue // spreadsheets save empty rows as separators alone
 		}
+		if slices.EqualFunc(row, t.names, isName) {
+			continue // concatenated files repeat the header
+		}
 		line, _ := t.rows.FieldPos(0)
 		t.line = t.before + line
 		m, err := t.message(row)
 		if err == nil {
-			t.noteIfOdd(row, m)
+			err = t.checkRow(row, m)
 		}
 		return m, t.line, at(t.line, err)
 	}
@@ -66,26 +69,23 @@ func (t *table) next() (*client.Message, int, error) {
 
 var (
 	totalsLabel = regexp.MustCompile(`(?i)^((grand |sub-?)?totals?|sum|summe|gesamt):?$`)
-	unitLabel   = regexp.MustCompile(`^(\([\pL%/°]{1,12}\)|\[[\pL%/°]{1,12}\])$`)
+	unitLabel   = regexp.MustCompile(`^(\([\pL%/°]{1,12}\)|\[[\pL%/°]{1,12}\]|[\p{Sc}%])$`)
 )
 
-// noteIfOdd records a row that a spreadsheet has beside its data: totals, units, or the header again.
-func (t *table) noteIfOdd(row []string, m *client.Message) {
+// checkRow looks for a row that a spreadsheet has beside its data. Its label alone could be a key or a tag, and an empty
+// body could be meant, so it is refused only if it has both.
+func (t *table) checkRow(row []string, m *client.Message) error {
 	first := strings.TrimSpace(row[slices.IndexFunc(row, hasText)])
-	var why string
-	switch {
-	case len(m.Body) == 0 && !t.seen.NoBodyColumn:
-		why = "has an empty body, as a row of totals or units would"
-	case totalsLabel.MatchString(first):
-		why = "looks like a row of totals"
-	case unitLabel.MatchString(first):
-		why = "looks like a row of units"
-	case slices.EqualFunc(row, t.names, isName):
-		why = "repeats the names of the columns"
-	default:
-		return
+	lacksBody := len(m.Body) == 0 && !t.seen.NoBodyColumn
+	switch isLabel := totalsLabel.MatchString(first) || unitLabel.MatchString(first); {
+	case isLabel && lacksBody:
+		return fmt.Errorf("the row %q has no body, and seems to hold totals or units: delete it, or give it a body", first)
+	case isLabel:
+		t.seen.addOddRow(t.line, "looks like a row of totals or units")
+	case lacksBody:
+		t.seen.addOddRow(t.line, "has an empty body")
 	}
-	t.seen.addOddRow(t.line, why)
+	return nil
 }
 
 // isName reports whether a cell repeats a column's name. Files that were concatenated have a byte order mark there.
@@ -234,7 +234,7 @@ func (f *fields) set(column, cell string) (err error) {
 	case "invisible":
 		f.Invisible = text(cell)
 	case "priority":
-		f.Priority = text(cell)
+		f.Priority = text(strings.ToLower(strings.TrimSpace(cell)))
 	case "delay_level":
 		f.DelayLevel, err = strconv.Atoi(cell)
 	case "replace":

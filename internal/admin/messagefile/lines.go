@@ -2,6 +2,7 @@ package messagefile
 
 import (
 	"bytes"
+	"errors"
 	"unicode/utf8"
 
 	"github.com/leasemq/leasemq/client"
@@ -23,6 +24,8 @@ type lines struct {
 	text    bool   // some line was not empty
 }
 
+var errOnlyCR = errors.New(`the lines end in \r alone: save the file with \n or \r\n, or pass --format whole to send it as one message`)
+
 func (l *lines) next() (*client.Message, int, error) {
 	if l.held > 0 {
 		l.held--
@@ -36,6 +39,9 @@ func (l *lines) next() (*client.Message, int, error) {
 		line, err := l.from.next()
 		if err != nil {
 			return nil, 0, err
+		}
+		if !l.raw && l.from.line == 1 && !l.from.ended && bytes.Contains(line, []byte("\r")) {
+			return nil, 0, at(1, errOnlyCR)
 		}
 		line = l.trimmed(line)
 		switch {
@@ -59,8 +65,6 @@ func (l *lines) trimmed(line []byte) []byte {
 	}
 	if l.from.ended {
 		l.seen.Lines++
-	} else {
-		l.seen.OnlyCR = l.from.line == 1 && bytes.Contains(line, []byte("\r"))
 	}
 	if !utf8.Valid(line) || bytes.IndexByte(line, 0) >= 0 {
 		if l.seen.NotText++; l.seen.NotText == 1 {

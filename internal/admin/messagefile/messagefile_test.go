@@ -114,8 +114,8 @@ func TestLinesTellWhatTheyAre(t *testing.T) {
 	if want := (Seen{Lines: 4, CRLF: 2, NotText: 1, FirstNotText: 3}); !reflect.DeepEqual(seen, want) {
 		t.Errorf("seen %+v, not %+v", seen, want)
 	}
-	if _, seen, _ := readAll(t, "a\rb\r", options("lines")); !seen.OnlyCR {
-		t.Errorf("seen %+v in lines that end in \\r alone", seen)
+	if _, _, err := readAll(t, "a\rb\r", options("lines")); !errors.Is(err, errOnlyCR) {
+		t.Errorf("got %v for lines that end in \\r alone", err)
 	}
 }
 
@@ -196,10 +196,10 @@ func TestBytesThatTheNamedEncodingLacksAreRefused(t *testing.T) {
 	}
 }
 
-func TestHeaderOfAConcatenatedFileIsNoticed(t *testing.T) {
-	_, seen, err := readAll(t, strings.Repeat("\ufeffkey,body\n1,a\n", 2), options("csv"))
-	if want := []OddRow{{3, "repeats the names of the columns"}}; err != nil || !slices.Equal(seen.FirstOddRows, want) {
-		t.Errorf("seen %+v, %v", seen, err)
+func TestHeaderOfAConcatenatedFileIsSkipped(t *testing.T) {
+	got, _, err := readAll(t, strings.Repeat("\ufeffkey,body\n1,a\n", 2), options("csv"))
+	if err != nil || !slices.Equal(got, []string{"2 1:a", "4 1:a"}) {
+		t.Errorf("got %q, %v", got, err)
 	}
 }
 

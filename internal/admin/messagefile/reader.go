@@ -53,11 +53,10 @@ type Reader struct {
 
 // Seen records properties of the input about which the user should be warned.
 type Seen struct {
-	Lines, CRLF  int  // lines that a newline ends, and how many of them end in \r\n
-	KeptCR       int  // how many of the latter have kept their \r
-	OnlyCR       bool // the input is one line that contains \r and has no newline
-	NotText      int  // lines that are not valid UTF-8, or contain a zero byte
-	FirstNotText int  // the number of the first of them
+	Lines, CRLF  int // lines that a newline ends, and how many of them end in \r\n
+	KeptCR       int // how many of the latter have kept their \r
+	NotText      int // lines that are not valid UTF-8, or contain a zero byte
+	FirstNotText int // the number of the first of them
 
 	NoBodyColumn bool     // the table has no column for bodies
 	OddRows      int      // rows of a table, or JSON objects, that do not look like messages

@@ -30,7 +30,7 @@ __all__ = ["UsageError", "import_app", "run"]
 _HIDDEN_SETTINGS = "LEASEMQ_PYTHON_HIDDEN_SETTINGS"
 """Tells the children, as JSON, the values of the variables that the App's settings have replaced for the binary."""
 
-_SWITCHES = ("--until-empty", "--behind-proxy")
+_SWITCHES = ("--until-empty", "--behind-proxy", "--persistent", "--tls")
 """The flags of ``leasemq work`` that take no value."""
 
 _REQUIRED_FEATURES = frozenset(
