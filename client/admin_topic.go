@@ -143,6 +143,15 @@ func (c *Client) ListTopics(ctx context.Context) ([]TopicInfo, error) {
 	return answer.Topics, nil
 }
 
+// KeyQueues returns over how many queues a topic spreads the keys of one priority. It needs the right to send.
+//
+// Errors: ErrTopicNotFound; ErrUnsupported from a broker of version 0.10.
+func (c *Client) KeyQueues(ctx context.Context, topic string) (int, error) {
+	var answer protocol.KeyQueuesAnswer
+	err := c.admin(ctx, protocol.OpShowKeyQueues, protocol.CheckExistingName("topic", topic), &protocol.NameRequest{Name: topic}, &answer)
+	return int(answer.Queues), err
+}
+
 // TopicLimits holds the limits of a topic, and counts what they have deleted since the topic was created.
 type TopicLimits struct {
 	MaxAge   time.Duration // 0 means no limit

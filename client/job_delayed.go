@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"time"
 
@@ -205,11 +206,16 @@ type DelayedInfo struct {
 // messages. Use DelayedPages for longer lists.
 func (c *Client) ListDelayed(ctx context.Context, topic string, from time.Time, most int) (list []DelayedInfo, pending uint64, err error) {
 	p := c.DelayedPages(topic, from)
+	p.listID = 0 // the broker need not remember a single page
 	list, err = p.Next(ctx, most)
 	return list, p.Pending, err
 }
 
 // DelayedPages iterates over the delayed messages of a topic. It is not safe for concurrent use.
+//
+// It returns each job once that stays delayed during the iteration, even if the job is rescheduled or replaced
+// meanwhile, and omits jobs that are sent later. A job that moves to an earlier time can come out of order. After a
+// restart of the broker, or a pause of 5 minutes, a job that has moved may be repeated or missed.
 type DelayedPages struct {
 	// Pending is the topic's total number of delayed messages at the last call of Next.
 	Pending uint64
@@ -218,13 +224,14 @@ type DelayedPages struct {
 
 	c       *Client
 	request protocol.ListDelayedRequest
+	listID  uint64
 	over    bool
 }
 
 // DelayedPages returns an iterator over a topic's delayed messages that are due at from or later, earliest first. A
 // zero from selects all.
 func (c *Client) DelayedPages(topic string, from time.Time) *DelayedPages {
-	p := &DelayedPages{c: c, request: protocol.ListDelayedRequest{Topic: topic}}
+	p := &DelayedPages{c: c, request: protocol.ListDelayedRequest{Topic: topic}, listID: rand.Uint64() | 1}
 	if !from.IsZero() {
 		p.request.FromMs = uint64(max(from.UnixMilli(), 0))
 	}
@@ -258,11 +265,13 @@ func (p *DelayedPages) Next(ctx context.Context, most int) (list []DelayedInfo, 
 	}
 	p.request.Max = uint16(min(max(most, 0), protocol.MaxListDelayed+1))
 	var answer protocol.ListDelayedAnswer
-	if p.Tag != "" || p.OrderKey != "" {
-		find := protocol.FindDelayedRequest{Page: p.request, Tag: p.Tag, OrderKey: p.OrderKey}
-		err = p.c.admin(ctx, protocol.OpFindDelayed, find.Validate(), &find, &answer)
-	} else {
-		err = p.c.admin(ctx, protocol.OpListDelayed, p.request.Validate(), &p.request, &answer)
+	find := protocol.FindDelayedRequest{Page: p.request, Tag: p.Tag, OrderKey: p.OrderKey}
+	if p.c.link.limits.Load().listIDs {
+		find.ListID = p.listID
+	}
+	err = p.c.admin(ctx, protocol.OpFindDelayed, find.Validate(), &find, &answer)
+	if errors.Is(err, ErrInvalid) && find.ListID != 0 && !p.c.link.limits.Load().listIDs { // it has reached a node of 0.10
+		return p.Next(ctx, most)
 	}
 	if err != nil {
 		return nil, err

@@ -1088,6 +1088,19 @@ func (m *JoinTopicRequest) Decode(b []byte) error {
 }
 
 // Append appends the encoded body to dst.
+func (m *KeyQueuesAnswer) Append(dst []byte) []byte {
+	dst = appendU16(dst, m.Queues)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *KeyQueuesAnswer) Decode(b []byte) error {
+	r := reader{b: b, body: "SHOW_KEY_QUEUES answer"}
+	m.Queues = r.u16("queues")
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
 func (m *LeaseChanged) Append(dst []byte) []byte {
 	dst = appendU64(dst, m.Session)
 	dst = appendU64(dst, m.Token)

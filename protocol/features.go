@@ -170,6 +170,9 @@ const (
 	// FeatureDelayedKeys: with FeatureTasks, the answer to LIST_DELAYED may end with ListDelayedAnswer.UniqueKeys.
 	FeatureDelayedKeys uint64 = 1 << 31
 
+	// FeatureListIDs: a FIND_DELAYED may end with FindDelayedRequest.ListID.
+	FeatureListIDs uint64 = 1 << 40
+
 	// FeatureWills: the broker supports OPEN_WILL and WILL. A HEARTBEAT may end with HeartbeatRequest.Will, the answer
 	// to HELLO with HelloAnswer.ClientPort, and the answer to LIST_SESSIONS with ListSessionsAnswer.HandOvers.
 	FeatureWills uint64 = 1 << 26
@@ -203,7 +206,7 @@ const (
 		FeatureStalledHandlers | FeatureEndings | FeatureLeaseClock |
 		FeaturePriorities | FeatureSites |
 		FeatureHoldups | FeatureMemoryHold | FeatureDiskHold | FeatureHoldupReasons | FeatureFair | FeatureTasks |
-		FeatureSupersede | FeatureAnswered | FeatureReplace | FeatureDelayedKeys |
+		FeatureSupersede | FeatureAnswered | FeatureReplace | FeatureDelayedKeys | FeatureListIDs |
 		FeatureResults | FeatureStoresResults | FeatureWaitDetails |
 		FeatureCluster | FeatureRelayed |
 		FeatureMemberDetails | FeatureAttemptTimes |

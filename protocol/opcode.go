@@ -88,6 +88,7 @@ const (
 	OpShowTimeline   Opcode = 0x65
 	OpPeekDelayed    Opcode = 0x72
 	OpFail           Opcode = 0x5a
+	OpShowKeyQueues  Opcode = 0x5b
 	OpFindDelayed    Opcode = 0x73
 
 	OpPutSchedule    Opcode = 0x66

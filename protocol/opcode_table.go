@@ -51,6 +51,7 @@ var opcodeTable = [256]opcodeRow{
 	OpPeek:            {name: "PEEK", traits: repeatable | lookup | dataAnswer | aliasesFrame},
 	OpReschedule:      {name: "RESCHEDULE", traits: writes, action: "delay reschedule"},
 	OpListDelayed:     {name: "LIST_DELAYED", traits: repeatable | lookup | listAnswer},
+	OpShowKeyQueues:   {name: "SHOW_KEY_QUEUES", traits: repeatable},
 	OpFindDelayed:     {name: "FIND_DELAYED", traits: repeatable | lookup | listAnswer},
 	OpFindMessage:     {name: "FIND_MESSAGE", traits: repeatable | lookup | listAnswer},
 	OpCheckpoint:      {name: "CHECKPOINT", traits: writes | keepsAlive},

@@ -30,7 +30,7 @@ func bodies() []Body {
 		&ListOpenRequest{}, &ListOpenAnswer{}, &ChangeOpenRequest{},
 		&CancelRequest{}, &CancelAnswer{}, &Cancelled{},
 		&ResetGroupRequest{}, &ResetGroupAnswer{}, &SetFilterRequest{}, &SetFilterAnswer{}, &FilterDiffers{},
-		&SubscribeRequest{}, &SubscribeAnswer{}, &ListFailuresAnswer{}, &FindDelayedRequest{},
+		&SubscribeRequest{}, &SubscribeAnswer{}, &ListFailuresAnswer{}, &FindDelayedRequest{}, &KeyQueuesAnswer{},
 		&ListLeasesRequest{}, &ListLeasesAnswer{}, &ChangeLeaseRequest{}, &ChangeLeaseAnswer{}, &LeaseChanged{},
 		&ListHiddenAnswer{},
 		&DeclareTasksRequest{}, &ListTasksRequest{}, &ListTasksAnswer{},

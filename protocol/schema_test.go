@@ -77,6 +77,7 @@ var featureNames = map[uint64]string{
 	FeatureWaitDetails:     "WAIT_DETAILS",
 	FeatureReplace:         "REPLACE",
 	FeatureDelayedKeys:     "DELAYED_KEYS",
+	FeatureListIDs:         "LIST_IDS",
 	FeatureAnswered:        "ANSWERED",
 	FeatureAttemptTimes:    "ATTEMPT_TIMES",
 	FeatureSuspects:        "SUSPECTS",

@@ -361,6 +361,11 @@ func vectors() []vector {
 			Page: ListDelayedRequest{Topic: "orders", FromMs: 1_700_000_600_000, Max: 100, Behind: 7}, Tag: "paid", OrderKey: "customer-7",
 		}),
 		answer("FIND_DELAYED", OpFindDelayed, &ListDelayedAnswer{Pending: 12}),
+		request("FIND_DELAYED", OpFindDelayed, &FindDelayedRequest{
+			Page: ListDelayedRequest{Topic: "orders", Max: 100}, ListID: 0x0102030405060708,
+		}).of("LIST_IDS"),
+		request("SHOW_KEY_QUEUES", OpShowKeyQueues, &NameRequest{Name: "orders"}),
+		answer("SHOW_KEY_QUEUES", OpShowKeyQueues, &KeyQueuesAnswer{Queues: 8}),
 		request("PEEK", OpPeek, &PeekRequest{Topic: "%DLQ%billing", Queue: 5, Offset: 40, Max: 10}),
 		answer("PEEK", OpPeek, &PeekAnswer{Begin: 40, End: 42, Rows: []RecordRange{{0, uint32(len(record))}}, Records: record}),
 		request("PEEK_DELAYED", OpPeekDelayed,

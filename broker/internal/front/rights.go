@@ -109,11 +109,12 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 			}
 			return request.Right{Action: send, Of: topic, Name: name}
 		},
-		protocol.OpReschedule:  named(send, topic, func(r *protocol.RescheduleRequest) string { return r.Topic }),
-		protocol.OpListDelayed: named(look, topic, func(r *protocol.ListDelayedRequest) string { return r.Topic }),
-		protocol.OpFindDelayed: named(look, topic, func(r *protocol.FindDelayedRequest) string { return r.Page.Topic }),
-		protocol.OpPeekDelayed: named(look, topic, func(r *protocol.PeekDelayedRequest) string { return r.Topic }),
-		protocol.OpPeek:        named(look, topic, func(r *protocol.PeekRequest) string { return r.Topic }),
+		protocol.OpShowKeyQueues: named(send, topic, func(r *protocol.NameRequest) string { return r.Name }),
+		protocol.OpReschedule:    named(send, topic, func(r *protocol.RescheduleRequest) string { return r.Topic }),
+		protocol.OpListDelayed:   named(look, topic, func(r *protocol.ListDelayedRequest) string { return r.Topic }),
+		protocol.OpFindDelayed:   named(look, topic, func(r *protocol.FindDelayedRequest) string { return r.Page.Topic }),
+		protocol.OpPeekDelayed:   named(look, topic, func(r *protocol.PeekDelayedRequest) string { return r.Topic }),
+		protocol.OpPeek:          named(look, topic, func(r *protocol.PeekRequest) string { return r.Topic }),
 		protocol.OpFindMessage: func(o *leader.Request) request.Right {
 			if r := o.Args.(*protocol.FindMessageRequest); r.Topic != "" {
 				return request.Right{Action: look, Of: topic, Name: r.Topic}

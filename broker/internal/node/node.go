@@ -86,7 +86,7 @@ type Reader struct {
 	}
 	Delays interface {
 		ListPage(
-			ctx context.Context, topic uint32, match scheduler.Match, from scheduler.ListPlace, most int,
+			ctx context.Context, topic uint32, match scheduler.Match, listID uint64, from scheduler.ListPlace, most int,
 		) (protocol.ListDelayedAnswer, error)
 		Read(ctx context.Context, topic uint32, ref protocol.DelayRef) ([]byte, error)
 		Lateness() (bounds []int64, counts []uint64, sum int64)

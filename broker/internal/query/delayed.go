@@ -16,15 +16,15 @@ import (
 
 // listDelayed answers with a page of a topic's delayed messages, which a worker reads from the delay index.
 func (qs *Queries) listDelayed(o *request.Request, r *protocol.ListDelayedRequest) {
-	qs.pageOfDelayed(o, r, scheduler.Match{}, o.Features&protocol.FeatureListPages != 0)
+	qs.pageOfDelayed(o, r, scheduler.Match{}, 0, o.Features&protocol.FeatureListPages != 0)
 }
 
 // findDelayed is listDelayed for the messages with a tag or an order key.
 func (qs *Queries) findDelayed(o *request.Request, r *protocol.FindDelayedRequest) {
-	qs.pageOfDelayed(o, &r.Page, scheduler.Match{TagHash: codec.TagHash(r.Tag), OrderHash: codec.TagHash(r.OrderKey)}, true)
+	qs.pageOfDelayed(o, &r.Page, scheduler.Match{TagHash: codec.TagHash(r.Tag), OrderHash: codec.TagHash(r.OrderKey)}, r.ListID, true)
 }
 
-func (qs *Queries) pageOfDelayed(o *request.Request, r *protocol.ListDelayedRequest, match scheduler.Match, paged bool) {
+func (qs *Queries) pageOfDelayed(o *request.Request, r *protocol.ListDelayedRequest, match scheduler.Match, listID uint64, paged bool) {
 	slot, ok := qs.Topic(o, r.Topic)
 	if !ok {
 		return
@@ -33,7 +33,7 @@ func (qs *Queries) pageOfDelayed(o *request.Request, r *protocol.ListDelayedRequ
 	most, withTags := int(r.Max), o.Features&protocol.FeatureTasks != 0
 	withUniqueKeys := withTags && o.Features&protocol.FeatureDelayedKeys != 0
 	o.Lookup(&qs.PeekWorkers, func() (protocol.Body, error) {
-		a, err := qs.Delays.ListPage(qs.Ctx, id, match, from, most)
+		a, err := qs.Delays.ListPage(qs.Ctx, id, match, listID, from, most)
 		if readfault.IsFailure(err) || errors.Is(err, stored.ErrLater) {
 			return nil, node.UnreadableNow(err)
 		}

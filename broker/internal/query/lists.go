@@ -28,6 +28,13 @@ func (qs *Queries) listTopics(o *request.Request) {
 	o.Reply(&a)
 }
 
+func (qs *Queries) showKeyQueues(o *request.Request, r *protocol.NameRequest) {
+	if slot, ok := qs.Topic(o, r.Name); ok {
+		x := qs.State.Topics.At(slot)
+		o.Reply(&protocol.KeyQueuesAnswer{Queues: cmp.Or(x.KeyQueues, x.LevelQueues(), x.Queues)})
+	}
+}
+
 // neededCopies returns how many messages of a queue exist only as copies that retention made for a group. The state
 // keeps a copy until its segment is deleted, but nothing can read it once all groups have finished it. The result is
 // therefore capped at the number of messages that the groups have not finished.

@@ -93,6 +93,7 @@ func (qs *Queries) Handlers() map[protocol.Opcode]request.Handler {
 		protocol.OpShowDemand:     alone(request.Handle(qs.showDemand)),
 		protocol.OpShowTimeline:   alone(request.Handle(qs.showTimeline)),
 		protocol.OpListTasks:      alone(request.Handle(qs.listTasks)),
+		protocol.OpShowKeyQueues:  request.Handle(qs.showKeyQueues),
 		protocol.OpShowRules:      request.Handle(qs.showRules),
 		protocol.OpShowOutbox:     request.HandleEmpty(qs.showOutbox),
 		protocol.OpListHidden:     alone(request.HandleEmpty(qs.listHidden)),

@@ -59,7 +59,7 @@ func TestSearchFindsAJobThatBecomesDueWhileItRuns(t *testing.T) {
 }
 
 func TestSearchEndsWhenAnyAnswerIsLate(t *testing.T) {
-	for _, op := range []protocol.Opcode{protocol.OpListTopics, protocol.OpListTasks, protocol.OpPeek, protocol.OpListDelayed} {
+	for _, op := range []protocol.Opcode{protocol.OpListTopics, protocol.OpListTasks, protocol.OpPeek, protocol.OpFindDelayed} {
 		withDelayedNeedle(t, func(t *testing.T, server *brokertest.Server, c *client.Client) {
 			server.Hold(brokertest.ToClients, op)
 			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)

@@ -92,7 +92,7 @@ func (s *Scheduler) Drop(tx *journal.Tx, kind delay.Kind, x *delay.Entry) {
 // addToIndex adds a DELAYED record to the index, and wakes the loops if that gives them work.
 func (s *Scheduler) addToIndex(tx *journal.Tx, place *codec.DelayedPlace, h *codec.Header, order uint64) {
 	x := EntryOf(place, h, order)
-	s.reportMove(place, &x)
+	s.reportMove(tx, place, &x)
 	dueSooner, needsWrite := s.Index.Add(delay.Kind(place.Kind), x)
 	if dueSooner {
 		s.wakeDelivery.request(tx)

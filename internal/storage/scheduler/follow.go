@@ -37,7 +37,7 @@ func (s *Scheduler) StartFollowing() {
 func (s *Scheduler) Follow(tx *journal.Tx, r *mmaplog.Record) {
 	p := codec.ParseDelayedPlace(r.Assigned)
 	x := EntryOf(&p, &r.Header, state.OrderHash(r.Payload))
-	s.reportMove(&p, &x)
+	s.reportMove(tx, &p, &x)
 	if _, needsWrite := s.Index.Add(delay.Kind(p.Kind), x); needsWrite {
 		s.wakeFiles.request(tx)
 	}

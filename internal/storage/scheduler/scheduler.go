@@ -99,14 +99,17 @@ type Scheduler struct {
 	fired [delay.Kinds][]firedBatch // batches whose FIRE record is not durable yet, oldest first
 
 	forgotten forgotten
-	record    codec.Fire // reused for every FIRE record; guarded by the journal lock
-	watchers  []*moves   // one for each running list; guarded by the journal lock
+	record    codec.Fire            // reused for every FIRE record; guarded by the journal lock
+	watchers  []*moves              // one for each page that is being read; guarded by the journal lock
+	lists     map[listKey]*openList // guarded by the journal lock
+	origins   map[uint32]*origins   // of the topics that have open lists; guarded by the journal lock
 	counters
 }
 
 // Open opens the index in o.Dir. Call it with the data directory locked, before the log is replayed starting at from.
 func Open(o Options, found *mmaplog.Found, from mmaplog.From) (*Scheduler, error) {
 	s := &Scheduler{o: o, j: o.Journal, MostFires: 64 << 10, MostTracedBytes: 1 << 30}
+	s.lists, s.origins = map[listKey]*openList{}, map[uint32]*origins{}
 	s.wakeDelivery.init(&s.deliveryLoop)
 	s.wakeFiles.init(&s.filesLoop)
 	var err error
