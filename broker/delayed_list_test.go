@@ -7,7 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/storage/scheduler"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // interruption is a context that calls do when a list first asks whether it has ended, which is in the middle of its
@@ -77,4 +79,91 @@ func TestListHasTheJobsThatMoveWhileItIsRead(t *testing.T) {
 			})
 		}
 	}
+}
+
+// delayedList reads the pages of a list with an id.
+type delayedList struct {
+	c       *conn
+	request protocol.FindDelayedRequest
+}
+
+// newDelayedList sends the jobs a, b, c and d, which are due in the same millisecond, and begins a list of them.
+func newDelayedList(r *rig) *delayedList {
+	c := r.dialWithFeatures()
+	c.createTopic("t", 1)
+	for _, key := range []string{"a", "b", "c", "d"} {
+		c.send("t", replacing(key, 30*24*time.Hour, key))
+	}
+	return &delayedList{c, protocol.FindDelayedRequest{Page: protocol.ListDelayedRequest{Topic: "t", Max: 2}, ListID: 1}}
+}
+
+// next returns the unique keys of the next page, followed by "end" if it is the last.
+func (l *delayedList) next() []string {
+	var a protocol.ListDelayedAnswer
+	if l.c.ok(protocol.OpFindDelayed, 0, &l.request, &a); a.Next == 0 {
+		return append(a.UniqueKeys, "end")
+	}
+	l.request.Page.FromMs, l.request.Page.Behind = a.Rows[len(a.Rows)-1].DueMs, a.Next
+	return a.UniqueKeys
+}
+
+func TestListRepeatsNoJobThatRetentionMovesBetweenItsPages(t *testing.T) {
+	r := newRig(t, shortLog)
+	list := newDelayedList(r)
+	r.want(list.next(), "a", "b")
+	end, c := r.e.Log().Appended(), r.dial()
+	r.fill(c, "old", 12)
+	c.ok(protocol.OpDeleteTopic, 0, &protocol.NameRequest{Name: "old"}, nil)
+	r.cover()
+	if r.pass(time.Minute); r.e.Log().First() < end {
+		t.Fatal("retention has not copied the jobs")
+	}
+	r.want(list.next(), "c", "d")
+	r.want(list.next(), "end")
+}
+
+func TestPageOfAListCanBeRepeated(t *testing.T) {
+	r := newRig(t, nil)
+	list := newDelayedList(r)
+	r.want(list.next(), "a", "b")
+	list.c.send("t", replacing("a", 40*24*time.Hour, "later"), replacing("c", time.Hour, "earlier"), replacing("new", 50*24*time.Hour, ""))
+	lost := *list
+	r.want(lost.next(), "d", "c")
+	r.want(list.next(), "d", "c")
+	r.want(list.next(), "end")
+}
+
+func TestForgottenListContinuesAtItsPosition(t *testing.T) {
+	for name, forget := range map[string]func(*rig, delayedList){
+		"idle": func(r *rig, _ delayedList) { r.advance(6 * time.Minute) },
+		"displaced": func(r *rig, other delayedList) {
+			for range 64 {
+				r.advance(time.Millisecond)
+				other.request.ListID++
+				other.request.Page.FromMs, other.request.Page.Behind = 0, 0
+				other.next()
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, nil)
+			list := newDelayedList(r)
+			r.want(list.next(), "a", "b")
+			forget(r, *list)
+			list.c.send("t", replacing("new", 50*24*time.Hour, ""))
+			r.want(list.next(), "c", "d")
+			r.want(list.next(), "new", "end") // only a new list has this job
+		})
+	}
+}
+
+func TestAssignedGroupSkipsATransactionThatWasNeverCommitted(t *testing.T) {
+	r := newRig(t, nil)
+	c := r.assigned(1, protocol.GroupRules{})
+	half := after(protocol.MaxDelayMs*time.Millisecond, "open")
+	half.Properties = []codec.Property{{Name: codec.PropertyProducers, Value: "shop"}}
+	c.send("jobs", half, after(protocol.MaxDelayMs*time.Millisecond, "delayed"))
+	r.clock.add(400 * 24 * time.Hour)
+	r.advance(time.Second)
+	r.want(c.pullAll(), "delayed")
 }

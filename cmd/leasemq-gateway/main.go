@@ -119,7 +119,7 @@ func parseFlags(args []string, stdout io.Writer) (*config, error) {
 	f.BoolVar(&c.widenFilters, "widen-filters", false,
 		"add a consumer's new tags to its group's filter once no consumer with the old tags remains")
 	f.StringSliceVar(&c.totalOrder, "total-order", nil,
-		"`TOPICS` whose messages all get one order key, like topics with one queue in RocketMQ; separated by commas")
+		"`TOPICS` that keep all their messages in order although they have several queues; separated by commas")
 	levels := f.String("delay-levels", classic.DefaultDelayLevels,
 		"`DELAYS` of the classic clients' levels, as in RocketMQ's messageDelayLevel")
 	f.DurationVar(&c.transactionCheck, "transaction-check", gateway.DefaultTransactionCheck,

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -217,6 +218,8 @@ func TestCommitThatTheUnregistrationHasOvertakenStillAcks(t *testing.T) {
 func TestConsumerWhoseRequestsWaitBehindItsSendsKeepsItsJobs(t *testing.T) {
 	inWorld(t, func(w *world, g *testGateway) {
 		q, job := g.runningJob()
+		w.check(w.admin.CreateTopic(w.Context(), "mail", 8))
+		w.wantSuccess(q.c.trySend("makes the topic known", "", "topic", "mail"))
 		w.stopBroker()
 		send := (&remoting.Frame{
 			Code: remoting.Send, OneWay: true, Fields: remoting.Fields{{"topic", "mail"}}, Body: []byte("x"),
@@ -317,22 +320,63 @@ func TestThreadsThatAConsumerAddsGetJobs(t *testing.T) {
 }
 
 func TestTopicWithTotalOrderDeliversOneJobAtATime(t *testing.T) {
-	inWorld(t, func(w *world, unaware *testGateway) {
-		orderly := func(s *classicSettings) { s.orderly = true }
-		g := w.startGateway(func(o *Options) { o.TotalOrderTopics = []string{testTopic} })
-		c := g.classicClient().with(orderly)
-		w.wantSuccess(c.trySend("first", "", "queueId", 5))
-		w.wantSuccess(c.trySend("second", "", "queueId", 6))
-		g.client("grpc").sendBodies("third")
+	for name, setUp := range map[string]func(w *world, g *testGateway) *testGateway{
+		"one queue": func(w *world, g *testGateway) *testGateway {
+			w.check(w.admin.CreateTopic(w.Context(), testTopic, 1))
+			return g
+		},
+		"one queue for each priority": func(w *world, g *testGateway) *testGateway {
+			w.check(w.admin.CreateTopicWith(w.Context(), testTopic, client.TopicOptions{Queues: 1, Priorities: true}))
+			return g
+		},
+		"created again with one queue": func(w *world, g *testGateway) *testGateway {
+			g.client("grpc").sendBodies("creates the topic")
+			g.client("grpc").sendBodies("finds 8 queues")
+			w.check(w.admin.DeleteTopic(w.Context(), testTopic))
+			w.check(w.admin.CreateTopic(w.Context(), testTopic, 1))
+			time.Sleep(time.Minute)
+			return g
+		},
+		"the flag": func(w *world, _ *testGateway) *testGateway {
+			return w.startGateway(func(o *Options) { o.TotalOrderTopics = []string{testTopic} })
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(w *world, g *testGateway) {
+				g = setUp(w, g)
+				c := g.classicClient().with(func(s *classicSettings) { s.orderly = true })
+				w.wantSuccess(c.trySend("first", "", "queueId", 5))
+				w.wantSuccess(c.trySend("second", "", "queueId", 6))
+				g.client("grpc").sendBodies("third")
+				q := c.openQueue(0)
+				first := q.wantJob("first", time.Second)
+				c.openQueue(1).wantNothing(time.Second)
+				q.finish(first)
+				q.finish(q.wantJob("second", time.Second))
+				q.wantJob("third", time.Second)
+			})
+		})
+	}
+}
+
+func TestFirstSendsToATopicWithOneQueueWaitForTheBroker(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		w.check(w.admin.CreateTopic(w.Context(), testTopic, 1))
+		c := g.classicClient().with(func(s *classicSettings) { s.orderly = true })
+		time.Sleep(time.Second)
+		w.stopBroker()
+		for queue, body := range []string{"first", "second"} {
+			fields := remoting.Fields{{"topic", testTopic}, {"queueId", strconv.Itoa(queue)}}
+			c.conn.Write((&remoting.Frame{Code: remoting.Send, OneWay: true, Fields: fields, Body: []byte(body)}).Append(nil))
+		}
+		time.Sleep(time.Minute)
+		w.startBroker()
+		time.Sleep(10 * time.Second)
 		q := c.openQueue(0)
 		first := q.wantJob("first", time.Second)
 		c.openQueue(1).wantNothing(time.Second)
 		q.finish(first)
-		q.finish(q.wantJob("second", time.Second))
-		q.wantJob("third", time.Second)
-
-		unaware.classicClient().with(orderly).openQueue(0).wantNothing(time.Second)
-		unaware.wantLog("--total-order orders")
+		q.wantJob("second", time.Second)
 	})
 }
 

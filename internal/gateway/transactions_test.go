@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -168,5 +169,61 @@ func TestRollbackOfALateCheckIsCompleted(t *testing.T) {
 		w.wantOK(c.end((<-checks).Transaction, rollBack))
 		time.Sleep(2 * time.Minute)
 		w.wantDelayed(0)
+	})
+}
+
+const overAYear = 400 * 24 * time.Hour
+
+// restartBroker starts the broker again, with a wall clock that is ahead of that of the gateways by offset.
+func (w *world) restartBroker(offset time.Duration) {
+	w.stopBroker()
+	w.clockOffset = offset
+	w.startBroker()
+	time.Sleep(10 * time.Second) // the clients connect again
+}
+
+func TestTransactionThatWasNeverCommittedBecomesADeadLetter(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		ctx, c := w.Context(), g.client("sender")
+		w.check(w.admin.CreateTopic(ctx, testTopic, 1))
+		_, checks := c.start(producerSettings())
+		c.send(c.half("rolled back by a check"))
+		w.wantOK(c.end((<-checks).Transaction, rollBack))
+		c.send(c.half("open"))
+		w.wantOK(c.end(c.send(c.half("committed")).Transaction, commit))
+		_, err := w.admin.Producer(client.ProducerOptions{}).Send(ctx,
+			&client.Message{Topic: testTopic, Body: []byte("delayed"), Delay: client.MaxDelay, Properties: []client.Property{{Name: "a"}}})
+		w.check(err)
+		w.createGroup(func(*client.GroupOptions) {})
+		w.restartBroker(overAYear)
+
+		s, err := w.admin.Register(ctx, testGroup, client.RegisterOptions{})
+		w.check(err)
+		batch, err := s.Pop(ctx, client.PopOptions{Topic: testTopic, Max: 10, Invisible: time.Hour})
+		w.check(err)
+		var got []string
+		for _, d := range batch.Deliveries {
+			body, _ := d.Body()
+			got = append(got, string(body))
+		}
+		if slices.Sort(got); !slices.Equal(got, []string{"committed", "delayed"}) || w.deadLetters() != 2 {
+			w.Fatalf("a leasemq consumer got %q, and %d messages are dead", got, w.deadLetters())
+		}
+		retried, err := w.admin.RetryDead(ctx, testGroup, client.DeadQuery{Error: "never committed"}, client.DeadOptions{})
+		w.check(err)
+		batch, err = s.Pop(ctx, client.PopOptions{Topic: testTopic, Max: 10, Invisible: time.Hour})
+		if w.check(err); len(batch.Deliveries) != 2 {
+			w.Errorf("got %d messages after the retry %+v, want 2", len(batch.Deliveries), retried)
+		}
+	})
+}
+
+func TestCommittedTransactionIsDeliveredAfterAYear(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		w.restartBroker(-overAYear)
+		c := g.client("sender")
+		w.wantOK(c.end(c.send(c.half("committed")).Transaction, commit))
+		w.restartBroker(0)
+		c.receiveOne(time.Hour, "committed")
 	})
 }

@@ -7,12 +7,19 @@ import (
 	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/storage/history"
 	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/internal/text/errorprint"
 )
 
 // A message may have a start deadline (codec.StartWithin). A pop detects a missed deadline only when it has read the
 // body. The message then becomes a dead letter of the group instead of being delivered. A retried dead letter is always
 // delivered, however late it is. Package state applies the same rule when it decides whether a job is open, and
 // deadletter.LateRetries applies it to the retrying jobs of ordered groups, and to jobs that a client asks about.
+//
+// A pop treats the message of a transaction that was never committed (codec.IsUncommitted) in the same way. An assigned
+// group has no dead letters, and skips it.
+
+// uncommittedText is the error of such a dead letter.
+const uncommittedText = "its transaction was never committed"
 
 // payloadOf returns the sender's encoding of the message in a verified record. flags come from its index entry.
 func payloadOf(flags uint32, record []byte) []byte {
@@ -23,30 +30,43 @@ func payloadOf(flags uint32, record []byte) []byte {
 	return record[codec.HeaderBytes+assigned:]
 }
 
-// isLate reports whether the message in a verified record has missed its start deadline.
-func (en *encoder) isLate(row *popRow, record []byte) bool {
-	if row.allowLate || codec.StartWithin(payloadOf(row.flags, record)) == 0 {
-		return false
+// checkDeliverable returns errUncommitted or errLate if the message in a verified record must not be delivered.
+func (en *encoder) checkDeliverable(w *Pop, row *popRow, record []byte) error {
+	switch payload := payloadOf(row.flags, record); {
+	case row.allowLate:
+	case codec.IsUncommitted(record, payload):
+		return errUncommitted
+	case !w.pull.on && codec.StartWithin(payload) != 0:
+		if aheadMs := en.Delay.AheadMs(); state.DeadlineOf(record, row.flags, aheadMs).MissedAt(en.DelayNowMs(), aheadMs) {
+			return errLate
+		}
 	}
-	aheadMs := en.Delay.AheadMs()
-	return state.DeadlineOf(record, row.flags, aheadMs).MissedAt(en.DelayNowMs(), aheadMs)
+	return nil
 }
 
-// runsAlthoughLate reports whether a late message is delivered anyway, because it is a retried dead letter, or because
-// it cannot become a dead letter. It takes the lock.
-func (en *encoder) runsAlthoughLate(w *Pop, row *popRow) bool {
+// runsAnyway reports whether a message that checkDeliverable has refused with why is delivered, because it is a retried
+// dead letter, or because it is only late and cannot become a dead letter. It takes the lock.
+func (en *encoder) runsAnyway(w *Pop, row *popRow, why error) bool {
+	if w.pull.on {
+		return false
+	}
 	h, _ := en.HistoryOf(history.Message{Sub: w.subID, Queue: row.queue, Offset: row.offset})
 	en.Lock()
 	defer en.Unlock()
 	slot, ok := en.State.Leases.SlotOf(w.subID)
-	return !en.dead.HasRoom() || ok && deadletter.WasRetried(en.State.Leases.Look(slot, row.queue, row.offset), h.Attempts)
+	return why == errLate && !en.dead.HasRoom() ||
+		ok && deadletter.WasRetried(en.State.Leases.Look(slot, row.queue, row.offset), h.Attempts)
 }
 
 // deadLetterLate turns a leased message that its holder has not received into a dead letter. It needs the lock.
 func (en *encoder) deadLetterLate(w *Pop, row *undeliverableRow, token uint64) {
 	m := codec.Attempted{Sub: w.subID, Queue: row.queue, Offset: row.offset, Token: token}
+	attempt := deadletter.Attempt{End: codec.AttemptTooLate, Session: w.session, Message: m}
+	if row.why == errUncommitted {
+		attempt.Error, attempt.Print = uncommittedText, errorprint.Of(uncommittedText)
+	}
 	en.dead.CountDead(w.group, &m)
-	en.dead.NoteAttemptEnd(deadletter.Attempt{End: codec.AttemptTooLate, Session: w.session, Message: m})
+	en.dead.NoteAttemptEnd(attempt)
 	en.leases.flushChange(en.leases.beginChange(w.subID, w.session, codec.ChangeEntry{
 		Queue: row.queue, Kind: codec.ChangeTooLate, Offset: row.offset, Token: token, AtMs: codec.DeadAtMs,
 	}))

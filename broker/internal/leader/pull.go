@@ -131,7 +131,7 @@ func (pl *planner) planPull(w *Pop, queueSlot uint32) waitlist.Outcome {
 			break
 		}
 		bytes += size
-		res.rows = append(res.rows, popRow{offset: offset, position: entry.Position, size: entry.Size, flags: entry.Flags, queue: q, allowLate: true})
+		res.rows = append(res.rows, popRow{offset: offset, position: entry.Position, size: entry.Size, flags: entry.Flags, queue: q})
 		pl.noteRead(w.sub, entry.Position)
 	}
 	w.pull.offset = max(w.pull.offset, offset)

@@ -52,12 +52,13 @@ func (en *encoder) encodeFromDisk(w *Pop) []byte {
 // undeliverableRow is a granted message that cannot be delivered.
 type undeliverableRow struct {
 	popRow
-	why error // errLate, errWithdrawn, or a failure of package stored
+	why error // errLate, errUncommitted, errWithdrawn, or a failure of package stored
 }
 
 var (
-	errLate      = errors.New("broker: the message has missed its start deadline")
-	errWithdrawn = errors.New("broker: the lease no longer belongs to this answer")
+	errLate        = errors.New("broker: the message has missed its start deadline")
+	errUncommitted = errors.New("broker: the transaction of the message was never committed")
+	errWithdrawn   = errors.New("broker: the lease no longer belongs to this answer")
 )
 
 // tryEncoding returns the answer to a pop, or the rows that must be removed from it first.
@@ -98,9 +99,10 @@ func (en *encoder) readEach(w *Pop) (records map[uint64][]byte, bad []undelivera
 			continue
 		}
 		row.position, row.size, row.flags = m.Entry.Position, m.Entry.Size, m.Entry.Flags
-		if records[row.position] = m.Raw; en.isLate(row, m.Raw) {
-			if row.allowLate = en.runsAlthoughLate(w, row); !row.allowLate {
-				bad = append(bad, undeliverableRow{popRow: *row, why: errLate})
+		records[row.position] = m.Raw
+		if why := en.checkDeliverable(w, row, m.Raw); why != nil {
+			if row.allowLate = en.runsAnyway(w, row, why); !row.allowLate {
+				bad = append(bad, undeliverableRow{popRow: *row, why: why})
 			}
 		}
 	}
@@ -215,7 +217,7 @@ func (en *encoder) skipRow(w *Pop, row *undeliverableRow) {
 	en.keys.RefundStart(w.subID, row.queue, row.offset)
 	taken := codec.ChangeEntry{Queue: row.queue, Kind: codec.ChangeTaken, Offset: row.offset, Token: got.Token}
 	switch {
-	case row.why == errLate:
+	case row.why == errLate, row.why == errUncommitted && en.dead.HasRoom():
 		en.deadLetterLate(w, row, got.Token)
 	case errors.Is(row.why, stored.ErrLost):
 		en.Tx.Append(&codec.Unreadable{Sub: w.subID, Queue: row.queue, Offset: row.offset, Token: got.Token})
@@ -290,7 +292,7 @@ func (en *encoder) skipUnreadable(w *Pop, bad []undeliverableRow) {
 			break
 		}
 		w.result.drop(func(r *popRow) bool { return r.offset == b.offset })
-		if !errors.Is(b.why, stored.ErrGone) {
+		if !errors.Is(b.why, stored.ErrGone) && b.why != errUncommitted {
 			w.pull.damaged++
 			en.reportSkipped(w, b)
 		}

@@ -47,7 +47,7 @@ type Options struct {
 	ClassicThreads int
 	// DelayLevels has the delays of the classic protocol's levels, beginning with level 1. Default: RocketMQ's.
 	DelayLevels []time.Duration
-	// TotalOrderTopics are the topics whose messages all get the same order key.
+	// TotalOrderTopics are treated like topics with one queue: their messages all get the same order key.
 	TotalOrderTopics []string
 	// WidenFilters adds a consumer's new tags to its group's filter, once no consumer with the old tags remains.
 	WidenFilters bool

@@ -22,10 +22,10 @@ const (
 	propertyDeliverAt   = ownPrefix + "deliver-at"  // milliseconds since 1970
 	propertyTrace       = ownPrefix + "trace"       // the trace context
 	propertyGzip        = ownPrefix + "gzip"        // present if the sender compressed the body
-	propertyTransaction = ownPrefix + "transaction" // the client id of the sender
+	propertyTransaction = codec.PropertyTransaction // the client id of the sender
 	propertyPriority    = ownPrefix + "priority"    // the sender's number
 	propertyFlag        = ownPrefix + "flag"        // the application's number on a classic message
-	propertyProducers   = ownPrefix + "producers"   // the producer group of a classic transaction
+	propertyProducers   = codec.PropertyProducers   // the producer group of a classic transaction
 
 	// propertyDeadKey is where the broker keeps the unique key of a message in a dead-letter topic.
 	propertyDeadKey = "leasemq-dead-unique-key"
@@ -61,25 +61,6 @@ type Message struct {
 	// Stored is set by FromBroker.
 	Stored *client.StoredMessage
 }
-
-const queueKeyPrefix = "rocketmq-queue-"
-
-// QueueKey returns the order key for the queue that a classic sender has chosen. It names the topic, because an order
-// key applies across the topics of a group.
-func (b *Bridge) QueueKey(topic string, queue int64) string {
-	if b.HasTotalOrder(topic) {
-		queue = 0
-	}
-	return queueKeyPrefix + strconv.FormatInt(queue, 10) + "@" + topic
-}
-
-// HasTotalOrder reports whether a topic counts as having one queue.
-func (b *Bridge) HasTotalOrder(topic string) bool {
-	return slices.Contains(b.Options.TotalOrderTopics, topic)
-}
-
-// HasQueueKey reports whether the order key stands for a queue, and so does not show that the sender wants any order.
-func (m *Message) HasQueueKey() bool { return strings.HasPrefix(m.OrderKey, queueKeyPrefix) }
 
 // ErrDeliveryTime refuses a message whose delivery time is out of range.
 var ErrDeliveryTime = Refuse(BadDeliveryTime, "the delivery time must be after 1970 and at most 365 days ahead")
@@ -238,18 +219,19 @@ func FromBroker(stored *client.StoredMessage) (*Message, error) {
 	return m, nil
 }
 
-// FromQueue is FromBroker for a message that is ready. An error says why no consumer may get it.
-func FromQueue(stored *client.StoredMessage) (*Message, error) {
+// FromPeek is FromBroker for a message that is read without a group. An error says why no consumer may get it. Unlike
+// a pop, a peek also returns the message of a transaction that was never committed.
+func FromPeek(stored *client.StoredMessage) (*Message, error) {
 	m, err := FromBroker(stored)
-	if err == nil && m.Transactional && time.Since(stored.BornAt) > TransactionDelay-24*time.Hour {
-		return nil, errors.New("the transaction was still open after a year")
+	if err == nil && m.Transactional && time.Since(stored.BornAt).Milliseconds() > codec.LatestCommitMs {
+		return nil, errors.New("the transaction is a year old, and may never have been committed")
 	}
 	return m, err
 }
 
-// FromDelivery is FromQueue with the fencing token. After an error, the message must become a dead letter.
+// FromDelivery is FromBroker with the fencing token. After an error, the message must become a dead letter.
 func FromDelivery(d *client.Delivery) (*Message, error) {
-	m, err := FromQueue(&d.StoredMessage)
+	m, err := FromBroker(&d.StoredMessage)
 	if err != nil {
 		return nil, err
 	}

@@ -14,7 +14,8 @@ import (
 
 // The message of an open transaction is a message that is delayed by TransactionDelay. A commit reschedules it to now,
 // and a rollback recalls it. To find open transactions, a gateway lists the delayed messages of the topics whose
-// producers are connected to it.
+// producers are connected to it. If the delay runs out, the broker makes the message a dead letter (see
+// codec.IsUncommitted).
 
 const (
 	// TransactionDelay is the delay of the message of an open transaction.

@@ -35,12 +35,12 @@ type Upstream struct {
 	dialing *semaphore.Weighted
 	conn    atomic.Pointer[Connection]
 	groups  sync.Map // of *cachedRules, by group name
+	queues  sync.Map // of cachedQueues, by topic
 
 	filters       sync.Map // of *matchedFilter, by subscription
 	replaced      sync.Map // of *matchedFilter, by subscription: the previous filter, and when it was last asked for
 	widerTags     sync.Map // of *widerTags, by subscription
 	unordered     sync.Map // the groups for which WarnAboutOrder has written its line
-	partlyOrdered sync.Map // the topics for which WarnAboutTotalOrder has written its line
 	unprioritized sync.Map // the topics for which WarnAboutPriorities has written its line
 	checkable     sync.Map // the topics whose open transactions the user may list
 	watched       sync.Map // the topics in which the gateway has seen transactions
@@ -180,15 +180,6 @@ func (u *Upstream) WarnAboutOrder(group string) {
 	if _, warned := u.unordered.LoadOrStore(group, true); !warned {
 		u.b.Log.Warn("the group receives FIFO messages but does not keep their order", "group", group,
 			"fix", "leasemq group update "+group+" --ordered")
-	}
-}
-
-// WarnAboutTotalOrder logs once that the topic of an orderly listener has no total order. A send does not show whether
-// the application or the client has chosen its queue, so the gateway cannot tell whether the listener expects one.
-func (u *Upstream) WarnAboutTotalOrder(topic string) {
-	if _, warned := u.partlyOrdered.LoadOrStore(topic, true); !warned && !u.b.HasTotalOrder(topic) {
-		u.b.Log.Warn("an orderly listener gets only those messages in order whose senders select the same queue",
-			"topic", topic, "fix", "if the topic had one queue in RocketMQ, start the gateways with --total-order "+topic)
 	}
 }
 

@@ -278,7 +278,7 @@ func (p broadcastPull) encode(peeked *client.Peeked, current *tail) (body []byte
 }
 
 func (p broadcastPull) appendMessage(b []byte, stored *client.StoredMessage, offset int64) ([]byte, error) {
-	m, err := bridge.FromQueue(stored)
+	m, err := bridge.FromPeek(stored)
 	if err == nil && m.Gzip {
 		m.Body, err = remoting.Gunzip(m.Body)
 	}

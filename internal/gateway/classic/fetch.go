@@ -167,9 +167,6 @@ func (x *consumer) prepare(ctx context.Context, c *conn, version int64) (p plan,
 		}
 		x.session.Store(s)
 		x.g.sessions.Add(1)
-		if d.orderly {
-			x.upstream.WarnAboutTotalOrder(x.topic)
-		}
 	}
 	threads := min(cmp.Or(max(d.threads, 0), x.g.Options.ClassicThreads, DefaultThreads), readQueues*maxBatch)
 	return plan{sub, threads, min(max(d.perCall, 1), maxBatch), rules.Ordered}, bridge.LongestLease(rules), nil

@@ -9,7 +9,8 @@ import (
 )
 
 const (
-	// writeQueues must never change: senders hash their keys by it, and the queue becomes the order key.
+	// writeQueues must never change: senders hash their keys by it, and the queue becomes the order key. In a
+	// topic with total order, all of these queues stand for one key.
 	writeQueues = 64
 	brokerName  = "leasemq"
 

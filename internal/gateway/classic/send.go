@@ -103,10 +103,17 @@ func (r *request) forward() error {
 	if err != nil {
 		return err
 	}
+	hasTotalOrder, err := r.upstream.HasTotalOrder(g.Running, broker, topic)
+	if err != nil {
+		return err
+	}
 	attempt := g.sends.begin(r, topic, queue, messages[0])
+	if queue = attempt.queue; hasTotalOrder {
+		queue = 0
+	}
 	stored := make([]*client.Message, len(messages))
 	for i, m := range messages {
-		m.OrderKey, m.Sender = g.QueueKey(topic, attempt.queue), strconv.FormatUint(attempt.nonce+uint64(i), 16)
+		m.OrderKey, m.Sender = bridge.QueueKey(topic, queue), strconv.FormatUint(attempt.nonce+uint64(i), 16)
 		if m.ID == "" { // the Go client gives the messages of a batch no ids
 			m.ID = fmt.Sprintf("%016X%016X", attempt.nonce, i)
 		}

@@ -31,9 +31,6 @@ func (g *Gateway) send(ctx context.Context, c caller, r *wire.SendRequest) (repl
 		if messages[i], err = toBroker(m, c.id); err != nil {
 			return nil, err
 		}
-		if messages[i].OrderKey == "" && g.HasTotalOrder(topic) {
-			messages[i].OrderKey = g.QueueKey(topic, 0)
-		}
 	}
 	conn, err := c.Connect(ctx)
 	if err != nil {
@@ -42,6 +39,15 @@ func (g *Gateway) send(ctx context.Context, c caller, r *wire.SendRequest) (repl
 	if slices.ContainsFunc(r.Messages, func(m *wire.Message) bool { return m.Header.Kind == wire.Kind_TRANSACTIONAL }) {
 		if err := c.RequireChecks(ctx, conn, topic); err != nil {
 			return nil, err
+		}
+	}
+	hasTotalOrder, err := c.HasTotalOrder(ctx, conn, topic)
+	if err != nil {
+		return nil, err
+	}
+	for _, m := range messages {
+		if hasTotalOrder && m.OrderKey == "" {
+			m.OrderKey = bridge.QueueKey(topic, 0)
 		}
 	}
 	results, err := conn.Producer.SendBatch(ctx, topic, messages)
